@@ -126,10 +126,10 @@ func TestWatchdogKillsTheListed(t *testing.T) {
 	if over(top) || over(deep) {
 		t.Fatal("killed without a heartbeat")
 	}
-	if err := dir.Renewed(time.Now()); err != nil {
+	if err := dir.beat(now); err != nil {
 		t.Fatal(err)
 	}
-	w.look(now + KillAfter - 1) // not a nanosecond early: the renewal is later than now
+	w.look(now + KillAfter - 1) // not a nanosecond early
 	if over(top) || over(deep) {
 		t.Fatal("killed while the lease was young")
 	}
