@@ -150,6 +150,33 @@ func TestSourceThatIsNotOurs(t *testing.T) {
 	}
 }
 
+// WireGuard by itself repeats a handshake after five seconds.
+func TestALostGreetingIsRepeatedSoon(t *testing.T) {
+	loopback(t)
+	silent, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	tunnel, err := Open(t.Context(), Config{Interface: "wgtest7", Outside: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tunnel.Close()
+	want, other := manyPeers(t, 1), manyPeers(t, 0).PrivateKey
+	want.Peers[0].PublicKey, want.Peers[0].Endpoint = other.Public(), silent.LocalAddr().(*net.UDPAddr).AddrPort()
+	if err := errors.Join(tunnel.Sync(t.Context(), want), silent.SetReadDeadline(time.Now().Add(4*time.Second))); err != nil {
+		t.Fatal(err)
+	}
+	const initiation = 1
+	for n := range 3 {
+		packet := make([]byte, 256)
+		if _, err := silent.Read(packet); err != nil || packet[0] != initiation {
+			t.Fatalf("after %d greetings: a message of type %d, %v", n, packet[0], err)
+		}
+	}
+}
+
 func manyPeers(t testing.TB, n int) Want {
 	t.Helper()
 	private, err := NewPrivateKey()

@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"strings"
-	"sync"
 
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/conn"
@@ -22,9 +21,7 @@ type Carrier struct {
 	device   *device.Device
 	routes   *rwcancel.RWCancel // ends what follows the host's routes
 	listener net.Listener
-
-	mu      sync.Mutex
-	greeted map[string]bool // public keys
+	greeter  *greeter
 }
 
 // Carry carries the packets of an interface that is up, between peers that it is told of later. Its UDP sockets belong to the network namespace of
@@ -49,7 +46,8 @@ func Carry(packets Interface, log *slog.Logger) (*Carrier, error) {
 		return nil, errors.Join(fmt.Errorf("read TUN interface: %w", err), file.Close())
 	}
 	sockets := conn.NewDefaultBind()
-	c := &Carrier{device: device.NewDevice(&quietTUN{Device: tunDevice}, quietBind{sockets}, logger(name, log)), greeted: map[string]bool{}}
+	c := &Carrier{device: device.NewDevice(&quietTUN{Device: tunDevice}, quietBind{sockets}, logger(name, log))}
+	c.greeter = &greeter{device: c.device}
 	if c.routes, err = followRoutes(c.device, sockets); err != nil {
 		c.device.Close()
 		return nil, fmt.Errorf("follow the host's routes: %w", err)
@@ -108,7 +106,7 @@ func (c *Carrier) serve() {
 			request := &request{Conn: conn}
 			c.device.IpcHandle(request)
 			if request.sets() {
-				c.greet()
+				c.greeter.greet()
 			}
 		}()
 	}
@@ -131,35 +129,6 @@ func (r *request) Read(into []byte) (int, error) {
 }
 
 func (r *request) sets() bool { return string(r.begins) == setting }
-
-// greet opens a session with each peer that is new here. They may still have one with the process that carried the packets before, and would send
-// into it until 15 s have gone without an answer.
-func (c *Carrier) greet() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	text, err := c.device.IpcGet()
-	if err != nil {
-		return // the device has ended
-	}
-	before, key := c.greeted, ""
-	c.greeted = map[string]bool{}
-	for line := range strings.Lines(text) {
-		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-		switch name {
-		case "public_key":
-			key = value
-		case "endpoint": // those without one speak first
-			c.greeted[key] = true
-			var public device.NoisePublicKey
-			if before[key] || public.FromHex(key) != nil {
-				continue
-			}
-			if peer := c.device.LookupPeer(public); peer != nil {
-				peer.SendKeepalive()
-			}
-		}
-	}
-}
 
 // Close ends carrying, and removes the control socket. The interface stays.
 func (c *Carrier) Close() {
