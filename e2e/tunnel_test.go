@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -33,16 +33,17 @@ func TestTheTunnelOutlivesThePeer(t *testing.T) {
 	victim := c.Peers[1]
 	link := tunnelLink(t, victim)
 	tunnelOutlives(t, victim)
+	crash := func(*testing.T) error { return victim.KillProcess() }
 	for _, end := range []struct {
 		name string
-		do   func(ctx context.Context) error
+		do   func(t *testing.T) error
 		most time.Duration
 	}{
-		{"the peer crashes", func(context.Context) error { return victim.KillProcess() }, noPause},
-		{"the peer restarts", victim.Stop, noPause},
-		{"the peer crashes again", func(context.Context) error { return victim.KillProcess() }, noPause},
-		{"who stands in for it dies", func(context.Context) error { return killStandIn(victim) }, shortPause},
-		{"the peer crashes after that", func(context.Context) error { return victim.KillProcess() }, noPause},
+		{"the peer crashes", crash, noPause},
+		{"the peer restarts", func(t *testing.T) error { return victim.Stop(t.Context()) }, noPause},
+		{"the peer crashes again", crash, noPause},
+		{"who stands in for it dies", func(t *testing.T) error { return replaceStandIn(t, victim) }, shortPause},
+		{"the peer crashes after that", crash, noPause},
 	} {
 		t.Run(end.name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), soon)
@@ -51,7 +52,7 @@ func TestTheTunnelOutlivesThePeer(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			err = end.do(ctx)
+			err = end.do(t)
 			if err == nil && victim.Pid() == 0 {
 				err = errors.Join(victim.Start(), victim.Await(ctx))
 			}
@@ -114,15 +115,23 @@ func linkOf(peer *lab.Peer, name string) (link *net.Interface, err error) {
 	return link, err
 }
 
-// killStandIn ends a peer's containerd, which stands in for it.
-func killStandIn(peer *lab.Peer) error {
-	text, err := os.ReadFile(filepath.Join(containerd.StateDir(peer.Dir), "containerd.pid"))
+// replaceStandIn ends a peer's containerd, which stands in for it, and waits for the next one: until the peer has noticed, its status is of the last.
+func replaceStandIn(t *testing.T, peer *lab.Peer) error {
+	file := filepath.Join(containerd.StateDir(peer.Dir), "containerd.pid")
+	last := strings.TrimSpace(read(t, file))
+	pid, err := strconv.Atoi(last)
 	if err != nil {
 		return err
 	}
-	pid, err := strconv.Atoi(string(bytes.TrimSpace(text)))
-	if err != nil {
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return err
 	}
-	return syscall.Kill(pid, syscall.SIGKILL)
+	polling.Until(t, often, soon, "another containerd runs", func(context.Context) error {
+		next, err := os.ReadFile(file)
+		if now := strings.TrimSpace(string(next)); err == nil && (now == last || now == "") {
+			err = errors.New("it has not been started")
+		}
+		return err
+	})
+	return nil
 }
