@@ -77,11 +77,26 @@ func (n *nemesis) names() []string {
 }
 
 // run carries out the plan and returns when the last fault has been healed. Its error is about the harness.
+//
+// A fault may take longer than planned, as restarts do on a busy machine. The next one of the same peer waits for it, and is as much later.
 func (n *nemesis) run(ctx context.Context, recorder *clients.Recorder, faults []planned) error {
 	n.recorder, n.began = recorder, time.Now()
 	group, ctx := errgroup.WithContext(ctx)
+	latest := map[int]chan struct{}{} // by peer: closed when its last fault so far is over
 	for _, p := range faults {
+		over, before := make(chan struct{}), []chan struct{}{}
+		for _, peer := range p.peers {
+			if last := latest[peer]; last != nil {
+				before = append(before, last)
+			}
+			latest[peer] = over
+		}
 		group.Go(func() error {
+			defer close(over)
+			for _, last := range before {
+				<-last
+			}
+			p := p.notBefore(time.Since(n.began))
 			clients.Sleep(ctx, p.begin-time.Since(n.began))
 			if ctx.Err() != nil {
 				return nil

@@ -71,6 +71,18 @@ func plan(chance *rand.Rand, kinds []string, peers int, during time.Duration) []
 	}
 }
 
+// notBefore is the fault with the same length, moved to a moment if it was to begin earlier. One that is much later may meet those of
+// other peers, so it promises no majority.
+func (p planned) notBefore(moment time.Duration) planned {
+	if moment > p.begin+recoverLeast {
+		p.minority = false
+	}
+	if moment > p.begin {
+		p.begin, p.end = moment, moment+p.end-p.begin
+	}
+	return p
+}
+
 // spread is whom a fault concerns.
 type spread int
 
