@@ -7,9 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
-	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -19,7 +16,6 @@ import (
 	"shoal/mesh/membership"
 	"shoal/peer/api/storage"
 	"shoal/peer/clock"
-	"shoal/peer/dataplane"
 	"shoal/peer/entry"
 	"shoal/peer/gossip"
 	"shoal/peer/lease"
@@ -29,7 +25,6 @@ import (
 	"shoal/peer/renewal"
 	"shoal/peer/standin"
 	"shoal/peer/upgrade"
-	"shoal/peer/vouch"
 	"shoal/runtime/containerd"
 )
 
@@ -50,10 +45,8 @@ type base struct {
 	host      *consensus.Host
 	directory *storage.Directory
 	records   *records.Records
-	names     names
+	names     gossip.Names
 	revoked   records.Revoked
-	// secondPods is the pods' IPv6 range, once it is known that there is one.
-	secondPods atomic.Pointer[netip.Prefix]
 }
 
 func newBase(entered *entry.Entry) *base {
@@ -71,7 +64,7 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	if b.members, err = b.gossip.Open(b.link); err != nil {
 		return err
 	}
-	b.names.members = b.members
+	b.names.Members = b.members
 	if err := b.gossip.Enter(ctx, group); err != nil {
 		return err
 	}
@@ -117,23 +110,15 @@ func (b *base) tags() membership.Tags {
 	return membership.Tags{
 		Zone: b.Config.Zone, Version: b.Config.Version, WireGuardPort: wireGuardPort, WireGuardKey: b.Self.WireGuard.Public().String(),
 		Witness: b.Config.Witness, Announces: !b.Config.Witness && !b.Config.BehindNAT &&
-			!b.Config.Machine.Simulated(), MTU: uint16(b.linkMTU()), Hashes: true,
+			!b.Config.Machine.Simulated(), MTU: uint16(b.LinkMTU()), Hashes: true,
 	}
-}
-
-// linkMTU is that of the link to the other hosts; 0 on a simulated machine.
-func (b *base) linkMTU() int {
-	if b.Config.Machine.Simulated() {
-		return 0
-	}
-	return dataplane.LinkMTU(b.Address)
 }
 
 // openStore opens the replicas. A founder that was interrupted takes founding up again.
 func (b *base) openStore(ctx context.Context) error {
 	host, err := consensus.Open(ctx, consensus.Config{
 		PeerID: b.Self.ID, ClusterID: b.Self.Cluster().ID, Dir: b.Config.Dir().Store(),
-		Listen: b.link.Listen, Dial: b.link.Dial, Peers: b.members.Alive, PeerName: b.names.of, Offset: b.clock.Ahead, Now: b.Config.Machine.Now,
+		Listen: b.link.Listen, Dial: b.link.Dial, Peers: b.members.Alive, PeerName: b.names.Of, Offset: b.clock.Ahead, Now: b.Config.Machine.Now,
 		Elapsed: b.Config.Machine.Elapsed, NoReadLeases: b.Config.NoReadLeases, Moved: sysmon.Stir,
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
 		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
@@ -146,7 +131,7 @@ func (b *base) openStore(ctx context.Context) error {
 		return err
 	}
 	b.host, b.directory, b.records = host, storage.NewDirectory(host), records.New(host, b.clock.Now)
-	b.names.records.Store(b.records)
+	b.names.Know(b.records)
 	// Until the lease is renewed, which takes a leader of the meta shard.
 	if ahead, known := host.ClockAhead(ctx); known {
 		b.clock.Note(lease.Verdict{Ahead: ahead, Clocks: 2}, b.clock.Moment()) // at least one other's, and this one's
@@ -175,25 +160,6 @@ func (b *base) close() error {
 	return errors.Join(failed...)
 }
 
-// names knows what peers are called.
-type names struct {
-	members *membership.Membership
-	records atomic.Pointer[records.Records] // the store asks for names before it is open
-}
-
-// of is a peer's name, from gossip or its record, or else its ID.
-func (n *names) of(peerID string) string {
-	if member, ok := n.members.Member(peerID); ok && member.Name != "" {
-		return member.Name
-	}
-	if written := n.records.Load(); written != nil {
-		if name := written.PeerName(peerID); name != "" {
-			return name
-		}
-	}
-	return peerID
-}
-
 // renew keeps the lease of this peer, and answers what others ask of it.
 func (b *base) renew(ctx context.Context, group *errgroup.Group, node renewal.Node, calls *http.ServeMux) error {
 	listener, err := b.link.Listen(nodecall.Service)
@@ -201,7 +167,6 @@ func (b *base) renew(ctx context.Context, group *errgroup.Group, node renewal.No
 		return err
 	}
 	calls.Handle("POST "+nodecall.QuarantinedPath, nodecall.QuarantinedHandler(b.host.Quarantined))
-	calls.Handle("POST "+vouch.Path, nodecall.Handler(b.wait))
 	renewer := &renewal.Renewer{
 		Store: b.host, Link: b.link, Calls: b.nodecalls, PeerID: b.Self.ID, Name: b.Self.Name, Table: b.leases, Clock: b.clock,
 		Node: node, Log: b.log,
@@ -209,30 +174,6 @@ func (b *base) renew(ctx context.Context, group *errgroup.Group, node renewal.No
 	group.Go(func() error { return link.Serve(ctx, listener, calls, b.log) })
 	group.Go(func() error { return renewer.Run(ctx) })
 	return nil
-}
-
-// wait has the cluster wait for the peer that is called for, whose process is away while its host lives.
-func (b *base) wait(r *http.Request, asked vouch.Request) (vouch.Answer, error) {
-	settings, err := b.records.Settings(r.Context())
-	if err != nil {
-		return vouch.Answer{}, err
-	}
-	node := b.names.of(link.Caller(r))
-	if asked.AtEachStart() {
-		if err := b.records.MarkCrashing(r.Context(), node, asked.Report); err != nil {
-			return vouch.Answer{}, err
-		}
-	}
-	if asked.Away > settings.AwayLimit {
-		return vouch.Answer{}, nil
-	}
-	if err := b.records.MarkRestarting(r.Context(), node); err != nil {
-		return vouch.Answer{}, err
-	}
-	if asked.Away < time.Second { // it asks again and again
-		b.log.Info("the process of a peer is away; its host lives and is waited for", "peer", node, "at most", settings.AwayLimit)
-	}
-	return vouch.Answer{Lasts: records.RestartPatience}, nil
 }
 
 // follow does what goes on as long as the peer does, with a node or without.

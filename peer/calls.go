@@ -2,16 +2,16 @@ package peer
 
 import (
 	"context"
-	"net/netip"
 
-	"shoal/mesh/podnet"
 	"shoal/peer/admin"
+	"shoal/peer/controllers"
 	"shoal/peer/operate"
 )
 
 // office is what answers an operator, and other peers in an operator's name.
 type office struct {
 	self       *operate.Peer
+	firewall   *operate.Firewall
 	state      operate.State
 	settings   operate.Settings
 	backups    operate.Backups
@@ -25,11 +25,14 @@ func (p *Peer) newOffice() office {
 	self := &operate.Peer{
 		Self: p.Self, Version: p.Config.Version, DataDir: p.Config.DataDir, Witness: p.Config.Witness, Started: p.started, Endpoint: p.Endpoint(),
 		Host: p.host, Members: p.members, Records: p.records, Clock: p.clock, Calls: p.nodecalls, Log: p.log,
-		NameOf: p.names.of, Directory: p.directory, Process: &p.end,
+		NameOf: p.names.Of, Directory: p.directory, Process: &p.end,
 	}
-	backups := operate.Backups{Peer: self}
+	backups, firewall := operate.Backups{Peer: self}, &operate.Firewall{Log: p.log}
+	if !p.Config.Machine.Simulated() {
+		firewall.Pods = p.Self.Cluster().ClusterCIDR
+	}
 	return office{
-		self: self, state: operate.State{Peer: self, Firewall: p.firewall}, backups: backups,
+		self: self, firewall: firewall, state: operate.State{Peer: self, Firewall: firewall}, backups: backups,
 		settings: operate.Settings{Peer: self, Backups: backups},
 		recovery: operate.Recovery{Peer: self, Belongs: func(ctx context.Context) error {
 			return p.AskAgain(ctx, p.members.Addresses())
@@ -48,24 +51,9 @@ func (p *Peer) calls() admin.Calls {
 	if p.Config.Witness {
 		return calls // the others are for peers with a node and an API
 	}
-	calls.Images, calls.Placements, calls.Audits = operate.Images{Peer: o.self}, o.placements, operate.Audits{Peer: o.self}
+	calls.Images, calls.Placements, calls.Audits = operate.Images{Peer: o.self}, o.placements, operate.Audits{
+		Peer: o.self, Firewall: o.firewall, Link: p.link, Cgroup: "/" + p.Config.CgroupParent + "/pods", Controllers: controllers.Flags(),
+	}
 	calls.Keys = operate.Keys{Peer: o.self, Keyring: p.keys}
 	return calls
-}
-
-// firewall says how the host's own rules keep its pods from reaching anything, with the remedy; "" if they do not. It is asked anew each time:
-// Docker, for instance, makes such rules when it starts, which may be after the peer.
-func (b *base) firewall() string {
-	if b.Config.Machine.Simulated() {
-		return ""
-	}
-	ranges := []netip.Prefix{b.Self.Cluster().ClusterCIDR}
-	if second := b.secondPods.Load(); second != nil {
-		ranges = append(ranges, *second)
-	}
-	problem, err := podnet.Blocked(ranges...)
-	if err != nil {
-		b.log.Info("whether the host's firewall lets pods through could not be read", "error", err)
-	}
-	return problem
 }

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"net/netip"
 
 	"golang.org/x/sync/errgroup"
 
@@ -52,38 +51,11 @@ func (p *Peer) followKeys(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	returning := &identity.ReturnServer{
-		Peer: p.Self, Version: p.Config.Version, Known: known{p}, Caller: link.Caller, Clock: p.clock, Logger: p.log,
+		Peer: p.Self, Version: p.Config.Version, Known: entry.Known{Records: p.records, Members: p.members, Link: p.link}, Caller: link.Caller,
+		Clock: p.clock, Logger: p.log,
 	}
 	group.Go(func() error { return link.Serve(ctx, listener, returning.Handler(), p.log) })
 	group.Go(func() error { return p.revoked.Run(ctx, p.records) })
 	group.Go(func() error { return p.keys.Follow(ctx) })
 	return nil
-}
-
-// known is what this peer knows of others that come back.
-type known struct{ peer *Peer }
-
-// OnRecord implements identity.Known.
-func (k known) OnRecord(ctx context.Context, peerID string) error {
-	known, left, err := k.peer.records.OnRecord(ctx, peerID)
-	switch {
-	case left:
-		return identity.RemovedRefusal(peerID)
-	case err == nil && !known:
-		return identity.UnknownRefusal(peerID)
-	}
-	return err
-}
-
-// Standing implements identity.Known.
-func (k known) Standing(ctx context.Context, peerID string, from netip.Addr) identity.Standing {
-	return entry.StandingOf{Records: k.peer.records, Address: k.peer.members.Address, Answers: k.answers}.Tell(ctx, peerID, from)
-}
-
-func (k known) answers(ctx context.Context, peerID string) bool {
-	conn, err := k.peer.link.Dial(ctx, peerID, identity.ReturnService)
-	if err == nil {
-		_ = conn.Close()
-	}
-	return err == nil
 }

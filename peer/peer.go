@@ -199,11 +199,25 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 		return err
 	}
 	p.server.Store(server)
-	p.office.self.Serve(server.serving())
+	p.office.self.Serve(&operate.Serving{
+		API: server.api, Client: server.client, Node: server.node, Backups: server.backups, Kernel: server.keeper, Folders: server.folders,
+	})
 	balancer.Serve(server.node)
 	if err := server.start(ctx, group, p.keys); err != nil {
 		return err
 	}
 	group.Go(func() error { return server.welcome(ctx, p.started) })
 	return nil
+}
+
+// belong ends this peer when it may not go on. Its pods are stopped first.
+func (p *Peer) belong(ctx context.Context) error {
+	end := p.Belongs(ctx, p.members, p.clock)
+	if end == nil || ctx.Err() != nil || p.end.left.Load() {
+		return nil
+	}
+	if server := p.server.Load(); server != nil {
+		server.node.Disown(ctx)
+	}
+	return end
 }

@@ -3,7 +3,6 @@ package peer
 import (
 	"cmp"
 	"context"
-	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -13,7 +12,6 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"shoal/consensus"
-	"shoal/mesh/membership"
 	"shoal/peer/alerts"
 	"shoal/peer/api"
 	"shoal/peer/api/keys"
@@ -40,8 +38,8 @@ func (s *server) nodeConfig() node.Config {
 	c := s.Config
 	return node.Config{
 		Self: s.Self, Address: s.Address, Second: s.second, SecondAddress: s.SecondAddress(s.second), Behind: s.BehindRouter(), Port: c.Port,
-		WireGuardPort: wireGuardPort, Zone: c.Zone, Labels: s.nodeLabels(),
-		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.linkMTU(), s.members.Members()),
+		WireGuardPort: wireGuardPort, Zone: c.Zone, Labels: c.NodeLabels(),
+		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.members.Members()),
 		DataDir: c.DataDir, Containerd: c.Containerd, CgroupParent: c.CgroupParent, Images: c.Images, Platform: c.Machine.Platform,
 		Registries: c.Registries, ProviderConfig: c.ProviderConfig, ProviderDir: c.ProviderDir,
 		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir,
@@ -49,16 +47,6 @@ func (s *server) nodeConfig() node.Config {
 		PodRange: func(ctx context.Context) (netip.Prefix, error) { return s.PodRange(ctx, s.records) },
 		Host:     s.host, Records: s.records, Clock: s.clock, Directory: s.directory, Log: s.log,
 	}
-}
-
-// nodeLabels are what the user has chosen. Clients from outside are not sent to a host that they cannot reach.
-func (s *server) nodeLabels() map[string]string {
-	if !s.Config.BehindNAT {
-		return s.Config.Labels
-	}
-	labels := map[string]string{corev1.LabelNodeExcludeBalancers: ""}
-	maps.Copy(labels, s.Config.Labels)
-	return labels
 }
 
 // apiConfig is that of the Kubernetes API.
@@ -182,12 +170,8 @@ func (s *server) newFolders(events record.EventRecorder) *folders.Folders {
 	return &folders.Folders{
 		Root: cmp.Or(s.Config.Folder, s.Config.DataDir), Own: s.Config.Folder == "", Node: s.Self.Name, Peer: s.Self.ID, API: s.api.Loopback(),
 		Ready: s.api.WaitReady,
-		Alive: func(node string) bool {
-			member, _ := s.members.Named(node)
-			return member.Status == membership.Alive
-		},
-		Release: charts.Program(dir.Programs(), dir.Kubeconfig()),
-		Images:  folders.Images{Node: s.node, Record: dir.ImportedImages()},
+		Alive: s.names.IsAlive, Release: charts.Program(dir.Programs(), dir.Kubeconfig()),
+		Images: folders.Images{Node: s.node, Record: dir.ImportedImages()},
 		Static: folders.StaticPods{
 			Folder: s.Config.StaticPods, Take: s.node.SetStaticPods,
 			Decode: func(manifest []byte, file string) (*corev1.Pod, error) {

@@ -61,13 +61,13 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 		return nil, err
 	}
 	if s.second.IsValid() {
-		s.secondPods.Store(&s.second.Pods)
+		s.office.firewall.SetSecond(s.second.Pods)
 	}
 	if s.node, err = node.Open(ctx, s.nodeConfig()); err != nil {
 		return nil, err
 	}
 	s.nodes = &nodes.Nodes{Self: s.Self, Own: s.node, Members: s.members, Link: s.link, Calls: s.nodecalls, Log: s.log}
-	if problem := s.firewall(); problem != "" {
+	if problem := s.office.firewall.Problem(); problem != "" {
 		s.log.Warn("the firewall of this host is in the way of its pods", "error", problem)
 	}
 	if observe := s.Config.Machine.Observe; observe != nil {
@@ -112,22 +112,10 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 		return s.api.Run(ctx)
 	})
 	group.Go(func() error {
-		s.awaitAPI(ctx)
+		s.api.WaitToServe(ctx)
 		return link.Serve(ctx, s.link.API(), s.api.Handler(), s.log)
 	})
 	return nil
-}
-
-// apiPatience is how long clients that come early wait for the API to be ready. Without a majority it is not, and serves what it can.
-const apiPatience = 10 * time.Second
-
-// awaitAPI has clients of a peer that starts wait. Before it knows who may do what, the API would refuse them, and they take that for lasting.
-func (s *server) awaitAPI(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, apiPatience)
-	defer cancel()
-	if err := s.api.WaitReady(ctx); err != nil {
-		s.log.Debug("the API is served before it is ready", "error", err)
-	}
 }
 
 func (s *server) openEdge(ctx context.Context) error {
@@ -148,6 +136,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	s.nodes.Handle(ctx, calls)
 	s.office.placements.Handle(calls)
 	s.office.programs.Handle(calls)
+	operate.Vouched{Peer: s.office.self}.Handle(calls)
 	leases := &renewal.Server{Table: s.leases, Peer: leaseholder{s}}
 	leases.Handle(calls)
 	renewing, err := s.link.Listen(renewal.Service)
@@ -198,11 +187,6 @@ func (s leaseholder) Exchange(seen store.Revision) store.Revision { return s.hos
 func (s leaseholder) NodeOf(peerID string) string {
 	member, _ := s.members.Member(peerID)
 	return member.Name
-}
-
-// serving is what operators ask.
-func (s *server) serving() *operate.Serving {
-	return &operate.Serving{API: s.api, Client: s.client, Node: s.node, Backups: s.backups, Kernel: s.keeper, Folders: s.folders, Auditor: s}
 }
 
 // useKeys takes the cluster's keys into use in the API and what depends on it.

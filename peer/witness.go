@@ -9,6 +9,7 @@ import (
 
 	"shoal/peer/config"
 	"shoal/peer/leadership"
+	"shoal/peer/operate"
 	"shoal/peer/renewal"
 )
 
@@ -28,7 +29,8 @@ func (p *Peer) serveWitness(ctx context.Context, group *errgroup.Group) error {
 	}
 	calls := http.NewServeMux()
 	p.office.programs.Handle(calls)
-	if err := p.renew(ctx, group, noNode{}, calls); err != nil {
+	operate.Vouched{Peer: p.office.self}.Handle(calls)
+	if err := p.renew(ctx, group, renewal.NoNode{}, calls); err != nil {
 		return err
 	}
 	group.Go(func() error { return leadership.HandOn(ctx, p.host) })
@@ -36,23 +38,3 @@ func (p *Peer) serveWitness(ctx context.Context, group *errgroup.Group) error {
 	p.log.Info("ready as a witness", "name", p.Self.Name, "address", p.Endpoint(), "after", time.Since(p.started).Round(time.Millisecond))
 	return nil
 }
-
-// noNode is renewal.Node for a peer without one: it renews so that its clock counts among the others'.
-type noNode struct{}
-
-var _ renewal.Node = noNode{}
-
-// Fence implements renewal.Node.
-func (noNode) Fence(context.Context) {}
-
-// Unfence implements renewal.Node.
-func (noNode) Unfence(context.Context) {}
-
-// Revoked implements renewal.Node.
-func (noNode) Revoked() {}
-
-// Renewed implements renewal.Node.
-func (noNode) Renewed(time.Time) error { return nil }
-
-// Returned implements renewal.Node.
-func (noNode) Returned(context.Context) error { return nil }

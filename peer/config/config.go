@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/peer/datadir"
@@ -324,4 +326,14 @@ func parseRange(flag, text, fallback string) (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("%s %s has bits set beyond its prefix length: write %s", flag, prefix, prefix.Masked())
 	}
 	return prefix, nil
+}
+
+// NodeLabels are those that the user has chosen. Clients from outside are not sent to a host that they cannot reach.
+func (c Config) NodeLabels() map[string]string {
+	if !c.BehindNAT {
+		return c.Labels
+	}
+	labels := map[string]string{corev1.LabelNodeExcludeBalancers: ""}
+	maps.Copy(labels, c.Labels)
+	return labels
 }

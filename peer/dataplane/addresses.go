@@ -192,7 +192,7 @@ func (a *Addresses) note(ctx context.Context, fresh []netip.Addr) {
 		ctx, cancel := context.WithTimeout(ctx, settleAfter)
 		defer cancel()
 		for _, address := range fresh {
-			if err := a.Records.HoldAddress(ctx, address, a.PeerID); err != nil {
+			if err := a.Records.AddressBook().Hold(ctx, address, a.PeerID); err != nil {
 				a.Log.Debug("who holds an address could not be written down yet", "address", address, "error", err)
 				return
 			}

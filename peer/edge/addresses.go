@@ -14,12 +14,12 @@ import (
 // followAddresses asks a majority the first time, if there is one: this host's copy may be from before it was away, when the addresses were its own.
 func (e *Edge) followAddresses(ctx context.Context) {
 	level := consensus.Linearizable
-	e.Records.FollowAddresses(ctx, func() {
+	e.Records.AddressBook().Follow(ctx, func() {
 		limited, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()
-		addresses, err := e.Records.Addresses(limited, level)
+		addresses, err := e.Records.AddressBook().Read(limited, level)
 		if err != nil && level == consensus.Linearizable {
-			addresses, err = e.Records.Addresses(ctx, consensus.Local)
+			addresses, err = e.Records.AddressBook().Read(ctx, consensus.Local)
 		}
 		level = consensus.Local
 		if err != nil {

@@ -95,9 +95,6 @@ func (e *Entry) errElsewhere(address string) error {
 		e.Self.Name, address, e.Config.DataDir)}
 }
 
-// ErrCopied is errElsewhere for one that has begun already.
-func (e *Entry) ErrCopied() error { return e.errElsewhere("another address") }
-
 // Told reports whether another peer has answered this one since it started.
 func (e *Entry) Told() bool { return e.told.Load() || e.Start != Resuming }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal/peer/config"
+	"shoal/peer/dataplane"
 	"shoal/peer/hostaddr"
 	"shoal/peer/identity"
 	"shoal/peer/records"
@@ -67,6 +68,14 @@ func Enter(ctx context.Context, cfg config.Config, patience *Patience) (*Entry, 
 // Endpoint is where the other peers and the host's clients reach the API.
 func (e *Entry) Endpoint() netip.AddrPort {
 	return netip.AddrPortFrom(e.Address, uint16(e.Config.Port))
+}
+
+// LinkMTU is that of the link to the other hosts; 0 on a simulated machine.
+func (e *Entry) LinkMTU() int {
+	if e.Config.Machine.Simulated() {
+		return 0
+	}
+	return dataplane.LinkMTU(e.Address)
 }
 
 func (e *Entry) found(ctx context.Context) error {

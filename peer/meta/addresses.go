@@ -100,7 +100,7 @@ func (a *Addresses) turn(ctx context.Context, now time.Time) time.Duration {
 	plan := pool.Assign(a.state(services, others, given))
 	failed := false
 	for address, owner := range plan.Give {
-		if _, err := a.Records.GiveAddress(ctx, address, owner); err != nil {
+		if _, err := a.Records.AddressBook().Give(ctx, address, owner); err != nil {
 			a.Log.Info("an address could not be given, trying again", "address", address, "to", owner, "error", err)
 			failed = true
 		}
@@ -149,7 +149,7 @@ func (a *Addresses) takeBack(ctx context.Context, idle []netip.Addr, given recor
 		left := idleFor - now.Sub(since)
 		if left <= 0 {
 			left = retryAfter
-			if err := a.Records.TakeAddressBack(ctx, address, given.Given[address].Owner); err != nil {
+			if err := a.Records.AddressBook().TakeBack(ctx, address, given.Given[address].Owner); err != nil {
 				a.Log.Info("an address could not be taken back, trying again", "address", address, "error", err)
 			}
 		}

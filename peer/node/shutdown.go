@@ -2,6 +2,9 @@ package node
 
 import (
 	"context"
+	"os/exec"
+	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -18,4 +21,13 @@ func (n *Node) ShutDown(ctx context.Context, within pods.Shutdown) {
 	n.client.event(&corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: n.cfg.Self.Name, UID: types.UID(n.cfg.Self.Name)},
 		corev1.EventTypeNormal, "NodeShutdown", "Shutdown manager detected shutdown event")
 	n.agent.ShutDown(ctx, within)
+}
+
+// HostShutsDown asks systemd. It stops the peer's unit before the network and before any process of a pod, whichever way the shutdown was asked
+// for, and waits for it as long as the unit says; so no lock of logind is needed, which would last five seconds at most.
+func HostShutsDown() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in every state but "running"
+	return strings.TrimSpace(string(state)) == "stopping"
 }

@@ -13,14 +13,14 @@ import (
 
 // addressPool is the setting as `peer set` shows it.
 func (s Settings) addressPool(ctx context.Context) (map[string]string, error) {
-	addresses, err := s.Records.Addresses(ctx, consensus.Local)
+	addresses, err := s.Records.AddressBook().Read(ctx, consensus.Local)
 	return map[string]string{admin.SettingAddressPool: addresses.Pool.String()}, err
 }
 
 // setAddressPool changes it. Services get or lose their addresses at once, so the user is told.
 func (s Settings) setAddressPool(ctx context.Context, value string, progress func(string)) error {
 	if value == off {
-		if err := s.Records.SetPool(ctx, nil); err != nil {
+		if err := s.Records.AddressBook().SetPool(ctx, nil); err != nil {
 			return err
 		}
 		progress("Services of type LoadBalancer, and Gateways, have the nodes' addresses now, in the place of their own")
@@ -37,7 +37,7 @@ func (s Settings) setAddressPool(ctx context.Context, value string, progress fun
 	if err := s.poolFits(addresses, second); err != nil {
 		return fmt.Errorf("%s: %w", admin.SettingAddressPool, err)
 	}
-	if err := s.Records.SetPool(ctx, addresses); err != nil {
+	if err := s.Records.AddressBook().SetPool(ctx, addresses); err != nil {
 		return err
 	}
 	progress("Services of type LoadBalancer, and Gateways, get their own addresses now, in the place of the nodes'")

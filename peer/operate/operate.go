@@ -78,6 +78,8 @@ type Serving struct {
 	API interface {
 		Ready(ctx context.Context) error
 		AccessProblems() []string
+		Flags() map[string]string
+		Plugins() []string
 	}
 	Client kubernetes.Interface
 	Node   *node.Node
@@ -87,7 +89,6 @@ type Serving struct {
 	// simulated machine.
 	Kernel  *upkeep.Keeper
 	Folders *folders.Folders
-	Auditor Auditor
 }
 
 // restored are the lines about what others had taken away and was put back.

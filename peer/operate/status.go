@@ -32,8 +32,7 @@ const caNotice = 90 * 24 * time.Hour
 // State says what is known here of the cluster.
 type State struct {
 	*Peer
-	// Firewall says how the host's own rules are in the way of its pods, "" if they are not.
-	Firewall func() string
+	Firewall *Firewall
 }
 
 // Status is what this peer knows, also without a quorum. Whatever has to be asked for is asked for at once, and has a second or two to answer.
@@ -85,7 +84,7 @@ func (s State) hostProblems() (problems []string) {
 	if problem := s.Clock.Problem(); problem != "" {
 		problems = append(problems, problem)
 	}
-	if problem := s.Firewall(); problem != "" && !s.Witness {
+	if problem := s.Firewall.Problem(); problem != "" && !s.Witness {
 		problems = append(problems, problem)
 	}
 	if ends := s.Self.Cluster().CA.NotAfter; ends.Sub(s.Clock.Now()) < caNotice {

@@ -35,10 +35,16 @@ const (
 	poolKey     = addressKeys + "pool"
 )
 
-// Addresses reads pool and owners. The host's own copy may lag behind the others'.
-func (r *Records) Addresses(ctx context.Context, level consensus.ReadLevel) (Addresses, error) {
+// AddressBook is where they are written down.
+type AddressBook struct{ records *Records }
+
+// AddressBook is that of the cluster.
+func (r *Records) AddressBook() AddressBook { return AddressBook{r} }
+
+// Read returns pool and owners. The host's own copy may lag behind the others'.
+func (b AddressBook) Read(ctx context.Context, level consensus.ReadLevel) (Addresses, error) {
 	found := Addresses{Given: map[netip.Addr]Given{}}
-	list, err := r.list(ctx, addressKeys, level)
+	list, err := b.records.list(ctx, addressKeys, level)
 	if err != nil {
 		return found, err
 	}
@@ -79,8 +85,8 @@ func decodePool(value []byte) (pool.Pool, error) {
 }
 
 // SetPool replaces the pool; an empty one takes it away.
-func (r *Records) SetPool(ctx context.Context, p pool.Pool) error {
-	return change(ctx, r, poolKey, func(record *poolRecord) {
+func (b AddressBook) SetPool(ctx context.Context, p pool.Pool) error {
+	return change(ctx, b.records, poolKey, func(record *poolRecord) {
 		record.Ranges = []string{}
 		for _, one := range p {
 			record.Ranges = append(record.Ranges, one.String())
@@ -88,40 +94,40 @@ func (r *Records) SetPool(ctx context.Context, p pool.Pool) error {
 	})
 }
 
-// GiveAddress writes down who has an address. It reports false if somebody has it by now: two leaders, one of whom does not know that it is none
+// Give writes down who has an address. It reports false if somebody has it by now: two leaders, one of whom does not know that it is none
 // any more, cannot give it away twice.
-func (r *Records) GiveAddress(ctx context.Context, address netip.Addr, owner pool.Owner) (bool, error) {
+func (b AddressBook) Give(ctx context.Context, address netip.Addr, owner pool.Owner) (bool, error) {
 	value, err := json.Marshal(Given{Owner: owner})
 	if err != nil {
 		return false, err
 	}
 	key := addressKeys + address.String()
-	result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
+	result, err := b.records.host.Propose(ctx, consensus.MetaShard, store.Transaction{
 		Conditions: []store.Condition{{Key: key}}, Ops: []store.Op{{Key: key, Value: value}},
 	})
 	return result.OK, err
 }
 
-// TakeAddressBack frees an address, if it is still this owner's.
-func (r *Records) TakeAddressBack(ctx context.Context, address netip.Addr, owner pool.Owner) error {
-	return r.changeAddress(ctx, address, func(given Given) (Given, bool) { return Given{}, given.Owner == owner })
+// TakeBack frees an address, if it is still this owner's.
+func (b AddressBook) TakeBack(ctx context.Context, address netip.Addr, owner pool.Owner) error {
+	return b.change(ctx, address, func(given Given) (Given, bool) { return Given{}, given.Owner == owner })
 }
 
-// HoldAddress writes down which peer answers for an address that somebody has.
-func (r *Records) HoldAddress(ctx context.Context, address netip.Addr, peerID string) error {
-	return r.changeAddress(ctx, address, func(given Given) (Given, bool) {
+// Hold writes down which peer answers for an address that somebody has.
+func (b AddressBook) Hold(ctx context.Context, address netip.Addr, peerID string) error {
+	return b.change(ctx, address, func(given Given) (Given, bool) {
 		changed := given.Holder != peerID
 		given.Holder = peerID
 		return given, changed
 	})
 }
 
-// changeAddress alters the record of an address, if there is one and alter wants to; nobody as its owner deletes it.
-func (r *Records) changeAddress(ctx context.Context, address netip.Addr, alter func(Given) (Given, bool)) error {
+// change alters the record of an address, if there is one and alter wants to; nobody as its owner deletes it.
+func (b AddressBook) change(ctx context.Context, address netip.Addr, alter func(Given) (Given, bool)) error {
 	key := addressKeys + address.String()
 	for {
 		var given Given
-		at, err := r.read(ctx, key, consensus.Linearizable, &given)
+		at, err := b.records.read(ctx, key, consensus.Linearizable, &given)
 		if err != nil || at == 0 {
 			return err
 		}
@@ -135,7 +141,7 @@ func (r *Records) changeAddress(ctx context.Context, address netip.Addr, alter f
 				return err
 			}
 		}
-		result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
+		result, err := b.records.host.Propose(ctx, consensus.MetaShard, store.Transaction{
 			Conditions: []store.Condition{{Key: key, Revision: at}}, Ops: []store.Op{op},
 		})
 		if err != nil || result.OK {
@@ -144,9 +150,9 @@ func (r *Records) changeAddress(ctx context.Context, address netip.Addr, alter f
 	}
 }
 
-// FollowAddresses calls changed at the beginning and whenever Addresses may answer something else, until ctx ends.
-func (r *Records) FollowAddresses(ctx context.Context, changed func()) {
-	r.follow(ctx, addressKeys, changed)
+// Follow calls changed at the beginning and whenever Read may answer something else, until ctx ends.
+func (b AddressBook) Follow(ctx context.Context, changed func()) {
+	b.records.follow(ctx, addressKeys, changed)
 }
 
 // Of finds the address of an owner; invalid if it has none.
