@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"shoal/internal/atomicfile"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/engine"
 )
@@ -63,11 +64,7 @@ func writeJSON(path string, value any) error {
 	if err != nil {
 		return err
 	}
-	temporary := path + ".new"
-	if err := os.WriteFile(temporary, data, 0o600); err != nil {
-		return failure.Disk(err)
-	}
-	return failure.Disk(os.Rename(temporary, path))
+	return failure.Disk(atomicfile.Write(path, data, atomicfile.Volatile))
 }
 
 // readJSON returns fs.ErrNotExist when there is no file.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 
+	"shoal/internal/atomicfile"
 	"shoal/runtime/credentials"
 	"shoal/runtime/engine"
 )
@@ -91,10 +92,7 @@ func (a *imageAccess) note(image engine.Image, ref string, accepted *credentials
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(a.path+".new", data, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(a.path+".new", a.path)
+	return atomicfile.Write(a.path, data, atomicfile.Volatile)
 }
 
 // withNewest puts an item last in a copy of a list, and drops the oldest where there are too many.

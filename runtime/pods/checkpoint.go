@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/atomicfile"
 	"shoal/runtime/plan"
 )
 
@@ -31,11 +32,7 @@ func (p paths) saveCheckpoint(c checkpoint) error {
 	if err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
-	next := filepath.Join(dir, checkpointName+".new")
-	if err := os.WriteFile(next, data, 0o600); err != nil {
-		return fmt.Errorf("checkpoint: %w", err)
-	}
-	if err := os.Rename(next, filepath.Join(dir, checkpointName)); err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, checkpointName), data, atomicfile.Volatile); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	return nil

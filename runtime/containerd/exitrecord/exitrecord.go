@@ -6,8 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"time"
+
+	"shoal/internal/atomicfile"
 )
 
 // Record is the end of a container's main process.
@@ -27,11 +28,7 @@ func Write(path string, record Record) error {
 	if err != nil {
 		return err
 	}
-	temporary := filepath.Join(filepath.Dir(path), "."+filepath.Base(path))
-	if err := os.WriteFile(temporary, data, 0o600); err != nil {
-		return fmt.Errorf("exit record: %w", err)
-	}
-	if err := os.Rename(temporary, path); err != nil {
+	if err := atomicfile.Write(path, data, atomicfile.Volatile); err != nil {
 		return fmt.Errorf("exit record: %w", err)
 	}
 	return nil
