@@ -192,12 +192,12 @@ func (i *ingressCompiler) backendLike(other *ingressCompiler, path *networkingv1
 		tls, key, err := i.proven(path)
 		if err != nil {
 			other.problem("UnsupportedBackend", "%s", err)
-			return i.compiler.answer(503)
+			return i.answer(503)
 		}
 		return i.speaking(name, "tls"+key, table.BackendTLS, tls)
 	case "FCGI":
 		other.problem("UnsupportedBackend", "backends that speak FastCGI are not served")
-		return i.compiler.answer(503)
+		return i.answer(503)
 	}
 	return name
 }
