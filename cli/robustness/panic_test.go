@@ -101,9 +101,16 @@ func TestRaftPanicsStayInTheirShard(t *testing.T) {
 			return write(t.Context(), client, namespace, "meanwhile")
 		})
 	}
-	if err := write(t.Context(), client, namespaces[broken], "impossible"); err == nil || !strings.Contains(err.Error(), "no quorum") {
-		t.Errorf("a write to the shard with one voter of three: %v", err)
-	}
+	// If the other peer is slow to say that it has no leader, the outcome of that write is unknown, and rightly called so.
+	polling.Until(t, often, startLimit, "a write is refused for want of a quorum", func(context.Context) error {
+		err := write(t.Context(), client, namespaces[broken], "impossible")
+		if err == nil {
+			t.Error("the shard with one voter of three has taken a write")
+		} else if !strings.Contains(err.Error(), "no quorum") {
+			return err
+		}
+		return nil
+	})
 	if err := away.up(); err != nil {
 		t.Fatal(err)
 	}
