@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strconv"
 	"syscall"
@@ -46,8 +47,14 @@ func (h *host) boot(ctx context.Context, o *options, epoch time.Time) error {
 	return nil
 }
 
-// kvm says that the processor runs such hosts itself.
+// extensions are those with which a processor of amd64 runs guests.
+var extensions = regexp.MustCompile(`\b(vmx|svm)\b`)
+
+// kvm says that the processor runs such hosts itself. Some virtual machines have the device without: it then runs only kernels that were made for it.
 func kvm(arch string) bool {
+	if described, _ := os.ReadFile("/proc/cpuinfo"); arch == "amd64" && !extensions.Match(described) {
+		return false
+	}
 	device, err := os.OpenFile("/dev/kvm", os.O_RDWR, 0)
 	if err != nil {
 		return false
