@@ -128,6 +128,7 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	}()
 	info, err := b.client.PutObject(ctx, b.Bucket, b.Prefix+name, read, -1, minio.PutObjectOptions{
 		PartSize: partBytes, ContentType: "application/octet-stream",
+		SendContentMd5: true, // buckets with Object Lock want a sum, and this is the one that all providers take
 	})
 	read.CloseWithError(errGivenUp) // if the upload has failed, so does the writing
 	failed := <-written
@@ -141,10 +142,13 @@ func (b *bucket) Put(ctx context.Context, name string, write func(io.Writer) err
 	if failed != nil {
 		return 0, failed
 	}
-	if info, err := b.client.StatObject(ctx, b.Bucket, b.Prefix+name, minio.StatObjectOptions{}); err != nil {
+	kept, err := b.client.StatObject(ctx, b.Bucket, b.Prefix+name, minio.StatObjectOptions{})
+	switch {
+	case minio.ToErrorResponse(err).StatusCode == http.StatusForbidden: // keys that may not read: the upload's own answer is proof
+	case err != nil:
 		return 0, fmt.Errorf("the backup is not there after it was sent: %w", b.explain(err))
-	} else if info.Size != counted.n {
-		return 0, errors.Join(fmt.Errorf("%s kept %d of %d bytes", b, info.Size, counted.n), b.Remove(ctx, name))
+	case kept.Size != counted.n:
+		return 0, errors.Join(fmt.Errorf("%s kept %d of %d bytes", b, kept.Size, counted.n), b.Remove(ctx, name))
 	}
 	return info.Size, nil
 }
