@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -309,7 +310,8 @@ func (b *builder) kube(next *extensionsapiserver.CustomResourceDefinitions) (*ge
 		}
 		addresses = append(addresses, allocator)
 	}
-	if err := server.GenericAPIServer.AddReadyzChecks(addressesKnown(addresses)); err != nil {
+	known := addressesKnown(addresses)
+	if err := errors.Join(server.GenericAPIServer.AddReadyzChecks(known), b.addHealthChecks(server.GenericAPIServer, known)); err != nil {
 		return nil, err
 	}
 	bitmap, ports, err := newPortBitmap(b.generic.RESTOptionsGetter, nodePorts())
@@ -322,7 +324,7 @@ func (b *builder) kube(next *extensionsapiserver.CustomResourceDefinitions) (*ge
 		GenericConfig: complete.NewCoreGenericConfig(),
 		client:        b.client, authorizer: b.generic.Authorization.Authorizer, services: b.services,
 		kubelets: newKubelets(b.config.Nodes), transport: b.kubeConfig.ProxyTransport,
-		addresses: addresses, ports: ports,
+		addresses: addresses, ports: ports, host: b.config.Host,
 	}
 	if err := installGroups(server, b.providers(core)); err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	kubecore "k8s.io/kubernetes/pkg/apis/core"
 	kubeletclient "k8s.io/kubernetes/pkg/kubelet/client"
+	"k8s.io/kubernetes/pkg/registry/core/componentstatus"
 	endpointsstore "k8s.io/kubernetes/pkg/registry/core/endpoint/storage"
 	limitrangestore "k8s.io/kubernetes/pkg/registry/core/limitrange/storage"
 	nodestore "k8s.io/kubernetes/pkg/registry/core/node/storage"
@@ -26,6 +27,7 @@ import (
 	servicestore "k8s.io/kubernetes/pkg/registry/core/service/storage"
 	serviceaccountstore "k8s.io/kubernetes/pkg/registry/core/serviceaccount/storage"
 
+	"shoal/consensus"
 	"shoal/peer/api/loopback"
 )
 
@@ -33,6 +35,7 @@ import (
 type coreGroup struct {
 	*corerest.GenericConfig
 
+	host       *consensus.Host
 	client     kubernetes.Interface
 	authorizer authorizer.Authorizer
 	services   loopback.Services
@@ -138,6 +141,7 @@ func (g *coreGroup) addRest(resources map[string]rest.Storage, options generic.R
 	if resources["limitranges"], err = limitrangestore.NewREST(options); err != nil {
 		return err
 	}
+	resources["componentstatuses"] = componentstatus.NewStorage(func() map[string]componentstatus.Server { return components(g.host) })
 	resources["podtemplates"], err = podtemplatestore.NewREST(options)
 	return err
 }

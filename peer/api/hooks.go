@@ -32,7 +32,7 @@ func (b *builder) addHooks(kube *genericapiserver.GenericAPIServer) error {
 	if err != nil {
 		return err
 	}
-	return kube.AddPostStartHook("kubernetes-service", func(ctx genericapiserver.PostStartHookContext) error {
+	return kube.AddPostStartHook("bootstrap-controller", func(ctx genericapiserver.PostStartHookContext) error {
 		// it waits for the namespace and the range of addresses, whose hooks run beside it
 		loopback.Persist(ctx, b.config.Logger, "create the kubernetes Service", b.createKubernetesService)
 		return nil
