@@ -26,13 +26,13 @@ func (m *Manager) claim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) 
 	}
 	if pv.Spec.NFS != nil {
 		s, err = m.mountNFS(ctx, pod, volume, pv.Spec.NFS, pv.Spec.MountOptions)
-		s.readOnly, s.plugin = s.readOnly || readOnly, "kubernetes.io/nfs"
+		s.readOnly, s.plugin, s.shownAs = s.readOnly || readOnly, nfsPlugin, pv.Name
 		return s, time.Time{}, err
 	}
 	s, err = m.ownVolume(pod, volume, pv, readOnly)
-	s.plugin = "kubernetes.io/local-volume"
+	s.plugin, s.shownAs = localPlugin, pv.Name
 	if pv.Spec.HostPath != nil {
-		s.plugin = "kubernetes.io/host-path"
+		s.plugin, s.shownAs = "kubernetes.io/host-path", ""
 	}
 	if err != nil || pv.Spec.Local == nil || m.cfg.Resized == nil {
 		return s, time.Time{}, err

@@ -29,6 +29,8 @@ const refreshEvery = 90 * time.Second
 type Config struct {
 	Dir     string // the manager's own folder
 	Objects engine.Objects
+	// KubeletDir is where other programs look for pods' volumes; optional.
+	KubeletDir string
 	// Allocatable is what limits that are not set stand for in downward API files; optional.
 	Allocatable func() corev1.ResourceList
 	// Provision makes the volume of a claim that is not bound, if this node is to make it, and returns the claim as it is then; optional.
@@ -64,7 +66,8 @@ type source struct {
 	path     string
 	readOnly bool   // whatever the mount says
 	block    bool   // a device, not a folder
-	plugin   string // of a claim's volume
+	plugin   string // of a claim's volume, and of those that are shown
+	shownAs  string // its name in the kubelet's folder; "" if it is not to be shown there
 }
 
 var _ engine.Volumes = (*Manager)(nil)
@@ -95,7 +98,9 @@ func New(cfg Config) (*Manager, error) {
 	return m, nil
 }
 
-func (m *Manager) diskRoot() string   { return filepath.Join(m.cfg.Dir, "disk") }
+func diskRoot(dir string) string { return filepath.Join(dir, "disk") }
+
+func (m *Manager) diskRoot() string   { return diskRoot(m.cfg.Dir) }
 func (m *Manager) memoryRoot() string { return filepath.Join(m.cfg.Dir, "memory") }
 
 // podDirs are the folders of a pod, on disk and on tmpfs.
@@ -127,6 +132,10 @@ func (m *Manager) Prepare(ctx context.Context, pod *corev1.Pod) (again time.Time
 			failed = append(failed, fmt.Errorf("MountVolume.SetUp failed for volume %q : %w", v.Name, err))
 			continue
 		}
+		if err := m.show(pod.UID, s); err != nil {
+			m.log.Warn("programs that look for a volume where a kubelet has it will not find it", "pod", plan.PodText(pod), "volume", v.Name,
+				"error", err)
+		}
 		sources[v.Name] = s
 		again = earlier(again, next)
 	}
@@ -145,6 +154,7 @@ func (m *Manager) prepare(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 	switch {
 	case v.EmptyDir != nil:
 		s, err = m.emptyDir(pod, v)
+		s.plugin, s.shownAs = emptyDirPlugin, v.Name
 		return s, time.Time{}, err
 	case v.HostPath != nil:
 		err = checkHostPath(v.HostPath)
@@ -157,6 +167,7 @@ func (m *Manager) prepare(ctx context.Context, pod *corev1.Pod, v *corev1.Volume
 		return m.driven(ctx, csi.Volume{Pod: pod, Name: v.Name, Inline: v.CSI})
 	case v.NFS != nil:
 		s, err = m.mountNFS(ctx, pod, v.Name, v.NFS, nil)
+		s.plugin, s.shownAs = nfsPlugin, v.Name
 		return s, time.Time{}, err
 	case v.Image != nil && m.cfg.Image != nil:
 		s.readOnly = true
@@ -189,6 +200,9 @@ func (m *Manager) Cleanup(ctx context.Context, uid types.UID) error {
 	maps.DeleteFunc(m.tokens, func(key tokenKey, _ token) bool { return key.pod == uid })
 	maps.DeleteFunc(m.certificates, func(key certificateKey, _ credential) bool { return key.pod == uid })
 	m.mu.Unlock()
+	if err := hide(m.cfg.KubeletDir, uid); err != nil {
+		return err
+	}
 	var errs []error
 	for _, dir := range m.podDirs(uid) {
 		m.cfg.Mounts.Release(dir)

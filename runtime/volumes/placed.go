@@ -32,7 +32,7 @@ func (m *Manager) Placed(pod *corev1.Pod) []engine.PlacedVolume {
 func pluginOf(v corev1.VolumeSource) string {
 	switch {
 	case v.EmptyDir != nil:
-		return "kubernetes.io/empty-dir"
+		return emptyDirPlugin
 	case v.HostPath != nil:
 		return "kubernetes.io/host-path"
 	case v.ConfigMap != nil:

@@ -77,11 +77,10 @@ func (m *Manager) token(ctx context.Context, pod *corev1.Pod, audience string, s
 // credentialFile is for the pod's own user alone, where it has one for all containers.
 func credentialFile(pod *corev1.Pod, data []byte, mode *int32) file {
 	f := file{data: data, mode: modeOf(nil, mode), uid: -1}
-	sc := pod.Spec.SecurityContext
-	switch user := commonUser(pod); {
-	case sc != nil && sc.FSGroup != nil:
+	if sc := pod.Spec.SecurityContext; sc != nil && sc.FSGroup != nil {
 		f.mode = 0o600 // and readable for the group
-	case user != nil:
+	}
+	if user := commonUser(pod); user != nil {
 		f.mode, f.uid = 0o600, int(*user)
 	}
 	return f
