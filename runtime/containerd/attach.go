@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs/pkg/errgrpc"
@@ -39,14 +40,23 @@ func (st *streams) Attach(ctx context.Context, id string, stdio engine.Stdio) er
 	defer tail.close()
 	ctx, cancel := context.WithCancel(st.in(ctx))
 	defer cancel()
+	var released chan struct{}
 	if stdio.In != nil && c.Stdin {
-		go st.attachStdin(ctx, c, stdio.In)
+		released = make(chan struct{})
+		go func() {
+			if st.attachStdin(ctx, c, stdio.In); !c.StdinOnce {
+				time.AfterFunc(lastAnswer, func() { close(released) })
+			}
+		}()
 	}
 	if stdio.Resize != nil {
 		go st.attachSizes(ctx, c, stdio.Resize)
 	}
-	return tail.copy(ctx, c.exited, stdio)
+	return tail.copy(ctx, c.exited, released, stdio)
 }
+
+// lastAnswer is how long a client whose input has ended still gets output, where the container's input goes on. Then it is let go, as by containerd.
+const lastAnswer = time.Second
 
 // attachStdin copies until input ends. The FIFO's other end is held by the
 // shim, so the container notices nothing of us coming and going, unless it
@@ -132,9 +142,9 @@ func (t *tail) close() {
 	_ = t.watcher.Close()
 }
 
-// copy writes entries to the streams until the container has exited and all is
-// read, or ctx ends.
-func (t *tail) copy(ctx context.Context, exited <-chan struct{}, stdio engine.Stdio) error {
+// copy writes entries to the streams until the container has exited or the client is
+// released, and all is read, or ctx ends.
+func (t *tail) copy(ctx context.Context, exited, released <-chan struct{}, stdio engine.Stdio) error {
 	for {
 		if err := t.read(stdio); err != nil {
 			return err
@@ -144,6 +154,8 @@ func (t *tail) copy(ctx context.Context, exited <-chan struct{}, stdio engine.St
 			return ctx.Err()
 		case <-exited:
 			// The log is complete when the exit is known.
+			return t.read(stdio)
+		case <-released:
 			return t.read(stdio)
 		case _, open := <-t.watcher.Events:
 			if !open {

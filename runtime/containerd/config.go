@@ -35,6 +35,8 @@ type Config struct {
 	// twice (SandboxSpec.Identity) start only while the lease is young, and are
 	// killed by the daemon's watchdog when it is not. See package fence.
 	Lease bool
+	// PodPids bounds the processes and threads of each pod; 0 is no limit.
+	PodPids int64
 	// Snapshotter is "overlayfs" unless said otherwise.
 	Snapshotter string
 	// Neighbours opens a layer that another node has; see imagestore.Config.

@@ -41,6 +41,7 @@ type record struct {
 	CreatedAt             time.Time
 	Pause                 bool                // holds a pod's pid namespace; not one of the pod's containers
 	Runtime               string              `json:",omitempty"` // of the sandbox
+	Program               string              `json:",omitempty"` // of the sandbox
 	User                  *engine.ProcessUser `json:",omitempty"`
 }
 

@@ -79,6 +79,7 @@ func (m *maker) Create(ctx context.Context, spec engine.ContainerSpec) (engine.C
 		TTY:         spec.TTY,
 		Cgroup:      sandbox.Cgroup + "/" + id,
 		Runtime:     sandbox.Runtime,
+		Program:     sandbox.Program,
 		CreatedAt:   time.Now(),
 	}, m.containerFolder(id))
 	if _, err := parseSignal(signal); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/runtime/containerd"
 	"shoal/runtime/engine"
 )
 
@@ -78,6 +79,13 @@ func userNamespace(t *testing.T, h *host) {
 	var info unix.Stat_t
 	if err := unix.Stat(filepath.Join(volume, "new"), &info); err != nil || info.Uid != 0 {
 		t.Errorf("on the host a file of the pod's root belongs to %d, %v", info.Uid, err)
+	}
+
+	unmappable := h.spec(mapped(nil), "sleep")
+	unmappable.Mounts = []engine.Mount{{HostPath: "/proc/sys", ContainerPath: "/settings"}}
+	if _, err := h.engine.Create(t.Context(), unmappable); !errors.Is(err, engine.ErrConfig) ||
+		!strings.Contains(err.Error(), "mounted at /settings") {
+		t.Errorf("a file system whose IDs cannot be mapped: %v", err)
 	}
 
 	// Another pod's IDs are others, with a shared pid namespace too, and the next peer knows them.
@@ -243,6 +251,47 @@ func TestRuntimeHandlers(t *testing.T) {
 	}
 	if err := h.engine.RemoveSandbox(t.Context(), uid); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestNvidiasRuntime has a script do what that one does: it changes the spec of a container that is made, and executes the runc that it finds.
+func TestNvidiasRuntime(t *testing.T) {
+	folder := t.TempDir()
+	t.Setenv("PATH", folder+":"+os.Getenv("PATH"))
+	h := newHost(t, func(c *containerd.Config) { c.PodPids = 77 })
+	_, err := h.engine.CreateSandbox(t.Context(), engine.SandboxSpec{PodUID: newUID(), Handler: "nvidia-cdi"})
+	if !errors.Is(err, engine.ErrConfig) || !strings.Contains(err.Error(), "this host has no nvidia-container-runtime.cdi") {
+		t.Errorf("without the toolkit: %v", err)
+	}
+	script := `#!/bin/sh
+echo "$*" >>"$0.calls"
+for word; do
+    [ "$last" != --bundle ] || sed -i 's/"env":\[/&"GPU=mock",/' "$word/config.json"
+    last=$word
+done
+PATH=${PATH##*:} exec runc "$@"
+`
+	program := filepath.Join(folder, "nvidia-container-runtime")
+	if err := os.WriteFile(program, []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	uid := h.sandbox(func(s *engine.SandboxSpec) { s.Handler = "nvidia" })
+	running := h.run(h.spec(uid, "sleep"))
+	if env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", running.PID)); err != nil || !strings.Contains(string(env), "GPU=mock") {
+		t.Errorf("the container's variables are %q, %v", env, err)
+	}
+	if details, err := h.engine.Details(uid, ""); err != nil || details.ThreadsMax != 77 || len(details.PIDs) != 1 || details.Threads == 0 {
+		t.Errorf("the pod's cgroup: %+v, %v", details, err)
+	}
+	h.reopen()
+	if err := h.engine.RemoveSandbox(t.Context(), uid); err != nil {
+		t.Error(err)
+	}
+	calls, err := os.ReadFile(program + ".calls")
+	for _, verb := range []string{" create ", " start ", " delete "} {
+		if !strings.Contains(string(calls), verb) {
+			t.Errorf("it was not asked to%s: %s, %v", verb, calls, err)
+		}
 	}
 }
 

@@ -3,7 +3,9 @@
 package containerd
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 
@@ -11,30 +13,72 @@ import (
 )
 
 // handlerFolders are looked through besides $PATH, which a service's is short of:
-// where installers of sandboxed runtimes put their shims.
-var handlerFolders = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/opt/kata/bin"}
+// where installers of other runtimes put their programs.
+var handlerFolders = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/opt/kata/bin", "/usr/local/nvidia/toolkit"}
+
+// ociRuntimes are the handlers that need no shim of their own, with their programs, which have runc's command line. NVIDIA's names are those
+// that its toolkit gives to containerd.
+var ociRuntimes = map[string]string{
+	"nvidia": "nvidia-container-runtime", "nvidia-cdi": "nvidia-container-runtime.cdi", "nvidia-legacy": "nvidia-container-runtime.legacy",
+	"crun": "crun", "youki": "youki",
+}
+
+// handler is what runs the containers of a runtime class. Both are empty for our own.
+type handler struct {
+	shim    string // which containerd starts
+	program string // which our shim executes in the place of runc
+}
 
 // ownHandler reports whether a runtime class's handler is the Engine's own runtime.
 func ownHandler(name string) bool { return name == "" || name == "runc" }
 
-// findHandler returns the shim of a runtime class's handler, by containerd's naming
-// of programs: "runsc" is containerd-shim-runsc-v1 or -v2. Empty for our own.
-func findHandler(name string) (shim string, err error) {
+// findHandler looks for the shim of a runtime class's handler, by containerd's naming
+// of programs: "runsc" is containerd-shim-runsc-v1 or -v2. Some have an OCI runtime instead.
+func findHandler(name string) (handler, error) {
 	if ownHandler(name) {
-		return "", nil
+		return handler{}, nil
 	}
 	if filepath.Base(name) != name {
-		return "", fmt.Errorf("%w: %q is no name of a runtime handler", engine.ErrConfig, name)
+		return handler{}, fmt.Errorf("%w: %q is no name of a runtime handler", engine.ErrConfig, name)
 	}
-	for _, version := range []string{"-v2", "-v1"} {
-		program := "containerd-shim-" + name + version
+	missing := "containerd-shim-" + name + "-v2"
+	if shim := findProgram(missing, "containerd-shim-"+name+"-v1"); shim != "" {
+		return handler{shim: shim}, nil
+	}
+	if program, known := ociRuntimes[name]; known {
+		if found := findProgram(program); found != "" {
+			return handler{program: found}, nil
+		}
+		missing = program
+	}
+	return handler{}, fmt.Errorf("%w: no runtime for %q is configured: this host has no %s", engine.ErrConfig, name, missing)
+}
+
+// findProgram is the path of the first of them that the host has, or "".
+func findProgram(names ...string) string {
+	for _, name := range names {
 		for _, folder := range append([]string{""}, handlerFolders...) {
-			if found, err := exec.LookPath(filepath.Join(folder, program)); err == nil {
-				return filepath.Abs(found)
+			if found, err := exec.LookPath(filepath.Join(folder, name)); err == nil {
+				return found
 			}
 		}
 	}
-	return "", fmt.Errorf("%w: no runtime for %q is configured: this host has no containerd-shim-%s-v2", engine.ErrConfig, name, name)
+	return ""
+}
+
+// runcFolder is last in the shims' $PATH. It has our runtime by the name of runc, which NVIDIA's executes when it has changed a container's spec.
+func (l *link) runcFolder() string { return filepath.Join(l.config.StateDir, "bin") }
+
+// lendRunc makes that folder.
+func (l *link) lendRunc() error {
+	runc := filepath.Join(l.runcFolder(), "runc")
+	if is, err := os.Readlink(runc); err == nil && is == l.config.Runtime {
+		return nil
+	}
+	if err := errors.Join(os.MkdirAll(l.runcFolder(), 0o700), removeIfThere(runc)); err != nil {
+		return err
+	}
+	return os.Symlink(l.config.Runtime, runc)
 }
 
 // roles are the annotations by which runtimes that put a pod into a sandbox of

@@ -39,7 +39,7 @@ func makeFolders(config Config) error {
 			return fmt.Errorf("engine state: %w", failure.Disk(err))
 		}
 	}
-	return nil
+	return failure.Disk(l.lendRunc())
 }
 
 func connect(config Config) (*link, error) {

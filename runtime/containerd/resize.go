@@ -3,6 +3,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -65,6 +66,7 @@ func (rs *resources) Resize(ctx context.Context, podUID string, pod engine.Resou
 	if err := rs.cgroups.change(s.Cgroup, pod); err != nil {
 		return fmt.Errorf("%w: %w", engine.ErrConfig, err)
 	}
+	pod.PidsLimit = cmp.Or(pod.PidsLimit, rs.config.PodPids)
 	noted := rs.table.setLimits(s, pod)
 	if err := writeJSON(filepath.Join(s.folder, sandboxFile), &noted); err != nil {
 		return err

@@ -168,14 +168,19 @@ func (r *runner) taskRequest(ctx context.Context, c *container) (*tasksapi.Creat
 			return nil, fmt.Errorf("stdin: %w", failure.Disk(err))
 		}
 	}
+	runtime := &options.Options{BinaryName: c.Program}
+	if r.ownShim(c) {
+		runtime = &options.Options{BinaryName: cmp.Or(c.Program, r.config.Runtime), Root: r.runcRoot()}
+	}
+	if runtime.BinaryName != "" {
+		var err error
+		if request.Options, err = typeurl.MarshalAnyToProto(runtime); err != nil {
+			return nil, err
+		}
+	}
 	if !r.ownShim(c) {
 		return request, nil
 	}
-	encoded, err := typeurl.MarshalAnyToProto(&options.Options{BinaryName: r.config.Runtime, Root: r.runcRoot()})
-	if err != nil {
-		return nil, err
-	}
-	request.Options = encoded
 	request.TaskApiAddress = "ttrpc+" + r.shims.shimAddress(c.PodUID)
 	request.TaskApiVersion = shimVersion
 	return request, nil

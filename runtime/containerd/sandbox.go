@@ -28,6 +28,7 @@ type sandbox struct {
 	PauseID     string // container that holds the shared pid namespace
 	FirstID     uint32 `json:",omitempty"` // of the host, that the pod's user 0 is; 0 without a user namespace
 	Runtime     string `json:",omitempty"` // containerd's name of a foreign handler's shim; empty for our own
+	Program     string `json:",omitempty"` // the OCI runtime of its handler; empty for our own
 	// Limits are those of the pod's cgroup, for when it was removed.
 	Limits engine.Resources
 	folder string

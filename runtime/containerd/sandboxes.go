@@ -3,6 +3,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +50,7 @@ func (sb *sandboxes) CreateSandbox(ctx context.Context, spec engine.SandboxSpec)
 	if found := sb.table.sandbox(spec.PodUID); found != nil {
 		return found.Sandbox, nil
 	}
-	runtimeName, err := findHandler(spec.Handler)
+	handler, err := findHandler(spec.Handler)
 	if err != nil {
 		return engine.Sandbox{}, err
 	}
@@ -58,6 +59,7 @@ func (sb *sandboxes) CreateSandbox(ctx context.Context, spec engine.SandboxSpec)
 			return engine.Sandbox{}, failure.Engine(err)
 		}
 	}
+	spec.Resources.PidsLimit = cmp.Or(spec.Resources.PidsLimit, sb.config.PodPids)
 	s := &sandbox{
 		Sandbox: engine.Sandbox{
 			PodUID:    spec.PodUID,
@@ -71,7 +73,8 @@ func (sb *sandboxes) CreateSandbox(ctx context.Context, spec engine.SandboxSpec)
 		SharedPID:   spec.ShareProcessNamespace && !spec.HostPID,
 		Identity:    spec.Identity,
 		Cgroup:      path.Join(sb.cgroups.root, path.Clean("/"+spec.CgroupParent)),
-		Runtime:     runtimeName,
+		Runtime:     handler.shim,
+		Program:     handler.program,
 		folder:      sb.sandboxFolder(spec.PodUID),
 		Limits:      spec.Resources,
 	}

@@ -143,6 +143,7 @@ func (sh *shims) launchShim(owner, path, folder string) error {
 	command := exec.Command(sh.config.Shim, "-namespace", sh.config.Namespace, "-id", owner, "-address", sh.config.Socket)
 	command.Dir = folder
 	command.Env = append(os.Environ(), "TTRPC_ADDRESS="+sh.config.Socket+".ttrpc", "GRPC_ADDRESS="+sh.config.Socket, "SHOAL_SHIM_OWNER="+owner)
+	command.Env = append(command.Env, "PATH="+cmp.Or(os.Getenv("PATH"), "/usr/bin")+":"+sh.runcFolder())
 	if owner == spareOwner {
 		command.Env = append(command.Env, "SHOAL_SHIM_STANDBY="+sh.config.Runtime)
 	}

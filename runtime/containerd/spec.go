@@ -190,6 +190,9 @@ func (m *specMaker) specMounts(_ context.Context, s *oci.Spec, in specInput) err
 		if !strings.HasPrefix(m.HostPath, in.sandbox.imageFolder("")) { // images are mapped already
 			// Files on the host belong to whom they belong to in the pod.
 			mount.UIDMappings, mount.GIDMappings = in.sandbox.idMap(), in.sandbox.idMap()
+			if err := in.sandbox.canMap(m); err != nil {
+				return err
+			}
 		}
 		// The caller's mount replaces a default one at the same place.
 		s.Mounts = slices.DeleteFunc(s.Mounts, func(old specs.Mount) bool { return old.Destination == mount.Destination })
@@ -308,10 +311,25 @@ func (t *cgroupTree) resources(r engine.Resources) *specs.LinuxResources {
 	for _, size := range slices.Sorted(maps.Keys(limits)) {
 		out.HugepageLimits = append(out.HugepageLimits, specs.LinuxHugepageLimit{Pagesize: size, Limit: limits[size]})
 	}
-	if t.unified && r.OOMGroup {
-		out.Unified = map[string]string{"memory.oom.group": "1"}
+	if t.unified {
+		out.Unified = t.unifiedFiles(r)
 	}
 	return out
+}
+
+// unifiedFiles are the settings that only cgroup v2 has; nil for none.
+func (t *cgroupTree) unifiedFiles(r engine.Resources) map[string]string {
+	files := map[string]string{}
+	if r.OOMGroup {
+		files["memory.oom.group"] = "1"
+	}
+	if t.swapLimit {
+		files["memory.swap.max"] = "0" // also without a limit of memory, as with a kubelet
+	}
+	if len(files) == 0 {
+		return nil
+	}
+	return files
 }
 
 // specSecurity sets capabilities, masks, seccomp, AppArmor and SELinux.

@@ -139,14 +139,29 @@ func TestAttach(t *testing.T) {
 			var out safeBuffer
 			ctx, cancel := context.WithCancel(t.Context())
 			left := make(chan error, 1)
-			go func() {
-				left <- h.engine.Attach(ctx, state.ID, engine.Stdio{In: strings.NewReader(word + "\n"), Out: &out})
-			}()
+			input, writer := io.Pipe()
+			go func() { left <- h.engine.Attach(ctx, state.ID, engine.Stdio{In: input, Out: &out}) }()
+			fmt.Fprintln(writer, word)
 			out.wait(t, strings.ToUpper(word))
 			cancel()
 			if err := <-left; !errors.Is(err, context.Canceled) {
 				t.Errorf("attach: %v", err)
 			}
+			writer.Close()
+		}
+	})
+	t.Run("a client whose input ends is let go", func(t *testing.T) {
+		spec := h.spec(h.sandbox(nil), "echo")
+		spec.Stdin = true
+		state := h.run(spec)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := h.engine.Attach(ctx, state.ID, engine.Stdio{In: strings.NewReader("piped\n"), Out: io.Discard}); err != nil {
+			t.Errorf("attach: %v", err)
+		}
+		waitOutput(h, state, "PIPED")
+		if now := h.state(state.ID); now.Status != engine.StatusRunning {
+			t.Errorf("the container is %+v", now)
 		}
 	})
 }

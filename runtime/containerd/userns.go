@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -75,6 +76,30 @@ func (s *sandbox) idMap() []specs.LinuxIDMapping {
 		return nil
 	}
 	return []specs.LinuxIDMapping{{ContainerID: 0, HostID: s.FirstID, Size: idsPerPod}}
+}
+
+// canMap fails when the files of a mount cannot be shown with the pod's IDs. The runtime would find that out, too, but its container would count as
+// one that has crashed.
+func (s *sandbox) canMap(m engine.Mount) error {
+	if s.FirstID == 0 {
+		return nil
+	}
+	users, err := os.Open(filepath.Join(s.folder, pinUser))
+	if err != nil {
+		return err
+	}
+	defer users.Close()
+	tree, err := unix.OpenTree(unix.AT_FDCWD, m.HostPath, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return fmt.Errorf("mount %s: %w", m.ContainerPath, err)
+	}
+	defer unix.Close(tree)
+	err = unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(users.Fd())})
+	if errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("can't set `spec.hostUsers: false`: this kernel cannot map the IDs of the file system that is to be mounted at %s; "+
+			"for tokens, Secrets and ConfigMaps it takes Linux 6.3", m.ContainerPath)
+	}
+	return nil
 }
 
 // layerOptions make containerd show the files of an image, which belong to the

@@ -52,6 +52,9 @@ type Engine interface {
 	List(ctx context.Context) (Inventory, error)
 	// Stats returns present usage of every running container and of every pod's cgroup.
 	Stats(ctx context.Context) ([]PodStats, error)
+	// Details returns what else the kernel counts of a container, or of its pod as a whole for no ID. It takes longer than Stats. ErrNotFound
+	// when there is no such cgroup.
+	Details(podUID, containerID string) (Details, error)
 	// Info returns name and version of the runtime and the file system of images and writable layers. ErrUnavailable when the
 	// runtime does not answer: the node is then not ready.
 	Info(ctx context.Context) (Info, error)

@@ -40,9 +40,6 @@ var usageMetrics = []struct {
 	{"container_memory_rss", "gauge", "Size of RSS in bytes.", func(u engine.Usage) float64 { return float64(u.RSSBytes) }},
 	{"container_memory_cache", "gauge", "Number of bytes of page cache memory.", func(u engine.Usage) float64 { return float64(u.CacheBytes) }},
 	{"container_memory_swap", "gauge", "Container swap usage in bytes.", func(u engine.Usage) float64 { return float64(u.SwapBytes) }},
-	{"container_processes", "gauge", "Number of processes running inside the container.", func(u engine.Usage) float64 {
-		return float64(u.Processes)
-	}},
 	{"container_spec_memory_limit_bytes", "gauge", "Memory limit for the container.", func(u engine.Usage) float64 {
 		return float64(u.MemoryLimitBytes)
 	}},
@@ -92,7 +89,14 @@ func (n *Node) WriteContainerMetrics(ctx context.Context, w io.Writer) error {
 			}
 		}
 	}
-	t.rest(all)
+	layers, err := n.imageDisk(ctx)
+	if err != nil {
+		return err
+	}
+	t.rest(all, layers)
+	if err := n.writeDetails(t, all); err != nil {
+		return err
+	}
 	t.networks(n.cfg.Proc, all)
 	_, err = io.WriteString(w, t.String())
 	return err
@@ -124,8 +128,8 @@ func imageOf(pod *corev1.Pod, container string) string {
 	return ""
 }
 
-// rest writes what containers alone have.
-func (t *metricText) rest(all []scraped) {
+// rest writes what containers alone have. layers is the disk that they write to.
+func (t *metricText) rest(all []scraped, layers disk) {
 	for _, metric := range []struct {
 		name, help string
 		value      func(scraped, *engine.ContainerStats) float64
@@ -142,7 +146,11 @@ func (t *metricText) rest(all []scraped) {
 			func(_ scraped, c *engine.ContainerStats) float64 {
 				return float64(c.RootFS.UsedBytes)
 			}},
-		{"container_fs_inodes_total", "Number of Inodes", func(_ scraped, c *engine.ContainerStats) float64 { return float64(c.RootFS.InodesUsed) }},
+		{"container_fs_inodes_total", "Number of Inodes", func(scraped, *engine.ContainerStats) float64 { return float64(layers.inodes) }},
+		{"container_fs_inodes_free", "Number of available Inodes",
+			func(scraped, *engine.ContainerStats) float64 { return float64(layers.inodesFree) }},
+		{"container_fs_limit_bytes", "Number of bytes that can be consumed by the container on this filesystem.",
+			func(scraped, *engine.ContainerStats) float64 { return float64(layers.capacity) }},
 	} {
 		t.plain(metric.name, "gauge", metric.help)
 		for _, p := range all {

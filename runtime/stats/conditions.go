@@ -87,12 +87,16 @@ func (l *Lasting) Note(p Pressure, now time.Time) Pressure {
 
 // ImageDisk is how many bytes are available on the disk with the images, and how many it has in all.
 func (h *Host) ImageDisk(ctx context.Context) (available, capacity uint64, err error) {
+	d, err := h.imageDisk(ctx)
+	return d.available, d.capacity, err
+}
+
+func (h *Host) imageDisk(ctx context.Context) (disk, error) {
 	info, err := h.cfg.Engine.Info(ctx)
 	if err != nil {
-		return 0, 0, err
+		return disk{}, err
 	}
-	d, err := statfs(info.ImageRoot)
-	return d.available, d.capacity, err
+	return statfs(info.ImageRoot)
 }
 
 // below reports whether a part is less than a share of the whole. File systems without inode counts have none to run out of.

@@ -34,6 +34,7 @@ const KubeletVersion = "v1.37.2"
 type Engine interface {
 	Stats(ctx context.Context) ([]engine.PodStats, error)
 	Usage(ctx context.Context) ([]engine.PodStats, error) // Stats without the sizes of writable layers
+	Details(podUID, containerID string) (engine.Details, error)
 	Info(ctx context.Context) (engine.Info, error)
 	ListImages(ctx context.Context) ([]engine.Image, error)
 	MemoryRoom() (engine.MemoryRoom, error)

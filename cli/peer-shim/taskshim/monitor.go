@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"path/filepath"
+	"strings"
 	"time"
 
 	runc "github.com/containerd/go-runc"
@@ -49,6 +51,9 @@ func (m *inlineMonitor) Wait(c *exec.Cmd, exits chan runc.Exit) (int, error) {
 
 // runInline returns nil when the command must be executed.
 func runInline(c *exec.Cmd) chan runc.Exit {
+	if !strings.HasPrefix(filepath.Base(c.Path), "peer-runc") {
+		return nil // another runtime keeps its containers in its own way
+	}
 	stdout := c.Stdout
 	if stdout == nil {
 		stdout = io.Discard
