@@ -124,7 +124,7 @@ func (k *kernelLinks) Attach(_ context.Context, a Attachment) error {
 	defer pod.Close()
 
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = hostLink(a.PodUID), a.MTU, hardwareAddr(n.Gateway)
+	attrs.Name, attrs.MTU, attrs.HardwareAddr = HostLink(a.PodUID), a.MTU, hardwareAddr(n.Gateway)
 	attrs.TxQLen, attrs.NumTxQueues, attrs.NumRxQueues = queueLength, 1, 1
 	veth := netlink.NewVeth(attrs)
 	veth.PeerName, veth.PeerNamespace, veth.PeerMTU = podLink, netlink.NsFd(pod), uint32(a.MTU)
@@ -269,7 +269,7 @@ func configurePod(pod netns.NsHandle, n Node, a Attachment) error {
 
 // SetMTU changes both ends, one right after the other: either drops what is larger than its own.
 func (k *kernelLinks) SetMTU(_ context.Context, a Attachment) error {
-	link, err := k.links.LinkByName(hostLink(a.PodUID))
+	link, err := k.links.LinkByName(HostLink(a.PodUID))
 	if err != nil {
 		return err
 	}
@@ -306,7 +306,7 @@ func neighbour(link netlink.Link, ip, number netip.Addr) *netlink.Neigh {
 
 // Detach removes the host's end; the pod's end and the route go with it.
 func (k *kernelLinks) Detach(_ context.Context, podUID string) error {
-	link, err := k.links.LinkByName(hostLink(podUID))
+	link, err := k.links.LinkByName(HostLink(podUID))
 	if err == nil {
 		err = k.links.LinkDel(link)
 	}
@@ -315,7 +315,7 @@ func (k *kernelLinks) Detach(_ context.Context, podUID string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("remove %s: %w", hostLink(podUID), err)
+		return fmt.Errorf("remove %s: %w", HostLink(podUID), err)
 	}
 	return nil
 }
@@ -430,8 +430,8 @@ func (k *kernelLinks) Teardown(context.Context) error {
 	return errors.Join(errs...)
 }
 
-// hostLink names the host's end of a pod's veth pair.
-func hostLink(podUID string) string {
+// HostLink names the host's end of a pod's veth pair.
+func HostLink(podUID string) string {
 	sum := sha256.Sum256([]byte(podUID))
 	return LinkPrefix + hex.EncodeToString(sum[:6]) // 15 bytes, the most an interface name can have
 }

@@ -115,7 +115,7 @@ func sendFromForeignAddresses(t *testing.T, all, each string) {
 			t.Error(err)
 		}
 	})
-	for key, value := range map[string]string{"all": all, hostLink("pod-a"): each, hostLink("pod-b"): each, hostLink("pod-c"): each} {
+	for key, value := range map[string]string{"all": all, HostLink("pod-a"): each, HostLink("pod-b"): each, HostLink("pod-c"): each} {
 		if _, err := setSysctl("ipv4/conf/"+key+"/rp_filter", value); err != nil {
 			t.Fatal(err)
 		}
@@ -247,7 +247,7 @@ func TestRestartAdopts(t *testing.T) {
 	pod, ip := attach(t, n, "6ba7b810-9dad-11d1-80b4-00c04fd430c8")
 	attach(t, n, "pod-gone")
 	attach(t, n, "pod-half")
-	link, err := netlink.LinkByName(hostLink("pod-half"))
+	link, err := netlink.LinkByName(HostLink("pod-half"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -262,7 +262,7 @@ func TestRestartAdopts(t *testing.T) {
 	if got := restarted.Existing(); len(got) != 2 || got["6ba7b810-9dad-11d1-80b4-00c04fd430c8"] != ip {
 		t.Errorf("adopted %v", got)
 	}
-	if _, err := netlink.LinkByName(hostLink("pod-half")); err == nil {
+	if _, err := netlink.LinkByName(HostLink("pod-half")); err == nil {
 		t.Error("the half-made connection is still there")
 	}
 	swept, err := restarted.Sweep(t.Context(), func(podUID string) bool { return podUID != "pod-gone" })
@@ -317,7 +317,7 @@ func TestMTUChangesWhilePodsRun(t *testing.T) {
 	defer conn.Close()
 	has := func(pod *nstest.Namespace, podUID string, want int) {
 		t.Helper()
-		here, err := netlink.LinkByName(hostLink(podUID))
+		here, err := netlink.LinkByName(HostLink(podUID))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -143,7 +143,7 @@ func (k *kernelLinks) Damaged(_ context.Context, of []Attachment) ([]Attachment,
 	}
 	var damaged []Attachment
 	for _, a := range of {
-		index, whole := up[hostLink(a.PodUID)]
+		index, whole := up[HostLink(a.PodUID)]
 		for _, ip := range a.addresses() {
 			whole = whole && through[ip] == index
 		}
@@ -156,7 +156,7 @@ func (k *kernelLinks) Damaged(_ context.Context, of []Attachment) ([]Attachment,
 
 // Mend implements Links. Connections of the pod go on once its address is back.
 func (k *kernelLinks) Mend(ctx context.Context, a Attachment) (string, error) {
-	name := hostLink(a.PodUID)
+	name := HostLink(a.PodUID)
 	link, err := k.links.LinkByName(name)
 	if err == nil {
 		k.mu.Lock()

@@ -1,0 +1,59 @@
+package cni
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+)
+
+func isNamespace(path string) bool {
+	var info unix.Statfs_t
+	return unix.Statfs(path, &info) == nil && info.Type == unix.NSFS_MAGIC
+}
+
+// showNamespace mounts a network namespace at a second place.
+func showNamespace(path, at string) error {
+	if err := errors.Join(hideNamespace(at), os.MkdirAll(filepath.Dir(at), 0o755), os.WriteFile(at, nil, 0o444)); err != nil {
+		return err
+	}
+	if err := unix.Mount(path, at, "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("mount the pod's network namespace at %s: %w", at, err)
+	}
+	return nil
+}
+
+func hideNamespace(at string) error {
+	if err := unix.Unmount(at, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
+		return fmt.Errorf("unmount %s: %w", at, err)
+	}
+	return remove(at)
+}
+
+// deleteOtherLinks leaves a pod its own link and the loopback. What a plugin has left would be in the way of its next attempt.
+func deleteOtherLinks(path string) error {
+	if !isNamespace(path) {
+		return nil
+	}
+	namespace, err := netns.GetFromPath(path)
+	if err != nil {
+		return err
+	}
+	defer namespace.Close()
+	links, err := netlink.NewHandleAt(namespace, unix.NETLINK_ROUTE)
+	if err != nil {
+		return err
+	}
+	defer links.Close()
+	all, err := links.LinkList()
+	for _, link := range all {
+		if name := link.Attrs().Name; name != "lo" && name != podLink {
+			_ = links.LinkDel(link) // the kernel's own, such as tunl0, stay; and so do cards, which go back to the host with the namespace
+		}
+	}
+	return err
+}

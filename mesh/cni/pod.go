@@ -1,0 +1,77 @@
+package cni
+
+import (
+	"encoding/json"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+
+	"github.com/containernetworking/cni/libcni"
+	current "github.com/containernetworking/cni/pkg/types/100"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"shoal/internal/atomicfile"
+)
+
+// podLink is the pod's end of its link, as package podnet calls it.
+const podLink = "eth0"
+
+// Pod is what plugins are told of one.
+type Pod struct {
+	UID         string            `json:"uid"`
+	Namespace   string            `json:"namespace"`
+	Name        string            `json:"name"`
+	Annotations map[string]string `json:"annotations,omitempty"`
+}
+
+// Link is how a pod is connected.
+type Link struct {
+	Namespace string // the path of its network namespace
+	Host      string // the name of the host's end
+	Addresses []netip.Addr
+}
+
+// runtime has the arguments that containerd gives to plugins.
+func (p Pod) runtime(namespace string) *libcni.RuntimeConf {
+	r := &libcni.RuntimeConf{
+		ContainerID: p.UID, NetNS: namespace, IfName: podLink,
+		Args: [][2]string{
+			{"IgnoreUnknown", "1"}, {"K8S_POD_NAMESPACE", p.Namespace}, {"K8S_POD_NAME", p.Name}, {"K8S_POD_INFRA_CONTAINER_ID", p.UID},
+			{"K8S_POD_UID", p.UID},
+		},
+		CapabilityArgs: map[string]any{"io.kubernetes.cri.pod-annotations": p.Annotations},
+	}
+	bandwidth := map[string]int64{}
+	for _, way := range []string{"ingress", "egress"} {
+		if rate, err := resource.ParseQuantity(p.Annotations["kubernetes.io/"+way+"-bandwidth"]); err == nil && rate.Value() > 0 {
+			// In bits. A tenth of a second may come at once, and always the largest packet.
+			bandwidth[way+"Rate"], bandwidth[way+"Burst"] = rate.Value(), min(max(rate.Value()/10, 1<<20), 1<<31)
+		}
+	}
+	if len(bandwidth) > 0 {
+		r.CapabilityArgs["bandwidth"] = bandwidth
+	}
+	return r
+}
+
+func (c *Chain) result(uid string) string { return filepath.Join(c.cfg.Dir, "results", uid) }
+
+// writeResult leaves what our own plugin answers for a pod.
+func (c *Chain) writeResult(uid string, link Link) error {
+	result := current.Result{
+		CNIVersion: specVersion, Interfaces: []*current.Interface{{Name: link.Host}, {Name: podLink, Sandbox: c.namespace(uid)}},
+	}
+	for _, address := range link.Addresses {
+		alone := net.IPNet{IP: address.AsSlice(), Mask: net.CIDRMask(address.BitLen(), address.BitLen())}
+		result.IPs = append(result.IPs, &current.IPConfig{Interface: current.Int(1), Address: alone})
+	}
+	text, err := json.Marshal(&result)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(c.result(""), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(c.result(uid), text, atomicfile.Volatile)
+}
