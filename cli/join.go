@@ -36,6 +36,9 @@ type Join struct {
 	Containerd     string            `help:"Socket of a containerd that runs already, instead of the embedded one." placeholder:"SOCKET"`
 	Zone           string            `help:"Zone of this node (topology.kubernetes.io/zone)."`
 	Label          map[string]string `help:"Further labels of this node." placeholder:"KEY=VALUE" mapsep:","`
+	Taint          []string          `help:"Taints that this node has when it registers." placeholder:"KEY[=VALUE]:EFFECT"`
+	ProviderID     string            `name:"provider-id" help:"What a cloud or an autoscaler calls this machine: spec.providerID." placeholder:"ID"`
+	PodMaxPids     int64             `name:"pod-max-pids" help:"How many processes and threads a pod may have. Default: no limit." placeholder:"N"`
 	CgroupParent   string            `help:"Cgroup below which the pods' cgroups are made. Default: shoal." placeholder:"CGROUP"`
 	HistoryBytes   byteSize          `help:"Superseded versions that each shard keeps, for watches and lists of the past." default:"32MiB" placeholder:"SIZE"`
 	HistoryAge     time.Duration     `help:"How old they may become." default:"10m" placeholder:"DURATION"`
@@ -48,6 +51,8 @@ type Join struct {
 	ProviderDir    string            `name:"image-credential-provider-bin-dir" help:"Folder with these programs." placeholder:"FOLDER"`
 	CRISocket      string            `name:"cri-socket" help:"Socket at which crictl and node agents see pods, containers and images. Default: none." placeholder:"SOCKET"`
 	KubeletDir     string            `help:"Folder where storage drivers and device plugins look for a kubelet. Default: /var/lib/kubelet, or node/kubelet in a data folder of your own." placeholder:"FOLDER"`
+	CNIConfDir     string            `name:"cni-conf-dir" help:"Folder where CNI plugins are chained. Default: /etc/cni/net.d." placeholder:"FOLDER"`
+	CNIBinDir      string            `name:"cni-bin-dir" help:"Folder with their programs. Default: /opt/cni/bin." placeholder:"FOLDER"`
 	Folder         string            `help:"Folder with manifests/, charts/ and images/, which are applied at the start and when they change. Default: the data folder."`
 	StaticPods     string            `help:"Folder with manifests of pods that this host runs by itself, without the API." placeholder:"FOLDER"`
 	Shutdown       time.Duration     `name:"shutdown-grace-period" help:"How long all pods together may take to end when this host shuts down; 0 lets the system end them." default:"30s" placeholder:"DURATION"`

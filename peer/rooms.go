@@ -38,11 +38,11 @@ func (s *server) nodeConfig() node.Config {
 	c := s.Config
 	return node.Config{
 		Self: s.Self, Address: s.Address, Second: s.second, SecondAddress: s.SecondAddress(s.second), Behind: s.BehindRouter(), Port: c.Port,
-		WireGuardPort: wireGuardPort, Zone: c.Zone, Labels: c.NodeLabels(),
+		WireGuardPort: wireGuardPort, Zone: c.Zone, Labels: c.NodeLabels(), Spec: c.NodeSpec(),
 		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.members.Members()),
 		DataDir: c.DataDir, Containerd: c.Containerd, CgroupParent: c.CgroupParent, Images: c.Images, Platform: c.Machine.Platform,
 		Registries: c.Registries, ProviderConfig: c.ProviderConfig, ProviderDir: c.ProviderDir,
-		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir,
+		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir, CNIConfDir: c.CNIConfDir, CNIBinDir: c.CNIBinDir, PodMaxPids: c.PodMaxPids,
 		Members: s.members, Calls: s.nodecalls, Link: s.link, StandIn: s.standIn, Mounts: &s.mounts,
 		PodRange: func(ctx context.Context) (netip.Prefix, error) { return s.PodRange(ctx, s.records) },
 		Host:     s.host, Records: s.records, Clock: s.clock, Directory: s.directory, Log: s.log,

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/peer/datadir"
@@ -71,6 +69,12 @@ type Config struct {
 	Zone string
 	// Labels are further labels of the Node object.
 	Labels map[string]string
+	// Taints are those that the Node is made with, each KEY[=VALUE]:EFFECT.
+	Taints []string
+	// ProviderID is what a cloud calls this machine.
+	ProviderID string
+	// PodMaxPids bounds the processes and threads of each pod; 0 and -1 mean no limit.
+	PodMaxPids int64
 	// CgroupParent is the cgroup below which the pods' cgroups are made.
 	// Several peers on one machine need one each. Empty means "shoal".
 	CgroupParent string
@@ -98,9 +102,9 @@ type Config struct {
 	Shutdown pods.Shutdown
 	// CRISocket is where crictl and node agents find what runs here. Empty means nowhere.
 	CRISocket string
-	// KubeletDir is where storage drivers and device plugins look for a kubelet. Empty means where they usually do, if the data folder is the usual
-	// one.
-	KubeletDir string
+	// KubeletDir is where storage drivers and device plugins look for a kubelet, CNIConfDir and CNIBinDir where CNI plugins install themselves.
+	// Empty means where they usually do, if the data folder is the usual one.
+	KubeletDir, CNIConfDir, CNIBinDir string
 	// Folder holds the folders manifests, charts and images, whose content is applied; empty means the data folder.
 	Folder string
 	// StaticPods is a folder with pods that this host runs by itself; empty means none.
@@ -162,6 +166,9 @@ func (c Config) WithDefaults() (Config, error) {
 		if c.StaticPods, err = filepath.Abs(c.StaticPods); err != nil {
 			return c, fmt.Errorf("--static-pods %s: %w", c.StaticPods, err)
 		}
+	}
+	if err := c.place(); err != nil {
+		return c, err
 	}
 	if c.Port == 0 {
 		c.Port = DefaultPort
@@ -227,6 +234,9 @@ func (c Config) ValidateFlags() error {
 	}
 	if problems := validation.IsValidLabelValue(c.Zone); len(problems) > 0 {
 		return fmt.Errorf("--zone %q is not a label value: %s", c.Zone, problems[0])
+	}
+	if err := c.checkNode(); err != nil {
+		return err
 	}
 	if c.Voters != 0 && !records.ValidVoters(c.Voters) {
 		return fmt.Errorf("--voters must be 3 or 5, not %d", c.Voters)
@@ -326,14 +336,4 @@ func parseRange(flag, text, fallback string) (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("%s %s has bits set beyond its prefix length: write %s", flag, prefix, prefix.Masked())
 	}
 	return prefix, nil
-}
-
-// NodeLabels are those that the user has chosen. Clients from outside are not sent to a host that they cannot reach.
-func (c Config) NodeLabels() map[string]string {
-	if !c.BehindNAT {
-		return c.Labels
-	}
-	labels := map[string]string{corev1.LabelNodeExcludeBalancers: ""}
-	maps.Copy(labels, c.Labels)
-	return labels
 }

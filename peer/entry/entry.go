@@ -200,6 +200,7 @@ func (e *Entry) NoteHost(second records.Second) error {
 		CgroupParent: e.Config.CgroupParent, Containerd: e.Config.Containerd, Pods: e.Self.Cluster().ClusterCIDR,
 		Services:   e.Self.Cluster().ServiceCIDR,
 		SecondPods: second.Pods, SecondServices: second.Services, Range: before.Range,
+		KubeletDir: e.Config.KubeletDir, CNIConfDir: e.Config.CNIConfDir, CNIBinDir: e.Config.CNIBinDir,
 	})
 }
 

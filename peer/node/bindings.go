@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"maps"
 	"sync"
 
@@ -21,6 +22,8 @@ type bindings struct {
 	mirrors podsByName
 	// verified are the shards whose bindings are; nil is all.
 	verified map[uint64]bool
+	// next is closed when another pod is bound; nil while none is waited for.
+	next chan struct{}
 }
 
 // binding is a pod of this node and the shard that it is stored in.
@@ -41,6 +44,10 @@ func (b *bindings) note(shard uint64, pod *corev1.Pod, gone bool) (mine, had boo
 	_, had = b.bound[pod.UID]
 	if mine {
 		b.bound[pod.UID] = binding{pod, shard}
+		if b.next != nil {
+			close(b.next)
+			b.next = nil
+		}
 	} else {
 		delete(b.bound, pod.UID)
 	}
@@ -68,6 +75,26 @@ func (b *bindings) pod(uid types.UID) *corev1.Pod {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.bound[uid].pod
+}
+
+// await returns when the pod is bound here, or ctx ends.
+func (b *bindings) await(ctx context.Context, uid types.UID) {
+	for ctx.Err() == nil {
+		b.mu.Lock()
+		if _, bound := b.bound[uid]; bound {
+			b.mu.Unlock()
+			return
+		}
+		if b.next == nil {
+			b.next = make(chan struct{})
+		}
+		next := b.next
+		b.mu.Unlock()
+		select {
+		case <-next:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // mirror is that of a static pod, nil if it has none yet.

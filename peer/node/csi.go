@@ -37,12 +37,12 @@ const (
 func (g *ground) openCSI(drivers *plugins.Registry) *csi.Manager {
 	c, attachments := g.cfg, attachments{g.client, g.cfg.Self.Name, g.standing.changed}
 	if !c.Platform.Simulated() {
-		if err := csi.Share(c.kubeletDir()); err != nil {
+		if err := csi.Share(c.KubeletDir); err != nil {
 			c.Log.Warn("volumes of CSI drivers may not reach the pods", "error", err)
 		}
 	}
 	return csi.New(csi.Config{
-		Dir: c.kubeletDir(), File: filepath.Join(c.DataDir, "node", "csi.json"), Plugins: drivers,
+		Dir: c.KubeletDir, File: filepath.Join(c.DataDir, "node", "csi.json"), Plugins: drivers,
 		Driver: func(ctx context.Context, name string) (*storagev1.CSIDriver, error) {
 			return read(ctx, g.client, func(ctx context.Context, api *kubernetes.Clientset, at string) (*storagev1.CSIDriver, error) {
 				return api.StorageV1().CSIDrivers().Get(ctx, name, metav1.GetOptions{ResourceVersion: at})

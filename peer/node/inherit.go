@@ -2,6 +2,7 @@ package node
 
 import (
 	"maps"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,7 +19,8 @@ func inherit(node, former *corev1.Node) *corev1.Node {
 	node.Annotations = under(former.Annotations, node.Annotations)
 	node.Spec.Unschedulable = former.Spec.Unschedulable
 	for _, taint := range former.Spec.Taints {
-		if !strings.HasPrefix(taint.Key, "node.kubernetes.io/") {
+		has := slices.ContainsFunc(node.Spec.Taints, func(own corev1.Taint) bool { return own.MatchTaint(&taint) })
+		if !has && !strings.HasPrefix(taint.Key, "node.kubernetes.io/") {
 			node.Spec.Taints = append(node.Spec.Taints, taint)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 
@@ -16,6 +17,7 @@ import (
 	"shoal/internal/mounts"
 	"shoal/peer/api/storage"
 	"shoal/peer/clock"
+	"shoal/peer/events"
 	"shoal/peer/identity"
 	"shoal/peer/link"
 	"shoal/peer/nodecall"
@@ -46,6 +48,8 @@ type Config struct {
 	MTU    int
 	Zone   string
 	Labels map[string]string
+	// Spec has the taints that the Node is made with, and its provider's ID.
+	Spec corev1.NodeSpec
 	// KubernetesVersion is that of the peer's API.
 	KubernetesVersion string
 
@@ -62,8 +66,9 @@ type Config struct {
 
 	// CRISocket is where crictl and node agents find what runs here; "" for nowhere.
 	CRISocket string
-	// KubeletDir is that of config.Config.
-	KubeletDir string
+	// These are as in config.Config.
+	KubeletDir, CNIConfDir, CNIBinDir string
+	PodMaxPids                        int64
 	// Members are the cluster's peers. Calls asks their nodes, and Link leads to their APIs.
 	Members Members
 	Calls   *nodecall.Client
@@ -79,6 +84,11 @@ type Config struct {
 	// Directory finds the shard of a namespace.
 	Directory *storage.Directory
 	Log       *slog.Logger
+}
+
+// reference is the Node, as events name it.
+func (c Config) reference() *corev1.ObjectReference {
+	return events.Source{Node: c.Self.Name}.Reference()
 }
 
 // Members knows the other peers.
@@ -162,6 +172,7 @@ func (n *Node) measure(ctx context.Context) error {
 		if err := n.stats.SampleUse(ctx); err != nil && ctx.Err() == nil {
 			n.cfg.Log.Debug("what runs here could not be measured", "error", err)
 		}
+		n.plugged.tellForeign()
 		n.images.collect(ctx, time.Now())
 		n.evictor.relieve(ctx)
 		select {

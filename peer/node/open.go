@@ -98,6 +98,7 @@ func (g *ground) dir() string { return filepath.Join(g.cfg.DataDir, "node") }
 type supplies struct {
 	bindings    *bindings
 	reports     reports
+	plugged     *plugged
 	plugins     *plugins.Registry
 	csi         *csi.Manager
 	devices     *devices.Manager
@@ -120,13 +121,14 @@ func (g *ground) openSupplies() (*supplies, error) {
 		return nil, err
 	}
 	s := &supplies{
-		bindings: newBindings(c.Self.Name), plugins: plugins.New(c.kubeletDir(), c.Log), health: newSignal(), ledger: room.NewLedger(),
+		bindings: newBindings(c.Self.Name), plugins: plugins.New(c.KubeletDir, c.Log), health: newSignal(), ledger: room.NewLedger(),
 		provisioner: &provisioner{node: c.Self.Name, host: c.Host, client: g.client, local: local, log: c.Log},
 	}
 	s.reports = reports{client: g.client, bindings: s.bindings}
+	s.plugged = g.openPlugged(s.bindings)
 	s.csi = g.openCSI(s.plugins)
 	s.devices = devices.New(devices.Config{
-		Dir: c.kubeletDir(), File: filepath.Join(g.dir(), "devices.json"), Changed: g.standing.changed.give, Log: c.Log,
+		Dir: c.KubeletDir, File: filepath.Join(g.dir(), "devices.json"), Changed: g.standing.changed.give, Log: c.Log,
 	})
 	s.claims = devices.NewClaims(devices.ClaimsConfig{
 		Plugins: s.plugins, File: filepath.Join(g.dir(), "claims.json"), Claim: g.client.deviceClaim, Changed: s.health.give, Log: c.Log,
@@ -141,7 +143,7 @@ func (g *ground) openSupplies() (*supplies, error) {
 	s.volumes, err = c.openVolumes(volumes.Config{
 		Dir: filepath.Join(g.dir(), "volumes"), Objects: g.client.objects(), Allocatable: g.host.Allocatable, Provision: s.provisioner.provision,
 		Image: s.pulls.Volume, TokensSince: func() time.Time { return time.Unix(0, g.standing.tokensSince.Load()) },
-		CSI: s.csi, Resized: g.client.resized, Mounts: c.Mounts, Logger: c.Log,
+		KubeletDir: c.KubeletDir, CSI: s.csi, Resized: g.client.resized, Mounts: c.Mounts, Logger: c.Log,
 	})
 	return s, err
 }
@@ -171,7 +173,7 @@ func (g *ground) newAgent(s *supplies) (*pods.Agent, error) {
 	c := g.cfg
 	logs, links := c.podLogs()
 	return pods.New(pods.Config{
-		Engine: g.engine, Network: podNetwork{g.network.Pods, g.network.Policies, g.network.Proxy, g.client}, Volumes: s.volumes,
+		Engine: g.engine, Network: podNetwork{g.network.Pods, g.network.Policies, g.network.Proxy, s.plugged, g.client}, Volumes: s.volumes,
 		Devices: s.podDevices(), Objects: g.client.objects(), Reports: s.reports.all(), Images: s.pulls,
 		NodeName: c.Self.Name, HostIPs: c.addresses(), DataDir: g.dir(), LogDir: logs, LinkDir: links,
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },

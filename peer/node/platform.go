@@ -93,7 +93,7 @@ func (c Config) openRuntime(ctx context.Context, neighbours func(ctx context.Con
 	config := containerd.Config{
 		Socket: c.Containerd, SystemShim: c.Containerd != "", StateDir: containerd.StateDir(c.DataDir), Shim: shim, Runtime: runtime,
 		CgroupRoot: "/" + c.CgroupParent + "/pods", Lease: true, Registries: c.Registries, Neighbours: neighbours, Mounts: c.Mounts,
-		Logger: c.Log,
+		PodPids: max(c.PodMaxPids, 0), Logger: c.Log,
 	}
 	var host hostRuntime
 	if c.Containerd == "" {
@@ -126,18 +126,6 @@ func (c Config) podLogs() (logs, links string) {
 		return "", ""
 	}
 	return "/var/log/pods", "/var/log/containers"
-}
-
-// kubeletDir is where storage drivers and device plugins look for a kubelet. As with logs, only one peer of a host can be found there.
-func (c Config) kubeletDir() string {
-	switch {
-	case c.KubeletDir != "":
-		return c.KubeletDir
-	case c.DataDir != identity.DefaultDataDir:
-		return filepath.Join(c.DataDir, "node", "kubelet")
-	default:
-		return "/var/lib/kubelet"
-	}
 }
 
 // tunnelPrefix is completed by the peer's ID: control sockets of userspace tunnels lie in one folder of the machine, whichever network

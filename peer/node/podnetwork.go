@@ -10,21 +10,29 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/mesh/cni"
 	"shoal/mesh/podnet"
 	"shoal/mesh/policy"
 	"shoal/mesh/vip"
 )
 
-// podNetwork connects pods, has the policies hold for them, and publishes their host ports.
+// podNetwork connects pods, has the policies hold for them, publishes their host ports, and hands them to CNI plugins.
 type podNetwork struct {
 	pods     *podnet.Network
 	policies *policy.Enforcer
 	proxy    *vip.Proxy
+	plugins  *plugged
 	client   *client // tells users of a pod about it
 }
 
 // Attach implements engine.Network.
 func (w podNetwork) Attach(ctx context.Context, pod *corev1.Pod, netns string) ([]netip.Addr, error) {
+	if len(w.pods.Addresses(string(pod.UID))) == 0 {
+		described := cni.Pod{UID: string(pod.UID), Namespace: pod.Namespace, Name: pod.Name, Annotations: pod.Annotations}
+		if err := w.plugins.Begin(ctx, described); err != nil {
+			return nil, err
+		}
+	}
 	ip, err := w.pods.Attach(ctx, string(pod.UID), netns)
 	if err != nil {
 		return nil, err
@@ -40,6 +48,9 @@ func (w podNetwork) Attach(ctx context.Context, pod *corev1.Pod, netns string) (
 			return nil, fmt.Errorf("publishing host ports: %w", err)
 		}
 		w.tellProblems(pod, ports)
+	}
+	if err := w.plugins.add(ctx, pod, netns, addresses); err != nil {
+		return nil, err
 	}
 	return addresses, nil
 }
@@ -57,15 +68,18 @@ func (w podNetwork) tellProblems(pod *corev1.Pod, ports []vip.HostPort) {
 
 // Detach implements engine.Network.
 func (w podNetwork) Detach(ctx context.Context, podUID types.UID) error {
+	released := w.plugins.Delete(ctx, string(podUID))
 	w.policies.Detach(podUID)
-	return errors.Join(w.proxy.SetHostPorts(ctx, string(podUID), nil), w.pods.Detach(ctx, string(podUID)))
+	return errors.Join(released, w.proxy.SetHostPorts(ctx, string(podUID), nil), w.pods.Detach(ctx, string(podUID)))
 }
 
 // Existing implements engine.Network.
 func (w podNetwork) Existing(context.Context) (map[types.UID][]netip.Addr, error) {
 	existing := map[types.UID][]netip.Addr{}
 	for uid := range w.pods.Existing() {
-		existing[types.UID(uid)] = w.pods.Addresses(uid)
+		if existing[types.UID(uid)] = nil; !w.plugins.Unfinished(uid) { // without addresses it is attached again
+			existing[types.UID(uid)] = w.pods.Addresses(uid)
+		}
 	}
 	return existing, nil
 }

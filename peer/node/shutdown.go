@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/runtime/pods"
 	"shoal/runtime/room"
@@ -18,8 +17,7 @@ func (n *Node) ShutDown(ctx context.Context, within pods.Shutdown) {
 	n.Refuse(room.ShuttingDown)
 	n.standing.closing.Store(true)
 	n.standing.changed.give()
-	n.client.event(&corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: n.cfg.Self.Name, UID: types.UID(n.cfg.Self.Name)},
-		corev1.EventTypeNormal, "NodeShutdown", "Shutdown manager detected shutdown event")
+	n.client.event(n.cfg.reference(), corev1.EventTypeNormal, "NodeShutdown", "Shutdown manager detected shutdown event")
 	n.agent.ShutDown(ctx, within)
 }
 

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -47,6 +48,8 @@ type status struct {
 
 	kubelet atomic.Int32 // port of the kubelet API for users; 0 if there is none
 	pressed stats.Lasting
+	// otherProvider says once that the Node has another ID than the flag.
+	otherProvider sync.Once
 	// driversWritten are those that the CSINode has, nil if that is not known.
 	driversWritten *[]csi.Description
 }
@@ -138,12 +141,19 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 		delete(next.Annotations, driverIDs)
 	}
 	maps.Copy(next.Annotations, want.Annotations)
+	next.Spec.ProviderID = cmp.Or(next.Spec.ProviderID, want.Spec.ProviderID) // the API lets nobody change it
 	if next.Spec.PodCIDR == "" {
 		next.Spec.PodCIDR, next.Spec.PodCIDRs = want.Spec.PodCIDR, want.Spec.PodCIDRs
 	}
 	if next.Spec.PodCIDR != want.Spec.PodCIDR {
 		return nil, fmt.Errorf("the Node object has pod range %s, this peer has %s: delete the object, the peer makes it anew", next.Spec.PodCIDR,
 			want.Spec.PodCIDR)
+	}
+	if want.Spec.ProviderID != "" && next.Spec.ProviderID != want.Spec.ProviderID {
+		s.otherProvider.Do(func() {
+			s.Log.Warn("the Node keeps its provider's ID: another takes a new Node", "has", next.Spec.ProviderID, "--provider-id",
+				want.Spec.ProviderID)
+		})
 	}
 	if apiequality.Semantic.DeepEqual(stored, next) {
 		return stored, nil
@@ -182,7 +192,7 @@ func (s *status) describe(ctx context.Context) (*corev1.Node, error) {
 				placement.HostPortsAnnotation: taken, records.GatewayPortsAnnotation: s.ports.gateway(),
 			},
 		},
-		Spec: corev1.NodeSpec{PodCIDR: s.cidr.String(), PodCIDRs: s.podRanges()},
+		Spec: corev1.NodeSpec{PodCIDR: s.cidr.String(), PodCIDRs: s.podRanges(), ProviderID: s.Spec.ProviderID, Taints: s.Spec.Taints},
 		Status: corev1.NodeStatus{
 			Capacity: capacity, Allocatable: allocatable, NodeInfo: system, Images: images,
 			DeclaredFeatures: plan.DeclaredFeatures, Features: &corev1.NodeFeatures{SupplementalGroupsPolicy: &groupsPolicy},

@@ -32,6 +32,10 @@ type Host struct {
 	SecondServices netip.Prefix `json:"secondServices,omitzero"`
 	// Range is that of this host's own pods.
 	Range netip.Prefix `json:"range,omitzero"`
+	// KubeletDir, CNIConfDir and CNIBinDir are where other programs find the node.
+	KubeletDir string `json:"kubeletDir,omitempty"`
+	CNIConfDir string `json:"cniConfDir,omitempty"`
+	CNIBinDir  string `json:"cniBinDir,omitempty"`
 	// ForwardingWasOff says that the host did not forward packets before a peer made it.
 	ForwardingWasOff bool `json:"forwardingWasOff,omitempty"`
 }

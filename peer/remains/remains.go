@@ -17,6 +17,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"shoal/mesh/cni"
 	"shoal/mesh/traces"
 	"shoal/peer/crashes"
 	"shoal/peer/identity"
@@ -131,7 +132,14 @@ func (r *Remains) Stop(ctx context.Context, progress func(string)) error {
 	if err := containerd.Sweep(ctx, config); err != nil {
 		return err
 	}
+	plugins := cni.Config{ConfDir: r.host.CNIConfDir, BinDir: r.host.CNIBinDir, Dir: filepath.Join(r.dataDir, "node", "cni")}
+	if err := cni.Uninstall(ctx, plugins); err != nil {
+		return err
+	}
 	progress("unmounting volumes")
+	if err := volumes.HideAll(filepath.Join(r.dataDir, "node", "volumes"), r.host.KubeletDir); err != nil {
+		return err
+	}
 	for _, folder := range []string{"node", "containerd"} {
 		if err := volumes.UnmountBelow(filepath.Join(r.dataDir, folder)); err != nil {
 			return err

@@ -1,0 +1,89 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+)
+
+// NodeLabels are those that the user has chosen. Clients from outside are not sent to a host that they cannot reach.
+func (c Config) NodeLabels() map[string]string {
+	if !c.BehindNAT {
+		return c.Labels
+	}
+	labels := map[string]string{corev1.LabelNodeExcludeBalancers: ""}
+	maps.Copy(labels, c.Labels)
+	return labels
+}
+
+// NodeSpec is what the user has chosen of the Node's, by flags that ValidateFlags has accepted.
+func (c Config) NodeSpec() corev1.NodeSpec {
+	taints, _ := parseTaints(c.Taints)
+	return corev1.NodeSpec{ProviderID: c.ProviderID, Taints: taints}
+}
+
+// checkNode refuses what the API would: the peer would run, and never have a Node.
+func (c Config) checkNode() error {
+	for _, key := range slices.Sorted(maps.Keys(c.Labels)) {
+		if problems := append(validation.IsQualifiedName(key), validation.IsValidLabelValue(c.Labels[key])...); len(problems) > 0 {
+			return fmt.Errorf("--label %s=%s: %s", key, c.Labels[key], problems[0])
+		}
+	}
+	if c.PodMaxPids < -1 {
+		return fmt.Errorf("--pod-max-pids %d is no number of processes: leave it out for no limit", c.PodMaxPids)
+	}
+	_, err := parseTaints(c.Taints)
+	return err
+}
+
+var effects = []corev1.TaintEffect{corev1.TaintEffectNoSchedule, corev1.TaintEffectPreferNoSchedule, corev1.TaintEffectNoExecute}
+
+// parseTaints reads them as `kubectl taint` takes them.
+func parseTaints(texts []string) ([]corev1.Taint, error) {
+	var taints []corev1.Taint
+	for _, text := range texts {
+		pair, effect, _ := strings.Cut(strings.TrimSpace(text), ":")
+		known := slices.IndexFunc(effects, func(e corev1.TaintEffect) bool { return strings.EqualFold(string(e), effect) })
+		if known < 0 {
+			return nil, fmt.Errorf("--taint %q is not KEY[=VALUE]:EFFECT, with the effect NoSchedule, PreferNoSchedule or NoExecute", text)
+		}
+		taint := corev1.Taint{Effect: effects[known]}
+		taint.Key, taint.Value, _ = strings.Cut(pair, "=")
+		if problems := append(validation.IsQualifiedName(taint.Key), validation.IsValidLabelValue(taint.Value)...); len(problems) > 0 {
+			return nil, fmt.Errorf("--taint %q: %s", text, problems[0])
+		}
+		if slices.ContainsFunc(taints, func(other corev1.Taint) bool { return other.MatchTaint(&taint) }) {
+			return nil, fmt.Errorf("--taint: %s is given twice with the effect %s", taint.Key, taint.Effect)
+		}
+		taints = append(taints, taint)
+	}
+	return taints, nil
+}
+
+// place fills in where other programs look for a node. Only one peer of a host can be found at the usual places: the one whose data lie where they
+// usually do.
+func (c *Config) place() (err error) {
+	for _, place := range []struct {
+		folder     *string
+		usual, own string
+	}{
+		{&c.KubeletDir, "/var/lib/kubelet", "kubelet"}, {&c.CNIConfDir, "/etc/cni/net.d", "cni/net.d"}, {&c.CNIBinDir, "/opt/cni/bin", "cni/bin"},
+	} {
+		switch {
+		case *place.folder != "":
+			if *place.folder, err = filepath.Abs(*place.folder); err != nil {
+				return err
+			}
+		case c.DataDir == DefaultDataDir:
+			*place.folder = place.usual
+		default:
+			*place.folder = filepath.Join(c.DataDir, "node", place.own)
+		}
+	}
+	return nil
+}

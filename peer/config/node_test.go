@@ -1,0 +1,45 @@
+package config
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestTaintsAsPeopleWriteThem(t *testing.T) {
+	c := Config{Taints: []string{"gpu=a100:NoSchedule", " example.com/new:noexecute"}, ProviderID: "hcloud://17"}
+	want := []corev1.Taint{{Key: "gpu", Value: "a100", Effect: "NoSchedule"}, {Key: "example.com/new", Effect: "NoExecute"}}
+	if spec := c.NodeSpec(); c.checkNode() != nil || !slices.Equal(spec.Taints, want) || spec.ProviderID != "hcloud://17" {
+		t.Errorf("%+v, %v", spec, c.checkNode())
+	}
+}
+
+func TestWhatNoNodeCanHaveIsRefused(t *testing.T) {
+	for want, c := range map[string]Config{
+		"with the effect NoSchedule, ": {Taints: []string{"gpu=a100"}},
+		`--taint "a b:NoSchedule": `:   {Taints: []string{"a b:NoSchedule"}},
+		"gpu is given twice":           {Taints: []string{"gpu=a:NoSchedule", "gpu=b:NoSchedule"}},
+		"--label rack=a b: ":           {Labels: map[string]string{"rack": "a b"}},
+		"--pod-max-pids -7":            {PodMaxPids: -7},
+	} {
+		if err := c.checkNode(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	}
+}
+
+func FuzzTaints(f *testing.F) {
+	f.Add("gpu=a100:NoSchedule")
+	f.Add("=:NoExecute:")
+	f.Fuzz(func(t *testing.T, text string) {
+		taints, err := parseTaints([]string{text})
+		if err != nil {
+			return
+		}
+		if again, err := parseTaints([]string{taints[0].ToString()}); err != nil || !slices.Equal(again, taints) {
+			t.Errorf("%q is %v, and that is %v, %v", text, taints, again, err)
+		}
+	})
+}
