@@ -20,10 +20,12 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"shoal/mesh/dns/record"
 )
 
 // DefaultAddress is where every node's pods find their DNS server.
-var DefaultAddress = netip.MustParseAddrPort("169.254.20.10:53")
+var DefaultAddress = record.Server
 
 // Config says where the server listens and whom it asks for names outside the cluster.
 type Config struct {

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"shoal/mesh/dns/record"
 	"shoal/mesh/services"
 )
 
@@ -84,6 +85,9 @@ func compilePort(s services.Service, port *corev1.ServicePort, node Node) []Fron
 	internal := Front{Targets: everywhere, Affinity: affinity}
 	if policy := spec.InternalTrafficPolicy; policy != nil && *policy == corev1.ServiceInternalTrafficPolicyLocal {
 		internal.Targets, internal.DropInside = local, len(local) == 0 && len(everywhere) > 0
+	}
+	if s.LeadsToNameServer() && port.Port == int32(record.Server.Port()) && node.speaks(record.Server.Addr()) {
+		internal.Targets = []netip.AddrPort{record.Server}
 	}
 	external := Front{Targets: everywhere, Affinity: affinity}
 	if spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {

@@ -459,3 +459,18 @@ func TestSetSilent(t *testing.T) {
 		}
 	}
 }
+
+// TestKubeDNSLeadsToTheNodesOwnNameServer, until somebody has it lead elsewhere.
+func TestKubeDNSLeadsToTheNodesOwnNameServer(t *testing.T) {
+	s := services.Service{Service: service(func(spec *corev1.ServiceSpec) { spec.Ports[0].Port = 53 })}
+	targets := func() string { return fmt.Sprint(Compile(s, testNode())[0].Targets) }
+	if s.Service.Name = "kube-dns"; targets() != "[]" {
+		t.Errorf("in another namespace it leads to %s", targets())
+	}
+	if s.Service.Namespace = "kube-system"; targets() != "[169.254.20.10:53]" {
+		t.Errorf("it leads to %s", targets())
+	}
+	if s.Slices = append(s.Slices, slice(endpoint("10.32.7.5", "n1", nil))); targets() != "[10.32.7.5:8080]" {
+		t.Errorf("with endpoints it leads to %s", targets())
+	}
+}

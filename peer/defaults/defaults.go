@@ -3,6 +3,7 @@ package defaults
 
 import (
 	"context"
+	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -16,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"shoal/mesh/services"
 	"shoal/peer/api"
 	"shoal/peer/gateway/compile"
 	"shoal/peer/gateway/crds"
@@ -26,8 +28,9 @@ import (
 
 // Objects makes them through an API that is ready.
 type Objects struct {
-	API     *api.Server
-	Records *records.Records
+	API      *api.Server
+	Records  *records.Records
+	Services netip.Prefix // their range
 }
 
 // once makes what was never made.
@@ -54,6 +57,29 @@ func (o Objects) StorageClass(ctx context.Context) error {
 			ObjectMeta:  metav1.ObjectMeta{Name: name, Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}},
 			Provisioner: node.Provisioner, ReclaimPolicy: &policy, VolumeBindingMode: &mode,
 		}, metav1.CreateOptions{})
+		return err
+	})
+}
+
+// KubeDNS makes the Service by which programs look for the cluster's name servers, at the tenth address as elsewhere unless that is taken.
+func (o Objects) KubeDNS(ctx context.Context) error {
+	return o.once(ctx, services.KubeDNS, "1", func(client kubernetes.Interface) error {
+		service := &corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Name: services.KubeDNS, Labels: map[string]string{"k8s-app": services.KubeDNS}},
+			Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{
+				{Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53}, {Name: "dns-tcp", Protocol: corev1.ProtocolTCP, Port: 53},
+			}},
+		}
+		tenth := o.Services.Addr()
+		for range 10 {
+			tenth = tenth.Next()
+		}
+		service.Spec.ClusterIP = tenth.String()
+		_, err := client.CoreV1().Services(metav1.NamespaceSystem).Create(ctx, service, metav1.CreateOptions{})
+		if apierrors.IsInvalid(err) {
+			service.Spec.ClusterIP = ""
+			_, err = client.CoreV1().Services(metav1.NamespaceSystem).Create(ctx, service, metav1.CreateOptions{})
+		}
 		return err
 	})
 }

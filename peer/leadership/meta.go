@@ -49,7 +49,7 @@ type Meta struct {
 func (m *Meta) Lead(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	objects := defaults.Objects{API: m.API, Records: m.Records}
+	objects := defaults.Objects{API: m.API, Records: m.Records, Services: m.Self.Cluster().ServiceCIDR}
 	var beside sync.WaitGroup
 	beside.Go(func() { m.runControllers(ctx) })
 	beside.Go(func() { m.Backups.Run(ctx) })
@@ -61,6 +61,7 @@ func (m *Meta) Lead(ctx context.Context) error {
 	})
 	beside.Go(func() { m.hideTokens(ctx) })
 	beside.Go(func() { m.make(ctx, "the default storage class", objects.StorageClass) })
+	beside.Go(func() { m.make(ctx, "the Service kube-dns", objects.KubeDNS) })
 	beside.Go(func() { m.make(ctx, "the kind ClusterNetworkPolicy", objects.ClusterPolicies) })
 	defer beside.Wait()
 	defer cancel()

@@ -1,7 +1,11 @@
 // Package record has what all names of a cluster have in common.
 package record
 
-import "github.com/miekg/dns"
+import (
+	"net/netip"
+
+	"github.com/miekg/dns"
+)
 
 // TTL of every record, seconds.
 const TTL = 5
@@ -16,3 +20,6 @@ type Name struct {
 func Header(name string, rrtype uint16) dns.RR_Header {
 	return dns.RR_Header{Name: name, Rrtype: rrtype, Class: dns.ClassINET, Ttl: TTL}
 }
+
+// Server is where every node's pods find their DNS server.
+var Server = netip.MustParseAddrPort("169.254.20.10:53")
