@@ -40,6 +40,9 @@ func (x *external) check(j *job) *refusal {
 	}
 	ctx, cancel := context.WithTimeout(context.WithValue(j.r.Context(), judging{}, true), judgeTime)
 	defer cancel()
+	if x.Forward {
+		return x.forward(ctx, j)
+	}
 	code, header, err := x.ask(ctx, j)
 	switch {
 	case err != nil:

@@ -13,6 +13,7 @@ import (
 type guard struct {
 	closed      bool
 	deny, allow []netip.Prefix
+	login       *login
 	basic       *basic
 	external    *external
 	any         bool
@@ -24,6 +25,9 @@ func (m *maker) guard(g *table.Guard) *guard {
 		return nil
 	}
 	made := &guard{closed: g.Closed, deny: prefixes(g.Deny), allow: prefixes(g.Allow), any: g.Any}
+	if g.Login != nil {
+		made.login = m.login(g.Login)
+	}
 	if g.Basic != nil {
 		made.basic = m.basic(g.Basic)
 	}
@@ -54,6 +58,7 @@ type refusal struct {
 	code    int
 	text    string
 	headers http.Header
+	body    []byte // of a judge, in place of the text
 }
 
 // vouched is what a guard has found out about a request that it lets in.
@@ -78,7 +83,7 @@ func carries(code int) bool {
 func (j *job) admit(g *guard) (leave func(), in bool) {
 	if g.closed {
 		j.say(http.StatusServiceUnavailable,
-			"this page is guarded in a way that is not served here, and therefore closed: its Ingress has events about it")
+			"this page is guarded in a way that is not served here, and therefore closed: its Ingress or route says why")
 		return nil, false
 	}
 	client := j.client()
@@ -97,9 +102,10 @@ func (j *job) admit(g *guard) (leave func(), in bool) {
 	for name, values := range refused.headers {
 		j.w.Header()[name] = values
 	}
-	if refused.code == http.StatusFound {
+	if refused.code == http.StatusFound || refused.body != nil {
 		j.decorate(j.w.Header())
 		j.finish(refused.code)
+		_, _ = j.w.Write(refused.body) // the client has gone
 	} else {
 		j.say(refused.code, refused.text)
 	}
@@ -110,6 +116,11 @@ func (j *job) admit(g *guard) (leave func(), in bool) {
 func (g *guard) judge(j *job, client netip.Addr) *refusal {
 	if within(g.deny, client) {
 		return &refusal{code: http.StatusForbidden}
+	}
+	if g.login != nil {
+		if refused := g.login.check(j); refused != nil {
+			return refused
+		}
 	}
 	var checks []func() *refusal
 	if len(g.allow) > 0 {

@@ -28,6 +28,7 @@ type plane struct {
 	challenges map[string][]table.Challenge // by token
 	secure     names[*listener]             // those of HTTPS, by hostname: the first for each
 	basics     map[table.Basic]*basic
+	logins     map[string]*login   // by their keys
 	clients    map[string]*clients // by the name of their limits
 }
 
@@ -110,7 +111,7 @@ func (g *Gateway) ready(t *table.Table, last *plane) *plane {
 	m.made = &plane{
 		revision: t.Revision, sites: map[string]*site{}, endpoints: map[string]*endpoint{},
 		encrypted: map[[32]byte]*http.Transport{}, challenges: map[string][]table.Challenge{},
-		basics: map[table.Basic]*basic{}, clients: map[string]*clients{},
+		basics: map[table.Basic]*basic{}, clients: map[string]*clients{}, logins: map[string]*login{},
 	}
 	for name, c := range t.Certificates {
 		m.certs[name] = g.pairs[c]

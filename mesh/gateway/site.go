@@ -65,7 +65,7 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "400 Bad Request", http.StatusBadRequest)
 		return
 	}
-	if r.TLS == nil && s.challenge(w, r) {
+	if s.challenge(w, r) { // by HTTPS, too: what stands before us may redirect there
 		return
 	}
 	host := hostname(r.Host)
@@ -91,6 +91,9 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request) {
 
 // serve answers a request for a host of this listener.
 func (l *listener) serve(w http.ResponseWriter, r *http.Request, host string) {
+	if strings.HasPrefix(r.URL.Path, ownPaths) && l.serveLogin(w, r, host) {
+		return
+	}
 	route := find(l.routes.find(host), r)
 	if route == nil {
 		http.Error(w, "404 Not Found: no route is for this request", http.StatusNotFound)

@@ -9,6 +9,8 @@ type Guard struct {
 	// too.
 	Deny  []string `json:"deny,omitempty"`
 	Allow []string `json:"allow,omitempty"`
+	// Login comes before all that follows, and has to be passed whatever Any says.
+	Login *Login `json:"login,omitempty"`
 	// Basic and External ask who the client is.
 	Basic    *Basic    `json:"basic,omitempty"`
 	External *External `json:"external,omitempty"`
@@ -39,6 +41,25 @@ type External struct {
 	SignIn string `json:"signIn,omitempty"`
 	// Cookies of the answer reach the client with every answer, not only with a good one or a redirect.
 	Cookies bool `json:"cookies,omitempty"`
+	// Forward asks as the Gateway API has it: Backend gets the client's method and host, the URL's path before the client's, and of its headers
+	// Authorization and those in Ask. 200 lets it in, with all headers if Pass has none; any other answer is the client's.
+	Forward bool     `json:"forward,omitempty"`
+	Ask     []string `json:"ask,omitempty"`
+}
+
+// Login has users log in at an OpenID issuer, and remembers them by a cookie that every node can read.
+type Login struct {
+	Issuer string `json:"issuer"`
+	// CA, in PEM, vouches for the issuer's server; empty means the host's list.
+	CA           string `json:"ca,omitempty"`
+	Client       string `json:"client"`
+	ClientSecret string `json:"clientSecret"`
+	// Scopes are asked for beside openid.
+	Scopes []string `json:"scopes,omitempty"`
+	// Allow are who may come in: addresses, "@" and a domain of them, "group:" and its name, or "*".
+	Allow []string `json:"allow"`
+	// Salt is known inside the cluster alone. Cookies are sealed with a key that is made of all this.
+	Salt string `json:"salt"`
 }
 
 // Limits are for each client's address. What is above them is answered 503.

@@ -25,7 +25,7 @@ type Table struct {
 	Rules        map[string]Rule        `json:"rules,omitempty"`
 	Backends     map[string]Backend     `json:"backends,omitempty"`
 	Certificates map[string]Certificate `json:"certificates,omitempty"`
-	// Challenges are answered on all HTTP listeners before any route is asked, whatever the listener's hostname.
+	// Challenges are answered on all HTTP and HTTPS listeners before any route is asked, whatever the listener's hostname.
 	Challenges []Challenge `json:"challenges,omitempty"`
 }
 

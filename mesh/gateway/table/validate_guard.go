@@ -17,10 +17,16 @@ func (c *checker) guard(where string, g *Guard) {
 		if x.Backend != "" {
 			c.known(where, x.Backend)
 		}
+		if x.Forward && x.Backend == "" {
+			c.failf(where, "requests are to be forwarded to a judge that is no backend")
+		}
 		c.headers(where, &Headers{Set: x.Headers})
 		for _, header := range x.Headers {
 			c.text(where, header.Value)
 		}
+	}
+	if l := g.Login; l != nil && (!strings.HasPrefix(l.Issuer, "https://") || l.Client == "" || l.ClientSecret == "" || l.Salt == "") {
+		c.failf(where, "a log-in needs an issuer with https, a client, its secret, and salt")
 	}
 	if l := g.Limits; l != nil {
 		c.ranges(where, l.Except)

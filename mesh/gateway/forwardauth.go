@@ -1,0 +1,60 @@
+package gateway
+
+import (
+	"context"
+	"io"
+	"maps"
+	"net/http"
+	"net/textproto"
+	"net/url"
+	"slices"
+
+	"shoal/mesh/gateway/table"
+)
+
+// framing are headers that belong to one message, and say nothing about another.
+var framing = []string{"Host", "Content-Length", "Content-Type", "Content-Encoding", "Transfer-Encoding", "Connection", "Keep-Alive", "Upgrade",
+	"Date"}
+
+// forward asks about a request as the Gateway API's filter ExternalAuth does.
+func (x *external) forward(ctx context.Context, j *job) *refusal {
+	at, err := url.Parse(x.URL)
+	if err != nil {
+		return &refusal{code: http.StatusInternalServerError, text: "who judges requests has no URL"}
+	}
+	from, _ := j.from()
+	o := &outgoing{method: j.r.Method, host: j.r.Host, header: http.Header{}, from: from}
+	o.url = &url.URL{Path: at.Path + j.r.URL.Path, RawPath: at.EscapedPath() + j.r.URL.EscapedPath(), RawQuery: j.r.URL.RawQuery}
+	has := withoutClaims(withoutNamed(j.r.Header), false)
+	for _, name := range append([]string{"Authorization"}, x.Ask...) {
+		if name = textproto.CanonicalMIMEHeaderKey(name); has[name] != nil && name != "Content-Length" {
+			o.header[name] = has[name]
+		}
+	}
+	response, err := x.backend.askAny(ctx, o)
+	if err != nil {
+		j.listener.gateway.log.Debug("nobody judges a request", "backend", x.Backend, "error", err)
+		return &refusal{code: http.StatusInternalServerError, text: "who judges requests does not answer"}
+	}
+	defer response.Body.Close()
+	body, _ := io.ReadAll(io.LimitReader(response.Body, judgeBody)) // its head decides
+	header := maps.Clone(withoutNamed(response.Header))
+	if response.StatusCode != http.StatusOK {
+		for _, name := range []string{"Content-Length", "Transfer-Encoding", "Connection", "Keep-Alive"} {
+			delete(header, name)
+		}
+		return &refusal{code: max(response.StatusCode, http.StatusOK), headers: header, body: body}
+	}
+	if len(x.Pass) > 0 {
+		j.vouch(x.passed(header))
+		return nil
+	}
+	all := external{External: &table.External{}}
+	for name := range header {
+		if !slices.Contains(framing, name) {
+			all.Pass = append(all.Pass, name)
+		}
+	}
+	j.vouch(all.passed(header))
+	return nil
+}
