@@ -263,6 +263,9 @@ func (g *Gateway) sync(ctx context.Context) error {
 		if answers, err := ask.Secret(certify.ChallengesSecret); err == nil {
 			cluster.Challenges = certify.Challenges(answers)
 		}
+		if names, err := ask.Secret(certify.DNSSecret); err == nil {
+			cluster.Wildcards = certify.Namespaces(names)
+		}
 	}
 	result := compile.Compile(cluster)
 	g.asked.Store(&asked)

@@ -1,24 +1,25 @@
 // Package certify orders certificates from an ACME authority, and renews them: for Secrets that Ingresses and Gateways name and nobody has made.
 //
 // Each certificate has one peer that orders it, found by hashing. The authority's questions (HTTP-01) are answered by any peer: the answers lie in a Secret that all
-// gateways read. Certificates, account and answers are Secrets, so nothing else is to be kept or backed up.
+// gateways read. Those about wildcards (DNS-01) are answered in the DNS. Certificates, account and answers are Secrets, so nothing else is to be kept
+// or backed up.
 package certify
 
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
 	"time"
 
+	"github.com/mholt/acmez/v3/acme"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
-
-	"github.com/mholt/acmez/v3/acme"
 
 	"shoal/peer/feed"
 	"shoal/peer/gateway/compile"
@@ -42,8 +43,9 @@ type Issuer struct {
 	Events  record.EventRecorder
 	Log     *slog.Logger
 
-	failed map[string]failure
-	spread time.Duration // propagation, if not 0
+	failed  map[string]failure
+	advised map[string]advice // by Secret
+	spread  time.Duration     // propagation, if not 0
 }
 
 // failure is what became of the last attempts for a Secret.
@@ -59,12 +61,14 @@ const (
 	// patience is how long a Secret may be missing before it is ordered: somebody may be about to make it.
 	patience = 3 * time.Second
 	// orderLimit bounds one order.
-	orderLimit = 3 * time.Minute
+	orderLimit = 5*time.Minute + longestWait
+	// adviceEvery is how often the authority is asked when it wants a certificate renewed, as RFC 9773, 4.3.3 suggests.
+	adviceEvery = 6 * time.Hour
 )
 
 // Run orders and renews until ctx ends.
 func (i *Issuer) Run(ctx context.Context) error {
-	i.failed = map[string]failure{}
+	i.failed, i.advised = map[string]failure{}, map[string]advice{}
 	queue := feed.NewQueue()
 	defer i.Wanted.Follow(queue)()
 	wait := patience
@@ -131,6 +135,42 @@ func (i *Issuer) look(ctx context.Context) time.Duration {
 	return next
 }
 
+// advice is when the authority wants a certificate to be renewed (ARI, RFC 9773), as it does before it revokes one; zero if it does not say.
+type advice struct {
+	serial    string
+	at, asked time.Time
+}
+
+func (i *Issuer) advice(ctx context.Context, settings records.Certifying, secret string, leaf *x509.Certificate) time.Time {
+	known := i.advised[secret]
+	if serial := leaf.SerialNumber.String(); known.serial != serial {
+		known = advice{serial: serial}
+	}
+	if time.Since(known.asked) < adviceEvery {
+		return known.at
+	}
+	authority, done, err := connect(settings)
+	if err != nil {
+		return known.at
+	}
+	defer done()
+	known.asked = time.Now()
+	if info, err := authority.GetRenewalInfo(ctx, leaf); err == nil {
+		known.at = info.SelectedTime
+	} else {
+		i.Log.Debug("the authority does not say when a certificate is to be renewed", "secret", secret, "error", err)
+	}
+	i.advised[secret] = known
+	return known.at
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
 // reasonOf is what the authority says, for people.
 func reasonOf(err error) string {
 	var problem acme.Problem
@@ -154,17 +194,23 @@ func (i *Issuer) keep(ctx context.Context, settings records.Certifying, w compil
 	if err != nil && !missing {
 		return err
 	}
+	var replaces *x509.Certificate
 	if !missing {
 		if stored.Annotations[compile.OrderedAnnotation] == "" {
 			return nil // somebody has made it meanwhile
 		}
-		same := stored.Annotations[compile.OrderedAnnotation] == settings.Directory
-		if same && time.Now().Before(due(leafOf(stored.Data[corev1.TLSCertKey]), w.Hosts)) {
-			return nil
+		leaf := leafOf(stored.Data[corev1.TLSCertKey])
+		if at := due(leaf, w.Hosts); stored.Annotations[compile.OrderedAnnotation] == settings.Directory && !at.IsZero() {
+			if wanted := i.advice(ctx, settings, w.Secret.String(), leaf); !wanted.IsZero() {
+				at, replaces = earlier(at, wanted), leaf
+			}
+			if time.Now().Before(at) {
+				return nil
+			}
 		}
 	}
 	i.Log.Info("ordering a certificate", "secret", w.Secret, "hosts", w.Hosts, "authority", settings.Directory)
-	chain, key, err := i.order(ctx, settings, w.Hosts)
+	chain, key, err := i.order(ctx, settings, w.Hosts, replaces)
 	if err != nil {
 		return err
 	}

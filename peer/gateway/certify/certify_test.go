@@ -12,7 +12,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -36,7 +38,7 @@ import (
 )
 
 // authority is Pebble, Let's Encrypt's test authority, on loopback. It asks a gateway that answers from the Secret, as all do.
-func authority(t *testing.T, client kubernetes.Interface) records.Certifying {
+func authority(t *testing.T, client kubernetes.Interface) *pebble {
 	t.Helper()
 	t.Setenv("PEBBLE_VA_NOSLEEP", "1")
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -54,18 +56,23 @@ func authority(t *testing.T, client kubernetes.Interface) records.Certifying {
 	}))
 	t.Cleanup(gateway.Close)
 
+	p := &pebble{texts: map[string][]string{}}
 	questions, err := net.Listen("tcp", "127.0.0.1:0") // Pebble asks by TCP
 	if err != nil {
 		t.Fatal(err)
 	}
-	names := &dns.Server{Listener: questions, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
+	p.names = questions.Addr().String()
+	names := &dns.Server{Listener: questions, TsigSecret: map[string]string{"acme.": updateKey}}
+	names.MsgAcceptFunc = func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept }
+	names.Handler = dns.HandlerFunc(func(w dns.ResponseWriter, question *dns.Msg) {
 		answer := new(dns.Msg)
 		answer.SetReply(question)
+		p.serveTexts(w, question, answer)
 		if q := question.Question[0]; q.Qtype == dns.TypeA && !strings.HasPrefix(q.Name, "nowhere.") {
 			answer.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 1}, A: net.IPv4(127, 0, 0, 1)}}
 		}
 		_ = w.WriteMsg(answer)
-	})}
+	})
 	served := make(chan struct{})
 	go func() { defer close(served); _ = names.ActivateAndServe() }()
 	t.Cleanup(func() { _ = questions.Close(); <-served })
@@ -76,10 +83,49 @@ func authority(t *testing.T, client kubernetes.Interface) records.Certifying {
 	front := wfe.New(quiet, store, validator, issuer, []string{"pebble.test"}, false, false, 1, 1)
 	server := httptest.NewTLSServer(front.Handler())
 	t.Cleanup(server.Close)
-	return records.Certifying{
+	p.store = store
+	p.Certifying = records.Certifying{
 		Email: "admin@example.test", Directory: server.URL + wfe.DirectoryPath,
 		CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})),
 	}
+	return p
+}
+
+// updateKey signs updates of the test's zone.
+const updateKey = "c2VjcmV0IG9mIHRoZSB0ZXN0"
+
+// pebble is the authority, with the name server that it asks.
+type pebble struct {
+	records.Certifying
+	store *db.MemoryStore
+	names string
+
+	mu    sync.Mutex
+	texts map[string][]string
+}
+
+// serveTexts takes signed updates of TXT records, and answers with these.
+func (p *pebble) serveTexts(w dns.ResponseWriter, question, answer *dns.Msg) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if q := question.Question[0]; question.Opcode != dns.OpcodeUpdate {
+		for _, text := range p.texts[q.Name] {
+			answer.Answer = append(answer.Answer,
+				&dns.TXT{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{text}})
+		}
+		return
+	}
+	if question.IsTsig() == nil || w.TsigStatus() != nil {
+		answer.Rcode = dns.RcodeNotAuth
+		return
+	}
+	for _, rr := range question.Ns {
+		name, text := rr.Header().Name, rr.(*dns.TXT).Txt[0]
+		if p.texts[name] = slices.DeleteFunc(p.texts[name], func(has string) bool { return has == text }); rr.Header().Class == dns.ClassINET {
+			p.texts[name] = append(p.texts[name], text)
+		}
+	}
+	answer.SetTsig("acme.", dns.HmacSHA256, 300, time.Now().Unix())
 }
 
 // single is a cluster of one node, with these settings.
@@ -92,12 +138,12 @@ func (single) GatewayNodes(context.Context) ([]string, error) { return []string{
 
 func TestCertificatesAreOrderedAndRenewed(t *testing.T) {
 	client := fake.NewSimpleClientset()
-	settings := authority(t, client)
+	settings := authority(t, client).Certifying
 	events := record.NewFakeRecorder(100)
 	var wanted feed.Latest[[]compile.Wanted]
 	issuer := &Issuer{
 		Self: "n1", Cluster: single(settings), Wanted: &wanted, Client: client, Events: events,
-		Log: slog.New(slog.NewTextHandler(t.Output(), nil)), failed: map[string]failure{}, spread: time.Millisecond,
+		Log: slog.New(slog.NewTextHandler(t.Output(), nil)), failed: map[string]failure{}, advised: map[string]advice{}, spread: time.Millisecond,
 	}
 	want := func(secret string, hosts ...string) compile.Wanted {
 		return compile.Wanted{Secret: types.NamespacedName{Namespace: "shop", Name: secret}, Hosts: hosts, For: &networkingv1.Ingress{}}

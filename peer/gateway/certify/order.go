@@ -25,25 +25,16 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/util/retry"
 
-	"shoal/mesh/gateway/table"
 	"shoal/peer/records"
 )
 
 const accountsSecret = "shoal-acme-accounts" // in the namespace kube-system
 
-// ChallengesSecret has the answers to authorities' questions.
-var ChallengesSecret = types.NamespacedName{Namespace: metav1.NamespaceSystem, Name: "shoal-acme-challenges"}
-
-// propagation is how long every gateway has to read an answer before the authority asks.
-const propagation = 2 * time.Second
-
-// order has a new key certified.
-func (i *Issuer) order(ctx context.Context, settings records.Certifying, hosts []string) (chain, key []byte, err error) {
+// connect makes a client of the authority. Its connections end with done.
+func connect(settings records.Certifying) (client *acme.Client, done func(), err error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
-	defer transport.CloseIdleConnections()
 	if settings.CA != "" {
 		pool := x509.NewCertPool()
 		if !pool.AppendCertsFromPEM([]byte(settings.CA)) {
@@ -51,26 +42,78 @@ func (i *Issuer) order(ctx context.Context, settings records.Certifying, hosts [
 		}
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
-	client := &acmez.Client{
-		Client:           &acme.Client{Directory: settings.Directory, HTTPClient: &http.Client{Transport: transport, Timeout: 30 * time.Second}, UserAgent: "shoal"},
-		ChallengeSolvers: map[string]acmez.Solver{acme.ChallengeTypeHTTP01: answers{i}},
-	}
-	account, err := i.account(ctx, client, settings)
+	web := &http.Client{Transport: transport, Timeout: 30 * time.Second}
+	return &acme.Client{Directory: settings.Directory, HTTPClient: web, UserAgent: "shoal"}, transport.CloseIdleConnections, nil
+}
+
+// order has a new key certified. replaces is the certificate that the authority has asked to be replaced, if there is one.
+func (i *Issuer) order(ctx context.Context, settings records.Certifying, hosts []string, replaces *x509.Certificate) (chain, key []byte, err error) {
+	authority, done, err := connect(settings)
 	if err != nil {
-		return nil, nil, fmt.Errorf("account at %s: %w", settings.Directory, err)
+		return nil, nil, err
+	}
+	defer done()
+	client := &acmez.Client{Client: authority}
+	if client.ChallengeSolvers, err = i.solvers(ctx, hosts); err != nil {
+		return nil, nil, err
 	}
 	signer, encoded, err := newKey()
 	if err != nil {
 		return nil, nil, err
 	}
-	chains, err := client.ObtainCertificateForSANs(ctx, account, signer, hosts)
+	request, err := acmez.NewCSR(signer, hosts)
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(chains) == 0 {
-		return nil, nil, errors.New("the authority sent no certificate")
+	chain, err = i.obtain(ctx, client, settings, request, replaces)
+	if problem, is := errors.AsType[acme.Problem](err); is && problem.Type == acme.ProblemTypeAccountDoesNotExist { // RFC 8555, 7.3.1
+		i.Log.Info("the authority has forgotten the cluster's account: another one is made", "authority", settings.Directory)
+		if err = i.change(ctx, accountsSecret, func(data map[string][]byte) { delete(data, accountName(settings)) }); err == nil {
+			chain, err = i.obtain(ctx, client, settings, request, nil)
+		}
 	}
-	return chains[0].ChainPEM, encoded, nil
+	return chain, encoded, err
+}
+
+func (i *Issuer) obtain(ctx context.Context, client *acmez.Client, settings records.Certifying, request *x509.CertificateRequest,
+	replaces *x509.Certificate) ([]byte, error) {
+	account, err := i.account(ctx, client, settings)
+	if err != nil {
+		return nil, fmt.Errorf("account at %s: %w", settings.Directory, err)
+	}
+	order, err := acmez.OrderParametersFromCSR(account, request)
+	if err != nil {
+		return nil, err
+	}
+	order.Replaces = replaces
+	chains, err := client.ObtainCertificate(ctx, order)
+	if problem, is := errors.AsType[acme.Problem](err); is && replaces != nil && problem.Status < 500 && problem.Type != acme.ProblemTypeRateLimited {
+		order.Replaces = nil // it may be of an account before this one
+		chains, err = client.ObtainCertificate(ctx, order)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(chains) == 0 {
+		return nil, errors.New("the authority sent no certificate")
+	}
+	return chains[0].ChainPEM, nil
+}
+
+// solvers answer the authority: in the DNS for a certificate with a wildcard, else by the gateways.
+func (i *Issuer) solvers(ctx context.Context, hosts []string) (map[string]acmez.Solver, error) {
+	if !slices.ContainsFunc(hosts, func(host string) bool { return strings.HasPrefix(host, "*") }) {
+		return map[string]acmez.Solver{acme.ChallengeTypeHTTP01: &answers{Issuer: i, spreading: spreading{takes: cmp.Or(i.spread, propagation)}}}, nil
+	}
+	secret, err := i.Client.CoreV1().Secrets(DNSSecret.Namespace).Get(ctx, DNSSecret.Name, metav1.GetOptions{})
+	if err != nil {
+		return nil, err
+	}
+	solver, err := newInDNS(secret.Data)
+	if err != nil {
+		return nil, fmt.Errorf("the Secret %s: %w", DNSSecret, err)
+	}
+	return map[string]acmez.Solver{acme.ChallengeTypeDNS01: solver}, nil
 }
 
 func newKey() (crypto.Signer, []byte, error) {
@@ -88,10 +131,15 @@ type storedAccount struct {
 	Key     []byte       `json:"key"` // in PEM
 }
 
+// accountName is its key in the Secret.
+func accountName(settings records.Certifying) string {
+	sum := sha256.Sum256([]byte(settings.Directory + " " + settings.Email))
+	return hex.EncodeToString(sum[:8])
+}
+
 // account is the cluster's at an authority, made if there is none yet.
 func (i *Issuer) account(ctx context.Context, client *acmez.Client, settings records.Certifying) (acme.Account, error) {
-	sum := sha256.Sum256([]byte(settings.Directory + " " + settings.Email))
-	name := hex.EncodeToString(sum[:8])
+	name := accountName(settings)
 	stored, err := i.Client.CoreV1().Secrets(metav1.NamespaceSystem).Get(ctx, accountsSecret, metav1.GetOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return acme.Account{}, err
@@ -150,47 +198,4 @@ func (i *Issuer) change(ctx context.Context, name string, alter func(map[string]
 		}
 		return err
 	})
-}
-
-// answers has every gateway answer the authority.
-type answers struct{ *Issuer }
-
-// keyOf is a token as a Secret's key, which tokens are already: base64url without padding (RFC 8555, 8.3).
-func keyOf(challenge acme.Challenge) string { return challenge.Token }
-
-// Present implements acmez.Solver.
-func (a answers) Present(ctx context.Context, challenge acme.Challenge) error {
-	value, err := json.Marshal(table.Challenge{Host: challenge.Identifier.Value, Token: challenge.Token, Answer: challenge.KeyAuthorization})
-	if err != nil {
-		return err
-	}
-	return a.change(ctx, ChallengesSecret.Name, func(data map[string][]byte) { data[keyOf(challenge)] = value })
-}
-
-// Wait implements acmez.Waiter.
-func (a answers) Wait(ctx context.Context, _ acme.Challenge) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(cmp.Or(a.spread, propagation)):
-		return nil
-	}
-}
-
-// CleanUp implements acmez.Solver.
-func (a answers) CleanUp(ctx context.Context, challenge acme.Challenge) error {
-	return a.change(context.WithoutCancel(ctx), ChallengesSecret.Name, func(data map[string][]byte) { delete(data, keyOf(challenge)) })
-}
-
-// Challenges reads the answers from their Secret.
-func Challenges(secret *corev1.Secret) []table.Challenge {
-	var all []table.Challenge
-	for _, value := range secret.Data {
-		var c table.Challenge
-		if json.Unmarshal(value, &c) == nil && c.Token != "" && !strings.Contains(c.Token, "/") {
-			all = append(all, c)
-		}
-	}
-	slices.SortFunc(all, func(a, b table.Challenge) int { return strings.Compare(a.Token, b.Token) })
-	return all
 }

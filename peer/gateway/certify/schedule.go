@@ -36,7 +36,9 @@ func leafOf(chain []byte) *x509.Certificate {
 
 // due is when a certificate is to be renewed: when two thirds of its time are over, and at once if it lacks one of the names.
 func due(leaf *x509.Certificate, hosts []string) time.Time {
-	if leaf == nil || slices.ContainsFunc(hosts, func(host string) bool { return leaf.VerifyHostname(host) != nil }) {
+	if leaf == nil || slices.ContainsFunc(hosts, func(host string) bool {
+		return !slices.Contains(leaf.DNSNames, host) && leaf.VerifyHostname(host) != nil
+	}) {
 		return time.Time{}
 	}
 	return leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore) * 2 / 3)

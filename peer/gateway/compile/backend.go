@@ -90,9 +90,11 @@ func (c *compiler) certificate(secret types.NamespacedName) (string, error) {
 	if len(chain) == 0 || len(key) == 0 {
 		return "", fmt.Errorf("the Secret %s has no %s and %s", secret, corev1.TLSCertKey, corev1.TLSPrivateKeyKey)
 	}
-	if _, err := tls.X509KeyPair(chain, key); err != nil {
+	pair, err := tls.X509KeyPair(chain, key)
+	if err != nil {
 		return "", fmt.Errorf("the Secret %s: %w", secret, err)
 	}
+	c.result.Certificates[secret] = pair.Leaf
 	c.table.Certificates[name] = table.Certificate{Chain: string(chain), Key: string(key)}
 	return name, nil
 }

@@ -174,6 +174,9 @@ func besides(host string, path *networkingv1.HTTPIngressPath) string {
 
 // standBeside gives this Ingress, a canary, its share of the requests for others with the same hosts and paths.
 func (i *ingressCompiler) standBeside() {
+	if _, logsIn := i.ingress.Annotations[loginAnnotation]; logsIn {
+		i.problem("AnnotationIgnored", "%s: a canary is guarded as the Ingress beside which it stands", loginAnnotation)
+	}
 	for _, rule := range i.ingress.Spec.Rules {
 		for p := range pathsOf(&rule) {
 			path := &rule.HTTP.Paths[p]

@@ -4,6 +4,7 @@ package compile
 
 import (
 	"cmp"
+	"crypto/x509"
 	"errors"
 	"slices"
 
@@ -53,6 +54,8 @@ type Cluster struct {
 	// Orders reports whether certificates that are missing are ordered, see Result.Wanted. Challenges are the answers to the authority's questions.
 	Orders     bool
 	Challenges []table.Challenge
+	// Wildcards are the namespaces that get certificates for such names, too.
+	Wildcards []string
 
 	Objects
 	// Node chooses among endpoints by the hints that they have for it.
@@ -70,6 +73,8 @@ type Result struct {
 	Ingresses map[types.NamespacedName]Outcome
 	// Wanted are certificates to order or to renew.
 	Wanted []Wanted
+	// Certificates are those that are used, by their Secrets.
+	Certificates map[types.NamespacedName]*x509.Certificate
 	// Statuses of the Gateway API, without times. Gateways have no addresses yet.
 	GatewayClasses map[string][]metav1.Condition
 	Gateways       map[types.NamespacedName]gatewayv1.GatewayStatus
@@ -98,6 +103,7 @@ func Compile(c Cluster) Result {
 			Gateways: map[types.NamespacedName]gatewayv1.GatewayStatus{}, ListenerSets: map[types.NamespacedName]gatewayv1.ListenerSetStatus{},
 			Routes:   map[RouteKey][]gatewayv1.RouteParentStatus{},
 			Policies: map[types.NamespacedName][]gatewayv1.PolicyAncestorStatus{}, Strays: map[RouteKey]Problem{},
+			Certificates: map[types.NamespacedName]*x509.Certificate{},
 		}}
 	r.table = &r.result.Table
 	r.table.Version = table.Version
@@ -108,10 +114,7 @@ func Compile(c Cluster) Result {
 	r.policies()
 	r.gateways()
 	r.ancestors()
-	r.table.Challenges = c.Challenges
-	if len(c.Challenges) > 0 && c.Taken[httpPort] == "" && r.port(httpPort).empty() {
-		r.port(httpPort).listeners[""] = &listener{Listener: table.Listener{Name: "challenges", Protocol: table.HTTP}}
-	}
+	r.challenges()
 	r.listeners()
 	return r.result
 }

@@ -26,7 +26,7 @@ func (i *ingressCompiler) guards() {
 	}
 	g := i.Guard
 	why := slices.Clone(i.Closed)
-	for _, make := range []func(*table.Guard) error{i.passwords, i.judge, i.limits, i.answers} {
+	for _, make := range []func(*table.Guard) error{i.logsIn, i.passwords, i.judge, i.limits, i.answers} {
 		if err := make(&g); err != nil {
 			why = append(why, err.Error())
 		}
@@ -36,7 +36,7 @@ func (i *ingressCompiler) guards() {
 		i.Closed, i.guard = why, &table.Guard{Closed: true}
 		return
 	}
-	if len(g.Allow)+len(g.Deny) > 0 || g.Basic != nil || g.External != nil || g.Limits != nil {
+	if len(g.Allow)+len(g.Deny) > 0 || g.Login != nil || g.Basic != nil || g.External != nil || g.Limits != nil {
 		i.guard = &g
 	}
 }

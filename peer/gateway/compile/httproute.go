@@ -3,6 +3,7 @@ package compile
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,12 +20,14 @@ func (r *routeCompiler) http(rules []gatewayv1.HTTPRouteRule) []entry {
 		from := &rules[n]
 		filters, served := r.filters(from.Filters)
 		rule := table.Rule{Filters: filters, Timeouts: timeouts(from.Timeouts), Retry: retry(from.Retry), Session: session(from.SessionPersistence)}
+		rule.Guard = r.guard(from.Filters)
 		for _, ref := range from.BackendRefs {
 			share := table.Share{Backend: r.backendOf(ref.BackendObjectReference), Weight: int(ptr.Deref(ref.Weight, 1))}
 			own, ok := r.filters(ref.Filters)
-			if own.Redirect != nil || own.CORS != nil {
+			judged := slices.ContainsFunc(ref.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.ExternalAuth != nil })
+			if own.Redirect != nil || own.CORS != nil || judged {
 				own.Redirect, own.CORS, ok = nil, nil, false
-				r.partial("redirects and CORS of a single backend are not served")
+				r.partial("redirects, CORS and ExternalAuth of a single backend are not served")
 			}
 			if share.Filters = own; !ok {
 				share.Backend = r.answer(500)
@@ -132,6 +135,7 @@ func (r *routeCompiler) filters(from []gatewayv1.HTTPRouteFilter) (table.Filters
 			into.Rewrite = &table.Rewrite{Hostname: string(ptr.Deref(f.URLRewrite.Hostname, "")), Path: pathEdit(f.URLRewrite.Path)}
 		case f.CORS != nil:
 			into.CORS = cors(f.CORS)
+		case f.ExternalAuth != nil: // it is the rule's guard
 		default:
 			r.partial("filters of type %s are not served", f.Type)
 			return table.Filters{}, false

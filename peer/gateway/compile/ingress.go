@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -89,7 +90,7 @@ func (i *ingressCompiler) compile() {
 	if len(i.ingress.Spec.TLS) > 0 && i.opens(httpsPort) {
 		i.certificates()
 	}
-	if i.alike {
+	if _, logsIn := i.ingress.Annotations[loginAnnotation]; i.alike || logsIn {
 		i.guards()
 	}
 	for r, rule := range i.ingress.Spec.Rules {
@@ -151,7 +152,7 @@ func (i *ingressCompiler) add(host string, path *networkingv1.HTTPIngressPath, n
 	}
 	i.taken[wants] = me
 	if !i.alike {
-		i.table.Rules[l.rule] = table.Rule{Backends: []table.Share{{Backend: i.backendOf(&path.Backend), Weight: 1}}}
+		i.table.Rules[l.rule] = table.Rule{Guard: i.guard, Backends: []table.Share{{Backend: i.backendOf(&path.Backend), Weight: 1}}}
 	} else if closed {
 		i.table.Rules[l.rule] = table.Rule{Guard: &table.Guard{Closed: true}}
 	} else {
@@ -240,17 +241,34 @@ func (i *ingressCompiler) certificates() {
 		}
 		secret := types.NamespacedName{Namespace: i.ingress.Namespace, Name: wanted.SecretName}
 		name, err := i.certificate(secret)
-		if ordered, why := i.orders(secret, i.hostsToCertify(wanted), i.ingress); err != nil && why != "" {
+		ordered, why := i.orders(secret, i.hostsToCertify(wanted), i.ingress)
+		if err != nil && why != "" {
 			i.problem("Conflict", "%s", why)
 			continue
-		} else if err != nil && ordered {
+		}
+		if err != nil && ordered {
 			continue
 		}
 		if err != nil {
 			i.problem("CertificateNotFound", "no certificate for %s: %s", hostsOf(wanted), err)
 			continue
 		}
+		if !ordered { // or the next one has the names
+			i.compareNames(secret, wanted.Hosts)
+		}
 		i.show(shared.TLS, wanted, name)
+	}
+}
+
+// compareNames tells of hosts for which browsers will refuse a certificate. It is shown all the same: some clients do not look.
+func (i *ingressCompiler) compareNames(secret types.NamespacedName, hosts []string) {
+	leaf := i.result.Certificates[secret]
+	for _, host := range hosts {
+		if slices.Contains(leaf.DNSNames, host) || leaf.VerifyHostname(host) == nil {
+			continue
+		}
+		has := cmp.Or(strings.Join(leaf.DNSNames, ", "), "no name (subjectAltName)")
+		i.problem("CertificateMismatch", "browsers will refuse the certificate in the Secret %s for %s: it is for %s", secret.Name, host, has)
 	}
 }
 

@@ -42,13 +42,15 @@ func TestClientsGetTheCertificateOfTheirSite(t *testing.T) {
 	if https.TLS == nil || !maps.EqualFunc(https.TLS.Names, want, slices.Equal) {
 		t.Errorf("shown are %+v, want %v", https.TLS, want)
 	}
-	if got, want := problemsOf(r, "shop", "greedy"), "Conflict: for bank.test the certificate of Ingress bank/bank is shown, which is older"; got !=
-		want {
-		t.Errorf("the newer one is told %q, want %q", got, want)
-	}
-	for _, fine := range []string{problemsOf(r, "shop", "x"), problemsOf(r, "bank", "bank")} {
-		if fine != "" {
-			t.Errorf("told %q", fine)
+	const refused = "CertificateMismatch: browsers will refuse the certificate in the Secret "
+	for got, want := range map[string]string{
+		problemsOf(r, "shop", "greedy"): refused + "wide for greedy.test: it is for bank.test; " +
+			"Conflict: for bank.test the certificate of Ingress bank/bank is shown, which is older",
+		problemsOf(r, "shop", "x"):    refused + "wide for x.test: it is for bank.test",
+		problemsOf(r, "bank", "bank"): refused + "own for Bank.test: it is for old.test",
+	} {
+		if got != want {
+			t.Errorf("told %q, want %q", got, want)
 		}
 	}
 }

@@ -251,6 +251,10 @@ func (r *routeCompiler) backendOf(ref gatewayv1.BackendObjectReference) string {
 
 // stream compiles the rules of routes that know no requests.
 func (r *routeCompiler) stream(rules int, backends func(n int) []gatewayv1.BackendRef) []entry {
+	if _, logsIn := r.GetAnnotations()[loginAnnotation]; logsIn {
+		r.partial("%s is for HTTP: users of a %s cannot log in, so it is not served", loginAnnotation, r.kind)
+		return nil
+	}
 	var entries []entry
 	for n := range rules {
 		var rule table.Rule

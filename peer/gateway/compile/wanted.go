@@ -7,6 +7,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/mesh/gateway/table"
 )
 
 // OrderedAnnotation is on Secrets whose certificates were ordered here, with the authority's directory. Other Secrets are never written.
@@ -20,8 +22,8 @@ type Wanted struct {
 }
 
 // orders reports whether a Secret is one whose certificate is ordered: there is none of that name, or it was made by an order. Authorities certify no
-// wildcards and no bare names by the way that is open here. Nor does anybody get a certificate, and its key, for a name that is another namespace's:
-// why says whose it is. One that was ordered before is renewed.
+// bare names, and wildcards only for who can write into the DNS. Nor does anybody get a certificate, and its key, for a name that is another
+// namespace's: why says whose it is. One that was ordered before is renewed.
 func (c *compiler) orders(secret types.NamespacedName, hosts []string, about runtime.Object) (ordered bool, why string) {
 	if !c.Orders || len(hosts) == 0 {
 		return false, ""
@@ -39,7 +41,7 @@ func (c *compiler) orders(secret types.NamespacedName, hosts []string, about run
 	}
 	var names []string
 	for _, host := range hosts {
-		if strings.HasPrefix(host, "*") || !strings.Contains(host, ".") {
+		if strings.HasPrefix(host, "*") && !slices.Contains(c.Wildcards, secret.Namespace) || !strings.Contains(host, ".") {
 			return false, ""
 		}
 		names = append(names, strings.ToLower(host))
@@ -55,4 +57,25 @@ func (c *compiler) orders(secret types.NamespacedName, hosts []string, about run
 	slices.Sort(names)
 	c.result.Wanted = append(c.result.Wanted, Wanted{Secret: secret, Hosts: slices.Compact(names), For: about})
 	return true, ""
+}
+
+// challenges has the authority's questions answered at port 80 of every address that has anything.
+func (c *compiler) challenges() {
+	if c.table.Challenges = c.Challenges; len(c.Challenges) == 0 {
+		return
+	}
+	fronts := []front{{number: httpPort}}
+	if c.Taken[httpPort] != "" {
+		fronts = nil
+	}
+	for f := range c.ports {
+		if f.at != "" {
+			fronts = append(fronts, front{at: f.at, number: httpPort})
+		}
+	}
+	for _, f := range fronts {
+		if p := c.portAt(f); p.empty() {
+			p.listeners[""] = &listener{Listener: table.Listener{Name: strings.TrimSuffix("challenges/"+f.at, "/"), Protocol: table.HTTP}}
+		}
+	}
 }
