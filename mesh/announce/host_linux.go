@@ -20,8 +20,11 @@ type Host struct {
 	at, sources []netip.Addr
 	links       *netlink.Handle
 
-	mu       sync.Mutex
-	answered []netip.Addr
+	conflicts chan Conflict
+
+	mu        sync.Mutex
+	answered  []netip.Addr
+	listening *os.File // for ARP; nil without an IPv4 address
 }
 
 // routeMetric marks the routes to addresses that this host answers for. Where the address also has a real route, that one is better.
@@ -34,7 +37,7 @@ func Open(at, sources []netip.Addr) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open rtnetlink: %w", err)
 	}
-	return &Host{at: at, sources: sources, links: links}, nil
+	return &Host{at: at, sources: sources, links: links, conflicts: make(chan Conflict, 16)}, nil
 }
 
 // Answer has this host answer for these addresses and no others, whatever a predecessor left.
@@ -57,7 +60,7 @@ func (h *Host) Answer(addresses []netip.Addr) error {
 			failed = append(failed, fmt.Errorf("answer for %s: %w", address, err))
 		}
 	}
-	return errors.Join(failed...)
+	return errors.Join(append(failed, h.listen())...)
 }
 
 // Restore answers again for those addresses that others have kept this host from answering for, and names them.

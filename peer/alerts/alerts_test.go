@@ -17,6 +17,7 @@ func TestRulesAskForWhatIsServed(t *testing.T) {
 	now, ahead := time.Unix(1e9, 0), time.Second
 	registry.MustRegister(Collector(func(context.Context) Figures {
 		return Figures{
+			Sites:  []Site{{Namespace: "shop", Secret: "web", Begins: now, Ends: now}},
 			Shards: []Shard{{ID: 1, Voters: 3, Alive: 2}, {ID: 2, Voters: 5, Alive: 2}}, Peers: map[string]bool{"peer-1": true, "peer-2": false},
 			ClockAhead: &ahead, DiskFree: 1, DiskSize: 2, Certificates: map[string]time.Time{"peer": now}, Backups: &Backups{Last: now, Due: now, Failed: true},
 		}

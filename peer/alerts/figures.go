@@ -26,6 +26,8 @@ type Figures struct {
 	DiskFree, DiskSize uint64
 	// Certificates end at these times, by name.
 	Certificates map[string]time.Time
+	// Sites are the certificates that this peer's gateway has.
+	Sites []Site
 	// Backups are the cluster's own; nil if it makes none.
 	Backups *Backups
 	// Folders counts the problems with what is applied from folders of this host.
@@ -56,6 +58,8 @@ var (
 	diskFree    = describe("disk_free_bytes", "What is free on the disk with the data folder.")
 	diskSize    = describe("disk_size_bytes", "The size of the disk with the data folder.")
 	certificate = describe("certificate_expiry_timestamp_seconds", "When a certificate ends.", "certificate")
+	siteEnds    = describe("site_certificate_expiry_timestamp_seconds", "When the certificate of a site ends.", "namespace", "secret")
+	siteNoticed = describe("site_certificate_notice_timestamp_seconds", "When it should long have been renewed.", "namespace", "secret")
 	backupLast  = describe("backup_last_timestamp_seconds", "When the cluster's last whole backup was begun.")
 	backupDue   = describe("backup_due_timestamp_seconds", "When the next backup is due; in the past if it is late.")
 	backupFail  = describe("backup_failed", "1 if the last attempt at a backup failed, else 0.")
@@ -71,7 +75,8 @@ const patience = 5 * time.Second
 // Describe implements prometheus.Collector.
 func (Collector) Describe(to chan<- *prometheus.Desc) {
 	for _, desc := range []*prometheus.Desc{
-		shardVoters, shardSpare, peerAlive, clockAhead, diskFree, diskSize, certificate, backupLast, backupDue, backupFail, folders,
+		shardVoters, shardSpare, peerAlive, clockAhead, diskFree, diskSize, certificate, siteEnds, siteNoticed,
+		backupLast, backupDue, backupFail, folders,
 	} {
 		to <- desc
 	}
@@ -102,6 +107,10 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	}
 	for name, ends := range f.Certificates {
 		gauge(certificate, float64(ends.Unix()), name)
+	}
+	for _, site := range f.Sites {
+		gauge(siteEnds, float64(site.Ends.Unix()), site.Namespace, site.Secret)
+		gauge(siteNoticed, float64(site.Notice().Unix()), site.Namespace, site.Secret)
 	}
 	if b := f.Backups; b != nil {
 		if !b.Last.IsZero() {

@@ -57,6 +57,15 @@ groups:
         annotations:
           summary: The {{ $labels.certificate }} certificate of {{ $labels.instance }} ends within two weeks
           description: Peers renew their own certificates well before. One that does not has an error in its log.
+      - alert: ShoalSiteCertificateEnds
+        expr: >-
+          min by (namespace, secret) (shoal_site_certificate_expiry_timestamp_seconds) - time()
+          and max by (namespace, secret) (shoal_site_certificate_notice_timestamp_seconds) < time()
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: The certificate in the Secret {{ $labels.namespace }}/{{ $labels.secret }} ends in {{ $value | humanizeDuration }}
+          description: Replace it. If the cluster orders it, the events of its Ingress or Gateway say why that fails.
       - alert: ShoalClockOff
         expr: abs(shoal_clock_ahead_seconds) > 1
         for: 5m

@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -81,6 +82,8 @@ type Segment interface {
 	Answer(addresses []netip.Addr) error
 	// Tell says that they are here now.
 	Tell(addresses []netip.Addr) error
+	// Probe asks who else has them.
+	Probe(addresses []netip.Addr) error
 }
 
 const (
@@ -145,7 +148,7 @@ func (a *Addresses) turn(ctx context.Context, given records.Addresses, settled b
 		a.Log.Error("this host does not answer for all addresses that it should, trying again", "error", err)
 		return retryAfter
 	}
-	var due, fresh []netip.Addr
+	var due, settledHere, fresh []netip.Addr
 	now, rest := time.Now(), tellOften
 	maps.DeleteFunc(a.held, func(address netip.Addr, _ telling) bool { return !slices.Contains(mine, address) })
 	for _, address := range mine {
@@ -157,7 +160,9 @@ func (a *Addresses) turn(ctx context.Context, given records.Addresses, settled b
 		if !now.Before(told.next()) {
 			due = append(due, address)
 			told.times, told.last = told.times+1, now
-			a.held[address] = told
+			if a.held[address] = told; told.times >= tellTimes { // the peer that had it before has let go by now
+				settledHere = append(settledHere, address)
+			}
 		}
 		rest = min(rest, told.next().Sub(now))
 		if given.Given[address].Holder != a.PeerID {
@@ -167,7 +172,7 @@ func (a *Addresses) turn(ctx context.Context, given records.Addresses, settled b
 			}
 		}
 	}
-	if err := a.Segment.Tell(due); err != nil {
+	if err := errors.Join(a.Segment.Tell(due), a.Segment.Probe(settledHere)); err != nil {
 		a.Log.Warn("the network segment could not be told where addresses are", "error", err)
 	}
 	a.note(ctx, fresh)

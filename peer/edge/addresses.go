@@ -5,7 +5,11 @@ import (
 	"errors"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/record"
+
 	"shoal/consensus"
+	"shoal/mesh/announce"
 	"shoal/peer/meta"
 	"shoal/peer/records"
 	"shoal/placement"
@@ -43,5 +47,26 @@ func (e *Edge) GiveAddresses(ctx context.Context, event func(placement.Event)) {
 	err := records.Retry(ctx, e.Log, "give addresses", giver.Run)
 	if err != nil && !errors.Is(err, context.Canceled) {
 		e.Log.Error("Services get no addresses any more", "error", err)
+	}
+}
+
+// tellConflicts says which addresses of the pool other machines have, too, until ctx ends.
+func (e *Edge) tellConflicts(ctx context.Context, conflicts <-chan announce.Conflict) {
+	var events record.EventRecorder
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case found := <-conflicts:
+			if events == nil {
+				recorders, end := e.Events.Recorders(ctx)
+				defer end()
+				events = recorders("peer")
+			}
+			given, _ := e.Addresses.Get()
+			events.Eventf(e.Events.Reference(), corev1.EventTypeWarning, "AddressConflict",
+				"The machine %s has %s, too, which the pool has given to %v: take it out of the pool, or from that machine",
+				found.Other, found.Address, given.Given[found.Address].Owner)
+		}
 	}
 }

@@ -106,6 +106,10 @@ func (e *Edge) Run(ctx context.Context) error {
 		defer open.health.Close()
 		defer open.localPorts.Close()
 		group.Go(func() error { return open.segment.Run(ctx) })
+		group.Go(func() error {
+			e.tellConflicts(ctx, open.host.Conflicts())
+			return nil
+		})
 		group.Go(func() error { return open.gateway.Run(ctx) })
 		group.Go(func() error {
 			e.Records.FollowCertifying(ctx, open.gateway.SettingsChanged)

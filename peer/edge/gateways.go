@@ -1,8 +1,10 @@
 package edge
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
+	"slices"
 
 	dto "github.com/prometheus/client_model/go"
 	corev1 "k8s.io/api/core/v1"
@@ -11,6 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/mesh/vip"
+	"shoal/peer/alerts"
 	"shoal/peer/defaults"
 	"shoal/peer/gateway"
 	"shoal/peer/gateway/certify"
@@ -39,6 +42,22 @@ func (e *Edge) Gather() ([]*dto.MetricFamily, error) {
 		return open.gateway.Gather()
 	}
 	return nil, nil
+}
+
+// Sites are the certificates that Ingresses and Gateways have here, those that end first before others.
+func (e *Edge) Sites() (sites []alerts.Site) {
+	open := e.open.Load()
+	if open == nil {
+		return nil
+	}
+	outcomes, _ := open.gateway.Outcomes.Get()
+	for secret, leaf := range outcomes.Certificates {
+		sites = append(sites, alerts.Site{Namespace: secret.Namespace, Secret: secret.Name, Begins: leaf.NotBefore, Ends: leaf.NotAfter})
+	}
+	slices.SortFunc(sites, func(a, b alerts.Site) int {
+		return cmp.Or(a.Ends.Compare(b.Ends), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Secret, b.Secret))
+	})
+	return sites
 }
 
 // orderCertificates asks an authority for the certificates that are this peer's to order.

@@ -40,6 +40,9 @@ func (s State) Figures(ctx context.Context) alerts.Figures {
 	if settings, state, err := s.Records.Backups(ctx); err == nil && settings.To != "" {
 		f.Backups = &alerts.Backups{Last: state.Last.Time, Due: backup.Due(settings, state), Failed: state.Failed != ""}
 	}
+	if serving, err := s.serving(); err == nil {
+		f.Sites = serving.Edge.Sites()
+	}
 	f.Folders = len(s.folderProblems())
 	return f
 }

@@ -26,6 +26,7 @@ import (
 	"shoal/consensus"
 	"shoal/mesh/membership"
 	"shoal/mesh/upkeep"
+	"shoal/peer/alerts"
 	"shoal/peer/api/storage"
 	"shoal/peer/backup/keeper"
 	"shoal/peer/clock"
@@ -83,6 +84,7 @@ type Serving struct {
 	}
 	Client kubernetes.Interface
 	Node   *node.Node
+	Edge   interface{ Sites() []alerts.Site }
 	// Backups makes the cluster's own.
 	Backups *keeper.Keeper
 	// Kernel knows what others had taken away of what the peer has there, and Folders what is wrong with those of this host; both are nil on a

@@ -13,6 +13,7 @@ import (
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/admin"
+	"shoal/peer/alerts"
 	"shoal/peer/feed"
 	"shoal/peer/trouble"
 	"shoal/placement"
@@ -75,8 +76,23 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 	if serving, err := s.serving(); err == nil {
 		out.Tunnel = string(serving.Node.Network().Tunnel.Home())
 		out.Restored = serving.restored()
+		out.Notes = append(out.Notes, endingSites(serving.Edge.Sites(), s.Clock.Now())...)
 	}
 	return out, nil
+}
+
+// endingSites tells of certificates that should have been renewed. They are the business of their namespaces, so the cluster is well all the same.
+func endingSites(sites []alerts.Site, now time.Time) (notes []string) {
+	for _, site := range sites {
+		ends := "ends"
+		if now.After(site.Ends) {
+			ends = "has ended"
+		}
+		if now.After(site.Notice()) {
+			notes = append(notes, trouble.SiteEnds.Say(site.Namespace, site.Secret, ends, site.Ends.UTC().Format("2006-01-02 15:04 MST")))
+		}
+	}
+	return notes
 }
 
 // hostProblems are those that no other peer has to be asked about.

@@ -59,7 +59,13 @@ var (
 )
 
 // Notes are worth knowing, and wrong nowhere: a status that has only these is a good one.
-var Notes = []*Problem{OneVote}
+var Notes = []*Problem{OneVote, SiteEnds}
+
+// SiteEnds is about the certificate of an Ingress or a Gateway.
+var SiteEnds = &Problem{
+	Phrase: "The certificate in the Secret",
+	format: "The certificate in the Secret %s/%s %s on %s: replace it, or see the events of its Ingress or Gateway if it is ordered",
+}
 
 // OneVote is about clusters of two peers.
 var OneVote = &Problem{
