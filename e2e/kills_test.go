@@ -75,9 +75,9 @@ func TestAway(t *testing.T) {
 	}
 }
 
-// killsUnnoticed kills the processes that make up a peer, one after the other, each on any host. Meanwhile pods look names up and talk to pods of
-// other hosts, their logs are followed, and clients use the API and an Ingress of every host. Nothing may fail but what the manual names: a pod whose
-// shim is killed begins anew, and an Ingress waits for its program.
+// killsUnnoticed kills the processes that make up a peer, one after the other, each on any host, and then those beside one at once.
+// Meanwhile pods look names up and talk to pods of other hosts, their logs are followed, and clients use the API and an Ingress of every host.
+// Nothing may fail but what the manual names: a pod whose shim is killed begins anew, and an Ingress waits for its program.
 func killsUnnoticed(t *testing.T, c *cluster) {
 	k := &kills{everyday: beginEveryday(t, c, "kills")}
 	k.apply(t, k.namespace, fmt.Sprintf(`
@@ -102,7 +102,37 @@ spec:
 		k.kill(t, n+1, turn[0], k.Peers[chance.IntN(len(k.Peers))])
 		turn = turn[1:]
 	}
+	k.killTogether(t, k.Peers[chance.IntN(len(k.Peers))], "peer-containerd", "peer-gateway", "the shim of a pod")
 	k.end(t)
+}
+
+// killTogether kills what runs beside a peer at the same moment.
+func (k *kills) killTogether(t *testing.T, on *lab.Peer, names ...string) {
+	t.Helper()
+	victims := make([]int, len(names))
+	for i, name := range names {
+		victims[i] = k.victim(t, name, on)
+	}
+	k.excused[on].Store(true)
+	defer k.excused[on].Store(false)
+	for i, victim := range victims {
+		if err := syscall.Kill(victim, syscall.SIGKILL); err != nil {
+			t.Fatalf("%s, process %d on %s: %v", names[i], victim, on.Name, err)
+		}
+	}
+	t.Logf("%s  kill of %q on %s", time.Now().UTC().Format("15:04:05.000"), names, on.Name)
+	for i, name := range names {
+		parts[name].back(k, t, on, victims[i])
+	}
+}
+
+func (k *kills) victim(t *testing.T, name string, on *lab.Peer) (pid int) {
+	t.Helper()
+	polling.Until(t, often, soon, name+" runs on "+on.Name, func(context.Context) (err error) {
+		pid, err = parts[name].find(k, on)
+		return err
+	})
+	return pid
 }
 
 // upgradeUnnoticed gives all hosts another program, one after the other, under the same clients.
@@ -130,14 +160,11 @@ func fromEnv(t *testing.T, name string, otherwise uint64) uint64 {
 
 func (k *kills) kill(t *testing.T, n uint64, name string, on *lab.Peer) {
 	t.Helper()
-	part, victim := parts[name], 0
+	part := parts[name]
 	if part.spare {
 		k.replaceBystander(t, on, 0)
 	}
-	polling.Until(t, often, soon, name+" runs on "+on.Name, func(context.Context) (err error) {
-		victim, err = part.find(k, on)
-		return err
-	})
+	victim := k.victim(t, name, on)
 	k.excused[on].Store(name == "peer-gateway")
 	begun := time.Now()
 	if err := syscall.Kill(victim, syscall.SIGKILL); err != nil {
