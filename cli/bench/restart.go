@@ -4,12 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/miekg/dns"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
 	"shoal/cli/lab"
@@ -74,8 +79,51 @@ func measureRestart(ctx context.Context, s *session) ([]Row, error) {
 			Row{What: "calls that failed while the peer " + way.name, Unit: "calls", Measured: sampleOf([]float64{float64(failed)}), Aim: none},
 		)
 	}
-	return rows, nil
+	touched, err := s.stayAway(ctx, l)
+	return append(rows, touched), err
 }
+
+// stayAway leaves a host with pods without its peer for a minute, and counts those that are not the same containers afterwards.
+func (s *session) stayAway(ctx context.Context, l *lab.Lab) (row Row, err error) {
+	demo := &lab.Demo{Lab: l, Out: io.Discard, WebAddress: "127.0.0.1:0"}
+	defer func() { err = errors.Join(err, demo.Close()) }()
+	if err := demo.Prepare(ctx); err != nil {
+		return row, err
+	}
+	victim, pods, err := demo.Victim(ctx)
+	if err != nil {
+		return row, err
+	}
+	away := time.Duration(s.times(60, 15)) * time.Second
+	err = s.step(fmt.Sprintf("the process of %s is away for %s", victim.Name, away), func() error {
+		if err := victim.KillProcess(); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(away):
+		}
+		return errors.Join(victim.Start(), victim.Await(ctx))
+	})
+	client, failed := l.Client()
+	if err := errors.Join(err, failed); err != nil {
+		return row, err
+	}
+	touched := 0.0
+	for _, was := range pods {
+		is, err := client.CoreV1().Pods(was.Namespace).Get(ctx, was.Name, metav1.GetOptions{})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return row, err
+		}
+		if err != nil || is.DeletionTimestamp != nil || !slices.EqualFunc(is.Status.ContainerStatuses, was.Status.ContainerStatuses, sameContainer) {
+			touched++
+		}
+	}
+	return Row{What: "pods touched while their peer is away for " + away.String(), Unit: "pods", Measured: sampleOf([]float64{touched}), Aim: none},
+		nil
+}
+
+func sameContainer(a, b corev1.ContainerStatus) bool { return a.ContainerID == b.ContainerID }
 
 // none is the aim of a count that is to be zero.
 var none = Aim{Most: 0.5}
