@@ -64,12 +64,16 @@ func Open(ctx context.Context, config Config) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	e, err := build(l.in(ctx), l, lease, &specMaker{cgroups: cgroups, oomMin: oomMin})
+	shims, err := openShims(l, &table{sandboxes: map[string]*sandbox{}, containers: map[string]*container{}}, cgroups)
+	if err != nil {
+		return nil, errors.Join(err, l.client.Close())
+	}
+	e, err := build(l.in(ctx), shims, lease, &specMaker{cgroups: cgroups, oomMin: oomMin})
 	if err == nil {
 		err = e.adopt(l.in(ctx))
 	}
 	if err != nil {
-		return nil, errors.Join(err, l.client.Close())
+		return nil, errors.Join(err, shims.close(), l.client.Close())
 	}
 	run, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	e.cancel = cancel
@@ -78,14 +82,9 @@ func Open(ctx context.Context, config Config) (*Engine, error) {
 }
 
 // build makes the rooms, each of which knows some of those before it.
-func build(ctx context.Context, l *link, lease *lease, specs *specMaker) (*Engine, error) {
-	cgroups := specs.cgroups
-	table := &table{sandboxes: map[string]*sandbox{}, containers: map[string]*container{}}
+func build(ctx context.Context, shims *shims, lease *lease, specs *specMaker) (*Engine, error) {
+	l, table, cgroups := shims.link, shims.table, shims.cgroups
 	resources := &resources{link: l, table: table, cgroups: cgroups}
-	shims, err := openShims(l, table, cgroups)
-	if err != nil {
-		return nil, err
-	}
 	if err := shims.recordShimSandbox(ctx); err != nil {
 		return nil, err
 	}

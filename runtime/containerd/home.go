@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"runtime"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -64,20 +63,26 @@ func openHome(cgroupRoot string) (*home, error) {
 		return nil, fmt.Errorf("make containerd's cgroup: %w", err)
 	}
 	h.starts = make(chan homeStart)
-	moved := make(chan error)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with this goroutine
-		// A process begins in the cgroup of the thread that starts it.
-		moved <- os.WriteFile(filepath.Join(named, "tasks"), []byte(strconv.Itoa(unix.Gettid())), 0)
-		for s := range h.starts {
-			s.done <- s.command.Start()
-		}
-	}()
-	if err := <-moved; err != nil {
-		h.close()
+	entered, ended := make(chan struct{}), make(chan error, 1)
+	go func() { ended <- onOwnThread(func() error { return h.serve(named, entered) }) }()
+	select {
+	case err := <-ended:
 		return nil, fmt.Errorf("enter containerd's cgroup: %w", err)
+	case <-entered:
+		return h, nil
 	}
-	return h, nil
+}
+
+// serve takes its thread into a cgroup of v1 and starts commands until the home is closed: a process begins where the thread is that starts it.
+func (h *home) serve(cgroup string, entered chan<- struct{}) error {
+	if err := os.WriteFile(filepath.Join(cgroup, "tasks"), []byte(strconv.Itoa(unix.Gettid())), 0); err != nil {
+		return err
+	}
+	close(entered)
+	for s := range h.starts {
+		s.done <- s.command.Start()
+	}
+	return nil
 }
 
 // start starts a command there.

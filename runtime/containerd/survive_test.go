@@ -177,12 +177,17 @@ func TestDaemonThatCannotStartSaysWhy(t *testing.T) {
 func TestOpenWithoutContainerd(t *testing.T) {
 	dir := t.TempDir()
 	state := containerd.StateDir(dir)
-	t.Cleanup(func() { os.RemoveAll(state) })
+	left := containerd.SweepConfig{StateDir: state, CgroupRoot: "/shoal-engine-none/pods"}
+	t.Cleanup(func() {
+		if err := errors.Join(containerd.Sweep(context.Background(), left), os.RemoveAll(state)); err != nil {
+			t.Error(err)
+		}
+	})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
 	_, err := containerd.Open(ctx,
 		containerd.Config{Socket: filepath.Join(dir, "none.sock"), StateDir: state, Shim: programs.shim, Runtime: programs.runtime,
-			CgroupRoot: "/shoal-engine-none/pods"})
+			CgroupRoot: left.CgroupRoot})
 	if err == nil {
 		t.Error("opened without containerd")
 	}

@@ -159,7 +159,7 @@ func newRealNode(t *testing.T) *realNode {
 	t.Cleanup(n.destroy)
 	if n.daemon, err = containerd.StartDaemon(t.Context(), containerd.DaemonConfig{
 		Program: filepath.Join(built.folder, "peer-containerd"), Root: filepath.Join(dir, "containerd"), StateDir: containerd.StateDir(dir),
-		Logger: n.logger(),
+		CgroupRoot: n.cgroupRoot(), Logger: n.logger(),
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -169,6 +169,8 @@ func newRealNode(t *testing.T) *realNode {
 	}
 	return n
 }
+
+func (n *realNode) cgroupRoot() string { return "/" + filepath.Base(n.dir) + "/pods" }
 
 func (n *realNode) logger() *slog.Logger {
 	if testing.Verbose() {
@@ -195,7 +197,7 @@ func (n *realNode) start() {
 	n.engine, err = containerd.Open(n.t.Context(), containerd.Config{
 		Socket: n.daemon.Socket(), StateDir: containerd.StateDir(n.dir), Shim: filepath.Join(built.folder, "peer-shim"),
 		Runtime:    filepath.Join(built.folder, "peer-runc"),
-		CgroupRoot: "/" + filepath.Base(n.dir) + "/pods", Logger: n.logger(),
+		CgroupRoot: n.cgroupRoot(), Logger: n.logger(),
 	})
 	must("engine")
 	objects := engine.Objects{ConfigMap: get[corev1.ConfigMap](n), Secret: get[corev1.Secret](n), Token: n.token}
