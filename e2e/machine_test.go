@@ -67,13 +67,21 @@ func newMachine(t *testing.T) *machine {
 		}
 		return nil
 	})
-	m.before = m.state(t)
+	m.until(t, "the kernel has found its link-local address free", func() error {
+		if m.before = m.state(t); !strings.Contains(m.before, "local fe80::") {
+			return errors.New("there is no route to it")
+		}
+		return nil
+	})
 	return m
 }
 
 // fill makes the files: busybox for everything, and Debian's dpkg and rpm with what they need.
 func (m *machine) fill() error {
-	for _, dir := range []string{"bin", "dev", "etc", "mnt", "proc", "root", "run", "sys", "tmp", "usr/lib/rpm", "var/lib/dpkg/info", "var/lib/dpkg/updates", "var/lib/rpm", "var/log", "var/tmp"} {
+	for _, dir := range []string{
+		"bin", "dev", "etc", "mnt", "opt", "proc", "root", "run", "sys", "tmp", "usr/lib/rpm", "var/lib/dpkg/info", "var/lib/dpkg/updates",
+		"var/lib/rpm", "var/log", "var/tmp",
+	} {
 		if err := os.MkdirAll(filepath.Join(m.root, dir), 0o755); err != nil {
 			return err
 		}
