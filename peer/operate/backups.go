@@ -30,13 +30,14 @@ type Backups struct{ *Peer }
 // NewKeeper is what makes the cluster's own backups on this peer: by itself while it leads the meta shard, and when it is asked to.
 func (b Backups) NewKeeper(client kubernetes.Interface, events record.EventRecorder, node *corev1.ObjectReference) *keeper.Keeper {
 	return &keeper.Keeper{
-		Cluster: b.Self.Cluster().ID, Peer: b.Self.Name, Source: source{b.Records, b, client, events, node}, Now: b.Clock.Now, Log: b.Log,
+		Cluster: b.Self.Cluster().ID, Peer: b.Self.Name, Source: source{b.Records.BackupBook(), b, client, events, node}, Now: b.Clock.Now,
+		Log: b.Log,
 	}
 }
 
 // source is keeper.Source.
 type source struct {
-	*records.Records
+	records.BackupBook
 	backups Backups
 	client  kubernetes.Interface
 	events  record.EventRecorder
@@ -98,7 +99,7 @@ func (b Backups) List(ctx context.Context) (*admin.BackupStatus, error) {
 
 // status is nil if the cluster makes no backups.
 func (b Backups) status(ctx context.Context) (status *admin.BackupStatus, problems []string, err error) {
-	settings, state, err := b.Records.Backups(ctx)
+	settings, state, err := b.Records.BackupBook().Backups(ctx)
 	if err != nil || settings.To == "" {
 		return nil, nil, err
 	}
@@ -107,7 +108,7 @@ func (b Backups) status(ctx context.Context) (status *admin.BackupStatus, proble
 }
 
 func (b Backups) settings(ctx context.Context) (map[string]string, error) {
-	s, _, err := b.Records.Backups(ctx)
+	s, _, err := b.Records.BackupBook().Backups(ctx)
 	s = s.WithDefaults()
 	return map[string]string{
 		admin.SettingBackupTo: s.To, admin.SettingBackupKey: s.For, admin.SettingBackupSchedule: s.Schedule, admin.SettingBackupKeep: s.Keep,
@@ -125,19 +126,19 @@ func (b Backups) set(ctx context.Context, name, value string, progress func(stri
 		if _, err := backup.ParseSchedule(value); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		return b.Records.ChangeBackups(ctx, func(s *backup.Settings) { s.Schedule = value })
+		return b.Records.BackupBook().Change(ctx, func(s *backup.Settings) { s.Schedule = value })
 	default:
 		if _, err := backup.ParseKeep(value); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		return b.Records.ChangeBackups(ctx, func(s *backup.Settings) { s.Keep = value })
+		return b.Records.BackupBook().Change(ctx, func(s *backup.Settings) { s.Keep = value })
 	}
 }
 
 // setKey changes the key that backups are encrypted for. There is always one while they are made.
 func (b Backups) setKey(ctx context.Context, key string) error {
 	if key == off {
-		settings, _, err := b.Records.Backups(ctx)
+		settings, _, err := b.Records.BackupBook().Backups(ctx)
 		if err == nil && settings.To != "" {
 			err = fmt.Errorf("backups to %s are encrypted for a key: end them first, with `peer set %s %s`, or name another key", settings.To,
 				admin.SettingBackupTo, off)
@@ -149,7 +150,7 @@ func (b Backups) setKey(ctx context.Context, key string) error {
 	} else if _, err := backup.PublicLock(key); err != nil {
 		return fmt.Errorf("%s: %w", admin.SettingBackupKey, err)
 	}
-	return b.Records.ChangeBackups(ctx, func(s *backup.Settings) { s.For = key })
+	return b.Records.BackupBook().Change(ctx, func(s *backup.Settings) { s.For = key })
 }
 
 // placePatience bounds how long a place for backups may take to show what it holds.
@@ -161,9 +162,9 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 		return err
 	}
 	if to == off {
-		return b.Records.ChangeBackups(ctx, func(s *backup.Settings) { s.To = "" })
+		return b.Records.BackupBook().Change(ctx, func(s *backup.Settings) { s.To = "" })
 	}
-	settings, _, err := b.Records.Backups(ctx)
+	settings, _, err := b.Records.BackupBook().Backups(ctx)
 	if err != nil {
 		return err
 	}
@@ -179,7 +180,7 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 	if _, err := serving.Backups.List(looking, to); err != nil {
 		return fmt.Errorf("%s: %w; nothing was changed", admin.SettingBackupTo, err)
 	}
-	if err := b.Records.ChangeBackups(ctx, func(s *backup.Settings) { s.To = to }); err != nil {
+	if err := b.Records.BackupBook().Change(ctx, func(s *backup.Settings) { s.To = to }); err != nil {
 		return err
 	}
 	progress("the first backup is made within a minute: see peer backups")

@@ -37,7 +37,7 @@ func (s State) Figures(ctx context.Context) alerts.Figures {
 	if free, size, err := datadir.Dir(s.DataDir).Room(); err == nil {
 		f.DiskFree, f.DiskSize = free, size
 	}
-	if settings, state, err := s.Records.Backups(ctx); err == nil && settings.To != "" {
+	if settings, state, err := s.Records.BackupBook().Backups(ctx); err == nil && settings.To != "" {
 		f.Backups = &alerts.Backups{Last: state.Last.Time, Due: backup.Due(settings, state), Failed: state.Failed != ""}
 	}
 	if serving, err := s.serving(); err == nil {

@@ -10,29 +10,35 @@ import (
 	"shoal/peer/backup"
 )
 
+// BackupBook has the records of the cluster's own backups.
+type BackupBook struct{ records *Records }
+
+// BackupBook is that of the cluster.
+func (r *Records) BackupBook() BackupBook { return BackupBook{r} }
+
 // Backups reads what backups the cluster makes by itself, and what became of them, from this host's copy.
-func (r *Records) Backups(ctx context.Context) (backup.Settings, backup.State, error) {
+func (b BackupBook) Backups(ctx context.Context) (backup.Settings, backup.State, error) {
 	var settings backup.Settings
 	var state backup.State
-	if _, err := r.read(ctx, backupSettingsKey, consensus.Local, &settings); err != nil {
+	if _, err := b.records.read(ctx, backupSettingsKey, consensus.Local, &settings); err != nil {
 		return settings, state, err
 	}
-	_, err := r.read(ctx, backupStateKey, consensus.Local, &state)
+	_, err := b.records.read(ctx, backupStateKey, consensus.Local, &state)
 	return settings, state, err
 }
 
-// ChangeBackups alters which backups are made. They have a record of their own, since peers of the first release would drop what they do not
+// Change alters which backups are made. They have a record of their own, since peers of the first release would drop what they do not
 // know from the other settings.
-func (r *Records) ChangeBackups(ctx context.Context, alter func(*backup.Settings)) error {
-	return change(ctx, r, backupSettingsKey, func(s *backup.Settings) {
+func (b BackupBook) Change(ctx context.Context, alter func(*backup.Settings)) error {
+	return change(ctx, b.records, backupSettingsKey, func(s *backup.Settings) {
 		alter(s)
-		s.Changed = r.now()
+		s.Changed = b.records.now()
 	})
 }
 
 // NoteBackup alters what is known about the cluster's backups.
-func (r *Records) NoteBackup(ctx context.Context, alter func(*backup.State)) error {
-	return change(ctx, r, backupStateKey, alter)
+func (b BackupBook) NoteBackup(ctx context.Context, alter func(*backup.State)) error {
+	return change(ctx, b.records, backupStateKey, alter)
 }
 
 // read decodes a record into value, if there is one, and returns its revision.
