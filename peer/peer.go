@@ -53,8 +53,7 @@ var ErrRestart = errors.New("the peer is to be started again")
 
 // Final reports whether a peer that is started again ends with the same error, until an operator does what the error says.
 func Final(err error) bool {
-	var final entry.Final
-	return errors.As(err, &final)
+	return errors.As(err, new(entry.Final))
 }
 
 // Run founds, joins or resumes, as the data folder and the addresses say, and serves until ctx ends. It returns nil after an orderly

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// judgeTime is how long somebody may take to judge a request.
+	// judgeTime is how long an authorisation service may take to judge a request.
 	judgeTime = 30 * time.Second
 	// judgeBody is how much of such an answer's body is read, so that its connection can be used again.
 	judgeBody = 64 << 10
@@ -60,7 +60,7 @@ func (x *external) check(j *job) *refusal {
 	return &refusal{code: http.StatusInternalServerError, text: fmt.Sprintf("who judges requests answers %d", code)}
 }
 
-// passed are the headers that a backend gets of a judge's answer, and nobody else may write.
+// passed are the headers that a backend gets of a judge's answer, and no client may write.
 func (x *external) passed(header http.Header) *table.Headers {
 	edit := &table.Headers{}
 	for _, name := range x.Pass {
@@ -193,7 +193,7 @@ func (b *backend) askAny(ctx context.Context, o *outgoing) (*http.Response, erro
 	}
 }
 
-// outside is how hosts are asked that are not in the cluster. Whoever writes an Ingress chooses them, so what only this host reaches is out of reach.
+// outside is how hosts are asked that are not in the cluster. The author of an Ingress chooses them, so what only this host reaches is out of reach.
 func outside(reachable func(netip.Addr) bool) *http.Transport {
 	t := newTransport()
 	t.DialContext = (&net.Dialer{Timeout: 5 * time.Second, Control: func(_, address string, _ syscall.RawConn) error {

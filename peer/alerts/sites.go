@@ -11,6 +11,6 @@ type Site struct {
 	Begins, Ends      time.Time
 }
 
-// Notice is from when on its end is told of: two weeks before, or in the last sixth of a short life. Whoever renews it has failed for a while by
+// Notice is from when on its end is told of: two weeks before, or in the last sixth of a short life. Its renewal has failed for a while by
 // then.
 func (s Site) Notice() time.Time { return s.Ends.Add(-min(siteNotice, s.Ends.Sub(s.Begins)/6)) }

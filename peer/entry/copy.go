@@ -25,7 +25,7 @@ import (
 //
 // Two that have begun unseen find each other in the gossip (membership.Done).
 
-// checkMachine refuses a folder that was used on another machine, unless somebody says that it was moved.
+// checkMachine refuses a folder that was used on another machine, unless the operator says that it was moved.
 func checkMachine(c config.Config, now datadir.Machine) error {
 	noted, err := c.Dir().Machine()
 	if err != nil {

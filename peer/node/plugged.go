@@ -54,7 +54,7 @@ func (p *plugged) add(ctx context.Context, pod *corev1.Pod, netns string, addres
 	return p.Add(ctx, uid, cni.Link{Namespace: netns, Host: podnet.HostLink(uid), Addresses: addresses})
 }
 
-// tellForeign says once that somebody has installed another network on this host.
+// tellForeign says once that another network plugin is installed on this host.
 func (p *plugged) tellForeign() {
 	if foreign := p.Foreign(); !slices.Equal(foreign, p.told) {
 		if p.told = foreign; len(foreign) > 0 {

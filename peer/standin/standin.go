@@ -26,7 +26,7 @@ type StandIn struct {
 	Socket string
 	// Names is the file of the peer's name server.
 	Names string
-	// Vouch tells the other peers that this host lives, until ctx ends; nil for nobody who does.
+	// Vouch tells the other peers that this host lives, until ctx ends; it may be nil.
 	Vouch func(ctx context.Context)
 	// Limit is how long the port is kept open without a peer; 0 is DefaultLimit.
 	Limit time.Duration

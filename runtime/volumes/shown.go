@@ -15,7 +15,7 @@ import (
 
 // Programs that back files up, or run virtual machines, look for a pod's volumes where a kubelet has them: pods/UID/volumes/PLUGIN/NAME below its
 // folder. Ours are shown there, by bind mounts. Those of CSI drivers are there by themselves; a kubelet has none of hostPath either; and what is made
-// of Secrets and ConfigMaps is left out: nobody looks for it there, and each mount makes the start of every container slower.
+// of Secrets and ConfigMaps is left out: no known program looks for it there, and each mount makes the start of every container slower.
 
 // The plugins whose volumes are shown.
 const (

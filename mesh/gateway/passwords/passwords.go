@@ -14,7 +14,7 @@ import (
 	"github.com/tg123/go-htpasswd"
 )
 
-// hashes are the forms of passwords that are understood. What a hash may cost is bounded, as whoever writes it makes others pay.
+// hashes are the forms of passwords that are understood. What a hash may cost is bounded, as its author makes others pay.
 var hashes = []struct {
 	form   *regexp.Regexp
 	cost   int // the most that may stand in its first group

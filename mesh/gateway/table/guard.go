@@ -26,7 +26,7 @@ type Basic struct {
 	Users string `json:"users,omitempty"`
 }
 
-// External asks somebody else about each request: an answer of 2xx lets it in, 401 and 403 are passed on, and everything else is 500.
+// External asks a service about each request: an answer of 2xx lets it in, 401 and 403 are passed on, and everything else is 500.
 type External struct {
 	// URL is a text. Its host is asked, unless that is the host of the request itself: then the question goes to the route for the URL's path.
 	URL string `json:"url"`

@@ -162,7 +162,7 @@ func (c *Control) Audit(name string) (apiaudit.Backend, apiaudit.PolicyRuleEvalu
 // AccountKey signs service accounts' tokens.
 func (c *Control) AccountKey() crypto.Signer { return c.accounts.signs() }
 
-// SetKeys takes other keys into use. Whoever came in by a key that is none any more has to come in anew.
+// SetKeys takes other keys into use. A client that came in by a key that is none any more has to come in anew.
 func (c *Control) SetKeys(next keys.Set) error {
 	if err := c.accounts.setKeys(next); err != nil {
 		return err

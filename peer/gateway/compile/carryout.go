@@ -42,7 +42,7 @@ func (l *lead) alike(path *networkingv1.HTTPIngressPath) bool {
 	return true
 }
 
-// hosts are those that have the paths of a host: itself, and its aliases if nobody else has them.
+// hosts are those that have the paths of a host: itself, and its aliases if no other Ingress has them.
 func (i *ingressCompiler) hosts(host string) []string {
 	hosts := []string{host}
 	if host == "" {

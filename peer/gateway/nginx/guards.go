@@ -154,13 +154,13 @@ func (r *reader) unguarded() {
 	}
 }
 
-// guarding finds directives of nginx that keep somebody out.
+// guarding finds directives of nginx that restrict access.
 var guarding = regexp.MustCompile(`(?m)(?:^|[\s;{}"'])(` + strings.Join([]string{
 	`allow`, `deny`, `satisfy`, `auth_\w+`, `access_by_lua\w*`, `limit_req`, `limit_conn`, `limit_except`, `valid_referers`, `secure_link\w*`,
 	`ssl_verify_client`, `js_access`, `SecRuleEngine`, `SecRule`, `SecAction`, `modsecurity\w*`, `return\s+4\d\d`, `ngx\.exit`,
 }, "|") + `)\b`)
 
-// guardingWord is the first word of a snippet that keeps somebody out, or "".
+// guardingWord is the first word of a snippet that restricts access, or "".
 func guardingWord(snippet string) string {
 	var lines []string
 	for line := range strings.Lines(snippet) {
@@ -174,7 +174,7 @@ func guardingWord(snippet string) string {
 	return ""
 }
 
-// looksGuarding judges an annotation that nobody knows, perhaps for a typing error.
+// looksGuarding judges an unknown annotation, perhaps for a typing error.
 func looksGuarding(name string) bool {
 	return suspicious.MatchString(name)
 }

@@ -21,7 +21,7 @@ const Prefix = "nginx.ingress.kubernetes.io/"
 
 // Settings are what the annotations of an Ingress ask for. What is not set has its zero value.
 type Settings struct {
-	// Closed says why nobody may come in: what guards the page and is not understood. Ignored says what else is not carried out.
+	// Closed says why all requests are refused: what guards the page and is not understood. Ignored says what else is not carried out.
 	Closed, Ignored []string
 
 	// Rewrite is a template as table.PathEdit.Template has it, or a text that begins with a scheme: then it is a redirect.
