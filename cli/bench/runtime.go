@@ -114,14 +114,15 @@ func (s *session) newEngine(ctx context.Context) (*bareEngine, error) {
 	if err != nil {
 		return nil, err
 	}
-	begun := time.Now()
-	daemon, err := containerd.StartDaemon(ctx, containerd.DaemonConfig{Program: program, Root: root, StateDir: state, Logger: quiet})
+	begun, cgroups := time.Now(), "/"+filepath.Base(s.dir)+"/pods"
+	daemon, err := containerd.StartDaemon(ctx,
+		containerd.DaemonConfig{Program: program, Root: root, StateDir: state, CgroupRoot: cgroups, Logger: quiet})
 	if err != nil {
 		return nil, err
 	}
 	took := time.Since(begun)
 	opened, err := containerd.Open(ctx, containerd.Config{
-		Socket: daemon.Socket(), StateDir: state, Shim: shim, Runtime: runtime, CgroupRoot: "/" + filepath.Base(s.dir) + "/pods", Logger: quiet,
+		Socket: daemon.Socket(), StateDir: state, Shim: shim, Runtime: runtime, CgroupRoot: cgroups, Logger: quiet,
 	})
 	if err != nil {
 		return nil, errors.Join(err, daemon.Close(true))
