@@ -75,7 +75,8 @@ func (h *host) emulator(o *options, kvm bool) (program string, args []string) {
 		program = "qemu-system-x86_64"
 		// Emulated, what these are for only costs time.
 		args = []string{"-machine", "q35", "-cpu", "max,la57=off,pku=off,svm=off"}
-		kernel += " console=ttyS0 mitigations=off tsc=reliable"
+		// The check of the timer counts cycles, of which too many pass between the ticks of a slowed clock: the kernel would panic.
+		kernel += " console=ttyS0 mitigations=off tsc=reliable no_timer_check"
 	}
 	if kvm {
 		args = append(args, "-accel", "kvm", "-cpu", "host")

@@ -120,12 +120,11 @@ func (h *host) run(ctx context.Context, script string) (string, error) {
 	defer session.Close()
 	stop := context.AfterFunc(ctx, func() { _ = session.Close() })
 	defer stop()
-	var out bytes.Buffer
-	session.Stdout, session.Stderr = &out, &out
-	if err := session.Run(script); err != nil {
-		return out.String(), fmt.Errorf("%s: %s: %w: %s", h.name(), firstLine(script), errors.Join(err, ctx.Err()), strings.TrimSpace(out.String()))
+	out, err := session.CombinedOutput(script)
+	if err != nil {
+		err = fmt.Errorf("%s: %s: %w: %s", h.name(), firstLine(script), errors.Join(err, ctx.Err()), bytes.TrimSpace(out))
 	}
-	return out.String(), nil
+	return string(out), err
 }
 
 func firstLine(text string) string {
