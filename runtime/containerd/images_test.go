@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"log"
 	"net/http"
 	"net/http/httptest"
@@ -231,5 +232,35 @@ func TestFullDisk(t *testing.T) {
 	}
 	if list, err := h.engine.ListImages(t.Context()); err != nil || len(list) != 0 {
 		t.Errorf("half an image is listed: %+v, %v", list, err)
+	}
+}
+
+// TestImagesOutliveAPowerCut: nothing of an image that the node has is only in the kernel's cache.
+func TestImagesOutliveAPowerCut(t *testing.T) {
+	h, files := newHost(t, nil), 0
+	layers := filepath.Join(h.dataDir, "containerd", "io.containerd.snapshotter.v1.overlayfs", "snapshots")
+	err := filepath.WalkDir(layers, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		var cached unix.Cachestat_t
+		if err := unix.Cachestat(uint(file.Fd()), &unix.CachestatRange{}, &cached, 0); err != nil {
+			return err
+		}
+		if files++; cached.Dirty > 0 {
+			t.Errorf("%d pages of %s are not on the disk", cached.Dirty, path)
+		}
+		return nil
+	})
+	if errors.Is(err, unix.ENOSYS) {
+		t.Skip("only Linux 6.5 and later tell which pages of a file are dirty")
+	}
+	if err != nil || files == 0 {
+		t.Errorf("%d files of layers were found: %v", files, err)
 	}
 }

@@ -96,6 +96,7 @@ func (s *Store) pullFrom(ctx context.Context, resolver remotes.Resolver, name st
 	defer stop()
 	image, err := s.config.Client.Pull(ctx, name,
 		client.WithPullUnpack,
+		client.WithUnpackOpts([]client.UnpackOpt{durably()}),
 		client.WithPullSnapshotter(s.config.Snapshotter),
 		client.WithPlatformMatcher(platforms.Default()),
 		client.WithResolver(resolver),

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/diff"
 	"github.com/containerd/containerd/v2/core/images/archive"
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
@@ -84,6 +85,10 @@ func (s *Store) ListImages(context.Context) ([]engine.Image, error) {
 	return list, nil
 }
 
+// durably puts a layer's files on the disk before its snapshot counts. containerd syncs only its record of the snapshot by itself: after a power cut
+// the image would be there, with empty files, for good.
+func durably() client.UnpackOpt { return client.WithUnpackApplyOpts(diff.WithSyncFs(true)) }
+
 // Unpack makes the snapshots of an image whose layers are here.
 func (s *Store) Unpack(ctx context.Context, i *Image) error {
 	for name := range i.names() {
@@ -91,7 +96,7 @@ func (s *Store) Unpack(ctx context.Context, i *Image) error {
 		if err != nil {
 			return err
 		}
-		return client.NewImageWithPlatform(s.config.Client, image, platforms.Default()).Unpack(ctx, s.config.Snapshotter)
+		return client.NewImageWithPlatform(s.config.Client, image, platforms.Default()).Unpack(ctx, s.config.Snapshotter, durably())
 	}
 	return fmt.Errorf("%w: %s", engine.ErrImageNotFound, i.ID)
 }
@@ -123,7 +128,7 @@ func (s *Store) Import(ctx context.Context, tarball io.Reader) ([]engine.Image, 
 			s.config.Logger.Warn("imported image cannot run here", "image", image.Name, "error", err)
 			continue
 		}
-		if err := client.NewImageWithPlatform(s.config.Client, image, platforms.Default()).Unpack(ctx, s.config.Snapshotter); err != nil {
+		if err := client.NewImageWithPlatform(s.config.Client, image, platforms.Default()).Unpack(ctx, s.config.Snapshotter, durably()); err != nil {
 			// Half an image must not look like one.
 			deleteErr := failure.IgnoreNotFound(s.config.Client.ImageService().Delete(ctx, image.Name))
 			return nil, errors.Join(fmt.Errorf("unpack %s: %w", image.Name, failure.Disk(err)), deleteErr)
