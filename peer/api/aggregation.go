@@ -87,8 +87,8 @@ func (a *aggregation) install(server *genericapiserver.GenericAPIServer, s *stor
 		a.informers.Start(ctx.Done())
 		if cache.WaitForCacheSync(ctx.Done(), following.HasSynced) {
 			close(known)
-			go a.discovery.Run(ctx.Done(), nil)
 		}
+		go a.discovery.Run(ctx.Done(), nil) // also if the server has ended meanwhile: nothing else ends its queue
 		return nil
 	})
 }

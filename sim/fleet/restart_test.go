@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"shoal/consensus"
@@ -64,4 +65,22 @@ func (f *Fleet) voters() map[uint64][]*Machine {
 		}
 	}
 	return voters
+}
+
+// TestEndedAtEveryStepOfItsStart ends a peer earlier and later in its start. The bubble is the judge: it fails if a goroutine is left.
+func TestEndedAtEveryStepOfItsStart(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		f := Open(dir, 1, peerLog)
+		defer f.Close()
+		if err := f.Grow(t.Context(), 3); err != nil {
+			t.Fatal(err)
+		}
+		m := f.Machines()[2]
+		for _, ms := range []time.Duration{0, 1, 3, 10, 30, 60, 100, 200, 400, 800} {
+			f.Kill(m)
+			f.Start(m)
+			time.Sleep(ms * time.Millisecond)
+		}
+	})
 }

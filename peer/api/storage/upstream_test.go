@@ -74,7 +74,12 @@ var upstreamTests = []upstreamTest{
 	}},
 	{name: "RunTestCreateWithTTL", waits: true, run: onPods(storagetesting.RunTestCreateWithTTL)},
 	{name: "RunTestCreateWithKeyExist", run: onPods(storagetesting.RunTestCreateWithKeyExist)},
-	{name: "RunTestGet", run: onPods(storagetesting.RunTestGet)},
+	{name: "RunTestGet", run: func(ctx context.Context, t *testing.T, e upstreamEnv) {
+		s := e.pods()
+		storagetesting.RunTestGet(ctx, t, s)
+		// It leaves a key that expires a second later: a write in the middle of a test that knows the newest revision.
+		e.cluster.wipe(t, s.keys.root())
+	}},
 	{name: "RunTestUnconditionalDelete", run: onPods(storagetesting.RunTestUnconditionalDelete)},
 	{name: "RunTestConditionalDelete", run: onPods(storagetesting.RunTestConditionalDelete)},
 	{name: "RunTestDeleteWithSuggestion", run: onPods(storagetesting.RunTestDeleteWithSuggestion)},
