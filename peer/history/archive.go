@@ -1,0 +1,174 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"shoal/consensus/store"
+	"shoal/internal/sysmon"
+)
+
+// Limits bound an archive. The oldest segments go first.
+type Limits struct {
+	// Age is how far back it reaches at least, if Bytes allow that. With none nothing is kept.
+	Age   time.Duration
+	Bytes int64
+}
+
+const (
+	// copyEvery is how often replicas are looked at. Nothing waits for that: who reads has it done at once.
+	copyEvery = 2 * time.Second
+	// leastFree is the share of the disk below which no past is kept: there a node begins to refuse pods.
+	leastFree = 0.15
+)
+
+// Replicas are this peer's copies of shards.
+type Replicas interface {
+	Shards() []uint64
+	Local(shard uint64) (store.View, bool)
+	Now() store.Revision
+}
+
+// Archive is the past that this peer has on its disk.
+type Archive struct {
+	Dir      string
+	Replicas Replicas
+	// Room is that of the disk, in bytes.
+	Room func() (free, size uint64, err error)
+	Log  *slog.Logger
+
+	mu      sync.Mutex
+	shelves map[uint64]*shelf // nil until the folder was read
+	limits  *Limits           // nil until they are known
+	resting error             // why nothing is written
+}
+
+// SetLimits says how much is kept. Before the first call nothing is written, and nothing removed.
+func (a *Archive) SetLimits(limits Limits) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.limits = &limits
+}
+
+// Run keeps the archive until ctx ends.
+func (a *Archive) Run(ctx context.Context) {
+	for {
+		a.Keep()
+		if ctx.Err() != nil {
+			return
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(sysmon.Together(copyEvery)):
+		}
+	}
+}
+
+// Keep copies what has happened, and removes what is too much.
+func (a *Archive) Keep() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.limits == nil {
+		return
+	}
+	a.open()
+	limits, failed := *a.limits, error(nil)
+	if free, size, err := a.Room(); err == nil && float64(free) < leastFree*float64(size) && limits.Age > 0 {
+		limits, failed = Limits{}, fmt.Errorf("less than %.0f %% of the disk are free", 100*leastFree)
+	}
+	if limits.Age > 0 {
+		for _, shard := range a.Replicas.Shards() {
+			failed = errors.Join(failed, a.follow(shard))
+		}
+	}
+	failed = errors.Join(failed, a.trim(limits))
+	if failed != nil && a.resting == nil {
+		a.Log.Warn("this peer keeps no history for now", "error", failed)
+	}
+	a.resting = failed
+}
+
+func (a *Archive) open() {
+	if a.shelves != nil {
+		return
+	}
+	a.shelves = map[uint64]*shelf{}
+	entries, _ := os.ReadDir(a.Dir) // there is none at first
+	for _, entry := range entries {
+		if shard, err := strconv.ParseUint(entry.Name(), 10, 64); err == nil {
+			a.shelves[shard] = openShelf(filepath.Join(a.Dir, entry.Name()))
+		}
+	}
+}
+
+func (a *Archive) follow(shard uint64) error {
+	view, here := a.Replicas.Local(shard)
+	if !here {
+		return nil
+	}
+	if a.shelves[shard] == nil {
+		a.shelves[shard] = &shelf{dir: filepath.Join(a.Dir, strconv.FormatUint(shard, 10))}
+	}
+	if err := a.shelves[shard].follow(view); err != nil {
+		return err
+	}
+	return a.shelves[shard].follow(view) // a segment that was just begun
+}
+
+// trim removes segments, the one that ends first before all others. That of a replica which is still written stays, unless nothing may.
+func (a *Archive) trim(limits Limits) error {
+	for {
+		var first *shelf
+		var ends time.Time
+		var total int64
+		for shard, s := range a.shelves {
+			size, oldest, segments := s.stock()
+			total += size
+			if _, here := a.Replicas.Local(shard); segments == 0 || segments == 1 && here && limits.Age > 0 {
+				continue
+			}
+			if first == nil || oldest.Before(ends) {
+				first, ends = s, oldest
+			}
+		}
+		if first == nil || total <= limits.Bytes && a.Replicas.Now().Time().Sub(ends) <= limits.Age {
+			return nil
+		}
+		if err := first.forget(); err != nil {
+			return err
+		}
+	}
+}
+
+// shelf is that of a shard, with all that its replica here has done; nil if there is none.
+func (a *Archive) shelf(shard uint64) *shelf {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.open()
+	if a.limits != nil && a.limits.Age > 0 && a.resting == nil {
+		_ = a.follow(shard) // Keep says what is wrong
+	}
+	return a.shelves[shard]
+}
+
+// Problems say why nothing is written, and which segments are damaged.
+func (a *Archive) Problems() (problems []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.resting != nil {
+		problems = append(problems, "nothing is kept: "+a.resting.Error())
+	}
+	for _, shard := range slices.Sorted(maps.Keys(a.shelves)) {
+		problems = append(problems, a.shelves[shard].faults()...)
+	}
+	return problems
+}
