@@ -121,6 +121,7 @@ func (c *cluster) compareTiers(t *rapid.T, judges evaluators, from, to *corev1.P
 	if from == to {
 		return
 	}
+	c.explained(t, from, to, protocol, port)
 	for _, v := range c.enforcer.versions {
 		source, destination := v.address(netip.MustParseAddr(from.Status.PodIP)), v.address(netip.MustParseAddr(to.Status.PodIP))
 		want := judges.admits(t, c, Egress, from, to, destination, protocol, port) && judges.admits(t, c, Ingress, to, from, source, protocol, port)

@@ -192,6 +192,17 @@ func (c *cluster) compare(t *rapid.T, from, to *corev1.Pod, protocol corev1.Prot
 			t.Fatalf("%s to %s, %s %d: admitted %t, upstream says %t", source, destination, protocol, port, got, want)
 		}
 	}
+	c.explained(t, from, to, protocol, port)
+}
+
+// explained holds the verdict that people are shown against the rules.
+func (c *cluster) explained(t *rapid.T, from, to *corev1.Pod, protocol corev1.Protocol, port int) {
+	v, source, target := c.enforcer.versions[0], PodOf(from), PodOf(to)
+	verdict := v.table.Judge(source, target, protocols[protocol], uint16(port))
+	if want := v.ruleset.(*Memory).Admits(source.IP, target.IP, protocols[protocol], uint16(port)); verdict.Admitted != want || !want &&
+		verdict.By == nil {
+		t.Fatalf("%s to %s, %s %d: the rules say %t, the verdict is %+v", from.Name, to.Name, protocol, port, want, verdict)
+	}
 }
 
 func (c *cluster) selecting(pod *corev1.Pod) []*networkingv1.NetworkPolicy {

@@ -43,6 +43,9 @@ const (
 
 var protocols = map[corev1.Protocol]Protocol{"": TCP, corev1.ProtocolTCP: TCP, corev1.ProtocolUDP: UDP, corev1.ProtocolSCTP: SCTP}
 
+// ProtocolOf is the number of one that the API names.
+func ProtocolOf(name corev1.Protocol) Protocol { return protocols[name] }
+
 // PodOf reads a pod as the API has it. Its address is invalid as long as it has none, once it has ended, and if it shares its node's.
 func PodOf(p *corev1.Pod) Pod {
 	pod := Pod{UID: p.UID, Namespace: p.Namespace, Labels: p.Labels}
