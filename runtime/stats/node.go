@@ -81,6 +81,8 @@ type Node struct {
 	useMu  sync.Mutex
 	before sample // the last one, from which the next window begins
 	use    Use
+
+	day day
 }
 
 // DefaultReserved is what the peer itself needs: some memory, so that pods cannot starve it.
@@ -116,7 +118,7 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 
 // New measures the pods of a host, too.
 func New(host *Host, pods Config) *Node {
-	return &Node{Host: host, of: pods, samples: map[string]cpuSample{}, volumes: gauges{measure: fullness}}
+	return &Node{Host: host, of: pods, samples: map[string]cpuSample{}, volumes: gauges{measure: fullness}, day: day{pods: map[string]*podDay{}}}
 }
 
 func orDefault(v, d string) string {

@@ -75,6 +75,7 @@ func (n *Node) SampleUse(ctx context.Context) error {
 	for _, pod := range n.of.Pods() {
 		known[string(pod.UID)] = pod
 	}
+	n.noteDay(now, usage, known)
 	n.useMu.Lock()
 	defer n.useMu.Unlock()
 	before := n.before

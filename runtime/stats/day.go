@@ -1,0 +1,217 @@
+package stats
+
+import (
+	"bytes"
+	"encoding/gob"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/internal/atomicfile"
+	"shoal/runtime/engine"
+)
+
+const (
+	// MinutesOfADay is how many a node remembers of each pod.
+	MinutesOfADay = 24 * 60
+	// mostEnded bounds the pods that are remembered after their end.
+	mostEnded = 1000
+)
+
+// Minute is what was used in one: cores, bytes of memory, and bytes a second to and from disks and the network.
+type Minute [4]float32
+
+// The places in a Minute.
+const (
+	CPU = iota
+	Memory
+	Disk
+	Network
+)
+
+// Curve is what some pods used together, minute by minute.
+type Curve struct {
+	// First is the first minute, counted from 1970.
+	First   int64    `json:"first"`
+	Minutes []Minute `json:"minutes"`
+	// Most is the most that one of the pods used in a minute.
+	Most Minute `json:"most"`
+}
+
+// Add puts another curve on top.
+func (c *Curve) Add(other Curve) {
+	if len(other.Minutes) == 0 {
+		return
+	}
+	if len(c.Minutes) == 0 {
+		c.First = other.First
+	}
+	if earlier := c.First - other.First; earlier > 0 {
+		c.First, c.Minutes = other.First, append(make([]Minute, earlier), c.Minutes...)
+	}
+	from := int(other.First - c.First)
+	c.Minutes = append(c.Minutes, make([]Minute, max(0, from+len(other.Minutes)-len(c.Minutes)))...)
+	for i := range c.Most {
+		c.Most[i] = max(c.Most[i], other.Most[i])
+		for at, minute := range other.Minutes {
+			c.Minutes[from+at][i] += minute[i]
+		}
+	}
+}
+
+// day is what the pods of a node used.
+type day struct {
+	mu   sync.Mutex
+	pods map[string]*podDay // by UID
+}
+
+// podDay is exported as far as it is written to a file.
+type podDay struct {
+	Controller string // its UID
+	First      int64
+	Minutes    []Minute
+
+	before  reading // from which the last minute is counted
+	samples int     // of its memory
+}
+
+// reading is what a pod's counters show: seconds of processor time, and bytes. Memory is none, but what is used now.
+type reading struct {
+	at       time.Time
+	counters [len(Minute{})]float64
+}
+
+// note takes in a reading. A minute shows the mean from its first one on, and the first of the next completes it.
+func (d *podDay) note(now reading) {
+	minute := now.at.Unix() / 60
+	last := d.First + int64(len(d.Minutes)) - 1
+	if len(d.Minutes) == 0 || minute < last || minute-last >= MinutesOfADay { // the clock was set
+		*d = podDay{Controller: d.Controller, First: minute, Minutes: make([]Minute, 1)}
+		last = minute
+	}
+	if seconds := now.at.Sub(d.before.at).Seconds(); !d.before.at.IsZero() && seconds > 0 {
+		for _, i := range []int{CPU, Disk, Network} {
+			d.Minutes[len(d.Minutes)-1][i] = float32(max(0, now.counters[i]-d.before.counters[i]) / seconds)
+		}
+	}
+	if minute > last {
+		begun := d.Minutes[len(d.Minutes)-1] // its rates go on, until there is a second reading
+		d.Minutes = append(append(d.Minutes, make([]Minute, minute-last-1)...), begun)
+	}
+	if minute > last || d.before.at.IsZero() {
+		d.before, d.samples = now, 0
+	}
+	d.samples++
+	memory := &d.Minutes[len(d.Minutes)-1][Memory]
+	*memory += (float32(now.counters[Memory]) - *memory) / float32(d.samples)
+}
+
+// forget drops what is older than a day, and the pods that ended first where there are too many.
+func (d *day) forget(now time.Time, running int) {
+	for uid, pod := range d.pods {
+		if old := min(now.Unix()/60-MinutesOfADay+1-pod.First, int64(len(pod.Minutes))); old > 0 {
+			pod.First, pod.Minutes = pod.First+old, slices.Delete(pod.Minutes, 0, int(old))
+		}
+		if len(pod.Minutes) == 0 {
+			delete(d.pods, uid)
+		}
+	}
+	if over := len(d.pods) - running - mostEnded; over > 0 {
+		end := func(uid string) int { return int(d.pods[uid].First) + len(d.pods[uid].Minutes) }
+		for _, uid := range slices.SortedFunc(maps.Keys(d.pods), func(a, b string) int { return end(a) - end(b) })[:over] {
+			delete(d.pods, uid)
+		}
+	}
+}
+
+// noteDay takes in a sample of all pods.
+func (n *Node) noteDay(now time.Time, usage []engine.PodStats, known map[string]*corev1.Pod) {
+	n.day.mu.Lock()
+	defer n.day.mu.Unlock()
+	for _, used := range usage {
+		pod := known[used.PodUID]
+		if pod == nil || len(used.Containers) == 0 {
+			continue
+		}
+		d := n.day.pods[used.PodUID]
+		if d == nil {
+			d = &podDay{}
+			if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
+				d.Controller = string(owner.UID)
+			}
+			n.day.pods[used.PodUID] = d
+		}
+		r := reading{at: now}
+		r.counters[CPU], r.counters[Memory] = float64(used.Usage.CPUNanos)/1e9, float64(used.Usage.WorkingSetBytes)
+		details, _ := n.cfg.Engine.Details(used.PodUID, "") // it may have ended
+		for _, disk := range details.Disks {
+			r.counters[Disk] += float64(disk.ReadBytes + disk.WrittenBytes)
+		}
+		if !pod.Spec.HostNetwork {
+			r.counters[Network] = n.traffic(used.Containers[0].PID)
+		}
+		d.note(r)
+	}
+	n.day.forget(now, len(usage))
+}
+
+// traffic is what went in and out of the network of a process, in bytes.
+func (n *Node) traffic(pid int) (sum float64) {
+	for line := range strings.Lines(readText(filepath.Join(n.cfg.Proc, strconv.Itoa(pid), "net/dev"))) {
+		name, rest, _ := strings.Cut(line, ":")
+		if values := strings.Fields(rest); len(values) == 16 && strings.TrimSpace(name) != "lo" {
+			in, _ := strconv.ParseFloat(values[0], 64)
+			out, _ := strconv.ParseFloat(values[8], 64)
+			sum += in + out
+		}
+	}
+	return sum
+}
+
+// Day is what the pods used that have one of these UIDs, or a controller that has.
+func (n *Node) Day(uids []string) (sum Curve) {
+	n.day.mu.Lock()
+	defer n.day.mu.Unlock()
+	for uid, pod := range n.day.pods {
+		if !slices.Contains(uids, uid) && !slices.Contains(uids, pod.Controller) {
+			continue
+		}
+		one := Curve{First: pod.First, Minutes: pod.Minutes}
+		for _, minute := range pod.Minutes {
+			for i := range minute {
+				one.Most[i] = max(one.Most[i], minute[i])
+			}
+		}
+		sum.Add(one)
+	}
+	return sum
+}
+
+// SaveDay writes the last day into a file, for the next peer.
+func (n *Node) SaveDay(path string) error {
+	n.day.mu.Lock()
+	defer n.day.mu.Unlock()
+	var content bytes.Buffer
+	if err := gob.NewEncoder(&content).Encode(n.day.pods); err != nil {
+		return err
+	}
+	return atomicfile.Write(path, content.Bytes(), atomicfile.Volatile)
+}
+
+// LoadDay reads such a file. Without one that can be read, the curves begin now.
+func (n *Node) LoadDay(path string) {
+	var pods map[string]*podDay
+	if content, err := os.ReadFile(path); err == nil && gob.NewDecoder(bytes.NewReader(content)).Decode(&pods) == nil {
+		n.day.mu.Lock()
+		defer n.day.mu.Unlock()
+		maps.Copy(n.day.pods, pods)
+	}
+}
