@@ -1,4 +1,5 @@
-// Package alerts is what Prometheus learns from a peer about its cluster, and the rules for when somebody should be woken.
+// Package alerts knows when somebody should be woken: a peer's figures about its cluster, the conditions that follow from them, who is told
+// of these and when, and the same as rules for Prometheus.
 package alerts
 
 import (
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
 )
 
 // Rules are for Prometheus' rule_files. Every figure in them that begins with shoal_ is one of [Figures].
@@ -17,6 +19,8 @@ var Rules string
 
 // Figures are what a peer knows at a moment. What is left out is not known.
 type Figures struct {
+	// Host is the peer's name.
+	Host string
 	// Shards are those with a copy on this peer, Peers those on record, by name.
 	Shards []Shard
 	Peers  map[string]bool // is alive
@@ -24,6 +28,8 @@ type Figures struct {
 	ClockAhead *time.Duration
 	// DiskFree and DiskSize are bytes of the disk with the data folder.
 	DiskFree, DiskSize uint64
+	// DiskFills is by how many bytes a second it does, see Trend.
+	DiskFills float64
 	// Certificates end at these times, by name.
 	Certificates map[string]time.Time
 	// Sites are the certificates that this peer's gateway has.
@@ -32,6 +38,10 @@ type Figures struct {
 	Backups *Backups
 	// Folders counts the problems with what is applied from folders of this host.
 	Folders int
+	// Pods are those of this host.
+	Pods []*corev1.Pod
+	// Undelivered says why this peer cannot tell people of conditions.
+	Undelivered string
 }
 
 // Shard is one shard's votes.
@@ -39,6 +49,9 @@ type Shard struct {
 	ID            uint64
 	Voters, Alive int
 }
+
+// spare is how many votes it can lose and keep a majority.
+func (s Shard) spare() int { return s.Alive - (s.Voters/2 + 1) }
 
 // Backups says how the cluster's own backups stand.
 type Backups struct {
@@ -64,6 +77,7 @@ var (
 	backupDue   = describe("backup_due_timestamp_seconds", "When the next backup is due; in the past if it is late.")
 	backupFail  = describe("backup_failed", "1 if the last attempt at a backup failed, else 0.")
 	folders     = describe("folder_problems", "Files in this host's folders that could not be applied or imported.")
+	condition   = describe("condition", "1 for each thing that needs somebody.", "name", "severity", "namespace", "subject")
 )
 
 // Collector asks for the figures at every scrape.
@@ -76,7 +90,7 @@ const patience = 5 * time.Second
 func (Collector) Describe(to chan<- *prometheus.Desc) {
 	for _, desc := range []*prometheus.Desc{
 		shardVoters, shardSpare, peerAlive, clockAhead, diskFree, diskSize, certificate, siteEnds, siteNoticed,
-		backupLast, backupDue, backupFail, folders,
+		backupLast, backupDue, backupFail, folders, condition,
 	} {
 		to <- desc
 	}
@@ -93,7 +107,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	for _, shard := range f.Shards {
 		id := strconv.FormatUint(shard.ID, 10)
 		gauge(shardVoters, float64(shard.Voters), id)
-		gauge(shardSpare, float64(shard.Alive-(shard.Voters/2+1)), id)
+		gauge(shardSpare, float64(shard.spare()), id)
 	}
 	for name, alive := range f.Peers {
 		gauge(peerAlive, flag(alive), name)
@@ -120,6 +134,9 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		gauge(backupFail, flag(b.Failed))
 	}
 	gauge(folders, float64(f.Folders))
+	for _, c := range Judge(f, time.Now()) {
+		gauge(condition, 1, c.Alert, c.Severity, c.Namespace, c.Subject)
+	}
 }
 
 func flag(is bool) float64 {

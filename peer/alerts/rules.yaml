@@ -80,3 +80,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot apply files of its folders"
           description: "`peer status` on that host names the files and says why."
+      - alert: ShoalCrashLoop
+        expr: shoal_condition{name="ShoalCrashLoop"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Pod {{ $labels.namespace }}/{{ $labels.subject }} crashes
+          description: "`peer why` says how it ends."
+      - alert: ShoalAlertsUndelivered
+        expr: shoal_condition{name="ShoalAlertsUndelivered"}
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} cannot deliver alerts to the webhook, or by mail"
+          description: "`peer status` says why."

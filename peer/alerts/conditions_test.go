@@ -1,0 +1,193 @@
+package alerts
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"mime/quotedprintable"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/mail"
+	"net/textproto"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+	"sigs.k8s.io/yaml"
+)
+
+var noon = time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
+
+// TestConditionsAreThoseOfTheRules has everything go wrong, and finds each alert of Prometheus' with its severity and patience.
+func TestConditionsAreThoseOfTheRules(t *testing.T) {
+	crashing := &corev1.Pod{Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{
+		State:                corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
+		LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 3}},
+	}}}}
+	well := Figures{
+		Host: "a", Shards: []Shard{{1, 3, 3}, {2, 1, 1}}, Peers: map[string]bool{"a": true}, DiskFree: 30e9, DiskSize: 100e9, DiskFills: 1e5,
+		Certificates: map[string]time.Time{"peer": noon.AddDate(0, 1, 0)}, Backups: &Backups{Due: noon}, Pods: []*corev1.Pod{{}},
+	}
+	if found := Judge(well, noon); len(found) > 0 || len(Judge(Figures{}, noon)) > 0 {
+		t.Errorf("where all is well: %+v", found)
+	}
+	found := map[string]Condition{}
+	for _, c := range Merge(Judge(Figures{Host: "b", DiskFree: 4, DiskSize: 100}, noon), Judge(Figures{
+		Host: "a", Shards: []Shard{{1, 3, 2}, {2, 3, 1}}, Peers: map[string]bool{"c": false}, DiskFree: 30e9, DiskSize: 100e9, DiskFills: 1e6,
+		ClockAhead: ptr.To(-2 * time.Second), Certificates: map[string]time.Time{"ca": noon}, Sites: []Site{{Ends: noon.Add(-time.Hour)}},
+		Backups: &Backups{Due: noon.Add(-3 * time.Hour), Failed: true}, Folders: 1, Pods: []*corev1.Pod{crashing}, Undelivered: "it refuses",
+	}, noon)) {
+		found[c.Alert] = c
+	}
+	var rules struct {
+		Groups []struct {
+			Rules []struct {
+				Alert, For string
+				Labels     map[string]string
+			}
+		}
+	}
+	if err := yaml.Unmarshal([]byte(Rules), &rules); err != nil || len(rules.Groups[0].Rules) != len(kinds) {
+		t.Fatalf("%v: %+v", err, rules)
+	}
+	for _, rule := range rules.Groups[0].Rules {
+		patience, _ := time.ParseDuration(rule.For)
+		if c := found[rule.Alert]; c.Severity != rule.Labels["severity"] || kinds[rule.Alert].patience != patience || c.Step == "" {
+			t.Errorf("the rule %+v, the condition %+v", rule, c)
+		}
+	}
+}
+
+func TestTrend(t *testing.T) {
+	var trend Trend
+	for minute := range 600 {
+		trend.Note(noon.Add(time.Duration(minute)*time.Minute), uint64(1e9-6000*minute))
+		if fills := trend.Fills(); minute < 60 && fills != 0 || minute >= 60 && int(fills+0.5) != 100 {
+			t.Fatalf("after %d minutes it fills by %f", minute, fills)
+		}
+	}
+}
+
+func TestEachConditionIsToldOnce(t *testing.T) {
+	crash := []Condition{{Alert: CrashLoop, Subject: "web", Host: "b", Summary: "web crashes"}}
+	var watch Watch
+	var known map[string]Condition
+	var told []string
+	for tick := range 120 { // of 20 s
+		now, holds := noon.Add(time.Duration(tick)*20*time.Second), crash
+		switch {
+		case tick == 30: // another peer tells from now on
+			watch = Watch{}
+		case tick == 5, tick == 40, tick == 41, tick >= 60: // too short at first; it comes and goes; its host is silent; it is over
+			holds = nil
+		}
+		watch.See(holds, map[string]bool{"b": tick >= 60 && tick < 90}, now)
+		var news News
+		if news, known = watch.News(known, now); !news.Empty() {
+			told = append(told, fmt.Sprint(tick, " ", news.Title()))
+		}
+	}
+	if got := strings.Join(told, "; "); got != "21 web crashes; 90 Over: web crashes" {
+		t.Error(got)
+	}
+}
+
+var someNews = News{
+	Cluster: "harbour", Firing: []Condition{{Alert: CrashLoop, Summary: "größe\r\nBcc: x@example.com crashes", Step: "Look."}},
+	Resolved: []Condition{{Alert: PeerLost, Summary: "b does not answer"}},
+}
+
+func TestWebhook(t *testing.T) {
+	var got struct {
+		Status, Text string
+		Alerts       []struct {
+			Status string
+			Labels map[string]string
+		}
+	}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/hook" || json.NewDecoder(r.Body).Decode(&got) != nil {
+			http.Redirect(w, r, "/hook", http.StatusFound)
+		}
+	}))
+	hook, _ := ParseWebhook(server.URL + "/hook")
+	if err := hook.Tell(t.Context(), someNews); err != nil || got.Status != "firing" || got.Text != someNews.Text() ||
+		got.Alerts[1].Status != "resolved" || got.Alerts[1].Labels["alertname"] != PeerLost {
+		t.Errorf("%v: %+v", err, got)
+	}
+	moved, _ := ParseWebhook(server.URL + "/password")
+	for range 2 { // it redirects; it is gone
+		if err := moved.Tell(t.Context(), someNews); err == nil || strings.Contains(err.Error(), "password") {
+			t.Errorf("%v", err)
+		}
+		server.Close()
+	}
+}
+
+// takeMail is a server for one letter. It returns what it was said.
+func takeMail(listener net.Listener) (commands []string, letter string) {
+	conn, err := listener.Accept()
+	if err != nil {
+		return nil, ""
+	}
+	text := textproto.NewConn(conn)
+	defer text.Close()
+	for answer := "220 here"; text.PrintfLine("%s", answer) == nil; {
+		line, _ := text.ReadLine()
+		verb, _, _ := strings.Cut(line, " ")
+		commands, answer = append(commands, line), map[string]string{"EHLO": "250-here\r\n250 AUTH PLAIN", "AUTH": "235 in", "QUIT": "221 bye"}[verb]
+		if verb == "DATA" && text.PrintfLine("354 go on") == nil {
+			content, _ := text.ReadDotBytes()
+			letter = string(content)
+		}
+		if line == "" {
+			break
+		} else if answer == "" {
+			answer = "250 fine"
+		}
+	}
+	return commands, letter
+}
+
+func TestMail(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	mailer, err := ParseMail("smtp://me:hush@" + listener.Addr().String() + "?to=ops+night@example.com,day@example.com")
+	if err != nil || strings.Contains(mailer.String(), "hush") {
+		t.Fatal(mailer, err)
+	}
+	sent := make(chan error, 1)
+	go func() { sent <- mailer.Tell(t.Context(), someNews) }()
+	commands, letter := takeMail(listener)
+	want := "AUTH PLAIN AG1lAGh1c2g=|MAIL FROM:<ops+night@example.com>|RCPT TO:<ops+night@example.com>|RCPT TO:<day@example.com>|DATA"
+	message, err := mail.ReadMessage(bufio.NewReader(strings.NewReader(letter)))
+	if failed := <-sent; failed != nil || err != nil || !strings.Contains(strings.Join(commands, "|"), want) || message.Header.Get("Bcc") != "" {
+		t.Fatalf("%v, %v: %q\n%s", failed, err, commands, letter)
+	}
+	if body, _ := io.ReadAll(quotedprintable.NewReader(message.Body)); !strings.Contains(string(body), "größe") {
+		t.Errorf("%s", body)
+	}
+}
+
+func FuzzReceivers(f *testing.F) {
+	for _, seed := range []string{"smtps://a:b@host?to=a@example.com&from=b@example.com", "smtp://host", "https://host/path", "host"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		_, notHook := ParseWebhook(text)
+		to, notMail := ParseMail(text)
+		if notMail != nil {
+			return
+		}
+		if _, err := mail.ReadMessage(strings.NewReader(string(to.(mailer).letter(someNews)))); err != nil || notHook == nil {
+			t.Errorf("%q: %v, %v", text, err, notHook)
+		}
+	})
+}
