@@ -67,7 +67,7 @@ func newChecks(m *Model) checks {
 
 // violate records that a checker has found something.
 func (m *Model) violate(checker, format string, args ...any) {
-	if len(m.outcome.Violations) >= maxViolations {
+	if len(m.outcome.Violations) >= maxViolations || m.live != nil {
 		return
 	}
 	v := Violation{Checker: checker, At: m.now, Message: fmt.Sprintf(format, args...)}
@@ -164,6 +164,10 @@ func (m *Model) check() {
 }
 
 func (m *Model) finish() {
+	if m.live != nil {
+		m.outcome.Pods = m.pods()
+		return
+	}
 	m.checks.convergence.finish(m)
 	m.checks.replicas.finish(m)
 	m.checks.clients.finish(m)

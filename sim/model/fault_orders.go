@@ -3,6 +3,7 @@ package model
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -111,6 +112,9 @@ func (n *node) evictAll() {
 		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == placement.KindDaemonSet && !n.leaving {
 			continue // kubectl drain --ignore-daemonsets: they would be made again at once
 		}
+		if _, static := pod.Annotations[corev1.MirrorPodAnnotationKey]; static {
+			continue
+		}
 		if left = true; pod.DeletionTimestamp != nil {
 			continue
 		}
@@ -128,9 +132,10 @@ func (n *node) evictAll() {
 // eviction is what the API's eviction of a pod writes, in one transaction: every budget that protects the pod counts down, and the pod is
 // deleted. Not granted while a budget allows none.
 func (s *shard) eviction(pod *corev1.Pod, now time.Time) (changes []placement.Change, granted bool) {
-	for i := range s.model.budgetsOf(pod.Namespace) {
-		budget, ok := s.objects[fmt.Sprintf("%s%s/%s-%d", budgetPrefix, pod.Namespace, pod.Namespace, i)].(*policyv1.PodDisruptionBudget)
-		if !ok || !placement.Protects(budget, pod.Labels) {
+	keys, prefix := s.keys(), budgetPrefix+pod.Namespace+"/"
+	for i, _ := slices.BinarySearch(keys, prefix); i < len(keys) && strings.HasPrefix(keys[i], prefix); i++ {
+		budget := s.objects[keys[i]].(*policyv1.PodDisruptionBudget)
+		if !placement.Protects(budget, pod.Labels) {
 			continue
 		}
 		if budget.Status.DisruptionsAllowed <= 0 || budget.Status.ObservedGeneration != budget.Generation {
@@ -146,16 +151,6 @@ func (s *shard) eviction(pod *corev1.Pod, now time.Time) (changes []placement.Ch
 			placement.Change{Verb: placement.UpdateStatus, Object: want, UID: budget.UID, ResourceVersion: budget.ResourceVersion})
 	}
 	return append(changes, placement.Change{Verb: placement.Delete, Object: pod, UID: pod.UID}), true
-}
-
-// budgetsOf is how many budgets a namespace has.
-func (m *Model) budgetsOf(namespace string) int {
-	for _, w := range m.cfg.Workloads {
-		if w.Name == namespace {
-			return len(w.Budgets)
-		}
-	}
-	return 0
 }
 
 // leave makes a peer give up what it holds, and then go (peer leave).

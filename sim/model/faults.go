@@ -22,7 +22,7 @@ func (m *Model) planFaults() error {
 		return fmt.Errorf("random faults between %s and %s leave no time", s.From, s.Until)
 	}
 	for _, f := range m.cfg.AllFaults() {
-		if err := f.Check(m.cfg.Nodes, m.cfg.Zones, m.cfg.Shards); err != nil {
+		if err := f.Check(m.cfg.Nodes, m.cfg.Zones, m.cfg.Shards); err != nil && m.live == nil { // whose nodes have other names
 			return fmt.Errorf("at %s: %w", f.At, err)
 		}
 		m.schedule(f)

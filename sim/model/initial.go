@@ -33,17 +33,25 @@ func (m *Model) found() {
 			model: m, number: uint64(i), objects: map[string]placement.Object{}, intents: map[store.RequestID][]placement.Change{},
 		})
 	}
-	for range m.cfg.Nodes {
+	if m.live != nil {
+		m.addLiveNodes()
+	}
+	for len(m.nodes) < m.cfg.Nodes {
 		m.addNode()
 	}
 	for i, s := range m.shards {
 		m.foundShard(s, i)
 	}
 	for _, n := range m.nodes {
-		n.boot()
+		if m.live == nil || !m.live.down(n.name) {
+			n.boot()
+		}
 	}
 	for _, s := range m.shards {
 		first := s.replicas[0]
+		if !first.node.up {
+			continue // the others elect one, if they can
+		}
 		first.role, first.progress = leading, map[uint64]*progress{}
 		begin := func() { first.propose(&entry{}, func(store.Result, error) {}) }
 		if m.cfg.Placed && s.number > 0 {
@@ -80,15 +88,12 @@ func (m *Model) crowded(pods int) time.Duration {
 
 // foundShard makes the replicas of a shard, as placement/shards would have placed them.
 func (m *Model) foundShard(s *shard, index int) {
-	count := min(m.wantedVoters(), len(m.nodes))
-	if len(m.nodes) < 3 {
-		count = 1
-	}
+	voters := m.firstVoters(index)
+	count := len(voters)
 	members := shardmap.Members{Voters: map[uint64]string{}}
 	s.assignment = shardmap.Assignment{Shard: s.number, Next: uint64(count + 1)}
-	// Voters stand next to each other in the list of nodes, so in different zones where there are as many.
-	for k := range count {
-		n, id := m.nodes[(index*count+k)%len(m.nodes)], uint64(k+1)
+	for k, n := range voters {
+		id := uint64(k + 1)
 		members.Voters[id] = n.name
 		s.assignment.Replicas = append(s.assignment.Replicas, shardmap.Replica{Peer: n.name, ID: id, Voter: true, Disk: n.disk.identity})
 		m.newReplica(s, n, id).term = 1
@@ -97,6 +102,27 @@ func (m *Model) foundShard(s *shard, index int) {
 		r.members = cloneMembers(members)
 	}
 	s.voters, s.voterIDs = count, sortedKeys(members.Voters)
+	if m.live != nil {
+		m.fill(s)
+	}
+}
+
+// firstVoters stand next to each other in the list of nodes, so in different zones where there are as many.
+func (m *Model) firstVoters(shard int) (voters []*node) {
+	if m.live != nil {
+		for _, name := range m.live.Voters[shard] {
+			voters = append(voters, m.byName[name])
+		}
+		return voters
+	}
+	count := min(m.wantedVoters(), len(m.nodes))
+	if len(m.nodes) < 3 {
+		count = 1
+	}
+	for k := range count {
+		voters = append(voters, m.nodes[(shard*count+k)%len(m.nodes)])
+	}
+	return voters
 }
 
 // writeAssignments puts into the meta shard who holds what, from where it is read ever after.
@@ -107,9 +133,13 @@ func (m *Model) writeAssignments() {
 }
 
 func (m *Model) addNode() *node {
+	return m.addNamedNode(fmt.Sprintf("n%d", len(m.nodes)+1), string(rune('a'+len(m.nodes)%m.cfg.Zones)))
+}
+
+func (m *Model) addNamedNode(name, zone string) *node {
 	index := len(m.nodes)
 	n := &node{
-		model: m, name: fmt.Sprintf("n%d", index+1), index: index, zone: string(rune('a' + index%m.cfg.Zones)), pods: map[types.UID]*container{},
+		model: m, name: name, index: index, zone: zone, pods: map[types.UID]*container{},
 		disk: diskState{identity: fmt.Sprintf("disk%d", index+1)},
 	}
 	m.nodes = append(m.nodes, n)
@@ -119,6 +149,9 @@ func (m *Model) addNode() *node {
 
 // shardOf is the shard that holds a namespace. Which one it is does not matter here, only that it stays.
 func (m *Model) shardOf(namespace string) *shard {
+	if m.live != nil && m.live.ShardOf[namespace] > 0 {
+		return m.shards[m.live.ShardOf[namespace]]
+	}
 	h := fnv.New32a()
 	h.Write([]byte(namespace))
 	return m.shards[1+int(h.Sum32())%m.cfg.Shards]

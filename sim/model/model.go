@@ -45,6 +45,8 @@ type Config struct {
 	// ReplaceAfter is how long a peer is dead before its replicas are replaced; 0 is a minute.
 	ReplaceAfter time.Duration
 	Workloads    []Workload
+	// Live, if there is one, stands in the place of Nodes, Zones, Allocatable, Shards and Workloads.
+	Live *Live
 	// Placed lets the pods of Deployments run already when these are written, spread evenly, instead of being rolled out.
 	Placed bool
 	Faults []Fault
@@ -56,6 +58,8 @@ type Config struct {
 	Operators bool
 	// Length of the run, in virtual time.
 	Length time.Duration
+	// Enough, if there is one, is asked now and then whether the run may end before that.
+	Enough func(now time.Duration) bool
 	// ReadyWithin bounds the time from the end of the last fault until everything is as desired; 0 demands nothing.
 	ReadyWithin time.Duration
 	// Observer is told what happens, and every SampleEvery how things stand; nil is nobody.
@@ -96,6 +100,8 @@ type Outcome struct {
 	Braked map[string]bool
 	// Settled is how long after the end of the last fault everything was as desired, for good; negative if it never was.
 	Settled time.Duration
+	// Pods are those at the end of a run that began with a live cluster.
+	Pods []*corev1.Pod
 	// Violations are empty in a good run.
 	Violations []Violation
 }
@@ -112,6 +118,7 @@ func (v Violation) String() string { return fmt.Sprintf("%s: %s: %s", v.At, v.Ch
 // Model is one run.
 type Model struct {
 	cfg       Config
+	live      *live         // nil unless it began with one
 	now       time.Duration // since Epoch
 	chance    *rand.Rand
 	steps     steps
@@ -212,6 +219,9 @@ func RunContext(ctx context.Context, cfg Config) (Outcome, error) {
 		if m.outcome.Steps%1024 == 0 && ctx.Err() != nil {
 			return m.outcome, fmt.Errorf("stopped after %s of virtual time: %w", m.now.Round(time.Millisecond), context.Cause(ctx))
 		}
+		if m.outcome.Steps%1024 == 0 && cfg.Enough != nil && cfg.Enough(m.now) {
+			break
+		}
 		m.sample(m.steps[0].at - 1)
 		m.next()
 	}
@@ -223,12 +233,17 @@ func RunContext(ctx context.Context, cfg Config) (Outcome, error) {
 }
 
 func newModel(cfg Config) (*Model, error) {
+	var found *live
+	if cfg.Live != nil {
+		found = newLive(cfg.Live)
+		cfg.Nodes, cfg.Shards, cfg.NoClients = len(found.nodes), len(found.Voters)-1, true
+	}
 	cfg.Zones, cfg.Shards = max(cfg.Zones, 1), max(cfg.Shards, 1)
 	if cfg.Nodes < 1 {
 		return nil, fmt.Errorf("a cluster needs at least one node, not %d", cfg.Nodes)
 	}
 	m := &Model{
-		cfg: cfg, chance: rand.New(rand.NewPCG(cfg.Seed, 0x5ea)), hash: sha256.New(), repair: repair.Defaults(),
+		cfg: cfg, live: found, chance: rand.New(rand.NewPCG(cfg.Seed, 0x5ea)), hash: sha256.New(), repair: repair.Defaults(),
 		byName: map[string]*node{}, vip: map[string]*discoveryv1.EndpointSlice{},
 		vipIn: map[string]map[string]*discoveryv1.EndpointSlice{}, outcome: Outcome{Braked: map[string]bool{}, Settled: -1},
 		jobs: map[string]*Workload{}, ran: map[string]int{},
@@ -248,6 +263,9 @@ func newModel(cfg Config) (*Model, error) {
 	m.found()
 	if err := m.planFaults(); err != nil {
 		return nil, err
+	}
+	if m.live != nil {
+		return m, nil
 	}
 	m.after(checkEvery, "check", m.check)
 	m.checks.clients.begin(m)

@@ -24,6 +24,7 @@ type node struct {
 	name  string
 	index int
 	zone  string
+	found *corev1.Node // as a live cluster had it
 
 	up       bool // the machine runs
 	dead     bool // the peer's process does not; containers run on
@@ -282,14 +283,14 @@ func (n *node) start(pod *corev1.Pod) {
 		n.report(pod)
 		return
 	}
-	n.do(n.model.between(300*time.Millisecond, 1500*time.Millisecond), "start", func() { n.started(c) })
+	n.do(n.model.startDelay(pod), "start", func() { n.started(c) })
 }
 
 // started is when a container runs, or would: a full disk has no room for it, and without a lease none starts that must not run twice.
 func (n *node) started(c *container) {
 	pod := c.pod
 	switch {
-	case n.pods[pod.UID] != c || c.stopping:
+	case n.pods[pod.UID] != c || c.stopping, n.model.live.stays(pod):
 	case n.disk.full, c.identity && n.model.now-n.heartbeat > fence.After+n.model.lateness():
 		n.do(time.Second, "start", func() { n.started(c) })
 	default:
@@ -563,8 +564,7 @@ func (n *node) writeStatus() {
 		return
 	}
 	want := n.describe(stored)
-	if stored == nil || placement.NodeCondition(stored, corev1.NodeReady) == nil ||
-		placement.NodeCondition(stored, corev1.NodeReady).Status != corev1.ConditionTrue {
+	if unwell := readiness(n.found) == corev1.ConditionFalse; readiness(stored) != corev1.ConditionTrue && !unwell {
 		n.do(m.commitDelay(), "write status", func() {
 			var changes []placement.Change
 			if stored == nil {
@@ -594,7 +594,9 @@ func (n *node) describe(stored *corev1.Node) *corev1.Node {
 	if stored != nil {
 		want = stored.DeepCopy()
 	}
-	want.Status.Capacity, want.Status.Allocatable = n.model.cfg.Allocatable, n.model.cfg.Allocatable
+	if n.found == nil {
+		want.Status.Capacity, want.Status.Allocatable = n.model.cfg.Allocatable, n.model.cfg.Allocatable
+	}
 	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
 		LastTransitionTime: metav1.NewTime(n.wall())}
 	if have := placement.NodeCondition(want, corev1.NodeReady); have != nil {

@@ -33,6 +33,7 @@ const (
 	EventEvicted    EventKind = "evicted"     // Pod was taken off Node
 	EventBound      EventKind = "bound"       // Pod was placed on Node
 	EventPodReady   EventKind = "pod ready"   // Pod answers on Node, and the store knows
+	EventPodDown    EventKind = "pod down"    // Pod, on Node, is ready no more, or is being deleted
 	EventBraked     EventKind = "braked"      // Text: why evictions are held back
 	EventDesired    EventKind = "as desired"  // after the last fault everything is as desired
 	EventAstray     EventKind = "not desired" // not any more; Text: why
@@ -50,6 +51,8 @@ type Event struct {
 	Pod   string // NAMESPACE/NAME
 	Fault Fault
 	Text  string
+	// Object is the pod, in runs that began with a live cluster.
+	Object *corev1.Pod
 }
 
 // Sample is how things stand at a moment. The requests are what clients would have noticed at that moment: one asks each endpoint that a
@@ -180,13 +183,23 @@ func (m *Model) observePod(before, now *corev1.Pod) {
 	switch {
 	case is && !was:
 		m.tally.ready++
-		m.emit(Event{Kind: EventPodReady, Pod: now.Namespace + "/" + now.Name, Node: now.Spec.NodeName})
+		m.emitPod(EventPodReady, now)
 	case was && !is:
-		m.tally.ready--
+		if m.tally.ready--; m.live != nil {
+			m.emitPod(EventPodDown, before)
+		}
 	}
 	if now != nil && now.Spec.NodeName != "" && (before == nil || before.Spec.NodeName == "") {
-		m.emit(Event{Kind: EventBound, Pod: now.Namespace + "/" + now.Name, Node: now.Spec.NodeName})
+		m.emitPod(EventBound, now)
 	}
+}
+
+func (m *Model) emitPod(kind EventKind, pod *corev1.Pod) {
+	e := Event{Kind: kind, Pod: pod.Namespace + "/" + pod.Name, Node: pod.Spec.NodeName}
+	if m.live != nil {
+		e.Object = pod
+	}
+	m.emit(e)
 }
 
 // counts reports whether a pod is one of those that users wanted to be ready.

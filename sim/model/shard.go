@@ -3,6 +3,7 @@ package model
 import (
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	schedulingv1 "k8s.io/api/scheduling/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -71,42 +74,39 @@ var kinds = []struct {
 	{daemonPrefix, func() placement.Object { return &appsv1.DaemonSet{} }},
 	{jobPrefix, func() placement.Object { return &batchv1.Job{} }},
 	{budgetPrefix, func() placement.Object { return &policyv1.PodDisruptionBudget{} }},
+	// Only live clusters have the rest.
+	{"/registry/controllers/", func() placement.Object { return &corev1.ReplicationController{} }},
+	{"/registry/persistentvolumes/", func() placement.Object { return &corev1.PersistentVolume{} }},
+	{"/registry/persistentvolumeclaims/", func() placement.Object { return &corev1.PersistentVolumeClaim{} }},
+	{"/registry/priorityclasses/", func() placement.Object { return &schedulingv1.PriorityClass{} }},
+	{"/registry/storageclasses/", func() placement.Object { return &storagev1.StorageClass{} }},
+	{"/registry/csinodes/", func() placement.Object { return &storagev1.CSINode{} }},
+	{"/registry/csidrivers/", func() placement.Object { return &storagev1.CSIDriver{} }},
 }
 
+// prefixes are those of kinds, by their types.
+var prefixes = func() map[reflect.Type]string {
+	byType := map[reflect.Type]string{}
+	for _, kind := range kinds {
+		byType[reflect.TypeOf(kind.make())] = kind.prefix
+	}
+	return byType
+}()
+
 func keyOf(o placement.Object) string {
-	name := o.GetName()
-	if o.GetNamespace() != "" {
-		name = o.GetNamespace() + "/" + name
+	key, known := knownKey(o)
+	if !known {
+		panic(fmt.Sprintf("the model has no kind %T", o))
 	}
-	switch o.(type) {
-	case *corev1.Node:
-		return kinds[0].prefix + name
-	case *corev1.Namespace:
-		return kinds[1].prefix + name
-	case *corev1.Service:
-		return kinds[2].prefix + name
-	case *corev1.Endpoints: //nolint:staticcheck // see kinds
-		return kinds[3].prefix + name
-	case *discoveryv1.EndpointSlice:
-		return kinds[4].prefix + name
-	case *appsv1.Deployment:
-		return kinds[5].prefix + name
-	case *appsv1.ReplicaSet:
-		return kinds[6].prefix + name
-	case *appsv1.StatefulSet:
-		return kinds[7].prefix + name
-	case *corev1.Pod:
-		return kinds[8].prefix + name
-	case *appsv1.ControllerRevision:
-		return kinds[9].prefix + name
-	case *appsv1.DaemonSet:
-		return daemonPrefix + name
-	case *batchv1.Job:
-		return jobPrefix + name
-	case *policyv1.PodDisruptionBudget:
-		return budgetPrefix + name
+	return key
+}
+
+func knownKey(o placement.Object) (key string, known bool) {
+	prefix, known := prefixes[reflect.TypeOf(o)]
+	if o.GetNamespace() == "" {
+		return prefix + o.GetName(), known
 	}
-	panic(fmt.Sprintf("the model has no kind %T", o))
+	return prefix + o.GetNamespace() + "/" + o.GetName(), known
 }
 
 // codec is what every API object can do.
@@ -353,7 +353,7 @@ func copyOf(o placement.Object) placement.Object {
 	case *policyv1.PodDisruptionBudget:
 		return ptr.To(*o)
 	}
-	panic(fmt.Sprintf("the model has no kind %T", o))
+	return o.DeepCopyObject().(placement.Object)
 }
 
 // copyStatus gives o the status of another object of its kind.
@@ -367,6 +367,8 @@ func copyStatus(o, from placement.Object) {
 		o.Status = from.(*appsv1.Deployment).Status
 	case *appsv1.ReplicaSet:
 		o.Status = from.(*appsv1.ReplicaSet).Status
+	case *corev1.ReplicationController:
+		o.Status = from.(*corev1.ReplicationController).Status
 	case *appsv1.StatefulSet:
 		o.Status = from.(*appsv1.StatefulSet).Status
 	case *appsv1.DaemonSet:

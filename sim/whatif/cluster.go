@@ -1,0 +1,109 @@
+package whatif
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/internal/moment"
+	"shoal/peer/insight"
+	"shoal/placement"
+	"shoal/sim/model"
+)
+
+// cluster is a state as the model takes it.
+type cluster struct {
+	live  model.Live
+	nodes map[string]*corev1.Node
+	pods  []*corev1.Pod
+}
+
+func clusterOf(state *insight.State) (*cluster, error) {
+	objects, err := state.Decode()
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range objects {
+		moment.Shift(o, model.Epoch.Sub(state.At))
+	}
+	c := &cluster{live: model.Live{Objects: objects, ShardOf: state.Namespaces}, nodes: map[string]*corev1.Node{}}
+	for _, o := range objects {
+		switch o := o.(type) {
+		case *corev1.Node:
+			c.nodes[o.Name] = o
+		case *corev1.Pod:
+			c.pods = append(c.pods, o)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(state.Witnesses)) {
+		c.addVoter(name, state.Witnesses[name], corev1.ConditionTrue)
+	}
+	for i, shard := range state.Shards {
+		if shard.ID != uint64(i) || len(shard.Voters) == 0 {
+			return nil, fmt.Errorf("who holds shard %d is not known now: see peer status", i)
+		}
+		voters := slices.Clone(shard.Voters)
+		if leader := slices.Index(voters, shard.Leader); leader > 0 {
+			voters[0], voters[leader] = voters[leader], voters[0]
+		}
+		for _, name := range voters {
+			c.addVoter(name, "", corev1.ConditionUnknown)
+		}
+		c.live.Voters = append(c.live.Voters, voters)
+	}
+	if len(state.Shards) < 2 || slices.ContainsFunc(slices.Collect(maps.Values(state.Namespaces)), func(shard uint64) bool {
+		return shard >= uint64(len(state.Shards))
+	}) {
+		return nil, errors.New("the shards of the cluster are not all known now: see peer status")
+	}
+	return c, nil
+}
+
+// addVoter gives a peer that has no node one that takes no pods.
+func (c *cluster) addVoter(name, zone string, ready corev1.ConditionStatus) {
+	if c.nodes[name] != nil {
+		return
+	}
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelTopologyZone: zone}}}
+	node.Spec.Taints = []corev1.Taint{{Key: "shoal.io/witness", Effect: corev1.TaintEffectNoSchedule}}
+	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}
+	c.nodes[name], c.live.Objects = node, append(c.live.Objects, node)
+}
+
+// leftOut names what the cluster has and the simulation does not know.
+func (c *cluster) leftOut() []string {
+	found := map[string]bool{}
+	for _, o := range c.live.Objects {
+		switch o := o.(type) {
+		case *autoscalingv2.HorizontalPodAutoscaler:
+			found["autoscalers"] = true
+		case *batchv1.CronJob:
+			found["Jobs that CronJobs will make"] = true
+		case *corev1.LimitRange:
+			found["requests that LimitRanges give to new pods"] = true
+		case *resourcev1.ResourceClaim:
+			found["devices of resource claims"] = true
+		case *corev1.PersistentVolume:
+			if o.Spec.CSI != nil {
+				found["the time that CSI drivers take"] = true
+			}
+		case *corev1.Pod:
+			if owner := metav1.GetControllerOfNoCopy(o); owner != nil && !slices.Contains(knownOwners, owner.Kind) {
+				found["what the controller of "+owner.Kind+" does"] = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(found))
+}
+
+var knownOwners = []string{
+	placement.KindReplicaSet, placement.KindReplicationController, placement.KindStatefulSet, placement.KindDaemonSet, placement.KindJob,
+	placement.KindNode,
+}

@@ -1,0 +1,125 @@
+package whatif
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal/peer/insight"
+	"shoal/sim/model"
+)
+
+// Forecast is the worst of some runs. Times are seconds, from the moment of the fault.
+type Forecast struct {
+	Question string `json:"question"`
+	Verdict  string `json:"verdict"`
+	// Harmless says that every pod gets a place, and that no workload and no shard is down.
+	Harmless bool `json:"harmless"`
+	// Moves are the pods that are made anew elsewhere, Homeless those that find no place, and Stuck those that are not replaced.
+	Moves    []Move `json:"moves"`
+	Homeless []Fate `json:"homeless"`
+	Stuck    []Fate `json:"stuck"`
+	// Down are workloads without a pod that is ready, and Shards those without a leader.
+	Down    []Outage `json:"down"`
+	Shards  []Outage `json:"shards"`
+	LeftOut []string `json:"leftOut"`
+	Runs    int      `json:"runs"`
+}
+
+// Move is a pod in whose place another is made. Ready is 0 for one that is not ready now either.
+type Move struct {
+	Pod   string  `json:"pod"`
+	From  string  `json:"from"`
+	To    string  `json:"to"`
+	Ready float64 `json:"ready,omitempty"`
+}
+
+// Fate is what becomes of a pod that does not move.
+type Fate struct {
+	Pod string `json:"pod"`
+	Why string `json:"why"`
+}
+
+// Outage lasts for some time, or until somebody does something.
+type Outage struct {
+	Name    string  `json:"name"`
+	For     float64 `json:"for,omitempty"`
+	Lasting bool    `json:"lasting,omitempty"`
+}
+
+// runs is with how many seeds a question is played.
+const runs = 3
+
+// Ask plays a question, one of Forms, in a cluster. Its errors are sentences about either.
+func Ask(ctx context.Context, state *insight.State, question string) (*Forecast, error) {
+	c, err := clusterOf(state)
+	if err != nil {
+		return nil, err
+	}
+	fault, targets, err := faultOf(question, c.nodes)
+	if err != nil {
+		return nil, err
+	}
+	var all []*Forecast
+	for seed := range uint64(runs) {
+		w := newWitness(c, fault, targets)
+		outcome, err := model.RunContext(ctx, model.Config{
+			Seed: seed + 1, Live: &c.live, Voters: state.Voters, ReplaceAfter: state.ReplaceAfter, Faults: []model.Fault{fault},
+			Length: longest, Enough: w.enough, Observer: w, SampleEvery: longest,
+		})
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, w.forecast(outcome.Pods))
+	}
+	worst := slices.MaxFunc(all, func(a, b *Forecast) int { return slices.Compare(a.harm(), b.harm()) })
+	worst.Question, worst.Runs, worst.LeftOut = strings.Join(strings.Fields(question), " "), runs, append([]string{}, c.leftOut()...)
+	worst.judge()
+	return worst, nil
+}
+
+// longest is when a run ends in any case.
+const longest = 2 * time.Hour
+
+// harm orders forecasts: what lasts, then what passes.
+func (f *Forecast) harm() []float64 {
+	harm := []float64{float64(len(f.Homeless) + len(f.Stuck)), 0, 0}
+	for _, o := range slices.Concat(f.Down, f.Shards) {
+		if harm[1] += o.For; o.Lasting {
+			harm[0]++
+		}
+	}
+	for _, move := range f.Moves {
+		harm[2] = max(harm[2], move.Ready)
+	}
+	return harm
+}
+
+func (f *Forecast) judge() {
+	var said []string
+	say := func(n int, one, several string) {
+		if n == 1 {
+			said = append(said, one)
+		} else if n > 1 {
+			said = append(said, fmt.Sprint(n, " ", several))
+		}
+	}
+	lasting := func(all []Outage) int {
+		return len(slices.DeleteFunc(slices.Clone(all), func(o Outage) bool { return !o.Lasting }))
+	}
+	say(lasting(f.Shards), "a shard loses its majority", "shards lose their majority")
+	say(lasting(f.Down), "a workload stays down", "workloads stay down")
+	say(len(f.Down)-lasting(f.Down), "a workload is down for a while", "workloads are down for a while")
+	say(len(f.Homeless), "a pod finds no place", "pods find no place")
+	say(len(f.Stuck), "a pod is not replaced", "pods are not replaced")
+	if f.Harmless = len(said) == 0; f.Harmless {
+		said = append(said, "nothing is down")
+	}
+	say(len(f.Moves), "a pod moves", "pods move")
+	verdict := strings.Join(said, "; ") + "."
+	f.Verdict = strings.ToUpper(verdict[:1]) + verdict[1:]
+	slices.SortFunc(f.Down, func(a, b Outage) int { return cmp.Compare(a.Name, b.Name) })
+}

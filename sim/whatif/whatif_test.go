@@ -1,0 +1,160 @@
+package whatif
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+
+	"shoal/peer/feed"
+	"shoal/peer/insight"
+)
+
+var (
+	now   = time.Date(2026, 12, 1, 14, 30, 0, 0, time.UTC)
+	begun = metav1.NewTime(now.Add(-time.Hour))
+)
+
+// found is a cluster by its keys.
+type found map[string]feed.Object
+
+func meta(namespace, name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID("uid-" + name), CreationTimestamp: begun}
+}
+
+// hosts are n0, n1 and so on, in the zones a, b and c by turns, with 8 GiB each.
+func hosts(n int) found {
+	f := found{feed.Registry + "namespaces/shop": &corev1.Namespace{ObjectMeta: meta("", "shop")}}
+	for i := range n {
+		node := &corev1.Node{ObjectMeta: meta("", fmt.Sprint("n", i))}
+		node.Labels = map[string]string{corev1.LabelHostname: node.Name, corev1.LabelTopologyZone: string(rune('a' + i%3))}
+		node.Status.Allocatable = corev1.ResourceList{"cpu": resource.MustParse("8"), "memory": resource.MustParse("8Gi"),
+			"pods": resource.MustParse("110")}
+		node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+		f[feed.Nodes+node.Name] = node
+	}
+	return f
+}
+
+// run adds a ReplicaSet with a ready pod on each of some hosts, which took three seconds to start.
+func (f found) run(name, memory string, on ...int) found {
+	labels := map[string]string{"app": name}
+	set := &appsv1.ReplicaSet{ObjectMeta: meta("shop", name)}
+	set.Spec = appsv1.ReplicaSetSpec{Replicas: ptr.To(int32(len(on))), Selector: &metav1.LabelSelector{MatchLabels: labels}}
+	set.Spec.Template.Labels = labels
+	set.Spec.Template.Spec.Containers = []corev1.Container{{
+		Name: "main", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{"memory": resource.MustParse(memory)}},
+	}}
+	f[feed.Registry+"replicasets/shop/"+name] = set
+	for i, host := range on {
+		pod := &corev1.Pod{ObjectMeta: meta("shop", fmt.Sprint(name, "-", i)), Spec: set.Spec.Template.Spec}
+		pod.Labels, pod.Spec.NodeName, pod.Status.Phase = labels, fmt.Sprint("n", host), corev1.PodRunning
+		pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(set, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))}
+		pod.Status.Conditions = []corev1.PodCondition{
+			{Type: corev1.PodScheduled, Status: corev1.ConditionTrue, LastTransitionTime: begun},
+			{Type: corev1.PodReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.NewTime(begun.Add(3 * time.Second))},
+		}
+		f[feed.Pods+"shop/"+pod.Name] = pod
+	}
+	return f
+}
+
+func (f found) budget(app string, least int32) found {
+	f[feed.Registry+"poddisruptionbudgets/shop/"+app] = &policyv1.PodDisruptionBudget{
+		ObjectMeta: meta("shop", "of-"+app), Spec: policyv1.PodDisruptionBudgetSpec{
+			MinAvailable: ptr.To(intstr.FromInt32(least)), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
+		},
+	}
+	return f
+}
+
+// state is the cluster as it comes over the wire. Its first three hosts vote.
+func (f found) state(t testing.TB) (state *insight.State) {
+	voters := []string{"n0", "n1", "n2"}
+	made, err := insight.NewPicture(f, now, false).State(insight.Layout{
+		Shards:     []insight.Shard{{ID: 0, Leader: "n0", Voters: voters}, {ID: 1, Leader: "n1", Voters: voters}},
+		Namespaces: map[string]uint64{"shop": 1}, Voters: 3, ReplaceAfter: 5 * time.Minute,
+	})
+	text, second := json.Marshal(made)
+	if err != nil || second != nil || json.Unmarshal(text, &state) != nil {
+		t.Fatal(err, second)
+	}
+	return state
+}
+
+func TestForecasts(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		cluster           found
+		question, verdict string
+		has               string // in the forecast's JSON
+	}{
+		{hosts(4).run("web", "1Gi", 0, 3), "drain n3", "Nothing is down; a pod moves.", `{"pod":"shop/web-1","from":"n3"`},
+		{hosts(4).run("web", "1Gi", 3), "Crash  node/N3", "A workload is down for a while; a pod moves.", `"down":[{"name":"shop/web","for":`},
+		{hosts(3).run("web", "6Gi", 0, 1, 2), "crash n1", "A pod finds no place.", "Insufficient memory"},
+		{hosts(4).run("web", "1Gi", 0, 3).budget("web", 2), "drain n3", "A pod is not replaced.", "a disruption budget keeps it"},
+		{hosts(6).run("web", "1Gi", 1, 4, 5), "lose zone B", "Nothing is down; 2 pods move.", `"from":"n4"`}, // its shards are spread meanwhile
+		{hosts(3).run("web", "1Gi", 0), "crash n0, n1", "2 shards lose their majority; a workload stays down; a pod is not replaced.",
+			"without a majority"},
+		{hosts(4).run("web", "1Gi", 3), "upgrade", "Nothing is down.", `"moves":[]`},
+	} {
+		state := test.cluster.state(t)
+		forecast, err := Ask(t.Context(), state, test.question)
+		if err != nil {
+			t.Fatalf("%s: %v", test.question, err)
+		}
+		text, _ := json.Marshal(forecast)
+		if forecast.Verdict != test.verdict || !strings.Contains(string(text), test.has) {
+			t.Errorf("%s: %s\nwant %q with %s", test.question, text, test.verdict, test.has)
+		}
+		if slices.ContainsFunc(forecast.Moves, func(m Move) bool { return m.Ready < 3 || m.Ready > 15 || m.From == m.To }) {
+			t.Errorf("%s: pods that start in three seconds move so: %v", test.question, forecast.Moves)
+		}
+		if again, _ := Ask(t.Context(), state, test.question); !reflect.DeepEqual(again, forecast) {
+			t.Errorf("%s: asked again: %+v", test.question, again)
+		}
+	}
+}
+
+func FuzzQuestion(f *testing.F) {
+	for _, seed := range []string{"drain n0", "crash n1,n2", "lose zone a", "lose zone", "upgrade n0", "", "\ufeffdrain all", "crash ,"} {
+		f.Add(seed)
+	}
+	c, err := clusterOf(hosts(3).state(f))
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Fuzz(func(t *testing.T, question string) {
+		fault, targets, err := faultOf(question, c.nodes)
+		if err == nil && (len(targets) == 0) != (fault.Target == "all") ||
+			slices.ContainsFunc(targets, func(n string) bool { return c.nodes[n] == nil }) {
+			t.Errorf("%q is taken for %+v", question, fault)
+		}
+	})
+}
+
+// BenchmarkDrain is that of one of 10 hosts with 200 pods.
+func BenchmarkDrain(b *testing.B) {
+	cluster := hosts(10)
+	for i := range 40 {
+		cluster.run(fmt.Sprint("app", i), "256Mi", i%10, (i+2)%10, (i+4)%10, (i+6)%10, (i+8)%10)
+	}
+	state := cluster.state(b)
+	for b.Loop() {
+		if forecast, err := Ask(b.Context(), state, "drain n3"); err != nil || len(forecast.Moves) != 20 {
+			b.Fatal(forecast, err)
+		}
+	}
+}

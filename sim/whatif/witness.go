@@ -1,0 +1,209 @@
+package whatif
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/internal/deadlines"
+	"shoal/placement"
+	"shoal/sim/model"
+)
+
+// leastQuiet is longer than any wait of the cluster's own.
+const leastQuiet = deadlines.Replace + 5*time.Second
+
+// witness follows one run.
+type witness struct {
+	*cluster
+	fault   model.Fault
+	targets []string
+	// The run goes on until a moment, and for as long as something happens within the quiet time.
+	until, quiet, last time.Duration
+
+	workloads map[string]*service
+	shards    map[uint64]*service
+	readyAt   map[types.UID]time.Duration
+	brake     string
+}
+
+// service is something that is there as long as one of its parts is.
+type service struct {
+	parts       map[string]string // their nodes, by their UIDs
+	since, down time.Duration
+}
+
+func (s *service) lose(part string, at time.Duration) {
+	if _, had := s.parts[part]; had {
+		delete(s.parts, part)
+		s.since = at
+	}
+}
+
+func (s *service) gain(part, node string, at time.Duration) {
+	if len(s.parts) == 0 && s.since > 0 {
+		s.down += at - s.since
+	}
+	s.parts[part] = node
+}
+
+// outage is false for one that never was down.
+func (s *service) outage(name string) (Outage, bool) {
+	if len(s.parts) == 0 && s.since > 0 {
+		return Outage{Name: name, Lasting: true}, true
+	}
+	return Outage{Name: name, For: seconds(s.down)}, s.down > 0
+}
+
+func seconds(d time.Duration) float64 { return math.Ceil(d.Seconds()*10) / 10 }
+
+// workloadOf names that of a pod, "" for one that belongs to its node or runs to an end.
+func workloadOf(pod *corev1.Pod) string {
+	owner := cmp.Or(metav1.GetControllerOfNoCopy(pod), &metav1.OwnerReference{Name: pod.Name})
+	if owner.Kind == placement.KindDaemonSet || owner.Kind == placement.KindNode || owner.Kind == placement.KindJob {
+		return ""
+	}
+	return pod.Namespace + "/" + strings.TrimSuffix(owner.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
+}
+
+func newWitness(c *cluster, fault model.Fault, targets []string) *witness {
+	w := &witness{
+		cluster: c, fault: fault, targets: targets, until: fault.At, quiet: leastQuiet,
+		workloads: map[string]*service{}, shards: map[uint64]*service{}, readyAt: map[types.UID]time.Duration{},
+	}
+	if fault.Kind == model.Upgrade {
+		w.until += time.Duration(len(c.nodes)) * (restartTime + 3*time.Second)
+	}
+	for _, pod := range c.pods {
+		if name := workloadOf(pod); name != "" && placement.Active(pod) && placement.Ready(pod) {
+			w.workloads[name] = cmp.Or(w.workloads[name], &service{parts: map[string]string{}})
+			w.workloads[name].gain(string(pod.UID), pod.Spec.NodeName, 0)
+		}
+		if took, known := model.StartOf(pod); known {
+			w.quiet = max(w.quiet, leastQuiet+took)
+		}
+		if !slices.Contains(targets, pod.Spec.NodeName) {
+			continue
+		}
+		for _, t := range pod.Spec.Tolerations {
+			if t.TolerationSeconds != nil && fault.Kind == model.Crash {
+				w.until = max(w.until, fault.At+time.Duration(min(*t.TolerationSeconds, int64(longest/time.Second)/2))*time.Second)
+			}
+		}
+	}
+	return w
+}
+
+func (w *witness) enough(now time.Duration) bool { return now > max(w.until, w.last)+w.quiet }
+
+// Sample implements model.Observer.
+func (*witness) Sample(model.Sample) {}
+
+// Event implements model.Observer.
+func (w *witness) Event(e model.Event) {
+	w.last = e.At
+	switch e.Kind {
+	case model.EventFault:
+		for _, s := range w.workloads {
+			for uid, node := range s.parts {
+				if e.Fault.Kind == model.Crash && slices.Contains(w.targets, node) { // before anybody knows
+					s.lose(uid, e.At)
+				}
+			}
+		}
+	case model.EventPodDown:
+		if s := w.workloads[workloadOf(e.Object)]; s != nil {
+			s.lose(string(e.Object.UID), e.At)
+		}
+	case model.EventPodReady:
+		if w.readyAt[e.Object.UID] = e.At; w.workloads[workloadOf(e.Object)] != nil {
+			w.workloads[workloadOf(e.Object)].gain(string(e.Object.UID), e.Node, e.At)
+		}
+	case model.EventLeads:
+		w.shards[e.Shard] = cmp.Or(w.shards[e.Shard], &service{parts: map[string]string{}})
+		w.shards[e.Shard].gain("leader", e.Node, e.At)
+	case model.EventLeaderless:
+		w.shards[e.Shard].lose("leader", e.At)
+	case model.EventBraked:
+		w.brake = e.Text
+	}
+}
+
+// forecast compares the pods at the end with those at the beginning.
+func (w *witness) forecast(end []*corev1.Pod) *Forecast {
+	f := &Forecast{Moves: []Move{}, Homeless: []Fate{}, Stuck: []Fate{}, Down: []Outage{}, Shards: []Outage{}}
+	for name, s := range w.workloads {
+		if outage, was := s.outage(name); was {
+			f.Down = append(f.Down, outage)
+		}
+	}
+	for _, shard := range slices.Sorted(maps.Keys(w.shards)) {
+		if outage, was := w.shards[shard].outage(fmt.Sprint("shard ", shard)); was {
+			f.Shards = append(f.Shards, outage)
+		}
+	}
+	old, left := map[types.UID]bool{}, map[types.UID]bool{}
+	for _, pod := range w.pods {
+		old[pod.UID] = true
+	}
+	made := map[string][]*corev1.Pod{}
+	for _, pod := range end {
+		if left[pod.UID] = placement.Active(pod); left[pod.UID] && !old[pod.UID] {
+			made[lineOf(pod)] = append(made[lineOf(pod)], pod)
+		}
+	}
+	for _, pod := range w.pods {
+		owner, name := metav1.GetControllerOfNoCopy(pod), pod.Namespace+"/"+pod.Name
+		ofItsNode := owner != nil && (owner.Kind == placement.KindDaemonSet || owner.Kind == placement.KindNode)
+		if !placement.Active(pod) || pod.Spec.NodeName == "" || ofItsNode || left[pod.UID] && !slices.Contains(w.targets, pod.Spec.NodeName) {
+			continue
+		}
+		heirs := made[lineOf(pod)]
+		if left[pod.UID] || len(heirs) == 0 {
+			f.Stuck = append(f.Stuck, Fate{name, w.whyStuck(pod, left[pod.UID], f)})
+			continue
+		}
+		heir := heirs[0]
+		if made[lineOf(pod)] = heirs[1:]; heir.Spec.NodeName == "" {
+			why, _, _ := strings.Cut(cmp.Or(placement.PodCondition(heir, corev1.PodScheduled), &corev1.PodCondition{}).Message, " preemption:")
+			f.Homeless = append(f.Homeless, Fate{name, why})
+			continue
+		}
+		f.Moves = append(f.Moves, Move{name, pod.Spec.NodeName, heir.Spec.NodeName, seconds(max(w.readyAt[heir.UID]-w.fault.At, 0))})
+	}
+	return f
+}
+
+// lineOf is the same for a pod and those that may be made in its place.
+func lineOf(pod *corev1.Pod) string {
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind != placement.KindStatefulSet {
+		return string(owner.UID)
+	}
+	return pod.Namespace + "/" + pod.Name
+}
+
+func (w *witness) whyStuck(pod *corev1.Pod, left bool, f *Forecast) string {
+	switch owner := metav1.GetControllerOfNoCopy(pod); {
+	case slices.ContainsFunc(f.Shards, func(o Outage) bool {
+		return o.Lasting && (o.Name == "shard 0" || o.Name == fmt.Sprint("shard ", w.live.ShardOf[pod.Namespace]))
+	}):
+		return "nothing is decided without a majority"
+	case left && w.fault.Kind == model.Drain:
+		return "a disruption budget keeps it, so the drain does not end"
+	case left:
+		return cmp.Or(w.brake, "it tolerates the loss of its host")
+	case owner == nil:
+		return "nothing owns it, so it is gone for good"
+	default:
+		return "its " + owner.Kind + " makes no other meanwhile"
+	}
+}
