@@ -16,8 +16,10 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/internal/moment"
 	"shoal/peer/admin"
 	"shoal/peer/identity"
+	"shoal/sim/whatif"
 )
 
 // Parts are what the commands drive.
@@ -45,6 +47,9 @@ type grammar struct {
 	Join       Join              `cmd:"" help:"Run a peer on this host: found a cluster, join one, or resume, whichever applies."`
 	Leave      leaveCommand      `cmd:"" help:"Take this host's peer out of its cluster."`
 	Status     statusCommand     `cmd:"" help:"Show the peers, shards, leaders and health that this host's peer sees."`
+	UI         uiCommand         `cmd:"" name:"ui" help:"Open the cluster's page: what needs you, what runs where, what changed."`
+	Why        whyCommand        `cmd:"" help:"Tell why a pod does not run, and what would help."`
+	Since      sinceCommand      `cmd:"" name:"diff-in-time" help:"Compare two moments of the cluster: peer diff --since MOMENT." hidden:""`
 	Explain    explainCommand    `cmd:"" name:"explain-placement" help:"Tell where a pod goes and why, and why not elsewhere."`
 	Set        setCommand        `cmd:"" help:"Show or change settings of the whole cluster, such as voters or backup-to. With image, env, resources and the like it is kubectl's."`
 	Recover    recoverCommand    `cmd:"" help:"Show shards that lost their majority, and bring them back from copies on this host."`
@@ -84,7 +89,7 @@ func run(ctx context.Context, args []string, parts Parts, std streams) error {
 	if err != nil {
 		return fmt.Errorf("the command line's own grammar: %w", err)
 	}
-	words, err := plainWords(parser.Model.Node, verbFirst(whichSet(versionAsked(args))))
+	words, err := plainWords(parser.Model.Node, verbFirst(whichDiff(whichSet(versionAsked(args)))))
 	if err != nil {
 		return err
 	}
@@ -110,7 +115,10 @@ func newParser(root *grammar, std streams, exit func(int)) (*kong.Kong, error) {
 	options := []kong.Option{
 		kong.Name("peer"),
 		kong.Description("A container orchestrator without masters. Run `peer join` on every host; everything else is Kubernetes."),
-		kong.Vars{"data_dir": identity.DefaultDataDir, "settings": strings.Join(admin.SettingNames(), ", ")},
+		kong.Vars{
+			"data_dir": identity.DefaultDataDir, "settings": strings.Join(admin.SettingNames(), ", "), "moments": moment.Forms,
+			"questions": whatif.Forms,
+		},
 		kong.Writers(std.out, std.err),
 		kong.Exit(exit),
 		kong.ShortUsageOnError(),
@@ -139,7 +147,7 @@ func usageError(err error) error {
 	name := "peer"
 	if parse.Context != nil && parse.Context.Selected() != nil {
 		name += " " + parse.Context.Selected().Path()
-		name = strings.Replace(name, "peer peer", "peer", 1)
+		name = strings.NewReplacer("peer peer", "peer", diffInTime, "diff --since").Replace(name)
 	}
 	return fmt.Errorf("%w (see `%s --help`)", err, name)
 }

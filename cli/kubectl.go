@@ -65,7 +65,7 @@ var kubectlVerbs = []kubectlVerb{
 	{name: "drain", help: "Drain a node for maintenance."},
 	{name: "taint", help: "Update the taints of nodes."},
 	{name: "debug", help: "Make debugging sessions for workloads and nodes."},
-	{name: "diff", help: "Diff the live version against a would-be applied one."},
+	{name: "diff", help: "Diff the live version against a would-be applied one; with --since, against that of a moment."},
 	{name: "kustomize", help: "Build a kustomization."},
 	{name: "events", help: "List events."},
 	{name: "proxy", help: "Run a proxy to the API."},
@@ -118,12 +118,13 @@ func (k *kubectlCommand) Run(root *grammar, std streams) error {
 	// The limits are those of kubectl's own main.
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(io)
-	reach := failOver(flags.ToRawKubeConfigLoader)
+	reach, past := failOver(flags.ToRawKubeConfigLoader), &inThePast{}
 	flags.WithWrapConfigFn(func(config *rest.Config) *rest.Config {
 		raw, err := flags.ToRawKubeConfigLoader().RawConfig()
 		if err == nil && len(raw.Clusters) == 0 && strings.HasSuffix(config.Host, nobody) && *flags.APIServer == "" {
 			config.Wrap(func(http.RoundTripper) http.RoundTripper { return nowhere{missing, isCompletion(k.verb)} })
 		}
+		config.Wrap(past.wrap)
 		return reach(config)
 	})
 	verb := k.verb
@@ -135,6 +136,7 @@ func (k *kubectlCommand) Run(root *grammar, std streams) error {
 		ConfigFlags: flags, IOStreams: io, Arguments: append([]string{"peer"}, arguments...),
 	})
 	command.Use = "peer"
+	past.addFlag(command)
 	if isCompletion(verb) {
 		complete, err := newCompleter(root, std)
 		if err != nil {
@@ -152,6 +154,9 @@ func (k *kubectlCommand) Run(root *grammar, std streams) error {
 			if err := before(chosen, args); err != nil {
 				return err
 			}
+		}
+		if err := past.read(chosen); err != nil {
+			return err
 		}
 		return manifests.lookAt(chosen)
 	}

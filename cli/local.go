@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"shoal/peer/admin"
+	"shoal/peer/alerts"
 	"shoal/peer/remains"
 	"shoal/peer/trouble"
 )
@@ -100,10 +101,28 @@ func printStatus(out io.Writer, status *admin.Status) error {
 	if tunnel := tunnelLines[status.Tunnel]; tunnel != "" {
 		fmt.Fprintf(out, "\n%s\n", tunnel)
 	}
+	printConditions(out, status)
 	for _, note := range status.Notes {
 		fmt.Fprintf(out, "\n%s\n", note)
 	}
 	return nil
+}
+
+// printConditions prints those that no problem and no note of the status says already.
+func printConditions(out io.Writer, status *admin.Status) {
+	heading := "\nNeeds somebody:\n"
+	for _, c := range status.Conditions {
+		switch c.Alert {
+		case alerts.LastMajority, alerts.NoMajority, alerts.PeerLost, alerts.BackupFailed, alerts.BackupLate, alerts.SiteEnds:
+			continue
+		case alerts.ClockOff, alerts.Folder:
+			if c.Host == status.Name {
+				continue
+			}
+		}
+		fmt.Fprintf(out, "%s  %s\n", heading, plain(c.Summary+". "+c.Step))
+		heading = ""
+	}
 }
 
 // tunnelLines say who carries the packets between pods of this host and others, where the kernel does not.

@@ -10,6 +10,7 @@ import (
 
 // simCommand is `peer sim`: whole clusters under failure, simulated from a seed. It needs no peer and no root.
 type simCommand struct {
+	Live   simLiveCommand   `cmd:"" default:"withargs" help:"With --live: what a drain, a loss or an upgrade would do to your cluster."`
 	Run    simRunCommand    `cmd:"" help:"Simulate a scenario: what fails, who notices when, what is led and placed anew, and whether all promises hold."`
 	List   simListCommand   `cmd:"" help:"List the built-in scenarios."`
 	Soak   simSoakCommand   `cmd:"" help:"Simulate seed after seed for hours; what fails is made short and saved."`

@@ -25,6 +25,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer (leave|uninstall|recover --yes|revoke NAME)`, "it would end the cluster, or is refused to its only peer"},
 	{`^peer upgrade`, "the program is the one that runs"},
 	{`^peer sim`, "it needs no cluster; the tests of cli run it"},
+	{`^peer (why|diff --since|get .* --at )`, "there is no such pod, and no such past; TestConsole types them"},
 	{`s3://BUCKET`, "there is no bucket"},
 	{`longhorn`, "there is no such driver"},
 	{`^peer (get pods -o wide|scale deployment/web)$|deployment/web --replicas=6`, "it is about the demo of peer lab"},

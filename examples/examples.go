@@ -1,7 +1,10 @@
-// Package examples carries the files of this folder that the lab uses, so that the peer's binary can show the demo on its own.
+// Package examples carries the files of this folder that the lab and the page use, so that the peer's binary needs none beside it.
 package examples
 
-import _ "embed"
+import (
+	"embed"
+	"strings"
+)
 
 // WebSource is the Go source of the demo's server (examples/web/main.go), a single file without dependencies.
 //
@@ -15,3 +18,24 @@ var WebManifest []byte
 
 // WebImage is the name under which web.yaml expects the demo's image.
 const WebImage = "shoal.local/web:demo"
+
+//go:embed start/*.yaml
+var starters embed.FS
+
+// Starter is a file that people begin with. Its title is its first line.
+type Starter struct {
+	Name     string `json:"name"`
+	Title    string `json:"title"`
+	Manifest string `json:"manifest"`
+}
+
+// Starters are the files of examples/start.
+func Starters() []Starter {
+	var all []Starter
+	for _, name := range []string{"web-app", "database", "queue", "cron-job"} {
+		text, _ := starters.ReadFile("start/" + name + ".yaml") // a test reads each
+		title, _, _ := strings.Cut(strings.TrimPrefix(string(text), "# "), "\n")
+		all = append(all, Starter{Name: name, Title: title, Manifest: string(text)})
+	}
+	return all
+}

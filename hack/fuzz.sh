@@ -13,7 +13,7 @@ build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
 export TMPDIR="$build" # the fuzzer ends its workers without asking, and they leave their folders behind
 found=$(go env GOCACHE)/fuzz # where `go test -fuzz` keeps inputs that reached something new
-for package in $(grep -lE '^func Fuzz' --include='*_test.go' -r consensus mesh peer placement runtime sim cli | xargs -n1 dirname | sort -u); do
+for package in $(grep -lE '^func Fuzz' --include='*_test.go' -r consensus internal mesh peer placement runtime sim cli | xargs -n1 dirname | sort -u); do
     go test -c -gcflags='shoal/...=-d=libfuzzer' -gcflags='github.com/hashicorp/...=-d=libfuzzer' -ldflags '-s -w' -o "$build/fuzz.test" "./$package"
     for target in $(grep -hoE '^func Fuzz\w+' "$package"/*_test.go | sed 's/func //'); do
         echo "$package $target"

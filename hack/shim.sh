@@ -7,10 +7,13 @@
 #   peer-charts      Helm, run when a folder has a chart
 #   peer-gateway     takes the connections of Gateways and Ingresses
 #
+# The page is embedded, too, so it is made here as well.
+#
 # `hack/shim.sh ARCH` builds them for another processor, into bin/ARCH alone.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+bash hack/console.sh
 host=$(go env GOHOSTARCH)
 arch=${1:-$host}
 bin=bin out=runtime/containerd/shimbin/binary

@@ -50,14 +50,13 @@ func (s *server) nodeConfig() node.Config {
 }
 
 // apiConfig is that of the Kubernetes API.
-func (s *server) apiConfig(cluster *identity.Cluster) api.Config {
-	leases := &renewal.Reader{Host: s.host, Calls: s.nodecalls, PeerID: s.Self.ID, Table: s.leases, Log: s.log}
+func (s *server) apiConfig(cluster *identity.Cluster, nodes reachedNodes) api.Config {
 	return api.Config{
 		Host:     s.host,
 		PeerName: s.Self.Name, AdvertiseAddress: s.Endpoint(), ServiceCIDR: cluster.ServiceCIDR, SecondServiceCIDR: s.second.Services,
 		PodCIDRs: []netip.Prefix{cluster.ClusterCIDR, s.second.Pods},
 		Keys:     keys.Of(cluster),
-		Nodes:    reachedNodes{s.nodes, leases, &nodecall.Usages{Ask: s.nodes.Use}},
+		Nodes:    nodes, Past: s.past,
 		AuditLog: s.Config.AuditLog(), Logger: s.log,
 		Access: clusterAccess{s}, Figures: alerts.Collector(s.office.state.Figures), More: &s.edge, Profiling: s.Config.Profiling,
 	}

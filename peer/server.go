@@ -21,6 +21,7 @@ import (
 	"shoal/peer/entry"
 	"shoal/peer/events"
 	"shoal/peer/folders"
+	"shoal/peer/history"
 	"shoal/peer/identity"
 	"shoal/peer/keyring"
 	"shoal/peer/kubeconfig"
@@ -43,6 +44,7 @@ type server struct {
 	nodes      *nodes.Nodes
 	kubeconfig *kubeconfig.File
 	api        *api.Server
+	past       *history.Reader
 	keysInUse  keyring.InUse
 	client     *kubernetes.Clientset // of this peer's own API
 	events     events.Source
@@ -93,9 +95,12 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	cluster := s.Self.Cluster() // it may have other keys in a moment
 	var err error
-	if s.api, err = api.New(ctx, s.apiConfig(cluster)); err != nil {
+	nodes := s.reached()
+	s.past = s.newPast()
+	if s.api, err = api.New(ctx, s.apiConfig(cluster, nodes)); err != nil {
 		return err
 	}
+	handler := s.withConsole(ctx, nodes)
 	s.keysInUse.Begin(cluster)
 	if s.client, err = kubernetes.NewForConfig(s.api.Loopback()); err != nil {
 		return err
@@ -113,7 +118,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	})
 	group.Go(func() error {
 		s.api.WaitToServe(ctx)
-		return link.Serve(ctx, s.link.API(), s.api.Handler(), s.log)
+		return link.Serve(ctx, s.link.API(), handler, s.log)
 	})
 	return nil
 }
@@ -136,6 +141,8 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	s.nodes.Handle(ctx, calls)
 	s.office.placements.Handle(calls)
 	s.office.programs.Handle(calls)
+	s.office.state.Handle(calls)
+	s.past.Archive.Handle(calls)
 	operate.Vouched{Peer: s.office.self}.Handle(calls)
 	leases := &renewal.Server{Table: s.leases, Peer: leaseholder{s}}
 	leases.Handle(calls)
@@ -171,6 +178,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	group.Go(func() error { return s.packets().Run(ctx) })
 	group.Go(func() error { return s.keeper.Run(ctx) })
 	group.Go(func() error { return s.folders.Run(ctx) })
+	s.remember(ctx, group)
 	return nil
 }
 

@@ -61,6 +61,7 @@ var figures = []figure{
 	{"outside", "Service of type LoadBalancer create → a client outside is answered", measureServiceOutside},
 	{"images", "an image that nobody has, pulled by three peers at once", measureImages},
 	{"creates", "API creates per second, three peers", measureCreates},
+	{"history", "what keeping the past costs writes, three peers", measureHistory},
 	{"watches", "events to 1,000 watchers, three peers", measureWatches},
 	{"crowd", "100,000 pods of 3 KB in three peers: memory, a list of all, start of a peer", measureCrowd},
 	{"restart", "names and API of a host whose peer restarts or crashes", measureRestart},

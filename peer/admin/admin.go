@@ -9,6 +9,7 @@ import (
 	"io"
 	"time"
 
+	"shoal/peer/alerts"
 	"shoal/peer/backup"
 	"shoal/peer/cis"
 	"shoal/peer/crashes"
@@ -27,6 +28,8 @@ type Status struct {
 	Problems  []string  `json:"problems,omitempty"` // one sentence each, of package trouble; empty when all is well
 	Restored  []string  `json:"restored,omitempty"` // what others took away of what the peer needs in the kernel, and since when it is back
 	Notes     []string  `json:"notes,omitempty"`    // what is worth knowing while all is well
+	// Conditions are what needs somebody in the whole cluster, as the peers that answer know it. Some are among the problems, too.
+	Conditions []alerts.Condition `json:"conditions,omitempty"`
 	// Tunnel is who carries the packets between pods of this host and others: "kernel", "stand-in" or "peer" (tunnel.Home).
 	Tunnel string        `json:"tunnel,omitempty"`
 	Peers  []PeerStatus  `json:"peers"`

@@ -22,6 +22,11 @@ const (
 	SettingDirectory      = "acme-directory"
 	SettingAuthority      = "acme-ca"
 	SettingClasses        = "ingress-classes"
+	SettingPageHost       = "ui-host"
+	SettingPastAge        = "past-age"
+	SettingPastSize       = "past-size"
+	SettingWebhook        = "alert-webhook"
+	SettingMail           = "alert-mail"
 )
 
 // Settings are all of them, in the order in which they are shown, without their values.
@@ -40,6 +45,11 @@ var Settings = []Setting{
 	{Name: SettingDirectory, Help: "URL of the authority's ACME directory."},
 	{Name: SettingAuthority, Help: "Certificate, in PEM, that vouches for the authority's server: for a private one."},
 	{Name: SettingClasses, Help: "Classes that ingress-nginx had, with commas between them, whose Ingresses are served as there: nginx. Off: none."},
+	{Name: SettingPageHost, Help: "Name under which every node serves the page and the API, by HTTPS. Off: there is none, and peer ui opens it."},
+	{Name: SettingPastAge, Help: "How far back the history reaches that peer get --at and the page read. Off: none is kept on disk."},
+	{Name: SettingPastSize, Help: "How much of a peer's disk it may take; the oldest goes first."},
+	{Name: SettingWebhook, Help: "Address that alerts are posted to, as Alertmanager does and with a text for chats."},
+	{Name: SettingMail, Help: "How alerts are mailed: smtp://USER:PASSWORD@HOST:587?to=ADDRESS."},
 }
 
 // SettingNames are their names.

@@ -149,7 +149,9 @@ func (b *builder) basics() error {
 	b.generic.APIServerID = b.config.PeerName
 	b.generic.EnableProfiling = b.config.Profiling
 	b.generic.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
-		api = b.aggregation.before(b.stores.long.Before(api))
+		api = beforeAnswers(&b.server.answers, overTime{
+			now: b.aggregation.before(b.stores.long.Before(api)), stored: api, past: b.config.Past, clock: b.config.Host.Now,
+		})
 		return deepStacks{genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c)}
 	}
 	b.server.fairness = newFairness(b.informers, b.client.FlowcontrolV1())
@@ -199,7 +201,7 @@ func (b *builder) authentication() error {
 	b.server.access = access.New(b.lifetime(), access.Config{
 		Server: g.APIServerID, Audiences: g.Authentication.APIAudiences, ClientCA: b.config.clientCA, Builtin: g.Authentication.Authenticator,
 		Accounts: b.options.ServiceAccountIssuer.(*access.AccountIssuer), // newOptions put it there
-		Cluster:  b.config.Access, Logger: b.config.Logger,
+		Keys:     b.config.Keys, Cluster: b.config.Access, Logger: b.config.Logger,
 	})
 	g.Authentication.Authenticator = deepAuthentication{b.server.access}
 	return nil
@@ -212,7 +214,7 @@ func (b *builder) authorization() (err error) {
 		return fmt.Errorf("authorization: %w", err)
 	}
 	all := b.server.access.Around(b.pods.Before(b.generic.Authorization.Authorizer), b.generic.RuleResolver)
-	b.generic.Authorization.Authorizer, b.generic.RuleResolver = all, all
+	b.generic.Authorization.Authorizer, b.generic.RuleResolver, b.server.authorizer = all, all, all
 	return nil
 }
 

@@ -59,6 +59,9 @@ type Config struct {
 	// API is not served.
 	Nodes Nodes
 
+	// Past is read for requests that name a moment. Nil: they are refused.
+	Past Past
+
 	// Figures are served at /metrics beside those of the API. Nil: there are none.
 	Figures prometheus.Collector
 	// More are served there, too: those of other programs of this host.

@@ -6,12 +6,14 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
@@ -45,6 +47,8 @@ type Server struct {
 	metadata    *sources.Metadata
 	definitions *definitions
 	access      *access.Control
+	authorizer  authorizer.Authorizer
+	answers     atomic.Pointer[http.Handler]
 
 	options  options.CompletedOptions
 	fairness fairness

@@ -31,6 +31,12 @@ func (d Dir) Kubeconfig() string { return d.path("kubeconfig") }
 // AuditLog is where requests are written down.
 func (d Dir) AuditLog() string { return d.path("audit.log") }
 
+// History is where the past of the peer's shards lies.
+func (d Dir) History() string { return d.path("history") }
+
+// Usage is what the node's pods used over the last day.
+func (d Dir) Usage() string { return filepath.Join(d.node(), "usage") }
+
 // Programs is where the programs lie that the peer carries inside.
 func (d Dir) Programs() string { return d.path("bin") }
 
@@ -72,7 +78,7 @@ func (d Dir) HoldsStore() bool {
 // Forget removes what ties the folder to a cluster, after the peer left it. Images stay: the next cluster may use them.
 func (d Dir) Forget() error {
 	failed := []error{d.Set(Left), identity.Forget(string(d))}
-	for _, name := range []string{d.Store(), d.Kubeconfig(), d.node(), d.seeds(), d.path(incarnationFile), d.path(string(Founded)),
+	for _, name := range []string{d.Store(), d.History(), d.Kubeconfig(), d.node(), d.seeds(), d.path(incarnationFile), d.path(string(Founded)),
 		d.path(string(Witness))} {
 		failed = append(failed, os.RemoveAll(name))
 	}

@@ -58,11 +58,16 @@ func (r Revocations) Revoke(user string, since time.Time) Revocations {
 
 // Refuse returns an error if a client certificate was taken back.
 func (r Revocations) Refuse(leaf *x509.Certificate) error {
-	since, found := r[leaf.Subject.CommonName]
-	if !found || !signedAt(leaf).Before(since) {
+	return r.RefuseSigned(leaf.Subject.CommonName, signedAt(leaf))
+}
+
+// RefuseSigned is Refuse for the certificate of a user that was signed at a time.
+func (r Revocations) RefuseSigned(user string, signed time.Time) error {
+	since, found := r[user]
+	if !found || !signed.Before(since) {
 		return nil
 	}
-	return fmt.Errorf("the certificates of user %q from before %s have been taken back", leaf.Subject.CommonName, since.UTC().Format(time.RFC3339))
+	return fmt.Errorf("the certificates of user %q from before %s have been taken back", user, since.UTC().Format(time.RFC3339))
 }
 
 // signedAt is when the cluster signed a client certificate, to the second. It follows from the beginning of its validity, which depends on

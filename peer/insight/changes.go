@@ -46,7 +46,7 @@ type Change struct {
 	revision      store.Revision
 	before, after map[string]any
 	empties       bool      // pods have to leave the node
-	until         time.Time // of the next change to the object
+	until         time.Time // of the next change to the object, or to a host that pods have to leave
 }
 
 // Undo is the request that takes a change back, and leaves later ones to other fields alone. The body of a PATCH is a merge patch.
@@ -59,7 +59,7 @@ type Undo struct {
 // Tell makes the newest of the noted changes that a user may see into what people read.
 func Tell(noted []history.Change, may May, limit int) *Changes {
 	out := &Changes{Items: []*Change{}}
-	next := map[string]time.Time{}
+	next, emptied := map[string]time.Time{}, time.Time{}
 	for _, one := range slices.Backward(noted) {
 		value := one.Value
 		if one.Deleted {
@@ -78,6 +78,11 @@ func Tell(noted []history.Change, may May, limit int) *Changes {
 		}
 		if out.More = len(out.Items) == limit; out.More {
 			break
+		}
+		if c.empties {
+			emptied = c.At
+		} else if !emptied.IsZero() && (c.until.IsZero() || emptied.Before(c.until)) {
+			c.until = emptied
 		}
 		out.Items, next[one.Key] = append(out.Items, c), c.At
 	}

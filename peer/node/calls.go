@@ -69,6 +69,9 @@ func (n *Node) Held(now time.Time) []room.Reservation { return n.ledger.Held(now
 // Use is what the node and its pods used last.
 func (n *Node) Use() stats.Use { return n.stats.Use() }
 
+// Day is what some pods used here over the last day, see stats.Node.Day.
+func (n *Node) Day(uids []string) stats.Curve { return n.stats.Day(uids) }
+
 // Short is what the host is short of, "" if of nothing.
 func (n *Node) Short(ctx context.Context) string {
 	now, err := n.stats.Pressure(ctx)

@@ -17,6 +17,7 @@ import (
 	"shoal/internal/mounts"
 	"shoal/peer/api/storage"
 	"shoal/peer/clock"
+	"shoal/peer/datadir"
 	"shoal/peer/events"
 	"shoal/peer/identity"
 	"shoal/peer/link"
@@ -164,11 +165,20 @@ func (n *Node) followHealth(ctx context.Context) error {
 	}
 }
 
+// saveDayEvery is after how many samples the curves of pods are written down: what a crash can cost of them.
+const saveDayEvery = int(10 * time.Minute / stats.UseInterval)
+
 // measure keeps this node's figures until ctx ends, and makes room where they call for it.
 func (n *Node) measure(ctx context.Context) error {
 	ticker := time.NewTicker(stats.UseInterval)
 	defer ticker.Stop()
-	for {
+	day := datadir.Dir(n.cfg.DataDir).Usage()
+	n.stats.LoadDay(day)
+	defer func() { _ = n.stats.SaveDay(day) }() // curves are not worth an error
+	for round := 1; ; round++ {
+		if round%saveDayEvery == 0 {
+			_ = n.stats.SaveDay(day)
+		}
 		if err := n.stats.SampleUse(ctx); err != nil && ctx.Err() == nil {
 			n.cfg.Log.Debug("what runs here could not be measured", "error", err)
 		}

@@ -65,6 +65,21 @@ func (n *Nodes) Use(ctx context.Context, name string) (use stats.Use, err error)
 	return use, err
 }
 
+// dayPath is where a node says what some pods used over the last day.
+const dayPath = "/day"
+
+// Day asks a node for that.
+func (n *Nodes) Day(ctx context.Context, name string, uids []string) (curve stats.Curve, err error) {
+	if name == n.Self.Name {
+		return n.Own.Day(uids), nil
+	}
+	peerID, err := n.peerOf(name)
+	if err == nil {
+		err = n.Calls.Post(ctx, peerID, dayPath, uids, &curve)
+	}
+	return curve, err
+}
+
 // Reserver asks nodes for room for pods of one shard.
 func (n *Nodes) Reserver(shard uint64) lead.Reserver {
 	return func(ctx context.Context, node *corev1.Node, reservations []room.Reservation) ([]room.Answer, placement.NodeUsage, error) {
@@ -92,6 +107,7 @@ func (n *Nodes) Handle(ctx context.Context, mux *http.ServeMux) {
 		return n.Own.Reserve(ctx, in), nil
 	}))
 	mux.Handle("POST "+nodecall.UsagePath, nodecall.Handler(func(*http.Request, struct{}) (stats.Use, error) { return n.Own.Use(), nil }))
+	mux.Handle("POST "+dayPath, nodecall.Handler(func(_ *http.Request, uids []string) (stats.Curve, error) { return n.Own.Day(uids), nil }))
 	n.Own.Handle(mux)
 }
 

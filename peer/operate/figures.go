@@ -12,7 +12,7 @@ import (
 
 // Figures are what Prometheus is told. Nothing is asked of other peers.
 func (s State) Figures(ctx context.Context) alerts.Figures {
-	f := alerts.Figures{Peers: map[string]bool{}, Certificates: map[string]time.Time{
+	f := alerts.Figures{Host: s.Self.Name, DiskFills: s.disk.Fills(), Peers: map[string]bool{}, Certificates: map[string]time.Time{
 		"peer": s.Self.Certificate().Leaf.NotAfter, "ca": s.Self.Cluster().CA.NotAfter,
 	}}
 	alive := map[string]bool{s.Self.ID: true}
@@ -42,6 +42,10 @@ func (s State) Figures(ctx context.Context) alerts.Figures {
 	}
 	if serving, err := s.serving(); err == nil {
 		f.Sites = serving.Edge.Sites()
+		f.Pods, _ = serving.Node.Pods()
+	}
+	if why := s.undelivered.Load(); why != nil {
+		f.Undelivered = *why
 	}
 	f.Folders = len(s.folderProblems())
 	return f

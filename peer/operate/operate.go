@@ -2,7 +2,7 @@
 //
 // Each subject is a type of its own over the one Peer that is asked:
 //
-//	State        what is known here, also without a quorum; shards without one
+//	State        what is known here, also without a quorum; shards without one; what needs somebody, and telling people of it
 //	Settings     the cluster's settings
 //	Keys         the keys that all peers share: replaced, and made worthless for a peer that was stolen
 //	Backups      those of the cluster, by itself and by hand
@@ -58,7 +58,9 @@ type Peer struct {
 	Directory *storage.Directory
 	Process   Process
 
-	serves atomic.Pointer[Serving] // nil before it does
+	serves      atomic.Pointer[Serving] // nil before it does
+	disk        alerts.Trend
+	undelivered atomic.Pointer[string] // why alerts are not, by this peer
 }
 
 // Process is that of the peer.
@@ -85,6 +87,7 @@ type Serving struct {
 	Client kubernetes.Interface
 	Node   *node.Node
 	Edge   interface{ Sites() []alerts.Site }
+	Past   interface{ Problems() []string }
 	// Backups makes the cluster's own.
 	Backups *keeper.Keeper
 	// Kernel knows what others had taken away of what the peer has there, and Folders what is wrong with those of this host; both are nil on a

@@ -33,7 +33,7 @@ type Settings struct {
 func (s Settings) List(ctx context.Context) ([]admin.Setting, error) {
 	values := map[string]string{}
 	for _, read := range []func(context.Context) (map[string]string, error){s.shards, s.addressPool, s.second, s.Backups.settings, s.certifying,
-		s.adopted} {
+		s.adopted, s.console} {
 		some, err := read(ctx)
 		if err != nil {
 			return nil, err
@@ -110,6 +110,14 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 		return s.setCertifying(ctx, name, value)
 	case admin.SettingClasses:
 		return s.adopt(ctx, value, progress)
+	case admin.SettingPageHost:
+		return s.setPageHost(ctx, value, progress)
+	case admin.SettingPastAge:
+		return s.setPastAge(ctx, value)
+	case admin.SettingPastSize:
+		return s.setPastSize(ctx, value)
+	case admin.SettingWebhook, admin.SettingMail:
+		return s.setReceiver(ctx, name, value, progress)
 	default:
 		return admin.UnknownSetting(name)
 	}

@@ -60,6 +60,7 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 		},
 		func(ctx context.Context) { ready, serving = s.serves(ctx) },
 		func(ctx context.Context) { brakes = s.brakes(ctx) },
+		func(ctx context.Context) { out.Conditions, _ = s.conditions(ctx) },
 	} {
 		all.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, wholePatience)
@@ -77,6 +78,9 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 		out.Tunnel = string(serving.Node.Network().Tunnel.Home())
 		out.Restored = serving.restored()
 		out.Notes = append(out.Notes, endingSites(serving.Edge.Sites(), s.Clock.Now())...)
+		for _, problem := range serving.Past.Problems() {
+			out.Notes = append(out.Notes, trouble.History.Say(problem))
+		}
 	}
 	return out, nil
 }

@@ -15,6 +15,9 @@
 //	/shoal/backup/state            backup.State, as JSON                                 backups.go
 //	/shoal/certificates            [Certifying], as JSON                                 certifying.go
 //	/shoal/ingresses               [Adopted], as JSON: whose Ingresses are served, too     adopted.go
+//	/shoal/past                    [Past], as JSON: how much history peers keep          console.go
+//	/shoal/alerts                  alerts.Told, as JSON                                  console.go
+//	/shoal/links/<hash>            identity.Session, for a link to the page; expires     console.go
 //	/shoal/addresses/pool          the addresses that `peer set address-pool` sets aside  addresses.go
 //	/shoal/addresses/<address>     [Given], as JSON: who has one of them                 addresses.go
 //	/shoal/devices/<driver>/<pool> who has devices of a shared pool, as JSON             devices.go

@@ -59,7 +59,10 @@ var (
 )
 
 // Notes are worth knowing, and wrong nowhere: a status that has only these is a good one.
-var Notes = []*Problem{OneVote, SiteEnds}
+var Notes = []*Problem{OneVote, SiteEnds, History}
+
+// History is about the past that a peer keeps, which the others have, too.
+var History = &Problem{Phrase: "Of the history on this host", format: "Of the history on this host, %s"}
 
 // SiteEnds is about the certificate of an Ingress or a Gateway.
 var SiteEnds = &Problem{

@@ -38,6 +38,7 @@ type Control struct {
 	certificates *certificates
 	revoked      *revokedUsers
 	accounts     *AccountIssuer
+	sessions     sessions
 	issuers      *issuers
 	webhook      *tokenWebhook
 	authorizers  *Authorizers
@@ -54,6 +55,7 @@ type Config struct {
 	// ClientCA signs client certificates.
 	ClientCA *keys.CA
 	Accounts *AccountIssuer
+	Keys     keys.Set
 	// Builtin recognises the users that every cluster has.
 	Builtin authenticator.Request
 	Cluster Cluster
@@ -70,7 +72,9 @@ func New(ctx context.Context, config Config) *Control {
 	}
 	// who is asked over the network comes last, and hears only of tokens that are not known here
 	c.revoked = newRevokedUsers(union.New(authenticator.RequestFunc(loopback.Authenticate),
-		c.certificates, config.Builtin, c.accounts, c.issuers, c.webhook), config.Cluster)
+		c.certificates, byToken(&c.sessions), config.Builtin, c.accounts, c.issuers, c.webhook), config.Cluster)
+	c.sessions.revoked = c.revoked
+	c.sessions.setKeys(config.Keys)
 	return c
 }
 
@@ -168,6 +172,7 @@ func (c *Control) SetKeys(next keys.Set) error {
 		return err
 	}
 	c.certificates.forget()
+	c.sessions.setKeys(next)
 	c.revoked.endUnknown(c.config.ClientCA)
 	return nil
 }

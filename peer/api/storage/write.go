@@ -220,12 +220,13 @@ func (s *Storage) commit(ctx context.Context, w write, out runtime.Object) (outc
 		if err != nil {
 			return outcome{}, apiError(err)
 		}
+		tx, own := signed(ctx, tx)
 		result, err := s.propose(ctx, shard, tx)
 		if err != nil {
 			return outcome{}, apiError(err)
 		}
 		if result.OK {
-			return outcome{applied: true, revision: result.Revisions[0]}, nil
+			return outcome{applied: true, revision: result.Revisions[own]}, nil
 		}
 		for _, kv := range result.Failed {
 			if kv.Key == w.key {

@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"shoal/mesh/gateway/table"
 )
@@ -214,6 +216,10 @@ func (i *ingressCompiler) problem(reason, format string, args ...any) {
 
 // backendOf names the backend of a path. One that cannot be asked answers 503, as if it had no pods.
 func (i *ingressCompiler) backendOf(to *networkingv1.IngressBackend) string {
+	if r := to.Resource; r != nil && i.ingress.Namespace == metav1.NamespaceSystem && r.Kind == APIBackendKind &&
+		ptr.Deref(r.APIGroup, "") == APIBackendGroup {
+		return i.apiBackend()
+	}
 	if to.Service == nil {
 		i.problem("UnsupportedBackend", "backends that are resources are not served, only Services")
 		return i.answer(503)
@@ -225,6 +231,25 @@ func (i *ingressCompiler) backendOf(to *networkingv1.IngressBackend) string {
 		return i.answer(503)
 	}
 	return backend
+}
+
+// The resource that stands for the peers' own API as the backend of an Ingress in kube-system.
+const (
+	APIBackendGroup = "shoal.io"
+	APIBackendKind  = "API"
+)
+
+// apiBackend is the Service of the API, spoken to with TLS.
+func (i *ingressCompiler) apiBackend() string {
+	plain, err := i.serviceBackend(types.NamespacedName{Namespace: metav1.NamespaceDefault, Name: "kubernetes"}, httpsPort, "", false)
+	if err != nil {
+		i.problem("BackendNotFound", "%s", err)
+		return i.answer(503)
+	}
+	backend := i.table.Backends[plain]
+	backend.Protocol, backend.TLS = protocolOf("https")
+	i.table.Backends[plain+"/tls"] = backend
+	return plain + "/tls"
 }
 
 // certificates puts the certificates that the Ingress names on the port of HTTPS.

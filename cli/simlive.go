@@ -1,0 +1,117 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"shoal/internal/textfile"
+	"shoal/peer/insight"
+	"shoal/sim/whatif"
+)
+
+// simLiveCommand is `peer sim --live`.
+type simLiveCommand struct {
+	Live   *string `help:"What if, in your cluster as it is now: ${questions}." placeholder:"QUESTION"`
+	State  string  `help:"Read the cluster from a file, or with - from standard input, instead of asking it." placeholder:"FILE"`
+	Output string  `short:"o" help:"text or json." enum:"text,json" default:"text"`
+	clusterFlags
+}
+
+// largestState is that of a cluster of some hundred thousand pods.
+const largestState = 1 << 30
+
+// Run simulates in this process, and touches nothing.
+func (c *simLiveCommand) Run(ctx context.Context, root *grammar, std streams) error {
+	if c.Live == nil {
+		return errors.New(`expected one of "run", "list", "soak", "show", "faults", or --live (see ` + "`peer sim --help`)")
+	}
+	state, err := c.state(ctx, root, std)
+	if err != nil {
+		return err
+	}
+	forecast, err := whatif.Ask(ctx, state, *c.Live)
+	if err != nil {
+		return err
+	}
+	if c.Output == "json" {
+		return printJSON(std.out, forecast)
+	}
+	return printForecast(std.out, forecast)
+}
+
+func (c *simLiveCommand) state(ctx context.Context, root *grammar, std streams) (*insight.State, error) {
+	state := &insight.State{}
+	var text string
+	var err error
+	switch c.State {
+	case "":
+		a, err := c.asker(root)
+		if err != nil {
+			return nil, err
+		}
+		return state, a.ask(ctx, http.MethodGet, "state", nil, state)
+	case "-":
+		text, err = textfile.ReadAll(std.in, largestState)
+	default:
+		text, err = textfile.Read(c.State)
+	}
+	if err == nil {
+		err = json.Unmarshal([]byte(text), state)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--state is not what `peer get --raw %sstate` prints: %w", insight.Path, err)
+	}
+	return state, nil
+}
+
+func printForecast(out io.Writer, f *whatif.Forecast) error {
+	paragraph(out, "", f.Question+": "+f.Verdict)
+	down := newGrid(out, "DOWN", "FOR")
+	for _, o := range f.Down {
+		down.row(plain(o.Name), lasts(o, "until somebody helps"))
+	}
+	for _, o := range f.Shards {
+		down.row("writes to "+o.Name, lasts(o, "until its voters are back"))
+	}
+	fates := func(heading string, all []whatif.Fate) *grid {
+		table := newGrid(out, heading, "WHY")
+		for _, fate := range all {
+			table.row(plain(fate.Pod), plain(fate.Why))
+		}
+		return table
+	}
+	moves := newGrid(out, "MOVES", "FROM", "TO", "READY AFTER")
+	for _, move := range f.Moves {
+		after := "not ready now either"
+		if move.Ready > 0 {
+			after = fmt.Sprintf("%.1f s", move.Ready)
+		}
+		moves.row(plain(move.Pod), plain(move.From), plain(move.To), after)
+	}
+	for _, table := range []*grid{down, fates("FINDS NO PLACE", f.Homeless), fates("IS NOT REPLACED", f.Stuck), moves} {
+		if len(table.rows) > 1 {
+			fmt.Fprintln(out)
+			if err := table.print(out); err != nil {
+				return err
+			}
+		}
+	}
+	fmt.Fprintln(out)
+	paragraph(out, "", fmt.Sprintf("The worst of %d simulations. Nothing was touched. Among hosts that suit equally, a pod may get another.", f.Runs))
+	if len(f.LeftOut) > 0 {
+		paragraph(out, "", "Not simulated: "+strings.Join(f.LeftOut, "; ")+".")
+	}
+	return nil
+}
+
+func lasts(o whatif.Outage, lasting string) string {
+	if o.Lasting {
+		return lasting
+	}
+	return fmt.Sprintf("%.1f s", o.For)
+}

@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"os/signal"
+	"os/user"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"k8s.io/client-go/rest"
+
+	"shoal/peer/console"
+	"shoal/peer/console/local"
+	"shoal/peer/console/page"
+)
+
+type uiCommand struct {
+	Port      *uint16 `help:"The port on 127.0.0.1. Default: 7480, or any that is free." placeholder:"N"`
+	NoBrowser bool    `help:"Only print the address."`
+	Link      bool    `help:"Print a link to the page as the peers serve it, and end. It logs in once, as you, for eight hours."`
+	clusterFlags
+}
+
+const uiPort = 7480
+
+// Run serves the page until ctx ends.
+func (c *uiCommand) Run(ctx context.Context, root *grammar, std streams) error {
+	a, err := c.asker(root)
+	if err != nil {
+		return err
+	}
+	if c.Link {
+		return printLink(ctx, a, std)
+	}
+	if err := a.ask(ctx, http.MethodGet, "examples", nil, new(any)); err != nil { // rather here than in the page
+		return err
+	}
+	peers, err := c.peers(root)
+	if err != nil {
+		return err
+	}
+	listener, err := c.listen()
+	if err != nil {
+		return err
+	}
+	ui := local.New(local.NewPeers(peers))
+	server := &http.Server{Handler: ui, ReadHeaderTimeout: 10 * time.Second}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+	link := func() string { return "http://" + listener.Addr().String() + page.Path + "#link=" + ui.Code() }
+	fmt.Fprintln(std.out, link())
+	fmt.Fprintln(std.err, "The link counts once, for five minutes. Enter prints another, Ctrl-C ends the page.")
+	if screen := os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY") != ""; !screen {
+		fmt.Fprintf(std.err, "To open it on another machine, run there first: %s\n", sshLine(listener.Addr().(*net.TCPAddr).Port))
+	} else if !c.NoBrowser {
+		go openBrowser(link())
+	}
+	signal.Ignore(syscall.SIGTTIN) // in the background there is nothing to read, which is no reason to stop
+	go func() {
+		for lines := bufio.NewScanner(std.in); lines.Scan(); {
+			fmt.Fprintln(std.out, link())
+		}
+	}()
+	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+func (c *uiCommand) listen() (net.Listener, error) {
+	on := func(port uint16) (net.Listener, error) {
+		return net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(int(port)))
+	}
+	if c.Port != nil {
+		return on(*c.Port)
+	}
+	if listener, err := on(uiPort); err == nil {
+		return listener, nil
+	}
+	return on(0)
+}
+
+// peers are all that the kubeconfig lists for its cluster.
+func (c *uiCommand) peers(root *grammar) (peers []local.Peer, err error) {
+	loader, config, err := c.loader(root)
+	if err != nil {
+		return nil, err
+	}
+	raw, err := loader.RawConfig()
+	if err != nil {
+		return nil, err
+	}
+	hosts := alternatives(raw, config)
+	for _, host := range hosts {
+		one := rest.CopyConfig(config)
+		one.Host, one.DisableCompression = host, true // the browser says what it takes
+		if one.ServerName == "" && len(hosts) > 1 {
+			one.ServerName = serverName
+		}
+		var peer local.Peer
+		if peer.URL, _, err = rest.DefaultServerUrlFor(one); err != nil {
+			return nil, err
+		}
+		if peer.Transport, err = rest.TransportFor(one); err != nil {
+			return nil, err
+		}
+		peers = append(peers, peer)
+	}
+	return peers, nil
+}
+
+func printLink(ctx context.Context, a *asker, std streams) error {
+	var link console.Link
+	if err := a.ask(ctx, http.MethodPost, "links", nil, &link); err != nil {
+		return err
+	}
+	where := "https://" + link.Host
+	if link.Host == "" {
+		where = a.host
+		fmt.Fprintln(std.err, "A browser will warn of the cluster's own certificate: `peer set ui-host NAME` gives the page a name, and another.")
+	}
+	_, err := fmt.Fprintln(std.out, plain(where+page.Path+"#link="+link.Code))
+	return err
+}
+
+func sshLine(port int) string {
+	host, _ := os.Hostname() // the line is an example
+	if connection := strings.Fields(os.Getenv("SSH_CONNECTION")); len(connection) == 4 {
+		host = connection[2]
+	}
+	name := os.Getenv("SUDO_USER")
+	if me, err := user.Current(); err == nil && name == "" {
+		name = me.Username
+	}
+	return fmt.Sprintf("ssh -N -L %d:127.0.0.1:%d %s@%s", port, port, name, host)
+}
+
+// openBrowser hands the link over in a file: an argument could be read, and used first, by every user of the machine.
+func openBrowser(link string) {
+	file, err := os.CreateTemp("", "shoal-ui-*.html")
+	if err != nil {
+		return // the link was printed
+	}
+	defer os.Remove(file.Name())
+	fmt.Fprintf(file, `<!doctype html><meta http-equiv="refresh" content="0;url=%s">`, link)
+	if file.Close() == nil && exec.Command("xdg-open", file.Name()).Run() == nil {
+		time.Sleep(30 * time.Second) // until the browser has read it
+	}
+}

@@ -1,0 +1,245 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/cdproto/page"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"shoal/internal/polling"
+)
+
+// tab is one of a real browser. It has no mouse: whatever a test does, it does by keyboard.
+type tab struct {
+	ctx   context.Context
+	close func()
+}
+
+// openBrowser starts Chromium, which reaches loopback, what the rules lead there, and nothing else.
+func openBrowser(t *testing.T, rules ...string) *tab {
+	t.Helper()
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium"), chromedp.NoSandbox, chromedp.DisableGPU,
+		chromedp.IgnoreCertErrors, chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("no-proxy-server", true), chromedp.WSURLReadTimeout(soon),
+		chromedp.Flag("host-resolver-rules", strings.Join(append(rules, "MAP * ~NOTFOUND", "EXCLUDE 127.0.0.1"), ", ")))
+	ctx, end := chromedp.NewExecAllocator(context.Background(), options...)
+	t.Cleanup(end)
+	first := &tab{ctx: ctx}
+	return first.another(t)
+}
+
+// another opens a tab. What its page throws, or may not do by its policy, fails the test.
+func (b *tab) another(t *testing.T) *tab {
+	t.Helper()
+	ctx, end := chromedp.NewContext(b.ctx)
+	messages, read := chromedp.Console(ctx), make(chan struct{})
+	go func() {
+		defer close(read)
+		for message, err := range messages {
+			if err != nil {
+				return
+			}
+			if message.IsException() || message.Source == "security" && !strings.Contains(message.Text, "frame-ancestors") {
+				t.Errorf("the page: %s", message)
+			}
+		}
+	}()
+	opened := &tab{ctx: ctx, close: func() { end(); <-read }}
+	t.Cleanup(opened.close)
+	opened.do(t, chromedp.EmulateViewport(1280, 800))
+	return opened
+}
+
+func (b *tab) do(t *testing.T, steps ...chromedp.Action[chromedp.Void]) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(b.ctx, soon)
+	defer cancel()
+	if err := chromedp.Do(ctx, steps...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// call is a command of the browser's protocol.
+func call[P, R any](t *testing.T, b *tab, command cdp.Command[P, R], parameters P) {
+	t.Helper()
+	b.do(t, chromedp.Func(func(context.Context, *chromedp.Target) error {
+		_, err := chromedp.Call(b.ctx, command, parameters)
+		return err
+	}))
+}
+
+// value is that of a script, as text.
+func (b *tab) value(script string) (string, error) {
+	ctx, cancel := context.WithTimeout(b.ctx, soon)
+	defer cancel()
+	return chromedp.Run(ctx, chromedp.Evaluate[string]("(async () => String(await ("+script+")))()", chromedp.EvalAwaitPromise))
+}
+
+func (b *tab) run(t *testing.T, script string) string {
+	t.Helper()
+	value, err := b.value(script)
+	if err != nil {
+		t.Fatalf("%.200s: %v", script, err)
+	}
+	return value
+}
+
+func quote(text string) string {
+	quoted, _ := json.Marshal(text)
+	return string(quoted)
+}
+
+// open goes to an address, as one does who pastes it.
+func (b *tab) open(t *testing.T, address string) {
+	t.Helper()
+	b.front(t)
+	call(t, b, page.Navigate, page.NavigateParams{URL: address})
+}
+
+func (b *tab) front(t *testing.T) {
+	t.Helper()
+	call(t, b, page.BringToFront, cdp.Empty{})
+}
+
+// shows waits until the page has all of some texts, and returns what it says.
+func (b *tab) shows(t *testing.T, wanted ...string) (text string) {
+	t.Helper()
+	polling.Until(t, often, soon, "the page shows what is wanted", func(context.Context) (err error) {
+		if text, err = b.value("document.body.innerText"); err != nil {
+			return err
+		}
+		for _, want := range wanted {
+			if !strings.Contains(text, want) {
+				return fmt.Errorf("no %q in:\n%s", want, text)
+			}
+		}
+		return nil
+	})
+	return text
+}
+
+// reach presses Tab until the control has the focus whose name begins so.
+func (b *tab) reach(t *testing.T, name string) {
+	t.Helper()
+	const focused = `(e => e === document.body || e.matches("main, dialog") ? "" :
+		e.ariaLabel ?? (e.labels?.[0] ?? e).innerText)(document.activeElement)`
+	polling.Until(t, often, soon, "the keyboard reaches "+name, func(context.Context) error {
+		var passed []string
+		for range 100 {
+			at := strings.TrimSpace(b.run(t, focused))
+			if strings.HasPrefix(at, name) {
+				return nil
+			}
+			passed = append(passed, at)
+			b.keys(t, kb.Tab)
+		}
+		return fmt.Errorf("it passed %q", passed)
+	})
+}
+
+// reachEditor presses Tab until the field for a manifest has the focus, and no dialog is left that would take it.
+func (b *tab) reachEditor(t *testing.T) {
+	t.Helper()
+	polling.Until(t, often, soon, "the editor has the focus", func(context.Context) error {
+		for range 100 {
+			if b.keys(t, kb.Tab); b.run(t, `document.activeElement.matches("textarea") && !document.querySelector("dialog")`) == "true" {
+				return nil
+			}
+		}
+		return errors.New("another control has")
+	})
+}
+
+// press reaches a control, and presses Enter.
+func (b *tab) press(t *testing.T, name string) {
+	t.Helper()
+	b.reach(t, name)
+	b.keys(t, kb.Enter)
+}
+
+func (b *tab) keys(t *testing.T, keys string) {
+	t.Helper()
+	b.do(t, chromedp.KeyEvent(keys))
+}
+
+// retype selects a text in the field that has the focus, and pastes another.
+func (b *tab) retype(t *testing.T, old, text string) {
+	t.Helper()
+	at := b.run(t, fmt.Sprintf(`((e, old) => {
+		const at = e.value.indexOf(old);
+		e.setSelectionRange(at, at + old.length);
+		return at;
+	})(document.activeElement, %s)`, quote(old)))
+	if at == "-1" {
+		t.Fatalf("no %q in:\n%s", old, b.run(t, "document.activeElement.value"))
+	}
+	call(t, b, input.InsertText, input.InsertTextParams{Text: text})
+}
+
+// accessible has axe-core look at the view, wide and narrow, light and dark. With $SHOAL_SCREENSHOTS, that folder gets a picture of each.
+func (b *tab) accessible(t *testing.T, view string) {
+	t.Helper()
+	if b.run(t, "typeof axe") == "undefined" {
+		modules, err := exec.Command("bash", "../hack/npm.sh").Output()
+		if err != nil {
+			t.Fatalf("hack/npm.sh: %v", err)
+		}
+		b.run(t, "(() => {"+read(t, filepath.Join(strings.TrimSpace(string(modules)), "axe-core/axe.min.js"))+"})()")
+	}
+	for _, width := range []int64{390, 1280} {
+		for _, scheme := range []string{"dark", "light"} {
+			b.do(t, chromedp.EmulateViewport(width, 800))
+			call(t, b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+				Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}},
+			})
+			// Only contrast depends on the colours.
+			rules := `{type: "tag", values: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]}`
+			if scheme == "dark" {
+				rules = `{type: "rule", values: ["color-contrast", "link-in-text-block"]}`
+			}
+			found := b.run(t, `axe.run({runOnly: `+rules+`, resultTypes: ["violations"], preload: false}).then(result => result.violations
+				.map(v => v.id + ": " + v.nodes.map(n => n.html + " " + n.failureSummary).join("; "))
+				.concat(document.documentElement.scrollWidth > innerWidth ? ["it scrolls sideways"] : []).join("\n"))`)
+			if found != "" {
+				t.Errorf("%s, %d pixels, %s:\n%s", view, width, scheme, found)
+			}
+			b.picture(t, fmt.Sprintf("%s-%d-%s.png", view, width, scheme))
+		}
+	}
+}
+
+func (b *tab) picture(t *testing.T, name string) {
+	folder := os.Getenv("SHOAL_SCREENSHOTS")
+	if folder == "" {
+		return
+	}
+	picture, err := chromedp.Run(b.ctx, chromedp.FullScreenshot(100))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(folder, name), picture, 0o644)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// frames is the tree of the tab's documents, as JSON.
+func (b *tab) frames(t *testing.T) string {
+	tree, err := chromedp.Call(b.ctx, page.GetFrameTree, cdp.Empty{})
+	text, second := json.Marshal(tree)
+	if err != nil || second != nil {
+		t.Fatal(err, second)
+	}
+	return string(text)
+}

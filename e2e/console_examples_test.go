@@ -1,0 +1,52 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"strings"
+	"testing"
+
+	"shoal/examples"
+	"shoal/internal/polling"
+)
+
+// examplesAreOffered applies each by its button. The test's image stands in for those that they name, and answers at their ports.
+func examplesAreOffered(t *testing.T, c *console) {
+	const namespace = "examples"
+	c.page.accessible(t, "empty")
+	c.kubectl(t, "create", "namespace", namespace)
+	for _, example := range examples.Starters() {
+		c.page.press(t, example.Title)
+		c.page.shows(t, "Paste or type a manifest.")
+		c.page.reach(t, "Namespace")
+		c.page.retype(t, "default", namespace)
+		c.page.reach(t, "Manifest")
+		image, instead := regexp.MustCompile(`image: .*(\n +args: .*)?`).FindString(example.Manifest), "image: "+testImage
+		if port := regexp.MustCompile(`containerPort: (\d+)`).FindStringSubmatch(example.Manifest); port != nil {
+			instead += "\n        command: [e2e, serve, '" + port[1] + "']"
+		}
+		c.page.retype(t, image, instead)
+		c.page.press(t, "Show the difference")
+		c.page.shows(t, ": new", "Nothing is changed yet.")
+		c.page.press(t, "Apply")
+		c.page.shows(t, "What runs where")
+		c.page.press(t, "New")
+	}
+	for app, pods := range map[string]int{"web-app": 2, "database": 1, "queue": 1} {
+		c.readyPods(t, soon, namespace, "app="+app, pods)
+	}
+	c.kubectl(t, "-n", namespace, "create", "job", "now", "--from", "cronjob/report")
+	c.kubectl(t, "-n", namespace, "wait", "job/now", "--for", "condition=Complete", "--timeout", soon.String())
+	wants(t, c.kubectl(t, "-n", namespace, "logs", "job/now"), "the report of")
+	wants(t, c.peer(t, "sim", "--live", "crash "+c.readyPods(t, soon, namespace, "app=database", 1)[0].Spec.NodeName),
+		"examples/database-0", "PersistentVolume's node affinity", "until somebody helps")
+	c.kubectl(t, "delete", "namespace", namespace, "--wait=false")
+	polling.Until(t, often, soon, "the examples' pods are gone", func(ctx context.Context) error {
+		out, err := c.try(ctx, "", tools.kubectl, "get", "pods,deployments,statefulsets,cronjobs,ingresses", "-n", namespace)
+		if err == nil && !strings.Contains(out, "No resources") {
+			err = errors.New(out)
+		}
+		return err
+	})
+}

@@ -1,0 +1,159 @@
+package e2e
+
+import (
+	"context"
+	"crypto"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/sha256"
+	"crypto/tls"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"k8s.io/client-go/util/cert"
+
+	"shoal/internal/polling"
+)
+
+const pageHost = "cluster.example"
+
+// serveOutside serves on the lab's machine that is no peer, and returns the address. With secure, that makes the certificate for its host.
+func (c *cluster) serveOutside(t *testing.T, secure func(host string) tls.Certificate, handler http.Handler) string {
+	t.Helper()
+	conn, err := c.Outside.Dial(t.Context(), "udp", c.Peers[0].Address+":9") // which sends nothing, and tells the own address
+	if err != nil {
+		t.Fatal(err)
+	}
+	host := conn.LocalAddr().(*net.UDPAddr).IP.String()
+	_ = conn.Close()
+	var listener net.Listener
+	if err := c.Outside.Do(func() (err error) { listener, err = net.Listen("tcp", host+":0"); return err }); err != nil {
+		t.Fatal(err)
+	}
+	address := listener.Addr().String()
+	if secure != nil {
+		listener = tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{secure(host)}})
+	}
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: soon}
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(func() { _ = server.Close() })
+	return address
+}
+
+// provider is one of OpenID that takes everybody for the postmaster, and a code only with the verifier of its challenge.
+type provider struct {
+	address string
+	ca      []byte
+	key     *rsa.PrivateKey
+	codes   sync.Map // their challenges
+}
+
+func openProvider(t *testing.T, c *cluster) *provider {
+	p := &provider{}
+	var err error
+	if p.key, err = rsa.GenerateKey(rand.Reader, 2048); err != nil {
+		t.Fatal(err)
+	}
+	p.address = c.serveOutside(t, func(host string) tls.Certificate {
+		chain, key, err := cert.GenerateSelfSignedCertKey(host, nil, nil)
+		pair, second := tls.X509KeyPair(chain, key)
+		if err != nil || second != nil {
+			t.Fatal(err, second)
+		}
+		p.ca = chain
+		return pair
+	}, p)
+	return p
+}
+
+func (p *provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	issuer, encode := "https://"+r.Host, base64.RawURLEncoding.EncodeToString
+	answer := map[string]any{
+		"issuer": issuer, "authorization_endpoint": issuer + "/authorize", "token_endpoint": issuer + "/token", "jwks_uri": issuer + "/keys",
+		"keys": []any{map[string]string{"kty": "RSA", "alg": "RS256", "e": "AQAB", "n": encode(p.key.N.Bytes())}},
+	}
+	switch r.URL.Path {
+	case "/authorize":
+		code := rand.Text()
+		p.codes.Store(code, r.FormValue("code_challenge"))
+		http.Redirect(w, r, r.FormValue("redirect_uri")+"?"+url.Values{"code": {code}, "state": {r.FormValue("state")}}.Encode(), http.StatusFound)
+		return
+	case "/token":
+		verified := sha256.Sum256([]byte(r.FormValue("code_verifier")))
+		if challenge, _ := p.codes.LoadAndDelete(r.FormValue("code")); challenge != encode(verified[:]) {
+			http.Error(w, "invalid_grant", http.StatusBadRequest)
+			return
+		}
+		claims := fmt.Sprintf(`{"iss": %q, "aud": %q, "sub": "postmaster", "exp": %d}`, issuer, r.FormValue("client_id"),
+			time.Now().Add(time.Hour).Unix())
+		text := encode([]byte(`{"alg": "RS256"}`)) + "." + encode([]byte(claims))
+		sum := sha256.Sum256([]byte(text))
+		signature, _ := rsa.SignPKCS1v15(rand.Reader, p.key, crypto.SHA256, sum[:])
+		answer = map[string]any{"access_token": "unused", "id_token": text + "." + encode(signature)}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(answer)
+}
+
+func pageHasAName(t *testing.T, c *console) {
+	wants(t, c.set(t, "ui-host", pageHost), "https://"+pageHost+"/ui/", "it needs a certificate")
+	chain, key, err := cert.GenerateSelfSignedCertKey(pageHost, nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	config := fmt.Sprintf(`
+apiVersion: apiserver.config.k8s.io/v1
+kind: AuthenticationConfiguration
+jwt:
+- issuer: {url: "https://%s", audiences: [page], certificateAuthority: %q}
+  claimMappings: {username: {claim: sub, prefix: ""}}`, c.provider.address, c.provider.ca)
+	c.apply(t, "kube-system", fmt.Sprintf(`
+{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: shoal-ui}, stringData: {tls.crt: %q, tls.key: %q}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: authentication}, data: {config.yaml: %q}}`, chain, key, config))
+	authority, err := cert.NewPoolFromBytes(chain)
+	if err != nil {
+		t.Fatal(err)
+	}
+	known := 0
+	polling.Until(t, often/10, soon, "every peer behind the name knows the provider", func(ctx context.Context) error {
+		logins, err := c.Outside.FetchFrom(ctx, c.Peers[1].Address, "https://"+pageHost+"/ui/logins", authority)
+		if known++; err != nil || !strings.Contains(logins, "/authorize") {
+			known = 0
+		}
+		if known < 20 {
+			return fmt.Errorf("%d times in a row: %s, %w", known, logins, err)
+		}
+		return nil
+	})
+
+	named := c.page.another(t)
+	defer c.page.front(t)
+	defer named.close()
+	link := strings.TrimSpace(c.peer(t, "ui", "--link", "--kubeconfig", c.kubeconfigOf(t, "postmaster")))
+	named.open(t, link)
+	if text := named.shows(t, "Everything runs.", "postmaster, through", "relay", "You see what your rights"); strings.Contains(text, "shop") {
+		t.Errorf("the postmaster sees:\n%s", text)
+	}
+	token := named.run(t, `sessionStorage.getItem("token")`)
+	prolong := `fetch("/apis/console.shoal.io/v1/links", {method: "POST", headers: {Authorization: "Bearer ` + token + `"}}).then(r => r.text())`
+	wants(t, named.run(t, prolong), "links are for users with a client certificate")
+	if _, err := c.Peers[1].Command(t.Context(), "kubeconfig", "--revoke", "postmaster"); err != nil {
+		t.Fatal(err)
+	}
+	named.shows(t, "Your log-in has ended")
+	named.press(t, "Log in with")
+	named.shows(t, "Everything runs.", "postmaster, through")
+	named.press(t, "Log out")
+	named.shows(t, "Or a token")
+	named.open(t, link)
+	named.shows(t, "This link was used already")
+}

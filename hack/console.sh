@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Makes the page's files, compressed, where the peer's build embeds them. It needs no Node.
+#
+# `hack/console.sh --check` checks the page's types instead, and that its libraries are the published ones. That takes packages from npm.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+root=$PWD page=$PWD/peer/console/page
+
+if [ "${1:-}" = --check ]; then
+    modules=$(bash hack/npm.sh)
+    grep -v '^#' "$page/libraries/published.txt" | while read -r here there; do cmp "$page/libraries/$here" "$modules/$there"; done
+    rm -rf "$modules/../src"
+    cp -r "$page/src" "$modules/../src" # beside the packages, which have the libraries' types
+    exec "$modules/.bin/tsc" --project "$modules/../src"
+fi
+
+esbuild=$(bash hack/tool.sh github.com/evanw/esbuild/cmd/esbuild v0.28.2)
+out=$(mktemp -d)
+trap 'rm -rf "$out"' EXIT
+cd "$page"
+NODE_PATH=libraries "$esbuild" src/main.tsx src/shell.ts --bundle --minify --format=esm --target=es2022 --log-level=warning --outdir="$out"
+cp src/*.html src/*.svg "$out"
+tail -n +1 libraries/*/LICENSE libraries/@*/*/LICENSE >"$out/licences.txt"
+gzip -9 -n "$out"/*
+exec 9>"$root/.tools/console.lock" # tests of several packages may begin with this
+flock 9
+for file in "$out"/*; do
+    cmp -s "$file" "built/${file##*/}" || cp "$file" built/
+done

@@ -1,0 +1,101 @@
+package access
+
+import (
+	"context"
+	"crypto/hkdf"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/apiserver/pkg/apis/apiserver"
+	"k8s.io/apiserver/pkg/authentication/authenticator"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"shoal/peer/api/keys"
+	"shoal/peer/identity"
+)
+
+const sessionPrefix = "shoal-session."
+
+// sessions are tokens that stand for a client certificate in a browser, which has none. They end when that does, is taken back, or its CA is
+// replaced. Every peer derives the same key, so nothing is stored.
+type sessions struct {
+	key     atomic.Pointer[[]byte]
+	revoked *revokedUsers
+}
+
+func (s *sessions) setKeys(set keys.Set) {
+	key, err := hkdf.Key(sha256.New, set.Encryption[set.Sealing], set.ClientCA, "shoal sessions", sha256.Size)
+	if err != nil {
+		panic(err) // the length is a constant
+	}
+	s.key.Store(&key)
+}
+
+func (s *sessions) sign(text string) string {
+	mac := hmac.New(sha256.New, *s.key.Load())
+	mac.Write([]byte(text))
+	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
+}
+
+// AuthenticateToken implements authenticator.Token. Tokens of other kinds are no error.
+func (s *sessions) AuthenticateToken(ctx context.Context, token string) (*authenticator.Response, bool, error) {
+	rest, ours := strings.CutPrefix(token, sessionPrefix)
+	if !ours {
+		return nil, false, nil
+	}
+	text, signature, _ := strings.Cut(rest, ".")
+	var session identity.Session
+	content, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || !hmac.Equal([]byte(signature), []byte(s.sign(text))) || json.Unmarshal(content, &session) != nil {
+		return nil, false, errors.New("this session is not of this cluster, or of keys that were replaced since")
+	}
+	if time.Now().After(session.Ends) {
+		return nil, false, fmt.Errorf("this session has ended at %s", session.Ends.UTC().Format(time.RFC3339))
+	}
+	select {
+	case <-s.revoked.first:
+	case <-ctx.Done():
+		return nil, false, ctx.Err()
+	}
+	if err := s.revoked.list.Load().RefuseSigned(session.User, session.Signed); err != nil {
+		return nil, false, err
+	}
+	return &authenticator.Response{User: &user.DefaultInfo{Name: session.User, Groups: session.Groups}}, true, nil
+}
+
+// SessionOf is that which the user of a request may have. Only a personal certificate gives one: a token must not prolong itself.
+func (c *Control) SessionOf(req *http.Request) (identity.Session, error) {
+	who, _ := request.UserFrom(req.Context())
+	leaf := personal(req)
+	if leaf != nil && who != nil && who.GetName() == leaf.Subject.CommonName {
+		options, _ := c.config.ClientCA.VerifyOptions()
+		if _, err := leaf.Verify(options); err == nil {
+			return identity.SessionOf(leaf, time.Now()), nil
+		}
+	}
+	return identity.Session{}, errors.New("links are for users with a client certificate; who has a token logs in with that")
+}
+
+// SessionToken is the token of a session.
+func (c *Control) SessionToken(session identity.Session) (string, error) {
+	content, err := json.Marshal(session)
+	text := base64.RawURLEncoding.EncodeToString(content)
+	return sessionPrefix + text + "." + c.sessions.sign(text), err
+}
+
+// OpenID are the providers in force.
+func (c *Control) OpenID() (all []apiserver.Issuer) {
+	for _, one := range c.issuers.current.Load().all {
+		all = append(all, one.settings.Issuer)
+	}
+	return all
+}

@@ -1,0 +1,54 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync/atomic"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
+
+	"shoal/peer/api/access"
+	"shoal/peer/insight"
+	"shoal/placement"
+)
+
+// ServeAnswers has a handler serve the group whose resources are made on request (package insight), behind the API's door.
+func (s *Server) ServeAnswers(answers http.Handler) { s.answers.Store(&answers) }
+
+// May reports whether a user would be allowed a request.
+func (s *Server) May(ctx context.Context, what authorizer.Attributes) bool {
+	decision, _, _ := s.authorizer.Authorize(ctx, what) // an error comes with the decision that it leads to
+	return decision == authorizer.DecisionAllow
+}
+
+// Door is who may come in.
+func (s *Server) Door() *access.Control { return s.access }
+
+func beforeAnswers(answers *atomic.Pointer[http.Handler], others http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if handler := answers.Load(); handler != nil && strings.HasPrefix(r.URL.Path, "/apis/"+insight.Group+"/") {
+			(*handler).ServeHTTP(w, r)
+			return
+		}
+		others.ServeHTTP(w, r)
+	})
+}
+
+// answersReader lets everybody ask who is known. Each answer is made of the objects that its user may list, and of no others.
+func answersReader() []placement.Object {
+	name := metav1.ObjectMeta{Name: "shoal:console"}
+	return []placement.Object{
+		&rbacv1.ClusterRole{ObjectMeta: name, Rules: []rbacv1.PolicyRule{
+			{APIGroups: []string{insight.Group}, Resources: insight.Read, Verbs: []string{"get", "list"}},
+			{APIGroups: []string{insight.Group}, Resources: insight.Posted, Verbs: []string{"create"}},
+		}},
+		&rbacv1.ClusterRoleBinding{
+			ObjectMeta: name, RoleRef: rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name.Name},
+			Subjects: []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: rbacv1.GroupKind, Name: user.AllAuthenticated}},
+		},
+	}
+}

@@ -1,0 +1,142 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
+	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/kubernetes/pkg/api/legacyscheme"
+
+	"shoal/consensus/store"
+	"shoal/internal/moment"
+	"shoal/peer/api/loopback"
+	"shoal/peer/api/storage"
+	"shoal/peer/history"
+)
+
+// Past is where the API reads what was.
+type Past interface {
+	State(ctx context.Context, scope history.Scope, at store.Revision) ([]store.KV, error)
+}
+
+// overTime stands before the API: it answers requests for a moment of the past, and has writes say who asked for them.
+type overTime struct {
+	now, stored http.Handler // all of the API, and what of it comes out of the store
+	past        Past
+	clock       func() store.Revision
+}
+
+// ServeHTTP implements http.Handler.
+func (o overTime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	info, ok := request.RequestInfoFrom(r.Context())
+	switch {
+	case !ok || !info.IsResourceRequest:
+	case info.Subresource != "proxy" && strings.Contains(r.URL.RawQuery, moment.Parameter+"=") && r.URL.Query().Has(moment.Parameter):
+		if err := o.servePast(w, r, info); err != nil {
+			refuse(w, r, err)
+		}
+		return
+	case r.Method != http.MethodGet:
+		if author := authorOf(r, info); author != "" {
+			r = r.WithContext(storage.WithAuthor(r.Context(), author))
+		}
+	}
+	o.now.ServeHTTP(w, r)
+}
+
+func refuse(w http.ResponseWriter, r *http.Request, err error) {
+	responsewriters.ErrorNegotiated(err, legacyscheme.Codecs, schema.GroupVersion{Version: "v1"}, w, r)
+}
+
+// authorOf is who wants something changed, "" for what is only a report: statuses, events and leases, and the cluster's own housekeeping.
+func authorOf(r *http.Request, info *request.RequestInfo) string {
+	if info.Subresource == "status" || info.Resource == "events" || info.Resource == "leases" {
+		return ""
+	}
+	if user, own := loopback.UserOf(r.Context()); own {
+		switch {
+		case info.Subresource == "scale":
+			return user.GetName()
+		case info.Verb == "patch" && r.URL.Query().Get("fieldManager") == foldersManager:
+			return foldersManager
+		}
+		return ""
+	}
+	if user, known := request.UserFrom(r.Context()); known {
+		return user.GetName()
+	}
+	return ""
+}
+
+// foldersManager applies what lies in the folders of hosts.
+const foldersManager = "shoal-folder"
+
+func (o overTime) servePast(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
+	switch {
+	case info.Verb != "get" && info.Verb != "list" || info.Subresource != "" && info.Subresource != "status" && info.Subresource != "scale":
+		return apierrors.NewBadRequest("the past can be read with get and list, and nothing can be done in it")
+	case o.past == nil || info.Resource == "leases":
+		return noPast(info)
+	}
+	now := o.clock().Time()
+	at, err := moment.Parse(r.URL.Query().Get(moment.Parameter), now)
+	if err != nil {
+		return apierrors.NewBadRequest(err.Error())
+	}
+	past := &storage.Past{At: history.End(at)}
+	past.Read = func(ctx context.Context, prefix, namespace string, namespaced bool) ([]store.KV, error) {
+		list, err := o.past.State(ctx, history.Scope{Prefixes: []string{prefix}, Namespace: namespace, Meta: !namespaced}, past.At)
+		if errors.As(err, new(history.Unknown)) {
+			err = apierrors.NewResourceExpired(err.Error())
+		}
+		return list, err
+	}
+	if strings.Contains(r.Header.Get("Accept"), "as=Table") { // whose ages are counted from now
+		past.Shift = time.Since(at)
+	}
+	w.Header().Set(moment.Header, at.UTC().Format(time.RFC3339Nano))
+	only := &pastOnly{ResponseWriter: w, past: past}
+	o.stored.ServeHTTP(only, r.WithContext(storage.WithPast(r.Context(), past)))
+	if only.present {
+		return noPast(info)
+	}
+	return nil
+}
+
+func noPast(info *request.RequestInfo) error {
+	return apierrors.NewBadRequest("no past is kept of " + schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}.String())
+}
+
+// pastOnly holds back an answer that was made without a look at the past, as those of metrics are.
+type pastOnly struct {
+	http.ResponseWriter
+	past           *storage.Past
+	begun, present bool
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (p *pastOnly) WriteHeader(code int) {
+	if p.begun {
+		return
+	}
+	p.begun, p.present = true, code < http.StatusMultipleChoices && !p.past.Used.Load()
+	if p.present {
+		p.Header().Del("Content-Encoding")
+		return
+	}
+	p.ResponseWriter.WriteHeader(code)
+}
+
+// Write implements http.ResponseWriter.
+func (p *pastOnly) Write(b []byte) (int, error) {
+	if p.WriteHeader(http.StatusOK); p.present {
+		return len(b), nil
+	}
+	return p.ResponseWriter.Write(b)
+}

@@ -1,0 +1,107 @@
+package console
+
+import (
+	"fmt"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"shoal/consensus/store"
+	"shoal/peer/feed"
+	"shoal/peer/history"
+	"shoal/peer/insight"
+)
+
+// How many changes an answer has: unless it is said, at most, and at most with their details.
+const (
+	someChanges  = 200
+	mostChanges  = 1000
+	mostDetailed = 50
+)
+
+// between are the moments that a question names: the last day, unless it says otherwise.
+func (q *question) between() (since, until time.Time, err error) {
+	until, _, err = q.moment("until")
+	if err != nil {
+		return since, until, err
+	}
+	since, named, err := q.moment("since")
+	if !named {
+		since = until.Add(-24 * time.Hour)
+	}
+	if err == nil && since.After(until) {
+		err = apierrors.NewBadRequest("the first moment lies after the second")
+	}
+	return since, until, err
+}
+
+// within narrows the user's rights to the namespace of the request, if it has one.
+func (q *question) within(resource schema.GroupResource, namespace string) bool {
+	return (q.about.Namespace == "" || namespace == q.about.Namespace) && q.may(resource, namespace)
+}
+
+var allObjects = history.Scope{Prefixes: []string{feed.Registry}}
+
+func (q *question) changes() (any, error) {
+	since, until, err := q.between()
+	if err != nil {
+		return nil, err
+	}
+	limit, most, details := someChanges, mostChanges, q.query.Has("details")
+	if details {
+		limit, most = mostDetailed, mostDetailed
+	}
+	if q.query.Has("limit") {
+		if limit, err = strconv.Atoi(q.query.Get("limit")); err != nil || limit < 1 || limit > most {
+			return nil, apierrors.NewBadRequest(fmt.Sprintf("limit must be a number from 1 to %d", most))
+		}
+	}
+	noted, whole := q.Past.Changes(q.ctx, allObjects, history.End(since), history.End(until), true)
+	out := insight.Tell(noted, q.within, limit)
+	out.Whole = whole.Time().Truncate(time.Second)
+	if founded, err := q.Past.Founded(q.ctx); err == nil && founded.After(out.Whole) {
+		out.Whole = founded
+	}
+	if !details {
+		return out, nil
+	}
+	pods := make([][]history.Change, len(out.Items))
+	var reading errgroup.Group
+	reading.SetLimit(4)
+	for i, c := range out.Items {
+		if scope, after, upTo, some := c.Aftermath(); some {
+			reading.Go(func() error {
+				pods[i], _ = q.Past.Changes(q.ctx, scope, after, min(upTo, q.Host.Now()+store.Tick), false)
+				return nil
+			})
+		}
+	}
+	_ = reading.Wait() // nobody fails
+	for i, c := range out.Items {
+		c.Detail()
+		c.Conclude(pods[i], q.may)
+	}
+	return out, nil
+}
+
+func (q *question) differences() (any, error) {
+	since, until, err := q.between()
+	if err != nil {
+		return nil, err
+	}
+	before, err := q.Past.State(q.ctx, allObjects, history.End(since))
+	if err != nil {
+		return nil, err
+	}
+	after, err := q.Past.State(q.ctx, allObjects, history.End(until))
+	if err != nil {
+		return nil, err
+	}
+	noted, _ := q.Past.Changes(q.ctx, allObjects, history.End(since), history.End(until), true)
+	out := insight.Compare(before, after, noted, q.within)
+	out.Since, out.Until = since, until
+	return out, nil
+}

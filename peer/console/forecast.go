@@ -1,0 +1,127 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"shoal/consensus"
+	"shoal/consensus/shardmap"
+	"shoal/internal/moment"
+	"shoal/peer/insight"
+)
+
+func (q *question) state() (any, error) {
+	if q.query.Has(moment.Parameter) {
+		return nil, apierrors.NewBadRequest("a simulation begins with the cluster as it is now")
+	}
+	seen, _, err := q.pictures()
+	if err != nil {
+		return nil, err
+	}
+	if kind := seen.Hidden(); kind != nil {
+		return nil, q.forbidden("state", fmt.Sprintf("list %s everywhere, and a simulation needs them all",
+			schema.GroupResource{Group: kind.Group, Resource: kind.Resource}))
+	}
+	if !q.mayOperate() {
+		return nil, q.forbidden("state", `get path "/metrics", and a simulation needs to know the shards`)
+	}
+	if q.live.partial() {
+		return nil, errors.New("part of the cluster cannot be read from here, and a simulation needs all of it")
+	}
+	layout, err := q.layout()
+	if err != nil {
+		return nil, err
+	}
+	return seen.State(layout)
+}
+
+func (q *question) layout() (layout insight.Layout, err error) {
+	status, err := q.Cluster.Status(q.ctx)
+	if err != nil {
+		return layout, err
+	}
+	settings, err := q.Records.Settings(q.ctx)
+	if err != nil {
+		return layout, err
+	}
+	layout = insight.Layout{
+		Shards: shardsOf(status), Namespaces: map[string]uint64{}, Witnesses: map[string]string{},
+		Voters: settings.Voters, ReplaceAfter: settings.ReplaceAfter,
+	}
+	for _, peer := range status.Peers {
+		if peer.Witness && peer.State == "alive" {
+			layout.Witnesses[peer.Name] = peer.Zone
+		}
+	}
+	list, err := q.Host.List(q.ctx, consensus.MetaShard, consensus.ListOptions{Prefix: shardmap.NamespacePrefix}, consensus.Local)
+	for _, kv := range list.KVs {
+		if namespace, shard, ok := shardmap.DecodeNamespace(kv.Key, kv.Value); ok {
+			layout.Namespaces[namespace] = shard
+		}
+	}
+	return layout, err
+}
+
+// What a simulation may take on a host that has other work.
+const (
+	simulationTime   = 50 * time.Second // less than the API gives a request
+	simulationMemory = 2 << 30
+)
+
+// forecast runs `peer sim --live` as a process of its own, one at a time, so that nothing it does can hurt the peer.
+func (q *question) forecast() (any, error) {
+	ctx, cancel := context.WithTimeout(q.ctx, simulationTime)
+	defer cancel()
+	state, err := q.state()
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case q.simulator <- struct{}{}:
+		defer func() { <-q.simulator }()
+	case <-ctx.Done():
+		return nil, apierrors.NewTooManyRequests("this peer is busy with other simulations", 10)
+	}
+	var out, said bytes.Buffer
+	child := exec.CommandContext(ctx, "/proc/self/exe", "sim", "--live="+q.query.Get("if"), "--state=-", "--output=json")
+	child.Args[0], child.Stdout, child.Stderr = "peer", &out, &said
+	child.Env = []string{"GOMAXPROCS=1", fmt.Sprint("GOMEMLIMIT=", simulationMemory/2)}
+	input, err := child.StdinPipe()
+	if err == nil {
+		err = child.Start()
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err = confine(child.Process.Pid); err == nil { // before it has anything to work on
+		_ = json.NewEncoder(input).Encode(state) // one that does not read says why
+	}
+	if err = errors.Join(err, input.Close(), child.Wait()); err == nil {
+		return json.RawMessage(out.Bytes()), nil
+	}
+	if why, _, _ := strings.Cut(said.String(), "\n"); child.ProcessState.ExitCode() == 1 {
+		return nil, apierrors.NewBadRequest(cmp.Or(strings.TrimPrefix(why, "peer: "), err.Error()))
+	}
+	return nil, fmt.Errorf("the simulation needs more time or memory than a peer gives it (%w): run peer sim --live on another machine", err)
+}
+
+// confine makes a process the last to get a processor, and the first to go when memory is short.
+func confine(pid int) error {
+	return errors.Join(
+		unix.Prlimit(pid, unix.RLIMIT_DATA, &unix.Rlimit{Cur: simulationMemory, Max: simulationMemory}, nil),
+		unix.Setpriority(unix.PRIO_PROCESS, pid, 10),
+		os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0),
+	)
+}

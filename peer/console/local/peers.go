@@ -1,0 +1,172 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// askEvery is how often the peer in use is asked whether it is there, while the page has something to ask.
+	askEvery = 500 * time.Millisecond
+	// headStart is how long it has before the others are asked, too. A host without power says nothing, and one whose peer is away takes the
+	// connection.
+	headStart    = time.Second
+	lookPatience = 5 * time.Second
+	// mostAsked bounds the others that are asked at once.
+	mostAsked = 8
+)
+
+// Peer is one that the page may go through.
+type Peer struct {
+	URL       *url.URL
+	Transport http.RoundTripper
+}
+
+// Peers sends requests to one peer, and goes on with another when that is gone. Reads that were under way are repeated.
+type Peers struct {
+	all []Peer
+
+	mu      sync.Mutex
+	current *use
+	asked   time.Time
+	looking chan struct{} // closed when the look is over; nil if none is under way
+	others  int           // where the next look at the others begins
+}
+
+// use is the time in which one peer is the one. Its context ends the requests to it.
+type use struct {
+	peer int
+	ctx  context.Context
+	end  context.CancelFunc
+}
+
+func newUse(peer int) *use {
+	ctx, end := context.WithCancel(context.Background())
+	return &use{peer, ctx, end}
+}
+
+// NewPeers begins with the first.
+func NewPeers(all []Peer) *Peers { return &Peers{all: all, current: newUse(0)} }
+
+func (p *Peers) inUse() *use {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.current
+}
+
+// RoundTrip implements http.RoundTripper.
+func (p *Peers) RoundTrip(r *http.Request) (*http.Response, error) {
+	for tries := 0; ; tries++ {
+		u := p.inUse()
+		response, err := p.send(u, r)
+		if err == nil || r.Context().Err() != nil {
+			return response, err
+		}
+		if p.inUse() == u {
+			<-p.look(0)
+		}
+		switch moved := p.inUse().peer != u.peer; {
+		case r.Method != http.MethodGet:
+			return nil, errors.New("the peer went away while it was asked: look whether it was done, and try again")
+		case !moved && p.inUse() != u:
+			return nil, errors.New("no peer answers")
+		case !moved && tries > 0, tries == len(p.all):
+			return nil, fmt.Errorf("no peer answers: %w", err)
+		}
+	}
+}
+
+func (p *Peers) send(u *use, r *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancel(r.Context())
+	stop := context.AfterFunc(u.ctx, cancel)
+	context.AfterFunc(ctx, func() { stop() })
+	answered := make(chan struct{})
+	defer close(answered)
+	go func() {
+		for {
+			select {
+			case <-answered:
+				return
+			case <-time.After(askEvery):
+				p.look(askEvery)
+			}
+		}
+	}()
+	peer, out := p.all[u.peer], r.Clone(ctx)
+	out.URL.Scheme, out.URL.Host = peer.URL.Scheme, peer.URL.Host
+	out.URL.Path, out.URL.RawPath = strings.TrimSuffix(peer.URL.Path, "/")+r.URL.Path, ""
+	return peer.Transport.RoundTrip(out)
+}
+
+// look finds out which peer to use, unless that was done within some time. Its channel is closed when it is known.
+func (p *Peers) look(unlessWithin time.Duration) <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.looking != nil || time.Since(p.asked) < unlessWithin {
+		return p.looking
+	}
+	done, current, others := make(chan struct{}), p.current, p.others
+	p.looking, p.others = done, others+mostAsked
+	go func() {
+		defer close(done)
+		first, heard := p.firstReady(current.peer, others)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.looking, p.asked = nil, time.Now(); first != current.peer || !heard {
+			p.current = newUse(first)
+			current.end()
+		}
+	}()
+	return done
+}
+
+// firstReady is the peer that says so first; the current one if none does. heard is false if that does not even say no.
+func (p *Peers) firstReady(current, others int) (first int, heard bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), lookPatience)
+	defer cancel()
+	const none = -1
+	var speaks atomic.Bool
+	answers := make(chan int, mostAsked+1)
+	ask := func(i int) {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.all[i].URL.JoinPath("readyz").String(), nil)
+		var response *http.Response
+		if err == nil {
+			response, err = p.all[i].Transport.RoundTrip(request)
+		}
+		if err == nil && i == current {
+			speaks.Store(true)
+		}
+		if err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusOK {
+			i = none
+		}
+		answers <- i
+	}
+	go ask(current)
+	awaited := 1
+	select {
+	case first := <-answers:
+		if awaited--; first != none {
+			return first, true
+		}
+	case <-time.After(headStart):
+	}
+	for n := range min(len(p.all), mostAsked) {
+		if i := (others + n) % len(p.all); i != current {
+			awaited++
+			go ask(i)
+		}
+	}
+	for range awaited {
+		if first := <-answers; first != none {
+			return first, true
+		}
+	}
+	return current, speaks.Load()
+}

@@ -1,0 +1,150 @@
+// Package page is the page that people open: its files, made of src by hack/console.sh, and the two requests with which a browser logs in.
+//
+// There are no cookies, since those go to every port of a host, and so to pods. The page keeps a token, and sends it itself.
+package page
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"net/http"
+	"path"
+	"strings"
+)
+
+// Path is where it is served.
+const Path = "/ui/"
+
+// built has each file compressed.
+//
+//go:embed all:built
+var built embed.FS
+
+// Door lets browsers in.
+type Door interface {
+	Logins(ctx context.Context) Logins
+	// Enter gives a token for a ticket. Its error is shown to anybody.
+	Enter(ctx context.Context, ticket Ticket) (token string, err error)
+}
+
+// Logins are the ways in.
+type Logins struct {
+	// Local says that `peer ui` serves the page, which takes nothing but its own links.
+	Local     bool       `json:"local,omitempty"`
+	Providers []Provider `json:"providers,omitempty"`
+}
+
+// Provider is one of OpenID.
+type Provider struct {
+	Issuer    string `json:"issuer"`
+	Client    string `json:"client"`
+	Authorize string `json:"authorize,omitempty"`
+	Problem   string `json:"problem,omitempty"`
+}
+
+// Ticket is the code of a link, or that of a provider with what belongs to it.
+type Ticket struct {
+	Code     string `json:"code"`
+	Issuer   string `json:"issuer,omitempty"`
+	Verifier string `json:"verifier,omitempty"`
+	Redirect string `json:"redirect,omitempty"`
+}
+
+// policy lets nothing run but the page's own files, and nobody frame it. The terminal writes its own styles, and has a document for that.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'%s; connect-src 'self'; img-src 'self'; frame-ancestors 'none'; " +
+	"base-uri 'none'; form-action 'none'; require-trusted-types-for 'script'"
+
+var types = map[string]string{".html": "text/html", ".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
+
+// Before serves the page, and hands other requests on. A browser that asks for the root is sent to the page.
+func Before(door Door, others http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		name, ours := strings.CutPrefix(r.URL.Path, Path)
+		switch {
+		case ours:
+			serve(w, r, door, name)
+		case r.URL.Path+"/" == Path, r.URL.Path == "/" && strings.HasPrefix(r.Header.Get("Accept"), "text/html"):
+			http.Redirect(w, r, Path, http.StatusFound)
+		default:
+			others.ServeHTTP(w, r)
+		}
+	})
+}
+
+func serve(w http.ResponseWriter, r *http.Request, door Door, name string) {
+	header, styles := w.Header(), ""
+	if name == "shell.html" {
+		styles = " 'unsafe-inline'"
+	}
+	header.Set("Content-Security-Policy", fmt.Sprintf(policy, styles))
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Referrer-Policy", "no-referrer")
+	header.Set("Cross-Origin-Opener-Policy", "same-origin")
+	switch {
+	case name == "session" && r.Method == http.MethodPost:
+		enter(w, r, door)
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		answer(w, http.StatusMethodNotAllowed, map[string]string{"message": "the page's files can only be read"})
+	case name == "logins":
+		answer(w, http.StatusOK, door.Logins(r.Context()))
+	case name == "":
+		file(w, r, "index.html")
+	default:
+		file(w, r, name)
+	}
+}
+
+func enter(w http.ResponseWriter, r *http.Request, door Door) {
+	var ticket Ticket
+	if err := json.NewDecoder(io.LimitReader(r.Body, 16<<10)).Decode(&ticket); err != nil {
+		answer(w, http.StatusBadRequest, map[string]string{"message": "this is no ticket"})
+	} else if token, err := door.Enter(r.Context(), ticket); err != nil {
+		answer(w, http.StatusForbidden, map[string]string{"message": err.Error()})
+	} else {
+		answer(w, http.StatusOK, map[string]string{"token": token})
+	}
+}
+
+func answer(w http.ResponseWriter, code int, body any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(code)
+	_ = json.NewEncoder(w).Encode(body) // who has gone needs no answer
+}
+
+func file(w http.ResponseWriter, r *http.Request, name string) {
+	packed, err := built.ReadFile("built/" + name + ".gz")
+	if err != nil {
+		why := "there is no such file"
+		if name == "index.html" {
+			why = "this program was built without its page: `just build` makes both"
+		}
+		http.Error(w, why, http.StatusNotFound)
+		return
+	}
+	// Browsers ask each time whether they have the newest: after an upgrade the page is that of the peer.
+	tag, header := fmt.Sprintf(`W/"%x"`, crc32.ChecksumIEEE(packed)), w.Header()
+	header.Set("Content-Type", types[path.Ext(name)]+"; charset=utf-8")
+	header.Set("Cache-Control", "no-cache")
+	header.Set("Vary", "Accept-Encoding")
+	header.Set("ETag", tag)
+	var content io.Reader = bytes.NewReader(packed)
+	switch {
+	case r.Header.Get("If-None-Match") == tag:
+		w.WriteHeader(http.StatusNotModified)
+		return
+	case strings.Contains(r.Header.Get("Accept-Encoding"), "gzip"):
+		header.Set("Content-Encoding", "gzip")
+	default:
+		if content, err = gzip.NewReader(content); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+	}
+	_, _ = io.Copy(w, content) // as above
+}

@@ -1,0 +1,212 @@
+package console
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"shoal/consensus"
+	"shoal/consensus/store"
+	"shoal/peer/feed"
+	"shoal/peer/history"
+	"shoal/peer/insight"
+)
+
+const (
+	// linger is how long pictures are kept after the last look.
+	linger = 30 * time.Second
+	// redraw is how often one is made at most, however many look and however much changes.
+	redraw = 250 * time.Millisecond
+	// listPatience is how long the first look waits for shards that do not answer.
+	listPatience = 3 * time.Second
+)
+
+// live follows the cluster while somebody looks.
+type live struct {
+	lifetime context.Context
+	host     *consensus.Host
+
+	mu      sync.Mutex
+	session *session
+}
+
+// session lasts from a first look until nobody has looked for a while.
+type session struct {
+	ctx   context.Context
+	begun time.Time
+	idle  *time.Timer
+	// listed has a channel for each shard that is followed, closed once its objects are there.
+	listed map[uint64]chan struct{}
+
+	mu      sync.Mutex
+	objects map[string]feed.Object
+	changed bool
+	drawn   time.Time
+	picture *insight.Picture
+}
+
+// join keeps the session going, and has it follow all shards that there are by now.
+func (l *live) join() (*session, []chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.session == nil || !l.session.idle.Reset(linger) {
+		ctx, end := context.WithCancel(l.lifetime)
+		s := &session{ctx: ctx, begun: time.Now(), listed: map[uint64]chan struct{}{}, objects: map[string]feed.Object{}}
+		l.session, s.idle = s, time.AfterFunc(linger, func() {
+			end()
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			if l.session == s {
+				l.session = nil
+			}
+		})
+	}
+	s := l.session
+	for _, shard := range l.host.Shards() {
+		if s.listed[shard] != nil {
+			continue
+		}
+		listed := make(chan struct{})
+		s.listed[shard] = listed
+		f := &feed.Feed{
+			Host: l.host, Shard: shard, Prefix: feed.Registry, Filter: insight.Filter, Apply: s.apply,
+			Settled: sync.OnceFunc(func() { close(listed) }),
+			Log:     slog.New(slog.DiscardHandler), // who looks is told
+		}
+		go func() { _ = f.Run(s.ctx) }() // it ends with ctx alone
+	}
+	return s, slices.Collect(maps.Values(s.listed))
+}
+
+func (s *session) apply(changes []feed.Change, _ store.Revision) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range changes {
+		if s.changed = true; c.Gone {
+			delete(s.objects, c.Key)
+		} else {
+			s.objects[c.Key] = c.Object
+		}
+	}
+}
+
+// partial reports whether some shard has not been read.
+func (l *live) partial() bool {
+	_, listed := l.join()
+	return slices.ContainsFunc(listed, func(done chan struct{}) bool {
+		select {
+		case <-done:
+			return false
+		default:
+			return true
+		}
+	})
+}
+
+// picture is the cluster now, as this peer's copies have it.
+func (l *live) picture(ctx context.Context, now time.Time) (*insight.Picture, error) {
+	s, listed := l.join()
+	patient, cancel := context.WithDeadline(ctx, s.begun.Add(listPatience))
+	defer cancel()
+	for _, done := range listed {
+		select {
+		case <-done:
+		case <-patient.Done():
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.picture == nil || s.changed && time.Since(s.drawn) >= redraw {
+		s.picture, s.changed, s.drawn = insight.NewPicture(s.objects, now, false), false, time.Now()
+	}
+	return s.picture.Later(now), ctx.Err()
+}
+
+// pastPictures makes one at a time, and keeps the last for a while: a page asks several things about a moment.
+type pastPictures struct {
+	mu     sync.Mutex
+	at     store.Revision
+	last   *insight.Picture
+	forget *time.Timer
+}
+
+func (p *pastPictures) picture(ctx context.Context, past *history.Reader, at store.Revision) (*insight.Picture, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.last != nil && p.at == at {
+		return p.last, nil
+	}
+	var scope history.Scope
+	for _, kind := range insight.Kinds {
+		scope.Prefixes = append(scope.Prefixes, kind.Prefix)
+	}
+	list, err := past.State(ctx, scope, at)
+	if err != nil {
+		return nil, err
+	}
+	objects := map[string]feed.Object{}
+	for _, c := range (&feed.Mirror{Filter: insight.Filter, Log: slog.New(slog.DiscardHandler)}).Replace(list) {
+		objects[c.Key] = c.Object
+	}
+	p.at, p.last = at, insight.NewPicture(objects, at.Time(), true)
+	if p.forget == nil {
+		p.forget = time.AfterFunc(linger, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.last = nil
+		})
+	}
+	p.forget.Reset(linger)
+	return p.last, nil
+}
+
+// recent is something that other peers have to be asked for. Who looks gets what is there, and does not wait for one that has died.
+type recent[T any] struct {
+	lifetime context.Context
+	age      time.Duration // at which it is asked for again
+
+	mu     sync.Mutex
+	value  T
+	at     time.Time
+	asking chan struct{} // closed by the answer
+	forget *time.Timer
+}
+
+// get waits so long for a value, if there is none from the last moments.
+func (r *recent[T]) get(patience time.Duration, ask func(context.Context) T) T {
+	r.mu.Lock()
+	if r.asking == nil && time.Since(r.at) >= r.age {
+		r.asking = make(chan struct{})
+		go r.renew(ask)
+	}
+	asking, none := r.asking, r.at.IsZero()
+	r.mu.Unlock()
+	if none {
+		select {
+		case <-asking:
+		case <-time.After(patience):
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.value
+}
+
+func (r *recent[T]) renew(ask func(context.Context) T) {
+	value := ask(r.lifetime)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	close(r.asking)
+	r.value, r.at, r.asking = value, time.Now(), nil
+	if r.forget == nil {
+		r.forget = time.AfterFunc(linger, func() {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.value, r.at = *new(T), time.Time{}
+		})
+	}
+	r.forget.Reset(3 * r.age)
+}

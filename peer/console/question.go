@@ -1,0 +1,98 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
+
+	"shoal/internal/moment"
+	"shoal/peer/history"
+	"shoal/peer/insight"
+)
+
+// question is one request for an answer.
+type question struct {
+	*Console
+	ctx     context.Context
+	request *http.Request
+	query   url.Values
+	about   insight.Ref
+	user    user.Info
+	decided map[right]bool
+}
+
+// right is that to list a resource in a namespace, or in all.
+type right struct {
+	resource  schema.GroupResource
+	namespace string
+}
+
+// may implements insight.May.
+func (q *question) may(resource schema.GroupResource, namespace string) bool {
+	if namespace != "" && q.may(resource, "") {
+		return true
+	}
+	key := right{resource, namespace}
+	if _, known := q.decided[key]; !known {
+		q.decided[key] = q.Rights.May(q.ctx, authorizer.AttributesRecord{
+			User: q.user, Verb: "list", APIGroup: resource.Group, Resource: resource.Resource, Namespace: namespace, ResourceRequest: true,
+		})
+	}
+	return q.decided[key]
+}
+
+// mayKind implements insight.Rights.
+func (q *question) mayKind(kind *insight.Kind, namespace string) bool {
+	return q.may(schema.GroupResource{Group: kind.Group, Resource: kind.Resource}, namespace)
+}
+
+// mayMeasure is the right of kubectl top.
+func (q *question) mayMeasure(resource, namespace string) bool {
+	return q.may(schema.GroupResource{Group: "metrics.k8s.io", Resource: resource}, namespace)
+}
+
+// mayOperate is the right to know of shards and conditions, which /metrics tells as well.
+func (q *question) mayOperate() bool {
+	return q.Rights.May(q.ctx, authorizer.AttributesRecord{User: q.user, Verb: "get", Path: "/metrics"})
+}
+
+// forbidden says which right an answer needs.
+func (q *question) forbidden(resource, needs string) error {
+	return apierrors.NewForbidden(schema.GroupResource{Group: insight.Group, Resource: resource}, "",
+		fmt.Errorf("user %q cannot %s", q.user.GetName(), needs))
+}
+
+// moment is the one that a parameter names, or else now.
+func (q *question) moment(parameter string) (at time.Time, named bool, err error) {
+	now := q.Host.Now().Time()
+	if !q.query.Has(parameter) {
+		return now, false, nil
+	}
+	if at, err = moment.Parse(q.query.Get(parameter), now); err != nil {
+		err = apierrors.NewBadRequest(err.Error())
+	}
+	return at, true, err
+}
+
+// pictures are the cluster at the moment that is asked for: all of it, and what the user may see.
+func (q *question) pictures() (seen, whole *insight.Picture, err error) {
+	at, past, err := q.moment(moment.Parameter)
+	switch {
+	case err != nil:
+	case past:
+		whole, err = q.past.picture(q.ctx, q.Past, history.End(at))
+	default:
+		whole, err = q.live.picture(q.ctx, at)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return whole.Within(q.mayKind), whole, nil
+}

@@ -1,0 +1,132 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/consensus/store"
+	"shoal/peer/feed"
+	"shoal/peer/history"
+	"shoal/peer/insight"
+	"shoal/placement"
+	"shoal/runtime/stats"
+)
+
+func (q *question) explanation() (any, error) {
+	seen, whole, err := q.found()
+	if err != nil {
+		return nil, err
+	}
+	e, pod := seen.Explain(q.about)
+	switch {
+	case pod == nil:
+	case pod.Spec.NodeName == "" && placement.Active(pod):
+		var most stats.Minute
+		if !seen.Past && q.mayMeasure("pods", pod.Namespace) {
+			most = q.day(seen, whole, e.Workload).Most
+		}
+		seen.Placing(e, pod, whole, most)
+	case pod.Spec.NodeName != "" && (seen.Past || q.query.Has("replay")):
+		if err := q.replay(seen, e, pod); err != nil {
+			e.Choice = fmt.Sprintf("It went to %s. Why is not known any more: %v.", pod.Spec.NodeName, err)
+		}
+	}
+	return e, nil
+}
+
+// replay finds the change that gave a pod its host, and asks the scheduler about the moment before.
+func (q *question) replay(seen *insight.Picture, e *insight.Explanation, pod *corev1.Pod) error {
+	// The times in objects are whole seconds, and those of other clocks.
+	const slack = 5 * time.Second
+	from, until := pod.CreationTimestamp.Time, seen.At
+	if c := placement.PodCondition(pod, corev1.PodScheduled); c != nil && c.LastTransitionTime.Add(slack).Before(until) {
+		until = c.LastTransitionTime.Add(slack)
+	}
+	key := feed.Pods + pod.Namespace + "/" + pod.Name
+	scope := history.Scope{Prefixes: []string{key}, Namespace: pod.Namespace}
+	changes, whole := q.Past.Changes(q.ctx, scope, store.At(from.Add(-slack)), history.End(until), false)
+	unbound := false
+	for _, c := range changes {
+		o, _ := feed.Decode(c.Value, c.Revision)
+		version, is := o.(*corev1.Pod)
+		if !is || version.UID != pod.UID {
+			continue
+		}
+		if version.Spec.NodeName == "" {
+			unbound = true
+			continue
+		}
+		if !unbound && !c.Created {
+			break
+		}
+		then, err := q.past.picture(q.ctx, q.Past, c.Revision-1)
+		if err == nil {
+			seen.Replay(e, version, then)
+		}
+		return err
+	}
+	return history.Unknown{At: from, Next: whole.Time()}
+}
+
+const (
+	dayPatience = time.Second
+	// allAsked is the size of a cluster up to which every node is asked for curves, also those on which a workload has no pod any more.
+	allAsked = 16
+	// mostPoints is what a curve has; each stands for as many minutes as it takes.
+	mostPoints = 288
+)
+
+// day is what the pods of something used over the last day, as far as their nodes answer.
+func (q *question) day(seen, whole *insight.Picture, of insight.Ref) (sum stats.Curve) {
+	uids, nodes, _ := seen.Measured(of)
+	if all := whole.NodeNames(); len(all) <= allAsked && len(uids) > 1 {
+		nodes = all
+	}
+	ctx, cancel := context.WithTimeout(q.ctx, dayPatience)
+	defer cancel()
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	for _, node := range nodes {
+		asking.Go(func() {
+			if curve, err := q.Nodes.Day(ctx, node, uids); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				sum.Add(curve)
+			}
+		})
+	}
+	asking.Wait()
+	return sum
+}
+
+// Curves are what a pod or the pods of a workload used.
+type Curves struct {
+	// From is the second of the first point, and Step the seconds between two.
+	From int64 `json:"from"`
+	Step int64 `json:"step"`
+	// Points are the most of their minutes: cores, bytes of memory, and bytes a second of disks and of the network.
+	Points []stats.Minute `json:"points"`
+}
+
+func (q *question) curves() (any, error) {
+	seen, whole, err := q.found()
+	if err != nil {
+		return nil, err
+	}
+	if !q.mayMeasure("pods", q.about.Namespace) {
+		return nil, q.forbidden("curves", fmt.Sprintf("list pods.metrics.k8s.io in the namespace %q", q.about.Namespace))
+	}
+	day := q.day(seen, whole, q.about)
+	each := max(1, (len(day.Minutes)+mostPoints-1)/mostPoints)
+	out := Curves{From: day.First * 60, Step: int64(each) * 60, Points: make([]stats.Minute, (len(day.Minutes)+each-1)/each)}
+	for at, minute := range day.Minutes {
+		for i := range minute {
+			out.Points[at/each][i] = max(out.Points[at/each][i], minute[i])
+		}
+	}
+	return out, nil
+}

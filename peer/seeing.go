@@ -1,0 +1,58 @@
+package peer
+
+import (
+	"context"
+	"net/http"
+
+	"golang.org/x/sync/errgroup"
+
+	"shoal/peer/console"
+	"shoal/peer/history"
+	"shoal/peer/nodecall"
+	"shoal/peer/renewal"
+)
+
+// What people see of the cluster: its past, the answers and the page.
+
+// newPast is this peer's archive, and the way to those of the others.
+func (s *server) newPast() *history.Reader {
+	dir := s.Config.Dir()
+	return &history.Reader{
+		Host: s.host, PeerID: s.Self.ID, Members: s.members, Calls: s.nodecalls,
+		Archive: &history.Archive{Dir: dir.History(), Replicas: s.host, Room: dir.Room, Log: s.log},
+	}
+}
+
+// reached are the nodes of the cluster, as the API and the console ask for them.
+func (s *server) reached() reachedNodes {
+	leases := &renewal.Reader{Host: s.host, Calls: s.nodecalls, PeerID: s.Self.ID, Table: s.leases, Log: s.log}
+	return reachedNodes{s.nodes, leases, &nodecall.Usages{Ask: s.nodes.Use}}
+}
+
+// withConsole is the API with the answers in it, and the page before it.
+func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handler {
+	c := console.New(ctx, console.Config{
+		Name: s.Self.Name, Host: s.host, Records: s.records, Past: s.past, Rights: s.api, Door: s.api.Door(), Cluster: s.office.state,
+		Nodes: nodes, Log: s.log,
+	})
+	s.api.ServeAnswers(c)
+	return c.Before(s.api.Handler())
+}
+
+// remember keeps the past as the cluster's settings say, and tells people what needs them.
+func (s *server) remember(ctx context.Context, group *errgroup.Group) {
+	for _, run := range []func(context.Context){s.past.Archive.Run, s.office.state.Herald, s.followPastLimits} {
+		group.Go(func() error {
+			run(ctx)
+			return nil
+		})
+	}
+}
+
+func (s *server) followPastLimits(ctx context.Context) {
+	s.records.FollowPast(ctx, func() {
+		if past, err := s.records.Past(ctx); err == nil { // or it is called again
+			s.past.Archive.SetLimits(history.Limits{Age: past.Age, Bytes: past.Bytes})
+		}
+	})
+}
