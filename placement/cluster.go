@@ -27,6 +27,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
+	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -61,6 +62,7 @@ type View struct {
 	hopeful   map[types.NamespacedName]*Pod            // those of pending that can gain from where other pods are
 	nominated map[string]map[types.NamespacedName]*Pod // by node: waiting pods for which room is kept there
 	condemned map[types.NamespacedName]*Pod            // see Condemned
+	members   map[types.NamespacedName]map[string]*Pod // by pod group; see Members
 
 	labelSets    map[string]map[string]*LabelSet // by namespace and labels
 	affinitySets map[string]*AffinitySet         // by what they say
@@ -93,6 +95,7 @@ type View struct {
 	CronJobs        Table[*batchv1.CronJob]
 	Revisions       Table[*appsv1.ControllerRevision]
 	Budgets         Table[*policyv1.PodDisruptionBudget]
+	PodGroups       Table[*schedulingv1beta1.PodGroup]
 
 	balancers balancers
 	devices   devices
@@ -126,6 +129,7 @@ func NewView() *View {
 		nominated:    map[string]map[types.NamespacedName]*Pod{},
 		ended:        map[types.NamespacedName]*Pod{},
 		condemned:    map[types.NamespacedName]*Pod{},
+		members:      map[types.NamespacedName]map[string]*Pod{},
 		imageNodes:   map[string]int{},
 		balancers:    balancers{own: map[types.NamespacedName]*corev1.Service{}},
 		dirty:        map[Ref]struct{}{},
@@ -234,6 +238,8 @@ func (v *View) put(obj Object) bool {
 		v.Revisions.put(o)
 	case *policyv1.PodDisruptionBudget:
 		v.Budgets.put(o)
+	case *schedulingv1beta1.PodGroup:
+		v.PodGroups.put(o)
 	default:
 		return false
 	}
@@ -295,6 +301,8 @@ func (v *View) remove(obj Object) (old Object, known bool) {
 		return removed(&v.Revisions, o)
 	case *policyv1.PodDisruptionBudget:
 		return removed(&v.Budgets, o)
+	case *schedulingv1beta1.PodGroup:
+		return removed(&v.PodGroups, o)
 	default:
 		return nil, false
 	}

@@ -12,6 +12,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	resourcev1 "k8s.io/api/resource/v1"
+	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
 	storagev1 "k8s.io/api/storage/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -29,6 +30,7 @@ const (
 	KindJob                   = "Job"
 	KindCronJob               = "CronJob"
 	KindBudget                = "PodDisruptionBudget"
+	KindPodGroup              = "PodGroup"
 	KindService               = "Service"
 	KindPod                   = "Pod"      // a pod waits for a node
 	KindVolume                = "Volume"   // a claim, or what claims can get, has changed: pods may wait for it
@@ -76,6 +78,8 @@ func (v *View) touch(obj Object) {
 			v.mark(KindBudget, keyOf(b))
 		}
 		v.touchSet(obj)
+	case *schedulingv1beta1.PodGroup:
+		v.mark(KindPodGroup, key)
 	case *appsv1.DaemonSet:
 		v.mark(KindDaemonSet, key)
 	case *batchv1.Job:
@@ -184,6 +188,9 @@ func (v *View) touchPod(old, p *Pod) {
 			v.markController(pod.Object)
 		} else {
 			v.markAdopters(pod.Object)
+		}
+		if group, is := GroupOf(pod.Object); is {
+			v.mark(KindPodGroup, group)
 		}
 		for _, b := range v.Budgets.in[pod.Object.Namespace] {
 			if Protects(b, pod.Object.Labels) {

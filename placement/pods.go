@@ -233,6 +233,9 @@ func (v *View) linkPod(key types.NamespacedName, p *Pod) {
 	if condemned(p.Object) {
 		v.condemned[key] = p
 	}
+	if group, is := GroupOf(p.Object); is && !Finished(p.Object) {
+		addTo(v.members, group, key.Name, p)
+	}
 	switch {
 	case Finished(p.Object):
 		v.ended[key] = p
@@ -295,6 +298,9 @@ func (v *View) unlinkPod(key types.NamespacedName, p *Pod) {
 	dropFrom(v.nominated, p.Object.Status.NominatedNodeName, key)
 	delete(v.ended, key)
 	delete(v.condemned, key)
+	if group, is := GroupOf(p.Object); is {
+		dropFrom(v.members, group, key.Name)
+	}
 	n := v.nodes[p.Object.Spec.NodeName]
 	if n == nil || p.at >= len(n.pods) || n.pods[p.at] != p {
 		return

@@ -1,11 +1,13 @@
 package placement
 
-// Weight is how many pods a plan for an object looks at: of a Service or a disruption budget those of its namespace, of a workload its own.
+// Weight is how many pods a plan for an object looks at: of a Service or a disruption budget those of its namespace, of others their own.
 // It is 0 for workloads that the view does not have and for kinds that have no pods.
 func (v *View) Weight(ref Ref) int {
 	switch ref.Kind {
 	case KindService, KindBudget:
 		return len(v.podsIn[ref.Namespace])
+	case KindPodGroup:
+		return len(v.members[ref.NamespacedName])
 	case KindDeployment:
 		d, ok := v.Deployments.Get(ref.Namespace, ref.Name)
 		if !ok {

@@ -105,7 +105,7 @@ func decided(key string) bool {
 	case "pods", "minions", "namespaces", "deployments", "replicasets", "controllers", "statefulsets", "daemonsets", "jobs", "cronjobs",
 		"controllerrevisions", "endpointslices", "priorityclasses", "storageclasses", "persistentvolumes", "persistentvolumeclaims",
 		"poddisruptionbudgets", "csinodes", "csidrivers", "csistoragecapacities", "volumeattachments",
-		"resourceclaims", "deviceclasses", "resourceslices", "devicetaintrules":
+		"resourceclaims", "deviceclasses", "resourceslices", "devicetaintrules", "podgroups":
 		return true
 	case "services":
 		return strings.HasPrefix(rest, "specs/") || strings.HasPrefix(rest, "endpoints/")

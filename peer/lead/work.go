@@ -170,7 +170,7 @@ func reservationsOf(request turn.Request) []room.Reservation {
 			reservations[i].Pod = &bound
 		}
 	}
-	return reservations
+	return append(reservations, room.Releases(request.Release)...)
 }
 
 // reserve asks a node that a turn has chosen for room.

@@ -65,7 +65,7 @@ func (c *class) countAffinity() affinityCounts {
 	c.batch.view.EachAffinitySet(func(s *placement.AffinitySet) { a.addOthers(c, s.Affinity, everyNode(s)) })
 	for _, s := range c.batch.log {
 		if s.pod != nil {
-			a.add(c, s.pod, s.slot, 1)
+			a.add(c, s.pod, s.slot, s.by)
 		}
 	}
 	return a

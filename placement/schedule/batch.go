@@ -32,6 +32,7 @@ type batch struct {
 	claims     claimBook
 	claimed    map[types.UID]bool                                 // resource claims that this batch changes
 	taken      []map[placement.DevicePool][]placement.DeviceShare // devices that it has given away
+	shared     map[types.UID]sharedClaim                          // resource claims of the gang that is being tried; nil otherwise
 	extendedBy *extendedresourcecache.ExtendedResourceCache       // nil until somebody asks
 	budgets    *budgetBook                                        // nil until somebody looks for victims
 	doomed     map[types.UID]bool
@@ -49,15 +50,17 @@ type node struct {
 	requested      placement.Resources
 	scoredMilliCPU int64
 	scoredMemory   int64
-	ports          []placement.HostPort // of pods placed by this batch
-	placed         []*placement.Pod     // by this batch
+	ports          []placement.HostPort    // of pods placed by this batch
+	placed         []*placement.Pod        // by this batch
+	lifted         map[*placement.Pod]bool // those of the view that this batch thinks away
 }
 
-// step is one thing that happened in the batch. With pod set the pod was placed on the slot;
+// step is one thing that happened in the batch. With pod set the pod was placed on the slot, or lifted off it;
 // without, the pods nominated to the slot have changed, or those that can be preempted there.
 type step struct {
 	pod  *placement.Pod
 	slot int
+	by   int64 // 1 or -1
 }
 
 // newBatch starts a batch that will decide the given pods, and no others.
@@ -104,6 +107,11 @@ func (b *batch) decide(pod *placement.Pod) Decision {
 	if slot < 0 {
 		return b.displace(c, pod)
 	}
+	return b.seat(c, pod, slot)
+}
+
+// seat gives a pod a slot that suits it, and volumes and devices there.
+func (b *batch) seat(c *class, pod *placement.Pod, slot int) Decision {
 	d := Decision{Pod: pod.Object, Node: b.nodes[slot].Name}
 	if c.volumes != nil {
 		d.Provision, d.Bind = b.take(c.volumes, b.nodes[slot].Object)
@@ -153,7 +161,7 @@ func (b *batch) place(pod *placement.Pod, slot int) {
 	n.ports = append(n.ports, pod.Ports...)
 	n.placed = append(n.placed, pod)
 	b.unnominate(pod.Object.UID)
-	b.log = append(b.log, step{pod, slot})
+	b.log = append(b.log, step{pod, slot, 1})
 }
 
 // nominate keeps room for a pod on a slot.
@@ -237,8 +245,12 @@ func (b *batch) topology(key string) *placement.Topology {
 // has reported, and those that this batch has placed.
 func (b *batch) eachOn(slot int, f func(*placement.Pod)) {
 	n := &b.nodes[slot]
-	n.EachPod(f)
-	n.EachForeign(f)
+	if len(n.lifted) > 0 {
+		n.eachStaying(f)
+	} else {
+		n.EachPod(f)
+		n.EachForeign(f)
+	}
 	for _, p := range n.placed {
 		f(p)
 	}

@@ -153,7 +153,7 @@ func (b *batch) claimUsers(key claimKey) int {
 		}
 		for i := range s.pod.Object.Spec.Volumes {
 			if claim := s.pod.Object.Spec.Volumes[i].PersistentVolumeClaim; claim != nil && claim.ClaimName == key.Name {
-				users++
+				users += int(s.by)
 			}
 		}
 	}

@@ -104,7 +104,7 @@ func (c *class) catchUp() {
 			c.fit(s.slot)
 		}
 		if s.pod != nil {
-			c.count(s.pod, s.slot)
+			c.count(s.pod, s.slot, s.by)
 		}
 		if c.groups != nil {
 			c.groups.follow(c, s)
@@ -113,15 +113,15 @@ func (c *class) catchUp() {
 	}
 }
 
-// count takes a placed pod into the counters.
-func (c *class) count(pod *placement.Pod, slot int) {
+// count takes a placed pod into the counters, or a lifted one out.
+func (c *class) count(pod *placement.Pod, slot int, by int64) {
 	for i := range c.hard {
-		c.hard[i].add(c.pod, pod.Object, slot, 1)
+		c.hard[i].add(c.pod, pod.Object, slot, by)
 	}
 	for i := range c.soft.counts {
-		c.soft.counts[i].add(c.pod, pod.Object, slot, 1)
+		c.soft.counts[i].add(c.pod, pod.Object, slot, by)
 	}
-	c.affinity.add(c, pod, slot, 1)
+	c.affinity.add(c, pod, slot, by)
 }
 
 // candidate reports whether a slot is among those that the pod's node affinity names, if it names any.

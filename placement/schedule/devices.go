@@ -96,6 +96,8 @@ func (d *podDevices) enter(c *class, name string, owned bool) (refusal string) {
 		return fmt.Sprintf("resourceclaim %q not found", name)
 	case claim.DeletionTimestamp != nil:
 		return fmt.Sprintf("resourceclaim %q is being deleted", name)
+	case c.batch.shared[claim.UID].after != nil && !owned:
+		claim = c.batch.shared[claim.UID].after
 	case c.batch.claimed[claim.UID]:
 		return fmt.Sprintf("resourceclaim %q is being allocated for another pod", name)
 	case owned && resourceclaim.IsForPod(pod, claim, false) != nil:
@@ -227,4 +229,5 @@ func (b *batch) takeDevices(c *class, slot int, decision *Decision) {
 		b.claimed[claim.UID] = true
 		b.taken = append(b.taken, shares)
 	}
+	b.share(decision)
 }

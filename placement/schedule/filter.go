@@ -278,6 +278,9 @@ func shortage(want, requested, allocatable *placement.Resources) (reasons []stri
 }
 
 func (n *node) portTaken(ports []placement.HostPort) bool {
+	if len(n.lifted) > 0 && len(ports) > 0 {
+		return n.portStaysTaken(ports)
+	}
 	for _, p := range ports {
 		if n.PortTaken(p) || slices.ContainsFunc(n.ports, p.Conflicts) {
 			return true

@@ -25,6 +25,8 @@ func demands(pod *corev1.Pod) string {
 	s := signer{buf: make([]byte, 0, 512)}
 	s.text(pod.Namespace)
 	s.text(pod.Spec.SchedulerName)
+	group, _ := placement.GroupOf(pod)
+	s.text(group.Name)
 	s.set(pod.Labels)
 	s.number(int64(corev1helpers.PodPriority(pod)))
 	s.resources(p)

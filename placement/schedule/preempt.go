@@ -66,6 +66,19 @@ func goesForPreemption(pod *corev1.Pod) bool {
 // preempt chooses the slot whose victims cost least, and keeps its room for the pod. Without any
 // it says why, in upstream's words.
 func (b *batch) preempt(c *class, pod *placement.Pod, r *refusals) (*Preemption, string) {
+	slot, ok := b.cheapestFor(c, pod, r)
+	if !ok {
+		reasons := maps.Clone(r.unhelpful)
+		if left := len(b.nodes) - r.asked; left > 0 {
+			reasons[reasonNotHelpful] += left
+		}
+		return nil, message(len(b.nodes), "", reasons, "")
+	}
+	return b.displaceAt(c, pod, int(slot), &r.candidates[slot])
+}
+
+// cheapestFor brings the candidates up to date and chooses one for a pod.
+func (b *batch) cheapestFor(c *class, pod *placement.Pod, r *refusals) (slot int32, found bool) {
 	if b.budgets != nil && r.budgets != b.budgets.epoch {
 		r.budgets = b.budgets.epoch
 		for slot := range r.candidates {
@@ -84,15 +97,7 @@ func (b *batch) preempt(c *class, pod *placement.Pod, r *refusals) (*Preemption,
 		r.put(slot, k)
 	}
 	r.unasked = r.unasked[:0]
-	slot, ok := r.cheapest(b.rankFrom(placement.Hash(string(pod.Object.UID))))
-	if !ok {
-		reasons := maps.Clone(r.unhelpful)
-		if left := len(b.nodes) - r.asked; left > 0 {
-			reasons[reasonNotHelpful] += left
-		}
-		return nil, message(len(b.nodes), "", reasons, "")
-	}
-	return b.displaceAt(c, pod, int(slot), &r.candidates[slot])
+	return r.cheapest(b.rankFrom(placement.Hash(string(pod.Object.UID))))
 }
 
 // cheapest is the slot whose victims cost least; among equal ones, the first at or after a place
@@ -135,10 +140,7 @@ func (b *batch) displaceAt(c *class, pod *placement.Pod, slot int, k *candidate)
 	p := &Preemption{Node: b.nodes[slot].Name, Violations: k.violations}
 	for _, victim := range k.victims {
 		p.Victims = append(p.Victims, victim.Object)
-		if !b.doomed[victim.Object.UID] {
-			b.doomed[victim.Object.UID] = true
-			b.charge(victim)
-		}
+		b.doom(victim)
 	}
 	for _, rival := range b.nominated[slot] {
 		if corev1helpers.PodPriority(rival.Object) < c.priority && rival.Object.UID != pod.Object.UID {
@@ -153,8 +155,14 @@ func (b *batch) displaceAt(c *class, pod *placement.Pod, slot int, k *candidate)
 	return p, fmt.Sprintf("found a potential placement for pod on node %s, preempting %d victims", p.Node, len(p.Victims))
 }
 
-// charge takes a disruption off the budgets that cover a pod.
-func (b *batch) charge(p *placement.Pod) {
+func priorityOf(p *placement.Pod) int32 { return corev1helpers.PodPriority(p.Object) }
+
+// doom takes a disruption off the budgets that cover a pod, once.
+func (b *batch) doom(p *placement.Pod) {
+	if b.doomed[p.Object.UID] {
+		return
+	}
+	b.doomed[p.Object.UID] = true
 	budgets, _ := b.budgetsOf(p)
 	for _, k := range budgets {
 		if k.covers(p.Object) {

@@ -17,6 +17,7 @@
 //   - A constraint adds a counter per domain, moved by each placement; it multiplies groups only.
 //   - Preemption costs the first pod of a kind a trial per node; a further one O(log N), unless the kind
 //     has constraints that look beyond a node, which cost a trial per node each time.
+//   - Each attempt to place a pod group costs a copy, O(N), and one that fails half-way makes every kind a first one again.
 //   - Pods with volume claims, or disks named in their spec, are a kind of their own each.
 //
 // Pods of other shards are known as far as nodes have reported them (placement.NodeUsage), which is
@@ -62,6 +63,8 @@ type Decision struct {
 	Devices []ClaimedDevice
 	// Shares are the devices that they get, by their pools. Those of shared pools are the claims' only once they are in the pools' records.
 	Shares []map[placement.DevicePool][]placement.DeviceShare
+	// Gang is set if the decision holds only together with the others that have the same one. They follow each other.
+	Gang *Gang
 }
 
 // VolumeBinding gives a volume to a claim.
@@ -94,18 +97,28 @@ type Unschedulable struct {
 	Message string
 	// Awaits tells that the pod lacks an object which somebody may be about to make for it.
 	Awaits bool
+	// Invalid tells that no node was asked, since the pods of a group do not go together.
+	Invalid bool
 }
 
 // Schedule decides pods in queue order (priority, then age, then UID) against one evolving
 // picture: each sees the placements decided before it. Pods may be in the view or still to be
 // created. Those that have a node, are gated, finished, terminating or another scheduler's are
-// left out of the answer. The view is not changed.
+// left out of the answer. A pod of a pod group brings the group's other waiting pods with it;
+// one that is not in the view yet is left out. The view is not changed.
 func Schedule(v *placement.View, pods []*corev1.Pod, now time.Time) []Decision {
 	queue := waiting(v, pods)
 	b := newBatch(v, queue, now)
 	decisions := make([]Decision, 0, len(queue))
+	decided := map[types.NamespacedName]bool{}
 	for _, pod := range queue {
-		decisions = append(decisions, b.decide(pod))
+		switch group, is := placement.GroupOf(pod.Object); {
+		case !is:
+			decisions = append(decisions, b.decide(pod))
+		case !decided[group]:
+			decided[group] = true
+			decisions = append(decisions, b.decideGroup(group)...)
+		}
 	}
 	return decisions
 }
@@ -141,6 +154,7 @@ type NodeExplanation struct {
 // placed already, as if it were to be placed again beside itself.
 func Explain(v *placement.View, pod *corev1.Pod, now time.Time) Explanation {
 	e := Explanation{Waits: whyLeft(pod)}
+	together := withItsGroup(v, pod, now)
 	pod = pod.DeepCopy()
 	pod.Spec.NodeName = ""
 	subject := placement.NewPod(pod)
@@ -148,6 +162,9 @@ func Explain(v *placement.View, pod *corev1.Pod, now time.Time) Explanation {
 	c := b.classOf(subject)
 	e.Nodes = c.explain(subject)
 	decision := b.decide(subject)
+	if together != nil {
+		decision = *together
+	}
 	e.Node, e.Preempt = decision.Node, decision.Preempt
 	if decision.Unschedulable != nil {
 		e.Message = decision.Unschedulable.Message
@@ -186,7 +203,7 @@ func waiting(v *placement.View, pods []*corev1.Pod) []*placement.Pod {
 		}
 		if known, ok := v.Pod(pod.Namespace, pod.Name); ok && known.Object == pod {
 			queue = append(queue, known)
-		} else {
+		} else if _, grouped := placement.GroupOf(pod); !grouped {
 			queue = append(queue, placement.NewPod(pod))
 		}
 	}

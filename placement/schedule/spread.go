@@ -86,7 +86,7 @@ func (c *class) countSpread(constraints []corev1.TopologySpreadConstraint, kind 
 	for _, step := range c.batch.log {
 		if step.pod != nil {
 			for i := range counts {
-				counts[i].add(c.pod, step.pod.Object, step.slot, 1)
+				counts[i].add(c.pod, step.pod.Object, step.slot, step.by)
 			}
 		}
 	}

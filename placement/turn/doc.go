@@ -18,7 +18,7 @@
 //
 //	confirm   the nodes whose pods would be evicted are read again: the leader may have heard of them seconds late
 //	reserve   plans that create no pods commit; beside them, the nodes that were chosen are asked for room
-//	place     pods with room are created on their nodes or bound to them, the others say why they wait
+//	place     pods with room are created on their nodes or bound to them, the others say why they wait; room that is not used is given back
 //
 // A transaction that fails is taken apart, and each of its plans committed by itself; a plan whose pods admission has changed commits again
 // without the nodes that were chosen for them; every other plan that fails is made anew.

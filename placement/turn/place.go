@@ -71,10 +71,14 @@ func (t *Turn) place(now time.Time) {
 		created[pod.UID] = change
 	}
 	plans := t.plans
-	for _, decision := range t.decisions {
+	for i, decision := range t.decisions {
 		pod := decision.Pod
 		change, isNew := created[pod.UID]
 		switch {
+		case decision.Gang != nil:
+			if i == 0 || t.decisions[i-1].Gang != decision.Gang {
+				plans = append(plans, t.placeGang(t.decisions[i:i+decision.Gang.Size], now)...)
+			}
 		case decision.Node != "" && t.refused[pod.UID]:
 			// The node has given room away that this view does not know of. It has said so; the next turn decides with that.
 			delete(l.inRound, keyOf(pod))
@@ -99,6 +103,7 @@ func (t *Turn) place(now time.Time) {
 		}
 	}
 	t.commit(plans)
+	t.release()
 }
 
 // provisions notes where the decision's claims get their volumes. It is false if another pod of this turn takes one of them to another node:

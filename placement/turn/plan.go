@@ -28,6 +28,8 @@ func (l *Leader) plan(t *Turn, refs []placement.Ref, now time.Time) {
 			evict = true
 		case placement.KindPod, placement.KindVolume:
 			l.waiting = true
+		case placement.KindPodGroup:
+			plan = l.planGroup(ref.NamespacedName, now)
 		case placement.KindDevices:
 			t.tidy = true
 		case roundRef.Kind: // decide goes on by itself

@@ -36,6 +36,9 @@ func (l *Leader) explain(decision schedule.Decision, now time.Time) []Planned {
 	want := pod.DeepCopy()
 	want.Status.NominatedNodeName = nominated
 	setUnschedulable(want, message, now)
+	if decision.Unschedulable.Invalid {
+		placement.PodCondition(want, corev1.PodScheduled).Reason = corev1.PodReasonSchedulerError
+	}
 	if undecided {
 		probed(want, now)
 	}
@@ -52,6 +55,10 @@ func (l *Leader) victims(decision schedule.Decision, now time.Time) []Planned {
 		return nil
 	}
 	pod, ref := decision.Pod, podRef(decision.Pod)
+	kind, uid := "pod", pod.UID
+	if decision.Gang != nil {
+		kind, uid = "podgroup", decision.Gang.Group.UID
+	}
 	var plans []Planned
 	for _, victim := range decision.Preempt.Victims {
 		if victim.DeletionTimestamp != nil {
@@ -60,10 +67,10 @@ func (l *Leader) victims(decision schedule.Decision, now time.Time) []Planned {
 		plans = append(plans, Planned{ref, placement.Plan{Changes: []placement.Change{{
 			Verb: placement.Delete, Object: victim, UID: victim.UID,
 			Disruption: placement.Disrupted(corev1.PodReasonPreemptionByScheduler,
-				schedulerComponent+": preempting to accommodate a higher priority pod", now),
+				schedulerComponent+": preempting to accommodate a higher priority "+kind, now),
 			Events: []placement.Event{{
 				Regarding: victim, Type: corev1.EventTypeNormal, Reason: "Preempted", Component: schedulerComponent,
-				Message: fmt.Sprintf("Preempted by pod %s on node %s", pod.UID, decision.Preempt.Node),
+				Message: fmt.Sprintf("Preempted by %s %s on node %s", kind, uid, decision.Preempt.Node),
 			}},
 		}}}})
 		if _, own := l.view.Pod(victim.Namespace, victim.Name); !own {

@@ -57,6 +57,7 @@ func (l *Leader) survey(t *Turn, now time.Time) {
 			}
 		}
 	}
+	t.holdGangs()
 	t.refresh = append(t.refresh, unheard[:min(len(unheard), maxSurvey)]...)
 }
 

@@ -49,6 +49,8 @@ type Request struct {
 	Pods []*corev1.Pod
 	// Keep are pods for which others are leaving the node: it is to keep their room, and the answer says nothing of them.
 	Keep []*corev1.Pod
+	// Release are pods that do not come after all: the room that they were granted is free, also for Pods.
+	Release []*corev1.Pod
 	// Devices are those of the pods' resource claims, by pod.
 	Devices map[types.UID][]schedule.ClaimedDevice
 	// Claimed are, by pod, the extended resources that it gets by resource claims and not out of the node's own.
@@ -72,6 +74,7 @@ type Turn struct {
 	urgent    []Planned // those of the next step
 	decisions []schedule.Decision
 	refused   map[types.UID]bool
+	released  map[string][]*corev1.Pod        // by node; see Request.Release
 	refresh   []string                        // nodes whose report is old
 	held      map[types.UID]time.Time         // pods that displace others later, and when they are looked at again
 	tidy      bool                            // records of shared pools are to be looked through

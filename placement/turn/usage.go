@@ -96,7 +96,7 @@ func (t *Turn) Answered(usage placement.NodeUsage, refused []types.UID, now time
 		delete(l.reports, usage.Node)
 	}
 	if len(refused) == 0 {
-		if slices.ContainsFunc(t.decisions, func(d schedule.Decision) bool { return d.Node == usage.Node }) {
+		if t.tookAll(usage.Node) {
 			delete(l.surprises, usage.Node)
 		}
 		return
@@ -108,6 +108,12 @@ func (t *Turn) Answered(usage placement.NodeUsage, refused []types.UID, now time
 		l.surprises[usage.Node]++
 		l.avoid(usage.Node, reasonRefused, l.surprises[usage.Node] < maxSurprises, now)
 	}
+}
+
+// tookAll reports whether a node was asked for room in this turn and has refused none.
+func (t *Turn) tookAll(node string) bool {
+	return slices.ContainsFunc(t.decisions, func(d schedule.Decision) bool { return d.Node == node }) &&
+		(len(t.refused) == 0 || !slices.ContainsFunc(t.decisions, func(d schedule.Decision) bool { return d.Node == node && t.refused[d.Pod.UID] }))
 }
 
 // avoid keeps pods from a node for a while.

@@ -50,6 +50,8 @@ type Reservation struct {
 	// important. The answer is no.
 	Priority int32 `json:"priority,omitempty"`
 	Keep     bool  `json:"keep,omitempty"`
+	// Release, with Keep, gives back what the pod was granted: it does not come now. The answer is no.
+	Release bool `json:"release,omitempty"`
 	// Pod lets the node prepare while the binding commits; optional. Of a pod that runs it is what leaders of other shards need to know
 	// to keep their pods near it or away from it, or to preempt it: labels, inter-pod affinity, priority, start and deletion, also whether it
 	// leaves for a more important one; and the object's version, which says whether any of it has changed.

@@ -25,17 +25,30 @@ func Reservations(asking, keeping []*corev1.Pod) []Reservation {
 	return reservations
 }
 
+// Releases give back the room of pods. A node that does not know of them keeps no more than a pod's slot, for KeepTTL.
+func Releases(pods []*corev1.Pod) []Reservation {
+	var releases []Reservation
+	for _, pod := range pods {
+		releases = append(releases, Reservation{PodUID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Keep: true, Release: true})
+	}
+	return releases
+}
+
 // KeptAt is room that others are leaving for a pod, and when it was first and last asked for. It is nobody's yet.
 type KeptAt struct {
 	Reservation Reservation
 	Since, At   time.Time
 }
 
-// keep takes in which reservations want room kept, and forgets for whom nobody asks any more.
+// keep takes in which reservations want room kept or give it back, and forgets for whom nobody asks any more.
 func (load *Load) keep(reservations []Reservation, now time.Time) {
 	maps.DeleteFunc(load.Kept, func(_ types.UID, k KeptAt) bool { return now.Sub(k.At) >= KeepTTL })
 	for _, c := range reservations {
 		if _, runs := load.Running[c.PodUID]; runs || !c.Keep {
+			continue
+		}
+		if c.Release {
+			delete(load.Granted, c.PodUID)
 			continue
 		}
 		k, again := load.Kept[c.PodUID]

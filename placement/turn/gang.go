@@ -1,0 +1,154 @@
+package turn
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	schedulingv1beta1 "k8s.io/api/scheduling/v1beta1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/placement"
+	"shoal/placement/schedule"
+)
+
+// gangBytes bounds the pods that one transaction binds, at half of what the store takes. A larger gang is bound by several, at the same time and
+// when all its pods have room.
+const gangBytes = 4 << 20
+
+func groupRef(gang *schedule.Gang) placement.Ref {
+	return placement.Ref{Kind: placement.KindPodGroup, NamespacedName: keyOf(gang.Group)}
+}
+
+// holdGangs holds back all of a gang's displacing if some of it is.
+func (t *Turn) holdGangs() {
+	until := map[*schedule.Gang]time.Time{}
+	for _, d := range t.decisions {
+		if at := t.held[d.Pod.UID]; d.Gang != nil && at.After(until[d.Gang]) {
+			until[d.Gang] = at
+		}
+	}
+	for _, d := range t.decisions {
+		if at, held := until[d.Gang]; held {
+			t.held[d.Pod.UID] = at
+		}
+	}
+}
+
+// placeGang binds the pods of a gang that have nodes in one plan, or none of them.
+func (t *Turn) placeGang(decisions []schedule.Decision, now time.Time) (plans []Planned) {
+	l, gang := t.leader, decisions[0].Gang
+	later := func(at time.Time) []Planned {
+		for _, d := range decisions {
+			delete(l.inRound, keyOf(d.Pod))
+		}
+		l.recheck(groupRef(gang), at)
+		return nil
+	}
+	if at := t.held[decisions[0].Pod.UID]; !at.IsZero() {
+		return later(at)
+	}
+	seated := slices.DeleteFunc(slices.Clone(decisions), func(d schedule.Decision) bool { return d.Node == "" })
+	if slices.ContainsFunc(seated, func(d schedule.Decision) bool { return t.refused[d.Pod.UID] || !t.provisions(d) }) {
+		// Two gangs of different shards may each have got a part of what either needs. Both give it back, and come again at different times.
+		for _, d := range seated {
+			if !t.refused[d.Pod.UID] {
+				t.giveBack(d.Node, d.Pod)
+			}
+		}
+		return later(now.Add(RetryReservation + time.Duration(placement.Hash(string(gang.Group.UID)+now.String())%uint64(RetryReservation))))
+	}
+	for _, d := range decisions {
+		if d.Node == "" {
+			plans = append(plans, l.explain(d, now)...)
+		} else {
+			plans = append(plans, l.giveVolumes(d)...)
+		}
+	}
+	if len(seated) == 0 {
+		return append(plans, unscheduled(gang, now)...)
+	}
+	bindings, unready := l.bindingTogether(seated, now)
+	if len(seated)-len(unready) < gang.Needs { // volumes and devices are made ready first, and the others wait with their room
+		bindings, _ = l.bindingTogether(unready, now)
+	}
+	for _, plan := range bindings {
+		plans = append(plans, Planned{groupRef(gang), plan})
+	}
+	return plans
+}
+
+// bindingTogether joins the bindings of pods, which may share claims. It returns, too, the pods that are not bound by them yet.
+func (l *Leader) bindingTogether(decisions []schedule.Decision, now time.Time) (plans []placement.Plan, unready []schedule.Decision) {
+	written, size := map[types.UID]placement.Object{}, 0
+	for _, d := range decisions {
+		next := d
+		next.Claims = slices.Clone(d.Claims)
+		for i := range next.Claims {
+			if claim, again := written[next.Claims[i].Claim.UID].(*resourcev1.ResourceClaim); again {
+				next.Claims[i] = schedule.ClaimChange{Claim: claim}
+			}
+		}
+		changes := slices.DeleteFunc(l.binding(next, now).Changes, func(c placement.Change) bool {
+			_, chosen := written[c.UID].(*corev1.PersistentVolumeClaim)
+			return chosen
+		})
+		if !slices.ContainsFunc(changes, func(c placement.Change) bool { return c.Verb == placement.Bind }) {
+			unready = append(unready, d)
+		}
+		if len(changes) == 0 {
+			continue
+		}
+		if size += d.Pod.Size(); len(plans) == 0 || size > gangBytes {
+			plans, size = append(plans, placement.Plan{}), d.Pod.Size()
+		}
+		for i := range changes {
+			// The first change has moved the version. In a further transaction the old one stays, so that it waits for another turn.
+			if written[changes[i].UID] != nil && len(plans) == 1 {
+				changes[i].ResourceVersion = ""
+			}
+			written[changes[i].Object.GetUID()] = changes[i].Object
+		}
+		plans[len(plans)-1].Add(changes...)
+	}
+	return plans, unready
+}
+
+// unscheduled says in a group why it has no nodes, unless it has ever had some.
+func unscheduled(gang *schedule.Gang, now time.Time) []Planned {
+	reason := schedulingv1beta1.PodGroupReasonUnschedulable
+	if gang.Invalid {
+		reason = schedulingv1beta1.PodGroupReasonSchedulerError
+	}
+	if everScheduled(gang.Group) {
+		return nil
+	}
+	changes := conditioned(gang.Group, now, metav1.Condition{
+		Type: schedulingv1beta1.PodGroupInitiallyScheduled, Status: metav1.ConditionFalse, Reason: reason, Message: gang.Message,
+	})
+	if len(changes) == 0 {
+		return nil
+	}
+	return []Planned{{groupRef(gang), placement.Plan{Changes: changes}}}
+}
+
+// giveBack notes that a pod does not use the room that it was granted.
+func (t *Turn) giveBack(node string, pod *corev1.Pod) {
+	if t.released == nil {
+		t.released = map[string][]*corev1.Pod{}
+	}
+	t.released[node] = append(t.released[node], pod)
+}
+
+// release tells nodes which room is given back.
+func (t *Turn) release() {
+	for _, name := range slices.Sorted(maps.Keys(t.released)) {
+		if node, known := t.leader.view.Node(name); known && node.Object != nil {
+			t.work.Reserve = append(t.work.Reserve, Request{Node: node.Object, Release: t.released[name]})
+			t.open++
+		}
+	}
+}
