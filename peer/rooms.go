@@ -59,6 +59,7 @@ func (s *server) apiConfig(cluster *identity.Cluster, nodes reachedNodes) api.Co
 		Nodes:    nodes, Past: s.past,
 		AuditLog: s.Config.AuditLog(), Logger: s.log,
 		Access: clusterAccess{s}, Figures: alerts.Collector(s.office.state.Figures), More: &s.edge, Profiling: s.Config.Profiling,
+		WithoutPodGroups: func() []string { return entry.WithoutPodGroups(s.members.Members()) },
 	}
 }
 

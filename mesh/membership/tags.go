@@ -13,6 +13,7 @@ type Tags struct {
 	Both          bool   // it has an address of the other IP version, too
 	MTU           uint16 // of the link that has its address; 0 if that is not known
 	Hashes        bool   // it can check a join token of which only a hash is stored
+	PodGroups     bool   // it places the pods of a group together
 }
 
 const (
@@ -20,6 +21,7 @@ const (
 	tagWireGuardPort, tagWireGuardKey = "wgport", "wgkey"
 	tagWitness, tagAnnounces, tagMTU  = "witness", "announces", "mtu"
 	tagBoth, tagHashes                = "both", "hashes"
+	tagPodGroups                      = "podgroups"
 )
 
 func (t Tags) encode(name string) map[string]string {
@@ -34,7 +36,9 @@ func (t Tags) encode(name string) map[string]string {
 			tags[key] = strconv.Itoa(int(number))
 		}
 	}
-	for key, is := range map[string]bool{tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagHashes: t.Hashes} {
+	for key, is := range map[string]bool{
+		tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagHashes: t.Hashes, tagPodGroups: t.PodGroups,
+	} {
 		if is {
 			tags[key] = "true"
 		}
@@ -54,6 +58,6 @@ func decodeTags(tags map[string]string) Tags {
 		Zone: tags[tagZone], Version: tags[tagVersion],
 		WireGuardPort: number(tagWireGuardPort), MTU: number(tagMTU), WireGuardKey: tags[tagWireGuardKey],
 		Witness: tags[tagWitness] == "true", Announces: tags[tagAnnounces] == "true", Both: tags[tagBoth] == "true",
-		Hashes: tags[tagHashes] == "true",
+		Hashes: tags[tagHashes] == "true", PodGroups: tags[tagPodGroups] == "true",
 	}
 }

@@ -32,7 +32,6 @@ import (
 	openapicommon "k8s.io/kube-openapi/pkg/common"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	"k8s.io/kubernetes/pkg/capabilities"
-	kubecontrolplane "k8s.io/kubernetes/pkg/controlplane"
 	controlplane "k8s.io/kubernetes/pkg/controlplane/apiserver"
 	"k8s.io/kubernetes/pkg/controlplane/apiserver/options"
 	generatedopenapi "k8s.io/kubernetes/pkg/generated/openapi"
@@ -160,7 +159,7 @@ func (b *builder) basics() error {
 	b.generic.LongRunningFunc = filters.BasicLongRunningRequestCheck(
 		sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "proxy", "log", "portforward"))
 	b.generic.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
-	return b.options.APIEnablement.ApplyTo(b.generic, kubecontrolplane.DefaultAPIResourceConfigSource(), legacyscheme.Scheme)
+	return b.options.APIEnablement.ApplyTo(b.generic, servedResources(), legacyscheme.Scheme)
 }
 
 func (b *builder) storage() (err error) {

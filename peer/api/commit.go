@@ -359,6 +359,7 @@ func (t *target) disrupt(ctx context.Context, condition *corev1.PodCondition) er
 	if _, isPod := t.object.(*kubecore.Pod); !ok || !isPod {
 		return apierrors.NewMethodNotSupported(t.gvr.GroupResource(), "disrupt")
 	}
+	var disrupted *kubecore.Pod
 	add := func(_ context.Context, _, stored runtime.Object) (runtime.Object, error) {
 		pod := stored.(*kubecore.Pod).DeepCopy()
 		if uid := t.metadata.GetUID(); uid != "" && uid != pod.UID {
@@ -368,9 +369,13 @@ func (t *target) disrupt(ctx context.Context, condition *corev1.PodCondition) er
 			Type: kubecore.DisruptionTarget, Status: kubecore.ConditionTrue, Reason: condition.Reason, Message: condition.Message,
 			LastTransitionTime: condition.LastTransitionTime,
 		})
+		disrupted = pod
 		return pod, nil
 	}
 	_, _, err := updater.Update(ctx, t.metadata.GetName(), rest.DefaultUpdatedObjectInfo(nil, add),
 		rest.ValidateAllObjectFunc, rest.ValidateAllObjectUpdateFunc, false, &metav1.UpdateOptions{})
-	return err
+	if err != nil {
+		return err
+	}
+	return t.server.disruptGroup(ctx, t.user, disrupted, condition)
 }

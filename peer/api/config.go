@@ -70,6 +70,9 @@ type Config struct {
 	// Access is what the cluster has to say about who may come in. Nil: join tokens are stored as they are made, at any time.
 	Access access.Cluster
 
+	// WithoutPodGroups names the peers that would place the pods of a group one by one. Nil: there are none.
+	WithoutPodGroups func() []string
+
 	// AuditLog is the file that gets one JSON line per request, with metadata only. Empty writes none.
 	AuditLog string
 

@@ -22,6 +22,7 @@ func TestMain(m *testing.M) {
 	apitest.Main(m, func(c *api.Config) {
 		c.Nodes, c.Profiling = fakeNodes{}, true
 		c.PodCIDRs = []netip.Prefix{podRange}
+		c.WithoutPodGroups = func() []string { names, _ := olderPeers.Load().([]string); return names }
 	}, func(c *apitest.Cluster, a kubernetes.Interface) { shared, admin = c, a })
 }
 

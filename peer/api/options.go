@@ -78,8 +78,9 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config) error {
 	o.GenericAdmission.Plugins.Register(externalAddressesName, func(io.Reader) (admission.Interface, error) {
 		return newExternalAddresses(config), nil
 	})
+	o.GenericAdmission.Plugins.Register(podGroupsName, func(io.Reader) (admission.Interface, error) { return newPodGroups(config), nil })
 	o.GenericAdmission.RecommendedPluginOrder = append(slices.Clone(o.GenericAdmission.RecommendedPluginOrder), access.GuardName,
-		externalAddressesName)
+		externalAddressesName, podGroupsName)
 	// the plugin's only settings are flags
 	flags := pflag.NewFlagSet("admission", pflag.ContinueOnError)
 	defaulttolerationseconds.RegisterFlags(flags)

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apiserver/pkg/util/compatibility"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/klog/v2"
+	kubefeatures "k8s.io/kubernetes/pkg/features"
 )
 
 // prepareProcess sets what upstream keeps in variables of the process: feature gates, where it logs, and what happens when it gives up.
@@ -31,8 +32,9 @@ func prepareOnce(log *slog.Logger) error {
 	klog.SetSlogLogger(slog.New(demoted{log.Handler()}))
 
 	// peers of different versions do not proxy to each other, and a peer's liveness never enters the log
-	off := map[string]bool{string(features.UnknownVersionInteroperabilityProxy): false, string(features.APIServerIdentity): false}
-	if err := utilfeature.DefaultMutableFeatureGate.SetFromMap(off); err != nil {
+	gates := map[string]bool{string(features.UnknownVersionInteroperabilityProxy): false, string(features.APIServerIdentity): false}
+	gates[string(kubefeatures.GenericWorkload)] = true // pod groups: beta, and off in Kubernetes
+	if err := utilfeature.DefaultMutableFeatureGate.SetFromMap(gates); err != nil {
 		return fmt.Errorf("feature gates: %w", err)
 	}
 	return compatibility.DefaultComponentGlobalsRegistry.Set()

@@ -18,7 +18,6 @@ import (
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	aggregatorscheme "k8s.io/kube-aggregator/pkg/apiserver/scheme"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
-	"k8s.io/kubernetes/pkg/controlplane"
 	"k8s.io/kubernetes/pkg/kubeapiserver"
 
 	"shoal/peer/api/lists"
@@ -38,7 +37,7 @@ type stores struct {
 
 func newStores(etcd *genericoptions.EtcdOptions, config *Config, server *genericapiserver.Config) (*stores, error) {
 	factoryConfig := kubeapiserver.NewStorageFactoryConfigEffectiveVersion(server.EffectiveVersion)
-	factoryConfig.APIResourceConfig = controlplane.DefaultAPIResourceConfigSource()
+	factoryConfig.APIResourceConfig = servedResources()
 	factoryConfig.DefaultResourceEncoding.SetEffectiveVersion(server.EffectiveVersion)
 	factory, err := factoryConfig.Complete(etcd).New()
 	if err != nil {

@@ -1,0 +1,87 @@
+package api_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/placement"
+	"shoal/placement/turn"
+)
+
+// olderPeers are those that know no pod groups.
+var olderPeers atomic.Value
+
+func podGroup(name, more string) string {
+	return "{apiVersion: scheduling.k8s.io/v1beta1, kind: PodGroup, metadata: {name: " + name + "}, " +
+		"spec: {schedulingPolicy: {gang: {minCount: 2}}" + more + "}}"
+}
+
+func podOfGroup(name, group string) string {
+	return "{apiVersion: v1, kind: Pod, metadata: {name: " + name + "}, " +
+		"spec: {nodeName: n1, schedulingGroup: {podGroupName: " + group + "}, containers: [{name: c, image: i}]}}"
+}
+
+func workloadWith(more string) string {
+	return "{apiVersion: scheduling.k8s.io/v1beta1, kind: Workload, metadata: {name: w}, " +
+		"spec: {podGroupTemplates: [{name: t, schedulingPolicy: {gang: {minCount: 2}}" + more + "}]}}"
+}
+
+func TestPodGroupsAreServed(t *testing.T) {
+	namespace(t, "groups")
+	create := []string{"-n", "groups", "create", "-f", "-"}
+	kubectl(t, "", "create", "priorityclass", "of-groups", "--value=77")
+	kubectl(t, podGroup("g", ", priorityClassName: of-groups"), create...)
+	kubectl(t, workloadWith(""), create...)
+	kubectl(t, podOfGroup("p", "g"), create...)
+	wantTexts(t, kubectl(t, "", "-n", "groups", "get", "podgroup/g", "workload/w", "pod/p", "-o", "yaml"),
+		turn.GroupProtection, "priority: 77", "podGroupName: g", "podGroupTemplates")
+	wantTexts(t, kubectl(t, "", "explain", "podgroup.spec.schedulingPolicy.gang"), "minCount")
+
+	for field, more := range map[string]string{
+		"schedulingConstraints": ", schedulingConstraints: {topology: [{key: rack}]}",
+		"resourceClaims":        ", resourceClaims: [{name: c, resourceClaimName: c}]",
+	} {
+		kubectlFails(t, podGroup("more", more), []string{"spec." + field, "not supported"}, create...)
+		kubectlFails(t, workloadWith(more), []string{"spec.podGroupTemplates[0]." + field, "not supported"}, create...)
+	}
+	kubectlFails(t, podGroup("more", ", preemptionPolicy: Never"), []string{"spec.preemptionPolicy", "not supported"}, create...)
+
+	olderPeers.Store([]string{"old-1", "old-2"})
+	defer olderPeers.Store([]string(nil))
+	for _, manifest := range []string{podGroup("early", ""), podOfGroup("early", "g")} {
+		kubectlFails(t, manifest, []string{"unknown to the peers on old-1, old-2"}, create...)
+	}
+	kubectl(t, "", "-n", "groups", "label", "podgroup/g", "pod/p", "still=changeable")
+}
+
+// TestAPreemptedPodMarksItsGroup, if the pods of that go together, and however many of them one transaction takes.
+func TestAPreemptedPodMarksItsGroup(t *testing.T) {
+	const ns = "preempted"
+	namespace(t, ns)
+	kubectl(t, podGroup("all", ", disruptionMode: {all: {}}")+"\n---\n"+podGroup("single", "")+"\n---\n"+podOfGroup("a", "all")+"\n---\n"+
+		podOfGroup("b", "all")+"\n---\n"+podOfGroup("c", "all")+"\n---\n"+podOfGroup("s", "single")+"\n---\n"+podOfGroup("m", "missing"),
+		"-n", ns, "create", "-f", "-")
+	end := func(reason string, pods ...string) {
+		var changes []placement.Change
+		for _, name := range pods {
+			pod := must(admin.CoreV1().Pods(ns).Get(t.Context(), name, metav1.GetOptions{}))(t)
+			changes = append(changes, placement.Change{
+				Verb: placement.Delete, Object: pod, UID: pod.UID, Disruption: placement.Disrupted(reason, "why", time.Now()),
+			})
+		}
+		committed(t, changes...)
+	}
+	marked := func(name string) bool {
+		return placement.Preempted(must(admin.SchedulingV1beta1().PodGroups(ns).Get(t.Context(), name, metav1.GetOptions{}))(t))
+	}
+	if end("DeletionByTaintManager", "c"); marked("all") {
+		t.Error("an eviction counts as a preemption")
+	}
+	if end(corev1.PodReasonPreemptionByScheduler, "a", "b", "s", "m"); !marked("all") || marked("single") {
+		t.Errorf("marked: all %v, single %v", marked("all"), marked("single"))
+	}
+}
