@@ -99,6 +99,7 @@ type View struct {
 
 	balancers balancers
 	devices   devices
+	aim       aim
 
 	othersBudgets      []*policyv1.PodDisruptionBudget // see LearnOthersBudgets
 	othersBudgetsKnown bool

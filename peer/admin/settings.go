@@ -11,6 +11,7 @@ const (
 	SettingVoters         = "voters"
 	SettingReplaceAfter   = "replace-after"
 	SettingAwayLimit      = "away-limit"
+	SettingRebalance      = "rebalance"
 	SettingDataShards     = "data-shards"
 	SettingAddressPool    = "address-pool"
 	SettingIPv6           = "ipv6"
@@ -34,6 +35,7 @@ var Settings = []Setting{
 	{Name: SettingVoters, Help: "Replicas of each shard that vote, where there are peers enough: 3 or 5."},
 	{Name: SettingReplaceAfter, Help: "How long a peer must be dead before its replicas are made anew elsewhere."},
 	{Name: SettingAwayLimit, Help: "How long a peer's process may be away while its host lives, before its pods are replaced. Off: not at all."},
+	{Name: SettingRebalance, Help: "Moves pods that sit badly to better nodes, within their disruption budgets: off, once or always."},
 	{Name: SettingDataShards, Help: "Shards that namespaces are spread over. It can only grow; existing namespaces stay where they are."},
 	{Name: SettingAddressPool, Help: "Addresses that Services of type LoadBalancer get for themselves. Off: they have the nodes'."},
 	{Name: SettingIPv6, Help: "IPv6 ranges of pods and of Services, beside their IPv4: two with a comma between them, or auto. Once set, they stay."},

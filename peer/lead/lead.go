@@ -56,9 +56,11 @@ type Reserver func(ctx context.Context, node *corev1.Node, reservations []room.R
 // Leader is the loop of one shard's leader.
 type Leader struct {
 	Config
-	scales  scales
-	budgets budgets
-	devices devices
+	records     *records.Records
+	scales      scales
+	budgets     budgets
+	devices     devices
+	rebalancing rebalancing
 	// balancersAt and addressesAt are the versions of Balancers and Addresses that the view knows.
 	balancersAt, addressesAt int
 	queue                    *feed.Queue
@@ -68,8 +70,9 @@ type Leader struct {
 
 // New returns a leader that knows nothing yet.
 func New(c Config) *Leader {
+	kept := records.New(c.Host, time.Now)
 	return &Leader{
-		Config: c, devices: devices{records: records.New(c.Host, time.Now)}, scales: scales{read: c.ReadScale}, budgets: budgets{read: c.ReadBudgets},
+		Config: c, records: kept, devices: devices{records: kept}, scales: scales{read: c.ReadScale}, budgets: budgets{read: c.ReadBudgets},
 		queue: feed.NewQueue(), state: turn.New(c.Options), asks: make(chan func()),
 	}
 }
@@ -78,6 +81,7 @@ func New(c Config) *Leader {
 func (l *Leader) Run(ctx context.Context) error {
 	defer l.scales.reads.Wait()
 	defer l.budgets.reads.Wait()
+	defer l.rebalancing.writes.Wait()
 	if l.Balancers != nil {
 		defer l.Balancers.Follow(l.queue)()
 	}
@@ -94,6 +98,7 @@ func (l *Leader) Run(ctx context.Context) error {
 		group.Go(func() error { return f.Run(ctx) })
 	}
 	group.Go(func() error { return l.devices.follow(ctx, l) })
+	group.Go(func() error { return l.rebalancing.follow(ctx, l) })
 	group.Go(func() error { return l.loop(ctx) })
 	return group.Wait()
 }
@@ -155,6 +160,7 @@ func (l *Leader) turn(ctx context.Context) {
 	l.devices.tell(l.state.View())
 	l.scales.tell(l.state.View())
 	l.budgets.tell(l.state)
+	l.rebalancing.tell(l.state)
 	l.tellBalancers()
 	if last := l.work(ctx, l.state.Begin(time.Now())); last > 0 {
 		l.await(ctx, l.Shard, last)

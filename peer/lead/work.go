@@ -132,6 +132,9 @@ func (l *Leader) report(ctx context.Context, work turn.Work) {
 	if work.Budgets {
 		l.budgets.ask(ctx, l.Log, l.queue.Wake)
 	}
+	if work.Rebalanced != "" {
+		l.rebalancing.done(ctx, l, work.Rebalanced)
+	}
 	for _, event := range work.Events {
 		l.Events.Record(event)
 	}

@@ -49,11 +49,13 @@ func (s Settings) List(ctx context.Context) ([]admin.Setting, error) {
 
 func (s Settings) shards(ctx context.Context) (map[string]string, error) {
 	shards, err := s.Records.Settings(ctx)
+	rebalance, unread := s.Records.Rebalancing(ctx)
 	return map[string]string{
 		admin.SettingVoters: strconv.Itoa(shards.Voters), admin.SettingReplaceAfter: shards.ReplaceAfter.String(),
 		admin.SettingAwayLimit:  awayLimit(shards),
+		admin.SettingRebalance:  rebalance.Mode,
 		admin.SettingDataShards: strconv.Itoa(len(feed.DataShards(s.Host))),
-	}, err
+	}, cmp.Or(err, unread)
 }
 
 // awayLimit is that setting as users write it.
@@ -94,6 +96,8 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 			return fmt.Errorf("%s must be a duration such as 2m, or off, not %q", name, value)
 		}
 		return s.Records.ChangeSettings(ctx, func(all *records.Settings) { all.AwayLimit = d })
+	case admin.SettingRebalance:
+		return s.setRebalance(ctx, value, progress)
 	case admin.SettingDataShards:
 		n, err := strconv.Atoi(value)
 		if err != nil || n < 1 || n > store.MaxShard {

@@ -98,6 +98,9 @@ func (b *batch) decide(pod *placement.Pod) Decision {
 	}
 	slot := b.keptRoom(c, pod)
 	if slot < 0 {
+		slot = b.aimedAt(c, pod)
+	}
+	if slot < 0 {
 		slot = c.best(placement.Hash(string(pod.Object.UID)))
 	}
 	if c.devices != nil && c.devices.broken != "" {

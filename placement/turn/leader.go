@@ -77,6 +77,8 @@ type Leader struct {
 	// losses is what this leader has seen of lost nodes, braked are the zones whose evictions are held back.
 	losses *repair.Losses
 	braked map[string]bool
+	// moving is nil unless pods are to be rebalanced.
+	moving *moving
 }
 
 // New returns a leader with an empty view. Let it learn everything, nodes first, before its first turn.

@@ -102,7 +102,7 @@ func (t *Turn) place(now time.Time) {
 			plans = append(plans, l.explain(decision, now)...)
 		}
 	}
-	t.commit(plans)
+	t.commit(append(plans, t.evictForMove(now)...))
 	t.release()
 }
 

@@ -30,6 +30,8 @@ func (l *Leader) plan(t *Turn, refs []placement.Ref, now time.Time) {
 			l.waiting = true
 		case placement.KindPodGroup:
 			plan = l.planGroup(ref.NamespacedName, now)
+		case rebalanceRef.Kind:
+			l.rebalance(t, now)
 		case placement.KindDevices:
 			t.tidy = true
 		case roundRef.Kind: // decide goes on by itself

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/placement"
+	"shoal/placement/rebalance"
 	"shoal/placement/repair"
 	"shoal/placement/schedule"
 )
@@ -40,6 +41,8 @@ type Work struct {
 	// Braked are the zones whose evictions are held back from now on, Released those whose evictions go on.
 	Braked   []repair.Brake
 	Released []string
+	// Rebalanced is the Asked of a Rebalancing that is done with, "" if none is.
+	Rebalanced string
 }
 
 // Request asks a node for room for pods, in the order of the decisions. One without pods asks for the node's report only: nothing else tells
@@ -77,6 +80,7 @@ type Turn struct {
 	released  map[string][]*corev1.Pod        // by node; see Request.Release
 	refresh   []string                        // nodes whose report is old
 	held      map[types.UID]time.Time         // pods that displace others later, and when they are looked at again
+	move      *rebalance.Move                 // that this turn begins, if the node has room
 	tidy      bool                            // records of shared pools are to be looked through
 	volumes   map[types.NamespacedName]string // claims whose volumes are to be made, and on which node
 }

@@ -61,6 +61,7 @@ func (t *Turn) request(now time.Time) {
 		of(name)
 	}
 	t.keepRoom(now, of)
+	t.askForMove(of)
 	t.open += len(t.work.Reserve)
 }
 
@@ -131,6 +132,9 @@ func (t *Turn) Silent(node string, now time.Time) {
 	l.heard[node] = now
 	if r, known := l.reports[node]; known {
 		l.reports[node] = report{r.usage, now} // it is asked again in its turn
+	}
+	if t.move != nil && t.move.To == node {
+		t.refused[standIn(t.move).UID] = true
 	}
 	asked := false
 	for _, decision := range t.decisions {

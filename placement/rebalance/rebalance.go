@@ -1,0 +1,123 @@
+// Package rebalance finds pods that sit badly, one at a time: their node breaks a rule of theirs, or another one spreads their workload better,
+// is preferred, or is much emptier. schedule.Reseater says what is better, and why moves come to an end; this package says which pods may
+// move at all, and plans their eviction. The pod's controller makes the successor.
+package rebalance
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/placement"
+	"shoal/placement/schedule"
+)
+
+// Component is the source of the events, and Reason that of the condition DisruptionTarget of a pod that moves.
+const Component, Reason = "rebalancer", "EvictionByRebalancer"
+
+// effort bounds the work of one Next, which other decisions wait for, in pairs of a pod and a node. A workload is looked at whole.
+const effort = 50_000
+
+// Move is a pod that would be better off on another node.
+type Move struct {
+	Pod   *corev1.Pod
+	Owner placement.Object // the pod's controller
+	To    string
+	Why   string
+}
+
+// Options narrow down what Next considers.
+type Options struct {
+	// After is where the last call has ended; empty is the beginning.
+	After types.UID
+	// Rests names controllers whose pods stay for now; nil is none.
+	Rests func(controller types.UID) bool
+	// Steady is how long a node must have been ready before pods move to it.
+	Steady time.Duration
+}
+
+// Next goes on through the workloads until it finds a move, or has done enough for one call. It returns where to go on: empty at the end.
+func Next(v *placement.View, o Options, now time.Time) (move *Move, after types.UID) {
+	s, spent := newSearch(v, now), 0
+	open := func(n *placement.Node) bool {
+		return n.Ready() == corev1.ConditionTrue && !n.Lost() &&
+			(o.Steady == 0 || now.Sub(placement.NodeCondition(n.Object, corev1.NodeReady).LastTransitionTime.Time) >= o.Steady)
+	}
+	for _, w := range workloads(v, o.After) {
+		if o.Rests != nil && o.Rests(w.GetUID()) {
+			continue
+		}
+		pods := v.PodsOf(w.GetUID())
+		if w.settled(v, pods, now) {
+			move = s.among(w, pods, open)
+		}
+		if spent += (1 + len(pods)) * max(len(v.Slots()), 100); move != nil || spent >= effort {
+			return move, w.GetUID()
+		}
+	}
+	return nil, ""
+}
+
+// search is what one look at a view shares.
+type search struct {
+	view      *placement.View
+	now       time.Time
+	seats     schedule.Reseater
+	spreaders map[string][]spreader // by namespace
+}
+
+func newSearch(v *placement.View, now time.Time) *search {
+	return &search{view: v, now: now, seats: schedule.NewReseater(v, now), spreaders: map[string][]spreader{}}
+}
+
+// among finds a move for one of a workload's pods. It begins with the nodes that have most of them.
+func (s *search) among(w workload, pods []*placement.Pod, open func(*placement.Node) bool) *Move {
+	here := map[string]int{}
+	for _, p := range pods {
+		here[p.Object.Spec.NodeName]++
+	}
+	slices.SortStableFunc(pods, func(a, b *placement.Pod) int { return here[b.Object.Spec.NodeName] - here[a.Object.Spec.NodeName] })
+	for _, p := range pods {
+		if !s.movable(w, p) {
+			continue
+		}
+		if to, why := s.seats.Better(p, func() *corev1.Pod { return w.successor(s.view, p.Object) }, open); to != "" {
+			return &Move{Pod: p.Object, Owner: w.Object, To: to, Why: why}
+		}
+	}
+	return nil
+}
+
+// Plan evicts the pod if the move is still a good one, now that its two nodes have said what they run; otherwise it is empty. As the eviction API
+// does, it takes the pod off its disruption budgets, on condition that nobody else has changed them.
+func (m Move) Plan(v *placement.View, now time.Time) (plan placement.Plan) {
+	p, known := v.Pod(m.Pod.Namespace, m.Pod.Name)
+	if !known {
+		return plan
+	}
+	again := newSearch(v, now).among(workloadOf(m.Owner), []*placement.Pod{p}, func(n *placement.Node) bool { return n.Name == m.To })
+	if again == nil {
+		return plan
+	}
+	for _, seen := range budgetsOf(v, m.Pod) {
+		want := seen.DeepCopy()
+		if want.Status.DisruptionsAllowed--; want.Status.DisruptedPods == nil {
+			want.Status.DisruptedPods = map[string]metav1.Time{}
+		}
+		want.Status.DisruptedPods[m.Pod.Name] = metav1.NewTime(now)
+		plan.Add(placement.Updating(placement.UpdateStatus, seen, want))
+	}
+	message := fmt.Sprintf("Moving pod %s from %s to %s: %s", m.Pod.Name, m.Pod.Spec.NodeName, m.To, again.Why)
+	evict := placement.Change{Verb: placement.Delete, Object: m.Pod, UID: m.Pod.UID, Disruption: placement.Disrupted(Reason, message, now)}
+	for _, regarding := range []placement.Object{m.Pod, m.Owner} { // the pod is soon gone
+		evict.Events = append(evict.Events, placement.Event{
+			Regarding: regarding, Type: corev1.EventTypeNormal, Reason: "Rebalanced", Message: message, Component: Component,
+		})
+	}
+	plan.Add(evict)
+	return plan
+}

@@ -1,0 +1,252 @@
+package turn
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/placement"
+	"shoal/placement/rebalance"
+)
+
+// Times of rebalancing.
+const (
+	// moveStep is between two looks while there is something to do, and movePause after a pass that has found nothing.
+	moveStep, movePause = 250 * time.Millisecond, time.Minute
+	// movePatience is how long a successor may take to get ready before the next pod moves all the same.
+	movePatience = 5 * time.Minute
+	// moveRest is how long the pods of a workload stay after a move has gone wrong, or maxMoveTries have not come about.
+	moveRest, maxMoveTries = time.Hour, 5
+	// steadyNode is how long a node must have been ready before pods move there unasked.
+	steadyNode = time.Minute
+)
+
+// rebalanceRef stands for the next step of rebalancing among the questions.
+var rebalanceRef = placement.Ref{Kind: "Rebalance"}
+
+// Rebalancing says whether pods that sit badly are moved. With the zero value they are not.
+type Rebalancing struct {
+	Always bool
+	// Asked tells one wish to do it once from the next. Work.Rebalanced has it when nothing is left to move.
+	Asked string
+}
+
+// moving is how far rebalancing is. It goes through the workloads in passes, and moves one pod at a time.
+type moving struct {
+	Rebalancing
+	began   time.Time // of the pass; zero between two
+	after   types.UID // see rebalance.Options
+	quiet   int       // passes in a row that have found nothing, this one included
+	current *underWay
+	// moved are the workloads that have yet to settle after a move, and so may have more pods to move; with when it began.
+	moved map[types.UID]underWay
+	tries map[types.UID]int
+	rests map[types.UID]time.Time
+}
+
+// underWay is a move whose eviction was handed out.
+type underWay struct {
+	rebalance.Move
+	since  time.Time
+	others map[types.UID]bool // the controller's pods at that time
+	holds  bool               // the stand-in has room
+}
+
+// Rebalance says, between two turns, whether to move pods from now on.
+func (l *Leader) Rebalance(r Rebalancing) {
+	if l.moving != nil && l.moving.Rebalancing == r {
+		return
+	}
+	next := &moving{Rebalancing: r, moved: map[types.UID]underWay{}, tries: map[types.UID]int{}, rests: map[types.UID]time.Time{}}
+	if l.moving != nil {
+		next.current = l.moving.current // it is seen through
+	}
+	if r != (Rebalancing{}) || l.moving != nil {
+		l.moving = next
+		l.due.add(rebalanceRef, time.Time{})
+	}
+}
+
+// rebalance takes the next step: it follows the move under way, hears the nodes, or looks for a move.
+func (l *Leader) rebalance(t *Turn, now time.Time) {
+	m, next := l.moving, now.Add(moveStep)
+	switch {
+	case m == nil:
+		return
+	case m.current != nil && !l.arrived(t, now):
+	case m.Rebalancing == Rebalancing{}:
+		l.moving = nil
+		return
+	case l.hearsAll(t, now):
+		if l.search(t, now); m.quiet < 2 || !m.began.IsZero() { // the second pass sees the budgets that follow from the last move
+			break
+		}
+		if !m.Always {
+			t.work.Rebalanced, l.moving = m.Asked, nil
+			return
+		}
+		next = now.Add(movePause)
+	}
+	l.recheck(rebalanceRef, next)
+}
+
+// hearsAll begins a pass, unless one is under way, and reports whether the nodes have said recently what they run for other shards.
+func (l *Leader) hearsAll(t *Turn, now time.Time) bool {
+	m := l.moving
+	if m.began.IsZero() {
+		m.began = now
+		m.quiet++
+		maps.DeleteFunc(m.rests, func(_ types.UID, until time.Time) bool { return !now.Before(until) })
+		if len(m.moved) > 0 {
+			m.quiet = 0
+		}
+		maps.DeleteFunc(m.moved, func(_ types.UID, w underWay) bool {
+			return now.Sub(w.since) >= movePatience || w.Over(l.view, now)
+		})
+	}
+	if l.view.PodCount() == 0 {
+		return true
+	}
+	unheard := l.unheardSince(m.began.Add(-movePause / 2))
+	t.refresh = append(t.refresh, unheard[:min(len(unheard), maxSurvey)]...)
+	return len(unheard) == 0
+}
+
+// search goes on with the pass.
+func (l *Leader) search(t *Turn, now time.Time) {
+	m := l.moving
+	options := rebalance.Options{After: m.after, Rests: func(uid types.UID) bool { return now.Before(m.rests[uid]) }}
+	if m.Always {
+		options.Steady = steadyNode
+	}
+	if t.move, m.after = rebalance.Next(l.view, options, now); t.move != nil {
+		m.quiet = 0
+		owner := t.move.Owner.GetUID()
+		if m.tries[owner]++; m.tries[owner] > maxMoveTries {
+			m.giveUp(t, t.move, fmt.Sprintf("Pod %s could not be moved to %s in %d attempts", t.move.Pod.Name, t.move.To, maxMoveTries), now)
+			t.move = nil
+		}
+	}
+	if m.after == "" {
+		m.began = time.Time{}
+	}
+	if m.quiet > 1 {
+		clear(m.tries)
+	}
+}
+
+// giveUp leaves the pods of a workload where they are for a while, and says why.
+func (m *moving) giveUp(t *Turn, move *rebalance.Move, why string, now time.Time) {
+	m.rests[move.Owner.GetUID()] = now.Add(moveRest)
+	delete(m.tries, move.Owner.GetUID())
+	t.work.Events = append(t.work.Events, placement.Event{
+		Regarding: move.Owner, Type: corev1.EventTypeWarning, Reason: "FailedRebalance", Component: rebalance.Component,
+		Message: why + "; the pods stay where they are for an hour",
+	})
+}
+
+// standIn holds room on the new node until the successor asks for it. Leaders of other shards see it there, and do not all fill one empty node.
+func standIn(move *rebalance.Move) *corev1.Pod {
+	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: move.Pod.Namespace, Name: move.Pod.Name, UID: move.Pod.UID + "-moved"}, Spec: move.Pod.Spec}
+}
+
+// askForMove asks the two nodes of a move that this turn begins, and hands the room of one under way over to the successor.
+func (t *Turn) askForMove(of func(node string) *Request) {
+	if t.move != nil {
+		of(t.move.Pod.Spec.NodeName)
+		request := of(t.move.To)
+		request.Pods = append(request.Pods, standIn(t.move))
+	}
+	l := t.leader
+	if l.moving == nil || l.moving.current == nil || !l.moving.current.holds {
+		return
+	}
+	for _, d := range t.decisions {
+		if to := l.view.AimOf(d.Pod); to != nil && to.Object != nil {
+			request := of(to.Name)
+			request.Release, l.moving.current.holds = append(request.Release, standIn(&l.moving.current.Move)), false
+			return
+		}
+	}
+}
+
+// evictForMove evicts the pod of this turn's move, if its new node has granted the room and is still the better one.
+func (t *Turn) evictForMove(now time.Time) []Planned {
+	l, move := t.leader, t.move
+	if move == nil || t.refused[standIn(move).UID] {
+		return nil
+	}
+	plan := move.Plan(l.view, now)
+	// The view does not have what this turn places, and the workload may be about to change.
+	if len(plan.Changes) == 0 || t.crosses(move) {
+		t.giveBack(move.To, standIn(move))
+		return nil
+	}
+	w := &underWay{Move: *move, since: now, others: map[types.UID]bool{}, holds: true}
+	for _, p := range l.view.PodsOf(move.Owner.GetUID()) {
+		w.others[p.Object.UID] = true
+	}
+	l.moving.current = w
+	l.view.Aim(move.Owner.GetUID(), move.To)
+	return []Planned{{rebalanceRef, plan}}
+}
+
+// crosses reports whether the turn puts pods on the new node of a move, or creates or deletes pods beside the one that is to move.
+func (t *Turn) crosses(move *rebalance.Move) bool {
+	for _, d := range t.decisions {
+		if d.Node == move.To {
+			return true
+		}
+	}
+	return slices.ContainsFunc(slices.Concat(t.urgent, t.plans), func(planned Planned) bool {
+		return slices.ContainsFunc(planned.Plan.Changes, func(c placement.Change) bool {
+			_, isPod := c.Object.(*corev1.Pod)
+			return isPod && c.Object.GetNamespace() == move.Pod.Namespace && (c.Verb == placement.Create || c.Verb == placement.Delete)
+		})
+	})
+}
+
+// arrived reports whether the move under way is over, one way or another.
+func (l *Leader) arrived(t *Turn, now time.Time) bool {
+	m, w := l.moving, l.moving.current
+	owner, pods := w.Owner.GetUID(), l.view.PodsOf(w.Owner.GetUID())
+	var successor *corev1.Pod
+	stays := false
+	for _, p := range pods {
+		stays = stays || p.Object.UID == w.Pod.UID && p.Object.DeletionTimestamp == nil
+		if !w.others[p.Object.UID] && p.Object.Spec.NodeName != "" && (successor == nil || p.Object.Spec.NodeName == w.To) {
+			successor = p.Object
+		}
+	}
+	if successor != nil {
+		l.view.Aim("", "")
+	}
+	wrong := ""
+	switch {
+	case stays: // the eviction was refused or overtaken
+	case successor != nil && successor.Spec.NodeName != w.To:
+		wrong = "went to " + successor.Spec.NodeName
+	case successor != nil && placement.Ready(successor):
+		delete(m.tries, owner)
+		m.moved[owner] = underWay{Move: w.Move, since: w.since}
+	case w.Over(l.view, now): // no successor is wanted any more
+	case now.Sub(w.since) < movePatience:
+		return false
+	default:
+		wrong = "is not ready after " + movePatience.String()
+	}
+	if wrong != "" {
+		m.giveUp(t, &w.Move, fmt.Sprintf("The successor of pod %s was meant for %s and %s", w.Pod.Name, w.To, wrong), now)
+	}
+	if w.holds {
+		t.giveBack(w.To, standIn(&w.Move))
+	}
+	m.current = nil
+	l.view.Aim("", "")
+	return true
+}
