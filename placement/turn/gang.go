@@ -105,16 +105,23 @@ func (l *Leader) bindingTogether(decisions []schedule.Decision, now time.Time) (
 		if size += d.Pod.Size(); len(plans) == 0 || size > gangBytes {
 			plans, size = append(plans, placement.Plan{}), d.Pod.Size()
 		}
-		for i := range changes {
-			// The first change has moved the version. In a further transaction the old one stays, so that it waits for another turn.
-			if written[changes[i].UID] != nil && len(plans) == 1 {
-				changes[i].ResourceVersion = ""
-			}
-			written[changes[i].Object.GetUID()] = changes[i].Object
+		for _, change := range changes {
+			join(&plans[len(plans)-1], change, written[change.UID] != nil)
+			written[change.Object.GetUID()] = change.Object
 		}
-		plans[len(plans)-1].Add(changes...)
 	}
 	return plans, unready
+}
+
+// join adds a change to a plan. A status that the plan writes already is written once, as it is in the end.
+func join(plan *placement.Plan, change placement.Change, again bool) {
+	if again && change.Verb == placement.UpdateStatus {
+		if i := slices.IndexFunc(plan.Changes, func(c placement.Change) bool { return c.Verb == change.Verb && c.UID == change.UID }); i >= 0 {
+			plan.Changes[i].Object = change.Object
+			return
+		}
+	}
+	plan.Add(change)
 }
 
 // unscheduled says in a group why it has no nodes, unless it has ever had some.

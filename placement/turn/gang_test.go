@@ -89,8 +89,8 @@ func TestAGangSharesAResourceClaim(t *testing.T) {
 		l.Learn(p, false)
 	}
 	plans := begin(t, l, now).end()
-	wantChanges(t, plans, "update net", "update-status net", "bind p", "update-status net", "bind q")
-	first, last := plans[0].Plan.Changes[0], plans[0].Plan.Changes[3]
+	wantChanges(t, plans, "update net", "update-status net", "bind p", "bind q")
+	first, last := plans[0].Plan.Changes[0], plans[0].Plan.Changes[1]
 	if status := last.Object.(*resourcev1.ResourceClaim).Status; len(status.ReservedFor) != 2 || status.Allocation.AllocationTimestamp == nil ||
 		first.ResourceVersion != "1" || last.ResourceVersion != "" {
 		t.Errorf("versions %q and %q, status %+v", first.ResourceVersion, last.ResourceVersion, status)

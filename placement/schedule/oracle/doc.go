@@ -18,6 +18,6 @@
 //   - A selector that does not parse makes a pod unschedulable with a reason; upstream fails with an
 //     error and tries again.
 //   - Pods' resource claims (dynamic resource allocation), volumes of drivers that moved from
-//     Kubernetes' own code to CSI, extenders and pod groups are not known.
+//     Kubernetes' own code to CSI, and extenders are not known. Pod groups are not compared.
 //   - Of quantities, negative ones count as zero and those beyond 2^53 as 2^53; upstream's wrap around.
 package oracle
