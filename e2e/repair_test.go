@@ -25,6 +25,8 @@ func TestRepair(t *testing.T) {
 		{"each zone has a copy of each shard", copyPerZone},
 		{"a placement is explained", placementExplained},
 		{"a node is drained", nodeDrained},
+		{"a gang starts whole or not at all", gangStarts},
+		{"pods move to a node that was away", podsRebalanced},
 		{"a node dies and returns", nodeDies},
 		{"a node is cut off, and clocks differ", nodeCutOff},
 		{"all leaders are lost at once", leadersLost},
