@@ -16,7 +16,8 @@ import (
 // they run.
 func gangStarts(t *testing.T, c *cluster) {
 	ns := c.namespace(t, "gang")
-	c.apply(t, ns, "{apiVersion: scheduling.k8s.io/v1beta1, kind: PodGroup, metadata: {name: g}, spec: {schedulingPolicy: {gang: {minCount: 6}}}}\n---\n"+
+	c.apply(t, ns, "{apiVersion: scheduling.k8s.io/v1beta1, kind: PodGroup, metadata: {name: g}, "+
+		"spec: {schedulingPolicy: {gang: {minCount: 6}}}}\n---\n"+
 		strings.Replace(web("gang", 6, "g"), "      containers:\n", `      schedulingGroup: {podGroupName: g}
       affinity:
         podAntiAffinity:

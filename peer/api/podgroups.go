@@ -85,7 +85,8 @@ func (p *podGroups) Admit(ctx context.Context, a admission.Attributes, _ admissi
 		return nil
 	}
 	if older := p.older(); len(older) > 0 {
-		return admission.NewForbidden(a, fmt.Errorf("pod groups are unknown to the peers on %s: upgrade or remove them first", strings.Join(older, ", ")))
+		hosts := strings.Join(older, ", ")
+		return admission.NewForbidden(a, fmt.Errorf("pod groups are unknown to the peers on %s: upgrade or remove them first", hosts))
 	}
 	return nil
 }

@@ -30,7 +30,8 @@ func workloadOf(o placement.Object) workload {
 	case *appsv1.StatefulSet:
 		return workload{o, &o.Spec.Template, o.Spec.Selector, int(ptr.Deref(o.Spec.Replicas, 1)), o.Spec.MinReadySeconds}
 	case *corev1.ReplicationController:
-		return workload{o, o.Spec.Template, &metav1.LabelSelector{MatchLabels: o.Spec.Selector}, int(ptr.Deref(o.Spec.Replicas, 1)), o.Spec.MinReadySeconds}
+		selector := &metav1.LabelSelector{MatchLabels: o.Spec.Selector}
+		return workload{o, o.Spec.Template, selector, int(ptr.Deref(o.Spec.Replicas, 1)), o.Spec.MinReadySeconds}
 	}
 	return workload{Object: o}
 }

@@ -152,7 +152,8 @@ func (m *moving) giveUp(t *Turn, move *rebalance.Move, why string, now time.Time
 
 // standIn holds room on the new node until the successor asks for it. Leaders of other shards see it there, and do not all fill one empty node.
 func standIn(move *rebalance.Move) *corev1.Pod {
-	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: move.Pod.Namespace, Name: move.Pod.Name, UID: move.Pod.UID + "-moved"}, Spec: move.Pod.Spec}
+	pod := move.Pod
+	return &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID + "-moved"}, Spec: pod.Spec}
 }
 
 // askForMove asks the two nodes of a move that this turn begins, and hands the room of one under way over to the successor.
