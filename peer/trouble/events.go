@@ -11,7 +11,7 @@ var Events = map[string][]string{
 	},
 	"pods that do not start": {
 		"BackOff", "ErrImageNeverPull", "Failed", "FailedCreate", "FailedCreatePodSandBox", "FailedMount", "FailedPrepareDynamicResources",
-		"FailedScheduling",
+		"FailedScheduling", "FailedRebalance",
 		"FailedToRetrieveImageCredentials", "FailedToRetrieveImagePullSecret", "HostPortUnavailable", "InspectFailed", "NodeAffinity", "NodePorts",
 		"NodeShutdown", "OutOf", "PodOSNotSupported", "ProvisioningFailed",
 		"SysctlForbidden", "TaintToleration",
