@@ -16,8 +16,11 @@ import (
 	"shoal/placement/schedule"
 )
 
-// Component is the source of the events, and Reason that of the condition DisruptionTarget of a pod that moves.
-const Component, Reason = "rebalancer", "EvictionByRebalancer"
+// Component is the source of the events.
+const Component = "rebalancer"
+
+// Reason is that of the condition DisruptionTarget of a pod that moves.
+const Reason = "EvictionByRebalancer"
 
 // effort bounds the work of one Next, which other decisions wait for, in pairs of a pod and a node. A workload is looked at whole.
 const effort = 50_000
