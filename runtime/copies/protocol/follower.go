@@ -1,0 +1,168 @@
+package protocol
+
+import "time"
+
+// progress is how far a session has come.
+type progress uint8
+
+const (
+	broken    progress = iota // there is none
+	invited                   // a promise is asked for
+	promised                  // and given
+	resyncing                 // it gets the extents that differ, and the guest's writes
+	sealed                    // it was sent all of them, and a flush; from now on it gets every flush
+	equal                     // and has answered that
+)
+
+// follower is another copy, as a taker or primary knows it.
+type follower struct {
+	id       CopyID
+	progress progress
+	inSync   bool // by the record
+	proposed bool // as in sync, in a swap that may still take effect
+
+	session        uint64
+	sent, received uint64
+	inviteAt       time.Duration // when the next session begins
+	heard          time.Duration // when it last answered, or the session began
+	owed           int           // answers that wait for its disk
+	owedBy         time.Duration // when the next of them is late
+	giveUpAt       time.Duration // unless it is equal again by then
+
+	has     Version  // by its promise
+	todo    []Extent // what is still to send or fetch
+	reading int      // extents for it at our disk
+	readAt  time.Duration
+
+	acked  Version // durable there
+	pingAt time.Duration
+	lease  time.Duration // the guest may run until then
+}
+
+// Unreachable takes in that a message for a copy could not be sent, which spares a taker the wait for its promise. It is a hint, and may be wrong.
+func (v *Volume) Unreachable(now time.Duration, id CopyID) {
+	if f := v.follower(id); f != nil && f.progress != broken {
+		v.now = now
+		v.disconnect(f, pingEvery)
+	}
+}
+
+func (v *Volume) follower(id CopyID) *follower {
+	for i := range v.followers {
+		if v.followers[i].id == id {
+			return &v.followers[i]
+		}
+	}
+	return nil
+}
+
+// invite begins a session.
+func (v *Volume) invite(f *follower) {
+	v.serial++
+	f.progress, f.session, f.sent, f.received = invited, v.serial, 0, 0
+	f.heard, f.owed, f.reading, f.pingAt = v.now, 0, 0, 0
+	v.expect(f)
+	v.post(MsgPrepare, f.id, v.epoch, f.session, 0).Version = v.state.Has
+}
+
+// disconnect ends a session. Nothing is sent twice: the next one finds out what differs.
+func (v *Volume) disconnect(f *follower, pause time.Duration) {
+	if f.progress == equal {
+		f.giveUpAt = f.heard + timeout
+		if f.owed > 0 {
+			f.giveUpAt = min(f.giveUpAt, f.owedBy)
+		}
+	}
+	f.progress, f.session, f.todo, f.inviteAt = broken, 0, nil, v.after(pause)
+}
+
+func (v *Volume) send(f *follower, kind Kind) *Message {
+	f.sent++
+	return v.post(kind, f.id, v.epoch, f.session, f.sent)
+}
+
+// expect notes that a follower owes one more answer.
+func (v *Volume) expect(f *follower) {
+	if f.owed++; f.owed == 1 {
+		f.owedBy = v.after(timeout)
+	}
+}
+
+// watch ends a session that is late with an answer.
+func (v *Volume) watch(f *follower) {
+	if f.progress != broken && (f.owed > 0 && v.due(f.owedBy) || v.stage == serving && v.due(f.heard+timeout)) {
+		v.disconnect(f, 0)
+	}
+}
+
+func (v *Volume) stepAnswer(m *Message) {
+	f := v.follower(m.From)
+	if f == nil || f.progress == broken || m.Epoch != v.epoch || m.Session != f.session {
+		return
+	}
+	if m.Kind == MsgOutbid {
+		v.outbid(m.Version.Epoch)
+		v.disconnect(f, timeout)
+		return
+	}
+	if f.received++; m.Kind == MsgReset || m.Seq != f.received || (m.Kind == MsgPromise) != (f.progress == invited) {
+		v.disconnect(f, retry)
+		return
+	}
+	f.heard = v.now
+	if m.Kind != MsgPong {
+		f.owed, f.owedBy = f.owed-1, v.now+timeout
+	}
+	switch m.Kind {
+	case MsgPromise:
+		f.progress, f.has, f.todo = promised, m.Version, m.Extents
+	case MsgFetched:
+		if f == v.source {
+			v.write(m.Extent, 0, m.Data, m.Version, m.Hot)
+		}
+	case MsgFlushed:
+		f.progress, f.acked = equal, m.Version
+	}
+	if grantsLease(m) {
+		f.lease = max(f.lease, m.Asked+freezeAfter) // rule 14
+	}
+}
+
+// resync moves a follower that has promised towards the content of this copy, which has a version.
+func (v *Volume) resync(f *follower, has Version) {
+	if f.progress == promised {
+		f.progress, f.todo = resyncing, v.differences(f.has, f.todo)
+	}
+	if f.progress != resyncing {
+		return
+	}
+	for len(f.todo) > 0 && f.reading+f.owed < v.config.Window && (f.inSync || v.due(f.readAt)) {
+		v.issue(OpRead, f.todo[0])
+		v.outgoing.push(f.todo[0])
+		v.then(continuation{kind: sendExtent, id: f.session})
+		f.todo, f.reading, f.readAt = f.todo[1:], f.reading+1, v.now+v.config.Pace
+	}
+	if len(f.todo) == 0 && f.reading == 0 {
+		f.progress, f.todo = sealed, nil
+		v.sendFlush(f, has)
+		if v.cooled != (Version{}) {
+			v.send(f, MsgCool).Version = v.cooled
+		}
+	}
+}
+
+func (v *Volume) sendExtent(session uint64, x Extent, data []byte) {
+	for i := range v.followers {
+		if f := &v.followers[i]; f.session == session {
+			f.reading--
+			v.expect(f)
+			v.fillExtent(v.send(f, MsgExtent), x, data)
+		}
+	}
+}
+
+func (v *Volume) sendFlush(f *follower, version Version) {
+	v.expect(f)
+	m := v.send(f, MsgFlush)
+	m.Version, m.Asked = version, v.now
+}

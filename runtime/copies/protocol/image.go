@@ -1,0 +1,158 @@
+package protocol
+
+import (
+	"slices"
+	"time"
+)
+
+// Extent is the number of a MiB of the image: the unit of versions, of the hot list and of resync.
+type Extent uint32
+
+// State is what a copy keeps beside its image and the versions of its extents.
+type State struct {
+	Promised Epoch    // lower epochs are refused
+	Has      Version  // every write up to this one is durable here
+	Hot      []Extent // may hold what not all in sync have; never changed in place
+}
+
+// OpKind says what the disk is to do.
+type OpKind uint8
+
+// The operations.
+const (
+	OpWrite OpKind = iota + 1 // write Data, which may be empty, at Offset in Extent, and note Version as the extent's
+	OpRead                    // read all of Extent
+	OpSync                    // make all writes and versions durable, those of the program's earlier runs too
+	OpSave                    // replace State, atomically and durably
+)
+
+// Op is an operation of the disk. Operations take effect as if one after the other: none begins before the syncs and saves ahead of it have
+// ended. Until a sync, a loss of power may leave each block, and each version, as it was after any write or before all.
+type Op struct {
+	Kind    OpKind
+	Extent  Extent
+	Offset  uint32
+	Version Version
+	Data    []byte
+	State   State
+}
+
+// image is the copy as it will be when the disk has done all that it was given.
+type image struct {
+	state        State
+	versions     []Version
+	issued, done uint64 // operations
+	deferred     queue[continuation]
+	outgoing     queue[Extent] // are being read for a follower
+}
+
+// continuation is what happens when the disk has done the operations ahead of it.
+type continuation struct {
+	after   uint64
+	kind    continuationKind
+	reply   Kind
+	extent  Extent
+	id      uint64 // of the guest's request, or the session's serial
+	version Version
+	asked   time.Duration
+}
+
+type continuationKind uint8
+
+const (
+	nothing continuationKind = iota
+	answerGuest
+	answerSession
+	sendExtent
+	noteSynced
+)
+
+// Done takes in that the oldest operation has ended, with the bytes of a read, which the Volume keeps. There is no input for a failure, since a
+// sync must not be repeated: the driver kills the guest, drops the Volume, and never opens that copy again.
+func (v *Volume) Done(now time.Duration, data []byte) {
+	v.now = now
+	v.done++
+	for !v.deferred.empty() && v.deferred.first().after <= v.done {
+		v.resume(v.deferred.pop(), data)
+	}
+}
+
+// then has c happen when the disk has done all that it was given so far.
+func (v *Volume) then(c continuation) {
+	if c.after = v.issued; c.after == v.done {
+		v.resume(c, nil)
+		return
+	}
+	v.deferred.push(c)
+}
+
+func (v *Volume) resume(c continuation, data []byte) {
+	switch c.kind {
+	case answerGuest:
+		v.out.Answers = append(v.out.Answers, c.id)
+	case answerSession:
+		v.answerDeferred(&c, data)
+	case sendExtent:
+		v.sendExtent(c.id, v.outgoing.pop(), data)
+	case noteSynced:
+		v.synced = c.version
+	}
+}
+
+// issue adds an operation to the work, for the caller to fill in before it issues another.
+func (v *Volume) issue(kind OpKind, x Extent) *Op {
+	v.issued++
+	v.out.Ops = append(v.out.Ops, Op{})
+	op := &v.out.Ops[len(v.out.Ops)-1]
+	op.Kind, op.Extent = kind, x
+	return op
+}
+
+// save makes the state durable. Two saves in a row are one.
+func (v *Volume) save() {
+	if n := len(v.out.Ops); n == 0 || v.out.Ops[n-1].Kind != OpSave {
+		v.issue(OpSave, 0)
+	}
+	v.out.Ops[len(v.out.Ops)-1].State = v.state
+}
+
+// sync makes the image durable, and only then says what it has.
+func (v *Volume) sync(has Version) {
+	v.issue(OpSync, 0)
+	v.state.Has = has
+	v.save()
+}
+
+func (v *Volume) isHot(x Extent) bool { return slices.Contains(v.state.Hot, x) }
+
+// write changes the image. What not all in sync are known to have is hot, and listed as such before it is written (rule 12).
+func (v *Volume) write(x Extent, offset uint32, data []byte, version Version, hot bool) {
+	if hot && !v.isHot(x) {
+		v.state.Hot = append(slices.Clip(v.state.Hot), x)
+		v.save()
+	}
+	v.versions[x] = version
+	op := v.issue(OpWrite, x)
+	op.Offset, op.Data, op.Version = offset, data, version
+}
+
+// cool takes the extents off the hot list whose versions are within from and upTo.
+func (v *Volume) cool(from, upTo Version) {
+	settled := func(x Extent) bool { return !v.versions[x].Less(from) && !upTo.Less(v.versions[x]) }
+	if slices.ContainsFunc(v.state.Hot, settled) {
+		v.state.Hot = slices.DeleteFunc(slices.Clone(v.state.Hot), settled)
+		v.save()
+	}
+}
+
+// differences lists where this copy may differ from one that has a version, and that names places of its own.
+func (v *Volume) differences(has Version, theirs []Extent) []Extent {
+	list := slices.Concat(v.state.Hot, theirs)
+	for x, version := range v.versions {
+		if has.Less(version) {
+			list = append(list, Extent(x))
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}

@@ -1,0 +1,72 @@
+package protocol
+
+import "time"
+
+// A lease lasts 2 s. No clock may be off in rate by more than a tenth, so the guest stands still after 1.8 s by its host's clock, counted from the
+// question, and the copy waits for 2.2 s by its own, counted from when the question came (rule 14).
+const (
+	grantFor    = 2200 * time.Millisecond
+	freezeAfter = 1500 * time.Millisecond
+	pingEvery   = 400 * time.Millisecond
+
+	// FreezeWithin is how long the driver may take from the [Ready.Wake] that brings Freeze until the guest stands still.
+	FreezeWithin = 300 * time.Millisecond
+)
+
+// grantsLease reports whether a question or its answer is about a lease. A taker's flush is not: its version is of an earlier epoch.
+func grantsLease(m *Message) bool {
+	return m.Kind == MsgPong || (m.Kind == MsgFlush || m.Kind == MsgFlushed) && m.Version.Epoch == m.Epoch
+}
+
+func (v *Volume) grant() { v.granted = v.now + grantFor }
+
+// unbound reports whether no other copy has a lease from this one.
+func (v *Volume) unbound() bool { return v.state.Promised.Owner() == v.id || v.due(v.granted) }
+
+func (v *Volume) ping(f *follower) {
+	if f.progress >= resyncing && v.due(f.pingAt) {
+		f.pingAt = v.after(pingEvery)
+		v.send(f, MsgPing).Asked = v.now
+	}
+}
+
+// guard lets the guest run only while it has a lease from every copy that could take the volume (rule 13).
+func (v *Volume) guard() {
+	for i := range v.followers {
+		if f := &v.followers[i]; f.counts() && v.due(f.lease) {
+			v.freeze()
+			return
+		}
+	}
+	switch {
+	case v.guest == absent:
+		v.guest, v.wanted = running, false
+		v.out.Events = append(v.out.Events, Appear)
+	case v.guest == frozen && v.readSince(v.thawMark): // rule 16
+		v.guest = running
+		v.out.Events = append(v.out.Events, Thaw)
+	}
+}
+
+func (v *Volume) freeze() {
+	v.thawMark = v.asked
+	if v.guest == running {
+		v.guest = frozen
+		v.out.Events = append(v.out.Events, Freeze)
+	}
+}
+
+// Fence reports whether the guest of an epoch stands still, and will for as long as the record has that epoch and this copy in sync: its lease is
+// over, and the copy refuses the epoch from now on (rule 17). A no may turn into a yes when the disk has caught up, or the lease has ended.
+// The primary's own copy always says no.
+func (v *Volume) Fence(now time.Duration, e Epoch) bool {
+	v.now = now
+	switch promised := v.state.Promised; {
+	case e.Owner() == v.id || promised.Owner() != v.id && now < v.granted:
+		return false
+	case promised <= e:
+		v.depose()
+		v.promise(e.next(0))
+	}
+	return v.done == v.issued
+}

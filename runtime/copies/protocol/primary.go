@@ -1,0 +1,157 @@
+package protocol
+
+import "slices"
+
+// serve begins the time as the primary with a flush of the epoch's first version. When that is committed, this copy is durable (rule 9), and all
+// in sync have answered in the new epoch (rule 8) and are further than any copy that is not.
+func (v *Volume) serve() {
+	v.stage, v.version, v.lastWrite = serving, Version{Epoch: v.epoch}, v.now
+	for i := range v.followers {
+		v.followers[i].heard = v.now // nobody was asked anything while raft was
+	}
+	v.flush()
+}
+
+func (v *Volume) advancePrimary() {
+	if v.highest > v.epoch && v.readSince(v.mark) {
+		// The record still names us, so the higher epoch has come to nothing. Only one above it is heard by all.
+		v.freeze()
+		v.begin()
+		return
+	}
+	for i := range v.followers {
+		f := &v.followers[i]
+		v.watch(f)
+		if f.progress == broken && v.due(f.inviteAt) {
+			v.invite(f)
+		}
+		v.resync(f, v.version)
+		v.ping(f)
+	}
+	v.advanceCommit()
+	v.changeMembers()
+	if v.commit.Epoch != v.epoch { // rule 8
+		return
+	}
+	v.admit()
+	for !v.flushes.empty() && !v.commit.Less(v.flushes.first().version) {
+		v.out.Answers = append(v.out.Answers, v.flushes.pop().id)
+	}
+	v.guard()
+	switch {
+	case !v.waiting.empty():
+	case v.releasing:
+		v.handOver()
+	case v.cooled != v.version && v.due(v.lastWrite+v.config.CoolAfter):
+		v.settle(v.version)
+	}
+}
+
+// counts reports whether the record says, or may come to say, that the copy is in sync.
+func (f *follower) counts() bool { return f.inSync || f.proposed }
+
+// advanceCommit finds what is durable here, on all that count (rule 1), and on those that are about to (rule 3).
+func (v *Volume) advanceCommit() {
+	commit := v.synced
+	for i := range v.followers {
+		if f := &v.followers[i]; (f.counts() || f.progress == equal) && f.acked.Less(commit) {
+			commit = f.acked
+		}
+	}
+	if v.commit.Less(commit) {
+		v.commit = commit
+	}
+}
+
+// changeMembers proposes to give up those that have been silent for too long, or are no longer wanted, and to count those that are equal.
+func (v *Volume) changeMembers() {
+	differs := false
+	for i := range v.followers {
+		f := &v.followers[i]
+		belongs := v.belongs(f)
+		differs = differs || belongs != f.inSync || belongs != f.counts()
+	}
+	if !differs || !v.mayAsk() {
+		return
+	}
+	inSync := []CopyID{v.id}
+	for i := range v.followers {
+		if f := &v.followers[i]; v.belongs(f) {
+			f.proposed, inSync = true, append(inSync, f.id)
+		}
+	}
+	v.propose(inSync) // and go on waiting for those who are left out (rule 2)
+}
+
+// belongs reports whether a copy should be in sync by the record.
+func (v *Volume) belongs(f *follower) bool {
+	switch {
+	case !slices.Contains(v.record.Copies, f.id):
+		return false
+	case f.inSync:
+		return f.progress == equal || !v.due(f.giveUpAt)
+	default:
+		return f.progress == equal && !f.acked.Less(v.commit) && v.now < f.lease
+	}
+}
+
+// adoptMembers follows a new revision of the record. Only that ends the proposals that were made for an older one (rule 21).
+func (v *Volume) adoptMembers() {
+	for _, id := range v.record.Copies {
+		if id != v.id && v.follower(id) == nil {
+			v.followers = append(v.followers, follower{id: id})
+		}
+	}
+	for i := range v.followers {
+		f := &v.followers[i]
+		f.inSync, f.proposed = v.record.inSync(f.id), false
+	}
+	v.followers = slices.DeleteFunc(v.followers, func(f follower) bool { return !f.inSync && !slices.Contains(v.record.Copies, f.id) })
+}
+
+// flush makes all writes durable, on all copies at the same time.
+func (v *Volume) flush() {
+	if v.flushed == v.version {
+		return
+	}
+	v.flushed = v.version
+	for i := range v.followers {
+		if f := &v.followers[i]; f.progress >= sealed { // rule 20
+			v.sendFlush(f, v.version)
+		}
+	}
+	v.sync(v.version) // rule 9
+	v.then(continuation{kind: noteSynced, version: v.version})
+}
+
+// settle cools the extents up to a version on all copies, and reports whether it could. If not, the flush that it takes is under way.
+func (v *Volume) settle(upTo Version) bool {
+	if v.commit.Less(upTo) { // rule 12
+		if v.flushed.Less(upTo) {
+			v.flush()
+		}
+		return false
+	}
+	v.cooled = upTo
+	v.cool(Version{}, upTo)
+	for i := range v.followers {
+		if f := &v.followers[i]; f.progress >= resyncing {
+			v.send(f, MsgCool).Version = upTo
+		}
+	}
+	return true
+}
+
+// makeRoom reports whether another extent may become hot. From a full list, it cools the half that was written longest ago.
+func (v *Volume) makeRoom() bool {
+	hot := v.state.Hot
+	if len(hot) < v.config.MaxHot {
+		return true
+	}
+	versions := make([]Version, len(hot))
+	for i, x := range hot {
+		versions[i] = v.versions[x]
+	}
+	slices.SortFunc(versions, Version.compare)
+	return v.settle(versions[len(hot)-v.config.MaxHot/2-1])
+}

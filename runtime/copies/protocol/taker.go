@@ -1,0 +1,165 @@
+package protocol
+
+// Take has the copy become the primary as soon as it can: once it is in sync and no lease stands in the way. It tries until the volume has
+// appeared, or until [Volume.Release]. An earlier guest of this host must be gone.
+func (v *Volume) Take() { v.wanted = true }
+
+// advanceTaker goes through as many stages as it can.
+func (v *Volume) advanceTaker() {
+	for {
+		before := v.stage
+		for i := range v.followers {
+			v.watch(&v.followers[i])
+		}
+		switch v.stage {
+		case passive:
+			if (v.wanted || v.guest != absent) && v.due(v.takeAt) && v.unbound() && v.mayBeInSync() {
+				v.stage, v.mark = reading, v.asked
+			}
+		case reading:
+			if v.readSince(v.mark) {
+				v.begin()
+			}
+		case promising:
+			if v.done == v.issued { // or the epoch could be used again after a restart
+				v.stage, v.deadline = preparing, v.after(timeout)
+				for i := range v.followers {
+					v.invite(&v.followers[i])
+				}
+			}
+		case preparing:
+			v.prepare()
+		case pulling:
+			v.pull()
+		case pushing:
+			v.push()
+		case claiming:
+			if v.mayAsk() {
+				v.propose(v.claim) // rule 7
+			}
+		}
+		if v.stage == before {
+			return
+		}
+	}
+}
+
+// mayBeInSync spares raft the reads of a copy that has to wait for a resync. A guest must learn of its end in any case.
+func (v *Volume) mayBeInSync() bool {
+	return v.record.Revision == 0 || v.guest != absent || v.record.inSync(v.id)
+}
+
+// begin promises a new epoch to the copy itself, by a record that was just read.
+func (v *Volume) begin() {
+	if !v.record.inSync(v.id) || !v.unbound() { // rules 4 and 13
+		v.abandon()
+		return
+	}
+	v.attempt = attempt{stage: promising, epoch: max(v.record.Epoch, v.state.Promised, v.highest).next(v.id)}
+	v.promise(v.epoch)
+	v.followers = make([]follower, 0, len(v.record.Copies))
+	for _, id := range v.record.InSync {
+		if id != v.id {
+			v.followers = append(v.followers, follower{id: id, inSync: true})
+		}
+	}
+}
+
+// prepare waits for the promises of all in sync, or for the deadline, and finds the furthest (rule 6).
+func (v *Volume) prepare() {
+	if !v.due(v.deadline) {
+		complete := true
+		for i := range v.followers {
+			f := &v.followers[i]
+			if f.progress == broken && f.received > 0 && v.due(f.inviteAt) { // it has refused: its lease ends about when ours has
+				v.invite(f)
+			}
+			complete = complete && (f.progress == promised || f.progress == broken && f.received == 0)
+		}
+		if !complete {
+			return
+		}
+	}
+	furthest := v.state.Has
+	for i := range v.followers {
+		switch f := &v.followers[i]; {
+		case f.progress != promised:
+			v.disconnect(f, 0)
+		case v.guest != absent && f.has.Epoch.Owner() == v.id:
+			// Its disk was faster than ours. All that the guest was answered is here, and more than it has (rule 22).
+		case furthest.Less(f.has):
+			furthest, v.source = f.has, f
+		}
+	}
+	switch {
+	case v.source == nil:
+		v.stamp()
+	case v.guest != absent:
+		v.depose() // another copy has had the volume meanwhile
+	default:
+		v.stage, v.source.todo = pulling, v.differences(furthest, v.source.todo)
+	}
+}
+
+// pull takes over the content of the furthest copy.
+func (v *Volume) pull() {
+	f := v.source
+	if f.progress == broken {
+		v.abandon()
+		return
+	}
+	for ; len(f.todo) > 0 && f.owed < v.config.Window && v.issued-v.done < uint64(v.config.Window); f.todo = f.todo[1:] {
+		v.expect(f)
+		v.send(f, MsgFetch).Extent = f.todo[0]
+	}
+	if len(f.todo) == 0 && f.owed == 0 {
+		v.source = nil
+		v.sync(f.has)
+		v.stamp()
+	}
+}
+
+// stamp counts what is hot as written in the new epoch (rule 10).
+func (v *Volume) stamp() {
+	for _, x := range v.state.Hot {
+		v.write(x, 0, nil, Version{Epoch: v.epoch}, true)
+	}
+	v.stage = pushing
+}
+
+// push makes those equal that have promised. They get no version of the new epoch to have before the record is won (rule 11).
+func (v *Volume) push() {
+	complete := true
+	for i := range v.followers {
+		f := &v.followers[i]
+		v.resync(f, v.state.Has)
+		complete = complete && (f.progress == equal || f.progress == broken)
+	}
+	if !complete {
+		return
+	}
+	v.stage, v.claim = claiming, []CopyID{v.id}
+	for i := range v.followers {
+		if f := &v.followers[i]; f.progress == equal {
+			v.claim = append(v.claim, f.id)
+		}
+	}
+}
+
+// outbid takes in that another copy has promised a higher epoch. A primary goes on until it has read whether it still is one.
+func (v *Volume) outbid(e Epoch) {
+	if v.stage == serving && v.highest <= v.epoch {
+		v.mark = v.asked
+	}
+	v.highest = max(v.highest, e)
+	if v.stage != serving {
+		v.abandon()
+	}
+}
+
+// abandon ends an attempt, or the time as the primary. A guest stays, frozen, for the next attempt.
+func (v *Volume) abandon() {
+	v.freeze()
+	v.attempt = attempt{}
+	v.takeAt = max(v.takeAt, v.after(retry))
+}

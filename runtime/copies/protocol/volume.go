@@ -1,0 +1,164 @@
+package protocol
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"time"
+)
+
+const (
+	timeout = time.Second            // after which a copy or raft counts as silent
+	retry   = 100 * time.Millisecond // before what was refused is tried again
+
+	// Never is the [Ready.Wake] of a volume that waits for nothing.
+	Never = time.Duration(math.MaxInt64)
+)
+
+// Config has the numbers of a volume. Zero means the default.
+type Config struct {
+	ExtentSize int           // bytes, the same on all copies; 1 MiB
+	MaxHot     int           // a write to a cold extent waits while so many are hot; 64
+	Backlog    int           // writes wait while so many bytes are not durable on all in sync; 64 MiB
+	Window     int           // extents that are on their way to or from one copy; 4
+	Pace       time.Duration // between two extents for a copy that is not in sync; none
+	CoolAfter  time.Duration // without a write, before all extents are cooled; 5 s
+}
+
+// Stored is what a copy begins with.
+type Stored struct {
+	ID       CopyID
+	State    State     // as last saved; zero for a new copy
+	Versions []Version // of each extent; Open keeps the slice
+	// Guest says that the program's last run had a guest, which is still there and frozen. It is thawed or killed. The driver repeats the
+	// guest's requests that were not answered.
+	Guest bool
+}
+
+// Ready is work for the driver. Events come first; the rest may be done in any order, or at the same time.
+type Ready struct {
+	Events   []Event
+	Answers  []uint64 // the guest's writes and flushes that are done
+	Ops      []Op     // for the disk, after those of earlier calls
+	Messages []Message
+	Requests []Request
+	Wake     time.Duration // when to call Ready again if nothing happens before
+}
+
+// stage is how far a copy is on its way to being the primary.
+type stage uint8
+
+const (
+	passive   stage = iota
+	reading         // the record
+	promising       // its own promise is on the way to the disk
+	preparing       // it collects the others'
+	pulling         // from the furthest
+	pushing         // to the others
+	claiming        // the record
+	serving
+)
+
+// Volume is one copy's part in a volume. It is not for concurrent use. Times are those of one clock that never stops or goes back, such as
+// CLOCK_BOOTTIME, read after the input has arrived.
+type Volume struct {
+	id     CopyID
+	config Config
+	now    time.Duration
+	out    *Ready // is being filled
+	handed *Ready // is the driver's
+
+	record          Record // the newest that is known
+	asked, answered uint64 // IDs of requests
+	askAgain        time.Duration
+
+	image
+	session session       // in which it follows another copy
+	granted time.Duration // until when the owner of the promised epoch has a lease
+
+	wanted  bool
+	takeAt  time.Duration // no attempt begins earlier
+	highest Epoch         // that another copy has said it promised
+	serial  uint64        // of the last session, in either role
+	attempt
+
+	guest     guestState
+	releasing bool
+	thawMark  uint64 // the last request that is too early to thaw the guest by
+	waiting   queue[guestRequest]
+	flushes   queue[pendingFlush]
+}
+
+// attempt is what a taker, and the primary that it becomes, knows in one epoch.
+type attempt struct {
+	stage     stage
+	epoch     Epoch
+	mark      uint64 // the last request that is too early to begin an attempt by
+	deadline  time.Duration
+	followers []follower
+	source    *follower // the furthest, while pulling
+	claim     []CopyID  // who was made equal
+
+	version   Version // of the last write
+	flushed   Version // of the last flush that was begun
+	synced    Version // durable here
+	commit    Version // durable on all in sync
+	cooled    Version
+	lastWrite time.Duration
+}
+
+// Open returns a copy's state machine, after every start of the program.
+func Open(now time.Duration, c Config, s Stored) (*Volume, error) {
+	if s.ID == 0 || len(s.Versions) == 0 {
+		return nil, errors.New("a copy needs an ID and an extent")
+	}
+	if min(c.ExtentSize, c.MaxHot, c.Backlog, c.Window) < 0 || min(c.Pace, c.CoolAfter) < 0 {
+		return nil, errors.New("a number of the configuration is negative")
+	}
+	c.ExtentSize, c.MaxHot, c.Backlog = cmp.Or(c.ExtentSize, 1<<20), cmp.Or(c.MaxHot, 64), cmp.Or(c.Backlog, 64<<20)
+	c.Window, c.CoolAfter = cmp.Or(c.Window, 4), cmp.Or(c.CoolAfter, 5*time.Second)
+	v := &Volume{id: s.ID, config: c, now: now, out: &Ready{}, handed: &Ready{}, image: image{state: s.State, versions: s.Versions}}
+	for _, x := range s.State.Hot {
+		if err := v.within(x, 0, nil); err != nil {
+			return nil, err
+		}
+	}
+	if s.State.Promised != 0 {
+		v.grant() // rule 15
+	}
+	if s.Guest {
+		v.guest, v.wanted = frozen, true
+	}
+	return v, nil
+}
+
+// Ready returns the work that the inputs since its last call, and the time, have made. The driver calls it after any number of inputs, and at
+// [Ready.Wake]. The result is valid until the next call; the bytes and lists that its elements point to stay so.
+func (v *Volume) Ready(now time.Duration) *Ready {
+	v.now, v.out.Wake = now, Never
+	if v.stage == serving {
+		v.advancePrimary()
+	}
+	if v.stage != serving {
+		v.advanceTaker()
+	}
+	v.out, v.handed = v.handed, v.out
+	r := v.out
+	r.Events, r.Answers, r.Ops, r.Messages, r.Requests = r.Events[:0], r.Answers[:0], emptied(r.Ops), emptied(r.Messages), r.Requests[:0]
+	return v.handed
+}
+
+// due reports whether t has come, and has the driver come back then if not.
+func (v *Volume) due(t time.Duration) bool {
+	if v.now >= t {
+		return true
+	}
+	v.out.Wake = min(v.out.Wake, t)
+	return false
+}
+
+// after returns the time that is d from now, and has the driver come back then.
+func (v *Volume) after(d time.Duration) time.Duration {
+	v.due(v.now + d)
+	return v.now + d
+}
