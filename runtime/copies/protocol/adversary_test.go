@@ -1,0 +1,183 @@
+package protocol
+
+import (
+	"flag"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+var (
+	runs      = flag.Uint64("runs", 100_000, "how many runs the adversary plays")
+	firstSeed = flag.Uint64("seed", 0, "the seed of the first run; with -runs 1 it is told step by step")
+)
+
+const (
+	stormSteps = 350              // things that happen before the weather clears
+	patience   = 60 * time.Second // for each step of the recovery; the slowest clock makes it 18 s
+)
+
+// TestMain spares the runs a third of their time, which collecting a tiny heap would take.
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(1000)
+	m.Run()
+}
+
+// counts is what has happened in all runs.
+type counts struct {
+	steps, faults, flushes, drops, joins, epochs, replaced, fences int
+	events                                                         [Released + 1]int
+}
+
+func (c *counts) noteRecord(old, r *Record) {
+	switch {
+	case r.Epoch != old.Epoch:
+		c.epochs++
+	case len(r.InSync) < len(old.InSync):
+		c.drops++
+	case len(r.InSync) > len(old.InSync):
+		c.joins++
+	}
+}
+
+// play is one run: safety under any fault, then progress without. It returns what went wrong.
+func (w *world) play(seed uint64) string {
+	w.reset(seed)
+	w.chooseWeather()
+	for i := range w.hosts {
+		w.start(&w.hosts[i])
+	}
+	w.operate()
+	for w.steps < stormSteps && w.failure == "" && w.step(Never) {
+		if w.oneIn(w.faultEvery) && len(w.guests) > 0 {
+			w.strike()
+		}
+	}
+	w.recover()
+	w.counts.steps += w.steps
+	return w.failure
+}
+
+// recover ends all trouble. Then a guest must run with all copies in sync, have a write and a flush answered, and hand equal images over.
+func (w *world) recover() {
+	w.weather = weather{lawless: w.lawless, latency: ms, diskTime: ms}
+	for i := range w.events {
+		w.events[i].at = w.now // what is late arrives at once
+	}
+	r := *w.record()
+	for i := range w.hosts {
+		h := &w.hosts[i]
+		if h.cutUntil, h.lastArrive, h.noRaft = [3]time.Duration{}, [3]time.Duration{}, 0; !slices.Contains(r.Copies, h.id) {
+			r.Copies = append(slices.Clip(r.Copies), h.id)
+		}
+	}
+	if len(r.Copies) > len(w.record().Copies) {
+		w.writeRecord(r)
+	}
+	flushed := -1 // the guest that has made the last requests, and at which revision
+	revision := int64(0)
+	w.await("a guest is served with all copies in sync", func() bool {
+		if !w.served() {
+			return false
+		}
+		if flushed == int(w.newest.index) && revision == w.record().Revision {
+			return true
+		}
+		flushed, revision = int(w.newest.index), w.record().Revision
+		w.write(&w.hosts[w.newest.host], w.below(blocks))
+		w.flush(&w.hosts[w.newest.host], 0)
+		return false
+	})
+	if w.failure != "" {
+		return
+	}
+	w.release(&w.hosts[w.newest.host])
+	w.await("all is at rest", func() bool {
+		return len(w.events) == 0 && !slices.ContainsFunc(w.hosts, func(h host) bool { return h.wake != Never || h.guest != nil })
+	})
+	w.checkEqual()
+}
+
+// served reports whether one guest runs, waits for nothing, and has all copies in sync. If nobody is about to get the volume, one is told to.
+func (w *world) served() bool {
+	r, active := w.record(), (*host)(nil)
+	for i := range w.hosts {
+		h := &w.hosts[i]
+		if h.guest != nil && !h.guest.released && h.id == r.Primary {
+			active = h
+		}
+	}
+	others := false
+	for i := range w.hosts {
+		switch h := &w.hosts[i]; {
+		case h == active:
+		case h.wants && (active != nil || !r.inSync(h.id)):
+			w.release(h)
+			others = others || h.wants
+		default:
+			others = others || h.wants || h.guest != nil || h.volume == nil
+		}
+	}
+	if active == nil && !others {
+		w.take(w.hostOf(pick(&w.dice, r.InSync...)))
+	}
+	return active != nil && !others && active.guest.stopsAt == Never && !active.guest.busy() && len(r.InSync) == len(w.hosts)
+}
+
+func (w *world) await(what string, done func() bool) {
+	for limit := w.now + patience; w.failure == "" && !done(); {
+		if !w.step(min(limit, w.now+500*ms)) && w.now >= limit || w.steps > 50*stormSteps {
+			w.fail(progressChecker, "it does not come true that %s: %+v", what, *w.record())
+		}
+	}
+}
+
+// search plays runs until one fails; with harmOnly, by more than a standstill.
+func search(first, n uint64, w *world, harmOnly bool) (failure string) {
+	for seed := first; seed < first+n; seed++ {
+		if failure := w.play(seed); failure != "" && (!harmOnly || !isStandstill(failure)) {
+			return fmt.Sprintf("seed %d: %s", seed, failure)
+		}
+	}
+	return ""
+}
+
+func TestAdversary(t *testing.T) {
+	c := &counts{}
+	w := &world{counts: c}
+	if *runs == 1 {
+		w.trace = t.Logf
+	}
+	if failure := search(*firstSeed, *runs, w, false); failure != "" {
+		t.Fatal(failure)
+	}
+	seen := map[string]int{
+		"steps": c.steps, "faults": c.faults, "flushes": c.flushes, "epochs": c.epochs, "copies given up": c.drops, "copies joined": c.joins,
+		"copies replaced": c.replaced, "fences": c.fences, "guests": c.events[Appear], "freezes": c.events[Freeze], "thaws": c.events[Thaw],
+		"kills": c.events[Kill], "hand-overs": c.events[Released],
+	}
+	t.Logf("%d runs: %v", *runs, seen)
+	for what, n := range seen {
+		if *runs >= 1000 && uint64(n) < *runs/20 {
+			t.Errorf("only %d %s: the adversary has gone soft", n, what)
+		}
+	}
+}
+
+func TestASeedTellsOneStory(t *testing.T) {
+	tell := func(w *world, seed uint64) string {
+		var story strings.Builder
+		w.trace = func(format string, args ...any) { fmt.Fprintf(&story, format+"\n", args...) }
+		w.play(seed)
+		return story.String()
+	}
+	used := &world{counts: &counts{}}
+	for seed := range uint64(10) {
+		if tell(used, seed) != tell(&world{counts: &counts{}}, seed) {
+			t.Errorf("seed %d has two stories", seed)
+		}
+	}
+}

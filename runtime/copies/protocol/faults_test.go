@@ -1,0 +1,186 @@
+package protocol
+
+import (
+	"slices"
+	"time"
+)
+
+// weather is how bad a run is. Each run has its own, with some kinds of trouble left out, so that the others get their turn.
+// Numbers are "one in"; zero is never.
+type weather struct {
+	// lawless runs break what leases rely on: clocks run at any rate, and guests do not freeze. Data must be safe all the same.
+	lawless bool
+
+	latency, diskTime, watchLag, think time.Duration
+	loss, delay, stall, raftTrouble    int
+	hints                              int // of lost messages are reported as a line that is down
+	flushEvery, faultEvery             int
+	ambush                             int  // of the steps of moves and resyncs are followed by a fault
+	rivals                             bool // all hosts want the volume all the time
+	faults                             uint // a bit for each that may happen
+}
+
+func (w *world) chooseWeather() {
+	d := &w.dice
+	w.weather = weather{
+		lawless: w.oneIn(3),
+		latency: pick(d, ms, ms, 10*ms, 60*ms), diskTime: pick(d, ms/4, ms, 10*ms), watchLag: pick(d, 0, 0, 3000*ms),
+		think: pick(d, ms, 10*ms, 300*ms),
+		loss:  pick(d, 0, 0, 100, 25), delay: pick(d, 0, 200, 40), stall: pick(d, 0, 0, 100), raftTrouble: pick(d, 0, 12, 4),
+		flushEvery: pick(d, 2, 3, 8), faultEvery: pick(d, 15, 40, 80), ambush: pick(d, 0, 3, 8), hints: pick(d, 0, 1, 3), rivals: w.oneIn(3),
+	}
+	for range 2 { // three in four
+		w.faults |= uint(w.below(1 << len(faults)))
+	}
+	w.faults |= 1 << w.below(len(faults))
+	for i := range w.hosts {
+		if w.hosts[i].rate = pick[time.Duration](d, 90, 110); w.lawless {
+			w.hosts[i].rate = pick[time.Duration](d, 30, 100, 400)
+		}
+	}
+}
+
+// while is how long trouble lasts: less than any timeout, about as long, or longer than a lease.
+func (w *world) while() time.Duration { return w.upTo(pick(&w.dice, 10*ms, 400*ms, 1500*ms, 4000*ms)) }
+
+func (w *world) opTime() time.Duration {
+	if w.oneIn(w.stall) {
+		return w.while()
+	}
+	return w.upTo(w.diskTime)
+}
+
+func (w *world) raftTime() time.Duration {
+	if w.oneIn(w.raftTrouble) {
+		return w.while()
+	}
+	return w.upTo(2 * w.latency)
+}
+
+var faults = [...]struct {
+	name   string
+	strike func(*world, *host)
+}{
+	{"loses its power", func(w *world, h *host) { w.losePower(h, w.while()) }},
+	{"loses its power briefly", func(w *world, h *host) { w.losePower(h, w.upTo(5*ms)) }},
+	{"has its program killed", func(w *world, h *host) { w.kill(h, w.while()) }},
+	{"has its program and guest killed", func(w *world, h *host) { w.endGuest(h); w.kill(h, w.upTo(5*ms)) }},
+	{"is cut off", func(w *world, h *host) { w.cutOff(h, 1000*ms+w.while(), false) }},
+	{"is cut off from raft too", func(w *world, h *host) { w.cutOff(h, 2000*ms+w.while(), true) }},
+	{"loses a line", (*world).cutLine},
+	{"loses raft", func(w *world, h *host) { h.noRaft = w.now + w.while() }},
+	{"wants the volume", (*world).take},
+	{"and all others want the volume", (*world).allTake},
+	{"gives the volume up", (*world).release},
+	{"is asked to fence", (*world).fence},
+	{"is to be replaced", (*world).replace},
+}
+
+func (w *world) strike() {
+	n, h := w.below(len(faults)), &w.hosts[w.below(len(w.hosts))]
+	if w.newest != nil && w.oneIn(4) {
+		h = &w.hosts[w.newest.host]
+	}
+	for w.faults&(1<<n) == 0 {
+		n = w.below(len(faults))
+	}
+	if w.trace != nil {
+		w.trace("%12s copy %d %s", w.now, h.id, faults[n].name)
+	}
+	w.counts.faults++
+	faults[n].strike(w, h)
+}
+
+// kill ends a program. The page cache stays, and so does a guest, which the program's parent freezes.
+func (w *world) kill(h *host, restartIn time.Duration) {
+	if h.guest != nil {
+		if w.stop(h); h.guest.released {
+			h.guest = nil
+		}
+	}
+	h.life++
+	h.volume, h.wake, h.wakeLocal, h.disk.ops = nil, Never, Never, queue[Op]{items: h.disk.ops.items[:0]}
+	w.schedule(restartIn, starts, h, 0)
+}
+
+func (w *world) endGuest(h *host) {
+	if h.guest != nil {
+		h.guest.stopsAt = min(h.guest.stopsAt, w.now)
+		h.guest, h.wants = nil, w.oneIn(2)
+	}
+}
+
+func (w *world) losePower(h *host, restartIn time.Duration) {
+	w.endGuest(h)
+	w.kill(h, restartIn)
+	h.disk.losePower()
+}
+
+func (w *world) cutOff(h *host, length time.Duration, fromRaft bool) {
+	for i := range w.hosts {
+		h.cutUntil[i], w.hosts[i].cutUntil[h.index] = w.now+length, w.now+length
+	}
+	if fromRaft {
+		h.noRaft = w.now + length
+	}
+}
+
+func (w *world) cutLine(h *host) {
+	other := &w.hosts[(h.index+1+w.below(len(w.hosts)-1))%len(w.hosts)]
+	if h.cutUntil[other.index] = w.now + 2*w.while(); w.oneIn(2) {
+		other.cutUntil[h.index] = h.cutUntil[other.index]
+	}
+}
+
+func (w *world) allTake(*host) {
+	for i := range w.hosts {
+		w.take(&w.hosts[i])
+	}
+}
+
+// fence asks as a shard's leader does before an eviction, and mostly again after a no.
+func (w *world) fence(h *host) {
+	r := w.record()
+	if h.volume == nil || !r.inSync(h.id) || r.Epoch == 0 || w.faultEvery == 0 {
+		return
+	}
+	if h.volume.Fence(w.clock(h), r.Epoch) {
+		w.fencedEpoch, w.fencedBy = r.Epoch, h.id
+		w.counts.fences++
+		w.checkFence()
+	} else if !w.oneIn(12) {
+		w.schedule(w.upTo(400*ms), fences, h, 0)
+	}
+	w.drive(h)
+}
+
+// replace takes a copy that is in sync off the record's list, and makes one that is not anew, on a wiped disk.
+func (w *world) replace(h *host) {
+	r := *w.record()
+	r.Copies = slices.DeleteFunc(slices.Clone(r.Copies), func(id CopyID) bool { return id == h.id })
+	if !r.inSync(h.id) {
+		w.losePower(h, w.upTo(10*ms))
+		h.id, h.disk = h.id+3, disk{ops: h.disk.ops}
+		r.Copies = append(r.Copies, h.id)
+		w.counts.replaced++
+	}
+	w.writeRecord(r)
+}
+
+// operate is Kubernetes: where no guest runs, it sends a pod to a copy, mostly to one that is in sync.
+func (w *world) operate() {
+	if w.faultEvery == 0 {
+		return
+	}
+	w.schedule(w.upTo(800*ms), operatorLooks, &w.hosts[0], 0)
+	switch {
+	case w.rivals:
+		w.allTake(nil)
+	case w.newest == nil || !w.newest.runs(w.now):
+		h := w.hostOf(pick(&w.dice, w.record().InSync...))
+		if w.oneIn(6) {
+			w.fence(h)
+		}
+		w.take(h)
+	}
+}

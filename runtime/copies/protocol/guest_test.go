@@ -1,0 +1,176 @@
+package protocol
+
+import "time"
+
+// guest writes, flushes and reads. A request's ID is the block that it writes, or the number of the flush above those.
+type guest struct {
+	index     uint8
+	host      int
+	epoch     Epoch         // in which it appeared
+	stopsAt   time.Duration // Never while it is meant to run
+	acting    bool          // its next step is scheduled
+	released  bool
+	began     [blocks]byte  // what it saw first
+	successor *[blocks]byte // what the next guest did
+	sees      [blocks]byte  // by the writes that were answered
+	writing   [blocks]byte  // zero: nothing
+	flushing  [2]bool
+	covered   [2][blocks]byte // by each flush
+}
+
+// values has every value at its own place, for writes to point to.
+var values = func() (all [256]byte) {
+	for i := range all {
+		all[i] = byte(i)
+	}
+	return all
+}()
+
+func (g *guest) runs(now time.Duration) bool { return now < g.stopsAt }
+
+func (g *guest) busy() bool { return g.writing != [blocks]byte{} || g.flushing != [2]bool{} }
+
+func (w *world) guestEvent(h *host, e Event) {
+	g := h.guest
+	if (g == nil) != (e == Appear) {
+		w.fail(progressChecker, "event %d at copy %d, whose guest is %v", e, h.id, g)
+		return
+	}
+	w.counts.events[e]++
+	switch e {
+	case Appear:
+		w.guests = append(w.guests, guest{index: uint8(len(w.guests)), host: h.index, epoch: h.volume.epoch})
+		h.guest, h.wants = &w.guests[len(w.guests)-1], false
+		w.appear(h, h.guest)
+		w.run(h)
+	case Thaw:
+		w.run(h)
+	case Freeze:
+		w.stop(h)
+	case Kill:
+		w.stop(h)
+		h.guest = nil
+	case Released:
+		w.acknowledge(g, &g.sees)
+		h.guest = nil
+	}
+}
+
+func (w *world) run(h *host) {
+	g := h.guest
+	if g.released {
+		return
+	}
+	g.stopsAt = Never
+	w.checkAlone(g)
+	if !g.acting {
+		g.acting = true
+		w.schedule(w.upTo(w.latency), guestActs, h, int(g.index))
+	}
+}
+
+// stop freezes a guest, and mostly takes as long as a driver may.
+func (w *world) stop(h *host) {
+	lag := FreezeWithin * 100 / h.rate
+	if w.faultEvery > 0 && w.oneIn(4) {
+		lag = w.upTo(lag)
+	}
+	h.guest.stopsAt = min(h.guest.stopsAt, w.now+lag)
+}
+
+func (w *world) act(h *host, g *guest) {
+	if g.acting = h.guest == g && !g.released && w.think > 0 && (g.runs(w.now) || w.lawless); !g.acting {
+		return
+	}
+	w.checkRead(h, g)
+	if w.oneIn(w.flushEvery) {
+		w.flush(h, w.below(len(g.flushing)))
+	} else {
+		w.write(h, w.below(blocks))
+	}
+	pause := w.upTo(w.think)
+	if g.busy() && w.oneIn(2) || w.oneIn(5) {
+		pause = w.upTo(pick(&w.dice, 20*ms, 1000*ms))
+	}
+	w.schedule(pause, guestActs, h, int(g.index))
+}
+
+func (w *world) write(h *host, b int) {
+	if g := h.guest; g.writing[b] == 0 && w.value < 255 {
+		w.value++
+		g.writing[b], w.writes[w.value] = w.value, write{g, b}
+		w.submit(h, b)
+		w.drive(h)
+	}
+}
+
+func (w *world) flush(h *host, n int) {
+	if g := h.guest; !g.flushing[n] {
+		g.flushing[n], g.covered[n] = true, g.sees
+		w.submit(h, blocks+n)
+		w.drive(h)
+	}
+}
+
+func (w *world) submit(h *host, id int) {
+	var err error
+	if id < blocks {
+		err = h.volume.Write(uint64(id), Extent(id/extentSize), uint32(id%extentSize), values[h.guest.writing[id]:][:1])
+	} else {
+		err = h.volume.Flush(uint64(id))
+	}
+	if err != nil {
+		w.fail(progressChecker, "a guest's request fails: %v", err)
+	}
+}
+
+// repeatRequests gives a new program what the last has left unanswered.
+func (w *world) repeatRequests(h *host) {
+	g := h.guest
+	g.acting = false
+	for id := range blocks + len(g.flushing) {
+		if id < blocks && g.writing[id] != 0 || id >= blocks && g.flushing[id-blocks] {
+			w.submit(h, id)
+		}
+	}
+}
+
+func (w *world) answerGuest(h *host, id uint64) {
+	switch g := h.guest; {
+	case g != nil && id < blocks && g.writing[id] != 0:
+		g.sees[id], g.writing[id] = g.writing[id], 0
+		w.checkRead(h, g)
+	case g != nil && id >= blocks && g.flushing[id-blocks]:
+		g.flushing[id-blocks] = false
+		w.counts.flushes++
+		w.acknowledge(g, &g.covered[id-blocks])
+	default:
+		w.fail(progressChecker, "copy %d answers request %d, which nobody waits for", h.id, id)
+	}
+}
+
+// take has a host want the volume, once its last guest is gone.
+func (w *world) take(h *host) {
+	for i := range w.guests {
+		if g := &w.guests[i]; g.host == h.index && (g == h.guest || g.runs(w.now)) {
+			return
+		}
+	}
+	if h.wants = true; h.volume != nil {
+		h.volume.Take()
+		w.drive(h)
+	}
+}
+
+// release ends a host's guest in order, or its wish for one.
+func (w *world) release(h *host) {
+	if h.volume == nil {
+		return
+	}
+	if g := h.guest; g != nil {
+		g.released, g.stopsAt = true, min(g.stopsAt, w.now)
+	}
+	h.wants = false
+	h.volume.Release()
+	w.drive(h)
+}

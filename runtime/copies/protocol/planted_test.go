@@ -1,0 +1,136 @@
+package protocol
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The bugs are not in the package's files. TestPlantedBugs edits copies of them and builds the tests again with those (go test -overlay). Every
+// edit hangs on planted, so that one build has all bugs, and makes one at a time.
+var (
+	planted  = -1 // the place in bugs of the one that is made
+	overlaid = flag.Bool("overlaid", false, "this is the build that has the planted bugs")
+	only     = flag.String("bug", "", "look only for the planted bugs whose names have this")
+)
+
+// bug is a rule that is left out.
+type bug struct {
+	rule  int // in docs/design/volumes.md
+	name  string
+	seed  uint64 // the search begins here, at a run that found it. After a change it goes on until another does
+	edits []edit
+	story func(*world) // finds it, where the adversary cannot
+}
+
+// edit replaces text that is in a file exactly once. BUG in the new text is true while the bug is made.
+type edit struct{ file, old, new string }
+
+func TestPlantedBugs(t *testing.T) {
+	if *overlaid {
+		findBugs(t)
+		return
+	}
+	overlay, err := plant(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	out, err := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-vet=off", "-count=1", "-timeout=70s", "-v",
+		"-run", "^TestPlantedBugs$", ".", "-overlaid", "-bug", *only, "-runs", fmt.Sprint(*runs)).CombinedOutput()
+	for line := range strings.Lines(string(out)) {
+		if !strings.HasPrefix(line, "=== ") && !strings.HasPrefix(line, "--- ") {
+			t.Log(strings.TrimSpace(line))
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestEveryRuleHasABug(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/design/volumes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var written, broken []string
+	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \|`).FindAllStringSubmatch(string(page), -1) {
+		written = append(written, row[1])
+	}
+	for _, b := range bugs {
+		broken = append(broken, fmt.Sprint(b.rule))
+	}
+	if broken = slices.Compact(broken); !slices.Equal(written, broken) {
+		t.Errorf("the rules are %v, and there are bugs for %v", written, broken)
+	}
+}
+
+// plant writes the edited files into a folder, and returns the overlay that names them.
+func plant(folder string) (string, error) {
+	texts := map[string]string{}
+	for i, b := range bugs {
+		for _, e := range b.edits {
+			if texts[e.file] == "" {
+				text, err := os.ReadFile(e.file)
+				if err != nil {
+					return "", err
+				}
+				texts[e.file] = string(text)
+			}
+			if n := strings.Count(texts[e.file], e.old); n != 1 {
+				return "", fmt.Errorf("%s: %s has %q %d times", b.name, e.file, e.old, n)
+			}
+			texts[e.file] = strings.Replace(texts[e.file], e.old, strings.ReplaceAll(e.new, "BUG", fmt.Sprintf("(planted == %d)", i)), 1)
+		}
+	}
+	replace := map[string]string{}
+	for file, text := range texts {
+		replace[file] = filepath.Join(folder, file)
+		if err := os.WriteFile(replace[file], []byte(text), 0o600); err != nil {
+			return "", err
+		}
+	}
+	text, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		return "", err
+	}
+	overlay := filepath.Join(folder, "overlay.json")
+	return overlay, os.WriteFile(overlay, text, 0o600)
+}
+
+// findBugs wants each bug to do harm. That something comes to a standstill does not count.
+func findBugs(t *testing.T) {
+	w := &world{counts: &counts{}}
+	if failure := search(0, 200, w, false); failure != "" {
+		t.Fatalf("with no bug made: %s", failure)
+	}
+	if *runs == 1 {
+		w.trace = t.Logf
+	}
+	for i, b := range bugs {
+		if !strings.Contains(b.name, *only) {
+			continue
+		}
+		planted = i
+		var failure string
+		if b.story != nil {
+			b.story(w)
+			failure = w.failure
+		} else {
+			failure = search(b.seed, *runs, w, true)
+		}
+		if failure == "" || isStandstill(failure) {
+			t.Errorf("rule %d: nothing is lost if %s", b.rule, b.name)
+			continue
+		}
+		t.Logf("rule %d: %s: %s", b.rule, b.name, failure)
+	}
+}
+
+func isStandstill(failure string) bool { return strings.HasPrefix(failure, progressChecker) }

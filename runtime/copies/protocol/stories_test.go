@@ -1,0 +1,293 @@
+package protocol
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// Stories are runs that are told rather than diced: what is too rare to wait for, and what must happen rather than must not.
+
+const hour = time.Hour
+
+// calm makes a world without trouble, whose guests do only what they are told, and has a guest appear on one host.
+func (w *world) calm(copies, first int) (a, b, c *host) {
+	w.reset(uint64(copies))
+	w.config, w.hints = Config{ExtentSize: extentSize}, 1
+	for i := range w.hosts {
+		w.start(&w.hosts[i])
+	}
+	w.move(&w.hosts[first])
+	all := w.hosts[:3]
+	return &all[0], &all[1], &all[2]
+}
+
+func (w *world) sleep(d time.Duration) {
+	for limit := w.now + d; w.failure == "" && w.step(limit); {
+	}
+}
+
+// move has a guest appear on a host, and returns how long that took.
+func (w *world) move(h *host) time.Duration {
+	begun := w.now
+	w.take(h)
+	w.await("the volume appears", func() bool { return h.guest != nil })
+	return w.now - begun
+}
+
+// commit has a host's guest write blocks and flush, and returns how long that took.
+func (w *world) commit(h *host, blocks ...int) time.Duration {
+	begun, idle := w.now, func() bool { return h.guest != nil && !h.guest.busy() }
+	if w.await("the guest is idle", idle); w.failure != "" {
+		return 0
+	}
+	for _, b := range blocks {
+		w.write(h, b)
+	}
+	w.await("writes are answered", idle)
+	w.flush(h, 0)
+	w.await("a flush is answered", idle)
+	return w.now - begun
+}
+
+func (w *world) handOver(h *host) {
+	w.release(h)
+	w.await("the volume is released", func() bool { return h.guest == nil })
+}
+
+func (w *world) connect(a, b *host) { a.cutUntil[b.index], b.cutUntil[a.index] = 0, 0 }
+
+func (w *world) awaitInSync(n int) {
+	w.await("so many copies are in sync", func() bool { return len(w.record().InSync) == n })
+}
+
+func (w *world) expect(ok bool, format string, args ...any) {
+	if !ok {
+		w.fail(progressChecker, format, args...)
+	}
+}
+
+func oldPrimaryMeetsARestartedCopy(w *world) {
+	a, b, c := w.calm(3, 0)
+	w.cutOff(a, hour, true)
+	w.move(b)
+	w.commit(b, 0)
+	w.handOver(b)
+	w.losePower(c, ms)
+	w.connect(a, c)
+	w.sleep(5 * time.Second)
+}
+
+// outbidByAFence has a copy return that has promised more than the primary's epoch, and waits until the primary takes the volume again.
+func outbidByAFence(w *world) (a, b *host) {
+	a, b, c := w.calm(3, 0)
+	w.cutOff(c, 3*time.Second, false)
+	w.sleep(2900 * ms)
+	c.volume.Fence(w.clock(c), w.record().Epoch)
+	w.drive(c)
+	w.await("the primary takes the volume again", func() bool { return a.volume.stage == promising })
+	return a, b
+}
+
+func primaryIsCutOffWhileItTakesAgain(w *world) {
+	a, b := outbidByAFence(w)
+	w.cutOff(a, hour, true)
+	w.move(b)
+}
+
+func lastLeaseComesLate(w *world) {
+	a, b, _ := w.calm(2, 0)
+	w.sleep(time.Second)
+	w.hints = 0
+	w.intercept = func(m *Message) time.Duration {
+		if m.Kind != MsgPong {
+			return 0
+		}
+		w.cutOff(a, hour, true)
+		return 550 * ms
+	}
+	w.sleep(1500 * ms)
+	w.hints = 1
+	w.move(b)
+}
+
+// An operator accepts a copy that is not in sync. Leases know nothing of that.
+func recordChangesBehindAFrozenGuest(w *world) {
+	a, b, c := w.calm(3, 0)
+	w.cutOff(c, hour, false)
+	w.awaitInSync(2)
+	w.sleep(time.Second)
+	w.cutOff(a, hour, true)
+	w.sleep(3 * time.Second)
+	w.writeRecord(Record{Epoch: w.record().Epoch.next(c.id), Primary: c.id, InSync: []CopyID{c.id}, Copies: w.record().Copies})
+	w.move(c)
+	w.connect(a, b)
+	w.sleep(3 * time.Second)
+	a.noRaft = 0
+	w.await("the old guest is killed", func() bool { return a.guest == nil })
+}
+
+func volumeMovesWhileAProgramRestarts(w *world) {
+	a, b, _ := w.calm(2, 1)
+	w.kill(b, 3*time.Second)
+	w.intercept = func(m *Message) time.Duration {
+		if m.From == b.id && m.Kind == MsgPrepare {
+			return 900 * ms
+		}
+		return 0
+	}
+	w.await("it asks for promises", func() bool { return b.volume != nil && b.volume.stage == preparing })
+	b.noRaft, a.cutUntil[b.index] = hour, w.now+500*ms
+	w.move(a)
+	w.commit(a, 0)
+	w.handOver(a)
+	w.await("the old guest is killed", func() bool { return b.guest == nil })
+}
+
+func resyncBreaksAfterCooling(w *world) {
+	a, b, _ := w.calm(2, 0)
+	w.cutOff(a, 3*time.Second, true)
+	w.write(a, 0)
+	w.write(a, blocks-1)
+	w.flush(a, 0)
+	b.volume.config.Pace, b.volume.config.CoolAfter = time.Second, ms
+	w.move(b)
+	w.await("the resync has begun", func() bool { return a.disk.image[0] == 0 })
+	w.commit(b, 2)
+	w.sleep(100 * ms)
+	w.kill(a, ms)
+	w.awaitInSync(2)
+	w.handOver(b)
+	w.sleep(time.Second)
+	w.checkEqual()
+}
+
+func TestStories(t *testing.T) {
+	stories := map[string]func(*world){
+		"a hand-over waits for no lease and copies nothing": func(w *world) {
+			a, b, _ := w.calm(3, 0)
+			w.commit(a, 0, 3, 7)
+			w.handOver(a)
+			sent := w.countSent(MsgExtent, MsgFetch)
+			took := w.move(b)
+			w.expect(took < 50*ms && *sent == 0 && len(w.record().InSync) == 3, "%s, %d extents, %+v", took, *sent, w.record())
+		},
+		"a dead host's volume moves when its lease ends": func(w *world) {
+			a, b, _ := w.calm(3, 0)
+			w.commit(a, 1)
+			w.losePower(a, hour)
+			took := w.move(b)
+			w.expect(took < grantFor+2*retry && len(w.record().InSync) == 2, "%s, %+v", took, w.record())
+		},
+		"a silent copy costs a second, and gets what changed": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			w.commit(a, 0, 2, 4, 6)
+			w.sleep(6 * time.Second)
+			w.cutOff(b, 3*time.Second, false)
+			took := w.commit(a, 5)
+			sent := w.countSent(MsgExtent)
+			w.awaitInSync(2)
+			w.expect(took < timeout+50*ms && *sent == 1 && w.counts.events[Freeze] == 0, "%s, %d extents, %+v", took, *sent, w.counts)
+		},
+		"a hiccup costs no change of the record": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			w.commit(a, 0)
+			revision := w.record().Revision
+			w.cutOff(b, 50*ms, false)
+			w.commit(a, 1)
+			w.expect(w.record().Revision == revision, "%+v", w.record())
+		},
+		"flushes go on without raft": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			a.noRaft = hour
+			w.take(b)
+			w.sleep(10 * time.Second)
+			took := w.commit(a, 0)
+			w.expect(took < 20*ms && w.counts.events[Freeze] == 0, "%s, %+v", took, w.counts)
+		},
+		"a guest that is cut off is frozen, and thawed if nothing has moved": func(w *world) {
+			a, _, _ := w.calm(2, 0)
+			w.cutOff(a, 5*time.Second, true)
+			w.sleep(freezeAfter + FreezeWithin)
+			w.expect(!a.guest.runs(w.now), "it runs")
+			w.await("it is thawed", func() bool { return a.guest.runs(w.now) })
+		},
+		"a guest outlives the program": func(w *world) {
+			a, _, _ := w.calm(3, 0)
+			w.write(a, 0)
+			w.flush(a, 0)
+			w.kill(a, ms)
+			took := w.commit(a, 1)
+			w.expect(took < 50*ms && len(w.guests) == 1 && len(w.record().InSync) == 3, "%s, %d guests, %+v", took, len(w.guests), w.record())
+		},
+		"a guest outlives an epoch": func(w *world) {
+			a, _ := outbidByAFence(w)
+			w.commit(a, 0)
+			w.awaitInSync(3)
+			w.expect(len(w.guests) == 1, "%d guests", len(w.guests))
+		},
+		"writes wait while the hot list or the backlog is full": func(w *world) {
+			for _, limits := range []struct{ hot, backlog, written int }{{2, 100, 4}, {100, 3, 3}} {
+				a, _, _ := w.calm(2, 0)
+				a.volume.config.MaxHot, a.volume.config.Backlog = limits.hot, limits.backlog
+				w.cutOff(a, 500*ms, true)
+				for b := range blocks {
+					w.write(a, b)
+				}
+				w.sleep(400 * ms)
+				w.expect(slices.Index(a.disk.image[:], 0) == limits.written, "%+v: %v", limits, a.disk.image)
+				if w.commit(a); w.failure != "" {
+					return
+				}
+			}
+		},
+		"a new copy is made at its pace": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			a.volume.config.Pace = time.Second
+			w.commit(a, 0, 2, 4)
+			w.replace(b)
+			w.awaitInSync(1)
+			w.replace(b)
+			begun, sent := w.now, w.countSent(MsgExtent)
+			w.awaitInSync(2)
+			w.expect(*sent == 3 && w.now-begun > 2*time.Second, "%d extents in %s", *sent, w.now-begun)
+		},
+		"who is alone needs no lease and no timer": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			w.replace(b)
+			w.awaitInSync(1)
+			w.commit(a, 0)
+			w.cutOff(a, hour, true)
+			w.sleep(time.Minute)
+			w.expect(a.guest.runs(w.now) && a.wake == Never && len(a.disk.state.Hot) == 0, "wakes at %s, %+v", a.wake, a.disk.state)
+		},
+	}
+	for _, b := range bugs {
+		if b.story != nil {
+			stories["it does not happen that "+b.name] = b.story
+		}
+	}
+	for name, story := range stories {
+		t.Run(name, func(t *testing.T) {
+			w := &world{counts: &counts{}}
+			if *runs == 1 {
+				w.trace = t.Logf
+			}
+			if story(w); w.failure != "" {
+				t.Error(w.failure)
+			}
+		})
+	}
+}
+
+// countSent counts the messages of some kinds from now on.
+func (w *world) countSent(kinds ...Kind) *int {
+	n := 0
+	w.intercept = func(m *Message) time.Duration {
+		if slices.Contains(kinds, m.Kind) {
+			n++
+		}
+		return 0
+	}
+	return &n
+}
