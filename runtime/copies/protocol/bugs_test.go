@@ -25,6 +25,8 @@ var bugs = []bug{
 		edit{"copy.go", "v.sync(m.Version) // rule 1", "if BUG { v.state.Has = m.Version; v.save() } else { v.sync(m.Version) }"})},
 	{rule: 1, name: "a copy in sync is not waited for while its line is down", seed: 0, edits: by(
 		edit{"primary.go", "(f.counts() || f.progress == equal)", "(!BUG && f.counts() || f.progress == equal)"})},
+	{rule: 1, name: "a copy notes what it has too early", seed: 1255, edits: by(
+		when("image.go", "v.issue(OpSync, 0)", "v.state.Has = has; v.save()"))},
 	{rule: 2, name: "a copy is given up before raft knows", seed: 13, edits: by(
 		when("primary.go", "v.propose(inSync)", "for i := range v.followers { f := &v.followers[i]; f.inSync = f.inSync && v.belongs(f) }"))},
 	{rule: 2, name: "an answer of raft that got lost is a yes", seed: 34, edits: by(
@@ -86,6 +88,8 @@ var bugs = []bug{
 		unless("lease.go", "v.promise(e.next(0))"))},
 	{rule: 17, name: "a copy says that a lease is over that is not", seed: 3, edits: by(
 		never("lease.go", "now < v.granted"))},
+	{rule: 17, name: "a copy gives its word too early to survive a restart", story: powerFailsBehindAFence, edits: by(
+		always("lease.go", "v.done == v.issued"))},
 	{rule: 18, name: "a session goes on after a gap", seed: 0, edits: by(
 		never("copy.go", "m.Seq != s.received"))},
 	{rule: 19, name: "a write overtakes the resync of its extent", seed: 16, edits: by(

@@ -127,6 +127,20 @@ func recordChangesBehindAFrozenGuest(w *world) {
 	w.await("the old guest is killed", func() bool { return a.guest == nil })
 }
 
+func powerFailsBehindAFence(w *world) {
+	a, b, _ := w.calm(2, 0)
+	w.cutOff(a, 4*time.Second, true)
+	w.sleep(3 * time.Second)
+	if b.volume.Fence(w.clock(b), w.record().Epoch) {
+		w.fencedEpoch, w.fencedBy = w.record().Epoch, b.id
+	}
+	w.losePower(b, ms)
+	a.noRaft = hour
+	w.await("the line is back", func() bool { return b.volume != nil && b.volume.session.equal })
+	a.noRaft = 0
+	w.await("the guest is thawed", func() bool { return a.guest.runs(w.now) })
+}
+
 func volumeMovesWhileAProgramRestarts(w *world) {
 	a, b, _ := w.calm(2, 1)
 	w.kill(b, 3*time.Second)
