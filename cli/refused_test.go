@@ -142,7 +142,3 @@ func TestRetriesEnd(t *testing.T) {
 		t.Errorf("with a body that is gone once read: %v after %d tries", err, tries.Load())
 	}
 }
-
-type roundTripper func(*http.Request) (*http.Response, error)
-
-func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }

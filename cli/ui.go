@@ -20,7 +20,7 @@ import (
 
 	"shoal/peer/console"
 	"shoal/peer/console/local"
-	"shoal/peer/console/page"
+	webpage "shoal/peer/console/page"
 )
 
 type uiCommand struct {
@@ -55,7 +55,7 @@ func (c *uiCommand) Run(ctx context.Context, root *grammar, std streams) error {
 	ui := local.New(local.NewPeers(peers))
 	server := &http.Server{Handler: ui, ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-	link := func() string { return "http://" + listener.Addr().String() + page.Path + "#link=" + ui.Code() }
+	link := func() string { return "http://" + listener.Addr().String() + webpage.Path + "#link=" + ui.Code() }
 	fmt.Fprintln(std.out, link())
 	fmt.Fprintln(std.err, "The link counts once, for five minutes. Enter prints another, Ctrl-C ends the page.")
 	if screen := os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY") != ""; !screen {
@@ -127,7 +127,7 @@ func printLink(ctx context.Context, a *asker, std streams) error {
 		where = a.host
 		fmt.Fprintln(std.err, "A browser will warn of the cluster's own certificate: `peer set ui-host NAME` gives the page a name, and another.")
 	}
-	_, err := fmt.Fprintln(std.out, plain(where+page.Path+"#link="+link.Code))
+	_, err := fmt.Fprintln(std.out, plain(where+webpage.Path+"#link="+link.Code))
 	return err
 }
 

@@ -1,9 +1,10 @@
+//go:build figures
+
 package e2e
 
 import (
 	"context"
 	"fmt"
-	"os"
 	"testing"
 
 	"github.com/chromedp/cdproto/network"
@@ -12,26 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// firstView opens the page in a tab without a cache, on a line with these conditions, and says what it took until that showed a text.
-func (c *console) firstView(t *testing.T, line network.Conditions, text string) (bytes, milliseconds int) {
-	fresh := c.page.another(t)
-	defer fresh.close()
-	call(t, fresh, network.Enable, network.EnableParams{})
-	call(t, fresh, network.SetCacheDisabled, network.SetCacheDisabledParams{CacheDisabled: true})
-	call(t, fresh, network.EmulateNetworkConditionsByRule, network.EmulateNetworkConditionsByRuleParams{
-		MatchedNetworkConditions: []*network.Conditions{&line},
-	})
-	fresh.open(t, c.link())
-	fresh.shows(t, text)
-	return decoded[int](t, fresh.run(t, `performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0)`)),
-		decoded[int](t, fresh.run(t, `Math.round(performance.now())`))
-}
-
 // TestFiguresOfThePage logs those of docs/benchmarks.md.
 func TestFiguresOfThePage(t *testing.T) {
-	if os.Getenv("SHOAL_FIGURES") == "" {
-		t.Skip("it measures, if $SHOAL_FIGURES is set")
-	}
 	c := &console{cluster: openCluster(t, 3), page: openBrowser(t)}
 	c.serveUI(t)
 	troubleIsMade(t, c)

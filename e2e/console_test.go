@@ -311,6 +311,21 @@ func troubleIsNamed(t *testing.T, c *console) {
 	}
 }
 
+// firstView opens the page in a tab without a cache, on a line with these conditions, and says what it took until that showed a text.
+func (c *console) firstView(t *testing.T, line network.Conditions, text string) (bytes, milliseconds int) {
+	fresh := c.page.another(t)
+	defer fresh.close()
+	call(t, fresh, network.Enable, network.EnableParams{})
+	call(t, fresh, network.SetCacheDisabled, network.SetCacheDisabledParams{CacheDisabled: true})
+	call(t, fresh, network.EmulateNetworkConditionsByRule, network.EmulateNetworkConditionsByRuleParams{
+		MatchedNetworkConditions: []*network.Conditions{&line},
+	})
+	fresh.open(t, c.link())
+	fresh.shows(t, text)
+	return decoded[int](t, fresh.run(t, `performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0)`)),
+		decoded[int](t, fresh.run(t, `Math.round(performance.now())`))
+}
+
 func podIsLookedInto(t *testing.T, c *console) {
 	pods := c.readyPods(t, soon, "shop", "app=web", 3)
 	c.page.open(t, c.origin+"/ui/#/of/shop/Deployment/web")
