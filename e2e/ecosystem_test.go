@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
 	"shoal/internal/polling"
@@ -59,6 +61,13 @@ func TestWhatPeopleBring(t *testing.T) {
 	wants(t, figures, `container_oom_events_total{container="main"`, `container_file_descriptors{container="main"`, `ulimit="max_open_files"`,
 		`container_threads_max{container="",id="/pod`+string(pod.UID)+`",image="",name="",namespace="brought",pod="app"} 200 `)
 	c.eventSays(t, "default", peer.Name, "ForeignNetwork", "has a network of its own", "05-cilium.conflist")
+
+	// As Longhorn searches for the kubelet's folder. The labs of other tests have theirs.
+	c.apply(t, ns, sh("search", `for line in /proc/[0-9]*/cmdline; do
+  [ "$(tr '\0' '\n' <$line | head -n1 | sed 's,.*/,,')" = kubelet ] && tr '\0' '\n' <$line | grep -x -A1 -e --root-dir
+done; true`)+"  hostPID: true\n  restartPolicy: Never\n")
+	c.podIs(t, ns, "search", "over", func(pod *corev1.Pod) bool { return pod.Status.Phase == corev1.PodSucceeded })
+	wants(t, c.kubectl(t, "-n", ns, "logs", "search"), "--root-dir\n"+filepath.Join(node, "kubelet")+"\n")
 
 	c.kubectl(t, "delete", "pod", "-n", ns, "app")
 	for _, left := range []string{ofPod, "/var/run/netns/cni-" + string(pod.UID)} {

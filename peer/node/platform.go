@@ -103,7 +103,7 @@ func (c Config) openRuntime(ctx context.Context, neighbours func(ctx context.Con
 		}
 		host.daemon, err = containerd.StartDaemon(ctx, containerd.DaemonConfig{
 			Program: program, Root: filepath.Join(c.DataDir, "containerd"), StateDir: config.StateDir, CgroupRoot: config.CgroupRoot,
-			DataDir: c.DataDir, Logger: c.Log,
+			DataDir: c.DataDir, KubeletDir: c.KubeletDir, Logger: c.Log,
 		})
 		if err != nil {
 			return nil, err

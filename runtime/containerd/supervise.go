@@ -57,6 +57,8 @@ type DaemonConfig struct {
 	StateDir string // the peer's state folder, see StateDir
 	DataDir  string // the peer's data folder, absolute, if the daemon is to stand in for it
 	LogLevel string // default "warn"
+	// KubeletDir is told to those who search the host's processes for a kubelet, see signpost. Empty tells nothing.
+	KubeletDir string
 	// CgroupRoot is that of Config: containerd has a cgroup beside it. Empty leaves it in that of the peer.
 	CgroupRoot string
 	// FenceAfter is the age of the peer's last renewal at which the daemon kills
@@ -195,6 +197,15 @@ func (d *Daemon) arguments() []string {
 	return arguments
 }
 
+// signpost makes a command line say where the kubelet's folder is. Installers of storage drivers, as Longhorn's, search /proc for a first word whose
+// last element is "kubelet", and read its --root-dir. The process keeps its name, so `pkill kubelet` does not end it.
+func signpost(command *exec.Cmd, kubeletDir string) {
+	if kubeletDir != "" {
+		command.Args[0] = filepath.Join(command.Path, "kubelet")
+		command.Args = append(command.Args, "--root-dir", kubeletDir)
+	}
+}
+
 // dataFlag tells a daemon that stands in for its peer from those of releases that did not.
 const dataFlag = "--data-dir"
 
@@ -250,6 +261,7 @@ func (d *Daemon) start() (process, error) {
 	defer logFile.Close()
 	arguments := d.arguments()
 	command := exec.Command(arguments[0], arguments[1:]...)
+	signpost(command, d.config.KubeletDir)
 	command.Stdout, command.Stderr = logFile, logFile
 	command.Dir = d.config.StateDir
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

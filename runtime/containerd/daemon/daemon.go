@@ -80,6 +80,7 @@ func Main(args []string, standIn StandIn) error {
 	fenceAfter := flags.Duration("fence-after", fence.KillAfter, "age of its last renewal at which they are killed")
 	dataDir := flags.String("data-dir", "", "data folder of the peer, if it is stood in for while it is away")
 	standInAfter := flags.Duration("stand-in-after", 0, "how long nobody stands in for that peer")
+	flags.String("root-dir", "", "the kubelet's folder, for those who look for it in this command line")
 	level := flags.String("log-level", "warn", "debug, info, warn or error")
 	if err := flags.Parse(args); err != nil {
 		return err
