@@ -44,9 +44,10 @@ conformance *ARGS: build
 machines *ARGS: build
     bash hack/machines.sh "$@"
 
-# public operators, compiled, installed and used on a real peer: cert-manager, kube-state-metrics, and the objects of others; minutes (root)
-operators: setup shim
-    go test -tags operators -timeout 30m -v -run '^TestOperators$' ./e2e
+# public products, compiled, installed and used on real peers; `just operators velero` for one (root)
+operators ONLY="": setup shim
+    bash hack/setup.sh git postgresql
+    go test -tags operators -timeout 3h -v -run '^TestOperators$/{{ONLY}}' ./e2e
 
 # random bytes for everything that peers send each other, and for files that may be damaged; `just fuzz 1m` for a minute each
 fuzz TIME="5s":

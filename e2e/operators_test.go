@@ -7,8 +7,11 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -16,176 +19,236 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"shoal/cli/lab"
 	"shoal/internal/polling"
 )
 
-// Versions of what is installed. The first two are in the go.mod of testdata/operators too.
-const (
-	certManager      = "github.com/cert-manager/cert-manager@v1.21.3"
-	kubeStateMetrics = "k8s.io/kube-state-metrics/v2@v2.20.0"
-	metricsServer    = "sigs.k8s.io/metrics-server@v0.9.0"
-	keda             = "github.com/kedacore/keda/v2@v2.21.0"
-)
-
-// TestOperators installs public operators as their users do, and uses them. Compiling them takes minutes, so `just operators` runs this and the
-// suite does not.
+// TestOperators installs public products as their users do, each in a lab of its own, and uses them. Their versions are in the go.mod of
+// testdata/operators. Compiling them takes long, so `just operators` runs this and the suite does not.
 func TestOperators(t *testing.T) {
-	tool := buildOperators(t)
-	c := openCluster(t, 1)
-	if _, err := c.Peers[0].Command(t.Context(), "image", "import", tool.images); err != nil {
+	t.Run("autoscaler", machinesComeAndGo)
+	t.Run("cert-manager", certManagerIssues)
+	t.Run("cloudnative-pg", postgresFailsOver)
+	t.Run("descheduler", deschedulerSpreads)
+	t.Run("external-dns", externalDNSWrites)
+	t.Run("flux", fluxFollowsGit)
+	t.Run("istio-cni", istioRedirects)
+	t.Run("jobset", jobSetRuns)
+	t.Run("keda", kedaScales)
+	t.Run("kube-state-metrics", stateMetricsCount)
+	t.Run("kueue", kueueAdmits)
+	t.Run("metrics-server", metricsServerMeasures)
+	t.Run("node-exporter", nodeExporterSeesTheHost)
+	t.Run("velero", veleroRestores)
+}
+
+// products is the module that requires them, but for those with a module of their own below it.
+const products = "testdata/operators"
+
+// slowly bounds what waits for a product's own periods, elections and probes.
+const slowly = 3 * time.Minute
+
+// compiled is the program of a package.
+func compiled(t *testing.T, pkg string) string {
+	t.Helper()
+	script := exec.CommandContext(t.Context(), "bash", "../hack/operators.sh", pkg)
+	var complaint bytes.Buffer
+	script.Stderr = &complaint
+	program, err := script.Output()
+	if err != nil {
+		t.Fatalf("compiling %s: %v\n%s", pkg, err, &complaint)
+	}
+	return strings.TrimSpace(string(program))
+}
+
+// source is where a product's module lies once it was compiled, and its version.
+func source(t *testing.T, module string) (dir, version string) {
+	t.Helper()
+	list := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.Version}} {{.Dir}}", module)
+	list.Dir = filepath.Join(products, path.Base(strings.TrimSuffix(module, "/v2")))
+	if _, err := os.Stat(filepath.Join(list.Dir, "go.mod")); err != nil {
+		list.Dir = products
+	}
+	out, err := list.Output()
+	if err != nil {
+		t.Fatalf("finding %s: %v", module, err)
+	}
+	version, dir, _ = strings.Cut(strings.TrimSpace(string(out)), " ")
+	return dir, version
+}
+
+// files are what an image holds: for a path in it, one of this host.
+type files map[string]string
+
+// load gives every peer an image that stands for a product's own.
+func (c *cluster) load(t *testing.T, reference string, how v1.Config, content files) {
+	t.Helper()
+	var layer bytes.Buffer
+	archive := tar.NewWriter(&layer)
+	must(t, archive.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "tmp/", Mode: 0o1777}))
+	for inside, outside := range content {
+		data, err := os.ReadFile(outside)
+		must(t, err)
+		must(t, archive.WriteHeader(&tar.Header{Name: strings.TrimPrefix(inside, "/"), Mode: 0o755, Size: int64(len(data))}))
+		_, err = archive.Write(data)
+		must(t, err)
+	}
+	must(t, archive.Close())
+	image, err := lab.ImageWith(how, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
+	must(t, err)
+	tag, err := name.NewTag(reference)
+	must(t, err)
+	file := filepath.Join(t.TempDir(), "image.tar")
+	must(t, tarball.WriteToFile(file, tag, image))
+	for _, peer := range c.Peers {
+		_, err := peer.Command(t.Context(), "image", "import", file)
+		must(t, err)
+	}
+}
+
+// loadProgram is load for an image of one program, which nobody in particular runs.
+func (c *cluster) loadProgram(t *testing.T, reference, at, program string, args ...string) {
+	t.Helper()
+	how := v1.Config{Entrypoint: append([]string{at}, args...), User: "65532:65532", Env: []string{"PATH=" + path.Dir(at)}}
+	c.load(t, reference, how, files{at: program})
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
 		t.Fatal(err)
 	}
-	t.Run("cert-manager issues a certificate that a pod mounts", func(t *testing.T) { certManagerIssues(t, c, tool) })
-	t.Run("kube-state-metrics counts right", func(t *testing.T) { stateMetricsCount(t, c) })
-	t.Run("the objects of metrics-server and KEDA install", func(t *testing.T) {
-		for what, manifests := range map[string]string{
-			"metrics-server": filepath.Join(moduleDir(t, metricsServer), "manifests/overlays/release"), "keda": filepath.Join(moduleDir(t, keda), "config/default"),
-		} {
-			out := c.kubectl(t, "apply", "--server-side", "-k", manifests)
-			if strings.Count(out, "serverside-applied") < 5 {
-				t.Errorf("of %s is there only\n%s", what, out)
-			}
-			c.kubectl(t, "delete", "-k", manifests, "--timeout=60s")
+}
+
+// written is a new file with a text.
+func written(t *testing.T, base, text string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), base)
+	must(t, os.WriteFile(file, []byte(text), 0o600))
+	return file
+}
+
+// openFor opens a lab for a product that lives in a namespace. If the test fails, it shows what the product said.
+func openFor(t *testing.T, peers int, namespace string) *cluster {
+	t.Helper()
+	c := openCluster(t, peers)
+	if namespace != "kube-system" {
+		c.kubectl(t, "create", "namespace", namespace)
+	}
+	t.Cleanup(func() {
+		if !t.Failed() {
+			return
 		}
+		ctx := context.Background()
+		what, _ := c.try(ctx, "", tools.kubectl, "get", "pods,events", "-n", namespace, "-o", "wide")
+		said, _ := c.try(ctx, "", tools.kubectl, "logs", "-n", namespace, "-l", "!none",
+			"--all-containers", "--prefix", "--ignore-errors", "--tail=30")
+		t.Logf("namespace %s:\n%s\n%s", namespace, what, said)
 	})
+	return c
 }
 
-// operatorTools are what the operators' users have.
-type operatorTools struct {
-	helm   string
-	chart  string // cert-manager's, as it is published
-	images string // tarball
+// does runs a program of the host that must succeed, and returns its standard output.
+func (c *cluster) does(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), slowly)
+	defer cancel()
+	command := c.command(ctx, program, args...)
+	var complaint bytes.Buffer
+	command.Stderr = &complaint
+	out, err := command.Output()
+	if err != nil {
+		t.Fatalf("%s %s: %v\n%s%s", filepath.Base(program), strings.Join(args, " "), err, out, &complaint)
+	}
+	return string(out)
 }
 
-func buildOperators(t *testing.T) operatorTools {
+func (c *cluster) helm(t *testing.T, args ...string) string {
+	t.Helper()
+	return c.does(t, compiled(t, "helm.sh/helm/v4/cmd/helm"), args...)
+}
+
+// installChart installs a chart under the name of its folder, and waits for its pods.
+func (c *cluster) installChart(t *testing.T, namespace, chart, values string) {
+	t.Helper()
+	c.helm(t, "install", filepath.Base(chart), chart, "--namespace", namespace, "--values", written(t, "values.yaml", values))
+	c.rolledOut(t, namespace)
+}
+
+// install applies a product's manifests, and waits for its pods. No registry is asked for their images.
+func (c *cluster) install(t *testing.T, namespace, manifests string) {
+	t.Helper()
+	manifests = strings.ReplaceAll(manifests, "imagePullPolicy: Always", "imagePullPolicy: IfNotPresent")
+	c.kubectl(t, "apply", "--server-side", "--force-conflicts", "-f", written(t, "manifests.yaml", manifests))
+	c.rolledOut(t, namespace)
+}
+
+func (c *cluster) rolledOut(t *testing.T, namespace string) {
+	t.Helper()
+	c.does(t, tools.kubectl, "-n", namespace, "rollout", "status", "deployments,daemonsets", "--timeout=150s")
+}
+
+// kustomized are the manifests of folders, changed as the further lines of a kustomization say.
+func (c *cluster) kustomized(t *testing.T, more string, folders ...string) string {
 	t.Helper()
 	dir := t.TempDir()
-	begun := time.Now()
-	if err := run("testdata/operators", "go", "build", "-ldflags", "-s -w", "-o", dir+"/", "./certmanager", "helm.sh/helm/v4/cmd/helm", "k8s.io/kube-state-metrics/v2"); err != nil {
-		t.Fatal(err)
+	text := more + "\nresources:\n"
+	for _, folder := range folders {
+		relative, err := filepath.Rel(dir, folder)
+		must(t, err)
+		text += "- " + relative + "\n"
 	}
-	t.Logf("compiled in %s", time.Since(begun).Round(time.Second))
-	tool := operatorTools{helm: filepath.Join(dir, "helm"), images: filepath.Join(dir, "images.tar")}
-	_, version, _ := strings.Cut(certManager, "@")
-	if err := run(dir, tool.helm, "package", filepath.Join(moduleDir(t, certManager), "deploy/charts/cert-manager"), "--version", version, "--app-version", version); err != nil {
-		t.Fatal(err)
-	}
-	tool.chart = filepath.Join(dir, "cert-manager-"+version+".tgz")
-
-	images := map[name.Reference]v1.Image{}
-	for image, command := range map[string][]string{
-		"quay.io/jetstack/cert-manager-controller:" + version:           {"certmanager", "controller"},
-		"quay.io/jetstack/cert-manager-webhook:" + version:              {"certmanager", "webhook"},
-		"quay.io/jetstack/cert-manager-cainjector:" + version:           {"certmanager", "cainjector"},
-		"quay.io/jetstack/cert-manager-startupapicheck:" + version:      {"certmanager"}, // the chart says check
-		"registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0": {"kube-state-metrics"},
-	} {
-		tag, err := name.NewTag(image)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if images[tag], err = programImage(filepath.Join(dir, command[0]), command[1:]); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := tarball.MultiRefWriteToFile(tool.images, images); err != nil {
-		t.Fatal(err)
-	}
-	return tool
+	must(t, os.WriteFile(filepath.Join(dir, "kustomization.yaml"), []byte(text), 0o600))
+	return c.does(t, tools.kubectl, "kustomize", dir)
 }
 
-// programImage holds one program, run by nobody in particular, as the operators' own images do.
-func programImage(program string, args []string) (v1.Image, error) {
-	content, err := os.ReadFile(program)
-	if err != nil {
-		return nil, err
-	}
-	var files bytes.Buffer
-	archive := tar.NewWriter(&files)
-	if err := archive.WriteHeader(&tar.Header{Name: "program", Mode: 0o755, Size: int64(len(content))}); err != nil {
-		return nil, err
-	}
-	if _, err := archive.Write(content); err != nil {
-		return nil, err
-	}
-	if err := archive.Close(); err != nil {
-		return nil, err
-	}
-	return lab.ImageOf(files.Bytes(), v1.Config{Entrypoint: append([]string{"/program"}, args...), User: "1000"})
-}
-
-// moduleDir is where a module lies, once it was downloaded.
-func moduleDir(t *testing.T, module string) string {
+// admitted is apply for objects whose webhook may answer a little later than its pod is ready.
+func (c *cluster) admitted(t *testing.T, namespace, manifests string) {
 	t.Helper()
-	if err := run(t.TempDir(), "go", "mod", "download", module); err != nil {
-		t.Fatal(err)
-	}
-	cache, err := exec.Command("go", "env", "GOMODCACHE").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return filepath.Join(strings.TrimSpace(string(cache)), module)
-}
-
-func certManagerIssues(t *testing.T, c *cluster, tool operatorTools) {
-	begun := time.Now()
-	out, err := c.try(t.Context(), "", tool.helm, "install", "cert-manager", tool.chart, "--namespace", "cert-manager", "--create-namespace", "--set", "crds.enabled=true")
-	if err != nil {
-		c.show(t)
-		c.showFailed(t.Context(), t, "cert-manager")
-		t.Fatalf("%v\n%s", err, out)
-	}
-	t.Logf("installed in %s", time.Since(begun).Round(time.Second))
-	ns := c.namespace(t, "certified")
-	c.apply(t, ns, fmt.Sprintf(`
-{apiVersion: cert-manager.io/v1, kind: Issuer, metadata: {name: self}, spec: {selfSigned: {}}}
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata: {name: site}
-spec: {secretName: site, dnsNames: [site.example], issuerRef: {name: self}}
----
-apiVersion: v1
-kind: Pod
-metadata: {name: site}
-spec:
-  restartPolicy: Never
-  containers: [{name: main, image: %s, command: [cat, /tls/tls.crt, /tls/tls.key], volumeMounts: [{name: tls, mountPath: /tls}]}]
-  volumes: [{name: tls, secret: {secretName: site}}]
-`, testImage))
-	c.podIs(t, ns, "site", "over", func(pod *corev1.Pod) bool { return pod.Status.Phase == corev1.PodSucceeded })
-	wants(t, c.kubectl(t, "-n", ns, "logs", "site"), "BEGIN CERTIFICATE", "PRIVATE KEY")
-	wants(t, c.kubectl(t, "-n", ns, "get", "certificate", "site"), "True")
-	c.refused(t, "{apiVersion: cert-manager.io/v1, kind: Certificate, metadata: {name: none}, spec: {secretName: none, issuerRef: {name: self}}}",
-		[]string{"admission webhook", "at least one"}, "-n", ns, "create", "-f", "-")
-}
-
-func stateMetricsCount(t *testing.T, c *cluster) {
-	c.kubectl(t, "apply", "-k", filepath.Join(moduleDir(t, kubeStateMetrics), "examples/standard"))
-	c.kubectl(t, "-n", "kube-system", "rollout", "status", "deployment/kube-state-metrics", "--timeout=60s")
-	polling.Until(t, often, soon, "its counts are those of the API", func(ctx context.Context) error {
-		text, err := c.try(ctx, "", tools.kubectl, "get", "--raw", "/api/v1/namespaces/kube-system/services/kube-state-metrics:http-metrics/proxy/metrics")
-		if err != nil {
-			return err
-		}
-		pods, err := c.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return err
-		}
-		namespaces, err := c.client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return err
-		}
-		for metric, want := range map[string]int{"kube_pod_info{": len(pods.Items), "kube_namespace_created{": len(namespaces.Items), "kube_node_info{": len(c.Peers)} {
-			if got := strings.Count(text, "\n"+metric); got != want {
-				return fmt.Errorf("%s counts %d, there are %d", metric, got, want)
-			}
-		}
-		return nil
+	polling.Until(t, time.Second, soon, "the objects are admitted", func(ctx context.Context) error {
+		_, err := c.try(ctx, manifests, tools.kubectl, "apply", "-n", namespace, "-f", "-")
+		return err
 	})
+}
+
+// becomes waits until a JSONPath of objects has a value.
+func (c *cluster) becomes(t *testing.T, namespace, objects, field, want string) {
+	t.Helper()
+	polling.Until(t, time.Second, slowly, fmt.Sprintf("%s of %s is %q", field, objects, want), func(ctx context.Context) error {
+		got, err := c.try(ctx, "", tools.kubectl, "get", "-n", namespace, objects, "-o", "jsonpath="+field)
+		if err == nil && got != want {
+			status, _ := c.try(ctx, "", tools.kubectl, "get", "-n", namespace, objects, "-o", "jsonpath={..status}")
+			err = fmt.Errorf("it is %q: %s", got, status)
+		}
+		return err
+	})
+}
+
+// listenOutside listens on the lab's machine that is no peer, which pods reach.
+func (c *cluster) listenOutside(t *testing.T) net.Listener {
+	t.Helper()
+	conn, err := c.Outside.Dial(t.Context(), "tcp", net.JoinHostPort(c.Peers[0].Address, lab.APIPort))
+	must(t, err)
+	own := &net.TCPAddr{IP: conn.LocalAddr().(*net.TCPAddr).IP}
+	must(t, conn.Close())
+	var listener net.Listener
+	must(t, c.Outside.Do(func() (err error) {
+		listener, err = net.ListenTCP("tcp", own)
+		return err
+	}))
+	t.Cleanup(func() { _ = listener.Close() }) // its server may have closed it
+	return listener
+}
+
+// serveOutside serves HTTP there, and returns the URL.
+func (c *cluster) serveOutside(t *testing.T, handler http.Handler) string {
+	t.Helper()
+	listener, server := c.listenOutside(t), &http.Server{Handler: handler}
+	go func() { _ = server.Serve(listener) }() // ends with the test
+	t.Cleanup(func() { _ = server.Close() })
+	return "http://" + listener.Addr().String()
 }
