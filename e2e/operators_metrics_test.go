@@ -101,8 +101,8 @@ spec:
         volumeMounts: [{name: root, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}]
       volumes: [{name: root, hostPath: {path: /}}]
 `, image))
-	figures, err := c.Outside.Fetch(t.Context(), "http://"+c.Peers[0].Address+":9100/metrics")
-	must(t, err)
+	pod := c.readyPods(t, soon, "monitoring", "app=node-exporter", 1)[0]
+	figures := c.kubectl(t, "get", "--raw", "/api/v1/namespaces/monitoring/pods/"+pod.Name+":9100/proxy/metrics")
 	wants(t, figures, `node_network_receive_bytes_total{device="eth0"}`, `node_network_receive_bytes_total{device="shl`, "node_cpu_seconds_total{",
 		"node_memory_MemTotal_bytes ")
 	if !regexp.MustCompile(`node_filesystem_size_bytes\{.*mountpoint="/"\} [1-9]`).MatchString(figures) {
