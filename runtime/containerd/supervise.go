@@ -197,11 +197,13 @@ func (d *Daemon) arguments() []string {
 	return arguments
 }
 
+const asKubelet = "/kubelet" // see signpost
+
 // signpost makes a command line say where the kubelet's folder is. Installers of storage drivers, as Longhorn's, search /proc for a first word whose
 // last element is "kubelet", and read its --root-dir. The process keeps its name, so `pkill kubelet` does not end it.
 func signpost(command *exec.Cmd, kubeletDir string) {
 	if kubeletDir != "" {
-		command.Args[0] = filepath.Join(command.Path, "kubelet")
+		command.Args[0] = command.Path + asKubelet
 		command.Args = append(command.Args, "--root-dir", kubeletDir)
 	}
 }

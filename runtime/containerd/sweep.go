@@ -86,8 +86,9 @@ func endPrograms(stateDir string) error {
 	}
 	for _, path := range lines {
 		line, err := os.ReadFile(path)
-		if err != nil || !strings.HasPrefix(filepath.Base(strings.Split(string(line), "\x00")[0]), "peer-") ||
-			!strings.Contains(string(line), stateDir+"/") {
+		program, _, _ := strings.Cut(string(line), "\x00")
+		program = strings.TrimSuffix(program, asKubelet)
+		if err != nil || !strings.HasPrefix(filepath.Base(program), "peer-") || !strings.Contains(string(line), stateDir+"/") {
 			continue
 		}
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path)))
