@@ -38,7 +38,9 @@ func veleroRestores(t *testing.T) {
 		files{"/cp-plugin": copier, "/plugin": plugin})
 
 	storage, listener := s3server.Start(t, "backups"), c.listenOutside(t)
-	go lab.Forward(listener, func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", storage.Address) })
+	go lab.Forward(listener, func(ctx context.Context) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", storage.Address)
+	})
 	keys := fmt.Sprintf("[default]\naws_access_key_id=%s\naws_secret_access_key=%s\n", s3server.AccessKey, s3server.SecretKey)
 	c.does(t, velero, "install", "--image", image, "--plugins", pluginImage, "--provider", "aws", "--bucket", "backups",
 		"--secret-file", written(t, "keys", keys), "--use-volume-snapshots=false", "--use-node-agent", "--default-volumes-to-fs-backup",
