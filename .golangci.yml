@@ -3,7 +3,7 @@ version: "2"
 run:
   timeout: 20m
   tests: true
-  build-tags: []
+  build-tags: [figures, operators]
 linters:
   default: none
   enable: [depguard, errcheck, forbidigo, funlen, govet, ineffassign, revive, sloglint, staticcheck, unused]

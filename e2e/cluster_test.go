@@ -192,3 +192,10 @@ func read(t testing.TB, path string) string {
 	}
 	return string(text)
 }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

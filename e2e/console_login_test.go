@@ -10,7 +10,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -24,29 +23,6 @@ import (
 )
 
 const pageHost = "cluster.example"
-
-// serveOutside serves on the lab's machine that is no peer, and returns the address. With secure, that makes the certificate for its host.
-func (c *cluster) serveOutside(t *testing.T, secure func(host string) tls.Certificate, handler http.Handler) string {
-	t.Helper()
-	conn, err := c.Outside.Dial(t.Context(), "udp", c.Peers[0].Address+":9") // which sends nothing, and tells the own address
-	if err != nil {
-		t.Fatal(err)
-	}
-	host := conn.LocalAddr().(*net.UDPAddr).IP.String()
-	_ = conn.Close()
-	var listener net.Listener
-	if err := c.Outside.Do(func() (err error) { listener, err = net.Listen("tcp", host+":0"); return err }); err != nil {
-		t.Fatal(err)
-	}
-	address := listener.Addr().String()
-	if secure != nil {
-		listener = tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{secure(host)}})
-	}
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: soon}
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(func() { _ = server.Close() })
-	return address
-}
 
 // provider is one of OpenID that takes everybody for the postmaster, and a code only with the verifier of its challenge.
 type provider struct {

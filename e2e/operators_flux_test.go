@@ -40,7 +40,7 @@ func fluxFollowsGit(t *testing.T) {
 		return "main@sha1:" + c.does(t, git, "-C", repository, "log", "-1", "--format=format:%H")
 	}
 	first := commit(web("web", 1, "first") + "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: old}}\n")
-	url := c.serveOutside(t, &cgi.Handler{
+	url := "http://" + c.serveOutside(t, nil, &cgi.Handler{
 		Path: git, Args: []string{"http-backend"}, Env: []string{"GIT_PROJECT_ROOT=" + repository, "GIT_HTTP_EXPORT_ALL=1"},
 	})
 	ns := c.namespace(t, "deployed")

@@ -31,7 +31,9 @@ func kedaScales(t *testing.T) {
 	c.install(t, "keda", c.kustomized(t, "", filepath.Join(dir, "config/default")))
 
 	var waiting atomic.Int64
-	queue := c.serveOutside(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"waiting": %d}`, waiting.Load()) }))
+	queue := "http://" + c.serveOutside(t, nil, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"waiting": %d}`, waiting.Load())
+	}))
 	scaled := func(name string) string {
 		return fmt.Sprintf(`
 apiVersion: keda.sh/v1alpha1

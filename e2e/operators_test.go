@@ -7,8 +7,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path"
@@ -117,13 +115,6 @@ func (c *cluster) loadProgram(t *testing.T, reference, at, program string, args 
 	c.load(t, reference, how, files{at: program})
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // written is a new file with a text.
 func written(t *testing.T, base, text string) string {
 	t.Helper()
@@ -226,29 +217,4 @@ func (c *cluster) becomes(t *testing.T, namespace, objects, field, want string) 
 		}
 		return err
 	})
-}
-
-// listenOutside listens on the lab's machine that is no peer, which pods reach.
-func (c *cluster) listenOutside(t *testing.T) net.Listener {
-	t.Helper()
-	conn, err := c.Outside.Dial(t.Context(), "tcp", net.JoinHostPort(c.Peers[0].Address, lab.APIPort))
-	must(t, err)
-	own := &net.TCPAddr{IP: conn.LocalAddr().(*net.TCPAddr).IP}
-	must(t, conn.Close())
-	var listener net.Listener
-	must(t, c.Outside.Do(func() (err error) {
-		listener, err = net.ListenTCP("tcp", own)
-		return err
-	}))
-	t.Cleanup(func() { _ = listener.Close() }) // its server may have closed it
-	return listener
-}
-
-// serveOutside serves HTTP there, and returns the URL.
-func (c *cluster) serveOutside(t *testing.T, handler http.Handler) string {
-	t.Helper()
-	listener, server := c.listenOutside(t), &http.Server{Handler: handler}
-	go func() { _ = server.Serve(listener) }() // ends with the test
-	t.Cleanup(func() { _ = server.Close() })
-	return "http://" + listener.Addr().String()
 }
