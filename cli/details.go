@@ -24,6 +24,16 @@ It answers without a majority, too. Each problem is a line at the end, with its 
 
 	peer status
 	peer status -o json`,
+	"ui": `
+It prints a link that counts once, and runs until it is stopped. The page asks as the user of your kubeconfig, through any peer that answers.
+
+	peer ui
+	peer ui --link`,
+	"why": `
+Each thing that would help was tried with the scheduler. Nothing is changed.
+
+	peer why web-976d9c577-cvdlt
+	peer why -n shop deployment/web --at 14:31`,
 	"explain-placement": `
 	peer explain-placement web-976d9c577-cvdlt
 	peer explain-placement kube-system/metrics-server-7d9c
@@ -80,7 +90,8 @@ The new cluster has the objects, the keys and the ID of the old one, whose peers
 	peer restore --check cluster.backup
 	peer restore /mnt/backups --key-file backup.key`,
 	"alerts": `
-	peer alerts > shoal-alerts.yaml`,
+	peer alerts > shoal-alerts.yaml
+	peer alerts --grafana > shoal-dashboard.json`,
 	"token": `
 	peer token create
 	peer token list`,
@@ -118,6 +129,11 @@ It needs no root and touches nothing on this machine.
 
 	peer sim list
 	peer sim run node_dies`,
+	"sim live": `
+It reads the cluster, and simulates on this machine. Nothing is touched.
+
+	peer sim --live "drain peer-2"
+	peer sim --live "lose zone b" -o json`,
 	"sim run": `
 	peer sim run node_dies --report out.html
 	peer sim run --random --seed 7 --peers 9 --for 10m`,

@@ -55,9 +55,14 @@ func TestCommandsAreUnderstood(t *testing.T) {
 		t.Fatal(err)
 	}
 	verbs := kubectl.NewKubectlCommand(kubectl.KubectlOptions{ConfigFlags: genericclioptions.NewConfigFlags(true), Arguments: []string{"kubectl"}})
+	ownVerbs := kubectl.NewKubectlCommand(kubectl.KubectlOptions{ConfigFlags: genericclioptions.NewConfigFlags(true), Arguments: []string{"peer"}})
+	new(inThePast).addFlag(ownVerbs)
 	// parse takes a whole command line as the program would.
 	parse := func(command []string) error {
-		args := command[1:]
+		args, verbs := command[1:], verbs
+		if command[0] == "peer" {
+			args, verbs = whichDiff(args), ownVerbs
+		}
 		if command[0] == "kubectl" || isKubectl(whichSet(verbFirst(args))[0]) {
 			verb, rest, err := verbs.Find(args)
 			return errors.Join(err, verb.ParseFlags(rest))
@@ -145,6 +150,9 @@ func flagOf(node *kong.Node, name string, below bool) (*kong.Flag, error) {
 				return flag, nil
 			}
 		}
+	}
+	if node.DefaultCmd != nil && !below {
+		return flagOf(node.DefaultCmd, name, false)
 	}
 	if below {
 		for _, child := range node.Children {

@@ -92,7 +92,7 @@ func whichDiff(args []string) []string {
 }
 
 type sinceCommand struct {
-	Since     string `required:"" help:"The first moment: ${moments}." placeholder:"MOMENT"`
+	Since     string `help:"The first moment: ${moments}." placeholder:"MOMENT"`
 	Until     string `help:"The second one. Default: now." placeholder:"MOMENT"`
 	Namespace string `short:"n" help:"Only this namespace. Default: all that you may see."`
 	All       bool   `short:"A" name:"all-namespaces" hidden:""`

@@ -105,6 +105,9 @@ func TestHelpShows(t *testing.T) {
 		if command.Hidden {
 			return
 		}
+		if command.Parent.DefaultCmd == command { // whose name nobody types
+			path = strings.TrimPrefix(command.Parent.FullPath(), "peer ")
+		}
 		examples := 0
 		for line := range strings.Lines(command.Detail) {
 			example, isOne := strings.CutPrefix(line, "\t")

@@ -64,9 +64,9 @@ func TestEveryMomentIsAsItWas(t *testing.T) {
 		dir, shard := t.TempDir(), newReplica()
 		a, state, moments := shard.archive(dir, ample), map[string]string{}, map[store.Revision]map[string]string{}
 		for step := range rapid.IntRange(1, 40).Draw(r, "steps") {
-			key, op := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(r, "key"), store.Op{}
+			key := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(r, "key")
+			op := store.Op{Key: feed.Pods + key, Delete: true}
 			if size := rapid.SampledFrom([]int{0, 1, 1, 1, 200_000}).Draw(r, "size"); size == 0 {
-				op = store.Op{Key: feed.Pods + key, Delete: true}
 				delete(state, key)
 			} else {
 				state[key] = fmt.Sprint(step, strings.Repeat("x", size))

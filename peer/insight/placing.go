@@ -60,10 +60,10 @@ func (p *Picture) Replay(e *Explanation, bound *corev1.Pod, then *Picture) {
 	}
 	answer := schedule.Explain(view, bound, then.At)
 	e.Hosts = p.answers(view, bound, answer)
-	switch other := answer.Node; {
-	case other == node:
+	switch other := answer.Node; other {
+	case node:
 		e.Choice = "It went to " + node + ", which suited best by the objects of that moment."
-	case other == "":
+	case "":
 		e.Choice = "It went to " + node + ". By the objects alone no host suited at that moment: room was made, or about to be."
 	default:
 		e.Choice = "It went to " + node + ". By the objects alone it would have been " + p.host(other) +
