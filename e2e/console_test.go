@@ -552,13 +552,20 @@ func drainIsForeseen(t *testing.T, c *console) {
 	wants(t, c.peer(t, "sim", "--live", "upgrade"), "upgrade: Nothing is down.")
 }
 
-// ages go on between a moment and the printing.
-var ages = regexp.MustCompile(`\b\d+[smh](\d+[sm])?\b *`)
+// ageless is a table without its ages, which go on between a moment and the printing, and without the widths that they give to columns.
+func ageless(table string) string {
+	return regexp.MustCompile(` +(\d+[smh](\d+[sm])? +)?`).ReplaceAllString(table, " ")
+}
 
 func lossIsForeseen(t *testing.T, c *console) {
 	c.kubectl(t, "delete", "-n", "shop", "deployment/search", "--cascade=foreground")
-	c.printed = c.peer(t, "get", "pods", "-A", "-o", "wide")
-	c.then = time.Now().Format(time.RFC3339Nano)
+	polling.Until(t, often, soon, "all is quiet", func(context.Context) error {
+		c.printed, c.then = c.peer(t, "get", "pods", "-A", "-o", "wide"), time.Now().Format(time.RFC3339Nano)
+		if after := c.peer(t, "get", "pods", "-A", "-o", "wide"); ageless(after) != ageless(c.printed) || strings.Count(after, "\n") != 11 {
+			return errors.New(after) // not the ten pods that stay
+		}
+		return nil
+	})
 
 	serving := regexp.MustCompile(`through (peer-\d)`).FindStringSubmatch(c.page.shows(t, "through peer-"))[1]
 	t.Logf("peer sim --live\n%s", c.peer(t, "sim", "--live", "crash "+serving))
@@ -634,10 +641,12 @@ func pastIsKept(t *testing.T, c *console) {
 	}
 	then := decoded[corev1.PodList](t, c.peer(t, "get", "pods", "-A", "-o", "json", "--at", c.then))
 	version := decoded[corev1.PodList](t, c.peer(t, "get", "--raw", "/api/v1/pods?at="+strings.Replace(c.then, "+", "%2B", 1))).ResourceVersion
-	for _, peer := range left {
-		if err := errors.Join(peer.Stop(t.Context()), peer.Start("--history-bytes", "4MiB")); err != nil {
-			t.Fatal(err)
+	for i, peer := range left {
+		must(t, peer.Stop(t.Context()))
+		if i == 0 {
+			c.page.shows(t, "Part of the cluster has no majority", "through "+left[1].Name, "relay")
 		}
+		must(t, peer.Start("--history-bytes", "4MiB"))
 	}
 	client, err := c.ClientOf(slices.Index(c.Peers, left[0]))
 	if err != nil {
@@ -659,7 +668,7 @@ func pastIsKept(t *testing.T, c *console) {
 			return nil
 		})
 	}
-	if now := c.peer(t, "get", "pods", "-A", "-o", "wide", "--at", c.then); ages.ReplaceAllString(now, "") != ages.ReplaceAllString(c.printed, "") {
+	if now := c.peer(t, "get", "pods", "-A", "-o", "wide", "--at", c.then); ageless(now) != ageless(c.printed) {
 		t.Errorf("printed then:\n%s\nand now of then:\n%s", c.printed, now)
 	}
 	for _, pod := range then.Items {

@@ -27,12 +27,12 @@ var pod = Pod{UID: "uid-1", Namespace: "shop", Name: "web"}
 // node has one pod that is connected, and plugins that have not been called yet.
 type node struct {
 	*Chain
-	t    *testing.T
+	t    testing.TB
 	ns   *nstest.Namespace
 	link Link
 }
 
-func newNode(t *testing.T) *node {
+func newNode(t testing.TB) *node {
 	dir := filepath.Join(t.TempDir(), "it's here")
 	n := &node{t: t, ns: nstest.New(t), Chain: Open(Config{
 		ConfDir: filepath.Join(dir, "etc/cni/net.d"), BinDir: filepath.Join(dir, "opt/cni/bin"), Dir: filepath.Join(dir, "data"),
@@ -201,4 +201,16 @@ func FuzzConfiguration(f *testing.F) {
 			t.Errorf("%q has a plugin without a type", text)
 		}
 	})
+}
+
+// BenchmarkTwoPlugins is what two that do next to nothing add to the start of a pod, their own time included.
+func BenchmarkTwoPlugins(b *testing.B) {
+	n := newNode(b)
+	n.chain(n.script("a", ""), n.script("b", ""))
+	for b.Loop() {
+		n.must(n.connect())
+		b.StopTimer()
+		n.must(n.Delete(b.Context(), pod.UID))
+		b.StartTimer()
+	}
 }

@@ -108,7 +108,7 @@ var places = func() []place {
 func (c cluster) wipe(t *testing.T, prefix string) {
 	t.Helper()
 	for shard := range uint64(severalShards.shards + 1) {
-		list, err := c.leader.List(t.Context(), shard, consensus.ListOptions{Prefix: prefix}, consensus.Linearizable)
+		list, err := c.leader.List(context.Background(), shard, consensus.ListOptions{Prefix: prefix}, consensus.Linearizable)
 		if err != nil {
 			t.Fatal(err)
 		}

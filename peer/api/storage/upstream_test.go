@@ -76,9 +76,9 @@ var upstreamTests = []upstreamTest{
 	{name: "RunTestCreateWithKeyExist", run: onPods(storagetesting.RunTestCreateWithKeyExist)},
 	{name: "RunTestGet", run: func(ctx context.Context, t *testing.T, e upstreamEnv) {
 		s := e.pods()
+		// Its parallel subtests leave a key that expires a second later: a write in the middle of a test that knows the newest revision.
+		t.Cleanup(func() { e.cluster.wipe(t, s.keys.root()) })
 		storagetesting.RunTestGet(ctx, t, s)
-		// It leaves a key that expires a second later: a write in the middle of a test that knows the newest revision.
-		e.cluster.wipe(t, s.keys.root())
 	}},
 	{name: "RunTestUnconditionalDelete", run: onPods(storagetesting.RunTestUnconditionalDelete)},
 	{name: "RunTestConditionalDelete", run: onPods(storagetesting.RunTestConditionalDelete)},
