@@ -127,12 +127,13 @@ func (p *Peers) look(unlessWithin time.Duration) <-chan struct{} {
 	return done
 }
 
-// firstReady is the peer that says so first; the current one if none does. heard is false if that does not even say no.
+// firstReady is the peer that says so first. If none does, as without a majority, it is one that at least says no, the current one before
+// others. heard is false if all are silent.
 func (p *Peers) firstReady(current, others int) (first int, heard bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookPatience)
 	defer cancel()
 	const none = -1
-	var speaks atomic.Bool
+	speaks := make([]atomic.Bool, len(p.all))
 	answers := make(chan int, mostAsked+1)
 	ask := func(i int) {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.all[i].URL.JoinPath("readyz").String(), nil)
@@ -140,9 +141,7 @@ func (p *Peers) firstReady(current, others int) (first int, heard bool) {
 		if err == nil {
 			response, err = p.all[i].Transport.RoundTrip(request)
 		}
-		if err == nil && i == current {
-			speaks.Store(true)
-		}
+		speaks[i].Store(err == nil)
 		if err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusOK {
 			i = none
 		}
@@ -168,5 +167,10 @@ func (p *Peers) firstReady(current, others int) (first int, heard bool) {
 			return first, true
 		}
 	}
-	return current, speaks.Load()
+	for n := range speaks {
+		if i := (current + n) % len(speaks); speaks[i].Load() {
+			return i, true
+		}
+	}
+	return current, false
 }

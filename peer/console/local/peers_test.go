@@ -16,6 +16,7 @@ type peer struct {
 	name          string
 	after         time.Duration
 	refuses, mute bool
+	unready       bool
 }
 
 func (p *peer) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -30,6 +31,9 @@ func (p *peer) RoundTrip(r *http.Request) (*http.Response, error) {
 	case <-r.Context().Done():
 		return nil, r.Context().Err()
 	case <-after:
+		if p.unready && strings.HasSuffix(r.URL.Path, "readyz") {
+			return &http.Response{StatusCode: http.StatusInternalServerError, Body: http.NoBody}, nil
+		}
 		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(p.name))}, nil
 	}
 }
@@ -45,6 +49,7 @@ func TestThePageGoesOnWithAnotherPeer(t *testing.T) {
 			1200 * time.Millisecond},
 		"the process is gone":        {"GET", peer{refuses: true}, peer{}, "b", 0},
 		"the host has lost power":    {"GET", peer{mute: true}, peer{}, "b", 1500 * time.Millisecond},
+		"the other is not ready":     {"GET", peer{refuses: true}, peer{unready: true}, "b", 0},
 		"a write is not repeated":    {"PUT", peer{mute: true}, peer{}, "look whether it was done", 1500 * time.Millisecond},
 		"none is left":               {"GET", peer{refuses: true}, peer{refuses: true}, "no peer answers", 0},
 		"none is left, and says not": {"GET", peer{mute: true}, peer{mute: true}, "no peer answers", 6 * time.Second},
