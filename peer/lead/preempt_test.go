@@ -3,6 +3,7 @@ package lead
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -117,9 +118,16 @@ func TestPreemptionAcrossNamespaces(t *testing.T) {
 		if node != "" {
 			pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node}
 		}
-		if _, err := f.client.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{}); err != nil {
-			t.Fatal(err)
-		}
+		await(t, func() string { // admission hears of the class a moment later, as upstream's does
+			_, err := f.client.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{})
+			if err != nil && strings.Contains(err.Error(), "no PriorityClass") {
+				return err.Error()
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			return ""
+		})
 	}
 	bound := func(namespace, name, node string) *corev1.Pod {
 		t.Helper()
