@@ -239,17 +239,19 @@ const (
 	APIBackendKind  = "API"
 )
 
-// apiBackend is the Service of the API, spoken to with TLS.
+// apiBackend is the Service of the API. Requests carry users' tokens, so it must prove itself by the cluster's CA.
 func (i *ingressCompiler) apiBackend() string {
 	plain, err := i.serviceBackend(types.NamespacedName{Namespace: metav1.NamespaceDefault, Name: "kubernetes"}, httpsPort, "", false)
 	if err != nil {
 		i.problem("BackendNotFound", "%s", err)
 		return i.answer(503)
 	}
-	backend := i.table.Backends[plain]
-	backend.Protocol, backend.TLS = protocolOf("https")
-	i.table.Backends[plain+"/tls"] = backend
-	return plain + "/tls"
+	root, err := i.ConfigMap(types.NamespacedName{Namespace: metav1.NamespaceSystem, Name: "kube-root-ca.crt"})
+	if err != nil || root.Data["ca.crt"] == "" {
+		i.problem("BackendNotFound", "the cluster's CA cannot be read from the ConfigMap kube-root-ca.crt")
+		return i.answer(503)
+	}
+	return i.speaking(plain, "api", table.BackendTLS, &table.UpstreamTLS{Hostname: "kubernetes", CA: root.Data["ca.crt"]})
 }
 
 // certificates puts the certificates that the Ingress names on the port of HTTPS.
