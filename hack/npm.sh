@@ -9,6 +9,7 @@ mkdir -p .tools/npm
 exec 9>.tools/npm.lock
 flock 9
 if [ "$(cat .tools/npm/installed 2>/dev/null)" != "$packages" ]; then
+    command -v npm >/dev/null || bash hack/setup.sh npm >&2 9>&-
     npm install --prefix .tools/npm --no-save --ignore-scripts --no-audit --no-fund --loglevel=error $packages >&2 9>&-
     echo "$packages" >.tools/npm/installed
 fi
