@@ -97,6 +97,10 @@ func send(conn *net.UnixConn, m message, with descriptor) error {
 func receive(conn *net.UnixConn) (message, descriptor, error) {
 	text, rights := make([]byte, messageMax), make([]byte, unix.CmsgSpace(4))
 	n, given, _, _, err := conn.ReadMsgUnix(text, rights)
+	if errors.Is(err, unix.ECONNRESET) {
+		// The other side has ended with something unread. The kernel says so once, and ahead of what that side has sent before.
+		n, given, _, _, err = conn.ReadMsgUnix(text, rights)
+	}
 	if err != nil {
 		return message{}, none, err
 	}

@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -274,5 +275,33 @@ func TestMessagesThatMakeNoSense(t *testing.T) {
 	}
 	if m, _, err := receive(conn); err != nil || !m.End {
 		t.Errorf("%+v, %v", m, err)
+	}
+}
+
+// TestTheLastWordsOfAPeerAreHeard, also of one that ends with an answer unread: they may be the sockets that are to outlive it.
+func TestTheLastWordsOfAPeerAreHeard(t *testing.T) {
+	at := &net.UnixAddr{Name: Socket(t.TempDir()), Net: "unixpacket"}
+	listener, err := net.ListenUnix(at.Net, at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	ofPeer, err := net.DialUnix(at.Net, nil, at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ofStandIn, err := listener.AcceptUnix()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ofStandIn.Close()
+	if err := errors.Join(send(ofStandIn, message{End: true}, none), send(ofPeer, message{Holds: port}, none), ofPeer.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if m, _, err := receive(ofStandIn); err != nil || m.Holds != port {
+		t.Errorf("%+v, %v", m, err)
+	}
+	if m, _, err := receive(ofStandIn); err == nil {
+		t.Errorf("after the end: %+v", m)
 	}
 }
