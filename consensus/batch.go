@@ -18,22 +18,20 @@ import (
 // answerSlack is how much longer an attempt is waited for than whoever carries it out tries.
 const answerSlack = 500 * time.Millisecond
 
-var errLeaderChanged = errors.New("its leader changed")
+// leaderPatience is how long an attempt to write waits for an election.
+const leaderPatience = writeAttempt / 2
+
+var (
+	errLeaderChanged = errors.New("its leader changed")
+	errNoLeader      = errors.New("it has no leader")
+)
 
 // propose makes one attempt to apply the encoded transaction through the replica, which passes it on to
 // the leader. It ends early when the shard gets a new leader, because what was under
-// way to the old one is often lost.
-func (r *replica) propose(ctx context.Context, cmd []byte) (store.Result, error) {
-	was, changed := r.raft.leaders.get(r.shard)
-	if was.LeaderID == 0 {
-		// Without a leader raft drops the proposal; waiting saves the turns.
-		select {
-		case <-ctx.Done():
-			return store.Result{}, &tryAgain{cause: errors.New("it has no leader")}
-		case <-changed:
-		case <-time.After(writeAttempt / 2):
-			return store.Result{}, &tryAgain{cause: errors.New("it has no leader")}
-		}
+// way to the old one is often lost. forLeader is how long one is waited for.
+func (r *replica) propose(ctx context.Context, cmd []byte, forLeader time.Duration) (store.Result, error) {
+	if err := r.awaitLeader(ctx, forLeader); err != nil {
+		return store.Result{}, err
 	}
 	answer, err := r.proposeTogether(ctx, cmd)
 	if err != nil {
@@ -43,6 +41,27 @@ func (r *replica) propose(ctx context.Context, cmd []byte) (store.Result, error)
 		return store.Result{}, err
 	}
 	return store.DecodeResult(answer)
+}
+
+// awaitLeader waits until the replica knows of one. Without a leader raft drops a proposal; waiting saves the turns.
+func (r *replica) awaitLeader(ctx context.Context, limit time.Duration) error {
+	var late <-chan time.Time
+	for {
+		info, changed := r.raft.leaders.get(r.shard)
+		if info.LeaderID != raftio.NoLeader {
+			return nil
+		}
+		if late == nil {
+			late = time.After(limit)
+		}
+		select {
+		case <-changed:
+		case <-late:
+			return &tryAgain{cause: errNoLeader}
+		case <-ctx.Done():
+			return &tryAgain{cause: errNoLeader}
+		}
+	}
 }
 
 // pretended is the outcome that a transaction would have, of which nobody knows whether it was applied.

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"time"
 
 	"shoal/consensus/store"
 )
@@ -53,11 +54,15 @@ func (c *client) Propose(ctx context.Context, shard uint64, tx store.Transaction
 // propose hands the encoded transaction to the shard until it answers. uncertain
 // says that an attempt before the answering one may have been applied too.
 func (c *client) propose(ctx context.Context, shard uint64, cmd []byte) (res store.Result, uncertain bool, err error) {
-	try := c.attempts(ctx, shard, Linearizable)
+	try, begun := c.attempts(ctx, shard, Linearizable), time.Now()
 	for try.next() {
-		if try.replica != nil {
-			res, try.err = try.replica.propose(try.ctx, cmd)
-		} else {
+		switch {
+		case try.replica != nil:
+			res, try.err = try.replica.propose(try.ctx, cmd, leaderPatience)
+		case try.cause != nil && !try.uncertain && nearlyOver(try.ctx, begun):
+			// An attempt whose answer comes too late would turn "nothing was written" into "outcome unknown".
+			try.err = &tryAgain{cause: try.cause}
+		default:
 			res, try.err = c.peers.propose(try.ctx, try.peer, shard, cmd)
 		}
 	}
@@ -65,6 +70,12 @@ func (c *client) propose(ctx context.Context, shard uint64, cmd []byte) (res sto
 		c.clock.observe(res.Revision)
 	}
 	return res, try.uncertain, try.err
+}
+
+// nearlyOver reports whether a request is in the last fifth of its time, and has less left than an answer may take.
+func nearlyOver(ctx context.Context, begun time.Time) bool {
+	deadline, ok := ctx.Deadline()
+	return ok && time.Until(deadline) < min(answerSlack, deadline.Sub(begun)/5)
 }
 
 // Request draws an ID and a stamp, for a transaction that its proposer may have to

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -176,4 +177,35 @@ func proposeTwice(t *testing.T, network *consensustest.Network, a, b *consensus.
 		return nil
 	})
 	return res, err
+}
+
+// TestAWriteFromAfarIsRefusedForCertain: a peer without a replica must have the word of the one that it asks before its caller's time is over.
+// Otherwise it could not tell that nothing was written.
+func TestAWriteFromAfarIsRefusedForCertain(t *testing.T) {
+	network, hosts, _ := trio(t, nil)
+	d := network.Open(t, "d", t.TempDir(), nil)
+	mustPut(t, d, 1, "k", "v")
+	crash(t, network, hosts["b"], "b", "a", "c")
+	crash(t, network, hosts["c"], "c", "a", "b")
+	eventually(t, "the last voter has no leader", func() error {
+		if leader := status(hosts["a"], 1).Leader; leader != "" {
+			return fmt.Errorf("it is %s", leader)
+		}
+		return nil
+	})
+	// If the voter is slow to answer, an outcome is unknown, and rightly called so.
+	eventually(t, "all writes are refused", func() error {
+		var writers sync.WaitGroup
+		wrong := make([]error, 16)
+		for i := range wrong { // their time ends at all points of an attempt
+			writers.Go(func() {
+				limit := 3*time.Second + time.Duration(i)*85*time.Millisecond
+				if _, err := d.Propose(within(t, limit), 1, put("k", "w")); !errors.Is(err, consensus.ErrNoQuorum) {
+					wrong[i] = errors.Join(fmt.Errorf("within %s it is not refused", limit), err)
+				}
+			})
+		}
+		writers.Wait()
+		return errors.Join(wrong...)
+	})
 }

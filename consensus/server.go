@@ -177,7 +177,12 @@ func (s *server) propose(ctx context.Context, r *replica, cmd []byte) (store.Res
 	if err := s.clock.admit(ctx, tx.Stamp); err != nil {
 		return store.Result{}, err
 	}
-	return r.propose(ctx, cmd)
+	// Only an answer tells the caller that nothing was written, so it has to be there before the caller's time is over.
+	forLeader := leaderPatience
+	if deadline, ok := ctx.Deadline(); ok {
+		forLeader = min(forLeader, time.Until(deadline)-answerSlack)
+	}
+	return r.propose(ctx, cmd, forLeader)
 }
 
 func (s *server) fail(shard uint64, err error) *answer {
