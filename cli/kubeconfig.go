@@ -8,12 +8,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"shoal/internal/order"
 	"shoal/peer/admin"
 	"shoal/peer/identity"
 	"shoal/peer/identity/kube"
@@ -115,7 +115,7 @@ func knownEndpoints(ctx context.Context, root *grammar, self *identity.Peer) ([]
 	if len(endpoints) == 0 {
 		return nil, errors.New("the peer knows no address yet: try again in a moment")
 	}
-	slices.SortFunc(endpoints, func(a, b identity.Endpoint) int {
+	order.By(endpoints, func(a, b *identity.Endpoint) int {
 		if own := cmp.Compare(boolOrder(b.Name == self.Name), boolOrder(a.Name == self.Name)); own != 0 {
 			return own
 		}

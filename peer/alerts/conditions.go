@@ -8,6 +8,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/order"
 )
 
 // Condition is something that needs somebody. `peer status`, the page, the metrics, the webhook and mail all tell the same list of them.
@@ -145,9 +147,9 @@ func Merge(lists ...[]Condition) []Condition {
 	for _, c := range slices.Concat(lists...) {
 		byKey[c.Key()] = c
 	}
-	return slices.SortedFunc(maps.Values(byKey), func(a, b Condition) int {
-		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Key(), b.Key()))
-	})
+	all := slices.Collect(maps.Values(byKey))
+	order.Distinct(all, func(a, b *Condition) int { return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Key(), b.Key())) })
+	return all
 }
 
 // calmAfter is how long a container that has ended again and again must run before it does not count as crashing.

@@ -11,6 +11,8 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/internal/order"
 )
 
 // SetKubernetesEndpoints makes the kubernetes Service lead to the given peers. The meta leader calls it when the set of
@@ -121,6 +123,6 @@ func kubernetesSubsets(ports map[uint16][]netip.Addr) []corev1.EndpointSubset {
 		}
 		subsets = append(subsets, subset)
 	}
-	slices.SortFunc(subsets, func(a, b corev1.EndpointSubset) int { return int(a.Ports[0].Port - b.Ports[0].Port) })
+	order.By(subsets, func(a, b *corev1.EndpointSubset) int { return int(a.Ports[0].Port - b.Ports[0].Port) })
 	return subsets
 }

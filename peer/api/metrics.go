@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +22,7 @@ import (
 	"k8s.io/metrics/pkg/apis/metrics"
 	metricsinstall "k8s.io/metrics/pkg/apis/metrics/install"
 
+	"shoal/internal/order"
 	"shoal/runtime/stats"
 )
 
@@ -141,7 +141,7 @@ func (m *nodeMetrics) of(ctx context.Context, nodes []corev1.Node) []metrics.Nod
 			Timestamp:  metav1.NewTime(use.At), Window: metav1.Duration{Duration: use.Window.Round(time.Millisecond)}, Usage: amounts(use.Node),
 		})
 	}
-	slices.SortFunc(items, func(a, b metrics.NodeMetrics) int { return cmp.Compare(a.Name, b.Name) })
+	order.Distinct(items, func(a, b *metrics.NodeMetrics) int { return cmp.Compare(a.Name, b.Name) })
 	return items
 }
 
@@ -224,7 +224,7 @@ func (m *podMetrics) of(ctx context.Context, pods []corev1.Pod) []metrics.PodMet
 		}
 		items = append(items, item)
 	}
-	slices.SortFunc(items, func(a, b metrics.PodMetrics) int {
+	order.Distinct(items, func(a, b *metrics.PodMetrics) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return items

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"shoal/internal/order"
 )
 
 // Port is a socket that waits for others to speak first.
@@ -69,7 +71,7 @@ func Ports(process string) ([]Port, error) {
 			ports = append(ports, Port{kind.protocol, address, own["socket:["+fields[9]+"]"]})
 		}
 	}
-	slices.SortFunc(ports, func(a, b Port) int {
+	order.By(ports, func(a, b *Port) int {
 		return strings.Compare(a.Protocol+a.Address.String(), b.Protocol+b.Address.String())
 	})
 	return ports, nil

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"path/filepath"
-	"slices"
 
 	dto "github.com/prometheus/client_model/go"
 	corev1 "k8s.io/api/core/v1"
@@ -12,6 +11,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/order"
 	"shoal/mesh/vip"
 	"shoal/peer/alerts"
 	"shoal/peer/defaults"
@@ -54,7 +54,7 @@ func (e *Edge) Sites() (sites []alerts.Site) {
 	for secret, leaf := range outcomes.Certificates {
 		sites = append(sites, alerts.Site{Namespace: secret.Namespace, Secret: secret.Name, Begins: leaf.NotBefore, Ends: leaf.NotAfter})
 	}
-	slices.SortFunc(sites, func(a, b alerts.Site) int {
+	order.By(sites, func(a, b *alerts.Site) int {
 		return cmp.Or(a.Ends.Compare(b.Ends), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Secret, b.Secret))
 	})
 	return sites

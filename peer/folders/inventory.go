@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"shoal/internal/order"
 )
 
 // Key names an object. The namespace default is left away.
@@ -165,8 +167,8 @@ func decide(mine Inventory, others map[string]neighbour, held map[Key]bool, ahea
 			p.apply = append(p.apply, entry)
 		}
 	}
-	slices.SortStableFunc(p.apply, func(a, b Entry) int { return cmp.Compare(rank(a.Key), rank(b.Key)) })
-	slices.SortStableFunc(p.remove, func(a, b Entry) int { return cmp.Compare(rank(b.Key), rank(a.Key)) })
+	order.By(p.apply, func(a, b *Entry) int { return cmp.Compare(rank(a.Key), rank(b.Key)) })
+	order.By(p.remove, func(a, b *Entry) int { return cmp.Compare(rank(b.Key), rank(a.Key)) })
 	return p
 }
 

@@ -19,6 +19,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/gateway-api/pkg/features"
 
+	"shoal/internal/order"
 	"shoal/peer/feed"
 	"shoal/peer/gateway/compile"
 )
@@ -282,6 +283,6 @@ var supported = func() []gatewayv1.SupportedFeature {
 	} {
 		all = append(all, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(name)})
 	}
-	slices.SortFunc(all, func(a, b gatewayv1.SupportedFeature) int { return cmp.Compare(a.Name, b.Name) })
+	order.By(all, func(a, b *gatewayv1.SupportedFeature) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }()

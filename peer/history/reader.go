@@ -16,6 +16,7 @@ import (
 	"shoal/consensus/merge"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
+	"shoal/internal/order"
 )
 
 const (
@@ -104,7 +105,7 @@ func (r *Reader) State(ctx context.Context, scope Scope, at store.Revision) ([]s
 	}
 	err = group.Wait()
 	all := slices.Concat(lists...)
-	slices.SortFunc(all, func(a, b store.KV) int { return strings.Compare(a.Key, b.Key) })
+	order.Distinct(all, func(a, b *store.KV) int { return strings.Compare(a.Key, b.Key) })
 	return all, err
 }
 
@@ -273,7 +274,7 @@ func (r *Reader) Changes(ctx context.Context, scope Scope, after, upTo store.Rev
 		})
 	}
 	all.Wait()
-	slices.SortFunc(changes, func(a, b Change) int { return cmp.Compare(a.Revision, b.Revision) })
+	order.Distinct(changes, func(a, b *Change) int { return cmp.Compare(a.Revision, b.Revision) })
 	return changes, whole
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"shoal/consensus/store"
+	"shoal/internal/order"
 	"shoal/peer/feed"
 )
 
@@ -248,7 +249,7 @@ func (s *segment) state(wanted func(key []byte) bool, at store.Revision) ([]Chan
 	for _, c := range newest {
 		state = append(state, c)
 	}
-	slices.SortFunc(state, func(a, b Change) int { return strings.Compare(a.Key, b.Key) })
+	order.Distinct(state, func(a, b *Change) int { return strings.Compare(a.Key, b.Key) })
 	return state, err
 }
 

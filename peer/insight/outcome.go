@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/store"
+	"shoal/internal/order"
 	"shoal/peer/feed"
 	"shoal/peer/history"
 	"shoal/placement"
@@ -114,7 +115,9 @@ func (c *Change) Conclude(pods []history.Change, may May) {
 		c.Outcome = append(c.Outcome, Line{Well,
 			fmt.Sprintf("%s ready after %s.", count(ready, "new pod")+verb(ready, " was", " were"), span(last.Sub(c.At)))})
 	}
-	for _, line := range slices.SortedFunc(maps.Keys(ill), func(a, b Line) int { return strings.Compare(a.Text, b.Text) }) {
+	lines := slices.Collect(maps.Keys(ill))
+	order.By(lines, func(a, b *Line) int { return strings.Compare(a.Text, b.Text) })
+	for _, line := range lines {
 		who := verb(ill[line], "A new pod ", fmt.Sprintf("Each of %d new pods ", ill[line]))
 		if c.Outcome = append(c.Outcome, Line{line.Sign, who + line.Text + "."}); line.Sign.weight() > c.Sign.weight() {
 			c.Sign = line.Sign

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/order"
 	"shoal/peer/alerts"
 	"shoal/placement"
 	"shoal/runtime/stats"
@@ -99,7 +100,7 @@ func (p *Picture) Overview(beside Beside) *Overview {
 	}
 	o.Hosts = p.hosts(beside)
 	o.Needs = append(append(o.Needs, p.hostNeeds()...), conditionNeeds(beside.Conditions)...)
-	slices.SortStableFunc(o.Needs, func(a, b Need) int { return b.Sign.weight() - a.Sign.weight() })
+	order.By(o.Needs, func(a, b *Need) int { return b.Sign.weight() - a.Sign.weight() })
 	o.Headline, o.Lead = p.headline(o), p.lead(o, ready, wanted)
 	return o
 }
@@ -258,7 +259,7 @@ func (p *Picture) hosts(beside Beside) []Host {
 		}
 		hosts = append(hosts, host)
 	}
-	slices.SortFunc(hosts, func(a, b Host) int { return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name)) })
+	order.Distinct(hosts, func(a, b *Host) int { return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name)) })
 	return hosts
 }
 

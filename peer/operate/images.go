@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"shoal/internal/order"
 	"shoal/peer/admin"
 	"shoal/runtime/engine"
 )
@@ -45,6 +46,6 @@ func describeImages(images []engine.Image) []admin.Image {
 			described = append(described, admin.Image{Name: name, Digest: image.ID, Size: image.Size})
 		}
 	}
-	slices.SortFunc(described, func(a, b admin.Image) int { return strings.Compare(a.Name, b.Name) })
+	order.By(described, func(a, b *admin.Image) int { return strings.Compare(a.Name, b.Name) })
 	return slices.CompactFunc(described, func(a, b admin.Image) bool { return a.Name == b.Name }) // an image with several names was listed by each
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal/consensus"
+	"shoal/internal/order"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/admin"
@@ -188,7 +189,7 @@ func (s State) describePeers(ctx context.Context, out *admin.Status) {
 			})
 		}
 	}
-	slices.SortFunc(out.Peers, func(a, b admin.PeerStatus) int {
+	order.By(out.Peers, func(a, b *admin.PeerStatus) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.PeerID, b.PeerID))
 	})
 }

@@ -3,7 +3,6 @@ package renewal
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/consensus"
+	"shoal/internal/order"
 	"shoal/peer/lease"
 	"shoal/peer/nodecall"
 )
@@ -47,7 +47,7 @@ func (r *Reader) Leases() []coordinationv1.Lease {
 			},
 		})
 	}
-	slices.SortFunc(leases, func(a, b coordinationv1.Lease) int { return strings.Compare(a.Name, b.Name) })
+	order.Distinct(leases, func(a, b *coordinationv1.Lease) int { return strings.Compare(a.Name, b.Name) })
 	return leases
 }
 

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/order"
 	"shoal/placement"
 )
 
@@ -35,7 +36,7 @@ func (t trial) askLess() (Help, bool) {
 			offers = append(offers, offer{cpu, memory, share})
 		}
 	}
-	slices.SortStableFunc(offers, func(a, b offer) int { return cmp.Compare(b.share, a.share) })
+	order.By(offers, func(a, b *offer) int { return cmp.Compare(b.share, a.share) })
 	for _, o := range offers[:min(len(offers), mostTried)] {
 		less := corev1.ResourceList{}
 		if o.cpu < wants.MilliCPU {

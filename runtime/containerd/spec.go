@@ -20,6 +20,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 
+	"shoal/internal/order"
 	"shoal/runtime/containerd/imagestore"
 	"shoal/runtime/engine"
 )
@@ -181,7 +182,7 @@ func (m *specMaker) specMounts(_ context.Context, s *oci.Spec, in specInput) err
 	)
 	// A mount must not hide another that lies deeper.
 	mounts := slices.Clone(in.spec.Mounts)
-	slices.SortStableFunc(mounts, func(a, b engine.Mount) int { return depth(a.ContainerPath) - depth(b.ContainerPath) })
+	order.By(mounts, func(a, b *engine.Mount) int { return depth(a.ContainerPath) - depth(b.ContainerPath) })
 	for _, m := range mounts {
 		mount, err := bindMount(m)
 		if err != nil {

@@ -3,8 +3,9 @@ package history
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
+
+	"shoal/internal/order"
 )
 
 // The names of the checkers, as violations carry them.
@@ -61,6 +62,6 @@ func Check(h *History, options Options) []Violation {
 	found = append(found, checkMonotonic(h)...)
 	found = append(found, checkDurable(h, log)...)
 	found = append(found, checkLinearizable(h, log, options.Timeout)...)
-	slices.SortStableFunc(found, func(a, b Violation) int { return cmp.Compare(a.At, b.At) })
+	order.By(found, func(a, b *Violation) int { return cmp.Compare(a.At, b.At) })
 	return found[:min(len(found), options.Most)]
 }

@@ -7,12 +7,14 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"shoal/internal/order"
 )
 
 // AllFaults are the named faults and those that are drawn from the seed, in order of time.
 func (c Config) AllFaults() []Fault {
 	faults := append(slices.Clone(c.Faults), c.Random.Draw(c.Seed, c.Nodes, c.Zones, c.Shards)...)
-	slices.SortStableFunc(faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+	order.By(faults, func(a, b *Fault) int { return cmp.Compare(a.At, b.At) })
 	return faults
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/internal/order"
 	"shoal/sim"
 	"shoal/sim/model"
 )
@@ -170,7 +171,7 @@ func faultBands(r *sim.Result) []band {
 			done = append(done, b)
 		}
 	}
-	slices.SortFunc(done, func(a, b band) int {
+	order.By(done, func(a, b *band) int {
 		if a.from != b.from {
 			return int(a.from - b.from)
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/internal/order"
 	"shoal/peer/insight"
 	"shoal/sim/model"
 )
@@ -121,5 +122,5 @@ func (f *Forecast) judge() {
 	say(len(f.Moves), "a pod moves", "pods move")
 	verdict := strings.Join(said, "; ") + "."
 	f.Verdict = strings.ToUpper(verdict[:1]) + verdict[1:]
-	slices.SortFunc(f.Down, func(a, b Outage) int { return cmp.Compare(a.Name, b.Name) })
+	order.By(f.Down, func(a, b *Outage) int { return cmp.Compare(a.Name, b.Name) })
 }

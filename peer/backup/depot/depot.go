@@ -15,10 +15,10 @@ import (
 	"net/url"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"time"
 
+	"shoal/internal/order"
 	"shoal/peer/backup"
 )
 
@@ -148,7 +148,7 @@ func parseName(name string) (backup.File, bool) {
 }
 
 func sorted(files []backup.File) []backup.File {
-	slices.SortFunc(files, func(a, b backup.File) int {
+	order.By(files, func(a, b *backup.File) int {
 		if order := a.Time.Compare(b.Time); order != 0 {
 			return order
 		}

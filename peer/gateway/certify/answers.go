@@ -3,7 +3,6 @@ package certify
 import (
 	"context"
 	"encoding/json"
-	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/order"
 	"shoal/mesh/gateway/table"
 )
 
@@ -70,6 +70,6 @@ func Challenges(secret *corev1.Secret) []table.Challenge {
 			all = append(all, c)
 		}
 	}
-	slices.SortFunc(all, func(a, b table.Challenge) int { return strings.Compare(a.Token, b.Token) })
+	order.By(all, func(a, b *table.Challenge) int { return strings.Compare(a.Token, b.Token) })
 	return all
 }
