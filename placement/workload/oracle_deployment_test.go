@@ -40,7 +40,10 @@ type rolloutWorld interface {
 }
 
 // ourRollouts is a world with one Deployment, planned by this package.
-type ourRollouts struct{ cluster }
+type ourRollouts struct {
+	cluster
+	podDeleted *bool // by an event
+}
 
 func (w ourRollouts) sets() []*appsv1.ReplicaSet { return w.View.ReplicaSets.In("default") }
 func (w ourRollouts) pods() []*corev1.Pod        { return w.Pods("default") }
@@ -51,6 +54,7 @@ func (w ourRollouts) editPod(name string, change func(*corev1.Pod)) {
 }
 
 func (w ourRollouts) deletePod(name string) {
+	*w.podDeleted = true
 	withPod(w.World, name, func(p *corev1.Pod) { w.DeleteNow(p) })
 }
 
@@ -164,10 +168,14 @@ func progress(w rolloutWorld) string {
 
 // sameProgress lets upstream keep the success of the rollout before: whether it sees that one to a set that is there already has begun, or
 // one that waits for the end of old pods, depends on what its controllers see together. If it does not, its deadline never passes. And a pod that
-// is deleted and made anew is progress to it, which puts the deadline off.
-func sameProgress(t fataler, ours, theirs rolloutWorld) {
+// is deleted and made anew is progress to it, which puts the deadline off, and ends the word that it was resumed.
+func sameProgress(t fataler, ours, theirs rolloutWorld, podDeleted bool) {
 	t.Helper()
-	if got, want := progress(ours), progress(theirs); got != want && want != "TrueNewReplicaSetAvailable" && got != "FalseProgressDeadlineExceeded" {
+	got, want := progress(ours), progress(theirs)
+	if podDeleted && got == "UnknownDeploymentResumed" && want == "goes on" {
+		return
+	}
+	if got != want && want != "TrueNewReplicaSetAvailable" && got != "FalseProgressDeadlineExceeded" {
 		t.Fatalf("progress %s, upstream's %s\n%s", got, want, rolloutPicture(ours))
 	}
 }
@@ -193,7 +201,7 @@ func playRollout(t *rapid.T) {
 	if d.Spec.Strategy.RollingUpdate.MaxSurge.String() == "0" && d.Spec.Strategy.RollingUpdate.MaxUnavailable.String() == "0" {
 		d.Spec.Strategy.RollingUpdate.MaxSurge = ptr.To(intstr.FromInt32(1)) // the API refuses both
 	}
-	ours := ourRollouts{cluster{world.New(), t}}
+	ours := ourRollouts{cluster{world.New(), t}, new(bool)}
 	ours.Now = time.Now()
 	ours.Put(d)
 	theirs := startUpstreamRollouts(ctx, t, d)
@@ -203,7 +211,7 @@ func playRollout(t *rapid.T) {
 		if got, want := rolloutPicture(ours), rolloutPicture(theirs); got != want {
 			t.Fatalf("ours:\n%s\nupstream's:\n%s", got, want)
 		}
-		sameProgress(t, ours, theirs)
+		sameProgress(t, ours, theirs, *ours.podDeleted)
 		times, event := genRolloutEvent(t)
 		for range times { // one by one: how far a rollout gets depends on what it sees together
 			event(ours)
