@@ -33,7 +33,7 @@ func newHeaders(h *table.Headers) *headers {
 	for i := range made.remove {
 		made.remove[i] = textproto.CanonicalMIMEHeaderKey(made.remove[i])
 	}
-	about := func(name string) bool { return strings.HasPrefix(name, "X-Forwarded-") || name == "X-Real-Ip" }
+	about := func(name string) bool { return new(forwarded).field(name) != nil }
 	made.forwarded = slices.ContainsFunc(slices.Concat(made.set, made.add), func(h table.Header) bool { return about(h.Name) }) ||
 		slices.ContainsFunc(made.remove, about)
 	return made

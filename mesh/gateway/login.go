@@ -21,7 +21,7 @@ import (
 	"shoal/mesh/gateway/table"
 )
 
-// Users log in by OpenID Connect's authorization code flow, with PKCE. No node remembers anything: what the next request needs, at whichever node it
+// Users log in by OpenID Connect's authorization code flow, with PKCE. No node has to remember anything: what the next request needs, at whichever node it
 // comes, is in sealed cookies. https://openid.net/specs/openid-connect-core-1_0.html#CodeFlowAuth
 const (
 	ownPaths = "/.shoal/"
@@ -43,6 +43,8 @@ type login struct {
 	web     *http.Client
 	asking  singleflight.Group
 	issuers atomic.Pointer[oidc.Provider] // once it has described itself
+
+	admitted admitted
 }
 
 // login takes over what is known of the issuer from the last table.
@@ -107,20 +109,8 @@ func (l *login) check(j *job) *refusal {
 	if r.TLS == nil { // the cookie is as good as a password
 		return &refusal{code: http.StatusFound, headers: http.Header{"Location": {"https://" + hostname(r.Host) + requestURI(r)}}}
 	}
-	var known user
-	if l.open(r, l.cookie, &known) {
-		edit := &table.Headers{}
-		for _, h := range []table.Header{
-			{Name: "X-Forwarded-User", Value: known.Name}, {Name: "X-Forwarded-Email", Value: known.Email},
-			{Name: "X-Forwarded-Groups", Value: strings.Join(known.Groups, ",")}, {Name: "Cookie", Value: othersCookies(r)},
-		} {
-			if h.Value == "" {
-				edit.Remove = append(edit.Remove, h.Name)
-			} else {
-				edit.Set = append(edit.Set, h)
-			}
-		}
-		j.vouch(edit)
+	if edit := l.session(r, time.Now()); edit != nil {
+		j.vouched.edits = append(j.vouched.edits, edit)
 		return nil
 	}
 	if r.Method != http.MethodGet || !strings.Contains(r.Header.Get("Accept"), "text/html") {
@@ -143,6 +133,32 @@ func (l *login) check(j *job) *refusal {
 		"Location":   {l.client(issuer, r).AuthCodeURL(begun.Nonce+back, oidc.Nonce(begun.Nonce), oauth2.S256ChallengeOption(begun.Verifier))},
 		"Set-Cookie": {l.close(r, l.cookie+attemptCookie, begun, loginTime)}, "Cache-Control": {"no-store"},
 	}}
+}
+
+// session returns how a request is to tell its backend who has logged in, or nil if nobody has.
+func (l *login) session(r *http.Request, now time.Time) *headers {
+	if edit := l.admitted.find(r, now); edit != nil {
+		return edit
+	}
+	var known user
+	ends := l.read(r, l.cookie, &known)
+	if !now.Before(ends) {
+		return nil
+	}
+	told := &table.Headers{}
+	for _, h := range []table.Header{
+		{Name: "X-Forwarded-User", Value: known.Name}, {Name: "X-Forwarded-Email", Value: known.Email},
+		{Name: "X-Forwarded-Groups", Value: strings.Join(known.Groups, ",")}, {Name: "Cookie", Value: othersCookies(r)},
+	} {
+		if h.Value == "" {
+			told.Remove = append(told.Remove, h.Name)
+		} else {
+			told.Set = append(told.Set, h)
+		}
+	}
+	edit := newHeaders(told)
+	l.admitted.note(r, ends, edit)
+	return edit
 }
 
 // serveLogin answers users who come back from an issuer, or log out, and reports whether it has. The log-in is that of the page that they had asked

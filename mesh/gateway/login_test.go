@@ -186,6 +186,39 @@ func TestSessions(t *testing.T) {
 	want(ann, "https://shop.test/app", "401")
 }
 
+// TestARememberedSessionCountsAsItsCookie: at its host, until its end, and with the other cookies of each request.
+func TestARememberedSessionCountsAsItsCookie(t *testing.T) {
+	l, now := &login{seal: newSeal(&table.Login{Salt: "salt"})}, time.Now()
+	cookieOf := func(name string) string {
+		cookie, _, _ := strings.Cut(l.close(&http.Request{Host: "shop.test"}, l.cookie, user{Name: name}, time.Hour), ";")
+		return cookie
+	}
+	told := func(host, cookies string, at time.Time) string {
+		header := http.Header{}
+		l.session(&http.Request{Host: host, Header: http.Header{"Cookie": {cookies}}}, at).apply(header)
+		return fmt.Sprint(header["X-Forwarded-User"], header["Cookie"])
+	}
+	for i := range 3 * admittedPlaces { // so they take each other's places
+		name := fmt.Sprint("user-", i)
+		cookie := cookieOf(name)
+		for _, c := range []struct {
+			host, cookies string
+			at            time.Time
+			want          string
+		}{
+			{"shop.test", cookie, now, "[" + name + "] []"},
+			{"shop.test", cookie, now, "[" + name + "] []"},
+			{"other.test", cookie, now, "[] []"},
+			{"shop.test", cookie, now.Add(2 * time.Hour), "[] []"},
+			{"shop.test", cookie + "; cart=3", now, "[" + name + "] [cart=3]"},
+		} {
+			if got := told(c.host, c.cookies, c.at); got != c.want {
+				t.Fatalf("%+v: %s", c, got)
+			}
+		}
+	}
+}
+
 func FuzzCookies(f *testing.F) {
 	s, r := newSeal(&table.Login{Salt: "salt"}), httptest.NewRequest(http.MethodGet, "/", nil)
 	f.Add(s.close(r, s.cookie, user{Name: "ann"}, -time.Second))

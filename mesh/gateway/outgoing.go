@@ -56,20 +56,35 @@ func (f *forwarded) each(do func(name, value string)) {
 	}
 }
 
+// field is that of a header, or nil.
+func (f *forwarded) field(name string) *string {
+	switch name {
+	case "X-Forwarded-For":
+		return &f.client
+	case "X-Forwarded-Host":
+		return &f.host
+	case "X-Forwarded-Proto":
+		return &f.proto
+	case "X-Forwarded-Port":
+		return &f.port
+	case "X-Real-Ip":
+		return &f.address
+	}
+	return nil
+}
+
 // edit lets filters say something else.
 func (f *forwarded) edit(h *headers) {
 	if h == nil || !h.forwarded {
 		return
 	}
-	fields := map[string]*string{"X-Forwarded-For": &f.client, "X-Forwarded-Host": &f.host, "X-Forwarded-Proto": &f.proto,
-		"X-Forwarded-Port": &f.port, "X-Real-Ip": &f.address}
 	for _, entry := range slices.Concat(h.set, h.add) {
-		if field := fields[entry.Name]; field != nil {
+		if field := f.field(entry.Name); field != nil {
 			*field = entry.Value
 		}
 	}
 	for _, name := range h.remove {
-		if field := fields[name]; field != nil {
+		if field := f.field(name); field != nil {
 			*field = ""
 		}
 	}

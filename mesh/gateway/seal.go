@@ -53,17 +53,25 @@ func (s seal) close(r *http.Request, name string, value any, lasts time.Duration
 
 // open reads a request's cookie into a value, and reports whether there is one that counts.
 func (s seal) open(r *http.Request, name string, into any) bool {
+	return time.Now().Before(s.read(r, name, into))
+}
+
+// read does the same, and returns until when the cookie counts: the zero time if there is none of ours.
+func (s seal) read(r *http.Request, name string, into any) (ends time.Time) {
 	cookie, err := r.Cookie(name)
 	if err != nil {
-		return false
+		return ends
 	}
 	sealed, err := base64.RawURLEncoding.DecodeString(cookie.Value)
 	if err != nil {
-		return false
+		return ends
 	}
 	plain, err := s.cipher.Open(nil, nil, sealed, []byte(name+" "+hostname(r.Host)))
 	found := content{Value: into}
-	return err == nil && json.Unmarshal(plain, &found) == nil && time.Now().Unix() < found.Ends
+	if err != nil || json.Unmarshal(plain, &found) != nil {
+		return ends
+	}
+	return time.Unix(found.Ends, 0)
 }
 
 // othersCookies are those of a request that are for its backend, as the client has written them.
