@@ -246,6 +246,7 @@ func (n *node) crash() {
 		return
 	}
 	n.up, n.dead, n.frozen, n.life = false, false, false, n.life+1
+	n.offSince = n.model.now
 	n.heartbeat, n.voucher = longAgo, nil
 	for _, c := range n.pods {
 		n.model.changedPod(c.pod.Namespace, n)

@@ -13,7 +13,7 @@ import (
 )
 
 // meta is what only the leader of the meta shard does, as in peer/meta: it judges nodes by their leases, and keeps the shards. Gossip's
-// hint is left out.
+// hint is left out, since nothing may depend on it, except in a forecast.
 type meta struct {
 	model   *Model
 	replica *replica
@@ -96,10 +96,26 @@ func (t *meta) look() {
 	for _, n := range t.model.nodes {
 		patience[n.name] = n.patience > t.model.now
 	}
-	judged := t.judge.Look(t.view, t.table.Times(), patience, nil, t.node.monotonic(), t.node.wall())
+	judged := t.judge.Look(t.view, t.table.Times(), patience, t.failed(), t.node.monotonic(), t.node.wall())
 	t.table.Judged(judged.Lost, judged.Nodes)
 	t.judging = len(judged.Changes) > 0
 	t.write(judged.Changes)
+}
+
+// gossipHints is when gossip has given up a machine that went off, at the latest of what was measured.
+const gossipHints = 1800 * time.Millisecond
+
+// failed is gossip's hint.
+func (t *meta) failed() map[string]bool {
+	m := t.model
+	if m.live == nil {
+		return nil
+	}
+	failed := map[string]bool{}
+	for _, n := range m.nodes {
+		failed[n.name] = !n.up && m.now-n.offSince >= gossipHints
+	}
+	return failed
 }
 
 // write writes judgements one after the other.

@@ -43,6 +43,7 @@ type node struct {
 	draining bool          // its pods are moved away
 	patience time.Duration // until when the others wait for its announced restart
 	stopping bool          // it has announced one, and not been started since
+	offSince time.Duration // when the machine last went off
 	voucher  *voucher      // speaks for the host until the next peer renews its lease; nil while nobody has to
 
 	ledger *room.Ledger

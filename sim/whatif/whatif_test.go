@@ -128,6 +128,18 @@ func TestForecasts(t *testing.T) {
 	}
 }
 
+// TestALeaderIsMissedAsSoonAsAnother: the next leader of the meta shard has gossip's word, and does not wait for the lost one.
+func TestALeaderIsMissedAsSoonAsAnother(t *testing.T) {
+	t.Parallel()
+	for host := range 4 {
+		forecast, err := Ask(t.Context(), hosts(4).run("web", "1Gi", host).state(t), fmt.Sprint("crash n", host))
+		// Two seconds until a pod without a toleration is replaced, and three to start.
+		if err != nil || len(forecast.Moves) != 1 || forecast.Moves[0].Ready < 4 || forecast.Moves[0].Ready > 7 {
+			t.Errorf("n%d: %+v, %v", host, forecast, err)
+		}
+	}
+}
+
 func FuzzQuestion(f *testing.F) {
 	for _, seed := range []string{"drain n0", "crash n1,n2", "lose zone a", "lose zone", "upgrade n0", "", "\ufeffdrain all", "crash ,"} {
 		f.Add(seed)
