@@ -123,6 +123,9 @@ func printConditions(out io.Writer, status *admin.Status) {
 		fmt.Fprintf(out, "%s  %s\n", heading, plain(c.Summary+". "+c.Step))
 		heading = ""
 	}
+	if len(status.Unheard) > 0 {
+		fmt.Fprintf(out, "\n%s\n", plain(admin.Unheard(status.Unheard)))
+	}
 }
 
 // tunnelLines say who carries the packets between pods of this host and others, where the kernel does not.

@@ -7,6 +7,7 @@ package admin
 import (
 	"context"
 	"io"
+	"strings"
 	"time"
 
 	"shoal/peer/alerts"
@@ -30,6 +31,8 @@ type Status struct {
 	Notes     []string  `json:"notes,omitempty"`    // what is worth knowing while all is well
 	// Conditions are what needs somebody in the whole cluster, as the peers that answer know it. Some are among the problems, too.
 	Conditions []alerts.Condition `json:"conditions,omitempty"`
+	// Unheard are the peers that live, but have not told their conditions.
+	Unheard []string `json:"unheard,omitempty"`
 	// Tunnel is who carries the packets between pods of this host and others: "kernel", "stand-in" or "peer" (tunnel.Home).
 	Tunnel string        `json:"tunnel,omitempty"`
 	Peers  []PeerStatus  `json:"peers"`
@@ -65,6 +68,11 @@ type PeerStatus struct {
 	Leaving bool `json:"leaving,omitempty"`
 	// Witness says that it only votes: it has no node and no API.
 	Witness bool `json:"witness,omitempty"`
+}
+
+// Unheard says what Status.Unheard means.
+func Unheard(peers []string) string {
+	return "No answer from " + strings.Join(peers, ", ") + ": whether something there needs somebody is not known."
 }
 
 // PeerRemoved is the state of a peer that was removed from the cluster or revoked, for as long as others remember it.

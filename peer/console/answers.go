@@ -34,6 +34,9 @@ func (q *question) overview() (any, error) {
 		})
 		if status != nil && q.mayOperate() {
 			beside.Shards, beside.Conditions = shardsOf(status), status.Conditions
+			if len(status.Unheard) > 0 {
+				notices = append(notices, admin.Unheard(status.Unheard))
+			}
 		}
 		if status != nil && slices.ContainsFunc(status.Shards, func(s admin.ShardStatus) bool { return s.Lost }) {
 			notices = append(notices,

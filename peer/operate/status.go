@@ -44,6 +44,7 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 		Address: s.Endpoint.String(), Started: s.Started,
 	}
 	var ready bool
+	var silent map[string]bool
 	var backups, serving, brakes []string
 	var all sync.WaitGroup
 	for _, ask := range []func(context.Context){
@@ -61,7 +62,7 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 		},
 		func(ctx context.Context) { ready, serving = s.serves(ctx) },
 		func(ctx context.Context) { brakes = s.brakes(ctx) },
-		func(ctx context.Context) { out.Conditions, _ = s.conditions(ctx) },
+		func(ctx context.Context) { out.Conditions, silent = s.conditions(ctx) },
 	} {
 		all.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, wholePatience)
@@ -72,6 +73,7 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 	all.Wait()
 	out.Ready = ready && !slices.ContainsFunc(out.Shards, func(shard admin.ShardStatus) bool { return shard.Lost })
 	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), s.hostProblems(), backups, serving, brakes)
+	out.Unheard = unheard(out.Peers, silent)
 	if note := oneVote(out); note != "" {
 		out.Notes = append(out.Notes, note)
 	}
@@ -84,6 +86,16 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 		}
 	}
 	return out, nil
+}
+
+// unheard names the silent ones of the peers that live. That the others are silent is a problem of its own.
+func unheard(peers []admin.PeerStatus, silent map[string]bool) (names []string) {
+	for _, peer := range peers {
+		if silent[peer.Name] && peer.State == membership.Alive.String() {
+			names = append(names, peer.Name)
+		}
+	}
+	return names
 }
 
 // endingSites tells of certificates that should have been renewed. They are the business of their namespaces, so the cluster is well all the same.

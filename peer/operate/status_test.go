@@ -144,3 +144,10 @@ func TestBrakesAreKnownByTheirPhrase(t *testing.T) {
 		t.Errorf("%q has no %q", told, trouble.Evictions.Phrase)
 	}
 }
+
+func TestWhoLivesAndTellsNothingIsNamed(t *testing.T) {
+	peers := []admin.PeerStatus{{Name: "a", State: "alive"}, {Name: "b", State: "alive"}, {Name: "c", State: "failed"}}
+	if got := unheard(peers, map[string]bool{"a": false, "b": true, "c": true}); !slices.Equal(got, []string{"b"}) {
+		t.Errorf("%q", got)
+	}
+}
