@@ -23,6 +23,8 @@ import (
 // Past is where the API reads what was.
 type Past interface {
 	State(ctx context.Context, scope history.Scope, at store.Revision) ([]store.KV, error)
+	// Kept is false in a cluster that keeps none. Then nobody asks who has changed what.
+	Kept() bool
 }
 
 // overTime stands before the API: it answers requests for a moment of the past, and has writes say who asked for them.
@@ -42,7 +44,7 @@ func (o overTime) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			refuse(w, r, err)
 		}
 		return
-	case r.Method != http.MethodGet:
+	case r.Method != http.MethodGet && o.past != nil && o.past.Kept():
 		if author := authorOf(r, info); author != "" {
 			r = r.WithContext(storage.WithAuthor(r.Context(), author))
 		}

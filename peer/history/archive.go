@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shoal/consensus/store"
@@ -46,6 +47,8 @@ type Archive struct {
 	Room func() (free, size uint64, err error)
 	Log  *slog.Logger
 
+	off atomic.Bool // the limits keep nothing
+
 	mu      sync.Mutex
 	shelves map[uint64]*shelf // nil until the folder was read
 	limits  *Limits           // nil until they are known
@@ -57,6 +60,7 @@ func (a *Archive) SetLimits(limits Limits) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.limits = &limits
+	a.off.Store(limits.Age == 0)
 }
 
 // Run keeps the archive until ctx ends.

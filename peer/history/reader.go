@@ -319,3 +319,6 @@ func (r *Reader) changes(ctx context.Context, q Question) (found []Change, whole
 	}
 	return found, whole
 }
+
+// Kept reports whether the cluster keeps a past, or may: its settings are not known at first.
+func (r *Reader) Kept() bool { return !r.Archive.off.Load() }
