@@ -41,8 +41,9 @@ var (
 	errSum     = errors.New("a checksum is wrong")
 )
 
-// Coders take a megabyte and more: they go when nothing has happened for a while.
+// Coders and the room for a block take a megabyte and more: they go when nothing has happened for a while.
 var (
+	raws     = sync.Pool{New: func() any { return new([]byte) }}
 	encoders = sync.Pool{New: func() any {
 		return must(zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(false),
 			zstd.WithWindowSize(fullBlock/4), zstd.WithLowerEncoderMem(true)))

@@ -159,11 +159,14 @@ func (s *segment) write(blocks []byte) error {
 
 // add writes changes, which are all above the segment's end and up to a revision.
 func (s *segment) add(changes []Change, upTo store.Revision) error {
-	p := packer{head: head{after: s.blocks[len(s.blocks)-1].upTo}}
+	room := raws.Get().(*[]byte)
+	p := packer{head: head{after: s.blocks[len(s.blocks)-1].upTo}, raw: *room}
 	for i := range changes {
 		p.add(&changes[i])
 	}
 	p.close(upTo)
+	*room = p.raw
+	raws.Put(room)
 	if err := s.write(p.blocks); err != nil {
 		return err
 	}
