@@ -15,7 +15,11 @@ import (
 
 // measureHistory replaces ConfigMaps through the API of three peers that keep their past, and that keep none, by turns.
 func measureHistory(ctx context.Context, s *session) ([]Row, error) {
-	const namespace, span = "bench-history", 6 * time.Second // three rounds of an archive
+	const (
+		namespace = "bench-history"
+		span      = 4 * time.Second         // two rounds of an archive
+		catchUp   = 2500 * time.Millisecond // one that begins copies all that the store remembers
+	)
 	l, err := s.open(ctx, 3)
 	if err != nil {
 		return nil, err
@@ -31,28 +35,44 @@ func measureHistory(ctx context.Context, s *session) ([]Row, error) {
 	for worker := 0; worker < inFlight && err == nil; worker++ {
 		_, err = api.CoreV1().ConfigMaps(namespace).Create(ctx, version(worker), metav1.CreateOptions{})
 	}
-	rates, ages := map[string][]float64{}, []string{"7d", "off", "off", "7d"}
-	for turn := -1; turn < s.times(20, 4) && err == nil; turn++ { // the first warms up
-		age := ages[max(turn, 0)%len(ages)]
+	update := func(ctx context.Context, worker int) error {
+		_, err := api.CoreV1().ConfigMaps(namespace).Update(ctx, version(worker), metav1.UpdateOptions{})
+		return err
+	}
+	rateWith := func(age string) (rate float64) {
+		if err != nil {
+			return 0
+		}
 		err = s.step(fmt.Sprintf("past-age %s: updates for %s, %d in flight", age, span, inFlight), func() error {
 			if _, err := l.Peers[0].Command(ctx, "set", "past-age", age); err != nil {
 				return err
 			}
-			result, err := load.Run(ctx, inFlight, span, func(ctx context.Context, worker int) error {
-				_, err := api.CoreV1().ConfigMaps(namespace).Update(ctx, version(worker), metav1.UpdateOptions{})
+			if _, err := load.Run(ctx, inFlight, catchUp, update); err != nil {
 				return err
-			})
-			if turn >= 0 {
-				rates[age] = append(rates[age], result.PerSecond)
 			}
+			result, err := load.Run(ctx, inFlight, span, update)
+			rate = result.PerSecond
 			return err
 		})
+		return rate
+	}
+	// A machine's speed drifts by more than is to be measured, so each turn is held against the two beside it.
+	var with, without []float64
+	for turn, before := 0, rateWith("off"); turn < s.times(30, 2) && err == nil; turn++ {
+		kept, after := rateWith("7d"), rateWith("off")
+		with, without, before = append(with, kept), append(without, (before+after)/2), after
 	}
 	if err != nil {
 		return nil, err
 	}
+	var percent []float64
+	for turn := range with {
+		percent = append(percent, 100*with[turn]/without[turn])
+	}
 	return []Row{{
-		What: "API updates/s, three peers that keep their past", Unit: "1/s", Measured: sampleOf(rates["7d"]),
-		Against: "without", Reference: sampleOf(rates["off"]), Aim: Aim{LeastRatio: 0.97},
+		What: "API updates/s, three peers that keep their past", Unit: "1/s", Measured: sampleOf(with),
+		Against: "without", Reference: sampleOf(without),
+	}, {
+		What: "each turn of them, against the two beside it", Unit: "%", Measured: sampleOf(percent), Aim: Aim{Least: 97},
 	}}, nil
 }
