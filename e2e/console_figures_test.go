@@ -5,17 +5,28 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
 	"testing"
+	"time"
 
 	"github.com/chromedp/cdproto/network"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/cli/lab"
+	"shoal/cli/lab/faults"
+	"shoal/internal/polling"
+	"shoal/peer/datadir"
 )
 
 // TestFiguresOfThePage logs those of docs/benchmarks.md.
 func TestFiguresOfThePage(t *testing.T) {
-	c := &console{cluster: openCluster(t, 3), page: openBrowser(t)}
+	profiled := lab.Config{Peers: 3, FounderArgs: []string{"--profiling"}} // the page is served by the founder
+	c := &console{cluster: openClusterOf(t, profiled, faults.Config{}), page: openBrowser(t)}
 	c.serveUI(t)
 	troubleIsMade(t, c)
 	for _, line := range []network.Conditions{{}, {}, {Latency: 300, DownloadThroughput: 1e6 / 8, UploadThroughput: 1e6 / 8}} {
@@ -51,6 +62,65 @@ func TestFiguresOfThePage(t *testing.T) {
 	}
 	c.page.shows(t, "5 of 5,000 pods")
 	t.Log("each key of a filter until its frame, ms:", c.page.run(t, "took"))
+
+	var tabs []*tab
+	for range 7 {
+		other := c.page.another(t)
+		other.open(t, c.link())
+		other.press(t, "Pods")
+		other.shows(t, "5,000 pods")
+		tabs = append(tabs, other)
+	}
+	create(5000, 5100)
+	for _, one := range append(tabs, c.page) {
+		one.front(t)
+		begun := time.Now()
+		one.shows(t, "5,100 pods")
+		t.Log("one of eight tabs shows 100 further pods after", time.Since(begun).Round(time.Millisecond))
+	}
+	looking := c.ofThePage(t)
+	if t.Log("eight tabs:", looking); looking.Goroutines == 0 || looking.Bytes == 0 {
+		t.Fatal("the profiles do not show the page")
+	}
+	for _, one := range tabs {
+		one.close()
+	}
+	c.page.open(t, "about:blank")
+	polling.Until(t, time.Second, 2*time.Minute, "nothing runs for the page", func(context.Context) error {
+		if cost := c.ofThePage(t); cost.Goroutines > 0 || cost.Bytes > 1<<20 {
+			return fmt.Errorf("%+v", cost)
+		}
+		return nil
+	})
+	t.Log("nobody looks:", c.ofThePage(t))
+}
+
+// pageCost is what all peers together spend on the page.
+type pageCost struct{ Goroutines, Bytes int }
+
+func (c pageCost) String() string { return fmt.Sprintf("%d goroutines, %d bytes of heap", c.Goroutines, c.Bytes) }
+
+// ofThePage asks the peers' profiles. That of the heap samples one allocation in 512 KiB.
+func (c *cluster) ofThePage(t *testing.T) (cost pageCost) {
+	t.Helper()
+	for _, peer := range c.Peers {
+		for profile, sum := range map[string]*int{"goroutine": &cost.Goroutines, "heap?gc=1": &cost.Bytes} {
+			file := filepath.Join(t.TempDir(), "profile")
+			out, err := exec.Command("curl", "-sSfo", file, "--unix-socket", datadir.Dir(peer.Dir).Socket(),
+				"http://peer/debug/pprof/"+profile).CombinedOutput()
+			if err == nil {
+				out, err = exec.Command("go", "tool", "pprof", "-top", "-unit=B", "-nodefraction=0", "-focus=shoal/peer/(console|insight)",
+					"-ignore=pprof|page.Before", file).CombinedOutput()
+			}
+			found := regexp.MustCompile(`accounting for (\d+)`).FindSubmatch(out)
+			if err != nil || found == nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+			n, _ := strconv.Atoi(string(found[1]))
+			*sum += n
+		}
+	}
+	return cost
 }
 
 // createGated makes a pod that never runs.
