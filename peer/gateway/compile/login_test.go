@@ -92,3 +92,27 @@ func TestCertificatesForOtherNamesAreToldOf(t *testing.T) {
 		t.Errorf("%+v", problems)
 	}
 }
+
+// TestTheAPIIsABackendOnlyIfItCanBeVerified, and only in kube-system: requests to it carry users' tokens.
+func TestTheAPIIsABackendOnlyIfItCanBeVerified(t *testing.T) {
+	const (
+		api  = "{kind: Service, metadata: {name: kubernetes, namespace: default}, spec: {clusterIP: 10.96.0.1, ports: [{name: https, port: 443}]}}"
+		root = "{kind: ConfigMap, metadata: {name: kube-root-ca.crt, namespace: kube-system}, data: {for: cluster}}"
+	)
+	for name, test := range map[string]struct{ namespace, beside, refusal string }{
+		"with the CA":          {"kube-system", root, ""},
+		"without":              {"kube-system", web, "the cluster's CA cannot be read"},
+		"in another namespace": {"shop", root, "only Services"},
+	} {
+		r := Compile(objects(t, strings.Join([]string{class, api, test.beside, fmt.Sprintf(
+			"{kind: Ingress, metadata: {name: ui, namespace: %s}, spec: {defaultBackend: {resource: {apiGroup: %s, kind: %s, name: api}}}}",
+			test.namespace, APIBackendGroup, APIBackendKind)}, "\n---\n")))
+		verified := false
+		for _, backend := range r.Table.Backends {
+			verified = verified || backend.TLS != nil && backend.TLS.Hostname == "kubernetes" && strings.Contains(backend.TLS.CA, "CERTIFICATE")
+		}
+		if said := fmt.Sprint(r.Ingresses); verified != (test.refusal == "") || !strings.Contains(said, test.refusal) {
+			t.Errorf("%s: the backends are %+v, and the Ingress is told %s", name, r.Table.Backends, said)
+		}
+	}
+}
