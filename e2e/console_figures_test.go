@@ -98,7 +98,9 @@ func TestFiguresOfThePage(t *testing.T) {
 // pageCost is what all peers together spend on the page.
 type pageCost struct{ Goroutines, Bytes int }
 
-func (c pageCost) String() string { return fmt.Sprintf("%d goroutines, %d bytes of heap", c.Goroutines, c.Bytes) }
+func (c pageCost) String() string {
+	return fmt.Sprintf("%d goroutines, %d bytes of heap", c.Goroutines, c.Bytes)
+}
 
 // ofThePage asks the peers' profiles. That of the heap samples one allocation in 512 KiB.
 func (c *cluster) ofThePage(t *testing.T) (cost pageCost) {

@@ -148,7 +148,9 @@ func Merge(lists ...[]Condition) []Condition {
 		byKey[c.Key()] = c
 	}
 	all := slices.Collect(maps.Values(byKey))
-	order.Distinct(all, func(a, b *Condition) int { return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Key(), b.Key())) })
+	order.Distinct(all, func(a, b *Condition) int {
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Key(), b.Key()))
+	})
 	return all
 }
 

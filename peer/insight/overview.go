@@ -259,7 +259,9 @@ func (p *Picture) hosts(beside Beside) []Host {
 		}
 		hosts = append(hosts, host)
 	}
-	order.Distinct(hosts, func(a, b *Host) int { return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name)) })
+	order.Distinct(hosts, func(a, b *Host) int {
+		return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name))
+	})
 	return hosts
 }
 
