@@ -3,9 +3,8 @@ package history
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
-
-	"shoal/internal/order"
 )
 
 // The names of the checkers, as violations carry them.
@@ -62,6 +61,6 @@ func Check(h *History, options Options) []Violation {
 	found = append(found, checkMonotonic(h)...)
 	found = append(found, checkDurable(h, log)...)
 	found = append(found, checkLinearizable(h, log, options.Timeout)...)
-	order.By(found, func(a, b *Violation) int { return cmp.Compare(a.At, b.At) })
+	slices.SortStableFunc(found, func(a, b Violation) int { return cmp.Compare(a.At, b.At) })
 	return found[:min(len(found), options.Most)]
 }
