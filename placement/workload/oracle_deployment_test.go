@@ -42,7 +42,7 @@ type rolloutWorld interface {
 // ourRollouts is a world with one Deployment, planned by this package.
 type ourRollouts struct {
 	cluster
-	podDeleted *bool // by an event
+	podDeleted *bool // by an event, since it was last paused or resumed
 }
 
 func (w ourRollouts) sets() []*appsv1.ReplicaSet { return w.View.ReplicaSets.In("default") }
@@ -214,8 +214,10 @@ func playRollout(t *rapid.T) {
 		sameProgress(t, ours, theirs, *ours.podDeleted)
 		times, event := genRolloutEvent(t)
 		for range times { // one by one: how far a rollout gets depends on what it sees together
+			paused := ours.deployment().Spec.Paused
 			event(ours)
 			event(theirs)
+			*ours.podDeleted = *ours.podDeleted && paused == ours.deployment().Spec.Paused
 			if ours.deployment().Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
 				// While old pods end, upstream may take a new size for the old one, which a set that happened to have it remembers.
 				ours.live(10 * time.Second)
