@@ -1,7 +1,7 @@
 // Package order sorts where time does not matter.
 //
 // The functions of package slices are compiled anew for each kind of struct, which adds 20 to 30 KB to the program each time. These share one
-// sort, and take about twice as long. Texts, numbers and pointers are better sorted by slices: the program has that code anyway.
+// sort, which is slower. Texts, numbers and pointers are better sorted by slices: the program has that code anyway.
 package order
 
 import "sort"
