@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 
 // counts is what has happened in all runs.
 type counts struct {
-	steps, faults, flushes, drops, joins, epochs, replaced, fences int
-	events                                                         [Released + 1]int
+	steps, faults, flushes, drops, joins, epochs, replaced int
+	events                                                 [Released + 1]int
 }
 
 func (c *counts) noteRecord(old, r *Record) {
@@ -156,7 +156,7 @@ func TestAdversary(t *testing.T) {
 	}
 	seen := map[string]int{
 		"steps": c.steps, "faults": c.faults, "flushes": c.flushes, "epochs": c.epochs, "copies given up": c.drops, "copies joined": c.joins,
-		"copies replaced": c.replaced, "fences": c.fences, "guests": c.events[Appear], "freezes": c.events[Freeze], "thaws": c.events[Thaw],
+		"copies replaced": c.replaced, "guests": c.events[Appear], "freezes": c.events[Freeze], "thaws": c.events[Thaw],
 		"kills": c.events[Kill], "hand-overs": c.events[Released],
 	}
 	t.Logf("%d runs: %v", *runs, seen)

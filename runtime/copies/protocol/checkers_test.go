@@ -16,9 +16,6 @@ type history struct {
 	acknowledged [blocks]byte // no block may fall behind this
 	value        byte         // of the last write
 	writes       [256]write   // by value
-
-	fencedEpoch Epoch
-	fencedBy    CopyID
 }
 
 type write struct {
@@ -92,20 +89,6 @@ func (w *world) checkAlone(g *guest) {
 	for i := range w.guests {
 		if other := &w.guests[i]; other != g && other.runs(w.now) {
 			w.fail(oneGuestChecker, "guest %d runs beside guest %d", g.index, other.index)
-		}
-	}
-	w.checkFence()
-}
-
-// checkFence holds a copy to its word that the guest of an epoch stands still.
-func (w *world) checkFence() {
-	r := w.record()
-	if w.lawless || r.Epoch != w.fencedEpoch || !r.inSync(w.fencedBy) {
-		return
-	}
-	for i := range w.guests {
-		if g := &w.guests[i]; g.runs(w.now) {
-			w.fail(oneGuestChecker, "guest %d runs, and copy %d has said that it does not", g.index, w.fencedBy)
 		}
 	}
 }

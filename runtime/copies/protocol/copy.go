@@ -40,7 +40,7 @@ func (v *Volume) stepFrame(m *Message) {
 		v.refuse(m, MsgReset)
 		return
 	}
-	if s.received++; m.Seq != s.received { // rule 18
+	if s.received++; m.Seq != s.received { // rule 17
 		s.serial = 0
 		v.refuse(m, MsgReset)
 		return
@@ -59,7 +59,7 @@ func (v *Volume) stepFrame(m *Message) {
 			v.grant()
 		}
 		s.equal = true
-		v.sync(m.Version) // rule 1
+		v.sync(m.Version, m.Firm) // rule 1
 		v.answerLater(MsgFlushed, m)
 	case MsgCool:
 		v.cool(v.coolFrom(), m.Version)
@@ -71,7 +71,7 @@ func (v *Volume) stepFrame(m *Message) {
 	}
 }
 
-// coolFrom is the lowest version that may be cooled. During a resync the hot list is all that remembers where this copy went astray (rule 20).
+// coolFrom is the lowest version that may be cooled. During a resync the hot list is all that remembers where this copy went astray (rule 19).
 // Only what the present primary wrote beyond Has can do without it: every later source sends that for its version.
 func (v *Volume) coolFrom() Version {
 	switch has := v.state.Has; {

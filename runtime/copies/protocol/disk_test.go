@@ -1,8 +1,14 @@
 package protocol
 
+import (
+	"slices"
+	"time"
+)
+
 // disk holds a copy. What was written since the last sync may be lost, each block and each version by itself.
 type disk struct {
 	ops      queue[Op]
+	syncTime time.Duration // on top of the weather's
 	state    State
 	image    [blocks]byte
 	versions [extents]Version
@@ -39,20 +45,40 @@ func (w *world) finishOp(h *host) (data []byte) {
 	case OpSync:
 		d.sync()
 	case OpSave:
+		for _, x := range d.state.Hot {
+			if !slices.Contains(op.State.Hot, x) {
+				d.durableVersions[x], d.unsyncedStamps[x] = d.versions[x], 0
+			}
+		}
 		d.state = op.State
 	}
 	if d.ops.pop(); !d.ops.empty() {
-		w.schedule(w.opTime(), diskDone, h, 0)
+		w.beginOp(h)
 	}
 	return data
 }
 
-func (d *disk) sync() {
-	d.durable, d.lowest, d.durableVersions = d.image, d.image, d.versions
-	d.unsynced, d.unsyncedStamps = [blocks]uint8{}, [extents]uint8{}
+func (w *world) beginOp(h *host) {
+	in := w.opTime()
+	if h.disk.ops.first().Kind == OpSync {
+		in += h.disk.syncTime
+	}
+	w.schedule(in, diskDone, h, 0)
 }
 
+func (d *disk) sync() {
+	d.durable, d.lowest, d.unsynced = d.image, d.image, [blocks]uint8{}
+	for x := range Extent(extents) {
+		if !slices.Contains(d.state.Hot, x) {
+			d.durableVersions[x], d.unsyncedStamps[x] = d.versions[x], 0
+		}
+	}
+}
+
+// loseProgram loses the versions that were in its memory.
+func (d *disk) loseProgram() { d.versions, d.unsyncedStamps = d.durableVersions, [extents]uint8{} }
+
 func (d *disk) losePower() {
-	d.image, d.versions = d.durable, d.durableVersions
+	d.image = d.durable
 	d.sync()
 }

@@ -72,7 +72,6 @@ var faults = [...]struct {
 	{"wants the volume", (*world).take},
 	{"and all others want the volume", (*world).allTake},
 	{"gives the volume up", (*world).release},
-	{"is asked to fence", (*world).fence},
 	{"is to be replaced", (*world).replace},
 }
 
@@ -99,6 +98,7 @@ func (w *world) kill(h *host, restartIn time.Duration) {
 		}
 	}
 	h.life++
+	h.disk.loseProgram()
 	h.volume, h.wake, h.wakeLocal, h.disk.ops = nil, Never, Never, queue[Op]{items: h.disk.ops.items[:0]}
 	w.schedule(restartIn, starts, h, 0)
 }
@@ -138,23 +138,7 @@ func (w *world) allTake(*host) {
 	}
 }
 
-// fence asks as a shard's leader does before an eviction, and mostly again after a no.
-func (w *world) fence(h *host) {
-	r := w.record()
-	if h.volume == nil || !r.inSync(h.id) || r.Epoch == 0 || w.faultEvery == 0 {
-		return
-	}
-	if h.volume.Fence(w.clock(h), r.Epoch) {
-		w.fencedEpoch, w.fencedBy = r.Epoch, h.id
-		w.counts.fences++
-		w.checkFence()
-	} else if !w.oneIn(12) {
-		w.schedule(w.upTo(400*ms), fences, h, 0)
-	}
-	w.drive(h)
-}
-
-// replace takes a copy that is in sync off the record's list, and makes one that is not anew, on a wiped disk.
+// replace takes a copy that is in sync off the record's list, or off both, and makes one that is not anew, on a wiped disk.
 func (w *world) replace(h *host) {
 	r := *w.record()
 	r.Copies = slices.DeleteFunc(slices.Clone(r.Copies), func(id CopyID) bool { return id == h.id })
@@ -163,6 +147,8 @@ func (w *world) replace(h *host) {
 		h.id, h.disk = h.id+3, disk{ops: h.disk.ops}
 		r.Copies = append(r.Copies, h.id)
 		w.counts.replaced++
+	} else if len(r.InSync) > 1 && r.Primary != 0 && r.Primary != h.id && h.guest == nil && w.oneIn(2) {
+		r.InSync = slices.DeleteFunc(slices.Clone(r.InSync), func(id CopyID) bool { return id == h.id })
 	}
 	w.writeRecord(r)
 }
@@ -178,9 +164,6 @@ func (w *world) operate() {
 		w.allTake(nil)
 	case w.newest == nil || !w.newest.runs(w.now):
 		h := w.hostOf(pick(&w.dice, w.record().InSync...))
-		if w.oneIn(6) {
-			w.fence(h)
-		}
 		w.take(h)
 	}
 }

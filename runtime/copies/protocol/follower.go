@@ -28,6 +28,8 @@ type follower struct {
 	owed           int           // answers that wait for its disk
 	owedBy         time.Duration // when the next of them is late
 	giveUpAt       time.Duration // unless it is equal again by then
+	lateAt         time.Duration // when its disk was last found late
+	trustAt        time.Duration // until then it is on probation
 
 	has     Version  // by its promise
 	todo    []Extent // what is still to send or fetch
@@ -84,13 +86,32 @@ func (v *Volume) send(f *follower, kind Kind) *Message {
 // expect notes that a follower owes one more answer.
 func (v *Volume) expect(f *follower) {
 	if f.owed++; f.owed == 1 {
-		f.owedBy = v.after(timeout)
+		f.owedBy = v.after(f.patience())
 	}
+}
+
+// patience is how long an answer of its disk may take. A resync that breaks off begins anew, so it is given time.
+func (f *follower) patience() time.Duration {
+	if !f.counts() && (f.progress == resyncing || f.progress == sealed) {
+		return leisure
+	}
+	return timeout
+}
+
+// late notes that a follower's disk has taken too long, and puts it on probation if that is not the first time.
+func (v *Volume) late(f *follower) {
+	if f.lateAt != 0 && v.now-f.lateAt < v.config.Probation {
+		f.trustAt = v.now + v.config.Probation
+	}
+	f.lateAt = v.now
 }
 
 // watch ends a session that is late with an answer.
 func (v *Volume) watch(f *follower) {
 	if f.progress != broken && (f.owed > 0 && v.due(f.owedBy) || v.stage == serving && v.due(f.heard+timeout)) {
+		if f.progress == equal && v.now-f.heard < timeout/2 { // it answers pings
+			v.late(f)
+		}
 		v.disconnect(f, 0)
 	}
 }
@@ -110,9 +131,6 @@ func (v *Volume) stepAnswer(m *Message) {
 		return
 	}
 	f.heard = v.now
-	if m.Kind != MsgPong {
-		f.owed, f.owedBy = f.owed-1, v.now+timeout
-	}
 	switch m.Kind {
 	case MsgPromise:
 		f.progress, f.has, f.todo = promised, m.Version, m.Extents
@@ -121,10 +139,28 @@ func (v *Volume) stepAnswer(m *Message) {
 			v.write(m.Extent, 0, m.Data, m.Version, m.Hot)
 		}
 	case MsgFlushed:
-		f.progress, f.acked = equal, m.Version
+		v.noteFlushed(f, m)
+	}
+	if m.Kind != MsgPong {
+		f.owed, f.owedBy = f.owed-1, v.now+f.patience()
 	}
 	if grantsLease(m) {
 		f.lease = max(f.lease, m.Asked+freezeAfter) // rule 14
+	}
+}
+
+// noteFlushed begins to wait for a follower that has all, unless it would hold the guest up.
+func (v *Volume) noteFlushed(f *follower, m *Message) {
+	f.acked = m.Version
+	switch {
+	case f.counts() || f.progress == equal:
+		f.progress = equal
+	case v.now-m.Asked < timeout:
+		if v.now >= f.trustAt {
+			f.progress = equal
+		}
+	case m.Asked >= f.lateAt || v.now < f.trustAt: // or it has waited behind one that was counted
+		v.late(f)
 	}
 }
 
@@ -132,6 +168,9 @@ func (v *Volume) stepAnswer(m *Message) {
 func (v *Volume) resync(f *follower, has Version) {
 	if f.progress == promised {
 		f.progress, f.todo = resyncing, v.differences(f.has, f.todo)
+	}
+	if f.progress == sealed && f.owed == 0 && v.due(f.trustAt) {
+		v.sendFlush(f, has, true) // once more, since the last came too late
 	}
 	if f.progress != resyncing {
 		return
@@ -144,7 +183,7 @@ func (v *Volume) resync(f *follower, has Version) {
 	}
 	if len(f.todo) == 0 && f.reading == 0 {
 		f.progress, f.todo = sealed, nil
-		v.sendFlush(f, has)
+		v.sendFlush(f, has, true)
 		if v.cooled != (Version{}) {
 			v.send(f, MsgCool).Version = v.cooled
 		}
@@ -161,8 +200,11 @@ func (v *Volume) sendExtent(session uint64, x Extent, data []byte) {
 	}
 }
 
-func (v *Volume) sendFlush(f *follower, version Version) {
+func (v *Volume) sendFlush(f *follower, version Version, firm bool) {
+	if !f.inSync {
+		v.exposed = version
+	}
 	v.expect(f)
 	m := v.send(f, MsgFlush)
-	m.Version, m.Asked = version, v.now
+	m.Version, m.Firm, m.Asked = version, firm, v.now
 }

@@ -83,7 +83,7 @@ func (v *Volume) admit() {
 			v.flushes.push(pendingFlush{r.id, v.version})
 		case v.version.Written-v.commit.Written >= uint64(v.config.Backlog):
 			return
-		case slices.Contains(v.outgoing.all(), r.extent): // rule 19
+		case slices.Contains(v.outgoing.all(), r.extent): // rule 18
 			return
 		case !v.isHot(r.extent) && !v.makeRoom():
 			return
@@ -110,7 +110,7 @@ func (v *Volume) replicate(r *guestRequest) {
 	}
 }
 
-// handOver leaves all in sync equal, with nothing hot and no lease, so that the next taker neither copies nor waits (rule 23).
+// handOver leaves all in sync equal, with nothing hot and no lease, so that the next taker neither copies nor waits (rule 22).
 func (v *Volume) handOver() {
 	if !v.settle(v.version) {
 		return

@@ -22,12 +22,13 @@ type OpKind uint8
 const (
 	OpWrite OpKind = iota + 1 // write Data, which may be empty, at Offset in Extent, and note Version as the extent's
 	OpRead                    // read all of Extent
-	OpSync                    // make all writes and versions durable, those of the program's earlier runs too
-	OpSave                    // replace State, atomically and durably
+	OpSync                    // make all writes durable, those of the program's earlier runs too, and the versions of extents that are not hot
+	OpSave                    // make the versions of extents durable that are hot no more; then replace State, atomically and durably
 )
 
 // Op is an operation of the disk. Operations take effect as if one after the other: none begins before the syncs and saves ahead of it have
-// ended. Until a sync, a loss of power may leave each block, and each version, as it was after any write or before all.
+// ended. Until a sync, a loss of power may leave each block as it was after any write or before all. A version that is not durable may be
+// lost with the program.
 type Op struct {
 	Kind    OpKind
 	Extent  Extent
@@ -116,11 +117,13 @@ func (v *Volume) save() {
 	v.out.Ops[len(v.out.Ops)-1].State = v.state
 }
 
-// sync makes the image durable, and only then says what it has.
-func (v *Volume) sync(has Version) {
+// sync makes the image durable, and only then says what it has. Unless it is firm, the disk learns that with the next save.
+func (v *Volume) sync(has Version, firm bool) {
 	v.issue(OpSync, 0)
 	v.state.Has = has
-	v.save()
+	if firm {
+		v.save()
+	}
 }
 
 func (v *Volume) isHot(x Extent) bool { return slices.Contains(v.state.Hot, x) }

@@ -25,7 +25,7 @@ func (v *Volume) unbound() bool { return v.state.Promised.Owner() == v.id || v.d
 
 func (v *Volume) ping(f *follower) {
 	if f.progress >= resyncing && v.due(f.pingAt) {
-		f.pingAt = v.after(pingEvery)
+		f.pingAt = v.after(pingEvery - v.now%pingEvery) // all volumes of a host at once, so that it wakes once
 		v.send(f, MsgPing).Asked = v.now
 	}
 }
@@ -54,19 +54,4 @@ func (v *Volume) freeze() {
 		v.guest = frozen
 		v.out.Events = append(v.out.Events, Freeze)
 	}
-}
-
-// Fence reports whether the guest of an epoch stands still, and will for as long as the record has that epoch and this copy in sync: its lease is
-// over, and the copy refuses the epoch from now on (rule 17). A no may turn into a yes when the disk has caught up, or the lease has ended.
-// The primary's own copy always says no.
-func (v *Volume) Fence(now time.Duration, e Epoch) bool {
-	v.now = now
-	switch promised := v.state.Promised; {
-	case e.Owner() == v.id || promised.Owner() != v.id && now < v.granted:
-		return false
-	case promised <= e:
-		v.depose()
-		v.promise(e.next(0))
-	}
-	return v.done == v.issued
 }

@@ -15,7 +15,7 @@ const (
 	MsgFetch                   // send Extent
 	MsgExtent                  // Data is all of Extent at Version, which may be Hot
 	MsgWrite                   // the guest's write of Data at Offset in Extent, which makes Version
-	MsgFlush                   // make everything durable: you have Version
+	MsgFlush                   // make everything durable: you have Version, and save that if the flush is Firm
 	MsgCool                    // all in sync have Version
 	MsgPing                    // grant a lease
 	MsgRelease                 // the guest is gone, and its lease void
@@ -36,6 +36,7 @@ const (
 type Message struct {
 	Kind     Kind
 	Hot      bool
+	Firm     bool
 	From, To CopyID
 	Extent   Extent
 	Offset   uint32

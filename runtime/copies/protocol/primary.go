@@ -58,7 +58,7 @@ func (v *Volume) advanceCommit() {
 			commit = f.acked
 		}
 	}
-	if v.commit.Less(commit) {
+	if v.commit.Less(commit) && !commit.Less(v.barrier) {
 		v.commit = commit
 	}
 }
@@ -95,18 +95,31 @@ func (v *Volume) belongs(f *follower) bool {
 	}
 }
 
-// adoptMembers follows a new revision of the record. Only that ends the proposals that were made for an older one (rule 21).
+// adoptMembers follows a new revision of the record. Only that ends the proposals that were made for an older one (rule 20).
 func (v *Volume) adoptMembers() {
 	for _, id := range v.record.Copies {
 		if id != v.id && v.follower(id) == nil {
 			v.followers = append(v.followers, follower{id: id})
 		}
 	}
+	left := false
 	for i := range v.followers {
 		f := &v.followers[i]
+		left = left || f.counts() && !v.record.inSync(f.id)
 		f.inSync, f.proposed = v.record.inSync(f.id), false
 	}
 	v.followers = slices.DeleteFunc(v.followers, func(f follower) bool { return !f.inSync && !slices.Contains(v.record.Copies, f.id) })
+	if left {
+		v.leaveBehind()
+	}
+}
+
+// leaveBehind has all in sync save a version that no copy which was given up has, before anything is committed without it (rule 23).
+func (v *Volume) leaveBehind() {
+	v.exposed = v.version
+	v.version.Written++
+	v.barrier = v.version
+	v.flush()
 }
 
 // flush makes all writes durable, on all copies at the same time.
@@ -115,12 +128,16 @@ func (v *Volume) flush() {
 		return
 	}
 	v.flushed = v.version
+	firm := !v.exposed.Less(v.firm) // rule 23
+	if firm {
+		v.firm = v.version
+	}
 	for i := range v.followers {
-		if f := &v.followers[i]; f.progress >= sealed { // rule 20
-			v.sendFlush(f, v.version)
+		if f := &v.followers[i]; f.progress >= sealed { // rule 19
+			v.sendFlush(f, v.version, firm)
 		}
 	}
-	v.sync(v.version) // rule 9
+	v.sync(v.version, firm) // rule 9
 	v.then(continuation{kind: noteSynced, version: v.version})
 }
 

@@ -35,7 +35,8 @@ func (v Version) compare(w Version) int {
 
 // Record is what raft holds about a volume. Its slices are never changed in place.
 //
-// The protocol changes Epoch, Primary and InSync; the driver changes Copies alone. A new volume has empty images, all of them in sync.
+// The protocol changes Epoch, Primary and InSync. The driver changes Copies, and may take a copy without a guest out of InSync unless it is
+// the last. A new volume has empty images, all of them in sync.
 type Record struct {
 	Revision int64 // positive, and greater after every write, also one that changes nothing
 	Epoch    Epoch

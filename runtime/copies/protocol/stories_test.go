@@ -78,19 +78,19 @@ func oldPrimaryMeetsARestartedCopy(w *world) {
 	w.sleep(5 * time.Second)
 }
 
-// outbidByAFence has a copy return that has promised more than the primary's epoch, and waits until the primary takes the volume again.
-func outbidByAFence(w *world) (a, b *host) {
+// outbidByACopy has a copy return that has promised more than the primary's epoch, and waits until the primary takes the volume again.
+func outbidByACopy(w *world) (a, b *host) {
 	a, b, c := w.calm(3, 0)
 	w.cutOff(c, 3*time.Second, false)
 	w.sleep(2900 * ms)
-	c.volume.Fence(w.clock(c), w.record().Epoch)
+	c.volume.promise(w.record().Epoch.next(0))
 	w.drive(c)
 	w.await("the primary takes the volume again", func() bool { return a.volume.stage == promising })
 	return a, b
 }
 
 func primaryIsCutOffWhileItTakesAgain(w *world) {
-	a, b := outbidByAFence(w)
+	a, b := outbidByACopy(w)
 	w.cutOff(a, hour, true)
 	w.move(b)
 }
@@ -127,20 +127,6 @@ func recordChangesBehindAFrozenGuest(w *world) {
 	w.await("the old guest is killed", func() bool { return a.guest == nil })
 }
 
-func powerFailsBehindAFence(w *world) {
-	a, b, _ := w.calm(2, 0)
-	w.cutOff(a, 4*time.Second, true)
-	w.sleep(3 * time.Second)
-	if b.volume.Fence(w.clock(b), w.record().Epoch) {
-		w.fencedEpoch, w.fencedBy = w.record().Epoch, b.id
-	}
-	w.losePower(b, ms)
-	a.noRaft = hour
-	w.await("the line is back", func() bool { return b.volume != nil && b.volume.session.equal })
-	a.noRaft = 0
-	w.await("the guest is thawed", func() bool { return a.guest.runs(w.now) })
-}
-
 func volumeMovesWhileAProgramRestarts(w *world) {
 	a, b, _ := w.calm(2, 1)
 	w.kill(b, 3*time.Second)
@@ -174,6 +160,42 @@ func resyncBreaksAfterCooling(w *world) {
 	w.handOver(b)
 	w.sleep(time.Second)
 	w.checkEqual()
+}
+
+func givenUpCopyTakesAtOnce(w *world) { givenUpCopyTakes(w, true) }
+func givenUpCopyTakesLater(w *world)  { givenUpCopyTakes(w, false) }
+
+// givenUpCopyTakes has a copy begin an attempt just before it is given up. The primary acknowledges a write without it, and loses its power.
+func givenUpCopyTakes(w *world, underWay bool) {
+	a, b, _ := w.calm(2, 0)
+	w.lawless = true
+	w.commit(a, 0)
+	w.cutOff(a, hour, true)
+	if underWay {
+		w.write(a, 0)
+		w.sleep(10 * ms)
+		w.flush(a, 0)
+	}
+	w.take(b)
+	w.await("it has read the record", func() bool { return b.volume.stage == promising })
+	w.intercept = func(m *Message) time.Duration {
+		if m.From == b.id && m.Kind == MsgPrepare {
+			return 750 * ms
+		}
+		return 0
+	}
+	a.noRaft, b.noRaft, b.cutUntil[a.index] = 0, hour, 0
+	w.writeRecord(Record{Epoch: w.record().Epoch, Primary: a.id, InSync: []CopyID{a.id}, Copies: w.record().Copies})
+	if underWay {
+		w.await("the flush is answered", func() bool { return !a.guest.busy() })
+	} else {
+		w.sleep(20 * ms)
+		w.commit(a, 0)
+	}
+	w.losePower(a, ms)
+	a.rate, a.wants = 400, false
+	w.connect(a, b)
+	w.sleep(2 * time.Second)
 }
 
 func TestStories(t *testing.T) {
@@ -235,7 +257,7 @@ func TestStories(t *testing.T) {
 			w.expect(took < 50*ms && len(w.guests) == 1 && len(w.record().InSync) == 3, "%s, %d guests, %+v", took, len(w.guests), w.record())
 		},
 		"a guest outlives an epoch": func(w *world) {
-			a, _ := outbidByAFence(w)
+			a, _ := outbidByACopy(w)
 			w.commit(a, 0)
 			w.awaitInSync(3)
 			w.expect(len(w.guests) == 1, "%d guests", len(w.guests))
@@ -265,6 +287,29 @@ func TestStories(t *testing.T) {
 			begun, sent := w.now, w.countSent(MsgExtent)
 			w.awaitInSync(2)
 			w.expect(*sent == 3 && w.now-begun > 2*time.Second, "%d extents in %s", *sent, w.now-begun)
+		},
+		"a slow disk holds the guest up twice at most, and joins when it has kept up": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			a.volume.config.Probation, b.disk.syncTime = time.Minute, 5*time.Second
+			stalls := 0
+			for range 100 {
+				if w.commit(a, 0) > 100*ms {
+					stalls++
+				}
+				w.sleep(time.Second)
+			}
+			w.expect(stalls <= 2 && len(w.record().InSync) == 1, "%d stalls, %+v", stalls, w.record())
+			b.disk.syncTime = 0
+			w.sleep(40 * time.Second)
+			w.expect(len(w.record().InSync) == 1, "no probation")
+			w.awaitInSync(2)
+		},
+		"a flush is one operation of each disk": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			w.commit(a, 0)
+			before := [2]uint64{a.volume.issued, b.volume.issued}
+			w.commit(a, 0)
+			w.expect(a.volume.issued == before[0]+2 && b.volume.issued == before[1]+2, "more than a write and a sync")
 		},
 		"who is alone needs no lease and no timer": func(w *world) {
 			a, b, _ := w.calm(2, 0)

@@ -86,7 +86,7 @@ func (v *Volume) prepare() {
 		case f.progress != promised:
 			v.disconnect(f, 0)
 		case v.guest != absent && f.has.Epoch.Owner() == v.id:
-			// Its disk was faster than ours. All that the guest was answered is here, and more than it has (rule 22).
+			// Its disk was faster than ours. All that the guest was answered is here, and more than it has (rule 21).
 		case furthest.Less(f.has):
 			furthest, v.source = f.has, f
 		}
@@ -114,7 +114,7 @@ func (v *Volume) pull() {
 	}
 	if len(f.todo) == 0 && f.owed == 0 {
 		v.source = nil
-		v.sync(f.has)
+		v.sync(f.has, true)
 		v.stamp()
 	}
 }

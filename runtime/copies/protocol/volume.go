@@ -10,6 +10,7 @@ import (
 const (
 	timeout = time.Second            // after which a copy or raft counts as silent
 	retry   = 100 * time.Millisecond // before what was refused is tried again
+	leisure = 10 * time.Second       // for the disk of a copy that nobody waits for
 
 	// Never is the [Ready.Wake] of a volume that waits for nothing.
 	Never = time.Duration(math.MaxInt64)
@@ -23,6 +24,7 @@ type Config struct {
 	Window     int           // extents that are on their way to or from one copy; 4
 	Pace       time.Duration // between two extents for a copy that is not in sync; none
 	CoolAfter  time.Duration // without a write, before all extents are cooled; 5 s
+	Probation  time.Duration // a copy whose disk was late twice within it must keep up for so long before it is waited for again; none
 }
 
 // Stored is what a copy begins with.
@@ -104,6 +106,9 @@ type attempt struct {
 	synced    Version // durable here
 	commit    Version // durable on all in sync
 	cooled    Version
+	firm      Version // of the last flush that had all copies save what they have
+	exposed   Version // the most that a copy which is not in sync may say that it has
+	barrier   Version // nothing below it is committed any more
 	lastWrite time.Duration
 }
 
@@ -112,7 +117,7 @@ func Open(now time.Duration, c Config, s Stored) (*Volume, error) {
 	if s.ID == 0 || len(s.Versions) == 0 {
 		return nil, errors.New("a copy needs an ID and an extent")
 	}
-	if min(c.ExtentSize, c.MaxHot, c.Backlog, c.Window) < 0 || min(c.Pace, c.CoolAfter) < 0 {
+	if min(c.ExtentSize, c.MaxHot, c.Backlog, c.Window) < 0 || min(c.Pace, c.CoolAfter, c.Probation) < 0 {
 		return nil, errors.New("a number of the configuration is negative")
 	}
 	c.ExtentSize, c.MaxHot, c.Backlog = cmp.Or(c.ExtentSize, 1<<20), cmp.Or(c.MaxHot, 64), cmp.Or(c.Backlog, 64<<20)
@@ -146,6 +151,26 @@ func (v *Volume) Ready(now time.Duration) *Ready {
 	r := v.out
 	r.Events, r.Answers, r.Ops, r.Messages, r.Requests = r.Events[:0], r.Answers[:0], emptied(r.Ops), emptied(r.Messages), r.Requests[:0]
 	return v.handed
+}
+
+// Grow gives the volume so many extents, if it has fewer. The image must have them already, empty.
+func (v *Volume) Grow(extents int) {
+	if more := extents - len(v.versions); more > 0 {
+		v.versions = append(v.versions, make([]Version, more)...)
+	}
+}
+
+// SetPace replaces [Config.Pace].
+func (v *Volume) SetPace(pace time.Duration) { v.config.Pace = pace }
+
+// Lacking is how many extents are still to be sent to copies that are not in sync.
+func (v *Volume) Lacking() (extents int) {
+	for i := range v.followers {
+		if f := &v.followers[i]; !f.inSync && f.progress == resyncing {
+			extents += len(f.todo) + f.reading
+		}
+	}
+	return extents
 }
 
 // due reports whether t has come, and has the driver come back then if not.

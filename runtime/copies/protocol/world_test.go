@@ -43,7 +43,6 @@ const (
 	unreachable                  // a hint
 	guestActs
 	starts // the program
-	fences
 	operatorLooks
 )
 
@@ -112,7 +111,7 @@ func (w *world) reset(seed uint64) {
 	w.hosts = w.hosts[:2+seed%2]
 	w.config = Config{
 		ExtentSize: extentSize, MaxHot: 1 + w.below(extents), Backlog: pick(&w.dice, 3, 8, 64), Window: 1 + w.below(3),
-		Pace: pick(&w.dice, 0, 5*ms, 200*ms), CoolAfter: pick(&w.dice, 20*ms, 300*ms, 5000*ms),
+		Pace: pick(&w.dice, 0, 5*ms, 200*ms), CoolAfter: pick(&w.dice, 20*ms, 300*ms, 5000*ms), Probation: pick(&w.dice, 0, 5000*ms),
 	}
 	w.weather = weather{latency: ms, diskTime: ms}
 	var ids []CopyID
@@ -188,8 +187,6 @@ func (w *world) happen(e event) {
 		w.start(h)
 	case e.kind == guestActs:
 		w.act(h, &w.guests[e.arg])
-	case e.kind == fences:
-		w.fence(h)
 	default:
 		switch now := w.clock(h); e.kind {
 		case diskDone:
@@ -243,10 +240,10 @@ func (w *world) drive(h *host) {
 		w.guestEvent(h, e)
 	}
 	for i := range r.Ops {
-		if h.disk.ops.empty() {
-			w.schedule(w.opTime(), diskDone, h, 0)
+		idle := h.disk.ops.empty()
+		if h.disk.ops.push(r.Ops[i]); idle {
+			w.beginOp(h)
 		}
-		h.disk.ops.push(r.Ops[i])
 	}
 	for i := range r.Messages {
 		w.transmit(h, &r.Messages[i])
