@@ -83,6 +83,8 @@ type Config struct {
 	// tests and simulations with many hosts in one process. Like the rest of the
 	// engine's layout it is frozen at the folder's first start.
 	Frugal bool
+	// Recovered is called when a shard goes on from the copy here, until it has succeeded. The shard may have lost its last changes.
+	Recovered func(ctx context.Context, host *Host, shard uint64) error
 	// Logger is where the host reports. Default slog.Default().
 	Logger *slog.Logger
 

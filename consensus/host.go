@@ -94,7 +94,7 @@ func build(ctx context.Context, cfg Config, f *folder.Folder) *Host {
 	}
 	replicas.beside = client.sweepExpired
 	assignments := &assignments{client: client, routes: routes}
-	return &Host{
+	h := &Host{
 		cfg: cfg, life: life, folder: f, assignments: assignments,
 		client: client, catalog: catalog, replicas: replicas, peers: peers, clock: clock, peerClocks: clocks,
 		server: &server{cfg: cfg, life: life, clock: clock, clocks: clocks, replicas: replicas, routes: routes, catalog: catalog},
@@ -110,6 +110,13 @@ func build(ctx context.Context, cfg Config, f *folder.Folder) *Host {
 			cfg: cfg, folder: f, replicas: replicas, routes: routes, peers: peers, client: client, assignments: assignments, catalog: catalog,
 		},
 	}
+	h.recovery.recovered = func(ctx context.Context, shard uint64) error {
+		if cfg.Recovered == nil {
+			return nil
+		}
+		return cfg.Recovered(ctx, h, shard)
+	}
+	return h
 }
 
 func (h *Host) start() error {

@@ -36,6 +36,7 @@ type recovery struct {
 	client      *client
 	assignments *assignments
 	catalog     *catalog
+	recovered   func(ctx context.Context, shard uint64) error // Config.Recovered
 }
 
 // Recover prepares this host's copies of the shards to become their shards' only
@@ -242,6 +243,9 @@ func (r *recovery) finish(ctx context.Context, plan folder.Recovery) error {
 		if _, _, err := r.client.propose(ctx, plan.Shard, store.AppendTransaction(nil, tx)); err != nil {
 			return fmt.Errorf("propose the end of the old log again: %w", err)
 		}
+	}
+	if err := r.recovered(ctx, plan.Shard); err != nil {
+		return err
 	}
 	a, found, err := r.assignments.read(ctx, plan.Shard)
 	if err != nil {

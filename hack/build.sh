@@ -14,7 +14,8 @@ cat >"bin/$arch/overlay.json" <<END
     "$embedded/peer-runc.zst": "$PWD/bin/$arch/peer-runc.zst",
     "$embedded/peer-containerd.zst": "$PWD/bin/$arch/peer-containerd.zst",
     "$embedded/peer-charts.zst": "$PWD/bin/$arch/peer-charts.zst",
-    "$embedded/peer-gateway.zst": "$PWD/bin/$arch/peer-gateway.zst"
+    "$embedded/peer-gateway.zst": "$PWD/bin/$arch/peer-gateway.zst",
+    "$embedded/peer-volumes.zst": "$PWD/bin/$arch/peer-volumes.zst"
 }}
 END
 CGO_ENABLED=0 GOARCH=$arch go build -overlay "bin/$arch/overlay.json" -ldflags "$ldflags" -o "bin/$arch/" ./cli/peer

@@ -21,3 +21,4 @@ says SCMP_ARCH_AARCH64 peer-runc features
 says "flag needs an argument" peer-containerd -address
 says "a kubeconfig as its only argument" peer-charts
 says "--socket PATH is needed" peer-gateway
+says "it is started by a peer" peer-volumes

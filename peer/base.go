@@ -45,6 +45,7 @@ type base struct {
 	host      *consensus.Host
 	directory *storage.Directory
 	records   *records.Records
+	volumes   *records.Volumes // nil on a simulated machine, and on a witness
 	names     gossip.Names
 	revoked   records.Revoked
 }
@@ -121,7 +122,7 @@ func (b *base) openStore(ctx context.Context) error {
 		Listen: b.link.Listen, Dial: b.link.Dial, Peers: b.members.Alive, PeerName: b.names.Of, Offset: b.clock.Ahead, Now: b.Config.Machine.Now,
 		Elapsed: b.Config.Machine.Elapsed, NoReadLeases: b.Config.NoReadLeases, Moved: sysmon.Stir,
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
-		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
+		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Recovered: b.recovered, Logger: b.log,
 	})
 	if errors.Is(err, consensus.ErrDamaged) {
 		return fmt.Errorf("%w: nothing was changed; where other peers hold copies of its shards, move %s away and start the peer again, and it gets them from there; the only peer of a cluster needs a backup (`peer restore`)",
@@ -132,12 +133,23 @@ func (b *base) openStore(ctx context.Context) error {
 	}
 	b.host, b.directory, b.records = host, storage.NewDirectory(host), records.New(host, b.clock.Now)
 	b.names.Know(b.records)
+	if !b.Config.Machine.Simulated() && !b.Config.Witness {
+		b.volumes = records.NewVolumes(b.records)
+	}
 	// Until the lease is renewed, which takes a leader of the meta shard.
 	if ahead, known := host.ClockAhead(ctx); known {
 		b.clock.Note(lease.Verdict{Ahead: ahead, Clocks: 2}, b.clock.Moment()) // at least one other's, and this one's
 		b.clock.Report(b.log)
 	}
 	return b.FoundStore(ctx, host, b.records)
+}
+
+// recovered is for a shard that goes on from the copy here.
+func (b *base) recovered(ctx context.Context, host *consensus.Host, shard uint64) error {
+	if shard != consensus.MetaShard {
+		return nil
+	}
+	return records.New(host, b.clock.Now).DoubtVolumes(ctx)
 }
 
 // close hands leadership over and ends store, gossip and port, in this order: the store needs the other two.

@@ -27,7 +27,10 @@ import (
 	"shoal/peer/nodecall"
 	"shoal/peer/nodes"
 	"shoal/peer/renewal"
+	"shoal/peer/replicated"
 	"shoal/peer/toolports"
+	"shoal/runtime/containerd"
+	"shoal/runtime/copies/control"
 	"shoal/runtime/stats"
 )
 
@@ -36,7 +39,7 @@ import (
 // nodeConfig is that of this host's node.
 func (s *server) nodeConfig() node.Config {
 	c := s.Config
-	return node.Config{
+	config := node.Config{
 		Self: s.Self, Address: s.Address, Second: s.second, SecondAddress: s.SecondAddress(s.second), Behind: s.BehindRouter(), Port: c.Port,
 		WireGuardPort: wireGuardPort, Zone: c.Zone, Labels: c.NodeLabels(), Spec: c.NodeSpec(),
 		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.members.Members()),
@@ -46,6 +49,20 @@ func (s *server) nodeConfig() node.Config {
 		Members: s.members, Calls: s.nodecalls, Link: s.link, StandIn: s.standIn, Mounts: &s.mounts,
 		PodRange: func(ctx context.Context) (netip.Prefix, error) { return s.PodRange(ctx, s.records) },
 		Host:     s.host, Records: s.records, Clock: s.clock, Directory: s.directory, Log: s.log,
+	}
+	if s.copies != nil {
+		config.Copies = s.copies
+	}
+	return config
+}
+
+// copiesConfig is that of this host's part in replicated volumes.
+func (s *server) copiesConfig() replicated.Config {
+	dir := s.Config.Dir()
+	return replicated.Config{
+		Place:  control.Place{Root: dir.Copies(), StateDir: containerd.StateDir(s.Config.DataDir), Cluster: s.Self.Cluster().ID},
+		PeerID: s.Self.ID, Node: s.Self.Name, Programs: dir.Programs(),
+		Store: s.host, Volumes: s.volumes, Members: s.members, Link: s.link, Now: s.clock.Now, Log: s.log,
 	}
 }
 
@@ -143,7 +160,7 @@ func (s *server) toolPorts(health *dataplane.ProxyHealth) *toolports.Ports {
 func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Duty {
 	meta := &leadership.Meta{
 		Self: s.Self, Host: s.host, Members: s.members, Records: s.records, Leases: s.leases, API: s.api, Keys: keys, InUse: &s.keysInUse,
-		Backups: s.backups, Edge: &s.edge, Events: s.events, Log: s.log,
+		Backups: s.backups, Edge: &s.edge, Volumes: s.volumes, Clock: s.clock, Events: s.events, Log: s.log,
 	}
 	data := &leadership.Data{
 		Host: s.host, API: s.api, Nodes: s.nodes, Edge: &s.edge, Events: s.events, Leading: s.office.placements.Leading, Log: s.log,

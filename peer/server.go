@@ -32,6 +32,8 @@ import (
 	"shoal/peer/operate"
 	"shoal/peer/records"
 	"shoal/peer/renewal"
+	"shoal/peer/replicated"
+	"shoal/placement/copies"
 )
 
 // server is the node and the API of a peer.
@@ -53,6 +55,7 @@ type server struct {
 	edge       edge.Edge
 	keeper     *upkeep.Keeper // nil on a simulated machine
 	mounts     mounts.Keeper
+	copies     *replicated.Host // nil on a simulated machine
 }
 
 // openServer brings node and API up, in this order.
@@ -64,6 +67,9 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 	}
 	if s.second.IsValid() {
 		s.office.firewall.SetSecond(s.second.Pods)
+	}
+	if s.volumes != nil {
+		s.copies = replicated.Open(ctx, s.copiesConfig())
 	}
 	if s.node, err = node.Open(ctx, s.nodeConfig()); err != nil {
 		return nil, err
@@ -178,6 +184,12 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	group.Go(func() error { return s.packets().Run(ctx) })
 	group.Go(func() error { return s.keeper.Run(ctx) })
 	group.Go(func() error { return s.folders.Run(ctx) })
+	group.Go(func() error { return s.volumes.Run(ctx, s.log) })
+	group.Go(func() error {
+		recorders, end := s.events.Recorders(ctx)
+		defer end()
+		return s.copies.Run(ctx, replicated.API{Client: s.client, Events: recorders(copies.Driver), Changed: s.node.Changed})
+	})
 	s.remember(ctx, group)
 	return nil
 }

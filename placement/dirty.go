@@ -18,6 +18,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/placement/copies"
 )
 
 // The kinds a Ref can have.
@@ -270,7 +272,8 @@ func (v *View) touchNode(n *Node, old, o *corev1.Node) {
 	sameFace := old != nil && o != nil && n.Lost() == lost(old) &&
 		apiequality.Semantic.DeepEqual(old.Labels, o.Labels) &&
 		apiequality.Semantic.DeepEqual(old.Spec, o.Spec) && readyStatus(old) == readyStatus(o)
-	if sameFace && apiequality.Semantic.DeepEqual(old.Status.Allocatable, o.Status.Allocatable) {
+	if sameFace && apiequality.Semantic.DeepEqual(old.Status.Allocatable, o.Status.Allocatable) &&
+		old.Annotations[copies.OfferAnnotation] == o.Annotations[copies.OfferAnnotation] {
 		return
 	}
 	v.mark(KindNode, types.NamespacedName{Name: n.Name})

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"shoal/runtime/containerd"
+	"shoal/runtime/copies/device"
 )
 
 // APIPort is the peers' one port, the default of peer join.
@@ -212,7 +213,15 @@ func (p *Peer) Kill() error {
 	if p.Host == nil {
 		return nil // it was never made
 	}
-	err := killAll(p.Processes)
+	asked := false
+	err := killAll(func() []int {
+		left := p.Processes()
+		if len(left) > 0 && asked {
+			thaw(p.Cgroup)
+		}
+		asked = true
+		return left
+	})
 	if exited := p.Exited(); err == nil && exited != nil {
 		// Its main thread is gone from its namespace a moment before its other threads have closed their files.
 		<-exited
@@ -251,7 +260,8 @@ func (p *Peer) Stop(ctx context.Context) error {
 // Wipe gives a peer that was killed an empty data folder, as a host with a new disk has.
 func (p *Peer) Wipe() error {
 	state := containerd.StateDir(p.Dir)
-	return errors.Join(UnmountBelow(p.Dir), UnmountBelow(state), removeCgroups(p.Cgroup), os.RemoveAll(state), os.RemoveAll(p.Dir))
+	return errors.Join(device.SweepAll(state), UnmountBelow(p.Dir), UnmountBelow(state), removeCgroups(p.Cgroup), os.RemoveAll(state),
+		os.RemoveAll(p.Dir))
 }
 
 // lastWords is the end of the peer's log.
@@ -271,7 +281,8 @@ func (p *Peer) close() error {
 		failed = append(failed, p.forward.close())
 	}
 	state := containerd.StateDir(p.Dir)
-	failed = append(failed, p.Kill(), UnmountBelow(p.Dir), UnmountBelow(state), removeCgroups(p.Cgroup), os.RemoveAll(state))
+	failed = append(failed, p.Kill(), device.SweepAll(state), UnmountBelow(p.Dir), UnmountBelow(state), removeCgroups(p.Cgroup),
+		os.RemoveAll(state))
 	if p.Hooks.Close != nil {
 		failed = append(failed, p.Hooks.Close())
 	}

@@ -18,6 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 
 	"shoal/runtime/containerd"
+	"shoal/runtime/containerd/fence"
+	"shoal/runtime/copies/device"
 )
 
 // processesOf finds every process that belongs to a peer: those that live in its network namespace, those whose command line names
@@ -75,6 +77,9 @@ func Leftovers(l *Lab) []string {
 		if _, err := os.Stat(state); err == nil {
 			found = append(found, state)
 		}
+		for _, loop := range device.List(device.Prefix(state)) {
+			found = append(found, loop.Path)
+		}
 	}
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -110,6 +115,16 @@ func killAll(find func() []int) error {
 		return fmt.Errorf("processes %v do not end: %w", left, err)
 	}
 	return nil
+}
+
+// thaw lets the pods below a cgroup die that were frozen for their volumes: under cgroup v1 they do not before.
+func thaw(cgroup string) {
+	_ = filepath.WalkDir(filepath.Join("/sys/fs/cgroup/freezer", cgroup), func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			_ = fence.Pod{Cgroups: []string{path}}.SetFrozen(false) // then its processes are said to be left
+		}
+		return nil
+	})
 }
 
 // UnmountBelow detaches every mount under a folder, the deepest first.

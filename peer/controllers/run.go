@@ -12,6 +12,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -24,6 +25,7 @@ import (
 	"k8s.io/client-go/metadata/metadatainformer"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/restmapper"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/controller-manager/pkg/informerfactory"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"k8s.io/kubernetes/pkg/controller/garbagecollector"
@@ -82,6 +84,9 @@ type Config struct {
 	// SigningCA signs approved certificate requests, with SigningKey.
 	SigningCA  *x509.Certificate
 	SigningKey crypto.Signer
+
+	// Guest makes a controller of the peer's own that shares the informers, before they are started. definitions is that of the custom resources'.
+	Guest func(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (run func(context.Context), err error)
 
 	// EndedPods is how many ended pods are kept; the oldest of more are deleted. 0 is the constant of that name.
 	EndedPods int
@@ -148,6 +153,13 @@ func Run(ctx context.Context, config Config) error {
 			return fmt.Errorf("controllers: %s: %w", c.name, err)
 		}
 		runners = append(runners, r)
+	}
+	if config.Guest != nil {
+		run, err := config.Guest(e.informers, anyKind.ForResource(apiextensionsv1.SchemeGroupVersion.WithResource("customresourcedefinitions")).Informer())
+		if err != nil {
+			return fmt.Errorf("controllers: %w", err)
+		}
+		runners = append(runners, run)
 	}
 
 	running.Go(func() { wait.UntilWithContext(ctx, func(context.Context) { e.mapper.Reset() }, discoveryPeriod) })

@@ -37,6 +37,9 @@ func (d Dir) History() string { return d.path("history") }
 // Usage is what the node's pods used over the last day.
 func (d Dir) Usage() string { return filepath.Join(d.node(), "usage") }
 
+// Copies is where the host's copies of replicated volumes lie.
+func (d Dir) Copies() string { return d.path("copies") }
+
 // Programs is where the programs lie that the peer carries inside.
 func (d Dir) Programs() string { return d.path("bin") }
 

@@ -19,11 +19,14 @@ import (
 
 	"shoal/mesh/services"
 	"shoal/peer/api"
+	"shoal/peer/claims"
 	"shoal/peer/gateway/compile"
 	"shoal/peer/gateway/crds"
 	"shoal/peer/node"
 	"shoal/peer/policycrd"
 	"shoal/peer/records"
+	"shoal/placement/copies"
+	"shoal/runtime/copies/driver"
 )
 
 // Objects makes them through an API that is ready.
@@ -57,6 +60,17 @@ func (o Objects) StorageClass(ctx context.Context) error {
 			ObjectMeta:  metav1.ObjectMeta{Name: name, Annotations: map[string]string{"storageclass.kubernetes.io/is-default-class": "true"}},
 			Provisioner: node.Provisioner, ReclaimPolicy: &policy, VolumeBindingMode: &mode,
 		}, metav1.CreateOptions{})
+		return err
+	})
+}
+
+// Replicated makes the class of replicated volumes, and the object of their driver.
+func (o Objects) Replicated(ctx context.Context) error {
+	return o.once(ctx, "replicated", "1", func(client kubernetes.Interface) error {
+		_, err := client.StorageV1().CSIDrivers().Create(ctx, driver.Object(copies.Driver), metav1.CreateOptions{})
+		if err == nil || apierrors.IsAlreadyExists(err) {
+			_, err = client.StorageV1().StorageClasses().Create(ctx, claims.Class(), metav1.CreateOptions{})
+		}
 		return err
 	})
 }

@@ -8,13 +8,18 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
 
 	"shoal/consensus"
 	"shoal/consensus/bugs"
 	"shoal/mesh/membership"
 	"shoal/peer/api"
 	"shoal/peer/backup/keeper"
+	"shoal/peer/claims"
+	"shoal/peer/clock"
 	"shoal/peer/controllers"
 	"shoal/peer/defaults"
 	"shoal/peer/edge"
@@ -26,6 +31,7 @@ import (
 	"shoal/peer/meta"
 	"shoal/peer/records"
 	"shoal/peer/renewal"
+	"shoal/placement/copies"
 	"shoal/placement/repair"
 )
 
@@ -35,6 +41,9 @@ type Meta struct {
 	Host    *consensus.Host
 	Members *membership.Membership
 	Records *records.Records
+	// Volumes are nil on a simulated machine.
+	Volumes *records.Volumes
+	Clock   *clock.Clock
 	Leases  *renewal.Table
 	API     *api.Server
 	Keys    *keyring.Keyring
@@ -61,6 +70,9 @@ func (m *Meta) Lead(ctx context.Context) error {
 	})
 	beside.Go(func() { m.hideTokens(ctx) })
 	beside.Go(func() { m.make(ctx, "the default storage class", objects.StorageClass) })
+	if m.Volumes != nil {
+		beside.Go(func() { m.make(ctx, "the storage class replicated", objects.Replicated) })
+	}
 	beside.Go(func() { m.make(ctx, "the Service kube-dns", objects.KubeDNS) })
 	beside.Go(func() { m.make(ctx, "the kind ClusterNetworkPolicy", objects.ClusterPolicies) })
 	defer beside.Wait()
@@ -121,10 +133,31 @@ func (m *Meta) runControllers(ctx context.Context) {
 
 func (m *Meta) controllersConfig() controllers.Config {
 	cluster := m.Self.Cluster()
-	return controllers.Config{
+	config := controllers.Config{
 		API: m.API, RootCA: cluster.CAPEM(), ServiceAccountKey: cluster.ServiceAccountKey,
 		SigningCA: cluster.CA, SigningKey: cluster.CAKey(), Logger: m.Log,
 	}
+	if m.Volumes != nil {
+		config.Guest = m.keepClaims
+	}
+	return config
+}
+
+// keepClaims makes the controller of replicated volumes.
+func (m *Meta) keepClaims(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (func(context.Context), error) {
+	custom, err := dynamic.NewForConfig(m.API.Loopback())
+	if err != nil {
+		return nil, err
+	}
+	keeper, err := claims.New(claims.Config{
+		Client: m.Events.Client, Dynamic: custom, Informers: shared, Definitions: definitions, Records: m.Records, Volumes: m.Volumes,
+		Now: m.Clock.Now, Log: m.Log,
+	})
+	return func(ctx context.Context) {
+		recorders, end := m.Events.Recorders(ctx)
+		defer end()
+		keeper.Run(ctx, recorders(copies.Driver))
+	}, err
 }
 
 // repairOptions are how nodes are judged and evictions held back.

@@ -214,6 +214,20 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
+// Surrender gives up TLS, and returns the connection below it with a secret that only its two ends have (RFC 8446, 7.5), for other processes
+// to go on with. Both ends must have read all that the other has written.
+func (c *Conn) Surrender(secretSize int) (net.Conn, []byte, error) {
+	state := c.ConnectionState()
+	secret, err := state.ExportKeyingMaterial("EXPERIMENTAL "+c.service, nil, secretSize)
+	if err != nil {
+		return nil, nil, errors.Join(err, c.Close())
+	}
+	c.link.mu.Lock()
+	delete(c.link.conns, c)
+	c.link.mu.Unlock()
+	return c.NetConn().(wholeConn).Conn, secret, nil
+}
+
 // note remembers an open connection.
 func (l *Link) note(c *Conn) {
 	l.mu.Lock()

@@ -20,6 +20,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/retry"
 
+	"shoal/placement/copies"
+	"shoal/runtime/copies/driver"
 	"shoal/runtime/csi"
 	"shoal/runtime/plugins"
 )
@@ -41,8 +43,12 @@ func (g *ground) openCSI(drivers *plugins.Registry) *csi.Manager {
 			c.Log.Warn("volumes of CSI drivers may not reach the pods", "error", err)
 		}
 	}
+	var builtIn *csi.BuiltIn
+	if c.Copies != nil {
+		builtIn = &csi.BuiltIn{Object: driver.Object(copies.Driver), Node: c.Copies.Driver()}
+	}
 	return csi.New(csi.Config{
-		Dir: c.KubeletDir, File: filepath.Join(c.DataDir, "node", "csi.json"), Plugins: drivers,
+		Dir: c.KubeletDir, File: filepath.Join(c.DataDir, "node", "csi.json"), Plugins: drivers, BuiltIn: builtIn,
 		Driver: func(ctx context.Context, name string) (*storagev1.CSIDriver, error) {
 			return read(ctx, g.client, func(ctx context.Context, api *kubernetes.Clientset, at string) (*storagev1.CSIDriver, error) {
 				return api.StorageV1().CSIDrivers().Get(ctx, name, metav1.GetOptions{ResourceVersion: at})

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	rpc "github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes"
@@ -78,6 +79,8 @@ type Config struct {
 	StandIn *standin.Client
 	// Mounts keeps those of pods where they are; nil on a simulated machine.
 	Mounts *mounts.Keeper
+	// Copies are those of replicated volumes; nil on a simulated machine.
+	Copies Copies
 
 	Host    *consensus.Host
 	Records *records.Records
@@ -96,6 +99,14 @@ func (c Config) reference() *corev1.ObjectReference {
 type Members interface {
 	// Alive are the IDs of those that live, this one's among them.
 	Alive() []string
+}
+
+// Copies has this host's copies of replicated volumes.
+type Copies interface {
+	// Driver is the CSI driver that mounts them.
+	Driver() rpc.NodeServer
+	// Describe writes its labels and annotations into the Node.
+	Describe(node *corev1.Node)
 }
 
 // Node is this host's. It is whole when Open returns it: what stands on the ground and the supplies was made after them.

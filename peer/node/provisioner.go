@@ -11,10 +11,12 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
 	"shoal/peer/feed"
+	"shoal/placement/copies"
 	"shoal/placement/turn"
 	"shoal/runtime/volumes"
 )
@@ -46,6 +48,9 @@ func (p *provisioner) provision(ctx context.Context, claim *corev1.PersistentVol
 		return claim, err
 	}
 	class, err := client.StorageV1().StorageClasses().Get(ctx, *claim.Spec.StorageClassName, metav1.GetOptions{})
+	if err == nil && class.Provisioner == copies.Driver {
+		return p.awaitReplicated(ctx, client, claim)
+	}
 	if apierrors.IsNotFound(err) || err == nil && class.Provisioner != Provisioner {
 		return claim, nil
 	}
@@ -58,6 +63,19 @@ func (p *provisioner) provision(ctx context.Context, claim *corev1.PersistentVol
 	if err := p.create(ctx, client, claim, class); err != nil {
 		p.client.event(claim, corev1.EventTypeWarning, "ProvisioningFailed", err.Error())
 		return nil, err
+	}
+	return awaitBound(ctx, client, claim)
+}
+
+// awaitReplicated waits for the meta leader to make a volume. A pod that has named its node was not seen by the scheduler, so the claim is told here.
+func (p *provisioner) awaitReplicated(ctx context.Context, client *kubernetes.Clientset,
+	claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error) {
+	if claim.Annotations[turn.SelectedNode] == "" {
+		patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, turn.SelectedNode, p.node)
+		_, err := client.CoreV1().PersistentVolumeClaims(claim.Namespace).Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+		if err != nil {
+			return nil, err
+		}
 	}
 	return awaitBound(ctx, client, claim)
 }

@@ -120,6 +120,10 @@ func (s *status) create(ctx context.Context, client kubernetes.Interface, want *
 	if err != nil {
 		return nil, err
 	}
+	want = want.DeepCopy()
+	if s.Copies != nil {
+		s.Copies.Describe(want)
+	}
 	stored, err := client.CoreV1().Nodes().Create(ctx, inherit(want, former), metav1.CreateOptions{})
 	if err != nil {
 		return nil, err
@@ -141,6 +145,9 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 		delete(next.Annotations, driverIDs)
 	}
 	maps.Copy(next.Annotations, want.Annotations)
+	if s.Copies != nil {
+		s.Copies.Describe(next)
+	}
 	next.Spec.ProviderID = cmp.Or(next.Spec.ProviderID, want.Spec.ProviderID) // the API lets nobody change it
 	if next.Spec.PodCIDR == "" {
 		next.Spec.PodCIDR, next.Spec.PodCIDRs = want.Spec.PodCIDR, want.Spec.PodCIDRs

@@ -70,6 +70,11 @@ func (r *Records) Leaving(ctx context.Context) (map[string]bool, error) {
 	return r.marked(ctx, leavingKeys)
 }
 
+// FollowLeaving calls changed at the beginning and whenever Leaving may answer something else, until ctx ends.
+func (r *Records) FollowLeaving(ctx context.Context, changed func()) {
+	r.follow(ctx, leavingKeys, changed)
+}
+
 // MarkAvoidLeading says why a peer should lead nothing for a while.
 func (r *Records) MarkAvoidLeading(ctx context.Context, peerID, reason string, lasts time.Duration) error {
 	return r.write(ctx, store.Op{Key: avoidKeys + peerID, Value: []byte(reason), Expires: r.after(lasts)})

@@ -21,6 +21,7 @@
 //	/shoal/addresses/pool          the addresses that `peer set address-pool` sets aside  addresses.go
 //	/shoal/addresses/<address>     [Given], as JSON: who has one of them                 addresses.go
 //	/shoal/devices/<driver>/<pool> who has devices of a shared pool, as JSON             devices.go
+//	/shoal/volumes/<name>          copies.Record, as JSON: who has a replicated volume   volumes.go
 //	/shoal/defaults/<what>         something was made that a cluster has from founding   defaults.go
 //	/shoal/formernodes/<name>      a Node of the cluster that was restored               formernodes.go
 //	/shoal/keys                    [SealedKeys], once a key was replaced                 keys.go

@@ -1,4 +1,5 @@
-// Package copies decides which hosts have the copies of a replicated volume. No storage class uses it yet: see docs/design/volumes.md.
+// Package copies decides which hosts have the copies of a replicated volume. It has the [Record] that says so, and all that peers
+// may do to one: docs/design/volumes.md.
 //
 // Copies of a volume are in different zones where they can be when they are made, and then where most room is free. Nothing moves without need: a
 // host that is down briefly keeps its copies, and a copy is dropped only when enough others are in sync.
@@ -6,6 +7,7 @@ package copies
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -14,16 +16,19 @@ import (
 // Host is a machine that can have copies.
 type Host struct {
 	ID     string
+	Name   string // for people; the ID if it is empty
 	Zone   string
 	Free   int64     // bytes that no copy has reserved, not even one that is still being made
 	Down   time.Time // since when it is dead; zero if it is alive
 	Leaves bool      // it wants to give up its copies
+	Unable bool      // it takes no new ones
 }
 
 // Copy is a volume's copy on one host.
 type Copy struct {
 	Host   string
 	InSync bool
+	Failed time.Time // since when it cannot be used; zero if it can
 }
 
 // Volume is who has one volume.
@@ -32,7 +37,31 @@ type Volume struct {
 	Size   int64
 	Want   int // copies; less than one is one
 	Copies []Copy
-	UsedOn string // the host where a pod has it, whose copy stays until the pod has moved
+	UsedOn string // the host where a pod has it or waits for it. It gets a copy, which stays until the pod has moved
+	// Rank says how well a host suits the volume's pods; nil is that all do.
+	Rank func(host string) Rank
+}
+
+// Rank is how well a host suits a volume. It counts before zones and room.
+type Rank int
+
+// The ranks, the best first.
+const (
+	Beside     Rank = iota // the pod's other volumes are there
+	Suitable               // the pod could run there
+	Unsuitable             // it could not, so a copy there only keeps the data
+	Forbidden
+)
+
+func (v *Volume) rank(host string) Rank {
+	if v.Rank == nil {
+		return Suitable
+	}
+	return v.Rank(host)
+}
+
+func (v *Volume) isOn(host string) bool {
+	return slices.ContainsFunc(v.Copies, func(c Copy) bool { return c.Host == host })
 }
 
 // Options are the numbers of Plan.
@@ -49,26 +78,44 @@ type Step struct {
 	Reason      string
 }
 
-// Place chooses the hosts of a new volume, beginning with its pod's. They are fewer than wanted if no more have room; Plan adds the rest later.
-func Place(hosts []Host, first string, size int64, want int) ([]string, error) {
+// Place chooses the hosts of a new volume, beginning with its pod's if it has one. They are fewer than wanted if no more have room; Plan adds the
+// rest later.
+func Place(hosts []Host, v Volume) (chosen []string, err error) {
 	p := newPlanner(hosts, Options{}, time.Time{})
-	switch h := p.byID[first]; {
-	case size <= 0:
-		return nil, fmt.Errorf("a volume cannot have %d bytes", size)
-	case h == nil || !h.takesCopies():
-		return nil, fmt.Errorf("host %s takes no copies", first)
-	case h.Free < size:
-		return nil, fmt.Errorf("host %s has %d bytes free, and the volume needs %d", first, h.Free, size)
+	if v.Size <= 0 {
+		return nil, fmt.Errorf("a volume cannot have %d bytes", v.Size)
 	}
-	v, chosen := Volume{Size: size, Copies: []Copy{{Host: first}}}, []string{first}
-	for len(chosen) < want {
+	if v.UsedOn != "" {
+		if why := p.refuses(v.UsedOn, &v); why != "" {
+			return nil, errors.New(why)
+		}
+		v.Copies, chosen = []Copy{{Host: v.UsedOn}}, []string{v.UsedOn}
+	}
+	for len(chosen) < max(v.Want, 1) {
 		h, _ := p.choose(&v)
 		if h == nil {
 			break
 		}
 		v.Copies, chosen = append(v.Copies, Copy{Host: h.ID}), append(chosen, h.ID)
 	}
+	if len(chosen) == 0 {
+		return nil, fmt.Errorf("no host has room for %s", Bytes(v.Size))
+	}
 	return chosen, nil
+}
+
+// refuses says why a host can have no copy of a volume, or nothing.
+func (p *planner) refuses(id string, v *Volume) string {
+	switch h := p.byID[id]; {
+	case h == nil:
+		return fmt.Sprintf("host %s takes no copies", id)
+	case !h.takesCopies() || v.rank(id) == Forbidden:
+		return fmt.Sprintf("host %s takes no copies", h.name())
+	case h.Free < v.Size:
+		return fmt.Sprintf("host %s has room for %s, and the volume needs %s", h.name(), Bytes(h.Free), Bytes(v.Size))
+	default:
+		return ""
+	}
 }
 
 // Plan returns at most one step per volume, first for those with the fewest copies in sync. All of them together fit the hosts' room. A host that
@@ -77,7 +124,7 @@ func Plan(hosts []Host, volumes []Volume, o Options, now time.Time) []Step {
 	p := newPlanner(hosts, o, now)
 	for _, v := range volumes {
 		for _, c := range v.Copies {
-			if h := p.byID[c.Host]; h != nil && !c.InSync && p.sources(&v) > 0 { // one that has no source would hold its place for ever
+			if h := p.byID[c.Host]; h != nil && !c.InSync && c.Failed.IsZero() && p.sources(&v) > 0 { // one that has no source would hold its place for ever
 				h.filling++
 			}
 		}
@@ -101,7 +148,9 @@ type host struct {
 	filling int
 }
 
-func (h *host) takesCopies() bool { return h.Down.IsZero() && !h.Leaves }
+func (h *host) takesCopies() bool { return h.Down.IsZero() && !h.Leaves && !h.Unable }
+
+func (h *host) name() string { return cmp.Or(h.Name, h.ID) }
 
 type planner struct {
 	Options
@@ -128,6 +177,8 @@ func (p *planner) lost(c Copy) string {
 	switch h := p.byID[c.Host]; {
 	case h == nil:
 		return "its host was removed"
+	case !c.Failed.IsZero():
+		return "it has failed"
 	case h.Leaves:
 		return "its host leaves"
 	case !h.Down.IsZero() && p.now.Sub(h.Down) >= p.ReplaceAfter:
@@ -140,7 +191,7 @@ func (p *planner) lost(c Copy) string {
 // isSource reports whether another copy can be made from c now.
 func (p *planner) isSource(c Copy) bool {
 	h := p.byID[c.Host]
-	return c.InSync && h != nil && h.Down.IsZero()
+	return c.InSync && c.Failed.IsZero() && h != nil && h.Down.IsZero()
 }
 
 func (p *planner) sources(v *Volume) (n int) {
@@ -162,21 +213,34 @@ func (p *planner) next(v *Volume) Step {
 			}
 		}
 	}
-	switch {
-	case kept < want && p.sources(v) == 0:
+	switch summoned := v.UsedOn != "" && !v.isOn(v.UsedOn); {
+	case (kept < want || summoned) && p.sources(v) == 0:
 		return Step{Reason: "no copy in sync is on a living host"}
+	case summoned && p.refuses(v.UsedOn, v) == "":
+		return p.add(v, p.byID[v.UsedOn], "a pod wants it there")
 	case kept < want:
 		h, why := p.choose(v)
-		if h == nil {
-			return Step{Reason: fmt.Sprintf("%d of %d copies: %s", kept, want, why)}
+		if h != nil {
+			return p.add(v, h, fmt.Sprintf("%d of %d copies", kept, want))
 		}
-		h.Free, h.filling = h.Free-v.Size, h.filling+1
-		return Step{Add: h.ID, Reason: fmt.Sprintf("%d of %d copies", kept, want)}
+		for _, c := range v.Copies {
+			if !c.Failed.IsZero() && p.now.Sub(c.Failed) >= p.ReplaceAfter {
+				return Step{Remove: c.Host, Reason: "it has failed, and no other host can have one in its place"}
+			}
+		}
+		return Step{Reason: why}
+	case summoned:
+		return Step{Reason: "a pod waits for it, but " + p.refuses(v.UsedOn, v)}
 	case good >= want:
 		return p.drop(v, good > want)
 	default:
 		return Step{}
 	}
+}
+
+func (*planner) add(v *Volume, h *host, reason string) Step {
+	h.Free, h.filling = h.Free-v.Size, h.filling+1
+	return Step{Add: h.ID, Reason: reason}
 }
 
 // inZone counts the copies that stay in a zone.
@@ -195,23 +259,24 @@ func (p *planner) choose(v *Volume) (best *host, why string) {
 	why = "no other host takes copies"
 	for i := range p.hosts {
 		switch h := &p.hosts[i]; {
-		case !h.takesCopies() || slices.ContainsFunc(v.Copies, func(c Copy) bool { return c.Host == h.ID }):
+		case !h.takesCopies() || v.isOn(h.ID) || v.rank(h.ID) == Forbidden:
 		case h.Free < v.Size:
 			why = "no other host has room"
-		case best == nil || cmp.Or(p.inZone(v, h.Zone)-p.inZone(v, best.Zone), busy(h)-busy(best), cmp.Compare(best.Free, h.Free)) < 0:
+		case best == nil || cmp.Or(int(v.rank(h.ID)-v.rank(best.ID)), p.inZone(v, h.Zone)-p.inZone(v, best.Zone), busy(h)-busy(best),
+			cmp.Compare(best.Free, h.Free)) < 0:
 			best = h
 		}
 	}
 	if best != nil && busy(best) > 0 {
-		return nil, fmt.Sprintf("host %s is filling other copies", best.ID)
+		return nil, fmt.Sprintf("host %s is filling other copies", best.name())
 	}
 	return best, why
 }
 
 // drop chooses a copy that a volume with enough good ones can do without: a lost one, one that is behind or away, or, if there are too many, one
-// in the fullest zone and on the fullest host.
+// on the host that suits least, in the fullest zone, on the fullest host.
 func (p *planner) drop(v *Volume, tooMany bool) Step {
-	copies := slices.DeleteFunc(slices.Clone(v.Copies), func(c Copy) bool { return c.Host == v.UsedOn })
+	copies := slices.DeleteFunc(slices.Clone(v.Copies), func(c Copy) bool { return c.Host == v.UsedOn && c.Failed.IsZero() })
 	slices.SortFunc(copies, func(a, b Copy) int { return cmp.Compare(a.Host, b.Host) })
 	for _, c := range copies {
 		if why := p.lost(c); why != "" {
@@ -226,7 +291,7 @@ func (p *planner) drop(v *Volume, tooMany bool) Step {
 	}
 	worst := slices.MinFunc(copies, func(a, b Copy) int {
 		x, y := p.byID[a.Host], p.byID[b.Host]
-		return cmp.Or(p.inZone(v, y.Zone)-p.inZone(v, x.Zone), cmp.Compare(x.Free, y.Free))
+		return cmp.Or(int(v.rank(y.ID)-v.rank(x.ID)), p.inZone(v, y.Zone)-p.inZone(v, x.Zone), cmp.Compare(x.Free, y.Free))
 	})
 	return Step{Remove: worst.Host, Reason: "more copies than wanted"}
 }

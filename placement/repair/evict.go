@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/placement"
+	"shoal/placement/copies"
 )
 
 const (
@@ -128,7 +129,7 @@ func (e *evictor) leavesAt(n *placement.Node, pod *corev1.Pod, taints []corev1.T
 		// Somebody has deleted it already, tolerations no longer count.
 		at, leaves = later(pod.DeletionTimestamp.Time, noted.since), true
 	}
-	if e.hasIdentity(pod) {
+	if e.hasIdentity(pod) && !e.heldByLease(n, pod) {
 		at = later(at, noted.seen.Add(e.options.Fencing))
 	}
 	return noted.turn(at), leaves
@@ -196,6 +197,36 @@ func (e *evictor) hasIdentity(pod *corev1.Pod) bool {
 		}
 	}
 	return false
+}
+
+// heldByLease reports whether a pod's volumes keep it from running twice, so that nobody has to wait until its node has stopped it. A pod in its
+// place starts only once it has a replicated volume, and gets that only when the lease has ended and this one is frozen.
+func (e *evictor) heldByLease(n *placement.Node, pod *corev1.Pod) bool {
+	held := false
+	for i := range pod.Spec.Volumes {
+		source := pod.Spec.Volumes[i].PersistentVolumeClaim
+		if source == nil {
+			continue
+		}
+		claim, ok := e.view.Claims.Get(pod.Namespace, source.ClaimName)
+		if !ok {
+			return false
+		}
+		pv, ok := e.view.Volumes.Get("", claim.Spec.VolumeName)
+		if !ok || pv.Spec.CSI == nil || pv.Spec.CSI.Driver != copies.Driver {
+			return false
+		}
+		held = held || mounts(pod, pod.Spec.Volumes[i].Name)
+	}
+	return held && copies.OfferOf(n.Object).Freezes
+}
+
+// mounts reports whether a container has a volume. One that none has is not taken.
+func mounts(pod *corev1.Pod, volume string) bool {
+	return slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(c corev1.Container) bool {
+		return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume }) ||
+			slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == volume })
+	})
 }
 
 // delete removes a pod, for a reason that its condition gives; force does not wait for its node.

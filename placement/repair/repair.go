@@ -7,7 +7,8 @@
 //
 // Repair never runs a pod twice where that could do harm. A pod with an identity — of a
 // StatefulSet, or with a volume that only one node may use — is given up on a lost node only when
-// the fencing time is over, by when an isolated node has stopped it. Others are replaced at once.
+// the fencing time is over, by when an isolated node has stopped it. Others are replaced at once, and so
+// are those that the lease of a replicated volume holds.
 package repair
 
 import (

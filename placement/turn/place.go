@@ -11,6 +11,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 
 	"shoal/placement"
+	"shoal/placement/copies"
 	"shoal/placement/schedule"
 )
 
@@ -177,12 +178,13 @@ func (l *Leader) binding(decision schedule.Decision, now time.Time) placement.Pl
 	return plan
 }
 
+// madeByNodes reports whether a claim's volume can be made wherever the scheduler has found room for it.
 func (l *Leader) madeByNodes(claim *corev1.PersistentVolumeClaim) bool {
 	if claim.Spec.StorageClassName == nil {
 		return false
 	}
 	class, ok := l.view.StorageClasses.Get("", *claim.Spec.StorageClassName)
-	return ok && class.Provisioner == l.options.NodeProvisioner
+	return ok && (class.Provisioner == l.options.NodeProvisioner || class.Provisioner == copies.Driver)
 }
 
 func scheduled(pod *corev1.Pod, node string) placement.Event {

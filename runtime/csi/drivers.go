@@ -22,6 +22,7 @@ import (
 // drivers are those that have registered.
 type drivers struct {
 	registry *plugins.Registry
+	builtIn  *BuiltIn
 
 	mu        sync.Mutex
 	described map[string]driver
@@ -32,6 +33,7 @@ type drivers struct {
 // driver is one as it described itself when it registered.
 type driver struct {
 	endpoint string
+	server   rpc.NodeServer // of one that is built in
 	info     *rpc.NodeGetInfoResponse
 	can      map[rpc.NodeServiceCapability_RPC_Type]bool
 }
@@ -61,27 +63,33 @@ func (d *drivers) accept(ctx context.Context, plugin plugins.Plugin, versions []
 	if !slices.ContainsFunc(versions, func(v string) bool { return strings.HasPrefix(strings.TrimPrefix(v, "v"), "1.") }) {
 		return fmt.Errorf("it serves the versions %s of the Container Storage Interface, and this node speaks 1.x", strings.Join(versions, ", "))
 	}
-	own := driver{endpoint: plugin.Endpoint, can: map[rpc.NodeServiceCapability_RPC_Type]bool{}}
-	err := own.call(ctx, func(ctx context.Context, client rpc.NodeClient) (err error) {
-		if own.info, err = client.NodeGetInfo(ctx, &rpc.NodeGetInfoRequest{}, grpc.WaitForReady(true)); err != nil {
-			return err
-		}
-		answer, err := client.NodeGetCapabilities(ctx, &rpc.NodeGetCapabilitiesRequest{})
-		for _, capability := range answer.GetCapabilities() {
-			own.can[capability.GetRpc().GetType()] = true
-		}
-		return err
-	})
-	if err == nil && own.info.NodeId == "" {
-		err = errors.New("it has no name for this node")
-	}
-	if err != nil {
+	own := driver{endpoint: plugin.Endpoint}
+	if err := own.describe(ctx); err != nil {
 		return err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.described[plugin.Name], d.changed = own, true
 	return nil
+}
+
+// describe asks the driver who it is and what it can do.
+func (d *driver) describe(ctx context.Context) error {
+	d.can = map[rpc.NodeServiceCapability_RPC_Type]bool{}
+	err := d.call(ctx, func(ctx context.Context, client rpc.NodeClient) (err error) {
+		if d.info, err = client.NodeGetInfo(ctx, &rpc.NodeGetInfoRequest{}, grpc.WaitForReady(true)); err != nil {
+			return err
+		}
+		answer, err := client.NodeGetCapabilities(ctx, &rpc.NodeGetCapabilitiesRequest{})
+		for _, capability := range answer.GetCapabilities() {
+			d.can[capability.GetRpc().GetType()] = true
+		}
+		return err
+	})
+	if err == nil && d.info.NodeId == "" {
+		err = errors.New("it has no name for this node")
+	}
+	return err
 }
 
 // renew takes up what a driver says now, unless another has registered meanwhile, and reports whether that is news.
@@ -96,7 +104,16 @@ func (d *drivers) renew(name string, now driver) bool {
 	return true
 }
 
+func (d *drivers) isBuiltIn(name string) bool {
+	return d.builtIn != nil && d.builtIn.Object.Name == name
+}
+
 func (d *drivers) find(name string) (driver, error) {
+	if d.isBuiltIn(name) {
+		own := driver{server: d.builtIn.Node}
+		err := own.describe(context.Background()) // it waits for nothing
+		return own, err
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	found, ok := d.described[name]
@@ -131,13 +148,16 @@ func (d driver) singles() bool {
 
 // call connects for one call: there are few, and a driver may be replaced at any time.
 func (d driver) call(ctx context.Context, ask func(ctx context.Context, client rpc.NodeClient) error) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if d.server != nil {
+		return ask(ctx, rpc.NewNodeClient(direct{d.server}))
+	}
 	conn, err := plugins.Dial(d.endpoint)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
 	return ask(ctx, rpc.NewNodeClient(conn))
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	rpc "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -41,6 +42,8 @@ type Config struct {
 	File string
 	// Plugins are where drivers register.
 	Plugins *plugins.Registry
+	// BuiltIn is the driver that needs no plugin; nil is none.
+	BuiltIn *BuiltIn
 	// Driver reads what the cluster knows of a driver.
 	Driver func(ctx context.Context, name string) (*storagev1.CSIDriver, error)
 	Secret func(ctx context.Context, namespace, name string) (*corev1.Secret, error)
@@ -66,7 +69,8 @@ type Manager struct {
 // New reads what a predecessor has mounted.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		cfg: cfg, drivers: drivers{registry: cfg.Plugins, described: map[string]driver{}}, volumes: openVolumes(cfg.File, cfg.Log), poked: make(chan struct{}, 1),
+		cfg: cfg, drivers: drivers{registry: cfg.Plugins, builtIn: cfg.BuiltIn, described: map[string]driver{}},
+		volumes: openVolumes(cfg.File, cfg.Log), poked: make(chan struct{}, 1),
 	}
 	m.drivers.use(func() {
 		m.poke()
@@ -167,6 +171,9 @@ func (m *Manager) want(ctx context.Context, v Volume) (*wanted, error) {
 	} else {
 		name = v.Persistent.Spec.CSI.Driver
 	}
+	if m.drivers.isBuiltIn(name) {
+		return newWanted(v, m.cfg.BuiltIn.Object)
+	}
 	object, err := m.cfg.Driver(ctx, name)
 	if apierrors.IsNotFound(err) {
 		object, err = nil, nil
@@ -230,6 +237,9 @@ func (m *Manager) publish(ctx context.Context, d driver, w *wanted, own *volume,
 	if err := do(ctx, d, rpc.NodeClient.NodePublishVolume, request); err != nil {
 		if final(err) && !there {
 			own.setMounted(v.Pod.UID, false)
+		}
+		if d.server != nil && status.Code(err) == Unstaged {
+			own.setStaged(staging, true, true)
 		}
 		return fmt.Errorf("NodePublishVolume of driver %s: %w", w.driver, err)
 	}

@@ -241,6 +241,7 @@ func (p *restorePlan) ops(shard uint64, kvs []store.KV) []store.Op {
 		key, means := kv.Key, true
 		if shard == consensus.MetaShard {
 			key, means = records.RestoredKey(key, p.name)
+			kv.Value = records.RestoredValue(key, kv.Value)
 		}
 		if means && (kv.Expires == 0 || kv.Expires > p.now.UnixMilli()) {
 			ops = append(ops, store.Op{Key: key, Value: kv.Value, Expires: kv.Expires})

@@ -113,6 +113,16 @@ func (d Dir) Remove(uid string) error {
 	return nil
 }
 
+// Pod returns one of the list. Error: fs.ErrNotExist.
+func (d Dir) Pod(uid string) (Pod, error) {
+	pod := Pod{UID: uid}
+	data, err := os.ReadFile(d.pod(filepath.Base(uid)))
+	if err == nil {
+		err = json.Unmarshal(data, &pod)
+	}
+	return pod, err
+}
+
 // Pods returns the list. The error tells of files that could not be read; the
 // others are returned all the same.
 func (d Dir) Pods() ([]Pod, error) {
@@ -126,13 +136,9 @@ func (d Dir) Pods() ([]Pod, error) {
 		if strings.HasSuffix(entry.Name(), unfinished) {
 			continue
 		}
-		pod := Pod{UID: entry.Name()}
-		data, err := os.ReadFile(d.pod(pod.UID))
+		pod, err := d.Pod(entry.Name())
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
-		}
-		if err == nil {
-			err = json.Unmarshal(data, &pod)
 		}
 		if err != nil {
 			failed = append(failed, fmt.Errorf("fenced pod %s: %w", pod.UID, err))

@@ -22,9 +22,9 @@ const (
 	killRounds = 20
 )
 
-// kill sends SIGKILL to every process of the pod, again and again until there
+// Kill sends SIGKILL to every process of the pod, again and again until there
 // is none: processes make new ones. It returns how many there were.
-func (p Pod) kill() (int, error) {
+func (p Pod) Kill() (int, error) {
 	seen := map[int]bool{}
 	for range killRounds {
 		pids, err := p.processes()
@@ -39,6 +39,9 @@ func (p Pod) kill() (int, error) {
 			if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 				return len(seen), fmt.Errorf("kill process %d: %w", pid, err)
 			}
+		}
+		if err := p.SetFrozen(false); err != nil { // under cgroup v1 what is frozen does not die
+			return len(seen), err
 		}
 		time.Sleep(killPause)
 	}

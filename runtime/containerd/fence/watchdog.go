@@ -62,7 +62,7 @@ func (w *Watchdog) look(now time.Duration) {
 		w.Logger.Warn("the peer is silent: pods that must not run twice are killed", "listed", len(pods), "error", err)
 	}
 	for _, pod := range pods {
-		killed, err := pod.kill()
+		killed, err := pod.Kill()
 		if (killed > 0 || err != nil) && !w.told[pod.UID] {
 			w.told[pod.UID] = true
 			w.Logger.Warn("pod killed because the peer is silent", "pod", pod.UID, "processes", killed, "error", err)

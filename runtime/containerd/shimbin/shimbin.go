@@ -1,6 +1,6 @@
 // Package shimbin finds the small programs that run beside the peer: peer-shim
 // (containerd's shim), peer-runc (the OCI runtime), peer-containerd (the daemon),
-// peer-charts (Helm) and peer-gateway (Gateways and Ingresses).
+// peer-charts (Helm), peer-gateway (Gateways and Ingresses) and peer-volumes (replicated volumes).
 //
 // A released peer carries them, compressed, in its own file and extracts them
 // once. In a development tree nothing is embedded; then they are looked for
@@ -31,6 +31,7 @@ const (
 	Containerd = "peer-containerd"
 	Charts     = "peer-charts"
 	Gateway    = "peer-gateway"
+	Volumes    = "peer-volumes"
 )
 
 // The folder always exists, for its README; the programs are there only after

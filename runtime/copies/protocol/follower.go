@@ -44,8 +44,11 @@ type follower struct {
 // Unreachable takes in that a message for a copy could not be sent, which spares a taker the wait for its promise. It is a hint, and may be wrong.
 func (v *Volume) Unreachable(now time.Duration, id CopyID) {
 	if f := v.follower(id); f != nil && f.progress != broken {
-		v.now = now
-		v.disconnect(f, pingEvery)
+		pause := pingEvery
+		if v.now = now; f.progress > invited {
+			pause = 0 // it was there just now, and its program may only have been replaced
+		}
+		v.disconnect(f, pause)
 	}
 }
 

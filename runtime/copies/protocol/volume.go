@@ -120,7 +120,7 @@ func Open(now time.Duration, c Config, s Stored) (*Volume, error) {
 	if min(c.ExtentSize, c.MaxHot, c.Backlog, c.Window) < 0 || min(c.Pace, c.CoolAfter, c.Probation) < 0 {
 		return nil, errors.New("a number of the configuration is negative")
 	}
-	c.ExtentSize, c.MaxHot, c.Backlog = cmp.Or(c.ExtentSize, 1<<20), cmp.Or(c.MaxHot, 64), cmp.Or(c.Backlog, 64<<20)
+	c.ExtentSize, c.MaxHot, c.Backlog = cmp.Or(c.ExtentSize, ExtentSize), cmp.Or(c.MaxHot, 64), cmp.Or(c.Backlog, 64<<20)
 	c.Window, c.CoolAfter = cmp.Or(c.Window, 4), cmp.Or(c.CoolAfter, 5*time.Second)
 	v := &Volume{id: s.ID, config: c, now: now, out: &Ready{}, handed: &Ready{}, image: image{state: s.State, versions: s.Versions}}
 	for _, x := range s.State.Hot {

@@ -1,0 +1,80 @@
+//go:build linux
+
+// Command peer-volumes keeps a host's copies of replicated volumes, and serves their blocks. It is apart from the peer so that they outlive it. The
+// peer starts it with the host's first copy, and ends it with the last.
+//
+//	CGO_ENABLED=0 go build -ldflags "-s -w" ./cli/peer-volumes
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"runtime/debug"
+
+	"golang.org/x/sys/unix"
+
+	"shoal/runtime/copies"
+	"shoal/runtime/copies/control"
+)
+
+// gcPercent: little lives in the heap but blocks on their way, so at Go's own 100 the collector would run for every few MiB that are written.
+const gcPercent = 400
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "peer-volumes:", err)
+		os.Exit(1)
+	}
+}
+
+var errUsage = errors.New("it is started by a peer; see `peer volume --help`")
+
+func run(args []string) error {
+	if len(args) == 0 {
+		return errUsage
+	}
+	c := copies.Config{Program: os.Args[0], Log: slog.New(slog.NewTextHandler(os.Stderr, nil))}
+	flags := flag.NewFlagSet("peer-volumes", flag.ContinueOnError)
+	flags.StringVar(&c.Root, "root", "", "folder of the copies")
+	flags.StringVar(&c.StateDir, "state", "", "the peer's state folder")
+	flags.StringVar(&c.Cluster, "cluster", "", "ID of the cluster")
+	listener := flags.Int("listener", 0, "descriptor of the socket on which the peer says what to do")
+	inheritance := flags.Int("inheritance", 0, "descriptor from which the volumes in use are taken over")
+	if err := flags.Parse(args[1:]); err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
+	defer stop()
+	switch {
+	case args[0] == "format":
+		_, err := fmt.Println(copies.Format)
+		return err
+	case c.Root == "" || *listener == 0:
+		return errUsage
+	case args[0] == control.RoleHold:
+		return copies.Hold(ctx, c, inherited(*listener), inherited(*inheritance))
+	case args[0] == control.RoleServe && *inheritance != 0:
+		debug.SetGCPercent(gcPercent)
+		// Code that has run stays in memory: fetching it again could wait for pages that only this program can write back.
+		if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_ONFAULT); err != nil {
+			c.Log.Warn("the program's memory is not locked", "error", err)
+		}
+		return copies.Serve(ctx, c, inherited(*listener), inherited(*inheritance))
+	default:
+		return errUsage
+	}
+}
+
+// inherited is nil for 0.
+func inherited(fd int) *os.File {
+	if fd == 0 {
+		return nil
+	}
+	unix.CloseOnExec(fd)
+	return os.NewFile(uintptr(fd), "inherited")
+}

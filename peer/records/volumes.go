@@ -1,0 +1,253 @@
+package records
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"shoal/consensus"
+	"shoal/consensus/store"
+	"shoal/placement/copies"
+)
+
+const volumeKeys = "/shoal/volumes/"
+
+// ErrNoVolume says that a replicated volume is not on record.
+var ErrNoVolume = errors.New("there is no such replicated volume")
+
+// Volumes are the records of replicated volumes as this peer knows them: never older than its start, and never older than before.
+type Volumes struct {
+	records *Records
+
+	mu        sync.Mutex
+	all       map[string]*copies.Record // nil until they were read
+	upTo      store.Revision            // that the watch has reached
+	listeners map[*func(string)]bool
+}
+
+// NewVolumes knows none before [Volumes.Run].
+func NewVolumes(r *Records) *Volumes {
+	return &Volumes{records: r, listeners: map[*func(string)]bool{}}
+}
+
+// decodeVolume refuses a record that this version would change for the worse.
+func decodeVolume(key string, value []byte, at store.Revision) (*copies.Record, error) {
+	r := &copies.Record{Name: strings.TrimPrefix(key, volumeKeys), Revision: int64(at)}
+	if err := json.Unmarshal(value, r); err != nil {
+		return nil, fmt.Errorf("record %s: %w", key, err)
+	}
+	if r.Format > copies.Format {
+		return nil, fmt.Errorf("record %s has format %d, and this version reads %d: upgrade this peer", key, r.Format, copies.Format)
+	}
+	return r, nil
+}
+
+// Run follows the records until ctx ends.
+func (v *Volumes) Run(ctx context.Context, log *slog.Logger) error {
+	for {
+		if err := v.follow(ctx, log); err != nil && ctx.Err() == nil {
+			log.Debug("the records of volumes are read anew", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+func (v *Volumes) follow(ctx context.Context, log *slog.Logger) error {
+	list, err := v.records.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: volumeKeys}, consensus.Linearizable)
+	if err != nil {
+		return err
+	}
+	decode := func(key string, value []byte, at store.Revision) *copies.Record {
+		r, err := decodeVolume(key, value, at)
+		if err != nil {
+			log.Error("a replicated volume is left alone", "error", err)
+		}
+		return r
+	}
+	found := map[string]*copies.Record{}
+	for _, r := range v.All() {
+		found[r.Name] = nil
+	}
+	for _, kv := range list.KVs {
+		found[strings.TrimPrefix(kv.Key, volumeKeys)] = decode(kv.Key, kv.Value, kv.Mod)
+	}
+	v.learn(found, list.Revision)
+	watch, err := v.records.host.Watch(ctx, consensus.MetaShard, consensus.WatchOptions{Prefix: volumeKeys, After: list.Revision, Stay: true})
+	if err != nil {
+		return err
+	}
+	defer watch.Stop()
+	for events := range watch.Events() {
+		for _, e := range events {
+			if name := strings.TrimPrefix(e.Key, volumeKeys); e.Delete {
+				v.learn(map[string]*copies.Record{name: nil}, e.Revision)
+			} else if !e.Progress {
+				v.learn(map[string]*copies.Record{name: decode(e.Key, e.Value, e.Revision)}, e.Revision)
+			}
+		}
+	}
+	return watch.Err()
+}
+
+// learn takes in records as they were at a revision of the watch, nil for those that were gone. At 0, one was read ahead of the watch.
+func (v *Volumes) learn(found map[string]*copies.Record, at store.Revision) {
+	v.mu.Lock()
+	if at == 0 && v.all == nil {
+		v.mu.Unlock()
+		return
+	}
+	var changed []string
+	if v.all == nil {
+		v.all, changed = map[string]*copies.Record{}, []string{""}
+	}
+	for name, r := range found {
+		switch old := v.all[name]; {
+		case r == nil && old != nil && old.Revision <= int64(at):
+			delete(v.all, name)
+		case r == nil, old != nil && old.Revision >= r.Revision, at == 0 && r.Revision <= int64(v.upTo):
+			continue
+		default:
+			v.all[name] = r
+		}
+		changed = append(changed, name)
+	}
+	v.upTo = max(v.upTo, at)
+	listeners := slices.Collect(maps.Keys(v.listeners))
+	v.mu.Unlock()
+	for _, name := range changed {
+		for _, tell := range listeners {
+			(*tell)(name)
+		}
+	}
+}
+
+// Listen has changed called with the name of each record that has, and with none when all have been read, until end is.
+func (v *Volumes) Listen(changed func(name string)) (end func()) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.listeners[&changed] = true
+	return func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		delete(v.listeners, &changed)
+	}
+}
+
+// Known reports whether the records have been read, which takes a majority.
+func (v *Volumes) Known() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.all != nil
+}
+
+// Get is nil for a volume that is not known. What it returns is shared, and must not be changed.
+func (v *Volumes) Get(name string) *copies.Record {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.all[name]
+}
+
+// All are in the order of their names.
+func (v *Volumes) All() []*copies.Record {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	all := make([]*copies.Record, 0, len(v.all))
+	for _, name := range slices.Sorted(maps.Keys(v.all)) {
+		all = append(all, v.all[name])
+	}
+	return all
+}
+
+// Read asks a majority. Error: ErrNoVolume.
+func (v *Volumes) Read(ctx context.Context, name string) (*copies.Record, error) {
+	kv, found, err := v.records.get(ctx, volumeKeys+name, consensus.Linearizable)
+	if err != nil {
+		return nil, err
+	}
+	if !found {
+		return nil, fmt.Errorf("%w: %s", ErrNoVolume, name)
+	}
+	r, err := decodeVolume(kv.Key, kv.Value, kv.Mod)
+	if err == nil {
+		v.learn(map[string]*copies.Record{name: r}, 0)
+	}
+	return r, err
+}
+
+// Write replaces a record if it still has its revision, or with 0 makes it if there is none, and returns it with its new one; nil if somebody was
+// faster. A deleted volume without copies is taken off the record.
+func (v *Volumes) Write(ctx context.Context, r copies.Record) (*copies.Record, error) {
+	r.Format = copies.Format
+	value, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	op := store.Op{Key: volumeKeys + r.Name, Value: value}
+	if r.Deleted && len(r.Members) == 0 {
+		op = store.Op{Key: op.Key, Delete: true}
+	}
+	result, err := v.records.host.Propose(ctx, consensus.MetaShard, store.Transaction{
+		Conditions: []store.Condition{{Key: op.Key, Revision: store.Revision(r.Revision)}}, Ops: []store.Op{op},
+	})
+	if err != nil || !result.OK {
+		return nil, err
+	}
+	r.Revision = int64(result.Revisions[0])
+	v.learn(map[string]*copies.Record{r.Name: &r}, 0)
+	return &r, nil
+}
+
+// Change alters a record as it is known, again and again until nobody was faster. It writes nothing if nothing was altered. Errors: ErrNoVolume;
+// that of alter, and then nothing is written.
+func (v *Volumes) Change(ctx context.Context, name string, alter func(*copies.Record) error) (r *copies.Record, err error) {
+	for r = v.Get(name); ; {
+		if r == nil {
+			if r, err = v.Read(ctx, name); err != nil {
+				return nil, err
+			}
+		}
+		next := r.Clone()
+		if err := alter(&next); err != nil || reflect.DeepEqual(&next, r) {
+			return r, err
+		}
+		if r, err = v.Write(ctx, next); r != nil || err != nil {
+			return r, err
+		}
+	}
+}
+
+// DoubtVolumes is for a meta shard that was recovered: its records may be older than the copies.
+func (r *Records) DoubtVolumes(ctx context.Context) error {
+	all, err := r.list(ctx, volumeKeys, consensus.Linearizable)
+	for name := range all {
+		_, failed := NewVolumes(r).Change(ctx, name, func(r *copies.Record) error { r.Doubt(); return nil })
+		err = errors.Join(err, failed)
+	}
+	return err
+}
+
+// RestoredValue is what a key of a backup's meta shard holds in the cluster that begins anew. The copies of volumes have gone on since.
+func RestoredValue(key string, value []byte) []byte {
+	if !strings.HasPrefix(key, volumeKeys) {
+		return value
+	}
+	r, err := decodeVolume(key, value, 0)
+	if err != nil {
+		return value // nobody uses it
+	}
+	r.Doubt()
+	value, _ = json.Marshal(r) // it was
+	return value
+}

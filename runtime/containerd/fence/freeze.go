@@ -1,0 +1,45 @@
+//go:build linux
+
+package fence
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+)
+
+// freezers are the files that stop a cgroup with all below it, in cgroup v2 and v1.
+// https://docs.kernel.org/admin-guide/cgroup-v2.html#core-interface-files, https://docs.kernel.org/admin-guide/cgroup-v1/freezer-subsystem.html
+var freezers = []struct{ file, frozen, thawed string }{{"cgroup.freeze", "1", "0"}, {"freezer.state", "FROZEN", "THAWED"}}
+
+// SetFrozen stops the pod's processes, or lets them go on. It does not wait: none of them runs another instruction of its own.
+func (p Pod) SetFrozen(frozen bool) error {
+	var failed []error
+	for _, top := range p.Cgroups {
+		for _, f := range freezers {
+			file, err := os.OpenFile(filepath.Join(top, f.file), os.O_WRONLY, 0)
+			if err == nil {
+				word := f.thawed
+				if frozen {
+					word = f.frozen
+				}
+				_, err = file.WriteString(word)
+				err = errors.Join(err, file.Close())
+			}
+			if !gone(err) {
+				failed = append(failed, err)
+			}
+		}
+	}
+	return errors.Join(failed...)
+}
+
+// CanFreeze reports whether the host has a freezer for pods.
+func CanFreeze() bool {
+	for _, path := range []string{"/sys/fs/cgroup/cgroup.controllers", "/sys/fs/cgroup/freezer/cgroup.procs"} {
+		if _, err := os.Stat(path); err == nil {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,103 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"syscall"
+)
+
+// The roles of the program's two processes.
+const (
+	RoleHold  = "hold"
+	RoleServe = "serve"
+)
+
+// Place is where a program works.
+type Place struct {
+	// Root is the folder of the copies. StateDir is the peer's, with the socket, the log and the pods that the fence lists.
+	Root, StateDir string
+	// Cluster is the ID of the one that copies belong to.
+	Cluster string
+}
+
+func (p Place) socket() string { return filepath.Join(p.StateDir, "volumes.sock") }
+
+// LogFile is what the program writes to.
+func (p Place) LogFile() string { return filepath.Join(p.StateDir, "volumes.log") }
+
+// Args are those of the program's start in a role, with the numbers of its socket and of its inheritance, which is 0 for the first.
+func (p Place) Args(role string, listener, inheritance int) []string {
+	return []string{
+		role, "--root", p.Root, "--state", p.StateDir, "--cluster", p.Cluster,
+		"--listener", strconv.Itoa(listener), "--inheritance", strconv.Itoa(inheritance),
+	}
+}
+
+// ErrNoProgram says that none runs.
+var ErrNoProgram = errors.New("peer-volumes does not run")
+
+// Dial connects to the program. While one process succeeds another the socket stays open, so this succeeds, and the answer comes later.
+func (p Place) Dial(ctx context.Context) (*Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, Network, p.socket())
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, ErrNoProgram
+	}
+	if err != nil {
+		return nil, err
+	}
+	return NewConn(conn.(*net.UnixConn)), nil
+}
+
+// Start starts a program where none runs, in a session of its own. It can be dialed at once.
+func (p Place) Start(program string) error {
+	if err := os.MkdirAll(p.StateDir, 0o711); err != nil {
+		return err
+	}
+	if err := os.Remove(p.socket()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	listener, err := listenPrivately(p.socket())
+	if err != nil {
+		return err
+	}
+	defer listener.Close()
+	log, err := os.OpenFile(p.LogFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	command := exec.Command(program, p.Args(RoleHold, 3, 0)...) //nolint:noctx // it outlives the caller
+	command.Stderr, command.Dir, command.ExtraFiles = log, "/", []*os.File{listener}
+	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := command.Start(); err != nil {
+		return err
+	}
+	go func() { _ = command.Wait() }() // its socket tells of its end
+	return nil
+}
+
+// listenPrivately lets nobody else connect, not for a moment: keys pass through the socket.
+func listenPrivately(path string) (*os.File, error) {
+	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_SEQPACKET|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("socket", err)
+	}
+	socket := os.NewFile(uintptr(fd), path)
+	err = syscall.Bind(fd, &syscall.SockaddrUnix{Name: path})
+	if err == nil {
+		err = os.Chmod(path, 0o600)
+	}
+	if err == nil {
+		err = syscall.Listen(fd, 16)
+	}
+	if err != nil {
+		return nil, errors.Join(&fs.PathError{Op: "listen", Path: path, Err: err}, socket.Close())
+	}
+	return socket, nil
+}

@@ -1,0 +1,177 @@
+// Package device makes the block device of a volume: a loop device on the one file of a FUSE file system that is mounted nowhere. The file system
+// lives as long as the device, so whoever serves it learns of the device's end from the kernel. It takes Linux 5.10.
+package device
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	fuseDevice, loopControl = "/dev/fuse", "/dev/loop-control"
+
+	block = 4096
+)
+
+// Lacks says what keeps this host from having such devices; nil if nothing does.
+func Lacks() error {
+	for _, need := range [][2]string{{fuseDevice, "fuse"}, {loopControl, "loop"}} {
+		if _, err := os.Stat(need[0]); err != nil {
+			return fmt.Errorf("it has no %s: modprobe %s", need[0], need[1])
+		}
+	}
+	return nil
+}
+
+// Mount is a file system without a device yet.
+type Mount struct {
+	// Kernel is for whoever serves it. Once that has a descriptor of its own this one must be closed, or nobody's death ends the connection.
+	Kernel *os.File
+	root   int
+}
+
+// NewMount begins a connection.
+func NewMount() (m *Mount, err error) {
+	kernel, err := unix.Open(fuseDevice, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: fuseDevice, Err: err}
+	}
+	m = &Mount{Kernel: os.NewFile(uintptr(kernel), fuseDevice)}
+	if m.root, err = mountFUSE(kernel); err != nil {
+		return nil, errors.Join(fmt.Errorf("mount a FUSE file system: %w", err), m.Kernel.Close())
+	}
+	return m, nil
+}
+
+func mountFUSE(kernel int) (int, error) {
+	context, err := unix.Fsopen("fuse", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(context)
+	for key, value := range map[string]string{"source": "shoal", "fd": strconv.Itoa(kernel), "rootmode": "40000", "user_id": "0", "group_id": "0"} {
+		if err := unix.FsconfigSetString(context, key, value); err != nil {
+			return -1, fmt.Errorf("%s: %w", key, err)
+		}
+	}
+	if err := errors.Join(unix.FsconfigSetFlag(context, "allow_other"), unix.FsconfigCreate(context)); err != nil {
+		return -1, err
+	}
+	return unix.Fsmount(context, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOEXEC)
+}
+
+// Close ends the file system, unless it has got its device.
+func (m *Mount) Close() error {
+	_ = m.Kernel.Close() // it should have been
+	return unix.Close(m.root)
+}
+
+// Loop is a device.
+type Loop struct {
+	Path string
+	// Name is that of its file.
+	Name string
+	// Number is major:minor.
+	Number string
+}
+
+// Attach makes the device. The file system must be served by now.
+func (m *Mount) Attach(name string) (Loop, error) {
+	file, err := unix.Openat(m.root, name, unix.O_RDWR|unix.O_DIRECT|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return Loop{}, fmt.Errorf("open the volume: %w", err)
+	}
+	defer unix.Close(file)
+	config := unix.LoopConfig{Fd: uint32(file), Size: block, Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}}
+	for range 100 {
+		var free int
+		err := with(loopControl, func(fd int) (err error) { free, err = unix.IoctlRetInt(fd, unix.LOOP_CTL_GET_FREE); return err })
+		if err != nil {
+			return Loop{}, fmt.Errorf("no loop device is free: %w", err)
+		}
+		id := "loop" + strconv.Itoa(free)
+		err = with("/dev/"+id, func(fd int) error { return unix.IoctlLoopConfigure(fd, &config) })
+		if err == nil {
+			return describe(id, name), nil
+		}
+		if !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.ENXIO) { // or somebody was faster, or has not finished with it
+			return Loop{}, err
+		}
+	}
+	return Loop{}, errors.New("others take every loop device that is free")
+}
+
+func describe(id, name string) Loop {
+	return Loop{Path: "/dev/" + id, Name: name, Number: attribute(id, "dev")}
+}
+
+// attribute is empty for a device that has gone.
+func attribute(id, name string) string {
+	text, _ := os.ReadFile(filepath.Join("/sys/block", id, name))
+	return strings.TrimSpace(string(text))
+}
+
+// fileOf names a device's file. Nobody is asked but the kernel, so it also works where nobody serves it.
+func fileOf(id string) string {
+	return strings.TrimPrefix(strings.TrimSuffix(attribute(id, "loop/backing_file"), " (deleted)"), "/")
+}
+
+// List returns the devices whose names begin so.
+func List(prefix string) (found []Loop) {
+	all, _ := filepath.Glob("/sys/block/loop*/loop") // the pattern is right
+	for _, path := range all {
+		id := filepath.Base(filepath.Dir(path))
+		if name := fileOf(id); strings.HasPrefix(name, prefix) {
+			found = append(found, describe(id, name))
+		}
+	}
+	return found
+}
+
+// Exists reports whether the device still has its file.
+func (l Loop) Exists() bool { return fileOf(filepath.Base(l.Path)) == l.Name }
+
+// Detach ends the device when its last user has closed it. Nothing may be left to write: closing waits for that.
+func (l Loop) Detach() error {
+	err := with(l.Path, func(fd int) error {
+		if !l.Exists() { // while it is open here it gets no other file
+			return nil
+		}
+		return unix.IoctlSetInt(fd, unix.LOOP_CLR_FD, 0)
+	})
+	if errors.Is(err, unix.ENXIO) {
+		return nil
+	}
+	return err
+}
+
+// Grow makes the device as large as the volume has become.
+func (l Loop) Grow() error {
+	return with(l.Path, func(fd int) error {
+		if _, err := unix.IoctlLoopGetStatus64(fd); err != nil { // it has the kernel ask for the file's size
+			return err
+		}
+		return unix.IoctlSetInt(fd, unix.LOOP_SET_CAPACITY, 0)
+	})
+}
+
+func with(path string, do func(fd int) error) error {
+	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err == nil {
+		err = errors.Join(do(fd), unix.Close(fd))
+	}
+	if err != nil {
+		return &fs.PathError{Op: "control", Path: path, Err: err}
+	}
+	return nil
+}
+
+// Prefix begins the names of all devices of the peer with a state folder.
+func Prefix(stateDir string) string { return "shoal-" + filepath.Base(stateDir) + "-" }

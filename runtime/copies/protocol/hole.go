@@ -1,0 +1,12 @@
+package protocol
+
+// ExtentSize is that of every volume but those of tests.
+const ExtentSize = 1 << 20
+
+var zeros [ExtentSize]byte
+
+// Hole returns up to an extent of zeros that nobody has to store or send. To the protocol they are data like any other: a discard is a write.
+func Hole(length int) []byte { return zeros[:length:length] }
+
+// IsHole reports whether data came from [Hole].
+func IsHole(data []byte) bool { return len(data) > 0 && &data[0] == &zeros[0] }

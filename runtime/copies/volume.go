@@ -1,0 +1,368 @@
+package copies
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"shoal/internal/boottime"
+	"shoal/runtime/copies/control"
+	"shoal/runtime/copies/disk"
+	"shoal/runtime/copies/protocol"
+)
+
+const (
+	// backlog bounds what is written and not durable, and so how long a flush takes: a copy that takes a second is given up.
+	backlog = 16 << 20
+	// resyncPace is the pause after each MiB that a host sends to copies that are not in sync: 100 MiB/s for all its volumes together.
+	resyncPace = 10 * time.Millisecond
+	probation  = time.Minute
+	// progressEvery is how often the peer is told how far a resync has come.
+	progressEvery = 5 * time.Second
+)
+
+// hold is how far this copy has the volume, by the protocol's events.
+type hold uint8
+
+const (
+	notHeld hold = iota
+	taking
+	frozen
+	running
+	handing
+)
+
+// volume is an open copy: the protocol's state machine, and all that carries out its work. Nothing waits for a disk under its lock.
+type volume struct {
+	s    *Server
+	name string
+	id   protocol.CopyID
+	run  uint64
+	disk *disk.Disk
+	size atomic.Int64
+
+	mu      sync.Mutex
+	changed sync.Cond // the hold, or how much waits for the disk
+	core    *protocol.Volume
+	want    control.Want
+	closed  bool
+	timer   *time.Timer
+	wake    time.Duration
+
+	hold        hold
+	guest       *guest
+	lastRequest uint64
+	marks       int // who waits to have the volume for a moment
+	lines       lines
+	status      control.Status // what is not known from the above
+	told        control.Status
+	toldAt      time.Duration
+
+	ops, spare []protocol.Op
+	queued     int // bytes in ops, and in those at the disk
+	working    bool
+	fullAt     time.Duration // when a write last found no room
+}
+
+func newVolume(s *Server, d *disk.Disk, stored protocol.Stored, marked time.Time) (*volume, error) {
+	core, err := protocol.Open(now(), protocol.Config{Backlog: backlog, Pace: resyncPace, Probation: probation}, stored)
+	if err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	saved := d.Saved()
+	v := &volume{s: s, name: saved.Volume, id: saved.Copy, run: s.runs.Add(1), disk: d, core: core, wake: protocol.Never, lines: newLines()}
+	v.changed.L = &v.mu
+	v.size.Store(saved.Size)
+	v.status = control.Status{Marked: marked, Mended: saved.Mended, Lost: saved.Lost, Scrubbed: saved.Scrubbed}
+	if stored.Guest {
+		v.hold = frozen
+	}
+	v.timer = time.AfterFunc(protocol.Never, func() { v.with(func() { v.wake = protocol.Never }) })
+	d.Fetch, d.Full = v.fetch, v.awaitRoom
+	return v, nil
+}
+
+func now() time.Duration {
+	t, err := boottime.Now()
+	if err != nil {
+		panic(err) // every kernel with FUSE has that clock
+	}
+	return t
+}
+
+// with gives the protocol an input, and carries out what follows from it. It is false if the copy is closed.
+func (v *volume) with(input func()) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.closed {
+		return false
+	}
+	input()
+	for again := true; again && !v.closed; {
+		v.reconcile()
+		again = v.drive()
+	}
+	v.tell()
+	return true
+}
+
+// reconcile takes the volume or gives it up.
+func (v *volume) reconcile() {
+	switch wanted := v.guest != nil || v.want.Repair || v.marks > 0; {
+	case wanted && v.hold == notHeld:
+		v.hold = taking
+		v.core.Take()
+	case !wanted && v.hold == taking:
+		v.hold = notHeld
+		v.core.Release()
+	case !wanted && (v.hold == running || v.hold == frozen):
+		v.hold = handing
+		v.core.Release()
+	case v.guest != nil && v.hold == running && !v.guest.Appeared:
+		v.guest.Appeared = true
+		v.s.hold(v.guest.held)
+	}
+}
+
+// drive carries out the work that there is, and reports whether the hold has changed.
+func (v *volume) drive() bool {
+	if v.closed {
+		return false
+	}
+	t := now()
+	r := v.core.Ready(t)
+	for _, event := range r.Events {
+		v.follow(event)
+	}
+	for i := range r.Messages {
+		v.send(&r.Messages[i])
+	}
+	for _, id := range r.Answers {
+		v.guest.answer(id)
+	}
+	for i := range r.Ops {
+		v.ops, v.queued = append(v.ops, r.Ops[i]), v.queued+len(r.Ops[i].Data)
+	}
+	if len(v.ops) > 0 && !v.working {
+		v.working = true
+		go v.work()
+	}
+	for _, request := range r.Requests {
+		v.s.report(control.Report{Volume: v.name, Ask: &control.Ask{Copy: v.id, Run: v.run, ID: request.ID, Swap: request.Swap}})
+	}
+	if r.Wake < v.wake { // one that comes too early finds nothing to do
+		v.wake = r.Wake
+		v.timer.Reset(r.Wake - t)
+	}
+	return len(r.Events) > 0
+}
+
+func (v *volume) follow(event protocol.Event) {
+	switch event {
+	case protocol.Kill:
+		if v.hold != handing || v.guest != nil && v.guest.Appeared {
+			v.kill()
+		}
+		v.hold = notHeld
+	case protocol.Released:
+		v.hold = notHeld
+	case protocol.Appear:
+		v.hold = running
+	case protocol.Freeze, protocol.Thaw:
+		if v.hold == handing {
+			return
+		}
+		if v.hold = running; event == protocol.Freeze {
+			v.hold = frozen
+		}
+		if v.guest != nil {
+			v.s.pods.set(v.guest.Pods, v.hold == frozen)
+			v.s.Log.Info("a volume's lease has changed", "volume", v.name, "frozen", v.hold == frozen)
+		}
+	}
+	v.changed.Broadcast()
+}
+
+// work does what waits for the disk, until nothing does.
+func (v *volume) work() {
+	for {
+		v.mu.Lock()
+		batch := v.ops
+		if len(batch) == 0 || v.closed {
+			v.working = false
+			v.changed.Broadcast()
+			v.mu.Unlock()
+			return
+		}
+		v.ops = v.spare
+		v.mu.Unlock()
+		rest := batch
+		err := v.disk.Do(batch, func(n int, data []byte) {
+			v.with(func() {
+				t := now()
+				for i := range rest[:n] {
+					v.queued -= len(rest[i].Data)
+					if rest[i].Kind == protocol.OpRead {
+						v.core.Done(t, data)
+					} else {
+						v.core.Done(t, nil)
+					}
+				}
+				v.changed.Broadcast()
+			})
+			rest = rest[n:]
+		})
+		if err != nil {
+			v.fail(err)
+		}
+		clear(batch)
+		v.spare = batch[:0]
+	}
+}
+
+// observe takes in what the peer wants now.
+func (v *volume) observe(w control.Want) {
+	if err := v.disk.Grow(w.Size); err != nil {
+		v.fail(err)
+		return
+	}
+	current, size := false, v.disk.Saved().Size
+	v.with(func() {
+		v.core.Grow(int(size / protocol.ExtentSize))
+		v.size.Store(size)
+		if current = w.Record.Revision >= v.want.Record.Revision; !current {
+			return
+		}
+		v.want = w
+		v.core.Observe(now(), w.Record)
+		if v.guest != nil && !w.Used && w.Record.Revision > v.guest.Revision {
+			v.kill()
+		}
+		v.lines.keep(w.Record.Copies)
+	})
+	if !current {
+		return
+	}
+	if err := v.disk.SetAlone(slices.Equal(w.Record.InSync, []protocol.CopyID{v.id})); err != nil {
+		v.fail(err)
+	}
+	if v.scrubIsDue() {
+		select {
+		case v.s.scrubs <- struct{}{}:
+		default: // it looks again
+		}
+	}
+}
+
+func (v *volume) answer(a *control.Answer) {
+	if a.Run == v.run {
+		v.with(func() { v.core.Answer(now(), a.ID, a.Record) })
+	}
+}
+
+// mark has the volume for the moment that a new copy is filled with.
+func (v *volume) mark(ctx context.Context, to *disk.Disk) (*disk.Fill, error) {
+	defer context.AfterFunc(ctx, func() { v.with(v.changed.Broadcast) })()
+	v.with(func() { v.marks++ })
+	defer v.with(func() { v.marks-- })
+	v.mu.Lock()
+	for v.hold != running && !v.closed && ctx.Err() == nil {
+		v.changed.Wait()
+	}
+	has := v.hold == running && !v.closed
+	v.mu.Unlock()
+	if !has {
+		return nil, errors.New("its source was closed")
+	}
+	return v.disk.Mark(to), nil
+}
+
+// awaitRoom is called while the host's disk is full.
+func (v *volume) awaitRoom() bool {
+	v.with(func() { v.status.Full, v.fullAt = true, now() })
+	time.Sleep(roomRetry)
+	time.AfterFunc(2*roomRetry, func() {
+		v.with(func() { v.status.Full = now()-v.fullAt < 2*roomRetry })
+	})
+	return !v.isClosed()
+}
+
+// roomRetry is how often a write is tried that found no room.
+const roomRetry = 500 * time.Millisecond
+
+func (v *volume) scrubIsDue() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return !v.closed && v.status.Scrubbed < max(v.want.Scrub, time.Now().Add(-scrubEvery).Unix())
+}
+
+// refresh takes over what the disk has counted.
+func (v *volume) refresh() {
+	saved := v.disk.Saved()
+	v.with(func() { v.status.Mended, v.status.Lost, v.status.Scrubbed = saved.Mended, saved.Lost, saved.Scrubbed })
+}
+
+// tell reports the status if it is another.
+func (v *volume) tell() {
+	status := v.status
+	status.Copy, status.Open, status.Size, status.Handing = v.id, !v.closed, v.size.Load(), v.hold == handing
+	if g := v.guest; g != nil {
+		status.Device, status.Running, status.Pods = g.Device, v.hold == running, g.Pods
+	}
+	if !v.closed {
+		status.Lacking = v.core.Lacking()
+	}
+	switch sends, sent := status.Lacking > 0, v.told.Lacking > 0; {
+	case sends && !sent:
+		v.s.resyncing.Add(1)
+	case sent && !sends:
+		v.s.resyncing.Add(-1)
+	case sends && now()-v.toldAt < progressEvery:
+		status.Lacking = v.told.Lacking
+	}
+	if status.Lacking > 0 {
+		v.core.SetPace(resyncPace * time.Duration(v.s.resyncing.Load()))
+	}
+	if !status.Equal(&v.told) {
+		v.told, v.toldAt = status, now()
+		v.s.report(control.Report{Volume: v.name, Status: new(status)})
+	}
+}
+
+// fail gives the copy up for good: a sync that has failed must not be repeated, since the second says yes.
+func (v *volume) fail(err error) {
+	v.with(func() {
+		v.s.Log.Error("a copy's disk has failed", "volume", v.name, "copy", v.id, "error", err)
+		v.status.Failed = err.Error()
+		v.shut()
+	})
+}
+
+func (v *volume) shut() {
+	v.kill()
+	v.closed, v.hold = true, notHeld
+	v.timer.Stop()
+	v.lines.keep(nil)
+	v.changed.Broadcast()
+}
+
+func (v *volume) isClosed() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.closed
+}
+
+// close ends the copy as a crash would, and returns the pods that it has cost.
+func (v *volume) close() []control.Pod {
+	v.with(v.shut)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for v.working {
+		v.changed.Wait()
+	}
+	_ = v.disk.Close() // what counts was synced
+	return v.status.Killed
+}
