@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"reflect"
 	"sync"
 	"time"
 
@@ -28,6 +29,7 @@ import (
 	"shoal/mesh/membership"
 	"shoal/peer/link"
 	"shoal/peer/records"
+	"shoal/peer/replicated/situation"
 	"shoal/placement/copies"
 	"shoal/runtime/copies/control"
 	"shoal/runtime/copies/driver"
@@ -181,23 +183,23 @@ func (h *Host) sync(name string) {
 func (h *Host) syncOne(name string) {
 	l, r := h.entry(name), h.Volumes.Get(name)
 	h.chores.Add(name)
-	want, some := h.situation(l, r).want()
+	want, some := h.situation(l, r).Want()
 	if some && h.program == nil {
 		select {
 		case h.needed <- struct{}{}:
 		default: // it is being started
 		}
 	}
-	if some && h.program != nil && !sameWant(l.sent, &want) && h.send(control.Order{Volume: name, Want: &want}) == nil {
+	if some && h.program != nil && !reflect.DeepEqual(l.sent, &want) && h.send(control.Order{Volume: name, Want: &want}) == nil {
 		l.sent = &want
 	}
 }
 
-func (h *Host) situation(l *local, r *copies.Record) situation {
-	s := situation{host: h.PeerID, record: r, status: l.status, attaching: l.attaching > 0, alive: h.alive}
+func (h *Host) situation(l *local, r *copies.Record) situation.Situation {
+	s := situation.Situation{Host: h.PeerID, Record: r, Status: l.status, Attaching: l.attaching > 0, Alive: h.alive}
 	if r != nil && r.Source != "" && l.synced {
 		source := h.Volumes.Get(r.Source)
-		s.sourceHere = source != nil && h.local[r.Source] != nil && h.local[r.Source].status.Open && holds(source, h.PeerID, h.alive)
+		s.SourceHere = source != nil && h.local[r.Source] != nil && h.local[r.Source].status.Open && situation.Holds(source, h.PeerID, h.alive)
 	}
 	return s
 }
@@ -254,7 +256,7 @@ func (h *Host) writeDown(ctx context.Context, name string) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if l := h.entry(name); h.program != nil || h.absent {
-			h.situation(l, r).amend(!l.retried, h.Now())
+			h.situation(l, r).Amend(!l.retried, h.Now())
 		}
 		return nil
 	})

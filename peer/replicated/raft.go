@@ -12,6 +12,7 @@ import (
 	"shoal/consensus"
 	"shoal/peer/feed"
 	"shoal/peer/records"
+	"shoal/peer/replicated/situation"
 	"shoal/placement"
 	"shoal/placement/copies"
 	"shoal/runtime/copies/control"
@@ -43,7 +44,7 @@ func (h *Host) answer(ctx context.Context, to *control.Conn, name string, ask *c
 	}
 	// The copy acts on the answer at once, so it is told first whether the volume is still this host's.
 	h.recordChanged(name)
-	_ = to.Send(control.Order{Volume: name, Answer: &control.Answer{Run: ask.Run, ID: ask.ID, Record: forProtocol(r)}}) // then it has ended
+	_ = to.Send(control.Order{Volume: name, Answer: &control.Answer{Run: ask.Run, ID: ask.ID, Record: situation.ForProtocol(r)}}) // then it has ended
 }
 
 // lost reports whether the cluster has given a copy's node up. Nothing rests on it but who gets the volume: leases keep two from having it.
