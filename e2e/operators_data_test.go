@@ -5,12 +5,8 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"io/fs"
 	"net"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -114,30 +110,10 @@ spec: {instances: 2, imageName: %q, storage: {size: 1Gi}, smartShutdownTimeout: 
 // loadPostgres makes an image of this host's PostgreSQL, with the libraries that it needs and a shell.
 func (c *cluster) loadPostgres(t *testing.T) (image string) {
 	t.Helper()
-	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
-	if len(servers) == 0 {
-		t.Fatal("PostgreSQL is needed for its operator: apt-get install postgresql")
-	}
-	bin := filepath.Dir(servers[0])
-	major := filepath.Base(filepath.Dir(bin))
-	busybox, err := exec.LookPath("busybox")
+	bin, content, err := lab.PostgresFiles(t.Context())
 	must(t, err)
-	content := files{
-		"/bin/sh":     busybox,
-		"/etc/passwd": written(t, "passwd", "postgres:x:26:26::/var/lib/postgresql:/bin/sh\n"),
-	}
-	for _, root := range []string{filepath.Dir(bin), "/usr/share/postgresql/" + major, "/usr/share/zoneinfo/Etc"} {
-		must(t, filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
-			if info, _ := os.Stat(path); err == nil && info != nil && info.Mode().IsRegular() && !strings.Contains(path, "/bitcode/") {
-				content[path] = path
-			}
-			return err
-		}))
-	}
-	needed := c.does(t, "ldd", servers[0], filepath.Join(bin, "psql"), filepath.Join(bin, "pg_basebackup"))
-	for _, library := range regexp.MustCompile(`(/\S+) \(0x`).FindAllStringSubmatch(needed, -1) {
-		content[library[1]] = library[1]
-	}
+	major := filepath.Base(filepath.Dir(bin))
+	content["/etc/passwd"] = written(t, "passwd", "postgres:x:26:26::/var/lib/postgresql:/bin/sh\n")
 	image = "shoal.local/postgresql:" + major
 	c.load(t, image, v1.Config{User: "26", Env: []string{"PATH=" + bin + ":/bin"}}, content)
 	return image

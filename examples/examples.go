@@ -19,6 +19,11 @@ var WebManifest []byte
 // WebImage is the name under which web.yaml expects the demo's image.
 const WebImage = "shoal.local/web:demo"
 
+// PostgresManifest is examples/postgres.yaml: a StatefulSet on a replicated volume, and its Service.
+//
+//go:embed postgres.yaml
+var PostgresManifest string
+
 //go:embed start/*.yaml
 var starters embed.FS
 

@@ -7,7 +7,7 @@ if [ "$(id -u)" != 0 ]; then
     echo "test: the suite makes network namespaces, mounts and containers: run it as root" >&2
     exit 1
 fi
-bash hack/setup.sh groff-base rpm e2fsprogs mount containernetworking-plugins chromium # for man pages, packages, disks, CNI and the page
+bash hack/setup.sh groff-base rpm e2fsprogs xfsprogs mount postgresql containernetworking-plugins chromium # man pages, packages, volumes, CNI, the page
 # The test of upgrades builds the last release from git's history.
 if [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" = true ]; then
     git fetch --quiet --unshallow || echo "test: this clone is shallow, and its history could not be fetched" >&2

@@ -58,7 +58,14 @@ func (d *Demo) Run(ctx context.Context) error {
 		fmt.Fprintln(d.Out, "\nOne peer: there is no other that could take over, so none is killed. Try --peers 3.")
 		return nil
 	}
-	return d.losePeer(ctx)
+	if len(d.Lab.Peers) == 2 { // the loss of either may stop the store
+		return d.losePeer(ctx, nil)
+	}
+	db, err := d.startDatabase(ctx)
+	if err != nil {
+		return err
+	}
+	return d.losePeer(ctx, db)
 }
 
 // Prepare brings the Deployment and its Service up and reaches it from everywhere.

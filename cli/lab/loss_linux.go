@@ -15,6 +15,7 @@ import (
 
 // Loss is what the loss of a peer cost, counted from the kill.
 type Loss struct {
+	Killed time.Time
 	// Service is when the last failing request to the virtual IP ended: from then on none failed.
 	Service time.Duration
 	// Failed and Requests count the requests of one client that asks on after every answer, 20 times a second at most.
@@ -23,29 +24,41 @@ type Loss struct {
 	Replaced time.Duration
 }
 
-// losePeer kills a peer and shows what happens.
-func (d *Demo) losePeer(ctx context.Context) error {
-	victim, lost, err := d.Victim(ctx)
-	if err != nil {
-		return err
-	}
+// losePeer kills a peer, that of the database if there is one, and shows what happens.
+func (d *Demo) losePeer(ctx context.Context, db *Database) (err error) {
 	var loss Loss
-	err = d.Lab.step(fmt.Sprintf("kill -9 of %s, its containerd, shims and %d web pods; cable cut", victim.Name, len(lost)), func() error {
-		loss, err = d.Measure(ctx, victim)
-		return err
-	})
+	lose := func(victim *Peer) (time.Time, error) {
+		err := d.Lab.step(fmt.Sprintf("kill -9 of %s, its containerd, shims and pods; cable cut", victim.Name), func() (err error) {
+			loss, err = d.Measure(ctx, victim)
+			return err
+		})
+		return loss.Killed, err
+	}
+	var moved move
+	if db == nil {
+		if moved.from, _, err = d.Victim(ctx); err == nil {
+			_, err = lose(moved.from)
+		}
+	} else if err = d.show(ctx, "get", "pod/"+DatabasePod, "pvc/"+DatabaseClaim, "-o", "wide"); err == nil {
+		fmt.Fprintln(d.Out)
+		moved, err = db.whileWriting(ctx, lose)
+	}
 	if err != nil {
 		return err
 	}
 	if err := d.show(ctx, "get", "nodes"); err != nil {
 		return err
 	}
-	if err := d.show(ctx, "get", "pods", "-l", "app=web", "-o", "wide"); err != nil {
+	if err := d.show(ctx, "get", "pods", "-o", "wide"); err != nil {
 		return err
 	}
 	fmt.Fprintf(d.Out, "\n  kill → the virtual IP answers every request   %6.2f s  (%d of %d requests failed before)\n"+
 		"  kill → the lost pods run elsewhere            %6.2f s\n",
 		loss.Service.Seconds(), loss.Failed, loss.Requests, loss.Replaced.Seconds())
+	if db != nil {
+		fmt.Fprintf(d.Out, "  kill → PostgreSQL commits again, on %-9s %6.2f s  (all %d rows that it had acknowledged are there)\n",
+			moved.to.Name, moved.took.Seconds(), moved.rows)
+	}
 	return nil
 }
 
@@ -73,7 +86,7 @@ func (d *Demo) Measure(ctx context.Context, victim *Peer) (Loss, error) {
 	if err != nil {
 		return Loss{}, fmt.Errorf("the virtual IP does not answer without errors: %w", err)
 	}
-	return Loss{Service: prober.lastFailure(), Failed: prober.failed, Requests: prober.requests, Replaced: replaced}, nil
+	return Loss{Killed: killed, Service: prober.lastFailure(), Failed: prober.failed, Requests: prober.requests, Replaced: replaced}, nil
 }
 
 func (d *Demo) survivorOf(victim *Peer) (kubernetes.Interface, error) {

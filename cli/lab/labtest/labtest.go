@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"shoal/cli/lab"
+	"shoal/runtime/containerd"
+	"shoal/runtime/copies/control"
 )
 
 // Open opens a lab that is closed with the test, after which nothing of it may be left on the machine. If the test fails, the peers' logs are
@@ -52,6 +54,9 @@ func keepLogs(t testing.TB, l *lab.Lab) {
 	for _, peer := range l.Peers {
 		if text, err := os.ReadFile(peer.Log); err == nil {
 			_ = os.WriteFile(filepath.Join(dir, peer.Name+".log"), text, 0o600)
+		}
+		if text, err := os.ReadFile(control.Place{StateDir: containerd.StateDir(peer.Dir)}.LogFile()); err == nil {
+			_ = os.WriteFile(filepath.Join(dir, peer.Name+".volumes"), text, 0o600)
 		}
 		var network []byte
 		for _, line := range []string{"ip -4 address", "ip -4 route show table all", "ip -4 neighbour", "ss -tlnp", "ss -tn", "nft list ruleset"} {
