@@ -95,6 +95,9 @@ func printStatus(out io.Writer, status *admin.Status) error {
 	if status.Backups != nil {
 		fmt.Fprintf(out, "\n%s\n", backupLine(status.Backups))
 	}
+	if len(status.Volumes) > 0 {
+		fmt.Fprintf(out, "\n%s\n", volumeLine(status.Volumes))
+	}
 	if len(status.Restored) > 0 {
 		fmt.Fprintf(out, "\nPut back on this host:\n  %s\n", strings.Join(status.Restored, "\n  "))
 	}

@@ -171,6 +171,10 @@ func (u *uninstallCommand) mayLose(ctx context.Context, root *grammar, self memb
 		return fmt.Errorf("persistent volumes are on this host alone: copy what you need from %s, then give --lose-data",
 			strings.Join(found.Volumes, ", "))
 	}
+	if hands := self.process != 0 && !self.alone && !self.removed && self.cut == ""; !hands && len(found.LastCopies) > 0 {
+		return fmt.Errorf("this host has the last good copy of replicated volumes, in %s: let its peer run beside others, which then take them "+
+			"over, or give --lose-data", strings.Join(found.LastCopies, ", "))
+	}
 	if self.alone {
 		return fmt.Errorf("%s is the only peer of its cluster, and all data of the cluster would be lost: save them with `peer backup FILE`, then give --lose-data", self.peer)
 	}

@@ -54,6 +54,7 @@ func (p *Peer) calls() admin.Calls {
 	calls.Images, calls.Placements, calls.Audits = operate.Images{Peer: o.self}, o.placements, operate.Audits{
 		Peer: o.self, Firewall: o.firewall, Link: p.link, Cgroup: "/" + p.Config.CgroupParent + "/pods", Controllers: controllers.Flags(),
 	}
+	calls.Volumes = operate.Volumes{Peer: o.self}
 	calls.Keys = operate.Keys{Peer: o.self, Keyring: p.keys}
 	return calls
 }

@@ -200,7 +200,7 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 	p.server.Store(server)
 	p.office.self.Serve(&operate.Serving{
 		API: server.api, Client: server.client, Node: server.node, Backups: server.backups, Kernel: server.keeper, Folders: server.folders,
-		Edge: &server.edge, Past: server.past.Archive,
+		Edge: &server.edge, Past: server.past.Archive, Copies: server.copies,
 	})
 	balancer.Serve(server.node)
 	if err := server.start(ctx, group, p.keys); err != nil {

@@ -33,4 +33,8 @@ func (s *server) endPods() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.Config.Shutdown.Total+shutdownTimeout)
 	defer cancel()
 	s.node.ShutDown(ctx, s.Config.Shutdown)
+	// Later the network is gone, and the other copies with it.
+	if err := s.copies.Sync(ctx); err != nil {
+		s.log.Warn("what pods have not synced may be missing from their replicated volumes", "error", err)
+	}
 }

@@ -41,6 +41,8 @@ type Status struct {
 	Settings map[string]string `json:"settings,omitempty"`
 	// Backups are those that the cluster makes by itself; nil if it makes none.
 	Backups *BackupStatus `json:"backups,omitempty"`
+	// Volumes are the replicated ones.
+	Volumes []Volume `json:"volumes,omitempty"`
 }
 
 // BackupStatus says what became of the cluster's own backups.
@@ -242,7 +244,8 @@ type Calls struct {
 		ShutOut(ctx context.Context, peer string, progress func(string)) error
 		CanShutOut(ctx context.Context, peer string) error
 	}
-	Audits interface {
+	Volumes VolumeCalls
+	Audits  interface {
 		// Audit goes through the CIS Kubernetes Benchmark.
 		Audit(ctx context.Context) ([]cis.Result, error)
 	}

@@ -97,6 +97,7 @@ func handler(calls Calls) http.Handler {
 	handleCluster(mux, calls)
 	handleNode(mux, calls)
 	handlePrograms(mux, calls)
+	handleVolumes(mux, calls.Volumes)
 	// For those who look for time or memory: go tool pprof over the socket (CONTRIBUTING.md).
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/order"
+	"shoal/placement/copies"
 )
 
 // Condition is something that needs somebody. `peer status`, the page, the metrics, the webhook and mail all tell the same list of them.
@@ -42,6 +43,11 @@ const (
 	Folder       = "ShoalFolderProblem"
 	CrashLoop    = "ShoalCrashLoop"
 	Undelivered  = "ShoalAlertsUndelivered"
+
+	VolumeDegraded    = "ShoalVolumeDegraded"
+	VolumeUnavailable = "ShoalVolumeUnavailable"
+	VolumeDamaged     = "ShoalVolumeDamaged"
+	VolumeNotBackedUp = "ShoalVolumeBackupFailed"
 )
 
 // Severities.
@@ -73,6 +79,15 @@ var kinds = map[string]kind{
 	Folder:       {Warning, 15 * time.Minute, "On that host, peer status names the files."},
 	CrashLoop:    {Warning, 5 * time.Minute, "Ask peer why about it."},
 	Undelivered:  {Warning, 5 * time.Minute, "Mend the receiver, or name another with peer set."},
+
+	VolumeDegraded:    {Warning, 15 * time.Minute, "Bring the missing host back, or add one with room."},
+	VolumeUnavailable: {Critical, time.Minute, "Start the missing hosts. If they cannot come back: peer volume accept"},
+	VolumeDamaged:     {Critical, 0, "Make room on a disk that is full. For damaged blocks: peer volume scrub"},
+	VolumeNotBackedUp: {Warning, 15 * time.Minute, "It is tried again by itself."},
+}
+
+var volumeAlerts = map[copies.State]string{
+	copies.Degraded: VolumeDegraded, copies.Unavailable: VolumeUnavailable, copies.Unsure: VolumeUnavailable, copies.Damaged: VolumeDamaged,
 }
 
 // Judge finds the conditions in the figures of a host.
@@ -133,6 +148,15 @@ func Judge(f Figures, now time.Time) []Condition {
 		if crashed, end := Crashing(pod, now); crashed != nil {
 			add(Condition{Alert: CrashLoop, Namespace: pod.Namespace, Subject: pod.Name, Host: f.Host},
 				"%s/%s crashes: %s", pod.Namespace, pod.Name, Ending(pod, crashed.Name, end))
+		}
+	}
+	for _, v := range f.Volumes {
+		if alert := volumeAlerts[v.State]; alert != "" {
+			add(Condition{Alert: alert, Namespace: v.Namespace, Subject: v.Claim}, "The volume of %s/%s: %s", v.Namespace, v.Claim, v.Message)
+		}
+		if v.BackupFailed != "" {
+			add(Condition{Alert: VolumeNotBackedUp, Namespace: v.Namespace, Subject: v.Claim},
+				"The backup of the volume of %s/%s failed %s", v.Namespace, v.Claim, v.BackupFailed)
 		}
 	}
 	if f.Undelivered != "" {

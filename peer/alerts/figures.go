@@ -10,6 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/placement/copies"
 )
 
 // Rules are for Prometheus' rule_files. Every figure in them that begins with shoal_ is one of [Figures].
@@ -38,6 +40,8 @@ type Figures struct {
 	Backups *Backups
 	// Folders counts the problems with what is applied from folders of this host.
 	Folders int
+	// Volumes are the replicated ones that this peer tells of.
+	Volumes []Volume
 	// Pods are those of this host.
 	Pods []*corev1.Pod
 	// Undelivered says why this peer cannot tell people of conditions.
@@ -53,6 +57,17 @@ type Shard struct {
 // spare is how many votes it can lose and keep a majority.
 func (s Shard) spare() int { return s.Alive - (s.Voters/2 + 1) }
 
+// Volume is a replicated one.
+type Volume struct {
+	Name, Namespace, Claim string
+	copies.Health
+	Wanted int
+	// Lacking are the bytes that are still to be sent; Mended the blocks that its copies have taken from each other.
+	Lacking      int64
+	Mended       int
+	BackupFailed string
+}
+
 // Backups says how the cluster's own backups stand.
 type Backups struct {
 	Last, Due time.Time // Last is zero before the first
@@ -62,6 +77,8 @@ type Backups struct {
 func describe(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc("shoal_"+name, help, labels, nil)
 }
+
+var volumeLabels = []string{"volume", "namespace", "claim"}
 
 var (
 	shardVoters = describe("shard_voters", "Voting copies of a shard.", "shard")
@@ -77,6 +94,10 @@ var (
 	backupDue   = describe("backup_due_timestamp_seconds", "When the next backup is due; in the past if it is late.")
 	backupFail  = describe("backup_failed", "1 if the last attempt at a backup failed, else 0.")
 	folders     = describe("folder_problems", "Files in this host's folders that could not be applied or imported.")
+	copiesHas   = describe("volume_copies_in_sync", "Copies of a replicated volume that are in sync, on hosts that live.", volumeLabels...)
+	copiesWants = describe("volume_copies_wanted", "Copies that it should have.", volumeLabels...)
+	lacking     = describe("volume_resync_bytes", "What is still to be sent to its copies.", volumeLabels...)
+	mended      = describe("volume_mended_blocks", "Damaged blocks that its copies have taken from each other.", volumeLabels...)
 	condition   = describe("condition", "1 for each thing that needs somebody.", "name", "severity", "namespace", "subject")
 )
 
@@ -90,7 +111,7 @@ const patience = 5 * time.Second
 func (Collector) Describe(to chan<- *prometheus.Desc) {
 	for _, desc := range []*prometheus.Desc{
 		shardVoters, shardSpare, peerAlive, clockAhead, diskFree, diskSize, certificate, siteEnds, siteNoticed,
-		backupLast, backupDue, backupFail, folders, condition,
+		backupLast, backupDue, backupFail, folders, copiesHas, copiesWants, lacking, mended, condition,
 	} {
 		to <- desc
 	}
@@ -132,6 +153,12 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		}
 		gauge(backupDue, float64(b.Due.Unix()))
 		gauge(backupFail, flag(b.Failed))
+	}
+	for _, v := range f.Volumes {
+		gauge(copiesHas, float64(v.InSync), v.Name, v.Namespace, v.Claim)
+		gauge(copiesWants, float64(v.Wanted), v.Name, v.Namespace, v.Claim)
+		gauge(lacking, float64(v.Lacking), v.Name, v.Namespace, v.Claim)
+		gauge(mended, float64(v.Mended), v.Name, v.Namespace, v.Claim)
 	}
 	gauge(folders, float64(f.Folders))
 	for _, c := range Judge(f, time.Now()) {

@@ -94,3 +94,30 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} cannot deliver alerts to the webhook, or by mail"
           description: "`peer status` says why."
+      - alert: ShoalVolumeDegraded
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalVolumeDegraded"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The volume of {{ $labels.namespace }}/{{ $labels.subject }} has fewer copies than it should
+          description: "`peer volume list` says which is missing, and why."
+      - alert: ShoalVolumeUnavailable
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalVolumeUnavailable"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The volume of {{ $labels.namespace }}/{{ $labels.subject }} has no copy in sync within reach
+          description: "Start the missing hosts. If they cannot come back, `peer volume accept` says what would be lost."
+      - alert: ShoalVolumeDamaged
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalVolumeDamaged"})
+        labels: {severity: critical}
+        annotations:
+          summary: The volume of {{ $labels.namespace }}/{{ $labels.subject }} has lost blocks, or waits for a full disk
+          description: "`peer volume list` says which."
+      - alert: ShoalVolumeBackupFailed
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalVolumeBackupFailed"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The volume of {{ $labels.namespace }}/{{ $labels.subject }} could not be backed up
+          description: "`peer status` says why."

@@ -40,6 +40,7 @@ const (
 // parameters are those of a storage class, and of an attributes class over it.
 type parameters struct {
 	copies                      int
+	noBackup                    bool
 	fsType                      string
 	secretName, secretNamespace string
 }
@@ -54,8 +55,14 @@ func (p *parameters) read(given map[string]string, mutable bool) error {
 				return fmt.Errorf("the parameter %s is 1, 2 or 3, not %q", key, given[key])
 			}
 			p.copies = n
+		case name == "backup":
+			backup, err := strconv.ParseBool(strings.ToLower(value))
+			if err != nil {
+				return fmt.Errorf("the parameter %s is true or false, not %q", key, given[key])
+			}
+			p.noBackup = !backup
 		case mutable:
-			return fmt.Errorf("the parameter %s is not known, or cannot change: an attributes class has copies", key)
+			return fmt.Errorf("the parameter %s is not known, or cannot change: an attributes class has copies and backup", key)
 		case name == csiPrefix+"fstype" || name == "fstype":
 			if p.fsType = strings.ToLower(value); p.fsType != "" && !slices.Contains(driver.FileSystems, p.fsType) {
 				return fmt.Errorf("the file system is %s, not %q", strings.Join(driver.FileSystems, " or "), given[key])
@@ -65,7 +72,7 @@ func (p *parameters) read(given map[string]string, mutable bool) error {
 		case name == secretNamespace:
 			p.secretNamespace = value
 		default:
-			return fmt.Errorf("the parameter %s is not known: there are copies, %sfstype, %s and %s", key, csiPrefix, secretName, secretNamespace)
+			return fmt.Errorf("the parameter %s is not known: there are copies, backup, %sfstype, %s and %s", key, csiPrefix, secretName, secretNamespace)
 		}
 	}
 	if (p.secretName == "") != (p.secretNamespace == "") {

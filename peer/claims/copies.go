@@ -20,11 +20,24 @@ func (p *pass) keepCopies(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	backups, state, err := p.Records.BackupBook().Backups(ctx)
+	if err != nil {
+		return err
+	}
 	var failed []error
 	var volumes []copies.Volume
 	planned := map[string]*copies.Record{}
 	for _, r := range p.Volumes.All() {
-		r, err := p.Volumes.Change(ctx, r.Name, func(r *copies.Record) error { p.tidy(r, settings.ReplaceAfter); return nil })
+		r, err := p.Volumes.Change(ctx, r.Name, func(r *copies.Record) error {
+			p.tidy(r, settings.ReplaceAfter)
+			// A volume is backed up whenever the cluster has been. One that is younger waits for the next time.
+			if pv := p.byHandle[r.Name]; pv != nil && backups.To != "" && !pv.CreationTimestamp.After(state.Last.Time) {
+				r.Backup.Due = state.Last.Time
+			} else if backups.To == "" {
+				r.Backup.Due, r.Backup.Failed = time.Time{}, ""
+			}
+			return nil
+		})
 		if err == nil {
 			err = p.collect(ctx, r)
 		}
@@ -89,7 +102,7 @@ func (p *pass) take(ctx context.Context, r *copies.Record, step copies.Step) err
 // tidy does for hosts what they cannot do any more, and keeps a volume that is being filled beside its source.
 func (p *pass) tidy(r *copies.Record, replaceAfter time.Duration) {
 	for _, m := range slices.Clone(r.Members) {
-		if !p.members[m.Host] && (m.Dropped || r.Deleted) {
+		if !p.members[m.Host] && (m.Dropped || r.Deleted || !r.Unsure && r.Drop(r.Member(m.ID), p.now)) {
 			r.Remove(m.ID)
 		}
 	}

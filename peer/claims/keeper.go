@@ -135,9 +135,10 @@ func (k *Keeper) Run(ctx context.Context, events record.EventRecorder) {
 	k.events = events
 	defer k.Volumes.Listen(func(string) { k.wake() })()
 	defer func() { k.contents.stop() }()
-	var leaving sync.WaitGroup
-	defer leaving.Wait()
-	leaving.Go(func() { k.Records.FollowLeaving(ctx, func() { k.notice(nil) }) })
+	var following sync.WaitGroup
+	defer following.Wait()
+	following.Go(func() { k.Records.FollowLeaving(ctx, func() { k.notice(nil) }) })
+	following.Go(func() { k.Records.FollowBackups(ctx, func() { k.notice(nil) }) })
 	if !cache.WaitForCacheSync(ctx.Done(), k.synced...) {
 		return
 	}

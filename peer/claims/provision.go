@@ -87,6 +87,7 @@ func (p *pass) readAttributes(name string, into *parameters) error {
 func (p *pass) makeRecord(ctx context.Context, o *order) error {
 	claim := o.claim
 	r := copies.Record{Name: volumeName(claim), Claim: claim.Namespace + "/" + claim.Name, Size: o.size, Want: o.copies}
+	r.Backup.Off = o.noBackup
 	source, err := p.sourceOf(ctx, o)
 	if err != nil {
 		return err

@@ -189,7 +189,7 @@ func (p *pass) modify(ctx context.Context, r *copies.Record, pv *corev1.Persiste
 		dropCondition(claim, corev1.PersistentVolumeClaimVolumeModifyVolumeError)
 		return nil
 	}
-	wanted := parameters{copies: r.Want}
+	wanted := parameters{copies: r.Want, noBackup: r.Backup.Off}
 	if err := p.readAttributes(name, &wanted); err != nil {
 		status.ModifyVolumeStatus = &corev1.ModifyVolumeStatus{
 			TargetVolumeAttributesClassName: name, Status: corev1.PersistentVolumeClaimModifyVolumePending,
@@ -201,7 +201,8 @@ func (p *pass) modify(ctx context.Context, r *copies.Record, pv *corev1.Persiste
 		p.warn(claim, "VolumeModifyFailed", err.Error())
 		return nil
 	}
-	if _, err := p.Volumes.Change(ctx, r.Name, func(r *copies.Record) error { r.Want = wanted.copies; return nil }); err != nil {
+	_, err := p.Volumes.Change(ctx, r.Name, func(r *copies.Record) error { r.Want, r.Backup.Off = wanted.copies, wanted.noBackup; return nil })
+	if err != nil {
 		return err
 	}
 	pv.Spec.VolumeAttributesClassName, status.CurrentVolumeAttributesClassName, status.ModifyVolumeStatus = &name, &name, nil

@@ -47,6 +47,7 @@ func (s State) Figures(ctx context.Context) alerts.Figures {
 	if why := s.undelivered.Load(); why != nil {
 		f.Undelivered = *why
 	}
+	f.Volumes = s.volumeFigures()
 	f.Folders = len(s.folderProblems())
 	return f
 }

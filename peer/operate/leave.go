@@ -17,13 +17,11 @@ import (
 // Departure is how this peer leaves its cluster for good.
 type Departure struct{ *Peer }
 
-// leaveTimeout bounds how long a leaving peer waits until the others have taken over what it held.
+// leaveTimeout bounds how long a leaving peer waits until the others have taken over its pods, and again for its replicas.
 const leaveTimeout = 5 * time.Minute
 
 // Leave ends the membership: pods elsewhere, replicas elsewhere, and then its Node, its record and its identity gone.
 func (d Departure) Leave(ctx context.Context, progress func(string)) error {
-	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
-	defer cancel()
 	if err := d.canHandOver(ctx); err != nil {
 		return err
 	}
@@ -50,7 +48,9 @@ func (d Departure) canHandOver(ctx context.Context) error {
 		strings.Join(shardProblems(shards, d.NameOf), "; "))
 }
 
-func (d Departure) leaveWithNode(ctx context.Context, progress func(string)) (err error) {
+func (d Departure) leaveWithNode(unbounded context.Context, progress func(string)) (err error) {
+	ctx, cancel := context.WithTimeout(unbounded, leaveTimeout)
+	defer cancel()
 	serving, err := d.serving()
 	if err != nil {
 		return err
@@ -61,6 +61,9 @@ func (d Departure) leaveWithNode(ctx context.Context, progress func(string)) (er
 	}
 	if len(peers) < 2 {
 		return errors.New("this is the cluster's only peer: nobody could take over what it holds; to end the cluster, run `peer uninstall --lose-data`")
+	}
+	if err := d.canHandOverCopies(ctx, serving); err != nil {
+		return err
 	}
 	if len(peers) == 3 {
 		progress(trouble.OneVote.Say())
@@ -78,6 +81,11 @@ func (d Departure) leaveWithNode(ctx context.Context, progress func(string)) (er
 	if err := d.drain(ctx, serving, progress); err != nil {
 		return err
 	}
+	if err := d.handOverCopies(unbounded, progress); err != nil {
+		return err
+	}
+	ctx, cancel = context.WithTimeout(unbounded, leaveTimeout)
+	defer cancel()
 	if err := d.awaitNoReplicas(ctx, progress); err != nil {
 		return err
 	}
@@ -97,6 +105,8 @@ func (d Departure) leaveWithNode(ctx context.Context, progress func(string)) (er
 }
 
 func (d Departure) leaveAsWitness(ctx context.Context, progress func(string)) error {
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
 	progress("giving up shard replicas")
 	if err := d.Records.MarkLeaving(ctx, d.Self.ID, d.Self.Name); err != nil {
 		return err

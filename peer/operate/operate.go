@@ -6,6 +6,7 @@
 //	Settings     the cluster's settings
 //	Keys         the keys that all peers share: replaced, and made worthless for a peer that was stolen
 //	Backups      those of the cluster, by itself and by hand
+//	Volumes      the replicated ones: how they are, and what only a person may decide
 //	Programs     which program a peer runs, and another in its place
 //	Placements   why a pod is where it is
 //	Images       those of this host
@@ -35,6 +36,7 @@ import (
 	"shoal/peer/node"
 	"shoal/peer/nodecall"
 	"shoal/peer/records"
+	"shoal/peer/replicated"
 )
 
 // Peer is the peer that is asked, with what it has from the moment on in which it can be.
@@ -94,6 +96,8 @@ type Serving struct {
 	// simulated machine.
 	Kernel  *upkeep.Keeper
 	Folders *folders.Folders
+	// Copies are this host's of replicated volumes; nil on a simulated machine.
+	Copies *replicated.Host
 }
 
 // restored are the lines about what others had taken away and was put back.

@@ -81,6 +81,10 @@ func (s State) Status(ctx context.Context) (*admin.Status, error) {
 		out.Tunnel = string(serving.Node.Network().Tunnel.Home())
 		out.Restored = serving.restored()
 		out.Notes = append(out.Notes, endingSites(serving.Edge.Sites(), s.Clock.Now())...)
+		out.Volumes, _ = Volumes{s.Peer}.List(ctx) // that they are not known is said already
+		if serving.Copies != nil && len(serving.Copies.Strays()) > 0 {
+			out.Notes = append(out.Notes, trouble.Strays.Say(strings.Join(serving.Copies.Strays(), ", ")))
+		}
 		for _, problem := range serving.Past.Problems() {
 			out.Notes = append(out.Notes, trouble.History.Say(problem))
 		}

@@ -41,6 +41,11 @@ func (b BackupBook) NoteBackup(ctx context.Context, alter func(*backup.State)) e
 	return change(ctx, b.records, backupStateKey, alter)
 }
 
+// FollowBackups calls changed at the beginning and whenever a backup may have been made, until ctx ends.
+func (r *Records) FollowBackups(ctx context.Context, changed func()) {
+	r.follow(ctx, backupStateKey, changed)
+}
+
 // read decodes a record into value, if there is one, and returns its revision.
 func (r *Records) read(ctx context.Context, key string, level consensus.ReadLevel, value any) (store.Revision, error) {
 	kv, found, err := r.get(ctx, key, level)

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -20,8 +21,14 @@ import (
 	"shoal/mesh/cni"
 	"shoal/mesh/traces"
 	"shoal/peer/crashes"
+	"shoal/peer/datadir"
 	"shoal/peer/identity"
 	"shoal/runtime/containerd"
+	"shoal/runtime/containerd/fence"
+	"shoal/runtime/copies/control"
+	"shoal/runtime/copies/device"
+	"shoal/runtime/copies/disk"
+	"shoal/runtime/copies/driver"
 	"shoal/runtime/volumes"
 )
 
@@ -46,6 +53,8 @@ type Remains struct {
 	Owned []string
 	// Volumes are the folders of persistent volumes with something in them. No other host has a copy.
 	Volumes []string
+	// LastCopies are the folders of copies of replicated volumes of which no other was known to be in sync.
+	LastCopies []string
 
 	dataDir, stateDir string
 	host              Host
@@ -76,6 +85,15 @@ func Find(dataDir string) (*Remains, error) {
 	}
 	r.findPods()
 	r.Volumes = filled(filepath.Join(r.dataDir, "volumes", "*"))
+	found, err := disk.List(datadir.Dir(dataDir).Copies())
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range found {
+		if f.Alone || f.Err != nil {
+			r.LastCopies = append(r.LastCopies, f.Path)
+		}
+	}
 	r.Owned = filled(filepath.Join(r.dataDir, "manifests"), filepath.Join(r.dataDir, "charts"), filepath.Join(r.dataDir, "images"))
 	for _, folder := range []string{r.stateDir, dataDir} {
 		if _, err := os.Lstat(folder); err == nil {
@@ -127,6 +145,9 @@ func filled(patterns ...string) []string {
 // Stop ends everything that runs, and takes mounts, cgroups, network and sockets away, as a reboot would. The data stay, and a peer that is
 // started again goes on from them.
 func (r *Remains) Stop(ctx context.Context, progress func(string)) error {
+	if err := r.stopVolumes(ctx); err != nil {
+		return err
+	}
 	progress("ending pods and containerd")
 	config := containerd.SweepConfig{StateDir: r.stateDir, CgroupRoot: "/" + r.host.CgroupParent + "/pods", Socket: r.host.Containerd}
 	if err := containerd.Sweep(ctx, config); err != nil {
@@ -137,6 +158,9 @@ func (r *Remains) Stop(ctx context.Context, progress func(string)) error {
 		return err
 	}
 	progress("unmounting volumes")
+	if err := device.SweepAll(r.stateDir); err != nil {
+		return err
+	}
 	if err := volumes.HideAll(filepath.Join(r.dataDir, "node", "volumes"), r.host.KubeletDir); err != nil {
 		return err
 	}
@@ -164,6 +188,28 @@ func (r *Remains) Stop(ctx context.Context, progress func(string)) error {
 		return err
 	}
 	return r.stopForwarding(progress)
+}
+
+// volumePatience bounds each step with replicated volumes, which may wait for a peer.
+const volumePatience = 10 * time.Second
+
+// stopVolumes ends their program, ahead of the pods: one that is frozen, or waits for a volume, does not die.
+func (r *Remains) stopVolumes(ctx context.Context) error {
+	syncing, cancel := context.WithTimeout(ctx, volumePatience)
+	defer cancel()
+	_ = driver.Sync(syncing, r.stateDir, "") // as far as it goes
+	stopping, cancel := context.WithTimeout(ctx, volumePatience)
+	defer cancel()
+	if err := (control.Place{StateDir: r.stateDir}).Stop(stopping); err != nil {
+		return fmt.Errorf("end the program for volumes: %w", err)
+	}
+	if len(device.List(device.Prefix(r.stateDir))) > 0 {
+		pods, _ := fence.Dir(r.stateDir).Pods() // those that can be read
+		for _, pod := range pods {
+			_, _ = pod.Kill() // what is left of it is swept next
+		}
+	}
+	return nil
 }
 
 // stopForwarding puts the host's setting back, unless others rely on it by now.

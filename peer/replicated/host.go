@@ -27,6 +27,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/mesh/membership"
+	"shoal/peer/backup/keeper"
 	"shoal/peer/link"
 	"shoal/peer/records"
 	"shoal/peer/replicated/situation"
@@ -55,6 +56,8 @@ type Config struct {
 type API struct {
 	Client kubernetes.Interface
 	Events record.EventRecorder
+	// Backups knows where the cluster's go.
+	Backups *keeper.Keeper
 	// Changed says that the Node should be described again.
 	Changed func()
 }
@@ -62,9 +65,10 @@ type API struct {
 // Host keeps this host's copies as the records want them.
 type Host struct {
 	Config
-	driver *driver.Driver
-	chores workqueue.TypedRateLimitingInterface[string] // volumes with something to write down or to wait for
-	needed chan struct{}                                // the program is
+	driver     *driver.Driver
+	chores     workqueue.TypedRateLimitingInterface[string] // volumes with something to write down or to wait for
+	backupsDue chan struct{}
+	needed     chan struct{} // the program is
 
 	mu      sync.Mutex
 	api     API
@@ -87,7 +91,8 @@ type local struct {
 // Open finds the program if one runs, and removes what is left of volumes that nobody serves: their pods start anew, as after a loss of power.
 func Open(ctx context.Context, c Config) *Host {
 	h := &Host{
-		Config: c, needed: make(chan struct{}, 1), local: map[string]*local{}, changed: make(chan struct{}), api: API{Changed: func() {}},
+		Config: c, needed: make(chan struct{}, 1), backupsDue: make(chan struct{}, 1), local: map[string]*local{}, changed: make(chan struct{}),
+		api: API{Changed: func() {}},
 	}
 	h.driver = &driver.Driver{Host: h, Node: c.Node, StateDir: c.StateDir}
 	h.sweep(ctx)
@@ -115,6 +120,7 @@ func (h *Host) Run(ctx context.Context, api API) error {
 	defer h.Volumes.Listen(h.recordChanged)()
 	h.recordChanged("")
 	group.Go(func() error { h.keepProgram(ctx); return nil })
+	group.Go(func() error { h.keepBackups(ctx); return nil })
 	group.Go(func() error { h.acceptLines(ctx, lines); return nil })
 	group.Go(func() error {
 		for range h.Members.Subscribe(ctx) { // who repairs a volume goes by who lives
@@ -231,6 +237,12 @@ func (h *Host) chore(ctx context.Context, name string) error {
 	if r != nil && r.Source != "" {
 		h.prepareSource(ctx, r)
 	}
+	if r != nil && r.Backup.IsDue() {
+		select {
+		case h.backupsDue <- struct{}{}:
+		default: // it looks at all
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if err := h.evict(ctx, name); err != nil {
@@ -288,21 +300,26 @@ func (h *Host) prepareSource(ctx context.Context, r *copies.Record) {
 	if !due {
 		return
 	}
-	synced := make(chan error, 1)
-	go func() { synced <- h.driver.Sync(r.Source) }()
-	select {
-	case <-ctx.Done():
-		return
-	case err := <-synced:
-		if err != nil {
-			h.Log.Warn("a volume is copied without what its pods have not synced", "volume", r.Source, "error", err)
-		}
-	}
+	h.syncFiles(ctx, r.Source)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	l.synced = true
 	h.sync(r.Name)
 }
+
+// syncLimit bounds the writing back of a volume's file system.
+const syncLimit = time.Minute
+
+func (h *Host) syncFiles(ctx context.Context, volume string) {
+	ctx, cancel := context.WithTimeout(ctx, syncLimit)
+	defer cancel()
+	if err := driver.Sync(ctx, h.StateDir, volume); err != nil {
+		h.Log.Warn("a volume is copied without what its pods have not synced", "volume", volume, "error", err)
+	}
+}
+
+// Sync has what pods have written reach all copies, for a host that shuts down.
+func (h *Host) Sync(ctx context.Context) error { return driver.Sync(ctx, h.StateDir, "") }
 
 // evict deletes the pods that have lost a volume. Their mounts are of no use, so they cannot start again; their owners make new ones.
 func (h *Host) evict(ctx context.Context, name string) error {

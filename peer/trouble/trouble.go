@@ -59,7 +59,13 @@ var (
 )
 
 // Notes are worth knowing, and wrong nowhere: a status that has only these is a good one.
-var Notes = []*Problem{OneVote, SiteEnds, History}
+var Notes = []*Problem{OneVote, SiteEnds, History, Strays}
+
+// Strays is about copies of replicated volumes that nobody knows.
+var Strays = &Problem{
+	Phrase: "No volume has these copies on record",
+	format: "No volume has these copies on record, so they are left alone: %s",
+}
 
 // History is about the past that a peer keeps, which the others have, too.
 var History = &Problem{Phrase: "Of the history on this host", format: "Of the history on this host, %s"}

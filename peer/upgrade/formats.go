@@ -29,6 +29,9 @@ const identityFolder = "identity folder"
 // standIn is how a peer speaks with its stand-in (package standin). Nothing is written in it that a program without one could not read.
 const standIn = "stand-in"
 
+// volumeCopy is written only by a host that has one.
+const volumeCopy = "copy of a volume"
+
 // Here are the formats of this program with what it has written into a data folder.
 func Here(dataDir string) (Formats, error) {
 	text, err := os.ReadFile(filepath.Join(dataDir, "identity", "identity.json"))
@@ -45,6 +48,9 @@ func Here(dataDir string) (Formats, error) {
 	identity := here[identityFolder]
 	identity.Writes = folder.Format
 	here[identityFolder] = identity
+	if found, _ := os.ReadDir(filepath.Join(dataDir, "copies")); len(found) > 0 { // there may be no such folder
+		here[volumeCopy] = Format{Oldest: 1, Newest: 1, Writes: 1}
+	}
 	return here, nil
 }
 
@@ -57,6 +63,7 @@ func Own() Formats {
 		"log entry":           {Oldest: 1, Newest: 4, Writes: 4},
 		"snapshot of a shard": {Oldest: 1, Newest: 1, Writes: 1},
 		standIn:               {Oldest: 1, Newest: 1},
+		volumeCopy:            {Oldest: 1, Newest: 1},
 	}
 }
 

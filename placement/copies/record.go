@@ -48,6 +48,8 @@ type Record struct {
 	// Scrub asks for one of every copy that begins after this time, in seconds since 1970.
 	Scrub int64 `json:"scrub,omitempty"`
 
+	Backup Backup `json:"backup,omitzero"`
+
 	// Lacking is how many MiB are still to be sent, as the primary said last; Short why the volume gets no further copy.
 	Lacking int    `json:"lacking,omitempty"`
 	Short   string `json:"short,omitempty"`

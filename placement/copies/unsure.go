@@ -66,6 +66,7 @@ func (r *Record) furthest() (best *Member) {
 // beginFrom leaves one copy in sync. Its next epoch is above all that it has promised, and that suffices: it asks the others for theirs.
 func (r *Record) beginFrom(one *Member) {
 	r.Unsure, r.Source, r.Epoch, r.Primary = false, "", 0, 0
+	r.Backup = Backup{Off: r.Backup.Off, Due: r.Backup.Due, Time: r.Backup.Time} // the next is whole: versions may be used again
 	r.Release()
 	for i := range r.Members {
 		m := &r.Members[i]

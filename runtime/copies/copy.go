@@ -10,6 +10,7 @@ import (
 
 	"shoal/runtime/copies/control"
 	"shoal/runtime/copies/disk"
+	"shoal/runtime/copies/protocol"
 )
 
 // entry is this host's copy of a volume, open or not. One goroutine at a time makes it what it is wanted to be.
@@ -25,7 +26,7 @@ type entry struct {
 	endFill     context.CancelFunc
 
 	// That goroutine's.
-	failed bool
+	failed protocol.CopyID
 	marked time.Time
 }
 
@@ -81,14 +82,14 @@ func (e *entry) apply(ctx context.Context, w control.Want, v *volume) {
 			e.fail(w, err)
 			return
 		}
-		e.failed, status.Gone = false, true
+		e.failed, status.Gone = 0, true
 		e.s.report(control.Report{Volume: e.name, Status: &status})
 	case w.Closed:
-		e.failed = false
+		e.failed = 0
 		e.s.report(control.Report{Volume: e.name, Status: &status})
 	case v != nil:
 		v.observe(w)
-	case !e.failed:
+	case e.failed != w.Copy:
 		if v, err := e.openOrMake(ctx, w); err == nil {
 			e.set(v).observe(w)
 		} else if ctx.Err() == nil {
@@ -105,7 +106,7 @@ func (e *entry) set(v *volume) *volume {
 }
 
 func (e *entry) fail(w control.Want, err error, killed ...control.Pod) {
-	e.failed = true
+	e.failed = w.Copy
 	e.s.Log.Error("a copy cannot be used", "volume", e.name, "copy", w.Copy, "error", err)
 	e.s.report(control.Report{
 		Volume: e.name, Status: &control.Status{Copy: w.Copy, Failed: err.Error(), Killed: killed},
@@ -162,8 +163,8 @@ func (e *entry) make(ctx context.Context, w control.Want) error {
 	if source == nil {
 		return errors.Join(fmt.Errorf("its source %s is not open on this host", w.Source), d.Remove())
 	}
-	fill, err := source.mark(ctx, d)
-	if err != nil {
+	var fill *disk.Fill
+	if err := source.moment(ctx, func() { fill = source.disk.Mark(d) }); err != nil {
 		return errors.Join(err, d.Remove())
 	}
 	e.marked = time.Now()
@@ -205,10 +206,11 @@ func (s *Server) scrub(ctx context.Context) {
 		}
 		s.mu.Unlock()
 		for _, v := range open {
-			if !v.scrubIsDue() {
+			begun, due := v.scrubIsDue()
+			if !due {
 				continue
 			}
-			if err := v.disk.Scrub(func() bool { return sleep(ctx, scrubPace) && !v.isClosed() }); err != nil && !v.isClosed() {
+			if err := v.disk.Scrub(begun, func() bool { return sleep(ctx, scrubPace) && !v.isClosed() }); err != nil && !v.isClosed() {
 				s.Log.Error("a scrub broke off", "volume", v.name, "error", err)
 			}
 			v.refresh()

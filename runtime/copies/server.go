@@ -279,6 +279,9 @@ func (s *Server) carryOut(o *control.Order, files []*os.File) {
 	case o.Attach != nil && len(files) == 1:
 		v.attach(o.Attach, files[0])
 		return
+	case o.Export != nil && len(files) == 1:
+		go v.export(*o.Export, files[0])
+		return
 	case o.Detach != "":
 		v.detach(o.Detach)
 	case o.Enter != nil:

@@ -3,6 +3,8 @@ package copies
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -249,7 +251,7 @@ func (v *volume) observe(w control.Want) {
 	if err := v.disk.SetAlone(slices.Equal(w.Record.InSync, []protocol.CopyID{v.id})); err != nil {
 		v.fail(err)
 	}
-	if v.scrubIsDue() {
+	if _, due := v.scrubIsDue(); due {
 		select {
 		case v.s.scrubs <- struct{}{}:
 		default: // it looks again
@@ -263,8 +265,8 @@ func (v *volume) answer(a *control.Answer) {
 	}
 }
 
-// mark has the volume for the moment that a new copy is filled with.
-func (v *volume) mark(ctx context.Context, to *disk.Disk) (*disk.Fill, error) {
+// moment has the volume while mark is called: only then the image is sure to be as a guest could have left it.
+func (v *volume) moment(ctx context.Context, mark func()) error {
 	defer context.AfterFunc(ctx, func() { v.with(v.changed.Broadcast) })()
 	v.with(func() { v.marks++ })
 	defer v.with(func() { v.marks-- })
@@ -275,9 +277,28 @@ func (v *volume) mark(ctx context.Context, to *disk.Disk) (*disk.Fill, error) {
 	has := v.hold == running && !v.closed
 	v.mu.Unlock()
 	if !has {
-		return nil, errors.New("its source was closed")
+		return fmt.Errorf("the volume %s cannot be had on this host", v.name)
 	}
-	return v.disk.Mark(to), nil
+	mark()
+	return nil
+}
+
+// exportLimit is how long an export waits for the volume.
+const exportLimit = 10 * time.Second
+
+func (v *volume) export(since disk.Since, to *os.File) {
+	defer to.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), exportLimit)
+	defer cancel()
+	var e *disk.Export
+	var failed error
+	err := v.moment(ctx, func() { e, failed = v.disk.Export(v.s.Root, since) })
+	if err = errors.Join(err, failed); err == nil {
+		err = e.Write(to)
+	}
+	if err != nil {
+		v.s.Log.Error("a volume is not exported", "volume", v.name, "error", err)
+	}
 }
 
 // awaitRoom is called while the host's disk is full.
@@ -293,10 +314,11 @@ func (v *volume) awaitRoom() bool {
 // roomRetry is how often a write is tried that found no room.
 const roomRetry = 500 * time.Millisecond
 
-func (v *volume) scrubIsDue() bool {
+// scrubIsDue also returns as of when one counts that begins now: not before it was asked for, by whichever clock.
+func (v *volume) scrubIsDue() (begun int64, due bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return !v.closed && v.status.Scrubbed < max(v.want.Scrub, time.Now().Add(-scrubEvery).Unix())
+	return max(time.Now().Unix(), v.want.Scrub), !v.closed && v.status.Scrubbed < max(v.want.Scrub, time.Now().Add(-scrubEvery).Unix())
 }
 
 // refresh takes over what the disk has counted.

@@ -177,6 +177,19 @@ func (b *bucket) List(ctx context.Context) ([]backup.File, error) {
 	return sorted(files), nil
 }
 
+// Names implements Depot.
+func (b *bucket) Names(ctx context.Context, prefix string) (names []string, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // ends the listing if it is left early
+	for object := range b.client.ListObjects(ctx, b.Bucket, minio.ListObjectsOptions{Prefix: b.Prefix + prefix}) {
+		if object.Err != nil {
+			return nil, b.explain(object.Err)
+		}
+		names = append(names, strings.TrimPrefix(object.Key, b.Prefix))
+	}
+	return names, nil
+}
+
 // Open implements Depot.
 func (b *bucket) Open(ctx context.Context, name string) (io.ReadSeekCloser, error) {
 	object, err := b.client.GetObject(ctx, b.Bucket, b.Prefix+name, minio.GetObjectOptions{})
@@ -198,11 +211,12 @@ func (b *bucket) Remove(ctx context.Context, name string) error {
 func (b *bucket) Tidy(ctx context.Context, before time.Time) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for upload := range b.client.ListIncompleteUploads(ctx, b.Bucket, b.Prefix+namePrefix, true) {
+	for upload := range b.client.ListIncompleteUploads(ctx, b.Bucket, b.Prefix, true) {
 		if upload.Err != nil {
 			return b.explain(upload.Err)
 		}
-		if _, ours := parseName(strings.TrimPrefix(upload.Key, b.Prefix)); !ours || upload.Initiated.After(before) {
+		name := strings.TrimPrefix(upload.Key, b.Prefix)
+		if _, ours := parseName(name); !ours && !strings.HasPrefix(name, VolumePrefix) || upload.Initiated.After(before) {
 			continue
 		}
 		if err := b.client.RemoveIncompleteUpload(ctx, b.Bucket, upload.Key); err != nil {

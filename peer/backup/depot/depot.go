@@ -28,6 +28,8 @@ type Depot interface {
 	Put(ctx context.Context, name string, write func(io.Writer) error) (size int64, err error)
 	// List returns the backups that the cluster made by itself, the oldest first.
 	List(ctx context.Context) ([]backup.File, error)
+	// Names returns those of all files that begin so.
+	Names(ctx context.Context, prefix string) ([]string, error)
 	// Open reads a backup, whatever its name is. Errors: fs.ErrNotExist, and others.
 	Open(ctx context.Context, name string) (io.ReadSeekCloser, error)
 	Remove(ctx context.Context, name string) error
@@ -129,6 +131,9 @@ const (
 	nameSuffix = ".backup"
 	nameTime   = "20060102T150405Z"
 )
+
+// VolumePrefix begins the names of the backups of volumes.
+const VolumePrefix = "volume-"
 
 // NameFor is the name of a cluster's backup.
 func NameFor(cluster string, at time.Time) string {

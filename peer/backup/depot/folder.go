@@ -70,6 +70,23 @@ func (f folder) List(context.Context) ([]backup.File, error) {
 	return sorted(files), nil
 }
 
+// Names implements Depot.
+func (f folder) Names(_ context.Context, prefix string) (names []string, err error) {
+	if err := f.check(); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(string(f))
+	if err != nil {
+		return nil, fmt.Errorf("the folder for backups: %w", err)
+	}
+	for _, entry := range entries {
+		if strings.HasPrefix(entry.Name(), prefix) {
+			names = append(names, entry.Name())
+		}
+	}
+	return names, nil
+}
+
 // Open implements Depot.
 func (f folder) Open(_ context.Context, name string) (io.ReadSeekCloser, error) {
 	file, err := os.Open(filepath.Join(string(f), name))
@@ -94,7 +111,7 @@ func (f folder) Tidy(_ context.Context, before time.Time) error {
 	for _, entry := range entries {
 		name, partial := strings.CutSuffix(entry.Name(), atomicfile.Partial)
 		_, ours := parseName(name)
-		if info, err := entry.Info(); partial && ours && err == nil && info.ModTime().Before(before) {
+		if info, err := entry.Info(); partial && (ours || strings.HasPrefix(name, VolumePrefix)) && err == nil && info.ModTime().Before(before) {
 			failed = errors.Join(failed, os.Remove(filepath.Join(string(f), entry.Name())))
 		}
 	}

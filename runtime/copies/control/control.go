@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"shoal/runtime/copies/disk"
 	"shoal/runtime/copies/protocol"
 )
 
@@ -22,6 +23,9 @@ type Order struct {
 	// Enter names a pod that uses the volume from now on; Leave one that has, by its Target.
 	Enter *Pod   `json:"enter,omitempty"`
 	Leave string `json:"leave,omitempty"`
+
+	// Export comes with a socket, to which the changes of the volume are written. If that fails it is closed before their end.
+	Export *disk.Since `json:"export,omitempty"`
 
 	// Become is the path of a program that takes the place of this one.
 	Become string `json:"become,omitempty"`

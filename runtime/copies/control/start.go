@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"syscall"
+	"time"
 )
 
 // The roles of the program's two processes.
@@ -100,4 +101,29 @@ func listenPrivately(path string) (*os.File, error) {
 		return nil, errors.Join(&fs.PathError{Op: "listen", Path: path, Err: err}, socket.Close())
 	}
 	return socket, nil
+}
+
+// Stop kills the program, if one runs, and returns when it has gone. Whatever still uses a volume gets errors from then on.
+func (p Place) Stop(ctx context.Context) error {
+	for {
+		conn, err := p.Dial(ctx)
+		if errors.Is(err, ErrNoProgram) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		_ = conn.SetDeadline(time.Now().Add(time.Second)) // then it is asked again
+		var r Report
+		for err == nil && r.Hello == nil {
+			_, err = conn.Receive(&r)
+		}
+		_ = conn.Close() // nothing was sent
+		if r.Hello != nil {
+			if group, err := syscall.Getpgid(r.Hello.PID); err == nil && group != syscall.Getpgrp() {
+				_ = syscall.Kill(-group, syscall.SIGKILL) // both processes; they may have ended
+			}
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
 }

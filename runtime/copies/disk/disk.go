@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -44,6 +45,7 @@ type Disk struct {
 	dir           string
 	image, direct *os.File // direct bypasses the page cache, where the file system lets it
 	index         index
+	exports       atomic.Uint32
 
 	saving sync.Mutex // before mu
 	slots  [2]*os.File

@@ -40,14 +40,17 @@ func (f *Fill) Run(pause func() bool) error {
 			err = errors.New("copying was given up")
 		}
 	}
-	f.from.mu.Lock()
-	f.from.fills = slices.DeleteFunc(f.from.fills, func(other *Fill) bool { return other == f })
-	f.from.mu.Unlock()
-	if err != nil {
+	if f.end(); err != nil {
 		return errors.Join(err, f.to.Remove())
 	}
 	f.to.saved.Has = filled
 	return f.to.Commit()
+}
+
+func (f *Fill) end() {
+	f.from.mu.Lock()
+	defer f.from.mu.Unlock()
+	f.from.fills = slices.DeleteFunc(f.from.fills, func(other *Fill) bool { return other == f })
 }
 
 // preserve copies an extent unless that was done. The caller has the source's lock. The sums go along, so damage stays known.

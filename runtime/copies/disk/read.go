@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"time"
 	"unsafe"
 
 	"shoal/runtime/copies/protocol"
@@ -204,9 +203,9 @@ func (d *Disk) compare(x protocol.Extent, witnesses []Witness) (mended int, err 
 	return mended, nil
 }
 
-// Scrub reads all that was written, and mends it. pause is called after each extent that took time, and ends the scrub by returning false.
-func (d *Disk) Scrub(pause func() bool) error {
-	begun, saved, lost := time.Now(), d.Saved(), 0
+// Scrub reads all that was written, mends it, and notes begun as [Saved.Scrubbed]. pause is called after each extent that took time, and ends the scrub by returning false.
+func (d *Disk) Scrub(begun int64, pause func() bool) error {
+	saved, lost := d.Saved(), 0
 	for x := range protocol.Extent(saved.extents()) {
 		data, err := d.mended(x)
 		if err != nil {
@@ -224,5 +223,5 @@ func (d *Disk) Scrub(pause func() bool) error {
 			return nil
 		}
 	}
-	return d.save(func(s *Saved) { s.Scrubbed, s.Lost = begun.Unix(), lost })
+	return d.save(func(s *Saved) { s.Scrubbed, s.Lost = begun, lost })
 }

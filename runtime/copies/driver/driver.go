@@ -95,7 +95,13 @@ func (d *Driver) alone(ctx context.Context, volume string, do func() error) erro
 	}
 }
 
-func (d *Driver) prefix(volume string) string { return device.Prefix(d.StateDir) + volume + "." }
+// prefix begins the names of a volume's devices; without one, of all.
+func prefix(stateDir, volume string) string {
+	if volume == "" {
+		return device.Prefix(stateDir)
+	}
+	return device.Prefix(stateDir) + volume + "."
+}
 
 func always(*control.Status) bool { return true }
 
@@ -137,7 +143,7 @@ func (d *Driver) attach(ctx context.Context, volume string, secrets map[string]s
 		return nil, err
 	}
 	defer m.Close()
-	name := d.prefix(volume) + rand.Text()[:8]
+	name := prefix(d.StateDir, volume) + rand.Text()[:8]
 	if err := d.Host.Attach(ctx, volume, name, secrets, m.Kernel); err != nil {
 		return nil, err
 	}
@@ -148,7 +154,7 @@ func (d *Driver) attach(ctx context.Context, volume string, secrets map[string]s
 // clear takes away what is left of a device that nobody serves.
 func (d *Driver) clear(volume, staging string) error {
 	err := device.Unmount(staging)
-	for _, loop := range device.List(d.prefix(volume)) {
+	for _, loop := range device.List(prefix(d.StateDir, volume)) {
 		err = errors.Join(err, loop.Detach())
 	}
 	return err

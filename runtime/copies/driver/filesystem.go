@@ -3,6 +3,7 @@ package driver
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -97,15 +98,26 @@ func unmountFileSystem(loop device.Loop, staging string) error {
 	return run("umount", staging)
 }
 
-// Sync has what pods have written to a volume reach its device.
-func (d *Driver) Sync(volume string) (err error) {
-	for _, loop := range device.List(d.prefix(volume)) {
-		if mounts, failed := loop.Mounts(); failed == nil && len(mounts) > 0 {
-			err = errors.Join(err, run("sync", "-f", mounts[0]))
+// Sync has what pods have written reach the devices of the peer with a state folder: that of a volume, or without one all. It returns when ctx
+// ends, also if they do not answer.
+func Sync(ctx context.Context, stateDir, volume string) error {
+	synced := make(chan error, 1)
+	go func() {
+		var err error
+		for _, loop := range device.List(prefix(stateDir, volume)) {
+			if mounts, failed := loop.Mounts(); failed == nil && len(mounts) > 0 {
+				err = errors.Join(err, run("sync", "-f", mounts[0]))
+			}
+			err = errors.Join(err, run("sync", loop.Path))
 		}
-		err = errors.Join(err, run("sync", loop.Path))
+		synced <- err
+	}()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case err := <-synced:
+		return err
 	}
-	return err
 }
 
 func run(name string, args ...string) error {
