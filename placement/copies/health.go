@@ -63,7 +63,7 @@ func (r *Record) Health(alive func(*Member) bool) Health {
 	if len(good) > 0 {
 		h.Message += ", on " + strings.Join(good, ", ")
 	}
-	if r.Lacking > 0 && len(good) > 0 {
+	if r.Lacking > 0 && len(good) > 0 && r.NeedsRepair(alive) { // the number outlasts a resync while another copy is away
 		troubles = append(troubles, Bytes(int64(r.Lacking)<<20)+" are still to be sent")
 	}
 	if r.Short != "" && len(good) > 0 {
