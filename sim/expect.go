@@ -1,15 +1,25 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"shoal/placement/copies"
 	"shoal/sim/model"
 )
 
-const formExpect = "expect ready within DURATION, expect not ready, expect brake ZONE, expect no brake, or expect evictions|elections|fenced|refused =|<|> NUMBER"
+const formExpect = "expect ready within DURATION, expect not ready, expect brake ZONE, expect no brake, expect [no] volume STATE, or " +
+	"expect evictions|elections|fenced|refused|flushes|moves|frozen|killed|made|dropped =|<|> NUMBER"
+
+// countNames are what may be compared, in the order of counts.
+var countNames = []string{"evictions", "elections", "fenced", "refused", "flushes", "moves", "frozen", "killed", "made", "dropped"}
+
+func counts(o model.Outcome) []int {
+	return []int{o.Evictions, o.Elections, o.Fenced, o.Refused, o.Flushes, o.Moves, o.Frozen, o.Killed, o.Made, o.Dropped}
+}
 
 // Expectation is one line that begins with expect.
 type Expectation struct {
@@ -38,12 +48,19 @@ func (p *parser) takeExpectation(r *reader, text string) {
 		e.Zone = r.word()
 		e.Holds = func(o model.Outcome) (bool, string) { return o.Braked[e.Zone], braked(o) }
 	case "no":
+		if r.optional("volume") {
+			e.Holds = r.volumeState(false)
+			break
+		}
 		r.keyword("brake")
 		e.Holds = func(o model.Outcome) (bool, string) { return len(o.Braked) == 0, braked(o) }
-	case "evictions", "elections", "fenced", "refused":
-		e.Holds = r.comparison(what)
+	case "volume":
+		e.Holds = r.volumeState(true)
 	default:
-		r.failMeant(what, []string{"ready", "not", "brake", "no", "evictions", "elections", "fenced", "refused"}, "%q cannot be expected", what)
+		if !slices.Contains(countNames, what) {
+			r.failMeant(what, append([]string{"ready", "not", "brake", "no", "volume"}, countNames...), "%q cannot be expected", what)
+		}
+		e.Holds = r.comparison(what)
 	}
 	p.scenario.Expects = append(p.scenario.Expects, e)
 }
@@ -67,6 +84,19 @@ func braked(o model.Outcome) string {
 	return "brake in zone " + strings.Join(zones, ", ")
 }
 
+// volumeState reads a state in which a replicated volume has to be at some time, or none ever.
+func (r *reader) volumeState(ever bool) func(model.Outcome) (bool, string) {
+	states := []string{string(copies.Healthy), string(copies.Degraded), string(copies.Damaged), string(copies.Unavailable), string(copies.Unsure)}
+	state := r.word()
+	if r.err == nil && !slices.Contains(states, state) {
+		r.failMeant(state, states, "%q is no state of a volume: they are %s", state, strings.Join(states, ", "))
+	}
+	return func(o model.Outcome) (bool, string) {
+		were := slices.DeleteFunc(slices.Clone(states), func(s string) bool { return !o.VolumeStates[copies.State(s)] })
+		return slices.Contains(were, state) == ever, "volumes were " + cmp.Or(strings.Join(were, ", "), "not made")
+	}
+}
+
 func (r *reader) comparison(what string) func(model.Outcome) (bool, string) {
 	operator := r.word()
 	if r.err == nil && !slices.Contains([]string{"=", "<", ">"}, operator) {
@@ -74,7 +104,7 @@ func (r *reader) comparison(what string) func(model.Outcome) (bool, string) {
 	}
 	bound := r.number(0, 1<<40)
 	return func(o model.Outcome) (bool, string) {
-		got := map[string]int{"evictions": o.Evictions, "elections": o.Elections, "fenced": o.Fenced, "refused": o.Refused}[what]
+		got := counts(o)[slices.Index(countNames, what)]
 		ok := operator == "=" && got == bound || operator == "<" && got < bound || operator == ">" && got > bound
 		return ok, fmt.Sprintf("%s: %d", what, got)
 	}

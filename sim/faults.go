@@ -156,14 +156,14 @@ func (r *reader) nextColumn() int {
 	return r.words[0].column
 }
 
-// target reads n1, n1,n2, all, zone a, shard 2 or leader 2. There may be a blank after a comma.
+// target reads n1, n1,n2, all, zone a, shard 2, leader 2, primary db or backup db. There may be a blank after a comma.
 func (r *reader) target() string {
 	text := r.word()
 	for strings.HasSuffix(text, ",") && r.err == nil {
 		text += r.word()
 	}
 	switch text {
-	case "zone", "shard", "leader":
+	case "zone", "shard", "leader", "primary", "backup":
 		return text + " " + r.word()
 	}
 	return text

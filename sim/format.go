@@ -21,6 +21,9 @@ func (s *Scenario) Text() string {
 	fmt.Fprintf(&b, "nodes %d zones %d cpu %s memory %s pods %s\n", c.Nodes, max(c.Zones, 1),
 		quantity(c.Allocatable, corev1.ResourceCPU), quantity(c.Allocatable, corev1.ResourceMemory), quantity(c.Allocatable, corev1.ResourcePods))
 	fmt.Fprintf(&b, "shards %d\n", max(c.Shards, 1))
+	if c.ReplaceAfter != 0 {
+		fmt.Fprintf(&b, "replace-after %s\n", c.ReplaceAfter)
+	}
 	for _, line := range manifestLines(c.Workloads) {
 		b.WriteString(line + "\n")
 	}
@@ -32,11 +35,17 @@ func (s *Scenario) Text() string {
 			b.WriteString(jobText(w))
 			continue
 		}
-		kind := "deployment"
+		kind, more := "deployment", ""
 		if w.Stateful {
 			kind = "statefulset"
 		}
-		fmt.Fprintf(&b, "%s %s replicas %d cpu %s memory %s\n", kind, w.Name, w.Replicas,
+		if w.Copies > 0 {
+			more = fmt.Sprintf(" copies %d", w.Copies)
+		}
+		if w.Tolerates != nil {
+			more += " tolerates " + w.Tolerates.String()
+		}
+		fmt.Fprintf(&b, "%s %s replicas %d%s cpu %s memory %s\n", kind, w.Name, w.Replicas, more,
 			quantity(w.Requests, corev1.ResourceCPU), quantity(w.Requests, corev1.ResourceMemory))
 	}
 	if !c.Operators {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,22 +19,24 @@ const (
 	formSeed      = "seed NUMBER"
 	formNodes     = "nodes NUMBER [zones NUMBER] [cpu QUANTITY] [memory QUANTITY] [pods NUMBER]"
 	formShards    = "shards NUMBER"
-	formWorkload  = "deployment|statefulset NAME replicas NUMBER [cpu QUANTITY] [memory QUANTITY]"
+	formWorkload  = "deployment NAME replicas NUMBER [cpu QUANTITY] [memory QUANTITY]"
+	formStateful  = "statefulset NAME replicas NUMBER [copies NUMBER] [tolerates DURATION] [cpu QUANTITY] [memory QUANTITY]"
+	formReplace   = "replace-after DURATION"
 	formRandom    = "random NUMBER faults from DURATION until DURATION"
 	formOperators = "no operators"
 	formRun       = "run DURATION"
-	formDirective = "seed, nodes, shards, deployment, statefulset, job, workloads, no operators, at, from, random, run or expect"
+	formDirective = "seed, nodes, shards, replace-after, deployment, statefulset, job, workloads, no operators, at, from, random, run or expect"
 )
 
 // parser is what is known while a text is read.
 type parser struct {
-	scenario     *Scenario
-	file, folder string
-	line         int
-	begun        bool           // a line that is no comment was read
-	seen         map[string]int // lines that may stand once
-	pods         int
-	runLine      int
+	scenario      *Scenario
+	file, folder  string
+	line          int
+	begun         bool           // a line that is no comment was read
+	seen          map[string]int // lines that may stand once
+	pods, volumes int
+	runLine       int
 }
 
 func (p *parser) wrong(line, column int, reason, form string) *SyntaxError {
@@ -54,19 +57,20 @@ func (p *parser) take(text string) error {
 		form string
 		take func(*reader)
 	}{
-		"seed":        {formSeed, func(r *reader) { p.scenario.Config.Seed = uint64(r.number(0, 1<<62)) }},
-		"nodes":       {formNodes, p.takeNodes},
-		"shards":      {formShards, func(r *reader) { p.scenario.Config.Shards = r.number(1, mostShards) }},
-		"deployment":  {formWorkload, func(r *reader) { p.takeWorkload(r, false) }},
-		"statefulset": {formWorkload, func(r *reader) { p.takeWorkload(r, true) }},
-		"job":         {formJob, p.takeJob},
-		"workloads":   {formManifests, p.takeManifests},
-		"at":          {formAt, p.takeAt},
-		"from":        {formEvery, p.takeEvery},
-		"no":          {formOperators, func(r *reader) { r.keyword("operators"); p.scenario.Config.Operators = false }},
-		"random":      {formRandom, p.takeRandom},
-		"run":         {formRun, func(r *reader) { p.scenario.Config.Length, p.runLine = r.duration(time.Second), p.line }},
-		"expect":      {formExpect, func(r *reader) { p.takeExpectation(r, text) }},
+		"seed":          {formSeed, func(r *reader) { p.scenario.Config.Seed = uint64(r.number(0, 1<<62)) }},
+		"nodes":         {formNodes, p.takeNodes},
+		"shards":        {formShards, func(r *reader) { p.scenario.Config.Shards = r.number(1, mostShards) }},
+		"replace-after": {formReplace, func(r *reader) { p.scenario.Config.ReplaceAfter = r.duration(time.Second) }},
+		"deployment":    {formWorkload, func(r *reader) { p.takeWorkload(r, false) }},
+		"statefulset":   {formStateful, func(r *reader) { p.takeWorkload(r, true) }},
+		"job":           {formJob, p.takeJob},
+		"workloads":     {formManifests, p.takeManifests},
+		"at":            {formAt, p.takeAt},
+		"from":          {formEvery, p.takeEvery},
+		"no":            {formOperators, func(r *reader) { r.keyword("operators"); p.scenario.Config.Operators = false }},
+		"random":        {formRandom, p.takeRandom},
+		"run":           {formRun, func(r *reader) { p.scenario.Config.Length, p.runLine = r.duration(time.Second), p.line }},
+		"expect":        {formExpect, func(r *reader) { p.takeExpectation(r, text) }},
 	}
 	directive, known := lines[all[0].text]
 	if !known {
@@ -81,7 +85,7 @@ func (p *parser) take(text string) error {
 	}
 	r.form = directive.form
 	switch name := all[0].text; name {
-	case "seed", "nodes", "shards", "no", "random", "run":
+	case "seed", "nodes", "shards", "replace-after", "no", "random", "run":
 		if before := p.seen[name]; before != 0 {
 			r.fail("line %d says it already", before)
 			return r.err
@@ -126,6 +130,17 @@ func (p *parser) takeWorkload(r *reader, stateful bool) {
 	w := model.Workload{Stateful: stateful, Name: p.workloadName(r)}
 	r.keyword("replicas")
 	w.Replicas = r.number(1, mostPods)
+	if stateful && r.optional("copies") {
+		w.Copies = r.number(1, mostCopies)
+		if p.volumes += w.Replicas; p.volumes > mostVolumes {
+			r.fail("that makes more than %d volumes", mostVolumes)
+		}
+	}
+	if stateful && r.optional("tolerates") {
+		if w.Tolerates = new(r.duration(0)); *w.Tolerates%time.Second != 0 {
+			r.fail("pods tolerate a lost node for whole seconds, not for %s", w.Tolerates)
+		}
+	}
 	p.addWorkload(r, w)
 }
 
@@ -185,7 +200,7 @@ func (p *parser) finish() error {
 		if nodes += m.joins; nodes > mostNodes {
 			return p.wrong(m.line, m.column, fmt.Sprintf("that makes more than %d nodes", mostNodes), m.form)
 		}
-		if err := m.fault.Check(s.Config.Nodes, s.Config.Zones, s.Config.Shards); err != nil {
+		if err := cmp.Or(m.fault.Check(s.Config.Nodes, s.Config.Zones, s.Config.Shards), s.Config.CheckVolumes(m.fault)); err != nil {
 			return p.wrong(m.line, m.column, err.Error(), m.form)
 		}
 		if m.fault.At > s.Config.Length {

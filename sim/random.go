@@ -40,6 +40,11 @@ func Random(seed uint64, peers int, length time.Duration) (*Scenario, error) {
 			{Name: "web", Replicas: 3 * peers, Requests: requests("250m", "128Mi")},
 			{Name: "shop", Replicas: peers, Requests: requests("500m", "256Mi")},
 			{Name: "db", Stateful: true, Replicas: 3, Requests: requests("500m", "1Gi")},
+			// By turns: two copies and three, and pods that are replaced at once, which leaves it to leases that none runs twice.
+			{
+				Name: "ledger", Stateful: true, Replicas: 2, Requests: requests("100m", "128Mi"),
+				Copies: 2 + int(seed%2), Tolerates: new(time.Duration(seed/2%2) * 5 * time.Second),
+			},
 		},
 		Random: model.Swarm{Faults: min(max(faults, 1), mostFaults), From: quietBefore, Until: length - quietAfter},
 		Length: length, Operators: true,

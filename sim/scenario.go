@@ -41,6 +41,8 @@ const (
 	mostNodes    = 20_000
 	mostShards   = 1024
 	mostPods     = 4_000_000
+	mostVolumes  = 10_000
+	mostCopies   = 3 // as a storage class may ask for
 	mostFaults   = 100_000
 	mostClients  = 10_000
 	mostWrites   = 100_000 // of an overload, in a second

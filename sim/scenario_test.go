@@ -57,7 +57,7 @@ func TestScenarios(t *testing.T) {
 
 // TestTextsCanBeWrittenAgain demands that a scenario written down again is the same one, and the same run.
 func TestTextsCanBeWrittenAgain(t *testing.T) {
-	for _, name := range []string{"many_faults", "zone_lost", "join_storm"} {
+	for _, name := range []string{"many_faults", "zone_lost", "join_storm", "volume_moves", "volume_copy_replaced"} {
 		first, err := Open(name)
 		if err != nil {
 			t.Fatal(err)
@@ -197,6 +197,12 @@ func TestParseErrors(t *testing.T) {
 		{head + "expect evicted = 3\n", 2, 8, `"evicted" cannot be expected`, ""},
 		{head + "expect brake d\nrun 60s\n", 2, 0, `there is no zone "d"`, ""},
 		{head + "at 10s core most\nrun 60s\n", 2, 13, "there is no node", ""},
+		{head + "statefulset db replicas 1 copies 9\n", 2, 34, "from 1 to 3", ""},
+		{head + "statefulset db replicas 20000 copies 2\n", 2, 38, "more than 10000 volumes", ""},
+		{head + "statefulset db replicas 1 tolerates 1500ms\n", 2, 37, "whole seconds", ""},
+		{head + "deployment web replicas 1 copies 2\n", 2, 27, `"copies 2" is too much`, ""},
+		{head + "statefulset db replicas 1\nat 10s crash primary db\nrun 60s\n", 3, 14, `no statefulset "db" with copies`, ""},
+		{head + "expect volume healthy\n", 2, 15, "no state of a volume", "Healthy"},
 		{head + strings.Repeat("x", 70_000), 2, 0, "longer than 64 KiB", ""},
 	} {
 		_, err := Parse(strings.NewReader(c.text), "some.txt")

@@ -27,4 +27,12 @@ const (
 	bugActsOnEvents    = "an operator acts on what events tell it, not on what is there"
 	bugVouchUnheard    = "what must not run twice goes on where nobody waits any more for a peer that is away"
 	bugAnyClock        = "a peer whose clock is far off stamps revisions"
+
+	bugNoSync       = "a copy of a volume answers a sync without making it"
+	bugHotForgotten = "a copy forgets with its power where it was written last"
+	bugDoubtLate    = "a recovered meta shard serves the records of volumes before they are marked as from the past"
+	bugNoFreezing   = "a pod goes on when its volume's lease has ended"
+	bugNoHeir       = "copies go on granting leases to a host that is lost"
+	bugNoRepair     = "nobody takes a volume without a pod to bring its copies up to date"
+	bugNoNewCopy    = "a copy that is lost is never made anew"
 )

@@ -38,6 +38,15 @@ var deliberateBugs = []struct {
 	{bugNoEvictions, checkerConvergence, 1, oneDies},
 	{bugActsOnEvents, checkerOperators, 1, operated},
 	{bugNoBrake, checkerBrake, 1, zoneCut},
+	{bugNoSync, checkerAcknowledged, 1, volumeUnder()},
+	{bugDoubtLate, checkerAcknowledged, 3, recoveredBesideOldPrimary},
+	{bugHotForgotten, checkerEqual, 4, primaryDiesAgainAndAgain},
+	{bugNoSync, checkerOneDisk, 1, volumeUnder(Fault{At: 15 * time.Second, Kind: Crash, Target: "n7,n8", For: 5 * time.Second})},
+	{bugNoFreezing, checkerIdentity, 1, volumeUnder(Fault{At: 15 * time.Second, Kind: Cut, Target: "primary db", For: 10 * time.Second})},
+	{bugNoHeir, checkerConvergence, 1, primaryHearsOnlyBackup},
+	{bugNoRepair, checkerConvergence, 1, volumeUnder(
+		Fault{At: 15 * time.Second, Kind: Drain, Target: "n7,n8"}, Fault{At: 20 * time.Second, Kind: Uncordon, Target: "n6"})},
+	{bugNoNewCopy, checkerConvergence, 1, volumeUnder(Fault{At: 15 * time.Second, Kind: Crash, Target: "backup db"})},
 }
 
 // TestCheckersCatchDeliberateBugs switches on one bug at a time and demands that the named checker finds it, with a seed that is good
@@ -66,6 +75,39 @@ func TestCheckersCatchDeliberateBugs(t *testing.T) {
 			}
 		})
 	}
+}
+
+// volumeUnder is a database whose volume has its copies on n7 and n8, where no shard has a voter, and whose pod is replaced at once.
+func volumeUnder(faults ...Fault) func(*Config) {
+	return func(c *Config) {
+		c.Nodes, c.Shards, c.NoClients, c.ReplaceAfter, c.ReadyWithin = 8, 1, true, 15*time.Second, 30*time.Second
+		c.Workloads = []Workload{{Name: "db", Stateful: true, Replicas: 1, Copies: 2, Tolerates: new(time.Duration)}}
+		c.Faults = append([]Fault{{At: 600 * time.Millisecond, Kind: Drain, Target: "n1,n2,n3,n4,n5,n6"}}, faults...)
+	}
+}
+
+// primaryDiesAgainAndAgain leaves writes on a disk that nobody else has.
+func primaryDiesAgainAndAgain(c *Config) {
+	volumeUnder()(c)
+	for at := 10 * time.Second; at < 60*time.Second; at += 12 * time.Second {
+		c.Faults = append(c.Faults, Fault{At: at, Kind: Mute, Target: "primary db", For: 2 * time.Second},
+			Fault{At: at + 900*time.Millisecond, Kind: Crash, Target: "primary db", For: 4 * time.Second})
+	}
+}
+
+// primaryHearsOnlyBackup is a machine that never learns that its pod is gone, and goes on asking for leases.
+func primaryHearsOnlyBackup(c *Config) {
+	volumeUnder(Fault{At: 15 * time.Second, Kind: Part, Target: "primary db", Other: "n1,n2,n3,n4,n5,n6"})(c)
+}
+
+// recoveredBesideOldPrimary is a meta shard that goes on from a voter which was cut off together with a volume's machine. That one has been asking
+// ever since to give the other copy up, which has had the volume meanwhile.
+func recoveredBesideOldPrimary(c *Config) {
+	volumeUnder(
+		Fault{At: 10 * time.Second, Kind: Cut, Target: "n3,n8", For: 12 * time.Second},
+		Fault{At: 20 * time.Second, Kind: Crash, Target: "n1,n2,n7", For: 10 * time.Second},
+		Fault{At: 25 * time.Second, Kind: Recover, Target: "n3"},
+	)(c)
 }
 
 // faultsOf is a cluster of nine under twelve faults of some kinds.

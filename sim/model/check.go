@@ -12,20 +12,23 @@ import (
 
 // The checkers, always on. Each has a file of its own: check_NAME.go.
 const (
-	checkerCapacity     = "capacity"    // no node is over-committed
-	checkerIdentity     = "identity"    // one StatefulSet identity never runs twice at once
-	checkerConvergence  = "convergence" // after the last fault: as desired, within the bound
-	checkerVIP          = "vip"         // no rule leads to a pod that is gone for longer than the bound
-	checkerReservations = "claims"      // no node holds room for a pod that is not its own
-	checkerReplicas     = "replicas"    // replicas of a shard are the same at the same index, and there are enough of them
-	checkerFencing      = "fencing"     // a machine that is cut off has stopped in time what must not run twice
-	checkerRestarts     = "restarts"    // no container is ended because a peer or a control replica failed
-	checkerState        = "state"       // the end is what it would be if nothing had happened: nothing made twice, nothing left over
-	checkerClock        = "clock"       // no revision is far ahead of time
-	checkerCalm         = "calm"        // nobody fights over whether a node is ready
-	checkerRevisions    = "revisions"   // no client sees a revision go back
-	checkerOperators    = "operators"   // users' controllers come to the same end, however they are disturbed
-	checkerBrake        = "brake"       // nobody is evicted while most of a zone looks lost
+	checkerCapacity     = "capacity"     // no node is over-committed
+	checkerIdentity     = "identity"     // one StatefulSet identity never runs twice at once
+	checkerConvergence  = "convergence"  // after the last fault: as desired, within the bound
+	checkerVIP          = "vip"          // no rule leads to a pod that is gone for longer than the bound
+	checkerReservations = "claims"       // no node holds room for a pod that is not its own
+	checkerReplicas     = "replicas"     // replicas of a shard are the same at the same index, and there are enough of them
+	checkerFencing      = "fencing"      // a machine that is cut off has stopped in time what must not run twice
+	checkerRestarts     = "restarts"     // no container is ended because a peer or a control replica failed
+	checkerState        = "state"        // the end is what it would be if nothing had happened: nothing made twice, nothing left over
+	checkerClock        = "clock"        // no revision is far ahead of time
+	checkerCalm         = "calm"         // nobody fights over whether a node is ready
+	checkerRevisions    = "revisions"    // no client sees a revision go back
+	checkerOperators    = "operators"    // users' controllers come to the same end, however they are disturbed
+	checkerBrake        = "brake"        // nobody is evicted while most of a zone looks lost
+	checkerAcknowledged = "acknowledged" // what a volume has acknowledged is on all its copies in sync
+	checkerOneDisk      = "one-disk"     // one disk could show what a volume does
+	checkerEqual        = "equal"        // a volume's copies in sync are equal
 )
 
 // checkEvery is how often the checkers that look at states rather than at steps do so.
@@ -159,6 +162,7 @@ func (m *Model) check() {
 	m.checks.vip.look(m)
 	m.checks.reservations.look(m)
 	m.checks.fencing.look(m)
+	m.watchVolumes()
 	m.checks.convergence.look(m)
 	m.after(checkEvery, "check", m.check)
 }

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -38,7 +39,7 @@ func (c *convergenceCheck) look(m *Model) {
 		return
 	}
 	if c.why = c.difference(m); c.why == "" {
-		c.why = m.stuckShard()
+		c.why = cmp.Or(m.stuckShard(), m.stuckVolume())
 	}
 	switch {
 	case c.why != "":

@@ -8,7 +8,7 @@ import (
 )
 
 // identityCheck looks at every container that starts: a pod of a StatefulSet is the only one of its name whose processes run, anywhere.
-// It looks at machines, not at the store: what nobody knows of counts as well.
+// It looks at machines, not at the store: what nobody knows of counts as well. One that is frozen does not run, and starts when it is thawed.
 type identityCheck struct {
 	started map[types.NamespacedName][]start // those that may still run
 }
@@ -29,7 +29,7 @@ func (c *identityCheck) look(m *Model, n *node, started *container) {
 	}
 	name := types.NamespacedName{Namespace: started.pod.Namespace, Name: started.pod.Name}
 	running := slices.DeleteFunc(c.started[name], func(s start) bool {
-		return s.node.pods[s.container.pod.UID] != s.container || !s.container.running
+		return s.node.pods[s.container.pod.UID] != s.container || !s.container.running || s.container.frozen || s.container == started
 	})
 	slices.SortFunc(running, func(a, b start) int {
 		return cmp.Or(byIndex(a.node, b.node), cmp.Compare(a.container.pod.UID, b.container.pod.UID))

@@ -50,6 +50,7 @@ func (stateCheck) finish(m *Model) {
 			continue
 		}
 		want := map[string]int{"service": 1, "endpoints": 1, "set": 1, "pod": m.wanted(w), "history": 1, "budget": len(w.Budgets)}
+		want["claim"] = min(w.Copies, 1) * w.Replicas
 		for _, kind := range slices.Sorted(maps.Keys(want)) {
 			if counts[kind] != want[kind] {
 				m.violate(checkerState, "%s ends with %d of %s, %d are right: %s", w.Name, counts[kind], kind, want[kind], names(of, kind))
@@ -132,6 +133,8 @@ func kindOf(o placement.Object) string {
 		return "pod"
 	case *policyv1.PodDisruptionBudget:
 		return "budget"
+	case *corev1.PersistentVolumeClaim:
+		return "claim"
 	}
 	return "endpoints"
 }

@@ -1,6 +1,10 @@
 package model
 
-import "shoal/sim/history"
+import (
+	"slices"
+
+	"shoal/sim/history"
+)
 
 // CheckerConvergence is the one checker that demands something only if Config.ReadyWithin says so.
 const CheckerConvergence = checkerConvergence
@@ -31,6 +35,9 @@ var Checkers = []struct{ Name, Holds string }{
 	{history.CheckResumable, "a watch that resumes goes on where it ended"},
 	{history.CheckBookmarkable, "a bookmark names a revision up to which everything was told"},
 	{history.CheckUndecided, "every history can be judged"},
+	{checkerAcknowledged, "what a replicated volume has acknowledged is there: no loss of power could take it from a copy in sync"},
+	{checkerOneDisk, "one disk could show what a replicated volume does, wherever it moves"},
+	{checkerEqual, "the copies in sync of a replicated volume are equal wherever no write is under way"},
 	{checkerConvergence, "after the last fault, within the stated time, everything is as desired"},
 }
 
@@ -39,6 +46,8 @@ func (c Config) Looks(checker string) bool {
 	switch checker {
 	case checkerConvergence, checkerState:
 		return c.ReadyWithin > 0
+	case checkerAcknowledged, checkerOneDisk, checkerEqual:
+		return slices.ContainsFunc(c.Workloads, func(w Workload) bool { return w.Copies > 0 })
 	case checkerOperators:
 		return c.ReadyWithin > 0 && c.Operators
 	}

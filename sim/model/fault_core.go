@@ -49,8 +49,8 @@ func (m *Model) healCore(core []*node) {
 // beyond reports whether a node is out of the core, once there is one: nothing is expected of it any more.
 func (m *Model) beyond(n *node) bool { return m.core != nil && !m.core[n] }
 
-// quorum draws as few machines as can go on alone: they hold most voters of every shard, have room for all pods and some to spare, and so few
-// are missing from each zone that the brake on evictions does not hold.
+// quorum draws as few machines as can go on alone: they hold most voters of every shard and a copy in sync of every volume, have room for all
+// pods and some to spare, and so few are missing from each zone that the brake on evictions does not hold.
 func (m *Model) quorum() []*node {
 	core := slices.DeleteFunc(slices.Clone(m.nodes), func(n *node) bool { return n.left || n.leaving })
 	out := slices.Clone(core)
@@ -59,6 +59,11 @@ func (m *Model) quorum() []*node {
 		less := slices.DeleteFunc(slices.Clone(core), func(other *node) bool { return other == n })
 		if m.canGoOn(less) {
 			core = less
+		}
+	}
+	for _, n := range m.nodes { // one that leaves may have the last copy in sync, which it has to hand over first
+		if n.leaving && n.draining && n.hasCopies() && !m.keepsVolumes(core) {
+			core = append(core, n)
 		}
 	}
 	return core
@@ -94,7 +99,7 @@ func (m *Model) canGoOn(core []*node) bool {
 			return false
 		}
 	}
-	return m.hasRoom(len(core))
+	return m.hasRoom(len(core)) && m.keepsVolumes(core)
 }
 
 // hasRoom reports whether so many nodes have room for all pods, with a fifth to spare, because pods come in pieces.

@@ -14,8 +14,8 @@ type Fault struct {
 	At   time.Duration
 	Kind FaultKind
 	// Target is whom it befalls, when the time has come: a node's name, several with commas between them, "zone a" for the nodes of a zone, "shard 2"
-	// for the voters of a shard, "leader 2" for its leader, "all", or "quorum": see Model.quorum. Shard 0 is the meta shard. Join, Overload and Calm
-	// have none.
+	// for the voters of a shard, "leader 2" for its leader, "primary db" for the node that has the volume of the pod db-0, "backup db" for those of
+	// its other copies, "all", or "quorum": see Model.quorum. Shard 0 is the meta shard. Join, Overload and Calm have none.
 	Target string
 	// Other is the other side of Block and Part, in the same words.
 	Other string
@@ -37,11 +37,13 @@ const (
 	Restart FaultKind = "restart"
 	Wipe    FaultKind = "wipe"
 	Freeze  FaultKind = "freeze"
+	Stall   FaultKind = "stall"
 	Thaw    FaultKind = "thaw"
 
 	Slow     FaultKind = "slow"
 	SlowDisk FaultKind = "slow-disk"
 	FullDisk FaultKind = "full-disk"
+	FailSync FaultKind = "fail-sync"
 	Mend     FaultKind = "mend"
 
 	Cut       FaultKind = "cut"
@@ -67,6 +69,7 @@ const (
 	Uncordon FaultKind = "uncordon"
 	Handover FaultKind = "handover"
 	Recover  FaultKind = "recover"
+	Accept   FaultKind = "accept"
 	Upgrade  FaultKind = "upgrade"
 	Overload FaultKind = "overload"
 	Calm     FaultKind = "calm"
@@ -95,11 +98,13 @@ var FaultForms = []FaultForm{
 	{Kind: Restart, Target: true, Meaning: "the peer starts again with its disk"},
 	{Kind: Wipe, Target: true, Meaning: "the machine is down and comes back under its name with an empty disk"},
 	{Kind: Freeze, Target: true, Ends: Thaw, Meaning: "the peer's process stands still, containers and watchdog run on"},
+	{Kind: Stall, Target: true, Ends: Thaw, Meaning: "the same, and the program that serves replicated volumes stands still with their pods"},
 	{Kind: Thaw, Target: true, Meaning: "it goes on where it stood"},
 
 	{Kind: Slow, Target: true, Rate: "how many times as slow, 1 to 1000", Ends: Mend, Meaning: "whatever the peer does takes so many times as long"},
 	{Kind: SlowDisk, Target: true, By: "longer for each sync", Ends: Mend, Meaning: "every sync of the disk takes so much longer"},
 	{Kind: FullDisk, Target: true, Ends: Mend, Meaning: "the disk takes nothing any more: no entry of a log, no new container"},
+	{Kind: FailSync, Target: true, Meaning: "the next sync of each copy of a replicated volume there fails"},
 	{Kind: Mend, Target: true, Meaning: "machine and disk are as they should be"},
 
 	{Kind: Cut, Target: true, Ends: Heal, Meaning: "the targets hear each other, and nobody else; nobody else hears them"},
@@ -128,6 +133,7 @@ var FaultForms = []FaultForm{
 	{Kind: Uncordon, Target: true, Meaning: "the nodes take pods again"},
 	{Kind: Handover, Target: true, Meaning: "the targets hand over what they lead to other voters"},
 	{Kind: Recover, Target: true, Meaning: "shards that have lost most of their voters go on from a copy on the targets, as peer recover does"},
+	{Kind: Accept, Target: true, Meaning: "replicated volumes without a copy in sync within reach go on from their older copies on the targets"},
 	{Kind: Upgrade, Target: true, By: "down for each",
 		Meaning: "the peers are restarted with another version, one after the other, each when the one before is back"},
 	{Kind: Overload, Count: "clients", By: "between two writes of a client", Ends: Calm, Meaning: "so many more clients write to all shards"},
@@ -193,7 +199,7 @@ func validRate(kind FaultKind, rate float64) bool {
 func checkTarget(text string, nodes, zones, shards int) error {
 	kind, rest, two := strings.Cut(text, " ")
 	switch {
-	case text == "all", text == "quorum":
+	case text == "all", text == "quorum", two && (kind == targetPrimary || kind == targetBackup):
 		return nil
 	case two && kind == "zone":
 		if len(rest) != 1 || rest[0] < 'a' || int(rest[0]-'a') >= min(max(zones, 1), nodes) {

@@ -167,7 +167,7 @@ func (n *node) leave() {
 func (n *node) tryLeave() {
 	m := n.model
 	holds := slices.ContainsFunc(n.replicas, func(r *replica) bool { return !r.gone })
-	if holds || len(m.checks.bound[n.name]) > 0 || !n.active() {
+	if holds || n.hasCopies() || len(m.checks.bound[n.name]) > 0 || !n.active() {
 		m.after(time.Second, "leave", n.tryLeave)
 		return
 	}

@@ -57,7 +57,11 @@ func (r *replica) recover() {
 	s.voters, s.voterIDs = 1, []uint64{r.id}
 	s.rewind(r)
 	r.role, r.term, r.vote, r.progress = leading, r.term+1, r.id, map[uint64]*progress{}
-	r.propose(&entry{}, func(store.Result, error) {})
+	first := &entry{}
+	if s.number == 0 {
+		first.tx = r.rewindVolumes()
+	}
+	r.propose(first, func(store.Result, error) {})
 	m.checks.clients.forget(s)
 	m.writeAssignment(s)
 }

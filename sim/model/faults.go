@@ -27,6 +27,9 @@ func (m *Model) planFaults() error {
 		if err := f.Check(m.cfg.Nodes, m.cfg.Zones, m.cfg.Shards); err != nil && m.live == nil { // whose nodes have other names
 			return fmt.Errorf("at %s: %w", f.At, err)
 		}
+		if err := m.cfg.CheckVolumes(f); err != nil {
+			return fmt.Errorf("at %s: %w", f.At, err)
+		}
 		m.schedule(f)
 	}
 	return nil
@@ -55,6 +58,8 @@ func (m *Model) targets(text string) []*node {
 				all = append(all, r.node)
 			}
 		}
+	case kind == targetPrimary, kind == targetBackup:
+		all = m.holders(m.volumeNamed[rest+"-0"], kind == targetPrimary)
 	case kind == "leader":
 		if leader := m.shards[number].leader; leader != nil {
 			all = []*node{leader}
@@ -203,9 +208,12 @@ func (n *node) suffer(f Fault) {
 		if !n.up || n.dead {
 			n.boot()
 		}
-	case Freeze:
+	case Freeze, Stall:
 		if n.active() {
 			n.frozen, n.stale = true, true
+		}
+		if f.Kind == Stall && n.frozen && n.program != nil {
+			n.program.stall()
 		}
 	case Thaw:
 		n.thaw()
@@ -215,6 +223,12 @@ func (n *node) suffer(f Fault) {
 		n.disk.slower = f.By
 	case FullDisk:
 		n.disk.full = true
+	case FailSync:
+		for _, d := range n.disk.images {
+			d.broken = true
+		}
+	case Accept:
+		n.accept(m.volumes, n.name)
 	case Mend:
 		n.disk.slower, n.disk.full = 0, false
 		n.setSlow(0)
@@ -252,6 +266,7 @@ func (n *node) crash() {
 		n.model.changedPod(c.pod.Namespace, n)
 	}
 	clear(n.pods)
+	n.losePower()
 	n.dropReplicas()
 }
 
@@ -269,6 +284,8 @@ func (n *node) kill() {
 			n.model.changedPod(c.pod.Namespace, n)
 		}
 	}
+	n.resume()
+	n.closeVolumes()
 	n.dropReplicas()
 	n.watch()
 }
@@ -295,6 +312,7 @@ func (n *node) thaw() {
 		return
 	}
 	n.frozen = false
+	n.resume()
 	waited := slices.Clone(n.deferred)
 	n.deferred = nil
 	for _, s := range waited {
@@ -307,6 +325,9 @@ func (n *node) thaw() {
 func (n *node) setClock(offset time.Duration, rate float64) {
 	n.clock.set(n.model.now, offset, rate)
 	n.model.clocksSet = true
+	if n.program != nil {
+		n.program.drift(rate)
+	}
 	for _, r := range n.replicas {
 		if r.turns != nil && r.turns.leads() {
 			r.turns.miss()

@@ -179,13 +179,7 @@ func (m *Model) deploy(w Workload, delay time.Duration) {
 			}},
 		}}
 	} else if w.Stateful {
-		set = &appsv1.StatefulSet{ObjectMeta: meta, Spec: appsv1.StatefulSetSpec{
-			Replicas: ptr.To(int32(w.Replicas)), Selector: &metav1.LabelSelector{MatchLabels: labels}, ServiceName: w.Name, Template: template(w, labels),
-			RevisionHistoryLimit: ptr.To[int32](10), PodManagementPolicy: appsv1.OrderedReadyPodManagement,
-			UpdateStrategy: appsv1.StatefulSetUpdateStrategy{
-				Type: appsv1.RollingUpdateStatefulSetStrategyType, RollingUpdate: &appsv1.RollingUpdateStatefulSetStrategy{Partition: ptr.To[int32](0)},
-			},
-		}}
+		set = statefulSet(w, meta, labels)
 	} else {
 		set = &appsv1.Deployment{ObjectMeta: meta, Spec: appsv1.DeploymentSpec{
 			Replicas: ptr.To(int32(w.Replicas)), Selector: &metav1.LabelSelector{MatchLabels: labels}, Template: template(w, labels),
@@ -228,6 +222,21 @@ func (m *Model) deploy(w Workload, delay time.Duration) {
 	})
 }
 
+func statefulSet(w Workload, meta metav1.ObjectMeta, labels map[string]string) *appsv1.StatefulSet {
+	set := &appsv1.StatefulSet{ObjectMeta: meta, Spec: appsv1.StatefulSetSpec{
+		Replicas: ptr.To(int32(w.Replicas)), Selector: &metav1.LabelSelector{MatchLabels: labels}, ServiceName: w.Name, Template: template(w, labels),
+		RevisionHistoryLimit: ptr.To[int32](10), PodManagementPolicy: appsv1.OrderedReadyPodManagement,
+		UpdateStrategy: appsv1.StatefulSetUpdateStrategy{
+			Type: appsv1.RollingUpdateStatefulSetStrategyType, RollingUpdate: &appsv1.RollingUpdateStatefulSetStrategy{Partition: ptr.To[int32](0)},
+		},
+	}}
+	if w.Copies > 0 {
+		set.Spec.VolumeClaimTemplates = []corev1.PersistentVolumeClaim{claimTemplate()}
+		set.Spec.Template.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: claimName, MountPath: "/data"}}
+	}
+	return set
+}
+
 // workloadLabel is added to pods that have labels of their own.
 const workloadLabel = "sim.shoal.io/workload"
 
@@ -238,12 +247,13 @@ const tolerated = 5
 // template is the pod template after admission: with tolerations like those that admission gives by default.
 func template(w Workload, labels map[string]string) corev1.PodTemplateSpec {
 	var tolerations []corev1.Toleration
+	seconds := int64(ptr.Deref(w.Tolerates, tolerated*time.Second) / time.Second)
 	for _, key := range []string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable} {
 		if w.Daemon {
 			break // workload.PlanDaemonSet gives them tolerations without end
 		}
 		tolerations = append(tolerations, corev1.Toleration{
-			Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: ptr.To[int64](tolerated),
+			Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: ptr.To(seconds),
 		})
 	}
 	if w.Template != nil {

@@ -25,6 +25,8 @@ func (m *Model) committed(r *replica, e *entry, changes []placement.Change, even
 	for _, event := range events {
 		if strings.HasPrefix(event.Key, shardmap.Prefix) {
 			m.assigned(event)
+		} else if strings.HasPrefix(event.Key, volumeKeys) {
+			m.recorded(r.node, event)
 		}
 	}
 	all := s.take(events)

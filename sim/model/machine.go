@@ -131,4 +131,5 @@ type diskState struct {
 	identity string        // of the data folder; another one after the disk was lost
 	slower   time.Duration // every sync takes so much longer
 	full     bool
+	images   []*image // of replicated volumes
 }

@@ -36,6 +36,7 @@ func newMeta(m *Model, r *replica) *meta {
 	t.node.do(lease.JudgeInterval, "judge", t.look)
 	t.node.do(keepInterval, "keep shards", t.keeper.keep)
 	t.node.do(balanceInterval, "balance", t.keeper.balance)
+	t.keepVolumes()
 	return t
 }
 

@@ -26,6 +26,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 
 	"shoal/consensus/store"
+	"shoal/placement/copies"
 	"shoal/placement/repair"
 )
 
@@ -42,7 +43,7 @@ type Config struct {
 	Shards      int // data shards; 0 is 1. The meta shard comes on top.
 	// Voters of each shard; 0 is 3.
 	Voters int
-	// ReplaceAfter is how long a peer is dead before its replicas are replaced; 0 is a minute.
+	// ReplaceAfter is how long a peer is dead before its replicas and its copies of volumes are replaced; 0 is a minute.
 	ReplaceAfter time.Duration
 	Workloads    []Workload
 	// Live, if there is one, stands in the place of Nodes, Zones, Allocatable, Shards and Workloads.
@@ -79,6 +80,10 @@ type Workload struct {
 	Daemon   bool // a pod on each node that suits it; Replicas is then how many nodes there are at first
 	Replicas int
 	Requests corev1.ResourceList // of each pod
+	// Copies gives each pod of a StatefulSet a replicated volume with so many, to which it writes; 0 is none.
+	Copies int
+	// Tolerates is for how long its pods stay on a lost node, in whole seconds; nil is 5 s.
+	Tolerates *time.Duration
 	// Template is what its pods are made from; nil makes one of the requests. Folder is where it was read, if it was.
 	Template *corev1.PodTemplateSpec
 	Folder   string
@@ -96,6 +101,11 @@ type Outcome struct {
 	Elections int // of new leaders, the first ones not counted
 	Fenced    int // containers stopped by their own node because it was cut off
 	Refused   int // reservations
+	// Of replicated volumes: flushes that were answered, moves to another machine, pods that were frozen and killed for want of their volumes,
+	// copies that were made after a volume's first ones and that were deleted.
+	Flushes, Moves, Frozen, Killed, Made, Dropped int
+	// VolumeStates are those in which a replicated volume ever was.
+	VolumeStates map[copies.State]bool
 	// Braked names the zones in which evictions were ever held back.
 	Braked map[string]bool
 	// Settled is how long after the end of the last fault everything was as desired, for good; negative if it never was.
@@ -146,6 +156,10 @@ type Model struct {
 	tally     tally
 	jobs      map[string]*Workload // by namespace
 	ran       map[string]int       // of Jobs' containers that have ended, see Model.fails
+
+	volumes     []*volume
+	volumeNamed map[string]*volume
+	devices     int // of volumes, so far
 }
 
 // step is one thing that happens.
@@ -246,8 +260,10 @@ func newModel(cfg Config) (*Model, error) {
 		cfg: cfg, live: found, chance: rand.New(rand.NewPCG(cfg.Seed, 0x5ea)), hash: sha256.New(), repair: repair.Defaults(),
 		byName: map[string]*node{}, vip: map[string]*discoveryv1.EndpointSlice{},
 		vipIn: map[string]map[string]*discoveryv1.EndpointSlice{}, outcome: Outcome{Braked: map[string]bool{}, Settled: -1},
-		jobs: map[string]*Workload{}, ran: map[string]int{},
+		jobs: map[string]*Workload{}, ran: map[string]int{}, volumeNamed: map[string]*volume{},
 	}
+	m.outcome.VolumeStates = map[copies.State]bool{}
+	m.addVolumes()
 	for i := range cfg.Workloads {
 		if w := &cfg.Workloads[i]; w.Job != nil {
 			m.jobs[w.Name] = w

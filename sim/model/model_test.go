@@ -35,6 +35,11 @@ func swarm(seed uint64) Config {
 	}
 }
 
+// ledger is a StatefulSet with replicated volumes. Seeds take turns: two copies and three, pods that are replaced at once and that are not.
+func ledger(seed uint64) Workload {
+	return Workload{Name: "ledger", Stateful: true, Replicas: 3, Copies: 2 + int(seed%2), Tolerates: new(time.Duration(seed/2%2) * 5 * time.Second)}
+}
+
 // TestSameSeedSameTrace runs the same seed several times and compares traces, line by line and by hash, also with a stored hash. The hash changes
 // whenever anything that decides changes; then look at the difference of the traces, and store the new one:
 // go test ./sim/model -run TestSameSeedSameTrace prints it.
@@ -83,6 +88,7 @@ func TestRandomFaults(t *testing.T) {
 		var trace strings.Builder
 		cfg := swarm(seed)
 		cfg.Trace, cfg.Operators = &trace, true
+		cfg.Workloads = append(cfg.Workloads, ledger(seed))
 		outcome, err := Run(cfg)
 		if err != nil {
 			t.Fatal(err)

@@ -47,6 +47,9 @@ func (l *link) closes() bool {
 	return false
 }
 
+// delays reports whether what is sent on a connection arrives, but late.
+func (l *link) delays() bool { return l.kind == Lose || l.kind == Delay || l.kind == Reorder }
+
 // heal takes nodes out of every fault of the network, and ends those that are left with nobody.
 func (net *network) heal(nodes []*node) {
 	net.links = slices.DeleteFunc(net.links, func(l *link) bool {
@@ -144,9 +147,21 @@ func (c *stream) send(m *Model, kind string, least time.Duration, do func()) boo
 	if !m.reaches(c.from, c.to) {
 		return false
 	}
-	delay := least
+	c.last = max(c.last, m.now+least+m.lag(c.from, c.to))
+	c.waiting = append(c.waiting, do)
+	// Whichever step comes first, also when the machine that receives becomes faster meanwhile: messages keep their order.
+	c.to.do(c.last-m.now, kind, func() {
+		next := c.waiting[0]
+		c.waiting = c.waiting[1:]
+		next()
+	})
+	return true
+}
+
+// lag is how much longer than usual something takes on a connection.
+func (m *Model) lag(from, to *node) (delay time.Duration) {
 	for _, l := range m.network.links {
-		if c.from == c.to || l.closes() || !l.concerns(c.from, c.to) {
+		if from == to || l.closes() || !l.concerns(from, to) {
 			continue
 		}
 		switch l.kind {
@@ -160,15 +175,7 @@ func (c *stream) send(m *Model, kind string, least time.Duration, do func()) boo
 			delay += m.between(0, l.by)
 		}
 	}
-	c.last = max(c.last, m.now+delay)
-	c.waiting = append(c.waiting, do)
-	// Whichever step comes first, also when the machine that receives becomes faster meanwhile: messages keep their order.
-	c.to.do(c.last-m.now, kind, func() {
-		next := c.waiting[0]
-		c.waiting = c.waiting[1:]
-		next()
-	})
-	return true
+	return delay
 }
 
 // isolated reports whether packets do not get to a machine and back.

@@ -46,6 +46,10 @@ type node struct {
 	offSince time.Duration // when the machine last went off
 	voucher  *voucher      // speaks for the host until the next peer renews its lease; nil while nobody has to
 
+	host    *copyHost     // nil while no peer runs, or the run has no replicated volumes
+	program *program      // the same for the machine
+	lateAt  time.Duration // when its disk or its lines were last seen to be late; 0 if they never were
+
 	ledger *room.Ledger
 	bound  podList // what the peer knows to be its own, by shard
 	known  bool    // bound is complete
@@ -71,6 +75,7 @@ type container struct {
 	pod      *corev1.Pod
 	ip       string
 	running  bool // processes run
+	frozen   bool // but stand still, for want of their volume
 	stopping bool
 	identity bool
 	overdue  bool // was told of by the checker of fencing
@@ -125,6 +130,7 @@ func (n *node) boot() {
 	n.do(m.between(50*time.Millisecond, 500*time.Millisecond), "status", n.keepStatus)
 	n.do(m.between(50*time.Millisecond, 500*time.Millisecond), "sync", n.sync)
 	n.takeStock()
+	n.openVolumes()
 }
 
 // sync follows the store: it reads everything again whenever something was missed.
@@ -264,7 +270,7 @@ func (n *node) upsert(pod *corev1.Pod) {
 	}
 }
 
-// identity is the rule of peer/node/fence.go: no claims are asked for, the model has no volumes.
+// identity is the rule of peer/node/fence.go: no claims are asked for, since only StatefulSets have any here.
 func identity(pod *corev1.Pod) bool { return plan.NeedsIdentity(pod, nil) }
 
 func (n *node) start(pod *corev1.Pod) {
@@ -294,6 +300,8 @@ func (n *node) started(c *container) {
 	case n.pods[pod.UID] != c || c.stopping, n.model.live.stays(pod):
 	case n.disk.full, c.identity && n.model.now-n.heartbeat > fence.After+n.model.lateness():
 		n.do(time.Second, "start", func() { n.started(c) })
+	case !n.mounted(c):
+		n.do(100*time.Millisecond, "start", func() { n.started(c) })
 	default:
 		c.running = true
 		n.model.changedPod(pod.Namespace, n)
@@ -594,6 +602,9 @@ func (n *node) describe(stored *corev1.Node) *corev1.Node {
 	}}}
 	if stored != nil {
 		want = stored.DeepCopy()
+	}
+	if n.host != nil {
+		n.host.mark(want)
 	}
 	if n.found == nil {
 		want.Status.Capacity, want.Status.Allocatable = n.model.cfg.Allocatable, n.model.cfg.Allocatable

@@ -38,6 +38,7 @@ const (
 	EventDesired    EventKind = "as desired"  // after the last fault everything is as desired
 	EventAstray     EventKind = "not desired" // not any more; Text: why
 	EventJobEnded   EventKind = "job ended"   // Text: which, how, and with how many pods
+	EventVolume     EventKind = "volume"      // Text: what became of the replicated volume of Pod
 	EventViolation  EventKind = "violation"   // Text: which checker found what
 )
 

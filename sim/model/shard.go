@@ -74,12 +74,12 @@ var kinds = []struct {
 	{daemonPrefix, func() placement.Object { return &appsv1.DaemonSet{} }},
 	{jobPrefix, func() placement.Object { return &batchv1.Job{} }},
 	{budgetPrefix, func() placement.Object { return &policyv1.PodDisruptionBudget{} }},
-	// Only live clusters have the rest.
-	{"/registry/controllers/", func() placement.Object { return &corev1.ReplicationController{} }},
 	{"/registry/persistentvolumes/", func() placement.Object { return &corev1.PersistentVolume{} }},
 	{"/registry/persistentvolumeclaims/", func() placement.Object { return &corev1.PersistentVolumeClaim{} }},
-	{"/registry/priorityclasses/", func() placement.Object { return &schedulingv1.PriorityClass{} }},
 	{"/registry/storageclasses/", func() placement.Object { return &storagev1.StorageClass{} }},
+	// Only live clusters have the rest.
+	{"/registry/controllers/", func() placement.Object { return &corev1.ReplicationController{} }},
+	{"/registry/priorityclasses/", func() placement.Object { return &schedulingv1.PriorityClass{} }},
 	{"/registry/csinodes/", func() placement.Object { return &storagev1.CSINode{} }},
 	{"/registry/csidrivers/", func() placement.Object { return &storagev1.CSIDriver{} }},
 }

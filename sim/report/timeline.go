@@ -138,7 +138,7 @@ func (t *teller) hear(e model.Event) {
 		t.say(e, "everything is as desired")
 	case model.EventAstray:
 		t.say(e, "not as desired any more: %s", e.Text)
-	case model.EventJobEnded:
+	case model.EventJobEnded, model.EventVolume:
 		t.say(e, "%s", e.Text)
 	case model.EventViolation:
 		t.say(e, "VIOLATION of %s", e.Text)

@@ -1,0 +1,157 @@
+package model
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"shoal/runtime/copies/protocol"
+)
+
+// A volume is small: a block holds the number of the write that made it, and an extent counts as a MiB.
+const (
+	blockSize    = 4
+	extentBlocks = 2
+	extents      = 16
+	blocks       = extents * extentBlocks
+	volumeSize   = extents << 20
+)
+
+// content is that of a volume. Later writes have higher numbers, and 0 was never written.
+type content [blocks]uint32
+
+// image is a copy on a disk. What was written since the last sync may be lost, each block and each version by itself.
+type image struct {
+	volume   *volume
+	id       protocol.CopyID
+	state    protocol.State
+	content  content
+	versions [extents]protocol.Version
+	broken   bool // its next sync fails
+
+	// What a loss of power would leave: each of the values since the last sync is as likely as any other.
+	durable         content
+	durableVersions [extents]protocol.Version
+	unsynced        [blocks]int // writes
+	unsyncedStamps  [extents]int
+	lowest          content // of all those values
+}
+
+// image is nil if the machine has no such copy.
+func (n *node) image(v *volume, id protocol.CopyID) *image {
+	if i := slices.IndexFunc(n.disk.images, func(d *image) bool { return d.volume == v && d.id == id }); i >= 0 {
+		return n.disk.images[i]
+	}
+	return nil
+}
+
+func (n *node) deleteImage(v *volume, id protocol.CopyID) {
+	if d := n.image(v, id); d != nil {
+		n.disk.images = slices.DeleteFunc(n.disk.images, func(other *image) bool { return other == d })
+		n.model.outcome.Dropped++
+		n.model.tellOfVolume(v, "the copy of %s on %s is deleted", v.name, n.name)
+		n.model.checkAcknowledged(v)
+	}
+}
+
+// losePower ends the program, and leaves of each copy what was durable.
+func (n *node) losePower() {
+	if n.program != nil {
+		for _, e := range n.program.entries {
+			if e.open != nil {
+				e.open.closed = true
+			}
+		}
+	}
+	n.host, n.program = nil, nil
+	for _, d := range n.disk.images {
+		d.content, d.lowest, d.unsynced = d.durable, d.durable, [blocks]int{}
+		if n.model.cfg.bug == bugHotForgotten {
+			d.state.Hot = nil
+		}
+	}
+}
+
+// open loses the versions that were only in a program's memory.
+func (d *image) open() protocol.Stored {
+	d.versions, d.unsyncedStamps = d.durableVersions, [extents]int{}
+	return protocol.Stored{ID: d.id, State: d.state, Versions: slices.Clone(d.versions[:])}
+}
+
+// roomRetry is that of runtime/copies: how often a write is tried that found no room.
+const roomRetry = 500 * time.Millisecond
+
+// work has the disk do its next operation, unless it is at one.
+func (c *openCopy) work() {
+	if c.working || len(c.ops) == 0 {
+		return
+	}
+	op, takes := c.ops[0], 50*time.Microsecond
+	switch {
+	case c.full:
+		takes = roomRetry
+	case op.Kind == protocol.OpSync || op.Kind == protocol.OpSave:
+		takes = c.node.syncDelay()
+	}
+	c.working = true
+	c.program.do(takes, "disk", func() {
+		c.with(func() {
+			c.working, c.full = false, c.node.disk.full && op.Kind == protocol.OpWrite
+			switch {
+			case c.full:
+			case c.image.broken && op.Kind == protocol.OpSync:
+				c.image.broken, c.failure = false, "a sync has failed"
+				c.shut()
+			default:
+				c.ops = c.ops[1:]
+				c.core.Done(c.program.now(), c.image.do(c.model, &op))
+			}
+		})
+	})
+}
+
+// do carries out an operation, and returns what it has read.
+func (d *image) do(m *Model, op *protocol.Op) (data []byte) {
+	first := int(op.Extent) * extentBlocks
+	switch op.Kind {
+	case protocol.OpWrite:
+		for at := 0; at < len(op.Data); at += blockSize {
+			b, value := first+(int(op.Offset)+at)/blockSize, binary.BigEndian.Uint32(op.Data[at:])
+			d.content[b], d.lowest[b] = value, min(d.lowest[b], value)
+			if d.unsynced[b]++; m.chance.IntN(d.unsynced[b]+1) == 0 {
+				d.durable[b] = value
+			}
+			if value < d.volume.history.acknowledged[b] {
+				m.checkAcknowledged(d.volume)
+			}
+		}
+		d.versions[op.Extent] = op.Version
+		if d.unsyncedStamps[op.Extent]++; m.chance.IntN(d.unsyncedStamps[op.Extent]+1) == 0 {
+			d.durableVersions[op.Extent] = op.Version
+		}
+	case protocol.OpRead:
+		for _, value := range d.content[first:][:extentBlocks] {
+			data = binary.BigEndian.AppendUint32(data, value)
+		}
+	case protocol.OpSync:
+		if m.cfg.bug != bugNoSync {
+			d.durable, d.lowest, d.unsynced = d.content, d.content, [blocks]int{}
+		}
+		d.keepVersions(func(x protocol.Extent) bool { return !slices.Contains(d.state.Hot, x) })
+	case protocol.OpSave:
+		d.keepVersions(func(x protocol.Extent) bool {
+			return slices.Contains(d.state.Hot, x) && !slices.Contains(op.State.Hot, x)
+		})
+		d.state = op.State
+	}
+	return data
+}
+
+// keepVersions makes those of some extents durable.
+func (d *image) keepVersions(of func(protocol.Extent) bool) {
+	for x := range protocol.Extent(extents) {
+		if of(x) {
+			d.durableVersions[x], d.unsyncedStamps[x] = d.versions[x], 0
+		}
+	}
+}

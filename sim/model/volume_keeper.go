@@ -1,0 +1,295 @@
+package model
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	helpers "k8s.io/component-helpers/scheduling/corev1"
+	pvhelpers "k8s.io/component-helpers/storage/volume"
+
+	"shoal/placement"
+	"shoal/placement/copies"
+)
+
+const (
+	// volumeClass is the class of peer/claims, and claimName what a pod calls its claim.
+	volumeClass = "replicated"
+	claimName   = "data"
+	// keepVolumesEvery stands for the changes that wake peer/claims.
+	keepVolumesEvery = 250 * time.Millisecond
+	// replaceAfter is the default of Config.ReplaceAfter.
+	replaceAfter = time.Minute
+)
+
+// volumeKeeper is what the meta leader does for volumes, as peer/claims does: it makes them for claims, and keeps their number of copies. It
+// binds claims as well, which is upstream's controller's work.
+type volumeKeeper struct {
+	*copyHost
+	meta  *meta
+	busy  map[*volume]bool
+	pods  map[*volume]*corev1.Pod // as its informers have them
+	hosts []copies.Host           // of this look
+}
+
+// claimTemplate is that of a StatefulSet with copies.
+func claimTemplate() corev1.PersistentVolumeClaim {
+	return corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: claimName}, Spec: corev1.PersistentVolumeClaimSpec{
+		StorageClassName: new(volumeClass), AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+		Resources: corev1.VolumeResourceRequirements{
+			Requests: corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(volumeSize, resource.BinarySI)},
+		},
+	}}
+}
+
+// claimOf is nil while there is none.
+func (m *Model) claimOf(v *volume) *corev1.PersistentVolumeClaim {
+	key := keyOf(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: v.workload.Name, Name: claimName + "-" + v.name}})
+	claim, _ := m.shardOf(v.workload.Name).objects[key].(*corev1.PersistentVolumeClaim)
+	return claim
+}
+
+func (t *meta) keepVolumes() {
+	if h := t.node.host; h != nil {
+		k := &volumeKeeper{copyHost: h, meta: t, busy: map[*volume]bool{}, pods: map[*volume]*corev1.Pod{}}
+		t.node.do(0, "keep volumes", k.keep)
+	}
+}
+
+// keep is one look at all volumes.
+func (k *volumeKeeper) keep() {
+	m := k.model
+	if !k.meta.leads() {
+		return
+	}
+	k.node.do(keepVolumesEvery, "keep volumes", k.keep)
+	k.create(nil, &storagev1.StorageClass{
+		ObjectMeta: metav1.ObjectMeta{Name: volumeClass}, Provisioner: copies.Driver,
+		VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer),
+	})
+	if k.known == nil {
+		return
+	}
+	k.findHosts()
+	var planned []copies.Volume
+	for _, v := range m.volumes {
+		if k.node.hears(m.shardOf(v.workload.Name)) {
+			k.pods[v] = m.podOf(v)
+			k.provision(v)
+		}
+		if r := k.known[v]; r != nil && !k.tidy(v, r) && !r.Unsure {
+			planned = append(planned, k.describe(v, r))
+		}
+	}
+	steps := map[string]copies.Step{}
+	for _, step := range copies.Plan(k.hosts, planned, copies.Options{ReplaceAfter: m.replaceAfter()}, m.time()) {
+		steps[step.Volume] = step
+	}
+	for _, one := range planned {
+		k.take(m.volumeNamed[one.Name], steps[one.Name])
+	}
+}
+
+func (m *Model) replaceAfter() time.Duration { return cmp.Or(m.cfg.ReplaceAfter, replaceAfter) }
+
+// findHosts describes the peers. One whose node is missing counts as just gone down.
+func (k *volumeKeeper) findHosts() {
+	m := k.model
+	k.hosts = k.hosts[:0]
+	for _, n := range m.nodes {
+		if n.left {
+			continue
+		}
+		h := copies.Host{ID: n.peerID(), Name: n.name, Zone: n.zone, Leaves: n.leaving, Down: m.time()}
+		if node := k.nodeOf(&h); node != nil {
+			h.Free, h.Down = offeredRoom-int64(len(n.disk.images))*volumeSize, time.Time{}
+			if ready := placement.NodeCondition(node, corev1.NodeReady); ready != nil && ready.Status == corev1.ConditionUnknown {
+				h.Down = ready.LastTransitionTime.Time
+			}
+		}
+		k.hosts = append(k.hosts, h)
+	}
+}
+
+// hostWith is nil for a peer that is none of the cluster's any more.
+func (k *volumeKeeper) hostWith(id string) *copies.Host {
+	if i := slices.IndexFunc(k.hosts, func(h copies.Host) bool { return h.ID == id }); i >= 0 {
+		return &k.hosts[i]
+	}
+	return nil
+}
+
+// nodeOf is nil for a peer that has none.
+func (k *volumeKeeper) nodeOf(h *copies.Host) *corev1.Node {
+	if h == nil {
+		return nil
+	}
+	if node := k.model.storedNode(h.Name); node != nil && node.Annotations[peerAnnotation] == h.ID {
+		return node
+	}
+	return nil
+}
+
+// create makes an object of the meta shard for a volume, and reports whether it is there already.
+func (k *volumeKeeper) create(v *volume, o placement.Object) bool {
+	if k.model.shards[0].objects[keyOf(o)] != nil {
+		return true
+	}
+	k.propose(v, k.model.shards[0], placement.Change{Verb: placement.Create, Object: o})
+	return false
+}
+
+// propose and put make one change for a volume at a time. The next look sees what has come of it.
+func (k *volumeKeeper) propose(v *volume, s *shard, change placement.Change) {
+	if !k.busy[v] {
+		k.busy[v] = true
+		k.model.propose(k.node, s, []placement.Change{change}, func(error) { k.busy[v] = false })
+	}
+}
+
+func (k *volumeKeeper) put(v *volume, r *copies.Record) {
+	if !k.busy[v] {
+		k.busy[v] = true
+		k.write(v, proposal{record: r}, func(*copies.Record, error) { k.busy[v] = false })
+	}
+}
+
+// provision takes the next step towards a bound claim: the record, the object, the binding.
+func (k *volumeKeeper) provision(v *volume) {
+	m := k.model
+	claim := m.claimOf(v)
+	if claim == nil || claim.Spec.VolumeName != "" || claim.Annotations[pvhelpers.AnnSelectedNode] == "" {
+		return
+	}
+	if k.known[v] == nil {
+		r := &copies.Record{Name: v.name, Claim: claim.Namespace + "/" + claim.Name, Size: volumeSize, Want: v.workload.Copies, Blank: true}
+		first := r.Volume()
+		first.UsedOn, first.Rank = m.byName[claim.Annotations[pvhelpers.AnnSelectedNode]].peerID(), k.rank(v)
+		if hosts, err := copies.Place(k.hosts, first); err == nil {
+			for _, id := range hosts {
+				r.Add(id, k.hostWith(id).Name, true)
+			}
+			k.put(v, r)
+		}
+		return
+	}
+	there := k.create(v, &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: v.name}, Spec: corev1.PersistentVolumeSpec{
+		Capacity: claim.Spec.Resources.Requests, AccessModes: claim.Spec.AccessModes, StorageClassName: volumeClass,
+		PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: copies.Driver, VolumeHandle: v.name}},
+		ClaimRef:               &corev1.ObjectReference{Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID},
+		NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+			MatchExpressions: []corev1.NodeSelectorRequirement{{Key: copies.LabelPrefix + v.name, Operator: corev1.NodeSelectorOpExists}},
+		}}}},
+	}})
+	if there {
+		bound := claim.DeepCopy()
+		bound.Spec.VolumeName, bound.Status.Phase, bound.Annotations[pvhelpers.AnnBindCompleted] = v.name, corev1.ClaimBound, "yes"
+		k.propose(v, m.shardOf(claim.Namespace), placement.Updating(placement.Update, claim, bound))
+	}
+}
+
+// tidy does for hosts what they cannot do any more, and reports whether there was something.
+func (k *volumeKeeper) tidy(v *volume, r *copies.Record) bool {
+	next := r.Clone()
+	for _, member := range r.Members {
+		if k.hostWith(member.Host) == nil && (member.Dropped || !r.Unsure && next.Drop(next.Member(member.ID), k.model.time())) {
+			next.Remove(member.ID)
+		}
+	}
+	if user := next.Member(next.UsedBy); user != nil {
+		if h := k.hostWith(user.Host); h == nil || !h.Down.IsZero() && k.model.time().Sub(h.Down) >= k.model.replaceAfter() {
+			next.Release()
+		}
+	}
+	if len(next.Members) == len(r.Members) && next.UsedBy == r.UsedBy {
+		return false
+	}
+	k.put(v, &next)
+	return true
+}
+
+// describe is a volume with what its pod wants of it.
+func (k *volumeKeeper) describe(v *volume, r *copies.Record) copies.Volume {
+	described := r.Volume()
+	if pod := k.pods[v]; pod != nil && described.UsedOn == "" {
+		described.UsedOn = k.destination(pod, r)
+	}
+	described.Rank = k.rank(v)
+	return described
+}
+
+// suits reports whether a pod could run on a node, by what does not change from moment to moment.
+func suits(pod *corev1.Pod, node *corev1.Node) bool {
+	_, repelled := helpers.FindMatchingUntoleratedTaint(logr.Discard(), node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
+		return t.Effect != corev1.TaintEffectPreferNoSchedule
+	}, false)
+	return !repelled && !node.Spec.Unschedulable
+}
+
+// rank puts a volume's copies where its pod could go on.
+func (k *volumeKeeper) rank(v *volume) func(string) copies.Rank {
+	pod, r := k.pods[v], k.known[v]
+	return func(id string) copies.Rank {
+		switch node := k.nodeOf(k.hostWith(id)); {
+		case node == nil, r != nil && r.On(id) != nil && r.On(id).Dropped:
+			return copies.Forbidden
+		case pod != nil && !suits(pod, node), node.Spec.Unschedulable:
+			return copies.Unsuitable
+		default:
+			return copies.Suitable
+		}
+	}
+}
+
+// destination is the host to which a pod's volume has to come: its own, or for one that fits nowhere, the best that suits it.
+func (k *volumeKeeper) destination(pod *corev1.Pod, r *copies.Record) (id string) {
+	if n := k.model.byName[pod.Spec.NodeName]; n != nil {
+		return n.peerID()
+	}
+	if c := placement.PodCondition(pod, corev1.PodScheduled); c == nil || c.Reason != corev1.PodReasonUnschedulable {
+		return ""
+	}
+	best := -1
+	for _, h := range k.hosts {
+		if !h.Down.IsZero() || h.Leaves || !suits(pod, k.nodeOf(&h)) {
+			continue
+		}
+		score := 0
+		if member := r.On(h.ID); member != nil && member.Usable() {
+			if score++; member.InSync {
+				score++
+			}
+		}
+		if score > best || score == best && h.ID < id {
+			id, best = h.ID, score
+		}
+	}
+	return id
+}
+
+// take carries out a step, unless the record has changed since it was planned.
+func (k *volumeKeeper) take(v *volume, step copies.Step) {
+	r := k.known[v]
+	next := r.Clone()
+	switch next.Short = ""; {
+	case step.Add != "":
+		if k.model.cfg.bug == bugNoNewCopy {
+			return
+		}
+		next.Add(step.Add, k.hostWith(step.Add).Name, false)
+	case step.Remove != "":
+		if !next.Drop(next.On(step.Remove), k.model.time()) {
+			return
+		}
+	case step.Reason == r.Short:
+		return
+	default:
+		next.Short = step.Reason
+	}
+	k.put(v, &next)
+}

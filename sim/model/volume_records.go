@@ -1,0 +1,196 @@
+package model
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/consensus/store"
+	"shoal/placement/copies"
+)
+
+// Replicated volumes have the parts of production: records in the meta shard (this file), the meta leader's keeper (volume_keeper.go), each peer's
+// host (volume_host.go, volume_pods.go), and a program that outlives the peer (volume_program.go) with its lines and disks. A run without such
+// volumes has none of them, and takes no step for them.
+
+// volumeKeys is the prefix of peer/records.
+const volumeKeys = "/shoal/volumes/"
+
+// volume is the replicated volume of one pod of a StatefulSet, whose name it has.
+type volume struct {
+	name     string
+	workload *Workload
+	record   *copies.Record // as committed; nil until it is made
+	// proposed are the successors of record that may still be committed.
+	proposed []proposal
+	history  volumeHistory
+	wholeAt  time.Duration // when the disk of a copy in sync was last seen to be there
+}
+
+type proposal struct {
+	record *copies.Record
+	value  string
+	accept bool // it gives up what was acknowledged
+}
+
+func (m *Model) addVolumes() {
+	for i := range m.cfg.Workloads {
+		w := &m.cfg.Workloads[i]
+		for ordinal := 0; w.Copies > 0 && ordinal < w.Replicas; ordinal++ {
+			v := &volume{name: fmt.Sprintf("%s-%d", w.Name, ordinal), workload: w}
+			m.volumes, m.volumeNamed[v.name] = append(m.volumes, v), v
+		}
+	}
+}
+
+// volumeOf is nil for a pod that has none.
+func (m *Model) volumeOf(pod *corev1.Pod) *volume {
+	if v := m.volumeNamed[pod.Name]; v != nil && v.workload.Name == pod.Namespace {
+		return v
+	}
+	return nil
+}
+
+// podOf is a volume's pod as the store has it; nil if there is none, or it is being deleted.
+func (m *Model) podOf(v *volume) *corev1.Pod {
+	pod, ok := m.shardOf(v.workload.Name).pod(types.NamespacedName{Namespace: v.workload.Name, Name: v.name})
+	if !ok || pod.DeletionTimestamp != nil {
+		return nil
+	}
+	return pod
+}
+
+// peerID is another one after the disk was lost.
+func (n *node) peerID() string { return n.disk.identity }
+
+// machineOf is nil if a copy's machine has left the cluster or lost its disk.
+func (m *Model) machineOf(member *copies.Member) *node {
+	if n := m.byName[member.Node]; !n.left && n.peerID() == member.Host {
+		return n
+	}
+	return nil
+}
+
+func encodeRecord(r *copies.Record) []byte {
+	r.Format = copies.Format
+	value, err := json.Marshal(r)
+	if err != nil {
+		panic(err) // numbers, strings and times
+	}
+	return value
+}
+
+func (v *volume) decode(value []byte, at store.Revision) *copies.Record {
+	r := &copies.Record{Name: v.name, Revision: int64(at)}
+	if err := json.Unmarshal(value, r); err != nil {
+		panic(err) // of the model's own making
+	}
+	return r
+}
+
+// recorded takes in a record that was committed, and tells the peers. from has applied it first.
+func (m *Model) recorded(from *node, event store.Event) {
+	v := m.volumeNamed[strings.TrimPrefix(event.Key, volumeKeys)]
+	before, r := v.record, v.decode(event.Value, event.Revision)
+	accepted := slices.ContainsFunc(v.proposed, func(p proposal) bool { return p.accept && p.value == string(event.Value) })
+	v.record, v.proposed = r, nil
+	m.note("volume %s: %s", v.name, event.Value)
+	m.checkRecord(v, before, accepted)
+	for _, n := range m.nodes {
+		h := n.host
+		if h == nil || h.stale {
+			continue
+		}
+		h.watch.from = from
+		h.stale = !h.watch.send(m, "record", m.between(time.Millisecond, 10*time.Millisecond), func() { h.learn(v, r) })
+	}
+}
+
+// recordTimeout is how long a read of records waits for its answer.
+const recordTimeout = 2 * time.Second
+
+// read is records.Volumes.Read: it asks a majority, and learns what it finds. then gets nil for a volume that has no record.
+func (h *copyHost) read(volumes []*volume, then func([]*copies.Record, error)) {
+	m, over := h.model, false
+	end := func(found []*copies.Record, err error) {
+		if over {
+			return
+		}
+		over = true
+		for i, r := range found {
+			h.learn(volumes[i], r)
+		}
+		then(found, err)
+	}
+	leader := m.shards[0].leaderFor(h.node)
+	if leader == nil {
+		h.node.do(retryPropose, "read records", func() { end(nil, errNoLeader) })
+		return
+	}
+	h.node.do(recordTimeout, "read records", func() { end(nil, errUnknown) })
+	m.send(h.node, leader.node, "read records", func() {
+		leader.confirm(func() {
+			found := make([]*copies.Record, len(volumes))
+			for i, v := range volumes {
+				found[i] = v.record
+			}
+			m.send(leader.node, h.node, "records", func() { end(found, nil) })
+		})
+	})
+}
+
+// write is records.Volumes.Write: then gets the record with its new revision, or nil if somebody was faster.
+func (h *copyHost) write(v *volume, p proposal, then func(*copies.Record, error)) {
+	m, key := h.model, volumeKeys+v.name
+	value := encodeRecord(p.record)
+	p.value = string(value)
+	v.proposed = append(v.proposed, p)
+	m.proposeTransaction(h.node, m.shards[0], store.Transaction{
+		Conditions: []store.Condition{{Key: key, Revision: store.Revision(p.record.Revision)}}, Ops: []store.Op{{Key: key, Value: value}},
+	}, nil, func(result store.Result, err error) {
+		if err != nil || !result.OK {
+			then(nil, err)
+			return
+		}
+		r := v.decode(value, result.Revisions[0])
+		h.learn(v, r)
+		then(r, nil)
+	})
+}
+
+// change is records.Volumes.Change: it alters a record as it is known, again and again until nobody was faster.
+func (h *copyHost) change(v *volume, r *copies.Record, alter func(*copies.Record) error, then func(*copies.Record, error)) {
+	next := r.Clone()
+	if err := alter(&next); err != nil || reflect.DeepEqual(&next, r) {
+		then(r, err)
+		return
+	}
+	h.write(v, proposal{record: &next}, func(written *copies.Record, err error) {
+		if written != nil || err != nil {
+			then(written, err)
+			return
+		}
+		h.changeNewest(v, alter, then)
+	})
+}
+
+// changeNewest is change after a read.
+func (h *copyHost) changeNewest(v *volume, alter func(*copies.Record) error, then func(*copies.Record, error)) {
+	h.read([]*volume{v}, func(found []*copies.Record, err error) {
+		if err != nil || found[0] == nil {
+			then(nil, cmp.Or(err, errNoVolume))
+			return
+		}
+		h.change(v, found[0], alter, then)
+	})
+}
+
+var errNoVolume = errors.New("there is no such replicated volume")
