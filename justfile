@@ -59,7 +59,7 @@ lint: setup
 
 # the figures of docs/benchmarks.md, as ratios measured in one run (root)
 bench *ARGS: build
-    bash hack/setup.sh wrk
+    bash hack/setup.sh wrk postgresql
     bash hack/references.sh
     go build -ldflags "-s -w" -o bin/ ./cli/bench/etcdref ./cli/bench/storeref
     go test -c -ldflags "-s -w" -o bin/peerbench ./peer/lead

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"shoal/peer/admin"
 )
 
@@ -16,6 +18,10 @@ import (
 // API through any peer, notices neither.
 func (u *upgrade) roll(t *testing.T) {
 	before, near := u.steady(t), u.serviceIP(t, upgraded, "near")
+	ns := u.namespace(t, "rolled")
+	u.apply(t, ns, replicatedClaim("writer", "replicated", "16Mi", "")+strings.Replace(holder("writer", "tolerations: [{operator: Exists}]"), "volumeMounts:",
+		`command: [sh, -ec, "while true; do echo line >>/data/file; sync /data/file; sleep 0.05; done"], volumeMounts:`, 1))
+	writer := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)})
 	users := []*requester{u.keepAsking(t, "the API", func(ctx context.Context) error {
 		_, err := u.try(ctx, "", tools.peer, "annotate", "configmap", "kube-root-ca.crt", "-n", upgraded, "--overwrite", "asked=again")
 		return err
@@ -52,6 +58,11 @@ func (u *upgrade) roll(t *testing.T) {
 		t.Errorf("containers before:\n%s\nafter:\n%s", before, after)
 	}
 	neverTwo(t, u.recording)
+	u.volumeIs(t, ns+"/writer", "Healthy")
+	u.in(t, ns, "writer", `n=$(wc -l </data/file); while [ "$(wc -l </data/file)" = "$n" ]; do sleep 0.05; done`)
+	if after := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)}); after != writer {
+		t.Errorf("a write to a replicated volume has failed: its container was\n%s\nand is\n%s", writer, after)
+	}
 }
 
 var newerVersion = strings.Replace(testedVersion, "under", "after", 1)

@@ -41,7 +41,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	steps = append(steps, step{"nobody has noticed", u.end}, step{"a newer version is rolled out", u.roll},
 		step{"the release's backup is restored", u.restore})
-	u.take(t, steps)
+	u.takeSteps(t, steps)
 }
 
 // TestUpgradeOfTheLastRelease takes a shorter way: it looks once, when all peers are today's. What has to hold meanwhile is the same.
@@ -49,7 +49,7 @@ func TestUpgradeOfTheLastRelease(t *testing.T) {
 	c := openClusterOf(t, lab.Config{Peers: 3, Binary: lastReleasedPeer(t)}, faults.Config{})
 	awaitShards(t, c.Peers[0], 3, 0)
 	u := &upgrade{cluster: c, whole: t, recording: recordDir(t), backup: filepath.Join(c.Dir, "backup")}
-	u.take(t, []step{
+	u.takeSteps(t, []step{
 		{"the release has work to do", u.begin},
 		{"all hosts are upgraded", func(t *testing.T) {
 			for n := range c.Peers {
@@ -66,16 +66,6 @@ func TestUpgradeOfTheLastRelease(t *testing.T) {
 type step struct {
 	name string
 	test func(t *testing.T)
-}
-
-// take takes the steps in order, up to the first failure.
-func (u *upgrade) take(t *testing.T, steps []step) {
-	for _, step := range steps {
-		if !t.Run(step.name, step.test) {
-			u.show(t)
-			return
-		}
-	}
 }
 
 // upgrade is a cluster whose peers are replaced, and those who use it.

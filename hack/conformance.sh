@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-bash hack/setup.sh curl netcat-openbsd bind9-dnsutils dnsmasq-base iperf wget
+bash hack/setup.sh curl netcat-openbsd bind9-dnsutils dnsmasq-base iperf wget xfsprogs
 tools=.tools/conformance
 if [[ " $* " == *" --gateway "* ]]; then
     mkdir -p "$tools"

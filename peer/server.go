@@ -188,7 +188,9 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	group.Go(func() error {
 		recorders, end := s.events.Recorders(ctx)
 		defer end()
-		return s.copies.Run(ctx, replicated.API{Client: s.client, Events: recorders(copies.Driver), Backups: s.backups, Changed: s.node.Changed})
+		return s.copies.Run(ctx, replicated.API{
+			Client: s.client, Events: recorders(copies.Driver), Backups: s.backups, Changed: s.node.Changed, Grown: s.node.RefreshVolumes,
+		})
 	})
 	s.remember(ctx, group)
 	return nil

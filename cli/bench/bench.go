@@ -64,8 +64,11 @@ var figures = []figure{
 	{"history", "what keeping the past costs writes, three peers", measureHistory},
 	{"watches", "events to 1,000 watchers, three peers", measureWatches},
 	{"crowd", "100,000 pods of 3 KB in three peers: memory, a list of all, start of a peer", measureCrowd},
+	{"volumes", "writes to a replicated volume and pgbench on it, beside ext4 on a plain loop file", measureVolumes},
+	{"claims", "claim → pod Ready, beside a local volume; 50 idle replicated volumes", measureClaims},
 	{"restart", "names and API of a host whose peer restarts or crashes", measureRestart},
 	{"loss", "kill of a peer → everything works again", measureLoss},
+	{"moves", "PostgreSQL under pgbench: its program killed, its host drained, its host killed", measureMoves},
 }
 
 // Names are the names of all figures with what they are, one per line.

@@ -10,7 +10,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -138,13 +140,21 @@ func (o *options) ginkgo(ctx context.Context, l *lab.Lab, door *door) error {
 	if err != nil {
 		return err
 	}
+	driver, err := describeDriver(ctx, l)
+	if err != nil {
+		return err
+	}
 	log, err := os.Create(filepath.Join(o.Out, "log"))
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+	label := o.Label
+	if label == "Conformance" && slices.ContainsFunc(o.Focus, func(f string) bool { return strings.HasPrefix(f, "External") }) {
+		label = "!Disruptive" // none of these counts for conformance, and those that stop a kubelet do it by SSH
+	}
 	args := []string{
-		"--procs", strconv.Itoa(o.Processes), "--label-filter", o.Label, "--timeout", o.For.String(), "--no-color",
+		"--procs", strconv.Itoa(o.Processes), "--label-filter", label, "--timeout", o.For.String(), "--no-color",
 		"--output-dir", o.Out, "--json-report", "report.json",
 	}
 	for _, focus := range o.Focus {
@@ -154,7 +164,8 @@ func (o *options) ginkgo(ctx context.Context, l *lab.Lab, door *door) error {
 		args = append(args, "--skip", skip)
 	}
 	args = append(args, filepath.Join(o.Tools, "e2e.test"), "--", "--provider", "skeleton", "--kubeconfig", kubeconfig,
-		"--num-nodes", strconv.Itoa(o.Peers), "--kubectl-path", filepath.Join(o.Tools, "kubectl"), "--e2e-output-dir", l.Dir)
+		"--num-nodes", strconv.Itoa(o.Peers), "--kubectl-path", filepath.Join(o.Tools, "kubectl"), "--e2e-output-dir", l.Dir,
+		"--storage.testdriver", driver)
 	command := exec.CommandContext(ctx, filepath.Join(o.Tools, "ginkgo"), args...)
 	// Interrupted, it ends the specs, which then remove what they made.
 	command.Cancel = func() error { return command.Process.Signal(syscall.SIGINT) }

@@ -118,14 +118,16 @@ func (l *Ledger) Await(ctx context.Context, since time.Time) (time.Duration, err
 	}
 }
 
-// Longest is the longest time between two acknowledgements, of which the second came after a moment.
-func (l *Ledger) Longest(since time.Time) (gap time.Duration) {
+// Longest is the longest time between two acknowledgements, of which the second came after a moment, and when that was.
+func (l *Ledger) Longest(since time.Time) (gap time.Duration, ended time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := len(l.commits) - 1; i > 0 && l.commits[i].at.After(since); i-- {
-		gap = max(gap, l.commits[i].at.Sub(l.commits[i-1].at))
+		if one := l.commits[i].at.Sub(l.commits[i-1].at); one > gap {
+			gap, ended = one, l.commits[i].at
+		}
 	}
-	return gap
+	return gap, ended
 }
 
 // Check asks the database for all rows that it has acknowledged so far, and returns how many those are.

@@ -51,6 +51,9 @@ func (n *Node) RenewTokens() {
 	n.agent.Refresh()
 }
 
+// RefreshVolumes brings those of all pods up to date now.
+func (n *Node) RefreshVolumes() { n.agent.Refresh() }
+
 // Reserve answers a leader that asks for room, as the ledger does.
 func (n *Node) Reserve(ctx context.Context, request nodecall.ReserveRequest) nodecall.ReserveAnswer {
 	answer := nodecall.ReserveAnswer{Answers: n.ledger.Reserve(request.Reservations, time.Now())}

@@ -58,8 +58,8 @@ type API struct {
 	Events record.EventRecorder
 	// Backups knows where the cluster's go.
 	Backups *keeper.Keeper
-	// Changed says that the Node should be described again.
-	Changed func()
+	// Changed says that the Node should be described again; Grown that pods' volumes should be compared with their claims.
+	Changed, Grown func()
 }
 
 // Host keeps this host's copies as the records want them.

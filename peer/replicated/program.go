@@ -176,9 +176,14 @@ func (h *Host) listen(ctx context.Context, conn *control.Conn) {
 		switch {
 		case r.Status != nil:
 			h.mu.Lock()
-			h.entry(r.Volume).note(*r.Status)
+			l := h.entry(r.Volume)
+			grown := l.status.Device != "" && r.Status.Size > l.status.Size
+			l.note(*r.Status)
 			h.sync(r.Volume)
 			h.mu.Unlock()
+			if grown {
+				h.api.Grown()
+			}
 		case r.Ask != nil:
 			go h.answer(ctx, conn, r.Volume, r.Ask)
 		case r.Dial != 0:

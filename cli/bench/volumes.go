@@ -1,0 +1,221 @@
+package bench
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	mathrand "math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"shoal/cli/lab"
+	"shoal/runtime/containerd"
+	"shoal/runtime/copies/device"
+)
+
+const plainLoop = "ext4 on a plain loop file"
+
+// disks are a replicated volume and its reference, on one host: where each is mounted, and the database on it.
+type disks struct {
+	host   *lab.Peer
+	mounts [2]string
+	dbs    [2]*lab.Database
+}
+
+// measureVolumes takes turns between the two, so that both see the same machine. Both copies lie on its one disk, and share its processors.
+func measureVolumes(ctx context.Context, s *session) (rows []Row, err error) {
+	l, err := s.open(ctx, 3)
+	if err != nil {
+		return nil, err
+	}
+	d, plain := &disks{}, filepath.Join(l.Dir, "plain")
+	defer func() { err = errors.Join(err, os.RemoveAll(plain+".img"), lab.UnmountBelow(plain), s.closeLab()) }()
+	if err := s.step("PostgreSQL on a replicated volume, and on a plain loop file", func() error { return d.open(ctx, l, plain) }); err != nil {
+		return nil, err
+	}
+	span := time.Duration(s.times(2, 1)) * time.Second
+	for _, figure := range []struct {
+		what, unit string
+		least      float64
+		take       func(n int) (float64, error)
+	}{
+		{"fsynced 4 KiB writes, 1 writer", "/s", 0.8, func(n int) (float64, error) { return fsynced(d.mounts[n], 1, span) }},
+		{"fsynced 4 KiB writes, 8 writers", "/s", 0.8, func(n int) (float64, error) { return fsynced(d.mounts[n], 8, span) }},
+		{"1 MiB sequential writes", "MiB/s", 0.7, func(n int) (float64, error) { return sequential(d.mounts[n]) }},
+		{"pgbench, 16 clients", "/s", 0.85, func(n int) (float64, error) { return pgbench(ctx, d.dbs[n], d.host, 16, 3*span) }},
+	} {
+		var taken [2][]float64
+		err := s.step(figure.what, func() error {
+			for turn := range 2 * s.times(5, 2) {
+				value, err := figure.take(turn % 2)
+				if taken[turn%2] = append(taken[turn%2], value); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return rows, err
+		}
+		rows = append(rows, Row{
+			What: figure.what, Unit: figure.unit, Measured: sampleOf(taken[0]), Against: plainLoop, Reference: sampleOf(taken[1]),
+			Aim: Aim{LeastRatio: figure.least},
+		})
+	}
+	// Writes that went on without the second copy would prove nothing.
+	if healthy, message, err := l.Copies(ctx, "default", lab.DatabaseClaim); !healthy {
+		return rows, errors.Join(errors.New("the volume has lost a copy meanwhile: "+message), err)
+	}
+	return rows, nil
+}
+
+func (d *disks) open(ctx context.Context, l *lab.Lab, plain string) (err error) {
+	if d.dbs[0], err = startDatabase(ctx, l); err != nil {
+		return err
+	}
+	if d.host, err = d.dbs[0].Host(ctx); err != nil {
+		return err
+	}
+	for _, loop := range device.List(device.Prefix(containerd.StateDir(d.host.Dir))) {
+		if mounts, _ := loop.Mounts(); len(mounts) > 0 { // or it is said below
+			d.mounts[0] = mounts[0]
+		}
+	}
+	if d.mounts[1] = filepath.Join(plain, "mount"); d.mounts[0] == "" {
+		return errors.New("the replicated volume is not mounted")
+	}
+	manifest := fmt.Sprintf(`{apiVersion: v1, kind: PersistentVolume, metadata: {name: plain}, spec: {capacity: {storage: 1Gi},
+  accessModes: [ReadWriteOnce], storageClassName: plain, local: {path: %s}, nodeAffinity: {required: {nodeSelectorTerms: [
+  {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%s]}]}]}}}}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: plain}}`, d.mounts[1], d.host.Name)
+	if err := errors.Join(os.MkdirAll(d.mounts[1], 0o755), apply(ctx, l, manifest)); err != nil {
+		return err
+	}
+	for _, command := range [][]string{{"mkfs.ext4", "-q", "-b", "4096", plain + ".img", "1G"}, {"mount", "-o", "loop", plain + ".img", d.mounts[1]}} {
+		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", command[0], err, out)
+		}
+	}
+	if d.dbs[1], err = l.StartDatabase(ctx, "plain", "storageClassName: replicated", "storageClassName: plain"); err != nil {
+		return err
+	}
+	_, err = d.dbs[1].Run(ctx, d.host, "pgbench", "-iq", "-s", pgbenchScale)
+	return err
+}
+
+// pgbenchScale has as many branches as there are clients, which would otherwise wait for each other.
+const pgbenchScale = "16"
+
+// startDatabase runs the example with pgbench's tables, and with pairs of old and new text.
+func startDatabase(ctx context.Context, l *lab.Lab, changes ...string) (*lab.Database, error) {
+	if _, err := l.LoadPostgres(ctx); err != nil {
+		return nil, err
+	}
+	db, err := l.StartDatabase(ctx, "default", changes...)
+	if err != nil {
+		return nil, err
+	}
+	host, err := db.Host(ctx)
+	if err == nil {
+		_, err = db.Run(ctx, host, "pgbench", "-iq", "-s", pgbenchScale)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return db, awaitCopies(ctx, l)
+}
+
+func awaitCopies(ctx context.Context, l *lab.Lab) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	return l.AwaitCopies(ctx, "default", lab.DatabaseClaim)
+}
+
+func apply(ctx context.Context, l *lab.Lab, manifests string) error {
+	file := filepath.Join(l.Dir, "bench.yaml")
+	if err := os.WriteFile(file, []byte(manifests), 0o600); err != nil {
+		return err
+	}
+	_, err := l.Peers[0].Command(ctx, "apply", "-f", file)
+	return err
+}
+
+var transactions = regexp.MustCompile(`(?m)^tps = ([0-9.]+)`)
+
+// pgbench returns transactions a second. It fails if a client does.
+func pgbench(ctx context.Context, db *lab.Database, on *lab.Peer, clients int, span time.Duration) (float64, error) {
+	out, err := db.Run(ctx, on, "pgbench", "-n", "-M", "prepared", "-c", strconv.Itoa(clients), "-T", strconv.Itoa(int(span.Seconds())))
+	if match := transactions.FindStringSubmatch(out); match != nil && err == nil {
+		return strconv.ParseFloat(match[1], 64)
+	}
+	return 0, errors.Join(errors.New("pgbench has failed"), err)
+}
+
+// writeOut writes a file of so many MiB, and syncs it.
+func writeOut(path string, mebibytes int) (*os.File, error) {
+	file, err := os.Create(path)
+	if err != nil {
+		return nil, err
+	}
+	data := make([]byte, 1<<20)
+	_, _ = rand.Read(data) // it never fails
+	for range mebibytes {
+		if _, err := file.Write(data); err != nil {
+			return nil, errors.Join(err, file.Close())
+		}
+	}
+	return file, file.Sync()
+}
+
+// sequential returns MiB a second, up to the end of the sync.
+func sequential(dir string) (float64, error) {
+	const mebibytes = 192
+	path, begun := filepath.Join(dir, "sequential"), time.Now()
+	file, err := writeOut(path, mebibytes)
+	took := time.Since(begun)
+	if err != nil {
+		return 0, err
+	}
+	return mebibytes / took.Seconds(), errors.Join(os.Remove(path), file.Truncate(0), unix.Syncfs(int(file.Fd())), file.Close())
+}
+
+// fsynced overwrites blocks of one file at random, and returns how many a second.
+func fsynced(dir string, writers int, span time.Duration) (float64, error) {
+	const mebibytes, block = 32, 4096
+	file, err := writeOut(filepath.Join(dir, "fsynced"), mebibytes)
+	if err != nil {
+		return 0, err
+	}
+	defer file.Close()
+	var writes atomic.Int64
+	var group errgroup.Group
+	end := time.Now().Add(span)
+	for range writers {
+		group.Go(func() error {
+			data := make([]byte, block)
+			for time.Now().Before(end) {
+				_, _ = rand.Read(data[:8]) // it never fails
+				if _, err := file.WriteAt(data, mathrand.Int64N(mebibytes<<20/block)*block); err != nil {
+					return err
+				}
+				if err := unix.Fdatasync(int(file.Fd())); err != nil {
+					return err
+				}
+				writes.Add(1)
+			}
+			return nil
+		})
+	}
+	err = group.Wait()
+	return float64(writes.Load()) / span.Seconds(), err
+}
