@@ -33,6 +33,9 @@ func (r *replica) propose(ctx context.Context, cmd []byte, forLeader time.Durati
 	if err := r.awaitLeader(ctx, forLeader); err != nil {
 		return store.Result{}, err
 	}
+	if r.withholds != nil && r.withholds(ctx, cmd) {
+		return store.Result{}, &tryAgain{cause: errNoLeader}
+	}
 	answer, err := r.proposeTogether(ctx, cmd)
 	if err != nil {
 		if bugs.On(bugs.AcknowledgeUnknown) && errors.Is(err, errLeaderChanged) {

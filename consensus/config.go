@@ -85,6 +85,8 @@ type Config struct {
 	Frugal bool
 	// Recovered is called when a shard goes on from the copy here, until it has succeeded. The shard may have lost its last changes.
 	Recovered func(ctx context.Context, host *Host, shard uint64) error
+	// Withheld is a prefix of keys that nobody but Recovered writes until then: what rests on their last changes must not go on from older ones.
+	Withheld string
 	// Logger is where the host reports. Default slog.Default().
 	Logger *slog.Logger
 

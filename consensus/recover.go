@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -233,8 +234,23 @@ func (r *recovery) finishRecoveries(ctx context.Context) {
 	}
 }
 
+// finishing marks the context of a recovery's own requests.
+type finishing struct{}
+
+// withholding returns what keeps others from keys with a prefix while a shard is being recovered; nil if it is not. The replica here is its only
+// one, so all proposals pass it. One that merely has the prefix in a value waits, too.
+func withholding(prefix string, f *folder.Folder, shard uint64) func(context.Context, []byte) bool {
+	if prefix == "" || !f.Recovering(shard) {
+		return nil
+	}
+	return func(ctx context.Context, cmd []byte) bool {
+		return ctx.Value(finishing{}) == nil && bytes.Contains(cmd, []byte(prefix)) && f.Recovering(shard)
+	}
+}
+
 // finish proposes the end of the old log again and records who holds the shard now.
 func (r *recovery) finish(ctx context.Context, plan folder.Recovery) error {
+	ctx = context.WithValue(ctx, finishing{}, true)
 	tail, err := r.folder.Tail(plan.Shard)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -174,6 +175,42 @@ func TestTheMetaShardIsRecoveredToo(t *testing.T) {
 		settled(t, hosts["c"], shard, voters("a", "b", "c")...)
 	}
 	mustGet(t, hosts["c"], 0, "m", "new")
+}
+
+func TestWithheldKeysWaitForWhoIsToldOfARecovery(t *testing.T) {
+	network, hosts, dirs := trio(t, nil)
+	d := network.Open(t, "d", t.TempDir(), nil)
+	mustPut(t, hosts["a"], 0, "/held/k", "old")
+	for _, peer := range []string{"b", "c"} {
+		crash(t, network, hosts[peer], peer, "a", "b", "c", "d")
+	}
+	losses(t, hosts["a"], 0, 1)
+	if err := errors.Join(hosts["a"].Recover(within(t, patience), []uint64{0}), hosts["a"].Shutdown(within(t, patience))); err != nil {
+		t.Fatal(err)
+	}
+	var may atomic.Bool
+	put := func(value string) store.Transaction {
+		return store.Transaction{Ops: []store.Op{{Key: "/held/k", Value: []byte(value)}}}
+	}
+	a := network.Open(t, "a", dirs["a"], func(c *consensus.Config) {
+		c.Withheld, c.Recovered = "/held/", func(ctx context.Context, h *consensus.Host, shard uint64) error {
+			if !may.Load() {
+				return errors.New("not yet")
+			}
+			_, err := h.Propose(ctx, shard, put("doubted"))
+			return err
+		}
+	})
+	mustPut(t, a, 0, "/other", "written")
+	for _, h := range []*consensus.Host{a, d} {
+		if _, err := h.Propose(within(t, 300*time.Millisecond), 0, put("too early")); err == nil {
+			t.Error("a key was written ahead of who is told")
+		}
+	}
+	mustGet(t, a, 0, "/held/k", "old")
+	may.Store(true)
+	mustPut(t, d, 0, "/held/later", "written")
+	mustGet(t, a, 0, "/held/k", "doubted")
 }
 
 func TestANonVotingCopyIsEnough(t *testing.T) {

@@ -44,7 +44,9 @@ type replica struct {
 	lease         *readlease.Lease
 	detour        detour
 	snapshots     snapshots
-	cancel        context.CancelFunc
+	// withholds is there if the replica was started by a recovery: see Config.Withheld.
+	withholds func(ctx context.Context, cmd []byte) bool
+	cancel    context.CancelFunc
 }
 
 // view is the newest View of a ready replica.

@@ -92,6 +92,7 @@ func (s *replicas) start(d folder.Replica) error {
 	r := &replica{
 		raft: s.raft, shard: d.Shard, id: d.Replica, regrouped: make(chan struct{}, 1), lease: s.leases.Start(d.Shard, d.Replica), away: &s.away,
 	}
+	r.withholds = withholding(s.raft.cfg.Withheld, s.folder, d.Shard)
 	if err := s.startInRaft(d, r); err != nil {
 		return fmt.Errorf("start replica %d of shard %d: %w", d.Replica, d.Shard, err)
 	}

@@ -122,7 +122,8 @@ func (b *base) openStore(ctx context.Context) error {
 		Listen: b.link.Listen, Dial: b.link.Dial, Peers: b.members.Alive, PeerName: b.names.Of, Offset: b.clock.Ahead, Now: b.Config.Machine.Now,
 		Elapsed: b.Config.Machine.Elapsed, NoReadLeases: b.Config.NoReadLeases, Moved: sysmon.Stir,
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
-		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Recovered: b.recovered, Logger: b.log,
+		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
+		Recovered: b.recovered, Withheld: records.VolumeKeys,
 	})
 	if errors.Is(err, consensus.ErrDamaged) {
 		return fmt.Errorf("%w: nothing was changed; where other peers hold copies of its shards, move %s away and start the peer again, and it gets them from there; the only peer of a cluster needs a backup (`peer restore`)",

@@ -18,7 +18,8 @@ import (
 	"shoal/placement/copies"
 )
 
-const volumeKeys = "/shoal/volumes/"
+// VolumeKeys is the prefix of the records of replicated volumes.
+const VolumeKeys = "/shoal/volumes/"
 
 // ErrNoVolume says that a replicated volume is not on record.
 var ErrNoVolume = errors.New("there is no such replicated volume")
@@ -40,7 +41,7 @@ func NewVolumes(r *Records) *Volumes {
 
 // decodeVolume refuses a record that this version would change for the worse.
 func decodeVolume(key string, value []byte, at store.Revision) (*copies.Record, error) {
-	r := &copies.Record{Name: strings.TrimPrefix(key, volumeKeys), Revision: int64(at)}
+	r := &copies.Record{Name: strings.TrimPrefix(key, VolumeKeys), Revision: int64(at)}
 	if err := json.Unmarshal(value, r); err != nil {
 		return nil, fmt.Errorf("record %s: %w", key, err)
 	}
@@ -65,7 +66,7 @@ func (v *Volumes) Run(ctx context.Context, log *slog.Logger) error {
 }
 
 func (v *Volumes) follow(ctx context.Context, log *slog.Logger) error {
-	list, err := v.records.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: volumeKeys}, consensus.Linearizable)
+	list, err := v.records.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: VolumeKeys}, consensus.Linearizable)
 	if err != nil {
 		return err
 	}
@@ -81,17 +82,17 @@ func (v *Volumes) follow(ctx context.Context, log *slog.Logger) error {
 		found[r.Name] = nil
 	}
 	for _, kv := range list.KVs {
-		found[strings.TrimPrefix(kv.Key, volumeKeys)] = decode(kv.Key, kv.Value, kv.Mod)
+		found[strings.TrimPrefix(kv.Key, VolumeKeys)] = decode(kv.Key, kv.Value, kv.Mod)
 	}
 	v.learn(found, list.Revision)
-	watch, err := v.records.host.Watch(ctx, consensus.MetaShard, consensus.WatchOptions{Prefix: volumeKeys, After: list.Revision, Stay: true})
+	watch, err := v.records.host.Watch(ctx, consensus.MetaShard, consensus.WatchOptions{Prefix: VolumeKeys, After: list.Revision, Stay: true})
 	if err != nil {
 		return err
 	}
 	defer watch.Stop()
 	for events := range watch.Events() {
 		for _, e := range events {
-			if name := strings.TrimPrefix(e.Key, volumeKeys); e.Delete {
+			if name := strings.TrimPrefix(e.Key, VolumeKeys); e.Delete {
 				v.learn(map[string]*copies.Record{name: nil}, e.Revision)
 			} else if !e.Progress {
 				v.learn(map[string]*copies.Record{name: decode(e.Key, e.Value, e.Revision)}, e.Revision)
@@ -172,7 +173,7 @@ func (v *Volumes) All() []*copies.Record {
 
 // Read asks a majority. Error: ErrNoVolume.
 func (v *Volumes) Read(ctx context.Context, name string) (*copies.Record, error) {
-	kv, found, err := v.records.get(ctx, volumeKeys+name, consensus.Linearizable)
+	kv, found, err := v.records.get(ctx, VolumeKeys+name, consensus.Linearizable)
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +195,7 @@ func (v *Volumes) Write(ctx context.Context, r copies.Record) (*copies.Record, e
 	if err != nil {
 		return nil, err
 	}
-	op := store.Op{Key: volumeKeys + r.Name, Value: value}
+	op := store.Op{Key: VolumeKeys + r.Name, Value: value}
 	if r.Deleted && len(r.Members) == 0 {
 		op = store.Op{Key: op.Key, Delete: true}
 	}
@@ -230,7 +231,7 @@ func (v *Volumes) Change(ctx context.Context, name string, alter func(*copies.Re
 
 // DoubtVolumes is for a meta shard that was recovered: its records may be older than the copies.
 func (r *Records) DoubtVolumes(ctx context.Context) error {
-	all, err := r.list(ctx, volumeKeys, consensus.Linearizable)
+	all, err := r.list(ctx, VolumeKeys, consensus.Linearizable)
 	for name := range all {
 		_, failed := NewVolumes(r).Change(ctx, name, func(r *copies.Record) error { r.Doubt(); return nil })
 		err = errors.Join(err, failed)
@@ -240,7 +241,7 @@ func (r *Records) DoubtVolumes(ctx context.Context) error {
 
 // RestoredValue is what a key of a backup's meta shard holds in the cluster that begins anew. The copies of volumes have gone on since.
 func RestoredValue(key string, value []byte) []byte {
-	if !strings.HasPrefix(key, volumeKeys) {
+	if !strings.HasPrefix(key, VolumeKeys) {
 		return value
 	}
 	r, err := decodeVolume(key, value, 0)

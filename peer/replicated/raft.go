@@ -140,7 +140,7 @@ func (h *Host) reportUnsure(ctx context.Context, name string) error {
 		switch m := r.On(h.PeerID); {
 		case !r.Unsure:
 		case own != nil:
-			r.Report(h.PeerID, h.Node, uint32(own.Copy), own.Size, uint64(own.Has.Epoch), own.Has.Written)
+			r.Report(situation.Found(h.PeerID, h.Node, own.Copy, own.Has, own.Siblings), own.Size)
 		case m != nil:
 			r.Remove(m.ID)
 		}

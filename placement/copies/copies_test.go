@@ -27,12 +27,14 @@ func TestPlace(t *testing.T) {
 		{"a", 10, 3, "[a d b] <nil>"},
 		{"a", 10, 9, "[a d b c] <nil>"},
 		{"b", 50, 2, "[b] <nil>"},
-		{"a", 11, 2, "[] host a has 10 bytes free, and the volume needs 11"},
+		{"a", 11, 2, "[] host a has room for 10 bytes, and the volume needs 11 bytes"},
 		{"a", 0, 2, "[] a volume cannot have 0 bytes"},
 		{"leaves", 1, 2, "[] host leaves takes no copies"},
+		{"", 10, 2, "[b d] <nil>"},
+		{"", 91, 2, "[] no host has room for 91 bytes"},
 		{"nobody", 1, 2, "[] host nobody takes no copies"},
 	} {
-		if got := fmt.Sprint(Place(hosts, c.first, c.size, c.want)); got != c.hosts {
+		if got := fmt.Sprint(Place(hosts, Volume{UsedOn: c.first, Size: c.size, Want: c.want})); got != c.hosts {
 			t.Errorf("%+v: %s", c, got)
 		}
 	}
@@ -40,7 +42,7 @@ func TestPlace(t *testing.T) {
 
 func TestACopyIsReplacedAfterItsTime(t *testing.T) {
 	hosts := []Host{{ID: "a"}, {ID: "b", Down: now}, {ID: "c", Free: 1}}
-	v := Volume{Name: "v", Size: 1, Want: 2, Copies: []Copy{{"a", true}, {"b", false}}}
+	v := Volume{Name: "v", Size: 1, Want: 2, Copies: []Copy{{Host: "a", InSync: true}, {Host: "b"}}}
 	expect := func(after time.Duration, want ...Step) {
 		t.Helper()
 		if got := Plan(hosts, []Volume{v}, Options{ReplaceAfter: time.Hour}, now.Add(after)); !slices.Equal(got, want) {
@@ -50,18 +52,45 @@ func TestACopyIsReplacedAfterItsTime(t *testing.T) {
 	expect(time.Hour - 1)
 	expect(time.Hour, Step{Volume: "v", Add: "c", Reason: "1 of 2 copies"})
 	hosts[2].Free = 0
-	expect(time.Hour, Step{Volume: "v", Reason: "1 of 2 copies: no other host has room"})
+	expect(time.Hour, Step{Volume: "v", Reason: "no other host has room"})
 	v.Copies = append(v.Copies, Copy{Host: "c"})
 	expect(time.Hour)
 	v.Copies[2].InSync = true
 	expect(time.Hour, Step{Volume: "v", Remove: "b", Reason: "its host is dead"})
 }
 
+func TestCopiesGoWhereThePodCan(t *testing.T) {
+	hosts := []Host{{ID: "a", Zone: "x", Free: 9}, {ID: "beside", Zone: "x", Free: 1}, {ID: "far", Zone: "y", Free: 9}, {ID: "never", Zone: "z", Free: 99}}
+	ranks := map[string]Rank{"a": Suitable, "beside": Beside, "far": Unsuitable, "never": Forbidden}
+	v := Volume{Name: "v", Size: 1, Want: 4, UsedOn: "a", Rank: func(host string) Rank { return ranks[host] }}
+	if got := fmt.Sprint(Place(hosts, v)); got != "[a beside far] <nil>" {
+		t.Error(got)
+	}
+	v.Want, v.UsedOn, v.Copies = 2, "beside", []Copy{{Host: "a", InSync: true}, {Host: "far", InSync: true}}
+	for _, want := range []Step{{Add: "beside"}, {}, {Remove: "far"}} {
+		got := append(Plan(hosts, []Volume{v}, Options{}, now), Step{})[0]
+		if got.Add != want.Add || got.Remove != want.Remove {
+			t.Fatalf("with %v: %+v", v.Copies, got)
+		}
+		v.Copies = append(v.Copies[:2], Copy{Host: "beside", InSync: want.Add == ""})
+	}
+}
+
+func TestAFailedCopyIsMadeAnew(t *testing.T) {
+	hosts := []Host{{ID: "a"}, {ID: "b", Free: 1}}
+	v := []Volume{{Name: "v", Size: 1, Want: 2, Copies: []Copy{{Host: "a", InSync: true}, {Host: "b", Failed: now}}}}
+	o := Options{ReplaceAfter: time.Hour}
+	elsewhere, soon, late := Plan(append(hosts, Host{ID: "c", Free: 1}), v, o, now), Plan(hosts, v, o, now), Plan(hosts, v, o, now.Add(time.Hour))
+	if elsewhere[0].Add != "c" || soon[0].Remove != "" || late[0].Remove != "b" {
+		t.Errorf("%+v, %+v, %+v", elsewhere, soon, late)
+	}
+}
+
 func TestTheLastCopyIsServedFirst(t *testing.T) {
 	hosts := []Host{{ID: "a"}, {ID: "b"}, {ID: "c", Free: 1}}
 	steps := Plan(hosts, []Volume{
-		{Name: "has two", Size: 1, Want: 3, Copies: []Copy{{"a", true}, {"b", true}}},
-		{Name: "with one", Size: 1, Want: 2, Copies: []Copy{{"a", true}}},
+		{Name: "has two", Size: 1, Want: 3, Copies: []Copy{{Host: "a", InSync: true}, {Host: "b", InSync: true}}},
+		{Name: "with one", Size: 1, Want: 2, Copies: []Copy{{Host: "a", InSync: true}}},
 	}, Options{}, now)
 	if len(steps) != 2 || steps[0].Volume != "with one" || steps[0].Add != "c" || steps[1].Add != "" {
 		t.Errorf("%+v", steps)
@@ -87,7 +116,7 @@ func drawCluster(t *rapid.T) (c cluster) {
 	for i := range rapid.IntRange(1, 8).Draw(t, "volumes") {
 		v := Volume{Name: fmt.Sprint("v", i), Size: rapid.Int64Range(1, 4).Draw(t, "size"), Want: rapid.IntRange(1, 3).Draw(t, "want")}
 		for _, id := range rapid.SliceOfNDistinct(rapid.SampledFrom(ids), 1, 4, rapid.ID).Draw(t, "copies") {
-			v.Copies = append(v.Copies, Copy{id, rapid.IntRange(0, 3).Draw(t, "behind") < 3})
+			v.Copies = append(v.Copies, Copy{Host: id, InSync: rapid.IntRange(0, 3).Draw(t, "behind") < 3})
 		}
 		if v.Copies[0].InSync && rapid.Bool().Draw(t, "used") {
 			v.UsedOn = v.Copies[0].Host

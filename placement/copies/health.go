@@ -98,14 +98,10 @@ func (m *Member) trouble(alive bool) string {
 }
 
 func (r *Record) doubts() string {
-	var silent []Member
-	for _, m := range r.Silent() {
-		silent = append(silent, *m)
+	if silent := r.Silent(); len(silent) > 0 {
+		return "its record is from the past, and nothing was heard yet of " + strings.Join(silent, ", ")
 	}
-	if len(silent) == 0 {
-		return "its record is from the past, and no host has a copy"
-	}
-	return "its record is from the past, and it is not known yet what the copies on " + nodes(silent) + " have"
+	return "its record is from the past, and no host has a copy"
 }
 
 func nodes(members []Member) string {

@@ -73,8 +73,9 @@ type Member struct {
 	Mended   int       `json:"mended,omitempty"` // blocks
 	Lost     int       `json:"lost,omitempty"`
 	Scrubbed int64     `json:"scrubbed,omitempty"`
-	// Has is its version, epoch and bytes, once it has answered an unsure record.
-	Has []uint64 `json:"has,omitempty"`
+	// Has is its version, epoch and bytes, once it has answered an unsure record; Knows the copies that it last heard of.
+	Has   []uint64 `json:"has,omitempty"`
+	Knows []uint32 `json:"knows,omitempty"`
 }
 
 // Usable reports whether it is, or can come, in sync.

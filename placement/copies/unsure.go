@@ -18,27 +18,43 @@ func (r *Record) Doubt() {
 	r.Unsure, r.Blank, r.LastID = true, false, r.LastID+spareIDs
 	r.Release()
 	for i := range r.Members {
-		r.Members[i].Has = nil
+		r.Members[i].Has, r.Members[i].Knows = nil, nil
 	}
 }
 
-// Report takes in what a host has found of an unsure volume. The copy may be younger than the record, and the host's peer another by now.
-func (r *Record) Report(host, node string, id uint32, size int64, epoch, written uint64) {
-	if old := r.On(host); old != nil && old.ID != id {
+// Report takes in a copy that a host has found of an unsure volume: its ID, Host, Node, Has and Knows. It may be younger than the record, and its
+// host's peer another by now.
+func (r *Record) Report(found Member, size int64) {
+	if old := r.On(found.Host); old != nil && old.ID != found.ID {
 		r.Remove(old.ID) // it was deleted since
 	}
-	if r.Member(id) == nil {
-		r.Members = append(r.Members, Member{ID: id})
+	if r.Member(found.ID) == nil {
+		r.Members = append(r.Members, found)
 	}
-	*r.Member(id) = Member{ID: id, Host: host, Node: node, Has: []uint64{epoch, written}}
-	r.Size, r.LastID = max(r.Size, size), max(r.LastID, id)
+	*r.Member(found.ID) = found
+	r.Size, r.LastID = max(r.Size, size), max(r.LastID, found.ID)
 }
 
-// Silent are the copies that an unsure record waits for.
-func (r *Record) Silent() (silent []*Member) {
-	for i := range r.Members {
-		if m := &r.Members[i]; m.Has == nil && !m.Dropped {
-			silent = append(silent, m)
+// Silent names the copies that an unsure record waits for: those on record, all that the furthest knows of, and all that are younger than these.
+// Whoever has gone on without the furthest is among them, or knows one that is.
+func (r *Record) Silent() (silent []string) {
+	for _, m := range r.Members {
+		if m.Has == nil && !m.Dropped {
+			silent = append(silent, "the copy on "+m.Node)
+		}
+	}
+	best := r.furthest()
+	if best == nil {
+		return silent
+	}
+	named, youngest := slices.Clone(best.Knows), slices.Max(append(slices.Clone(best.Knows), best.ID))
+	for _, m := range r.Members {
+		named = append(named, slices.DeleteFunc(slices.Clone(m.Knows), func(id uint32) bool { return id <= youngest })...)
+	}
+	slices.Sort(named)
+	for _, id := range slices.Compact(named) {
+		if m := r.Member(id); m == nil || m.Has == nil && m.Dropped {
+			silent = append(silent, fmt.Sprintf("the copy in a folder %s.%d", r.Name, id))
 		}
 	}
 	return silent
@@ -70,7 +86,7 @@ func (r *Record) beginFrom(one *Member) {
 	r.Release()
 	for i := range r.Members {
 		m := &r.Members[i]
-		m.InSync, m.Has = m == one, nil
+		m.InSync, m.Has, m.Knows = m == one, nil, nil
 	}
 	one.Behind, one.Failed, one.FailedAt = time.Time{}, "", time.Time{}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -225,19 +224,22 @@ func (v *volume) work() {
 	}
 }
 
-// observe takes in what the peer wants now.
+// observe takes in what the peer wants now. The disk learns of a new copy before anything is sent to that.
 func (v *volume) observe(w control.Want) {
-	if err := v.disk.Grow(w.Size); err != nil {
+	v.mu.Lock()
+	outdated := w.Record.Revision < v.want.Record.Revision
+	v.mu.Unlock()
+	if outdated {
+		return
+	}
+	if err := errors.Join(v.disk.Grow(w.Size), v.disk.Note(w.Record)); err != nil {
 		v.fail(err)
 		return
 	}
-	current, size := false, v.disk.Saved().Size
+	size := v.disk.Saved().Size
 	v.with(func() {
 		v.core.Grow(int(size / protocol.ExtentSize))
 		v.size.Store(size)
-		if current = w.Record.Revision >= v.want.Record.Revision; !current {
-			return
-		}
 		v.want = w
 		v.core.Observe(now(), w.Record)
 		if v.guest != nil && !w.Used && w.Record.Revision > v.guest.Revision {
@@ -245,12 +247,6 @@ func (v *volume) observe(w control.Want) {
 		}
 		v.lines.keep(w.Record.Copies)
 	})
-	if !current {
-		return
-	}
-	if err := v.disk.SetAlone(slices.Equal(w.Record.InSync, []protocol.CopyID{v.id})); err != nil {
-		v.fail(err)
-	}
 	if _, due := v.scrubIsDue(); due {
 		select {
 		case v.s.scrubs <- struct{}{}:

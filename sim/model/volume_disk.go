@@ -25,6 +25,7 @@ type image struct {
 	volume   *volume
 	id       protocol.CopyID
 	state    protocol.State
+	siblings []protocol.CopyID
 	content  content
 	versions [extents]protocol.Version
 	broken   bool // its next sync fails

@@ -234,7 +234,7 @@ func (h *copyHost) reportUnsure(v *volume, r *copies.Record) {
 	}
 	switch member := r.On(h.node.peerID()); {
 	case own != nil:
-		r.Report(h.node.peerID(), h.node.name, uint32(own.id), volumeSize, uint64(own.state.Has.Epoch), own.state.Has.Written)
+		r.Report(situation.Found(h.node.peerID(), h.node.name, own.id, own.state.Has, own.siblings), volumeSize)
 	case member != nil:
 		r.Remove(member.ID)
 	}

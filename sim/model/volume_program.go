@@ -210,7 +210,7 @@ func (c *openCopy) observe(w control.Want) {
 		if w.Record.Revision < c.want.Record.Revision {
 			return
 		}
-		c.want = w
+		c.want, c.image.siblings = w, w.Record.Copies
 		c.core.Observe(c.program.now(), w.Record)
 		if c.guest != nil && !w.Used && w.Record.Revision > c.guest.revision {
 			c.kill()

@@ -103,3 +103,12 @@ func (s Situation) Amend(retry bool, now time.Time) {
 		}
 	}
 }
+
+// Found is what a host says of its copy to a record that is from the past.
+func Found(host, node string, id protocol.CopyID, has protocol.Version, siblings []protocol.CopyID) copies.Member {
+	m := copies.Member{ID: uint32(id), Host: host, Node: node, Has: []uint64{uint64(has.Epoch), has.Written}}
+	for _, sibling := range siblings {
+		m.Knows = append(m.Knows, uint32(sibling))
+	}
+	return m
+}

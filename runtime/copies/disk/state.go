@@ -57,6 +57,8 @@ type Saved struct {
 	Lost   int `json:"lost,omitempty"`
 	// Alone says that no other copy was known to be in sync. It is for `peer uninstall`, which has nobody to ask.
 	Alone bool `json:"alone,omitempty"`
+	// Siblings are the copies that the volume had when this one last heard of it. A record from the past may lack some.
+	Siblings []protocol.CopyID `json:"siblings,omitempty"`
 }
 
 func (s *Saved) state() protocol.State {
@@ -80,12 +82,14 @@ func (d *Disk) save(change func(*Saved)) error {
 	return fdatasync(slot)
 }
 
-// SetAlone notes whether another copy is in sync.
-func (d *Disk) SetAlone(alone bool) error {
-	if d.Saved().Alone == alone {
+// Note keeps what has to be known of a record where there is none.
+func (d *Disk) Note(r protocol.Record) error {
+	saved := d.Saved()
+	alone := slices.Equal(r.InSync, []protocol.CopyID{saved.Copy})
+	if saved.Alone == alone && slices.Equal(saved.Siblings, r.Copies) {
 		return nil
 	}
-	return d.save(func(s *Saved) { s.Alone = alone })
+	return d.save(func(s *Saved) { s.Alone, s.Siblings = alone, r.Copies })
 }
 
 func encodeSlot(s *Saved) []byte {
