@@ -30,9 +30,10 @@ soak *ARGS: build
 soak-fleet *ARGS:
     bash hack/soak-fleet.sh {{ARGS}}
 
-# real processes under faults while clients record what they see; minutes, or --for 2h; --seed N repeats the faults (root)
+# real processes under faults; minutes, or --for 2h; --seed N repeats the faults; `just robustness volumes` for an hour of those (root)
 robustness *ARGS: build
-    go run ./cli/robustness run {{ARGS}}
+    bash hack/setup.sh postgresql e2fsprogs
+    go run ./cli/robustness {{ARGS}}
 
 # upstream's conformance specs on three peers: --focus '\[sig-apps\]', --kill-every 2m; all take long (root)
 [positional-arguments]

@@ -89,6 +89,28 @@ The new cluster has the objects, the keys and the ID of the old one, whose peers
 
 	peer restore --check cluster.backup
 	peer restore /mnt/backups --key-file backup.key`,
+	"volume": `
+A claim with storageClassName: replicated gets a volume that lies on two hosts.
+
+	peer volume list
+	peer volume scrub default/data-postgres-0`,
+	"volume list": `
+	peer volume list
+	peer volume list -o json`,
+	"volume scrub": `
+	peer volume scrub default/data-postgres-0`,
+	"volume accept": `
+What only the copies in sync have is lost. Start their hosts instead, if that is possible at all.
+
+	peer volume accept default/data-postgres-0
+	peer volume accept default/data-postgres-0 --node peer-2 --yes`,
+	"volume restore": `
+No pod may have the volume meanwhile.
+
+	peer volume restore default/data-postgres-0 /mnt/backups --key-file backup.key
+	peer volume restore default/data-postgres-0 /mnt/backups --key-file backup.key --at 2h --yes`,
+	"volume delete": `
+	peer volume delete pvc-5f0c0e0b-6a53-4a0e-9d1f-0b6f2f6f7c41`,
 	"alerts": `
 	peer alerts > shoal-alerts.yaml
 	peer alerts --grafana > shoal-dashboard.json`,

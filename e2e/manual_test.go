@@ -27,6 +27,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer sim`, "it needs no cluster; the tests of cli run it"},
 	{`^peer (why|diff --since|get .* --at )`, "there is no such pod, and no such past; TestConsole types them"},
 	{`s3://BUCKET`, "there is no bucket"},
+	{`^peer volume .*NAMESPACE/CLAIM`, "there is no such volume; TestReplicatedVolumes types them"},
 	{`longhorn`, "there is no such driver"},
 	{`^peer (get pods -o wide|scale deployment/web)$|deployment/web --replicas=6`, "it is about the demo of peer lab"},
 	{`delete node peer-3`, "there is no such host"},

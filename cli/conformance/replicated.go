@@ -3,8 +3,11 @@ package main
 import (
 	"context"
 	_ "embed" // the driver's description
+	"fmt"
 	"os"
 	"path/filepath"
+
+	"golang.org/x/sys/unix"
 
 	"shoal/cli/lab"
 )
@@ -12,17 +15,28 @@ import (
 //go:embed replicated.yaml
 var replicatedDriver []byte
 
-const oneCopy = `{apiVersion: storage.k8s.io/v1, kind: VolumeAttributesClass, metadata: {name: one-copy}, driverName: replicated.shoal.io,
-  parameters: {copies: "1"}}`
+const classes = `{apiVersion: storage.k8s.io/v1, kind: VolumeAttributesClass, metadata: {name: one-copy}, driverName: replicated.shoal.io,
+  parameters: {copies: "1"}}
+---
+{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: external}, provisioner: replicated.shoal.io,
+  parameters: {csi.storage.k8s.io/fstype: %s}, volumeBindingMode: WaitForFirstConsumer, allowVolumeExpansion: true}`
+
+// defaultFileSystem is for specs that name none, among them those of growth. Without CAP_SYS_RESOURCE a mounted ext4 does not grow.
+func defaultFileSystem() string {
+	if has, err := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_SYS_RESOURCE, 0, 0, 0); err == nil && has == 0 {
+		return "xfs"
+	}
+	return "ext4"
+}
 
 // describeDriver returns the file by which the suite has the specs "External Storage", and makes what that names.
 func describeDriver(ctx context.Context, l *lab.Lab) (string, error) {
-	description, class := filepath.Join(l.Dir, "replicated.yaml"), filepath.Join(l.Dir, "one-copy.yaml")
-	for path, text := range map[string][]byte{description: replicatedDriver, class: []byte(oneCopy)} {
+	description, named := filepath.Join(l.Dir, "replicated.yaml"), filepath.Join(l.Dir, "classes.yaml")
+	for path, text := range map[string][]byte{description: replicatedDriver, named: fmt.Appendf(nil, classes, defaultFileSystem())} {
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			return "", err
 		}
 	}
-	_, err := l.Peers[0].Command(ctx, "apply", "-f", class)
+	_, err := l.Peers[0].Command(ctx, "apply", "-f", named)
 	return description, err
 }

@@ -1,6 +1,6 @@
 # The driver of replicated volumes, as upstream's specs for drivers of any kind want it described.
 # https://github.com/kubernetes/kubernetes/tree/master/test/e2e/storage/external
-StorageClass: {FromExistingClassName: replicated}
+StorageClass: {FromExistingClassName: external}
 SnapshotClass: {FromName: true}
 VolumeAttributesClass: {FromExistingClassName: one-copy}
 DriverInfo:

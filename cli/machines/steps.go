@@ -26,6 +26,7 @@ var steps = []step{
 	{name: "reboot", help: "reboot one host after another", run: (*machines).reboot},
 	{name: "clone", help: "boot a copy of a host beside it", run: (*machines).clone},
 	{name: "power", help: "cut the power of all hosts at once while clients write", run: (*machines).power},
+	{name: "volumes", help: "cut it again and again while a replicated volume is written", run: (*machines).volumes},
 	{name: "purge", help: "purge the package from one host, then from all", run: (*machines).purge},
 	{name: "specs", help: "upstream's specs that want more than an ordinary sandbox has", run: (*machines).specs, packages: []string{"suite"}},
 	{

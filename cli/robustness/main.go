@@ -2,11 +2,14 @@
 //
 //	go run ./cli/robustness run --for 10m --seed 7
 //	go run ./cli/robustness check robustness-7-1/history.jsonl
+//	go run ./cli/robustness volumes --for 1h
 //
 // Peers run in network namespaces of this machine (cli/lab), with disks of their own. Clients read at every consistency, create,
 // update, delete and watch, through all peers, in several namespaces and so shards. Faults are drawn from a seed. At the end everything
 // is healed, the cluster must converge, and the checkers of sim/history judge the recording. A run in which clients did too little is
 // invalid. A failure leaves the history, its pictures and the peers' logs behind.
+//
+// `volumes` does the like to replicated volumes (volumes.go, volumefaults.go), under PostgreSQL and a checker of its own (scribe.go).
 package main
 
 import (
@@ -28,9 +31,11 @@ import (
 )
 
 type grammar struct {
-	Run    runCommand    `cmd:"" default:"withargs" help:"Hurt a cluster and judge what clients saw (root)."`
-	Check  checkCommand  `cmd:"" help:"Judge a recorded history again, and draw it."`
-	Faults faultsCommand `cmd:"" help:"List the faults."`
+	Run     runCommand     `cmd:"" default:"withargs" help:"Hurt a cluster and judge what clients saw (root)."`
+	Check   checkCommand   `cmd:"" help:"Judge a recorded history again, and draw it."`
+	Volumes volumesCommand `cmd:"" help:"Hurt the hosts of replicated volumes, under PostgreSQL and a checker of their blocks (root)."`
+	Scribe  scribeCommand  `cmd:"" hidden:"" help:"That checker, in its pod."`
+	Faults  faultsCommand  `cmd:"" help:"List the faults."`
 }
 
 type runCommand struct {

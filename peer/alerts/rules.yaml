@@ -120,4 +120,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The volume of {{ $labels.namespace }}/{{ $labels.subject }} could not be backed up
-          description: "`peer status` says why."
+          description: "`peer volume list` says why."

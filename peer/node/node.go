@@ -11,6 +11,7 @@ import (
 	rpc "github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 
@@ -107,6 +108,8 @@ type Copies interface {
 	Driver() rpc.NodeServer
 	// Describe writes its labels and annotations into the Node.
 	Describe(node *corev1.Node)
+	// Freezes reports whether a pod stands still for one of its volumes.
+	Freezes(types.UID) bool
 }
 
 // Node is this host's. It is whole when Open returns it: what stands on the ground and the supplies was made after them.

@@ -172,12 +172,16 @@ func (s *supplies) podDevices() engine.Devices {
 func (g *ground) newAgent(s *supplies) (*pods.Agent, error) {
 	c := g.cfg
 	logs, links := c.podLogs()
+	var frozen func(types.UID) bool
+	if c.Copies != nil {
+		frozen = c.Copies.Freezes
+	}
 	return pods.New(pods.Config{
 		Engine: g.engine, Network: podNetwork{g.network.Pods, g.network.Policies, g.network.Proxy, s.plugged, g.client}, Volumes: s.volumes,
 		Devices: s.podDevices(), Objects: g.client.objects(), Reports: s.reports.all(), Images: s.pulls,
 		NodeName: c.Self.Name, HostIPs: c.addresses(), DataDir: g.dir(), LogDir: logs, LinkDir: links,
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },
-		Allocatable: g.host.Allocatable, Dial: c.Platform.DialPod, Logger: c.Log,
+		Allocatable: g.host.Allocatable, Frozen: frozen, Dial: c.Platform.DialPod, Logger: c.Log,
 	})
 }
 

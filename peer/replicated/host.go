@@ -13,6 +13,7 @@ import (
 	"errors"
 	"log/slog"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/workqueue"
@@ -101,6 +103,18 @@ func Open(ctx context.Context, c Config) *Host {
 
 // Driver is the node's service of the CSI driver.
 func (h *Host) Driver() rpc.NodeServer { return h.driver }
+
+// Freezes reports whether a pod stands still for one of its volumes.
+func (h *Host) Freezes(uid types.UID) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, l := range h.local {
+		if !l.status.Running && slices.ContainsFunc(l.status.Pods, func(p control.Pod) bool { return p.UID == string(uid) }) {
+			return true
+		}
+	}
+	return false
+}
 
 // workers is how many volumes' records are written at once.
 const workers = 4

@@ -395,6 +395,26 @@ func TestProbesAndHooks(t *testing.T) {
 	})
 }
 
+func TestAFrozenPodIsNotRestartedByItsProbes(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		r.engine.Program = programs(map[string]podstest.Program{"main": {Exec: func([]string, engine.Stdio) (int, error) { return 1, nil }}})
+		r.frozen.Store(true)
+		r.start()
+		pod := newPod("db", func(p *corev1.Pod) {
+			handler := corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"live"}}}
+			p.Spec.Containers[0].LivenessProbe = &corev1.Probe{ProbeHandler: handler, PeriodSeconds: 1}
+		})
+		r.agent.Set([]*corev1.Pod{pod})
+		for _, want := range []int32{0, 1} {
+			after(5 * time.Second)
+			if got := containerStatus(t, r.cluster.status(pod), "main").RestartCount; got != want {
+				t.Errorf("frozen %t: %d restarts; events %q", r.frozen.Load(), got, r.cluster.events)
+			}
+			r.frozen.Store(false)
+		}
+	})
+}
+
 func TestFailedPostStartHookRestarts(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.engine.Program = programs(map[string]podstest.Program{"main": {Exec: func([]string, engine.Stdio) (int, error) { return 1, nil }}})

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/runtime/engine"
 	"shoal/runtime/room"
@@ -60,6 +61,8 @@ type Config struct {
 	Node func(ctx context.Context) (*corev1.Node, error)
 	// Allocatable gives the node's allocatable resources: the default of resourceFieldRef limits, and oom_score_adj.
 	Allocatable func() corev1.ResourceList
+	// Frozen reports whether a pod stands still for a volume's sake, which its probes do not hold against it; optional.
+	Frozen func(types.UID) bool
 	// SeccompDir holds Localhost seccomp profiles, and what is not there is looked for where kubelets have it; default DataDir/seccomp.
 	SeccompDir string
 	// StartConcurrency bounds how many sandboxes and containers are being made at once; default 8.
@@ -84,6 +87,9 @@ func (cfg Config) complete() (Config, error) {
 	}
 	if cfg.Allocatable == nil {
 		cfg.Allocatable = func() corev1.ResourceList { return nil }
+	}
+	if cfg.Frozen == nil {
+		cfg.Frozen = func(types.UID) bool { return false }
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -77,6 +78,7 @@ type rig struct {
 	held    func(*corev1.Pod) bool // by the next agent
 	ledger  *room.Ledger           // optional
 	onNode  []credentials.Credential
+	frozen  atomic.Bool
 	stop    func()
 }
 
@@ -104,7 +106,7 @@ func (r *rig) start(known ...*corev1.Pod) {
 		Engine: r.engine, Network: r.network, Volumes: r.volumes, Images: images, NodeName: nodeName, DataDir: dir,
 		HostIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Logger: logger,
 		DNS:     pods.DNS{HostFile: filepath.Join(r.dir, "none")},
-		Objects: objects, Ledger: r.ledger,
+		Objects: objects, Ledger: r.ledger, Frozen: func(types.UID) bool { return r.frozen.Load() },
 		Reports: pods.Reports{Status: r.cluster.report, Deleted: r.cluster.delete, Event: r.cluster.event},
 	})
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,9 @@ import (
 // this node was decided before the pod came here. next is when it wants to be looked at again.
 func (m *Manager) claim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (s source, next time.Time, err error) {
 	pvc, pv, err := m.boundVolume(ctx, pod, v)
+	if err == nil {
+		err = checkMode(pod, v.Name, pv)
+	}
 	if err != nil {
 		return source{}, time.Time{}, err
 	}
@@ -38,6 +42,23 @@ func (m *Manager) claim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) 
 		return s, time.Time{}, err
 	}
 	return s, m.growLocal(ctx, pvc, pv, s), nil
+}
+
+// checkMode refuses a device that a container mounts, and a file system that one takes for a device, in the kubelet's words.
+func checkMode(pod *corev1.Pod, volume string, pv *corev1.PersistentVolume) error {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		if isBlock(pv) && slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume }) {
+			return fmt.Errorf("volume %s has volumeMode Block, but is specified in volumeMounts", volume)
+		}
+		if !isBlock(pv) && slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == volume }) {
+			return fmt.Errorf("volume %s has volumeMode Filesystem, but is specified in volumeDevices", volume)
+		}
+	}
+	return nil
+}
+
+func isBlock(pv *corev1.PersistentVolume) bool {
+	return pv.Spec.VolumeMode != nil && *pv.Spec.VolumeMode == corev1.PersistentVolumeBlock
 }
 
 // claimOf names the claim that a pod's volume is; "" if it is none.
@@ -99,7 +120,7 @@ func (m *Manager) boundVolume(ctx context.Context, pod *corev1.Pod,
 
 // ownVolume finds a volume that is a path of this node.
 func (m *Manager) ownVolume(pod *corev1.Pod, volume string, pv *corev1.PersistentVolume, readOnly bool) (source, error) {
-	s := source{readOnly: readOnly, block: pv.Spec.VolumeMode != nil && *pv.Spec.VolumeMode == corev1.PersistentVolumeBlock}
+	s := source{readOnly: readOnly, block: isBlock(pv)}
 	switch {
 	case pv.Spec.HostPath != nil:
 		s.path = pv.Spec.HostPath.Path
