@@ -58,7 +58,7 @@ type grammar struct {
 	Audit      auditCommand      `cmd:"" help:"Compare this host's peer and its cluster with the CIS Kubernetes Benchmark."`
 	Upgrade    upgradeCommand    `cmd:"" help:"Give all peers a new program, host by host; pods and requests do not notice."`
 	Backup     backupCommand     `cmd:"" help:"Save the whole cluster, at one moment, to a file."`
-	Volume     volumeCommand     `cmd:"" aliases:"volumes" help:"List the replicated volumes with their copies; check, rescue or restore one."`
+	Volume     volumeCommand     `cmd:"" help:"List the replicated volumes with their copies; check, rescue or restore one."`
 	Backups    backupsCommand    `cmd:"" help:"List the backups that the cluster makes by itself ('peer set backup-to'), or make one now."`
 	Restore    Restore           `cmd:"" help:"Begin a cluster anew from a backup, in this host's empty data folder."`
 	Alerts     alertsCommand     `cmd:"" help:"Print alerts about the cluster, as rules for Prometheus."`

@@ -110,7 +110,7 @@ func build(ctx context.Context, cfg Config, f *folder.Folder) *Host {
 			cfg: cfg, folder: f, replicas: replicas, routes: routes, peers: peers, client: client, assignments: assignments, catalog: catalog,
 		},
 	}
-	h.recovery.recovered = func(ctx context.Context, shard uint64) error {
+	h.recovered = func(ctx context.Context, shard uint64) error {
 		if cfg.Recovered == nil {
 			return nil
 		}

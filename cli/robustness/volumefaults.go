@@ -120,6 +120,10 @@ var volumeFaults = map[string]volumeFault{
 		return errors.Join(err, whole, again)
 	},
 	"lying": lyingDisk,
+	"index": func(_ context.Context, t *trial, a aim) error {
+		index := filepath.Join(filepath.Dir(faults.Image(a.host, a.volume.Name)), "index")
+		return t.withoutPower(0, func() error { return os.Truncate(index, 0) }, a.host)
+	},
 	"rot": func(ctx context.Context, t *trial, a aim) error {
 		// Near its end, where nobody writes meanwhile.
 		err := faults.Rot(a.host, a.volume.Name, a.volume.Size-1-t.chance.Int64N(1<<17))

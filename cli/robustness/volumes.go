@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
 	"shoal/peer/admin"
+	"shoal/peer/datadir"
 	"shoal/runtime/containerd"
 	"shoal/runtime/copies/control"
 )
@@ -242,8 +244,38 @@ func (t *trial) round(ctx context.Context, name string) error {
 			}
 		}
 	}
-	_, err = t.recovered(ctx)
+	if all, err = t.recovered(ctx); err != nil {
+		return err
+	}
+	for _, v := range all {
+		err = errors.Join(err, t.sound(ctx, v))
+	}
 	return err
+}
+
+// sound finds that all blocks of a volume's copies fit their sums without being mended, and that the copies are equal.
+func (t *trial) sound(ctx context.Context, v admin.Volume) error {
+	said, err := t.command(ctx, "volume", "scrub", v.Name)
+	if err == nil && damage.MatchString(said) {
+		err = fmt.Errorf("%w: %s: %s", errFailed, v.Claim, said)
+	}
+	images := t.images(v)
+	for i := 1; i < len(images); i++ {
+		err = errors.Join(err, alike(images[0], images[i]))
+	}
+	return err
+}
+
+var damage = regexp.MustCompile(`[1-9]\d* (damaged|lost)`)
+
+func (t *trial) images(v admin.Volume) (images []string) {
+	for _, peer := range t.Peers {
+		onRecord := slices.ContainsFunc(v.Copies, func(c admin.VolumeCopy) bool { return c.Node == peer.Name })
+		if image := faults.Image(peer, v.Name); image != "" && onRecord {
+			images = append(images, image)
+		}
+	}
+	return images
 }
 
 // end ends the pods, and compares the images.
@@ -263,12 +295,7 @@ func (t *trial) end(ctx context.Context) (rows int, err error) {
 		return err
 	})
 	for _, v := range all {
-		var images []string
-		for _, peer := range t.Peers {
-			if image := faults.Image(peer, v.Name); image != "" {
-				images = append(images, image)
-			}
-		}
+		images := t.images(v)
 		for _, image := range images[1:] {
 			err = errors.Join(err, tool(ctx, "cmp", images[0], image))
 		}
@@ -287,19 +314,21 @@ func tool(ctx context.Context, name string, args ...string) error {
 	return nil
 }
 
-// keep leaves the logs of peers and programs behind, and what the cluster says.
+// keep leaves the copies and the logs of peers and programs behind, and what the cluster says.
 func (t *trial) keep(dir string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
 	err := os.MkdirAll(dir, 0o755)
 	for _, peer := range t.Peers {
+		_ = tool(ctx, "cp", "-a", "--sparse=always", datadir.Dir(peer.Dir).Copies(), filepath.Join(dir, peer.Name)) // it may have none
 		for name, from := range map[string]string{".log": peer.Log, ".volumes": control.Place{StateDir: containerd.StateDir(peer.Dir)}.LogFile()} {
 			text, _ := os.ReadFile(from) // a loss of power takes the program's
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, peer.Name+name), text, 0o644))
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
 	volumes, _ := t.command(ctx, "volume", "list") // as far as it answers
 	objects, _ := t.command(ctx, "get", "nodes,pods,events", "-o", "wide")
+	database, _ := t.command(ctx, "logs", "postgres-0")
 	t.say("logs: %s", dir)
-	return errors.Join(err, os.WriteFile(filepath.Join(dir, "cluster"), []byte(volumes+objects), 0o644))
+	return errors.Join(err, os.WriteFile(filepath.Join(dir, "cluster"), []byte(volumes+objects+database), 0o644))
 }

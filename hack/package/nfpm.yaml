@@ -11,7 +11,7 @@ description: |-
   container orchestrator without masters
   Every host runs the same process, peer. Any peer answers the Kubernetes API,
   and any peer may fail.
-recommends: [ca-certificates]
+recommends: [ca-certificates, e2fsprogs]
 contents:
   # dpkg removes folders that it has made by itself; rpm, those that it was told to.
   - {dst: /etc/shoal, type: dir, packager: rpm}

@@ -80,7 +80,7 @@ func (v Volumes) List(context.Context) ([]admin.Volume, error) {
 func (p *Peer) volumeFigures() (all []alerts.Volume) {
 	for _, r := range p.volumeRecords() {
 		orphaned := !slices.ContainsFunc(r.Members, func(m copies.Member) bool { return p.copyLives(&m) })
-		if r.Deleted || r.On(p.Self.ID) == nil && !(orphaned && p.Host.Leads(consensus.MetaShard)) {
+		if r.Deleted || r.On(p.Self.ID) == nil && (!orphaned || !p.Host.Leads(consensus.MetaShard)) {
 			continue
 		}
 		one := alerts.Volume{Name: r.Name, Health: r.Health(p.copyLives), Wanted: r.Want, Lacking: int64(r.Lacking) << 20, BackupFailed: r.Backup.Failed}

@@ -15,7 +15,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -134,44 +133,6 @@ func openFiles(dir string, flags int) (*Disk, error) {
 	}
 	d.direct, _ = os.OpenFile(d.image.Name(), os.O_RDONLY|unix.O_DIRECT, 0) // without, reads go through the cache
 	return d, nil
-}
-
-// recover reads the versions, and sums up what was being written.
-func (d *Disk) recover() ([]protocol.Version, error) {
-	info, err := d.image.Stat()
-	if err != nil {
-		return nil, err
-	}
-	if info.Size() < d.saved.Size {
-		return nil, fmt.Errorf("%w: its image has %d bytes of %d", ErrDamaged, info.Size(), d.saved.Size)
-	}
-	versions, unreadable, err := d.index.versions(d.saved.extents())
-	if err != nil {
-		return nil, err
-	}
-	doubtful := slices.Clone(d.saved.Hot)
-	for _, region := range d.saved.Loose {
-		for x := region * regionSize; x < (region+1)*regionSize && int(x) < len(versions); x++ {
-			doubtful = append(doubtful, x)
-		}
-	}
-	data := make([]byte, extentSize)
-	for _, x := range doubtful {
-		if _, err := d.image.ReadAt(data, offsetOf(x)); err != nil {
-			return nil, err
-		}
-		d.open[x] = &extent{version: versions[x], unsynced: true}
-		sumUp(d.open[x].sums[:], data)
-	}
-	for _, x := range unreadable { // what is hot is compared with the others, whatever its version
-		if !slices.Contains(d.saved.Hot, x) {
-			d.saved.Hot = append(d.saved.Hot, x)
-		}
-		if _, err := d.load(x); err != nil {
-			return nil, err
-		}
-	}
-	return versions, nil
 }
 
 // Saved is the state as it was saved last.

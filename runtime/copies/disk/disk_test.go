@@ -179,6 +179,36 @@ func TestDamageIsMendedOrNamed(t *testing.T) {
 	}
 }
 
+func TestALostIndexCostsNoBlock(t *testing.T) {
+	root := t.TempDir()
+	d := fresh(t, root)
+	has := save()
+	has.State.Has = protocol.Version{Epoch: 1, Written: 5}
+	do(t, d, write(1, 3, 7, 1), write(3, 0, 8, 2), syncAll, has)
+	must(t, d.index.Truncate(0))
+	d, stored, err := Open(root, label)
+	must(t, err)
+	if want := []protocol.Version{{}, has.State.Has, {}, has.State.Has}; !slices.Equal(stored.Versions[:4], want) {
+		t.Errorf("a new copy would be sent %v", stored.Versions[:4])
+	}
+	inSync, theirs := false, protocol.Hole(extentSize)
+	d.Fetch = func(protocol.Extent) []Witness { return []Witness{{theirs, inSync}} }
+	if at(t, d, 1, 3) != 7 || at(t, d, 3, 0) != 8 {
+		t.Error("blocks are gone")
+	}
+
+	// Of sums alone, nobody knows before they are used.
+	theirs, _, err = d.Extent(1)
+	must(t, errors.Join(err, d.index.putSums(1, 0, make([]uint32, blocks))))
+	whole, theirs := theirs, protocol.Hole(extentSize)
+	if err := d.Read(Buffer(Block), offsetOf(1)+3*Block); !errors.Is(err, ErrLost) {
+		t.Errorf("a copy that is being made has overwritten a block: %v", err)
+	}
+	if inSync, theirs = true, whole; at(t, d, 1, 3) != 7 {
+		t.Error("the sum is not mended")
+	}
+}
+
 func TestADamagedVersionCountsAsHot(t *testing.T) {
 	root := t.TempDir()
 	d := fresh(t, root)

@@ -156,7 +156,7 @@ func (d *Disk) mended(x protocol.Extent) ([]byte, error) {
 }
 
 // mend replaces damaged blocks by those of other copies that fit our sums, however old these copies are. Where a copy in sync has what we have,
-// it is the sum that is damaged.
+// it is the sum that is damaged. Zeros count only from a copy in sync: a sum that is lost fits them, and a new copy has them everywhere.
 func (d *Disk) mend(x protocol.Extent) error {
 	if d.Fetch == nil {
 		return nil
@@ -183,7 +183,7 @@ func (d *Disk) compare(x protocol.Extent, witnesses []Witness) (mended int, err 
 		for _, w := range witnesses {
 			theirs := w.Data[i*Block:][:Block]
 			switch s := sum(theirs); {
-			case s == sums[i]:
+			case s == sums[i] && (s != 0 || w.InSync):
 				_, err = d.image.WriteAt(theirs, offsetOf(x)+int64(i)*Block)
 				d.unsynced = true
 			case !w.InSync || s == poisonSum || !bytes.Equal(theirs, own[i*Block:][:Block]):

@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -133,13 +134,21 @@ func (d *Disk) punch(at int64, length int) error {
 }
 
 // IsHole reports whether a range surely takes no room, and so reads as zeros.
-func (d *Disk) IsHole(at, length int64) bool {
-	var next int64
+func (d *Disk) IsHole(at, length int64) bool { return d.nextData(at) >= at+length }
+
+// nextData is the first place from at on that may take room.
+func (d *Disk) nextData(at int64) (next int64) {
 	err := control(d.image, "seek", func(fd int) (err error) {
 		next, err = unix.Seek(fd, at, unix.SEEK_DATA)
 		return err
 	})
-	return errors.Is(err, unix.ENXIO) || err == nil && next >= at+length
+	switch {
+	case errors.Is(err, unix.ENXIO):
+		return math.MaxInt64
+	case err != nil:
+		return at
+	}
+	return next
 }
 
 // patiently writes, and waits for room if there is none.
