@@ -22,7 +22,7 @@ func measureMoves(ctx context.Context, s *session) (rows []Row, err error) {
 	if err := s.step("PostgreSQL on a replicated volume", func() (err error) { m.db, err = startDatabase(ctx, l); return err }); err != nil {
 		return nil, err
 	}
-	const hasty = `{"spec":{"template":{"spec":{"tolerations":[{"key":"node.kubernetes.io/unreachable","operator":"Exists","tolerationSeconds":0}]}}}}`
+	const hasty = `{"spec":{"template":{"spec":{"tolerations":[{"key":"node.kubernetes.io/unreachable","operator":"Exists","effect":"NoExecute","tolerationSeconds":0}]}}}}`
 	for _, figure := range []struct {
 		what  string
 		most  float64

@@ -59,6 +59,7 @@ func run(args []string) error {
 	case args[0] == control.RoleHold:
 		return copies.Hold(ctx, c, inherited(*listener), inherited(*inheritance))
 	case args[0] == control.RoleServe && *inheritance != 0:
+		_ = os.WriteFile("/proc/self/comm", []byte("peer-volumes"), 0) // or top calls it exe
 		debug.SetGCPercent(gcPercent)
 		// Code that has run stays in memory: fetching it again could wait for pages that only this program can write back.
 		if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_ONFAULT); err != nil {
