@@ -123,7 +123,7 @@ func (c *volumeDeleteCommand) Run(ctx context.Context, root *grammar, std stream
 type volumeRestoreCommand struct {
 	volumeArgument
 	Place   string `arg:"" help:"The folder or bucket with the backups, as for peer restore."`
-	KeyFile string `help:"The file that 'peer backups key' has made." required:"" placeholder:"FILE"`
+	KeyFile string `help:"The file that 'peer backups key' has made." placeholder:"FILE"`
 	Of      string `help:"Take the backups of another volume, by its name." placeholder:"VOLUME"`
 	At      string `help:"Take the last backup before this moment, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"MOMENT"`
 	Yes     bool   `help:"Do it. Without it, only the backup that would be taken is shown."`
@@ -131,6 +131,9 @@ type volumeRestoreCommand struct {
 
 // Run reads the backup here, where its key is, and sends the blocks to this host's peer.
 func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std streams) error {
+	if c.KeyFile == "" {
+		return errors.New("--key-file is missing: the file that `peer backups key` has made opens the backups")
+	}
 	key, err := keyFlags{KeyFile: c.KeyFile}.key()
 	if err != nil {
 		return err

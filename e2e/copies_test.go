@@ -75,14 +75,14 @@ func (c *cluster) volumeIs(t *testing.T, claim, state string, wanted ...string) 
 	return found
 }
 
+// volumes are as the first peer that answers has them.
 func (c *cluster) volumes(ctx context.Context) (all []admin.Volume, err error) {
-	peer, err := c.Living(0)
-	if err != nil {
-		return nil, err
-	}
-	out, err := peer.Command(ctx, "volume", "list", "-o", "json")
-	if err == nil {
-		err = json.Unmarshal([]byte(out), &all)
+	for _, peer := range c.Peers {
+		var out string
+		if out, err = peer.Command(ctx, "volume", "list", "-o", "json"); err == nil {
+			err = json.Unmarshal([]byte(out), &all)
+			break
+		}
 	}
 	return all, err
 }

@@ -129,7 +129,7 @@ func (r replicating) growth(t *testing.T) {
 	for claim, size := range map[string]string{"xfs": "400Mi", "ext4": "64Mi", "raw": "16Mi"} {
 		r.kubectl(t, "-n", ns, "patch", "pvc", claim, "-p", `{"spec":{"resources":{"requests":{"storage":"`+size+`"}}}}`)
 	}
-	r.kubectl(t, "-n", ns, "wait", "pvc", "--all", "--for=condition=FileSystemResizePending", "--timeout=60s")
+	r.kubectl(t, "-n", ns, "wait", "pvc", "ext4", "--for=condition=FileSystemResizePending", "--timeout=60s")
 	r.apply(t, ns, holder("ext4", ""))
 	for claim, size := range map[string]string{"xfs": "400Mi", "ext4": "64Mi", "raw": "16Mi"} {
 		r.kubectl(t, "-n", ns, "wait", "pvc", claim, "--for=jsonpath={.status.capacity.storage}="+size, "--timeout=120s")

@@ -18,10 +18,6 @@ import (
 // API through any peer, notices neither.
 func (u *upgrade) roll(t *testing.T) {
 	before, near := u.steady(t), u.serviceIP(t, upgraded, "near")
-	ns := u.namespace(t, "rolled")
-	u.apply(t, ns, replicatedClaim("writer", "replicated", "16Mi", "")+strings.Replace(holder("writer", "tolerations: [{operator: Exists}]"), "volumeMounts:",
-		`command: [sh, -ec, "while true; do echo line >>/data/file; sync /data/file; sleep 0.05; done"], volumeMounts:`, 1))
-	writer := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)})
 	users := []*requester{u.keepAsking(t, "the API", func(ctx context.Context) error {
 		_, err := u.try(ctx, "", tools.peer, "annotate", "configmap", "kube-root-ca.crt", "-n", upgraded, "--overwrite", "asked=again")
 		return err
@@ -42,6 +38,15 @@ func (u *upgrade) roll(t *testing.T) {
 	}
 	wants(t, err.Error(), "peer-2 did not come up with version broken", "version "+testedVersion+" runs again", "no other host was touched")
 	awaitStatus(t, driver, "the former version runs everywhere", versions(testedVersion))
+
+	ns := u.namespace(t, "rolled")
+	u.apply(t, ns, replicatedClaim("writer", "replicated", "16Mi", "")+strings.Replace(holder("writer", "tolerations: [{operator: Exists}]"),
+		"volumeMounts:",
+		`command: [sh, -ec, "while true; do echo line >>/data/file; sync /data/file; sleep 0.05; done"], volumeMounts:`, 1))
+	writer := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)})
+	u.volumeIs(t, ns+"/writer", "Healthy")
+	_, err = driver.Command(t.Context(), "upgrade", filepath.Join(filepath.Dir(tools.peer), "e2e"))
+	wants(t, fmt.Sprint(err), "it is too old", "copy of a volume", "nothing was changed")
 
 	newer := newerPeer(t)
 	out, err = driver.Command(t.Context(), "upgrade", newer)

@@ -161,7 +161,7 @@ func (n *node) sync() {
 	n.do(n.model.between(100*time.Millisecond, slowestFeed), "sync", n.sync)
 }
 
-// begin starts what may run twice, of the shards that a new process can read while it cannot read all.
+// begin starts what may run twice, of the shards that a new process can read while it cannot read all. Of the rest it says that it is not ready.
 func (n *node) begin() {
 	for _, s := range n.model.shards {
 		if s.number == 0 && !n.hears(s) {
@@ -172,8 +172,12 @@ func (n *node) begin() {
 		}
 		n.look(s)
 		for _, bound := range slices.Clone(n.bound.in(int(s.number))) {
-			if pod := bound.pod; n.pods[pod.UID] == nil && !identity(pod) && pod.DeletionTimestamp == nil {
+			switch pod := bound.pod; {
+			case n.pods[pod.UID] != nil || pod.DeletionTimestamp != nil:
+			case !identity(pod):
 				n.start(pod)
+			case placement.Ready(pod):
+				n.report(pod)
 			}
 		}
 	}

@@ -43,8 +43,15 @@ func giveDisk(peer *lab.Peer, size int64) error {
 	return mountDisk(peer)
 }
 
+// mountDisk takes a loop device of its own. mount would use one that the file still has, and with it the broken file system that a mount
+// namespace of another process may hold.
 func mountDisk(peer *lab.Peer) error {
-	if err := tool("mount", "-o", "loop", diskOf(peer), peer.Dir); err != nil {
+	out, err := exec.Command("losetup", "--find", "--show", diskOf(peer)).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("losetup: %w: %s", err, out)
+	}
+	device := strings.TrimSpace(string(out))
+	if err := errors.Join(tool("mount", device, peer.Dir), tool("losetup", "--detach", device)); err != nil { // it stays while it is mounted
 		return err
 	}
 	return os.Chmod(peer.Dir, 0o700)
