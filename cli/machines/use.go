@@ -58,16 +58,20 @@ func (m *machines) use(ctx context.Context) error {
 	return m.content(ctx)
 }
 
-// deploy brings the workloads up. Each host has the image for its own processor.
-func (m *machines) deploy(ctx context.Context) error {
-	err := m.timed("`peer image import`", m.hosts, func(h *host) error {
+// importImage gives each host the pods' image for its own processor.
+func (m *machines) importImage(ctx context.Context) error {
+	return m.timed("`peer image import`", m.hosts, func(h *host) error {
 		if err := h.fetch(ctx, h.arch+"/web.tar", "/tmp/web.tar"); err != nil {
 			return err
 		}
 		_, err := h.run(ctx, "peer image import /tmp/web.tar && rm /tmp/web.tar")
 		return err
 	})
-	if err != nil {
+}
+
+// deploy brings the workloads up.
+func (m *machines) deploy(ctx context.Context) error {
+	if err := m.importImage(ctx); err != nil {
 		return err
 	}
 	begun := time.Now()

@@ -70,7 +70,10 @@ func (m *machines) volumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(m.apply(ctx, scribe), m.written(ctx, client)); err != nil {
+	if err := errors.Join(m.importImage(ctx), m.apply(ctx, scribe)); err != nil {
+		return err
+	}
+	if err := m.written(ctx, client); err != nil {
 		return err
 	}
 	if err := m.undisturbed(ctx, client); err != nil {

@@ -150,16 +150,22 @@ func (t *trial) apply(ctx context.Context, manifests string) error {
 	return err
 }
 
-// command is one of a peer that lives.
+// command is one of a peer that lives, and has come up.
 func (t *trial) command(ctx context.Context, args ...string) (string, error) {
-	peer, err := t.Living(t.chance.IntN(len(t.Peers)))
-	if err != nil {
-		return "", err
-	}
 	ctx, cancel := context.WithTimeout(ctx, recoveryLimit)
 	defer cancel()
-	return peer.Command(ctx, args...)
+	for ; ; time.Sleep(250 * time.Millisecond) {
+		peer, err := t.Living(rand.IntN(len(t.Peers))) // not by the seed, which would draw other faults after each further question
+		if err != nil {
+			return "", err
+		}
+		if out, err := peer.Command(ctx, args...); err == nil || ctx.Err() != nil || !starting.MatchString(err.Error()) {
+			return out, err
+		}
+	}
 }
+
+var starting = regexp.MustCompile(`is starting|no peer runs|not known before`)
 
 func (t *trial) volumes(ctx context.Context) (all []admin.Volume, err error) {
 	out, err := t.command(ctx, "volume", "list", "-o", "json")
