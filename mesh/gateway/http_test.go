@@ -430,6 +430,48 @@ func TestUploadsAnsweredEarly(t *testing.T) {
 	}
 }
 
+// TestWhatIsLeftOfABodyIsNoRequest: a connection ends with a request that was answered before it was read.
+func TestWhatIsLeftOfABodyIsNoRequest(t *testing.T) {
+	const head = "POST %s HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s"
+	tb, address := single(t, backendOf(t, func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/large":
+			_, _ = io.Copy(io.Discard, r.Body)
+		case "/early":
+			_ = http.NewResponseController(w).EnableFullDuplex()
+			w.Header().Set("Connection", "close")
+			http.Error(w, "no", http.StatusForbidden)
+		default:
+			t.Errorf("the backend is asked for %s", r.URL.Path)
+		}
+	}), table.Rule{MostBody: 1000})
+	start(t, tb)
+	next := fmt.Sprintf(head, "/next", 10, "")
+	for want, sends := range map[int][2]string{
+		http.StatusRequestEntityTooLarge: {fmt.Sprintf(head, "/large", 70000, strings.Repeat("x", 70000)) + "\r\n0\r\n\r\n" + next},
+		http.StatusForbidden:             {fmt.Sprintf(head, "/early", 500, "x"), next},
+	} {
+		conn, err := net.Dial("tcp", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+		fmt.Fprint(conn, sends[0])
+		answers := bufio.NewReader(conn)
+		response, err := http.ReadResponse(answers, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _ = io.Copy(io.Discard, response.Body)
+		response.Body.Close()
+		fmt.Fprint(conn, sends[1])
+		if more, err := io.ReadAll(answers); response.StatusCode != want || !response.Close || len(more) > 0 || err != nil {
+			t.Errorf("want %d and the end: %s, close %t, then %q, %v", want, response.Status, response.Close, more, err)
+		}
+	}
+}
+
 // TestOversizedHeadersAreRefused, and a client that sends its headers drop by drop does not stay.
 func TestOversizedHeadersAreRefused(t *testing.T) {
 	tb, address := single(t, backendOf(t, echo), table.Rule{})

@@ -173,8 +173,9 @@ type kept struct {
 	lost  bool   // more than limit was
 	err   error
 
-	unblock func() // makes reading fail
-	ended   atomic.Bool
+	unblock  func() // makes reading fail
+	ended    atomic.Bool
+	complete atomic.Bool // it was read to its end
 }
 
 // reader is one reading of a kept body, from its beginning.
@@ -236,6 +237,7 @@ func (r *reader) Read(p []byte) (int, error) {
 	if err != nil {
 		k.err = err
 		k.ended.Store(true)
+		k.complete.Store(err == io.EOF)
 	}
 	r.at += n
 	if !k.lost {
@@ -260,7 +262,7 @@ type patient struct {
 func (p *patient) Read(b []byte) (int, error) {
 	_ = p.set(time.Now().Add(bodySilence)) // without a deadline it is as before
 	n, err := p.body.Read(b)
-	if err != nil {
+	if err == io.EOF {
 		_ = p.set(time.Time{}) // or it would end the wait for the answer
 	}
 	return n, err

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -27,6 +28,9 @@ func (j *job) stream(ctx context.Context, o *outgoing) {
 // proxy asks the backend and passes its answer on.
 func (j *job) proxy(ctx context.Context, o *outgoing) {
 	asked, err := j.ask(ctx, o)
+	if o.body != nil && j.r.ProtoMajor == 1 && !o.body.kept.complete.Load() {
+		closeAfterAnswer(j.w)
+	}
 	if err != nil {
 		if o.body != nil {
 			err = o.body.kept.blame(err)
@@ -45,6 +49,13 @@ func (j *job) proxy(ctx context.Context, o *outgoing) {
 		}
 		panic(http.ErrAbortHandler) // only so the client learns that this was not all
 	}
+}
+
+// closeAfterAnswer makes a request the last of its connection. In full duplex, net/http would take what is left of its body for the next request,
+// or read that one from two goroutines and panic. A reader beyond its limit is the one way to have it also wait before it closes, so that a client
+// which still sends gets the answer and no reset.
+func closeAfterAnswer(w http.ResponseWriter) {
+	_, _ = http.MaxBytesReader(w, io.NopCloser(strings.NewReader("x")), 0).Read(make([]byte, 1)) // it fails, as it shall
 }
 
 // asked is a backend's answer, of which the body is still to come.
