@@ -12,10 +12,13 @@ bash hack/setup.sh groff-base rpm e2fsprogs xfsprogs mount postgresql containern
 if [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" = true ]; then
     git fetch --quiet --unshallow || echo "test: this clone is shallow, and its history could not be fetched" >&2
 fi
-read -r free size < <(df --output=avail,size "${TMPDIR:-/tmp}" | tail -n 1)
-if [ $((100 * free / size)) -lt 17 ]; then
-    echo "test: only $((100 * free / size)) % of the disk are free: below 15 %, peers take no pods, and whole-cluster tests fail" >&2
-fi
+warn_of_disk() {
+    read -r free size < <(df --output=avail,size "${TMPDIR:-/tmp}" | tail -n 1)
+    if [ $((100 * free / size)) -lt 18 ]; then
+        echo "test: only $((100 * free / size)) % of the disk are free: below 15 %, peers take no pods, and whole-cluster tests fail"
+    fi
+}
+warn_of_disk >&2
 log=$(mktemp)
 trap 'kill -- "-$(jobs -p)" 2>/dev/null || true; rm -f "$log" "$log.computing"' EXIT
 status=0
@@ -52,17 +55,26 @@ if [ "$skipped" != 0 ]; then
     grep -aE '^\s*--- SKIP' "$log"
     status=1
 fi
+# What failed tests said, up to so many lines of each. Tests run beside each other and speak in turns: "=== NAME" and its like say whose turn it is.
+said() {
+    awk -v most="$1" 'NR == FNR { if ($1 == "---" && $2 == "FAIL:") failed[$3] = 1; next }
+         $1 == "===" { speaker = $3; next }
+         $1 == "---" { if ($2 == "FAIL:") print; next }
+         speaker in failed && lines[speaker]++ < most { print speaker ": " $0 }' "$log" "$log"
+}
 if [ $status != 0 ]; then
     echo "test: what the failed ones said:"
-    # Tests run beside each other and speak in turns: "=== NAME" and its like say whose turn it is.
-    awk 'NR == FNR { if ($1 == "---" && $2 == "FAIL:") failed[$3] = 1; next }
-         $1 == "===" { speaker = $3; next }
-         $1 == "---" && $2 == "FAIL:" { print; next }
-         speaker in failed { print speaker ": " $0 }' "$log" "$log" | tail -n 400
+    said 400 | tail -n 400
     grep -aE -B20 -A60 '^panic:|^fatal error:|\[build failed\]' "$log" | tail -n 300 || true
+    # Last, for who sees only the end of this.
+    echo "test: in short:"
+    said 3 | cut -c 1-400 | tail -n 40
+    grep -aE -A5 '^panic:|^fatal error:' "$log" | tail -n 12 || true
+    warn_of_disk
+else
+    echo "test: the slowest of them:"
+    { grep -aoE '^--- PASS: [^ ]+ \([0-9.]+s\)' "$log" || true; } | sort -t "(" -k 2 -rn | sed -n 1,12p
 fi
-echo "test: the slowest of them:"
-{ grep -aoE '^--- PASS: [^ ]+ \([0-9.]+s\)' "$log" || true; } | sort -t "(" -k 2 -rn | sed -n 1,12p
 echo "test: it took $((SECONDS / 60)) min $((SECONDS % 60)) s"
 echo "$passed passed, $failed failed, $skipped skipped"
 exit $status
