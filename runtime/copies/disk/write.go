@@ -59,6 +59,10 @@ func (d *Disk) Do(ops []protocol.Op, done func(n int, data []byte)) error {
 		tell(i+1, data)
 	}
 	tell(len(ops), nil)
+	if len(ops) > 0 && ops[len(ops)-1].Kind == protocol.OpWrite {
+		// What a guest's own cache lets go of is about to be flushed: the disk can begin while that wish is on its way. A failure stays for the sync.
+		_ = control(d.image, "write out", func(fd int) error { return unix.SyncFileRange(fd, 0, 0, unix.SYNC_FILE_RANGE_WRITE) })
+	}
 	return nil
 }
 

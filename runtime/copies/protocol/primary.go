@@ -44,6 +44,15 @@ func (v *Volume) advancePrimary() {
 		v.handOver()
 	case v.cooled != v.version && v.due(v.lastWrite+v.config.CoolAfter):
 		v.settle(v.version)
+	default:
+		v.age()
+	}
+}
+
+// age cools what has not been written for a while, from a list that is long: after a crash the guest waits until all of it was sent again.
+func (v *Volume) age() {
+	if len(v.state.Hot) > v.config.MaxHot/8 && v.due(v.ageAt) && (!v.cooled.Less(v.aging) || v.settle(v.aging)) {
+		v.aging, v.ageAt = v.version, v.after(v.config.CoolAfter/10)
 	}
 }
 

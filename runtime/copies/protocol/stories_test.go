@@ -277,6 +277,18 @@ func TestStories(t *testing.T) {
 				}
 			}
 		},
+		"a long hot list keeps only what is still being written": func(w *world) {
+			a, b, _ := w.calm(2, 0)
+			a.volume.config.MaxHot = 8
+			w.commit(a, 0, 2, 4, 6)
+			for range 12 {
+				w.sleep(100 * ms)
+				w.commit(a, 6)
+			}
+			for _, h := range []*host{a, b} {
+				w.expect(slices.Equal(h.volume.state.Hot, []Extent{3}), "%v are hot", h.volume.state.Hot)
+			}
+		},
 		"a new copy is made at its pace": func(w *world) {
 			a, b, _ := w.calm(2, 0)
 			a.volume.config.Pace = time.Second

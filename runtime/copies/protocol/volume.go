@@ -23,7 +23,7 @@ type Config struct {
 	Backlog    int           // writes wait while so many bytes are not durable on all in sync; 64 MiB
 	Window     int           // extents that are on their way to or from one copy; 4
 	Pace       time.Duration // between two extents for a copy that is not in sync; none
-	CoolAfter  time.Duration // without a write, before all extents are cooled; 5 s
+	CoolAfter  time.Duration // without a write, before all extents are cooled; 5 s. Of many, each is after a tenth of it
 	Probation  time.Duration // a copy whose disk was late twice within it must keep up for so long before it is waited for again; none
 }
 
@@ -106,6 +106,8 @@ type attempt struct {
 	synced    Version // durable here
 	commit    Version // durable on all in sync
 	cooled    Version
+	aging     Version // is cooled at ageAt
+	ageAt     time.Duration
 	firm      Version // of the last flush that had all copies save what they have
 	exposed   Version // the most that a copy which is not in sync may say that it has
 	barrier   Version // nothing below it is committed any more
