@@ -8,7 +8,7 @@ import (
 
 // benchCommand is `peer bench`.
 type benchCommand struct {
-	Only   []string `help:"Take only these figures: consensus, failover, shards, scheduling, binding, leader, start, pod, service, deployment, idle, hosts, service3, creates, watches, crowd, loss." placeholder:"NAME"`
+	Only   []string `help:"Take only these figures: ${figures}." placeholder:"NAME"`
 	Quick  bool     `help:"Measure fewer times: to see that it works, not what it gives."`
 	JSON   string   `name:"json" help:"Also write the figures to this file." placeholder:"FILE"`
 	Folder string   `help:"Folder for the data of peers and references: its disk is what is measured. Default: the system's temporary folder."`

@@ -16,6 +16,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/bench"
 	"shoal/internal/moment"
 	"shoal/peer/admin"
 	"shoal/peer/identity"
@@ -118,7 +119,7 @@ func newParser(root *grammar, std streams, exit func(int)) (*kong.Kong, error) {
 		kong.Description("A container orchestrator without masters. Run `peer join` on every host; everything else is Kubernetes."),
 		kong.Vars{
 			"data_dir": identity.DefaultDataDir, "settings": strings.Join(admin.SettingNames(), ", "), "moments": moment.Forms,
-			"questions": whatif.Forms,
+			"questions": whatif.Forms, "figures": bench.Choices(),
 		},
 		kong.Writers(std.out, std.err),
 		kong.Exit(exit),

@@ -80,6 +80,15 @@ func Names() string {
 	return out.String()
 }
 
+// Choices are those names alone, in one line.
+func Choices() string {
+	var names []string
+	for _, f := range figures {
+		names = append(names, f.name)
+	}
+	return strings.Join(names, ", ")
+}
+
 // Run measures and prints one table. A figure that cannot be taken is an error, but does not keep the others from being taken; one that
 // misses its aim is not an error.
 func Run(ctx context.Context, cfg Config, out io.Writer) (err error) {

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
 	mathrand "math/rand/v2"
 	"os"
 	"os/exec"
@@ -29,6 +30,19 @@ type disks struct {
 	host   *lab.Peer
 	mounts [2]string
 	dbs    [2]*lab.Database
+	twin   string // a second reference
+}
+
+// twice takes a figure of two references at once, for n = 0: more than the slower gets, this disk gives no volume with two copies on it.
+func (d *disks) twice(n int, take func(dir string) (float64, error)) (float64, error) {
+	var group errgroup.Group
+	beside := math.Inf(1)
+	if n == 0 {
+		group.Go(func() (err error) { beside, err = take(d.twin); return err })
+	}
+	value, err := take(d.mounts[1])
+	err = errors.Join(err, group.Wait())
+	return min(value, beside), err
 }
 
 // measureVolumes takes turns between the two, so that both see the same machine. Both copies lie on its one disk, and share its processors.
@@ -38,7 +52,7 @@ func measureVolumes(ctx context.Context, s *session) (rows []Row, err error) {
 		return nil, err
 	}
 	d, plain := &disks{}, filepath.Join(l.Dir, "plain")
-	defer func() { err = errors.Join(err, os.RemoveAll(plain+".img"), lab.UnmountBelow(plain), s.closeLab()) }()
+	defer func() { err = errors.Join(err, lab.UnmountBelow(plain), s.closeLab()) }()
 	if err := s.step("PostgreSQL on a replicated volume, and on a plain loop file", func() error { return d.open(ctx, l, plain) }); err != nil {
 		return nil, err
 	}
@@ -49,8 +63,12 @@ func measureVolumes(ctx context.Context, s *session) (rows []Row, err error) {
 		take       func(n int) (float64, error)
 	}{
 		{"fsynced 4 KiB writes, 1 writer", "/s", 0.8, func(n int) (float64, error) { return fsynced(d.mounts[n], 1, span) }},
+		{"  two plain loop files at once", "/s", 0, func(n int) (float64, error) {
+			return d.twice(n, func(dir string) (float64, error) { return fsynced(dir, 1, span) })
+		}},
 		{"fsynced 4 KiB writes, 8 writers", "/s", 0.8, func(n int) (float64, error) { return fsynced(d.mounts[n], 8, span) }},
 		{"1 MiB sequential writes", "MiB/s", 0.7, func(n int) (float64, error) { return sequential(d.mounts[n]) }},
+		{"  two plain loop files at once", "MiB/s", 0, func(n int) (float64, error) { return d.twice(n, sequential) }},
 		{"pgbench, 16 clients", "/s", 0.85, func(n int) (float64, error) { return pgbench(ctx, d.dbs[n], d.host, 16, 3*span) }},
 	} {
 		var taken [2][]float64
@@ -98,19 +116,28 @@ func (d *disks) open(ctx context.Context, l *lab.Lab, plain string) (err error) 
   {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%s]}]}]}}}}
 ---
 {apiVersion: v1, kind: Namespace, metadata: {name: plain}}`, d.mounts[1], d.host.Name)
-	if err := errors.Join(os.MkdirAll(d.mounts[1], 0o755), apply(ctx, l, manifest)); err != nil {
+	d.twin = filepath.Join(plain, "twin")
+	if err := errors.Join(mountPlain(ctx, d.mounts[1]), mountPlain(ctx, d.twin), apply(ctx, l, manifest)); err != nil {
 		return err
-	}
-	for _, command := range [][]string{{"mkfs.ext4", "-q", "-b", "4096", plain + ".img", "1G"}, {"mount", "-o", "loop", plain + ".img", d.mounts[1]}} {
-		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", command[0], err, out)
-		}
 	}
 	if d.dbs[1], err = l.StartDatabase(ctx, "plain", "storageClassName: replicated", "storageClassName: plain"); err != nil {
 		return err
 	}
 	_, err = d.dbs[1].Run(ctx, d.host, "pgbench", "-iq", "-s", pgbenchScale)
 	return err
+}
+
+// mountPlain makes a reference. Its file goes with the mount.
+func mountPlain(ctx context.Context, dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	for _, command := range [][]string{{"mkfs.ext4", "-q", "-b", "4096", dir + ".img", "1G"}, {"mount", "-o", "loop", dir + ".img", dir}} {
+		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w: %s", command[0], err, out)
+		}
+	}
+	return os.Remove(dir + ".img")
 }
 
 // pgbenchScale has as many branches as there are clients, which would otherwise wait for each other.
