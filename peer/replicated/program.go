@@ -72,7 +72,7 @@ func (h *Host) sweep(ctx context.Context) {
 		for _, pod := range pods {
 			if slices.ContainsFunc(mounts, func(path string) bool { return strings.Contains(path, pod.UID) }) {
 				_, err := pod.Kill()
-				failed = errors.Join(failed, err)
+				failed = errors.Join(failed, err, fence.Dir(h.StateDir).Unbar(pod.UID)) // it gets new mounts
 			}
 		}
 	}
@@ -153,7 +153,7 @@ func (h *Host) adopt(conn *control.Conn, all map[string]control.Status) {
 func (h *Host) kill(pods []control.Pod) {
 	for _, pod := range pods {
 		if listed, err := fence.Dir(h.StateDir).Pod(pod.UID); err == nil {
-			_, _ = listed.Kill() // it is deleted, too
+			_ = fence.Dir(h.StateDir).Expel(listed) // it is deleted, too
 		}
 	}
 }

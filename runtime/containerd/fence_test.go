@@ -132,6 +132,32 @@ func TestSilentPeerIsFenced(t *testing.T) {
 	}
 }
 
+// TestWhoIsExpelledStaysOut: a pod that has lost its volume is not started again, although the node's lease is as good as ever.
+func TestWhoIsExpelledStaysOut(t *testing.T) {
+	h := newHost(t, nil)
+	uid, dir := h.sandbox(func(s *engine.SandboxSpec) { s.Identity = true }), fence.Dir(h.stateDir)
+	first := h.run(h.spec(uid, "stubborn"))
+	listed, err := dir.Pod(uid)
+	if err = errors.Join(err, dir.Expel(listed)); err != nil {
+		t.Fatal(err)
+	}
+	if state := h.waitExit(first.ID); state.ExitCode != 137 {
+		t.Errorf("state %+v", state)
+	}
+	next := h.spec(uid, "sleep")
+	next.Attempt = 1
+	created, err := h.engine.Create(t.Context(), next)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := h.engine.Start(t.Context(), created.ID); !errors.Is(err, engine.ErrUnavailable) {
+		t.Errorf("it is started again: %v", err)
+	}
+	if err := h.engine.RemoveSandbox(t.Context(), uid); err != nil || dir.Barred(uid) {
+		t.Errorf("a removed pod is still barred: %v", err)
+	}
+}
+
 // TestRestartedDaemonFences: the age counts from the renewal, not from the
 // watchdog's start.
 func TestRestartedDaemonFences(t *testing.T) {

@@ -60,10 +60,13 @@ func (l *lease) Restarting(until time.Time) error {
 
 // mayRun refuses a container of a pod that must not run twice while the lease is
 // old: the pod may have been replaced already. A peer that was restarted while
-// it is cut off does not know better.
+// it is cut off does not know better. So it may if it has lost a volume.
 func (l *lease) mayRun(s *sandbox) error {
 	if s == nil || !s.Identity {
 		return nil
+	}
+	if l.fence.Barred(s.PodUID) {
+		return fmt.Errorf("%w: the pod has lost a replicated volume, and may run elsewhere", engine.ErrUnavailable)
 	}
 	old, err := l.fence.Overdue(fence.After)
 	if err != nil {
@@ -73,6 +76,13 @@ func (l *lease) mayRun(s *sandbox) error {
 		return fmt.Errorf("%w: the node's lease is not renewed, the pod may run elsewhere", engine.ErrUnavailable)
 	}
 	return nil
+}
+
+// started ends what has come into a pod while that was expelled.
+func (l *lease) started(s *sandbox) {
+	if s != nil && s.Identity && l.fence.Barred(s.PodUID) {
+		_, _ = l.fenced(s).Kill() // it is about to be deleted
+	}
 }
 
 // fenced is what the watchdog must know of a sandbox.

@@ -69,6 +69,7 @@ func (r *runner) Start(ctx context.Context, id string) (engine.ContainerState, e
 	if err != nil {
 		return r.startFailed(ctx, c, err)
 	}
+	r.lease.started(r.table.sandbox(c.PodUID))
 	if r.ownShim(c) {
 		r.shims.spare.started()
 	}

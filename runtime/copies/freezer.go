@@ -44,7 +44,7 @@ func (f *freezer) set(pods []control.Pod, frozen bool) {
 // kill ends pods that have lost a volume, which are frozen. Processes that wait for it die when its device has failed.
 func (f *freezer) kill(pods []control.Pod) {
 	for _, pod := range pods {
-		f.with(pod, func(p fence.Pod) error { _, err := p.Kill(); return err })
+		f.with(pod, f.dir.Expel)
 	}
 	f.set(pods, false)
 }

@@ -13,6 +13,7 @@
 //	                in the future when the peer has announced its restart
 //	fence/<podUID>  cgroups of one pod that must not run twice; written before
 //	                its first process starts, removed after its last has ended
+//	barred/<podUID> the pod has lost a volume, and none of its containers starts again
 //
 // Without a heartbeat file nothing is ever killed: whoever uses an Engine
 // without leases has no watchdog.

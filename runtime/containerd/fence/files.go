@@ -106,12 +106,32 @@ func (d Dir) Add(pod Pod) error {
 }
 
 // Remove takes a pod from the list. Unknown UID: nil.
-func (d Dir) Remove(uid string) error {
-	if err := os.Remove(d.pod(uid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (d Dir) Remove(uid string) error { return errors.Join(remove(d.pod(uid)), d.Unbar(uid)) }
+
+func remove(path string) error {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
 }
+
+func (d Dir) bar(uid string) string { return filepath.Join(string(d), "barred", uid) }
+
+// Expel kills a pod for good. Deleting it takes the API, which its host may not reach: until then it would be started again, beside its successor.
+func (d Dir) Expel(pod Pod) error {
+	barred := errors.Join(os.MkdirAll(d.bar(""), 0o700), os.WriteFile(d.bar(pod.UID), nil, 0o600))
+	_, err := pod.Kill()
+	return errors.Join(barred, err)
+}
+
+// Barred reports whether a pod was expelled.
+func (d Dir) Barred(uid string) bool {
+	_, err := os.Stat(d.bar(uid))
+	return err == nil
+}
+
+// Unbar lets a pod start again.
+func (d Dir) Unbar(uid string) error { return remove(d.bar(uid)) }
 
 // Pod returns one of the list. Error: fs.ErrNotExist.
 func (d Dir) Pod(uid string) (Pod, error) {
