@@ -22,6 +22,34 @@ type powered struct {
 	name string
 	fs   *vfs.MemFS
 	host *consensus.Host
+	slow sync.RWMutex // syncs wait while it is locked
+}
+
+// slowDisk is a host's, with syncs of new files that can be held up.
+type slowDisk struct {
+	vfs.FS
+	slow *sync.RWMutex
+}
+
+func (d slowDisk) Create(name string) (vfs.File, error) {
+	file, err := d.FS.Create(name)
+	return slowFile{file, d.slow}, err
+}
+
+func (d slowDisk) ReuseForWrite(old, name string) (vfs.File, error) {
+	file, err := d.FS.ReuseForWrite(old, name)
+	return slowFile{file, d.slow}, err
+}
+
+type slowFile struct {
+	vfs.File
+	slow *sync.RWMutex
+}
+
+func (f slowFile) Sync() error {
+	f.slow.RLock()
+	defer f.slow.RUnlock()
+	return f.File.Sync()
 }
 
 func newPowered(t *testing.T, name string) *powered {
@@ -41,7 +69,7 @@ func newPowered(t *testing.T, name string) *powered {
 
 func (p *powered) start(t *testing.T, n *consensustest.Network) {
 	p.host = n.Open(t, p.name, "/shoal/store", func(c *consensus.Config) {
-		c.FS, c.DataShards, c.SnapshotEntries = p.fs, 1, 40
+		c.FS, c.DataShards, c.SnapshotEntries = slowDisk{p.fs, &p.slow}, 1, 40
 	})
 }
 
@@ -110,6 +138,44 @@ func TestAcknowledgedWritesSurvivePowerLoss(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestACopyIsNeverAheadOfTheOnlyVoter: raft commits at once where one vote is all it takes. A copy that applied what the voter then lost with its
+// power would show what never happened, and follow no more.
+func TestACopyIsNeverAheadOfTheOnlyVoter(t *testing.T) {
+	network := consensustest.NewNetwork()
+	voter, other := newPowered(t, "voter"), newPowered(t, "other")
+	voter.start(t, network)
+	other.start(t, network)
+	consensustest.Found(t, voter.host)
+	consensustest.Place(t, voter.host, 1, shardmap.Want{Peer: voter.name, Voter: true}, shardmap.Want{Peer: other.name})
+	has := func(want string) func() error {
+		return func() error {
+			view, ok := other.host.Local(1)
+			if !ok {
+				return errors.New("there is no copy")
+			}
+			if kv, _ := view.Get("k"); string(kv.Value) != want {
+				return fmt.Errorf("the copy has %q", kv.Value)
+			}
+			return nil
+		}
+	}
+	mustPut(t, voter.host, 1, "k", "before")
+	eventually(t, "the copy follows", has("before"))
+
+	voter.slow.Lock()
+	_, err := voter.host.Propose(within(t, 500*time.Millisecond), 1, store.Transaction{Ops: []store.Op{{Key: "k", Value: []byte("lost")}}})
+	if early := has("before")(); err == nil || early != nil {
+		t.Errorf("before the voter's disk has it: the write says %v, and %v", err, early)
+	}
+	voter.fail(network, []*powered{other})
+	voter.slow.Unlock()
+	voter.end(t)
+	network.Heal()
+	voter.start(t, network)
+	mustPut(t, voter.host, 1, "k", "after")
+	eventually(t, "the copy follows again", has("after"))
 }
 
 // writes remembers what was acknowledged while the power was on.

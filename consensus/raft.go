@@ -11,6 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
+	"github.com/lni/dragonboat/v4/raftpb"
 
 	"shoal/consensus/folder"
 	"shoal/consensus/logstore"
@@ -93,7 +94,8 @@ func (r *raft) open(f *folder.Folder, logs *logstore.Factory, leases *readlease.
 		return err
 	}
 	t := transportOf(r.cfg)
-	t.Owner, t.Outgoing, t.Incoming = owner, leases.Outgoing, leases.Incoming
+	t.Owner, t.Incoming = owner, leases.Incoming
+	t.Outgoing = func(b raftpb.MessageBatch) raftpb.MessageBatch { return leases.Outgoing(logs.Outgoing(b)) }
 	t.Patience = r.cfg.RTT // then this host's own leaders speak
 	c := nodeHostConfig(r.cfg, f.RaftDir(), logs, t)
 	c.RaftEventListener, c.SystemEventListener = &r.leaders, events

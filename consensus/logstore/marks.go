@@ -52,6 +52,7 @@ type marks struct {
 	free  []int64
 	// content is the file's.
 	content []byte
+	awaited chan struct{} // nil while nobody waits for a change
 }
 
 // marked is what a replica has promised.
@@ -163,6 +164,16 @@ func (m *marks) get(n node) mark {
 	return mark{}
 }
 
+// next is closed when marks are set the next time.
+func (m *marks) next() <-chan struct{} {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.awaited == nil {
+		m.awaited = make(chan struct{})
+	}
+	return m.awaited
+}
+
 // lower writes a mark that says less than the one before, durably: otherwise a power failure could bring the old one back to a log that
 // rightly became shorter.
 func (m *marks) lower(n node, to mark) error {
@@ -179,6 +190,10 @@ const markGap = 1 << 10
 func (m *marks) set(all []marked) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.awaited != nil {
+		close(m.awaited)
+		m.awaited = nil
+	}
 	var changed []span
 	for _, to := range all {
 		if at := m.put(to); at.to > at.from {
