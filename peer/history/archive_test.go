@@ -189,6 +189,39 @@ func TestDamageIsPassedOver(t *testing.T) {
 	}
 }
 
+// TestALossOfPowerIsNoDamage: it leaves zeros where a file's size has reached the disk and its content has not.
+func TestALossOfPowerIsNoDamage(t *testing.T) {
+	dir, shard := t.TempDir(), newReplica()
+	a := shard.archive(dir, ample)
+	first := shard.write(time.Second, put("a", "0"))
+	a.Keep()
+	files, _ := filepath.Glob(dir + "/1/*")
+	before, err := os.ReadFile(files[0])
+	for _, value := range []string{"1", "2"} {
+		shard.write(time.Second, put("a", value))
+		a.Keep()
+	}
+	whole, second := os.ReadFile(files[0])
+	if err != nil || second != nil || len(files) != 1 {
+		t.Fatal(files, err, second)
+	}
+	for _, written := range []int{0, len(before), len(before) + 1, len(before) + headSize + 1} {
+		if err := os.WriteFile(files[0], append(whole[:written:written], make([]byte, len(whole)-written)...), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		a := shard.archive(dir, ample)
+		a.Keep()
+		for moment, want := range map[store.Revision]string{first: "0", shard.View().Revision(): "2"} {
+			if state, err := stateAt(a, moment); err != nil || state["a"] != want {
+				t.Errorf("%d bytes were written: %v, %v; want %s", written, state, err, want)
+			}
+		}
+		if problems := a.Problems(); len(problems) > 0 {
+			t.Errorf("%d bytes were written: %q", written, problems)
+		}
+	}
+}
+
 func FuzzBlocks(f *testing.F) {
 	var p packer
 	p.add(&Change{Revision: 7, Key: "k", Value: []byte("v"), By: "u", Before: []byte("b"), Created: true})

@@ -98,7 +98,10 @@ func beginSegment(dir string, state store.View, at store.Revision) (_ *segment, 
 	return s, err
 }
 
-// openSegment reads the heads of a file's blocks. A last one that is cut short is what a loss of power leaves, and no fault.
+// errNeverWritten is the fault of a segment of which nothing had reached the disk when that lost its power.
+var errNeverWritten = errors.New("it was never written")
+
+// openSegment reads the heads of a file's blocks. Nothing is synced, so a loss of power leaves an end that is cut short, or zeros: that is no fault.
 func openSegment(path string, from store.Revision) *segment {
 	s := &segment{path: path, Span: Span{from, from - 1}}
 	file, err := os.Open(path)
@@ -110,23 +113,54 @@ func openSegment(path string, from store.Revision) *segment {
 	size, _ := file.Seek(0, io.SeekEnd)
 	b := make([]byte, headSize)
 	if _, err := file.ReadAt(b[:len(magic)], 0); err != nil || string(b[:len(magic)]) != magic {
-		s.fault = errors.New("it is damaged, or of a newer version")
+		if s.fault = errors.New("it is damaged, or of a newer version"); zerosFrom(file, 0) {
+			s.fault = errNeverWritten
+		}
 		return s
 	}
-	for at := s.size(); at+headSize <= size; at = s.size() {
+	var blocks []block
+	for at := s.size(); at+headSize <= size; at = blocks[len(blocks)-1].end() {
 		var h head
 		if _, s.fault = file.ReadAt(b, at); s.fault == nil {
 			h, s.fault = readHead(b)
 		}
+		if s.fault != nil && zerosFrom(file, at+headSize-4) {
+			if s.fault = nil; len(blocks) > 0 && !blocks[len(blocks)-1].wholeIn(file) {
+				blocks = blocks[:len(blocks)-1]
+			}
+			break
+		}
 		if s.fault != nil || (block{h, at}).end() > size {
 			break
 		}
-		s.note(block{h, at})
+		blocks = append(blocks, block{h, at})
+	}
+	for _, one := range blocks {
+		s.note(one)
 	}
 	if s.fault == nil && s.To < s.From {
 		s.fault = errors.New("it was not written to its end")
 	}
 	return s
+}
+
+// zerosFrom reports whether a file has nothing else from a place on.
+func zerosFrom(file *os.File, at int64) bool {
+	for b := make([]byte, 32<<10); ; at += int64(len(b)) {
+		n, err := file.ReadAt(b, at)
+		if bytes.Count(b[:n], []byte{0}) != n || err != nil {
+			return errors.Is(err, io.EOF) && bytes.Count(b[:n], []byte{0}) == n
+		}
+	}
+}
+
+func (b block) wholeIn(file *os.File) bool {
+	content := make([]byte, b.size)
+	_, err := file.ReadAt(content, b.at+headSize)
+	if err == nil {
+		_, err = b.open(nil, content)
+	}
+	return err == nil
 }
 
 func (s *segment) note(b block) {

@@ -39,7 +39,9 @@ func openShelf(dir string) *shelf {
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
 		if from, err := strconv.ParseInt(entry.Name(), 10, 64); err == nil {
-			s.segments = append(s.segments, openSegment(path, store.Revision(from)))
+			if one := openSegment(path, store.Revision(from)); !errors.Is(one.fault, errNeverWritten) || os.Remove(path) != nil {
+				s.segments = append(s.segments, one)
+			}
 		} else if strings.HasSuffix(path, unmade) {
 			_ = os.Remove(path)
 		}
