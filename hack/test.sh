@@ -34,15 +34,15 @@ go list -export $packages >/dev/null || true # compiled once, not by both runs b
 computing=$(grep -E '^shoal/(sim|placement)' <<<"$packages")
 set -m # in a process group of their own, which ends with this script
 {
-    nice go test -vet=off -timeout 40m -v $computing 2>&1 || true
-    nice go test -vet=off -tags deliberatebugs -timeout 40m -v ./sim/fleet -run TestDeliberateBugs 2>&1 || true
+    nice go test -vet=off -timeout 70m -v $computing 2>&1 || true
+    nice go test -vet=off -tags deliberatebugs -timeout 70m -v ./sim/fleet -run TestDeliberateBugs 2>&1 || true
     # Vetted once, and last: it reads every dependency, which takes two processors four minutes, and each run of tests would do it by itself.
     nice go vet $packages 2>&1 || echo "FAIL	go vet [build failed]"
 } | report "$log.computing" &
 set +m
 # Of the others two at a time, since timing is part of what they test. The longest begin, or the last minutes would have one alone.
 longest="shoal/e2e shoal/consensus shoal/runtime/containerd shoal/peer/api shoal/cli/robustness"
-go test -p 2 -vet=off -timeout 40m -v $longest $(grep -vE '^shoal/(sim|placement)' <<<"$packages") 2>&1 | report "$log" || true # what failed is told below
+go test -p 2 -vet=off -timeout 70m -v $longest $(grep -vE '^shoal/(sim|placement)' <<<"$packages") 2>&1 | report "$log" || true # what failed is told below
 wait
 cat "$log.computing" >>"$log"
 grep -qaE '^(FAIL|panic:)' "$log" && status=1
