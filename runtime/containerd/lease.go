@@ -60,7 +60,7 @@ func (l *lease) Restarting(until time.Time) error {
 
 // mayRun refuses a container of a pod that must not run twice while the lease is
 // old: the pod may have been replaced already. A peer that was restarted while
-// it is cut off does not know better. So it may if it has lost a volume.
+// it is cut off does not know better. It also refuses one of a pod that was expelled.
 func (l *lease) mayRun(s *sandbox) error {
 	if s == nil || !s.Identity {
 		return nil
