@@ -148,8 +148,11 @@ func openSegment(path string, from store.Revision) *segment {
 func zerosFrom(file *os.File, at int64) bool {
 	for b := make([]byte, 32<<10); ; at += int64(len(b)) {
 		n, err := file.ReadAt(b, at)
-		if bytes.Count(b[:n], []byte{0}) != n || err != nil {
-			return errors.Is(err, io.EOF) && bytes.Count(b[:n], []byte{0}) == n
+		if bytes.Count(b[:n], []byte{0}) != n {
+			return false
+		}
+		if err != nil {
+			return errors.Is(err, io.EOF)
 		}
 	}
 }
