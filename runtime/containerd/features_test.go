@@ -95,6 +95,8 @@ func userNamespace(t *testing.T, h *host) {
 	running := h.run(long)
 	h.reopen()
 	third := h.run(h.spec(mapped(nil), "sleep"))
+	waitOutput(h, running, "sleeping") // until then it may be runc's process, whose folder is root's
+	waitOutput(h, third, "sleeping")
 	owners := map[uint32]bool{}
 	for _, pid := range []int{running.PID, third.PID} {
 		if err := unix.Stat(fmt.Sprintf("/proc/%d", pid), &info); err != nil || info.Uid < 1<<16 {
@@ -277,6 +279,7 @@ PATH=${PATH##*:} exec runc "$@"
 	}
 	uid := h.sandbox(func(s *engine.SandboxSpec) { s.Handler = "nvidia" })
 	running := h.run(h.spec(uid, "sleep"))
+	waitOutput(h, running, "sleeping") // a start returns a moment before runc's process becomes the container's program
 	if env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", running.PID)); err != nil || !strings.Contains(string(env), "GPU=mock") {
 		t.Errorf("the container's variables are %q, %v", env, err)
 	}
