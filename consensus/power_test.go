@@ -143,30 +143,10 @@ func TestAcknowledgedWritesSurvivePowerLoss(t *testing.T) {
 // TestACopyIsNeverAheadOfTheOnlyVoter: raft commits at once where one vote is all it takes. A copy that applied what the voter then lost with its
 // power would show what never happened, and follow no more.
 func TestACopyIsNeverAheadOfTheOnlyVoter(t *testing.T) {
-	network := consensustest.NewNetwork()
-	voter, other := newPowered(t, "voter"), newPowered(t, "other")
-	voter.start(t, network)
-	other.start(t, network)
-	consensustest.Found(t, voter.host)
-	consensustest.Place(t, voter.host, 1, shardmap.Want{Peer: voter.name, Voter: true}, shardmap.Want{Peer: other.name})
-	has := func(want string) func() error {
-		return func() error {
-			view, ok := other.host.Local(1)
-			if !ok {
-				return errors.New("there is no copy")
-			}
-			if kv, _ := view.Get("k"); string(kv.Value) != want {
-				return fmt.Errorf("the copy has %q", kv.Value)
-			}
-			return nil
-		}
-	}
-	mustPut(t, voter.host, 1, "k", "before")
-	eventually(t, "the copy follows", has("before"))
-
+	network, voter, other := voterAndCopy(t)
 	voter.slow.Lock()
 	_, err := voter.host.Propose(within(t, 500*time.Millisecond), 1, store.Transaction{Ops: []store.Op{{Key: "k", Value: []byte("lost")}}})
-	if early := has("before")(); err == nil || early != nil {
+	if early := other.has("before")(); err == nil || early != nil {
 		t.Errorf("before the voter's disk has it: the write says %v, and %v", err, early)
 	}
 	voter.fail(network, []*powered{other})
@@ -175,7 +155,55 @@ func TestACopyIsNeverAheadOfTheOnlyVoter(t *testing.T) {
 	network.Heal()
 	voter.start(t, network)
 	mustPut(t, voter.host, 1, "k", "after")
-	eventually(t, "the copy follows again", has("after"))
+	eventually(t, "the copy follows again", other.has("after"))
+}
+
+// TestACopyThatHasDivergedIsMadeAnew has the only voter's disk lie about its syncs.
+func TestACopyThatHasDivergedIsMadeAnew(t *testing.T) {
+	for _, lost := range []int{1, 5} {
+		t.Run(fmt.Sprint(lost), func(t *testing.T) {
+			network, voter, other := voterAndCopy(t)
+			voter.fs.SetIgnoreSyncs(true)
+			for n := range lost {
+				mustPut(t, voter.host, 1, "k", fmt.Sprint("lost", n))
+			}
+			eventually(t, "the copy has what will be lost", other.has(fmt.Sprint("lost", lost-1)))
+			voter.fail(network, []*powered{other})
+			voter.end(t)
+			network.Heal()
+			voter.start(t, network)
+			for range lost {
+				time.Sleep(200 * time.Millisecond) // the copy's answers come while the voter's log is the shorter one
+				mustPut(t, voter.host, 1, "k", "after")
+			}
+			eventually(t, "the copy follows again", other.has("after"))
+		})
+	}
+}
+
+// voterAndCopy are two hosts of which one votes. Both have the key k of shard 1.
+func voterAndCopy(t *testing.T) (network *consensustest.Network, voter, other *powered) {
+	network, voter, other = consensustest.NewNetwork(), newPowered(t, "voter"), newPowered(t, "other")
+	voter.start(t, network)
+	other.start(t, network)
+	consensustest.Found(t, voter.host)
+	consensustest.Place(t, voter.host, 1, shardmap.Want{Peer: voter.name, Voter: true}, shardmap.Want{Peer: other.name})
+	mustPut(t, voter.host, 1, "k", "before")
+	eventually(t, "the copy follows", other.has("before"))
+	return network, voter, other
+}
+
+func (p *powered) has(want string) func() error {
+	return func() error {
+		view, ok := p.host.Local(1)
+		if !ok {
+			return errors.New("there is no copy")
+		}
+		if kv, _ := view.Get("k"); string(kv.Value) != want {
+			return fmt.Errorf("the copy has %q", kv.Value)
+		}
+		return nil
+	}
 }
 
 // writes remembers what was acknowledged while the power was on.

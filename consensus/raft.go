@@ -94,7 +94,8 @@ func (r *raft) open(f *folder.Folder, logs *logstore.Factory, leases *readlease.
 		return err
 	}
 	t := transportOf(r.cfg)
-	t.Owner, t.Incoming = owner, leases.Incoming
+	t.Owner = owner
+	t.Incoming = func(b raftpb.MessageBatch) raftpb.MessageBatch { logs.Incoming(b); return leases.Incoming(b) }
 	t.Outgoing = func(b raftpb.MessageBatch) raftpb.MessageBatch { return leases.Outgoing(logs.Outgoing(b)) }
 	t.Patience = r.cfg.RTT // then this host's own leaders speak
 	c := nodeHostConfig(r.cfg, f.RaftDir(), logs, t)

@@ -51,7 +51,9 @@ type group struct {
 	bootstrap *raftpb.Bootstrap
 	state     raftpb.State
 	// behind says that state has a commit index that is not in the log yet.
-	behind   bool
+	behind bool
+	// compared is the term of the last leader whose log was compared with this one.
+	compared uint64
 	snapshot raftpb.Snapshot
 	// The log has the entries first to last, in runs; last is first-1 when it is empty.
 	first, last uint64
