@@ -205,7 +205,7 @@ func TestALossOfPowerIsNoDamage(t *testing.T) {
 	if err != nil || second != nil || len(files) != 1 {
 		t.Fatal(files, err, second)
 	}
-	for _, written := range []int{0, len(before), len(before) + 1, len(before) + headSize + 1} {
+	for _, written := range []int{0, len(magic), len(magic) + headSize, len(before) - headSize, len(before), len(before) + 1, len(before) + headSize + 1} {
 		if err := os.WriteFile(files[0], append(whole[:written:written], make([]byte, len(whole)-written)...), 0o600); err != nil {
 			t.Fatal(err)
 		}

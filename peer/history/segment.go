@@ -98,7 +98,7 @@ func beginSegment(dir string, state store.View, at store.Revision) (_ *segment, 
 	return s, err
 }
 
-// errNeverWritten is the fault of a segment of which nothing had reached the disk when that lost its power.
+// errNeverWritten is the fault of a segment whose state had not reached the disk when that lost its power.
 var errNeverWritten = errors.New("it was never written")
 
 // openSegment reads the heads of a file's blocks. Nothing is synced, so a loss of power leaves an end that is cut short, or zeros: that is no fault.
@@ -139,7 +139,7 @@ func openSegment(path string, from store.Revision) *segment {
 		s.note(one)
 	}
 	if s.fault == nil && s.To < s.From {
-		s.fault = errors.New("it was not written to its end")
+		s.fault = errNeverWritten
 	}
 	return s
 }
