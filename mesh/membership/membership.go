@@ -155,6 +155,10 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	// Messages are small: compressing them costs ten times what it saves of sending. What others compress is understood.
 	l.EnableCompression = false
 	l.TCPTimeout = streamTimeout
+	l.DisableTcpPingsForNode = func(peerID string) bool {
+		address, _ := m.Address(peerID)
+		return !m.transport.fallback.worthTrying(address)
+	}
 	l.DeadNodeReclaimTime = 1 // whoever has the ID is that peer, wherever it is: gossip is sealed
 	l.LogOutput, l.Logger = nil, logger
 	return s

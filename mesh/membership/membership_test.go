@@ -412,6 +412,43 @@ func TestLossyNetwork(t *testing.T) {
 	})
 }
 
+// Streams stand in for packets that do not pass, but not for those that are late.
+func TestOnlySilenceCostsStreams(t *testing.T) {
+	for _, peers := range []int{3, 12} {
+		bubble(t, func(t *testing.T) {
+			n := newNetwork(7, 0, 2*time.Millisecond)
+			var all []*Membership
+			var everybody []int
+			for i := 1; i <= peers; i++ {
+				all, everybody = append(all, virtual(t, n, i, nil)), append(everybody, i)
+				join(t, all[i-1], all[0])
+			}
+			for _, m := range all {
+				within(t, 4*pushPullInterval, "all there", sees(m, ids(everybody...)))
+			}
+			events := all[0].Subscribe(t.Context())
+			for range peers {
+				<-events
+			}
+			const span = time.Minute
+			n.change(0, probeTimeout*3/4)
+			time.Sleep(span)
+			most := peers * (int(span/pushPullInterval+span/fallbackEvery) + fallbackBurst + 1)
+			if dials := n.change(0, 2*time.Millisecond); dials > most {
+				t.Errorf("%d peers whose answers are late dial %d streams, more than %d", peers, dials, most)
+			}
+			time.Sleep(span)
+			n.change(1, 0)
+			time.Sleep(span)
+			select {
+			case e := <-events:
+				t.Errorf("%d peers, of whom nobody died: %s %s", peers, e.Kind, e.Member.Name)
+			default:
+			}
+		})
+	}
+}
+
 func TestConfigIsChecked(t *testing.T) {
 	for what, c := range map[string]Config{
 		"ID":      {},

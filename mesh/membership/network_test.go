@@ -16,6 +16,7 @@ type network struct {
 	chance *rand.Rand
 	loss   float64 // of packets, 0 to 1
 	delay  time.Duration
+	dials  int
 	hosts  map[netip.AddrPort]*virtualHost
 }
 
@@ -55,6 +56,14 @@ func (n *network) find(addr netip.AddrPort) (h *virtualHost, lost bool) {
 	return n.hosts[addr], n.chance.Float64() < n.loss
 }
 
+// change sets loss and delay, and returns how many streams were dialed since the last change.
+func (n *network) change(loss float64, delay time.Duration) (dials int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	dials, n.dials, n.loss, n.delay = n.dials, 0, loss, delay
+	return dials
+}
+
 func (h *virtualHost) ReadFrom(b []byte) (int, net.Addr, error) {
 	select {
 	case p := <-h.packets:
@@ -70,6 +79,8 @@ func (h *virtualHost) WriteTo(b []byte, to net.Addr) (int, error) {
 		return len(b), nil
 	}
 	p := packet{data: append([]byte(nil), b...), from: net.UDPAddrFromAddrPort(h.addr)}
+	h.network.mu.Lock()
+	defer h.network.mu.Unlock()
 	time.AfterFunc(h.network.delay, func() {
 		select {
 		case target.packets <- p:
@@ -89,6 +100,9 @@ func (h *virtualHost) Accept() (net.Conn, error) {
 }
 
 func (h *virtualHost) dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+	h.network.mu.Lock()
+	h.network.dials++
+	h.network.mu.Unlock()
 	target, _ := h.network.find(addr)
 	if target == nil {
 		return nil, errors.New("connection refused")

@@ -27,6 +27,7 @@ type transport struct {
 	listener  net.Listener
 	dial      func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
 	logger    *slog.Logger
+	fallback  *fallback
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
@@ -47,7 +48,7 @@ var _ memberlist.Transport = (*transport)(nil)
 
 func newTransport(c Config) *transport {
 	t := &transport{
-		advertise: c.Advertise, conn: c.Packets, detour: c.Detour, listener: c.Streams, dial: c.DialStream, logger: c.Logger,
+		advertise: c.Advertise, conn: c.Packets, detour: c.Detour, listener: c.Streams, dial: c.DialStream, logger: c.Logger, fallback: newFallback(),
 		packets: make(chan *memberlist.Packet),
 		streams: make(chan net.Conn),
 		done:    make(chan struct{}),
@@ -121,6 +122,7 @@ func (t *transport) receivePackets(conn net.PacketConn) {
 		if n == 0 || buf[0] != sealVersion {
 			continue
 		}
+		t.fallback.heard(from)
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
 		select {
 		case t.packets <- p:
