@@ -97,7 +97,7 @@ func (c *Conn) Receive(document any) (files []*os.File, err error) {
 	for i := range messages {
 		fds, _ := unix.ParseUnixRights(&messages[i]) // none in others
 		for _, fd := range fds {
-			files = append(files, os.NewFile(uintptr(fd), "received"))
+			files = append(files, received(fd))
 		}
 	}
 	if flags&(unix.MSG_TRUNC|unix.MSG_CTRUNC) != 0 {
@@ -110,6 +110,23 @@ func (c *Conn) Receive(document any) (files []*os.File, err error) {
 		return nil, err
 	}
 	return files, nil
+}
+
+// received keeps a device from Go's poller, which takes every descriptor that does not block: whoever merely holds the kernel's connection for a
+// volume would be woken by each of its requests. So the file is made of a descriptor that blocks, which the device then replaces.
+func received(fd int) *os.File {
+	var info unix.Stat_t
+	if unix.Fstat(fd, &info) == nil && info.Mode&unix.S_IFMT == unix.S_IFCHR {
+		if place, err := unix.Eventfd(0, unix.EFD_CLOEXEC); err == nil {
+			file := os.NewFile(uintptr(place), "received")
+			if unix.Dup3(fd, place, unix.O_CLOEXEC) == nil {
+				_ = unix.Close(fd) // it has its duplicate
+				return file
+			}
+			_ = file.Close() // nothing was written
+		}
+	}
+	return os.NewFile(uintptr(fd), "received")
 }
 
 // CloseAll closes descriptors to which nothing was written.
