@@ -14,16 +14,21 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"runtime"
 	"runtime/debug"
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/sysmon"
 	"shoal/runtime/copies"
 	"shoal/runtime/copies/control"
 )
 
 // gcPercent: little lives in the heap but blocks on their way, so at Go's own 100 the collector would run for every few MiB that are written.
 const gcPercent = 400
+
+// leastProcessors: a thread that waits for a disk keeps one of Go's processors, since the runtime's monitor is too quiet to take it away in time.
+const leastProcessors = 8
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -61,6 +66,9 @@ func run(args []string) error {
 	case args[0] == control.RoleServe && *inheritance != 0:
 		_ = os.WriteFile("/proc/self/comm", []byte("peer-volumes"), 0) // or top calls it exe
 		debug.SetGCPercent(gcPercent)
+		if _, err := sysmon.Quiet(); err == nil { // or it only costs time
+			runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), leastProcessors))
+		}
 		// Code that has run stays in memory: fetching it again could wait for pages that only this program can write back.
 		if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_ONFAULT); err != nil {
 			c.Log.Warn("the program's memory is not locked", "error", err)

@@ -4,8 +4,8 @@
 //	                                                         │    └──────────▶ line ─▶ the other copies
 //	                                                       Server ◀─ control ─▶ peer ─▶ raft
 //
-// It is two processes. The [Server] does the work (server.go, copy.go, volume.go, guest.go, lines.go). The holder, its parent, keeps the
-// connections to the kernel open, freezes the pods if the server dies, and starts it again (holder.go). A server that loses its holder, or is
+// It is two processes. The [Server] does the work (server.go, copy.go, volume.go, work.go, guest.go, lines.go). The holder, its parent, keeps
+// the connections to the kernel open, freezes the pods if the server dies, and starts it again (holder.go). A server that loses its holder, or is
 // replaced, becomes the holder of the next. So a pod sees no error unless both die at once.
 //
 // The program knows no cluster. Its peer tells it what each copy is to be, asks raft for it, and makes its connections. Without the peer, reads,

@@ -23,6 +23,7 @@ type guest struct {
 	front  *front.Front
 	cipher *xts.Cipher // nil for a volume that is not encrypted
 	gone   atomic.Bool
+	habit  habit // the front's reader has it
 
 	// Under the volume's lock.
 	held
@@ -200,6 +201,7 @@ func (g *guest) Write(data []byte, at, length int64, done func(error)) {
 		at += n
 	}
 	g.v.awaitLines()
+	g.habit.write()
 	g.submit(len(parts), done, func(id uint64, i int) error {
 		return g.v.core.Write(id, protocol.Extent(parts[i].at/protocol.ExtentSize), uint32(parts[i].at%protocol.ExtentSize), parts[i].data)
 	})
@@ -207,30 +209,44 @@ func (g *guest) Write(data []byte, at, length int64, done func(error)) {
 
 // Flush implements front.Device.
 func (g *guest) Flush(done func(error)) {
+	g.habit.flush()
 	g.submit(1, done, func(id uint64, _ int) error { return g.v.core.Flush(id) })
 }
 
+// Unplug implements front.Device. A flush that the guest is about to ask for goes with its writes, and is under way while they are answered.
+func (g *guest) Unplug() {
+	v, early := g.v, g.habit.unplug()
+	if _, diskDue := v.step(func() {
+		if early && v.guest == g {
+			v.lastRequest++
+			_ = v.core.Flush(v.lastRequest) // nobody waits for it
+		}
+	}); diskDue {
+		v.workBriefly()
+	}
+}
+
+// submit queues a request in the protocol, which begins with it at the next input.
 func (g *guest) submit(parts int, done func(error), one func(id uint64, part int) error) {
 	if parts == 0 {
 		done(nil)
 		return
 	}
 	v, err := g.v, errGone
-	v.with(func() {
-		if v.guest != g || !g.Appeared {
-			return
-		}
+	v.mu.Lock()
+	if v.guest == g && g.Appeared {
 		r := &request{done: done}
 		for i := range parts {
 			v.lastRequest++
 			if err = one(v.lastRequest, i); err != nil {
 				r.done = func(error) {} // the parts before it go on
-				return
+				break
 			}
 			r.parts++
 			g.requests[v.lastRequest] = r
 		}
-	})
+	}
+	v.mu.Unlock()
 	if err != nil {
 		done(err)
 	}

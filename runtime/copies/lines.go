@@ -31,6 +31,7 @@ type lines struct {
 	failedAt         map[protocol.CopyID]time.Duration
 	shown            map[uint64]chan<- protocol.Message
 	lastShow         uint64
+	unpushed         []*line.Line
 }
 
 func newLines() lines {
@@ -57,7 +58,7 @@ func (l *lines) keep(copies []protocol.CopyID) {
 func (v *volume) send(m *protocol.Message) {
 	if line.IsAnswer(m) {
 		if back := v.lines.accepted[m.To]; back != nil {
-			back.Send(m)
+			v.lines.queue(back, m)
 		}
 		return
 	}
@@ -77,7 +78,13 @@ func (v *volume) send(m *protocol.Message) {
 		})
 		v.s.report(control.Report{Volume: v.name, Dial: to})
 	}
-	out.Send(m)
+	v.lines.queue(out, m)
+}
+
+func (l *lines) queue(on *line.Line, m *protocol.Message) {
+	if on.Send(m); !slices.Contains(l.unpushed, on) {
+		l.unpushed = append(l.unpushed, on)
+	}
 }
 
 // lose takes in that a line has ended, or got no connection.

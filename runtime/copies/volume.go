@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"shoal/internal/boottime"
 	"shoal/runtime/copies/control"
 	"shoal/runtime/copies/disk"
+	"shoal/runtime/copies/line"
 	"shoal/runtime/copies/protocol"
 )
 
@@ -96,10 +98,20 @@ func now() time.Duration {
 
 // with gives the protocol an input, and carries out what follows from it. It is false if the copy is closed.
 func (v *volume) with(input func()) bool {
+	open, diskDue := v.step(input)
+	if diskDue {
+		go v.work()
+	}
+	return open
+}
+
+// step is [volume.with] but for the disk: if that is due, the caller sees to it that somebody works. Messages leave first, since the other
+// copies' disks are further away.
+func (v *volume) step(input func()) (open, diskDue bool) {
 	v.mu.Lock()
-	defer v.mu.Unlock()
 	if v.closed {
-		return false
+		v.mu.Unlock()
+		return false, false
 	}
 	input()
 	for again := true; again && !v.closed; {
@@ -107,7 +119,16 @@ func (v *volume) with(input func()) bool {
 		again = v.drive()
 	}
 	v.tell()
-	return true
+	if diskDue = len(v.ops) > 0 && !v.working; diskDue {
+		v.working = true
+	}
+	unpushed := append(make([]*line.Line, 0, 4), v.lines.unpushed...)
+	v.lines.unpushed = slices.Delete(v.lines.unpushed, 0, len(unpushed))
+	v.mu.Unlock()
+	for _, l := range unpushed {
+		l.Push()
+	}
+	return true, diskDue
 }
 
 // reconcile takes the volume or gives it up.
@@ -147,10 +168,6 @@ func (v *volume) drive() bool {
 	for i := range r.Ops {
 		v.ops, v.queued = append(v.ops, r.Ops[i]), v.queued+len(r.Ops[i].Data)
 	}
-	if len(v.ops) > 0 && !v.working {
-		v.working = true
-		go v.work()
-	}
 	for _, request := range r.Requests {
 		v.s.report(control.Report{Volume: v.name, Ask: &control.Ask{Copy: v.id, Run: v.run, ID: request.ID, Swap: request.Swap}})
 	}
@@ -185,43 +202,6 @@ func (v *volume) follow(event protocol.Event) {
 		}
 	}
 	v.changed.Broadcast()
-}
-
-// work does what waits for the disk, until nothing does.
-func (v *volume) work() {
-	for {
-		v.mu.Lock()
-		batch := v.ops
-		if len(batch) == 0 || v.closed {
-			v.working = false
-			v.changed.Broadcast()
-			v.mu.Unlock()
-			return
-		}
-		v.ops = v.spare
-		v.mu.Unlock()
-		rest := batch
-		err := v.disk.Do(batch, func(n int, data []byte) {
-			v.with(func() {
-				t := now()
-				for i := range rest[:n] {
-					v.queued -= len(rest[i].Data)
-					if rest[i].Kind == protocol.OpRead {
-						v.core.Done(t, data)
-					} else {
-						v.core.Done(t, nil)
-					}
-				}
-				v.changed.Broadcast()
-			})
-			rest = rest[n:]
-		})
-		if err != nil {
-			v.fail(err)
-		}
-		clear(batch)
-		v.spare = batch[:0]
-	}
 }
 
 // observe takes in what the peer wants now. The disk learns of a new copy before anything is sent to that.

@@ -23,10 +23,16 @@ type Device interface {
 	Write(data []byte, at, length int64, done func(error))
 	// Flush makes the writes durable that are done.
 	Flush(done func(error))
+	// Unplug says that no further request waits. Writes and flushes need not be begun before, and so can be begun together.
+	Unplug()
 }
 
-// restAfter is how long a front is without requests before it gives its memory back.
-const restAfter = 5 * time.Second
+const (
+	// restAfter is how long a front is without requests before it gives its memory back.
+	restAfter = 5 * time.Second
+	// maxPlug is how many bytes are worth beginning with, whatever follows.
+	maxPlug = 128 << 10
+)
 
 // Front serves one connection.
 type Front struct {
@@ -34,6 +40,7 @@ type Front struct {
 	device Device
 	shelf  *shelf
 	open   sync.WaitGroup // requests
+	plug   int64          // bytes of the requests that the device may be holding back; the reader's
 }
 
 // New serves a descriptor of /dev/fuse that was mounted, with the memory that [NewShelf] has made for it. Both stay the caller's.
@@ -69,7 +76,9 @@ func (f *Front) Run() error {
 	for _, s := range f.shelf.unanswered() {
 		f.serve(s)
 	}
+	f.unplug()
 	err := f.read()
+	f.unplug()
 	f.open.Wait()
 	if errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ECONNABORTED) || f.shelf.isStopped() {
 		err = nil
@@ -90,6 +99,9 @@ func (f *Front) read() error {
 		return err
 	}
 	for resting, served := true, 0; ; {
+		if f.plug >= maxPlug || f.shelf.isFull() {
+			f.unplug()
+		}
 		s := f.shelf.take()
 		if s == nil {
 			return nil
@@ -101,7 +113,7 @@ func (f *Front) read() error {
 			}
 			s.pin()
 			_, failed = unix.Read(int(fd), s.request())
-			return !errors.Is(failed, unix.EAGAIN)
+			return !errors.Is(failed, unix.EAGAIN) || f.plug > 0
 		})
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
@@ -109,6 +121,9 @@ func (f *Front) read() error {
 			resting, served = served == 0 && f.shelf.rest(), 0
 			err = f.lookAgain(resting)
 		case err != nil:
+		case errors.Is(failed, unix.EAGAIN):
+			f.shelf.put(s)
+			f.unplug()
 		case errors.Is(failed, unix.EINTR), errors.Is(failed, unix.ENOENT): // it was taken back
 			f.shelf.put(s)
 		case failed != nil:
@@ -122,6 +137,13 @@ func (f *Front) read() error {
 		if err != nil {
 			return err
 		}
+	}
+}
+
+func (f *Front) unplug() {
+	if f.plug > 0 {
+		f.plug = 0
+		f.device.Unplug()
 	}
 }
 

@@ -62,6 +62,7 @@ func (f *Front) serve(s *slot) {
 		}
 		f.change(s, nil, at, int64(le.Uint64(in[16:])), nil)
 	case opFsync:
+		f.plug += block
 		f.device.Flush(func(err error) { f.finish(s, ioError(err), nil) })
 	case opForget, opBatchForget, opInterrupt: // they have no answer
 		f.release(s)
@@ -76,6 +77,7 @@ func (f *Front) change(s *slot, data []byte, at, length int64, answer []byte) {
 		f.finish(s, 0, answer)
 		return
 	}
+	f.plug += max(length, block)
 	f.device.Write(data, at, length, func(err error) {
 		if err == nil {
 			s.markDone()

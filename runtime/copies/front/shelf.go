@@ -90,6 +90,12 @@ func (s *shelf) take() *slot {
 	return nil
 }
 
+func (s *shelf) isFull() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !slices.ContainsFunc(s.slots[:], func(one slot) bool { return !one.busy })
+}
+
 func (s *shelf) put(one *slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

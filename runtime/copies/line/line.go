@@ -4,7 +4,6 @@ package line
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"sync"
 	"time"
@@ -16,6 +15,8 @@ const (
 	handshakeLimit = 5 * time.Second
 	// burst is how much is encrypted before it is written.
 	burst = 128 << 10
+	// brief is as much as takes less time to send than another thread takes to wake.
+	brief = 64 << 10
 )
 
 // Line takes messages from its beginning, and sends them once it has a connection.
@@ -25,6 +26,7 @@ type Line struct {
 	queue   []protocol.Message
 	bytes   int // of the queue, and of what is being written
 	conn    net.Conn
+	idle    *writer // nil before the handshake, and while it writes
 	closed  bool
 }
 
@@ -35,7 +37,7 @@ func New() *Line {
 	return l
 }
 
-// Send never waits. A message that begins a session lets go of those of earlier ones.
+// Send queues a message for the next [Line.Push]. One that begins a session lets go of those of earlier ones.
 func (l *Line) Send(m *protocol.Message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -47,7 +49,27 @@ func (l *Line) Send(m *protocol.Message) {
 		l.queue = nil
 	}
 	l.queue, l.bytes = append(l.queue, *m), l.bytes+weigh(*m)
-	l.changed.Broadcast()
+}
+
+// Push has what is queued sent, and never waits. If that is little and the connection takes it at once, it has left when Push returns.
+func (l *Line) Push() {
+	l.mu.Lock()
+	w, little := l.idle, l.bytes <= brief
+	taken := w != nil && l.next(w)
+	l.mu.Unlock()
+	if !taken {
+		return
+	}
+	if little {
+		switch all, err := w.try(); {
+		case err != nil:
+			l.Close()
+			return
+		case all && !l.advance(w):
+			return
+		}
+	}
+	go l.drain(w)
 }
 
 func weigh(messages ...protocol.Message) (bytes int) {
@@ -97,7 +119,10 @@ func (l *Line) Run(conn net.Conn, secret []byte, dialed bool, extents func() int
 	if err != nil {
 		return err
 	}
-	go l.write(secured, corked)
+	corked.cork()
+	if w := (&writer{conn: secured, raw: corked}); l.advance(w) {
+		go l.drain(w)
+	}
 	var head [headSize]byte
 	for {
 		m, err := readFrame(secured, &head, extents)
@@ -110,98 +135,40 @@ func (l *Line) Run(conn net.Conn, secret []byte, dialed bool, extents func() int
 	}
 }
 
-func (l *Line) write(conn *tls.Conn, raw *corked) {
-	defer l.Close()
-	var head []byte
-	for batch := l.next(nil); batch != nil; batch = l.next(batch) {
-		raw.cork()
-		for i := range batch {
-			var data []byte
-			head, data = appendFrame(head[:0], &batch[i])
-			if len(data) <= 2*block {
-				head, data = append(head, data...), nil // one record
-			}
-			if _, err := conn.Write(head); err != nil {
-				return
-			}
-			if _, err := conn.Write(data); err != nil {
-				return
-			}
-		}
-		if raw.uncork() != nil {
+// drain writes until the queue is empty.
+func (l *Line) drain(w *writer) {
+	for more := true; more; more = l.advance(w) {
+		if w.write() != nil {
+			l.Close()
 			return
 		}
 	}
 }
 
-// next waits for more to write, after a batch was. It is nil when the line is closed.
-func (l *Line) next(written []protocol.Message) []protocol.Message {
+// advance takes in that a writer has sent its batch, and reports whether it has another.
+func (l *Line) advance(w *writer) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.bytes -= weigh(written...)
-	clear(written)
+	l.bytes -= w.weight
 	l.changed.Broadcast()
-	for len(l.queue) == 0 && !l.closed {
-		l.changed.Wait()
+	return l.next(w)
+}
+
+// next gives a writer a batch, or puts it to rest. No more than a burst leaves the queue, where the next session can still let go of it.
+func (l *Line) next(w *writer) bool {
+	n := 0
+	for w.weight = 0; n < len(l.queue) && w.weight < burst; n++ {
+		w.weight += weigh(l.queue[n])
 	}
-	if l.closed {
-		return nil
-	}
-	// No more than a burst leaves the queue, where the next session can still let go of it.
-	n, bytes := 0, 0
-	for ; n < len(l.queue) && bytes < burst; n++ {
-		bytes += weigh(l.queue[n])
-	}
-	batch := append(written[:0], l.queue[:n]...)
+	w.batch = append(w.batch, l.queue[:n]...)
 	clear(l.queue[:n])
 	if n == len(l.queue) {
 		l.queue = l.queue[:0]
 	} else {
 		l.queue = l.queue[n:]
 	}
-	return batch
-}
-
-var bursts = sync.Pool{New: func() any { return new([]byte) }}
-
-// corked makes one call of the kernel of many records of TLS. A line at rest has no buffer.
-type corked struct {
-	net.Conn
-	mu      sync.Mutex // TLS writes from its reader, too
-	pending *[]byte
-}
-
-func (c *corked) cork() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.pending = bursts.Get().(*[]byte)
-}
-
-func (c *corked) Write(b []byte) (int, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.pending == nil {
-		return c.Conn.Write(b)
+	if l.idle = nil; n == 0 {
+		l.idle = w
 	}
-	if *c.pending = append(*c.pending, b...); len(*c.pending) >= burst {
-		return len(b), c.flush()
-	}
-	return len(b), nil
-}
-
-func (c *corked) flush() (err error) {
-	if len(*c.pending) > 0 {
-		_, err = c.Conn.Write(*c.pending)
-	}
-	*c.pending = (*c.pending)[:0]
-	return err
-}
-
-func (c *corked) uncork() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	err := c.flush()
-	bursts.Put(c.pending)
-	c.pending = nil
-	return err
+	return n > 0
 }

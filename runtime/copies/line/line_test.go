@@ -5,8 +5,11 @@ import (
 	"errors"
 	"hash/crc32"
 	"net"
+	"os"
 	"reflect"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"shoal/runtime/copies/protocol"
 )
@@ -26,12 +29,35 @@ func encode(m *protocol.Message) []byte {
 	return append(frame, data...)
 }
 
+func sockets(t *testing.T) (a, b net.Conn) {
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	open := func(fd int) net.Conn {
+		file := os.NewFile(uintptr(fd), "socket")
+		defer file.Close()
+		conn, err := net.FileConn(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return conn
+	}
+	return open(fds[0]), open(fds[1])
+}
+
 // pair runs two ends with their secrets, and returns the first, what the second receives, and how that ends.
 func pair(t *testing.T, secrets ...byte) (*Line, chan protocol.Message, chan error) {
-	a, b := net.Pipe()
-	from, to, received, ended := New(), New(), make(chan protocol.Message, 100), make(chan error, 1)
+	a, b := sockets(t)
+	from, to, received, ended := New(), New(), make(chan protocol.Message, 1), make(chan error, 1)
 	t.Cleanup(func() { from.Close(); to.Close() })
-	take := func(m *protocol.Message) error { received <- *m; return nil }
+	take := func(m *protocol.Message) error {
+		select {
+		case received <- *m:
+		case <-t.Context().Done():
+		}
+		return nil
+	}
 	go func() { _ = from.Run(a, bytes.Repeat(secrets[:2], SecretSize/2), true, ten, take) }()
 	go func() { ended <- to.Run(b, bytes.Repeat(secrets[2:], SecretSize/2), false, ten, take) }()
 	return from, received, ended
@@ -42,6 +68,7 @@ func TestMessagesArriveAsTheyWereSent(t *testing.T) {
 	for i := range samples {
 		from.Send(&samples[i])
 	}
+	from.Push()
 	for _, want := range samples {
 		if got := <-received; !reflect.DeepEqual(got, want) || protocol.IsHole(got.Data) != protocol.IsHole(want.Data) {
 			t.Errorf("a message of kind %d arrives as one of kind %d with %d bytes", want.Kind, got.Kind, len(got.Data))
@@ -50,9 +77,33 @@ func TestMessagesArriveAsTheyWereSent(t *testing.T) {
 	from.Await(0)
 }
 
+// The connection takes the first pushes at once, one in part, and no further one until the other end reads again.
+func TestAPushWaitsForNobody(t *testing.T) {
+	from, received, _ := pair(t, 1, 2, 1, 2)
+	from.Send(&samples[2])
+	from.Push()
+	<-received
+	from.Await(0)
+	write := func(n int) protocol.Message {
+		return protocol.Message{Kind: protocol.MsgWrite, Seq: uint64(n), Data: bytes.Repeat([]byte{byte(n)}, brief-block)}
+	}
+	const count = 200
+	for n := range count {
+		from.Send(new(write(n)))
+		from.Push()
+	}
+	for n := range count {
+		if got := <-received; !reflect.DeepEqual(got, write(n)) {
+			t.Fatalf("message %d arrives in place of %d, or damaged", got.Seq, n)
+		}
+	}
+	from.Await(0)
+}
+
 func TestAnotherSecretOpensNoLine(t *testing.T) {
 	from, received, ended := pair(t, 1, 2, 1, 3)
 	from.Send(&samples[0])
+	from.Push()
 	if err := <-ended; err == nil || len(received) > 0 {
 		t.Errorf("%v, %d messages", err, len(received))
 	}
