@@ -57,19 +57,28 @@ func measureVolumes(ctx context.Context, s *session) (rows []Row, err error) {
 		return nil, err
 	}
 	span := time.Duration(s.times(2, 1)) * time.Second
+	trips, err := roundTrips(ctx, l.Peers[0], l.Peers[1])
+	if err != nil {
+		return nil, err
+	}
+	rows = []Row{{What: "a round trip of 4 KiB between two hosts", Unit: "ms", Measured: milliseconds(trips)}}
+	allowance := 2*rows[0].Measured.P50 + 0.15
+	synced := func(writers int) func(string) (float64, error) {
+		return func(dir string) (float64, error) { return fsynced(dir, writers, span) }
+	}
 	for _, figure := range []struct {
 		what, unit string
 		least      float64
+		writers    float64 // who may each wait for the allowance, if that leaves less
 		take       func(n int) (float64, error)
 	}{
-		{"fsynced 4 KiB writes, 1 writer", "/s", 0.8, func(n int) (float64, error) { return fsynced(d.mounts[n], 1, span) }},
-		{"  two plain loop files at once", "/s", 0, func(n int) (float64, error) {
-			return d.twice(n, func(dir string) (float64, error) { return fsynced(dir, 1, span) })
-		}},
-		{"fsynced 4 KiB writes, 8 writers", "/s", 0.8, func(n int) (float64, error) { return fsynced(d.mounts[n], 8, span) }},
-		{"1 MiB sequential writes", "MiB/s", 0.7, func(n int) (float64, error) { return sequential(d.mounts[n]) }},
-		{"  two plain loop files at once", "MiB/s", 0, func(n int) (float64, error) { return d.twice(n, sequential) }},
-		{"pgbench, 16 clients", "/s", 0.85, func(n int) (float64, error) { return pgbench(ctx, d.dbs[n], d.host, 16, 3*span) }},
+		{"fsynced 4 KiB writes, 1 writer", "/s", 0.8, 1, func(n int) (float64, error) { return synced(1)(d.mounts[n]) }},
+		{"  two plain loop files at once", "/s", 0, 0, func(n int) (float64, error) { return d.twice(n, synced(1)) }},
+		{"fsynced 4 KiB writes, 8 writers", "/s", 0.8, 8, func(n int) (float64, error) { return synced(8)(d.mounts[n]) }},
+		{"  two plain loop files at once", "/s", 0, 0, func(n int) (float64, error) { return d.twice(n, synced(8)) }},
+		{"1 MiB sequential writes", "MiB/s", 0.7, 0, func(n int) (float64, error) { return sequential(d.mounts[n]) }},
+		{"  two plain loop files at once", "MiB/s", 0, 0, func(n int) (float64, error) { return d.twice(n, sequential) }},
+		{"pgbench, 16 clients", "/s", 0.85, 0, func(n int) (float64, error) { return pgbench(ctx, d.dbs[n], d.host, 16, 3*span) }},
 	} {
 		var taken [2][]float64
 		err := s.step(figure.what, func() error {
@@ -84,9 +93,12 @@ func measureVolumes(ctx context.Context, s *session) (rows []Row, err error) {
 		if err != nil {
 			return rows, err
 		}
+		reference, least := sampleOf(taken[1]), figure.least
+		if each := 1000 * figure.writers / reference.P50; each > 0 {
+			least = min(least, math.Ceil(100*each/(each+allowance))/100)
+		}
 		rows = append(rows, Row{
-			What: figure.what, Unit: figure.unit, Measured: sampleOf(taken[0]), Against: plainLoop, Reference: sampleOf(taken[1]),
-			Aim: Aim{LeastRatio: figure.least},
+			What: figure.what, Unit: figure.unit, Measured: sampleOf(taken[0]), Against: plainLoop, Reference: reference, Aim: Aim{LeastRatio: least},
 		})
 	}
 	// Writes that went on without the second copy would prove nothing.
