@@ -20,6 +20,7 @@ type client struct {
 	catalog  *catalog
 	closers  closers // for Close
 	passers  closers // for Pass
+	crowds   crowds
 }
 
 // DataShards lists the numbers of all data shards, in order, as a majority of the meta shard's voters knows them. Errors: those of List.

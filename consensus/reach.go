@@ -56,10 +56,7 @@ func backoff(attempt int) time.Duration {
 // ctx would be a quarter of the CPU time that a read takes.
 type attempts struct {
 	client *client
-	shard  uint64
-	// quorum says that only the quorum can answer: the request is led past a local replica that has not answered such a
-	// one just before. For others the word of a replica that is cut off from its leader will do.
-	quorum bool
+	question
 
 	// ctx is that of the attempt.
 	ctx context.Context
@@ -81,7 +78,7 @@ type attempts struct {
 
 // attempts begins a request. For one that only the quorum can answer, as a write, level is Linearizable.
 func (c *client) attempts(ctx context.Context, shard uint64, level ReadLevel) attempts {
-	return attempts{client: c, shard: shard, quorum: level == Linearizable, ctx: ctx}
+	return attempts{client: c, question: question{shard, level == Linearizable}, ctx: ctx}
 }
 
 // next reports whether there is an attempt to make, and prepares it.
@@ -128,6 +125,7 @@ func (a *attempts) again() bool {
 		a.replica.noteAnswer(a.begun, a.err)
 	}
 	if a.err == nil {
+		a.client.crowds.answered(a.question)
 		return false
 	}
 	var failed *tryAgain
@@ -144,6 +142,16 @@ func (a *attempts) again() bool {
 	if a.cause == nil || a.ctx.Err() == nil {
 		a.cause = failed.cause
 	}
+	crowd, turn := a.client.crowds.join(a.question, a.made)
+	if crowd == nil {
+		return a.wait(backoff(a.made-1), nil)
+	}
+	defer a.client.crowds.leave(a.question, crowd)
+	return a.wait(backoff(a.made-1), nil) && a.wait(turn, crowd.answered)
+}
+
+// wait is false if the request has ended meanwhile.
+func (a *attempts) wait(pause time.Duration, or <-chan struct{}) bool {
 	select {
 	case <-a.ctx.Done():
 		a.err = a.gaveUp()
@@ -152,7 +160,8 @@ func (a *attempts) again() bool {
 		a.err = a.final(ErrClosed)
 		return false
 	case <-a.changed:
-	case <-time.After(backoff(a.made - 1)):
+	case <-or:
+	case <-time.After(pause):
 	}
 	return true
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"shoal/consensus/shardmap"
 )
@@ -11,12 +12,15 @@ import (
 // routes knows which peers to ask about a shard: from the assignments, as they were
 // last read, and from hints that answers carry.
 type routes struct {
-	cfg Config
+	cfg   Config
+	begun time.Time
 
 	mu          sync.Mutex
 	assignments map[uint64]shardmap.Assignment
 	complete    bool
 	leaders     map[uint64]string
+	// rumours are assignments that others have called newer than those that were read. They only say whom to ask.
+	rumours map[uint64]shardmap.Assignment
 	// grown tells of shards that were not known before.
 	grown signal
 }
@@ -24,8 +28,10 @@ type routes struct {
 func newRoutes(cfg Config) *routes {
 	return &routes{
 		cfg:         cfg,
+		begun:       time.Now(),
 		assignments: map[uint64]shardmap.Assignment{},
 		leaders:     map[uint64]string{},
+		rumours:     map[uint64]shardmap.Assignment{},
 	}
 }
 
@@ -36,14 +42,20 @@ func (r *routes) assign(a shardmap.Assignment) {
 		defer r.grown.broadcast()
 	}
 	r.assignments[a.Shard] = a
+	delete(r.rumours, a.Shard)
 }
 
-// suggest takes an assignment from another peer, unless there is one that was read
-// from the meta shard.
+// suggest takes a newer assignment from another peer: as a rumour, if there is one that was read from the meta shard.
 func (r *routes) suggest(a shardmap.Assignment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if old, known := r.assignments[a.Shard]; !r.complete && (!known || old.Next < a.Next) {
+	switch old, known := r.assignments[a.Shard]; {
+	case known && old.Next >= a.Next:
+	case r.complete:
+		if known && r.rumours[a.Shard].Next < a.Next {
+			r.rumours[a.Shard] = a
+		}
+	default:
 		if !known {
 			defer r.grown.broadcast()
 		}
@@ -114,38 +126,42 @@ func (r *routes) leader(shard uint64) string {
 	return r.leaders[shard]
 }
 
-// candidates lists the other peers to ask about a shard, best first: its leader,
-// those that are assigned to it and alive, all that are alive (one of them knows
-// more than we), those that are assigned and look dead.
+// A peer asks so many others that are not known to hold a shard, and the next ones after so long. If it asked all, a shard without a majority
+// would have every peer connect to every other.
+const (
+	strangersAsked = 3
+	strangersFor   = 10 * time.Second
+)
+
+// candidates lists the other peers to ask about a shard, best first: its leader, those that are assigned to it and alive, some others that are
+// alive (they may know more than we), those that are assigned and look dead.
 func (r *routes) candidates(shard uint64) []string {
 	alive := r.cfg.Peers()
 	r.mu.Lock()
-	leader, a := r.leaders[shard], r.assignments[shard]
+	leader, holders := r.leaders[shard], slices.Concat(r.assignments[shard].Replicas, r.rumours[shard].Replicas)
 	r.mu.Unlock()
-	var list []string
+	list := make([]string, 0, len(holders)+strangersAsked+1)
 	add := func(peer string) {
 		if peer != "" && peer != r.cfg.PeerID && !slices.Contains(list, peer) {
 			list = append(list, peer)
 		}
 	}
 	add(leader)
-	for _, replica := range a.Replicas {
+	for _, replica := range holders {
 		if slices.Contains(alive, replica.Peer) {
 			add(replica.Peer)
 		}
 	}
-	// Thousands may be alive: only the few before them can be among them a second time.
-	first := list
-	list = slices.Grow(list, len(alive)+len(a.Replicas))
-	for _, peer := range alive {
-		if peer != r.cfg.PeerID && !slices.Contains(first, peer) {
-			list = append(list, peer)
-		}
+	first := slices.Index(alive, r.cfg.PeerID) + 1 + strangersAsked*int(time.Since(r.begun)/strangersFor) // each peer has others
+	most := len(list) + strangersAsked
+	if len(holders) == 0 { // until the first that knows any
+		most = len(list) + len(alive)
 	}
-	for _, replica := range a.Replicas {
-		if !slices.Contains(alive, replica.Peer) && replica.Peer != r.cfg.PeerID && !slices.Contains(first, replica.Peer) {
-			list = append(list, replica.Peer)
-		}
+	for i := 0; i < len(alive) && len(list) < most; i++ {
+		add(alive[(first+i)%len(alive)])
+	}
+	for _, replica := range holders {
+		add(replica.Peer)
 	}
 	return list
 }

@@ -11,8 +11,8 @@ import (
 	"shoal/consensus/shardmap"
 )
 
-// TestCandidates: everybody who is alive or holds a replica is asked, once, the leader first, then the living holders, then the other living
-// peers, then the dead holders, and never this peer itself.
+// TestCandidates: the leader is asked first, then the living holders, then other living peers, then the dead holders; each once, and never this
+// peer itself. Of the others only a few are, if a holder is known, but all in the course of time.
 func TestCandidates(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		peer := rapid.Custom(func(t *rapid.T) string { return fmt.Sprint("p", rapid.IntRange(0, 9).Draw(t, "peer")) })
@@ -25,7 +25,6 @@ func TestCandidates(t *testing.T) {
 			a.Replicas = append(a.Replicas, shardmap.Replica{ID: uint64(i + 1), Peer: holder, Voter: true})
 		}
 		r.leaders[1], r.assignments[1] = leader, a
-		list := r.candidates(1)
 		rank := func(peer string) int {
 			holds, lives := slices.Contains(holders, peer), slices.Contains(alive, peer)
 			switch {
@@ -43,19 +42,51 @@ func TestCandidates(t *testing.T) {
 		for _, peer := range append(slices.Clone(alive), holders...) {
 			want[peer] = peer != "p0"
 		}
-		for i, peer := range list {
-			if !want[peer] {
-				t.Errorf("%s is there twice, or for nothing: %v", peer, list)
+		for range len(alive)/strangersAsked + 1 {
+			list, strangers := r.candidates(1), 0
+			for i, peer := range list {
+				if _, is := want[peer]; !is || peer == "p0" || slices.Contains(list[:i], peer) {
+					t.Errorf("%s is there twice, or for nothing: %v", peer, list)
+				}
+				if want[peer] = false; rank(peer) == 2 {
+					strangers++
+				}
+				if i > 0 && rank(peer) < rank(list[i-1]) {
+					t.Errorf("%s comes after %s: %v", peer, list[i-1], list)
+				}
 			}
-			delete(want, peer)
-			if i > 0 && rank(peer) < rank(list[i-1]) {
-				t.Errorf("%s comes after %s: %v", peer, list[i-1], list)
+			if len(holders) == 0 {
+				break
 			}
+			if strangers > strangersAsked || slices.ContainsFunc(holders, func(h string) bool { return h != "p0" && !slices.Contains(list, h) }) {
+				t.Errorf("%v has too many others, or lacks one of %v", list, holders)
+			}
+			r.begun = r.begun.Add(-strangersFor)
 		}
 		for peer, missing := range want {
 			if missing {
-				t.Errorf("%s is missing: %v", peer, list)
+				t.Errorf("%s is never asked", peer)
 			}
 		}
 	})
+}
+
+// A peer that was cut off while a shard has moved learns its holders from whomever it asks, and takes that word for nothing else.
+func TestARumourSaysWhomToAsk(t *testing.T) {
+	alive := []string{"p0", "p1", "p2", "p3", "p4", "p5", "p6", "p7"}
+	r := newRoutes(Config{PeerID: "p0", Peers: func() []string { return alive }})
+	on := func(next uint64, peer string) shardmap.Assignment {
+		return shardmap.Assignment{Shard: 1, Next: next, Replicas: []shardmap.Replica{{ID: next - 1, Peer: peer}}}
+	}
+	r.assign(on(3, "gone"))
+	r.setLoaded()
+	r.suggest(on(5, "p7"))
+	r.suggest(on(4, "p6"))
+	if a, _ := r.assignment(1); a.Next != 3 || !slices.Equal(r.candidates(1), []string{"p7", "p1", "p2", "p3", "gone"}) {
+		t.Errorf("%+v, %v", a, r.candidates(1))
+	}
+	r.assign(on(6, "p5"))
+	if list := r.candidates(1); !slices.Equal(list, []string{"p5", "p1", "p2", "p3"}) {
+		t.Error(list)
+	}
 }
