@@ -2,6 +2,7 @@ package entry
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"shoal/mesh/membership"
@@ -11,6 +12,8 @@ import (
 const (
 	// belongEvery is how often a peer that the meta leader does not hear asks the others whether it still belongs to them.
 	belongEvery = 5 * time.Second
+	// belongAsks is how many it asks each time. Without a meta leader all peers do so, and each question is a TLS handshake.
+	belongAsks = 4
 	// unseenEvery is how often one looks for others that has started without an answer of any. Before its lease has lasted for a second, nothing
 	// starts here that must not run twice.
 	unseenEvery = 100 * time.Millisecond
@@ -30,11 +33,21 @@ func (e *Entry) Belongs(ctx context.Context, members *membership.Membership, clo
 		case <-members.Done(): // gossip has asked the others who of two is this peer
 			return e.errElsewhere("another address")
 		case <-time.After(pause):
-			if e.Told() && !clock.Heard() || !e.Told() && len(members.Alive()) > 1 {
-				if err := e.AskAgain(ctx, members.Addresses()); err != nil {
-					return err
-				}
-			}
+		}
+		var err error
+		switch told := e.Told(); {
+		case told && !clock.Heard():
+			err = e.askAgain(ctx, few(e.others(members.Addresses())))
+		case !told && len(members.Alive()) > 1:
+			err = e.AskAgain(ctx, members.Addresses())
+		}
+		if err != nil {
+			return err
 		}
 	}
+}
+
+func few(addresses []string) []string {
+	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
+	return addresses[:min(len(addresses), belongAsks)]
 }

@@ -100,7 +100,11 @@ func (e *Entry) Told() bool { return e.told.Load() || e.Start != Resuming }
 
 // AskAgain asks the peers at known addresses what was to be asked at the start, when no peer answered. Its error is for a peer that has to end.
 func (e *Entry) AskAgain(ctx context.Context, known []netip.AddrPort) error {
-	told, err := e.ask(ctx, e.others(known), identity.Token{})
+	return e.askAgain(ctx, e.others(known))
+}
+
+func (e *Entry) askAgain(ctx context.Context, addresses []string) error {
+	told, err := e.ask(ctx, addresses, identity.Token{})
 	switch {
 	case identity.Removed(err):
 		return e.NoteRemoved()
