@@ -1,6 +1,8 @@
 package consensus_test
 
 import (
+	"context"
+	"net"
 	"testing"
 	"time"
 
@@ -49,4 +51,22 @@ func TestWhatWaitsForALostPeerGoesElsewhere(t *testing.T) {
 	if took := time.Since(begun); took > 2*time.Second {
 		t.Errorf("that took %s", took)
 	}
+}
+
+// A connection that takes longer than requests wait for it is not begun anew: an overloaded peer would do nothing but handshakes.
+func TestASlowHandshakeComesToItsEnd(t *testing.T) {
+	network, hosts, _ := trio(t, nil)
+	mustPut(t, hosts["a"], 1, "k", "v")
+	d := network.Open(t, "d", t.TempDir(), func(c *consensus.Config) {
+		c.DataShards = 1
+		c.Dial = func(ctx context.Context, to, service string) (net.Conn, error) {
+			select {
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			case <-time.After(3 * time.Second):
+				return network.Dial(ctx, "d", to, service)
+			}
+		}
+	})
+	mustGet(t, d, 1, "k", "v")
 }

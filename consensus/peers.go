@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -26,12 +27,24 @@ type peers struct {
 	routes *routes
 
 	mu     sync.Mutex
-	conns  map[string]*grpc.ClientConn
+	conns  map[string]*peerConn
 	closed bool
 }
 
+type peerConn struct {
+	*grpc.ClientConn
+	woken atomic.Pointer[time.Time] // when it last began to connect after a rest
+}
+
+// Requests wait for a new connection for connectPatience. It may take connectLimit: an overloaded peer whose handshakes were broken off and begun
+// anew would stay overloaded.
+const (
+	connectPatience = 2 * time.Second
+	connectLimit    = 20 * time.Second
+)
+
 func newPeers(cfg Config, life *lifetime, c *clock, r *routes) *peers {
-	return &peers{cfg: cfg, life: life, clock: c, routes: r, conns: map[string]*grpc.ClientConn{}}
+	return &peers{cfg: cfg, life: life, clock: c, routes: r, conns: map[string]*peerConn{}}
 }
 
 // disconnect ends all connections, and lets nobody make others.
@@ -44,7 +57,7 @@ func (p *peers) disconnect() {
 	}
 }
 
-func (p *peers) hangUp(peer string, conn *grpc.ClientConn) {
+func (p *peers) hangUp(peer string, conn *peerConn) {
 	if err := conn.Close(); err != nil {
 		p.cfg.Logger.Debug("close connection", "peer", peer, "error", err)
 	}
@@ -70,7 +83,7 @@ const hangUpAfter = 2 * time.Minute
 
 // conn is the connection to a peer, made on first use. It is authenticated and
 // encrypted by Config.Dial; gRPC need not do so again.
-func (p *peers) conn(peer string) (*grpc.ClientConn, error) {
+func (p *peers) conn(peer string) (*peerConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -92,7 +105,7 @@ func (p *peers) conn(peer string) (*grpc.ClientConn, error) {
 			grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           grpcbackoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
-			MinConnectTimeout: 2 * time.Second,
+			MinConnectTimeout: connectLimit,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithIdleTimeout(hangUpAfter),
@@ -101,8 +114,10 @@ func (p *peers) conn(peer string) (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer %s: %w", peer, err)
 	}
-	p.conns[peer] = conn
-	return conn, nil
+	made := &peerConn{ClientConn: conn}
+	made.woken.Store(new(time.Now()))
+	p.conns[peer] = made
+	return made, nil
 }
 
 // connected waits until the peer's connection stands, so that a call that fails
@@ -119,14 +134,22 @@ func (p *peers) connected(ctx context.Context, peer string) (*grpc.ClientConn, e
 		state := conn.GetState()
 		switch state {
 		case connectivity.Ready:
-			return conn, nil
+			return conn.ClientConn, nil
 		case connectivity.Idle:
+			conn.woken.Store(new(time.Now()))
 			conn.Connect()
 		case connectivity.TransientFailure, connectivity.Shutdown:
 			return nil, &tryAgain{cause: fmt.Errorf("peer %s cannot be reached", peer)}
 		}
-		if !conn.WaitForStateChange(ctx, state) {
+		waiting, cancel := context.WithDeadline(ctx, conn.woken.Load().Add(connectPatience))
+		changed := conn.WaitForStateChange(waiting, state)
+		cancel()
+		switch {
+		case changed:
+		case ctx.Err() != nil:
 			return nil, &tryAgain{cause: fmt.Errorf("peer %s: %w", peer, ctx.Err())}
+		default:
+			return nil, &tryAgain{cause: fmt.Errorf("peer %s cannot be reached", peer)}
 		}
 	}
 }

@@ -58,12 +58,14 @@ func (l *Link) DialAddress(ctx context.Context, address, service string) (*Conn,
 
 // dial connects and proves the server; want is the peer it must be, or empty.
 func (l *Link) dial(ctx context.Context, address, service, want string) (*Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.config.DialTimeout)
+	connecting, cancel := context.WithTimeout(ctx, l.config.DialTimeout)
 	defer cancel()
-	raw, err := l.config.Connect(ctx, address)
+	raw, err := l.config.Connect(connecting, address)
 	if err != nil {
 		return nil, err
 	}
+	ctx, end := context.WithTimeout(ctx, l.config.HandshakeTimeout)
+	defer end()
 	raw = wholeConn{raw}
 	conn := &Conn{service: service, link: l}
 	conn.Conn = tls.Client(raw, &tls.Config{

@@ -63,7 +63,7 @@ type Config struct {
 	Refuse func(peerID string) error
 
 	HandshakeTimeout time.Duration // 0: 10 s
-	DialTimeout      time.Duration // 0: 5 s, connect and handshake together
+	DialTimeout      time.Duration // 0: 5 s, until the handshake begins
 	MaxHandshakes    int           // in flight at once; 0: 512
 	// MaxHandshakesPerSource bounds one address's share of them; 0: 128.
 	MaxHandshakesPerSource int

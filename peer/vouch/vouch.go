@@ -116,7 +116,7 @@ func (v *Voucher) open() error {
 		return err
 	}
 	v.link, err = link.Open(link.Config{
-		Identity: self, Logger: v.Log, DialTimeout: limit,
+		Identity: self, Logger: v.Log, DialTimeout: limit, HandshakeTimeout: limit,
 		Resolve:  func(string) (string, error) { return "", errors.ErrUnsupported }, // peers are asked by address
 		OpenPort: func(context.Context, string) (net.Listener, error) { return noPort{}, nil },
 	})
