@@ -27,6 +27,10 @@ const (
 	// setting it would collect twice for that, which is more work than all the rest; so for stirFor seconds it may keep what its start left room for.
 	stirRate = 1 << 20
 	stirFor  = 30
+	// starvedAssists is for how long in a second the goroutines of an idle peer must have helped to collect for it to count as starved. It allocates
+	// little because it gets no processor, and a collection holds its heartbeats up for a second: for starvedFor seconds it keeps a busy peer's garbage.
+	starvedAssists = 0.1
+	starvedFor     = 60
 	// startPercent is for the first startWork bytes that are allocated, which is what founding a cluster, joining it and taking the lead come to.
 	// What that makes and keeps lies between what it only needed, and holes of a few bytes are never given back: with half the garbage a founder
 	// and a meta leader stay 8 MiB smaller, and start as fast, since they touch less memory.
@@ -52,6 +56,17 @@ type load struct {
 	quiet     int // seconds
 	calm      int // seconds without anything that stirs
 	idle      bool
+	assists   float64 // seconds up to now
+	starved   int     // for so many further seconds
+}
+
+// starves takes for how long goroutines have helped to collect up to now, once a second.
+func (l *load) starves(assists float64) bool {
+	if l.starved = max(l.starved-1, 0); l.idle && assists-l.assists > starvedAssists {
+		l.starved = starvedFor
+	}
+	l.assists = assists
+	return l.starved > 0
 }
 
 // next takes how much has been allocated up to now, once a second. It is true when the load has changed from busy to idle or back.
@@ -119,7 +134,7 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/cpu/classes/gc/mark/assist:cpu-seconds"}}
 	var l load
 	set, garbage := startPercent, allowedGarbage(pages.HostMemory())
 	debug.SetGCPercent(set)
@@ -130,15 +145,16 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 		case <-time.After(sysmon.Together(time.Second)):
 		}
 		metrics.Read(sample)
+		starved := l.starves(sample[2].Value.Float64())
 		changed := l.next(sample[0].Value.Uint64())
+		starting := l.stirred() || !l.idle && l.allocated < startWork
 		// The setting stops the world for a moment: not for every small step.
-		if want := percent(l.stirred() || !l.idle && l.allocated < startWork, l.idle, sample[1].Value.Uint64(), garbage); changed ||
-			want < set*9/10 || want > set*11/10 {
+		if want := percent(starting && !starved, l.idle && !starved, sample[1].Value.Uint64(), garbage); changed || want < set*9/10 || want > set*11/10 {
 			debug.SetGCPercent(want)
 			set = want
 		}
 		tell(l.idle)
-		if l.rests() {
+		if l.rests() && !starved {
 			rest()
 		}
 	}

@@ -33,6 +33,25 @@ func TestLoadIsIdleOnlyAfterAWhile(t *testing.T) {
 	}
 }
 
+func TestAnIdlePeerThatIsHeldUpByCollectionsIsStarved(t *testing.T) {
+	var l load
+	if l.starves(5) {
+		t.Error("starved by its start")
+	}
+	l.idle = true
+	if l.starves(5 + starvedAssists/2) {
+		t.Error("starved by an ordinary collection")
+	}
+	for n := range starvedFor {
+		if !l.starves(6) {
+			t.Fatalf("not starved in second %d", n)
+		}
+	}
+	if l.starves(6) {
+		t.Error("starved for ever")
+	}
+}
+
 func TestLargeHeapsKeepLittleGarbage(t *testing.T) {
 	for _, c := range []struct {
 		idle  bool
