@@ -99,22 +99,23 @@ func Leftovers(l *Lab) []string {
 	return found
 }
 
-// killAll ends the processes that find returns with SIGKILL until there are none, for at most five seconds. A dying shim may still
-// start a helper, which is why one pass is not enough.
+// killAll ends the processes that find returns with SIGKILL until there are none. A dying shim may still start a helper, which is why one pass is
+// not enough. It gives up after five seconds and ten passes: where fifty hosts are taken down at once, one pass takes seconds.
 func killAll(find func() []int) error {
-	var left []int
-	err := wait.PollUntilContextTimeout(context.Background(), 10*time.Millisecond, 5*time.Second, true, func(context.Context) (bool, error) {
-		left = find()
+	for begun, passes := time.Now(), 0; ; passes++ {
+		left := find()
+		if len(left) == 0 {
+			return nil
+		}
+		if passes >= 10 && time.Since(begun) > 5*time.Second {
+			return fmt.Errorf("processes %v do not end", left)
+		}
 		for _, pid := range left {
 			// A process that ended by itself in between is what we want.
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
-		return len(left) == 0, nil
-	})
-	if err != nil {
-		return fmt.Errorf("processes %v do not end: %w", left, err)
+		time.Sleep(10 * time.Millisecond)
 	}
-	return nil
 }
 
 // thaw lets the pods below a cgroup die that were frozen for their volumes: under cgroup v1 they do not before.
