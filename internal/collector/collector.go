@@ -30,7 +30,7 @@ const (
 	// starvedAssists is for how long in a second the goroutines of an idle peer must have helped to collect for it to count as starved. It allocates
 	// little because it gets no processor, and a collection holds its heartbeats up for a second: for starvedFor seconds it keeps a busy peer's garbage.
 	starvedAssists = 0.1
-	starvedFor     = 60
+	starvedFor     = 30
 	// startPercent is for the first startWork bytes that are allocated, which is what founding a cluster, joining it and taking the lead come to.
 	// What that makes and keeps lies between what it only needed, and holes of a few bytes are never given back: with half the garbage a founder
 	// and a meta leader stay 8 MiB smaller, and start as fast, since they touch less memory.
@@ -91,6 +91,9 @@ func (l *load) next(allocated uint64) bool {
 
 // rests reports whether this is a second in which an idle peer gives memory back.
 func (l *load) rests() bool {
+	if l.starved > 0 {
+		return l.starved == 1 && l.idle
+	}
 	since := l.quiet - quietFor
 	return since == 0 || since == restAgain || since > 0 && since%restEvery == 0
 }
@@ -154,7 +157,7 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 			set = want
 		}
 		tell(l.idle)
-		if l.rests() && !starved {
+		if l.rests() {
 			rest()
 		}
 	}

@@ -43,8 +43,8 @@ func TestAnIdlePeerThatIsHeldUpByCollectionsIsStarved(t *testing.T) {
 		t.Error("starved by an ordinary collection")
 	}
 	for n := range starvedFor {
-		if !l.starves(6) {
-			t.Fatalf("not starved in second %d", n)
+		if !l.starves(6) || l.rests() != (n == starvedFor-1) {
+			t.Fatalf("not starved in second %d, or it rests before the last", n)
 		}
 	}
 	if l.starves(6) {
