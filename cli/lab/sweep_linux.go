@@ -100,21 +100,20 @@ func Leftovers(l *Lab) []string {
 }
 
 // killAll ends the processes that find returns with SIGKILL until there are none. A dying shim may still start a helper, which is why one pass is
-// not enough. It gives up after five seconds and ten passes: where fifty hosts are taken down at once, one pass takes seconds.
+// not enough. It gives up after half a minute: five seconds are too few where fifty hosts are taken down at once.
 func killAll(find func() []int) error {
-	for begun, passes := time.Now(), 0; ; passes++ {
+	for begun := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		left := find()
 		if len(left) == 0 {
 			return nil
 		}
-		if passes >= 10 && time.Since(begun) > 5*time.Second {
+		if time.Since(begun) > 30*time.Second {
 			return fmt.Errorf("processes %v do not end", left)
 		}
 		for _, pid := range left {
 			// A process that ended by itself in between is what we want.
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
-		time.Sleep(10 * time.Millisecond)
 	}
 }
 
