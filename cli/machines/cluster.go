@@ -107,13 +107,14 @@ func nodesReady(client kubernetes.Interface, hosts []*host) func(ctx context.Con
 	}
 }
 
-// podsReady has no complaint when so many pods of a label are ready and no others are there.
+// podsReady has no complaint when so many pods of a label are ready and no others are there, but for those that ended with their host.
 func podsReady(client kubernetes.Interface, label string, wanted int) func(ctx context.Context) error {
 	return func(ctx context.Context) error {
 		pods, err := client.CoreV1().Pods(metav1.NamespaceDefault).List(ctx, metav1.ListOptions{LabelSelector: label})
 		if err != nil {
 			return err
 		}
+		pods.Items = slices.DeleteFunc(pods.Items, func(pod corev1.Pod) bool { return pod.Status.Reason == "Terminated" })
 		var failed []error
 		for _, pod := range pods.Items {
 			if !slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
