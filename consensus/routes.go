@@ -141,9 +141,10 @@ func (r *routes) candidates(shard uint64) []string {
 	leader, holders := r.leaders[shard], slices.Concat(r.assignments[shard].Replicas, r.rumours[shard].Replicas)
 	r.mu.Unlock()
 	list := make([]string, 0, len(holders)+strangersAsked+1)
+	listed := map[string]bool{"": true, r.cfg.PeerID: true}
 	add := func(peer string) {
-		if peer != "" && peer != r.cfg.PeerID && !slices.Contains(list, peer) {
-			list = append(list, peer)
+		if !listed[peer] {
+			list, listed[peer] = append(list, peer), true
 		}
 	}
 	add(leader)

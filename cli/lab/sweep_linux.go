@@ -102,19 +102,19 @@ func Leftovers(l *Lab) []string {
 // killAll ends the processes that find returns with SIGKILL until there are none. A dying shim may still start a helper, which is why one pass is
 // not enough. It gives up after half a minute: five seconds are too few where fifty hosts are taken down at once.
 func killAll(find func() []int) error {
-	for begun := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		left := find()
-		if len(left) == 0 {
-			return nil
-		}
-		if time.Since(begun) > 30*time.Second {
-			return fmt.Errorf("processes %v do not end", left)
-		}
+	var left []int
+	err := wait.PollUntilContextTimeout(context.Background(), 10*time.Millisecond, 30*time.Second, true, func(context.Context) (bool, error) {
+		left = find()
 		for _, pid := range left {
 			// A process that ended by itself in between is what we want.
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
+		return len(left) == 0, nil
+	})
+	if err != nil {
+		return fmt.Errorf("processes %v do not end", left)
 	}
+	return nil
 }
 
 // thaw lets the pods below a cgroup die that were frozen for their volumes: under cgroup v1 they do not before.
