@@ -2,7 +2,6 @@ package entry
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
 	"shoal/mesh/membership"
@@ -34,20 +33,21 @@ func (e *Entry) Belongs(ctx context.Context, members *membership.Membership, clo
 			return e.errElsewhere("another address")
 		case <-time.After(pause):
 		}
-		var err error
-		switch told := e.Told(); {
-		case told && !clock.Heard():
-			err = e.askAgain(ctx, few(e.others(members.Addresses())))
-		case !told && len(members.Alive()) > 1:
-			err = e.AskAgain(ctx, members.Addresses())
-		}
-		if err != nil {
+		others := func() []string { return e.others(members.Addresses()) }
+		if err := e.askAgain(ctx, whomToAsk(e.Told(), clock.Heard(), len(members.Alive()) < 2, others)); err != nil {
 			return err
 		}
 	}
 }
 
-func few(addresses []string) []string {
-	rand.Shuffle(len(addresses), func(i, j int) { addresses[i], addresses[j] = addresses[j], addresses[i] })
-	return addresses[:min(len(addresses), belongAsks)]
+// whomToAsk is who of the others is asked whether this peer belongs to them: nobody while the meta leader hears it, or while it has seen nobody yet.
+func whomToAsk(told, heard, alone bool, others func() []string) []string {
+	switch {
+	case told && !heard:
+		all := shuffled(others())
+		return all[:min(len(all), belongAsks)]
+	case !told && !alone:
+		return others()
+	}
+	return nil
 }

@@ -1,7 +1,6 @@
 package entry
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,12 +13,6 @@ import (
 	"shoal/peer/datadir"
 	"shoal/peer/identity"
 )
-
-// fetchPatience bounds how long other peers are asked for the cluster's keys. One that is there answers in milliseconds.
-const fetchPatience = time.Second
-
-// othersPause is how long the answers of other peers are waited for once one has answered: they do not all know the same.
-const othersPause = 50 * time.Millisecond
 
 // comeBack gets the cluster's keys as they are now, if another peer is there: they may have been replaced while this one was away. A token for
 // a CA that is not known here proves the cluster anew. It returns what the others say, which is nothing if none is there.
@@ -68,7 +61,7 @@ func errRemoved(c config.Config) error {
 		c.DataDir)}
 }
 
-// FetchKeys asks all other peers that are known, here or to gossip, for the cluster's keys as they are now.
+// FetchKeys asks the other peers that are known, here or to gossip, for the cluster's keys as they are now.
 func (e *Entry) FetchKeys(ctx context.Context, known []netip.AddrPort) (*identity.Cluster, error) {
 	told, err := e.ask(ctx, e.others(known), identity.Token{})
 	return told.Cluster, err
@@ -82,63 +75,4 @@ func (e *Entry) others(known []netip.AddrPort) []string {
 	}
 	slices.Sort(addresses)
 	return slices.DeleteFunc(slices.Compact(addresses), func(address string) bool { return address == e.Endpoint().String() })
-}
-
-// ask asks other peers, all at once, for the cluster's keys as they are now and for what they know of this peer. What those say is put together
-// that answer at about the same time as the first. Without a peer to ask it returns nothing.
-func (e *Entry) ask(ctx context.Context, addresses []string, token identity.Token) (identity.Return, error) {
-	if len(addresses) == 0 {
-		return identity.Return{}, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, fetchPatience)
-	defer cancel()
-	type answer struct {
-		told *identity.Return
-		err  error
-	}
-	answers := make(chan answer, len(addresses))
-	for _, address := range addresses {
-		go func() {
-			told, err := e.Self.Returned(ctx, e.Config.Machine.Network().Dial, address, token)
-			answers <- answer{told, err}
-		}()
-	}
-	var all identity.Return
-	var failed []error
-	var enough <-chan time.Time
-	for range addresses {
-		select {
-		case a := <-answers:
-			switch {
-			case identity.Removed(a.err):
-				return identity.Return{}, a.err // no peer is taken back
-			case a.err != nil:
-				failed = append(failed, a.err)
-				continue
-			}
-			all = together(all, *a.told)
-			if enough == nil {
-				enough = time.After(othersPause)
-			}
-		case <-enough:
-			return all, nil
-		}
-	}
-	if all.Cluster != nil {
-		return all, nil
-	}
-	return all, errors.Join(failed...)
-}
-
-// together is what two peers know: the newest of each. PURE.
-func together(a, b identity.Return) identity.Return {
-	if a.Cluster == nil || b.Cluster != nil && b.Cluster.Generation > a.Cluster.Generation {
-		a.Cluster = b.Cluster
-	}
-	if a.Time.IsZero() {
-		a.Time = b.Time
-	}
-	a.Incarnation = max(a.Incarnation, b.Incarnation)
-	a.Elsewhere = cmp.Or(a.Elsewhere, b.Elsewhere)
-	return a
 }
