@@ -83,7 +83,8 @@ type Membership struct {
 
 	mu          sync.Mutex
 	members     map[string]Member
-	alive       []string // what Alive answers, until members change
+	sorted      []Member // what Members answers, and
+	alive       []string // what Alive does, until members change
 	subscribers map[*subscriber]struct{}
 }
 
@@ -168,7 +169,10 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 func (m *Membership) Members() []Member {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.SortedFunc(maps.Values(m.members), func(a, b Member) int { return strings.Compare(a.PeerID, b.PeerID) })
+	if m.sorted == nil {
+		m.sorted = slices.SortedFunc(maps.Values(m.members), func(a, b Member) int { return strings.Compare(a.PeerID, b.PeerID) })
+	}
+	return slices.Clone(m.sorted)
 }
 
 // Alive lists the IDs of the peers believed alive, this one included, sorted. It is asked for with every request that goes to another peer,

@@ -77,7 +77,8 @@ func (l *line) renewOlder(ctx context.Context, asked request) (got answer, err e
 	return got, err
 }
 
-// ask makes a connection if there is none. An error ends it.
+// ask makes a connection if there is none. An error ends it, also a late answer: after a cut, an old connection would wait for TCP's next
+// retransmission, for seconds that the lease does not have.
 func (l *line) ask(ctx context.Context, asked request) (got told, err error) {
 	if l.conn == nil {
 		conn, err := l.link.Dial(ctx, l.peer, Service)
