@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -26,7 +27,7 @@ type recipe struct {
 	texts  map[string]string // path in the image → script
 	links  map[string]string // path in the image → where it leads
 	setuid map[string]string // path in the image → program of this machine that runs as root whoever starts it
-	serves map[string]string // name and tag at the registry that agnhost can be → image of a recipe before this one
+	serves map[string]string // name and tag at the registry that agnhost can be → image of another recipe
 }
 
 // searchPath is upstream's, which also has the programs of administrators: specs run those of a node through its containers.
@@ -100,33 +101,46 @@ const throughput = `#!/bin/sh
 /bin/iperf "$@" | sed -E '/^[0-9.]+,/{s/,([0-9.]+)-([0-9.]+),/,\1,\2,/;s/$/,-1,-1,-1,-1,0,0,0/}'
 `
 
-// images makes them all.
-func (o *options) images() (map[string]v1.Image, error) {
+// catalog makes the images. All of them together are a gigabyte, and few specs need more than three.
+type catalog struct {
+	recipes  []recipe
+	userland v1.Layer
+}
+
+func (o *options) catalog() (*catalog, error) {
 	userland, err := layerOf((*layer).userland)
 	if err != nil {
 		return nil, fmt.Errorf("the programs in all images: %w", err)
 	}
-	images := map[string]v1.Image{}
-	for _, r := range o.recipes() {
-		own, err := layerOf(func(l *layer) error {
-			err := r.write(l)
-			for tag, image := range r.serves {
-				err = errors.Join(err, l.registry(tag, images[image]))
-			}
-			return err
-		})
-		if err != nil {
-			return nil, fmt.Errorf("image %s: %w", r.names[0], err)
-		}
-		image, err := lab.ImageWith(r.how, userland, own)
-		if err != nil {
-			return nil, fmt.Errorf("image %s: %w", r.names[0], err)
-		}
-		for _, name := range r.names {
-			images[name] = image
-		}
+	return &catalog{recipes: o.recipes(), userland: userland}, nil
+}
+
+// image makes the one of a name.
+func (c *catalog) image(name string) (v1.Image, error) {
+	i := slices.IndexFunc(c.recipes, func(r recipe) bool { return slices.Contains(r.names, name) })
+	if i < 0 {
+		return nil, fmt.Errorf("there is no recipe for %s", name)
 	}
-	return images, nil
+	r := c.recipes[i]
+	own, err := layerOf(func(l *layer) error {
+		if err := r.write(l); err != nil {
+			return err
+		}
+		for tag, name := range r.serves {
+			served, err := c.image(name)
+			if err != nil {
+				return err
+			}
+			if err := l.registry(tag, served); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return lab.ImageWith(r.how, c.userland, own)
 }
 
 func (r *recipe) write(l *layer) error {

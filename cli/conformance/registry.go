@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,9 +9,11 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
@@ -23,13 +26,60 @@ import (
 // registryAddress is where every peer finds the images, each on its own loopback.
 const registryAddress = "localhost:5000"
 
+// lazyRegistry has an image made when it is first asked for.
+type lazyRegistry struct {
+	inner http.Handler
+	fill  map[string]func() error // by the path of the image's manifest
+}
+
+func newLazyRegistry(ctx context.Context, images *catalog) *lazyRegistry {
+	r := &lazyRegistry{inner: registry.New(registry.Logger(log.New(io.Discard, "", 0))), fill: map[string]func() error{}}
+	for _, recipe := range images.recipes {
+		made := sync.OnceValues(func() (v1.Image, error) { return images.image(recipe.names[0]) })
+		for _, reference := range recipe.names {
+			r.fill["/v2/"+strings.Replace(reference, ":", "/manifests/", 1)] = sync.OnceValue(func() error {
+				image, err := made()
+				if err != nil {
+					return err
+				}
+				tag, err := name.NewTag(registryAddress + "/" + reference)
+				if err != nil {
+					return err
+				}
+				return remote.Write(tag, image, remote.WithTransport(r), remote.WithContext(ctx))
+			})
+		}
+	}
+	return r
+}
+
+// RoundTrip is how images are put in.
+func (r *lazyRegistry) RoundTrip(request *http.Request) (*http.Response, error) {
+	request = request.Clone(request.Context())
+	request.Body = cmp.Or[io.ReadCloser](request.Body, http.NoBody)
+	defer request.Body.Close()
+	recorder := httptest.NewRecorder()
+	r.inner.ServeHTTP(recorder, request)
+	response := recorder.Result()
+	response.Request = request
+	return response, nil
+}
+
+func (r *lazyRegistry) ServeHTTP(w http.ResponseWriter, request *http.Request) {
+	if fill, known := r.fill[request.URL.Path]; known {
+		if err := fill(); err != nil {
+			fmt.Fprintf(os.Stderr, "conformance: the image for %s: %v\n", request.URL.Path, err)
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+	}
+	request.Header.Del("Range") // it refuses those without an end, by which containerd goes on with an interrupted pull
+	r.inner.ServeHTTP(w, request)
+}
+
 // serveImages answers as one registry on all peers. A real one is needed because some specs always pull.
-func serveImages(ctx context.Context, l *lab.Lab, images map[string]v1.Image) (close func() error, err error) {
-	inner := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.Header.Del("Range") // it refuses those without an end, by which containerd goes on with an interrupted pull
-		inner.ServeHTTP(w, r)
-	})}
+func serveImages(ctx context.Context, l *lab.Lab, images *catalog) (close func() error, err error) {
+	server := &http.Server{Handler: newLazyRegistry(ctx, images)}
 	for _, peer := range l.Peers {
 		var listener net.Listener
 		if err := peer.Host.Do(func() (err error) {
@@ -39,20 +89,6 @@ func serveImages(ctx context.Context, l *lab.Lab, images map[string]v1.Image) (c
 			return nil, errors.Join(fmt.Errorf("registry on %s: %w", peer.Name, err), server.Close())
 		}
 		go func() { _ = server.Serve(listener) }() // ends with Close
-	}
-	first := l.Peers[0]
-	transport := &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return first.Dial(ctx, network, "127.0.0.1:5000")
-	}}
-	defer transport.CloseIdleConnections()
-	for reference, image := range images {
-		tag, err := name.NewTag(registryAddress + "/" + reference)
-		if err == nil {
-			err = remote.Write(tag, image, remote.WithTransport(transport), remote.WithContext(ctx))
-		}
-		if err != nil {
-			return nil, errors.Join(fmt.Errorf("image %s: %w", reference, err), server.Close())
-		}
 	}
 	return server.Close, nil
 }

@@ -39,6 +39,9 @@ func (s *spec) owner() string {
 		name, _, _ := strings.Cut(after, "]")
 		return "sig-" + name
 	}
+	if s.LeafNodeType == "It" {
+		return "of no group"
+	}
 	return "the suite itself"
 }
 

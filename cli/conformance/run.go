@@ -89,7 +89,7 @@ func (o *options) cluster(out io.Writer) lab.Config {
 
 // serve makes the images of the specs and serves them to the peers.
 func (o *options) serve(ctx context.Context, l *lab.Lab) (end func() error, err error) {
-	images, err := o.images()
+	images, err := o.catalog()
 	if err != nil {
 		return nil, err
 	}
