@@ -80,6 +80,11 @@ func (h *host) disk(ctx context.Context) error {
 	if out, err := exec.CommandContext(ctx, "cp", "--sparse=always", "--reflink=auto", from, h.file("disk.new")).CombinedOutput(); err != nil {
 		return fmt.Errorf("the disk of %s: %w: %s", h.name(), err, out)
 	}
+	// The journal of a disk that was in use would undo at the next boot what is written here. Status 1 says that it was replayed.
+	replay := exec.CommandContext(ctx, "e2fsck", "-p", "-E", "journal_only", h.file("disk.new"))
+	if out, err := replay.CombinedOutput(); err != nil && replay.ProcessState.ExitCode() != 1 {
+		return fmt.Errorf("the disk of %s: %w: %s", h.name(), err, out)
+	}
 	var commands strings.Builder
 	for path, text := range map[string]string{
 		"/etc/hostname": h.name() + "\n",
@@ -106,7 +111,12 @@ const longest = 10 * time.Minute
 
 // run runs a script on the host, as root, and returns what it says.
 func (h *host) run(ctx context.Context, script string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, h.ours(longest))
+	return h.runFor(ctx, longest, script)
+}
+
+// runFor is run with another limit, of the host's time.
+func (h *host) runFor(ctx context.Context, limit time.Duration, script string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, h.ours(limit))
 	defer cancel()
 	door, err := h.open()
 	if err != nil {
@@ -191,10 +201,13 @@ func (h *host) on() bool { return running(h.file("pid"), "qemu") != 0 }
 func (h *host) cut() error {
 	h.shut()
 	var failed []error
-	for file, program := range map[string]string{"pid": "qemu", "disk.pid": "nbdkit"} {
+	programs := map[string]string{"pid": "qemu", "disk.pid": "nbdkit"}
+	for file, program := range programs { // both before either is waited for, which takes seconds
 		if pid := running(h.file(file), program); pid != 0 {
 			failed = append(failed, syscall.Kill(pid, syscall.SIGKILL))
 		}
+	}
+	for file, program := range programs {
 		for running(h.file(file), program) != 0 {
 			time.Sleep(10 * time.Millisecond)
 		}

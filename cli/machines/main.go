@@ -26,7 +26,7 @@ type options struct {
 	Hosts  []string `help:"The hosts, each as SUITE/ARCH." default:"bookworm/amd64,trixie/amd64,bookworm/arm64"`
 	Slow   float64  `help:"By how much time passes slower in the hosts. Default: 1 with KVM, otherwise 16." placeholder:"N"`
 	CPUs   int      `name:"cpus" help:"Processors of each host." default:"2"`
-	Memory int      `help:"Memory of each host, in MiB." default:"2048"`
+	Memory int      `help:"Memory of each host, in MiB." default:"4096"`
 	Cuts   int      `help:"How often the step volumes cuts the power." default:"10"`
 
 	Run   runCommand   `cmd:"" default:"withargs" help:"Run steps, all or those named."`

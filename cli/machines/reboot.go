@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 )
@@ -58,14 +57,10 @@ func (m *machines) reboot(ctx context.Context) error {
 func (m *machines) power(ctx context.Context) error {
 	return m.recorded(ctx, "power", func(ctx context.Context) error {
 		sleep(ctx, m.hosts[0].ours(8*time.Second)) // of writes
-		begun := time.Now()
-		for _, h := range m.hosts {
-			if err := h.cut(); err != nil {
-				return err
-			}
+		if err := m.each((*host).cut); err != nil {
+			return err
 		}
-		fmt.Fprintf(m.out, "    the power was cut within %s\n", time.Since(begun).Round(time.Millisecond))
-		begun = time.Now()
+		begun := time.Now()
 		if err := m.boot(ctx); err != nil {
 			return err
 		}

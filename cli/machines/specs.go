@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -12,10 +13,13 @@ import (
 )
 
 // wanting are groups of upstream's specs that want what the kernel, or the rights, of an ordinary sandbox lack.
-var wanting = []struct{ what, focus string }{
-	{"pods that are restarted with guaranteed resources (`CAP_SYS_RESOURCE`)", `InPlace Resize Container.*[Gg]uaranteed.*RestartContainer`},
-	{"resources of whole pods (cgroup v2)", `Pod Level Resources`},
-	{"SCTP", `SCTP`},
+var wanting = []struct {
+	what, focus string
+	peers       int
+}{
+	{"SCTP", `SCTP`, 2},
+	{"resources of whole pods (cgroup v2)", `Pod Level Resources`, 1},
+	{"pods that are restarted with guaranteed resources (`CAP_SYS_RESOURCE`)", `InPlace Resize.*guaranteed qos - 1 container.*(cpu|mem) restart`, 1},
 }
 
 // suite packs what cli/conformance needs on a host: hack/suite.sh has built it.
@@ -38,10 +42,10 @@ func (m *machines) suite(ctx context.Context) error {
 	return nil
 }
 
-// passed is the last line but one of cli/conformance.
-var passed = regexp.MustCompile(`(?m)^(\d+) of (\d+) specs passed$`)
+// passed is the last line of cli/conformance, if there were any specs.
+var passed = regexp.MustCompile(`(?m)^\d+ of ([1-9]\d*) specs passed$`)
 
-// specs runs upstream's on a lab of one peer, on the first host whose processor is this machine's.
+// specs runs upstream's in a lab on the first host whose processor is this machine's.
 func (m *machines) specs(ctx context.Context) error {
 	var on *host
 	for _, h := range m.hosts {
@@ -56,16 +60,22 @@ func (m *machines) specs(ctx context.Context) error {
 	if _, err := on.run(ctx, "mkdir -p /var/tmp/suite && curl -fsS http://"+gateway+"/suite.tar | tar -x -C /var/tmp/suite"); err != nil {
 		return err
 	}
-	for _, group := range wanting {
+	var failed []error
+	for i, group := range wanting {
 		begun := time.Now()
-		said, err := on.run(ctx, "cd /var/tmp/suite && PATH=$PWD/handlers:$PATH ./conformance --binary peer --tools . --source source "+
-			"--peers 1 --processes 1 --label '' --focus '"+group.focus+"'")
+		// Debian 13 has /tmp in memory.
+		said, err := on.runFor(ctx, time.Hour, fmt.Sprintf("cd /var/tmp/suite && TMPDIR=/var/tmp PATH=$PWD/handlers:$PATH ./conformance "+
+			"--binary peer --tools . --source source --out out/%d --peers %d --processes 3 --label '' --focus '%s'", i, group.peers, group.focus))
 		count := passed.FindStringSubmatch(said)
-		if count == nil {
-			return fmt.Errorf("%s: %w: %s", group.what, err, said)
+		switch {
+		case err != nil:
+			fmt.Fprintf(m.out, "    specs of %s: %v\n", group.what, err)
+			failed = append(failed, fmt.Errorf("not all specs of %s have passed", group.what))
+		case count == nil:
+			failed = append(failed, fmt.Errorf("no spec is of %s: %s", group.what, said))
+		default:
+			m.note("specs of "+group.what, fmt.Sprintf("all %s passed, in %s", count[1], seconds(on.theirs(time.Since(begun)))))
 		}
-		fmt.Fprintln(m.out, said)
-		m.note("specs of "+group.what, fmt.Sprintf("%s of %s passed in %s", count[1], count[2], seconds(on.theirs(time.Since(begun)))))
 	}
-	return nil
+	return errors.Join(failed...)
 }

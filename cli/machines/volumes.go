@@ -82,10 +82,8 @@ func (m *machines) volumes(ctx context.Context) error {
 	var slowest time.Duration
 	var acknowledged int
 	for cut := range m.options.Cuts {
-		for _, h := range m.hosts {
-			if err := h.cut(); err != nil {
-				return err
-			}
+		if err := m.each((*host).cut); err != nil {
+			return err
 		}
 		begun := time.Now()
 		acknowledged = slices.Max(m.told("acknowledged"))
