@@ -31,6 +31,10 @@ func (m *machines) purge(ctx context.Context) error {
 		m.note("… until it has no vote any more", seconds(took))
 	}
 	for i := last - 1; i > 0; i-- {
+		// Of the last two either may have the vote, and a package is stopped before anybody knows that it is purged.
+		if _, err := m.hosts[i].run(ctx, "peer leave"); err != nil {
+			return err
+		}
 		if err := m.hosts[i].purge(ctx); err != nil {
 			return err
 		}

@@ -14,7 +14,9 @@ remove | 0)
 purge)
     rm -f /etc/systemd/system/multi-user.target.wants/peer.service
     if [ -x $kept ] && ! $kept uninstall --yes; then
-        echo "shoal: the data stay in /var/lib/shoal. To delete them all the same: $kept uninstall --lose-data" >&2
+        echo "shoal: the data stay in /var/lib/shoal. If other hosts need them: '$kept join' starts the peer, and '$kept uninstall' beside it" \
+            "hands them over." >&2
+        echo "shoal: To delete them all the same: $kept uninstall --lose-data" >&2
     fi
     ;;
 esac

@@ -134,13 +134,7 @@ func (p *planner) promote(s *shard) (Step, bool) {
 func (p *planner) trim(s *shard) (Step, bool) {
 	voters := s.voters()
 	if voters == 2 && p.voters == 1 {
-		drop := s.replicas[0].Peer
-		for _, r := range s.replicas {
-			if q, worst := p.peer(r.Peer), p.peer(drop); r.Voter && q.load > worst.load {
-				drop = r.Peer
-			}
-		}
-		return p.step(s, without(s, drop), "1 voter for 2")
+		return p.step(s, without(s, p.yields(s)), "1 voter for 2")
 	}
 	if voters > p.most {
 		drop := p.leastUseful(s)
@@ -154,6 +148,17 @@ func (p *planner) trim(s *shard) (Step, bool) {
 		}
 	}
 	return Step{}, false
+}
+
+// yields is which of a shard's two voters gives up its vote. It is the same peer for all shards: if each of two hosts had some of the votes, the loss
+// of either would stop a part of the cluster.
+func (p *planner) yields(s *shard) string {
+	a, b := min(s.voting[0], s.voting[1]), max(s.voting[0], s.voting[1])
+	first := slices.IndexFunc(p.shards, func(other shard) bool { return len(other.voting) == 1 })
+	if first >= 0 && p.shards[first].voting[0] == a {
+		return b
+	}
+	return a
 }
 
 // leastUseful is the voter that a shard misses least: one that does not live, then one that shares

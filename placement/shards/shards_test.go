@@ -584,3 +584,25 @@ func TestEveningOutTakesWhatIsMissedLeast(t *testing.T) {
 		t.Errorf("a shard that lacks a voter has to wait for newcomers: %+v", steps)
 	}
 }
+
+// TestOfTwoHostsOneHasAllVotes: then the other may be lost, or purged, and nothing stops.
+func TestOfTwoHostsOneHasAllVotes(t *testing.T) {
+	for _, c := range []struct{ meta, voter string }{{"A B C", "b"}, {"A b", "a"}, {"a B", "b"}} {
+		current := []Assignment{{Shard: 0, Replicas: members(c.meta)}}
+		for shard := range uint64(8) {
+			current = append(current, Assignment{Shard: shard + 1, Replicas: members("A B C")})
+		}
+		// Only some shards get on at a time, so loads differ from step to step.
+		for range 100 {
+			steps := Plan(peersOf("a", "b"), current, Options{Voters: 3}, now)
+			for _, step := range steps[:min(2, len(steps))] {
+				current[step.Shard].Replicas = step.Want
+			}
+		}
+		for _, a := range current {
+			if len(a.Replicas) != 2 || votersOf(a.Replicas) != 1 || !slices.Contains(a.Replicas, Replica{Peer: c.voter, Voter: true}) {
+				t.Errorf("with a meta shard on %s, shard %d ends on %s", c.meta, a.Shard, show(a.Replicas))
+			}
+		}
+	}
+}
