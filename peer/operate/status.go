@@ -257,8 +257,8 @@ func (p *Peer) shards(ctx context.Context) []admin.ShardStatus {
 // describeShard judges one shard. Peers are named by ID but in sentences.
 func describeShard(status consensus.ShardStatus, alive map[string]bool, name func(string) string) admin.ShardStatus {
 	shard := admin.ShardStatus{
-		Shard: status.Shard, Leader: status.Leader, Local: status.Local, Applied: uint64(status.Revision), Trouble: status.Trouble,
-		Quarantine: status.Quarantine,
+		Shard: status.Shard, Leader: status.Leader, Local: status.Local, Applied: uint64(status.Revision), Quarantine: status.Quarantine,
+		Trouble: strings.ReplaceAll(status.Trouble, "\n", "; "), // it stands in a table
 	}
 	for _, member := range status.Replicas() {
 		if !member.Voter {

@@ -51,6 +51,9 @@ func TestDescribeShard(t *testing.T) {
 			t.Errorf("%s: %+v", test.name, got)
 		}
 	}
+	if got := describeShard(consensus.ShardStatus{Trouble: "one error\nanother"}, nil, strings.ToUpper); got.Trouble != "one error; another" {
+		t.Errorf("a row of the table has %q", got.Trouble)
+	}
 }
 
 // TestShardProblems: what keeps shards from working is said once for all that have the same, and replicas that others left stopped are named,
