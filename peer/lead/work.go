@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus"
@@ -146,9 +147,12 @@ func (l *Leader) report(ctx context.Context, work turn.Work) {
 	}
 	for _, failed := range work.Failures {
 		what := fmt.Sprintf("%s %s", failed.Ref.Kind, failed.Ref.NamespacedName)
-		if placement.Overtaken(failed.Err) {
+		switch {
+		case placement.Overtaken(failed.Err):
 			l.Log.Debug("a decision was overtaken and is taken anew", "for", what, "error", failed.Err)
-		} else {
+		case apierrors.HasStatusCause(failed.Err, corev1.NamespaceTerminatingCause): // what it was for is about to go, too
+			l.Log.Debug("a decision is for a namespace that is being deleted", "for", what, "error", failed.Err)
+		default:
 			l.Log.Warn("a decision could not be committed", "for", what, "error", failed.Err)
 		}
 	}

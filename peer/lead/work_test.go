@@ -1,9 +1,14 @@
 package lead
 
 import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/placement/turn"
@@ -31,5 +36,18 @@ func TestOnlyPodsThatExistAreSentWhole(t *testing.T) {
 	}
 	if whole != preparedAtOnce {
 		t.Errorf("%d pods were sent whole, %d are prepared at once", whole, preparedAtOnce)
+	}
+}
+
+// Deleting a namespace takes its Endpoints before its Services, for which they would be made anew. That this is refused is no trouble.
+func TestANamespaceThatEndsIsNoCauseForAWarning(t *testing.T) {
+	var log strings.Builder
+	l := &Leader{Config: Config{Log: slog.New(slog.NewTextHandler(&log, nil))}}
+	quota := apierrors.NewForbidden(corev1.Resource("pods"), "web", errors.New("exceeded quota"))
+	ending := apierrors.NewForbidden(corev1.Resource("endpoints"), "web", errors.New("it is being terminated"))
+	ending.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: corev1.NamespaceTerminatingCause}}
+	l.report(t.Context(), turn.Work{Failures: []turn.Failure{{Err: fmt.Errorf("admitting: %w", ending)}, {Err: quota}}})
+	if said := log.String(); strings.Contains(said, "terminated") || !strings.Contains(said, "exceeded quota") {
+		t.Errorf("the log has:\n%s", said)
 	}
 }
