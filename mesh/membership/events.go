@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/serf/serf"
 )
@@ -116,34 +117,64 @@ func (m *Membership) apply(change serf.MemberEvent) {
 	defer m.mu.Unlock()
 	for _, changed := range change.Members {
 		member := decodeMember(changed)
-		var kind EventKind
+		if verdict := m.withheld[member.PeerID]; verdict != nil {
+			verdict.Stop()
+			delete(m.withheld, member.PeerID)
+		}
 		switch change.Type {
 		case serf.EventMemberJoin:
-			kind, member.Status = EventJoined, Alive
-		case serf.EventMemberUpdate:
-			kind = EventUpdated
-		case serf.EventMemberFailed:
-			kind, member.Status = EventFailed, Failed
-		case serf.EventMemberLeave, serf.EventMemberReap:
-			kind, member.Status = EventLeft, Left
-		default:
-			continue
-		}
-		m.sorted, m.alive = nil, nil
-		before, known := m.members[member.PeerID]
-		news := false
-		if change.Type == serf.EventMemberReap {
-			delete(m.members, member.PeerID)
-			news = known && before.Status != Left // whoever left has been announced before
-		} else {
-			m.members[member.PeerID] = member
-			news = !known || before != member
-		}
-		if news {
-			for s := range m.subscribers {
-				s.push(Event{Kind: kind, Member: member})
+			if m.doubt.returned(member.PeerID, time.Now()) {
+				m.logger.Warn("gossip gives up peers that live: hosts or network are overloaded; a lost peer is noticed later while that lasts",
+					"later", errsWithin)
 			}
+			member.Status = Alive
+			m.note(EventJoined, member)
+		case serf.EventMemberUpdate:
+			m.note(EventUpdated, member)
+		case serf.EventMemberFailed:
+			member.Status = Failed
+			m.giveUp(member)
+		case serf.EventMemberLeave:
+			member.Status = Left
+			m.note(EventLeft, member)
+		case serf.EventMemberReap:
+			if before, known := m.members[member.PeerID]; known && before.Status != Left { // whoever left has been announced before
+				member.Status = Left
+				m.note(EventLeft, member)
+			}
+			delete(m.members, member.PeerID)
+			m.sorted, m.alive = nil, nil
+		default: // not about members
 		}
+	}
+}
+
+// giveUp notes that a member has failed: at once, or while gossip is doubted, when nothing else has been heard of it for a while.
+func (m *Membership) giveUp(member Member) {
+	if m.doubt.gaveUp(member.PeerID, time.Now()) {
+		m.note(EventFailed, member)
+		return
+	}
+	var verdict *time.Timer
+	verdict = time.AfterFunc(errsWithin, func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.withheld[member.PeerID] == verdict {
+			delete(m.withheld, member.PeerID)
+			m.note(EventFailed, member)
+		}
+	})
+	m.withheld[member.PeerID] = verdict
+}
+
+// note puts a member into the table, and tells the subscribers if that is news.
+func (m *Membership) note(kind EventKind, member Member) {
+	if before, known := m.members[member.PeerID]; known && before == member {
+		return
+	}
+	m.members[member.PeerID], m.sorted, m.alive = member, nil, nil
+	for s := range m.subscribers {
+		s.push(Event{Kind: kind, Member: member})
 	}
 }
 

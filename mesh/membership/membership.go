@@ -86,6 +86,8 @@ type Membership struct {
 	sorted      []Member // what Members answers, and
 	alive       []string // what Alive does, until members change
 	subscribers map[*subscriber]struct{}
+	doubt       *doubt
+	withheld    map[string]*time.Timer // verdicts on members, until they have stood for long enough
 }
 
 // Open starts gossiping. The peer is alone until Join reaches another one or another one joins it.
@@ -101,6 +103,8 @@ func Open(c Config) (*Membership, error) {
 		transport:   newTransport(c),
 		members:     map[string]Member{},
 		subscribers: map[*subscriber]struct{}{},
+		doubt:       newDoubt(),
+		withheld:    map[string]*time.Timer{},
 	}
 	m.members[c.PeerID] = Member{PeerID: c.PeerID, Name: c.Name, Address: c.Advertise, Tags: c.Tags, Status: Alive}
 
