@@ -25,20 +25,25 @@ var (
 // certificate. In TLS 1.3 the server judges that certificate after the client's
 // handshake is over, so a refusal shows at the first read.
 func (l *Link) Dial(ctx context.Context, peerID, service string) (net.Conn, error) {
-	return l.dialPeer(ctx, peerID, canonical(service))
+	return l.dialPeer(ctx, peerID, canonical(service), l.config.DialTimeout)
+}
+
+// DialWithin is Dial with another time for the peer's host to take the connection. The handshake has its usual one.
+func (l *Link) DialWithin(ctx context.Context, peerID, service string, connect time.Duration) (net.Conn, error) {
+	return l.dialPeer(ctx, peerID, canonical(service), connect)
 }
 
 // DialAPI connects to the Kubernetes API of a peer, for HTTP/1.1. It takes the caller for this peer's node.
 func (l *Link) DialAPI(ctx context.Context, peerID string) (net.Conn, error) {
-	return l.dialPeer(ctx, peerID, "http/1.1")
+	return l.dialPeer(ctx, peerID, "http/1.1", l.config.DialTimeout)
 }
 
-func (l *Link) dialPeer(ctx context.Context, peerID, service string) (net.Conn, error) {
+func (l *Link) dialPeer(ctx context.Context, peerID, service string, connect time.Duration) (net.Conn, error) {
 	address, err := l.config.Resolve(peerID)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s of peer %s: %w", service, peerID, err)
 	}
-	conn, err := l.dial(ctx, address, service, peerID)
+	conn, err := l.dial(ctx, address, service, peerID, connect)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s of peer %s at %s: %w", service, peerID, address, err)
 	}
@@ -49,7 +54,7 @@ func (l *Link) dialPeer(ctx context.Context, peerID, service string) (net.Conn, 
 // cluster answers. Gossip needs it: it knows addresses before it knows peers.
 func (l *Link) DialAddress(ctx context.Context, address, service string) (*Conn, error) {
 	service = canonical(service)
-	conn, err := l.dial(ctx, address, service, "")
+	conn, err := l.dial(ctx, address, service, "", l.config.DialTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s at %s: %w", service, address, err)
 	}
@@ -57,8 +62,8 @@ func (l *Link) DialAddress(ctx context.Context, address, service string) (*Conn,
 }
 
 // dial connects and proves the server; want is the peer it must be, or empty.
-func (l *Link) dial(ctx context.Context, address, service, want string) (*Conn, error) {
-	connecting, cancel := context.WithTimeout(ctx, l.config.DialTimeout)
+func (l *Link) dial(ctx context.Context, address, service, want string, connect time.Duration) (*Conn, error) {
+	connecting, cancel := context.WithTimeout(ctx, connect)
 	defer cancel()
 	raw, err := l.config.Connect(connecting, address)
 	if err != nil {

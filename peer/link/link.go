@@ -29,6 +29,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"shoal/peer/identity"
 )
 
@@ -212,6 +214,22 @@ func (c *Conn) Close() error {
 	delete(c.link.conns, c)
 	c.link.mu.Unlock()
 	return c.Conn.Close()
+}
+
+// Delivered reports whether the other host has acknowledged all that was written, whether its peer has read that or not. It is false where no
+// kernel can be asked.
+func (c *Conn) Delivered() (all bool) {
+	socket, ok := c.NetConn().(wholeConn).Conn.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	if raw, err := socket.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // one that is closed has delivered nothing
+			unacknowledged, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
+			all = err == nil && unacknowledged == 0
+		})
+	}
+	return all
 }
 
 // Surrender gives up TLS, and returns the connection below it with a secret that only its two ends have (RFC 8446, 7.5), for other processes

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/polling"
 	"shoal/peer/identity"
 )
 
@@ -132,6 +133,37 @@ func ask(conn net.Conn, line string) (string, error) {
 	}
 	answer, err := bufio.NewReader(conn).ReadString('\n')
 	return strings.TrimSpace(answer), err
+}
+
+func TestDeliveredIsWhatTheOtherHostHas(t *testing.T) {
+	a, b, _, _ := pair(t)
+	if _, err := b.Listen("deaf"); err != nil {
+		t.Fatal(err)
+	}
+	dialed, err := a.DialWithin(t.Context(), b.config.Identity.ID, "deaf", 10*time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn := dialed.(*Conn)
+	defer conn.Close()
+	if _, err := conn.Write([]byte("nobody reads this")); err != nil {
+		t.Fatal(err)
+	}
+	polling.Until(t, time.Millisecond, 10*time.Second, "a line is delivered", func(context.Context) error {
+		if !conn.Delivered() {
+			return errors.New("it is not")
+		}
+		return nil
+	})
+	socket := conn.NetConn().(wholeConn).Conn // which a write that fails leaves open
+	err = socket.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
+	for chunk := make([]byte, 1<<20); err == nil; {
+		_, err = socket.Write(chunk)
+	}
+	if conn.Delivered() {
+		t.Errorf("more than the other host has room for is delivered: %v", err)
+	}
+	_ = socket.Close()
 }
 
 func TestServicesAreKeptApartAndKnowTheCaller(t *testing.T) {

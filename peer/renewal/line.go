@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"time"
 
 	"shoal/peer/link"
@@ -26,7 +27,14 @@ type told struct {
 	Refused string `json:"refused,omitempty"`
 }
 
+// mostOwed is how many answers a leader may be behind.
+const mostOwed = 10
+
 // line asks the meta leader. It is for one goroutine.
+//
+// A leader that is slow must not be given more work for that: all peers would begin handshakes with it, break them off and begin anew, and it would
+// never catch up. So a handshake and a connection outlive a renewal that is late, as long as the leader's host takes what is sent. If it does not,
+// they end: after a cut, they would wait for TCP's next retransmission, for seconds that the lease does not have.
 type line struct {
 	link Link
 	// older asks by HTTP, as peers of the release before this service understand it. without is such a peer.
@@ -34,16 +42,35 @@ type line struct {
 	without string
 
 	peer    string
+	dialing *dialing // nil unless a connection is being made
 	conn    net.Conn // nil without one
 	answers *bufio.Reader
+	owed    int // answers
+}
+
+// dialing is a connection that is being made. The rest is known when done is closed.
+type dialing struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+	conn   net.Conn
+	err    error
 }
 
 func (l *line) close() {
 	l.older.Close()
-	if l.conn != nil {
-		_ = l.conn.Close() // nothing is under way
-		l.conn = nil
+	if d := l.dialing; d != nil {
+		d.cancel()
+		<-d.done
+		l.dialing, l.conn = nil, d.conn
 	}
+	l.hangUp()
+}
+
+func (l *line) hangUp() {
+	if l.conn != nil {
+		_ = l.conn.Close() // nobody waits for its answers
+	}
+	l.conn, l.owed = nil, 0
 }
 
 // renew asks once, and once more if the connection was an old one that has broken. ctx has a deadline.
@@ -55,9 +82,9 @@ func (l *line) renew(ctx context.Context, leader string, asked request) (answer,
 	if l.without == leader {
 		return l.renewOlder(ctx, asked)
 	}
-	kept := l.conn != nil
+	kept := l.conn != nil || l.dialing != nil
 	got, err := l.ask(ctx, asked)
-	if err != nil && kept && ctx.Err() == nil {
+	if err != nil && kept && ctx.Err() == nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		got, err = l.ask(ctx, asked)
 	}
 	if errors.Is(err, link.ErrNoService) {
@@ -77,34 +104,64 @@ func (l *line) renewOlder(ctx context.Context, asked request) (got answer, err e
 	return got, err
 }
 
-// ask makes a connection if there is none. An error ends it, also a late answer: after a cut, an old connection would wait for TCP's next
-// retransmission, for seconds that the lease does not have.
+// connect waits for a connection, and begins to make one unless that is under way.
+func (l *line) connect(ctx context.Context) error {
+	if l.dialing == nil {
+		deadline, _ := ctx.Deadline()
+		beyond, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		d, peer := &dialing{cancel: cancel, done: make(chan struct{})}, l.peer
+		l.dialing = d
+		go func() {
+			defer close(d.done)
+			d.conn, d.err = l.link.DialWithin(beyond, peer, Service, time.Until(deadline))
+		}()
+	}
+	d := l.dialing
+	select {
+	case <-ctx.Done():
+		return fmt.Errorf("connect to the meta leader: %w", ctx.Err())
+	case <-d.done:
+	}
+	d.cancel()
+	if l.dialing = nil; d.err == nil {
+		l.conn, l.answers = d.conn, bufio.NewReaderSize(d.conn, longestLine)
+	}
+	return d.err
+}
+
+// ask returns the answer to this very question: those to earlier ones say nothing about the lease as of now.
 func (l *line) ask(ctx context.Context, asked request) (got told, err error) {
 	if l.conn == nil {
-		conn, err := l.link.Dial(ctx, l.peer, Service)
-		if err != nil {
+		if err := l.connect(ctx); err != nil {
 			return got, err
 		}
-		l.conn, l.answers = conn, bufio.NewReaderSize(conn, longestLine)
 	}
-	defer func() {
-		if err != nil {
-			_ = l.conn.Close()
-			l.conn = nil
-		}
-	}()
+	if ctx.Err() != nil { // a write that is too late would end the connection
+		return got, ctx.Err()
+	}
 	deadline, _ := ctx.Deadline()
-	if err := l.conn.SetDeadline(deadline); err != nil {
-		return got, err
+	if err = l.conn.SetDeadline(deadline); err == nil {
+		err = writeLine(l.conn, asked)
 	}
-	if err := writeLine(l.conn, asked); err != nil {
-		return got, err
+	var text []byte
+	for l.owed++; err == nil && l.owed > 0; l.owed-- {
+		if text, err = l.answers.ReadSlice('\n'); errors.Is(err, os.ErrDeadlineExceeded) && len(text) == 0 && l.onlySlow() {
+			return got, err
+		}
 	}
-	text, err := l.answers.ReadSlice('\n')
+	if err == nil {
+		err = json.Unmarshal(text, &got)
+	}
 	if err != nil {
-		return got, err
+		l.hangUp()
 	}
-	return got, json.Unmarshal(text, &got)
+	return got, err
+}
+
+// onlySlow reports whether a leader that is late has all questions on its host.
+func (l *line) onlySlow() bool {
+	conn, knows := l.conn.(interface{ Delivered() bool })
+	return knows && l.owed < mostOwed && conn.Delivered()
 }
 
 func writeLine(conn net.Conn, content any) error {

@@ -2,11 +2,13 @@ package renewal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,7 +25,23 @@ type leader struct {
 	services map[string]string // their addresses
 	dials    atomic.Int64
 	leads    atomic.Bool
+	// While slow is locked, handshakes and answers wait. cut says that nothing reaches the leader's host.
+	slow sync.RWMutex
+	cut  atomic.Bool
 }
+
+func (l *leader) takeTime() {
+	l.slow.RLock()
+	defer l.slow.RUnlock()
+}
+
+// dialed is a connection to the leader.
+type dialed struct {
+	net.Conn
+	to *leader
+}
+
+func (c dialed) Delivered() bool { return !c.to.cut.Load() }
 
 // proven is a connection of a peer whose certificate has been looked at.
 type proven struct{ net.Conn }
@@ -44,7 +62,10 @@ func (l *leader) LeadsMeta() bool { return l.leads.Load() }
 func (*leader) NodeOf(peerID string) string { return strings.TrimPrefix(peerID, "peer of ") }
 
 // Exchange implements Peer.
-func (*leader) Exchange(seen store.Revision) store.Revision { return seen + 1 }
+func (l *leader) Exchange(seen store.Revision) store.Revision {
+	l.takeTime()
+	return seen + 1
+}
 
 func newLeader(t *testing.T, services ...string) *leader {
 	t.Helper()
@@ -79,7 +100,18 @@ func (l *leader) serve(ctx context.Context, t *testing.T, service string, listen
 	}
 }
 
-// Dial implements Link.
+// DialWithin implements Link.
+func (l *leader) DialWithin(ctx context.Context, peer, service string, _ time.Duration) (net.Conn, error) {
+	conn, err := l.Dial(ctx, peer, service)
+	if l.takeTime(); err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, errors.Join(ctx.Err(), conn.Close())
+	}
+	return dialed{conn, l}, nil
+}
+
 func (l *leader) Dial(ctx context.Context, _, service string) (net.Conn, error) {
 	l.dials.Add(1)
 	address, offered := l.services[service]
@@ -141,6 +173,36 @@ func TestABrokenConnectionIsReplaced(t *testing.T) {
 	if n := l.dials.Load(); n != 3 {
 		t.Errorf("%d connections", n)
 	}
+}
+
+// TestASlowLeaderIsSparedHandshakes, and its late answers renew nothing. One whose host is cut off is dialed anew.
+func TestASlowLeaderIsSparedHandshakes(t *testing.T) {
+	l := newLeader(t, Service)
+	to := l.line()
+	defer to.close()
+	late := func(times int, wantDials int64) {
+		t.Helper()
+		l.slow.Lock()
+		for range times {
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			if got, err := to.renew(ctx, "leader", request{Node: "one", Now: time.Now(), Seen: 6}); err == nil {
+				t.Errorf("a leader that says nothing has answered %+v", got)
+			}
+			cancel()
+		}
+		l.slow.Unlock()
+		if got, err := l.ask(t, to, "one"); err != nil || got.Seen != 42 {
+			t.Errorf("afterwards: %+v, %v", got, err)
+		}
+		if n := l.dials.Load(); n != wantDials {
+			t.Errorf("%d connections, want %d", n, wantDials)
+		}
+	}
+	late(3, 1) // with its handshake
+	late(3, 1) // with its answers
+	late(mostOwed, 2)
+	l.cut.Store(true)
+	late(1, 3)
 }
 
 // TestALeaderOfTheReleaseIsAskedByHTTP, which it knows, until it is of a newer version.

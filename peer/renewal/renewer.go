@@ -44,7 +44,7 @@ type Store interface {
 
 // Link reaches services of other peers.
 type Link interface {
-	Dial(ctx context.Context, peerID, service string) (net.Conn, error)
+	DialWithin(ctx context.Context, peerID, service string, connect time.Duration) (net.Conn, error)
 }
 
 // Renewer keeps the lease of this peer's node.
