@@ -90,3 +90,19 @@ func TestWithoutAMetaLeaderFewAreAsked(t *testing.T) {
 		t.Errorf("a peer that nobody has answered yet may ask only %v", asked)
 	}
 }
+
+func TestPeersThatNobodyHearsAskMoreAndMoreRarely(t *testing.T) {
+	var asking backoff
+	var asked []int
+	for turn := range 40 {
+		if !asking.waits(true) {
+			asked = append(asked, turn)
+		}
+	}
+	if want := []int{0, 1, 3, 7, 15, 27, 39}; !slices.Equal(asked, want) {
+		t.Errorf("it asks in the turns %v, want %v", asked, want)
+	}
+	if asking.waits(false) || asking.waits(true) || asking.waits(true) {
+		t.Error("after a turn alone it waits on")
+	}
+}

@@ -66,7 +66,9 @@ func (s *ReturnServer) Handler() http.Handler {
 			if !errors.As(err, &refused) {
 				refused = refusal(ReasonUnavailable, "the cluster's records cannot be read at this moment: try again")
 			}
-			s.Logger.Warn("a peer that comes back was refused", "peer", id, "error", err)
+			if r.Context().Err() == nil { // or it has its answer from another, or asks again
+				s.Logger.Warn("a peer that comes back was refused", "peer", id, "error", err)
+			}
 			reply(w, refused.status(), refused)
 			return
 		}
