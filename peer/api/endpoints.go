@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -34,7 +36,7 @@ func (s *Server) SetKubernetesEndpoints(ctx context.Context, peers []netip.AddrP
 	return nil
 }
 
-// setKubernetesSlices keeps one slice per port, since the ports of a slice hold for all its addresses.
+// setKubernetesSlices keeps slices of their own for each port, since the ports of a slice hold for all its addresses.
 func (s *Server) setKubernetesSlices(ctx context.Context, ports map[uint16][]netip.Addr) error {
 	client := s.client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault)
 	list, err := client.List(ctx, metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + KubernetesService})
@@ -45,8 +47,7 @@ func (s *Server) setKubernetesSlices(ctx context.Context, ports map[uint16][]net
 	for i := range list.Items {
 		have[list.Items[i].Name] = &list.Items[i]
 	}
-	for port, addresses := range ports {
-		want := kubernetesSlice(port, addresses)
+	for _, want := range kubernetesSlices(ports, have) {
 		old, exists := have[want.Name]
 		delete(have, want.Name)
 		switch {
@@ -68,11 +69,60 @@ func (s *Server) setKubernetesSlices(ctx context.Context, ports map[uint16][]net
 	return nil
 }
 
-func kubernetesSlice(port uint16, addresses []netip.Addr) *discoveryv1.EndpointSlice {
+// peersPerSlice is what Kubernetes' controller puts into one. The API takes no more than 1,000, and every peer reads a slice that has changed.
+const peersPerSlice = 100
+
+// kubernetesSlices leaves each peer in the slice where it is, and puts others into the first with room. PURE.
+func kubernetesSlices(ports map[uint16][]netip.Addr, have map[string]*discoveryv1.EndpointSlice) (want []*discoveryv1.EndpointSlice) {
+	for port, addresses := range ports {
+		was := map[string]int{}
+		for name, slice := range have {
+			if index, ok := kubernetesSliceIndex(port, name); ok {
+				for _, e := range slice.Endpoints[:min(len(slice.Endpoints), peersPerSlice)] {
+					was[strings.Join(e.Addresses, ",")] = index
+				}
+			}
+		}
+		parts := map[int][]netip.Addr{}
+		var others []netip.Addr
+		for _, a := range addresses {
+			if index, ok := was[a.String()]; ok {
+				parts[index] = append(parts[index], a)
+			} else {
+				others = append(others, a)
+			}
+		}
+		for index := 0; len(others) > 0; index++ {
+			if n := min(peersPerSlice-len(parts[index]), len(others)); n > 0 {
+				parts[index], others = append(parts[index], others[:n]...), others[n:]
+				slices.SortFunc(parts[index], netip.Addr.Compare)
+			}
+		}
+		for index, part := range parts {
+			want = append(want, kubernetesSlice(kubernetesSliceName(port, index), port, part))
+		}
+	}
+	return want
+}
+
+// kubernetesSliceName is kubernetes-7443 for the first of a port, then kubernetes-7443-1.
+func kubernetesSliceName(port uint16, index int) string {
+	if index == 0 {
+		return fmt.Sprintf("%s-%d", KubernetesService, port)
+	}
+	return fmt.Sprintf("%s-%d-%d", KubernetesService, port, index)
+}
+
+func kubernetesSliceIndex(port uint16, name string) (index int, ok bool) {
+	index, _ = strconv.Atoi(strings.TrimPrefix(name, kubernetesSliceName(port, 0)+"-")) // the first has no number
+	return index, name == kubernetesSliceName(port, index)
+}
+
+func kubernetesSlice(sliceName string, port uint16, addresses []netip.Addr) *discoveryv1.EndpointSlice {
 	name, protocol, number, ready := "https", corev1.ProtocolTCP, int32(port), true
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: fmt.Sprintf("%s-%d", KubernetesService, port), Namespace: metav1.NamespaceDefault,
+			Name: sliceName, Namespace: metav1.NamespaceDefault,
 			Labels: map[string]string{discoveryv1.LabelServiceName: KubernetesService},
 		},
 		AddressType: discoveryv1.AddressTypeIPv4,

@@ -91,4 +91,33 @@ func TestKubernetesEndpointsFollowThePeers(t *testing.T) {
 	if _, _, again := read(); again != version {
 		t.Error("a set without a change was written")
 	}
+
+	var many []string // more than one slice may have
+	for i := range 1050 {
+		many = append(many, fmt.Sprintf("10.1.%d.%d:7443", i/200, 1+i%200))
+	}
+	versions := func() map[string]bool {
+		seen := map[string]bool{}
+		for _, s := range must(admin.DiscoveryV1().EndpointSlices("default").List(t.Context(), metav1.ListOptions{}))(t).Items {
+			seen[s.ResourceVersion] = s.Labels["kubernetes.io/service-name"] == "kubernetes"
+		}
+		return seen
+	}
+	set(many...)
+	for _, peers := range [][]string{many[1:], append([]string{"10.0.0.1:7443"}, many[1:]...)} {
+		before, written := versions(), 0
+		set(peers...)
+		for version, ours := range versions() {
+			if ours && !before[version] {
+				written++
+			}
+		}
+		if slices, addresses, _ := read(); slices != 11 || addresses != len(peers) || written != 1 {
+			t.Errorf("of %d peers, %d are in %d slices, and %d of those were written for one", len(peers), addresses, slices, written)
+		}
+	}
+	set("192.0.2.10:7443")
+	if slices, addresses, _ := read(); slices != 1 || addresses != 1 {
+		t.Errorf("after all have left: %d slices with %d addresses", slices, addresses)
+	}
 }
