@@ -96,6 +96,31 @@ func TestManyWhoJoinCostFewFiles(t *testing.T) {
 	})
 }
 
+func TestALargeFileRestsForLonger(t *testing.T) {
+	self, path := founder(t), filepath.Join(t.TempDir(), "kubeconfig")
+	synctest.Test(t, func(t *testing.T) {
+		const peers = 200
+		g := &gossip{events: make(chan membership.Event, peers)}
+		for n := range peers {
+			g.join(n)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go New(path, self, netip.MustParseAddrPort("192.0.2.100:7443"), g, slog.New(slog.DiscardHandler)).Keep(ctx) //nolint:errcheck // as above
+		time.Sleep(2 * gather)
+		first := stat(t, path)
+		g.join(peers)
+		time.Sleep(2 * rest)
+		if !os.SameFile(first, stat(t, path)) {
+			t.Error("it is written as often as a small one")
+		}
+		time.Sleep(peers * restEach)
+		if os.SameFile(first, stat(t, path)) {
+			t.Error("it is not written again")
+		}
+	})
+}
+
 func stat(t *testing.T, path string) os.FileInfo {
 	t.Helper()
 	info, err := os.Stat(path)

@@ -83,6 +83,8 @@ const (
 	// costs the others. Who asks the peer for a kubeconfig gets one that is up to date.
 	gather = time.Second
 	rest   = 15 * time.Second
+	// restEach is the rest for each peer that it names, if that comes to more: it is a thousand times what writing takes.
+	restEach = 300 * time.Millisecond
 	// A clock that was set by more than jump may have signed a certificate that has ended, or does not count yet. It is looked at every jumpLook.
 	jump     = time.Hour
 	jumpLook = time.Minute
@@ -115,7 +117,7 @@ func (f *File) Keep(ctx context.Context) error {
 				return nil
 			}
 			if due == nil {
-				due = time.After(max(gather, rest-time.Since(written)))
+				due = time.After(max(gather, max(rest, restEach*time.Duration(len(f.named)))-time.Since(written)))
 			}
 			continue
 		case <-look.C:
