@@ -24,6 +24,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/peer/admin"
+	"shoal/peer/api"
 	"shoal/peer/config"
 	"shoal/peer/crashes"
 	"shoal/peer/entry"
@@ -92,6 +93,7 @@ func Run(ctx context.Context, cfg config.Config) error {
 // live is the life of the one process of a data folder.
 func live(ctx context.Context, cfg config.Config, socket net.Listener) error {
 	started := time.Now()
+	api.LogTo(cfg.Logger)
 	patience := &entry.Patience{Log: cfg.Logger}
 	begin := admin.Wait(socket, patience.Reason)
 	entered, err := entry.Enter(ctx, cfg, patience)

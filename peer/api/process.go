@@ -21,15 +21,21 @@ func prepareProcess(log *slog.Logger) error {
 }
 
 var (
-	processOnce sync.Once
-	processErr  error
+	processOnce, logOnce sync.Once
+	processErr           error
 )
+
+// LogTo says where upstream logs, and gRPC, whose logger it takes over. The first call of a process counts. A peer makes it before it uses either:
+// its store speaks gRPC long before there is an API, which a witness never has.
+func LogTo(log *slog.Logger) {
+	logOnce.Do(func() { klog.SetSlogLogger(slog.New(demoted{log.Handler()})) })
+}
 
 func prepareOnce(log *slog.Logger) error {
 	// Upstream ends the process when a post-start hook fails or is cut short (klog.Fatal). A peer has pods to look after
 	// and must outlive that: end the one goroutine instead.
 	klog.OsExit = func(int) { runtime.Goexit() }
-	klog.SetSlogLogger(slog.New(demoted{log.Handler()}))
+	LogTo(log)
 
 	// peers of different versions do not proxy to each other, and a peer's liveness never enters the log
 	gates := map[string]bool{string(features.UnknownVersionInteroperabilityProxy): false, string(features.APIServerIdentity): false}
