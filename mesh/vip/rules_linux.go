@@ -347,7 +347,8 @@ func (k *kernelRuleset) loadFront() []expr.Any {
 	return slices.Concat(k.family.Load(k.reg.dest, k.family.Destination), []expr.Any{protocol}, loadPort(k.reg.port))
 }
 
-// loadDialled is loadFront after the translation.
+// loadDialled is loadFront after the translation. google/nftables 0.3.0 sends a direction as four bytes instead of one: the kernel reads the first,
+// which is right for the original direction alone, and logs "attribute type 3 has an invalid length".
 func (k *kernelRuleset) loadDialled() []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Key: expr.CtKeyDST, Register: k.reg.dest}, // of the original direction, which is 0
