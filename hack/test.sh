@@ -29,6 +29,7 @@ report() { tee -a "$1" | grep --line-buffered -aE '^(FAIL|ok|panic:)|^--- (FAIL|
 # peer-shim and peer-runc have C in them; the tests of runtime/containerd build and run them.
 packages=$(go list ./... | grep -vE '/cli/peer-(shim|runc)')
 go list -export $packages >/dev/null || true # compiled once, not by both runs below; the tests say what does not compile
+# Nothing is vetted here: the linter has all of vet's analyzers, and reading every dependency again would take two processors four minutes.
 # What only computes gets what the others leave of the processor: their clocks are their own. The second run has deliberate bugs, which are in
 # no other build: the checkers of the fleet must find each.
 computing=$(grep -E '^shoal/(sim|placement)' <<<"$packages")
@@ -36,8 +37,6 @@ set -m # in a process group of their own, which ends with this script
 {
     nice go test -vet=off -timeout 70m -v $computing 2>&1 || true
     nice go test -vet=off -tags deliberatebugs -timeout 70m -v ./sim/fleet -run TestDeliberateBugs 2>&1 || true
-    # Vetted once, and last: it reads every dependency, which takes two processors four minutes, and each run of tests would do it by itself.
-    nice go vet $packages 2>&1 || echo "FAIL	go vet [build failed]"
 } | report "$log.computing" &
 set +m
 # Of the others two at a time, since timing is part of what they test. The longest begin, or the last minutes would have one alone.
