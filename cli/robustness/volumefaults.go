@@ -105,10 +105,14 @@ var volumeFaults = map[string]volumeFault{
 		return errors.Join(err, again)
 	},
 
-	"full": func(_ context.Context, _ *trial, a aim) error {
+	"full": func(ctx context.Context, t *trial, a aim) error {
 		err := faults.FillDisk(a.host)
 		time.Sleep(a.span)
-		return errors.Join(err, faults.FreeDisk(a.host), a.host.KillProcess()) // it may be ending by itself
+		err = errors.Join(err, faults.FreeDisk(a.host), a.host.KillProcess()) // it may be ending by itself
+		if err = errors.Join(err, a.host.Start()); err != nil {
+			return err
+		}
+		return t.importAgain(ctx, a.host)
 	},
 	"broken": func(ctx context.Context, t *trial, a aim) error {
 		_, err := t.command(ctx, "set", "replace-after", "5s") // after which a copy that has failed is made anew on the same host
@@ -130,6 +134,17 @@ var volumeFaults = map[string]volumeFault{
 		_, scrubbed := t.command(ctx, "volume", "scrub", a.volume.Name)
 		return errors.Join(err, scrubbed)
 	},
+}
+
+// importAgain stands in for a registry: a host whose disk is full removes the images that it does not use.
+func (t *trial) importAgain(ctx context.Context, host *lab.Peer) error {
+	ctx, cancel := context.WithTimeout(ctx, recoveryLimit)
+	defer cancel()
+	if err := host.Await(ctx); err != nil {
+		return err
+	}
+	_, err := host.Command(ctx, "image", "import", t.image)
+	return err
 }
 
 func between(loss float64, one *lab.Peer, others ...*lab.Peer) (paths []faults.Path) {

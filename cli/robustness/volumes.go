@@ -42,6 +42,7 @@ type trial struct {
 	chance *rand.Rand
 	say    func(format string, args ...any)
 	book   string
+	image  string // the archive of the pods' image
 	ledger *lab.Ledger
 }
 
@@ -125,7 +126,7 @@ func (t *trial) begin(ctx context.Context) error {
 		return err
 	}
 	t.book = filepath.Join(t.Dir, "book")
-	_, err = t.LoadPostgres(ctx)
+	t.image, err = t.LoadPostgres(ctx)
 	if err := errors.Join(err, os.Mkdir(t.book, 0o755)); err != nil {
 		return err
 	}
