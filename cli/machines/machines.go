@@ -220,11 +220,18 @@ func (m *machines) boot(ctx context.Context) error {
 	return err
 }
 
+// clockError is how far a host's clock may be off. Peers bear two seconds, and the first log-in after a boot may take longer.
+const clockError = time.Second
+
 // awaken waits until a host that has power lets one in, and sets its clock, as NTP would.
 func (m *machines) awaken(ctx context.Context, h *host) error {
 	_, err := m.await(ctx, 5*time.Minute, h.name()+" has booted", func(ctx context.Context) error {
-		now := slowed(m.epoch, time.Now(), m.slow)
+		begun := time.Now()
+		now := slowed(m.epoch, begun, m.slow)
 		_, err := h.run(ctx, fmt.Sprintf("date --utc --set=@%d.%03d", now.Unix(), now.Nanosecond()/1e6))
+		if took := h.theirs(time.Since(begun)); err == nil && took > clockError {
+			return fmt.Errorf("setting its clock took %s, by which that may be behind", took)
+		}
 		return err
 	})
 	return err
