@@ -84,10 +84,38 @@ func RepairDisk(peer *lab.Peer) error {
 	if err := lab.UnmountBelow(peer.Dir); err != nil {
 		return err
 	}
-	if err := tool("umount", peer.Dir); err != nil { // it frees the loop device too
+	device, err := deviceOf(peer)
+	if err != nil {
 		return err
 	}
+	defer device.Close() // which frees it, unless somebody holds its file system
+	if err := tool("umount", peer.Dir); err != nil {
+		return err
+	}
+	if err := unplug(device); err != nil {
+		return fmt.Errorf("unplugging %s: %w", device.Name(), err)
+	}
 	return mountDisk(peer)
+}
+
+// deviceOf opens the loop device of a peer's disk.
+func deviceOf(peer *lab.Peer) (*os.File, error) {
+	out, err := exec.Command("findmnt", "--noheadings", "--output", "SOURCE", "--mountpoint", peer.Dir).Output()
+	if err != nil {
+		return nil, fmt.Errorf("findmnt %s: %w", peer.Dir, err)
+	}
+	return os.OpenFile(strings.TrimSpace(string(out)), os.O_RDWR, 0)
+}
+
+// unplug writes what waits in a loop device's cache, and leaves it only the first sector of its file, which ext4 does not use. A broken file system
+// that somebody holds would otherwise write its old blocks over those of the next, up to half a minute later.
+func unplug(device *os.File) error {
+	status, err := unix.IoctlLoopGetStatus64(int(device.Fd()))
+	if err != nil {
+		return err
+	}
+	status.Sizelimit = 512
+	return errors.Join(device.Sync(), unix.IoctlLoopSetStatus64(int(device.Fd()), status))
 }
 
 // FlipBit changes one bit among the last that the peer's store has written to its log, where is between 0, the very last, and 1. The peer

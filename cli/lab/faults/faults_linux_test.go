@@ -214,3 +214,25 @@ func TestBrokenDisks(t *testing.T) {
 		t.Errorf("with room again: %v", err)
 	}
 }
+
+// Any process with a mount namespace of its own, begun meanwhile, holds a peer's file system beyond its repair.
+func TestABrokenDiskThatIsHeldWritesNoMore(t *testing.T) {
+	_, peers := idleHosts(t, 1, Config{Disk: 64 << 20})
+	peer, held := peers[0], t.TempDir()
+	in := func(name string) string { return filepath.Join(peer.Dir, name) }
+	if err := tool("mount", "--bind", "--make-private", peer.Dir, held); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(held, 0) }) // unless the test has come so far
+	err := errors.Join(os.MkdirAll(in("old/one"), 0o700), tool("sync", in("old")), BreakDisk(peer), RepairDisk(peer))
+	err = errors.Join(err, os.RemoveAll(in("old")), os.MkdirAll(in("new/one/two"), 0o700), tool("umount", peer.Dir), syscall.Unmount(held, 0))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(tool("e2fsck", "-fn", diskOf(peer)), mountDisk(peer)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(in("new/one/two")); err != nil {
+		t.Error(err)
+	}
+}
