@@ -84,7 +84,7 @@ func (l *line) renew(ctx context.Context, leader string, asked request) (answer,
 	}
 	kept := l.conn != nil || l.dialing != nil
 	got, err := l.ask(ctx, asked)
-	if err != nil && kept && ctx.Err() == nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+	if deadline, _ := ctx.Deadline(); err != nil && kept && ctx.Err() == nil && time.Now().Before(deadline) { // a socket notices it before ctx does
 		got, err = l.ask(ctx, asked)
 	}
 	if errors.Is(err, link.ErrNoService) {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -203,6 +204,18 @@ func TestASlowLeaderIsSparedHandshakes(t *testing.T) {
 	late(mostOwed, 2)
 	l.cut.Store(true)
 	late(1, 3)
+}
+
+// After a cut, the dial of the renewal before has run out of its time. That takes nothing from this one's.
+func TestADialThatFailedCostsNoFurtherRenewal(t *testing.T) {
+	l := newLeader(t, Service)
+	to := l.line()
+	defer to.close()
+	to.peer, to.dialing = "leader", &dialing{cancel: func() {}, done: make(chan struct{}), err: os.ErrDeadlineExceeded}
+	close(to.dialing.done)
+	if _, err := l.ask(t, to, "one"); err != nil {
+		t.Error(err)
+	}
 }
 
 // TestALeaderOfTheReleaseIsAskedByHTTP, which it knows, until it is of a newer version.
