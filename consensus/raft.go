@@ -76,11 +76,14 @@ func transportOf(cfg Config) *transport.Factory {
 	}
 }
 
-// open starts dragonboat, after recoveries that were prepared. events are told of changes to the replicas, of which owner finds the peer
-// that holds one.
-func (r *raft) open(f *folder.Folder, logs *logstore.Factory, leases *readlease.Leases,
-	events raftio.ISystemEventListener, owner func(shard, replica uint64) string,
-) (err error) {
+// senders knows who may speak for which replica: see transport.Factory.
+type senders interface {
+	owner(shard, replica uint64) string
+	removed(shard, replica uint64) bool
+}
+
+// open starts dragonboat, after recoveries that were prepared. events are told of changes to the replicas.
+func (r *raft) open(f *folder.Folder, logs *logstore.Factory, leases *readlease.Leases, events raftio.ISystemEventListener, of senders) (err error) {
 	// dragonboat turns some failures of its start into panics.
 	defer func() {
 		if p := recover(); p != nil {
@@ -94,7 +97,7 @@ func (r *raft) open(f *folder.Folder, logs *logstore.Factory, leases *readlease.
 		return err
 	}
 	t := transportOf(r.cfg)
-	t.Owner = owner
+	t.Owner, t.Removed = of.owner, of.removed
 	t.Incoming = func(b raftpb.MessageBatch) raftpb.MessageBatch { logs.Incoming(b); return leases.Incoming(b) }
 	t.Outgoing = func(b raftpb.MessageBatch) raftpb.MessageBatch { return leases.Outgoing(logs.Outgoing(b)) }
 	t.Patience = r.cfg.RTT // then this host's own leaders speak

@@ -37,6 +37,7 @@ type reconciler struct {
 func (c *reconciler) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := c.changed.wait()
+		c.stopGivenUp()
 		for _, a := range c.routes.all() {
 			if c.folder.Recovering(a.Shard) {
 				continue
@@ -56,6 +57,20 @@ func (c *reconciler) run(ctx context.Context) {
 	}
 }
 
+// stopGivenUp stops replicas of groups that a recovery has replaced: with a majority they would answer, and confirm writes that are lost. It comes
+// before all that waits for other peers. Their data stay until the new group says that it has removed them.
+func (c *reconciler) stopGivenUp() {
+	for _, r := range c.replicas.all() {
+		if a, _ := c.routes.assignment(r.shard); !a.GaveUp(r.id) {
+			continue
+		}
+		c.cfg.Logger.Warn("a shard was recovered without the replica here, which stops", "shard", r.shard, "replica", r.id)
+		if err := c.replicas.stop(r.shard, r.id); err != nil {
+			c.cfg.Logger.Error("a replica could not be put away", "shard", r.shard, "error", err)
+		}
+	}
+}
+
 // reconcile handles one shard: leftovers first, because raft runs at most one
 // replica of a shard on a peer.
 func (c *reconciler) reconcile(ctx context.Context, a shardmap.Assignment) error {
@@ -64,8 +79,11 @@ func (c *reconciler) reconcile(ctx context.Context, a shardmap.Assignment) error
 		if d.Shard != a.Shard || wanted && d.Replica == want.ID && !d.Removing {
 			continue
 		}
-		// Its group may need it to agree on the very change that removes it.
-		started := c.replicas.keepRunning(d)
+		var started error
+		if !a.GaveUp(d.Replica) {
+			// Its group may need it to agree on the very change that removes it.
+			started = c.replicas.keepRunning(d)
+		}
 		gone, err := c.removeIfGone(ctx, d)
 		if err != nil || !gone {
 			return errors.Join(started, err)

@@ -13,6 +13,7 @@ import (
 
 	"shoal/consensus/folder"
 	"shoal/consensus/logstore"
+	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
 )
 
@@ -263,24 +264,33 @@ func (r *recovery) finish(ctx context.Context, plan folder.Recovery) error {
 	if err := r.recovered(ctx, plan.Shard); err != nil {
 		return err
 	}
-	a, found, err := r.assignments.read(ctx, plan.Shard)
+	a, err := r.record(ctx, plan)
 	if err != nil {
 		return err
 	}
-	if !found {
-		return errors.New("it is not recorded in the meta shard")
-	}
-	if mine, ok := a.Of(r.cfg.PeerID); !ok || mine.ID != plan.Replica {
-		if err := r.assignments.write(ctx, a, a.Recover(r.cfg.PeerID, r.folder.DiskID(), plan.Replica)); err != nil {
-			return err
-		}
-		if a, found, err = r.assignments.read(ctx, plan.Shard); err != nil || !found {
-			return errors.Join(errors.New("its assignment is not readable"), err)
-		}
-		if mine, ok = a.Of(r.cfg.PeerID); !ok || mine.ID != plan.Replica {
-			return errors.New("its assignment was changed meanwhile")
-		}
-	}
-	r.routes.assign(a.Assignment)
+	r.routes.assign(a)
 	return r.folder.EndRecovery(plan.Shard)
+}
+
+// record makes the assignment say that the shard goes on from the recovered replica, and returns it.
+func (r *recovery) record(ctx context.Context, plan folder.Recovery) (shardmap.Assignment, error) {
+	for {
+		a, found, err := r.assignments.read(ctx, plan.Shard)
+		if err != nil {
+			return shardmap.Assignment{}, err
+		}
+		if !found {
+			return shardmap.Assignment{}, errors.New("it is not recorded in the meta shard")
+		}
+		next := a.Assignment
+		if mine, ok := a.Of(r.cfg.PeerID); !ok || mine.ID != plan.Replica {
+			next = a.Recover(r.cfg.PeerID, r.folder.DiskID(), plan.Replica)
+		} else if a.Since == plan.Replica {
+			return next, nil
+		}
+		next.Since = plan.Replica
+		if err := r.assignments.write(ctx, a, next); err != nil {
+			return shardmap.Assignment{}, err
+		}
+	}
 }

@@ -35,6 +35,8 @@ type replicas struct {
 	mu       sync.Mutex
 	running  map[uint64]*replica
 	away     awayWatches
+	// former are, for each shard, the replicas that its snapshot counted as removed when the one here started.
+	former map[uint64]map[uint64]bool
 
 	// tracer is there once raft is. See quarantine.go for what follows.
 	tracer *fault.Tracer
@@ -46,7 +48,7 @@ type replicas struct {
 func newReplicas(r *raft, f *folder.Folder, c *clock) *replicas {
 	s := &replicas{
 		raft: r, folder: f, clock: c, leases: readlease.New(r.cfg.RTT, r.cfg.Elapsed),
-		running: map[uint64]*replica{}, failed: newEnding(), contained: map[raftio.NodeInfo]bool{},
+		running: map[uint64]*replica{}, former: map[uint64]map[uint64]bool{}, failed: newEnding(), contained: map[raftio.NodeInfo]bool{},
 	}
 	s.logs = &logstore.Factory{Failed: s.logFailed, Logger: r.cfg.Logger}
 	return s
@@ -54,7 +56,7 @@ func newReplicas(r *raft, f *folder.Folder, c *clock) *replicas {
 
 // startRaft starts raft, and no replica yet.
 func (s *replicas) startRaft(crashes *fault.CrashLog) error {
-	if err := s.raft.open(s.folder, s.logs, s.leases, membershipEvents{s}, s.owner); err != nil {
+	if err := s.raft.open(s.folder, s.logs, s.leases, membershipEvents{s}, s); err != nil {
 		return err
 	}
 	s.tracer = fault.Trace(crashes, s.fail)
@@ -126,7 +128,7 @@ func (s *replicas) startInRaft(d folder.Replica, r *replica) error {
 		r.machine.Store(m)
 		return m
 	}
-	if err := s.tracer.Starting(d.Shard, d.Replica); err != nil {
+	if err := errors.Join(s.recallFormer(d), s.tracer.Starting(d.Shard, d.Replica)); err != nil {
 		return err
 	}
 	// A replica that raft's log knows starts without members. One it does not know
@@ -270,6 +272,33 @@ func (s *replicas) owner(shard, replica uint64) string {
 		return peer
 	}
 	return m.NonVoters[replica]
+}
+
+// recallFormer makes removed know what the replica's disk does, before the first message comes: its group can be asked only once it has a leader.
+func (s *replicas) recallFormer(d folder.Replica) error {
+	snapshot, err := s.logs.Snapshot(d.Shard, d.Replica)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.former[d.Shard] = snapshot.Membership.Removed
+	return nil
+}
+
+// removed reports whether a replica of a shard that is here too is known to have left its group.
+func (s *replicas) removed(shard, replica uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.former[shard][replica] {
+		return true
+	}
+	r, here := s.running[shard]
+	if !here {
+		return false
+	}
+	m := r.members.Load()
+	return m != nil && m.removed(replica)
 }
 
 // Leadership reports leaderships of local replicas as they are gained and lost. A

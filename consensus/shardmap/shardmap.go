@@ -46,6 +46,9 @@ type Assignment struct {
 	// when this one was made. A peer that is placed again while the group still has
 	// its replica keeps it.
 	Former []Replica `json:"former,omitempty"`
+	// Since is the replica from which the shard went on at its last recovery, 0 if it had none. Lower IDs are of a group that was given up.
+	// It is written once that replica leads: until then the former group may be all there is.
+	Since uint64 `json:"since,omitempty"`
 }
 
 // Key is where a shard's assignment is recorded in the meta shard.
@@ -104,6 +107,9 @@ func (a Assignment) Of(peer string) (Replica, bool) {
 	return Replica{}, false
 }
 
+// GaveUp reports whether a replica is of a group that a recovery has replaced.
+func (a Assignment) GaveUp(replica uint64) bool { return replica < a.Since }
+
 // Want is one peer that is to hold a replica.
 type Want struct {
 	Peer  string
@@ -115,7 +121,7 @@ type Want struct {
 // has; others get new ones. A voter that is to become non-voting is replaced, because
 // raft cannot demote. A group of which nothing is known is the zero Members.
 func (a Assignment) Place(want []Want, group Members) Assignment {
-	next := Assignment{Shard: a.Shard, Next: max(a.Next, 1)}
+	next := Assignment{Shard: a.Shard, Next: max(a.Next, 1), Since: a.Since}
 	all := append(slices.Clone(a.Replicas), a.Former...)
 	for _, w := range want {
 		i := slices.IndexFunc(all, func(r Replica) bool { return r.Peer == w.Peer })
@@ -157,7 +163,7 @@ func (a Assignment) SettledIn(group Members) bool {
 // another folder is given up for a new one, with a new ID. changed is false if the
 // assignment already says so or has no replica of the peer.
 func (a Assignment) Claim(peer, disk string) (next Assignment, changed bool) {
-	next = Assignment{Shard: a.Shard, Next: a.Next, Former: a.Former}
+	next = Assignment{Shard: a.Shard, Next: a.Next, Former: a.Former, Since: a.Since}
 	for _, r := range a.Replicas {
 		if r.Peer == peer && r.Disk != disk {
 			if r.Disk != "" {
@@ -174,7 +180,7 @@ func (a Assignment) Claim(peer, disk string) (next Assignment, changed bool) {
 // Renew gives the replica a new ID, because its group has removed the old one and
 // raft does not take that back.
 func (a Assignment) Renew(id uint64) Assignment {
-	next := Assignment{Shard: a.Shard, Next: a.Next, Former: a.Former}
+	next := Assignment{Shard: a.Shard, Next: a.Next, Former: a.Former, Since: a.Since}
 	for _, r := range a.Replicas {
 		if r.ID == id {
 			r.ID, r.Disk = next.Next, ""
@@ -190,6 +196,6 @@ func (a Assignment) Renew(id uint64) Assignment {
 // that no replica of the shard ever had.
 func (a Assignment) Recover(peer, disk string, id uint64) Assignment {
 	return Assignment{
-		Shard: a.Shard, Next: max(a.Next, id+1), Replicas: []Replica{{Peer: peer, ID: id, Voter: true, Disk: disk}},
+		Shard: a.Shard, Next: max(a.Next, id+1), Since: a.Since, Replicas: []Replica{{Peer: peer, ID: id, Voter: true, Disk: disk}},
 	}
 }

@@ -269,3 +269,19 @@ func TestNamespacesSpreadAndStay(t *testing.T) {
 		t.Errorf("record reads back as %s, %d, %v", ns, shard, ok)
 	}
 }
+
+func TestNoChangeForgetsARecovery(t *testing.T) {
+	a := Found(1, "a", "disk").Recover("a", "disk", 7)
+	a.Since = 7
+	claimed, _ := a.Claim("a", "another disk")
+	former := Members{Voters: map[uint64]string{1: "a", 2: "b", 3: "c"}}
+	for _, next := range []Assignment{a.Place([]Want{{Peer: "d", Voter: true}}, Members{}), claimed, a.Renew(7), a.Recover("d", "disk", 9)} {
+		read, err := Decode(Key(1), next.Encode())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if step := Next(read, former, 2, func(uint64) bool { return true }); step.Kind != Settled {
+			t.Errorf("by %+v the former group does %+v", read, step)
+		}
+	}
+}

@@ -72,7 +72,12 @@ type Step struct {
 // group). One exception: raft does not take two replicas of one peer, so a replica
 // that is to be replaced on its own peer, because its disk was wiped or it is to
 // lose its vote, goes first.
+//
+// A group that was given up, and whose majority has come back, does nothing: it would take in the replicas of its successor.
 func Next(a Assignment, m Members, leader uint64, caughtUp func(replica uint64) bool) Step {
+	if a.GaveUp(leader) {
+		return Step{}
+	}
 	assigned := map[uint64]Replica{}
 	for _, r := range a.Replicas {
 		if slices.Contains(m.Removed, r.ID) {

@@ -63,6 +63,8 @@ type Factory struct {
 	Logger *slog.Logger
 	// Owner is the peer that holds a replica, "" where that is not known. Nil knows none.
 	Owner func(shard, replica uint64) string
+	// Removed reports whether a replica is known to have left its group. What such a one sends is dropped. Nil knows of none.
+	Removed func(shard, replica uint64) bool
 	// Outgoing and Incoming are given what raft sends and what has arrived for it, and return what may pass. Nil lets all pass.
 	Outgoing, Incoming func(raftpb.MessageBatch) raftpb.MessageBatch
 	// Patience is for how long answers to heartbeats may wait for other messages to the same peer, so that those of many shards wake it once.
@@ -197,6 +199,7 @@ func (t *transport) take(peer string, kind byte, body []byte) error {
 		if err := t.vet(peer, &b); err != nil {
 			return err
 		}
+		b.Requests = slices.DeleteFunc(b.Requests, func(m raftpb.Message) bool { return t.removed(m.ShardID, m.From) })
 		if t.Incoming != nil {
 			b = t.Incoming(b)
 		}
@@ -214,7 +217,7 @@ func (t *transport) take(peer string, kind byte, body []byte) error {
 			return err
 		}
 		err := fault.Guard(func() error {
-			if !t.onChunk(c) {
+			if t.removed(c.ShardID, c.From) || !t.onChunk(c) {
 				return io.EOF
 			}
 			return nil
@@ -225,6 +228,12 @@ func (t *transport) take(peer string, kind byte, body []byte) error {
 		return err
 	}
 	return fmt.Errorf("%w: kind %d", errFrame, kind)
+}
+
+// removed is asked because dragonboat follows any leader of a newer term, also one that is no member. After a recovery that may be the leader of
+// the former group, whose log is another.
+func (t *transport) removed(shard, replica uint64) bool {
+	return t.Removed != nil && t.Removed(shard, replica)
 }
 
 // vet refuses messages in another peer's name, and those that no peer sends.
