@@ -70,6 +70,10 @@ func (m *machines) volumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The hosts may have booted for this step.
+	if err := m.each(func(h *host) error { _, err := m.await(ctx, 3*time.Minute, h.name()+" is ready", h.ready); return err }); err != nil {
+		return err
+	}
 	if err := errors.Join(m.importImage(ctx), m.apply(ctx, scribe)); err != nil {
 		return err
 	}
