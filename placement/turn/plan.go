@@ -22,6 +22,9 @@ func (l *Leader) plan(t *Turn, refs []placement.Ref, now time.Time) {
 		switch ref.Kind {
 		case placement.KindService:
 			plan = endpoints.Plan(l.view, ref.NamespacedName, now)
+			if l.terminating(ref.Namespace) { // the API would refuse it, and with it what else the plan has
+				plan.Changes = slices.DeleteFunc(plan.Changes, func(c placement.Change) bool { return c.Verb == placement.Create })
+			}
 		case placement.KindNode:
 			evict, l.waiting = true, true
 		case EvictionRef.Kind:

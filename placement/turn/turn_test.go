@@ -371,6 +371,20 @@ func TestPreemption(t *testing.T) {
 	}
 }
 
+// TestNoEndpointsAreMadeInANamespaceThatEnds, whose deletion takes them before their Service.
+func TestNoEndpointsAreMadeInANamespaceThatEnds(t *testing.T) {
+	service := &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "web", UID: "web", ResourceVersion: "1"},
+		Spec:       corev1.ServiceSpec{Selector: map[string]string{"app": "web"}, IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}},
+	}
+	for _, deleted := range []*metav1.Time{nil, {Time: now}} {
+		l := newLeader(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "ns", DeletionTimestamp: deleted}}, service)
+		if work := begin(t, l, now).end(); (len(work) > 0) != (deleted == nil) {
+			t.Errorf("in a namespace that was deleted at %v: %+v", deleted, work)
+		}
+	}
+}
+
 // TestAnEvictionThatNeverCameIsTakenBack: whoever learns of a pod that is to be ended asks after it by itself.
 func TestAnEvictionThatNeverCameIsTakenBack(t *testing.T) {
 	l := newLeader(node("a", "4"))
