@@ -277,18 +277,19 @@ func readMeminfo(proc string) (memory, error) {
 	if err != nil {
 		return memory{}, err
 	}
-	values := map[string]uint64{}
+	var m memory
+	wanted := map[string]*uint64{
+		"MemTotal": &m.total, "MemAvailable": &m.available, "MemFree": &m.free, "Inactive(file)": &m.inactiveFile, "AnonPages": &m.anon,
+	}
 	for line := range strings.Lines(string(data)) {
-		f := strings.Fields(line)
-		if len(f) < 2 {
-			continue
-		}
-		if v, err := strconv.ParseUint(f[1], 10, 64); err == nil {
-			values[strings.TrimSuffix(f[0], ":")] = v << 10
+		name, amount, _ := strings.Cut(line, ":")
+		if into, ok := wanted[name]; ok {
+			kibibytes, _, _ := strings.Cut(strings.TrimSpace(amount), " ")
+			if v, err := strconv.ParseUint(kibibytes, 10, 64); err == nil {
+				*into = v << 10
+			}
 		}
 	}
-	m := memory{total: values["MemTotal"], available: values["MemAvailable"], free: values["MemFree"], inactiveFile: values["Inactive(file)"],
-		anon: values["AnonPages"]}
 	if m.total == 0 {
 		return m, fmt.Errorf("%s/meminfo has no MemTotal", proc)
 	}
