@@ -162,7 +162,8 @@ func (b *Balancer) unfit(ctx context.Context) (map[string]bool, error) {
 }
 
 // balance hands over what other peers should lead. A peer that leads nothing does not ask: most peers of a large cluster have no copy of the meta
-// shard, and those that have one would answer all others for ever.
+// shard, and those that have one would answer all others for ever. One that leads a single shard asks only whether it may: else the leaders of all
+// shards would ask each other, and keep a connection between every two.
 func (b *Balancer) balance(ctx context.Context) {
 	now := time.Now()
 	var peers []shards.Peer
@@ -171,13 +172,18 @@ func (b *Balancer) balance(ctx context.Context) {
 			ID: member.PeerID, Zone: member.Tags.Zone, Weight: 1, Down: b.absent.Note(member.PeerID, member.Status == membership.Alive, now),
 		})
 	}
-	if !slices.ContainsFunc(b.Host.HostedShards(), b.Host.Leads) {
+	leads := len(slices.DeleteFunc(b.Host.HostedShards(), func(shard uint64) bool { return !b.Host.Leads(shard) }))
+	if leads == 0 {
 		b.leaders = shards.Leaders{}
 		return
 	}
 	unfit, err := b.unfit(ctx)
 	if err != nil {
 		return // without the meta shard it is not known who may lead
+	}
+	if !shards.HasToGive(leads, unfit[b.PeerID]) {
+		b.leaders = shards.Leaders{}
+		return
 	}
 	for i := range peers {
 		peers[i].Leaves = unfit[peers[i].ID]

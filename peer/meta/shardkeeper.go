@@ -32,6 +32,13 @@ type shardKeeper struct {
 	grown time.Time
 	// stopped is since when replicas have been quarantined.
 	stopped map[shardOn]time.Time
+	rest    rest
+}
+
+// rest follows a look that has left nothing to do and nothing to wait for. The zero value is none.
+type rest struct {
+	revision store.Revision // of the meta shard before that look
+	until    time.Time
 }
 
 // shardOn is one shard's replica on one peer.
@@ -40,8 +47,12 @@ type shardOn struct {
 	peer  string
 }
 
-// keepInterval is how often assignments are looked at when nothing happens.
-const keepInterval = time.Second
+const (
+	// keepInterval is how often assignments are looked at, unless the keeper rests.
+	keepInterval = time.Second
+	// longestRest bounds how long it goes unnoticed what only the shards' own peers know, such as who leads them.
+	longestRest = 10 * time.Second
+)
 
 // Run keeps assignments until ctx ends.
 func (k *shardKeeper) Run(ctx context.Context) error {
@@ -60,8 +71,10 @@ func (k *shardKeeper) Run(ctx context.Context) error {
 	ticker := time.NewTicker(keepInterval)
 	defer ticker.Stop()
 	for {
-		if err := k.keep(ctx, time.Now()); err != nil && ctx.Err() == nil {
-			k.log.Warn("shard assignments could not be looked after", "error", err)
+		if now := time.Now(); !k.rests(now) {
+			if err := k.keep(ctx, now); err != nil && ctx.Err() == nil {
+				k.log.Warn("shard assignments could not be looked after", "error", err)
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -72,7 +85,25 @@ func (k *shardKeeper) Run(ctx context.Context) error {
 	}
 }
 
+// rests reports whether a look can be spared: it reads the record of every peer, and asks others about each shard that has no replica here.
+// Whatever is written in the meta shard ends a rest, and so does a peer that is missed or a replica that is stopped.
+func (k *shardKeeper) rests(now time.Time) bool {
+	view, here := k.host.Local(consensus.MetaShard)
+	if !here || !now.Before(k.rest.until) || view.Revision() != k.rest.revision {
+		return false
+	}
+	well := 0
+	for _, member := range k.members.Members() {
+		if k.known[member.PeerID] && member.Status == membership.Alive && len(k.leases.Quarantined(member.Name)) == 0 {
+			well++
+		}
+	}
+	return well == len(k.known)
+}
+
 func (k *shardKeeper) keep(ctx context.Context, now time.Time) error {
+	k.rest = rest{}
+	before, here := k.host.Local(consensus.MetaShard)
 	peers, err := k.peers(ctx, now)
 	if err != nil {
 		return err
@@ -88,7 +119,11 @@ func (k *shardKeeper) keep(ctx context.Context, now time.Time) error {
 		return err
 	}
 	options := shards.Options{Voters: wanted.Voters, Hysteresis: wanted.ReplaceAfter, Growing: k.growing(peers, now)}
-	for _, step := range shards.Plan(peers, current, options, now) {
+	steps := shards.Plan(peers, current, options, now)
+	if here && len(steps) == 0 && shards.Settled(peers, current, options) {
+		k.rest = rest{revision: before.Revision(), until: now.Add(longestRest)}
+	}
+	for _, step := range steps {
 		if err := k.write(ctx, assigned[step.Shard], step); err != nil {
 			failed = append(failed, err)
 		}

@@ -408,6 +408,50 @@ func TestNewcomersGetTheirShareTogether(t *testing.T) {
 	}
 }
 
+// TestTheKeeperRestsUntilSomethingHappens, or for longestRest.
+func TestTheKeeperRestsUntilSomethingHappens(t *testing.T) {
+	c := newKept(t)
+	c.join("p2")
+	c.join("p3")
+	settle := func() {
+		t.Helper()
+		c.keep("rest", 1, func(shards map[uint64]consensus.ShardStatus) error {
+			if !c.keeper.rests(time.Now()) {
+				return errors.New("the keeper does not rest")
+			}
+			for shard, s := range shards {
+				if voters(s) != 3 {
+					return fmt.Errorf("shard %d has %d voters", shard, voters(s))
+				}
+			}
+			return nil
+		})
+	}
+	settle()
+	if c.keeper.rests(time.Now().Add(longestRest)) {
+		t.Error("it rests for ever")
+	}
+	for what, happen := range map[string]func(){
+		"a setting": func() {
+			if err := c.keeper.records.ChangeSettings(t.Context(), func(s *records.Settings) { s.ReplaceAfter += time.Hour }); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := c.keeper.host.List(t.Context(), consensus.MetaShard, consensus.ListOptions{}, consensus.Linearizable); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"a missed peer":     func() { c.dead["p3"] = true },
+		"a stopped replica": func() { c.keeper.leases.Renew("p2", time.Now(), 0, []uint64{1}) },
+	} {
+		settle()
+		happen()
+		if c.keeper.rests(time.Now()) {
+			t.Errorf("it rests after %s", what)
+		}
+		clear(c.dead)
+	}
+}
+
 func replicaOn(s consensus.ShardStatus, peer string) uint64 {
 	for _, m := range s.Members {
 		if m.Peer == peer {

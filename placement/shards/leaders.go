@@ -31,6 +31,10 @@ func (l *Leaders) Due(peers []Peer, current []Assignment, now time.Time) []Trans
 	return slices.DeleteFunc(slices.Clone(l.wished), func(t Transfer) bool { return !leaves[t.From] && !slices.Contains(before, t) })
 }
 
+// HasToGive reports whether a peer that leads so many shards has to look for others who could, among peers of equal weight. One that may lead, and
+// leads a single shard, hands it over only to pass on what it is about to get: that can wait until it has got it.
+func HasToGive(leads int, unfit bool) bool { return leads > 1 || leads == 1 && unfit }
+
 // PlanLeaders spreads leaders over the peers that hold voters, as evenly for their weights as the
 // voters allow. Where a peer leads too many and none of its shards' voters is on a peer that leads
 // too few, others pass one on in between. Peers that leave, or that should lead nothing, hand over
@@ -116,7 +120,8 @@ func (p *leaderPlanner) less(a, b string) bool {
 }
 
 // shift makes one peer lead one less and another one more, if there are two for whom that is
-// better: the shortest path over shards that the one leads and the next votes in.
+// better: the shortest path over shards that the one leads and the next votes in. Of all who lead equally much, the one with the shortest goes
+// first. Peers carry a path out step by step and plan anew in between: if their names decided, two could turn each other away for ever.
 func (p *leaderPlanner) shift() bool {
 	var starts []string
 	for id := range p.led {
@@ -127,24 +132,32 @@ func (p *leaderPlanner) shift() bool {
 	slices.SortFunc(starts, func(a, b string) int {
 		return cmp.Or(-cmp.Compare(p.after(a, 0), p.after(b, 0)), cmp.Compare(a, b))
 	})
-	for _, start := range starts {
-		if p.shiftFrom(start) {
+	for len(starts) > 0 {
+		equal := 1
+		for equal < len(starts) && p.after(starts[equal], 0) == p.after(starts[0], 0) {
+			equal++
+		}
+		if p.shiftFrom(starts[:equal]) {
 			return true
 		}
+		starts = starts[equal:]
 	}
 	return false
 }
 
-// hop is how a peer was reached: by taking over this shard.
+// hop is how a peer was reached: by taking over this shard. It is zero for those where the search begins.
 type hop struct {
 	shard int
 	from  string
 }
 
 // shiftFrom searches breadth first, and of the nearest peers that gain takes the one that leads least.
-func (p *leaderPlanner) shiftFrom(start string) bool {
-	reached := map[string]hop{start: {}}
-	for layer := []string{start}; len(layer) > 0; {
+func (p *leaderPlanner) shiftFrom(starts []string) bool {
+	reached := map[string]hop{}
+	for _, start := range starts {
+		reached[start] = hop{}
+	}
+	for layer := starts; len(layer) > 0; {
 		var next []string
 		for _, from := range layer {
 			for i, a := range p.shards {
@@ -162,8 +175,8 @@ func (p *leaderPlanner) shiftFrom(start string) bool {
 		slices.SortFunc(next, func(a, b string) int {
 			return cmp.Or(cmp.Compare(p.after(a, 1), p.after(b, 1)), cmp.Compare(a, b))
 		})
-		if len(next) > 0 && p.after(next[0], 1) < p.after(start, 0)-1e-9 {
-			for at := next[0]; at != start; {
+		if len(next) > 0 && p.after(next[0], 1) < p.after(starts[0], 0)-1e-9 {
+			for at := next[0]; reached[at].from != ""; {
 				h := reached[at]
 				p.move(h.shard, at)
 				at = h.from

@@ -99,6 +99,12 @@ func Plan(peers []Peer, current []Assignment, o Options, now time.Time) []Step {
 	return steps
 }
 
+// Settled reports whether Plan's answer is the same at any later time, and no change is under way that leads to another.
+func Settled(peers []Peer, current []Assignment, o Options) bool {
+	return !o.Growing && !slices.ContainsFunc(peers, func(p Peer) bool { return !p.Down.IsZero() }) &&
+		!slices.ContainsFunc(current, func(a Assignment) bool { return a.Busy || len(a.Broken) > 0 })
+}
+
 // next is the step that a shard needs, if any and if it can be taken.
 func (p *planner) next(s *shard) (Step, bool) {
 	switch {

@@ -2,6 +2,7 @@ package shards
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -486,6 +487,88 @@ func TestLeaders(t *testing.T) {
 			}
 		}
 	})
+}
+
+// evenOut has the peers look in turn, again and again, and each act for itself if it has to give. Each shard is its voters' places among the
+// peers, the leader's first. It returns what a plan for all would still do.
+func evenOut(peers []Peer, voters [][]int, order []int) []Transfer {
+	current, led := make([]Assignment, len(voters)), map[string]int{}
+	for shard, places := range voters {
+		current[shard] = Assignment{Shard: uint64(shard), Leader: peers[places[0]].ID}
+		for _, i := range places {
+			current[shard].Replicas = append(current[shard].Replicas, Replica{Peer: peers[i].ID, Voter: true})
+		}
+		led[current[shard].Leader]++
+	}
+	for _, i := range slices.Repeat(order, 3*len(voters)) {
+		if !HasToGive(led[peers[i].ID], peers[i].Leaves) {
+			continue
+		}
+		for _, tr := range PlanLeaders(peers, current, now) {
+			if tr.From == peers[i].ID {
+				current[tr.Shard].Leader = tr.To
+				led[tr.From]--
+				led[tr.To]++
+			}
+		}
+	}
+	return PlanLeaders(peers, current, now)
+}
+
+func numberedPeers(n int) (peers []Peer, places []int) {
+	for i := range n {
+		peers, places = append(peers, Peer{ID: fmt.Sprint("p", i), Weight: 1}), append(places, i)
+	}
+	return peers, places
+}
+
+// TestLeadersEvenOutWithoutThoseWhoLeadOne, in whatever order the others look.
+func TestLeadersEvenOutWithoutThoseWhoLeadOne(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		peers, places := numberedPeers(rapid.IntRange(3, 14).Draw(t, "peers"))
+		for i := range peers {
+			peers[i].Leaves = rapid.IntRange(0, 9).Draw(t, "leaves") == 9
+		}
+		voters := make([][]int, rapid.IntRange(1, 14).Draw(t, "shards"))
+		for shard := range voters {
+			voters[shard] = rapid.Permutation(places).Draw(t, "voters")[:3]
+		}
+		if left := evenOut(peers, voters, rapid.Permutation(places).Draw(t, "order")); len(left) > 0 {
+			t.Fatalf("left to do: %+v", left)
+		}
+	})
+}
+
+// TestLeadershipsDoNotGoRound: here they would, if of those who lead two the first by name chose its way first.
+func TestLeadershipsDoNotGoRound(t *testing.T) {
+	peers, _ := numberedPeers(18)
+	voters := [][]int{
+		{14, 15, 10}, {13, 0, 5}, {13, 2, 10}, {11, 0, 14}, {2, 15, 14}, {0, 3, 11}, {9, 15, 13}, {0, 13, 17}, {10, 13, 2},
+		{9, 6, 8}, {7, 8, 1}, {13, 7, 14}, {15, 12, 11}, {12, 6, 16}, {5, 12, 2}, {3, 9, 7}, {17, 7, 2}, {5, 13, 11},
+	}
+	if left := evenOut(peers, voters, []int{10, 12, 11, 15, 3, 6, 17, 9, 2, 1, 4, 8, 5, 16, 7, 14, 13, 0}); len(left) > 0 {
+		t.Errorf("left to do: %+v", left)
+	}
+}
+
+// TestWhatIsSettledStaysSo: time alone changes no plan of it.
+func TestWhatIsSettledStaysSo(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		peers, o := genPeers(t), Options{Voters: 3}
+		current := genShards(t, peers)
+		early, late := Plan(peers, current, o, now), Plan(peers, current, o, now.Add(time.Hour))
+		if Settled(peers, current, o) && !reflect.DeepEqual(early, late) {
+			t.Fatalf("%+v, and an hour later %+v", early, late)
+		}
+	})
+	for what, a := range map[string]Assignment{"busy": {Busy: true}, "broken": {Broken: map[string]time.Time{"a": now}}} {
+		if Settled(nil, []Assignment{a}, Options{}) {
+			t.Errorf("settled with a shard that is %s", what)
+		}
+	}
+	if Settled(nil, nil, Options{Growing: true}) {
+		t.Error("settled while peers come")
+	}
 }
 
 // TestLeadersStayAfterALoss: nothing is evened out while the lost peer's pods are replaced, but who should lead nothing hands over.
