@@ -20,9 +20,12 @@ import (
 const (
 	busyPercent  = 300
 	leastPercent = 25
-	// idlePercent is less, though an idle peer collects two or three times a minute for that: with a quarter, 18 MiB of a meta leader were garbage,
+	// idlePercent is less, though an idle peer collects more often for that: with a quarter, 18 MiB of a meta leader were garbage,
 	// since its stacks and what is kept for the tunnel count as content. What was garbage once is hardly ever given back: something stays between.
 	idlePercent = 12
+	// idleGarbage is what an idle peer may keep all the same. Gossip among 24 hosts fills 12 % of a small heap in ten seconds, and collecting
+	// that often is two fifths of all that such a peer does.
+	idleGarbage = 6 << 20
 	// stirRate, in bytes allocated per second, is what an idle peer needs for no more than a moment, when a host joins for instance. With its usual
 	// setting it would collect twice for that, which is more work than all the rest; so for stirFor seconds it may keep what its start left room for.
 	stirRate = 1 << 20
@@ -107,7 +110,7 @@ func percent(starting, idle bool, alive, garbage uint64) int {
 	case starting && alive < startSize:
 		return startPercent
 	case idle:
-		return idlePercent
+		return int(min(max(100*idleGarbage/max(alive, 1), idlePercent), startPercent))
 	}
 	return int(min(max(100*garbage/max(alive, 1), leastPercent), busyPercent))
 }

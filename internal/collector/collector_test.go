@@ -59,6 +59,7 @@ func TestLargeHeapsKeepLittleGarbage(t *testing.T) {
 		want  int
 	}{
 		{false, 0, 300}, {false, 50 << 20, 300}, {false, 192 << 20, 133}, {false, 1 << 30, 25}, {true, 50 << 20, 12}, {true, 1 << 30, 12},
+		{true, 30 << 20, 20}, {true, 0, 25},
 	} {
 		if got := percent(false, c.idle, c.alive, allowedGarbage(24<<30)); got != c.want {
 			t.Errorf("idle %v with %d MiB alive: %d, want %d", c.idle, c.alive>>20, got, c.want)
