@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +19,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
 
 	"shoal/cli/lab"
 	"shoal/internal/polling"
@@ -64,6 +67,7 @@ func TestAway(t *testing.T) {
 		test func(t *testing.T, c *cluster)
 	}{
 		{"nobody notices which process is killed", killsUnnoticed},
+		{"a peer that is stopped refuses nobody who is inside", stopRefusesNobody},
 		{"nobody notices an upgrade", upgradeUnnoticed},
 		{"a peer that crashes at each start says why", crashesExplained},
 		{"after a power cut, one host begins alone", oneHostFirst},
@@ -133,6 +137,47 @@ func (k *kills) victim(t *testing.T, name string, on *lab.Peer) (pid int) {
 		return err
 	})
 	return pid
+}
+
+// stopRefusesNobody asks a peer without a pause, over one connection, from before it is stopped until it is back. client-go would hide a refusal,
+// since it asks again when it is told to.
+func stopRefusesNobody(t *testing.T, c *cluster) {
+	peer := c.Peers[1]
+	config, err := c.Config(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	client, err := rest.HTTPClientFor(config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.CloseIdleConnections()
+	ask := func() (answered bool) {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, config.Host+"/api/v1/namespaces/default", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response, err := client.Do(request)
+		if err != nil {
+			return false // its connection has ended
+		}
+		defer response.Body.Close()
+		if body, _ := io.ReadAll(response.Body); response.StatusCode != http.StatusOK {
+			t.Errorf("%s: %s", response.Status, body)
+		}
+		return true
+	}
+	if !ask() {
+		t.Fatal("no answer from a peer that runs")
+	}
+	back := make(chan error, 1)
+	go func() { back <- errors.Join(peer.Stop(t.Context()), peer.Start(), peer.Await(t.Context())) }()
+	for answered := true; answered && len(back) == 0 && !t.Failed(); {
+		answered = ask()
+	}
+	if err := <-back; err != nil {
+		t.Fatal(err)
+	}
 }
 
 // upgradeUnnoticed gives all hosts another program, one after the other, under the same clients.

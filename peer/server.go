@@ -118,11 +118,14 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	if !s.Config.Machine.Simulated() {
 		s.folders = s.newFolders(recorders("folders"))
 	}
+	// The API outlasts its port, whose clients get a moment for a last request: once it ends, it refuses all.
+	serving, served := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error {
 		defer end()
-		return s.api.Run(ctx)
+		return s.api.Run(serving)
 	})
 	group.Go(func() error {
+		defer served()
 		s.api.WaitToServe(ctx)
 		return link.Serve(ctx, s.link.API(), handler, s.log)
 	})

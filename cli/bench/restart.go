@@ -70,6 +70,9 @@ func measureRestart(ctx context.Context, s *session) ([]Row, error) {
 			if err != nil && failed == 0 {
 				return rows, err
 			}
+			if err != nil {
+				fmt.Fprintf(s.out, "    %v\n", err)
+			}
 		}
 		rows = append(rows,
 			Row{What: "slowest name while the peer " + way.name, Unit: "ms", Measured: milliseconds(resolved), Aim: Aim{Most: 100}},
