@@ -206,9 +206,18 @@ func (m *machine) state(t *testing.T) string {
 // still proves that nothing of the peer goes on, whatever files it has kept.
 func (m *machine) still(t *testing.T) {
 	t.Helper()
-	if left := m.does(t, "ps | grep -E 'peer|e2e' | grep -vE 'grep|\\[peer\\]' || true; cut -d' ' -f5 /proc/self/mountinfo | grep shoal || true; ip link | grep shl || true"); left != "" {
+	// Brackets are around those that have ended. They are listed until their parent has got a processor to reap them.
+	const processes = "ps | grep -E 'peer|e2e' | grep -vE "
+	others := "cut -d' ' -f5 /proc/self/mountinfo | grep shoal || true; ip link | grep shl || true"
+	if left := m.does(t, processes+`'grep|\[.*\]$' || true; `+others); left != "" {
 		t.Errorf("a removed package goes on:\n%s", left)
 	}
+	m.until(t, "what has ended is gone", func() error {
+		if left := m.does(t, processes+`'grep|\[peer\]' || true`); left != "" {
+			return errors.New(left)
+		}
+		return nil
+	})
 }
 
 // clean proves that nothing is left of what was installed.
