@@ -28,7 +28,8 @@ type machine struct {
 	before string    // what there was, see state
 }
 
-// boot is run by the shell of this host in new namespaces, with the folder of the new root as its argument.
+// boot is run by the shell of this host in new namespaces, with the folder of the new root as its argument. Process 1 ignores SIGCHLD, so the kernel
+// reaps an orphan as it ends: none is listed while process 1 waits for a processor.
 const boot = `set -e
 mount --make-rprivate /
 mount --bind "$1" "$1"
@@ -39,7 +40,7 @@ mount --rbind /sys/fs/cgroup sys/fs/cgroup
 mount --rbind /dev dev
 mount -t tmpfs tmpfs run
 pivot_root . mnt
-exec chroot . /bin/sh -c 'umount -l /mnt; touch /run/booted; while :; do sleep 1000; done'`
+exec chroot . /bin/sh -c 'umount -l /mnt; touch /run/booted; exec env --ignore-signal=CHLD sleep 1000000'`
 
 // newMachine boots one. Its cable leads to a network without anybody.
 func newMachine(t *testing.T) *machine {
@@ -70,6 +71,9 @@ func newMachine(t *testing.T) *machine {
 	m.until(t, "the kernel has found its link-local address free", func() error {
 		if m.before = m.state(t); !strings.Contains(m.before, "local fe80::") {
 			return errors.New("there is no route to it")
+		}
+		if strings.Contains(m.before, "tentative") { // addresses and routes are not read at one moment
+			return errors.New("it is tentative")
 		}
 		return nil
 	})
@@ -110,7 +114,7 @@ func (m *machine) fill() error {
 cp "$(command -v busybox)" bin/busybox
 for applet in $(busybox --list | grep -vx busybox); do ln -sf busybox "bin/$applet"; done
 ln -sf busybox bin/ldconfig
-for program in dash dpkg dpkg-deb dpkg-split tar rpm; do
+for program in dash env dpkg dpkg-deb dpkg-split tar rpm; do
     rm -f "bin/$program"
     cp "$(command -v "$program")" "bin/$program"
     for library in $(ldd "bin/$program" | grep -o '/[^ ]*'); do mkdir -p ".$(dirname "$library")"; cp -L "$library" ".$library"; done
@@ -206,18 +210,11 @@ func (m *machine) state(t *testing.T) string {
 // still proves that nothing of the peer goes on, whatever files it has kept.
 func (m *machine) still(t *testing.T) {
 	t.Helper()
-	// Brackets are around those that have ended. They are listed until their parent has got a processor to reap them.
-	const processes = "ps | grep -E 'peer|e2e' | grep -vE "
-	others := "cut -d' ' -f5 /proc/self/mountinfo | grep shoal || true; ip link | grep shl || true"
-	if left := m.does(t, processes+`'grep|\[.*\]$' || true; `+others); left != "" {
+	const look = "ps | grep -E 'peer|e2e' | grep -vE 'grep|\\[peer\\]' || true; " +
+		"cut -d' ' -f5 /proc/self/mountinfo | grep shoal || true; ip link | grep shl || true"
+	if left := m.does(t, look); left != "" {
 		t.Errorf("a removed package goes on:\n%s", left)
 	}
-	m.until(t, "what has ended is gone", func() error {
-		if left := m.does(t, processes+`'grep|\[peer\]' || true`); left != "" {
-			return errors.New(left)
-		}
-		return nil
-	})
 }
 
 // clean proves that nothing is left of what was installed.
