@@ -139,7 +139,7 @@ func (k *kills) victim(t *testing.T, name string, on *lab.Peer) (pid int) {
 	return pid
 }
 
-// stopRefusesNobody asks a peer without a pause, over one connection, from before it is stopped until it is back. client-go would hide a refusal,
+// stopRefusesNobody asks a peer without a pause, over one connection, from before it is stopped until that ends. client-go would hide a refusal,
 // since it asks again when it is told to.
 func stopRefusesNobody(t *testing.T, c *cluster) {
 	peer := c.Peers[1]
