@@ -7,17 +7,19 @@ import (
 )
 
 const (
-	// stalledAfter is how many attempts a request makes at its own pace: two seconds of them, which is longer than an election.
-	stalledAfter = 15
-	// joinAfter is the same where others have stalled already.
+	// stalledAfter is for how long a request makes attempts at its own pace: longer than an election.
+	stalledAfter = 2 * time.Second
+	// joinAfter is how many it makes in any case, also where others have stalled already.
 	joinAfter = 3
-	// crowdPace is how much longer each request of a crowd waits than the one before it, and crowdPause the longest of all.
-	crowdPace  = 50 * time.Millisecond
-	crowdPause = 5 * time.Second
+	// A turn lasts for a turnShare-th of the time for which its request has failed, within these bounds.
+	turnShare    = 20
+	shortestTurn = 50 * time.Millisecond
+	longestTurn  = time.Second
 )
 
-// crowds are the requests that a shard has not answered for long. A peer has a hundred watches: if each asked five times a second, the few
-// holders of a shard would never get over the load. So they take turns, and the first that is answered wakes the others.
+// crowds are the requests that a shard has not answered for long. A peer has more than a hundred watches: if each asked five times a second, the few
+// holders of a shard would never get over the load. So they take turns, longer ones the longer it lasts, and the first that is answered wakes the
+// others. How often a peer asks does not depend on how many requests wait.
 type crowds struct {
 	waiting atomic.Int32 // of all shards
 
@@ -25,40 +27,65 @@ type crowds struct {
 	by map[question]*crowd
 }
 
+// need is what it takes to answer a request. Each includes those before it.
+type need int
+
+const (
+	anyCopy  need = iota // the word of a replica that is cut off from its leader will do
+	liveCopy             // a replica that knows a leader, as for a watch
+	quorum               // the request is led past a local replica that has not answered such a one just before
+)
+
+func needOf(level ReadLevel) need {
+	if level == Linearizable {
+		return quorum
+	}
+	return anyCopy
+}
+
 // question is what requests have in common that fail and succeed together.
 type question struct {
 	shard uint64
-	// quorum says that only the quorum can answer: the request is led past a local replica that has not answered such a one just before. For
-	// others the word of a replica that is cut off from its leader will do.
-	quorum bool
+	needs need
 }
 
 type crowd struct {
-	size     int
+	size int
+	// turn is passed from one request to the next, so that together they go through the shard's replicas as a single one would.
+	turn chan walk
+	// answered is closed when by is set: the peer that has answered, "" for this one.
 	answered chan struct{}
+	by       string
 }
 
-// join is for a request of which so many attempts have failed. It returns nil for one that is not slowed down. Otherwise the request waits for
-// the pause or for the crowd's answer, and leaves.
-func (c *crowds) join(q question, made int) (joined *crowd, pause time.Duration) {
-	if made < joinAfter {
-		return nil, 0
+// turnOf is how long a request keeps its crowd waiting that has failed for so long. PURE.
+func turnOf(failing time.Duration) time.Duration {
+	return min(max(failing/turnShare, shortestTurn), longestTurn)
+}
+
+// join is for a request that has failed for so long. It returns nil for one that is not slowed down. Otherwise the request waits for
+// its turn or for the crowd's answer, and leaves.
+func (c *crowds) join(q question, w walk, failing time.Duration) *crowd {
+	if w.made < joinAfter {
+		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if joined = c.by[q]; joined == nil {
-		if made < stalledAfter {
-			return nil, 0
+	joined := c.by[q]
+	if joined == nil {
+		if failing < stalledAfter {
+			return nil
 		}
 		if c.by == nil {
 			c.by = map[question]*crowd{}
 		}
-		joined = &crowd{answered: make(chan struct{})}
+		joined = &crowd{turn: make(chan walk, 1), answered: make(chan struct{})}
+		joined.turn <- w
 		c.by[q] = joined
 	}
 	c.waiting.Add(1)
 	joined.size++
-	return joined, min(time.Duration(joined.size-1)*crowdPace, crowdPause)
+	return joined
 }
 
 func (c *crowds) leave(q question, joined *crowd) {
@@ -70,17 +97,18 @@ func (c *crowds) leave(q question, joined *crowd) {
 	}
 }
 
-// answered ends a crowd. What the quorum has answered, any replica of it could.
-func (c *crowds) answered(q question) {
+// answered ends a crowd, and those of the shard that need less.
+func (c *crowds) answered(q question, by string) {
 	if c.waiting.Load() == 0 {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, one := range []question{q, {shard: q.shard}} {
-		if waits := c.by[one]; waits != nil {
+	for ; q.needs >= anyCopy; q.needs-- {
+		if waits := c.by[q]; waits != nil {
+			waits.by = by
 			close(waits.answered)
-			delete(c.by, one)
+			delete(c.by, q)
 		}
 	}
 }

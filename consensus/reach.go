@@ -57,6 +57,8 @@ func backoff(attempt int) time.Duration {
 type attempts struct {
 	client *client
 	question
+	// endless says that only ctx ends it, also if that has no deadline.
+	endless bool
 
 	// ctx is that of the attempt.
 	ctx context.Context
@@ -66,8 +68,9 @@ type attempts struct {
 	// err is how the attempt ended, and after the last one how the request did.
 	err error
 
-	made, elsewhere int
-	begun           time.Time
+	walk
+	// begun is when the attempt did, failed when the first had ended.
+	begun, failed time.Time
 	// changed wakes who waits for another attempt.
 	changed <-chan struct{}
 	// uncertain says that a failed attempt may have taken effect, cause why the last one failed.
@@ -76,27 +79,35 @@ type attempts struct {
 	cancel    context.CancelFunc
 }
 
+// walk is how many attempts were made, and how many of them at other peers: that decides who is asked next.
+type walk struct{ made, elsewhere int }
+
 // attempts begins a request. For one that only the quorum can answer, as a write, level is Linearizable.
 func (c *client) attempts(ctx context.Context, shard uint64, level ReadLevel) attempts {
-	return attempts{client: c, question: question{shard, level == Linearizable}, ctx: ctx}
+	return attempts{client: c, question: question{shard, needOf(level)}, ctx: ctx}
 }
 
 // next reports whether there is an attempt to make, and prepares it.
 func (a *attempts) next() bool {
-	more := a.made == 0 || a.again()
+	more := true
+	if a.made == 0 {
+		a.prepare()
+	} else {
+		more = a.again()
+	}
 	if more && a.client.life.ctx.Err() != nil {
 		a.err, more = a.final(ErrClosed), false
 	}
-	if !more {
-		if a.cancel != nil {
-			a.cancel()
-		}
-		return false
+	if !more && a.cancel != nil {
+		a.cancel()
 	}
+	return more
+}
+
+func (a *attempts) prepare() {
 	a.changed = a.client.changed.wait()
 	a.choose()
 	a.made++
-	return true
 }
 
 // choose picks whom to ask. Two of three attempts go to the local replica, if there is one and others exist. While it
@@ -105,10 +116,10 @@ func (a *attempts) choose() {
 	a.peer = ""
 	r, here := a.client.replicas.get(a.shard)
 	a.replica = r
-	if here && a.quorum {
+	if here && a.needs == quorum {
 		a.begun = time.Now() // reading Elapsed is a system call
 	}
-	away := !here || a.made%3 == 2 || a.made%2 == 0 && !r.ready.Load() || a.quorum && r.passedOver()
+	away := !here || a.made%3 == 2 || a.made%2 == 0 && !r.ready.Load() || a.needs == quorum && r.passedOver()
 	if !away {
 		return
 	}
@@ -119,13 +130,13 @@ func (a *attempts) choose() {
 	}
 }
 
-// again reports, after an attempt, whether to make another, and waits until it is worth it.
+// again reports, after an attempt, whether to make another. It waits until that is worth it, and prepares it.
 func (a *attempts) again() bool {
-	if a.replica != nil && a.quorum {
+	if a.replica != nil && a.needs == quorum {
 		a.replica.noteAnswer(a.begun, a.err)
 	}
 	if a.err == nil {
-		a.client.crowds.answered(a.question)
+		a.client.crowds.answered(a.question, a.peer)
 		return false
 	}
 	var failed *tryAgain
@@ -133,8 +144,10 @@ func (a *attempts) again() bool {
 		a.err = a.final(a.err)
 		return false
 	}
-	if a.cancel == nil {
-		a.ctx, a.cancel = patient(a.ctx)
+	if a.failed.IsZero() {
+		if a.failed = time.Now(); !a.endless {
+			a.ctx, a.cancel = patient(a.ctx)
+		}
 	}
 	a.client.routes.unhint(a.shard)
 	a.uncertain = a.uncertain || failed.uncertain
@@ -142,12 +155,43 @@ func (a *attempts) again() bool {
 	if a.cause == nil || a.ctx.Err() == nil {
 		a.cause = failed.cause
 	}
-	crowd, turn := a.client.crowds.join(a.question, a.made)
-	if crowd == nil {
-		return a.wait(backoff(a.made-1), nil)
+	if crowd := a.client.crowds.join(a.question, a.walk, time.Since(a.failed)); crowd != nil {
+		defer a.client.crowds.leave(a.question, crowd)
+		return a.takeTurn(crowd)
 	}
-	defer a.client.crowds.leave(a.question, crowd)
-	return a.wait(backoff(a.made-1), nil) && a.wait(turn, crowd.answered)
+	if !a.wait(backoff(a.made-1), nil) {
+		return false
+	}
+	a.prepare()
+	return true
+}
+
+// takeTurn prepares the next attempt when it is the request's turn, or when somebody has answered the crowd. It is false if the request ends before.
+func (a *attempts) takeTurn(c *crowd) bool {
+	if !a.wait(backoff(a.made-1), nil) { // others may be answered all the time, and this one never
+		return false
+	}
+	select {
+	case <-c.answered:
+	case a.walk = <-c.turn:
+		defer func() { c.turn <- a.walk }()
+		a.changed = a.client.changed.wait() // after what has changed before, others have asked
+	case <-a.ctx.Done():
+		a.err = a.gaveUp()
+		return false
+	}
+	if !a.wait(turnOf(time.Since(a.failed)), c.answered) {
+		return false
+	}
+	a.prepare()
+	select {
+	case <-c.answered:
+		if c.by != "" && a.replica == nil {
+			a.peer = c.by
+		}
+	default:
+	}
+	return true
 }
 
 // wait is false if the request has ended meanwhile.

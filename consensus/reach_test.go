@@ -3,7 +3,11 @@ package consensus
 import (
 	"errors"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // TestAnUncertainAttemptStaysUncertain: once an attempt may have taken effect, no later one makes the request a refused one, whatever it
@@ -79,4 +83,43 @@ func TestWhomARequestAsks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestACrowdAsksAsOne: however many requests wait, their peer comes to ask once a second, and one holder after the other. When any of these answers,
+// all go there.
+func TestACrowdAsksAsOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		holders := []string{"b", "c", "d"}
+		c := &client{life: newLifetime(t.Context()), changed: &signal{}, replicas: &replicas{}, routes: newRoutes(Config{
+			PeerID: "a", Peers: func() []string { return holders },
+		})}
+		var inVain atomic.Int64
+		var back atomic.Bool
+		var all sync.WaitGroup
+		for range 100 {
+			all.Go(func() {
+				for try := (attempts{client: c, question: question{1, liveCopy}, endless: true, ctx: t.Context()}); try.next(); {
+					if try.err = nil; !back.Load() || try.peer != "d" {
+						try.err = &tryAgain{cause: errCutOff}
+						inVain.Add(1)
+					}
+				}
+			})
+		}
+		time.Sleep(time.Minute)
+		inVain.Store(0)
+		for range 60 {
+			c.crowds.answered(question{1, anyCopy}, "b") // as replicas do that are cut off
+			time.Sleep(longestTurn)
+		}
+		if n := inVain.Swap(0); n > 61 {
+			t.Errorf("%d attempts in the second minute", n)
+		}
+		back.Store(true)
+		begun := time.Now()
+		all.Wait()
+		if took, n := time.Since(begun), int(inVain.Load()); took > time.Duration(len(holders))*longestTurn || n > len(holders) {
+			t.Errorf("all are answered after %s, and %d attempts in vain", took, n)
+		}
+	})
 }

@@ -81,7 +81,7 @@ type source interface {
 // Errors: ErrCompacted if After is older than the history, ErrNoQuorum if no peer
 // with a replica that knows a leader answers, ErrClosed.
 func (c *client) Watch(ctx context.Context, shard uint64, opts WatchOptions) (*Watch, error) {
-	src, err := c.openSource(ctx, shard, opts)
+	src, err := c.openSource(ctx, shard, opts, false)
 	if err != nil {
 		return nil, err
 	}
@@ -165,24 +165,20 @@ const usefulAfter = time.Second
 // else until all that could be one have been asked in vain for the patience of a
 // request.
 func (c *client) reopenSource(ctx context.Context, shard uint64, opts WatchOptions) (source, error) {
-	for {
-		bounded, cancel := context.WithTimeout(ctx, defaultPatience)
-		src, err := c.openSource(bounded, shard, opts)
-		cancel()
-		if err == nil || errors.Is(err, ErrCompacted) || ctx.Err() != nil || c.life.ctx.Err() != nil || !opts.Stay {
-			return src, err
-		}
+	if !opts.Stay {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, defaultPatience)
+		defer cancel()
 	}
+	return c.openSource(ctx, shard, opts, true)
 }
 
-// openSource makes attempts until it has one.
-func (c *client) openSource(ctx context.Context, shard uint64, opts WatchOptions) (src source, err error) {
-	asked := 0
-	try := c.attempts(ctx, shard, Local)
+// openSource makes attempts until it has one; see attempts.endless.
+func (c *client) openSource(ctx context.Context, shard uint64, opts WatchOptions, endless bool) (src source, err error) {
+	try := attempts{client: c, question: question{shard, liveCopy}, endless: endless, ctx: ctx}
 	for try.next() {
 		if try.replica != nil {
-			asked++
-			src, try.err = try.replica.watch(opts, asked >= cutOffAsked)
+			src, try.err = try.replica.watch(opts, try.made >= cutOffAttempts)
 			continue
 		}
 		var remote *remoteWatch
@@ -195,8 +191,8 @@ func (c *client) openSource(ctx context.Context, shard uint64, opts WatchOptions
 	return src, try.err
 }
 
-// cutOffAsked is how often a replica that is cut off is asked before a watch that may stay reads from it: others are asked in between.
-const cutOffAsked = 6
+// cutOffAttempts is with which attempt a watch that may stay reads from a replica that is cut off: two others have been asked by then.
+const cutOffAttempts = 8
 
 // watch subscribes to the replica's events. One that is cut off takes nobody but those who may stay, in the last resort.
 func (r *replica) watch(opts WatchOptions, lastResort bool) (source, error) {
