@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/consensus/folder"
 	"shoal/internal/sysmon"
@@ -15,8 +16,8 @@ import (
 // removalEvery is how often a peer asks others whether its replicas were removed.
 const removalEvery = time.Second
 
-// askedPeers are those that were asked about a replica since this host started.
-type askedPeers map[raftio.NodeInfo][]string
+// unasked are, for each local replica, the peers in sight that have not answered for it.
+type unasked map[raftio.NodeInfo]sets.Set[string]
 
 // lookForRemovals finds out when a local replica's group goes on without it, although
 // no assignment that can be read here says so: after the meta shard was recovered
@@ -25,47 +26,58 @@ type askedPeers map[raftio.NodeInfo][]string
 //
 // A group that lists a replica ID as removed is conclusive, whoever reports it: IDs
 // are never used again, and nothing else makes a group forget a member. Every peer
-// that comes into sight is asked once about each local replica, and all again as long
-// as it knows no leader. It ends with ctx.
+// that comes into sight is asked once about each replica that is here then. As long as
+// one knows no leader, the shard's candidates are asked again, and not all peers: under
+// overload no replica knows one. It ends with ctx.
 func (c *reconciler) lookForRemovals(ctx context.Context) {
-	asked := askedPeers{}
+	var inSight []string
+	open := unasked{}
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(sysmon.Together(removalEvery)):
 		}
-		alive := c.cfg.Peers()
-		for of, peers := range asked {
-			asked[of] = slices.DeleteFunc(peers, func(peer string) bool { return !slices.Contains(alive, peer) })
-		}
-		for _, d := range c.folder.Replicas() {
+		alive, replicas := c.cfg.Peers(), c.folder.Replicas()
+		open, inSight = open.next(replicas, inSight, alive), alive
+		for _, d := range replicas {
 			if d.Removing || c.folder.Recovering(d.Shard) {
 				continue
 			}
-			of := raftio.NodeInfo{ShardID: d.Shard, ReplicaID: d.Replica}
+			peers := open[raftio.NodeInfo{ShardID: d.Shard, ReplicaID: d.Replica}]
 			if c.replicas.raft.leaders.term(d.Shard) == 0 {
-				delete(asked, of)
+				peers.Insert(slices.DeleteFunc(c.routes.candidates(d.Shard), func(peer string) bool { return !slices.Contains(alive, peer) })...)
 			}
-			if c.askRemoved(ctx, of, alive, asked) {
+			if c.askRemoved(ctx, d, peers.Delete(c.cfg.PeerID)) {
 				c.markRemoved(d)
 			}
 		}
 	}
 }
 
-// askRemoved asks the peers that were not asked yet.
-func (c *reconciler) askRemoved(ctx context.Context, of raftio.NodeInfo, alive []string, asked askedPeers) bool {
-	for _, peer := range alive {
-		if peer == c.cfg.PeerID || slices.Contains(asked[of], peer) {
-			continue
-		}
-		m, err := c.peers.members(ctx, peer, of.ShardID)
-		if err == nil && m.removed(of.ReplicaID) {
+// next is for the replicas that there are now, when other peers may be in sight than before.
+func (u unasked) next(replicas []folder.Replica, before, now []string) unasked {
+	var come, gone sets.Set[string]
+	if len(replicas) > 0 && !slices.Equal(before, now) {
+		come, gone = sets.New(now...).Delete(before...), sets.New(before...).Delete(now...)
+	}
+	next := unasked{}
+	for _, d := range replicas {
+		of := raftio.NodeInfo{ShardID: d.Shard, ReplicaID: d.Replica}
+		next[of] = u[of].Union(come).Difference(gone)
+	}
+	return next
+}
+
+// askRemoved asks the peers, and takes out those that know of no removal.
+func (c *reconciler) askRemoved(ctx context.Context, d folder.Replica, peers sets.Set[string]) bool {
+	for peer := range peers {
+		m, err := c.peers.members(ctx, peer, d.Shard)
+		if err == nil && m.removed(d.Replica) {
 			return true
 		}
 		if err == nil || errors.Is(err, errNoReplica) {
-			asked[of] = append(asked[of], peer)
+			peers.Delete(peer)
 		}
 	}
 	return false

@@ -1,0 +1,56 @@
+package consensus_test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"shoal/consensus"
+	"shoal/internal/polling"
+)
+
+// A new replica is no reason to connect to every peer, and neither is one that has lost its leader.
+func TestFewAreAskedAboutRemovals(t *testing.T) {
+	network, hosts, _ := trio(t, nil)
+	alive := []string{"a", "b", "c", "d"}
+	for i := range 100 {
+		alive = append(alive, fmt.Sprint("stranger-", i))
+	}
+	dialled := make([]atomic.Bool, len(alive))
+	known := alive[:4] // until it has read who holds what
+	var inSight atomic.Pointer[[]string]
+	inSight.Store(&known)
+	d := network.Open(t, "d", t.TempDir(), func(c *consensus.Config) {
+		c.DataShards, c.Peers = 1, func() []string { return slices.Clip(*inSight.Load()) }
+		c.Dial = func(ctx context.Context, peer, service string) (net.Conn, error) {
+			dialled[slices.Index(alive, peer)].Store(true)
+			return network.Dial(ctx, "d", peer, service)
+		}
+	})
+	mustPut(t, d, 1, "k", "v")
+	inSight.Store(&alive)
+	few := func(when string) {
+		polling.Throughout(t, 100*time.Millisecond, 3*time.Second, when, func() error {
+			n := 0
+			for i := range dialled {
+				if dialled[i].Load() {
+					n++
+				}
+			}
+			if n > len(alive)/5 {
+				return fmt.Errorf("%d of %d peers were dialled", n, len(alive))
+			}
+			return nil
+		})
+	}
+	few("without a replica")
+	place(t, hosts["a"], 1, voters("a", "b", "d")...)
+	few("with a new replica")
+	network.Cut("d", "a")
+	network.Cut("d", "b")
+	few("without a leader")
+}
