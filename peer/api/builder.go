@@ -111,7 +111,7 @@ func New(ctx context.Context, config Config) (*Server, error) {
 func newBuilder(ctx context.Context, s *Server) (*builder, error) {
 	b := &builder{server: s, config: &s.config, resources: s.resources, admissionTimes: newAdmissionTimes()}
 	b.generic = genericapiserver.NewConfig(legacyscheme.Codecs)
-	b.generic.LoopbackClientConfig = loopback.Config(whenBuilt{s}, loopback.Privileged())
+	b.generic.LoopbackClientConfig = s.Loopback()
 	client, err := kubernetes.NewForConfig(b.generic.LoopbackClientConfig)
 	if err != nil {
 		return nil, err

@@ -80,9 +80,12 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// Loopback configures a client inside this process with all rights. It needs no socket and no encryption.
+// Loopback configures a client inside this process with all rights. It needs no socket and no encryption. Its watches are [storage.Staying].
 func (s *Server) Loopback() *rest.Config {
-	return loopback.Config(whenBuilt{s}, loopback.Privileged())
+	staying := func(w http.ResponseWriter, r *http.Request) {
+		whenBuilt{s}.ServeHTTP(w, r.WithContext(storage.Staying(r.Context())))
+	}
+	return loopback.Config(http.HandlerFunc(staying), loopback.Privileged())
 }
 
 // LoopbackAs configures a client inside this process for a user, for instance system:node:<name> in system:nodes.

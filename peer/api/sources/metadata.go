@@ -156,7 +156,7 @@ func (n sourcedNamespace) Watch(ctx context.Context, options metav1.ListOptions)
 	if err != nil || from == nil || !sourced(options) {
 		return n.ResourceInterface.Watch(ctx, options)
 	}
-	events, err := from.Watch(ctx, n.root(), storageOptions(options))
+	events, err := from.Watch(storage.Staying(ctx), n.root(), storageOptions(options))
 	if err != nil {
 		return nil, err
 	}

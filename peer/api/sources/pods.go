@@ -60,7 +60,7 @@ func (p *Pods) list(ctx context.Context, options metav1.ListOptions) (runtime.Ob
 }
 
 func (p *Pods) watch(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-	events, err := p.stored.Watch(ctx, podRoot, storageOptions(options))
+	events, err := p.stored.Watch(storage.Staying(ctx), podRoot, storageOptions(options))
 	if err != nil {
 		return nil, err
 	}

@@ -30,10 +30,15 @@ const (
 // A thousand watches then cost one subscription per shard, one merge, and one
 // request to a shard that has to close.
 type journals struct {
-	s  *Storage
-	mu sync.Mutex
-	// by the prefix of their keys
-	current map[string]*journal
+	s       *Storage
+	mu      sync.Mutex
+	current map[topic]*journal
+}
+
+// topic is what watches have in common that share a journal: the prefix of their keys, and whether they are [Staying].
+type topic struct {
+	prefix string
+	stays  bool
 }
 
 // journal is the newest stretch of a stream. It hands each batch to the watches that
@@ -42,7 +47,7 @@ type journals struct {
 // own pace, and one that falls behind the stretch goes on with a stream of its own,
 // from the shards' histories, until it has caught up.
 type journal struct {
-	prefix  string
+	topic
 	cancel  context.CancelFunc
 	opened  chan struct{} // closed once stream or failed is set
 	stream  *stream
@@ -75,16 +80,17 @@ var alwaysReady = func() chan struct{} {
 // none yet, one starts at after, which all of the shards must have passed. Errors:
 // those of openStream.
 func (js *journals) join(ctx context.Context, shards []uint64, prefix string, after store.Revision) (*journal, error) {
+	about := topic{prefix, stays(ctx)}
 	for {
 		js.mu.Lock()
-		j := js.current[prefix]
+		j := js.current[about]
 		mine := j == nil
 		if mine {
-			j = &journal{prefix: prefix, opened: make(chan struct{}), changed: make(chan struct{}), floor: after, frontier: after}
+			j = &journal{topic: about, opened: make(chan struct{}), changed: make(chan struct{}), floor: after, frontier: after}
 			if js.current == nil {
-				js.current = map[string]*journal{}
+				js.current = map[topic]*journal{}
 			}
-			js.current[prefix] = j
+			js.current[about] = j
 		}
 		j.readers.Add(1)
 		js.mu.Unlock()
@@ -112,6 +118,9 @@ func (js *journals) join(ctx context.Context, shards []uint64, prefix string, af
 func (js *journals) open(j *journal, shards []uint64, after store.Revision) {
 	ctx, cancel := context.WithCancel(context.Background())
 	j.cancel = cancel
+	if j.stays {
+		ctx = Staying(ctx)
+	}
 	j.stream, j.failed = js.s.openStream(ctx, shards, j.prefix, after)
 	if j.failed != nil {
 		cancel()
@@ -126,8 +135,8 @@ func (js *journals) open(j *journal, shards []uint64, after store.Revision) {
 func (js *journals) drop(j *journal) {
 	js.mu.Lock()
 	defer js.mu.Unlock()
-	if js.current[j.prefix] == j {
-		delete(js.current, j.prefix)
+	if js.current[j.topic] == j {
+		delete(js.current, j.topic)
 	}
 }
 
@@ -137,8 +146,8 @@ func (js *journals) leave(j *journal) {
 	if j.readers.Add(-1) > 0 {
 		return
 	}
-	if js.current[j.prefix] == j {
-		delete(js.current, j.prefix)
+	if js.current[j.topic] == j {
+		delete(js.current, j.topic)
 	}
 	if j.cancel != nil {
 		j.cancel()

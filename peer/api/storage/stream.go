@@ -65,7 +65,7 @@ func (s *Storage) openStream(ctx context.Context, shards []uint64, prefix string
 	for _, shard := range shards {
 		// A shard's own revision at or below after: marks of its progress are then
 		// never held back for being below. 0 would mean from now on.
-		watch, err := s.host.Watch(ctx, shard, consensus.WatchOptions{Prefix: prefix, After: max(merge.OnShard(shard, after), 1)})
+		watch, err := s.host.Watch(ctx, shard, consensus.WatchOptions{Prefix: prefix, After: max(merge.OnShard(shard, after), 1), Stay: stays(ctx)})
 		if err != nil {
 			for _, opened := range watches {
 				opened.Stop()

@@ -61,10 +61,7 @@ func (s *Storage) Watch(ctx context.Context, key string, opts kstorage.ListOptio
 	w.bookmarks = (opts.Predicate.AllowWatchBookmarks || opts.ProgressNotify) && s.newFunc != nil
 	w.ctx, w.cancel = context.WithCancel(ctx)
 
-	started, err := w.start(after, opts)
-	for errors.Is(err, errGrown) && w.ctx.Err() == nil {
-		started, err = w.start(after, opts)
-	}
+	started, err := w.begin(after, opts)
 	if err != nil {
 		w.cancel()
 		return nil, err

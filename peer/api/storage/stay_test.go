@@ -1,0 +1,41 @@
+package storage
+
+import (
+	"testing"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/watch"
+	kstorage "k8s.io/apiserver/pkg/storage"
+
+	"shoal/consensus/consensustest"
+)
+
+// A client learns that its peer is cut off, although an informer there follows the same keys and waits.
+func TestOnlyWatchesThatStayOutlastTheQuorum(t *testing.T) {
+	t.Parallel()
+	network := consensustest.NewNetwork()
+	a, _ := twoVoters(t, network)
+	p := newPods(t, a, severalShards, withPrefix("/stay"))
+	namespace, _ := twoNamespaces(t, severalShards)
+	from := kstorage.ListOptions{Recursive: true, Predicate: kstorage.Everything, ResourceVersion: p.create(t, namespace, "p").ResourceVersion}
+	informer, err := p.Watch(Staying(t.Context()), "/pods/", from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	client := watchAll(t, p, listRevision(t, p))
+	network.Cut("peer-a", "peer-b")
+	select {
+	case event := <-client.ResultChan():
+		if event.Type != watch.Error || !apierrors.IsServiceUnavailable(apierrors.FromObject(event.Object)) {
+			t.Errorf("the client is told %v", event)
+		}
+	case <-time.After(time.Minute):
+		t.Error("the client is told nothing")
+	}
+	network.Heal()
+	created := createEventually(t, p, namespace, "q")
+	if got := read(t, informer, 1)[0]; got.rev != revisionOf(t, created) {
+		t.Errorf("the informer goes on with %v, want the creation at %s", got, created.ResourceVersion)
+	}
+}
