@@ -47,7 +47,14 @@ func (s *Storage) confirmed(ctx context.Context, shards []uint64) (store.Revisio
 	for _, rev := range reached {
 		highest = max(highest, rev)
 	}
-	return highest, s.closeAll(ctx, shards, highest)
+	var open []uint64
+	for i, shard := range shards {
+		// One that has just said that it is there is not asked again, unless a copy here may have to catch up.
+		if _, here := s.host.Local(shard); here || merge.ClosedThrough(reached[i]) < highest {
+			open = append(open, shard)
+		}
+	}
+	return highest, s.closeAll(ctx, open, highest)
 }
 
 // barrier is the shard's revision, at or above every write to it that was
