@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/lni/dragonboat/v4/statemachine"
@@ -20,7 +21,7 @@ func TestBeatsTellOnlyWhatIsNew(t *testing.T) {
 		Failed:  func(kind fault.Kind, err error) { t.Error(kind, err) },
 	})
 	write := func(key string) {
-		tx := store.Transaction{Ops: []store.Op{{Key: key, Value: []byte("v")}}}
+		tx := store.Transaction{Ops: []store.Op{{Key: key, Value: fmt.Append(nil, machine.Applied())}}}
 		if _, err := machine.Update([]statemachine.Entry{{Index: machine.Applied() + 1, Cmd: store.AppendTransaction(nil, tx)}}); err != nil {
 			t.Fatal(err)
 		}
@@ -66,6 +67,22 @@ func TestBeatsTellOnlyWhatIsNew(t *testing.T) {
 	if at := heard(); at != machine.View().Revision() {
 		t.Errorf("a mark that was asked for after the beat: %v, want %v", at, machine.View().Revision())
 	}
+	server.history = store.Limits{Age: 3 * beatsPerAge * watchBeat, Bytes: beatsPerSize << 10}
+	write("y")
+	for _, want := range []store.Revision{0, 0, machine.View().Revision(), 0} {
+		server.beat()
+		if at := heard(); at != want {
+			t.Errorf("told %v after a small change, want %v", at, want)
+		}
+	}
+	for range 10 {
+		write("y")
+	}
+	server.beat()
+	if at := heard(); at != machine.View().Revision() {
+		t.Errorf("told %v after much of the history has passed, want %v", at, machine.View().Revision())
+	}
+	server.history = store.Limits{}
 	server.remove(reader)
 	write("z")
 	server.beat()

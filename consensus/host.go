@@ -97,7 +97,10 @@ func build(ctx context.Context, cfg Config, f *folder.Folder) *Host {
 	h := &Host{
 		cfg: cfg, life: life, folder: f, assignments: assignments,
 		client: client, catalog: catalog, replicas: replicas, peers: peers, clock: clock, peerClocks: clocks,
-		server: &server{cfg: cfg, life: life, clock: clock, clocks: clocks, replicas: replicas, routes: routes, catalog: catalog},
+		server: &server{
+			cfg: cfg, life: life, clock: clock, clocks: clocks, replicas: replicas, routes: routes, catalog: catalog,
+			beats: beats{history: cfg.History},
+		},
 		reconciler: &reconciler{
 			cfg: cfg, changed: changed, folder: f, replicas: replicas, routes: routes, peers: peers, assignments: assignments, catalog: catalog,
 		},

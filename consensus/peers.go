@@ -108,6 +108,7 @@ func (p *peers) conn(peer string) (*peerConn, error) {
 			MinConnectTimeout: connectLimit,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
+		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connectionWindow),
 		grpc.WithIdleTimeout(hangUpAfter),
 		grpc.WithDisableServiceConfig(),
 	)

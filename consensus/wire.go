@@ -17,6 +17,13 @@ import (
 // least one event with its value before and after.
 const maxMessage = 2*store.MaxValue + 1<<20
 
+// How much may be under way on a stream and on a connection. gRPC would find that out by a ping after each message that follows a pause, which
+// wakes both peers once more.
+const (
+	streamWindow     = 4 << 20
+	connectionWindow = 16 << 20
+)
+
 type wireCodec struct{ dec cbor.DecMode }
 
 func newWireCodec() (wireCodec, error) {

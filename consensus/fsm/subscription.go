@@ -92,11 +92,11 @@ func (s *Subscription) answered(at store.Revision) (more store.Revision) {
 	return 0
 }
 
-// MarkSince has the reader get a mark if the shard has moved since the revision, whether or not it has asked for one.
-func (s *Subscription) MarkSince(rev store.Revision) {
-	if s.hub.current().Revision() <= rev {
-		return
-	}
+// View is the newest of the replica.
+func (s *Subscription) View() store.View { return s.hub.current() }
+
+// MarkUnasked has the reader get a mark, whether or not it has asked for one.
+func (s *Subscription) MarkUnasked() {
 	s.mu.Lock()
 	s.due = true
 	s.mu.Unlock()

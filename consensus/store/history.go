@@ -45,6 +45,8 @@ type history struct {
 	records fifo[record]
 	bytes   int64
 	floor   Revision
+	// added is what bytes would be if nothing had been dropped.
+	added int64
 	// droppedBytes is about what records keep alive that were dropped.
 	droppedBytes int64
 }
@@ -52,6 +54,7 @@ type history struct {
 func (h *history) add(r record) {
 	h.records.push(r)
 	h.bytes += r.size()
+	h.added += r.size()
 }
 
 // trim drops the oldest records until the limits hold.

@@ -172,7 +172,7 @@ func (s *Store) View() View {
 		s.view = &state{
 			shard: s.shard, last: s.last, floor: s.history.floor, size: s.size + s.history.bytes + s.seen.bytes(),
 			keys: s.keys.freeze(), expiry: s.expiry.freeze(), history: s.history.records,
-			requests: s.seen.remembered,
+			requests: s.seen.remembered, churn: s.history.added,
 		}
 	}
 	return View{s.view}

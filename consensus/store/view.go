@@ -8,7 +8,7 @@ import (
 type state struct {
 	shard        uint64
 	last, floor  Revision
-	size         int64
+	size, churn  int64
 	keys, expiry tree
 	history      fifo[record]
 	requests     remembered
@@ -39,6 +39,10 @@ func (v View) Oldest() Revision {
 	}
 	return v.s.history.at(0).revision
 }
+
+// Churn is how many bytes the history has taken in, as Limits.Bytes counts them, since the Store was made or read from a snapshot. It differs
+// between replicas.
+func (v View) Churn() int64 { return v.s.churn }
 
 // Size is about how many bytes WriteSnapshot takes.
 func (v View) Size() int64 { return v.s.size }
