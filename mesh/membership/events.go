@@ -117,6 +117,7 @@ func (m *Membership) apply(change serf.MemberEvent) {
 	defer m.mu.Unlock()
 	for _, changed := range change.Members {
 		member := decodeMember(changed)
+		m.digest.note(changed, member.Status == Alive && change.Type != serf.EventMemberReap)
 		if verdict := m.withheld[member.PeerID]; verdict != nil {
 			verdict.Stop()
 			delete(m.withheld, member.PeerID)

@@ -44,7 +44,7 @@ const (
 	suspicionMult     = 5
 	suspicionMaxMult  = 2 // how much longer it may take while others do not confirm it
 	gossipInterval    = 200 * time.Millisecond
-	pushPullInterval  = 10 * time.Second // whole state with one peer: what a lost packet withheld, arrives by then
+	pushPullInterval  = 2 * time.Minute // whole state with one peer, for what digests do not show
 	streamTimeout     = 3 * time.Second
 	reconnectInterval = 3 * time.Second
 
@@ -80,6 +80,7 @@ type Membership struct {
 	serf      *serf.Serf
 	keyring   *memberlist.Keyring
 	transport *transport
+	digest    *digest
 
 	mu          sync.Mutex
 	members     map[string]Member
@@ -101,6 +102,7 @@ func Open(c Config) (*Membership, error) {
 	m := &Membership{
 		id: c.PeerID, name: c.Name, advertise: c.Advertise, logger: c.Logger,
 		transport:   newTransport(c),
+		digest:      newDigest(),
 		members:     map[string]Member{},
 		subscribers: map[*subscriber]struct{}{},
 		doubt:       newDoubt(),
@@ -122,6 +124,7 @@ func Open(c Config) (*Membership, error) {
 	}
 	m.serf = s
 	go m.follow(events)
+	go m.exchange()
 	return m, nil
 }
 
@@ -153,6 +156,7 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	l := s.MemberlistConfig
 	l.Transport = m.transport
 	l.Keyring = m.keyring
+	l.Ping = m.digest // serf has its own only for coordinates
 	l.ProbeInterval, l.ProbeTimeout = probeInterval, probeTimeout
 	l.SuspicionMult, l.GossipInterval = suspicionMult, gossipInterval
 	l.PushPullInterval = pushPullInterval

@@ -392,7 +392,7 @@ func TestLossyNetwork(t *testing.T) {
 			join(t, all[i-1], all[0])
 		}
 		for _, m := range all {
-			within(t, 4*pushPullInterval, "all there", sees(m, ids(everybody...)))
+			within(t, 4*exchangePause, "all there", sees(m, ids(everybody...)))
 		}
 		events := all[0].Subscribe(t.Context())
 		time.Sleep(time.Minute)
@@ -424,7 +424,7 @@ func TestOnlySilenceCostsStreams(t *testing.T) {
 				join(t, all[i-1], all[0])
 			}
 			for _, m := range all {
-				within(t, 4*pushPullInterval, "all there", sees(m, ids(everybody...)))
+				within(t, 4*exchangePause, "all there", sees(m, ids(everybody...)))
 			}
 			events := all[0].Subscribe(t.Context())
 			for range peers {
@@ -433,7 +433,7 @@ func TestOnlySilenceCostsStreams(t *testing.T) {
 			const span = time.Minute
 			n.change(0, probeTimeout*3/4)
 			time.Sleep(span)
-			most := peers * (int(span/pushPullInterval+span/fallbackEvery) + fallbackBurst + 1)
+			most := peers * (int(span/exchangePause+span/fallbackEvery) + fallbackBurst + 1)
 			if dials := n.change(0, 2*time.Millisecond); dials > most {
 				t.Errorf("%d peers whose answers are late dial %d streams, more than %d", peers, dials, most)
 			}

@@ -1,0 +1,51 @@
+package membership
+
+import (
+	"testing"
+	"time"
+)
+
+// Peers that agree exchange hardly anything. One that has missed news, of which gossip speaks no more, gets it soon all the same.
+func TestOnlyPeersThatDifferExchange(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		const peers, delay = 6, 2 * time.Millisecond
+		n := newNetwork(7, 0, delay)
+		var all []*Membership
+		for i := range peers {
+			all = append(all, virtual(t, n, i+1, nil))
+			join(t, all[i], all[0])
+		}
+		time.Sleep(time.Minute)
+		n.change(0, delay)
+		time.Sleep(2 * pushPullInterval)
+		if dials := n.change(1, delay); dials > 2*peers {
+			t.Errorf("%d peers that agree dial %d streams", peers, dials)
+		}
+		if err := all[0].SetTags(Tags{Zone: "west"}); err != nil { // it returns when all packets about that are sent, and lost
+			t.Fatal(err)
+		}
+		n.change(0, delay)
+		within(t, differFor+exchangePause, "everybody knows", func() bool {
+			for _, m := range all {
+				if member, _ := m.Member(all[0].id); member.Tags.Zone != "west" {
+					return false
+				}
+			}
+			return true
+		})
+	})
+}
+
+func TestWhenDigestsCallForAnExchange(t *testing.T) {
+	for every, want := range map[time.Duration]int{probeInterval: int(time.Minute / exchangePause), agreeFor + probeInterval: 0} {
+		d, begun, exchanges := newDigest(), time.Now(), 0
+		for passed := time.Duration(0); passed < time.Minute; passed += every {
+			if d.differed(begun.Add(passed)) {
+				exchanges++
+			}
+		}
+		if exchanges != want {
+			t.Errorf("digests that differ every %s: %d exchanges in a minute, want %d", every, exchanges, want)
+		}
+	}
+}
