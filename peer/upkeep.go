@@ -22,9 +22,9 @@ func (s *server) newKeeper() *upkeep.Keeper {
 			{Name: "pods' network", Tables: []string{podnet.TableName}, Network: true, Restore: network.Pods.Restore},
 			{Name: "Services", Tables: vip.Tables, Network: true, Restore: network.Proxy.Restore},
 			{Name: "name server", Network: true, Restore: plain(func() ([]string, error) { return dns.Assign(dns.DefaultAddress.Addr()) })},
-			{Name: "tunnel", Network: true, Restore: plain(network.Tunnel.Restore)},
+			{Name: "tunnel", Network: true, Unannounced: true, Restore: plain(network.Tunnel.Restore)},
 			{Name: "mounts of pods", Mounts: true, Restore: plain(s.mounts.Restore)},
-			{Name: "addresses of the pool", Network: true, Restore: plain(s.edge.Restore)},
+			{Name: "addresses of the pool", Network: true, Unannounced: true, Restore: plain(s.edge.Restore)},
 		},
 		Lost: func(loss upkeep.Loss) {
 			s.log.Warn("somebody took away what this peer needs in the kernel, and it was put back", "what", loss.String(), "after", loss.Took,

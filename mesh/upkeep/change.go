@@ -17,6 +17,8 @@ type Change struct {
 	// Network means routes, links, addresses or settings.
 	Network bool
 	Mounts  bool
+	// Unannounced means what changes without a word from the kernel.
+	Unannounced bool
 	// All says that it is not known what it was.
 	All bool
 	// By is the program that did it, where the kernel tells.
@@ -40,11 +42,16 @@ func (c Change) Has(table Table) bool {
 // Touches is documented with Has.
 func (c Change) Touches(table Table) bool { return c.All || c.Has(table) }
 
-func (c Change) empty() bool { return len(c.Tables) == 0 && !c.Network && !c.Mounts && !c.All }
+func (c Change) empty() bool {
+	return len(c.Tables) == 0 && !c.Network && !c.Mounts && !c.Unannounced && !c.All
+}
 
 // and is both.
 func (c Change) and(other Change) Change {
-	both := Change{Network: c.Network || other.Network, Mounts: c.Mounts || other.Mounts, All: c.All || other.All, By: other.By}
+	both := Change{
+		Network: c.Network || other.Network, Mounts: c.Mounts || other.Mounts, Unannounced: c.Unannounced || other.Unannounced,
+		All: c.All || other.All, By: other.By,
+	}
 	if both.By == "" {
 		both.By = c.By
 	}
@@ -62,5 +69,5 @@ func (c Change) of(p Part) (concerned, tables bool) {
 		tables = tables || slices.Contains(p.Tables, table.Name)
 	}
 	tables = tables || c.All && len(p.Tables) > 0
-	return tables || p.Network && (c.Network || c.All) || p.Mounts && (c.Mounts || c.All), tables
+	return tables || p.Network && (c.Network || c.All) || p.Mounts && (c.Mounts || c.All) || p.Unannounced && c.Unannounced, tables
 }

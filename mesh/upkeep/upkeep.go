@@ -23,6 +23,8 @@ type Part struct {
 	// Tables are the names of its tables in nftables. Network says that it has routes, links, addresses or settings, Mounts that it has mounts.
 	Tables          []string
 	Network, Mounts bool
+	// Unannounced says that it has settings that change without a word from the kernel.
+	Unannounced bool
 	// Restore puts back what is missing, and returns what that was, in a few words each.
 	Restore func(ctx context.Context, change Change) (gone []string, err error)
 	// Always says that it is put back at once however often it goes, as long as that takes less than a fifth of a core.
@@ -73,6 +75,8 @@ func New(config Config) *Keeper {
 const (
 	// sweepEvery is how often settings are read that change without a word from the kernel.
 	sweepEvery = 10 * time.Second
+	// Of so many sweeps one looks at routes, links and addresses too, should the kernel have kept silent about one. There is a route for each node.
+	wholeSweep = 6
 	// settle is how long a change of routes and links is waited for to be complete: they go one by one.
 	settle = 10 * time.Millisecond
 	// Something that the kernel refused is tried again soon, since a program may still be taking away what it needs, and then less and less often.
@@ -105,14 +109,15 @@ func (k *Keeper) Run(ctx context.Context) error {
 	sweep, next := time.NewTicker(sweepEvery), time.NewTimer(sweepEvery)
 	defer sweep.Stop()
 	defer next.Stop()
-	for {
+	for sweeps := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-k.woken:
 		case <-next.C:
 		case <-sweep.C:
-			k.tell(Change{Network: true})
+			sweeps++
+			k.tell(Change{Unannounced: true, Network: sweeps%wholeSweep == 0})
 		}
 		for p := k.next(); p != nil; p = k.next() {
 			k.restore(ctx, p)

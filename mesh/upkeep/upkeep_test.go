@@ -153,3 +153,22 @@ func TestWhatTheKernelRefusesIsTriedAgain(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyWhatIsUnannouncedIsLookedAtOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &host{}
+		routes, tunnel := h.part("routes", false), h.part("tunnel", false)
+		routes.Network, tunnel.Unannounced = true, true
+		h.begin(t, routes, tunnel)
+		h.gone["routes"], h.gone["tunnel"] = true, true
+		after := func(wait time.Duration, want ...string) {
+			time.Sleep(wait)
+			synctest.Wait()
+			if !slices.Equal(h.restored, want) {
+				t.Errorf("put back: %q, want %q", h.restored, want)
+			}
+		}
+		after(sweepEvery+time.Second, "tunnel")
+		after((wholeSweep-1)*sweepEvery, "tunnel", "routes")
+	})
+}
