@@ -50,24 +50,32 @@ type status struct {
 	pressed stats.Lasting
 	// otherProvider says once that the Node has another ID than the flag.
 	otherProvider sync.Once
+	// stored is the Node as the last look left it, nil if it may have changed. Every change is told, so nobody is asked for it meanwhile.
+	stored *corev1.Node
 	// driversWritten are those that the CSINode has, nil if that is not known.
 	driversWritten *[]csi.Description
 }
 
 // Run writes until ctx ends.
 func (s *status) Run(ctx context.Context) error {
+	var err error
 	for {
+		// Where hosts are overloaded all are unheard, and must not keep the meta shard busy with reading their Nodes.
+		if !errors.Is(err, errUnheard) || s.Clock.Heard() {
+			err = s.sync(ctx)
+		}
 		wait := statusInterval
-		if err := s.sync(ctx); err != nil && ctx.Err() == nil {
+		if err != nil && ctx.Err() == nil {
 			if !errors.Is(err, errUnheard) {
 				s.Log.Info("the Node could not be written, trying again", "error", err)
 			}
-			wait = 200 * time.Millisecond
+			wait, s.stored = 200*time.Millisecond, nil
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-s.standing.changed:
+			err, s.stored = nil, nil
 		case <-time.After(wait):
 		}
 	}
@@ -90,7 +98,10 @@ func (s *status) sync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	stored, err := client.CoreV1().Nodes().Get(ctx, want.Name, metav1.GetOptions{})
+	stored := s.stored
+	if stored == nil {
+		stored, err = client.CoreV1().Nodes().Get(ctx, want.Name, metav1.GetOptions{})
+	}
 	if apierrors.IsNotFound(err) {
 		stored, err = s.create(ctx, client, want)
 	}
@@ -110,6 +121,7 @@ func (s *status) sync(ctx context.Context) error {
 			return err
 		}
 	}
+	s.stored = stored
 	s.ledger.SetCapacity(room.Capacity{Allocatable: stored.Status.Allocatable})
 	return s.writeDrivers(ctx, client, stored)
 }
