@@ -126,9 +126,17 @@ func allowedGarbage(memory uint64) uint64 {
 // restCollections is how often is collected when a load is over: each time, stacks that are hardly used shrink by half.
 const restCollections = 3
 
+// collections is how many a rest takes. Before those that follow the first, the ordinary ones have shrunk the stacks.
+func (l *load) collections() int {
+	if l.quiet == quietFor {
+		return restCollections
+	}
+	return 1
+}
+
 // rest gives back what only the load needed, the start for instance.
-func rest() {
-	for range restCollections - 1 {
+func rest(collections int) {
+	for range collections - 1 {
 		runtime.GC()
 	}
 	debug.FreeOSMemory()
@@ -161,7 +169,7 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 		}
 		tell(l.idle)
 		if l.rests() {
-			rest()
+			rest(l.collections())
 		}
 	}
 }

@@ -87,15 +87,18 @@ func TestAStartLeavesFewHoles(t *testing.T) {
 
 func TestAnIdlePeerRestsNowAndThen(t *testing.T) {
 	var l load
-	var rests []int
+	var rests, collections []int
 	for second := 1; second <= quietFor+2*restEvery; second++ {
 		l.next(0)
 		if l.rests() {
-			rests = append(rests, second)
+			rests, collections = append(rests, second), append(collections, l.collections())
 		}
 	}
 	if want := []int{quietFor, quietFor + restAgain, quietFor + restEvery, quietFor + 2*restEvery}; !slices.Equal(rests, want) {
 		t.Errorf("rests in seconds %d, want %d", rests, want)
+	}
+	if want := []int{restCollections, 1, 1, 1}; !slices.Equal(collections, want) {
+		t.Errorf("they take %d collections, want %d", collections, want)
 	}
 	l.next(busyRate + 1)
 	if l.rests() {
