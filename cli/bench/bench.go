@@ -57,6 +57,7 @@ var figures = []figure{
 	{"fairness", "one client's small requests beside another that lists or creates without pause", measureFairness},
 	{"idle", "memory and CPU of idle peers", measureIdle},
 	{"hosts", "what hosts that join cost the others; idle peers among 3 to 50", measureHosts},
+	{"overload", "how soon a cluster is well again whose hosts were all starved of processor time", measureOverload},
 	{"service3", "Service create → its virtual IP answers on every peer of three", measureServiceEverywhere},
 	{"outside", "Service of type LoadBalancer create → a client outside is answered", measureServiceOutside},
 	{"images", "an image that nobody has, pulled by three peers at once", measureImages},

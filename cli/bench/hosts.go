@@ -66,17 +66,15 @@ func measureHosts(ctx context.Context, s *session) ([]Row, error) {
 	return append(rows, together), s.closeLab()
 }
 
-// growTo adds hosts, some at a time, and counts what the others do meanwhile beyond what they do at rest, in % of a core.
+// growTo adds hosts, and counts what the others do meanwhile beyond what they do at rest, in % of a core.
 func (s *session) growTo(ctx context.Context, l *lab.Lab, size int, atRest []float64) (Row, error) {
 	before := len(l.Peers)
 	var work []time.Duration
 	err := s.step(fmt.Sprintf("from %d to %d hosts", before, size), func() (err error) {
 		begun := time.Now()
 		work, err = usedDuring(slices.Clone(l.Peers), func() error {
-			for len(l.Peers) < size {
-				if err := addHosts(ctx, l, min(joinTogether, size-len(l.Peers))); err != nil {
-					return err
-				}
+			if err := grow(ctx, l, size); err != nil {
+				return err
 			}
 			return pause(ctx, joinSettles)
 		})
@@ -94,6 +92,16 @@ func (s *session) growTo(ctx context.Context, l *lab.Lab, size int, atRest []flo
 		What: fmt.Sprintf("a join among %d to %d hosts: CPU of each other peer", before, size), Unit: "ms", Measured: milliseconds(work),
 		Aim: Aim{Most: 10},
 	}, nil
+}
+
+// grow adds hosts, some at a time.
+func grow(ctx context.Context, l *lab.Lab, size int) error {
+	for len(l.Peers) < size {
+		if err := addHosts(ctx, l, min(joinTogether, size-len(l.Peers))); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // usedDuring is the processor time that each peer takes while something is done.

@@ -1,0 +1,121 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"shoal/cli/lab"
+)
+
+const (
+	// overloadedHosts share one processor, of which they need a third or more at rest.
+	overloadedHosts = 44
+	// So many busy loops of the highest priority take it from them, for longer than leases, elections and watches wait.
+	busyLoops  = 12
+	starvedFor = 45 * time.Second
+	// calmShare is less than what peers take of the processor that still wait for it.
+	calmShare = 0.8
+)
+
+// measureOverload starves a whole cluster, and takes the time that it needs to get over that with little processor time to spare.
+func measureOverload(ctx context.Context, s *session) ([]Row, error) {
+	if err := s.closeLab(); err != nil {
+		return nil, err
+	}
+	l, err := s.open(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+	size := s.times(overloadedHosts, overloadedHosts/4)
+	if err := s.step(fmt.Sprintf("grow to %d hosts, and let them come to rest", size), func() error {
+		if err := grow(ctx, l, size); err != nil {
+			return err
+		}
+		return pause(ctx, startSettles)
+	}); err != nil {
+		return nil, err
+	}
+	if err := s.step(fmt.Sprintf("starve them for %s", starvedFor), func() error { return starve(ctx, l) }); err != nil {
+		return nil, err
+	}
+	begun := time.Now()
+	if err := s.step("wait until they are calm and ready", func() error { return awaitCalm(ctx, l) }); err != nil {
+		return nil, err
+	}
+	row := Row{
+		What: fmt.Sprintf("%d starved hosts get one processor back → all are calm and ready", size), Unit: "s",
+		Measured: seconds([]time.Duration{time.Since(begun)}), Aim: Aim{Most: 60},
+	}
+	return []Row{row}, s.closeLab()
+}
+
+// starve puts all peers on one processor for good, and keeps that from them for a while.
+func starve(ctx context.Context, l *lab.Lab) error {
+	for _, p := range l.Peers {
+		if err := pin(p.Pid()); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, starvedFor)
+	defer cancel()
+	group, ctx := errgroup.WithContext(ctx)
+	for range busyLoops {
+		group.Go(func() error {
+			loop := exec.CommandContext(ctx, "sh", "-c", "while kill -0 $PPID; do :; done")
+			if err := loop.Start(); err != nil {
+				return err
+			}
+			group.Go(func() error { _ = loop.Wait(); return nil }) // it ends by being killed
+			return errors.Join(pin(loop.Process.Pid), unix.Setpriority(unix.PRIO_PROCESS, loop.Process.Pid, -20))
+		})
+	}
+	return group.Wait()
+}
+
+// pin keeps all threads of a process on the first processor that this one may use.
+func pin(pid int) error {
+	var allowed, first unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &allowed); err != nil {
+		return err
+	}
+	for cpu := 0; first.Count() == 0; cpu++ {
+		if allowed.IsSet(cpu) {
+			first.Set(cpu)
+		}
+	}
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	for _, thread := range threads {
+		id, _ := strconv.Atoi(thread.Name()) // the kernel names them so
+		if err := unix.SchedSetaffinity(id, &first); err != nil && !errors.Is(err, syscall.ESRCH) {
+			return err
+		}
+	}
+	return err
+}
+
+// awaitCalm waits until the peers leave some of their processor unused, and then all nodes are ready.
+func awaitCalm(ctx context.Context, l *lab.Lab) error {
+	const span = 2 * time.Second
+	return wait.PollUntilContextTimeout(ctx, span, 5*time.Minute, true, func(ctx context.Context) (bool, error) {
+		used, err := usedDuring(l.Peers, func() error { return pause(ctx, span) })
+		var share float64
+		for _, one := range used {
+			share += one.Seconds() / span.Seconds()
+		}
+		if err != nil || share > calmShare {
+			return false, err
+		}
+		_, err = l.Peers[0].Command(ctx, "wait", "nodes", "--all", "--for=condition=Ready", "--timeout=0")
+		return err == nil, nil
+	})
+}
