@@ -18,10 +18,11 @@ func TestListsShowWholeTransactions(t *testing.T) {
 	t.Parallel()
 	p := newPods(t, sharedHost(t, severalShards), severalShards)
 	a, b := twoNamespaces(t, severalShards)
-	const objects = 40
-	ctx, stop := context.WithTimeout(t.Context(), 3*time.Second)
-	defer stop()
+	const objects, leastLists, leastTime = 40, 5, 3 * time.Second
 	var writers sync.WaitGroup
+	defer writers.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
 	writers.Go(func() {
 		for round := 0; ctx.Err() == nil; round++ {
 			tx := NewTransaction()
@@ -44,7 +45,7 @@ func TestListsShowWholeTransactions(t *testing.T) {
 		})
 	}
 	lists := 0
-	for ctx.Err() == nil {
+	for begun := time.Now(); lists < leastLists || time.Since(begun) < leastTime; {
 		list := &example.PodList{}
 		if err := p.GetList(t.Context(), "/pods/", kstorage.ListOptions{Recursive: true, Predicate: kstorage.Everything}, list); err != nil {
 			t.Fatal(err)
@@ -62,10 +63,6 @@ func TestListsShowWholeTransactions(t *testing.T) {
 				t.Errorf("list %d at %s shows %d of %d objects of transaction %s", lists, list.ResourceVersion, n, objects, round)
 			}
 		}
-	}
-	writers.Wait()
-	if lists < 5 {
-		t.Errorf("%d lists are too few to prove anything", lists)
 	}
 }
 
