@@ -66,11 +66,18 @@ func (d *digest) AckPayload() []byte {
 
 // NotifyPingComplete implements memberlist.PingDelegate. A peer of a release without digests differs, and so is exchanged with as it expects.
 func (d *digest) NotifyPingComplete(other *memberlist.Node, _ time.Duration, theirs []byte) {
-	if bytes.Equal(theirs, d.AckPayload()) || !d.differed(time.Now()) {
+	if !bytes.Equal(theirs, d.AckPayload()) {
+		d.mayDiffer(other.Address())
+	}
+}
+
+// mayDiffer is for a member whose digest is another, or unknown: memberlist passes on none that comes late, through others or over a stream.
+func (d *digest) mayDiffer(address string) {
+	if !d.differed(time.Now()) {
 		return
 	}
 	select {
-	case d.differs <- other.Address():
+	case d.differs <- address:
 	default: // an exchange is under way
 	}
 }

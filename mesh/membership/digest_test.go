@@ -49,3 +49,14 @@ func TestWhenDigestsCallForAnExchange(t *testing.T) {
 		}
 	}
 }
+
+// Where no packets pass there is neither gossip nor a digest.
+func TestPeersWithoutDigestsExchange(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		n := newNetwork(7, 1, 2*time.Millisecond)
+		a, b, c := virtual(t, n, 1, nil), virtual(t, n, 2, nil), virtual(t, n, 3, nil)
+		join(t, b, a)
+		join(t, c, a)
+		within(t, differFor+exchangePause, "the second hears of the third", sees(b, ids(1, 2, 3)))
+	})
+}

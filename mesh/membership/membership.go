@@ -166,6 +166,7 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	l.TCPTimeout = streamTimeout
 	l.DisableTcpPingsForNode = func(peerID string) bool {
 		address, _ := m.Address(peerID)
+		m.digest.mayDiffer(address.String()) // this is asked when an answer is late
 		return !m.transport.fallback.worthTrying(address)
 	}
 	l.DeadNodeReclaimTime = 1 // whoever has the ID is that peer, wherever it is: gossip is sealed
