@@ -21,6 +21,6 @@ func measureFlush(ctx context.Context, s *session) (rows []Row, err error) {
 		{What: "  the slowest of nine", Unit: "ms", Measured: flushed.one("ms/policies-worst"), Aim: Aim{Most: 200}},
 		{What: "nft flush ruleset → 1,000 Services answer again", Unit: "ms", Measured: flushed.one("ms/services"), Aim: Aim{Most: 1000}},
 		{What: "  the slowest of nine", Unit: "ms", Measured: flushed.one("ms/services-worst"), Aim: Aim{Most: 1000}},
-		{What: "processor time to see that nothing is missing, every 10 s", Unit: "ms", Measured: flushed.one("ms/look"), Aim: Aim{Most: 10}},
+		{What: "processor time to see that nothing is missing, every minute", Unit: "ms", Measured: flushed.one("ms/look"), Aim: Aim{Most: 10}},
 	}, nil
 }
