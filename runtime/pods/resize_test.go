@@ -130,8 +130,8 @@ func TestRoomGoesToTheMostImportant(t *testing.T) {
 		}
 		last := holder
 		for _, next := range []*corev1.Pod{urgent, guaranteed, early, late} {
+			r.ledger.Remove(last.UID) // first, as in a peer: the agent has those who wait ask at once
 			r.agent.Remove(last.UID)
-			r.ledger.Remove(last.UID)
 			after(time.Second)
 			for _, pod := range []*corev1.Pod{urgent, guaranteed, early, late} {
 				if grown := r.engine.Resources(pod.Name, "main").CPUQuota == 140_000; grown && pod == next {
