@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -12,6 +13,7 @@ import (
 	"github.com/lni/dragonboat/v4/tools"
 
 	"shoal/consensus/folder"
+	"shoal/consensus/fsm"
 	"shoal/consensus/logstore"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
@@ -249,7 +251,7 @@ func withholding(prefix string, f *folder.Folder, shard uint64) func(context.Con
 	}
 }
 
-// finish proposes the end of the old log again and records who holds the shard now.
+// finish proposes the end of the old log again, ends the watches that may have seen more, and records who holds the shard now.
 func (r *recovery) finish(ctx context.Context, plan folder.Recovery) error {
 	ctx = context.WithValue(ctx, finishing{}, true)
 	tail, err := r.folder.Tail(plan.Shard)
@@ -260,6 +262,10 @@ func (r *recovery) finish(ctx context.Context, plan folder.Recovery) error {
 		if _, _, err := r.client.propose(ctx, plan.Shard, store.AppendTransaction(nil, tx)); err != nil {
 			return fmt.Errorf("propose the end of the old log again: %w", err)
 		}
+	}
+	mark := store.Op{Key: fsm.RecoveryKey, Value: strconv.AppendUint(nil, plan.Replica, 10)}
+	if _, err := r.client.Propose(ctx, plan.Shard, store.Transaction{Ops: []store.Op{mark}}); err != nil {
+		return fmt.Errorf("end its watches: %w", err)
 	}
 	if err := r.recovered(ctx, plan.Shard); err != nil {
 		return err

@@ -15,13 +15,13 @@ import (
 
 // remoteWatch reads a watch from another peer.
 type remoteWatch struct {
-	peers    *peers
-	peer     string
-	shard    uint64
-	progress bool
-	stream   grpc.ClientStream
-	cancel   context.CancelFunc
-	at       store.Revision
+	peers         *peers
+	peer          string
+	shard         uint64
+	progress      bool
+	stream        grpc.ClientStream
+	cancel        context.CancelFunc
+	at, recovered store.Revision
 	// marked is whether any mark was asked for. Those in marks wait to be sent, and wake wakes who sends them.
 	marked atomic.Bool
 	mu     sync.Mutex
@@ -50,7 +50,7 @@ func (p *peers) watch(ctx context.Context, peer string, shard uint64, opts Watch
 		cancel()
 		return nil, &tryAgain{cause: fmt.Errorf("peer %s: too slow", peer)}
 	}
-	w.stream, w.at = stream, first.At
+	w.stream, w.at, w.recovered = stream, first.At, first.Recovered
 	if !p.life.serve(w.sendMarks) {
 		cancel()
 		return nil, ErrClosed
@@ -59,6 +59,8 @@ func (p *peers) watch(ctx context.Context, peer string, shard uint64, opts Watch
 }
 
 func (w *remoteWatch) Position() store.Revision { return w.at }
+
+func (w *remoteWatch) Recovered() store.Revision { return w.recovered }
 
 func (w *remoteWatch) Stop() { w.cancel() }
 

@@ -237,7 +237,7 @@ func (s *server) watch(c *call, stream grpc.ServerStream) error {
 	}
 	defer sub.Stop()
 	// The first message says that the watch stands, and where.
-	if err := stream.SendMsg(&answer{At: sub.Position()}); err != nil {
+	if err := stream.SendMsg(&answer{At: sub.Position(), Recovered: sub.Recovered()}); err != nil {
 		return err
 	}
 	reader := s.beats.add(sub)

@@ -68,6 +68,8 @@ type source interface {
 	Next(ctx context.Context) ([]store.Event, error)
 	// Position is the revision up to which everything was returned by Next.
 	Position() store.Revision
+	// Recovered is the revision of the last recovery that the replica knew at the beginning, 0 for none.
+	Recovered() store.Revision
 	// Mark asks for a progress mark at or above the revision.
 	Mark(rev store.Revision)
 	Stop()
@@ -76,9 +78,9 @@ type source interface {
 // Watch delivers the shard's events in revision order, without gap or double, also
 // over changes of leader and of the replica they are read from. It ends with ctx
 // or Watch.Stop. A reader may lag as far as the shard's history reaches; then the
-// watch is cut with ErrSlowWatcher.
+// watch is cut with ErrSlowWatcher. A recovery of the shard ends it with ErrCompacted.
 //
-// Errors: ErrCompacted if After is older than the history, ErrNoQuorum if no peer
+// Errors: ErrCompacted if After is older than the history or the last recovery, ErrNoQuorum if no peer
 // with a replica that knows a leader answers, ErrClosed.
 func (c *client) Watch(ctx context.Context, shard uint64, opts WatchOptions) (*Watch, error) {
 	src, err := c.openSource(ctx, shard, opts, false)
@@ -119,7 +121,7 @@ func (c *client) pump(ctx context.Context, shard uint64, opts WatchOptions, src 
 			src.Stop()
 		}
 	}()
-	opened, useless := time.Now(), 0
+	opened, useless, recovered := time.Now(), 0, src.Recovered()
 	for {
 		events, err := src.Next(ctx)
 		if len(events) > 0 {
@@ -154,9 +156,15 @@ func (c *client) pump(ctx context.Context, shard uint64, opts WatchOptions, src 
 		if src, err = c.reopenSource(ctx, shard, opts); err != nil {
 			return err
 		}
+		// A group that was given up may have gone on for a moment, and so beyond the revision of the recovery.
+		if src.Recovered() > recovered {
+			return shardError(shard, ErrCompacted, errRecovered)
+		}
 		w.read(src)
 	}
 }
+
+var errRecovered = errors.New("it was recovered from one copy since the watch began")
 
 // usefulAfter is how long a source has to live, or else to deliver something, not to count as one in a row that is of no use.
 const usefulAfter = time.Second

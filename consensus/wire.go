@@ -89,6 +89,8 @@ type answer struct {
 	Clock *clockReading  `cbor:"14,keyasint,omitempty"`
 	// Statuses are those of the peer's replicas, for a call with All.
 	Statuses []ShardStatus `cbor:"15,keyasint,omitempty"`
+	// Recovered is in the first answer of a Watch: see source.
+	Recovered store.Revision `cbor:"16,keyasint,omitempty"`
 }
 
 // failure carries an error to another peer.

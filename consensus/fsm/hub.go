@@ -16,6 +16,10 @@ var (
 	ErrSlow = errors.New("watcher is too slow and was cut")
 )
 
+// RecoveryKey is written into a shard that goes on from one copy. Who has followed the shard up to a revision before that may have seen changes
+// that the copy lacked, and no event takes these back: subscriptions from such a revision end, or are refused, with [store.ErrCompacted].
+const RecoveryKey = "/shoal/recovered"
+
 // hub holds the newest View of a replica and wakes subscriptions.
 //
 // Subscriptions have no queues: they read the shard's history at their own pace.
@@ -26,6 +30,8 @@ type hub struct {
 	mu     sync.RWMutex
 	view   store.View
 	closed bool
+	// recovered is the revision of the view's RecoveryKey, 0 for none.
+	recovered store.Revision
 	// byPrefix finds the subscriptions an event is for by walking its key's path.
 	byPrefix *iradix.Tree[map[*Subscription]struct{}]
 	// progress are the subscriptions that get a mark after every change, marking
@@ -34,11 +40,21 @@ type hub struct {
 }
 
 func newHub(v store.View) *hub {
-	return &hub{
-		view:     v,
+	h := &hub{
 		byPrefix: iradix.New[map[*Subscription]struct{}](),
 		progress: map[*Subscription]struct{}{},
 		marking:  map[*Subscription]struct{}{},
+	}
+	h.show(v)
+	return h
+}
+
+// show makes a View the newest.
+func (h *hub) show(v store.View) {
+	h.view = v
+	if kv, _ := v.Get(RecoveryKey); kv.Mod != h.recovered {
+		h.recovered = kv.Mod
+		h.each((*Subscription).wakeUp)
 	}
 }
 
@@ -52,7 +68,7 @@ func (h *hub) current() store.View {
 func (h *hub) publish(v store.View, events []store.Event) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.view = v
+	h.show(v)
 	if h.byPrefix.Len() > 0 {
 		root := h.byPrefix.Root()
 		for i := range events {
@@ -86,7 +102,7 @@ func (h *hub) reset(v store.View) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	seen := h.view.Revision()
-	h.view = v
+	h.show(v)
 	h.each(func(s *Subscription) { s.notify(seen + 1) })
 	h.progressed()
 }
@@ -126,11 +142,11 @@ func (h *hub) subscribe(prefix string, after store.Revision, progress bool) (*Su
 	if h.closed {
 		return nil, ErrStopped
 	}
-	s := &Subscription{hub: h, prefix: prefix, progress: progress, wake: make(chan struct{}, 1), delivered: after}
+	s := &Subscription{hub: h, prefix: prefix, progress: progress, wake: make(chan struct{}, 1), delivered: after, recovered: h.recovered}
 	if after == 0 {
 		s.delivered = h.view.Revision()
 	}
-	if s.delivered < h.view.Floor() {
+	if s.delivered < max(h.view.Floor(), h.recovered) {
 		return nil, store.ErrCompacted
 	}
 	subs, _ := h.byPrefix.Get([]byte(s.prefix))

@@ -21,6 +21,8 @@ type Subscription struct {
 	prefix   string
 	progress bool
 	wake     chan struct{}
+	// recovered is the hub's, as it was at the beginning.
+	recovered store.Revision
 	// delivered is the revision up to which the reader has everything, marked the
 	// newest progress mark.
 	delivered, marked store.Revision
@@ -43,6 +45,9 @@ func (s *Subscription) Stop() { s.hub.unsubscribe(s) }
 
 // Position is the revision up to which Next has returned everything.
 func (s *Subscription) Position() store.Revision { return s.delivered }
+
+// Recovered is the revision of the shard's last recovery before the subscription began, 0 for none.
+func (s *Subscription) Recovered() store.Revision { return s.recovered }
 
 // notify notes that there may be an unread event at the revision.
 func (s *Subscription) notify(rev store.Revision) {
@@ -111,7 +116,7 @@ func (s *Subscription) wakeUp() {
 }
 
 // Next waits for events or, if asked for, a progress mark. Errors: ctx's,
-// ErrStopped after everything was read, ErrSlow.
+// ErrStopped after everything was read, ErrSlow, store.ErrCompacted at a recovery.
 func (s *Subscription) Next(ctx context.Context) ([]store.Event, error) {
 	for {
 		events, closed, err := s.read()
@@ -133,12 +138,15 @@ func (s *Subscription) Next(ctx context.Context) ([]store.Event, error) {
 // then either in the View or will be noted.
 func (s *Subscription) read() (events []store.Event, closed bool, err error) {
 	s.hub.mu.RLock()
-	view, closed := s.hub.view, s.hub.closed || s.detached
+	view, recovered, closed := s.hub.view, s.hub.recovered, s.hub.closed || s.detached
 	s.mu.Lock()
 	unread, due := s.unread, s.due
 	s.unread, s.due = 0, false
 	s.mu.Unlock()
 	s.hub.mu.RUnlock()
+	if s.delivered < recovered {
+		return nil, closed, store.ErrCompacted
+	}
 
 	complete := view.Revision()
 	if unread != 0 {
