@@ -42,6 +42,7 @@ func (p *planner) end() {
 	}
 	p.stopped = true
 	switch {
+	case p.state.InFlight[Key{Verb: DeletePod}]: // that the pod is gone is often heard before the answer, which is not to be broken off
 	case p.state.Removed:
 		p.out.Done = true
 	case p.pod.DeletionTimestamp == nil:

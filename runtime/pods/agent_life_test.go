@@ -46,6 +46,31 @@ func TestDeletionHonoursGrace(t *testing.T) {
 	})
 }
 
+// TestADeleteIsHeardToItsEnd: the node's watch tells that a pod is gone before the API has answered. A request that is broken off there stands in
+// the log as four errors.
+func TestADeleteIsHeardToItsEnd(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		answered := make(chan error, 1)
+		r.cluster.answerDelete = func(ctx context.Context, pod *corev1.Pod) {
+			r.agent.Remove(pod.UID)
+			time.Sleep(time.Millisecond)
+			answered <- ctx.Err()
+		}
+		r.start()
+		pod := newPod("web")
+		r.agent.Set([]*corev1.Pod{pod})
+		after(time.Second)
+		r.agent.Upsert(deleting(pod, 30))
+		if err := <-answered; err != nil {
+			t.Errorf("the request was broken off: %v", err)
+		}
+		after(time.Second)
+		if len(r.agent.Pods()) != 0 {
+			t.Error("the agent still has the pod")
+		}
+	})
+}
+
 func TestShorterGraceKillsAtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.engine.Program = programs(map[string]podstest.Program{"main": {StopDelay: time.Hour}})

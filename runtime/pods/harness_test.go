@@ -38,6 +38,8 @@ type cluster struct {
 	events   []string
 	objects  map[string]any
 	answer   func(pod *corev1.Pod, s corev1.PodStatus) // what happens between a status' being stored and the answer that says so
+	// answerDelete is the same for a final delete.
+	answerDelete func(ctx context.Context, pod *corev1.Pod)
 }
 
 func (c *cluster) status(pod *corev1.Pod) corev1.PodStatus {
@@ -167,10 +169,13 @@ func (c *cluster) report(_ context.Context, pod *corev1.Pod, s corev1.PodStatus)
 	return nil
 }
 
-func (c *cluster) delete(_ context.Context, pod *corev1.Pod) error {
+func (c *cluster) delete(ctx context.Context, pod *corev1.Pod) error {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	c.deleted[pod.UID] = pod.Status
+	c.mu.Unlock()
+	if c.answerDelete != nil {
+		c.answerDelete(ctx, pod)
+	}
 	return nil
 }
 
