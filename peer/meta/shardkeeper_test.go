@@ -126,8 +126,9 @@ func (c *kept) crash(name string) {
 	c.dead[name] = true
 }
 
-// keep lets the keeper look until every shard is as wanted, and never with fewer voters than floor.
-func (c *kept) keep(what string, floor int, done func(shards map[uint64]consensus.ShardStatus) error) {
+// keep lets the keeper look until every shard is as wanted, and never with fewer voters than floor. It returns the shards as their leaders have
+// them then: another host may answer from a replica that does not know yet that it was removed.
+func (c *kept) keep(what string, floor int, done func(shards map[uint64]consensus.ShardStatus) error) (shards map[uint64]consensus.ShardStatus) {
 	c.t.Helper()
 	polling.Until(c.t, 20*time.Millisecond, 40*time.Second, what, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -137,7 +138,7 @@ func (c *kept) keep(what string, floor int, done func(shards map[uint64]consensu
 			c.keeper.leases.Renew(name, time.Now(), 0, slices.Sorted(maps.Keys(host.Quarantined())))
 		}
 		err := c.keeper.keep(ctx, time.Now().Add(c.ahead))
-		shards := map[uint64]consensus.ShardStatus{}
+		shards = map[uint64]consensus.ShardStatus{}
 		for shard := range uint64(3) {
 			if where, led := c.led(shard); led {
 				shards[shard] = where
@@ -157,6 +158,7 @@ func (c *kept) keep(what string, floor int, done func(shards map[uint64]consensu
 		}
 		return fmt.Errorf("%w\n%s", err, c.describe())
 	})
+	return shards
 }
 
 // describe is what every host says of its shards.
@@ -342,12 +344,8 @@ func TestDeathsAreReplacedAfterTheHysteresis(t *testing.T) {
 		c.join(name)
 	}
 	onThree := func(shards map[uint64]consensus.ShardStatus) error { return have(3, 3)(shards) }
-	c.keep("four", 1, c.even(onThree))
+	where := c.keep("four", 1, c.even(onThree))[1]
 	victim := ""
-	where, err := c.any().Where(t.Context(), 1)
-	if err != nil {
-		t.Fatal(err)
-	}
 	for _, m := range where.Members {
 		if m.Peer != where.Leader {
 			victim = m.Peer
@@ -358,15 +356,13 @@ func TestDeathsAreReplacedAfterTheHysteresis(t *testing.T) {
 	c.put("while it is away")
 	c.keep("the keeper has noticed", 3, onThree)
 	c.ahead += 50 * time.Second
-	c.keep("nothing moves before the hysteresis is over", 3, onThree)
-	if where, err = c.any().Where(t.Context(), 1); err != nil || replicaOn(where, victim) != before {
-		t.Fatalf("its replica was moved: %+v, %v", where.Members, err)
+	if where = c.keep("nothing moves before the hysteresis is over", 3, onThree)[1]; replicaOn(where, victim) != before {
+		t.Fatalf("its replica was moved: %+v", where.Members)
 	}
 	c.open(victim)
 	c.get("while it is away")
-	c.keep("it is back", 3, onThree)
-	if where, err = c.any().Where(t.Context(), 1); err != nil || replicaOn(where, victim) != before {
-		t.Fatalf("it did not just catch up: %+v, %v", where.Members, err)
+	if where = c.keep("it is back", 3, onThree)[1]; replicaOn(where, victim) != before {
+		t.Fatalf("it did not just catch up: %+v", where.Members)
 	}
 
 	c.crash(victim)
@@ -377,7 +373,7 @@ func TestDeathsAreReplacedAfterTheHysteresis(t *testing.T) {
 	c.open(victim)
 	c.keep("it is a peer like any", 3, onThree)
 	c.get("without it")
-	if where, err = c.any().Where(t.Context(), 1); err == nil && replicaOn(where, victim) == before {
+	if where = c.keep("it still is", 3, onThree)[1]; replicaOn(where, victim) == before {
 		t.Errorf("its replica %d of shard 1 is in use again", before)
 	}
 }
@@ -504,11 +500,7 @@ func TestAQuarantinedReplicaIsMoved(t *testing.T) {
 	for _, name := range []string{"p2", "p3", "p4"} {
 		c.join(name)
 	}
-	c.keep("four", 1, c.even(have(3, 3)))
-	where, err := c.any().Where(t.Context(), 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	where := c.keep("four", 1, c.even(have(3, 3)))[1]
 	victim := ""
 	for _, m := range where.Members {
 		if m.Peer != where.Leader {
