@@ -34,6 +34,15 @@ var streamConnections uint64
 //go:linkname pendingProposalShards github.com/lni/dragonboat/v4.pendingProposalShards
 var pendingProposalShards uint64
 
+// entrySliceSize is for how many entries a replica makes room anew whenever it has applied all that it had, so for nearly every write: 40 KiB
+// each time. More entries fit all the same. Room is also made when less than minEntrySliceSize is left, which has to be less.
+//
+//go:linkname entrySliceSize github.com/lni/dragonboat/v4/internal/raft.entrySliceSize
+var entrySliceSize uint64
+
+//go:linkname minEntrySliceSize github.com/lni/dragonboat/v4/internal/raft.minEntrySliceSize
+var minEntrySliceSize uint64
+
 // reloadEvery is how often each of dragonboat's workers looks at all replicas, though it is told of whatever concerns it: five workers woke
 // an idle peer 20 times a second.
 //
@@ -52,7 +61,7 @@ func init() {
 		ours    uint64
 	}{
 		{&receiveQueueLen, 256}, {&incomingProposalsMaxLen, 128}, {&incomingReadIndexMaxLen, 512}, {&sendQueueLen, 512}, {&streamConnections, 1},
-		{&pendingProposalShards, 2},
+		{&pendingProposalShards, 2}, {&entrySliceSize, 8}, {&minEntrySliceSize, 2},
 	} {
 		roomy = append(roomy, *s.setting)
 		*s.setting = s.ours
