@@ -75,6 +75,8 @@ type Config struct {
 	// Listers bounds unlimited lists over all resources that share it. Nil is a
 	// bound of this resource's own.
 	Listers Listers
+	// Cuts is what all resources that share it have learned for their bookmarks. Nil is this resource's own.
+	Cuts *Cuts
 	// Logger is where a watch that had to be cut is reported. Default slog.Default().
 	Logger *slog.Logger
 }
@@ -112,6 +114,7 @@ type Storage struct {
 	bookmarkPeriod time.Duration
 	patience       time.Duration
 	listers        Listers
+	knownCuts      *Cuts
 	log            *slog.Logger
 	// markCorrupt makes values that cannot be read distinguishable, so that they
 	// may be deleted unsafely (feature AllowUnsafeMalformedObjectDeletion).
@@ -151,6 +154,9 @@ func New(c Config) (*Storage, error) {
 	if c.Listers == nil {
 		c.Listers = NewListers(defaultListers)
 	}
+	if c.Cuts == nil {
+		c.Cuts = &Cuts{}
+	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}
@@ -167,6 +173,7 @@ func New(c Config) (*Storage, error) {
 		bookmarkPeriod: c.BookmarkPeriod,
 		patience:       c.Patience,
 		listers:        c.Listers,
+		knownCuts:      c.Cuts,
 		log:            c.Logger.With("resource", c.GroupResource.String()),
 		markCorrupt:    utilfeature.DefaultFeatureGate.Enabled(features.AllowUnsafeMalformedObjectDeletion),
 		watches:        map[*watcher]struct{}{},

@@ -41,7 +41,7 @@ func NewDecorator(c DecoratorConfig) generic.StorageDecorator {
 	if c.Listers == 0 {
 		c.Listers = defaultListers
 	}
-	listers := NewListers(c.Listers)
+	listers, cuts := NewListers(c.Listers), &Cuts{}
 	return func(config *storagebackend.ConfigForResource, resourcePrefix string, keyFunc func(runtime.Object) (string, error),
 		newFunc, _ func() runtime.Object, attributes kstorage.AttrFunc, _ kstorage.IndexerFuncs, _ *cache.Indexers,
 	) (kstorage.Interface, factory.DestroyFunc, error) {
@@ -62,6 +62,7 @@ func NewDecorator(c DecoratorConfig) generic.StorageDecorator {
 			Transformer:    config.Transformer,
 			BookmarkPeriod: c.BookmarkPeriod,
 			Listers:        listers,
+			Cuts:           cuts,
 			Logger:         c.Logger,
 		})
 		if err != nil {
