@@ -174,14 +174,15 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	return s
 }
 
-// Members lists every known peer, this one included, sorted by peer ID.
+// Members lists every known peer, this one included, sorted by peer ID. Loops ask for it several times a second, so all callers get the same
+// list, and may not change it.
 func (m *Membership) Members() []Member {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.sorted == nil {
-		m.sorted = slices.SortedFunc(maps.Values(m.members), func(a, b Member) int { return strings.Compare(a.PeerID, b.PeerID) })
+		m.sorted = slices.Clip(slices.SortedFunc(maps.Values(m.members), func(a, b Member) int { return strings.Compare(a.PeerID, b.PeerID) }))
 	}
-	return slices.Clone(m.sorted)
+	return m.sorted
 }
 
 // Alive lists the IDs of the peers believed alive, this one included, sorted. It is asked for with every request that goes to another peer,

@@ -209,7 +209,9 @@ func (l *Leader) reportBrakes() {
 func (l *Leader) whoServes() []netip.AddrPort {
 	behind := map[string]bool{}
 	for _, member := range l.Members.Members() {
-		behind[member.PeerID] = relay.Leads(member.Address)
+		if relay.Leads(member.Address) {
+			behind[member.PeerID] = true
+		}
 	}
 	var peers []netip.AddrPort
 	for _, node := range l.view.Nodes() {
