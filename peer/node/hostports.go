@@ -1,16 +1,10 @@
 package node
 
 import (
-	"bufio"
 	"cmp"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,7 +22,7 @@ const sshPort = 22
 // hostPorts finds the ports of this node's addresses that no Service of type LoadBalancer can have here: for placement.HostPortsAnnotation. The
 // kernel's rules leave every port to programs that listen there, whatever is written; this says so to those who give addresses to Services.
 type hostPorts struct {
-	proc      string // /proc, or what stands in for it
+	proc      string // what stands in for /proc; "" is the host's
 	addresses []netip.Addr
 	own       []string // the peer's, and others that are always taken
 	pods      func() []vip.HostPort
@@ -111,67 +105,19 @@ func (l lasting) settle(before, now map[string]bool) lasting {
 	return next
 }
 
-// socketLine is the length of a line of these tables at least. No more is read at a time: behind the sockets that listen, the kernel would go through
-// a table with room for all connections of the host, milliseconds for each look.
-const socketLine = 200
-
-// look reads the sockets that take what comes to the node's addresses.
+// look finds the ports of the sockets that take what comes to the node's addresses.
 func (h *hostPorts) look() (map[string]bool, error) {
 	ports := map[string]bool{}
-	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
-		file, err := os.Open(filepath.Join(h.proc, "net", table))
-		if errors.Is(err, fs.ErrNotExist) { // no IPv6, or a simulated machine
-			continue
-		}
+	for _, protocol := range []string{"tcp", "udp"} {
+		sockets, err := waitingSockets(h.proc, protocol)
 		if err != nil {
 			return nil, err
 		}
-		protocol := strings.TrimSuffix(table, "6")
-		lines := bufio.NewScanner(file)
-		lines.Buffer(make([]byte, 0, socketLine), bufio.MaxScanTokenSize)
-		lines.Scan() // the heading
-		for lines.Scan() {
-			at, waiting := parseSocket(lines.Text())
-			if !waiting && protocol == "tcp" {
-				break // the kernel lists those that listen first, and the others may be many
-			}
-			if waiting && at.Port() < firstNodePort && (slices.Contains(h.addresses, at.Addr()) || at.Addr().IsUnspecified()) {
+		for _, at := range sockets {
+			if at.Port() < firstNodePort && (slices.Contains(h.addresses, at.Addr()) || at.Addr().IsUnspecified()) {
 				ports[portName(protocol, int(at.Port()))] = true
 			}
 		}
-		if err := errors.Join(lines.Err(), file.Close()); err != nil {
-			return nil, err
-		}
 	}
 	return ports, nil
-}
-
-// States of sockets in the kernel's tables: of TCP, and of UDP without a peer.
-const (
-	stateListen = "0A"
-	stateClose  = "07"
-)
-
-// parseSocket reads one line of /proc/net/tcp and its like: where a socket is bound, and whether it waits for anybody. Addresses are words in
-// the machine's order.
-func parseSocket(line string) (at netip.AddrPort, waiting bool) {
-	fields := strings.Fields(line)
-	if len(fields) < 4 {
-		return at, false
-	}
-	words, number, _ := strings.Cut(fields[1], ":")
-	port, err := strconv.ParseUint(number, 16, 16)
-	if err != nil {
-		return at, false
-	}
-	var raw []byte
-	for ; len(words) >= 8; words = words[8:] {
-		word, err := strconv.ParseUint(words[:8], 16, 32)
-		if err != nil {
-			return at, false
-		}
-		raw = binary.NativeEndian.AppendUint32(raw, uint32(word))
-	}
-	addr, _ := netip.AddrFromSlice(raw) // of another length it is nobody's
-	return netip.AddrPortFrom(addr.Unmap(), uint16(port)), fields[3] == stateListen || fields[3] == stateClose
 }

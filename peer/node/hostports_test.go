@@ -38,7 +38,7 @@ func TestHostPortsAreFound(t *testing.T) {
 	}
 	// A node whose address is the loopback's: what listens at another loopback address does not concern it.
 	h := &hostPorts{
-		proc: "/proc", addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, own: []string{"tcp/22"},
+		addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, own: []string{"tcp/22"},
 		pods: func() []vip.HostPort { return []vip.HostPort{{Port: 5353, Protocol: corev1.ProtocolUDP}, {Port: 81}} },
 	}
 	low := func(network, host string) int { // the kernel chooses none below firstNodePort

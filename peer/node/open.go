@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -191,7 +190,7 @@ func (g *ground) newStatus(s *supplies) *status {
 	return &status{
 		Config: c, client: g.client, host: g.host, devices: s.devices, csi: s.csi, ledger: s.ledger, cidr: g.network.CIDR, standing: g.standing,
 		ports: &hostPorts{
-			proc: cmp.Or(c.Platform.Proc, "/proc"), addresses: c.addresses(), pods: g.network.Proxy.HostPorts,
+			proc: c.Platform.Proc, addresses: c.addresses(), pods: g.network.Proxy.HostPorts,
 			own: []string{portName("tcp", c.Port), portName("tcp", sshPort), portName("tcp", kubelet.Port), portName("udp", c.WireGuardPort)},
 		},
 	}

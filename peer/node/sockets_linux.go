@@ -1,0 +1,117 @@
+package node
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// waitingSockets are where the sockets of "tcp" or "udp" are bound that wait for anybody. proc is what stands in for /proc, "" for the host's.
+func waitingSockets(proc, protocol string) ([]netip.AddrPort, error) {
+	if proc == "" && protocol == "tcp" {
+		if found, err := tcpListeners(); err == nil { // a kernel may be without tcp_diag
+			return found, nil
+		}
+	}
+	var found []netip.AddrPort
+	for _, table := range []string{protocol, protocol + "6"} {
+		file, err := os.Open(filepath.Join(cmp.Or(proc, "/proc"), "net", table))
+		if errors.Is(err, fs.ErrNotExist) { // no IPv6, or a simulated machine
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		lines := bufio.NewScanner(file)
+		lines.Scan() // the heading
+		for lines.Scan() {
+			if at, waiting := parseSocket(lines.Text()); waiting {
+				found = append(found, at)
+			} else if protocol == "tcp" {
+				break // the kernel lists those that listen first, and the others may be many
+			}
+		}
+		if err := errors.Join(lines.Err(), file.Close()); err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
+// Of sock_diag(7): the size of inet_diag_req_v2 and where its states are; where inet_diag_msg has the socket's own port and address.
+const (
+	diagRequest = 56
+	diagStates  = 4
+	diagPort    = 4
+	diagAddress = 8
+)
+
+// tcpListeners asks the kernel for them alone. To end their list in /proc/net/tcp it goes through a table with room for all connections of
+// the host, which takes milliseconds.
+func tcpListeners() (found []netip.AddrPort, err error) {
+	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	for family, size := range map[byte]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
+		request := make([]byte, diagRequest)
+		request[0], request[1] = family, unix.IPPROTO_TCP
+		binary.NativeEndian.PutUint32(request[diagStates:], 1<<unix.BPF_TCP_LISTEN)
+		answers, err := conn.Execute(netlink.Message{
+			Header: netlink.Header{Type: unix.SOCK_DIAG_BY_FAMILY, Flags: netlink.Request | netlink.Dump}, Data: request,
+		})
+		if err != nil {
+			return nil, err
+		}
+		for _, answer := range answers {
+			if len(answer.Data) < diagAddress+size {
+				return nil, fmt.Errorf("the kernel describes a socket in %d bytes", len(answer.Data))
+			}
+			addr, _ := netip.AddrFromSlice(answer.Data[diagAddress:][:size])
+			found = append(found, netip.AddrPortFrom(addr.Unmap(), binary.BigEndian.Uint16(answer.Data[diagPort:])))
+		}
+	}
+	return found, nil
+}
+
+// States of sockets in the kernel's tables: of TCP, and of UDP without a peer.
+const (
+	stateListen = "0A"
+	stateClose  = "07"
+)
+
+// parseSocket reads one line of /proc/net/tcp and its like: where a socket is bound, and whether it waits for anybody. Addresses are words in
+// the machine's order.
+func parseSocket(line string) (at netip.AddrPort, waiting bool) {
+	fields := strings.Fields(line)
+	if len(fields) < 4 {
+		return at, false
+	}
+	words, number, _ := strings.Cut(fields[1], ":")
+	port, err := strconv.ParseUint(number, 16, 16)
+	if err != nil {
+		return at, false
+	}
+	var raw []byte
+	for ; len(words) >= 8; words = words[8:] {
+		word, err := strconv.ParseUint(words[:8], 16, 32)
+		if err != nil {
+			return at, false
+		}
+		raw = binary.NativeEndian.AppendUint32(raw, uint32(word))
+	}
+	addr, _ := netip.AddrFromSlice(raw) // of another length it is nobody's
+	return netip.AddrPortFrom(addr.Unmap(), uint16(port)), fields[3] == stateListen || fields[3] == stateClose
+}
