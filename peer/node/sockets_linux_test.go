@@ -2,6 +2,7 @@ package node
 
 import (
 	"net"
+	"net/netip"
 	"slices"
 	"testing"
 )
@@ -29,8 +30,10 @@ func TestBothWaysFindWhoListens(t *testing.T) {
 			t.Fatal(err)
 		}
 		listens, connected := listener.Addr().(*net.TCPAddr).AddrPort(), client.LocalAddr().(*net.TCPAddr).AddrPort()
-		if !slices.Contains(asked, listens) || !slices.Contains(read, listens) || slices.Contains(asked, connected) || slices.Contains(read, connected) {
-			t.Errorf("%s listens and %s does not; the kernel says %s, its tables %s", listens, connected, asked, read)
+		for way, found := range map[string][]netip.AddrPort{"sock_diag": asked, "/proc": read} {
+			if !slices.Contains(found, listens) || slices.Contains(found, connected) {
+				t.Errorf("%s listens and %s does not; %s says %s", listens, connected, way, found)
+			}
 		}
 	}
 }
