@@ -19,5 +19,6 @@ if [[ " $* " == *" --gateway "* ]]; then
     exec "$tools/conformance" "$@"
 fi
 bash hack/suite.sh
+bash hack/sidecars.sh
 export PATH="$PWD/$tools/handlers:$PATH"
 exec "$tools/conformance" --source "$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)" "$@"

@@ -19,16 +19,6 @@ go build "${flags[@]}" -o "$tools/" github.com/onsi/ginkgo/v2/ginkgo k8s.io/kube
     k8s.io/kubernetes/test/images/nonewprivs k8s.io/kubernetes/test/images/sample-device-plugin k8s.io/kubernetes/test/images/regression-issue-74839 k8s.io/sample-apiserver
 go build "${flags[@]}" -o "$tools/etcd" go.etcd.io/etcd/server/v3
 go test -c -vet=off "${flags[@]}" -o "$tools/e2e.test" k8s.io/kubernetes/test/e2e
-# What runs beside CSI drivers needs newer modules than the suite.
-csi=github.com/kubernetes-csi
-cp go.mod "$tools/csi.mod"
-cp "$tools/go.sum" "$tools/csi.sum"
-go get "-modfile=$tools/csi.mod" "$csi/external-provisioner/v6@v6.4.1" "$csi/external-attacher/v4@v4.12.0" "$csi/external-resizer/v2@v2.2.0" \
-    "$csi/external-snapshotter/v8@v8.6.0" "$csi/lib-volume-populator@v1.2.0"
-go build -mod=mod "-modfile=$tools/csi.mod" -ldflags "-s -w" -o "$tools/" "$csi/external-provisioner/v6/cmd/csi-provisioner" \
-    "$csi/external-attacher/v4/cmd/csi-attacher" "$csi/external-resizer/v2/cmd/csi-resizer" \
-    "$csi/external-snapshotter/v8/cmd/csi-snapshotter" "$csi/external-snapshotter/v8/cmd/snapshot-controller" \
-    "$csi/lib-volume-populator/example/hello-populator"
 go build -o "$tools/" ./cli/conformance ./cli/conformance/csinode
 # Specs of runtime classes want a handler of this name: our own runtime, as one that containerd starts.
 mkdir -p "$tools/handlers"

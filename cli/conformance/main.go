@@ -26,6 +26,7 @@ type options struct {
 	Binary    string        `help:"The peer's executable." default:"bin/peer"`
 	Tools     string        `help:"Folder with e2e.test, ginkgo, kubectl and the programs of the images." default:".tools/conformance"`
 	Source    string        `help:"Folder of the module k8s.io/kubernetes."`
+	Snapshots bool          `help:"Install the controller of volume snapshots, which specs of storage expect." default:"true" negatable:""`
 	Gateway   bool          `help:"Run the Gateway API's conformance suite instead. Then --focus names one test, and --skip others."`
 	Profiles  string        `help:"Which of its profiles." default:"GATEWAY-HTTP,GATEWAY-GRPC,GATEWAY-TLS"`
 	Core      bool          `help:"Only what every Gateway has to serve, without the features that the class says it has."`

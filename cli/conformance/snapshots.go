@@ -15,6 +15,9 @@ const snapshotController = "sig-storage/snapshot-controller:v8.6.0"
 
 // installSnapshots gives the cluster the kinds of volume snapshots and their controller, which specs expect to be there.
 func (o *options) installSnapshots(ctx context.Context, l *lab.Lab) error {
+	if !o.Snapshots {
+		return nil
+	}
 	var all []byte
 	for _, folder := range []string{"crd", "volume-snapshot-controller"} {
 		files, err := filepath.Glob(filepath.Join(o.Source, "cluster/addons/volumesnapshots", folder, "*.yaml"))

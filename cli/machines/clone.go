@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 )
@@ -21,14 +20,12 @@ func (m *machines) clone(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	copied := &host{
-		number: len(m.hosts) + 1, suite: original.suite, arch: original.arch, dir: m.file("copy"), image: original.image, from: original.file("disk"),
-		key: original.key, slow: original.slow,
-	}
+	copied := m.like(original, 0)
+	copied.from = original.file("disk")
 	if _, err := original.run(ctx, "sync"); err != nil {
 		return err
 	}
-	defer func() { _ = errors.Join(copied.cut(), os.RemoveAll(copied.dir)) }()
+	defer copied.discard()
 	if err := m.plug(ctx, []*host{copied}); err != nil {
 		return err
 	}

@@ -78,10 +78,20 @@ func (h *host) emulator(o *options, kvm bool) (program string, args []string) {
 		// The check of the timer counts cycles, of which too many pass between the ticks of a slowed clock: the kernel would panic.
 		kernel += " console=ttyS0 mitigations=off tsc=reliable no_timer_check"
 	}
-	if kvm {
+	switch {
+	case kvm:
 		args = append(args, "-accel", "kvm", "-cpu", "host")
-	} else {
+	case h.counted:
+		args = append(args, "-accel", "tcg,tb-size=512", "-icount", "shift=0")
+	default:
 		args = append(args, "-accel", "tcg,thread=multi,tb-size=512")
+	}
+	if h.lean && !kvm {
+		args = append(args, "-vga", "none")
+		kernel += " init_on_alloc=0 transparent_hugepage=never" // both clear memory that is not used
+		if h.arch == "amd64" {
+			args = append(args, "-cpu", "Westmere") // on later ones programs copy with `rep movsb`, which is emulated byte by byte
+		}
 	}
 	return program, append(args,
 		"-name", h.name(), "-uuid", fmt.Sprintf("53484f41-4c00-4000-8000-%012x", h.number),

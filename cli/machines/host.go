@@ -30,6 +30,11 @@ type host struct {
 	from        string // the disk that its own is a copy of; empty: the image's
 	key         string
 	slow        float64
+	// counted says that, if it is emulated, an instruction takes a nanosecond of its time, and only waiting takes as long as here. It agrees with
+	// no other host about the time, and is as fast by its own however busy this machine is. It has one processor: a second does not come up.
+	counted bool
+	// lean says that, if it is emulated, it does without what ordinary hosts have and costs time.
+	lean bool
 
 	mu   sync.Mutex
 	door *ssh.Client
@@ -217,6 +222,9 @@ func (h *host) cut() error {
 	}
 	return errors.Join(failed...)
 }
+
+// discard leaves nothing of a host, as far as that goes.
+func (h *host) discard() { _ = errors.Join(h.cut(), os.RemoveAll(h.dir)) }
 
 // running is the process whose ID is in a file, if it runs that program; otherwise 0.
 func running(file, program string) int {

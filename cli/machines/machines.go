@@ -65,6 +65,13 @@ func newMachines(o *options, out io.Writer) (*machines, error) {
 	return m, nil
 }
 
+// like is a further host of another's kind, for one step; n tells several apart.
+func (m *machines) like(other *host, n int) *host {
+	h := &host{number: len(m.hosts) + 1 + n, suite: other.suite, arch: other.arch, image: other.image, key: other.key, slow: other.slow}
+	h.dir = m.file("further-" + h.name())
+	return h
+}
+
 func (m *machines) file(name string) string { return filepath.Join(m.options.Folder, name) }
 
 // clock reads how slow the hosts are, which all of them have to agree about, and which began with the first.

@@ -39,6 +39,7 @@ func TestArguments(t *testing.T) {
 		{"--hosts bookworm/riscv64 steps", "a host is SUITE/ARCH"},
 		{"--slow 0.5 steps", "--slow is 1 or more, not 0.5"},
 		{"--memory 16 steps", "hosts need a processor and 512 MiB"},
+		{"--specs udp specs", `--specs must be one of "sctp","pods","restarts" but got "udp"`},
 		{"reboots", `there is no step "reboots"; see "machines steps"`},
 		{"on 4 true", "there are hosts 1 to 3, not 4"},
 		{"on 1 true", "no host was booted yet"},

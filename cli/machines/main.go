@@ -28,6 +28,7 @@ type options struct {
 	CPUs   int      `name:"cpus" help:"Processors of each host." default:"2"`
 	Memory int      `help:"Memory of each host, in MiB." default:"4096"`
 	Cuts   int      `help:"How often the step volumes cuts the power." default:"10"`
+	Specs  []string `help:"Which groups the step specs runs." enum:"sctp,pods,restarts" default:"sctp,pods,restarts"`
 
 	Run   runCommand   `cmd:"" default:"withargs" help:"Run steps, all or those named."`
 	Steps stepsCommand `cmd:"" help:"List the steps."`

@@ -4,22 +4,44 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
-// wanting are groups of upstream's specs that want what the kernel, or the rights, of an ordinary sandbox lack.
-var wanting = []struct {
-	what, focus string
-	peers       int
-}{
-	{"SCTP", `SCTP`, 2},
-	{"resources of whole pods (cgroup v2)", `Pod Level Resources`, 1},
-	{"pods that are restarted with guaranteed resources (`CAP_SYS_RESOURCE`)", `InPlace Resize.*guaranteed qos - 1 container.*(cpu|mem) restart`, 1},
+// specGroup is some of upstream's specs, and the lab that they need.
+type specGroup struct {
+	name, what       string
+	focus, skip      string
+	peers, processes int
+	// throttled says that their containers get a fiftieth of a processor: with a slower clock they would wait out the rest as much longer.
+	throttled bool
+}
+
+// flags choose the group and its lab, for cli/conformance in a shell.
+func (g specGroup) flags() string {
+	flags := fmt.Sprintf("--peers %d --processes %d --label '' --focus '%s'", g.peers, g.processes, g.focus)
+	if g.skip != "" {
+		flags += " --skip '" + g.skip + "'"
+	}
+	return flags
+}
+
+// wanting are those that want what the kernel, or the rights, of an ordinary sandbox lack.
+var wanting = []specGroup{
+	// The two that connect from a node skip themselves on every cluster: upstream has no client for them.
+	{name: "sctp", what: "SCTP", focus: `SCTP`, skip: `function for node-(pod communication|Service): sctp`, peers: 2, processes: 2},
+	{name: "pods", what: "resources of whole pods (cgroup v2)", focus: `Pod Level Resources`, peers: 1, processes: 3, throttled: true},
+	{
+		name: "restarts", what: "pods that are restarted with guaranteed resources (`CAP_SYS_RESOURCE`)",
+		focus: `InPlace Resize.*guaranteed qos - 1 container.*(cpu|mem) restart`, peers: 1, processes: 6, throttled: true,
+	},
 }
 
 // suite packs what cli/conformance needs on a host: hack/suite.sh has built it.
@@ -31,11 +53,10 @@ func (m *machines) suite(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("finding the suite's source: %w", err)
 	}
-	pack := exec.CommandContext(ctx, "tar", "--create", "--file", m.file("packages/suite.tar"), "--exclude=out", "--exclude=*.mod", "--exclude=*.sum",
-		"--transform", "s,^test/,source/test/,;s,^cluster/,source/cluster/,",
-		"--directory", ".tools/conformance", ".", "--directory", filepath.Join("../..", "bin"), "peer",
-		"--directory", strings.TrimSpace(string(source)),
-		"test/images/agnhost/porter", "test/images/nautilus", "test/images/kitten", "cluster/addons/volumesnapshots")
+	pack := exec.CommandContext(ctx, "tar", "--create", "--file", m.file("packages/suite.tar"), "--transform", "s,^test/,source/test/,",
+		"--directory", ".tools/conformance", "conformance", "ginkgo", "e2e.test", "kubectl", "agnhost", "handlers",
+		"--directory", filepath.Join("../..", "bin"), "peer",
+		"--directory", strings.TrimSpace(string(source)), "test/images/agnhost/porter")
 	if out, err := pack.CombinedOutput(); err != nil {
 		return fmt.Errorf("packing the suite: %w: %s", err, out)
 	}
@@ -45,37 +66,71 @@ func (m *machines) suite(ctx context.Context) error {
 // passed is the last line of cli/conformance, if there were any specs.
 var passed = regexp.MustCompile(`(?m)^\d+ of ([1-9]\d*) specs passed$`)
 
-// specs runs upstream's in a lab on the first host whose processor is this machine's.
+// specs runs upstream's, each group in a lab on a host of its own: one like the first whose processor is this machine's.
 func (m *machines) specs(ctx context.Context) error {
-	var on *host
-	for _, h := range m.hosts {
-		if h.arch == runtime.GOARCH {
-			on = h
-			break
-		}
-	}
-	if on == nil {
+	first := slices.IndexFunc(m.hosts, func(h *host) bool { return h.arch == runtime.GOARCH })
+	if first < 0 {
 		return fmt.Errorf("none of the hosts is of %s, for which the suite is built", runtime.GOARCH)
 	}
-	if _, err := on.run(ctx, "mkdir -p /var/tmp/suite && curl -fsS http://"+gateway+"/suite.tar | tar -x -C /var/tmp/suite"); err != nil {
-		return err
+	groups := slices.DeleteFunc(slices.Clone(wanting), func(g specGroup) bool { return !slices.Contains(m.options.Specs, g.name) })
+	found, failed := make([]string, len(groups)), make([]error, len(groups))
+	var running sync.WaitGroup
+	for i, group := range groups {
+		running.Go(func() {
+			on := m.like(m.hosts[first], i)
+			defer on.discard()
+			if found[i], failed[i] = m.runSpecs(ctx, on, group); failed[i] != nil {
+				fmt.Fprintf(m.out, "    specs of %s: %v\n", group.what, failed[i])
+				failed[i] = fmt.Errorf("not all specs of %s have passed", group.what)
+			}
+		})
 	}
-	var failed []error
-	for i, group := range wanting {
-		begun := time.Now()
-		// Debian 13 has /tmp in memory.
-		said, err := on.runFor(ctx, time.Hour, fmt.Sprintf("cd /var/tmp/suite && TMPDIR=/var/tmp PATH=$PWD/handlers:$PATH ./conformance "+
-			"--binary peer --tools . --source source --out out/%d --peers %d --processes 3 --label '' --focus '%s'", i, group.peers, group.focus))
-		count := passed.FindStringSubmatch(said)
-		switch {
-		case err != nil:
-			fmt.Fprintf(m.out, "    specs of %s: %v\n", group.what, err)
-			failed = append(failed, fmt.Errorf("not all specs of %s have passed", group.what))
-		case count == nil:
-			failed = append(failed, fmt.Errorf("no spec is of %s: %s", group.what, said))
-		default:
-			m.note("specs of "+group.what, fmt.Sprintf("all %s passed, in %s", count[1], seconds(on.theirs(time.Since(begun)))))
+	running.Wait()
+	for i, group := range groups {
+		if failed[i] == nil {
+			m.note("specs of "+group.what, found[i])
 		}
 	}
 	return errors.Join(failed...)
+}
+
+// runSpecs boots a host for a group, and says how many have passed there, if all have. The logs of the specs and of their peers are kept.
+func (m *machines) runSpecs(ctx context.Context, on *host, group specGroup) (string, error) {
+	on.discard() // of a run that was killed
+	// A session ends only with its command, which may take an hour.
+	defer context.AfterFunc(ctx, on.shut)()
+	// Specs of SCTP need two processors. agnhost's server hangs up without reading: on one, before its client has written, even within one pod.
+	size := &options{CPUs: 2, Memory: 4096}
+	on.lean = true
+	if group.throttled {
+		on.slow, on.counted, size.CPUs = 1, true, 1
+	}
+	if err := m.plug(ctx, []*host{on}); err != nil {
+		return "", err
+	}
+	if err := on.boot(ctx, size, m.epoch); err != nil {
+		return "", err
+	}
+	if _, err := m.await(ctx, 30*time.Minute, on.name()+" has booted", func(ctx context.Context) error {
+		_, err := on.run(ctx, "mkdir -p /var/tmp/suite")
+		return err
+	}); err != nil {
+		return "", err
+	}
+	if _, err := on.runFor(ctx, time.Hour, "curl -fsS http://"+gateway+"/suite.tar | tar -x -C /var/tmp/suite"); err != nil {
+		return "", err
+	}
+	// Debian 13 has /tmp in memory. The suite's own limit is by the host's clock.
+	said, err := on.runFor(ctx, 6*time.Hour, "cd /var/tmp/suite && TMPDIR=/var/tmp PATH=$PWD/handlers:$PATH ./conformance --for 1h "+
+		"--binary peer --tools . --source source --out out --no-snapshots "+group.flags())
+	logs, lost := on.run(ctx, "tail --lines +1 /var/tmp/suite/out/*log")
+	kept := m.file("specs-" + group.name + ".log")
+	if err := errors.Join(err, lost, os.WriteFile(kept, []byte(logs), 0o600)); err != nil {
+		return "", fmt.Errorf("%w\n    their logs are in %s", err, kept)
+	}
+	count := passed.FindStringSubmatch(said)
+	if count == nil {
+		return "", fmt.Errorf("there are none: %s", said)
+	}
+	return "all " + count[1] + " passed", nil
 }

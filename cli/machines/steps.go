@@ -15,6 +15,8 @@ type step struct {
 	run        func(m *machines, ctx context.Context) error
 	// packages are those that it installs: "new", "release", or upstream's "suite".
 	packages []string
+	// apart says that it boots hosts of its own, and needs no others.
+	apart bool
 }
 
 // steps are all, in the order of a whole run.
@@ -28,7 +30,10 @@ var steps = []step{
 	{name: "power", help: "cut the power of all hosts at once while clients write", run: (*machines).power},
 	{name: "volumes", help: "cut it again and again while a replicated volume is written", run: (*machines).volumes},
 	{name: "purge", help: "purge the package from one host, then from all", run: (*machines).purge},
-	{name: "specs", help: "upstream's specs that want more than an ordinary sandbox has", run: (*machines).specs, packages: []string{"suite"}},
+	{
+		name: "specs", help: "upstream's specs that want more than an ordinary sandbox has", run: (*machines).specs, packages: []string{"suite"},
+		apart: true,
+	},
 	{
 		name: "upgrade", help: "install the release, then this commit's package on one host after another", run: (*machines).upgrade,
 		packages: []string{"release", "new"},
@@ -60,8 +65,10 @@ func (m *machines) run(ctx context.Context, chosen []step) error {
 	files := &http.Server{Handler: http.FileServer(http.Dir(m.file("packages"))), ReadHeaderTimeout: time.Minute}
 	go func() { _ = files.Serve(listener) }() // ends with Close
 	defer files.Close()
-	if err := m.boot(ctx); err != nil {
-		return err
+	if slices.ContainsFunc(chosen, func(s step) bool { return !s.apart }) {
+		if err := m.boot(ctx); err != nil {
+			return err
+		}
 	}
 	for _, s := range chosen {
 		begun := time.Now()
