@@ -2,8 +2,10 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"runtime"
 	"sync"
 
@@ -58,7 +60,22 @@ func (d demoted) Enabled(ctx context.Context, level slog.Level) bool {
 
 func (d demoted) Handle(ctx context.Context, r slog.Record) error {
 	r.Level -= demotion
+	if r.Level > slog.LevelDebug && ownClose(r) {
+		if r.Level = slog.LevelDebug; !d.Handler.Enabled(ctx, r.Level) {
+			return nil
+		}
+	}
 	return d.Handler.Handle(ctx, r)
+}
+
+// ownClose reports whether a record's error is only that this process has closed a connection, as it does at the end of every exec.
+func ownClose(r slog.Record) (closed bool) {
+	r.Attrs(func(attr slog.Attr) bool {
+		err, _ := attr.Value.Any().(error)
+		closed = errors.Is(err, net.ErrClosed)
+		return !closed
+	})
+	return closed
 }
 
 func (d demoted) WithAttrs(attrs []slog.Attr) slog.Handler {

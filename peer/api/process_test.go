@@ -1,0 +1,32 @@
+package api
+
+import (
+	"bytes"
+	"log/slog"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/go-logr/logr"
+)
+
+// TestUpstreamsErrorsAreLogged as information, and only for debugging if they are about a connection that the peer has closed itself.
+func TestUpstreamsErrorsAreLogged(t *testing.T) {
+	for _, test := range []struct {
+		cause error
+		level slog.Level
+		want  string
+	}{
+		{syscall.ECONNRESET, slog.LevelInfo, "level=INFO"},
+		{net.ErrClosed, slog.LevelInfo, ""},
+		{net.ErrClosed, slog.LevelDebug, "level=DEBUG"},
+	} {
+		var log bytes.Buffer
+		upstream := logr.FromSlogHandler(demoted{slog.NewTextHandler(&log, &slog.HandlerOptions{Level: test.level})})
+		upstream.Error(&net.OpError{Op: "read", Net: "tcp", Err: test.cause}, "Error on socket receive")
+		if got := log.String(); (got == "") != (test.want == "") || !strings.Contains(got, test.want) {
+			t.Errorf("%v in a log of level %s: got %q, want %q", test.cause, test.level, got, test.want)
+		}
+	}
+}
