@@ -143,13 +143,13 @@ func (s *staticPods) bring() (ending bool) {
 		if want := s.want[name]; want != nil && want.UID == pod.UID {
 			continue
 		}
-		s.agent.Remove(pod.UID)
 		if _, err := s.agent.Pod(pod.Namespace, pod.Name, pod.UID); err == nil {
 			ending = true
-			continue
+		} else {
+			s.ledger.Remove(pod.UID)
+			delete(s.running, name)
 		}
-		s.ledger.Remove(pod.UID)
-		delete(s.running, name)
+		s.agent.Remove(pod.UID) // after the ledger: it has pods that wait to grow ask at once
 	}
 	for name, pod := range s.want {
 		if s.running[name] == nil {
