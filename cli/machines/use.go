@@ -184,7 +184,8 @@ func (m *machines) firewall(ctx context.Context) error {
 }
 
 // flushed asks a pod that a policy closes, from a pod of this host, over and over, while the firewall is restarted; and a Service until it answers.
-// It prints how many requests came through, and after how many milliseconds the Service answered.
+// It prints how many requests came through, and after how many milliseconds the Service answered. TCP would repeat a lost SYN only after
+// a second, so the Service is asked anew ten times as often.
 const flushed = `set -e
 pod=$(pgrep -xo web)
 closed() { ! nsenter --target "$pod" --net curl -fs -m 1 http://%s:8080/ >/dev/null; }
@@ -195,7 +196,7 @@ touch /run/asking
 ( while [ -e /run/asking ]; do closed || echo; done >/run/opened ) &
 systemctl restart nftables
 begun=$(now)
-until curl -fs -m 1 http://%s/ >/dev/null; do [ "$(now)" -lt $((begun + 10000)) ] || break; done
+until curl -fs -m 1 --connect-timeout 0.1 http://%s/ >/dev/null; do [ "$(now)" -lt $((begun + 10000)) ] || break; done
 ended=$(now)
 sleep 1
 rm /run/asking
