@@ -79,11 +79,11 @@ const (
 	// outdatedPause is how long after certificates were taken back a new one is sure to count: it is judged by whole seconds, and by two clocks.
 	outdatedPause = 2 * time.Second
 	// gather is how long changes of the members are collected before the file is written, and rest is how long it is left alone after that. Each
-	// peer has such a file, which takes milliseconds to write: if every join had it written everywhere, that would be a good part of what a join
-	// costs the others. Who asks the peer for a kubeconfig gets one that is up to date.
+	// peer has such a file, with a kilobyte for each other one, and hosts often join many at a time. Who asks the peer for a kubeconfig gets one
+	// that is up to date.
 	gather = time.Second
 	rest   = 15 * time.Second
-	// restEach is the rest for each peer that it names, if that comes to more: it is a thousand times what writing takes.
+	// restEach is the rest for each peer that it names, if that comes to more.
 	restEach = 300 * time.Millisecond
 	// A clock that was set by more than jump may have signed a certificate that has ended, or does not count yet. It is looked at every jumpLook.
 	jump     = time.Hour
