@@ -4,11 +4,11 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
@@ -79,14 +79,22 @@ func (l *Leader) Run(ctx context.Context) error {
 func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 	ticker := time.NewTicker(lease.JudgeInterval)
 	defer ticker.Stop()
+	members := l.Members.Subscribe(ctx)
+	var servers []netip.AddrPort // nil when nodes or members have changed
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-l.queue.Woken():
 		case <-ticker.C:
+		case _, open := <-members:
+			if servers = nil; !open {
+				members = nil
+			}
+			continue // there may be thousands in a row
 		}
 		for _, c := range l.queue.Take() {
+			servers = nil
 			if c.Gone {
 				l.view.Delete(c.Object)
 				l.deleted[c.Object.GetName()], l.swept = true, time.Time{} // it counts at once
@@ -99,7 +107,10 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 			continue
 		}
 		l.judgeNodes(ctx, time.Now())
-		serving.offer(l.whoServes())
+		if servers == nil {
+			servers = l.whoServes()
+		}
+		serving.offer(servers)
 		l.sweep(ctx, time.Now())
 	}
 }
@@ -164,14 +175,17 @@ func (l *Leader) sweep(ctx context.Context, now time.Time) {
 	}
 	l.swept = now
 	l.reportBrakes()
-	alive := func(peerID string) bool {
-		return slices.ContainsFunc(l.Members.Members(), func(m membership.Member) bool { return m.PeerID == peerID && m.Status == membership.Alive })
+	alive := sets.New[string]()
+	for _, member := range l.Members.Members() {
+		if member.Status == membership.Alive {
+			alive.Insert(member.PeerID)
+		}
 	}
 	restarting, err := l.Records.Restarting(ctx)
 	if err != nil {
 		return
 	}
-	removed, err := l.Records.RemoveGone(ctx, alive, func(name string) bool {
+	removed, err := l.Records.RemoveGone(ctx, alive.Has, func(name string) bool {
 		node, known := l.view.Node(name)
 		return known && node.Object != nil || restarting[name] // then it makes its Node anew in a moment
 	}, func(name string) bool { return l.deleted[name] })

@@ -72,7 +72,7 @@ func (j *Judge) unsettled(v *placement.View, renewed map[string]time.Time, o Opt
 // instance because its clock is so far off that it must not write.
 func Broken(v *placement.View, plan placement.Plan) map[string]bool {
 	broken := map[string]bool{}
-	for _, n := range v.Nodes() {
+	for _, n := range v.Slots() {
 		if n.Lost() {
 			broken[n.Name] = true
 		}
