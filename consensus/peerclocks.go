@@ -2,7 +2,7 @@ package consensus
 
 import (
 	"context"
-	"sync"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -16,6 +16,12 @@ const (
 	// clockAge is how long what they said counts, if Config.Offset goes on not
 	// knowing.
 	clockAge = 10 * time.Second
+	// It is enough if mediansEnough peers answer that know the median, so that two outvote a wrong one, or clocksEnough at all. Each question is a
+	// TLS handshake: asking all would cost every peer one for each that starts, and one between any two when a cluster's power is back.
+	mediansEnough = 3
+	clocksEnough  = 15
+	// moreClocksAfter is when as many again are asked as have not answered.
+	moreClocksAfter = 200 * time.Millisecond
 )
 
 // clockReading is what one peer says about its clock.
@@ -56,43 +62,66 @@ func (c *peerClocks) ClockAhead(ctx context.Context) (ahead time.Duration, known
 	if age := time.Since(c.at); c.known && age < clockAge || age < clockPatience {
 		return c.ahead + c.cfg.Now().Round(0).Sub(c.wall) - age, c.known
 	}
-	c.ahead, c.known = c.ask(ctx)
+	c.ahead, c.known = store.AheadOf(sampleClocks(ctx, following(c.cfg.PeerID, c.cfg.Peers()), c.ask))
 	c.at, c.wall = time.Now(), c.cfg.Now().Round(0)
 	return c.ahead, c.known
 }
 
-// ask asks every peer that is believed alive; known is false if none of them
-// answered, as when there is none.
-func (c *peerClocks) ask(ctx context.Context) (ahead time.Duration, known bool) {
+// following are the others of the peers, beginning behind this one: so each peer asks others first. PURE.
+func following(self string, peers []string) []string {
+	i := slices.Index(peers, self)
+	if i < 0 {
+		return peers
+	}
+	return slices.Concat(peers[i+1:], peers[:i])
+}
+
+// sampleClocks asks more and more of the peers, in their order, until enough have answered or clockPatience is over. ask ends with its ctx.
+func sampleClocks(ctx context.Context, peers []string, ask func(context.Context, string) *store.ClockOffset) (offsets []store.ClockOffset) {
 	ctx, cancel := context.WithTimeout(ctx, clockPatience)
 	defer cancel()
-	var (
-		mu       sync.Mutex
-		all      sync.WaitGroup
-		readings []store.ClockOffset
-	)
-	for _, peer := range c.cfg.Peers() {
-		if peer == c.cfg.PeerID {
-			continue
+	answers, awaited, medians := make(chan *store.ClockOffset, len(peers)), 0, 0
+	askMore := func(n int) {
+		for ; n > 0 && len(peers) > 0 && ctx.Err() == nil; n-- {
+			go func(peer string) { answers <- ask(ctx, peer) }(peers[0])
+			peers, awaited = peers[1:], awaited+1
 		}
-		all.Go(func() {
-			begun, before := time.Now(), c.cfg.Now()
-			a, err := c.peers.ask(ctx, peer, call{Verb: verbClock}, clockPatience)
-			if err != nil || a.Clock == nil {
-				return // gone, or of a version that does not know the question
-			}
-			middle := before.Add(time.Since(begun) / 2)
-			offset := store.ClockOffset{Ahead: middle.Sub(time.Unix(0, a.Clock.Now)), Median: a.Clock.Known}
-			if a.Clock.Known {
-				offset.Ahead += time.Duration(a.Clock.Ahead)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			readings = append(readings, offset)
-		})
 	}
-	all.Wait()
-	return store.AheadOf(readings)
+	more := time.NewTicker(moreClocksAfter)
+	defer more.Stop()
+	for askMore(mediansEnough); awaited > 0 && medians < mediansEnough && len(offsets) < clocksEnough; {
+		select {
+		case <-more.C:
+			askMore(awaited)
+		case offset := <-answers:
+			awaited--
+			switch {
+			case offset == nil:
+				askMore(1)
+			case offset.Median:
+				offsets, medians = append(offsets, *offset), medians+1
+			default:
+				offsets = append(offsets, *offset)
+				askMore(min(2, clocksEnough-len(offsets)-awaited))
+			}
+		}
+	}
+	return offsets
+}
+
+// ask compares the clock with a peer's; nil if that is gone, or of a version that does not know the question.
+func (c *peerClocks) ask(ctx context.Context, peer string) *store.ClockOffset {
+	begun, before := time.Now(), c.cfg.Now()
+	a, err := c.peers.ask(ctx, peer, call{Verb: verbClock}, clockPatience)
+	if err != nil || a.Clock == nil {
+		return nil
+	}
+	middle := before.Add(time.Since(begun) / 2)
+	offset := &store.ClockOffset{Ahead: middle.Sub(time.Unix(0, a.Clock.Now)), Median: a.Clock.Known}
+	if a.Clock.Known {
+		offset.Ahead += time.Duration(a.Clock.Ahead)
+	}
+	return offset
 }
 
 // reading answers another host's question.
