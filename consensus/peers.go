@@ -109,6 +109,7 @@ func (p *peers) conn(peer string) (*peerConn, error) {
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connectionWindow),
+		grpc.WithReadBufferSize(0), // TLS has one
 		grpc.WithIdleTimeout(hangUpAfter),
 		grpc.WithDisableServiceConfig(),
 	)

@@ -22,18 +22,18 @@ type remoteWatch struct {
 	stream        grpc.ClientStream
 	cancel        context.CancelFunc
 	at, recovered store.Revision
-	// marked is whether any mark was asked for. Those in marks wait to be sent, and wake wakes who sends them.
-	marked atomic.Bool
-	mu     sync.Mutex
-	marks  []store.Revision
-	wake   chan struct{}
+	// marked is whether any mark was asked for. Those in marks wait to be sent, and sending says that somebody does.
+	marked  atomic.Bool
+	mu      sync.Mutex
+	marks   []store.Revision
+	sending bool
 }
 
 func (p *peers) watch(ctx context.Context, peer string, shard uint64, opts WatchOptions) (*remoteWatch, error) {
 	// The stream outlives ctx, which bounds the opening only.
 	living, cancel := context.WithCancel(p.life.ctx)
 	opening := context.AfterFunc(ctx, cancel)
-	w := &remoteWatch{peers: p, peer: peer, shard: shard, progress: opts.Progress, cancel: cancel, wake: make(chan struct{}, 1)}
+	w := &remoteWatch{peers: p, peer: peer, shard: shard, progress: opts.Progress, cancel: cancel}
 	slow := time.AfterFunc(readAttempt+answerSlack, cancel)
 	defer slow.Stop()
 	stream, err := p.open(living, peer, methodWatch, call{Shard: shard, Watch: &opts})
@@ -51,10 +51,6 @@ func (p *peers) watch(ctx context.Context, peer string, shard uint64, opts Watch
 		return nil, &tryAgain{cause: fmt.Errorf("peer %s: too slow", peer)}
 	}
 	w.stream, w.at, w.recovered = stream, first.At, first.Recovered
-	if !p.life.serve(w.sendMarks) {
-		cancel()
-		return nil, ErrClosed
-	}
 	return w, nil
 }
 
@@ -68,33 +64,28 @@ func (w *remoteWatch) Stop() { w.cancel() }
 func (w *remoteWatch) Mark(rev store.Revision) {
 	w.marked.Store(true)
 	w.mu.Lock()
+	defer w.mu.Unlock()
 	w.marks = append(w.marks, rev)
 	slices.Sort(w.marks)
 	if n := len(w.marks); n > 2 {
 		w.marks = append(w.marks[:1], w.marks[n-1])
 	}
-	w.mu.Unlock()
-	select {
-	case w.wake <- struct{}{}:
-	default: // who sends will look anyway
-	}
+	w.sending = w.sending || w.peers.life.serve(w.sendMarks)
 }
 
-// sendMarks sends what was asked for until the watch ends. If that fails, the stream has failed, and Next says so.
+// sendMarks sends until no mark waits: a peer has hundreds of watches, and most are never asked for one. If it fails, the stream has, and Next says so.
 func (w *remoteWatch) sendMarks() {
-	defer w.cancel()
 	for {
-		select {
-		case <-w.stream.Context().Done():
-			return
-		case <-w.wake:
-		}
 		w.mu.Lock()
 		marks := w.marks
-		w.marks = nil
+		w.marks, w.sending = nil, len(marks) > 0
 		w.mu.Unlock()
+		if len(marks) == 0 {
+			return
+		}
 		for _, rev := range marks {
 			if w.stream.SendMsg(&call{Shard: w.shard, UpTo: rev}) != nil {
+				w.cancel()
 				return
 			}
 		}

@@ -59,6 +59,7 @@ func (s *server) listen() error {
 	}
 	s.grpc = grpc.NewServer(
 		grpc.ForceServerCodec(codec),
+		grpc.ReadBufferSize(0), // TLS has one
 		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage),
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connectionWindow),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 5 * time.Second}),
