@@ -25,7 +25,7 @@ type Feed struct {
 	// Settled, if set, is called when all that the filter wants has been told once, and again after each Reread.
 	Settled func()
 	// Progress is for those who wait until a feed has reached a revision: Apply is then called for every change of the shard, also of what the
-	// feed is not about.
+	// feed is not about. Who seldom waits calls Mark instead.
 	Progress bool
 	// Apply takes what changed, and up to which revision of the shard everything is told. Its first call brings the whole list, even
 	// an empty one. It is called from one goroutine.
@@ -38,6 +38,18 @@ type Feed struct {
 	watch *consensus.Watch
 	again bool // the list does not have what the filter wants by now
 	whole bool // a list has been told, and nothing more is wanted
+	// marked is the highest revision that Mark was given.
+	marked store.Revision
+}
+
+// Mark has Apply told when the feed has reached a revision, also if nothing has changed that it is about. It may be called before Run.
+func (f *Feed) Mark(rev store.Revision) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.marked = max(f.marked, rev)
+	if f.watch != nil {
+		f.watch.Mark(rev)
+	}
 }
 
 // Reread brings what a filter that wants more than before has missed.
@@ -55,8 +67,12 @@ func (f *Feed) reading(watch *consensus.Watch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.watch = watch
-	if watch != nil && f.again {
+	switch {
+	case watch == nil:
+	case f.again:
 		watch.Stop()
+	case f.marked > f.told:
+		watch.Mark(f.marked)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
 	"testing"
 	"time"
 
@@ -135,5 +136,45 @@ func TestAFeedDoesNotGoBack(t *testing.T) {
 	network.Heal()
 	if list, err := f.list(ctx); err != nil || list.Revision < f.told || len(list.KVs) != 2 {
 		t.Errorf("told up to %v, it reads %d objects at %v: %v", f.told, len(list.KVs), list.Revision, err)
+	}
+}
+
+// TestAFeedTellsHowFarItIsWhenAsked, before it runs and while it does, with a replica and without, and is not woken by other keys otherwise.
+func TestAFeedTellsHowFarItIsWhenAsked(t *testing.T) {
+	network := consensustest.NewNetwork()
+	oneShard := func(c *consensus.Config) { c.DataShards = 1 }
+	holder := network.Open(t, "a", t.TempDir(), oneShard)
+	consensustest.Found(t, holder)
+	other := func() store.Revision {
+		res, err := holder.Propose(t.Context(), 1, store.Transaction{Ops: []store.Op{{Key: Services + "ns/web", Value: []byte("{}")}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return res.Revision
+	}
+	for name, host := range map[string]*consensus.Host{"a": holder, "b": network.Open(t, "b", t.TempDir(), oneShard)} {
+		queue := NewQueue()
+		f := &Feed{Host: host, Shard: 1, Prefix: Pods, Log: slog.New(slog.DiscardHandler), Apply: queue.From(1, Pods)}
+		isAt := func(want store.Revision) error {
+			if got := queue.Reached(1, Pods); got != want {
+				return fmt.Errorf("the feed of %s is at %v, not %v", name, got, want)
+			}
+			return nil
+		}
+		reaches := func(what string, want store.Revision) {
+			polling.Until(t, time.Millisecond, 30*time.Second, what, func(context.Context) error { return isAt(want) })
+		}
+		listed := other()
+		f.Mark(listed + 1)
+		var running sync.WaitGroup
+		running.Go(func() { _ = f.Run(t.Context()) })
+		t.Cleanup(running.Wait)
+		reaches("the list", listed)
+		marked := other()
+		reaches("what was asked for before", marked)
+		last := other()
+		polling.Throughout(t, 10*time.Millisecond, 100*time.Millisecond, "nobody has asked", func() error { return isAt(marked) })
+		f.Mark(last)
+		reaches("what is asked for now", last)
 	}
 }

@@ -31,6 +31,9 @@ type follower struct {
 	log  *slog.Logger
 
 	queue *feed.Queue
+
+	mu    sync.Mutex
+	feeds map[uint64]*feed.Feed // of pods, by shard
 }
 
 // Run follows all shards until ctx ends. changed is told which ConfigMaps and Secrets change.
@@ -129,6 +132,7 @@ func (f *follower) caughtUp(ctx context.Context, shard uint64) error {
 	if err != nil {
 		return err
 	}
+	f.podsOf(shard).Mark(decided)
 	return f.queue.AwaitApplied(ctx, shard, feed.Pods, decided)
 }
 
@@ -136,18 +140,30 @@ func (f *follower) caughtUp(ctx context.Context, shard uint64) error {
 // another peer would keep both busy for longer.
 const ownCopy = 10 * time.Second
 
-// followShard follows the pods of a shard that may be this node's: what is bound to it has its name in it. The others, which are most of a
-// cluster's objects, are not even decoded.
+// followShard runs the feed of a shard.
 func (f *follower) followShard(ctx context.Context, shard uint64) error {
 	waiting, cancel := context.WithTimeout(ctx, ownCopy)
 	_ = f.host.AwaitReplica(waiting, shard) // without it, another peer is asked
 	cancel()
-	name := []byte(f.name)
-	mine := &feed.Feed{
-		Host: f.host, Shard: shard, Prefix: feed.Pods, Log: f.log, Apply: f.queue.From(shard, feed.Pods), Progress: true,
-		Filter: feed.Filter{Value: func(_ string, value []byte) bool { return bytes.Contains(value, name) }},
+	return f.podsOf(shard).Run(ctx)
+}
+
+// podsOf is the feed of a shard's pods that may be this node's: what is bound to it has its name in it. The others, which are most of a
+// cluster's objects, are not even decoded. It goes without Progress, by which every write to a shard would wake every peer.
+func (f *follower) podsOf(shard uint64) *feed.Feed {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.feeds == nil {
+		f.feeds = map[uint64]*feed.Feed{}
 	}
-	return mine.Run(ctx)
+	if f.feeds[shard] == nil {
+		name := []byte(f.name)
+		f.feeds[shard] = &feed.Feed{
+			Host: f.host, Shard: shard, Prefix: feed.Pods, Log: f.log, Apply: f.queue.From(shard, feed.Pods),
+			Filter: feed.Filter{Value: func(_ string, value []byte) bool { return bytes.Contains(value, name) }},
+		}
+	}
+	return f.feeds[shard]
 }
 
 // followContent tells the agent, and changed, which ConfigMaps or Secrets of a shard change, so that mounted ones are brought up to date at once.
