@@ -23,16 +23,24 @@ func (p *Proxy) SetHosts(ctx context.Context, hosts []Host) error {
 	var failed []error
 	for _, v := range p.versions {
 		seen := seenAs(hosts, v.node)
-		if v.hosts != nil && maps.Equal(v.hosts, seen) {
-			continue
-		}
-		if err := v.ruleset.ShowHosts(ctx, v.node.PodCIDR, seen); err != nil {
+		if err := v.showHosts(ctx, seen); err != nil {
 			failed = append(failed, fmt.Errorf("show pods the addresses of other nodes: %w", err))
 			continue
 		}
 		v.hosts = seen
 	}
 	return errors.Join(failed...)
+}
+
+// showHosts adds those that have joined, which takes the kernel the same time however many there are. For anything else the table is replaced.
+func (v *version) showHosts(ctx context.Context, seen map[netip.Addr]netip.Addr) error {
+	more := maps.Clone(seen)
+	maps.DeleteFunc(more, func(from, to netip.Addr) bool { return v.hosts[from] == to })
+	allStay := v.hosts != nil && len(seen)-len(more) == len(v.hosts)
+	if allStay && (len(more) == 0 || v.ruleset.ShowMoreHosts(ctx, more) == nil) {
+		return nil
+	}
+	return v.ruleset.ShowHosts(ctx, v.node.PodCIDR, seen)
 }
 
 // seenAs leads from the addresses in the tunnel to those that pods are to see, of the IP version of node. Behind a NAT another node may have the same

@@ -3,6 +3,7 @@ package vip
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -23,6 +24,29 @@ func (k *kernelRuleset) hostsTable() *nftables.Table {
 	return &nftables.Table{Name: hostsTable, Family: k.family.Table}
 }
 
+func (k *kernelRuleset) hostsMap() *nftables.Set {
+	return &nftables.Set{Table: k.hostsTable(), ID: 1, Name: "hosts", IsMap: true, KeyType: k.family.Address, DataType: k.family.Address}
+}
+
+func (k *kernelRuleset) stageHosts(seen map[netip.Addr]netip.Addr) error {
+	return nft.InChunks(k.conn.SetAddElements, k.hostsMap(), slices.Collect(maps.Keys(seen)), func(from netip.Addr) nftables.SetElement {
+		return nftables.SetElement{Key: from.AsSlice(), Val: seen[from].AsSlice()}
+	})
+}
+
+// ShowMoreHosts implements Ruleset.
+func (k *kernelRuleset) ShowMoreHosts(_ context.Context, more map[netip.Addr]netip.Addr) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if err := k.stageHosts(more); err != nil {
+		return err
+	}
+	if err := k.conn.Flush(); err != nil {
+		return fmt.Errorf("add to nftables table %s: %w", hostsTable, err)
+	}
+	return nil
+}
+
 // ShowHosts replaces the table.
 func (k *kernelRuleset) ShowHosts(_ context.Context, pods netip.Prefix, seen map[netip.Addr]netip.Addr) error {
 	k.mu.Lock()
@@ -31,15 +55,11 @@ func (k *kernelRuleset) ShowHosts(_ context.Context, pods netip.Prefix, seen map
 	k.conn.AddTable(table)
 	k.conn.DelTable(table) // whatever was there, gone in the same transaction
 	k.conn.AddTable(table)
-	hosts := &nftables.Set{Table: table, ID: 1, Name: "hosts", IsMap: true, KeyType: k.family.Address, DataType: k.family.Address}
-	var elements []nftables.SetElement
-	for from, to := range seen {
-		elements = append(elements, nftables.SetElement{Key: from.AsSlice(), Val: to.AsSlice()})
-	}
+	hosts := k.hostsMap()
 	if err := k.conn.AddSet(hosts, nil); err != nil {
 		return err
 	}
-	if err := nft.InChunks(k.conn.SetAddElements, hosts, elements, func(e nftables.SetElement) nftables.SetElement { return e }); err != nil {
+	if err := k.stageHosts(seen); err != nil {
 		return err
 	}
 	chain := k.conn.AddChain(&nftables.Chain{

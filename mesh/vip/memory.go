@@ -43,6 +43,9 @@ func (m *Memory) ShowHosts(context.Context, netip.Prefix, map[netip.Addr]netip.A
 	return nil
 }
 
+// ShowMoreHosts does nothing either.
+func (m *Memory) ShowMoreHosts(context.Context, map[netip.Addr]netip.Addr) error { return nil }
+
 // Look finds everything: nobody else has this memory.
 func (m *Memory) Look(context.Context, Node, bool) ([]string, error) { return nil, nil }
 

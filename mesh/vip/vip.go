@@ -29,6 +29,8 @@ type Ruleset interface {
 	Apply(ctx context.Context, c Changes) error
 	// ShowHosts lets the pods of a range see these addresses, the values, instead of those from which other nodes' connections arrive.
 	ShowHosts(ctx context.Context, pods netip.Prefix, seen map[netip.Addr]netip.Addr) error
+	// ShowMoreHosts adds to what ShowHosts was given. It fails if the table is gone.
+	ShowMoreHosts(ctx context.Context, more map[netip.Addr]netip.Addr) error
 	// Look puts the way to node's Services back if it is missing, and names that. If it is to look at the rules, too, it names the tables that are
 	// not whole.
 	Look(ctx context.Context, node Node, rules bool) (gone []string, err error)
@@ -63,7 +65,7 @@ type version struct {
 	node      Node // with the ranges and addresses of this version alone
 	table     *Table
 	installed bool                      // the ruleset is what table says; false: the next Sync replaces it
-	hosts     map[netip.Addr]netip.Addr // what ShowHosts was given last; nil: nothing yet
+	hosts     map[netip.Addr]netip.Addr // what pods are shown; nil: nothing yet
 }
 
 // Open prepares a proxy. Rules of a predecessor stay in force until the first Sync replaces them in one step.
