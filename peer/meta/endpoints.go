@@ -5,6 +5,16 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+)
+
+// Every peer reads the endpoints when they change, and hosts often join many at a time. So after a write, further peers wait restEach for each that
+// serves meanwhile, and restMost at most. One that serves no more is taken out at once.
+const (
+	restEach = 300 * time.Millisecond
+	restMost = 30 * time.Second
 )
 
 // endpoints keeps those of the kubernetes Service. It stands beside the loop that judges: they lie in a data shard, which may be without a
@@ -15,7 +25,7 @@ type endpoints struct {
 	log    *slog.Logger
 }
 
-// offer brings who serves now. Only one goroutine may call it.
+// offer brings who serves now. Only one goroutine may call it, again and again: what was not written is not kept.
 func (e endpoints) offer(peers []netip.AddrPort) {
 	select {
 	case <-e.latest:
@@ -27,6 +37,7 @@ func (e endpoints) offer(peers []netip.AddrPort) {
 // Run writes what is offered, if it differs, until ctx ends.
 func (e endpoints) Run(ctx context.Context) error {
 	var advertised []netip.AddrPort
+	var rested time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -35,8 +46,11 @@ func (e endpoints) Run(ctx context.Context) error {
 			if len(peers) == 0 || slices.Equal(peers, advertised) {
 				continue
 			}
+			if time.Now().Before(rested) && sets.New(peers...).HasAll(advertised...) {
+				continue
+			}
 			if err := e.api.SetKubernetesEndpoints(ctx, peers); err == nil {
-				advertised = peers
+				advertised, rested = peers, time.Now().Add(min(restEach*time.Duration(len(peers)), restMost))
 			} else if ctx.Err() == nil {
 				e.log.Warn("the endpoints of the kubernetes Service could not be written", "error", err)
 			}
