@@ -79,8 +79,9 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config) error {
 		return newExternalAddresses(config), nil
 	})
 	o.GenericAdmission.Plugins.Register(podGroupsName, func(io.Reader) (admission.Interface, error) { return newPodGroups(config), nil })
+	o.GenericAdmission.Plugins.Register(readyNodesName, func(io.Reader) (admission.Interface, error) { return newReadyNodes(), nil })
 	o.GenericAdmission.RecommendedPluginOrder = append(slices.Clone(o.GenericAdmission.RecommendedPluginOrder), access.GuardName,
-		externalAddressesName, podGroupsName)
+		externalAddressesName, podGroupsName, readyNodesName)
 	// the plugin's only settings are flags
 	flags := pflag.NewFlagSet("admission", pflag.ContinueOnError)
 	defaulttolerationseconds.RegisterFlags(flags)
