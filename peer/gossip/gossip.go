@@ -178,17 +178,39 @@ func (g *Gossip) Hint(ctx context.Context, addresses []string) error {
 	return nil
 }
 
-// KeepSeeds writes down where the others are, whenever they change, for the next start.
+// Who has written down enoughSeeds finds the cluster by these, and collects further changes for seedsRest: hosts often join many at a time.
+const (
+	enoughSeeds = 8
+	seedsRest   = 15 * time.Second
+)
+
+// KeepSeeds writes down where the others are, when they change, for the next start.
 func (g *Gossip) KeepSeeds(ctx context.Context) error {
 	members := g.members.Load()
-	changes := members.Subscribe(ctx)
-	for {
-		if err := g.entry.Config.Dir().SaveSeeds(seedsOf(members.Addresses(), g.entry.Seeds)); err != nil {
+	keepSeeds(members.Subscribe(ctx), func() int {
+		seeds := seedsOf(members.Addresses(), g.entry.Seeds)
+		if err := g.entry.Config.Dir().SaveSeeds(seeds); err != nil {
 			g.log.Error("peer addresses could not be written down", "error", err)
+			return 0
 		}
-		if _, open := <-changes; !open {
-			return nil
+		return len(seeds)
+	})
+	return nil
+}
+
+// keepSeeds saves until changes is closed. save says how many are written down.
+func keepSeeds(changes <-chan membership.Event, save func() int) {
+	saved := save()
+	for range changes {
+		due := time.After(seedsRest)
+		for collecting := saved >= enoughSeeds; collecting; {
+			select {
+			case _, collecting = <-changes:
+			case <-due:
+				collecting = false
+			}
 		}
+		saved = save()
 	}
 }
 

@@ -3,7 +3,12 @@ package gossip
 import (
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"shoal/mesh/membership"
 )
 
 func TestNamesOutliveAddresses(t *testing.T) {
@@ -15,4 +20,33 @@ func TestNamesOutliveAddresses(t *testing.T) {
 	if got := seedsOf(nil, nil); got == nil || len(got) != 0 {
 		t.Errorf("%#v is not an empty list in the file", got)
 	}
+}
+
+func TestFewSeedsAreSavedAtOnceAndFurtherOnesTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var known, saved atomic.Int32
+		changes := make(chan membership.Event)
+		go keepSeeds(changes, func() int { saved.Store(known.Load()); return int(saved.Load()) })
+		join := func(n int) {
+			for range n {
+				synctest.Wait()
+				known.Add(1)
+				changes <- membership.Event{}
+			}
+		}
+		wants := func(when string, want int32) {
+			if synctest.Wait(); saved.Load() != want {
+				t.Errorf("%s: %d are saved, want %d", when, saved.Load(), want)
+			}
+		}
+		join(1)
+		wants("the first", 1)
+		join(19)
+		wants("many at once", enoughSeeds)
+		<-time.After(seedsRest)
+		wants("after the rest", 20)
+		join(1)
+		close(changes)
+		wants("at the end", 21)
+	})
 }
