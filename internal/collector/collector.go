@@ -27,9 +27,10 @@ const (
 	// that often is two fifths of all that such a peer does.
 	idleGarbage = 6 << 20
 	// stirRate, in bytes allocated per second, is what an idle peer needs for no more than a moment, when a host joins for instance. With its usual
-	// setting it would collect twice for that, which is more work than all the rest; so for stirFor seconds it may keep what its start left room for.
-	stirRate = 1 << 20
-	stirFor  = 30
+	// setting it would collect twice for that, which is more work than all the rest; so for stirFor seconds it may keep stirGarbage.
+	stirRate    = 1 << 20
+	stirFor     = 30
+	stirGarbage = 24 << 20
 	// starvedAssists is for how long in a second the goroutines of an idle peer must have helped to collect for it to count as starved. It allocates
 	// little because it gets no processor, and a collection holds its heartbeats up for a second: for starvedFor seconds it keeps a busy peer's garbage.
 	starvedAssists = 0.1
@@ -86,10 +87,9 @@ func (l *load) next(allocated uint64) bool {
 	} else {
 		l.calm++
 	}
-	idle := l.quiet >= quietFor
-	changed := idle != l.idle
-	l.idle = idle
-	return changed
+	was := l.idle
+	l.idle = l.quiet >= quietFor
+	return l.idle != was
 }
 
 // rests reports whether this is a second in which an idle peer gives memory back.
@@ -101,18 +101,40 @@ func (l *load) rests() bool {
 	return since == 0 || since == restAgain || since > 0 && since%restEvery == 0
 }
 
-// stirred reports whether an idle peer has had something to do lately.
-func (l *load) stirred() bool { return l.idle && l.calm < stirFor }
+// pace is how much a peer has to do.
+type pace int
 
-// percent is the collector's setting for a load and a size of what is alive. starting holds for a peer that is stirred, too.
-func percent(starting, idle bool, alive, garbage uint64) int {
+const (
+	busy pace = iota
+	starting
+	stirred
+	idle
+)
+
+func (l *load) pace() pace {
 	switch {
-	case starting && alive < startSize:
-		return startPercent
-	case idle:
-		return int(min(max(100*idleGarbage/max(alive, 1), idlePercent), startPercent))
+	case l.starved > 0, !l.idle && l.allocated >= startWork:
+		return busy
+	case !l.idle:
+		return starting
+	case l.calm < stirFor:
+		return stirred
 	}
-	return int(min(max(100*garbage/max(alive, 1), leastPercent), busyPercent))
+	return idle
+}
+
+// percent is the collector's setting for a pace and a size of what is alive. garbage is the most that the host allows.
+func percent(p pace, alive, garbage uint64) int {
+	share := func(garbage, least, most uint64) int { return int(min(max(100*garbage/max(alive, 1), least), most)) }
+	switch {
+	case p == starting && alive < startSize:
+		return startPercent
+	case p == stirred:
+		return share(min(stirGarbage, garbage), idlePercent, busyPercent)
+	case p == idle:
+		return share(idleGarbage, idlePercent, startPercent)
+	}
+	return share(garbage, leastPercent, busyPercent)
 }
 
 // allowedGarbage is busyGarbage for a host with so much memory, 0 for one that does not say.
@@ -159,11 +181,10 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 		case <-time.After(sysmon.Together(time.Second)):
 		}
 		metrics.Read(sample)
-		starved := l.starves(sample[2].Value.Float64())
+		l.starves(sample[2].Value.Float64())
 		changed := l.next(sample[0].Value.Uint64())
-		starting := l.stirred() || !l.idle && l.allocated < startWork
 		// The setting stops the world for a moment: not for every small step.
-		if want := percent(starting && !starved, l.idle && !starved, sample[1].Value.Uint64(), garbage); changed || want < set*9/10 || want > set*11/10 {
+		if want := percent(l.pace(), sample[1].Value.Uint64(), garbage); changed || want < set*9/10 || want > set*11/10 {
 			debug.SetGCPercent(want)
 			set = want
 		}

@@ -54,15 +54,15 @@ func TestAnIdlePeerThatIsHeldUpByCollectionsIsStarved(t *testing.T) {
 
 func TestLargeHeapsKeepLittleGarbage(t *testing.T) {
 	for _, c := range []struct {
-		idle  bool
+		pace  pace
 		alive uint64
 		want  int
 	}{
-		{false, 0, 300}, {false, 50 << 20, 300}, {false, 192 << 20, 133}, {false, 1 << 30, 25}, {true, 50 << 20, 12}, {true, 1 << 30, 12},
-		{true, 30 << 20, 20}, {true, 0, 25},
+		{busy, 0, 300}, {busy, 50 << 20, 300}, {busy, 192 << 20, 133}, {busy, 1 << 30, 25}, {idle, 50 << 20, 12}, {idle, 1 << 30, 12},
+		{idle, 30 << 20, 20}, {idle, 0, 25}, {stirred, 30 << 20, 80}, {stirred, 1 << 30, 12},
 	} {
-		if got := percent(false, c.idle, c.alive, allowedGarbage(24<<30)); got != c.want {
-			t.Errorf("idle %v with %d MiB alive: %d, want %d", c.idle, c.alive>>20, got, c.want)
+		if got := percent(c.pace, c.alive, allowedGarbage(24<<30)); got != c.want {
+			t.Errorf("pace %v with %d MiB alive: %d, want %d", c.pace, c.alive>>20, got, c.want)
 		}
 	}
 }
@@ -73,14 +73,17 @@ func TestSmallHostsKeepLittleGarbage(t *testing.T) {
 			t.Errorf("%d MiB of memory: %d MiB, want %d", memory>>20, got>>20, want>>20)
 		}
 	}
+	if got := percent(stirred, 32<<20, allowedGarbage(1<<30)); got != 50 {
+		t.Errorf("%d when it is stirred, want no more than when it is busy", got)
+	}
 }
 
 func TestAStartLeavesFewHoles(t *testing.T) {
 	garbage := allowedGarbage(24 << 30)
-	if got := percent(true, false, 50<<20, garbage); got != startPercent {
+	if got := percent(starting, 50<<20, garbage); got != startPercent {
 		t.Errorf("%d while a small heap is built, want %d", got, startPercent)
 	}
-	if got := percent(true, false, 192<<20, garbage); got != 133 {
+	if got := percent(starting, 192<<20, garbage); got != 133 {
 		t.Errorf("%d while a large store is read, want as always", got)
 	}
 }
@@ -113,7 +116,7 @@ func TestWhatStirsAnIdlePeerIsCollectedOnce(t *testing.T) {
 	second := func(grown uint64) int {
 		allocated += grown
 		l.next(allocated)
-		return percent(l.stirred(), l.idle, 50<<20, busyGarbage)
+		return percent(l.pace(), 50<<20, busyGarbage)
 	}
 	for range quietFor + stirFor {
 		second(0)
@@ -121,7 +124,7 @@ func TestWhatStirsAnIdlePeerIsCollectedOnce(t *testing.T) {
 	for _, step := range []struct {
 		grown uint64
 		want  int
-	}{{stirRate / 4, idlePercent}, {5 << 20, startPercent}, {0, startPercent}} {
+	}{{stirRate / 4, idlePercent}, {5 << 20, 48}, {0, 48}} {
 		if got := second(step.grown); got != step.want {
 			t.Errorf("%d after %d KiB in a second, want %d", got, step.grown>>10, step.want)
 		}
