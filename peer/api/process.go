@@ -60,7 +60,7 @@ func (d demoted) Enabled(ctx context.Context, level slog.Level) bool {
 
 func (d demoted) Handle(ctx context.Context, r slog.Record) error {
 	r.Level -= demotion
-	if r.Level > slog.LevelDebug && ownClose(r) {
+	if r.Level > slog.LevelDebug && harmless(r) {
 		if r.Level = slog.LevelDebug; !d.Handler.Enabled(ctx, r.Level) {
 			return nil
 		}
@@ -68,14 +68,15 @@ func (d demoted) Handle(ctx context.Context, r slog.Record) error {
 	return d.Handler.Handle(ctx, r)
 }
 
-// ownClose reports whether a record's error is only that this process has closed a connection, as it does at the end of every exec.
-func ownClose(r slog.Record) (closed bool) {
+// harmless reports whether a record says only that this process has closed a connection, as it does at the end of every exec, or that a handler has
+// ended after its client had gone, as with probes of a peer that starts. The result of such a handler is its panic.
+func harmless(r slog.Record) (is bool) {
 	r.Attrs(func(attr slog.Attr) bool {
 		err, _ := attr.Value.Any().(error)
-		closed = errors.Is(err, net.ErrClosed)
-		return !closed
+		is = errors.Is(err, net.ErrClosed) || r.Message == "Post-timeout activity" && attr.Key == "result" && attr.Value.Any() == nil
+		return !is
 	})
-	return closed
+	return is
 }
 
 func (d demoted) WithAttrs(attrs []slog.Attr) slog.Handler {

@@ -30,3 +30,14 @@ func TestUpstreamsErrorsAreLogged(t *testing.T) {
 		}
 	}
 }
+
+func TestOfLateHandlersOnlyPanicsAreLogged(t *testing.T) {
+	for result, want := range map[any]bool{nil: false, "index out of range": true} {
+		var log bytes.Buffer
+		upstream := logr.FromSlogHandler(demoted{slog.NewTextHandler(&log, nil)})
+		upstream.Error(nil, "Post-timeout activity", "path", "/readyz", "result", result)
+		if (log.Len() > 0) != want {
+			t.Errorf("with the result %v the log has %q", result, log.String())
+		}
+	}
+}
