@@ -153,12 +153,17 @@ func (l *Leader) await(ctx context.Context, revision store.Revision) {
 	}
 }
 
-// failed are the nodes whose peers gossip has given up on.
+// failed are the nodes whose peers gossip has given up on. A host that has joined anew leaves its former self behind: the living one counts.
 func (l *Leader) failed() map[string]bool {
-	failed := map[string]bool{}
-	for _, member := range l.Members.Members() {
+	failed, members := map[string]bool{}, l.Members.Members()
+	for _, member := range members {
 		if member.Status != membership.Alive {
 			failed[member.Name] = true
+		}
+	}
+	for _, member := range members {
+		if member.Status == membership.Alive {
+			delete(failed, member.Name)
 		}
 	}
 	return failed

@@ -163,3 +163,14 @@ func TestOnlyTheAssignedMembersAreSettled(t *testing.T) {
 		}
 	}
 }
+
+// TestAFormerSelfCostsNoGrace: a host that was emptied and has joined anew under its name is in the gossip twice for a day.
+func TestAFormerSelfCostsNoGrace(t *testing.T) {
+	former, living := membership.Member{Name: "anew", Status: membership.Failed}, membership.Member{Name: "anew", Status: membership.Alive}
+	gone := membership.Member{Name: "gone", Status: membership.Failed}
+	for _, members := range []gossip{{former, gone, living}, {living, gone, former}} {
+		if failed := (&Leader{Members: members}).failed(); failed["anew"] || !failed["gone"] {
+			t.Errorf("given up: %v", failed)
+		}
+	}
+}
