@@ -71,19 +71,50 @@ func TestReleasedPeersLetHostsIn(t *testing.T) {
 	if out, err := host.Command(t.Context(), "upgrade", "--here"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	polling.Until(t, often, soon, "the tokens lose their secrets", func(ctx context.Context) error {
-		list, err := c.client.CoreV1().Secrets(metav1.NamespaceSystem).List(ctx,
-			metav1.ListOptions{FieldSelector: "type=" + string(corev1.SecretTypeBootstrapToken)})
-		if err != nil {
-			return err
-		}
-		for _, secret := range list.Items {
-			if len(secret.Data["token-secret"]) > 0 {
-				return errors.New(secret.Name + " has one")
-			}
-		}
-		return nil
-	})
+	polling.Until(t, often, soon, "the tokens lose their secrets", c.tokensAreHidden)
 	letIn("old-after-the-upgrade", host, old)
 	letIn("fresh-after-the-upgrade", today, fresh)
+}
+
+// TestARemovedPeerOfTheReleaseHoldsNothingBack: a host that is dead cannot be upgraded, so the remedy is to remove it.
+func TestARemovedPeerOfTheReleaseHoldsNothingBack(t *testing.T) {
+	t.Parallel()
+	released := lastReleasedPeer(t)
+	c := openCluster(t, 1)
+	founder := c.Peers[0]
+	old, err := c.AddPeer()
+	must(t, err)
+	old.Binary = released
+	token, err := founder.Command(t.Context(), "token", "create", "--quiet")
+	must(t, err)
+	must(t, old.Boot(t.Context(), founder.Address, "--token", strings.TrimSpace(token)))
+	c.kubectl(t, "wait", "--for=create", "node/"+old.Name)
+	must(t, c.Cut(old))
+
+	const group = "{apiVersion: scheduling.k8s.io/v1beta1, kind: PodGroup, metadata: {name: g}, spec: {schedulingPolicy: {gang: {minCount: 2}}}}"
+	c.refused(t, group, []string{old.Name, "upgrade or remove"}, "create", "-f", "-")
+	_, err = founder.Command(t.Context(), "token", "create", "--quiet")
+	must(t, err)
+	if c.tokensAreHidden(t.Context()) == nil {
+		t.Error("a token is stored as the peer of the release could not check it")
+	}
+
+	c.kubectl(t, "delete", "node", old.Name)
+	polling.Until(t, often, soon, "the tokens lose their secrets", c.tokensAreHidden)
+	c.apply(t, metav1.NamespaceDefault, group)
+}
+
+// tokensAreHidden fails if the store has the secret of a join token.
+func (c *cluster) tokensAreHidden(ctx context.Context) error {
+	list, err := c.client.CoreV1().Secrets(metav1.NamespaceSystem).List(ctx,
+		metav1.ListOptions{FieldSelector: "type=" + string(corev1.SecretTypeBootstrapToken)})
+	if err != nil {
+		return err
+	}
+	for _, secret := range list.Items {
+		if len(secret.Data["token-secret"]) > 0 {
+			return errors.New(secret.Name + " has one")
+		}
+	}
+	return nil
 }

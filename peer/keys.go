@@ -44,7 +44,10 @@ func (k keyed) ForgetCAs(ctx context.Context) error { return k.peer.server.Load(
 
 // followKeys follows them, and gives them to peers that come back. It needs neither the API nor a quorum.
 func (p *Peer) followKeys(ctx context.Context, group *errgroup.Group) error {
-	p.revoked.Told = p.link.EndRefused
+	p.revoked.Told = func(peerIDs []string) {
+		p.link.EndRefused()
+		p.members.SetRemoved(peerIDs)
+	}
 	p.revoked.Self = p.Self
 	listener, err := p.link.Listen(identity.ReturnService)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/serf/serf"
+	"k8s.io/apimachinery/pkg/util/sets"
 )
 
 // Status is what gossip believes of a peer.
@@ -38,12 +39,17 @@ type Member struct {
 	Address netip.AddrPort
 	Tags    Tags
 	Status  Status
+	// Removed is the cluster's word, not gossip's: see [Membership.SetRemoved].
+	Removed bool
 }
+
+// Belongs reports whether a member is there or may come back, so that what it cannot do has to be allowed for.
+func (m Member) Belongs() bool { return m.Status != Left && !m.Removed }
 
 // EventKind says what happened to a member.
 type EventKind int
 
-// What can happen to a member: it appeared or came back, stopped answering, said goodbye, or changed tags or address.
+// What can happen to a member: it appeared or came back, stopped answering, said goodbye, or changed otherwise.
 const (
 	EventJoined EventKind = iota + 1
 	EventFailed
@@ -168,8 +174,19 @@ func (m *Membership) giveUp(member Member) {
 	m.withheld[member.PeerID] = verdict
 }
 
+// SetRemoved says which peers were removed from the cluster, by their IDs. A dead one says no goodbye, and is a failed member for a day.
+func (m *Membership) SetRemoved(peerIDs []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.removed = sets.New(peerIDs...)
+	for _, member := range m.members {
+		m.note(EventUpdated, member)
+	}
+}
+
 // note puts a member into the table, and tells the subscribers if that is news.
 func (m *Membership) note(kind EventKind, member Member) {
+	member.Removed = m.removed.Has(member.PeerID)
 	if before, known := m.members[member.PeerID]; known && before == member {
 		return
 	}

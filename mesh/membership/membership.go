@@ -25,6 +25,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/mesh/relay"
 )
@@ -87,6 +88,7 @@ type Membership struct {
 	sorted      []Member // what Members answers, and
 	alive       []string // what Alive does, until members change
 	subscribers map[*subscriber]struct{}
+	removed     sets.Set[string]
 	doubt       *doubt
 	withheld    map[string]*time.Timer // verdicts on members, until they have stood for long enough
 }

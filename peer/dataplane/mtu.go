@@ -72,11 +72,11 @@ func (p *Packets) Run(ctx context.Context) error {
 	}
 }
 
-// MTU is that of the tunnel: all hosts have to take what one of them sends. Those that have left do not count. PURE.
+// MTU is that of the tunnel: all hosts have to take what one of them sends. Those that have left or were removed do not count. PURE.
 func MTU(outer netip.Addr, link int, members []membership.Member) int {
 	links := []int{link}
 	for _, m := range members {
-		if m.Status != membership.Left && !m.Tags.Witness {
+		if m.Belongs() && !m.Tags.Witness {
 			links = append(links, int(m.Tags.MTU))
 		}
 	}

@@ -9,7 +9,7 @@ import (
 // WithoutPodGroups names the peers of a release that knows no pod groups, also those that are down: any of them may come to lead a shard. PURE.
 func WithoutPodGroups(members []membership.Member) (names []string) {
 	for _, m := range members {
-		if m.Status != membership.Left && !m.Tags.PodGroups {
+		if m.Belongs() && !m.Tags.PodGroups {
 			names = append(names, m.Name)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // HashesSuffice reports whether all peers can check a join token of which only a hash is stored. Those of b140048 and before cannot: while one of
 // them is there, also if it is down, tokens are stored as it reads them, so that every peer lets hosts in. PURE.
 func HashesSuffice(members []membership.Member) bool {
-	return len(members) > 0 && !slices.ContainsFunc(members, func(m membership.Member) bool { return m.Status != membership.Left && !m.Tags.Hashes })
+	return len(members) > 0 && !slices.ContainsFunc(members, func(m membership.Member) bool { return m.Belongs() && !m.Tags.Hashes })
 }
 
 // tokensEvery is how often it is looked for join tokens that still hold their secret, if no peer has come or gone.

@@ -33,6 +33,7 @@ func TestFormerPeersReadTokens(t *testing.T) {
 		"all are of this release":    {[]membership.Member{member(membership.Alive, true), member(membership.Failed, true)}, true},
 		"a former one is there":      {[]membership.Member{member(membership.Alive, true), member(membership.Alive, false)}, false},
 		"a former one is down":       {[]membership.Member{member(membership.Alive, true), member(membership.Failed, false)}, false},
+		"a dead one was removed":     {[]membership.Member{member(membership.Alive, true), {Status: membership.Failed, Removed: true}}, true},
 		"a former one has left them": {[]membership.Member{member(membership.Alive, true), member(membership.Left, false)}, true},
 	} {
 		if got := HashesSuffice(c.members); got != c.want {

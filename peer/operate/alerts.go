@@ -60,6 +60,9 @@ func (s State) conditions(ctx context.Context) (all []alerts.Condition, silent m
 	var group errgroup.Group
 	group.SetLimit(askedAtOnce)
 	for _, member := range s.Members.Members() {
+		if !member.Belongs() {
+			continue // its alerts are over, and its name may be another's
+		}
 		group.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, statusPatience)
 			defer cancel()

@@ -3,6 +3,8 @@ package records
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,8 +14,8 @@ import (
 
 // Revoked knows the peers whose keys count no more, although their certificates have not run out. The zero value refuses nobody.
 type Revoked struct {
-	// Told is called when the list has changed; may be nil.
-	Told func()
+	// Told is called when the list has changed, with the IDs on it; may be nil.
+	Told func(peerIDs []string)
 	// Self says which keys are condemned. Meanwhile peers are refused that are not on record: who has stolen the CA's key can make
 	// peers. Nil: none are.
 	Self *identity.Peer
@@ -83,7 +85,7 @@ func (l *Revoked) read(ctx context.Context, records *Records) bool {
 	l.peers, l.known = peers, known
 	l.mu.Unlock()
 	if changed && l.Told != nil {
-		l.Told()
+		l.Told(slices.Collect(maps.Keys(peers)))
 	}
 	return true
 }
