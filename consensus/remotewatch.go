@@ -73,7 +73,7 @@ func (w *remoteWatch) Mark(rev store.Revision) {
 	w.sending = w.sending || w.peers.life.serve(w.sendMarks)
 }
 
-// sendMarks sends until no mark waits: a peer has hundreds of watches, and most are never asked for one. If it fails, the stream has, and Next says so.
+// sendMarks sends until no mark waits: a peer has hundreds of watches, which are seldom asked for one. If it fails, the stream has, and Next says so.
 func (w *remoteWatch) sendMarks() {
 	for {
 		w.mu.Lock()
