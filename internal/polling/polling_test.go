@@ -61,6 +61,24 @@ func TestUntil(t *testing.T) {
 	})
 }
 
+func TestTheLimitDoesNotHideTheComplaint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failed := failure(t, func(t testing.TB) {
+			Until(t, time.Second, 5*time.Second, "it is made", func(ctx context.Context) error {
+				select {
+				case <-ctx.Done():
+					return ctx.Err()
+				case <-time.After(3 * time.Second):
+					return errors.New("it exists")
+				}
+			})
+		})
+		if failed != "it exists; at the limit: context deadline exceeded" {
+			t.Errorf("it says %q", failed)
+		}
+	})
+}
+
 // A look that takes 300 ms begins every 900 ms, however often it was asked for.
 func TestCostlyLooksAreFewer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
