@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/cli/lab"
@@ -66,7 +67,7 @@ func TestBehindNAT(t *testing.T) {
 	c.answers(t, "a pod behind the other NAT", c.Peers[2].Host, hidden[1], "first")
 	c.answers(t, "a pod behind the other NAT", c.Peers[3].Host, hidden[0], "first")
 	polling.Until(t, often, soon, "a peer behind a NAT writes", func(ctx context.Context) error {
-		_, err := c.Peers[2].Command(ctx, "create", "configmap", "still-there", "-n", mesh)
+		_, err := c.Peers[2].Command(ctx, "create", "configmap", "still-there-"+rand.String(5), "-n", mesh) // one that failed may have been made
 		return err
 	})
 	addressChanges(t, c, c.Peers[1])

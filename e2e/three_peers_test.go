@@ -301,9 +301,9 @@ func metaLeaderLost(t *testing.T, c *cluster) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		name := "after-" + peer.Name
+		name := metav1.ObjectMeta{GenerateName: "after-"} // an attempt that is given up during an election may take effect all the same
 		polling.Until(t, often, soon, "a namespace is made through "+peer.Name, func(ctx context.Context) error {
-			_, err := client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+			_, err := client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: name}, metav1.CreateOptions{})
 			return err
 		})
 		c.client = client
