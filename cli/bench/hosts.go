@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -43,6 +42,9 @@ func measureHosts(ctx context.Context, s *session) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := pause(ctx, joinSettles); err != nil { // as after all later joins
+		return nil, err
+	}
 	var rows []Row
 	var atRest []float64
 	for i, size := range sizes {
@@ -59,6 +61,11 @@ func measureHosts(ctx context.Context, s *session) ([]Row, error) {
 		}
 		rows = append(rows, idle...)
 	}
+	written, err := s.writePods(ctx, l, atRest)
+	if err != nil {
+		return rows, err
+	}
+	rows = append(rows, written...)
 	together, err := s.joinAtOnce(ctx, crowd)
 	if err != nil {
 		return rows, err
@@ -71,18 +78,12 @@ func (s *session) growTo(ctx context.Context, l *lab.Lab, size int, atRest []flo
 	before := len(l.Peers)
 	var work []time.Duration
 	err := s.step(fmt.Sprintf("from %d to %d hosts", before, size), func() (err error) {
-		begun := time.Now()
-		work, err = usedDuring(slices.Clone(l.Peers), func() error {
+		work, err = usedForEach(l.Peers, atRest, size-before, func() error {
 			if err := grow(ctx, l, size); err != nil {
 				return err
 			}
 			return pause(ctx, joinSettles)
 		})
-		took := time.Since(begun)
-		for i := range work {
-			work[i] -= time.Duration(atRest[i] / 100 * float64(took))
-			work[i] /= time.Duration(size - before)
-		}
 		return err
 	})
 	if err != nil {
