@@ -27,6 +27,8 @@ type ListOptions struct {
 	CountOnly bool
 	// Reverse lists from the highest key down.
 	Reverse bool
+	// Sieve takes from KVs alone: Limit, More and Count are of all keys.
+	Sieve Sieve `cbor:",omitempty"`
 }
 
 // ListResult is the answer to a List.
@@ -57,6 +59,8 @@ type WatchOptions struct {
 	// be reached: it then reads the local one, which may be cut off. Without it such a
 	// watch ends with ErrNoQuorum, so that its reader learns that it sees nothing new.
 	Stay bool
+	// Sieve lets progress marks through.
+	Sieve Sieve `cbor:",omitempty"`
 }
 
 // View is an immutable snapshot of a local replica.

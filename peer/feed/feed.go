@@ -129,7 +129,10 @@ func (f *Feed) follow(ctx context.Context) error {
 	f.tell(f.known.Replace(list.KVs), list.Revision)
 	f.settle()
 
-	watch, err := f.Host.Watch(ctx, f.Shard, consensus.WatchOptions{Prefix: f.Prefix, After: list.Revision, Progress: f.Progress, Stay: true})
+	watch, err := f.Host.Watch(ctx, f.Shard, consensus.WatchOptions{
+		Prefix: f.Prefix, After: list.Revision, Progress: f.Progress, Stay: true,
+		Sieve: consensus.Sieve{Containing: f.Filter.Containing, NoPrev: true},
+	})
 	if err != nil {
 		return fmt.Errorf("watching after %s: %w", list.Revision, err)
 	}
@@ -156,9 +159,10 @@ func (f *Feed) follow(ctx context.Context) error {
 // list reads what there is. A copy may be older than what was told before, as that of a replica that has just started: by it, what was made
 // since would be gone.
 func (f *Feed) list(ctx context.Context) (consensus.ListResult, error) {
-	list, err := f.Host.List(ctx, f.Shard, consensus.ListOptions{Prefix: f.Prefix}, consensus.Local)
+	wanted := consensus.ListOptions{Prefix: f.Prefix, Sieve: consensus.Sieve{Containing: f.Filter.Containing}}
+	list, err := f.Host.List(ctx, f.Shard, wanted, consensus.Local)
 	if err == nil && list.Revision < f.told {
-		list, err = f.Host.List(ctx, f.Shard, consensus.ListOptions{Prefix: f.Prefix}, consensus.Linearizable)
+		list, err = f.Host.List(ctx, f.Shard, wanted, consensus.Linearizable)
 	}
 	return list, err
 }

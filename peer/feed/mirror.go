@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"bytes"
 	"log/slog"
 	"runtime"
 	"sync"
@@ -23,6 +24,8 @@ type Filter struct {
 	Key func(key string) bool
 	// Value reports, by its key and stored form, whether an object can be one that is wanted. One that cannot be any more is gone.
 	Value func(key string, value []byte) bool
+	// Containing is a Value that other peers can judge before they send: the stored form has these bytes.
+	Containing []byte
 	// Trim leaves of an object what is wanted of it; nil keeps all.
 	Trim func(o Object) Object
 	// Decode reads custom resources; nil reads built-in kinds, as the function of that name.
@@ -31,7 +34,9 @@ type Filter struct {
 
 func (f Filter) key(key string) bool { return f.Key == nil || f.Key(key) }
 
-func (f Filter) value(key string, value []byte) bool { return f.Value == nil || f.Value(key, value) }
+func (f Filter) value(key string, value []byte) bool {
+	return bytes.Contains(value, f.Containing) && (f.Value == nil || f.Value(key, value))
+}
 
 // Mirror is what is known of a part of the store. It has one owner.
 type Mirror struct {

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"sync"
@@ -149,7 +148,7 @@ func (f *follower) followShard(ctx context.Context, shard uint64) error {
 }
 
 // podsOf is the feed of a shard's pods that may be this node's: what is bound to it has its name in it. The others, which are most of a
-// cluster's objects, are not even decoded. It goes without Progress, by which every write to a shard would wake every peer.
+// cluster's objects, are neither sent nor decoded. It goes without Progress, by which every write to a shard would wake every peer.
 func (f *follower) podsOf(shard uint64) *feed.Feed {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -157,10 +156,9 @@ func (f *follower) podsOf(shard uint64) *feed.Feed {
 		f.feeds = map[uint64]*feed.Feed{}
 	}
 	if f.feeds[shard] == nil {
-		name := []byte(f.name)
 		f.feeds[shard] = &feed.Feed{
 			Host: f.host, Shard: shard, Prefix: feed.Pods, Log: f.log, Apply: f.queue.From(shard, feed.Pods),
-			Filter: feed.Filter{Value: func(_ string, value []byte) bool { return bytes.Contains(value, name) }},
+			Filter: feed.Filter{Containing: []byte(f.name)},
 		}
 	}
 	return f.feeds[shard]
@@ -171,8 +169,9 @@ func (f *follower) podsOf(shard uint64) *feed.Feed {
 // caught by the agent's own periodic look.
 func (f *follower) followContent(ctx context.Context, shard uint64, prefix, kind string, changed func(kind, namespace, name string),
 ) error {
+	names := consensus.Sieve{NoValue: true, NoPrev: true}
 	for ctx.Err() == nil {
-		watch, err := f.host.Watch(ctx, shard, consensus.WatchOptions{Prefix: prefix, Stay: true})
+		watch, err := f.host.Watch(ctx, shard, consensus.WatchOptions{Prefix: prefix, Stay: true, Sieve: names})
 		if err == nil {
 			for events := range watch.Events() {
 				for _, event := range events {

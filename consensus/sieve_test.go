@@ -1,0 +1,92 @@
+package consensus_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"shoal/consensus"
+	"shoal/consensus/consensustest"
+	"shoal/consensus/store"
+)
+
+// holderAndReader are a peer with all replicas and one with none.
+func holderAndReader(t *testing.T, change func(*consensus.Config)) (holder, reader *consensus.Host) {
+	t.Helper()
+	network := consensustest.NewNetwork()
+	holder = network.Open(t, "a", t.TempDir(), change)
+	consensustest.Found(t, holder)
+	return holder, network.Open(t, "b", t.TempDir(), change)
+}
+
+// changesUpTo reads a watch until it has marked a revision.
+func changesUpTo(t *testing.T, w *consensus.Watch, rev store.Revision) (changes []string) {
+	t.Helper()
+	w.Mark(rev)
+	for events := range w.Events() {
+		for _, ev := range events {
+			if !ev.Progress {
+				changes = append(changes, fmt.Sprintf("%s %s>%s", ev.Key, ev.Prev, ev.Value))
+			} else if ev.Revision >= rev {
+				return changes
+			}
+		}
+	}
+	t.Fatalf("the watch has ended after %q: %v", changes, w.Err())
+	return nil
+}
+
+// TestAPeerSendsWhatPassesTheSieve: what comes to be wanted, and what ceases to be, by a change or by its deletion.
+func TestAPeerSendsWhatPassesTheSieve(t *testing.T) {
+	holder, reader := holderAndReader(t, nil)
+	first := mustPut(t, holder, 1, "/first", "")
+	for _, put := range [][2]string{{"/p/1", "none"}, {"/p/1", "mine"}, {"/p/1", "theirs"}, {"/p/2", "mine"}} {
+		mustPut(t, holder, 1, put[0], put[1])
+	}
+	mine := consensus.Sieve{Containing: []byte("min")}
+	list, err := reader.List(within(t, patience), 1, consensus.ListOptions{Prefix: "/p/", Sieve: mine}, consensus.Linearizable)
+	if err != nil || len(list.KVs) != 1 || list.KVs[0].Key != "/p/2" || list.Count != 2 {
+		t.Errorf("the list is %+v: %v", list, err)
+	}
+	deletions := store.Transaction{Ops: []store.Op{{Key: "/p/1", Delete: true}, {Key: "/p/2", Delete: true}}}
+	if _, err := holder.Propose(within(t, patience), 1, deletions); err != nil {
+		t.Fatal(err)
+	}
+	last := mustPut(t, holder, 1, "/p/3", "theirs")
+	for _, test := range []struct {
+		sieve consensus.Sieve
+		want  []string
+	}{
+		{mine, []string{"/p/1 none>mine", "/p/1 mine>theirs", "/p/2 >mine", "/p/2 mine>"}},
+		{consensus.Sieve{Containing: mine.Containing, NoPrev: true}, []string{"/p/1 >mine", "/p/1 >theirs", "/p/2 >mine", "/p/2 >"}},
+		{consensus.Sieve{NoValue: true, NoPrev: true}, []string{"/p/1 >", "/p/1 >", "/p/1 >", "/p/2 >", "/p/1 >", "/p/2 >", "/p/3 >"}},
+		{consensus.Sieve{}, []string{
+			"/p/1 >none", "/p/1 none>mine", "/p/1 mine>theirs", "/p/2 >mine", "/p/1 theirs>", "/p/2 mine>", "/p/3 >theirs",
+		}},
+	} {
+		w, err := reader.Watch(within(t, patience), 1, consensus.WatchOptions{Prefix: "/p/", After: first, Sieve: test.sieve})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := changesUpTo(t, w, last); !slices.Equal(got, test.want) {
+			t.Errorf("%+v lets through %q, want %q", test.sieve, got, test.want)
+		}
+	}
+}
+
+// TestAWatchThatIsSentNothingKeepsUp: it is told how far it has come, and so can go on when the history has forgotten where it began.
+func TestAWatchThatIsSentNothingKeepsUp(t *testing.T) {
+	holder, reader := holderAndReader(t, func(c *consensus.Config) { c.History.Bytes = 1 << 20 })
+	first := mustPut(t, holder, 1, "/first", "")
+	opts := consensus.WatchOptions{Prefix: "/p/", After: first, Sieve: consensus.Sieve{Containing: []byte("mine")}}
+	w, err := reader.Watch(within(t, 2*patience), 1, opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	changesUpTo(t, w, first) // who has asked for a mark sees the others too
+	mustPut(t, holder, 1, "/p/1", fmt.Sprintf("%100000s", "theirs"))
+	theirs := mustPut(t, holder, 1, "/p/1", "theirs") // what is replaced fills the history
+	if events := <-w.Events(); len(events) != 1 || !events[0].Progress || events[0].Revision < theirs {
+		t.Errorf("the watch has %d events instead of a mark at %v: %v", len(events), theirs, w.Err())
+	}
+}
