@@ -3,7 +3,6 @@ package renewal
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -14,18 +13,12 @@ import (
 	"shoal/peer/nodecall"
 )
 
-// Service carries renewals and nothing else: a JSON document per line, asked and answered in turn, on a connection that stays open. The meta leader
+// Service carries renewals and nothing else: a line each, asked and answered in turn, on a connection that stays open. The meta leader
 // is asked twice a second by every peer there is, and HTTP would be most of what that costs it.
 const Service = "shoal/lease"
 
 // longestLine bounds a line, in bytes. Quarantined replicas are the only thing in it that may be many.
 const longestLine = 4 << 10
-
-// told is a line of the leader's: an answer, or why there is none.
-type told struct {
-	answer
-	Refused string `json:"refused,omitempty"`
-}
 
 // mostOwed is how many answers a leader may be behind.
 const mostOwed = 10
@@ -45,7 +38,8 @@ type line struct {
 	dialing *dialing // nil unless a connection is being made
 	conn    net.Conn // nil without one
 	answers *bufio.Reader
-	owed    int // answers
+	owed    int  // answers
+	brief   bool // the leader has offered it
 }
 
 // dialing is a connection that is being made. The rest is known when done is closed.
@@ -70,7 +64,7 @@ func (l *line) hangUp() {
 	if l.conn != nil {
 		_ = l.conn.Close() // nobody waits for its answers
 	}
-	l.conn, l.owed = nil, 0
+	l.conn, l.owed, l.brief = nil, 0, false
 }
 
 // renew asks once, and once more if the connection was an old one that has broken. ctx has a deadline.
@@ -139,18 +133,22 @@ func (l *line) ask(ctx context.Context, asked request) (got told, err error) {
 	if ctx.Err() != nil { // a write that is too late would end the connection
 		return got, ctx.Err()
 	}
+	text, err := asked.appendLine(nil, l.brief)
+	if err != nil {
+		return got, err
+	}
 	deadline, _ := ctx.Deadline()
 	if err = l.conn.SetDeadline(deadline); err == nil {
-		err = writeLine(l.conn, asked)
+		_, err = l.conn.Write(text)
 	}
-	var text []byte
 	for l.owed++; err == nil && l.owed > 0; l.owed-- {
 		if text, err = l.answers.ReadSlice('\n'); errors.Is(err, os.ErrDeadlineExceeded) && len(text) == 0 && l.onlySlow() {
 			return got, err
 		}
 	}
 	if err == nil {
-		err = json.Unmarshal(text, &got)
+		got, err = parseTold(text)
+		l.brief = got.Brief
 	}
 	if err != nil {
 		l.hangUp()
@@ -162,15 +160,6 @@ func (l *line) ask(ctx context.Context, asked request) (got told, err error) {
 func (l *line) onlySlow() bool {
 	conn, knows := l.conn.(interface{ Delivered() bool })
 	return knows && l.owed < mostOwed && conn.Delivered()
-}
-
-func writeLine(conn net.Conn, content any) error {
-	text, err := json.Marshal(content)
-	if err != nil {
-		return err
-	}
-	_, err = conn.Write(append(text, '\n'))
-	return err
 }
 
 // Serve answers on the listener of [Service] until ctx ends.
@@ -197,20 +186,24 @@ func (s *Server) converse(ctx context.Context, conn net.Conn) {
 		return
 	}
 	lines := bufio.NewReaderSize(conn, longestLine)
+	var reply []byte
 	for {
 		text, err := lines.ReadSlice('\n')
 		if err != nil {
 			return
 		}
-		var asked request
-		if json.Unmarshal(text, &asked) != nil {
+		asked, err := parseRequest(text)
+		if err != nil {
 			return
 		}
-		var out told
+		out := told{Brief: true}
 		if out.answer, err = s.take(proven.PeerID(), asked); err != nil {
 			out.Refused = err.Error()
 		}
-		if writeLine(conn, out) != nil {
+		if reply, err = out.appendLine(reply[:0], isBrief(text)); err != nil {
+			return
+		}
+		if _, err := conn.Write(reply); err != nil {
 			return
 		}
 	}
