@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -46,6 +47,7 @@ type Balancer struct {
 	Log    *slog.Logger
 
 	node    atomic.Pointer[Node]
+	marks   *records.UnfitReader
 	leaders shards.Leaders
 	absent  shards.Absences
 	noted   map[string]time.Time // until when it need not be written again that a peer should lead nothing
@@ -65,7 +67,8 @@ func (b *Balancer) serves() bool { return b.node.Load() != nil }
 // Run hands leaderships over until ctx ends. It stands apart from what leaders do, because handing over takes its time and a duty that was
 // lost must end at once: two meta leaders would contradict each other about which nodes are alive.
 func (b *Balancer) Run(ctx context.Context) error {
-	b.absent, b.noted = shards.Absences{}, map[string]time.Time{}
+	b.absent, b.noted, b.marks = shards.Absences{}, map[string]time.Time{}, b.Records.UnfitReader()
+	defer b.marks.Rest()
 	for {
 		interval := balanceInterval
 		if !b.serves() {
@@ -135,26 +138,18 @@ type named struct{ PeerID, Name string }
 func (b *Balancer) unfit(ctx context.Context) (map[string]bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	unfit, err := b.Records.Leaving(ctx)
+	marks, err := b.marks.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	avoid, err := b.Records.AvoidLeading(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for id := range avoid {
-		unfit[id] = true
-	}
+	unfit := map[string]bool{}
+	maps.Copy(unfit, marks.Leaving)
+	maps.Copy(unfit, marks.Avoided)
 	if b.Clock.Problem() != "" || !b.serves() {
 		unfit[b.PeerID] = true // as a leader it would do nothing
 	}
-	restarting, err := b.Records.Restarting(ctx)
-	if err != nil {
-		return nil, err
-	}
 	for _, member := range b.Members.Members() {
-		if restarting[member.Name] {
+		if marks.Restarting[member.Name] {
 			unfit[member.PeerID] = true
 		}
 	}
@@ -174,6 +169,7 @@ func (b *Balancer) balance(ctx context.Context) {
 	}
 	leads := len(slices.DeleteFunc(b.Host.HostedShards(), func(shard uint64) bool { return !b.Host.Leads(shard) }))
 	if leads == 0 {
+		b.marks.Rest()
 		b.leaders = shards.Leaders{}
 		return
 	}
