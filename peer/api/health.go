@@ -17,13 +17,16 @@ import (
 // healthLimit is how long the store has for an answer, as etcd has for kube-apiserver.
 const healthLimit = 2 * time.Second
 
+// storeCheck is the name of the check that reads the store.
+const storeCheck = "etcd"
+
 // probeKey is read to see whether a shard answers. It need not exist.
 const probeKey = "/shoal/health"
 
 // addHealthChecks adds those that tools ask for by name, each with what stands here for the part of kube-apiserver that it is named after.
 func (b *builder) addHealthChecks(kube *genericapiserver.GenericAPIServer, addresses healthz.HealthChecker) error {
 	// A copy is enough: a peer without a majority serves what it can, and is not to be restarted for it. componentstatuses ask for one.
-	checks := []healthz.HealthChecker{healthz.NamedCheck("etcd", func(r *http.Request) error {
+	checks := []healthz.HealthChecker{healthz.NamedCheck(storeCheck, func(r *http.Request) error {
 		ctx, cancel := context.WithTimeout(r.Context(), healthLimit)
 		defer cancel()
 		_, _, _, err := b.config.Host.Get(ctx, consensus.MetaShard, probeKey, consensus.Local)

@@ -142,8 +142,15 @@ func (s *Server) Define(ctx context.Context, definition *apiextensionsv1.CustomR
 }
 
 // Ready asks /readyz and returns nil, or what is not ready.
-func (s *Server) Ready(ctx context.Context) error {
-	body, err := s.client.CoreV1().RESTClient().Get().AbsPath("/readyz").Param("verbose", "true").DoRaw(ctx)
+func (s *Server) Ready(ctx context.Context) error { return s.readyBut(ctx) }
+
+// readyBut is Ready without some checks.
+func (s *Server) readyBut(ctx context.Context, excluded ...string) error {
+	request := s.client.CoreV1().RESTClient().Get().AbsPath("/readyz").Param("verbose", "true")
+	for _, check := range excluded {
+		request.Param("exclude", check)
+	}
+	body, err := request.DoRaw(ctx)
 	if err != nil {
 		return notReady(err, string(body))
 	}
@@ -174,7 +181,10 @@ func notReady(err error, checks string) error {
 // WaitReady waits until the API is ready or ctx ends.
 func (s *Server) WaitReady(ctx context.Context) error {
 	for {
-		err := s.Ready(ctx)
+		err := s.readyBut(ctx, storeCheck) // that may be a request to another peer, so it comes last
+		if err == nil {
+			err = s.Ready(ctx)
+		}
 		if err == nil {
 			return nil
 		}
