@@ -71,6 +71,9 @@ func (d demoted) Handle(ctx context.Context, r slog.Record) error {
 // harmless reports whether a record says only that this process has closed a connection, as it does at the end of every exec, or that a handler has
 // ended after its client had gone, as with probes of a peer that starts. The result of such a handler is its panic.
 func harmless(r slog.Record) (is bool) {
+	if r.Message == "Unable to sync caches" { // said by each controller that is stopped while it starts, and at no other time
+		return true
+	}
 	r.Attrs(func(attr slog.Attr) bool {
 		err, _ := attr.Value.Any().(error)
 		is = errors.Is(err, net.ErrClosed) || r.Message == "Post-timeout activity" && attr.Key == "result" && attr.Value.Any() == nil

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"context"
 	"log/slog"
 	"net"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/go-logr/logr"
+	"k8s.io/client-go/tools/cache"
 )
 
 // TestUpstreamsErrorsAreLogged as information, and only for debugging if they are about a connection that the peer has closed itself.
@@ -39,5 +41,14 @@ func TestOfLateHandlersOnlyPanicsAreLogged(t *testing.T) {
 		if (log.Len() > 0) != want {
 			t.Errorf("with the result %v the log has %q", result, log.String())
 		}
+	}
+}
+
+func TestControllersThatAreStoppedEarlySayNothing(t *testing.T) {
+	var log bytes.Buffer
+	ctx, stop := context.WithCancel(logr.NewContext(t.Context(), logr.FromSlogHandler(demoted{slog.NewTextHandler(&log, nil)})))
+	stop()
+	if cache.WaitForNamedCacheSyncWithContext(ctx, func() bool { return false }) || log.Len() > 0 {
+		t.Errorf("the log has %q", log.String())
 	}
 }
