@@ -8,7 +8,6 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metainternalversion "k8s.io/apimachinery/pkg/apis/meta/internalversion"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apiserver/pkg/authentication/user"
@@ -37,6 +36,11 @@ func (s *Server) missing(group string) func(context.Context) error {
 	return nil
 }
 
+// settled reports whether the hook of a group is known to have nothing to do.
+func (s *Server) settled(ctx context.Context, group string) bool {
+	return group == rbac.GroupName && rolesStand(ctx, s.client.RbacV1())
+}
+
 func (s *Server) createRoles(ctx context.Context) error {
 	everywhere := pointers(append(append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...), metricsReader()))
 	everywhere = append(everywhere, pointers(append(bootstrappolicy.ClusterRoleBindings(), bootstrappolicy.ControllerRoleBindings()...))...)
@@ -63,7 +67,7 @@ func (s *Server) createPriorityClasses(ctx context.Context) error {
 	return nil
 }
 
-// createMissing creates those of the objects that do not exist, in one transaction if they share a shard.
+// createMissing creates those of the objects that do not exist, in one transaction. They are of one namespace, or all of none.
 func (s *Server) createMissing(ctx context.Context, objects []placement.Object) error {
 	existing := map[string]map[types.NamespacedName]bool{}
 	var changes []placement.Change
@@ -75,7 +79,7 @@ func (s *Server) createMissing(ctx context.Context, objects []placement.Object) 
 		kind := s.resources[kinds[0].GroupKind()]
 		names, listed := existing[kind.gvr.Resource]
 		if !listed {
-			if names, err = namesOf(ctx, kind.main); err != nil {
+			if names, err = namesOf(request.WithNamespace(ctx, object.GetNamespace()), kind.main); err != nil {
 				return fmt.Errorf("list %s: %w", kind.gvr.Resource, err)
 			}
 			existing[kind.gvr.Resource] = names
@@ -91,13 +95,13 @@ func (s *Server) createMissing(ctx context.Context, objects []placement.Object) 
 	return errors.Join(errs...)
 }
 
-// namesOf lists what this peer knows to exist, which may be a moment old: a commit finds out what is newer.
+// namesOf lists what this peer knows to exist in the namespace of ctx, which may be a moment old: a commit finds out what is newer.
 func namesOf(ctx context.Context, storage rest.Storage) (map[types.NamespacedName]bool, error) {
 	lister, ok := storage.(rest.Lister)
 	if !ok {
 		return nil, errors.New("not a list")
 	}
-	list, err := lister.List(request.WithNamespace(ctx, metav1.NamespaceAll), &metainternalversion.ListOptions{ResourceVersion: "0"})
+	list, err := lister.List(ctx, &metainternalversion.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		return nil, err
 	}

@@ -82,7 +82,7 @@ func (g flowcontrolGroup) NewRESTStorage(enabled serverstorage.APIResourceConfig
 func (b *builder) record(p controlplane.RESTStorageProvider) controlplane.RESTStorageProvider {
 	recorded := recordedGroup{RESTStorageProvider: p, into: b.resources}
 	if hooked, ok := p.(genericapiserver.PostStartHookProvider); ok {
-		return hookedGroup{recorded, hooked, b.server.missing(p.GroupName()), b.config.Logger}
+		return hookedGroup{recorded, hooked, b.server.missing(p.GroupName()), b.server.settled, b.config.Logger}
 	}
 	return recorded
 }
@@ -91,9 +91,10 @@ func (b *builder) record(p controlplane.RESTStorageProvider) controlplane.RESTSt
 // minute; here a peer without a quorum stays up, not ready, and keeps trying.
 type hookedGroup struct {
 	recordedGroup
-	hooked genericapiserver.PostStartHookProvider
-	first  func(context.Context) error // writes what readiness waits for; nil: the hook itself does
-	log    *slog.Logger
+	hooked  genericapiserver.PostStartHookProvider
+	first   func(context.Context) error // writes what readiness waits for; nil: the hook itself does
+	settled func(ctx context.Context, group string) bool
+	log     *slog.Logger
 }
 
 func (g hookedGroup) PostStartHook() (string, genericapiserver.PostStartHookFunc, error) {
@@ -109,7 +110,11 @@ func (g hookedGroup) PostStartHook() (string, genericapiserver.PostStartHookFunc
 			return nil
 		}
 		loopback.Persist(ctx, g.log, name, g.first)
-		go whole()
+		go func() {
+			if !g.settled(ctx, g.GroupName()) {
+				whole()
+			}
+		}()
 		return nil
 	}, nil
 }

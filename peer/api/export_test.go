@@ -1,0 +1,4 @@
+package api
+
+// RolesStand is rolesStand.
+var RolesStand = rolesStand
