@@ -14,10 +14,10 @@ import (
 
 // writePods makes pods that no node gets, one after another, and counts what all peers do for it beyond what they do at rest, in % of a core. Most
 // have nothing to do with them.
-func (s *session) writePods(ctx context.Context, l *lab.Lab, atRest []float64) ([]Row, error) {
+func (s *session) writePods(ctx context.Context, l *lab.Lab, atRest []float64) (Row, error) {
 	client, err := l.ClientOf(0)
 	if err != nil {
-		return nil, err
+		return Row{}, err
 	}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "gated-"}, Spec: corev1.PodSpec{
 		Containers: []corev1.Container{{Name: "none", Image: "none"}}, SchedulingGates: []corev1.PodSchedulingGate{{Name: "never"}},
@@ -34,17 +34,14 @@ func (s *session) writePods(ctx context.Context, l *lab.Lab, atRest []float64) (
 		return err
 	})
 	if err != nil {
-		return nil, err
+		return Row{}, err
 	}
 	var all time.Duration
 	for _, used := range work {
 		all += used
 	}
-	what := fmt.Sprintf("a pod is written among %d hosts: CPU of ", len(l.Peers))
-	return []Row{
-		{What: what + "each peer", Unit: "µs", Measured: scaled(work, time.Microsecond)},
-		{What: what + "all together", Unit: "ms", Measured: milliseconds([]time.Duration{all})},
-	}, nil
+	what := fmt.Sprintf("a pod is written among %d hosts: CPU of all peers", len(l.Peers))
+	return Row{What: what, Unit: "ms", Measured: milliseconds([]time.Duration{all})}, nil
 }
 
 // usedForEach is the processor time that each peer takes for one of so many things that are done, beyond what it takes at rest, in % of a core.

@@ -65,7 +65,7 @@ func measureHosts(ctx context.Context, s *session) ([]Row, error) {
 	if err != nil {
 		return rows, err
 	}
-	rows = append(rows, written...)
+	rows = append(rows, written)
 	together, err := s.joinAtOnce(ctx, crowd)
 	if err != nil {
 		return rows, err
