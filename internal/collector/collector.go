@@ -165,6 +165,18 @@ func rest(collections int) {
 	_ = pages.ForgetProgram() // at worst it stays
 }
 
+// bursts leads from ExpectBurst to FollowLoad. There is one, as there is one collector.
+var bursts = make(chan struct{}, 1)
+
+// ExpectBurst has the peer count as starved from now, for work that must not hold its heartbeats up. Whether it is would show only after the first
+// collections, and those are enough to cost a leader on an overloaded host its lead.
+func ExpectBurst() {
+	select {
+	case bursts <- struct{}{}:
+	default: // one is expected already, or nobody follows the load
+	}
+}
+
 // FollowLoad sets the collector for as long as ctx lasts, unless GOGC in the environment has set it. It tells once a second whether the load is idle.
 func FollowLoad(ctx context.Context, tell func(idle bool)) {
 	if os.Getenv("GOGC") != "" {
@@ -178,6 +190,8 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 		select {
 		case <-ctx.Done():
 			return
+		case <-bursts:
+			l.starved = starvedFor
 		case <-time.After(sysmon.Together(time.Second)):
 		}
 		metrics.Read(sample)

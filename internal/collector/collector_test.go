@@ -1,6 +1,8 @@
 package collector
 
 import (
+	"context"
+	"runtime/debug"
 	"slices"
 	"testing"
 )
@@ -49,6 +51,24 @@ func TestAnIdlePeerThatIsHeldUpByCollectionsIsStarved(t *testing.T) {
 	}
 	if l.starves(6) {
 		t.Error("starved for ever")
+	}
+}
+
+func TestABurstHasRoomBeforeItAllocates(t *testing.T) {
+	t.Setenv("GOGC", "")
+	defer debug.SetGCPercent(debug.SetGCPercent(100))
+	firstSetting := func() int {
+		ctx, cancel := context.WithCancel(t.Context())
+		FollowLoad(ctx, func(bool) { cancel() })
+		return debug.SetGCPercent(100)
+	}
+	if got := firstSetting(); got != startPercent {
+		t.Errorf("%d %% at a start, want %d", got, startPercent)
+	}
+	ExpectBurst()
+	ExpectBurst() // nobody waits for the one before
+	if got := firstSetting(); got != busyPercent {
+		t.Errorf("%d %% for a burst, want %d", got, busyPercent)
 	}
 }
 
