@@ -9,6 +9,7 @@ import (
 	"runtime/metrics"
 	"time"
 
+	"shoal/internal/cputime"
 	"shoal/internal/pages"
 	"shoal/internal/sysmon"
 )
@@ -71,6 +72,14 @@ func (l *load) starves(assists float64) bool {
 	}
 	l.assists = assists
 	return l.starved > 0
+}
+
+// starvesAtStart takes for how long Go's processors have collected up to now, by the clock, and how much CPU time the whole process has had. The
+// first can be more only if they have waited for the host's. A peer that starts so answers probes late, and all others gossip about that.
+func (l *load) starvesAtStart(collecting, had float64) {
+	if collecting > had {
+		l.starved = starvedFor
+	}
 }
 
 // next takes how much has been allocated up to now, once a second. It is true when the load has changed from busy to idle or back.
@@ -182,7 +191,10 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
-	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/cpu/classes/gc/mark/assist:cpu-seconds"}}
+	sample := []metrics.Sample{
+		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/cpu/classes/gc/mark/assist:cpu-seconds"},
+		{Name: "/cpu/classes/gc/total:cpu-seconds"},
+	}
 	var l load
 	set, garbage := startPercent, allowedGarbage(pages.HostMemory())
 	debug.SetGCPercent(set)
@@ -196,6 +208,9 @@ func FollowLoad(ctx context.Context, tell func(idle bool)) {
 		}
 		metrics.Read(sample)
 		l.starves(sample[2].Value.Float64())
+		if l.pace() == starting {
+			l.starvesAtStart(sample[3].Value.Float64(), cputime.Used().Seconds())
+		}
 		changed := l.next(sample[0].Value.Uint64())
 		// The setting stops the world for a moment: not for every small step.
 		if want := percent(l.pace(), sample[1].Value.Uint64(), garbage); changed || want < set*9/10 || want > set*11/10 {

@@ -54,20 +54,24 @@ func TestAnIdlePeerThatIsHeldUpByCollectionsIsStarved(t *testing.T) {
 	}
 }
 
+func TestAStartThatWaitsForProcessorsKeepsMoreGarbage(t *testing.T) {
+	var l load
+	if l.starvesAtStart(1.4, 1.9); l.pace() != starting {
+		t.Error("starved by an ordinary start")
+	}
+	if l.starvesAtStart(0.29, 0.22); l.pace() != busy {
+		t.Error("not starved, although it has collected for longer than it has run")
+	}
+}
+
 func TestABurstHasRoomBeforeItAllocates(t *testing.T) {
 	t.Setenv("GOGC", "")
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	firstSetting := func() int {
-		ctx, cancel := context.WithCancel(t.Context())
-		FollowLoad(ctx, func(bool) { cancel() })
-		return debug.SetGCPercent(100)
-	}
-	if got := firstSetting(); got != startPercent {
-		t.Errorf("%d %% at a start, want %d", got, startPercent)
-	}
 	ExpectBurst()
 	ExpectBurst() // nobody waits for the one before
-	if got := firstSetting(); got != busyPercent {
+	ctx, cancel := context.WithCancel(t.Context())
+	FollowLoad(ctx, func(bool) { cancel() })
+	if got := debug.SetGCPercent(100); got != busyPercent {
 		t.Errorf("%d %% for a burst, want %d", got, busyPercent)
 	}
 }
