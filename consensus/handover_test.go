@@ -1,0 +1,60 @@
+package consensus_test
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lni/vfs"
+
+	"shoal/consensus"
+	"shoal/consensus/consensustest"
+)
+
+// TestASilentVoterKeepsNobodyFromHandingOver: a host without power refuses nothing, so whoever asks it waits. The leader's shards go to the third
+// voter all the same, whichever of the two is asked first.
+func TestASilentVoterKeepsNobodyFromHandingOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const shards = 9
+		var dark atomic.Bool
+		network, hosts := consensustest.NewNetwork(), map[string]*consensus.Host{}
+		for _, peer := range []string{"a", "b", "c"} {
+			hosts[peer] = network.Open(t, peer, "/shoal", func(c *consensus.Config) {
+				c.FS, c.DataShards = vfs.NewMem(), shards-1
+				c.Dial = func(ctx context.Context, to, service string) (net.Conn, error) {
+					if to == "c" && service == consensus.ServiceStore && dark.Load() {
+						<-ctx.Done()
+						return nil, ctx.Err()
+					}
+					return network.Dial(ctx, peer, to, service)
+				}
+			})
+		}
+		a := hosts["a"]
+		consensustest.Found(t, a)
+		for shard := range uint64(shards) {
+			place(t, a, shard, voters("a", "b", "c")...)
+			if !a.Leads(shard) {
+				t.Fatalf("the founder does not lead shard %d", shard)
+			}
+		}
+		dark.Store(true)
+		network.Cut("a", "c")
+		network.Cut("b", "c")
+		a.DropPeer("c")
+
+		begun := time.Now()
+		a.HandOver(t.Context())
+		if took := time.Since(begun); took > 500*time.Millisecond {
+			t.Errorf("handing over took %s", took)
+		}
+		for shard := range uint64(shards) {
+			if !hosts["b"].Leads(shard) {
+				t.Errorf("shard %d is led by %q", shard, status(a, shard).Leader)
+			}
+		}
+	})
+}
