@@ -15,6 +15,7 @@ import (
 	"shoal/peer/admin"
 	"shoal/peer/backup"
 	"shoal/peer/backup/depot"
+	"shoal/peer/trouble"
 )
 
 // backupsCommand is about the backups that the cluster makes by itself.
@@ -47,7 +48,7 @@ func (b *backupsListCommand) Run(ctx context.Context, root *grammar, std streams
 		return encoder.Encode(status)
 	}
 	if b.Place == "" {
-		fmt.Fprintf(std.out, "%s\n\n", backupLine(status))
+		fmt.Fprintf(std.out, "%s\n", backupHead(status))
 	}
 	table := newGrid(std.out, "BACKUP", "MADE", "SIZE")
 	for _, file := range status.Files {
@@ -57,6 +58,15 @@ func (b *backupsListCommand) Run(ctx context.Context, root *grammar, std streams
 }
 
 func minute(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
+
+// backupHead stands above the list, which by itself does not say why a backup is missing.
+func backupHead(s *admin.BackupStatus) string {
+	head := backupLine(s) + "\n"
+	if s.State.FailedWith(s.Settings) {
+		head += trouble.BackupFailed.Say(s.State.FailedOn, s.State.Failed) + "\n"
+	}
+	return head
+}
 
 // backupLine says what becomes of the cluster's own backups.
 func backupLine(s *admin.BackupStatus) string {

@@ -51,6 +51,11 @@ type State struct {
 	Untidy string `json:"untidy,omitempty"`
 }
 
+// FailedWith reports whether the last attempt has failed, and the settings have not been changed since.
+func (s State) FailedWith(settings Settings) bool {
+	return s.Failed != "" && !s.FailedAt.Before(settings.Changed)
+}
+
 // Made is one backup.
 type Made struct {
 	Name string    `json:"name"`
@@ -95,19 +100,24 @@ func Due(s Settings, state State) time.Time {
 	return schedule.Next(state.Last.Time.UTC())
 }
 
+// A single failure is mostly an election or a restart, and over in seconds. After further ones the pause doubles.
 const (
-	firstRetry = time.Minute
-	lastRetry  = time.Hour
+	firstRetry  = 10 * time.Second
+	secondRetry = time.Minute
+	lastRetry   = time.Hour
 )
 
 // Next is when to try next: when a backup is due, and some time after an attempt that failed. Zero if none are to be made.
 func Next(s Settings, state State) time.Time {
 	due := Due(s, state)
-	if due.IsZero() || state.Failed == "" || state.FailedAt.Before(s.Changed) {
+	if due.IsZero() || !state.FailedWith(s) {
 		return due
 	}
-	pause := firstRetry << min(max(state.Attempts, 1)-1, 6)
-	if again := state.FailedAt.Add(min(pause, lastRetry)); again.After(due) {
+	pause := firstRetry
+	if state.Attempts > 1 {
+		pause = min(secondRetry<<min(state.Attempts-2, 6), lastRetry)
+	}
+	if again := state.FailedAt.Add(pause); again.After(due) {
 		return again
 	}
 	return due
@@ -123,7 +133,7 @@ func Problems(s Settings, state State, now time.Time) []string {
 		return nil
 	}
 	var problems []string
-	if state.Failed != "" && !state.FailedAt.Before(s.Changed) {
+	if state.FailedWith(s) {
 		problems = append(problems, trouble.BackupFailed.Say(state.FailedOn, state.Failed))
 	} else if now.Sub(due) > lateAfter {
 		problems = append(problems, trouble.BackupLate.Say(due.UTC().Format("2006-01-02 15:04 UTC")))
