@@ -56,10 +56,24 @@ func (d *duties) set(ctx context.Context, change consensus.Leadership) {
 	go func() {
 		defer close(next.ended)
 		if old != nil {
-			<-old.ended
+			d.await(old, change.Shard)
 		}
 		d.repeat(ctx, change.Shard)
 	}()
+}
+
+// endPatience is how long a lost duty may take to end before that is worth a word.
+const endPatience = 15 * time.Second
+
+// await waits for a predecessor. The shard has a leader meanwhile and nobody who decides, which nothing else would show.
+func (d *duties) await(old *duty, shard uint64) {
+	select {
+	case <-old.ended:
+	case <-time.After(endPatience):
+		d.log.Error("this peer leads a shard again and decides nothing, since its last turn as leader has not ended: restart the peer if that lasts",
+			"shard", shard, "for", endPatience)
+		<-old.ended
+	}
 }
 
 // repeat runs a duty until ctx ends.

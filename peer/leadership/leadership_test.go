@@ -3,6 +3,7 @@ package leadership
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -46,5 +47,28 @@ func TestALostDutyEndsAtOnceAndNeverRunsTwice(t *testing.T) {
 			t.Fatalf("%d duties of shard 0 run after it was regained, want 1", running[0].Load())
 		}
 		d.endAll()
+	})
+}
+
+func TestADutyThatDoesNotEndIsNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		stuck := make(chan struct{})
+		d := &duties{log: slog.New(slog.NewTextHandler(&log, nil)), running: map[uint64]*duty{}, of: func(uint64) Duty {
+			return func(context.Context) error {
+				<-stuck
+				return nil
+			}
+		}}
+		for term := range uint64(2) {
+			d.set(t.Context(), consensus.Leadership{Shard: 4, Leader: true, Term: term + 1})
+			synctest.Wait()
+		}
+		time.Sleep(time.Minute)
+		close(stuck)
+		d.endAll()
+		if said := log.String(); strings.Count(said, "\n") != 1 || !strings.Contains(said, "decides nothing") || !strings.Contains(said, "shard=4") {
+			t.Errorf("the log has %q", said)
+		}
 	})
 }
