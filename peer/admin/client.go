@@ -51,6 +51,16 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 	return &status, c.get(ctx, statusPath, &status)
 }
 
+// Goroutines are the stacks of the peer's process, as text: what it waits for.
+func (c *Client) Goroutines(ctx context.Context) ([]byte, error) {
+	response, err := c.do(ctx, http.MethodGet, "/debug/pprof/goroutine?debug=1", nil)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	return io.ReadAll(response.Body)
+}
+
 // Images lists the images on this host.
 func (c *Client) Images(ctx context.Context) ([]Image, error) {
 	var images []Image

@@ -10,8 +10,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"shoal/cli/lab"
+	"shoal/peer/admin"
+	"shoal/peer/datadir"
 	"shoal/runtime/containerd"
 	"shoal/runtime/copies/control"
 )
@@ -45,7 +48,7 @@ func Open(t testing.TB, config lab.Config) *lab.Lab {
 	return l
 }
 
-// keepLogs saves what the peers said, and what their hosts' network looks like, from being removed with the lab.
+// keepLogs saves what the peers said, what they wait for, and what their hosts' network looks like, from being removed with the lab.
 func keepLogs(t testing.TB, l *lab.Lab) {
 	dir, err := os.MkdirTemp("", "shoal-failed-")
 	if err != nil {
@@ -58,6 +61,9 @@ func keepLogs(t testing.TB, l *lab.Lab) {
 		if text, err := os.ReadFile(control.Place{StateDir: containerd.StateDir(peer.Dir)}.LogFile()); err == nil {
 			_ = os.WriteFile(filepath.Join(dir, peer.Name+".volumes"), text, 0o600)
 		}
+		if stacks, err := goroutines(peer); err == nil {
+			_ = os.WriteFile(filepath.Join(dir, peer.Name+".goroutines"), stacks, 0o600)
+		}
 		var network []byte
 		for _, line := range []string{"ip -4 address", "ip -4 route show table all", "ip -4 neighbour", "ss -tlnp", "ss -tn", "nft list ruleset"} {
 			_ = peer.Host.Do(func() error {
@@ -69,7 +75,13 @@ func keepLogs(t testing.TB, l *lab.Lab) {
 		}
 		_ = os.WriteFile(filepath.Join(dir, peer.Name+".network"), network, 0o600)
 	}
-	t.Logf("the peers' logs, and what their hosts' network looked like, are in %s", dir)
+	t.Logf("the peers' logs and stacks, and what their hosts' network looked like, are in %s", dir)
+}
+
+func goroutines(peer *lab.Peer) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	return admin.NewClient(datadir.Dir(peer.Dir).Socket()).Goroutines(ctx)
 }
 
 var tunnelUp = regexp.MustCompile(`msg="tunnel is up" interface=(\w+)`)
