@@ -25,6 +25,7 @@ type peers struct {
 	life   *lifetime
 	clock  *clock
 	routes *routes
+	heard  heard
 
 	mu     sync.Mutex
 	conns  map[string]*peerConn

@@ -9,7 +9,7 @@ import (
 // Get reads one key. at is the shard's revision that the answer shows. Errors:
 // ErrNoQuorum (linearizable only), ErrUnknownShard, ErrClosed.
 func (c *client) Get(ctx context.Context, shard uint64, key string, level ReadLevel) (kv store.KV, found bool, at store.Revision, err error) {
-	try := c.attempts(ctx, shard, level)
+	try, floor := c.attempts(ctx, shard, level), c.peers.heard.floor(shard, level)
 	for try.next() {
 		if try.replica == nil {
 			kv, found, at, try.err = c.peers.get(try.ctx, try.peer, shard, key, level)
@@ -21,6 +21,13 @@ func (c *client) Get(ctx context.Context, shard uint64, key string, level ReadLe
 			kv, found = view.Get(key)
 		}
 	}
+	if try.err == nil && at < floor.at {
+		if newer, is, reached, err := c.peers.get(ctx, floor.peer, shard, key, level); err == nil && reached >= floor.at {
+			kv, found, at = newer, is, reached
+		} else if ctx.Err() == nil {
+			c.peers.heard.forget(shard, floor)
+		}
+	}
 	c.clock.observe(at)
 	return kv, found, at, try.err
 }
@@ -28,12 +35,19 @@ func (c *client) Get(ctx context.Context, shard uint64, key string, level ReadLe
 // List reads a range of keys at one revision. Errors: ErrCompacted and ErrFuture
 // for At; those of Get.
 func (c *client) List(ctx context.Context, shard uint64, opts ListOptions, level ReadLevel) (res ListResult, err error) {
-	try := c.attempts(ctx, shard, level)
+	try, floor := c.attempts(ctx, shard, level), c.peers.heard.floor(shard, level)
 	for try.next() {
 		if try.replica != nil {
 			res, try.err = try.replica.list(try.ctx, opts, level)
 		} else {
 			res, try.err = c.peers.list(try.ctx, try.peer, shard, opts, level)
+		}
+	}
+	if try.err == nil && opts.At == 0 && res.Revision < floor.at {
+		if newer, err := c.peers.list(ctx, floor.peer, shard, opts, level); err == nil && newer.Revision >= floor.at {
+			res = newer
+		} else if ctx.Err() == nil {
+			c.peers.heard.forget(shard, floor)
 		}
 	}
 	c.clock.observe(res.Revision)

@@ -51,6 +51,9 @@ func (p *peers) watch(ctx context.Context, peer string, shard uint64, opts Watch
 		return nil, &tryAgain{cause: fmt.Errorf("peer %s: too slow", peer)}
 	}
 	w.stream, w.at, w.recovered = stream, first.At, first.Recovered
+	if opts.After == 0 { // else it is the reader's own revision, which may be ahead of every copy; so may marks
+		p.heard.note(shard, word{peer, first.At})
+	}
 	return w, nil
 }
 
@@ -106,15 +109,19 @@ func (w *remoteWatch) Next(ctx context.Context) ([]store.Event, error) {
 		if err != nil {
 			return nil, fmt.Errorf("peer %s: %w", w.peer, err)
 		}
-		kept := events[:0]
+		kept, changed := events[:0], store.Revision(0)
 		for _, ev := range events {
 			w.peers.clock.observe(ev.Revision)
 			w.at = max(w.at, ev.Revision)
+			if !ev.Progress {
+				changed = ev.Revision
+			}
 			if !ev.Progress || w.progress || w.marked.Load() {
 				kept = append(kept, ev)
 			}
 		}
 		if len(kept) > 0 {
+			w.peers.heard.note(w.shard, word{w.peer, changed})
 			return kept, nil
 		}
 	}

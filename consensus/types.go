@@ -9,7 +9,8 @@ const (
 	// Linearizable reads see every write that was acknowledged before they began.
 	Linearizable ReadLevel = iota
 	// Local reads answer from a replica as it is, possibly behind, and also without
-	// a quorum.
+	// a quorum. They show what this host's watches have told, as long as the peer that
+	// these had it from answers.
 	Local
 )
 
