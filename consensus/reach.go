@@ -124,7 +124,11 @@ func (a *attempts) choose() {
 		return
 	}
 	// A request without a replica here walks through the candidates.
-	if peers := a.client.routes.candidates(a.shard); len(peers) > 0 {
+	candidates := a.client.routes.candidates
+	if a.needs == liveCopy {
+		candidates = a.client.routes.sources
+	}
+	if peers := candidates(a.shard); len(peers) > 0 {
 		a.replica, a.peer = nil, peers[a.elsewhere%len(peers)]
 		a.elsewhere++
 	}

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"hash/crc32"
 	"maps"
 	"slices"
 	"sync"
@@ -165,4 +166,27 @@ func (r *routes) candidates(shard uint64) []string {
 		add(replica.Peer)
 	}
 	return list
+}
+
+// sources are the candidates for a watch. Those of the meta shard begin with the one of its living voters that this peer's ID picks: every host
+// has forty watches there, which would all be at the leader, and all move at once when it is lost. Data shards have their leaders on many
+// hosts, and nodes wait for what these decide: a follower hears it later.
+func (r *routes) sources(shard uint64) []string {
+	list := r.candidates(shard)
+	if shard != MetaShard {
+		return list
+	}
+	assigned, _ := r.assignment(shard)
+	alive := r.cfg.Peers()
+	var voters []string
+	for _, replica := range assigned.Replicas {
+		if replica.Voter && replica.Peer != r.cfg.PeerID && slices.Contains(alive, replica.Peer) {
+			voters = append(voters, replica.Peer)
+		}
+	}
+	if len(voters) == 0 {
+		return list
+	}
+	own := voters[crc32.ChecksumIEEE([]byte(r.cfg.PeerID))%uint32(len(voters))]
+	return slices.Insert(slices.DeleteFunc(list, func(peer string) bool { return peer == own }), 0, own)
 }

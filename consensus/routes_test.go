@@ -90,3 +90,35 @@ func TestARumourSaysWhomToAsk(t *testing.T) {
 		t.Error(list)
 	}
 }
+
+// TestWatchesOfTheMetaShardAreSpread over its living voters, whoever leads. Nobody is left out for that, and other shards are watched at
+// their leaders.
+func TestWatchesOfTheMetaShardAreSpread(t *testing.T) {
+	const hosts = 300
+	replicas := []shardmap.Replica{
+		{ID: 1, Peer: "a", Voter: true}, {ID: 2, Peer: "b", Voter: true}, {ID: 3, Peer: "c", Voter: true},
+		{ID: 4, Peer: "dead", Voter: true}, {ID: 5, Peer: "learner"},
+	}
+	first := map[string]int{}
+	for i := range hosts {
+		r := newRoutes(Config{PeerID: fmt.Sprintf("%016x", i), Peers: func() []string { return []string{"a", "b", "c", "learner", "other"} }})
+		for shard := range uint64(2) {
+			r.assign(shardmap.Assignment{Shard: shard, Replicas: replicas})
+			r.hint(shard, "a")
+		}
+		list := r.sources(MetaShard)
+		first[list[0]]++
+		if all := r.candidates(MetaShard); !slices.Equal(slices.Sorted(slices.Values(list)), slices.Sorted(slices.Values(all))) {
+			t.Fatalf("%v are asked of %v", list, all)
+		}
+		if r.hint(MetaShard, "b"); r.sources(MetaShard)[0] != list[0] {
+			t.Fatalf("a new leader moves watches from %s to %s", list[0], r.sources(MetaShard)[0])
+		}
+		if data := r.sources(1); data[0] != "a" {
+			t.Fatalf("a data shard is watched at %v", data)
+		}
+	}
+	if len(first) != 3 || min(first["a"], first["b"], first["c"]) < hosts/4 {
+		t.Errorf("%d hosts watch at %v", hosts, first)
+	}
+}
