@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"shoal/peer/admin"
 	"shoal/peer/identity"
 )
@@ -211,12 +213,14 @@ func awaitEnd(ctx context.Context, socket string, process int) (net.Listener, er
 	}
 }
 
-// ended reports whether a process has; who started it may not have asked for its status yet.
+// ended reports whether a process has, with all of its threads; who started it may not have asked for its status yet. /proc calls it a zombie
+// as soon as its first thread is one, while the last may take seconds to close what it had open.
 func ended(process int) bool {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", process))
+	fd, err := unix.PidfdOpen(process, 0)
 	if err != nil {
 		return true
 	}
-	_, state, _ := strings.Cut(string(text), ") ")
-	return strings.HasPrefix(state, "Z") || strings.HasPrefix(state, "X")
+	defer unix.Close(fd)
+	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+	return err == nil && n > 0
 }

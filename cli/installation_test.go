@@ -1,9 +1,61 @@
 package cli
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
 	"slices"
+	"strings"
+	"syscall"
 	"testing"
+	"time"
+
+	"shoal/internal/polling"
 )
+
+// halfEnded in the environment has the tests' program end its first thread, on which init runs, and no other.
+const halfEnded = "SHOAL_TEST_HALF_ENDED"
+
+func init() {
+	if os.Getenv(halfEnded) != "" {
+		_, _, _ = syscall.RawSyscall(syscall.SYS_EXIT, 0, 0, 0)
+	}
+}
+
+// TestAPeerHasEndedWithItsLastThread: until then it holds its sockets and mounts, and what it has started stays listed as its children.
+func TestAPeerHasEndedWithItsLastThread(t *testing.T) {
+	peer := exec.Command(os.Args[0])
+	peer.Env = append(os.Environ(), halfEnded+"=1")
+	if err := peer.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = peer.Process.Kill()
+		_ = peer.Wait() // it was killed
+	})
+	pid := peer.Process.Pid
+	polling.Until(t, 10*time.Millisecond, time.Minute, "its first thread ends", func(context.Context) error {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		if err == nil && !strings.Contains(string(stat), ") Z") {
+			err = fmt.Errorf("it is %s", stat)
+		}
+		return err
+	})
+	if ended(pid) {
+		t.Error("a process with threads counts as ended")
+	}
+	if err := peer.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	polling.Until(t, 10*time.Millisecond, time.Minute, "it counts as ended before it is waited for", func(context.Context) error {
+		if !ended(pid) {
+			return errors.New("it does not")
+		}
+		return nil
+	})
+}
 
 // TestAnInstalledPathIsALine: half of a path would name what is somebody else's, and be deleted.
 func TestAnInstalledPathIsALine(t *testing.T) {

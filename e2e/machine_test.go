@@ -210,7 +210,7 @@ func (m *machine) state(t *testing.T) string {
 // still proves that nothing of the peer goes on, whatever files it has kept.
 func (m *machine) still(t *testing.T) {
 	t.Helper()
-	const look = "ps | grep -E 'peer|e2e' | grep -vE 'grep|\\[peer\\]' || true; " +
+	const look = "ps -o pid,ppid,stat,args | grep -E 'peer|e2e' | grep -vE 'grep|\\[peer\\]' || true; " +
 		"cut -d' ' -f5 /proc/self/mountinfo | grep shoal || true; ip link | grep shl || true"
 	if left := m.does(t, look); left != "" {
 		t.Errorf("a removed package goes on:\n%s", left)
