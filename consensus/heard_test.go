@@ -12,7 +12,8 @@ import (
 )
 
 // TestAReadShowsWhatAWatchHasTold: nothing of raft reaches a follower, so its watch goes on at another peer. Who is woken by that watch and
-// reads must not get the follower's old state. Without the others that state is all there is, and reads do not go on waiting for them.
+// reads must not get the follower's old state. Without the others that state is all there is, and reads do not go on waiting for them,
+// also if they have less time than an attempt takes.
 func TestAReadShowsWhatAWatchHasTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, hosts, _ := trio(t, func(c *consensus.Config) { c.FS = vfs.NewMem() })
@@ -30,10 +31,10 @@ func TestAReadShowsWhatAWatchHasTold(t *testing.T) {
 		}
 		read := func(when, want string) {
 			t.Helper()
-			if kv, _, _, err := behind.Get(t.Context(), 1, "k", consensus.Local); err != nil || string(kv.Value) != want {
+			if kv, _, _, err := behind.Get(within(t, time.Second), 1, "k", consensus.Local); err != nil || string(kv.Value) != want {
 				t.Errorf("%s the key is %q, want %q: %v", when, kv.Value, want, err)
 			}
-			list, err := behind.List(t.Context(), 1, consensus.ListOptions{Prefix: "k"}, consensus.Local)
+			list, err := behind.List(within(t, time.Second), 1, consensus.ListOptions{Prefix: "k"}, consensus.Local)
 			if err != nil || len(list.KVs) != 1 || string(list.KVs[0].Value) != want {
 				t.Errorf("%s the list is %+v, want %q: %v", when, list.KVs, want, err)
 			}

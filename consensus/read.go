@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"context"
+	"errors"
 
 	"shoal/consensus/store"
 )
@@ -24,7 +25,7 @@ func (c *client) Get(ctx context.Context, shard uint64, key string, level ReadLe
 	if try.err == nil && at < floor.at {
 		if newer, is, reached, err := c.peers.get(ctx, floor.peer, shard, key, level); err == nil && reached >= floor.at {
 			kv, found, at = newer, is, reached
-		} else if ctx.Err() == nil {
+		} else if !errors.Is(ctx.Err(), context.Canceled) {
 			c.peers.heard.forget(shard, floor)
 		}
 	}
@@ -46,7 +47,7 @@ func (c *client) List(ctx context.Context, shard uint64, opts ListOptions, level
 	if try.err == nil && opts.At == 0 && res.Revision < floor.at {
 		if newer, err := c.peers.list(ctx, floor.peer, shard, opts, level); err == nil && newer.Revision >= floor.at {
 			res = newer
-		} else if ctx.Err() == nil {
+		} else if !errors.Is(ctx.Err(), context.Canceled) {
 			c.peers.heard.forget(shard, floor)
 		}
 	}
