@@ -214,7 +214,7 @@ func awaitEnd(ctx context.Context, socket string, process int) (net.Listener, er
 }
 
 // ended reports whether a process has, with all of its threads; who started it may not have asked for its status yet. /proc calls it a zombie
-// as soon as its first thread is one, while the last may take seconds to close what it had open.
+// as soon as its first thread is one, while the last is still closing what it had open.
 func ended(process int) bool {
 	fd, err := unix.PidfdOpen(process, 0)
 	if err != nil {
