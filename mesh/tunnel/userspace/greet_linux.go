@@ -1,7 +1,9 @@
 package userspace
 
 import (
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -11,6 +13,9 @@ import (
 
 // greetAgain is how long the first handshake is waited for, at least. Each further one has twice as long, so a long way is no obstacle.
 const greetAgain = 150 * time.Millisecond
+
+// sentWithin is how long a device is given to send a packet. One that takes longer makes a handshake more than it needs.
+const sentWithin = 50 * time.Millisecond
 
 // greeter opens a session with each peer that is new to a device. They may still have one with the process that carried the packets before, and would
 // send into it until 15 s have gone without an answer.
@@ -49,44 +54,88 @@ func (g *greeter) greet() {
 func (g *greeter) insist(keys []device.NoisePublicKey) {
 	for wait, waited := greetAgain, time.Duration(0); len(keys) > 0 && waited+2*wait < device.RekeyTimeout; wait *= 2 {
 		pause := wait + rand.N(wait/2) // by chance, or both sides would cross again
-		waited += pause
-		select {
-		case <-g.device.Wait():
+		if !g.pause(pause) {
 			return
-		case <-time.After(pause):
 		}
-		var silent []device.NoisePublicKey
 		sessions := g.sessions()
-		for _, key := range keys {
-			if peer := g.device.LookupPeer(key); peer != nil && !sessions[key] {
-				peer.ExpireCurrentKeypairs() // it has none; this forgets the handshake, so that the next need not wait
-				peer.SendKeepalive()
-				silent = append(silent, key)
-			}
+		if waited > 0 {
+			g.try(keys, sessions)
 		}
-		keys = silent
+		waited += pause
+		keys = slices.DeleteFunc(keys, func(key device.NoisePublicKey) bool {
+			peer := g.device.LookupPeer(key)
+			if peer == nil || sessions[key].open {
+				return true
+			}
+			peer.ExpireCurrentKeypairs() // this forgets the handshake, so that the next need not wait
+			peer.SendKeepalive()
+			return false
+		})
 	}
 }
 
-// sessions has the peers with an endpoint, and whether a handshake with them has succeeded. Those without one speak first.
-func (g *greeter) sessions() map[device.NoisePublicKey]bool {
+// try sends through the sessions that seem open, and corrects those through which nothing goes out. A handshake that is about to end when it is
+// repeated leaves a key that only receives, and the other side ignores the repetition as too early.
+func (g *greeter) try(keys []device.NoisePublicKey, sessions map[device.NoisePublicKey]session) {
+	var tried []device.NoisePublicKey
+	for _, key := range keys {
+		if peer := g.device.LookupPeer(key); peer != nil && sessions[key].open {
+			peer.SendKeepalive()
+			tried = append(tried, key)
+		}
+	}
+	if len(tried) == 0 || !g.pause(sentWithin) {
+		return
+	}
+	before := maps.Clone(sessions)
+	maps.Copy(sessions, g.sessions())
+	for _, key := range tried {
+		if sessions[key].sent == before[key].sent {
+			delete(sessions, key)
+		}
+	}
+}
+
+// pause is false if the device has ended.
+func (g *greeter) pause(d time.Duration) bool {
+	select {
+	case <-g.device.Wait():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// session is what a device tells about a peer.
+type session struct {
+	open bool   // a handshake has succeeded
+	sent string // the count of bytes
+}
+
+// sessions has the peers with an endpoint. Those without one speak first.
+func (g *greeter) sessions() map[device.NoisePublicKey]session {
 	text, err := g.device.IpcGet()
 	if err != nil {
 		return nil // the device has ended
 	}
-	sessions := map[device.NoisePublicKey]bool{}
+	sessions := map[device.NoisePublicKey]session{}
 	var key device.NoisePublicKey
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-		switch name {
+		s, known := sessions[key]
+		switch name { // the device has written the values, the endpoint before the rest
 		case "public_key":
-			_ = key.FromHex(value) // the device has written it
+			_ = key.FromHex(value)
+			continue
 		case "endpoint":
-			sessions[key] = false
+			known = true
 		case "last_handshake_time_sec":
-			if _, known := sessions[key]; known {
-				sessions[key] = value != "0"
-			}
+			s.open = value != "0"
+		case "tx_bytes":
+			s.sent = value
+		}
+		if known {
+			sessions[key] = s
 		}
 	}
 	return sessions

@@ -1,0 +1,113 @@
+package userspace
+
+import (
+	"crypto/ecdh"
+	"crypto/rand"
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+
+	"golang.zx2c4.com/wireguard/conn"
+	"golang.zx2c4.com/wireguard/conn/bindtest"
+	"golang.zx2c4.com/wireguard/device"
+	"golang.zx2c4.com/wireguard/tun/tuntest"
+)
+
+// filteredBind sends the messages that pass lets through, when it has returned.
+type filteredBind struct {
+	conn.Bind
+	pass func(kind byte) bool
+}
+
+func (b filteredBind) Send(messages [][]byte, to conn.Endpoint) error {
+	if !b.pass(messages[0][0]) {
+		return nil
+	}
+	return b.Bind.Send(messages, to)
+}
+
+type end struct {
+	*device.Device
+	packets *tuntest.ChannelTUN
+	address netip.Addr
+	other   device.NoisePublicKey
+}
+
+// pair is two devices that know each other, and have said nothing yet.
+func pair(t *testing.T, pass [2]func(kind byte) bool) (ends [2]end) {
+	t.Helper()
+	var keys [2]*ecdh.PrivateKey
+	for i := range keys {
+		var err error
+		if keys[i], err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i, bind := range bindtest.NewChannelBinds() {
+		e := end{packets: tuntest.NewChannelTUN(), address: netip.AddrFrom4([4]byte{10, 0, 0, byte(1 + i)})}
+		e.Device = device.NewDevice(e.packets.TUN(), filteredBind{bind, pass[i]}, device.NewLogger(device.LogLevelSilent, ""))
+		t.Cleanup(e.Close)
+		copy(e.other[:], keys[1-i].PublicKey().Bytes())
+		settings := fmt.Sprintf("private_key=%x\npublic_key=%x\nendpoint=127.0.0.1:%d\nallowed_ip=10.0.0.%d/32\n", keys[i].Bytes(), e.other, 1+i, 2-i)
+		if err := e.IpcSet(settings); err != nil {
+			t.Fatal(err)
+		}
+		if err := e.Up(); err != nil {
+			t.Fatal(err)
+		}
+		ends[i] = e
+	}
+	return ends
+}
+
+// A greeting that is repeated while a handshake is about to end makes its key useless. WireGuard reports a session all the same.
+func TestAGreetingThatSpoilsAKeyIsRepeated(t *testing.T) {
+	confirming, spoiled := make(chan struct{}), make(chan struct{})
+	ends := pair(t, [2]func(byte) bool{
+		func(kind byte) bool { // its greetings are lost, up to the one that spoils
+			if kind != device.MessageInitiationType || isClosed(spoiled) {
+				return true
+			}
+			if isClosed(confirming) {
+				close(spoiled)
+			}
+			return false
+		},
+		func(kind byte) bool { // the last message of its handshake waits for that one
+			if kind == device.MessageTransportType && !isClosed(confirming) {
+				close(confirming)
+				select {
+				case <-spoiled:
+				case <-t.Context().Done():
+				}
+			}
+			return true
+		},
+	})
+	greeting, other := ends[0], ends[1]
+	(&greeter{device: greeting.Device}).greet()
+	other.LookupPeer(other.other).SendKeepalive()
+
+	patience := time.After(time.Minute)
+	select {
+	case <-spoiled:
+	case <-patience:
+		t.Fatal("no greeting was repeated")
+	}
+	greeting.packets.Outbound <- tuntest.Ping(other.address, greeting.address)
+	select {
+	case <-other.packets.Inbound:
+	case <-patience:
+		t.Fatal("a packet waits for a key that nobody asks for")
+	}
+}
+
+func isClosed(c chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
