@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"runtime"
 
 	"github.com/vishvananda/netlink"
@@ -53,10 +54,21 @@ func newUnderlay(name string, prefix, second netip.Prefix) (*underlay, error) {
 	if err := u.link.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridge}}); err != nil {
 		return nil, errors.Join(fmt.Errorf("adding the underlay bridge: %w", err), u.close())
 	}
-	if err := raise(u.link, bridge); err != nil {
+	if err := errors.Join(inside(u.ns, name, bridgeWithoutNetfilter), raise(u.link, bridge)); err != nil {
 		return nil, errors.Join(err, u.close())
 	}
 	return u, nil
+}
+
+// bridgeWithoutNetfilter has the bridges of the thread's namespace pass frames on as a switch does. With br_netfilter loaded each would take the
+// way through netfilter's hooks, in the time of the process that sent it.
+func bridgeWithoutNetfilter() error {
+	for _, family := range []string{"iptables", "ip6tables", "arptables"} {
+		if err := os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+family, []byte("0"), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("keeping netfilter off the underlay: %w", err)
+		}
+	}
+	return nil
 }
 
 // address is that of host number n.
