@@ -47,6 +47,8 @@ type Config struct {
 	// Peers lists the peers believed alive, this one included or not. It is asked
 	// when a shard has to be found before its assignment is known. Nil is none.
 	Peers func() []string
+	// Bare reports whether a peer says that it holds no replica: see [IsBare] and [Host.Holds]. Nil is that none does.
+	Bare func(peerID string) bool
 	// PeerName is what errors call a peer. Nil, and an unknown ID, are the ID itself.
 	PeerName func(peerID string) string
 	// Offset is how far this peer's clock is ahead of its peers' median; ok is
@@ -103,6 +105,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.Peers == nil {
 		c.Peers = func() []string { return nil }
+	}
+	if c.Bare == nil {
+		c.Bare = func(string) bool { return false }
 	}
 	name := c.PeerName
 	c.PeerName = func(id string) string {

@@ -151,6 +151,12 @@ func (h *Host) start() error {
 // DiskID is drawn when the data folder is made and goes with it.
 func (h *Host) DiskID() string { return h.folder.DiskID() }
 
+// IsBare reports whether the store's folder, which is not open and need not be there, surely has no replica. fs is as in Config.
+func IsBare(fs FS, dir string) bool { return folder.IsBare(fs, dir) }
+
+// Holds is closed when the host has a replica, before that starts, and stays so.
+func (h *Host) Holds() <-chan struct{} { return h.folder.Holds() }
+
 // failedPatience bounds each half of the end of a host that has failed.
 const failedPatience = time.Second
 

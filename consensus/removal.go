@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,9 +27,10 @@ type unasked map[raftio.NodeInfo]sets.Set[string]
 //
 // A group that lists a replica ID as removed is conclusive, whoever reports it: IDs
 // are never used again, and nothing else makes a group forget a member. Every peer
-// that comes into sight is asked once about each replica that is here then. As long as
-// one knows no leader, the shard's candidates are asked again, and not all peers: under
-// overload no replica knows one. It ends with ctx.
+// that comes into sight is asked once about each replica that is here then, unless it
+// is bare, as most are in a large cluster. As long as a replica knows no leader, the
+// shard's candidates are asked again, and not all peers: under overload no replica
+// knows one. It ends with ctx.
 func (c *reconciler) lookForRemovals(ctx context.Context) {
 	var inSight []string
 	open := unasked{}
@@ -39,7 +41,7 @@ func (c *reconciler) lookForRemovals(ctx context.Context) {
 		case <-time.After(sysmon.Together(removalEvery)):
 		}
 		alive, replicas := c.cfg.Peers(), c.folder.Replicas()
-		open, inSight = open.next(replicas, inSight, alive), alive
+		open, inSight = open.next(replicas, inSight, alive, c.cfg.Bare), alive
 		for _, d := range replicas {
 			if d.Removing || c.folder.Recovering(d.Shard) {
 				continue
@@ -56,10 +58,11 @@ func (c *reconciler) lookForRemovals(ctx context.Context) {
 }
 
 // next is for the replicas that there are now, when other peers may be in sight than before.
-func (u unasked) next(replicas []folder.Replica, before, now []string) unasked {
+func (u unasked) next(replicas []folder.Replica, before, now []string, bare func(peer string) bool) unasked {
 	var come, gone sets.Set[string]
 	if len(replicas) > 0 && !slices.Equal(before, now) {
 		come, gone = sets.New(now...).Delete(before...), sets.New(before...).Delete(now...)
+		maps.DeleteFunc(come, func(peer string, _ sets.Empty) bool { return bare(peer) })
 	}
 	next := unasked{}
 	for _, d := range replicas {

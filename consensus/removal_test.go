@@ -2,6 +2,7 @@ package consensus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"shoal/consensus"
+	"shoal/consensus/consensustest"
 	"shoal/internal/polling"
 )
 
@@ -53,4 +55,35 @@ func TestFewAreAskedAboutRemovals(t *testing.T) {
 	network.Cut("d", "a")
 	network.Cut("d", "b")
 	few("without a leader")
+}
+
+func TestWhoHoldsNoReplicaIsNotAskedAboutRemovals(t *testing.T) {
+	var inSight atomic.Pointer[[]string]
+	inSight.Store(&[]string{"a"})
+	var bare, holder atomic.Bool
+	a := consensustest.NewNetwork().Open(t, "a", t.TempDir(), func(c *consensus.Config) {
+		c.DataShards, c.Peers = 1, func() []string { return *inSight.Load() }
+		c.Bare = func(peer string) bool { return peer == "bare" }
+		c.Dial = func(_ context.Context, peer, _ string) (net.Conn, error) {
+			map[string]*atomic.Bool{"bare": &bare, "holder": &holder}[peer].Store(true)
+			return nil, net.ErrClosed
+		}
+	})
+	if err := a.Found(within(t, patience)); err != nil {
+		t.Fatal(err)
+	}
+	mustPut(t, a, 1, "k", "v")
+	inSight.Store(&[]string{"a", "bare", "holder"})
+	eventually(t, "the holder is asked", func() error {
+		if !holder.Load() {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	polling.Throughout(t, 100*time.Millisecond, 2*time.Second, "the other is left alone", func() error {
+		if bare.Load() {
+			return errors.New("it was dialled")
+		}
+		return nil
+	})
 }

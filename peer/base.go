@@ -73,6 +73,7 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	group.Go(func() error { return b.host.Failed(ctx) })
+	go b.gossip.TellHolding(ctx, b.host.Holds()) // a peer that stops does not wait until that is sent
 	return nil
 }
 
@@ -112,6 +113,7 @@ func (b *base) tags() membership.Tags {
 		Zone: b.Config.Zone, Version: b.Config.Version, WireGuardPort: wireGuardPort, WireGuardKey: b.Self.WireGuard.Public().String(),
 		Witness: b.Config.Witness, Announces: !b.Config.Witness && !b.Config.BehindNAT &&
 			!b.Config.Machine.Simulated(), MTU: uint16(b.LinkMTU()), Hashes: true, PodGroups: true,
+		Bare: consensus.IsBare(b.Config.Machine.StoreFS, b.Config.Dir().Store()),
 	}
 }
 
@@ -123,7 +125,7 @@ func (b *base) openStore(ctx context.Context) error {
 		Elapsed: b.Config.Machine.Elapsed, NoReadLeases: b.Config.NoReadLeases, Moved: sysmon.Stir,
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
 		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
-		Recovered: b.recovered, Withheld: records.VolumeKeys,
+		Recovered: b.recovered, Withheld: records.VolumeKeys, Bare: b.gossip.IsBare,
 	})
 	if errors.Is(err, consensus.ErrDamaged) {
 		return fmt.Errorf("%w: nothing was changed; where other peers hold copies of its shards, move %s away and start the peer again, and it gets them from there; the only peer of a cluster needs a backup (`peer restore`)",

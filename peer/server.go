@@ -79,7 +79,7 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 		s.log.Warn("the firewall of this host is in the way of its pods", "error", problem)
 	}
 	if observe := s.Config.Machine.Observe; observe != nil {
-		observe(config.Inside{PeerID: s.Self.ID, Store: s.host, Node: s.node})
+		observe(config.Inside{PeerID: s.Self.ID, Store: s.host, Members: s.members, Node: s.node})
 	}
 	s.kubeconfig = kubeconfig.New(s.Config.Dir().Kubeconfig(), s.Self, s.Endpoint(), s.members, s.log)
 	if err := s.kubeconfig.Write(); err != nil {

@@ -25,7 +25,7 @@ func (p *Peer) serveWitness(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	if observe := p.Config.Machine.Observe; observe != nil {
-		observe(config.Inside{PeerID: p.Self.ID, Store: p.host})
+		observe(config.Inside{PeerID: p.Self.ID, Store: p.host, Members: p.members})
 	}
 	calls := http.NewServeMux()
 	p.office.programs.Handle(calls)

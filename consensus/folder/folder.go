@@ -73,11 +73,12 @@ type Folder struct {
 
 	mu    sync.Mutex
 	state state
+	holds chan struct{}
 }
 
 // Open reads or makes the folder's identity. fs replaces the machine's disk in simulations; nil is that disk. Errors: ErrForeign, ErrNewer.
 func Open(fs config.IFS, dir, cluster, peer string) (*Folder, error) {
-	f := &Folder{fs: fs, dir: dir, simulated: fs != nil}
+	f := &Folder{fs: fs, dir: dir, simulated: fs != nil, holds: make(chan struct{})}
 	if fs == nil {
 		f.fs = vfs.Default
 	}
@@ -108,6 +109,7 @@ func Open(fs config.IFS, dir, cluster, peer string) (*Folder, error) {
 	case s.Peer != peer:
 		return nil, fmt.Errorf("%w: %s is of peer %s, this is %s", ErrForeign, path, s.Peer, peer)
 	}
+	f.noteHolding()
 	return f, nil
 }
 
@@ -194,5 +196,6 @@ func (f *Folder) change(alter func(*state)) error {
 		return err
 	}
 	f.state = next
+	f.noteHolding()
 	return nil
 }

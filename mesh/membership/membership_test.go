@@ -464,8 +464,9 @@ func TestConfigIsChecked(t *testing.T) {
 
 func TestTagsFit(t *testing.T) {
 	tags := Tags{Zone: strings.Repeat("z", 63), Version: strings.Repeat("v", 32), WireGuardPort: 65535, WireGuardKey: strings.Repeat("k", 44)}
+	tags.MTU, tags.Witness, tags.Announces, tags.Both, tags.Hashes, tags.PodGroups, tags.Bare = 65535, true, true, true, true, true, true
 	size := 0
-	for key, value := range tags.encode(strings.Repeat("n", 253)) {
+	for key, value := range tags.encode(strings.Repeat("n", 63)) { // no peer has a longer name
 		size += len(key) + len(value) + 4
 	}
 	if size > 512 {

@@ -2,7 +2,7 @@ package membership
 
 import "strconv"
 
-// Tags are what a peer says about itself. Encoded they must fit into 512 bytes: identity only, no state.
+// Tags are what a peer says about itself. Encoded they must fit into 512 bytes, and every change goes to all peers.
 type Tags struct {
 	Zone          string // topology.kubernetes.io/zone
 	Version       string // of the peer's program
@@ -14,6 +14,7 @@ type Tags struct {
 	MTU           uint16 // of the link that has its address; 0 if that is not known
 	Hashes        bool   // it can check a join token of which only a hash is stored
 	PodGroups     bool   // it places the pods of a group together
+	Bare          bool   // it has had no replica of a shard since it started
 }
 
 const (
@@ -21,7 +22,7 @@ const (
 	tagWireGuardPort, tagWireGuardKey = "wgport", "wgkey"
 	tagWitness, tagAnnounces, tagMTU  = "witness", "announces", "mtu"
 	tagBoth, tagHashes                = "both", "hashes"
-	tagPodGroups                      = "podgroups"
+	tagPodGroups, tagBare             = "podgroups", "bare"
 )
 
 func (t Tags) encode(name string) map[string]string {
@@ -37,7 +38,7 @@ func (t Tags) encode(name string) map[string]string {
 		}
 	}
 	for key, is := range map[string]bool{
-		tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagHashes: t.Hashes, tagPodGroups: t.PodGroups,
+		tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagHashes: t.Hashes, tagPodGroups: t.PodGroups, tagBare: t.Bare,
 	} {
 		if is {
 			tags[key] = "true"
@@ -58,6 +59,6 @@ func decodeTags(tags map[string]string) Tags {
 		Zone: tags[tagZone], Version: tags[tagVersion],
 		WireGuardPort: number(tagWireGuardPort), MTU: number(tagMTU), WireGuardKey: tags[tagWireGuardKey],
 		Witness: tags[tagWitness] == "true", Announces: tags[tagAnnounces] == "true", Both: tags[tagBoth] == "true",
-		Hashes: tags[tagHashes] == "true", PodGroups: tags[tagPodGroups] == "true",
+		Hashes: tags[tagHashes] == "true", PodGroups: tags[tagPodGroups] == "true", Bare: tags[tagBare] == "true",
 	}
 }

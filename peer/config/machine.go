@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/consensus"
+	"shoal/mesh/membership"
 	"shoal/peer/admin"
 	"shoal/peer/identity"
 	"shoal/peer/link"
@@ -74,11 +75,12 @@ func (hostNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return link.Connect(ctx, address)
 }
 
-// Inside is what a peer knows and nobody else: its replicas, and for what it holds room on its node.
+// Inside is what a peer knows and nobody else: its replicas, what it hears of the others, and for what it holds room on its node.
 type Inside struct {
-	PeerID string
-	Store  *consensus.Host
-	Node   *node.Node // nil for a witness
+	PeerID  string
+	Store   *consensus.Host
+	Members *membership.Membership
+	Node    *node.Node // nil for a witness
 }
 
 // address is where both ports are opened.

@@ -249,14 +249,29 @@ func (g *Gossip) SetBoth() error {
 	return g.tell(func(tags *membership.Tags) { tags.Both = true })
 }
 
+// IsBare reports whether a peer says that it holds no replica.
+func (g *Gossip) IsBare(peerID string) bool {
+	member, _ := g.members.Load().Member(peerID)
+	return member.Tags.Bare
+}
+
+// TellHolding tells the others that this peer is bare no more, once holds is closed.
+func (g *Gossip) TellHolding(ctx context.Context, holds <-chan struct{}) {
+	select {
+	case <-ctx.Done():
+		return
+	case <-holds:
+	}
+	// memberlist drops a change that meets its own answer to a suspicion, and says so by an error some seconds later.
+	for bare := g.IsBare(g.entry.Self.ID); bare && ctx.Err() == nil; {
+		bare = g.tell(func(tags *membership.Tags) { tags.Bare = false }) != nil
+	}
+}
+
+// tell changes the tags. They count also if it gives up waiting for the news to be sent.
 func (g *Gossip) tell(change func(*membership.Tags)) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	tags := g.tags
-	change(&tags)
-	if err := g.members.Load().SetTags(tags); err != nil {
-		return err
-	}
-	g.tags = tags
-	return nil
+	change(&g.tags)
+	return g.members.Load().SetTags(g.tags)
 }
