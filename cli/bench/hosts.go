@@ -28,9 +28,10 @@ const (
 	startSettles = 50 * time.Second
 )
 
-// measureHosts grows a cluster and tells, in processor time, what the hosts that are there pay for each that joins, and what they need at rest. That
-// means the same on a busy machine. Then many hosts join a new cluster at once, which takes as long as the machine's cores need for it.
-func measureHosts(ctx context.Context, s *session) ([]Row, error) {
+// measureHosts grows a cluster and tells, in processor time, what the hosts that are there pay for each that joins, and what they need at rest. Then
+//
+//	many hosts join a new cluster at once, which takes as long as the machine's cores need for it.
+func measureHosts(ctx context.Context, s *session) (rows []Row, err error) {
 	sizes, crowd := clusterSizes, crowdOfHosts
 	if s.cfg.Quick {
 		sizes, crowd = sizes[:2], crowd/3
@@ -38,6 +39,11 @@ func measureHosts(ctx context.Context, s *session) ([]Row, error) {
 	if err := s.closeLab(); err != nil { // an idle peer is one that has done nothing yet
 		return nil, err
 	}
+	least, err := s.startProgram(ctx, storeProgram, "--members", "3", "--idle")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, least.close()) }()
 	l, err := s.open(ctx, sizes[0])
 	if err != nil {
 		return nil, err
@@ -45,7 +51,6 @@ func measureHosts(ctx context.Context, s *session) ([]Row, error) {
 	if err := pause(ctx, joinSettles); err != nil { // as after all later joins
 		return nil, err
 	}
-	var rows []Row
 	var atRest []float64
 	for i, size := range sizes {
 		if i > 0 {
@@ -56,7 +61,7 @@ func measureHosts(ctx context.Context, s *session) ([]Row, error) {
 			rows = append(rows, joined)
 		}
 		var idle []Row
-		if idle, atRest, err = s.idleAmong(ctx, l); err != nil {
+		if idle, atRest, err = s.idleAmong(ctx, l, least); err != nil {
 			return rows, err
 		}
 		rows = append(rows, idle...)
@@ -148,9 +153,11 @@ func addHosts(ctx context.Context, l *lab.Lab, n int) error {
 	return group.Wait()
 }
 
-// idleAmong looks at all peers of a lab that have nothing to do, each with its containerd. alone is what each peer takes without it, in % of a core.
-func (s *session) idleAmong(ctx context.Context, l *lab.Lab) (rows []Row, alone []float64, err error) {
-	span := time.Duration(s.times(30, 15)) * time.Second
+// idleAmong looks at all peers of a lab that have nothing to do, each with its containerd, and meanwhile at three processes with nothing but the
+// store and the gossip. alone is what each peer takes without its containerd, in % of a core.
+func (s *session) idleAmong(ctx context.Context, l *lab.Lab, least *program) (rows []Row, alone []float64, err error) {
+	// Go collects garbage at least every two minutes. In a shorter span chance says whether that is counted, and how much it weighs.
+	span := time.Duration(s.times(120, 15)) * time.Second
 	if err := s.step("let them come to rest", func() error { return pause(ctx, startSettles) }); err != nil {
 		return nil, nil, err
 	}
@@ -159,6 +166,7 @@ func (s *session) idleAmong(ctx context.Context, l *lab.Lab) (rows []Row, alone 
 		return nil, nil, err
 	}
 	var peers, daemons usage
+	reference := usage{pids: least.pids}
 	err = s.step(fmt.Sprintf("watch %d peers for %s", len(l.Peers), span), func() error {
 		for _, p := range l.Peers {
 			daemon, err := daemonOf(p)
@@ -167,7 +175,7 @@ func (s *session) idleAmong(ctx context.Context, l *lab.Lab) (rows []Row, alone 
 			}
 			peers.pids, daemons.pids = append(peers.pids, p.Pid()), append(daemons.pids, daemon)
 		}
-		return measureUsage(ctx, span, &peers, &daemons)
+		return measureUsage(ctx, span, &peers, &daemons, &reference)
 	})
 	if err != nil {
 		return nil, nil, err
@@ -182,7 +190,7 @@ func (s *session) idleAmong(ctx context.Context, l *lab.Lab) (rows []Row, alone 
 	}
 	row := func(what string, shares []float64, most float64) Row {
 		return Row{What: fmt.Sprintf("idle among %d hosts: %s", len(l.Peers), what), Unit: "% of a core", Measured: sampleOf(shares),
-			Aim: Aim{Most: most}}
+			Against: "store and gossip alone, among 3", Reference: sampleOf(reference.shares), Aim: Aim{Most: most}}
 	}
 	return []Row{row("peer with its containerd", following, 1), row("the meta leader with its own", leading, 2)}, peers.shares, nil
 }

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"strconv"
 	"sync"
 	"time"
 
@@ -33,18 +34,18 @@ type cluster struct {
 }
 
 // newCluster founds a cluster and waits until every shard has a voter on every member.
-func newCluster(ctx context.Context, dir string, count, shards int) (c *cluster, err error) {
+func newCluster(ctx context.Context, dir string, count, shards int, idle bool) (c *cluster, err error) {
 	c = &cluster{dir: dir, shards: shards, end: func() {}}
 	if c.ids, c.addresses, err = identities(dir, count); err != nil {
 		return nil, err
 	}
-	if c.first, err = open(ctx, memberDir(dir, 1), shards, c.addresses); err != nil {
+	if c.first, err = open(ctx, memberDir(dir, 1), shards, c.addresses, idle); err != nil {
 		return nil, err
 	}
 	ctx, c.end = context.WithCancel(ctx)
 	c.ctx = ctx
 	for n := 2; n <= count; n++ {
-		command, err := spawn(ctx, dir, n, shards, c.addresses)
+		command, err := spawn(ctx, dir, n, shards, c.addresses, "--idle="+strconv.FormatBool(idle))
 		if err == nil {
 			err = command.Start()
 		}
@@ -63,7 +64,13 @@ func newCluster(ctx context.Context, dir string, count, shards int) (c *cluster,
 			return nil, errors.Join(err, c.close())
 		}
 	}
-	return c, errors.Join(c.settle(ctx))
+	if err = c.settle(ctx); err == nil && idle {
+		err = c.rest(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.close())
+	}
+	return c, nil
 }
 
 func (c *cluster) close() error {

@@ -26,6 +26,7 @@ import (
 	"shoal/consensus"
 	"shoal/internal/collector"
 	"shoal/internal/sysmon"
+	"shoal/mesh/membership"
 	"shoal/peer/identity"
 	"shoal/peer/link"
 )
@@ -44,6 +45,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 	dir := flags.String("dir", "", "folder for the members' data")
 	count := flags.Int("members", 1, "how many members")
 	shards := flags.Int("shards", 8, "how many data shards")
+	idle := flags.Bool("idle", false, "be what an idle cluster cannot do without: all members gossip, and each leads some shards")
 	only := flags.Int("member", 0, "be this member (used internally)")
 	where := flags.String("addresses", "", "ID=address of all members (used internally)")
 	await := flags.Bool("await", false, "print a line when all shards are here again (used internally)")
@@ -65,7 +67,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 			id, address, _ := strings.Cut(pair, "=")
 			addresses[id] = address
 		}
-		m, err := open(ctx, memberDir(*dir, *only), *shards, addresses)
+		m, err := open(ctx, memberDir(*dir, *only), *shards, addresses, *idle)
 		if err != nil {
 			return err
 		}
@@ -76,7 +78,7 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		<-ctx.Done()
 		return errors.Join(err, m.close())
 	}
-	c, err := newCluster(ctx, *dir, *count, *shards)
+	c, err := newCluster(ctx, *dir, *count, *shards, *idle)
 	if err != nil {
 		return err
 	}
@@ -91,15 +93,16 @@ func memberDir(dir string, n int) string { return filepath.Join(dir, "member-"+s
 
 // member is a store in this process.
 type member struct {
-	id   string
-	host *consensus.Host
-	link *link.Link
-	stop context.CancelFunc
-	done chan error
+	id     string
+	host   *consensus.Host
+	link   *link.Link
+	gossip *membership.Membership // nil without
+	stop   context.CancelFunc
+	done   chan error
 }
 
 // open starts the member whose identity lies in the folder.
-func open(ctx context.Context, dir string, shards int, addresses map[string]string) (*member, error) {
+func open(ctx context.Context, dir string, shards int, addresses map[string]string, gossips bool) (*member, error) {
 	self, err := identity.Load(dir, time.Now())
 	if err != nil {
 		return nil, err
@@ -125,6 +128,11 @@ func open(ctx context.Context, dir string, shards int, addresses map[string]stri
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	m := &member{id: self.ID, link: l, stop: stop, done: make(chan error, 1)}
 	go func() { m.done <- l.Run(ctx) }()
+	if gossips {
+		if m.gossip, err = openGossip(self, l, addresses[self.ID], quiet); err != nil {
+			return nil, errors.Join(err, m.close())
+		}
+	}
 	var ids []string
 	for id := range addresses {
 		ids = append(ids, id)
@@ -157,6 +165,9 @@ func (m *member) close() error {
 		at, cancel := context.WithCancel(context.Background())
 		cancel() // nobody is there to take over
 		err = m.host.Shutdown(at)
+	}
+	if m.gossip != nil {
+		err = errors.Join(err, m.gossip.Shutdown())
 	}
 	m.stop()
 	m.link.Close()
