@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"math"
 	"sort"
 	"strconv"
@@ -19,6 +20,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/merge"
 	"shoal/consensus/store"
+	"shoal/internal/polling"
 )
 
 const (
@@ -49,6 +51,14 @@ func (p *pods) compact(ctx context.Context, t *testing.T, resourceVersion string
 	view, _ := p.replica.Local(shard)
 	if view.Floor() != upTo {
 		t.Fatalf("compacted up to %d, not %d", view.Floor(), upTo)
+	}
+	for _, follower := range p.followers { // a watch may be read from any of them
+		polling.Until(t, time.Millisecond, 20*time.Second, "a follower has compacted too", func(context.Context) error {
+			if view, here := follower.Local(shard); !here || view.Revision() < rev {
+				return errors.New("it is behind")
+			}
+			return nil
+		})
 	}
 	p.pass(ctx, t, rev)
 }

@@ -21,6 +21,7 @@ import (
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	featuregatetesting "k8s.io/component-base/featuregate/testing"
 
+	"shoal/consensus"
 	"shoal/consensus/store"
 )
 
@@ -58,7 +59,7 @@ func onPods[T testing.TB](test func(context.Context, T, kstorage.Interface)) fun
 
 func (e upstreamEnv) pods(options ...option) *pods {
 	p := newPods(e.t, e.place.peer(e.cluster), e.top, options...)
-	p.replica = e.cluster.leader
+	p.replica, p.followers = e.cluster.leader, []*consensus.Host{e.cluster.follower, e.cluster.third}
 	if p.keys.prefix == "/" {
 		e.cluster.wipe(e.t, p.keys.root())
 	}

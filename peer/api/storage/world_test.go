@@ -159,8 +159,9 @@ func newPods(t *testing.T, host *consensus.Host, top topology, options ...option
 type pods struct {
 	*Storage
 	prefix *storagetesting.PrefixTransformer
-	// replica is a host that has a replica of the shards.
-	replica *consensus.Host
+	// replica is a host that has a replica of the shards, followers are the others.
+	replica   *consensus.Host
+	followers []*consensus.Host
 }
 
 func (p *pods) UpdatePrefixTransformer(modify storagetesting.PrefixTransformerModifier) func() {
