@@ -41,7 +41,7 @@ func (s *server) nodeConfig() node.Config {
 	c := s.Config
 	config := node.Config{
 		Self: s.Self, Address: s.Address, Second: s.second, SecondAddress: s.SecondAddress(s.second), Behind: s.BehindRouter(), Port: c.Port,
-		WireGuardPort: wireGuardPort, Zone: c.Zone, Labels: c.NodeLabels(), Spec: c.NodeSpec(),
+		WireGuardPort: wireGuardPort, Newcomer: s.Start == entry.Joining, Zone: c.Zone, Labels: c.NodeLabels(), Spec: c.NodeSpec(),
 		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.members.Members()),
 		DataDir: c.DataDir, Containerd: c.Containerd, CgroupParent: c.CgroupParent, Images: c.Images, Platform: c.Machine.Platform,
 		Registries: c.Registries, ProviderConfig: c.ProviderConfig, ProviderDir: c.ProviderDir,

@@ -3,8 +3,12 @@ package main
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"strings"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 )
 
 // reboot restarts one host after another, as after a kernel's update. Their pods come back, and the others answer meanwhile.
@@ -23,6 +27,9 @@ func (m *machines) reboot(ctx context.Context) error {
 			if client, err = m.client(m.hosts[(i+1)%len(m.hosts)]); err != nil {
 				return err
 			}
+		}
+		if err := m.tunnelLeadsTo(ctx, client, h); err != nil { // so that the others have sessions, which it loses
+			return err
 		}
 		begun := time.Now()
 		_, _ = h.run(ctx, "systemctl reboot") // it may end the session first
@@ -44,6 +51,9 @@ func (m *machines) reboot(ctx context.Context) error {
 		if _, err := m.await(ctx, 3*time.Minute, "all nodes are ready", nodesReady(client, m.hosts)); err != nil {
 			return errors.Join(err, h.journal(ctx))
 		}
+		if err := m.tunnelLeadsTo(ctx, client, h); err != nil {
+			return err
+		}
 		if _, err := m.workloads(ctx, 2*time.Minute); err != nil {
 			return err
 		}
@@ -51,6 +61,22 @@ func (m *machines) reboot(ctx context.Context) error {
 	}
 	m.noteEach("`systemctl reboot`, until the host is ready and all pods are", took)
 	return errors.Join(m.reachable(ctx), m.content(ctx))
+}
+
+// tunnelLeadsTo has all hosts reach one at its address in the pods' network, sooner than WireGuard gives a session up by itself.
+func (m *machines) tunnelLeadsTo(ctx context.Context, client kubernetes.Interface, to *host) error {
+	node, err := client.CoreV1().Nodes().Get(ctx, to.name(), metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	pods, err := netip.ParsePrefix(node.Spec.PodCIDR)
+	if err != nil {
+		return err
+	}
+	return m.each(func(h *host) error {
+		_, err := h.run(ctx, "ping -c 1 -w 8 "+pods.Addr().Next().String())
+		return err
+	})
 }
 
 // power cuts the power of all hosts at once while clients write, and gives it back. Nothing that was acknowledged may be lost.

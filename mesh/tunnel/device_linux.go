@@ -251,7 +251,35 @@ func (d *linuxDevice) Configure(plan Plan) error {
 		}
 		return fmt.Errorf("configure %d peers: %w", len(config.Peers), err)
 	}
-	return d.configureRoutes(plan)
+	if err := d.configureRoutes(plan); err != nil {
+		return err
+	}
+	greets := needsGreeting(plan, d.Home(), d.config.Newcomer)
+	if d.config.Newcomer = false; greets {
+		return d.greet()
+	}
+	return nil
+}
+
+// greet begins a session with each peer that has none, and WireGuard repeats that for 90 s. It sends a keepalive when these are switched on;
+// to peers that have them on, it sends one when they are added and when the interface comes up.
+func (d *linuxDevice) greet() error {
+	device, err := d.client.Device(d.name)
+	if err != nil {
+		return fmt.Errorf("read WireGuard configuration: %w", err)
+	}
+	for _, every := range []time.Duration{time.Hour, 0} {
+		var config wgtypes.Config
+		for _, p := range device.Peers {
+			if p.Endpoint != nil && p.PersistentKeepaliveInterval == 0 {
+				config.Peers = append(config.Peers, wgtypes.PeerConfig{PublicKey: p.PublicKey, UpdateOnly: true, PersistentKeepaliveInterval: &every})
+			}
+		}
+		if err := d.client.ConfigureDevice(d.name, config); err != nil {
+			return fmt.Errorf("greet %d peers: %w", len(config.Peers), err)
+		}
+	}
+	return nil
 }
 
 func (d *linuxDevice) configureRoutes(plan Plan) error {

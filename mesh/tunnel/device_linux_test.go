@@ -177,6 +177,40 @@ func TestALostGreetingIsRepeatedSoon(t *testing.T) {
 	}
 }
 
+// An interface that is set down forgets its sessions, which the other side cannot know. All that shows of it afterwards is that the routes are gone.
+func TestAPeerIsGreetedWhenRoutesComeBack(t *testing.T) {
+	one, other := openTunnel(t, "wgtest8"), openTunnel(t, "wgtest9")
+	want, answering := manyPeers(t, 1), manyPeers(t, 2)
+	answering.ListenPort, answering.Peers = 51829, answering.Peers[1:]
+	answering.Peers[0].PublicKey, answering.Peers[0].Endpoint = want.PrivateKey.Public(), netip.AddrPort{}
+	want.Peers[0].PublicKey, want.Peers[0].Endpoint = answering.PrivateKey.Public(), netip.MustParseAddrPort("127.0.0.1:51829")
+	if err := errors.Join(other.Sync(t.Context(), answering), one.Sync(t.Context(), want)); err != nil {
+		t.Fatal(err)
+	}
+	var heard int64
+	hearsMore := func() error {
+		status, err := other.Status()
+		if err != nil || status.Peers[0].LastHandshake.IsZero() || status.Peers[0].Received <= heard {
+			return errors.Join(err, fmt.Errorf("the other side has %+v", status.Peers))
+		}
+		heard = status.Peers[0].Received
+		return nil
+	}
+	nstest.Eventually(t, 10*time.Second, hearsMore)
+	for range 3 { // once might be the end of the first handshake
+		if err := one.device.Configure(Plan{DelRoutes: want.routes()}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := one.Restore(); err != nil {
+			t.Fatal(err)
+		}
+		nstest.Eventually(t, 5*time.Second, hearsMore)
+	}
+	if have, err := one.device.Have(); err != nil || have.Peers[0].KeepAlive != 0 {
+		t.Errorf("keepalives stay on: %+v, %v", have.Peers, err)
+	}
+}
+
 func manyPeers(t testing.TB, n int) Want {
 	t.Helper()
 	private, err := NewPrivateKey()

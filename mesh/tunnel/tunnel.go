@@ -59,6 +59,8 @@ type Config struct {
 	Interface string  // at most 15 bytes; unique on the machine, also across network namespaces
 	MTU       int     // bytes; 0 means DefaultMTU
 	StandIn   StandIn // nil if nothing outlives this process
+	// Newcomer says that no other host has had a session with this one yet.
+	Newcomer bool
 	// Outside has the packets carried outside the kernel also where that has WireGuard: tests need both on every machine.
 	Outside bool
 	Logger  *slog.Logger

@@ -47,6 +47,8 @@ type Config struct {
 	// Behind is the host's own address if Address is that of its router, which leads everything to it.
 	Behind        netip.Addr
 	WireGuardPort int
+	// Newcomer says that this peer has joined just now.
+	Newcomer bool
 	// MTU is that of the tunnel and the pods, in the beginning.
 	MTU    int
 	Zone   string

@@ -137,7 +137,9 @@ func (c Config) openTunnel(ctx context.Context) (*tunnel.Tunnel, error) {
 	if c.Platform.Device != nil {
 		return tunnel.New(c.Platform.Device, c.Log), nil
 	}
-	return tunnel.Open(ctx, tunnel.Config{Interface: tunnelPrefix + c.Self.ID[:12], MTU: c.MTU, StandIn: c.StandIn, Logger: c.Log})
+	return tunnel.Open(ctx, tunnel.Config{
+		Interface: tunnelPrefix + c.Self.ID[:12], MTU: c.MTU, StandIn: c.StandIn, Newcomer: c.Newcomer, Logger: c.Log,
+	})
 }
 
 // openNames opens the name server. A simulated machine has names and no sockets.
