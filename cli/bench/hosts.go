@@ -29,8 +29,7 @@ const (
 )
 
 // measureHosts grows a cluster and tells, in processor time, what the hosts that are there pay for each that joins, and what they need at rest. Then
-//
-//	many hosts join a new cluster at once, which takes as long as the machine's cores need for it.
+// many hosts join a new cluster at once, which takes as long as the machine's cores need for it.
 func measureHosts(ctx context.Context, s *session) (rows []Row, err error) {
 	sizes, crowd := clusterSizes, crowdOfHosts
 	if s.cfg.Quick {
