@@ -464,16 +464,19 @@ func TestConfigIsChecked(t *testing.T) {
 
 func TestTagsFit(t *testing.T) {
 	tags := Tags{Zone: strings.Repeat("z", 63), Version: strings.Repeat("v", 32), WireGuardPort: 65535, WireGuardKey: strings.Repeat("k", 44)}
-	tags.MTU, tags.Witness, tags.Announces, tags.Both, tags.Hashes, tags.PodGroups, tags.Bare = 65535, true, true, true, true, true, true
-	size := 0
-	for key, value := range tags.encode(strings.Repeat("n", 63)) { // no peer has a longer name
-		size += len(key) + len(value) + 4
-	}
-	if size > 512 {
-		t.Errorf("the largest tags have %d bytes", size)
-	}
-	if got := decodeTags(tags.encode("n")); got != tags {
-		t.Errorf("got %+v, want %+v", got, tags)
+	all := tags
+	all.MTU, all.Witness, all.Announces, all.Both, all.Hashes, all.PodGroups, all.Bare = 65535, true, true, true, true, true, true
+	for name, tags := range map[int]Tags{253: tags, 63: all} { // the longest name of a Node, and of a peer
+		size := 0
+		for key, value := range tags.encode(strings.Repeat("n", name)) {
+			size += len(key) + len(value) + 4
+		}
+		if size > 512 {
+			t.Errorf("with a name of %d bytes the tags have %d", name, size)
+		}
+		if got := decodeTags(tags.encode("n")); got != tags {
+			t.Errorf("got %+v, want %+v", got, tags)
+		}
 	}
 }
 
