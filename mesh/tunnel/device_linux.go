@@ -254,8 +254,9 @@ func (d *linuxDevice) Configure(plan Plan) error {
 	if err := d.configureRoutes(plan); err != nil {
 		return err
 	}
-	greets := needsGreeting(plan, d.Home(), d.config.Newcomer)
-	if d.config.Newcomer = false; greets {
+	newcomer := d.config.Newcomer
+	d.config.Newcomer = false // the others may have sessions from now on
+	if needsGreeting(plan, d.Home(), newcomer) {
 		return d.greet()
 	}
 	return nil
