@@ -20,6 +20,7 @@ type client struct {
 	catalog  *catalog
 	closers  closers // for Close
 	passers  closers // for Pass
+	askers   closers // for Reached
 	crowds   crowds
 }
 

@@ -3,11 +3,35 @@ package consensus
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
 	"shoal/consensus/store"
 )
+
+// Reached is the shard's revision, at or above every write that was acknowledged before the call. It writes nothing. Concurrent calls that
+// go to another peer share a question: a peer that starts lists a dozen kinds in all shards at once.
+//
+// Errors: those of Get.
+func (c *client) Reached(ctx context.Context, shard uint64) (store.Revision, error) {
+	if c.replicas.ready(shard) {
+		return c.reachedNow(ctx, shard, 0)
+	}
+	at, err := c.askers.close(ctx, shard, 0, c.reachedNow)
+	switch {
+	case err == nil, ctx.Err() == nil:
+		return at, err
+	case errors.Is(ctx.Err(), context.Canceled):
+		return 0, fmt.Errorf("shard %d: %w", shard, ctx.Err())
+	}
+	return 0, c.catalog.noQuorum(shard, ctx.Err())
+}
+
+func (c *client) reachedNow(ctx context.Context, shard uint64, _ store.Revision) (store.Revision, error) {
+	_, _, at, err := c.Get(ctx, shard, "", Linearizable)
+	return at, err
+}
 
 // Close makes the shard's closed timestamp, which is its last applied revision, at
 // least upTo: afterwards no event at or below the returned revision can appear. It

@@ -90,7 +90,7 @@ func build(ctx context.Context, cfg Config, f *folder.Folder) *Host {
 	catalog := &catalog{cfg: cfg, folder: f, replicas: replicas, routes: routes, trouble: map[uint64]string{}}
 	client := &client{
 		cfg: cfg, life: life, changed: changed, clock: clock, replicas: replicas, routes: routes, peers: peers, catalog: catalog,
-		closers: closers{serve: life.serve}, passers: closers{serve: life.serve},
+		closers: closers{serve: life.serve}, passers: closers{serve: life.serve}, askers: closers{serve: life.serve},
 	}
 	replicas.beside = client.sweepExpired
 	assignments := &assignments{client: client, routes: routes}

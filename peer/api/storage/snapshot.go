@@ -60,8 +60,9 @@ func (s *Storage) confirmed(ctx context.Context, shards []uint64) (store.Revisio
 // barrier is the shard's revision, at or above every write to it that was
 // acknowledged before the call. It writes nothing.
 func (s *Storage) barrier(ctx context.Context, shard uint64) (store.Revision, error) {
-	_, at, err := s.get(ctx, shard, s.keys.root(), consensus.Linearizable)
-	return at, err
+	ctx, cancel := context.WithTimeout(ctx, s.patience)
+	defer cancel()
+	return s.host.Reached(ctx, shard)
 }
 
 // closeAll makes all shards pass rev.
