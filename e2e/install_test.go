@@ -15,6 +15,15 @@ import (
 // A pod that answers SIGTERM, so that nobody waits for its grace period.
 const patientPod = `{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: main, image: "` + testImage + `", args: [serve, "8080"]}]}}`
 
+// driversVolume does what a CSI driver does for a pod, and what the peer writes down of that.
+const driversVolume = `set -e
+staging=/var/lib/kubelet/plugins/kubernetes.io/csi/disks.shoal.test/1/globalmount
+target=/var/lib/kubelet/pods/uid/volumes/kubernetes.io~csi/shoal/mount
+mkdir -p $staging $target
+mount -t tmpfs tmpfs $staging
+mount --bind $staging $target
+echo '{"1": {"driver": "disks.shoal.test", "staging": "'$staging'", "pods": {"uid": {"target": "'$target'"}}}}' >/var/lib/shoal/node/csi.json`
+
 // rpm is how the machines call it: Debian's has its database in the user's home folder.
 const rpm = "rpm --dbpath /var/lib/rpm "
 
@@ -44,6 +53,7 @@ func TestPackages(t *testing.T) {
 	m.does(t, rpm+"-i /tmp/shoal.rpm")
 	m.start(t, start)
 	m.does(t, "peer wait --for=condition=Ready pod/web --timeout=60s")
+	m.does(t, driversVolume)
 	wants(t, m.does(t, rpm+"-e shoal"), "the data stay in /var/lib/shoal")
 	m.still(t)
 

@@ -2,12 +2,16 @@ package remains
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/runtime/csi"
 )
 
 // kubeletDir is where device plugins and monitoring tools look for a kubelet's sockets.
@@ -17,8 +21,9 @@ const kubeletDir = "/var/lib/kubelet"
 func deleteSockets() error {
 	var failed []error
 	remove := func(path string) {
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) && !errors.Is(err, unix.EBUSY) {
-			failed = append(failed, err)
+		harmless := []error{nil, unix.ENOENT, unix.ENOTEMPTY, unix.ENOTDIR, unix.EBUSY}
+		if err := unix.Rmdir(path); !slices.Contains(harmless, err) {
+			failed = append(failed, fmt.Errorf("remove %s: %w", path, err))
 		}
 	}
 	for _, name := range []string{"device-plugins", "pod-resources"} {
@@ -28,16 +33,15 @@ func deleteSockets() error {
 			_ = conn.Close()
 			return nil
 		}
-		remove(socket)
+		if err := os.Remove(socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			failed = append(failed, err)
+		}
 		remove(dir)
 	}
-	for _, name := range []string{"plugins_registry", "plugins/kubernetes.io/csi", "plugins/kubernetes.io", "plugins", "pods"} {
-		remove(filepath.Join(kubeletDir, name))
+	for _, folder := range csi.Folders(kubeletDir) {
+		remove(folder)
 	}
-	// It was mounted on itself if the host shares no mounts (csi.Share).
-	if err := unix.Unmount(kubeletDir, unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
-		failed = append(failed, err)
-	}
+	failed = append(failed, csi.Unshare(kubeletDir))
 	remove(kubeletDir)
 	return errors.Join(failed...)
 }

@@ -3,6 +3,7 @@
 package remains
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,6 +30,7 @@ import (
 	"shoal/runtime/copies/device"
 	"shoal/runtime/copies/disk"
 	"shoal/runtime/copies/driver"
+	"shoal/runtime/csi"
 	"shoal/runtime/volumes"
 )
 
@@ -159,6 +161,10 @@ func (r *Remains) Stop(ctx context.Context, progress func(string)) error {
 	}
 	progress("unmounting volumes")
 	if err := device.SweepAll(r.stateDir); err != nil {
+		return err
+	}
+	// Releases did not note the kubelet's folder.
+	if err := csi.Sweep(cmp.Or(r.host.KubeletDir, kubeletDir), filepath.Join(r.dataDir, "node", "csi.json")); err != nil {
 		return err
 	}
 	if err := volumes.HideAll(filepath.Join(r.dataDir, "node", "volumes"), r.host.KubeletDir); err != nil {

@@ -3,8 +3,10 @@ package csi
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
@@ -27,12 +29,7 @@ func Share(dir string) error {
 	if err != nil {
 		return err
 	}
-	var nearest mountinfo.Info
-	for _, mount := range above { // of several at one place the last is on top
-		if len(mount.Mountpoint) >= len(nearest.Mountpoint) {
-			nearest = *mount
-		}
-	}
+	nearest := nearestOf(above)
 	if strings.Contains(nearest.Optional, "shared:") {
 		return nil
 	}
@@ -43,4 +40,39 @@ func Share(dir string) error {
 		return fmt.Errorf("make %s a shared mount: %w", dir, err)
 	}
 	return nil
+}
+
+// Unshare unmounts a kubelet's folder that is mounted on itself. A disk, or another folder, that the host has mounted there stays.
+func Unshare(dir string) error {
+	dir, err := filepath.EvalSymlinks(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	above, err := mountinfo.GetMounts(mountinfo.ParentsFilter(dir))
+	if err != nil {
+		return err
+	}
+	top := nearestOf(above)
+	under := nearestOf(slices.DeleteFunc(above, func(mount *mountinfo.Info) bool { return mount.ID != top.Parent }))
+	itself := filepath.Join(under.Root, strings.TrimPrefix(dir, under.Mountpoint))
+	if top.Mountpoint != dir || top.Major != under.Major || top.Minor != under.Minor || top.Root != itself {
+		return nil
+	}
+	if err := unix.Unmount(dir, unix.UMOUNT_NOFOLLOW); err != nil {
+		return fmt.Errorf("unmount %s: %w", dir, err)
+	}
+	return nil
+}
+
+// nearestOf is the one of the mounts above a folder that it is in.
+func nearestOf(above []*mountinfo.Info) (nearest mountinfo.Info) {
+	for _, mount := range above { // of several at one place the last is on top
+		if len(mount.Mountpoint) >= len(nearest.Mountpoint) {
+			nearest = *mount
+		}
+	}
+	return nearest
 }

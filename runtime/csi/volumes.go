@@ -257,10 +257,16 @@ func (v *volumes) attachable() []corev1.UniqueVolumeName {
 	return names
 }
 
+// within reports whether a record's path lies in the kubelet's folder.
+func within(dir, path string) bool {
+	below, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(below) && below != "." && filepath.Clean(path) == path
+}
+
 // tidy removes what a driver has left of a mount point, and the folders above it that are empty then. It deletes no file of a volume: what is
 // still mounted, or has something in it, is an error. Folders stay that drivers mount into their own pods.
 func tidy(dir, driver, target string) error {
-	if below, err := filepath.Rel(dir, target); err != nil || !filepath.IsLocal(below) || filepath.Clean(target) != target {
+	if !within(dir, target) {
 		return fmt.Errorf("%q is no mount point of a driver's volume", target) // a damaged record
 	}
 	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
