@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,5 +69,22 @@ func TestTable(t *testing.T) {
 `
 	if got := r.table(); got != want {
 		t.Errorf("it is\n%s\nnot\n%s", got, want)
+	}
+}
+
+func TestScribesOfEarlierRunsDoNotCount(t *testing.T) {
+	m := &machines{hosts: []*host{{dir: t.TempDir()}}}
+	console, err := os.Create(m.hosts[0].file("console"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer console.Close()
+	fmt.Fprintln(console, "scribe: acknowledged 299.")
+	if err := m.forgetScribes(); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Fprintln(console, "scribe: acknowledged 1.")
+	if told := m.told("acknowledged"); !slices.Equal(told, []int{1}) {
+		t.Errorf("acknowledged are %v", told)
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -74,7 +75,7 @@ func (m *machines) volumes(ctx context.Context) error {
 	if err := m.each(func(h *host) error { _, err := m.await(ctx, 3*time.Minute, h.name()+" is ready", h.ready); return err }); err != nil {
 		return err
 	}
-	if err := errors.Join(m.importImage(ctx), m.apply(ctx, scribe)); err != nil {
+	if err := errors.Join(m.forgetScribes(), m.importImage(ctx), m.apply(ctx, scribe)); err != nil {
 		return err
 	}
 	if err := m.written(ctx, client); err != nil {
@@ -109,7 +110,23 @@ func (m *machines) volumes(ctx context.Context) error {
 	return m.sound(ctx, client)
 }
 
-// told are the numbers that scribes have said with a word, since their hosts were booted.
+// forgetScribes blots out what those of earlier runs have said on hosts that were not booted since: their numbers are of another volume.
+func (m *machines) forgetScribes() error {
+	return m.each(func(h *host) error {
+		said, err := os.ReadFile(h.file("console"))
+		if err != nil {
+			return err
+		}
+		console, err := os.OpenFile(h.file("console"), os.O_WRONLY, 0) // in place, since the host goes on writing behind it
+		if err != nil {
+			return err
+		}
+		_, err = console.Write(bytes.ReplaceAll(said, []byte("scribe: "), []byte("former: ")))
+		return errors.Join(err, console.Close())
+	})
+}
+
+// told are the numbers that scribes have said with a word, in this run and since their hosts were booted.
 func (m *machines) told(word string) (numbers []int) {
 	for _, h := range m.hosts {
 		console, _ := os.ReadFile(h.file("console")) // then nothing was said
