@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 type wiretap struct {
 	sent atomic.Int64
 	hold sync.RWMutex
+	held atomic.Bool // something has come meanwhile
 }
 
 func (w *wiretap) attach(c *consensus.Config) {
@@ -43,7 +45,10 @@ func (c tapped) Write(b []byte) (int, error) {
 
 func (c tapped) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.by.hold.RLock()
+	if !c.by.hold.TryRLock() {
+		c.by.held.Store(true)
+		c.by.hold.RLock()
+	}
 	defer c.by.hold.RUnlock()
 	return n, err
 }
@@ -69,15 +74,18 @@ func TestQuestionsForARevisionAreShared(t *testing.T) {
 	}
 	twenty := tap.sent.Swap(0)
 
-	var callers sync.WaitGroup
+	var callers, begun sync.WaitGroup
 	tap.hold.Lock()
 	callers.Go(func() { _, _ = without.Reached(ctx, 1) })
-	time.Sleep(50 * time.Millisecond) // if it is not answered by then, less is tested
+	for !tap.held.Load() && ctx.Err() == nil { // the callers fail if that has ended
+		runtime.Gosched()
+	}
 	at = mustPut(t, with, 1, "n", "1")
 	for range 100 {
-		callers.Go(ask)
+		begun.Add(1)
+		callers.Go(func() { begun.Done(); ask() })
 	}
-	time.Sleep(50 * time.Millisecond)
+	begun.Wait()
 	tap.hold.Unlock()
 	callers.Wait()
 	if sent := tap.sent.Load(); sent >= twenty {
