@@ -120,8 +120,8 @@ func (x *exits) askForEnd(ctx context.Context, c *container) {
 	case err != nil:
 		x.logger.Warn("containerd does not say whether a container runs", "container", c.ID, "error", err)
 	case response.Process.Status == tasktypes.Status_STOPPED:
-		end := response.Process
-		x.finish(ctx, c, exitrecord.Record{ID: c.ID, PID: end.Pid, Status: end.ExitStatus, ExitedAt: end.ExitedAt.AsTime()})
+		task := response.Process
+		x.finish(ctx, c, x.recordedEnd(c, exitrecord.Record{ID: c.ID, PID: task.Pid, Status: task.ExitStatus, ExitedAt: task.ExitedAt.AsTime()}))
 	}
 }
 

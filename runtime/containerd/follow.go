@@ -123,25 +123,27 @@ func (x *exits) read(ctx context.Context, stream <-chan *coreevents.Envelope, br
 	}
 }
 
-// ended handles the end of a container's main process. The shim's record knows
-// more than the event, and is right where containerd had to guess (it reports
-// 137 or 255 for a task whose shim is gone).
+// ended handles the end of a container's main process.
 func (x *exits) ended(ctx context.Context, exit *apievents.TaskExit) {
-	c := x.table.container(exit.ContainerID)
-	if c == nil {
-		return
+	if c := x.table.container(exit.ContainerID); c != nil {
+		x.finish(ctx, c, x.recordedEnd(c, exitrecord.Record{ID: c.ID, PID: exit.Pid, Status: exit.ExitStatus, ExitedAt: exit.ExitedAt.AsTime()}))
 	}
+}
+
+// recordedEnd returns the shim's record, which knows more than containerd has told, and is right where containerd had to guess (it reports 137 or
+// 255 for a task whose shim is gone). Where there is none, what was told becomes the record.
+func (x *exits) recordedEnd(c *container, told exitrecord.Record) exitrecord.Record {
 	end, err := exitrecord.Read(c.file(exitFile))
-	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) {
-			x.logger.Warn("exit record cannot be read", "container", c.ID, "error", err)
-		}
-		end = exitrecord.Record{ID: c.ID, PID: exit.Pid, Status: exit.ExitStatus, ExitedAt: exit.ExitedAt.AsTime()}
-		if err := exitrecord.Write(c.file(exitFile), end); err != nil {
-			x.logger.Warn("exit not recorded", "container", c.ID, "error", err)
-		}
+	if err == nil {
+		return end
 	}
-	x.finish(ctx, c, end)
+	if !errors.Is(err, fs.ErrNotExist) {
+		x.logger.Warn("exit record cannot be read", "container", c.ID, "error", err)
+	}
+	if err := exitrecord.Write(c.file(exitFile), told); err != nil {
+		x.logger.Warn("exit not recorded", "container", c.ID, "error", err)
+	}
+	return told
 }
 
 // finish notes an end, tells of it and frees the task.

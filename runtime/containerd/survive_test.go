@@ -146,6 +146,41 @@ func TestExitsWhileEverythingIsDown(t *testing.T) {
 	}
 }
 
+// The containers of a pod share a shim, which tells containerd of one end after the other, and waits for one that is down.
+func TestAllExitsOfAPodOutlastContainerd(t *testing.T) {
+	h := newHost(t, nil)
+	sandbox := h.sandbox(nil)
+	var running []engine.ContainerState
+	for _, name := range []string{"one", "two", "three"} {
+		spec := h.spec(sandbox, "sleep")
+		spec.Name, spec.LogPath = name, filepath.Join(h.logs, sandbox, name, "0.log")
+		state := h.run(spec)
+		waitOutput(h, state, "sleeping")
+		running = append(running, state)
+	}
+	if err := errors.Join(h.engine.Close(), h.daemon.Close(true)); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range running {
+		if err := unix.Kill(c.PID, unix.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, c.Name+" ends", func() error {
+			if unix.Kill(c.PID, 0) == nil {
+				return errors.New("still runs")
+			}
+			return nil
+		})
+	}
+	h.startDaemon()
+	h.open()
+	for _, c := range running {
+		if now := h.state(c.ID); now.Status != engine.StatusExited || now.ExitCode != 0 {
+			t.Errorf("%s is %s with %d (%s), and has ended with 0", c.Name, now.Status, now.ExitCode, now.Message)
+		}
+	}
+}
+
 func TestDaemonIsAdopted(t *testing.T) {
 	h := newHost(t, nil)
 	pid := h.daemon.PID()

@@ -31,8 +31,9 @@ type recorder struct {
 
 // watched is one container whose end is to be recorded.
 type watched struct {
-	output *output
-	cgroup string // of its OCI spec
+	output   *output
+	cgroup   string // of its OCI spec
+	recorded sync.Once
 }
 
 func newRecorder(publisher shim.Publisher) *recorder {
@@ -59,30 +60,27 @@ func (r *recorder) forget(id string) {
 // containerd, which may be down.
 func (r *recorder) Publish(ctx context.Context, topic string, event events.Event) error {
 	if exit, ok := event.(*apievents.TaskExit); ok && topic == runtime.TaskExitEventTopic && exit.ID == exit.ContainerID {
-		r.record(exit)
+		r.record(exitrecord.Record{ID: exit.ContainerID, PID: exit.Pid, Status: exit.ExitStatus, ExitedAt: exit.ExitedAt.AsTime()})
 	}
 	return r.Publisher.Publish(ctx, topic, event)
 }
 
-func (r *recorder) record(exit *apievents.TaskExit) {
+// record returns when the record of a container's end is written, by this call or an earlier one.
+func (r *recorder) record(end exitrecord.Record) {
 	r.mu.Lock()
-	c := r.containers[exit.ContainerID]
+	c := r.containers[end.ID]
 	r.mu.Unlock()
 	if c == nil || c.output.target.ExitPath == "" {
 		return
 	}
-	select {
-	case <-c.output.drained:
-	case <-time.After(flushWait):
-	}
-	err := exitrecord.Write(c.output.target.ExitPath, exitrecord.Record{
-		ID:        exit.ContainerID,
-		PID:       exit.Pid,
-		Status:    exit.ExitStatus,
-		ExitedAt:  exit.ExitedAt.AsTime(),
-		OOMKilled: exit.ExitStatus != 0 && oomKills(c.cgroup) > 0,
+	c.recorded.Do(func() {
+		select {
+		case <-c.output.drained:
+		case <-time.After(flushWait):
+		}
+		end.OOMKilled = end.Status != 0 && oomKills(c.cgroup) > 0
+		if err := exitrecord.Write(c.output.target.ExitPath, end); err != nil {
+			log.L.WithError(err).WithField("id", end.ID).Error("exit not recorded")
+		}
 	})
-	if err != nil {
-		log.L.WithError(err).WithField("id", exit.ContainerID).Error("exit not recorded")
-	}
 }

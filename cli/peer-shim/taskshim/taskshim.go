@@ -14,6 +14,7 @@ import (
 	"os"
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
+	tasktypes "github.com/containerd/containerd/api/types/task"
 	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/manager"
 	"github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/task"
 	"github.com/containerd/containerd/v2/pkg/shim"
@@ -24,6 +25,8 @@ import (
 	"github.com/containerd/plugin/registry"
 	"github.com/containerd/ttrpc"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	"shoal/runtime/containerd/exitrecord"
 )
 
 // Main runs the shim for the command line in os.Args and exits.
@@ -105,6 +108,31 @@ func (s *service) Create(ctx context.Context, r *taskapi.CreateTaskRequest) (*ta
 		return nil, err
 	}
 	output.drain()
+	return response, nil
+}
+
+// State says of no container that it has stopped before its end is recorded. The event of the exit is not enough for that: events are published
+// one after the other, and each waits up to 5 s for a containerd that is down.
+func (s *service) State(ctx context.Context, r *taskapi.StateRequest) (*taskapi.StateResponse, error) {
+	state, err := s.TTRPCTaskService.State(ctx, r)
+	if err == nil && r.ExecID == "" && state.Status == tasktypes.Status_STOPPED {
+		s.recorder.record(exitrecord.Record{ID: r.ID, PID: state.Pid, Status: state.ExitStatus, ExitedAt: state.ExitedAt.AsTime()})
+	}
+	return state, err
+}
+
+// Pids says of no container that it has no process before its end is recorded: a containerd that starts deletes such a task, and tells nobody.
+func (s *service) Pids(ctx context.Context, r *taskapi.PidsRequest) (*taskapi.PidsResponse, error) {
+	response, err := s.TTRPCTaskService.Pids(ctx, r)
+	if err != nil || len(response.Processes) > 0 {
+		return response, err
+	}
+	if _, err := s.Wait(ctx, &taskapi.WaitRequest{ID: r.ID}); err != nil {
+		return nil, err
+	}
+	if _, err := s.State(ctx, &taskapi.StateRequest{ID: r.ID}); err != nil {
+		return nil, err
+	}
 	return response, nil
 }
 
