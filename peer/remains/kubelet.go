@@ -17,8 +17,8 @@ import (
 // kubeletDir is where device plugins and monitoring tools look for a kubelet's sockets.
 const kubeletDir = "/var/lib/kubelet"
 
-// deleteSockets removes what this peer had there, unless a kubelet of the host has it now. Folders stay that hold something of others.
-func deleteSockets() error {
+// deleteSockets removes what this peer had in such a folder, unless a kubelet of the host has it now. Folders stay that hold something of others.
+func deleteSockets(kubelet string) error {
 	var failed []error
 	remove := func(path string) {
 		harmless := []error{nil, unix.ENOENT, unix.ENOTEMPTY, unix.ENOTDIR, unix.EBUSY}
@@ -27,7 +27,7 @@ func deleteSockets() error {
 		}
 	}
 	for _, name := range []string{"device-plugins", "pod-resources"} {
-		dir := filepath.Join(kubeletDir, name)
+		dir := filepath.Join(kubelet, name)
 		socket := filepath.Join(dir, "kubelet.sock")
 		if conn, err := net.Dial("unix", socket); err == nil {
 			_ = conn.Close()
@@ -38,10 +38,10 @@ func deleteSockets() error {
 		}
 		remove(dir)
 	}
-	for _, folder := range csi.Folders(kubeletDir) {
+	for _, folder := range csi.Folders(kubelet) {
 		remove(folder)
 	}
-	failed = append(failed, csi.Unshare(kubeletDir))
-	remove(kubeletDir)
+	failed = append(failed, csi.Unshare(kubelet))
+	remove(kubelet)
 	return errors.Join(failed...)
 }

@@ -240,8 +240,15 @@ func (r *Remains) stopForwarding(progress func(string)) error {
 // Delete removes logs and the data folder, after Stop. What marks the folder as a peer's goes last, so that an interrupted one can be repeated.
 func (r *Remains) Delete(progress func(string)) error {
 	progress("deleting " + r.dataDir)
+	kubelet := r.host.KubeletDir
 	if r.dataDir == identity.DefaultDataDir {
-		if err := errors.Join(r.deleteLogs(), deleteSockets(), containerd.DropAppArmor()); err != nil {
+		kubelet = cmp.Or(kubelet, kubeletDir) // releases did not note it
+		if err := errors.Join(r.deleteLogs(), containerd.DropAppArmor()); err != nil {
+			return err
+		}
+	}
+	if kubelet != "" {
+		if err := deleteSockets(kubelet); err != nil {
 			return err
 		}
 	}
