@@ -77,7 +77,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	in := req.Clone(ctx)
 	in.Proto, in.ProtoMajor, in.ProtoMinor = "HTTP/2.0", 2, 0
 	in.Host = req.URL.Host
-	in.RequestURI = req.URL.RequestURI()
+	prolong(in.URL)
+	in.RequestURI = in.URL.RequestURI()
 	in.RemoteAddr = "127.0.0.1:0"
 	if in.Body == nil {
 		in.Body = http.NoBody
