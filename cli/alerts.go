@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/term"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/peer/diagnose"
 	"shoal/peer/health/alerts"
 )
@@ -31,44 +33,44 @@ type alertsDefaultCommand struct {
 }
 
 // Run lists the problems on a terminal. Redirected output stays what it was in 0.2, the rules, because scripts depend on that.
-func (c alertsDefaultCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c alertsDefaultCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if c.Grafana {
 		return alertsDashboardCommand{}.Run(std)
 	}
-	if file, is := std.out.(*os.File); is && term.IsTerminal(int(file.Fd())) {
+	if file, is := std.Out.(*os.File); is && term.IsTerminal(int(file.Fd())) {
 		return (&alertsListCommand{}).Run(ctx, root, std)
 	}
-	fmt.Fprintln(std.err, "Printing the Prometheus rules (peer alerts rules). For the current problems, use: peer alerts list")
+	fmt.Fprintln(std.Err, "Printing the Prometheus rules (peer alerts rules). For the current problems, use: peer alerts list")
 	return alertsRulesCommand{}.Run(std)
 }
 
 type alertsRulesCommand struct{}
 
 // Run prints the rules.
-func (alertsRulesCommand) Run(std streams) error {
-	_, err := fmt.Fprint(std.out, alerts.Rules)
+func (alertsRulesCommand) Run(std stdio.Streams) error {
+	_, err := fmt.Fprint(std.Out, alerts.Rules)
 	return err
 }
 
 type alertsDashboardCommand struct{}
 
 // Run prints the dashboard.
-func (alertsDashboardCommand) Run(std streams) error {
+func (alertsDashboardCommand) Run(std stdio.Streams) error {
 	dashboard, err := alerts.Dashboard()
 	if err == nil {
-		_, err = fmt.Fprintf(std.out, "%s\n", dashboard)
+		_, err = fmt.Fprintf(std.Out, "%s\n", dashboard)
 	}
 	return err
 }
 
 type alertsListCommand struct {
 	Output string `short:"o" help:"text or json." enum:"text,json" default:"text"`
-	clusterFlags
+	connect.Flags
 }
 
 // Run prints the list of problems.
-func (c *alertsListCommand) Run(ctx context.Context, root *grammar, std streams) error {
-	a, err := c.asker(root)
+func (c *alertsListCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	a, err := c.Connect(root.source())
 	if err != nil {
 		return err
 	}
@@ -76,23 +78,23 @@ func (c *alertsListCommand) Run(ctx context.Context, root *grammar, std streams)
 		Items []alerts.Condition `json:"items"`
 		Stale *diagnose.Stale    `json:"stale,omitempty"`
 	}
-	if err := a.ask(ctx, http.MethodGet, "conditions", nil, &list); err != nil {
+	if err := ask(ctx, a, http.MethodGet, "conditions", nil, &list); err != nil {
 		return err
 	}
 	if c.Output == "json" {
-		return printJSON(std.out, list)
+		return stdio.PrintJSON(std.Out, list)
 	}
-	printStale(std.out, list.Stale)
+	printStale(std.Out, list.Stale)
 	if len(list.Items) == 0 {
-		fmt.Fprintln(std.out, "No problems found.")
+		fmt.Fprintln(std.Out, "No problems found.")
 	}
-	printProblems(std.out, list.Items)
+	printProblems(std.Out, list.Items)
 	return nil
 }
 
 func printStale(out io.Writer, stale *diagnose.Stale) {
 	if stale != nil {
-		paragraph(out, "", stale.Message)
+		stdio.Paragraph(out, "", stale.Message)
 		fmt.Fprintln(out)
 	}
 }
@@ -105,11 +107,11 @@ func printProblems(out io.Writer, conditions []alerts.Condition) {
 		if !g.SilencedUntil.IsZero() {
 			tag += ", silenced until " + g.SilencedUntil.Local().Format(time.DateTime)
 		}
-		fmt.Fprintf(out, "  %-8s  %s\n", plain(g.Worst()), plain(g.Summary+" ["+tag+"]"))
-		paragraph(out, margin, g.Detail)
+		fmt.Fprintf(out, "  %-8s  %s\n", stdio.Plain(g.Worst()), stdio.Plain(g.Summary+" ["+tag+"]"))
+		stdio.Paragraph(out, margin, g.Detail)
 		for _, effect := range g.Effects {
-			paragraph(out, margin, "- "+effect.Summary)
+			stdio.Paragraph(out, margin, "- "+effect.Summary)
 		}
-		paragraph(out, margin, cmp.Or(g.Step, g.Why()))
+		stdio.Paragraph(out, margin, cmp.Or(g.Step, g.Why()))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/cis"
 )
 
@@ -17,7 +18,7 @@ type auditCommand struct {
 }
 
 // Run prints every item with its evidence, and the remedies of those that failed. Any of these makes the command fail.
-func (a *auditCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (a *auditCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	results, err := root.local().Audit(ctx)
@@ -33,11 +34,11 @@ func (a *auditCommand) Run(ctx context.Context, root *grammar, std streams) erro
 		}
 	}
 	if a.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		err = encoder.Encode(shown)
 	} else {
-		err = printAudit(std.out, shown, count)
+		err = printAudit(std.Out, shown, count)
 	}
 	if err == nil && count[cis.Fail] > 0 {
 		err = fmt.Errorf("%d of %d items of the %s fail", count[cis.Fail], len(results), cis.Benchmark)
@@ -46,14 +47,14 @@ func (a *auditCommand) Run(ctx context.Context, root *grammar, std streams) erro
 }
 
 func printAudit(out io.Writer, results []cis.Result, count map[cis.State]int) error {
-	table := newGrid(out, "ITEM", "STATE", "WHAT", "EVIDENCE")
+	table := stdio.NewTable(out, "ITEM", "STATE", "WHAT", "EVIDENCE")
 	for _, r := range results {
-		table.row(r.Number, string(r.State), r.Title, r.Evidence)
+		table.Row(r.Number, string(r.State), r.Title, r.Evidence)
 		if r.Remedy != "" {
-			table.row("", "", "", "→ "+r.Remedy)
+			table.Row("", "", "", "→ "+r.Remedy)
 		}
 	}
-	if err := table.print(out); err != nil {
+	if err := table.Print(out); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintf(out, "\n%s: %d pass, %d fail, %d do not apply\n", cis.Benchmark, count[cis.Pass], count[cis.Fail], count[cis.NotApplicable])

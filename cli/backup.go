@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/internal/atomicfile"
 	"shoal/internal/spelling"
 	"shoal/peer/ops/adminapi"
@@ -43,7 +44,7 @@ func checkFileName(name string) error {
 type backupFileCommand struct{ backupCreateCommand }
 
 // Run lists the backups, or writes one to the file.
-func (b *backupFileCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (b *backupFileCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if b.backupCreateCommand == (backupCreateCommand{}) {
 		return (&backupListCommand{}).Run(ctx, root, std)
 	}
@@ -62,12 +63,12 @@ type backupCreateCommand struct {
 }
 
 // Run creates a backup.
-func (b *backupCreateCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (b *backupCreateCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	switch {
 	case b.File == nil && *b != backupCreateCommand{}:
 		return errors.New("--passphrase-file and --force need a file: peer backup create FILE")
 	case b.File == nil:
-		return root.local().MakeBackup(ctx, func(line string) { fmt.Fprintln(std.out, line) })
+		return root.local().MakeBackup(ctx, func(line string) { fmt.Fprintln(std.Out, line) })
 	case *b.File == "":
 		return errors.New("the file name is empty")
 	}
@@ -78,13 +79,13 @@ func (b *backupCreateCommand) Run(ctx context.Context, root *grammar, std stream
 }
 
 // write saves the cluster. The file appears, with mode 0600, only after it is complete and verified.
-func (b *backupCreateCommand) write(ctx context.Context, root *grammar, name string, std streams) error {
+func (b *backupCreateCommand) write(ctx context.Context, root *grammar, name string, std stdio.Streams) error {
 	passphrase, err := b.read()
 	if err != nil {
 		return err
 	}
 	if name == "-" {
-		_, err := saveBackup(ctx, root.local(), passphrase, std.out)
+		_, err := saveBackup(ctx, root.local(), passphrase, std.Out)
 		return err
 	}
 	if _, err := os.Lstat(name); err == nil && !b.Force {
@@ -103,9 +104,9 @@ func (b *backupCreateCommand) write(ctx context.Context, root *grammar, name str
 	if err := file.Commit(atomicfile.Durable); err != nil { // the user may delete the cluster next
 		return fmt.Errorf("no backup was made: %w", err)
 	}
-	fmt.Fprintf(std.out, "%s: %s\n", name, summary)
+	fmt.Fprintf(std.Out, "%s: %s\n", name, summary)
 	if passphrase == "" {
-		fmt.Fprintln(std.err, "Warning: the file is not encrypted. It holds every Secret and the cluster's keys, so anyone who reads it "+
+		fmt.Fprintln(std.Err, "Warning: the file is not encrypted. It holds every Secret and the cluster's keys, so anyone who reads it "+
 			"controls the cluster. Use --passphrase-file to encrypt it.")
 	}
 	return nil
@@ -141,7 +142,7 @@ type Restore struct {
 }
 
 // Run begins a cluster anew in this host's empty data directory.
-func (r *Restore) Run(ctx context.Context, root *grammar, parts Parts, std streams) error {
+func (r *Restore) Run(ctx context.Context, root *grammar, parts Parts, std stdio.Streams) error {
 	if parts.Restore == nil || parts.Rehearse == nil {
 		return errors.New("this binary was built without the peer daemon")
 	}
@@ -156,18 +157,18 @@ func (r *Restore) Run(ctx context.Context, root *grammar, parts Parts, std strea
 	}
 	defer file.Close()
 	if name != r.File {
-		fmt.Fprintln(std.out, name)
+		fmt.Fprintln(std.Out, name)
 	}
 	begun := time.Now()
 	flags.opened = name
-	flags.DataDir, flags.Progress = root.DataDir, func(line string) { fmt.Fprintln(std.out, line) }
+	flags.DataDir, flags.Progress = root.DataDir, func(line string) { fmt.Fprintln(std.Out, line) }
 	if r.Check {
-		return parts.Rehearse(ctx, flags, file, std.out)
+		return parts.Rehearse(ctx, flags, file, std.Out)
 	}
 	if err := parts.Restore(ctx, flags, file); err != nil {
 		return err
 	}
-	fmt.Fprintf(std.out, "Done in %s. Start the first peer with `peer join` here, then make a token for the next with `peer token create`.\n",
+	fmt.Fprintf(std.Out, "Done in %s. Start the first peer with `peer join` here, then make a token for the next with `peer token create`.\n",
 		time.Since(begun).Round(time.Millisecond))
 	return nil
 }

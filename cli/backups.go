@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/internal/atomicfile"
 	"shoal/peer/backup/target"
 	"shoal/peer/health/problems"
@@ -31,7 +32,7 @@ type backupListCommand struct {
 }
 
 // Run lists the cluster's scheduled backups, or all backups in a location.
-func (b *backupListCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (b *backupListCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	status := &adminapi.BackupStatus{}
 	var err error
 	if b.Place == "" {
@@ -43,18 +44,18 @@ func (b *backupListCommand) Run(ctx context.Context, root *grammar, std streams)
 		return err
 	}
 	if b.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(status)
 	}
 	if b.Place == "" {
-		fmt.Fprintf(std.out, "%s\n", backupHead(status))
+		fmt.Fprintf(std.Out, "%s\n", backupHead(status))
 	}
-	table := newGrid(std.out, "BACKUP", "CREATED", "SIZE")
+	table := stdio.NewTable(std.Out, "BACKUP", "CREATED", "SIZE")
 	for _, file := range status.Files {
-		table.row(file.Name, minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6))
+		table.Row(file.Name, minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6))
 	}
-	return table.print(std.out)
+	return table.Print(std.Out)
 }
 
 func minute(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
@@ -82,7 +83,7 @@ type backupKeyCommand struct {
 }
 
 // Run writes the private key and prints the public key. It never replaces a file, because backups may depend on it.
-func (b *backupKeyCommand) Run(std streams) error {
+func (b *backupKeyCommand) Run(std stdio.Streams) error {
 	if err := checkFileName(b.File); err != nil {
 		return err
 	}
@@ -96,8 +97,8 @@ func (b *backupKeyCommand) Run(std streams) error {
 	if err := atomicfile.Write(b.File, []byte(text), atomicfile.Durable); err != nil {
 		return fmt.Errorf("secret key: %w", err)
 	}
-	fmt.Fprintf(std.out, "%s\n", public)
-	fmt.Fprintf(std.err, "%s decrypts the backups: store it outside the cluster. Then set the public key: peer set backup-key %s\n",
+	fmt.Fprintf(std.Out, "%s\n", public)
+	fmt.Fprintf(std.Err, "%s decrypts the backups: store it outside the cluster. Then set the public key: peer set backup-key %s\n",
 		b.File, public)
 	return nil
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 
+	"shoal/cli/client/stdio"
 	"shoal/e2e/bench"
 )
 
@@ -15,6 +16,6 @@ type benchCommand struct {
 }
 
 // Run takes the figures and prints them.
-func (c *benchCommand) Run(ctx context.Context, std streams) error {
-	return bench.Run(ctx, bench.Config{Only: c.Only, Quick: c.Quick, JSON: c.JSON, Dir: c.Folder}, std.out)
+func (c *benchCommand) Run(ctx context.Context, std stdio.Streams) error {
+	return bench.Run(ctx, bench.Config{Only: c.Only, Quick: c.Quick, JSON: c.JSON, Dir: c.Folder}, std.Out)
 }

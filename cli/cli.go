@@ -15,6 +15,9 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/client"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/e2e/bench"
 	"shoal/internal/moment"
 	"shoal/peer/ops/adminapi"
@@ -35,25 +38,20 @@ type Parts struct {
 	ScratchAPI migration.Target
 }
 
-// streams are the process's own; tests put others in their place.
-type streams struct {
-	in       io.Reader
-	out, err io.Writer
-}
-
 // grammar is the command line of `peer`.
 type grammar struct {
 	DataDir string `help:"The peer's data directory. If given, no other directory is searched." default:"${data_dir}" env:"SHOAL_DATA_DIR" placeholder:"DIR"`
 	// chosen says how the data directory was named.
-	chosen choice
+	chosen connect.Choice
 
-	Join       Join              `cmd:"" help:"Run a peer on this host: create a cluster, join one, or resume."`
-	Leave      leaveCommand      `cmd:"" help:"Remove this host's peer from its cluster."`
-	Status     statusCommand     `cmd:"" help:"Show peers, shards, leaders and problems as this host's peer sees them."`
-	UI         uiCommand         `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
-	Why        whyCommand        `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
-	Since      sinceCommand      `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
-	Explain    explainCommand    `cmd:"" name:"explain-placement" help:"Explain which node the scheduler chooses for a pod, and why it rejects the others."`
+	Join    Join           `cmd:"" help:"Run a peer on this host: create a cluster, join one, or resume."`
+	Leave   leaveCommand   `cmd:"" help:"Remove this host's peer from its cluster."`
+	Status  statusCommand  `cmd:"" help:"Show peers, shards, leaders and problems as this host's peer sees them."`
+	UI      uiCommand      `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
+	Why     whyCommand     `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
+	Since   sinceCommand   `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
+	Explain explainCommand `cmd:"" name:"explain-placement" help:"Explain which node the scheduler chooses for a pod, and why it rejects the others."`
+	client.Commands
 	Set        setCommand        `cmd:"" help:"Show or change cluster settings, such as voters or backup-to. With image, env, resources and the like, runs kubectl set."`
 	Recover    recoverCommand    `cmd:"" help:"Show shards that lost quorum, and recover them from replicas on this host."`
 	Rotate     rotateCommand     `cmd:"" help:"Show or rotate the cluster's keys: ca, gossip, encryption, tokens."`
@@ -82,10 +80,10 @@ type grammar struct {
 // Run carries out one command line, without the program's name. Its error is
 // one sentence for the user.
 func Run(ctx context.Context, args []string, parts Parts) error {
-	return run(ctx, args, parts, streams{os.Stdin, os.Stdout, os.Stderr})
+	return run(ctx, args, parts, stdio.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
 }
 
-func run(ctx context.Context, args []string, parts Parts, std streams) error {
+func run(ctx context.Context, args []string, parts Parts, std stdio.Streams) error {
 	if len(args) == 0 {
 		args = []string{"--help"}
 	}
@@ -114,10 +112,10 @@ func run(ctx context.Context, args []string, parts Parts, std streams) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	command.BindTo(ctx, (*context.Context)(nil))
-	return command.Run(&root, parts, std)
+	return command.Run(&root, root.source(), parts, std)
 }
 
-func newParser(root *grammar, std streams, exit func(int)) (*kong.Kong, error) {
+func newParser(root *grammar, std stdio.Streams, exit func(int)) (*kong.Kong, error) {
 	options := []kong.Option{
 		kong.Name("peer"),
 		kong.Description("A container orchestrator without masters. Run `peer join` on every host; everything else is Kubernetes."),
@@ -125,7 +123,7 @@ func newParser(root *grammar, std streams, exit func(int)) (*kong.Kong, error) {
 			"data_dir": pki.DefaultDataDir, "settings": strings.Join(adminapi.SettingNames(), ", "), "moments": moment.Forms,
 			"questions": whatif.Forms, "figures": bench.Choices(), "registries": defaultRegistries, "registries_help": registriesHelp,
 		},
-		kong.Writers(std.out, std.err),
+		kong.Writers(std.Out, std.Err),
 		kong.Exit(exit),
 		kong.ShortUsageOnError(),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
@@ -165,7 +163,7 @@ type helpCommand struct {
 }
 
 // Run is the command with --help.
-func (h *helpCommand) Run(ctx context.Context, parts Parts, std streams) error {
+func (h *helpCommand) Run(ctx context.Context, parts Parts, std stdio.Streams) error {
 	return run(ctx, append(h.Command, "--help"), parts, std)
 }
 

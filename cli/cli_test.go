@@ -9,13 +9,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal/cli/client/stdio"
 )
 
 // invoke runs one command line and returns what it printed.
 func invoke(t *testing.T, parts Parts, args ...string) (string, error) {
 	t.Helper()
 	var out, complaints bytes.Buffer
-	err := run(t.Context(), args, parts, streams{strings.NewReader(""), &out, &complaints})
+	err := run(t.Context(), args, parts, stdio.Streams{In: strings.NewReader(""), Out: &out, Err: &complaints})
 	return out.String() + complaints.String(), err
 }
 

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/cli/client/connect"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
 )
@@ -63,7 +64,7 @@ func startPeers(t *testing.T, n int, handler http.Handler) *fakePeers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.kubeconfig = filepath.Join(f.dataDir, kubeconfigName)
+	f.kubeconfig = filepath.Join(f.dataDir, connect.KubeconfigName)
 	write(t, f.kubeconfig, string(text))
 	t.Setenv("SHOAL_DATA_DIR", f.dataDir)
 	t.Setenv("KUBECONFIG", "")

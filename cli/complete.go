@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki/kube"
 	"shoal/sim"
@@ -35,7 +36,7 @@ type completer struct {
 }
 
 // newCompleter reads the grammar.
-func newCompleter(root *grammar, std streams) (*completer, error) {
+func newCompleter(root *grammar, std stdio.Streams) (*completer, error) {
 	parser, err := newParser(new(grammar), std, func(int) {})
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -224,7 +225,7 @@ It reads the cluster, and simulates on this machine. Nothing is touched.
 // withDetails gives every command below a node what there is to say about it.
 func withDetails(node *kong.Node) {
 	for _, command := range node.Children {
-		command.Detail = strings.TrimPrefix(details[strings.TrimPrefix(command.Path(), "peer ")], "\n")
+		command.Detail = strings.TrimPrefix(cmp.Or(command.Detail, details[strings.TrimPrefix(command.Path(), "peer ")]), "\n")
 		if strings.HasPrefix(command.Detail, "\t") {
 			command.Detail = "For example:\n\n" + command.Detail
 		}

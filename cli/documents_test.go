@@ -15,6 +15,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	kubectl "k8s.io/kubectl/pkg/cmd"
 
+	"shoal/cli/client/stdio"
 	"shoal/e2e/bench"
 	"shoal/internal/doctest"
 )
@@ -28,7 +29,7 @@ var (
 
 // TestCommandsAreUnderstood parses every command of ours and of kubectl's in the pages, without running it.
 func TestCommandsAreUnderstood(t *testing.T) {
-	parser, err := newParser(&grammar{}, streams{out: io.Discard, err: io.Discard}, func(int) {})
+	parser, err := newParser(&grammar{}, stdio.Streams{Out: io.Discard, Err: io.Discard}, func(int) {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -20,7 +21,7 @@ type explainCommand struct {
 }
 
 // Run prints every node's answer to the pod, best first.
-func (e *explainCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (e *explainCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	e.Namespace, e.Pod = whichPod(e.Namespace, e.Pod)
@@ -29,11 +30,11 @@ func (e *explainCommand) Run(ctx context.Context, root *grammar, std streams) er
 		return err
 	}
 	if e.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(placement)
 	}
-	return printPlacement(std.out, placement)
+	return printPlacement(std.Out, placement)
 }
 
 // whichPod reads a pod's name as people have it: alone, as `-o name` prints it, or behind its namespace.
@@ -65,7 +66,7 @@ func printPlacement(out io.Writer, p *adminapi.Placement) error {
 	}
 	plugins := scoring(p.Nodes)
 	fmt.Fprintln(out)
-	table := newGrid(out, slices.Concat([]string{"NODE", "TOTAL"}, headings(plugins), []string{"WHY NOT"})...)
+	table := stdio.NewTable(out, slices.Concat([]string{"NODE", "TOTAL"}, headings(plugins), []string{"WHY NOT"})...)
 	for _, node := range p.Nodes {
 		name := node.Node
 		if name == p.On {
@@ -83,9 +84,9 @@ func printPlacement(out io.Writer, p *adminapi.Placement) error {
 			}
 			cells = append(cells, score)
 		}
-		table.row(append(cells, strings.Join(node.Reasons, "; "))...)
+		table.Row(append(cells, strings.Join(node.Reasons, "; "))...)
 	}
-	if err := table.print(out); err != nil {
+	if err := table.Print(out); err != nil {
 		return err
 	}
 	if alike := sameForAll(p.Nodes, plugins); alike != "" {

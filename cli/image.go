@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"os"
 
+	"shoal/cli/client"
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
 
 type imageCommand struct {
+	client.ImageCommands
 	Import imageImportCommand `cmd:"" help:"Import the images of tarballs (docker save, or an OCI layout)."`
 	List   imageListCommand   `cmd:"" help:"List the images on this host."`
 }
@@ -18,21 +21,21 @@ type imageImportCommand struct {
 }
 
 // Run sends the tarballs to the peer, one after the other, and prints what it imported.
-func (i *imageImportCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (i *imageImportCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	for _, name := range i.Files {
 		images, err := importImage(ctx, root, std, name)
 		if err != nil {
 			return fmt.Errorf("import %s: %w", name, err)
 		}
 		for _, image := range images {
-			fmt.Fprintf(std.out, "%s %s\n", image.Name, image.Digest)
+			fmt.Fprintf(std.Out, "%s %s\n", image.Name, image.Digest)
 		}
 	}
 	return nil
 }
 
-func importImage(ctx context.Context, root *grammar, std streams, name string) ([]adminapi.Image, error) {
-	tarball := std.in
+func importImage(ctx context.Context, root *grammar, std stdio.Streams, name string) ([]adminapi.Image, error) {
+	tarball := std.In
 	if name != "-" {
 		file, err := os.Open(name)
 		if err != nil {
@@ -41,20 +44,20 @@ func importImage(ctx context.Context, root *grammar, std streams, name string) (
 		defer file.Close()
 		tarball = file
 	}
-	return root.local().ImportImage(ctx, tarball, func(line string) { fmt.Fprintln(std.err, line) })
+	return root.local().ImportImage(ctx, tarball, func(line string) { fmt.Fprintln(std.Err, line) })
 }
 
 type imageListCommand struct{}
 
 // Run prints the images as a table.
-func (imageListCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (imageListCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	images, err := root.local().Images(ctx)
 	if err != nil {
 		return err
 	}
-	table := newGrid(std.out, "IMAGE", "DIGEST", "SIZE")
+	table := stdio.NewTable(std.Out, "IMAGE", "DIGEST", "SIZE")
 	for _, image := range images {
-		table.row(image.Name, image.Digest, fmt.Sprintf("%.1f MB", float64(image.Size)/1e6))
+		table.Row(image.Name, image.Digest, fmt.Sprintf("%.1f MB", float64(image.Size)/1e6))
 	}
-	return table.print(std.out)
+	return table.Print(std.Out)
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/internal/textfile"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
@@ -165,7 +166,7 @@ func (j *Join) Validate() error {
 }
 
 // Run hands the flags to the peer.
-func (j *Join) Run(ctx context.Context, root *grammar, parts Parts, std streams) error {
+func (j *Join) Run(ctx context.Context, root *grammar, parts Parts, std stdio.Streams) error {
 	if parts.Join == nil {
 		return errors.New("this binary was built without the peer daemon")
 	}
@@ -184,7 +185,7 @@ func (j *Join) Run(ctx context.Context, root *grammar, parts Parts, std streams)
 		if err := root.local().Hint(ctx, flags.Addresses); err != nil {
 			return err
 		}
-		fmt.Fprintln(std.out, "the peer running on this host has reconnected to the cluster at those addresses")
+		fmt.Fprintln(std.Out, "the peer running on this host has reconnected to the cluster at those addresses")
 		return nil
 	}
 	return err

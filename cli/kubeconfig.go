@@ -14,6 +14,8 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/order"
 	"shoal/peer/host/datadir"
 	"shoal/peer/network/apiendpoint"
@@ -33,7 +35,7 @@ type kubeconfigCommand struct {
 
 // Run signs a new client certificate with the CA in the data directory
 // and prints it with the peers' addresses.
-func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if k.Revoke != nil {
 		if k.Output != "" || k.User != nil || len(k.Group) > 0 || k.For != nil {
 			return errors.New("--revoke cannot be combined with flags that issue a certificate")
@@ -68,7 +70,7 @@ func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std streams)
 		return err
 	}
 	if k.Output == "" {
-		_, err = std.out.Write(text)
+		_, err = std.Out.Write(text)
 		return err
 	}
 	if err := os.WriteFile(k.Output, text, 0o600); err != nil {
@@ -107,7 +109,7 @@ func knownEndpoints(ctx context.Context, root *grammar, self *pki.Peer) ([]pki.E
 			endpoints = append(endpoints, pki.Endpoint{Name: peer.Name, Address: peer.Address})
 		}
 	case errors.Is(err, adminapi.ErrNotRunning):
-		written, readErr := clientcmd.LoadFromFile(filepath.Join(root.DataDir, kubeconfigName))
+		written, readErr := clientcmd.LoadFromFile(filepath.Join(root.DataDir, connect.KubeconfigName))
 		if readErr != nil {
 			return nil, err
 		}

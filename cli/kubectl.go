@@ -14,6 +14,9 @@ import (
 	"k8s.io/component-base/cli"
 	kubectl "k8s.io/kubectl/pkg/cmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 )
 
 const kubectlGroup = "Kubernetes (as kubectl; see `peer VERB --help`)"
@@ -111,18 +114,18 @@ type kubectlCommand struct {
 // Run carries out one kubectl command with our kubeconfig as the default and
 // fail-over between the peers listed in it. Errors are printed, and the process
 // exits, as kubectl does: scripts rely on its texts and codes.
-func (k *kubectlCommand) Run(root *grammar, std streams) error {
-	missing := root.noKubeconfig()
-	restore, err := root.useKubeconfig()
+func (k *kubectlCommand) Run(root *grammar, std stdio.Streams) error {
+	missing := root.source().Missing()
+	restore, err := root.source().Export()
 	if err != nil {
 		return err
 	}
 	defer restore()
-	io := genericiooptions.IOStreams{In: std.in, Out: std.out, ErrOut: std.err}
+	io := genericiooptions.IOStreams{In: std.In, Out: std.Out, ErrOut: std.Err}
 	// The limits are those of kubectl's own main.
 	flags := genericclioptions.NewConfigFlags(true).WithDeprecatedPasswordFlag().
 		WithDiscoveryBurst(300).WithDiscoveryQPS(50).WithWarningPrinter(io)
-	reach, past := failOver(flags.ToRawKubeConfigLoader), &inThePast{}
+	reach, past := connect.FailOver(flags.ToRawKubeConfigLoader), &inThePast{}
 	flags.WithWrapConfigFn(func(config *rest.Config) *rest.Config {
 		raw, err := flags.ToRawKubeConfigLoader().RawConfig()
 		if err == nil && len(raw.Clusters) == 0 && strings.HasSuffix(config.Host, nobody) && *flags.APIServer == "" {
@@ -148,7 +151,7 @@ func (k *kubectlCommand) Run(root *grammar, std streams) error {
 	}
 	past.addFlag(command)
 	acceptDays(command)
-	waitAfterDrain(command, flags, std.err)
+	waitAfterDrain(command, flags, std.Err)
 	if isCompletion(verb) {
 		complete, err := newCompleter(root, std)
 		if err != nil {
@@ -175,9 +178,9 @@ func (k *kubectlCommand) Run(root *grammar, std streams) error {
 	cmdutil.BehaviorOnFatal(func(message string, code int) { failAsKubectl(past.explain(manifests.inPlace(message)), code) })
 	defer cmdutil.DefaultBehaviorOnFatal()
 	command.SetArgs(arguments)
-	command.SetIn(std.in)
-	command.SetOut(std.out)
-	command.SetErr(std.err)
+	command.SetIn(std.In)
+	command.SetOut(std.Out)
+	command.SetErr(std.Err)
 	cmdutil.CheckErr(cli.RunNoErrOutput(command))
 	return nil
 }

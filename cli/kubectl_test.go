@@ -16,6 +16,8 @@ import (
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"shoal/cli/client/connect"
 )
 
 var quiet = log.New(io.Discard, "", 0)
@@ -139,7 +141,7 @@ func TestKubectlFailsOverFromAMutePeer(t *testing.T) {
 // its own goes away, although the certificate there is for other addresses.
 func TestDialFailsOverWhileRunning(t *testing.T) {
 	peers := startPeers(t, 2, http.HandlerFunc(readyz))
-	config, err := ownCluster(peers.dataDir)
+	config, err := connect.OwnCluster(peers.dataDir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,11 +189,11 @@ func TestForeignClustersAreNoAlternatives(t *testing.T) {
 	raw.Clusters["p1"].CertificateAuthorityData = []byte("another CA")
 	config := &rest.Config{Host: raw.Clusters["p0"].Server,
 		TLSClientConfig: rest.TLSClientConfig{CAData: raw.Clusters["p0"].CertificateAuthorityData}}
-	if got := alternatives(*raw, config); len(got) != 1 {
+	if got := connect.Alternatives(*raw, config); len(got) != 1 {
 		t.Errorf("alternatives %v", got)
 	}
 	config.Host = "https://chosen.by.hand:6443"
-	if got := alternatives(*raw, config); len(got) != 1 || got[0] != config.Host {
+	if got := connect.Alternatives(*raw, config); len(got) != 1 || got[0] != config.Host {
 		t.Errorf("--server was not respected: %v", got)
 	}
 }

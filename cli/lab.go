@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 
+	"shoal/cli/client/stdio"
 	"shoal/cli/lab"
 )
 
@@ -15,6 +16,6 @@ type labCommand struct {
 }
 
 // Run opens a lab and shows the demo on it.
-func (c *labCommand) Run(ctx context.Context, std streams) error {
-	return lab.Run(ctx, lab.Options{Peers: c.Peers, Once: c.Once, WebAddress: c.WebAddress, Dir: c.Folder}, std.out)
+func (c *labCommand) Run(ctx context.Context, std stdio.Streams) error {
+	return lab.Run(ctx, lab.Options{Peers: c.Peers, Once: c.Once, WebAddress: c.WebAddress, Dir: c.Folder}, std.Out)
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/uninstall"
@@ -28,8 +29,8 @@ func (g *grammar) local() *adminapi.Client {
 type leaveCommand struct{}
 
 // Run takes the peer out and prints every step.
-func (leaveCommand) Run(ctx context.Context, root *grammar, std streams) error {
-	return root.local().Leave(ctx, func(line string) { fmt.Fprintln(std.out, line) })
+func (leaveCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	return root.local().Leave(ctx, func(line string) { fmt.Fprintln(std.Out, line) })
 }
 
 type statusCommand struct {
@@ -37,7 +38,7 @@ type statusCommand struct {
 }
 
 // Run prints what the peer sees. A peer that names problems makes the command fail.
-func (s *statusCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (s *statusCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	status, err := root.local().Diagnose(ctx)
@@ -48,11 +49,11 @@ func (s *statusCommand) Run(ctx context.Context, root *grammar, std streams) err
 		return err
 	}
 	if s.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(status)
 	}
-	if err := printStatus(std.out, status); err != nil {
+	if err := printStatus(std.Out, status); err != nil {
 		return err
 	}
 	if len(status.Problems) > 0 {
@@ -120,13 +121,13 @@ func printConditions(out io.Writer, status *adminapi.Status) {
 		printProblems(out, status.Conditions)
 	}
 	if status.Stale != "" {
-		fmt.Fprintf(out, "\n%s\n", plain(status.Stale))
+		fmt.Fprintf(out, "\n%s\n", stdio.Plain(status.Stale))
 	}
 	if status.Partial {
 		fmt.Fprintln(out, "\nThe list may be incomplete: this peer cannot read all workloads.")
 	}
 	if len(status.Unheard) > 0 {
-		fmt.Fprintf(out, "\n%s\n", plain(adminapi.Unheard(status.Unheard)))
+		fmt.Fprintf(out, "\n%s\n", stdio.Plain(adminapi.Unheard(status.Unheard)))
 	}
 }
 
@@ -138,7 +139,7 @@ var tunnelLines = map[string]string{
 
 // printPeers prints the members as a table, and those that are none any more in a line.
 func printPeers(out io.Writer, peers []adminapi.PeerStatus) error {
-	table := newGrid(out, "PEER", "ID", "ADDRESS", "STATE", "ZONE", "VERSION")
+	table := stdio.NewTable(out, "PEER", "ID", "ADDRESS", "STATE", "ZONE", "VERSION")
 	var gone []string
 	for _, peer := range peers {
 		if peer.Gone() {
@@ -157,9 +158,9 @@ func printPeers(out io.Writer, peers []adminapi.PeerStatus) error {
 		if peer.Witness {
 			state += ", witness"
 		}
-		table.row(peer.Name, peer.PeerID, dash(peer.Address), state, dash(peer.Zone), peer.Version)
+		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(peer.Zone), peer.Version)
 	}
-	if err := table.print(out); err != nil {
+	if err := table.Print(out); err != nil {
 		return err
 	}
 	if len(gone) > 0 {
@@ -169,7 +170,7 @@ func printPeers(out io.Writer, peers []adminapi.PeerStatus) error {
 }
 
 func printShards(out io.Writer, shards []adminapi.ShardStatus, names map[string]string) error {
-	table := newGrid(out, "SHARD", "LEADER", "VOTERS", "NON-VOTERS", "HERE", "NAMESPACES", "STATE")
+	table := stdio.NewTable(out, "SHARD", "LEADER", "VOTERS", "NON-VOTERS", "HERE", "NAMESPACES", "STATE")
 	for _, shard := range shards {
 		leader := "none"
 		if shard.Leader != "" {
@@ -179,11 +180,11 @@ func printShards(out io.Writer, shards []adminapi.ShardStatus, names map[string]
 		if shard.Local {
 			here = "yes"
 		}
-		table.row(fmt.Sprint(shard.Shard), leader, listNamed(names, shard.Voters), listNamed(names, shard.NonVoters), here,
+		table.Row(fmt.Sprint(shard.Shard), leader, listNamed(names, shard.Voters), listNamed(names, shard.NonVoters), here,
 			fmt.Sprint(shard.Namespaces),
 			shardState(names, shard))
 	}
-	return table.print(out)
+	return table.Print(out)
 }
 
 // shardState is what there is to say about a shard, in a few words.
@@ -210,13 +211,6 @@ func shardState(names map[string]string, shard adminapi.ShardStatus) string {
 	return strings.Join(state, "; ")
 }
 
-func dash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return text
-}
-
 func named(names map[string]string, id string) string {
 	if name := names[id]; name != "" {
 		return name
@@ -230,5 +224,5 @@ func listNamed(names map[string]string, ids []string) string {
 		list = append(list, named(names, id))
 	}
 	slices.Sort(list)
-	return dash(strings.Join(list, ","))
+	return stdio.Dash(strings.Join(list, ","))
 }

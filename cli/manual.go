@@ -11,6 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/pki"
 )
 
@@ -20,7 +21,7 @@ type manualCommand struct {
 }
 
 // Run writes a page for the program and one for each of our own commands.
-func (m *manualCommand) Run(std streams) error {
+func (m *manualCommand) Run(std stdio.Streams) error {
 	parser, err := newParser(new(grammar), std, func(int) {})
 	if err != nil {
 		return err

@@ -9,6 +9,8 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/migration"
 )
 
@@ -27,7 +29,7 @@ type migrateCheckCommand struct {
 }
 
 // Run prints the report. It fails if an object will not run, or if something could not be listed.
-func (m *migrateCheckCommand) Run(ctx context.Context, parts Parts, std streams) error {
+func (m *migrateCheckCommand) Run(ctx context.Context, parts Parts, std stdio.Streams) error {
 	source, err := m.source()
 	if err != nil {
 		return err
@@ -37,11 +39,11 @@ func (m *migrateCheckCommand) Run(ctx context.Context, parts Parts, std streams)
 		return err
 	}
 	if m.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		err = encoder.Encode(report)
 	} else {
-		err = report.Text(std.out)
+		err = report.Text(std.Out)
 	}
 	return errors.Join(err, report.Err())
 }
@@ -59,7 +61,7 @@ func (m *migrateCheckCommand) source() (migration.Source, error) {
 		return source, err
 	}
 	source, err := load(m.Kubeconfig)
-	if clientcmd.IsEmptyConfig(err) && m.Kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) == "" && readable(k3sKubeconfig) {
+	if clientcmd.IsEmptyConfig(err) && m.Kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) == "" && connect.Readable(k3sKubeconfig) {
 		source, err = load(k3sKubeconfig)
 	}
 	if clientcmd.IsEmptyConfig(err) {

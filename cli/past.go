@@ -13,6 +13,8 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/spf13/cobra"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
 	"shoal/peer/diagnose"
 )
@@ -59,7 +61,7 @@ Re-create the definition, then repeat this command:
 }
 
 func (p *inThePast) wrap(next http.RoundTripper) http.RoundTripper {
-	return roundTripper(func(r *http.Request) (*http.Response, error) {
+	return connect.RoundTripper(func(r *http.Request) (*http.Response, error) {
 		if p.at == "" || !ofObjects(r.URL.Path) {
 			return next.RoundTrip(r)
 		}
@@ -71,7 +73,7 @@ func (p *inThePast) wrap(next http.RoundTripper) http.RoundTripper {
 		if err == nil && response.StatusCode == http.StatusOK && response.Header.Get(moment.Header) == "" &&
 			!strings.Contains(r.URL.Path, diagnose.Path) {
 			_ = response.Body.Close()
-			return nil, errOlderPeer // it has answered with the present
+			return nil, connect.ErrOlderPeer // it has answered with the present
 		}
 		return response, err
 	})
@@ -83,11 +85,6 @@ func ofObjects(path string) bool {
 	i := slices.IndexFunc(parts, func(part string) bool { return part == "api" || part == "apis" })
 	return i >= 0 && parts[0] != "openapi" && len(parts)-i > map[string]int{"api": 2, "apis": 3}[parts[i]]
 }
-
-type roundTripper func(*http.Request) (*http.Response, error)
-
-// RoundTrip implements http.RoundTripper.
-func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 // diffInTime is the name of sinceCommand, which people type as kubectl's diff with --since.
 const diffInTime = "diff-in-time"
@@ -125,11 +122,11 @@ type sinceCommand struct {
 	Namespace string `short:"n" help:"Only this namespace. Default: all namespaces that you may list."`
 	All       bool   `short:"A" name:"all-namespaces" hidden:""`
 	Output    string `short:"o" help:"text or json." enum:"text,json" default:"text"`
-	clusterFlags
+	connect.Flags
 }
 
 // Run prints how the manifests differ between two points in time.
-func (c *sinceCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *sinceCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	query := url.Values{}
 	for name, text := range map[string]string{"since": c.Since, "until": c.Until} {
 		if text == "" && name == "until" {
@@ -141,7 +138,7 @@ func (c *sinceCommand) Run(ctx context.Context, root *grammar, std streams) erro
 		}
 		query.Set(name, at)
 	}
-	a, err := c.asker(root)
+	a, err := c.Connect(root.source())
 	if err != nil {
 		return err
 	}
@@ -150,28 +147,28 @@ func (c *sinceCommand) Run(ctx context.Context, root *grammar, std streams) erro
 		resource = "namespaces/" + url.PathEscape(c.Namespace) + "/" + resource
 	}
 	var d diagnose.Differences
-	if err := a.ask(ctx, http.MethodGet, resource, query, &d); err != nil {
+	if err := ask(ctx, a, http.MethodGet, resource, query, &d); err != nil {
 		return err
 	}
 	if c.Output == "json" {
-		return printJSON(std.out, d)
+		return stdio.PrintJSON(std.Out, d)
 	}
-	printDifferences(std.out, &d)
+	printDifferences(std.Out, &d)
 	return nil
 }
 
 func printDifferences(out io.Writer, d *diagnose.Differences) {
 	if d.Note != "" {
-		fmt.Fprintf(out, "%s\n\n", plain(d.Note))
+		fmt.Fprintf(out, "%s\n\n", stdio.Plain(d.Note))
 	}
 	for _, item := range d.Items {
 		heading := fmt.Sprintf("%s %s: %s", item.About.Kind, item.About, item.Is)
 		if len(item.By) > 0 {
 			heading += ", by " + strings.Join(item.By, ", ")
 		}
-		fmt.Fprintln(out, plain(heading))
+		fmt.Fprintln(out, stdio.Plain(heading))
 		for line := range strings.Lines(item.Text) {
-			fmt.Fprintln(out, plain(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintln(out, stdio.Plain(strings.TrimSuffix(line, "\n")))
 		}
 		fmt.Fprintln(out)
 	}
@@ -183,6 +180,6 @@ func printDifferences(out io.Writer, d *diagnose.Differences) {
 		others = append(others, fmt.Sprintf("%s %d", kind, d.Others[kind]))
 	}
 	if len(others) > 0 {
-		paragraph(out, "", "Changed by controllers: "+strings.Join(others, ", ")+".")
+		stdio.Paragraph(out, "", "Changed by controllers: "+strings.Join(others, ", ")+".")
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -21,7 +22,7 @@ type recoverCommand struct {
 }
 
 // Run shows the losses, and with --yes makes the shards go on from the copies on this host.
-func (r *recoverCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (r *recoverCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	losses, err := root.local().Losses(ctx)
 	if err != nil {
 		return err
@@ -35,13 +36,13 @@ func (r *recoverCommand) Run(ctx context.Context, root *grammar, std streams) er
 		losses = slices.DeleteFunc(losses, func(l adminapi.Loss) bool { return !slices.Contains(r.Shards, l.Shard) })
 	}
 	if r.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		if err := encoder.Encode(losses); err != nil || !r.Yes {
 			return err
 		}
 	} else {
-		printLosses(std.out, losses, time.Now())
+		printLosses(std.Out, losses, time.Now())
 	}
 	here := recoverable(losses)
 	switch {
@@ -53,12 +54,12 @@ func (r *recoverCommand) Run(ctx context.Context, root *grammar, std streams) er
 		return nil
 	case !r.Yes:
 		if r.Output == "text" {
-			fmt.Fprintf(std.out, "Nothing was changed. Start the missing peers if you can: then nothing is lost.\nIf they will not come back: peer "+
+			fmt.Fprintf(std.Out, "Nothing was changed. Start the missing peers if you can: then nothing is lost.\nIf they will not come back: peer "+
 				"recover --yes %s\n", strings.Trim(fmt.Sprint(here), "[]"))
 		}
 		return nil
 	}
-	return root.local().Recover(ctx, here, func(line string) { fmt.Fprintln(std.err, line) })
+	return root.local().Recover(ctx, here, func(line string) { fmt.Fprintln(std.Err, line) })
 }
 
 // recoverable are the shards whose best copy is on this host.
@@ -96,7 +97,7 @@ func printLosses(out io.Writer, losses []adminapi.Loss, now time.Time) {
 			loss.Shard, len(loss.Missing), len(loss.Voters), strings.Join(loss.Missing, ", "))
 		what := "all cluster-scoped objects, and which namespace is in which shard"
 		if loss.Shard != 0 {
-			what = dash(strings.Join(loss.Namespaces, ", "))
+			what = stdio.Dash(strings.Join(loss.Namespaces, ", "))
 		}
 		fmt.Fprintf(out, "  holds: %s\n", what)
 		best, found := bestHere(loss)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -18,7 +19,7 @@ var rewrite = flag.Bool("rewrite", false, "regenerate docs/cli.md and docs/setti
 
 // TestReferenceIsCurrent generates the reference pages from the command-line grammar and the list of settings.
 func TestReferenceIsCurrent(t *testing.T) {
-	parser, err := newParser(new(grammar), streams{out: io.Discard, err: io.Discard}, func(int) {})
+	parser, err := newParser(new(grammar), stdio.Streams{Out: io.Discard, Err: io.Discard}, func(int) {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/upgrade"
 	"shoal/peer/ops/upgrade/swap"
 )
@@ -40,7 +41,7 @@ func itself(dataDir string, args ...string) *exec.Cmd {
 }
 
 // Run starts the process that does it, which then has no parent that would have to wait for its end, or is that process.
-func (r *replaceCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (r *replaceCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if !r.Alone {
 		return itself(root.DataDir, replaceName, "--alone").Start()
 	}
@@ -55,7 +56,7 @@ func (r *replaceCommand) Run(ctx context.Context, root *grammar, std streams) er
 	next := upgrade.Program{Digest: begun.Digest, Version: begun.Version}
 	exchange := swap.Swap{
 		Socket: filepath.Join(root.DataDir, socketName), Client: root.local(), Next: next,
-		Say: func(line string) { fmt.Fprintln(std.err, "upgrade: "+line) },
+		Say: func(line string) { fmt.Fprintln(std.Err, "upgrade: "+line) },
 	}
 	failed := exchange.Run(ctx)
 	if err := upgrade.End(root.DataDir, next, failed); err != nil {

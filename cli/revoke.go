@@ -18,12 +18,14 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/retry"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/spelling"
 	"shoal/peer/pki"
 )
 
 // revoke takes a user's certificates back. Every peer follows the object in which that is written down.
-func revoke(ctx context.Context, root *grammar, std streams, user string) error {
+func revoke(ctx context.Context, root *grammar, std stdio.Streams, user string) error {
 	if err := (pki.User{Name: user, Life: pki.UserCertificateLife}).Check(); err != nil {
 		return err
 	}
@@ -49,20 +51,20 @@ func revoke(ctx context.Context, root *grammar, std streams, user string) error 
 	case <-ctx.Done():
 	case <-time.After(time.Until(since)):
 	}
-	fmt.Fprintf(std.out, "the certificates of %s from before %s are refused\n", user, since.UTC().Format(time.RFC3339))
+	fmt.Fprintf(std.Out, "the certificates of %s from before %s are refused\n", user, since.UTC().Format(time.RFC3339))
 	known, err := usersWithRoles(ctx, config)
 	if err != nil {
 		return nil // it is done, and its users need not see the roles
 	}
-	_, err = fmt.Fprintln(std.out, whoIs(user, known))
+	_, err = fmt.Fprintln(std.Out, whoIs(user, known))
 	return err
 }
 
 // signersCluster is that of the data directory, whose CA signs what `peer kubeconfig` makes, whatever the environment says. Without one, the
 // kubeconfig decides.
 func (g *grammar) signersCluster() (*rest.Config, error) {
-	if readable(filepath.Join(g.DataDir, kubeconfigName)) {
-		return ownCluster(g.DataDir)
+	if connect.Readable(filepath.Join(g.DataDir, connect.KubeconfigName)) {
+		return connect.OwnCluster(g.DataDir)
 	}
 	return g.restConfig("")
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -18,9 +19,9 @@ type rotateCommand struct {
 }
 
 // Run replaces one key, or prints all.
-func (r *rotateCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (r *rotateCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if r.Key != "" {
-		return root.local().Rotate(ctx, r.Key, r.Finish, func(line string) { fmt.Fprintln(std.out, line) })
+		return root.local().Rotate(ctx, r.Key, r.Finish, func(line string) { fmt.Fprintln(std.Out, line) })
 	}
 	if r.Finish {
 		return errors.New("--finish needs a key: peer rotate KEY --finish")
@@ -30,19 +31,19 @@ func (r *rotateCommand) Run(ctx context.Context, root *grammar, std streams) err
 		return err
 	}
 	if r.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(keys)
 	}
-	table := newGrid(std.out, "KEY", "NUMBER", "AGE", "ENDS", "STATE")
+	table := stdio.NewTable(std.Out, "KEY", "NUMBER", "AGE", "ENDS", "STATE")
 	for _, key := range keys {
 		ends := "-"
 		if !key.Ends.IsZero() {
 			ends = key.Ends.Format(time.DateOnly)
 		}
-		table.row(key.Name, fmt.Sprint(key.Number), age(time.Since(key.Made)), ends, key.State)
+		table.Row(key.Name, fmt.Sprint(key.Number), age(time.Since(key.Made)), ends, key.State)
 	}
-	return table.print(std.out)
+	return table.Print(std.Out)
 }
 
 // age is a duration as kubectl prints it, in days once there are some.
@@ -60,12 +61,12 @@ type revokeCommand struct {
 }
 
 // Run shuts the peer out and says what remains to be done.
-func (r *revokeCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (r *revokeCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if !r.Yes {
 		if err := root.local().CanShutOut(ctx, r.Peer); err != nil && !errors.Is(err, adminapi.ErrUnknownCall) {
 			return err
 		}
-		_, err := fmt.Fprintf(std.out, `Nothing was changed. With --yes:
+		_, err := fmt.Fprintf(std.Out, `Nothing was changed. With --yes:
 - %s is refused by every peer, its Node is deleted, and its pods are replaced elsewhere
 - all join tokens are deleted
 - the CA, the gossip key, the encryption key and the service account key are rotated, and the old keys become invalid
@@ -73,5 +74,5 @@ func (r *revokeCommand) Run(ctx context.Context, root *grammar, std streams) err
 `, r.Peer)
 		return err
 	}
-	return root.local().ShutOut(ctx, r.Peer, func(line string) { fmt.Fprintln(std.out, line) })
+	return root.local().ShutOut(ctx, r.Peer, func(line string) { fmt.Fprintln(std.Out, line) })
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -17,7 +18,7 @@ type setCommand struct {
 }
 
 // Run changes one setting, or prints it, or all.
-func (s *setCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (s *setCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if name, value, both := strings.Cut(s.Name, "="); both { // as `peer status` writes them
 		if s.Value != nil {
 			return fmt.Errorf("one setting at a time: peer set %s %s", name, value)
@@ -28,7 +29,7 @@ func (s *setCommand) Run(ctx context.Context, root *grammar, std streams) error 
 		return fmt.Errorf("no value for %s: an empty value, as from an unset variable, changes nothing", s.Name)
 	}
 	if s.Value != nil {
-		return root.local().Set(ctx, s.Name, *s.Value, func(line string) { fmt.Fprintln(std.out, line) })
+		return root.local().Set(ctx, s.Name, *s.Value, func(line string) { fmt.Fprintln(std.Out, line) })
 	}
 	settings, err := root.local().Settings(ctx)
 	if err != nil {
@@ -39,7 +40,7 @@ func (s *setCommand) Run(ctx context.Context, root *grammar, std streams) error 
 			return err
 		}
 	}
-	return printSettings(std.out, settings)
+	return printSettings(std.Out, settings)
 }
 
 // oneSetting finds a setting by its name.
@@ -56,12 +57,12 @@ func oneSetting(settings []adminapi.Setting, name string) ([]adminapi.Setting, e
 const widestValue = 45
 
 func printSettings(out io.Writer, settings []adminapi.Setting) error {
-	table := newGrid(out, "SETTING", "VALUE", "MEANING")
+	table := stdio.NewTable(out, "SETTING", "VALUE", "MEANING")
 	for _, setting := range settings {
 		if setting.Name == adminapi.SettingDNS && len(settings) > 1 && len(setting.Value) > widestValue {
 			setting.Value = setting.Value[:widestValue] + "…"
 		}
-		table.row(setting.Name, setting.Value, setting.Help)
+		table.Row(setting.Name, setting.Value, setting.Help)
 	}
-	return table.print(out)
+	return table.Print(out)
 }

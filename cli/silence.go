@@ -18,6 +18,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/util/retry"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
 	"shoal/internal/spelling"
 	"shoal/peer/diagnose"
@@ -31,7 +33,7 @@ type silenceCommand struct {
 	All       bool   `help:"Silence every alert."`
 	For       string `help:"How long, such as 30m, 2h or 7d." default:"2h" placeholder:"DURATION"`
 	Comment   string `help:"The reason, for others to read."`
-	clusterFlags
+	connect.Flags
 }
 
 // silence validates the flags.
@@ -64,26 +66,26 @@ func (c *silenceCommand) silence(now time.Time) (alerts.Silence, error) {
 }
 
 // Run adds the silence.
-func (c *silenceCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *silenceCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	s, err := c.silence(time.Now())
 	if err != nil {
 		return err
 	}
-	err = c.changeSilences(ctx, root, func(active []alerts.Silence) ([]alerts.Silence, error) { return append(active, s), nil })
+	err = changeSilences(ctx, c.Flags, root, func(active []alerts.Silence) ([]alerts.Silence, error) { return append(active, s), nil })
 	if err == nil {
-		fmt.Fprintf(std.out, "Silenced until %s. To end the silence earlier: peer alerts unsilence %s\n", s.Until.Local().Format(time.DateTime), s.ID)
+		fmt.Fprintf(std.Out, "Silenced until %s. To end the silence earlier: peer alerts unsilence %s\n", s.Until.Local().Format(time.DateTime), s.ID)
 	}
 	return err
 }
 
 type unsilenceCommand struct {
 	ID string `arg:"" help:"The ID that peer alerts silences shows."`
-	clusterFlags
+	connect.Flags
 }
 
 // Run removes the silence.
 func (c *unsilenceCommand) Run(ctx context.Context, root *grammar) error {
-	return c.changeSilences(ctx, root, func(active []alerts.Silence) ([]alerts.Silence, error) {
+	return changeSilences(ctx, c.Flags, root, func(active []alerts.Silence) ([]alerts.Silence, error) {
 		i := slices.IndexFunc(active, func(s alerts.Silence) bool { return s.ID == c.ID })
 		if i < 0 {
 			return nil, fmt.Errorf("there is no active silence %q: `peer alerts silences` lists them", c.ID)
@@ -92,11 +94,11 @@ func (c *unsilenceCommand) Run(ctx context.Context, root *grammar) error {
 	})
 }
 
-type silencesCommand struct{ clusterFlags }
+type silencesCommand struct{ connect.Flags }
 
 // Run prints the active silences.
-func (c *silencesCommand) Run(ctx context.Context, root *grammar, std streams) error {
-	configMaps, err := c.systemConfigMaps(root)
+func (c *silencesCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	configMaps, err := systemConfigMaps(c.Flags, root)
 	if err != nil {
 		return err
 	}
@@ -104,20 +106,20 @@ func (c *silencesCommand) Run(ctx context.Context, root *grammar, std streams) e
 	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	table := newGrid(std.out, "ID", "UNTIL", "ALERT", "NAMESPACE", "OBJECT", "COMMENT")
+	table := stdio.NewTable(std.Out, "ID", "UNTIL", "ALERT", "NAMESPACE", "OBJECT", "COMMENT")
 	for _, s := range alerts.ActiveSilences(stored.Data, time.Now()) {
-		table.row(s.ID, s.Until.Local().Format(time.DateTime), plain(cmp.Or(s.Alert, "*")), plain(cmp.Or(s.Namespace, "*")),
-			plain(cmp.Or(s.Subject, "*")), plain(s.Comment))
+		table.Row(s.ID, s.Until.Local().Format(time.DateTime), stdio.Plain(cmp.Or(s.Alert, "*")), stdio.Plain(cmp.Or(s.Namespace, "*")),
+			stdio.Plain(cmp.Or(s.Subject, "*")), stdio.Plain(s.Comment))
 	}
-	return table.print(std.out)
+	return table.Print(std.Out)
 }
 
-func (f clusterFlags) systemConfigMaps(root *grammar) (typedcorev1.ConfigMapInterface, error) {
-	loader, config, err := f.loader(root)
+func systemConfigMaps(f connect.Flags, root *grammar) (typedcorev1.ConfigMapInterface, error) {
+	loader, config, err := f.Load(root.source())
 	if err != nil {
 		return nil, err
 	}
-	client, err := typedcorev1.NewForConfig(failOver(func() clientcmd.ClientConfig { return loader })(config))
+	client, err := typedcorev1.NewForConfig(connect.FailOver(func() clientcmd.ClientConfig { return loader })(config))
 	if err != nil {
 		return nil, err
 	}
@@ -125,8 +127,8 @@ func (f clusterFlags) systemConfigMaps(root *grammar) (typedcorev1.ConfigMapInte
 }
 
 // changeSilences replaces the active silences, which also drops the expired ones.
-func (f clusterFlags) changeSilences(ctx context.Context, root *grammar, change func([]alerts.Silence) ([]alerts.Silence, error)) error {
-	configMaps, err := f.systemConfigMaps(root)
+func changeSilences(ctx context.Context, f connect.Flags, root *grammar, change func([]alerts.Silence) ([]alerts.Silence, error)) error {
+	configMaps, err := systemConfigMaps(f, root)
 	if err != nil {
 		return err
 	}

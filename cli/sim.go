@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"shoal/cli/client/stdio"
 	"shoal/sim"
 	"shoal/sim/model"
 )
@@ -21,17 +22,17 @@ type simCommand struct {
 type simListCommand struct{}
 
 // Run prints a line for each built-in scenario.
-func (simListCommand) Run(std streams) error {
-	table := newGrid(std.out, "NAME", "NODES", "TIME", "WHAT HAPPENS")
+func (simListCommand) Run(std stdio.Streams) error {
+	table := stdio.NewTable(std.Out, "NAME", "NODES", "TIME", "WHAT HAPPENS")
 	for _, name := range sim.Builtin() {
 		s, err := sim.Open(name)
 		if err != nil {
 			return err
 		}
 		first, _, _ := strings.Cut(s.Title, ". ")
-		table.row(name, fmt.Sprint(s.Config.Nodes), s.Config.Length.String(), strings.TrimSuffix(first, "."))
+		table.Row(name, fmt.Sprint(s.Config.Nodes), s.Config.Length.String(), strings.TrimSuffix(first, "."))
 	}
-	return table.print(std.out)
+	return table.Print(std.Out)
 }
 
 type simShowCommand struct {
@@ -39,27 +40,27 @@ type simShowCommand struct {
 }
 
 // Run prints the text of a scenario.
-func (c *simShowCommand) Run(std streams) error {
+func (c *simShowCommand) Run(std stdio.Streams) error {
 	text, err := sim.Source(c.Scenario)
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprint(std.out, text)
+	_, err = fmt.Fprint(std.Out, text)
 	return err
 }
 
 type simFaultsCommand struct{}
 
 // Run prints a line for each kind of fault.
-func (simFaultsCommand) Run(std streams) error {
-	table := newGrid(std.out, "AT 20s …", "ENDED BY", "WHAT HAPPENS")
+func (simFaultsCommand) Run(std stdio.Streams) error {
+	table := stdio.NewTable(std.Out, "AT 20s …", "ENDED BY", "WHAT HAPPENS")
 	for _, form := range model.FaultForms {
-		table.row(sim.FaultLine(form), string(form.Ends), form.Meaning)
+		table.Row(sim.FaultLine(form), string(form.Ends), form.Meaning)
 	}
-	if err := table.print(std.out); err != nil {
+	if err := table.Print(std.Out); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintln(std.out,
+	_, err := fmt.Fprintln(std.Out,
 		"\nTARGET is n5, a list like n1,n2, zone b, shard 2 (its voters), leader 2 (leader 0: of the meta shard), all, or quorum (a random minimal "+
 			"set of nodes that has quorum).")
 	return err

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"shoal/cli/client/stdio"
 )
 
 // TestSimRun types what users type: a built-in scenario by name, a report, other seeds and lengths, random faults.
@@ -91,7 +93,7 @@ func TestSimMistakes(t *testing.T) {
 func TestSimInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	out := &stopper{at: "is judged Ready=", stop: cancel}
-	err := run(ctx, []string{"sim", "run", "many_faults", "--trace"}, Parts{}, streams{strings.NewReader(""), out, out})
+	err := run(ctx, []string{"sim", "run", "many_faults", "--trace"}, Parts{}, stdio.Streams{In: strings.NewReader(""), Out: out, Err: out})
 	if err == nil || !strings.Contains(err.Error(), "interrupted after") || !strings.Contains(out.String(), "What happened") || strings.Contains(out.String(), "\nChecks") {
 		t.Errorf("%v:\n%s", err, out)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/sim"
 	"shoal/sim/model"
 	"shoal/sim/report"
@@ -20,31 +21,31 @@ type shrinkFlags struct {
 }
 
 // explain says how to make the same run again. If it violates a promise, it also makes the scenario as short as it can be, and saves it.
-func (f shrinkFlags) explain(ctx context.Context, result *sim.Result, again string, std streams) error {
+func (f shrinkFlags) explain(ctx context.Context, result *sim.Result, again string, std stdio.Streams) error {
 	found, is := result.Violated()
 	s := result.Scenario
-	fmt.Fprintf(std.out, "\nFailed with seed %d, version %s. To reproduce:\n\n    %s\n", s.Config.Seed, Version(), again)
+	fmt.Fprintf(std.Out, "\nFailed with seed %d, version %s. To reproduce:\n\n    %s\n", s.Config.Seed, Version(), again)
 	if !is {
 		return nil
 	}
 	shrunk := sim.Shrunk{Scenario: s, Violation: found}
 	if f.Shrink > 0 {
 		shrunk = f.shrink(ctx, s, found, std)
-		fmt.Fprintf(std.out, "\nThe shortest failing scenario found in %d attempts:\n\n%s\n", shrunk.Attempts, indent(shrunk.Scenario.Text()))
-		fmt.Fprintf(std.out, "  %s: %s: %s\n", shrunk.Violation.At.Round(time.Millisecond), shrunk.Violation.Checker, shrunk.Violation.Message)
+		fmt.Fprintf(std.Out, "\nThe shortest failing scenario found in %d attempts:\n\n%s\n", shrunk.Attempts, indent(shrunk.Scenario.Text()))
+		fmt.Fprintf(std.Out, "  %s: %s: %s\n", shrunk.Violation.At.Round(time.Millisecond), shrunk.Violation.Checker, shrunk.Violation.Message)
 	}
 	path, err := f.save(s, shrunk)
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(std.out, "\nSaved. To run it:\n\n    peer sim run %s\n", quoted(path))
+	_, err = fmt.Fprintf(std.Out, "\nSaved. To run it:\n\n    peer sim run %s\n", quoted(path))
 	return err
 }
 
-func (f shrinkFlags) shrink(ctx context.Context, s *sim.Scenario, found model.Violation, std streams) sim.Shrunk {
+func (f shrinkFlags) shrink(ctx context.Context, s *sim.Scenario, found model.Violation, std stdio.Streams) sim.Shrunk {
 	ctx, cancel := context.WithTimeout(ctx, f.Shrink)
 	defer cancel()
-	p := newProgress(std.err)
+	p := newProgress(std.Err)
 	defer p.clear()
 	return s.Shrink(ctx, found, sim.Shrinking{Progress: func(attempts int, shortest *sim.Scenario) {
 		p.show("looking for a shorter scenario: %d attempts, %s", attempts, report.Describe(shortest))

@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"strings"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/textfile"
 	"shoal/peer/diagnose"
 	"shoal/sim/whatif"
@@ -20,14 +22,14 @@ type simLiveCommand struct {
 	Targets []string `arg:"" optional:"" help:"The rest of the event, if it is not quoted."`
 	State   string   `help:"Read the cluster from a file, or with - from standard input, instead of from the API." placeholder:"FILE"`
 	Output  string   `short:"o" help:"text or json." enum:"text,json" default:"text"`
-	clusterFlags
+	connect.Flags
 }
 
 // largestState is that of a cluster of some hundred thousand pods.
 const largestState = 1 << 30
 
 // Run simulates in this process, and touches nothing.
-func (c *simLiveCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *simLiveCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if c.Live == nil {
 		return errors.New(`expected one of "run", "list", "soak", "show", "faults", or --live (see ` + "`peer sim --help`)")
 	}
@@ -40,24 +42,24 @@ func (c *simLiveCommand) Run(ctx context.Context, root *grammar, std streams) er
 		return err
 	}
 	if c.Output == "json" {
-		return printJSON(std.out, forecast)
+		return stdio.PrintJSON(std.Out, forecast)
 	}
-	return printForecast(std.out, forecast)
+	return printForecast(std.Out, forecast)
 }
 
-func (c *simLiveCommand) state(ctx context.Context, root *grammar, std streams) (*diagnose.State, error) {
+func (c *simLiveCommand) state(ctx context.Context, root *grammar, std stdio.Streams) (*diagnose.State, error) {
 	state := &diagnose.State{}
 	var text string
 	var err error
 	switch c.State {
 	case "":
-		a, err := c.asker(root)
+		a, err := c.Connect(root.source())
 		if err != nil {
 			return nil, err
 		}
-		return state, a.ask(ctx, http.MethodGet, "state", nil, state)
+		return state, ask(ctx, a, http.MethodGet, "state", nil, state)
 	case "-":
-		text, err = textfile.ReadAll(std.in, largestState)
+		text, err = textfile.ReadAll(std.In, largestState)
 	default:
 		text, err = textfile.Read(c.State)
 	}
@@ -71,44 +73,44 @@ func (c *simLiveCommand) state(ctx context.Context, root *grammar, std streams) 
 }
 
 func printForecast(out io.Writer, f *whatif.Forecast) error {
-	paragraph(out, "", f.Question+": "+f.Verdict)
-	down := newGrid(out, "DOWNTIME", "DURATION")
+	stdio.Paragraph(out, "", f.Question+": "+f.Verdict)
+	down := stdio.NewTable(out, "DOWNTIME", "DURATION")
 	for _, o := range f.Down {
-		down.row(plain(o.Name), lasts(o, "until you intervene"))
+		down.Row(stdio.Plain(o.Name), lasts(o, "until you intervene"))
 	}
 	for _, o := range f.Shards {
-		down.row("writes to "+o.Name, lasts(o, "until quorum is restored"))
+		down.Row("writes to "+o.Name, lasts(o, "until quorum is restored"))
 	}
-	fates := func(heading string, all []whatif.Fate) *grid {
-		table := newGrid(out, heading, "REASON")
+	fates := func(heading string, all []whatif.Fate) *stdio.Table {
+		table := stdio.NewTable(out, heading, "REASON")
 		for _, fate := range all {
-			table.row(plain(fate.Pod), plain(fate.Why))
+			table.Row(stdio.Plain(fate.Pod), stdio.Plain(fate.Why))
 		}
 		return table
 	}
-	moves := newGrid(out, "RESCHEDULED", "FROM", "TO", "READY AFTER")
+	moves := stdio.NewTable(out, "RESCHEDULED", "FROM", "TO", "READY AFTER")
 	for _, move := range f.Moves {
 		after := "not ready now either"
 		if move.Ready > 0 {
 			after = fmt.Sprintf("%.1f s", move.Ready)
 		}
-		moves.row(plain(move.Pod), plain(move.From), plain(move.To), after)
+		moves.Row(stdio.Plain(move.Pod), stdio.Plain(move.From), stdio.Plain(move.To), after)
 	}
-	for _, table := range []*grid{
+	for _, table := range []*stdio.Table{
 		fates("DATA LOST", f.Lost), down, fates("UNSCHEDULABLE", f.Homeless), fates("CANNOT START", f.NoImage), fates("NOT REPLACED", f.Stuck),
 		fates("IMAGE WARNING", f.ImageWarnings), moves,
 	} {
-		if len(table.rows) > 1 {
+		if table.Len() > 0 {
 			fmt.Fprintln(out)
-			if err := table.print(out); err != nil {
+			if err := table.Print(out); err != nil {
 				return err
 			}
 		}
 	}
 	fmt.Fprintln(out)
-	paragraph(out, "", fmt.Sprintf("Worst of %d simulations. Nothing was changed. A pod may go to another node with the same score.", f.Runs))
+	stdio.Paragraph(out, "", fmt.Sprintf("Worst of %d simulations. Nothing was changed. A pod may go to another node with the same score.", f.Runs))
 	if len(f.LeftOut) > 0 {
-		paragraph(out, "", "Not simulated: "+strings.Join(f.LeftOut, "; ")+".")
+		stdio.Paragraph(out, "", "Not simulated: "+strings.Join(f.LeftOut, "; ")+".")
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/term"
 
+	"shoal/cli/client/stdio"
 	"shoal/sim"
 	"shoal/sim/model"
 	"shoal/sim/report"
@@ -31,7 +32,7 @@ type simRunCommand struct {
 }
 
 // Run simulates, tells what happened, and fails if a check does.
-func (c *simRunCommand) Run(ctx context.Context, std streams) error {
+func (c *simRunCommand) Run(ctx context.Context, std stdio.Streams) error {
 	scenario, err := c.scenario()
 	if err != nil {
 		return err
@@ -41,20 +42,20 @@ func (c *simRunCommand) Run(ctx context.Context, std streams) error {
 			return err
 		}
 	}
-	report.Heading(std.out, scenario)
+	report.Heading(std.Out, scenario)
 	result, err := c.simulate(ctx, scenario, std)
 	if result == nil || result.Outcome.Steps == 0 {
 		return err
 	}
 	stopped := err
-	if err := report.Text(std.out, result); err != nil {
+	if err := report.Text(std.Out, result); err != nil {
 		return err
 	}
 	if c.Report != "" {
 		if err := writeReport(c.Report, result); err != nil {
 			return err
 		}
-		fmt.Fprintf(std.out, "\nThe report is %s.\n", c.Report)
+		fmt.Fprintf(std.Out, "\nThe report is %s.\n", c.Report)
 	}
 	if errors.Is(stopped, context.Canceled) {
 		return fmt.Errorf("interrupted after %s of virtual time: the final checks did not run", result.Simulated)
@@ -135,13 +136,13 @@ func (c *simRunCommand) mode(s *sim.Scenario) error {
 }
 
 // simulate runs it, and shows how far it is.
-func (c *simRunCommand) simulate(ctx context.Context, s *sim.Scenario, std streams) (*sim.Result, error) {
+func (c *simRunCommand) simulate(ctx context.Context, s *sim.Scenario, std stdio.Streams) (*sim.Result, error) {
 	o := sim.Options{}
 	if c.Trace {
-		o.Trace = std.out
+		o.Trace = std.Out
 		return s.Run(ctx, o)
 	}
-	p := newProgress(std.err)
+	p := newProgress(std.Err)
 	o.Progress = func(at model.Sample) {
 		p.show("%s of %s simulated: %d of %d peers up, %d of %d shards led, %d of %d pods ready",
 			at.At.Round(time.Second), s.Config.Length, at.NodesUp, at.Nodes, at.Led, at.Shards, at.Ready, at.Wanted)

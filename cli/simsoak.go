@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/sim"
 	"shoal/sim/report"
 )
@@ -21,7 +22,7 @@ type simSoakCommand struct {
 }
 
 // Run simulates seed after seed, saves what fails, and says how much was simulated. Ctrl-C ends it as the time does.
-func (c *simSoakCommand) Run(ctx context.Context, std streams) error {
+func (c *simSoakCommand) Run(ctx context.Context, std stdio.Streams) error {
 	if c.For <= 0 || c.Seeds < 0 {
 		return fmt.Errorf("nothing is simulated in %s with %d seeds", c.For, c.Seeds)
 	}
@@ -29,11 +30,11 @@ func (c *simSoakCommand) Run(ctx context.Context, std streams) error {
 	if c.Seed != nil {
 		seed = *c.Seed
 	}
-	fmt.Fprintf(std.out, "Simulating clusters of 3 to 12 peers under random faults, from seed %d, for %s. Failures go to %s. Ctrl-C ends it.\n", seed, c.For, c.Folder)
+	fmt.Fprintf(std.Out, "Simulating clusters of 3 to 12 peers under random faults, from seed %d, for %s. Failures go to %s. Ctrl-C ends it.\n", seed, c.For, c.Folder)
 	begun := time.Now()
 	limited, cancel := context.WithTimeout(ctx, c.For)
 	defer cancel()
-	p := newProgress(std.err)
+	p := newProgress(std.Err)
 	var broken error
 	done, err := sim.Soak{
 		Seed: seed, Seeds: c.Seeds, Workers: runtime.GOMAXPROCS(0),
@@ -49,7 +50,7 @@ func (c *simSoakCommand) Run(ctx context.Context, std streams) error {
 		},
 	}.Run(limited)
 	p.clear()
-	fmt.Fprintf(std.out, "%d seeds (%d to %d), %s of virtual time in %s: %d failed\n", done.Seeds, seed, max(done.Next, seed+1)-1, done.Virtual,
+	fmt.Fprintf(std.Out, "%d seeds (%d to %d), %s of virtual time in %s: %d failed\n", done.Seeds, seed, max(done.Next, seed+1)-1, done.Virtual,
 		time.Since(begun).Round(time.Second), done.Failures)
 	switch {
 	case broken != nil:
@@ -64,17 +65,17 @@ func (c *simSoakCommand) Run(ctx context.Context, std streams) error {
 }
 
 // keep tells of a failure in a few lines, and saves its scenario, made short, beside its report.
-func (c *simSoakCommand) keep(ctx context.Context, r *sim.Result, std streams) error {
+func (c *simSoakCommand) keep(ctx context.Context, r *sim.Result, std stdio.Streams) error {
 	s := r.Scenario
-	fmt.Fprintf(std.out, "seed %d: %s\n", s.Config.Seed, report.Describe(s))
+	fmt.Fprintf(std.Out, "seed %d: %s\n", s.Config.Seed, report.Describe(s))
 	found, is := r.Violated()
 	if !is {
 		for _, check := range r.Failed() {
-			fmt.Fprintf(std.out, "  ✗ %s, but: %v\n", check.Says, check.Found)
+			fmt.Fprintf(std.Out, "  ✗ %s, but: %v\n", check.Says, check.Found)
 		}
 		return nil
 	}
-	fmt.Fprintf(std.out, "  ✗ %s\n", found)
+	fmt.Fprintf(std.Out, "  ✗ %s\n", found)
 	f := shrinkFlags{Shrink: c.Shrink, Folder: c.Folder}
 	shrunk := sim.Shrunk{Scenario: s, Violation: found}
 	if c.Shrink > 0 {
@@ -84,6 +85,6 @@ func (c *simSoakCommand) keep(ctx context.Context, r *sim.Result, std streams) e
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(std.out, "  peer sim run %s\n", quoted(path))
+	fmt.Fprintf(std.Out, "  peer sim run %s\n", quoted(path))
 	return writeReport(path+".html", r)
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -11,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"crypto/x509"
-
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,6 +19,8 @@ import (
 	"k8s.io/client-go/rest"
 	bootstrapapi "k8s.io/cluster-bootstrap/token/api"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
 )
@@ -55,7 +56,7 @@ type tokenCreateCommand struct {
 }
 
 // Run makes the Secret that stands for a token.
-func (c *tokenCreateCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *tokenCreateCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if c.TTL < time.Minute || c.TTL > maxTokenLife {
 		return fmt.Errorf("--ttl %s is not between 1m and %s", c.TTL, maxTokenLife)
 	}
@@ -76,16 +77,16 @@ func (c *tokenCreateCommand) Run(ctx context.Context, root *grammar, std streams
 		return fmt.Errorf("create the token: %w", err)
 	}
 	if c.Quiet {
-		_, err = fmt.Fprintln(std.out, token)
+		_, err = fmt.Fprintln(std.Out, token)
 		return err
 	}
 	address := hostOf(config)
-	if path := cmp.Or(root.Token.Kubeconfig, root.kubeconfig()); isNodeKubeconfig(path) {
+	if path := cmp.Or(root.Token.Kubeconfig, root.source().Kubeconfig()); connect.IsNodeKubeconfig(path) {
 		if stable, _ := stableServers(filepath.Dir(path), address); len(stable) > 0 { // the peer's own address works too
 			address = stable[0]
 		}
 	}
-	_, err = fmt.Fprintf(std.out, "On the next host, until %s:\n\n  peer join %s --token %s\n", expires.Format("2006-01-02 15:04 MST"),
+	_, err = fmt.Fprintf(std.Out, "On the next host, until %s:\n\n  peer join %s --token %s\n", expires.Format("2006-01-02 15:04 MST"),
 		address, token)
 	return err
 }
@@ -129,17 +130,17 @@ func (t *tokenCommand) list(ctx context.Context, root *grammar) (*corev1.SecretL
 }
 
 // Run prints the tokens as a table.
-func (tokenListCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (tokenListCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	list, err := root.Token.list(ctx, root)
 	if err != nil {
 		return err
 	}
 	now := time.Now()
-	table := newGrid(std.out, "ID", "EXPIRES", "LEFT", "DESCRIPTION")
+	table := stdio.NewTable(std.Out, "ID", "EXPIRES", "LEFT", "DESCRIPTION")
 	for i := range list.Items {
 		record, err := kube.ReadToken(&list.Items[i])
 		if err != nil {
-			table.row(strings.TrimPrefix(list.Items[i].Name, bootstrapapi.BootstrapTokenSecretPrefix), "", "invalid", err.Error())
+			table.Row(strings.TrimPrefix(list.Items[i].Name, bootstrapapi.BootstrapTokenSecretPrefix), "", "invalid", err.Error())
 			continue
 		}
 		expires, left := "never", "-"
@@ -149,9 +150,9 @@ func (tokenListCommand) Run(ctx context.Context, root *grammar, std streams) err
 		if record.Expired(now) {
 			left = "expired"
 		}
-		table.row(record.ID, expires, left, dash(record.Description))
+		table.Row(record.ID, expires, left, stdio.Dash(record.Description))
 	}
-	return table.print(std.out)
+	return table.Print(std.Out)
 }
 
 type tokenDeleteCommand struct {
@@ -159,7 +160,7 @@ type tokenDeleteCommand struct {
 }
 
 // Run deletes the tokens; none of them lets a host in afterwards.
-func (d *tokenDeleteCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (d *tokenDeleteCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	secrets, _, err := root.Token.secrets(root)
 	if err != nil {
 		return err
@@ -173,7 +174,7 @@ func (d *tokenDeleteCommand) Run(ctx context.Context, root *grammar, std streams
 		if err != nil {
 			return fmt.Errorf("delete the token %s: %w", id, err)
 		}
-		fmt.Fprintf(std.out, "token %s deleted\n", id)
+		fmt.Fprintf(std.Out, "token %s deleted\n", id)
 	}
 	return nil
 }

@@ -18,6 +18,8 @@ import (
 
 	"k8s.io/client-go/rest"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/console"
 	"shoal/peer/ops/console/local"
 	webpage "shoal/peer/ops/console/page"
@@ -27,21 +29,21 @@ type uiCommand struct {
 	Port      *uint16 `help:"The port on 127.0.0.1. Default: 7480, or any free port." placeholder:"N"`
 	NoBrowser bool    `help:"Only print the address."`
 	Link      bool    `help:"Print a single-use link to the web UI that the peers serve, and exit. The link logs you in for eight hours."`
-	clusterFlags
+	connect.Flags
 }
 
 const uiPort = 7480
 
 // Run serves the web UI until ctx ends.
-func (c *uiCommand) Run(ctx context.Context, root *grammar, std streams) error {
-	a, err := c.asker(root)
+func (c *uiCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	a, err := c.Connect(root.source())
 	if err != nil {
 		return err
 	}
 	if c.Link {
 		return printLink(ctx, a, std)
 	}
-	if err := a.ask(ctx, http.MethodGet, "examples", nil, new(any)); err != nil { // rather here than in the page
+	if err := ask(ctx, a, http.MethodGet, "examples", nil, new(any)); err != nil { // rather here than in the page
 		return err
 	}
 	peers, err := c.peers(root)
@@ -56,17 +58,17 @@ func (c *uiCommand) Run(ctx context.Context, root *grammar, std streams) error {
 	server := &http.Server{Handler: ui, ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 	link := func() string { return "http://" + listener.Addr().String() + webpage.Path + "#link=" + ui.Code() }
-	fmt.Fprintln(std.out, link())
-	fmt.Fprintln(std.err, "The link is single-use and expires in five minutes. Press Enter for a new link, or Ctrl-C to stop the web UI.")
+	fmt.Fprintln(std.Out, link())
+	fmt.Fprintln(std.Err, "The link is single-use and expires in five minutes. Press Enter for a new link, or Ctrl-C to stop the web UI.")
 	if screen := os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY") != ""; !screen {
-		fmt.Fprintf(std.err, "To open the link on another machine, first run there: %s\n", sshLine(listener.Addr().(*net.TCPAddr).Port))
+		fmt.Fprintf(std.Err, "To open the link on another machine, first run there: %s\n", sshLine(listener.Addr().(*net.TCPAddr).Port))
 	} else if !c.NoBrowser {
 		go openBrowser(link())
 	}
 	signal.Ignore(syscall.SIGTTIN) // in the background there is nothing to read, which is no reason to stop
 	go func() {
-		for lines := bufio.NewScanner(std.in); lines.Scan(); {
-			fmt.Fprintln(std.out, link())
+		for lines := bufio.NewScanner(std.In); lines.Scan(); {
+			fmt.Fprintln(std.Out, link())
 		}
 	}()
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -90,7 +92,7 @@ func (c *uiCommand) listen() (net.Listener, error) {
 
 // peers are all that the kubeconfig lists for its cluster.
 func (c *uiCommand) peers(root *grammar) (peers []local.Peer, err error) {
-	loader, config, err := c.loader(root)
+	loader, config, err := c.Load(root.source())
 	if err != nil {
 		return nil, err
 	}
@@ -98,12 +100,12 @@ func (c *uiCommand) peers(root *grammar) (peers []local.Peer, err error) {
 	if err != nil {
 		return nil, err
 	}
-	hosts := alternatives(raw, config)
+	hosts := connect.Alternatives(raw, config)
 	for _, host := range hosts {
 		one := rest.CopyConfig(config)
 		one.Host, one.DisableCompression = host, true // the browser says what it takes
 		if one.ServerName == "" && len(hosts) > 1 {
-			one.ServerName = serverName
+			one.ServerName = connect.ServerName
 		}
 		var peer local.Peer
 		if peer.URL, _, err = rest.DefaultServerUrlFor(one); err != nil {
@@ -117,18 +119,18 @@ func (c *uiCommand) peers(root *grammar) (peers []local.Peer, err error) {
 	return peers, nil
 }
 
-func printLink(ctx context.Context, a *asker, std streams) error {
+func printLink(ctx context.Context, a *connect.Cluster, std stdio.Streams) error {
 	var link console.Link
-	if err := a.ask(ctx, http.MethodPost, "links", nil, &link); err != nil {
+	if err := ask(ctx, a, http.MethodPost, "links", nil, &link); err != nil {
 		return err
 	}
 	where := "https://" + link.Host
 	if link.Host == "" {
-		where = a.host
-		fmt.Fprintln(std.err, "Browsers warn about the cluster's own certificate: `peer set ui-host NAME` gives the web UI a hostname and another "+
+		where = a.Host
+		fmt.Fprintln(std.Err, "Browsers warn about the cluster's own certificate: `peer set ui-host NAME` gives the web UI a hostname and another "+
 			"certificate.")
 	}
-	_, err := fmt.Fprintln(std.out, plain(where+webpage.Path+"#link="+link.Code))
+	_, err := fmt.Fprintln(std.Out, stdio.Plain(where+webpage.Path+"#link="+link.Code))
 	return err
 }
 

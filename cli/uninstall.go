@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/uninstall"
 	"shoal/peer/pki"
@@ -35,7 +35,7 @@ type member struct {
 }
 
 // Run says what it is about to do, asks, takes the peer out of its cluster and removes what is left. Interrupted, it can be run again.
-func (u *uninstallCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (u *uninstallCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if os.Geteuid() != 0 {
 		return errors.New("uninstalling needs root: use sudo")
 	}
@@ -47,7 +47,7 @@ func (u *uninstallCommand) Run(ctx context.Context, root *grammar, std streams) 
 	found, err := uninstall.Find(root.DataDir)
 	if errors.Is(err, uninstall.ErrNoData) {
 		if u.KeepData || len(here.files) == 0 {
-			fmt.Fprintf(std.out, "%v: there is nothing to remove\n", err)
+			fmt.Fprintf(std.Out, "%v: there is nothing to remove\n", err)
 			return nil
 		}
 		found = nil
@@ -58,7 +58,7 @@ func (u *uninstallCommand) Run(ctx context.Context, root *grammar, std streams) 
 	if err != nil {
 		return err
 	}
-	if err := u.describe(std.out, self, found, here); err != nil {
+	if err := u.describe(std.Out, self, found, here); err != nil {
 		return err
 	}
 	if err := u.mayLose(ctx, root, self, found); err != nil {
@@ -133,13 +133,13 @@ func (u *uninstallCommand) describe(out io.Writer, self member, found *uninstall
 	default:
 		fmt.Fprintln(out, "This removes from this host:")
 	}
-	table := newGrid(out, "", "") // whose first row is empty
+	table := stdio.NewTable(out, "", "") // whose first row is empty
 	row := func(what string, list []string) {
 		for i, item := range list {
 			if i > 0 {
 				what = ""
 			}
-			table.row(what, item)
+			table.Row(what, item)
 		}
 	}
 	if found != nil {
@@ -155,7 +155,7 @@ func (u *uninstallCommand) describe(out io.Writer, self member, found *uninstall
 	if !u.KeepData {
 		row("program", here.files)
 	}
-	if err := table.print(out); err != nil {
+	if err := table.Print(out); err != nil {
 		return err
 	}
 	fmt.Fprintln(out)
@@ -192,24 +192,16 @@ func (u *uninstallCommand) mayLose(ctx context.Context, root *grammar, self memb
 }
 
 // confirm asks, unless that was answered by a flag.
-func (u *uninstallCommand) confirm(std streams) error {
+func (u *uninstallCommand) confirm(std stdio.Streams) error {
 	if u.Yes {
 		return nil
 	}
-	fmt.Fprint(std.out, "Go on? [y/N] ")
-	answer, err := bufio.NewReader(std.in).ReadString('\n')
-	if errors.Is(err, io.EOF) && answer == "" {
-		return errors.New("no confirmation was given: use --yes to skip the question; nothing was changed")
-	}
-	if word := strings.ToLower(strings.TrimSpace(answer)); word != "y" && word != "yes" {
-		return errors.New("nothing was changed")
-	}
-	return nil
+	return std.Confirm("Go on?")
 }
 
 // remove does it. Whatever is gone already is passed over.
-func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std streams, self member, found *uninstall.Remains, here *installation) error {
-	progress := func(line string) { fmt.Fprintln(std.out, line) }
+func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stdio.Streams, self member, found *uninstall.Remains, here *installation) error {
+	progress := func(line string) { fmt.Fprintln(std.Out, line) }
 	unit, err := findUnit(ctx, self.process, here.main)
 	if err != nil {
 		return err
@@ -231,7 +223,7 @@ func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stream
 		}
 	}
 	if u.KeepData {
-		fmt.Fprintf(std.out, "Shoal no longer runs on this host. The data stays in %s.\n", root.DataDir)
+		fmt.Fprintf(std.Out, "Shoal no longer runs on this host. The data stays in %s.\n", root.DataDir)
 		return nil
 	}
 	if found != nil {
@@ -242,7 +234,7 @@ func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stream
 	if err := here.remove(ctx); err != nil {
 		return err
 	}
-	fmt.Fprintln(std.out, "Nothing of Shoal is left on this host"+here.except()+".")
+	fmt.Fprintln(std.Out, "Nothing of Shoal is left on this host"+here.except()+".")
 	return nil
 }
 

@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"shoal/cli/client/connect"
 )
 
 // othersTimeout bounds what the other peers are asked when this host's does not run.
@@ -21,7 +23,7 @@ const othersTimeout = 10 * time.Second
 
 // others is a client of the peers that the data directory knows. The caller's own does not run.
 func others(dataDir string) (*typedcorev1.CoreV1Client, error) {
-	config, err := ownCluster(dataDir)
+	config, err := connect.OwnCluster(dataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +33,7 @@ func others(dataDir string) (*typedcorev1.CoreV1Client, error) {
 
 // knowsOthers reports whether the peer of this data directory has ever written down another one: in its kubeconfig, or for its next start.
 func knowsOthers(dataDir string) bool {
-	config, err := clientcmd.LoadFromFile(filepath.Join(dataDir, kubeconfigName))
+	config, err := clientcmd.LoadFromFile(filepath.Join(dataDir, connect.KubeconfigName))
 	if err == nil && len(config.Clusters) > 1 {
 		return true
 	}

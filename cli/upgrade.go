@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/upgrade"
 	"shoal/peer/ops/upgrade/swap"
@@ -27,7 +28,7 @@ type upgradeCommand struct {
 }
 
 // Run upgrades one host after the other.
-func (u *upgradeCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (u *upgradeCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	unpacked, err := os.MkdirTemp(root.DataDir, ".upgrade-") // programs can run there, which not every temporary directory allows
 	if err != nil {
 		unpacked, err = os.MkdirTemp("", "shoal-upgrade-")
@@ -42,7 +43,7 @@ func (u *upgradeCommand) Run(ctx context.Context, root *grammar, std streams) er
 	}
 	r := &roll{
 		client: root.local(), dataDir: root.DataDir, programs: programs, only: u.Here, timeout: u.Timeout,
-		say: func(format string, args ...any) { fmt.Fprintf(std.out, format+"\n", args...) },
+		say: func(format string, args ...any) { fmt.Fprintf(std.Out, format+"\n", args...) },
 	}
 	cluster, err := r.observe(ctx)
 	if err != nil {
@@ -271,8 +272,8 @@ func (r *roll) possible(cluster upgrade.Cluster) error {
 }
 
 // tell prints what would happen.
-func (r *roll) tell(cluster upgrade.Cluster, std streams) error {
-	table := newGrid(std.out, "PEER", "VERSION", "WHAT WOULD HAPPEN")
+func (r *roll) tell(cluster upgrade.Cluster, std stdio.Streams) error {
+	table := stdio.NewTable(std.Out, "PEER", "VERSION", "WHAT WOULD HAPPEN")
 	for _, step := range r.steps(cluster) {
 		what := r.describe(step)
 		if step.Act == upgrade.Replace {
@@ -281,9 +282,9 @@ func (r *roll) tell(cluster upgrade.Cluster, std streams) error {
 				what += ", but now it would wait: " + why
 			}
 		}
-		table.row(step.Host.Name, step.Host.Version, what)
+		table.Row(step.Host.Name, step.Host.Version, what)
 	}
-	return table.print(std.out)
+	return table.Print(std.Out)
 }
 
 // describe says of a host on which nothing is done why that is so.

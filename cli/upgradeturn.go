@@ -13,6 +13,8 @@ import (
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 	"k8s.io/klog/v2"
+
+	"shoal/cli/client/connect"
 )
 
 // turnName is the Lease of whoever upgrades the cluster: two at once could restart two peers at the same moment.
@@ -77,7 +79,7 @@ func (r *roll) inTurn(ctx context.Context, do func(context.Context) error) error
 
 // api is a client of the cluster, through whichever peer answers.
 func (r *roll) api() (kubernetes.Interface, error) {
-	config, err := ownCluster(r.dataDir)
+	config, err := connect.OwnCluster(r.dataDir)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"strings"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/upgrade"
 )
 
@@ -41,17 +42,17 @@ type versionCommand struct {
 }
 
 // Run prints the versions; it asks no peer.
-func (v *versionCommand) Run(std streams) error {
+func (v *versionCommand) Run(std stdio.Streams) error {
 	if v.Output == "json" {
-		encoder := json.NewEncoder(std.out)
+		encoder := json.NewEncoder(std.Out)
 		encoder.SetIndent("", "  ")
 		return encoder.Encode(upgrade.About(version))
 	}
 	if v.Short {
-		_, err := fmt.Fprintln(std.out, version)
+		_, err := fmt.Fprintln(std.Out, version)
 		return err
 	}
-	_, err := fmt.Fprintf(std.out, "shoal %s (version %s, Kubernetes %s, %s, %s/%s)\n", version, upgrade.Release, kubernetesVersion(),
+	_, err := fmt.Fprintf(std.Out, "shoal %s (version %s, Kubernetes %s, %s, %s/%s)\n", version, upgrade.Release, kubernetesVersion(),
 		runtime.Version(), runtime.GOOS, runtime.GOARCH)
 	return err
 }

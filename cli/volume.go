@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 	"shoal/placement/replvol"
 )
@@ -30,26 +31,28 @@ type volumeArgument struct {
 	Volume string `arg:"" help:"NAMESPACE/CLAIM, or the name of the volume."`
 }
 
-func lines(out io.Writer) func(string) { return func(line string) { fmt.Fprintln(out, plain(line)) } }
+func lines(out io.Writer) func(string) {
+	return func(line string) { fmt.Fprintln(out, stdio.Plain(line)) }
+}
 
 type volumeListCommand struct {
 	Output string `short:"o" help:"Output format: text or json." enum:"text,json" default:"text"`
 }
 
 // Run prints a table, and below it the problems of each volume.
-func (c *volumeListCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *volumeListCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	all, err := root.local().Volumes().List(ctx)
 	switch {
 	case err != nil:
 		return err
 	case c.Output == "json":
-		return printJSON(std.out, all)
+		return stdio.PrintJSON(std.Out, all)
 	case len(all) == 0:
-		_, err = fmt.Fprintln(std.out, "There are no replicated volumes. A claim gets one with storageClassName: replicated")
+		_, err = fmt.Fprintln(std.Out, "There are no replicated volumes. A claim gets one with storageClassName: replicated")
 		return err
 	}
 	slices.SortStableFunc(all, func(a, b adminapi.Volume) int { return cmp.Compare(a.Claim, b.Claim) })
-	table := newGrid(std.out, "CLAIM", "SIZE", "USAGE", "STATE", "REPLICAS", "NODES", "USED ON", "LAST BACKUP", "VOLUME")
+	table := stdio.NewTable(std.Out, "CLAIM", "SIZE", "USAGE", "STATE", "REPLICAS", "NODES", "USED ON", "LAST BACKUP", "VOLUME")
 	var remarks []string
 	for _, v := range all {
 		var nodes []string
@@ -65,13 +68,13 @@ func (c *volumeListCommand) Run(ctx context.Context, root *grammar, std streams)
 		} else if !v.BackedUp.IsZero() {
 			backedUp = minute(v.BackedUp)
 		}
-		table.row(claim, replvol.Bytes(v.Size), usage, v.State, fmt.Sprintf("%d/%d", v.InSync, v.Wanted), cmp.Or(strings.Join(nodes, ","), "-"),
+		table.Row(claim, replvol.Bytes(v.Size), usage, v.State, fmt.Sprintf("%d/%d", v.InSync, v.Wanted), cmp.Or(strings.Join(nodes, ","), "-"),
 			cmp.Or(v.UsedOn, "-"), backedUp, v.Name)
 		for _, problem := range volumeProblems(v) {
 			remarks = append(remarks, claim+": "+problem)
 		}
 	}
-	return printWithRemarks(std.out, table, remarks)
+	return printWithRemarks(std.Out, table, remarks)
 }
 
 func claimCell(claim string, released bool) string {
@@ -81,13 +84,13 @@ func claimCell(claim string, released bool) string {
 	return cmp.Or(claim, "-")
 }
 
-func printWithRemarks(out io.Writer, table *grid, remarks []string) error {
-	if err := table.print(out); err != nil {
+func printWithRemarks(out io.Writer, table *stdio.Table, remarks []string) error {
+	if err := table.Print(out); err != nil {
 		return err
 	}
 	for _, remark := range remarks {
 		fmt.Fprintln(out)
-		paragraph(out, "", remark)
+		stdio.Paragraph(out, "", remark)
 	}
 	return nil
 }
@@ -132,8 +135,8 @@ func volumeLine(all []adminapi.Volume) string {
 type volumeScrubCommand struct{ volumeArgument }
 
 // Run waits until all replicas have been read.
-func (c *volumeScrubCommand) Run(ctx context.Context, root *grammar, std streams) error {
-	return root.local().Volumes().Scrub(ctx, c.Volume, lines(std.out))
+func (c *volumeScrubCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	return root.local().Volumes().Scrub(ctx, c.Volume, lines(std.Out))
 }
 
 type volumeAcceptCommand struct {
@@ -143,15 +146,15 @@ type volumeAcceptCommand struct {
 }
 
 // Run shows what is lost, and with --yes accepts the loss.
-func (c *volumeAcceptCommand) Run(ctx context.Context, root *grammar, std streams) error {
-	return root.local().Volumes().Accept(ctx, c.Volume, c.Node, c.Yes, lines(std.out))
+func (c *volumeAcceptCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	return root.local().Volumes().Accept(ctx, c.Volume, c.Node, c.Yes, lines(std.Out))
 }
 
 type volumeDeleteCommand struct{ volumeArgument }
 
 // Run makes all nodes remove their replicas.
-func (c *volumeDeleteCommand) Run(ctx context.Context, root *grammar, std streams) error {
-	return root.local().Volumes().Delete(ctx, c.Volume, lines(std.out))
+func (c *volumeDeleteCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	return root.local().Volumes().Delete(ctx, c.Volume, lines(std.Out))
 }
 
 type volumeMigrateCommand struct {
@@ -165,16 +168,16 @@ type volumeMigrateCommand struct {
 }
 
 // Run has the peer on this host migrate the claim. Interrupting the command interrupts the migration.
-func (c *volumeMigrateCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *volumeMigrateCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	request := adminapi.VolumeMigration{
 		Claim: c.Claim, Class: c.Class, Node: c.Node, Size: c.Size, KeepSource: c.KeepSource, Abort: c.Abort, DryRun: !c.Yes && !c.Abort,
 	}
-	err := root.local().Volumes().Migrate(ctx, request, lines(std.out))
+	err := root.local().Volumes().Migrate(ctx, request, lines(std.Out))
 	switch {
 	case err != nil && !request.DryRun && (ctx.Err() != nil || errors.Is(err, io.ErrUnexpectedEOF)):
 		return fmt.Errorf("the migration was interrupted (%w); no data is lost: run the command again, or with --abort to roll it back", err)
 	case err == nil && request.DryRun:
-		_, err = fmt.Fprintln(std.out, "Nothing was changed. Add --yes to migrate.")
+		_, err = fmt.Fprintln(std.Out, "Nothing was changed. Add --yes to migrate.")
 	}
 	return err
 }
@@ -185,10 +188,10 @@ type volumePassphraseCommand struct {
 }
 
 // Run changes the passphrase. Pods keep running, and no data is rewritten.
-func (c *volumePassphraseCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *volumePassphraseCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	passphrase, err := passphraseFlags{PassphraseFile: c.PassphraseFile}.read()
 	if err != nil {
 		return err
 	}
-	return root.local().Volumes().SetPassphrase(ctx, c.Volume, []byte(passphrase), lines(std.out))
+	return root.local().Volumes().SetPassphrase(ctx, c.Volume, []byte(passphrase), lines(std.Out))
 }

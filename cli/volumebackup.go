@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
 	"shoal/peer/backup/target"
 	"shoal/peer/backup/volumefile"
@@ -68,7 +69,7 @@ type listedVolumeBackup struct {
 }
 
 // Run lists the backups. It needs no cluster.
-func (c *volumeBackupsCommand) Run(ctx context.Context, std streams) error {
+func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error {
 	reader, err := c.open()
 	if err != nil {
 		return err
@@ -93,12 +94,12 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std streams) error {
 	slices.SortStableFunc(listed, func(a, b listedVolumeBackup) int { return cmp.Compare(a.Claim, b.Claim) })
 	switch {
 	case c.Output == "json":
-		return printJSON(std.out, listed)
+		return stdio.PrintJSON(std.Out, listed)
 	case len(listed) == 0:
-		_, err = fmt.Fprintln(std.out, "No volume backups found.")
+		_, err = fmt.Fprintln(std.Out, "No volume backups found.")
 		return err
 	}
-	table := newGrid(std.out, "CLAIM", "TIME", "TYPE", "SIZE", "CHAIN", "VOLUME")
+	table := stdio.NewTable(std.Out, "CLAIM", "TIME", "TYPE", "SIZE", "CHAIN", "VOLUME")
 	var remarks []string
 	for _, b := range listed {
 		chain := "complete"
@@ -107,9 +108,9 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std streams) error {
 				remarks = append(remarks, b.Problem)
 			}
 		}
-		table.row(claimCell(b.Claim, b.Released), b.Time.Format(time.RFC3339), b.Type, replvol.Bytes(b.Size), chain, b.Volume)
+		table.Row(claimCell(b.Claim, b.Released), b.Time.Format(time.RFC3339), b.Type, replvol.Bytes(b.Size), chain, b.Volume)
 	}
-	return printWithRemarks(std.out, table, remarks)
+	return printWithRemarks(std.Out, table, remarks)
 }
 
 type volumeRestoreCommand struct {
@@ -122,7 +123,7 @@ type volumeRestoreCommand struct {
 }
 
 // Run decrypts the backup here, where the key is, and streams the blocks to the peer on this host.
-func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	reader, err := c.open()
 	if err != nil {
 		return err
@@ -141,7 +142,7 @@ func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std strea
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	say := lines(std.out)
+	say := lines(std.Out)
 	say(fmt.Sprintf("Backup of %s from %s (%s).", claimCell(head.Claim, head.Released), head.Time.Format(time.RFC3339), head.Name()))
 	if len(head.Group) > 0 {
 		say(fmt.Sprintf("Taken together with %s: restore these too, with --at %s.", strings.Join(head.Group, ", "), head.Time.Format(time.RFC3339)))
@@ -219,7 +220,7 @@ func (r *Restore) CheckVolumes(ctx context.Context, volumes []*replvol.Record, o
 		return err
 	}
 	fmt.Fprintln(out)
-	table := newGrid(out, "CLAIM", "VOLUME BACKUP", "RESULT", "VOLUME")
+	table := stdio.NewTable(out, "CLAIM", "VOLUME BACKUP", "RESULT", "VOLUME")
 	var failed []string
 	for _, v := range volumes {
 		claim, result := claimCell(v.Claim, v.Released), "ok"
@@ -233,9 +234,9 @@ func (r *Restore) CheckVolumes(ctx context.Context, volumes []*replvol.Record, o
 		} else if at.Before(taken) {
 			result = "ok, but older than the cluster backup"
 		}
-		table.row(claim, when, result, v.Name)
+		table.Row(claim, when, result, v.Name)
 	}
-	if err := table.print(out); err != nil || len(failed) == 0 {
+	if err := table.Print(out); err != nil || len(failed) == 0 {
 		return err
 	}
 	return fmt.Errorf("%d of %d volumes cannot be restored: %s", len(failed), len(volumes), strings.Join(failed, "; "))

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
 	"shoal/peer/diagnose"
 )
@@ -21,7 +23,7 @@ type whyCommand struct {
 	Namespace string `short:"n" help:"The object's namespace. Default: the kubeconfig's."`
 	At        string `help:"As of a point in time: ${moments}." placeholder:"TIME"`
 	Output    string `short:"o" help:"text or json." enum:"text,json" default:"text"`
-	clusterFlags
+	connect.Flags
 }
 
 // explanation is the server's answer together with the log that the client has read.
@@ -74,7 +76,7 @@ func (c *whyCommand) otherMeaning(ref diagnose.Ref) (_ diagnose.Ref, ambiguous b
 }
 
 // Run prints the chain from an object to its first broken link, and how to fix that.
-func (c *whyCommand) Run(ctx context.Context, root *grammar, std streams) error {
+func (c *whyCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	query := url.Values{"replay": {"true"}}
 	if c.At != "" {
 		at, err := momentOf("--at", c.At)
@@ -83,17 +85,17 @@ func (c *whyCommand) Run(ctx context.Context, root *grammar, std streams) error 
 		}
 		query.Set(moment.Parameter, at)
 	}
-	a, err := c.asker(root)
+	a, err := c.Connect(root.source())
 	if err != nil {
 		return err
 	}
-	ref, err := c.target(a.namespace)
+	ref, err := c.target(a.Namespace)
 	if err != nil {
 		return err
 	}
-	e, err := a.explain(ctx, ref, query)
+	e, err := explain(ctx, a, ref, query)
 	if other, ambiguous := c.otherMeaning(ref); err != nil && ambiguous {
-		if second, failed := a.explain(ctx, other, query); failed == nil && second.Reason != diagnose.ReasonNoRoute {
+		if second, failed := explain(ctx, a, other, query); failed == nil && second.Reason != diagnose.ReasonNoRoute {
 			e, err = second, nil
 		}
 	}
@@ -101,22 +103,22 @@ func (c *whyCommand) Run(ctx context.Context, root *grammar, std streams) error 
 		return err
 	}
 	if e.Crash != nil && c.At == "" {
-		if e.Logs, err = a.lastLines(ctx, e.Workload.Namespace, e.Pod, *e.Crash); err != nil {
+		if e.Logs, err = lastLines(ctx, a, e.Workload.Namespace, e.Pod, *e.Crash); err != nil {
 			e.LogsError = err.Error()
 		}
 	}
 	if c.Output == "json" {
-		return printJSON(std.out, e)
+		return stdio.PrintJSON(std.Out, e)
 	}
-	return printExplanation(std.out, &e)
+	return printExplanation(std.Out, &e)
 }
 
-func (a *asker) explain(ctx context.Context, ref diagnose.Ref, query url.Values) (e explanation, err error) {
+func explain(ctx context.Context, a *connect.Cluster, ref diagnose.Ref, query url.Values) (e explanation, err error) {
 	if query.Set("kind", ref.Kind); ref.Kind == diagnose.KindURL {
 		query.Set("url", ref.Name)
 		ref.Name = "url"
 	}
-	err = a.ask(ctx, http.MethodGet, "namespaces/"+url.PathEscape(ref.Namespace)+"/explanations/"+url.PathEscape(ref.Name), query, &e)
+	err = ask(ctx, a, http.MethodGet, "namespaces/"+url.PathEscape(ref.Namespace)+"/explanations/"+url.PathEscape(ref.Name), query, &e)
 	return e, err
 }
 
@@ -128,12 +130,12 @@ const (
 )
 
 // lastLines reads the end of a container's log. A restart may have moved the log since the diagnosis, so the other run is tried too.
-func (a *asker) lastLines(ctx context.Context, namespace, pod string, crash diagnose.Crash) (lines []string, err error) {
+func lastLines(ctx context.Context, a *connect.Cluster, namespace, pod string, crash diagnose.Crash) (lines []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	for i, previous := range []bool{crash.Previous, !crash.Previous} {
 		query := url.Values{"container": {crash.Container}, "previous": {strconv.FormatBool(previous)}, "tailLines": {strconv.Itoa(logLines)}}
-		text, failed := a.read(ctx, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/pods/"+url.PathEscape(pod)+"/log?"+query.Encode())
+		text, failed := read(ctx, a, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/pods/"+url.PathEscape(pod)+"/log?"+query.Encode())
 		if text = strings.TrimRight(strings.ReplaceAll(text, "\r\n", "\n"), "\n"); failed == nil && text != "" {
 			return strings.Split(text, "\n"), nil
 		}
@@ -144,12 +146,12 @@ func (a *asker) lastLines(ctx context.Context, namespace, pod string, crash diag
 	return nil, err
 }
 
-func (a *asker) read(ctx context.Context, path string) (string, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.host+path, nil)
+func read(ctx context.Context, a *connect.Cluster, path string) (string, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.Host+path, nil)
 	if err != nil {
 		return "", err
 	}
-	response, err := a.client.Do(request)
+	response, err := a.HTTP.Do(request)
 	if err != nil {
 		return "", err
 	}
@@ -164,35 +166,35 @@ func (a *asker) read(ctx context.Context, path string) (string, error) {
 func printExplanation(out io.Writer, e *explanation) error {
 	printStale(out, e.Stale)
 	for _, text := range []string{e.Headline + ".", e.Detail, e.Step} {
-		paragraph(out, "", text)
+		stdio.Paragraph(out, "", text)
 	}
 	if e.Fix.Name != "" {
-		paragraph(out, "", "Object to fix: "+e.Fix.Kind+" "+e.Fix.String())
+		stdio.Paragraph(out, "", "Object to fix: "+e.Fix.Kind+" "+e.Fix.String())
 	}
 	if len(e.Chain) > 1 {
 		fmt.Fprintln(out, "\nChain:")
 		for i, link := range e.Chain {
-			paragraph(out, "  ", fmt.Sprintf("%d. %s", i+1, link.Text))
+			stdio.Paragraph(out, "  ", fmt.Sprintf("%d. %s", i+1, link.Text))
 		}
 	}
 	switch {
 	case len(e.Logs) > 0:
-		fmt.Fprintf(out, "\nLast log lines of container %s in pod %s:\n", plain(e.Crash.Container), plain(e.Pod))
+		fmt.Fprintf(out, "\nLast log lines of container %s in pod %s:\n", stdio.Plain(e.Crash.Container), stdio.Plain(e.Pod))
 		for _, line := range e.Logs {
-			fmt.Fprintln(out, "  | "+plain(line))
+			fmt.Fprintln(out, "  | "+stdio.Plain(line))
 		}
 	case e.LogsError != "":
-		fmt.Fprintln(out, "\nThe log cannot be read: "+plain(e.LogsError))
+		fmt.Fprintln(out, "\nThe log cannot be read: "+stdio.Plain(e.LogsError))
 	}
 	// Why a pod is on its node matters only when nothing is wrong with the pod.
 	scheduling := e.Node == "" || e.Severity == diagnose.Well || e.Severity == diagnose.Done
 	if e.Choice != "" && e.About.Kind == "Pod" {
 		fmt.Fprintln(out)
-		paragraph(out, "", e.Choice)
+		stdio.Paragraph(out, "", e.Choice)
 	}
 	for _, table := range explanationTables(out, &e.Explanation, scheduling) {
 		fmt.Fprintln(out)
-		if err := table.print(out); err != nil {
+		if err := table.Print(out); err != nil {
 			return err
 		}
 	}
@@ -200,45 +202,45 @@ func printExplanation(out io.Writer, e *explanation) error {
 		fmt.Fprintln(out, "\nPossible fixes, each checked with the scheduler:")
 	}
 	for i, help := range e.Helps {
-		paragraph(out, "  ", fmt.Sprintf("%d. %s", i+1, help.Title))
-		paragraph(out, "     ", help.Text)
+		stdio.Paragraph(out, "  ", fmt.Sprintf("%d. %s", i+1, help.Title))
+		stdio.Paragraph(out, "     ", help.Text)
 		if help.Command != "" {
-			fmt.Fprintln(out, "     "+plain(help.Command))
+			fmt.Fprintln(out, "     "+stdio.Plain(help.Command))
 		}
 	}
 	return nil
 }
 
-func explanationTables(out io.Writer, e *diagnose.Explanation, scheduling bool) (tables []*grid) {
+func explanationTables(out io.Writer, e *diagnose.Explanation, scheduling bool) (tables []*stdio.Table) {
 	if len(e.Way) > 0 && e.About.Kind == "Pod" {
-		stages := newGrid(out, "STAGE", "STATE", "SINCE", "DETAIL")
+		stages := stdio.NewTable(out, "STAGE", "STATE", "SINCE", "DETAIL")
 		for _, step := range e.Way {
 			since := ""
 			if !step.At.IsZero() {
 				since = step.At.Local().Format(time.DateTime)
 			}
-			stages.row(step.Name, strings.Replace(step.State, "here", "stops here", 1), since, plain(step.Text))
+			stages.Row(step.Name, strings.Replace(step.State, "here", "stops here", 1), since, stdio.Plain(step.Text))
 		}
 		tables = append(tables, stages)
 	}
 	if len(e.Hosts) > 0 && scheduling {
-		nodes := newGrid(out, "NODE", "VERDICT")
+		nodes := stdio.NewTable(out, "NODE", "VERDICT")
 		for _, node := range e.Hosts {
-			nodes.row(plain(node.Name), plain(cmp.Or(node.Why, fmt.Sprintf("fits, score %d", node.Points))))
+			nodes.Row(stdio.Plain(node.Name), stdio.Plain(cmp.Or(node.Why, fmt.Sprintf("fits, score %d", node.Points))))
 		}
 		tables = append(tables, nodes)
 	}
 	if e.About.Kind != "Pod" && len(e.Pods) > 0 {
-		pods := newGrid(out, "POD", "NODE", "RESTARTS", "STATUS")
+		pods := stdio.NewTable(out, "POD", "NODE", "RESTARTS", "STATUS")
 		for _, pod := range e.Pods {
-			pods.row(plain(pod.Name), dash(plain(pod.Node)), fmt.Sprint(pod.Restarts), plain(pod.Status))
+			pods.Row(stdio.Plain(pod.Name), stdio.Dash(stdio.Plain(pod.Node)), fmt.Sprint(pod.Restarts), stdio.Plain(pod.Status))
 		}
 		tables = append(tables, pods)
 	}
 	if len(e.Warnings) > 0 {
-		warnings := newGrid(out, "RECENT WARNING", "LAST SEEN", "OBJECT", "MESSAGE")
+		warnings := stdio.NewTable(out, "RECENT WARNING", "LAST SEEN", "OBJECT", "MESSAGE")
 		for _, w := range e.Warnings {
-			warnings.row(plain(w.Reason), w.At.Local().Format(time.TimeOnly), plain(strings.ToLower(w.About.Kind)+"/"+w.About.Name), plain(w.Message))
+			warnings.Row(stdio.Plain(w.Reason), w.At.Local().Format(time.TimeOnly), stdio.Plain(strings.ToLower(w.About.Kind)+"/"+w.About.Name), stdio.Plain(w.Message))
 		}
 		tables = append(tables, warnings)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/client/stdio"
 	"shoal/internal/doctest"
 	"shoal/peer/ops/adminapi"
 )
@@ -18,7 +19,7 @@ import (
 func ownCommands(t *testing.T, do func(command *kong.Node, parse func(args ...string) error)) {
 	t.Helper()
 	fresh := func() *kong.Kong {
-		parser, err := newParser(new(grammar), streams{out: io.Discard, err: io.Discard}, func(int) {})
+		parser, err := newParser(new(grammar), stdio.Streams{Out: io.Discard, Err: io.Discard}, func(int) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +138,7 @@ func TestHelpShows(t *testing.T) {
 
 // TestPlainWords: where texts stand, and that nothing else is changed.
 func TestPlainWords(t *testing.T) {
-	parser, err := newParser(new(grammar), streams{out: io.Discard, err: io.Discard}, func(int) {})
+	parser, err := newParser(new(grammar), stdio.Streams{Out: io.Discard, Err: io.Discard}, func(int) {})
 	if err != nil {
 		t.Fatal(err)
 	}

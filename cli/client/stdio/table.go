@@ -1,4 +1,4 @@
-package cli
+package stdio
 
 import (
 	"fmt"
@@ -11,20 +11,20 @@ import (
 	"golang.org/x/term"
 )
 
-// grid is a table that heeds the width of the terminal: what its last column has to say goes on below, as in `--help`.
-type grid struct {
+// Table fits the width of the terminal: what its last column has to say goes on below, as in `--help`.
+type Table struct {
 	width int // 0: without an end, as for a file or another program, where a row is a line
 	rows  [][]string
 }
 
-// newGrid makes a table for a stream. The names of its columns are its first row.
-func newGrid(out io.Writer, columns ...string) *grid {
-	return &grid{width: widthOf(out), rows: [][]string{columns}}
+// NewTable makes a table for a stream. The names of its columns are its first row.
+func NewTable(out io.Writer, columns ...string) *Table {
+	return &Table{width: Width(out), rows: [][]string{columns}}
 }
 
-// widthOf is how many columns a stream has, 0 if that does not matter. $COLUMNS says it, too:
+// Width is how many columns a stream has, 0 if that does not matter. $COLUMNS says it, too:
 // https://pubs.opengroup.org/onlinepubs/9799919799/basedefs/V1_chap08.html
-func widthOf(out io.Writer) int {
+func Width(out io.Writer) int {
 	if columns, err := strconv.Atoi(os.Getenv("COLUMNS")); err == nil && columns > 0 {
 		return columns
 	}
@@ -36,7 +36,11 @@ func widthOf(out io.Writer) int {
 	return 0
 }
 
-func (g *grid) row(cells ...string) { g.rows = append(g.rows, cells) }
+// Row adds a row.
+func (t *Table) Row(cells ...string) { t.rows = append(t.rows, cells) }
+
+// Len is the number of rows, without the heading.
+func (t *Table) Len() int { return len(t.rows) - 1 }
 
 const (
 	// gap lies between two columns.
@@ -46,21 +50,21 @@ const (
 	belowIndent = 4
 )
 
-// print writes the table.
-func (g *grid) print(out io.Writer) error {
-	last := len(g.rows[0]) - 1
-	starts, longest := g.starts(), 0
-	for _, row := range g.rows {
+// Print writes the table.
+func (t *Table) Print(out io.Writer) error {
+	last := len(t.rows[0]) - 1
+	starts, longest := t.starts(), 0
+	for _, row := range t.rows {
 		longest = max(longest, utf8.RuneCountInString(row[last]))
 	}
 	start := starts[last]
-	narrow := g.width > 0 && start+longest > g.width
-	below := narrow && g.width-start < leastText && longest > leastText
+	narrow := t.width > 0 && start+longest > t.width
+	below := narrow && t.width-start < leastText && longest > leastText
 	if below {
 		start = belowIndent
 	}
 	var text strings.Builder
-	for n, row := range g.rows {
+	for n, row := range t.rows {
 		at := 0
 		for column, cell := range row[:last] {
 			if cell == "" {
@@ -75,7 +79,7 @@ func (g *grid) print(out io.Writer) error {
 		case below && n == 0:
 			lines = nil // the name of a column that is none
 		case narrow:
-			lines = wrap(row[last], g.width-start)
+			lines = wrap(row[last], t.width-start)
 		}
 		for i, line := range lines {
 			if line == "" {
@@ -95,11 +99,11 @@ func (g *grid) print(out io.Writer) error {
 }
 
 // starts are where the columns begin.
-func (g *grid) starts() []int {
-	starts := make([]int, len(g.rows[0]))
+func (t *Table) starts() []int {
+	starts := make([]int, len(t.rows[0]))
 	for column := 1; column < len(starts); column++ {
 		widest := 0
-		for _, row := range g.rows {
+		for _, row := range t.rows {
 			widest = max(widest, utf8.RuneCountInString(row[column-1]))
 		}
 		starts[column] = starts[column-1] + widest + gap

@@ -1,4 +1,4 @@
-package cli
+package connect
 
 import (
 	"bytes"
@@ -119,7 +119,7 @@ func TestOtherFailuresAreNotTriedAgain(t *testing.T) {
 func TestRetriesEnd(t *testing.T) {
 	refusal := &net.OpError{Op: "remote error", Err: errors.New("tls: internal error")}
 	var tries atomic.Int64
-	transport := retryRefused{roundTripper(func(*http.Request) (*http.Response, error) {
+	transport := retryRefused{RoundTripper(func(*http.Request) (*http.Response, error) {
 		tries.Add(1)
 		return nil, refusal
 	}), func() {}}

@@ -1,4 +1,4 @@
-package cli
+package connect
 
 import (
 	"bytes"
@@ -19,15 +19,18 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"shoal/internal/httpproxy"
-	"shoal/peer/host/datadir"
 )
 
 const (
-	kubeconfigName = "kubeconfig"
+	// KubeconfigName is the kubeconfig inside a data directory.
+	KubeconfigName = "kubeconfig"
 
-	// serverName is in every peer's certificate, so that a connection may end
+	// storeName is datadir.Dir.Store, whose package compiles only for Linux.
+	storeName = "consensus"
+
+	// ServerName is in every peer's certificate, so that a connection may end
 	// at another peer than the one whose address the kubeconfig named.
-	serverName = "kubernetes"
+	ServerName = "kubernetes"
 
 	// probeStagger is the head start each peer has before the next is asked too.
 	probeStagger = 250 * time.Millisecond
@@ -35,11 +38,11 @@ const (
 	dialTimeout  = 3 * time.Second
 )
 
-// failOver returns a function that lets a client configuration reach any of
+// FailOver returns a function that lets a client configuration reach any of
 // the peers that the kubeconfig lists for the same cluster. It chooses one
 // that answers, before the first request, since exec and port-forward open
 // connections of their own; and it dials the others when that one goes away.
-func failOver(loader func() clientcmd.ClientConfig) func(*rest.Config) *rest.Config {
+func FailOver(loader func() clientcmd.ClientConfig) func(*rest.Config) *rest.Config {
 	var mu sync.Mutex
 	live := map[string]string{} // chosen once per command: configured host → the one that answered
 	return func(config *rest.Config) *rest.Config {
@@ -52,12 +55,12 @@ func failOver(loader func() clientcmd.ClientConfig) func(*rest.Config) *rest.Con
 		} else if usesProxy(config) {
 			return config // the peers cannot be probed directly
 		}
-		hosts := alternatives(raw, config)
+		hosts := Alternatives(raw, config)
 		if len(hosts) < 2 {
 			return config
 		}
 		if config.ServerName == "" {
-			config.ServerName = serverName
+			config.ServerName = ServerName
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -77,19 +80,19 @@ func failOver(loader func() clientcmd.ClientConfig) func(*rest.Config) *rest.Con
 // listedOnNode reports whether config's server comes from the kubeconfig in a data directory. A node reaches its peers without the shell's proxy.
 func listedOnNode(raw clientcmdapi.Config, config *rest.Config) bool {
 	for _, cluster := range raw.Clusters {
-		if cluster.Server == config.Host && isNodeKubeconfig(cluster.LocationOfOrigin) {
+		if cluster.Server == config.Host && IsNodeKubeconfig(cluster.LocationOfOrigin) {
 			return true
 		}
 	}
 	return false
 }
 
-// isNodeKubeconfig reports whether path is the kubeconfig that a peer keeps in its data directory.
-func isNodeKubeconfig(path string) bool {
-	if filepath.Base(path) != kubeconfigName {
+// IsNodeKubeconfig reports whether path is the kubeconfig that a peer keeps in its data directory.
+func IsNodeKubeconfig(path string) bool {
+	if filepath.Base(path) != KubeconfigName {
 		return false
 	}
-	_, err := os.Stat(datadir.Dir(filepath.Dir(path)).Store())
+	_, err := os.Stat(filepath.Join(filepath.Dir(path), storeName))
 	return err == nil
 }
 
@@ -103,9 +106,9 @@ func usesProxy(config *rest.Config) bool {
 	return proxy != nil
 }
 
-// alternatives lists the servers of the cluster that config is for, its own
+// Alternatives lists the servers of the cluster that config is for, its own
 // first: those entries of the kubeconfig that trust the same CA.
-func alternatives(raw clientcmdapi.Config, config *rest.Config) []string {
+func Alternatives(raw clientcmdapi.Config, config *rest.Config) []string {
 	hosts := []string{config.Host}
 	found := false
 	var names []string

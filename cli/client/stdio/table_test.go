@@ -1,4 +1,4 @@
-package cli
+package stdio
 
 import (
 	"strings"
@@ -6,14 +6,14 @@ import (
 	"unicode/utf8"
 )
 
-// TestGrid: no row is wider than the terminal unless a word is, and what has no terminal gets a line for each row.
-func TestGrid(t *testing.T) {
-	build := func(width int) *grid {
-		g := newGrid(&strings.Builder{}, "SETTING", "VALUE", "MEANING")
+// TestTable: no row is wider than the terminal unless a word is, and what has no terminal gets a line for each row.
+func TestTable(t *testing.T) {
+	build := func(width int) *Table {
+		g := NewTable(&strings.Builder{}, "SETTING", "VALUE", "MEANING")
 		g.width = width
-		g.row("voters", "3", "Replicas of each shard that vote, where there are peers enough: 3 or 5.")
-		g.row("backup-key", "off", "")
-		g.row("", "", "→ a remedy")
+		g.Row("voters", "3", "Replicas of each shard that vote, where there are peers enough: 3 or 5.")
+		g.Row("backup-key", "off", "")
+		g.Row("", "", "→ a remedy")
 		return g
 	}
 	for _, test := range []struct {
@@ -43,7 +43,7 @@ backup-key   off
 `},
 	} {
 		var out strings.Builder
-		if err := build(test.width).print(&out); err != nil {
+		if err := build(test.width).Print(&out); err != nil {
 			t.Fatal(err)
 		}
 		if "\n"+out.String() != test.want {
@@ -52,7 +52,7 @@ backup-key   off
 	}
 	for width := 24; width < 120; width++ {
 		var out strings.Builder
-		if err := build(width).print(&out); err != nil {
+		if err := build(width).Print(&out); err != nil {
 			t.Fatal(err)
 		}
 		for line := range strings.Lines(out.String()) {
