@@ -1,0 +1,82 @@
+package releases
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// maxFields is how many changed fields of one object a plan shows.
+const maxFields = 8
+
+// PrintPlan writes a line for each object that changes, then the warnings.
+func PrintPlan(w io.Writer, plan *releaseapi.Result) {
+	var text strings.Builder
+	if plan.Summary != "" {
+		fmt.Fprintln(&text, plan.Summary)
+	}
+	unchanged := 0
+	for _, change := range plan.Changes {
+		if change.Action == releaseapi.Unchanged {
+			unchanged++
+			continue
+		}
+		fmt.Fprintf(&text, "  %-8s%s%s\n", change.Action, change.Ref, remarks(change))
+		for i, field := range change.Fields {
+			if i == maxFields {
+				fmt.Fprintf(&text, "%12sand %d more fields\n", "", len(change.Fields)-i)
+				break
+			}
+			fmt.Fprintf(&text, "%12s%s\n", "", field)
+		}
+	}
+	if unchanged > 0 {
+		fmt.Fprintf(&text, "  %d unchanged\n", unchanged)
+	}
+	for _, warning := range plan.Warnings {
+		fmt.Fprintf(&text, "warning: %s\n", warning)
+	}
+	fmt.Fprint(w, printable(text.String()))
+}
+
+func remarks(change releaseapi.Change) string {
+	switch {
+	case change.Downtime:
+		return " (restarts, with downtime)"
+	case change.Restarts:
+		return " (restarts)"
+	case change.NotAtomic:
+		return " (not atomic: cluster-scoped)"
+	case change.Action == releaseapi.Prune:
+		return " (when the release is ready)"
+	case change.Action == releaseapi.Keep:
+		return " (claims are not deleted)"
+	}
+	return ""
+}
+
+// PrintProgress returns a progress function for Wait that writes each line once.
+func PrintProgress(w io.Writer) func(*releaseapi.Release) {
+	printed := map[string]bool{}
+	once := func(line string) {
+		if !printed[line] {
+			printed[line] = true
+			fmt.Fprintln(w, printable(line))
+		}
+	}
+	return func(r *releaseapi.Release) {
+		if r.State == releaseapi.RollingBack && r.Failure != nil {
+			once(fmt.Sprintf("%s failed; rolling back to revision %d", r.Failure.Workload, r.RollbackTo))
+		}
+		for _, line := range r.Waiting {
+			once("  waiting for " + line)
+		}
+		if r.State == releaseapi.Good {
+			for _, warning := range r.Warnings {
+				once("warning: " + warning)
+			}
+		}
+	}
+}

@@ -1,0 +1,171 @@
+// Package releases is the client of the release API: plan, commit and wait. It builds on every operating system.
+package releases
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+
+	"shoal/internal/sleep"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// ErrUnsupported is returned if the server has no release API.
+var ErrUnsupported = errors.New("this cluster does not support releases: upgrade all peers to Shoal 0.3 or later")
+
+// ErrUnknownOutcome is returned if a commit was sent but no response arrived.
+var ErrUnknownOutcome = errors.New("the cluster did not confirm the commit, so it applied all of it or none: run the command again to see which")
+
+// Client calls the release API for one namespace.
+type Client struct {
+	// RetryFor is how long a commit or a wait continues while the cluster is unreachable.
+	RetryFor time.Duration
+	// Interval is the time between two requests of a wait or a retry.
+	Interval time.Duration
+
+	rest      rest.Interface
+	namespace string
+}
+
+// New returns a client for the releases of a namespace.
+func New(config *rest.Config, namespace string) (*Client, error) {
+	config = dynamic.ConfigFor(config)
+	config.QPS = -1
+	client, err := rest.UnversionedRESTClientFor(config)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{RetryFor: time.Minute, Interval: 250 * time.Millisecond, rest: client, namespace: namespace}, nil
+}
+
+// Plan returns what Commit would do, and writes nothing. The error of a refused request lists all problems, one per line.
+func (c *Client) Plan(ctx context.Context, name string, request releaseapi.Request) (*releaseapi.Result, error) {
+	return c.post(ctx, request, true, releaseapi.Releases, name)
+}
+
+// Commit commits the request that the plan was made for. If the connection is lost, Commit repeats the request, which is applied at most once.
+// Errors: as for Plan; a conflict (apierrors.IsConflict) if another revision was committed since the plan; ErrUnknownOutcome.
+func (c *Client) Commit(ctx context.Context, name string, request releaseapi.Request, plan *releaseapi.Result) (*releaseapi.Result, error) {
+	request.Base, request.ID = plan.Base, rand.Text()
+	return c.commit(ctx, request, releaseapi.Releases, name)
+}
+
+// PlanUndo is Plan for an undo.
+func (c *Client) PlanUndo(ctx context.Context, request releaseapi.UndoRequest) (*releaseapi.Result, error) {
+	return c.post(ctx, request, true, releaseapi.Undos)
+}
+
+// CommitUndo is Commit for an undo.
+func (c *Client) CommitUndo(ctx context.Context, request releaseapi.UndoRequest, plan *releaseapi.Result) (*releaseapi.Result, error) {
+	request.Base, request.ID = plan.Base, rand.Text()
+	return c.commit(ctx, request, releaseapi.Undos)
+}
+
+// Get returns a revision of a release, or with 0 the latest. The error is apierrors.IsNotFound if there is none.
+func (c *Client) Get(ctx context.Context, name string, revision int) (*releaseapi.Release, error) {
+	request := c.request(http.MethodGet, releaseapi.Releases, name).Timeout(readTimeout)
+	if revision > 0 {
+		request.Param("revision", strconv.Itoa(revision))
+	}
+	return decode[releaseapi.Release](request.Do(ctx))
+}
+
+// List returns the recorded revisions of all releases in the namespace.
+func (c *Client) List(ctx context.Context) ([]releaseapi.Release, error) {
+	list, err := decode[releaseapi.List](c.request(http.MethodGet, releaseapi.Releases).Timeout(readTimeout).Do(ctx))
+	if err != nil {
+		return nil, err
+	}
+	return list.Items, nil
+}
+
+// The timeouts detect a connection that was lost without a reset.
+const (
+	readTimeout  = 15 * time.Second
+	writeTimeout = 2 * time.Minute
+)
+
+func (c *Client) request(method string, path ...string) *rest.Request {
+	return c.rest.Verb(method).AbsPath(append([]string{releaseapi.Prefix, "namespaces", c.namespace}, path...)...)
+}
+
+func (c *Client) post(ctx context.Context, body any, dryRun bool, path ...string) (*releaseapi.Result, error) {
+	data, err := json.Marshal(body)
+	if err != nil {
+		return nil, err
+	}
+	request := c.request(http.MethodPost, path...).SetHeader("Content-Type", "application/json").Body(data).Timeout(writeTimeout)
+	if dryRun {
+		request.Param("dryRun", metav1.DryRunAll)
+	}
+	return decode[releaseapi.Result](request.Do(ctx))
+}
+
+func (c *Client) commit(ctx context.Context, body any, path ...string) (result *releaseapi.Result, err error) {
+	err = c.retry(ctx, func() error {
+		result, err = c.post(ctx, body, false, path...)
+		return err
+	})
+	if err != nil && transient(err) {
+		return nil, fmt.Errorf("%w (%w)", ErrUnknownOutcome, err)
+	}
+	return result, err
+}
+
+// retry repeats a call until it succeeds, is refused, or has failed for RetryFor.
+func (c *Client) retry(ctx context.Context, call func() error) error {
+	var firstFailure time.Time
+	for {
+		err := call()
+		if err == nil || !transient(err) {
+			return err
+		}
+		if firstFailure.IsZero() {
+			firstFailure = time.Now()
+		}
+		if time.Since(firstFailure) >= c.RetryFor || sleep.For(ctx, c.Interval) != nil {
+			return err
+		}
+	}
+}
+
+// transient reports whether an error leaves open what the server did, or may go away by itself.
+func transient(err error) bool {
+	var status apierrors.APIStatus
+	if errors.As(err, &status) {
+		code := status.Status().Code
+		return code == http.StatusTooManyRequests || code >= http.StatusInternalServerError && code != http.StatusInsufficientStorage
+	}
+	var untrusted *tls.CertificateVerificationError
+	return !errors.Is(err, ErrUnsupported) && !errors.As(err, &untrusted)
+}
+
+func decode[T any](result rest.Result) (*T, error) {
+	if err := result.Error(); err != nil {
+		// The release API names what it did not find; a server without the API names nothing.
+		var status apierrors.APIStatus
+		if apierrors.IsNotFound(err) && errors.As(err, &status) {
+			if details := status.Status().Details; details == nil || details.Name == "" {
+				return nil, ErrUnsupported
+			}
+		}
+		return nil, err
+	}
+	data, _ := result.Raw() // its error is the one above
+	value := new(T)
+	if err := json.Unmarshal(data, value); err != nil {
+		return nil, fmt.Errorf("read the response of the release API: %w", err)
+	}
+	return value, nil
+}

@@ -1,0 +1,76 @@
+package releases
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"shoal/internal/sleep"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// Wait follows a revision until its state is final, and calls progress, which may be nil, whenever the state or the waiting workloads change.
+// The error is nil only if the revision is Good or Removed, and a *FailedError for the other final states.
+func (c *Client) Wait(ctx context.Context, release *releaseapi.Release, progress func(*releaseapi.Release)) (*releaseapi.Release, error) {
+	for !release.State.Final() {
+		var next *releaseapi.Release
+		err := sleep.For(ctx, c.Interval)
+		if err == nil {
+			err = c.retry(ctx, func() (err error) {
+				next, err = c.Get(ctx, release.Name, release.Revision)
+				return err
+			})
+		}
+		if err != nil {
+			return release, fmt.Errorf("stopped waiting for revision %d of release %s; the cluster continues without this command: %w",
+				release.Revision, release.Name, err)
+		}
+		if progress != nil && (next.State != release.State || !slices.Equal(next.Waiting, release.Waiting)) {
+			progress(next)
+		}
+		release = next
+	}
+	if release.State != releaseapi.Good && release.State != releaseapi.Removed {
+		return release, &FailedError{Release: release}
+	}
+	return release, nil
+}
+
+// FailedError reports a revision that did not become good.
+type FailedError struct{ Release *releaseapi.Release }
+
+// Error has the cause, the failed container's last log lines, and what the cluster did about the failure.
+func (e *FailedError) Error() string {
+	r := e.Release
+	var lines []string
+	if f := r.Failure; f == nil {
+		lines = append(lines, fmt.Sprintf("revision %d of release %s did not become ready", r.Revision, r.Name))
+	} else {
+		lines = append(lines, fmt.Sprintf("revision %d of release %s failed: %s: %s", r.Revision, r.Name, f.Workload, f.Message))
+		if len(f.Log) > 0 {
+			lines = append(lines, fmt.Sprintf("last log lines of container %s in pod %s:", f.Container, f.Pod))
+		}
+		for _, line := range f.Log {
+			lines = append(lines, "  "+line)
+		}
+	}
+	if r.Message != "" {
+		lines = append(lines, r.Message)
+	}
+	for _, warning := range r.Warnings {
+		lines = append(lines, "warning: "+warning)
+	}
+	return printable(strings.Join(lines, "\n"))
+}
+
+// printable removes control characters, so that a container's output cannot drive the terminal.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return -1
+		}
+		return r
+	}, text)
+}
