@@ -1,0 +1,122 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
+	"k8s.io/client-go/rest"
+
+	"shoal/internal/imagename"
+)
+
+// Client reaches the registry of one cluster at the address of its API, with the credentials of a kubeconfig.
+type Client struct {
+	// Progress receives a line for each uploaded layer and each retry. It may be nil, and is called by one goroutine at a time.
+	Progress func(line string)
+
+	config    *rest.Config
+	server    *url.URL
+	transport http.RoundTripper
+}
+
+// New returns a client. It sends no request yet.
+func New(config *rest.Config) (*Client, error) {
+	server, _, err := rest.DefaultServerUrlFor(config)
+	if err != nil {
+		return nil, err
+	}
+	// HTTP/1.1 gives each layer its own connection. Over HTTP/2 all layers would share one flow control window.
+	uploads := rest.CopyConfig(config)
+	uploads.NextProtos = []string{"http/1.1"}
+	next, err := rest.TransportFor(uploads)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{config: config, server: server, transport: toServer{server, next}}, nil
+}
+
+// toServer sends requests for imagename.Host to the API server. It refuses other hosts, which must not get the cluster's credentials.
+type toServer struct {
+	server *url.URL
+	next   http.RoundTripper
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t toServer) RoundTrip(request *http.Request) (*http.Response, error) {
+	if request.URL.Host != imagename.Host {
+		return nil, fmt.Errorf("the registry redirected to %s", request.URL.Host)
+	}
+	sent := request.Clone(request.Context())
+	sent.Host, sent.URL.Scheme, sent.URL.Host = "", t.server.Scheme, t.server.Host
+	sent.URL.Path, sent.URL.RawPath = strings.TrimSuffix(t.server.Path, "/")+request.URL.Path, ""
+	response, err := t.next.RoundTrip(sent)
+	if response != nil {
+		response.Request = request // relative locations resolve against it
+	}
+	return response, err
+}
+
+// options turn the library's retries off, because Push repeats as a whole.
+func (c *Client) options(ctx context.Context) []remote.Option {
+	return []remote.Option{remote.WithContext(ctx), remote.WithTransport(c.transport), remote.WithRetryBackoff(remote.Backoff{Steps: 1})}
+}
+
+func (c *Client) do(ctx context.Context, method, path string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, method, "https://"+imagename.Host+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	return c.transport.RoundTrip(request)
+}
+
+// ErrNoRegistry is the error for a server without a registry.
+var ErrNoRegistry = errors.New("this cluster has no registry: it needs Shoal 0.3 or later on all peers")
+
+// ping returns the headers of GET /v2/.
+func (c *Client) ping(ctx context.Context) (http.Header, error) {
+	response, err := c.do(ctx, http.MethodGet, "/v2/")
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	unknownPath := response.StatusCode == http.StatusNotFound || response.StatusCode == http.StatusForbidden
+	if unknownPath && response.Header.Get("Docker-Distribution-API-Version") == "" {
+		return nil, ErrNoRegistry
+	}
+	return response.Header, transport.CheckError(response, http.StatusOK)
+}
+
+// Platforms returns the platforms of the cluster's nodes, sorted, such as linux/amd64. It needs no permission to list nodes.
+func (c *Client) Platforms(ctx context.Context) ([]string, error) {
+	header, err := c.ping(ctx)
+	if err != nil {
+		return nil, plain(err)
+	}
+	return splitList(header.Get(imagename.PlatformsHeader)), nil
+}
+
+func splitList(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
+
+// registryError prints only the registry's message, without the request's URL.
+type registryError struct{ cause *transport.Error }
+
+// Error implements error.
+func (e registryError) Error() string { return e.cause.Errors[0].Message }
+
+// Unwrap returns the library's error.
+func (e registryError) Unwrap() error { return e.cause }
+
+func plain(err error) error {
+	if cause, ok := errors.AsType[*transport.Error](err); ok && len(cause.Errors) > 0 && cause.Errors[0].Message != "" {
+		return registryError{cause}
+	}
+	return err
+}

@@ -1,0 +1,144 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"shoal/internal/imagename"
+)
+
+// ErrNotFound is the error for an image that its registry does not have.
+var ErrNotFound = errors.New("no such image")
+
+// Info describes an image in a registry.
+type Info struct {
+	// Reference is the inspected name, pinned to Digest: nginx:1.27@sha256:…
+	Reference string
+	// Digest is that of the index, if the image has several platforms.
+	Digest string
+	// Platforms are those of the image, sorted, such as linux/amd64.
+	Platforms []string
+	// Config is the configuration for the first requested platform that the image has.
+	Config v1.Config
+	// Login holds this machine's credentials for Registry if the registry refused anonymous access. Nodes then need a pull secret.
+	Login    *authn.AuthConfig
+	Registry string
+}
+
+// Inspect resolves ref, in the cluster's registry or in any other, and reads the configuration for the first of platforms that the image
+// has. Without platforms it takes any. The errors are ErrNotFound, *PlatformError, and those of the registry.
+func (c *Client) Inspect(ctx context.Context, ref string, platforms ...string) (Info, error) {
+	parsed, err := name.ParseReference(ref)
+	if err != nil {
+		return Info{}, err
+	}
+	info := Info{Registry: parsed.Context().RegistryStr()}
+	var found *remote.Descriptor
+	if imagename.IsLocal(ref) {
+		found, err = remote.Get(parsed, c.options(ctx)...)
+	} else {
+		found, info.Login, err = getExternal(ctx, parsed)
+	}
+	if isStatus(err, http.StatusNotFound) {
+		err = ErrNotFound
+	}
+	if err == nil {
+		unpinned, _, _ := strings.Cut(ref, "@")
+		info.Digest, info.Reference = found.Digest.String(), unpinned+"@"+found.Digest.String()
+		info.Platforms, info.Config, err = readConfig(found, platforms)
+	}
+	if err != nil {
+		return Info{}, fmt.Errorf("%s: %w", ref, plain(err))
+	}
+	return info, nil
+}
+
+// getExternal tries anonymous access first, as a node without a pull secret would.
+func getExternal(ctx context.Context, ref name.Reference) (*remote.Descriptor, *authn.AuthConfig, error) {
+	found, refused := remote.Get(ref, remote.WithContext(ctx))
+	denials := []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusTooManyRequests}
+	if !slices.ContainsFunc(denials, func(status int) bool { return isStatus(refused, status) }) {
+		return found, nil, refused
+	}
+	login, err := authn.Resolve(ctx, authn.DefaultKeychain, ref.Context())
+	if err != nil || login == authn.Anonymous {
+		return nil, nil, errors.Join(refused, err)
+	}
+	credentials, err := authn.Authorization(ctx, login)
+	if err != nil {
+		return nil, nil, err
+	}
+	found, err = remote.Get(ref, remote.WithContext(ctx), remote.WithAuth(login))
+	return found, credentials, err
+}
+
+func readConfig(found *remote.Descriptor, wanted []string) ([]string, v1.Config, error) {
+	images, err := imagesByPlatform(found)
+	if err != nil {
+		return nil, v1.Config{}, err
+	}
+	var have []string
+	for platform := range images {
+		have = append(have, platform)
+	}
+	slices.Sort(have)
+	if len(wanted) == 0 {
+		wanted = have
+	}
+	for _, platform := range wanted {
+		if open, ok := images[withoutVariant(platform)]; ok {
+			config, err := open()
+			if err != nil {
+				return nil, v1.Config{}, err
+			}
+			return have, config.Config, nil
+		}
+	}
+	return nil, v1.Config{}, &PlatformError{Image: have, Nodes: wanted}
+}
+
+// imagesByPlatform fetches the configurations of an index only on demand.
+func imagesByPlatform(found *remote.Descriptor) (map[string]func() (*v1.ConfigFile, error), error) {
+	images := map[string]func() (*v1.ConfigFile, error){}
+	if !found.MediaType.IsIndex() {
+		image, err := found.Image()
+		if err != nil {
+			return nil, err
+		}
+		config, err := image.ConfigFile()
+		if err == nil && config.Architecture != "" {
+			images[config.OS+"/"+config.Architecture] = func() (*v1.ConfigFile, error) { return config, nil }
+		}
+		return images, err
+	}
+	index, err := found.ImageIndex()
+	if err != nil {
+		return nil, err
+	}
+	list, err := index.IndexManifest()
+	if err != nil {
+		return nil, err
+	}
+	for _, child := range list.Manifests {
+		if child.Platform == nil || child.Platform.Architecture == "unknown" || images[platformName(*child.Platform)] != nil {
+			continue
+		}
+		images[platformName(*child.Platform)] = func() (*v1.ConfigFile, error) {
+			image, err := index.Image(child.Digest)
+			if err != nil {
+				return nil, err
+			}
+			return image.ConfigFile()
+		}
+	}
+	return images, nil
+}
