@@ -9,10 +9,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/internal/atomicfile"
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/target"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
@@ -53,16 +54,14 @@ func (b *backupListCommand) Run(ctx context.Context, root *grammar, std stdio.St
 	}
 	table := stdio.NewTable(std.Out, "BACKUP", "CREATED", "SIZE")
 	for _, file := range status.Files {
-		table.Row(file.Name, minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6))
+		table.Row(file.Name, client.Minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6))
 	}
 	return table.Print(std.Out)
 }
 
-func minute(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
-
 // backupHead precedes the list and says why a backup is missing.
 func backupHead(s *adminapi.BackupStatus) string {
-	head := backupLine(s) + "\n"
+	head := client.BackupLine(s) + "\n"
 	if s.State.FailedWith(s.Settings) {
 		head += problems.BackupFailed.Say(s.State.FailedOn, s.State.Failed) + "\n"
 	}
@@ -70,14 +69,6 @@ func backupHead(s *adminapi.BackupStatus) string {
 }
 
 // backupLine summarizes the scheduled backups.
-func backupLine(s *adminapi.BackupStatus) string {
-	last := "none yet"
-	if made := s.State.Last; made.To == s.To {
-		last = fmt.Sprintf("last %s by %s", minute(made.Time), made.By)
-	}
-	return fmt.Sprintf("Backups to %s: %s, next %s, retention: %s", s.To, last, minute(s.Next), s.Keep)
-}
-
 type backupKeyCommand struct {
 	File string `arg:"" help:"The file to write the private key to."`
 }
@@ -118,7 +109,7 @@ func openPlace(address string) (place target.Depot, name string, err error) {
 	return place, name, err
 }
 
-func listPlace(ctx context.Context, address string) ([]backupfile.File, error) {
+func listPlace(ctx context.Context, address string) ([]backupplan.File, error) {
 	if !target.IsBucket(address) {
 		var err error
 		if address, err = filepath.Abs(address); err != nil {

@@ -5,15 +5,15 @@ import (
 	"testing"
 	"time"
 
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/ops/adminapi"
-	"shoal/peer/state/backupfile"
 )
 
 func TestTheListOfBackupsSaysWhyOneIsMissing(t *testing.T) {
 	failed := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	status := &adminapi.BackupStatus{
-		Settings: backupfile.Settings{To: "/b", Changed: failed.Add(-time.Hour)},
-		State:    backupfile.State{Failed: "/b is full", FailedAt: failed, FailedOn: "peer-2"},
+		Settings: backupplan.Settings{To: "/b", Changed: failed.Add(-time.Hour)},
+		State:    backupplan.State{Failed: "/b is full", FailedAt: failed, FailedOn: "peer-2"},
 	}
 	if head := backupHead(status); !strings.Contains(head, "\nthe last backup failed on peer-2: /b is full") {
 		t.Errorf("after a failure: %s", head)

@@ -255,22 +255,6 @@ func TestHelpAndVersion(t *testing.T) {
 	}
 }
 
-func TestVerbFirst(t *testing.T) {
-	for line, want := range map[string]string{
-		"get pods -A":                "get pods -A",
-		"-n kube-system get pods":    "get -n kube-system pods",
-		"-n logs logs web":           "logs -n logs web",
-		"--data-dir /x get pods":     "--data-dir /x get pods",
-		"--kubeconfig f get -o yaml": "get --kubeconfig f -o yaml",
-		"--help":                     "--help",
-		"--nonsense":                 "--nonsense",
-	} {
-		if got := strings.Join(verbFirst(strings.Fields(line)), " "); got != want {
-			t.Errorf("peer %s became %q, want %q", line, got, want)
-		}
-	}
-}
-
 func write(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

@@ -1,12 +1,5 @@
 package cli
 
-import (
-	"cmp"
-	"strings"
-
-	"github.com/alecthomas/kong"
-)
-
 // details say what follows from a command, and show it: `--help` and the man pages print them. Lines that begin with a tab are command lines
 // as one types them.
 var details = map[string]string{
@@ -20,37 +13,10 @@ Without an address, creates a cluster on a new host and resumes on a host that a
 Drains the node one pod at a time and moves its shard replicas to other peers. The peer then exits, and its data directory can join a cluster again. Requires quorum.
 
 	peer leave`,
-	"status": `
-Also works without quorum. Problems are listed at the end, each with its fix, and make the exit status 1; docs/troubleshooting.md explains them.
-
-	peer status
-	peer status -o json`,
-	"ui": `
-Prints a single-use link and runs until it is stopped. The web UI acts as the user of your kubeconfig, through any reachable peer.
-
-	peer ui
-	peer ui --link`,
-	"why": `
-Follows the chain from the object to its first broken link, and names the object to fix. For a crash, prints the last log lines. Changes nothing.
-
-	peer why web-976d9c577-cvdlt
-	peer why https://shop.example.com/cart
-	peer why -n shop svc/checkout
-	peer why -n shop deployment/web --at 14:31`,
 	"explain-placement": `
 	peer explain-placement web-976d9c577-cvdlt
 	peer explain-placement kube-system/metrics-server-7d9c
 	peer explain-placement pod/db-0 -n shop`,
-	"set": `
-A change applies to all peers immediately.
-
-	peer set
-	peer set voters
-	peer set voters 5
-	peer set replace-after=5m
-	peer set api-address 192.168.1.50
-	peer set dns "$(cat dns.yaml)"
-	peer set acme-ca "$(cat ca.pem)"`,
 	"recover": `
 A shard without quorum accepts no writes until its peers return. Start those peers if you can: then nothing is lost. With --yes the shard continues from the replica on this host, and writes that this replica never received are lost. Run the command on one host only.
 
@@ -102,8 +68,6 @@ A backup holds every Secret and the cluster's keys. A file is encrypted only wit
 	peer backup create cluster.backup --passphrase-file passphrase.txt`,
 	"backup key": `
 	peer backup key backup.key`,
-	"help": `
-	peer help backup create`,
 	"restore": `
 The new cluster has the objects, the keys and the ID of the old one, whose peers must not run any more. Nothing is written into a data directory that holds a peer.
 
@@ -140,28 +104,6 @@ Scale the claim's workload to zero first. The source is kept until the copy is v
 	peer volume passphrase default/data-postgres-0 --passphrase-file new-passphrase.txt`,
 	"volume delete": `
 	peer volume delete pvc-5f0c0e0b-6a53-4a0e-9d1f-0b6f2f6f7c41`,
-	"alerts": `
-Without a subcommand, lists the current problems on a terminal, and prints the Prometheus rules if the output is redirected.
-
-	peer alerts list
-	peer alerts silence node/peer-2 --for 2h`,
-	"alerts list": `
-	peer alerts list
-	peer alerts list -o json`,
-	"alerts rules": `
-	peer alerts rules > shoal-alerts.yaml`,
-	"alerts dashboard": `
-	peer alerts dashboard > shoal-dashboard.json`,
-	"alerts silence": `
-Silenced problems stay in the list. Silencing a cause also silences its effects.
-
-	peer alerts silence node/peer-2 --for 2h --comment "new disk"
-	peer alerts silence -n staging --for 7d
-	peer alerts silence --alert ShoalJobFailed -n shop`,
-	"alerts silences": `
-	peer alerts silences`,
-	"alerts unsilence": `
-	peer alerts unsilence b7kq2x`,
 	"token": `
 	peer token create
 	peer token list`,
@@ -220,25 +162,4 @@ It reads the cluster, and simulates on this machine. Nothing is touched.
 	peer lab --peers 5 --once`,
 	"bench": `
 	peer bench --only pod,deployment`,
-}
-
-// withDetails gives every command below a node what there is to say about it.
-func withDetails(node *kong.Node) {
-	for _, command := range node.Children {
-		command.Detail = strings.TrimPrefix(cmp.Or(command.Detail, details[strings.TrimPrefix(command.Path(), "peer ")]), "\n")
-		if strings.HasPrefix(command.Detail, "\t") {
-			command.Detail = "For example:\n\n" + command.Detail
-		}
-		withDefaults(command)
-		withDetails(command)
-	}
-}
-
-// withDefaults adds each flag's default to its help. Kong prints a default only for flags without a placeholder.
-func withDefaults(command *kong.Node) {
-	for _, flag := range command.Flags {
-		if flag.Default != "" && (flag.PlaceHolder != "" || flag.IsBool()) && !strings.Contains(flag.Help, "Default") {
-			flag.Help += " Default: " + flag.Default + "."
-		}
-	}
 }

@@ -15,6 +15,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	kubectl "k8s.io/kubectl/pkg/cmd"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/e2e/bench"
 	"shoal/internal/doctest"
@@ -35,21 +36,21 @@ func TestCommandsAreUnderstood(t *testing.T) {
 	}
 	verbs := kubectl.NewKubectlCommand(kubectl.KubectlOptions{ConfigFlags: genericclioptions.NewConfigFlags(true), Arguments: []string{"kubectl"}})
 	ownVerbs := kubectl.NewKubectlCommand(kubectl.KubectlOptions{ConfigFlags: genericclioptions.NewConfigFlags(true), Arguments: []string{"peer"}})
-	new(inThePast).addFlag(ownVerbs)
+	client.AddHistoryFlags(ownVerbs)
 	// parse takes a whole command line as the program would.
 	parse := func(command []string) error {
 		args, verbs := command[1:], verbs
 		if command[0] == "peer" {
-			args, verbs = whichDiff(args), ownVerbs
+			verbs = ownVerbs
 		}
-		if command[0] == "kubectl" || isKubectl(whichSet(verbFirst(args))[0]) {
+		if command[0] == "kubectl" || client.IsKubectl(client.Dispatch(args)[0]) {
 			verb, rest, err := verbs.Find(args)
 			return errors.Join(err, verb.ParseFlags(rest))
 		}
 		if slices.Contains(args, "--help") {
 			return known(parser.Model.Node, command)
 		}
-		_, err := parser.Parse(args)
+		_, err := parser.Parse(client.Dispatch(args))
 		return err
 	}
 	recipes, err := fs.ReadFile(repository, "justfile")
@@ -125,7 +126,7 @@ func flagOf(node *kong.Node, name string, below bool) (*kong.Flag, error) {
 	name, _, _ = strings.Cut(strings.TrimLeft(name, "-"), "=")
 	for _, group := range node.AllFlags(false) {
 		for _, flag := range group {
-			if isLongName(flag, "--"+name) || string(flag.Short) == name || flag.Tag.Negatable != "" && name == "no-"+flag.Name {
+			if client.IsLongName(flag, "--"+name) || string(flag.Short) == name || flag.Tag.Negatable != "" && name == "no-"+flag.Name {
 				return flag, nil
 			}
 		}

@@ -8,9 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"k8s.io/cli-runtime/pkg/genericclioptions"
-	kubectl "k8s.io/kubectl/pkg/cmd"
-
 	"shoal/peer/ops/adminapi"
 )
 
@@ -70,7 +67,7 @@ func TestHelpForms(t *testing.T) {
 		"diff --since --help": "Usage: peer diff --since", "kubectl version --client": "Client Version", "kubectl -n x get --help": "--at=",
 	} {
 		out, err := invoke(t, Parts{}, strings.Fields(line)...)
-		if err != nil || !strings.Contains(strings.Join(strings.Fields(out), " "), want) || strings.Contains(out, diffInTime) {
+		if err != nil || !strings.Contains(strings.Join(strings.Fields(out), " "), want) || strings.Contains(out, "diff-in-time") {
 			t.Errorf("peer %s: %v, want %q in:\n%s", line, err, want, out)
 		}
 	}
@@ -83,15 +80,15 @@ func TestDurationsAcceptDays(t *testing.T) {
 	if got, err := joinWith(t, "--shutdown-grace-period", "1d12h"); err != nil || got.Shutdown != 36*time.Hour {
 		t.Errorf("1d12h is %s: %v", got.Shutdown, err)
 	}
-	verbs := kubectl.NewKubectlCommand(kubectl.KubectlOptions{ConfigFlags: genericclioptions.NewConfigFlags(true), Arguments: []string{"peer"}})
-	acceptDays(verbs)
-	for _, line := range []string{"logs --since", "create token --duration", "wait --timeout"} {
-		verb, flag, err := verbs.Find(strings.Fields(line))
-		if err == nil {
-			err = verb.ParseFlags(append(flag, "7d"))
-		}
-		if got, _ := verb.Flags().GetDuration(flag[0][2:]); err != nil || got != 7*24*time.Hour {
-			t.Errorf("peer %s 7d is %s: %v", line, got, err)
+}
+
+// TestAlertsRedirectedPrintsRules: scripts written for 0.2 redirect these commands into files.
+func TestAlertsRedirectedPrintsRules(t *testing.T) {
+	for typed, want := range map[string]string{
+		"alerts": "alert: ShoalPeerLost", "alerts rules": "alert: ShoalPeerLost", "alerts --grafana": `"panels"`, "alerts dashboard": `"panels"`,
+	} {
+		if out, err := invoke(t, Parts{}, strings.Fields(typed)...); err != nil || !strings.Contains(out, want) {
+			t.Errorf("peer %s: %v: %s", typed, err, out)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"shoal/cli/client"
 	"shoal/cli/client/connect"
 )
 
@@ -61,16 +62,16 @@ func TestEveryVerbIsKubectls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, verb := range kubectlVerbs {
-		if verb.hidden {
+	for _, verb := range client.KubectlVerbs {
+		if verb.Hidden {
 			continue
 		}
-		if !strings.Contains(out, verb.name) {
-			t.Errorf("the help does not list %s", verb.name)
+		if !strings.Contains(out, verb.Name) {
+			t.Errorf("the help does not list %s", verb.Name)
 		}
-		help, err := invoke(t, Parts{}, verb.name, "--help")
-		if err != nil || !strings.Contains(help, "peer "+verb.name) {
-			t.Errorf("peer %s --help: %v\n%s", verb.name, err, help)
+		help, err := invoke(t, Parts{}, verb.Name, "--help")
+		if err != nil || !strings.Contains(help, "peer "+verb.Name) {
+			t.Errorf("peer %s --help: %v\n%s", verb.Name, err, help)
 		}
 	}
 }
@@ -86,7 +87,7 @@ func TestSetOnObjectsIsKubectls(t *testing.T) {
 	if out, err := invoke(t, Parts{}, "set", "--help"); err != nil || !strings.Contains(out, "replace-after") {
 		t.Errorf("peer set --help: %v\n%s", err, out)
 	}
-	if got := whichSet(strings.Fields("exec web -- set image")); got[0] != "exec" || got[3] != "set" {
+	if got := client.Dispatch(strings.Fields("exec web -- set image")); got[0] != "exec" || got[3] != "set" {
 		t.Errorf("the command of a container became %q", got)
 	}
 }

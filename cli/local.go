@@ -2,28 +2,19 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"path/filepath"
-	"slices"
-	"strings"
-	"time"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/uninstall"
 )
 
-// socketName is the administration socket inside the data directory.
-const socketName = "peer.sock"
-
 // local is a client of the peer on this host.
 func (g *grammar) local() *adminapi.Client {
-	return adminapi.NewClient(filepath.Join(g.DataDir, socketName))
+	return adminapi.NewClient(filepath.Join(g.DataDir, client.SocketName))
 }
 
 type leaveCommand struct{}
@@ -33,196 +24,11 @@ func (leaveCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) e
 	return root.local().Leave(ctx, func(line string) { fmt.Fprintln(std.Out, line) })
 }
 
-type statusCommand struct {
-	Output string `short:"o" help:"text or json." enum:"text,json" default:"text"`
-}
-
-// Run prints what the peer sees. A peer that names problems makes the command fail.
-func (s *statusCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	status, err := root.local().Diagnose(ctx)
-	if starts := uninstall.Crashes(root.DataDir); errors.Is(err, adminapi.ErrNotRunning) && starts.AtEachStart() {
-		return fmt.Errorf("%w: %s", err, problems.Crashes.Say("the peer", starts.Starts, starts.Words()))
+// crashes says why the peer on this host crashes at each start, or returns "".
+func (g *grammar) crashes() string {
+	starts := uninstall.Crashes(g.DataDir)
+	if !starts.AtEachStart() {
+		return ""
 	}
-	if err != nil {
-		return err
-	}
-	if s.Output == "json" {
-		encoder := json.NewEncoder(std.Out)
-		encoder.SetIndent("", "  ")
-		return encoder.Encode(status)
-	}
-	if err := printStatus(std.Out, status); err != nil {
-		return err
-	}
-	if len(status.Problems) > 0 {
-		return problemList(status.Problems)
-	}
-	return nil
-}
-
-// problemList are an error of as many sentences. Each has a line, below the first one's, which stands behind the program's name.
-type problemList []string
-
-func (p problemList) Error() string { return strings.Join(p, "\n      ") }
-
-func printStatus(out io.Writer, status *adminapi.Status) error {
-	ready := "ready"
-	if !status.Ready {
-		ready = "not ready"
-	}
-	fmt.Fprintf(out, "%s (%s) of cluster %s: %s, at %s, version %s, up %s\n\n",
-		status.Name, status.PeerID, status.ClusterID, ready, status.Address, status.Version, time.Since(status.Started).Round(time.Second))
-	names := map[string]string{}
-	for _, peer := range status.Peers {
-		names[peer.PeerID] = peer.Name
-	}
-	if err := printPeers(out, status.Peers); err != nil {
-		return err
-	}
-	fmt.Fprintln(out)
-	if err := printShards(out, status.Shards, names); err != nil {
-		return err
-	}
-	if len(status.Settings) > 0 {
-		fmt.Fprintf(out, "\nSettings (peer set):")
-		for _, name := range slices.Sorted(maps.Keys(status.Settings)) {
-			fmt.Fprintf(out, " %s=%s", adminapi.CurrentName(name), status.Settings[name])
-		}
-		fmt.Fprintln(out)
-	}
-	if len(status.APIHolders) > 0 {
-		fmt.Fprintf(out, "\nAPI address: %s, announced by %s\n", status.APIAddress, strings.Join(status.APIHolders, ", "))
-	}
-	if status.Backups != nil {
-		fmt.Fprintf(out, "\n%s\n", backupLine(status.Backups))
-	}
-	if len(status.Volumes) > 0 {
-		fmt.Fprintf(out, "\n%s\n", volumeLine(status.Volumes))
-	}
-	if len(status.Restored) > 0 {
-		fmt.Fprintf(out, "\nRestored on this node:\n  %s\n", strings.Join(status.Restored, "\n  "))
-	}
-	if tunnel := tunnelLines[status.Tunnel]; tunnel != "" {
-		fmt.Fprintf(out, "\n%s\n", tunnel)
-	}
-	printConditions(out, status)
-	for _, note := range status.Notes {
-		fmt.Fprintf(out, "\n%s\n", note)
-	}
-	return nil
-}
-
-// printConditions prints the cluster's list of problems.
-func printConditions(out io.Writer, status *adminapi.Status) {
-	if len(status.Conditions) > 0 {
-		fmt.Fprintln(out, "\nProblems:")
-		printProblems(out, status.Conditions)
-	}
-	if status.Stale != "" {
-		fmt.Fprintf(out, "\n%s\n", stdio.Plain(status.Stale))
-	}
-	if status.Partial {
-		fmt.Fprintln(out, "\nThe list may be incomplete: this peer cannot read all workloads.")
-	}
-	if len(status.Unheard) > 0 {
-		fmt.Fprintf(out, "\n%s\n", stdio.Plain(adminapi.Unheard(status.Unheard)))
-	}
-}
-
-// tunnelLines say who carries the packets between pods of this host and others, where the kernel does not.
-var tunnelLines = map[string]string{
-	"stand-in": "The kernel has no WireGuard: peer-containerd carries the traffic between pods of this host and others.",
-	"peer":     "The kernel has no WireGuard: this peer carries the traffic between pods of this host and others, which pauses when it restarts.",
-}
-
-// printPeers prints the members as a table, and those that are none any more in a line.
-func printPeers(out io.Writer, peers []adminapi.PeerStatus) error {
-	table := stdio.NewTable(out, "PEER", "ID", "ADDRESS", "STATE", "ZONE", "VERSION")
-	var gone []string
-	for _, peer := range peers {
-		if peer.Gone() {
-			if former := fmt.Sprintf("%s (%s)", peer.Name, peer.State); !slices.Contains(gone, former) {
-				gone = append(gone, former)
-			}
-			continue
-		}
-		state := peer.State
-		if peer.Restarting {
-			state = "restarting"
-		}
-		if peer.Leaving {
-			state += ", leaving"
-		}
-		if peer.Witness {
-			state += ", witness"
-		}
-		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(peer.Zone), peer.Version)
-	}
-	if err := table.Print(out); err != nil {
-		return err
-	}
-	if len(gone) > 0 {
-		fmt.Fprintf(out, "Former members: %s\n", strings.Join(gone, ", "))
-	}
-	return nil
-}
-
-func printShards(out io.Writer, shards []adminapi.ShardStatus, names map[string]string) error {
-	table := stdio.NewTable(out, "SHARD", "LEADER", "VOTERS", "NON-VOTERS", "HERE", "NAMESPACES", "STATE")
-	for _, shard := range shards {
-		leader := "none"
-		if shard.Leader != "" {
-			leader = named(names, shard.Leader)
-		}
-		here := "no"
-		if shard.Local {
-			here = "yes"
-		}
-		table.Row(fmt.Sprint(shard.Shard), leader, listNamed(names, shard.Voters), listNamed(names, shard.NonVoters), here,
-			fmt.Sprint(shard.Namespaces),
-			shardState(names, shard))
-	}
-	return table.Print(out)
-}
-
-// shardState is what there is to say about a shard, in a few words.
-func shardState(names map[string]string, shard adminapi.ShardStatus) string {
-	var state []string
-	switch {
-	case shard.Lost:
-		state = append(state, "no quorum: "+listNamed(names, shard.Missing)+" missing")
-	case len(shard.Missing) > 0:
-		state = append(state, listNamed(names, shard.Missing)+" missing")
-	}
-	if shard.Quarantine != "" {
-		state = append(state, "quarantined here: "+shard.Quarantine)
-	}
-	for _, peer := range slices.Sorted(maps.Keys(shard.Quarantined)) {
-		state = append(state, "quarantined on "+named(names, peer)+": "+shard.Quarantined[peer])
-	}
-	if shard.Trouble != "" {
-		state = append(state, shard.Trouble)
-	}
-	if state = append(state, shard.Moves...); len(state) == 0 {
-		return "ok"
-	}
-	return strings.Join(state, "; ")
-}
-
-func named(names map[string]string, id string) string {
-	if name := names[id]; name != "" {
-		return name
-	}
-	return id
-}
-
-func listNamed(names map[string]string, ids []string) string {
-	var list []string
-	for _, id := range ids {
-		list = append(list, named(names, id))
-	}
-	slices.Sort(list)
-	return stdio.Dash(strings.Join(list, ","))
+	return problems.Crashes.Say("the peer", starts.Starts, starts.Words())
 }

@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"shoal/cli/client"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
@@ -28,7 +29,7 @@ import (
 // startSocket serves calls on a data directory's socket.
 func startSocket(t *testing.T, dataDir string, calls adminapi.Calls) {
 	t.Helper()
-	listener, err := adminapi.Listen(filepath.Join(dataDir, socketName))
+	listener, err := adminapi.Listen(filepath.Join(dataDir, client.SocketName))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/peer/pki"
 )
@@ -79,9 +80,9 @@ func manualPages(program *kong.Application, day time.Time) map[string]string {
 	}
 	p.section("KUBECTL'S COMMANDS")
 	p.line(escape("They take kubectl's arguments; see `peer VERB --help`."))
-	for _, verb := range kubectlVerbs {
-		if !verb.hidden {
-			p.item(`\fBpeer `+escape(verb.name)+`\fR`, verb.help)
+	for _, verb := range client.KubectlVerbs {
+		if !verb.Hidden {
+			p.item(`\fBpeer `+escape(verb.Name)+`\fR`, verb.Help)
 		}
 	}
 	p.section("OPTIONS")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
@@ -47,9 +48,9 @@ func cliReference(program *kong.Application) string {
 		describeCommand(&commands, top, "##")
 	}
 	var verbs []string
-	for _, verb := range kubectlVerbs {
-		if !verb.hidden {
-			verbs = append(verbs, "`"+verb.name+"`")
+	for _, verb := range client.KubectlVerbs {
+		if !verb.Hidden {
+			verbs = append(verbs, "`"+verb.Name+"`")
 		}
 	}
 	return "# CLI reference\n\n" + generatedNotice + "| command | description |\n|---|---|\n" + index.String() +

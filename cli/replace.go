@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/upgrade"
 	"shoal/peer/ops/upgrade/swap"
@@ -55,7 +56,7 @@ func (r *replaceCommand) Run(ctx context.Context, root *grammar, std stdio.Strea
 	}
 	next := upgrade.Program{Digest: begun.Digest, Version: begun.Version}
 	exchange := swap.Swap{
-		Socket: filepath.Join(root.DataDir, socketName), Client: root.local(), Next: next,
+		Socket: filepath.Join(root.DataDir, client.SocketName), Client: root.local(), Next: next,
 		Say: func(line string) { fmt.Fprintln(std.Err, "upgrade: "+line) },
 	}
 	failed := exchange.Run(ctx)

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 
+	"shoal/cli/client"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/textfile"
@@ -57,7 +58,7 @@ func (c *simLiveCommand) state(ctx context.Context, root *grammar, std stdio.Str
 		if err != nil {
 			return nil, err
 		}
-		return state, ask(ctx, a, http.MethodGet, "state", nil, state)
+		return state, client.Ask(ctx, a, http.MethodGet, "state", nil, state)
 	case "-":
 		text, err = textfile.ReadAll(std.In, largestState)
 	default:

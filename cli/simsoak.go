@@ -30,7 +30,8 @@ func (c *simSoakCommand) Run(ctx context.Context, std stdio.Streams) error {
 	if c.Seed != nil {
 		seed = *c.Seed
 	}
-	fmt.Fprintf(std.Out, "Simulating clusters of 3 to 12 peers under random faults, from seed %d, for %s. Failures go to %s. Ctrl-C ends it.\n", seed, c.For, c.Folder)
+	fmt.Fprintf(std.Out, "Simulating clusters of 3 to 12 peers under random faults, from seed %d, for %s. Failures go to %s. Ctrl-C ends it.\n",
+		seed, c.For, c.Folder)
 	begun := time.Now()
 	limited, cancel := context.WithTimeout(ctx, c.For)
 	defer cancel()

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/uninstall"
@@ -200,7 +201,8 @@ func (u *uninstallCommand) confirm(std stdio.Streams) error {
 }
 
 // remove does it. Whatever is gone already is passed over.
-func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stdio.Streams, self member, found *uninstall.Remains, here *installation) error {
+func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stdio.Streams, self member, found *uninstall.Remains,
+	here *installation) error {
 	progress := func(line string) { fmt.Fprintln(std.Out, line) }
 	unit, err := findUnit(ctx, self.process, here.main)
 	if err != nil {
@@ -213,7 +215,7 @@ func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stdio.
 		return err
 	}
 	if found != nil {
-		lock, err := awaitEnd(ctx, filepath.Join(root.DataDir, socketName), self.process)
+		lock, err := awaitEnd(ctx, filepath.Join(root.DataDir, client.SocketName), self.process)
 		if err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/upgrade"
@@ -225,7 +226,7 @@ func clusterOf(status *adminapi.Status) upgrade.Cluster {
 		s := upgrade.Shard{Number: shard.Shard, Leader: shard.Leader, Voters: shard.Voters, Missing: shard.Missing}
 		if shard.Trouble != "" || shard.Quarantine != "" || len(shard.Quarantined) > 0 || len(shard.Moves) > 0 {
 			shard.Missing, shard.Lost = nil, false // the plan weighs them itself
-			s.Trouble = "is not settled: " + shardState(names, shard)
+			s.Trouble = "is not settled: " + client.ShardState(names, shard)
 		}
 		cluster.Shards = append(cluster.Shards, s)
 	}
@@ -366,7 +367,7 @@ func (r *roll) replace(ctx context.Context, step upgrade.Step) error {
 
 // replaceOlder replaces the peer on this host without its help.
 func (r *roll) replaceOlder(ctx context.Context, program upgrade.Program) error {
-	socket := filepath.Join(r.dataDir, socketName)
+	socket := filepath.Join(r.dataDir, client.SocketName)
 	path, err := swap.Program(ctx, socket)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 	"shoal/placement/replvol"
@@ -66,7 +67,7 @@ func (c *volumeListCommand) Run(ctx context.Context, root *grammar, std stdio.St
 		if v.BackupBroken != "" {
 			backedUp = "broken"
 		} else if !v.BackedUp.IsZero() {
-			backedUp = minute(v.BackedUp)
+			backedUp = client.Minute(v.BackedUp)
 		}
 		table.Row(claim, replvol.Bytes(v.Size), usage, v.State, fmt.Sprintf("%d/%d", v.InSync, v.Wanted), cmp.Or(strings.Join(nodes, ","), "-"),
 			cmp.Or(v.UsedOn, "-"), backedUp, v.Name)
@@ -111,25 +112,9 @@ func volumeProblems(v adminapi.Volume) (problems []string) {
 	if v.BackupFailed != "" {
 		problems = append(problems, "the backup failed "+v.BackupFailed)
 	} else if !v.BackupDueSince.IsZero() && time.Since(v.BackupDueSince) > replvol.BackupLateAfter {
-		problems = append(problems, "a backup has been due since "+minute(v.BackupDueSince))
+		problems = append(problems, "a backup has been due since "+client.Minute(v.BackupDueSince))
 	}
 	return problems
-}
-
-// volumeLine counts volumes by their states.
-func volumeLine(all []adminapi.Volume) string {
-	counts := map[string]int{}
-	var states []string
-	for _, v := range all {
-		if counts[v.State]++; counts[v.State] == 1 {
-			states = append(states, v.State)
-		}
-	}
-	slices.Sort(states)
-	for i, state := range states {
-		states[i] = fmt.Sprintf("%d %s", counts[state], strings.ToLower(state))
-	}
-	return "Replicated volumes (peer volume list): " + strings.Join(states, ", ")
 }
 
 type volumeScrubCommand struct{ volumeArgument }

@@ -1,12 +1,10 @@
 package cli
 
 import (
-	"net/http"
 	"os"
 
 	"github.com/alecthomas/kong"
 	"k8s.io/client-go/rest"
-	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	"shoal/cli/client/connect"
 )
@@ -23,9 +21,15 @@ func howChosen(command *kong.Context) connect.Choice {
 	return connect.ByDefault
 }
 
+// Source implements client.Root.
+func (g *grammar) Source(command *kong.Context) *connect.Source {
+	g.chosen = howChosen(command)
+	return g.source()
+}
+
 // source says where commands look for the kubeconfig.
 func (g *grammar) source() *connect.Source {
-	return &connect.Source{DataDir: g.DataDir, Choice: g.chosen}
+	return &connect.Source{DataDir: g.DataDir, Choice: g.chosen, Down: g.crashes}
 }
 
 // restConfig is a client configuration for our own commands, found in the same order as for kubectl's.
@@ -35,19 +39,4 @@ func (g *grammar) restConfig(explicit string) (*rest.Config, error) {
 		return nil, err
 	}
 	return cluster.Config, nil
-}
-
-// nowhere ends a command of kubectl's at its first request, if there is no cluster that it could be for. Kubectl itself would try
-// localhost:8080, five times, and say no more than that.
-type nowhere struct {
-	why  error
-	mute bool // the shell asks for completions: an error is not read
-}
-
-// RoundTrip implements http.RoundTripper.
-func (n nowhere) RoundTrip(*http.Request) (*http.Response, error) {
-	if !n.mute {
-		cmdutil.CheckErr(n.why)
-	}
-	return nil, n.why
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/internal/doctest"
 	"shoal/peer/ops/adminapi"
@@ -37,7 +38,7 @@ func ownCommands(t *testing.T, do func(command *kong.Node, parse func(args ...st
 			count++
 			do(command, func(args ...string) error {
 				parser := fresh()
-				words, err := plainWords(parser.Model.Node, args)
+				words, err := client.PlainWords(parser.Model.Node, args)
 				if err == nil {
 					_, err = parser.Parse(words)
 				}
@@ -154,7 +155,7 @@ func TestPlainWords(t *testing.T) {
 		{[]string{"--data-dir", "/x", "get", "-o", "-"}, []string{"--data-dir", "/x", "get", "-o", "-"}},
 		{[]string{"exec", "p", "--", "set", "a", "-b"}, []string{"exec", "p", "--", "set", "a", "-b"}},
 	} {
-		if got, err := plainWords(parser.Model.Node, test.typed); err != nil || !slices.Equal(got, test.plain) {
+		if got, err := client.PlainWords(parser.Model.Node, test.typed); err != nil || !slices.Equal(got, test.plain) {
 			t.Errorf("%q became %q, %v", test.typed, got, err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shoal/peer/api"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/ops/adminapi"
@@ -39,6 +40,8 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 		Nodes: nodes, Admin: s.consoleAdmin(), Log: s.log,
 	})
 	s.api.ServeAnswers(s.console)
+	remote := adminapi.Calls{State: s.adminServices.state, Diagnosis: s.adminServices.state, Settings: s.adminServices.settings}
+	s.api.ServeAdmin(adminapi.RemotePath, adminapi.Remote(remote, api.IsAdministrator))
 	return s.console.Before(s.api.Handler())
 }
 

@@ -151,6 +151,7 @@ func (b *builder) basics() error {
 		api = beforeAnswers(&b.server.answers, overTime{
 			now: b.aggregation.before(b.stores.long.Before(api)), stored: api, past: b.config.Past, clock: b.config.Host.Now, may: b.server.May,
 		})
+		api = beforeAdmin(&b.server.admin, api)
 		return deepStacks{genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c)}
 	}
 	b.server.fairness = newFairness(b.informers, b.client.FlowcontrolV1())

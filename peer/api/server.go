@@ -49,6 +49,7 @@ type Server struct {
 	access      *access.Control
 	authorizer  authorizer.Authorizer
 	answers     atomic.Pointer[http.Handler]
+	admin       atomic.Pointer[mounted]
 
 	options  options.CompletedOptions
 	fairness fairness

@@ -27,7 +27,7 @@ func candidates(ref Ref) (refs []Ref) {
 		return nil
 	}
 	for _, name := range names {
-		if refs = append(refs, Ref{name, ref.Namespace, ref.Name}); !kinds[name].Namespaced() {
+		if refs = append(refs, Ref{Kind: name, Namespace: ref.Namespace, Name: ref.Name}); !kinds[name].Namespaced() {
 			refs[len(refs)-1].Namespace = ""
 		}
 	}
@@ -115,9 +115,9 @@ func (e *evaluation) explainObject(x *Explanation, ref Ref) *corev1.Pod {
 		f = e.noticeAbout(ref)
 	}
 	if f != nil {
-		x.conclude(f)
+		conclude(x, f)
 	} else {
-		x.healthy(ref, sign, state)
+		concludeHealthy(x, ref, sign, state)
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func (e *evaluation) noticeAbout(ref Ref) *finding {
 
 // concludeChain makes a finding the answer, and adds the pods of the workload in its chain.
 func (e *evaluation) concludeChain(x *Explanation, f *finding) *corev1.Pod {
-	x.conclude(f)
+	conclude(x, f)
 	for ; f != nil; f = f.cause {
 		if w, _ := e.find(Ref(f.About)); w != nil {
 			return e.addWorkload(x, w)
@@ -161,17 +161,17 @@ func (e *evaluation) explainService(x *Explanation, s *corev1.Service, f *findin
 	}
 	line := e.endpointsLine(s, port)
 	if line.Severity == Well {
-		x.healthy(refOf(kindService, s), Well, "is healthy: "+clause(line.Text))
+		concludeHealthy(x, refOf(kindService, s), Well, "is healthy: "+clause(line.Text))
 	} else {
-		x.healthy(refOf(kindService, s), line.Severity, "has "+clause(line.Text))
+		concludeHealthy(x, refOf(kindService, s), line.Severity, "has "+clause(line.Text))
 	}
 	for _, w := range e.backends(s) {
 		if f := e.workload(w); f != nil {
-			x.link(w.Ref, signOf(f.Condition), sentence(f.Summary))
+			addLink(x, w.Ref, signOf(f.Condition), sentence(f.Summary))
 		} else if ready, wanted := e.tally(w); wanted > 0 {
-			x.link(w.Ref, Well, w.label()+" is healthy: "+readyText(ready, wanted, "pod"))
+			addLink(x, w.Ref, Well, w.Label()+" is healthy: "+readyText(ready, wanted, "pod"))
 		} else {
-			x.link(w.Ref, Done, sentence(w.label()+" "+cmp.Or(w.idle, "has no pods")))
+			addLink(x, w.Ref, Done, sentence(w.Label()+" "+cmp.Or(w.idle, "has no pods")))
 		}
 	}
 	return nil
@@ -183,7 +183,7 @@ func (e *evaluation) explainRoutes(x *Explanation, routes []route) *corev1.Pod {
 		return e.concludeChain(x, f)
 	}
 	if len(routes) == 0 {
-		x.healthy(x.About, Waits, "has no rule that receives requests")
+		concludeHealthy(x, x.About, Waits, "has no rule that receives requests")
 		return nil
 	}
 	owner := routes[0].owner()
@@ -193,8 +193,8 @@ func (e *evaluation) explainRoutes(x *Explanation, routes []route) *corev1.Pod {
 			names = append(names, r.name)
 		}
 	}
-	x.healthy(owner, Well, "serves "+join(names))
-	answer := Line{x.Severity, x.Headline}
+	concludeHealthy(x, owner, Well, "serves "+join(names))
+	answer := Line{Severity: x.Severity, Text: x.Headline}
 	for _, r := range routes {
 		if s := lookup[*corev1.Service](e.content, r.service); s != nil {
 			port, _ := findPort(s, r.port)
@@ -204,7 +204,7 @@ func (e *evaluation) explainRoutes(x *Explanation, routes []route) *corev1.Pod {
 		}
 	}
 	if f := e.noticeAbout(owner); f != nil {
-		x.conclude(f)
+		conclude(x, f)
 		return nil
 	}
 	x.Severity, x.Headline = answer.Severity, answer.Text

@@ -13,13 +13,6 @@ import (
 	"shoal/placement"
 )
 
-// Crash names the log that explains a failure. Clients read the log themselves, with their own permissions.
-type Crash struct {
-	Container string `json:"container"`
-	// Previous selects the log of the container's previous run.
-	Previous bool `json:"previous"`
-}
-
 // failure diagnoses a pod in the phase Failed.
 func failure(pod *corev1.Pod) diagnosis {
 	d := diagnosis{stage: started, sign: Fails, reason: "has failed", word: cmp.Or(pod.Status.Reason, "Error"), detail: sentence(pod.Status.Message)}

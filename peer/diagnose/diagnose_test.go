@@ -103,7 +103,7 @@ func TestWhereAPodStops(t *testing.T) {
 		c := cluster{}
 		c.host("a", corev1.ConditionTrue)
 		change(c, c.pod("shop", "web", "a", "1Gi"))
-		e, _ := c.snapshot().Explain(Ref{"Pod", "shop", "web"})
+		e, _ := c.snapshot().Explain(Ref{Kind: "Pod", Namespace: "shop", Name: "web"})
 		stage := ""
 		for _, step := range e.Way {
 			if step.State == "here" {
@@ -125,7 +125,7 @@ func TestHelpsKeepToRights(t *testing.T) {
 	c.pod("shop", "web", "", "3Gi")
 	whole := c.snapshot()
 	said := func(seen *Snapshot) string {
-		e, pod := seen.Explain(Ref{"Pod", "shop", "web"})
+		e, pod := seen.Explain(Ref{Kind: "Pod", Namespace: "shop", Name: "web"})
 		seen.Placing(e, pod, whole, stats.Minute{})
 		text, _ := json.Marshal([]any{e, seen.Overview(Beside{}), seen.Rows(""), seen.Routes()})
 		return string(text)
@@ -156,7 +156,7 @@ func TestListsAreNeverNull(t *testing.T) {
 	c := cluster{}
 	empty := c.snapshot()
 	c.pod("shop", "web", "a", "1Gi")
-	one, web := c.snapshot(), Ref{"Pod", "shop", "web"}
+	one, web := c.snapshot(), Ref{Kind: "Pod", Namespace: "shop", Name: "web"}
 	e, _ := one.Explain(web)
 	if text, err := json.Marshal([]any{empty.Overview(Beside{}), empty.Rows(""), empty.Routes(), e, one.Reach(web, one)}); err != nil ||
 		bytes.Contains(text, []byte("null")) {

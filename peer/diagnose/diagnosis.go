@@ -302,9 +302,9 @@ var (
 
 func missingReference(pod *corev1.Pod, message string) (reference, bool) {
 	lacksKey := func(kind, name, key string) (reference, bool) {
-		ref := Ref{kind, pod.Namespace, name}
+		ref := Ref{Kind: kind, Namespace: pod.Namespace, Name: name}
 		return reference{object: ref, step: fmt.Sprintf("Add the key %s to %s, or correct the reference. The pod retries automatically.",
-			key, ref.label())}, true
+			key, ref.Label())}, true
 	}
 	if m := missingKey.FindStringSubmatch(message); m != nil {
 		return lacksKey(m[2], m[3], m[1])
@@ -322,7 +322,8 @@ func missingReference(pod *corev1.Pod, message string) (reference, bool) {
 	if m == nil {
 		return reference{}, false
 	}
-	ref := Ref{cmp.Or(map[string]string{"secret": "Secret", "configmap": "ConfigMap"}[strings.ToLower(m[1])], kindClaim), pod.Namespace, m[2]}
-	return reference{ref, ref.label() + " does not exist.",
-		"Create " + ref.label() + ", or correct the reference. The pod retries automatically."}, true
+	ref := Ref{Kind: cmp.Or(map[string]string{"secret": "Secret", "configmap": "ConfigMap"}[strings.ToLower(m[1])], kindClaim),
+		Namespace: pod.Namespace, Name: m[2]}
+	return reference{ref, ref.Label() + " does not exist.",
+		"Create " + ref.Label() + ", or correct the reference. The pod retries automatically."}, true
 }

@@ -9,14 +9,6 @@
 // check the current state. Events outlive the state that they report, so they only add detail, unless no rule covers them.
 package diagnose
 
-import "slices"
-
-// The API's group of answers, and where it is served.
-const (
-	Group = "console.shoal.io"
-	Path  = "/apis/" + Group + "/v1/"
-)
-
 // The resources that are read, and those that are posted.
 var (
 	Read = []string{
@@ -24,42 +16,3 @@ var (
 	}
 	Posted = []string{"links", "manifests"}
 )
-
-// Ref names an object.
-type Ref struct {
-	Kind      string `json:"kind"`
-	Namespace string `json:"namespace,omitempty"`
-	Name      string `json:"name"`
-}
-
-// label names the object in a sentence: "Service shop/web".
-func (r Ref) label() string { return r.Kind + " " + r.String() }
-
-// String is "namespace/name", or the name alone.
-func (r Ref) String() string {
-	if r.Namespace == "" {
-		return r.Name
-	}
-	return r.Namespace + "/" + r.Name
-}
-
-// Severity is the state of an object. The web UI has an icon for each.
-type Severity string
-
-// The severities.
-const (
-	Well  Severity = "well"
-	Done  Severity = "done"
-	Waits Severity = "waits"
-	Away  Severity = "away"
-	Fails Severity = "fails"
-)
-
-// weight is greater for what is worse.
-func (s Severity) weight() int { return slices.Index([]Severity{Well, Waits, Away, Fails}, s) + 1 }
-
-// Line is a sentence with a sign.
-type Line struct {
-	Severity Severity `json:"sign"`
-	Text     string   `json:"text"`
-}

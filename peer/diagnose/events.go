@@ -94,7 +94,7 @@ func (e *evaluation) unknownWarnings() (found []*finding) {
 // subjectOf is the object or workload that a warning is about. It reports false if a rule covers the warning, or its object is gone.
 func (e *evaluation) subjectOf(event *corev1.Event) (Ref, bool) {
 	involved := event.InvolvedObject
-	ref := Ref{involved.Kind, involved.Namespace, involved.Name}
+	ref := Ref{Kind: involved.Kind, Namespace: involved.Namespace, Name: involved.Name}
 	o := e.byRef[ref]
 	switch {
 	case slices.Contains(covered[ref.Kind], event.Reason), strings.HasSuffix(ref.Kind, "Route") && event.Reason == "ParentNotFound":
@@ -116,15 +116,6 @@ func (e *evaluation) subjectOf(event *corev1.Event) (Ref, bool) {
 	return ref, true
 }
 
-// Warning is a warning event.
-type Warning struct {
-	About   Ref       `json:"about"`
-	Reason  string    `json:"reason"`
-	Message string    `json:"message"`
-	Count   int32     `json:"count"`
-	At      time.Time `json:"at"`
-}
-
 // maxWarnings bounds the warnings of an explanation; the newest are kept.
 const maxWarnings = 10
 
@@ -132,9 +123,9 @@ const maxWarnings = 10
 func (p *Snapshot) warningsAbout(refs []Ref) (list []Warning) {
 	for _, event := range p.indexed().events {
 		involved := event.InvolvedObject
-		ref := Ref{involved.Kind, involved.Namespace, involved.Name}
+		ref := Ref{Kind: involved.Kind, Namespace: involved.Namespace, Name: involved.Name}
 		if o := p.byRef[ref]; o != nil && slices.Contains(refs, ref) && (involved.UID == "" || involved.UID == o.GetUID() || ref.Kind == kindNode) {
-			list = append(list, Warning{ref, event.Reason, event.Message, max(event.Count, 1), timeOf(event)})
+			list = append(list, Warning{About: ref, Reason: event.Reason, Message: event.Message, Count: max(event.Count, 1), At: timeOf(event)})
 		}
 	}
 	return list[max(0, len(list)-maxWarnings):]

@@ -10,65 +10,6 @@ import (
 	"shoal/placement"
 )
 
-// Explanation is the answer of `peer why`: the chain from an object to its first broken link, and what to do about that link.
-type Explanation struct {
-	About Ref `json:"about"`
-	// Workload is the workload at the end of the chain, if any. Path is its path in the API, if that is known.
-	Workload Ref    `json:"workload"`
-	Path     string `json:"path,omitempty"`
-	// Pod is the pod that is explained, the workload's worst, and Node is its node. Both may be empty.
-	Pod  string `json:"pod,omitempty"`
-	Node string `json:"node,omitempty"`
-
-	// Headline, Detail and Step describe the root cause.
-	Severity Severity `json:"sign"`
-	Headline string   `json:"headline"`
-	Detail   string   `json:"detail,omitempty"`
-	Step     string   `json:"step,omitempty"`
-	Reason   string   `json:"reason,omitempty"`
-	// Fix is the object to change or to create.
-	Fix   Ref    `json:"fix,omitzero"`
-	Chain []Link `json:"chain,omitempty"`
-	// Crash names the log of Pod that explains the failure.
-	Crash    *Crash    `json:"crash,omitempty"`
-	Warnings []Warning `json:"warnings,omitempty"`
-	Stale    *Stale    `json:"stale,omitempty"`
-
-	// Way are the stages of Pod's startup.
-	Way []Step `json:"way,omitempty"`
-	// Hosts are the scheduler's verdicts on Pod, best node first, for users who may list nodes.
-	Hosts []HostAnswer `json:"hosts,omitempty"`
-	Helps []Help       `json:"helps,omitempty"`
-	// Choice compares Pod's node with a replay of the scheduling decision.
-	Choice string    `json:"choice,omitempty"`
-	Pods   []Sibling `json:"pods"`
-}
-
-// Link is an object in the chain of an explanation.
-type Link struct {
-	About Ref `json:"about"`
-	Line
-}
-
-// Step is a stage of a pod's startup.
-type Step struct {
-	Name string `json:"name"`
-	// State is "done", "here" or "later".
-	State string    `json:"state"`
-	At    time.Time `json:"at,omitzero"`
-	Text  string    `json:"text,omitempty"`
-}
-
-// Sibling is one of the pods that an explanation covers.
-type Sibling struct {
-	Name       string   `json:"name"`
-	Node       string   `json:"node,omitempty"`
-	Severity   Severity `json:"sign"`
-	Status     string   `json:"status"`
-	Restarts   int32    `json:"restarts"`
-	Containers []string `json:"containers"`
-}
-
 // maxSiblings bounds the pods of an explanation; the worst come first.
 const maxSiblings = 50
 
@@ -83,7 +24,7 @@ func (p *Snapshot) Explain(ref Ref) (x *Explanation, pod *corev1.Pod) {
 		pod = e.explainObject(x, ref)
 	} else if f := e.noticeAbout(ref); f != nil { // snapshots have only the warnings of other kinds
 		x.About = Ref(f.About)
-		x.conclude(f)
+		conclude(x, f)
 	} else {
 		return nil, nil
 	}
@@ -92,7 +33,7 @@ func (p *Snapshot) Explain(ref Ref) (x *Explanation, pod *corev1.Pod) {
 
 // finish adds the warnings of the chain's objects.
 func (e *evaluation) finish(x *Explanation) *Explanation {
-	refs := []Ref{{placement.KindPod, x.Workload.Namespace, x.Pod}}
+	refs := []Ref{{Kind: placement.KindPod, Namespace: x.Workload.Namespace, Name: x.Pod}}
 	for _, link := range x.Chain {
 		refs = append(refs, link.About)
 	}
@@ -101,27 +42,27 @@ func (e *evaluation) finish(x *Explanation) *Explanation {
 }
 
 // conclude appends a finding and its causes to the chain, and makes the root cause the answer.
-func (x *Explanation) conclude(f *finding) {
+func conclude(x *Explanation, f *finding) {
 	root := f.root()
 	x.Severity, x.Headline, x.Detail, x.Step = signOf(root.Condition), root.Summary, root.Detail, root.Step
 	if x.Reason = root.Reason; !root.Transient {
 		x.Fix = Ref(root.Fix)
 	}
 	for ; f != nil; f = f.cause {
-		x.link(Ref(f.About), signOf(f.Condition), sentence(f.Summary))
+		addLink(x, Ref(f.About), signOf(f.Condition), sentence(f.Summary))
 	}
 }
 
-func (x *Explanation) link(about Ref, sign Severity, text string) {
+func addLink(x *Explanation, about Ref, sign Severity, text string) {
 	if !slices.ContainsFunc(x.Chain, func(l Link) bool { return l.About == about }) {
-		x.Chain = append(x.Chain, Link{about, Line{sign, text}})
+		x.Chain = append(x.Chain, Link{About: about, Line: Line{Severity: sign, Text: text}})
 	}
 }
 
-// healthy makes an object without a problem the answer.
-func (x *Explanation) healthy(about Ref, sign Severity, predicate string) {
-	x.Severity, x.Headline = sign, about.label()+" "+predicate
-	x.link(about, sign, sentence(x.Headline))
+// concludeHealthy makes an object without a problem the answer.
+func concludeHealthy(x *Explanation, about Ref, sign Severity, predicate string) {
+	x.Severity, x.Headline = sign, about.Label()+" "+predicate
+	addLink(x, about, sign, sentence(x.Headline))
 }
 
 // explainWorkload explains one pod of a workload or, if that is nil, the workload by its worst pod.
@@ -129,10 +70,10 @@ func (e *evaluation) explainWorkload(x *Explanation, w *workload, only *corev1.P
 	if x.About = w.Ref; only != nil {
 		x.About = refOf(placement.KindPod, only)
 		d := diagnosedPod{only, e.diagnose(only)}
-		if d.sign.weight() <= Well.weight() {
-			x.healthy(x.About, d.sign, d.reason)
+		if d.sign.Weight() <= Well.Weight() {
+			concludeHealthy(x, x.About, d.sign, d.reason)
 		} else {
-			x.conclude(e.unhealthyPods(&workload{Ref: x.About}, "", []diagnosedPod{d}, 0))
+			conclude(x, e.unhealthyPods(&workload{Ref: x.About}, "", []diagnosedPod{d}, 0))
 			if x.Severity = d.sign; x.Fix == x.About && d.fix == (Ref{}) {
 				x.Fix = w.Ref
 			}
@@ -143,13 +84,13 @@ func (e *evaluation) explainWorkload(x *Explanation, w *workload, only *corev1.P
 	ready, wanted := e.tally(w)
 	switch f := e.workload(w); {
 	case f != nil:
-		x.conclude(f)
+		conclude(x, f)
 	case w.deleting:
-		x.healthy(w.Ref, Done, "is being deleted")
+		concludeHealthy(x, w.Ref, Done, "is being deleted")
 	case wanted == 0:
-		x.healthy(w.Ref, Done, cmp.Or(w.idle, "has no pods at the moment"))
+		concludeHealthy(x, w.Ref, Done, cmp.Or(w.idle, "has no pods at the moment"))
 	default:
-		x.healthy(w.Ref, Well, "is healthy: "+clause(readyText(ready, wanted, "pod")))
+		concludeHealthy(x, w.Ref, Well, "is healthy: "+clause(readyText(ready, wanted, "pod")))
 	}
 	return e.addWorkload(x, w)
 }
@@ -182,11 +123,11 @@ func (e *evaluation) listPods(x *Explanation, pods []*corev1.Pod, first *corev1.
 	weight := func(p diagnosedPod) int {
 		switch {
 		case p.Pod == first:
-			return Fails.weight() + 1
+			return Fails.Weight() + 1
 		case !placement.Active(p.Pod):
 			return 0
 		}
-		return p.sign.weight()
+		return p.sign.Weight()
 	}
 	slices.SortStableFunc(list, func(a, b diagnosedPod) int {
 		return cmp.Or(weight(b)-weight(a), b.CreationTimestamp.Compare(a.CreationTimestamp.Time))

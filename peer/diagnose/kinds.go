@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	policyv1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
 	"shoal/consensus/store"
+	"shoal/peer/diagnose/answer"
 	"shoal/peer/state/feed"
 )
 
@@ -34,19 +34,9 @@ const (
 	kindAutoscaler = "HorizontalPodAutoscaler"
 )
 
-func plural(kind string) string {
-	switch kind = strings.ToLower(kind); {
-	case strings.HasSuffix(kind, "s"):
-		return kind + "es"
-	case strings.HasSuffix(kind, "y") && !strings.HasSuffix(kind, "ay"):
-		return strings.TrimSuffix(kind, "y") + "ies"
-	}
-	return kind + "s"
-}
-
 func builtin(group string, names ...string) (list []*Kind) {
 	for _, name := range names {
-		list = append(list, &Kind{Name: name, Group: group, Resource: plural(name), Prefix: feed.Registry + plural(name) + "/"})
+		list = append(list, &Kind{Name: name, Group: group, Resource: answer.Plural(name), Prefix: feed.Registry + answer.Plural(name) + "/"})
 	}
 	return list
 }
@@ -55,7 +45,7 @@ func custom[T any, P interface {
 	*T
 	feed.Object
 }](group, name string) *Kind {
-	return &Kind{name, group, plural(name), feed.Registry + group + "/" + plural(name) + "/", func() feed.Object { return P(new(T)) }}
+	return &Kind{name, group, answer.Plural(name), feed.Registry + group + "/" + answer.Plural(name) + "/", func() feed.Object { return P(new(T)) }}
 }
 
 // Kinds that permissions are checked for by name.
@@ -108,32 +98,11 @@ func KindOf(key string) *Kind {
 	return nil
 }
 
-// shortNames are kubectl's, and a few that people guess.
-var shortNames = map[string]string{
-	"po": "Pod", "deploy": "Deployment", "sts": "StatefulSet", "ds": "DaemonSet", "rs": "ReplicaSet", "cj": "CronJob", "rc": "ReplicationController",
-	"svc": kindService, "ing": kindIngress, "pvc": kindClaim, "no": kindNode, "hpa": kindAutoscaler, "gtw": kindGateway, "ns": "Namespace",
-	"pv": "PersistentVolume", "netpol": "NetworkPolicy", "pdb": "PodDisruptionBudget", "sc": "StorageClass",
-}
-
-// KindNamed resolves a kind as kubectl takes it: singular, plural or short, with or without its group. It is nil for other words.
-func KindNamed(word string) *Kind {
-	word, _, _ = strings.Cut(strings.ToLower(word), ".")
-	word = cmp.Or(shortNames[word], word)
-	for _, kind := range Kinds {
-		if strings.EqualFold(word, kind.Name) || word == kind.Resource {
-			return kind
-		}
-	}
-	return nil
-}
+// KindNamed resolves a kind as kubectl takes it. It is nil for other words.
+func KindNamed(word string) *Kind { return kinds[answer.KindNamed(word)] }
 
 // Namespaced reports whether objects of the kind are in a namespace.
-func (k *Kind) Namespaced() bool {
-	return !strings.HasSuffix(k.Name, "Class") && !slices.Contains([]string{
-		kindNode, "Namespace", "PersistentVolume", "ClusterNetworkPolicy", "CSINode", "CSIDriver", "VolumeAttachment", "ResourceSlice",
-		"DeviceTaintRule",
-	}, k.Name)
-}
+func (k *Kind) Namespaced() bool { return answer.Namespaced(k.Name) }
 
 // Filter selects from the store what belongs in a snapshot. Of events, those are the warnings.
 var Filter = feed.Filter{

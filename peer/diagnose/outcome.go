@@ -100,8 +100,8 @@ func (c *Change) Conclude(pods []history.Change, may May) {
 		case f.gone && !f.made:
 			gone++
 		case !f.made || f.gone:
-		case d.sign.weight() > Well.weight() && !d.passing:
-			ill[Line{d.sign, d.reason}]++
+		case d.sign.Weight() > Well.Weight() && !d.passing:
+			ill[Line{Severity: d.sign, Text: d.reason}]++
 		case !f.ready.IsZero():
 			if ready++; f.ready.After(last) {
 				last = f.ready
@@ -109,17 +109,17 @@ func (c *Change) Conclude(pods []history.Change, may May) {
 		}
 	}
 	if gone > 0 {
-		c.Outcome = append(c.Outcome, Line{Well, count(gone, "pod") + verb(gone, " was", " were") + " terminated."})
+		c.Outcome = append(c.Outcome, Line{Severity: Well, Text: count(gone, "pod") + verb(gone, " was", " were") + " terminated."})
 	}
 	if ready > 0 {
-		c.Outcome = append(c.Outcome, Line{Well,
-			fmt.Sprintf("%s ready after %s.", count(ready, "new pod")+verb(ready, " was", " were"), span(last.Sub(c.At)))})
+		c.Outcome = append(c.Outcome, Line{Severity: Well,
+			Text: fmt.Sprintf("%s ready after %s.", count(ready, "new pod")+verb(ready, " was", " were"), span(last.Sub(c.At)))})
 	}
 	lines := slices.Collect(maps.Keys(ill))
 	order.By(lines, func(a, b *Line) int { return strings.Compare(a.Text, b.Text) })
 	for _, line := range lines {
 		who := verb(ill[line], "A new pod ", fmt.Sprintf("Each of %d new pods ", ill[line]))
-		if c.Outcome = append(c.Outcome, Line{line.Severity, who + line.Text + "."}); line.Severity.weight() > c.Severity.weight() {
+		if c.Outcome = append(c.Outcome, Line{Severity: line.Severity, Text: who + line.Text + "."}); line.Severity.Weight() > c.Severity.Weight() {
 			c.Severity = line.Severity
 		}
 	}

@@ -17,22 +17,6 @@ import (
 	"shoal/runtime/stats"
 )
 
-// HostAnswer is the scheduler's verdict on one node.
-type HostAnswer struct {
-	Name string `json:"name"`
-	// Why says why the pod does not fit. If it is empty, Points is the score.
-	Why    string `json:"why,omitempty"`
-	Points int64  `json:"points,omitempty"`
-}
-
-// Help is a change that makes a pod schedulable.
-type Help struct {
-	Title string `json:"title"`
-	// Text says where the pod would go, and at which price.
-	Text    string `json:"text"`
-	Command string `json:"command,omitempty"`
-}
-
 // maxHosts bounds the answers of hosts; the best come first.
 const maxHosts = 100
 
@@ -130,13 +114,14 @@ func (p *Snapshot) tell(h advice.Help, e *Explanation, most stats.Minute) (_ Hel
 	}
 	switch h.Kind {
 	case advice.Uncordon:
-		return Help{"Uncordon " + h.Node, "The pod then fits there.", "peer uncordon " + h.Node}, p.may(Nodes, "")
+		return Help{Title: "Uncordon " + h.Node, Text: "The pod then fits there.", Command: "peer uncordon " + h.Node}, p.may(Nodes, "")
 	case advice.Revive:
 		return Help{Title: "Bring " + h.Node + " back", Text: "The pod fits there once the node is reachable."}, p.may(Nodes, "")
 	case advice.AskLess:
-		return Help{"Request " + amounts(h.Requests), sentences(goes, usedAtMost(h.Requests, most)), edit}, true
+		return Help{Title: "Request " + amounts(h.Requests), Text: sentences(goes, usedAtMost(h.Requests, most)), Command: edit}, true
 	case advice.Loosen:
-		return Help{loosened[h.Constraint][0], sentences(goes, loosened[h.Constraint][1], "The field is "+string(h.Constraint)+"."), edit}, true
+		return Help{Title: loosened[h.Constraint][0], Text: sentences(goes, loosened[h.Constraint][1], "The field is "+string(h.Constraint)+"."),
+			Command: edit}, true
 	case advice.Move:
 		other := Ref{Namespace: h.Other.Namespace, Name: h.Other.Name}
 		return Help{
@@ -148,7 +133,7 @@ func (p *Snapshot) tell(h advice.Help, e *Explanation, most stats.Minute) (_ Hel
 	if len(h.Labels) > 0 {
 		has = append(has, "the "+verb(len(h.Labels), "label ", "labels ")+labels.Set(h.Labels).String())
 	}
-	return Help{"Add a node", "It needs " + join(has) + ".", "peer token create"}, true
+	return Help{Title: "Add a node", Text: "It needs " + join(has) + ".", Command: "peer token create"}, true
 }
 
 func usedAtMost(of corev1.ResourceList, most stats.Minute) string {

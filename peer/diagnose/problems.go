@@ -24,13 +24,6 @@ type Observed struct {
 	Gateway *Served
 }
 
-// Stale marks an answer that was computed without quorum.
-type Stale struct {
-	Message string `json:"message"`
-	// Unreachable are the peers that gossip reports as failed. Their Node objects cannot be updated without quorum.
-	Unreachable []string `json:"unreachable"`
-}
-
 // NewStale describes the loss of quorum.
 func NewStale(unreachable []string) *Stale {
 	message := "Stale data: quorum is lost, so objects cannot be changed and are shown as last stored. Pods on reachable nodes keep running."
@@ -67,7 +60,7 @@ type finding struct {
 // newFinding starts a problem of an object. The summary is the object's name followed by the predicate. By default the object itself needs the fix.
 func newFinding(alert string, about Ref, reason, predicate string) *finding {
 	c := alerts.New(alert, alerts.Object(about))
-	c.Reason, c.Summary, c.Fix = reason, about.label()+" "+predicate, c.About
+	c.Reason, c.Summary, c.Fix = reason, about.Label()+" "+predicate, c.About
 	return &finding{Condition: c}
 }
 
@@ -164,7 +157,7 @@ func (e *evaluation) reported() []alerts.Condition {
 			continue
 		}
 		if d := e.diagnose(pod); d.sign == Fails {
-			list[i].Summary, list[i].Detail, list[i].Step = refOf("Pod", pod).label()+" "+d.reason, d.detail, d.step
+			list[i].Summary, list[i].Detail, list[i].Step = refOf("Pod", pod).Label()+" "+d.reason, d.detail, d.step
 		}
 		if f := e.workload(e.of[pod.UID]); f != nil {
 			list[i].CausedBy = f.Key()

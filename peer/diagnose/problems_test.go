@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/cputime"
+	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 	"shoal/peer/state/feed"
 )
@@ -133,10 +134,10 @@ func TestProblems(t *testing.T) {
 		"warnings from before a fix": {func(c cluster, s site) {
 			c.warning(refOf("Pod", s.pods[0]), s.pods[0].UID, "FailedMount", `secret "tls" not found`)
 			c.warning(refOf(kindService, s.service), s.service.UID, "TargetPortNotFound", "no port")
-			c.warning(Ref{"Pod", "shop", "gone"}, "gone", "Strange", "it was deleted")
+			c.warning(Ref{Kind: "Pod", Namespace: "shop", Name: "gone"}, "gone", "Strange", "it was deleted")
 		}, ""},
 		"warnings that no rule knows": {func(c cluster, s site) {
-			c.warning(Ref{"Certificate", "shop", "tls"}, "tls", "Failed", "the order has failed")
+			c.warning(Ref{Kind: "Certificate", Namespace: "shop", Name: "tls"}, "tls", "Failed", "the order has failed")
 			for _, pod := range s.pods {
 				c.warning(refOf("Pod", pod), pod.UID, "DNSConfigForming", "too many nameservers")
 			}
@@ -207,7 +208,7 @@ func TestStaleSnapshotShowsDeadNodes(t *testing.T) {
 	c.site("shop", "web", "a", "b")
 	p := c.snapshot().With(Observed{Stale: NewStale([]string{"b"})})
 	o := p.Overview(Beside{})
-	e, _ := p.Explain(Ref{"deploy", "shop", "web"})
+	e, _ := p.Explain(Ref{Kind: "deploy", Namespace: "shop", Name: "web"})
 	if o.Hosts[1].Severity != Away || o.Workloads[0].Ready != 1 || o.Lead != "1 of 2 pods are ready, on 1 node." || len(o.Notices) != 1 ||
 		e.Stale == nil || e.Headline != "Node b is unreachable" || p.Routes().Items[0].Text != "1 of 2 endpoints are ready." {
 		t.Errorf("%+v\n%+v\n%+v", o, e, p.Routes())
@@ -259,7 +260,7 @@ func TestExplainURL(t *testing.T) {
 		"//web:8080":                        "Service shop/web has no port 8080",
 		"http://other.example/":             "No Ingress, route or Service matches http://other.example/",
 	} {
-		address, err := ParseURL(text)
+		address, err := answer.ParseURL(text)
 		if err != nil {
 			t.Fatal(err)
 		}

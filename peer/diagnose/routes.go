@@ -78,13 +78,14 @@ func (e *evaluation) describeRoute(r Route, broken *finding, s *corev1.Service, 
 	switch {
 	case broken != nil:
 		root := broken.root()
-		r.Line, r.Reason, r.Fix = Line{signOf(broken.Condition), sentences(sentence(root.Summary), root.Detail)}, root.Reason, Ref(root.Fix)
+		r.Line, r.Reason, r.Fix = Line{Severity: signOf(broken.Condition), Text: sentences(sentence(root.Summary), root.Detail)}, root.Reason,
+			Ref(root.Fix)
 	case s != nil:
 		r.Line = e.endpointsLine(s, port)
 	case r.Through[len(r.Through)-1].Kind == kindService:
-		r.Line = Line{Waits, "You have no permission to list the Service."}
+		r.Line = Line{Severity: Waits, Text: "You have no permission to list the Service."}
 	default:
-		r.Line = Line{Well, "The gateway responds itself, without a Service."}
+		r.Line = Line{Severity: Well, Text: "The gateway responds itself, without a Service."}
 	}
 	return r
 }
@@ -94,13 +95,13 @@ func (e *evaluation) endpointsLine(s *corev1.Service, port corev1.ServicePort) L
 	ready, total := e.endpoints(s, port)
 	switch {
 	case s.Spec.Type == corev1.ServiceTypeExternalName:
-		return Line{Well, "An alias of " + s.Spec.ExternalName + "."}
+		return Line{Severity: Well, Text: "An alias of " + s.Spec.ExternalName + "."}
 	case e.builtInDNS(s):
-		return Line{Well, "Each node's built-in DNS server answers."}
+		return Line{Severity: Well, Text: "Each node's built-in DNS server answers."}
 	case ready == 0:
-		return Line{Done, "No endpoints: no pods are requested at the moment."}
+		return Line{Severity: Done, Text: "No endpoints: no pods are requested at the moment."}
 	}
-	return Line{Well, readyText(ready, total, "endpoint")}
+	return Line{Severity: Well, Text: readyText(ready, total, "endpoint")}
 }
 
 // signOf is the mark of a condition in the web UI.

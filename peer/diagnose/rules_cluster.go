@@ -134,9 +134,9 @@ func (e *evaluation) pendingClaim(claim *corev1.PersistentVolumeClaim, f *findin
 	available := availableText(all[*storagev1.StorageClass](e.content))
 	switch pv := (Ref{Kind: "PersistentVolume", Name: claim.Spec.VolumeName}); {
 	case pv.Name != "" && e.absent(pv):
-		return f.explained(pv.label()+" does not exist.", "Create the PersistentVolume, or re-create the claim without volumeName.").fixedIn(pv)
+		return f.explained(pv.Label()+" does not exist.", "Create the PersistentVolume, or re-create the claim without volumeName.").fixedIn(pv)
 	case pv.Name != "":
-		return f.explained(cmp.Or(warning, "The claim is not bound to "+pv.label()+" yet."),
+		return f.explained(cmp.Or(warning, "The claim is not bound to "+pv.Label()+" yet."),
 			"Make storageClassName, accessModes and size of the claim and the PersistentVolume agree.")
 	case name == "":
 		f.Reason = "FailedBinding"
@@ -147,7 +147,7 @@ func (e *evaluation) pendingClaim(claim *corev1.PersistentVolumeClaim, f *findin
 		if name == "local-path" {
 			step = "Create the StorageClass with `peer set storage-classes local-path`, or "
 		}
-		return f.explained(classRef.label()+" does not exist"+available+".", step+recreate)
+		return f.explained(classRef.Label()+" does not exist"+available+".", step+recreate)
 	case warning != "" && (class == nil || !strings.Contains(warning, `"`+name+`" not found`)):
 		return f.explained(warning, "Correct the claim or its StorageClass. Most fields of a claim are immutable: re-create it.")
 	case class == nil: // the user may not list classes
@@ -156,10 +156,10 @@ func (e *evaluation) pendingClaim(claim *corev1.PersistentVolumeClaim, f *findin
 		claim.Annotations[volume.AnnSelectedNode] == "":
 		return nil
 	case class.Provisioner == volume.NotSupportedProvisioner:
-		return f.explained("No PersistentVolume of "+classRef.label()+" matches the claim.", "Create a matching PersistentVolume.")
+		return f.explained("No PersistentVolume of "+classRef.Label()+" matches the claim.", "Create a matching PersistentVolume.")
 	}
 	f.Reason = "ExternalProvisioning"
-	f.explained(fmt.Sprintf("The provisioner %s of %s has not created a volume.", class.Provisioner, classRef.label()),
+	f.explained(fmt.Sprintf("The provisioner %s of %s has not created a volume.", class.Provisioner, classRef.Label()),
 		"Install or repair that provisioner, or "+recreate).fixedIn(classRef)
 	return e.within(startupGrace, claim, f)
 }
@@ -190,12 +190,12 @@ func (e *evaluation) otherProblems() (found []*finding) {
 func (e *evaluation) autoscaler(hpa *autoscalingv2.HorizontalPodAutoscaler) *finding {
 	ref := refOf(kindAutoscaler, hpa)
 	return e.once(ref, func() *finding {
-		target := Ref{hpa.Spec.ScaleTargetRef.Kind, hpa.Namespace, hpa.Spec.ScaleTargetRef.Name}
+		target := Ref{Kind: hpa.Spec.ScaleTargetRef.Kind, Namespace: hpa.Namespace, Name: hpa.Spec.ScaleTargetRef.Name}
 		for _, c := range hpa.Status.Conditions {
 			if c.Status != corev1.ConditionFalse || !strings.HasPrefix(c.Reason, "Failed") && !strings.HasPrefix(c.Reason, "Invalid") {
 				continue
 			}
-			f := newFinding(alerts.ObjectStuck, ref, c.Reason, "cannot scale "+target.label()).
+			f := newFinding(alerts.ObjectStuck, ref, c.Reason, "cannot scale "+target.Label()).
 				explained(sentence(c.Message), "Check scaleTargetRef and the metrics of the autoscaler.")
 			f.Since = c.LastTransitionTime.Time
 			// New pods have no metrics for a while.

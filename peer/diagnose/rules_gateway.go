@@ -73,7 +73,8 @@ func (c *content) gatewayRoutes() (routes []gatewayRoute) {
 }
 
 func (r gatewayRoute) parent(ref gatewayv1.ParentReference) Ref {
-	return Ref{string(ptr.Deref(ref.Kind, kindGateway)), string(ptr.Deref(ref.Namespace, gatewayv1.Namespace(r.GetNamespace()))), string(ref.Name)}
+	return Ref{Kind: string(ptr.Deref(ref.Kind, kindGateway)), Namespace: string(ptr.Deref(ref.Namespace, gatewayv1.Namespace(r.GetNamespace()))),
+		Name: string(ref.Name)}
 }
 
 // paths lists every combination of hostname, match and backend. A route without hostnames inherits those of its listeners.
@@ -100,7 +101,8 @@ func (e *evaluation) paths(r gatewayRoute) (routes []route) {
 					continue
 				}
 				if backend.Name != "" && ptr.Deref(backend.Kind, kindService) == kindService {
-					one.service = Ref{kindService, string(ptr.Deref(backend.Namespace, gatewayv1.Namespace(r.GetNamespace()))), string(backend.Name)}
+					one.service = Ref{Kind: kindService, Namespace: string(ptr.Deref(backend.Namespace, gatewayv1.Namespace(r.GetNamespace()))),
+						Name: string(backend.Name)}
 					one.port = networkingv1.ServiceBackendPort{Number: ptr.Deref(backend.Port, 0)}
 				}
 				for _, host := range orOne(hosts) {
@@ -186,7 +188,7 @@ func (e *evaluation) detached(r gatewayRoute) *finding {
 	for _, ref := range r.parents {
 		parent := r.parent(ref)
 		if parent.Kind == kindGateway && e.absent(parent) {
-			return broken("ParentNotFound", "is not attached to a Gateway").explained(parent.label()+" does not exist.",
+			return broken("ParentNotFound", "is not attached to a Gateway").explained(parent.Label()+" does not exist.",
 				"Correct parentRefs. A Gateway in another namespace needs the field namespace.")
 		}
 		g := lookup[*gatewayv1.Gateway](e.content, parent)
@@ -197,7 +199,7 @@ func (e *evaluation) detached(r gatewayRoute) *finding {
 			return ptr.Deref(ref.SectionName, l.Name) == l.Name && listenerFault(g, l) == nil
 		})
 		if cause := e.gateway(g); cause != nil && (!works || len(g.Status.Addresses) == 0) {
-			return broken("GatewayUnavailable", "is not served by "+parent.label()).because(cause)
+			return broken("GatewayUnavailable", "is not served by "+parent.Label()).because(cause)
 		}
 	}
 	return r.rejected(gatewayv1.RouteConditionAccepted, "is not accepted by its Gateway")
@@ -224,7 +226,7 @@ func (e *evaluation) gateway(g *gatewayv1.Gateway) *finding {
 	return e.within(settle, g, e.once(ref, func() *finding {
 		if class := (Ref{Kind: "GatewayClass", Name: string(g.Spec.GatewayClassName)}); e.absent(class) {
 			return newFinding(alerts.RouteBroken, ref, "GatewayClassNotFound", "is not served by any controller").explained(
-				class.label()+" does not exist"+availableText(all[*gatewayv1.GatewayClass](e.content))+".",
+				class.Label()+" does not exist"+availableText(all[*gatewayv1.GatewayClass](e.content))+".",
 				"Set gatewayClassName to an existing class.")
 		}
 		for _, l := range g.Status.Listeners {

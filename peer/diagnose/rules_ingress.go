@@ -106,18 +106,18 @@ func (e *evaluation) backend(r route) *finding {
 	if s == nil {
 		here := slices.DeleteFunc(all[*corev1.Service](e.content), func(s *corev1.Service) bool { return s.Namespace != r.service.Namespace })
 		return broken("BackendNotFound", "routes to a Service that does not exist").
-			explained(r.service.label()+" does not exist"+availableText(here)+".",
+			explained(r.service.Label()+" does not exist"+availableText(here)+".",
 				"Correct the backend's name, or create the Service in that namespace.")
 	}
 	port, found := findPort(s, r.port)
 	if !found && s.Spec.Type != corev1.ServiceTypeExternalName {
 		return broken("BackendNotFound", "routes to a port that its Service does not have").explained(
-			fmt.Sprintf("%s has no port %s; available: %s.", r.service.label(), cmp.Or(r.port.Name, fmt.Sprint(r.port.Number)), portsText(s)),
+			fmt.Sprintf("%s has no port %s; available: %s.", r.service.Label(), cmp.Or(r.port.Name, fmt.Sprint(r.port.Number)), portsText(s)),
 			"Name one of these ports in the backend: the Service's own port, not its targetPort.")
 	}
 	if cause := e.servicePort(s, port); cause != nil {
 		f := broken("BackendUnavailable", "cannot serve "+r.name).because(cause)
-		f.Detail = r.service.label() + " has no ready endpoints."
+		f.Detail = r.service.Label() + " has no ready endpoints."
 		return f
 	}
 	return nil
@@ -132,7 +132,7 @@ func pathsOf(ingress *networkingv1.Ingress) (routes []route) {
 		})
 		r.name = map[bool]string{false: "http://", true: "https://"}[r.tls] + cmp.Or(host, "*") + path.Path
 		if to := path.Backend.Service; to != nil {
-			r.service, r.port = Ref{kindService, ingress.Namespace, to.Name}, to.Port
+			r.service, r.port = Ref{Kind: kindService, Namespace: ingress.Namespace, Name: to.Name}, to.Port
 		}
 		routes = append(routes, r)
 	}
@@ -202,11 +202,11 @@ func (e *evaluation) unclaimed(ingress *networkingv1.Ingress) *finding {
 	if published || !e.absent(class) && (e.may(kinds["IngressClass"], "") || e.Gateway == nil || len(ingress.Status.LoadBalancer.Ingress) > 0) {
 		return nil
 	}
-	detail := class.label() + " does not exist"
+	detail := class.Label() + " does not exist"
 	if class.Name == "" {
 		detail = "The Ingress names no IngressClass, and no default class serves it"
 	} else if !e.absent(class) {
-		detail = "No controller of " + class.label() + " has published an address"
+		detail = "No controller of " + class.Label() + " has published an address"
 	}
 	step := "Set ingressClassName to an existing class, such as shoal."
 	if class.Name == "traefik" || class.Name == "nginx" {
@@ -243,7 +243,7 @@ func (e *evaluation) complaints(ingress *networkingv1.Ingress) (list []Complaint
 
 func (e *evaluation) lacksCertificate(ingress *networkingv1.Ingress) bool {
 	return e.Gateway != nil && slices.ContainsFunc(ingress.Spec.TLS, func(t networkingv1.IngressTLS) bool {
-		return !e.Gateway.Certificates[Ref{"Secret", ingress.Namespace, t.SecretName}]
+		return !e.Gateway.Certificates[Ref{Kind: "Secret", Namespace: ingress.Namespace, Name: t.SecretName}]
 	})
 }
 
@@ -268,7 +268,7 @@ func complaintFinding(ingress metav1.Object, c Complaint) *finding {
 	f := newFinding(alerts.RouteBroken, refOf(kindIngress, ingress), c.Reason, outages[c.Reason]).
 		explained(capitalized(sentence(c.Message)), "Correct what the message names.")
 	if m := namedSecret.FindStringSubmatch(c.Message); m != nil && strings.HasPrefix(c.Reason, "Certificate") {
-		f.fixedIn(Ref{"Secret", ingress.GetNamespace(), m[1]})
+		f.fixedIn(Ref{Kind: "Secret", Namespace: ingress.GetNamespace(), Name: m[1]})
 		f.Step = "Put a certificate for the host into the Secret, or have one issued automatically: peer set acme-email"
 	}
 	return f

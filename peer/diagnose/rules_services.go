@@ -201,14 +201,14 @@ func (e *evaluation) servicePort(s *corev1.Service, port corev1.ServicePort) *fi
 	pods, backends := e.selected(s), e.backends(s)
 	if name := port.TargetPort.StrVal; name != "" && len(pods) > 0 &&
 		!slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return declares(p, port) }) {
-		f.Reason, f.Summary = "TargetPortNotFound", fmt.Sprintf("%s targets the port %q, which its pods do not have", Ref(f.About).label(), name)
+		f.Reason, f.Summary = "TargetPortNotFound", fmt.Sprintf("%s targets the port %q, which its pods do not have", Ref(f.About).Label(), name)
 		return f.explained(declaredText(pods[0]), "Correct targetPort and protocol of the Service, or name the container port.")
 	}
 	if len(backends) == 0 {
 		if !e.may(Pods, s.Namespace) {
 			return nil
 		}
-		f.Reason, f.Summary = reasonNoPods, Ref(f.About).label()+" selects no pods"
+		f.Reason, f.Summary = reasonNoPods, Ref(f.About).Label()+" selects no pods"
 		return f.explained(sentences("No pod has the labels "+selectorText(s.Spec.Selector)+".", e.nearMiss(s)),
 			"Correct the selector of the Service.")
 	}
@@ -246,11 +246,11 @@ func (e *evaluation) nearMiss(s *corev1.Service) string {
 		}
 	}
 	if best != nil {
-		return fmt.Sprintf("The pods of %s have %s.", best.label(), cmp.Or(selectorText(best.podLabels()), "no labels"))
+		return fmt.Sprintf("The pods of %s have %s.", best.Label(), cmp.Or(selectorText(best.podLabels()), "no labels"))
 	}
 	for _, w := range e.workloads {
 		if selects(s.Spec.Selector, w.podLabels()) {
-			return w.label() + " matches, but a Service selects only pods of its own namespace."
+			return w.Label() + " matches, but a Service selects only pods of its own namespace."
 		}
 	}
 	return ""

@@ -42,7 +42,7 @@ func (e *evaluation) triage(w *workload) (unhealthy []diagnosedPod, serving int)
 			// Between its becoming ready and the binding of the next pod, no pod starts or terminates for a moment.
 			replacing = replacing || e.At.Sub(unreadySince(pod)) < 2*settle
 		}
-		if d.sign.weight() > Well.weight() {
+		if d.sign.Weight() > Well.Weight() {
 			unhealthy = append(unhealthy, diagnosedPod{pod, d})
 		}
 		replacing = replacing || d.word == "Terminating" && d.passing
@@ -73,7 +73,7 @@ func (p diagnosedPod) urgency() int {
 	if p.passing {
 		return 0
 	}
-	return p.sign.weight()
+	return p.sign.Weight()
 }
 
 func (e *evaluation) workload(w *workload) *finding {
@@ -139,7 +139,7 @@ func (e *evaluation) unhealthyPods(w *workload, alert string, unhealthy []diagno
 	}
 	if cause := e.causeOf(worst); cause != nil {
 		if f.because(cause); cause.About.Kind == kindClaim {
-			f.Summary, f.Detail = w.label()+" waits for "+Ref(cause.About).label(), ""
+			f.Summary, f.Detail = w.Label()+" waits for "+Ref(cause.About).Label(), ""
 		}
 	}
 	return f
@@ -156,7 +156,7 @@ func (e *evaluation) causeOf(p diagnosedPod) *finding {
 		return nil
 	}
 	for _, name := range claimsOf(p.Pod) {
-		if claim := lookup[*corev1.PersistentVolumeClaim](e.content, Ref{kindClaim, p.Namespace, name}); claim != nil {
+		if claim := lookup[*corev1.PersistentVolumeClaim](e.content, Ref{Kind: kindClaim, Namespace: p.Namespace, Name: name}); claim != nil {
 			if f := e.claim(claim); f != nil && !f.Transient && f.Alert != alerts.VolumeDegraded {
 				return f
 			}
@@ -229,7 +229,7 @@ func (e *evaluation) refusal(w *workload, alert string) *finding {
 		if f.Step = r.step; r.global {
 			f.fixedIn(Ref{Kind: r.kind, Name: m[1]})
 		} else if r.kind != "" {
-			f.fixedIn(Ref{r.kind, w.Namespace, m[1]})
+			f.fixedIn(Ref{Kind: r.kind, Namespace: w.Namespace, Name: m[1]})
 		}
 		break
 	}

@@ -108,7 +108,9 @@ func (p *Snapshot) absent(ref Ref) bool {
 	return kind != nil && p.indexed().byRef[ref] == nil && !p.Partial && p.may(kind, ref.Namespace)
 }
 
-func refOf(kind string, o metav1.Object) Ref { return Ref{kind, o.GetNamespace(), o.GetName()} }
+func refOf(kind string, o metav1.Object) Ref {
+	return Ref{Kind: kind, Namespace: o.GetNamespace(), Name: o.GetName()}
+}
 
 // availableText lists the names that exist, after one that does not.
 func availableText[T feed.Object](objects []T) string {
@@ -158,7 +160,7 @@ func (c *content) index(kind *Kind, o feed.Object) {
 	case *corev1.Pod:
 		c.podsIn[o.Namespace] = append(c.podsIn[o.Namespace], o)
 	case *discoveryv1.EndpointSlice:
-		service := Ref{kindService, o.Namespace, o.Labels[discoveryv1.LabelServiceName]}
+		service := Ref{Kind: kindService, Namespace: o.Namespace, Name: o.Labels[discoveryv1.LabelServiceName]}
 		c.slicesOf[service] = append(c.slicesOf[service], o)
 	}
 	c.byRef[refOf(kind.Name, o)] = o
@@ -180,7 +182,7 @@ func (c *content) view() *placement.View {
 
 // Pod finds a pod; nil if there is none.
 func (p *Snapshot) Pod(namespace, name string) *corev1.Pod {
-	return lookup[*corev1.Pod](p.content, Ref{placement.KindPod, namespace, name})
+	return lookup[*corev1.Pod](p.content, Ref{Kind: placement.KindPod, Namespace: namespace, Name: name})
 }
 
 // NodeNames are the names of all nodes, sorted.

@@ -15,26 +15,6 @@ import (
 	"shoal/peer/health/alerts"
 )
 
-// KindURL is the kind of an explanation that is about a URL.
-const KindURL = "URL"
-
-// ReasonNoRoute is the reason of an explanation whose URL matches nothing.
-const ReasonNoRoute = "NoRoute"
-
-// ParseURL reads a URL as people paste it, with or without a scheme.
-func ParseURL(text string) (*url.URL, error) {
-	full := strings.TrimSpace(text)
-	if !strings.Contains(full, "://") {
-		full = "//" + strings.TrimPrefix(full, "//")
-	}
-	address, err := url.Parse(full)
-	if err != nil || address.Hostname() == "" {
-		return nil, fmt.Errorf("%q is not a URL: write https://HOST/PATH", text)
-	}
-	// Credentials, query and fragment do not affect routing, and must not be echoed.
-	return &url.URL{Scheme: address.Scheme, Host: strings.ToLower(address.Host), Path: cmp.Or(address.Path, "/")}, nil
-}
-
 // ExplainURL finds the Ingress, route or Service that a URL leads to, and explains that path. namespace completes the short name of a Service.
 func (p *Snapshot) ExplainURL(address *url.URL, namespace string) (*Explanation, *corev1.Pod) {
 	e := p.evaluate()
@@ -50,7 +30,7 @@ func (p *Snapshot) ExplainURL(address *url.URL, namespace string) (*Explanation,
 	case found:
 		pod = e.explainService(x, s, cmp.Or(e.servicePort(s, port), e.undeclaredTarget(s)), port)
 	case s != nil:
-		x.conclude(newFinding(alerts.ServiceUnavailable, refOf(kindService, s), "PortNotFound", fmt.Sprint("has no port ", portOf(address))).
+		conclude(x, newFinding(alerts.ServiceUnavailable, refOf(kindService, s), "PortNotFound", fmt.Sprint("has no port ", portOf(address))).
 			explained("Its ports: "+portsText(s)+".", "Use one of these ports, or add the port to the Service."))
 	default:
 		x.Severity, x.Reason, x.Headline = Fails, ReasonNoRoute, "No Ingress, route or Service matches "+text
@@ -117,7 +97,7 @@ func (e *evaluation) serviceAt(host string, number int32, namespace string) (s *
 	name, rest, _ := strings.Cut(host, ".")
 	in, suffix, _ := strings.Cut(rest, ".")
 	if suffix == "" || suffix == "svc" || strings.HasPrefix(suffix, "svc.") {
-		s = lookup[*corev1.Service](e.content, Ref{kindService, cmp.Or(in, namespace), name})
+		s = lookup[*corev1.Service](e.content, Ref{Kind: kindService, Namespace: cmp.Or(in, namespace), Name: name})
 	}
 	for _, other := range all[*corev1.Service](e.content) {
 		if slices.Contains(other.Spec.ClusterIPs, host) {

@@ -27,6 +27,8 @@ type Source struct {
 	// DataDir is the data directory of this host's peer.
 	DataDir string
 	Choice  Choice
+	// Down, if not nil, says why this host's peer is not running, or returns "".
+	Down func() string
 }
 
 // ErrNoKubeconfig means that no cluster is configured on a host that could run a peer.

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"
 )
@@ -33,8 +34,8 @@ type Scheduler struct {
 // Source is the cluster as this peer reaches it.
 type Source interface {
 	// Backups reads settings and state, and NoteBackup changes the state.
-	Backups(ctx context.Context) (backupfile.Settings, backupfile.State, error)
-	NoteBackup(ctx context.Context, change func(*backupfile.State)) error
+	Backups(ctx context.Context) (backupplan.Settings, backupplan.State, error)
+	NoteBackup(ctx context.Context, change func(*backupplan.State)) error
 	// Export writes the whole cluster.
 	Export(ctx context.Context, lock backupfile.Lock, to io.Writer) error
 	// Credentials are those for a bucket.
@@ -54,7 +55,7 @@ const (
 func (k *Scheduler) Run(ctx context.Context) {
 	for {
 		settings, state, err := k.Source.Backups(ctx)
-		if next := backupfile.Next(settings, state); err == nil && !next.IsZero() && !k.Now().Before(next) {
+		if next := backupplan.Next(settings, state); err == nil && !next.IsZero() && !k.Now().Before(next) {
 			_, _ = k.Make(ctx) // it is noted, logged and told
 		}
 		select {
@@ -69,15 +70,15 @@ func (k *Scheduler) Run(ctx context.Context) {
 var ErrOff = errors.New("scheduled backups are disabled: set a location with `peer set backup-to`")
 
 // Make makes a backup now and then removes those that it supersedes.
-func (k *Scheduler) Make(ctx context.Context) (backupfile.Made, error) {
+func (k *Scheduler) Make(ctx context.Context) (backupplan.Made, error) {
 	k.one.Lock()
 	defer k.one.Unlock()
 	settings, _, err := k.Source.Backups(ctx)
 	if err != nil {
-		return backupfile.Made{}, err
+		return backupplan.Made{}, err
 	}
 	if settings.To == "" {
-		return backupfile.Made{}, ErrOff
+		return backupplan.Made{}, ErrOff
 	}
 	made, place, err := k.write(ctx, settings)
 	if err != nil {
@@ -91,13 +92,13 @@ func (k *Scheduler) Make(ctx context.Context) (backupfile.Made, error) {
 		k.Log.Warn("old backups could not be removed", "error", untidy)
 	}
 	k.Log.Info("created a backup", "name", made.Name, "to", made.To, "size", made.Size)
-	return made, k.Source.NoteBackup(ctx, func(s *backupfile.State) { *s = backupfile.State{Last: made, Untidy: untidy} })
+	return made, k.Source.NoteBackup(ctx, func(s *backupplan.State) { *s = backupplan.State{Last: made, Untidy: untidy} })
 }
 
 func (k *Scheduler) fail(ctx context.Context, err error) {
 	k.Log.Error("backup failed", "error", err)
 	k.Source.Failed(err)
-	noted := k.Source.NoteBackup(ctx, func(s *backupfile.State) {
+	noted := k.Source.NoteBackup(ctx, func(s *backupplan.State) {
 		s.Failed, s.FailedAt, s.FailedOn = err.Error(), k.Now(), k.Peer
 		s.Attempts++
 	})
@@ -106,8 +107,8 @@ func (k *Scheduler) fail(ctx context.Context, err error) {
 	}
 }
 
-func (k *Scheduler) write(ctx context.Context, settings backupfile.Settings) (backupfile.Made, target.Depot, error) {
-	made := backupfile.Made{To: settings.To, Time: k.Now(), By: k.Peer}
+func (k *Scheduler) write(ctx context.Context, settings backupplan.Settings) (backupplan.Made, target.Depot, error) {
+	made := backupplan.Made{To: settings.To, Time: k.Now(), By: k.Peer}
 	made.Name = target.NameFor(k.Cluster, made.Time)
 	lock, err := backupfile.PublicLock(settings.For)
 	if err != nil {
@@ -122,8 +123,8 @@ func (k *Scheduler) write(ctx context.Context, settings backupfile.Settings) (ba
 }
 
 // tidy removes superseded backups of this cluster, and says why it could not.
-func (k *Scheduler) tidy(ctx context.Context, place target.Depot, settings backupfile.Settings) string {
-	keep, err := backupfile.ParseKeep(settings.WithDefaults().Keep)
+func (k *Scheduler) tidy(ctx context.Context, place target.Depot, settings backupplan.Settings) string {
+	keep, err := backupplan.ParseKeep(settings.WithDefaults().Keep)
 	if err != nil {
 		return err.Error()
 	}
@@ -174,7 +175,7 @@ func (k *Scheduler) Open(ctx context.Context, to string) (target.Depot, error) {
 }
 
 // List returns the cluster's own backups, the oldest first.
-func (k *Scheduler) List(ctx context.Context, to string) ([]backupfile.File, error) {
+func (k *Scheduler) List(ctx context.Context, to string) ([]backupplan.File, error) {
 	place, err := k.Open(ctx, to)
 	if err != nil {
 		return nil, err
@@ -182,7 +183,7 @@ func (k *Scheduler) List(ctx context.Context, to string) ([]backupfile.File, err
 	return k.own(ctx, place)
 }
 
-func (k *Scheduler) own(ctx context.Context, place target.Depot) ([]backupfile.File, error) {
+func (k *Scheduler) own(ctx context.Context, place target.Depot) ([]backupplan.File, error) {
 	files, err := place.List(ctx)
 	own := files[:0]
 	for _, file := range files {

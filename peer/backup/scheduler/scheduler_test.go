@@ -17,6 +17,7 @@ import (
 
 	"shoal/consensus/store"
 	"shoal/internal/s3server"
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"
 )
@@ -24,8 +25,8 @@ import (
 // cluster is what a keeper knows of one.
 type cluster struct {
 	*Scheduler
-	settings backupfile.Settings
-	state    backupfile.State
+	settings backupplan.Settings
+	state    backupplan.State
 	key      backupfile.Key
 	now      time.Time
 	secret   string // for the bucket
@@ -48,18 +49,18 @@ func newCluster(t *testing.T, to string) *cluster {
 	if c.key, err = backupfile.SecretKey(secret); err != nil {
 		t.Fatal(err)
 	}
-	c.settings = backupfile.Settings{To: to, For: public, Keep: "2", Changed: c.now}
+	c.settings = backupplan.Settings{To: to, For: public, Keep: "2", Changed: c.now}
 	c.Scheduler = &Scheduler{
 		Cluster: "0123456789abcdef", Peer: "peer-1", Source: c, Now: func() time.Time { return c.now }, Log: slog.New(slog.DiscardHandler),
 	}
 	return c
 }
 
-func (c *cluster) Backups(context.Context) (backupfile.Settings, backupfile.State, error) {
+func (c *cluster) Backups(context.Context) (backupplan.Settings, backupplan.State, error) {
 	return c.settings, c.state, nil
 }
 
-func (c *cluster) NoteBackup(_ context.Context, change func(*backupfile.State)) error {
+func (c *cluster) NoteBackup(_ context.Context, change func(*backupplan.State)) error {
 	c.noted()
 	change(&c.state)
 	return nil
@@ -151,7 +152,7 @@ func wantFailure(t *testing.T, c *cluster, what, want string) {
 	if err == nil || !strings.Contains(err.Error(), want) || c.state.Failed != err.Error() || len(c.told) != before+1 {
 		t.Errorf("%s: %v, noted %q, want %q", what, err, c.state.Failed, want)
 	}
-	if next := backupfile.Next(c.settings, c.state); next.Before(c.now) || next.After(c.now.Add(time.Hour)) {
+	if next := backupplan.Next(c.settings, c.state); next.Before(c.now) || next.After(c.now.Add(time.Hour)) {
 		t.Errorf("%s: tried again at %s, failed at %s", what, next, c.now)
 	}
 }
@@ -242,7 +243,7 @@ func TestRunMakesWhatIsDue(t *testing.T) {
 		cancel()
 	}
 	c.Run(ctx)
-	if next := backupfile.Next(c.settings, c.state); made != 1 || !next.Equal(c.now.Add(24*time.Hour)) {
+	if next := backupplan.Next(c.settings, c.state); made != 1 || !next.Equal(c.now.Add(24*time.Hour)) {
 		t.Errorf("%d made, the next at %s", made, next)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
 	"shoal/internal/textfile"
-	"shoal/peer/state/backupfile"
+	"shoal/peer/backup/backupplan"
 )
 
 // Credentials open a bucket.
@@ -174,10 +174,10 @@ type sourceError struct{ error }
 func (e *sourceError) Unwrap() error { return e.error }
 
 // List implements Depot.
-func (b *bucket) List(ctx context.Context) ([]backupfile.File, error) {
+func (b *bucket) List(ctx context.Context) ([]backupplan.File, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends the listing if it is left early
-	var files []backupfile.File
+	var files []backupplan.File
 	for object := range b.client.ListObjects(ctx, b.Bucket, minio.ListObjectsOptions{Prefix: b.Prefix}) {
 		if object.Err != nil {
 			return nil, b.explain(object.Err)

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"shoal/internal/atomicfile"
-	"shoal/peer/state/backupfile"
+	"shoal/peer/backup/backupplan"
 )
 
 // dir is a Depot. It is never made: what should be mounted there may be missing.
@@ -52,7 +52,7 @@ func (f dir) Put(_ context.Context, name string, _ int64, write func(io.Writer) 
 }
 
 // List implements Depot.
-func (f dir) List(context.Context) ([]backupfile.File, error) {
+func (f dir) List(context.Context) ([]backupplan.File, error) {
 	if err := f.check(); err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (f dir) List(context.Context) ([]backupfile.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("backup directory: %w", err)
 	}
-	var files []backupfile.File
+	var files []backupplan.File
 	for _, entry := range entries {
 		file, ours := parseName(entry.Name())
 		if info, err := entry.Info(); ours && err == nil && info.Mode().IsRegular() {

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"shoal/internal/order"
-	"shoal/peer/state/backupfile"
+	"shoal/peer/backup/backupplan"
 )
 
 // Depot is a backup location. Every error names it.
@@ -25,7 +25,7 @@ type Depot interface {
 	// Put stores what write writes under a name, completely or not at all. maxSize bounds a file that may be larger than 80 GB; otherwise it is 0.
 	Put(ctx context.Context, name string, maxSize int64, write func(io.Writer) error) (size int64, err error)
 	// List returns the scheduled cluster backups, the oldest first.
-	List(ctx context.Context) ([]backupfile.File, error)
+	List(ctx context.Context) ([]backupplan.File, error)
 	// Files returns the files whose names begin with a prefix.
 	Files(ctx context.Context, prefix string) ([]Entry, error)
 	// Open reads a file. Errors: fs.ErrNotExist, and others.
@@ -154,19 +154,19 @@ func TimeOf(name string) (time.Time, bool) {
 }
 
 // parseName reads what NameFor wrote.
-func parseName(name string) (backupfile.File, bool) {
+func parseName(name string) (backupplan.File, bool) {
 	middle, prefixed := strings.CutPrefix(name, namePrefix)
 	middle, suffixed := strings.CutSuffix(middle, nameSuffix)
 	cut := strings.LastIndexByte(middle, '-')
 	if !prefixed || !suffixed || cut < 1 {
-		return backupfile.File{}, false
+		return backupplan.File{}, false
 	}
 	at, err := time.Parse(nameTime, middle[cut+1:])
-	return backupfile.File{Name: name, Cluster: middle[:cut], Time: at}, err == nil
+	return backupplan.File{Name: name, Cluster: middle[:cut], Time: at}, err == nil
 }
 
-func sorted(files []backupfile.File) []backupfile.File {
-	order.By(files, func(a, b *backupfile.File) int {
+func sorted(files []backupplan.File) []backupplan.File {
+	order.By(files, func(a, b *backupplan.File) int {
 		if order := a.Time.Compare(b.Time); order != 0 {
 			return order
 		}
@@ -176,14 +176,14 @@ func sorted(files []backupfile.File) []backupfile.File {
 }
 
 // Newest is the last backup of the only cluster that has any among files.
-func Newest(files []backupfile.File) (backupfile.File, error) {
+func Newest(files []backupplan.File) (backupplan.File, error) {
 	if len(files) == 0 {
-		return backupfile.File{}, errors.New("there is no backup")
+		return backupplan.File{}, errors.New("there is no backup")
 	}
 	last := files[len(files)-1]
 	for _, file := range files {
 		if file.Cluster != last.Cluster {
-			return backupfile.File{}, fmt.Errorf("the location has backups of several clusters, including %s and %s: specify a file",
+			return backupplan.File{}, fmt.Errorf("the location has backups of several clusters, including %s and %s: specify a file",
 				file.Cluster, last.Cluster)
 		}
 	}

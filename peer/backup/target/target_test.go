@@ -10,7 +10,7 @@ import (
 	"time"
 	"unicode/utf16"
 
-	"shoal/peer/state/backupfile"
+	"shoal/peer/backup/backupplan"
 )
 
 func TestAddresses(t *testing.T) {
@@ -61,12 +61,12 @@ func TestNames(t *testing.T) {
 	if place, file := address.File(); file != name || place.Prefix != "of/ours/" {
 		t.Errorf("%+v and %q", place, file)
 	}
-	files := []backupfile.File{{Name: "1", Cluster: "a"}, {Name: "2", Cluster: "a"}}
+	files := []backupplan.File{{Name: "1", Cluster: "a"}, {Name: "2", Cluster: "a"}}
 	if last, err := Newest(files); err != nil || last.Name != "2" {
 		t.Errorf("%+v, %v", last, err)
 	}
 	files[0].Cluster = "b"
-	for _, files := range [][]backupfile.File{nil, files} {
+	for _, files := range [][]backupplan.File{nil, files} {
 		if last, err := Newest(files); err == nil {
 			t.Errorf("of %v the newest is %+v", files, last)
 		}

@@ -1,5 +1,6 @@
 // Package adminapi is the peer's local admin API: HTTP over the root-only Unix socket peer.sock in the data directory. `peer status`, `leave`,
-// `image`, `set`, `recover`, `backup` and `upgrade` use it to reach the local process without a kubeconfig and without quorum.
+// `image`, `set`, `recover`, `backup` and `upgrade` use it to reach the local process without a kubeconfig and without quorum. The Kubernetes API
+// also serves the status and the settings, below [RemotePath]. The package compiles for every operating system, because the client imports it.
 package adminapi
 
 import (
@@ -8,11 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/crashlog"
-	"shoal/peer/ops/cis"
+	"shoal/peer/ops/cis/finding"
 	"shoal/peer/ops/upgrade"
-	"shoal/peer/state/backupfile"
 )
 
 // Status is what one peer knows about itself and its cluster.
@@ -51,10 +52,10 @@ type Status struct {
 
 // BackupStatus says what became of the cluster's own backups.
 type BackupStatus struct {
-	backupfile.Settings
-	State backupfile.State  `json:"state"`
+	backupplan.Settings
+	State backupplan.State  `json:"state"`
 	Next  time.Time         `json:"next"`            // the next attempt
-	Files []backupfile.File `json:"files,omitempty"` // those that are kept, the oldest first; only in a listing
+	Files []backupplan.File `json:"files,omitempty"` // those that are kept, the oldest first; only in a listing
 }
 
 // PeerStatus is one peer as this one sees it.
@@ -265,7 +266,7 @@ type Calls struct {
 	Volumes VolumeCalls
 	Audits  interface {
 		// Audit goes through the CIS Kubernetes Benchmark.
-		Audit(ctx context.Context) ([]cis.Result, error)
+		Audit(ctx context.Context) ([]finding.Result, error)
 	}
 }
 

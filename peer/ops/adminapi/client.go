@@ -2,6 +2,7 @@ package adminapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,7 +16,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"shoal/peer/ops/cis"
+	"shoal/peer/ops/cis/finding"
 )
 
 // ErrNotRunning means that no peer serves the socket.
@@ -24,10 +25,12 @@ var ErrNotRunning = errors.New("no peer runs on this data directory")
 // ErrUnknownCall means that the peer is of a version that does not know what it was asked.
 var ErrUnknownCall = errors.New("the peer on this host is an older version that does not support this command")
 
-// Client calls the peer on this host.
+// Client calls a peer.
 type Client struct {
 	socket string
 	http   http.Client
+	// remote is the URL of RemotePath if the client uses the Kubernetes API instead of the socket.
+	remote string
 }
 
 // NewClient is a client of the socket at path. It connects at the first call.
@@ -130,8 +133,8 @@ func (c *Client) CanShutOut(ctx context.Context, peer string) error {
 }
 
 // Audit goes through the CIS Kubernetes Benchmark.
-func (c *Client) Audit(ctx context.Context) ([]cis.Result, error) {
-	var results []cis.Result
+func (c *Client) Audit(ctx context.Context) ([]finding.Result, error) {
+	var results []finding.Result
 	return results, c.get(ctx, auditPath, &results)
 }
 
@@ -194,7 +197,7 @@ func (c *Client) change(ctx context.Context, path string, what any, progress fun
 }
 
 func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
-	request, err := http.NewRequestWithContext(ctx, method, "http://peer"+path, body)
+	request, err := http.NewRequestWithContext(ctx, method, cmp.Or(c.remote, "http://peer")+path, body)
 	if err != nil {
 		return nil, err
 	}
@@ -204,6 +207,11 @@ func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*
 // send makes a request, and turns every answer but a good one into an error.
 func (c *Client) send(request *http.Request) (*http.Response, error) {
 	response, err := c.http.Do(request)
+	if c.remote != "" {
+		if err := remoteError(response, err); err != nil {
+			return nil, err
+		}
+	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return nil, c.notRunning()
@@ -271,30 +279,4 @@ func (c *Client) stream(ctx context.Context, path string, body io.Reader, progre
 			progress(e.Progress)
 		}
 	}
-}
-
-// Process is the process ID of the peer.
-func (c *Client) Process(ctx context.Context) (int, error) {
-	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "unix", c.socket)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED) {
-		return 0, fmt.Errorf("%w (%s)", ErrNotRunning, c.socket)
-	}
-	if err != nil {
-		return 0, fmt.Errorf("request to the peer: %w", err)
-	}
-	defer conn.Close()
-	raw, err := conn.(*net.UnixConn).SyscallConn()
-	if err != nil {
-		return 0, err
-	}
-	var peer *syscall.Ucred // of who listens
-	var failed error
-	err = raw.Control(func(fd uintptr) {
-		peer, failed = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
-	})
-	if err := errors.Join(err, failed); err != nil {
-		return 0, fmt.Errorf("find the peer's process: %w", err)
-	}
-	return int(peer.Pid), nil
 }

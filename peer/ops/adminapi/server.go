@@ -6,68 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"os"
 	"strings"
-	"syscall"
 	"time"
 )
 
 // ErrRunning means that another peer process serves this data directory.
 var ErrRunning = errors.New("a peer is running on this data directory already")
-
-// Listen opens the socket with mode 0600 and locks the data directory for this
-// process. The lock ends with the process however it ends, so a socket that a
-// crashed peer left is replaced, and never one in use.
-func Listen(path string) (net.Listener, error) {
-	lock, err := os.OpenFile(path+".lock", os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("administration socket: %w", err)
-	}
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		_ = lock.Close()
-		if errors.Is(err, syscall.EWOULDBLOCK) {
-			return nil, fmt.Errorf("%w (%s): stop it, or choose another --data-dir", ErrRunning, path)
-		}
-		return nil, fmt.Errorf("lock %s: %w", lock.Name(), err)
-	}
-	listener, err := listen(path)
-	if err != nil {
-		_ = lock.Close()
-		return nil, fmt.Errorf("administration socket: %w", err)
-	}
-	return &lockedListener{Listener: listener, lock: lock}, nil
-}
-
-func listen(path string) (net.Listener, error) {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	listener, err := net.Listen("unix", path)
-	if err != nil {
-		return nil, err
-	}
-	// The directory around it is 0700, so nobody slips in before the chmod.
-	if err := os.Chmod(path, 0o600); err != nil {
-		_ = listener.Close()
-		return nil, err
-	}
-	return listener, nil
-}
-
-// lockedListener gives the lock up when it is closed.
-type lockedListener struct {
-	net.Listener
-	lock *os.File
-}
-
-func (l *lockedListener) Close() error {
-	return errors.Join(l.Listener.Close(), l.lock.Close())
-}
 
 // Run serves calls on the listener until ctx ends. What is being asked then has a second to be answered.
 func Run(ctx context.Context, listener net.Listener, calls Calls, logger *slog.Logger) error {
@@ -94,6 +42,7 @@ func Run(ctx context.Context, listener net.Listener, calls Calls, logger *slog.L
 
 func handler(calls Calls) http.Handler {
 	mux := http.NewServeMux()
+	handleStatusAndSettings(mux, calls)
 	handleCluster(mux, calls)
 	handleNode(mux, calls)
 	handlePrograms(mux, calls)
@@ -115,18 +64,13 @@ func offered(mux *http.ServeMux, there bool, patterns ...string) bool {
 	return there
 }
 
-// handleCluster serves what any peer can do for its cluster.
-func handleCluster(mux *http.ServeMux, calls Calls) {
+// handleStatusAndSettings serves the calls that the Kubernetes API offers too.
+func handleStatusAndSettings(mux *http.ServeMux, calls Calls) {
 	if state := calls.State; offered(mux, state != nil, "GET "+statusPath) {
 		ask(mux, statusPath, state.Status)
 	}
 	if calls.Diagnosis != nil { // otherwise the client falls back to the status
 		ask(mux, diagnosisPath, calls.Diagnosis.Diagnose)
-	}
-	if departure := calls.Departure; offered(mux, departure != nil, "POST "+leavePath) {
-		mux.HandleFunc("POST "+leavePath, func(w http.ResponseWriter, r *http.Request) {
-			stream(w, func(progress func(string)) ([]Image, error) { return nil, departure.Leave(r.Context(), progress) })
-		})
 	}
 	if settings := calls.Settings; offered(mux, settings != nil, settingsPath) {
 		ask(mux, settingsPath, func(ctx context.Context) ([]Setting, error) {
@@ -135,6 +79,15 @@ func handleCluster(mux *http.ServeMux, calls Calls) {
 		})
 		handleChange(mux, settingsPath, func(ctx context.Context, c change, progress func(string)) error {
 			return settings.Set(ctx, CurrentName(c.Name), c.Value, progress)
+		})
+	}
+}
+
+// handleCluster serves what any peer can do for its cluster.
+func handleCluster(mux *http.ServeMux, calls Calls) {
+	if departure := calls.Departure; offered(mux, departure != nil, "POST "+leavePath) {
+		mux.HandleFunc("POST "+leavePath, func(w http.ResponseWriter, r *http.Request) {
+			stream(w, func(progress func(string)) ([]Image, error) { return nil, departure.Leave(r.Context(), progress) })
 		})
 	}
 	if recovery := calls.Recovery; offered(mux, recovery != nil, "GET "+lossesPath, "POST "+recoverPath) {

@@ -42,8 +42,3 @@ type heldListener struct {
 }
 
 func (l heldListener) Close() error { return l.held.SetDeadline(time.Unix(1, 0)) }
-
-// SetDeadline implements deadline.
-func (l *lockedListener) SetDeadline(at time.Time) error {
-	return l.Listener.(*net.UnixListener).SetDeadline(at)
-}

@@ -16,6 +16,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/internal/moment"
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/backup/target"
 	"shoal/peer/ops/adminapi"
@@ -105,8 +106,8 @@ func (b Backups) status(ctx context.Context) (status *adminapi.BackupStatus, pro
 	if err != nil || settings.To == "" {
 		return nil, nil, err
 	}
-	return &adminapi.BackupStatus{Settings: settings.WithDefaults(), State: state, Next: backupfile.Next(settings, state)},
-		backupfile.Problems(settings, state, b.Clock.Now()), nil
+	return &adminapi.BackupStatus{Settings: settings.WithDefaults(), State: state, Next: backupplan.Next(settings, state)},
+		backupplan.Problems(settings, state, b.Clock.Now()), nil
 }
 
 func (b Backups) settings(ctx context.Context) (map[string]string, error) {
@@ -128,15 +129,15 @@ func (b Backups) set(ctx context.Context, name, value string, progress func(stri
 		if every, err := moment.Duration(value); err == nil && strings.ContainsAny(value, "dD") {
 			value = every.String() // peers of version 0.2 read this value, and know no days
 		}
-		if _, err := backupfile.ParseSchedule(value); err != nil {
+		if _, err := backupplan.ParseSchedule(value); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		return b.Records.BackupBook().Change(ctx, func(s *backupfile.Settings) { s.Schedule = value })
+		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.Schedule = value })
 	default:
-		if _, err := backupfile.ParseKeep(value); err != nil {
+		if _, err := backupplan.ParseKeep(value); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		return b.Records.BackupBook().Change(ctx, func(s *backupfile.Settings) { s.Keep = value })
+		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.Keep = value })
 	}
 }
 
@@ -155,7 +156,7 @@ func (b Backups) setKey(ctx context.Context, key string) error {
 	} else if _, err := backupfile.PublicLock(key); err != nil {
 		return fmt.Errorf("%s: %w", adminapi.SettingBackupKey, err)
 	}
-	return b.Records.BackupBook().Change(ctx, func(s *backupfile.Settings) { s.For = key })
+	return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.For = key })
 }
 
 // placeTimeout bounds how long a place for backups may take to show what it holds.
@@ -167,7 +168,7 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 		return err
 	}
 	if to == off {
-		return b.Records.BackupBook().Change(ctx, func(s *backupfile.Settings) { s.To = "" })
+		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.To = "" })
 	}
 	settings, _, err := b.Records.BackupBook().Backups(ctx)
 	if err != nil {
@@ -186,7 +187,7 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 	if _, err := serving.Backups.List(looking, to); err != nil {
 		return fmt.Errorf("%s: %w; nothing was changed", adminapi.SettingBackupTo, err)
 	}
-	if err := b.Records.BackupBook().Change(ctx, func(s *backupfile.Settings) { s.To = to }); err != nil {
+	if err := b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.To = to }); err != nil {
 		return err
 	}
 	progress("the first backup starts within a minute: see `peer backup list`")

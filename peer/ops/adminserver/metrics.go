@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"shoal/mesh/membership"
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/health/alerts"
 	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
-	"shoal/peer/state/backupfile"
 )
 
 // alive says by peer ID whether gossip reaches a peer.
@@ -82,7 +82,7 @@ func (s State) Metrics(ctx context.Context) alerts.Metrics {
 		f.DiskFree, f.DiskSize = free, size
 	}
 	if settings, state, err := s.Records.BackupBook().Backups(ctx); err == nil && settings.To != "" {
-		f.Backups = &alerts.Backups{Last: state.Last.Time, Due: backupfile.Due(settings, state), Failed: state.Failed != ""}
+		f.Backups = &alerts.Backups{Last: state.Last.Time, Due: backupplan.Due(settings, state), Failed: state.Failed != ""}
 	}
 	if serving, err := s.serving(); err == nil {
 		f.Sites = serving.Edge.Sites()

@@ -18,29 +18,25 @@ import (
 	"time"
 
 	"k8s.io/client-go/kubernetes"
+
+	"shoal/peer/ops/cis/finding"
 )
 
 // Benchmark is the version whose numbers are used.
 const Benchmark = "CIS Kubernetes Benchmark 1.12"
 
-// State is how a peer stands to an item.
-type State string
+// The results of an audit.
+type (
+	State  = finding.State
+	Result = finding.Result
+)
 
 // The states.
 const (
-	Pass          State = "pass"
-	Fail          State = "fail"
-	NotApplicable State = "not applicable"
+	Pass          = finding.Pass
+	Fail          = finding.Fail
+	NotApplicable = finding.NotApplicable
 )
-
-// Result is one item.
-type Result struct {
-	Number   string `json:"number"`
-	Title    string `json:"title"`
-	State    State  `json:"state"`
-	Evidence string `json:"evidence"`         // what was read, or why the item does not apply
-	Remedy   string `json:"remedy,omitempty"` // of a failed one
-}
 
 // Facts is what can be read of a running peer.
 type Facts struct {

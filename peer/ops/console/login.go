@@ -13,22 +13,14 @@ import (
 
 	"shoal/peer/ops/console/page"
 	"shoal/peer/ops/console/sso"
-	"shoal/peer/state/records"
 )
-
-// Link is a single-use login link for the user who requested it.
-type Link struct {
-	Code string `json:"code"`
-	// Host is the web UI's host name, if it has one.
-	Host string `json:"host,omitempty"`
-}
 
 func (q *question) link() (any, error) {
 	session, err := q.Access.SessionOf(q.request)
 	if err != nil {
 		return nil, apierrors.NewBadRequest(err.Error())
 	}
-	link := Link{Code: rand.Text()}
+	link := page.Link{Code: rand.Text()}
 	if link.Host, err = q.Cluster.PageHost(q.ctx); err != nil {
 		return nil, err
 	}
@@ -66,7 +58,7 @@ func (a authenticator) Enter(ctx context.Context, ticket page.Ticket) (string, e
 		return a.exchange(ctx, ticket)
 	}
 	session, err := a.Records.UseLink(ctx, ticket.Code)
-	if err != nil && !errors.Is(err, records.ErrLinkUsed) {
+	if err != nil && !errors.Is(err, page.ErrLinkUsed) {
 		return "", errors.New("the link cannot be checked now: the cluster may have lost quorum")
 	}
 	if err != nil {

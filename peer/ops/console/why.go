@@ -11,6 +11,7 @@ import (
 
 	"shoal/consensus/store"
 	"shoal/peer/diagnose"
+	"shoal/peer/diagnose/answer"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/history"
 	"shoal/placement"
@@ -27,7 +28,7 @@ func (q *question) explain() (e *diagnose.Explanation, pod *corev1.Pod, seen, wh
 		})
 		return e, pod, seen, whole, err
 	}
-	address, err := diagnose.ParseURL(q.query.Get("url"))
+	address, err := answer.ParseURL(q.query.Get("url"))
 	if err != nil {
 		return nil, nil, nil, nil, apierrors.NewBadRequest(err.Error())
 	}

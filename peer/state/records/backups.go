@@ -7,7 +7,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/peer/state/backupfile"
+	"shoal/peer/backup/backupplan"
 )
 
 // BackupBook has the records of the cluster's own backups.
@@ -17,9 +17,9 @@ type BackupBook struct{ records *Records }
 func (r *Records) BackupBook() BackupBook { return BackupBook{r} }
 
 // Backups reads what backups the cluster makes by itself, and what became of them, from this host's copy.
-func (b BackupBook) Backups(ctx context.Context) (backupfile.Settings, backupfile.State, error) {
-	var settings backupfile.Settings
-	var state backupfile.State
+func (b BackupBook) Backups(ctx context.Context) (backupplan.Settings, backupplan.State, error) {
+	var settings backupplan.Settings
+	var state backupplan.State
 	if _, err := b.records.read(ctx, backupSettingsKey, consensus.Local, &settings); err != nil {
 		return settings, state, err
 	}
@@ -29,15 +29,15 @@ func (b BackupBook) Backups(ctx context.Context) (backupfile.Settings, backupfil
 
 // Change alters which backups are made. They have a record of their own, since peers of the first release would drop what they do not
 // know from the other settings.
-func (b BackupBook) Change(ctx context.Context, alter func(*backupfile.Settings)) error {
-	return change(ctx, b.records, backupSettingsKey, func(s *backupfile.Settings) {
+func (b BackupBook) Change(ctx context.Context, alter func(*backupplan.Settings)) error {
+	return change(ctx, b.records, backupSettingsKey, func(s *backupplan.Settings) {
 		alter(s)
 		s.Changed = b.records.now()
 	})
 }
 
 // NoteBackup alters what is known about the cluster's backups.
-func (b BackupBook) NoteBackup(ctx context.Context, alter func(*backupfile.State)) error {
+func (b BackupBook) NoteBackup(ctx context.Context, alter func(*backupplan.State)) error {
 	return change(ctx, b.records, backupStateKey, alter)
 }
 

@@ -5,12 +5,12 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"time"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
 	"shoal/peer/health/alerts"
+	"shoal/peer/ops/console/page"
 	"shoal/peer/pki"
 )
 
@@ -61,12 +61,6 @@ func (r *Records) NoteTold(ctx context.Context, told alerts.Told) error {
 	return change(ctx, r, toldKey, func(record *alerts.Told) { *record = told })
 }
 
-// LinkLife is how long a link to the page can be used.
-const LinkLife = 5 * time.Minute
-
-// ErrLinkUsed is the answer to a code that opens nothing.
-var ErrLinkUsed = errors.New("this link was used already, or is older than five minutes")
-
 // linkKey does not tell the code to who reads the store.
 func linkKey(code string) string {
 	sum := sha256.Sum256([]byte(code))
@@ -79,17 +73,17 @@ func (r *Records) AddLink(ctx context.Context, code string, session pki.Session)
 	if err != nil {
 		return err
 	}
-	return r.write(ctx, store.Op{Key: linkKey(code), Value: value, Expires: r.now().Add(LinkLife).UnixMilli()})
+	return r.write(ctx, store.Op{Key: linkKey(code), Value: value, Expires: r.now().Add(page.LinkLife).UnixMilli()})
 }
 
-// UseLink is that exchange. Errors: ErrLinkUsed; the store's.
+// UseLink is that exchange. Errors: page.ErrLinkUsed; the store's.
 func (r *Records) UseLink(ctx context.Context, code string) (session pki.Session, err error) {
 	kv, found, err := r.get(ctx, linkKey(code), consensus.Linearizable)
 	if err != nil {
 		return session, err
 	}
 	if !found || kv.Expires <= r.now().UnixMilli() {
-		return session, ErrLinkUsed
+		return session, page.ErrLinkUsed
 	}
 	result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
 		Conditions: []store.Condition{{Key: kv.Key, Revision: kv.Mod}}, Ops: []store.Op{{Key: kv.Key, Delete: true}},
@@ -98,7 +92,7 @@ func (r *Records) UseLink(ctx context.Context, code string) (session pki.Session
 		return session, err
 	}
 	if !result.OK {
-		return session, ErrLinkUsed
+		return session, page.ErrLinkUsed
 	}
 	return session, json.Unmarshal(kv.Value, &session)
 }

@@ -11,8 +11,8 @@
 //	/shoal/crashing/<node name>    [crashlog.Report], as JSON: why a peer does not come up; expires  marks.go
 //	/shoal/pressed/<peer ID>       why a peer should lead nothing for a while; expires   marks.go
 //	/shoal/settings                [Settings], as JSON                                   settings.go
-//	/shoal/backup/settings         backupfile.Settings, as JSON                              backups.go
-//	/shoal/backup/state            backupfile.State, as JSON                                 backups.go
+//	/shoal/backup/settings         backupplan.Settings, as JSON                              backups.go
+//	/shoal/backup/state            backupplan.State, as JSON                                 backups.go
 //	/shoal/certificates            [Certifying], as JSON                                 certifying.go
 //	/shoal/ingresses               [Adopted], as JSON: whose Ingresses are served, too     adopted.go
 //	/shoal/gateway                 [GatewaySettings], as JSON                            gateway.go

@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/peer/state/backupfile"
+	"shoal/peer/backup/backupplan"
 	"shoal/placement/replvol"
 )
 
@@ -28,7 +28,7 @@ func (p *pass) followBinding(r *replvol.Record) {
 }
 
 // scheduleBackup makes a volume's backup due after each cluster backup. A volume that is younger than the cluster backup waits for the next one.
-func (p *pass) scheduleBackup(r *replvol.Record, settings backupfile.Settings, state backupfile.State) {
+func (p *pass) scheduleBackup(r *replvol.Record, settings backupplan.Settings, state backupplan.State) {
 	switch pv := p.byHandle[r.Name]; {
 	case settings.To == "" || r.Backup.Off:
 		r.Backup.Due, r.Backup.Waiting, r.Backup.Failed, r.Backup.Broken = time.Time{}, time.Time{}, "", ""

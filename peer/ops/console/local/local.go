@@ -22,7 +22,6 @@ import (
 	"time"
 
 	"shoal/peer/ops/console/page"
-	"shoal/peer/state/records"
 )
 
 // Server is the page with its way to the cluster.
@@ -105,7 +104,7 @@ func (s *Server) Code() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	code := rand.Text()
-	s.codes[code] = time.Now().Add(records.LinkLife)
+	s.codes[code] = time.Now().Add(page.LinkLife)
 	return code
 }
 
@@ -118,7 +117,7 @@ func (s *Server) Enter(_ context.Context, ticket page.Ticket) (string, error) {
 	defer s.mu.Unlock()
 	until := s.codes[ticket.Code]
 	if delete(s.codes, ticket.Code); time.Now().After(until) {
-		return "", records.ErrLinkUsed
+		return "", page.ErrLinkUsed
 	}
 	return s.token, nil
 }

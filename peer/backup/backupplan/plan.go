@@ -1,4 +1,5 @@
-package backupfile
+// Package backupplan has the settings and state of scheduled backups, and decides when one is due and which are kept.
+package backupplan
 
 import (
 	"errors"

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"slices"
@@ -9,8 +9,8 @@ import (
 
 // A renamed flag keeps its released name through kong's `aliases` tag, on the command line and in the configuration file.
 
-// isLongName reports whether word is --NAME for the flag's name or one of its aliases.
-func isLongName(flag *kong.Flag, word string) bool {
+// IsLongName reports whether word is --NAME for the flag's name or one of its aliases.
+func IsLongName(flag *kong.Flag, word string) bool {
 	name, long := strings.CutPrefix(word, "--")
 	return long && (name == flag.Name || slices.Contains(flag.Aliases, name))
 }

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"cmp"
@@ -6,14 +6,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"time"
-
-	"golang.org/x/term"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
-	"shoal/peer/diagnose"
+	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 )
 
@@ -33,12 +30,12 @@ type alertsDefaultCommand struct {
 }
 
 // Run lists the problems on a terminal. Redirected output stays what it was in 0.2, the rules, because scripts depend on that.
-func (c alertsDefaultCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+func (c alertsDefaultCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	if c.Grafana {
 		return alertsDashboardCommand{}.Run(std)
 	}
-	if file, is := std.Out.(*os.File); is && term.IsTerminal(int(file.Fd())) {
-		return (&alertsListCommand{}).Run(ctx, root, std)
+	if stdio.IsTerminal(std.Out) {
+		return (&alertsListCommand{}).Run(ctx, source, std)
 	}
 	fmt.Fprintln(std.Err, "Printing the Prometheus rules (peer alerts rules). For the current problems, use: peer alerts list")
 	return alertsRulesCommand{}.Run(std)
@@ -69,16 +66,16 @@ type alertsListCommand struct {
 }
 
 // Run prints the list of problems.
-func (c *alertsListCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	a, err := c.Connect(root.source())
+func (c *alertsListCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	a, err := c.Connect(source)
 	if err != nil {
 		return err
 	}
 	var list struct {
 		Items []alerts.Condition `json:"items"`
-		Stale *diagnose.Stale    `json:"stale,omitempty"`
+		Stale *answer.Stale      `json:"stale,omitempty"`
 	}
-	if err := ask(ctx, a, http.MethodGet, "conditions", nil, &list); err != nil {
+	if err := Ask(ctx, a, http.MethodGet, "conditions", nil, &list); err != nil {
 		return err
 	}
 	if c.Output == "json" {
@@ -92,7 +89,7 @@ func (c *alertsListCommand) Run(ctx context.Context, root *grammar, std stdio.St
 	return nil
 }
 
-func printStale(out io.Writer, stale *diagnose.Stale) {
+func printStale(out io.Writer, stale *answer.Stale) {
 	if stale != nil {
 		stdio.Paragraph(out, "", stale.Message)
 		fmt.Fprintln(out)

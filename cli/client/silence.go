@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"cmp"
@@ -15,14 +15,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/rand"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/util/retry"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
 	"shoal/internal/spelling"
-	"shoal/peer/diagnose"
+	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 )
 
@@ -54,11 +53,11 @@ func (c *silenceCommand) silence(now time.Time) (alerts.Silence, error) {
 		return s, fmt.Errorf("there is no alert %q: `peer alerts rules` lists them", c.Alert)
 	}
 	if word, name, both := strings.Cut(c.Object, "/"); both {
-		kind := diagnose.KindNamed(word)
-		if kind == nil || name == "" {
+		kind := answer.KindNamed(word)
+		if kind == "" || name == "" {
 			return s, fmt.Errorf("%q is not KIND/NAME, such as deployment/web; for a namespace use -n", c.Object)
 		}
-		if s.Subject = strings.ToLower(kind.Name) + "/" + name; !kind.Namespaced() {
+		if s.Subject = strings.ToLower(kind) + "/" + name; !answer.Namespaced(kind) {
 			s.Namespace = ""
 		}
 	}
@@ -66,12 +65,12 @@ func (c *silenceCommand) silence(now time.Time) (alerts.Silence, error) {
 }
 
 // Run adds the silence.
-func (c *silenceCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+func (c *silenceCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	s, err := c.silence(time.Now())
 	if err != nil {
 		return err
 	}
-	err = changeSilences(ctx, c.Flags, root, func(active []alerts.Silence) ([]alerts.Silence, error) { return append(active, s), nil })
+	err = changeSilences(ctx, c.Flags, source, func(active []alerts.Silence) ([]alerts.Silence, error) { return append(active, s), nil })
 	if err == nil {
 		fmt.Fprintf(std.Out, "Silenced until %s. To end the silence earlier: peer alerts unsilence %s\n", s.Until.Local().Format(time.DateTime), s.ID)
 	}
@@ -84,8 +83,8 @@ type unsilenceCommand struct {
 }
 
 // Run removes the silence.
-func (c *unsilenceCommand) Run(ctx context.Context, root *grammar) error {
-	return changeSilences(ctx, c.Flags, root, func(active []alerts.Silence) ([]alerts.Silence, error) {
+func (c *unsilenceCommand) Run(ctx context.Context, source *connect.Source) error {
+	return changeSilences(ctx, c.Flags, source, func(active []alerts.Silence) ([]alerts.Silence, error) {
 		i := slices.IndexFunc(active, func(s alerts.Silence) bool { return s.ID == c.ID })
 		if i < 0 {
 			return nil, fmt.Errorf("there is no active silence %q: `peer alerts silences` lists them", c.ID)
@@ -97,8 +96,8 @@ func (c *unsilenceCommand) Run(ctx context.Context, root *grammar) error {
 type silencesCommand struct{ connect.Flags }
 
 // Run prints the active silences.
-func (c *silencesCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	configMaps, err := systemConfigMaps(c.Flags, root)
+func (c *silencesCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	configMaps, err := systemConfigMaps(c.Flags, source)
 	if err != nil {
 		return err
 	}
@@ -114,12 +113,12 @@ func (c *silencesCommand) Run(ctx context.Context, root *grammar, std stdio.Stre
 	return table.Print(std.Out)
 }
 
-func systemConfigMaps(f connect.Flags, root *grammar) (typedcorev1.ConfigMapInterface, error) {
-	loader, config, err := f.Load(root.source())
+func systemConfigMaps(f connect.Flags, source *connect.Source) (typedcorev1.ConfigMapInterface, error) {
+	cluster, err := f.Connect(source)
 	if err != nil {
 		return nil, err
 	}
-	client, err := typedcorev1.NewForConfig(connect.FailOver(func() clientcmd.ClientConfig { return loader })(config))
+	client, err := typedcorev1.NewForConfig(cluster.Config)
 	if err != nil {
 		return nil, err
 	}
@@ -127,8 +126,8 @@ func systemConfigMaps(f connect.Flags, root *grammar) (typedcorev1.ConfigMapInte
 }
 
 // changeSilences replaces the active silences, which also drops the expired ones.
-func changeSilences(ctx context.Context, f connect.Flags, root *grammar, change func([]alerts.Silence) ([]alerts.Silence, error)) error {
-	configMaps, err := systemConfigMaps(f, root)
+func changeSilences(ctx context.Context, f connect.Flags, source *connect.Source, change func([]alerts.Silence) ([]alerts.Silence, error)) error {
+	configMaps, err := systemConfigMaps(f, source)
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
@@ -15,10 +16,11 @@ import (
 type setCommand struct {
 	Name  string  `arg:"" optional:"" help:"The setting: ${settings}. Omit to show all."`
 	Value *string `arg:"" optional:"" dashes:"" help:"The new value, which may begin with dashes. Omit to show the setting."`
+	connect.Flags
 }
 
 // Run changes one setting, or prints it, or all.
-func (s *setCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+func (s *setCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	if name, value, both := strings.Cut(s.Name, "="); both { // as `peer status` writes them
 		if s.Value != nil {
 			return fmt.Errorf("one setting at a time: peer set %s %s", name, value)
@@ -28,10 +30,14 @@ func (s *setCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) 
 	if s.Value != nil && *s.Value == "" {
 		return fmt.Errorf("no value for %s: an empty value, as from an unset variable, changes nothing", s.Name)
 	}
-	if s.Value != nil {
-		return root.local().Set(ctx, s.Name, *s.Value, func(line string) { fmt.Fprintln(std.Out, line) })
+	peer, err := admin(s.Flags, source)
+	if err != nil {
+		return err
 	}
-	settings, err := root.local().Settings(ctx)
+	if s.Value != nil {
+		return peer.Set(ctx, s.Name, *s.Value, func(line string) { fmt.Fprintln(std.Out, line) })
+	}
+	settings, err := peer.Settings(ctx)
 	if err != nil {
 		return err
 	}

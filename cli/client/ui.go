@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"bufio"
@@ -9,20 +9,18 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"os/signal"
 	"os/user"
+	"runtime"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"k8s.io/client-go/rest"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
-	"shoal/peer/ops/console"
 	"shoal/peer/ops/console/local"
-	webpage "shoal/peer/ops/console/page"
+	"shoal/peer/ops/console/page"
 )
 
 type uiCommand struct {
@@ -35,18 +33,18 @@ type uiCommand struct {
 const uiPort = 7480
 
 // Run serves the web UI until ctx ends.
-func (c *uiCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	a, err := c.Connect(root.source())
+func (c *uiCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	a, err := c.Connect(source)
 	if err != nil {
 		return err
 	}
 	if c.Link {
 		return printLink(ctx, a, std)
 	}
-	if err := ask(ctx, a, http.MethodGet, "examples", nil, new(any)); err != nil { // rather here than in the page
+	if err := Ask(ctx, a, http.MethodGet, "examples", nil, new(any)); err != nil { // rather here than in the page
 		return err
 	}
-	peers, err := c.peers(root)
+	peers, err := c.peers(source)
 	if err != nil {
 		return err
 	}
@@ -57,15 +55,15 @@ func (c *uiCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) e
 	ui := local.New(local.NewPeers(peers))
 	server := &http.Server{Handler: ui, ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-	link := func() string { return "http://" + listener.Addr().String() + webpage.Path + "#link=" + ui.Code() }
+	link := func() string { return "http://" + listener.Addr().String() + page.Path + "#link=" + ui.Code() }
 	fmt.Fprintln(std.Out, link())
 	fmt.Fprintln(std.Err, "The link is single-use and expires in five minutes. Press Enter for a new link, or Ctrl-C to stop the web UI.")
-	if screen := os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY") != ""; !screen {
+	if !hasScreen() {
 		fmt.Fprintf(std.Err, "To open the link on another machine, first run there: %s\n", sshLine(listener.Addr().(*net.TCPAddr).Port))
 	} else if !c.NoBrowser {
 		go openBrowser(link())
 	}
-	signal.Ignore(syscall.SIGTTIN) // in the background there is nothing to read, which is no reason to stop
+	allowBackground()
 	go func() {
 		for lines := bufio.NewScanner(std.In); lines.Scan(); {
 			fmt.Fprintln(std.Out, link())
@@ -91,8 +89,8 @@ func (c *uiCommand) listen() (net.Listener, error) {
 }
 
 // peers are all that the kubeconfig lists for its cluster.
-func (c *uiCommand) peers(root *grammar) (peers []local.Peer, err error) {
-	loader, config, err := c.Load(root.source())
+func (c *uiCommand) peers(source *connect.Source) (peers []local.Peer, err error) {
+	loader, config, err := c.Load(source)
 	if err != nil {
 		return nil, err
 	}
@@ -120,8 +118,8 @@ func (c *uiCommand) peers(root *grammar) (peers []local.Peer, err error) {
 }
 
 func printLink(ctx context.Context, a *connect.Cluster, std stdio.Streams) error {
-	var link console.Link
-	if err := ask(ctx, a, http.MethodPost, "links", nil, &link); err != nil {
+	var link page.Link
+	if err := Ask(ctx, a, http.MethodPost, "links", nil, &link); err != nil {
 		return err
 	}
 	where := "https://" + link.Host
@@ -130,8 +128,27 @@ func printLink(ctx context.Context, a *connect.Cluster, std stdio.Streams) error
 		fmt.Fprintln(std.Err, "Browsers warn about the cluster's own certificate: `peer set ui-host NAME` gives the web UI a hostname and another "+
 			"certificate.")
 	}
-	_, err := fmt.Fprintln(std.Out, stdio.Plain(where+webpage.Path+"#link="+link.Code))
+	_, err := fmt.Fprintln(std.Out, stdio.Plain(where+page.Path+"#link="+link.Code))
 	return err
+}
+
+// hasScreen reports whether a browser can be opened where the user sits.
+func hasScreen() bool {
+	if runtime.GOOS == "darwin" || runtime.GOOS == "windows" {
+		return os.Getenv("SSH_CONNECTION") == ""
+	}
+	return os.Getenv("DISPLAY")+os.Getenv("WAYLAND_DISPLAY") != ""
+}
+
+// opener is the command that opens a file with its default application.
+func opener(path string) *exec.Cmd {
+	switch runtime.GOOS {
+	case "darwin":
+		return exec.Command("open", path)
+	case "windows":
+		return exec.Command("rundll32", "url.dll,FileProtocolHandler", path)
+	}
+	return exec.Command("xdg-open", path)
 }
 
 func sshLine(port int) string {
@@ -154,7 +171,7 @@ func openBrowser(link string) {
 	}
 	defer os.Remove(file.Name())
 	fmt.Fprintf(file, `<!doctype html><meta http-equiv="refresh" content="0;url=%s">`, link)
-	if file.Close() == nil && exec.Command("xdg-open", file.Name()).Run() == nil {
+	if file.Close() == nil && opener(file.Name()).Run() == nil {
 		time.Sleep(30 * time.Second) // until the browser has read it
 	}
 }

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"bytes"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
 
 	"shoal/internal/textfile"
 )
@@ -21,10 +20,18 @@ import (
 // none has it complain of something else. So the files that a command names are looked at first: those that it would not understand are handed
 // to it as plain text, and what cannot be understood is named with line and column.
 
-// saved are manifests that kubectl reads from memory.
+// saved are manifests that kubectl reads from converted copies.
 type saved struct {
-	names map[string]string // the users', by the path that kubectl was given in their place
-	files []*os.File        // stay open for as long
+	names    map[string]string // the users', by the path that kubectl was given in their place
+	removers []func()
+}
+
+// remove deletes the converted copies.
+func (s *saved) remove() {
+	for _, remove := range s.removers {
+		remove()
+	}
+	s.removers = nil
 }
 
 // inPlace puts the users' names back into what kubectl says.
@@ -107,15 +114,14 @@ func (s *saved) file(name string) (string, error) {
 	if err != nil || !bytes.Contains(content, []byte{0}) && !loneCR(content) { // a text with zeros is UTF-16
 		return name, err
 	}
-	copied, err := inMemory(text)
+	path, remove, err := privateCopy(text)
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("convert %s to UTF-8: %w", name, err)
 	}
-	path := fmt.Sprintf("/proc/self/fd/%d", copied.Fd())
 	if s.names == nil {
 		s.names = map[string]string{}
 	}
-	s.names[path], s.files = name, append(s.files, copied)
+	s.names[path], s.removers = name, append(s.removers, remove)
 	return path, nil
 }
 
@@ -129,8 +135,16 @@ func (s *saved) standardInput() error {
 	if err != nil {
 		return err
 	}
-	os.Stdin, err = inMemory(text)
-	return err
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	go func() {
+		_, _ = writer.WriteString(text) // kubectl may exit without reading it
+		_ = writer.Close()
+	}()
+	os.Stdin = reader
+	return nil
 }
 
 // asText decodes a manifest and finds what cannot be read in it.
@@ -148,18 +162,4 @@ func asText(name string, content []byte) (string, error) {
 // loneCR reports whether lines end in CR alone.
 func loneCR(content []byte) bool {
 	return bytes.Count(content, []byte("\r")) > bytes.Count(content, []byte("\r\n"))
-}
-
-// inMemory is an open file with a text, which ends with this process.
-func inMemory(text string) (*os.File, error) {
-	fd, err := unix.MemfdCreate("manifest", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, fmt.Errorf("allocate memory for a manifest: %w", err)
-	}
-	file := os.NewFile(uintptr(fd), "manifest")
-	if _, err := file.WriteString(text); err != nil {
-		return nil, err
-	}
-	_, err = file.Seek(0, io.SeekStart)
-	return file, err
 }

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
-	"shoal/peer/diagnose"
+	"shoal/peer/diagnose/answer"
 )
 
 // pastVerbs are the kubectl verbs that can read the history.
@@ -39,10 +39,13 @@ func (p *inThePast) addFlag(kubectl *cobra.Command) {
 	}
 }
 
+// AddHistoryFlags adds --at to a kubectl command tree that is only parsed, not run.
+func AddHistoryFlags(kubectl *cobra.Command) { new(inThePast).addFlag(kubectl) }
+
 // read is called once the flags are.
 func (p *inThePast) read(verb *cobra.Command) (err error) {
 	if flag := verb.Flags().Lookup("at"); flag != nil && flag.Changed {
-		p.at, err = momentOf("--at", p.text)
+		p.at, err = Moment("--at", p.text)
 	}
 	return err
 }
@@ -71,7 +74,7 @@ func (p *inThePast) wrap(next http.RoundTripper) http.RoundTripper {
 		r.URL.RawQuery = query.Encode()
 		response, err := next.RoundTrip(r)
 		if err == nil && response.StatusCode == http.StatusOK && response.Header.Get(moment.Header) == "" &&
-			!strings.Contains(r.URL.Path, diagnose.Path) {
+			!strings.Contains(r.URL.Path, answer.Path) {
 			_ = response.Body.Close()
 			return nil, connect.ErrOlderPeer // it has answered with the present
 		}
@@ -126,19 +129,19 @@ type sinceCommand struct {
 }
 
 // Run prints how the manifests differ between two points in time.
-func (c *sinceCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+func (c *sinceCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	query := url.Values{}
 	for name, text := range map[string]string{"since": c.Since, "until": c.Until} {
 		if text == "" && name == "until" {
 			continue
 		}
-		at, err := momentOf("--"+name, text)
+		at, err := Moment("--"+name, text)
 		if err != nil {
 			return err
 		}
 		query.Set(name, at)
 	}
-	a, err := c.Connect(root.source())
+	a, err := c.Connect(source)
 	if err != nil {
 		return err
 	}
@@ -146,8 +149,8 @@ func (c *sinceCommand) Run(ctx context.Context, root *grammar, std stdio.Streams
 	if c.Namespace != "" && !c.All {
 		resource = "namespaces/" + url.PathEscape(c.Namespace) + "/" + resource
 	}
-	var d diagnose.Differences
-	if err := ask(ctx, a, http.MethodGet, resource, query, &d); err != nil {
+	var d answer.Differences
+	if err := Ask(ctx, a, http.MethodGet, resource, query, &d); err != nil {
 		return err
 	}
 	if c.Output == "json" {
@@ -157,7 +160,7 @@ func (c *sinceCommand) Run(ctx context.Context, root *grammar, std stdio.Streams
 	return nil
 }
 
-func printDifferences(out io.Writer, d *diagnose.Differences) {
+func printDifferences(out io.Writer, d *answer.Differences) {
 	if d.Note != "" {
 		fmt.Fprintf(out, "%s\n\n", stdio.Plain(d.Note))
 	}

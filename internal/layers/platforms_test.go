@@ -1,4 +1,4 @@
-package cli
+package layers
 
 import (
 	"bytes"
@@ -33,7 +33,32 @@ func (s *source) ours() bool { return strings.HasPrefix(s.ImportPath, "shoal/") 
 // has is found. It compiles nothing, since that takes ten minutes.
 func TestTypesForArm64(t *testing.T) {
 	t.Parallel()
-	sources := listSources(t, "arm64", "./peer", "./peer-containerd")
+	checkTypes(t, listSources(t, "linux", "arm64", module+"cli/peer", module+"cli/peer-containerd"), "arm64", 50)
+}
+
+// clientPlatforms are the systems other than Linux that hack/client.sh builds for.
+var clientPlatforms = map[string]string{"darwin": "arm64", "windows": "amd64"}
+
+// TestClientTypesForOtherSystems finds a system call or a Linux-only file in the client.
+func TestClientTypesForOtherSystems(t *testing.T) {
+	for system, arch := range clientPlatforms {
+		t.Run(system, func(t *testing.T) { checkTypes(t, listSources(t, system, arch, module+"cli/peer-client"), arch, 15) })
+	}
+}
+
+// TestClientImports keeps the store, the node and the network out of the client, also where they would compile.
+func TestClientImports(t *testing.T) {
+	for _, s := range listSources(t, "linux", "amd64", module+"cli/peer-client") {
+		for _, part := range []string{module + "consensus", module + "runtime", module + "mesh", "k8s.io/kubernetes"} {
+			if s.ImportPath == part || strings.HasPrefix(s.ImportPath, part+"/") {
+				t.Errorf("the client depends on %s: move the types that it needs to a package of their own", s.ImportPath)
+			}
+		}
+	}
+}
+
+func checkTypes(t *testing.T, sources []*source, arch string, atLeast int) {
+	t.Helper()
 	set := token.NewFileSet()
 	if err := parseSources(set, sources); err != nil {
 		t.Fatal(err)
@@ -57,23 +82,23 @@ func TestTypesForArm64(t *testing.T) {
 				}
 				return nil, fmt.Errorf("package %s is not in the list", path)
 			}),
-			Sizes:            types.SizesFor("gc", "arm64"),
+			Sizes:            types.SizesFor("gc", arch),
 			IgnoreFuncBodies: !s.ours(),
 			Error:            func(err error) { t.Error(err) },
 		}
 		checked[s.ImportPath], _ = config.Check(s.ImportPath, set, s.files, nil) // its errors have been reported
 		s.files = nil
 	}
-	if ours < 50 {
+	if ours < atLeast {
 		t.Errorf("only %d packages of %d are ours", ours, len(sources))
 	}
 }
 
 // listSources lists packages and all that they import, each behind its own imports.
-func listSources(t *testing.T, arch string, packages ...string) []*source {
+func listSources(t *testing.T, system, arch string, packages ...string) []*source {
 	t.Helper()
 	command := exec.CommandContext(t.Context(), "go", append([]string{"list", "-deps", "-json=ImportPath,Dir,GoFiles,ImportMap"}, packages...)...)
-	command.Env = append(os.Environ(), "GOARCH="+arch, "CGO_ENABLED=0")
+	command.Env = append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0")
 	var said bytes.Buffer
 	command.Stderr = &said
 	out, err := command.Output()

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"cmp"
@@ -14,7 +14,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
-	"shoal/peer/diagnose"
+	"shoal/peer/diagnose/answer"
 )
 
 type whyCommand struct {
@@ -28,33 +28,33 @@ type whyCommand struct {
 
 // explanation is the server's answer together with the log that the client has read.
 type explanation struct {
-	diagnose.Explanation
+	answer.Explanation
 	// Logs are the last lines of the log that Crash names. LogsError says why they could not be read.
 	Logs      []string `json:"logs,omitempty"`
 	LogsError string   `json:"logsError,omitempty"`
 }
 
-// target reads the arguments. For a URL, the kind is diagnose.KindURL.
-func (c *whyCommand) target(namespace string) (diagnose.Ref, error) {
-	ref, text := diagnose.Ref{Namespace: cmp.Or(c.Namespace, namespace)}, c.Object
+// target reads the arguments. For a URL, the kind is answer.KindURL.
+func (c *whyCommand) target(namespace string) (answer.Ref, error) {
+	ref, text := answer.Ref{Namespace: cmp.Or(c.Namespace, namespace)}, c.Object
 	if c.Name != "" {
-		if diagnose.KindNamed(text) == nil {
+		if answer.KindNamed(text) == "" {
 			return ref, fmt.Errorf("%q is not a kind that peer why knows: try pod, deployment, service, ingress, httproute, pvc or node", text)
 		}
 		text += "/" + c.Name
 	}
 	before, after, both := strings.Cut(text, "/")
-	switch kind := diagnose.KindNamed(before); {
-	case strings.Contains(before, ":") || both && strings.Contains(before, ".") && kind == nil:
-		address, err := diagnose.ParseURL(text)
+	switch kind := answer.KindNamed(before); {
+	case strings.Contains(before, ":") || both && strings.Contains(before, ".") && kind == "":
+		address, err := answer.ParseURL(text)
 		if err != nil {
 			return ref, err
 		}
-		ref.Kind, ref.Name = diagnose.KindURL, address.String()
+		ref.Kind, ref.Name = answer.KindURL, address.String()
 		return ref, nil
 	case !both:
 		ref.Name = text
-	case kind != nil:
+	case kind != "":
 		ref.Kind, ref.Name = before, after
 	case c.Namespace != "" && before != c.Namespace: // the kind of a custom controller, such as rollout/web
 		ref.Kind, ref.Name = before, after
@@ -68,24 +68,24 @@ func (c *whyCommand) target(namespace string) (diagnose.Ref, error) {
 }
 
 // otherMeaning is what to try if ref does not exist. A namespace may be named like a kind (ingress/controller-0), and a name may be a hostname.
-func (c *whyCommand) otherMeaning(ref diagnose.Ref) (_ diagnose.Ref, ambiguous bool) {
+func (c *whyCommand) otherMeaning(ref answer.Ref) (_ answer.Ref, ambiguous bool) {
 	if strings.Contains(ref.Kind, ".") || ref.Kind == "" && strings.Contains(ref.Name, ".") {
-		return diagnose.Ref{Kind: diagnose.KindURL, Namespace: ref.Namespace, Name: c.Object}, true
+		return answer.Ref{Kind: answer.KindURL, Namespace: ref.Namespace, Name: c.Object}, true
 	}
-	return diagnose.Ref{Namespace: ref.Kind, Name: ref.Name}, ref.Kind != "" && ref.Kind != diagnose.KindURL && c.Name == ""
+	return answer.Ref{Namespace: ref.Kind, Name: ref.Name}, ref.Kind != "" && ref.Kind != answer.KindURL && c.Name == ""
 }
 
 // Run prints the chain from an object to its first broken link, and how to fix that.
-func (c *whyCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+func (c *whyCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	query := url.Values{"replay": {"true"}}
 	if c.At != "" {
-		at, err := momentOf("--at", c.At)
+		at, err := Moment("--at", c.At)
 		if err != nil {
 			return err
 		}
 		query.Set(moment.Parameter, at)
 	}
-	a, err := c.Connect(root.source())
+	a, err := c.Connect(source)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (c *whyCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) 
 	}
 	e, err := explain(ctx, a, ref, query)
 	if other, ambiguous := c.otherMeaning(ref); err != nil && ambiguous {
-		if second, failed := explain(ctx, a, other, query); failed == nil && second.Reason != diagnose.ReasonNoRoute {
+		if second, failed := explain(ctx, a, other, query); failed == nil && second.Reason != answer.ReasonNoRoute {
 			e, err = second, nil
 		}
 	}
@@ -113,12 +113,12 @@ func (c *whyCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) 
 	return printExplanation(std.Out, &e)
 }
 
-func explain(ctx context.Context, a *connect.Cluster, ref diagnose.Ref, query url.Values) (e explanation, err error) {
-	if query.Set("kind", ref.Kind); ref.Kind == diagnose.KindURL {
+func explain(ctx context.Context, a *connect.Cluster, ref answer.Ref, query url.Values) (e explanation, err error) {
+	if query.Set("kind", ref.Kind); ref.Kind == answer.KindURL {
 		query.Set("url", ref.Name)
 		ref.Name = "url"
 	}
-	err = ask(ctx, a, http.MethodGet, "namespaces/"+url.PathEscape(ref.Namespace)+"/explanations/"+url.PathEscape(ref.Name), query, &e)
+	err = Ask(ctx, a, http.MethodGet, "namespaces/"+url.PathEscape(ref.Namespace)+"/explanations/"+url.PathEscape(ref.Name), query, &e)
 	return e, err
 }
 
@@ -130,7 +130,7 @@ const (
 )
 
 // lastLines reads the end of a container's log. A restart may have moved the log since the diagnosis, so the other run is tried too.
-func lastLines(ctx context.Context, a *connect.Cluster, namespace, pod string, crash diagnose.Crash) (lines []string, err error) {
+func lastLines(ctx context.Context, a *connect.Cluster, namespace, pod string, crash answer.Crash) (lines []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	for i, previous := range []bool{crash.Previous, !crash.Previous} {
@@ -187,7 +187,7 @@ func printExplanation(out io.Writer, e *explanation) error {
 		fmt.Fprintln(out, "\nThe log cannot be read: "+stdio.Plain(e.LogsError))
 	}
 	// Why a pod is on its node matters only when nothing is wrong with the pod.
-	scheduling := e.Node == "" || e.Severity == diagnose.Well || e.Severity == diagnose.Done
+	scheduling := e.Node == "" || e.Severity == answer.Well || e.Severity == answer.Done
 	if e.Choice != "" && e.About.Kind == "Pod" {
 		fmt.Fprintln(out)
 		stdio.Paragraph(out, "", e.Choice)
@@ -211,7 +211,7 @@ func printExplanation(out io.Writer, e *explanation) error {
 	return nil
 }
 
-func explanationTables(out io.Writer, e *diagnose.Explanation, scheduling bool) (tables []*stdio.Table) {
+func explanationTables(out io.Writer, e *answer.Explanation, scheduling bool) (tables []*stdio.Table) {
 	if len(e.Way) > 0 && e.About.Kind == "Pod" {
 		stages := stdio.NewTable(out, "STAGE", "STATE", "SINCE", "DETAIL")
 		for _, step := range e.Way {
@@ -240,7 +240,8 @@ func explanationTables(out io.Writer, e *diagnose.Explanation, scheduling bool) 
 	if len(e.Warnings) > 0 {
 		warnings := stdio.NewTable(out, "RECENT WARNING", "LAST SEEN", "OBJECT", "MESSAGE")
 		for _, w := range e.Warnings {
-			warnings.Row(stdio.Plain(w.Reason), w.At.Local().Format(time.TimeOnly), stdio.Plain(strings.ToLower(w.About.Kind)+"/"+w.About.Name), stdio.Plain(w.Message))
+			warnings.Row(stdio.Plain(w.Reason), w.At.Local().Format(time.TimeOnly), stdio.Plain(strings.ToLower(w.About.Kind)+"/"+w.About.Name),
+				stdio.Plain(w.Message))
 		}
 		tables = append(tables, warnings)
 	}

@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"errors"
@@ -23,8 +23,8 @@ import (
 // dashes marks, in the grammar, an argument that is users' text.
 const dashes = "dashes"
 
-// plainWords returns the words of a command of ours as kong understands them. Its error names a flag whose value is missing.
-func plainWords(program *kong.Node, args []string) ([]string, error) {
+// PlainWords returns the words of a command of ours as kong understands them. Its error names a flag whose value is missing.
+func PlainWords(program *kong.Node, args []string) ([]string, error) {
 	node, given := program, 0 // the command, and how many of its arguments
 	var plain, texts []string
 	for i := 0; i < len(args) && !node.Passthrough; i++ {
@@ -46,7 +46,7 @@ func plainWords(program *kong.Node, args []string) ([]string, error) {
 		case flag == nil && given < len(node.Positional) && node.Positional[given].Tag.Has(dashes):
 			texts = append(texts, word)
 			given++
-		case flag == nil || flag.IsBool() || !isLongName(flag, word) &&
+		case flag == nil || flag.IsBool() || !IsLongName(flag, word) &&
 			word != "-"+string(flag.Short): // nothing follows it, or kong says what is wrong
 			plain = append(plain, word)
 		case i+1 == len(args) || flagNamed(node, args[i+1]) != nil:
@@ -74,7 +74,7 @@ func flagNamed(node *kong.Node, word string) *kong.Flag {
 	}
 	for _, group := range groups {
 		for _, flag := range group {
-			long := isLongName(flag, name) || flag.Tag.Negatable != "" && name == "--no-"+flag.Name
+			long := IsLongName(flag, name) || flag.Tag.Negatable != "" && name == "--no-"+flag.Name
 			if long || flag.Short != 0 && len(word) > 1 && strings.HasPrefix(word, "-"+string(flag.Short)) && !strings.HasPrefix(word, "--") {
 				return flag
 			}

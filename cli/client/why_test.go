@@ -1,4 +1,4 @@
-package cli
+package client
 
 import (
 	"strings"
@@ -41,16 +41,5 @@ func TestSilenceFlags(t *testing.T) {
 	s, err := (&silenceCommand{Object: "no/peer-2", Namespace: "shop", For: "7d"}).silence(now)
 	if err != nil || s.Subject != "node/peer-2" || s.Namespace != "" || !s.Until.Equal(now.AddDate(0, 0, 7)) {
 		t.Errorf("%+v, %v", s, err)
-	}
-}
-
-// TestAlertsRedirectedPrintsRules: scripts written for 0.2 redirect these commands into files.
-func TestAlertsRedirectedPrintsRules(t *testing.T) {
-	for typed, want := range map[string]string{
-		"alerts": "alert: ShoalPeerLost", "alerts rules": "alert: ShoalPeerLost", "alerts --grafana": `"panels"`, "alerts dashboard": `"panels"`,
-	} {
-		if out, err := invoke(t, Parts{}, strings.Fields(typed)...); err != nil || !strings.Contains(out, want) {
-			t.Errorf("peer %s: %v: %s", typed, err, out)
-		}
 	}
 }

@@ -1,0 +1,4 @@
+package client
+
+// allowBackground does nothing: Windows has no job control.
+func allowBackground() {}

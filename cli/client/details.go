@@ -1,0 +1,86 @@
+package client
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/alecthomas/kong"
+)
+
+// details are the long help texts of this package's commands, by path. Lines that begin with a tab are examples.
+var details = map[string]string{
+	"status": `
+On a node it asks that node's peer; elsewhere it needs an administrator's kubeconfig. Also works without quorum. Problems are listed at the end,
+ each with its fix, and make the exit status 1; docs/troubleshooting.md explains them.
+
+	peer status
+	peer status -o json`,
+	"ui": `
+Prints a single-use link and runs until it is stopped. The web UI acts as the user of your kubeconfig, through any reachable peer.
+
+	peer ui
+	peer ui --link`,
+	"why": `
+Follows the chain from the object to its first broken link, and names the object to fix. For a crash, prints the last log lines. Changes nothing.
+
+	peer why web-976d9c577-cvdlt
+	peer why https://shop.example.com/cart
+	peer why -n shop svc/checkout
+	peer why -n shop deployment/web --at 14:31`,
+	"set": `
+A change applies to all peers immediately. Except on a node, it needs an administrator's kubeconfig.
+
+	peer set
+	peer set voters
+	peer set voters 5
+	peer set replace-after=5m
+	peer set api-address 192.168.1.50
+	peer set dns "$(cat dns.yaml)"
+	peer set acme-ca "$(cat ca.pem)"`,
+	"help": `
+	peer help backup create`,
+	"alerts": `
+Without a subcommand, lists the current problems on a terminal, and prints the Prometheus rules if the output is redirected.
+
+	peer alerts list
+	peer alerts silence node/peer-2 --for 2h`,
+	"alerts list": `
+	peer alerts list
+	peer alerts list -o json`,
+	"alerts rules": `
+	peer alerts rules > shoal-alerts.yaml`,
+	"alerts dashboard": `
+	peer alerts dashboard > shoal-dashboard.json`,
+	"alerts silence": `
+Silenced problems stay in the list. Silencing a cause also silences its effects.
+
+	peer alerts silence node/peer-2 --for 2h --comment "new disk"
+	peer alerts silence -n staging --for 7d
+	peer alerts silence --alert ShoalJobFailed -n shop`,
+	"alerts silences": `
+	peer alerts silences`,
+	"alerts unsilence": `
+	peer alerts unsilence b7kq2x`,
+}
+
+// withDetails gives every command below a node what there is to say about it.
+func withDetails(node *kong.Node, own map[string]string) {
+	for _, command := range node.Children {
+		path := strings.TrimPrefix(command.Path(), "peer ")
+		command.Detail = strings.TrimPrefix(cmp.Or(command.Detail, own[path], details[path]), "\n")
+		if strings.HasPrefix(command.Detail, "\t") {
+			command.Detail = "For example:\n\n" + command.Detail
+		}
+		withDefaults(command)
+		withDetails(command, own)
+	}
+}
+
+// withDefaults adds each flag's default to its help. Kong prints a default only for flags without a placeholder.
+func withDefaults(command *kong.Node) {
+	for _, flag := range command.Flags {
+		if flag.Default != "" && (flag.PlaceHolder != "" || flag.IsBool()) && !strings.Contains(flag.Help, "Default") {
+			flag.Help += " Default: " + flag.Default + "."
+		}
+	}
+}

@@ -1,0 +1,161 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/alecthomas/kong"
+	"github.com/spf13/cobra"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/internal/moment"
+	"shoal/peer/ops/adminapi"
+)
+
+// Root is the kong grammar of a binary. It embeds Commands.
+type Root interface {
+	// Source says where the parsed command looks for its cluster.
+	Source(command *kong.Context) *connect.Source
+	// Complete returns shell completions for the arguments of the binary's own commands, and whether file names apply too.
+	Complete(path string, command *cobra.Command, before []string, typed string) (values []string, files bool)
+}
+
+// Program is the command line of a binary: its grammar and kubectl's verbs.
+type Program struct {
+	Description string
+	NewRoot     func() Root
+	Vars        kong.Vars
+	// Details are the long help texts of the binary's own commands, by path.
+	Details map[string]string
+	// Bindings are further values that Run methods can take.
+	Bindings []any
+	Options  []kong.Option
+}
+
+// Run executes one command line, without the binary's name. Its error is one sentence for the user.
+func (p *Program) Run(ctx context.Context, args []string, std stdio.Streams) error {
+	if len(args) == 0 {
+		args = []string{"--help"}
+	}
+	root, exited := p.NewRoot(), false
+	parser, err := p.Parser(root, std, func(int) { exited = true })
+	if err != nil {
+		return fmt.Errorf("invalid command-line grammar: %w", err)
+	}
+	words, err := PlainWords(parser.Model.Node, nameDiff(parser.Model.Node, Dispatch(args)))
+	if err != nil {
+		return err
+	}
+	command, err := parser.Parse(words)
+	if exited { // --help was asked for and printed
+		return nil
+	}
+	if err != nil {
+		return usageError(err)
+	}
+	// kubectl's verbs handle interrupts themselves, or rely on the default.
+	if selected := command.Selected(); selected != nil && !selected.Passthrough {
+		var stop context.CancelFunc
+		ctx, stop = signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+		defer stop()
+	}
+	command.BindTo(ctx, (*context.Context)(nil))
+	command.BindTo(root, (*Root)(nil))
+	return command.Run(append([]any{p, root, root.Source(command), std}, p.Bindings...)...)
+}
+
+// Parser builds the parser that fills root. It calls exit after it has printed help.
+func (p *Program) Parser(root Root, std stdio.Streams, exit func(int)) (*kong.Kong, error) {
+	options := []kong.Option{
+		kong.Name("peer"),
+		kong.Description(p.Description),
+		kong.Vars{"settings": strings.Join(adminapi.SettingNames(), ", "), "moments": moment.Forms}.CloneWith(p.Vars),
+		kong.Writers(std.Out, std.Err),
+		kong.Exit(exit),
+		kong.ShortUsageOnError(),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
+	}
+	for _, verb := range KubectlVerbs {
+		tags := []string{`cmd:""`, `passthrough:""`}
+		if verb.Hidden {
+			tags = append(tags, `hidden:""`)
+		}
+		options = append(options, kong.DynamicCommand(verb.Name, verb.Help, kubectlGroup, &kubectlCommand{verb: verb.Name}, tags...))
+	}
+	parser, err := kong.New(root, slices.Concat(options, values(), p.Options)...)
+	if err == nil {
+		withDetails(parser.Model.Node, p.Details)
+		describeAliases(parser.Model.Node)
+	}
+	return parser, err
+}
+
+// usageError points to the help of the command that was not understood.
+func usageError(err error) error {
+	var parse *kong.ParseError
+	if !errors.As(err, &parse) {
+		return err
+	}
+	name := "peer"
+	if parse.Context != nil && parse.Context.Selected() != nil {
+		name += " " + parse.Context.Selected().Path()
+		name = strings.ReplaceAll(name, "peer peer", "peer")
+	}
+	return fmt.Errorf("%w (see `%s --help`)", err, name)
+}
+
+// helpCommand is `peer help`.
+type helpCommand struct {
+	Command []string `arg:"" optional:"" help:"The command, such as 'backup create'. Default: list all commands."`
+}
+
+// Run is the command with --help.
+func (h *helpCommand) Run(ctx context.Context, program *Program, std stdio.Streams) error {
+	return program.Run(ctx, append(h.Command, "--help"), std)
+}
+
+// Dispatch rewrites a non-empty command line so that the command's name comes first, and tells our set and diff from kubectl's.
+func Dispatch(args []string) []string { return verbFirst(whichDiff(whichSet(versionAsked(args)))) }
+
+// versionAsked lets people ask for the version as they ask most programs.
+func versionAsked(args []string) []string {
+	if args[0] == "--version" {
+		return append([]string{"version"}, args[1:]...)
+	}
+	return args
+}
+
+// whichSet tells kubectl's set, as in `peer set image`, from our own. Flags, with values or without, may stand before it.
+func whichSet(args []string) []string {
+	for i, arg := range args {
+		flag := strings.HasPrefix(arg, "-")
+		if arg == "set" && slices.ContainsFunc(args[i+1:], func(a string) bool { return slices.Contains(settable, a) }) {
+			return slices.Concat(args[:i], []string{setOnObjects}, args[i+1:])
+		}
+		if !flag && (i == 0 || !strings.HasPrefix(args[i-1], "-")) {
+			break // another verb
+		}
+	}
+	return args
+}
+
+// verbFirst lets kubectl's flags stand before the verb, as in
+// `peer -n kube-system get pods`: kong would not know them there.
+func verbFirst(args []string) []string {
+	if !strings.HasPrefix(args[0], "-") || slices.Contains([]string{"-h", "--help"}, args[0]) || strings.HasPrefix(args[0], "--data-dir") {
+		return args
+	}
+	for i, arg := range args {
+		if IsKubectl(arg) {
+			return slices.Concat([]string{arg}, args[:i], args[i+1:])
+		}
+	}
+	return args
+}

@@ -1,0 +1,22 @@
+// Command peer-client is the client for macOS, Windows and Linux. Its archives name it peer.
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+
+	"shoal/cli/client"
+	"shoal/cli/client/stdio"
+)
+
+// version is set by the linker: -X main.version=…
+var version = "dev"
+
+func main() {
+	std := stdio.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}
+	if err := client.Standalone(version).Run(context.Background(), os.Args[1:], std); err != nil {
+		fmt.Fprintln(os.Stderr, "peer: "+err.Error())
+		os.Exit(1)
+	}
+}

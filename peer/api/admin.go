@@ -1,0 +1,39 @@
+package api
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/request"
+)
+
+// mounted is a handler for the paths below a prefix.
+type mounted struct {
+	prefix  string
+	handler http.Handler
+}
+
+// ServeAdmin serves the paths below prefix with handler, after authentication, audit and authorization.
+func (s *Server) ServeAdmin(prefix string, handler http.Handler) {
+	s.admin.Store(&mounted{prefix + "/", handler})
+}
+
+// IsAdministrator reports whether a request's user, after impersonation, is in the group system:masters. RBAC would not do: monitoring roles
+// commonly allow every non-resource URL.
+func IsAdministrator(r *http.Request) bool {
+	who, known := request.UserFrom(r.Context())
+	return known && slices.Contains(who.GetGroups(), user.SystemPrivilegedGroup)
+}
+
+func beforeAdmin(admin *atomic.Pointer[mounted], others http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if m := admin.Load(); m != nil && strings.HasPrefix(r.URL.Path, m.prefix) {
+			m.handler.ServeHTTP(w, r)
+			return
+		}
+		others.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,54 @@
+package adminapi
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+)
+
+// RemotePath is the path of the Kubernetes API below which the status and the settings are served.
+const RemotePath = "/shoal-admin"
+
+// Remote serves the status and the settings, and none of the other calls. The caller authenticates; isAdministrator authorizes.
+func Remote(calls Calls, isAdministrator func(*http.Request) bool) http.Handler {
+	mux := http.NewServeMux()
+	handleStatusAndSettings(mux, calls)
+	return http.StripPrefix(RemotePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !isAdministrator(r) {
+			refuse(w, http.StatusForbidden, ErrNotAdministrator)
+			return
+		}
+		r.Body = http.MaxBytesReader(w, r.Body, maxRemoteRequest)
+		mux.ServeHTTP(w, r)
+	}))
+}
+
+// maxRemoteRequest is far more than the largest setting, a bundle of certificates.
+const maxRemoteRequest = 3 << 20
+
+// ErrNotAdministrator is the API's response to other users. Settings name buckets and mail accounts, and a change affects all hosts.
+var ErrNotAdministrator = errors.New("the status and the settings need an administrator's kubeconfig (group system:masters)")
+
+// ErrNotRemote means that the server does not serve RemotePath.
+var ErrNotRemote = errors.New("the server is not a peer of version 0.3 or later: check the kubeconfig's context, or run this command on a node")
+
+// NewRemoteClient is a client of the Kubernetes API at server. Only Status, Diagnose, Settings and Set work.
+func NewRemoteClient(authenticated *http.Client, server string) *Client {
+	return &Client{http: *authenticated, remote: server + RemotePath}
+}
+
+// remoteError explains the failures that happen before a request reaches Remote. It closes the body of such a response.
+func remoteError(response *http.Response, err error) error {
+	if err != nil {
+		return fmt.Errorf("no peer is reachable: %w", errors.Unwrap(err)) // without url.Error's repetition of the request
+	}
+	err = map[int]error{
+		http.StatusUnauthorized: errors.New("the cluster does not accept the kubeconfig's credentials: they may have expired or been revoked"),
+		http.StatusForbidden:    ErrNotAdministrator,
+		http.StatusNotFound:     ErrNotRemote,
+	}[response.StatusCode]
+	if err != nil {
+		_ = response.Body.Close()
+	}
+	return err
+}
