@@ -61,7 +61,8 @@ func (m *migrateCheckCommand) source() (migration.Source, error) {
 		return source, err
 	}
 	source, err := load(m.Kubeconfig)
-	if clientcmd.IsEmptyConfig(err) && m.Kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) == "" && connect.Readable(k3sKubeconfig) {
+	if clientcmd.IsEmptyConfig(err) && m.Kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) == "" &&
+		connect.Readable(k3sKubeconfig) {
 		source, err = load(k3sKubeconfig)
 	}
 	if clientcmd.IsEmptyConfig(err) {

@@ -15,6 +15,7 @@ import (
 	"shoal/mesh/membership"
 	"shoal/peer/api/storage"
 	"shoal/peer/daemon/bootstrap"
+	"shoal/peer/daemon/config"
 	"shoal/peer/daemon/gossip"
 	"shoal/peer/host/sockholder"
 	"shoal/peer/liveness/clock"
@@ -28,7 +29,7 @@ import (
 )
 
 // wireGuardPort is the UDP port of every peer's tunnel.
-const wireGuardPort = 51820
+const wireGuardPort = config.WireGuardPort
 
 // base is what everything else stands on: port, gossip and store.
 type base struct {

@@ -5,8 +5,13 @@
 // *connect.Source and stdio.Streams. Its Help method returns the details of its help, in which lines that begin with a tab are examples.
 package client
 
+import (
+	"shoal/cli/client/setup"
+)
+
 // Commands are the top-level commands of both binaries.
 type Commands struct {
+	Setup  setup.Command `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
 	Status statusCommand `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
 	UI     uiCommand     `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
 	Why    whyCommand    `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 )
 
 // Durability is what a crash of the host, such as a power cut, may cost.
@@ -77,6 +78,9 @@ func (f *File) Abort() error {
 
 // syncName makes a file's name in its directory durable.
 func syncName(path string) error {
+	if runtime.GOOS == "windows" { // where a directory cannot be synced; the client runs there
+		return nil
+	}
 	dir, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return err

@@ -10,8 +10,32 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
-// loginExtension is the extension of a kubeconfig's cluster entry in which `peer setup` records a Login.
-const loginExtension = "shoal.io/ssh"
+// originExtension is the extension of a kubeconfig's cluster entry that holds an Origin.
+const originExtension = "shoal.io/setup"
+
+// Origin is what `peer setup` records about a cluster entry.
+type Origin struct {
+	// ClusterID identifies the cluster also after its CA was rotated.
+	ClusterID string `json:"clusterID"`
+	Login     Login  `json:"ssh,omitzero"`
+}
+
+// Record stores the origin in a cluster entry.
+func (o Origin) Record(cluster *clientcmdapi.Cluster) {
+	text, _ := json.Marshal(o) // strings and a bool always encode
+	if cluster.Extensions == nil {
+		cluster.Extensions = map[string]runtime.Object{}
+	}
+	cluster.Extensions[originExtension] = &runtime.Unknown{Raw: text, ContentType: runtime.ContentTypeJSON}
+}
+
+// RecordedOrigin returns the origin of a cluster entry, which is empty if `peer setup` did not write the entry.
+func RecordedOrigin(cluster *clientcmdapi.Cluster) (origin Origin) {
+	if stored, found := cluster.Extensions[originExtension].(*runtime.Unknown); found && json.Unmarshal(stored.Raw, &origin) == nil {
+		return origin
+	}
+	return Origin{}
+}
 
 // Login says how to run `peer` as root on a node.
 type Login struct {
@@ -23,22 +47,6 @@ type Login struct {
 	Binary string `json:"binary"`
 }
 
-// Record stores the login in a kubeconfig's cluster entry.
-func (l Login) Record(cluster *clientcmdapi.Cluster) {
-	text, _ := json.Marshal(l) // strings and a bool always encode
-	if cluster.Extensions == nil {
-		cluster.Extensions = map[string]runtime.Object{}
-	}
-	cluster.Extensions[loginExtension] = &runtime.Unknown{Raw: text, ContentType: runtime.ContentTypeJSON}
-}
-
-// RecordedLogin returns the login in a cluster entry, if it has one.
-func RecordedLogin(cluster *clientcmdapi.Cluster) (login Login, found bool) {
-	stored, found := cluster.Extensions[loginExtension].(*runtime.Unknown)
-	found = found && json.Unmarshal(stored.Raw, &login) == nil && login.Target != ""
-	return login, found
-}
-
 // LoginOf returns the login for the current context. Without a recorded one, it is fallback with the server's hostname as the target.
 func LoginOf(config *clientcmdapi.Config, fallback Login) Login {
 	current := config.Contexts[config.CurrentContext]
@@ -46,7 +54,7 @@ func LoginOf(config *clientcmdapi.Config, fallback Login) Login {
 		return fallback
 	}
 	cluster := config.Clusters[current.Cluster]
-	if login, found := RecordedLogin(cluster); found {
+	if login := RecordedOrigin(cluster).Login; login.Target != "" {
 		return login
 	}
 	if server, err := url.Parse(cluster.Server); err == nil && server.Hostname() != "" {

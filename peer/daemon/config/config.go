@@ -23,6 +23,9 @@ import (
 	"shoal/runtime/pods"
 )
 
+// WireGuardPort is the UDP port of every peer's tunnel.
+const WireGuardPort = 51820
+
 // What a peer takes when nothing else is said. The ranges are those of every
 // cluster founded without flags; a founded cluster keeps its own for ever.
 const (

@@ -1,0 +1,138 @@
+package setup
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"shoal/cli/client/connect"
+	"shoal/peer/ops/adminapi"
+)
+
+// handshakeTimeout bounds the test of an address from this machine.
+const handshakeTimeout = 5 * time.Second
+
+// connect fetches an administrator's kubeconfig, points it at the addresses that this machine reaches, and saves it.
+func (r *run) connect(ctx context.Context, k *kubeconfig) error {
+	first := r.hosts[0]
+	status, err := r.settle(ctx)
+	var text string
+	if err == nil {
+		text, err = first.shell.Run(ctx, first.peer("kubeconfig"))
+	}
+	if err != nil {
+		return fmt.Errorf("%w\nThe cluster runs, but you have no kubeconfig yet: run the same command again", first.failure(err))
+	}
+	fetched, err := clientcmd.Load([]byte(text))
+	if err == nil {
+		err = clientcmd.Validate(*fetched)
+	}
+	if err != nil || fetched.CurrentContext == "" {
+		return first.failure(errors.Join(errors.New("it returned an unusable kubeconfig"), err))
+	}
+	reached := r.chooseServers(ctx, fetched, status.ClusterID)
+	if err := k.save(fetched); err != nil {
+		return fmt.Errorf("the cluster runs, but the kubeconfig could not be saved: %w", err)
+	}
+	for _, problem := range status.Problems {
+		r.print(r.std.Err, "Warning: "+first.target.String()+": "+problem)
+	}
+	nodes := slices.DeleteFunc(status.Peers, adminapi.PeerStatus.Gone)
+	r.print(r.std.Out, fmt.Sprintf("Cluster %s is ready. Nodes: %d. The current context in %s is now %q.", status.ClusterID, len(nodes), k.path, k.name))
+	if before := k.merged.CurrentContext; before != "" && before != k.name {
+		r.print(r.std.Out, "To switch back: peer config use-context "+connect.Quote(before))
+	}
+	if !reached {
+		server := fetched.Clusters[fetched.Contexts[fetched.CurrentContext].Cluster].Server
+		_, port, _ := net.SplitHostPort(strings.TrimPrefix(server, "https://"))
+		return fmt.Errorf("this machine cannot reach the API at %s or on another node: allow TCP %s from this machine (docs/setup.md)", server, port)
+	}
+	r.print(r.std.Out, "Next, run `peer up` in a directory with a Compose file.")
+	return nil
+}
+
+// chooseServers tests every entry of the fetched kubeconfig from this machine, and makes a reachable one current. It reports whether there is one.
+func (r *run) chooseServers(ctx context.Context, fetched *clientcmdapi.Config, clusterID string) bool {
+	names := slices.Sorted(maps.Keys(fetched.Clusters))
+	current := fetched.Contexts[fetched.CurrentContext]
+	// The current entry is the API address if the cluster has one. The hosts follow in the user's order.
+	preferred := []string{current.Cluster}
+	for _, h := range r.hosts {
+		preferred = append(preferred, h.name())
+	}
+	reachable := make([]bool, len(names))
+	var all sync.WaitGroup
+	for i, name := range names {
+		entry, origin, sshHost := fetched.Clusters[name], connect.Origin{ClusterID: clusterID}, ""
+		if n := slices.IndexFunc(r.hosts, func(h *host) bool { return h.name() == name }); n >= 0 {
+			h := r.hosts[n]
+			sshHost = h.sshHost
+			origin.Login = connect.Login{Target: h.target.Destination(), Port: h.target.Port, Sudo: h.shell.Sudo, Binary: h.binary}
+		}
+		origin.Record(entry)
+		all.Go(func() { reachable[i] = chooseServer(ctx, entry, sshHost) })
+	}
+	all.Wait()
+	for _, name := range append(preferred, names...) {
+		if i := slices.Index(names, name); i >= 0 && reachable[i] {
+			current.Cluster = name
+			return true
+		}
+	}
+	return false
+}
+
+// chooseServer sets an entry's server to the first candidate that is a peer of the cluster, and reports whether there is one. Without one
+// it takes the first candidate, which works once the port is opened.
+func chooseServer(ctx context.Context, entry *clientcmdapi.Cluster, sshHost string) bool {
+	advertised := strings.TrimPrefix(entry.Server, "https://")
+	addresses := candidates(advertised, sshHost)
+	found := slices.IndexFunc(addresses, func(address string) bool { return isPeer(ctx, address, entry.CertificateAuthorityData) })
+	if address := addresses[max(0, found)]; address != advertised {
+		entry.Server, entry.TLSServerName = "https://"+address, connect.ServerName // the certificate lacks the SSH host
+	}
+	return found >= 0
+}
+
+// candidates are the addresses at which a laptop may reach a peer. Cloud hosts advertise a private address and are reached at a public one.
+func candidates(advertised, sshHost string) []string {
+	address, err := netip.ParseAddrPort(advertised)
+	viaSSH := net.JoinHostPort(sshHost, strconv.Itoa(int(address.Port())))
+	switch {
+	case err != nil || sshHost == "" || viaSSH == advertised:
+		return []string{advertised}
+	case address.Addr().IsPrivate() || !address.Addr().IsGlobalUnicast():
+		return []string{viaSSH, advertised}
+	}
+	return []string{advertised, viaSSH}
+}
+
+// isPeer reports whether the server at address has a certificate of the cluster.
+func isPeer(ctx context.Context, address string, ca []byte) bool {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: connect.ServerName}}
+	defer transport.CloseIdleConnections()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+"/version", nil)
+	if err != nil {
+		return false
+	}
+	response, err := transport.RoundTrip(request)
+	return err == nil && response.Body.Close() == nil
+}

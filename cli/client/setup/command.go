@@ -1,0 +1,239 @@
+// Package setup implements `peer setup`, which installs Shoal on hosts over SSH and makes them a cluster.
+//
+// It first inspects every host (facts.go), checks the hosts together (plan.go) and runs the binary's own checks from a temporary directory
+// (check.go). Only then does it change hosts (install.go) and the kubeconfig (kubeconfig.go). All state is on the hosts, so a second run
+// continues where the first was interrupted.
+package setup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/term"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/setup/hostcheck"
+	"shoal/cli/client/setup/remote"
+	"shoal/cli/client/stdio"
+)
+
+// Command is `peer setup`.
+type Command struct {
+	Hosts        []string `arg:"" name:"host" help:"[USER@]HOST[:PORT], or an alias of your SSH configuration. The others join the first host."`
+	From         string   `help:"Directory with the archives and SHA256SUMS. Default: this binary's directory." placeholder:"DIR"`
+	Name         string   `help:"Name of the kubeconfig context. Default: shoal, or the cluster's existing context." placeholder:"NAME"`
+	Kubeconfig   string   `help:"The kubeconfig to add the cluster to. Default: kubectl's." placeholder:"FILE"`
+	Identity     string   `short:"i" help:"SSH private key, as for ssh -i." placeholder:"FILE"`
+	SSHConfig    string   `short:"F" name:"ssh-config" help:"SSH configuration, as for ssh -F." placeholder:"FILE"`
+	AdvertiseSSH bool     `name:"advertise-ssh" help:"Let peers reach each other at the addresses that ssh connects to."`
+	FixFirewall  bool     `help:"Allow pod traffic on hosts where Docker, ufw or firewalld drops it."`
+	NoPortCheck  bool     `help:"Do not test the ports between the hosts."`
+	Yes          bool     `short:"y" help:"Do not ask for confirmation after warnings."`
+}
+
+// Help implements kong.HelpProvider.
+func (*Command) Help() string {
+	return "Checks all hosts before it changes one. Then installs Shoal, creates the cluster on the first host, joins the others, and " +
+		"switches your kubeconfig to the cluster. Run it again to continue after an interruption, or to add hosts.\n\n" +
+		"\tpeer setup root@a root@b root@c\n" +
+		"\tpeer setup --from dist --name staging anna@192.168.77.10:2222\n" +
+		"\tpeer setup root@a root@d"
+}
+
+// run is one execution of the command.
+type run struct {
+	*Command
+	std   stdio.Streams
+	hosts []*host
+
+	printing sync.Mutex
+}
+
+// host is a host with its connection and what is known about it.
+type host struct {
+	facts
+	target remote.Target
+	shell  *remote.Shell
+	// sshHost is the name or address that ssh connects to.
+	sshHost string
+	// advertise is the address to write into the configuration, or empty.
+	advertise string
+	// archive is what gets installed; nil if the installed binary is used.
+	archive *archive
+	// staged is the temporary directory with the unpacked archive.
+	staged string
+	report hostcheck.Report
+}
+
+// Run sets the hosts up.
+func (c *Command) Run(ctx context.Context, std stdio.Streams) error {
+	r := &run{Command: c, std: std}
+	defer func() { _ = r.each(r.hosts, (*host).disconnect) }()
+	kubeconfig, err := r.check(ctx)
+	if err != nil {
+		return fmt.Errorf("%w\nNo host was changed", err)
+	}
+	if err := r.install(ctx); err != nil {
+		return fmt.Errorf("%w\nThe setup is incomplete: run the same command again to continue", err)
+	}
+	return r.connect(ctx, kubeconfig)
+}
+
+func (h *host) disconnect() error {
+	if h.shell != nil {
+		h.shell.Close()
+	}
+	return nil
+}
+
+// cleanup makes a host's shell remove the temporary directory and stop the port test's responder when the connection ends, however it ends.
+const cleanup = `staged= responder=; trap '[ -z "$responder" ] || kill "$responder"; [ -z "$staged" ] || rm -rf "$staged"' EXIT`
+
+// open connects to the hosts one at a time, because ssh and sudo may prompt.
+func (r *run) open(ctx context.Context) error {
+	for _, text := range r.Hosts {
+		target, err := remote.ParseTarget(text)
+		if err != nil {
+			return err
+		}
+		r.hosts = append(r.hosts, &host{target: target})
+	}
+	ssh := r.ssh(ctx)
+	var failures []error
+	for _, h := range r.hosts {
+		r.say(h, "connecting")
+		var err error
+		if h.shell, err = ssh.Open(ctx, h.target); err == nil {
+			h.sshHost = ssh.Hostname(ctx, h.target)
+			err = h.shell.Define(ctx, cleanup)
+		}
+		if err == nil {
+			h.facts, err = inspect(ctx, h.shell)
+		}
+		if failures = append(failures, h.failure(err)); ctx.Err() != nil || errors.Is(err, exec.ErrNotFound) {
+			break
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func (r *run) ssh(ctx context.Context) remote.SSH {
+	ssh := remote.SSH{Notices: func(t remote.Target, line string) { r.print(r.std.Err, t.String()+": "+line) }}
+	if r.Identity != "" {
+		ssh.Args = append(ssh.Args, "-i", r.Identity)
+	}
+	if r.SSHConfig != "" {
+		ssh.Args = append(ssh.Args, "-F", r.SSHConfig)
+	}
+	if terminal, ok := r.std.In.(*os.File); ok && stdio.IsTerminal(terminal) {
+		ssh.Password = func(t remote.Target, attempt int) (string, error) {
+			if attempt > 1 {
+				fmt.Fprintln(r.std.Err, "Sorry, try again.")
+			}
+			fmt.Fprintf(r.std.Err, "sudo password for %s: ", t.Destination())
+			defer fmt.Fprintln(r.std.Err)
+			return readPassword(ctx, int(terminal.Fd()))
+		}
+	}
+	return ssh
+}
+
+// readPassword reads a line without echo, and restores the terminal also after Ctrl-C.
+func readPassword(ctx context.Context, terminal int) (string, error) {
+	state, err := term.GetState(terminal)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = term.Restore(terminal, state) }()
+	return interruptible(ctx, func() (string, error) {
+		password, err := term.ReadPassword(terminal)
+		return string(password), err
+	})
+}
+
+// interruptible stops waiting for a read from the terminal when ctx ends.
+func interruptible(ctx context.Context, read func() (string, error)) (string, error) {
+	var text string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		text, err = read()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return text, err
+	case <-ctx.Done():
+		return "", context.Cause(ctx)
+	}
+}
+
+// confirm asks a question and returns an error unless the answer is yes.
+func (r *run) confirm(ctx context.Context, question string) error {
+	_, err := interruptible(ctx, func() (string, error) { return "", r.std.Confirm(question) })
+	return err
+}
+
+// each runs a step on hosts in parallel, and returns all failures.
+func (*run) each(hosts []*host, step func(*host) error) error {
+	failures := make([]error, len(hosts))
+	var all sync.WaitGroup
+	for i, h := range hosts {
+		all.Go(func() { failures[i] = h.failure(step(h)) })
+	}
+	all.Wait()
+	return errors.Join(failures...)
+}
+
+// failure names the host in an error, and escapes what the host printed.
+func (h *host) failure(err error) error {
+	if err == nil {
+		return nil
+	}
+	lines := strings.Split(err.Error(), "\n")
+	for i, line := range lines {
+		lines[i] = stdio.Plain(line)
+	}
+	return errors.New(h.target.String() + ": " + strings.Join(lines, "\n"))
+}
+
+func (r *run) say(h *host, format string, args ...any) {
+	r.print(r.std.Out, h.target.String()+": "+fmt.Sprintf(format, args...))
+}
+
+func (r *run) print(to io.Writer, line string) {
+	r.printing.Lock()
+	defer r.printing.Unlock()
+	fmt.Fprintln(to, stdio.Plain(line))
+}
+
+// newHosts are those that belong to no cluster yet.
+func newHosts(hosts []*host) []*host {
+	return slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h.clusterID != "" })
+}
+
+// peer is the shell command that runs the host's binary on the host's data directory.
+func (h *host) peer(args ...string) string {
+	words := slices.Concat([]string{h.binary, "--data-dir", h.config.dataDir}, args)
+	for i, word := range words {
+		words[i] = connect.Quote(word)
+	}
+	return strings.Join(words, " ")
+}
+
+// decode runs a script and decodes the JSON that it prints.
+func (h *host) decode(ctx context.Context, script string, result any) error {
+	out, err := h.shell.Run(ctx, script)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(out), result)
+}

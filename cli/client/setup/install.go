@@ -1,0 +1,202 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/setup/remote"
+	"shoal/internal/sleep"
+	"shoal/peer/ops/adminapi"
+)
+
+// Bounds of the waits. They are variables for tests.
+var (
+	pollInterval  = 500 * time.Millisecond
+	readyTimeout  = 3 * time.Minute
+	settleTimeout = time.Minute
+)
+
+// keepDeleted lets `peer undo` bring back a namespace with its data, in clusters that this command creates.
+const keepDeleted = "24h"
+
+// install installs, starts and joins what is missing.
+func (r *run) install(ctx context.Context) error {
+	first, joining := r.hosts[0], newHosts(r.hosts[1:])
+	if err := r.each(newHosts(r.hosts), func(h *host) error { return r.installFiles(ctx, h) }); err != nil {
+		return err
+	}
+	// The existing peers start first and together, because each needs the others for quorum.
+	starting := slices.DeleteFunc(slices.Clone(r.hosts), func(h *host) bool { return slices.Contains(joining, h) })
+	err := r.each(starting, func(h *host) error {
+		if h.clusterID != "" {
+			return r.resume(ctx, h)
+		}
+		r.say(h, "creating the cluster")
+		return r.start(ctx, h, "")
+	})
+	if err == nil {
+		err = r.join(ctx, first, joining)
+	}
+	if err != nil {
+		return err
+	}
+	return r.each(r.hosts, func(h *host) error { return h.finish(ctx) })
+}
+
+func (r *run) installFiles(ctx context.Context, h *host) error {
+	if h.staged != "" {
+		r.say(h, "installing version %s", h.report.Version)
+		out, err := h.shell.Run(ctx, "sh "+connect.Quote(h.staged+"/install.sh")+" >/dev/null; echo "+prefixDir+"/bin/peer")
+		if err != nil {
+			return err
+		}
+		h.binary = strings.TrimSpace(out)
+	}
+	if r.FixFirewall && h.report.Remedy != "" {
+		r.say(h, "running: %s", h.report.Remedy)
+		if _, err := h.shell.Run(ctx, h.report.Remedy); err != nil {
+			return fmt.Errorf("fix the firewall: %w", err)
+		}
+		if strings.HasPrefix(h.report.Remedy, "iptables") {
+			r.say(h, "these rules are lost at the next reboot unless you save them, for example with iptables-persistent")
+		}
+	}
+	var err error
+	h.config, err = readConfig(ctx, h.shell) // install.sh has added the default file, if there was none
+	return err
+}
+
+// start starts a new peer. The configuration is written before the unit is enabled: a host that booted without it would create its own cluster.
+func (r *run) start(ctx context.Context, h *host, seed string) error {
+	if err := h.write(ctx, configPath, h.config.starting(h.advertise, seed)); err != nil {
+		return err
+	}
+	if _, err := h.shell.Run(ctx, "systemctl enable --quiet peer; systemctl restart peer"); err != nil {
+		return err
+	}
+	return r.await(ctx, h)
+}
+
+// resume starts an existing peer if it is stopped.
+func (r *run) resume(ctx context.Context, h *host) error {
+	if _, err := h.status(ctx); err == nil || h.running {
+		r.say(h, "already a member of cluster %s", h.clusterID)
+		return r.await(ctx, h)
+	}
+	r.say(h, "starting the stopped peer")
+	if _, err := h.shell.Run(ctx, "systemctl enable --quiet peer; systemctl start peer"); err != nil {
+		return err
+	}
+	return r.await(ctx, h)
+}
+
+// join joins hosts with a token that exists only meanwhile, and never appears in a command line.
+func (r *run) join(ctx context.Context, first *host, hosts []*host) error {
+	if len(hosts) == 0 {
+		return nil
+	}
+	status, err := first.status(ctx)
+	if err != nil {
+		return first.failure(err)
+	}
+	token, err := first.shell.Run(ctx, first.peer("token", "create", "--quiet", "--ttl", "15m", "--description", "peer setup"))
+	if err != nil {
+		return first.failure(err)
+	}
+	err = r.each(hosts, func(h *host) error {
+		r.say(h, "joining through %s", status.Address)
+		if err := h.write(ctx, tokenPath, token); err != nil {
+			return err
+		}
+		return r.start(ctx, h, status.Address)
+	})
+	id, _, _ := strings.Cut(token, ".")
+	_, _ = first.shell.Run(ctx, first.peer("token", "delete", id)) // otherwise the token expires
+	return err
+}
+
+// await waits until the host's peer and its node are ready. It fails with the peer's own explanation and the end of its log.
+func (r *run) await(ctx context.Context, h *host) error {
+	began, told := time.Now(), time.Now()
+	for {
+		reason, err := h.notReady(ctx)
+		if err != nil {
+			return err
+		}
+		if reason == "" {
+			r.say(h, "node %s is ready", h.name())
+			return nil
+		}
+		if _, err := h.shell.Run(ctx, "systemctl is-failed --quiet peer"); err == nil || time.Since(began) > readyTimeout {
+			log, _ := h.shell.Run(ctx, "journalctl --unit peer --lines 15 --output cat --no-pager") // the reason is reported without it too
+			return fmt.Errorf("the peer did not become ready: %s\nThe end of its log (journalctl -u peer):\n%s", reason, strings.TrimSpace(log))
+		}
+		if time.Since(told) > 15*time.Second {
+			told = time.Now()
+			r.say(h, "waiting: %s", reason)
+		}
+		if err := sleep.For(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// notReady returns why the peer or its node is not ready, or "". The error is that of the connection.
+func (h *host) notReady(ctx context.Context) (string, error) {
+	status, err := h.status(ctx)
+	if err == nil && !status.Ready {
+		return cmp.Or(strings.Join(status.Problems, "; "), "the peer is starting"), nil
+	}
+	if err == nil && !slices.ContainsFunc(status.Peers, func(p adminapi.PeerStatus) bool { return p.PeerID == status.PeerID && p.Witness }) {
+		const condition = `{.status.conditions[?(@.type=="Ready")]`
+		var out string
+		out, err = h.shell.Run(ctx, h.peer("get", "node", status.Name, "--request-timeout=10s", "-o",
+			"jsonpath="+condition+".status} "+condition+".message}"))
+		if ready, message, _ := strings.Cut(out, " "); err == nil && ready != "True" {
+			return "the node is not ready: " + message, nil
+		}
+	}
+	if errors.As(err, new(*remote.ScriptError)) {
+		return err.Error(), nil
+	}
+	return "", err
+}
+
+// finish applies the settings of a new cluster, and removes the token and the temporary lines of the configuration.
+func (h *host) finish(ctx context.Context) error {
+	config, err := readConfig(ctx, h.shell)
+	if err != nil || !config.unfinished {
+		return err
+	}
+	script := "rm -f " + tokenPath
+	if config.founding {
+		script = h.peer("set", "keep-deleted", keepDeleted)
+	}
+	if _, err := h.shell.Run(ctx, script); err != nil {
+		return err
+	}
+	return h.write(ctx, configPath, config.text)
+}
+
+// settle waits until the shards have their voters, so that the cluster survives a failure as soon as the command returns.
+func (r *run) settle(ctx context.Context) (*adminapi.Status, error) {
+	for began := time.Now(); ; {
+		status, err := r.hosts[0].status(ctx)
+		if err != nil || settled(status) {
+			return status, err
+		}
+		if time.Since(began) > settleTimeout {
+			r.print(r.std.Err, "Warning: the cluster is still moving its replicas, and may not tolerate a failure yet: watch `peer status`")
+			return status, nil
+		}
+		if err := sleep.For(ctx, pollInterval); err != nil {
+			return nil, err
+		}
+	}
+}
