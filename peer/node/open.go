@@ -123,7 +123,9 @@ func (g *base) openPodResources() (*podResources, error) {
 	}
 	s := &podResources{
 		bindings: newBindings(c.Self.Name), plugins: plugins.New(c.KubeletDir, c.Log), health: newSignal(), ledger: capacity.NewLedger(),
-		provisioner: &provisioner{node: c.Self.Name, host: c.Host, client: g.client, local: local, log: c.Log},
+		provisioner: &provisioner{
+			node: c.Self.Name, host: c.Host, client: g.client, local: local, keep: c.Records.KeepDeleted, now: c.Clock.Now, log: c.Log,
+		},
 	}
 	s.reports = reports{client: g.client, bindings: s.bindings}
 	s.plugged = g.openPlugged(s.bindings)

@@ -38,6 +38,8 @@ type provisioner struct {
 	host   *consensus.Host
 	client *client
 	local  *volumes.Local
+	keep   func(context.Context) (time.Duration, error) // the setting keep-deleted
+	now    func() time.Time                             // the cluster's clock
 	log    *slog.Logger
 }
 
@@ -181,14 +183,23 @@ func (p *provisioner) Run(ctx context.Context) error {
 	}
 }
 
-// volumeRetry is how soon a deletion that failed is tried again.
+// volumeRetry is how soon a deletion that failed is tried again, and how often kept volumes are checked.
 const volumeRetry = 15 * time.Second
 
-// delete removes the directory of a released volume, and then its object. It reports false if the volume is wanted again.
+// delete removes the directory of a released volume, and then its object. It reports false if the volume is kept or wanted again.
 func (p *provisioner) delete(ctx context.Context, volume *corev1.PersistentVolume) (bool, error) {
 	client, err := p.client.api()
 	if err != nil {
 		return false, err
+	}
+	keep, err := p.keep(ctx)
+	if err != nil {
+		return false, err
+	}
+	if reclaim.Kept(volume, keep, p.now()) {
+		if node, err := p.client.node(ctx, p.node); err != nil || reclaim.Kept(volume, keep, p.now(), node) {
+			return false, err
+		}
 	}
 	if confirmed, err := reclaim.Confirm(ctx, client, volume); !confirmed {
 		return false, err

@@ -33,7 +33,7 @@ type Settings struct {
 func (s Settings) List(ctx context.Context) ([]adminapi.Setting, error) {
 	values := map[string]string{}
 	for _, read := range []func(context.Context) (map[string]string, error){s.shards, s.addressPool, s.second, s.Backups.settings, s.certifying,
-		s.adopted, s.storageClasses, s.gateway, s.console, s.apiEndpoint, s.dns} {
+		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns} {
 		some, err := read(ctx)
 		if err != nil {
 			return nil, err
@@ -130,6 +130,8 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 		return s.setPastAge(ctx, value)
 	case adminapi.SettingPastSize:
 		return s.setPastSize(ctx, value)
+	case adminapi.SettingKeepDeleted:
+		return s.setKeepDeleted(ctx, value, progress)
 	case adminapi.SettingWebhook, adminapi.SettingMail:
 		return s.setReceiver(ctx, name, value, progress)
 	case adminapi.SettingHeartbeat:

@@ -13,6 +13,7 @@
 //	/shoal/settings                [Settings], as JSON                                   settings.go
 //	/shoal/backup/settings         backupplan.Settings, as JSON                              backups.go
 //	/shoal/backup/state            backupplan.State, as JSON                                 backups.go
+//	/shoal/keep-deleted            how long deleted volumes and Secrets are kept         keepdeleted.go
 //	/shoal/certificates            [Certifying], as JSON                                 certifying.go
 //	/shoal/ingresses               [Adopted], as JSON: whose Ingresses are served, too     adopted.go
 //	/shoal/gateway                 [GatewaySettings], as JSON                            gateway.go

@@ -64,6 +64,7 @@ type Controller struct {
 	contents *snapshotContents
 	promised []promise
 	said     map[string]string // the last warning about each object
+	keeping  bool              // the last pass kept a released volume
 	// rejectedAt is since when each claim's selected node has been unable to take its volume.
 	rejectedAt map[rejection]time.Time
 }
@@ -128,6 +129,8 @@ func isOurs(pv *corev1.PersistentVolume) bool {
 const (
 	// lookAgain is how soon a volume that waits for something is looked at without a reason.
 	lookAgain = 2 * time.Second
+	// keptInterval is how often released volumes are checked while they are kept.
+	keptInterval = 15 * time.Second
 	// passLimit bounds one look at all.
 	passLimit = time.Minute
 )
@@ -153,6 +156,8 @@ func (k *Controller) Run(ctx context.Context, events record.EventRecorder) {
 			}
 			if waiting || err != nil {
 				again = time.After(lookAgain)
+			} else if k.keeping {
+				again = time.After(keptInterval)
 			}
 			time.Sleep(min(time.Since(begun)/4, time.Second)) // with many volumes, changes are taken together
 		}
@@ -182,6 +187,7 @@ type pass struct {
 func (k *Controller) pass(ctx context.Context) (waiting bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, passLimit)
 	defer cancel()
+	k.keeping = false
 	p := &pass{Controller: k, now: k.Now(), byHandle: map[string]*corev1.PersistentVolume{}, users: map[string][]*corev1.Pod{}, warned: map[string]string{}}
 	volumes, _ := k.volumes.List(labels.Everything()) // listers do not fail
 	for _, pv := range volumes {

@@ -104,6 +104,9 @@ func (p *pass) reclaim(ctx context.Context, pv *corev1.PersistentVolume) (bool, 
 		pv.Annotations[volume.AnnDynamicallyProvisioned] == replvol.Driver
 	guard := deletes
 	if deletes && reclaim.Released(pv) {
+		if kept, err := p.kept(ctx, pv); kept || err != nil {
+			return true, err
+		}
 		if confirmed, err := reclaim.Confirm(ctx, p.Client, pv); !confirmed {
 			return true, err
 		}
@@ -128,6 +131,22 @@ func (p *pass) reclaim(ctx context.Context, pv *corev1.PersistentVolume) (bool, 
 	}
 	_, err := volumes.Update(ctx, next, metav1.UpdateOptions{})
 	return true, ignoreGone(err)
+}
+
+// kept reports whether a released volume still waits for `peer undo`.
+func (p *pass) kept(ctx context.Context, pv *corev1.PersistentVolume) (bool, error) {
+	keep, err := p.Records.KeepDeleted(ctx)
+	r := p.Volumes.Get(pv.Spec.CSI.VolumeHandle)
+	if err != nil || r == nil || r.Deleted {
+		return false, err
+	}
+	var nodes []*corev1.Node
+	for _, m := range r.Members {
+		nodes = append(nodes, p.nodeOf[m.Host])
+	}
+	kept := reclaim.Kept(pv, keep, p.now, nodes...)
+	p.keeping = p.keeping || kept
+	return kept, nil
 }
 
 func ignoreGone(err error) error {

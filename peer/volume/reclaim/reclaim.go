@@ -3,6 +3,8 @@ package reclaim
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -17,6 +19,22 @@ import (
 func Released(pv *corev1.PersistentVolume) bool {
 	return pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete && pv.Status.Phase == corev1.VolumeReleased &&
 		pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
+}
+
+// Kept reports whether a released volume still waits for `peer undo`. keep is the setting keep-deleted, and nodes are those that store the volume.
+// The wait ends early if one of them has disk pressure, or if the volume's object is deleted by hand.
+func Kept(pv *corev1.PersistentVolume, keep time.Duration, now time.Time, nodes ...*corev1.Node) bool {
+	released := pv.Status.LastPhaseTransitionTime
+	if keep <= 0 || released == nil || pv.DeletionTimestamp != nil || slices.ContainsFunc(nodes, hasDiskPressure) {
+		return false
+	}
+	return now.Before(released.Add(keep))
+}
+
+func hasDiskPressure(node *corev1.Node) bool {
+	return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue
+	})
 }
 
 // Confirm is the last check before a deletion. It reports whether the volume is Released, is still stored as the caller saw it, and is not

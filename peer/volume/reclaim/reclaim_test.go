@@ -2,6 +2,7 @@ package reclaim
 
 import (
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -58,6 +59,30 @@ func TestConfirmSparesVolumesThatAreBoundAgain(t *testing.T) {
 	} {
 		if got, err := Confirm(t.Context(), fake.NewSimpleClientset(c.stored...), c.seen); err != nil || got != c.want {
 			t.Errorf("%s: Confirm = %v, %v; want %v", name, got, err, c.want)
+		}
+	}
+}
+
+func TestKeptUntilExpiryPressureOrDeletion(t *testing.T) {
+	released := metav1.NewTime(time.Unix(1000, 0))
+	pv := volume(func(pv *corev1.PersistentVolume) { pv.Status.LastPhaseTransitionTime = &released })
+	deleted := pv.DeepCopy()
+	deleted.DeletionTimestamp = &released
+	node := func(pressure corev1.ConditionStatus) *corev1.Node {
+		return &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeDiskPressure, Status: pressure}}}}
+	}
+	soon := released.Add(time.Minute)
+	if !Kept(pv, time.Hour, soon, node(corev1.ConditionFalse), node(corev1.ConditionUnknown), nil) {
+		t.Error("a volume is not kept a minute after its release")
+	}
+	for name, kept := range map[string]bool{
+		"with the setting off":     Kept(pv, 0, released.Add(-time.Second)),
+		"after the time":           Kept(pv, time.Minute, soon),
+		"under disk pressure":      Kept(pv, time.Hour, soon, node(corev1.ConditionFalse), node(corev1.ConditionTrue)),
+		"though deleted by a user": Kept(deleted, time.Hour, soon),
+	} {
+		if kept {
+			t.Errorf("a volume is kept %s", name)
 		}
 	}
 }

@@ -1,0 +1,89 @@
+// Package kept defines where the previous value of a Secret is stored for `peer undo`.
+//
+// The history holds no Secret values. While the setting keep-deleted is on, the transaction that changes or deletes a Secret also writes the
+// replaced value, still encrypted, to an expiring key in the same shard. A Secret has one such key, so frequent updates do not grow the store.
+package kept
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+
+	"shoal/consensus"
+	"shoal/consensus/store"
+	"shoal/peer/state/feed"
+)
+
+const (
+	prefix = "/shoal/kept/"
+	// format is the first byte of a value. The Secret's revision follows in 8 bytes, then the encrypted Secret.
+	format = 1
+	header = 9
+)
+
+// Secret is a replaced version of a Secret.
+type Secret struct {
+	// Key is the Secret's own key, which the encryption authenticates.
+	Key string
+	// Revision is the resourceVersion that the Secret had.
+	Revision store.Revision
+	Sealed   []byte
+}
+
+func keyOf(secretKey string) string { return prefix + strings.TrimPrefix(secretKey, feed.Secrets) }
+
+// Op stores the version until a time in Unix milliseconds.
+func (s Secret) Op(expires int64) store.Op {
+	value := binary.BigEndian.AppendUint64([]byte{format}, uint64(s.Revision))
+	return store.Op{Key: keyOf(s.Key), Value: append(value, s.Sealed...), Expires: expires}
+}
+
+func decode(kv store.KV) (Secret, bool) {
+	if len(kv.Value) < header || kv.Value[0] != format {
+		return Secret{}, false
+	}
+	return Secret{
+		Key: feed.Secrets + strings.TrimPrefix(kv.Key, prefix), Revision: store.Revision(binary.BigEndian.Uint64(kv.Value[1:])), Sealed: kv.Value[header:],
+	}, true
+}
+
+// Find returns the kept version of the Secret with a key. It reads all data shards, because a deleted namespace no longer has a shard.
+func Find(ctx context.Context, host *consensus.Host, secretKey string) (newest Secret, found bool, err error) {
+	for _, shard := range feed.DataShards(host) {
+		kv, exists, _, err := host.Get(ctx, shard, keyOf(secretKey), consensus.Linearizable)
+		if err != nil {
+			return Secret{}, false, fmt.Errorf("read kept Secrets in shard %d: %w", shard, err)
+		}
+		if secret, ok := decode(kv); exists && ok && kv.Expires > host.Now().Time().UnixMilli() && secret.Revision > newest.Revision {
+			newest, found = secret, true
+		}
+	}
+	return newest, found, nil
+}
+
+// dropBatch is the number of keys that one transaction deletes.
+const dropBatch = 500
+
+// Drop deletes the kept versions for which unwanted reports true.
+func Drop(ctx context.Context, host *consensus.Host, unwanted func(Secret) bool) error {
+	for _, shard := range feed.DataShards(host) {
+		list, err := host.List(ctx, shard, consensus.ListOptions{Prefix: prefix}, consensus.Linearizable)
+		if err != nil {
+			return fmt.Errorf("list kept Secrets in shard %d: %w", shard, err)
+		}
+		var ops []store.Op
+		for _, kv := range list.KVs {
+			if secret, ok := decode(kv); !ok || unwanted(secret) {
+				ops = append(ops, store.Op{Key: kv.Key, Delete: true})
+			}
+		}
+		for batch := range slices.Chunk(ops, dropBatch) {
+			if _, err := host.Propose(ctx, shard, store.Transaction{Ops: batch}); err != nil {
+				return fmt.Errorf("delete kept Secrets in shard %d: %w", shard, err)
+			}
+		}
+	}
+	return nil
+}
