@@ -14,6 +14,7 @@ type Tags struct {
 	MTU           uint16 // of the link that has its address; 0 if that is not known
 	Hashes        bool   // it can check a join token of which only a hash is stored
 	PodGroups     bool   // it places the pods of a group together
+	Releases      bool   // it serves and guards releases, and knows the annotations that `peer up` writes
 	Bare          bool   // it has had no replica of a shard since it started
 	API           APIClaim
 }
@@ -31,6 +32,7 @@ const (
 	tagWitness, tagAnnounces, tagMTU  = "witness", "announces", "mtu"
 	tagBoth, tagHashes                = "both", "hashes"
 	tagPodGroups, tagBare             = "podgroups", "bare"
+	tagReleases                       = "releases"
 	tagAPI, tagAPIReady, tagAPIHolds  = "api", "apiready", "apiholds"
 )
 
@@ -48,7 +50,7 @@ func (t Tags) encode(name string) map[string]string {
 	}
 	for key, is := range map[string]bool{
 		tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagHashes: t.Hashes, tagPodGroups: t.PodGroups, tagBare: t.Bare,
-		tagAPIReady: t.API.Ready, tagAPIHolds: t.API.Holds,
+		tagAPIReady: t.API.Ready, tagAPIHolds: t.API.Holds, tagReleases: t.Releases,
 	} {
 		if is {
 			tags[key] = "true"
@@ -70,6 +72,7 @@ func decodeTags(tags map[string]string) Tags {
 		WireGuardPort: number(tagWireGuardPort), MTU: number(tagMTU), WireGuardKey: tags[tagWireGuardKey],
 		Witness: tags[tagWitness] == "true", Announces: tags[tagAnnounces] == "true", Both: tags[tagBoth] == "true",
 		Hashes: tags[tagHashes] == "true", PodGroups: tags[tagPodGroups] == "true", Bare: tags[tagBare] == "true",
-		API: APIClaim{Address: tags[tagAPI], Ready: tags[tagAPIReady] == "true", Holds: tags[tagAPIHolds] == "true"},
+		Releases: tags[tagReleases] == "true",
+		API:      APIClaim{Address: tags[tagAPI], Ready: tags[tagAPIReady] == "true", Holds: tags[tagAPIHolds] == "true"},
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -44,7 +45,7 @@ func (s *Server) settled(ctx context.Context, group string) bool {
 func (s *Server) createRoles(ctx context.Context) error {
 	everywhere := pointers(append(append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...), metricsReader()))
 	everywhere = append(everywhere, pointers(append(bootstrappolicy.ClusterRoleBindings(), bootstrappolicy.ControllerRoleBindings()...))...)
-	if err := s.createMissing(ctx, append(everywhere, answersReader()...)); err != nil {
+	if err := s.createMissing(ctx, slices.Concat(everywhere, answersReader(), releaseRoles())); err != nil {
 		return fmt.Errorf("default cluster roles: %w", err)
 	}
 	bindings := bootstrappolicy.NamespaceRoleBindings()

@@ -43,6 +43,8 @@ import (
 	"shoal/peer/api/loopback"
 	"shoal/peer/api/sources"
 	"shoal/peer/api/storage"
+	"shoal/peer/diagnose"
+	"shoal/peer/ops/release/releaseapi"
 )
 
 // systemNamespaces exist from the start and come back when deleted.
@@ -148,10 +150,11 @@ func (b *builder) basics() error {
 	b.generic.APIServerID = b.config.PeerName
 	b.generic.EnableProfiling = b.config.Profiling
 	b.generic.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
-		api = beforeAnswers(&b.server.answers, overTime{
+		api = mountGroup(diagnose.Group, &b.server.answers, overTime{
 			now: b.aggregation.before(b.stores.long.Before(api)), stored: api, past: b.config.Past, clock: b.config.Host.Now, may: b.server.May,
 		})
 		api = beforeAdmin(&b.server.admin, api)
+		api = mountGroup(releaseapi.Group, &b.server.releases, api)
 		return deepStacks{genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c)}
 	}
 	b.server.fairness = newFairness(b.informers, b.client.FlowcontrolV1())

@@ -62,6 +62,9 @@ type Config struct {
 	// Past is read for requests that name a moment. Nil: they are refused.
 	Past Past
 
+	// KeepDeleted returns how long the replaced version of a Secret is kept. Nil: not at all.
+	KeepDeleted func(context.Context) time.Duration
+
 	// Metrics are served at /metrics beside those of the API. Nil: there are none.
 	Metrics prometheus.Collector
 	// More are served there, too: those of other programs of this host.

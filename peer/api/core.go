@@ -112,7 +112,7 @@ func (g *coreGroup) addNetwork(resources map[string]rest.Storage, options generi
 	if err != nil {
 		return err
 	}
-	resources["services"] = services
+	resources["services"] = newTransactionalServices(services)
 	resources["services/status"] = status
 	resources["services/proxy"] = proxy
 

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -25,12 +26,19 @@ func (s *Server) May(ctx context.Context, what authorizer.Attributes) bool {
 	return decision == authorizer.DecisionAllow
 }
 
+// RevokedSince is that of access.Control.
+func (s *Server) RevokedSince(user string, authenticated time.Time) error {
+	return s.access.RevokedSince(user, authenticated)
+}
+
 // Access returns the authentication and authorization of the server.
 func (s *Server) Access() *access.Control { return s.access }
 
-func beforeAnswers(answers *atomic.Pointer[http.Handler], others http.Handler) http.Handler {
+// mountGroup sends the requests of an API group to a handler, once that is set.
+func mountGroup(group string, mounted *atomic.Pointer[http.Handler], others http.Handler) http.Handler {
+	prefix := "/apis/" + group + "/"
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if handler := answers.Load(); handler != nil && strings.HasPrefix(r.URL.Path, "/apis/"+diagnose.Group+"/") {
+		if handler := mounted.Load(); handler != nil && strings.HasPrefix(r.URL.Path, prefix) {
 			(*handler).ServeHTTP(w, r)
 			return
 		}

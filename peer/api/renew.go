@@ -38,7 +38,7 @@ func (s *Server) SetKeys(next keys.Set) error {
 const renewalPage = 100
 
 // RenewSecrets writes every Secret again, so that it is sealed with the key in use, and gives those that hold a service account's token one that is
-// signed with the key in use. With an error, some are left: call it again.
+// signed with the key in use. Kept versions under an old key are deleted. With an error, some are left: call it again.
 func (s *Server) RenewSecrets(ctx context.Context) error {
 	options := metav1.ListOptions{Limit: renewalPage}
 	for {
@@ -52,7 +52,7 @@ func (s *Server) RenewSecrets(ctx context.Context) error {
 			}
 		}
 		if options.Continue = list.Continue; options.Continue == "" {
-			return nil
+			return s.dropKeptSecrets(ctx)
 		}
 	}
 }

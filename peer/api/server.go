@@ -50,6 +50,7 @@ type Server struct {
 	authorizer  authorizer.Authorizer
 	answers     atomic.Pointer[http.Handler]
 	admin       atomic.Pointer[mounted]
+	releases    atomic.Pointer[http.Handler]
 
 	options  options.CompletedOptions
 	fairness fairness

@@ -55,9 +55,10 @@ func newAuthorizers(builtin authorizer.Authorizer, lists authorizer.RuleResolver
 }
 
 // of are the rules for a request. What peers themselves do is up to the built-in ones alone: a webhook that hangs must not stop the cluster in which
-// it may have to be started.
+// it may have to be started. What a peer does on behalf of a user is up to all of them.
 func (a *Authorizers) of(ctx context.Context, attributes authorizer.Attributes) *rules {
-	if own, ok := loopback.UserOf(ctx); ok && attributes.GetUser() != nil && attributes.GetUser().GetName() == own.GetName() {
+	own, ok := loopback.UserOf(ctx)
+	if ok && !loopback.IsDelegated(ctx) && attributes.GetUser() != nil && attributes.GetUser().GetName() == own.GetName() {
 		return &a.builtin
 	}
 	return a.current.Load()

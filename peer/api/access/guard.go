@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"errors"
+	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/kubernetes/pkg/apis/core"
 
+	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
 )
@@ -81,6 +83,15 @@ func tokenOrRecord(a admission.Attributes) (token, record bool) {
 	return token, record
 }
 
+// releaseRecord reports whether a request writes the record of a release. Peers roll back and prune as the user whom a record names. Deleting a
+// record only stops that.
+func releaseRecord(a admission.Attributes) bool {
+	return a.GetOperation() != admission.Delete && slices.ContainsFunc([]runtime.Object{a.GetObject(), a.GetOldObject()}, func(o runtime.Object) bool {
+		secret, is := o.(*core.Secret)
+		return is && secret.Type == releaseapi.RecordType
+	})
+}
+
 // Admit implements admission.MutationInterface: of a join token a hash is stored, so that reading it does not suffice to join.
 func (g *Guard) Admit(_ context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
 	if token, _ := tokenOrRecord(a); token && g.cluster.HidesTokens() {
@@ -113,6 +124,8 @@ func (g *Guard) Validate(ctx context.Context, a admission.Attributes, _ admissio
 		return g.mayComeIn(ctx, a, "it lets hosts join")
 	case record:
 		return g.mayComeIn(ctx, a, "peers delete the objects that it lists")
+	case releaseRecord(a):
+		return g.mayComeIn(ctx, a, "it records a release, and peers act as the user that it names")
 	}
 	resource := a.GetResource().GroupResource()
 	secret := resource == core.Resource("secrets")

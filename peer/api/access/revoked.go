@@ -91,6 +91,11 @@ func (r *revokedUsers) endRefused() {
 // EndRefused ends the watches and sessions of peers that Cluster.RefusePeer refuses by now.
 func (c *Control) EndRefused() { c.revoked.endRefused() }
 
+// RevokedSince returns an error if a user's certificates were revoked after a time at which the user was authenticated.
+func (c *Control) RevokedSince(user string, authenticated time.Time) error {
+	return c.revoked.list.Load().RefuseSigned(user, authenticated)
+}
+
 // endUnknown ends long requests whose certificates are of a CA that counts no more.
 func (r *revokedUsers) endUnknown(ca *keys.CA) {
 	options, _ := ca.VerifyOptions()

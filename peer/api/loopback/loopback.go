@@ -24,6 +24,12 @@ func UserOf(ctx context.Context) (user.Info, bool) {
 	return u, ok
 }
 
+// delegatedKey marks the requests of a [Delegated] client.
+type delegatedKey struct{}
+
+// IsDelegated reports whether this process makes a request on behalf of a user from outside.
+func IsDelegated(ctx context.Context) bool { return ctx.Value(delegatedKey{}) != nil }
+
 // Authenticate is an authenticator.Request: it accepts the user of an in-process client.
 func Authenticate(req *http.Request) (*authenticator.Response, bool, error) {
 	u, ok := UserOf(req.Context())
@@ -37,6 +43,14 @@ func Authenticate(req *http.Request) (*authenticator.Response, bool, error) {
 type transport struct {
 	handler http.Handler
 	user    user.Info
+	carry   func(caller, request context.Context) context.Context // nil unless the client is delegated
+}
+
+// Delegated is Config for a client that acts on behalf of a user from outside. carry copies values from the caller's context to the request's.
+func Delegated(handler http.Handler, u user.Info, carry func(caller, request context.Context) context.Context) *rest.Config {
+	config := Config(handler, u)
+	config.Transport = &transport{handler: handler, user: u, carry: carry}
+	return config
 }
 
 // Config is that of a client of the handler, as this user.
@@ -74,6 +88,9 @@ func (l lifetime) AfterFunc(f func()) func() bool { return context.AfterFunc(l.C
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancel(lifetime{req.Context()}) // not of a context around it, which would take a goroutine
 	ctx = context.WithValue(ctx, userKey{}, t.user)
+	if t.carry != nil {
+		ctx = context.WithValue(t.carry(req.Context(), ctx), delegatedKey{}, true)
+	}
 	in := req.Clone(ctx)
 	in.Proto, in.ProtoMajor, in.ProtoMinor = "HTTP/2.0", 2, 0
 	in.Host = req.URL.Host

@@ -7,12 +7,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/peer/state/codec"
 )
 
 // ShardResult is what became of a transaction in one shard.
@@ -159,10 +161,22 @@ func (t *Transaction) plan(ctx context.Context) ([]*proposal, error) {
 			p.owners[condition.Key] = w.storage
 		}
 		p.tx.Conditions = append(p.tx.Conditions, part.Conditions...)
-		p.tx.Ops = append(p.tx.Ops, part.Ops...)
-		p.writes = append(append(p.writes, w), make([]*pendingWrite, len(part.Ops)-1)...)
+		if w.recreated {
+			p.add(t.author, nil, store.Op{Key: w.key, Delete: true})
+		}
+		p.add(t.author, w, part.Ops...)
 	}
 	return proposals, nil
+}
+
+// add appends ops, the first of which is the write w. The history attributes only the change that directly follows an author.
+func (p *proposal) add(author string, w *pendingWrite, ops ...store.Op) {
+	if author != "" {
+		p.tx.Ops = append(p.tx.Ops, store.Op{Key: codec.AuthorKey, Value: codec.Author(author, time.Now().UnixNano()+int64(len(p.tx.Ops)))})
+		p.writes = append(p.writes, nil)
+	}
+	p.tx.Ops = append(p.tx.Ops, ops...)
+	p.writes = append(append(p.writes, w), make([]*pendingWrite, len(ops)-1)...)
 }
 
 // run asks the shard and notes the answer.

@@ -77,6 +77,8 @@ type Config struct {
 	Listers Listers
 	// Cuts is what all resources that share it have learned for their bookmarks. Nil is this resource's own.
 	Cuts *Cuts
+	// KeepFor is asked when a Secret is changed or deleted. Nil keeps no replaced versions.
+	KeepFor KeepFor
 	// Logger is where a watch that had to be cut is reported. Default slog.Default().
 	Logger *slog.Logger
 }
@@ -115,6 +117,7 @@ type Storage struct {
 	timeout        time.Duration
 	listers        Listers
 	knownCuts      *Cuts
+	keepFor        KeepFor
 	log            *slog.Logger
 	// markCorrupt makes values that cannot be read distinguishable, so that they
 	// may be deleted unsafely (feature AllowUnsafeMalformedObjectDeletion).
@@ -174,6 +177,7 @@ func New(c Config) (*Storage, error) {
 		timeout:        c.Timeout,
 		listers:        c.Listers,
 		knownCuts:      c.Cuts,
+		keepFor:        c.KeepFor,
 		log:            c.Logger.With("resource", c.GroupResource.String()),
 		markCorrupt:    utilfeature.DefaultFeatureGate.Enabled(features.AllowUnsafeMalformedObjectDeletion),
 		watches:        map[*watcher]struct{}{},

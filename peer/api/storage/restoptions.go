@@ -28,6 +28,7 @@ type DecoratorConfig struct {
 	Listers int
 	// BookmarkPeriod defaults to one minute.
 	BookmarkPeriod time.Duration
+	KeepFor        KeepFor
 	Logger         *slog.Logger
 }
 
@@ -63,6 +64,7 @@ func NewDecorator(c DecoratorConfig) generic.StorageDecorator {
 			BookmarkPeriod: c.BookmarkPeriod,
 			Listers:        listers,
 			Cuts:           cuts,
+			KeepFor:        c.KeepFor,
 			Logger:         c.Logger,
 		})
 		if err != nil {

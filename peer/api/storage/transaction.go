@@ -40,6 +40,8 @@ type Transaction struct {
 	spent       bool
 	// proposals are what was asked of the shards.
 	proposals []*proposal
+	author    string
+	atEnd     []func(committed bool)
 }
 
 // pendingWrite is the sum of a transaction's writes to one key. Its expect is the
@@ -50,6 +52,8 @@ type pendingWrite struct {
 	provisional store.Revision
 	// outs are the objects handed back, which get the final resourceVersion.
 	outs []runtime.Object
+	// recreated is set if the stored object was deleted and another created under its key. Watchers get both events.
+	recreated bool
 }
 
 type requirement struct {
@@ -175,7 +179,11 @@ func (p *pendingWrite) follow(w write, provisional store.Revision) bool {
 	if w.expect != reached {
 		return false
 	}
+	p.recreated = p.expect != 0 && !w.remove && (p.recreated || p.remove)
 	w.expect = p.expect
+	if p.expect == 0 || p.replaced != nil {
+		w.replaced = p.replaced
+	}
 	p.write, p.provisional = w, provisional
 	return true
 }

@@ -19,6 +19,8 @@ type write struct {
 	sealed  []byte // the value to store
 	data    []byte // the same before sealing; of a removal what was removed
 	expires int64
+	// replaced is the version that the write deletes or changes, before sealing.
+	replaced []byte
 }
 
 // outcome is what became of a write.
@@ -93,7 +95,7 @@ func (s *Storage) Delete(ctx context.Context, key string, out runtime.Object, pr
 			}
 			continue
 		}
-		done, err := s.commit(ctx, write{key: key, expect: subject.rev, remove: true, data: subject.data}, out)
+		done, err := s.commit(ctx, write{key: key, expect: subject.rev, remove: true, data: subject.data, replaced: subject.data}, out)
 		if err != nil {
 			return err
 		}
@@ -180,6 +182,9 @@ func (s *Storage) replace(ctx context.Context, from *subject, data []byte, ttl *
 		return outcome{}, err
 	}
 	w := write{key: from.key, expect: from.rev, sealed: sealed, data: data}
+	if !bytes.Equal(data, from.data) { // key rotation writes every Secret again
+		w.replaced = from.data
+	}
 	if ttl != nil {
 		w.expires = expiry(*ttl)
 	}
@@ -245,7 +250,9 @@ func (s *Storage) transaction(ctx context.Context, w write) (store.Transaction, 
 		Ops:        []store.Op{{Key: w.key, Value: w.sealed, Delete: w.remove, Expires: w.expires}},
 	}
 	if s.resource.Group != "" || s.resource.Resource != "namespaces" {
-		return tx, nil
+		keep, err := s.keepReplaced(ctx, w)
+		tx.Ops = append(tx.Ops, keep...)
+		return tx, err
 	}
 	_, namespace := s.keys.split(w.key)
 	switch {

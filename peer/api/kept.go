@@ -1,0 +1,32 @@
+package api
+
+import (
+	"context"
+	"fmt"
+
+	"k8s.io/apiserver/pkg/storage/value"
+
+	"shoal/consensus/store"
+	"shoal/peer/state/kept"
+)
+
+// KeptSecret returns the last replaced version of the Secret with a store key, decrypted, with its revision. The value is nil if none is kept.
+func (s *Server) KeptSecret(ctx context.Context, key string) (store.KV, error) {
+	secret, found, err := kept.Find(ctx, s.config.Host, key)
+	if err != nil || !found {
+		return store.KV{}, err
+	}
+	data, _, err := s.config.seals.TransformFromStorage(ctx, secret.Sealed, value.DefaultContext(key))
+	if err != nil {
+		return store.KV{}, fmt.Errorf("decrypt the kept version of %s: %w", key, err)
+	}
+	return store.KV{Key: key, Value: data, Mod: secret.Revision}, nil
+}
+
+// dropKeptSecrets deletes the kept versions that are not encrypted with the current key.
+func (s *Server) dropKeptSecrets(ctx context.Context) error {
+	return kept.Drop(ctx, s.config.Host, func(secret kept.Secret) bool {
+		_, stale, err := s.config.seals.TransformFromStorage(ctx, secret.Sealed, value.DefaultContext(secret.Key))
+		return stale || err != nil
+	})
+}
