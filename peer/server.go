@@ -27,6 +27,7 @@ import (
 	"shoal/peer/ops/adminserver"
 	"shoal/peer/ops/autodeploy"
 	"shoal/peer/ops/console"
+	"shoal/peer/ops/release"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kubeconfig"
 	"shoal/peer/state/history"
@@ -49,6 +50,7 @@ type server struct {
 	kubeconfig    *kubeconfig.File
 	api           *api.Server
 	past          *history.Reader
+	releases      *release.Service
 	console       *console.Console
 	keysInUse     keyring.InUse
 	client        *kubernetes.Clientset // of this peer's own API
@@ -112,6 +114,9 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	nodes := s.reached()
 	s.past = s.newPast()
 	if s.api, err = api.New(ctx, s.apiConfig(cluster, nodes)); err != nil {
+		return err
+	}
+	if err := s.serveReleases(); err != nil {
 		return err
 	}
 	handler := s.withConsole(ctx, nodes)

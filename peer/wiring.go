@@ -81,7 +81,7 @@ func (s *server) apiConfig(cluster *pki.Cluster, nodes reachedNodes) api.Config 
 		PeerName: s.Self.Name, AdvertiseAddress: s.Endpoint(), ServiceCIDR: cluster.ServiceCIDR, SecondServiceCIDR: s.second.Services,
 		PodCIDRs: []netip.Prefix{cluster.ClusterCIDR, s.second.Pods},
 		Keys:     keys.Of(cluster),
-		Nodes:    nodes, Past: s.past,
+		Nodes:    nodes, Past: s.past, KeepDeleted: s.keepDeleted(),
 		AuditLog: s.Config.AuditLog(), Logger: s.log,
 		Access: clusterAccess{s}, Metrics: alerts.Collector(s.adminServices.state.Scraped), More: &s.edge, Profiling: s.Config.Profiling,
 		BuiltinCRDs:      s.builtinCRDs(),
@@ -180,7 +180,7 @@ func (s *server) toolPorts(health *dataplane.ProxyHealth) *kubeletports.Ports {
 func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Duty {
 	meta := &leadership.Meta{
 		Self: s.Self, Host: s.host, Members: s.members, Records: s.records, Leases: s.leases, API: s.api, Keys: keys, InUse: &s.keysInUse,
-		Backups: s.backups, Edge: &s.edge, Volumes: s.volumes, Clock: s.clock, Events: s.events, Log: s.log,
+		Backups: s.backups, Releases: s.releases, Edge: &s.edge, Volumes: s.volumes, Clock: s.clock, Events: s.events, Log: s.log,
 	}
 	data := &leadership.Data{
 		Host: s.host, API: s.api, Nodes: s.nodes, Edge: &s.edge, Events: s.events, Leading: s.adminServices.placements.Leading, Log: s.log,

@@ -88,6 +88,9 @@ func (v version) collection() string {
 
 var errWithheld = errors.New("its content is not kept")
 
+// Content decodes a stored object into the fields that users write. It fails for a Secret from the history.
+func Content(value []byte) (map[string]any, error) { return written(value) }
+
 // written is what people wrote of an object: without its status, and without what the API notes about it.
 func written(value []byte) (content map[string]any, err error) {
 	kind, _, binary := codec.Open(value)

@@ -28,6 +28,7 @@ import (
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/node/events"
+	"shoal/peer/ops/release"
 	"shoal/peer/pki"
 	"shoal/peer/state/keyring"
 	"shoal/peer/state/records"
@@ -43,16 +44,17 @@ type Meta struct {
 	Members *membership.Membership
 	Records *records.Records
 	// Volumes are nil on a simulated machine.
-	Volumes *records.Volumes
-	Clock   *clock.Clock
-	Leases  *heartbeat.Table
-	API     *api.Server
-	Keys    *keyring.Keyring
-	InUse   *keyring.InUse
-	Backups *scheduler.Scheduler
-	Edge    *external.Edge
-	Events  events.Source
-	Log     *slog.Logger
+	Volumes  *records.Volumes
+	Clock    *clock.Clock
+	Leases   *heartbeat.Table
+	API      *api.Server
+	Keys     *keyring.Keyring
+	InUse    *keyring.InUse
+	Backups  *scheduler.Scheduler
+	Releases *release.Service
+	Edge     *external.Edge
+	Events   events.Source
+	Log      *slog.Logger
 }
 
 // Lead does what one peer does for the whole cluster, until ctx ends.
@@ -85,6 +87,14 @@ func (m *Meta) Lead(ctx context.Context) error {
 	defer end()
 	beside.Go(func() { m.Edge.GiveAddresses(ctx, datashard.NewEvents(recorders).Record) })
 	beside.Go(func() { m.Edge.WarnOfCorefiles(ctx, recorders("dns")) })
+	beside.Go(func() {
+		if m.API.WaitReady(ctx) != nil {
+			return
+		}
+		if err := m.Releases.Run(ctx, recorders("releases")); err != nil {
+			m.Log.Error("the release controller did not start", "error", err)
+		}
+	})
 	return (&meta.Leader{
 		Host: m.Host, Records: m.Records, Members: m.Members, Leases: m.Leases, API: m.API,
 		Event: datashard.NewEvents(recorders).Record, Repair: repairOptions(), Log: m.Log,

@@ -180,6 +180,8 @@ type Release struct {
 	Sender    string    `json:"sender"`
 	Committed time.Time `json:"committed"`
 	Objects   []Ref     `json:"objects,omitempty"`
+	// Manifests are returned for ?current=true, which selects the revision that is applied now. Objects that the reader may not get are omitted.
+	Manifests []json.RawMessage `json:"manifests,omitempty"`
 
 	State State `json:"state"`
 	// Message explains the state, for example why there was no rollback.

@@ -1,0 +1,143 @@
+package release
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/metadata"
+	"k8s.io/client-go/metadata/metadatainformer"
+	"k8s.io/client-go/tools/cache"
+	events "k8s.io/client-go/tools/record"
+
+	"shoal/internal/sleep"
+	"shoal/peer/ops/release/health"
+	"shoal/peer/ops/release/manifest"
+	"shoal/peer/ops/release/record"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+const (
+	// checkInterval is the least time between two checks of a revision in progress. Without such a revision the controller does nothing.
+	checkInterval = 250 * time.Millisecond
+	// checkShare keeps the checks of a large namespace below a tenth of one CPU.
+	checkShare       = 10
+	maxCheckInterval = 5 * time.Second
+	// stepTimeout bounds one check with its writes.
+	stepTimeout = time.Minute
+)
+
+// Run follows the revisions in progress until ctx ends. All its state is in the records, so another leader continues at any point.
+func (s *Service) Run(ctx context.Context, recorder events.EventRecorder) error {
+	client, err := metadata.NewForConfig(s.API.Loopback())
+	if err != nil {
+		return err
+	}
+	informer := metadatainformer.NewFilteredMetadataInformer(client, corev1.SchemeGroupVersion.WithResource("secrets"), metav1.NamespaceAll, 0,
+		cache.Indexers{}, func(options *metav1.ListOptions) {
+			options.LabelSelector = fmt.Sprintf("%s in (%s,%s)", releaseapi.StateLabel, releaseapi.Progressing, releaseapi.RollingBack)
+		}).Informer()
+	var followers sync.WaitGroup
+	var following sync.Map // of types.UID
+	start := func(object any) {
+		secret, ok := object.(*metav1.PartialObjectMetadata)
+		if !ok {
+			return
+		}
+		if _, already := following.LoadOrStore(secret.UID, true); !already {
+			followers.Go(func() {
+				defer following.Delete(secret.UID)
+				(&follower{Service: s, events: recorder}).run(ctx, secret.Namespace, secret.Name, secret.UID)
+			})
+		}
+	}
+	if _, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: start, UpdateFunc: func(_, object any) { start(object) }}); err != nil {
+		return err
+	}
+	informer.RunWithContext(ctx) // it returns after its handlers
+	followers.Wait()
+	return nil
+}
+
+// follower takes one revision to a final state.
+type follower struct {
+	*Service
+	events events.EventRecorder
+
+	state releaseapi.State // that judge is for
+	judge *health.Judge
+	// failure is the verdict in that state, kept while the writes that follow from it are retried. failedAt is when it was reached.
+	failure  *releaseapi.Failure
+	failedAt time.Time
+}
+
+func (f *follower) run(ctx context.Context, namespace, name string, uid types.UID) {
+	complaint := ""
+	for {
+		begun := time.Now()
+		done, err := f.step(ctx, namespace, name, uid)
+		if done {
+			return
+		}
+		if err != nil && ctx.Err() == nil && !raced(err) && err.Error() != complaint {
+			complaint = err.Error()
+			f.Log.Warn("checking a release failed, retrying", "namespace", namespace, "record", name, "error", err)
+		}
+		if sleep.For(ctx, min(max(checkInterval, checkShare*time.Since(begun)), maxCheckInterval)) != nil {
+			return
+		}
+	}
+}
+
+// step checks the revision once, and acts on the verdict.
+func (f *follower) step(ctx context.Context, namespace, name string, uid types.UID) (done bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	r, err := f.readRecord(ctx, namespace, name)
+	if err != nil || r == nil || r.Pointer().UID != uid || r.State.Final() {
+		return err == nil, err
+	}
+	if r.State != f.state {
+		f.state, f.judge, f.failure = r.State, &health.Judge{Since: r.Since}, nil
+	}
+	if f.failure != nil {
+		return false, f.fail(ctx, r)
+	}
+	items := watched(r)
+	snapshot, err := f.snapshot(ctx, namespace, items)
+	if err != nil {
+		return false, err
+	}
+	now := f.Now()
+	verdict := f.judge.Check(items, snapshot, now)
+	switch {
+	case verdict.Ready:
+		return false, f.succeed(ctx, r)
+	case verdict.Failure != nil:
+		f.failure = verdict.Failure
+	case now.Sub(r.Since) >= r.Timeout && verdict.Suspect != nil:
+		f.failure = verdict.Suspect
+		f.failure.Message = fmt.Sprintf("not ready after %s: %s", r.Timeout, f.failure.Message)
+	case now.Sub(r.Since) >= r.Timeout+unstableGrace && verdict.Unstable != nil:
+		f.failure = verdict.Unstable
+	default:
+		return false, f.restart(ctx, r, verdict.Restart)
+	}
+	f.failedAt = now
+	f.addLog(ctx, r, f.failure)
+	return false, f.fail(ctx, r)
+}
+
+// unstableGrace lets pods that became ready just before the timeout, or before a change of leader, prove that they stay ready.
+const unstableGrace = 3 * health.Stable
+
+func (f *follower) event(r *record.Record, about releaseapi.Ref, reason, message string) {
+	item, _ := r.Inventory.Find(manifest.KeyOf(about))
+	object := &corev1.ObjectReference{APIVersion: about.APIVersion, Kind: about.Kind, Namespace: r.Namespace, Name: about.Name, UID: item.UID}
+	f.events.Eventf(object, corev1.EventTypeWarning, reason, "Revision %d of release %s: %s", r.Revision, r.Name, message)
+	f.Log.Warn("a release failed", "namespace", r.Namespace, "release", r.Name, "revision", r.Revision, "workload", about.String(), "cause", message)
+}

@@ -1,0 +1,69 @@
+// Package release serves the API group release.shoal.io, and runs the controller that marks a revision good or rolls it back.
+//
+// Every object is read and written by an ordinary API request on behalf of the user, so authorization, admission and audit apply to each. The
+// writes of one revision and its record share one transaction. The server's own permissions are used only for records, discovery and status.
+// docs/design/releases.md has the design.
+package release
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/authorization/authorizer"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"shoal/consensus/store"
+	"shoal/peer/api/loopback"
+	"shoal/peer/state/history"
+)
+
+// API is the API server of this peer.
+type API interface {
+	// Loopback configures a client with all permissions.
+	Loopback() *rest.Config
+	// OnBehalfOf configures a client with a user's permissions. Its requests join the transaction of their context.
+	OnBehalfOf(user.Info) *rest.Config
+	// Transact commits all writes that collect makes with its context, or none.
+	Transact(ctx context.Context, author string, collect func(context.Context) error) error
+	May(context.Context, authorizer.Attributes) bool
+	RevokedSince(user string, authenticated time.Time) error
+	Aggregated(schema.GroupVersion) bool
+	// KeptSecret returns the last replaced version of a Secret, with a nil value if none is kept.
+	KeptSecret(ctx context.Context, key string) (store.KV, error)
+}
+
+// History is the history of the API's objects.
+type History interface {
+	State(ctx context.Context, scope history.Scope, at store.Revision) ([]store.KV, error)
+	Changes(ctx context.Context, scope history.Scope, after, upTo store.Revision, noted bool) ([]history.Change, store.Revision)
+	Namespaces(ctx context.Context) (history.Namespaces, error)
+	Kept() bool
+}
+
+// Config is what the service needs from its peer. All fields are required.
+type Config struct {
+	API     API
+	History History
+	// OlderPeers names the members whose version knows no releases.
+	OlderPeers func() []string
+	// Now is the cluster's clock.
+	Now func() time.Time
+	Log *slog.Logger
+}
+
+// Service is the release API of one peer. [Service.Run] is for the leader of the meta shard.
+type Service struct {
+	Config
+	// own has all permissions and joins transactions.
+	own kubernetes.Interface
+}
+
+// New returns the service. It starts nothing.
+func New(config Config) (*Service, error) {
+	own, err := kubernetes.NewForConfig(config.API.OnBehalfOf(loopback.Privileged()))
+	return &Service{Config: config, own: own}, err
+}

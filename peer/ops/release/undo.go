@@ -1,0 +1,142 @@
+package release
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"shoal/peer/ops/release/manifest"
+	"shoal/peer/ops/release/record"
+	"shoal/peer/ops/release/releaseapi"
+	"shoal/peer/state/feed"
+	"shoal/peer/state/history"
+)
+
+// undo plans or commits the reverse of a release, of the user's last change, or of the deletion of the namespace.
+func (s *session) undo(ctx context.Context, request releaseapi.UndoRequest, dryRun bool) (*releaseapi.Result, error) {
+	if request.Namespace && request.Release != "" {
+		return nil, apierrors.NewBadRequest("a request names either the namespace or a release")
+	}
+	if !dryRun && request.Base == "" {
+		return nil, apierrors.NewBadRequest("a commit needs the base that a dry run returns")
+	}
+	return s.repeat(ctx, func() (*releaseapi.Result, error) {
+		namespace, err := s.liveNamespace(ctx)
+		if err != nil {
+			return nil, err
+		}
+		all, err := s.histories(ctx)
+		switch result := repeated(all, request.ID); {
+		case err != nil:
+			return nil, err
+		case result != nil && !dryRun:
+			return result, nil
+		case request.Namespace:
+			return s.restoreNamespace(ctx, request, namespace != nil, all, dryRun)
+		case namespace == nil:
+			return nil, refuse("namespace %s does not exist; if it was deleted, `peer undo namespace/%[1]s` restores it", s.namespace)
+		case request.Release != "":
+			return s.undoRelease(ctx, request, request.Release, all, dryRun)
+		}
+		return s.undoLast(ctx, request, all, dryRun)
+	})
+}
+
+// undoLast reverts the user's last release or change, whichever is newer.
+func (s *session) undoLast(ctx context.Context, request releaseapi.UndoRequest, all map[string]record.History, dryRun bool) (*releaseapi.Result, error) {
+	changes, err := s.userChanges(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var last *record.Record
+	for _, h := range all {
+		for _, r := range h.Records {
+			if r.Sender.Username == s.user.GetName() && (last == nil || r.Committed.After(last.Committed)) {
+				last = r
+			}
+		}
+	}
+	if burst := lastBurst(changes, s.user.GetName()); len(burst) > 0 {
+		return s.undoChanges(ctx, request, burst, changes, dryRun)
+	}
+	if last == nil {
+		return nil, refuse("neither a release nor the history has a change by %s in namespace %s", s.user.GetName(), s.namespace)
+	}
+	if head := all[last.Name].Head(); head != last {
+		return nil, refuse("%s committed revision %d of release %s after your revision %d; `peer undo release/%[3]s` reverts revision %[2]d",
+			head.Sender.Username, head.Revision, head.Name, last.Revision)
+	}
+	return s.undoRelease(ctx, request, last.Name, all, dryRun)
+}
+
+// burstGap is the longest pause between two changes of one command, such as `kubectl apply` of several objects.
+const burstGap = 2 * time.Second
+
+// lastBurst returns a user's last changes that followed each other closely, oldest first. It is empty if the user's last change was a release.
+func lastBurst(changes []history.Change, user string) (burst []history.Change) {
+	for _, c := range slices.Backward(changes) {
+		if c.By != user {
+			continue
+		}
+		if isRecord(c.Key) && c.Created || len(burst) > 0 && burst[len(burst)-1].Revision.Time().Sub(c.Revision.Time()) > burstGap {
+			break
+		}
+		burst = append(burst, c)
+	}
+	slices.Reverse(burst)
+	return burst
+}
+
+func isRecord(key string) bool {
+	_, _, named := record.ParseName(path.Base(key))
+	return named && path.Dir(path.Dir(key))+"/" == feed.Secrets
+}
+
+// undoRelease commits the manifests of the good revision before the latest one, as a new revision.
+func (s *session) undoRelease(ctx context.Context, request releaseapi.UndoRequest, name string, all map[string]record.History,
+	dryRun bool) (*releaseapi.Result, error) {
+	head := all[name].Head()
+	if head == nil {
+		return nil, apierrors.NewNotFound(releases, name)
+	}
+	good := all[name].At(head.Good)
+	switch {
+	case head.Reverted:
+		return nil, refuse("revision %d of release %s was already rolled back to revision %d", head.Revision, name, head.Good.Revision)
+	case good == nil && head.State == releaseapi.Removed:
+		return nil, refuse("release %s was removed, and no good revision of it is recorded", name)
+	case good == nil:
+		return nil, refuse("release %s has no good revision before revision %d; `peer down` removes the release", name, head.Revision)
+	}
+	objects, err := good.Manifests()
+	if err != nil {
+		return nil, refuse("%v", err)
+	}
+	// No Job runs again. One that has completed and is the same in both revisions stays.
+	stays := map[string]bool{}
+	objects = slices.DeleteFunc(objects, func(o manifest.Object) bool {
+		if o.Kind() != manifest.Job {
+			return false
+		}
+		item, _ := head.Inventory.Find(manifest.KeyOf(o.Ref()))
+		if item.Digest == record.Digest(o) {
+			live, _ := lookUp(ctx, s.objects(resourceOfItem(item), item.Ref), item.Name) // an unreadable Job is left out
+			stays[o.GetName()] = live != nil && hasCondition(live, "Complete")
+		}
+		return !stays[o.GetName()]
+	})
+	for _, o := range objects {
+		manifest.WaiveJobs(o, func(job string) bool { return stays[job] })
+	}
+	d := &draft{name: name, Request: releaseapi.Request{Base: request.Base, ID: request.ID}, Set: manifest.Set{Objects: objects}, reverting: true}
+	result, err := s.attempt(ctx, d, all, dryRun)
+	if err == nil {
+		result.Summary = fmt.Sprintf("Return release %s from revision %d (%s, by %s) to revision %d. Data in volumes stays as it is.",
+			name, head.Revision, head.State, head.Sender.Username, good.Revision)
+	}
+	return result, err
+}

@@ -1,0 +1,35 @@
+package peer
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"shoal/peer/daemon/bootstrap"
+	"shoal/peer/ops/release"
+)
+
+// serveReleases adds the release API to this peer's API.
+func (s *server) serveReleases() (err error) {
+	s.releases, err = release.New(release.Config{
+		API: s.api, History: s.past, Now: s.clock.Now, Log: s.log,
+		OlderPeers: func() []string { return bootstrap.WithoutReleases(s.members.Members()) },
+	})
+	if err == nil {
+		s.api.ServeReleases(s.releases)
+	}
+	return err
+}
+
+// keepDeleted reads that setting for writes of Secrets. They must not fail with the meta shard, so without it the last known value holds.
+func (s *server) keepDeleted() func(context.Context) time.Duration {
+	var last atomic.Int64
+	return func(ctx context.Context) time.Duration {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if keep, err := s.records.KeepDeleted(ctx); err == nil {
+			last.Store(int64(keep))
+		}
+		return time.Duration(last.Load())
+	}
+}
