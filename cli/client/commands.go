@@ -7,18 +7,21 @@ package client
 
 import (
 	"shoal/cli/client/setup"
+	"shoal/cli/client/undo"
 )
 
 // Commands are the top-level commands of both binaries.
 type Commands struct {
-	Setup  setup.Command `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
-	Status statusCommand `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
-	UI     uiCommand     `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
-	Why    whyCommand    `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
-	Since  sinceCommand  `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
-	Set    setCommand    `cmd:"" help:"Show or change cluster settings. With image, env, resources and the like, runs kubectl set."`
-	Alerts alertsCommand `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
-	Help   helpCommand   `cmd:"" help:"Show the help of a command."`
+	Setup    setup.Command    `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
+	Undo     undo.Command     `cmd:"" help:"Revert your last release or change, or restore a deleted namespace."`
+	Releases undo.ListCommand `cmd:"" help:"List the revisions of the releases in a namespace."`
+	Status   statusCommand    `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
+	UI       uiCommand        `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
+	Why      whyCommand       `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
+	Since    sinceCommand     `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
+	Set      setCommand       `cmd:"" help:"Show or change cluster settings. With image, env, resources and the like, runs kubectl set."`
+	Alerts   alertsCommand    `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
+	Help     helpCommand      `cmd:"" help:"Show the help of a command."`
 }
 
 // ImageCommands are the subcommands of `peer image` in both binaries.

@@ -3,6 +3,7 @@ package releases
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"shoal/peer/ops/release/releaseapi"
@@ -39,6 +40,15 @@ func PrintPlan(w io.Writer, plan *releaseapi.Result) {
 		fmt.Fprintf(&text, "warning: %s\n", warning)
 	}
 	fmt.Fprint(w, printable(text.String()))
+}
+
+// PrintNewWarnings writes the warnings of a commit that its plan did not have.
+func PrintNewWarnings(w io.Writer, plan, result *releaseapi.Result) {
+	for _, warning := range result.Warnings {
+		if !slices.Contains(plan.Warnings, warning) {
+			fmt.Fprintln(w, printable("warning: "+warning))
+		}
+	}
 }
 
 func remarks(change releaseapi.Change) string {

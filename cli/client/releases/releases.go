@@ -81,6 +81,12 @@ func (c *Client) Get(ctx context.Context, name string, revision int) (*releaseap
 	return decode[releaseapi.Release](request.Do(ctx))
 }
 
+// Current returns the revision that is applied now, with its manifests: the latest one, or after a rollback the good one. The error is
+// apierrors.IsNotFound if the release does not exist or was removed.
+func (c *Client) Current(ctx context.Context, name string) (*releaseapi.Release, error) {
+	return decode[releaseapi.Release](c.request(http.MethodGet, releaseapi.Releases, name).Param("current", "true").Timeout(readTimeout).Do(ctx))
+}
+
 // List returns the recorded revisions of all releases in the namespace.
 func (c *Client) List(ctx context.Context) ([]releaseapi.Release, error) {
 	list, err := decode[releaseapi.List](c.request(http.MethodGet, releaseapi.Releases).Timeout(readTimeout).Do(ctx))
@@ -113,11 +119,14 @@ func (c *Client) post(ctx context.Context, body any, dryRun bool, path ...string
 }
 
 func (c *Client) commit(ctx context.Context, body any, path ...string) (result *releaseapi.Result, err error) {
+	attempts := 0
 	err = c.retry(ctx, func() error {
+		attempts++
 		result, err = c.post(ctx, body, false, path...)
 		return err
 	})
-	if err != nil && transient(err) {
+	// The undo of a change leaves no record with its ID, so a repeated request may conflict with its own first attempt.
+	if err != nil && (transient(err) || attempts > 1 && path[0] == releaseapi.Undos && apierrors.IsConflict(err)) {
 		return nil, fmt.Errorf("%w (%w)", ErrUnknownOutcome, err)
 	}
 	return result, err

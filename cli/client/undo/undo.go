@@ -1,0 +1,116 @@
+// Package undo has the commands `peer undo` and `peer releases`.
+package undo
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/releases"
+	"shoal/cli/client/stdio"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// Command is `peer undo`.
+type Command struct {
+	Target    string `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
+	Namespace string `short:"n" help:"The namespace. Default: the kubeconfig's."`
+	DryRun    bool   `help:"Show the plan and change nothing."`
+	Yes       bool   `short:"y" help:"Do not ask for confirmation."`
+	connect.Flags
+}
+
+// Help returns the details of the command's help.
+func (*Command) Help() string {
+	return "Shows a plan, then commits it in one transaction with your permissions. Jobs are not run again, and no volume is deleted. " +
+		"Deleted Secrets and volumes return only within the setting keep-deleted.\n\n" +
+		"\tpeer undo -n shop\n\tpeer undo -n shop release/shop --dry-run\n\tpeer undo namespace/shop --yes"
+}
+
+// request reads the target. The namespace is empty if the arguments name none.
+func (c *Command) request() (request releaseapi.UndoRequest, namespace string, err error) {
+	kind, name, _ := strings.Cut(c.Target, "/")
+	named := name != "" && !strings.Contains(name, "/")
+	switch kind = strings.ToLower(kind); {
+	case c.Target == "":
+		return request, c.Namespace, nil
+	case named && (kind == "release" || kind == "releases"):
+		return releaseapi.UndoRequest{Release: name}, c.Namespace, nil
+	case !named || kind != "namespace" && kind != "namespaces" && kind != "ns":
+		return request, "", fmt.Errorf("cannot undo %q: write release/NAME or namespace/NAME, or nothing for your last change", c.Target)
+	case c.Namespace != "" && c.Namespace != name:
+		return request, "", fmt.Errorf("%s and --namespace %s contradict each other", c.Target, c.Namespace)
+	}
+	return releaseapi.UndoRequest{Namespace: true}, name, nil
+}
+
+// Run plans the undo, asks, commits, and waits for a release.
+func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	request, namespace, err := c.request()
+	if err != nil {
+		return err
+	}
+	cluster, err := c.Connect(source)
+	if err != nil {
+		return err
+	}
+	namespace = cmp.Or(namespace, cluster.Namespace)
+	client, err := releases.New(cluster.Config, namespace)
+	if err != nil {
+		return err
+	}
+	plan, err := client.PlanUndo(ctx, request)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(std.Out, "Cluster %s, namespace %s\n", cluster.Context, namespace)
+	releases.PrintPlan(std.Out, plan)
+	switch {
+	case plan.UpToDate:
+		fmt.Fprintln(std.Out, "There is nothing to undo.")
+		return nil
+	case c.DryRun:
+		return nil
+	case c.Yes:
+	case !stdio.IsTerminal(std.In):
+		return errors.New("without a terminal, confirm the plan with --yes; nothing was changed")
+	default:
+		if err := std.Confirm("Undo?"); err != nil {
+			return err
+		}
+	}
+	result, err := client.CommitUndo(ctx, request, plan)
+	if err != nil {
+		return err
+	}
+	return report(ctx, client, plan, result, std)
+}
+
+func report(ctx context.Context, client *releases.Client, plan, result *releaseapi.Result, std stdio.Streams) error {
+	releases.PrintNewWarnings(std.Out, plan, result)
+	if result.Release == nil {
+		if missing := present(plan) - present(result); missing > 0 && len(result.Warnings) > 0 {
+			return fmt.Errorf("%d objects of the plan were not restored: fix the causes above and run the command again", missing)
+		}
+		fmt.Fprintln(std.Out, "Done.")
+		return nil
+	}
+	release, err := client.Wait(ctx, result.Release, releases.PrintProgress(std.Out))
+	if err == nil {
+		fmt.Fprintf(std.Out, "Revision %d of release %s is ready.\n", release.Revision, release.Name)
+	}
+	return err
+}
+
+// present counts the namespaced objects that exist after a plan.
+func present(result *releaseapi.Result) (n int) {
+	for _, change := range result.Changes {
+		if !change.NotAtomic && change.Action != releaseapi.Delete {
+			n++
+		}
+	}
+	return n
+}
