@@ -98,8 +98,9 @@ install: build
     bash hack/stage.sh bin/peer "$staged"
     sh "$staged/install.sh"
 
-# .deb, .rpm and .tar.gz of this commit in dist, for amd64 and arm64 or those named; the first for arm64 compiles for ten minutes (root)
+# in dist: .deb, .rpm and .tar.gz for amd64 and arm64 or those named, and the client for macOS, Windows and Linux; the first run compiles for half an hour (root)
 package *ARCH: build
+    bash hack/setup.sh zip
     bash hack/package.sh "{{ldflags}}" {{ARCH}}
 
 # all binaries for arm64, run under emulation where possible; the first build compiles for ten minutes (root)
