@@ -7,16 +7,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/node/util/sysctl"
-)
 
-// safeSysctls can be set by any pod: they have no effect outside of it.
-// https://kubernetes.io/docs/tasks/administer-cluster/sysctl-cluster/#safe-and-unsafe-sysctls
-var safeSysctls = map[string]bool{
-	"kernel.shm_rmid_forced": true, "net.ipv4.ip_local_port_range": true, "net.ipv4.tcp_syncookies": true, "net.ipv4.ping_group_range": true,
-	"net.ipv4.ip_unprivileged_port_start": true, "net.ipv4.ip_local_reserved_ports": true, "net.ipv4.tcp_keepalive_time": true,
-	"net.ipv4.tcp_fin_timeout": true, "net.ipv4.tcp_keepalive_intvl": true, "net.ipv4.tcp_keepalive_probes": true, "net.ipv4.tcp_rmem": true,
-	"net.ipv4.tcp_wmem": true, "net.ipv4.tcp_slow_start_after_idle": true, "net.ipv4.tcp_notsent_lowat": true,
-}
+	"shoal/internal/safesysctl"
+)
 
 // Forbidden says why a pod may run on no node like this one, in the kubelet's words; nil if it may.
 func Forbidden(pod *corev1.Pod) *End {
@@ -31,7 +24,7 @@ func Forbidden(pod *corev1.Pod) *End {
 		namespace, _, _ := sysctl.GetNamespace(name)
 		why := ""
 		switch {
-		case !safeSysctls[name]:
+		case !safesysctl.Has(name):
 			why = "not allowlisted"
 		case namespace == sysctl.NetNamespace && pod.Spec.HostNetwork, namespace == sysctl.IPCNamespace && pod.Spec.HostIPC:
 			why = fmt.Sprintf("not allowed with host %s enabled", namespace)

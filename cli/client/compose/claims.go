@@ -1,0 +1,249 @@
+package compose
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+)
+
+const (
+	// dataDir is the directory in a claim that containers see. The root of a block volume has lost+found, which databases refuse.
+	dataDir      = "data"
+	defaultClass = "local"
+	// defaultSize is not enforced for local volumes.
+	defaultSize = "10Gi"
+	pathPrefix  = "path "
+)
+
+// volumeExtension is x-shoal of a volume.
+type volumeExtension struct {
+	Class string             `json:"class"`
+	Size  *resource.Quantity `json:"size"`
+}
+
+func (c *converter) existingClaim(match func(*corev1.PersistentVolumeClaim) bool) *corev1.PersistentVolumeClaim {
+	for i := range c.Cluster.Claims {
+		if match(&c.Cluster.Claims[i]) {
+			return &c.Cluster.Claims[i]
+		}
+	}
+	return nil
+}
+
+func (c *converter) claimNamed(name string) *corev1.PersistentVolumeClaim {
+	return c.existingClaim(func(claim *corev1.PersistentVolumeClaim) bool { return claim.Name == name })
+}
+
+// addClaim adds the claim that stores source. An existing claim keeps its class and size unless the file sets them.
+func (c *converter) addClaim(key, name, source string, settings volumeExtension) {
+	class, capacity := cmp.Or(settings.Class, defaultClass), *cmp.Or(settings.Size, new(resource.MustParse(defaultSize)))
+	if old := c.claimNamed(name); old != nil {
+		oldClass, oldSize := *cmp.Or(old.Spec.StorageClassName, new("")), *old.Spec.Resources.Requests.Storage()
+		switch {
+		case old.Labels[ProjectLabel] != c.release || old.Annotations[SourceAnnotation] != source:
+			c.refuse(key, "rename the volume, or declare the claim as a volume with `external: true`", "the claim %s exists and holds other data", name)
+		case old.DeletionTimestamp != nil:
+			c.refuse(key, "wait until the claim is gone", "the claim %s is being deleted", name)
+		case settings.Class != "" && settings.Class != oldClass:
+			c.refuse(key, "keep the class, or rename the volume and copy the data", "the claim %s has the class %s, which cannot change", name, oldClass)
+		case settings.Size != nil && settings.Size.Cmp(oldSize) < 0:
+			c.refuse(key, "keep the size", "the claim %s cannot shrink from %s", name, &oldSize)
+		}
+		class, capacity = oldClass, *cmp.Or(settings.Size, &oldSize)
+	}
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: c.meta(nil, name), Spec: claimSpec(class, capacity)}
+	claim.Annotations = map[string]string{SourceAnnotation: source}
+	c.add(key, corev1.SchemeGroupVersion, claim)
+}
+
+func claimSpec(class string, capacity resource.Quantity) corev1.PersistentVolumeClaimSpec {
+	return corev1.PersistentVolumeClaimSpec{
+		AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}, StorageClassName: &class,
+		Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: capacity}},
+	}
+}
+
+func claimSource(name string) corev1.VolumeSource {
+	return corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+}
+
+func (c *converter) mountClaim(s *service, name, subPath string, v types.ServiceVolumeConfig) {
+	options := cmp.Or(v.Volume, &types.ServiceVolumeVolume{})
+	mount := corev1.VolumeMount{MountPath: v.Target, ReadOnly: v.ReadOnly, SubPath: c.subPath(s, subPath, options.Subpath)}
+	volume := s.mount(name, claimSource(name), mount)
+	if !options.NoCopy {
+		s.seeded = append(s.seeded, volume)
+	}
+	if old := c.claimNamed(name); old != nil && slices.Contains(old.Spec.AccessModes, corev1.ReadWriteMany) {
+		return
+	}
+	if s.global {
+		c.refuse(s.key("volumes"), "mount a path on the nodes instead", "a service in global mode cannot use the volume at %s on every node", v.Target)
+	}
+	s.claims, s.shared = append(s.claims, name), append(s.shared, "volume "+name)
+	s.exclusive = "it uses the volume " + name
+}
+
+func (c *converter) subPath(s *service, dir, below string) string {
+	if slices.Contains(strings.Split(below, "/"), "..") {
+		c.refuse(s.key("volumes"), "remove the ..", "the subpath %s leaves the volume", below)
+	}
+	return strings.TrimPrefix(path.Join("/", dir, below), "/")
+}
+
+func (c *converter) mountNamedVolume(s *service, v types.ServiceVolumeConfig) {
+	volume, key := c.Project.Volumes[v.Source], "volumes."+v.Source
+	// compose-go prefixes the project's name unless the file sets a name.
+	id := volume.Name
+	if id == c.Project.Name+"_"+v.Source && !volume.External {
+		id = v.Source
+	}
+	var settings volumeExtension
+	c.readExtension(key+"."+extension, volume.Extensions, &settings, "class and size")
+	switch old := c.claimNamed(Name(id)); {
+	case bool(volume.External) && old == nil && c.Cluster.Claims != nil:
+		c.refuse(key, "create the claim in the project's namespace, or remove `external`", "the claim %s does not exist", Name(id))
+	case bool(volume.External) && (old == nil || old.Annotations[SourceAnnotation] == ""):
+		c.mountClaim(s, Name(id), "", v)
+	case bool(volume.External):
+		c.mountClaim(s, Name(id), dataDir, v)
+	case volume.Driver != "" && volume.Driver != "local":
+		c.refuse(key+".driver", "name a StorageClass in x-shoal.class", "the volume plugin %s is not supported", volume.Driver)
+	case len(volume.DriverOpts) > 0:
+		c.mountDevice(s, key+".driver_opts", volume.DriverOpts, v)
+	default:
+		c.addClaim(key, Name(id), "volume "+id, settings)
+		c.mountClaim(s, Name(id), dataDir, v)
+	}
+}
+
+// mountDevice mounts a volume whose driver_opts are arguments of mount(8).
+func (c *converter) mountDevice(s *service, key string, options types.Options, v types.ServiceVolumeConfig) {
+	flags := strings.Split(options["o"], ",")
+	if slices.Contains(flags, "bind") {
+		c.refuse(key, "mount the path in the service: "+options["device"]+":"+v.Target, "a volume cannot be a bind mount")
+		return
+	}
+	server, export, found := strings.Cut(options["device"], ":/")
+	var ignored []string
+	for _, flag := range flags {
+		if address, isAddress := strings.CutPrefix(flag, "addr="); isAddress {
+			server = address
+		} else if flag != "" && flag != "rw" && flag != "ro" {
+			ignored = append(ignored, flag)
+		}
+	}
+	if options["type"] != "nfs" && options["type"] != "nfs4" || !found || server == "" {
+		c.refuse(key, "create a PersistentVolume and its claim, and set `external: true`", "only NFS with addr and device is supported")
+		return
+	}
+	if len(ignored) > 0 {
+		c.warn(key, "these mount options are ignored: %s", strings.Join(ignored, ","))
+	}
+	subPath := c.subPath(s, "", cmp.Or(v.Volume, &types.ServiceVolumeVolume{}).Subpath)
+	s.mount(v.Source, corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: server, Path: "/" + export}},
+		corev1.VolumeMount{MountPath: v.Target, SubPath: subPath, ReadOnly: v.ReadOnly || slices.Contains(flags, "ro")})
+}
+
+func anonymousSource(s *service, target string) string { return "service " + s.name + " at " + target }
+
+// keepsAnonymousVolume reports whether an anonymous volume outlives a pod. Replicas cannot share one, and a one-shot service starts afresh.
+func (c *converter) keepsAnonymousVolume(s *service, target string) bool {
+	if !s.job && !s.global && s.GetScale() <= 1 {
+		return true
+	}
+	if old := c.existingClaim(func(claim *corev1.PersistentVolumeClaim) bool {
+		return claim.Labels[ProjectLabel] == c.release && claim.Annotations[SourceAnnotation] == anonymousSource(s, target)
+	}); old != nil {
+		c.warn(s.key("volumes"), "each pod gets a new volume at %s; the old data stays in the claim %s", target, old.Name)
+	}
+	return false
+}
+
+func (c *converter) mountAnonymousVolume(s *service, v types.ServiceVolumeConfig) {
+	if !c.keepsAnonymousVolume(s, v.Target) {
+		template := &corev1.PersistentVolumeClaimTemplate{Spec: claimSpec(defaultClass, resource.MustParse(defaultSize))}
+		source := corev1.VolumeSource{Ephemeral: &corev1.EphemeralVolumeSource{VolumeClaimTemplate: template}}
+		s.seeded = append(s.seeded, s.mount(v.Target, source, corev1.VolumeMount{MountPath: v.Target, ReadOnly: v.ReadOnly, SubPath: dataDir}))
+		return
+	}
+	source := anonymousSource(s, v.Target)
+	name := withHash(Name(s.name+"-"+v.Target), hash(nil, source)[:6])
+	c.addClaim(s.key("volumes"), name, source, volumeExtension{})
+	c.mountClaim(s, name, dataDir, v)
+}
+
+// mountImageVolumes keeps what the image declares with VOLUME, as Compose does when it re-creates a container. Where no claim is needed, the
+// node provides a directory.
+func (c *converter) mountImageVolumes(s *service) {
+	for _, declared := range s.image.Volumes {
+		if target := path.Join("/", declared); !s.mounted(target) && c.keepsAnonymousVolume(s, target) {
+			c.mountAnonymousVolume(s, types.ServiceVolumeConfig{Target: target})
+		}
+	}
+}
+
+// fileSuffixes mark a missing source as a mistake. Docker would create a directory, and the service would fail to read its file.
+var fileSuffixes = strings.Fields(`.cfg .cnf .conf .config .crt .db .env .ini .js .json .key .pem .php .properties .py .sh .sql .sqlite .toml
+	.txt .xml .yaml .yml`)
+
+// bindName is the name of a bind mount's source that is the same on every machine.
+func (c *converter) bindName(v types.ServiceVolumeConfig) string {
+	return cmp.Or(c.Project.Paths[v.Source].Name, path.Clean(v.Source))
+}
+
+// declaresData reports whether a bind mount by itself looks like a place for data.
+func (c *converter) declaresData(s *service, v types.ServiceVolumeConfig) bool {
+	if slices.ContainsFunc(s.shoal.Data, func(target string) bool { return path.Clean(target) == v.Target }) {
+		return true
+	}
+	local, isLocal := c.Project.Paths[v.Source]
+	base := path.Base(local.Name)
+	looksLikeFile := slices.Contains(fileSuffixes, path.Ext(base)) && (path.Ext(base) != base || base == ".env") || strings.HasSuffix(base, "file")
+	mayCreate := v.Bind == nil || bool(v.Bind.CreateHostPath)
+	return isLocal && (local.Kind == EmptyDirectory || local.Kind == Missing && mayCreate && !looksLikeFile)
+}
+
+// dataRoot returns the path whose claim stores a bind mount, or "". A path that has a claim keeps it, whatever this machine has there now;
+// otherwise the outermost data directory of any service stores all directories below it.
+func (c *converter) dataRoot(v types.ServiceVolumeConfig) string {
+	name, root := c.bindName(v), ""
+	for _, claim := range c.Cluster.Claims {
+		old, isPath := strings.CutPrefix(claim.Annotations[SourceAnnotation], pathPrefix)
+		if isPath && claim.Labels[ProjectLabel] == c.release && within(name, old) && len(old) > len(root) {
+			root = old
+		}
+	}
+	if root == "" {
+		for _, s := range c.services {
+			for _, other := range s.Volumes {
+				if dir := c.bindName(other); other.Type == types.VolumeTypeBind && within(name, dir) && c.declaresData(s, other) &&
+					(root == "" || len(dir) < len(root)) {
+					root = dir
+				}
+			}
+		}
+	}
+	if root != name && c.Project.Paths[v.Source].Kind == File {
+		return ""
+	}
+	return root
+}
+
+func (c *converter) mountDataPath(s *service, v types.ServiceVolumeConfig) {
+	root := c.dataRoot(v)
+	name := withHash(Name(root), hash(nil, root)[:6])
+	switch kind := c.Project.Paths[v.Source].Kind; {
+	case kind == Directory || kind == Unreadable:
+		c.warn(s.key("volumes"), "%s is stored in the claim %s; the files on this machine are not copied", c.bindName(v), name)
+	case c.claimNamed(name) == nil:
+		c.note(s.key("volumes"), "%s becomes the new claim %s", c.bindName(v), name)
+	}
+	c.addClaim(s.key("volumes"), name, pathPrefix+root, volumeExtension{})
+	c.mountClaim(s, name, path.Join(dataDir, strings.TrimPrefix(c.bindName(v), root)), v)
+}

@@ -1,0 +1,208 @@
+package compose
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// converter holds one conversion.
+type converter struct {
+	Input
+	release  string
+	services []*service // by name
+	byName   map[string]*service
+	result   Result
+	// added has the objects by "KIND/NAME".
+	added map[string]Object
+	// ports are by "PORT/PROTOCOL".
+	ports map[string][]publication
+	// urls are by hostname and path.
+	urls map[string]*service
+}
+
+// service is a Compose service and the pod that it becomes.
+type service struct {
+	types.ServiceConfig
+	deploy types.DeployConfig // Deploy, or the zero value
+	shoal  serviceExtension
+	image  Image
+	// name is the name of the objects. workload differs from it for Jobs.
+	name, workload string
+	job, global    bool
+	aliases        []string
+
+	pod       corev1.PodTemplateSpec
+	container *corev1.Container
+	// shared names what the pods have in common with all pods that use the same: claims, and paths on a node.
+	shared []string
+	claims []string
+	// node is the only node that may run the pods.
+	node string
+	// exclusive says why an old and a new pod cannot run at the same time.
+	exclusive string
+	// public are the ports of the LoadBalancer Service.
+	public []corev1.ServicePort
+	// open are the container's ports that clients outside the project reach.
+	open []corev1.ContainerPort
+	// seeded are the volumes that get the image's files.
+	seeded []string
+	// uploads are mounts whose image volume is added when all other mounts are known.
+	uploads []types.ServiceVolumeConfig
+}
+
+// serviceExtension is x-shoal of a service.
+type serviceExtension struct {
+	URL  string   `json:"url"`
+	Port int32    `json:"port"`
+	Host string   `json:"host"`
+	Job  *bool    `json:"job"`
+	Data []string `json:"data"`
+}
+
+const extension = "x-shoal"
+
+// Convert converts the enabled services of a project. The objects have no namespace.
+func Convert(in Input) *Result {
+	c := &converter{
+		Input: in, release: Name(in.Project.Name),
+		byName: map[string]*service{}, added: map[string]Object{}, ports: map[string][]publication{}, urls: map[string]*service{},
+	}
+	c.checkKeys()
+	if _, set := in.Project.Extensions[extension]; set {
+		c.refuse(extension, "move it to a service or a volume", "not supported at the top level")
+	}
+	for _, name := range in.Project.ServiceNames() {
+		c.addService(in.Project.Services[name])
+	}
+	if len(c.services) == 0 {
+		c.refuse("services", "enable a profile with --profile; `peer down` removes a project", "no service is enabled")
+	}
+	c.assignAliases()
+	for _, s := range c.services {
+		c.convertProcess(s)
+		c.convertHealthCheck(s)
+		c.convertSecurity(s)
+		c.convertResources(s)
+		c.convertDNS(s)
+		c.convertMounts(s)
+		c.convertPorts(s)
+		c.convertPlacement(s)
+		c.addIngress(s)
+		c.addServices(s)
+	}
+	c.placeGroups()
+	c.addPolicies()
+	c.addWorkloads()
+	c.result.Findings = sortFindings(c.result.Findings)
+	return &c.result
+}
+
+func (c *converter) addService(config types.ServiceConfig) {
+	s := &service{ServiceConfig: config, name: serviceName(config.Name), image: c.Images[config.Name]}
+	for _, other := range c.services {
+		if other.name == s.name {
+			c.refuse(s.key(""), "rename one of the services", "this service and %s would both be named %s", other.Name, s.name)
+			return
+		}
+	}
+	if config.Deploy != nil {
+		s.deploy = *config.Deploy
+	}
+	c.readExtension(s.key(extension), config.Extensions, &s.shoal, "url, port, host, job and data")
+	s.workload, s.job, s.global = s.name, c.isJob(s), s.deploy.Mode == "global"
+	s.pod = corev1.PodTemplateSpec{
+		ObjectMeta: metav1.ObjectMeta{Labels: c.selector(s), Annotations: map[string]string{}},
+		Spec: corev1.PodSpec{
+			Containers:                   []corev1.Container{{Name: s.name, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError}},
+			EnableServiceLinks:           new(false),
+			AutomountServiceAccountToken: new(false),
+		},
+	}
+	s.container = &s.pod.Spec.Containers[0]
+	c.services, c.byName[s.Name] = append(c.services, s), s
+}
+
+// readExtension decodes x-shoal strictly: a misspelt key could otherwise leave data on the wrong node.
+func (c *converter) readExtension(key string, extensions types.Extensions, into any, known string) {
+	value, set := extensions[extension]
+	if !set {
+		return
+	}
+	data, err := json.Marshal(value)
+	if err == nil {
+		decoder := json.NewDecoder(bytes.NewReader(data))
+		decoder.DisallowUnknownFields()
+		err = decoder.Decode(into)
+	}
+	if err != nil {
+		c.refuse(key, "its keys are "+known, "%s", strings.TrimPrefix(err.Error(), "json: "))
+	}
+}
+
+// key returns the path of one of the service's keys.
+func (s *service) key(name string) string {
+	return strings.TrimSuffix("services."+s.Name+"."+name, ".")
+}
+
+func (c *converter) selector(s *service) map[string]string {
+	return map[string]string{ProjectLabel: c.release, ServiceLabel: s.name}
+}
+
+// meta returns the metadata of an object. s is nil for objects that services may share.
+func (c *converter) meta(s *service, name string) metav1.ObjectMeta {
+	if s == nil {
+		return metav1.ObjectMeta{Name: name, Labels: map[string]string{ProjectLabel: c.release}}
+	}
+	return metav1.ObjectMeta{Name: name, Labels: c.selector(s)}
+}
+
+type apiObject interface {
+	runtime.Object
+	GetName() string
+}
+
+// add adds an object once, and refuses a different object of the same name.
+func (c *converter) add(source string, version schema.GroupVersion, object apiObject) {
+	kind := reflect.TypeOf(object).Elem().Name()
+	object.GetObjectKind().SetGroupVersionKind(version.WithKind(kind))
+	id := kind + "/" + object.GetName()
+	if other, taken := c.added[id]; taken {
+		if !reflect.DeepEqual(other.Object, runtime.Object(object)) {
+			c.refuse(source, "rename one of them", "this key and %s both need a %s named %s", other.Source, kind, object.GetName())
+		}
+		return
+	}
+	c.added[id] = Object{object, source}
+	c.result.Objects = append(c.result.Objects, c.added[id])
+}
+
+func (c *converter) note(key, format string, args ...any) {
+	c.result.Findings = append(c.result.Findings, Finding{Severity: Note, Key: key, Message: fmt.Sprintf(format, args...)})
+}
+
+func (c *converter) warn(key, format string, args ...any) {
+	c.result.Findings = append(c.result.Findings, Finding{Severity: Warning, Key: key, Message: fmt.Sprintf(format, args...)})
+}
+
+func (c *converter) refuse(key, remedy, format string, args ...any) {
+	c.result.Findings = append(c.result.Findings, Finding{Severity: Refusal, Key: key, Message: fmt.Sprintf(format, args...), Remedy: remedy})
+}
+
+// Manifest returns an object as JSON, without the empty status that Go's types would add.
+func (o Object) Manifest() ([]byte, error) {
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o.Object)
+	if err != nil {
+		return nil, err
+	}
+	delete(fields, "status")
+	return json.Marshal(fields)
+}

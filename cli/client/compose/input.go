@@ -1,0 +1,217 @@
+// Package compose converts a Compose project to Kubernetes objects. The conversion is pure: the caller supplies what it needs to know about
+// local files, images and the cluster, and the same input always gives the same objects.
+//
+// Every key of the Compose specification is mapped, ignored with a warning, or refused with a remedy; keys.go has the table. docs/compose.md
+// describes the mapping.
+package compose
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/tree"
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+// Labels and annotations of the converted objects.
+const (
+	// ProjectLabel is on every object, with the name of the release.
+	ProjectLabel = "compose.shoal.io/project"
+	// ServiceLabel is on the objects and pods of a service.
+	ServiceLabel = "compose.shoal.io/service"
+	// groupLabel is on pods that must share a node.
+	groupLabel = "compose.shoal.io/group"
+	// SourceAnnotation says what a claim stores: "volume NAME", "path PATH", or "service NAME at PATH".
+	SourceAnnotation = "compose.shoal.io/source"
+)
+
+// Project is a loaded Compose project.
+type Project struct {
+	*types.Project
+	// Unmapped is the result of UnmappedKeys for the project's model.
+	Unmapped []tree.Path
+	// Paths describes the local files and directories that the project names, by their absolute path. The source of a bind mount that is not
+	// listed is a path on a node.
+	Paths map[string]Path
+}
+
+// PathKind is what a local path leads to.
+type PathKind int
+
+// The kinds of local paths.
+const (
+	Missing PathKind = iota
+	File
+	EmptyDirectory
+	Directory
+	// Unreadable paths have a Problem.
+	Unreadable
+)
+
+// Size limits of local paths, in bytes.
+const (
+	// MaxSecretSize is the largest file that is stored in a Secret. A release's record holds all its Secrets, and is limited to 1 MiB.
+	MaxSecretSize = 256 << 10
+	// MaxUploadSize is the largest file or directory that is uploaded as an image.
+	MaxUploadSize = 64 << 20
+)
+
+// Path is a file or directory on the machine that has the Compose file.
+type Path struct {
+	// Name is the same on every machine that has the project: "./data", "../shared" or "~/data".
+	Name string
+	Kind PathKind
+	// Size is the size of a file, or of a directory's files. Counting stops above MaxUploadSize.
+	Size int64
+	// Content is set for a file of at most MaxSecretSize.
+	Content    []byte
+	Executable bool
+	// Hidden lists the subdirectories that every service covers with another mount. They are neither counted nor uploaded.
+	Hidden  []string
+	Problem string
+}
+
+// Omits reports whether an entry of the directory, named by its slash-separated relative path, is left out of an upload.
+func (p Path) Omits(name string) bool {
+	return path.Base(name) == ".git" || slices.Contains(p.Hidden, name)
+}
+
+// Image is what the conversion needs of an image's configuration.
+type Image struct {
+	// Reference includes the digest.
+	Reference     string                   `json:"reference"`
+	Architectures []string                 `json:"architectures,omitempty"`
+	Entrypoint    []string                 `json:"entrypoint,omitempty"`
+	Cmd           []string                 `json:"cmd,omitempty"`
+	Shell         []string                 `json:"shell,omitempty"`
+	Volumes       []string                 `json:"volumes,omitempty"`
+	Ports         []int32                  `json:"ports,omitempty"`
+	HealthCheck   *types.HealthCheckConfig `json:"healthCheck,omitempty"`
+	// PullSecret names the Secret that nodes need to pull the image.
+	PullSecret string `json:"-"`
+}
+
+// MountedImage returns the key in Input.Images for the source of a mount of type image.
+func MountedImage(reference string) string { return "mount " + reference }
+
+// Node is a node that runs pods.
+type Node struct {
+	Name, Architecture string
+	Addresses          []string
+}
+
+// Cluster is the state that the conversion depends on. A nil slice or map is unknown, for lack of a connection or a permission, and the checks
+// that need it are left to the cluster.
+type Cluster struct {
+	Nodes          []Node
+	RuntimeClasses []string
+	// Claims and Secrets exist in the namespace.
+	Claims  []corev1.PersistentVolumeClaim
+	Secrets map[string][]string // the keys, by name; only the Secrets that ExternalSecrets names are needed
+	// Ports maps ports on the nodes' addresses, such as "80/TCP", to the Service of another project that has them.
+	Ports map[string]string
+	// Gateway is set if Ingresses use ports 80 and 443 of the nodes.
+	Gateway bool
+	// AddressPool is set if LoadBalancer Services get addresses of their own.
+	AddressPool bool
+}
+
+// Input is everything that a conversion depends on.
+type Input struct {
+	Project *Project
+	Cluster Cluster
+	// Images are by service name and by MountedImage. Without an entry, the reference is used as it is written.
+	Images map[string]Image
+	// Uploads are the references of the images that hold Result.Uploads, by Upload.Name.
+	Uploads map[string]string
+	// Salt keeps the hashes in object names from revealing the content of Secrets.
+	Salt []byte
+	// TimeoutSeconds is how long the release waits for its workloads. Deployments wait at least as long.
+	TimeoutSeconds int32
+}
+
+// UploadedFile is the name of the only file in the image of an Upload whose source is a file.
+const UploadedFile = "content"
+
+// Upload is a local file or directory that pods mount as an image volume.
+type Upload struct {
+	// Name is a DNS label that is unique in the project.
+	Name string
+	// Source is a key of Project.Paths.
+	Source string
+	// MountPoints are relative paths that must exist in the image, because nothing can be created in a read-only mount. Directories end in "/".
+	MountPoints []string
+}
+
+// Severity is the consequence of a Finding.
+type Severity int
+
+// The severities.
+const (
+	// Note describes a consequence that users should know before they confirm.
+	Note Severity = iota
+	// Warning reports something that is ignored, or behaves differently than in Docker.
+	Warning
+	// Refusal prevents the deployment.
+	Refusal
+)
+
+// Finding is a remark about one key.
+type Finding struct {
+	Severity Severity
+	// Key is the path in the Compose file, such as "services.web.ports".
+	Key     string
+	Message string
+	// Remedy is set for every refusal.
+	Remedy string
+}
+
+// String returns the finding as one line.
+func (f Finding) String() string {
+	if f.Remedy == "" {
+		return f.Key + ": " + f.Message
+	}
+	return f.Key + ": " + f.Message + ": " + f.Remedy
+}
+
+// Object is a converted object.
+type Object struct {
+	runtime.Object
+	// Source is the path in the Compose file that the object comes from.
+	Source string
+}
+
+// Result is a converted project. Its objects must not be applied if Err is not nil.
+type Result struct {
+	Objects  []Object
+	Findings []Finding
+	Uploads  []Upload
+}
+
+// Err lists all refusals, or is nil.
+func (r *Result) Err() error {
+	var lines []string
+	for _, f := range r.Findings {
+		if f.Severity == Refusal {
+			lines = append(lines, fmt.Sprintf("  %s: %s\n    fix: %s", f.Key, f.Message, f.Remedy))
+		}
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	return errors.New("the Compose project cannot be deployed, and nothing was changed:\n" + strings.Join(lines, "\n") +
+		"\nChange the file, add an override file, or leave a service out with --skip SERVICE")
+}
+
+func sortFindings(findings []Finding) []Finding {
+	slices.SortFunc(findings, func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Message, b.Message))
+	})
+	return slices.Compact(findings)
+}

@@ -1,0 +1,220 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"shoal/internal/annotations"
+)
+
+func (c *converter) convertMounts(s *service) {
+	for _, v := range s.Volumes {
+		switch {
+		case !path.IsAbs(v.Target):
+			c.refuse(s.key("volumes"), "begin the path in the container with /", "%q is not an absolute path", v.Target)
+		case v.Type == types.VolumeTypeBind:
+			c.mountBind(s, v)
+		case v.Type == types.VolumeTypeVolume && v.Source != "":
+			c.mountNamedVolume(s, v)
+		case v.Type == types.VolumeTypeVolume:
+			c.mountAnonymousVolume(s, v)
+		case v.Type == types.VolumeTypeTmpfs:
+			s.mountMemory(v.Target, size(cmp.Or(v.Tmpfs, &types.ServiceVolumeTmpfs{}).Size))
+		case v.Type == types.VolumeTypeImage:
+			image := c.Images[MountedImage(v.Source)]
+			s.usePullSecret(image.PullSecret)
+			s.mountImage(Name("image-"+v.Source), cmp.Or(image.Reference, v.Source), v.Target, cmp.Or(v.Image, &types.ServiceVolumeImage{}).SubPath)
+		default:
+			c.refuse(s.key("volumes"), "use a named volume", "mounts of type %s are not supported", v.Type)
+		}
+	}
+	for _, target := range s.shoal.Data {
+		if !slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Target == path.Clean(target) }) {
+			c.refuse(s.key(extension+".data"), "list the path in the container of one of the service's bind mounts", "nothing is mounted at %s", target)
+		}
+	}
+	c.mountTmpfs(s)
+	for _, secret := range s.Secrets {
+		c.mountFileObject(s, "secrets", types.FileReferenceConfig(secret), types.FileObjectConfig(c.Project.Secrets[secret.Source]))
+	}
+	for _, config := range s.Configs {
+		c.mountFileObject(s, "configs", types.FileReferenceConfig(config), types.FileObjectConfig(c.Project.Configs[config.Source]))
+	}
+	c.mountImageVolumes(s)
+	c.mountUploads(s)
+
+	// The order of the file must not restart pods.
+	slices.SortStableFunc(s.container.VolumeMounts, func(a, b corev1.VolumeMount) int { return cmp.Compare(a.MountPath, b.MountPath) })
+	for i, mount := range s.container.VolumeMounts {
+		if i > 0 && s.container.VolumeMounts[i-1].MountPath == mount.MountPath {
+			c.refuse(s.key("volumes"), "remove one of them", "two volumes, secrets or configs are mounted at %s", mount.MountPath)
+		}
+	}
+	if slices.Sort(s.seeded); len(s.seeded) > 0 {
+		s.pod.Annotations[annotations.Seed] = strings.Join(slices.Compact(s.seeded), ",")
+	}
+}
+
+// addVolume adds a volume to the pod once.
+func (s *service) addVolume(name string, source corev1.VolumeSource) {
+	i, found := slices.BinarySearchFunc(s.pod.Spec.Volumes, name, func(v corev1.Volume, name string) int { return cmp.Compare(v.Name, name) })
+	if !found {
+		s.pod.Spec.Volumes = slices.Insert(s.pod.Spec.Volumes, i, corev1.Volume{Name: name, VolumeSource: source})
+	}
+}
+
+// mount adds a volume and its mount. The volume's name is the hint and a hash of its source, so different sources never share a name.
+func (s *service) mount(hint string, source corev1.VolumeSource, mount corev1.VolumeMount) string {
+	mount.Name, mount.MountPath = volumeName(hint, source), path.Clean(mount.MountPath)
+	s.addVolume(mount.Name, source)
+	s.container.VolumeMounts = append(s.container.VolumeMounts, mount)
+	return mount.Name
+}
+
+func volumeName(hint string, source corev1.VolumeSource) string {
+	return withHash(Name(hint), hash(nil, []any{hint, source})[:6])
+}
+
+func (s *service) mounted(target string) bool {
+	return slices.ContainsFunc(s.container.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == target }) ||
+		slices.ContainsFunc(s.uploads, func(v types.ServiceVolumeConfig) bool { return v.Target == target })
+}
+
+func (s *service) mountMemory(target string, limit *resource.Quantity) {
+	dir := &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}
+	if !limit.IsZero() {
+		dir.SizeLimit = limit
+	}
+	s.mount(target, corev1.VolumeSource{EmptyDir: dir}, corev1.VolumeMount{MountPath: target})
+}
+
+func (s *service) mountImage(hint, reference, target, subPath string) {
+	source := corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: reference, PullPolicy: corev1.PullIfNotPresent}}
+	s.mount(hint, source, corev1.VolumeMount{MountPath: target, SubPath: strings.TrimPrefix(subPath, "/"), ReadOnly: true})
+}
+
+func (c *converter) mountTmpfs(s *service) {
+	for _, entry := range s.Tmpfs {
+		target, options, _ := strings.Cut(entry, ":")
+		var limit types.UnitBytes
+		for option := range strings.SplitSeq(options, ",") {
+			if text, isSize := strings.CutPrefix(option, "size="); isSize && limit.DecodeMapstructure(text) != nil {
+				c.refuse(s.key("tmpfs"), "write a size such as 64m", "%s is not a size in bytes", option)
+			}
+		}
+		s.mountMemory(target, size(limit))
+	}
+	if s.ShmSize > 0 && !s.mounted("/dev/shm") {
+		s.mountMemory("/dev/shm", size(s.ShmSize))
+	}
+}
+
+// mountBind decides what a bind mount stands for: a path on a node, configuration from this machine, or data that the service writes.
+func (c *converter) mountBind(s *service, v types.ServiceVolumeConfig) {
+	key := s.key("volumes")
+	local, isLocal := c.Project.Paths[v.Source]
+	switch base := path.Base(strings.ReplaceAll(v.Source, `\`, "/")); {
+	case base == "docker.sock" || base == "podman.sock" || base == "docker_engine":
+		c.refuse(key, "skip this service; to replace a reverse proxy, set x-shoal.url on the services behind it",
+			"nodes do not run Docker, so there is no %s", base)
+	case c.dataRoot(v) != "" && local.Kind == File:
+		c.refuse(s.key(extension+".data"), "mount the file's directory", "%s is a file", local.Name)
+	case c.dataRoot(v) != "":
+		c.mountDataPath(s, v)
+	case !isLocal:
+		c.mountHostPath(s, v)
+	case local.Kind == Missing:
+		c.refuse(key, "create it, or correct the path", "%s does not exist", local.Name)
+	case local.Kind == Unreadable:
+		c.refuse(key, dataRemedy(v), "%s cannot be read (%s)", local.Name, local.Problem)
+	case local.Size > MaxUploadSize:
+		c.refuse(key, dataRemedy(v), "%s has more than %d MiB, which is too much for configuration", local.Name, MaxUploadSize>>20)
+	default:
+		if !v.ReadOnly {
+			c.warn(key, "%s is copied to %s and is read-only there", local.Name, v.Target)
+		}
+		if local.Kind == File && local.Size <= MaxSecretSize {
+			c.mountContent(s, key, local.Name, local.Content, v.Target, fileMode(local))
+		} else {
+			s.uploads = append(s.uploads, v)
+		}
+	}
+}
+
+func dataRemedy(v types.ServiceVolumeConfig) string {
+	return fmt.Sprintf("if it holds data, set `x-shoal: {data: [%s]}` for a new, empty volume; otherwise copy it into the image", v.Target)
+}
+
+// onEveryNode are paths that describe a node instead of holding a service's data.
+var onEveryNode = []string{
+	"/dev", "/etc/ca-certificates", "/etc/group", "/etc/localtime", "/etc/machine-id", "/etc/os-release", "/etc/passwd", "/etc/ssl/certs",
+	"/etc/timezone", "/lib/modules", "/proc", "/run/dbus", "/run/udev", "/sys", "/usr/share/zoneinfo", "/usr/src", "/var/run/dbus",
+}
+
+// within reports whether a slash-separated path is dir or below it.
+func within(name, dir string) bool {
+	return name == dir || strings.HasPrefix(name, strings.TrimSuffix(dir, "/")+"/")
+}
+
+func (c *converter) mountHostPath(s *service, v types.ServiceVolumeConfig) {
+	source := &corev1.HostPathVolumeSource{Path: path.Clean(v.Source)}
+	mount := corev1.VolumeMount{MountPath: v.Target, ReadOnly: v.ReadOnly}
+	switch propagation := strings.TrimPrefix(cmp.Or(v.Bind, &types.ServiceVolumeBind{}).Propagation, "r"); {
+	case propagation == "shared" && s.Privileged:
+		mount.MountPropagation = new(corev1.MountPropagationBidirectional)
+	case propagation == "shared":
+		c.refuse(s.key("volumes"), "set `privileged: true`, or use rslave", "only privileged containers share their mounts with the node")
+	case propagation == "slave":
+		mount.MountPropagation = new(corev1.MountPropagationHostToContainer)
+	}
+	s.mount("host-"+source.Path, corev1.VolumeSource{HostPath: source}, mount)
+	if s.global || slices.ContainsFunc(onEveryNode, func(dir string) bool { return within(source.Path, dir) }) {
+		return
+	}
+	s.shared = append(s.shared, hostPathPrefix+source.Path)
+	if !v.ReadOnly {
+		s.exclusive = "it writes to " + source.Path + " on the node"
+	}
+}
+
+const hostPathPrefix = "host path "
+
+// mountUploads mounts local directories and large files as image volumes.
+func (c *converter) mountUploads(s *service) {
+	targets := map[string]bool{} // whether the mount is a file
+	for _, mount := range s.container.VolumeMounts {
+		targets[mount.MountPath] = slices.ContainsFunc(s.pod.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.Name == mount.Name && v.Secret != nil
+		})
+	}
+	for _, v := range s.uploads {
+		targets[v.Target] = c.Project.Paths[v.Source].Kind == File
+	}
+	for _, v := range s.uploads {
+		local := c.Project.Paths[v.Source]
+		upload := Upload{Source: v.Source}
+		for _, target := range sortedKeys(targets) {
+			if below, nested := strings.CutPrefix(target, strings.TrimSuffix(v.Target, "/")+"/"); nested && targets[target] {
+				upload.MountPoints = append(upload.MountPoints, below)
+			} else if nested && below != "" {
+				upload.MountPoints = append(upload.MountPoints, below+"/")
+			}
+		}
+		upload.Name = withHash(Name("files-"+local.Name), hash(nil, []any{local.Name, upload.MountPoints})[:6])
+		if !slices.ContainsFunc(c.result.Uploads, func(u Upload) bool { return u.Name == upload.Name }) {
+			c.result.Uploads = append(c.result.Uploads, upload)
+		}
+		subPath := ""
+		if local.Kind == File {
+			subPath = UploadedFile
+		}
+		s.mountImage(local.Name, cmp.Or(c.Uploads[upload.Name], upload.Name), v.Target, subPath)
+	}
+}

@@ -1,0 +1,95 @@
+package compose
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"shoal/internal/annotations"
+)
+
+// maxName leaves room in a DNS label for a suffix such as "-public" or a hash.
+const maxName = 50
+
+var notInLabel = regexp.MustCompile(`[^a-z0-9]+`)
+
+// Name turns a Compose name into a DNS label of at most 50 characters. A name that is such a label stays as it is.
+func Name(text string) string {
+	name := text
+	if !isLabel.MatchString(name) {
+		name = strings.Trim(notInLabel.ReplaceAllString(strings.ToLower(text), "-"), "-")
+	}
+	if name == "" || len(name) > maxName {
+		return strings.TrimLeft(withHash(name, hash(nil, text)), "-")
+	}
+	return name
+}
+
+var isLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)
+
+// withHash appends a hash, and shortens the name so that the result has at most maxName characters.
+func withHash(name, sum string) string {
+	return strings.TrimRight(name[:min(len(name), maxName-len(sum)-1)], "-") + "-" + sum
+}
+
+// serviceName is Name for Services, whose names begin with a letter.
+func serviceName(text string) string {
+	if name := Name(text); name[0] >= 'a' {
+		return name
+	}
+	return Name("s-" + text)
+}
+
+func hash(salt []byte, value any) string {
+	sum := hmac.New(sha256.New, salt)
+	_ = json.NewEncoder(sum).Encode(value) // the values are strings, maps and API objects
+	return hex.EncodeToString(sum.Sum(nil))[:10]
+}
+
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+
+// assignAliases gives each service the further DNS names that Docker would resolve to it.
+func (c *converter) assignAliases() {
+	owners := map[string]*service{}
+	for _, s := range c.services {
+		owners[s.name] = s
+	}
+	claim := func(s *service, key, alias string) {
+		alias = strings.ToLower(alias)
+		_, err := annotations.ExtraNames(map[string]string{annotations.Names: alias})
+		switch owner := owners[alias]; {
+		case alias == "" || owner == s || s.job:
+		case err != nil || strings.ContainsAny(alias, ", \t\n"):
+			c.warn(key, "ignored: %q is not a DNS name", alias)
+		case owner != nil:
+			c.warn(key, "ignored: the name %s already leads to service %s", alias, owner.Name)
+		default:
+			owners[alias] = s
+			s.aliases = append(s.aliases, alias)
+		}
+	}
+	for _, s := range c.services {
+		claim(s, s.key(""), s.Name)
+	}
+	for _, s := range c.services {
+		claim(s, s.key("container_name"), s.ContainerName)
+		claim(s, s.key("hostname"), s.Hostname)
+		for _, network := range sortedKeys(s.Networks) {
+			if settings := s.Networks[network]; settings != nil {
+				for _, alias := range settings.Aliases {
+					claim(s, s.key("networks."+network+".aliases"), alias)
+				}
+			}
+		}
+		for _, link := range s.Links {
+			if target, alias, _ := strings.Cut(link, ":"); c.byName[target] != nil {
+				claim(c.byName[target], s.key("links"), alias)
+			}
+		}
+	}
+}

@@ -1,0 +1,192 @@
+package compose
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"shoal/internal/annotations"
+)
+
+const (
+	// minReadySeconds keeps a container that crashes soon after its start from counting as available.
+	minReadySeconds = 5
+	// progressDeadline is the default of Kubernetes, in seconds.
+	progressDeadline = 600
+	// jobRetries limits `restart: on-failure`, so that a release fails in the end.
+	jobRetries = 3
+)
+
+// restartPolicy returns "no", "on-failure", another value for a server, and the number of retries if it is limited.
+func (s *service) restartPolicy() (string, *int32) {
+	if policy := s.deploy.RestartPolicy; policy != nil {
+		var retries *int32
+		if policy.MaxAttempts != nil {
+			retries = new(int32(min(*policy.MaxAttempts, math.MaxInt32)))
+		}
+		return strings.Replace(policy.Condition, "none", types.RestartPolicyNo, 1), retries
+	}
+	policy, limit, _ := strings.Cut(s.Restart, ":")
+	if retries, err := strconv.ParseUint(limit, 10, 31); err == nil {
+		return policy, new(int32(retries))
+	}
+	return policy, nil
+}
+
+// isJob decides whether a service runs to completion. Compose has no key for that.
+func (c *converter) isJob(s *service) bool {
+	awaited, needed := false, false
+	for _, other := range c.Project.Services {
+		if dependency, depends := other.DependsOn[s.Name]; depends {
+			awaited, needed = awaited || dependency.Condition == types.ServiceConditionCompletedSuccessfully, true
+		}
+	}
+	policy, _ := s.restartPolicy()
+	switch mode := s.deploy.Mode; {
+	case !slices.Contains([]string{"", "replicated", "replicated-job", "global"}, mode):
+		c.refuse(s.key("deploy.mode"), "use replicated, replicated-job or global", "%s is not supported", mode)
+	case awaited && (mode == "global" || s.shoal.Job != nil && !*s.shoal.Job):
+		c.refuse(s.key(""), "depend on it with service_started or service_healthy", "another service waits for it to complete, but it keeps running")
+	case mode == "global":
+	case s.shoal.Job != nil:
+		return *s.shoal.Job
+	case awaited || mode == "replicated-job":
+		return true
+	case (policy == types.RestartPolicyNo || policy == types.RestartPolicyOnFailure) && !needed &&
+		len(s.Ports)+len(s.Expose) == 0 && s.HealthCheck == nil && s.shoal.URL == "" && s.NetworkMode != "host":
+		c.warn(s.key("restart"), "the service is taken as one-shot, and the release waits for it to exit; set `x-shoal: {job: false}` if it keeps running")
+		return true
+	}
+	return false
+}
+
+// addWorkloads names each Job after the whole release, so that one-shot services run again with every change, and only then.
+func (c *converter) addWorkloads() {
+	release := []any{c.result.Objects}
+	for _, s := range c.services {
+		release = append(release, s.pod, s.GetScale(), s.DependsOn, s.deploy, s.Restart)
+	}
+	sum := hash(c.Salt, release)
+	for _, s := range c.services {
+		if s.job {
+			s.workload = s.name + "-" + sum[:8]
+		}
+	}
+	for _, s := range c.services {
+		meta := c.meta(s, s.workload)
+		meta.Annotations = map[string]string{}
+		c.annotate(meta.Annotations, s.key("deploy.labels"), s.deploy.Labels)
+		if dependencies := c.dependencies(s); len(dependencies) > 0 {
+			meta.Annotations[annotations.After] = annotations.FormatDependencies(dependencies)
+			s.pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: annotations.After}}
+		}
+		switch {
+		case s.job:
+			c.addJob(s, meta)
+		case s.global:
+			c.add(s.key(""), appsv1.SchemeGroupVersion, &appsv1.DaemonSet{ObjectMeta: meta, Spec: appsv1.DaemonSetSpec{
+				Selector: &metav1.LabelSelector{MatchLabels: c.selector(s)}, Template: s.pod, MinReadySeconds: c.minReady(s),
+				UpdateStrategy: appsv1.DaemonSetUpdateStrategy{
+					Type: appsv1.RollingUpdateDaemonSetStrategyType, RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: s.step()},
+				},
+			}})
+		default:
+			c.add(s.key(""), appsv1.SchemeGroupVersion, &appsv1.Deployment{ObjectMeta: meta, Spec: appsv1.DeploymentSpec{
+				Replicas: new(int32(min(s.GetScale(), math.MaxInt32))), Selector: &metav1.LabelSelector{MatchLabels: c.selector(s)},
+				Template: s.pod, MinReadySeconds: c.minReady(s), Strategy: c.strategy(s),
+				ProgressDeadlineSeconds: new(max(c.TimeoutSeconds, progressDeadline)),
+			}})
+		}
+	}
+}
+
+func (c *converter) addJob(s *service, meta metav1.ObjectMeta) {
+	if s.GetScale() == 0 {
+		return
+	}
+	policy, retries := s.restartPolicy()
+	if retries == nil && policy == types.RestartPolicyOnFailure {
+		retries = new(int32(jobRetries))
+	}
+	s.pod.Spec.RestartPolicy = corev1.RestartPolicyNever // a failed pod then keeps its log
+	count := new(int32(min(s.GetScale(), math.MaxInt32)))
+	c.add(s.key(""), batchv1.SchemeGroupVersion, &batchv1.Job{ObjectMeta: meta, Spec: batchv1.JobSpec{
+		Template: s.pod, Completions: count, Parallelism: count, BackoffLimit: cmp.Or(retries, new(int32(0))),
+	}})
+}
+
+func (c *converter) dependencies(s *service) []annotations.Dependency {
+	var all []annotations.Dependency
+	for _, name := range sortedKeys(s.DependsOn) {
+		on, other := s.DependsOn[name], c.byName[name]
+		if other == nil || other.GetScale() == 0 { // optional and not enabled, or scaled to 0
+			continue
+		}
+		// compose-go sets restart for links too.
+		if on.Restart && len(s.Links) == 0 {
+			c.warn(s.key("depends_on."+name+".restart"), "ignored: a service restarts only if it changes itself")
+		}
+		dependency := annotations.Dependency{
+			Kind: annotations.Deployment, Name: other.workload, Optional: !on.Required,
+			Started: on.Condition == "" || on.Condition == types.ServiceConditionStarted,
+		}
+		if other.job {
+			dependency.Kind = annotations.Job
+		} else if other.global {
+			dependency.Kind = annotations.DaemonSet
+		}
+		if on.Condition == types.ServiceConditionHealthy && other.image.Reference != "" && other.container.ReadinessProbe == nil && !other.job {
+			c.warn(s.key("depends_on."+name), "%s has no health check, so it counts as healthy as soon as it runs", name)
+		}
+		all = append(all, dependency)
+	}
+	return all
+}
+
+func (s *service) update() types.UpdateConfig {
+	return *cmp.Or(s.deploy.UpdateConfig, &types.UpdateConfig{})
+}
+
+func (c *converter) minReady(s *service) int32 {
+	update := s.update()
+	if action := update.FailureAction; action != "" && action != "rollback" {
+		c.warn(s.key("deploy.update_config.failure_action"), "ignored: a failed release is rolled back as a whole, unless `peer up` has --no-rollback")
+	}
+	return min(cmp.Or(seconds(&update.Monitor, 0), minReadySeconds), progressDeadline/2)
+}
+
+// step is how many pods an update replaces at a time.
+func (s *service) step() *intstr.IntOrString {
+	switch parallelism := s.update().Parallelism; {
+	case parallelism == nil:
+		return new(intstr.FromInt32(1))
+	case *parallelism == 0:
+		return new(intstr.FromString("100%"))
+	default:
+		return new(intstr.FromInt32(int32(min(*parallelism, math.MaxInt32))))
+	}
+}
+
+func (c *converter) strategy(s *service) appsv1.DeploymentStrategy {
+	order := s.update().Order
+	if s.exclusive != "" && order == "start-first" {
+		c.warn(s.key("deploy.update_config.order"), "ignored: the old pod stops first, because %s", s.exclusive)
+	}
+	rolling := &appsv1.RollingUpdateDeployment{MaxSurge: s.step(), MaxUnavailable: new(intstr.FromInt32(0))}
+	switch {
+	case s.exclusive != "":
+		return appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
+	case order == "stop-first" || s.deploy.Placement.MaxReplicas == 1:
+		rolling.MaxSurge, rolling.MaxUnavailable = rolling.MaxUnavailable, rolling.MaxSurge
+	}
+	return appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType, RollingUpdate: rolling}
+}
