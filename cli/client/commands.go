@@ -8,11 +8,14 @@ package client
 import (
 	"shoal/cli/client/setup"
 	"shoal/cli/client/undo"
+	"shoal/cli/client/up"
 )
 
 // Commands are the top-level commands of both binaries.
 type Commands struct {
 	Setup    setup.Command    `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
+	Up       up.Command       `cmd:"" help:"Deploy a Compose project or a directory of manifests as one release, which rolls back if it fails."`
+	Down     up.DownCommand   `cmd:"" help:"Remove what peer up deployed, and keep the volumes."`
 	Undo     undo.Command     `cmd:"" help:"Revert your last release or change, or restore a deleted namespace."`
 	Releases undo.ListCommand `cmd:"" help:"List the revisions of the releases in a namespace."`
 	Status   statusCommand    `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`

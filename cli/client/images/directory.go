@@ -24,13 +24,18 @@ var directoryArchitectures = []string{"amd64", "arm64"}
 // FromDirectory packs a directory as an image of one layer, for an image volume. The digest depends only on names, contents, link targets
 // and execute bits. All files belong to root and are readable by everyone. Sockets, pipes and devices are left out.
 func FromDirectory(dir string) (*Source, error) {
+	return fromLayer(dir, func(to io.Writer) error { return writeTree(to, os.DirFS(dir)) })
+}
+
+// fromLayer makes an image of the tar archive that write produces from dir.
+func fromLayer(dir string, write func(io.Writer) error) (*Source, error) {
 	return build(func(s *Source) error {
 		file, err := s.tempFile()
 		if err != nil {
 			return err
 		}
 		plain := &countingHash{Hash: sha256.New()}
-		if err := writeTree(io.MultiWriter(file, plain), os.DirFS(dir)); err != nil {
+		if err := write(io.MultiWriter(file, plain)); err != nil {
 			return fmt.Errorf("pack %s: %w", dir, err)
 		}
 		layer, err := s.addCompressing(io.NewSectionReader(file, 0, plain.size), sum(plain))
@@ -78,7 +83,7 @@ func writeTree(to io.Writer, tree fs.FS) error {
 		if name == "." && !entry.IsDir() {
 			return errors.New("not a directory")
 		}
-		return writeEntry(archive, tree, name, entry)
+		return writeEntry(archive, tree, name, entry, false)
 	})
 	if err != nil {
 		return err
@@ -86,13 +91,16 @@ func writeTree(to io.Writer, tree fs.FS) error {
 	return errors.Join(archive.Close(), buffered.Flush())
 }
 
-func writeEntry(archive *tar.Writer, tree fs.FS, name string, entry fs.DirEntry) error {
+func writeEntry(archive *tar.Writer, tree fs.FS, name string, entry fs.DirEntry, withTime bool) error {
 	info, err := entry.Info()
 	if err != nil || name == "." {
 		return err
 	}
 	// Not the epoch itself: some web servers take a time of zero for "unknown".
 	header := &tar.Header{Name: name, Mode: 0o755, ModTime: time.Unix(1, 0)}
+	if withTime {
+		header.ModTime = info.ModTime().Truncate(time.Second)
+	}
 	switch {
 	case info.IsDir():
 		header.Typeflag, header.Name = tar.TypeDir, name+"/"

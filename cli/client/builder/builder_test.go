@@ -1,0 +1,54 @@
+package builder
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+func TestBuildArguments(t *testing.T) {
+	project := &types.Project{Secrets: types.Secrets{"key": {File: "/shop/key"}, "token": {Environment: "TOKEN", Content: "hidden"}}}
+	full := &types.BuildConfig{
+		Context: "/shop/web", Dockerfile: "build/Dockerfile", Target: "final", CacheFrom: []string{"type=local,src=c"},
+		Args:    types.MappingWithEquals{"B": new("a b"), "A": new(""), "UNSET": nil},
+		Secrets: []types.ServiceSecretConfig{{Source: "key", Target: "npm"}, {Source: "token"}}, SSH: types.SSHConfig{{ID: "default"}},
+	}
+	const common = "--platform=linux/arm64|--tag=web|--iidfile=/tmp/id|"
+	const options = "--file=/shop/web/build/Dockerfile|--target=final|--build-arg=A=|--build-arg=B=a b|--ssh=default|" +
+		"--secret=id=npm,src=/shop/key|--secret=id=token,env=TOKEN|"
+	const podman = "build|--layers|--format=docker|" + common
+	for _, c := range []struct {
+		builder Builder
+		build   *types.BuildConfig
+		want    string
+	}{
+		{Docker, full, "buildx|build|--load|--cache-from=type=local,src=c|" + common + options + "--pull|/shop/web"},
+		{Buildah, full, podman + options + "--pull=always|/shop/web"},
+		{Podman, &types.BuildConfig{Context: "/shop", Dockerfile: "Dockerfile"}, podman + "--pull=always|/shop"},
+		{Podman, &types.BuildConfig{Context: "/shop", DockerfileInline: "FROM a"}, podman + "--file=/tmp/Dockerfile|--pull=always|/shop"},
+		{Podman, &types.BuildConfig{Context: "https://git.example/a.git", Dockerfile: "b"}, podman + "--file=b|--pull=always|https://git.example/a.git"},
+	} {
+		args, env := c.builder.arguments(Job{Project: project, Build: c.build, Platform: "linux/arm64", Tag: "web", Pull: true}, "/tmp")
+		if got := strings.Join(args, "|"); got != c.want {
+			t.Errorf("%s:\n got %s\nwant %s", c.builder, got, c.want)
+		}
+		if c.build == full && !slices.Contains(env, "TOKEN=hidden") {
+			t.Errorf("%s gets no value for the secret: %v", c.builder, env)
+		}
+	}
+}
+
+func TestFindNamesEveryBuilder(t *testing.T) {
+	t.Setenv("PATH", t.TempDir())
+	_, err := Find(t.Context(), "")
+	for _, want := range []string{"docker: ", "podman: ", "buildah: "} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("no %q in %v", want, err)
+		}
+	}
+	if _, err := Find(t.Context(), "sh"); err == nil || !strings.Contains(err.Error(), "use docker, podman or buildah") {
+		t.Errorf("an unknown builder: %v", err)
+	}
+}

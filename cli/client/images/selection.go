@@ -1,0 +1,133 @@
+package images
+
+import (
+	"archive/tar"
+	"bufio"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+)
+
+// Selection says what of a directory goes into an image. Paths are relative and have slashes.
+type Selection struct {
+	// Omit reports the entries to leave out, with all below them.
+	Omit func(name string) bool
+	// Create lists empty files, and directories with a final slash, that are added unless they exist.
+	Create []string
+	// FileName is the name in the image if the source is a file instead of a directory.
+	FileName string
+}
+
+// FromSelection is FromDirectory for a part of a directory or for one file. Files keep their modification times.
+func FromSelection(source string, selection Selection) (*Source, error) {
+	return fromLayer(source, func(to io.Writer) error { return selection.write(to, source, true) })
+}
+
+// Fingerprint returns a hash of what FromSelection would pack, without the modification times.
+func Fingerprint(source string, selection Selection) (string, error) {
+	hash := sha256.New()
+	if err := selection.write(hash, source, false); err != nil {
+		return "", fmt.Errorf("read %s: %w", source, err)
+	}
+	return hex.EncodeToString(hash.Sum(nil)), nil
+}
+
+// oneFile opens the same file under any name.
+type oneFile string
+
+func (f oneFile) Open(string) (fs.File, error) { return os.Open(string(f)) }
+
+func (s Selection) write(to io.Writer, source string, withTimes bool) error {
+	info, err := os.Stat(source)
+	if err != nil {
+		return err
+	}
+	buffered := bufio.NewWriter(to)
+	archive, written := tar.NewWriter(buffered), map[string]bool{".": true}
+	if tree := os.DirFS(source); info.IsDir() {
+		err = fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+			switch {
+			case err != nil:
+				return err
+			case name == "." || !s.Omit(name):
+				written[name] = true
+				return writeEntry(archive, tree, name, entry, withTimes)
+			case entry.IsDir():
+				return fs.SkipDir
+			}
+			return nil
+		})
+	} else {
+		err = writeEntry(archive, oneFile(source), s.FileName, fs.FileInfoToDirEntry(info), withTimes)
+	}
+	for _, name := range s.Create {
+		err = errors.Join(err, writeEmpty(archive, name, written))
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(archive.Close(), buffered.Flush())
+}
+
+// writeEmpty adds an entry and its parents, unless they are written.
+func writeEmpty(archive *tar.Writer, name string, written map[string]bool) error {
+	clean := path.Clean(name)
+	if written[clean] {
+		return nil
+	}
+	written[clean] = true
+	if err := writeEmpty(archive, path.Dir(clean)+"/", written); err != nil {
+		return err
+	}
+	header := &tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o644, ModTime: time.Unix(1, 0)}
+	if strings.HasSuffix(name, "/") {
+		header.Typeflag, header.Mode = tar.TypeDir, 0o755
+	}
+	return archive.WriteHeader(header)
+}
+
+// OpenArchives is OpenArchive for the images of several platforms, which it joins in one index.
+func OpenArchives(paths ...string) (*Source, error) {
+	if len(paths) == 1 {
+		return OpenArchive(paths[0])
+	}
+	return build(func(s *Source) error {
+		index := v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
+		for _, name := range paths {
+			file, err := os.Open(name)
+			if err != nil {
+				return err
+			}
+			s.files = append(s.files, file)
+			before := len(s.variants)
+			if err := s.loadArchive(file); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+			if len(s.variants) != before+1 {
+				return fmt.Errorf("%s must have an image for one platform", name)
+			}
+			if root := s.root(); root.descriptor.MediaType.IsIndex() {
+				children, err := v1.ParseIndexManifest(strings.NewReader(string(root.data)))
+				if err != nil {
+					return err
+				}
+				index.Manifests, s.manifests = append(index.Manifests, children.Manifests...), s.manifests[:len(s.manifests)-1]
+			} else {
+				root.descriptor.Platform = new(s.variants[before].platform)
+				index.Manifests = append(index.Manifests, root.descriptor)
+			}
+		}
+		_, err := s.encodeManifest(index.MediaType, index)
+		return err
+	})
+}

@@ -1,0 +1,82 @@
+package up
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/cli/client/stdio"
+	"shoal/internal/sleep"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+const (
+	// addressWait is how long a LoadBalancer Service may take to get an address after its pods are ready.
+	addressWait  = 15 * time.Second
+	addressPause = 200 * time.Millisecond
+	maxAddresses = 3
+)
+
+// reportAddresses prints where the published ports are. A Compose project whose port is not published has failed its purpose, although its
+// pods are ready; manifests may be meant for another load balancer.
+func (d *deployment) reportAddresses(ctx context.Context, out io.Writer, release *releaseapi.Release) error {
+	inRelease := func(name string) bool {
+		return slices.Contains(release.Objects, releaseapi.Ref{APIVersion: "v1", Kind: "Service", Name: name})
+	}
+	if !slices.ContainsFunc(release.Objects, func(ref releaseapi.Ref) bool { return ref.Kind == "Service" }) {
+		return nil
+	}
+	pending := func(s corev1.Service) bool { return len(s.Status.LoadBalancer.Ingress) == 0 }
+	var services []corev1.Service
+	for deadline := time.Now().Add(addressWait); ; {
+		list, err := d.api.CoreV1().Services(d.namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.type=LoadBalancer"})
+		if err != nil {
+			fmt.Fprintln(out, "warning: the published ports were not checked:", stdio.Plain(err.Error()))
+			return nil
+		}
+		services = slices.DeleteFunc(list.Items, func(s corev1.Service) bool { return !inRelease(s.Name) })
+		if d.images == nil || !slices.ContainsFunc(services, pending) || time.Now().After(deadline) || sleep.For(ctx, addressPause) != nil {
+			break
+		}
+	}
+	var problems []error
+	for _, service := range services {
+		fmt.Fprintln(out, stdio.Plain(describeService(service)))
+		if pending(service) && d.images != nil {
+			problems = append(problems, fmt.Errorf("revision %d is running, but service/%s has no address: %s",
+				release.Revision, service.Name, d.whyPending(ctx, service)))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+func describeService(service corev1.Service) string {
+	var ports, addresses []string
+	for _, port := range service.Spec.Ports {
+		ports = append(ports, fmt.Sprintf("%d/%s", port.Port, port.Protocol))
+	}
+	for _, ingress := range service.Status.LoadBalancer.Ingress {
+		addresses = append(addresses, cmp.Or(ingress.IP, ingress.Hostname))
+	}
+	if len(addresses) > maxAddresses {
+		addresses = append(addresses[:maxAddresses], "...")
+	}
+	return fmt.Sprintf("  service/%s: %s on %s", service.Name, strings.Join(ports, ", "), cmp.Or(strings.Join(addresses, ", "), "<pending>"))
+}
+
+func (t *target) whyPending(ctx context.Context, service corev1.Service) string {
+	selector := "type=Warning,involvedObject.uid=" + string(service.UID)
+	events, err := t.api.CoreV1().Events(t.namespace).List(ctx, metav1.ListOptions{FieldSelector: selector})
+	if err != nil || len(events.Items) == 0 {
+		return fmt.Sprintf("see `peer why -n %s service/%s`", t.namespace, service.Name)
+	}
+	return stdio.Plain(events.Items[len(events.Items)-1].Message)
+}

@@ -1,0 +1,75 @@
+package up
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/compose/load"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// prepareCompose converts three times. The first conversion finds the refusals before anything is built. The second knows the images, and so
+// the mount points that uploads need. The third knows the uploads.
+func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, std stdio.Streams, options load.Options, d *deployment) error {
+	project, warnings, err := load.Project(ctx, options)
+	for _, warning := range warnings {
+		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
+	}
+	if err != nil {
+		return err
+	}
+	in := compose.Input{Project: project, TimeoutSeconds: c.timeoutSeconds()}
+	if c.Output != "" {
+		return d.adopt(compose.Convert(in))
+	}
+	if d.target, err = c.connectTo(ctx, source, project.Name, ""); err != nil {
+		return err
+	}
+	if d.images, err = newImageSet(c, d.target, project, std); err != nil {
+		return err
+	}
+	if in.Cluster, err = d.survey(ctx, project, d.images.readCluster); err != nil {
+		return err
+	}
+	in.Salt = []byte(d.images.next.Salt)
+	if result := compose.Convert(in); result.Err() != nil {
+		printFindings(std.Err, slices.DeleteFunc(slices.Clone(result.Findings), func(f compose.Finding) bool { return f.Severity == compose.Note }))
+		return result.Err()
+	}
+	if in.Images, err = d.images.resolve(ctx); err != nil {
+		return err
+	}
+	result := compose.Convert(in)
+	if err := result.Err(); err != nil {
+		return err
+	}
+	if in.Uploads, err = d.images.pack(result.Uploads); err != nil {
+		return err
+	}
+	result = compose.Convert(in)
+	secrets, err := d.images.next.secrets(d.release)
+	if err != nil {
+		return err
+	}
+	result.Objects, result.Findings = append(result.Objects, secrets...), append(result.Findings, d.images.findings...)
+	return d.adopt(result)
+}
+
+func (d *deployment) adopt(result *compose.Result) error {
+	if err := result.Err(); err != nil {
+		return err
+	}
+	for _, object := range result.Objects {
+		data, err := object.Manifest()
+		if err != nil {
+			return fmt.Errorf("%s: %w", object.Source, err)
+		}
+		d.manifests = append(d.manifests, releaseapi.Manifest{Source: object.Source, Object: data})
+	}
+	d.findings = result.Findings
+	return nil
+}

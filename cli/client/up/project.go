@@ -1,0 +1,155 @@
+// Package up has the commands `peer up` and `peer down`, which deploy and remove a Compose project or a directory of manifests as one release.
+package up
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/compose/load"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/manifests"
+	"shoal/cli/client/releases"
+	"shoal/cli/client/stdio"
+)
+
+// projectAnnotation marks a namespace that `peer up` created, with the name of its project.
+const projectAnnotation = "shoal.io/project"
+
+// Project has the flags that select a project and its cluster.
+type Project struct {
+	File        []string `short:"f" sep:"none" placeholder:"PATH" help:"A Compose file, or a file or directory of manifests. Repeatable."`
+	ProjectName string   `short:"p" placeholder:"NAME" help:"The name of the release. Default: from the Compose file, or the directory."`
+	Namespace   string   `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
+	EnvFile     []string `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
+	Yes         bool     `short:"y" help:"Do not ask for confirmation."`
+	DryRun      bool     `help:"Show the plan and change nothing."`
+	connect.Flags
+}
+
+// composeOptions returns how to load the project, or nil if the files are manifests.
+func (p *Project) composeOptions() (*load.Options, error) {
+	options := &load.Options{Files: p.File, Name: p.ProjectName, EnvFiles: p.EnvFile, Environ: os.Environ()}
+	if len(p.File) == 1 && load.HasFile(p.File[0]) {
+		options.Files, options.Dir = nil, p.File[0]
+		return options, nil
+	}
+	count := 0
+	for _, file := range p.File {
+		info, err := os.Stat(file)
+		switch {
+		case file == manifests.Stdin:
+			count++
+		case err != nil:
+			return nil, err
+		case !info.Mode().IsRegular() || manifests.IsManifest(file): // a pipe can be read only once
+			count++
+		}
+	}
+	switch count {
+	case 0:
+		return options, nil
+	case len(p.File):
+		return nil, nil
+	}
+	return nil, errors.New("-f names both Compose files and manifests: deploy them as two projects, with -n for the same namespace")
+}
+
+// readManifests returns the manifests and the name of their project.
+func (p *Project) readManifests(std stdio.Streams) (*manifests.Set, string, error) {
+	name := p.ProjectName
+	if info, err := os.Stat(p.File[0]); name == "" && (err != nil || !info.IsDir() && !info.Mode().IsRegular()) {
+		return nil, "", errors.New("manifests from a pipe need --project-name")
+	}
+	if slices.Contains(p.File, manifests.Stdin) && !p.Yes && !p.DryRun {
+		return nil, "", errors.New("manifests from the standard input need --yes or --dry-run")
+	}
+	set, err := manifests.Read(p.File, std.In)
+	if err == nil && name == "" {
+		name, err = manifests.ProjectName(p.File[0])
+	}
+	return set, name, err
+}
+
+// target is a release in a cluster.
+type target struct {
+	cluster  *connect.Cluster
+	api      kubernetes.Interface
+	releases *releases.Client
+	// project is the name as the user wrote it; release and namespace are DNS labels.
+	project, release, namespace string
+	// missing is set while the namespace does not exist.
+	missing bool
+}
+
+// connectTo refuses a namespace that happens to have the project's name but belongs to something else. namespace, if set, was chosen by the user.
+func (p *Project) connectTo(ctx context.Context, source *connect.Source, project, namespace string) (*target, error) {
+	namespace = cmp.Or(p.Namespace, namespace)
+	t := &target{project: project, release: compose.Name(project), namespace: cmp.Or(namespace, compose.Name(project))}
+	if problems := validation.IsDNS1123Label(t.namespace); len(problems) > 0 {
+		return nil, fmt.Errorf("namespace %q: %s", t.namespace, problems[0])
+	}
+	var err error
+	if t.cluster, err = p.Connect(source); err != nil {
+		return nil, err
+	}
+	config := rest.CopyConfig(t.cluster.Config)
+	config.QPS, config.Timeout = -1, requestTimeout
+	if t.api, err = kubernetes.NewForConfig(config); err != nil {
+		return nil, err
+	}
+	if t.releases, err = releases.New(t.cluster.Config, t.namespace); err != nil {
+		return nil, err
+	}
+	existing, err := t.api.CoreV1().Namespaces().Get(ctx, t.namespace, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		t.missing = true
+	case apierrors.IsForbidden(err) && namespace == "":
+		return nil, fmt.Errorf("%w; name a namespace that you may use with -n", err)
+	case apierrors.IsForbidden(err):
+	case err != nil:
+		return nil, err
+	case existing.DeletionTimestamp != nil:
+		return nil, fmt.Errorf("namespace %s is being deleted: wait until it is gone", t.namespace)
+	case namespace == "" && existing.Annotations[projectAnnotation] != project:
+		return nil, fmt.Errorf("namespace %s exists, and project %s did not create it: use it anyway with -n %[1]s, or choose another name with -p",
+			t.namespace, project)
+	}
+	return t, nil
+}
+
+func (t *target) createNamespace(ctx context.Context) error {
+	meta := metav1.ObjectMeta{Name: t.namespace, Annotations: map[string]string{projectAnnotation: t.project}}
+	_, err := t.api.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: meta}, metav1.CreateOptions{})
+	if apierrors.IsAlreadyExists(err) {
+		return fmt.Errorf("somebody else created namespace %s since the plan was made, so nothing was changed: run the command again", t.namespace)
+	}
+	t.missing = err != nil
+	return err
+}
+
+func (t *target) String() string {
+	return stdio.Plain(fmt.Sprintf("release %s in namespace %s of cluster %s (%s)", t.release, t.namespace, t.cluster.Context, t.cluster.Host))
+}
+
+func (p *Project) confirm(std stdio.Streams, question string) error {
+	switch {
+	case p.Yes:
+		return nil
+	case !stdio.IsTerminal(std.In):
+		return errors.New("there is no terminal to confirm the plan: use --yes; nothing was changed")
+	}
+	return std.Confirm(question)
+}

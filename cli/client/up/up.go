@@ -1,0 +1,205 @@
+package up
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"sigs.k8s.io/yaml"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/releases"
+	"shoal/cli/client/stdio"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// requestTimeout ends a request whose connection was lost without a reset.
+const requestTimeout = 30 * time.Second
+
+// Command is `peer up`.
+type Command struct {
+	Project
+	Profile          []string      `placeholder:"NAME" help:"Also deploy the services of a Compose profile."`
+	Skip             []string      `placeholder:"SERVICE" help:"Leave a Compose service out of the release."`
+	Pull             bool          `help:"Update images, and the base images of builds, to what their tags name now."`
+	NoBuild          bool          `help:"Use the images that the current release built."`
+	Builder          string        `placeholder:"NAME" help:"Build with docker, podman or buildah. Default: the first that works."`
+	WithRegistryAuth bool          `help:"Copy this machine's logins for private images into the namespace."`
+	NoRollback       bool          `help:"Leave a failed release in place."`
+	Timeout          time.Duration `default:"10m" help:"How long the workloads have to become ready."`
+	Output           string        `short:"o" placeholder:"FORMAT" help:"With yaml, print the manifests, including Secrets, and contact no cluster."`
+}
+
+// Help returns the details of the help.
+func (*Command) Help() string {
+	return "Builds the images, shows the plan, pushes, commits all objects in one transaction, and waits until they are ready. If a workload fails, " +
+		"the cluster rolls the whole release back, and the command exits with 1. Without -f, uses the Compose file of the current directory.\n\n" +
+		"\tpeer up\n\tpeer up --yes --skip traefik\n\tpeer up -f manifests/ -n shop"
+}
+
+// deployment is a release that is ready to be planned.
+type deployment struct {
+	*target
+	manifests []releaseapi.Manifest
+	// findings and images are set for a Compose project.
+	findings []compose.Finding
+	images   *imageSet
+}
+
+// Run deploys the project.
+func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Streams) (err error) {
+	switch {
+	case c.Output != "" && c.Output != "yaml":
+		return fmt.Errorf("--output %s: the only format is yaml", c.Output)
+	case c.Timeout < time.Second:
+		return fmt.Errorf("--timeout %s: use 1s or more", c.Timeout)
+	}
+	options, err := c.composeOptions()
+	if err != nil {
+		return err
+	}
+	d := &deployment{}
+	defer func() { err = errors.Join(err, d.images.close()) }()
+	if options != nil {
+		options.Profiles, options.Skip = c.Profile, c.Skip
+		err = c.prepareCompose(ctx, source, std, *options, d)
+	} else {
+		err = c.prepareManifests(ctx, source, std, d)
+	}
+	switch {
+	case err != nil:
+		return err
+	case c.Output != "":
+		printFindings(std.Err, d.findings)
+		return printManifests(std.Out, d.manifests)
+	}
+	return c.deploy(ctx, std, d)
+}
+
+func (c *Command) prepareManifests(ctx context.Context, source *connect.Source, std stdio.Streams, d *deployment) error {
+	if len(c.Profile)+len(c.Skip)+len(c.EnvFile) > 0 || c.Pull || c.WithRegistryAuth {
+		return errors.New("--profile, --skip, --env-file, --pull and --with-registry-auth apply only to Compose files")
+	}
+	c.DryRun = c.DryRun || c.Output != ""
+	set, name, err := c.readManifests(std)
+	if err != nil {
+		return err
+	}
+	if d.manifests = set.Manifests; c.Output == "" {
+		d.target, err = c.connectTo(ctx, source, name, set.Namespace)
+	}
+	return err
+}
+
+func (c *Command) timeoutSeconds() int32 { return int32(min(c.Timeout.Seconds(), math.MaxInt32-1)) }
+
+func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) error {
+	request := releaseapi.Request{Manifests: d.manifests, NoRollback: c.NoRollback, TimeoutSeconds: int(c.timeoutSeconds())}
+	plan, err := d.releases.Plan(ctx, d.release, request)
+	if err != nil {
+		return err
+	}
+	release := plan.Release
+	if plan.UpToDate {
+		fmt.Fprintf(std.Out, "No changes to %s.\n", d.target)
+	} else {
+		fmt.Fprintf(std.Out, "Plan for %s:\n", d.target)
+		releases.PrintPlan(std.Out, plan)
+		printFindings(std.Out, d.findings)
+	}
+	switch {
+	case c.DryRun:
+		return nil
+	case plan.UpToDate:
+		err = d.images.push(ctx, std.Out) // with --pull, this restores images that the registry has lost
+	default:
+		release, err = c.commit(ctx, std, d, request, plan)
+	}
+	if err != nil {
+		return err
+	}
+	if release, err = d.releases.Wait(ctx, release, releases.PrintProgress(std.Out)); err != nil {
+		return withHint(err, d.images != nil)
+	}
+	if err := d.reportAddresses(ctx, std.Out, release); err != nil {
+		return err
+	}
+	fmt.Fprintf(std.Out, "Revision %d of release %s is ready.\n", release.Revision, release.Name)
+	return nil
+}
+
+// commit writes nothing to the cluster, not even an image, before the user has confirmed.
+func (c *Command) commit(ctx context.Context, std stdio.Streams, d *deployment, request releaseapi.Request,
+	plan *releaseapi.Result) (*releaseapi.Release, error) {
+	err := c.confirm(std, "Deploy?")
+	if err == nil && d.missing {
+		// Admission can check the objects only in a namespace that exists.
+		if err = d.createNamespace(ctx); err == nil {
+			plan, err = d.releases.Plan(ctx, d.release, request)
+		}
+		if err == nil && slices.ContainsFunc(plan.Changes, func(change releaseapi.Change) bool {
+			return change.Action != releaseapi.Create && !change.NotAtomic && change.Kind != "Namespace" && change.Kind != "ServiceAccount"
+		}) {
+			err = errors.New("somebody else deployed to the namespace since the plan was made, so nothing was changed: run the command again")
+		}
+	}
+	if err == nil {
+		err = d.images.push(ctx, std.Out)
+	}
+	if err != nil {
+		return nil, err
+	}
+	committed, err := d.releases.Commit(ctx, d.release, request, plan)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(std.Out, "Committed revision %d; the cluster continues if this command is interrupted.\n", committed.Release.Revision)
+	return committed.Release, nil
+}
+
+// withHint adds what to change in a Compose file, for failures that come from a difference to Docker.
+func withHint(err error, isCompose bool) error {
+	failed, isFailure := errors.AsType[*releases.FailedError](err)
+	if !isFailure || !isCompose || failed.Release.Failure == nil {
+		return err
+	}
+	failure := failed.Release.Failure
+	switch text := strings.ToLower(failure.Message + strings.Join(failure.Log, "\n")); {
+	case failure.Workload.Kind == "Deployment" && strings.Contains(failure.Message, "with code 0 "):
+		return fmt.Errorf("%w\nhint: service %s exits without an error; if it is meant to run once, give it `x-shoal: {job: true}`",
+			err, failure.Workload.Name)
+	case strings.Contains(text, "read-only file system"):
+		return fmt.Errorf("%w\nhint: local directories are mounted read-only; list the paths that hold data in `x-shoal: {data: [PATH]}`", err)
+	}
+	return err
+}
+
+func printFindings(out io.Writer, findings []compose.Finding) {
+	for _, finding := range findings {
+		switch finding.Severity {
+		case compose.Note:
+			fmt.Fprintln(out, "note:", stdio.Plain(finding.String()))
+		case compose.Warning:
+			fmt.Fprintln(out, "warning:", stdio.Plain(finding.String()))
+		}
+	}
+}
+
+func printManifests(out io.Writer, manifests []releaseapi.Manifest) error {
+	for _, manifest := range manifests {
+		text, err := yaml.JSONToYAML(manifest.Object)
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintf(out, "---\n# %s\n%s", stdio.Plain(manifest.Source), text); err != nil {
+			return err
+		}
+	}
+	return nil
+}
