@@ -50,24 +50,7 @@ func newMachine(t *testing.T) *machine {
 	if err := m.fill(); err != nil {
 		t.Fatal(err)
 	}
-	m.first = exec.Command("sh", "-c", boot, "boot", m.root)
-	var said bytes.Buffer
-	m.first.Stdout, m.first.Stderr = &said, &said
-	m.first.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS}
-	if err := m.peer.Host.Do(m.first.Start); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		// Everything on the machine ends with its first process.
-		_ = m.first.Process.Kill()
-		_ = m.first.Wait()
-	})
-	m.until(t, "the machine has booted", func() error {
-		if _, err := m.run(t.Context(), "test -e /run/booted"); err != nil {
-			return fmt.Errorf("%w: %s", err, &said)
-		}
-		return nil
-	})
+	m.powerOn(t)
 	m.until(t, "the kernel has found its link-local address free", func() error {
 		if m.before = m.state(t); !strings.Contains(m.before, "local fe80::") {
 			return errors.New("there is no route to it")
@@ -78,6 +61,30 @@ func newMachine(t *testing.T) *machine {
 		return nil
 	})
 	return m
+}
+
+// powerOn starts process 1, also after the machine was killed.
+func (m *machine) powerOn(t *testing.T) {
+	t.Helper()
+	first := exec.Command("sh", "-c", boot, "boot", m.root)
+	m.first = first
+	var said bytes.Buffer
+	first.Stdout, first.Stderr = &said, &said
+	first.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS}
+	if err := m.peer.Host.Do(first.Start); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		// Everything on the machine ends with its first process.
+		_ = first.Process.Kill()
+		_ = first.Wait()
+	})
+	m.until(t, "the machine has booted", func() error {
+		if _, err := m.run(t.Context(), "test -e /run/booted"); err != nil {
+			return fmt.Errorf("%w: %s", err, &said)
+		}
+		return nil
+	})
 }
 
 // fill makes the files: busybox for everything, and Debian's dpkg and rpm with what they need.

@@ -17,6 +17,7 @@ needs=(
     chromium                            # the web UI
     nginx-light                         # the oracle for the order of Ingress paths
     dnsmasq-base tinyproxy-bin          # stub domains, HTTP proxy
+    openssh-server openssh-client buildah redis-tools # peer setup and peer up
 )
 echo "test: needs these Debian packages, and installs those that are missing: ${needs[*]}"
 bash hack/setup.sh "${needs[@]}"

@@ -139,7 +139,8 @@ func TestHostCommandsPrintTheSSHLine(t *testing.T) {
 
 func TestClientHelpAndVersion(t *testing.T) {
 	for line, want := range map[string]string{
-		"--help": "setup", "help setup": "peer setup root@a", "--version": "shoal-client 1.2 (version ", "get --help": "--at=", "__complete st": "status",
+		"--help": "setup", "help setup": "peer setup root@a", "--version": "shoal-client 1.2 (version ", "get --help": "--at=",
+		"__complete st": "status",
 	} {
 		if out, err := runClient(t, strings.Fields(line)...); err != nil || !strings.Contains(out, want) {
 			t.Errorf("peer %s: %v\n%s", line, err, out)

@@ -64,7 +64,9 @@ func FuzzConfig(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	for _, seed := range []string{string(example), "", "---\n", "{name: a}", "  name: a", "name: a\n---\n", "label:\n  a: b", "zone: |\n  x", "a: 1\r"} {
+	for _, seed := range []string{
+		string(example), "", "---\n", "{name: a}", "  name: a", "name: a\n---\n", "label:\n  a: b", "zone: |\n  x", "a: 1\r",
+	} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {

@@ -90,7 +90,10 @@ func TestSetupRefusesBeforeAnyChange(t *testing.T) {
 			s.write("b/tools/tar", "#!/bin/sh\necho 'tar: No space left on device' >&2; exit 2")
 			s.write("b/login", `PATH=$DESTDIR/tools:$PATH`)
 		}, "a b", []string{"b: unpack the archive", "No space left"}},
-		"broken kubeconfig":     {func(s *site) { s.write("broken", "clusters: ["); s.t.Setenv("KUBECONFIG", s.dir+"/broken") }, "a", []string{"repair"}},
+		"broken kubeconfig": {func(s *site) {
+			s.write("broken", "clusters: [")
+			s.t.Setenv("KUBECONFIG", s.dir+"/broken")
+		}, "a", []string{"repair"}},
 		"kubeconfig is no file": {func(s *site) { s.t.Setenv("KUBECONFIG", s.dist) }, "a", []string{"not a regular file"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -1,0 +1,266 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+
+	"shoal/cli/lab"
+	"shoal/cli/lab/labtest"
+	"shoal/internal/polling"
+)
+
+// TestFromLaptopToApp goes the quick start's way with the packed client: peer setup over OpenSSH to three empty hosts, and peer up of a Compose
+// project that buildah builds. Only systemd is a stand-in, because the hosts are namespaces.
+func TestFromLaptopToApp(t *testing.T) {
+	t.Parallel()
+	l := newLaptop(t, labtest.Open(t, lab.Config{Peers: 3, Idle: true}))
+	a, b, c := l.hosts[0], l.hosts[1], l.hosts[2]
+	const setup = "setup -F ../ssh/config root@a root@b root@c"
+	step := func(name string, run func(t *testing.T)) {
+		if !t.Run(name, run) {
+			l.describe(t)
+			t.FailNow()
+		}
+	}
+	step("a closed port is refused before any change", func(t *testing.T) {
+		must(t, c.nft(t, "add table inet test; add chain inet test incoming { type filter hook input priority 0; }"))
+		must(t, c.nft(t, "add rule inet test incoming udp dport 51820 drop"))
+		l.fails(t, setup, "a: it cannot reach UDP 51820 of c", "No host was changed")
+		must(t, c.nft(t, "delete table inet test"))
+		for _, h := range l.hosts {
+			h.does(t, "test ! -e /usr/local/bin/peer && test ! -e /var/lib/shoal && ! ls -a /usr/local | grep shoal")
+		}
+	})
+	step("setup", func(t *testing.T) {
+		wants(t, l.does(t, setup), "c: node c is ready", "Nodes: 3", `is now "shoal"`)
+		wants(t, l.does(t, "status"), "a (", ": ready", "a,b,c")
+		if out := l.does(t, "set keep-deleted"); !regexp.MustCompile(`keep-deleted +(24h|1d)`).MatchString(out) {
+			t.Errorf("a new cluster keeps nothing for peer undo:\n%s", out)
+		}
+		l.does(t, "set replace-after 1h") // host a returns later
+		wants(t, b.does(t, "peer set replace-after"), "1h0m0s")
+		l.fails(t, "backup list", "ssh -t root@a /usr/local/bin/peer backup list")
+		if tokens := a.does(t, "peer token list"); strings.Contains(tokens, "peer setup") {
+			t.Errorf("the join token is left:\n%s", tokens)
+		}
+		before := b.does(t, "cat /run/peer.pid")
+		wants(t, l.does(t, setup), "b: already a member")
+		if after := b.does(t, "cat /run/peer.pid"); after != before {
+			t.Error("the second setup restarted a peer")
+		}
+	})
+	step("only administrators reach the settings", func(t *testing.T) {
+		l.does(t, "create clusterrole urls --verb=get,post --non-resource-url=*")
+		l.does(t, "create clusterrolebinding urls --clusterrole=urls --user=anna")
+		must(t, os.WriteFile(filepath.Join(l.project, "../anna.conf"), []byte(a.does(t, "peer kubeconfig --user anna")), 0o600))
+		polling.Until(t, time.Second, soon, "the role applies", func(ctx context.Context) error {
+			_, err := l.try(ctx, "get --raw /metrics --kubeconfig ../anna.conf")
+			return err
+		})
+		l.fails(t, "set --kubeconfig ../anna.conf", "system:masters")
+		l.fails(t, "set voters 5 --kubeconfig ../anna.conf", "system:masters")
+	})
+	step("up", func(t *testing.T) {
+		wants(t, l.does(t, "up --yes --builder buildah"), "Pushing shoal.internal/shop/", "Revision 1 of release shop is ready.")
+		l.serves(t, b, "version=one orders=0 cache=PONG")
+		for range 3 {
+			_, err := l.lab.Outside.Fetch(t.Context(), shopURL(c)+"?order")
+			must(t, err)
+		}
+		l.serves(t, a, "version=one orders=3 cache=PONG")
+		wants(t, l.does(t, "up --yes --builder buildah"), "No changes")
+	})
+	step("a broken version is rolled back", func(t *testing.T) {
+		l.edit(t, "broken")
+		l.fails(t, "up --yes --builder buildah", "deployment/web", "the template checkout.html is missing", "rolled back to revision 1")
+		l.serves(t, b, "version=one orders=3 cache=PONG")
+	})
+	step("the host that received the image dies", func(t *testing.T) {
+		// Only a runs the new version, so the others can get its layer only from the registry's second copy.
+		l.edit(t, "two")
+		l.does(t, "cordon b c")
+		l.does(t, "up --yes --builder buildah")
+		l.does(t, "uncordon b c")
+		l.serves(t, b, "version=two orders=3 cache=PONG")
+		config, err := clientcmd.LoadFromFile(filepath.Join(l.home, ".kube", "config"))
+		must(t, err)
+		if pushedTo := config.Contexts["shoal"].Cluster; pushedTo != "shoal/a" {
+			t.Fatalf("the image went to %s", pushedTo)
+		}
+		must(t, l.lab.Cut(a.peer))
+		polling.Until(t, time.Second, 3*soon, "web runs on another host", func(ctx context.Context) error {
+			out, err := l.try(ctx, "get pods -n shop -l compose.shoal.io/service=web --field-selector spec.nodeName!=a,status.phase=Running -o name")
+			if err == nil && !strings.Contains(out, "pod/") {
+				err = errors.New("it does not")
+			}
+			return err
+		})
+		l.serves(t, b, "version=two orders=3 cache=PONG")
+	})
+	// The machine belongs to the whole test, not to a step.
+	must(t, l.lab.Mend(a.peer))
+	a.powerOn(t)
+	a.startSSH(t)
+	step("setup starts the host again", func(t *testing.T) {
+		wants(t, l.does(t, setup), "a: starting the stopped peer", "a: node a is ready")
+	})
+	step("undo returns to the previous release", func(t *testing.T) {
+		l.does(t, "undo -n shop release/shop --yes")
+		l.serves(t, b, "version=one orders=3 cache=PONG")
+	})
+	step("undo brings a deleted namespace back with its rows", func(t *testing.T) {
+		l.does(t, "delete namespace shop")
+		l.fails(t, "get namespace shop", "not found")
+		l.does(t, "undo namespace/shop --yes")
+		l.serves(t, c, "version=one orders=3 cache=PONG")
+	})
+}
+
+// laptop is a machine of the lab's network with the client, an SSH key and the shop's Compose project.
+type laptop struct {
+	lab           *lab.Lab
+	hosts         []*sshHost
+	home, project string
+	env           []string
+}
+
+func newLaptop(t *testing.T, l *lab.Lab) *laptop {
+	t.Helper()
+	home := filepath.Join(l.Dir, "laptop")
+	laptop := &laptop{lab: l, home: home, project: filepath.Join(home, "shop")}
+	root, err := filepath.Abs("..")
+	must(t, err)
+	_, files, err := lab.PostgresFiles(t.Context())
+	must(t, err)
+	must(t, os.MkdirAll(home, 0o755))
+	for inside, outside := range files {
+		path := filepath.Join(laptop.project, "rootfs", inside)
+		must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		must(t, os.WriteFile(path, []byte(read(t, outside)), 0o755))
+	}
+	must(t, run(home, "bash", "-ec", furnishLaptop, "furnish", root, tools.peer, testedVersion, runtime.GOARCH))
+	laptop.env = []string{
+		"HOME=" + home, "PATH=" + os.Getenv("PATH"), "TMPDIR=" + filepath.Join(home, "tmp"),
+		"CONTAINERS_STORAGE_CONF=" + filepath.Join(home, "storage.conf"), "BUILDAH_ISOLATION=chroot",
+	}
+	var config, known strings.Builder
+	for i, name := range []string{"a", "b", "c"} {
+		h := newSSHHost(t, l, i, name, read(t, filepath.Join(home, "ssh", "key.pub")))
+		laptop.hosts = append(laptop.hosts, h)
+		fmt.Fprintf(&config, "Host %s\n  HostName %s\n  Port %d\n  HostKeyAlias %[1]s\n", name, h.peer.Address, h.port)
+		fmt.Fprintf(&known, "%s %s", name, read(t, filepath.Join(h.root, "etc/ssh/key.pub")))
+	}
+	// RequestTTY and RemoteCommand are what people have for tmux.
+	fmt.Fprintf(&config, "Host *\n  IdentityFile %[1]s/key\n  UserKnownHostsFile %[1]s/known_hosts\n  StrictHostKeyChecking yes\n  BatchMode yes\n"+
+		"  RequestTTY force\n  RemoteCommand tmux attach\n", filepath.Join(home, "ssh"))
+	must(t, os.WriteFile(filepath.Join(home, "ssh", "config"), []byte(config.String()), 0o600))
+	must(t, os.WriteFile(filepath.Join(home, "ssh", "known_hosts"), []byte(known.String()), 0o600))
+	return laptop
+}
+
+// furnishLaptop runs in the laptop's home with the repository, the peer, its version and the architecture as arguments. Debian's redis-server
+// is a link to redis-check-rdb, whose package starts no service.
+const furnishLaptop = `
+bash "$1/hack/pack.sh" "$2" "$4" dist tar
+bash "$1/hack/client.sh" "$3" dist "linux/$4"
+(cd dist && sha256sum -- * >SHA256SUMS && tar -xzf shoal-client-*.tar.gz)
+mkdir ssh tmp
+ssh-keygen -q -t ed25519 -N '' -f ssh/key
+printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$PWD" "$PWD" >storage.conf
+
+cp -r "$1/e2e/testdata/shop/." shop/
+printf '\xEF\xBB\xBFDB_PASSWORD=\x27pa$$w$(ord)\x27\r\n' >shop/.env
+cd shop/rootfs
+mkdir -p etc
+printf 'root:x:0:0::/:/bin/sh\npostgres:x:70:70::/var/lib/postgresql:/bin/sh\n' >etc/passwd
+printf 'root:x:0:\npostgres:x:70:\n' >etc/group
+for applet in cat grep httpd wget; do ln -s sh "bin/$applet"; done
+for program in usr/lib/postgresql/*/bin/{initdb,postgres,psql}; do ln -s "/$program" bin/; done
+cp -L /usr/bin/redis-check-rdb bin/redis-server
+cp -L /usr/bin/redis-cli bin/
+for library in $(ldd bin/redis-* usr/lib/postgresql/*/bin/initdb | grep -oP '/\S+(?= \(0x)' | sort -u); do
+    mkdir -p ".$(dirname "$library")"
+    cp -L "$library" ".$library"
+done`
+
+// try runs the client in the project's directory.
+func (l *laptop) try(ctx context.Context, line string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 6*soon)
+	defer cancel()
+	command := exec.CommandContext(ctx, filepath.Join(l.home, "dist", "peer"), strings.Fields(line)...)
+	var out bytes.Buffer
+	command.Dir, command.Env, command.Stdout, command.Stderr, command.WaitDelay = l.project, l.env, &out, &out, time.Second
+	err := l.lab.Outside.Do(command.Start)
+	if err == nil {
+		err = command.Wait()
+	}
+	if err != nil {
+		err = fmt.Errorf("peer %s: %w\n%s", line, err, &out)
+	}
+	return out.String(), err
+}
+
+func (l *laptop) does(t *testing.T, line string) string {
+	t.Helper()
+	out, err := l.try(t.Context(), line)
+	must(t, err)
+	return out
+}
+
+// fails runs a line that must exit with 1 and say all of the wanted.
+func (l *laptop) fails(t *testing.T, line string, wanted ...string) {
+	t.Helper()
+	out, err := l.try(t.Context(), line)
+	if exit, exited := errors.AsType[*exec.ExitError](err); !exited || exit.ExitCode() != 1 {
+		t.Fatalf("peer %s did not exit with 1: %v\n%s", line, err, out)
+	}
+	wants(t, out, wanted...)
+}
+
+// edit changes the web app's source.
+func (l *laptop) edit(t *testing.T, version string) {
+	t.Helper()
+	must(t, os.WriteFile(filepath.Join(l.project, "web", "www", "version"), []byte(version+"\n"), 0o644))
+}
+
+func shopURL(h *sshHost) string {
+	return "http://" + net.JoinHostPort(h.peer.Address, "8080") + "/cgi-bin/shop"
+}
+
+// serves waits until the published port of a host gives a response.
+func (l *laptop) serves(t *testing.T, h *sshHost, want string) {
+	t.Helper()
+	polling.Until(t, 5*often, 2*soon, "the shop responds with "+want, func(ctx context.Context) error {
+		body, err := l.lab.Outside.Fetch(ctx, shopURL(h))
+		if err == nil && strings.TrimSpace(body) != want {
+			err = fmt.Errorf("it responds with %q", body)
+		}
+		return err
+	})
+}
+
+func (l *laptop) describe(t *testing.T) {
+	for _, line := range []string{"status", "get all,pvc,events -n shop -o wide", "logs -n shop --prefix -l compose.shoal.io/service"} {
+		out, _ := l.try(t.Context(), line)
+		t.Logf("peer %s:\n%s", line, out)
+	}
+	for _, h := range l.hosts {
+		for _, name := range []string{"sshd.log", "peer.log"} {
+			text, _ := os.ReadFile(filepath.Join(h.root, "var/log", name))
+			t.Logf("the end of %s on %s:\n%s", name, h.name, text[max(0, len(text)-4000):])
+		}
+	}
+}
