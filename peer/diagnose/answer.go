@@ -4,20 +4,34 @@ import "shoal/peer/diagnose/answer"
 
 // The types that the client decodes are declared in package answer.
 type (
-	Ref         = answer.Ref
-	Severity    = answer.Severity
-	Line        = answer.Line
+	// Ref is [answer.Ref].
+	Ref = answer.Ref
+	// Severity is [answer.Severity].
+	Severity = answer.Severity
+	// Line is [answer.Line].
+	Line = answer.Line
+	// Explanation is [answer.Explanation].
 	Explanation = answer.Explanation
-	Link        = answer.Link
-	Step        = answer.Step
-	Sibling     = answer.Sibling
-	Crash       = answer.Crash
-	Warning     = answer.Warning
-	HostAnswer  = answer.HostAnswer
-	Help        = answer.Help
-	Stale       = answer.Stale
+	// Link is [answer.Link].
+	Link = answer.Link
+	// Step is [answer.Step].
+	Step = answer.Step
+	// Sibling is [answer.Sibling].
+	Sibling = answer.Sibling
+	// Crash is [answer.Crash].
+	Crash = answer.Crash
+	// Warning is [answer.Warning].
+	Warning = answer.Warning
+	// HostAnswer is [answer.HostAnswer].
+	HostAnswer = answer.HostAnswer
+	// Help is [answer.Help].
+	Help = answer.Help
+	// Stale is [answer.Stale].
+	Stale = answer.Stale
+	// Differences is [answer.Differences].
 	Differences = answer.Differences
-	Difference  = answer.Difference
+	// Difference is [answer.Difference].
+	Difference = answer.Difference
 )
 
 // Constants of package answer.

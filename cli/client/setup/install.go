@@ -15,8 +15,7 @@ import (
 	"shoal/peer/ops/adminapi"
 )
 
-// Bounds of the waits. They are variables for tests.
-var (
+const (
 	pollInterval  = 500 * time.Millisecond
 	readyTimeout  = 3 * time.Minute
 	settleTimeout = time.Minute

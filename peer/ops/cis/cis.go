@@ -27,7 +27,9 @@ const Benchmark = "CIS Kubernetes Benchmark 1.12"
 
 // The results of an audit.
 type (
-	State  = finding.State
+	// State is [finding.State].
+	State = finding.State
+	// Result is [finding.Result].
 	Result = finding.Result
 )
 

@@ -94,7 +94,7 @@ func (s SSH) start(ctx context.Context, t Target) (*Shell, error) {
 	shell.stop = sync.OnceFunc(func() {
 		_ = stdin.Close() // the remote shell exits, and removes its temporary files
 		defer time.AfterFunc(closeTimeout, kill).Stop()
-		for range shell.responses { //nolint:revive // drains until ssh has exited
+		for range shell.responses { // until ssh has exited
 		}
 		kill()
 	})
@@ -191,7 +191,8 @@ func (s *Shell) Define(ctx context.Context, line string) error {
 
 // Run runs a script with `set -e` and returns its standard output. If the script fails, the error is a *ScriptError.
 func (s *Shell) Run(ctx context.Context, script string) (string, error) {
-	r, err := s.exchange(ctx, s.frame("", subshell(script)+" </dev/null"))
+	// The redirection is inside the subshell, because dash drops the outer one from `{ (…) </dev/null; } 2>&1`.
+	r, err := s.exchange(ctx, s.frame("", subshell("exec </dev/null; "+script)))
 	if err != nil {
 		return "", err
 	}
