@@ -3,6 +3,7 @@ package compose_test
 import (
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -146,6 +147,19 @@ Secret/motd-*: {text: {content: hello t}}
 container/web: {volumeMounts: [{mountPath: /motd}, {mountPath: /run/secrets/api}, {mountPath: /run/secrets/shared_key, subPath: key}]}
 pod/web: {volumes: [{}, {secret: {secretName: shared-key}}, {secret: {defaultMode: 256}}]}`,
 	}})
+}
+
+func TestConvertIgnoresItsOwnClaims(t *testing.T) {
+	first := example{compose: `
+services:
+  db: {image: a, volumes: ["rows:/rows", "./data:/a", "./data/wal:/b", /cache]}
+  migrate: {image: a, volumes: ["rows:/rows"], x-shoal: {job: true}}
+volumes: {rows: {x-shoal: {size: 1024Mi}}}`}
+	second := first
+	second.cluster = claimsOf(t, first)
+	if before, after := view(t, first.convert(t)), view(t, second.convert(t)); !reflect.DeepEqual(before, after) {
+		t.Errorf("a second deployment would write: %v", differences("", before, after))
+	}
 }
 
 func TestConvertUploads(t *testing.T) {

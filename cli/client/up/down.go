@@ -54,7 +54,7 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	if c.Volumes {
 		question = "Remove the release, and DELETE the data of its volumes?"
 	}
-	if err := c.confirm(std, question); err != nil {
+	if err := c.confirm(ctx, std, question); err != nil {
 		return err
 	}
 	committed, err := t.releases.Commit(ctx, t.release, request, plan)

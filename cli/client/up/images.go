@@ -71,7 +71,7 @@ func (s *imageSet) readCluster(ctx context.Context) (err error) {
 	return err
 }
 
-// external is an image from a registry, and its users: services, or the reference itself for a mount.
+// external is an image from a registry, and its users, by their keys in compose.Input.Images.
 type external struct {
 	reference, platform string
 	refresh             bool
@@ -102,7 +102,7 @@ func (s *imageSet) resolve(ctx context.Context) (map[string]compose.Image, error
 		e := externals[key]
 		s.next.Images[key] = e.pinned
 		image := e.pinned.Image
-		if e.pinned.Private != "" && s.keepLogin(e, asked) {
+		if e.pinned.Private != "" && s.keepLogin(ctx, e, asked) {
 			image.PullSecret = pullSecretName(s.target.release)
 		}
 		for _, user := range e.users {
@@ -187,7 +187,7 @@ func (s *imageSet) inspect(ctx context.Context, e *external, last pinned) {
 
 // keepLogin reports whether the release has a login for a private image. A login is copied only with the user's consent, because everybody who
 // may read the namespace's Secrets gets it.
-func (s *imageSet) keepLogin(e *external, asked map[string]bool) bool {
+func (s *imageSet) keepLogin(ctx context.Context, e *external, asked map[string]bool) bool {
 	registry := e.pinned.Private
 	if !asked[registry] {
 		asked[registry] = true
@@ -195,7 +195,7 @@ func (s *imageSet) keepLogin(e *external, asked map[string]bool) bool {
 		mayAsk := !had && e.login != nil && !s.flags.Yes && !s.flags.DryRun && stdio.IsTerminal(s.std.In)
 		question := fmt.Sprintf("%s is private. Copy your login for %s into namespace %s?", e.reference, registry, s.target.namespace)
 		switch {
-		case e.login != nil && s.flags.WithRegistryAuth, mayAsk && s.std.Confirm(question) == nil:
+		case e.login != nil && s.flags.WithRegistryAuth, mayAsk && ask(ctx, s.std, question) == nil:
 			s.next.Logins[registry] = *e.login
 		case had:
 			s.next.Logins[registry] = old

@@ -144,12 +144,24 @@ func (t *target) String() string {
 	return stdio.Plain(fmt.Sprintf("release %s in namespace %s of cluster %s (%s)", t.release, t.namespace, t.cluster.Context, t.cluster.Host))
 }
 
-func (p *Project) confirm(std stdio.Streams, question string) error {
+func (p *Project) confirm(ctx context.Context, std stdio.Streams, question string) error {
 	switch {
 	case p.Yes:
 		return nil
 	case !stdio.IsTerminal(std.In):
 		return errors.New("there is no terminal to confirm the plan: use --yes; nothing was changed")
 	}
-	return std.Confirm(question)
+	return ask(ctx, std, question)
+}
+
+// ask is Confirm that Ctrl-C ends. A read from the terminal cannot be cancelled; it ends with the process.
+func ask(ctx context.Context, std stdio.Streams, question string) error {
+	answer := make(chan error, 1)
+	go func() { answer <- std.Confirm(question) }()
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return errors.New("interrupted; nothing was changed")
+	}
 }

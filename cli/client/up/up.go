@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -108,6 +107,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	release := plan.Release
 	if plan.UpToDate {
 		fmt.Fprintf(std.Out, "No changes to %s.\n", d.target)
+		releases.PrintNewWarnings(std.Out, &releaseapi.Result{}, plan)
 	} else {
 		fmt.Fprintf(std.Out, "Plan for %s:\n", d.target)
 		releases.PrintPlan(std.Out, plan)
@@ -116,10 +116,13 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	switch {
 	case c.DryRun:
 		return nil
-	case plan.UpToDate:
-		err = d.images.push(ctx, std.Out) // with --pull, this restores images that the registry has lost
-	default:
+	case !plan.UpToDate:
 		release, err = c.commit(ctx, std, d, request, plan)
+	default:
+		// With --pull, this restores images that the registry has lost.
+		if err = d.images.push(ctx, std.Out); err == nil && len(release.Waiting) > 0 && release.State == releaseapi.Good {
+			err = fmt.Errorf("revision %d is deployed, but not ready any more; `peer why -n %s WORKLOAD` finds the cause", release.Revision, d.namespace)
+		}
 	}
 	if err != nil {
 		return err
@@ -137,16 +140,11 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 // commit writes nothing to the cluster, not even an image, before the user has confirmed.
 func (c *Command) commit(ctx context.Context, std stdio.Streams, d *deployment, request releaseapi.Request,
 	plan *releaseapi.Result) (*releaseapi.Release, error) {
-	err := c.confirm(std, "Deploy?")
+	err := c.confirm(ctx, std, "Deploy?")
 	if err == nil && d.missing {
-		// Admission can check the objects only in a namespace that exists.
+		// The registry needs the namespace. Admission does too, so the objects are checked again before the push.
 		if err = d.createNamespace(ctx); err == nil {
-			plan, err = d.releases.Plan(ctx, d.release, request)
-		}
-		if err == nil && slices.ContainsFunc(plan.Changes, func(change releaseapi.Change) bool {
-			return change.Action != releaseapi.Create && !change.NotAtomic && change.Kind != "Namespace" && change.Kind != "ServiceAccount"
-		}) {
-			err = errors.New("somebody else deployed to the namespace since the plan was made, so nothing was changed: run the command again")
+			_, err = d.releases.Plan(ctx, d.release, request)
 		}
 	}
 	if err == nil {
@@ -158,6 +156,10 @@ func (c *Command) commit(ctx context.Context, std stdio.Streams, d *deployment, 
 	committed, err := d.releases.Commit(ctx, d.release, request, plan)
 	if err != nil {
 		return nil, err
+	}
+	releases.PrintNewWarnings(std.Out, plan, committed)
+	if committed.UpToDate {
+		return committed.Release, nil
 	}
 	fmt.Fprintf(std.Out, "Committed revision %d; the cluster continues if this command is interrupted.\n", committed.Release.Revision)
 	return committed.Release, nil

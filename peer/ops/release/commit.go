@@ -178,7 +178,7 @@ func (s *session) collect(ctx context.Context, d *draft, all map[string]record.H
 	result := &releaseapi.Result{Base: baseOf(h), Changes: b.changes}
 	if b.upToDate(d, head) {
 		result.UpToDate, result.Release = true, head.Release()
-		s.warnOfUnready(ctx, head)
+		result.Release.Waiting = s.warnOfUnready(ctx, head)
 		return result, nil, nil
 	}
 	s.warnOfRisks(d, h, b.changes)
@@ -227,11 +227,13 @@ func (s *session) warnOfRisks(d *draft, h record.History, changes []releaseapi.C
 }
 
 // warnOfUnready keeps "up to date" from being read as "healthy".
-func (s *session) warnOfUnready(ctx context.Context, head *record.Record) {
+func (s *session) warnOfUnready(ctx context.Context, head *record.Record) []string {
 	if head.State != releaseapi.Good {
-		return
+		return nil
 	}
-	for _, line := range s.waiting(ctx, head) {
+	waiting := s.waiting(ctx, head)
+	for _, line := range waiting {
 		s.warn("not ready: %s", line)
 	}
+	return waiting
 }

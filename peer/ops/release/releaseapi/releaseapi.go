@@ -189,7 +189,7 @@ type Release struct {
 	Failure *Failure `json:"failure,omitempty"`
 	// RollbackTo is the revision that a failure returns to; 0 if there is none.
 	RollbackTo int `json:"rollbackTo,omitempty"`
-	// Waiting has a line for each workload that is not ready, while the state is not final.
+	// Waiting has a line for each workload that is not ready, while the state is not final, and in a plan that is UpToDate.
 	Waiting []string `json:"waiting,omitempty"`
 	// Warnings name objects that could not be pruned or rolled back.
 	Warnings []string `json:"warnings,omitempty"`
