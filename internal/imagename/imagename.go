@@ -2,8 +2,10 @@
 package imagename
 
 import (
+	_ "crypto/sha256" // go-digest parses only the algorithms that are linked
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/distribution/reference"
 )
@@ -21,6 +23,13 @@ const (
 
 // LoginPath is where a POST exchanges a client certificate for a Login. No repository name can begin with an underscore.
 const LoginPath = "/v2/_shoal/login"
+
+// Login is the response to a POST to LoginPath.
+type Login struct {
+	User    string    `json:"user"`
+	Token   string    `json:"token"`
+	Expires time.Time `json:"expires"`
+}
 
 // Name is a reference to an image in the cluster's registry.
 type Name struct {
@@ -45,19 +54,8 @@ func (n Name) String() string {
 	return text
 }
 
-// IsLocal reports whether ref names the cluster's registry, as Host or as one of aliases. Hostnames ignore letter case.
-func IsLocal(ref string, aliases ...string) bool {
-	host, _, found := strings.Cut(ref, "/")
-	if !found {
-		return false
-	}
-	for _, known := range append([]string{Host}, aliases...) {
-		if known != "" && strings.EqualFold(host, known) {
-			return true
-		}
-	}
-	return false
-}
+// IsLocal reports whether ref begins with Host.
+func IsLocal(ref string) bool { return strings.HasPrefix(ref, Host+"/") }
 
 // Parse splits HOST/NAMESPACE/APP[:TAG][@DIGEST], whatever the host is. Without tag and digest the tag is "latest".
 func Parse(ref string) (Name, error) {
@@ -85,7 +83,7 @@ func Parse(ref string) (Name, error) {
 func SplitRepository(repository string) (namespace, app string, err error) {
 	namespace, app, found := strings.Cut(repository, "/")
 	if !found || namespace == "" || app == "" {
-		return "", "", fmt.Errorf("repository %q has no namespace: write NAMESPACE/APP, such as default/%s", repository, strings.Trim(repository, "/"))
+		return "", "", fmt.Errorf("repository %q has no namespace: write NAMESPACE/APP, such as default/%s", repository, namespace)
 	}
 	return namespace, app, nil
 }

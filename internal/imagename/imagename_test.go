@@ -36,10 +36,10 @@ func TestParse(t *testing.T) {
 
 func TestIsLocal(t *testing.T) {
 	for ref, want := range map[string]bool{
-		"shoal.internal/a/b": true, "SHOAL.internal/a/b": true, "ui.example.com/a/b": true,
-		"shoal.internal": false, "shoal.internal.example.com/a/b": false, "example.com/shoal.internal/b": false, "/a/b": false,
+		"shoal.internal/a/b": true,
+		"shoal.internal":     false, "shoal.internal.example.com/a/b": false, "example.com/shoal.internal/b": false, "/a/b": false,
 	} {
-		if got := IsLocal(ref, "", "ui.example.com"); got != want {
+		if got := IsLocal(ref); got != want {
 			t.Errorf("%s: got %v", ref, got)
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	schedulingv1 "k8s.io/kubernetes/pkg/apis/scheduling/v1"
 	"k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac/bootstrappolicy"
 
+	"shoal/peer/registry/imageapi"
 	"shoal/placement"
 )
 
@@ -45,6 +46,7 @@ func (s *Server) settled(ctx context.Context, group string) bool {
 func (s *Server) createRoles(ctx context.Context) error {
 	everywhere := pointers(append(append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...), metricsReader()))
 	everywhere = append(everywhere, pointers(append(bootstrappolicy.ClusterRoleBindings(), bootstrappolicy.ControllerRoleBindings()...))...)
+	everywhere = append(everywhere, pointers(imageapi.Roles())...)
 	if err := s.createMissing(ctx, slices.Concat(everywhere, answersReader(), releaseRoles())); err != nil {
 		return fmt.Errorf("default cluster roles: %w", err)
 	}

@@ -115,6 +115,9 @@ func (g *Guard) mayComeIn(ctx context.Context, a admission.Attributes, what stri
 
 // Validate implements admission.ValidationInterface.
 func (g *Guard) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
+	if writesImageSpec(a) {
+		return g.mayComeIn(ctx, a, "the registry writes this object when an image is pushed, and it gives access to the blobs that it lists")
+	}
 	switch token, record := tokenOrRecord(a); {
 	case token && a.GetOperation() == admission.Create && g.cluster.Condemned():
 		return admission.NewForbidden(a,

@@ -59,6 +59,13 @@ var (
 	IssuerRefused = problem("tokens of an issuer are refused", "tokens of an issuer are refused: %s")
 )
 
+// Problems of the registry.
+var (
+	SingleBlobs = problem("have no second replica", "%d blobs of the registry have no second replica: %s")
+	LostImages  = problem("no reachable host has the content of",
+		"no reachable host has the content of %s (start the missing nodes; otherwise push these images again, or delete them)")
+)
+
 // Notes are informational: they do not make `peer status` fail.
 var Notes = []*Problem{OneVote, SiteEnds, History, Strays}
 

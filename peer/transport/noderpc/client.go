@@ -51,6 +51,11 @@ func (c *Client) Post(ctx context.Context, peerID, path string, body, answer any
 	return c.send(request, answer)
 }
 
+// RoundTrip implements http.RoundTripper, for requests that are forwarded as they are. The host of the URL is a peer ID.
+func (c *Client) RoundTrip(request *http.Request) (*http.Response, error) {
+	return c.http.Transport.RoundTrip(request)
+}
+
 func post(ctx context.Context, peerID, path string, body any) (*http.Request, error) {
 	encoded, err := json.Marshal(body)
 	if err != nil {

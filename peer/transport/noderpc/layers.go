@@ -39,10 +39,15 @@ var errSilent = errors.New("the peer has sent nothing for " + layerSilence.Strin
 
 // Layer opens a layer that another peer has or is fetching.
 func (c *Client) Layer(ctx context.Context, peerID, digest string) (io.ReadCloser, error) {
+	return c.Stream(ctx, peerID, LayerContentPath, url.Values{"digest": {digest}})
+}
+
+// Stream opens the response to a GET. It fails when the peer sends nothing for 10 s.
+func (c *Client) Stream(ctx context.Context, peerID, path string, query url.Values) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	body := &layerBody{cancel: cancel}
 	body.silence = time.AfterFunc(layerSilence, func() { cancel(errSilent) })
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+peerID+LayerContentPath+"?"+url.Values{"digest": {digest}}.Encode(), nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+peerID+path+"?"+query.Encode(), nil)
 	if err == nil {
 		var response *http.Response
 		if response, err = c.http.Do(request); err == nil {

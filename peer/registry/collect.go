@@ -1,0 +1,126 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"shoal/peer/health/problems"
+	"shoal/peer/registry/imageapi"
+	"shoal/peer/registry/replicas"
+	"shoal/peer/registry/retention"
+)
+
+const (
+	// collectInterval is the pause between collections, which read all objects of the cluster.
+	collectInterval = time.Hour
+	// namedLost is how many lost images the problem names.
+	namedLost = 5
+)
+
+// collect deletes the Images that retention does not keep. Their blobs go later, on each host.
+func (r *Registry) collect(ctx context.Context, images []imageapi.Image) error {
+	now, catalog := r.config.Now(), r.config.Catalog
+	if now.Sub(r.collected).Abs() < collectInterval {
+		return nil
+	}
+	// The Images are read again after the tags: repair may have taken long, and a tag without its Image would be deleted.
+	tags, err := catalog.Tags(ctx, "")
+	if err == nil && len(images)+len(tags) > 0 {
+		images, err = catalog.Images(ctx, "")
+	}
+	if err != nil || len(retention.Plan(images, tags, nil, now)) == 0 {
+		return err
+	}
+	used, err := catalog.Used(ctx)
+	if err != nil {
+		return err
+	}
+	r.collected = now
+	var failed error
+	for _, steps := range retention.Plan(images, tags, used, now) {
+		// A conflict means that a user has pushed or changed the object meanwhile.
+		if err := r.delete(ctx, steps); !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+			failed = errors.Join(failed, err)
+		}
+	}
+	return failed
+}
+
+// delete stops at the first failure, because later steps may be the children of an image that stays.
+func (r *Registry) delete(ctx context.Context, steps []retention.Deletion) error {
+	for _, step := range steps {
+		if image := step.Image; image != nil {
+			if err := r.config.Catalog.DeleteImage(ctx, *image); err != nil {
+				return err
+			}
+			r.config.Log.Info("deleted an old, unused image from the registry",
+				"namespace", image.Namespace, "repository", image.Spec.Repository, "digest", image.Spec.Digest, "tags", len(step.Tags))
+		}
+		for _, tag := range step.Tags {
+			if err := r.config.Catalog.DeleteTag(ctx, tag); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// audit finds the images whose content no host has. No holder would notice them, for example after a restore from a backup.
+func (r *Registry) audit(ctx context.Context, images []imageapi.Image) error {
+	content := imageapi.ContentOf(specsOf(images))
+	found, complete := r.config.Replicas.Find(ctx, content, replicas.Query{Everywhere: true})
+	if len(found) == len(content) {
+		r.lost.Store(nil)
+		return nil
+	}
+	if !complete {
+		return errors.New("a host did not say which blobs it has")
+	}
+	tags, err := r.config.Catalog.Tags(ctx, "")
+	if err != nil {
+		return err
+	}
+	names := lostImages(images, tags, func(blob imageapi.Blob) bool { return len(found[blob].Sources) == 0 })
+	if more := len(names) - namedLost; more > 0 {
+		names = append(names[:namedLost], fmt.Sprintf("%d more", more))
+	}
+	r.lost.Store(new(problems.LostImages.Say(strings.Join(names, ", "))))
+	return nil
+}
+
+// lostImages names the images that lack a blob, by their tags if they have any. The children of an index are not named separately.
+func lostImages(images []imageapi.Image, tags []imageapi.Tag, missing func(imageapi.Blob) bool) (names []string) {
+	key := func(namespace, app string, d digest.Digest) string { return namespace + "/" + app + "@" + d.String() }
+	byKey, child, tagged := map[string]imageapi.Image{}, map[string]bool{}, map[string][]string{}
+	for _, image := range images {
+		byKey[key(image.Namespace, image.Spec.Repository, image.Spec.Digest)] = image
+		for _, manifest := range image.Spec.Manifests {
+			child[key(image.Namespace, image.Spec.Repository, manifest.Digest)] = true
+		}
+	}
+	for _, tag := range tags {
+		target := key(tag.Namespace, tag.Spec.Repository, tag.Spec.Digest)
+		tagged[target] = append(tagged[target], tag.Namespace+"/"+tag.Spec.Repository+":"+tag.Spec.Tag)
+	}
+	for name, image := range byKey {
+		specs, _ := imageapi.Closure(image.Spec, func(d digest.Digest) (imageapi.Image, error) {
+			return byKey[key(image.Namespace, image.Spec.Repository, d)], nil // a deleted child is empty, and its blob is missing
+		})
+		switch {
+		case !slices.ContainsFunc(imageapi.ContentOf(specs), missing):
+		case len(tagged[name]) > 0:
+			names = append(names, tagged[name]...)
+		case !child[name]:
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}

@@ -1,0 +1,139 @@
+package registry_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"shoal/internal/imagename"
+	"shoal/peer/registry/registrytest"
+	"shoal/peer/registry/retention"
+)
+
+// pushNewer displaces the earlier images of a repository from the newest ones.
+func pushNewer(a client, repository string, layers ...[]byte) (newest image) {
+	for n := range retention.Newest {
+		newest = newImage(layers...)
+		a.push(repository, fmt.Sprint("new-", n), newest)
+	}
+	return newest
+}
+
+// age runs maintenance at the start of a period, after two hours and at its end.
+func age(c *registrytest.Cluster, period time.Duration) {
+	c.Advance(2 * time.Hour)
+	c.Maintain()
+	c.Maintain()
+	c.Advance(period)
+	c.Maintain()
+}
+
+// https://github.com/distribution/distribution/issues/3178: collection deleted the untagged manifests of an index.
+// https://github.com/distribution/distribution/issues/4939: it deleted a base layer that other images shared.
+func TestCollectionKeepsIndexesAndSharedLayers(t *testing.T) {
+	c := registrytest.Start(t, 3)
+	a, base, own := admin(t, c.Peers[0]), random(100), random(100)
+	used, old, elsewhere := newIndex(), newImage(base, own), newImage(base)
+	a.push("shop/web", "used", used)
+	a.push("shop/web", "old", old)
+	a.push("bank/core", "1", elsewhere)
+	newest := pushNewer(a, "shop/web")
+	c.Catalog.Change(func(s *registrytest.State) { s.Used = []imagename.Name{{Namespace: "shop", App: "web", Tag: "used"}} })
+
+	age(c, 23*time.Hour)
+	a.do("GET", "/v2/shop/web/manifests/old", nil).want(404)
+	if len(c.Holders(digest.FromBytes(own))) < 2 {
+		t.Fatal("a blob was deleted before its grace period was over")
+	}
+	c.Advance(time.Hour)
+	c.Maintain()
+	if len(c.Holders(digest.FromBytes(own)))+len(c.Holders(old.digest())) != 0 {
+		t.Error("the blobs of the old image are still there")
+	}
+	a.pull("shop/web", "used", used)
+	a.pull("shop/web", "new-9", newest)
+	a.pull("bank/core", "1", elsewhere)
+}
+
+// https://github.com/distribution/distribution/issues/1803: after a collection the registry still claimed to have the layers, so a second
+// push of the image was incomplete.
+func TestCollectionIsFollowedByAFullPush(t *testing.T) {
+	c := registrytest.Start(t, 2)
+	a, i := admin(t, c.Peers[0]), newImage(random(100))
+	a.push("shop/web", "1", i)
+	a.pull("shop/web", "1", i)
+	a.do("DELETE", "/v2/shop/web/manifests/"+i.digest().String(), nil).want(202)
+	age(c, 24*time.Hour)
+	wantReplicas(t, c, i, 0)
+	a.do("HEAD", blobPath("shop/web", i.blobs[1]), nil).want(404)
+	a.push("shop/web", "1", i)
+	wantReplicas(t, c, i, 2)
+	a.pull("shop/web", "1", i)
+}
+
+// https://github.com/distribution/distribution/issues/3045: a collection during a push deleted the new layers.
+func TestCollectionDuringAPush(t *testing.T) {
+	c := registrytest.Start(t, 2)
+	a, i := admin(t, c.Peers[0]), newImage(random(100), random(100))
+	a.upload("shop/web", i.blobs[1]).want(201)
+	c.Maintain()
+	c.Advance(24*time.Hour - time.Minute)
+	a.do("HEAD", blobPath("shop/web", i.blobs[1]), nil).want(200) // the client will not upload this layer again
+	a.upload("shop/web", i.blobs[0]).want(201)
+	a.upload("shop/web", i.blobs[2]).want(201)
+	c.Advance(time.Hour)
+	c.Maintain()
+	a.putManifest("shop/web", "1", i).want(201)
+	age(c, 48*time.Hour)
+	wantReplicas(t, c, i, 2)
+	a.pull("shop/web", "1", i)
+}
+
+func TestCollectionSparesWhatIsPushedMeanwhile(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	a, index := admin(t, c.Peers[0]), newIndex()
+	a.push("shop/web", "old", index)
+	pushNewer(a, "shop/web")
+	asked := false
+	c.Catalog.Change(func(s *registrytest.State) {
+		s.OnUsed = func() {
+			asked = true
+			a.putManifest("shop/web", "again", index).want(201)
+		}
+	})
+	c.Advance(2 * time.Hour)
+	if c.Maintain(); !asked {
+		t.Fatal("the index was no candidate")
+	}
+	a.pull("shop/web", "again", index)
+	a.pull("shop/web", "old", index)
+}
+
+func TestCollectionWaitsForUnreadableShards(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	p, i := c.Peers[0], newImage(random(100))
+	admin(t, p).push("shop/web", "1", i)
+	c.Catalog.Change(func(s *registrytest.State) { s.Unreadable = true })
+	for range 3 {
+		if err := p.Maintain(t.Context()); err == nil {
+			t.Fatal("maintenance succeeded without the Images")
+		}
+		c.Advance(48 * time.Hour)
+	}
+	wantReplicas(t, c, i, 1)
+}
+
+func TestCollectionGracePeriod(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	a, i := admin(t, c.Peers[0]), newImage(random(100))
+	a.push("shop/web", "1", i)
+	a.do("DELETE", "/v2/shop/web/manifests/"+i.digest().String(), nil).want(202)
+	c.KeepDeleted.Store(int64(72 * time.Hour))
+	age(c, 71*time.Hour)
+	wantReplicas(t, c, i, 1)
+	c.Peers[0].Free.Store(1 << 30)
+	c.Maintain()
+	wantReplicas(t, c, i, 0)
+}

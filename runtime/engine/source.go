@@ -1,0 +1,21 @@
+package engine
+
+import (
+	"context"
+	"io"
+)
+
+// ImageSource is an image that its caller has resolved and authorized, as one from the cluster's own registry.
+type ImageSource struct {
+	// MediaType, Digest and Size describe the manifest or the index.
+	MediaType, Digest string
+	Size              int64
+	// Open returns a manifest, a configuration or a layer of the image.
+	Open func(ctx context.Context, digest string) (io.ReadSeekCloser, error)
+}
+
+// SourcePuller is an Engine that can pull without speaking to a registry.
+type SourcePuller interface {
+	// PullSource is Images.Pull for an image whose content comes from source.
+	PullSource(ctx context.Context, ref string, source ImageSource, progress func(Progress)) (Image, error)
+}
