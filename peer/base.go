@@ -113,7 +113,8 @@ func (b *base) tags() membership.Tags {
 		Zone: b.Config.Zone, Version: b.Config.Version, WireGuardPort: wireGuardPort, WireGuardKey: b.Self.WireGuard.Public().String(),
 		Witness: b.Config.Witness, Announces: !b.Config.Witness && !b.Config.BehindNAT &&
 			!b.Config.Machine.Simulated(), MTU: uint16(b.LinkMTU()), Hashes: true, PodGroups: true, Releases: true,
-		Bare: consensus.IsBare(b.Config.Machine.StoreFS, b.Config.Dir().Store()),
+		Registry: !b.Config.Witness && !b.Config.Machine.Simulated(),
+		Bare:     consensus.IsBare(b.Config.Machine.StoreFS, b.Config.Dir().Store()),
 	}
 }
 

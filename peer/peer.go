@@ -203,6 +203,7 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 	p.adminServices.self.Serve(&adminserver.Serving{
 		API: server.api, Client: server.client, Node: server.node, Backups: server.backups, Kernel: server.drift, Folders: server.dirs,
 		Edge: &server.edge, Past: server.past.Archive, Copies: server.copies, VolumeFiles: server.files, Objects: server.console,
+		Registry: server.registry,
 	})
 	balancer.Serve(server.node)
 	if err := server.start(ctx, group, p.keys); err != nil {

@@ -30,6 +30,8 @@ import (
 	"shoal/peer/ops/release"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kubeconfig"
+	"shoal/peer/registry"
+	"shoal/peer/registry/replicas"
 	"shoal/peer/state/history"
 	"shoal/peer/state/keyring"
 	"shoal/peer/state/records"
@@ -60,8 +62,10 @@ type server struct {
 	edge          external.Edge
 	drift         *drift.Reconciler // nil on a simulated machine
 	mounts        mounts.Holder
-	copies        *agent.Host    // nil on a simulated machine
-	files         *migrate.Files // nil on a simulated machine
+	copies        *agent.Host        // nil on a simulated machine
+	files         *migrate.Files     // nil on a simulated machine
+	blobs         *replicas.Set      // nil on a simulated machine
+	registry      *registry.Registry // nil on a simulated machine
 }
 
 // openServer brings node and API up, in this order.
@@ -80,6 +84,9 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 	}
 	if s.volumes != nil {
 		s.copies = agent.Open(ctx, s.copiesConfig())
+	}
+	if err := s.openBlobs(); err != nil {
+		return nil, err
 	}
 	if s.node, err = node.Open(ctx, s.nodeConfig()); err != nil {
 		return nil, err
@@ -119,7 +126,10 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	if err := s.serveReleases(); err != nil {
 		return err
 	}
-	handler := s.withConsole(ctx, nodes)
+	handler, err := s.withRegistry(s.withConsole(ctx, nodes))
+	if err != nil {
+		return err
+	}
 	s.keysInUse.Begin(cluster)
 	if s.client, err = kubernetes.NewForConfig(s.api.Loopback()); err != nil {
 		return err
@@ -167,6 +177,9 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	s.adminServices.programs.Handle(calls)
 	s.adminServices.state.Handle(calls)
 	s.past.Archive.Handle(calls)
+	if s.registry != nil {
+		s.registry.Handle(calls)
+	}
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
 	leases := &heartbeat.Server{Table: s.leases, Peer: leaseholder{s}}
 	leases.Handle(calls)
@@ -208,6 +221,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	group.Go(func() error { return s.dirs.Run(ctx) })
 	group.Go(func() error { return s.volumes.Run(ctx, s.log) })
 	group.Go(func() error { return s.files.Run(ctx) })
+	group.Go(func() error { return s.registry.Run(ctx) })
 	group.Go(func() error {
 		recorders, end := s.events.Recorders(ctx)
 		defer end()

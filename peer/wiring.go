@@ -56,6 +56,9 @@ func (s *server) nodeConfig() node.Config {
 	if s.copies != nil {
 		config.Copies = s.copies
 	}
+	if s.blobs != nil {
+		config.Registry = s.registryPuller()
+	}
 	return config
 }
 

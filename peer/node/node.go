@@ -84,6 +84,8 @@ type Config struct {
 	Mounts *mounts.Holder
 	// Copies are those of replicated volumes; nil on a simulated machine.
 	Copies Copies
+	// Registry is the cluster's own; nil on a simulated machine.
+	Registry pods.Registry
 
 	Host    *consensus.Host
 	Records *records.Records

@@ -142,6 +142,7 @@ func (g *base) openPodResources() (*podResources, error) {
 	s.ledger.DevicesOf = s.claims.DevicesOf
 	s.pulls = pods.NewImages(pods.ImagesConfig{
 		Engine: g.engine, Objects: g.client.objects(), Credentials: credentials.For, Event: s.reports.event, DataDir: g.dir(), Logger: c.Log,
+		Registry: c.Registry,
 	})
 	s.volumes, err = c.openVolumes(volumes.Config{
 		Dir: filepath.Join(g.dir(), "volumes"), Objects: g.client.objects(), Allocatable: g.host.Allocatable, Provision: s.provisioner.provision,

@@ -34,6 +34,8 @@ type imageKeys struct {
 	Open    bool                 `json:"open,omitempty"` // it asked for none, or took the node's own
 	Hashes  []string             `json:"hashes,omitempty"`
 	Sources []credentials.Source `json:"sources,omitempty"`
+	// Namespace owns the image in the cluster's registry. No credential opens such an image.
+	Namespace string `json:"namespace,omitempty"`
 }
 
 // maxKeys bounds the credentials that are remembered of one image: secrets that are renewed every few hours add up.
@@ -87,6 +89,11 @@ func (a *imageAccess) note(image engine.Image, ref string, accepted *credentials
 		keys.Hashes = withNewest(keys.Hashes, authHash(accepted.Auth))
 		keys.Sources = withNewest(keys.Sources, accepted.Source)
 	}
+	return a.save(key, keys)
+}
+
+// save records the keys of an image; the caller holds the mutex.
+func (a *imageAccess) save(key string, keys imageKeys) error {
 	a.opened[key] = keys
 	data, err := json.Marshal(a.opened)
 	if err != nil {

@@ -21,6 +21,8 @@ type ImagesConfig struct {
 	// Credentials returns those that the node has for an image of a pod, besides the pod's pull secrets; optional. With an error, what was
 	// found counts all the same.
 	Credentials func(ctx context.Context, pod *corev1.Pod, ref string) ([]credentials.Credential, error)
+	// Registry is the cluster's own registry; optional. It needs an Engine that is an engine.SourcePuller.
+	Registry Registry
 	// Event is that of Reports.
 	Event func(pod *corev1.Pod, fieldPath, eventType, reason, message string)
 	// DataDir is the agent's.
@@ -80,6 +82,9 @@ func (i *Images) Volume(ctx context.Context, pod *corev1.Pod, volume *corev1.Vol
 // pull fetches an image with the credentials that are for the pod. One that was fetched just now for another pod, with that pod's, is asked
 // for again: only the registry can say whether this pod may have it.
 func (i *Images) pull(ctx context.Context, pod *corev1.Pod, ref string, progress func(engine.Progress)) (engine.Image, error) {
+	if i.cfg.Registry != nil && i.cfg.Registry.Serves(ctx, ref) {
+		return i.pullFromCluster(ctx, pod, ref, progress)
+	}
 	has := i.credentials(ctx, pod, ref)
 	auth := make([]engine.Auth, len(has))
 	for n, credential := range has {
@@ -139,6 +144,9 @@ func (i *Images) pullSecrets(ctx context.Context, pod *corev1.Pod, ref string) [
 
 // allows reports whether a pod may run an image that is here.
 func (i *Images) allows(ctx context.Context, pod *corev1.Pod, image engine.Image, ref string) bool {
+	if namespaces := i.owners(image, ref); len(namespaces) > 0 {
+		return slices.ContainsFunc(namespaces, func(namespace string) bool { return i.cfg.Registry.Authorize(ctx, pod, namespace) == nil })
+	}
 	return i.access.allows(image, ref, func() []credentials.Credential {
 		found := i.pullSecrets(ctx, pod, ref)
 		if get := i.cfg.Objects.ServiceAccount; get != nil && pod.Spec.ServiceAccountName != "" {

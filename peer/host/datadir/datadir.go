@@ -42,6 +42,9 @@ func (d Dir) Copies() string { return d.path("copies") }
 // LocalVolumes is the directory of the volumes of storage class local.
 func (d Dir) LocalVolumes() string { return d.path("volumes") }
 
+// Registry is the directory of this host's blobs of the cluster's registry.
+func (d Dir) Registry() string { return d.path("registry") }
+
 // Programs is where the programs lie that the peer carries inside.
 func (d Dir) Programs() string { return d.path("bin") }
 
@@ -87,7 +90,7 @@ func (d Dir) HoldsStore() bool {
 func (d Dir) Forget() error {
 	failed := []error{d.Set(Left), pki.Forget(string(d))}
 	for _, name := range []string{d.Store(), d.History(), d.Kubeconfig(), d.node(), d.seeds(), d.path(incarnationFile), d.path(string(Founded)),
-		d.path(string(Witness))} {
+		d.path(string(Witness)), d.Registry()} {
 		failed = append(failed, os.RemoveAll(name))
 	}
 	return errors.Join(failed...)

@@ -33,6 +33,7 @@ import (
 	"shoal/peer/node"
 	"shoal/peer/ops/autodeploy"
 	"shoal/peer/pki"
+	"shoal/peer/registry"
 	"shoal/peer/state/records"
 	"shoal/peer/transport/noderpc"
 	"shoal/peer/volume/agent"
@@ -109,6 +110,8 @@ type Serving struct {
 	Copies *agent.Host
 	// VolumeFiles reads and writes the files of claims for migrations; nil on a simulated machine.
 	VolumeFiles *migrate.Files
+	// Registry is this peer's part of the cluster's registry; nil on a simulated machine.
+	Registry *registry.Registry
 }
 
 // restored are the lines about what others had taken away and was put back.
@@ -119,6 +122,14 @@ func (s *Serving) restored() (lines []string) {
 		}
 	}
 	return lines
+}
+
+// registryProblems are those that this peer's last maintenance of the registry found.
+func (s *Serving) registryProblems() []string {
+	if s.Registry == nil {
+		return nil
+	}
+	return s.Registry.Problems()
 }
 
 // dirProblems is what is wrong with the directories of this host, as far as that is known.

@@ -67,6 +67,18 @@ func (d Departure) leaveWithNode(unbounded context.Context, progress func(string
 	if err := d.canHandOverCopies(ctx, serving); err != nil {
 		return err
 	}
+	if serving.Registry != nil {
+		defer func() {
+			if err != nil {
+				serving.Registry.Resume()
+			}
+		}()
+		if err := serving.Registry.HandOver(unbounded, progress); err != nil {
+			return fmt.Errorf("the registry's blobs could not be handed over: %w; the peer stays in the cluster", err)
+		}
+		ctx, cancel = context.WithTimeout(unbounded, leaveTimeout) // copying does not count
+		defer cancel()
+	}
 	if len(peers) == 3 {
 		progress(problems.OneVote.Say())
 	}

@@ -53,6 +53,7 @@ func (s State) ownProblems() map[string]string {
 	lines["replicas"] = shardProblems(shards, s.NameOf)
 	if serving, err := s.serving(); err == nil {
 		lines["firewall"], lines["authentication"] = []string{s.Firewall.Recent()}, serving.API.AccessProblems()
+		lines["registry"] = serving.registryProblems()
 	}
 	found := map[string]string{}
 	for topic, lines := range lines {

@@ -144,7 +144,7 @@ func (s State) serves(ctx context.Context) (ready bool, found []string) {
 		found = append(found, problems.NotReady.Say(firstLine(err)))
 	}
 	ready = len(found) == 0
-	found = append(found, serving.API.AccessProblems()...)
+	found = slices.Concat(found, serving.API.AccessProblems(), serving.registryProblems())
 	for _, problem := range s.dirProblems() {
 		found = append(found, problems.Folder.Say(problem))
 	}

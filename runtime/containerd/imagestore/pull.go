@@ -24,10 +24,13 @@ func (s *Store) Pull(ctx context.Context, ref string, auth []engine.Auth, progre
 	if err != nil {
 		return engine.Image{}, err
 	}
+	return s.once(ctx, named.String(), func() (any, error) { return s.pull(s.in(ctx), named.String(), auth, progress) })
+}
+
+// once shares one pull among concurrent callers with the same key.
+func (s *Store) once(ctx context.Context, key string, pull func() (any, error)) (engine.Image, error) {
 	for {
-		result, err, _ := s.pulls.Do(named.String(), func() (any, error) {
-			return s.pull(s.in(ctx), named.String(), auth, progress)
-		})
+		result, err, _ := s.pulls.Do(key, pull)
 		if err == nil {
 			return result.(engine.Image), nil
 		}
@@ -66,9 +69,12 @@ func (s *Store) pull(ctx context.Context, name string, auth []engine.Auth, progr
 	return image, fmt.Errorf("%w: %s: %w", engine.ErrImagePull, name, explainPull(failed))
 }
 
-// pullAs takes layers from neighbours where they have them. If one of them sends something else, all come from the registry.
 func (s *Store) pullAs(ctx context.Context, name string, auth engine.Auth, progress func(engine.Progress)) (*Image, error) {
-	registry := docker.NewResolver(docker.ResolverOptions{Hosts: s.hosts(ctx, auth)})
+	return s.pullSharing(ctx, docker.NewResolver(docker.ResolverOptions{Hosts: s.hosts(ctx, auth)}), name, progress)
+}
+
+// pullSharing takes layers from neighbours where they have them. If one of them sends something else, all come from the registry.
+func (s *Store) pullSharing(ctx context.Context, registry remotes.Resolver, name string, progress func(engine.Progress)) (*Image, error) {
 	if s.config.Neighbours == nil {
 		return s.pullFrom(ctx, registry, name, progress)
 	}

@@ -1,0 +1,58 @@
+package peer
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"runtime"
+
+	"k8s.io/apiserver/pkg/authentication/user"
+
+	"shoal/consensus"
+	"shoal/peer/registry"
+	"shoal/peer/registry/blobs"
+	"shoal/peer/registry/catalog"
+	"shoal/peer/registry/replicas"
+)
+
+// The wiring of the cluster's registry. A simulated machine has none.
+
+// openBlobs comes before the node, which pulls from the blobs.
+func (s *server) openBlobs() error {
+	if s.Config.Machine.Simulated() {
+		return nil
+	}
+	dir := s.Config.Dir()
+	store, err := blobs.Open(dir.Registry(), dir.Room, s.clock.Now)
+	if err != nil {
+		return fmt.Errorf("registry: %w", err)
+	}
+	s.blobs = &replicas.Set{Self: s.Self.ID, Store: store, Hosts: registry.Hosts{Members: s.members.Members}, Calls: s.nodecalls}
+	return nil
+}
+
+// registryPuller is made before the API. The node starts no pod until the API exists.
+func (s *server) registryPuller() *registry.Puller {
+	return &registry.Puller{
+		Catalog: catalog.Reader{Host: s.host, Directory: s.directory, Fallback: true}, Replicas: s.blobs, Platform: "linux/" + runtime.GOARCH,
+		May: func(ctx context.Context, who user.Info, verb, namespace string) error {
+			return s.api.Access().Registry().AuthorizeUser(ctx, who, verb, namespace)
+		},
+	}
+}
+
+// withRegistry puts the distribution API before the other handlers of the API port.
+func (s *server) withRegistry(next http.Handler) (http.Handler, error) {
+	if s.blobs == nil {
+		return next, nil
+	}
+	images, err := catalog.New(catalog.Reader{Host: s.host, Directory: s.directory}, s.api.Loopback())
+	if err != nil {
+		return nil, err
+	}
+	s.registry = registry.New(registry.Config{
+		Catalog: images, Access: s.api.Access().Registry(), Replicas: s.blobs, Hosts: registry.Hosts{Members: s.members.Members},
+		Leads: func() bool { return s.host.Leads(consensus.MetaShard) }, KeepDeleted: s.records.KeepDeleted, Now: s.clock.Now, Log: s.log,
+	})
+	return s.registry.Before(next), nil
+}
