@@ -52,7 +52,7 @@ type grammar struct {
 	Restore    Restore           `cmd:"" help:"Restore a cluster from a backup into this host's empty data directory."`
 	Token      tokenCommand      `cmd:"" help:"Create, list and delete join tokens."`
 	Kubeconfig kubeconfigCommand `cmd:"" help:"Print a kubeconfig that lists all known peers, for an administrator or another user, or revoke a user's certificates."`
-	Image      imageCommand      `cmd:"" help:"Import and list images on this host."`
+	Image      imageCommand      `cmd:"" help:"Push images to the cluster's registry; import and list images on this host."`
 	Uninstall  uninstallCommand  `cmd:"" help:"Remove this host from its cluster and uninstall Shoal."`
 	Version    versionCommand    `cmd:"" help:"Print the version."`
 	Replace    replaceCommand    `cmd:"" name:"replace-program" help:"Replace a peer's binary with the one staged beside it." hidden:""`

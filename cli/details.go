@@ -119,6 +119,7 @@ Scale the claim's workload to zero first. The source is kept until the copy is v
 	peer kubeconfig --user anna --group devs -o anna.conf
 	peer kubeconfig --revoke anna`,
 	"image": `
+	peer image push app:1
 	peer image import app.tar
 	peer image list`,
 	"image import": `

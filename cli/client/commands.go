@@ -6,6 +6,7 @@
 package client
 
 import (
+	"shoal/cli/client/images"
 	"shoal/cli/client/setup"
 	"shoal/cli/client/undo"
 	"shoal/cli/client/up"
@@ -29,4 +30,6 @@ type Commands struct {
 
 // ImageCommands are the subcommands of `peer image` in both binaries.
 type ImageCommands struct {
+	Push  images.PushCommand  `cmd:"" help:"Push an image to the cluster's registry."`
+	Login images.LoginCommand `cmd:"" help:"Log docker, podman, skopeo and crane in to the cluster's registry."`
 }

@@ -7,9 +7,11 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
 	"shoal/internal/imagename"
@@ -17,12 +19,13 @@ import (
 
 // Client reaches the registry of one cluster at the address of its API, with the credentials of a kubeconfig.
 type Client struct {
-	// Progress receives a line for each uploaded layer and each retry. It may be nil, and is called by one goroutine at a time.
+	// Progress receives a line for each uploaded layer, retry and warning. It may be nil, and is called by one goroutine at a time.
 	Progress func(line string)
 
 	config    *rest.Config
 	server    *url.URL
 	transport http.RoundTripper
+	saying    sync.Mutex
 }
 
 // New returns a client. It sends no request yet.
@@ -31,25 +34,28 @@ func New(config *rest.Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	// HTTP/1.1 gives each layer its own connection. Over HTTP/2 all layers would share one flow control window.
-	uploads := rest.CopyConfig(config)
-	uploads.NextProtos = []string{"http/1.1"}
-	next, err := rest.TransportFor(uploads)
+	next, err := rest.TransportFor(config)
 	if err != nil {
 		return nil, err
 	}
-	return &Client{config: config, server: server, transport: toServer{server, next}}, nil
+	c := &Client{config: config, server: server}
+	c.transport = toServer{server, next, c.say}
+	return c, nil
 }
 
 // toServer sends requests for imagename.Host to the API server. It refuses other hosts, which must not get the cluster's credentials.
 type toServer struct {
 	server *url.URL
 	next   http.RoundTripper
+	say    func(format string, args ...any)
 }
 
 // RoundTrip implements http.RoundTripper.
 func (t toServer) RoundTrip(request *http.Request) (*http.Response, error) {
 	if request.URL.Host != imagename.Host {
+		if request.Body != nil {
+			request.Body.Close()
+		}
 		return nil, fmt.Errorf("the registry redirected to %s", request.URL.Host)
 	}
 	sent := request.Clone(request.Context())
@@ -57,7 +63,11 @@ func (t toServer) RoundTrip(request *http.Request) (*http.Response, error) {
 	sent.URL.Path, sent.URL.RawPath = strings.TrimSuffix(t.server.Path, "/")+request.URL.Path, ""
 	response, err := t.next.RoundTrip(sent)
 	if response != nil {
-		response.Request = request // relative locations resolve against it
+		response.Request = request                                             // relative locations resolve against it
+		warnings, _ := utilnet.ParseWarningHeaders(response.Header["Warning"]) // malformed ones are dropped
+		for _, warning := range warnings {
+			t.say("warning: %s", warning.Text)
+		}
 	}
 	return response, err
 }
@@ -72,14 +82,14 @@ func (c *Client) do(ctx context.Context, method, path string) (*http.Response, e
 	if err != nil {
 		return nil, err
 	}
-	return c.transport.RoundTrip(request)
+	return (&http.Client{Transport: c.transport}).Do(request)
 }
 
 // ErrNoRegistry is the error for a server without a registry.
 var ErrNoRegistry = errors.New("this cluster has no registry: it needs Shoal 0.3 or later on all peers")
 
-// ping returns the headers of GET /v2/.
-func (c *Client) ping(ctx context.Context) (http.Header, error) {
+// ping returns the response to GET /v2/, without its body.
+func (c *Client) ping(ctx context.Context) (*http.Response, error) {
 	response, err := c.do(ctx, http.MethodGet, "/v2/")
 	if err != nil {
 		return nil, err
@@ -89,16 +99,16 @@ func (c *Client) ping(ctx context.Context) (http.Header, error) {
 	if unknownPath && response.Header.Get("Docker-Distribution-API-Version") == "" {
 		return nil, ErrNoRegistry
 	}
-	return response.Header, transport.CheckError(response, http.StatusOK)
+	return response, transport.CheckError(response, http.StatusOK)
 }
 
 // Platforms returns the platforms of the cluster's nodes, sorted, such as linux/amd64. It needs no permission to list nodes.
 func (c *Client) Platforms(ctx context.Context) ([]string, error) {
-	header, err := c.ping(ctx)
+	response, err := c.ping(ctx)
 	if err != nil {
 		return nil, plain(err)
 	}
-	return splitList(header.Get(imagename.PlatformsHeader)), nil
+	return splitList(response.Header.Get(imagename.PlatformsHeader)), nil
 }
 
 func splitList(list string) []string {

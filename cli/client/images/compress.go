@@ -42,14 +42,17 @@ func (s *Source) addCompressing(plain *io.SectionReader, diffID v1.Hash) (v1.Des
 	return layer, nil
 }
 
-// errDamaged marks failures that another attempt cannot cure.
-var errDamaged = errors.New("the archive is damaged")
+// Another attempt with the same Source cannot cure these failures.
+var (
+	errDamaged    = errors.New("the archive is damaged")
+	errStaleCache = errors.New("the cached digest of a layer was wrong: push again")
+)
 
 // recompress drops a cache entry that turns out wrong, so that the next push succeeds.
 func recompress(to io.Writer, plain io.Reader, diffID v1.Hash, want v1.Descriptor) error {
 	got, err := compress(to, plain, diffID)
 	if err == nil && got.Digest != want.Digest {
-		return errors.Join(errors.New("the cached digest of a layer was wrong: push again"), os.Remove(cachePath(diffID)))
+		return errors.Join(errStaleCache, os.Remove(cachePath(diffID)))
 	}
 	return err
 }

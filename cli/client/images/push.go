@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -79,6 +79,8 @@ func (c *Client) Push(ctx context.Context, source *Source, target Target) (Pushe
 
 func (c *Client) say(format string, args ...any) {
 	if c.Progress != nil {
+		c.saying.Lock()
+		defer c.saying.Unlock()
 		c.Progress(fmt.Sprintf(format, args...))
 	}
 }
@@ -91,18 +93,18 @@ func temporary(err error) bool {
 				return d.Code == transport.BlobUploadUnknownErrorCode || d.Code == transport.ManifestBlobUnknownErrorCode
 			})
 	}
-	if errors.Is(err, errDamaged) || errors.As(err, new(*tls.CertificateVerificationError)) {
+	if errors.Is(err, errDamaged) || errors.Is(err, errStaleCache) || errors.As(err, new(*tls.CertificateVerificationError)) {
 		return false
 	}
 	return errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 func (c *Client) pushOnce(ctx context.Context, source *Source, target Target, repository name.Repository) (unchanged bool, err error) {
-	header, err := c.ping(ctx)
+	response, err := c.ping(ctx)
 	if err != nil {
 		return false, err
 	}
-	if nodes := splitList(header.Get(imagename.PlatformsHeader)); !target.AnyPlatform && len(nodes) > 0 && len(source.variants) > 0 {
+	if nodes := splitList(response.Header.Get(imagename.PlatformsHeader)); !target.AnyPlatform && len(nodes) > 0 && len(source.variants) > 0 {
 		if _, err := source.Config(nodes...); err != nil {
 			return false, err
 		}
@@ -111,22 +113,20 @@ func (c *Client) pushOnce(ctx context.Context, source *Source, target Target, re
 	if target.Tag != "" {
 		ref = repository.Tag(target.Tag)
 	}
-	// GET, because the response to HEAD cannot say why access is denied.
-	present, err := remote.Get(ref, c.options(ctx)...)
-	if err != nil && !isStatus(err, http.StatusNotFound) {
+	// The registry confirms only an image whose blobs it has.
+	switch present, err := remote.Head(ref, c.options(ctx)...); {
+	case err == nil && present.Digest.String() == source.Digest():
+		return true, nil
+	case err != nil && !isStatus(err, http.StatusNotFound):
+		_, reason := remote.Get(ref, c.options(ctx)...) // the response to HEAD has no message
+		return false, cmp.Or(reason, err)
+	}
+	pusher, err := remote.NewPusher(c.options(ctx)...)
+	if err != nil {
 		return false, err
 	}
-	pusher, failed := remote.NewPusher(c.options(ctx)...)
-	if failed != nil {
-		return false, failed
-	}
-	// Blobs are checked even if the tag is current: after a restore from a backup, the registry has tags without blobs.
-	uploaded, failed := c.uploadBlobs(ctx, pusher, repository, source.blobs)
-	if failed != nil {
-		return false, failed
-	}
-	if err == nil && present.Digest.String() == source.Digest() && !uploaded {
-		return true, nil
+	if err := c.uploadBlobs(ctx, pusher, repository, source.blobs); err != nil {
+		return false, err
 	}
 	for _, child := range source.manifests[:len(source.manifests)-1] {
 		if err := pusher.Put(ctx, repository.Digest(child.descriptor.Digest.String()), child); err != nil {
@@ -141,18 +141,13 @@ func isStatus(err error, status int) bool {
 	return ok && refused.StatusCode == status
 }
 
-// uploadBlobs reports whether the registry lacked any blob.
-func (c *Client) uploadBlobs(ctx context.Context, pusher *remote.Pusher, repository name.Repository, blobs []blob) (bool, error) {
-	var mu sync.Mutex
-	uploaded := false
+// uploadBlobs opens only the blobs that the registry lacks.
+func (c *Client) uploadBlobs(ctx context.Context, pusher *remote.Pusher, repository name.Repository, blobs []blob) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelUploads)
 	for _, b := range blobs {
 		group.Go(func() error {
 			layer, err := partial.CompressedToLayer(blob{b.descriptor, func() (io.ReadCloser, error) {
-				mu.Lock()
-				defer mu.Unlock()
-				uploaded = true
 				if b.descriptor.MediaType.IsLayer() {
 					c.say("uploading layer %.12s (%.1f MB)", b.descriptor.Digest.Hex, float64(b.descriptor.Size)/1e6)
 				}
@@ -164,6 +159,5 @@ func (c *Client) uploadBlobs(ctx context.Context, pusher *remote.Pusher, reposit
 			return pusher.Upload(ctx, repository, layer)
 		})
 	}
-	err := group.Wait()
-	return uploaded, err
+	return group.Wait()
 }
