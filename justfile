@@ -49,6 +49,10 @@ robustness *ARGS: build
 conformance *ARGS: build
     bash hack/conformance.sh "$@"
 
+# the conformance suite of the OCI distribution specification against the registry of three peers (root)
+oci-conformance: setup shim
+    go test -vet=off -count=1 -timeout 1h -v -run '^TestRegistry$/^conformance$' ./e2e
+
 # booted Debian hosts: install, reboot, power cut, upgrade, purge; by KVM in minutes, emulated in hours; `just machines steps` (root)
 [positional-arguments]
 machines *ARGS: build

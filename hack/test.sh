@@ -16,6 +16,7 @@ needs=(
     containernetworking-plugins         # chained CNI plugins
     chromium                            # the web UI
     nginx-light                         # the oracle for the order of Ingress paths
+    skopeo                              # the registry
     dnsmasq-base tinyproxy-bin          # stub domains, HTTP proxy
     openssh-server openssh-client buildah redis-tools # peer setup and peer up
 )
