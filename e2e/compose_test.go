@@ -168,7 +168,8 @@ func composeRuns(t *testing.T, p *project) {
 	if got := p.shell(t, "store-db", "cat /rows/migrations"); got != "2\n" {
 		t.Errorf("the migration wrote %q", got)
 	}
-	wants(t, p.shell(t, "web", "cat /site/index.html /run/secrets/password; touch /site/cache/a && e2e get http://store_db:5432/"), "onesecretstore-db")
+	wants(t, p.shell(t, "web", "cat /site/index.html /run/secrets/password; touch /site/cache/a && e2e get http://store_db:5432/"),
+		"onesecretstore-db")
 	wants(t, p.shell(t, "outsider", "echo kept >/notes/a; e2e get http://web:8080/; timeout 3 e2e get http://store_db:5432/ || echo isolated"),
 		"web pa", "isolated")
 }
@@ -201,7 +202,8 @@ func composeRestartsOneService(t *testing.T, p *project) {
 }
 
 func composeRollsBack(t *testing.T, p *project) {
-	wants(t, p.peer(t, 1, "up --yes", "WEB=crash", "MOOD=bad"), "deployment/web", "e2e: ", "rolled back to revision 2")
+	wants(t, p.peer(t, 1, "up --yes", "WEB=crash", "MOOD=bad"),
+		"outsider.environment: changes MOOD", "deployment/web", "e2e: usage", "rolled back to revision 2")
 	p.serves(t, "web pa$$w$(ord)")
 	wants(t, p.shell(t, "outsider", "echo $MOOD; cat /notes/a"), "fine\nkept")
 }

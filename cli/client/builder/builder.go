@@ -44,7 +44,7 @@ func Find(ctx context.Context, name string) (Builder, error) {
 		}
 		failures = append(failures, fmt.Errorf("  %s: %w", b, err))
 	}
-	return "", fmt.Errorf("no builder works: install Docker with buildx, Podman or Buildah, or replace build with image\n%w", errors.Join(failures...))
+	return "", fmt.Errorf("no builder works: install Docker with buildx, Podman or Buildah\n%w", errors.Join(failures...))
 }
 
 func (b Builder) check(ctx context.Context) error {

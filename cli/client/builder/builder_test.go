@@ -28,7 +28,7 @@ func TestBuildArguments(t *testing.T) {
 		{Buildah, full, podman + options + "--pull=always|/shop/web"},
 		{Podman, &types.BuildConfig{Context: "/shop", Dockerfile: "Dockerfile"}, podman + "--pull=always|/shop"},
 		{Podman, &types.BuildConfig{Context: "/shop", DockerfileInline: "FROM a"}, podman + "--file=/tmp/Dockerfile|--pull=always|/shop"},
-		{Podman, &types.BuildConfig{Context: "https://git.example/a.git", Dockerfile: "b"}, podman + "--file=b|--pull=always|https://git.example/a.git"},
+		{Podman, &types.BuildConfig{Context: "https://a.example", Dockerfile: "b"}, podman + "--file=b|--pull=always|https://a.example"},
 	} {
 		args, env := c.builder.arguments(Job{Project: project, Build: c.build, Platform: "linux/arm64", Tag: "web", Pull: true}, "/tmp")
 		if got := strings.Join(args, "|"); got != c.want {

@@ -46,11 +46,11 @@ func (c *converter) addClaim(key, name, source string, settings volumeExtension)
 		oldClass, oldSize := *cmp.Or(old.Spec.StorageClassName, new("")), *old.Spec.Resources.Requests.Storage()
 		switch {
 		case old.Labels[ProjectLabel] != c.release || old.Annotations[SourceAnnotation] != source:
-			c.refuse(key, "rename the volume, or declare the claim as a volume with `external: true`", "the claim %s exists and holds other data", name)
+			c.refuse(key, "rename the volume, or use the claim with `external: true`", "the claim %s exists and holds other data", name)
 		case old.DeletionTimestamp != nil:
 			c.refuse(key, "wait until the claim is gone", "the claim %s is being deleted", name)
 		case settings.Class != "" && settings.Class != oldClass:
-			c.refuse(key, "keep the class, or rename the volume and copy the data", "the claim %s has the class %s, which cannot change", name, oldClass)
+			c.refuse(key, "keep the class, or use a new volume", "the claim %s has the class %s, which cannot change", name, oldClass)
 		case settings.Size != nil && settings.Size.Cmp(oldSize) < 0:
 			c.refuse(key, "keep the size", "the claim %s cannot shrink from %s", name, &oldSize)
 		}
@@ -83,7 +83,7 @@ func (c *converter) mountClaim(s *service, name, subPath string, v types.Service
 		return
 	}
 	if s.global {
-		c.refuse(s.key("volumes"), "mount a path on the nodes instead", "a service in global mode cannot use the volume at %s on every node", v.Target)
+		c.refuse(s.key("volumes"), "mount a path on the nodes", "a service in global mode cannot use the volume at %s on every node", v.Target)
 	}
 	s.claims, s.shared = append(s.claims, name), append(s.shared, "volume "+name)
 	s.exclusive = "it uses the volume " + name
@@ -197,16 +197,26 @@ func (c *converter) bindName(v types.ServiceVolumeConfig) string {
 	return cmp.Or(c.Project.Paths[v.Source].Name, path.Clean(v.Source))
 }
 
-// declaresData reports whether a bind mount by itself looks like a place for data.
-func (c *converter) declaresData(s *service, v types.ServiceVolumeConfig) bool {
-	if slices.ContainsFunc(s.shoal.Data, func(target string) bool { return path.Clean(target) == v.Target }) {
-		return true
-	}
+// isEmpty reports whether the source of a bind mount is an empty local directory, or one that Docker would create.
+func (c *converter) isEmpty(v types.ServiceVolumeConfig) bool {
 	local, isLocal := c.Project.Paths[v.Source]
 	base := path.Base(local.Name)
 	looksLikeFile := slices.Contains(fileSuffixes, path.Ext(base)) && (path.Ext(base) != base || base == ".env") || strings.HasSuffix(base, "file")
 	mayCreate := v.Bind == nil || bool(v.Bind.CreateHostPath)
 	return isLocal && (local.Kind == EmptyDirectory || local.Kind == Missing && mayCreate && !looksLikeFile)
+}
+
+// declaresData reports whether a bind mount asks for a claim, or is an empty directory in which some service can write. Without a writer, the
+// directory is configuration that this machine lacks, and a claim would hide the files that a later release brings.
+func (c *converter) declaresData(s *service, v types.ServiceVolumeConfig) bool {
+	if slices.ContainsFunc(s.shoal.Data, func(target string) bool { return path.Clean(target) == v.Target }) {
+		return true
+	}
+	return c.isEmpty(v) && slices.ContainsFunc(c.services, func(writer *service) bool {
+		return slices.ContainsFunc(writer.Volumes, func(other types.ServiceVolumeConfig) bool {
+			return other.Type == types.VolumeTypeBind && !other.ReadOnly && within(c.bindName(other), c.bindName(v))
+		})
+	})
 }
 
 // dataRoot returns the path whose claim stores a bind mount, or "". A path that has a claim keeps it, whatever this machine has there now;
@@ -229,7 +239,7 @@ func (c *converter) dataRoot(v types.ServiceVolumeConfig) string {
 			}
 		}
 	}
-	if root != name && c.Project.Paths[v.Source].Kind == File {
+	if local, isLocal := c.Project.Paths[v.Source]; root != name && isLocal && (local.Kind == File || local.Kind == Missing && !c.isEmpty(v)) {
 		return ""
 	}
 	return root

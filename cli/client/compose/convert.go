@@ -99,6 +99,7 @@ func Convert(in Input) *Result {
 		c.addIngress(s)
 		c.addServices(s)
 	}
+	c.checkRenames()
 	c.placeGroups()
 	c.addPolicies()
 	c.addWorkloads()
@@ -122,9 +123,9 @@ func (c *converter) addService(config types.ServiceConfig) {
 	s.pod = corev1.PodTemplateSpec{
 		ObjectMeta: metav1.ObjectMeta{Labels: c.selector(s), Annotations: map[string]string{}},
 		Spec: corev1.PodSpec{
-			Containers:                   []corev1.Container{{Name: s.name, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError}},
-			EnableServiceLinks:           new(false),
-			AutomountServiceAccountToken: new(false),
+			Containers: []corev1.Container{{Name: s.name, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError}},
+			// Links would add variables such as WEB_PORT=tcp://..., which programs mistake for their settings.
+			EnableServiceLinks: new(false), AutomountServiceAccountToken: new(false),
 		},
 	}
 	s.container = &s.pod.Spec.Containers[0]

@@ -103,7 +103,8 @@ func TestLoadExplainsMistakes(t *testing.T) {
 		}
 	}
 	_, warnings, err := example{
-		compose: "version: '3'\nservices: {web: {image: a, environment: {A: $UNSET, B: $PASSWORD}}}", files: map[string]string{".env": "PASSWORD=pa$word"},
+		compose: "version: '3'\nservices: {web: {image: a, environment: {A: $UNSET, B: $PASSWORD}}}",
+		files:   map[string]string{".env": "PASSWORD=pa$word"},
 	}.load(t)
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "UNSET, word (for a literal $") {
 		t.Errorf("unset variables: %v, %v", warnings, err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/tree"
 	"github.com/compose-spec/compose-go/v2/types"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 )
@@ -114,6 +115,8 @@ type Cluster struct {
 	// Claims and Secrets exist in the namespace.
 	Claims  []corev1.PersistentVolumeClaim
 	Secrets map[string][]string // the keys, by name; only the Secrets that ExternalSecrets names are needed
+	// Deployments are those of the project.
+	Deployments []appsv1.Deployment
 	// Ports maps ports on the nodes' addresses, such as "80/TCP", to the Service of another project that has them.
 	Ports map[string]string
 	// Gateway is set if Ingresses use ports 80 and 443 of the nodes.

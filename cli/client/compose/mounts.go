@@ -37,7 +37,7 @@ func (c *converter) convertMounts(s *service) {
 	}
 	for _, target := range s.shoal.Data {
 		if !slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Target == path.Clean(target) }) {
-			c.refuse(s.key(extension+".data"), "list the path in the container of one of the service's bind mounts", "nothing is mounted at %s", target)
+			c.refuse(s.key(extension+".data"), "list the target of one of the service's bind mounts", "nothing is mounted at %s", target)
 		}
 	}
 	c.mountTmpfs(s)
@@ -130,6 +130,9 @@ func (c *converter) mountBind(s *service, v types.ServiceVolumeConfig) {
 		c.mountDataPath(s, v)
 	case !isLocal:
 		c.mountHostPath(s, v)
+	case c.isEmpty(v):
+		c.warn(key, "%s has no files, so %s is empty", local.Name, v.Target)
+		s.mount(v.Target, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}, corev1.VolumeMount{MountPath: v.Target, ReadOnly: true})
 	case local.Kind == Missing:
 		c.refuse(key, "create it, or correct the path", "%s does not exist", local.Name)
 	case local.Kind == Unreadable:
@@ -158,6 +161,10 @@ var onEveryNode = []string{
 	"/etc/timezone", "/lib/modules", "/proc", "/run/dbus", "/run/udev", "/sys", "/usr/share/zoneinfo", "/usr/src", "/var/run/dbus",
 }
 
+func isOnEveryNode(name string) bool {
+	return slices.ContainsFunc(onEveryNode, func(dir string) bool { return within(name, dir) })
+}
+
 // within reports whether a slash-separated path is dir or below it.
 func within(name, dir string) bool {
 	return name == dir || strings.HasPrefix(name, strings.TrimSuffix(dir, "/")+"/")
@@ -175,7 +182,7 @@ func (c *converter) mountHostPath(s *service, v types.ServiceVolumeConfig) {
 		mount.MountPropagation = new(corev1.MountPropagationHostToContainer)
 	}
 	s.mount("host-"+source.Path, corev1.VolumeSource{HostPath: source}, mount)
-	if s.global || slices.ContainsFunc(onEveryNode, func(dir string) bool { return within(source.Path, dir) }) {
+	if s.global || isOnEveryNode(source.Path) {
 		return
 	}
 	s.shared = append(s.shared, hostPathPrefix+source.Path)

@@ -69,7 +69,8 @@ func (c *converter) policy(s *service) *networkingv1.NetworkPolicy {
 		if external {
 			other := metav1.LabelSelectorRequirement{Key: ProjectLabel, Operator: metav1.LabelSelectorOpNotIn, Values: []string{c.release}}
 			peers = append(peers, networkingv1.NetworkPolicyPeer{
-				NamespaceSelector: &metav1.LabelSelector{}, PodSelector: &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{other}},
+				NamespaceSelector: &metav1.LabelSelector{},
+				PodSelector:       &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{other}},
 			})
 		}
 		spec.Ingress = []networkingv1.NetworkPolicyIngressRule{{From: peers}}

@@ -72,24 +72,29 @@ func loadWithStandIns(t *testing.T, dir string) *compose.Project {
 		return project
 	}
 	project := read()
-	refusals := compose.Convert(compose.Input{Project: project}).Findings
-	for _, local := range project.Paths {
-		if slices.ContainsFunc(refusals, func(f compose.Finding) bool { return f.Message == local.Name+" does not exist" }) &&
-			strings.HasPrefix(local.Name, "./") {
-			writeFiles(t, dir, map[string]string{local.Name: "stand-in"})
-		}
-	}
-	project = read()
 	for _, service := range project.Services {
 		for _, v := range service.Volumes {
 			local := project.Paths[v.Source]
 			if v.Type == types.VolumeTypeBind && local.Kind == compose.Missing && strings.HasPrefix(local.Name, "./") &&
-				(v.ReadOnly || service.Build != nil && service.Build.Context == v.Source) {
+				(v.ReadOnly || service.Build != nil && service.Build.Context == v.Source) && !isAskedFor(project, local) {
 				writeFiles(t, v.Source, map[string]string{"stand-in": ""})
 			}
 		}
 	}
+	project = read()
+	for _, local := range project.Paths {
+		if isAskedFor(project, local) && strings.HasPrefix(local.Name, "./") {
+			writeFiles(t, dir, map[string]string{local.Name: "stand-in"})
+		}
+	}
 	return read()
+}
+
+// isAskedFor reports whether the conversion takes a missing path for a file.
+func isAskedFor(project *compose.Project, local compose.Path) bool {
+	return slices.ContainsFunc(compose.Convert(compose.Input{Project: project}).Findings, func(f compose.Finding) bool {
+		return f.Message == local.Name+" does not exist"
+	})
 }
 
 func writeConverted(t *testing.T, name string, result *compose.Result) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/cli/client/compose"
@@ -86,6 +87,14 @@ Deployment/web: {spec: {strategy: {type: RollingUpdate}}}`,
 container/db: {volumeMounts: [{name: data-*, subPath: data}, {name: data-*, subPath: data/wal}, {name: empty-*, subPath: data}]}
 pod/db: {volumes: [{persistentVolumeClaim: {}}, {persistentVolumeClaim: {}}]}`,
 	}, {
+		name:    "an empty directory is data only if some service writes to it",
+		compose: `services: {web: {image: a, volumes: ["./certs:/certs:ro", "./data:/all:ro"]}, db: {image: a, volumes: ["./data/db:/db"]}}`,
+		remarks: []string{"./certs has no files, so /certs is empty"},
+		want: `
+PersistentVolumeClaim/certs-*: null
+container/web: {volumeMounts: [{name: data-*, subPath: data}, {name: certs-*}]}
+container/db: {volumeMounts: [{name: data-*, subPath: data/db}]}`,
+	}, {
 		name: "a path that was a claim stays one", compose: dataBind, cluster: claimsOf(t, example{compose: dataBind}),
 		files:   map[string]string{"data/rows": "local"},
 		remarks: []string{"the files on this machine are not copied"},
@@ -147,6 +156,26 @@ Secret/motd-*: {text: {content: hello t}}
 container/web: {volumeMounts: [{mountPath: /motd}, {mountPath: /run/secrets/api}, {mountPath: /run/secrets/shared_key, subPath: key}]}
 pod/web: {volumes: [{}, {secret: {secretName: shared-key}}, {secret: {defaultMode: 256}}]}`,
 	}})
+}
+
+func TestConvertRenamedService(t *testing.T) {
+	const rest = `: {image: a, volumes: ["rows:/rows"], ports: ["127.0.0.1:5432:5432"]}, backup: {image: a, volumes: ["rows:/rows"]}}
+volumes: {rows: {}}`
+	var running, stopped compose.Cluster
+	for _, object := range (example{compose: "services: {db" + rest}).convert(t).Objects {
+		if d, isDeployment := object.Object.(*appsv1.Deployment); isDeployment {
+			running.Deployments = append(running.Deployments, *d.DeepCopy())
+			d.Spec.Replicas = new(int32(0))
+			stopped.Deployments = append(stopped.Deployments, *d)
+		}
+	}
+	run(t, []example{
+		{name: "unchanged", compose: "services: {db" + rest, cluster: running},
+		{name: "after the old one was stopped", compose: "services: {pg" + rest, cluster: stopped},
+		{name: "beside the old one", compose: "services: {pg" + rest, cluster: running, refusals: []string{
+			"services.pg: deployment/db is no longer in the project, but uses the port 5432/TCP", "uses the volume rows",
+		}},
+	})
 }
 
 func TestConvertIgnoresItsOwnClaims(t *testing.T) {

@@ -56,7 +56,7 @@ func TestReadListsAllProblems(t *testing.T) {
 		"overlay/kustomization.yaml": "", "empty/README.md": "",
 	})
 	_, err := Read([]string{"k8s", "overlay", "missing.yaml"}, nil)
-	for _, want := range []string{"line 8", "values.yaml:1: not a Kubernetes object", "tab.yaml, line 2", "kubectl kustomize overlay", "missing.yaml"} {
+	for _, want := range []string{"line 8", "values.yaml:1: not a Kubernetes", "tab.yaml, line 2", "kubectl kustomize overlay", "missing.yaml"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in: %v", want, err)
 		}

@@ -24,7 +24,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	}
 	in := compose.Input{Project: project, TimeoutSeconds: c.timeoutSeconds()}
 	if c.Output != "" {
-		fmt.Fprintln(std.Err, "warning: no image was built, uploaded or inspected, so digests, volumes, ports and health checks of images are missing")
+		fmt.Fprintln(std.Err, "warning: no image was built or inspected, so the digests, volumes, ports and health checks of images are missing")
 		return d.adopt(compose.Convert(in))
 	}
 	if d.target, err = c.connectTo(ctx, source, project.Name, ""); err != nil {

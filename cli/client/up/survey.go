@@ -38,6 +38,13 @@ func (t *target) survey(ctx context.Context, project *compose.Project, more func
 		}
 		return err
 	})
+	optional(func() error {
+		list, err := t.api.AppsV1().Deployments(t.namespace).List(ctx, metav1.ListOptions{LabelSelector: compose.ProjectLabel + "=" + t.release})
+		if err == nil {
+			cluster.Deployments = list.Items
+		}
+		return err
+	})
 	optional(func() (err error) { cluster.Nodes, err = t.nodes(ctx); return err })
 	optional(func() (err error) { cluster.RuntimeClasses, err = t.runtimeClasses(ctx); return err })
 	optional(func() (err error) {

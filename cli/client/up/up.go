@@ -37,8 +37,9 @@ type Command struct {
 
 // Help returns the details of the help.
 func (*Command) Help() string {
-	return "Builds the images, shows the plan, pushes, commits all objects in one transaction, and waits until they are ready. If a workload fails, " +
-		"the cluster rolls the whole release back, and the command exits with 1. Without -f, uses the Compose file of the current directory.\n\n" +
+	return "Builds the images, shows the plan, pushes, commits all objects in one transaction, and waits until they are ready. If a workload " +
+		"fails, the cluster rolls the whole release back, and the command exits with 1. Without -f, uses the Compose file of the current " +
+		"directory.\n\n" +
 		"\tpeer up\n\tpeer up --yes --skip traefik\n\tpeer up -f manifests/ -n shop"
 }
 
@@ -111,7 +112,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	} else {
 		fmt.Fprintf(std.Out, "Plan for %s:\n", d.target)
 		releases.PrintPlan(std.Out, plan)
-		printFindings(std.Out, d.findings)
+		printFindings(std.Out, append(d.changedVariables(ctx), d.findings...))
 	}
 	switch {
 	case c.DryRun:
@@ -121,7 +122,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	default:
 		// With --pull, this restores images that the registry has lost.
 		if err = d.images.push(ctx, std.Out); err == nil && len(release.Waiting) > 0 && release.State == releaseapi.Good {
-			err = fmt.Errorf("revision %d is deployed, but not ready any more; `peer why -n %s WORKLOAD` finds the cause", release.Revision, d.namespace)
+			err = fmt.Errorf("revision %d is not ready any more; `peer why -n %s WORKLOAD` finds the cause", release.Revision, d.namespace)
 		}
 	}
 	if err != nil {
