@@ -55,7 +55,9 @@ func newStores(etcd *genericoptions.EtcdOptions, config *Config, server *generic
 		transformers: encryptionconfig.StaticTransformers{
 			{Resource: "secrets"}: config.seals,
 		},
-		decorator: long.Learning(storage.NewDecorator(storage.DecoratorConfig{Host: config.Host, KeepFor: config.KeepDeleted, Logger: config.Logger})),
+		decorator: long.Learning(storage.NewDecorator(storage.DecoratorConfig{
+			Host: config.Host, KeepFor: config.KeepDeleted, Logger: config.Logger,
+		})),
 	}, nil
 }
 

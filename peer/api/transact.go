@@ -66,10 +66,8 @@ func (s *Server) ServeReleases(releases http.Handler) { s.releases.Store(&releas
 func releaseRoles() []placement.Object {
 	role := func(to string, rule rbacv1.PolicyRule) placement.Object {
 		rule.APIGroups = []string{releaseapi.Group}
-		return &rbacv1.ClusterRole{
-			ObjectMeta: metav1.ObjectMeta{Name: "shoal:releases-" + to, Labels: map[string]string{"rbac.authorization.k8s.io/aggregate-to-" + to: "true"}},
-			Rules:      []rbacv1.PolicyRule{rule},
-		}
+		labels := map[string]string{"rbac.authorization.k8s.io/aggregate-to-" + to: "true"}
+		return &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: "shoal:releases-" + to, Labels: labels}, Rules: []rbacv1.PolicyRule{rule}}
 	}
 	return []placement.Object{
 		role("view", rbacv1.PolicyRule{Resources: []string{releaseapi.Releases}, Verbs: []string{"get", "list"}}),

@@ -62,7 +62,8 @@ func (c *ListCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	}
 	table := stdio.NewTable(std.Out, "RELEASE", "REVISION", "STATE", "AGE", "SENDER", "DETAILS")
 	for _, r := range list {
-		table.Row(r.Name, strconv.Itoa(r.Revision), string(r.State), duration.HumanDuration(time.Since(r.Committed)), stdio.Plain(r.Sender), details(r))
+		age := duration.HumanDuration(time.Since(r.Committed))
+		table.Row(r.Name, strconv.Itoa(r.Revision), string(r.State), age, stdio.Plain(r.Sender), details(r))
 	}
 	if err := table.Print(std.Out); err != nil {
 		return err

@@ -86,7 +86,8 @@ func tokenOrRecord(a admission.Attributes) (token, record bool) {
 // releaseRecord reports whether a request writes the record of a release. Peers roll back and prune as the user whom a record names. Deleting a
 // record only stops that.
 func releaseRecord(a admission.Attributes) bool {
-	return a.GetOperation() != admission.Delete && slices.ContainsFunc([]runtime.Object{a.GetObject(), a.GetOldObject()}, func(o runtime.Object) bool {
+	objects := []runtime.Object{a.GetObject(), a.GetOldObject()}
+	return a.GetOperation() != admission.Delete && slices.ContainsFunc(objects, func(o runtime.Object) bool {
 		secret, is := o.(*core.Secret)
 		return is && secret.Type == releaseapi.RecordType
 	})

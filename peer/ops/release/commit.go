@@ -144,7 +144,8 @@ func (s *session) trim(ctx context.Context, h record.History, next *record.Recor
 	}
 	for _, r := range expired {
 		options := metav1.NewPreconditionDeleteOptions(string(r.Pointer().UID))
-		if err := s.own.CoreV1().Secrets(s.namespace).Delete(ctx, record.SecretName(r.Name, r.Revision), *options); err != nil && !apierrors.IsNotFound(err) {
+		err := s.own.CoreV1().Secrets(s.namespace).Delete(ctx, record.SecretName(r.Name, r.Revision), *options)
+		if err != nil && !apierrors.IsNotFound(err) {
 			s.warn("the record of revision %d was not deleted: %v", r.Revision, err)
 		}
 	}

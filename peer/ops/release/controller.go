@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	events "k8s.io/client-go/tools/record"
 
+	"shoal/internal/rollout"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/release/health"
 	"shoal/peer/ops/release/manifest"
@@ -55,7 +57,8 @@ func (s *Service) Run(ctx context.Context, recorder events.EventRecorder) error 
 			})
 		}
 	}
-	if _, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: start, UpdateFunc: func(_, object any) { start(object) }}); err != nil {
+	handler := cache.ResourceEventHandlerFuncs{AddFunc: start, UpdateFunc: func(_, object any) { start(object) }}
+	if _, err := informer.AddEventHandler(handler); err != nil {
 		return err
 	}
 	informer.RunWithContext(ctx) // it returns after its handlers
@@ -70,6 +73,8 @@ type follower struct {
 
 	state releaseapi.State // that judge is for
 	judge *health.Judge
+	// deadline is that of the state. A new leader gives the workloads some time even after it: they may have suffered from the same outage.
+	deadline time.Time
 	// failure is the verdict in that state, kept while the writes that follow from it are retried. failedAt is when it was reached.
 	failure  *releaseapi.Failure
 	failedAt time.Time
@@ -103,6 +108,7 @@ func (f *follower) step(ctx context.Context, namespace, name string, uid types.U
 	}
 	if r.State != f.state {
 		f.state, f.judge, f.failure = r.State, &health.Judge{Since: r.Since}, nil
+		f.deadline = slices.MaxFunc([]time.Time{r.Since.Add(r.Timeout), f.Now().Add(min(r.Timeout, rollout.StartErrorGrace))}, time.Time.Compare)
 	}
 	if f.failure != nil {
 		return false, f.fail(ctx, r)
@@ -119,10 +125,10 @@ func (f *follower) step(ctx context.Context, namespace, name string, uid types.U
 		return false, f.succeed(ctx, r)
 	case verdict.Failure != nil:
 		f.failure = verdict.Failure
-	case now.Sub(r.Since) >= r.Timeout && verdict.Suspect != nil:
+	case now.After(f.deadline) && verdict.Suspect != nil:
 		f.failure = verdict.Suspect
 		f.failure.Message = fmt.Sprintf("not ready after %s: %s", r.Timeout, f.failure.Message)
-	case now.Sub(r.Since) >= r.Timeout+unstableGrace && verdict.Unstable != nil:
+	case now.After(f.deadline.Add(unstableGrace)) && verdict.Unstable != nil:
 		f.failure = verdict.Unstable
 	default:
 		return false, f.restart(ctx, r, verdict.Restart)
@@ -132,7 +138,7 @@ func (f *follower) step(ctx context.Context, namespace, name string, uid types.U
 	return false, f.fail(ctx, r)
 }
 
-// unstableGrace lets pods that became ready just before the timeout, or before a change of leader, prove that they stay ready.
+// unstableGrace lets pods that became ready just before the deadline prove that they stay ready.
 const unstableGrace = 3 * health.Stable
 
 func (f *follower) event(r *record.Record, about releaseapi.Ref, reason, message string) {

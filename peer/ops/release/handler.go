@@ -49,7 +49,8 @@ func statusOf(err error) *metav1.Status {
 
 // refusal is an error that repeating the request does not cure.
 func refusal(code int32, reason metav1.StatusReason, format string, args ...any) error {
-	return &apierrors.StatusError{ErrStatus: metav1.Status{Status: metav1.StatusFailure, Code: code, Reason: reason, Message: fmt.Sprintf(format, args...)}}
+	status := metav1.Status{Status: metav1.StatusFailure, Code: code, Reason: reason, Message: fmt.Sprintf(format, args...)}
+	return &apierrors.StatusError{ErrStatus: status}
 }
 
 func refuse(format string, args ...any) error {
@@ -60,7 +61,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 	info, _ := request.RequestInfoFrom(r.Context())
 	caller, known := request.UserFrom(r.Context())
 	if info == nil || !known || info.APIVersion != releaseapi.Version || info.Namespace == "" || info.Subresource != "" {
-		return nil, refusal(http.StatusNotFound, metav1.StatusReasonNotFound, "the path must be %s/namespaces/NAMESPACE/releases[/NAME]", releaseapi.Prefix)
+		return nil, refusal(http.StatusNotFound, metav1.StatusReasonNotFound, "the path must be %s/namespaces/NS/releases", releaseapi.Prefix)
 	}
 	if errs := validation.IsDNS1123Label(info.Namespace); len(errs) > 0 {
 		return nil, refuse("invalid namespace %q: %s", info.Namespace, errs[0])

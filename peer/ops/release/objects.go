@@ -189,7 +189,7 @@ func deleteObject(ctx context.Context, client dynamic.ResourceInterface, live *u
 
 // managed reports whether a release has applied fields of an object.
 func managed(live *unstructured.Unstructured) bool {
-	return slices.ContainsFunc(live.GetManagedFields(), func(entry metav1.ManagedFieldsEntry) bool { return entry.Manager == releaseapi.FieldManager })
+	return slices.ContainsFunc(live.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool { return e.Manager == releaseapi.FieldManager })
 }
 
 func hasCondition(job *unstructured.Unstructured, condition batchv1.JobConditionType) bool {

@@ -82,8 +82,8 @@ func (f *follower) addLog(ctx context.Context, r *record.Record, failure *releas
 	if err != nil {
 		return
 	}
-	for _, previous := range []bool{false, true} {
-		options := &corev1.PodLogOptions{Container: failure.Container, Previous: previous, TailLines: new(int64(logLines)), LimitBytes: new(int64(logBytes))}
+	options := &corev1.PodLogOptions{Container: failure.Container, TailLines: new(int64(logLines)), LimitBytes: new(int64(logBytes))}
+	for _, options.Previous = range []bool{false, true} {
 		if log, err := client.CoreV1().Pods(r.Namespace).GetLogs(failure.Pod, options).DoRaw(ctx); err == nil && len(log) > 0 {
 			failure.Log = strings.Split(strings.TrimRight(string(log), "\r\n"), "\n")
 			return

@@ -13,10 +13,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/store"
+	"shoal/peer/api/loopback"
 	"shoal/peer/api/storage"
 	"shoal/peer/diagnose"
 	"shoal/peer/ops/release/manifest"
 )
+
+const registryGroup = "registry.shoal.io"
 
 // version is an object as the history has it, without its status and the fields that the API assigns.
 type version struct {
@@ -34,9 +37,8 @@ func readVersion(kv store.KV) (version, error) {
 		return version{}, refuse("the stored version cannot be read: %v", err)
 	}
 	metadata := diagnose.Metadata(diagnose.Ref{}, kv)
-	v := version{
-		Object: manifest.Object{Unstructured: &unstructured.Unstructured{Object: content}}, uid: metadata.GetUID(), managedFields: metadata.GetManagedFields(),
-	}
+	v := version{uid: metadata.GetUID(), managedFields: metadata.GetManagedFields()}
+	v.Unstructured = &unstructured.Unstructured{Object: content}
 	if pod, isPod := metadata.(*corev1.Pod); isPod {
 		v.finished = pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 	}
@@ -120,6 +122,14 @@ func (s *session) recreate(ctx context.Context, v version, dryRun bool) error {
 		return err
 	}
 	client := s.objects(resource, v.Ref())
+	// Only peers may write the registry's objects, because their content grants access to blobs. Here the content is the history's.
+	if resource.Group == registryGroup && s.may(ctx, "create", resource.GroupResource(), s.namespace, v.GetName()) {
+		peer, err := s.newSession(s.namespace, loopback.Privileged())
+		if err != nil {
+			return err
+		}
+		client = peer.objects(resource, v.Ref())
+	}
 	creating, options := ctx, metav1.CreateOptions{FieldManager: undoManager, DryRun: dryRunOption(dryRun)}
 	if v.keepsUID {
 		creating = storage.WithUID(ctx, v.uid)

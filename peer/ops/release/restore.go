@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/store"
 	"shoal/peer/diagnose"
@@ -190,7 +189,10 @@ func (s *session) recreateAll(ctx context.Context, objects []version, dryRun, re
 		if err == nil && reachable {
 			live, err = lookUp(ctx, s.objects(resource, v.Ref()), v.GetName())
 		}
-		if err == nil && live == nil {
+		change := &releaseapi.Change{Ref: v.Ref(), Action: releaseapi.Create}
+		if live != nil {
+			change, err = s.restoreExisting(ctx, v, live, dryRun)
+		} else if err == nil {
 			if err = s.prepare(ctx, &v); err == nil && reachable {
 				err = s.recreate(ctx, v, dryRun)
 			}
@@ -200,36 +202,21 @@ func (s *session) recreateAll(ctx context.Context, objects []version, dryRun, re
 			return nil, err
 		case err != nil:
 			s.warn("%s cannot be restored: %v", v.Ref(), err)
-		case live == nil:
-			changes = append(changes, releaseapi.Change{Ref: v.Ref(), Action: releaseapi.Create})
-		case v.Kind() == manifest.ServiceAccount && v.GetName() == "default":
-			change, err := s.restoreDefaultAccount(ctx, v, live, dryRun)
-			if err != nil {
-				return nil, err
-			}
-			changes = append(changes, change)
 		default:
-			if changes = append(changes, releaseapi.Change{Ref: v.Ref(), Action: releaseapi.Unchanged}); v.Kind() == manifest.Claim && live.GetUID() != v.uid {
-				s.warn("%s exists again with another volume; to get the old data, delete the claim and restore again", v.Ref())
-			}
+			changes = append(changes, *change)
 		}
 	}
 	return changes, nil
 }
 
-// restoreDefaultAccount gives the ServiceAccount that the cluster creates in each new namespace its former pull secrets and annotations.
-func (s *session) restoreDefaultAccount(ctx context.Context, v version, live *unstructured.Unstructured, dryRun bool) (releaseapi.Change, error) {
-	if len(live.GetManagedFields()) > 0 { // somebody has edited the new one
-		return manifest.Compare(live, live), nil
+// restoreExisting leaves an object as it is. Only the ServiceAccount that the cluster creates in each new namespace gets its former fields.
+func (s *session) restoreExisting(ctx context.Context, v version, live *unstructured.Unstructured, dryRun bool) (*releaseapi.Change, error) {
+	if v.Kind() == manifest.ServiceAccount && generated(version{Object: v.Object, managedFields: live.GetManagedFields()}) {
+		return patchObject(ctx, s.objects(corev1.SchemeGroupVersion.WithResource("serviceaccounts"), v.Ref()), live, v.DeepCopy().Object, dryRun)
 	}
-	patch, err := mergePatch(map[string]any{}, v.Object.Object)
-	if err != nil {
-		return releaseapi.Change{}, err
+	name, _, _ := unstructured.NestedString(live.Object, "spec", "volumeName")
+	if v.Kind() == manifest.Claim && name != v.Text("spec", "volumeName") {
+		s.warn("%s exists again without its old volume; if that volume is kept, delete the claim and restore again", v.Ref())
 	}
-	client := s.objects(corev1.SchemeGroupVersion.WithResource("serviceaccounts"), v.Ref())
-	patched, err := client.Patch(ctx, v.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: undoManager, DryRun: dryRunOption(dryRun)})
-	if err != nil {
-		return releaseapi.Change{}, err
-	}
-	return manifest.Compare(live, patched), nil
+	return &releaseapi.Change{Ref: v.Ref(), Action: releaseapi.Unchanged}, nil
 }

@@ -47,7 +47,8 @@ func (s *session) undo(ctx context.Context, request releaseapi.UndoRequest, dryR
 }
 
 // undoLast reverts the user's last release or change, whichever is newer.
-func (s *session) undoLast(ctx context.Context, request releaseapi.UndoRequest, all map[string]record.History, dryRun bool) (*releaseapi.Result, error) {
+func (s *session) undoLast(ctx context.Context, request releaseapi.UndoRequest, all map[string]record.History,
+	dryRun bool) (*releaseapi.Result, error) {
 	changes, err := s.userChanges(ctx)
 	if err != nil {
 		return nil, err
@@ -61,7 +62,7 @@ func (s *session) undoLast(ctx context.Context, request releaseapi.UndoRequest, 
 		}
 	}
 	if burst := lastBurst(changes, s.user.GetName()); len(burst) > 0 {
-		return s.undoChanges(ctx, request, burst, changes, dryRun)
+		return s.undoChanges(ctx, request.Base, burst, changes, dryRun)
 	}
 	if last == nil {
 		return nil, refuse("neither a release nor the history has a change by %s in namespace %s", s.user.GetName(), s.namespace)

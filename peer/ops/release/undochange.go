@@ -1,18 +1,22 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	utiljson "k8s.io/apimachinery/pkg/util/json"
+	"k8s.io/apimachinery/pkg/util/mergepatch"
+	"k8s.io/client-go/dynamic"
 
 	"shoal/consensus/store"
 	"shoal/peer/diagnose"
@@ -56,7 +60,15 @@ func refOf(c history.Change) diagnose.Ref {
 }
 
 // edit is what a burst of changes did to one object.
-type edit struct{ first, last history.Change }
+type edit struct {
+	first, last history.Change
+	// laterBy is the next user who changed the object, if any.
+	laterBy string
+}
+
+func (e edit) errChangedSince() error {
+	return refuse("%s changed it after you", cmp.Or(e.laterBy, "a controller"))
+}
 
 // deletes reports whether the last change deleted the object, or began to.
 func (e edit) deletes() bool {
@@ -64,12 +76,17 @@ func (e edit) deletes() bool {
 }
 
 // editsOf sums a burst up by object, in the order in which they are reverted.
-func editsOf(burst []history.Change) (edits []edit) {
+func editsOf(burst, all []history.Change) (edits []edit) {
 	for _, c := range burst {
 		if i := slices.IndexFunc(edits, func(e edit) bool { return e.first.Key == c.Key }); i >= 0 {
 			edits[i].last = c
 		} else if !isRecord(c.Key) {
-			edits = append(edits, edit{c, c})
+			edits = append(edits, edit{first: c, last: c})
+		}
+	}
+	for i, e := range edits {
+		if later := slices.IndexFunc(all, func(c history.Change) bool { return c.Key == e.last.Key && c.Revision > e.last.Revision }); later >= 0 {
+			edits[i].laterBy = all[later].By
 		}
 	}
 	slices.Reverse(edits)
@@ -77,30 +94,22 @@ func editsOf(burst []history.Change) (edits []edit) {
 }
 
 // undoChanges reverts a burst in one transaction. all are the changes of all users.
-func (s *session) undoChanges(ctx context.Context, request releaseapi.UndoRequest, burst, all []history.Change, dryRun bool) (*releaseapi.Result, error) {
+func (s *session) undoChanges(ctx context.Context, base string, burst, all []history.Change, dryRun bool) (*releaseapi.Result, error) {
 	last := burst[len(burst)-1].Revision
-	result := &releaseapi.Result{
-		Base: last.String(), Summary: fmt.Sprintf("Revert your last change in namespace %s, of %s.", s.namespace, last.Time().UTC().Format(time.RFC3339)),
-	}
-	if !dryRun && request.Base != result.Base {
+	result := &releaseapi.Result{Base: last.String(), Summary: "Revert your last change, of " + last.Time().UTC().Format(time.RFC3339) + "."}
+	if !dryRun && base != result.Base {
 		return nil, fmt.Errorf("you made another change since the plan; %w", errOutdated)
 	}
 	err := s.transact(ctx, dryRun, func(ctx context.Context) error {
 		var problems manifest.Problems
-		for _, e := range editsOf(burst) {
-			ref := refOf(e.last)
-			var change *releaseapi.Change
-			var err error
-			if i := slices.IndexFunc(all, func(c history.Change) bool { return c.Key == e.last.Key && c.Revision > e.last.Revision }); i >= 0 {
-				err = refuse("%s changed it after you", all[i].By)
-			} else {
-				change, err = s.undoEdit(ctx, e, dryRun)
-			}
-			if aborts(ctx, err) {
+		for _, e := range editsOf(burst, all) {
+			switch change, err := s.undoEdit(ctx, e, dryRun); {
+			case aborts(ctx, err):
 				return err
-			} else if err != nil {
+			case err != nil:
+				ref := refOf(e.last)
 				problems = append(problems, manifest.Problem{Ref: releaseapi.Ref{Kind: ref.Kind, Name: ref.Name}, Err: err})
-			} else if change != nil {
+			case change != nil:
 				result.Changes = append(result.Changes, *change)
 			}
 		}
@@ -149,22 +158,53 @@ func (s *session) undoEdit(ctx context.Context, e edit, dryRun bool) (*releaseap
 		return nil, err
 	case live != nil && live.GetDeletionTimestamp() != nil && old.skipped() == "":
 		return nil, refuse("the object is still being deleted: wait until it is gone")
-	case live == nil || live.GetDeletionTimestamp() != nil || e.deletes():
+	case e.deletes():
 		return s.undoDeletion(ctx, old, live, dryRun)
+	case live == nil || live.GetDeletionTimestamp() != nil:
+		return nil, refuse("the object was deleted after your change")
+	case old.Kind() == manifest.Secret && e.laterBy != "":
+		return nil, e.errChangedSince()
 	case old.Kind() == manifest.Secret && before.Mod >= e.first.Revision:
 		return nil, refuse("the Secret was changed several times, and only its previous value is kept")
 	}
-	after := live.Object
+	return revertFields(ctx, client, e, old, live, dryRun)
+}
+
+// revertFields restores the fields that an edit changed, and keeps later changes to other fields, such as an autoscaler's.
+func revertFields(ctx context.Context, client dynamic.ResourceInterface, e edit, old version, live *unstructured.Unstructured,
+	dryRun bool) (*releaseapi.Change, error) {
+	stored, err := live.MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	edited := e.last.Value
 	if old.Kind() == manifest.Secret {
-		after = secretContent(live)
-	} else if after, err = diagnose.Content(e.last.Value); err != nil {
+		edited = stored
+	}
+	now, errNow := diagnose.Content(stored)
+	after, errAfter := diagnose.Content(edited)
+	patch, errPatch := mergePatch(after, old.Object.Object)
+	since, errSince := mergePatch(after, now)
+	if err := errors.Join(errNow, errAfter, errPatch, errSince); err != nil {
+		return nil, refuse("the change cannot be read: %v", err)
+	}
+	if conflict, err := mergepatch.HasConflicts(patch, since); err != nil || conflict {
+		return nil, e.errChangedSince()
+	}
+	return patchObject(ctx, client, live, patch, dryRun)
+}
+
+// patchObject applies a merge patch on the condition that the object is still as it was read.
+func patchObject(ctx context.Context, client dynamic.ResourceInterface, live *unstructured.Unstructured, patch map[string]any,
+	dryRun bool) (*releaseapi.Change, error) {
+	conditional := &unstructured.Unstructured{Object: patch}
+	conditional.SetResourceVersion(live.GetResourceVersion())
+	data, err := json.Marshal(conditional.Object)
+	if err != nil {
 		return nil, err
 	}
-	patch, err := mergePatch(after, old.Object.Object)
-	if err != nil || reflect.DeepEqual(after, old.Object.Object) {
-		return nil, err
-	}
-	patched, err := client.Patch(ctx, old.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: undoManager, DryRun: dryRunOption(dryRun)})
+	options := metav1.PatchOptions{FieldManager: undoManager, DryRun: dryRunOption(dryRun)}
+	patched, err := client.Patch(ctx, live.GetName(), types.MergePatchType, data, options)
 	if err != nil {
 		return nil, err
 	}
@@ -207,24 +247,26 @@ func (s *session) undoCreation(ctx context.Context, e edit, dryRun bool) (*relea
 	if live == nil || created.uid != "" && live.GetUID() != created.uid {
 		return nil, err
 	}
+	if e.laterBy != "" && !strings.HasPrefix(e.laterBy, "system:serviceaccount:kube-system:") { // an autoscaler does not count
+		return nil, e.errChangedSince()
+	}
 	if created.Kind() == manifest.Claim {
 		return &releaseapi.Change{Ref: created.Ref(), Action: releaseapi.Keep}, nil
 	}
 	return &releaseapi.Change{Ref: created.Ref(), Action: releaseapi.Delete}, deleteObject(ctx, client, live, dryRun)
 }
 
-// secretContent is diagnose.Content for a Secret from the API.
-func secretContent(live *unstructured.Unstructured) map[string]any {
-	data, _ := live.MarshalJSON()        // it was JSON
-	content, _ := diagnose.Content(data) // as above
-	return content
-}
-
-func mergePatch(from, to map[string]any) ([]byte, error) {
+// mergePatch returns the JSON merge patch between two contents.
+func mergePatch(from, to map[string]any) (patch map[string]any, err error) {
 	a, errA := json.Marshal(from)
 	b, errB := json.Marshal(to)
 	if err := errors.Join(errA, errB); err != nil {
 		return nil, err
 	}
-	return jsonpatch.CreateMergePatch(a, b)
+	data, err := jsonpatch.CreateMergePatch(a, b)
+	if err != nil {
+		return nil, err
+	}
+	err = utiljson.Unmarshal(data, &patch)
+	return patch, err
 }

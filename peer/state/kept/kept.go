@@ -44,9 +44,8 @@ func decode(kv store.KV) (Secret, bool) {
 	if len(kv.Value) < header || kv.Value[0] != format {
 		return Secret{}, false
 	}
-	return Secret{
-		Key: feed.Secrets + strings.TrimPrefix(kv.Key, prefix), Revision: store.Revision(binary.BigEndian.Uint64(kv.Value[1:])), Sealed: kv.Value[header:],
-	}, true
+	revision := store.Revision(binary.BigEndian.Uint64(kv.Value[1:]))
+	return Secret{Key: feed.Secrets + strings.TrimPrefix(kv.Key, prefix), Revision: revision, Sealed: kv.Value[header:]}, true
 }
 
 // Find returns the kept version of the Secret with a key. It reads all data shards, because a deleted namespace no longer has a shard.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -118,6 +119,8 @@ func Parse(namespace string, manifests []releaseapi.Manifest) (set Set, problems
 	return set, problems
 }
 
+var apiVersion = regexp.MustCompile(`^([a-z0-9][a-z0-9.-]*/)?[a-z0-9][a-z0-9-]*$`)
+
 func check(namespace string, o Object) error {
 	ttl, expires := JobTTL(o)
 	switch {
@@ -125,6 +128,8 @@ func check(namespace string, o Object) error {
 		return errors.New("send the items of a list as separate manifests")
 	case o.GetKind() == "" || o.GroupVersionKind().Version == "":
 		return errors.New("apiVersion and kind are required")
+	case !apiVersion.MatchString(o.GetAPIVersion()): // it becomes part of a path
+		return fmt.Errorf("apiVersion %q is not GROUP/VERSION", o.GetAPIVersion())
 	case o.GetName() == "":
 		return errors.New("metadata.name is required; a release cannot use generateName")
 	case len(path.IsValidPathSegmentName(o.GetName())) > 0:
