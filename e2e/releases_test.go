@@ -239,7 +239,8 @@ func killedPeerLeavesAllOrNone(t *testing.T, c *cluster) {
 		})
 		recorded := current.Committed.After(begun)
 		if len(versions) != 1 || (versions[version] == objects) != recorded || err == nil && !recorded {
-			t.Fatalf("round %d: the versions are %v, revision %d is from %s, and the commit returned %v", round, versions, current.Revision, current.Committed, err)
+			t.Fatalf("round %d: the versions are %v, revision %d is from %s, and the commit returned %v",
+				round, versions, current.Revision, current.Committed, err)
 		}
 		t.Logf("round %d: applied %v, acknowledged %v", round, recorded, err == nil)
 	}

@@ -63,12 +63,13 @@ func TestCommitIsOneTransactionAndRepeatsWriteNothing(t *testing.T) {
 	a.finish(r, releaseapi.Good)
 
 	before := a.shardRevision()
-	if plan, result := a.send(a.request(manifests...)); !plan.UpToDate || !result.UpToDate || result.Release.Revision != 1 || a.shardRevision() != before {
+	plan, result := a.send(a.request(manifests...))
+	if !plan.UpToDate || !result.UpToDate || result.Release.Revision != 1 || a.shardRevision() != before {
 		t.Errorf("the same manifests are not up to date, or wrote something: %+v", result)
 	}
 
 	manifests[0], manifests[1] = deployment("web", "v2"), secret("env", "PASSWORD: hunter3")
-	plan, result := a.send(a.request(manifests...))
+	plan, result = a.send(a.request(manifests...))
 	a.wantPlan(plan, "update deployment/web (restarts) spec.template.spec.containers[main].image", "data.OLD data.PASSWORD", "48 unchanged")
 	if text := string(apitest.Must(json.Marshal([]any{plan, result}))(t)); strings.Contains(text, "hunter") || strings.Contains(text, "aHVudGVy") {
 		t.Errorf("a response has a Secret's value: %s", text)

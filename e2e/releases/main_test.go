@@ -214,7 +214,8 @@ func (a *app) writeStatus(ctx context.Context) {
 		switch d.Spec.Template.Spec.Containers[0].Image {
 		case "bad":
 			d.Status.Conditions = []appsv1.DeploymentCondition{{
-				Type: appsv1.DeploymentProgressing, Status: corev1.ConditionFalse, Reason: rollout.ReasonFailed, Message: "it crashes", LastTransitionTime: now,
+				Type: appsv1.DeploymentProgressing, Status: corev1.ConditionFalse, Reason: rollout.ReasonFailed, Message: "it crashes",
+				LastTransitionTime: now,
 			}}
 		case "slow":
 		default:
@@ -230,7 +231,8 @@ func (a *app) writeStatus(ctx context.Context) {
 		job.Status = batchv1.JobStatus{StartTime: &now, CompletionTime: &now, Succeeded: 1}
 		conditions := []batchv1.JobConditionType{batchv1.JobSuccessCriteriaMet, batchv1.JobComplete}
 		if job.Spec.Template.Spec.Containers[0].Image == "bad" {
-			job.Status, conditions = batchv1.JobStatus{StartTime: &now, Failed: 1}, []batchv1.JobConditionType{batchv1.JobFailureTarget, batchv1.JobFailed}
+			job.Status = batchv1.JobStatus{StartTime: &now, Failed: 1}
+			conditions = []batchv1.JobConditionType{batchv1.JobFailureTarget, batchv1.JobFailed}
 		}
 		for _, condition := range conditions {
 			job.Status.Conditions = append(job.Status.Conditions, batchv1.JobCondition{Type: condition, Status: corev1.ConditionTrue})

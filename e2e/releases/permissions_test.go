@@ -41,7 +41,8 @@ func TestPermissionsApplyToEachObject(t *testing.T) {
 		}
 	}
 	a.want("configmaps/config", "data:value", "1")
-	if current := apitest.Must(bob.Current(t.Context(), "app"))(t); len(current.Manifests) != 1 || strings.Contains(string(current.Manifests[0]), "Secret") {
+	current := apitest.Must(bob.Current(t.Context(), "app"))(t)
+	if len(current.Manifests) != 1 || strings.Contains(string(current.Manifests[0]), "Secret") {
 		t.Errorf("a user without access to Secrets reads %s", current.Manifests)
 	}
 
@@ -123,7 +124,8 @@ contexts: [{name: c, context: {cluster: c, user: u}}]`, hook.URL),
 	}}, metav1.CreateOptions{}))(t)
 	defer func() { _ = settings.Delete(t.Context(), "authorization", metav1.DeleteOptions{}) }()
 	apitest.Eventually(t, func() error {
-		if _, err := dan.Plan(t.Context(), "app", a.request(configMap("config", "2"))); err == nil || !strings.Contains(err.Error(), "the webhook says no") {
+		_, err := dan.Plan(t.Context(), "app", a.request(configMap("config", "2")))
+		if err == nil || !strings.Contains(err.Error(), "the webhook says no") {
 			return fmt.Errorf("the plan's error is %v", err)
 		}
 		return nil

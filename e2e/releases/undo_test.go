@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -24,7 +24,7 @@ import (
 	"shoal/peer/state/feed"
 )
 
-var groups = map[string]string{"deployments": "apps", "jobs": "batch", "roles": "rbac.authorization.k8s.io", "rolebindings": "rbac.authorization.k8s.io"}
+var groups = map[string]string{"deployments": "apps", "jobs": "batch", "roles": rbacv1.GroupName, "rolebindings": rbacv1.GroupName}
 
 func (a *app) resource(name string) dynamic.ResourceInterface {
 	resource := schema.GroupVersionResource{Group: groups[name], Version: "v1", Resource: name}
@@ -56,9 +56,13 @@ func (a *app) delete(object string) {
 		a.Fatal(err)
 	}
 	if resource == "persistentvolumeclaims" { // the protection controller's part
-		apitest.Must(apitest.Must(dynamic.NewForConfig(cluster.Server.Loopback()))(a.T).Resource(corev1.SchemeGroupVersion.WithResource(resource)).
-			Namespace(a.namespace).Patch(a.Context(), name, types.MergePatchType, []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{}))(a.T)
+		a.asController().patch(object, `{"metadata":{"finalizers":null}}`)
 	}
+}
+
+// asController makes changes that have no author.
+func (a *app) asController() *app {
+	return &app{T: a.T, namespace: a.namespace, config: cluster.Server.Loopback()}
 }
 
 func (a *app) undo(request releaseapi.UndoRequest, planTexts ...string) *releaseapi.Result {
@@ -77,9 +81,8 @@ func (a *app) bind(claim string) (volume string) {
 	cluster.MustKubectl(a.T, fmt.Sprintf(`---
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: pvc-%s}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce],
   hostPath: {path: /data}, claimRef: {namespace: %s, name: %s, uid: %[1]s}}}`, uid, a.namespace, claim), "create", "-f", "-")
-	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{"pv.kubernetes.io/bind-completed":"yes"}},"spec":{"volumeName":"pvc-%s"}}`, uid)
-	apitest.Must(apitest.Must(dynamic.NewForConfig(cluster.Server.Loopback()))(a.T).Resource(corev1.SchemeGroupVersion.WithResource("persistentvolumeclaims")).
-		Namespace(a.namespace).Patch(a.Context(), claim, types.MergePatchType, patch, metav1.PatchOptions{}))(a.T)
+	a.asController().patch("persistentvolumeclaims/"+claim,
+		fmt.Sprintf(`{"metadata":{"annotations":{"pv.kubernetes.io/bind-completed":"yes"}},"spec":{"volumeName":"pvc-%s"}}`, uid))
 	return "pvc-" + uid
 }
 
@@ -113,7 +116,8 @@ func (a *app) deleteNamespace() {
 
 func TestUndoRevertsTheLastCommand(t *testing.T) {
 	a := newApp(t)
-	a.up(deployment("web", "v1"), configMap("config", "1"), configMap("gone", "1"), secret("env", "a: b"), secret("lost", "a: b"), claim("data", "1Gi"))
+	a.up(deployment("web", "v1"), configMap("config", "1"), configMap("gone", "1"), secret("env", "a: b"), secret("lost", "a: b"),
+		claim("data", "1Gi"))
 	volume, uid := a.bind("data"), a.get("persistentvolumeclaims/data", uidPath)
 	a.patch("configmaps/config", `{"data":{"earlier":"stays"}}`)
 	pause()
@@ -177,7 +181,8 @@ func TestUndoRestoresANamespace(t *testing.T) {
 	_, err := a.PlanUndo(t.Context(), releaseapi.UndoRequest{})
 	a.wantError(err, "peer undo namespace/"+a.namespace)
 
-	a.undo(releaseapi.UndoRequest{Namespace: true}, "create secret/env", "job/migrate is not restored", "persistentvolumeclaim/expired starts empty")
+	a.undo(releaseapi.UndoRequest{Namespace: true}, "create secret/env", "job/migrate is not restored",
+		"persistentvolumeclaim/expired starts empty")
 	if restored := apitest.Must(admin.CoreV1().Namespaces().Get(t.Context(), a.namespace, metav1.GetOptions{}))(t); restored.Labels["team"] != "blue" {
 		t.Errorf("the namespace has the labels %v", restored.Labels)
 	}

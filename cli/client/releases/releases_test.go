@@ -51,7 +51,8 @@ func TestWaitOutlastsAnOutageAndReportsTheFailure(t *testing.T) {
 			"failure":{"workload":{"kind":"Deployment","name":"web"},"message":"it exited","log":["\u001b[2Jpanic"]}}`)
 	})
 	_, err := client.Wait(t.Context(), &releaseapi.Release{Name: "app", Revision: 2, State: releaseapi.Progressing}, nil)
-	if !errors.As(err, new(*FailedError)) || !strings.Contains(err.Error(), "deployment/web: it exited") || !strings.Contains(err.Error(), "  [2Jpanic\n") {
+	if !errors.As(err, new(*FailedError)) || !strings.Contains(err.Error(), "deployment/web: it exited") ||
+		!strings.Contains(err.Error(), "  [2Jpanic\n") {
 		t.Errorf("got %q", err)
 	}
 }

@@ -127,7 +127,8 @@ func TestStuckStatefulSetPodsAreRestarted(t *testing.T) {
 	set := appsv1.StatefulSet{ObjectMeta: meta("db", ""), Status: appsv1.StatefulSetStatus{UpdateRevision: "good"}}
 	set.Spec.Replicas, set.Spec.UpdateStrategy.RollingUpdate = new(int32(4)), &appsv1.RollingUpdateStatefulSetStrategy{Partition: new(int32(1))}
 	items, s := record.Inventory{item("apps/v1", "StatefulSet", "db")}, &Snapshot{StatefulSets: []appsv1.StatefulSet{set}, Pods: []corev1.Pod{
-		waiting("db-0", "db", "ErrImagePull", 0), running("db-1", "db", true, 0), running("db-2", "db", false, 0), waiting("db-3", "db", "ErrImagePull", 0),
+		waiting("db-0", "db", "ErrImagePull", 0), running("db-1", "db", true, 0),
+		running("db-2", "db", false, 0), waiting("db-3", "db", "ErrImagePull", 0),
 	}}
 	j := &Judge{Since: since}
 	for _, step := range []struct {

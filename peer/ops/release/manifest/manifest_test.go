@@ -28,23 +28,25 @@ var refused = map[string]string{
 	`[1]`:                              "not a Kubernetes object",
 	`null`:                             "apiVersion and kind are required",
 	`{kind: Pod, metadata: {name: a}}`: "apiVersion and kind are required",
-	`{apiVersion: v1, kind: List, items: []}`:                                                    "separate manifests",
-	`{apiVersion: v1, kind: Pod, metadata: {generateName: a-}}`:                                  "generateName",
-	`{apiVersion: v1, kind: Pod, metadata: {name: ../a}}`:                                        "may not contain '/'",
-	`{apiVersion: v1/../.., kind: Pod, metadata: {name: a}}`:                                     "apiVersion",
-	`{apiVersion: ../v1, kind: Pod, metadata: {name: a}}`:                                        "apiVersion",
-	`{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: bank}}`:                          "one namespace",
-	`{apiVersion: v1, kind: Namespace, metadata: {name: bank}}`:                                  "one namespace",
-	`{apiVersion: v1, kind: Namespace, metadata: {name: shop}}`:                                  "no namespaced objects",
-	`{apiVersion: v1, kind: Secret, metadata: {name: a}, type: shoal.io/release}`:                "record of a release",
-	`{apiVersion: v1, kind: Secret, metadata: {name: a}, stringData: {PIN: 1234}}`:               "stringData.PIN must be a string",
-	`{apiVersion: batch/v1, kind: Job, metadata: {name: a}, spec: {ttlSecondsAfterFinished: 0}}`: "at least 60", // https://github.com/carvel-dev/kapp/issues/333
+	`{apiVersion: v1, kind: List, items: []}`:                                      "separate manifests",
+	`{apiVersion: v1, kind: Pod, metadata: {generateName: a-}}`:                    "generateName",
+	`{apiVersion: v1, kind: Pod, metadata: {name: ../a}}`:                          "may not contain '/'",
+	`{apiVersion: v1/../.., kind: Pod, metadata: {name: a}}`:                       "apiVersion",
+	`{apiVersion: ../v1, kind: Pod, metadata: {name: a}}`:                          "apiVersion",
+	`{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: bank}}`:            "one namespace",
+	`{apiVersion: v1, kind: Namespace, metadata: {name: bank}}`:                    "one namespace",
+	`{apiVersion: v1, kind: Namespace, metadata: {name: shop}}`:                    "no namespaced objects",
+	`{apiVersion: v1, kind: Secret, metadata: {name: a}, type: shoal.io/release}`:  "record of a release",
+	`{apiVersion: v1, kind: Secret, metadata: {name: a}, stringData: {PIN: 1234}}`: "stringData.PIN must be a string",
+	// https://github.com/carvel-dev/kapp/issues/333: the Job was gone before its result was read.
+	`{apiVersion: batch/v1, kind: Job, metadata: {name: a}, spec: {ttlSecondsAfterFinished: 0}}`: "at least 60",
 }
 
 func TestParseRefuses(t *testing.T) {
 	for text, want := range refused {
 		_, problems := Parse("shop", manifests(t, text))
-		if len(problems) != 1 || !strings.Contains(problems.Error(), want) || !apierrors.IsInvalid(problems) || strings.Contains(problems.Error(), "1234") {
+		if len(problems) != 1 || !strings.Contains(problems.Error(), want) || !apierrors.IsInvalid(problems) ||
+			strings.Contains(problems.Error(), "1234") {
 			t.Errorf("%s: %v, want %q", text, problems, want)
 		}
 	}
@@ -114,7 +116,8 @@ func TestCompareNamesFields(t *testing.T) {
 		{`{name: A, value: "1"}, {name: B, value: "2"}`, `{name: B, value: "2"}, {name: A, value: "1"}`, container + ".env", true},
 	} {
 		change := Compare(object(t, before), object(t, strings.Replace(before, c.old, c.new, 1)))
-		if strings.Join(change.Fields, " ") != c.fields || change.Restarts != c.restarts || (change.Action == releaseapi.Unchanged) != (c.fields == "") {
+		if strings.Join(change.Fields, " ") != c.fields || change.Restarts != c.restarts ||
+			(change.Action == releaseapi.Unchanged) != (c.fields == "") {
 			t.Errorf("%s: %+v", c.new, change)
 		}
 	}

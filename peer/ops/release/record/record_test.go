@@ -18,7 +18,8 @@ func sample(t *testing.T, revision int, state releaseapi.State, good Pointer) *R
 		"apiVersion": "v1", "kind": "Pod", "metadata": map[string]any{"name": "p"},
 		"spec": map[string]any{"activeDeadlineSeconds": int64(1<<53 + 1), "containers": []any{map[string]any{"image": "web:1"}}},
 	}}
-	r, err := New(Spec{Namespace: "shop", Name: "app", Revision: revision, Good: good}, Status{State: state}, []manifest.Object{{Unstructured: object}})
+	spec := Spec{Namespace: "shop", Name: "app", Revision: revision, Good: good}
+	r, err := New(spec, Status{State: state}, []manifest.Object{{Unstructured: object}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +76,7 @@ func TestParseName(t *testing.T) {
 	if name, revision, ok := ParseName(SecretName("v2", 12)); !ok || name != "v2" || revision != 12 {
 		t.Errorf("got %q, %d, %v", name, revision, ok)
 	}
-	for _, name := range []string{"app.v1", "shoal.release.app", "shoal.release.app.v01", "shoal.release.app.v0", "shoal.release.app.v9223372036854775807"} {
+	for _, name := range []string{"app.v1", "shoal.release.app", "shoal.release.app.v01", "shoal.release.app.v0", SecretName("app", 1<<30)} {
 		if _, _, ok := ParseName(name); ok {
 			t.Errorf("%s is accepted", name)
 		}
