@@ -17,9 +17,8 @@ import (
 	"shoal/peer/api/storage"
 	"shoal/peer/diagnose"
 	"shoal/peer/ops/release/manifest"
+	"shoal/peer/registry/imageapi"
 )
-
-const registryGroup = "registry.shoal.io"
 
 // version is an object as the history has it, without its status and the fields that the API assigns.
 type version struct {
@@ -123,7 +122,7 @@ func (s *session) recreate(ctx context.Context, v version, dryRun bool) error {
 	}
 	client := s.objects(resource, v.Ref())
 	// Only peers may write the registry's objects, because their content grants access to blobs. Here the content is the history's.
-	if resource.Group == registryGroup && s.may(ctx, "create", resource.GroupResource(), s.namespace, v.GetName()) {
+	if resource.Group == imageapi.Group && s.may(ctx, "create", resource.GroupResource(), s.namespace, v.GetName()) {
 		peer, err := s.newSession(s.namespace, loopback.Privileged())
 		if err != nil {
 			return err
