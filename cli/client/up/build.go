@@ -92,6 +92,10 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 		return entry, err
 	}
 	reference := s.schedule(source, app)
+	if built := source.Platforms(); !slices.Equal(built, platforms) { // Buildah 1.28 takes `FROM scratch` steps from another platform's cache
+		return entry, fmt.Errorf("%s built %s instead of %s: set `no_cache: true`, or upgrade it",
+			s.builder, strings.Join(built, ", "), strings.Join(platforms, ", "))
+	}
 	config, err := source.Config(platforms...)
 	entry.Image = imageOf(reference, source.Platforms(), config)
 	return entry, err

@@ -58,16 +58,16 @@ func newImageSet(flags *Command, t *target, project *compose.Project, std stdio.
 }
 
 func (s *imageSet) readCluster(ctx context.Context) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if s.platforms, err = s.registry.Platforms(ctx); err != nil {
-		return err
-	}
-	if len(s.platforms) == 0 {
-		return errors.New("the cluster has no node that runs pods")
-	}
 	s.last, err = s.target.readState(ctx)
 	s.next = state{Salt: s.last.Salt, Images: map[string]pinned{}, Logins: map[string]authn.AuthConfig{}}
+	if err != nil || len(s.externals())+len(s.project.ServicesWithBuild()) == 0 {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if s.platforms, err = s.registry.Platforms(ctx); err == nil && len(s.platforms) == 0 {
+		err = errors.New("the cluster has no node that runs pods")
+	}
 	return err
 }
 
