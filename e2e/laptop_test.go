@@ -118,7 +118,7 @@ func TestFromLaptopToApp(t *testing.T) {
 		wants(t, l.does(t, setup), "a: starting the stopped peer", "a: node a is ready")
 	})
 	step("undo returns to the previous release", func(t *testing.T) {
-		l.does(t, "undo -n shop release/shop --yes")
+		l.does(t, "undo --yes")
 		l.serves(t, b, "version=one orders=3 cache=PONG")
 	})
 	step("undo brings a deleted namespace back with its rows", func(t *testing.T) {

@@ -25,7 +25,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer (leave|uninstall|recover --yes|revoke NAME)`, "it would end the cluster, or is refused to its only peer"},
 	{`^peer setup`, "there are no such hosts; TestFromLaptopToApp types it"},
 	{`^peer (up|down)\b`, "there is no project; TestCompose types them"},
-	{`^peer undo (-n shop|namespace/shop)$`, "there is no such project; TestFromLaptopToApp types them"},
+	{`^peer undo( namespace/shop)?$`, "there is no such project; TestFromLaptopToApp types them"},
 	{`^peer upgrade`, "the program is the one that runs"},
 	{`^peer migrate check`, "there is no other cluster; TestK3sNames runs it"},
 	{`^peer .*mover`, "there is no such claim; TestK3sNames moves data that way"},

@@ -20,7 +20,7 @@ import (
 // ListCommand is `peer releases`.
 type ListCommand struct {
 	Name      string `arg:"" optional:"" help:"A release. If its latest revision failed, the cause and the log are shown too."`
-	Namespace string `short:"n" help:"The namespace. Default: the kubeconfig's."`
+	Namespace string `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
 	Output    string `short:"o" help:"text or json." enum:"text,json" default:"text"`
 	connect.Flags
 }
@@ -37,7 +37,10 @@ func (c *ListCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	if err != nil {
 		return err
 	}
-	namespace := cmp.Or(c.Namespace, cluster.Namespace)
+	namespace, err := chooseNamespace(ctx, c.Namespace, cluster.Namespace)
+	if err != nil {
+		return err
+	}
 	client, err := releases.New(cluster.Config, namespace)
 	if err != nil {
 		return err

@@ -6,8 +6,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
+	"shoal/cli/client/compose"
+	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
@@ -17,7 +20,7 @@ import (
 // Command is `peer undo`.
 type Command struct {
 	Target    string `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
-	Namespace string `short:"n" help:"The namespace. Default: the kubeconfig's."`
+	Namespace string `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
 	DryRun    bool   `help:"Show the plan and change nothing."`
 	Yes       bool   `short:"y" help:"Do not ask for confirmation."`
 	connect.Flags
@@ -47,6 +50,18 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 	return releaseapi.UndoRequest{Namespace: true}, name, nil
 }
 
+// chooseNamespace returns the named namespace. Without one it is where `peer up` deploys from the current directory, or else the kubeconfig's.
+func chooseNamespace(ctx context.Context, named, ofKubeconfig string) (string, error) {
+	if named != "" || !load.HasFile(".") {
+		return cmp.Or(named, ofKubeconfig), nil
+	}
+	project, err := load.Name(ctx, load.Options{Environ: os.Environ()})
+	if err != nil {
+		return "", fmt.Errorf("%w\nname the namespace with -n to do without the Compose file", err)
+	}
+	return compose.Name(project), nil
+}
+
 // Run plans the undo, asks, commits, and waits for a release.
 func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	request, namespace, err := c.request()
@@ -57,7 +72,9 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	if err != nil {
 		return err
 	}
-	namespace = cmp.Or(namespace, cluster.Namespace)
+	if namespace, err = chooseNamespace(ctx, namespace, cluster.Namespace); err != nil {
+		return err
+	}
 	client, err := releases.New(cluster.Config, namespace)
 	if err != nil {
 		return err

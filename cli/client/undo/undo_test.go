@@ -1,6 +1,7 @@
 package undo
 
 import (
+	"os"
 	"testing"
 
 	"shoal/peer/ops/release/releaseapi"
@@ -28,4 +29,20 @@ func TestUndoTargets(t *testing.T) {
 			t.Errorf("%q is accepted", target)
 		}
 	}
+}
+
+func TestUndoFollowsUpIntoTheProjectsNamespace(t *testing.T) {
+	t.Chdir(t.TempDir())
+	check := func(named, want string) {
+		t.Helper()
+		if got, err := chooseNamespace(t.Context(), named, "default"); err != nil || got != want {
+			t.Errorf("with -n %q: %q, %v; want %q", named, got, err, want)
+		}
+	}
+	check("", "default")
+	if err := os.WriteFile("compose.yaml", []byte("name: my_shop\nservices: {web: {image: nginx}}\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	check("", "my-shop")
+	check("other", "other")
 }
