@@ -195,6 +195,26 @@ func TestCorruptReplicasAreNeverServedAndGetRepaired(t *testing.T) {
 	admin(t, c.Peers[0]).pull("shop/web", "1", i)
 }
 
+// https://github.com/spegel-org/spegel/issues/752: in a large cluster, content was not found although one node had it.
+func TestReadFindsTheLastHolderOfALargeCluster(t *testing.T) {
+	c := registrytest.Start(t, 2)
+	i := newImage(random(10), random(10), random(10), random(10))
+	admin(t, c.Peers[0]).push("shop/web", "1", i)
+	for range 58 {
+		c.Add()
+	}
+	c.Kill(c.Peers[0])
+	admin(t, c.Peers[59]).pull("shop/web", "1", i)
+
+	// The uploads of a new image are found, too, although a search for them asks only some hosts.
+	next := newImage(random(10))
+	admin(t, c.Peers[10]).upload("shop/web", next.blobs[0]).want(201)
+	admin(t, c.Peers[20]).upload("shop/web", next.blobs[1]).want(201)
+	admin(t, c.Peers[30]).do("HEAD", blobPath("shop/web", next.blobs[1]), nil).want(200)
+	admin(t, c.Peers[40]).putManifest("shop/web", "2", next).want(201)
+}
+
+// https://github.com/podman-container-tools/container-libs/issues/987: a download failed when its mirror did, although another had the blob.
 func TestReadContinuesOnAnotherHost(t *testing.T) {
 	c := registrytest.Start(t, 2)
 	layer := random(32 << 20) // more than the sockets buffer

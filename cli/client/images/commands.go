@@ -33,7 +33,8 @@ type PushCommand struct {
 // Help implements kong.HelpProvider.
 func (*PushCommand) Help() string {
 	return "Uploads the layers that the cluster lacks, with the credentials of the kubeconfig, and prints the name for pods: " +
-		"shoal.internal/NAMESPACE/APP:TAG@DIGEST. Pods of the namespace need no pull secret. When the command succeeds, two hosts have the image.\n\n" +
+		"shoal.internal/NAMESPACE/APP:TAG@DIGEST. Pods of the namespace need no pull secret. " +
+		"When the command succeeds, two hosts have the image.\n\n" +
 		"\tpeer image push app:1\n" +
 		"\tpeer image push -n shop app.tar web:1"
 }
