@@ -16,6 +16,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -43,7 +44,8 @@ type Store struct {
 	space Space
 	now   func() time.Time
 
-	files sync.Mutex // orders deletions against Keep, Link and commits
+	files         sync.Mutex // orders deletions against Keep, Link and commits
+	parentsSynced atomic.Bool
 
 	mu      sync.Mutex
 	uploads map[string]*Upload

@@ -204,7 +204,13 @@ func (s *Store) install(from string, d digest.Digest) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(syncDir(filepath.Dir(to)), syncDir(s.dir), syncDir(filepath.Dir(s.dir))) // the directories may be new
+	if !s.parentsSynced.Load() { // the directories may be new
+		if err := errors.Join(syncDir(s.dir), syncDir(filepath.Dir(s.dir))); err != nil {
+			return err
+		}
+		s.parentsSynced.Store(true)
+	}
+	return syncDir(filepath.Dir(to))
 }
 
 func syncDir(path string) error {
