@@ -67,14 +67,14 @@ operators ONLY="": setup shim
 migration DIR: setup shim
     SHOAL_MANIFESTS="$(realpath '{{DIR}}')" go test -tags operators -timeout 1h -v -run '^TestMigrationFromUpstream$' ./e2e
 
-# converts each subdirectory of DIR that has a Compose file, validates the objects, and gives them to a lab as a dry run (root)
-compose DIR: setup shim
+# converts each subdirectory of DIR that has a Compose file, and gives the objects to an API server
+compose DIR:
     #!/usr/bin/env bash
     set -euo pipefail
     export SHOAL_COMPOSE="$(realpath '{{DIR}}')" SHOAL_CONVERTED="$(mktemp -d)"
     trap 'rm -rf "$SHOAL_CONVERTED"' EXIT
     go test -count=1 -v -run '^TestProjects$' ./cli/client/compose
-    go test -tags operators -count=1 -v -run '^TestComposeProjectsPassADryRun$' ./e2e
+    go test -count=1 -v -run '^TestConvertedProjects$' ./e2e/releases
 
 # fuzzes the parsers of peer messages and files; `just fuzz 1m` for a minute each
 fuzz TIME="5s":
