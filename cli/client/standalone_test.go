@@ -52,7 +52,7 @@ func useCluster(t *testing.T, handler http.Handler) {
 // fakePeer has a status and one setting.
 type fakePeer struct{ voters string }
 
-func (*fakePeer) Status(context.Context) (*adminapi.Status, error) {
+func (*fakePeer) Diagnose(context.Context) (*adminapi.Status, error) {
 	return &adminapi.Status{Name: "alpha", Ready: true, Problems: []string{"a disk is full"}}, nil
 }
 
@@ -73,7 +73,7 @@ func (p *fakePeer) Leave(context.Context, func(string)) error { return errors.Ne
 
 func TestStatusAndSetUseTheAPI(t *testing.T) {
 	peer := &fakePeer{voters: "3"}
-	useCluster(t, adminapi.Remote(adminapi.Calls{State: peer, Settings: peer, Departure: peer}, func(r *http.Request) bool {
+	useCluster(t, adminapi.Remote(adminapi.Calls{Diagnosis: peer, Settings: peer, Departure: peer}, func(r *http.Request) bool {
 		return r.Header.Get("Authorization") == "Bearer admin"
 	}))
 	for _, test := range []struct{ line, out, err string }{
