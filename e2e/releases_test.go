@@ -81,10 +81,9 @@ func versionConfig(name, version string) string {
 	return fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: %s, labels: {part: app}}, data: {version: %q}}", name, version)
 }
 
-// crashing replaces the server of a web manifest, and its probe, with a container that exits after two seconds.
+// crashing replaces the server of a web manifest with a container that exits after two seconds.
 func crashing(manifest string) string {
-	manifest, _, _ = strings.Cut(manifest, "        args:")
-	return manifest + `        command: [sh, -c, "echo the database password is missing; sleep 2; exit 3"]` + "\n"
+	return strings.Replace(manifest, `args: [serve, "8080"]`, `command: [sh, -c, "echo the database password is missing; sleep 2; exit 3"]`, 1)
 }
 
 func crashingReleaseRollsBack(t *testing.T, c *cluster) {
@@ -101,13 +100,17 @@ func crashingReleaseRollsBack(t *testing.T, c *cluster) {
 		return err
 	})
 	begun := time.Now()
-	err := sendRelease(t, client, releaseapi.RolledBack, web("api", 2, "one"), crashing(web("worker", 1, "")), service, versionConfig("config", "2"))
+	// The worker has no probe, so its new pod is ready until it exits.
+	worker, _, _ := strings.Cut(crashing(web("worker", 1, "two")), "        readinessProbe:")
+	err := sendRelease(t, client, releaseapi.RolledBack, crashing(web("api", 2, "two")), worker, service, versionConfig("config", "2"))
+	failed, _ := errors.AsType[*releaseclient.FailedError](err)
+	workload := failed.Release.Failure.Workload
 	t.Logf("rolled back and ready after %s", time.Since(begun))
 	user.end(t, "during a failed release")
-	cause := []string{"deployment/worker", "code 3", "the database password is missing", "rolled back to revision 1"}
+	cause := []string{workload.String(), "code 3", "the database password is missing", "rolled back to revision 1"}
 	wants(t, err.Error(), cause...)
 	wants(t, c.says(t, "releases", "-n", ns, "app"), append(cause, "RolledBack")...)
-	c.eventSays(t, ns, "worker", "ReleaseFailed", "Revision 2 of release app")
+	c.eventSays(t, ns, workload.Name, "ReleaseFailed", "Revision 2 of release app")
 	wants(t, c.kubectl(t, "-n", ns, "get", "configmap", "config", "-o", "jsonpath={.data}"), `"1"`)
 	if after := identities(c.readyPods(t, soon, ns, "app=worker", 1)); after != before {
 		t.Errorf("the good pod was replaced:\n%s\n%s", before, after)
@@ -136,7 +139,7 @@ func rollbackGrantsNothing(t *testing.T, c *cluster) {
 	c.kubectl(t, "-n", ns, "delete", "rolebinding", "grant")
 	c.kubectl(t, "-n", ns, "create", "rolebinding", "ann", "--clusterrole=admin", "--user=ann") // the default roles include releases
 	ann := c.releasesOf(t, 2, ns, "ann")
-	wants(t, sendRelease(t, ann, releaseapi.RollbackFailed, crashing(web("web", 1, ""))).Error(), "rolebinding/grant", "not currently held")
+	wants(t, sendRelease(t, ann, releaseapi.RollbackFailed, crashing(web("web", 1, "two"))).Error(), "rolebinding/grant", "not currently held")
 	_, err := ann.PlanUndo(t.Context(), releaseapi.UndoRequest{})
 	wants(t, fmt.Sprint(err), "not currently held")
 	c.refused(t, "", []string{"NotFound"}, "-n", ns, "get", "rolebinding", "grant")

@@ -78,6 +78,18 @@ func TestCommitIsOneTransactionAndRepeatsWriteNothing(t *testing.T) {
 	a.finish(result.Release, releaseapi.Good)
 }
 
+func TestUpToDateReleaseReportsUnreadyWorkloads(t *testing.T) {
+	a := newApp(t)
+	a.up(deployment("web", "v1"))
+	web := apitest.Must(admin.AppsV1().Deployments(a.namespace).Get(t.Context(), "web", metav1.GetOptions{}))(t)
+	web.Status.ReadyReplicas, web.Status.AvailableReplicas = 0, 0
+	apitest.Must(admin.AppsV1().Deployments(a.namespace).UpdateStatus(t.Context(), web, metav1.UpdateOptions{}))(t)
+	plan := apitest.Must(a.Plan(t.Context(), "app", a.request(deployment("web", "v1"))))(t)
+	if a.wantPlan(plan, "not ready: deployment/web"); !plan.UpToDate || len(plan.Release.Waiting) != 1 {
+		t.Errorf("the plan is %+v", plan)
+	}
+}
+
 // https://github.com/helm/helm/issues/3275 and 9207: an invalid object left the others applied, and blocked later upgrades.
 func TestCommitRefusesAllProblemsAtOnce(t *testing.T) {
 	a := newApp(t)
@@ -120,11 +132,12 @@ func TestCommitRefusesAllProblemsAtOnce(t *testing.T) {
 func TestCommitLimits(t *testing.T) {
 	a := newApp(t)
 	a.up(configMap("config", "1"))
-	random := func() (text string) {
-		for len(text) < 900<<10 {
-			text += rand.Text() + rand.Text() + rand.Text() + rand.Text() + rand.Text() + rand.Text() + rand.Text() + rand.Text()
+	random := func() string {
+		var text strings.Builder
+		for text.Len() < 900<<10 {
+			text.WriteString(rand.Text())
 		}
-		return text
+		return text.String()
 	}
 	_, err := a.Plan(t.Context(), "app", a.request(configMap("a", random()), configMap("b", random())))
 	a.wantError(err, "compressed manifests", "split it")

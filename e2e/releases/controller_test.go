@@ -111,11 +111,9 @@ func TestRollbackIsSkippedWithoutAGoodRevisionOrOnRequest(t *testing.T) {
 func TestRollbackHappensOnce(t *testing.T) {
 	a := newApp(t)
 	a.up(deployment("web", "v1"), configMap("config", "1"))
-	request := a.request(deployment("web", "v1"), configMap("config", "2"), deployment("api", "slow"))
-	request.TimeoutSeconds = 2
-	_, result := a.send(request)
+	r := a.commit(deployment("web", "v1"), configMap("config", "2"), deployment("api", "slow"))
 	a.delete("deployments/web") // the good revision cannot become ready either
-	r := a.finish(result.Release, releaseapi.RollbackFailed)
+	r = a.finish(r, releaseapi.RollbackFailed)
 	apitest.WantTexts(t, r.Message, "rolled back to revision 1, but that failed too: deployment/web")
 	a.want("configmaps/config", "data:value", "1")
 }

@@ -183,7 +183,8 @@ func TestUndoRestoresANamespace(t *testing.T) {
 
 	a.undo(releaseapi.UndoRequest{Namespace: true}, "create secret/env", "job/migrate is not restored",
 		"persistentvolumeclaim/expired starts empty")
-	if restored := apitest.Must(admin.CoreV1().Namespaces().Get(t.Context(), a.namespace, metav1.GetOptions{}))(t); restored.Labels["team"] != "blue" {
+	restored := apitest.Must(admin.CoreV1().Namespaces().Get(t.Context(), a.namespace, metav1.GetOptions{}))(t)
+	if restored.Labels["team"] != "blue" {
 		t.Errorf("the namespace has the labels %v", restored.Labels)
 	}
 	a.want("secrets/env", "data:a", "Yg==")

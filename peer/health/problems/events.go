@@ -20,6 +20,7 @@ var Events = map[string][]string{
 		"Evicted", "FailedKillPod", "FailedPostStartHook", "FailedPreStopHook", "ProbeWarning", "Resize", "ResizeDeferred", "ResizeError",
 		"ResizeInfeasible", "Terminated", "Unhealthy", "VolumeResizeFailed",
 	},
+	"releases":           {"ReleaseFailed", "RollbackFailed"},
 	"replicated volumes": {"VolumeDamaged", "VolumeDegraded", "VolumeLost", "VolumeModifyFailed", "VolumeUnavailable"},
 	"workloads": {
 		"BackoffLimitExceeded", "DeadlineExceeded", "FailedDaemonPod", "FailedIndexes", "FailedSync", "InvalidSchedule", "MaxFailedIndexesExceeded",
