@@ -1,0 +1,18 @@
+package bootstrap
+
+import (
+	"slices"
+	"testing"
+
+	"shoal/mesh/membership"
+)
+
+func TestPeersWithoutReleasesAreNamed(t *testing.T) {
+	names := WithoutReleases([]membership.Member{
+		{Name: "new", Tags: membership.Tags{Releases: true}}, {Name: "old", Tags: membership.Tags{PodGroups: true}},
+		{Name: "down", Status: membership.Failed}, {Name: "gone", Status: membership.Left},
+	})
+	if !slices.Equal(names, []string{"down", "old"}) {
+		t.Errorf("named are %q", names)
+	}
+}
