@@ -99,6 +99,7 @@ func TestReleaseIsWholeWheneverAPeerIsKilled(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			defer closeIdle(client)
 			clients[m] = client
 		}
 		other := func(m *Machine) kubernetes.Interface {
