@@ -31,6 +31,7 @@ func TestOnePeer(t *testing.T) {
 			{"directories of the host are applied", dirsApplied},
 			{"a host runs static pods", func(t *testing.T, c *cluster) { staticPodsRun(t, c, static) }},
 			{"a CronJob runs its Jobs", cronJobRuns},
+			{"a failed rollout is rolled back", failedRolloutRollsBack},
 			{"a pod gets its environment and volumes", podEnvironment},
 			{"a crashing container backs off", crashLoopBacksOff},
 			{"a fresh cluster has its namespaces", freshNamespaces},

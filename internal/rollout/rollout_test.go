@@ -8,6 +8,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 )
 
@@ -43,7 +44,8 @@ func TestOutcomeOfADeployment(t *testing.T) {
 		d := &appsv1.Deployment{
 			ObjectMeta: metav1.ObjectMeta{Generation: 2}, Spec: appsv1.DeploymentSpec{Replicas: ptr.To[int32](2)},
 			Status: appsv1.DeploymentStatus{
-				ObservedGeneration: c.observed, Replicas: c.replicas, UpdatedReplicas: c.updated, AvailableReplicas: c.available, Conditions: c.conditions,
+				ObservedGeneration: c.observed, Conditions: c.conditions,
+				Replicas: c.replicas, UpdatedReplicas: c.updated, AvailableReplicas: c.available,
 			},
 		}
 		if got := Of(d); got != c.want {
@@ -63,14 +65,15 @@ func TestPodProblems(t *testing.T) {
 		status corev1.ContainerStatus
 		cause  string
 	}{
-		"second exit":     {corev1.ContainerStatus{RestartCount: 1, State: waiting("CrashLoopBackOff", ""), LastTerminationState: exited}, ""},
-		"third attempt":   {corev1.ContainerStatus{RestartCount: 2, State: running, LastTerminationState: exited}, ""},
-		"third exit":      {corev1.ContainerStatus{RestartCount: 2, State: exited}, crashed},
-		"third back-off":  {corev1.ContainerStatus{RestartCount: 2, State: waiting("CrashLoopBackOff", ""), LastTerminationState: exited}, crashed},
-		"recovered":       {corev1.ContainerStatus{RestartCount: 9, State: running, LastTerminationState: exited, Ready: true}, ""},
-		"completed init":  {corev1.ContainerStatus{RestartCount: 2, State: exited, Ready: true}, ""},
-		"slow pull":       {corev1.ContainerStatus{State: waiting("ContainerCreating", "")}, ""},
-		"image not found": {corev1.ContainerStatus{State: waiting("ErrImagePull", "404")}, "container app of pod web cannot start (ErrImagePull): 404"},
+		"second exit":    {corev1.ContainerStatus{RestartCount: 1, State: waiting("CrashLoopBackOff", ""), LastTerminationState: exited}, ""},
+		"third attempt":  {corev1.ContainerStatus{RestartCount: 2, State: running, LastTerminationState: exited}, ""},
+		"third exit":     {corev1.ContainerStatus{RestartCount: 2, State: exited}, crashed},
+		"third back-off": {corev1.ContainerStatus{RestartCount: 2, State: waiting("CrashLoopBackOff", ""), LastTerminationState: exited}, crashed},
+		"recovered":      {corev1.ContainerStatus{RestartCount: 9, State: running, LastTerminationState: exited, Ready: true}, ""},
+		"completed init": {corev1.ContainerStatus{RestartCount: 2, State: exited, Ready: true}, ""},
+		"slow pull":      {corev1.ContainerStatus{State: waiting("ContainerCreating", "")}, ""},
+		"image not found": {corev1.ContainerStatus{State: waiting("ErrImagePull", "404")},
+			"container app of pod web cannot start (ErrImagePull): 404"},
 	} {
 		c.status.Name = "app"
 		statuses := []corev1.ContainerStatus{c.status}
@@ -87,5 +90,26 @@ func TestPodProblems(t *testing.T) {
 	}
 	if got := detail("x" + strings.Repeat("ä", 4096)); len(got) > maxDetail+5 || !utf8.ValidString(got) {
 		t.Errorf("a long message became %d bytes: %q", len(got), got)
+	}
+}
+
+func TestCheckWarnings(t *testing.T) {
+	on := metav1.ObjectMeta{Annotations: map[string]string{OnFailure: Rollback}}
+	probed := corev1.PodTemplateSpec{Spec: corev1.PodSpec{Containers: []corev1.Container{{ReadinessProbe: &corev1.Probe{}}}}}
+	for name, c := range map[string]struct {
+		object runtime.Object
+		want   string
+	}{
+		"no annotation":   {&appsv1.Deployment{}, ""},
+		"a probe":         {&appsv1.Deployment{ObjectMeta: on, Spec: appsv1.DeploymentSpec{Template: probed}}, ""},
+		"minReadySeconds": {&appsv1.Deployment{ObjectMeta: on, Spec: appsv1.DeploymentSpec{MinReadySeconds: 1}}, ""},
+		"neither":         {&appsv1.Deployment{ObjectMeta: on}, "without a readiness probe"},
+		"unknown value":   {&appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{OnFailure: "undo"}}}, `value "undo"`},
+		"in the template": {&appsv1.Deployment{Spec: appsv1.DeploymentSpec{Template: corev1.PodTemplateSpec{ObjectMeta: on}}}, "move it"},
+		"a StatefulSet":   {&appsv1.StatefulSet{ObjectMeta: on}, "only Deployments"},
+	} {
+		if err := Check(c.object); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %v, want %q", name, err, c.want)
+		}
 	}
 }

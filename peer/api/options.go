@@ -81,8 +81,9 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config) error {
 	o.GenericAdmission.Plugins.Register(podGroupsName, func(io.Reader) (admission.Interface, error) { return newPodGroups(config), nil })
 	o.GenericAdmission.Plugins.Register(readyNodesName, func(io.Reader) (admission.Interface, error) { return newReadyNodes(), nil })
 	o.GenericAdmission.Plugins.Register(nodeIdentityName, func(io.Reader) (admission.Interface, error) { return newNodeIdentity(), nil })
+	o.GenericAdmission.Plugins.Register(annotationWarningsName, func(io.Reader) (admission.Interface, error) { return newAnnotationWarnings(), nil })
 	o.GenericAdmission.RecommendedPluginOrder = append(slices.Clone(o.GenericAdmission.RecommendedPluginOrder), access.GuardName,
-		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName)
+		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName, annotationWarningsName)
 	// the plugin's only settings are flags
 	flags := pflag.NewFlagSet("admission", pflag.ContinueOnError)
 	defaulttolerationseconds.RegisterFlags(flags)

@@ -52,7 +52,7 @@ var covered = map[string][]string{
 		"BackoffLimitExceeded", "DeadlineExceeded", "FailedCreate", "FailedIndexes", "MaxFailedIndexesExceeded", "PodFailurePolicy",
 	},
 	placement.KindReplicaSet: {"FailedCreate"}, placement.KindStatefulSet: {"FailedCreate"}, placement.KindDaemonSet: {"FailedCreate"},
-	placement.KindReplicationController: {"FailedCreate"},
+	placement.KindReplicationController: {"FailedCreate"}, placement.KindDeployment: {"RolloutFailed"},
 
 	kindService: {"SyncLoadBalancerFailed", "TargetPortNotFound"},
 	kindClaim:   {"ClaimLost", "FailedBinding", "ProvisioningFailed", "VolumeDamaged", "VolumeDegraded", "VolumeMismatch", "VolumeUnavailable"},

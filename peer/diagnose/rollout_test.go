@@ -1,11 +1,16 @@
 package diagnose
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/internal/rollout"
+	"shoal/peer/health/alerts"
 )
 
 // A surge pod with anti-affinity has no node until an old pod is removed, which happens only when the other new pod is ready.
@@ -41,5 +46,32 @@ func TestSurgePodWaitsForAStartingSibling(t *testing.T) {
 		if got, listed := transient["surge"]; !listed || got != test.transient {
 			t.Errorf("%s: transient are %v, want %v for the surge pod", name, transient, test.transient)
 		}
+	}
+}
+
+// After a rollback every pod is ready, which must not read as a healthy Deployment.
+func TestRollbackIsAProblem(t *testing.T) {
+	c := cluster{}
+	c.host("a", corev1.ConditionTrue)
+	s := c.site("shop", "web", "a")
+	s.deployment.Annotations = map[string]string{rollout.OnFailure: rollout.Rollback}
+	s.deployment.Status.Conditions = []appsv1.DeploymentCondition{
+		{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionFalse, Reason: rollout.ReasonFailed, Message: "container main exited 3 times"},
+		{Type: rollout.RolledBack, Status: corev1.ConditionTrue, Message: "Rolled back to revision 1"},
+	}
+	web := refOf("Deployment", s.deployment)
+	c.warning(web, s.deployment.UID, "RolloutFailed", "container main exited 3 times")
+	if got := c.snapshot().Problems(); len(got) != 1 || got[0].Alert != alerts.RolloutFailed {
+		t.Errorf("problems: %+v", got)
+	}
+	x, _ := c.snapshot().Explain(web)
+	if x.Headline != "Deployment shop/web was rolled back after a failed rollout" || !strings.Contains(x.Detail, "exited 3 times") ||
+		!strings.Contains(x.Detail, "revision 1") {
+		t.Errorf("explanation: %+v", x)
+	}
+
+	waits(s.pods[0], "CreateContainerConfigError", `secret "db" not found`)
+	if x, _ := c.snapshot().Explain(web); !strings.Contains(x.Headline, "cannot start container main") {
+		t.Errorf("the good revision is down too, and the headline is %q", x.Headline)
 	}
 }

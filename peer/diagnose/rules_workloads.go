@@ -90,6 +90,8 @@ func (e *evaluation) workload(w *workload) *finding {
 			return nil
 		case w.failed != nil:
 			return e.failedJob(w)
+		case w.judged && w.stalled != nil && (alert != alerts.WorkloadUnavailable || !lasting && w.refused == nil):
+			f = failedRollout(w, unhealthy)
 		case w.refused != nil:
 			if w.batch() {
 				alert = alerts.WorkloadUnavailable
@@ -114,6 +116,22 @@ func (e *evaluation) workload(w *workload) *finding {
 		}
 		return f
 	})
+}
+
+// failedRollout describes a Deployment whose rollout has failed under shoal.io/on-failure. After a rollback its pods look healthy, and only
+// the condition knows the cause.
+func failedRollout(w *workload, unhealthy []diagnosedPod) *finding {
+	predicate := "has a failed rollout"
+	if w.rolledBack != "" {
+		predicate = "was rolled back after a failed rollout"
+	}
+	f := newFinding(alerts.RolloutFailed, w.Ref, "RolloutFailed", predicate).explained(sentences(sentence(w.stalled.message), sentence(w.rolledBack)),
+		fmt.Sprintf("Apply a corrected template. To try this one again: peer rollout restart -n %s deployment/%s", w.Namespace, w.Name))
+	f.Since = w.stalled.since
+	if len(unhealthy) > 0 && !unhealthy[0].passing {
+		f.Detail = sentences(f.Detail, "Pod "+unhealthy[0].Name+" "+unhealthy[0].reason+".")
+	}
+	return f
 }
 
 func readyText(ready, wanted int, noun string) string {

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rollout"
 	"shoal/placement"
 )
 
@@ -34,6 +35,9 @@ type workload struct {
 	// refused says why pods cannot be created, stalled why a rollout has stopped, and failed why the last finished Job has failed.
 	refused, stalled, failed *setback
 	lastJob                  metav1.Time
+	// judged is true for a Deployment with shoal.io/on-failure, whose stalled rollout has failed. rolledBack names the revision that runs instead.
+	judged     bool
+	rolledBack string
 }
 
 // setback is a condition in a controller's status.
@@ -113,8 +117,12 @@ func (c *content) findReplicated() {
 		for _, k := range o.Status.Conditions {
 			if k.Type == appsv1.DeploymentProgressing { // its ReplicaFailure is a copy of a ReplicaSet's
 				w.note(string(k.Type), k.Status, k.Reason, k.Message, k.LastTransitionTime)
+			} else if k.Type == rollout.RolledBack {
+				w.rolledBack = k.Message
 			}
 		}
+		policy, _ := rollout.Policy(o.Annotations) // the event InvalidAnnotation reports a wrong value
+		w.judged = policy != ""
 	}
 	for _, o := range all[*appsv1.StatefulSet](c) {
 		w := c.addWorkload(placement.KindStatefulSet, appsAPI, o, ptr.Deref(o.Spec.Replicas, 1), o.Spec.Template.Labels)

@@ -55,6 +55,10 @@ type rollout struct {
 	old     []*replicaSet // all others, oldest first
 	created bool          // current is created by this plan
 	again   bool          // current is a former set, to which this plan returns
+
+	policy   string      // the value of shoal.io/on-failure, "" without a valid one
+	failed   *replicaSet // the set of the last rollout, if that has failed under the policy
+	fallback *replicaSet // the last good set, if it replaces the failed one
 }
 
 // PlanDeployment plans a Deployment, its ReplicaSets and their pods in one pass.
@@ -66,6 +70,7 @@ func PlanDeployment(v *placement.View, d *appsv1.Deployment, now time.Time) plac
 		return plan
 	}
 	r.bounds()
+	r.readPolicy()
 	r.findSets()
 	if d.DeletionTimestamp == nil {
 		r.notePause()
@@ -134,7 +139,10 @@ func olderSet(a, b *replicaSet) int {
 // decide chooses the sizes of the sets.
 func (r *rollout) decide() {
 	r.syncRevision()
+	r.judge()
 	switch {
+	case r.fallback != nil:
+		r.rollBack()
 	case r.seen.Spec.Paused:
 		r.scaleInProportion()
 	case r.scaled():

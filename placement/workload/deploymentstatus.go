@@ -47,8 +47,11 @@ func (r *rollout) writeStatus() {
 	before := r.seen.Status
 	r.sumSets()
 	r.setAvailable()
+	events := r.reportFailure()
 	if r.seen.DeletionTimestamp == nil && !r.seen.Spec.Paused && !r.scaled() {
-		r.setProgress(&before)
+		if r.failed == nil {
+			r.setProgress(&before)
+		}
 		r.copyFailure()
 	}
 	if r.seen.DeletionTimestamp == nil && (r.seen.Spec.Paused || r.complete()) {
@@ -58,7 +61,7 @@ func (r *rollout) writeStatus() {
 		apiequality.Semantic.DeepEqual(r.seen.Annotations, r.want.Annotations) {
 		return
 	}
-	r.plan.Add(placement.Updating(placement.UpdateStatus, r.seen, r.want))
+	r.plan.Add(placement.Updating(placement.UpdateStatus, r.seen, r.want, events...))
 }
 
 func (r *rollout) sumSets() {

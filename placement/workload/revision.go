@@ -68,7 +68,7 @@ func (r *rollout) syncRevision() {
 	}
 	rs := r.current.want
 	r.again = r.annotateRevision(rs)
-	rs.Spec.MinReadySeconds = r.seen.Spec.MinReadySeconds
+	rs.Spec.MinReadySeconds = r.minReadySeconds()
 	r.current.pods.minReadySeconds = rs.Spec.MinReadySeconds
 	r.current.now = r.current.pods.count(r.plan, r.now)
 	metav1.SetMetaDataAnnotation(&r.want.ObjectMeta, revisionAnnotation, rs.Annotations[revisionAnnotation])
@@ -137,7 +137,7 @@ func (r *rollout) createSet() bool {
 	}
 	rs := &appsv1.ReplicaSet{Spec: appsv1.ReplicaSetSpec{
 		Replicas:        ptr.To[int32](0),
-		MinReadySeconds: d.Spec.MinReadySeconds,
+		MinReadySeconds: r.minReadySeconds(),
 		Selector:        selectorWithHash(d.Spec.Selector, hash),
 		Template:        *d.Spec.Template.DeepCopy(),
 	}}
@@ -185,7 +185,8 @@ func selectorWithHash(s *metav1.LabelSelector, hash string) *metav1.LabelSelecto
 	return metav1.AddLabelToSelector(s, hashLabel, hash)
 }
 
-// dropHistory deletes empty old sets beyond the revision history limit, lowest revision first.
+// dropHistory deletes empty old sets beyond the revision history limit, lowest revision first. It spares the last good set and a failed one
+// that is still in effect.
 func (r *rollout) dropHistory() {
 	limit := r.seen.Spec.RevisionHistoryLimit
 	if limit == nil || *limit == math.MaxInt32 {
@@ -193,7 +194,7 @@ func (r *rollout) dropHistory() {
 	}
 	var sets []*replicaSet
 	for _, set := range r.old {
-		if set.want.DeletionTimestamp == nil {
+		if set.want.DeletionTimestamp == nil && !set.good() && set != r.failed {
 			sets = append(sets, set)
 		}
 	}

@@ -34,6 +34,9 @@ const adminPort = "0.0.0.0:1"
 // Image is the one image that every machine of a fleet holds.
 const Image = "fleet.local/app:1"
 
+// crashArg makes a container exit with code 1 after two seconds.
+const crashArg = "crash"
+
 // Machine is one host of a fleet. It outlives the peers that run on it: its containers go on when a peer's process dies.
 type Machine struct {
 	Name    string
@@ -92,9 +95,17 @@ func newMachine(network *Network, name string, address netip.Addr, dir, proc str
 	}
 }
 
+func program(spec engine.ContainerSpec) podstest.Program {
+	if slices.Contains(spec.Args, crashArg) {
+		return podstest.Program{RunFor: 2 * time.Second, ExitCode: 1}
+	}
+	return podstest.Program{}
+}
+
 func newEngine() *podstest.Engine {
 	engine := podstest.NewEngine(Image)
 	engine.Latency = 5 * time.Millisecond
+	engine.Program = program
 	return engine
 }
 

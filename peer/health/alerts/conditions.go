@@ -94,6 +94,7 @@ const (
 	NodeUnhealthy       = "ShoalNodeUnhealthy"
 	WorkloadUnavailable = "ShoalWorkloadUnavailable"
 	WorkloadDegraded    = "ShoalWorkloadDegraded"
+	RolloutFailed       = "ShoalRolloutFailed"
 	JobFailed           = "ShoalJobFailed"
 	ServiceUnavailable  = "ShoalServiceUnavailable"
 	RouteBroken         = "ShoalRouteBroken"
@@ -143,6 +144,7 @@ var kinds = map[string]kind{
 	NodeUnhealthy:       {Warning, 5 * time.Minute, ""},
 	WorkloadUnavailable: {Critical, time.Minute, ""},
 	WorkloadDegraded:    {Warning, 15 * time.Minute, ""},
+	RolloutFailed:       {Warning, 0, ""},
 	JobFailed:           {Warning, 0, ""},
 	ServiceUnavailable:  {Warning, time.Minute, ""},
 	RouteBroken:         {Critical, time.Minute, ""},

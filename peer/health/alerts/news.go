@@ -98,8 +98,9 @@ var escalations = map[string][]string{
 	DiskFills:           {DiskFull},
 	VolumeDegraded:      {VolumeUnavailable, VolumeDamaged},
 	VolumeDamaged:       {VolumeUnavailable},
-	WorkloadDegraded:    {WorkloadUnavailable, JobFailed},
+	WorkloadDegraded:    {WorkloadUnavailable, JobFailed, RolloutFailed},
 	WorkloadUnavailable: {JobFailed},
+	RolloutFailed:       {WorkloadUnavailable},
 }
 
 // Observation is one evaluation of the cluster.

@@ -122,6 +122,12 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} in {{ $labels.namespace }} has failing pods"
           description: "Run: peer why -n {{ $labels.namespace }} {{ $labels.subject }}"
+      - alert: ShoalRolloutFailed
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalRolloutFailed"})
+        labels: {severity: warning}
+        annotations:
+          summary: "The rollout of {{ $labels.subject }} in {{ $labels.namespace }} has failed"
+          description: "Run: peer why -n {{ $labels.namespace }} {{ $labels.subject }}"
       - alert: ShoalJobFailed
         expr: max by (namespace, subject) (shoal_condition{name="ShoalJobFailed"})
         labels: {severity: warning}
