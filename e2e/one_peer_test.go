@@ -40,6 +40,7 @@ func TestOnePeer(t *testing.T) {
 			{"tools find a kubelet", kubeletFound},
 			{"kubectl and peer answer alike", kubectlAndPeerAlike},
 			{"a Deployment rolls and is undone", deploymentRolls},
+			{"a changed Secret rolls its pods", changedSecretRollsPods},
 			{"requests and limits are the kernel's", limitsHold},
 			{"a device plugin is served", devicesOfPlugin},
 			{"resource claims get devices", devicesOfClaims},

@@ -12,6 +12,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/batch"
 	"k8s.io/kubernetes/pkg/apis/core"
 
+	"shoal/internal/reload"
 	"shoal/internal/rollout"
 )
 
@@ -21,6 +22,7 @@ const annotationWarningsName = "AnnotationWarnings"
 // annotationChecks take a versioned object, and return one line for each annotation that will not do what its author expects.
 var annotationChecks = []func(runtime.Object) error{
 	rollout.Check,
+	reload.Check,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,

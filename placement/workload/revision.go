@@ -19,6 +19,7 @@ import (
 	"k8s.io/utils/dump"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/reload"
 	"shoal/placement"
 )
 
@@ -31,6 +32,7 @@ const hashLabel = appsv1.DefaultDeploymentUniqueLabelKey // pod-template-hash
 var ownAnnotations = []string{
 	corev1.LastAppliedConfigAnnotation, revisionAnnotation, revisionHistoryAnnotation,
 	desiredAnnotation, maxAnnotation, appsv1.DeprecatedRollbackTo,
+	reload.NoteAnnotation, // `kubectl rollout undo` would bring outdated digests back, and so roll the pods twice
 }
 
 // templateHash is the value of the pod-template-hash label, the same that upstream's deployment

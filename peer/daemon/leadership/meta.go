@@ -150,7 +150,7 @@ func (m *Meta) controllersConfig() controllers.Config {
 	cluster := m.Self.Cluster()
 	config := controllers.Config{
 		API: m.API, RootCA: cluster.CAPEM(), ServiceAccountKey: cluster.ServiceAccountKey,
-		SigningCA: cluster.CA, SigningKey: cluster.CAKey(), Logger: m.Log,
+		SigningCA: cluster.CA, SigningKey: cluster.CAKey(), Reload: m.Records, Logger: m.Log,
 	}
 	if m.Volumes != nil {
 		config.Guest = m.keepClaims

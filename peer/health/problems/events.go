@@ -24,7 +24,7 @@ var Events = map[string][]string{
 	"replicated volumes": {"VolumeDamaged", "VolumeDegraded", "VolumeLost", "VolumeModifyFailed", "VolumeUnavailable"},
 	"workloads": {
 		"BackoffLimitExceeded", "DeadlineExceeded", "FailedDaemonPod", "FailedIndexes", "FailedSync", "InvalidSchedule", "MaxFailedIndexesExceeded",
-		"InvalidAnnotation", "MissSchedule", "RolloutFailed",
+		"InvalidAnnotation", "MissSchedule", "ReloadFailed", "RolloutFailed",
 		"PersistentConflict", "PodFailurePolicy", "SelectingAll", "TooManyMissedTimes", "TooManySucceededPods", "UnknownCompletionMode", "UnknownTimeZone",
 		"UnparseableSchedule",
 	},

@@ -32,6 +32,7 @@ import (
 	"k8s.io/kubernetes/pkg/registry/core/rangeallocation"
 
 	"shoal/internal/informing"
+	"shoal/peer/leader/reloader"
 )
 
 const (
@@ -87,6 +88,9 @@ type Config struct {
 
 	// Guest makes a controller of the peer's own that shares the informers, before they are started. definitions is that of the custom resources'.
 	Guest func(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (run func(context.Context), err error)
+
+	// Reload are the settings of the controller that rolls pods for changed ConfigMaps and Secrets. Without them it does not run.
+	Reload reloader.Settings
 
 	// EndedPods is how many ended pods are kept; the oldest of more are deleted. 0 is the constant of that name.
 	EndedPods int

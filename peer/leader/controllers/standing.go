@@ -72,6 +72,7 @@ var standing = []named{
 	{"priority-and-fairness", flowControl},
 	{"network-policy-ports", policyPorts},
 	{"cluster-network-policy-status", clusterPolicies},
+	{"config-reloader", reloadConfig},
 }
 
 func garbage(ctx context.Context, e *environment, name string) (runner, error) {

@@ -16,6 +16,7 @@ const (
 	SettingReplaceAfter   = "replace-after"
 	SettingAwayLimit      = "restart-grace-period"
 	SettingRebalance      = "rebalance"
+	SettingReload         = "reload"
 	SettingDataShards     = "data-shards"
 	SettingAddressPool    = "address-pool"
 	SettingAPIAddress     = "api-address"
@@ -51,6 +52,7 @@ var Settings = []Setting{
 	{Name: SettingReplaceAfter, Help: "How long a peer must be down before its replicas are rebuilt on other peers."},
 	{Name: SettingAwayLimit, Help: "How long a peer's process may be down on a live host before its pods are replaced. Off: no grace period."},
 	{Name: SettingRebalance, Help: "Moves poorly placed pods to better nodes, within their disruption budgets: off, once or always."},
+	{Name: SettingReload, Help: "Rolls pods with Reloader's annotations when their ConfigMaps or Secrets change. Off if you run Reloader."},
 	{Name: SettingDataShards, Help: "Number of shards that namespaces are spread over. It can only grow; existing namespaces do not move."},
 	{Name: SettingAddressPool, Help: "IP pool for Services of type LoadBalancer. Off: they use the nodes' addresses."},
 	{Name: SettingAPIAddress, Help: "Floating IP[:PORT] of the API on the nodes' network segment, which one live node announces."},

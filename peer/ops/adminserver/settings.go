@@ -33,7 +33,7 @@ type Settings struct {
 func (s Settings) List(ctx context.Context) ([]adminapi.Setting, error) {
 	values := map[string]string{}
 	for _, read := range []func(context.Context) (map[string]string, error){s.shards, s.addressPool, s.second, s.Backups.settings, s.certifying,
-		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns} {
+		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns, s.reload} {
 		some, err := read(ctx)
 		if err != nil {
 			return nil, err
