@@ -33,6 +33,7 @@ func TestThreePeers(t *testing.T) {
 		{"any peer answers", anyPeerAnswers},
 		{"pods reach pods of other peers", podsReachPods},
 		{"a Service answers everywhere", serviceAnswers},
+		{"a Service with all ports answers everywhere", serviceWithAllPorts},
 		{"IPv6 leads to pods and Services, too", secondVersionAnswers},
 		{"a network policy holds on every peer", policyHolds},
 		{"an Ingress and a Gateway are served at every node", namesServed},

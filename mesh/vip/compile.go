@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"shoal/internal/annotations"
 	"shoal/mesh/dns/record"
 	"shoal/mesh/services"
 )
@@ -54,7 +55,29 @@ func Compile(s services.Service, node Node) []Front {
 	for i := range spec.Ports {
 		fronts = append(fronts, compilePort(s, &spec.Ports[i], node)...)
 	}
+	if all, _ := annotations.HasAllPorts(s.Service.Annotations); all { // the API and `peer why` report a wrong value
+		fronts = append(fronts, compileAnyPort(s, node)...)
+	}
 	return behindRouter(fronts, node)
+}
+
+// compileAnyPort returns the fronts for the ports that a Service does not declare. Only cluster IPs have them: other addresses are shared with
+// the host or with other Services, and may be public.
+func compileAnyPort(s services.Service, node Node) (fronts []Front) {
+	candidates := candidatesOf(s.Slices, nil, node)
+	front := Front{Targets: usable(preferNear(heard(candidates, node), node)), Claim: Claim{Assigned, s.Service.CreationTimestamp.Unix()}}
+	if policy := s.Service.Spec.InternalTrafficPolicy; policy != nil && *policy == corev1.ServiceInternalTrafficPolicyLocal {
+		local := usable(onNode(candidates))
+		front.Targets, front.DropInside = local, len(local) == 0 && len(front.Targets) > 0
+	}
+	for _, addr := range clusterIPs(&s.Service.Spec) {
+		for _, protocol := range []Protocol{TCP, UDP} {
+			if front.Key = (FrontKey{addr, protocol, AnyPort}); node.speaks(addr) {
+				fronts = append(fronts, front)
+			}
+		}
+	}
+	return fronts
 }
 
 // behindRouter adds to the fronts at the router's address those that a packet finds when it has passed the router.

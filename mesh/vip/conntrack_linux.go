@@ -29,9 +29,11 @@ func (f staleFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	dialled, target := addrPort(flow.Forward.DstIP, flow.Forward.DstPort), addrPort(flow.Reverse.SrcIP, flow.Reverse.SrcPort)
 	front := FrontKey{Addr: dialled.Addr(), Protocol: Protocol(flow.Forward.Protocol), Port: dialled.Port()}
 	if front.Protocol == UDP {
-		return f.stale(StickyKey{Front: front, Target: target})
+		// The entry does not tell whether an AnyPort front made it. One that is deleted needlessly is made again by the next packet.
+		return f.stale(StickyKey{Front: front, Target: target}) ||
+			dialled.Port() == target.Port() && f.stale(StickyKey{Front: front.anyPort(), Target: netip.AddrPortFrom(target.Addr(), AnyPort)})
 	}
-	return dialled == target && f.lost(front)
+	return dialled == target && (f.lost(front) || f.lost(front.anyPort()))
 }
 
 // forgetOverruled deletes the entries that lead to targets just removed, and those that lead past a front that was just opened. It reads the

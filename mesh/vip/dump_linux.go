@@ -172,10 +172,10 @@ func parseChain(name string) (Chain, bool) {
 		return Chain{Affinity: seconds}, err == nil && seconds > 0
 	}
 	switch {
-	case len(parts) != 2 && (len(parts) != 4 || parts[2] != "sticky"), parts[0] != "lb" && parts[0] != "local":
+	case len(parts) != 2 && (len(parts) != 4 || parts[2] != "sticky"), !slices.Contains([]string{"lb", "local", "any"}, parts[0]):
 		return Chain{}, false
 	}
-	c.Local = parts[0] == "local"
+	c.Local, c.AnyPort = parts[0] == "local", parts[0] == "any"
 	var err error
 	if c.Count, err = strconv.Atoi(parts[1]); err != nil {
 		return Chain{}, false

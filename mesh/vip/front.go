@@ -35,8 +35,14 @@ func (p Protocol) String() string {
 type FrontKey struct {
 	Addr     netip.Addr
 	Protocol Protocol
-	Port     uint16
+	Port     uint16 // AnyPort stands for every port that has no front of its own
 }
+
+// AnyPort is the port of a front that translates only the address, and of its targets.
+const AnyPort = 0
+
+// anyPort is the key that serves k if k has no front of its own.
+func (k FrontKey) anyPort() FrontKey { return FrontKey{k.Addr, k.Protocol, AnyPort} }
 
 func (k FrontKey) String() string {
 	return fmt.Sprintf("%s/%s", netip.AddrPortFrom(k.Addr, k.Port), k.Protocol)
@@ -101,6 +107,7 @@ func (f *Front) equal(o *Front) bool {
 // not one per Service: the modulus and the time must be constants of the rule.
 type Chain struct {
 	Local    bool // picks among the targets for clients from outside
+	AnyPort  bool // picks among the targets of the address' AnyPort front, and keeps the port
 	Count    int  // 0: it picks none, and remembers
 	Affinity int  // seconds; 0 means none
 }
@@ -113,6 +120,8 @@ func (c Chain) Name() string {
 	name := "lb"
 	if c.Local {
 		name = "local"
+	} else if c.AnyPort {
+		name = "any"
 	}
 	name += "_" + strconv.Itoa(c.Count)
 	if c.Affinity > 0 {
@@ -158,7 +167,7 @@ type SourceKey struct {
 // inside is the verdict for clients in the cluster; false: nothing matches, so the packet is refused.
 func (f *Front) inside() (Verdict, bool) {
 	if len(f.Targets) > 0 {
-		return Verdict{Chain: Chain{Count: len(f.Targets), Affinity: f.affinitySeconds()}}, true
+		return Verdict{Chain: Chain{AnyPort: f.Key.Port == AnyPort, Count: len(f.Targets), Affinity: f.affinitySeconds()}}, true
 	}
 	return Verdict{Drop: true}, f.DropInside
 }

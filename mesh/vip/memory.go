@@ -91,6 +91,9 @@ func (m *Memory) Lookup(client netip.Addr, key FrontKey) (Fate, []netip.AddrPort
 	if !found {
 		verdict, found = m.state.Vips[key]
 	}
+	if !found {
+		verdict, found = m.state.Vips[key.anyPort()]
+	}
 	switch _, refused := m.state.Refused[key]; {
 	case found && verdict.Drop:
 		return Dropped, nil
@@ -106,6 +109,9 @@ func (m *Memory) Lookup(client netip.Addr, key FrontKey) (Fate, []netip.AddrPort
 	targets := make([]netip.AddrPort, verdict.Chain.Count)
 	for i := range targets {
 		targets[i] = m.state.Endpoints[EndpointKey{key, uint32(start + i)}]
+		if verdict.Chain.AnyPort {
+			targets[i] = netip.AddrPortFrom(m.state.Endpoints[EndpointKey{key.anyPort(), uint32(i)}].Addr(), key.Port)
+		}
 	}
 	return Sent, targets
 }

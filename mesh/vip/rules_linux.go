@@ -17,7 +17,7 @@ import (
 )
 
 // layoutVersion changes with the rules below, so that a successor with other rules replaces the table.
-const layoutVersion = 5
+const layoutVersion = 6
 
 // layoutName is the name of an empty chain that tells which rules the table has, for which node.
 func (k *kernelRuleset) layoutName(node Node) string {
@@ -33,11 +33,13 @@ func (k *kernelRuleset) layoutName(node Node) string {
 //	    ip daddr . l4proto . dport @shared socket accept
 //	    ip daddr . l4proto . dport @guarded ip daddr . l4proto . dport . ip saddr != @sources drop
 //	    ip saddr != <cluster> ip daddr . l4proto . dport vmap @outside
-//	    ip daddr . l4proto . dport vmap @vips }
-//	chain output      { nat output dstnat: ip daddr . l4proto . dport vmap @vips }
+//	    ip daddr . l4proto . dport vmap @vips
+//	    ip daddr . l4proto . 0 vmap @vips }
+//	chain output      { nat output dstnat: the last two rules of prerouting }
 //	chain lb_n        { dnat to ip daddr . l4proto . dport . numgen random mod n map @endpoints
 //	    dnat to ip daddr . l4proto . dport . 0 map @endpoints }
 //	chain local_n     { the same with numgen offset 65536 }
+//	chain any_n       { the same with 0 in the place of dport, and dnat of the address alone }
 //	chain lb_n_sticky_t {
 //	    saddr . daddr . l4proto . dport map @affinity → target; daddr . l4proto . dport . target @sticky dnat to target
 //	    delete @affinity { saddr . daddr . l4proto . dport }
@@ -185,9 +187,10 @@ func (k *kernelRuleset) addBaseChains(node Node) {
 		&expr.Verdict{Kind: expr.VerdictDrop},
 	})
 	k.addRule(pre, k.family.InPrefix(k.family.Source, node.ClusterCIDR, expr.CmpOpNeq), k.loadFront(), k.verdictFrom(m.outside))
-	k.addRule(pre, k.loadFront(), k.verdictFrom(m.vips))
-	out := nat("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
-	k.addRule(out, k.loadFront(), k.verdictFrom(m.vips))
+	for _, chain := range []*nftables.Chain{pre, nat("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)} {
+		k.addRule(chain, k.loadFront(), k.verdictFrom(m.vips))
+		k.addNoted(chain, "port 0 stands for all other ports", k.loadAnyPort(), k.verdictFrom(m.vips))
+	}
 
 	snat := func(to netip.Addr) []expr.Any {
 		return []expr.Any{
@@ -297,6 +300,10 @@ func (k *kernelRuleset) addChain(c Chain) {
 	dnat := []expr.Any{&expr.NAT{
 		Type: expr.NATTypeDestNAT, Family: uint32(k.family.Table), RegAddrMin: k.reg.target, RegProtoMin: k.reg.targetPort, Specified: true,
 	}}
+	front := k.loadFront()
+	if c.AnyPort {
+		front, dnat = k.loadAnyPort(), []expr.Any{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(k.family.Table), RegAddrMin: k.reg.target}}
+	}
 	if c.Affinity > 0 {
 		client := append(k.family.Load(k.reg.source, k.family.Source), k.loadFront()...)
 		k.addNoted(chain, "the last part is where the client was sent before", client, k.windows(k.reg.next, longWindow, shortWindow), []expr.Any{
@@ -309,8 +316,8 @@ func (k *kernelRuleset) addChain(c Chain) {
 		// do.
 		k.addRule(chain, client, []expr.Any{k.remember(dynsetDelete, k.reg.dest, 0)})
 	}
-	k.addRule(chain, k.loadFront(), pick, dnat)
-	k.addRule(chain, k.loadFront(), firstOne, dnat)
+	k.addRule(chain, front, pick, dnat)
+	k.addRule(chain, front, firstOne, dnat)
 }
 
 // portUnreachable is the code by which ICMP of this IP version says so.
@@ -345,6 +352,12 @@ func (k *kernelRuleset) addNoted(chain *nftables.Chain, note string, parts ...[]
 func (k *kernelRuleset) loadFront() []expr.Any {
 	protocol := &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: k.reg.protocol}
 	return slices.Concat(k.family.Load(k.reg.dest, k.family.Destination), []expr.Any{protocol}, loadPort(k.reg.port))
+}
+
+// loadAnyPort is loadFront with AnyPort in the place of the packet's port.
+func (k *kernelRuleset) loadAnyPort() []expr.Any {
+	return append(k.family.Load(k.reg.dest, k.family.Destination),
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: k.reg.protocol}, &expr.Immediate{Register: k.reg.port, Data: nft.Uint32(AnyPort)})
 }
 
 // loadDialled is loadFront after the translation. google/nftables 0.3.0 sends a direction as four bytes instead of one: the kernel reads the first,

@@ -62,8 +62,11 @@ func candidatesOf(all []*discoveryv1.EndpointSlice, port *corev1.ServicePort, no
 	return out
 }
 
-// portOf finds the number behind a Service's port: names match, as the endpoints' controller resolved targetPort.
+// portOf finds the number behind a Service's port: names match, as the endpoints' controller resolved targetPort. nil is AnyPort.
 func portOf(slice *discoveryv1.EndpointSlice, port *corev1.ServicePort) (uint16, bool) {
+	if port == nil {
+		return AnyPort, true
+	}
 	for _, p := range slice.Ports {
 		name, protocol := "", corev1.ProtocolTCP
 		if p.Name != nil {

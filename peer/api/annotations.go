@@ -12,6 +12,7 @@ import (
 	"k8s.io/kubernetes/pkg/apis/batch"
 	"k8s.io/kubernetes/pkg/apis/core"
 
+	"shoal/internal/annotations"
 	"shoal/internal/reload"
 	"shoal/internal/rollout"
 )
@@ -23,6 +24,7 @@ const annotationWarningsName = "AnnotationWarnings"
 var annotationChecks = []func(runtime.Object) error{
 	rollout.Check,
 	reload.Check,
+	annotations.CheckAllPorts,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,

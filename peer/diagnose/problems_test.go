@@ -131,6 +131,9 @@ func TestProblems(t *testing.T) {
 		want   string
 	}{
 		"healthy": {func(cluster, site) {}, ""},
+		"a wrong value of shoal.io/all-ports": {func(_ cluster, s site) {
+			s.service.Annotations = map[string]string{"shoal.io/all-ports": "yes"}
+		}, "info Service shop/web serves only the ports that it declares"},
 		"warnings from before a fix": {func(c cluster, s site) {
 			c.warning(refOf("Pod", s.pods[0]), s.pods[0].UID, "FailedMount", `secret "tls" not found`)
 			c.warning(refOf(kindService, s.service), s.service.UID, "TargetPortNotFound", "no port")

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/annotations"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
 )
@@ -173,7 +174,7 @@ func (e *evaluation) service(s *corev1.Service) *finding {
 				return f
 			}
 		}
-		return e.within(settle, s, cmp.Or(e.loadBalancer(s), e.undeclaredTarget(s)))
+		return e.within(settle, s, cmp.Or(e.loadBalancer(s), e.undeclaredTarget(s), wrongAllPorts(s)))
 	})
 }
 
@@ -279,6 +280,14 @@ func (e *evaluation) loadBalancer(s *corev1.Service) *finding {
 		"Use a free port, remove loadBalancerIP, or give Services their own addresses: peer set address-pool")
 }
 
+func wrongAllPorts(s *corev1.Service) *finding {
+	if _, err := annotations.HasAllPorts(s.Annotations); err != nil {
+		return newFinding(alerts.Notice, refOf(kindService, s), "InvalidAnnotation", "serves only the ports that it declares").
+			explained(sentence(err.Error()), "Correct the annotation.")
+	}
+	return nil
+}
+
 // undeclaredTarget finds a Service none of whose numeric target ports is a port that its pods declare. Declaring ports is optional, so this
 // is a hint and sends no notification.
 func (e *evaluation) undeclaredTarget(s *corev1.Service) *finding {
@@ -288,7 +297,8 @@ func (e *evaluation) undeclaredTarget(s *corev1.Service) *finding {
 			pod = cmp.Or(pod, e.Pod(s.Namespace, slice.Endpoints[0].TargetRef.Name))
 		}
 	}
-	if pod == nil || len(s.Spec.Ports) == 0 || len(declared(pod)) == 0 || s.Spec.ClusterIP == corev1.ClusterIPNone ||
+	all, _ := annotations.HasAllPorts(s.Annotations) // such a Service may list a port only because the API wants one
+	if all || pod == nil || len(s.Spec.Ports) == 0 || len(declared(pod)) == 0 || s.Spec.ClusterIP == corev1.ClusterIPNone ||
 		slices.ContainsFunc(s.Spec.Ports, func(port corev1.ServicePort) bool { return declares(pod, port) }) {
 		return nil
 	}
