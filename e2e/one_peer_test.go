@@ -51,6 +51,7 @@ func TestOnePeer(t *testing.T) {
 			{"exec has a terminal", execTerminal},
 			{"a node is debugged", nodeDebugged},
 			{"a port is forwarded", portForwarded},
+			{"a Service has extra names", serviceHasExtraNames},
 			{"files are copied", filesCopied},
 			{"termination has a grace period", terminationGrace},
 			{"a Job completes and another fails", jobsEnd},

@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"bytes"
 	"strings"
 
 	iradix "github.com/hashicorp/go-immutable-radix/v2"
@@ -68,7 +69,7 @@ func (z *Zone) Of(owner string) []Name {
 }
 
 // Lookup returns the records of a name (lower case, fully qualified) of all types. exists is also true for a name that
-// merely has others below it (RFC 8020: only what has nothing below it does not exist).
+// merely has others below it (RFC 8020: only what has nothing below it does not exist), but see record.ExtraOwner.
 func (z *Zone) Lookup(name string) (records []dns.RR, exists bool) {
 	key := reverse(name)
 	root := z.records.Root()
@@ -77,9 +78,9 @@ func (z *Zone) Lookup(name string) (records []dns.RR, exists bool) {
 		return false
 	})
 	if !exists {
-		root.WalkPrefix(append([]byte(key), labelMark), func([]byte, []dns.RR) bool {
-			exists = true
-			return true
+		root.WalkPrefix(append([]byte(key), labelMark), func(below []byte, _ []dns.RR) bool {
+			exists = !bytes.HasSuffix(below, []byte(record.ExtraOwner))
+			return exists
 		})
 	}
 	return records, exists

@@ -25,6 +25,7 @@ var annotationChecks = []func(runtime.Object) error{
 	rollout.Check,
 	reload.Check,
 	annotations.CheckAllPorts,
+	annotations.CheckNames,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,

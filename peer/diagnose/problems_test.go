@@ -139,6 +139,10 @@ func TestProblems(t *testing.T) {
 			c.warning(refOf(kindService, s.service), s.service.UID, "TargetPortNotFound", "no port")
 			c.warning(Ref{Kind: "Pod", Namespace: "shop", Name: "gone"}, "gone", "Strange", "it was deleted")
 		}, ""},
+		"an extra name that is another Service's": {func(c cluster, s site) {
+			c.site("shop", "db", "a")
+			s.service.Annotations = map[string]string{"shoal.io/names": "web,web_1,db"}
+		}, "info Service shop/web does not get its extra name db"},
 		"warnings that no rule knows": {func(c cluster, s site) {
 			c.warning(Ref{Kind: "Certificate", Namespace: "shop", Name: "tls"}, "tls", "Failed", "the order has failed")
 			for _, pod := range s.pods {

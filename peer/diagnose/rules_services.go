@@ -174,7 +174,7 @@ func (e *evaluation) service(s *corev1.Service) *finding {
 				return f
 			}
 		}
-		return e.within(settle, s, cmp.Or(e.loadBalancer(s), e.undeclaredTarget(s), wrongAllPorts(s)))
+		return e.within(settle, s, cmp.Or(e.loadBalancer(s), e.undeclaredTarget(s), wrongAllPorts(s), e.unservedName(s)))
 	})
 }
 
@@ -284,6 +284,25 @@ func wrongAllPorts(s *corev1.Service) *finding {
 	if _, err := annotations.HasAllPorts(s.Annotations); err != nil {
 		return newFinding(alerts.Notice, refOf(kindService, s), "InvalidAnnotation", "serves only the ports that it declares").
 			explained(sentence(err.Error()), "Correct the annotation.")
+	}
+	return nil
+}
+
+// unservedName finds an entry of shoal.io/names that does not resolve to the Service.
+func (e *evaluation) unservedName(s *corev1.Service) *finding {
+	names, err := annotations.ExtraNames(s.Annotations)
+	if err != nil {
+		return newFinding(alerts.Notice, refOf(kindService, s), "InvalidAnnotation", "has an invalid extra name").
+			explained(sentences(sentence(err.Error())), "Correct the annotation.")
+	}
+	for _, name := range names {
+		owner := annotations.TakenBy(name, func(name string) *corev1.Service {
+			return lookup[*corev1.Service](e.content, Ref{kindService, s.Namespace, name})
+		})
+		if owner != "" && owner != s.Name {
+			return newFinding(alerts.Notice, refOf(kindService, s), "NameTaken", "does not get its extra name "+name).
+				explained("The name belongs to Service "+owner+".", "Remove the name from "+annotations.Names+", or rename that Service.")
+		}
 	}
 	return nil
 }

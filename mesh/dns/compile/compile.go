@@ -19,25 +19,29 @@ import (
 type Index struct {
 	domain   string
 	services *services.Index
+	named    map[string]map[string]bool // by namespace: the Services that have extra names
 }
 
 // NewIndex knows none. The domain is fully qualified, as "cluster.local.".
-func NewIndex(domain string) *Index { return &Index{domain: domain, services: services.NewIndex()} }
+func NewIndex(domain string) *Index {
+	return &Index{domain: domain, services: services.NewIndex(), named: map[string]map[string]bool{}}
+}
 
 // Update takes in a batch, and returns the names of each Service that it is about; one that is gone has none.
 func (x *Index) Update(b services.Batch) map[string][]record.Name {
-	changes := map[string][]record.Name{}
-	for _, key := range x.services.Update(b) {
+	changes, touched := map[string][]record.Name{}, x.services.Update(b)
+	for _, key := range touched {
 		var names []record.Name
 		if service, ok := x.services.Get(key); ok {
 			names = Names(service, x.domain)
 		}
 		changes[key.String()] = names
 	}
+	x.updateExtra(b, touched, changes)
 	return changes
 }
 
-// Names returns what one Service is called in domain (fully qualified, "cluster.local."). PURE.
+// Names returns what one Service is called in domain (fully qualified, "cluster.local."), its own name first. PURE.
 func Names(s services.Service, domain string) []record.Name {
 	b := &builder{names: map[string]int{}, domain: domain}
 	b.service = strings.ToLower(s.Service.Name + "." + s.Service.Namespace + ".svc." + domain)

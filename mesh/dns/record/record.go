@@ -16,6 +16,10 @@ type Name struct {
 	Records []dns.RR
 }
 
+// ExtraOwner ends the name of an owner whose names do not make their parents exist. The extra name api.example.com of a Service must not turn
+// example.com in the namespace's zone into "no data", at which musl stops going through its search domains.
+const ExtraOwner = "#names"
+
 // Header is how a record begins.
 func Header(name string, rrtype uint16) dns.RR_Header {
 	return dns.RR_Header{Name: name, Rrtype: rrtype, Class: dns.ClassINET, Ttl: TTL}
