@@ -55,6 +55,7 @@ func TestOnePeer(t *testing.T) {
 			{"files are copied", filesCopied},
 			{"termination has a grace period", terminationGrace},
 			{"a Job completes and another fails", jobsEnd},
+			{"pods wait for their dependencies", podsWaitForDependencies},
 			{"a StatefulSet starts in order", statefulSetInOrder},
 			{"a StatefulSet has volumes without any set-up", volumesWithoutSetup},
 			{"volumes of other kinds", volumesThatCannotBe},

@@ -58,6 +58,7 @@ type View struct {
 	nominated map[string]map[types.NamespacedName]*Pod // by node: waiting pods for which room is kept there
 	condemned map[types.NamespacedName]*Pod            // see Condemned
 	members   map[types.NamespacedName]map[string]*Pod // by pod group; see Members
+	gated     map[string]map[string]*Pod               // by namespace; see Gated
 
 	labelSets    map[string]map[string]*LabelSet // by namespace and labels
 	affinitySets map[string]*AffinitySet         // by what they say
@@ -126,6 +127,7 @@ func NewView() *View {
 		ended:        map[types.NamespacedName]*Pod{},
 		condemned:    map[types.NamespacedName]*Pod{},
 		members:      map[types.NamespacedName]map[string]*Pod{},
+		gated:        map[string]map[string]*Pod{},
 		imageNodes:   map[string]int{},
 		balancers:    balancers{own: map[types.NamespacedName]*corev1.Service{}},
 		dirty:        map[Ref]struct{}{},

@@ -69,6 +69,7 @@ func (v *View) mark(kind string, key types.NamespacedName) {
 // touch marks what an object that is neither pod nor node bears on.
 func (v *View) touch(obj Object) {
 	key := keyOf(obj)
+	v.touchGates(key.Namespace)
 	if c, ok := obj.(*corev1.PersistentVolumeClaim); ok {
 		v.touchClaim(c)
 	}
@@ -191,6 +192,7 @@ func (v *View) touchPod(old, p *Pod) {
 		if pod == nil {
 			continue
 		}
+		v.touchGates(pod.Object.Namespace)
 		if metav1.GetControllerOfNoCopy(pod.Object) != nil {
 			v.markController(pod.Object)
 		} else {

@@ -233,6 +233,9 @@ func (v *View) linkPod(key types.NamespacedName, p *Pod) {
 	if condemned(p.Object) {
 		v.condemned[key] = p
 	}
+	if gated(p.Object) {
+		addTo(v.gated, key.Namespace, key.Name, p)
+	}
 	if group, is := GroupOf(p.Object); is && !Finished(p.Object) {
 		addTo(v.members, group, key.Name, p)
 	}
@@ -298,6 +301,7 @@ func (v *View) unlinkPod(key types.NamespacedName, p *Pod) {
 	dropFrom(v.nominated, p.Object.Status.NominatedNodeName, key)
 	delete(v.ended, key)
 	delete(v.condemned, key)
+	dropFrom(v.gated, key.Namespace, key.Name)
 	if group, is := GroupOf(p.Object); is {
 		dropFrom(v.members, group, key.Name)
 	}

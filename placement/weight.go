@@ -1,10 +1,10 @@
 package placement
 
-// Weight is how many pods a plan for an object looks at: of a Service or a disruption budget those of its namespace, of others their own.
+// Weight is how many pods a plan for an object looks at: of a Service, a disruption budget or gates those of its namespace, of others their own.
 // It is 0 for workloads that the view does not have and for kinds that have no pods.
 func (v *View) Weight(ref Ref) int {
 	switch ref.Kind {
-	case KindService, KindBudget:
+	case KindService, KindBudget, KindGates:
 		return len(v.podsIn[ref.Namespace])
 	case KindPodGroup:
 		return len(v.members[ref.NamespacedName])

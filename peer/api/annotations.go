@@ -26,6 +26,7 @@ var annotationChecks = []func(runtime.Object) error{
 	reload.Check,
 	annotations.CheckAllPorts,
 	annotations.CheckNames,
+	annotations.CheckAfter,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,

@@ -137,6 +137,9 @@ const removeFinalizers = "Start the controller that owns the finalizers, or remo
 func (p *Snapshot) unscheduled(pod *corev1.Pod) diagnosis {
 	d := diagnosis{stage: placed, sign: Waits, word: "Pending", passing: p.At.Sub(pod.CreationTimestamp.Time) < startupGrace}
 	switch said := placement.PodCondition(pod, corev1.PodScheduled); {
+	case slices.ContainsFunc(pod.Spec.SchedulingGates, placement.IsAfterGate) && said != nil && strings.HasPrefix(said.Message, "waits for "):
+		d.reason, d.word, d.slow = said.Message, "SchedulingGated", true
+		d.step = "Run peer why on that workload, or correct the annotation shoal.io/after."
 	case len(pod.Spec.SchedulingGates) > 0:
 		d.reason, d.word = "is held by the scheduling gate "+pod.Spec.SchedulingGates[0].Name, "SchedulingGated"
 		d.detail, d.passing = "The controller that set the gate has to remove it.", true

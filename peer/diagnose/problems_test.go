@@ -175,6 +175,14 @@ func TestProblems(t *testing.T) {
 			waits(s.pods[0], "ContainerCreating", "")
 			s.pods[0].CreationTimestamp = metav1.NewTime(now.Add(-3 * time.Minute))
 		}, ""},
+		"pods wait for a dependency that never comes": {func(_ cluster, s site) {
+			for _, pod := range s.pods {
+				pod.Spec.NodeName, pod.Spec.SchedulingGates = "", []corev1.PodSchedulingGate{{Name: "shoal.io/after"}}
+				pod.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{
+					{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "waits for job/migrate, which does not exist"},
+				}}
+			}
+		}, "critical Deployment shop/web waits for job/migrate, which does not exist"},
 		"a CI pod of a custom controller has finished some of its steps": {func(c cluster, _ site) {
 			pod := c.pod("shop", "build", "a", "1Mi")
 			own(&metav1.ObjectMeta{Name: "build", UID: "run"}, pod, "TaskRun")

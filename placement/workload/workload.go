@@ -38,6 +38,8 @@ func Plan(v *placement.View, ref placement.Ref, now time.Time) placement.Plan {
 		return planNamed(v, &v.CronJobs, PlanCronJob, ref, now)
 	case placement.KindJob:
 		return planJobRef(v, ref.NamespacedName, now)
+	case placement.KindGates:
+		return PlanGates(v, ref.Namespace, now)
 	default:
 		return placement.Plan{}
 	}
