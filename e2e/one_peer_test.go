@@ -59,6 +59,7 @@ func TestOnePeer(t *testing.T) {
 			{"a StatefulSet starts in order", statefulSetInOrder},
 			{"a StatefulSet has volumes without any set-up", volumesWithoutSetup},
 			{"volumes of other kinds", volumesThatCannotBe},
+			{"an empty volume gets the image's files", volumeIsSeeded},
 			{"a DaemonSet has a pod per node", daemonSetEverywhere},
 			{"an image is pulled with a pull secret", imagePulled},
 			{"an image that does not exist is named", imageMissing},

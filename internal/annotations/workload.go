@@ -1,6 +1,8 @@
 package annotations
 
 import (
+	"fmt"
+
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -37,4 +39,13 @@ func workloadOf(object runtime.Object) (workload, bool) {
 		return of(Job, &o.Spec.JobTemplate.ObjectMeta, &o.Spec.JobTemplate.Spec.Template)
 	}
 	return workload{}, false
+}
+
+// misplaced is the error for a pod's annotation that only the workload has.
+func (w workload) misplaced(key string) error {
+	_, own := w.meta.Annotations[key]
+	if _, inPod := w.pod.Annotations[key]; own && !inPod {
+		return fmt.Errorf("%s has no effect on a workload: move it to the pod template's metadata.annotations", key)
+	}
+	return nil
 }

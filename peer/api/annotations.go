@@ -27,6 +27,7 @@ var annotationChecks = []func(runtime.Object) error{
 	annotations.CheckAllPorts,
 	annotations.CheckNames,
 	annotations.CheckAfter,
+	annotations.CheckSeed,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,

@@ -21,18 +21,19 @@ import (
 
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/engine"
+	"shoal/runtime/seed"
 )
 
 // fillFromImage copies what the image has at a path into the empty directory that is
 // mounted there, with owners and modes: an image that declares a volume expects to
 // find its own files in it.
 func fillFromImage(ctx context.Context, layers []mount.Mount, mounts []engine.Mount) error {
-	if !slices.ContainsFunc(mounts, func(m engine.Mount) bool { return m.FromImage }) {
+	if !slices.ContainsFunc(mounts, func(m engine.Mount) bool { return m.FromImage || m.Seed }) {
 		return nil
 	}
 	return mount.WithReadonlyTempMount(ctx, mount.RemoveIDMapOption(layers), func(root string) error {
 		for _, m := range mounts {
-			if !m.FromImage {
+			if !m.FromImage && !m.Seed {
 				continue
 			}
 			source, err := continuityfs.RootPath(root, m.ContainerPath)
@@ -42,7 +43,12 @@ func fillFromImage(ctx context.Context, layers []mount.Mount, mounts []engine.Mo
 			if info, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) || err == nil && !info.IsDir() {
 				continue
 			}
-			if err := continuityfs.CopyDir(m.HostPath, source); err != nil {
+			if m.Seed {
+				err = seed.Fill(ctx, m.HostPath, source)
+			} else {
+				err = continuityfs.CopyDir(m.HostPath, source)
+			}
+			if err != nil {
 				return fmt.Errorf("volume %s of the image: %w", m.ContainerPath, failure.Disk(err))
 			}
 		}

@@ -196,6 +196,7 @@ type Mount struct {
 	RecursiveReadOnly       bool   // read-only below too
 	Propagation             string // "" or "private", "rslave", "rshared"
 	FromImage               bool   // an empty directory, which first gets what the image has at ContainerPath
+	Seed                    bool   // FromImage for a volume that outlives the container or is shared: only while it is empty
 }
 
 // Device gives a host device to a container.

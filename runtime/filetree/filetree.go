@@ -1,4 +1,5 @@
-// Package filetree copies a directory tree through a stream and verifies the copy. `peer volume migrate` uses it to move the files of a claim.
+// Package filetree copies a directory tree through a stream and verifies the copy. `peer volume migrate` uses it to move the files of a claim, and
+// package seed to fill a new one.
 //
 // A copy keeps file contents, holes, owners, modes, modification times, extended attributes (which include ACLs and file capabilities), hard links,
 // symbolic links and special files. The tree belongs to a pod and the caller is root, so every access is relative to an open directory and no

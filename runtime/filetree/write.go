@@ -158,10 +158,27 @@ func setMetadata(parent int, e *entry) error {
 		}
 	}
 	if e.Mode&unix.S_IFMT != unix.S_IFLNK {
-		if err := unix.Fchmodat(parent, e.Name, e.Mode&^unix.S_IFMT, 0); err != nil {
+		if err := changeMode(parent, e); err != nil {
 			return err
 		}
 	}
 	modified := unix.Timespec{Sec: e.Seconds, Nsec: e.Nanos}
 	return unix.UtimesNanoAt(parent, e.Name, []unix.Timespec{modified, modified}, unix.AT_SYMLINK_NOFOLLOW)
+}
+
+// changeMode is fchmodat that follows no symbolic link: a container that shares the volume may have replaced the file by one.
+func changeMode(parent int, e *entry) error {
+	fd, err := unix.Openat(parent, e.Name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	var stat unix.Stat_t
+	if err := unix.Fstat(fd, &stat); err != nil {
+		return err
+	}
+	if stat.Mode&unix.S_IFMT != e.Mode&unix.S_IFMT {
+		return errors.New("the file was replaced")
+	}
+	return unix.Chmod(fmt.Sprint("/proc/self/fd/", fd), e.Mode&^unix.S_IFMT)
 }

@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/annotations"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 )
@@ -43,7 +44,7 @@ func (m *Manager) Mounts(ctx context.Context, pod *corev1.Pod, c *corev1.Contain
 		}
 		mounts = append(mounts, engine.Mount{
 			HostPath: path, ContainerPath: vm.MountPath, ReadOnly: vm.ReadOnly || s.readOnly,
-			RecursiveReadOnly: recursive(vm), Propagation: propagation(vm),
+			RecursiveReadOnly: recursive(vm), Propagation: propagation(vm), Seed: !s.readOnly && annotations.Seeds(pod, vm.Name),
 		})
 	}
 	var devices []engine.Device
