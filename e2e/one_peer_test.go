@@ -46,6 +46,7 @@ func TestOnePeer(t *testing.T) {
 			{"resource claims get devices", devicesOfClaims},
 			{"a CSI driver mounts volumes", volumesOfDriver},
 			{"probes of every kind", probesDecide},
+			{"a container runs as a named user", containerRunsAsNamedUser},
 			{"a container out of memory is OOMKilled", outOfMemory},
 			{"logs follow a container", logsFollow},
 			{"exec has a terminal", execTerminal},

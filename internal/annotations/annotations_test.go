@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	corev1 "k8s.io/api/core/v1"
 )
 
 func TestAllPortsValues(t *testing.T) {
@@ -63,4 +65,13 @@ func FuzzDependenciesRoundTrip(f *testing.F) {
 			t.Errorf("%v became %v, %v", first, second, err)
 		}
 	})
+}
+
+func TestCheckUser(t *testing.T) {
+	for value, want := range map[string]string{"www,app=root": "<nil>", "other=root": `no container "other"`, "a:b:c": "is not"} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "app"}}}}
+		if pod.Annotations = map[string]string{User: value}; !strings.Contains(fmt.Sprint(CheckUser(pod)), want) {
+			t.Errorf("%s: got %v, want %s", value, CheckUser(pod), want)
+		}
+	}
 }

@@ -28,6 +28,7 @@ var annotationChecks = []func(runtime.Object) error{
 	annotations.CheckNames,
 	annotations.CheckAfter,
 	annotations.CheckSeed,
+	annotations.CheckUser,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,

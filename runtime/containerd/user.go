@@ -4,6 +4,7 @@ package containerd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -20,7 +21,7 @@ import (
 // /etc/group gives the user, unless that is forbidden.
 func specUser(_ context.Context, s *oci.Spec, in specInput) error {
 	security := in.spec.Security
-	name := in.image.User
+	name := cmp.Or(security.UserName, in.image.User)
 	if security.User != nil {
 		name = strconv.FormatInt(*security.User, 10)
 	}

@@ -230,6 +230,7 @@ type Resources struct {
 type Security struct {
 	Privileged           bool
 	User, Group          *int64 // nil = the image's user, and its group
+	UserName             string // "USER[:GROUP]" in the place of the image's user, if User is nil
 	SupplementalGroups   []int64
 	StrictSupplemental   bool // do not add the groups that the image's /etc/group gives the user
 	ReadOnlyRoot         bool

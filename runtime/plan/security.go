@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"strconv"
@@ -8,11 +9,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/annotations"
 	"shoal/runtime/engine"
 )
 
 // SecurityOf merges the pod's and the container's security contexts; the container's win. Without a seccomp profile the runtime's default
-// applies. It returns an error when runAsNonRoot cannot be kept.
+// applies. It returns an error when runAsNonRoot cannot be kept, or the annotation shoal.io/user cannot be read.
 func SecurityOf(pod *corev1.Pod, c *corev1.Container, image engine.Image, seccompDir string) (engine.Security, error) {
 	ps, cs := pod.Spec.SecurityContext, c.SecurityContext
 	if ps == nil {
@@ -42,8 +44,17 @@ func SecurityOf(pod *corev1.Pod, c *corev1.Container, image engine.Image, seccom
 	if se := first(cs.SELinuxOptions, ps.SELinuxOptions); se != nil {
 		s.SELinuxUser, s.SELinux = se.User, strings.Join([]string{se.Role, se.Type, se.Level}, ":")
 	}
+	if s.User == nil {
+		var err error
+		if s.UserName, err = annotations.UserOf(pod, c.Name); err != nil { // the image's user may be root
+			return s, err
+		}
+	}
 	if nonRoot := first(cs.RunAsNonRoot, ps.RunAsNonRoot); nonRoot != nil && *nonRoot {
-		if err := checkNonRoot(c.Name, PodText(pod), s.User, image.User); err != nil {
+		if err := checkNonRoot(c.Name, PodText(pod), s.User, cmp.Or(s.UserName, image.User)); err != nil {
+			if s.UserName != "" {
+				err = fmt.Errorf("%s replaces the image's user: %w", annotations.User, err)
+			}
 			return s, err
 		}
 	}
