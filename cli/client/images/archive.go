@@ -108,6 +108,9 @@ func (s *Source) loadStream(stream io.Reader) error {
 }
 
 func (s *Source) loadArchive(file *os.File) error {
+	if hasPrefix(file, utf16Magic) {
+		return errors.New("it was converted to UTF-16, as PowerShell does with `>`: write it with `docker save -o FILE`")
+	}
 	file, err := s.decompressed(file)
 	if err != nil {
 		return fmt.Errorf("decompress: %w", err)

@@ -19,8 +19,9 @@ import (
 const maxDocument = 16 << 20
 
 var (
-	gzipMagic = []byte{0x1f, 0x8b}
-	zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
+	gzipMagic  = []byte{0x1f, 0x8b}
+	zstdMagic  = []byte{0x28, 0xb5, 0x2f, 0xfd}
+	utf16Magic = []byte{0xff, 0xfe}
 )
 
 // files opens the files of an archive or of a layout directory by their slash-separated names. A missing file gives fs.ErrNotExist.

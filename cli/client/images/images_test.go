@@ -234,6 +234,7 @@ func TestArchiveErrors(t *testing.T) {
 	t.Setenv("TMPDIR", scratch)
 	for want, archives := range map[string][][]byte{
 		"neither the output": {nil, []byte("FROM scratch\n"), bytes.Repeat([]byte("text"), 1000), layerWith("rootfs")},
+		"PowerShell":         {append([]byte{0xff, 0xfe}, whole...)},
 		"truncated":          {whole[:1000]},
 		"decompress":         {gzipped(whole)[:100]},
 		"damaged":            {tarOf(damaged)},

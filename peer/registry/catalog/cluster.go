@@ -77,12 +77,10 @@ func (c *Catalog) Used(ctx context.Context) ([]imagename.Name, error) {
 		options := consensus.ListOptions{Prefix: feed.Registry, Filter: consensus.Filter{Containing: []byte(host + "/")}}
 		err := c.each(ctx, append(shards, consensus.MetaShard), options, consensus.Linearizable, func(kv store.KV) error {
 			ignored := slices.ContainsFunc(notUses, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) })
-			if ignored || !bytes.Contains(kv.Value, options.Filter.Containing) {
-				return nil
+			if !ignored && bytes.Contains(kv.Value, options.Filter.Containing) {
+				used = append(used, retention.References(asText(kv), host)...)
 			}
-			text, err := asJSON(kv)
-			used = append(used, retention.References(string(text), host)...)
-			return err
+			return nil
 		})
 		if err != nil {
 			return nil, err
@@ -91,16 +89,17 @@ func (c *Catalog) Used(ctx context.Context) ([]imagename.Name, error) {
 	return used, nil
 }
 
-// asJSON converts protobuf, in which the byte after a string may look like a part of an image name.
-func asJSON(kv store.KV) ([]byte, error) {
-	if !bytes.HasPrefix(kv.Value, []byte(codec.Magic)) {
-		return kv.Value, nil
+// asText converts protobuf to JSON, because in protobuf the byte after a string may look like a part of an image name. Custom resources are
+// JSON already. A kind that this package cannot decode, such as a CRD, is searched as it is stored.
+func asText(kv store.KV) string {
+	if bytes.HasPrefix(kv.Value, []byte(codec.Magic)) {
+		if object, err := feed.Decode(kv.Value, kv.Mod); err == nil {
+			if text, err := json.Marshal(object); err == nil {
+				return string(text)
+			}
+		}
 	}
-	object, err := feed.Decode(kv.Value, kv.Mod)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", kv.Key, err)
-	}
-	return json.Marshal(object)
+	return string(kv.Value)
 }
 
 // releasedImages goes through the API, because Secrets are encrypted in the store.
