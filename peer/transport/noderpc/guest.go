@@ -1,0 +1,67 @@
+package noderpc
+
+import (
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// The narrow calls: what a guest needs and upstream's role of a node does not allow. A full peer serves them, and takes the guest's name from its
+// certificate, never from the request.
+const (
+	// GuestNodePath takes the Node as the guest describes it (a corev1.Node), and returns the stored Node. The full peer creates the Node, and
+	// writes its metadata, addresses and daemon endpoints. Fields that other peers trust come from the guest's record.
+	GuestNodePath = "/guest/node"
+	// GuestRangesPath takes an empty object and returns GuestRanges.
+	GuestRangesPath = "/guest/ranges"
+	// GuestRestartingPath takes GuestRestarting and returns an empty object.
+	GuestRestartingPath = "/guest/restarting"
+	// GuestClaimPath takes a GuestClaim without a path and returns GuestProvisioning. It changes nothing.
+	GuestClaimPath = "/guest/claim"
+	// GuestVolumePath takes a GuestClaim and returns an empty object. The full peer creates the local PersistentVolume, unless it exists.
+	GuestVolumePath = "/guest/volume"
+	// GuestReclaimPath takes GuestReclaim and returns GuestReclaimed.
+	GuestReclaimPath = "/guest/reclaim"
+)
+
+// GuestRanges are the CIDRs that a guest needs before it opens the pod network.
+type GuestRanges struct {
+	Pods netip.Prefix `json:"pods"`
+	// SecondPods and SecondServices are the cluster's IPv6 CIDRs, if it has any.
+	SecondPods     netip.Prefix `json:"secondPods,omitzero"`
+	SecondServices netip.Prefix `json:"secondServices,omitzero"`
+}
+
+// GuestRestarting announces a restart of the guest's peer, or withdraws the announcement.
+type GuestRestarting struct {
+	Restarting bool `json:"restarting"`
+}
+
+// GuestClaim names an unbound claim of a pod that is bound to the guest.
+type GuestClaim struct {
+	Namespace string    `json:"namespace"`
+	Name      string    `json:"name"`
+	UID       types.UID `json:"uid"`
+	// Path is the directory that the guest has created for the volume.
+	Path string `json:"path,omitempty"`
+}
+
+// GuestProvisioning says who provisions a claim.
+type GuestProvisioning struct {
+	// Local is set if the guest does: the claim has a class of the local provisioner, and selects no other node.
+	Local bool `json:"local"`
+}
+
+// GuestReclaim asks about a released local volume of the guest.
+type GuestReclaim struct {
+	Volume *corev1.PersistentVolume `json:"volume"` // as the guest saw it; only name, UID and resourceVersion count
+	// Removed reports that the directory is gone, so that the full peer deletes the PersistentVolume.
+	Removed bool `json:"removed,omitempty"`
+}
+
+// GuestReclaimed is the response to GuestReclaim.
+type GuestReclaimed struct {
+	// Due is set if the directory may be removed now: the volume is unchanged, released, and past the setting keep-deleted.
+	Due bool `json:"due"`
+}
