@@ -12,6 +12,7 @@
 //	/shoal/pressed/<peer ID>       why a peer should lead nothing for a while; expires   marks.go
 //	/shoal/settings                [Settings], as JSON                                   settings.go
 //	/shoal/reload                  the setting reload, and the key for its digests       reload.go
+//	/shoal/guest-namespaces        the setting of that name                              guestnamespaces.go
 //	/shoal/backup/settings         backupplan.Settings, as JSON                              backups.go
 //	/shoal/backup/state            backupplan.State, as JSON                                 backups.go
 //	/shoal/keep-deleted            how long deleted volumes and Secrets are kept         keepdeleted.go
