@@ -41,6 +41,8 @@ type Member struct {
 	Status  Status
 	// Removed is the cluster's word, not gossip's: see [Membership.SetRemoved].
 	Removed bool
+	// Guest is never set by gossip, in which guests take no part. The roster adds them to the members.
+	Guest bool
 }
 
 // Belongs reports whether a member is there or may come back, so that what it cannot do has to be allowed for.

@@ -33,7 +33,7 @@ import (
 
 // DataPlane is the loop of one host.
 type DataPlane struct {
-	Host *consensus.Host
+	Host feed.Source
 	Node string // this host's
 	// PeerID is this peer's. BehindNAT says that nobody can send it anything first.
 	PeerID    string

@@ -28,7 +28,7 @@ import (
 // Policies carries NetworkPolicies and ClusterNetworkPolicies into this host's kernel. Pods are most of a cluster's objects, so they are followed only where there are
 // policies, and then those of this node and of the namespaces that its policies ask about.
 type Policies struct {
-	Host     *consensus.Host
+	Host     feed.Source
 	Node     string // this host's
 	Enforcer *policy.Enforcer
 	Log      *slog.Logger

@@ -17,7 +17,7 @@ const Retry = 200 * time.Millisecond
 
 // Feed follows the objects below a prefix of one shard.
 type Feed struct {
-	Host   *consensus.Host
+	Host   Source
 	Shard  uint64
 	Prefix string
 	Filter Filter

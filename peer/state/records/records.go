@@ -50,6 +50,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/peer/state/feed"
 )
 
 // Prefixes, and whole keys where there is but one.
@@ -79,14 +80,21 @@ const (
 	dnsKey            = "/shoal/dns"
 )
 
+// Store holds the records: *consensus.Host, or on a guest *stream.Client, which has a few records to read and refuses the rest.
+type Store interface {
+	feed.Source
+	Propose(ctx context.Context, shard uint64, tx store.Transaction) (store.Result, error)
+	Local(shard uint64) (consensus.View, bool)
+}
+
 // Records reads and writes the records of a cluster.
 type Records struct {
-	host *consensus.Host
+	host Store
 	now  func() time.Time
 }
 
 // New returns the records that a host reaches. now is the time by the cluster's clock (clock.Clock.Now).
-func New(host *consensus.Host, now func() time.Time) *Records {
+func New(host Store, now func() time.Time) *Records {
 	return &Records{host: host, now: now}
 }
 
