@@ -48,10 +48,12 @@ type base struct {
 	volumes   *records.Volumes // nil on a simulated machine, and on a witness
 	names     gossip.Names
 	revoked   records.Revoked
+	guests    records.Guests
 }
 
 func newBase(entered *bootstrap.Entry) *base {
 	b := &base{Entry: entered, log: entered.Config.Logger, clock: clock.New(entered.Config.Machine.Now)}
+	b.revoked.Guests = &b.guests
 	b.leases = heartbeat.NewTable(b.clock)
 	return b
 }

@@ -52,7 +52,7 @@ func (p *Peer) followKeys(ctx context.Context, group *errgroup.Group) error {
 		}
 	}
 	p.revoked.Self = p.Self
-	listener, err := p.link.Listen(pki.ReturnService)
+	listener, err := p.link.ListenFor(pki.ReturnService, transport.AnyKey)
 	if err != nil {
 		return err
 	}
@@ -62,6 +62,7 @@ func (p *Peer) followKeys(ctx context.Context, group *errgroup.Group) error {
 	}
 	group.Go(func() error { return transport.Serve(ctx, listener, returning.Handler(), p.log) })
 	group.Go(func() error { return p.revoked.Run(ctx, p.records) })
+	group.Go(func() error { return p.guests.Run(ctx, p.records) })
 	group.Go(func() error { return p.keys.Follow(ctx) })
 	return nil
 }

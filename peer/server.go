@@ -181,6 +181,9 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 		s.registry.Handle(calls)
 	}
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
+	if err := s.serveGuests(ctx, group); err != nil {
+		return err
+	}
 	leases := &heartbeat.Server{Table: s.leases, Peer: leaseholder{s}}
 	leases.Handle(calls)
 	renewing, err := s.link.Listen(heartbeat.Service)
@@ -196,7 +199,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 		return err
 	}
 	door := s.joinServer()
-	joining, err := s.link.Listen(pki.JoinService)
+	joining, err := s.link.ListenFor(pki.JoinService, transport.Anyone)
 	if err != nil {
 		return err
 	}

@@ -125,7 +125,7 @@ func (s clusterAccess) HidesTokens() bool { return bootstrap.HashesSuffice(s.mem
 func (s clusterAccess) Condemned() bool { return s.Self.Cluster().Condemned() }
 
 // RefusePeer implements access.Cluster.
-func (s clusterAccess) RefusePeer(peerID string) error { return s.revoked.Refuse(peerID) }
+func (s clusterAccess) RefusePeer(peer pki.PeerCertificate) error { return s.revoked.Refuse(peer) }
 
 // Revoked implements access.Cluster: the administrator's kubeconfig may have a certificate that is refused.
 func (s clusterAccess) Revoked() { s.kubeconfig.Outdate() }

@@ -16,6 +16,7 @@ import (
 	"shoal/internal/deadlines"
 	"shoal/peer/api/access"
 	"shoal/peer/api/keys"
+	"shoal/peer/pki"
 	"shoal/runtime/stats"
 )
 
@@ -140,7 +141,7 @@ func (plainAccess) Condemned() bool { return false }
 func (plainAccess) Revoked() {}
 
 // RefusePeer implements access.Cluster.
-func (plainAccess) RefusePeer(string) error { return nil }
+func (plainAccess) RefusePeer(pki.PeerCertificate) error { return nil }
 
 // eventTTL is how long Events are kept.
 const eventTTL = time.Hour

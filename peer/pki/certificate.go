@@ -27,6 +27,9 @@ const (
 
 	nodesGroup = "system:nodes"
 	nodePrefix = "system:node:"
+
+	// The path of a certificate's URI is one of these, and the peer's ID.
+	trustedURI, guestURI = "/peer/", "/guest/"
 )
 
 // SignPeer signs a peer's certificate request: a client certificate as the
@@ -34,33 +37,39 @@ const (
 // well-known names, the peer's name and its addresses. Only the public key is
 // taken from the request; everything else comes from the arguments.
 func (c *Cluster) SignPeer(now time.Time, csr *x509.CertificateRequest, name string, addresses []netip.Addr) (*x509.Certificate, error) {
-	if err := csr.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("the certificate request is not signed by its own key: %w", err)
-	}
-	public, ok := csr.PublicKey.(*ecdsa.PublicKey)
-	if !ok || public.Curve != elliptic.P256() {
-		return nil, errors.New("the certificate request's key is not a P-256 key")
-	}
-	id, err := PeerID(public)
+	public, id, err := keyOf(csr)
 	if err != nil {
 		return nil, err
 	}
 	return c.signPeer(now, public, id, name, addresses)
 }
 
+// keyOf is the key of a certificate request, with its peer ID.
+func keyOf(csr *x509.CertificateRequest) (*ecdsa.PublicKey, string, error) {
+	if err := csr.CheckSignature(); err != nil {
+		return nil, "", fmt.Errorf("the certificate request is not signed by its own key: %w", err)
+	}
+	public, ok := csr.PublicKey.(*ecdsa.PublicKey)
+	if !ok || public.Curve != elliptic.P256() {
+		return nil, "", errors.New("the certificate request's key is not a P-256 key")
+	}
+	id, err := PeerID(public)
+	return public, id, err
+}
+
 func (c *Cluster) signPeer(now time.Time, public *ecdsa.PublicKey, id, name string, addresses []netip.Addr) (*x509.Certificate, error) {
+	return c.signNode(now, public, name,
+		&x509.Certificate{URIs: c.uri(trustedURI, id), DNSNames: c.serverNames(name), IPAddresses: c.serverAddresses(addresses)})
+}
+
+// signNode completes a template that has the alternative names, and signs it.
+func (c *Cluster) signNode(now time.Time, public *ecdsa.PublicKey, name string, template *x509.Certificate) (*x509.Certificate, error) {
 	ca, caKey := c.shownCA()
 	now = within(ca, now)
-	template := &x509.Certificate{
-		Subject:     pkix.Name{CommonName: nodePrefix + name, Organization: []string{nodesGroup}},
-		NotBefore:   now.Add(-backdate),
-		NotAfter:    notAfter(ca, now, PeerCertificateLife),
-		KeyUsage:    x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		URIs:        []*url.URL{peerURI(c.ID, id)},
-		DNSNames:    c.serverNames(name),
-		IPAddresses: c.serverAddresses(addresses),
-	}
+	template.Subject = pkix.Name{CommonName: nodePrefix + name, Organization: []string{nodesGroup}}
+	template.NotBefore, template.NotAfter = now.Add(-backdate), notAfter(ca, now, PeerCertificateLife)
+	template.KeyUsage = x509.KeyUsageDigitalSignature
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	certificate, err := sign(template, ca, public, caKey)
 	if err != nil {
 		return nil, fmt.Errorf("sign the certificate of peer %s: %w", name, err)
@@ -107,8 +116,8 @@ func (c *Cluster) serverAddresses(addresses []netip.Addr) []net.IP {
 	return ips
 }
 
-func peerURI(clusterID, peerID string) *url.URL {
-	return &url.URL{Scheme: "shoal", Host: clusterID, Path: "/peer/" + peerID}
+func (c *Cluster) uri(kind, peerID string) []*url.URL {
+	return []*url.URL{{Scheme: "shoal", Host: c.ID, Path: kind + peerID}}
 }
 
 // Client makes a key and a client certificate for a user of the API, for
@@ -143,6 +152,7 @@ type PeerCertificate struct {
 	ClusterID string
 	PeerID    string
 	Name      string
+	Guest     bool
 }
 
 // ErrNotPeer means that a certificate, however valid, is not a peer's of this
@@ -151,7 +161,7 @@ var ErrNotPeer = errors.New("not a peer's certificate")
 
 // VerifyPeer checks that a presented chain is a certificate of a peer of this
 // cluster: signed by the CA, valid at now, for the given use, and naming the
-// very key it was issued to.
+// very key it was issued to. The peer may be a guest.
 func (c *Cluster) VerifyPeer(now time.Time, chain []*x509.Certificate, usage x509.ExtKeyUsage) (PeerCertificate, error) {
 	if len(chain) == 0 {
 		return PeerCertificate{}, fmt.Errorf("%w: none was given", ErrNotPeer)
@@ -185,7 +195,11 @@ func ParsePeer(leaf *x509.Certificate) (PeerCertificate, error) {
 	if len(leaf.URIs) != 1 || leaf.URIs[0].Scheme != "shoal" {
 		return PeerCertificate{}, fmt.Errorf("%w: %q has no peer URI", ErrNotPeer, leaf.Subject.CommonName)
 	}
-	id, ok := strings.CutPrefix(leaf.URIs[0].Path, "/peer/")
+	id, guest := strings.CutPrefix(leaf.URIs[0].Path, guestURI)
+	ok := guest
+	if !guest {
+		id, ok = strings.CutPrefix(id, trustedURI)
+	}
 	name, isNode := strings.CutPrefix(leaf.Subject.CommonName, nodePrefix)
 	if !ok || !isNode {
 		return PeerCertificate{}, fmt.Errorf("%w: %q has no peer URI", ErrNotPeer, leaf.Subject.CommonName)
@@ -193,7 +207,7 @@ func ParsePeer(leaf *x509.Certificate) (PeerCertificate, error) {
 	if own := peerIDOf(leaf.RawSubjectPublicKeyInfo); own != id {
 		return PeerCertificate{}, fmt.Errorf("%w: it names peer %s, but its key is peer %s", ErrNotPeer, id, own)
 	}
-	return PeerCertificate{ClusterID: leaf.URIs[0].Host, PeerID: id, Name: name}, nil
+	return PeerCertificate{ClusterID: leaf.URIs[0].Host, PeerID: id, Name: name, Guest: guest}, nil
 }
 
 // newRequest is the certificate request of a key. Its subject is empty on

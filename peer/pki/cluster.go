@@ -1,9 +1,9 @@
 // Package pki holds the identities of a peer and its cluster: the cluster's CA and keys, the peer's key and certificate, join tokens, and the join
 // protocol.
 //
-// A peer's ID is a hash of its public key, so it does not depend on an address or a name. Every peer holds the cluster's CA key, because there is no
-// master to sign for the others. Anyone who can read a peer's data directory therefore controls the cluster, as with a Kubernetes control plane
-// node.
+// A peer's ID is a hash of its public key, so it does not depend on an address or a name. Every trusted peer holds the cluster's CA key,
+// because there is no master to sign for the others. Anyone who can read a trusted peer's data directory therefore controls the cluster, as with a
+// Kubernetes control plane node. A guest holds only its own keys (guest.go).
 package pki
 
 import (
@@ -201,7 +201,10 @@ func newKey() (*ecdsa.PrivateKey, error) {
 }
 
 // sign gives the template a random serial number and signs it.
-func sign(template, parent *x509.Certificate, public crypto.PublicKey, key crypto.Signer) (*x509.Certificate, error) {
+func sign(template, parent *x509.Certificate, public crypto.PublicKey, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
+	if key == nil {
+		return nil, ErrGuest
+	}
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, err
@@ -219,6 +222,9 @@ func encodeCertificate(der []byte) []byte {
 }
 
 func encodeKey(key *ecdsa.PrivateKey) ([]byte, error) {
+	if key == nil {
+		return nil, ErrGuest
+	}
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, fmt.Errorf("encode a key: %w", err)

@@ -21,7 +21,7 @@ const DefaultDataDir = "/var/lib/shoal"
 // directory appears whole, by one rename; later only single files are replaced, by
 // a rename too, so a crash at any moment leaves a directory that loads: peer.crt,
 // and keys.json, which takes the place of the five files of the founding's keys
-// once one of them has been replaced.
+// once one of them has been replaced. A guest has guest.json in place of peer.crt and of the cluster's keys.
 const (
 	dirName     = "identity"
 	pendingName = "identity.new" // a peer's own keys, before it belongs to a cluster
@@ -36,11 +36,13 @@ const (
 	peerCertFile       = "peer.crt"
 	wireGuardFile      = "wireguard.key"
 	keysFile           = "keys.json"
+	guestFile          = "guest.json"
 )
 
-// formatVersion is the newest layout that this program reads. It writes foundingFormat as long as no key was replaced, which older versions
-// read too.
+// formatVersion is the newest layout of a trusted peer. This binary writes foundingFormat as long as no key was replaced, which older versions
+// read too. guestFormat is the layout of a guest.
 const (
+	guestFormat    = 3
 	formatVersion  = 2
 	foundingFormat = 1
 )
@@ -60,6 +62,18 @@ type manifest struct {
 	ServiceCIDR netip.Prefix      `json:"serviceCIDR"`
 	Domain      string            `json:"domain,omitempty"`
 	Sums        map[string]string `json:"sha256"`
+}
+
+// manifestOf is the manifest of a trusted peer, without sums.
+func manifestOf(c *Cluster, peerID, name string) manifest {
+	m := manifest{
+		Format: foundingFormat, ClusterID: c.ID, PeerID: peerID, Name: name,
+		ClusterCIDR: c.ClusterCIDR, ServiceCIDR: c.ServiceCIDR, Domain: c.CustomDomain,
+	}
+	if c.Generation > 0 {
+		m.Format = formatVersion
+	}
+	return m
 }
 
 // writeFile writes name in dir so that either the old or the new content is
@@ -165,9 +179,9 @@ func (f folder) manifest() (manifest, error) {
 		return m, f.damaged(manifestFile, err)
 	}
 	switch {
-	case m.Format > formatVersion:
+	case m.Format > guestFormat:
 		return m, fmt.Errorf("%s was written by a newer version (format %d, this binary reads %d): run that version or a later "+
-			"one", f.path, m.Format, formatVersion)
+			"one", f.path, m.Format, guestFormat)
 	case m.Format < 1:
 		return m, f.damaged(manifestFile, errors.New("it has no format number"))
 	}

@@ -75,6 +75,17 @@ type PeerRecord struct {
 	Port      int
 	Joined    time.Time
 	Witness   bool `json:",omitempty"` // it only votes, and has no Node
+	Guest     bool `json:",omitempty"`
+	// PodRange is set for guests only. It is assigned with the record, and never changes.
+	PodRange netip.Prefix `json:",omitzero"`
+}
+
+// Endpoint is the advertised address with the port.
+func (r PeerRecord) Endpoint() netip.AddrPort {
+	if len(r.Addresses) == 0 {
+		return netip.AddrPort{}
+	}
+	return netip.AddrPortFrom(r.Addresses[0], uint16(r.Port))
 }
 
 // Reason is the machine-readable cause of a refused join.

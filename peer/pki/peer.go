@@ -41,7 +41,8 @@ type Peer struct {
 
 	cluster     atomic.Pointer[Cluster]
 	certificate atomic.Pointer[tls.Certificate]
-	renewal     sync.Mutex // one change at a time, so that disk and memory agree
+	guest       atomic.Pointer[GuestState] // nil for a trusted peer
+	renewal     sync.Mutex                 // one change at a time, so that disk and memory agree
 	api         apiCertificate
 }
 
@@ -58,10 +59,6 @@ func Load(dataDir string, now time.Time) (*Peer, error) {
 		return nil, err
 	}
 	m, err := f.manifest()
-	if err != nil {
-		return nil, err
-	}
-	cluster, err := f.cluster(m)
 	if err != nil {
 		return nil, err
 	}
@@ -82,6 +79,13 @@ func Load(dataDir string, now time.Time) (*Peer, error) {
 		return nil, f.damaged(peerKeyFile, fmt.Errorf("it is the key of peer %s, not of %s", id, m.PeerID))
 	}
 	p := &Peer{ID: id, Name: m.Name, Founder: m.Founder, WireGuard: wireGuard, dir: f.path, key: key}
+	if m.Format == guestFormat {
+		return p, p.loadGuest(f, m)
+	}
+	cluster, err := f.cluster(m)
+	if err != nil {
+		return nil, err
+	}
 	p.cluster.Store(cluster)
 	return p, p.loadCertificate(f, now)
 }
@@ -231,14 +235,14 @@ func (p *Peer) due(now time.Time) bool {
 }
 
 // Ensure renews the certificate when it is due, or lacks one of the addresses
-// because the host moved, and reports whether it did.
+// because the host moved, and reports whether it did. A guest cannot sign, and gets its certificates from a trusted peer.
 func (p *Peer) Ensure(now time.Time, addresses []netip.Addr) (bool, error) {
 	held := p.Addresses()
 	complete := true
 	for _, address := range addresses {
 		complete = complete && slices.Contains(held, address.Unmap())
 	}
-	if complete && !p.due(now) {
+	if p.Guest() || complete && !p.due(now) {
 		return false, nil
 	}
 	return true, p.Renew(now, addresses)
@@ -248,7 +252,7 @@ func (p *Peer) Ensure(now time.Time, addresses []netip.Addr) (bool, error) {
 func (p *Peer) Run(ctx context.Context, now func() time.Time, logger *slog.Logger) error {
 	var failed time.Time
 	for {
-		if at := now(); p.due(at) && (failed.IsZero() || time.Since(failed) >= renewalRetry) {
+		if at := now(); !p.Guest() && p.due(at) && (failed.IsZero() || time.Since(failed) >= renewalRetry) {
 			if err := p.Renew(at, p.Addresses()); err != nil {
 				failed = time.Now()
 				logger.Error("certificate renewal", "peer", p.ID, "error", err)

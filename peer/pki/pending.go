@@ -95,17 +95,22 @@ func (p *Pending) complete(now time.Time, cluster *Cluster, name string, leaf *x
 		return nil, fmt.Errorf("the cluster's response is unusable: it holds a certificate for %s (%s), not for %s "+
 			"(%s)", peer.Name, peer.PeerID, name, p.ID)
 	}
-	dir := filepath.Join(p.dataDir, pendingName)
-	m := manifest{
-		Format: foundingFormat, ClusterID: cluster.ID, PeerID: p.ID, Name: name, Founder: founder,
-		ClusterCIDR: cluster.ClusterCIDR, ServiceCIDR: cluster.ServiceCIDR, Domain: cluster.CustomDomain,
-	}
-	if cluster.Generation > 0 {
-		m.Format = formatVersion
-	}
-	if m.Sums, err = writeCluster(dir, cluster); err != nil {
+	m := manifestOf(cluster, p.ID, name)
+	m.Founder = founder
+	if m.Sums, err = writeCluster(p.dir(), cluster); err != nil {
 		return nil, err
 	}
+	if err := writeFile(p.dir(), peerCertFile, encodeCertificate(leaf.Raw)); err != nil {
+		return nil, err
+	}
+	return p.finish(now, m)
+}
+
+func (p *Pending) dir() string { return filepath.Join(p.dataDir, pendingName) }
+
+// finish writes the manifest, and makes the pending directory the identity.
+func (p *Pending) finish(now time.Time, m manifest) (*Peer, error) {
+	dir := p.dir()
 	f, err := openDir(dir)
 	if err != nil {
 		return nil, err
@@ -114,7 +119,7 @@ func (p *Pending) complete(now time.Time, cluster *Cluster, name string, leaf *x
 		return nil, err
 	}
 	m.Sums[peerKeyFile], m.Sums[wireGuardFile] = f.sums[peerKeyFile], f.sums[wireGuardFile]
-	if err := errors.Join(writeFile(dir, peerCertFile, encodeCertificate(leaf.Raw)), m.write(dir)); err != nil {
+	if err := m.write(dir); err != nil {
 		return nil, err
 	}
 	if err := os.Rename(dir, filepath.Join(p.dataDir, dirName)); err != nil {

@@ -88,7 +88,9 @@ func (p *pinnedConn) prove(ctx context.Context, pins []string, address string) e
 	return follows(p.ca, pins, hello.Links)
 }
 
-// checkChain accepts a peer's certificate with the CA that signed it, at any moment of its validity.
+var errGuestServer = errors.New("it is a guest, and only trusted peers admit hosts")
+
+// checkChain accepts a trusted peer's certificate with the CA that signed it, at any moment of its validity.
 func checkChain(chain []*x509.Certificate) (*x509.Certificate, error) {
 	for _, ca := range chain {
 		if !ca.IsCA {
@@ -97,6 +99,9 @@ func checkChain(chain []*x509.Certificate) (*x509.Certificate, error) {
 		peer, err := ParsePeer(chain[0])
 		if err != nil {
 			return nil, err
+		}
+		if peer.Guest { // it must never be told a token
+			return nil, errGuestServer
 		}
 		cluster := Cluster{ID: peer.ClusterID, CA: ca}
 		_, err = cluster.VerifyPeer(chain[0].NotAfter.Add(-time.Second), chain, x509.ExtKeyUsageServerAuth)

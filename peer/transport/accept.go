@@ -123,12 +123,13 @@ func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn) (*tls.Config
 		if !strings.HasPrefix(protocol, servicePrefix) {
 			continue
 		}
-		if l.service(protocol) == nil {
+		q := l.service(protocol)
+		if q == nil {
 			// Answered with the alert no_application_protocol, which Dial
 			// on the other side turns into ErrNoService.
 			return &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{"-"}, GetCertificate: l.config.Identity.GetCertificate}, nil
 		}
-		return l.serviceConfig(protocol), nil
+		return l.serviceConfig(protocol, q.callers), nil
 	}
 	if l.api.refusing.Load() || l.api.leaving.Load() && !canWait(from) {
 		// A client whose handshake fails has sent nothing yet, so it can ask another peer without harm.
@@ -156,7 +157,7 @@ func (l *Link) deliver(conn *tls.Conn) error {
 		if err != nil {
 			return err
 		}
-		accepted.peerID = peer.PeerID
+		accepted.peer = peer
 	}
 	l.note(accepted)
 	if err := q.put(accepted); err != nil {
@@ -199,6 +200,7 @@ func (s *slots) release(source netip.Addr) {
 // queue is the net.Listener of one service.
 type queue struct {
 	address net.Addr
+	callers Callers
 	onClose func()
 	conns   chan net.Conn
 	closed  chan struct{}

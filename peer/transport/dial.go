@@ -50,7 +50,7 @@ func (l *Link) dialPeer(ctx context.Context, peerID, service string, connect tim
 	return conn, nil
 }
 
-// DialAddress connects to a service at an address, whichever peer of the
+// DialAddress connects to a service at an address, whichever trusted peer of the
 // cluster answers. Gossip needs it: it knows addresses before it knows peers.
 func (l *Link) DialAddress(ctx context.Context, address, service string) (*Conn, error) {
 	service = canonical(service)
@@ -81,17 +81,17 @@ func (l *Link) dial(ctx context.Context, address, service, want string, connect 
 		// against the cluster's CA and the peer's ID instead of a host name.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
-			id, err := l.verify(state.PeerCertificates, x509.ExtKeyUsageServerAuth)
+			peer, err := l.verify(state.PeerCertificates, x509.ExtKeyUsageServerAuth)
 			if err != nil {
 				return err
 			}
-			if want != "" && id != want {
-				return fmt.Errorf("%w: %s", ErrWrongPeer, id)
+			if want != peer.PeerID && (want != "" || peer.Guest) {
+				return fmt.Errorf("%w: %s", ErrWrongPeer, peer.PeerID)
 			}
 			if state.NegotiatedProtocol != service {
 				return ErrNoService
 			}
-			conn.peerID = id
+			conn.peer = peer
 			return nil
 		},
 	})

@@ -51,15 +51,15 @@ func TestAHostThatWasOffForAYear(t *testing.T) {
 		t.Fatal(err)
 	}
 	home := open(t, awake, where, func(c *Config) {
-		c.Refuse = func(id string) error { // who was removed is told so, and has nothing else
-			if id == stranger.ID {
+		c.Refuse = func(peer pki.PeerCertificate) error { // who was removed is told so, and has nothing else
+			if peer.PeerID == stranger.ID {
 				return errors.New("it was removed")
 			}
 			return nil
 		}
 	})
 	echo(t, home, "raft")
-	listener, err := home.Listen(pki.ReturnService)
+	listener, err := home.ListenFor(pki.ReturnService, AnyKey)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,8 +123,8 @@ func TestConnectionsOfTheRefusedEnd(t *testing.T) {
 	cluster, where := found(t), &book{addresses: map[string]string{}}
 	refused := ""
 	home := open(t, member(t, cluster, "home", time.Now()), where, func(c *Config) {
-		c.Refuse = func(id string) error {
-			if id == refused {
+		c.Refuse = func(peer pki.PeerCertificate) error {
+			if peer.PeerID == refused {
 				return errors.New("it was removed")
 			}
 			return nil

@@ -16,6 +16,9 @@ import (
 func Serve(ctx context.Context, listener net.Listener, handler http.Handler, log *slog.Logger) error {
 	server := &http.Server{
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+			if proven, ok := conn.(interface{ Guest() bool }); ok && proven.Guest() {
+				ctx = context.WithValue(ctx, guestCaller{}, true)
+			}
 			if proven, ok := conn.(interface{ PeerID() string }); ok {
 				return WithCaller(ctx, proven.PeerID())
 			}
@@ -71,6 +74,11 @@ func Caller(r *http.Request) string {
 	id, _ := r.Context().Value(caller{}).(string)
 	return id
 }
+
+type guestCaller struct{}
+
+// CallerIsGuest reports whether a guest makes a request.
+func CallerIsGuest(r *http.Request) bool { return r.Context().Value(guestCaller{}) != nil }
 
 // answerTimeout is how long a peer that is being stopped goes on answering what it was asked before.
 const answerTimeout = 5 * time.Second

@@ -1,6 +1,6 @@
 // Package transport is a peer's single TCP port. Every connection is TLS 1.3, and ALPN selects the service: `h2` and `http/1.1` are the Kubernetes
-// API, where a client certificate is optional; `shoal/<service>` are the services between peers, which require a peer certificate of the same
-// cluster; `shoal/join` serves hosts without a certificate, and `shoal/return` peers whose certificate is no longer valid.
+// API, where a client certificate is optional; `shoal/<service>` are the services between peers, each of which declares its [Callers]. By
+// default they require the certificate of a trusted peer of the same cluster.
 //
 // To other packages a service is a plain net.Listener and a dial function. A peer is dialled by its ID; the transport finds its address and verifies
 // that the server holds that peer's key.
@@ -57,7 +57,7 @@ type Config struct {
 	Resolve func(peerID string) (string, error)
 	// Refuse, when set, may turn away a peer whose certificate is valid, for
 	// example because it was removed from the cluster.
-	Refuse func(peerID string) error
+	Refuse func(peer pki.PeerCertificate) error
 
 	HandshakeTimeout time.Duration // 0: 10 s
 	DialTimeout      time.Duration // 0: 5 s, until the handshake begins
@@ -156,10 +156,26 @@ func canonical(service string) string {
 	return servicePrefix + strings.TrimPrefix(service, servicePrefix)
 }
 
-// Listen offers a service to the other peers. What it accepts are *Conn, whose
-// PeerID is the verified ID of the caller (empty for shoal/join). Closing the
-// listener withdraws the service.
-func (l *Link) Listen(service string) (net.Listener, error) {
+// Callers says who may call a service. The TLS handshake enforces it.
+type Callers int
+
+const (
+	// Trusted are the peers that hold the cluster's keys.
+	Trusted Callers = iota
+	// TrustedAndGuests are all peers. The service must limit what a guest gets: see Conn.Guest and CallerIsGuest.
+	TrustedAndGuests
+	// AnyKey callers prove a key and nothing else. The service looks the caller's ID up in the cluster's records.
+	AnyKey
+	// Anyone needs no certificate, and has no peer ID.
+	Anyone
+)
+
+// Listen offers a service to trusted peers only.
+func (l *Link) Listen(service string) (net.Listener, error) { return l.ListenFor(service, Trusted) }
+
+// ListenFor offers a service to some callers. What it accepts are *Conn, whose PeerID is the verified ID of the caller. Closing the listener
+// withdraws the service.
+func (l *Link) ListenFor(service string, callers Callers) (net.Listener, error) {
 	service = canonical(service)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -172,6 +188,7 @@ func (l *Link) Listen(service string) (net.Listener, error) {
 		return nil, fmt.Errorf("listen %s: the service is offered already", service)
 	}
 	q := newQueue(l.tcp.Addr(), queueLength, func() { l.withdraw(service) })
+	q.callers = callers
 	l.services[service] = q
 	return q, nil
 }
@@ -198,7 +215,7 @@ func (l *Link) service(name string) *queue {
 // Conn is a connection between two peers.
 type Conn struct {
 	*tls.Conn
-	peerID  string
+	peer    pki.PeerCertificate
 	service string
 	link    *Link
 }
@@ -254,7 +271,7 @@ func (l *Link) EndRefused() {
 	conns := slices.Collect(maps.Keys(l.conns))
 	l.mu.Unlock()
 	for _, c := range conns {
-		if c.peerID != "" && l.config.Refuse != nil && l.config.Refuse(c.peerID) != nil {
+		if c.peer.PeerID != "" && l.refuse(c.peer) != nil {
 			_ = c.Close() // whatever it says: it is of no use any more
 		}
 	}
@@ -262,7 +279,10 @@ func (l *Link) EndRefused() {
 
 // PeerID is the verified ID of the peer at the other end; empty only on
 // accepted connections of shoal/join.
-func (c *Conn) PeerID() string { return c.peerID }
+func (c *Conn) PeerID() string { return c.peer.PeerID }
+
+// Guest reports whether the peer at the other end is a guest. Of AnyKey callers it is only their claim.
+func (c *Conn) Guest() bool { return c.peer.Guest }
 
 // Service is the name of the service, `shoal/raft` for example.
 func (c *Conn) Service() string { return c.service }
@@ -299,23 +319,26 @@ func (l *Link) ForUsers() *tls.Config {
 }
 
 // serviceConfig serves one caller of a service among peers.
-func (l *Link) serviceConfig(service string) *tls.Config {
+func (l *Link) serviceConfig(service string, callers Callers) *tls.Config {
 	config := &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{service},
 		GetCertificate:         l.config.Identity.GetCertificate,
 		SessionTicketsDisabled: true, // every caller proves its key anew
 	}
-	if service == pki.JoinService {
+	if callers == Anyone {
 		return config
 	}
 	config.ClientAuth = tls.RequireAnyClientCert // verified, by our own rules, below
-	if service == pki.ReturnService {
+	if callers == AnyKey {
 		config.VerifyConnection = func(state tls.ConnectionState) error { return l.known(state.PeerCertificates) }
 		return config
 	}
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		_, err := l.verify(state.PeerCertificates, x509.ExtKeyUsageClientAuth)
+		peer, err := l.verify(state.PeerCertificates, x509.ExtKeyUsageClientAuth)
+		if err == nil && peer.Guest && callers != TrustedAndGuests {
+			return fmt.Errorf("guest %s (%s) may not call %s", peer.Name, peer.PeerID, service)
+		}
 		return err
 	}
 	return config
@@ -326,23 +349,26 @@ func (l *Link) serviceConfig(service string) *tls.Config {
 //
 // One that is not valid yet is valid: nobody signs in advance, so it is this host's
 // clock that is behind, which only the others can tell it.
-func (l *Link) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (string, error) {
+func (l *Link) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (pki.PeerCertificate, error) {
 	now := time.Now()
 	if len(chain) > 0 && now.Before(chain[0].NotBefore) {
 		now = chain[0].NotBefore
 	}
 	peer, err := l.config.Identity.Cluster().VerifyPeer(now, chain, usage)
 	if err != nil {
-		return "", err
+		return peer, err
 	}
-	return peer.PeerID, l.refuse(peer)
+	return peer, l.refuse(peer)
 }
 
 func (l *Link) refuse(peer pki.PeerCertificate) error {
+	if !l.config.Identity.Trusts(peer) {
+		return fmt.Errorf("%s (%s) is not among the trusted peers that this guest knows", peer.Name, peer.PeerID)
+	}
 	if l.config.Refuse == nil {
 		return nil
 	}
-	if err := l.config.Refuse(peer.PeerID); err != nil {
+	if err := l.config.Refuse(peer); err != nil {
 		return fmt.Errorf("peer %s (%s): %w", peer.Name, peer.PeerID, err)
 	}
 	return nil

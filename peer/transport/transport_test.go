@@ -101,7 +101,7 @@ func pair(t *testing.T) (a, b *Link, where *book, cluster *pki.Cluster) {
 // echo answers every line with the caller's peer ID before it.
 func echo(t *testing.T, l *Link, service string) net.Listener {
 	t.Helper()
-	listener, err := l.Listen(service)
+	listener, err := l.ListenFor(service, map[string]Callers{pki.JoinService: Anyone}[service])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -293,8 +293,8 @@ func TestRemovedPeersAreRefused(t *testing.T) {
 	a := open(t, member(t, cluster, "a", time.Now()), where, nil)
 	removed := a.config.Identity.ID
 	b := open(t, member(t, cluster, "b", time.Now()), where, func(c *Config) {
-		c.Refuse = func(id string) error {
-			if id == removed {
+		c.Refuse = func(peer pki.PeerCertificate) error {
+			if peer.PeerID == removed {
 				return errors.New("it was removed from the cluster")
 			}
 			return nil

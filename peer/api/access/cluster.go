@@ -1,5 +1,7 @@
 package access
 
+import "shoal/peer/pki"
+
 // Cluster is what the cluster has to say about who may come in, and what it hears of it.
 type Cluster interface {
 	// HidesTokens reports whether every peer can check a join token of which a hash alone is stored.
@@ -9,5 +11,5 @@ type Cluster interface {
 	// Revoked is called when certificates of users have been taken back.
 	Revoked()
 	// RefusePeer returns an error for a peer that has left the cluster or was removed from it.
-	RefusePeer(peerID string) error
+	RefusePeer(peer pki.PeerCertificate) error
 }

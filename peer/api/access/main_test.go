@@ -10,6 +10,7 @@ import (
 
 	"shoal/peer/api"
 	"shoal/peer/api/apitest"
+	"shoal/peer/pki"
 )
 
 // shared is the one server of this package's tests; each test works in namespaces of its own.
@@ -34,8 +35,8 @@ func (hidingTokens) HidesTokens() bool { return true }
 func (hidingTokens) Condemned() bool   { return condemned.Load() }
 func (hidingTokens) Revoked()          {}
 
-func (hidingTokens) RefusePeer(peerID string) error {
-	if _, removed := removedPeers.Load(peerID); removed {
+func (hidingTokens) RefusePeer(peer pki.PeerCertificate) error {
+	if _, removed := removedPeers.Load(peer.PeerID); removed {
 		return errors.New("it has left")
 	}
 	return nil

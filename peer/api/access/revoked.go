@@ -71,7 +71,7 @@ func (r *revokedUsers) set(data map[string]string) error {
 func (r *revokedUsers) refuse(leaf *x509.Certificate) error {
 	if len(leaf.URIs) > 0 {
 		if peer, err := pki.ParsePeer(leaf); err == nil {
-			return r.told.RefusePeer(peer.PeerID)
+			return r.told.RefusePeer(peer)
 		}
 	}
 	return r.list.Load().Refuse(leaf)

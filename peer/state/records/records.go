@@ -2,6 +2,7 @@
 // but are not API objects:
 //
 //	/shoal/peers/<peer ID>         pki.PeerRecord, as JSON                          peers.go
+//	/shoal/guests/<peer ID>        the same for a guest, which older versions must not see  guests.go
 //	/shoal/names/<node name>       the ID of the peer that has the name                  peers.go
 //	/shoal/podranges/<address>     the ID of the peer that has the range                 podranges.go
 //	/shoal/left/<peer ID>          the node name of a peer whose key is revoked      revoked.go
@@ -86,6 +87,9 @@ type Store interface {
 	Propose(ctx context.Context, shard uint64, tx store.Transaction) (store.Result, error)
 	Local(shard uint64) (consensus.View, bool)
 }
+
+// GuestKeys is the prefix of the guests' records.
+const GuestKeys = "/shoal/guests/"
 
 // Records reads and writes the records of a cluster.
 type Records struct {

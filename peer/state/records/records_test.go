@@ -114,7 +114,7 @@ func TestANameIsTakenOverFromTheDead(t *testing.T) {
 	}
 	var revoked Revoked
 	revoked.read(t.Context(), records)
-	if revoked.Refuse("old") == nil || revoked.Refuse("new") != nil {
+	if revoked.Refuse(pki.PeerCertificate{PeerID: "old"}) == nil || revoked.Refuse(pki.PeerCertificate{PeerID: "new"}) != nil {
 		t.Error("refused is not the former peer alone")
 	}
 

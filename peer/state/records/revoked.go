@@ -19,6 +19,8 @@ type Revoked struct {
 	// Self says which keys are condemned. Meanwhile peers are refused that are not on record: who has stolen the CA's key can make
 	// peers. Nil: none are.
 	Self *pki.Peer
+	// Guests are the only guests that are let in. Nil: none are.
+	Guests *Guests
 
 	mu    sync.RWMutex
 	peers map[string][]byte
@@ -91,7 +93,11 @@ func (l *Revoked) read(ctx context.Context, records *Records) bool {
 }
 
 // Refuse is transport.Config.Refuse.
-func (l *Revoked) Refuse(peerID string) error {
+func (l *Revoked) Refuse(peer pki.PeerCertificate) error {
+	peerID := peer.PeerID
+	if peer.Guest {
+		return l.Guests.refuse(peer)
+	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if _, revoked := l.peers[peerID]; revoked {

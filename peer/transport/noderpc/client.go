@@ -14,6 +14,9 @@ import (
 // Service is the name under which the peers' port carries these calls.
 const Service = "shoal/node"
 
+// GuestService carries the calls that guests may make, and no others: guests are refused at Service.
+const GuestService = "shoal/guest"
+
 // maxMessage bounds what one peer accepts from another.
 const maxMessage = 8 << 20
 
@@ -28,7 +31,16 @@ type Client struct {
 
 // NewClient makes a client that reaches a service of a peer, by its ID, with dial.
 func NewClient(dial func(ctx context.Context, peerID, service string) (net.Conn, error)) *Client {
-	toNode := func(ctx context.Context, peerID string) (net.Conn, error) { return dial(ctx, peerID, Service) }
+	return newClient(dial, Service)
+}
+
+// NewGuestClient makes the client of a guest, whose calls go to GuestService.
+func NewGuestClient(dial func(ctx context.Context, peerID, service string) (net.Conn, error)) *Client {
+	return newClient(dial, GuestService)
+}
+
+func newClient(dial func(ctx context.Context, peerID, service string) (net.Conn, error), service string) *Client {
+	toNode := func(ctx context.Context, peerID string) (net.Conn, error) { return dial(ctx, peerID, service) }
 	return &Client{dial: toNode, http: &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
 			peerID, _, err := net.SplitHostPort(address) // URLs have a peer ID for a host
