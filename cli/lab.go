@@ -10,6 +10,7 @@ import (
 // labCommand is `peer lab`.
 type labCommand struct {
 	Peers      int    `help:"Number of peers." default:"3" placeholder:"N"`
+	Guests     int    `help:"Number of further hosts that join as guests." placeholder:"N"`
 	Once       bool   `help:"Tear down the lab after the demo instead of waiting for Ctrl-C; the exit status is 0 if the demo succeeded."`
 	WebAddress string `help:"Where the host reaches the demo's Service." default:"127.0.0.1:8080" placeholder:"IP:PORT"`
 	Folder     string `name:"work-dir" aliases:"folder" placeholder:"DIR" help:"Directory for the peers' data. Default: the system's temporary directory."`
@@ -17,5 +18,5 @@ type labCommand struct {
 
 // Run opens a lab and shows the demo on it.
 func (c *labCommand) Run(ctx context.Context, std stdio.Streams) error {
-	return lab.Run(ctx, lab.Options{Peers: c.Peers, Once: c.Once, WebAddress: c.WebAddress, Dir: c.Folder}, std.Out)
+	return lab.Run(ctx, lab.Options{Peers: c.Peers, Guests: c.Guests, Once: c.Once, WebAddress: c.WebAddress, Dir: c.Folder}, std.Out)
 }

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -135,14 +136,14 @@ func (d *Demo) loadImage(ctx context.Context) error {
 	return err
 }
 
-// LoadWebImage builds the demo's image, imports it on every peer and returns the tarball. The server inside it lies beside the tarball, as
-// "web": the image holds nothing else.
+// LoadWebImage builds the demo's image, imports it on every peer and guest, and returns the tarball. The server inside it lies beside
+// the tarball, as "web": the image holds nothing else.
 func (l *Lab) LoadWebImage(ctx context.Context) (archive string, err error) {
 	if archive, err = BuildWebImage(ctx, l.Dir, runtime.GOARCH); err != nil {
 		return "", err
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	for _, peer := range l.Peers {
+	for _, peer := range slices.Concat(l.Peers, l.Guests) {
 		group.Go(func() error {
 			_, err := peer.Command(ctx, "image", "import", archive)
 			return err

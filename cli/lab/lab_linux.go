@@ -10,7 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/tools/clientcmd"
@@ -18,22 +18,32 @@ import (
 	"shoal/internal/atomicfile"
 )
 
-// maxPeers bounds a lab by the addresses of its underlay, not by what a machine can carry.
-const maxPeers = 99
+// These bound a lab by the addresses of its underlay, not by what a machine can carry.
+const (
+	// smallHosts fit into the default underlay. The rest of its addresses are for the client, for hosts that move and for address pools.
+	smallHosts = 99
+	maxHosts   = 300
+)
 
-// underlayPrefix is used only inside a lab's namespaces.
-var underlayPrefix = netip.MustParsePrefix("192.168.77.0/24")
+// The underlays are used only inside a lab's namespaces.
+var (
+	underlayPrefix = netip.MustParsePrefix("192.168.77.0/24")
+	// LargeUnderlay is the Config.Underlay of a lab that will get more than 99 hosts, or hollow peers.
+	LargeUnderlay = netip.MustParsePrefix("192.168.64.0/18")
+)
 
 // Config says what lab to make.
 type Config struct {
 	// Peers is their number, at least 1.
 	Peers int
+	// Guests is how many further hosts join with a guest token.
+	Guests int
 	// Binary is the peer's executable; empty means this one.
 	Binary string
 	// Dir holds the peers' data; a directory inside it is made and removed. Empty means the system's temporary directory.
 	Dir string
-	// FounderArgs are given to the peer join that founds the cluster.
-	FounderArgs []string
+	// FounderArgs are given to the peer join that founds the cluster, and Args to every peer join.
+	FounderArgs, Args []string
 	// Equip is called for every host before anything runs on it, and may set the peer's Hooks: so cli/lab/faults gives it disks, clocks and
 	// limits. Nil does nothing.
 	Equip func(*Peer) error
@@ -52,6 +62,9 @@ type Lab struct {
 	Dir        string
 	Kubeconfig string // a file that lists every peer, by forwarded loopback ports
 	Peers      []*Peer
+	Guests     []*Peer
+	// Hollow are the hosts that AddHollow has made. Each runs many hollow peers in one process.
+	Hollow []*Peer
 
 	// Outside is a machine of the same network that is no peer: a client's.
 	Outside *Host
@@ -64,7 +77,7 @@ type Lab struct {
 // Open makes the namespaces, starts the peers and returns when every one of them is ready. On error nothing is left behind.
 // It needs root.
 func Open(ctx context.Context, cfg Config) (*Lab, error) {
-	if err := checkPeers(cfg.Peers); err != nil {
+	if err := checkSize(cfg.Peers, cfg.Guests); err != nil {
 		return nil, err
 	}
 	if os.Geteuid() != 0 {
@@ -75,6 +88,9 @@ func Open(ctx context.Context, cfg Config) (*Lab, error) {
 	}
 	if !cfg.Underlay.IsValid() {
 		cfg.Underlay = underlayPrefix
+		if cfg.Peers+cfg.Guests > smallHosts {
+			cfg.Underlay = LargeUnderlay
+		}
 	}
 	if cfg.Binary == "" {
 		self, err := os.Executable()
@@ -90,9 +106,12 @@ func Open(ctx context.Context, cfg Config) (*Lab, error) {
 	return l, nil
 }
 
-func checkPeers(n int) error {
-	if n < 1 || n > maxPeers {
-		return fmt.Errorf("a lab has 1 to %d peers, not %d", maxPeers, n)
+func checkSize(peers, guests int) error {
+	if peers < 1 || peers > maxHosts {
+		return fmt.Errorf("a lab has 1 to %d peers, not %d", maxHosts, peers)
+	}
+	if guests < 0 || guests > maxHosts-peers {
+		return fmt.Errorf("a lab of %d peers has 0 to %d guests, not %d", peers, maxHosts-peers, guests)
 	}
 	return nil
 }
@@ -110,6 +129,11 @@ func (l *Lab) open(ctx context.Context) error {
 	}
 	if len(l.Peers) > 1 {
 		if err := l.step(fmt.Sprintf("%d more peers join", len(l.Peers)-1), func() error { return l.joinOthers(ctx) }); err != nil {
+			return err
+		}
+	}
+	if l.cfg.Guests > 0 {
+		if err := l.step(fmt.Sprintf("%d guests join", l.cfg.Guests), func() error { return l.JoinGuests(ctx, l.cfg.Guests) }); err != nil {
 			return err
 		}
 	}
@@ -143,16 +167,30 @@ func (l *Lab) makeNetwork() error {
 			return err
 		}
 	}
-	l.Outside, err = l.underlay.plug("client", maxPeers+1)
+	l.Outside, err = l.underlay.plug("client", smallHosts+1)
 	return err
 }
 
 // AddPeer makes one more host, on which nothing is started yet.
 func (l *Lab) AddPeer() (*Peer, error) { return l.addPeer(l.underlay.plug) }
 
-func (l *Lab) addPeer(plug func(name string, n int) (*Host, error)) (*Peer, error) {
-	n := len(l.Peers) + 1
-	name := fmt.Sprintf("peer-%d", n)
+// Hosts are the peers, the guests and the hosts of hollow peers.
+func (l *Lab) Hosts() []*Peer { return slices.Concat(l.Peers, l.Guests, l.Hollow) }
+
+// plugger connects host number n to the underlay.
+type plugger func(name string, n int) (*Host, error)
+
+func (l *Lab) addPeer(plug plugger) (*Peer, error) { return l.addHost(&l.Peers, "peer", plug) }
+
+// addHost appends a host to a list, and names it after its kind and its place there.
+func (l *Lab) addHost(list *[]*Peer, kind string, plug plugger) (*Peer, error) {
+	name, n := fmt.Sprintf("%s-%d", kind, len(*list)+1), len(l.Hosts())+1
+	if n > smallHosts {
+		n += 256 - smallHosts // beyond the first /24
+	}
+	if !l.cfg.Underlay.Contains(l.underlay.address(n)) {
+		return nil, fmt.Errorf("the underlay %s has no address for %s", l.cfg.Underlay, name)
+	}
 	host, err := plug(name, n)
 	if err != nil {
 		return nil, err
@@ -163,7 +201,7 @@ func (l *Lab) addPeer(plug func(name string, n int) (*Host, error)) (*Peer, erro
 	}
 	peer := &Peer{
 		Name: name, Dir: filepath.Join(l.Dir, name), Log: filepath.Join(l.Dir, name+".log"), Address: host.address.String(),
-		Second: l.underlay.numbered(l.cfg.Second, n), Host: host, Binary: program, Cgroup: l.name + "/" + name,
+		Second: l.underlay.numbered(l.cfg.Second, n), Host: host, Binary: program, Cgroup: l.name + "/" + name, args: l.cfg.Args,
 	}
 	if n <= len(l.cfg.Zones) {
 		peer.Zone = l.cfg.Zones[n-1]
@@ -180,7 +218,7 @@ func (l *Lab) addPeer(plug func(name string, n int) (*Host, error)) (*Peer, erro
 			return nil, errors.Join(err, peer.close())
 		}
 	}
-	l.Peers = append(l.Peers, peer)
+	*list = append(*list, peer)
 	return peer, nil
 }
 
@@ -201,14 +239,14 @@ func (l *Lab) program(host string) (string, error) {
 
 // joinOthers adds every further peer through the first, all at once.
 func (l *Lab) joinOthers(ctx context.Context) error {
-	token, err := l.Peers[0].Command(ctx, "token", "create", "--quiet")
+	token, err := l.Token(ctx, false)
 	if err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	for _, peer := range l.Peers[1:] {
 		group.Go(func() error {
-			return peer.Boot(ctx, l.Peers[0].Address, "--token", strings.TrimSpace(token))
+			return peer.Boot(ctx, l.Peers[0].Address, "--token", token)
 		})
 	}
 	return group.Wait()
@@ -250,7 +288,7 @@ func (l *Lab) Mend(peer *Peer) error { return l.underlay.mend(peer.Host) }
 // Move gives a peer that does not run another address in the underlay: n (0, 1, …) is its place there, beyond those of all peers and
 // of the client.
 func (l *Lab) Move(peer *Peer, n int) error {
-	address := l.underlay.address(maxPeers + 2 + n)
+	address := l.underlay.address(smallHosts + 2 + n)
 	if err := peer.Host.readdress(address, l.underlay.prefix.Bits()); err != nil {
 		return fmt.Errorf("moving %s to %s: %w", peer.Name, address, err)
 	}
@@ -258,11 +296,15 @@ func (l *Lab) Move(peer *Peer, n int) error {
 	return nil
 }
 
+// closeTogether bounds how many hosts are taken down at a time: each reads all of /proc several times.
+const closeTogether = 16
+
 // Close ends everything and removes every trace. It may be called on a lab that is only half made.
 func (l *Lab) Close() error {
 	var failed []error
 	var group errgroup.Group
-	for _, peer := range l.Peers {
+	group.SetLimit(closeTogether)
+	for _, peer := range l.Hosts() {
 		group.Go(peer.close)
 	}
 	failed = append(failed, group.Wait())

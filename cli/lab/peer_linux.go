@@ -49,6 +49,7 @@ type Peer struct {
 	Took time.Duration
 
 	forward *forwarder
+	args    []string // of every start
 
 	mu      sync.Mutex
 	command *exec.Cmd     // the last that was started
@@ -85,7 +86,7 @@ func (p *Peer) Start(args ...string) error {
 	if p.Zone != "" {
 		own = append(own, "--zone", p.Zone)
 	}
-	command := exec.Command(p.Binary, append(own, args...)...)
+	command := exec.Command(p.Binary, slices.Concat(own, p.args, args)...)
 	command.Env = environment()
 	command.Stdout, command.Stderr = log, log
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -26,7 +26,7 @@ Ctrl-C removes the lab.
 
 // Options are what `peer lab` asks for.
 type Options struct {
-	Peers int
+	Peers, Guests int
 	// Once tears down after the demo instead of waiting for ctx to end.
 	Once bool
 	// WebAddress is where the demo's Service is forwarded to on the host.
@@ -36,7 +36,7 @@ type Options struct {
 
 // check refuses at once what would show when the cluster is up: a number of peers that no lab has, and an address that cannot be listened on.
 func (o Options) check() error {
-	if err := checkPeers(o.Peers); err != nil {
+	if err := checkSize(o.Peers, o.Guests); err != nil {
 		return err
 	}
 	if o.WebAddress == "" {
@@ -57,7 +57,7 @@ func Run(ctx context.Context, options Options, out io.Writer) (err error) {
 	}
 	fmt.Fprintf(out, "A lab of %d peers on this machine. Ctrl-C stops it and removes everything.\n\n", options.Peers)
 	progress := steps{out: out}
-	l, err := Open(ctx, Config{Peers: options.Peers, Dir: options.Dir, Progress: progress.step})
+	l, err := Open(ctx, Config{Peers: options.Peers, Guests: options.Guests, Dir: options.Dir, Progress: progress.step})
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func keepLogs(l *Lab, out io.Writer) {
 	if err != nil {
 		return
 	}
-	for _, peer := range l.Peers {
+	for _, peer := range l.Hosts() {
 		if text, err := os.ReadFile(peer.Log); err == nil {
 			// Best effort: the lab's own error is what counts.
 			_ = os.WriteFile(dir+"/"+peer.Name+".log", text, 0o600)

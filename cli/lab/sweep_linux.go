@@ -71,7 +71,7 @@ func Leftovers(l *Lab) []string {
 		found = append(found, paths...)
 	}
 	dirs := []string{l.Dir}
-	for _, peer := range l.Peers {
+	for _, peer := range l.Hosts() {
 		state := containerd.StateDir(peer.Dir)
 		dirs = append(dirs, state)
 		if _, err := os.Stat(state); err == nil {

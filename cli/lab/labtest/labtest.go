@@ -54,7 +54,7 @@ func keepLogs(t testing.TB, l *lab.Lab) {
 	if err != nil {
 		return
 	}
-	for _, peer := range l.Peers {
+	for _, peer := range l.Hosts() {
 		if text, err := os.ReadFile(peer.Log); err == nil {
 			_ = os.WriteFile(filepath.Join(dir, peer.Name+".log"), text, 0o600)
 		}
@@ -89,7 +89,7 @@ var tunnelUp = regexp.MustCompile(`msg="tunnel is up" interface=(\w+)`)
 // tunnelSockets are the control sockets that the lab's userspace tunnels have, as its peers' logs name them.
 func tunnelSockets(l *lab.Lab) []string {
 	var sockets []string
-	for _, peer := range l.Peers {
+	for _, peer := range l.Hosts() {
 		text, _ := os.ReadFile(peer.Log)
 		for _, match := range tunnelUp.FindAllSubmatch(text, -1) {
 			sockets = append(sockets, "/var/run/wireguard/"+string(match[1])+".sock")
