@@ -92,7 +92,7 @@ lint: setup
 bench *ARGS: build
     bash hack/setup.sh wrk postgresql
     bash hack/references.sh
-    go build -ldflags "-s -w" -o bin/ ./e2e/bench/etcdref ./e2e/bench/storeref github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
+    go build -ldflags "-s -w" -o bin/ ./e2e/bench/etcdref ./e2e/bench/storeref ./e2e/bench/hollow github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
     go test -c -ldflags "-s -w" -o bin/peerbench ./peer/leader/datashard
     go test -c -ldflags "-s -w" -o bin/policybench ./mesh/policy
     go test -c -ldflags "-s -w" -o bin/meshbench ./mesh

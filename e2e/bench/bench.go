@@ -24,6 +24,8 @@ type Config struct {
 	Only []string
 	// Quick measures fewer times, to see that everything works; its figures are no more than hints.
 	Quick bool
+	// Hosts is the number of hollow peers or real guests in the hosts-* benchmarks; 0 means the default of each.
+	Hosts int
 	// JSON is a file that gets the rows too; empty means none.
 	JSON string
 	// Dir holds the labs' and the references' data; empty means the system's temporary directory.
@@ -58,6 +60,10 @@ var results = []figure{
 	{"fairness", "one client's small requests beside another that lists or creates without pause", measureFairness},
 	{"idle", "memory and CPU of idle peers", measureIdle},
 	{"hosts", "what hosts that join cost the others; idle peers among 3 to 50", measureHosts},
+	{"hosts-fanout", "bytes to a full peer for each change, and the loss of a peer, among hollow full peers", measureFanOut},
+	{"hosts-guests", "a guest beside a full peer; the same guest, and the loss of a full peer, among hollow guests", measureGuests},
+	{"hosts-real", "many real guests on one machine", measureRealGuests},
+	{"hosts-wan", "elections and live peers given up at 150 ms round trip and 1 % loss", measureWAN},
 	{"overload", "recovery time of a cluster whose hosts were all starved of CPU", measureOverload},
 	{"service3", "Service create → its virtual IP responds on every peer of three", measureServiceEverywhere},
 	{"outside", "Service of type LoadBalancer create → a client outside is answered", measureServiceOutside},
@@ -79,7 +85,7 @@ var results = []figure{
 func Names() string {
 	var out strings.Builder
 	for _, f := range results {
-		fmt.Fprintf(&out, "%-11s %s\n", f.name, f.about)
+		fmt.Fprintf(&out, "%-12s %s\n", f.name, f.about)
 	}
 	return out.String()
 }
@@ -99,6 +105,9 @@ func Run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 	chosen, err := choose(cfg.Only)
 	if err != nil {
 		return err
+	}
+	if cfg.Hosts < 0 {
+		return fmt.Errorf("--hosts %d is not a number of hosts", cfg.Hosts)
 	}
 	if err := checkRoot(); err != nil {
 		return err
@@ -147,7 +156,8 @@ func choose(only []string) ([]figure, error) {
 	}
 	var chosen []figure
 	for _, f := range results {
-		if slices.Contains(only, f.name) {
+		// A name also selects its parts: hosts selects hosts-wan.
+		if whole, _, _ := strings.Cut(f.name, "-"); slices.Contains(only, f.name) || slices.Contains(only, whole) {
 			chosen = append(chosen, f)
 		}
 	}

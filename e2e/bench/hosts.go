@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -134,7 +133,7 @@ func usedDuring(peers []*lab.Peer, do func() error) ([]time.Duration, error) {
 
 // addHosts has further hosts join at once, and waits until all are ready.
 func addHosts(ctx context.Context, l *lab.Lab, n int) error {
-	token, err := l.Peers[0].Command(ctx, "token", "create", "--quiet")
+	token, err := l.Token(ctx, false)
 	if err != nil {
 		return err
 	}
@@ -147,7 +146,7 @@ func addHosts(ctx context.Context, l *lab.Lab, n int) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, p := range joiners {
 		group.Go(func() error {
-			return errors.Join(p.Start(l.Peers[0].Address, "--token", strings.TrimSpace(token)), p.Await(ctx))
+			return errors.Join(p.Start(l.Peers[0].Address, "--token", token), p.Await(ctx))
 		})
 	}
 	return group.Wait()

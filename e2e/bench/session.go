@@ -59,15 +59,21 @@ func (s *session) open(ctx context.Context, peers int) (*lab.Lab, error) {
 	if s.lab != nil && len(s.lab.Peers) == peers {
 		return s.lab, nil
 	}
+	return s.openNew(ctx, lab.Config{Peers: peers})
+}
+
+// openNew replaces the present lab.
+func (s *session) openNew(ctx context.Context, config lab.Config) (*lab.Lab, error) {
 	if err := s.closeLab(); err != nil {
 		return nil, err
 	}
-	opened, err := lab.Open(ctx, lab.Config{Peers: peers, Dir: s.dir, Progress: s.progress})
+	config.Dir, config.Progress = s.dir, s.progress
+	opened, err := lab.Open(ctx, config)
 	if err != nil {
 		return nil, err
 	}
 	s.lab = opened
-	if peers == 1 {
+	if config.Peers == 1 {
 		return opened, nil
 	}
 	return opened, s.step("wait until every shard has its voters", func() error { return awaitVoters(ctx, opened) })

@@ -42,6 +42,8 @@ type Aim struct {
 	LeastRatio float64 `json:"leastRatio,omitempty"`
 	// Tail is the most that the measured p99 may be, in reference p99s.
 	Tail float64 `json:"tail,omitempty"`
+	// None says that the measured p50 should be 0.
+	None bool `json:"none,omitempty"`
 }
 
 // sampleOf sorts values, which must not be empty, and takes the percentiles.
@@ -82,6 +84,7 @@ func (r Row) Ratio() float64 {
 // Met reports whether the aim is reached. A row without an aim has reached it.
 func (r Row) Met() bool {
 	return (r.Aim.Ratio == 0 || r.Ratio() <= r.Aim.Ratio) &&
+		(!r.Aim.None || r.Measured.P50 == 0) &&
 		(r.Aim.Most == 0 || r.Measured.P50 <= r.Aim.Most) &&
 		(r.Aim.Least == 0 || r.Measured.P50 >= r.Aim.Least) &&
 		(r.Aim.LeastRatio == 0 || r.Ratio() >= r.Aim.LeastRatio) &&
@@ -134,6 +137,9 @@ func (a Aim) text(unit string) string {
 	var parts []string
 	if a.Ratio != 0 {
 		parts = append(parts, fmt.Sprintf("≤ %s×", number(a.Ratio)))
+	}
+	if a.None {
+		parts = append(parts, "0")
 	}
 	if a.Most != 0 {
 		parts = append(parts, fmt.Sprintf("≤ %s %s", number(a.Most), unit))
