@@ -35,7 +35,7 @@ type identified interface{ PeerID() string }
 
 // serveHomes takes the connections of peers that want to be at home here.
 func (r *Relay) serveHomes(ctx context.Context, homes net.Listener) error {
-	return accept(ctx, homes, func(conn net.Conn) {
+	return Accept(ctx, homes, func(conn net.Conn) {
 		caller, ok := conn.(identified)
 		if !ok || caller.PeerID() == "" {
 			_ = conn.Close()
@@ -74,7 +74,7 @@ func (r *Relay) keep(peerID string, session *yamux.Session) {
 
 // serveCalls leads callers to the peers that are at home here.
 func (r *Relay) serveCalls(ctx context.Context, calls net.Listener) error {
-	return accept(ctx, calls, func(conn net.Conn) {
+	return Accept(ctx, calls, func(conn net.Conn) {
 		defer conn.Close()
 		if err := conn.SetDeadline(time.Now().Add(callTimeout)); err != nil {
 			return
@@ -97,7 +97,7 @@ func (r *Relay) serveCalls(ctx context.Context, calls net.Listener) error {
 		}
 		defer guest.Close()
 		if conn.SetDeadline(time.Time{}) == nil {
-			join(conn, guest)
+			Join(conn, guest)
 		}
 	})
 }
@@ -127,8 +127,8 @@ func (r *Relay) lead(wanted call) (net.Conn, error) {
 	return stream{opened}, nil
 }
 
-// join copies both ways until both ends are closed, or one is broken.
-func join(a, b net.Conn) {
+// Join copies both ways until one end is closed or broken, and closes both.
+func Join(a, b net.Conn) {
 	var both sync.WaitGroup
 	for _, way := range [][2]net.Conn{{a, b}, {b, a}} {
 		both.Go(func() {
@@ -141,8 +141,8 @@ func join(a, b net.Conn) {
 	both.Wait()
 }
 
-// accept serves each connection in a goroutine of its own until ctx ends. It closes them then, and returns when they are done.
-func accept(ctx context.Context, listener net.Listener, serve func(net.Conn)) error {
+// Accept serves each connection in a goroutine of its own until ctx ends. It closes them then, and returns when they are done.
+func Accept(ctx context.Context, listener net.Listener, serve func(net.Conn)) error {
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
 	var all sync.WaitGroup
 	defer all.Wait()

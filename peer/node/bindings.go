@@ -22,6 +22,9 @@ type bindings struct {
 	mu      sync.Mutex
 	bound   map[types.UID]binding
 	mirrors podsByName
+	// granted are the shards of a guest's reservations, and mirrorShards those of the mirrors' namespaces. A guest has no directory of namespaces.
+	granted      map[types.UID]uint64
+	mirrorShards map[string]uint64
 	// verified are the shards whose bindings are; nil is all.
 	verified map[uint64]bool
 	// noQuorum is set once this node has stopped waiting for verification. From then on, pods that are exempt from fencing restart without it.
@@ -37,7 +40,7 @@ type binding struct {
 }
 
 func newBindings(self string) *bindings {
-	return &bindings{self: self, bound: map[types.UID]binding{}, mirrors: podsByName{}, verified: map[uint64]bool{}}
+	return &bindings{self: self, bound: map[types.UID]binding{}, mirrors: podsByName{}, mirrorShards: map[string]uint64{}, verified: map[uint64]bool{}}
 }
 
 // note takes in a pod that was changed, or is gone. It reports whether the pod is this node's, and whether it was before.

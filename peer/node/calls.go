@@ -57,7 +57,12 @@ func (n *Node) RefreshVolumes() { n.agent.Refresh() }
 // Reserve answers a leader that asks for room, as the ledger does.
 func (n *Node) Reserve(ctx context.Context, request noderpc.ReserveRequest) noderpc.ReserveAnswer {
 	answer := noderpc.ReserveAnswer{Answers: n.ledger.Reserve(request.Reservations, time.Now())}
-	for _, held := range n.ledger.Held(time.Now()) {
+	all := n.ledger.Held(time.Now())
+	if n.cfg.Feeder != nil {
+		answer.Foreign = n.bindings.foreign(request, all)
+		return answer
+	}
+	for _, held := range all {
 		shard, err := n.cfg.Directory.Locate(ctx, held.Namespace)
 		if err == nil && shard != request.Shard {
 			answer.Foreign = append(answer.Foreign, held.Outline())
@@ -122,13 +127,23 @@ func (n *Node) Renewed(at time.Time) error {
 
 // Returned implements heartbeat.Node.
 func (n *Node) Returned(ctx context.Context) error {
+	return n.markRestarting(ctx, false)
+}
+
+func (n *Node) markRestarting(ctx context.Context, restarting bool) error {
+	switch {
+	case n.cfg.Feeder != nil:
+		return n.cfg.Feeder.Post(ctx, noderpc.GuestRestartingPath, noderpc.GuestRestarting{Restarting: restarting}, &struct{}{})
+	case restarting:
+		return n.cfg.Records.MarkRestarting(ctx, n.cfg.Self.Name)
+	}
 	return n.cfg.Records.ClearRestarting(ctx, n.cfg.Self.Name)
 }
 
 // AnnounceRestart says that this node will be back. Without a quorum nobody judges it either.
 func (n *Node) AnnounceRestart(ctx context.Context) error {
 	begun := time.Now()
-	if err := n.cfg.Records.MarkRestarting(ctx, n.cfg.Self.Name); err != nil {
+	if err := n.markRestarting(ctx, true); err != nil {
 		return err
 	}
 	// What must not run twice may run as long as this peer is waited for.

@@ -20,12 +20,13 @@ import (
 	"shoal/peer/transport"
 )
 
-// client is the node's way to the API: that of its own peer, which begins to serve later than the node opens.
+// client is the node's way to the API: that of its own peer, which begins to serve later than the node opens, or a guest's feeder's.
 type client struct {
 	clock   *clock.Clock
 	link    *transport.Link
 	self    string // the peer's ID
 	members Members
+	guest   *guestClient // nil unless the peer is a guest
 	log     *slog.Logger
 
 	own    atomic.Pointer[kubernetes.Clientset]
@@ -41,6 +42,9 @@ var errStarting = errors.New("the API of this peer is starting")
 
 // api is the peer's own, once it serves.
 func (c *client) api() (*kubernetes.Clientset, error) {
+	if c.guest != nil && !c.guest.Connected() {
+		return nil, errNoFeeder
+	}
 	if own := c.own.Load(); own != nil {
 		return own, nil
 	}
@@ -57,7 +61,7 @@ func (c *client) writer() (kubernetes.Interface, error) {
 }
 
 // indirect reports whether writer goes through another peer, with the node's credentials.
-func (c *client) indirect() bool { return c.clock.Problem() != "" }
+func (c *client) indirect() bool { return c.guest == nil && c.clock.Problem() != "" }
 
 // other reaches the API of whichever other peer answers first, as this one's node.
 func (c *client) other() (kubernetes.Interface, error) {

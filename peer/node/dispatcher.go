@@ -24,6 +24,7 @@ func newDispatcher(bindings *bindings, agent *pods.Agent, ledger *capacity.Ledge
 // take brings one pod of a shard that was changed, or is gone.
 func (d *dispatcher) take(shard uint64, pod *corev1.Pod, gone bool) {
 	if _, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]; mirror {
+		d.noteMirrorShard(pod.Namespace, shard)
 		d.static.mirrored(pod, d.noteMirror(pod, gone))
 		return
 	}

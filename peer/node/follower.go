@@ -21,7 +21,7 @@ const confirmTimeout = 30 * time.Second
 
 // follower follows the pods that the store has as this node's, and finds out which of them a majority of their shard confirms.
 type follower struct {
-	host  *consensus.Host
+	host  feed.Source
 	name  string // this node's
 	bound *dispatcher
 	agent *pods.Agent

@@ -15,7 +15,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 
-	"shoal/consensus"
 	"shoal/internal/mounts"
 	"shoal/peer/api/storage"
 	"shoal/peer/host/datadir"
@@ -23,6 +22,7 @@ import (
 	"shoal/peer/liveness/clock"
 	"shoal/peer/node/events"
 	"shoal/peer/pki"
+	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
@@ -87,12 +87,14 @@ type Config struct {
 	// Registry is the cluster's own; nil on a simulated machine.
 	Registry pods.Registry
 
-	Host    *consensus.Host
+	Host    feed.Source
 	Records *records.Records
 	Clock   *clock.Clock
-	// Directory finds the shard of a namespace.
+	// Directory finds the shard of a namespace; nil on a guest.
 	Directory *storage.Directory
-	Log       *slog.Logger
+	// Feeder is nil unless the peer is a guest. A guest needs no Members, Calls or Link.
+	Feeder Feeder
+	Log    *slog.Logger
 }
 
 // reference is the Node, as events name it.
@@ -134,10 +136,12 @@ type Node struct {
 }
 
 // Connect gives the node the API of its own peer, and who records its events, once that API serves. sign makes pods' tokens where the API cannot,
-// without a majority.
+// without a majority. A guest has its feeder's API, and no signer.
 func (n *Node) Connect(api *kubernetes.Clientset, events record.EventRecorder, sign TokenSigner) {
 	n.client.events.Store(&events)
-	n.client.sign.Store(&sign)
+	if sign != nil {
+		n.client.sign.Store(&sign)
+	}
 	n.client.own.Store(api)
 }
 
@@ -163,6 +167,9 @@ func (n *Node) Run(ctx context.Context, changed func(kind, namespace, name strin
 		group.Go(func() error { return n.followHealth(ctx) })
 		group.Go(func() error { return n.plugins.Run(ctx) })
 		group.Go(func() error { return n.csi.Run(ctx) })
+	}
+	if n.cfg.Feeder != nil {
+		group.Go(func() error { return n.keepLastRead(ctx) })
 	}
 	group.Go(func() error { return n.status.Run(ctx) })
 	group.Go(func() error { return n.provisioner.Run(ctx) })

@@ -18,10 +18,10 @@ import (
 	"shoal/runtime/engine"
 )
 
-// objects reads what pods refer to. It asks with all rights: a peer holds the cluster's keys anyway, and the node authoriser, which learns
+// objects reads what pods refer to. A full peer asks with all rights: it holds the cluster's keys anyway, and the node authoriser, which learns
 // of a pod by watching, would refuse in the first moments after the binding. The agent asks for nothing but what its pods name.
 func (c *client) objects() engine.Objects {
-	return engine.Objects{
+	objects := engine.Objects{
 		ConfigMap: func(ctx context.Context, namespace, name string) (*corev1.ConfigMap, error) {
 			return read(ctx, c, func(ctx context.Context, api *kubernetes.Clientset, at string) (*corev1.ConfigMap, error) {
 				return api.CoreV1().ConfigMaps(namespace).Get(ctx, name, metav1.GetOptions{ResourceVersion: at})
@@ -66,6 +66,11 @@ func (c *client) objects() engine.Objects {
 		Services:       c.services,
 		Token:          c.token,
 	}
+	if c.guest != nil {
+		objects.Services = c.guest.services
+		return c.guest.lastRead.behind(objects)
+	}
+	return objects
 }
 
 // token asks the API for a pod's token. What has no majority to ask is no refusal: then this peer signs it by what it knows.
@@ -120,9 +125,12 @@ func (c *client) withdrawDevices(ctx context.Context, node string, present []str
 	return nil
 }
 
-// node is a Node as it is stored now.
+// node is a Node as it is stored now, or on a guest without a feeder as it was last sent.
 func (c *client) node(ctx context.Context, name string) (*corev1.Node, error) {
 	api, err := c.api()
+	if errors.Is(err, errNoFeeder) {
+		return c.guest.node(ctx, name)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -61,9 +61,14 @@ func openBase(ctx context.Context, cfg Config) (*base, error) {
 		cfg: cfg, client: &client{clock: cfg.Clock, link: cfg.Link, self: cfg.Self.ID, members: cfg.Members, log: cfg.Log},
 		standing: &standing{changed: newSignal()}, layers: &layers{self: cfg.Self.ID, members: cfg.Members, calls: cfg.Calls},
 	}
+	neighbours := g.layers.open
+	if cfg.Feeder != nil {
+		g.client.guest = &guestClient{Feeder: cfg.Feeder, stream: cfg.Host, lastRead: openLastRead(filepath.Join(g.dir(), "objects.json"), cfg.Log)}
+		neighbours = nil // a layer's digest would be all that a guest needs to get a private image
+	}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() (err error) {
-		g.engine, err = cfg.openRuntime(groupCtx, g.layers.open)
+		g.engine, err = cfg.openRuntime(groupCtx, neighbours)
 		return err
 	})
 	group.Go(func() (err error) {
@@ -214,7 +219,7 @@ func build(g *base, s *podResources) (*Node, error) {
 		return nil, err
 	}
 	s.ledger.OnGrant = func(reservation capacity.Reservation) {
-		if reservation.Pod != nil {
+		if reservation.Pod != nil && !c.needsBinding(reservation.Pod) {
 			agent.Prepare(reservation.Pod)
 		}
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -35,7 +36,7 @@ const bindTimeout = 10 * time.Second
 // provisioner makes the volumes of claims whose pods are bound to this node, and deletes those that are released.
 type provisioner struct {
 	node   string
-	host   *consensus.Host
+	host   feed.Source
 	client *client
 	local  *volumes.Local
 	keep   func(context.Context) (time.Duration, error) // the setting keep-deleted
@@ -49,6 +50,9 @@ func (p *provisioner) provision(ctx context.Context, claim *corev1.PersistentVol
 	client, err := p.client.api()
 	if err != nil || claim.Spec.VolumeName != "" || claim.Spec.StorageClassName == nil || claim.DeletionTimestamp != nil {
 		return claim, err
+	}
+	if p.client.guest != nil {
+		return p.provisionAsGuest(ctx, client, claim)
 	}
 	class, err := client.StorageV1().StorageClasses().Get(ctx, *claim.Spec.StorageClassName, metav1.GetOptions{})
 	if err == nil && class.Provisioner == replvol.Driver {
@@ -134,7 +138,7 @@ func LocalVolume(name, path, node string, claim *corev1.PersistentVolumeClaim, c
 func awaitBound(ctx context.Context, client *kubernetes.Clientset, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error) {
 	ctx, cancel := context.WithTimeout(ctx, bindTimeout)
 	defer cancel()
-	for {
+	for pause := 20 * time.Millisecond; ; pause = min(pause*5/4, time.Second/2) { // a guest's requests are limited
 		now, err := client.CoreV1().PersistentVolumeClaims(claim.Namespace).Get(ctx, claim.Name, metav1.GetOptions{})
 		if err != nil || now.UID == claim.UID && now.Status.Phase == corev1.ClaimBound {
 			return now, err
@@ -142,7 +146,7 @@ func awaitBound(ctx context.Context, client *kubernetes.Clientset, claim *corev1
 		select {
 		case <-ctx.Done():
 			return now, nil // it is tried again
-		case <-time.After(20 * time.Millisecond):
+		case <-time.After(pause):
 		}
 	}
 }
@@ -176,7 +180,7 @@ func (p *provisioner) Run(ctx context.Context) error {
 		for name, volume := range doomed {
 			if deleted, err := p.delete(ctx, volume); deleted {
 				delete(doomed, name)
-			} else if err != nil && ctx.Err() == nil {
+			} else if err != nil && ctx.Err() == nil && !errors.Is(err, errNoFeeder) {
 				p.log.Warn("a released volume could not be deleted, trying again", "volume", name, "error", err)
 			}
 		}
@@ -191,6 +195,9 @@ func (p *provisioner) delete(ctx context.Context, volume *corev1.PersistentVolum
 	client, err := p.client.api()
 	if err != nil {
 		return false, err
+	}
+	if p.client.guest != nil {
+		return p.deleteAsGuest(ctx, volume)
 	}
 	keep, err := p.keep(ctx)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/guest"
 	"shoal/mesh/dualstack"
 	"shoal/peer/state/records"
 	"shoal/placement"
@@ -54,6 +55,7 @@ type status struct {
 	stored *corev1.Node
 	// driversWritten are those that the CSINode has, nil if that is not known.
 	driversWritten *[]csi.Description
+	guest          guestStatus
 }
 
 // Run writes until ctx ends.
@@ -66,10 +68,13 @@ func (s *status) Run(ctx context.Context) error {
 		}
 		wait := statusInterval
 		if err != nil && ctx.Err() == nil {
-			if !errors.Is(err, errUnheard) {
+			if !errors.Is(err, errUnheard) && !errors.Is(err, errNoFeeder) {
 				s.Log.Info("the Node could not be written, trying again", "error", err)
 			}
 			wait, s.stored = 200*time.Millisecond, nil
+		}
+		if s.Feeder != nil {
+			wait = s.guest.note(err, wait)
 		}
 		select {
 		case <-ctx.Done():
@@ -102,14 +107,17 @@ func (s *status) sync(ctx context.Context) error {
 	if stored == nil {
 		stored, err = client.CoreV1().Nodes().Get(ctx, want.Name, metav1.GetOptions{})
 	}
-	if apierrors.IsNotFound(err) {
+	switch missing := apierrors.IsNotFound(err); {
+	case s.Feeder != nil && (err == nil || missing):
+		stored, err = s.guest.register(ctx, s.Feeder, stored, want)
+	case missing:
 		stored, err = s.create(ctx, client, want)
 	}
 	if err != nil {
 		return err
 	}
-	if s.client.indirect() {
-		// Another peer accepts no change of the fields that peers trust. They wait for the clock; readiness must not.
+	if s.Feeder != nil || s.client.indirect() {
+		// Another peer accepts no change of the fields that peers trust. On a full peer they wait for the clock; readiness must not.
 		want.Status.Addresses, want.Status.DaemonEndpoints = stored.Status.Addresses, stored.Status.DaemonEndpoints
 	} else if stored, err = s.writeMetadata(ctx, client, stored, want); err != nil {
 		return err
@@ -156,6 +164,8 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 		next.Annotations = map[string]string{}
 	}
 	maps.Copy(next.Labels, want.Labels)
+	delete(next.Labels, guest.Label) // after `peer set-trust`
+	delete(next.Annotations, records.MTUAnnotation)
 	if _, has := want.Annotations[driverIDs]; !has {
 		delete(next.Annotations, driverIDs)
 	}

@@ -36,13 +36,29 @@ func (p *Peer) GetAPICertificate(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	if p.api.base == base {
 		return p.api.signed, nil
 	}
+	signed, err := p.withHosts(base, p.api.hosts)
+	if err == nil {
+		p.api.base, p.api.signed = base, signed
+	}
+	return signed, err
+}
+
+// RelayCertificate is the API's certificate with the names and addresses of a guest, for the clients that the guest relays. Its key stays here.
+func (p *Peer) RelayCertificate(hosts []string) (*tls.Certificate, error) {
+	p.api.mu.Lock()
+	hosts = slices.Concat(p.api.hosts, hosts)
+	p.api.mu.Unlock()
+	return p.withHosts(p.Certificate(), hosts)
+}
+
+func (p *Peer) withHosts(base *tls.Certificate, hosts []string) (*tls.Certificate, error) {
 	own := base.Leaf
 	template := &x509.Certificate{
 		Subject: own.Subject, NotBefore: own.NotBefore, NotAfter: own.NotAfter, KeyUsage: own.KeyUsage, URIs: own.URIs,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		DNSNames:    slices.Clone(own.DNSNames), IPAddresses: slices.Clone(own.IPAddresses),
 	}
-	for _, host := range p.api.hosts {
+	for _, host := range hosts {
 		if address, err := netip.ParseAddr(host); err == nil {
 			template.IPAddresses = append(template.IPAddresses, address.AsSlice())
 		} else {
@@ -54,6 +70,5 @@ func (p *Peer) GetAPICertificate(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	if err != nil {
 		return nil, fmt.Errorf("sign the API's certificate: %w", err)
 	}
-	p.api.base, p.api.signed = base, &tls.Certificate{Certificate: [][]byte{leaf.Raw, ca.Raw}, PrivateKey: p.key, Leaf: leaf}
-	return p.api.signed, nil
+	return &tls.Certificate{Certificate: [][]byte{leaf.Raw, ca.Raw}, PrivateKey: p.key, Leaf: leaf}, nil
 }

@@ -38,6 +38,10 @@ type Puller struct {
 
 // Serves implements pods.Registry. If ui-host cannot be read, an image with that hostname is pulled like any other, and refused.
 func (p *Puller) Serves(ctx context.Context, ref string) bool {
+	return serves(ctx, ref, p.Catalog.PublicHost)
+}
+
+func serves(ctx context.Context, ref string, publicHost func(context.Context) (string, error)) bool {
 	if imagename.IsLocal(ref) {
 		return true
 	}
@@ -46,7 +50,7 @@ func (p *Puller) Serves(ctx context.Context, ref string) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, aliasTimeout)
 	defer cancel()
-	host, _ := p.Catalog.PublicHost(ctx)
+	host, _ := publicHost(ctx)
 	return host != "" && strings.HasPrefix(ref, host+"/")
 }
 
@@ -71,7 +75,7 @@ func (p *Puller) Authorize(ctx context.Context, pod *corev1.Pod, namespace strin
 }
 
 // Resolve implements pods.Registry. The source opens only the blobs that the image's records list.
-func (p *Puller) Resolve(ctx context.Context, name imagename.Name) (engine.ImageSource, error) {
+func (p *Puller) Resolve(ctx context.Context, _ *corev1.Pod, name imagename.Name) (engine.ImageSource, error) {
 	get := func(d digest.Digest) (imageapi.Image, error) {
 		return p.Catalog.Image(ctx, name.Namespace, name.App, d)
 	}

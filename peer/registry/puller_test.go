@@ -28,7 +28,7 @@ func TestPullerResolves(t *testing.T) {
 	c.Kill(c.Peers[0])
 	puller := &registry.Puller{Catalog: c.Catalog, Replicas: c.Peers[2].Replicas, Platform: "linux/amd64"}
 
-	source, err := puller.Resolve(t.Context(), imagename.Name{Namespace: "shop", App: "web", Tag: "1"})
+	source, err := puller.Resolve(t.Context(), nil, imagename.Name{Namespace: "shop", App: "web", Tag: "1"})
 	if err != nil || source.Digest != index.digest().String() || source.MediaType != index.mediaType {
 		t.Fatalf("the moved tag resolves to %+v, %v", source, err)
 	}
@@ -52,7 +52,7 @@ func TestPullerResolves(t *testing.T) {
 		{Namespace: "shop", App: "web", Tag: "1", Digest: secret.digest().String()}: "no such image",
 		{Namespace: "shop", App: "web", Tag: "arm"}:                                 "the image is for linux/arm64, but this node is linux/amd64",
 	} {
-		if _, err := puller.Resolve(t.Context(), name); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := puller.Resolve(t.Context(), nil, name); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}

@@ -101,6 +101,11 @@ func (l *Link) dispatch(ctx context.Context, raw net.Conn) {
 	if l.leave(ctx, raw) {
 		return
 	}
+	if l.config.Identity.Guest() {
+		if raw = l.setAside(ctx, raw); raw == nil {
+			return
+		}
+	}
 	conn := tls.Server(wholeConn{raw}, &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, raw) },

@@ -38,6 +38,11 @@ func (l *Link) DialAPI(ctx context.Context, peerID string) (net.Conn, error) {
 	return l.dialPeer(ctx, peerID, "http/1.1", l.config.DialTimeout)
 }
 
+// DialAPIForHTTP2 is DialAPI for HTTP/2.
+func (l *Link) DialAPIForHTTP2(ctx context.Context, peerID string) (net.Conn, error) {
+	return l.dialPeer(ctx, peerID, "h2", l.config.DialTimeout)
+}
+
 func (l *Link) dialPeer(ctx context.Context, peerID, service string, connect time.Duration) (net.Conn, error) {
 	address, err := l.config.Resolve(peerID)
 	if err != nil {

@@ -40,7 +40,7 @@ func (l *Link) leave(ctx context.Context, raw net.Conn) bool {
 		return false
 	}
 	protocols, err := hello.Protocols(client)
-	if err == nil && slices.ContainsFunc(protocols, func(p string) bool { return strings.HasPrefix(p, servicePrefix) }) {
+	if err == nil && slices.ContainsFunc(protocols, isService) {
 		return false
 	}
 	if err == nil && (l.config.Keep == nil || !l.config.Keep(client)) {
@@ -48,4 +48,23 @@ func (l *Link) leave(ctx context.Context, raw net.Conn) bool {
 	}
 	_ = client.Close()
 	return true
+}
+
+func isService(protocol string) bool { return strings.HasPrefix(protocol, servicePrefix) }
+
+// setAside hands a client of the API to the API's listener before any handshake, because a guest only relays it. It returns the connection of
+// any other caller, and else nil.
+func (l *Link) setAside(ctx context.Context, raw net.Conn) net.Conn {
+	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
+	protocols, conn, err := hello.Read(raw)
+	if stop() && err == nil {
+		if slices.ContainsFunc(protocols, isService) {
+			return conn
+		}
+		if l.api.put(conn) == nil {
+			return nil
+		}
+	}
+	_ = raw.Close()
+	return nil
 }

@@ -149,6 +149,7 @@ func (l *Link) Addr() net.Addr { return l.tcp.Addr() }
 // API is the listener of the Kubernetes API. What it accepts are *tls.Conn
 // whose handshake is done, so that http.Server sees the protocol and the
 // client's certificate (already verified against the cluster's CA if one was given).
+// On a guest it accepts the clients' connections before the handshake, to be relayed.
 func (l *Link) API() net.Listener { return l.api }
 
 // canonical lets callers say "raft" for "shoal/raft".
@@ -316,6 +317,14 @@ func (l *Link) ForUsers() *tls.Config {
 		MinVersion: tls.VersionTLS13, GetCertificate: l.config.Identity.GetCertificate,
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return l.apiConfig(), nil },
 	}
+}
+
+// ForRelayedUsers serves users of the API who have connected to a guest, under the guest's DNS names and addresses.
+func (l *Link) ForRelayedUsers(hosts []string) *tls.Config {
+	config := l.apiConfig().Clone()
+	config.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return l.config.Identity.RelayCertificate(hosts) }
+	config.SessionTicketsDisabled = true // the configuration serves one connection
+	return config
 }
 
 // serviceConfig serves one caller of a service among peers.

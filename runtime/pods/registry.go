@@ -19,8 +19,8 @@ type Registry interface {
 	Serves(ctx context.Context, ref string) bool
 	// Authorize returns the reason why a pod may not use the images of a namespace.
 	Authorize(ctx context.Context, pod *corev1.Pod, namespace string) error
-	// Resolve finds an image that this node can run.
-	Resolve(ctx context.Context, name imagename.Name) (engine.ImageSource, error)
+	// Resolve finds an image of the pod that this node can run.
+	Resolve(ctx context.Context, pod *corev1.Pod, name imagename.Name) (engine.ImageSource, error)
 }
 
 func (i *Images) pullFromCluster(ctx context.Context, pod *corev1.Pod, ref string, progress func(engine.Progress)) (engine.Image, error) {
@@ -34,7 +34,7 @@ func (i *Images) pullFromCluster(ctx context.Context, pod *corev1.Pod, ref strin
 	}
 	var source engine.ImageSource
 	if err = i.cfg.Registry.Authorize(ctx, pod, name.Namespace); err == nil {
-		source, err = i.cfg.Registry.Resolve(ctx, name)
+		source, err = i.cfg.Registry.Resolve(ctx, pod, name)
 	}
 	if err != nil {
 		return engine.Image{}, fmt.Errorf("%w: %s: %w", engine.ErrImagePull, ref, err)

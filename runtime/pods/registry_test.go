@@ -29,7 +29,7 @@ func (namespacedRegistry) Authorize(_ context.Context, pod *corev1.Pod, namespac
 	return nil
 }
 
-func (namespacedRegistry) Resolve(context.Context, imagename.Name) (engine.ImageSource, error) {
+func (namespacedRegistry) Resolve(context.Context, *corev1.Pod, imagename.Name) (engine.ImageSource, error) {
 	return engine.ImageSource{}, nil
 }
 

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
+	"path/filepath"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,16 +19,25 @@ import (
 // defaultMode of content files.
 const defaultMode int32 = 0o644
 
+// ErrUnreachable, from Config.Objects, means that the node is cut off from the API. A volume then keeps the content that it has.
+var ErrUnreachable = errors.New("the API is unreachable")
+
 // content makes or updates a volume whose files come from objects.
 func (m *Manager) content(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, now time.Time) (source, time.Time, error) {
 	files, renew, err := m.files(ctx, pod, v, now)
+	dir := m.memoryDir(pod.UID, v.Name)
+	if errors.Is(err, ErrUnreachable) {
+		// The content outlasts a restart of the peer, whose successor must be able to restart the pod's containers.
+		if _, missing := os.Stat(filepath.Join(dir, dataLink)); missing == nil {
+			return source{path: dir, readOnly: true}, now.Add(renewRetry), nil
+		}
+	}
 	if err != nil {
 		return source{}, time.Time{}, err
 	}
 	if _, err := m.cfg.Mounts.Ensure(m.memoryRoot()); err != nil {
 		return source{}, time.Time{}, err
 	}
-	dir := m.memoryDir(pod.UID, v.Name)
 	if err := makeDir(dir, 0o755); err != nil {
 		return source{}, time.Time{}, err
 	}

@@ -27,6 +27,29 @@ func Protocols(conn *net.TCPConn) ([]string, error) {
 	return protocols, err
 }
 
+// Read is Protocols for any connection. It consumes the ClientHello, and returns a connection that begins with the ClientHello again.
+func Read(conn net.Conn) (protocols []string, again net.Conn, err error) {
+	var said bytes.Buffer
+	protocols, whole := parseFrom(io.TeeReader(io.LimitReader(conn, most), &said))
+	if !whole {
+		return nil, nil, io.ErrUnexpectedEOF
+	}
+	return protocols, &replayed{Conn: conn, said: said}, nil
+}
+
+// replayed is a connection whose first bytes were read before.
+type replayed struct {
+	net.Conn
+	said bytes.Buffer
+}
+
+func (r *replayed) Read(b []byte) (int, error) {
+	if r.said.Len() > 0 {
+		return r.said.Read(b)
+	}
+	return r.Conn.Read(b)
+}
+
 // Await returns when the client has said something.
 func Await(conn *net.TCPConn) error {
 	return peek(conn, make([]byte, 1), func([]byte) bool { return true })
@@ -59,9 +82,11 @@ func peek(conn *net.TCPConn, said []byte, enough func([]byte) bool) error {
 var errSeen = errors.New("seen")
 
 // parse reads a ClientHello as far as it goes. What is none is whole, too.
-func parse(said []byte) (protocols []string, whole bool) {
+func parse(said []byte) (protocols []string, whole bool) { return parseFrom(bytes.NewReader(said)) }
+
+func parseFrom(said io.Reader) (protocols []string, whole bool) {
 	seen := false
-	err := tls.Server(&transcript{said: bytes.NewReader(said)},
+	err := tls.Server(&transcript{said: said},
 		&tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			protocols, seen = hello.SupportedProtos, true
 			return nil, errSeen
@@ -70,7 +95,7 @@ func parse(said []byte) (protocols []string, whole bool) {
 }
 
 // transcript is a connection on which something was said and nothing listens.
-type transcript struct{ said *bytes.Reader }
+type transcript struct{ said io.Reader }
 
 func (t *transcript) Read(b []byte) (int, error)     { return t.said.Read(b) }
 func (*transcript) Write(b []byte) (int, error)      { return len(b), nil }
