@@ -86,6 +86,8 @@ type Config struct {
 	Recovered func(ctx context.Context, host *Host, shard uint64) error
 	// Withheld is a prefix of keys that nobody but Recovered writes until then: what rests on their last changes must not go on from older ones.
 	Withheld string
+	// Projections are what other peers may ask for in a Filter, by name.
+	Projections map[string]Projection
 	// Logger is where the host reports. Default slog.Default().
 	Logger *slog.Logger
 

@@ -90,3 +90,56 @@ func TestAWatchThatIsSentNothingKeepsUp(t *testing.T) {
 		t.Errorf("the watch has %d events instead of a mark at %v: %v", len(events), theirs, w.Err())
 	}
 }
+
+// TestFilterEitherAndProjection: the projection here is a value's first letter.
+func TestFilterEitherAndProjection(t *testing.T) {
+	holder, reader := holderAndReader(t, func(c *consensus.Config) {
+		c.Projections = map[string]consensus.Projection{"initial": func(value []byte) ([]byte, error) { return value[:1], nil }}
+	})
+	first := mustPut(t, holder, 1, "/first", "")
+	var last store.Revision
+	for _, put := range [][2]string{{"/p/a/1", "x1"}, {"/p/a/1", "x2"}, {"/p/a/1", "y2"}, {"/p/ab/1", "x1"}, {"/p/ab/1", "x mine"}, {"/p/c/1", "z"}} {
+		last = mustPut(t, holder, 1, put[0], put[1])
+	}
+	for name, test := range map[string]struct {
+		filter       consensus.Filter
+		list, events []string
+	}{
+		"either": {
+			consensus.Filter{Either: &consensus.Either{Prefixes: []string{"/p/a/", "/p/b/"}, Containing: []byte("mine")}},
+			[]string{"y2", "x mine"}, []string{"/p/a/1 >x1", "/p/a/1 >x2", "/p/a/1 >y2", "/p/ab/1 >x mine"},
+		},
+		"projection": {
+			consensus.Filter{Projection: "initial"},
+			[]string{"y", "x", "z"}, []string{"/p/a/1 >x", "/p/a/1 >y", "/p/ab/1 >x", "/p/c/1 >z"},
+		},
+		"exception": {
+			consensus.Filter{Projection: "initial", Except: "/p/ab/1"},
+			[]string{"y", "x mine", "z"}, []string{"/p/a/1 >x", "/p/a/1 >y", "/p/ab/1 >x1", "/p/ab/1 >x mine", "/p/c/1 >z"},
+		},
+		"unknown projection": {
+			consensus.Filter{Projection: "newer", Containing: []byte("2")},
+			[]string{"y2"}, []string{"/p/a/1 >x2", "/p/a/1 >y2"},
+		},
+	} {
+		test.filter.NoPrev = true
+		list, err := reader.List(within(t, timeout), 1, consensus.ListOptions{Prefix: "/p/", Filter: test.filter}, consensus.Linearizable)
+		var values []string
+		for _, kv := range list.KVs {
+			values = append(values, string(kv.Value))
+		}
+		if err != nil || !slices.Equal(values, test.list) {
+			t.Errorf("%s: the list has %q, want %q: %v", name, values, test.list, err)
+		}
+		w, err := reader.Watch(within(t, timeout), 1, consensus.WatchOptions{Prefix: "/p/", After: first, Filter: test.filter})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := changesUpTo(t, w, last); !slices.Equal(got, test.events) {
+			t.Errorf("%s: the watch has %q, want %q", name, got, test.events)
+		}
+	}
+	if kv, _, _, _ := holder.Get(within(t, timeout), 1, "/p/a/1", consensus.Local); string(kv.Value) != "y2" {
+		t.Errorf("the stored value is now %q", kv.Value)
+	}
+}

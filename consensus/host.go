@@ -99,7 +99,7 @@ func build(ctx context.Context, cfg Config, f *manifest.Dir) *Host {
 		client: client, catalog: catalog, replicas: replicas, peers: peers, clock: clock, peerClocks: clocks,
 		server: &server{
 			cfg: cfg, life: life, clock: clock, clocks: clocks, replicas: replicas, routes: routes, catalog: catalog,
-			beats: beats{history: cfg.History},
+			beats: beats{history: cfg.History}, projector: projector{projections: cfg.Projections},
 		},
 		reconciler: &reconciler{
 			cfg: cfg, changed: changed, dir: f, replicas: replicas, routes: routes, peers: peers, assignments: assignments, catalog: catalog,

@@ -29,13 +29,14 @@ const (
 // server answers other peers from the local replicas. It never passes a call
 // on: a peer that asks the wrong one is told so, with what is known here.
 type server struct {
-	cfg      Config
-	life     *lifetime
-	clock    *clock
-	clocks   *peerClocks
-	replicas *replicas
-	routes   *routes
-	catalog  *catalog
+	projector projector
+	cfg       Config
+	life      *lifetime
+	clock     *clock
+	clocks    *peerClocks
+	replicas  *replicas
+	routes    *routes
+	catalog   *catalog
 
 	listener net.Listener
 	grpc     *grpc.Server
@@ -207,7 +208,7 @@ func (s *server) list(c *call, stream grpc.ServerStream) error {
 	if err != nil {
 		return stream.SendMsg(s.fail(c.Shard, err))
 	}
-	for kvs := c.List.Filter.versions(res.KVs); len(kvs) > 0; {
+	for kvs := c.List.Filter.versions(res.KVs, &s.projector); len(kvs) > 0; {
 		n, size := 0, 0
 		for n < len(kvs) && size < listChunk {
 			size += len(kvs[n].Key) + len(kvs[n].Value)
@@ -254,7 +255,7 @@ func (s *server) watch(c *call, stream grpc.ServerStream) error {
 	}()
 	for {
 		events, err := sub.Next(stream.Context())
-		if events = c.Watch.Filter.events(events); len(events) > 0 { // beats tell the reader how far it has come without them
+		if events = c.Watch.Filter.events(events, &s.projector); len(events) > 0 { // beats report the position without them
 			reader.heard.Store(int64(events[len(events)-1].Revision))
 		}
 		if sendErr := sendEvents(stream, events); sendErr != nil {
