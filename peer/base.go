@@ -22,6 +22,7 @@ import (
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/liveness/lease"
 	"shoal/peer/ops/upgrade"
+	"shoal/peer/state/projection"
 	"shoal/peer/state/records"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
@@ -128,7 +129,7 @@ func (b *base) openStore(ctx context.Context) error {
 		Elapsed: b.Config.Machine.Elapsed, NoReadLeases: b.Config.NoReadLeases,
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
 		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
-		Recovered: b.recovered, Withheld: records.VolumeKeys, Bare: b.gossip.IsBare,
+		Recovered: b.recovered, Withheld: records.VolumeKeys, Bare: b.gossip.IsBare, Projections: projection.ForStore(),
 	})
 	if errors.Is(err, consensus.ErrDamaged) {
 		return fmt.Errorf("%w: nothing was changed; if other peers hold replicas of its shards, move %s away and start the peer again to resync "+

@@ -138,8 +138,8 @@ func (s *server) dataPlane(health *dataplane.ProxyHealth) *dataplane.DataPlane {
 		ownAddresses = net.InterfaceAddrs
 	}
 	return &dataplane.DataPlane{
-		Host: s.host, Node: s.Self.Name, PeerID: s.Self.ID, BehindNAT: s.Config.BehindNAT, Key: s.Self.WireGuard, Port: wireGuardPort,
-		Source: network.Pods.Gateway(), Second: s.second.Pods,
+		Host: s.host, Nodes: &s.nodeFeed, Node: s.Self.Name, PeerID: s.Self.ID, BehindNAT: s.Config.BehindNAT, Key: s.Self.WireGuard,
+		Port: wireGuardPort, Source: network.Pods.Gateway(), Second: s.second.Pods,
 		OwnAddresses: ownAddresses, Proxy: network.Proxy, Names: network.Names, Tunnel: network.Tunnel, SelfChanged: s.node.Changed,
 		Members: s.members, Records: s.records, Edge: &s.edge, Balancers: &s.edge.Balancers,
 		Excluded: &s.edge.Excluded, Health: health, Log: s.log,
@@ -148,7 +148,7 @@ func (s *server) dataPlane(health *dataplane.ProxyHealth) *dataplane.DataPlane {
 
 // policies keeps what this host's pods may reach, and who may reach them, in step with the store.
 func (s *server) policies() *dataplane.Policies {
-	return &dataplane.Policies{Host: s.host, Node: s.Self.Name, Enforcer: s.node.Network().Policies, Log: s.log}
+	return &dataplane.Policies{Host: s.host, Nodes: &s.nodeFeed, Node: s.Self.Name, Enforcer: s.node.Network().Policies, Log: s.log}
 }
 
 // packets keeps packets between pods as large as the links between the hosts take them.

@@ -28,13 +28,15 @@ import (
 	"shoal/mesh/vip"
 	"shoal/peer/pki"
 	"shoal/peer/state/feed"
+	"shoal/peer/state/projection"
 	"shoal/peer/state/records"
 )
 
 // DataPlane is the loop of one host.
 type DataPlane struct {
-	Host feed.Source
-	Node string // this host's
+	Host  feed.Source
+	Nodes *feed.Shared // see NodeFeed
+	Node  string       // this host's
 	// PeerID is this peer's. BehindNAT says that nobody can send it anything first.
 	PeerID    string
 	BehindNAT bool
@@ -85,6 +87,19 @@ type Edge interface {
 	SilentChanged()
 }
 
+// NodeFeed is the feed behind DataPlane.Nodes and Policies.Nodes. It delivers this host's Node whole, and of the others the projection.
+func NodeFeed(host feed.Source, node string, log *slog.Logger) *feed.Feed {
+	filter := projection.Node.Filter()
+	filter.Remote.Except = feed.Nodes + node
+	filter.Trim = func(o feed.Object) feed.Object {
+		if o.GetName() == node {
+			return o
+		}
+		return projection.Node.Trim(o)
+	}
+	return &feed.Feed{Host: host, Shard: consensus.MetaShard, Prefix: feed.Nodes, Filter: filter, Log: log}
+}
+
 // retryAfter is when something that the kernel refused is tried again.
 const retryAfter = time.Second
 
@@ -97,19 +112,20 @@ func (d *DataPlane) Run(ctx context.Context) error {
 		return nil // the peer is being stopped
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	follow := func(shard uint64, prefixes ...string) {
-		for _, prefix := range prefixes {
-			f := &feed.Feed{Host: d.Host, Shard: shard, Prefix: prefix, Log: d.Log, Apply: d.queue.From(shard, prefix)}
+	follow := func(shard uint64) {
+		// Services stay whole: leaders read them through Balancers.
+		for prefix, filter := range map[string]feed.Filter{feed.Services: {}, feed.EndpointSlices: projection.Slice.Filter()} {
+			f := &feed.Feed{Host: d.Host, Shard: shard, Prefix: prefix, Filter: filter, Log: d.Log, Apply: d.queue.From(shard, prefix)}
 			group.Go(func() error { return f.Run(ctx) })
 		}
 	}
-	follow(consensus.MetaShard, feed.Nodes)
+	d.Nodes.Follow(d.queue.From(consensus.MetaShard, feed.Nodes))
 	for _, shard := range shards {
-		follow(shard, feed.Services, feed.EndpointSlices)
+		follow(shard)
 	}
 	group.Go(func() error {
 		// What was empty when it was made cannot hold anything up: a new shard's feeds are not waited for.
-		return feed.NewDataShards(ctx, d.Host, shards, func(shard uint64) { follow(shard, feed.Services, feed.EndpointSlices) })
+		return feed.NewDataShards(ctx, d.Host, shards, follow)
 	})
 	group.Go(func() error {
 		for range d.Members.Subscribe(ctx) {

@@ -1,7 +1,6 @@
 package dataplane
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"log/slog"
@@ -14,7 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	policyv1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
@@ -22,6 +20,7 @@ import (
 	"shoal/consensus/store"
 	"shoal/mesh/policy"
 	"shoal/peer/state/feed"
+	"shoal/peer/state/projection"
 	"shoal/peer/state/records"
 )
 
@@ -29,7 +28,8 @@ import (
 // policies, and then those of this node and of the namespaces that its policies ask about.
 type Policies struct {
 	Host     feed.Source
-	Node     string // this host's
+	Nodes    *feed.Shared // see NodeFeed
+	Node     string       // this host's
 	Enforcer *policy.Enforcer
 	Log      *slog.Logger
 
@@ -42,26 +42,22 @@ type Policies struct {
 
 	// What follows belongs to the loop.
 	policies map[types.NamespacedName]struct{}
-	pods     map[uint64]*feed.Feed // by shard
-	wanted   atomic.Pointer[map[string]bool]
+	pods     map[uint64]*feed.Feed            // by shard
+	wanted   atomic.Pointer[consensus.Either] // the pods of some namespaces, and those of this node
 }
 
 // Run serves until ctx ends.
 func (p *Policies) Run(ctx context.Context) error {
 	p.queue, p.policies, p.pods = feed.NewQueue(), map[types.NamespacedName]struct{}{}, map[uint64]*feed.Feed{}
-	p.wanted.Store(&map[string]bool{})
+	p.wanted.Store(&consensus.Either{Containing: []byte(p.Node)})
 	var err error
 	if p.first, err = feed.AwaitDataShards(ctx, p.Host); err != nil {
 		return nil // the peer is being stopped
 	}
 	p.group, ctx = errgroup.WithContext(ctx)
-	for _, prefix := range meta {
-		f := &feed.Feed{Shard: consensus.MetaShard, Prefix: prefix}
-		if prefix == feed.ClusterPolicies {
-			f.Filter = feed.Filter{Decode: decodeClusterPolicy}
-		}
-		p.follow(ctx, f)
-	}
+	p.Nodes.Follow(p.queue.From(consensus.MetaShard, feed.Nodes))
+	p.follow(ctx, &feed.Feed{Shard: consensus.MetaShard, Prefix: feed.Namespaces})
+	p.follow(ctx, &feed.Feed{Shard: consensus.MetaShard, Prefix: feed.ClusterPolicies, Filter: feed.Filter{Decode: decodeClusterPolicy}})
 	begin := func(shard uint64) {
 		p.follow(ctx, &feed.Feed{Shard: shard, Prefix: feed.Policies})
 		p.mu.Lock()
@@ -184,18 +180,13 @@ func (p *Policies) followPods(ctx context.Context) (more bool) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	node := []byte(p.Node)
+	filter := projection.Pod.Filter()
+	filter.Either = p.wanted.Load
 	for _, shard := range p.shards {
 		if p.pods[shard] != nil {
 			continue
 		}
-		p.pods[shard] = &feed.Feed{Shard: shard, Prefix: feed.Pods, Filter: feed.Filter{
-			Value: func(key string, value []byte) bool {
-				namespace, _ := feed.NameOf(key, feed.Pods)
-				return (*p.wanted.Load())[namespace] || bytes.Contains(value, node)
-			},
-			Trim: trimPod,
-		}}
+		p.pods[shard] = &feed.Feed{Shard: shard, Prefix: feed.Pods, Filter: filter}
 		p.follow(ctx, p.pods[shard])
 		more = true
 	}
@@ -214,37 +205,19 @@ func (p *Policies) whole() bool {
 
 // widen follows the pods of further namespaces if policies ask about them, and reports whether they do.
 func (p *Policies) widen() bool {
-	before, now, more := *p.wanted.Load(), p.Enforcer.Wanted(), false
-	for namespace := range now {
-		more = more || !before[namespace]
+	before, more := p.wanted.Load(), false
+	now := consensus.Either{Containing: before.Containing}
+	for namespace := range p.Enforcer.Wanted() {
+		prefix := feed.Pods + namespace + "/"
+		now.Prefixes, more = append(now.Prefixes, prefix), more || !before.Selects(prefix, nil)
 	}
 	if !more {
 		return false // some that nobody asks about any more do no harm
 	}
+	slices.Sort(now.Prefixes)
 	p.wanted.Store(&now)
 	for _, f := range p.pods {
 		f.Reread()
 	}
 	return true
-}
-
-// trimPod leaves of a pod what policies ask about.
-func trimPod(o feed.Object) feed.Object {
-	pod, ok := o.(*corev1.Pod)
-	if !ok {
-		return o
-	}
-	trimmed := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID, ResourceVersion: pod.ResourceVersion, Labels: pod.Labels},
-		Spec:       corev1.PodSpec{HostNetwork: pod.Spec.HostNetwork},
-		Status:     corev1.PodStatus{Phase: pod.Status.Phase, PodIP: pod.Status.PodIP},
-	}
-	for _, containers := range [][]corev1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
-		for _, c := range containers {
-			if len(c.Ports) > 0 {
-				trimmed.Spec.Containers = append(trimmed.Spec.Containers, corev1.Container{Ports: c.Ports})
-			}
-		}
-	}
-	return trimmed
 }

@@ -83,11 +83,17 @@ func (f *Feed) Whole() bool {
 	return f.whole
 }
 
-// begin says that a list is about to be read.
-func (f *Feed) begin() {
+// begin says that a list is about to be read, and returns what other peers may leave out of it.
+func (f *Feed) begin() consensus.Filter {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.again = false
+	remote := f.Filter.Remote
+	remote.Containing, remote.NoPrev = f.Filter.Containing, true
+	if f.Filter.Either != nil {
+		remote.Either = f.Filter.Either()
+	}
+	return remote
 }
 
 // settle says that a list has been told.
@@ -121,8 +127,8 @@ func (f *Feed) Run(ctx context.Context) error {
 }
 
 func (f *Feed) follow(ctx context.Context) error {
-	f.begin()
-	list, err := f.list(ctx)
+	remote := f.begin()
+	list, err := f.list(ctx, remote)
 	if err != nil {
 		return fmt.Errorf("listing: %w", err)
 	}
@@ -130,8 +136,7 @@ func (f *Feed) follow(ctx context.Context) error {
 	f.settle()
 
 	watch, err := f.Host.Watch(ctx, f.Shard, consensus.WatchOptions{
-		Prefix: f.Prefix, After: list.Revision, Progress: f.Progress, Stay: true,
-		Filter: consensus.Filter{Containing: f.Filter.Containing, NoPrev: true},
+		Prefix: f.Prefix, After: list.Revision, Progress: f.Progress, Stay: true, Filter: remote,
 	})
 	if err != nil {
 		return fmt.Errorf("watching after %s: %w", list.Revision, err)
@@ -158,8 +163,8 @@ func (f *Feed) follow(ctx context.Context) error {
 
 // list reads what there is. A copy may be older than what was told before, as that of a replica that has just started: by it, what was made
 // since would be gone.
-func (f *Feed) list(ctx context.Context) (consensus.ListResult, error) {
-	wanted := consensus.ListOptions{Prefix: f.Prefix, Filter: consensus.Filter{Containing: f.Filter.Containing}}
+func (f *Feed) list(ctx context.Context, remote consensus.Filter) (consensus.ListResult, error) {
+	wanted := consensus.ListOptions{Prefix: f.Prefix, Filter: remote}
 	list, err := f.Host.List(ctx, f.Shard, wanted, consensus.Local)
 	if err == nil && list.Revision < f.told {
 		list, err = f.Host.List(ctx, f.Shard, wanted, consensus.Linearizable)

@@ -119,7 +119,7 @@ func TestAFeedDoesNotGoBack(t *testing.T) {
 	first := put("first")
 	f := &Feed{Host: hosts["c"], Shard: 1, Prefix: Pods}
 	polling.Until(t, 10*time.Millisecond, 30*time.Second, "c has the first", func(ctx context.Context) error {
-		list, err := f.list(ctx)
+		list, err := f.list(ctx, consensus.Filter{})
 		if err == nil && list.Revision < first {
 			err = fmt.Errorf("it is at %v", list.Revision)
 		}
@@ -130,11 +130,11 @@ func TestAFeedDoesNotGoBack(t *testing.T) {
 	f.told = put("second") // by a peer that it had read from before
 	short, stop := context.WithTimeout(ctx, time.Second)
 	defer stop()
-	if list, err := f.list(short); err == nil {
+	if list, err := f.list(short, consensus.Filter{}); err == nil {
 		t.Errorf("told up to %v, it goes back to %v", f.told, list.Revision)
 	}
 	network.Heal()
-	if list, err := f.list(ctx); err != nil || list.Revision < f.told || len(list.KVs) != 2 {
+	if list, err := f.list(ctx, consensus.Filter{}); err != nil || list.Revision < f.told || len(list.KVs) != 2 {
 		t.Errorf("told up to %v, it reads %d objects at %v: %v", f.told, len(list.KVs), list.Revision, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"shoal/consensus"
 	"shoal/consensus/store"
 )
 
@@ -26,6 +27,10 @@ type Filter struct {
 	Value func(key string, value []byte) bool
 	// Containing is a Value that other peers can judge before they send: the stored form has these bytes.
 	Containing []byte
+	// Either is a Value that other peers can judge, too, and that may change: see Feed.Reread.
+	Either func() *consensus.Either
+	// Remote is what else other peers may leave out. A local replica and an older peer do not, so Trim must do the same.
+	Remote consensus.Filter
 	// Trim leaves of an object what is wanted of it; nil keeps all.
 	Trim func(o Object) Object
 	// Decode reads custom resources; nil reads built-in kinds, as the function of that name.
@@ -35,7 +40,7 @@ type Filter struct {
 func (f Filter) key(key string) bool { return f.Key == nil || f.Key(key) }
 
 func (f Filter) value(key string, value []byte) bool {
-	return bytes.Contains(value, f.Containing) && (f.Value == nil || f.Value(key, value))
+	return bytes.Contains(value, f.Containing) && (f.Value == nil || f.Value(key, value)) && (f.Either == nil || f.Either().Selects(key, value))
 }
 
 // Mirror is what is known of a part of the store. It has one owner.
