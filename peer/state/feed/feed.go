@@ -149,11 +149,8 @@ func (f *Feed) follow(ctx context.Context) error {
 		var upTo store.Revision
 		for _, event := range events {
 			upTo = max(upTo, event.Revision)
-			if event.Progress {
-				continue
-			}
-			if c, ok := f.known.Update(event); ok {
-				changes = append(changes, c)
+			if !event.Progress {
+				changes = f.known.appendEvent(changes, event)
 			}
 		}
 		f.tell(changes, upTo)

@@ -60,10 +60,9 @@ func (m *Mirror) Replace(list []store.KV) []Change {
 		if !m.Filter.key(kv.Key) || !m.Filter.value(kv.Key, kv.Value) {
 			continue
 		}
-		old, had := before[kv.Key]
-		delete(before, kv.Key)
-		if had && old.GetResourceVersion() == kv.Mod.String() {
+		if old, had := before[kv.Key]; had && old.GetResourceVersion() == kv.Mod.String() {
 			m.objects[kv.Key] = old
+			delete(before, kv.Key)
 			continue
 		}
 		fresh = append(fresh, kv)
@@ -72,11 +71,30 @@ func (m *Mirror) Replace(list []store.KV) []Change {
 	for i, decoded := range m.readAll(fresh) {
 		if decoded != nil {
 			m.objects[fresh[i].Key] = decoded
-			changes = append(changes, Change{Key: fresh[i].Key, Object: decoded})
+			changes = appendChange(changes, before[fresh[i].Key], Change{Key: fresh[i].Key, Object: decoded})
 		}
+		delete(before, fresh[i].Key)
 	}
 	for key, old := range before {
 		changes = append(changes, Change{Key: key, Object: old, Gone: true})
+	}
+	return changes
+}
+
+// appendChange appends c, after the deletion of old if c is another object of the same name. A list hides that deletion, and so does a guest's
+// stream when it merges changes.
+func appendChange(changes []Change, old Object, c Change) []Change {
+	if old != nil && old.GetUID() != c.Object.GetUID() {
+		changes = append(changes, Change{Key: c.Key, Object: old, Gone: true})
+	}
+	return append(changes, c)
+}
+
+// appendEvent is Update for a feed.
+func (m *Mirror) appendEvent(changes []Change, event store.Event) []Change {
+	old := m.objects[event.Key]
+	if c, ok := m.Update(event); ok {
+		return appendChange(changes, old, c)
 	}
 	return changes
 }

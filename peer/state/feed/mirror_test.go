@@ -71,3 +71,22 @@ func TestAMirrorTellsEveryDifferenceOnce(t *testing.T) {
 		}
 	})
 }
+
+// TestMirrorReportsRecreation: loops keep pods by UID, so a pod whose deletion was missed must be reported gone before its successor.
+func TestMirrorReportsRecreation(t *testing.T) {
+	pod := func(uid string) []byte {
+		return fmt.Appendf(nil, `{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "db-0", "uid": %q}}`, uid)
+	}
+	m := Mirror{Log: slog.New(slog.DiscardHandler)}
+	changes := m.Replace([]store.KV{{Key: "k", Value: pod("a"), Mod: 1}})
+	changes = append(changes, m.Replace([]store.KV{{Key: "k", Value: pod("b"), Mod: 2}})...)
+	changes = m.appendEvent(changes, store.Event{Key: "k", Value: pod("b"), Revision: 3})
+	changes = m.appendEvent(changes, store.Event{Key: "k", Value: pod("c"), Revision: 4})
+	var got []string
+	for _, c := range changes {
+		got = append(got, fmt.Sprint(c.Object.GetUID(), " ", c.Gone))
+	}
+	if want := []string{"a false", "a true", "b false", "b false", "b true", "c false"}; !slices.Equal(got, want) {
+		t.Errorf("changes %q, want %q", got, want)
+	}
+}
