@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -123,22 +124,42 @@ func (l *Leader) judgeNodes(ctx context.Context, now time.Time) {
 	}
 	judged := l.judge.Look(l.view, l.Leases.Times(), timeout, l.failed(), now, now)
 	l.Leases.Judge(judged.Lost, judged.Nodes)
+	size := 1
+	if len(judged.Changes) > fewChanges {
+		size = nodeBatch
+	}
 	var last store.Revision
-	for _, change := range judged.Changes {
-		at, err := l.API.Commit(ctx, []placement.Change{change})
-		if err != nil {
-			if ctx.Err() == nil && !placement.Overtaken(err) {
-				l.Log.Warn("a node's condition could not be written", "node", change.Object.GetName(), "error", err)
-			}
-			continue
+	for batch := range slices.Chunk(judged.Changes, size) {
+		last = max(last, l.commit(ctx, batch))
+	}
+	l.await(ctx, last)
+}
+
+// When a site is lost, hundreds of nodes change at once. More than fewChanges are written in transactions of nodeBatch.
+const fewChanges, nodeBatch = 8, 64
+
+// commit writes changes as one transaction, or else one by one, so that one node cannot hold up the others.
+func (l *Leader) commit(ctx context.Context, changes []placement.Change) (last store.Revision) {
+	last, err := l.API.Commit(ctx, changes)
+	if err != nil && len(changes) > 1 {
+		for one := range slices.Chunk(changes, 1) {
+			last = max(last, l.commit(ctx, one))
 		}
-		last = max(last, at)
+		return last
+	}
+	if err != nil {
+		if ctx.Err() == nil && !placement.Overtaken(err) {
+			l.Log.Warn("a node's condition could not be written", "node", changes[0].Object.GetName(), "error", err)
+		}
+		return 0
+	}
+	for _, change := range changes {
 		if node, ok := change.Object.(*corev1.Node); ok && change.Verb == placement.UpdateStatus {
 			l.Log.Info("a node's readiness changed because of its "+
 				"lease", "node", node.Name, "ready", placement.NodeCondition(node, corev1.NodeReady).Status)
 		}
 	}
-	l.await(ctx, last)
+	return last
 }
 
 // await waits until the view's feed has reached a revision, for at most a second: by an older view the same would be decided again.
@@ -240,5 +261,21 @@ func (l *Leader) whoServes() []netip.AddrPort {
 			peers = append(peers, address)
 		}
 	}
-	return peers
+	return fewServers(peers)
+}
+
+// maxServers caps the endpoints of the kubernetes Service, of which every host receives every change.
+const maxServers = 100
+
+// fewServers chooses by rendezvous hash, so that a peer that comes or goes changes the choice by one endpoint at most. PURE.
+func fewServers(peers []netip.AddrPort) []netip.AddrPort {
+	if len(peers) <= maxServers {
+		return peers
+	}
+	names := make([]string, len(peers))
+	for i, peer := range peers {
+		names[i] = peer.String()
+	}
+	chosen := sets.New(relay.Order("kubernetes", names)[:maxServers]...)
+	return slices.DeleteFunc(peers, func(peer netip.AddrPort) bool { return !chosen.Has(peer.String()) })
 }
