@@ -7,6 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/internal/guest"
 )
 
 // HostPortsAnnotation is where a node lists the ports of its addresses that are taken by programs of the host and by pods' host ports, as
@@ -113,7 +115,8 @@ func (v *View) touchBalancers(old, o *corev1.Node) {
 // Outside is where clients from outside the cluster reach Services on a node.
 type Outside struct{ addresses, taken string }
 
-// Outside is where clients from outside reach Services on this node: its addresses, as long as it is ready.
+// Outside is where clients from outside reach Services on this node: its addresses, as long as it is ready. A guest has none: it
+// would get the traffic of all namespaces.
 // https://kubernetes.io/docs/reference/labels-annotations-taints/#node-kubernetes-io-exclude-from-external-load-balancers
 func (n *Node) Outside() Outside { return outside(n.Object) }
 
@@ -121,7 +124,7 @@ func (n *Node) Outside() Outside { return outside(n.Object) }
 func OutsideOf(o *corev1.Node) Outside { return outside(o) }
 
 func outside(o *corev1.Node) Outside {
-	if o == nil || lost(o) || readyStatus(o) != corev1.ConditionTrue {
+	if o == nil || guest.Is(o) || lost(o) || readyStatus(o) != corev1.ConditionTrue {
 		return Outside{}
 	}
 	taken, tells := o.Annotations[HostPortsAnnotation]

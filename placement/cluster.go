@@ -27,6 +27,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/internal/guest"
 )
 
 // Object is any API object: metadata and kind.
@@ -93,6 +95,10 @@ type View struct {
 	Budgets         Table[*policyv1.PodDisruptionBudget]
 	PodGroups       Table[*schedulingv1beta1.PodGroup]
 
+	guests          int // nodes
+	guestNamespaces guest.Namespaces
+	misplaced       map[types.NamespacedName]*Pod // see Misplaced
+
 	balancers balancers
 	devices   devices
 	aim       aim
@@ -128,6 +134,7 @@ func NewView() *View {
 		condemned:    map[types.NamespacedName]*Pod{},
 		members:      map[types.NamespacedName]map[string]*Pod{},
 		gated:        map[string]map[string]*Pod{},
+		misplaced:    map[types.NamespacedName]*Pod{},
 		imageNodes:   map[string]int{},
 		balancers:    balancers{own: map[types.NamespacedName]*corev1.Service{}},
 		dirty:        map[Ref]struct{}{},
@@ -183,7 +190,7 @@ func (v *View) Delete(obj Object) bool {
 func (v *View) put(obj Object) bool {
 	switch o := obj.(type) {
 	case *corev1.Namespace:
-		v.Namespaces.put(o)
+		v.putNamespace(o)
 	case *schedulingv1.PriorityClass:
 		v.PriorityClasses.put(o)
 	case *corev1.PersistentVolume:
@@ -248,6 +255,7 @@ func (v *View) put(obj Object) bool {
 func (v *View) remove(obj Object) (old Object, known bool) {
 	switch o := obj.(type) {
 	case *corev1.Namespace:
+		defer v.touchGuests(o.Name)
 		return removed(&v.Namespaces, o)
 	case *schedulingv1.PriorityClass:
 		return removed(&v.PriorityClasses, o)

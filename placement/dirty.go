@@ -212,7 +212,11 @@ func (v *View) touchPod(old, p *Pod) {
 			}
 		}
 	}
+	if old != nil {
+		delete(v.misplaced, old.Key())
+	}
 	if p != nil {
+		v.noteMisplaced(p)
 		key := p.Key()
 		if _, waits := v.pending[key]; waits {
 			v.mark(KindPod, key)
@@ -276,6 +280,7 @@ func (v *View) markAdopters(pod *corev1.Pod) {
 // touchNode marks whom a node's change bears on. A heartbeat that changes nothing marks nothing.
 func (v *View) touchNode(n *Node, old, o *corev1.Node) {
 	v.touchBalancers(old, o)
+	v.countGuest(old, o)
 	sameFace := old != nil && o != nil && n.Lost() == lost(old) &&
 		apiequality.Semantic.DeepEqual(old.Labels, o.Labels) &&
 		apiequality.Semantic.DeepEqual(old.Spec, o.Spec) && readyStatus(old) == readyStatus(o)

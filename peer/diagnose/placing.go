@@ -24,6 +24,7 @@ const maxHosts = 100
 // told as far as the user of p may see it. most is what a pod of the workload used at most; zero if that is not known.
 func (p *Snapshot) Placing(e *Explanation, pod *corev1.Pod, whole *Snapshot, most stats.Minute) {
 	view := whole.view()
+	view.LearnGuestNamespaces(p.GuestNamespaces)
 	e.Hosts = p.answers(view, pod, schedule.Explain(view, pod, p.At))
 	for _, help := range advice.For(view, pod, p.At) {
 		if told, may := p.tell(help, e, most); may {
@@ -38,6 +39,7 @@ func (p *Snapshot) Placing(e *Explanation, pod *corev1.Pod, whole *Snapshot, mos
 // Replay adds why a pod went to its host. then is the whole cluster just before it did, and bound the pod as it was written.
 func (p *Snapshot) Replay(e *Explanation, bound *corev1.Pod, then *Snapshot) {
 	view, node := then.view(), bound.Spec.NodeName
+	view.LearnGuestNamespaces(p.GuestNamespaces)
 	if _, waited := view.Pod(bound.Namespace, bound.Name); !waited && e.Workload.Kind == placement.KindPod {
 		e.Choice = "The pod names its node " + node + " in spec.nodeName."
 		return
@@ -91,7 +93,8 @@ func (p *Snapshot) answers(view *placement.View, pod *corev1.Pod, e schedule.Exp
 }
 
 // ofOneHost turns the scheduler's words about several into those about one.
-var ofOneHost = strings.NewReplacer("node(s) were unschedulable", "is cordoned", "node(s) didn't", "does not", "node(s) did not", "does not",
+var ofOneHost = strings.NewReplacer("node(s) were unschedulable", "is cordoned", "node(s) are guests", "is a guest",
+	"node(s) didn't", "does not", "node(s) did not", "does not",
 	"node(s) had", "has", "node(s) ", "", "(s)", "s")
 
 // loosened says of each constraint what doing without it is called, and what it costs.

@@ -7,6 +7,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/guest"
 	"shoal/peer/health/alerts"
 )
 
@@ -22,6 +23,8 @@ type Observed struct {
 	Conditions []alerts.Condition
 	// Gateway is the configuration that this peer's gateway serves; nil if the peer has none.
 	Gateway *Served
+	// GuestNamespaces is the setting guest-namespaces.
+	GuestNamespaces guest.Namespaces
 }
 
 // NewStale describes the loss of quorum.

@@ -16,7 +16,9 @@ import (
 
 const (
 	evictionComponent = "taint-eviction-controller"
-	deletionByTaint   = "DeletionByTaintManager" // reason of the condition DisruptionTarget
+	// Reasons of the condition DisruptionTarget.
+	deletionByTaint   = "DeletionByTaintManager"
+	deletionFromGuest = "GuestNotAllowed"
 )
 
 // pardonAfter is how long a pod that is to be ended for a reason of the cluster's keeps the condition that says so although nobody ends it.
@@ -30,7 +32,7 @@ type Evictions struct {
 }
 
 // PlanEvictions deletes the view's pods that must leave: from nodes with NoExecute taints when
-// their tolerations run out, from deleted nodes at once, and finished ones beyond the limit. Pods
+// their tolerations run out, from deleted nodes at once, from guests that their namespace may not use, and finished ones beyond the limit. Pods
 // on lost and unready nodes that may stay are marked not ready, and pods whose eviction never came
 // are no longer said to go. losses is what the same leader's earlier plans have noted, and takes in
 // what this one sees.
@@ -48,6 +50,7 @@ func PlanEvictions(v *placement.View, losses *Losses, o Options, now time.Time) 
 			e.delete(pod.Object, true, "DeletionByPodGC", "PodGC: node no longer exists")
 		}
 	}
+	e.leaveGuests()
 	e.collect()
 	e.pardon()
 	return e.Evictions
@@ -89,6 +92,25 @@ func (e *evictor) visit(n *placement.Node) {
 		}
 		if n.Ready() != corev1.ConditionTrue {
 			e.markNotReady(pod.Object)
+		}
+	}
+}
+
+// guestGrace is how long a new binding to a guest is left alone. The label or setting that allowed the binding is in the meta shard, and may reach
+// the leader after the pod.
+const guestGrace = 10 * time.Second
+
+// leaveGuests deletes the pods on guests whose namespace has not opted in. The deletion is graceful also on a lost node, where visit completes it.
+func (e *evictor) leaveGuests() {
+	for _, p := range e.view.Misplaced() {
+		pod, bound := p.Object, p.Object.CreationTimestamp.Time
+		if c := placement.PodCondition(pod, corev1.PodScheduled); c != nil && !c.LastTransitionTime.After(e.now.Add(guestGrace)) {
+			bound = later(bound, c.LastTransitionTime.Time)
+		}
+		if at := bound.Add(guestGrace); at.After(e.now) {
+			e.RecheckAt(at)
+		} else if !slices.ContainsFunc(e.Changes, func(c placement.Change) bool { return c.Object.GetUID() == pod.UID }) {
+			e.delete(pod, false, deletionFromGuest, e.view.GuestNamespaces().Refusal(pod.Namespace).Error())
 		}
 	}
 }
@@ -212,7 +234,10 @@ func (e *evictor) delete(pod *corev1.Pod, force bool, reason, message string) {
 	change := placement.Change{
 		Verb: placement.Delete, Object: pod, UID: pod.UID, Disruption: placement.Disrupted(reason, message, e.now),
 	}
-	if reason == deletionByTaint { // upstream's collector says nothing
+	switch reason { // upstream's collector says nothing
+	case deletionFromGuest:
+		change.Events = []placement.Event{{Regarding: pod, Type: corev1.EventTypeWarning, Reason: reason, Component: "node-controller", Message: message}}
+	case deletionByTaint:
 		change.Events = []placement.Event{{
 			Regarding: pod, Type: corev1.EventTypeNormal, Reason: "TaintManagerEviction", Component: evictionComponent,
 			Message: "Marking for deletion Pod " + pod.Namespace + "/" + pod.Name,

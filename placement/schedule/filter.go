@@ -14,6 +14,7 @@ import (
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 )
 
@@ -22,6 +23,7 @@ type verdict uint8
 
 const (
 	fitsSoFar verdict = iota
+	isGuest
 	isCordoned
 	isTainted
 	affinityMismatch
@@ -64,6 +66,17 @@ var verdictReasons = map[verdict]string{
 	isCordoned: reasonCordoned, isTainted: reasonTainted, affinityMismatch: reasonAffinity, featureMissing: reasonFeatures,
 }
 
+// reason is a verdict in words.
+func (b *batch) reason(v verdict) string {
+	if v != isGuest {
+		return verdictReasons[v]
+	}
+	if setting := b.view.GuestNamespaces().String(); setting != guest.NoNamespaces {
+		return "node(s) are guests and the namespace's labels don't match " + setting
+	}
+	return "node(s) are guests and the setting guest-namespaces is off"
+}
+
 // comparisonOperators are Lt and Gt in tolerations, an alpha feature in v1.37 that is off.
 const comparisonOperators = false
 
@@ -90,6 +103,7 @@ func toleratesCordon(pod *corev1.Pod) bool {
 
 // nodeRules are the pod's rules about nodes, parsed.
 type nodeRules struct {
+	useGuests  bool
 	uncordoned bool
 	selects    bool
 	required   nodeaffinity.RequiredNodeAffinity
@@ -97,8 +111,10 @@ type nodeRules struct {
 	demanding  bool
 }
 
-func rulesOf(pod *corev1.Pod) nodeRules {
+func (c *class) rules() nodeRules {
+	pod := c.pod.Object
 	r := nodeRules{
+		useGuests:  c.batch.view.MayUseGuests(pod.Namespace),
 		uncordoned: toleratesCordon(pod),
 		selects:    len(pod.Spec.NodeSelector) > 0 || pod.Spec.Affinity != nil && pod.Spec.Affinity.NodeAffinity != nil,
 		required:   nodeaffinity.GetRequiredNodeAffinity(pod),
@@ -115,6 +131,8 @@ func featuresOf(pod *corev1.Pod) (nodedeclaredfeatures.FeatureSet, bool) {
 
 func (r *nodeRules) early(pod *corev1.Pod, n *corev1.Node) verdict {
 	switch {
+	case !r.useGuests && guest.Is(n):
+		return isGuest
 	case n.Spec.Unschedulable && !r.uncordoned:
 		return isCordoned
 	case !tolerates(pod, n):
@@ -138,7 +156,7 @@ func (r *nodeRules) late(n *corev1.Node) verdict {
 
 // judgeNodes fills early, late and open.
 func (c *class) judgeNodes() {
-	rules := rulesOf(c.pod.Object)
+	rules := c.rules()
 	for slot := range c.batch.nodes {
 		n := c.batch.nodes[slot].Object
 		c.early[slot], c.late[slot] = rules.early(c.pod.Object, n), rules.late(n)
@@ -152,7 +170,7 @@ func (c *class) earlyVerdict(slot int) verdict {
 	if c.only == nil {
 		return c.early[slot]
 	}
-	rules := rulesOf(c.pod.Object)
+	rules := c.rules()
 	return rules.early(c.pod.Object, c.batch.nodes[slot].Object)
 }
 
@@ -160,7 +178,7 @@ func (c *class) lateVerdict(slot int) verdict {
 	if c.only == nil {
 		return c.late[slot]
 	}
-	rules := rulesOf(c.pod.Object)
+	rules := c.rules()
 	return rules.late(c.batch.nodes[slot].Object)
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -18,6 +19,7 @@ func (b *batch) signature(p *placement.Pod) string {
 	pod := p.Object
 	s := signer{buf: make([]byte, 0, 512)}
 	s.text(b.bearing(p))
+	s.text(strconv.FormatBool(b.view.MayUseGuests(pod.Namespace)))
 	s.number(int64(corev1helpers.PodPriority(pod)))
 	if pod.Spec.PreemptionPolicy != nil {
 		s.text(string(*pod.Spec.PreemptionPolicy))

@@ -79,7 +79,7 @@ func (t *trial) shift(p *placement.Pod, by int64) {
 func (t *trial) judge() objection {
 	c, n := t.class, &t.class.batch.nodes[t.slot]
 	if v := c.earlyVerdict(t.slot); v != fitsSoFar {
-		return objection{[]string{verdictReasons[v]}, true}
+		return objection{[]string{c.batch.reason(v)}, true}
 	}
 	if t.portTaken(n) {
 		return objection{[]string{reasonPorts}, false}
@@ -107,7 +107,7 @@ func (t *trial) judge() objection {
 		return objection{[]string{reason}, reason == reasonPodAffinity}
 	}
 	if v := c.lateVerdict(t.slot); v != fitsSoFar {
-		return objection{[]string{verdictReasons[v]}, true}
+		return objection{[]string{c.batch.reason(v)}, true}
 	}
 	return objection{}
 }

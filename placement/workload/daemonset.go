@@ -17,6 +17,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 )
 
@@ -208,7 +209,8 @@ func (d *daemonSet) fits(node *corev1.Node) (shouldRun, mayStay bool) {
 	if matches, _ := d.affinity.Match(node); !matches {
 		return false, false
 	}
-	shouldRun, mayStay = true, true
+	// Package repair evicts from guests, with a delay.
+	shouldRun, mayStay = !guest.Is(node) || d.view.MayUseGuests(d.seen.Namespace), true
 	for i := range node.Spec.Taints {
 		taint := &node.Spec.Taints[i]
 		if taint.Effect == corev1.TaintEffectPreferNoSchedule || slices.ContainsFunc(d.tolerations, func(t corev1.Toleration) bool {

@@ -17,6 +17,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/guest"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/placement"
@@ -61,6 +62,8 @@ type Leader struct {
 	budgets     budgets
 	devices     devices
 	rebalancing rebalancing
+	// guestNamespaces is the setting. Until it is known the default would evict pods that may stay.
+	guestNamespaces feed.Latest[guest.Namespaces]
 	// balancersAt and addressesAt are the versions of Balancers and Addresses that the view knows.
 	balancersAt, addressesAt int
 	queue                    *feed.Queue
@@ -99,8 +102,24 @@ func (l *Leader) Run(ctx context.Context) error {
 	}
 	group.Go(func() error { return l.devices.follow(ctx, l) })
 	group.Go(func() error { return l.rebalancing.follow(ctx, l) })
+	group.Go(func() error { return l.followGuestNamespaces(ctx) })
 	group.Go(func() error { return l.loop(ctx) })
 	return group.Wait()
+}
+
+// followGuestNamespaces keeps the setting up to date until ctx ends.
+func (l *Leader) followGuestNamespaces(ctx context.Context) error {
+	defer l.guestNamespaces.Follow(l.queue)()
+	l.records.FollowGuestNamespaces(ctx, func() {
+		l.persist(ctx, "cannot read the setting guest-namespaces", func() error {
+			setting, err := l.records.GuestNamespaces(ctx, consensus.Local)
+			if err == nil {
+				l.guestNamespaces.Set(setting)
+			}
+			return err
+		})
+	})
+	return nil
 }
 
 // decided reports whether a key holds a kind that decisions read.
@@ -122,7 +141,8 @@ func (l *Leader) loop(ctx context.Context) error {
 	for {
 		// Before all lists are there nothing is due: only they can wake the loop.
 		_, devices := l.devices.latest.Get()
-		listed := l.queue.Listed(l.Shard, feed.Registry) && l.queue.Listed(consensus.MetaShard, feed.Registry) && devices > 0
+		_, setting := l.guestNamespaces.Get()
+		listed := l.queue.Listed(l.Shard, feed.Registry) && l.queue.Listed(consensus.MetaShard, feed.Registry) && devices > 0 && setting > 0
 		var due <-chan time.Time
 		if listed {
 			due = time.After(l.untilNext(time.Now()))
@@ -161,6 +181,8 @@ func (l *Leader) turn(ctx context.Context) {
 	l.scales.tell(l.state.View())
 	l.budgets.tell(l.state)
 	l.rebalancing.tell(l.state)
+	setting, _ := l.guestNamespaces.Get()
+	l.state.View().LearnGuestNamespaces(setting)
 	l.tellBalancers()
 	if last := l.work(ctx, l.state.Begin(time.Now())); last > 0 {
 		l.await(ctx, l.Shard, last)

@@ -7,6 +7,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/consensus"
 	"shoal/mesh/membership"
 	"shoal/peer/diagnose"
 	"shoal/peer/health/alerts"
@@ -51,6 +52,9 @@ func (s State) Observe() diagnose.Observed {
 	if serving, err := s.serving(); err == nil {
 		observed.Gateway = serving.Edge.Served()
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout/5) // for a peer without a replica of the meta shard
+	defer cancel()
+	observed.GuestNamespaces, _ = s.Records.GuestNamespaces(ctx, consensus.Local) // the default will do for an explanation
 	return observed
 }
 

@@ -33,7 +33,7 @@ type Settings struct {
 func (s Settings) List(ctx context.Context) ([]adminapi.Setting, error) {
 	values := map[string]string{}
 	for _, read := range []func(context.Context) (map[string]string, error){s.shards, s.addressPool, s.second, s.Backups.settings, s.certifying,
-		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns, s.reload} {
+		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns, s.reload, s.guestNamespaces} {
 		some, err := read(ctx)
 		if err != nil {
 			return nil, err
@@ -98,6 +98,8 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 		return s.Records.ChangeSettings(ctx, func(all *records.Settings) { all.AwayLimit = d })
 	case adminapi.SettingRebalance:
 		return s.setRebalance(ctx, value, progress)
+	case adminapi.SettingGuestNamespaces:
+		return s.setGuestNamespaces(ctx, value, progress)
 	case adminapi.SettingDataShards:
 		n, err := strconv.Atoi(value)
 		if err != nil || n < 1 || n > store.MaxShard {
