@@ -6,6 +6,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shoal/peer/api/guestlimit"
+	"shoal/peer/daemon/guestcalls"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
 )
@@ -13,6 +15,7 @@ import (
 // guestCalls are all calls that a guest may make. A handler takes the guest's identity from transport.Caller, never from the request.
 func (s *server) guestCalls() *http.ServeMux {
 	calls := http.NewServeMux()
+	(&guestcalls.Server{Client: s.client, Records: s.records, Pods: s.api.Guests(), Now: s.clock.Now}).Handle(calls)
 	return calls
 }
 
@@ -21,7 +24,7 @@ func (s *server) serveGuests(ctx context.Context, group *errgroup.Group) error {
 	if err != nil {
 		return err
 	}
-	calls := s.guestCalls()
+	calls := guestlimit.Handler(transport.Caller, s.guestCalls())
 	group.Go(func() error { return transport.Serve(ctx, listener, calls, s.log) })
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"shoal/internal/mounts"
 	"shoal/mesh/drift"
 	"shoal/peer/api"
+	"shoal/peer/api/guestlimit"
 	"shoal/peer/api/keys"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/daemon/bootstrap"
@@ -153,7 +154,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	group.Go(func() error {
 		defer served()
 		s.api.WaitToServe(ctx)
-		return transport.Serve(ctx, s.link.API(), handler, s.log)
+		return transport.Serve(ctx, s.link.API(), guestlimit.Handler(guestlimit.ByCertificate, handler), s.log)
 	})
 	return nil
 }

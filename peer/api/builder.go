@@ -40,6 +40,7 @@ import (
 
 	"shoal/internal/informing"
 	"shoal/peer/api/access"
+	"shoal/peer/api/guestauth"
 	"shoal/peer/api/loopback"
 	"shoal/peer/api/sources"
 	"shoal/peer/api/storage"
@@ -119,13 +120,14 @@ func newBuilder(ctx context.Context, s *Server) (*builder, error) {
 		return nil, err
 	}
 	b.client, s.client, b.services = client, client, loopback.Services{Client: client}
-	if b.options, err = newOptions(ctx, b.config, client, b.admissionTimes); err != nil {
-		return nil, err
-	}
-	s.options = b.options
 	b.informers = informing.Typed{
 		SharedInformerFactory: informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(sources.Trim)),
 	}
+	s.guests = guestauth.New(s.config.Host, s.directory, client, b.informers)
+	if b.options, err = newOptions(ctx, b.config, client, b.admissionTimes, s.guests); err != nil {
+		return nil, err
+	}
+	s.options = b.options
 	if s.pods, err = sources.NewPods(s.config.Host, s.directory, s.config.Logger); err != nil {
 		return nil, err
 	}
@@ -153,7 +155,7 @@ func (b *builder) basics() error {
 		api = mountGroup(diagnose.Group, &b.server.answers, overTime{
 			now: b.aggregation.before(b.stores.long.Before(api)), stored: api, past: b.config.Past, clock: b.config.Host.Now, may: b.server.May,
 		})
-		api = beforeAdmin(&b.server.admin, api)
+		api = beforeAdmin(&b.server.admin, b.server.guests.NoteSecrets(api))
 		api = mountGroup(releaseapi.Group, &b.server.releases, api)
 		return deepStacks{genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c)}
 	}
@@ -216,7 +218,8 @@ func (b *builder) authorization() (err error) {
 	if err != nil {
 		return fmt.Errorf("authorization: %w", err)
 	}
-	all := b.server.access.Around(b.pods.Before(b.generic.Authorization.Authorizer), b.generic.RuleResolver)
+	upstream := b.generic.Authorization.Authorizer
+	all := b.server.access.Around(b.server.guests.Authorizer(b.pods.Before(upstream), upstream), b.generic.RuleResolver)
 	b.generic.Authorization.Authorizer, b.generic.RuleResolver, b.server.authorizer = all, all, all
 	return nil
 }

@@ -22,11 +22,13 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/noderestriction"
 
 	"shoal/peer/api/access"
+	"shoal/peer/api/guestauth"
 	"shoal/peer/api/loopback"
 )
 
 // newOptions fills in kube-apiserver's options. client reads service accounts, pods and secrets for tokens, times gets those of admission.
-func newOptions(ctx context.Context, config *Config, client kubernetes.Interface, times *admissionTimes) (options.CompletedOptions, error) {
+func newOptions(ctx context.Context, config *Config, client kubernetes.Interface, times *admissionTimes,
+	guests *guestauth.Guests) (options.CompletedOptions, error) {
 	var none options.CompletedOptions
 	o := options.NewOptions()
 	o.GenericServerRunOptions.AdvertiseAddress = config.AdvertiseAddress.Addr().AsSlice()
@@ -41,7 +43,7 @@ func newOptions(ctx context.Context, config *Config, client kubernetes.Interface
 	if err := authentication(o, config, client); err != nil {
 		return none, err
 	}
-	if err := admissionPlugins(o.Admission, config); err != nil {
+	if err := admissionPlugins(o.Admission, config, guests); err != nil {
 		return none, err
 	}
 	o.Admission.GenericAdmission.Decorators = admission.Decorators{times}
@@ -72,7 +74,7 @@ func authentication(o *options.Options, config *Config, client kubernetes.Interf
 	return nil
 }
 
-func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config) error {
+func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config, guests *guestauth.Guests) error {
 	o.GenericAdmission.EnablePlugins = []string{noderestriction.PluginName}
 	o.GenericAdmission.Plugins.Register(access.GuardName, func(io.Reader) (admission.Interface, error) { return access.NewGuard(config.Access), nil })
 	o.GenericAdmission.Plugins.Register(externalAddressesName, func(io.Reader) (admission.Interface, error) {
@@ -81,9 +83,10 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config) error {
 	o.GenericAdmission.Plugins.Register(podGroupsName, func(io.Reader) (admission.Interface, error) { return newPodGroups(config), nil })
 	o.GenericAdmission.Plugins.Register(readyNodesName, func(io.Reader) (admission.Interface, error) { return newReadyNodes(), nil })
 	o.GenericAdmission.Plugins.Register(nodeIdentityName, func(io.Reader) (admission.Interface, error) { return newNodeIdentity(), nil })
+	o.GenericAdmission.Plugins.Register(guestauth.PluginName, func(io.Reader) (admission.Interface, error) { return guests.Plugin(), nil })
 	o.GenericAdmission.Plugins.Register(annotationWarningsName, func(io.Reader) (admission.Interface, error) { return newAnnotationWarnings(), nil })
 	o.GenericAdmission.RecommendedPluginOrder = append(slices.Clone(o.GenericAdmission.RecommendedPluginOrder), access.GuardName,
-		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName, annotationWarningsName)
+		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName, guestauth.PluginName, annotationWarningsName)
 	// the plugin's only settings are flags
 	flags := pflag.NewFlagSet("admission", pflag.ContinueOnError)
 	defaulttolerationseconds.RegisterFlags(flags)

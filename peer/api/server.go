@@ -23,6 +23,7 @@ import (
 	"k8s.io/kubernetes/pkg/registry/core/rangeallocation"
 
 	"shoal/peer/api/access"
+	"shoal/peer/api/guestauth"
 	"shoal/peer/api/loopback"
 	"shoal/peer/api/sources"
 	"shoal/peer/api/storage"
@@ -42,6 +43,7 @@ type Server struct {
 	ports       *portBitmap
 	directory   *storage.Directory
 	pods        *sources.Pods
+	guests      *guestauth.Guests
 	aggregation *aggregation
 	served      []*apiregistrationv1.APIService
 	metadata    *sources.Metadata
@@ -109,6 +111,9 @@ func (s *Server) PodToken(ctx context.Context, namespace, account string,
 func (s *Server) GuardKubelet(node string, kubelet http.Handler) http.Handler {
 	return s.access.GuardKubelet(node, kubelet)
 }
+
+// Guests knows what belongs to a guest.
+func (s *Server) Guests() *guestauth.Guests { return s.guests }
 
 // Pods is the source of informers of pods.
 func (s *Server) Pods() *sources.Pods { return s.pods }

@@ -1,0 +1,152 @@
+package guestcalls
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/internal/guest"
+	"shoal/mesh/dualstack"
+	"shoal/peer/pki"
+	"shoal/peer/state/records"
+	"shoal/placement"
+	"shoal/placement/replvol"
+)
+
+// maxNodeSize bounds a guest's description of its Node, and the labels that a guest can pile up, in bytes of protobuf.
+const maxNodeSize = 64 << 10
+
+// ownAnnotations are those that a guest may set. None of them bears on another node.
+var ownAnnotations = []string{
+	placement.HostPortsAnnotation, records.MTUAnnotation, records.WireGuardPortAnnotation,
+	"csi.volume.kubernetes.io/nodeid", "volumes.kubernetes.io/controller-managed-attach-detach",
+}
+
+// writeNode creates or updates the guest's Node. The guest writes the rest of the status itself.
+func (s *Server) writeNode(ctx context.Context, caller pki.PeerRecord, sent *corev1.Node) (*corev1.Node, error) {
+	second, err := s.Records.Second(ctx)
+	if err != nil {
+		return nil, err
+	}
+	nodes := s.Client.CoreV1().Nodes()
+	stored, err := nodes.Get(ctx, caller.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		stored, err = nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	want, err := pin(caller, second.Pods, sent, stored)
+	if err != nil {
+		return nil, err
+	}
+	if stored == nil {
+		return nodes.Create(ctx, want, metav1.CreateOptions{})
+	}
+	status := want.Status
+	if !equality.Semantic.DeepEqual(stored.ObjectMeta, want.ObjectMeta) || !equality.Semantic.DeepEqual(stored.Spec, want.Spec) {
+		if stored, err = nodes.Update(ctx, want, metav1.UpdateOptions{}); err != nil {
+			return nil, err
+		}
+	}
+	if slices.Equal(stored.Status.Addresses, status.Addresses) && stored.Status.DaemonEndpoints == status.DaemonEndpoints {
+		return stored, nil
+	}
+	stored.Status.Addresses, stored.Status.DaemonEndpoints = status.Addresses, status.DaemonEndpoints
+	return nodes.UpdateStatus(ctx, stored, metav1.UpdateOptions{})
+}
+
+// pin returns the Node to store, from what the guest sent and from the stored Node, which is nil if there is none. What other peers trust comes from
+// the guest's record. second is the cluster's IPv6 CIDR for pods, if there is one.
+func pin(caller pki.PeerRecord, second netip.Prefix, sent, stored *corev1.Node) (*corev1.Node, error) {
+	if sent == nil || sent.Size() > maxNodeSize {
+		return nil, fmt.Errorf("a guest must describe its Node in at most %d KiB", maxNodeSize>>10)
+	}
+	node := stored.DeepCopy()
+	if node == nil {
+		node = &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: caller.Name},
+			Spec:       corev1.NodeSpec{Taints: sent.Spec.Taints, ProviderID: sent.Spec.ProviderID}, Status: sent.Status,
+		}
+	}
+	if node.Spec.PodCIDR == "" {
+		node.Spec.PodCIDR, node.Spec.PodCIDRs = caller.PodRange.String(), []string{caller.PodRange.String()}
+		if own := dualstack.Range(second, caller.PodRange); own.IsValid() {
+			node.Spec.PodCIDRs = append(node.Spec.PodCIDRs, own.String())
+		}
+	}
+	if node.Spec.PodCIDR != caller.PodRange.String() {
+		return nil, fmt.Errorf("the Node object has pod CIDR %s, this guest has %s: delete the object, and the guest re-creates it",
+			node.Spec.PodCIDR, caller.PodRange)
+	}
+	var err error
+	if node.Labels, err = labelsOf(caller, sent.Labels, node.Labels); err != nil {
+		return nil, err
+	}
+	node.Annotations = annotationsOf(caller, sent.Annotations, node.Annotations)
+	node.Status.Addresses = addressesOf(caller, sent)
+	node.Status.DaemonEndpoints = sent.Status.DaemonEndpoints
+	return node, nil
+}
+
+// labelsOf adds the labels that a guest gives itself. A stored label keeps its value: it may be an administrator's, who may keep pods off by it.
+func labelsOf(caller pki.PeerRecord, sent, stored map[string]string) (map[string]string, error) {
+	labels := map[string]string{}
+	maps.Copy(labels, sent)
+	delete(labels, guest.Label)
+	if err := guest.CheckLabels(labels); err != nil {
+		return nil, err
+	}
+	delete(labels, corev1.LabelTopologyZone)
+	maps.Copy(labels, stored)
+	if size := (&metav1.ObjectMeta{Labels: labels}).Size(); size > maxNodeSize && len(labels) > len(stored) {
+		return nil, fmt.Errorf("a guest cannot add labels to a Node that has %d KiB of them", size>>10)
+	}
+	maps.DeleteFunc(labels, func(key, _ string) bool { return strings.HasPrefix(key, replvol.LabelPrefix) }) // from when the peer was trusted
+	labels[guest.Label], labels[corev1.LabelHostname] = "true", caller.Name
+	if zone := cmp.Or(caller.Zone, stored[corev1.LabelTopologyZone]); zone != "" {
+		labels[corev1.LabelTopologyZone] = zone
+	}
+	return labels, nil
+}
+
+func annotationsOf(caller pki.PeerRecord, sent, stored map[string]string) map[string]string {
+	annotations := map[string]string{}
+	maps.Copy(annotations, stored)
+	for _, key := range []string{records.APIAnnotation, records.GatewayPortsAnnotation, replvol.OfferAnnotation} {
+		delete(annotations, key) // from when the peer was trusted
+	}
+	for _, key := range ownAnnotations {
+		if value, has := sent[key]; has {
+			annotations[key] = value
+		} else {
+			delete(annotations, key)
+		}
+	}
+	annotations[records.PeerAnnotation], annotations[records.WireGuardKeyAnnotation] = caller.PeerID, caller.WireGuard.String()
+	return annotations
+}
+
+// addressesOf is the advertised address of the guest's record, and an address of the other IP version if the record has that too.
+func addressesOf(caller pki.PeerRecord, sent *corev1.Node) []corev1.NodeAddress {
+	own := []netip.Addr{caller.Endpoint().Addr()}
+	for _, text := range placement.NodeAddresses(sent) {
+		if address, _ := netip.ParseAddr(text); len(own) == 1 && address.Is6() != own[0].Is6() && slices.Contains(caller.Addresses, address) {
+			own = append(own, address)
+		}
+	}
+	var addresses []corev1.NodeAddress
+	for _, address := range own {
+		addresses = append(addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: address.String()})
+	}
+	return append(addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: caller.Name})
+}

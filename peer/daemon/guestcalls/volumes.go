@@ -1,0 +1,142 @@
+package guestcalls
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-helpers/storage/ephemeral"
+	"k8s.io/component-helpers/storage/volume"
+
+	"shoal/peer/node"
+	"shoal/peer/pki"
+	"shoal/peer/transport/noderpc"
+	"shoal/peer/volume/reclaim"
+	"shoal/placement/replvol"
+	"shoal/runtime/volumes"
+)
+
+const maxPath = 4096
+
+// localClaim returns a claim of one of the guest's pods with its class, if the guest is to provision it. Otherwise the class is nil.
+func (s *Server) localClaim(ctx context.Context, guest string, in noderpc.GuestClaim) (*corev1.PersistentVolumeClaim, *storagev1.StorageClass, error) {
+	pods, err := s.Pods.Pods(ctx, guest, in.Namespace)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !slices.ContainsFunc(pods, func(pod *corev1.Pod) bool { return usesClaim(pod, in.Name) }) {
+		return nil, nil, fmt.Errorf("no pod of guest %s uses the claim %s/%s", guest, in.Namespace, in.Name)
+	}
+	claim, err := s.Client.CoreV1().PersistentVolumeClaims(in.Namespace).Get(ctx, in.Name, metav1.GetOptions{})
+	if err != nil || claim.UID != in.UID || claim.Spec.VolumeName != "" || claim.Spec.StorageClassName == nil || claim.DeletionTimestamp != nil ||
+		*claim.Spec.StorageClassName == "" {
+		return claim, nil, err
+	}
+	class, err := s.Client.StorageV1().StorageClasses().Get(ctx, *claim.Spec.StorageClassName, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		return claim, nil, nil
+	case err != nil:
+		return nil, nil, err
+	case class.Provisioner == replvol.Driver:
+		return nil, nil, fmt.Errorf("persistentvolumeclaim %q is of the replicated class %s, which guests cannot use", claim.Name, class.Name)
+	case class.Provisioner != node.Provisioner:
+		return claim, nil, nil
+	}
+	if chosen := claim.Annotations[volume.AnnSelectedNode]; chosen != "" && chosen != guest {
+		// A pod that names its node bypasses the scheduler, which would have replaced a deleted node.
+		if _, err := s.Client.CoreV1().Nodes().Get(ctx, chosen, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+			return nil, nil, fmt.Errorf("the annotation %s of persistentvolumeclaim %q selects node %s", volume.AnnSelectedNode, claim.Name, chosen)
+		}
+	}
+	return claim, class, nil
+}
+
+func usesClaim(pod *corev1.Pod, name string) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == name || v.Ephemeral != nil && ephemeral.VolumeClaimName(pod, &v) == name
+	})
+}
+
+func (s *Server) claim(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestClaim) (noderpc.GuestProvisioning, error) {
+	_, class, err := s.localClaim(ctx, caller.Name, in)
+	return noderpc.GuestProvisioning{Local: class != nil}, err
+}
+
+// createVolume builds the PersistentVolume itself. Only the directory is the guest's, and the node affinity keeps every other node from using it.
+func (s *Server) createVolume(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestClaim) (none struct{}, err error) {
+	claim, class, err := s.localClaim(ctx, caller.Name, in)
+	if err != nil {
+		return none, err
+	}
+	name := "pvc-" + string(claim.UID)
+	switch {
+	case class == nil && claim.Spec.VolumeName == name: // the response to an earlier call was lost
+		return none, nil
+	case class == nil:
+		return none, fmt.Errorf("persistentvolumeclaim %q is not for this guest to provision", claim.Name)
+	case !path.IsAbs(in.Path) || path.Clean(in.Path) != in.Path || path.Base(in.Path) != name || len(in.Path) > maxPath:
+		return none, fmt.Errorf("the directory of the volume must be an absolute path that ends in %s", name)
+	}
+	if err := volumes.CheckLocalClaim(&claim.Spec); err != nil {
+		return none, err
+	}
+	_, err = s.Client.CoreV1().PersistentVolumes().Create(ctx, node.LocalVolume(name, in.Path, caller.Name, claim, class), metav1.CreateOptions{})
+	if apierrors.IsAlreadyExists(err) {
+		return none, nil
+	}
+	return none, err
+}
+
+// reclaim says whether a released volume is due, and deletes its object once the guest has removed the directory.
+func (s *Server) reclaim(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestReclaim) (out noderpc.GuestReclaimed, err error) {
+	if in.Volume == nil {
+		return out, errors.New("the request names no volume")
+	}
+	stored, err := s.Client.CoreV1().PersistentVolumes().Get(ctx, in.Volume.Name, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		return out, nil
+	case err != nil:
+		return out, err
+	case !isLocalTo(stored, caller.Name):
+		return out, fmt.Errorf("persistentvolume %q is not a local volume of guest %s", stored.Name, caller.Name)
+	case stored.UID != in.Volume.UID || !in.Removed && stored.ResourceVersion != in.Volume.ResourceVersion:
+		return out, nil
+	}
+	if out.Due, err = s.due(ctx, stored, caller.Name, in.Removed); !out.Due || !in.Removed {
+		return out, err
+	}
+	err = s.Client.CoreV1().PersistentVolumes().Delete(ctx, stored.Name, *metav1.NewPreconditionDeleteOptions(string(stored.UID)))
+	if apierrors.IsNotFound(err) {
+		return out, nil
+	}
+	return out, err
+}
+
+// due applies the rules of the local provisioner. Nothing is left to keep of a volume whose directory is removed.
+func (s *Server) due(ctx context.Context, pv *corev1.PersistentVolume, guest string, removed bool) (bool, error) {
+	keep, err := s.Records.KeepDeleted(ctx)
+	if err != nil {
+		return false, err
+	}
+	if !removed && reclaim.Kept(pv, keep, s.Now()) {
+		if own, err := s.Client.CoreV1().Nodes().Get(ctx, guest, metav1.GetOptions{}); err != nil || reclaim.Kept(pv, keep, s.Now(), own) {
+			return false, err
+		}
+	}
+	return reclaim.Confirm(ctx, s.Client, pv)
+}
+
+// isLocalTo reports whether the local provisioner made a volume for a node.
+func isLocalTo(pv *corev1.PersistentVolume, name string) bool {
+	model := node.LocalVolume("", "", name, &corev1.PersistentVolumeClaim{}, &storagev1.StorageClass{})
+	return pv.Annotations[volume.AnnDynamicallyProvisioned] == node.Provisioner && equality.Semantic.DeepEqual(pv.Spec.NodeAffinity, model.Spec.NodeAffinity)
+}
