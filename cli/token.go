@@ -21,6 +21,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
 )
@@ -52,6 +53,7 @@ func (t *tokenCommand) secrets(root *grammar) (v1.SecretInterface, *rest.Config,
 type tokenCreateCommand struct {
 	TTL         time.Duration `name:"ttl" help:"How long the token is valid, at most a year." default:"24h"`
 	Description string        `help:"A note on the token's purpose."`
+	Guest       bool          `help:"Admit guests: hosts that run pods, but hold no cluster key and no replica."`
 	Quiet       bool          `short:"q" help:"Print only the token."`
 }
 
@@ -73,7 +75,11 @@ func (c *tokenCreateCommand) Run(ctx context.Context, root *grammar, std stdio.S
 		return err
 	}
 	expires := time.Now().Add(c.TTL)
-	if _, err := secrets.Create(ctx, kube.TokenSecret(token, expires, c.Description), metav1.CreateOptions{}); err != nil {
+	secret, host := kube.TokenSecret(token, expires, c.Description), "host"
+	if c.Guest {
+		secret, host = kube.GuestTokenSecret(token, expires, c.Description), "guest"
+	}
+	if _, err := secrets.Create(ctx, secret, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create the token: %w", err)
 	}
 	if c.Quiet {
@@ -86,7 +92,7 @@ func (c *tokenCreateCommand) Run(ctx context.Context, root *grammar, std stdio.S
 			address = stable[0]
 		}
 	}
-	_, err = fmt.Fprintf(std.Out, "On the next host, until %s:\n\n  peer join %s --token %s\n", expires.Format("2006-01-02 15:04 MST"),
+	_, err = fmt.Fprintf(std.Out, "On the next %s, until %s:\n\n  peer join %s --token %s\n", host, expires.Format("2006-01-02 15:04 MST"),
 		address, token)
 	return err
 }
@@ -136,11 +142,11 @@ func (tokenListCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 		return err
 	}
 	now := time.Now()
-	table := stdio.NewTable(std.Out, "ID", "EXPIRES", "LEFT", "DESCRIPTION")
+	table := stdio.NewTable(std.Out, "ID", "EXPIRES", "LEFT", "TRUST", "DESCRIPTION")
 	for i := range list.Items {
 		record, err := kube.ReadToken(&list.Items[i])
 		if err != nil {
-			table.Row(strings.TrimPrefix(list.Items[i].Name, bootstrapapi.BootstrapTokenSecretPrefix), "", "invalid", err.Error())
+			table.Row(strings.TrimPrefix(list.Items[i].Name, bootstrapapi.BootstrapTokenSecretPrefix), "", "invalid", "-", err.Error())
 			continue
 		}
 		expires, left := "never", "-"
@@ -150,7 +156,11 @@ func (tokenListCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 		if record.Expired(now) {
 			left = "expired"
 		}
-		table.Row(record.ID, expires, left, stdio.Dash(record.Description))
+		trust := adminapi.Trusted
+		if record.Guest {
+			trust = adminapi.Guest
+		}
+		table.Row(record.ID, expires, left, trust, stdio.Dash(record.Description))
 	}
 	return table.Print(std.Out)
 }

@@ -56,9 +56,9 @@ func (p *Peer) followKeys(ctx context.Context, group *errgroup.Group) error {
 	if err != nil {
 		return err
 	}
+	known := bootstrap.Known{Records: p.records, Members: p.members, Link: p.link, Clock: p.clock}
 	returning := &pki.ReturnServer{
-		Peer: p.Self, Version: p.Config.Version, Known: bootstrap.Known{Records: p.records, Members: p.members, Link: p.link}, Caller: transport.Caller,
-		Clock: p.clock, Logger: p.log,
+		Peer: p.Self, Version: p.Config.Version, Known: known, Guests: known, Caller: transport.Caller, Clock: p.clock, Logger: p.log,
 	}
 	group.Go(func() error { return transport.Serve(ctx, listener, returning.Handler(), p.log) })
 	group.Go(func() error { return p.revoked.Run(ctx, p.records) })

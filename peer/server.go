@@ -187,9 +187,9 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	if err := s.serveGuests(ctx, group); err != nil {
 		return err
 	}
-	leases := &heartbeat.Server{Table: s.leases, Peer: leaseholder{s}}
+	leases := &heartbeat.Server{Table: s.leases, Peer: leaseholder{s}, Guests: &guestLeases{server: s}}
 	leases.Handle(calls)
-	renewing, err := s.link.Listen(heartbeat.Service)
+	renewing, err := s.link.ListenFor(heartbeat.Service, transport.TrustedAndGuests)
 	if err != nil {
 		return err
 	}

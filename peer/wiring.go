@@ -124,6 +124,11 @@ func (s clusterAccess) HidesTokens() bool { return bootstrap.HashesSuffice(s.mem
 // Condemned implements access.Cluster.
 func (s clusterAccess) Condemned() bool { return s.Self.Cluster().Condemned() }
 
+// CheckGuestSupport implements access.Cluster.
+func (s clusterAccess) CheckGuestSupport(ctx context.Context) error {
+	return s.records.CheckGuestSupport(ctx)
+}
+
 // RefusePeer implements access.Cluster.
 func (s clusterAccess) RefusePeer(peer pki.PeerCertificate) error { return s.revoked.Refuse(peer) }
 

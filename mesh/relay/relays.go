@@ -64,7 +64,9 @@ func (r *Relay) keep(peerID string, session *yamux.Session) {
 		_ = before.Close()
 	}
 	r.Log.Debug("relaying for a peer", "peer", peerID)
-	<-session.CloseChan()
+	// Only the relay opens streams. Each that the other end opened would buffer a window of data that is never read.
+	_, _ = session.Accept()
+	_ = session.Close()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.guests[peerID] == session {
@@ -83,6 +85,9 @@ func (r *Relay) serveCalls(ctx context.Context, calls net.Listener) error {
 		if err != nil {
 			r.Log.Debug("cannot read a relay request", "from", conn.RemoteAddr(), "error", err)
 			return
+		}
+		if caller, is := conn.(interface{ Guest() bool }); is && caller.Guest() && wanted.kind != connection {
+			return // guests take no part in gossip
 		}
 		guest, err := r.lead(wanted)
 		answer := leads

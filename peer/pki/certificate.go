@@ -27,6 +27,7 @@ const (
 
 	nodesGroup = "system:nodes"
 	nodePrefix = "system:node:"
+	guestGroup = "shoal:guests" // guest.Group, whose package is too large for the small binaries
 
 	// The path of a certificate's URI is one of these, and the peer's ID.
 	trustedURI, guestURI = "/peer/", "/guest/"
@@ -66,7 +67,7 @@ func (c *Cluster) signPeer(now time.Time, public *ecdsa.PublicKey, id, name stri
 func (c *Cluster) signNode(now time.Time, public *ecdsa.PublicKey, name string, template *x509.Certificate) (*x509.Certificate, error) {
 	ca, caKey := c.shownCA()
 	now = within(ca, now)
-	template.Subject = pkix.Name{CommonName: nodePrefix + name, Organization: []string{nodesGroup}}
+	template.Subject.CommonName, template.Subject.Organization = nodePrefix+name, append(template.Subject.Organization, nodesGroup)
 	template.NotBefore, template.NotAfter = now.Add(-backdate), notAfter(ca, now, PeerCertificateLife)
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}

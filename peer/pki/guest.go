@@ -2,11 +2,15 @@ package pki
 
 import (
 	"cmp"
+	"crypto/ecdsa"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 )
@@ -46,7 +50,11 @@ func (c *Cluster) SignGuest(now time.Time, csr *x509.CertificateRequest, name st
 	if err != nil {
 		return nil, err
 	}
-	return c.signNode(now, public, name, &x509.Certificate{URIs: c.uri(guestURI, id)})
+	return c.signGuest(now, public, id, name)
+}
+
+func (c *Cluster) signGuest(now time.Time, public *ecdsa.PublicKey, id, name string) (*x509.Certificate, error) {
+	return c.signNode(now, public, name, &x509.Certificate{URIs: c.uri(guestURI, id), Subject: pkix.Name{Organization: []string{guestGroup}}})
 }
 
 // StateFor is what the guest with a certificate is given.
@@ -120,25 +128,55 @@ func (p *Peer) SetTrusted(trusted []Contact) error {
 	next := *state
 	next.Trusted = trusted
 	p.guest.Store(&next)
-	return writeGuest(p.dir, &next)
+	return p.saveGuest(&next)
 }
 
-// AdoptGuest takes a state into use, even if it could not be stored. A state from a peer with older keys is ignored.
-func (p *Peer) AdoptGuest(state *GuestState) error {
+// AdoptGuest takes a state into use, even if it could not be stored, and reports whether anything changed. A state from a peer with older keys is
+// ignored. The current certificate is kept until it is due by the cluster's clock, or of another CA.
+func (p *Peer) AdoptGuest(offered *GuestState) (changed bool, err error) {
 	p.renewal.Lock()
 	defer p.renewal.Unlock()
 	have := p.guest.Load()
-	if have == nil || state.ClusterID != have.ClusterID {
-		return fmt.Errorf("this peer is not a guest of cluster %s", state.ClusterID)
+	if have == nil || offered.ClusterID != have.ClusterID {
+		return false, fmt.Errorf("this peer is not a guest of cluster %s", offered.ClusterID)
 	}
-	if state.Generation < have.Generation {
-		return nil
+	if offered.Generation < have.Generation {
+		return false, nil
 	}
-	if err := p.useGuest(state); err != nil {
-		return fmt.Errorf("the cluster's response is unusable: %w", err)
+	_, leaf, err := offered.open(p.ID, p.Name)
+	if err != nil {
+		return false, fmt.Errorf("the cluster's response is unusable: %w", err)
 	}
-	return writeGuest(p.dir, state)
+	state := *offered
+	if slices.Equal(leaf.AuthorityKeyId, p.Certificate().Leaf.AuthorityKeyId) && !p.due(leaf.NotBefore.Add(backdate)) {
+		state.Certificate = have.Certificate
+	}
+	changed = state.Generation != have.Generation || !slices.Equal(state.Certificate, have.Certificate) || !slices.Equal(state.Trusted, have.Trusted)
+	if !changed && !p.unsaved {
+		return false, nil
+	}
+	if err := p.useGuest(&state); err != nil {
+		return false, err
+	}
+	return changed, p.saveGuest(&state)
 }
+
+func (p *Peer) saveGuest(state *GuestState) error {
+	err := writeGuest(p.dir, state)
+	p.unsaved = err != nil
+	return err
+}
+
+// MarkOutdated notes a sign that this guest's state is no longer the cluster's.
+func (p *Peer) MarkOutdated() {
+	select {
+	case p.outdated <- struct{}{}:
+	default:
+	}
+}
+
+// Outdated receives after MarkOutdated.
+func (p *Peer) Outdated() <-chan struct{} { return p.outdated }
 
 func (p *Peer) useGuest(state *GuestState) error {
 	cluster, leaf, err := state.open(p.ID, p.Name)
@@ -179,14 +217,25 @@ func writeGuest(dir string, state *GuestState) error {
 
 // CompleteGuest is Complete for a guest.
 func (p *Pending) CompleteGuest(now time.Time, state *GuestState, name string) (*Peer, error) {
-	cluster, _, err := state.open(p.ID, name)
+	m, err := p.writeGuest(state, name)
 	if err != nil {
-		return nil, fmt.Errorf("the cluster's response is unusable: %w", err)
-	}
-	m := manifestOf(cluster, p.ID, name)
-	m.Format, m.Sums = guestFormat, map[string]string{}
-	if err := writeGuest(p.dir(), state); err != nil {
 		return nil, err
 	}
 	return p.finish(now, m)
+}
+
+func (p *Pending) writeGuest(state *GuestState, name string) (manifest, error) {
+	cluster, _, err := state.open(p.ID, name)
+	if err != nil {
+		return manifest{}, fmt.Errorf("the cluster's response is unusable: %w", err)
+	}
+	m := manifestOf(cluster, p.ID, name)
+	m.Format, m.Sums = guestFormat, map[string]string{}
+	// An interrupted join with a trusted peer's token may have left keys here.
+	for _, file := range append([]string{keysFile, peerCertFile}, foundingFiles...) {
+		if err := os.RemoveAll(filepath.Join(p.dir(), file)); err != nil {
+			return m, err
+		}
+	}
+	return m, writeGuest(p.dir(), state)
 }

@@ -32,6 +32,8 @@ type Hello struct {
 	Time      time.Time `json:"time"`
 	// Links prove this cluster's CA to who knows an earlier one.
 	Links []Link `json:"links,omitempty"`
+	// Guests says that the peer knows guest tokens.
+	Guests bool `json:"guests,omitempty"`
 }
 
 // JoinRequest asks for membership. It is sent only to a server that proved to
@@ -54,14 +56,19 @@ type JoinRequest struct {
 	Keys int `json:"keys,omitempty"`
 	// Domains says that the joiner supports a custom cluster domain.
 	Domains bool `json:"domains,omitempty"`
+	// Guests says that the joiner can run as a guest, and beside guests. The token decides whether it becomes one.
+	Guests    bool `json:"guests,omitempty"`
+	BehindNAT bool `json:"behindNAT,omitempty"`
+	Witness   bool `json:"witness,omitempty"`
 }
 
-// JoinResponse makes the joiner a full peer.
+// JoinResponse makes the joiner a trusted peer, or has only Guest.
 type JoinResponse struct {
 	Cluster     *Cluster `json:"cluster"`     // with every shared secret
 	Certificate []byte   `json:"certificate"` // the joiner's, DER
 	// Members are gossip addresses, host:port, of peers believed alive.
-	Members []string `json:"members"`
+	Members []string    `json:"members"`
+	Guest   *GuestState `json:"guest,omitempty"`
 }
 
 // PeerRecord is what the cluster writes down about a peer that joins.
@@ -75,9 +82,16 @@ type PeerRecord struct {
 	Port      int
 	Joined    time.Time
 	Witness   bool `json:",omitempty"` // it only votes, and has no Node
-	Guest     bool `json:",omitempty"`
-	// PodRange is set for guests only. It is assigned with the record, and never changes.
-	PodRange netip.Prefix `json:",omitzero"`
+	// SupportsGuests is missing from the record of a peer whose version knows no guests.
+	SupportsGuests bool `json:",omitempty"`
+
+	// The other fields are set for guests only.
+	Guest     bool         `json:",omitempty"`
+	BehindNAT bool         `json:",omitempty"`
+	PodRange  netip.Prefix `json:",omitzero"`  // assigned with the record
+	TokenID   string       `json:",omitempty"` // that it joined with
+	Changed   time.Time    `json:",omitzero"`  // when its address or version last did
+	KnewCA    int          `json:",omitempty"` // Cluster.NewestCA when it stopped being a trusted peer
 }
 
 // Endpoint is the advertised address with the port.

@@ -39,6 +39,8 @@ type Joiner struct {
 	// address of the connection to the cluster, which other peers reach too.
 	Addresses []netip.Addr
 	Port      int
+	BehindNAT bool
+	Witness   bool
 	Now       func() time.Time // nil: time.Now
 	Dial      Dial             // nil: TCP
 }
@@ -103,7 +105,8 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 		return nil, err
 	}
 	defer conn.Close()
-	if err := j.checkHello(ctx, conn, address); err != nil {
+	hello, err := j.checkHello(ctx, conn, address)
+	if err != nil {
 		return nil, err
 	}
 	request, err := j.request(conn.Conn)
@@ -112,7 +115,19 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 	}
 	var response JoinResponse
 	if err := call(ctx, conn.client, http.MethodPost, address, joinPath, request, &response); err != nil {
+		var refused *Refusal
+		if errors.As(err, &refused) && refused.Reason == ReasonWrongToken && !hello.Guests {
+			refused.Message += fmt.Sprintf("; or it is a guest token, which peer %s of version %s does not know: upgrade all peers first",
+				hello.Name, hello.Version)
+		}
 		return nil, err
+	}
+	if response.Guest != nil {
+		peer, err := j.Pending.CompleteGuest(j.Now(), response.Guest, j.Name)
+		if err != nil {
+			return nil, err
+		}
+		return &Joined{Peer: peer, Advertise: request.Addresses[0]}, nil
 	}
 	if response.Cluster == nil || !slices.Contains(response.Cluster.pins(), PinOf(conn.ca)) {
 		return nil, fmt.Errorf("the peer at %s responded with the secrets of another cluster", address)
@@ -130,21 +145,21 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 
 // checkHello compares the clocks before the token's secret is told: a
 // certificate's validity means nothing to a host that has the wrong date.
-func (j Joiner) checkHello(ctx context.Context, conn *pinnedConn, address string) error {
+func (j Joiner) checkHello(ctx context.Context, conn *pinnedConn, address string) (Hello, error) {
 	var hello Hello
 	if err := call(ctx, conn.client, http.MethodGet, address, helloPath, nil, &hello); err != nil {
-		return err
+		return hello, err
 	}
 	now := j.Now()
 	if err := CheckClock(now, hello.Time); err != nil {
-		return err
+		return hello, err
 	}
 	leaf := conn.ConnectionState().PeerCertificates[0]
 	if within(conn.ca, now).After(leaf.NotAfter.Add(MaxClockDifference)) || now.Before(leaf.NotBefore.Add(-MaxClockDifference)) {
-		return fmt.Errorf("the certificate of the peer at %s is valid from %s to %s, and it is %s now", address, stamp(leaf.NotBefore),
+		return hello, fmt.Errorf("the certificate of the peer at %s is valid from %s to %s, and it is %s now", address, stamp(leaf.NotBefore),
 			stamp(leaf.NotAfter), stamp(now))
 	}
-	return nil
+	return hello, nil
 }
 
 func (j Joiner) request(conn *tls.Conn) (JoinRequest, error) {
@@ -163,7 +178,7 @@ func (j Joiner) request(conn *tls.Conn) (JoinRequest, error) {
 	return JoinRequest{
 		TokenID: j.Token.ID, TokenSecret: j.Token.Secret, Request: csr, Name: j.Name, Version: j.Version, Zone: j.Zone,
 		WireGuard: j.Pending.WireGuard.Public().String(), Time: j.Now(), Addresses: addresses, Port: j.Port,
-		Keys: formatVersion, Domains: true,
+		Keys: formatVersion, Domains: true, Guests: true, BehindNAT: j.BehindNAT, Witness: j.Witness,
 	}, nil
 }
 

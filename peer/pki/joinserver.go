@@ -38,6 +38,7 @@ type JoinServer struct {
 	Version string
 
 	Registry Registry
+	Guests   GuestJoins
 	Clock    Clock        // the cluster's
 	Logger   *slog.Logger // nil: slog.Default()
 
@@ -79,7 +80,7 @@ func (s *JoinServer) Handler() http.Handler {
 // hello is what anyone may know.
 func (p *Peer) hello(version string, now time.Time) Hello {
 	cluster := p.Cluster()
-	return Hello{ClusterID: cluster.ID, PeerID: p.ID, Name: p.Name, Version: version, Time: now, Links: cluster.links}
+	return Hello{ClusterID: cluster.ID, PeerID: p.ID, Name: p.Name, Version: version, Time: now, Links: cluster.links, Guests: true}
 }
 
 func reply(w http.ResponseWriter, status int, body any) {
@@ -104,9 +105,9 @@ func (s *JoinServer) serveJoin(w http.ResponseWriter, r *http.Request) {
 		reply(w, refused.status(), refused)
 		return
 	}
-	response, err := s.admit(r.Context(), request)
+	response, err := s.admit(r.Context(), request, source)
 	if err == nil {
-		s.logger().Info("peer joined", "name", request.Name, "source", source, "version", request.Version)
+		s.logger().Info("peer joined", "name", request.Name, "source", source, "version", request.Version, "guest", response.Guest != nil)
 		reply(w, http.StatusOK, response)
 		return
 	}
@@ -133,17 +134,21 @@ func sourceOf(r *http.Request) netip.Addr {
 
 // admit decides in the order that tells a stranger least: clock and token
 // first, then the request's own form, then the name.
-func (s *JoinServer) admit(ctx context.Context, request JoinRequest) (*JoinResponse, error) {
+func (s *JoinServer) admit(ctx context.Context, request JoinRequest, from netip.Addr) (*JoinResponse, error) {
 	now := s.Clock.Now()
 	if err := CheckClock(request.Time, now); err != nil {
 		return nil, err
 	}
-	if err := s.checkToken(ctx, request, now); err != nil {
+	token, err := s.checkToken(ctx, request, now)
+	if err != nil {
 		return nil, err
 	}
 	cluster := s.Peer.Cluster()
 	if err := s.checkKeys(ctx, cluster); err != nil {
 		return nil, err
+	}
+	if token.Guest {
+		return s.admitGuest(ctx, request, from, now)
 	}
 	if cluster.Generation > 0 && request.Keys < formatVersion {
 		return nil, refusal(ReasonTooOld,
@@ -207,18 +212,18 @@ func CopiedRefusal(peerID string) *Refusal {
 		peerID)
 }
 
-func (s *JoinServer) checkToken(ctx context.Context, request JoinRequest, now time.Time) error {
+func (s *JoinServer) checkToken(ctx context.Context, request JoinRequest, now time.Time) (TokenRecord, error) {
 	if !tokenIDPattern.MatchString(request.TokenID) {
-		return TokenRecord{}.Check(request.TokenID, request.TokenSecret, now)
+		return TokenRecord{}, TokenRecord{}.Check(request.TokenID, request.TokenSecret, now)
 	}
 	record, found, err := s.Registry.LookupToken(ctx, request.TokenID)
 	if err != nil {
-		return fmt.Errorf("look up the token: %w", err)
+		return record, fmt.Errorf("look up the token: %w", err)
 	}
 	if !found {
 		record = TokenRecord{}
 	}
-	return record.Check(request.TokenID, request.TokenSecret, now)
+	return record, record.Check(request.TokenID, request.TokenSecret, now)
 }
 
 // validate turns the request into the record of a peer.
@@ -257,6 +262,6 @@ func (r JoinRequest) validate(cluster *Cluster) (PeerRecord, *x509.CertificateRe
 	}
 	return PeerRecord{
 		PeerID: id, Name: r.Name, Version: r.Version, Zone: r.Zone,
-		WireGuard: wireGuard, Addresses: r.Addresses, Port: r.Port,
+		WireGuard: wireGuard, Addresses: r.Addresses, Port: r.Port, SupportsGuests: r.Guests,
 	}, csr, nil
 }

@@ -44,6 +44,8 @@ type Peer struct {
 	guest       atomic.Pointer[GuestState] // nil for a trusted peer
 	renewal     sync.Mutex                 // one change at a time, so that disk and memory agree
 	api         apiCertificate
+	outdated    chan struct{}
+	unsaved     bool // the guest's state could not be written; guarded by renewal
 }
 
 // Cluster is the peer's cluster with its keys as they are now.
@@ -54,7 +56,11 @@ func (p *Peer) Cluster() *Cluster { return p.cluster.Load() }
 // directory and what to do. An expired certificate is no error: the peer holds
 // the CA and signs itself a new one (see Renew).
 func Load(dataDir string, now time.Time) (*Peer, error) {
-	f, err := openDir(filepath.Join(dataDir, dirName))
+	return load(filepath.Join(dataDir, dirName), now)
+}
+
+func load(dir string, now time.Time) (*Peer, error) {
+	f, err := openDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +84,7 @@ func Load(dataDir string, now time.Time) (*Peer, error) {
 	if id != m.PeerID {
 		return nil, f.damaged(peerKeyFile, fmt.Errorf("it is the key of peer %s, not of %s", id, m.PeerID))
 	}
-	p := &Peer{ID: id, Name: m.Name, Founder: m.Founder, WireGuard: wireGuard, dir: f.path, key: key}
+	p := &Peer{ID: id, Name: m.Name, Founder: m.Founder, WireGuard: wireGuard, dir: f.path, key: key, outdated: make(chan struct{}, 1)}
 	if m.Format == guestFormat {
 		return p, p.loadGuest(f, m)
 	}

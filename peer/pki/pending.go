@@ -108,21 +108,25 @@ func (p *Pending) complete(now time.Time, cluster *Cluster, name string, leaf *x
 
 func (p *Pending) dir() string { return filepath.Join(p.dataDir, pendingName) }
 
-// finish writes the manifest, and makes the pending directory the identity.
-func (p *Pending) finish(now time.Time, m manifest) (*Peer, error) {
-	dir := p.dir()
-	f, err := openDir(dir)
+// writeManifest adds the sums of the peer's own keys.
+func (p *Pending) writeManifest(m manifest) error {
+	f, err := openDir(p.dir())
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if _, _, err := f.ownKeys(); err != nil {
-		return nil, err
+		return err
 	}
 	m.Sums[peerKeyFile], m.Sums[wireGuardFile] = f.sums[peerKeyFile], f.sums[wireGuardFile]
-	if err := m.write(dir); err != nil {
+	return m.write(f.path)
+}
+
+// finish makes the pending directory the identity.
+func (p *Pending) finish(now time.Time, m manifest) (*Peer, error) {
+	if err := p.writeManifest(m); err != nil {
 		return nil, err
 	}
-	if err := os.Rename(dir, filepath.Join(p.dataDir, dirName)); err != nil {
+	if err := os.Rename(p.dir(), filepath.Join(p.dataDir, dirName)); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	if err := syncDir(p.dataDir); err != nil {

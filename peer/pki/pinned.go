@@ -18,6 +18,8 @@ type caller struct {
 	service string
 	pins    []string         // of the CAs that the caller trusts
 	own     *tls.Certificate // proves who calls; nil: the service asks for none
+	// trusts, if set, judges the peer by its ID, in place of pins.
+	trusts func(PeerCertificate) bool
 }
 
 // pinnedConn is a connection to a peer of the pinned cluster, and a client that speaks HTTP over it and never opens another.
@@ -51,8 +53,13 @@ func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, err
 			if state.NegotiatedProtocol != c.service {
 				return fmt.Errorf("it does not speak the protocol %s", c.service)
 			}
-			pinned.ca, err = checkChain(state.PeerCertificates)
-			return err
+			if pinned.ca, err = checkChain(state.PeerCertificates); err != nil || c.trusts == nil {
+				return err
+			}
+			if peer, err := ParsePeer(state.PeerCertificates[0]); err != nil || !c.trusts(peer) {
+				return ErrForeignCluster
+			}
+			return nil
 		},
 	})
 	handshake, cancel := context.WithTimeout(ctx, connectTimeout)
@@ -62,6 +69,9 @@ func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, err
 		if errors.Is(err, ErrForeignCluster) {
 			return nil, err
 		}
+		if errors.Is(err, errGuestServer) {
+			return nil, fmt.Errorf("the peer at %s %w: give the address of a trusted peer", address, err)
+		}
 		if interrupted(err) {
 			return nil, Passing{fmt.Errorf("the server at %s is not a Shoal peer, or does not accept joins yet (%s): check the address and the port",
 				address, briefly(err))}
@@ -69,6 +79,9 @@ func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, err
 		return nil, fmt.Errorf("the server at %s is not a Shoal peer (%s): check the address and the port", address, briefly(err))
 	}
 	pinned.client = clientOver(pinned.Conn)
+	if c.trusts != nil {
+		return pinned, nil
+	}
 	if err := pinned.prove(handshake, c.pins, address); err != nil {
 		_ = raw.Close()
 		return nil, err
@@ -88,7 +101,7 @@ func (p *pinnedConn) prove(ctx context.Context, pins []string, address string) e
 	return follows(p.ca, pins, hello.Links)
 }
 
-var errGuestServer = errors.New("it is a guest, and only trusted peers admit hosts")
+var errGuestServer = errors.New("is a guest, and admits no hosts")
 
 // checkChain accepts a trusted peer's certificate with the CA that signed it, at any moment of its validity.
 func checkChain(chain []*x509.Certificate) (*x509.Certificate, error) {

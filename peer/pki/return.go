@@ -22,6 +22,8 @@ const (
 type Return struct {
 	Cluster *Cluster  `json:"cluster"`       // with its keys as they are now
 	Time    time.Time `json:"time,omitzero"` // by the cluster's clock; older versions do not say
+	// Guest is what a guest gets in place of Cluster.
+	Guest *GuestState `json:"guest,omitempty"`
 	Standing
 }
 
@@ -31,11 +33,13 @@ type Standing struct {
 	Incarnation uint64 `json:"incarnation,omitempty"`
 	// Elsewhere is the address at which another process answers with its key.
 	Elsewhere string `json:"elsewhere,omitempty"`
+	// Problem says why what a guest reported was not recorded.
+	Problem string `json:"problem,omitempty"`
 }
 
 // Known is what is known of a peer that comes back.
 type Known interface {
-	// OnRecord refuses peers that are not, or no more, written down as the cluster's.
+	// OnRecord refuses all but the cluster's trusted peers.
 	OnRecord(ctx context.Context, peerID string) error
 	// Standing is what else is known of a peer that calls from an address.
 	Standing(ctx context.Context, peerID string, from netip.Addr) Standing
@@ -46,7 +50,8 @@ type ReturnServer struct {
 	Peer    *Peer
 	Version string
 	// Known is what is known here of peers that come back.
-	Known Known
+	Known  Known
+	Guests GuestReturns
 	// Caller is the peer whose key the caller has proved to hold.
 	Caller func(*http.Request) string
 	Clock  Clock
@@ -59,22 +64,35 @@ func (s *ReturnServer) Handler() http.Handler {
 	mux.HandleFunc("GET "+helloPath, func(w http.ResponseWriter, _ *http.Request) {
 		reply(w, http.StatusOK, s.Peer.hello(s.Version, s.Clock.Now()))
 	})
-	mux.HandleFunc("GET "+returnPath, func(w http.ResponseWriter, r *http.Request) {
-		id := s.Caller(r)
-		if err := s.Known.OnRecord(r.Context(), id); err != nil {
+	mux.HandleFunc("GET "+returnPath, s.respond(s.serveTrusted))
+	mux.HandleFunc("POST "+guestReturnPath, s.respond(s.serveGuest))
+	return mux
+}
+
+func (s *ReturnServer) serveTrusted(_ http.ResponseWriter, r *http.Request) (*Return, error) {
+	id := s.Caller(r)
+	if err := s.Known.OnRecord(r.Context(), id); err != nil {
+		return nil, err
+	}
+	return &Return{Cluster: s.Peer.Cluster(), Time: s.Clock.Now(), Standing: s.Known.Standing(r.Context(), id, sourceOf(r))}, nil
+}
+
+func (s *ReturnServer) respond(serve func(http.ResponseWriter, *http.Request) (*Return, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		response, err := serve(w, r)
+		if err != nil {
 			var refused *Refusal
 			if !errors.As(err, &refused) {
 				refused = refusal(ReasonUnavailable, "the cluster's records cannot be read now: try again")
 			}
 			if r.Context().Err() == nil { // or it has its answer from another, or asks again
-				s.Logger.Warn("a rejoining peer was refused", "peer", id, "error", err)
+				s.Logger.Warn("a rejoining peer was refused", "peer", s.Caller(r), "error", err)
 			}
 			reply(w, refused.status(), refused)
 			return
 		}
-		reply(w, http.StatusOK, Return{Cluster: s.Peer.Cluster(), Time: s.Clock.Now(), Standing: s.Known.Standing(r.Context(), id, sourceOf(r))})
-	})
-	return mux
+		reply(w, http.StatusOK, response)
+	}
 }
 
 // RemovedRefusal says that a peer is not the cluster's any more.

@@ -106,6 +106,8 @@ type TokenRecord struct {
 	Description string
 	// Usable says that the token was meant for authentication.
 	Usable bool
+	// Guest tokens admit guests, and no trusted peers.
+	Guest bool
 }
 
 // Expired reports whether the token is over at now.

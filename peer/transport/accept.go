@@ -164,6 +164,11 @@ func (l *Link) deliver(conn *tls.Conn) error {
 		}
 		accepted.peer = peer
 	}
+	if accepted.Guest() && q.callers == TrustedAndGuests {
+		if err := l.admitGuest(accepted); err != nil {
+			return err
+		}
+	}
 	l.note(accepted)
 	if err := q.put(accepted); err != nil {
 		_ = accepted.Close()

@@ -16,15 +16,15 @@ import (
 func Serve(ctx context.Context, listener net.Listener, handler http.Handler, log *slog.Logger) error {
 	server := &http.Server{
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
-			if proven, ok := conn.(interface{ Guest() bool }); ok && proven.Guest() {
-				ctx = context.WithValue(ctx, guestCaller{}, true)
+			if proven, ok := conn.(*Conn); ok && proven.Guest() {
+				ctx = context.WithValue(ctx, guestCaller{}, proven)
 			}
 			if proven, ok := conn.(interface{ PeerID() string }); ok {
 				return WithCaller(ctx, proven.PeerID())
 			}
 			return ctx
 		},
-		Handler: endStreams(ctx, handler), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		Handler: endStreams(ctx, limitGuests(handler)), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
 		// Not ctx: a write must not be cut off because the peer that took it in is being stopped.
 		BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) },
 		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelDebug),
@@ -74,11 +74,6 @@ func Caller(r *http.Request) string {
 	id, _ := r.Context().Value(caller{}).(string)
 	return id
 }
-
-type guestCaller struct{}
-
-// CallerIsGuest reports whether a guest makes a request.
-func CallerIsGuest(r *http.Request) bool { return r.Context().Value(guestCaller{}) != nil }
 
 // answerTimeout is how long a peer that is being stopped goes on answering what it was asked before.
 const answerTimeout = 5 * time.Second

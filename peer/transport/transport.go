@@ -106,6 +106,7 @@ type Link struct {
 	mu       sync.Mutex
 	services map[string]*queue
 	conns    map[*Conn]struct{} // between peers, as long as they are open
+	quotas   map[quotaKey]*quota
 }
 
 // Open binds the port. A port in use is said so, with the flag to change it.
@@ -122,7 +123,7 @@ func Open(config Config) (*Link, error) {
 	l := &Link{
 		config: config, tcp: listener, closed: make(chan struct{}),
 		slots:    slots{max: config.MaxHandshakes, maxPerSource: config.MaxHandshakesPerSource, taken: map[netip.Addr]int{}},
-		services: map[string]*queue{}, conns: map[*Conn]struct{}{},
+		services: map[string]*queue{}, conns: map[*Conn]struct{}{}, quotas: map[quotaKey]*quota{},
 	}
 	l.api = newQueue(listener.Addr(), apiQueueLength, func() {})
 	return l, nil
@@ -219,13 +220,12 @@ type Conn struct {
 	peer    pki.PeerCertificate
 	service string
 	link    *Link
+	quota   *quota // nil unless a guest has called
 }
 
 // Close implements net.Conn.
 func (c *Conn) Close() error {
-	c.link.mu.Lock()
-	delete(c.link.conns, c)
-	c.link.mu.Unlock()
+	c.link.forget(c)
 	return c.Conn.Close()
 }
 
@@ -253,9 +253,7 @@ func (c *Conn) Surrender(secretSize int) (net.Conn, []byte, error) {
 	if err != nil {
 		return nil, nil, errors.Join(err, c.Close())
 	}
-	c.link.mu.Lock()
-	delete(c.link.conns, c)
-	c.link.mu.Unlock()
+	c.link.forget(c)
 	return c.NetConn().(wholeConn).Conn, secret, nil
 }
 
@@ -264,6 +262,15 @@ func (l *Link) note(c *Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.conns[c] = struct{}{}
+}
+
+func (l *Link) forget(c *Conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, open := l.conns[c]; open && c.quota != nil {
+		c.quota.conns--
+	}
+	delete(l.conns, c)
 }
 
 // EndRefused closes the connections of peers that would not be let in now.

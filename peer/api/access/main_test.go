@@ -1,6 +1,7 @@
 package access_test
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,8 @@ var (
 	admin  kubernetes.Interface
 	// condemned says that the cluster replaces keys that are known outside of it.
 	condemned atomic.Bool
+	// olderPeer says that a peer's version knows no guests.
+	olderPeer atomic.Bool
 	// removedPeers has the IDs of peers that have left.
 	removedPeers sync.Map
 )
@@ -34,6 +37,13 @@ type hidingTokens struct{}
 func (hidingTokens) HidesTokens() bool { return true }
 func (hidingTokens) Condemned() bool   { return condemned.Load() }
 func (hidingTokens) Revoked()          {}
+
+func (hidingTokens) CheckGuestSupport(context.Context) error {
+	if olderPeer.Load() {
+		return errors.New("older: alpha")
+	}
+	return nil
+}
 
 func (hidingTokens) RefusePeer(peer pki.PeerCertificate) error {
 	if _, removed := removedPeers.Load(peer.PeerID); removed {

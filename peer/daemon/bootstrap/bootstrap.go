@@ -38,11 +38,25 @@ type Entry struct {
 	log         *slog.Logger
 	retrier     *Retrier
 	alone       bool // no majority has answered, and this host goes on by what it knew
+
+	confirmed    bool // a trusted peer recorded this guest at its start
+	guestProblem atomic.Pointer[string]
 }
 
 // Enter makes or loads who this peer is, and where it is. It waits for what may come by itself, such as the first host of a cluster, and says so. An
 // error that comes again with every start is a [Final] one.
 func Enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, error) {
+	e, err := enter(ctx, cfg, retrier)
+	if errors.Is(err, ErrTrustChanged) {
+		return enter(ctx, cfg, retrier)
+	}
+	return e, err
+}
+
+func enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, error) {
+	if err := finishDemotion(cfg); err != nil {
+		return nil, err
+	}
 	e := &Entry{Config: cfg, Seeds: cfg.Addresses, log: cfg.Logger, retrier: retrier}
 	err := e.retrier.until(ctx, func() (err error) {
 		e.Start, e.Self, err = howToStart(ctx, cfg, time.Now())
@@ -142,10 +156,8 @@ func (e *Entry) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	joiner := pki.Joiner{
-		Token: token, Pending: pending, Name: e.Config.Name, Version: e.Config.Version, Zone: e.Config.Zone, Port: e.Config.Port,
-		Dial: e.Config.Machine.Network().Dial,
-	}
+	joiner := e.host()
+	joiner.Token, joiner.Pending = token, pending
 	if e.Config.Advertise != "" {
 		joiner.Addresses = []netip.Addr{netip.MustParseAddr(e.Config.Advertise)}
 	}
@@ -159,10 +171,15 @@ func (e *Entry) join(ctx context.Context) error {
 	}
 	e.Self, e.Address = joined.Peer, joined.Advertise
 	e.Seeds = append(e.Seeds, joined.Members...)
+	if e.Self.Guest() {
+		if err := e.joinedAsGuest(token); err != nil {
+			return err
+		}
+	}
 	if err := checkDomain(e.Config, e.Self); err != nil {
 		return Final{errors.Join(err, e.settleIn(0))}
 	}
-	e.log.Info("joined the cluster", "cluster", e.Self.Cluster().ID, "peer", e.Self.ID, "name", e.Self.Name)
+	e.log.Info("joined the cluster", "cluster", e.Self.Cluster().ID, "peer", e.Self.ID, "name", e.Self.Name, "guest", e.Self.Guest())
 	return e.settleIn(0)
 }
 
@@ -171,6 +188,9 @@ func (e *Entry) resume(ctx context.Context) error {
 		return err
 	}
 	e.Seeds = append(e.Seeds, e.Config.Dir().Seeds()...)
+	if e.Self.Guest() {
+		return e.resumeGuest(ctx)
+	}
 	former := make(chan string, 1)
 	go func() { former <- e.askFormer(ctx) }()
 	now := time.Now()

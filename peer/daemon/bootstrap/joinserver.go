@@ -41,14 +41,16 @@ type JoinServer struct {
 // Serve lets them in until ctx ends.
 func (d *JoinServer) Serve(ctx context.Context, listener net.Listener) error {
 	coming := &arrivals{arrived: d.arrived, limit: func() int { return max(leastAtOnce, len(d.Members.Alive())/4) }}
-	server := &pki.JoinServer{Peer: d.Self, Version: d.Version, Clock: d.Clock, Logger: d.Log, Registry: registry{d, coming}}
+	guests := &arrivals{arrived: d.arrived, limit: func() int { return guestsAtOnce }}
+	r := registry{d, coming, guests}
+	server := &pki.JoinServer{Peer: d.Self, Version: d.Version, Clock: d.Clock, Logger: d.Log, Registry: r, Guests: r}
 	return server.Run(ctx, listener)
 }
 
 // registry is pki.Registry over the cluster's records.
 type registry struct {
 	*JoinServer
-	coming *arrivals
+	coming, guests *arrivals
 }
 
 // NameTaken implements pki.Registry.
@@ -65,7 +67,10 @@ func (r registry) RegisterPeer(ctx context.Context, record pki.PeerRecord) error
 	if err := r.coming.wait(ctx, record.Name); err != nil {
 		return err
 	}
-	err := r.Records.Register(ctx, r.JoinServer.Members.IsAlive, record)
+	err := r.checkVersion(ctx, record)
+	if err == nil {
+		err = r.Records.Register(ctx, r.JoinServer.Members.IsAlive, record)
+	}
 	if err != nil {
 		r.coming.forget(record.Name)
 	}
@@ -73,6 +78,23 @@ func (r registry) RegisterPeer(ctx context.Context, record pki.PeerRecord) error
 		return pki.NameTakenRefusal(record.Name)
 	}
 	return err
+}
+
+// checkVersion refuses a host whose API would accept guests as ordinary nodes.
+func (r registry) checkVersion(ctx context.Context, record pki.PeerRecord) error {
+	if record.SupportsGuests {
+		return nil
+	}
+	if has, err := r.Records.HasGuests(ctx, consensus.Linearizable); err != nil || !has {
+		return err
+	}
+	return &pki.Refusal{Reason: pki.ReasonTooOld, Message: fmt.Sprintf(
+		"this cluster has guests, and version %s of this host does not support them: install the version of the other peers (%s)", record.Version, r.Version)}
+}
+
+// Contacts implements pki.GuestJoins.
+func (r registry) Contacts(ctx context.Context) ([]pki.Contact, error) {
+	return r.Records.Contacts(ctx, r.JoinServer.Members.Address)
 }
 
 // Members implements pki.Registry.

@@ -22,7 +22,7 @@ func (e *Entry) comeBack(ctx context.Context, now time.Time) (pki.Return, error)
 		if err != nil {
 			return pki.Return{}, err
 		}
-		if foreign := e.Self.CheckToken(token); foreign != nil {
+		if foreign := e.Self.CheckToken(token); foreign != nil && token.ID != e.Config.Dir().UsedToken() {
 			told, err := e.ask(ctx, e.Config.Addresses, token)
 			if err != nil || told.Cluster == nil {
 				return told, errors.Join(foreign, err)
@@ -51,8 +51,11 @@ func (e *Entry) comeBack(ctx context.Context, now time.Time) (pki.Return, error)
 }
 
 // NoteRemoved writes down that the cluster does not count this peer among its own any more, and returns what the user is told, now and at every
-// later start.
+// later start. A peer that was removed in order to become a guest gets ErrTrustChanged.
 func (e *Entry) NoteRemoved() error {
+	if !e.Self.Guest() && pki.HasStagedGuest(e.Config.DataDir) {
+		return errors.Join(ErrTrustChanged, e.Config.Dir().Set(datadir.Demoted))
+	}
 	return errors.Join(errRemoved(e.Config), e.Config.Dir().Set(datadir.Removed))
 }
 

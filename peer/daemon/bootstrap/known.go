@@ -15,6 +15,7 @@ type Known struct {
 	Records *records.Records
 	Members *membership.Membership
 	Link    *transport.Link
+	Clock   pki.Clock // the cluster's
 }
 
 var _ pki.Known = Known{}
@@ -37,7 +38,11 @@ func (k Known) Standing(ctx context.Context, peerID string, from netip.Addr) pki
 }
 
 func (k Known) answers(ctx context.Context, peerID string) bool {
-	conn, err := k.Link.Dial(ctx, peerID, pki.ReturnService)
+	return k.serves(ctx, peerID, pki.ReturnService)
+}
+
+func (k Known) serves(ctx context.Context, peerID, service string) bool {
+	conn, err := k.Link.Dial(ctx, peerID, service)
 	if err == nil {
 		_ = conn.Close()
 	}

@@ -119,15 +119,21 @@ func checkResume(ctx context.Context, c config.Config, self *pki.Peer) error {
 		if err != nil {
 			return err
 		}
-		if foreign := self.CheckToken(token); foreign != nil {
+		if foreign := self.CheckToken(token); foreign != nil && token.ID != c.Dir().UsedToken() {
 			for _, address := range c.Addresses {
 				// After its keys were stolen, a cluster has a CA that only a new token proves.
+				if self.Guest() && self.ProvesCluster(ctx, c.Machine.Network().Dial, address, token) {
+					return nil
+				}
 				if _, err := self.Returned(ctx, c.Machine.Network().Dial, address, token); err == nil {
 					return nil
 				}
 			}
 			return foreign
 		}
+	}
+	if self.Guest() {
+		return nil // it knows its peers by ID, also after their CA was replaced
 	}
 	return checkSeeds(ctx, c, self)
 }

@@ -9,6 +9,7 @@ import (
 
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
+	"shoal/peer/transport"
 )
 
 // A detour reaches peers to which nobody can connect, and makes this one reachable if it is one of them (mesh/relay).
@@ -70,11 +71,11 @@ func (g *Gossip) runDetour(ctx context.Context, group *errgroup.Group) error {
 		group.Go(func() error { return home.Run(ctx) })
 		return nil
 	}
-	homes, err := g.link.Listen(relay.HomeService)
+	homes, err := g.link.ListenFor(relay.HomeService, transport.TrustedAndGuests)
 	if err != nil {
 		return err
 	}
-	calls, err := g.link.Listen(relay.CallService)
+	calls, err := g.link.ListenFor(relay.CallService, transport.TrustedAndGuests)
 	if err != nil {
 		return err
 	}

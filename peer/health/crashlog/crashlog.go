@@ -21,6 +21,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 )
 
 const (
@@ -119,5 +120,16 @@ func Read(stateDir string) (r Report) {
 			break // what follows are traces
 		}
 	}
+	return r
+}
+
+// Printable bounds a report from an untrusted host, and removes the control characters that a terminal would act on.
+func (r Report) Printable() Report {
+	r.Said = strings.Map(func(c rune) rune {
+		if !unicode.IsPrint(c) {
+			return -1
+		}
+		return c
+	}, strings.ToValidUTF8(r.Said[:min(len(r.Said), longestWords)], ""))
 	return r
 }

@@ -88,12 +88,34 @@ func (d Dir) HoldsStore() bool {
 
 // Forget removes what ties the directory to a cluster, after the peer left it. Images stay: the next cluster may use them.
 func (d Dir) Forget() error {
-	failed := []error{d.Set(Left), pki.Forget(string(d))}
-	for _, name := range []string{d.Store(), d.History(), d.Kubeconfig(), d.node(), d.seeds(), d.path(incarnationFile), d.path(string(Founded)),
-		d.path(string(Witness)), d.Registry()} {
-		failed = append(failed, os.RemoveAll(name))
+	return errors.Join(d.Set(Left), pki.Forget(string(d)), removeAll(d.Store(), d.History(), d.Kubeconfig(), d.node(), d.seeds(),
+		d.path(incarnationFile), d.path(string(Founded)), d.path(string(Witness)), d.Registry(), d.usedToken()))
+}
+
+// ForgetTrusted removes what a guest must not have, except for the identity.
+func (d Dir) ForgetTrusted() error {
+	audit, _ := filepath.Glob(d.path("audit*.log*")) // the pattern is valid
+	return removeAll(append(audit, d.Store(), d.History(), d.Kubeconfig(), d.Registry(), d.Copies(), d.Path(Founded))...)
+}
+
+func removeAll(paths ...string) (err error) {
+	for _, path := range paths {
+		err = errors.Join(err, os.RemoveAll(path))
 	}
-	return errors.Join(failed...)
+	return err
+}
+
+func (d Dir) usedToken() string { return d.path("used-token") }
+
+// UsedToken is the ID of the token that a guest last proved its cluster with, "" if there is none.
+func (d Dir) UsedToken() string {
+	id, _ := os.ReadFile(d.usedToken())
+	return string(id)
+}
+
+// NoteUsedToken stores that ID, which is not secret.
+func (d Dir) NoteUsedToken(id string) error {
+	return atomicfile.Write(d.usedToken(), []byte(id), atomicfile.Durable)
 }
 
 // Mark is an empty file that says something about the directory's peer.
@@ -107,6 +129,7 @@ const (
 	Moved     Mark = "moved"     // the directory was moved to another machine for good
 	Left      Mark = "left"      // its peer has left a cluster: it founds none by itself
 	Removed   Mark = "removed"   // its peer was removed from its cluster
+	Demoted   Mark = "demoted"   // its peer was made a guest, and has yet to delete its keys and replicas
 )
 
 // Path is the file of a mark.

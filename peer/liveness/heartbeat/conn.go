@@ -51,7 +51,9 @@ type dialing struct {
 }
 
 func (l *leaderConn) close() {
-	l.older.Close()
+	if l.older != nil {
+		l.older.Close()
+	}
 	if d := l.dialing; d != nil {
 		d.cancel()
 		<-d.done
@@ -67,7 +69,7 @@ func (l *leaderConn) hangUp() {
 	l.conn, l.owed, l.brief = nil, 0, false
 }
 
-// renew asks once, and once more if the connection was an old one that has broken. ctx has a deadline.
+// renew asks the leader. ctx has a deadline.
 func (l *leaderConn) renew(ctx context.Context, leader string, asked request) (answer, error) {
 	if l.peer != leader {
 		l.close()
@@ -76,11 +78,7 @@ func (l *leaderConn) renew(ctx context.Context, leader string, asked request) (a
 	if l.without == leader {
 		return l.renewOlder(ctx, asked)
 	}
-	kept := l.conn != nil || l.dialing != nil
-	got, err := l.ask(ctx, asked)
-	if deadline, _ := ctx.Deadline(); err != nil && kept && ctx.Err() == nil && time.Now().Before(deadline) { // a socket notices it before ctx does
-		got, err = l.ask(ctx, asked)
-	}
+	got, err := l.askAgain(ctx, asked)
 	if errors.Is(err, transport.ErrNoService) {
 		l.without = leader
 		return l.renewOlder(ctx, asked)
@@ -89,6 +87,16 @@ func (l *leaderConn) renew(ctx context.Context, leader string, asked request) (a
 		err = errors.New(got.Refused)
 	}
 	return got.answer, err
+}
+
+// askAgain asks once, and once more if the connection was an old one that has broken.
+func (l *leaderConn) askAgain(ctx context.Context, asked request) (told, error) {
+	kept := l.conn != nil || l.dialing != nil
+	got, err := l.ask(ctx, asked)
+	if deadline, _ := ctx.Deadline(); err != nil && kept && ctx.Err() == nil && time.Now().Before(deadline) { // a socket notices it before ctx does
+		return l.ask(ctx, asked)
+	}
+	return got, err
 }
 
 func (l *leaderConn) renewOlder(ctx context.Context, asked request) (got answer, err error) {
@@ -186,7 +194,10 @@ func (s *Server) converse(ctx context.Context, conn net.Conn) {
 		return
 	}
 	lines := bufio.NewReaderSize(conn, longestLine)
+	guest, isGuest := conn.(guestConn)
+	isGuest = isGuest && guest.Guest()
 	var reply []byte
+	var briefed guestBriefing
 	for {
 		text, err := lines.ReadSlice('\n')
 		if err != nil {
@@ -197,7 +208,12 @@ func (s *Server) converse(ctx context.Context, conn net.Conn) {
 			return
 		}
 		out := told{Brief: true}
-		if out.answer, err = s.take(proven.PeerID(), asked); err != nil {
+		if isGuest {
+			if guest.Pace(ctx) != nil {
+				return
+			}
+			out = s.takeGuest(ctx, proven.PeerID(), asked, &briefed)
+		} else if out.answer, err = s.take(proven.PeerID(), asked); err != nil {
 			out.Refused = err.Error()
 		}
 		if reply, err = out.appendLine(reply[:0], isBrief(text)); err != nil {

@@ -63,6 +63,7 @@ type Renewer struct {
 	Healthy func() error
 
 	leaderConn *leaderConn
+	guest      *guestLease // in place of Store, Link, Calls and Table
 }
 
 var errRevoked = errors.New("the node is considered lost until it reports ready again")
@@ -75,6 +76,9 @@ func (r *Renewer) Run(ctx context.Context) error {
 	if r.Calls != nil {
 		r.leaderConn = &leaderConn{link: r.Link, older: r.Calls.Conn()}
 		defer r.leaderConn.close()
+	}
+	if r.guest != nil {
+		defer r.guest.keepOnly(nil)
 	}
 	for {
 		// The lease counts from before the request: the leader cannot have noted it earlier.
@@ -139,6 +143,14 @@ func (r *Renewer) renew(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
 	defer cancel()
+	if r.guest != nil {
+		begun := r.Clock.Moment()
+		told, err := r.guest.renew(ctx, request{Node: r.Name, Now: begun.Wall})
+		if err != nil {
+			return err
+		}
+		return r.note(begun, told)
+	}
 	leader, err := r.Store.Leader(ctx, consensus.MetaShard)
 	if err != nil {
 		return err
@@ -173,6 +185,11 @@ func (r *Renewer) renewWith(ctx context.Context, leader string) error {
 		return err
 	}
 	r.Store.Exchange(told.Seen)
+	return r.note(begun, told)
+}
+
+// note takes in the leader's response to a request that was made at begun.
+func (r *Renewer) note(begun lease.Moment, told answer) error {
 	r.Clock.Note(lease.Exchange(begun, r.Clock.Moment(), told.Renewed, told.Clock), begun)
 	if told.Revoked {
 		return errRevoked

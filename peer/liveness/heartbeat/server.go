@@ -1,6 +1,7 @@
 package heartbeat
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"time"
@@ -42,6 +43,18 @@ var errNotMetaLeader = errors.New("this peer does not lead the meta shard")
 type Server struct {
 	Table *Table
 	Peer  Peer
+	// Guests may be nil if the listener admits none.
+	Guests Guests
+}
+
+// Guests is what the renewals of guests need.
+type Guests interface {
+	// GuestNode is the name of a guest's node, "" if the guest is not on record.
+	GuestNode(peerID string) string
+	// MetaVoters are the peers that may come to lead the meta shard, as far as this peer knows.
+	MetaVoters(ctx context.Context) []string
+	// KeyGeneration is pki.Cluster.Generation.
+	KeyGeneration() uint64
 }
 
 // Peer is the one that holds the table.
@@ -79,4 +92,36 @@ func (s *Server) take(peerID string, in request) (answer, error) {
 	now := s.Table.clock.Moment()
 	s.Table.Renew(in.Node, time.Now(), in.Now.Sub(now.Wall), in.Quarantined)
 	return answer{Renewed: now.Wall, Clock: s.Table.verdictAt(now), Seen: s.Peer.Exchange(in.Seen), Revoked: s.Table.Revoked(in.Node)}, nil
+}
+
+// guestConn is *transport.Conn.
+type guestConn interface {
+	Guest() bool
+	Pace(ctx context.Context) error
+}
+
+// guestBriefing is what a guest was last told on a connection. Repeating it would make every response JSON.
+type guestBriefing struct {
+	keys   uint64
+	voters time.Time
+}
+
+// takeGuest takes only the renewal from a guest. Its clock, its revision and its quarantined replicas are ignored.
+func (s *Server) takeGuest(ctx context.Context, peerID string, in request, briefed *guestBriefing) told {
+	if in.Node == "" || in.Node != s.Guests.GuestNode(peerID) {
+		return told{Brief: true, Refused: "a guest renews only its own node's lease"}
+	}
+	if !s.Peer.LeadsMeta() {
+		return told{Brief: true, Refused: errNotMetaLeader.Error(), Voters: s.Guests.MetaVoters(ctx)}
+	}
+	now := s.Table.clock.Moment()
+	s.Table.RenewGuest(in.Node, time.Now())
+	out := told{Brief: true, answer: answer{Renewed: now.Wall, Clock: s.Table.verdictAt(now), Revoked: s.Table.Revoked(in.Node)}}
+	if keys := s.Guests.KeyGeneration(); keys != briefed.keys {
+		out.Keys, briefed.keys = keys, keys
+	}
+	if time.Since(briefed.voters) > surveyEvery {
+		out.Voters, briefed.voters = s.Guests.MetaVoters(ctx), time.Now()
+	}
+	return out
 }

@@ -34,6 +34,14 @@ func (t *Table) Renew(node string, at time.Time, ahead time.Duration, quarantine
 	t.quarantined[node] = quarantined
 }
 
+// RenewGuest notes that a guest has renewed its lease.
+func (t *Table) RenewGuest(node string, at time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.renewed.RenewGuest(node, at)
+	delete(t.quarantined, node) // it may have been a trusted peer
+}
+
 // Judge takes in which of so many nodes are lost; nil ends a leadership.
 func (t *Table) Judge(lost map[string]bool, nodes int) {
 	t.mu.Lock()

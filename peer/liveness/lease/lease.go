@@ -73,6 +73,14 @@ func (t *Table) Renew(node string, at time.Time, ahead time.Duration, now Moment
 	t.median.heard++
 }
 
+// RenewGuest notes a renewal without a clock: guests have no say in the cluster's time.
+func (t *Table) RenewGuest(node string, at time.Time) {
+	if t.at == nil {
+		t.at, t.clocks = map[string]time.Time{}, map[string]reading{}
+	}
+	t.at[node] = at
+}
+
 // median is the middle one of all clocks, as it was found a moment ago.
 type median struct {
 	known bool

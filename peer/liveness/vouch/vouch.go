@@ -31,8 +31,9 @@ import (
 
 const (
 	// Path is where peers are asked, in the service of nodes.
-	Path    = "/away"
-	service = "node"
+	Path = "/away"
+	// service and guestService are noderpc's, which is too large for this binary.
+	service, guestService = "node", "guest"
 
 	// pause is between two words, retry after one that was not heard, and headStart what each peer has before the next is asked, too.
 	pause, retry, headStart = 4 * time.Second, 250 * time.Millisecond, 200 * time.Millisecond
@@ -62,7 +63,8 @@ type Voucher struct {
 	Fence fence.Dir
 	Log   *slog.Logger
 
-	link *transport.Link
+	link  *transport.Link
+	guest *pki.GuestState // nil on a trusted peer
 }
 
 // Run speaks for the host until ctx ends.
@@ -119,6 +121,7 @@ func (v *Voucher) open() error {
 	if err != nil {
 		return err
 	}
+	v.guest = self.GuestState()
 	v.link, err = transport.Open(transport.Config{
 		Identity: self, Logger: v.Log, DialTimeout: limit, HandshakeTimeout: limit,
 		Resolve:  func(string) (string, error) { return "", errors.ErrUnsupported }, // peers are asked by address
@@ -134,6 +137,19 @@ func (noPort) Accept() (net.Conn, error) { return nil, net.ErrClosed }
 func (noPort) Close() error              { return nil }
 func (noPort) Addr() net.Addr            { return &net.TCPAddr{} }
 
+// peers are the addresses to ask.
+func (v *Voucher) peers() (addresses []string) {
+	if v.guest == nil {
+		return v.Data.Seeds()
+	}
+	for _, contact := range v.guest.Trusted {
+		if !contact.Witness {
+			addresses = append(addresses, contact.Address.String())
+		}
+	}
+	return addresses
+}
+
 // ask asks all peers that this one knew, with a small head start each, and returns the first answer.
 func (v *Voucher) ask(ctx context.Context, request Request) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
@@ -142,7 +158,7 @@ func (v *Voucher) ask(ctx context.Context, request Request) (Answer, error) {
 		answer Answer
 		err    error
 	}
-	peers := v.Data.Seeds()
+	peers := v.peers()
 	if len(peers) == 0 {
 		return Answer{}, errors.New("no other peer is known")
 	}
@@ -179,6 +195,9 @@ func (v *Voucher) askOne(ctx context.Context, address string, asked Request) (an
 		return answer, err
 	}
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		if v.guest != nil {
+			return v.link.DialAddress(ctx, address, guestService)
+		}
 		return v.link.DialAddress(ctx, address, service)
 	}}}
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://peer"+Path, bytes.NewReader(body))

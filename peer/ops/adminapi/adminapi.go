@@ -306,3 +306,9 @@ const (
 
 	placementPath = "/v1/placement" // ?namespace=…&pod=…
 )
+
+// The values of a peer's trust.
+const (
+	Trusted = "trusted"
+	Guest   = "guest"
+)

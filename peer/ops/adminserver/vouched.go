@@ -1,9 +1,11 @@
 package adminserver
 
 import (
+	"cmp"
 	"net/http"
 	"time"
 
+	"shoal/consensus"
 	"shoal/peer/liveness/vouch"
 	"shoal/peer/state/records"
 	"shoal/peer/transport"
@@ -24,6 +26,13 @@ func (v Vouched) wait(r *http.Request, asked vouch.Request) (vouch.Answer, error
 		return vouch.Answer{}, err
 	}
 	node := v.NameOf(transport.Caller(r))
+	if transport.CallerIsGuest(r) {
+		record, found, err := v.Records.Guest(r.Context(), transport.Caller(r), consensus.Local)
+		if err != nil || !found {
+			return vouch.Answer{}, cmp.Or(err, records.ErrNotGuest)
+		}
+		node, asked.Report = record.Name, asked.Printable()
+	}
 	if asked.AtEachStart() {
 		if err := v.Records.MarkCrashing(r.Context(), node, asked.Report); err != nil {
 			return vouch.Answer{}, err

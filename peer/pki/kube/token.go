@@ -46,6 +46,23 @@ func TokenSecret(t pki.Token, expires time.Time, description string) *corev1.Sec
 // tokenHashKey is where the Secret of a join token has the hash of the token's secret, in place of the secret itself.
 const tokenHashKey = "token-hash"
 
+// guestHashKey is tokenHashKey for a guest token. Versions without guests find no secret in such a Secret, so they admit no host with it.
+const guestHashKey = "guest-token-hash"
+
+// GuestTokenSecret is TokenSecret for a token that admits guests.
+func GuestTokenSecret(t pki.Token, expires time.Time, description string) *corev1.Secret {
+	secret := TokenSecret(t, expires, description)
+	delete(secret.Data, bootstrapapi.BootstrapTokenSecretKey)
+	secret.Data[guestHashKey] = []byte(pki.HashOfToken(t.ID, t.Secret))
+	return secret
+}
+
+// ForGuests reports whether the content of a token's Secret is that of a guest token.
+func ForGuests(data map[string][]byte) bool {
+	_, has := data[guestHashKey]
+	return has
+}
+
 // Conceal replaces the secret in the content of a join token's Secret by its hash, so that its readers cannot join. It reports whether there
 // was anything to replace. Peers of 2b76a7d and b140048 can read none: they must have left the cluster. Tokens with groups of their own are for the
 // API, which needs their secret; they let no host in.
@@ -78,6 +95,12 @@ func ReadToken(secret *corev1.Secret) (pki.TokenRecord, error) {
 	}
 	if !tokenIDPattern.MatchString(record.ID) || secret.Name != SecretName(record.ID) {
 		return pki.TokenRecord{}, fmt.Errorf("secret %s does not carry the name of its token ID %q", secret.Name, record.ID)
+	}
+	if record.Guest = ForGuests(secret.Data); record.Guest {
+		if record.Hash != "" || record.Secret != "" {
+			return pki.TokenRecord{}, fmt.Errorf("secret %s is a token for both guests and trusted peers", secret.Name)
+		}
+		record.Hash = string(secret.Data[guestHashKey])
 	}
 	if hashed := tokenHashPattern.MatchString(record.Hash); !hashed && !tokenPattern.MatchString(record.ID+"."+record.Secret) ||
 		hashed && record.Secret != "" {

@@ -82,7 +82,7 @@ func (r *Records) KeyHolders(ctx context.Context) (map[string]KeyHolder, error) 
 	return holders, nil
 }
 
-// OnRecord reports whether a peer is written down as the cluster's, or as one that has left or was removed. This host's copy is enough for a yes.
+// OnRecord reports whether a peer is written down as a trusted one, or as one that has left or was removed. This host's copy is enough for a yes.
 func (r *Records) OnRecord(ctx context.Context, peerID string) (member, left bool, err error) {
 	for _, level := range []consensus.ReadLevel{consensus.Local, consensus.Linearizable} {
 		if _, left, err = r.get(ctx, revokedKeys+peerID, level); err != nil {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"shoal/consensus"
@@ -17,7 +18,7 @@ var ErrNameTaken = errors.New("the name is taken")
 
 // Register writes a peer down, and its name as taken, in one transaction. The same peer may do so again with new data. The name of a
 // peer that does not live any more may be taken over, by a machine that was set up anew for instance: the old one is removed for good.
-// With ErrNameTaken nothing was written.
+// A guest's name is never taken over: gossip does not know whether a guest lives. With ErrNameTaken nothing was written.
 func (r *Records) Register(ctx context.Context, alive func(peerID string) bool, record pki.PeerRecord) error {
 	value, err := json.Marshal(record)
 	if err != nil {
@@ -31,10 +32,16 @@ func (r *Records) Register(ctx context.Context, alive func(peerID string) bool, 
 		ops := []store.Op{
 			{Key: nameKeys + record.Name, Value: []byte(record.PeerID)},
 			{Key: peerKeys + record.PeerID, Value: value},
+			{Key: GuestKeys + record.PeerID, Delete: true}, // of an interrupted join with a guest token
 		}
 		if old := string(owner.Value); found && old != record.PeerID {
 			if alive(old) {
 				return fmt.Errorf("%w: %s belongs to peer %s, which is alive", ErrNameTaken, record.Name, old)
+			}
+			if _, guest, err := r.Guest(ctx, old, consensus.Linearizable); err != nil {
+				return err
+			} else if guest {
+				return fmt.Errorf("%w: %s belongs to guest %s", ErrNameTaken, record.Name, old)
 			}
 			removal, err := r.removal(ctx, old, record.Name, record.PeerID)
 			if err != nil {
@@ -57,7 +64,7 @@ func (r *Records) Owner(ctx context.Context, name string) (peerID string, err er
 	return string(owner.Value), err
 }
 
-// Peers reads every peer's record, by peer ID.
+// Peers reads every trusted peer's record, by peer ID.
 func (r *Records) Peers(ctx context.Context) (map[string]pki.PeerRecord, error) {
 	list, err := r.list(ctx, peerKeys, consensus.Local)
 	if err != nil {
@@ -74,6 +81,19 @@ func (r *Records) Peers(ctx context.Context) (map[string]pki.PeerRecord, error) 
 	return records, nil
 }
 
+// Contacts are the trusted peers, as guests pin them. current knows newer addresses than the records, and those of peers behind a NAT.
+func (r *Records) Contacts(ctx context.Context, current func(peerID string) (netip.AddrPort, bool)) ([]pki.Contact, error) {
+	peers, err := r.peersAt(ctx, peerKeys, consensus.Local)
+	contacts := make([]pki.Contact, len(peers))
+	for i, peer := range peers {
+		contacts[i] = pki.Contact{ID: peer.PeerID, Address: peer.Endpoint(), Zone: peer.Zone, Witness: peer.Witness}
+		if address, known := current(peer.PeerID); known {
+			contacts[i].Address = address
+		}
+	}
+	return contacts, err
+}
+
 // PeerName is the name that a peer has by this host's own copy of the records, "" if it has none.
 func (r *Records) PeerName(peerID string) string {
 	view, here := r.host.Local(consensus.MetaShard)
@@ -81,6 +101,9 @@ func (r *Records) PeerName(peerID string) string {
 		return ""
 	}
 	kv, found := view.Get(peerKeys + peerID)
+	if !found {
+		kv, found = view.Get(GuestKeys + peerID)
+	}
 	var record pki.PeerRecord
 	if !found || json.Unmarshal(kv.Value, &record) != nil {
 		return ""
@@ -88,19 +111,37 @@ func (r *Records) PeerName(peerID string) string {
 	return record.Name
 }
 
-// RemovePeer forgets a peer: its record, its name and its pod range. Its key is refused from then on.
+// RemovePeer forgets a trusted peer or a guest: its record, its name and its pod range. Its key is refused from then on. If the name is no longer the
+// peer's, the peer was removed before, and nothing is written.
 func (r *Records) RemovePeer(ctx context.Context, peerID, name string) error {
-	ops, err := r.removal(ctx, peerID, name, "")
-	if err != nil {
-		return err
+	for {
+		owner, _, err := r.get(ctx, nameKeys+name, consensus.Linearizable)
+		if err != nil || string(owner.Value) != peerID {
+			return err
+		}
+		ops, err := r.removal(ctx, peerID, name, "")
+		if err != nil {
+			return err
+		}
+		result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
+			Conditions: []store.Condition{{Key: nameKeys + name, Revision: owner.Mod}}, Ops: ops,
+		})
+		if err != nil || result.OK {
+			return err
+		}
 	}
-	return r.write(ctx, ops...)
 }
 
 // removal is what removes a peer. Its pod range goes to the heir of its name, whose Node object has that range written in it, or is free.
 func (r *Records) removal(ctx context.Context, peerID, name, heir string) ([]store.Op, error) {
+	guest, isGuest, err := r.get(ctx, GuestKeys+peerID, consensus.Linearizable)
+	if err != nil {
+		return nil, err
+	}
 	ops := []store.Op{
 		{Key: peerKeys + peerID, Delete: true},
+		{Key: GuestKeys + peerID, Delete: true},
+		{Key: formerGuestKeys + name, Value: guest.Value, Delete: !isGuest},
 		{Key: nameKeys + name, Delete: true},
 		{Key: leavingKeys + peerID, Delete: true},
 		{Key: keyHolderKeys + peerID, Delete: true},
@@ -123,19 +164,19 @@ func (r *Records) removal(ctx context.Context, peerID, name, heir string) ([]sto
 // start takes minutes, and gossip may take a peer for dead meanwhile.
 const forgetAfter = 15 * time.Minute
 
-// RemoveGone removes the peers that gossip believes dead and that have no Node object any more, and returns their records. One that has had none
-// yet is spared for a while, unless its Node was seen to be deleted.
+// RemoveGone removes the trusted peers and guests that are not alive and have no Node object any more, and returns their records. One that has had
+// none yet is spared for a while, unless its Node was seen to be deleted.
 func (r *Records) RemoveGone(ctx context.Context, alive func(peerID string) bool,
 	hasNode, deleted func(name string) bool) (removed []pki.PeerRecord, err error) {
-	peers, err := r.Peers(ctx)
+	peers, err := r.AllPeers(ctx, consensus.Local)
 	if err != nil {
 		return nil, err
 	}
-	for id, record := range peers {
-		if hasNode(record.Name) || alive(id) || r.now().Sub(record.Joined) < forgetAfter && !deleted(record.Name) {
+	for _, record := range peers {
+		if hasNode(record.Name) || alive(record.PeerID) || r.now().Sub(record.Joined) < forgetAfter && !deleted(record.Name) {
 			continue
 		}
-		if err := r.RemovePeer(ctx, id, record.Name); err != nil {
+		if err := r.RemovePeer(ctx, record.PeerID, record.Name); err != nil {
 			return removed, err
 		}
 		removed = append(removed, record)

@@ -3,6 +3,7 @@
 //
 //	/shoal/peers/<peer ID>         pki.PeerRecord, as JSON                          peers.go
 //	/shoal/guests/<peer ID>        the same for a guest, which older versions must not see  guests.go
+//	/shoal/formerguests/<name>     the last record of a guest that was removed           guestchanges.go
 //	/shoal/names/<node name>       the ID of the peer that has the name                  peers.go
 //	/shoal/podranges/<address>     the ID of the peer that has the range                 podranges.go
 //	/shoal/left/<peer ID>          the node name of a peer whose key is revoked      revoked.go
@@ -66,6 +67,7 @@ const (
 	crashingKeys    = "/shoal/crashing/"
 	avoidKeys       = "/shoal/pressed/"
 	formerNodeKeys  = "/shoal/formernodes/"
+	formerGuestKeys = "/shoal/formerguests/"
 	keyHolderKeys   = "/shoal/keyholders/"
 	keysKey         = "/shoal/keys"
 	incarnationKeys = "/shoal/incarnations/"

@@ -1,13 +1,10 @@
 package records
 
 import (
-	"encoding/json"
-	"fmt"
 	"strings"
 
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/peer/pki"
 	"shoal/peer/state/feed"
 )
 
@@ -22,12 +19,14 @@ func (f *Former) Note(kv store.KV) error {
 	if f.names == nil {
 		f.names, f.ranges = map[string]string{}, map[string]string{}
 	}
-	if id, ok := strings.CutPrefix(kv.Key, peerKeys); ok {
-		var record pki.PeerRecord
-		if err := json.Unmarshal(kv.Value, &record); err != nil {
-			return fmt.Errorf("record %s: %w", kv.Key, err)
+	for _, prefix := range []string{peerKeys, GuestKeys} {
+		if id, ok := strings.CutPrefix(kv.Key, prefix); ok {
+			record, err := decodeRecord(kv.Key, kv.Value)
+			if err != nil {
+				return err
+			}
+			f.names[id] = record.Name
 		}
-		f.names[id] = record.Name
 	}
 	if address, ok := strings.CutPrefix(kv.Key, podRangeKeys); ok {
 		f.ranges[string(kv.Value)] = address
@@ -51,7 +50,7 @@ func (f *Former) Succession(peerID, name string) []store.Op {
 // notRestored are records about peers that do not exist any more, and about where replicas were. The keys come from the backup's head.
 var notRestored = []string{
 	peerKeys, nameKeys, podRangeKeys, leavingKeys, restartingKeys, crashingKeys, avoidKeys, keyHolderKeys, keysKey, incarnationKeys, shardmap.Prefix,
-	"/shoal/founding/", linkKeys,
+	"/shoal/founding/", linkKeys, GuestKeys,
 }
 
 // RestoredKey is the key that a key of a backup's meta shard has in the cluster that begins anew with one peer; false if it means nothing

@@ -95,13 +95,13 @@ func (l *Revoked) read(ctx context.Context, records *Records) bool {
 // Refuse is transport.Config.Refuse.
 func (l *Revoked) Refuse(peer pki.PeerCertificate) error {
 	peerID := peer.PeerID
-	if peer.Guest {
-		return l.Guests.refuse(peer)
-	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if _, revoked := l.peers[peerID]; revoked {
 		return fmt.Errorf("peer %s left the cluster or was removed from it", peerID)
+	}
+	if peer.Guest {
+		return l.Guests.refuse(peer)
 	}
 	if _, known := l.known[peerID]; l.known != nil && !known {
 		return fmt.Errorf("peer %s is not registered, and the cluster's keys are being rotated after a peer was revoked", peerID)

@@ -1,0 +1,238 @@
+package bootstrap
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"time"
+
+	"shoal/mesh/relay"
+	"shoal/peer/daemon/config"
+	"shoal/peer/host/datadir"
+	"shoal/peer/pki"
+)
+
+// ErrTrustChanged means that the identity on disk has changed from guest to trusted or the reverse, so the peer must restart.
+var ErrTrustChanged = errors.New("this peer's trust was changed")
+
+const (
+	// refreshEvery is the longest pause between two requests for a guest's state. After an error or a sign of a change, the pause begins at
+	// refreshSoon and doubles up to refreshRetry.
+	refreshEvery, refreshSoon, refreshRetry = 10 * time.Minute, 500 * time.Millisecond, 20 * time.Second
+	// refreshTimeout bounds one refresh, and resumeTimeout the one at the start: a guest without an uplink must start its pods.
+	refreshTimeout, resumeTimeout = 15 * time.Second, 3 * time.Second
+	// headStart is how long a trusted peer has before the next is asked, too.
+	headStart = 750 * time.Millisecond
+)
+
+// host is what this peer reports of itself when it joins, and as a guest when it returns.
+func (e *Entry) host() pki.Joiner {
+	c := e.Config
+	return pki.Joiner{
+		Name: c.Name, Version: c.Version, Zone: c.Zone, Port: c.Port, BehindNAT: c.BehindNAT, Witness: c.Witness, Dial: c.Machine.Network().Dial,
+	}
+}
+
+// joinedAsGuest stores the given addresses: DNS names still lead to the cluster when all its IP addresses have changed.
+func (e *Entry) joinedAsGuest(token pki.Token) error {
+	return errors.Join(e.Config.Dir().SaveSeeds(e.Config.Addresses), e.Config.Dir().NoteUsedToken(token.ID))
+}
+
+// resumeGuest is resume for a guest.
+func (e *Entry) resumeGuest(ctx context.Context) error {
+	bounded, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	told, _, err := e.refresh(bounded)
+	switch {
+	case errors.Is(err, ErrTrustChanged), errors.As(err, new(Final)):
+		return err
+	case err != nil:
+		e.log.Warn("no trusted peer confirms this guest: it continues with its last known state", "error", err)
+	case told.Elsewhere != "":
+		return e.errElsewhere(told.Elsewhere)
+	}
+	e.confirmed = err == nil && told.Problem == ""
+	e.log.Info("resuming as a guest", "cluster", e.Self.Cluster().ID, "peer", e.Self.ID, "name", e.Self.Name)
+	return e.settleIn(0)
+}
+
+// KeepGuest keeps a guest's certificate, CAs, trusted peers and record current, and calls changed after one of the first three has changed. It returns
+// nil when ctx ends, ErrTrustChanged after a promotion, and a Final error when the guest was removed.
+func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
+	again, last := e.Start == Resuming && !e.confirmed, time.Now()
+	for pause := refreshSoon; ; {
+		if !again {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-e.Self.Outdated():
+			case <-time.After(jittered(refreshEvery)):
+			}
+			if time.Since(last) > refreshRetry {
+				pause = refreshSoon
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(jittered(pause)): // all guests learn of a new CA at the same time
+		}
+		bounded, cancel := context.WithTimeout(ctx, refreshTimeout)
+		told, differs, err := e.refresh(bounded)
+		cancel()
+		if errors.Is(err, ErrTrustChanged) || errors.As(err, new(Final)) {
+			return err
+		}
+		again, last = err != nil || told.Problem != "" || told.Elsewhere != "", time.Now()
+		if pause = min(2*pause, refreshRetry); differs {
+			pause = refreshSoon
+			changed()
+		}
+	}
+}
+
+func jittered(d time.Duration) time.Duration { return d/2 + rand.N(d/2) }
+
+// GuestProblem says why this guest's state or record is not current, "" if both are.
+func (e *Entry) GuestProblem() string {
+	if problem := e.guestProblem.Load(); problem != nil {
+		return *problem
+	}
+	return ""
+}
+
+// refresh asks the trusted peers for this guest's state, and adopts it.
+func (e *Entry) refresh(ctx context.Context) (told pki.Return, changed bool, err error) {
+	defer func() {
+		problem := told.Problem
+		if told.Elsewhere != "" {
+			problem = "another process with this guest's key answers at " + told.Elsewhere + ", so this host's address is not recorded"
+		}
+		if err != nil && !errors.Is(err, ErrTrustChanged) {
+			problem = err.Error()
+		}
+		if before := e.GuestProblem(); problem != "" && (before == "" || err == nil && before != problem) {
+			e.log.Warn("this guest's registration is not current", "reason", problem)
+		}
+		e.guestProblem.Store(&problem)
+	}()
+	told, err = e.askAsGuest(ctx)
+	switch {
+	case pki.Removed(err):
+		return told, false, e.NoteRemoved()
+	case err != nil:
+		return told, false, err
+	case told.Cluster != nil:
+		return told, false, e.promote(told)
+	}
+	changed, err = e.Self.AdoptGuest(told.Guest)
+	return told, changed, err
+}
+
+// askAsGuest asks the pinned peers. If none responds, a token that this guest has not used yet proves the cluster anew. A used token does not: it may
+// remain in the host's configuration, and pin a CA whose key was stolen since.
+func (e *Entry) askAsGuest(ctx context.Context) (pki.Return, error) {
+	var addresses []string
+	for _, contact := range e.Self.GuestState().Trusted {
+		if !relay.Leads(contact.Address) {
+			addresses = append(addresses, contact.Address.String())
+		}
+	}
+	host := e.host()
+	host.Addresses = []netip.Addr{e.Address}
+	token, err := pki.ParseToken(e.Config.Token)
+	fresh := err == nil && token.ID != e.Config.Dir().UsedToken()
+	given := slices.Compact(slices.Sorted(slices.Values(e.Seeds)))
+	told, err := firstResponse(ctx, append(shuffled(addresses), given...), func(ctx context.Context, address string) (*pki.Return, error) {
+		told, err := e.Self.GuestReturned(ctx, host, address)
+		if fresh && errors.Is(err, pki.ErrForeignCluster) && slices.Contains(e.Config.Addresses, address) {
+			proving := host
+			proving.Token = token
+			return e.Self.GuestReturned(ctx, proving, address)
+		}
+		return told, err
+	})
+	if err == nil && fresh {
+		err = e.Config.Dir().NoteUsedToken(token.ID)
+	}
+	if errors.Is(err, pki.ErrForeignCluster) {
+		err = fmt.Errorf("%w: if all trusted peers were replaced, start this guest with the address of one and a new token", err)
+	}
+	return told, err
+}
+
+// firstResponse asks one address after the other, and the next at once if one fails or is slow. Its error is the most specific one.
+func firstResponse(ctx context.Context, addresses []string, ask func(context.Context, string) (*pki.Return, error)) (pki.Return, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type response struct {
+		told *pki.Return
+		err  error
+	}
+	responses := make(chan response, len(addresses))
+	var failed error = pki.Passing{Err: errors.New("no trusted peer is reachable")}
+	for waiting := 0; len(addresses) > 0 || waiting > 0; {
+		var slow <-chan time.Time
+		if len(addresses) > 0 && ctx.Err() == nil {
+			go func(address string) {
+				told, err := ask(ctx, address)
+				responses <- response{told, err}
+			}(addresses[0])
+			addresses, waiting, slow = addresses[1:], waiting+1, time.After(headStart)
+		}
+		select {
+		case <-ctx.Done():
+			return pki.Return{}, failed
+		case <-slow:
+		case got := <-responses:
+			switch waiting--; {
+			case got.err == nil:
+				return *got.told, nil
+			case pki.Removed(got.err):
+				return pki.Return{}, got.err
+			case pki.Passes(failed):
+				failed = got.err
+			}
+		}
+	}
+	return pki.Return{}, failed
+}
+
+// promote stores the cluster's keys, and the addresses at which the restarted peer enters gossip.
+func (e *Entry) promote(told pki.Return) error {
+	seeds := slices.Clone(e.Seeds)
+	for _, contact := range e.Self.GuestState().Trusted {
+		if contact.ID != e.Self.ID {
+			seeds = append(seeds, contact.Address.String())
+		}
+	}
+	if err := e.Config.Dir().SaveSeeds(seeds); err != nil {
+		return err
+	}
+	if err := e.Self.Promote(told.Time, told.Cluster, e.Address); err != nil {
+		return fmt.Errorf("this guest was made a trusted peer, and cannot store the cluster's keys: %w", err)
+	}
+	e.log.Info("this guest was made a trusted peer")
+	return ErrTrustChanged
+}
+
+// finishDemotion deletes what only a trusted peer may have, and takes the staged identity into use. It can be repeated after a crash.
+func finishDemotion(c config.Config) error {
+	dir := c.Dir()
+	if demoted, err := dir.Has(datadir.Demoted); err != nil || !demoted {
+		return err
+	}
+	if token, err := pki.ParseToken(c.Token); err == nil {
+		if err := dir.NoteUsedToken(token.ID); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(dir.ForgetTrusted(), pki.UseStagedGuest(c.DataDir)); err != nil {
+		return fmt.Errorf("this peer was made a guest, and cannot delete its keys and replicas: %w", err)
+	}
+	c.Logger.Info("this peer was made a guest: its replicas, its history and the cluster's keys are deleted")
+	return dir.Clear(datadir.Demoted)
+}

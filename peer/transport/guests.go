@@ -1,0 +1,71 @@
+package transport
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"golang.org/x/time/rate"
+)
+
+// What one guest gets of one service of one peer.
+const (
+	guestConns = 64
+	// guestRate requests a second, after a burst of guestBurst. Further requests wait.
+	guestRate, guestBurst = 10, 100
+	guestBody             = 512 << 10
+)
+
+type quotaKey struct{ peerID, service string }
+
+// quota outlasts its connections, so that reconnecting gains nothing. Only verified guests get one, which bounds their number.
+type quota struct {
+	conns    int
+	requests *rate.Limiter
+}
+
+// admitGuest counts an accepted connection of a guest, until forget.
+func (l *Link) admitGuest(c *Conn) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	key := quotaKey{c.peer.PeerID, c.service}
+	q := l.quotas[key]
+	if q == nil {
+		q = &quota{requests: rate.NewLimiter(guestRate, guestBurst)}
+		l.quotas[key] = q
+	}
+	if q.conns >= guestConns {
+		return fmt.Errorf("guest %s has %d connections to %s", c.peer.Name, q.conns, c.service)
+	}
+	q.conns++
+	c.quota = q
+	return nil
+}
+
+// Pace waits until the guest at the other end may make its next request. It returns at once for a trusted peer. Serve calls it for every request.
+func (c *Conn) Pace(ctx context.Context) error {
+	if c.quota == nil {
+		return nil
+	}
+	return c.quota.requests.Wait(ctx)
+}
+
+// guestCaller is the key of a guest's *Conn in a request's context.
+type guestCaller struct{}
+
+// CallerIsGuest reports whether a guest makes a request.
+func CallerIsGuest(r *http.Request) bool { return r.Context().Value(guestCaller{}) != nil }
+
+// limitGuests paces the requests of guests, and bounds their size.
+func limitGuests(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if conn, is := r.Context().Value(guestCaller{}).(*Conn); is {
+			if err := conn.Pace(r.Context()); err != nil {
+				http.Error(w, err.Error(), http.StatusTooManyRequests)
+				return
+			}
+			r.Body = http.MaxBytesReader(w, r.Body, guestBody)
+		}
+		next.ServeHTTP(w, r)
+	})
+}
