@@ -94,7 +94,7 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 	if s.node, err = node.Open(ctx, s.nodeConfig()); err != nil {
 		return nil, err
 	}
-	s.nodes = &nodeclient.Nodes{Self: s.Self, Own: s.node, Members: s.members, Link: s.link, Calls: s.nodecalls, Log: s.log}
+	s.nodes = &nodeclient.Nodes{Self: s.Self, Own: s.node, Members: s.members, Guests: &s.guests, Link: s.link, Calls: s.nodecalls, Log: s.log}
 	if problem := s.adminServices.firewall.Problem(); problem != "" {
 		s.log.Warn("this host's firewall blocks pod traffic", "error", problem)
 	}

@@ -10,19 +10,19 @@ import (
 	kubeletapis "k8s.io/kubelet/pkg/apis"
 )
 
-const maxLabels = 64
+// MaySet reports whether a guest may give itself a label. It may not set those that NodeRestriction refuses to a kubelet, nor Shoal's own: workloads
+// rely on them to find the nodes that an administrator has chosen.
+func MaySet(key string) bool {
+	domain, _, qualified := strings.Cut(key, "/")
+	within := func(parent string) bool { return qualified && strings.HasSuffix("."+domain, "."+parent) }
+	return !within("shoal.io") && !within(corev1.LabelNamespaceNodeRestriction) &&
+		(!within("kubernetes.io") && !within("k8s.io") || kubeletapis.IsKubeletLabel(key))
+}
 
-// CheckLabels returns an error for labels that a guest may not give itself: those that NodeRestriction refuses to a kubelet, and Shoal's own.
-// Workloads rely on them to find nodes that an administrator has chosen.
+// CheckLabels returns an error for the first label that a guest may not give itself.
 func CheckLabels(labels map[string]string) error {
-	if len(labels) > maxLabels {
-		return fmt.Errorf("a guest can give itself at most %d labels, not %d", maxLabels, len(labels))
-	}
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
-		domain, _, qualified := strings.Cut(key, "/")
-		within := func(parent string) bool { return qualified && strings.HasSuffix("."+domain, "."+parent) }
-		if within("shoal.io") || within(corev1.LabelNamespaceNodeRestriction) ||
-			(within("kubernetes.io") || within("k8s.io")) && !kubeletapis.IsKubeletLabel(key) {
+		if !MaySet(key) {
 			return fmt.Errorf("a guest cannot give itself the label %s: an administrator can, with `peer label node`", key)
 		}
 	}

@@ -202,16 +202,20 @@ func (m *podMetrics) List(ctx context.Context, options *metainternalversion.List
 
 // of leaves out pods that do not run, and those too young to have a window.
 func (m *podMetrics) of(ctx context.Context, pods []corev1.Pod) []metrics.PodMetrics {
-	byUID := map[types.UID]stats.PodUse{}
-	for _, use := range m.nodes.Usage(ctx, nodesOf(pods)) {
+	type onNode struct { // a guest must not report on the pods of other nodes
+		node string
+		uid  types.UID
+	}
+	reported := map[onNode]stats.PodUse{}
+	for node, use := range m.nodes.Usage(ctx, nodesOf(pods)) {
 		for _, pod := range use.Pods {
-			byUID[types.UID(pod.UID)] = pod
+			reported[onNode{node, types.UID(pod.UID)}] = pod
 		}
 	}
 	items := make([]metrics.PodMetrics, 0, len(pods))
 	for i := range pods {
 		pod := &pods[i]
-		use, ok := byUID[pod.UID]
+		use, ok := reported[onNode{pod.Spec.NodeName, pod.UID}]
 		if !ok || pod.Status.Phase != corev1.PodRunning {
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 )
 
@@ -75,6 +76,9 @@ func (p *planner) shareAmongZones(groups []group, family discoveryv1.AddressType
 func (p *planner) shares(endpoints int) (desired map[string]float64, problem string) {
 	cpus, total := map[string]float64{}, 0.0
 	for _, n := range p.view.Nodes() {
+		if guest.Is(n.Object) && !p.view.MayUseGuests(p.service.Namespace) {
+			continue
+		}
 		_, control := n.Object.Labels["node-role.kubernetes.io/control-plane"]
 		_, master := n.Object.Labels["node-role.kubernetes.io/master"]
 		if control || master || n.Ready() != corev1.ConditionTrue {

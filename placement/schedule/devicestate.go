@@ -14,6 +14,7 @@ import (
 	"k8s.io/dynamic-resource-allocation/cel"
 	"k8s.io/dynamic-resource-allocation/structured"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 )
 
@@ -59,6 +60,19 @@ func (u deviceUse) addAll(shares map[placement.DevicePool][]placement.DeviceShar
 	}
 }
 
+// mayReport reports whether a node is believed that devices of a pool are in use. A guest is only for its own pools.
+func (b *batch) mayReport(node *placement.Node, driver, pool string) bool {
+	if !guest.Is(node.Object) {
+		return true
+	}
+	for _, slice := range b.view.DeviceSlices.All() {
+		if spec := &slice.Spec; spec.Driver == driver && spec.Pool.Name == pool {
+			return spec.NodeName != nil && *spec.NodeName == node.Name
+		}
+	}
+	return false
+}
+
 // devicesInUse are those of the own claims, of other shards' as the nodes have reported them, of both as the records of shared pools have them,
 // and of this batch. What a pod or its claims may still get by an earlier decision is theirs to have: only one of both decisions can come to be.
 func (b *batch) devicesInUse(pod *corev1.Pod, wants []*resourcev1.ResourceClaim) structured.AllocatedState {
@@ -75,7 +89,7 @@ func (b *batch) devicesInUse(pod *corev1.Pod, wants []*resourcev1.ResourceClaim)
 	for _, node := range b.view.Slots() {
 		for _, device := range node.OthersDevices() {
 			driver, rest, _ := strings.Cut(device, "/")
-			if at := strings.LastIndex(rest, "/"); at >= 0 { // a pool may have some in its name
+			if at := strings.LastIndex(rest, "/"); at >= 0 && b.mayReport(node, driver, rest[:at]) { // a pool may have some in its name
 				use.AllocatedDevices.Insert(structured.MakeDeviceID(driver, rest[:at], rest[at+1:]))
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 )
 
@@ -95,15 +96,17 @@ func (c *class) countSpread(constraints []corev1.TopologySpreadConstraint, kind 
 
 // includeNodes marks the nodes that take part: those with the labels, that the pod's node
 // affinity matches (unless the constraint ignores it) and whose taints it tolerates (only if the
-// constraint honours them).
+// constraint honours them). Guests that the pod may not use never take part: as empty domains
+// they would keep it from being scheduled.
 func (c *class) includeNodes(counts []spreadCount, policies []corev1.TopologySpreadConstraint, needAll bool) {
 	required := nodeaffinity.GetRequiredNodeAffinity(c.pod.Object)
+	useGuests := c.batch.view.MayUseGuests(c.pod.Object.Namespace)
 	for i := range counts {
 		counts[i].included = make([]bool, len(c.batch.nodes))
 	}
 	for slot := range c.batch.nodes {
 		n := c.batch.nodes[slot].Object
-		if needAll && lacksDomain(counts, slot) {
+		if needAll && lacksDomain(counts, slot) || !useGuests && guest.Is(n) {
 			continue
 		}
 		for i := range counts {

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/record"
 
 	"shoal/consensus"
 	"shoal/peer/pki"
@@ -29,6 +30,7 @@ type Server struct {
 	Client  kubernetes.Interface
 	Records *records.Records
 	Pods    Pods
+	Events  record.EventRecorder
 	// Now is the cluster clock.
 	Now func() time.Time
 }

@@ -1,7 +1,6 @@
 package guestcalls
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -16,6 +15,7 @@ import (
 
 	"shoal/internal/guest"
 	"shoal/mesh/dualstack"
+	"shoal/peer/node/events"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 	"shoal/placement"
@@ -48,6 +48,10 @@ func (s *Server) writeNode(ctx context.Context, caller pki.PeerRecord, sent *cor
 	want, err := pin(caller, second.Pods, sent, stored)
 	if err != nil {
 		return nil, err
+	}
+	if ignored := ignoredLabels(sent, want); ignored != nil {
+		about := events.Source{Node: caller.Name}.Reference()
+		s.Events.Event(about, corev1.EventTypeWarning, "LabelsIgnored", ignored.Error())
 	}
 	if stored == nil {
 		return nodes.Create(ctx, want, metav1.CreateOptions{})
@@ -98,25 +102,34 @@ func pin(caller pki.PeerRecord, second netip.Prefix, sent, stored *corev1.Node) 
 	return node, nil
 }
 
-// labelsOf adds the labels that a guest gives itself. A stored label keeps its value: it may be an administrator's, who may keep pods off by it.
+// labelsOf adds the labels that a guest may give itself. It skips the others, so that one wrong flag does not leave a guest without a Node.
 func labelsOf(caller pki.PeerRecord, sent, stored map[string]string) (map[string]string, error) {
 	labels := map[string]string{}
-	maps.Copy(labels, sent)
-	delete(labels, guest.Label)
-	if err := guest.CheckLabels(labels); err != nil {
-		return nil, err
-	}
-	delete(labels, corev1.LabelTopologyZone)
 	maps.Copy(labels, stored)
+	for key, value := range sent {
+		if guest.MaySet(key) && key != corev1.LabelTopologyZone {
+			labels[key] = value
+		}
+	}
 	if size := (&metav1.ObjectMeta{Labels: labels}).Size(); size > maxNodeSize && len(labels) > len(stored) {
 		return nil, fmt.Errorf("a guest cannot add labels to a Node that has %d KiB of them", size>>10)
 	}
 	maps.DeleteFunc(labels, func(key, _ string) bool { return strings.HasPrefix(key, replvol.LabelPrefix) }) // from when the peer was trusted
 	labels[guest.Label], labels[corev1.LabelHostname] = "true", caller.Name
-	if zone := cmp.Or(caller.Zone, stored[corev1.LabelTopologyZone]); zone != "" {
-		labels[corev1.LabelTopologyZone] = zone
+	if caller.Zone != "" {
+		labels[corev1.LabelTopologyZone] = caller.Zone
 	}
 	return labels, nil
+}
+
+// ignoredLabels is the reason why the Node lacks labels that the guest asked for, if it does.
+func ignoredLabels(sent, node *corev1.Node) error {
+	missing := maps.Clone(sent.Labels)
+	maps.DeleteFunc(missing, func(key, value string) bool {
+		stored, has := node.Labels[key]
+		return has && stored == value
+	})
+	return guest.CheckLabels(missing)
 }
 
 func annotationsOf(caller pki.PeerRecord, sent, stored map[string]string) map[string]string {

@@ -43,6 +43,7 @@ type Meta struct {
 	Host    *consensus.Host
 	Members *membership.Membership
 	Records *records.Records
+	Guests  *records.Guests
 	// Volumes are nil on a simulated machine.
 	Volumes  *records.Volumes
 	Clock    *clock.Clock
@@ -96,7 +97,7 @@ func (m *Meta) Lead(ctx context.Context) error {
 		}
 	})
 	return (&meta.Leader{
-		Host: m.Host, Records: m.Records, Members: m.Members, Leases: m.Leases, API: m.API,
+		Host: m.Host, Records: m.Records, Members: m.Members, Guests: m.Guests, Leases: m.Leases, API: m.API,
 		Event: datashard.NewEvents(recorders).Record, Repair: repairOptions(), Log: m.Log,
 	}).Run(ctx)
 }

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/guest"
 	"shoal/mesh/membership"
 	"shoal/peer/leader/datashard"
 	"shoal/peer/node"
@@ -31,12 +32,16 @@ type Nodes struct {
 	Self    *pki.Peer
 	Own     *node.Node
 	Members *membership.Membership
+	Guests  *records.Guests
 	Link    *transport.Link
 	Calls   *noderpc.Client
 	Log     *slog.Logger
 }
 
 func (n *Nodes) peerOf(name string) (string, error) {
+	if record, isGuest := n.Guests.ByName(name); isGuest { // first: gossip may remember the peer from when it was trusted
+		return record.PeerID, nil
+	}
 	member, ok := n.Members.Named(name)
 	if !ok {
 		return "", fmt.Errorf("no peer is named %s", name)
@@ -97,7 +102,21 @@ func (n *Nodes) Reserver(shard uint64) datashard.Reserver {
 				return nil, placement.NodeUsage{}, err
 			}
 		}
+		if guest.Is(node) {
+			distrust(&answer, reservations)
+		}
 		return answer.Answers, datashard.UsageOf(node.Name, answer.Foreign), nil
+	}
+}
+
+// distrust removes from a guest's response what would affect other nodes: the pods that it describes could become victims of preemption, or keep
+// others out of a zone by anti-affinity. Their requests still count on the guest.
+func distrust(response *noderpc.ReserveAnswer, asked []capacity.Reservation) {
+	for i := range response.Answers { // one for each reservation
+		response.Answers[i].PodUID = asked[i].PodUID
+	}
+	for i := range response.Foreign {
+		response.Foreign[i].Pod = nil
 	}
 }
 

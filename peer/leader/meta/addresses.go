@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus"
+	"shoal/internal/guest"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/placement"
@@ -35,9 +36,14 @@ type Addresses struct {
 	Log   *slog.Logger
 
 	queue *feed.Queue
-	hosts map[string][]string // by node
+	hosts map[string]host // by node
 	idle  map[netip.Addr]time.Time
 	told  map[pool.Owner]string
+}
+
+type host struct {
+	addresses []string
+	guest     bool
 }
 
 const (
@@ -48,7 +54,7 @@ const (
 
 // Run gives until ctx ends.
 func (a *Addresses) Run(ctx context.Context) error {
-	a.queue, a.hosts, a.idle, a.told = feed.NewQueue(), map[string][]string{}, map[netip.Addr]time.Time{}, map[pool.Owner]string{}
+	a.queue, a.hosts, a.idle, a.told = feed.NewQueue(), map[string]host{}, map[netip.Addr]time.Time{}, map[pool.Owner]string{}
 	defer a.Given.Follow(a.queue)()
 	defer a.Balancers.Follow(a.queue)()
 	if a.Others != nil {
@@ -82,7 +88,7 @@ func (a *Addresses) turn(ctx context.Context, now time.Time) time.Duration {
 		if c.Gone {
 			delete(a.hosts, node.Name)
 		} else {
-			a.hosts[node.Name] = placement.NodeAddresses(node)
+			a.hosts[node.Name] = host{placement.NodeAddresses(node), guest.Is(node)}
 		}
 	}
 	services, version := a.Balancers.Get()
@@ -115,9 +121,11 @@ func (a *Addresses) turn(ctx context.Context, now time.Time) time.Duration {
 
 func (a *Addresses) state(services []*corev1.Service, others []pool.Claim, given records.Addresses) pool.State {
 	s := pool.State{Pool: given.Pool, Hosts: map[netip.Addr]string{}, Taken: map[netip.Addr]pool.Owner{}}
-	for node, addresses := range a.hosts {
-		for _, text := range addresses {
-			if address, err := netip.ParseAddr(text); err == nil {
+	for node, host := range a.hosts {
+		for _, text := range host.addresses {
+			address, err := netip.ParseAddr(text)
+			// A guest can claim any address, and must not take one from a Service.
+			if _, taken := given.Given[address]; err == nil && (!taken || !host.guest) {
 				s.Hosts[address] = node
 			}
 		}

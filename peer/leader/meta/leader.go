@@ -13,6 +13,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/guest"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/liveness/heartbeat"
@@ -43,6 +44,7 @@ type Leader struct {
 	Host    *consensus.Host
 	Records *records.Records
 	Members Members
+	Guests  *records.Guests
 	Leases  *heartbeat.Table
 	API     API
 	Event   func(placement.Event)
@@ -176,10 +178,11 @@ func (l *Leader) await(ctx context.Context, revision store.Revision) {
 }
 
 // failed are the nodes whose peers gossip has given up on. A host that has joined anew leaves its former self behind: the living one counts.
+// Guests do not gossip, but one that was trusted has left a member of its name behind.
 func (l *Leader) failed() map[string]bool {
 	failed, members := map[string]bool{}, l.Members.Members()
 	for _, member := range members {
-		if member.Status != membership.Alive {
+		if node, known := l.view.Node(member.Name); member.Status != membership.Alive && (!known || !guest.Is(node.Object)) {
 			failed[member.Name] = true
 		}
 	}
@@ -193,6 +196,9 @@ func (l *Leader) failed() map[string]bool {
 
 // sweepInterval is how often the meta leader looks for peers to forget.
 const sweepInterval = 5 * time.Second
+
+// guestSilence is how long a guest without a Node must not have renewed its lease with this leader to count as gone. Guests do not gossip.
+const guestSilence = 15 * time.Second
 
 // sweep removes peers that are gone and whose Node object was deleted: this is how a machine that will not come back is given up. It counts at
 // once, and for a peer that gossip still believes alive as soon as that has changed.
@@ -212,7 +218,15 @@ func (l *Leader) sweep(ctx context.Context, now time.Time) {
 	if err != nil {
 		return
 	}
-	removed, err := l.Records.RemoveGone(ctx, alive.Has, func(name string) bool {
+	renewed := l.Leases.Times()
+	lives := func(peerID string) bool {
+		record, isGuest := l.Guests.ByID(peerID)
+		if !isGuest {
+			return alive.Has(peerID) || !l.Guests.Known()
+		}
+		return now.Sub(renewed[record.Name]) < guestSilence || now.Sub(l.judge.Since) < guestSilence
+	}
+	removed, err := l.Records.RemoveGone(ctx, lives, func(name string) bool {
 		node, known := l.view.Node(name)
 		return known && node.Object != nil || restarting[name] // then it makes its Node anew in a moment
 	}, func(name string) bool { return l.deleted[name] })

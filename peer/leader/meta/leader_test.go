@@ -16,6 +16,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
+	"shoal/internal/guest"
 	"shoal/mesh/membership"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/heartbeat"
@@ -168,8 +169,10 @@ func TestOnlyTheAssignedMembersAreSettled(t *testing.T) {
 func TestAFormerSelfCostsNoGrace(t *testing.T) {
 	former, living := membership.Member{Name: "anew", Status: membership.Failed}, membership.Member{Name: "anew", Status: membership.Alive}
 	gone := membership.Member{Name: "gone", Status: membership.Failed}
-	for _, members := range []gossip{{former, gone, living}, {living, gone, former}} {
-		if failed := (&Leader{Members: members}).failed(); failed["anew"] || !failed["gone"] {
+	demoted, view := membership.Member{Name: "demoted", Status: membership.Failed}, placement.NewView()
+	view.Upsert(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "demoted", Labels: map[string]string{guest.Label: "true"}}})
+	for _, members := range []gossip{{former, gone, living, demoted}, {demoted, living, gone, former}} {
+		if failed := (&Leader{Members: members, view: view}).failed(); failed["anew"] || failed["demoted"] || !failed["gone"] {
 			t.Errorf("given up: %v", failed)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/guest"
 	"shoal/peer/node"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/controller"
@@ -171,6 +172,9 @@ func (m Migrator) readyNode(ctx context.Context, name string) (*corev1.Node, err
 	found, err := m.Client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
+	}
+	if guest.Is(found) {
+		return nil, fmt.Errorf("node %s is a guest: volumes cannot be migrated from or to guests", name)
 	}
 	if ready := placement.NodeCondition(found, corev1.NodeReady); ready == nil || ready.Status == corev1.ConditionUnknown {
 		return nil, fmt.Errorf("node %s is unreachable", name)
