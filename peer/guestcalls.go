@@ -15,7 +15,7 @@ import (
 // guestCalls are all calls that a guest may make. A handler takes the guest's identity from transport.Caller, never from the request.
 func (s *server) guestCalls() *http.ServeMux {
 	calls := http.NewServeMux()
-	(&guestcalls.Server{Client: s.client, Records: s.records, Pods: s.api.Guests(), Now: s.clock.Now}).Handle(calls)
+	(&guestcalls.Server{Client: s.client, Records: s.records, Pods: s.api.Guests(), Events: s.guestEvents, Now: s.clock.Now}).Handle(calls)
 	return calls
 }
 

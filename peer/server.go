@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/record"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
@@ -60,6 +61,7 @@ type server struct {
 	keysInUse     keyring.InUse
 	client        *kubernetes.Clientset // of this peer's own API
 	events        events.Source
+	guestEvents   record.EventRecorder
 	backups       *scheduler.Scheduler
 	dirs          *autodeploy.Folders // nil on a simulated machine
 	edge          external.Edge
@@ -140,6 +142,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	s.events = events.Source{Client: s.client, Node: s.Self.Name}
 	recorders, end := s.events.Recorders(ctx)
 	s.node.Connect(s.client, recorders("kubelet"), s.api.PodToken)
+	s.guestEvents = recorders("node-controller")
 	s.backups = s.adminServices.backups.NewScheduler(s.client, recorders("backup"), s.events.Reference())
 	if !s.Config.Machine.Simulated() {
 		s.dirs = s.newDirs(recorders("folders"))

@@ -20,6 +20,9 @@ const maxClasses = 64
 
 // batch is the evolving picture of one call: the view, plus what was decided so far.
 type batch struct {
+	// poolNodes has the node of each pool of devices that is local to one. It is filled on first use.
+	poolNodes map[placement.DevicePool]string
+
 	view       *placement.View
 	now        time.Time
 	nodes      []node

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/dynamic-resource-allocation/cel"
 	"k8s.io/dynamic-resource-allocation/structured"
+	"k8s.io/utils/ptr"
 
 	"shoal/internal/guest"
 	"shoal/placement"
@@ -65,12 +66,13 @@ func (b *batch) mayReport(node *placement.Node, driver, pool string) bool {
 	if !guest.Is(node.Object) {
 		return true
 	}
-	for _, slice := range b.view.DeviceSlices.All() {
-		if spec := &slice.Spec; spec.Driver == driver && spec.Pool.Name == pool {
-			return spec.NodeName != nil && *spec.NodeName == node.Name
+	if b.poolNodes == nil {
+		b.poolNodes = map[placement.DevicePool]string{}
+		for _, slice := range b.view.DeviceSlices.All() {
+			b.poolNodes[placement.DevicePool{Driver: slice.Spec.Driver, Pool: slice.Spec.Pool.Name}] = ptr.Deref(slice.Spec.NodeName, "")
 		}
 	}
-	return false
+	return b.poolNodes[placement.DevicePool{Driver: driver, Pool: pool}] == node.Name
 }
 
 // devicesInUse are those of the own claims, of other shards' as the nodes have reported them, of both as the records of shared pools have them,

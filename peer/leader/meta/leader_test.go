@@ -88,7 +88,7 @@ func TestJudgingWaitsForNoEndpoints(t *testing.T) {
 	advertising, judged := make(chan struct{}, 1), make(chan string, 100)
 	l := &Leader{
 		Host: host, Records: records.New(host, time.Now), Leases: heartbeat.NewTable(clock.New(nil)), Repair: repair.Defaults(), Members: gossip(nil),
-		API: halfAPI{advertising, judged}, Log: slog.New(slog.DiscardHandler),
+		Guests: new(records.Guests), API: halfAPI{advertising, judged}, Log: slog.New(slog.DiscardHandler),
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx) }()
