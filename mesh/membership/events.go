@@ -3,7 +3,6 @@ package membership
 import (
 	"context"
 	"net/netip"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/serf/serf"
@@ -83,27 +82,7 @@ type Event struct {
 // that nothing is missed in between. A slow reader delays nobody: its events queue up. The channel is closed when ctx
 // ends or gossip stops.
 func (m *Membership) Subscribe(ctx context.Context) <-chan Event {
-	s := &subscriber{wake: make(chan struct{}, 1)}
-	m.mu.Lock()
-	for _, member := range m.members {
-		if member.Status == Alive {
-			s.push(Event{Kind: EventJoined, Member: member})
-		}
-	}
-	m.subscribers[s] = struct{}{}
-	m.mu.Unlock()
-
-	out := make(chan Event)
-	go func() {
-		defer close(out)
-		defer func() {
-			m.mu.Lock()
-			delete(m.subscribers, s)
-			m.mu.Unlock()
-		}()
-		s.pump(ctx, m.Done(), out)
-	}()
-	return out
+	return m.subscribe(ctx, m.Done())
 }
 
 // follow keeps the members' table in step with serf and feeds the subscribers, until serf stops.
@@ -189,55 +168,7 @@ func (m *Membership) SetRemoved(peerIDs []string) {
 // note puts a member into the table, and tells the subscribers if that is news.
 func (m *Membership) note(kind EventKind, member Member) {
 	member.Removed = m.removed.Has(member.PeerID)
-	if before, known := m.members[member.PeerID]; known && before == member {
-		return
-	}
-	m.members[member.PeerID], m.sorted, m.alive = member, nil, nil
-	for s := range m.subscribers {
-		s.push(Event{Kind: kind, Member: member})
-	}
-}
-
-// subscriber is an unbounded queue between gossip, which must not wait, and one reader.
-type subscriber struct {
-	mu    sync.Mutex
-	queue []Event
-	wake  chan struct{}
-}
-
-func (s *subscriber) push(e Event) {
-	s.mu.Lock()
-	s.queue = append(s.queue, e)
-	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
-
-func (s *subscriber) pump(ctx context.Context, done <-chan struct{}, out chan<- Event) {
-	for {
-		s.mu.Lock()
-		batch := s.queue
-		s.queue = nil
-		s.mu.Unlock()
-		for _, e := range batch {
-			select {
-			case out <- e:
-			case <-ctx.Done():
-				return
-			case <-done:
-				return
-			}
-		}
-		select {
-		case <-s.wake:
-		case <-ctx.Done():
-			return
-		case <-done:
-			return
-		}
-	}
+	m.put(kind, member)
 }
 
 func decodeMember(s serf.Member) Member {

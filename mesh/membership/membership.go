@@ -14,12 +14,9 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -82,14 +79,10 @@ type Membership struct {
 	transport *transport
 	digest    *digest
 
-	mu          sync.Mutex
-	members     map[string]Member
-	sorted      []Member // what Members answers, and
-	alive       []string // what Alive does, until members change
-	subscribers map[*subscriber]struct{}
-	removed     sets.Set[string]
-	doubt       *doubt
-	withheld    map[string]*time.Timer // verdicts on members, until they have stood for long enough
+	table    // its lock also guards what follows
+	removed  sets.Set[string]
+	doubt    *doubt
+	withheld map[string]*time.Timer // verdicts on members, until they have stood for long enough
 }
 
 // Open starts gossiping. The peer is alone until Join reaches another one or another one joins it.
@@ -102,14 +95,12 @@ func Open(c Config) (*Membership, error) {
 	}
 	m := &Membership{
 		id: c.PeerID, name: c.Name, advertise: c.Advertise, logger: c.Logger,
-		transport:   newTransport(c),
-		digest:      newDigest(),
-		members:     map[string]Member{},
-		subscribers: map[*subscriber]struct{}{},
-		doubt:       newDoubt(),
-		withheld:    map[string]*time.Timer{},
+		transport: newTransport(c),
+		digest:    newDigest(),
+		doubt:     newDoubt(),
+		withheld:  map[string]*time.Timer{},
 	}
-	m.members[c.PeerID] = Member{PeerID: c.PeerID, Name: c.Name, Address: c.Advertise, Tags: c.Tags, Status: Alive}
+	m.put(EventJoined, Member{PeerID: c.PeerID, Name: c.Name, Address: c.Advertise, Tags: c.Tags, Status: Alive})
 
 	var err error
 	if m.keyring, err = memberlist.NewKeyring(nil, slices.Clone(c.Keys[0])); err == nil {
@@ -173,66 +164,6 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	l.DeadNodeReclaimTime = 1 // whoever has the ID is that peer, wherever it is: gossip is sealed
 	l.LogOutput, l.Logger = nil, logger
 	return s
-}
-
-// Members lists every known peer, this one included, sorted by peer ID. Loops ask for it several times a second, so all callers get the same
-// list, and may not change it.
-func (m *Membership) Members() []Member {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.sorted == nil {
-		m.sorted = slices.Clip(slices.SortedFunc(maps.Values(m.members), func(a, b Member) int { return strings.Compare(a.PeerID, b.PeerID) }))
-	}
-	return m.sorted
-}
-
-// Alive lists the IDs of the peers believed alive, this one included, sorted. It is asked for with every request that goes to another peer,
-// so all callers get the same list, and may not change it.
-func (m *Membership) Alive() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.alive == nil {
-		for id, member := range m.members {
-			if member.Status == Alive {
-				m.alive = append(m.alive, id)
-			}
-		}
-		slices.Sort(m.alive)
-		m.alive = slices.Clip(m.alive) // who appends gets another array
-	}
-	return m.alive
-}
-
-// IsAlive reports whether a peer is believed to be there.
-func (m *Membership) IsAlive(peerID string) bool {
-	member, _ := m.Member(peerID)
-	return member.Status == Alive
-}
-
-// Member is what is known of a peer.
-func (m *Membership) Member(peerID string) (Member, bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	member, ok := m.members[peerID]
-	return member, ok
-}
-
-// Named is the member with a node's name. A peer that begins anew leaves its former self behind for a day: the living one counts.
-func (m *Membership) Named(name string) (found Member, ok bool) {
-	for _, member := range m.Members() {
-		if member.Name == name && (!ok || member.Status == Alive) {
-			found, ok = member, true
-		}
-	}
-	return found, ok
-}
-
-// Address tells where a peer is reached. It also answers for failed peers, with their last known address.
-func (m *Membership) Address(peerID string) (netip.AddrPort, bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	member, ok := m.members[peerID]
-	return member.Address, ok && member.Address.IsValid()
 }
 
 // Addresses lists where the other peers that have not left can be reached by everybody: saved by the caller, it is what Join needs
