@@ -22,6 +22,34 @@ type Watch struct {
 	wanted store.Revision
 }
 
+// NewWatch returns a watch for a source other than a Host. next waits for the next batch. Each batch must end with a progress mark, because
+// Mark does nothing.
+func NewWatch(ctx context.Context, next func(context.Context) ([]store.Event, error)) *Watch {
+	ctx, cancel := context.WithCancel(ctx)
+	w := &Watch{events: make(chan []store.Event), cancel: cancel}
+	go func() {
+		defer close(w.events)
+		defer cancel()
+		for {
+			events, err := next(ctx)
+			if ctx.Err() != nil {
+				return
+			}
+			if err != nil {
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				w.err = err
+				return
+			}
+			select {
+			case w.events <- events:
+			case <-ctx.Done():
+			}
+		}
+	}()
+	return w
+}
+
 // Events delivers batches in revision order. It is closed when the watch ends; then
 // Err says why. Values are shared and must not be changed.
 func (w *Watch) Events() <-chan []store.Event { return w.events }

@@ -22,8 +22,10 @@ import (
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/liveness/lease"
 	"shoal/peer/ops/upgrade"
+	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"
 	"shoal/peer/state/records"
+	"shoal/peer/state/roster"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
 	"shoal/runtime/containerd"
@@ -50,6 +52,8 @@ type base struct {
 	names     gossip.Names
 	revoked   records.Revoked
 	guests    records.Guests
+	nodeFeed  feed.Shared // a witness does not run it
+	roster    *roster.Roster
 }
 
 func newBase(entered *bootstrap.Entry) *base {
@@ -68,7 +72,8 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	if b.members, err = b.gossip.Open(b.link); err != nil {
 		return err
 	}
-	b.names.Members = b.members
+	b.names.Members, b.roster = b.members, roster.New(b.members, &b.guests, &b.nodeFeed)
+	group.Go(func() error { return b.roster.Run(ctx) })
 	if err := b.gossip.Enter(ctx, group); err != nil {
 		return err
 	}
@@ -86,7 +91,7 @@ func (b *base) openLink(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	config := transport.Config{
-		Identity: b.Self, Listen: b.Config.Listen, Port: b.Config.Port, Resolve: b.gossip.Resolve, Refuse: b.revoked.Refuse, Logger: b.log,
+		Identity: b.Self, Listen: b.Config.Listen, Port: b.Config.Port, Resolve: b.resolve, Refuse: b.revoked.Refuse, Logger: b.log,
 		OpenPort: b.Config.Machine.Network().Listen, Connect: b.gossip.Connect,
 	}
 	if !b.Config.Machine.Simulated() {

@@ -34,7 +34,6 @@ import (
 	"shoal/peer/pki/kubeconfig"
 	"shoal/peer/registry"
 	"shoal/peer/registry/replicas"
-	"shoal/peer/state/feed"
 	"shoal/peer/state/history"
 	"shoal/peer/state/keyring"
 	"shoal/peer/state/records"
@@ -52,7 +51,6 @@ type server struct {
 	second        records.Second // the cluster's IPv6 ranges, if it has any: they hold from a peer's start to its end
 	node          *node.Node
 	nodes         *nodeclient.Nodes
-	nodeFeed      feed.Shared
 	kubeconfig    *kubeconfig.File
 	api           *api.Server
 	past          *history.Reader
@@ -214,6 +212,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	group.Go(func() error { return s.nodes.ServeKubelet(ctx) })
 	group.Go(func() error { return s.node.Run(ctx, s.edge.ContentChanged) })
 	group.Go(func() error { return s.nodeFeed.Run(ctx, dataplane.NodeFeed(s.host, s.Self.Name, s.log)) })
+	group.Go(func() error { return s.feedGuests(ctx) })
 	proxyHealth := new(dataplane.ProxyHealth)
 	group.Go(func() error { return s.dataPlane(proxyHealth).Run(ctx) })
 	group.Go(func() error { return s.policies().Run(ctx) })

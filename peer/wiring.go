@@ -45,7 +45,7 @@ func (s *server) nodeConfig() node.Config {
 	config := node.Config{
 		Self: s.Self, Address: s.Address, Second: s.second, SecondAddress: s.SecondAddress(s.second), Behind: s.BehindRouter(), Port: c.Port,
 		WireGuardPort: wireGuardPort, Newcomer: s.Start == bootstrap.Joining, Zone: c.Zone, Labels: c.NodeLabels(), Spec: c.NodeSpec(),
-		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.members.Members()),
+		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.roster.Members()),
 		DataDir: c.DataDir, Containerd: c.Containerd, CgroupParent: c.CgroupParent, Images: c.Images, Platform: c.Machine.Platform,
 		Registries: c.Registries, ProviderConfig: c.ProviderConfig, ProviderDir: c.ProviderDir,
 		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir, CNIConfDir: c.CNIConfDir, CNIBinDir: c.CNIBinDir, PodMaxPids: c.PodMaxPids,
@@ -146,7 +146,7 @@ func (s *server) dataPlane(health *dataplane.ProxyHealth) *dataplane.DataPlane {
 		Host: s.host, Nodes: &s.nodeFeed, Node: s.Self.Name, PeerID: s.Self.ID, BehindNAT: s.Config.BehindNAT, Key: s.Self.WireGuard,
 		Port: wireGuardPort, Source: network.Pods.Gateway(), Second: s.second.Pods,
 		OwnAddresses: ownAddresses, Proxy: network.Proxy, Names: network.Names, Tunnel: network.Tunnel, SelfChanged: s.node.Changed,
-		Members: s.members, Records: s.records, Edge: &s.edge, Balancers: &s.edge.Balancers,
+		Members: s.roster, Records: s.records, Edge: &s.edge, Balancers: &s.edge.Balancers,
 		Excluded: &s.edge.Excluded, Health: health, Log: s.log,
 	}
 }
@@ -160,7 +160,7 @@ func (s *server) policies() *dataplane.Policies {
 func (s *server) packets() *dataplane.Packets {
 	network := s.node.Network()
 	return &dataplane.Packets{
-		Address: s.Address, Members: s.members, Say: s.gossip.SetMTU, Lost: s.move, Tunnel: network.Tunnel, Pods: network.Pods, Log: s.log,
+		Address: s.Address, Members: s.roster, Say: s.gossip.SetMTU, Lost: s.move, Tunnel: network.Tunnel, Pods: network.Pods, Log: s.log,
 	}
 }
 

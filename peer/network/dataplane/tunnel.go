@@ -106,7 +106,7 @@ func hostsOf(peers []tunnel.Peer) []netip.Addr {
 type ways struct {
 	self   string          // peer ID
 	behind map[string]bool // peers to which nobody can send first
-	open   []string        // live peers that everybody can reach, and that have a node
+	open   []string        // live trusted peers that everybody can reach, and that have a node
 }
 
 func waysOf(self string, members []membership.Member) ways {
@@ -115,7 +115,7 @@ func waysOf(self string, members []membership.Member) ways {
 		switch {
 		case relay.Leads(member.Address):
 			w.behind[member.PeerID] = true
-		case member.Status == membership.Alive && !member.Tags.Witness:
+		case member.Status == membership.Alive && !member.Tags.Witness && !member.Guest:
 			w.open = append(w.open, member.PeerID)
 		}
 	}

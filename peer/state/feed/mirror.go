@@ -35,6 +35,8 @@ type Filter struct {
 	Trim func(o Object) Object
 	// Decode reads custom resources; nil reads built-in kinds, as the function of that name.
 	Decode func(value []byte, at store.Revision) (Object, error)
+	// Read replaces Decode for a reader that needs the key.
+	Read func(kv store.KV) (Object, error)
 }
 
 func (f Filter) key(key string) bool { return f.Key == nil || f.Key(key) }
@@ -109,7 +111,7 @@ func (m *Mirror) Update(event store.Event) (Change, bool) {
 		delete(m.objects, event.Key)
 		return Change{Key: event.Key, Object: old, Gone: true}, had
 	}
-	decoded, ok := m.read(event.Key, event.Value, event.Revision)
+	decoded, ok := m.read(store.KV{Key: event.Key, Value: event.Value, Mod: event.Revision})
 	if !ok {
 		return Change{}, false
 	}
@@ -131,7 +133,7 @@ func (m *Mirror) readAll(list []store.KV) []Object {
 	for range min(runtime.GOMAXPROCS(0), 1+len(list)/readAlone) {
 		workers.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(list); i = int(next.Add(1)) - 1 {
-				if o, ok := m.read(list[i].Key, list[i].Value, list[i].Mod); ok {
+				if o, ok := m.read(list[i]); ok {
 					decoded[i] = o
 				}
 			}
@@ -142,14 +144,18 @@ func (m *Mirror) readAll(list []store.KV) []Object {
 }
 
 // read decodes a value. One that cannot be read is reported and left out: a newer version's object must not hold up all others.
-func (m *Mirror) read(key string, value []byte, at store.Revision) (Object, bool) {
-	decode := m.Filter.Decode
-	if decode == nil {
-		decode = Decode
+func (m *Mirror) read(kv store.KV) (decoded Object, ok bool) {
+	var err error
+	switch {
+	case m.Filter.Read != nil:
+		decoded, err = m.Filter.Read(kv)
+	case m.Filter.Decode != nil:
+		decoded, err = m.Filter.Decode(kv.Value, kv.Mod)
+	default:
+		decoded, err = Decode(kv.Value, kv.Mod)
 	}
-	decoded, err := decode(value, at)
 	if err != nil {
-		m.Log.Warn("skipping an unreadable object", "key", key, "error", err)
+		m.Log.Warn("skipping an unreadable object", "key", kv.Key, "error", err)
 		return nil, false
 	}
 	if m.Filter.Trim != nil {

@@ -84,6 +84,15 @@ const (
 	dnsKey            = "/shoal/dns"
 )
 
+// The records that guests receive. None of them holds a secret.
+const (
+	RestartingKeys = restartingKeys
+	DNSKey         = dnsKey
+	SecondKey      = secondKey
+	EndpointKey    = endpointKey
+	KeepDeletedKey = keepDeletedKey
+)
+
 // Store holds the records: *consensus.Host, or on a guest *stream.Client, which has a few records to read and refuses the rest.
 type Store interface {
 	feed.Source

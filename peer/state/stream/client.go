@@ -1,0 +1,244 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"shoal/internal/sleep"
+	"shoal/mesh/membership"
+	"shoal/mesh/relay"
+)
+
+const (
+	// A guest leaves a feeder that sends nothing for minSilence. Among overloaded hosts that would never end, so the timeout doubles each time, up to
+	// maxSilence, and is reset by a connection that lasts for stableAfter.
+	minSilence, maxSilence, stableAfter = 3 * time.Second, 12 * time.Second, 30 * time.Second
+	// A guest pauses for a random part of minPause before it connects again. The bound doubles while no feeder accepts it, up to maxPause.
+	minPause, maxPause = 250 * time.Millisecond, 4 * time.Second
+	// cutOffAfter is how long a guest has no feeder before it takes the nodes of other zones for unreachable.
+	cutOffAfter = 5 * time.Second
+	// rebalanceEvery is about how often a guest checks whether its preferred feeder is back.
+	rebalanceEvery = 2 * time.Minute
+)
+
+// ClientConfig is what a guest's end of the stream needs.
+type ClientConfig struct {
+	PeerID, Zone string
+	// Dial is transport.Link.Dial.
+	Dial func(ctx context.Context, peerID, service string) (net.Conn, error)
+	// Known returns the IDs of the trusted peers that Dial reaches without the roster.
+	Known func() []string
+	// Outdated is called when the roster shows that a trusted peer has joined, moved or been removed. It may be nil.
+	Outdated func()
+	// File keeps the state across restarts; "" for none. It holds no Secret.
+	File string
+	Log  *slog.Logger
+}
+
+// Client holds what a guest knows of the cluster. It implements feed.Source and records.Store, and lists the roster as gossip lists its members.
+type Client struct {
+	config   ClientConfig
+	members  membership.Table
+	received atomic.Int64
+
+	mu            sync.Mutex
+	replicas      map[topicID]*replica
+	conn          *connection // nil while no feeder has accepted this guest
+	feederChanged signal
+	cutOff        bool
+	cutOffTimer   *time.Timer
+	saveDue       time.Time // zero if the file is current
+	saveWanted    signal
+}
+
+// NewClient returns a client with the state in its file, if there is one.
+func NewClient(config ClientConfig) *Client {
+	c := &Client{config: config, replicas: map[topicID]*replica{}}
+	c.load()
+	c.replica(topicID{Kind: kindShards})
+	for key := range c.replica(topicID{Kind: kindMembers}).items {
+		c.showMember(key)
+	}
+	return c
+}
+
+// Run follows one feeder after another until ctx ends.
+func (c *Client) Run(ctx context.Context) error {
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	saving.Go(func() { c.keepSaved(ctx) })
+	defer time.AfterFunc(useSavedAfter, c.useSaved).Stop()
+	c.setConnection(nil)
+	defer c.stopCutOff()
+
+	failed := map[string]time.Time{}
+	for silence, pause, warned := minSilence, minPause, false; ; {
+		feeder, begun := c.choose(failed), time.Now()
+		accepted, err := c.follow(ctx, feeder, silence, pause)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != errRebalance {
+			failed[feeder] = time.Now()
+		}
+		if accepted && time.Since(begun) > stableAfter {
+			silence, pause = minSilence, minPause
+		} else {
+			pause = min(2*pause, maxPause)
+			if isTimeout(err) {
+				silence = min(2*silence, maxSilence)
+			}
+		}
+		if accepted && err != errIsolated {
+			pause = minPause
+		}
+		switch {
+		case accepted:
+			c.config.Log.Info("left a feeder", "feeder", feeder, "reason", err)
+		case !warned:
+			c.config.Log.Warn("cannot reach a feeder; pods, DNS and rules stay as they are while other peers are tried", "error", err)
+		}
+		if warned = !accepted; sleep.For(ctx, rand.N(pause)) != nil {
+			return nil
+		}
+	}
+}
+
+// choose returns the best feeder, "" if none is known. failed says when each feeder last failed.
+func (c *Client) choose(failed map[string]time.Time) string {
+	candidates := c.config.Known()
+	for id, at := range failed {
+		if time.Since(at) > rebalanceEvery/2 {
+			delete(failed, id)
+		}
+	}
+	if order := rank(c.config.PeerID, c.config.Zone, candidates, c.members.Member, failed); len(order) > 0 {
+		return order[0]
+	}
+	return ""
+}
+
+// rank sorts feeders: first those that have not failed lately, and of these the live ones, those in the guest's zone, and those that are not behind a
+// NAT. Ties go by rendezvous hash, which spreads guests evenly and moves only those of a feeder that fails. PURE.
+func rank(self, zone string, candidates []string, roster func(string) (membership.Member, bool), failed map[string]time.Time) []string {
+	penalty := func(id string) (sum int) {
+		m, _ := roster(id)
+		for _, worse := range []bool{m.Status != membership.Alive, m.Tags.Zone != zone, relay.Leads(m.Address)} {
+			if sum <<= 1; worse {
+				sum++
+			}
+		}
+		return sum
+	}
+	order := slices.DeleteFunc(relay.Order(self, candidates), func(id string) bool {
+		m, _ := roster(id)
+		return m.Tags.Witness || m.Guest || m.Removed
+	})
+	slices.SortStableFunc(order, func(a, b string) int { return cmp.Or(failed[a].Compare(failed[b]), penalty(a)-penalty(b)) })
+	return order
+}
+
+// setConnection publishes the feeder, or that there is none.
+func (c *Client) setConnection(conn *connection) {
+	c.stopCutOff()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.conn = conn
+	c.feederChanged.fire()
+	if conn != nil {
+		c.setCutOff(false)
+		return
+	}
+	for _, r := range c.replicas {
+		r.synced = false
+	}
+	c.cutOffTimer = time.AfterFunc(cutOffAfter, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.setCutOff(c.conn == nil)
+	})
+}
+
+func (c *Client) stopCutOff() {
+	if c.cutOffTimer != nil {
+		c.cutOffTimer.Stop()
+	}
+}
+
+// setCutOff makes a site that has lost its uplink prefer its own endpoints.
+func (c *Client) setCutOff(cutOff bool) {
+	if c.cutOff != cutOff {
+		c.cutOff = cutOff
+		for key := range c.replica(topicID{Kind: kindMembers}).items {
+			c.showMember(key)
+		}
+	}
+}
+
+// showMember copies a member from its replica into the table, and reports whether the guest's list of trusted peers may be outdated.
+func (c *Client) showMember(peerID string) (outdated bool) {
+	before, known := c.members.Member(peerID)
+	m, err := decodeMember(peerID, c.replica(topicID{Kind: kindMembers}).items[peerID].Value)
+	if err != nil { // deleted, or of a newer version
+		c.members.Delete(peerID)
+		return known && !before.Guest
+	}
+	if c.cutOff && m.Status == membership.Alive && m.Tags.Zone != c.config.Zone && peerID != c.config.PeerID {
+		m.Status = membership.Failed
+	}
+	c.members.Set(m)
+	if m.Guest {
+		return false
+	}
+	return known && before.Address != m.Address || !m.Tags.Witness && m.Belongs() != slices.Contains(c.config.Known(), peerID)
+}
+
+// Feeder returns the ID of the current feeder, "" for none, and a channel that is closed when that changes.
+func (c *Client) Feeder() (peerID string, changed <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.conn != nil {
+		peerID = c.conn.feeder
+	}
+	return peerID, c.feederChanged.wait()
+}
+
+// Received is the number of bytes received from feeders, without heartbeats.
+func (c *Client) Received() int64 { return c.received.Load() }
+
+// Members is the roster, sorted by peer ID. Callers must not change it.
+func (c *Client) Members() []membership.Member { return c.members.Members() }
+
+// Member is one peer of the roster.
+func (c *Client) Member(peerID string) (membership.Member, bool) { return c.members.Member(peerID) }
+
+// Subscribe is membership.Membership.Subscribe.
+func (c *Client) Subscribe(ctx context.Context) <-chan membership.Event {
+	return c.members.Subscribe(ctx)
+}
+
+// Alive lists the live peers that serve the API.
+func (c *Client) Alive() (peerIDs []string) {
+	for _, m := range c.members.Members() {
+		if m.Status == membership.Alive && !m.Guest && !m.Tags.Witness {
+			peerIDs = append(peerIDs, m.PeerID)
+		}
+	}
+	return peerIDs
+}
+
+// Resolve is transport.Config.Resolve for the peers of the roster.
+func (c *Client) Resolve(peerID string) (string, error) {
+	if address, known := c.members.Address(peerID); known {
+		return address.String(), nil
+	}
+	return "", fmt.Errorf("peer %s is not in the roster", peerID)
+}
