@@ -32,6 +32,9 @@ The new key is in use on every peer before the old key expires. Certificates and
 	"revoke": `
 	peer revoke peer-3
 	peer revoke peer-3 --yes`,
+	"set-trust": `
+	peer set-trust peer-3 guest
+	peer set-trust edge-1 trusted --yes`,
 	"audit": `
 	peer audit
 	peer audit --failed`,
@@ -109,6 +112,7 @@ Scale the claim's workload to zero first. The source is kept until the copy is v
 	peer token list`,
 	"token create": `
 	peer token create
+	peer token create --guest
 	peer token create --ttl 1h --description "for the new rack"`,
 	"token list": `
 	peer token list`,

@@ -63,10 +63,19 @@ type revokeCommand struct {
 // Run shuts the peer out and says what remains to be done.
 func (r *revokeCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if !r.Yes {
-		if err := root.local().CanShutOut(ctx, r.Peer); err != nil && !errors.Is(err, adminapi.ErrUnknownCall) {
+		revocation, err := root.local().CanShutOut(ctx, r.Peer)
+		if err != nil && !errors.Is(err, adminapi.ErrUnknownCall) {
 			return err
 		}
-		_, err := fmt.Fprintf(std.Out, `Nothing was changed. With --yes:
+		if revocation.KeepsKeys {
+			_, err = fmt.Fprintf(std.Out, `Nothing was changed. With --yes:
+- guest %s is refused by every peer, its Node is deleted, and its pods are replaced elsewhere
+- the token that it joined with is deleted
+- the Secrets that it was served are listed; no key is rotated
+`, r.Peer)
+			return err
+		}
+		_, err = fmt.Fprintf(std.Out, `Nothing was changed. With --yes:
 - %s is refused by every peer, its Node is deleted, and its pods are replaced elsewhere
 - all join tokens are deleted
 - the CA, the gossip key, the encryption key and the service account key are rotated, and the old keys become invalid
@@ -75,4 +84,16 @@ func (r *revokeCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 		return err
 	}
 	return root.local().ShutOut(ctx, r.Peer, func(line string) { fmt.Fprintln(std.Out, line) })
+}
+
+// setTrustCommand turns a guest into a trusted peer, or the reverse.
+type setTrustCommand struct {
+	Peer  string `arg:"" help:"Name of the peer. Run the command on another, trusted peer."`
+	Trust string `arg:"" help:"trusted or guest." enum:"trusted,guest"`
+	Yes   bool   `help:"Change the trust. Without --yes, the command only shows what would be done."`
+}
+
+// Run changes the trust, and waits until the peer has restarted.
+func (s *setTrustCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+	return root.local().SetTrust(ctx, s.Peer, s.Trust, s.Yes, func(line string) { fmt.Fprintln(std.Out, line) })
 }

@@ -8,6 +8,7 @@ import (
 
 	"shoal/peer/api/guestlimit"
 	"shoal/peer/daemon/guestcalls"
+	"shoal/peer/ops/adminserver"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
 )
@@ -16,6 +17,7 @@ import (
 func (s *server) guestCalls() *http.ServeMux {
 	calls := http.NewServeMux()
 	(&guestcalls.Server{Client: s.client, Records: s.records, Pods: s.api.Guests(), Events: s.guestEvents, Now: s.clock.Now}).Handle(calls)
+	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
 	return calls
 }
 

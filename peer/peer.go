@@ -219,6 +219,10 @@ func (p *Peer) belong(ctx context.Context) error {
 	if end == nil || ctx.Err() != nil || p.end.left.Load() {
 		return nil
 	}
+	if errors.Is(end, bootstrap.ErrTrustChanged) {
+		p.end.Restart()
+		return nil
+	}
 	if server := p.server.Load(); server != nil {
 		server.node.Disown(ctx)
 	}

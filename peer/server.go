@@ -22,6 +22,7 @@ import (
 	"shoal/peer/daemon/external"
 	"shoal/peer/daemon/leadership"
 	"shoal/peer/daemon/nodeclient"
+	"shoal/peer/host/datadir"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/network/dataplane"
 	"shoal/peer/node"
@@ -169,8 +170,14 @@ func (s *server) openEdge(ctx context.Context) error {
 	return s.edge.Open(ctx, external.Config{
 		Self: s.Self, Dir: s.Config.Dir(), Host: s.host, Members: s.members, Records: s.records, Node: s.node, API: s.api, Events: s.events,
 		Listen: s.Config.Listen, Port: s.Endpoint().Port(), BehindNAT: s.Config.BehindNAT, SavedAPI: s.API, PublishAPIClaim: s.gossip.SetAPIClaim,
-		Leaves: s.end.left.Load, Simulated: s.Config.Machine.Simulated(), Log: s.log,
+		Leaves: s.givesUpEdge, Simulated: s.Config.Machine.Simulated(), Log: s.log,
 	})
+}
+
+// givesUpEdge reports whether the next process on this host, if there is one, serves no gateway and announces no address.
+func (s *server) givesUpEdge() bool {
+	demoted, _ := s.Config.Dir().Has(datadir.Demoted)
+	return demoted || s.end.left.Load()
 }
 
 // start starts what runs until ctx ends.
@@ -184,6 +191,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	if s.registry != nil {
 		s.registry.Handle(calls)
 	}
+	adminserver.Departure{Peer: s.adminServices.self}.Handle(calls)
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
 	if err := s.serveGuests(ctx, group); err != nil {
 		return err

@@ -29,7 +29,7 @@ type standaloneImage struct {
 // hostCommands are the commands that only a node's binary has.
 var hostCommands = []string{
 	"join", "leave", "explain-placement", "recover", "rotate", "revoke", "audit", "migrate", "upgrade", "backup", "backups", "volume", "restore",
-	"token", "kubeconfig", "uninstall", "sim", "lab", "bench",
+	"set-trust", "token", "kubeconfig", "uninstall", "sim", "lab", "bench",
 }
 
 // Standalone returns the command line of the client binary.

@@ -59,6 +59,12 @@ var (
 	IssuerRefused = problem("tokens of an issuer are refused", "tokens of an issuer are refused: %s")
 )
 
+// Problems of guests.
+var (
+	GuestKnowsKeys = problem("still knows the cluster's keys", "guest %s still knows the cluster's keys (rotate them: peer set-trust %[1]s guest --yes)")
+	NoGuestSupport = problem("does not restrict guests", "%s runs version %s, whose API does not restrict guests (upgrade it, or stop it)")
+)
+
 // Problems of the registry.
 var (
 	SingleBlobs = problem("have no second replica", "%d blobs of the registry have no second replica: %s")

@@ -261,7 +261,9 @@ type Calls struct {
 		States(ctx context.Context) ([]Key, error)
 		Rotate(ctx context.Context, key string, finish bool, progress func(string)) error
 		ShutOut(ctx context.Context, peer string, progress func(string)) error
-		CanShutOut(ctx context.Context, peer string) error
+		CanShutOut(ctx context.Context, peer string) (Revocation, error)
+		// SetTrust makes a peer Trusted or a Guest. Without apply it says what it would do.
+		SetTrust(ctx context.Context, peer, trust string, apply bool, progress func(string)) error
 	}
 	Volumes VolumeCalls
 	Audits  interface {
@@ -270,7 +272,7 @@ type Calls struct {
 	}
 }
 
-// change is what Set, Recover, Backup, Hint, Rotate and ShutOut are asked for.
+// change is what Set, Recover, Backup, Hint, Rotate, ShutOut and SetTrust are asked for.
 type change struct {
 	Name       string   `json:"name,omitempty"`
 	Value      string   `json:"value,omitempty"`
@@ -278,6 +280,7 @@ type change struct {
 	Passphrase string   `json:"passphrase,omitempty"`
 	Addresses  []string `json:"addresses,omitempty"`
 	Finish     bool     `json:"finish,omitempty"`
+	Apply      bool     `json:"apply,omitempty"`
 }
 
 // event is one line of a streamed answer: progress lines, then one of the others.
@@ -302,10 +305,17 @@ const (
 	hintPath     = "/v1/hint"
 	keysPath     = "/v1/keys"
 	shutOutPath  = "/v1/shutout"
+	trustPath    = "/v1/trust"
 	auditPath    = "/v1/audit"
 
 	placementPath = "/v1/placement" // ?namespace=…&pod=…
 )
+
+// Revocation is what revoking a peer would do.
+type Revocation struct {
+	// KeepsKeys is set for a guest, which knows no key.
+	KeepsKeys bool `json:"keepsKeys,omitempty"`
+}
 
 // The values of a peer's trust.
 const (

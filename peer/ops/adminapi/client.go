@@ -127,9 +127,14 @@ func (c *Client) ShutOut(ctx context.Context, peer string, progress func(string)
 }
 
 // CanShutOut says why ShutOut would refuse a peer's name, nil if it would not. Errors: ErrUnknownCall of older peers.
-func (c *Client) CanShutOut(ctx context.Context, peer string) error {
-	var nothing struct{}
-	return c.get(ctx, shutOutPath+"?"+url.Values{"peer": {peer}}.Encode(), &nothing)
+func (c *Client) CanShutOut(ctx context.Context, peer string) (revocation Revocation, err error) {
+	err = c.get(ctx, shutOutPath+"?"+url.Values{"peer": {peer}}.Encode(), &revocation)
+	return revocation, err
+}
+
+// SetTrust makes a peer Trusted or a Guest. Without apply it reports what it would do.
+func (c *Client) SetTrust(ctx context.Context, peer, trust string, apply bool, progress func(string)) error {
+	return c.change(ctx, trustPath, change{Name: peer, Value: trust, Apply: apply}, progress)
 }
 
 // Audit goes through the CIS Kubernetes Benchmark.

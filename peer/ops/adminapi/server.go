@@ -122,7 +122,7 @@ func handleNode(mux *http.ServeMux, calls Calls) {
 			answer(w, placement, err)
 		})
 	}
-	if keys := calls.Keys; offered(mux, keys != nil, keysPath, shutOutPath) {
+	if keys := calls.Keys; offered(mux, keys != nil, keysPath, shutOutPath, trustPath) {
 		ask(mux, keysPath, keys.States)
 		handleChange(mux, keysPath, func(ctx context.Context, c change, progress func(string)) error {
 			return keys.Rotate(ctx, c.Name, c.Finish, progress)
@@ -131,7 +131,11 @@ func handleNode(mux *http.ServeMux, calls Calls) {
 			return keys.ShutOut(ctx, c.Name, progress)
 		})
 		mux.HandleFunc("GET "+shutOutPath, func(w http.ResponseWriter, r *http.Request) {
-			answer(w, struct{}{}, keys.CanShutOut(r.Context(), r.FormValue("peer")))
+			revocation, err := keys.CanShutOut(r.Context(), r.FormValue("peer"))
+			answer(w, revocation, err)
+		})
+		handleChange(mux, trustPath, func(ctx context.Context, c change, progress func(string)) error {
+			return keys.SetTrust(ctx, c.Name, c.Value, c.Apply, progress)
 		})
 	}
 	if audits := calls.Audits; offered(mux, audits != nil, "GET "+auditPath) {

@@ -52,6 +52,7 @@ type Peer struct {
 	Host    *consensus.Host
 	Members *membership.Membership
 	Records *records.Records
+	Guests  *records.Guests // nil on a guest
 	Clock   *clock.Clock
 	Calls   *noderpc.Client
 	Log     *slog.Logger

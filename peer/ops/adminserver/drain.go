@@ -30,7 +30,7 @@ func (d Departure) drain(ctx context.Context, serving *Serving, progress func(st
 	for {
 		bound, left := serving.Node.Pods() // beside the bound ones, those that leaders send who have not heard of the cordon yet
 		for _, pod := range bound {
-			if staysOnDrain(pod) {
+			if staysOnDrain(pod) || d.stays != nil && d.stays(pod) {
 				continue
 			}
 			left++

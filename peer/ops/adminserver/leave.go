@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/peer/health/problems"
@@ -15,7 +16,11 @@ import (
 )
 
 // Departure is how this peer leaves its cluster for good.
-type Departure struct{ *Peer }
+type Departure struct {
+	*Peer
+	// stays tells further pods that a drain leaves alone; may be nil.
+	stays func(*corev1.Pod) bool
+}
 
 // leaveTimeout bounds how long a leaving peer waits until the others have taken over its pods, and again for its replicas.
 const leaveTimeout = 5 * time.Minute
@@ -49,7 +54,8 @@ func (d Departure) canHandOver(ctx context.Context) error {
 		strings.Join(shardProblems(shards, d.NameOf), "; "))
 }
 
-func (d Departure) leaveWithNode(unbounded context.Context, progress func(string)) (err error) {
+// handOver gives up pods, blobs and replicas, and then calls finish.
+func (d Departure) handOver(unbounded context.Context, progress func(string), finish func(context.Context, *Serving) error) (err error) {
 	ctx, cancel := context.WithTimeout(unbounded, leaveTimeout)
 	defer cancel()
 	serving, err := d.serving()
@@ -103,7 +109,17 @@ func (d Departure) leaveWithNode(unbounded context.Context, progress func(string
 	if err := d.awaitNoReplicas(ctx, progress); err != nil {
 		return err
 	}
-	progress("removing the node")
+	return finish(ctx, serving)
+}
+
+func (d Departure) leaveWithNode(ctx context.Context, progress func(string)) error {
+	return d.handOver(ctx, progress, func(ctx context.Context, serving *Serving) error {
+		progress("removing the node")
+		return d.removeNode(ctx, serving)
+	})
+}
+
+func (d Departure) removeNode(ctx context.Context, serving *Serving) error {
 	d.Process.Leave()
 	serving.Node.Retire()
 	if err := serving.Client.CoreV1().Nodes().Delete(ctx, d.Self.Name, metav1.DeleteOptions{}); err != nil {

@@ -77,13 +77,22 @@ func (p *Programs) own(ctx context.Context) (*upgrade.Running, error) {
 	if err != nil {
 		return nil, err
 	}
-	formats, err := upgrade.Here(p.DataDir)
+	formats, err := p.formats()
 	if err != nil {
 		return nil, err
 	}
 	return &upgrade.Running{
 		Version: p.Version, Digest: digest, Arch: runtime.GOARCH, Formats: formats, Busy: p.busy(ctx), Last: p.lastExchange(),
 	}, nil
+}
+
+// formats are those that the next binary must read.
+func (p *Programs) formats() (upgrade.Formats, error) {
+	formats, err := upgrade.Here(p.DataDir)
+	if err == nil && p.Guests != nil && len(p.Guests.All()) > 0 {
+		formats.WithGuests()
+	}
+	return formats, err
 }
 
 // lastExchange is how the program that runs came to do so, nil if nobody has written that down.
@@ -180,7 +189,7 @@ func (p *Programs) take(ctx context.Context, digest string, size int64, content 
 	if err != nil {
 		return err
 	}
-	formats, err := upgrade.Here(p.DataDir)
+	formats, err := p.formats()
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	bootstrapapi "k8s.io/cluster-bootstrap/token/api"
 
+	"shoal/consensus"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
 )
 
@@ -24,6 +26,11 @@ const handOverTimeout = time.Minute
 
 // ShutOut makes everything worthless that a peer has: its own key, and every key that it shares with the others. Each step can be repeated.
 func (k Keys) ShutOut(ctx context.Context, name string, progress func(string)) error {
+	if guest, is, err := k.guestToRevoke(ctx, name); err != nil {
+		return err
+	} else if is {
+		return k.revokeGuest(ctx, guest, progress)
+	}
 	id, removed, err := k.toShutOut(ctx, name)
 	if err != nil {
 		return err
@@ -37,30 +44,7 @@ func (k Keys) ShutOut(ctx context.Context, name string, progress func(string)) e
 			return err
 		}
 	}
-	// It could make join tokens, and know those there are.
-	if err := deleteTokens(ctx, serving.Client); err != nil {
-		return err
-	}
-	err = k.Keyring.Change(ctx, func(c *pki.Cluster) (*pki.Cluster, error) {
-		if c.Condemned() {
-			return nil, nil // taken up
-		}
-		return c.Condemn(), nil
-	})
-	if err != nil {
-		return fmt.Errorf("rotate the keys that it knows: %w; run the command again", err)
-	}
-	// From here on no host joins, and as soon as all peers know it, no tokens are made either.
-	k.awaitKeys(ctx)
-	if err := deleteTokens(ctx, serving.Client); err != nil {
-		return err
-	}
-	progress("join tokens are deleted, and no host can join until the keys are rotated")
-	if err := k.watchTurn(ctx, pki.Kinds, progress); err != nil {
-		return err
-	}
-	k.awaitKeys(ctx)
-	if err := deleteTokens(ctx, serving.Client); err != nil {
+	if err := k.rotateAll(ctx, serving.Client, progress); err != nil {
 		return err
 	}
 	// It may have made its Node anew before the last of its connections ended. Now it cannot any more.
@@ -71,6 +55,34 @@ func (k Keys) ShutOut(ctx context.Context, name string, progress func(string)) e
 		return err
 	}
 	return remains(ctx, serving.Client, progress)
+}
+
+// rotateAll replaces all that a removed peer knows: the shared keys and the join tokens.
+func (k Keys) rotateAll(ctx context.Context, client kubernetes.Interface, progress func(string)) error {
+	// It could make join tokens, and know those there are.
+	if err := deleteTokens(ctx, client); err != nil {
+		return err
+	}
+	err := k.Keyring.Change(ctx, func(c *pki.Cluster) (*pki.Cluster, error) {
+		if c.Condemned() {
+			return nil, nil // taken up
+		}
+		return c.Condemn(), nil
+	})
+	if err != nil {
+		return fmt.Errorf("rotate the keys that it knows: %w; run the command again", err)
+	}
+	// From here on no host joins, and as soon as all peers know it, no tokens are made either.
+	k.awaitKeys(ctx)
+	if err := deleteTokens(ctx, client); err != nil {
+		return err
+	}
+	progress("join tokens are deleted, and no host can join until the keys are rotated")
+	if err := k.watchTurn(ctx, pki.Kinds, progress); err != nil {
+		return err
+	}
+	k.awaitKeys(ctx)
+	return deleteTokens(ctx, client)
 }
 
 // deleteTokens deletes all that let hosts join.
@@ -101,14 +113,14 @@ func (k Keys) awaitKeys(ctx context.Context) {
 	}
 }
 
-// listRemaining names the peers that have the new keys: the thief of a peer may have let another one in before.
+// listRemaining names all peers: the thief of a peer may have let another one in before.
 func (k Keys) listRemaining(ctx context.Context, progress func(string)) error {
-	peers, err := k.Records.Peers(ctx)
+	peers, err := k.Records.AllPeers(ctx, consensus.Local)
 	if err != nil {
 		return fmt.Errorf("the cluster's records cannot be read: %w; run the command again", err)
 	}
 	progress("\nThese peers are in the cluster. Revoke any that you do not recognize:")
-	for _, peer := range slices.SortedFunc(maps.Values(peers), func(a, b pki.PeerRecord) int {
+	for _, peer := range slices.SortedFunc(slices.Values(peers), func(a, b pki.PeerRecord) int {
 		return cmp.Or(a.Joined.Compare(b.Joined), cmp.Compare(a.Name, b.Name))
 	}) {
 		progress("    " + describePeer(peer))
@@ -118,6 +130,9 @@ func (k Keys) listRemaining(ctx context.Context, progress func(string)) error {
 
 func describePeer(peer pki.PeerRecord) string {
 	text := peer.Name
+	if peer.Guest {
+		text += " (guest)"
+	}
 	if len(peer.Addresses) > 0 {
 		text += " at " + peer.Addresses[0].String()
 	}
@@ -128,9 +143,12 @@ func describePeer(peer pki.PeerRecord) string {
 }
 
 // CanShutOut says why ShutOut would refuse before it changes anything, nil if it would not.
-func (k Keys) CanShutOut(ctx context.Context, name string) error {
+func (k Keys) CanShutOut(ctx context.Context, name string) (adminapi.Revocation, error) {
+	if guest, is, err := k.guestToRevoke(ctx, name); err != nil || is {
+		return adminapi.Revocation{KeepsKeys: is && !k.Self.Cluster().KeysKnownTo(guest)}, err
+	}
 	_, _, err := k.toShutOut(ctx, name)
-	return err
+	return adminapi.Revocation{}, err
 }
 
 // toShutOut finds the peer that is meant, and makes sure that it can be shut out.
@@ -258,7 +276,7 @@ func remains(ctx context.Context, client kubernetes.Interface, progress func(str
 	if len(names) == 0 {
 		return nil
 	}
-	progress("- The revoked peer could read these Secrets: change the passwords and keys in them.")
+	progress("- The host could read these Secrets: change the passwords and keys in them.")
 	for _, namespace := range slices.Sorted(maps.Keys(names)) {
 		progress("    " + namespace + ": " + strings.Join(names[namespace], ", "))
 	}

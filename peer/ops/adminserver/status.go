@@ -45,7 +45,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	}
 	var ready bool
 	var silent map[string]bool
-	var backups, serving, brakes, api []string
+	var backups, serving, brakes, api, trust []string
 	var all sync.WaitGroup
 	for _, ask := range []func(context.Context){
 		func(ctx context.Context) { s.describePeers(ctx, out) },
@@ -62,6 +62,10 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 		},
 		func(ctx context.Context) { ready, serving = s.serves(ctx) },
 		func(ctx context.Context) { api = s.describeAPIAddress(ctx, out) },
+		func(ctx context.Context) {
+			peers, _ := s.Records.AllPeers(ctx, consensus.Local) // an unreadable meta shard is a problem of its own
+			trust = trustProblems(s.Self.Cluster(), peers)
+		},
 		func(ctx context.Context) { brakes = s.brakes(ctx) },
 		func(ctx context.Context) { out.Conditions, silent = s.conditions(ctx) },
 	} {
@@ -73,7 +77,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	}
 	all.Wait()
 	out.Ready = ready && !slices.ContainsFunc(out.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost })
-	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), s.hostProblems(), backups, serving, brakes, api)
+	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), s.hostProblems(), backups, serving, brakes, api, trust)
 	out.Unheard = unheard(out.Peers, silent)
 	if note := oneVote(out); note != "" {
 		out.Notes = append(out.Notes, note)

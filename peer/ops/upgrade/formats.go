@@ -54,16 +54,23 @@ func Here(dataDir string) (Formats, error) {
 	return here, nil
 }
 
+// guestRecords exist while the cluster has a guest. A binary without this format would accept guests as ordinary nodes.
+const guestRecords = "records of guests"
+
+// WithGuests notes that the cluster has guests.
+func (f Formats) WithGuests() { f[guestRecords] = Format{Oldest: 1, Newest: 1, Writes: 1} }
+
 // Own are the formats of this program. Whoever raises one raises it here too.
 func Own() Formats {
 	return Formats{
-		identityDir:           {Oldest: 1, Newest: 2, Writes: 1},
+		identityDir:           {Oldest: 1, Newest: 3, Writes: 1},
 		"store folder":        {Oldest: 1, Newest: 2, Writes: 2},
 		"log of the replicas": {Oldest: 1, Newest: 1, Writes: 1},
 		"log entry":           {Oldest: 1, Newest: 4, Writes: 4},
 		"snapshot of a shard": {Oldest: 1, Newest: 1, Writes: 1},
 		standIn:               {Oldest: 1, Newest: 1},
 		volumeCopy:            {Oldest: 1, Newest: 1},
+		guestRecords:          {Oldest: 1, Newest: 1},
 	}
 }
 
