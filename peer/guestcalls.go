@@ -6,7 +6,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"shoal/peer/api/guestlimit"
 	"shoal/peer/daemon/guestcalls"
 	"shoal/peer/ops/adminserver"
 	"shoal/peer/transport"
@@ -26,7 +25,7 @@ func (s *server) serveGuests(ctx context.Context, group *errgroup.Group) error {
 	if err != nil {
 		return err
 	}
-	calls := guestlimit.Handler(transport.Caller, s.guestCalls())
+	calls := s.guestCalls()
 	group.Go(func() error { return transport.Serve(ctx, listener, calls, s.log) })
 	return nil
 }

@@ -156,7 +156,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	group.Go(func() error {
 		defer served()
 		s.api.WaitToServe(ctx)
-		return transport.Serve(ctx, s.link.API(), guestlimit.Handler(guestlimit.ByCertificate, handler), s.log)
+		return transport.Serve(ctx, s.link.API(), guestlimit.Handler(handler), s.log)
 	})
 	return nil
 }

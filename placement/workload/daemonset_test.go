@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 )
@@ -379,4 +380,20 @@ func availableDaemons(w daemons) int {
 		}
 	}
 	return len(nodes)
+}
+
+func TestDaemonSetSkipsGuestsUntilItsNamespaceOptsIn(t *testing.T) {
+	w := newDaemons(t, makeDaemonSet(), 1)
+	w.node(1, func(n *corev1.Node) { n.Labels[guest.Label] = "true" })
+	for want, value := range []string{"false", "true"} {
+		w.View.TakeDirty()
+		w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", Labels: map[string]string{"shoal.io/guests": value}}})
+		if dirty := w.View.TakeDirty(); len(dirty) != 1 || dirty[0].Kind != placement.KindDaemonSet {
+			t.Errorf("the label %s marks %v", value, dirty)
+		}
+		w.settle()
+		if pods, desired := len(w.Pods("default")), int(w.set().Status.DesiredNumberScheduled); pods != want+1 || desired != want+1 {
+			t.Errorf("with the label %s: %d pods, %d desired", value, pods, desired)
+		}
+	}
 }

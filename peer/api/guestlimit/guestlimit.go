@@ -1,4 +1,4 @@
-// Package guestlimit bounds the load that one guest can put on a peer. Priority and fairness does not: all nodes share one priority level, and it
+// Package guestlimit bounds the load that one guest can put on a peer's API. Priority and fairness does not: all nodes share one priority level, and it
 // limits concurrency, not the rate of writes to the store.
 package guestlimit
 
@@ -62,8 +62,8 @@ func (l *Limiter) budget(key string) *budget {
 	return b
 }
 
-// Handler answers 429 to a guest that exceeds the limits. keyOf identifies the guest, and returns "" for the requests of others.
-func Handler(keyOf func(*http.Request) string, next http.Handler) http.Handler {
+// Handler answers 429 to a guest that exceeds the limits.
+func Handler(next http.Handler) http.Handler {
 	l := New(requestRate, requestBurst)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		key := keyOf(r)
@@ -85,9 +85,9 @@ func Handler(keyOf func(*http.Request) string, next http.Handler) http.Handler {
 	})
 }
 
-// ByCertificate identifies a guest at the API, before the request is authenticated. It goes by the key, which TLS has proved: a forged
+// keyOf identifies a guest before the request is authenticated, and is "" for others. It goes by the key, which TLS has proved: a forged
 // certificate with a guest's name must not use up that guest's tokens.
-func ByCertificate(r *http.Request) string {
+func keyOf(r *http.Request) string {
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 || !slices.Contains(r.TLS.PeerCertificates[0].Subject.Organization, guest.Group) {
 		return ""
 	}

@@ -45,7 +45,7 @@ func (s *Server) writeNode(ctx context.Context, caller pki.PeerRecord, sent *cor
 	if err != nil {
 		return nil, err
 	}
-	want, err := pin(caller, second.Pods, sent, stored)
+	want, err := pin(caller, second, sent, stored)
 	if err != nil {
 		return nil, err
 	}
@@ -70,8 +70,8 @@ func (s *Server) writeNode(ctx context.Context, caller pki.PeerRecord, sent *cor
 }
 
 // pin returns the Node to store, from what the guest sent and from the stored Node, which is nil if there is none. What other peers trust comes from
-// the guest's record. second is the cluster's IPv6 CIDR for pods, if there is one.
-func pin(caller pki.PeerRecord, second netip.Prefix, sent, stored *corev1.Node) (*corev1.Node, error) {
+// the guest's record.
+func pin(caller pki.PeerRecord, second records.Second, sent, stored *corev1.Node) (*corev1.Node, error) {
 	if sent == nil || sent.Size() > maxNodeSize {
 		return nil, fmt.Errorf("a guest must describe its Node in at most %d KiB", maxNodeSize>>10)
 	}
@@ -84,7 +84,7 @@ func pin(caller pki.PeerRecord, second netip.Prefix, sent, stored *corev1.Node) 
 	}
 	if node.Spec.PodCIDR == "" {
 		node.Spec.PodCIDR, node.Spec.PodCIDRs = caller.PodRange.String(), []string{caller.PodRange.String()}
-		if own := dualstack.Range(second, caller.PodRange); own.IsValid() {
+		if own := dualstack.Range(second.Pods, caller.PodRange); own.IsValid() {
 			node.Spec.PodCIDRs = append(node.Spec.PodCIDRs, own.String())
 		}
 	}
@@ -97,7 +97,7 @@ func pin(caller pki.PeerRecord, second netip.Prefix, sent, stored *corev1.Node) 
 		return nil, err
 	}
 	node.Annotations = annotationsOf(caller, sent.Annotations, node.Annotations)
-	node.Status.Addresses = addressesOf(caller, sent)
+	node.Status.Addresses = addressesOf(caller, second, sent)
 	node.Status.DaemonEndpoints = sent.Status.DaemonEndpoints
 	return node, nil
 }
@@ -149,17 +149,17 @@ func annotationsOf(caller pki.PeerRecord, sent, stored map[string]string) map[st
 	return annotations
 }
 
-// addressesOf is the advertised address of the guest's record, and an address of the other IP version if the record has that too.
-func addressesOf(caller pki.PeerRecord, sent *corev1.Node) []corev1.NodeAddress {
-	own := []netip.Addr{caller.Endpoint().Addr()}
+// addressesOf is the address of the guest's record, and in a cluster with both IP versions an IPv6 address that is no pod's and no Service's.
+func addressesOf(caller pki.PeerRecord, second records.Second, sent *corev1.Node) []corev1.NodeAddress {
+	own := caller.Endpoint().Addr()
+	addresses := []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: own.String()}}
 	for _, text := range placement.NodeAddresses(sent) {
-		if address, _ := netip.ParseAddr(text); len(own) == 1 && address.Is6() != own[0].Is6() && slices.Contains(caller.Addresses, address) {
-			own = append(own, address)
+		other, _ := netip.ParseAddr(text)
+		other = other.Unmap().WithZone("")
+		if second.IsValid() && own.Is4() && other.Is6() && other.IsGlobalUnicast() && !second.Pods.Contains(other) && !second.Services.Contains(other) {
+			addresses = append(addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: other.String()})
+			break
 		}
-	}
-	var addresses []corev1.NodeAddress
-	for _, address := range own {
-		addresses = append(addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: address.String()})
 	}
 	return append(addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: caller.Name})
 }

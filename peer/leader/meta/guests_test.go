@@ -1,0 +1,53 @@
+package meta
+
+import (
+	"log/slog"
+	"net/netip"
+	"testing"
+	"time"
+
+	"shoal/consensus"
+	"shoal/consensus/consensustest"
+	"shoal/peer/liveness/clock"
+	"shoal/peer/liveness/heartbeat"
+	"shoal/peer/liveness/lease"
+	"shoal/peer/pki"
+	"shoal/peer/state/records"
+	"shoal/placement"
+)
+
+func TestGuestWithoutNodeStaysWhileItRenews(t *testing.T) {
+	book, guests, since := records.New(consensustest.NewHost(t, 1), time.Now), new(records.Guests), time.Now()
+	if _, err := book.RegisterGuest(t.Context(), pki.PeerRecord{PeerID: "1", Name: "g", Guest: true}, netip.MustParsePrefix("10.32.0.0/12")); err != nil {
+		t.Fatal(err)
+	}
+	known := guests.Changed()
+	go func() { _ = guests.Run(t.Context(), book) }()
+	<-known
+	l := &Leader{
+		Records: book, Guests: guests, Members: gossip(nil), Leases: heartbeat.NewTable(clock.New(nil)), Log: slog.New(slog.DiscardHandler),
+		view: placement.NewView(), judge: lease.Judge{Since: since}, deleted: map[string]bool{"g": true},
+	}
+	want := func(after time.Duration, stays bool) {
+		t.Helper()
+		l.sweep(t.Context(), since.Add(after))
+		if _, found, err := book.Guest(t.Context(), "1", consensus.Linearizable); err != nil || found != stays {
+			t.Fatalf("after %s the guest is on record: %t, %v", after, found, err)
+		}
+	}
+	want(time.Second, true) // a new leader has heard nobody yet
+	l.Leases.Renew("g", since.Add(time.Minute), 0, nil)
+	want(time.Minute+time.Second, true)
+	want(time.Minute+guestSilence, false)
+}
+
+func TestGuestTakesNoAddressFromAService(t *testing.T) {
+	taken, free := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
+	given := records.Addresses{Given: map[netip.Addr]records.Given{taken: {}}}
+	for isGuest, want := range map[bool]string{true: "", false: "n"} {
+		a := &Addresses{hosts: map[string]host{"n": {[]string{taken.String(), free.String()}, isGuest}}}
+		if hosts := a.state(nil, nil, given).Hosts; hosts[taken] != want || hosts[free] != "n" {
+			t.Errorf("guest %t: %v", isGuest, hosts)
+		}
+	}
+}
