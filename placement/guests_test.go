@@ -20,13 +20,15 @@ func TestMisplacedFollowsEveryChange(t *testing.T) {
 			switch pick("pod", "node", "namespace", "setting") {
 			case "pod":
 				o = &corev1.Pod{
-					ObjectMeta: metav1.ObjectMeta{Namespace: pick("a", "b"), Name: pick("p", "q")}, Spec: corev1.PodSpec{NodeName: pick("", "m", "n")},
-					Status: corev1.PodStatus{Phase: corev1.PodPhase(pick("Running", "Failed"))},
+					ObjectMeta: metav1.ObjectMeta{Namespace: pick("a", "b"), Name: pick("p", "q")},
+					Spec:       corev1.PodSpec{NodeName: pick("", "m", "n")},
+					Status:     corev1.PodStatus{Phase: corev1.PodPhase(pick("Running", "Failed"))},
 				}
 			case "node":
 				o = &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: pick("m", "n"), Labels: map[string]string{guest.Label: pick("true", "")}}}
 			case "namespace":
-				o = &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: pick("a", "b"), Labels: map[string]string{"shoal.io/guests": pick("true", "")}}}
+				labels := map[string]string{"shoal.io/guests": pick("true", "")}
+				o = &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: pick("a", "b"), Labels: labels}}
 			default:
 				setting, _ := guest.ParseNamespaces(pick(guest.AllNamespaces, guest.NoNamespaces, guest.DefaultNamespaces))
 				v.LearnGuestNamespaces(setting)

@@ -23,8 +23,10 @@ func TestNamespacesSelect(t *testing.T) {
 
 func TestMaySet(t *testing.T) {
 	for key, want := range map[string]bool{
-		"rack": true, "shoal.io": true, "notshoal.io/x": true, "kubernetes.io/arch": true, "node.kubernetes.io/exclude-from-external-load-balancers": true,
-		Label: false, "copy.shoal.io/v": false, "node-role.kubernetes.io/worker": false, "a.node-restriction.kubernetes.io/pci": false, "k8s.io/x": false,
+		"rack": true, "shoal.io": true, "notshoal.io/x": true, "kubernetes.io/arch": true,
+		"node.kubernetes.io/exclude-from-external-load-balancers": true,
+		Label: false, "copy.shoal.io/v": false, "node-role.kubernetes.io/worker": false,
+		"a.node-restriction.kubernetes.io/pci": false, "k8s.io/x": false,
 	} {
 		if MaySet(key) != want {
 			t.Errorf("%s: want %t", key, want)

@@ -236,7 +236,9 @@ func (e *evictor) delete(pod *corev1.Pod, force bool, reason, message string) {
 	}
 	switch reason { // upstream's collector says nothing
 	case deletionFromGuest:
-		change.Events = []placement.Event{{Regarding: pod, Type: corev1.EventTypeWarning, Reason: reason, Component: "node-controller", Message: message}}
+		change.Events = []placement.Event{{
+			Regarding: pod, Type: corev1.EventTypeWarning, Reason: reason, Component: "node-controller", Message: message,
+		}}
 	case deletionByTaint:
 		change.Events = []placement.Event{{
 			Regarding: pod, Type: corev1.EventTypeNormal, Reason: "TaintManagerEviction", Component: evictionComponent,

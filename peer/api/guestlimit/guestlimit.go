@@ -1,5 +1,5 @@
-// Package guestlimit bounds the load that one guest can put on a peer's API. Priority and fairness does not: all nodes share one priority level, and it
-// limits concurrency, not the rate of writes to the store.
+// Package guestlimit bounds the load that one guest can put on a peer's API. Priority and fairness does not: all nodes share one priority level,
+// and it limits concurrency, not the rate of writes to the store.
 package guestlimit
 
 import (

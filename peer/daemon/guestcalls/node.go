@@ -156,7 +156,8 @@ func addressesOf(caller pki.PeerRecord, second records.Second, sent *corev1.Node
 	for _, text := range placement.NodeAddresses(sent) {
 		other, _ := netip.ParseAddr(text)
 		other = other.Unmap().WithZone("")
-		if second.IsValid() && own.Is4() && other.Is6() && other.IsGlobalUnicast() && !second.Pods.Contains(other) && !second.Services.Contains(other) {
+		if second.IsValid() && own.Is4() && other.Is6() && other.IsGlobalUnicast() &&
+			!second.Pods.Contains(other) && !second.Services.Contains(other) {
 			addresses = append(addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: other.String()})
 			break
 		}

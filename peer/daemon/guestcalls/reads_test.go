@@ -41,7 +41,9 @@ func TestGuestReadsOnlyItsOwn(t *testing.T) {
 	g, other, ctx := newGuest(t, "pi-1"), newGuest(t, "pi-10"), t.Context()
 	mine := addPod(t, podOn(g.Name, ns, "mine", addSecret(t, ns, "mine")))
 	theirs := addPod(t, podOn(other.Name, ns, "theirs", addSecret(t, ns, "theirs")))
-	for _, err := range []error{g.secret(t, ns, "mine"), g.token(t, mine), errOf(g.CoreV1().Pods(ns).Get(ctx, "mine", get)), other.secret(t, ns, "theirs")} {
+	for _, err := range []error{
+		g.secret(t, ns, "mine"), g.token(t, mine), errOf(g.CoreV1().Pods(ns).Get(ctx, "mine", get)), other.secret(t, ns, "theirs"),
+	} {
 		if err != nil {
 			t.Error(err)
 		}
@@ -78,7 +80,8 @@ func TestGuestIsAuthorizedAtOnce(t *testing.T) {
 		if i%2 == 0 {
 			shared.Server.Guests().Sent(g.Name, pod, false)
 		}
-		for _, err := range []error{errOf(g.CoreV1().PersistentVolumeClaims(ns).Get(t.Context(), name, get)), g.secret(t, ns, name), g.token(t, pod)} {
+		_, claimErr := g.CoreV1().PersistentVolumeClaims(ns).Get(t.Context(), name, get)
+		for _, err := range []error{claimErr, g.secret(t, ns, name), g.token(t, pod)} {
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -132,12 +135,14 @@ func TestGuestReadsItsVolumes(t *testing.T) {
 			ControllerPublishSecretRef: &corev1.SecretReference{Namespace: "driver", Name: "for-controller"},
 		}},
 	}}, create))(t)
-	must(admin.StorageV1().VolumeAttachments().Create(ctx, &storagev1.VolumeAttachment{ObjectMeta: named("", "csi"), Spec: storagev1.VolumeAttachmentSpec{
+	attachment := &storagev1.VolumeAttachment{ObjectMeta: named("", "csi"), Spec: storagev1.VolumeAttachmentSpec{
 		Attacher: "example.test", NodeName: g.Name, Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: new("csi")},
-	}}, create))(t)
-	must(admin.ResourceV1().ResourceSlices().Create(ctx, &resourcev1.ResourceSlice{ObjectMeta: named("", "devices"), Spec: resourcev1.ResourceSliceSpec{
+	}}
+	must(admin.StorageV1().VolumeAttachments().Create(ctx, attachment, create))(t)
+	slice := &resourcev1.ResourceSlice{ObjectMeta: named("", "devices"), Spec: resourcev1.ResourceSliceSpec{
 		Driver: "example.test", NodeName: &g.Name, Pool: resourcev1.ResourcePool{Name: g.Name, ResourceSliceCount: 1},
-	}}, create))(t)
+	}}
+	must(admin.ResourceV1().ResourceSlices().Create(ctx, slice, create))(t)
 	addPod(t, podOn(g.Name, ns, "db", claimVolume("data")))
 	apitest.Eventually(t, func() error { return g.secret(t, "driver", "for-nodes") })
 	wantForbidden(t, g.secret(t, "driver", "for-controller"), "")

@@ -26,7 +26,8 @@ import (
 const maxPath = 4096
 
 // localClaim returns a claim of one of the guest's pods with its class, if the guest is to provision it. Otherwise the class is nil.
-func (s *Server) localClaim(ctx context.Context, guest string, in noderpc.GuestClaim) (*corev1.PersistentVolumeClaim, *storagev1.StorageClass, error) {
+func (s *Server) localClaim(ctx context.Context, guest string,
+	in noderpc.GuestClaim) (*corev1.PersistentVolumeClaim, *storagev1.StorageClass, error) {
 	pods, err := s.Pods.Pods(ctx, guest, in.Namespace)
 	if err != nil {
 		return nil, nil, err
@@ -61,7 +62,8 @@ func (s *Server) localClaim(ctx context.Context, guest string, in noderpc.GuestC
 
 func usesClaim(pod *corev1.Pod, name string) bool {
 	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == name || v.Ephemeral != nil && ephemeral.VolumeClaimName(pod, &v) == name
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == name ||
+			v.Ephemeral != nil && ephemeral.VolumeClaimName(pod, &v) == name
 	})
 }
 
@@ -138,5 +140,6 @@ func (s *Server) due(ctx context.Context, pv *corev1.PersistentVolume, guest str
 // isLocalTo reports whether the local provisioner made a volume for a node.
 func isLocalTo(pv *corev1.PersistentVolume, name string) bool {
 	model := node.LocalVolume("", "", name, &corev1.PersistentVolumeClaim{}, &storagev1.StorageClass{})
-	return pv.Annotations[volume.AnnDynamicallyProvisioned] == node.Provisioner && equality.Semantic.DeepEqual(pv.Spec.NodeAffinity, model.Spec.NodeAffinity)
+	return pv.Annotations[volume.AnnDynamicallyProvisioned] == node.Provisioner &&
+		equality.Semantic.DeepEqual(pv.Spec.NodeAffinity, model.Spec.NodeAffinity)
 }

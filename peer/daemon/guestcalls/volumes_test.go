@@ -28,7 +28,8 @@ func TestGuestVolumesAreItsOwn(t *testing.T) {
 	g, other, ctx := newGuest(t, "stores"), newGuest(t, "stores-not"), t.Context()
 	claims := map[string]noderpc.GuestClaim{}
 	for name, provisioner := range map[string]string{"local": node.Provisioner, "replicated": replvol.Driver, "foreign": "example.test"} {
-		must(admin.StorageV1().StorageClasses().Create(ctx, &storagev1.StorageClass{ObjectMeta: named("", name), Provisioner: provisioner}, create))(t)
+		class := &storagev1.StorageClass{ObjectMeta: named("", name), Provisioner: provisioner}
+		must(admin.StorageV1().StorageClasses().Create(ctx, class, create))(t)
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: named(ns, name), Spec: claimSpec(name)}
 		uid := must(admin.CoreV1().PersistentVolumeClaims(ns).Create(ctx, claim, create))(t).UID
 		claims[name] = noderpc.GuestClaim{Namespace: ns, Name: name, UID: uid, Path: "/data/pvc-" + string(uid)}

@@ -80,17 +80,19 @@ func TestGuestWithRestrictedLabelRegisters(t *testing.T) {
 
 func TestPinClearsWhatATrustedPeerWrote(t *testing.T) {
 	caller := pki.PeerRecord{
-		PeerID: "new", Name: "n", Zone: "edge", PodRange: netip.MustParsePrefix("10.32.5.0/24"), Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.5")},
+		PeerID: "new", Name: "n", Zone: "edge", PodRange: netip.MustParsePrefix("10.32.5.0/24"),
+		Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.5")},
 	}
 	stored := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Labels:      map[string]string{replvol.LabelPrefix + "v": "true", "admin": "yes"},
-		Annotations: map[string]string{records.APIAnnotation: "a", records.GatewayPortsAnnotation: "80", replvol.OfferAnnotation: "{}", "admin": "yes"},
+		Annotations: map[string]string{records.APIAnnotation: "a", records.GatewayPortsAnnotation: "80", replvol.OfferAnnotation: "", "admin": "y"},
 	}}
 	second := records.LocalSecond()
-	sent := &corev1.Node{Status: internalIPs("192.0.2.6", "::1", "::ffff:192.0.2.6", second.Services.Addr().Next().String(), "2001:db8::5", "2001:db8::6")}
+	sent := &corev1.Node{Status: internalIPs("192.0.2.6", "::1", "::ffff:192.0.2.6",
+		second.Services.Addr().Next().String(), "2001:db8::5", "2001:db8::6")}
 	node := must(pin(caller, second, sent, stored))(t)
 	labels := map[string]string{"admin": "yes", guest.Label: "true", corev1.LabelHostname: "n", corev1.LabelTopologyZone: "edge"}
-	if !maps.Equal(node.Labels, labels) || len(node.Annotations) != 3 || node.Annotations["admin"] != "yes" || len(node.Spec.PodCIDRs) != 2 ||
+	if !maps.Equal(node.Labels, labels) || len(node.Annotations) != 3 || node.Annotations["admin"] != "y" || len(node.Spec.PodCIDRs) != 2 ||
 		!slices.Equal(placement.NodeAddresses(node), []string{"192.0.2.5", "2001:db8::5"}) {
 		t.Errorf("%v", node)
 	}
@@ -124,7 +126,8 @@ func TestGuestNodeIsPinnedAtTheAPI(t *testing.T) {
 	wantError(t, errOf(shared.Kubectl("", "label", "node", g.Name, guest.Label+"-")), "peer set-trust")
 	// Writing the Node again lifts neither a taint nor the cordon.
 	shared.MustKubectl(t, "", "taint", "node", g.Name, "suspect:NoSchedule")
-	if node := must(g.writeNode(t, &corev1.Node{}))(t); !node.Spec.Unschedulable || !placement.HasTaint(node, "suspect", corev1.TaintEffectNoSchedule) {
+	if node := must(g.writeNode(t, &corev1.Node{}))(t); !node.Spec.Unschedulable ||
+		!placement.HasTaint(node, "suspect", corev1.TaintEffectNoSchedule) {
 		t.Errorf("%v", node.Spec)
 	}
 }

@@ -16,7 +16,8 @@ func TestGuestsNameNoPodsOfOthers(t *testing.T) {
 		Foreign: []capacity.Reservation{{Namespace: "kube-system", Name: "victim", Pod: &corev1.Pod{}}},
 	}
 	distrust(&response, []capacity.Reservation{{PodUID: "asked"}})
-	if usage := datashard.UsageOf("guest", response.Foreign); len(usage.Pods) > 0 || usage.Granted.Pods != 1 || response.Answers[0].PodUID != "asked" {
+	if usage := datashard.UsageOf("guest", response.Foreign); len(usage.Pods) > 0 || usage.Granted.Pods != 1 ||
+		response.Answers[0].PodUID != "asked" {
 		t.Errorf("%+v, %+v", usage, response.Answers)
 	}
 }

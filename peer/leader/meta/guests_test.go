@@ -18,7 +18,8 @@ import (
 
 func TestGuestWithoutNodeStaysWhileItRenews(t *testing.T) {
 	book, guests, since := records.New(consensustest.NewHost(t, 1), time.Now), new(records.Guests), time.Now()
-	if _, err := book.RegisterGuest(t.Context(), pki.PeerRecord{PeerID: "1", Name: "g", Guest: true}, netip.MustParsePrefix("10.32.0.0/12")); err != nil {
+	record := pki.PeerRecord{PeerID: "1", Name: "g", Guest: true}
+	if _, err := book.RegisterGuest(t.Context(), record, netip.MustParsePrefix("10.32.0.0/12")); err != nil {
 		t.Fatal(err)
 	}
 	known := guests.Changed()
