@@ -21,8 +21,10 @@ import (
 	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
+	"shoal/peer/state/records"
 	"shoal/peer/transport/noderpc"
 	"shoal/placement"
+	"shoal/placement/replvol"
 )
 
 // demotePath is where a trusted peer is told to become a guest.
@@ -152,12 +154,17 @@ func (k Keys) demote(ctx context.Context, client kubernetes.Interface, peer pki.
 		}
 		progress(peer.Name + " is a guest, and its old key is refused by every peer")
 	}
-	if err := k.rotateAll(ctx, client, progress); err != nil {
+	// The guest asks for the same when it starts, but nothing may depend on its asking.
+	mark := fmt.Appendf(nil, `{"metadata":{"labels":{%q:"true"},"annotations":{%q:null,%q:null,%q:null}}}`,
+		guest.Label, records.APIAnnotation, records.GatewayPortsAnnotation, replvol.OfferAnnotation)
+	_, unmarked := nodes.Patch(ctx, peer.Name, types.MergePatchType, mark, metav1.PatchOptions{})
+	if err := errors.Join(k.rotateAll(ctx, client, progress), unmarked); err != nil {
 		return err
 	}
 	back := await(ctx, func() bool {
 		node, err := nodes.Get(ctx, peer.Name, metav1.GetOptions{})
-		return err == nil && guest.Is(node) && isReady(node)
+		record, _, _ := k.Records.GuestNamed(ctx, peer.Name, consensus.Local) // the ID is empty after an error
+		return err == nil && node.Annotations[records.PeerAnnotation] == record.PeerID && isReady(node)
 	})
 	if !back {
 		return fmt.Errorf("the keys are rotated, but %s has not restarted as a guest yet (see its log); then run `peer uncordon %[1]s`", peer.Name)
