@@ -55,6 +55,8 @@ func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std stdio.St
 		return fmt.Errorf("only root may read %s: use sudo", root.DataDir)
 	case err != nil:
 		return err
+	case self.Guest():
+		return fmt.Errorf("%w: run this command on a full peer", pki.ErrGuest)
 	}
 	endpoints, err := knownEndpoints(ctx, root, self)
 	if err != nil {

@@ -31,6 +31,7 @@ type member struct {
 	peer, cluster string // empty: it is in none
 	process       int    // 0: no peer runs
 	alone         bool   // as far as the peer knows
+	guest         bool
 	removed       bool   // the cluster has forgotten it
 	cut           string // why no peer can take over what it holds, "" if one can
 }
@@ -86,9 +87,9 @@ func (u *uninstallCommand) membership(ctx context.Context, root *grammar) (membe
 	case err != nil:
 		return member{}, fmt.Errorf("cannot read which cluster this host belongs to: %w; use --lose-data to uninstall anyway", err)
 	}
-	is := member{peer: self.Name, cluster: self.Cluster().ID, process: process}
+	is := member{peer: self.Name, cluster: self.Cluster().ID, process: process, guest: self.Guest()}
 	if process == 0 {
-		is.alone = !knowsOthers(root.DataDir)
+		is.alone = !is.guest && !knowsOthers(root.DataDir)
 		return is, nil
 	}
 	if u.KeepData {
@@ -115,7 +116,7 @@ func (m *member) standing(status *adminapi.Status) {
 		}
 	}
 	m.alone = others == 0 && !m.removed
-	if !m.removed && slices.ContainsFunc(status.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost }) {
+	if status.Guest && status.Feeder == "" || !m.removed && slices.ContainsFunc(status.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost }) {
 		m.cut = strings.Join(status.Problems, "; ")
 	}
 }
@@ -178,6 +179,9 @@ func (u *uninstallCommand) mayLose(ctx context.Context, root *grammar, self memb
 	}
 	if self.alone {
 		return fmt.Errorf("%s is the only peer of its cluster, and all data of the cluster would be lost: save them with `peer backup FILE`, then give --lose-data", self.peer)
+	}
+	if self.guest && (self.cut != "" || self.process == 0) {
+		return fmt.Errorf("the guest %s cannot tell its cluster that it leaves: run `peer revoke %[1]s` on a full peer, then use --lose-data", self.peer)
 	}
 	if self.cut != "" {
 		return fmt.Errorf("%s cannot hand over its replicas: %s. If the other peers are permanently lost, use --lose-data", self.peer, self.cut)

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -42,9 +42,12 @@ func (u *upgradeCommand) Run(ctx context.Context, root *grammar, std stdio.Strea
 	if err != nil {
 		return err
 	}
-	r := &roll{
-		client: root.local(), dataDir: root.DataDir, programs: programs, only: u.Here, timeout: u.Timeout,
-		say: func(format string, args ...any) { fmt.Fprintf(std.Out, format+"\n", args...) },
+	var saying sync.Mutex
+	r := &roll{client: root.local(), dataDir: root.DataDir, programs: programs, only: u.Here, timeout: u.Timeout}
+	r.say = func(format string, args ...any) {
+		saying.Lock()
+		defer saying.Unlock()
+		fmt.Fprintln(std.Out, stdio.Plain(fmt.Sprintf(format, args...))) // some of it is a guest's text
 	}
 	cluster, err := r.observe(ctx)
 	if err != nil {
@@ -55,12 +58,23 @@ func (u *upgradeCommand) Run(ctx context.Context, root *grammar, std stdio.Strea
 	}
 	if u.Check {
 		cluster.Disrupted = r.disrupted(ctx)
-		return r.tell(cluster, std)
+		return r.tell(cluster, r.guestSteps(ctx), std)
 	}
-	if !slices.ContainsFunc(r.steps(cluster), func(s upgrade.Step) bool { return s.Act == upgrade.Replace }) {
-		return r.finish(cluster)
+	switch {
+	case !slices.ContainsFunc(r.steps(cluster), func(s upgrade.Step) bool { return s.Act == upgrade.Replace }):
+		err = r.finish(cluster)
+	case r.onGuest: // its restart concerns no other host
+		err = r.run(ctx)
+	default:
+		err = r.inTurn(ctx, r.run)
 	}
-	return r.inTurn(ctx, r.run)
+	switch {
+	case len(r.guests) == 0:
+		return err
+	case err != nil:
+		return fmt.Errorf("%w; the guests wait for the full peers", err)
+	}
+	return r.upgradeGuests(ctx, r.guestSteps(ctx), r.replace)
 }
 
 // readPrograms looks at the files, of which each must be for another architecture.
@@ -108,6 +122,9 @@ type roll struct {
 	only     bool // this host
 	timeout  time.Duration
 	say      func(format string, args ...any)
+	// guests are those to upgrade after the full peers, and onGuest says that this host is one. observe sets both.
+	guests  []upgrade.Host
+	onGuest bool
 }
 
 // run takes the hosts in their order, each when the cluster can do without its peer for a moment.
@@ -128,7 +145,9 @@ func (r *roll) run(ctx context.Context) error {
 			if shards := cluster.Pauses(step.Host.ID); len(shards) > 0 {
 				r.say("%s is the only voter of %d shards: the API is unavailable while it restarts", step.Host.Name, len(shards))
 			}
-			if err := r.replace(ctx, *step); err != nil {
+			if err := r.replace(ctx, *step); errors.Is(err, errRolledBack) {
+				return fmt.Errorf("%w; no further host was upgraded", err)
+			} else if err != nil {
 				return err
 			}
 			held, begun = waiting{}, time.Now()
@@ -150,6 +169,8 @@ func (r *roll) run(ctx context.Context) error {
 const blip = 15 * time.Second
 
 var errInterrupted = errors.New("interrupted: an upgrade that has begun on a host continues there; run the same command again for the other hosts")
+
+var errRolledBack = errors.New("did not become healthy")
 
 // waiting tells why a host waits, but not of every moment.
 type waiting struct {
@@ -178,18 +199,33 @@ func (r *roll) observe(ctx context.Context) (upgrade.Cluster, error) {
 	if err != nil {
 		return upgrade.Cluster{}, err
 	}
+	if r.onGuest = status.Guest; r.onGuest {
+		if !r.only {
+			return upgrade.Cluster{}, errors.New("this peer is a guest: run `peer upgrade` on a full peer, or upgrade only this host with --here")
+		}
+		status.Peers = status.Guests
+	}
+	if !r.only {
+		r.guests = clusterOf(&adminapi.Status{Peers: status.Guests}).Hosts
+	}
 	cluster := clusterOf(status)
+	r.askHosts(ctx, cluster.Hosts)
+	return cluster, nil
+}
+
+// askHosts notes what each live host runs.
+func (r *roll) askHosts(ctx context.Context, hosts []upgrade.Host) {
 	var requests errgroup.Group
 	requests.SetLimit(32)
-	for i := range cluster.Hosts {
-		if host := &cluster.Hosts[i]; host.Alive {
+	for i := range hosts {
+		if host := &hosts[i]; host.Alive {
 			requests.Go(func() error {
 				host.Running = r.running(ctx, host.ID)
 				return nil
 			})
 		}
 	}
-	return cluster, requests.Wait()
+	_ = requests.Wait() // a host that does not respond has no Running
 }
 
 // digestTimeout bounds a peer's response about its binary. For the first one the peer hashes the binary, which takes long on a slow or busy host.
@@ -272,54 +308,6 @@ func (r *roll) possible(cluster upgrade.Cluster) error {
 	return nil
 }
 
-// tell prints what would happen.
-func (r *roll) tell(cluster upgrade.Cluster, std stdio.Streams) error {
-	table := stdio.NewTable(std.Out, "PEER", "VERSION", "WHAT WOULD HAPPEN")
-	for _, step := range r.steps(cluster) {
-		what := r.describe(step)
-		if step.Act == upgrade.Replace {
-			what = "restarts as " + step.Program.Version
-			if why := cluster.Hold(step.Host.ID); why != "" {
-				what += ", but now it would wait: " + why
-			}
-		}
-		table.Row(step.Host.Name, step.Host.Version, what)
-	}
-	return table.Print(std.Out)
-}
-
-// describe says of a host on which nothing is done why that is so.
-func (r *roll) describe(step upgrade.Step) string {
-	switch step.Act {
-	case upgrade.Absent:
-		return "nothing: the peer is unreachable; run the same command again when it is back"
-	case upgrade.ByHand:
-		return "nothing: its version accepts no binary from other peers; run `peer upgrade --here` with the new binary on that host"
-	default:
-		return "nothing: it already runs this binary"
-	}
-}
-
-// finish tells of the hosts that were left out.
-func (r *roll) finish(cluster upgrade.Cluster) error {
-	var left []string
-	for _, step := range r.steps(cluster) {
-		if step.Act != upgrade.Done {
-			r.say("%s (version %s): %s", step.Host.Name, step.Host.Version, r.describe(step))
-			left = append(left, step.Host.Name)
-		}
-	}
-	if len(left) > 0 {
-		return fmt.Errorf("not upgraded: %s", strings.Join(left, ", "))
-	}
-	if r.only {
-		r.say("This host runs the new binary.")
-		return nil
-	}
-	r.say("All %d hosts run the new binary.", len(cluster.Hosts))
-	return nil
-}
-
 // comeBack is how long a host may take to restart, and to take the new program back if need be.
 const comeBack = 10 * time.Minute
 
@@ -347,8 +335,7 @@ func (r *roll) replace(ctx context.Context, step upgrade.Step) error {
 		cancel()
 		if err == nil && running.Last != nil && running.Last.Ended && running.Last.Digest == next.Digest {
 			if running.Last.Error != "" {
-				return fmt.Errorf("%s did not become healthy with version %s: %s; no further host was upgraded", host.Name, next.Version,
-					running.Last.Error)
+				return fmt.Errorf("%s %w with version %s: %s", host.Name, errRolledBack, next.Version, running.Last.Error)
 			}
 			r.say("%s: version %s replaced %s in %s", host.Name, next.Version, host.Version, time.Since(begun).Round(100*time.Millisecond))
 			return nil

@@ -89,6 +89,9 @@ func (r *roll) api() (kubernetes.Interface, error) {
 
 // disrupted are the disruption budgets that are short of pods already.
 func (r *roll) disrupted(ctx context.Context) []string {
+	if r.onGuest {
+		return nil // a guest may not list them
+	}
 	client, err := r.api()
 	if err != nil {
 		return []string{err.Error()}

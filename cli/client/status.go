@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,11 +66,15 @@ func printStatus(out io.Writer, status *adminapi.Status) error {
 	for _, peer := range status.Peers {
 		names[peer.PeerID] = peer.Name
 	}
-	if err := printPeers(out, status.Peers); err != nil {
+	if err := printPeers(out, "PEER", status.Peers); err != nil {
 		return err
 	}
 	fmt.Fprintln(out)
-	if err := printShards(out, status.Shards, names); err != nil {
+	if status.Guest {
+		fmt.Fprintf(out, "This peer is a guest. Its feeder: %s. For the whole cluster, run peer status on a full peer.\n", cmp.Or(status.Feeder, "none"))
+	} else if err := printShards(out, status.Shards, names); err != nil {
+		return err
+	} else if err := printGuests(out, status.Guests); err != nil {
 		return err
 	}
 	if len(status.Settings) > 0 {
@@ -125,8 +130,8 @@ var tunnelLines = map[string]string{
 }
 
 // printPeers prints the members as a table, and those that are none any more in a line.
-func printPeers(out io.Writer, peers []adminapi.PeerStatus) error {
-	table := stdio.NewTable(out, "PEER", "ID", "ADDRESS", "STATE", "ZONE", "VERSION")
+func printPeers(out io.Writer, heading string, peers []adminapi.PeerStatus) error {
+	table := stdio.NewTable(out, heading, "ID", "ADDRESS", "STATE", "ZONE", "VERSION")
 	var gone []string
 	for _, peer := range peers {
 		if peer.Gone() {
@@ -145,7 +150,7 @@ func printPeers(out io.Writer, peers []adminapi.PeerStatus) error {
 		if peer.Witness {
 			state += ", witness"
 		}
-		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(peer.Zone), peer.Version)
+		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(stdio.Plain(peer.Zone)), stdio.Plain(peer.Version))
 	}
 	if err := table.Print(out); err != nil {
 		return err
@@ -154,6 +159,30 @@ func printPeers(out io.Writer, peers []adminapi.PeerStatus) error {
 		fmt.Fprintf(out, "Former members: %s\n", strings.Join(gone, ", "))
 	}
 	return nil
+}
+
+// listedGuests is how many guests the text output lists.
+const listedGuests = 20
+
+// printGuests lists the guests, those that are not alive first.
+func printGuests(out io.Writer, guests []adminapi.PeerStatus) error {
+	if len(guests) == 0 {
+		return nil
+	}
+	var ailing, alive []adminapi.PeerStatus
+	for _, guest := range guests {
+		if guest.State == "alive" && !guest.Restarting {
+			alive = append(alive, guest)
+		} else {
+			ailing = append(ailing, guest)
+		}
+	}
+	fmt.Fprintln(out)
+	err := printPeers(out, "GUEST", slices.Concat(ailing, alive)[:min(len(guests), listedGuests)])
+	if more := len(guests) - listedGuests; more > 0 {
+		fmt.Fprintf(out, "and %d more: %d of %d guests are alive (all of them: peer status -o json)\n", more, len(alive), len(guests))
+	}
+	return err
 }
 
 func printShards(out io.Writer, shards []adminapi.ShardStatus, names map[string]string) error {

@@ -11,6 +11,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"shoal/internal/guest"
 	"shoal/internal/spelling"
 	"shoal/peer/health/alerts"
 )
@@ -100,6 +101,9 @@ func (e *evaluation) explainObject(x *Explanation, ref Ref) *corev1.Pod {
 	case *corev1.Node:
 		_, state, _ = e.stateOf(o)
 		f, state = cmp.Or(e.node(o), e.reportedBy(o.Name)), cmp.Or(state, "is ready")
+		if guest.Is(o) {
+			state += "; as a guest it runs only pods of the namespaces that the setting guest-namespaces selects"
+		}
 		e.listPods(x, slices.DeleteFunc(all[*corev1.Pod](e.content), func(pod *corev1.Pod) bool { return pod.Spec.NodeName != o.Name }), nil)
 	case *autoscalingv2.HorizontalPodAutoscaler:
 		f = e.autoscaler(o)

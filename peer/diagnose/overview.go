@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/guest"
 	"shoal/internal/order"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
@@ -63,6 +64,7 @@ type Host struct {
 	State    string   `json:"state,omitempty"`
 	// Cordoned is separate because State names only the worst condition.
 	Cordoned bool `json:"cordoned,omitempty"`
+	Guest    bool `json:"guest,omitempty"`
 	// CPU is in thousandths of a core, and Memory in bytes.
 	CPU    *Room `json:"cpu,omitempty"`
 	Memory *Room `json:"memory,omitempty"`
@@ -232,7 +234,7 @@ func (p *Snapshot) hosts(beside Beside) []Host {
 			Memory: &Room{has.Memory, promised[name].Memory, int64(used.Memory)},
 		}
 		host.Severity, host.State, _ = p.stateOf(node)
-		host.Cordoned = node.Spec.Unschedulable
+		host.Cordoned, host.Guest = node.Spec.Unschedulable, guest.Is(node)
 		for _, shard := range beside.Shards {
 			if shard.Leader == name {
 				host.Leads = append(host.Leads, shard.ID)

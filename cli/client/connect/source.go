@@ -42,7 +42,7 @@ func (s *Source) Missing() error {
 	case s.Kubeconfig() == "":
 		return ErrNoKubeconfig
 	}
-	return fmt.Errorf("%s has no kubeconfig, so no peer that serves the API has run on this data directory (a witness does not serve it): use "+
+	return fmt.Errorf("%s has no kubeconfig, so no peer that serves the API has run on this data directory (a witness or a guest has none): use "+
 		"--data-dir or --kubeconfig", s.DataDir)
 }
 

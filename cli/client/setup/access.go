@@ -52,7 +52,7 @@ func (r *run) connect(ctx context.Context, k *kubeconfig) error {
 		r.print(r.std.Err, "Warning: "+first.target.String()+": "+problem)
 	}
 	nodes := slices.DeleteFunc(status.Peers, adminapi.PeerStatus.Gone)
-	r.print(r.std.Out, fmt.Sprintf("Cluster %s is ready. Nodes: %d.", status.ClusterID, len(nodes)))
+	r.print(r.std.Out, fmt.Sprintf("Cluster %s is ready. Nodes: %d.", status.ClusterID, len(nodes)+len(status.Guests)))
 	r.print(r.std.Out, fmt.Sprintf("The current context in %s is now %q.", k.path, k.name))
 	if before := k.merged.CurrentContext; before != "" && before != k.name {
 		r.print(r.std.Out, "To switch back: peer config use-context "+connect.Quote(before))

@@ -72,12 +72,15 @@ func (r *run) members(ctx context.Context) ([]adminapi.PeerStatus, error) {
 	if err != nil {
 		return nil, first.failure(err)
 	}
+	if status.Guest {
+		return nil, first.failure(errors.New("it is a guest: name a full peer of the cluster first"))
+	}
 	for _, peer := range status.Peers {
 		if _, notIP := netip.ParseAddrPort(peer.Address); peer.PeerID == status.PeerID && (peer.Witness || notIP != nil) {
 			return nil, first.failure(errors.New("it is a witness or behind NAT: name another node of the cluster first"))
 		}
 	}
-	return status.Peers, nil
+	return slices.Concat(status.Peers, status.Guests), nil
 }
 
 func (h *host) status(ctx context.Context) (*adminapi.Status, error) {

@@ -28,6 +28,7 @@ import (
 // Command is `peer setup`.
 type Command struct {
 	Hosts        []string `arg:"" name:"host" help:"[USER@]HOST[:PORT], or an alias of your SSH configuration. The others join the first host."`
+	Guest        []string `help:"A host that joins as a guest, without the cluster's keys. May be repeated." placeholder:"HOST" sep:"none"`
 	From         string   `help:"Directory with the archives and SHA256SUMS. Default: this binary's directory." placeholder:"DIR"`
 	Name         string   `help:"Name of the kubeconfig context. Default: shoal, or the cluster's existing context." placeholder:"NAME"`
 	Kubeconfig   string   `help:"The kubeconfig to add the cluster to. Default: kubectl's." placeholder:"FILE"`
@@ -45,7 +46,8 @@ func (*Command) Help() string {
 		"switches your kubeconfig to the cluster. Run it again to continue after an interruption, or to add hosts.\n\n" +
 		"\tpeer setup root@a root@b root@c\n" +
 		"\tpeer setup --from dist --name staging anna@192.168.77.10:2222\n" +
-		"\tpeer setup root@a root@d"
+		"\tpeer setup root@a root@d\n" +
+		"\tpeer setup root@a --guest root@shop-1 --guest root@shop-2"
 }
 
 // run is one execution of the command.
@@ -62,6 +64,8 @@ type host struct {
 	facts
 	target remote.Target
 	shell  *remote.Shell
+	// guest says that the host was named with --guest.
+	guest bool
 	// sshHost is the name or address that ssh connects to.
 	sshHost string
 	// advertise is the address to write into the configuration, or empty.
@@ -99,12 +103,12 @@ const cleanup = `staged= responder=; trap '[ -z "$responder" ] || kill "$respond
 
 // open connects to the hosts one at a time, because ssh and sudo may prompt.
 func (r *run) open(ctx context.Context) error {
-	for _, text := range r.Hosts {
+	for i, text := range slices.Concat(r.Hosts, r.Guest) {
 		target, err := remote.ParseTarget(text)
 		if err != nil {
 			return err
 		}
-		r.hosts = append(r.hosts, &host{target: target})
+		r.hosts = append(r.hosts, &host{target: target, guest: i >= len(r.Hosts)})
 	}
 	ssh := r.ssh(ctx)
 	var failures []error

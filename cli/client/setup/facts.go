@@ -40,6 +40,8 @@ type facts struct {
 	clusterID, nodeName string
 	// left and removed are the data directory's marks.
 	left, removed bool
+	// joinedAsGuest says that the data directory holds a guest.
+	joinedAsGuest bool
 }
 
 // factsScript prints KEY=VALUE lines. It does not read /etc/os-release: what a peer needs is probed, not derived from the distribution.
@@ -65,12 +67,14 @@ func inspect(ctx context.Context, shell *remote.Shell) (facts, error) {
 	}
 	out, err = shell.Run(ctx, `cd "${DESTDIR:-}"`+connect.Quote(f.config.dataDir)+` 2>/dev/null || exit 0
 for mark in left removed; do if [ -e $mark ]; then echo $mark; fi; done
+if [ -e identity/guest.json ]; then echo guest; fi
 if [ -e identity ]; then cat identity/identity.json; fi`)
 	if err != nil {
 		return f, err
 	}
 	marks, manifest, found := strings.Cut(out, "{")
 	f.left, f.removed = strings.Contains(marks, "left"), strings.Contains(marks, "removed")
+	f.joinedAsGuest = strings.Contains(marks, "guest")
 	if !found {
 		return f, nil
 	}

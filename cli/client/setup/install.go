@@ -39,8 +39,10 @@ func (r *run) install(ctx context.Context) error {
 		r.say(h, "creating the cluster")
 		return r.start(ctx, h, "")
 	})
-	if err == nil {
-		err = r.join(ctx, first, joining)
+	for _, guests := range []bool{false, true} {
+		if err == nil {
+			err = r.join(ctx, first, slices.DeleteFunc(slices.Clone(joining), func(h *host) bool { return h.guest != guests }))
+		}
 	}
 	if err != nil {
 		return err
@@ -95,7 +97,7 @@ func (r *run) resume(ctx context.Context, h *host) error {
 	return r.await(ctx, h)
 }
 
-// join joins hosts with a token that exists only meanwhile, and never appears in a command line.
+// join joins hosts of equal trust with a token that exists only meanwhile, and never appears in a command line.
 func (r *run) join(ctx context.Context, first *host, hosts []*host) error {
 	if len(hosts) == 0 {
 		return nil
@@ -104,7 +106,11 @@ func (r *run) join(ctx context.Context, first *host, hosts []*host) error {
 	if err != nil {
 		return first.failure(err)
 	}
-	token, err := first.shell.Run(ctx, first.peer("token", "create", "--quiet", "--ttl", "15m", "--description", "peer setup"))
+	create := []string{"token", "create", "--quiet", "--ttl", "15m", "--description", "peer setup"}
+	if hosts[0].guest {
+		create = append(create, "--guest")
+	}
+	token, err := first.shell.Run(ctx, first.peer(create...))
 	if err != nil {
 		return first.failure(err)
 	}
@@ -152,7 +158,8 @@ func (h *host) notReady(ctx context.Context) (string, error) {
 	if err == nil && !status.Ready {
 		return cmp.Or(strings.Join(status.Problems, "; "), "the peer is starting"), nil
 	}
-	if err == nil && !slices.ContainsFunc(status.Peers, func(p adminapi.PeerStatus) bool { return p.PeerID == status.PeerID && p.Witness }) {
+	witness := slices.ContainsFunc(status.Peers, func(p adminapi.PeerStatus) bool { return p.PeerID == status.PeerID && p.Witness })
+	if err == nil && !witness && !status.Guest { // a guest has no kubeconfig, and is ready only if its node is
 		const condition = `{.status.conditions[?(@.type=="Ready")]`
 		var out string
 		out, err = h.shell.Run(ctx, h.peer("get", "node", status.Name, "--request-timeout=10s", "-o",

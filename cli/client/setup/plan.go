@@ -66,6 +66,10 @@ func membership(h, first *host) []string {
 	case h.clusterID != "" && h.clusterID != first.clusterID:
 		problem = fmt.Sprintf("it belongs to cluster %s, and %s to cluster %s: to reuse the host, first run `peer uninstall` there",
 			h.clusterID, first.target, first.clusterID)
+	case h.clusterID != "" && h.joinedAsGuest && !h.guest:
+		problem = fmt.Sprintf("it is a guest: name it with --guest, or first run `peer set-trust %s trusted` on a full peer", h.name())
+	case h.clusterID != "" && !h.joinedAsGuest && h.guest:
+		problem = fmt.Sprintf("it is a full peer: name it without --guest, or first run `peer set-trust %s guest` on another one", h.name())
 	case h.clusterID != "" && h.binary == "":
 		problem = "it has a peer's data in " + h.config.dataDir + ", but Shoal is not installed: install the cluster's version there by hand"
 	case h.clusterID == "" && h.config.joins:
@@ -84,7 +88,9 @@ func checkReports(hosts []*host, members []adminapi.PeerStatus) (warnings []stri
 	owners, version := map[string]string{}, ""
 	for _, peer := range members {
 		if !peer.Gone() && peer.State == "alive" {
-			owners[peer.Address], version = peer.Name, peer.Version
+			if owners[peer.Address] = peer.Name; !peer.Guest {
+				version = peer.Version
+			}
 		}
 	}
 	for _, h := range newHosts(hosts) {
@@ -95,6 +101,9 @@ func checkReports(hosts []*host, members []adminapi.PeerStatus) (warnings []stri
 		}
 		if owners[h.report.Address] = h.target.String(); h == hosts[0] && (h.report.Witness || h.report.BehindNAT) {
 			problems = append(problems, "a witness or a host behind NAT cannot create the cluster: name another host first")
+		}
+		if h.guest && h.report.Witness {
+			problems = append(problems, "a witness votes, which a guest cannot: remove witness from its /etc/shoal/peer.yaml, or name it without --guest")
 		}
 		for _, port := range h.report.InUse {
 			if name := port.Name(); name == "TCP 80" || name == "TCP 443" {
@@ -124,14 +133,18 @@ func checkReports(hosts []*host, members []adminapi.PeerStatus) (warnings []stri
 func portsToReach(from *host, hosts []*host, members []adminapi.PeerStatus) map[hostcheck.Port]string {
 	ports := map[hostcheck.Port]string{}
 	for _, peer := range members {
-		if address, err := netip.ParseAddrPort(peer.Address); err == nil && peer.State == "alive" {
+		if address, err := netip.ParseAddrPort(peer.Address); err == nil && peer.State == "alive" && !peer.Guest {
 			ports[hostcheck.NewPort("tcp", address)] = peer.Name
 		}
 	}
 	for _, h := range newHosts(hosts) {
 		if h != from && !h.running {
 			for _, port := range h.report.Ports {
-				ports[port] = h.target.String()
+				// Guests take no part in gossip, and only the tunnel connects them to each other.
+				network, address := port.Split()
+				if address.String() != h.report.Address || !h.guest && !from.guest || network == "tcp" && h.guest != from.guest {
+					ports[port] = h.target.String()
+				}
 			}
 		}
 	}

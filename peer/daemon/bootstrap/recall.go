@@ -71,12 +71,19 @@ func (e *Entry) Second(ctx context.Context, r *records.Records) (records.Second,
 func (e *Entry) PodRange(ctx context.Context, r *records.Records) (netip.Prefix, error) {
 	host, known := e.noted()
 	own, sure, err := recall(ctx, e, "take a pod range", host.Range, known, func(ctx context.Context) (netip.Prefix, error) {
-		return r.PodRange(ctx, e.Self.ID, e.Self.Cluster().ClusterCIDR)
+		return e.takeRange(ctx, r)
 	})
 	if err == nil && sure && !e.Config.Machine.Simulated() {
 		err = uninstall.NoteRange(e.Config.DataDir, own)
 	}
 	return own, err
+}
+
+func (e *Entry) takeRange(ctx context.Context, r *records.Records) (netip.Prefix, error) {
+	if state := e.Self.GuestState(); state != nil {
+		return state.PodRange, nil
+	}
+	return r.PodRange(ctx, e.Self.ID, e.Self.Cluster().ClusterCIDR)
 }
 
 // Confirm returns when a majority has answered, with an error if this host has gone on by something that is not so any more.
@@ -89,7 +96,7 @@ func (e *Entry) Confirm(ctx context.Context, r *records.Records) error {
 	var own netip.Prefix
 	err := records.Retry(ctx, e.log, "reach a quorum", func(ctx context.Context) (err error) {
 		if second, err = r.Second(ctx); err == nil {
-			own, err = r.PodRange(ctx, e.Self.ID, e.Self.Cluster().ClusterCIDR)
+			own, err = e.takeRange(ctx, r)
 		}
 		return err
 	})

@@ -64,6 +64,9 @@ func (f *Feeder) Run(ctx context.Context, connected func()) error {
 	}
 }
 
+// Reconnect closes the connections to the API, which verifies a connection's certificate with each request.
+func (f *Feeder) Reconnect() { f.api.CloseAll() }
+
 func (f *Feeder) closeAll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

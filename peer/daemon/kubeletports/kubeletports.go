@@ -3,7 +3,6 @@ package kubeletports
 
 import (
 	"context"
-	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/http"
@@ -28,9 +27,8 @@ type Ports struct {
 	// Name is the node's.
 	Name string
 	Node *node.Node
-	// Kubelet answers users, who come over TLS.
-	Kubelet http.Handler
-	TLS     *tls.Config
+	// Kubelet serves the users of the kubelet API, who come over TLS, until ctx ends.
+	Kubelet func(ctx context.Context, listener net.Listener) error
 	// Proxy says whether the node leads clients to Services.
 	Proxy *dataplane.ProxyHealth
 	Log   *slog.Logger
@@ -47,7 +45,7 @@ func (p *Ports) Run(ctx context.Context) error {
 		return p.serve(ctx, p.Listen, kubelet.Port, "kubelet", func(listener net.Listener) error {
 			p.Node.SetKubeletPort(kubelet.Port)
 			defer p.Node.SetKubeletPort(0)
-			return transport.Serve(ctx, tls.NewListener(listener, p.TLS), p.Kubelet, p.Log)
+			return p.Kubelet(ctx, listener)
 		})
 	})
 	for _, port := range []struct {

@@ -48,6 +48,14 @@ var (
 	Folder   = problem("not applied", "not applied: %s")
 )
 
+// Problems of a guest.
+var (
+	NoFeeder = problem("this guest reaches no full peer",
+		"this guest reaches no full peer (its pods keep running; if the peers have moved: peer join ADDRESS)")
+	GuestOutdated = problem("this guest's registration is not current", "this guest's registration is not current: %s")
+	GuestNotReady = problem("this guest is not ready", "this guest is not ready: %s")
+)
+
 // Problems of a cluster's settings.
 var (
 	CAEnds        = problem("the cluster's CA expires on", "the cluster's CA expires on %s (replace it: peer rotate ca)")

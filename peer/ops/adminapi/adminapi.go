@@ -39,6 +39,11 @@ type Status struct {
 	Tunnel string        `json:"tunnel,omitempty"`
 	Peers  []PeerStatus  `json:"peers"`
 	Shards []ShardStatus `json:"shards"`
+	// Guests are listed apart from Peers, whose readers count on votes and an API. A guest lists only itself.
+	Guests []PeerStatus `json:"guests,omitempty"`
+	// Guest says that the responding peer is a guest, and Feeder names the full peer that serves it, if any.
+	Guest  bool   `json:"guest,omitempty"`
+	Feeder string `json:"feeder,omitempty"`
 	// Settings are the cluster's, by name; empty while the meta shard cannot be read.
 	Settings map[string]string `json:"settings,omitempty"`
 	// APIAddress is the floating API address as host:port, and APIHolders are the peers that announce it: one, except during a failover.
@@ -75,6 +80,8 @@ type PeerStatus struct {
 	Leaving bool `json:"leaving,omitempty"`
 	// Witness says that it only votes: it has no node and no API.
 	Witness bool `json:"witness,omitempty"`
+	// Guest says that it holds no cluster key and no replica. Its state is that of its lease.
+	Guest bool `json:"guest,omitempty"`
 }
 
 // Unheard says what Status.Unheard means.
@@ -208,6 +215,9 @@ type NodePlacement struct {
 
 // Calls are what the socket offers, by subject. What belongs to a subject that is nil answers "not available".
 type Calls struct {
+	// Unavailable, if set, is the response instead.
+	Unavailable error
+
 	State interface {
 		Status(ctx context.Context) (*Status, error)
 	}

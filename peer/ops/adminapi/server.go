@@ -51,14 +51,30 @@ func handler(calls Calls) http.Handler {
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	return mux
+	if calls.Unavailable == nil {
+		return mux
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if found, _ := mux.Handler(r); found == (notOffered{}) {
+			refuse(w, http.StatusNotImplemented, calls.Unavailable)
+			return
+		}
+		mux.ServeHTTP(w, r)
+	})
+}
+
+// notOffered refuses the calls of a subject that is nil.
+type notOffered struct{}
+
+func (notOffered) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	refuse(w, http.StatusNotImplemented, errNotAvailable)
 }
 
 // offered reports whether there is a subject. Where there is none, what belongs to it is refused.
 func offered(mux *http.ServeMux, there bool, patterns ...string) bool {
 	if !there {
 		for _, pattern := range patterns {
-			mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) { refuse(w, http.StatusNotImplemented, errNotAvailable) })
+			mux.Handle(pattern, notOffered{})
 		}
 	}
 	return there

@@ -10,6 +10,7 @@
 //	Images       this host's images
 //	Audits       the CIS Kubernetes Benchmark
 //	Departure    leaving the cluster
+//	Guest        status and departure of a guest, which has no store
 package adminserver
 
 import (
@@ -61,6 +62,10 @@ type Peer struct {
 	// Directory finds the shard of a namespace.
 	Directory *storage.Directory
 	Process   Process
+	// Roster lists the guests beside the members of gossip.
+	Roster interface{ Members() []membership.Member }
+	// Feeder is nil unless the peer is a guest. A guest has no Host, Members, Records, Calls or Directory.
+	Feeder node.Feeder
 
 	serves      atomic.Pointer[Serving] // nil before it does
 	disk        alerts.Trend

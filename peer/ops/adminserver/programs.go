@@ -64,6 +64,9 @@ func (p *Programs) Running(ctx context.Context, peerID string) (*upgrade.Running
 	if peerID == "" || peerID == p.Self.ID {
 		return p.own(ctx)
 	}
+	if p.Feeder != nil {
+		return nil, ErrGuest
+	}
 	running := new(upgrade.Running)
 	err := p.Calls.Post(ctx, peerID, noderpc.ProgramPath, struct{}{}, running)
 	if errors.Is(err, noderpc.ErrUnknownCall) {
@@ -116,6 +119,9 @@ func (p *Programs) busy(ctx context.Context) string {
 	if err != nil {
 		return upgrade.Starting
 	}
+	if p.Feeder != nil {
+		return p.guestProblem(ctx, serving)
+	}
 	if err := serving.API.Ready(ctx); err != nil {
 		return "its API is not ready: " + firstLine(err)
 	}
@@ -164,6 +170,9 @@ func (p *Programs) nodeTrouble(ctx context.Context) string {
 func (p *Programs) Send(ctx context.Context, peerID string, next adminapi.Next) error {
 	if peerID == "" || peerID == p.Self.ID {
 		return p.take(ctx, next.Digest, next.Size, next.Content)
+	}
+	if p.Feeder != nil {
+		return ErrGuest
 	}
 	return p.Calls.ReplaceProgram(ctx, peerID, next.Digest, next.Size, next.Content)
 }

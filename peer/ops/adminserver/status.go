@@ -1,7 +1,6 @@
 package adminserver
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"shoal/consensus"
-	"shoal/internal/order"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/health/alerts"
@@ -77,7 +75,8 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	}
 	all.Wait()
 	out.Ready = ready && !slices.ContainsFunc(out.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost })
-	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), s.hostProblems(), backups, serving, brakes, api, trust)
+	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), guestProblems(out.Guests), s.hostProblems(), backups,
+		serving, brakes, api, trust)
 	out.Unheard = unheard(out.Peers, silent)
 	if note := oneVote(out); note != "" {
 		out.Notes = append(out.Notes, note)
@@ -181,14 +180,8 @@ func (s State) describePeers(ctx context.Context, out *adminapi.Status) {
 	seen := map[string]bool{}
 	for _, member := range s.Members.Members() {
 		seen[member.PeerID] = true
-		address := member.Address.String()
-		if relay.Leads(member.Address) {
-			address = "behind NAT"
-		}
-		peer := adminapi.PeerStatus{
-			PeerID: member.PeerID, Name: member.Name, Address: address, Zone: member.Tags.Zone,
-			Version: member.Tags.Version, State: member.Status.String(), Leaving: leaving[member.PeerID], Witness: member.Tags.Witness,
-		}
+		peer := describeMember(member)
+		peer.Leaving = leaving[member.PeerID]
 		if _, removed := gone[member.PeerID]; removed && member.Status != membership.Left {
 			peer.State = adminapi.PeerRemoved
 		}
@@ -198,6 +191,7 @@ func (s State) describePeers(ctx context.Context, out *adminapi.Status) {
 		}
 		out.Peers = append(out.Peers, peer)
 	}
+	out.Guests = s.describeGuests(restarting, crashing)
 	onRecord, err := s.Records.Peers(ctx)
 	if err != nil {
 		return
@@ -210,9 +204,18 @@ func (s State) describePeers(ctx context.Context, out *adminapi.Status) {
 			})
 		}
 	}
-	order.By(out.Peers, func(a, b *adminapi.PeerStatus) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.PeerID, b.PeerID))
-	})
+	sortPeers(out.Peers)
+}
+
+func describeMember(member membership.Member) adminapi.PeerStatus {
+	address := member.Address.String()
+	if relay.Leads(member.Address) {
+		address = "behind NAT"
+	}
+	return adminapi.PeerStatus{
+		PeerID: member.PeerID, Name: member.Name, Address: address, Zone: member.Tags.Zone, Version: member.Tags.Version,
+		State: member.Status.String(), Witness: member.Tags.Witness, Guest: member.Guest,
+	}
 }
 
 // shards describes all that there are, as this peer and those that it reaches see them.

@@ -32,7 +32,7 @@ type Folders struct {
 	// Node is this peer's node, Peer its ID, which changes when it begins anew. Alive says which other nodes' peers are up.
 	Node, Peer string
 	Alive      func(node string) bool
-	// API is a client of the cluster with all rights, Ready waits until it serves.
+	// API is a client of the cluster with all rights, Ready waits until it serves. A guest has none, and only its images and static pods count.
 	API   *rest.Config
 	Ready func(ctx context.Context) error
 	// Release has Helm make or remove a release, and returns its revision.
@@ -68,6 +68,10 @@ func (f *Folders) Run(ctx context.Context) error {
 		}
 	}
 	f.Images.begin()
+	if f.API == nil {
+		f.runAsGuest(ctx, watched)
+		return nil
+	}
 	manifests, charts := f.keep(manifestsDir, &manifests{}), f.keep(chartsDir, &releases{of: f, rival: helmChartsRecord})
 	helmCharts := f.keep(helmChartsRecord, f.helmCharts(ctx))
 	// The first time in this order: pods may need the images, and charts what the manifests define.
@@ -97,6 +101,30 @@ func (f *Folders) Run(ctx context.Context) error {
 	}
 	all.Wait()
 	return nil
+}
+
+// runAsGuest reports manifests and charts as problems, so that nobody waits for them in vain.
+func (f *Folders) runAsGuest(ctx context.Context, watched string) {
+	var all sync.WaitGroup
+	all.Go(func() { f.followStatic(ctx) })
+	for _, name := range []string{imagesDir, manifestsDir, chartsDir} {
+		path := filepath.Join(f.Root, name)
+		all.Go(func() {
+			follow(ctx, f.Log, watched, path, func(ctx context.Context) bool {
+				if name == imagesDir {
+					problems, waiting := f.importImages(ctx)
+					return f.note(name, problems) && !waiting
+				}
+				var problems []Problem
+				if entries, _ := os.ReadDir(path); len(entries) > 0 {
+					problems = []Problem{{File: name, Text: "a guest may not change the cluster: move these files to a full peer"}}
+				}
+				f.note(name, problems)
+				return true
+			})
+		})
+	}
+	all.Wait()
 }
 
 // Problems are those that there are now.

@@ -46,7 +46,7 @@ func (q *question) peers() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return map[string]any{"clusterID": status.ClusterID, "peers": status.Peers, "shards": status.Shards}, nil
+	return map[string]any{"clusterID": status.ClusterID, "peers": slices.Concat(status.Peers, status.Guests), "shards": status.Shards}, nil
 }
 
 func (q *question) volumes() (any, error) {

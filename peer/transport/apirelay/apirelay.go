@@ -15,7 +15,6 @@ import (
 	"net/http/httputil"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"shoal/mesh/relay"
@@ -27,8 +26,6 @@ import (
 const Service = "shoal/api-relay"
 
 const (
-	// maxConnections bounds the clients that one guest relays at once.
-	maxConnections = 128
 	// handshakeTimeout bounds a client's TLS handshake.
 	handshakeTimeout = 10 * time.Second
 	// kubeletPort is where clients expect a node's kubelet API.
@@ -60,9 +57,6 @@ type Server struct {
 	GuardKubelet func(node string, kubelet http.Handler) http.Handler
 	DialKubelet  func(ctx context.Context, node string) (net.Conn, error)
 	Log          *slog.Logger
-
-	mu   sync.Mutex
-	open map[string]int // connections, by the guest's peer ID
 }
 
 // Serve serves the listener of [Service] until ctx ends.
@@ -100,7 +94,7 @@ func (s *Server) handshake(ctx context.Context, conn net.Conn, clients *handshak
 	_ = client.Close()
 }
 
-// admit counts a connection against its guest's limit, until the returned connection is closed.
+// admit finds the guest of a connection. The port has limited how many each guest may have.
 func (s *Server) admit(conn net.Conn) (*tls.Conn, error) {
 	var id string
 	if proven, ok := conn.(interface{ PeerID() string }); ok {
@@ -110,30 +104,11 @@ func (s *Server) admit(conn net.Conn) (*tls.Conn, error) {
 	if !found {
 		return nil, errors.New("the caller is not a guest")
 	}
-	if !s.count(id, 1) {
-		return nil, errors.New("the guest relays too many connections")
-	}
 	hosts := []string{record.Name}
 	for _, address := range record.Addresses {
 		hosts = append(hosts, address.String())
 	}
-	counted := &relayed{Conn: conn, node: guestAddress(record.Name), release: sync.OnceFunc(func() { s.count(id, -1) })}
-	return tls.Server(counted, s.TLS(hosts)), nil
-}
-
-func (s *Server) count(peerID string, change int) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.open[peerID]+change > maxConnections {
-		return false
-	}
-	if s.open == nil {
-		s.open = map[string]int{}
-	}
-	if s.open[peerID] += change; s.open[peerID] == 0 {
-		delete(s.open, peerID)
-	}
-	return true
+	return tls.Server(relayed{conn, guestAddress(record.Name)}, s.TLS(hosts)), nil
 }
 
 func (s *Server) route(w http.ResponseWriter, r *http.Request) {
@@ -194,16 +169,10 @@ func withoutCredentials(header http.Header) http.Header {
 // guest says about its client is hearsay.
 type relayed struct {
 	net.Conn
-	node    guestAddress
-	release func()
+	node guestAddress
 }
 
-func (r *relayed) LocalAddr() net.Addr { return r.node }
-
-func (r *relayed) Close() error {
-	r.release()
-	return r.Conn.Close()
-}
+func (r relayed) LocalAddr() net.Addr { return r.node }
 
 // guestAddress is a guest's node name.
 type guestAddress string

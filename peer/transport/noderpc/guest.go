@@ -23,6 +23,8 @@ const (
 	GuestVolumePath = "/guest/volume"
 	// GuestReclaimPath takes GuestReclaim and returns GuestReclaimed.
 	GuestReclaimPath = "/guest/reclaim"
+	// GuestLeavePath takes and returns an empty object. The full peer deletes the guest's Node and its record.
+	GuestLeavePath = "/guest/leave"
 )
 
 // GuestRanges are the CIDRs that a guest needs before it opens the pod network.

@@ -10,7 +10,7 @@ export type Need = {
 };
 export type Room = { total: number; promised: number; used: number };
 export type Host = {
-  name: string; zone?: string; address?: string; sign: Sign; state?: string; cordoned?: boolean;
+  name: string; zone?: string; address?: string; sign: Sign; state?: string; cordoned?: boolean; guest?: boolean;
   cpu?: Room; memory?: Room; leads?: number[]; holds?: number[];
 };
 export type Counts = Partial<Record<Sign, number>>;
@@ -60,7 +60,7 @@ export type Peers = {
   clusterID: string;
   peers: {
     peerID: string; name: string; address: string; zone?: string; version: string; state: string;
-    restarting?: boolean; leaving?: boolean; witness?: boolean;
+    restarting?: boolean; leaving?: boolean; witness?: boolean; guest?: boolean;
   }[];
   shards: {
     shard: number; leader?: string; voters: string[]; namespaces?: number; missing?: string[]; lost?: boolean; moves?: string[];

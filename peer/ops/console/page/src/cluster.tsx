@@ -52,7 +52,7 @@ function PeersAndShards({ clusterID, peers, shards }: Peers) {
             <tr key={peer.peerID}>
               <th scope="row"><Mark sign={peer.state === "alive" ? "well" : peer.restarting ? "waits" : "away"} />{peer.name}</th>
               <td>{peer.restarting ? "restarting" : peer.state}{peer.leaving && ", leaving"}</td>
-              <td>{peer.witness ? "witness" : "node"}</td><td>{peer.version}</td><td>{peer.address}</td><td>{peer.zone}</td>
+              <td>{peer.witness ? "witness" : peer.guest ? "guest" : "node"}</td><td>{peer.version}</td><td>{peer.address}</td><td>{peer.zone}</td>
             </tr>
           ))}
         </Table>

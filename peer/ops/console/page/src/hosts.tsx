@@ -52,7 +52,7 @@ export function Nodes({ overview: { hosts, stale } }: { overview: Overview }) {
             <td>{host.address} {host.zone && <span class="soft">zone {host.zone}</span>}</td>
             <Share what="CPU" room={host.cpu} unit={(n) => cores(n / 1000)} />
             <Share what="memory" room={host.memory} unit={bytes} />
-            <td>{host.holds && `voter in ${host.holds.length}, leads ${host.leads?.length ?? 0}`}</td>
+            <td>{host.guest ? "none: a guest" : host.holds && `voter in ${host.holds.length}, leads ${host.leads?.length ?? 0}`}</td>
             <td>
               <span class="row">
                 <a class="button" aria-label={`Pods on ${name}`} href={link(["pods"], { find: name })}>Pods</a>

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+
+	"shoal/cli/client/stdio"
+	"shoal/peer/ops/upgrade"
+)
+
+// tell prints what would happen.
+func (r *roll) tell(cluster upgrade.Cluster, guests []upgrade.Step, std stdio.Streams) error {
+	table := stdio.NewTable(std.Out, "PEER", "VERSION", "WHAT WOULD HAPPEN")
+	for _, step := range r.steps(cluster) {
+		what := r.describe(step)
+		if step.Act == upgrade.Replace {
+			what = "restarts as " + step.Program.Version
+			if why := cluster.Hold(step.Host.ID); why != "" {
+				what += ", but now it would wait: " + why
+			}
+		}
+		table.Row(step.Host.Name, step.Host.Version, what)
+	}
+	for _, step := range guests {
+		what := r.describe(step)
+		if step.Act == upgrade.Replace {
+			what = "restarts as " + step.Program.Version + ", after the full peers"
+		}
+		table.Row(step.Host.Name+" (guest)", stdio.Plain(step.Host.Version), stdio.Plain(what))
+	}
+	return table.Print(std.Out)
+}
+
+// describe says of a host on which nothing is done why that is so.
+func (r *roll) describe(step upgrade.Step) string {
+	switch step.Act {
+	case upgrade.Absent:
+		return "nothing: the peer is unreachable; run the same command again when it is back"
+	case upgrade.ByHand:
+		return "nothing: its version accepts no binary from other peers; run `peer upgrade --here` with the new binary on that host"
+	case upgrade.Lacking:
+		return "nothing: no file for its architecture, " + step.Host.Running.Arch + ", was given"
+	default:
+		return "nothing: it already runs this binary"
+	}
+}
+
+// finish tells of the hosts that were left out.
+func (r *roll) finish(cluster upgrade.Cluster) error {
+	var left []string
+	for _, step := range r.steps(cluster) {
+		if step.Act != upgrade.Done {
+			r.say("%s (version %s): %s", step.Host.Name, step.Host.Version, r.describe(step))
+			left = append(left, step.Host.Name)
+		}
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("not upgraded: %s", strings.Join(left, ", "))
+	}
+	if r.only {
+		r.say("This host runs the new binary.")
+		return nil
+	}
+	if len(r.guests) > 0 {
+		r.say("All %d full peers run the new binary.", len(cluster.Hosts))
+		return nil
+	}
+	r.say("All %d hosts run the new binary.", len(cluster.Hosts))
+	return nil
+}
