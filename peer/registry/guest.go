@@ -49,12 +49,12 @@ type GuestServer struct {
 	Pod func(r *http.Request, namespace, name string) (*corev1.Pod, error)
 }
 
-// Handle registers the calls with handle.
-func (s GuestServer) Handle(handle func(pattern string, handler http.Handler)) {
-	handle("POST "+guestHostPath, noderpc.Handler(func(r *http.Request, _ struct{}) (string, error) {
+// Handle adds the calls.
+func (s GuestServer) Handle(mux *http.ServeMux) {
+	mux.Handle("POST "+guestHostPath, noderpc.Handler(func(r *http.Request, _ struct{}) (string, error) {
 		return s.Puller.Catalog.PublicHost(r.Context())
 	}))
-	handle("POST "+guestAuthorizePath, noderpc.Handler(func(r *http.Request, in guestPull) (refusal string, err error) {
+	mux.Handle("POST "+guestAuthorizePath, noderpc.Handler(func(r *http.Request, in guestPull) (refusal string, err error) {
 		pod, err := s.Pod(r, in.Namespace, in.Pod)
 		if err != nil {
 			return "", err
@@ -64,11 +64,11 @@ func (s GuestServer) Handle(handle func(pattern string, handler http.Handler)) {
 		}
 		return "", nil
 	}))
-	handle("POST "+guestImagePath, noderpc.Handler(func(r *http.Request, in guestPull) (guestImage, error) {
+	mux.Handle("POST "+guestImagePath, noderpc.Handler(func(r *http.Request, in guestPull) (guestImage, error) {
 		source, err := s.resolve(r, in)
 		return guestImage{source.MediaType, source.Digest, source.Size}, err
 	}))
-	handle("GET "+guestBlobPath, http.HandlerFunc(s.serveBlob))
+	mux.Handle("GET "+guestBlobPath, http.HandlerFunc(s.serveBlob))
 }
 
 func (s GuestServer) resolve(r *http.Request, in guestPull) (engine.ImageSource, error) {
