@@ -116,7 +116,8 @@ func (m *member) standing(status *adminapi.Status) {
 		}
 	}
 	m.alone = others == 0 && !m.removed
-	if status.Guest && status.Feeder == "" || !m.removed && slices.ContainsFunc(status.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost }) {
+	lost := slices.ContainsFunc(status.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost })
+	if status.Guest && status.Feeder == "" || !m.removed && lost {
 		m.cut = strings.Join(status.Problems, "; ")
 	}
 }
@@ -181,7 +182,7 @@ func (u *uninstallCommand) mayLose(ctx context.Context, root *grammar, self memb
 		return fmt.Errorf("%s is the only peer of its cluster, and all data of the cluster would be lost: save them with `peer backup FILE`, then give --lose-data", self.peer)
 	}
 	if self.guest && (self.cut != "" || self.process == 0) {
-		return fmt.Errorf("the guest %s cannot tell its cluster that it leaves: run `peer revoke %[1]s` on a full peer, then use --lose-data", self.peer)
+		return fmt.Errorf("the guest %s cannot reach its cluster: run `peer revoke %[1]s` on a full peer, then use --lose-data", self.peer)
 	}
 	if self.cut != "" {
 		return fmt.Errorf("%s cannot hand over its replicas: %s. If the other peers are permanently lost, use --lose-data", self.peer, self.cut)

@@ -65,10 +65,15 @@ func newBase(entered *bootstrap.Entry) *base {
 
 // open brings it up.
 func (b *base) open(ctx context.Context, group *errgroup.Group) error {
-	if err := b.openLink(ctx, group); err != nil {
+	var err error
+	if b.gossip, err = gossip.New(b.Entry, b.tags()); err != nil {
 		return err
 	}
-	var err error
+	if err := b.openLink(ctx, group, transport.Config{Resolve: b.resolve, Refuse: b.revoked.Refuse, Connect: b.gossip.Connect}); err != nil {
+		return err
+	}
+	b.nodecalls = noderpc.NewClient(b.link.Dial)
+	group.Go(func() error { return b.Self.Run(ctx, b.clock.Now, b.log) })
 	if b.members, err = b.gossip.Open(b.link); err != nil {
 		return err
 	}
@@ -85,15 +90,10 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	return nil
 }
 
-func (b *base) openLink(ctx context.Context, group *errgroup.Group) error {
-	var err error
-	if b.gossip, err = gossip.New(b.Entry, b.tags()); err != nil {
-		return err
-	}
-	config := transport.Config{
-		Identity: b.Self, Listen: b.Config.Listen, Port: b.Config.Port, Resolve: b.resolve, Refuse: b.revoked.Refuse, Logger: b.log,
-		OpenPort: b.Config.Machine.Network().Listen, Connect: b.gossip.Connect,
-	}
+// openLink opens the port. config says how other peers are found, and who is refused.
+func (b *base) openLink(ctx context.Context, group *errgroup.Group, config transport.Config) (err error) {
+	config.Identity, config.Listen, config.Port, config.Logger = b.Self, b.Config.Listen, b.Config.Port, b.log
+	config.OpenPort = b.Config.Machine.Network().Listen
 	if !b.Config.Machine.Simulated() {
 		b.standIn = sockholder.Connect(sockholder.Socket(containerd.StateDir(b.Config.DataDir)), b.log)
 		config.Keep = b.standIn.Keep
@@ -109,9 +109,7 @@ func (b *base) openLink(ctx context.Context, group *errgroup.Group) error {
 			return b.standIn.Run(ctx, func(client net.Conn) { go b.link.Take(ctx, client) })
 		})
 	}
-	b.nodecalls = noderpc.NewClient(b.link.Dial)
 	group.Go(func() error { return b.link.Run(ctx) })
-	group.Go(func() error { return b.Self.Run(ctx, b.clock.Now, b.log) })
 	return nil
 }
 

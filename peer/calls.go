@@ -26,12 +26,9 @@ func (p *Peer) newAdminServices() adminServices {
 	self := &adminserver.Peer{
 		Self: p.Self, Version: p.Config.Version, DataDir: p.Config.DataDir, Witness: p.Config.Witness, Started: p.started, Endpoint: p.Endpoint(),
 		Host: p.host, Members: p.members, Records: p.records, Clock: p.clock, Calls: p.nodecalls, Log: p.log,
-		NameOf: p.names.Of, Directory: p.directory, Process: &p.end, Guests: &p.guests,
+		NameOf: p.names.Of, Directory: p.directory, Process: &p.end, Guests: &p.guests, Roster: p.roster,
 	}
-	backups, firewall := adminserver.Backups{Peer: self}, &adminserver.Firewall{Log: p.log}
-	if !p.Config.Machine.Simulated() {
-		firewall.Pods = p.Self.Cluster().ClusterCIDR
-	}
+	backups, firewall := adminserver.Backups{Peer: self}, p.newFirewall()
 	return adminServices{
 		self: self, firewall: firewall, state: adminserver.State{Peer: self, Firewall: firewall}, backups: backups,
 		settings: adminserver.Settings{Peer: self, Backups: backups}, keys: adminserver.Keys{Peer: self, Keyring: p.keys},
@@ -40,6 +37,14 @@ func (p *Peer) newAdminServices() adminServices {
 		}},
 		placements: adminserver.Placements{Peer: self, Leading: new(adminserver.Leading)}, programs: adminserver.NewPrograms(self, p.Config.ReplaceProgram),
 	}
+}
+
+func (b *base) newFirewall() *adminserver.Firewall {
+	firewall := &adminserver.Firewall{Log: b.log}
+	if !b.Config.Machine.Simulated() {
+		firewall.Pods = b.Self.Cluster().ClusterCIDR
+	}
+	return firewall
 }
 
 // calls are what the local administration socket offers.

@@ -11,21 +11,17 @@ import (
 )
 
 // newDriftReconciler puts back what others take away of what this peer has in its host's kernel: first what forbids, then each part after those that it needs.
-func (s *server) newDriftReconciler() *drift.Reconciler {
+func (s *nodeHost) newDriftReconciler(more ...drift.Part) *drift.Reconciler {
 	network := s.node.Network()
-	plain := func(restore func() ([]string, error)) func(context.Context, drift.Change) ([]string, error) {
-		return func(context.Context, drift.Change) ([]string, error) { return restore() }
-	}
 	return drift.New(drift.Config{
-		Parts: []drift.Part{
+		Parts: append([]drift.Part{
 			{Name: "network policies", Tables: []string{policy.TableName}, Restore: network.Policies.Restore, Always: true},
 			{Name: "pods' network", Tables: []string{podnet.TableName}, Network: true, Restore: network.Pods.Restore},
 			{Name: "Services", Tables: vip.Tables, Network: true, Restore: network.Proxy.Restore},
 			{Name: "name server", Network: true, Restore: plain(func() ([]string, error) { return dns.Assign(dns.DefaultAddress.Addr()) })},
 			{Name: "tunnel", Network: true, Unannounced: true, Restore: plain(network.Tunnel.Restore)},
 			{Name: "mounts of pods", Mounts: true, Restore: plain(s.mounts.Restore)},
-			{Name: "addresses of the pool", Network: true, Unannounced: true, Restore: plain(s.edge.Restore)},
-		},
+		}, more...),
 		Lost: func(loss drift.Loss) {
 			s.log.Warn("restored kernel configuration that another process had removed", "what", loss.String(), "after", loss.Took,
 				"times", loss.Times)
@@ -33,4 +29,8 @@ func (s *server) newDriftReconciler() *drift.Reconciler {
 		},
 		Log: s.log,
 	})
+}
+
+func plain(restore func() ([]string, error)) func(context.Context, drift.Change) ([]string, error) {
+	return func(context.Context, drift.Change) ([]string, error) { return restore() }
 }

@@ -2,13 +2,17 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 
 	"shoal/peer/daemon/guestcalls"
 	"shoal/peer/ops/adminserver"
+	"shoal/peer/registry"
 	"shoal/peer/transport"
+	"shoal/peer/transport/apirelay"
 	"shoal/peer/transport/noderpc"
 )
 
@@ -17,7 +21,33 @@ func (s *server) guestCalls() *http.ServeMux {
 	calls := http.NewServeMux()
 	(&guestcalls.Server{Client: s.client, Records: s.records, Pods: s.api.Guests(), Events: s.guestEvents, Now: s.clock.Now}).Handle(calls)
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
+	calls.HandleFunc("POST "+noderpc.GuestLeavePath, adminserver.Departure{Peer: s.adminServices.self}.LetGuestLeave)
+	if s.blobs != nil {
+		registry.GuestServer{Puller: s.registryPuller(), Pod: s.callersPod}.Handle(calls)
+	}
 	return calls
+}
+
+// callersPod finds a pod of the calling guest.
+func (s *server) callersPod(r *http.Request, namespace, name string) (*corev1.Pod, error) {
+	caller, found := s.guests.ByID(transport.Caller(r))
+	if !found {
+		return nil, errors.New("the caller is not a guest of this cluster")
+	}
+	return s.api.Guests().Pod(r.Context(), caller.Name, namespace, name)
+}
+
+// serveRelayed serves the clients that guests relay, until ctx ends.
+func (s *server) serveRelayed(ctx context.Context, api http.Handler) error {
+	listener, err := s.link.ListenFor(apirelay.Service, transport.TrustedAndGuests)
+	if err != nil {
+		return err
+	}
+	s.api.WaitToServe(ctx)
+	relayed := &apirelay.Server{
+		Guest: s.guests.ByID, TLS: s.link.ForRelayedUsers, API: api, GuardKubelet: s.api.GuardKubelet, DialKubelet: s.nodes.DialKubelet, Log: s.log,
+	}
+	return relayed.Serve(ctx, listener)
 }
 
 func (s *server) serveGuests(ctx context.Context, group *errgroup.Group) error {

@@ -11,7 +11,9 @@
 //
 //	Peer      the whole daemon
 //	base      port, gossip and store; a witness has nothing else
-//	server    the node and the API
+//	nodeHost  the node and the data plane
+//	server    a nodeHost on the store, and the API
+//	guest     a nodeHost on a feeder's stream, with the port and nothing else of base
 package peer
 
 import (
@@ -107,28 +109,47 @@ func live(ctx context.Context, cfg config.Config, socket net.Listener) error {
 	if err := errors.Join(entered.NoteHost(records.Second{}), entered.ExemptFromProxy(records.Second{})); err != nil {
 		return err
 	}
-	return (&Peer{base: newBase(entered), started: started}).run(ctx, socket)
+	b := newBase(entered)
+	if entered.Self.Guest() {
+		g := &guest{nodeHost: nodeHost{base: b, end: new(ending)}, started: started}
+		return b.run(ctx, g, g.end, socket)
+	}
+	p := &Peer{base: b, started: started}
+	return b.run(ctx, p, &p.end, socket)
+}
+
+// role is a trusted peer or a guest.
+type role interface {
+	// open starts the outer circle, and serve the inner one. Both return when all of it has been started.
+	open(ctx context.Context, group *errgroup.Group) error
+	serve(ctx context.Context, group *errgroup.Group, socket net.Listener) error
+	// handOver precedes an orderly shutdown.
+	handOver()
+}
+
+func (p *Peer) handOver() {
+	if server := p.server.Load(); server != nil {
+		server.handOver()
+	}
 }
 
 // run keeps two circles: the inner one, made of everything that decides and serves, ends first and leaves the store and the port to the
 // outer one. Before either ends, leadership is handed over.
-func (p *Peer) run(ctx context.Context, socket net.Listener) error {
+func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener) error {
 	asked, shutDown := context.WithCancel(ctx)
 	defer shutDown()
 	ctx, leave := context.WithCancel(context.WithoutCancel(asked))
 	defer leave()
-	p.end.inOrder, p.end.atOnce = shutDown, leave
+	end.inOrder, end.atOnce = shutDown, leave
 	defer context.AfterFunc(asked, func() {
-		if server := p.server.Load(); server != nil {
-			server.handOver()
-		}
+		p.handOver()
 		leave()
 	})()
 	outer, endOuter := context.WithCancel(context.WithoutCancel(ctx))
 	defer endOuter()
-	base, outer := errgroup.WithContext(outer)
+	ground, outer := errgroup.WithContext(outer)
 
-	err := p.open(outer, base)
+	err := p.open(outer, ground)
 	if err == nil {
 		inner, innerCtx := errgroup.WithContext(ctx)
 		stop := context.AfterFunc(outer, leave) // what the inner circle stands on has failed
@@ -139,15 +160,15 @@ func (p *Peer) run(ctx context.Context, socket net.Listener) error {
 		err = errors.Join(err, inner.Wait())
 		stop()
 	}
-	err = errors.Join(err, p.close())
+	err = errors.Join(err, b.close())
 	endOuter()
-	err = errors.Join(err, base.Wait())
+	err = errors.Join(err, ground.Wait())
 	switch {
-	case err == nil && p.end.left.Load():
-		return p.Config.Dir().Forget()
-	case p.end.again.Load():
+	case err == nil && end.left.Load():
+		return b.Config.Dir().Forget()
+	case end.again.Load():
 		if err != nil { // what ends half way is begun anew by the next process
-			p.log.Warn("this peer did not shut down cleanly before its restart", "error", err)
+			b.log.Warn("this peer did not shut down cleanly before its restart", "error", err)
 		}
 		return ErrRestart
 	}

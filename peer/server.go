@@ -11,7 +11,6 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/mounts"
 	"shoal/mesh/drift"
 	"shoal/peer/api"
 	"shoal/peer/api/guestlimit"
@@ -28,7 +27,7 @@ import (
 	"shoal/peer/node"
 	"shoal/peer/node/events"
 	"shoal/peer/ops/adminserver"
-	"shoal/peer/ops/autodeploy"
+	"shoal/peer/ops/autodeploy/charts"
 	"shoal/peer/ops/console"
 	"shoal/peer/ops/release"
 	"shoal/peer/pki"
@@ -37,7 +36,6 @@ import (
 	"shoal/peer/registry/replicas"
 	"shoal/peer/state/history"
 	"shoal/peer/state/keyring"
-	"shoal/peer/state/records"
 	"shoal/peer/transport"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/migrate"
@@ -46,11 +44,8 @@ import (
 
 // server is the node and the API of a peer.
 type server struct {
-	*base
-	end           *ending
+	nodeHost
 	adminServices *adminServices
-	second        records.Second // the cluster's IPv6 ranges, if it has any: they hold from a peer's start to its end
-	node          *node.Node
 	nodes         *nodeclient.Nodes
 	kubeconfig    *kubeconfig.File
 	api           *api.Server
@@ -59,13 +54,9 @@ type server struct {
 	console       *console.Console
 	keysInUse     keyring.InUse
 	client        *kubernetes.Clientset // of this peer's own API
-	events        events.Source
 	guestEvents   record.EventRecorder
 	backups       *scheduler.Scheduler
-	dirs          *autodeploy.Folders // nil on a simulated machine
 	edge          external.Edge
-	drift         *drift.Reconciler // nil on a simulated machine
-	mounts        mounts.Holder
 	copies        *agent.Host        // nil on a simulated machine
 	files         *migrate.Files     // nil on a simulated machine
 	blobs         *replicas.Set      // nil on a simulated machine
@@ -74,17 +65,10 @@ type server struct {
 
 // openServer brings node and API up, in this order.
 func openServer(ctx context.Context, group *errgroup.Group, base *base, end *ending, adminServices *adminServices) (*server, error) {
-	s := &server{base: base, end: end, adminServices: adminServices}
-	var err error
-	if s.second, err = s.Second(ctx, s.records); err != nil {
+	s := &server{nodeHost: nodeHost{base: base, end: end, source: base.host, peers: base.roster}, adminServices: adminServices}
+	err := s.readSecond(ctx, adminServices.firewall)
+	if err != nil {
 		return nil, err
-	}
-	if err := s.ExemptFromProxy(s.second); err != nil {
-		return nil, err
-	}
-	s.LogProxy()
-	if s.second.IsValid() {
-		s.adminServices.firewall.SetSecond(s.second.Pods)
 	}
 	if s.volumes != nil {
 		s.copies = agent.Open(ctx, s.copiesConfig())
@@ -92,13 +76,10 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 	if err := s.openBlobs(); err != nil {
 		return nil, err
 	}
-	if s.node, err = node.Open(ctx, s.nodeConfig()); err != nil {
+	if s.node, err = node.Open(ctx, s.fullNodeConfig()); err != nil {
 		return nil, err
 	}
 	s.nodes = &nodeclient.Nodes{Self: s.Self, Own: s.node, Members: s.members, Guests: &s.guests, Link: s.link, Calls: s.nodecalls, Log: s.log}
-	if problem := s.adminServices.firewall.Problem(); problem != "" {
-		s.log.Warn("this host's firewall blocks pod traffic", "error", problem)
-	}
 	if observe := s.Config.Machine.Observe; observe != nil {
 		observe(config.Inside{PeerID: s.Self.ID, Store: s.host, Members: s.members, Node: s.node})
 	}
@@ -113,7 +94,7 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 		return nil, err
 	}
 	if !s.Config.Machine.Simulated() {
-		s.drift = s.newDriftReconciler()
+		s.drift = s.newDriftReconciler(drift.Part{Name: "addresses of the pool", Network: true, Unannounced: true, Restore: plain(s.edge.Restore)})
 	}
 	return s, nil
 }
@@ -144,9 +125,14 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	s.guestEvents = recorders("node-controller")
 	s.backups = s.adminServices.backups.NewScheduler(s.client, recorders("backup"), s.events.Reference())
 	if !s.Config.Machine.Simulated() {
+		dir := s.Config.Dir()
 		s.dirs = s.newDirs(recorders("folders"))
+		s.dirs.API, s.dirs.Ready, s.dirs.Alive = s.api.Loopback(), s.api.WaitReadyForUsers, s.names.IsAlive
+		s.dirs.Release = charts.Program(dir.Programs(), dir.Kubeconfig())
 		s.copies.Client, s.files = s.client, s.volumeFiles()
 	}
+	handler = guestlimit.Handler(handler)
+	group.Go(func() error { return s.serveRelayed(ctx, handler) })
 	// The API outlasts its port, whose clients get a moment for a last request: once it ends, it refuses all.
 	serving, served := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error {
@@ -156,7 +142,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	group.Go(func() error {
 		defer served()
 		s.api.WaitToServe(ctx)
-		return transport.Serve(ctx, s.link.API(), guestlimit.Handler(handler), s.log)
+		return transport.Serve(ctx, s.link.API(), handler, s.log)
 	})
 	return nil
 }
@@ -221,8 +207,9 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	group.Go(func() error { return s.node.Run(ctx, s.edge.ContentChanged) })
 	group.Go(func() error { return s.nodeFeed.Run(ctx, dataplane.NodeFeed(s.host, s.Self.Name, s.log)) })
 	group.Go(func() error { return s.feedGuests(ctx) })
-	proxyHealth := new(dataplane.ProxyHealth)
-	group.Go(func() error { return s.dataPlane(proxyHealth).Run(ctx) })
+	plane := s.dataPlane(&s.edge)
+	plane.Balancers, plane.Excluded = &s.edge.Balancers, &s.edge.Excluded
+	group.Go(func() error { return plane.Run(ctx) })
 	group.Go(func() error { return s.policies().Run(ctx) })
 	group.Go(func() error { return s.edge.Run(ctx) })
 	group.Go(func() error { return leadership.Follow(ctx, s.host, s.dutyOf(keys), s.log) })
@@ -232,8 +219,8 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 		s.node.SetStaticPods(nil)
 		return nil
 	}
-	group.Go(func() error { return s.toolPorts(proxyHealth).Run(ctx) })
-	group.Go(func() error { return s.packets().Run(ctx) })
+	group.Go(func() error { return s.toolPorts(s.serveKubeletPort).Run(ctx) })
+	group.Go(func() error { return s.packets(s.gossip.SetMTU).Run(ctx) })
 	group.Go(func() error { return s.drift.Run(ctx) })
 	group.Go(func() error { return s.dirs.Run(ctx) })
 	group.Go(func() error { return s.volumes.Run(ctx, s.log) })

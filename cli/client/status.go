@@ -71,7 +71,7 @@ func printStatus(out io.Writer, status *adminapi.Status) error {
 	}
 	fmt.Fprintln(out)
 	if status.Guest {
-		fmt.Fprintf(out, "This peer is a guest. Its feeder: %s. For the whole cluster, run peer status on a full peer.\n", cmp.Or(status.Feeder, "none"))
+		fmt.Fprintf(out, "This peer is a guest. Feeder: %s. A full peer has the status of the whole cluster.\n", cmp.Or(status.Feeder, "none"))
 	} else if err := printShards(out, status.Shards, names); err != nil {
 		return err
 	} else if err := printGuests(out, status.Guests); err != nil {
@@ -150,7 +150,7 @@ func printPeers(out io.Writer, heading string, peers []adminapi.PeerStatus) erro
 		if peer.Witness {
 			state += ", witness"
 		}
-		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(stdio.Plain(peer.Zone)), stdio.Plain(peer.Version))
+		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(stdio.Plain(peer.Zone)), stdio.Dash(stdio.Plain(peer.Version)))
 	}
 	if err := table.Print(out); err != nil {
 		return err

@@ -40,7 +40,9 @@ type binding struct {
 }
 
 func newBindings(self string) *bindings {
-	return &bindings{self: self, bound: map[types.UID]binding{}, mirrors: podsByName{}, mirrorShards: map[string]uint64{}, verified: map[uint64]bool{}}
+	return &bindings{
+		self: self, bound: map[types.UID]binding{}, mirrors: podsByName{}, mirrorShards: map[string]uint64{}, verified: map[uint64]bool{},
+	}
 }
 
 // note takes in a pod that was changed, or is gone. It reports whether the pod is this node's, and whether it was before.

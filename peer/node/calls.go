@@ -31,7 +31,7 @@ func (n *Node) SetKubeletPort(port int) {
 
 // Handle serves what other peers ask for when they pull images.
 func (n *Node) Handle(mux *http.ServeMux) {
-	if shared, ok := n.engine.(layerStore); ok { // a simulated one has none
+	if shared, ok := n.engine.(layerStore); ok && n.cfg.Feeder == nil { // a simulated one has none
 		layerServer{n.layers, shared}.handle(mux)
 	}
 }

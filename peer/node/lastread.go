@@ -66,6 +66,7 @@ func openLastRead(file string, log *slog.Logger) *lastRead {
 		log.Warn("cannot read the saved ConfigMaps and claims: pods that use them wait for a full peer", "file", file, "error", err)
 	}
 	maps.Copy(l.objects, objects)
+	l.saved, _ = json.Marshal(l.objects) // it was JSON a moment ago
 	return l
 }
 

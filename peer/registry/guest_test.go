@@ -45,14 +45,15 @@ func TestGuestPullsOnlyItsPodsImages(t *testing.T) {
 			{Image: "shoal.internal/shop/web:1"}, {Image: "shoal.internal/bank/core:1"}, {Image: "hub.example.com/shop/hub:1"},
 		},
 	}}
+	may := func(_ context.Context, _ user.Info, _, namespace string) error {
+		if namespace != "base" {
+			return errors.New("denied")
+		}
+		return nil
+	}
 	mux := http.NewServeMux()
 	registry.GuestServer{
-		Puller: &registry.Puller{Catalog: c.Catalog, Replicas: c.Peers[1].Replicas, May: func(_ context.Context, _ user.Info, _, namespace string) error {
-			if namespace != "base" {
-				return errors.New("denied")
-			}
-			return nil
-		}},
+		Puller: &registry.Puller{Catalog: c.Catalog, Replicas: c.Peers[1].Replicas, May: may},
 		Pod: func(_ *http.Request, namespace, name string) (*corev1.Pod, error) {
 			if namespace != pod.Namespace || name != pod.Name {
 				return nil, errors.New("not bound to this guest")

@@ -616,3 +616,29 @@ func TestSuccessorFindsVolumes(t *testing.T) {
 		t.Errorf("existing %v %v", found, err)
 	}
 }
+
+func TestSuccessorKeepsContentWhileCutOff(t *testing.T) {
+	w := &world{tokenLife: time.Hour}
+	m := newManager(t, w)
+	pod := newPod("p", volume("token", corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
+		Sources: []corev1.VolumeProjection{{ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Path: "token"}}},
+	}}))
+	w.tokenErr = ErrUnreachable
+	if _, err := m.Prepare(t.Context(), pod); !errors.Is(err, ErrUnreachable) {
+		t.Fatalf("without content: %v", err)
+	}
+	w.tokenErr = nil
+	token := read(t, prepared(t, m, pod)["token"].HostPath, "token")
+	next, err := New(Config{Dir: m.cfg.Dir, Objects: w.objects()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.tokenErr = errors.New("forbidden")
+	if _, err := next.Prepare(t.Context(), pod); err == nil {
+		t.Error("a refusal was ignored")
+	}
+	w.tokenErr = ErrUnreachable
+	if got := read(t, prepared(t, next, pod)["token"].HostPath, "token"); got != token {
+		t.Errorf("the token is %q, want %q", got, token)
+	}
+}

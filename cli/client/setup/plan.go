@@ -103,7 +103,7 @@ func checkReports(hosts []*host, members []adminapi.PeerStatus) (warnings []stri
 			problems = append(problems, "a witness or a host behind NAT cannot create the cluster: name another host first")
 		}
 		if h.guest && h.report.Witness {
-			problems = append(problems, "a witness votes, which a guest cannot: remove witness from its /etc/shoal/peer.yaml, or name it without --guest")
+			problems = append(problems, "a guest cannot be a witness: remove witness from its /etc/shoal/peer.yaml, or name it without --guest")
 		}
 		for _, port := range h.report.InUse {
 			if name := port.Name(); name == "TCP 80" || name == "TCP 443" {

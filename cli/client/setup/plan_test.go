@@ -2,6 +2,7 @@ package setup
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"shoal/cli/client/setup/hostcheck"
 	"shoal/cli/client/setup/remote"
 	"shoal/peer/ops/adminapi"
 )
@@ -83,4 +85,42 @@ func FuzzConfig(f *testing.F) {
 			t.Fatalf("%v, %+v from:\n%s", err, again, text)
 		}
 	})
+}
+
+func TestGuestsNeedFewerPorts(t *testing.T) {
+	at := func(name, address string, guest bool) *host {
+		h := &host{target: remote.Target{Host: name}, guest: guest}
+		own, tunnel := netip.MustParseAddrPort(address+":7443"), netip.MustParseAddrPort(address+":51820")
+		h.report.Address = own.String()
+		h.report.Ports = []hostcheck.Port{hostcheck.NewPort("tcp", own), hostcheck.NewPort("udp", own), hostcheck.NewPort("udp", tunnel)}
+		return h
+	}
+	full, other, guest, second := at("a", "192.0.2.1", false), at("b", "192.0.2.2", false), at("g", "192.0.2.3", true), at("h", "192.0.2.4", true)
+	for _, test := range []struct {
+		from, to *host
+		want     string
+	}{
+		{full, other, "TCP 7443, UDP 51820, UDP 7443"}, {full, guest, "TCP 7443, UDP 51820"}, {guest, full, "TCP 7443, UDP 51820"},
+		{guest, second, "UDP 51820"},
+	} {
+		var names []string
+		for port := range portsToReach(test.from, []*host{test.from, test.to}, nil) {
+			names = append(names, port.Name())
+		}
+		if slices.Sort(names); strings.Join(names, ", ") != test.want {
+			t.Errorf("from %s to %s: %v, want %s", test.from.target, test.to.target, names, test.want)
+		}
+	}
+}
+
+func TestTrustOfAMemberMustMatchItsFlag(t *testing.T) {
+	first := &host{facts: facts{clusterID: "c", binary: "peer"}}
+	for _, joined := range []bool{false, true} {
+		for _, named := range []bool{false, true} {
+			problems := membership(&host{facts: facts{clusterID: "c", binary: "peer", joinedAsGuest: joined}, guest: named}, first)
+			if refused := strings.Contains(fmt.Sprint(problems), "peer set-trust"); refused != (joined != named) {
+				t.Errorf("joined as a guest %v, named with --guest %v: %v", joined, named, problems)
+			}
+		}
+	}
 }

@@ -10,7 +10,7 @@ import (
 	"shoal/peer/state/records"
 )
 
-// GuestEdge is the edge of a guest: node ports on loopback, health check ports and the DNS settings. A guest has no gateway, and announces no address.
+// GuestEdge is the edge of a guest: node ports on loopback, health check ports and the DNS settings. It has no gateway and announces no address.
 type GuestEdge struct {
 	config     Config
 	health     *dataplane.HealthChecks // nil on a simulated machine, as is localPorts

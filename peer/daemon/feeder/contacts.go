@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
-	"time"
 
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
@@ -16,7 +14,6 @@ import (
 // Roster is the feeder's list of peers, as *stream.Client has it.
 type Roster interface {
 	Feeder() (peerID string, changed <-chan struct{})
-	Members() []membership.Member
 	Member(peerID string) (membership.Member, bool)
 	Subscribe(ctx context.Context) <-chan membership.Event
 }
@@ -83,45 +80,12 @@ func (c *Contacts) Connect(ctx context.Context, address string) (net.Conn, error
 	return c.Dial(ctx, address)
 }
 
-// compareAgain is when pinned peers that still differ from the roster are fetched again: a peer gossips its address before it records it.
-const compareAgain = 15 * time.Second
-
-// Run has the pinned peers fetched again when the roster contradicts them, until ctx ends. It never takes the list from the roster: a feeder that has
-// just started, or is cut off, knows only some peers, and a guest that forgot the others would depend on that feeder.
+// Run closes the connections that lead through a lost peer, until ctx ends.
 func (c *Contacts) Run(ctx context.Context) error {
-	events := c.Roster.Subscribe(ctx)
-	again := time.After(0)
-	for {
-		select {
-		case <-again:
-		case event, open := <-events:
-			if !open {
-				return nil
-			}
-			if event.Member.Guest {
-				continue // there may be a thousand, and none is pinned
-			}
-			if event.Kind == membership.EventFailed {
-				c.Away.Lost(event.Member.PeerID)
-			}
-		}
-		if outdated(c.pinned(), c.Roster.Members()) {
-			c.Self.MarkOutdated()
-			again = time.After(compareAgain)
+	for event := range c.Roster.Subscribe(ctx) {
+		if event.Kind == membership.EventFailed {
+			c.Away.Lost(event.Member.PeerID)
 		}
 	}
-}
-
-// outdated reports whether a trusted peer has joined, moved or gone since the list was fetched. PURE.
-func outdated(pinned []pki.Contact, roster []membership.Member) bool {
-	return slices.ContainsFunc(roster, func(m membership.Member) bool {
-		i := slices.IndexFunc(pinned, func(contact pki.Contact) bool { return contact.ID == m.PeerID })
-		switch {
-		case m.Guest || !m.Belongs():
-			return i >= 0
-		case m.Status != membership.Alive:
-			return false
-		}
-		return i < 0 || pinned[i].Address != m.Address
-	})
+	return nil
 }

@@ -6,15 +6,11 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"shoal/mesh/membership"
-	"shoal/peer/pki"
 )
 
 // peers are the link and the stream of a guest: servers by peer ID, and the current feeder.
@@ -124,28 +120,6 @@ func TestFeederReconnectsWithARenewedCertificate(t *testing.T) {
 		}
 		if attempt == 3 {
 			t.Fatalf("got %v, %v", got, err)
-		}
-	}
-}
-
-func TestContactsOutdated(t *testing.T) {
-	a, b := netip.MustParseAddrPort("192.0.2.1:7443"), netip.MustParseAddrPort("192.0.2.2:7443")
-	pinned := []pki.Contact{{ID: "a", Address: a}, {ID: "b", Address: b}}
-	for name, c := range map[string]struct {
-		member membership.Member
-		want   bool
-	}{
-		"a feeder that knows only itself": {membership.Member{PeerID: "a", Address: a, Status: membership.Alive}, false},
-		"a peer that is down":             {membership.Member{PeerID: "b", Address: a, Status: membership.Failed}, false},
-		"a guest":                         {membership.Member{PeerID: "g", Status: membership.Alive, Guest: true}, false},
-		"a peer that left long ago":       {membership.Member{PeerID: "c", Status: membership.Left}, false},
-		"a new peer":                      {membership.Member{PeerID: "c", Status: membership.Alive}, true},
-		"a peer that has moved":           {membership.Member{PeerID: "b", Address: a, Status: membership.Alive}, true},
-		"a peer that has left":            {membership.Member{PeerID: "b", Address: b, Status: membership.Left}, true},
-		"a revoked peer":                  {membership.Member{PeerID: "b", Address: b, Status: membership.Failed, Removed: true}, true},
-	} {
-		if got := outdated(pinned, []membership.Member{c.member}); got != c.want {
-			t.Errorf("%s: outdated = %v", name, got)
 		}
 	}
 }

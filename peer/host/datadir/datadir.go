@@ -57,6 +57,9 @@ func (d Dir) Names() string { return filepath.Join(d.node(), "names") }
 // APIEndpoint holds the API address and names, for a start without quorum and for `peer kubeconfig`.
 func (d Dir) APIEndpoint() string { return filepath.Join(d.node(), "api-endpoint.json") }
 
+// Stream holds what a guest knows of the cluster, for a start without a feeder.
+func (d Dir) Stream() string { return filepath.Join(d.node(), "stream") }
+
 func (d Dir) node() string { return d.path("node") }
 
 // Make makes the directory if need be and proves that it can be written to durably, which a full or read-only disk cannot.

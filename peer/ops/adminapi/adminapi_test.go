@@ -227,3 +227,10 @@ func TestCancelledCall(t *testing.T) {
 		t.Error("the call goes on")
 	}
 }
+
+func TestUnavailableCallsSayWhy(t *testing.T) {
+	client, _ := serve(t, Calls{Unavailable: errors.New("this peer is a guest")})
+	if _, err := client.Images(t.Context()); err == nil || !strings.Contains(err.Error(), "this peer is a guest") {
+		t.Error(err)
+	}
+}

@@ -51,9 +51,9 @@ func (g Guest) Status(ctx context.Context) (*adminapi.Status, error) {
 	}
 	self.Zone = known[self.PeerID].Tags.Zone
 	for _, contact := range g.Self.GuestState().Trusted {
-		peer := adminapi.PeerStatus{PeerID: contact.ID, Name: contact.ID, Address: contact.Address.String(), Zone: contact.Zone, Witness: contact.Witness}
+		peer := adminapi.PeerStatus{PeerID: contact.ID, Name: contact.ID, Address: contact.Address.String(), Witness: contact.Witness}
 		if member, ok := known[contact.ID]; ok {
-			peer = describeMember(member)
+			peer = describeMember(member) // the stream has no versions
 		}
 		if feeder == "" || peer.State == "" {
 			peer.State = "unknown"
@@ -83,7 +83,7 @@ func (g Guest) describeHost(ctx context.Context, out *adminapi.Status) {
 	if problem := g.Registration(); problem != "" {
 		out.Problems = append(out.Problems, problems.GuestOutdated.Say(problem))
 	}
-	out.Problems = append(out.Problems, State{g.Peer, g.Firewall}.hostProblems()...)
+	out.Problems = append(out.Problems, State{Peer: g.Peer, Firewall: g.Firewall}.hostProblems()...)
 	for _, problem := range g.dirProblems() {
 		out.Problems = append(out.Problems, problems.Folder.Say(problem))
 	}
@@ -112,10 +112,11 @@ func (g Guest) Leave(ctx context.Context, progress func(string)) error {
 		return err
 	}
 	if !g.Feeder.Connected() {
-		return fmt.Errorf("%s; nothing was changed. To remove the guest anyway, run `peer revoke %s` on a full peer", problems.NoFeeder.Say(), g.Self.Name)
+		return fmt.Errorf("%s; nothing was changed. To remove the guest anyway, run `peer revoke %s` on a full peer",
+			problems.NoFeeder.Say(), g.Self.Name)
 	}
 	serving.Node.Refuse("node is leaving the cluster")
-	if err := (Departure{g.Peer}).drain(ctx, serving, progress); err != nil && !apierrors.IsNotFound(err) {
+	if err := (Departure{Peer: g.Peer}).drain(ctx, serving, progress); err != nil && !apierrors.IsNotFound(err) {
 		serving.Node.Refuse("")
 		return err
 	}

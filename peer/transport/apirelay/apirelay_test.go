@@ -190,7 +190,7 @@ func TestRelaySeesOnlyCiphertext(t *testing.T) {
 
 func TestRelayStripsCredentialsForTheKubeletAPI(t *testing.T) {
 	r := newRig(t)
-	if response, _, err := r.get("https://192.0.2.7:10250/metrics", true, http.Header{}); err != nil || response.StatusCode != http.StatusUnauthorized {
+	if response, _, err := r.get("https://shop:10250/metrics", true, http.Header{}); err != nil || response.StatusCode != http.StatusUnauthorized {
 		t.Fatalf("without credentials: %v, %v", response, err)
 	}
 	response, body, err := r.get("https://192.0.2.7:10250/metrics", true, http.Header{

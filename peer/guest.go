@@ -1,0 +1,219 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	guestapi "shoal/internal/guest"
+	"shoal/mesh/relay"
+	"shoal/peer/daemon/bootstrap"
+	"shoal/peer/daemon/config"
+	"shoal/peer/daemon/external"
+	"shoal/peer/daemon/feeder"
+	"shoal/peer/daemon/nodeclient"
+	"shoal/peer/host/datadir"
+	"shoal/peer/liveness/heartbeat"
+	"shoal/peer/network/dataplane"
+	"shoal/peer/node"
+	"shoal/peer/node/events"
+	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/adminserver"
+	"shoal/peer/registry"
+	"shoal/peer/state/records"
+	"shoal/peer/state/stream"
+	"shoal/peer/transport"
+	"shoal/peer/transport/apirelay"
+	"shoal/peer/transport/noderpc"
+)
+
+// guest is a peer without the cluster's keys. It has no store, no gossip and no API server: it reads its feeder's stream, writes through its
+// feeder's API, and relays its own clients there. Its lease does not depend on the feeder.
+type guest struct {
+	nodeHost
+	started time.Time
+	stream  *stream.Client
+	feeder  *feeder.Feeder
+	admin   *adminserver.Peer
+	running atomic.Bool // the node is open
+}
+
+// open implements role with the port and the stream, which are still needed to announce a restart.
+func (g *guest) open(ctx context.Context, group *errgroup.Group) error {
+	if err := guestapi.CheckLabels(g.Config.NodeLabels()); err != nil {
+		return bootstrap.Final{Err: fmt.Errorf("%w; start it without that label", err)}
+	}
+	dial := func(ctx context.Context, peerID, service string) (net.Conn, error) {
+		return g.link.Dial(ctx, peerID, service)
+	}
+	contacts := &feeder.Contacts{Self: g.Self, Dial: g.Config.Machine.Network().Dial}
+	contacts.Away.ID, contacts.Away.Self, contacts.Away.Dial, contacts.Away.Relays = g.Self.ID, g.Endpoint(), dial, contacts.Relays
+	client := stream.ClientConfig{
+		PeerID: g.Self.ID, Zone: g.Config.Zone, Dial: dial, Known: contacts.Feeders, Outdated: g.Self.MarkOutdated, Log: g.log,
+	}
+	if !g.Config.Machine.Simulated() {
+		client.File = g.Config.Dir().Stream()
+		if err := os.MkdirAll(filepath.Dir(client.File), 0o700); err != nil {
+			return err
+		}
+	}
+	g.stream = stream.NewClient(client)
+	g.source, g.peers, g.records, contacts.Roster = g.stream, g.stream, records.New(g.stream, g.clock.Now), g.stream
+	if err := g.openLink(ctx, group, transport.Config{Resolve: contacts.Resolve, Connect: contacts.Connect}); err != nil {
+		return err
+	}
+	g.feeder = feeder.New(g.link, g.stream.Feeder)
+	group.Go(func() error { return g.stream.Run(ctx) })
+	group.Go(func() error { return contacts.Run(ctx) })
+	group.Go(func() error {
+		return g.feeder.Run(ctx, func() {
+			if g.running.Load() {
+				g.node.Reconnected()
+			}
+		})
+	})
+	if g.Config.BehindNAT {
+		home := &relay.Home{
+			ID: g.Self.ID, Dial: dial, Relays: contacts.Relays, Take: func(conn net.Conn) { g.link.Take(ctx, conn) },
+			Packets: relay.NewPackets(&contacts.Away), Log: g.log,
+		}
+		group.Go(func() error { return home.Run(ctx) })
+	}
+	return nil
+}
+
+// serve implements role. The admin socket and the relay come first: the first start waits for a feeder before it opens the node.
+func (g *guest) serve(ctx context.Context, group *errgroup.Group, socket net.Listener) error {
+	firewall := g.newFirewall()
+	g.admin = &adminserver.Peer{
+		Self: g.Self, Version: g.Config.Version, DataDir: g.Config.DataDir, Started: g.started, Endpoint: g.Endpoint(),
+		Roster: g.stream, Feeder: g.feeder, Clock: g.clock, Process: g.end, Log: g.log,
+	}
+	self := adminserver.Guest{Peer: g.admin, Firewall: firewall, Registration: g.GuestProblem, FeederID: func() string {
+		id, _ := g.stream.Feeder()
+		return id
+	}}
+	programs := adminserver.NewPrograms(g.admin, g.Config.ReplaceProgram)
+	calls := adminapi.Calls{
+		State: self, Departure: self, Images: adminserver.Images{Peer: g.admin}, Programs: programs, Gossip: bootstrap.GuestHints{Entry: g.Entry},
+		Unavailable: adminserver.ErrGuest,
+	}
+	group.Go(func() error { return adminapi.Run(ctx, socket, calls, g.log) })
+	group.Go(func() error { return g.relay(ctx, g.link.API()) })
+	group.Go(func() error { return g.belong(ctx) })
+	if err := g.readSecond(ctx, firewall); err != nil {
+		return err
+	}
+	if err := g.openNode(ctx, group); err != nil {
+		return err
+	}
+	return g.start(ctx, group, programs)
+}
+
+func (g *guest) openNode(ctx context.Context, group *errgroup.Group) error {
+	client, err := g.feeder.API()
+	if err != nil {
+		return err
+	}
+	settings := g.nodeConfig()
+	settings.Feeder = g.feeder
+	if !g.Config.Machine.Simulated() {
+		settings.Registry = &registry.GuestPuller{Feeder: g.feeder, Platform: "linux/" + runtime.GOARCH}
+	}
+	if g.node, err = node.Open(ctx, settings); err != nil {
+		return err
+	}
+	g.events = events.Source{Client: client, Node: g.Self.Name}
+	recorders, end := g.events.Recorders(ctx)
+	group.Go(func() error {
+		<-ctx.Done()
+		end()
+		return nil
+	})
+	g.node.Connect(client, recorders("kubelet"), nil)
+	if !g.Config.Machine.Simulated() {
+		g.dirs, g.drift = g.newDirs(recorders("folders")), g.newDriftReconciler()
+	}
+	if observe := g.Config.Machine.Observe; observe != nil {
+		observe(config.Inside{PeerID: g.Self.ID, Node: g.node})
+	}
+	g.running.Store(true)
+	g.admin.Serve(&adminserver.Serving{Client: client, Node: g.node, Kernel: g.drift, Folders: g.dirs})
+	return g.node.SetLinkMTU(g.LinkMTU())
+}
+
+// start starts what runs until ctx ends.
+func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *adminserver.Programs) error {
+	listener, err := g.link.Listen(noderpc.Service)
+	if err != nil {
+		return err
+	}
+	calls, own := http.NewServeMux(), &nodeclient.Nodes{Self: g.Self, Own: g.node, Link: g.link, Log: g.log}
+	own.Handle(ctx, calls)
+	programs.Handle(calls)
+	renewer := heartbeat.ForGuest(g.Self, g.link)
+	renewer.Clock, renewer.Node, renewer.Log = g.clock, g.node, g.log
+	edge := external.NewGuestEdge(g.node, g.records, g.Config.Machine.Simulated(), g.log)
+	loops := []func(context.Context) error{
+		renewer.Run, own.ServeKubelet, g.dataPlane(edge).Run, g.policies().Run, edge.Run, g.Config.Dir().Watch,
+		func(ctx context.Context) error { return transport.Serve(ctx, listener, calls, g.log) },
+		func(ctx context.Context) error { return g.node.Run(ctx, func(_, _, _ string) {}) },
+		func(ctx context.Context) error {
+			return g.nodeFeed.Run(ctx, dataplane.NodeFeed(g.stream, g.Self.Name, g.log))
+		},
+		func(ctx context.Context) error { return g.Confirm(ctx, g.records) },
+	}
+	if g.Config.Machine.Simulated() {
+		g.node.SetStaticPods(nil)
+	} else {
+		loops = append(loops, g.toolPorts(g.relay).Run, g.packets(g.node.SetLinkMTU).Run, g.drift.Run, g.dirs.Run)
+	}
+	for _, run := range loops {
+		group.Go(func() error { return run(ctx) })
+	}
+	g.log.Info("ready as a guest", "name", g.Self.Name, "address", g.Endpoint(), "after", time.Since(g.started).Round(time.Millisecond))
+	return nil
+}
+
+// relay forwards the clients of the API port or the kubelet port to the feeder.
+func (g *guest) relay(ctx context.Context, clients net.Listener) error {
+	return apirelay.Forward(ctx, clients, func(ctx context.Context) (net.Conn, error) { return g.feeder.Dial(ctx, apirelay.Service) }, g.log)
+}
+
+// belong keeps the guest's identity current, and ends the guest when it was promoted or removed. The pods of a removed guest are stopped first.
+func (g *guest) belong(ctx context.Context) error {
+	end := g.KeepGuest(ctx, func() {
+		g.link.EndRefused()
+		g.feeder.Reconnect()
+	})
+	switch {
+	case g.end.left.Load():
+		return g.Config.Dir().Clear(datadir.Removed) // the cluster may have said so before `peer leave` has finished
+	case errors.Is(end, bootstrap.ErrTrustChanged):
+		g.end.Restart()
+		return nil
+	case end != nil && g.running.Load():
+		g.node.Disown(ctx)
+	}
+	return end
+}
+
+// handOver implements role.
+func (g *guest) handOver() {
+	if !g.running.Load() {
+		return
+	}
+	g.endPods(func(context.Context) {})
+	if !g.end.left.Load() {
+		g.announceRestart(context.Background())
+	}
+}

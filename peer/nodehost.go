@@ -1,0 +1,140 @@
+package peer
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/record"
+
+	"shoal/internal/mounts"
+	"shoal/mesh/drift"
+	"shoal/peer/api"
+	"shoal/peer/daemon/bootstrap"
+	"shoal/peer/daemon/kubeletports"
+	"shoal/peer/network/dataplane"
+	"shoal/peer/node"
+	"shoal/peer/node/events"
+	"shoal/peer/ops/adminserver"
+	"shoal/peer/ops/autodeploy"
+	"shoal/peer/state/feed"
+	"shoal/peer/state/records"
+	"shoal/runtime/containerd"
+	"shoal/runtime/containerd/registries"
+)
+
+// nodeHost is the node and the data plane of a peer. A full peer and a guest differ only in what they read them from.
+type nodeHost struct {
+	*base
+	end    *ending
+	source feed.Source
+	peers  dataplane.Members
+
+	second      records.Second // the cluster's IPv6 ranges, if it has any: they hold from a peer's start to its end
+	node        *node.Node
+	events      events.Source
+	proxyHealth dataplane.ProxyHealth
+	mounts      mounts.Holder
+	dirs        *autodeploy.Folders // nil on a simulated machine
+	drift       *drift.Reconciler   // nil on a simulated machine
+}
+
+// readSecond reads the cluster's IPv6 ranges, on which the pod network depends.
+func (s *nodeHost) readSecond(ctx context.Context, firewall *adminserver.Firewall) (err error) {
+	if s.second, err = s.Second(ctx, s.records); err != nil {
+		return err
+	}
+	if err := s.ExemptFromProxy(s.second); err != nil {
+		return err
+	}
+	s.LogProxy()
+	if s.second.IsValid() {
+		firewall.SetSecond(s.second.Pods)
+	}
+	if problem := firewall.Problem(); problem != "" {
+		s.log.Warn("this host's firewall blocks pod traffic", "error", problem)
+	}
+	return nil
+}
+
+// nodeConfig is that of this host's node.
+func (s *nodeHost) nodeConfig() node.Config {
+	c := s.Config
+	return node.Config{
+		Self: s.Self, Address: s.Address, Second: s.second, SecondAddress: s.SecondAddress(s.second), Behind: s.BehindRouter(), Port: c.Port,
+		WireGuardPort: wireGuardPort, Newcomer: s.Start == bootstrap.Joining, Zone: c.Zone, Labels: c.NodeLabels(), Spec: c.NodeSpec(),
+		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.peers.Members()),
+		DataDir: c.DataDir, Containerd: c.Containerd, CgroupParent: c.CgroupParent, Images: c.Images, Platform: c.Machine.Platform,
+		Registries: c.Registries, ProviderConfig: c.ProviderConfig, ProviderDir: c.ProviderDir,
+		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir, CNIConfDir: c.CNIConfDir, CNIBinDir: c.CNIBinDir, PodMaxPids: c.PodMaxPids,
+		StandIn: s.standIn, Mounts: &s.mounts, MaxPods: c.MaxPods,
+		PodRange: func(ctx context.Context) (netip.Prefix, error) { return s.PodRange(ctx, s.records) },
+		Host:     s.source, Records: s.records, Clock: s.clock, Log: s.log,
+	}
+}
+
+// dataPlane is what keeps this host's kernel in step with Services and Nodes.
+func (s *nodeHost) dataPlane(edge dataplane.Edge) *dataplane.DataPlane {
+	network := s.node.Network()
+	var ownAddresses func() ([]net.Addr, error)
+	if !s.Config.Machine.Simulated() {
+		ownAddresses = net.InterfaceAddrs
+	}
+	return &dataplane.DataPlane{
+		Host: s.source, Nodes: &s.nodeFeed, Node: s.Self.Name, PeerID: s.Self.ID, BehindNAT: s.Config.BehindNAT, Key: s.Self.WireGuard,
+		Port: wireGuardPort, Source: network.Pods.Gateway(), Second: s.second.Pods,
+		OwnAddresses: ownAddresses, Proxy: network.Proxy, Names: network.Names, Tunnel: network.Tunnel, SelfChanged: s.node.Changed,
+		Members: s.peers, Records: s.records, Edge: edge, Balancers: new(feed.Latest[[]*corev1.Service]),
+		Excluded: new(feed.Latest[map[string]bool]), Health: &s.proxyHealth, Log: s.log,
+	}
+}
+
+// policies keeps what this host's pods may reach, and who may reach them, in step with the store.
+func (s *nodeHost) policies() *dataplane.Policies {
+	return &dataplane.Policies{Host: s.source, Nodes: &s.nodeFeed, Node: s.Self.Name, Enforcer: s.node.Network().Policies, Log: s.log}
+}
+
+// packets keeps packets between pods as large as the links between the hosts take them.
+func (s *nodeHost) packets(publish func(mtu int) error) *dataplane.Packets {
+	network := s.node.Network()
+	return &dataplane.Packets{
+		Address: s.Address, Members: s.peers, Say: publish, Lost: s.move, Tunnel: network.Tunnel, Pods: network.Pods, Log: s.log,
+	}
+}
+
+// move starts this peer again when its host has another address, by which everything here goes.
+func (s *nodeHost) move() {
+	if now, moved := s.Moved(); moved {
+		s.log.Warn("this host's address changed; restarting the peer", "before", s.Address, "now", now)
+		s.end.Restart()
+	}
+}
+
+// toolPorts are those at which tools look for a kubelet and a kube-proxy. They come as users, not as peers do.
+func (s *nodeHost) toolPorts(kubelet func(context.Context, net.Listener) error) *kubeletports.Ports {
+	return &kubeletports.Ports{Listen: s.Config.Listen, Name: s.Self.Name, Node: s.node, Kubelet: kubelet, Proxy: &s.proxyHealth, Log: s.log}
+}
+
+// newDirs is what applies the directories of this host. They lie in the data directory unless the flags name another.
+func (s *nodeHost) newDirs(events record.EventRecorder) *autodeploy.Folders {
+	dir := s.Config.Dir()
+	return &autodeploy.Folders{
+		Root: cmp.Or(s.Config.Folder, s.Config.DataDir), Own: s.Config.Folder == "", Node: s.Self.Name, Peer: s.Self.ID,
+		Images: autodeploy.Images{Node: s.node, Record: dir.ImportedImages()},
+		Static: autodeploy.StaticPods{
+			Folder: s.Config.StaticPods, Take: s.node.SetStaticPods,
+			Decode: func(manifest []byte, file string) (*corev1.Pod, error) {
+				return api.DecodeStaticPod(manifest, file, s.Self.Name)
+			},
+		},
+		OtherProblems: func() []string {
+			return registries.Dirs(s.Config.Registries).Problems(containerd.StateDir(s.Config.DataDir))
+		},
+		Failed: func(problem autodeploy.Problem) {
+			events.Event(s.events.Reference(), corev1.EventTypeWarning, "FolderFailed", problem.String())
+		},
+		Log: s.log,
+	}
+}
