@@ -3,7 +3,6 @@ package peer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -50,7 +49,7 @@ type guest struct {
 // open implements role with the port and the stream, which are still needed to announce a restart.
 func (g *guest) open(ctx context.Context, group *errgroup.Group) error {
 	if err := guestapi.CheckLabels(g.Config.NodeLabels()); err != nil {
-		return bootstrap.Final{Err: fmt.Errorf("%w; start it without that label", err)}
+		g.log.Warn("ignoring a label", "error", err) // a peer that was made a guest must start with its old flags
 	}
 	dial := func(ctx context.Context, peerID, service string) (net.Conn, error) {
 		return g.link.Dial(ctx, peerID, service)

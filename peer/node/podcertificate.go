@@ -24,9 +24,8 @@ func (c *client) podCertificate(ctx context.Context, request *certificatesv1.Pod
 	if err != nil || len(request.Status.Conditions) > 0 {
 		return request, err
 	}
-	watch, err := requests.Watch(ctx, metav1.ListOptions{
-		FieldSelector: fields.OneTermEqualSelector("metadata.name", request.Name).String(), ResourceVersion: request.ResourceVersion,
-	})
+	own := fields.Set{"metadata.name": request.Name, "spec.nodeName": string(request.Spec.NodeName)} // a node may watch only its own
+	watch, err := requests.Watch(ctx, metav1.ListOptions{FieldSelector: own.String(), ResourceVersion: request.ResourceVersion})
 	if err != nil {
 		return request, nil // the request is made all the same: its answer is read next time
 	}

@@ -44,7 +44,11 @@ func (r reports) write(ctx context.Context, pod, stored *corev1.Pod, status core
 	}
 	for {
 		if stored == nil {
-			if stored, err = client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{}); err != nil {
+			stored, err = client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
+			if apierrors.IsForbidden(err) && r.bindings.pod(pod.UID) == nil { // a guest may not learn whether another node's pod exists
+				return apierrors.NewNotFound(corev1.Resource("pods"), pod.Name)
+			}
+			if err != nil {
 				return err
 			}
 		}

@@ -38,7 +38,6 @@ type Server struct {
 // Handle adds the calls.
 func (s *Server) Handle(mux *http.ServeMux) {
 	mux.Handle("POST "+noderpc.GuestNodePath, Call(s.Records, s.writeNode))
-	mux.Handle("POST "+noderpc.GuestRangesPath, Call(s.Records, s.ranges))
 	mux.Handle("POST "+noderpc.GuestRestartingPath, Call(s.Records, s.restarting))
 	mux.Handle("POST "+noderpc.GuestClaimPath, Call(s.Records, s.claim))
 	mux.Handle("POST "+noderpc.GuestVolumePath, Call(s.Records, s.createVolume))
@@ -62,11 +61,6 @@ func Call[In, Out any](r *records.Records, handle func(context.Context, pki.Peer
 		}
 		return handle(ctx, caller, in)
 	})
-}
-
-func (s *Server) ranges(ctx context.Context, caller pki.PeerRecord, _ struct{}) (noderpc.GuestRanges, error) {
-	second, err := s.Records.Second(ctx)
-	return noderpc.GuestRanges{Pods: caller.PodRange, SecondPods: second.Pods, SecondServices: second.Services}, err
 }
 
 func (s *Server) restarting(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestRestarting) (struct{}, error) {

@@ -61,7 +61,7 @@ func TestGuestNodeComesFromTheRecord(t *testing.T) {
 	if err := book.RemovePeer(t.Context(), g.PeerID, g.Name); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, errOf(call[noderpc.GuestRanges](t, g, noderpc.GuestRangesPath, struct{}{})), "not a guest")
+	wantError(t, errOf(call[struct{}](t, g, noderpc.GuestRestartingPath, noderpc.GuestRestarting{Restarting: true})), "not a guest")
 }
 
 // A restricted label keeps a k3s agent from starting: https://github.com/k3s-io/k3s/issues/10916

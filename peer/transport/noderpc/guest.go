@@ -1,8 +1,6 @@
 package noderpc
 
 import (
-	"net/netip"
-
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -13,8 +11,6 @@ const (
 	// GuestNodePath takes the Node as the guest describes it (a corev1.Node), and returns the stored Node. The full peer creates the Node, and
 	// writes its metadata, addresses and daemon endpoints. Fields that other peers trust come from the guest's record.
 	GuestNodePath = "/guest/node"
-	// GuestRangesPath takes an empty object and returns GuestRanges.
-	GuestRangesPath = "/guest/ranges"
 	// GuestRestartingPath takes GuestRestarting and returns an empty object.
 	GuestRestartingPath = "/guest/restarting"
 	// GuestClaimPath takes a GuestClaim without a path and returns GuestProvisioning. It changes nothing.
@@ -26,14 +22,6 @@ const (
 	// GuestLeavePath takes and returns an empty object. The full peer deletes the guest's Node and its record.
 	GuestLeavePath = "/guest/leave"
 )
-
-// GuestRanges are the CIDRs that a guest needs before it opens the pod network.
-type GuestRanges struct {
-	Pods netip.Prefix `json:"pods"`
-	// SecondPods and SecondServices are the cluster's IPv6 CIDRs, if it has any.
-	SecondPods     netip.Prefix `json:"secondPods,omitzero"`
-	SecondServices netip.Prefix `json:"secondServices,omitzero"`
-}
 
 // GuestRestarting announces a restart of the guest's peer, or withdraws the announcement.
 type GuestRestarting struct {
