@@ -65,10 +65,14 @@ func (s *JoinServer) admitGuest(ctx context.Context, request JoinRequest, from n
 
 // validateGuest is validate for a host that may lie.
 func (r JoinRequest) validateGuest(cluster *Cluster, from netip.Addr) (PeerRecord, *x509.CertificateRequest, error) {
-	r.Addresses = slices.Clone(r.Addresses[:min(1, len(r.Addresses))])
-	for i, address := range r.Addresses {
-		r.Addresses[i] = address.Unmap().WithZone("") // or it would equal no other address, and lie in no prefix
+	var addresses []netip.Addr // one of each IP version
+	for _, address := range r.Addresses {
+		address = address.Unmap().WithZone("") // or it would equal no other address, and lie in no prefix
+		if len(addresses) == 0 || len(addresses) == 1 && address.Is6() != addresses[0].Is6() {
+			addresses = append(addresses, address)
+		}
 	}
+	r.Addresses = addresses
 	record, csr, err := r.validate(cluster)
 	if err != nil {
 		return record, nil, err
@@ -76,9 +80,12 @@ func (r JoinRequest) validateGuest(cluster *Cluster, from netip.Addr) (PeerRecor
 	if _, _, err := keyOf(csr); err != nil {
 		return record, nil, refusal(ReasonMalformed, "%v", err)
 	}
-	switch address := r.Addresses[0]; {
-	case !address.IsGlobalUnicast() && address != from && (!address.IsLoopback() || !from.IsLoopback()):
-		err = refusal(ReasonMalformed, "%s is not an address that other peers can reach: give one with --advertise", address)
+	local := slices.IndexFunc(addresses, func(a netip.Addr) bool {
+		return !a.IsGlobalUnicast() && a != from && (!a.IsLoopback() || !from.IsLoopback())
+	})
+	switch {
+	case local >= 0:
+		err = refusal(ReasonMalformed, "%s is not an address that other peers can reach: give one with --advertise", addresses[local])
 	case len(validation.IsValidLabelValue(r.Zone)) > 0:
 		err = refusal(ReasonMalformed, "the zone is not a valid label value: choose another with --zone")
 	case len(r.Version) > maxVersion || strings.ContainsFunc(r.Version, func(c rune) bool { return c < ' ' || c > '~' }):

@@ -438,3 +438,36 @@ func FuzzBundle(f *testing.F) {
 		}
 	})
 }
+
+func TestGuestRequests(t *testing.T) {
+	d := openDoor(t, noon)
+	joiner, _ := d.knock(t, "edge")
+	from := netip.MustParseAddr("198.51.100.1")
+	at := func(addresses ...string) func(*JoinRequest) {
+		return func(r *JoinRequest) {
+			r.Addresses = nil
+			for _, address := range addresses {
+				r.Addresses = append(r.Addresses, netip.MustParseAddr(address))
+			}
+		}
+	}
+	for want, change := range map[string]func(*JoinRequest){
+		"cannot run as a guest":   func(r *JoinRequest) { r.Guests = false },
+		"not a valid label value": func(r *JoinRequest) { r.Zone = "a b" },
+		"not printable":           func(r *JoinRequest) { r.Version = "\x1b[2J" },
+		"at most 64":              func(r *JoinRequest) { r.Version = strings.Repeat("1", 65) },
+		"between 1 and 32":        at(),
+		"127.0.0.1 is not":        at("127.0.0.1"),
+		"fe80::1 is not":          at("192.0.2.9", "fe80::1%eth0"),
+		"lies inside":             at("::ffff:" + podRange.Addr().Next().String()),
+	} {
+		request, err := joiner.request(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		change(&request)
+		if _, err := d.server.admitGuest(t.Context(), request, from, noon); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("want %q, got: %v", want, err)
+		}
+	}
+}

@@ -228,6 +228,9 @@ func (e *Entry) NoteHost(second records.Second) error {
 		return nil
 	}
 	before, _ := e.noted() // what is asked for later in a start, and stays what it is
+	if second.Pods.IsValid() && second.Pods != before.SecondPods {
+		defer e.Self.MarkOutdated() // a guest now has an IPv6 address to report
+	}
 	if !second.IsValid() {
 		second = records.Second{Pods: before.SecondPods, Services: before.SecondServices}
 	}

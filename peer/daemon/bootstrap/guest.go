@@ -12,7 +12,9 @@ import (
 	"shoal/mesh/relay"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/datadir"
+	"shoal/peer/ops/uninstall"
 	"shoal/peer/pki"
+	"shoal/peer/state/records"
 )
 
 // ErrTrustChanged means that the identity on disk has changed from guest to trusted or the reverse, so the peer must restart.
@@ -143,6 +145,10 @@ func (e *Entry) askAsGuest(ctx context.Context) (pki.Return, error) {
 	}
 	host := e.host()
 	host.Addresses = []netip.Addr{e.Address}
+	noted := uninstall.Noted(e.Config.DataDir)
+	if second := e.SecondAddress(records.Second{Pods: noted.SecondPods, Services: noted.SecondServices}); second.IsValid() {
+		host.Addresses = append(host.Addresses, second)
+	}
 	token, err := pki.ParseToken(e.Config.Token)
 	fresh := err == nil && token.ID != e.Config.Dir().UsedToken()
 	given := slices.Compact(slices.Sorted(slices.Values(e.Seeds)))

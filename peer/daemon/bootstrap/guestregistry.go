@@ -111,17 +111,18 @@ func checkClaims(ctx context.Context, r *records.Records, claimed pki.PeerRecord
 // conflict says why a guest cannot have the WireGuard key or the address that it claims, "" if it can. A guest that calls from an address has that
 // address, whatever the records say: DHCP reassigns the addresses of hosts that are off. Guests behind different NATs may have equal addresses.
 func conflict(claimed pki.PeerRecord, from netip.Addr, peers []pki.PeerRecord) string {
-	address := claimed.Endpoint().Addr()
-	if relay.Leads(claimed.Endpoint()) {
-		return fmt.Sprintf("the address %s is reserved: give another with --advertise", address)
-	}
-	for _, other := range peers {
-		switch {
-		case other.PeerID == claimed.PeerID:
-		case other.WireGuard == claimed.WireGuard:
-			return "this host has the WireGuard key of peer " + other.Name + ": empty its data directory and join again"
-		case address != from && slices.Contains(other.Addresses, address) && (!claimed.BehindNAT || !other.BehindNAT):
-			return fmt.Sprintf("the address %s belongs to peer %s: give another with --advertise", address, other.Name)
+	for _, address := range claimed.Addresses {
+		if _, reserved := relay.PeerAt(address); reserved {
+			return fmt.Sprintf("the address %s is reserved: give another with --advertise", address)
+		}
+		for _, other := range peers {
+			switch {
+			case other.PeerID == claimed.PeerID:
+			case other.WireGuard == claimed.WireGuard:
+				return "this host has the WireGuard key of peer " + other.Name + ": empty its data directory and join again"
+			case address != from && slices.Contains(other.Addresses, address) && (!claimed.BehindNAT || !other.BehindNAT):
+				return fmt.Sprintf("the address %s belongs to peer %s: give another with --advertise", address, other.Name)
+			}
 		}
 	}
 	return ""
@@ -144,18 +145,19 @@ func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from ne
 		standing.Problem = fmt.Sprintf("this guest joined with the zone %q, which cannot be changed: run `peer leave` and join again", record.Zone)
 	}
 	moved := reported.Endpoint() != record.Endpoint() || reported.BehindNAT != record.BehindNAT
-	if !moved && reported.Version == record.Version {
+	readdressed := !slices.Equal(reported.Addresses, record.Addresses)
+	if !moved && !readdressed && reported.Version == record.Version {
 		return record, standing, nil
 	}
 	if since := k.Clock.Now().Sub(record.Changed); since >= 0 && since < moveEvery {
 		standing.Problem = "this guest's address or version changed twice within " + moveEvery.String() + ": the change is recorded in a moment"
 		return record, standing, nil
 	}
-	if moved {
-		if k.guestAnswers(ctx, record.PeerID) {
-			standing.Elsewhere = record.Endpoint().String()
-			return record, standing, nil
-		}
+	if moved && k.guestAnswers(ctx, record.PeerID) {
+		standing.Elsewhere = record.Endpoint().String()
+		return record, standing, nil
+	}
+	if moved || readdressed {
 		reported.WireGuard = record.WireGuard
 		var refused *pki.Refusal
 		if err := checkClaims(ctx, k.Records, reported, from); errors.As(err, &refused) {

@@ -107,3 +107,22 @@ func TestKubeconfig(t *testing.T) {
 		t.Error("a part of the cluster got a kubeconfig")
 	}
 }
+
+func TestGuestToken(t *testing.T) {
+	token := pki.Token{ID: "abcdef", Secret: "0123456789abcdef"}
+	secret := GuestTokenSecret(token, time.Time{}, "")
+	Conceal(secret.Data)
+	record, err := ReadToken(secret)
+	if err != nil || !record.Guest || record.Check(token.ID, token.Secret, time.Now()) != nil || record.Check(token.ID, "x", time.Now()) == nil {
+		t.Errorf("%+v, %v", record, err)
+	}
+	for _, key := range []string{"token-secret", tokenHashKey} { // all that older versions read
+		if _, has := secret.Data[key]; has {
+			t.Errorf("with %s, an older peer would admit the host as a trusted one", key)
+		}
+	}
+	secret.Data["token-secret"] = []byte(token.Secret)
+	if _, err := ReadToken(secret); err == nil {
+		t.Error("a token for both kinds of peer is accepted")
+	}
+}
