@@ -22,7 +22,7 @@ import (
 // untyped are commands of the manual that this cluster cannot take, and why. Each of them must still match something.
 var untyped = []struct{ pattern, why string }{
 	{`^peer join|^peer restore --key-file`, "a peer runs on this host already; other tests begin peers in every way"},
-	{`^peer (leave|uninstall|recover --yes|revoke NAME)`, "it would end the cluster, or is refused to its only peer"},
+	{`^peer (leave|uninstall|recover --yes|revoke NAME|set-trust NAME)`, "it would end the cluster, or is refused to its only peer"},
 	{`^peer setup`, "there are no such hosts; TestFromLaptopToApp types it"},
 	{`^peer (up|down)\b`, "there is no project; TestCompose types them"},
 	{`^peer undo( namespace/shop)?$`, "there is no such project; TestFromLaptopToApp types them"},

@@ -13,6 +13,7 @@ const (
 	guestConns = 64
 	// guestRate requests a second, after a burst of guestBurst. Further requests wait.
 	guestRate, guestBurst = 10, 100
+	guestBody             = 512 << 10
 )
 
 type quotaKey struct{ peerID, service string }
@@ -41,8 +42,7 @@ func (l *Link) admitGuest(c *Conn) error {
 	return nil
 }
 
-// Pace waits until the guest at the other end may make its next request. It returns at once for a trusted peer. It is for
-// services that do not speak HTTP; package guestlimit limits the others.
+// Pace waits until the guest at the other end may make its next request. It returns at once for a trusted peer. Serve calls it for every request.
 func (c *Conn) Pace(ctx context.Context) error {
 	if c.quota == nil {
 		return nil
@@ -50,7 +50,22 @@ func (c *Conn) Pace(ctx context.Context) error {
 	return c.quota.requests.Wait(ctx)
 }
 
+// guestCaller is the key of a guest's *Conn in a request's context.
 type guestCaller struct{}
 
 // CallerIsGuest reports whether a guest makes a request.
 func CallerIsGuest(r *http.Request) bool { return r.Context().Value(guestCaller{}) != nil }
+
+// limitGuests paces the requests of guests, and bounds their size.
+func limitGuests(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if conn, is := r.Context().Value(guestCaller{}).(*Conn); is {
+			if err := conn.Pace(r.Context()); err != nil {
+				http.Error(w, err.Error(), http.StatusTooManyRequests)
+				return
+			}
+			r.Body = http.MaxBytesReader(w, r.Body, guestBody)
+		}
+		next.ServeHTTP(w, r)
+	})
+}

@@ -17,14 +17,14 @@ func Serve(ctx context.Context, listener net.Listener, handler http.Handler, log
 	server := &http.Server{
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			if proven, ok := conn.(*Conn); ok && proven.Guest() {
-				ctx = context.WithValue(ctx, guestCaller{}, true)
+				ctx = context.WithValue(ctx, guestCaller{}, proven)
 			}
 			if proven, ok := conn.(interface{ PeerID() string }); ok {
 				return WithCaller(ctx, proven.PeerID())
 			}
 			return ctx
 		},
-		Handler: endStreams(ctx, handler), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		Handler: endStreams(ctx, limitGuests(handler)), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
 		// Not ctx: a write must not be cut off because the peer that took it in is being stopped.
 		BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) },
 		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelDebug),
