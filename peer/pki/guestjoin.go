@@ -36,8 +36,8 @@ type GuestJoins interface {
 // GuestReturns records the guests that return. Its errors may be a *Refusal.
 type GuestReturns interface {
 	Contacts
-	// UpdateGuest stores the endpoint and the version that a guest reports. It returns the stored record, which is a trusted peer's after a promotion.
-	// The Standing says why a change was not stored.
+	// UpdateGuest stores the endpoint and the version that a guest reports. It returns the stored record, which is a trusted peer's after a
+	// promotion. The Standing says why a change was not stored.
 	UpdateGuest(ctx context.Context, reported PeerRecord, from netip.Addr) (PeerRecord, Standing, error)
 }
 

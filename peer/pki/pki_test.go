@@ -275,8 +275,8 @@ func TestLoadRefuses(t *testing.T) {
 		damage func(t *testing.T, dir string)
 		want   string
 	}{
-		{"a newer format", replace(manifestFile, func(s string) string { return strings.Replace(s, `"format": 1`, `"format": 3`, 1) }),
-			"newer version (format 3, this binary reads 2)"},
+		{"a newer format", replace(manifestFile, func(s string) string { return strings.Replace(s, `"format": 1`, `"format": 4`, 1) }),
+			"newer version (format 4, this binary reads 3)"},
 		{"no format", replace(manifestFile, func(s string) string { return strings.Replace(s, `"format": 1`, `"format": 0`, 1) }), "damaged"},
 		{"a torn manifest", replace(manifestFile, func(s string) string { return s[:len(s)/2] }), "identity.json is damaged"},
 		{"a flipped bit in the CA key", replace(caKeyFile, func(s string) string { return strings.Replace(s, "M", "N", 1) }), "ca.key is damaged"},

@@ -67,7 +67,8 @@ func newCluster(t *testing.T) *cluster {
 	c := &cluster{t: t, api: fake.NewClientset()}
 	c.records, c.revoked.Guests = records.New(consensustest.NewHost(t, 1), c.Now), &c.guests
 	c.run(func(ctx context.Context) error { return c.guests.Run(ctx, c.records) })
-	keys := must(pki.Found(time.Now().AddDate(-1, 0, 0), netip.MustParsePrefix(config.DefaultClusterCIDR), netip.MustParsePrefix(config.DefaultServiceCIDR)))
+	pods, services := netip.MustParsePrefix(config.DefaultClusterCIDR), netip.MustParsePrefix(config.DefaultServiceCIDR)
+	keys := must(pki.Found(time.Now().AddDate(-1, 0, 0), pods, services))
 	c.first = c.trusted("alpha", keys)
 	return c
 }
@@ -106,7 +107,8 @@ func (c *cluster) serve(name string, keys *pki.Cluster) *trustedPeer {
 	p.link = c.open(p.self)
 	p.address = netip.MustParseAddrPort(p.link.Addr().String())
 	members := must(membership.Open(membership.Config{
-		PeerID: p.self.ID, Name: name, Advertise: p.address, Packets: must(net.ListenPacket("udp", "127.0.0.1:0")), Streams: must(p.link.Listen("gossip")),
+		PeerID: p.self.ID, Name: name, Advertise: p.address, Packets: must(net.ListenPacket("udp", "127.0.0.1:0")),
+		Streams:    must(p.link.Listen("gossip")),
 		DialStream: func(context.Context, netip.AddrPort) (net.Conn, error) { return nil, errors.ErrUnsupported },
 		Keys:       keys.GossipKeys(), Logger: quiet,
 	}))

@@ -61,8 +61,8 @@ func (e *Entry) resumeGuest(ctx context.Context) error {
 	return e.settleIn(0)
 }
 
-// KeepGuest keeps a guest's certificate, CAs, trusted peers and record current, and calls changed after one of the first three has changed. It returns
-// nil when ctx ends, ErrTrustChanged after a promotion, and a Final error when the guest was removed.
+// KeepGuest keeps a guest's certificate, CAs, trusted peers and record current, and calls changed after one of the first three has changed.
+// It returns nil when ctx ends, ErrTrustChanged after a promotion, and a Final error when the guest was removed.
 func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 	again, last := e.Start == Resuming && !e.confirmed, time.Now()
 	for pause := refreshSoon; ; {

@@ -129,7 +129,9 @@ func TestGuestJoin(t *testing.T) {
 
 func TestGuestClaims(t *testing.T) {
 	at := func(id, address string, behindNAT bool) pki.PeerRecord {
-		return pki.PeerRecord{PeerID: id, Name: id, WireGuard: pki.WireGuardKey{id[0]}, Addresses: []netip.Addr{netip.MustParseAddr(address)}, BehindNAT: behindNAT}
+		return pki.PeerRecord{
+			PeerID: id, Name: id, WireGuard: pki.WireGuardKey{id[0]}, Addresses: []netip.Addr{netip.MustParseAddr(address)}, BehindNAT: behindNAT,
+		}
 	}
 	peers := []pki.PeerRecord{at("alpha", "192.0.2.1", false), at("branch", "192.168.1.2", true)}
 	thief := at("guest", "192.0.2.9", false)
@@ -278,7 +280,8 @@ func TestGuestPromotion(t *testing.T) {
 		cfg.Addresses, cfg.Token = nil, ""
 		e, err := c.start(cfg)
 		check(t, err)
-		if e.Self.Guest() || e.Self.ID != was.Self.ID || !bytes.Equal(e.Self.Cluster().EncryptionKey, c.first.self.Cluster().EncryptionKey) || !e.Told() {
+		if e.Self.Guest() || e.Self.ID != was.Self.ID ||
+			!bytes.Equal(e.Self.Cluster().EncryptionKey, c.first.self.Cluster().EncryptionKey) || !e.Told() {
 			t.Errorf("%s is not a trusted peer", cfg.Name)
 		}
 		if own := must(c.records.PodRange(t.Context(), e.Self.ID, e.Self.Cluster().ClusterCIDR)); own != was.Self.GuestState().PodRange {
@@ -322,7 +325,8 @@ func TestGuestDemotion(t *testing.T) {
 			check(t, err)
 			holdsOnlyItsOwnKeys(t, cfg.DataDir)
 			must(next.VerifyPeer(time.Now(), []*x509.Certificate{e.Self.Certificate().Leaf}, x509.ExtKeyUsageClientAuth))
-			if e.Self.ID == old.ID || e.Self.WireGuard != old.WireGuard || must(c.records.PodRange(t.Context(), e.Self.ID, keys.ClusterCIDR)) != record.PodRange {
+			if e.Self.ID == old.ID || e.Self.WireGuard != old.WireGuard ||
+				must(c.records.PodRange(t.Context(), e.Self.ID, keys.ClusterCIDR)) != record.PodRange {
 				t.Errorf("the guest is %s, and was %s", e.Self.ID, old.ID)
 			}
 			if _, left, err := c.records.OnRecord(t.Context(), old.ID); !left {

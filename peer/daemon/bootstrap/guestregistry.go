@@ -168,7 +168,8 @@ func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from ne
 		}
 	}
 	record, err = k.Records.ChangeGuest(ctx, record.PeerID, func(r *pki.PeerRecord) {
-		r.Addresses, r.Port, r.BehindNAT, r.Version, r.Changed = reported.Addresses, reported.Port, reported.BehindNAT, reported.Version, k.Clock.Now()
+		r.Addresses, r.Port, r.BehindNAT = reported.Addresses, reported.Port, reported.BehindNAT
+		r.Version, r.Changed = reported.Version, k.Clock.Now()
 	})
 	return record, standing, err
 }

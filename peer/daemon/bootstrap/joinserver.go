@@ -89,7 +89,8 @@ func (r registry) checkVersion(ctx context.Context, record pki.PeerRecord) error
 		return err
 	}
 	return &pki.Refusal{Reason: pki.ReasonTooOld, Message: fmt.Sprintf(
-		"this cluster has guests, and version %s of this host does not support them: install the version of the other peers (%s)", record.Version, r.Version)}
+		"this cluster has guests, and version %s of this host does not support them: install the version of the other peers (%s)",
+		record.Version, r.Version)}
 }
 
 // Contacts implements pki.GuestJoins.

@@ -69,7 +69,8 @@ var (
 
 // Problems of guests.
 var (
-	GuestKnowsKeys = problem("still knows the cluster's keys", "guest %s still knows the cluster's keys (rotate them: peer set-trust %[1]s guest --yes)")
+	GuestKnowsKeys = problem("still knows the cluster's keys",
+		"guest %s still knows the cluster's keys (rotate them: peer set-trust %[1]s guest --yes)")
 	NoGuestSupport = problem("does not restrict guests", "%s runs version %s, whose API does not restrict guests (upgrade it, or stop it)")
 )
 
