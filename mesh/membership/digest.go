@@ -25,7 +25,7 @@ const (
 	exchangeScale = 64
 )
 
-// digest is memberlist's PingDelegate.
+// digest is sent in the response to each probe.
 type digest struct {
 	// differs gets the address of a member to exchange with.
 	differs chan string

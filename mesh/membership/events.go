@@ -137,14 +137,21 @@ func (m *Membership) apply(change serf.MemberEvent) {
 	}
 }
 
-// giveUp notes that a member has failed: at once, or while gossip is doubted, when nothing else has been heard of it for a while.
+// giveUp notes that a member has failed: at once, or when the verdict has stood for a while, if round trips are long or gossip is doubted.
 func (m *Membership) giveUp(member Member) {
-	if m.doubt.gaveUp(member.PeerID, time.Now()) {
+	stand := min(standRoundTrips*m.transport.roundTrips.longest(time.Now()), errsWithin)
+	if stand > 0 {
+		go m.verify(member.Address)
+	}
+	if !m.doubt.gaveUp(member.PeerID, time.Now()) {
+		stand = errsWithin
+	}
+	if stand == 0 {
 		m.note(EventFailed, member)
 		return
 	}
 	var verdict *time.Timer
-	verdict = time.AfterFunc(errsWithin, func() {
+	verdict = time.AfterFunc(stand, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.withheld[member.PeerID] == verdict {

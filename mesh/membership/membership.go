@@ -17,6 +17,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -79,7 +80,8 @@ type Membership struct {
 	transport *transport
 	digest    *digest
 
-	table    // its lock also guards what follows
+	table                 // its lock also guards what follows
+	warned   atomic.Int64 // when noteLate last warned, in Unix seconds
 	removed  sets.Set[string]
 	doubt    *doubt
 	withheld map[string]*time.Timer // verdicts on members, until they have stood for long enough
@@ -148,7 +150,7 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	l := s.MemberlistConfig
 	l.Transport = m.transport
 	l.Keyring = m.keyring
-	l.Ping = m.digest // serf has its own only for coordinates
+	l.Ping = pings{m.digest, &m.transport.roundTrips} // serf has its own only for coordinates
 	l.ProbeInterval, l.ProbeTimeout = probeInterval, probeTimeout
 	l.SuspicionMult, l.GossipInterval = suspicionMult, gossipInterval
 	l.PushPullInterval = pushPullInterval
@@ -159,6 +161,7 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	l.DisableTcpPingsForNode = func(peerID string) bool {
 		address, _ := m.Address(peerID)
 		m.digest.mayDiffer(address.String()) // this is asked when an answer is late
+		m.noteLate(address)
 		return !m.transport.fallback.worthTrying(address)
 	}
 	l.DeadNodeReclaimTime = 1 // whoever has the ID is that peer, wherever it is: gossip is sealed

@@ -21,13 +21,14 @@ type Detour interface {
 
 // transport is memberlist's view of the network: packets over one PacketConn, streams over the peer's one TLS port.
 type transport struct {
-	advertise netip.AddrPort
-	conn      net.PacketConn
-	detour    Detour // may be nil
-	listener  net.Listener
-	dial      func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
-	logger    *slog.Logger
-	fallback  *fallback
+	advertise  netip.AddrPort
+	conn       net.PacketConn
+	detour     Detour // may be nil
+	listener   net.Listener
+	dial       func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
+	logger     *slog.Logger
+	fallback   *fallback
+	roundTrips roundTrips
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
@@ -123,6 +124,9 @@ func (t *transport) receivePackets(conn net.PacketConn) {
 			continue
 		}
 		t.fallback.heard(from)
+		if udp, ok := from.(*net.UDPAddr); ok {
+			t.roundTrips.heard(unmapped(udp.AddrPort()), time.Now())
+		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
 		select {
 		case t.packets <- p:

@@ -1,0 +1,87 @@
+package membership
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+)
+
+func TestRoundTripEstimate(t *testing.T) {
+	var r roundTrips
+	member, now := netip.MustParseAddrPort("192.0.2.1:7443"), time.Unix(0, 0)
+	probe := func(took time.Duration) {
+		if now = now.Add(time.Second); took < probeTimeout {
+			r.onTime(member, now.Add(took))
+			return
+		}
+		r.late(member, now.Add(probeTimeout))
+		r.heard(member, now.Add(took))
+	}
+	for i := range 100 {
+		if probe([]time.Duration{time.Millisecond, time.Millisecond, time.Millisecond, 900 * time.Millisecond}[i%4]); r.longest(now) != 0 {
+			t.Fatalf("a LAN that loses every fourth probe has a round trip of %s", r.longest(now))
+		}
+	}
+	for range probeSamples {
+		probe(time.Millisecond)
+	}
+	for range 20 {
+		r.late(member, now)
+	}
+	if got := r.longest(now); got != 0 {
+		t.Errorf("a dead member has a round trip of %s", got)
+	}
+	for range probeSamples {
+		probe(150 * time.Millisecond)
+	}
+	if got := r.longest(now); got != 150*time.Millisecond {
+		t.Errorf("the round trip is %s, want 150ms", got)
+	}
+	if got := r.longest(now.Add(2 * samplesLast)); got != 0 {
+		t.Errorf("a member that is long gone has a round trip of %s", got)
+	}
+}
+
+// TestRoundTripOverAWAN: no live member is given up in ten minutes, and a dead one still is.
+func TestRoundTripOverAWAN(t *testing.T) {
+	for _, roundTrip := range []time.Duration{150 * time.Millisecond, 400 * time.Millisecond} {
+		bubble(t, func(t *testing.T) {
+			const peers = 5
+			n := newNetwork(7, 0.01, roundTrip/2)
+			var all []*Membership
+			for i := 1; i <= peers; i++ {
+				all = append(all, virtual(t, n, i, nil))
+				join(t, all[i-1], all[0])
+			}
+			time.Sleep(20 * time.Second)
+			var subscriptions []<-chan Event
+			for _, m := range all {
+				within(t, 4*exchangePause, "all there", sees(m, ids(1, 2, 3, 4, 5)))
+				subscriptions = append(subscriptions, m.Subscribe(t.Context()))
+			}
+			time.Sleep(10 * time.Minute)
+			failures := 0
+			for _, events := range subscriptions {
+				for more := true; more; {
+					select {
+					case e := <-events:
+						if e.Kind == EventFailed {
+							failures++
+						}
+					case <-time.After(time.Millisecond):
+						more = false
+					}
+				}
+			}
+			if failures > 0 {
+				t.Errorf("at %s, live members were given up %d times", roundTrip, failures)
+			}
+			measured := all[0].transport.roundTrips.longest(time.Now())
+			if err := all[peers-1].Shutdown(); err != nil {
+				t.Fatal(err)
+			}
+			took := within(t, 20*time.Second, "the dead is noticed", sees(all[0], ids(1, 2, 3, 4)))
+			t.Logf("at %s: measured %s, and noticed a dead member after %s", roundTrip, measured, took)
+		})
+	}
+}
