@@ -1,4 +1,4 @@
-package services
+package dataplane
 
 import (
 	"testing"
@@ -8,12 +8,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"pgregory.net/rapid"
+
+	"shoal/peer/state/feed"
 )
 
 // TestABatchHoldsTheNewestWord: each object stands once in it, as it was said last.
 func TestABatchHoldsTheNewestWord(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var batch Batch
+		d, changed := &DataPlane{}, map[string]feed.Change{}
 		last := map[string]metav1.Object{} // nil is gone
 		for range rapid.IntRange(0, 20).Draw(t, "changes") {
 			meta := metav1.ObjectMeta{Namespace: "ns", Name: rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "name")}
@@ -22,18 +24,18 @@ func TestABatchHoldsTheNewestWord(t *testing.T) {
 			if rapid.Bool().Draw(t, "a slice") {
 				slice := &discoveryv1.EndpointSlice{ObjectMeta: meta}
 				key, object = "slice "+meta.Name, slice
-				batch.SetSlice(slice, gone)
+				d.collect(feed.Change{Key: key, Object: slice, Gone: gone}, changed)
 			} else {
 				service := &corev1.Service{ObjectMeta: meta}
 				object = service
-				batch.SetService(service, gone)
+				d.collect(feed.Change{Key: key, Object: service, Gone: gone}, changed)
 			}
 			if gone {
 				object = nil
 			}
 			last[key] = object
 		}
-		said := map[string]metav1.Object{}
+		batch, said := batchOf(changed, false), map[string]metav1.Object{}
 		for _, s := range batch.Services {
 			said["service "+s.Name] = s
 		}

@@ -52,7 +52,7 @@ type DataPlane struct {
 	Proxy  *vip.Proxy
 	Names  *dns.Server
 	Tunnel *tunnel.Tunnel
-	// Members is the gossip. Records say which nodes were announced to be back in a moment.
+	// Members is the roster. Records say which nodes were announced to be back in a moment.
 	Members Members
 	Records *records.Records
 	Edge    Edge
@@ -77,6 +77,14 @@ type DataPlane struct {
 	spokenTo  atomic.Pointer[[]netip.Addr]
 	// addressesAt is when the hosts' addresses were looked at last.
 	addressesAt time.Time
+
+	membersChanged atomic.Bool
+	// nodesChanged, waysDue and silentDue say what is left to do. nodesAt is when the nodes were compared last, and rested wakes the loop for the
+	// next time.
+	nodesChanged, waysDue, silentDue bool
+	nodesErr                         error
+	nodesAt, silentAt                time.Time
+	rested                           *time.Timer
 }
 
 // Edge is where clients from outside come in on this host.
@@ -129,6 +137,7 @@ func (d *DataPlane) Run(ctx context.Context) error {
 	})
 	group.Go(func() error {
 		for range d.Members.Subscribe(ctx) {
+			d.membersChanged.Store(true)
 			d.queue.Wake()
 		}
 		return nil
@@ -144,10 +153,11 @@ func (d *DataPlane) Run(ctx context.Context) error {
 }
 
 // loop applies batch after batch. Until every feed has brought its list once it applies nothing: rules that a predecessor left are better
-// than half of the new ones.
+// than half of the new ones. A change of a Service costs the same however many nodes there are.
 func (d *DataPlane) loop(ctx context.Context, feeds int) error {
-	batch := services.Batch{Full: true}
-	nodesChanged := true
+	changed, full := map[string]feed.Change{}, true // Services and slices, by key
+	d.nodesChanged, d.silentDue, d.rested = true, true, time.AfterFunc(0, d.queue.Wake)
+	defer d.rested.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -155,47 +165,96 @@ func (d *DataPlane) loop(ctx context.Context, feeds int) error {
 		case <-d.queue.Woken():
 		}
 		for _, c := range d.queue.Take() {
-			nodesChanged = d.collect(c, &batch) || nodesChanged
+			d.collect(c, changed)
 		}
-		nodesChanged = nodesChanged || !d.ways.same(waysOf(d.PeerID, d.Members.Members()))
-		if d.queue.Told(consensus.MetaShard, feed.Nodes) {
-			if nodesChanged || time.Since(d.addressesAt) >= hostsAddressesEvery {
-				d.syncAddresses(ctx)
+		if d.membersChanged.Swap(false) {
+			d.waysDue, d.silentDue = true, true
+		}
+		behind := d.queue.Told(consensus.MetaShard, feed.Nodes) && d.syncNodes(ctx) != nil
+		if d.queue.ToldLists() >= feeds {
+			if d.untold {
+				d.Balancers.Set(slices.Collect(maps.Values(d.balancers)))
+				d.untold = false
 			}
-			nodesChanged = nodesChanged && d.syncTunnel(ctx) != nil
+			if d.syncServices(ctx, batchOf(changed, full)) != nil {
+				behind = true
+			} else {
+				changed, full = map[string]feed.Change{}, false
+				d.recheckSilent(ctx)
+			}
 		}
-		if d.queue.ToldLists() >= feeds && d.untold {
-			d.Balancers.Set(slices.Collect(maps.Values(d.balancers)))
-			d.untold = false
-		}
-		if d.queue.ToldLists() >= feeds && d.syncServices(ctx, batch) == nil {
-			batch = services.Batch{}
-			d.syncSilent(ctx)
-		}
-		behind := nodesChanged || d.queue.ToldLists() >= feeds && !batch.Empty()
-		d.Health.setBehind(behind)
+		d.Health.setBehind(behind || d.nodesChanged && !d.queue.Told(consensus.MetaShard, feed.Nodes))
 		if behind {
 			time.AfterFunc(retryAfter, d.queue.Wake)
 		}
 	}
 }
 
-// collect sorts one change into the batch; true if it concerns the tunnel.
-func (d *DataPlane) collect(c feed.Change, batch *services.Batch) bool {
+// The tunnel and the hosts' addresses are compared with all nodes at once. While many nodes change, that is done once per restPerNode for each node
+// of the cluster, and at least once per maxRest, so its share of the CPU does not grow with the cluster.
+const restPerNode, maxRest = time.Millisecond, time.Second
+
+// syncNodes applies the changes of Nodes and members, now or after the rest.
+func (d *DataPlane) syncNodes(ctx context.Context) error {
+	if time.Since(d.addressesAt) >= hostsAddressesEvery && !d.nodesChanged {
+		d.syncAddresses(ctx)
+	}
+	if !d.nodesChanged && !d.waysDue {
+		return nil
+	}
+	if rest := min(time.Duration(len(d.nodes))*restPerNode, maxRest) - time.Since(d.nodesAt); rest > 0 {
+		d.rested.Reset(rest)
+		return d.nodesErr
+	}
+	d.nodesAt, d.waysDue = time.Now(), false
+	if !d.nodesChanged && d.ways.same(waysOf(d.PeerID, d.Members.Members())) {
+		return nil
+	}
+	d.syncAddresses(ctx)
+	d.nodesErr = d.syncTunnel(ctx)
+	d.nodesChanged = d.nodesErr != nil
+	return d.nodesErr
+}
+
+// collect notes one change. The latest change of an object counts.
+func (d *DataPlane) collect(c feed.Change, changed map[string]feed.Change) {
 	switch o := c.Object.(type) {
 	case *corev1.Node:
 		if o.Name == d.Node {
 			d.SelfChanged()
 			d.Health.setNode(o, c.Gone)
 		}
-		return d.collectNode(o, c.Gone)
+		d.nodesChanged = d.collectNode(o, c.Gone) || d.nodesChanged
 	case *corev1.Service:
-		batch.SetService(o, c.Gone)
+		changed[c.Key] = c
 		d.collectBalancer(o, c.Gone)
 	case *discoveryv1.EndpointSlice:
-		batch.SetSlice(o, c.Gone)
+		changed[c.Key] = c
 	}
-	return false
+}
+
+// batchOf sorts the changes by key. PURE.
+func batchOf(changed map[string]feed.Change, full bool) services.Batch {
+	batch := services.Batch{Full: full}
+	for _, key := range slices.Sorted(maps.Keys(changed)) {
+		c := changed[key]
+		name := types.NamespacedName{Namespace: c.Object.GetNamespace(), Name: c.Object.GetName()}
+		switch o := c.Object.(type) {
+		case *corev1.Service:
+			if c.Gone {
+				batch.RemovedServices = append(batch.RemovedServices, name)
+			} else {
+				batch.Services = append(batch.Services, o)
+			}
+		case *discoveryv1.EndpointSlice:
+			if c.Gone {
+				batch.RemovedSlices = append(batch.RemovedSlices, name)
+			} else {
+				batch.Slices = append(batch.Slices, o)
+			}
+		}
+	}
+	return batch
 }
 
 // collectNode reports whether there is another way to a node than before. A Node changes a dozen times while its host joins, and now and then later,

@@ -9,27 +9,36 @@ import (
 	"shoal/mesh/membership"
 )
 
-// syncSilent keeps this node's connections away from nodes that gossip has given up. Nobody is asked for it: on both sides of a network that has come
+// recheckSilent runs syncSilent when that is due, and once a second at most for a silent node that may announce a restart late.
+func (d *DataPlane) recheckSilent(ctx context.Context) {
+	if d.silentDue || len(d.silent) > 0 && time.Since(d.silentAt) >= retryAfter {
+		d.silentDue, d.silentAt = d.syncSilent(ctx), time.Now()
+	}
+}
+
+// syncSilent keeps this node's connections away from nodes that gossip has given up, and lost guests. Nobody is asked for it: on both sides of a network that has come
 // apart, Services go on with the endpoints that are left there. The leaders say the same later, where there is a majority.
-func (d *DataPlane) syncSilent(ctx context.Context) {
+// It reports whether it has to run again even if no member changes.
+func (d *DataPlane) syncSilent(ctx context.Context) (again bool) {
 	members := d.Members.Members()
 	silent, waited := silentNodes(members, restartingOf(ctx, members, d.Records.Restarting))
 	if waited {
 		time.AfterFunc(retryAfter, d.queue.Wake) // the announcement ends by itself
 	}
 	if maps.Equal(silent, d.silent) {
-		return
+		return waited
 	}
 	if err := d.Proxy.SetSilent(ctx, silent); err != nil {
 		d.Log.Error("virtual IPs still route to unreachable nodes, trying again", "error", err)
 		time.AfterFunc(retryAfter, d.queue.Wake)
-		return
+		return true
 	}
 	if len(silent) > 0 || len(d.silent) > 0 {
 		d.Log.Info("removed unreachable nodes from Services", "silent", len(silent))
 	}
 	d.silent = silent
 	d.Edge.SilentChanged()
+	return waited
 }
 
 // restartingOf reads which nodes were announced to be back in a moment. It asks only while somebody is away, since the answer may be on another host.

@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/guest"
 	"shoal/mesh/dualstack"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
@@ -70,6 +71,9 @@ func wayTo(node *corev1.Node, second netip.Prefix) way {
 	_, w.excluded = node.Labels[corev1.LabelNodeExcludeBalancers]
 	if w.peer, w.problem = tunnelPeer(node, second); w.problem == nil {
 		w.hosts = addressed(node, w.peer.AllowedIPs)
+	}
+	if guest.Is(node) {
+		return w // a guest chooses its addresses, and could switch off a Service's external IP by claiming it
 	}
 	for _, shown := range node.Status.Addresses {
 		if address, err := netip.ParseAddr(shown.Address); err == nil {
