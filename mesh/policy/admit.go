@@ -4,7 +4,7 @@ import "net/netip"
 
 // admit says what the rules with these elements do with a new connection, as the comment on them does. PURE.
 func (e Elements) admit(node Node, from, to netip.Addr, protocol Protocol, port uint16) bool {
-	if from == to || node.isNode(from) {
+	if _, guest := e.Guests[from]; from == to || node.isNode(from) && !guest {
 		return true
 	}
 	if _, open := e.Open[netip.AddrPortFrom(to, port)]; open && protocol == TCP {

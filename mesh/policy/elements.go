@@ -34,7 +34,9 @@ type Set[K comparable] map[K]struct{}
 // Elements are what the rules look up.
 type Elements struct {
 	// Open are TCP ports that every pod reaches: those of the API, which one peer serves as well as another.
-	Open    Set[netip.AddrPort]
+	Open Set[netip.AddrPort]
+	// Guests are the addresses of guests in the pod network. Unlike those of other nodes, they are subject to policies.
+	Guests  Set[netip.Addr]
 	Groups  map[netip.Addr]uint32             // of all pods that a policy in force means
 	Classes [directions]map[netip.Addr]uint32 // of this node's pods that are isolated
 	Ports   [directions]Set[PortKey]
@@ -51,7 +53,7 @@ type Changes struct{ Delete, Add Elements }
 func (c Changes) Empty() bool { return c.Delete.empty() && c.Add.empty() }
 
 func (e Elements) empty() bool {
-	n := len(e.Open) + len(e.Groups)
+	n := len(e.Open) + len(e.Guests) + len(e.Groups)
 	for d := range directions {
 		n += len(e.Classes[d]) + len(e.Ports[d]) + len(e.Spans[d]) + len(e.Ranges[d]) + len(e.Closed[d])
 	}
@@ -114,7 +116,7 @@ func (t *tracked[K, V]) flush() (deleted, added map[K]V) {
 
 // Clone copies the elements.
 func (e Elements) Clone() Elements {
-	c := Elements{Open: maps.Clone(e.Open), Groups: maps.Clone(e.Groups)}
+	c := Elements{Open: maps.Clone(e.Open), Guests: maps.Clone(e.Guests), Groups: maps.Clone(e.Groups)}
 	for d := range directions {
 		c.Classes[d], c.Ports[d], c.Spans[d], c.Ranges[d] = maps.Clone(e.Classes[d]), maps.Clone(e.Ports[d]), maps.Clone(e.Spans[d]), maps.Clone(e.Ranges[d])
 		c.Closed[d] = maps.Clone(e.Closed[d])

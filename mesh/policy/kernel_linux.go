@@ -23,7 +23,7 @@ import (
 //
 //	chain forward { filter forward
 //	    ct state established,related accept
-//	    ip saddr & <cluster and host bits> == <first address of a pod range> accept
+//	    ip saddr & <cluster and host bits> == <first address of a pod range> ip saddr != @guests accept
 //	    ip saddr . ip daddr @self accept
 //	    ip daddr . l4proto . dport @open accept
 //	    ip saddr map @out → class jump egress
@@ -70,7 +70,7 @@ type kernelRuleset struct {
 	table  *nftables.Table
 	rules  map[string]int // how many each chain had when they were made
 
-	groups, self, open                    *nftables.Set
+	groups, self, open, guests            *nftables.Set
 	classes, ports, spans, ranges, closed [directions]*nftables.Set
 }
 
@@ -93,6 +93,7 @@ func hostRuleset(node Node) (Ruleset, error) {
 	}
 	one, some, address, protocol, port := nftables.TypeIPAddr, nftables.TypeIP6Addr, family.Address, nftables.TypeInetProto, nftables.TypeInetService
 	k.self, k.open, k.groups = set("self", address, address), set("open", address, protocol, port), set("groups", address)
+	k.guests = set("guests", address)
 	k.groups.IsMap, k.groups.DataType = true, one
 	for d, suffix := range [directions]string{"-in", "-out"} {
 		k.classes[d] = set("classes"+suffix, address)
@@ -112,7 +113,7 @@ func (k *kernelRuleset) Replace(_ context.Context, node Node, want Elements) err
 	k.conn.AddTable(k.table)
 	k.conn.DelTable(k.table)
 	k.conn.AddTable(k.table)
-	sets := append([]*nftables.Set{k.self, k.open, k.groups}, slices.Concat(k.classes[:], k.ports[:], k.spans[:], k.ranges[:], k.closed[:])...)
+	sets := append([]*nftables.Set{k.self, k.open, k.groups, k.guests}, slices.Concat(k.classes[:], k.ports[:], k.spans[:], k.ranges[:], k.closed[:])...)
 	for _, s := range sets {
 		if err := k.conn.AddSet(s, nil); err != nil {
 			return fmt.Errorf("add set %s: %w", s.Name, err)
@@ -180,8 +181,9 @@ func (k *kernelRuleset) addRules(node Node) {
 		Priority: nftables.ChainPriorityFilter, Policy: &accept,
 	})
 	k.addRule(forward, nft.CtBits(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), verdict(expr.VerdictAccept, ""))
-	k.addRule(forward, k.fromNode(node), verdict(expr.VerdictAccept, ""))
 	f := k.family
+	k.addRule(forward, k.fromNode(node), f.Load(regNumbers, f.Source),
+		[]expr.Any{&expr.Lookup{SourceRegister: regNumbers, SetID: k.guests.ID, SetName: k.guests.Name, Invert: true}}, verdict(expr.VerdictAccept, ""))
 	k.addRule(forward, f.Load(regNumbers, f.Source), f.Load(regNumbers+f.Bytes/4, f.Destination),
 		[]expr.Any{&expr.Lookup{SourceRegister: regNumbers, SetID: k.self.ID, SetName: k.self.Name}}, verdict(expr.VerdictAccept, ""))
 	k.addRule(forward, f.Load(regNumbers, f.Destination), dialled(regNumbers+f.Bytes/4),
@@ -260,6 +262,9 @@ func (k *kernelRuleset) addNoted(chain *nftables.Chain, note string, parts ...[]
 func (k *kernelRuleset) stage(e Elements, do func(*nftables.Set, []nftables.SetElement) error) error {
 	err := errors.Join(
 		nft.InChunks(do, k.open, slices.Collect(maps.Keys(e.Open)), encodeOpen),
+		nft.InChunks(do, k.guests, slices.Collect(maps.Keys(e.Guests)), func(a netip.Addr) nftables.SetElement {
+			return nftables.SetElement{Key: a.AsSlice()}
+		}),
 		nft.InChunks(do, k.groups, slices.Collect(maps.Keys(e.Groups)), numbered(e.Groups)))
 	for d := range directions {
 		err = errors.Join(err,

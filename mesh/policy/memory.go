@@ -31,7 +31,8 @@ func (m *Memory) Apply(_ context.Context, c Changes) error {
 	if !m.set {
 		return errors.New("nothing is installed")
 	}
-	err := errors.Join(change(m.elements.Open, c.Delete.Open, c.Add.Open), change(m.elements.Groups, c.Delete.Groups, c.Add.Groups))
+	err := errors.Join(change(m.elements.Open, c.Delete.Open, c.Add.Open), change(m.elements.Groups, c.Delete.Groups, c.Add.Groups),
+		change(m.elements.Guests, c.Delete.Guests, c.Add.Guests))
 	for d := range directions {
 		err = errors.Join(err,
 			change(m.elements.Classes[d], c.Delete.Classes[d], c.Add.Classes[d]),

@@ -14,7 +14,7 @@
 // sync with the table. A node without isolated pods has no rules.
 //
 // Policies do not apply to: traffic between a node and its own pods (probes, DNS), a pod's traffic to itself and to the API on its own node,
-// replies, and traffic from other nodes' hosts, because any peer may call a webhook. Established connections survive a new policy.
+// replies, and traffic from the hosts of trusted peers, because any of them may call a webhook. Established connections survive a new policy.
 package policy
 
 import (
@@ -256,6 +256,20 @@ func (e *Enforcer) SetAPI(node string, at netip.AddrPort) {
 	for _, v := range e.versions {
 		if !at.IsValid() || at.Addr().BitLen() == v.node.PodCIDR.Addr().BitLen() {
 			v.table.SetAPI(node, at)
+		}
+	}
+}
+
+// SetGuest takes in whether the node with a pod CIDR is a guest. Policies apply to the traffic of a guest's host: it calls no webhooks, and a stolen
+// one would otherwise reach every pod.
+func (e *Enforcer) SetGuest(pods netip.Prefix, guest bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, v := range e.versions {
+		if host := v.address(pods.Masked().Addr().Next()); guest {
+			v.table.guests.set(host, struct{}{})
+		} else {
+			v.table.guests.unset(host)
 		}
 	}
 }

@@ -41,6 +41,7 @@ type Table struct {
 	next       uint32
 
 	open      tracked[netip.AddrPort, struct{}]
+	guests    tracked[netip.Addr, struct{}]
 	ofGroups  tracked[netip.Addr, uint32]
 	ofClasses [directions]tracked[netip.Addr, uint32]
 	ports     [directions]tracked[PortKey, struct{}]
@@ -67,7 +68,7 @@ func NewTable(node Node) *Table {
 		everywhere: rangeOf(netip.PrefixFrom(node.PodCIDR.Addr(), 0)),
 		policies:   map[types.NamespacedName]*policy{}, cluster: map[string]*clusterPolicy{}, namespaces: map[string]labels.Set{}, pods: map[types.UID]*member{},
 		owners: map[netip.Addr]types.UID{}, apis: map[string]netip.AddrPort{}, numbers: map[string]uint32{}, stale: true,
-		open: newTracked[netip.AddrPort, struct{}](), ofGroups: newTracked[netip.Addr, uint32](),
+		open: newTracked[netip.AddrPort, struct{}](), guests: newTracked[netip.Addr, struct{}](), ofGroups: newTracked[netip.Addr, uint32](),
 	}
 	for d := range directions {
 		t.ofClasses[d], t.ports[d] = newTracked[netip.Addr, uint32](), newTracked[PortKey, struct{}]()
@@ -264,7 +265,7 @@ func (t *Table) Wanted() map[string]bool {
 // Elements are what the rules have to look up now. They are the table's own.
 func (t *Table) Elements() Elements {
 	t.derive()
-	e := Elements{Open: t.open.now, Groups: t.ofGroups.now}
+	e := Elements{Open: t.open.now, Guests: t.guests.now, Groups: t.ofGroups.now}
 	for d := range directions {
 		e.Classes[d], e.Ports[d], e.Spans[d], e.Ranges[d] = t.ofClasses[d].now, t.ports[d].now, t.spans[d].now, t.ranges[d].now
 		e.Closed[d] = t.closed[d].now
@@ -277,6 +278,7 @@ func (t *Table) Flush() Changes {
 	t.derive()
 	var c Changes
 	c.Delete.Open, c.Add.Open = t.open.flush()
+	c.Delete.Guests, c.Add.Guests = t.guests.flush()
 	c.Delete.Groups, c.Add.Groups = t.ofGroups.flush()
 	for d := range directions {
 		c.Delete.Classes[d], c.Add.Classes[d] = t.ofClasses[d].flush()

@@ -18,6 +18,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/guest"
 	"shoal/mesh/policy"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"
@@ -41,6 +42,7 @@ type Policies struct {
 	shards []uint64
 
 	// What follows belongs to the loop.
+	guests   map[netip.Prefix]string // node names, by pod CIDR
 	policies map[types.NamespacedName]struct{}
 	pods     map[uint64]*feed.Feed            // by shard
 	wanted   atomic.Pointer[consensus.Either] // the pods of some namespaces, and those of this node
@@ -49,6 +51,7 @@ type Policies struct {
 // Run serves until ctx ends.
 func (p *Policies) Run(ctx context.Context) error {
 	p.queue, p.policies, p.pods = feed.NewQueue(), map[types.NamespacedName]struct{}{}, map[uint64]*feed.Feed{}
+	p.guests = map[netip.Prefix]string{}
 	p.wanted.Store(&consensus.Either{Containing: []byte(p.Node)})
 	var err error
 	if p.first, err = feed.AwaitDataShards(ctx, p.Host); err != nil {
@@ -138,6 +141,7 @@ func (p *Policies) take(c feed.Change) {
 			api, _ = netip.ParseAddrPort(o.Annotations[records.APIAnnotation]) // a peer that is about to say it
 		}
 		p.Enforcer.SetAPI(o.Name, api)
+		p.takeGuest(o, c.Gone)
 	case *networkingv1.NetworkPolicy:
 		if c.Gone {
 			delete(p.policies, name)
@@ -160,6 +164,20 @@ func (p *Policies) take(c feed.Change) {
 		} else {
 			p.Enforcer.SetPod(policy.PodOf(o))
 		}
+	}
+}
+
+// takeGuest goes by the name that last had a pod CIDR, because the Node of its former owner may be deleted after a guest has got the CIDR.
+func (p *Policies) takeGuest(node *corev1.Node, gone bool) {
+	pods, err := netip.ParsePrefix(node.Spec.PodCIDR)
+	switch {
+	case err != nil || !pods.Addr().Is4():
+	case guest.Is(node) && !gone:
+		p.guests[pods] = node.Name
+		p.Enforcer.SetGuest(pods, true)
+	case p.guests[pods] == node.Name:
+		delete(p.guests, pods)
+		p.Enforcer.SetGuest(pods, false)
 	}
 }
 
