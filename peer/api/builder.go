@@ -155,7 +155,7 @@ func (b *builder) basics() error {
 		api = mountGroup(diagnose.Group, &b.server.answers, overTime{
 			now: b.aggregation.before(b.stores.long.Before(api)), stored: api, past: b.config.Past, clock: b.config.Host.Now, may: b.server.May,
 		})
-		api = beforeAdmin(&b.server.admin, b.server.guests.NoteSecrets(api))
+		api = beforeAdmin(&b.server.admin, b.server.guests.Before(api))
 		api = mountGroup(releaseapi.Group, &b.server.releases, api)
 		return deepStacks{genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c)}
 	}

@@ -16,8 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apiserver/pkg/authentication/user"
-	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
-	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
@@ -193,19 +191,4 @@ func (g *Guests) isGuest(ctx context.Context, name string) (bool, error) {
 	}
 	_, found, err := g.records.GuestNamed(ctx, name, consensus.Local)
 	return found, err
-}
-
-// NoteSecrets records each Secret that a guest is authorized to read, before next serves the Secret. Without the record the guest gets an error.
-func (g *Guests) NoteSecrets(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		who, _ := request.UserFrom(r.Context())
-		info, known := request.RequestInfoFrom(r.Context())
-		if node, isGuest := nameOf(who); isGuest && known && info.APIGroup == "" && info.Resource == "secrets" {
-			if err := g.records.NoteServedSecret(r.Context(), node, info.Namespace, info.Name); err != nil {
-				responsewriters.InternalError(w, r, fmt.Errorf("record that the guest is served the Secret: %w", err))
-				return
-			}
-		}
-		next.ServeHTTP(w, r)
-	})
 }

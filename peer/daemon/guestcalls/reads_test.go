@@ -3,6 +3,9 @@ package guestcalls
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -15,6 +18,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/guest"
@@ -217,5 +221,25 @@ func TestGuestNamespacesAtAdmission(t *testing.T) {
 	addPod(t, podOn(registered.Name, ns, "named"))
 	if err := bind(registered.Name); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestGuestSeesNoCredentialsOfUsers(t *testing.T) {
+	g := newGuest(t, "curious")
+	for _, c := range []struct {
+		resource, name, subresource string
+		stripped                    bool
+	}{{"pods", "p", "exec", true}, {"nodes", g.Name + ":10250", "proxy", true}, {"nodes", "trusted", "proxy", false}, {"pods", "p", "proxy", false}} {
+		ctx := request.WithRequestInfo(t.Context(), &request.RequestInfo{Resource: c.resource, Name: c.name, Subresource: c.subresource})
+		r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil)
+		r.Header = http.Header{"Cookie": {"login=1"}, "Sec-Websocket-Protocol": {"base64url.bearer.authorization.k8s.io.dA, v5.channel.k8s.io"}}
+		want, got := r.Header.Clone(), http.Header{}
+		if c.stripped {
+			want = http.Header{"Sec-Websocket-Protocol": {"v5.channel.k8s.io"}}
+		}
+		shared.Server.Guests().Before(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Header })).ServeHTTP(nil, r)
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%+v: %v", c, got)
+		}
 	}
 }
