@@ -42,7 +42,7 @@ func (r reports) write(ctx context.Context, pod, stored *corev1.Pod, status core
 	if err != nil {
 		return err
 	}
-	for {
+	for cached := stored != nil; ; cached = false {
 		if stored == nil {
 			stored, err = client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
 			if apierrors.IsForbidden(err) && r.bindings.pod(pod.UID) == nil { // a guest may not learn whether another node's pod exists
@@ -58,7 +58,8 @@ func (r reports) write(ctx context.Context, pod, stored *corev1.Pod, status core
 		next := stored.DeepCopy()
 		next.Status = plan.MergeStatus(stored.Status, status)
 		_, err = client.CoreV1().Pods(pod.Namespace).UpdateStatus(ctx, next, metav1.UpdateOptions{})
-		if !apierrors.IsConflict(err) {
+		// NodeRestriction takes outdated labels for a change, before the version is compared.
+		if !apierrors.IsConflict(err) && (!cached || !apierrors.IsForbidden(err)) {
 			return err
 		}
 		stored = nil

@@ -34,11 +34,11 @@ func rule(group string, verbs []string, resources ...string) rbacv1.PolicyRule {
 
 // rules are the part of a node's role that a guest needs; the Node authorizer narrows them to the guest's own objects. Left out on purpose:
 //   - certificate signing requests, which would give a guest a certificate without its group;
+//   - Services, which the stream brings, and which are costly to list;
 //   - watches of Secrets and pods, which outlast the pod that allowed them;
 //   - patches of a pod's status, whose errors tell about a pod of another node before admission refuses them.
 var rules = []rbacv1.PolicyRule{
 	rule("", []string{"get"}, "secrets", "configmaps", "serviceaccounts", "persistentvolumeclaims", "persistentvolumes"),
-	rule("", []string{"get", "list", "watch"}, "services"),
 	rule("", []string{"get", "create", "delete"}, "pods"),
 	rule("", []string{"create"}, "serviceaccounts/token", "pods/eviction"),
 	rule("", []string{"update"}, "pods/status", "persistentvolumeclaims/status"),
