@@ -2,19 +2,24 @@ package peer
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shoal/consensus"
+	"shoal/peer/liveness/heartbeat"
+	"shoal/peer/liveness/lease"
 )
 
 // guestLeases is heartbeat.Guests.
 type guestLeases struct {
 	*server
 
-	mu     sync.Mutex
-	voters []string
-	read   time.Time
+	briefing atomic.Pointer[heartbeat.Briefing]
+	reading  sync.Mutex
+	read     time.Time
 }
 
 // GuestNode implements heartbeat.Guests.
@@ -23,25 +28,33 @@ func (g *guestLeases) GuestNode(peerID string) string {
 	return record.Name
 }
 
-// KeyGeneration implements heartbeat.Guests.
-func (g *guestLeases) KeyGeneration() uint64 { return g.Self.Cluster().Generation }
-
-// MetaVoters implements heartbeat.Guests. During an election every guest asks twice a second, so the result is kept for a second.
-func (g *guestLeases) MetaVoters(ctx context.Context) []string {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if time.Since(g.read) < time.Second {
-		return g.voters
+// Briefing implements heartbeat.Guests. Every guest asks twice a second, so the result is kept for half a second, and no renewal waits for another's
+// reading.
+func (g *guestLeases) Briefing(ctx context.Context) heartbeat.Briefing {
+	if g.reading.TryLock() {
+		if time.Since(g.read) > lease.RenewInterval {
+			g.briefing.Store(g.readBriefing(ctx))
+			g.read = time.Now()
+		}
+		g.reading.Unlock()
 	}
+	if briefing := g.briefing.Load(); briefing != nil {
+		return *briefing
+	}
+	return heartbeat.Briefing{}
+}
+
+func (g *guestLeases) readBriefing(ctx context.Context) *heartbeat.Briefing {
 	ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 	defer cancel()
+	peers, _ := g.records.Peers(ctx)                    // none with an error
 	status, _ := g.host.Where(ctx, consensus.MetaShard) // with an error, the status is the last known one
-	var voters []string
+	briefing := &heartbeat.Briefing{Trusted: slices.Sorted(maps.Keys(peers)), Keys: g.Self.Cluster().Generation}
 	for _, replica := range status.Replicas() {
-		if member, _ := g.members.Member(replica.Peer); replica.Voter && !member.Tags.Witness {
-			voters = append(voters, replica.Peer)
+		if replica.Voter && !peers[replica.Peer].Witness {
+			briefing.Voters = append(briefing.Voters, replica.Peer)
 		}
 	}
-	g.voters, g.read = voters, time.Now()
-	return voters
+	slices.Sort(briefing.Voters)
+	return briefing
 }

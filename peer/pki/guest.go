@@ -131,34 +131,34 @@ func (p *Peer) SetTrusted(trusted []Contact) error {
 	return p.saveGuest(&next)
 }
 
-// AdoptGuest takes a state into use, even if it could not be stored, and reports whether anything changed. A state from a peer with older keys is
-// ignored. The current certificate is kept until it is due by the cluster's clock, or of another CA.
-func (p *Peer) AdoptGuest(offered *GuestState) (changed bool, err error) {
+// AdoptGuest takes a state into use, even if it could not be stored. GuestState returns the same pointer unless something changed.
+// A state from a peer with older keys is ignored. The current certificate is kept until it is due by the cluster's clock, or of another CA.
+func (p *Peer) AdoptGuest(offered *GuestState) error {
 	p.renewal.Lock()
 	defer p.renewal.Unlock()
 	have := p.guest.Load()
 	if have == nil || offered.ClusterID != have.ClusterID {
-		return false, fmt.Errorf("this peer is not a guest of cluster %s", offered.ClusterID)
+		return fmt.Errorf("this peer is not a guest of cluster %s", offered.ClusterID)
 	}
 	if offered.Generation < have.Generation {
-		return false, nil
+		return nil
 	}
 	_, leaf, err := offered.open(p.ID, p.Name)
 	if err != nil {
-		return false, fmt.Errorf("the cluster's response is unusable: %w", err)
+		return fmt.Errorf("the cluster's response is unusable: %w", err)
 	}
 	state := *offered
 	if slices.Equal(leaf.AuthorityKeyId, p.Certificate().Leaf.AuthorityKeyId) && !p.due(leaf.NotBefore.Add(backdate)) {
 		state.Certificate = have.Certificate
 	}
-	changed = state.Generation != have.Generation || !slices.Equal(state.Certificate, have.Certificate) || !slices.Equal(state.Trusted, have.Trusted)
+	changed := state.Generation != have.Generation || !slices.Equal(state.Certificate, have.Certificate) || !slices.Equal(state.Trusted, have.Trusted)
 	if !changed && !p.unsaved {
-		return false, nil
+		return nil
 	}
 	if err := p.useGuest(&state); err != nil {
-		return false, err
+		return err
 	}
-	return changed, p.saveGuest(&state)
+	return p.saveGuest(&state)
 }
 
 func (p *Peer) saveGuest(state *GuestState) error {

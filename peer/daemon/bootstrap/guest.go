@@ -38,6 +38,16 @@ func (e *Entry) host() pki.Joiner {
 	}
 }
 
+// returning is host with the addresses of a guest that has joined.
+func (e *Entry) returning() pki.Joiner {
+	host, noted := e.host(), uninstall.Noted(e.Config.DataDir)
+	host.Addresses = []netip.Addr{e.Address}
+	if second := e.SecondAddress(records.Second{Pods: noted.SecondPods, Services: noted.SecondServices}); second.IsValid() {
+		host.Addresses = append(host.Addresses, second)
+	}
+	return host
+}
+
 // joinedAsGuest stores the given addresses: DNS names still lead to the cluster when all its IP addresses have changed.
 func (e *Entry) joinedAsGuest(token pki.Token) error {
 	return errors.Join(e.Config.Dir().SaveSeeds(e.Config.Addresses), e.Config.Dir().NoteUsedToken(token.ID))
@@ -47,7 +57,7 @@ func (e *Entry) joinedAsGuest(token pki.Token) error {
 func (e *Entry) resumeGuest(ctx context.Context) error {
 	bounded, cancel := context.WithTimeout(ctx, resumeTimeout)
 	defer cancel()
-	told, _, err := e.refresh(bounded)
+	told, err := e.refresh(bounded)
 	switch {
 	case errors.Is(err, ErrTrustChanged), errors.As(err, new(Final)):
 		return err
@@ -65,7 +75,14 @@ func (e *Entry) resumeGuest(ctx context.Context) error {
 // It returns nil when ctx ends, ErrTrustChanged after a promotion, and a Final error when the guest was removed.
 func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 	again, last := e.Start == Resuming && !e.confirmed, time.Now()
-	for pause := refreshSoon; ; {
+	pause, seen := refreshSoon, e.Self.GuestState()
+	notice := func() {
+		if state := e.Self.GuestState(); state != seen {
+			pause, seen = refreshSoon, state
+			changed()
+		}
+	}
+	for {
 		if !again {
 			select {
 			case <-ctx.Done():
@@ -73,7 +90,7 @@ func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 			case <-e.Self.Outdated():
 			case <-time.After(jittered(refreshEvery)):
 			}
-			if time.Since(last) > refreshRetry {
+			if notice(); time.Since(last) > refreshRetry {
 				pause = refreshSoon
 			}
 		}
@@ -83,16 +100,14 @@ func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 		case <-time.After(jittered(pause)): // all guests learn of a new CA at the same time
 		}
 		bounded, cancel := context.WithTimeout(ctx, refreshTimeout)
-		told, differs, err := e.refresh(bounded)
+		told, err := e.refresh(bounded)
 		cancel()
 		if errors.Is(err, ErrTrustChanged) || errors.As(err, new(Final)) {
 			return err
 		}
 		again, last = err != nil || told.Problem != "" || told.Elsewhere != "", time.Now()
-		if pause = min(2*pause, refreshRetry); differs {
-			pause = refreshSoon
-			changed()
-		}
+		pause = min(2*pause, refreshRetry)
+		notice()
 	}
 }
 
@@ -107,7 +122,7 @@ func (e *Entry) GuestProblem() string {
 }
 
 // refresh asks the trusted peers for this guest's state, and adopts it.
-func (e *Entry) refresh(ctx context.Context) (told pki.Return, changed bool, err error) {
+func (e *Entry) refresh(ctx context.Context) (told pki.Return, err error) {
 	defer func() {
 		problem := told.Problem
 		if told.Elsewhere != "" {
@@ -124,14 +139,13 @@ func (e *Entry) refresh(ctx context.Context) (told pki.Return, changed bool, err
 	told, err = e.askAsGuest(ctx)
 	switch {
 	case pki.Removed(err):
-		return told, false, e.NoteRemoved()
+		return told, e.NoteRemoved()
 	case err != nil:
-		return told, false, err
+		return told, err
 	case told.Cluster != nil:
-		return told, false, e.promote(told)
+		return told, e.promote(told)
 	}
-	changed, err = e.Self.AdoptGuest(told.Guest)
-	return told, changed, err
+	return told, e.Self.AdoptGuest(told.Guest)
 }
 
 // askAsGuest asks the pinned peers. If none responds, a token that this guest has not used yet proves the cluster anew. A used token does not: it may
@@ -143,12 +157,7 @@ func (e *Entry) askAsGuest(ctx context.Context) (pki.Return, error) {
 			addresses = append(addresses, contact.Address.String())
 		}
 	}
-	host := e.host()
-	host.Addresses = []netip.Addr{e.Address}
-	noted := uninstall.Noted(e.Config.DataDir)
-	if second := e.SecondAddress(records.Second{Pods: noted.SecondPods, Services: noted.SecondServices}); second.IsValid() {
-		host.Addresses = append(host.Addresses, second)
-	}
+	host := e.returning()
 	token, err := pki.ParseToken(e.Config.Token)
 	fresh := err == nil && token.ID != e.Config.Dir().UsedToken()
 	given := slices.Compact(slices.Sorted(slices.Values(e.Seeds)))

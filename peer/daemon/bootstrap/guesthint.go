@@ -23,8 +23,7 @@ func (e GuestHints) Hint(ctx context.Context, addresses []string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	host := e.host()
-	host.Addresses = append(host.Addresses, e.Address)
+	host := e.returning()
 	told, err := firstResponse(ctx, given, func(ctx context.Context, address string) (*pki.Return, error) {
 		return e.Self.GuestReturned(ctx, host, address)
 	})
@@ -35,6 +34,5 @@ func (e GuestHints) Hint(ctx context.Context, addresses []string) error {
 		return fmt.Errorf("this guest was made a trusted peer meanwhile: restart it with `peer join %s`", given[0])
 	}
 	defer e.Self.MarkOutdated()
-	_, err = e.Self.AdoptGuest(told.Guest)
-	return err
+	return e.Self.AdoptGuest(told.Guest)
 }

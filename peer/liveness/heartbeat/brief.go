@@ -25,9 +25,8 @@ type told struct {
 	Refused string `json:"refused,omitempty"`
 	// Brief says that the leader understands brief lines.
 	Brief bool `json:"brief,omitempty"`
-	// Only guests are told the voters of the meta shard and the generation of the cluster's keys, see takeGuest.
-	Voters []string `json:"voters,omitempty"`
-	Keys   uint64   `json:"keys,omitempty"`
+	// Cluster is told to guests only, see takeGuest.
+	Cluster *Briefing `json:"cluster,omitempty"`
 }
 
 var errLine = errors.New("a line is neither JSON nor brief")
@@ -53,7 +52,7 @@ func parseRequest(line []byte) (request, error) {
 
 // appendLine is brief if it may be, and nothing is lost by that.
 func (t told) appendLine(line []byte, brief bool) ([]byte, error) {
-	if !brief || t.Revoked || t.Refused != "" || len(t.Voters) > 0 || t.Keys > 0 {
+	if !brief || t.Revoked || t.Refused != "" || t.Cluster != nil {
 		return appendJSON(line, t)
 	}
 	line = appendNumbers(line, t.Renewed.UnixNano(), int64(t.Seen), int64(t.Clock.Ahead), int64(t.Clock.Clocks), int64(t.Clock.Nodes))

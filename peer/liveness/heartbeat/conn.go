@@ -2,6 +2,7 @@ package heartbeat
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,17 +30,19 @@ const maxOwed = 10
 // never catch up. So a handshake and a connection outlive a renewal that is late, as long as the leader's host takes what is sent. If it does not,
 // they end: after a cut, they would wait for TCP's next retransmission, for seconds that the lease does not have.
 type leaderConn struct {
-	link Link
+	link    Link
+	longest int // response, if it is more than longestLine
 	// older asks by HTTP, as peers of the release before this service understand it. without is such a peer.
 	older   *noderpc.Conn
 	without string
 
-	peer    string
-	dialing *dialing // nil unless a connection is being made
-	conn    net.Conn // nil without one
-	answers *bufio.Reader
-	owed    int  // answers
-	brief   bool // the leader has offered it
+	peer     string
+	dialing  *dialing // nil unless a connection is being made
+	conn     net.Conn // nil without one
+	answers  *bufio.Reader
+	owed     int       // answers
+	brief    bool      // the leader has offered it
+	briefing *Briefing // of a response that came late: the leader does not repeat it
 }
 
 // dialing is a connection that is being made. The rest is known when done is closed.
@@ -126,7 +129,7 @@ func (l *leaderConn) connect(ctx context.Context) error {
 	}
 	d.cancel()
 	if l.dialing = nil; d.err == nil {
-		l.conn, l.answers = d.conn, bufio.NewReaderSize(d.conn, longestLine)
+		l.conn, l.answers = d.conn, bufio.NewReaderSize(d.conn, max(longestLine, l.longest))
 	}
 	return d.err
 }
@@ -151,13 +154,14 @@ func (l *leaderConn) ask(ctx context.Context, asked request) (got told, err erro
 	}
 	for l.owed++; err == nil && l.owed > 0; l.owed-- {
 		if text, err = l.answers.ReadSlice('\n'); errors.Is(err, os.ErrDeadlineExceeded) && len(text) == 0 && l.onlySlow() {
-			return got, err
+			return told{}, err
+		}
+		if err == nil {
+			got, err = parseTold(text)
+			l.brief, l.briefing = got.Brief, cmp.Or(got.Cluster, l.briefing)
 		}
 	}
-	if err == nil {
-		got, err = parseTold(text)
-		l.brief = got.Brief
-	}
+	got.Cluster, l.briefing = l.briefing, nil
 	if err != nil {
 		l.hangUp()
 	}
@@ -197,7 +201,7 @@ func (s *Server) converse(ctx context.Context, conn net.Conn) {
 	guest, isGuest := conn.(guestConn)
 	isGuest = isGuest && guest.Guest()
 	var reply []byte
-	var briefed guestBriefing
+	var briefed Briefing
 	for {
 		text, err := lines.ReadSlice('\n')
 		if err != nil {

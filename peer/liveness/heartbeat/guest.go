@@ -31,10 +31,10 @@ type guestLease struct {
 
 	conns    map[string]*voterConn
 	leader   string    // "" unless it took the last renewal
-	voters   []string  // as a peer that does not lead last named them
+	voters   []string  // as any peer last named them
 	answered bool      // a voter responded in the last survey
 	survey   time.Time // of the next one
-	keys     uint64    // the newest generation that a leader has named
+	briefing Briefing  // the leader's last
 }
 
 // voterConn is locked while a request is under way, which may outlast the renewal: the first success ends a survey.
@@ -72,15 +72,13 @@ func (g *guestLease) renew(ctx context.Context, asked request) (answer, error) {
 			}
 		case got.told.Refused == "":
 			g.leader, g.answered = got.peer, true
-			if len(got.told.Voters) > 0 {
-				g.voters = got.told.Voters
+			if got.told.Cluster != nil {
+				g.briefing, g.voters = *got.told.Cluster, got.told.Cluster.Voters
 			}
-			if g.keys = max(g.keys, got.told.Keys); g.keys > g.self.Cluster().Generation {
-				g.self.MarkOutdated()
-			}
+			g.compare()
 			return got.told.answer, nil
-		case len(got.told.Voters) > 0:
-			g.voters, g.answered, failed = got.told.Voters, true, errNotMetaLeader
+		case got.told.Cluster != nil && len(got.told.Cluster.Voters) > 0:
+			g.voters, g.answered, failed = got.told.Cluster.Voters, true, errNotMetaLeader
 		default:
 			failed = errors.New(got.told.Refused)
 		}
@@ -91,11 +89,25 @@ func (g *guestLease) renew(ctx context.Context, asked request) (answer, error) {
 	return answer{}, failed
 }
 
+// compare holds the guest's state against the leader's briefing. A revoked peer is unpinned here and now: if it were asked for the new state, it
+// could keep the guest for itself.
+func (g *guestLease) compare() {
+	state, trusted := g.self.GuestState(), g.briefing.Trusted
+	same := len(trusted) == 0 || slices.EqualFunc(state.Trusted, trusted, func(c pki.Contact, id string) bool { return c.ID == id })
+	if !same {
+		// If the list cannot be stored, the refresh that follows reports that.
+		_ = g.self.SetTrusted(slices.DeleteFunc(slices.Clone(state.Trusted), func(c pki.Contact) bool { return !slices.Contains(trusted, c.ID) }))
+	}
+	if !same || g.briefing.Keys > state.Generation {
+		g.self.MarkOutdated()
+	}
+}
+
 // ask sends a request in the background, unless the previous one to that peer is still under way.
 func (g *guestLease) ask(ctx context.Context, peer string, asked request, responses chan<- voterResponse) bool {
 	conn := g.conns[peer]
 	if conn == nil {
-		conn = &voterConn{leaderConn: leaderConn{link: g.link, peer: peer}}
+		conn = &voterConn{leaderConn: leaderConn{link: g.link, peer: peer, longest: longestBriefing}}
 		g.conns[peer] = conn
 	}
 	if !conn.TryLock() {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -32,6 +33,7 @@ type site struct {
 	names   map[string]string // of the guests, by ID
 	leader  atomic.Int32
 	dials   atomic.Int32
+	revoked atomic.Int32 // so many of the first peers
 	seen    atomic.Uint64
 	keysAre atomic.Uint64
 }
@@ -47,19 +49,19 @@ type voter struct {
 func (v *voter) LeadsMeta() bool            { return v.leader.Load() == v.index }
 func (v *voter) NodeOf(string) string       { return "" }
 func (v *voter) GuestNode(id string) string { return v.names[id] }
-func (v *voter) KeyGeneration() uint64      { return v.keysAre.Load() }
 
 func (v *voter) Exchange(seen store.Revision) store.Revision {
 	v.seen.Store(uint64(seen))
 	return seen
 }
 
-// MetaVoters are the last three peers.
-func (v *voter) MetaVoters(context.Context) (ids []string) {
-	for _, peer := range v.peers[len(v.peers)-3:] {
+// Briefing has the last three peers for voters.
+func (v *voter) Briefing(context.Context) Briefing {
+	var ids []string
+	for _, peer := range v.peers[v.revoked.Load():] {
 		ids = append(ids, peer.self.ID)
 	}
-	return ids
+	return Briefing{Voters: ids[len(ids)-3:], Trusted: slices.Sorted(slices.Values(ids)), Keys: v.keysAre.Load()}
 }
 
 // newSite has a renewer for each guest. The guests' clocks are a year ahead.
@@ -183,6 +185,14 @@ func TestGuestFollowsTheMetaLeader(t *testing.T) {
 	s.renews(r, 1)
 	if s.dials.Load() != dials || len(r.guest.conns) != 3 || outdated(r) {
 		t.Errorf("an election costs %d handshakes, with %d connections", s.dials.Load()-dials, len(r.guest.conns))
+	}
+
+	s.revoked.Store(1)
+	if s.renews(r, 1); r.guest.self.Trusts(pki.PeerCertificate{PeerID: s.peers[0].self.ID}) || !outdated(r) {
+		t.Error("the guest would ask a revoked peer for its state")
+	}
+	if s.renews(r, 1); outdated(r) {
+		t.Error("the guest's state stays outdated")
 	}
 
 	s.keysAre.Store(1)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"shoal/consensus/store"
@@ -51,11 +52,22 @@ type Server struct {
 type Guests interface {
 	// GuestNode is the name of a guest's node, "" if the guest is not on record.
 	GuestNode(peerID string) string
-	// MetaVoters are the peers that may come to lead the meta shard, as far as this peer knows.
-	MetaVoters(ctx context.Context) []string
-	// KeyGeneration is pki.Cluster.Generation.
-	KeyGeneration() uint64
+	// Briefing is called for every renewal. Its slices are never changed.
+	Briefing(ctx context.Context) Briefing
 }
+
+// Briefing is what a guest learns of the cluster with its lease, and so without its feeder.
+type Briefing struct {
+	// Voters may come to lead the meta shard.
+	Voters []string `json:"voters,omitempty"`
+	// Trusted are the IDs of all trusted peers, sorted; empty if they are not known.
+	Trusted []string `json:"trusted,omitempty"`
+	// Keys is pki.Cluster.Generation.
+	Keys uint64 `json:"keys,omitempty"`
+}
+
+// A response to a guest has at most longestBriefing bytes, which hold maxTrusted IDs.
+const longestBriefing, maxTrusted = 32 << 10, 1500
 
 // Peer is the one that holds the table.
 type Peer interface {
@@ -100,28 +112,25 @@ type guestConn interface {
 	Pace(ctx context.Context) error
 }
 
-// guestBriefing is what a guest was last told on a connection. Repeating it would make every response JSON.
-type guestBriefing struct {
-	keys   uint64
-	voters time.Time
-}
-
-// takeGuest takes only the renewal from a guest. Its clock, its revision and its quarantined replicas are ignored.
-func (s *Server) takeGuest(ctx context.Context, peerID string, in request, briefed *guestBriefing) told {
+// takeGuest takes only the renewal from a guest. Its clock, its revision and its quarantined replicas are ignored. briefed is what the guest was
+// last told on this connection: repeating that would make every response JSON.
+func (s *Server) takeGuest(ctx context.Context, peerID string, in request, briefed *Briefing) told {
 	if in.Node == "" || in.Node != s.Guests.GuestNode(peerID) {
 		return told{Brief: true, Refused: "a guest renews only its own node's lease"}
 	}
+	briefing := s.Guests.Briefing(ctx)
 	if !s.Peer.LeadsMeta() {
-		return told{Brief: true, Refused: errNotMetaLeader.Error(), Voters: s.Guests.MetaVoters(ctx)}
+		*briefed = Briefing{}
+		return told{Brief: true, Refused: errNotMetaLeader.Error(), Cluster: &Briefing{Voters: briefing.Voters}}
 	}
 	now := s.Table.clock.Moment()
 	s.Table.RenewGuest(in.Node, time.Now())
 	out := told{Brief: true, answer: answer{Renewed: now.Wall, Clock: s.Table.verdictAt(now), Revoked: s.Table.Revoked(in.Node)}}
-	if keys := s.Guests.KeyGeneration(); keys != briefed.keys {
-		out.Keys, briefed.keys = keys, keys
+	if len(briefing.Trusted) > maxTrusted {
+		briefing.Trusted = nil
 	}
-	if time.Since(briefed.voters) > surveyEvery {
-		out.Voters, briefed.voters = s.Guests.MetaVoters(ctx), time.Now()
+	if briefing.Keys != briefed.Keys || !slices.Equal(briefing.Voters, briefed.Voters) || !slices.Equal(briefing.Trusted, briefed.Trusted) {
+		out.Cluster, *briefed = new(briefing), briefing
 	}
 	return out
 }
