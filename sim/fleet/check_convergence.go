@@ -117,7 +117,7 @@ func (r *run) shardsWhole(ctx context.Context, m *Machine) error {
 	if err != nil {
 		return err
 	}
-	voters := min(votersWanted, len(r.fleet.Machines()))
+	voters := min(votersWanted, len(r.fleet.trusted()))
 	for _, shard := range status.Shards {
 		if shard.Leader == "" || r.core == nil && (len(shard.Voters) != voters || len(shard.NonVoters) != 0) {
 			return fmt.Errorf("shard %d: leader %q, voters %v, others %v", shard.Shard, shard.Leader, shard.Voters, shard.NonVoters)

@@ -98,7 +98,7 @@ func checksum(view consensus.View) uint64 {
 // replicas are all that work now.
 func (f *Fleet) replicas() []replicaView {
 	var all []replicaView
-	for _, m := range f.Machines() {
+	for _, m := range f.trusted() {
 		inside, there := f.Inside(m)
 		if !there {
 			continue

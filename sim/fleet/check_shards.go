@@ -14,7 +14,7 @@ import (
 // nil when all is well.
 func (r *run) shardsWork(ctx context.Context, machines []*Machine) error {
 	groups := r.fleet.groups()
-	for _, m := range machines {
+	for _, m := range withoutGuests(machines) {
 		inside, there := r.fleet.Inside(m)
 		if !there {
 			return fmt.Errorf("%s does not serve", m.Name)

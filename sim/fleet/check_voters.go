@@ -80,7 +80,7 @@ func (c *votersCheck) look(r *run, groups map[uint64]consensus.ShardStatus, aliv
 // groups are the shards as their leaders see them; those without one are missing.
 func (f *Fleet) groups() map[uint64]consensus.ShardStatus {
 	groups := map[uint64]consensus.ShardStatus{}
-	for _, m := range f.Machines() {
+	for _, m := range f.trusted() {
 		inside, there := f.Inside(m)
 		if !there {
 			continue
@@ -97,7 +97,7 @@ func (f *Fleet) groups() map[uint64]consensus.ShardStatus {
 // alive says of every peer of the cluster, by its ID, whether it runs and serves.
 func (f *Fleet) alive() map[string]bool {
 	alive := map[string]bool{}
-	for _, m := range f.Machines() {
+	for _, m := range f.trusted() {
 		if id := m.ID(); id != "" {
 			_, alive[id] = f.Inside(m)
 		}

@@ -136,7 +136,7 @@ func (f *Fleet) oneWay(m *Machine, sends, cut bool) {
 func (f *Fleet) moveLeaders() {
 	for range 4 {
 		for shard, group := range f.groups() {
-			for _, m := range f.Machines() {
+			for _, m := range f.trusted() {
 				inside, there := f.Inside(m)
 				if !there || inside.PeerID != group.Leader {
 					continue

@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/pprof"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,7 +53,6 @@ type Fleet struct {
 	Log     *slog.Logger
 
 	dir   string
-	token string
 	ctx   context.Context
 	end   context.CancelFunc
 	never chan struct{}
@@ -60,6 +60,7 @@ type Fleet struct {
 	mu       sync.Mutex
 	machines []*Machine
 	lives    map[string]*life // by machine
+	tokens   map[bool]string  // by whether they are for guests
 	client   netip.Addr
 	watchers sync.WaitGroup
 }
@@ -93,6 +94,7 @@ func Open(dir string, seed uint64, log *slog.Logger) *Fleet {
 	ctx, end := context.WithCancel(context.Background())
 	return &Fleet{
 		Network: NewNetwork(seed), Log: log, dir: dir, ctx: ctx, end: end, never: never, lives: map[string]*life{},
+		tokens: map[bool]string{},
 		client: netip.MustParseAddr("198.51.100.1"),
 	}
 }
@@ -121,6 +123,13 @@ func (f *Fleet) Machines() []*Machine {
 	return append([]*Machine(nil), f.machines...)
 }
 
+// trusted are the machines that are not guests.
+func (f *Fleet) trusted() []*Machine { return withoutGuests(f.Machines()) }
+
+func withoutGuests(machines []*Machine) []*Machine {
+	return slices.DeleteFunc(slices.Clone(machines), func(m *Machine) bool { return m.Guest })
+}
+
 // Start starts the peer of a machine: `peer join`. It returns at once.
 func (f *Fleet) Start(m *Machine) {
 	ctx, stop := context.WithCancel(f.ctx)
@@ -145,7 +154,7 @@ func (f *Fleet) Start(m *Machine) {
 	}
 	if m != f.machines[0] {
 		cfg.Addresses = []string{net.JoinHostPort(f.machines[0].Address.String(), fmt.Sprint(port))}
-		cfg.Token = f.token
+		cfg.Token = f.tokens[m.Guest]
 	}
 	f.mu.Unlock()
 	go func() {
@@ -238,9 +247,13 @@ func (f *Fleet) Isolate(m *Machine, cut bool) {
 	f.Network.Cut(f.client, m.Address, cut)
 }
 
-// Config is a client's way to the API of one peer, as the administrator.
+// Config is a client's way to the API of one peer, as the administrator. A guest has no kubeconfig, and relays the founder's client.
 func (f *Fleet) Config(m *Machine) (*rest.Config, error) {
-	text, err := os.ReadFile(filepath.Join(m.dir, "kubeconfig"))
+	dir := m.dir
+	if m.Guest {
+		dir = f.Machines()[0].dir
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "kubeconfig"))
 	if err != nil {
 		return nil, err
 	}
@@ -268,20 +281,30 @@ func (f *Fleet) Client(m *Machine) (*kubernetes.Clientset, error) {
 // Grow makes n machines, starts their peers one after the other and waits until the API of each is ready. Zones may be empty; machines
 // take them in turn.
 func (f *Fleet) Grow(ctx context.Context, n int, zones ...string) error {
+	return f.grow(ctx, n, false, zones)
+}
+
+// AddGuests is Grow for guests. The fleet must have a full peer.
+func (f *Fleet) AddGuests(ctx context.Context, n int, zones ...string) error {
+	return f.grow(ctx, n, true, zones)
+}
+
+func (f *Fleet) grow(ctx context.Context, n int, guests bool, zones []string) error {
 	for i := range n {
 		zone := ""
 		if len(zones) > 0 {
 			zone = zones[i%len(zones)]
 		}
 		m := f.Add(zone)
+		m.Guest = guests
+		if founder := f.Machines()[0]; m != founder && f.tokens[guests] == "" {
+			if err := f.makeToken(ctx, founder, guests); err != nil {
+				return err
+			}
+		}
 		f.Start(m)
 		if err := f.AwaitReady(ctx, m); err != nil {
 			return err
-		}
-		if f.token == "" {
-			if err := f.makeToken(ctx, m); err != nil {
-				return err
-			}
 		}
 	}
 	return nil
@@ -312,7 +335,7 @@ func (f *Fleet) ready(ctx context.Context, m *Machine) error {
 	return client.RESTClient().Get().AbsPath("/readyz").Do(ctx).Error()
 }
 
-func (f *Fleet) makeToken(ctx context.Context, m *Machine) error {
+func (f *Fleet) makeToken(ctx context.Context, m *Machine, guest bool) error {
 	self, err := pki.Load(m.dir, time.Now())
 	if err != nil {
 		return err
@@ -325,11 +348,15 @@ func (f *Fleet) makeToken(ctx context.Context, m *Machine) error {
 	if err != nil {
 		return err
 	}
-	secret := kube.TokenSecret(token, time.Now().Add(365*24*time.Hour), "the fleet's")
+	secretOf := kube.TokenSecret
+	if guest {
+		secretOf = kube.GuestTokenSecret
+	}
+	secret := secretOf(token, time.Now().Add(365*24*time.Hour), "the fleet's")
 	if _, err := client.CoreV1().Secrets(secret.Namespace).Create(ctx, secret, metav1.CreateOptions{}); err != nil {
 		return err
 	}
-	f.token = token.String()
+	f.tokens[guest] = token.String()
 	return nil
 }
 

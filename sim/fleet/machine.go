@@ -44,6 +44,8 @@ type Machine struct {
 	Zone    string
 	// Witness makes its peer join as one.
 	Witness bool
+	// Guest makes its peer join with a guest token.
+	Guest bool
 
 	network *Network
 	dir     string

@@ -29,6 +29,7 @@ import (
 type Plan struct {
 	Seed     uint64
 	Peers    int
+	Guests   int // join after the peers
 	Zones    []string
 	Workload Workload
 	Users    Users
@@ -104,7 +105,10 @@ func Run(ctx context.Context, dir string, plan Plan, log *slog.Logger) (Report, 
 	if err := r.fleet.Grow(ctx, plan.Peers, plan.Zones...); err != nil {
 		return r.report, err
 	}
-	r.note("%d peers are ready", plan.Peers)
+	if err := r.fleet.AddGuests(ctx, plan.Guests, plan.Zones...); err != nil {
+		return r.report, err
+	}
+	r.note("%d peers and %d guests are ready", plan.Peers, plan.Guests)
 	client, err := r.fleet.Client(r.fleet.Machines()[0])
 	if err != nil {
 		return r.report, err

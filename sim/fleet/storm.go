@@ -81,7 +81,7 @@ func (n *nemesis) befall(ctx context.Context, kind Fault, victims []*Machine, la
 	_ = sleep.For(ctx, lasts) // what has begun is ended also when the run is
 	kind.end(n.fleet, victims)
 	n.story.note("%s%s is over", kind.Name, names)
-	minority := n.story.plan.Mode == OneByOne && 2*len(victims) < len(n.fleet.Machines())
+	minority := n.story.plan.Mode == OneByOne && 2*len(withoutGuests(victims)) < len(n.fleet.trusted())
 	recorder.Fault(history.Fault{Kind: kind.Name, What: kind.Name + names, Begin: began, End: recorder.Now(), Minority: minority})
 }
 
@@ -169,7 +169,7 @@ func holdsAll(groups map[uint64]consensus.ShardStatus, peers map[string]bool, sh
 // shards are all shards that any peer knows of.
 func (f *Fleet) shards() map[uint64]bool {
 	shards := map[uint64]bool{}
-	for _, m := range f.Machines() {
+	for _, m := range f.trusted() {
 		if inside, there := f.Inside(m); there {
 			for _, shard := range inside.Store.Shards() {
 				shards[shard] = true

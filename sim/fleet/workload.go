@@ -11,6 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes"
+
+	"shoal/internal/guest"
 )
 
 // Workload is what the users of a fleet run: in each namespace a Deployment with a Service and a StatefulSet.
@@ -18,6 +20,8 @@ type Workload struct {
 	Namespaces  int
 	Deployment  int32 // replicas of each
 	StatefulSet int32
+	// OnGuests opts the namespaces in, and makes the StatefulSets prefer guests.
+	OnGuests bool
 }
 
 func (w Workload) namespace(i int) string { return fmt.Sprintf("app-%d", i) }
@@ -25,8 +29,12 @@ func (w Workload) namespace(i int) string { return fmt.Sprintf("app-%d", i) }
 // apply makes everything through one peer's API.
 func (w Workload) apply(ctx context.Context, client kubernetes.Interface) error {
 	for i := range w.Namespaces {
-		ns := w.namespace(i)
-		if _, err := client.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}}, metav1.CreateOptions{}); err != nil {
+		ns, db := w.namespace(i), template("db")
+		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns}}
+		if w.OnGuests {
+			namespace.Labels, db.Spec.Affinity = map[string]string{"shoal.io/guests": "true"}, preferGuests
+		}
+		if _, err := client.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
 			return err
 		}
 		for name, ip := range map[string]string{"web": "", "db": corev1.ClusterIPNone} {
@@ -49,13 +57,19 @@ func (w Workload) apply(ctx context.Context, client kubernetes.Interface) error 
 		}
 		if _, err := client.AppsV1().StatefulSets(ns).Create(ctx, &appsv1.StatefulSet{
 			ObjectMeta: metav1.ObjectMeta{Name: "db"},
-			Spec:       appsv1.StatefulSetSpec{Replicas: &w.StatefulSet, ServiceName: "db", Selector: selector("db"), Template: template("db")},
+			Spec:       appsv1.StatefulSetSpec{Replicas: &w.StatefulSet, ServiceName: "db", Selector: selector("db"), Template: db},
 		}, metav1.CreateOptions{}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
+
+var preferGuests = &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{
+	PreferredDuringSchedulingIgnoredDuringExecution: []corev1.PreferredSchedulingTerm{{Weight: 100, Preference: corev1.NodeSelectorTerm{
+		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: guest.Label, Operator: corev1.NodeSelectorOpExists}},
+	}}},
+}}
 
 func selector(app string) *metav1.LabelSelector {
 	return &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}}

@@ -1,0 +1,93 @@
+package fleet
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+)
+
+// guestPlan has three full peers, and two guests that run the singleton pods.
+func guestPlan(seed uint64) Plan {
+	return Plan{
+		Seed: seed, Peers: 3, Guests: 2, Workload: Workload{Namespaces: 2, Deployment: 4, StatefulSet: 2, OnGuests: true},
+		Settle: 2 * time.Minute, Users: Users{MinPerMinute: 60},
+	}
+}
+
+func guestsOf(all []*Machine) []*Machine {
+	return slices.DeleteFunc(slices.Clone(all), func(m *Machine) bool { return !m.Guest })
+}
+
+// TestGuestsAreFenced cuts a guest with singleton pods off in each way. The pods must then run elsewhere, so the checker for identities has seen
+// each of them move.
+func TestGuestsAreFenced(t *testing.T) {
+	cutOff := func(f *Fleet, guests []*Machine) {
+		for _, kind := range Faults {
+			if !slices.Contains([]string{"isolate", "deaf", "mute", "kill"}, kind.Name) {
+				continue
+			}
+			victim := slices.MaxFunc(guests, func(a, b *Machine) int { return len(a.identities()) - len(b.identities()) })
+			had := victim.identities()
+			kind.begin(f, []*Machine{victim})
+			time.Sleep(30 * time.Second)
+			var elsewhere []string
+			for _, m := range f.Machines() {
+				if m != victim {
+					elsewhere = append(elsewhere, m.identities()...)
+				}
+			}
+			missing := slices.DeleteFunc(slices.Clone(had), func(pod string) bool { return slices.Contains(elsewhere, pod) })
+			if left := victim.identities(); len(had) == 0 || len(left) > 0 || len(missing) > 0 {
+				t.Errorf("%s %s: it ran %v and still runs %v; not replaced are %v", kind.Name, victim.Name, had, left, missing)
+			}
+			kind.end(f, []*Machine{victim})
+			time.Sleep(15 * time.Second)
+		}
+	}
+	plan := guestPlan(1)
+	plan.For, plan.Faults = time.Second, []Fault{{Name: "cut off in turn", machines: guestsOf, begin: cutOff, end: func(*Fleet, []*Machine) {}}}
+	play(t, plan)
+}
+
+// TestGuestsNeedNoParticularPeer crashes each full peer in turn, so each guest loses its feeder once and the meta leader changes. No pod on a
+// guest may stop.
+func TestGuestsNeedNoParticularPeer(t *testing.T) {
+	inTurn := func(f *Fleet, peers []*Machine) {
+		for _, peer := range peers {
+			before := map[*Machine][]string{}
+			for _, m := range guestsOf(f.Machines()) {
+				before[m] = m.engine.RunningPods()
+			}
+			f.Crash(peer)
+			for range 150 {
+				time.Sleep(100 * time.Millisecond)
+				for m, pods := range before {
+					running := m.engine.RunningPods()
+					if len(pods) == 0 || slices.ContainsFunc(pods, func(uid string) bool { return !slices.Contains(running, uid) }) {
+						t.Errorf("without %s, %s runs %v of %v", peer.Name, m.Name, running, pods)
+						delete(before, m)
+					}
+				}
+			}
+			f.Isolate(peer, false)
+			f.Start(peer)
+			time.Sleep(15 * time.Second)
+		}
+	}
+	plan := guestPlan(1)
+	plan.For = time.Second
+	plan.Faults = []Fault{{Name: "crash in turn", machines: withoutGuests, power: true, begin: inTurn, end: func(*Fleet, []*Machine) {}}}
+	play(t, plan)
+}
+
+// TestGuestsInAStorm has overlapping faults of every kind on full peers and guests. SHOAL_FLEET_SEEDS=1-20 runs other seeds.
+func TestGuestsInAStorm(t *testing.T) {
+	for _, seed := range seeds(t, 1, 1) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			plan := guestPlan(seed)
+			plan.Faults, plan.Mode, plan.For, plan.Settle = Faults, Safety, virtualWanted(t, 30*time.Second), 3*time.Minute
+			play(t, plan)
+		})
+	}
+}
