@@ -43,6 +43,7 @@ func (l *Lab) AddGuest() (*Peer, error) {
 	if err != nil {
 		return nil, err
 	}
+	guest.guest = true
 	return guest, shareBinaries(l.Guests[0], guest)
 }
 

@@ -137,7 +137,7 @@ func (l *Lab) open(ctx context.Context) error {
 			return err
 		}
 	}
-	return l.writeKubeconfig(ctx)
+	return l.RenewKubeconfig(ctx)
 }
 
 // step reports one piece of work.
@@ -252,8 +252,8 @@ func (l *Lab) joinOthers(ctx context.Context) error {
 	return group.Wait()
 }
 
-// writeKubeconfig takes the founder's kubeconfig and puts the forwarded ports in the place of addresses that only the namespaces know.
-func (l *Lab) writeKubeconfig(ctx context.Context) error {
+// RenewKubeconfig writes the founder's kubeconfig, with the forwarded ports in the place of addresses that only the namespaces know.
+func (l *Lab) RenewKubeconfig(ctx context.Context) error {
 	text, err := l.Peers[0].Command(ctx, "kubeconfig", "--all")
 	if err != nil {
 		return err

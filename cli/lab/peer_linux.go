@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -18,6 +19,8 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"shoal/peer/host/datadir"
+	"shoal/peer/ops/adminapi"
 	"shoal/runtime/containerd"
 	"shoal/runtime/replvol/device"
 )
@@ -50,6 +53,7 @@ type Peer struct {
 
 	forward *forwarder
 	args    []string // of every start
+	guest   bool     // it joins as one
 
 	mu      sync.Mutex
 	command *exec.Cmd     // the last that was started
@@ -185,7 +189,17 @@ func (p *Peer) ready(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	status, err := p.get(ctx, "https://"+net.JoinHostPort(p.Address, APIPort)+"/readyz")
-	return status == 200, err
+	if status != 200 || !p.guest {
+		return status == 200, err
+	}
+	// That was the response of its feeder.
+	own, err := adminapi.NewClientOver(&http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("unix", datadir.Dir(p.Dir).Socket())
+	}}).Status(ctx)
+	if err == nil && !own.Ready {
+		err = fmt.Errorf("its problems: %q", own.Problems)
+	}
+	return err == nil, err
 }
 
 // Command runs another command of the same binary inside the peer's namespace and returns what it printed.

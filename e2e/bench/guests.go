@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/lab"
+	"shoal/internal/guest"
 )
 
 // fewHollow is the size of the cluster that a large one is compared with.
@@ -97,7 +98,7 @@ func (s *session) openForGuests(ctx context.Context, guests int) (*lab.Lab, erro
 	if err != nil {
 		return nil, err
 	}
-	_, err = l.Peers[0].Command(ctx, "label", "namespace", metav1.NamespaceDefault, "shoal.io/guests=true")
+	_, err = l.Peers[0].Command(ctx, "label", "namespace", metav1.NamespaceDefault, guest.DefaultNamespaces)
 	return l, err
 }
 

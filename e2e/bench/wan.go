@@ -18,13 +18,10 @@ import (
 // wanLink is the link of every host. A packet crosses two links, so the round trip is 150 ms and the loss 1 % in each direction.
 var wanLink = faults.Line{Delay: 150 * time.Millisecond / 4, Loss: 0.01 / 2}
 
-// wanGuests join the five full peers.
-const wanGuests = 0
-
 // measureWAN counts what must not happen on slow, lossy links. The peers' debug logs have a line for each new leader and each gossip verdict.
 func measureWAN(ctx context.Context, s *session) ([]Row, error) {
 	injector := faults.New(faults.Config{})
-	l, err := s.openNew(ctx, lab.Config{Peers: 5, Guests: wanGuests, Equip: injector.Equip, Args: []string{"--log-level", "debug"}})
+	l, err := s.openNew(ctx, lab.Config{Peers: 5, Guests: 2, Equip: injector.Equip, Args: []string{"--log-level", "debug"}})
 	if err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ type options struct {
 	Label     string        `help:"Only specs with these labels, in ginkgo's language." default:"Conformance"`
 	Processes int           `help:"How many specs run beside each other." default:"8" placeholder:"N"`
 	Peers     int           `help:"How many peers." default:"3" placeholder:"N"`
+	Guests    int           `help:"How many guests join them. Then all pods run on guests." placeholder:"N"`
 	KillEvery time.Duration `help:"Kill one peer after another this often, and start it again." placeholder:"2m"`
 	For       time.Duration `help:"Stop after this time." default:"3h"`
 	Binary    string        `help:"The peer's executable." default:"bin/peer"`

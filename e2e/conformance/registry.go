@@ -80,7 +80,7 @@ func (r *lazyRegistry) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 // serveImages answers as one registry on all peers. A real one is needed because some specs always pull.
 func serveImages(ctx context.Context, l *lab.Lab, images *catalog) (close func() error, err error) {
 	server := &http.Server{Handler: newLazyRegistry(ctx, images)}
-	for _, peer := range l.Peers {
+	for _, peer := range l.Hosts() {
 		var listener net.Listener
 		if err := peer.Host.Do(func() (err error) {
 			listener, err = net.Listen("tcp", "127.0.0.1:5000")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"shoal/cli/lab"
+	"shoal/internal/guest"
 )
 
 // run opens a lab, lets ginkgo run the specs against it, and prints which did not pass.
@@ -39,6 +41,9 @@ func run(ctx context.Context, o *options, out io.Writer) (err error) {
 	defer func() { err = errors.Join(err, o.keepLogs(l), l.Close()) }()
 	if text, err := l.Peers[0].Command(ctx, "set", "address-pool", addressPool); err != nil {
 		return fmt.Errorf("%w: %s", err, text)
+	}
+	if err := useGuests(ctx, l); err != nil {
+		return err
 	}
 	if !o.Gateway {
 		closeImages, err := o.serve(ctx, l)
@@ -78,13 +83,23 @@ const addressPool = "192.168.77.200-192.168.77.250,fd77::c8-fd77::fa"
 // cluster has what specs look for and are skipped without: both IP versions, and three zones.
 func (o *options) cluster(out io.Writer) lab.Config {
 	config := lab.Config{
-		Peers: o.Peers, Binary: o.Binary, Progress: lab.Progress(out), Second: netip.MustParsePrefix("fd77::/64"),
+		Peers: o.Peers, Guests: o.Guests, Binary: o.Binary, Progress: lab.Progress(out), Second: netip.MustParsePrefix("fd77::/64"),
 		Equip: ownView, FounderArgs: []string{"--cluster-cidr", "10.32.0.0/12,fd32::/64", "--service-cidr", "10.96.0.0/16,fd96::/112"},
 	}
-	for n := range o.Peers {
+	for n := range o.Peers + o.Guests {
 		config.Zones = append(config.Zones, fmt.Sprintf("zone-%d", n%3+1))
 	}
 	return config
+}
+
+// useGuests sends all pods to the guests, if the lab has any. The specs pass over nodes with the taint of a control plane.
+func useGuests(ctx context.Context, l *lab.Lab) error {
+	if len(l.Guests) == 0 {
+		return nil
+	}
+	_, set := l.Peers[0].Command(ctx, "set", "guest-namespaces", guest.AllNamespaces)
+	_, taint := l.Peers[0].Command(ctx, "taint", "nodes", "--selector", "!"+guest.Label, "node-role.kubernetes.io/control-plane:NoSchedule")
+	return errors.Join(set, taint)
 }
 
 // serve makes the images of the specs and serves them to the peers.
@@ -112,7 +127,7 @@ func moveAway(l *lab.Lab) error {
 	failed := []error{
 		at(l.Outside, "address", "add", clientAddress, "dev", "lo"), at(l.Outside, "route", "replace", "192.168.77.0/24", "dev", "eth0", "src", clientAddress),
 	}
-	for _, peer := range l.Peers {
+	for _, peer := range l.Hosts() {
 		failed = append(failed, at(peer.Host, "route", "add", clientAddress, "dev", "eth0"))
 	}
 	return errors.Join(failed...)
@@ -164,7 +179,7 @@ func (o *options) ginkgo(ctx context.Context, l *lab.Lab, door *door) error {
 		args = append(args, "--skip", skip)
 	}
 	args = append(args, filepath.Join(o.Tools, "e2e.test"), "--", "--provider", "skeleton", "--kubeconfig", kubeconfig,
-		"--num-nodes", strconv.Itoa(o.Peers), "--kubectl-path", filepath.Join(o.Tools, "kubectl"), "--e2e-output-dir", l.Dir,
+		"--num-nodes", strconv.Itoa(cmp.Or(o.Guests, o.Peers)), "--kubectl-path", filepath.Join(o.Tools, "kubectl"), "--e2e-output-dir", l.Dir,
 		"--storage.testdriver", driver)
 	command := exec.CommandContext(ctx, filepath.Join(o.Tools, "ginkgo"), args...)
 	// Interrupted, it ends the specs, which then remove what they made.
@@ -181,7 +196,7 @@ func (o *options) ginkgo(ctx context.Context, l *lab.Lab, door *door) error {
 // keepLogs saves what the peers said.
 func (o *options) keepLogs(l *lab.Lab) error {
 	var failed []error
-	for _, peer := range l.Peers {
+	for _, peer := range l.Hosts() {
 		text, err := os.ReadFile(peer.Log)
 		failed = append(failed, err, os.WriteFile(filepath.Join(o.Out, peer.Name+".log"), text, 0o600))
 	}
