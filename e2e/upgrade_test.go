@@ -54,17 +54,23 @@ func upgradeFrom(t *testing.T, commit string) {
 	c := openClusterOf(t, lab.Config{Peers: 3, Binary: peerOf(t, commit)}, faults.Config{})
 	awaitShards(t, c.Peers[0], 3, 0)
 	u := &upgrade{cluster: c, whole: t, recording: recordDir(t), backup: filepath.Join(c.Dir, "backup")}
-	u.takeSteps(t, []step{
+	steps := []step{
 		{"the release has work to do", u.begin},
 		{"all hosts are upgraded", func(t *testing.T) {
 			for n := range c.Peers {
+				if n == len(c.Peers)-1 {
+					u.noGuestYet(t)
+				}
 				u.replace(t, n)
 			}
 			u.unnoticed(t, len(c.Peers))
 		}},
 		{"nobody has noticed", u.end},
-		{"the release's backup is restored", u.restore},
-	})
+	}
+	if commit == lastRelease {
+		steps = append(steps, step{"a guest joins", u.guestJoins})
+	}
+	u.takeSteps(t, append(steps, step{"the release's backup is restored", u.restore}))
 }
 
 // step is a part of an upgrade.
