@@ -31,6 +31,7 @@ var searchTerms = []struct {
 	{"OIDC", "authentication.md", true}, {"SSO", "authentication.md", false},
 	{"rotate", "key-rotation.md", true}, {"rotation", "key-rotation.md", true},
 	{"notification", "notifications.md", true},
+	{"guest", "guests.md", true}, {"worker", "guests.md", false}, {"stolen", "security.md", true},
 	{"retention", "backup-restore.md", false},
 	{"MTU", "firewall.md", true},
 	{"CrashLoopBackOff", "troubleshooting.md", false}, {"OOMKilled", "troubleshooting.md", false},
