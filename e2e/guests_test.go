@@ -235,8 +235,8 @@ func (g *guestLab) takeNoNames(t *testing.T) {
 
 func (g *guestLab) areRevoked(t *testing.T) {
 	keys, self := g.identity(t, g.Peers[0]).Cluster(), g.identity(t, g.stolen)
-	client := g.clientOf(t, g.Peers[1])
-	events, err := client.CertificatesV1().PodCertificateRequests("").Watch(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + self.Name})
+	requests := g.clientOf(t, g.Peers[1]).CertificatesV1().PodCertificateRequests("")
+	events, err := requests.Watch(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + self.Name})
 	must(t, err)
 	defer events.Stop()
 	must(t, g.stolen.KillProcess()) // whoever has the host does not cooperate
