@@ -190,9 +190,14 @@ func (g *guest) relay(ctx context.Context, clients net.Listener) error {
 
 // belong keeps the guest's identity current, and ends the guest when it was promoted or removed. The pods of a removed guest are stopped first.
 func (g *guest) belong(ctx context.Context) error {
+	keys := g.Self.Cluster().Generation
 	end := g.KeepGuest(ctx, func() {
 		g.link.EndRefused()
 		g.feeder.Reconnect()
+		if now := g.Self.Cluster().Generation; now != keys && g.running.Load() {
+			keys = now
+			g.node.RenewTokens() // a guest does not learn which key was replaced
+		}
 	})
 	switch {
 	case g.end.left.Load():

@@ -35,6 +35,14 @@ type Feeder interface {
 
 var errNoFeeder = fmt.Errorf("%w: this guest is not connected to a full peer", volumes.ErrUnreachable)
 
+// unreachable marks the error of a feeder that has no quorum, or is gone.
+func unreachable(err error) error {
+	if errors.Is(err, volumes.ErrUnreachable) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", volumes.ErrUnreachable, err)
+}
+
 // guestClient is what a guest's node has beside the API.
 type guestClient struct {
 	Feeder

@@ -110,7 +110,7 @@ func remembering[T any](l *lastRead, resource string,
 		l.mu.Unlock()
 		var last *T
 		if json.Unmarshal(text, &last) != nil {
-			return nil, err
+			return nil, unreachable(err)
 		}
 		if last == nil {
 			return nil, apierrors.NewNotFound(schema.GroupResource{Resource: resource}, name)

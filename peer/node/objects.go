@@ -88,8 +88,11 @@ func (c *client) token(ctx context.Context, namespace, account string,
 		return &answer.Status, nil
 	}
 	refused, sign := apierrors.APIStatus(nil), c.sign.Load()
-	if errors.As(err, &refused) && refused.Status().Code < http.StatusInternalServerError || sign == nil || ctx.Err() != nil {
+	switch {
+	case errors.As(err, &refused) && refused.Status().Code < http.StatusInternalServerError, ctx.Err() != nil:
 		return nil, err
+	case sign == nil:
+		return nil, unreachable(err)
 	}
 	c.log.Debug("a pod's token is signed without quorum", "error", err)
 	return (*sign)(ctx, namespace, account, spec)
