@@ -213,12 +213,14 @@ func (r *roll) observe(ctx context.Context) (upgrade.Cluster, error) {
 	return cluster, nil
 }
 
+func unasked(host upgrade.Host) bool { return host.Alive && host.Running == nil }
+
 // askHosts notes what each live host runs.
 func (r *roll) askHosts(ctx context.Context, hosts []upgrade.Host) {
 	var requests errgroup.Group
 	requests.SetLimit(32)
 	for i := range hosts {
-		if host := &hosts[i]; host.Alive {
+		if host := &hosts[i]; unasked(*host) {
 			requests.Go(func() error {
 				host.Running = r.running(ctx, host.ID)
 				return nil

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"shoal/internal/sleep"
 	"shoal/peer/ops/upgrade"
 )
 
@@ -27,7 +28,12 @@ const (
 // guestSteps asks the guests what they run. Guests stay out of the full peers' plan, so that no guest can hold up the upgrade of another host.
 func (r *roll) guestSteps(ctx context.Context) []upgrade.Step {
 	hosts := slices.Clone(r.guests)
-	r.askHosts(ctx, hosts)
+	for begun := time.Now(); ; { // a guest behind NAT needs a moment after its relay has restarted
+		r.askHosts(ctx, hosts)
+		if !slices.ContainsFunc(hosts, unasked) || time.Since(begun) > blip || sleep.For(ctx, time.Second) != nil {
+			break
+		}
+	}
 	return upgrade.Steps(hosts, r.programs)
 }
 

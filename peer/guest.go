@@ -185,7 +185,10 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 
 // relay forwards the clients of the API port or the kubelet port to the feeder.
 func (g *guest) relay(ctx context.Context, clients net.Listener) error {
-	return apirelay.Forward(ctx, clients, func(ctx context.Context) (net.Conn, error) { return g.feeder.Dial(ctx, apirelay.Service) }, g.log)
+	return apirelay.Forward(ctx, clients, func(ctx context.Context) (net.Conn, error) {
+		g.feeder.Await(ctx, 2*time.Second) // for clients that come during a restart or a change of feeder
+		return g.feeder.Dial(ctx, apirelay.Service)
+	}, g.log)
 }
 
 // belong keeps the guest's identity current, and ends the guest when it was promoted or removed. The pods of a removed guest are stopped first.

@@ -39,10 +39,12 @@ func (s *Source) Missing() error {
 	switch {
 	case s.DataDir == "":
 		return errors.New("no kubeconfig was found: create a cluster with `peer setup`, or give a kubeconfig with --kubeconfig or $KUBECONFIG")
+	case Readable(filepath.Join(s.DataDir, "identity", "guest.json")):
+		return errors.New("this peer is a guest, which has no kubeconfig: run this on a full peer, or give one with --kubeconfig or $KUBECONFIG")
 	case s.Kubeconfig() == "":
 		return ErrNoKubeconfig
 	}
-	return fmt.Errorf("%s has no kubeconfig, so no peer that serves the API has run on this data directory (a witness or a guest has none): use "+
+	return fmt.Errorf("%s has no kubeconfig, so no peer that serves the API has run on this data directory (a witness does not serve it): use "+
 		"--data-dir or --kubeconfig", s.DataDir)
 }
 

@@ -80,6 +80,18 @@ func (f *Feeder) Connected() bool {
 	return id != ""
 }
 
+// Await waits for a feeder, at most for timeout.
+func (f *Feeder) Await(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for id, changed := f.current(); id == "" && ctx.Err() == nil; id, changed = f.current() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
 // Dial connects to a service of the feeder.
 func (f *Feeder) Dial(ctx context.Context, service string) (net.Conn, error) {
 	return f.dial(ctx, f.conns, func(ctx context.Context, id string) (net.Conn, error) { return f.link.Dial(ctx, id, service) })
