@@ -52,6 +52,7 @@ func TestGuests(t *testing.T) {
 		{"CarryNothingOfOthers", g.carryNothingOfOthers},
 		{"ProvisionOnlyTheirClaims", g.provisionOnlyTheirClaims},
 		{"OutliveAllFullPeers", g.outliveAllFullPeers},
+		{"RunAtBranchSites", g.runAtBranchSites},
 		{"TakeNoNames", g.takeNoNames},
 		{"FloodOnlyThemselves", g.floodOnlyThemselves},
 		{"AreRevokedWithoutNewKeys", g.areRevoked},

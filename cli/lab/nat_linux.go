@@ -24,6 +24,9 @@ func (l *Lab) AddPeerBehindNAT() (*Peer, error) {
 	return l.addPeer(l.underlay.plugBehindNAT)
 }
 
+// AddGuestBehindNAT is AddPeerBehindNAT for a host that will join with a guest token.
+func (l *Lab) AddGuestBehindNAT() (*Peer, error) { return l.addHost(&l.Guests, "guest", l.underlay.plugBehindNAT) }
+
 // AddPeerWithRoutersAddress is AddPeer for a host that others reach at its router's address, which leads everything to it, as public addresses
 // of clouds do. The address is the peer's to advertise.
 func (l *Lab) AddPeerWithRoutersAddress() (peer *Peer, advertise string, err error) {
