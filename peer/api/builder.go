@@ -123,6 +123,7 @@ func newBuilder(ctx context.Context, s *Server) (*builder, error) {
 	b.informers = informing.Typed{
 		SharedInformerFactory: informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(sources.Trim)),
 	}
+	sources.ProvideNodes(b.informers, s.config.Host, s.config.Logger)
 	s.guests = guestauth.New(s.config.Host, s.directory, client, b.informers)
 	if b.options, err = newOptions(ctx, b.config, client, b.admissionTimes, s.guests); err != nil {
 		return nil, err

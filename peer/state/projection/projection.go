@@ -1,4 +1,4 @@
-// Package projection reduces API objects to what every host's data plane reads. It is pure.
+// Package projection reduces API objects to the parts that every host reads. It is pure.
 //
 // A projection is applied where the object is stored, so that other peers receive neither the rest of the object nor its changes. A peer with a
 // replica applies the same projection after decoding, so the data plane sees the same objects on every peer and on guests.
@@ -45,19 +45,22 @@ func define[T message](name, apiVersion, kind string, trim func(T) T) Projection
 	}}
 }
 
-// The projections. Trusted peers use the first three; the others keep from guests what guests have no use for.
+// The projections. Trusted peers use the first four; the others keep from guests what guests have no use for.
 var (
-	Node      = define("node.1", "v1", "Node", trimNode)
-	Slice     = define("slice.1", "discovery.k8s.io/v1", "EndpointSlice", trimSlice)
-	Pod       = define("pod.1", "v1", "Pod", trimPod)
-	Service   = define("service.1", "v1", "Service", trimService)
-	Namespace = define("namespace.1", "v1", "Namespace", trimNamespace)
-	Policy    = define("policy.1", "networking.k8s.io/v1", "NetworkPolicy", trimPolicy)
+	Node         = define("node.1", "v1", "Node", trimNode)
+	AdmittedNode = define("admitted-node.1", "v1", "Node", trimAdmittedNode)
+	Slice        = define("slice.1", "discovery.k8s.io/v1", "EndpointSlice", trimSlice)
+	Pod          = define("pod.1", "v1", "Pod", trimPod)
+	Service      = define("service.1", "v1", "Service", trimService)
+	Namespace    = define("namespace.1", "v1", "Namespace", trimNamespace)
+	Policy       = define("policy.1", "networking.k8s.io/v1", "NetworkPolicy", trimPolicy)
 )
 
 // ForStore is consensus.Config.Projections.
 func ForStore() map[string]consensus.Projection {
-	return map[string]consensus.Projection{Node.name: Node.Project, Slice.name: Slice.Project, Pod.name: Pod.Project}
+	return map[string]consensus.Projection{
+		Node.name: Node.Project, AdmittedNode.name: AdmittedNode.Project, Slice.name: Slice.Project, Pod.name: Pod.Project,
+	}
 }
 
 // Filter is the filter of a feed that delivers projected objects.
@@ -124,6 +127,14 @@ func trimNode(node *corev1.Node) *corev1.Node {
 	if (&placement.Node{Object: node}).Lost() {
 		trimmed.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
 	}
+	return trimmed
+}
+
+// trimAdmittedNode is for the API's admission plugins. It drops what changes often and no plugin reads.
+func trimAdmittedNode(node *corev1.Node) *corev1.Node {
+	trimmed := &corev1.Node{ObjectMeta: node.ObjectMeta, Spec: node.Spec, Status: node.Status}
+	trimmed.ResourceVersion, trimmed.ManagedFields = "", nil
+	trimmed.Status.Images, trimmed.Status.Conditions, trimmed.Status.VolumesInUse = nil, nil, nil
 	return trimmed
 }
 
