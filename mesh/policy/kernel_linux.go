@@ -113,7 +113,7 @@ func (k *kernelRuleset) Replace(_ context.Context, node Node, want Elements) err
 	k.conn.AddTable(k.table)
 	k.conn.DelTable(k.table)
 	k.conn.AddTable(k.table)
-	sets := append([]*nftables.Set{k.self, k.open, k.groups, k.guests}, slices.Concat(k.classes[:], k.ports[:], k.spans[:], k.ranges[:], k.closed[:])...)
+	sets := slices.Concat([]*nftables.Set{k.self, k.open, k.groups, k.guests}, k.classes[:], k.ports[:], k.spans[:], k.ranges[:], k.closed[:])
 	for _, s := range sets {
 		if err := k.conn.AddSet(s, nil); err != nil {
 			return fmt.Errorf("add set %s: %w", s.Name, err)
@@ -183,7 +183,8 @@ func (k *kernelRuleset) addRules(node Node) {
 	k.addRule(forward, nft.CtBits(expr.CtKeySTATE, expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), verdict(expr.VerdictAccept, ""))
 	f := k.family
 	k.addRule(forward, k.fromNode(node), f.Load(regNumbers, f.Source),
-		[]expr.Any{&expr.Lookup{SourceRegister: regNumbers, SetID: k.guests.ID, SetName: k.guests.Name, Invert: true}}, verdict(expr.VerdictAccept, ""))
+		[]expr.Any{&expr.Lookup{SourceRegister: regNumbers, SetID: k.guests.ID, SetName: k.guests.Name, Invert: true}},
+		verdict(expr.VerdictAccept, ""))
 	k.addRule(forward, f.Load(regNumbers, f.Source), f.Load(regNumbers+f.Bytes/4, f.Destination),
 		[]expr.Any{&expr.Lookup{SourceRegister: regNumbers, SetID: k.self.ID, SetName: k.self.Name}}, verdict(expr.VerdictAccept, ""))
 	k.addRule(forward, f.Load(regNumbers, f.Destination), dialled(regNumbers+f.Bytes/4),

@@ -16,12 +16,17 @@ func (d *DataPlane) recheckSilent(ctx context.Context) {
 	}
 }
 
-// syncSilent keeps this node's connections away from nodes that gossip has given up, and lost guests. Nobody is asked for it: on both sides of a network that has come
-// apart, Services go on with the endpoints that are left there. The leaders say the same later, where there is a majority.
+// syncSilent keeps this node's connections away from nodes that gossip has given up, and from lost guests. Nobody is asked for it: on both
+// sides of a partition, Services go on with the endpoints that are left there. The leaders say the same later, where there is a quorum.
 // It reports whether it has to run again even if no member changes.
 func (d *DataPlane) syncSilent(ctx context.Context) (again bool) {
 	members := d.Members.Members()
 	silent, waited := silentNodes(members, restartingOf(ctx, members, d.Records.Restarting))
+	for _, m := range members {
+		if _, known := d.nodes[m.Name]; m.Guest && !known {
+			delete(silent, m.Name) // it is joining, and has no endpoint
+		}
+	}
 	if waited {
 		time.AfterFunc(retryAfter, d.queue.Wake) // the announcement ends by itself
 	}

@@ -169,7 +169,8 @@ func trimPod(pod *corev1.Pod) *corev1.Pod {
 
 // trimService drops the annotations of other tools, in which users keep credentials for load balancers.
 func trimService(service *corev1.Service) *corev1.Service {
-	trimmed := &corev1.Service{ObjectMeta: identity(service), Spec: service.Spec, Status: corev1.ServiceStatus{LoadBalancer: service.Status.LoadBalancer}}
+	trimmed := &corev1.Service{ObjectMeta: identity(service), Spec: service.Spec}
+	trimmed.Status.LoadBalancer = service.Status.LoadBalancer
 	trimmed.UID, trimmed.CreationTimestamp, trimmed.Labels = service.UID, service.CreationTimestamp, service.Labels
 	var own []string
 	for key := range service.Annotations {

@@ -3,6 +3,7 @@ package stream
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -25,8 +26,8 @@ const (
 	minPause, maxPause = 250 * time.Millisecond, 4 * time.Second
 	// cutOffAfter is how long a guest has no feeder before it takes the nodes of other zones for unreachable.
 	cutOffAfter = 5 * time.Second
-	// rebalanceEvery is about how often a guest checks whether its preferred feeder is back.
-	rebalanceEvery = 2 * time.Minute
+	// failedFor is how long a feeder that has failed is tried last.
+	failedFor = 10 * time.Minute
 )
 
 // ClientConfig is what a guest's end of the stream needs.
@@ -80,33 +81,31 @@ func (c *Client) Run(ctx context.Context) error {
 	defer c.stopCutOff()
 
 	failed := map[string]time.Time{}
+	var better move
 	for silence, pause, warned := minSilence, minPause, false; ; {
-		feeder, begun := c.choose(failed), time.Now()
-		accepted, err := c.follow(ctx, feeder, silence, pause)
+		feeder, begun := cmp.Or(better.to, c.choose(failed)), time.Now()
+		accepted, err := c.follow(ctx, feeder, silence)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if err != errRebalance {
-			failed[feeder] = time.Now()
-		}
-		if accepted && time.Since(begun) > stableAfter {
-			silence, pause = minSilence, minPause
-		} else {
-			pause = min(2*pause, maxPause)
-			if isTimeout(err) {
-				silence = min(2*silence, maxSilence)
-			}
-		}
-		if accepted && err != errIsolated {
-			pause = minPause
-		}
 		switch {
 		case accepted:
+			pause = minPause
 			c.config.Log.Info("left a feeder", "feeder", feeder, "reason", err)
 		case !warned:
 			c.config.Log.Warn("cannot reach a feeder; pods, DNS and rules stay as they are while other peers are tried", "error", err)
+		default:
+			pause = min(2*pause, maxPause)
 		}
-		if warned = !accepted; sleep.For(ctx, rand.N(pause)) != nil {
+		if warned, better = !accepted, (move{}); errors.As(err, &better) {
+			continue
+		}
+		if failed[feeder] = time.Now(); accepted && time.Since(begun) > stableAfter {
+			silence = minSilence
+		} else if isTimeout(err) {
+			silence = min(2*silence, maxSilence)
+		}
+		if sleep.For(ctx, rand.N(pause)) != nil {
 			return nil
 		}
 	}
@@ -116,7 +115,7 @@ func (c *Client) Run(ctx context.Context) error {
 func (c *Client) choose(failed map[string]time.Time) string {
 	candidates := c.config.Known()
 	for id, at := range failed {
-		if time.Since(at) > rebalanceEvery/2 {
+		if time.Since(at) > failedFor {
 			delete(failed, id)
 		}
 	}

@@ -203,8 +203,9 @@ func (c *cluster) put(shard uint64, key string, object any) store.Revision {
 func (c *cluster) putPod(namespace, name, node string, change func(*corev1.Pod)) store.Revision {
 	c.t.Helper()
 	pod := &corev1.Pod{
-		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID(name)},
-		Spec: corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Env: []corev1.EnvVar{{Name: "PASSWORD", Value: "password-of-" + name}}}}},
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID(name)},
+		Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Args: []string{"password-of-" + name}}}},
 	}
 	if change != nil {
 		change(pod)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
 	"strings"
@@ -14,11 +13,7 @@ import (
 	"time"
 )
 
-var (
-	errNoFeeder  = errors.New("this guest knows no trusted peer")
-	errIsolated  = errors.New("the feeder reaches no quorum")
-	errRebalance = errors.New("a better feeder is available")
-)
+var errNoFeeder = errors.New("this guest knows no trusted peer")
 
 // connection is a guest's connection to one feeder.
 type connection struct {
@@ -26,6 +21,8 @@ type connection struct {
 	ended  <-chan struct{}
 	calls  chan request
 	wake   chan struct{} // there is a new topic
+	// isolated receives the heartbeats of a feeder without quorum.
+	isolated chan struct{}
 
 	// The client's lock guards these.
 	lastID  uint64
@@ -37,7 +34,7 @@ func isTimeout(err error) bool {
 }
 
 // follow receives from one feeder until that fails. accepted says that the feeder has sent something.
-func (c *Client) follow(ctx context.Context, feeder string, silence, pause time.Duration) (accepted bool, err error) {
+func (c *Client) follow(ctx context.Context, feeder string, silence time.Duration) (accepted bool, err error) {
 	if feeder == "" {
 		return false, errNoFeeder
 	}
@@ -48,51 +45,40 @@ func (c *Client) follow(ctx context.Context, feeder string, silence, pause time.
 		return false, err
 	}
 	ctx, end := context.WithCancelCause(ctx)
-	var writing sync.WaitGroup
-	defer writing.Wait()
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
 	context.AfterFunc(ctx, func() { abort(socket) })
-	conn := &connection{feeder: feeder, ended: ctx.Done(), calls: make(chan request), wake: make(chan struct{}, 1), waiting: map[uint64]chan<- string{}}
+	conn := &connection{
+		feeder: feeder, ended: ctx.Done(), calls: make(chan request), wake: make(chan struct{}, 1), isolated: make(chan struct{}),
+		waiting: map[uint64]chan<- string{},
+	}
 	r := bufio.NewReader(patientReader{socket, silence})
 	if _, err = r.Peek(1); err == nil {
 		accepted = true
 		c.setConnection(conn)
 		defer c.setConnection(nil)
 		c.config.Log.Info("attached to a feeder", "feeder", feeder)
-		writing.Go(func() { end(c.write(conn, socket)) })
-		// When no feeder has quorum, the pause has grown, and guests move seldom.
-		err = c.read(conn, r, (pause-minPause)*8)
+		tasks.Go(func() { end(c.write(conn, socket)) })
+		tasks.Go(func() { end(c.seek(ctx, conn)) })
+		err = c.read(conn, r)
 	}
 	end(fmt.Errorf("feeder %s: %w", feeder, err))
-	if err == errIsolated || err == errRebalance {
-		return accepted, err
-	}
 	return accepted, context.Cause(ctx)
 }
 
-// read stays with an isolated feeder for the time of hold.
-func (c *Client) read(conn *connection, r *bufio.Reader, hold time.Duration) error {
-	begun := time.Now()
-	rebalanceAt := begun.Add(rebalanceEvery/2 + rand.N(rebalanceEvery))
+func (c *Client) read(conn *connection, r *bufio.Reader) error {
 	for {
 		next, size, err := readResponse(r)
-		if err != nil {
+		switch {
+		case err != nil:
 			return err
-		}
-		if next.Update != nil || next.ID != 0 {
+		case next.Isolated:
+			poke(conn.isolated)
+		case next.Update != nil || next.ID != 0:
 			c.received.Add(int64(size))
 			if err := c.receive(conn, next); err != nil {
 				return err
 			}
-			continue
-		}
-		if next.Isolated && time.Since(begun) > hold && c.choose(map[string]time.Time{conn.feeder: time.Now()}) != conn.feeder {
-			return errIsolated
-		}
-		if time.Now().After(rebalanceAt) {
-			if best := c.choose(nil); best != conn.feeder && best != "" {
-				return errRebalance
-			}
-			rebalanceAt = time.Now().Add(rebalanceEvery)
 		}
 	}
 }

@@ -119,7 +119,8 @@ func TestStreamContent(t *testing.T) {
 		node("pi-10", "their-image")
 		c.put(0, feed.Nodes+"broken", "not a Node")
 		found := read(t, guest, 0, nodes)
-		if keysOf(found) != "[pi-1 pi-10]" || !bytes.Contains(found["pi-1"].Value, []byte("image")) || bytes.Contains(found["pi-10"].Value, []byte("image")) {
+		if keysOf(found) != "[pi-1 pi-10]" || !bytes.Contains(found["pi-1"].Value, []byte("image")) ||
+			bytes.Contains(found["pi-10"].Value, []byte("image")) {
 			t.Errorf("the guest has %q", found)
 		}
 		if n := cost(0, nodes, func() { node("pi-10", "another-image") }); n != 0 {
@@ -252,7 +253,7 @@ func TestStreamNeverGoesBack(t *testing.T) {
 	guest, _ := machine.start(t, "")
 	read(t, guest, 1, allPods)
 
-	machine.knows(stale)
+	machine.knows(stale, first)
 	first.stop()
 	eventually(t, "the guest is at the stale feeder", func() bool { return feederOf(guest) == stale.id })
 	polling.Throughout(t, 10*time.Millisecond, time.Second, "the guest keeps its pods", func() error {
@@ -263,6 +264,9 @@ func TestStreamNeverGoesBack(t *testing.T) {
 	})
 	if _, err := neighbour.List(t.Context(), 1, allPods, consensus.Linearizable); err == nil {
 		t.Error("a barrier passes without quorum")
+	}
+	if feederOf(guest) != stale.id {
+		t.Error("the guest has left the only feeder that it reaches")
 	}
 	machine.knows(stale, last)
 	eventually(t, "the guest leaves the isolated feeder", func() bool { return feederOf(guest) == last.id })

@@ -122,7 +122,8 @@ func TestUpdateSpansFrames(t *testing.T) {
 
 func TestFeederRank(t *testing.T) {
 	roster := map[string]membership.Member{
-		"far": {Status: membership.Alive, Tags: membership.Tags{Zone: "west"}}, "down": {Status: membership.Failed, Tags: membership.Tags{Zone: "east"}},
+		"far":     {Status: membership.Alive, Tags: membership.Tags{Zone: "west"}},
+		"down":    {Status: membership.Failed, Tags: membership.Tags{Zone: "east"}},
 		"witness": {Status: membership.Alive, Tags: membership.Tags{Zone: "east", Witness: true}}, "removed": {Removed: true},
 	}
 	for _, id := range []string{"a", "b", "c"} {
