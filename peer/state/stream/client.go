@@ -26,8 +26,6 @@ const (
 	minPause, maxPause = 250 * time.Millisecond, 4 * time.Second
 	// cutOffAfter is how long a guest has no feeder before it takes the nodes of other zones for unreachable.
 	cutOffAfter = 5 * time.Second
-	// failedFor is how long a feeder that has failed is tried last.
-	failedFor = 10 * time.Minute
 )
 
 // ClientConfig is what a guest's end of the stream needs.
@@ -91,6 +89,7 @@ func (c *Client) Run(ctx context.Context) error {
 		switch {
 		case accepted:
 			pause = minPause
+			clear(failed)
 			c.config.Log.Info("left a feeder", "feeder", feeder, "reason", err)
 		case !warned:
 			c.config.Log.Warn("cannot reach a feeder; pods, DNS and rules stay as they are while other peers are tried", "error", err)
@@ -113,19 +112,13 @@ func (c *Client) Run(ctx context.Context) error {
 
 // choose returns the best feeder, "" if none is known. failed says when each feeder last failed.
 func (c *Client) choose(failed map[string]time.Time) string {
-	candidates := c.config.Known()
-	for id, at := range failed {
-		if time.Since(at) > failedFor {
-			delete(failed, id)
-		}
-	}
-	if order := rank(c.config.PeerID, c.config.Zone, candidates, c.members.Member, failed); len(order) > 0 {
+	if order := rank(c.config.PeerID, c.config.Zone, c.config.Known(), c.members.Member, failed); len(order) > 0 {
 		return order[0]
 	}
 	return ""
 }
 
-// rank sorts feeders: first those that have not failed lately, and of these the live ones, those in the guest's zone, and those that are not behind a
+// rank sorts feeders: first those whose last failure is oldest, and of these the live ones, those in the guest's zone, and those that are not behind a
 // NAT. Ties go by rendezvous hash, which spreads guests evenly and moves only those of a feeder that fails. PURE.
 func rank(self, zone string, candidates []string, roster func(string) (membership.Member, bool), failed map[string]time.Time) []string {
 	penalty := func(id string) (sum int) {
