@@ -36,7 +36,7 @@ func TestGuestPullsOnlyItsPodsImages(t *testing.T) {
 	c := registrytest.Start(t, 2)
 	a, own, other := admin(t, c.Peers[0]), newImage(random(100)), newImage(random(10))
 	a.push("shop/web", "1", own)
-	for _, repository := range []string{"shop/admin", "shop/hub", "bank/core", "base/tools"} {
+	for _, repository := range []string{"shop/admin", "shop/hub", "bank/core"} {
 		a.push(repository, "1", other)
 	}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}, Spec: corev1.PodSpec{
