@@ -111,12 +111,11 @@ func (r *Records) PeerName(peerID string) string {
 	return record.Name
 }
 
-// RemovePeer forgets a trusted peer or a guest: its record, its name and its pod range. Its key is refused from then on. If the name is no longer the
-// peer's, the peer was removed before, and nothing is written.
+// RemovePeer forgets a trusted peer or a guest: its record, its name and its pod range. Its key is refused from then on. Removing it again
+// changes nothing, so it spares the next owner of the name.
 func (r *Records) RemovePeer(ctx context.Context, peerID, name string) error {
 	for {
-		owner, _, err := r.get(ctx, nameKeys+name, consensus.Linearizable)
-		if err != nil || string(owner.Value) != peerID {
+		if _, removed, err := r.get(ctx, revokedKeys+peerID, consensus.Linearizable); err != nil || removed {
 			return err
 		}
 		ops, err := r.removal(ctx, peerID, name, "")
@@ -124,7 +123,7 @@ func (r *Records) RemovePeer(ctx context.Context, peerID, name string) error {
 			return err
 		}
 		result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
-			Conditions: []store.Condition{{Key: nameKeys + name, Revision: owner.Mod}}, Ops: ops,
+			Conditions: []store.Condition{{Key: revokedKeys + peerID}}, Ops: ops,
 		})
 		if err != nil || result.OK {
 			return err
