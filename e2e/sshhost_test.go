@@ -12,7 +12,7 @@ import (
 	"shoal/cli/lab"
 )
 
-// sshHost is a machine with this machine's OpenSSH server.
+// sshHost is a machine with Debian's OpenSSH server.
 type sshHost struct {
 	*machine
 	name string
@@ -39,7 +39,9 @@ func newSSHHost(t *testing.T, l *lab.Lab, n int, name, authorizedKey string) *ss
 		must(t, os.MkdirAll(filepath.Dir(filepath.Join(h.root, file)), 0o755))
 		must(t, os.WriteFile(filepath.Join(h.root, file), []byte(text), 0o755))
 	}
-	must(t, run(h.root, "bash", "-ec", installSSHD))
+	repository, err := filepath.Abs("..")
+	must(t, err)
+	must(t, run(h.root, "bash", "-ec", installSSHD, "install", repository))
 	h.powerOn(t)
 	if n == 1 {
 		h.does(t, "mount -t tmpfs -o noexec tmpfs /tmp")
@@ -48,10 +50,12 @@ func newSSHHost(t *testing.T, l *lab.Lab, n int, name, authorizedKey string) *ss
 	return h
 }
 
-// installSSHD copies the server into the current directory. Newer versions of OpenSSH have split it into several binaries.
+// installSSHD copies the server into the current directory; its argument is the repository. Newer versions of OpenSSH have several binaries.
 const installSSHD = `shopt -s nullglob
-for program in /usr/sbin/sshd /usr/lib/openssh/sshd-*; do
-    for file in "$program" $(ldd "$program" | grep -o '/[^ ]*'); do mkdir -p ".$(dirname "$file")"; cp -L "$file" ".$file"; done
+bash "$1/hack/sshd.sh"
+for program in "$1"/.tools/sshd/usr/{sbin/sshd,lib/openssh/sshd-*}; do
+    install -D "$program" "./${program#*/.tools/sshd/}"
+    for file in $(ldd "$program" | grep -o '/[^ ]*'); do install -D "$file" ".$file"; done
 done
 echo 'sshd:x:100:65534::/run/sshd:/bin/false' >>etc/passwd
 ssh-keygen -q -t ed25519 -N '' -f etc/ssh/key`

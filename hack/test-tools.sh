@@ -11,6 +11,7 @@ fi
 bash hack/npm.sh >/dev/null
 bash hack/npm.sh oidc >/dev/null
 bash hack/registry-tools.sh crane conformance >/dev/null
+bash hack/sshd.sh
 # No timeout: with a cold build cache these builds take longer than the ten minutes after which `go test` kills a test binary.
 go test -vet=off -count=1 -timeout 0 -run '^$' ./e2e -build-releases # its TestMain builds the peer, kubectl and the test workloads
 go test -vet=off -count=1 -timeout 0 -run '^TestBuild$' ./internal/s3server

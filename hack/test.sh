@@ -18,7 +18,7 @@ needs=(
     nginx-light                         # the oracle for the order of Ingress paths
     skopeo                              # the registry
     dnsmasq-base tinyproxy-bin          # stub domains, HTTP proxy
-    openssh-server openssh-client buildah redis-tools # peer setup and peer up
+    openssh-client buildah redis-tools  # peer setup and peer up
 )
 echo "test: needs these Debian packages, and installs those that are missing: ${needs[*]}"
 bash hack/setup.sh "${needs[@]}"
