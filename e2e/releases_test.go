@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	releaseclient "shoal/cli/client/releases"
 	"shoal/internal/polling"
 	"shoal/peer/ops/release/releaseapi"
+	"shoal/peer/volume/reclaim"
 )
 
 // TestReleasesAndUndo covers what needs nodes and leaders. Package e2e/releases covers the API.
@@ -189,9 +191,35 @@ func deletedNamespaceReturns(t *testing.T, c *cluster) {
 	c.readyPods(t, soon, ns, "app=web", 1)
 	wants(t, c.says(t, "releases", "-n", ns), "Good")
 
+	deleteKeptVolumes(t, c)
+
 	c.kubectl(t, "-n", ns, "delete", "pod/local", "pvc/local", "pod/replicated", "pvc/replicated")
 	c.says(t, "set", "keep-deleted", "off")
 	c.kubectl(t, "wait", "pv/"+volumes["local"], "pv/"+volumes["replicated"], "--for=delete", "--timeout=90s")
+}
+
+// deleteKeptVolumes deletes the objects of two kept local volumes. Only the one with the policy Delete loses its directory.
+func deleteKeptVolumes(t *testing.T, c *cluster) {
+	ns := c.namespace(t, "kept-volumes")
+	for _, policy := range []string{"Delete", "Retain"} {
+		name := strings.ToLower(policy)
+		c.apply(t, ns, replicatedClaim(name, "local", "16Mi", "")+holder(name, ""))
+		c.in(t, ns, name, "echo rows >/data/table")
+		volume := c.kubectl(t, "-n", ns, "get", "pvc", name, "-o", "jsonpath={.spec.volumeName}")
+		directory := c.kubectl(t, "get", "pv", volume, "-o", "jsonpath={.spec.local.path}")
+		c.kubectl(t, "-n", ns, "delete", "pod/"+name, "pvc/"+name)
+		polling.Until(t, often, soon, "the node holds the volume", func(ctx context.Context) error {
+			if pv, err := c.client.CoreV1().PersistentVolumes().Get(ctx, volume, metav1.GetOptions{}); err != nil || !reclaim.Held(pv) {
+				return errors.Join(err, errNotYet)
+			}
+			return nil
+		})
+		c.kubectl(t, "patch", "pv", volume, "-p", fmt.Sprintf(`{"spec":{"persistentVolumeReclaimPolicy":%q}}`, policy))
+		c.kubectl(t, "delete", "pv", volume, "--timeout=60s")
+		if _, err := os.Stat(directory); errors.Is(err, os.ErrNotExist) != (policy == "Delete") {
+			t.Errorf("the directory of a deleted volume with the policy %s: %v", policy, err)
+		}
+	}
 }
 
 func killedPeerLeavesAllOrNone(t *testing.T, c *cluster) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -151,13 +152,15 @@ func awaitBound(ctx context.Context, client *kubernetes.Clientset, claim *corev1
 	}
 }
 
-// Run deletes released volumes until ctx ends. Only those whose directories are here are looked at.
+// Run deletes released volumes until ctx ends. Only those whose directories are here, or that a finalizer holds, are looked at.
 func (p *provisioner) Run(ctx context.Context) error {
 	released := feed.NewQueue()
 	f := &feed.Feed{
 		Host: p.host, Shard: consensus.MetaShard, Prefix: feed.Volumes, Log: p.log,
-		Filter: feed.Filter{Key: func(key string) bool { return p.local.Has(strings.TrimPrefix(key, feed.Volumes)) }},
-		Apply:  released.From(consensus.MetaShard, feed.Volumes),
+		Filter: feed.Filter{Value: func(key string, value []byte) bool {
+			return bytes.Contains(value, []byte(reclaim.Finalizer)) || p.local.Has(strings.TrimPrefix(key, feed.Volumes))
+		}},
+		Apply: released.From(consensus.MetaShard, feed.Volumes),
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- f.Run(ctx) }()
@@ -171,16 +174,16 @@ func (p *provisioner) Run(ctx context.Context) error {
 		}
 		for _, c := range released.Take() {
 			volume, ok := c.Object.(*corev1.PersistentVolume)
-			if ok && !c.Gone && volume.Annotations[provisionedBy] == Provisioner && reclaim.Released(volume) {
+			if ok && !c.Gone && p.reclaims(volume) {
 				doomed[volume.Name] = volume
 			} else if ok {
 				delete(doomed, volume.Name)
 			}
 		}
 		for name, volume := range doomed {
-			if deleted, err := p.delete(ctx, volume); deleted {
+			if done, err := p.reclaim(ctx, volume); done {
 				delete(doomed, name)
-			} else if err != nil && ctx.Err() == nil && !errors.Is(err, errNoFeeder) {
+			} else if err != nil && ctx.Err() == nil && !errors.Is(err, errNoFeeder) && !apierrors.IsConflict(err) {
 				p.log.Warn("a released volume could not be deleted, trying again", "volume", name, "error", err)
 			}
 		}
@@ -190,8 +193,15 @@ func (p *provisioner) Run(ctx context.Context) error {
 // volumeRetry is how soon a deletion that failed is tried again, and how often kept volumes are checked.
 const volumeRetry = 15 * time.Second
 
-// delete removes the directory of a released volume, and then its object. It reports false if the volume is kept or wanted again.
-func (p *provisioner) delete(ctx context.Context, volume *corev1.PersistentVolume) (bool, error) {
+// reclaims reports whether a volume needs a step of this node. The finalizer outlasts the directory for a moment.
+func (p *provisioner) reclaims(volume *corev1.PersistentVolume) bool {
+	held := reclaim.Held(volume)
+	return volume.Annotations[provisionedBy] == Provisioner && (held || reclaim.Released(volume)) &&
+		(p.local.Has(volume.Name) || held && reclaim.NodeOf(volume) == p.node)
+}
+
+// reclaim keeps or deletes a released volume. It reports false if the volume has to be looked at again.
+func (p *provisioner) reclaim(ctx context.Context, volume *corev1.PersistentVolume) (bool, error) {
 	client, err := p.client.api()
 	if err != nil {
 		return false, err
@@ -203,20 +213,13 @@ func (p *provisioner) delete(ctx context.Context, volume *corev1.PersistentVolum
 	if err != nil {
 		return false, err
 	}
-	if reclaim.Kept(volume, keep, p.now()) {
-		if node, err := p.client.node(ctx, p.node); err != nil || reclaim.Kept(volume, keep, p.now(), node) {
+	kept := reclaim.Kept(volume, keep, p.now())
+	if kept {
+		node, err := p.client.node(ctx, p.node)
+		if err != nil {
 			return false, err
 		}
+		kept = reclaim.Kept(volume, keep, p.now(), node)
 	}
-	if confirmed, err := reclaim.Confirm(ctx, client, volume); !confirmed {
-		return false, err
-	}
-	if err := p.local.Remove(volume.Name); err != nil {
-		return false, err
-	}
-	err = client.CoreV1().PersistentVolumes().Delete(ctx, volume.Name, *metav1.NewPreconditionDeleteOptions(string(volume.UID)))
-	if apierrors.IsNotFound(err) {
-		return true, nil
-	}
-	return err == nil, err
+	return reclaim.Local(ctx, client, volume, kept, p.local.Remove)
 }

@@ -104,7 +104,7 @@ func (k *Controller) notice(object any) {
 	case *corev1.PersistentVolumeClaim:
 		concerns = o.Annotations[volume.AnnStorageProvisioner] == replvol.Driver || k.Volumes.Get(o.Spec.VolumeName) != nil
 	case *corev1.PersistentVolume:
-		concerns = isOurs(o)
+		concerns = isOurs(o) || awaitsNode(o)
 	case *corev1.Pod:
 		concerns = concerns && len(claimsOf(o)) > 0
 	case *storagev1.VolumeAttributesClass:
@@ -195,6 +195,7 @@ func (k *Controller) pass(ctx context.Context) (waiting bool, err error) {
 			p.byHandle[pv.Spec.CSI.VolumeHandle] = pv
 		}
 	}
+	failed := []error{p.freeOrphans(ctx, volumes)}
 	var wanting []*corev1.PersistentVolumeClaim
 	claims, _ := k.claims.List(labels.Everything())
 	for _, claim := range claims {
@@ -203,12 +204,11 @@ func (k *Controller) pass(ctx context.Context) (waiting bool, err error) {
 		}
 	}
 	if k.busy.Store(len(wanting)+len(p.byHandle)+len(k.Volumes.All()) > 0 || k.hasSnapshots()); !k.busy.Load() {
-		return false, nil
+		return false, errors.Join(failed...)
 	}
 	if err := p.findHosts(ctx); err != nil {
 		return true, err
 	}
-	var failed []error
 	for _, claim := range wanting {
 		failed = append(failed, p.provision(ctx, claim))
 	}

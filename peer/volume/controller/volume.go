@@ -149,6 +149,26 @@ func (p *pass) kept(ctx context.Context, pv *corev1.PersistentVolume) (bool, err
 	return kept, nil
 }
 
+// awaitsNode reports whether a deleted local volume waits for its node to remove the directory.
+func awaitsNode(pv *corev1.PersistentVolume) bool {
+	return pv.DeletionTimestamp != nil && reclaim.Held(pv)
+}
+
+// freeOrphans completes the deletion of kept local volumes whose node was deleted.
+func (p *pass) freeOrphans(ctx context.Context, volumes []*corev1.PersistentVolume) (err error) {
+	for _, pv := range volumes {
+		if !awaitsNode(pv) {
+			continue
+		}
+		if _, missing := p.nodes.Get(reclaim.NodeOf(pv)); missing != nil {
+			err = errors.Join(err, reclaim.SetHeld(ctx, p.Client, pv, false))
+		} else {
+			p.keeping = true
+		}
+	}
+	return err
+}
+
 func ignoreGone(err error) error {
 	if apierrors.IsNotFound(err) {
 		return nil

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"shoal/internal/sleep"
+	"shoal/peer/volume/reclaim"
 	"shoal/runtime/filetree"
 )
 
@@ -239,7 +240,7 @@ func (m Migrator) rollBack(ctx context.Context, j *journal) error {
 		cancel()
 	}
 	return ignoreNotFound(m.updateTarget(ctx, j, j.Phase, func(pv *corev1.PersistentVolume) {
-		pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: j.Claim.Namespace, Name: j.Claim.Name, UID: "discarded"}
+		pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: j.Claim.Namespace, Name: j.Claim.Name, UID: reclaim.Discarded}
 		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
 		removeJournal(pv)
 	}))

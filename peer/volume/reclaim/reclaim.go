@@ -17,9 +17,15 @@ import (
 // The phase alone does not tell: the binder updates the phase a moment after the spec. A volume whose claimRef or claim UID was just cleared, to
 // bind the volume again, still has the phase Released.
 func Released(pv *corev1.PersistentVolume) bool {
-	return pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete && pv.Status.Phase == corev1.VolumeReleased &&
-		pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
+	return deletesWithClaim(pv) && pv.Status.Phase == corev1.VolumeReleased
 }
+
+func deletesWithClaim(pv *corev1.PersistentVolume) bool {
+	return pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
+}
+
+// Discarded is the claim UID of a volume that no claim ever had, such as the target of an aborted migration. Such a volume is not kept.
+const Discarded = "discarded"
 
 // Kept reports whether a released volume still waits for `peer undo`. keep is the setting keep-deleted, and nodes are those that store the volume.
 // The wait ends early if one of them has disk pressure, or if the volume's object is deleted by hand.
@@ -28,7 +34,7 @@ func Kept(pv *corev1.PersistentVolume, keep time.Duration, now time.Time, nodes 
 	if keep <= 0 || released == nil || pv.DeletionTimestamp != nil || slices.ContainsFunc(nodes, hasDiskPressure) {
 		return false
 	}
-	return now.Before(released.Add(keep))
+	return now.Before(released.Add(keep)) && (pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != Discarded)
 }
 
 func hasDiskPressure(node *corev1.Node) bool {

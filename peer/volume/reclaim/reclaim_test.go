@@ -68,6 +68,8 @@ func TestKeptUntilExpiryPressureOrDeletion(t *testing.T) {
 	pv := volume(func(pv *corev1.PersistentVolume) { pv.Status.LastPhaseTransitionTime = &released })
 	deleted := pv.DeepCopy()
 	deleted.DeletionTimestamp = &released
+	discarded := pv.DeepCopy()
+	discarded.Spec.ClaimRef.UID = Discarded
 	node := func(pressure corev1.ConditionStatus) *corev1.Node {
 		return &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeDiskPressure, Status: pressure}}}}
 	}
@@ -79,6 +81,7 @@ func TestKeptUntilExpiryPressureOrDeletion(t *testing.T) {
 		"with the setting off":     Kept(pv, 0, released.Add(-time.Second)),
 		"after the time":           Kept(pv, time.Minute, soon),
 		"under disk pressure":      Kept(pv, time.Hour, soon, node(corev1.ConditionFalse), node(corev1.ConditionTrue)),
+		"that no claim ever had":   Kept(discarded, time.Hour, soon),
 		"though deleted by a user": Kept(deleted, time.Hour, soon),
 	} {
 		if kept {
