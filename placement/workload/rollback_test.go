@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -33,6 +34,7 @@ type guarded struct {
 	broken  func(*corev1.Pod) string // returns the behaviour to use in place of the image's, or ""
 	lowest  int32                    // the fewest ready pods that any plan has left
 	started map[string]time.Time
+	recheck time.Time
 }
 
 func newGuarded(t interface {
@@ -58,11 +60,18 @@ func (g *guarded) deploy(image string) {
 
 func (g *guarded) scale(size int32) { g.edit(func(d *appsv1.Deployment) { d.Spec.Replicas = &size }) }
 
-// run lets time pass. Each second it plans until nothing changes, and then the node acts.
+// run lets time pass. As a leader does, it plans only after a change or when the last plan asked for it. Then the node acts.
 func (g *guarded) run(span time.Duration) {
 	g.t.Helper()
 	for end := g.Now.Add(span); g.Now.Before(end); g.Now = g.Now.Add(time.Second) {
-		for plans := 0; g.plan(); plans++ {
+		for plans := 0; len(g.View.TakeDirty()) > 0 || !g.recheck.IsZero() && !g.Now.Before(g.recheck); plans++ {
+			plan := PlanDeployment(g.View, g.deployment(), g.Now)
+			if g.recheck = plan.Recheck; len(plan.Changes)+len(plan.Events) == 0 {
+				break
+			}
+			if err := g.Apply(plan); err != nil {
+				g.t.Fatalf("apply: %v", err)
+			}
 			if g.lowest = min(g.lowest, g.deployment().Status.ReadyReplicas); plans > 10 {
 				g.t.Fatalf("plans do not converge: %+v", g.deployment().Status)
 			}
@@ -70,7 +79,7 @@ func (g *guarded) run(span time.Duration) {
 		g.EndTerminating(nil)
 		for _, pod := range g.Pods("default") {
 			next := pod.DeepCopy()
-			if g.act(next); !apiequality.Semantic.DeepEqual(pod, next) {
+			if g.act(next); !reflect.DeepEqual(&pod.Status, &next.Status) {
 				g.EditPod(pod, func(p *corev1.Pod) { *p = *next })
 			}
 		}
