@@ -14,6 +14,8 @@ import (
 
 	releaseclient "shoal/cli/client/releases"
 	"shoal/internal/polling"
+	"shoal/peer/diagnose"
+	"shoal/peer/health/alerts"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/volume/reclaim"
 )
@@ -113,16 +115,40 @@ func crashingReleaseRollsBack(t *testing.T, c *cluster) {
 	wants(t, err.Error(), cause...)
 	wants(t, c.says(t, "releases", "-n", ns, "app"), append(cause, "RolledBack")...)
 	c.eventSays(t, ns, workload.Name, "ReleaseFailed", "Revision 2 of release app")
+	c.releaseAlertIs(t, ns, "RolledBack")
 	wants(t, c.kubectl(t, "-n", ns, "get", "configmap", "config", "-o", "jsonpath={.data}"), `"1"`)
 	if after := identities(c.readyPods(t, soon, ns, "app=worker", 1)); after != before {
 		t.Errorf("the good pod was replaced:\n%s\n%s", before, after)
 	}
 
 	must(t, sendRelease(t, client, releaseapi.Good, web("api", 2, "two"), service))
+	c.releaseAlertIs(t, ns, "")
 	c.answers(t, "the third revision answers", c.Peers[0].Host, address, "two")
 	c.refused(t, "", []string{"NotFound"}, "-n", ns, "get", "deployment", "worker")
 	wants(t, c.says(t, "undo", "-n", ns, "release/app", "--yes"), "create  deployment/worker", "Revision 4 of release app is ready")
 	c.answers(t, "the first version answers again", c.Peers[0].Host, address, "one")
+}
+
+// releaseAlertIs waits for the reason of a namespace's alert ShoalReleaseFailed; "" is no alert.
+func (c *cluster) releaseAlertIs(t *testing.T, ns, want string) {
+	t.Helper()
+	polling.Until(t, often, soon, "the release's alert is "+want, func(ctx context.Context) error {
+		var list struct{ Items []alerts.Condition }
+		data, err := c.client.CoreV1().RESTClient().Get().AbsPath("/apis", diagnose.Group, diagnose.Version, "conditions").DoRaw(ctx)
+		if err = errors.Join(err, yaml.Unmarshal(data, &list)); err != nil {
+			return err
+		}
+		got := ""
+		for _, condition := range list.Items {
+			if condition.Alert == alerts.ReleaseFailed && condition.Namespace == ns {
+				got = condition.Reason
+			}
+		}
+		if got != want {
+			return fmt.Errorf("the conditions are %+v", list.Items)
+		}
+		return nil
+	})
 }
 
 // https://github.com/kubernetes/kubernetes/issues/67250

@@ -37,7 +37,7 @@ func (s *server) reached() reachedNodes {
 func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handler {
 	s.console = console.New(ctx, console.Config{
 		Name: s.Self.Name, Host: s.host, Records: s.records, Past: s.past, Rights: s.api, Access: s.api.Access(), Cluster: s.adminServices.state,
-		Nodes: nodes, Admin: s.consoleAdmin(), Log: s.log,
+		Nodes: nodes, Unseal: s.api.Unseal, Admin: s.consoleAdmin(), Log: s.log,
 	})
 	s.api.ServeAnswers(s.console)
 	remote := adminapi.Calls{State: s.adminServices.state, Diagnosis: s.adminServices.state, Settings: s.adminServices.settings}

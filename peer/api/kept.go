@@ -16,11 +16,17 @@ func (s *Server) KeptSecret(ctx context.Context, key string) (store.KV, error) {
 	if err != nil || !found {
 		return store.KV{}, err
 	}
-	data, _, err := s.config.seals.TransformFromStorage(ctx, secret.Sealed, value.DefaultContext(key))
+	data, err := s.Unseal(ctx, key, secret.Sealed)
 	if err != nil {
 		return store.KV{}, fmt.Errorf("decrypt the kept version of %s: %w", key, err)
 	}
 	return store.KV{Key: key, Value: data, Mod: secret.Revision}, nil
+}
+
+// Unseal decrypts the stored value of the Secret with a store key.
+func (s *Server) Unseal(ctx context.Context, key string, sealed []byte) ([]byte, error) {
+	data, _, err := s.config.seals.TransformFromStorage(ctx, sealed, value.DefaultContext(key))
+	return data, err
 }
 
 // dropKeptSecrets deletes the kept versions that are not encrypted with the current key.

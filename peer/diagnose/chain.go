@@ -140,7 +140,7 @@ func (e *evaluation) reportedBy(node string) *finding {
 
 // noticeAbout is the latest warning about an object that no rule covers.
 func (e *evaluation) noticeAbout(ref Ref) *finding {
-	for _, f := range slices.Backward(e.unknownWarnings()) {
+	for _, f := range slices.Backward(append(e.unknownWarnings(), e.releaseProblems()...)) {
 		if strings.EqualFold(f.About.Kind, ref.Kind) && f.About.Namespace == ref.Namespace && f.About.Name == ref.Name {
 			return f
 		}

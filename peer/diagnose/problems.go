@@ -131,7 +131,7 @@ func (p *Snapshot) Candidates() []alerts.Condition {
 	e := p.evaluate()
 	found := slices.Concat(e.nodeProblems(), e.claimProblems(), e.workloadProblems(), e.serviceProblems(), e.routeProblems(), e.otherProblems())
 	found = slices.DeleteFunc(found, func(f *finding) bool { return f == nil })
-	found = append(found, e.unknownWarnings()...)
+	found = slices.Concat(found, e.releaseProblems(), e.unknownWarnings())
 	var list []alerts.Condition
 	sameFix := map[alerts.Object]*finding{} // several workloads miss the same Secret
 	for _, f := range found {

@@ -52,6 +52,8 @@ func NewSnapshot(objects map[string]feed.Object, at time.Time, past bool) *Snaps
 	for _, key := range slices.Sorted(maps.Keys(objects)) {
 		if kind := KindOf(key); kind != nil {
 			c.objects[kind] = append(c.objects[kind], objects[key])
+		} else if _, is := objects[key].(*revision); is {
+			c.objects[revisions] = append(c.objects[revisions], objects[key])
 		}
 	}
 	return &Snapshot{At: at, Past: past, content: c, may: func(*Kind, string) bool { return true }}
@@ -154,6 +156,8 @@ func (c *content) index(kind *Kind, o feed.Object) {
 		if o.Type == corev1.EventTypeWarning {
 			c.events = append(c.events, o)
 		}
+		return
+	case *revision:
 		return
 	case *corev1.Node:
 		c.nodes[o.Name] = o

@@ -95,6 +95,7 @@ const (
 	WorkloadUnavailable = "ShoalWorkloadUnavailable"
 	WorkloadDegraded    = "ShoalWorkloadDegraded"
 	RolloutFailed       = "ShoalRolloutFailed"
+	ReleaseFailed       = "ShoalReleaseFailed"
 	JobFailed           = "ShoalJobFailed"
 	ServiceUnavailable  = "ShoalServiceUnavailable"
 	RouteBroken         = "ShoalRouteBroken"
@@ -145,6 +146,7 @@ var kinds = map[string]kind{
 	WorkloadUnavailable: {Critical, time.Minute, ""},
 	WorkloadDegraded:    {Warning, 15 * time.Minute, ""},
 	RolloutFailed:       {Warning, 0, ""},
+	ReleaseFailed:       {Warning, 0, ""},
 	JobFailed:           {Warning, 0, ""},
 	ServiceUnavailable:  {Warning, time.Minute, ""},
 	RouteBroken:         {Critical, time.Minute, ""},

@@ -128,6 +128,12 @@ groups:
         annotations:
           summary: "The rollout of {{ $labels.subject }} in {{ $labels.namespace }} has failed"
           description: "Run: peer why -n {{ $labels.namespace }} {{ $labels.subject }}"
+      - alert: ShoalReleaseFailed
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalReleaseFailed"})
+        labels: {severity: warning}
+        annotations:
+          summary: "The latest revision of {{ $labels.subject }} in {{ $labels.namespace }} has failed"
+          description: "Run: peer why -n {{ $labels.namespace }} {{ $labels.subject }}"
       - alert: ShoalJobFailed
         expr: max by (namespace, subject) (shoal_condition{name="ShoalJobFailed"})
         labels: {severity: warning}

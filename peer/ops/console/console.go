@@ -68,8 +68,10 @@ type Config struct {
 		Usage(ctx context.Context, nodes []string) map[string]stats.Use
 		Day(ctx context.Context, node string, uids []string) (stats.Curve, error)
 	}
-	Admin Admin
-	Log   *slog.Logger
+	// Unseal decrypts a stored Secret. It is used only for the records of releases.
+	Unseal func(ctx context.Context, key string, sealed []byte) ([]byte, error)
+	Admin  Admin
+	Log    *slog.Logger
 }
 
 // Console is that of one peer.
@@ -87,7 +89,7 @@ type Console struct {
 // New makes one. What it begins when somebody asks ends with ctx at the latest.
 func New(ctx context.Context, config Config) *Console {
 	return &Console{
-		Config: config, live: live{lifetime: ctx, host: config.Host}, simulator: make(chan struct{}, 1),
+		Config: config, live: live{lifetime: ctx, host: config.Host, unseal: config.Unseal}, simulator: make(chan struct{}, 1),
 		status:   recent[*adminapi.Status]{lifetime: ctx, age: 3 * time.Second},
 		silences: recent[[]alerts.Silence]{lifetime: ctx, age: 3 * time.Second},
 		usage:    recent[map[string]stats.Use]{lifetime: ctx, age: stats.UseInterval / 2},

@@ -28,6 +28,7 @@ const (
 type live struct {
 	lifetime context.Context
 	host     *consensus.Host
+	unseal   func(ctx context.Context, key string, sealed []byte) ([]byte, error)
 
 	mu      sync.Mutex
 	session *session
@@ -71,8 +72,9 @@ func (l *live) join() (*session, []chan struct{}) {
 		}
 		listed := make(chan struct{})
 		s.listed[shard] = listed
+		filter := diagnose.LiveFilter(func(key string, sealed []byte) ([]byte, error) { return l.unseal(s.ctx, key, sealed) })
 		f := &feed.Feed{
-			Host: l.host, Shard: shard, Prefix: feed.Registry, Filter: diagnose.Filter, Apply: s.apply,
+			Host: l.host, Shard: shard, Prefix: feed.Registry, Filter: filter, Apply: s.apply,
 			Settled: sync.OnceFunc(func() { close(listed) }),
 			Log:     slog.New(slog.DiscardHandler), // who looks is told
 		}

@@ -33,6 +33,8 @@ type Filter struct {
 	Remote consensus.Filter
 	// Trim leaves of an object what is wanted of it; nil keeps all.
 	Trim func(o Object) Object
+	// Unseal decrypts a value before it is decoded; nil takes values as they are stored.
+	Unseal func(key string, value []byte) ([]byte, error)
 	// Decode reads custom resources; nil reads built-in kinds, as the function of that name.
 	Decode func(value []byte, at store.Revision) (Object, error)
 	// Read replaces Decode for a reader that needs the key.
@@ -146,7 +148,11 @@ func (m *Mirror) readAll(list []store.KV) []Object {
 // read decodes a value. One that cannot be read is reported and left out: a newer version's object must not hold up all others.
 func (m *Mirror) read(kv store.KV) (decoded Object, ok bool) {
 	var err error
+	if m.Filter.Unseal != nil {
+		kv.Value, err = m.Filter.Unseal(kv.Key, kv.Value)
+	}
 	switch {
+	case err != nil:
 	case m.Filter.Read != nil:
 		decoded, err = m.Filter.Read(kv)
 	case m.Filter.Decode != nil:
