@@ -29,6 +29,10 @@ const (
 // pullShown is how long a failed pull is shown as ErrImagePull before it is shown as back-off.
 const pullShown = time.Second
 
+// pullUnderWay is how long a repeated pull must have run to be shown as a first pull is. Registries refuse sooner. Were a long download shown as
+// back-off, it would fail a rollout under shoal.io/on-failure.
+const pullUnderWay = 10 * time.Second
+
 // image returns the image to run c from, or asks for what is needed to have it. lastExit is when the attempt before ended, for Always.
 func (p *planner) image(c *corev1.Container, lastExit time.Time) (engine.Image, bool) {
 	fact, known := p.state.Images[c.Image]
@@ -87,6 +91,13 @@ func (p *planner) imageWaiting(c *corev1.Container) *corev1.ContainerStateWaitin
 	}
 	if f.Reason != ReasonImagePull {
 		return &corev1.ContainerStateWaiting{Reason: f.Reason, Message: f.Message}
+	}
+	if p.pending(Key{Verb: PullImage, Subject: c.Image}) {
+		underWay := retryAt(PullImage, f).Add(pullUnderWay)
+		if !p.now.Before(underWay) {
+			return nil
+		}
+		p.wake(underWay)
 	}
 	if shown := f.At.Add(pullShown); p.now.Before(shown) {
 		p.wake(shown)

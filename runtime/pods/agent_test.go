@@ -5,6 +5,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -260,6 +261,32 @@ func TestImages(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLongPullAfterAFailureIsNoBackOff(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		var pulls atomic.Int32
+		r.engine.PullErr = func(string) error {
+			if pulls.Add(1) == 1 {
+				return fmt.Errorf("connection reset: %w", engine.ErrImagePull)
+			}
+			time.Sleep(time.Minute)
+			return nil
+		}
+		r.start()
+		pod := newPod("web", func(p *corev1.Pod) { p.Spec.Containers[0].Image = "other:1" })
+		r.agent.Set([]*corev1.Pod{pod})
+		for _, want := range []string{"ImagePullBackOff", "ContainerCreating"} { // after 12 and 24 seconds; a rollout fails after 30
+			after(12 * time.Second)
+			if w := containerStatus(t, r.cluster.status(pod), "main").State.Waiting; w == nil || w.Reason != want {
+				t.Errorf("waiting %+v, want %s", w, want)
+			}
+		}
+		after(time.Minute)
+		if s := r.cluster.status(pod); s.Phase != corev1.PodRunning {
+			t.Errorf("phase %s: %+v", s.Phase, s.ContainerStatuses)
+		}
+	})
 }
 
 func TestAnImportedImageEndsTheBackOff(t *testing.T) {
