@@ -14,7 +14,7 @@ import (
 
 	releaseclient "shoal/cli/client/releases"
 	"shoal/internal/polling"
-	"shoal/peer/diagnose"
+	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/volume/reclaim"
@@ -134,7 +134,7 @@ func (c *cluster) releaseAlertIs(t *testing.T, ns, want string) {
 	t.Helper()
 	polling.Until(t, often, soon, "the release's alert is "+want, func(ctx context.Context) error {
 		var list struct{ Items []alerts.Condition }
-		data, err := c.client.CoreV1().RESTClient().Get().AbsPath("/apis", diagnose.Group, diagnose.Version, "conditions").DoRaw(ctx)
+		data, err := c.client.CoreV1().RESTClient().Get().AbsPath(answer.Path + "conditions").DoRaw(ctx)
 		if err = errors.Join(err, yaml.Unmarshal(data, &list)); err != nil {
 			return err
 		}
