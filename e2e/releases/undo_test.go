@@ -24,7 +24,10 @@ import (
 	"shoal/peer/state/feed"
 )
 
-var groups = map[string]string{"deployments": "apps", "jobs": "batch", "roles": rbacv1.GroupName, "rolebindings": rbacv1.GroupName}
+var groups = map[string]string{
+	"deployments": "apps", "jobs": "batch", "roles": rbacv1.GroupName, "rolebindings": rbacv1.GroupName,
+	"ingresses": "networking.k8s.io",
+}
 
 func (a *app) resource(name string) dynamic.ResourceInterface {
 	resource := schema.GroupVersionResource{Group: groups[name], Version: "v1", Resource: name}
@@ -97,7 +100,7 @@ func (a *app) deleteNamespace() {
 	a.wantError(err, "is being deleted")
 	time.Sleep(5 * time.Millisecond)
 	for _, resource := range []string{
-		"deployments", "jobs", "secrets", "configmaps", "services", "serviceaccounts", "persistentvolumeclaims", "roles", "rolebindings",
+		"deployments", "jobs", "secrets", "configmaps", "services", "serviceaccounts", "persistentvolumeclaims", "roles", "rolebindings", "ingresses",
 	} {
 		for _, object := range apitest.Must(a.resource(resource).List(a.Context(), metav1.ListOptions{}))(a.T).Items {
 			if resource == "jobs" {
@@ -220,6 +223,61 @@ func TestUndoDoesNotReachIntoAnEarlierNamespace(t *testing.T) {
 	cluster.MustKubectl(t, "", "create", "namespace", a.namespace)
 	_, err := a.user("karl", "secrets").PlanUndo(t.Context(), releaseapi.UndoRequest{})
 	a.wantError(err, "a change by karl")
+}
+
+func TestUndoRefusesAnOlderValueOfASecret(t *testing.T) {
+	a := newApp(t)
+	a.up(configMap("config", "1"), secret("env", "a: first-tenant"))
+	a.deleteNamespace()
+	cluster.MustKubectl(t, "", "create", "namespace", a.namespace)
+	lena := a.user("lena", "secrets")
+	unkept := func(change func()) { // as through a peer that cannot read the setting
+		pause()
+		keepDeleted.Store(0)
+		change()
+		keepDeleted.Store(int64(time.Hour))
+		_, err := lena.PlanUndo(t.Context(), releaseapi.UndoRequest{})
+		a.wantError(err, "its value is not kept")
+	}
+	a.asController().create(secret("env", "a: one"))
+	unkept(func() { lena.patch("secrets/env", `{"stringData":{"a":"two"}}`) })
+	lena.patch("secrets/env", `{"stringData":{"a":"three"}}`)
+	unkept(func() { lena.patch("secrets/env", `{"stringData":{"a":"four"}}`) })
+}
+
+func TestUndoWarnsOfATakenHostname(t *testing.T) {
+	const ingress = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: site}, spec: {rules: [{host: taken.example.com}]}}`
+	a := newApp(t)
+	a.up(ingress)
+	a.deleteNamespace()
+	cluster.MustKubectl(t, "---\n"+ingress, "create", "-n", "default", "-f", "-")
+	defer cluster.MustKubectl(t, "", "delete", "-n", "default", "ingress", "site")
+	a.undo(releaseapi.UndoRequest{Namespace: true}, "ingress/site may not get its hostname taken.example.com back: Ingress default/site")
+}
+
+func TestClaimsOutliveTheirOwners(t *testing.T) {
+	a := newApp(t)
+	own := func(owner string) {
+		a.asController().create(claim(owner, "1Gi"))
+		a.asController().patch("persistentvolumeclaims/"+owner, fmt.Sprintf(
+			`{"metadata":{"ownerReferences":[{"apiVersion":"v1","kind":"ConfigMap","name":%q,"uid":%q}]}}`,
+			owner, a.get("configmaps/"+owner, uidPath)))
+	}
+	a.up(deployment("web", "v1"), configMap("pruned", "1"), configMap("removed", "1"))
+	own("pruned")
+	own("removed")
+	a.up(deployment("web", "v1"), configMap("removed", "1"))
+	r := a.commit(deployment("web", "bad"), configMap("removed", "1"), configMap("added", "1"))
+	own("added")
+	a.finish(r, releaseapi.RolledBack)
+	a.create(configMap("undone", "1"))
+	own("undone")
+	a.undo(releaseapi.UndoRequest{}, "persistentvolumeclaim/undone stays")
+	a.send(releaseapi.Request{Remove: true})
+	for _, name := range []string{"pruned", "added", "undone", "removed"} {
+		a.want("configmaps/"+name, namePath, absent)
+		a.want("persistentvolumeclaims/"+name, "metadata:ownerReferences", none)
+	}
 }
 
 func TestKeptSecretsAreEncryptedAndDropped(t *testing.T) {

@@ -157,7 +157,7 @@ func (s *session) collect(ctx context.Context, d *draft, all map[string]record.H
 	h := all[d.name]
 	head := h.Head()
 	b := &batch{
-		writer:   writer{session: s, dryRun: dryRun, revision: h.Last + 1, reverting: d.reverting},
+		writer:   writer{session: s, dryRun: dryRun, revision: h.Last + 1, reverting: d.reverting, removesClaims: d.RemoveClaims},
 		changes:  slices.Clone(cluster.changes),
 		problems: slices.Concat(d.problems, cluster.problems),
 	}

@@ -26,6 +26,8 @@ type writer struct {
 	owned record.Inventory
 	// reverting leaves existing claims as they are: a claim cannot shrink.
 	reverting bool
+	// removesClaims lets the garbage collector delete the claims that a deleted object owns.
+	removesClaims bool
 }
 
 // apply writes one manifest, and returns the change and the object's item for the inventory.
@@ -169,9 +171,10 @@ func (w writer) remove(ctx context.Context, item record.Item) (bool, error) {
 	if live == nil || live.GetDeletionTimestamp() != nil || live.GetUID() != item.UID && !managed(live) {
 		return false, err
 	}
-	policy, _, _ := unstructured.NestedString(live.Object, "spec", "persistentVolumeClaimRetentionPolicy", "whenDeleted")
-	if policy == "Delete" {
-		w.warn("%s has the retention policy whenDeleted: Delete, so its claims are deleted with it", item.Ref)
+	if !w.removesClaims {
+		if err := w.orphanClaims(ctx, live, w.dryRun); err != nil {
+			return false, err
+		}
 	}
 	if err := deleteObject(ctx, client, live, w.dryRun); err != nil {
 		return false, fmt.Errorf("cannot delete it: %w", err)

@@ -219,10 +219,13 @@ func (w writer) revert(ctx context.Context, objects []manifest.Object, refs []re
 			job, found := w.owned.Find(manifest.Key{GroupKind: manifest.Job, Name: name})
 			return found && !changed(job) && job.TTL == 0
 		})
-		if _, item, err = w.apply(ctx, o); aborts(ctx, err) {
+		var change releaseapi.Change
+		if change, item, err = w.apply(ctx, o); aborts(ctx, err) {
 			return nil, err
 		} else if err != nil {
 			problems.Add(o, err)
+		} else if change.Action == releaseapi.Create {
+			w.warn("%s had been deleted, and the rollback created it again", o.Ref())
 		}
 		item.Written = w.revision
 		inventory = append(inventory, item)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
@@ -73,6 +74,9 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 	}
 	wanted, err := s.readRestoration(ctx, d, all)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.warnOfTakenHostnames(ctx, wanted.objects); err != nil {
 		return nil, err
 	}
 	result := &releaseapi.Result{Base: d.ended.String(), Summary: fmt.Sprintf("Restore namespace %s as it was before its deletion at %s.",
@@ -151,6 +155,38 @@ func (s *session) readRestoration(ctx context.Context, d deletion, all map[strin
 	}
 	slices.SortFunc(wanted.objects, func(a, b version) int { return manifest.Order(a.Object, b.Object) })
 	return wanted, nil
+}
+
+// warnOfTakenHostnames names the hostnames of deleted Ingresses that an Ingress of another namespace has now.
+func (s *session) warnOfTakenHostnames(ctx context.Context, objects []version) error {
+	wanted := map[string]releaseapi.Ref{}
+	for _, v := range objects {
+		if v.GetAPIVersion() != networkingv1.SchemeGroupVersion.String() || v.GetKind() != "Ingress" {
+			continue
+		}
+		rules, _, _ := unstructured.NestedSlice(v.Object.Object, "spec", "rules")
+		for _, rule := range rules {
+			fields, _ := rule.(map[string]any)
+			if host, _ := fields["host"].(string); host != "" {
+				wanted[host] = v.Ref()
+			}
+		}
+	}
+	if len(wanted) == 0 || !s.may(ctx, "list", networkingv1.Resource("ingresses"), "", "") {
+		return nil
+	}
+	list, err := s.own.NetworkingV1().Ingresses(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for _, other := range list.Items {
+		for _, rule := range other.Spec.Rules {
+			if ref, taken := wanted[rule.Host]; taken && other.Namespace != s.namespace {
+				s.warn("%s may not get its hostname %s back: Ingress %s/%s has it now", ref, rule.Host, other.Namespace, other.Name)
+			}
+		}
+	}
+	return nil
 }
 
 // generated reports whether a controller creates an object without being its owner.

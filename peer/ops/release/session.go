@@ -32,6 +32,8 @@ type session struct {
 	user      user.Info
 	client    dynamic.Interface
 	served    map[schema.GroupVersion][]metav1.APIResource
+	// claims are those of the namespace, once the current attempt has read them.
+	claims *corev1.PersistentVolumeClaimList
 	// warnings are those of the current attempt, including the API's. subject prefixes the API's.
 	warnings []string
 	subject  string
@@ -138,7 +140,7 @@ const maxAttempts = 10
 // repeat runs an attempt again while it loses races, and gives its result the attempt's warnings.
 func (s *session) repeat(ctx context.Context, attempt func() (*releaseapi.Result, error)) (*releaseapi.Result, error) {
 	for n := 1; ; n++ {
-		s.warnings = nil
+		s.warnings, s.claims = nil, nil
 		result, err := attempt()
 		switch {
 		case err == nil:

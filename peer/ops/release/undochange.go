@@ -64,6 +64,8 @@ type edit struct {
 	first, last history.Change
 	// laterBy is the next user who changed the object, if any.
 	laterBy string
+	// earlier is the last change of the object that a user made before the burst, if any.
+	earlier store.Revision
 }
 
 func (e edit) errChangedSince() error {
@@ -87,6 +89,11 @@ func editsOf(burst, all []history.Change) (edits []edit) {
 	for i, e := range edits {
 		if later := slices.IndexFunc(all, func(c history.Change) bool { return c.Key == e.last.Key && c.Revision > e.last.Revision }); later >= 0 {
 			edits[i].laterBy = all[later].By
+		}
+		for _, c := range all {
+			if c.Key == e.first.Key && c.Revision < e.first.Revision {
+				edits[i].earlier = c.Revision
+			}
 		}
 	}
 	slices.Reverse(edits)
@@ -139,7 +146,7 @@ func (s *session) undoEdit(ctx context.Context, e edit, dryRun bool) (*releaseap
 	before := store.KV{Key: e.first.Key, Value: e.first.Before}
 	if len(before.Value) == 0 {
 		var err error
-		if before, err = s.keptSecret(ctx, before.Key, 0, e.last.Revision); err != nil {
+		if before, err = s.secretBefore(ctx, e); err != nil {
 			return nil, err
 		}
 	}
@@ -168,6 +175,16 @@ func (s *session) undoEdit(ctx context.Context, e edit, dryRun bool) (*releaseap
 		return nil, refuse("the Secret was changed several times, and only its previous value is kept")
 	}
 	return revertFields(ctx, client, e, old, live, dryRun)
+}
+
+// secretBefore returns the version of a Secret that an edit replaced. If that version was not kept, an older one may be, even one of an earlier
+// namespace of this name. Such a version is refused.
+func (s *session) secretBefore(ctx context.Context, e edit) (store.KV, error) {
+	namespaces, err := s.History.Namespaces(ctx)
+	if err != nil {
+		return store.KV{}, err
+	}
+	return s.keptSecret(ctx, e.first.Key, max(namespaces[s.namespace], e.earlier), e.last.Revision)
 }
 
 // revertFields restores the fields that an edit changed, and keeps later changes to other fields, such as an autoscaler's.
@@ -252,6 +269,9 @@ func (s *session) undoCreation(ctx context.Context, e edit, dryRun bool) (*relea
 	}
 	if created.Kind() == manifest.Claim {
 		return &releaseapi.Change{Ref: created.Ref(), Action: releaseapi.Keep}, nil
+	}
+	if err := s.orphanClaims(ctx, live, dryRun); err != nil {
+		return nil, err
 	}
 	return &releaseapi.Change{Ref: created.Ref(), Action: releaseapi.Delete}, deleteObject(ctx, client, live, dryRun)
 }

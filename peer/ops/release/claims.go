@@ -1,0 +1,42 @@
+package release
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/peer/ops/release/manifest"
+)
+
+// orphanClaims precedes the deletion of an object. The garbage collector would delete the claims that the object owns, such as those of a
+// StatefulSet with the retention policy whenDeleted: Delete. A pod's ephemeral volumes go with the pod.
+func (s *session) orphanClaims(ctx context.Context, owner *unstructured.Unstructured, dryRun bool) error {
+	if owner.GroupVersionKind().GroupKind() == manifest.Pod {
+		return nil
+	}
+	if s.claims == nil {
+		list, err := s.own.CoreV1().PersistentVolumeClaims(s.namespace).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		s.claims = list
+	}
+	client := s.client.Resource(corev1.SchemeGroupVersion.WithResource("persistentvolumeclaims")).Namespace(s.namespace)
+	patch := fmt.Appendf(nil, `{"metadata":{"ownerReferences":[{"$patch":"delete","uid":%q}]}}`, owner.GetUID())
+	for _, claim := range s.claims.Items {
+		if claim.DeletionTimestamp != nil ||
+			!slices.ContainsFunc(claim.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == owner.GetUID() }) {
+			continue
+		}
+		if _, err := client.Patch(ctx, claim.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{DryRun: dryRunOption(dryRun)}); err != nil {
+			return fmt.Errorf("cannot keep its claim %s: %w", claim.Name, err)
+		}
+		s.warn("persistentvolumeclaim/%s stays, although its owner %s is deleted", claim.Name, manifest.Object{Unstructured: owner}.Ref())
+	}
+	return nil
+}
