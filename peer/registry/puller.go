@@ -22,9 +22,13 @@ import (
 // aliasTimeout bounds the delay that the lookup of ui-host adds to a pull from another registry.
 const aliasTimeout = time.Second
 
+// namespaceTimeout bounds the delay that an unreachable store adds to the start of a cached image. It outlasts the catalog's wait for a quorum.
+const namespaceTimeout = 5 * time.Second
+
 // Puller implements pods.Registry. A node reads the catalog and the blobs directly: it needs no DNS, no TLS and no credentials.
 type Puller struct {
 	Catalog interface {
+		Namespace(ctx context.Context, name string) (imageapi.Namespace, error)
 		Image(ctx context.Context, namespace, app string, d digest.Digest) (imageapi.Image, error)
 		Tag(ctx context.Context, namespace, app, tag string) (imageapi.Tag, error)
 		PublicHost(ctx context.Context) (string, error)
@@ -72,6 +76,17 @@ func (p *Puller) Authorize(ctx context.Context, pod *corev1.Pod, namespace strin
 			err, pod.Namespace, namespace, imageapi.PullerRole, account)
 	}
 	return nil
+}
+
+// NamespaceUID implements pods.Registry.
+func (p *Puller) NamespaceUID(ctx context.Context, name string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, namespaceTimeout)
+	defer cancel()
+	namespace, err := p.Catalog.Namespace(ctx, name)
+	if errors.Is(err, imageapi.ErrNotFound) {
+		return "", nil
+	}
+	return namespace.UID, err
 }
 
 // Resolve implements pods.Registry. The source opens only the blobs that the image's records list.

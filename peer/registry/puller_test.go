@@ -57,6 +57,12 @@ func TestPullerResolves(t *testing.T) {
 		}
 	}
 
+	for namespace, want := range map[string]string{"shop": "uid-shop", "deleted": ""} {
+		if got, err := puller.NamespaceUID(t.Context(), namespace); got != want || err != nil {
+			t.Errorf("namespace %s has the UID %q, %v", namespace, got, err)
+		}
+	}
+
 	c.Catalog.Change(func(s *registrytest.State) { s.PublicHost = "ui.example.com" })
 	for ref, want := range map[string]bool{
 		"shoal.internal/shop/web": true, "ui.example.com/shop/web": true, "ui.example.com.example.org/shop/web": false, "nginx": false,

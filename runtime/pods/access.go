@@ -34,8 +34,8 @@ type imageKeys struct {
 	Open    bool                 `json:"open,omitempty"` // it asked for none, or took the node's own
 	Hashes  []string             `json:"hashes,omitempty"`
 	Sources []credentials.Source `json:"sources,omitempty"`
-	// Namespace owns the image in the cluster's registry. No credential opens such an image.
-	Namespace string `json:"namespace,omitempty"`
+	// imageOwner is set for an image of the cluster's registry. No credential opens such an image.
+	imageOwner
 }
 
 // maxKeys bounds the credentials that are remembered of one image: secrets that are renewed every few hours add up.

@@ -144,8 +144,8 @@ func (i *Images) pullSecrets(ctx context.Context, pod *corev1.Pod, ref string) [
 
 // allows reports whether a pod may run an image that is here.
 func (i *Images) allows(ctx context.Context, pod *corev1.Pod, image engine.Image, ref string) bool {
-	if namespaces := i.owners(image, ref); len(namespaces) > 0 {
-		return slices.ContainsFunc(namespaces, func(namespace string) bool { return i.cfg.Registry.Authorize(ctx, pod, namespace) == nil })
+	if owners := i.owners(image, ref); len(owners) > 0 {
+		return slices.ContainsFunc(owners, func(owner imageOwner) bool { return i.ownerAllows(ctx, pod, owner) })
 	}
 	return i.access.allows(image, ref, func() []credentials.Credential {
 		found := i.pullSecrets(ctx, pod, ref)

@@ -16,7 +16,17 @@ import (
 )
 
 // namespacedRegistry lets a pod use the images of its own namespace.
-type namespacedRegistry struct{ alias string }
+type namespacedRegistry struct {
+	alias, uid         string
+	empty, unreachable bool
+}
+
+func (r namespacedRegistry) NamespaceUID(context.Context, string) (string, error) {
+	if r.unreachable {
+		return "", errors.New("no replica responds")
+	}
+	return r.uid, nil
+}
 
 func (r namespacedRegistry) Serves(_ context.Context, ref string) bool {
 	return imagename.IsLocal(ref) || strings.HasPrefix(ref, r.alias+"/")
@@ -29,7 +39,10 @@ func (namespacedRegistry) Authorize(_ context.Context, pod *corev1.Pod, namespac
 	return nil
 }
 
-func (namespacedRegistry) Resolve(context.Context, *corev1.Pod, imagename.Name) (engine.ImageSource, error) {
+func (r namespacedRegistry) Resolve(context.Context, *corev1.Pod, imagename.Name) (engine.ImageSource, error) {
+	if r.empty {
+		return engine.ImageSource{}, errors.New("no such image")
+	}
 	return engine.ImageSource{}, nil
 }
 
@@ -41,7 +54,8 @@ func (e sourceEngine) PullSource(ctx context.Context, ref string, _ engine.Image
 
 func TestRegistryImagesBelongToTheirNamespace(t *testing.T) {
 	config := ImagesConfig{
-		Engine: sourceEngine{podstest.NewEngine()}, Registry: namespacedRegistry{"ui.example.com"}, DataDir: t.TempDir(), Logger: slog.Default(),
+		Engine: sourceEngine{podstest.NewEngine()}, DataDir: t.TempDir(), Logger: slog.Default(),
+		Registry: namespacedRegistry{alias: "ui.example.com", uid: "1"},
 	}
 	owner, stranger := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "bank"}}
 	for _, ref := range []string{"shoal.internal/shop/web:1", "ui.example.com/shop/web:1"} {
@@ -54,7 +68,7 @@ func TestRegistryImagesBelongToTheirNamespace(t *testing.T) {
 			t.Fatal(err)
 		}
 		restarted := config
-		restarted.Registry = namespacedRegistry{"changed.example.com"}
+		restarted.Registry = namespacedRegistry{alias: "changed.example.com", uid: "1"}
 		images = NewImages(restarted)
 		nameless := engine.Image{ID: image.ID}
 		for _, c := range []struct {
@@ -76,5 +90,41 @@ func TestRegistryImagesBelongToTheirNamespace(t *testing.T) {
 	}
 	if _, err := NewImages(config).pull(t.Context(), owner, "shoal.internal/web:1", nil); !errors.Is(err, engine.ErrImageInvalid) {
 		t.Errorf("a name without a namespace: %v", err)
+	}
+}
+
+func TestRegistryImagesDoNotPassToANewNamespace(t *testing.T) {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}}
+	for _, ref := range []string{"shoal.internal/shop/web:1", "ui.example.com/shop/web:1"} {
+		registry := &namespacedRegistry{alias: "ui.example.com", uid: "first"}
+		config := ImagesConfig{Engine: sourceEngine{podstest.NewEngine()}, Registry: registry, DataDir: t.TempDir(), Logger: slog.Default()}
+		image, err := NewImages(config).pull(t.Context(), pod, ref, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		check := func(when string, want bool) {
+			t.Helper()
+			for _, name := range []string{ref, image.Digests[0], image.ID} {
+				if got := NewImages(config).allows(t.Context(), pod, image, name); got != want {
+					t.Errorf("%s: the cached image %s is allowed: %v", when, name, got)
+				}
+			}
+		}
+		registry.unreachable = true
+		check("without the store", true)
+
+		registry.uid, registry.empty, registry.unreachable = "second", true, false
+		check("in a new namespace", false)
+		if _, err := NewImages(config).pull(t.Context(), pod, ref, nil); !errors.Is(err, engine.ErrImagePull) {
+			t.Errorf("%s: the new namespace pulls with %v", ref, err)
+		}
+		registry.unreachable = true
+		check("in a new namespace without the store", false)
+
+		registry.uid, registry.empty, registry.unreachable = "restored", false, false
+		if _, err := NewImages(config).pull(t.Context(), pod, ref, nil); err != nil {
+			t.Fatal(err)
+		}
+		check("after the namespace was restored with its Images", true)
 	}
 }
