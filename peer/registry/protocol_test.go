@@ -315,3 +315,14 @@ func TestLargeLayersAreStreamed(t *testing.T) {
 		t.Errorf("%d MiB were allocated for a layer of %d MiB", allocated>>20, size>>20)
 	}
 }
+
+func TestListsAreNeverNull(t *testing.T) {
+	a, i := admin(t, registrytest.Start(t, 1).Peers[0]), newImage()
+	a.do("GET", "/v2/_catalog", nil).want(200, `{"repositories":[]}`)
+	a.push("shop/web", i.digest().String(), i)
+	a.do("GET", "/v2/shop/web/tags/list", nil).want(200, `{"name":"shop/web","tags":[]}`)
+	a.push("shop/web", "1", i)
+	for query, want := range map[string]string{"": `["1"]`, "?n=0": `[]`, "?last=1": `[]`} {
+		a.do("GET", "/v2/shop/web/tags/list"+query, nil).want(200, `"tags":`+want)
+	}
+}

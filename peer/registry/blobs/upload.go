@@ -101,6 +101,35 @@ func (s *Store) ExpireUploads() {
 	}
 }
 
+// Unlisted returns the bytes that a namespace has on this host besides the listed blobs: its unfinished uploads, and the blobs that it has
+// uploaded or mounted lately.
+func (s *Store) Unlisted(owner string, listed map[digest.Digest]int64) (sum int64, err error) {
+	links, err := os.ReadDir(filepath.Join(s.dir, "links", filepath.Base(owner)))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return 0, err
+	}
+	var files []string
+	for _, link := range links {
+		d := digest.NewDigestFromEncoded(digest.SHA256, link.Name())
+		if _, isListed := listed[d]; !isListed {
+			files = append(files, s.path("blobs", d))
+		}
+	}
+	s.mu.Lock()
+	for _, upload := range s.uploads {
+		if upload.owner == owner {
+			files = append(files, upload.path())
+		}
+	}
+	s.mu.Unlock()
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil { // a blob may have moved to another host, and a new upload has no file
+			sum += info.Size()
+		}
+	}
+	return sum, nil
+}
+
 // ID names the upload on this host.
 func (u *Upload) ID() string { return u.id }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,10 +19,12 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
@@ -65,6 +68,21 @@ func TestCatalog(t *testing.T) {
 	t.Run("objects", f.objects)
 	t.Run("uses", f.uses)
 	t.Run("access", f.access)
+	t.Run("quota", f.quota)
+}
+
+func (f fixture) quota(t *testing.T) {
+	for name, hard := range map[string]corev1.ResourceList{
+		"a": {imageapi.QuotaResource: resource.MustParse("1Gi")}, "b": {imageapi.QuotaResource: resource.MustParse("2Gi")}, "c": {},
+	} {
+		quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ResourceQuotaSpec{Hard: hard}}
+		must(f.admin.CoreV1().ResourceQuotas("shop-2").Create(t.Context(), quota, metav1.CreateOptions{}))
+	}
+	for namespace, want := range map[string]int64{"shop-2": 1 << 30, "shop": imageapi.NoQuota} {
+		if got := must(f.catalog.Quota(t.Context(), namespace)); got != want {
+			t.Errorf("the quota of %s is %d, want %d", namespace, got, want)
+		}
+	}
 }
 
 func spec(text string) imageapi.ImageSpec {
@@ -142,11 +160,24 @@ func (f fixture) uses(t *testing.T) {
 	must(core.Events("shop").Create(ctx, &corev1.Event{
 		ObjectMeta: named, InvolvedObject: corev1.ObjectReference{Namespace: "shop"}, Message: "pulled shoal.internal/shop/web:4",
 	}, metav1.CreateOptions{}))
+	for i := range 21 { // more than a page
+		must(core.Secrets("shop").Create(ctx, &corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("helm-%02d", i), Labels: map[string]string{"owner": "helm"}},
+			Data:       map[string][]byte{"release": base64.StdEncoding.AppendEncode(nil, fmt.Appendf(nil, "shoal.internal/shop/web:%d", 5+i/20))},
+		}, metav1.CreateOptions{}))
+	}
+	labels := map[string]string{"app": "old"}
+	must(f.admin.AppsV1().ReplicaSets("shop").Create(ctx, &appsv1.ReplicaSet{ObjectMeta: named, Spec: appsv1.ReplicaSetSpec{
+		Replicas: new(int32(0)), Selector: &metav1.LabelSelector{MatchLabels: labels}, Template: corev1.PodTemplateSpec{
+			ObjectMeta: metav1.ObjectMeta{Labels: labels},
+			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "a", Image: "shoal.internal/shop/web:7"}}},
+		},
+	}}, metav1.CreateOptions{}))
 	var tags []string
 	for _, name := range must(f.catalog.Used(ctx)) {
 		tags = append(tags, name.Tag)
 	}
-	if slices.Sort(tags); !slices.Equal(slices.Compact(tags), []string{"1", "2", "3"}) {
+	if slices.Sort(tags); !slices.Equal(slices.Compact(tags), []string{"1", "2", "3", "5", "6", "7"}) {
 		t.Errorf("the used tags are %v", tags)
 	}
 	must(core.Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{

@@ -63,7 +63,7 @@ func (r Reader) Platforms(ctx context.Context) (platforms []string, err error) {
 var notUses = []string{groupPrefix, feed.Nodes, feed.Registry + "events/"}
 
 // Used returns the references to the registry in all objects of the cluster: pods and templates, but also custom resources and ConfigMaps,
-// from which operators create pods. Of Secrets it reads only the metadata of release records. It fails if any shard is unreadable.
+// from which operators create pods. Of Secrets it reads only release records and those of Helm. It fails if any shard is unreadable.
 func (c *Catalog) Used(ctx context.Context) ([]imagename.Name, error) {
 	public, publicErr := c.PublicHost(ctx)
 	shards, shardsErr := c.dataShards(ctx)
@@ -71,8 +71,12 @@ func (c *Catalog) Used(ctx context.Context) ([]imagename.Name, error) {
 	if err = errors.Join(publicErr, shardsErr, err); err != nil {
 		return nil, err
 	}
-	var used []imagename.Name
-	for _, host := range slices.DeleteFunc([]string{imagename.Host, public}, func(host string) bool { return host == "" }) {
+	hosts := slices.DeleteFunc([]string{imagename.Host, public}, func(host string) bool { return host == "" })
+	used, err := c.helmImages(ctx, hosts)
+	if err != nil {
+		return nil, err
+	}
+	for _, host := range hosts {
 		used = append(used, retention.References(released, host)...)
 		options := consensus.ListOptions{Prefix: feed.Registry, Filter: consensus.Filter{Containing: []byte(host + "/")}}
 		err := c.each(ctx, append(shards, consensus.MetaShard), options, consensus.Linearizable, func(kv store.KV) error {
@@ -114,4 +118,26 @@ func (c *Catalog) releasedImages(ctx context.Context) (string, error) {
 		images = append(images, record.Annotations[releaseapi.ImagesAnnotation])
 	}
 	return strings.Join(images, ","), nil
+}
+
+// helmPage is how many of Helm's Secrets are in memory at once.
+const helmPage = 20
+
+// helmImages returns the references in the revisions that `helm rollback` can return to.
+func (c *Catalog) helmImages(ctx context.Context, hosts []string) (used []imagename.Name, err error) {
+	for options := (metav1.ListOptions{LabelSelector: "owner=helm", Limit: helmPage}); ; {
+		list, err := c.secrets.List(ctx, options)
+		if err != nil {
+			return nil, fmt.Errorf("list Helm's releases: %w", err)
+		}
+		for _, secret := range list.Items {
+			text := retention.HelmText(secret.Data["release"])
+			for _, host := range hosts {
+				used = append(used, retention.References(text, host)...)
+			}
+		}
+		if options.Continue = list.Continue; options.Continue == "" {
+			return used, nil
+		}
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/consensus"
@@ -24,6 +25,7 @@ const (
 	groupPrefix = feed.Registry + imageapi.Group + "/"
 	imagePrefix = groupPrefix + imageapi.Images + "/"
 	tagPrefix   = groupPrefix + imageapi.Tags + "/"
+	quotaPrefix = feed.Registry + "resourcequotas/"
 
 	// readTimeout bounds one read of the store.
 	readTimeout = 10 * time.Second
@@ -131,6 +133,21 @@ func (r Reader) Tags(ctx context.Context, namespace string) (all []imageapi.Tag,
 		return decode(kv, &all[len(all)-1])
 	})
 	return all, err
+}
+
+// Quota returns the lowest limit for images among the ResourceQuotas of a namespace, or imageapi.NoQuota.
+func (r Reader) Quota(ctx context.Context, namespace string) (int64, error) {
+	lowest := imageapi.NoQuota
+	err := r.eachIn(ctx, quotaPrefix, namespace, func(kv store.KV) error {
+		object, err := feed.Decode(kv.Value, kv.Mod)
+		if quota, ok := object.(*corev1.ResourceQuota); ok {
+			if limit, set := quota.Spec.Hard[imageapi.QuotaResource]; set && limit.CmpInt64(lowest) < 0 {
+				lowest = limit.Value()
+			}
+		}
+		return err
+	})
+	return lowest, err
 }
 
 func (r Reader) dataShards(ctx context.Context) ([]uint64, error) {

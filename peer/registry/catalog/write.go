@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 	"k8s.io/utils/ptr"
@@ -37,6 +38,7 @@ var crds []byte
 type Catalog struct {
 	Reader
 	metadata    metadata.Interface
+	secrets     typedcorev1.SecretInterface // of all namespaces
 	definitions extensions.CustomResourceDefinitionInterface
 }
 
@@ -50,7 +52,11 @@ func New(reader Reader, api *rest.Config) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Catalog{Reader: reader, metadata: client, definitions: definitions.CustomResourceDefinitions()}, nil
+	core, err := typedcorev1.NewForConfig(api)
+	if err != nil {
+		return nil, err
+	}
+	return &Catalog{Reader: reader, metadata: client, secrets: core.Secrets(""), definitions: definitions.CustomResourceDefinitions()}, nil
 }
 
 func (c *Catalog) resource(resource, namespace string) metadata.ResourceInterface {

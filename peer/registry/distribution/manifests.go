@@ -132,7 +132,7 @@ func (c *call) checkManifest(ctx context.Context) ([]imageapi.ImageSpec, error) 
 	if err != nil {
 		return nil, refuse(ociregistry.ErrManifestBlobUnknown, "%v in %s", err, c.repository())
 	}
-	return specs, nil
+	return specs, c.checkImageQuota(ctx, images)
 }
 
 // readPlatform takes the platform from the configuration. An unreadable configuration is the runtime's business, not the registry's.

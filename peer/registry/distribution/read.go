@@ -198,7 +198,7 @@ func (c *call) Tags(ctx context.Context, _, after string) iter.Seq2[string, erro
 			names = append(names, tag.Spec.Tag)
 		}
 	}
-	return sortedAfter(names, after)
+	return c.sortedAfter(names, after)
 }
 
 // Repositories implements ociregistry.Lister, for the namespaces in which the user may list images.
@@ -217,12 +217,25 @@ func (c *call) Repositories(ctx context.Context, after string) iter.Seq2[string,
 			names = append(names, image.Namespace+"/"+image.Spec.Repository)
 		}
 	}
-	return sortedAfter(names, after)
+	return c.sortedAfter(names, after)
 }
 
-func sortedAfter(names []string, after string) iter.Seq2[string, error] {
+func (c *call) sortedAfter(names []string, after string) iter.Seq2[string, error] {
 	slices.Sort(names)
-	return ociregistry.SliceSeq(slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name <= after }))
+	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name <= after })
+	if len(names) == 0 || c.emptyPage {
+		return ociregistry.ErrorSeq[string](errNoNames)
+	}
+	return ociregistry.SliceSeq(names)
+}
+
+func (c *call) writeEmptyPage(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", "application/json")
+	if c.kind == catalogRoute {
+		fmt.Fprint(w, `{"repositories":[]}`)
+		return
+	}
+	fmt.Fprintf(w, `{"name":%q,"tags":[]}`, c.repository())
 }
 
 // Referrers implements ociregistry.Lister.

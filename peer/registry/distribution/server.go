@@ -29,6 +29,8 @@ type Catalog interface {
 	Images(ctx context.Context, namespace string) ([]imageapi.Image, error)
 	Tag(ctx context.Context, namespace, app, tag string) (imageapi.Tag, error)
 	Tags(ctx context.Context, namespace string) ([]imageapi.Tag, error)
+	// Quota returns the bytes that the Images of a namespace may have, or imageapi.NoQuota.
+	Quota(ctx context.Context, namespace string) (int64, error)
 	// PutImage and PutTag create an object or replace its spec.
 	PutImage(ctx context.Context, image imageapi.Image) error
 	PutTag(ctx context.Context, tag imageapi.Tag) error
@@ -137,6 +139,8 @@ type call struct {
 	offset   int64             // where the request's chunk begins; -1 if it does not say
 	manifest imageapi.Manifest // the body of a manifest's PUT
 	failure  error             // of the body or the disk; the library keeps only its text
+
+	emptyPage bool // the request asks for 0 names, which the library takes for all
 }
 
 // serveRepository handles what the library lacks or gets wrong, and delegates the rest.
@@ -185,9 +189,11 @@ func (c *call) enterNamespace(ctx context.Context) error {
 var (
 	errNoMount     = errors.New("the blob cannot be mounted")
 	errNoReferrers = errors.New("the manifest has no referrers")
+	errNoNames     = errors.New("the page of the list is empty")
 )
 
 func (c *call) delegate(w http.ResponseWriter, r *http.Request) {
+	c.emptyPage = r.URL.Query().Get("n") == "0"
 	ociserver.New(c, &ociserver.Options{DebugID: "registry", WriteError: func(w http.ResponseWriter, r *http.Request, err error) {
 		switch {
 		case errors.Is(err, errNoMount): // the specification wants an ordinary upload then
@@ -195,6 +201,8 @@ func (c *call) delegate(w http.ResponseWriter, r *http.Request) {
 			c.delegate(w, r)
 		case errors.Is(err, errNoReferrers): // the library would write null for the list
 			writeEmptyIndex(w, r)
+		case errors.Is(err, errNoNames): // likewise
+			c.writeEmptyPage(w)
 		case c.failure != nil:
 			c.writeError(w, r, c.failure)
 		default:

@@ -124,7 +124,7 @@ func (c *call) onThisHost(err error) error {
 // PushBlobChunked implements ociregistry.Writer.
 func (c *call) PushBlobChunked(ctx context.Context, _ string, _ int) (ociregistry.BlobWriter, error) {
 	upload, err := c.Replicas.Store.StartUpload(c.owner, c.repository())
-	return &writer{c, ctx, upload}, c.onThisHost(err)
+	return &writer{call: c, ctx: ctx, upload: upload}, c.onThisHost(err)
 }
 
 // PushBlobChunkedResume implements ociregistry.Writer.
@@ -142,7 +142,7 @@ func (c *call) PushBlobChunkedResume(ctx context.Context, _, _ string, _ int64, 
 		}
 		return nil, refuse(ociregistry.ErrBlobUploadInvalid, "the chunk begins at byte %d, but the upload has %d bytes", c.offset, size)
 	}
-	return &writer{c, ctx, upload}, nil
+	return &writer{call: c, ctx: ctx, upload: upload}, nil
 }
 
 // PushBlob implements ociregistry.Writer.
@@ -179,10 +179,14 @@ type writer struct {
 	call   *call
 	ctx    context.Context
 	upload *blobs.Upload
+	quota  uploadQuota
 }
 
 // Write implements io.Writer.
 func (w *writer) Write(p []byte) (int, error) {
+	if w.call.failure = w.checkQuota(len(p)); w.call.failure != nil {
+		return 0, w.call.failure
+	}
 	n, err := w.upload.Write(p)
 	w.call.failure = w.call.onThisHost(err)
 	return n, err

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"math"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -30,6 +31,12 @@ const (
 
 // KeepAnnotation with the value "true", on an Image or an ImageTag, exempts the image from garbage collection.
 const KeepAnnotation = "shoal.io/keep"
+
+// QuotaResource is the key of a ResourceQuota that limits the bytes of a namespace's images.
+const QuotaResource = Group + "/storage"
+
+// NoQuota is the limit of a namespace without QuotaResource.
+const NoQuota int64 = math.MaxInt64
 
 // ErrNotFound is the error for a missing Image, ImageTag or namespace.
 var ErrNotFound = errors.New("not found")

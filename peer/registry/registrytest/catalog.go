@@ -32,6 +32,8 @@ type State struct {
 	Platforms  []string
 	PublicHost string
 	Used       []imagename.Name
+	// Quotas are bytes, by namespace.
+	Quotas map[string]int64
 	// Unreadable makes all lists fail, as the loss of a shard's quorum does.
 	Unreadable bool
 	// OnUsed is called when garbage collection has read the Images and asks what is used.
@@ -75,6 +77,14 @@ func (c *Catalog) Images(_ context.Context, namespace string) ([]imageapi.Image,
 // Tags implements registry.Catalog.
 func (c *Catalog) Tags(_ context.Context, namespace string) ([]imageapi.Tag, error) {
 	return list(c, c.tags, func(tag imageapi.Tag) bool { return namespace == "" || tag.Namespace == namespace })
+}
+
+// Quota implements registry.Catalog.
+func (c *Catalog) Quota(_ context.Context, namespace string) (int64, error) {
+	if quota, err := get(c, c.current().Quotas, namespace); err == nil {
+		return quota, nil
+	}
+	return imageapi.NoQuota, nil
 }
 
 // PutImage implements registry.Catalog.
