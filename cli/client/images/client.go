@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
@@ -26,6 +27,8 @@ type Client struct {
 	server    *url.URL
 	transport http.RoundTripper
 	saying    sync.Mutex
+	// publicHost is the setting ui-host, as of the last ping.
+	publicHost atomic.Pointer[string]
 }
 
 // New returns a client. It sends no request yet.
@@ -99,7 +102,29 @@ func (c *Client) ping(ctx context.Context) (*http.Response, error) {
 	if unknownPath && response.Header.Get("Docker-Distribution-API-Version") == "" {
 		return nil, ErrNoRegistry
 	}
-	return response, transport.CheckError(response, http.StatusOK)
+	if err := transport.CheckError(response, http.StatusOK); err != nil {
+		return nil, err
+	}
+	c.publicHost.Store(new(response.Header.Get(imagename.PublicHostHeader)))
+	return response, nil
+}
+
+// localName replaces another hostname of the cluster's registry in ref by imagename.Host. Otherwise the image would look private, and its
+// login, which is a token with all of the user's permissions, would be offered as a pull secret.
+func (c *Client) localName(ctx context.Context, ref string) (string, error) {
+	host, rest, _ := strings.Cut(ref, "/")
+	if host == imagename.Host || !strings.Contains(rest, "/") {
+		return ref, nil
+	}
+	if c.publicHost.Load() == nil {
+		if _, err := c.ping(ctx); err != nil {
+			return "", plain(err)
+		}
+	}
+	if host = strings.TrimSuffix(strings.ToLower(host), ":443"); host == *c.publicHost.Load() || host == strings.TrimSuffix(c.server.Host, ":443") {
+		return imagename.Host + "/" + rest, nil
+	}
+	return ref, nil
 }
 
 // Platforms returns the platforms of the cluster's nodes, sorted, such as linux/amd64. It needs no permission to list nodes.

@@ -37,6 +37,10 @@ type Info struct {
 // Inspect resolves ref, in the cluster's registry or in any other, and reads the configuration for the first of platforms that the image
 // has. Without platforms it takes any. The errors are ErrNotFound, *PlatformError, and those of the registry.
 func (c *Client) Inspect(ctx context.Context, ref string, platforms ...string) (Info, error) {
+	ref, err := c.localName(ctx, ref)
+	if err != nil {
+		return Info{}, err
+	}
 	parsed, err := name.ParseReference(ref)
 	if err != nil {
 		return Info{}, err
@@ -60,6 +64,18 @@ func (c *Client) Inspect(ctx context.Context, ref string, platforms ...string) (
 		return Info{}, fmt.Errorf("%s: %w", ref, plain(err))
 	}
 	return info, nil
+}
+
+// Has reports whether the cluster's registry can serve an image with all its layers.
+func (c *Client) Has(ctx context.Context, ref string) (bool, error) {
+	parsed, err := name.ParseReference(ref)
+	if err != nil {
+		return false, err
+	}
+	if _, err = remote.Head(parsed, c.options(ctx)...); isStatus(err, http.StatusNotFound) {
+		return false, nil
+	}
+	return err == nil, plain(err)
 }
 
 // getExternal tries anonymous access first, as a node without a pull secret would.

@@ -2,6 +2,7 @@ package up
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -64,6 +65,9 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 	case s.flags.NoBuild && last.Reference == "":
 		return entry, errors.New("the current release has no image of this service: leave out --no-build")
 	case s.flags.NoBuild:
+		if s.lost(ctx, last) {
+			fmt.Fprintf(s.std.Err, "warning: the registry has lost the image of %s, which nodes may need: leave out --no-build\n", service.Name)
+		}
 		return last, nil
 	case len(platforms) == 0:
 		return entry, fmt.Errorf("platforms lists none of the nodes' platforms: add %s", strings.Join(s.platforms, " or "))
@@ -76,7 +80,7 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 	var tags, ids []string
 	for _, platform := range platforms {
 		fmt.Fprintf(s.std.Err, "Building %s for %s with %s\n", service.Name, platform, s.builder)
-		tag := fmt.Sprintf("localhost/peer/%s/%s:%s", s.target.release, app, compose.Architecture(platform))
+		tag := s.localTag(app, platform)
 		job := builder.Job{Project: s.project.Project, Build: service.Build, Platform: platform, Tag: tag, Pull: s.flags.Pull}
 		id, err := s.builder.Build(ctx, job, s.std.Err)
 		if err != nil {
@@ -84,7 +88,7 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 		}
 		tags, ids = append(tags, tag), append(ids, id)
 	}
-	if entry.Input = strings.Join(ids, " "); entry.Input == last.Input && !s.flags.Pull {
+	if entry.Input = strings.Join(ids, " "); entry.Input == last.Input && !s.flags.Pull && !s.lost(ctx, last) {
 		return last, nil
 	}
 	source, err := s.export(ctx, tags)
@@ -99,6 +103,13 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 	config, err := source.Config(platforms...)
 	entry.Image = imageOf(reference, source.Platforms(), config)
 	return entry, err
+}
+
+// localTag names an image in the builder's store. It differs by cluster and namespace: a machine may deploy staging and production at once,
+// and each must export its own build.
+func (s *imageSet) localTag(app, platform string) string {
+	place := sha256.Sum256([]byte(s.target.cluster.Host + " " + s.target.namespace))
+	return fmt.Sprintf("localhost/peer/%s/%s:%s-%x", s.target.release, app, compose.Architecture(platform), place[:4])
 }
 
 // export reads the images of one build from the builder's store. Docker's default store holds no image of several platforms.

@@ -48,7 +48,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if err := result.Err(); err != nil {
 		return err
 	}
-	if in.Uploads, err = d.images.pack(result.Uploads); err != nil {
+	if in.Uploads, err = d.images.pack(ctx, result.Uploads); err != nil {
 		return err
 	}
 	result = compose.Convert(in)

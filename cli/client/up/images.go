@@ -1,6 +1,7 @@
 package up
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	dockerref "github.com/distribution/reference"
 	"github.com/google/go-containerregistry/pkg/authn"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sync/errgroup"
@@ -118,11 +120,19 @@ func builtBy(project *compose.Project, service types.ServiceConfig) string {
 		return service.Name
 	}
 	for _, name := range project.ServiceNames() {
-		if other := project.Services[name]; other.Build != nil && other.Image == service.Image {
+		// Without `image`, Compose names a built image after the project and the service.
+		if other := project.Services[name]; other.Build != nil && sameImage(cmp.Or(other.Image, project.Name+"-"+name), service.Image) {
 			return name
 		}
 	}
 	return ""
+}
+
+// sameImage compares names as Docker does: app is docker.io/library/app:latest.
+func sameImage(a, b string) bool {
+	first, firstErr := dockerref.ParseDockerRef(a)
+	second, secondErr := dockerref.ParseDockerRef(b)
+	return a == b || firstErr == nil && secondErr == nil && first.String() == second.String()
 }
 
 func (s *imageSet) externals() map[string]*external {
@@ -161,7 +171,7 @@ func platformOf(service types.ServiceConfig) string {
 
 func (s *imageSet) inspect(ctx context.Context, e *external, last pinned) {
 	reference, platforms := e.reference, s.platforms
-	if e.pinned = last; last.Reference != "" && !e.refresh {
+	if e.pinned = last; last.Reference != "" && !e.refresh && !imagename.IsLocal(last.Reference) {
 		if last.Private == "" || !s.flags.WithRegistryAuth {
 			return
 		}
@@ -234,7 +244,7 @@ func imageOf(reference string, platforms []string, config v1.Config) compose.Ima
 }
 
 // pack turns local files into images, and returns their references by name.
-func (s *imageSet) pack(uploads []compose.Upload) (map[string]string, error) {
+func (s *imageSet) pack(ctx context.Context, uploads []compose.Upload) (map[string]string, error) {
 	references := map[string]string{}
 	for _, upload := range uploads {
 		local, key := s.project.Paths[upload.Source], "upload "+upload.Name
@@ -245,7 +255,7 @@ func (s *imageSet) pack(uploads []compose.Upload) (map[string]string, error) {
 			return nil, err
 		}
 		entry := s.last.Images[key]
-		if entry.Input != content || s.flags.Pull {
+		if entry.Input != content || s.flags.Pull || s.lost(ctx, entry) {
 			source, err := images.FromSelection(upload.Source, selection)
 			if err != nil {
 				return nil, err
@@ -255,6 +265,31 @@ func (s *imageSet) pack(uploads []compose.Upload) (map[string]string, error) {
 		s.next.Images[key], references[upload.Name] = entry, entry.Reference
 	}
 	return references, nil
+}
+
+// lost reports whether the registry lacks an image of the current release, as it does after a restore from a backup. A failed request proves
+// nothing, and must not hold up a release that needs no push.
+func (s *imageSet) lost(ctx context.Context, last pinned) bool {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	has, err := s.registry.Has(ctx, last.Reference)
+	if err != nil {
+		fmt.Fprintln(s.std.Err, "warning:", stdio.Plain(fmt.Sprintf("could not check that the registry still has %s: %v", last.Reference, err)))
+	}
+	return err == nil && !has
+}
+
+// checkState refuses a release that was prepared from an outdated state. A build takes minutes, and the plan's base guards only the time after
+// it, so the release would bring back the pins and logins that another user has just replaced.
+func (s *imageSet) checkState(ctx context.Context) error {
+	if s == nil {
+		return nil
+	}
+	current, err := s.target.readState(ctx)
+	if err == nil && current.stored != s.last.stored {
+		return fmt.Errorf("release %s changed while its images were prepared, so nothing was changed: run the command again", s.target.release)
+	}
+	return err
 }
 
 // schedule notes an image for the push, and returns the reference that it will have.

@@ -22,6 +22,8 @@ type state struct {
 	Images map[string]pinned `json:"images,omitempty"`
 	// Logins are by registry.
 	Logins map[string]authn.AuthConfig `json:"logins,omitempty"`
+
+	stored string // as it was read; empty for a new state
 }
 
 // pinned is an image at one digest.
@@ -50,6 +52,7 @@ func (t *target) readState(ctx context.Context) (state, error) {
 	case secret.Labels[compose.ProjectLabel] != t.release || json.Unmarshal(secret.Data[stateKey], &s) != nil:
 		return s, fmt.Errorf("the Secret %s is not the state of this project: delete it, or choose another project name with -p", secret.Name)
 	}
+	s.stored = string(secret.Data[stateKey])
 	return s, nil
 }
 

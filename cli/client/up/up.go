@@ -102,6 +102,9 @@ func (c *Command) timeoutSeconds() int32 { return int32(min(c.Timeout.Seconds(),
 func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) error {
 	request := releaseapi.Request{Manifests: d.manifests, NoRollback: c.NoRollback, TimeoutSeconds: int(c.timeoutSeconds())}
 	plan, err := d.releases.Plan(ctx, d.release, request)
+	if err == nil {
+		err = d.images.checkState(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -120,7 +123,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	case !plan.UpToDate:
 		release, err = c.commit(ctx, std, d, request, plan)
 	default:
-		// With --pull, this restores images that the registry has lost.
+		// This restores images that the registry has lost.
 		if err = d.images.push(ctx, std.Out); err == nil && len(release.Waiting) > 0 && release.State == releaseapi.Good {
 			err = fmt.Errorf("revision %d is not ready any more; `peer why -n %s WORKLOAD` finds the cause", release.Revision, d.namespace)
 		}
