@@ -2,6 +2,7 @@ package compose_test
 
 import (
 	"errors"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -38,6 +39,17 @@ func TestLoadSavedFiles(t *testing.T) {
 			want: `
 container/web: {image: "web:1", env: [{name: A}, {name: B}, {name: C}, {name: "Log:Level"}, {name: RAW}, {name: SHELL_WINS}]}
 Secret/web-env-*: {text: {A: ä, B: "x\ny", C: ä, RAW: '"pa$$word"', SHELL_WINS: shell, UNSET: null}}`,
+		}, example{
+			name:    name + " in other files",
+			compose: `{include: [db/compose.yaml], services: {web: {extends: {file: base.yaml, service: base}}}}`,
+			files: map[string]string{
+				"base.yaml": save("services:\n  base:\n    image: base\n"), "db/.env": "\ufeffTAG=1\r\nPASSWORD='pa$word'\r\n",
+				"db/compose.yaml": save("services:\n  db:\n    image: db:${TAG}\n    environment: {A: $PASSWORD}\n"),
+			},
+			want: `
+container/web: {image: base}
+container/db: {image: "db:1"}
+Secret/db-env-*: {text: {A: pa$word}}`,
 		})
 	}
 	run(t, examples)
@@ -100,6 +112,12 @@ func TestLoadExplainsMistakes(t *testing.T) {
 	} {
 		if _, _, err := e.load(t); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the error is %v, want one with %q", err, want)
+		}
+	}
+	for _, env := range []string{asUTF16("TAG=1\r\n"), "TAG=1\rOTHER=2\r"} {
+		files := map[string]string{"db/compose.yaml": `services: {db: {image: "db:${TAG}"}}`, "db/.env": env}
+		if _, _, err := (example{compose: `include: [db/compose.yaml]`, files: files}).load(t); !strings.Contains(fmt.Sprint(err), "as UTF-8") {
+			t.Errorf("an included project with the .env %q: %v", env, err)
 		}
 	}
 	_, warnings, err := example{

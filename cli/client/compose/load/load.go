@@ -127,12 +127,31 @@ func (o Options) model(ctx context.Context) (types.ConfigDetails, map[string]any
 		}
 		details.ConfigFiles[i].Content = append([]byte{}, text...)
 	}
+	var unreadable error
 	model, err := loader.LoadModelWithContext(ctx, details, func(options *loader.Options) {
 		options.ResolvePaths = false
+		options.Listeners = append(options.Listeners, func(event string, metadata map[string]any) {
+			if files, _ := metadata["path"].(types.StringList); event == "include" && len(files) > 0 {
+				unreadable = errors.Join(unreadable, checkIncludedEnv(details.WorkingDir, files[0]))
+			}
+		})
 		name := cmp.Or(o.Name, details.Environment[consts.ComposeProjectName])
 		options.SetProjectName(cmp.Or(name, loader.NormalizeProjectName(filepath.Base(details.WorkingDir))), name != "")
 	})
-	return details, model, err
+	return details, model, cmp.Or(unreadable, err)
+}
+
+// checkIncludedEnv refuses the .env beside an included file if compose-go, which reads that one itself, would misread it.
+func checkIncludedEnv(dir, included string) error {
+	if !filepath.IsAbs(included) {
+		included = filepath.Join(dir, included)
+	}
+	name := filepath.Join(filepath.Dir(included), ".env")
+	data, _ := os.ReadFile(name) // it is optional
+	if strings.ContainsAny(strings.ReplaceAll(string(data), "\r\n", "\n"), "\r\x00") {
+		return fmt.Errorf("%s belongs to an included file: save it as UTF-8, with LF or CRLF line endings", name)
+	}
+	return nil
 }
 
 // find locates the files and reads the environment. As in Docker, .env in the current directory can name the files, and .env beside the
