@@ -33,7 +33,8 @@ func (s *session) orphanClaims(ctx context.Context, owner *unstructured.Unstruct
 			!slices.ContainsFunc(claim.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == owner.GetUID() }) {
 			continue
 		}
-		if _, err := client.Patch(ctx, claim.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{DryRun: dryRunOption(dryRun)}); err != nil {
+		_, err := client.Patch(ctx, claim.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{DryRun: dryRunOption(dryRun)})
+		if err != nil {
 			return fmt.Errorf("cannot keep its claim %s: %w", claim.Name, err)
 		}
 		s.warn("persistentvolumeclaim/%s stays, although its owner %s is deleted", claim.Name, manifest.Object{Unstructured: owner}.Ref())
