@@ -99,6 +99,12 @@ func (a *imageAccess) save(key string, keys imageKeys) error {
 	if err != nil {
 		return err
 	}
+	// An image without a record is everybody's, so a file with a restriction must survive a power loss.
+	for _, keys := range a.opened {
+		if !keys.Open {
+			return atomicfile.Write(a.path, data, atomicfile.Durable)
+		}
+	}
 	return atomicfile.Write(a.path, data, atomicfile.Volatile)
 }
 
