@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	releaseclient "shoal/cli/client/releases"
@@ -116,6 +118,26 @@ func TestRollbackHappensOnce(t *testing.T) {
 	r = a.finish(r, releaseapi.RollbackFailed)
 	apitest.WantTexts(t, r.Message, "rolled back to revision 1, but that failed too: deployment/web")
 	a.want("configmaps/config", "data:value", "1")
+}
+
+func TestRollbackThatNeverCommitsIsReported(t *testing.T) {
+	a := newApp(t)
+	a.up(deployment("web", "v1"))
+	r := a.commit(deployment("web", "bad"))
+	var unavailable func() error
+	unavailable = func() error {
+		skew.Add(int64(time.Minute))
+		beforeCommit.Store(&unavailable)
+		return apierrors.NewServiceUnavailable("the webhook is down")
+	}
+	beforeCommit.Store(&unavailable)
+	t.Cleanup(func() {
+		beforeCommit.Store(nil)
+		skew.Store(0)
+	})
+	r = a.finish(r, releaseapi.RollbackFailed)
+	apitest.WantTexts(t, r.Message, "failed for 5m0s", "the webhook is down")
+	a.want("deployments/web", imagePath, "bad")
 }
 
 func TestRollbackAfterTheTimeout(t *testing.T) {

@@ -43,6 +43,8 @@ var (
 	olderPeers  atomic.Pointer[[]string]
 	// beforeCommit, if set, runs when a transaction has collected its writes.
 	beforeCommit atomic.Pointer[func() error]
+	// skew is added to the service's clock.
+	skew atomic.Int64
 )
 
 type alone struct{}
@@ -76,7 +78,8 @@ func TestMain(m *testing.M) {
 		olderPeers.Store(new([]string))
 		var err error
 		service, err = release.New(release.Config{
-			API: hookedAPI{c.Server}, History: past, OlderPeers: func() []string { return *olderPeers.Load() }, Now: time.Now, Log: slog.Default(),
+			API: hookedAPI{c.Server}, History: past, OlderPeers: func() []string { return *olderPeers.Load() }, Log: slog.Default(),
+			Now: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) },
 		})
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -25,6 +25,8 @@ const (
 	logTimeout         = 3 * time.Second
 	// rollbackRetry is how long a rollback is tried again while admission answers with server errors.
 	rollbackRetry = time.Minute
+	// rollbackPatience is how long a rollback is tried again after any other error. Only a final state raises an alert.
+	rollbackPatience = 5 * time.Minute
 	// controllerName is the author of rollbacks and of pruning in the history.
 	controllerName = "system:shoal:releases"
 )
@@ -156,6 +158,9 @@ func (f *follower) fail(ctx context.Context, r *record.Record) error {
 		if err = f.rollBack(ctx, next); errors.As(err, &problems) && (!problems.Temporary() || f.Now().Sub(f.failedAt) >= rollbackRetry) {
 			next.State, reason, err = releaseapi.RollbackFailed, "RollbackFailed", nil
 			next.Message = fmt.Sprintf("the rollback to revision %d was refused, so this one stays in place:\n%v", r.Good.Revision, problems)
+		} else if err != nil && !raced(err) && f.Now().Sub(f.failedAt) >= rollbackPatience {
+			next.Message = fmt.Sprintf("the rollback to revision %d failed for %s, so this one stays in place: %v", r.Good.Revision, rollbackPatience, err)
+			next.State, reason, err = releaseapi.RollbackFailed, "RollbackFailed", nil
 		}
 	}
 	if next.State != releaseapi.RollingBack {

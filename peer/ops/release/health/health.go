@@ -49,6 +49,8 @@ type Judge struct {
 	Since time.Time
 
 	before, seen map[string]time.Time
+	// unfinished is when each Job was last seen running. Its TTL began later.
+	unfinished map[string]time.Time
 }
 
 // lasted returns for how long all checks have made an observation.
@@ -67,6 +69,9 @@ func (j *Judge) predates(t time.Time) bool { return t.Before(j.Since.Truncate(ti
 // Check judges the workloads among the items.
 func (j *Judge) Check(items record.Inventory, s *Snapshot, now time.Time) Verdict {
 	j.before, j.seen = j.seen, map[string]time.Time{}
+	if j.unfinished == nil {
+		j.unfinished = map[string]time.Time{}
+	}
 	v := Verdict{Ready: true}
 	blocked := true // the suspect only waits for another workload
 	for _, item := range items {

@@ -160,6 +160,11 @@ func TestJobsHaveTheirOwnLimit(t *testing.T) {
 	if v := check(&Judge{Since: since}, time.Minute)(items, &Snapshot{}); !v.Ready {
 		t.Errorf("an expired Job: %+v", v)
 	}
+
+	s.Jobs[0].Status.Conditions = nil
+	judge := &Judge{Since: since}
+	check(judge, time.Hour)(items, s)
+	wantFailure(t, check(judge, time.Hour+time.Second)(items, &Snapshot{}).Failure, "", "was deleted")
 }
 
 // https://github.com/basecamp/kamal/issues/1041: a timeout without a cause.

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -42,8 +43,11 @@ func (j *Judge) workload(item record.Item, s *Snapshot, now time.Time) (w worklo
 		w, found = judgeNamed(s.DaemonSets, item.Name, s.daemonSet)
 	case manifest.Job:
 		w, found = judgeNamed(s.Jobs, item.Name, s.job)
+		if found && w.waiting != "" {
+			j.unfinished[item.Name] = now
+		}
 		// A failed Job would have failed the release before it expired.
-		found = found || item.TTL > 0 && (item.Done || now.Sub(j.Since) >= time.Duration(item.TTL)*time.Second)
+		found = found || item.TTL > 0 && (item.Done || now.Sub(cmp.Or(j.unfinished[item.Name], j.Since)) >= time.Duration(item.TTL)*time.Second)
 	case manifest.Pod:
 		w, found = judgeNamed(s.Pods, item.Name, barePod)
 	}
