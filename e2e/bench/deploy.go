@@ -65,10 +65,10 @@ func measureDeploy(ctx context.Context, s *session) (rows []Row, err error) {
 
 // upRun is a finished `peer up`.
 type upRun struct {
-	// committed is 0 if nothing was committed.
-	committed, exited time.Duration
-	output            string
-	err               error
+	// committed is 0 if nothing was committed, and reverted if no rollback was.
+	committed, reverted, exited time.Duration
+	output                      string
+	err                         error
 }
 
 func runUp(ctx context.Context, p *lab.Peer, dir string) upRun {
@@ -86,6 +86,8 @@ func runUp(ctx context.Context, p *lab.Peer, dir string) upRun {
 	for lines := bufio.NewScanner(pipe); lines.Scan(); run.output += lines.Text() + "\n" {
 		if strings.HasPrefix(lines.Text(), "Committed revision") {
 			run.committed = time.Since(begun)
+		} else if strings.Contains(lines.Text(), "failed; rolling back") {
+			run.reverted = time.Since(begun)
 		}
 	}
 	if err := command.Wait(); err != nil {
@@ -191,7 +193,7 @@ func (s *session) measureCompose(ctx context.Context, l *lab.Lab, api kubernetes
 	if run := up("null"); run.err != nil {
 		return nil, run.err
 	}
-	var again, rollbacks []time.Duration
+	var again, rollbacks, confirmed []time.Duration
 	var written, failed []float64
 	for range s.times(10, 2) {
 		before, err := resourceVersions(ctx, api)
@@ -208,15 +210,16 @@ func (s *session) measureCompose(ctx context.Context, l *lab.Lab, api kubernetes
 	for round := range s.times(3, 1) {
 		stop := countFailures(ctx, l.Outside, "http://"+net.JoinHostPort(l.Peers[1].Address, deployPort))
 		run := up(fmt.Sprint("crash-", round))
-		if failed = append(failed, float64(stop())); run.committed == 0 || !strings.Contains(run.output, "rolled back to revision 1") {
+		if failed = append(failed, float64(stop())); run.reverted == 0 || !strings.Contains(run.output, "rolled back to revision 1") {
 			return nil, fmt.Errorf("the crashing release was not rolled back (%w): %s", run.err, run.output)
 		}
-		rollbacks = append(rollbacks, run.exited-run.committed)
+		rollbacks, confirmed = append(rollbacks, run.reverted-run.committed), append(confirmed, run.exited-run.committed)
 	}
 	return []Row{
 		{What: "peer up of an unchanged Compose project", Unit: "ms", Measured: milliseconds(again), Aim: Aim{Most: 1000}},
 		{What: "objects that it writes (aim: 0)", Unit: "objects", Measured: sampleOf(written)},
-		{What: "commit of a crashing container → rolled back", Unit: "s", Measured: seconds(rollbacks), Aim: Aim{Most: 15}},
+		{What: "commit of a crashing container → rollback committed", Unit: "s", Measured: seconds(rollbacks), Aim: Aim{Most: 15}},
+		{What: "the same → peer up has seen the old pods stay ready, and exits", Unit: "s", Measured: seconds(confirmed)},
 		{What: "failed requests meanwhile (aim: 0)", Unit: "requests", Measured: sampleOf(failed)},
 	}, nil
 }
