@@ -12,21 +12,23 @@ import (
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/internal/imagename"
 	"shoal/peer/transport/noderpc"
 	"shoal/runtime/engine"
 )
 
-// The narrow calls with which a guest pulls. Each names a pod, and gets only what that pod's spec names.
+// The narrow calls with which a guest pulls. All but the first two name a pod, and get only what that pod's spec names.
 const (
 	guestHostPath      = "/guest/registry/host"
+	guestNamespacePath = "/guest/registry/namespace"
 	guestAuthorizePath = "/guest/registry/authorize"
 	guestImagePath     = "/guest/registry/image"
 	guestBlobPath      = "/guest/registry/blob"
 )
 
-// guestPull is the request of all those calls but the first.
+// guestPull is the request of the calls that name a pod.
 type guestPull struct {
 	Namespace string `json:"namespace"`
 	Pod       string `json:"pod"`
@@ -53,6 +55,12 @@ type GuestServer struct {
 func (s GuestServer) Handle(mux *http.ServeMux) {
 	mux.Handle("POST "+guestHostPath, noderpc.Handler(func(r *http.Request, _ struct{}) (string, error) {
 		return s.Puller.Catalog.PublicHost(r.Context())
+	}))
+	mux.Handle("POST "+guestNamespacePath, noderpc.Handler(func(r *http.Request, name string) (string, error) {
+		if len(validation.IsDNS1123Label(name)) > 0 {
+			return "", errors.New("invalid namespace name")
+		}
+		return s.Puller.NamespaceUID(r.Context(), name)
 	}))
 	mux.Handle("POST "+guestAuthorizePath, noderpc.Handler(func(r *http.Request, in guestPull) (refusal string, err error) {
 		pod, err := s.Pod(r, in.Namespace, in.Pod)
@@ -176,6 +184,14 @@ func (p *GuestPuller) Authorize(ctx context.Context, pod *corev1.Pod, namespace 
 	}
 	p.allowed.Store(key, true)
 	return nil
+}
+
+// NamespaceUID implements pods.Registry.
+func (p *GuestPuller) NamespaceUID(ctx context.Context, name string) (uid string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, namespaceTimeout)
+	defer cancel()
+	err = p.Feeder.Post(ctx, guestNamespacePath, name, &uid)
+	return uid, err
 }
 
 // Resolve implements pods.Registry.
