@@ -240,15 +240,15 @@ func (p *provisioner) provisionAsGuest(ctx context.Context, client *kubernetes.C
 	return awaitBound(ctx, client, claim)
 }
 
-// deleteAsGuest is delete where the feeder decides, and deletes the PersistentVolume.
+// deleteAsGuest is reclaim where the feeder decides, and writes the PersistentVolume.
 func (p *provisioner) deleteAsGuest(ctx context.Context, volume *corev1.PersistentVolume) (bool, error) {
 	var answer noderpc.GuestReclaimed
 	if err := p.client.guest.Post(ctx, noderpc.GuestReclaimPath, noderpc.GuestReclaim{Volume: volume}, &answer); err != nil || !answer.Due {
-		return false, err
+		return answer.Done, err
 	}
 	if err := p.local.Remove(volume.Name); err != nil {
 		return false, err
 	}
 	err := p.client.guest.Post(ctx, noderpc.GuestReclaimPath, noderpc.GuestReclaim{Volume: volume, Removed: true}, &answer)
-	return err == nil, err
+	return answer.Done, err
 }

@@ -9,7 +9,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/ephemeral"
@@ -97,7 +96,10 @@ func (s *Server) createVolume(ctx context.Context, caller pki.PeerRecord, in nod
 	return none, err
 }
 
-// reclaim says whether a released volume is due, and deletes its object once the guest has removed the directory.
+// errDue interrupts reclaim.Local where it would remove the directory, which only the guest can do.
+var errDue = errors.New("the directory is due")
+
+// reclaim takes the local provisioner's next step for a volume of the guest.
 func (s *Server) reclaim(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestReclaim) (out noderpc.GuestReclaimed, err error) {
 	if in.Volume == nil {
 		return out, errors.New("the request names no volume")
@@ -105,41 +107,41 @@ func (s *Server) reclaim(ctx context.Context, caller pki.PeerRecord, in noderpc.
 	stored, err := s.Client.CoreV1().PersistentVolumes().Get(ctx, in.Volume.Name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
-		return out, nil
+		return noderpc.GuestReclaimed{Done: true}, nil
 	case err != nil:
 		return out, err
 	case !isLocalTo(stored, caller.Name):
 		return out, fmt.Errorf("persistentvolume %q is not a local volume of guest %s", stored.Name, caller.Name)
-	case stored.UID != in.Volume.UID || !in.Removed && stored.ResourceVersion != in.Volume.ResourceVersion:
+	case stored.UID != in.Volume.UID:
 		return out, nil
 	}
-	if out.Due, err = s.due(ctx, stored, caller.Name, in.Removed); !out.Due || !in.Removed {
+	kept, err := s.kept(ctx, stored, caller.Name)
+	if err != nil {
 		return out, err
 	}
-	err = s.Client.CoreV1().PersistentVolumes().Delete(ctx, stored.Name, *metav1.NewPreconditionDeleteOptions(string(stored.UID)))
-	if apierrors.IsNotFound(err) {
+	out.Done, err = reclaim.Local(ctx, s.Client, stored, kept && !in.Removed, func(string) error {
+		if in.Removed {
+			return nil
+		}
+		return errDue
+	})
+	if out.Due = errors.Is(err, errDue); out.Due || apierrors.IsConflict(err) { // the stream brings the next version
 		return out, nil
 	}
 	return out, err
 }
 
-// due applies the rules of the local provisioner. Nothing is left to keep of a volume whose directory is removed.
-func (s *Server) due(ctx context.Context, pv *corev1.PersistentVolume, guest string, removed bool) (bool, error) {
+// kept is reclaim.Kept for a volume of a guest.
+func (s *Server) kept(ctx context.Context, pv *corev1.PersistentVolume, guest string) (bool, error) {
 	keep, err := s.Records.KeepDeleted(ctx)
-	if err != nil {
+	if err != nil || !reclaim.Kept(pv, keep, s.Now()) {
 		return false, err
 	}
-	if !removed && reclaim.Kept(pv, keep, s.Now()) {
-		if own, err := s.Client.CoreV1().Nodes().Get(ctx, guest, metav1.GetOptions{}); err != nil || reclaim.Kept(pv, keep, s.Now(), own) {
-			return false, err
-		}
-	}
-	return reclaim.Confirm(ctx, s.Client, pv)
+	own, err := s.Client.CoreV1().Nodes().Get(ctx, guest, metav1.GetOptions{})
+	return err == nil && reclaim.Kept(pv, keep, s.Now(), own), err
 }
 
 // isLocalTo reports whether the local provisioner made a volume for a node.
 func isLocalTo(pv *corev1.PersistentVolume, name string) bool {
-	model := node.LocalVolume("", "", name, &corev1.PersistentVolumeClaim{}, &storagev1.StorageClass{})
-	return pv.Annotations[volume.AnnDynamicallyProvisioned] == node.Provisioner &&
-		equality.Semantic.DeepEqual(pv.Spec.NodeAffinity, model.Spec.NodeAffinity)
+	return pv.Annotations[volume.AnnDynamicallyProvisioned] == node.Provisioner && reclaim.NodeOf(pv) == name
 }

@@ -12,6 +12,7 @@ import (
 
 	"shoal/peer/node"
 	"shoal/peer/transport/noderpc"
+	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
 )
 
@@ -67,11 +68,11 @@ func TestGuestVolumesAreItsOwn(t *testing.T) {
 
 func checkReclaim(t *testing.T, g, other testGuest, pv *corev1.PersistentVolume) {
 	ctx, volumes := t.Context(), admin.CoreV1().PersistentVolumes()
-	reclaim := func(g testGuest, removed bool) (noderpc.GuestReclaimed, error) {
+	ask := func(g testGuest, removed bool) (noderpc.GuestReclaimed, error) {
 		return call[noderpc.GuestReclaimed](t, g, noderpc.GuestReclaimPath, noderpc.GuestReclaim{Volume: pv, Removed: removed})
 	}
 	deleted := func() bool { return must(volumes.Get(ctx, pv.Name, get))(t).DeletionTimestamp != nil } // a finalizer holds the object
-	if must(reclaim(g, true))(t).Due || deleted() {
+	if must(ask(g, true))(t).Due || deleted() {
 		t.Fatal("a volume whose claim exists was reclaimed")
 	}
 	claims := admin.CoreV1().PersistentVolumeClaims(pv.Spec.ClaimRef.Namespace)
@@ -81,16 +82,24 @@ func checkReclaim(t *testing.T, g, other testGuest, pv *corev1.PersistentVolume)
 	}
 	pv.Status.Phase = corev1.VolumeReleased
 	pv = must(volumes.UpdateStatus(ctx, pv, update))(t)
-	for _, keep := range []time.Duration{time.Hour, 0} {
-		if err := book.SetKeepDeleted(ctx, keep); err != nil {
+	wantError(t, errOf(ask(other, true)), "not a local volume of")
+	for i, step := range []struct {
+		keep                   time.Duration
+		removed                bool
+		due, done, held, going bool
+	}{
+		{keep: time.Hour, held: true},
+		{done: true, held: true, going: true}, // the object goes first, so that no undo takes the volume
+		{due: true, held: true, going: true},
+		{removed: true, done: true, going: true},
+	} {
+		if err := book.SetKeepDeleted(ctx, step.keep); err != nil {
 			t.Fatal(err)
 		}
-		if due := must(reclaim(g, false))(t).Due; due != (keep == 0) || deleted() {
-			t.Errorf("keep-deleted %s: due %t, deleted %t", keep, due, deleted())
+		got := must(ask(g, step.removed))(t)
+		stored := must(volumes.Get(ctx, pv.Name, get))(t)
+		if got.Due != step.due || got.Done != step.done || reclaim.Held(stored) != step.held || deleted() != step.going {
+			t.Errorf("step %d: %+v, finalizers %v, deleted at %v", i, got, stored.Finalizers, stored.DeletionTimestamp)
 		}
-	}
-	wantError(t, errOf(reclaim(other, true)), "not a local volume of")
-	if must(reclaim(g, true))(t); !deleted() {
-		t.Error("the volume was not deleted")
 	}
 }

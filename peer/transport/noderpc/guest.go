@@ -45,13 +45,15 @@ type GuestProvisioning struct {
 
 // GuestReclaim asks about a released local volume of the guest.
 type GuestReclaim struct {
-	Volume *corev1.PersistentVolume `json:"volume"` // as the guest saw it; only name, UID and resourceVersion count
+	Volume *corev1.PersistentVolume `json:"volume"` // as the guest saw it; only name and UID count
 	// Removed reports that the directory is gone, so that the full peer deletes the PersistentVolume.
 	Removed bool `json:"removed,omitempty"`
 }
 
 // GuestReclaimed is the response to GuestReclaim.
 type GuestReclaimed struct {
-	// Due is set if the directory may be removed now: the volume is unchanged, released, and past the setting keep-deleted.
+	// Due is set if the directory may be removed now: the volume is released, and past the setting keep-deleted.
 	Due bool `json:"due"`
+	// Done is set if the guest need not ask again until the volume changes.
+	Done bool `json:"done"`
 }
