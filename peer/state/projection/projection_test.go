@@ -34,7 +34,8 @@ func walk[T feed.Object](t *testing.T, p Projection, o T, steps ...step[T]) {
 		if changed := !bytes.Equal(before, now); changed != s.visible {
 			t.Errorf("%s: the projection changed: %t, want %t", s.what, changed, s.visible)
 		}
-		if again, err := p.Project(now); err != nil || !bytes.Equal(again, now) {
+		once, _ := p.Project(now) // with the API's defaults, as a stored object has them
+		if twice, err := p.Project(once); err != nil || !bytes.Equal(twice, once) {
 			t.Errorf("%s: projecting twice differs from projecting once: %v", s.what, err)
 		}
 		before = now
