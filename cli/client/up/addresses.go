@@ -25,8 +25,8 @@ const (
 	maxAddresses = 3
 )
 
-// reportAddresses prints where the published ports are. A Compose project whose port is not published has failed its purpose, although its
-// pods are ready; manifests may be meant for another load balancer.
+// reportAddresses prints where the published ports are. A good revision has its addresses, except for a Service that takes over a port
+// from a pruned object: that Service is checked here. Manifests may be meant for another load balancer.
 func (d *deployment) reportAddresses(ctx context.Context, out io.Writer, release *releaseapi.Release) error {
 	inRelease := func(name string) bool {
 		return slices.Contains(release.Objects, releaseapi.Ref{APIVersion: "v1", Kind: "Service", Name: name})

@@ -114,7 +114,7 @@ func (f *follower) step(ctx context.Context, namespace, name string, uid types.U
 		return false, f.fail(ctx, r)
 	}
 	items := watched(r)
-	snapshot, err := f.snapshot(ctx, namespace, items)
+	snapshot, err := f.snapshot(ctx, r, items)
 	if err != nil {
 		return false, err
 	}
@@ -134,7 +134,7 @@ func (f *follower) step(ctx context.Context, namespace, name string, uid types.U
 		return false, f.restart(ctx, r, verdict.Restart)
 	}
 	f.failedAt = now
-	f.addLog(ctx, r, f.failure)
+	f.addOutput(ctx, r, f.failure, snapshot.Pods)
 	return false, f.fail(ctx, r)
 }
 

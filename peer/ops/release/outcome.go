@@ -15,6 +15,7 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/peer/ops/release/health"
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
 	"shoal/peer/ops/release/releaseapi"
@@ -72,17 +73,27 @@ func (f *follower) restart(ctx context.Context, r *record.Record, pods []*corev1
 	return errors.Join(errs...)
 }
 
-// addLog reads the failed container's last lines, as the sender, before a rollback deletes the pod. A rollback does not wait for them long.
-func (f *follower) addLog(ctx context.Context, r *record.Record, failure *releaseapi.Failure) {
+// addOutput reads the failed container's last probe failure and log lines, as the sender, before a rollback deletes the pod. A rollback does not
+// wait for them long.
+func (f *follower) addOutput(ctx context.Context, r *record.Record, failure *releaseapi.Failure, pods []corev1.Pod) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	s, err := f.asSender(ctx, r)
-	if err != nil || failure.Pod == "" {
+	i := slices.IndexFunc(pods, func(pod corev1.Pod) bool { return pod.Name == failure.Pod })
+	if err != nil || i < 0 {
 		return
 	}
 	client, err := kubernetes.NewForConfig(f.API.OnBehalfOf(s.user))
 	if err != nil {
 		return
+	}
+	unhealthy := metav1.ListOptions{FieldSelector: "reason=Unhealthy,involvedObject.name=" + failure.Pod}
+	if events, err := client.CoreV1().Events(r.Namespace).List(ctx, unhealthy); err == nil {
+		// An earlier pod of a StatefulSet had the same name.
+		recent := slices.DeleteFunc(events.Items, func(e corev1.Event) bool { return e.InvolvedObject.UID != pods[i].UID })
+		if probe := health.ProbeFailure(recent, failure.Container); probe != "" {
+			failure.Message += "; " + probe
+		}
 	}
 	options := &corev1.PodLogOptions{Container: failure.Container, TailLines: new(int64(logLines)), LimitBytes: new(int64(logBytes))}
 	for _, options.Previous = range []bool{false, true} {

@@ -105,7 +105,7 @@ func watched(r *record.Record) record.Inventory {
 // waiting describes the workloads of a revision that are not ready. It is for display only, so errors are ignored.
 func (s *Service) waiting(ctx context.Context, r *record.Record) []string {
 	items := watched(r)
-	snapshot, err := s.snapshot(ctx, r.Namespace, items)
+	snapshot, err := s.snapshot(ctx, r, items)
 	if err != nil {
 		return nil
 	}
@@ -117,8 +117,8 @@ func (s *Service) waiting(ctx context.Context, r *record.Record) []string {
 }
 
 // snapshot lists the kinds that the items have, owners first.
-func (s *Service) snapshot(ctx context.Context, namespace string, items record.Inventory) (*health.Snapshot, error) {
-	kinds := map[string]bool{}
+func (s *Service) snapshot(ctx context.Context, r *record.Record, items record.Inventory) (*health.Snapshot, error) {
+	namespace, kinds := r.Namespace, map[string]bool{}
 	for _, item := range items {
 		if manifest.IsWorkload(item.Key().GroupKind) {
 			kinds[item.Kind] = true
@@ -157,5 +157,26 @@ func (s *Service) snapshot(ctx context.Context, namespace string, items record.I
 			out.Pods = list.Items
 		}
 	}
+	if slices.ContainsFunc(items, health.IsService) {
+		errs = append(errs, s.addBalancers(ctx, r, out))
+	}
 	return out, errors.Join(errs...)
+}
+
+func (s *Service) addBalancers(ctx context.Context, r *record.Record, out *health.Snapshot) error {
+	services, err := s.own.CoreV1().Services(r.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.type=LoadBalancer"})
+	if err != nil {
+		return err
+	}
+	if out.Balancers = services.Items; r.State == releaseapi.Progressing {
+		_, out.Leaving = r.Inventory.Split(r.Objects)
+	}
+	if !slices.ContainsFunc(out.Balancers, func(service corev1.Service) bool { return len(service.Status.LoadBalancer.Ingress) == 0 }) {
+		return nil
+	}
+	// Without events, the Service runs into the timeout.
+	if events, err := s.own.CoreV1().Events(r.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=SyncLoadBalancerFailed"}); err == nil {
+		out.Refusals = events.Items
+	}
+	return nil
 }

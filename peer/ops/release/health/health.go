@@ -26,6 +26,11 @@ type Snapshot struct {
 	Jobs         []batchv1.Job
 	ReplicaSets  []appsv1.ReplicaSet
 	Pods         []corev1.Pod
+	// Balancers are the LoadBalancer Services, and Refusals the events that say why one gets no address.
+	Balancers []corev1.Service
+	Refusals  []corev1.Event
+	// Leaving are the objects that are pruned once the revision is good.
+	Leaving record.Inventory
 }
 
 // Verdict is the result of one check.
@@ -66,7 +71,7 @@ func (j *Judge) lasted(observation string, now time.Time) time.Duration {
 // predates compares a time of the API, which has whole seconds, with the revision's.
 func (j *Judge) predates(t time.Time) bool { return t.Before(j.Since.Truncate(time.Second)) }
 
-// Check judges the workloads among the items.
+// Check judges the workloads and LoadBalancer Services among the items.
 func (j *Judge) Check(items record.Inventory, s *Snapshot, now time.Time) Verdict {
 	j.before, j.seen = j.seen, map[string]time.Time{}
 	if j.unfinished == nil {
@@ -105,6 +110,7 @@ func (j *Judge) Check(items record.Inventory, s *Snapshot, now time.Time) Verdic
 			}
 		}
 	}
+	j.checkBalancers(items, s, &v, now)
 	return v
 }
 
