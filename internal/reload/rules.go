@@ -225,6 +225,14 @@ func Check(object runtime.Object) error {
 		_, err := RulesOf(o)
 		return err
 	}
+	switch object.(type) {
+	case *corev1.ConfigMap, *corev1.Secret:
+		keys := slices.DeleteFunc(reloaderKeys(o.GetAnnotations()), func(key string) bool { return key == match || key == ignore })
+		if len(keys) > 0 {
+			return fmt.Errorf("%s has no effect on a ConfigMap or Secret: put it on the workload", slices.Min(keys))
+		}
+		return nil
+	}
 	// ReplicaSets and pods inherit annotations from their owner.
 	if keys := reloaderKeys(o.GetAnnotations()); len(keys) > 0 && metav1.GetControllerOfNoCopy(o) == nil {
 		return fmt.Errorf("%s has no effect: only Deployments, StatefulSets and DaemonSets are reloaded", slices.Min(keys))

@@ -2,8 +2,11 @@ package api
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
@@ -15,6 +18,7 @@ import (
 	"shoal/internal/annotations"
 	"shoal/internal/reload"
 	"shoal/internal/rollout"
+	"shoal/internal/spelling"
 )
 
 // annotationWarningsName is the admission plugin's.
@@ -41,19 +45,35 @@ func newAnnotationWarnings() annotationWarnings {
 
 // Validate implements admission.ValidationInterface.
 func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, _ admission.ObjectInterfaces) error {
-	switch a.GetObject().(type) {
-	case *apps.Deployment, *apps.StatefulSet, *apps.DaemonSet, *apps.ReplicaSet, *batch.Job, *batch.CronJob, *core.Pod, *core.Service:
-	default:
+	if user := a.GetUserInfo(); a.GetSubresource() != "" || user != nil && user.GetName() == leader { // nobody reads a leader's warnings
 		return nil
 	}
-	if user := a.GetUserInfo(); a.GetSubresource() != "" || user != nil && user.GetName() == leader { // nobody reads a leader's warnings
+	if o, ok := a.GetObject().(metav1.Object); ok {
+		warnOfSpelling(ctx, o.GetAnnotations())
+	}
+	checks := annotationChecks
+	switch o := a.GetObject().(type) {
+	case *apps.Deployment:
+		warnOfSpelling(ctx, o.Spec.Template.Annotations)
+	case *apps.StatefulSet:
+		warnOfSpelling(ctx, o.Spec.Template.Annotations)
+	case *apps.DaemonSet:
+		warnOfSpelling(ctx, o.Spec.Template.Annotations)
+	case *batch.Job:
+		warnOfSpelling(ctx, o.Spec.Template.Annotations)
+	case *batch.CronJob:
+		warnOfSpelling(ctx, o.Spec.JobTemplate.Spec.Template.Annotations)
+	case *apps.ReplicaSet, *core.Pod, *core.Service:
+	case *core.ConfigMap, *core.Secret:
+		checks = []func(runtime.Object) error{reload.Check}
+	default:
 		return nil
 	}
 	object, err := legacyscheme.Scheme.UnsafeConvertToVersion(a.GetObject(), a.GetKind().GroupVersion())
 	if err != nil {
 		return err
 	}
-	for _, check := range annotationChecks {
+	for _, check := range checks {
 		if err := check(object); err != nil {
 			for line := range strings.SplitSeq(err.Error(), "\n") {
 				warning.AddWarning(ctx, "", line)
@@ -61,4 +81,17 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 		}
 	}
 	return nil
+}
+
+// userAnnotations are the annotations below shoal.io/ that users write.
+var userAnnotations = []string{"after", "all-ports", "ignore-last-replica", "keep", "login", "names", "on-failure", "seed", "shared-with", "user"}
+
+func warnOfSpelling(ctx context.Context, all map[string]string) {
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		if name, ours := strings.CutPrefix(key, "shoal.io/"); ours {
+			if meant := spelling.Nearest(name, userAnnotations); meant != "" && meant != name {
+				warning.AddWarning(ctx, "", key+" is unknown and has no effect: did you mean shoal.io/"+meant+"?")
+			}
+		}
+	}
 }
