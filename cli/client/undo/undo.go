@@ -19,10 +19,11 @@ import (
 
 // Command is `peer undo`.
 type Command struct {
-	Target    string `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
-	Namespace string `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
-	DryRun    bool   `help:"Show the plan and change nothing."`
-	Yes       bool   `short:"y" help:"Do not ask for confirmation."`
+	Target     string `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
+	Namespace  string `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
+	ToRevision int    `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
+	DryRun     bool   `help:"Show the plan and change nothing."`
+	Yes        bool   `short:"y" help:"Do not ask for confirmation."`
 	connect.Flags
 }
 
@@ -30,7 +31,7 @@ type Command struct {
 func (*Command) Help() string {
 	return "Shows a plan, then commits it in one transaction with your permissions. Jobs are not run again, and no volume is deleted. " +
 		"Deleted Secrets and volumes return only within the setting keep-deleted.\n\n" +
-		"\tpeer undo -n shop\n\tpeer undo -n shop release/shop --dry-run\n\tpeer undo namespace/shop --yes"
+		"\tpeer undo -n shop\n\tpeer undo -n shop release/shop --to-revision 3 --dry-run\n\tpeer undo namespace/shop --yes"
 }
 
 // request reads the target. The namespace is empty if the arguments name none.
@@ -38,12 +39,16 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 	kind, name, _ := strings.Cut(c.Target, "/")
 	named := name != "" && !strings.Contains(name, "/")
 	switch kind = strings.ToLower(kind); {
+	case c.ToRevision < 0:
+		return request, "", fmt.Errorf("--to-revision %d: revisions begin at 1", c.ToRevision)
 	case c.Target == "":
-		return request, c.Namespace, nil
+		return releaseapi.UndoRequest{ToRevision: c.ToRevision}, c.Namespace, nil
 	case named && (kind == "release" || kind == "releases"):
-		return releaseapi.UndoRequest{Release: name}, c.Namespace, nil
+		return releaseapi.UndoRequest{Release: name, ToRevision: c.ToRevision}, c.Namespace, nil
 	case !named || kind != "namespace" && kind != "namespaces" && kind != "ns":
 		return request, "", fmt.Errorf("cannot undo %q: write release/NAME or namespace/NAME, or nothing for your last change", c.Target)
+	case c.ToRevision != 0:
+		return request, "", errors.New("--to-revision applies only to a release")
 	case c.Namespace != "" && c.Namespace != name:
 		return request, "", fmt.Errorf("%s and --namespace %s contradict each other", c.Target, c.Namespace)
 	}

@@ -47,7 +47,11 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 		return nil
 	}
 	fmt.Fprintf(std.Out, "Plan for %s:\n", t)
-	if releases.PrintPlan(std.Out, plan); c.DryRun {
+	if releases.PrintPlan(std.Out, plan); c.Volumes {
+		fmt.Fprintf(std.Out, "The release's revisions are deleted for good. The data is lost too, unless the setting keep-deleted is on: within "+
+			"that time, `peer undo -n %s release/%s` restores the claims, and a later `peer up` uses them.\n", t.namespace, t.release)
+	}
+	if c.DryRun {
 		return nil
 	}
 	question := "Remove the release, and keep its volumes?"

@@ -3,6 +3,7 @@ package release
 import (
 	"context"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"time"
@@ -18,7 +19,7 @@ import (
 
 // undo plans or commits the reverse of a release, of the user's last change, or of the deletion of the namespace.
 func (s *session) undo(ctx context.Context, request releaseapi.UndoRequest, dryRun bool) (*releaseapi.Result, error) {
-	if request.Namespace && request.Release != "" {
+	if request.Namespace && (request.Release != "" || request.ToRevision != 0) {
 		return nil, apierrors.NewBadRequest("a request names either the namespace or a release")
 	}
 	if !dryRun && request.Base == "" {
@@ -41,6 +42,10 @@ func (s *session) undo(ctx context.Context, request releaseapi.UndoRequest, dryR
 			return nil, refuse("namespace %s does not exist; if it was deleted, `peer undo namespace/%[1]s` restores it", s.namespace)
 		case request.Release != "":
 			return s.undoRelease(ctx, request, request.Release, all, dryRun)
+		case request.ToRevision != 0 && len(all) != 1:
+			return nil, refuse("namespace %s has %d releases: name one, as release/NAME", s.namespace, len(all))
+		case request.ToRevision != 0:
+			return s.undoRelease(ctx, request, slices.Collect(maps.Keys(all))[0], all, dryRun)
 		}
 		return s.undoLast(ctx, request, all, dryRun)
 	})
@@ -97,21 +102,86 @@ func isRecord(key string) bool {
 	return named && path.Dir(path.Dir(key))+"/" == feed.Secrets
 }
 
-// undoRelease commits the manifests of the good revision before the latest one, as a new revision.
+// undoTarget returns the revision that was asked for, or else the last good one that differs from the latest.
+func undoTarget(h record.History, revision int) (*record.Record, error) {
+	head := h.Head()
+	list := fmt.Sprintf("`peer releases -n %s` lists the revisions", head.Namespace)
+	good := h.At(head.Good)
+	switch {
+	case revision != 0:
+		if good = h.Find(func(r *record.Record) bool { return r.Revision == revision && r.State == releaseapi.Good }); good == nil {
+			return nil, refuse("release %s has no good revision %d; %s", head.Name, revision, list)
+		}
+		return good, nil
+	case head.Reverted:
+		return nil, refuse("revision %d of release %s was already rolled back to revision %d: correct the cause and run `peer up`, "+
+			"or go further back with --to-revision; %s", head.Revision, head.Name, head.Good.Revision, list)
+	case good == nil && head.State == releaseapi.Removed:
+		return nil, refuse("release %s was removed, and no good revision of it is recorded; `peer up` deploys it again", head.Name)
+	case good == nil:
+		return nil, refuse("release %s has no good revision before revision %d; `peer down` removes the release", head.Name, head.Revision)
+	}
+	for earlier := good; earlier != nil; earlier = h.At(earlier.Good) {
+		if !sameManifests(earlier, head) {
+			return earlier, nil
+		}
+	}
+	return good, nil
+}
+
+func sameManifests(a, b *record.Record) bool {
+	first, errFirst := a.Manifests()
+	second, errSecond := b.Manifests()
+	return errFirst == nil && errSecond == nil &&
+		slices.EqualFunc(first, second, func(x, y manifest.Object) bool { return record.Digest(x) == record.Digest(y) })
+}
+
+// removedClaims returns the deletions of claims that were committed with a revision.
+func removedClaims(changes []history.Change, r *record.Record) (deletions []history.Change) {
+	for _, commit := range slices.Backward(changes) {
+		if !commit.Created || !isRecord(commit.Key) || path.Base(commit.Key) != record.SecretName(r.Name, r.Revision) {
+			continue
+		}
+		for _, c := range changes {
+			if c.By == commit.By && c.Revision <= commit.Revision && commit.Revision.Time().Sub(c.Revision.Time()) <= burstGap &&
+				path.Base(path.Dir(path.Dir(c.Key))) == "persistentvolumeclaims" && (edit{last: c}).deletes() {
+				deletions = append(deletions, c)
+			}
+		}
+		break
+	}
+	return deletions
+}
+
+// restoreClaims undoes what is left to undo of `peer down --volumes`. The result is nil if the history has no such deletions.
+func (s *session) restoreClaims(ctx context.Context, base string, head *record.Record, dryRun bool) (*releaseapi.Result, error) {
+	changes, err := s.userChanges(ctx)
+	deletions := removedClaims(changes, head)
+	if err != nil || len(deletions) == 0 {
+		return nil, err
+	}
+	result, err := s.undoChanges(ctx, base, deletions, changes, dryRun)
+	if err == nil {
+		result.Summary = fmt.Sprintf("Restore the claims of release %s. Its revisions were deleted, so run `peer up` afterwards.", head.Name)
+	}
+	return result, err
+}
+
+// undoRelease commits the manifests of an earlier good revision, as a new revision.
 func (s *session) undoRelease(ctx context.Context, request releaseapi.UndoRequest, name string, all map[string]record.History,
 	dryRun bool) (*releaseapi.Result, error) {
 	head := all[name].Head()
 	if head == nil {
 		return nil, apierrors.NewNotFound(releases, name)
 	}
-	good := all[name].At(head.Good)
-	switch {
-	case head.Reverted:
-		return nil, refuse("revision %d of release %s was already rolled back to revision %d", head.Revision, name, head.Good.Revision)
-	case good == nil && head.State == releaseapi.Removed:
-		return nil, refuse("release %s was removed, and no good revision of it is recorded", name)
-	case good == nil:
-		return nil, refuse("release %s has no good revision before revision %d; `peer down` removes the release", name, head.Revision)
+	if head.State == releaseapi.Removed && all[name].At(head.Good) == nil && request.ToRevision == 0 {
+		if result, err := s.restoreClaims(ctx, request.Base, head, dryRun); result != nil || err != nil {
+			return result, err
+		}
+	}
+	good, err := undoTarget(all[name], request.ToRevision)
+	if err != nil {
+		return nil, err
 	}
 	objects, err := good.Manifests()
 	if err != nil {

@@ -76,6 +76,8 @@ type UndoRequest struct {
 	// chooses the caller's last release or change in the namespace.
 	Namespace bool   `json:"namespace,omitempty"`
 	Release   string `json:"release,omitempty"`
+	// ToRevision, if positive, is the good revision to return to. Release may be empty then, if the namespace has only one.
+	ToRevision int `json:"toRevision,omitempty"`
 
 	// Base and ID are as in Request.
 	Base string `json:"base,omitempty"`
