@@ -85,7 +85,7 @@ func (c *alertsListCommand) Run(ctx context.Context, source *connect.Source, std
 	if len(list.Items) == 0 {
 		fmt.Fprintln(std.Out, "No problems found.")
 	}
-	printProblems(std.Out, list.Items)
+	printProblems(std.Out, list.Items, "peer alerts")
 	return nil
 }
 
@@ -96,8 +96,8 @@ func printStale(out io.Writer, stale *answer.Stale) {
 	}
 }
 
-// printProblems prints each root cause with its fix and its effects.
-func printProblems(out io.Writer, conditions []alerts.Condition) {
+// printProblems prints each root cause with its fix and its effects. A fix that only refers to the running command is left out.
+func printProblems(out io.Writer, conditions []alerts.Condition, command string) {
 	const margin = "            "
 	for _, g := range alerts.Fold(conditions) {
 		tag := g.Alert
@@ -109,6 +109,8 @@ func printProblems(out io.Writer, conditions []alerts.Condition) {
 		for _, effect := range g.Effects {
 			stdio.Paragraph(out, margin, "- "+effect.Summary)
 		}
-		stdio.Paragraph(out, margin, cmp.Or(g.Step, g.Why()))
+		if g.Step != command+" shows the details." {
+			stdio.Paragraph(out, margin, cmp.Or(g.Step, g.Why()))
+		}
 	}
 }

@@ -110,7 +110,7 @@ func printStatus(out io.Writer, status *adminapi.Status) error {
 func printConditions(out io.Writer, status *adminapi.Status) {
 	if len(status.Conditions) > 0 {
 		fmt.Fprintln(out, "\nProblems:")
-		printProblems(out, status.Conditions)
+		printProblems(out, status.Conditions, "peer status")
 	}
 	if status.Stale != "" {
 		fmt.Fprintf(out, "\n%s\n", stdio.Plain(status.Stale))

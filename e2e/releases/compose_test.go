@@ -124,7 +124,23 @@ func TestComposeProject(t *testing.T) {
 	a.run(&up.DownCommand{Project: project}, true, "Nothing to remove")
 	t.Setenv("WEB", "good")
 	a.run(deploy(), true, "create  deployment/web", "is ready")
-	a.run(&up.DownCommand{Project: project, Volumes: true}, true, "delete  persistentvolumeclaim/rows")
+	a.run(&up.DownCommand{Project: project, Volumes: true}, true, "delete  persistentvolumeclaim/rows", "keep-deleted")
+}
+
+func TestExistingNamespaces(t *testing.T) {
+	a := newApp(t)
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: a.namespace}}
+	apitest.Must(admin.CoreV1().Namespaces().Create(t.Context(), namespace, metav1.CreateOptions{}))(t)
+	project := up.Project{File: []string{writeShop(t)}, ProjectName: a.namespace, Yes: true}
+	project.Kubeconfig = apitest.Must(cluster.Kubeconfig())(t)
+	deploy := func() *up.Command {
+		return &up.Command{Project: project, Timeout: time.Minute, Detach: true, Build: true}
+	}
+	a.create(deployment("foreign", "v1"))
+	a.run(deploy(), false, "did not create it")
+	a.delete("deployments/foreign")
+	a.run(deploy(), true, "Revision 1 of release")
+	a.run(&up.DownCommand{Project: project}, true, "Removed release")
 }
 
 // TestConvertedProjects commits the output of `peer up -o yaml`, and what `just compose DIR` has put into $SHOAL_CONVERTED. Sending a project

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"bytes"
 	"cmp"
 	"path"
 	"slices"
@@ -21,7 +22,20 @@ func fileMode(local Path) int32 {
 	return 0o444
 }
 
+// IsCRLFScript reports whether a file begins with a #! line that ends in CR. Linux takes the CR for part of the interpreter's name.
+func IsCRLFScript(content []byte) bool {
+	line, _, _ := bytes.Cut(content, []byte("\n"))
+	return bytes.HasPrefix(line, []byte("#!")) && bytes.HasSuffix(line, []byte("\r"))
+}
+
+func (c *converter) warnOfCRLF(key, name string) {
+	c.warn(key, `%s has CRLF line endings, so running it fails with "no such file or directory": save it with LF`, name)
+}
+
 func (c *converter) mountContent(s *service, source, name string, content []byte, target string, mode int32) {
+	if IsCRLFScript(content) {
+		c.warnOfCRLF(source, name)
+	}
 	secret := c.addSecret(source, nil, name, map[string][]byte{contentKey: append([]byte{}, content...)})
 	s.mountSecretKey(name, secret, contentKey, target, mode)
 }

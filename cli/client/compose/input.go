@@ -73,6 +73,8 @@ type Path struct {
 	// Content is set for a file of at most MaxSecretSize.
 	Content    []byte
 	Executable bool
+	// CRLFScript is the relative path of a script in the directory for which IsCRLFScript holds, if there is one.
+	CRLFScript string
 	// Hidden lists the subdirectories that every service covers with another mount. They are neither counted nor uploaded.
 	Hidden  []string
 	Problem string
@@ -110,6 +112,8 @@ type Node struct {
 // Cluster is the state that the conversion depends on. A nil slice or map is unknown, for lack of a connection or a permission, and the checks
 // that need it are left to the cluster.
 type Cluster struct {
+	// PeerPort is the TCP and UDP port of all peers, or 0.
+	PeerPort       int32
 	Nodes          []Node
 	RuntimeClasses []string
 	// Claims and Secrets exist in the namespace.

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/tree"
+
+	"shoal/internal/spelling"
 )
 
 // verdict is what the conversion does with a key.
@@ -166,6 +168,26 @@ func ruleOf(path tree.Path) rule {
 		return r
 	}
 	return unknownKey
+}
+
+// NearestKey returns the known key that is spelled most like key, among those below a dotted path such as "services.web.ports.0". It may be "".
+func NearestKey(parent, key string) string {
+	var pattern tree.Path
+	for part := range strings.SplitSeq(parent, ".") {
+		if _, named := rules[pattern.Next(tree.PathMatchAll)]; !named && part != "" && strings.Trim(part, "0123456789") == "" {
+			pattern = pattern.Next(tree.PathMatchList)
+		} else if part != "" {
+			pattern = child(pattern, part)
+		}
+	}
+	var known []string
+	for path := range rules {
+		if path.Parent() == pattern && path.Last() != tree.PathMatchAll {
+			known = append(known, path.Last())
+		}
+	}
+	slices.Sort(known)
+	return spelling.Nearest(key, known)
 }
 
 // UnmappedKeys returns the keys of a merged Compose model that have a value, and that the conversion ignores with a warning or refuses.

@@ -143,6 +143,9 @@ func (c *converter) mountBind(s *service, v types.ServiceVolumeConfig) {
 		if !v.ReadOnly {
 			c.warn(key, "%s is copied to %s and is read-only there", local.Name, v.Target)
 		}
+		if local.CRLFScript != "" {
+			c.warnOfCRLF(key, local.Name+"/"+local.CRLFScript)
+		}
 		if local.Kind == File && local.Size <= MaxSecretSize {
 			c.mountContent(s, key, local.Name, local.Content, v.Target, fileMode(local))
 		} else {

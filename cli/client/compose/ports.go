@@ -157,6 +157,8 @@ func (c *converter) checkPublicPort(s *service, port int32, id string) {
 	case c.Cluster.AddressPool:
 	case holder != "":
 		c.refuse(key, "publish another port, or serve HTTP by hostname with x-shoal.url", "%s is taken by Service %s", id, holder)
+	case port == c.Cluster.PeerPort || id == "10250/TCP" || id == "10256/TCP":
+		c.refuse(key, "publish another port, or set address-pool", "the peers listen on %s", id)
 	case port == sshPort || port >= firstNodePort && port <= lastNodePort:
 		c.refuse(key, "publish another port, or set address-pool", "the nodes reserve %s", id)
 	case isWeb && gateway:

@@ -2,6 +2,7 @@ package releases
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -24,8 +25,12 @@ func (c *Client) Wait(ctx context.Context, release *releaseapi.Release, progress
 			})
 		}
 		if err != nil {
-			return release, fmt.Errorf("stopped waiting for revision %d of release %s; the cluster continues without this command: %w",
-				release.Revision, release.Name, err)
+			stopped := fmt.Sprintf("stopped waiting for revision %d of release %s; the cluster continues, and `peer releases -n %s` shows the result",
+				release.Revision, release.Name, c.namespace)
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return release, errors.New(stopped)
+			}
+			return release, fmt.Errorf("%s: %w", stopped, err)
 		}
 		if progress != nil && (next.State != release.State || !slices.Equal(next.Waiting, release.Waiting)) {
 			progress(next)

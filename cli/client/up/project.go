@@ -8,10 +8,13 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -123,11 +126,29 @@ func (p *Project) connectTo(ctx context.Context, source *connect.Source, project
 		return nil, err
 	case existing.DeletionTimestamp != nil:
 		return nil, fmt.Errorf("namespace %s is being deleted: wait until it is gone", t.namespace)
-	case namespace == "" && existing.Annotations[projectAnnotation] != project:
+	case namespace == "" && existing.Annotations[projectAnnotation] != project && !t.mayUse(ctx, existing):
 		return nil, fmt.Errorf("namespace %s exists, and project %s did not create it: use it anyway with -n %[1]s, or choose another name with -p",
 			t.namespace, project)
 	}
 	return t, nil
+}
+
+// mayUse reports whether a namespace that no project created has this release already, or has no workloads. What cannot be read counts as used.
+func (t *target) mayUse(ctx context.Context, namespace *corev1.Namespace) bool {
+	if namespace.Annotations[projectAnnotation] != "" {
+		return false
+	}
+	if _, err := t.releases.Get(ctx, t.release, 0); err == nil {
+		return true
+	}
+	if t.namespace == metav1.NamespaceDefault || strings.HasPrefix(t.namespace, "kube-") {
+		return false
+	}
+	empty := func(list runtime.Object, err error) bool { return err == nil && apimeta.LenList(list) == 0 }
+	apps, batch, one := t.api.AppsV1(), t.api.BatchV1(), metav1.ListOptions{Limit: 1}
+	return empty(t.api.CoreV1().Pods(t.namespace).List(ctx, one)) && empty(apps.Deployments(t.namespace).List(ctx, one)) &&
+		empty(apps.StatefulSets(t.namespace).List(ctx, one)) && empty(apps.DaemonSets(t.namespace).List(ctx, one)) &&
+		empty(batch.Jobs(t.namespace).List(ctx, one)) && empty(batch.CronJobs(t.namespace).List(ctx, one))
 }
 
 func (t *target) createNamespace(ctx context.Context) error {

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -66,6 +67,7 @@ func (t *target) survey(ctx context.Context, project *compose.Project, more func
 			}
 			return err
 		})
+		optional(func() (err error) { cluster.PeerPort, err = t.peerPort(ctx); return err })
 		group.Go(func() error { cluster.AddressPool = t.hasAddressPool(ctx); return nil })
 	}
 	if err := group.Wait(); err != nil {
@@ -128,6 +130,24 @@ func (t *target) secretKeys(ctx context.Context, names []string) (map[string][]s
 		}
 	}
 	return keys, nil
+}
+
+// peerPort returns the port on which all peers listen, or 0 if they differ.
+func (t *target) peerPort(ctx context.Context) (port int32, err error) {
+	options := metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=kubernetes"}
+	list, err := t.api.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).List(ctx, options)
+	if err != nil {
+		return 0, err
+	}
+	for _, slice := range list.Items {
+		for _, p := range slice.Ports {
+			if p.Port == nil || port != 0 && port != *p.Port {
+				return 0, nil
+			}
+			port = *p.Port
+		}
+	}
+	return port, nil
 }
 
 // hasAddressPool is false also if the user may not read the settings.

@@ -27,6 +27,8 @@ type Command struct {
 	Profile          []string      `placeholder:"NAME" help:"Also deploy the services of a Compose profile."`
 	Skip             []string      `placeholder:"SERVICE" help:"Leave a Compose service out of the release."`
 	Pull             bool          `help:"Update images, and the base images of builds, to what their tags name now."`
+	Detach           bool          `short:"d" help:"Accepted as in Compose. The command always returns when the services are ready."`
+	Build            bool          `help:"Accepted as in Compose. Images are always built, unless --no-build is set."`
 	NoBuild          bool          `help:"Use the images that the current release built."`
 	Builder          string        `placeholder:"NAME" help:"Build with docker, podman or buildah. Default: the first that works."`
 	WithRegistryAuth bool          `help:"Copy this machine's logins for private images into the namespace."`
@@ -57,6 +59,8 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	switch {
 	case c.Output != "" && c.Output != "yaml":
 		return fmt.Errorf("--output %s: the only format is yaml", c.Output)
+	case c.Build && c.NoBuild:
+		return errors.New("--build and --no-build contradict each other")
 	case c.Timeout < time.Second:
 		return fmt.Errorf("--timeout %s: use 1s or more", c.Timeout)
 	}

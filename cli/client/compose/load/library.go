@@ -11,6 +11,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/sirupsen/logrus"
 
+	"shoal/cli/client/compose"
 	"shoal/internal/textfile"
 )
 
@@ -36,6 +37,33 @@ func withLibrary(call func() error) (warnings []string, err error) {
 		}
 	}()
 	return nil, call()
+}
+
+// unknownKey matches the schema's two errors for an unknown key. The groups are the file, the parent and the key.
+var unknownKey = []*regexp.Regexp{
+	regexp.MustCompile(`^(.*: )(?:(\S*)\.)?([^.\s]+) false schema$`),
+	regexp.MustCompile(`^(.*: )(\S*) additional properties '([^']+)'.* not allowed$`),
+}
+
+func explainUnknownKey(err error) error {
+	if err == nil {
+		return nil
+	}
+	for _, pattern := range unknownKey {
+		found := pattern.FindStringSubmatch(err.Error())
+		if found == nil {
+			continue
+		}
+		file, parent, key := found[1], found[2], found[3]
+		switch path, meant := strings.TrimPrefix(parent+"."+key, "."), compose.NearestKey(parent, key); meant {
+		case key:
+		case "":
+			return fmt.Errorf("%s%s is an unknown key", file, path)
+		default:
+			return fmt.Errorf("%s%s is an unknown key: did you mean %s?", file, path, meant)
+		}
+	}
+	return err
 }
 
 // collector is a logrus hook.

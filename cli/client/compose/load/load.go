@@ -17,6 +17,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/paths"
 	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/sirupsen/logrus"
 
 	"shoal/cli/client/compose"
 	"shoal/internal/textfile"
@@ -89,6 +90,11 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkProfiles(project, profiles); err != nil && len(o.Profiles) > 0 {
+		return nil, fmt.Errorf("--profile: %w", err)
+	} else if err != nil { // the variable may be meant for several projects
+		logrus.Warnf("%s: %v", consts.ComposeProfiles, err)
+	}
 	for _, name := range o.Skip {
 		if all := project.AllServices(); all[name].Name == "" {
 			return nil, fmt.Errorf("--skip %s: the services are %s", name, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
@@ -109,6 +115,21 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 		project.ComposeFiles = append(project.ComposeFiles, file.Filename)
 	}
 	return &compose.Project{Project: project, Unmapped: unmapped, Paths: inspectPaths(project, relative)}, nil
+}
+
+// checkProfiles finds a profile that no service has. A mistyped one would prune the services of the intended one.
+func checkProfiles(project *types.Project, profiles []string) error {
+	var known []string
+	for _, service := range project.AllServices() {
+		known = append(known, service.Profiles...)
+	}
+	slices.Sort(known)
+	for _, name := range profiles {
+		if name != "*" && name != "" && !slices.Contains(known, name) {
+			return fmt.Errorf("no service has the profile %s; the profiles are: %s", name, cmp.Or(strings.Join(slices.Compact(known), ", "), "none"))
+		}
+	}
+	return nil
 }
 
 // model returns the merged files, with paths as they are written.
@@ -138,7 +159,7 @@ func (o Options) model(ctx context.Context) (types.ConfigDetails, map[string]any
 		name := cmp.Or(o.Name, details.Environment[consts.ComposeProjectName])
 		options.SetProjectName(cmp.Or(name, loader.NormalizeProjectName(filepath.Base(details.WorkingDir))), name != "")
 	})
-	return details, model, cmp.Or(unreadable, err)
+	return details, model, cmp.Or(unreadable, explainUnknownKey(err))
 }
 
 // checkIncludedEnv refuses the .env beside an included file if compose-go, which reads that one itself, would misread it.

@@ -147,6 +147,12 @@ func measure(dir string, p *compose.Path) error {
 		if err != nil {
 			return err
 		}
+		mayRun := info.Mode()&0o111 != 0 || path.Ext(name) == ".sh"
+		if p.CRLFScript == "" && mayRun && info.Mode().IsRegular() && info.Size() <= compose.MaxSecretSize {
+			if content, _ := os.ReadFile(filepath.Join(dir, name)); compose.IsCRLFScript(content) { // the upload reports an unreadable file
+				p.CRLFScript = name
+			}
+		}
 		if p.Size += info.Size(); p.Size > compose.MaxUploadSize {
 			return fs.SkipAll
 		}

@@ -1,0 +1,19 @@
+package releases
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal/peer/ops/release/releaseapi"
+)
+
+func TestWaitNamesTheNextStepWhenInterrupted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := (&Client{Interval: time.Hour, namespace: "shop"}).Wait(ctx, &releaseapi.Release{State: releaseapi.Progressing}, nil)
+	if err == nil || !strings.HasSuffix(err.Error(), "`peer releases -n shop` shows the result") {
+		t.Errorf("the error is %v", err)
+	}
+}
