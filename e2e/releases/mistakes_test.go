@@ -13,10 +13,12 @@ import (
 func TestRefusedLoadBalancerRollsBack(t *testing.T) {
 	a := newApp(t)
 	a.up(configMap("config", "1"))
-	r := a.commit(configMap("config", "2"), `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ports: [{port: 7443}]}}`)
+	r := a.commit(configMap("config", "2"),
+		`{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ports: [{port: 7443}]}}`)
 	service := apitest.Must(admin.CoreV1().Services(a.namespace).Get(t.Context(), "web", metav1.GetOptions{}))(t)
 	apitest.Must(admin.CoreV1().Events(a.namespace).Create(t.Context(), &corev1.Event{
-		ObjectMeta: metav1.ObjectMeta{Name: "web.1"}, Reason: "SyncLoadBalancerFailed", Message: "port tcp/7443 is in use", LastTimestamp: metav1.Now(),
+		ObjectMeta: metav1.ObjectMeta{Name: "web.1"}, Reason: "SyncLoadBalancerFailed", Message: "port tcp/7443 is in use",
+		LastTimestamp:  metav1.Now(),
 		InvolvedObject: corev1.ObjectReference{Kind: "Service", Namespace: a.namespace, Name: "web", UID: service.UID},
 	}, metav1.CreateOptions{}))(t)
 	apitest.WantTexts(t, a.finish(r, releaseapi.RolledBack).Failure.Message, "no external address: port tcp/7443 is in use")
@@ -60,4 +62,21 @@ func TestPlanWarnsOfIneffectiveAnnotations(t *testing.T) {
 	if len(plan.Warnings) != 2 {
 		t.Errorf("the warnings are %q", plan.Warnings)
 	}
+}
+
+func TestFailureNamesTheProbe(t *testing.T) {
+	a := newAppWithoutController(t)
+	a.commit(`{apiVersion: v1, kind: ServiceAccount, metadata: {name: web}}`)
+	request := a.request(`{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {serviceAccountName: web, containers: [{name: main, image: a}]}}`)
+	request.TimeoutSeconds = 1
+	_, result := a.send(request)
+	pod := apitest.Must(admin.CoreV1().Pods(a.namespace).Get(t.Context(), "web", metav1.GetOptions{}))(t)
+	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "main", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}}
+	apitest.Must(admin.CoreV1().Pods(a.namespace).UpdateStatus(t.Context(), pod, metav1.UpdateOptions{}))(t)
+	apitest.Must(admin.CoreV1().Events(a.namespace).Create(t.Context(), &corev1.Event{
+		ObjectMeta: metav1.ObjectMeta{Name: "web.1"}, Reason: "Unhealthy", Message: "Startup probe failed: db refused",
+		InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: a.namespace, Name: "web", UID: pod.UID, FieldPath: "spec.containers{main}"},
+	}, metav1.CreateOptions{}))(t)
+	runController(t)
+	apitest.WantTexts(t, a.finish(result.Release, releaseapi.Failed).Failure.Message, "running but not ready; Startup probe failed: db refused")
 }

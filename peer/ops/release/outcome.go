@@ -170,7 +170,8 @@ func (f *follower) fail(ctx context.Context, r *record.Record) error {
 			next.State, reason, err = releaseapi.RollbackFailed, "RollbackFailed", nil
 			next.Message = fmt.Sprintf("the rollback to revision %d was refused, so this one stays in place:\n%v", r.Good.Revision, problems)
 		} else if err != nil && !raced(err) && f.Now().Sub(f.failedAt) >= rollbackPatience {
-			next.Message = fmt.Sprintf("the rollback to revision %d failed for %s, so this one stays in place: %v", r.Good.Revision, rollbackPatience, err)
+			next.Message = fmt.Sprintf("the rollback to revision %d failed for %s, so this one stays in place: %v",
+				r.Good.Revision, rollbackPatience, err)
 			next.State, reason, err = releaseapi.RollbackFailed, "RollbackFailed", nil
 		}
 	}

@@ -51,7 +51,8 @@ func TestLoadBalancersNeedAnAddress(t *testing.T) {
 		"renamed":                      {[]change{renamed, refused(since)}, Stable, "ready"},
 		"an old pod has the port":      {[]change{hostPort, refused(since)}, time.Minute, "service/web: it has no external address: in use"},
 	} {
-		s := &Snapshot{Balancers: []corev1.Service{{ObjectMeta: meta("web", ""), Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 8090}}}}}}
+		spec := corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 8090}}}
+		s := &Snapshot{Balancers: []corev1.Service{{ObjectMeta: meta("web", ""), Spec: spec}}}
 		for _, apply := range c.changes {
 			apply(s)
 		}
