@@ -27,6 +27,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/lab"
+	"shoal/internal/polling"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
 	"shoal/peer/transport/noderpc"
@@ -286,7 +287,13 @@ func (g *guestLab) carryNothingOfOthers(t *testing.T) {
 	g.apply(t, invited, `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: site},
 		spec: {tls: [{hosts: [localhost], secretName: site}],
 		rules: [{host: localhost, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: own, port: {number: 80}}}}]}}]}}`)
-	g.kubectl(t, "-n", invited, "wait", "ingress/site", "--for=jsonpath={.status.loadBalancer.ingress[2].ip}", "--timeout=1m")
+	polling.Until(t, often, soon, "all full peers serve the Ingress", func(ctx context.Context) error {
+		ingress, err := g.client.NetworkingV1().Ingresses(invited).Get(ctx, "site", metav1.GetOptions{})
+		if err == nil && len(ingress.Status.LoadBalancer.Ingress) < len(g.Peers) {
+			err = fmt.Errorf("its addresses are %v", ingress.Status.LoadBalancer.Ingress)
+		}
+		return err
+	})
 	g.notOnGuest(t, secrets{"the site's key": key})
 
 	g.apply(t, invited, replicatedClass("everywhere", `parameters: {copies: "3"}, volumeBindingMode: Immediate`)+

@@ -215,7 +215,7 @@ func (g *guestLab) takeNoNames(t *testing.T) {
 	must(t, err)
 	down := []*lab.Peer{g.Peers[2], g.neighbour}
 	for _, peer := range down {
-		must(t, peer.KillProcess())
+		must(t, peer.Kill()) // a host that lives would have the others wait for its peer
 	}
 	defer g.back(t, down...)
 	g.nodeIs(t, g.neighbour.Name, corev1.ConditionUnknown)

@@ -38,8 +38,10 @@ func (l *Lab) Token(ctx context.Context, guest bool) (string, error) {
 }
 
 // AddGuest is AddPeer for a host that will join with a guest token.
-func (l *Lab) AddGuest() (*Peer, error) {
-	guest, err := l.addHost(&l.Guests, "guest", l.underlay.plug)
+func (l *Lab) AddGuest() (*Peer, error) { return l.addGuest(l.underlay.plug) }
+
+func (l *Lab) addGuest(plug plugger) (*Peer, error) {
+	guest, err := l.addHost(&l.Guests, "guest", plug)
 	if err != nil {
 		return nil, err
 	}

@@ -25,7 +25,7 @@ func (l *Lab) AddPeerBehindNAT() (*Peer, error) {
 }
 
 // AddGuestBehindNAT is AddPeerBehindNAT for a host that will join with a guest token.
-func (l *Lab) AddGuestBehindNAT() (*Peer, error) { return l.addHost(&l.Guests, "guest", l.underlay.plugBehindNAT) }
+func (l *Lab) AddGuestBehindNAT() (*Peer, error) { return l.addGuest(l.underlay.plugBehindNAT) }
 
 // AddPeerWithRoutersAddress is AddPeer for a host that others reach at its router's address, which leads everything to it, as public addresses
 // of clouds do. The address is the peer's to advertise.
