@@ -177,7 +177,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	if s.registry != nil {
 		s.registry.Handle(calls)
 	}
-	adminserver.Departure{Peer: s.adminServices.self}.Handle(calls)
+	adminserver.Departure{Peer: s.adminServices.self}.Handle(calls, s.Config.NodeLabels())
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
 	if err := s.serveGuests(ctx, group); err != nil {
 		return err

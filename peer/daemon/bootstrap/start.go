@@ -111,7 +111,7 @@ func checkResume(ctx context.Context, c config.Config, self *pki.Peer) error {
 	if err := checkDomain(c, self); err != nil {
 		return err
 	}
-	if c.Voters != 0 && !self.Founder {
+	if c.Voters != 0 && !self.Founder && !self.Guest() { // a founder that was made a guest still has its flags
 		return errVotersOfAnother
 	}
 	if c.Token != "" {

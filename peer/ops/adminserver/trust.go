@@ -180,9 +180,12 @@ func (k Keys) demote(ctx context.Context, client kubernetes.Interface, peer pki.
 	return remains(ctx, client, progress)
 }
 
-// Handle serves the peer that runs `peer set-trust` for this one.
-func (d Departure) Handle(calls *http.ServeMux) {
+// Handle serves the peer that runs `peer set-trust` for this one. labels are those that this peer is configured to give its Node.
+func (d Departure) Handle(calls *http.ServeMux, labels map[string]string) {
 	calls.Handle("POST "+demotePath, noderpc.Handler(func(r *http.Request, _ struct{}) (struct{}, error) {
+		if err := guest.CheckLabels(labels); err != nil { // it would not start as a guest
+			return struct{}{}, fmt.Errorf("%w; restart it without that label first; nothing was changed", err)
+		}
 		return struct{}{}, d.becomeGuest(r.Context())
 	}))
 }
