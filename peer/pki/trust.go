@@ -45,7 +45,7 @@ func (p *Peer) Promote(now time.Time, cluster *Cluster, address netip.Addr) erro
 func (p *Peer) StageGuest(now time.Time, podRange netip.Prefix, trusted []Contact) (guestID string, err error) {
 	dataDir := filepath.Dir(p.dir)
 	// An earlier attempt may have reached the cluster's records without a response.
-	if staged, err := load(filepath.Join(dataDir, pendingName), now); err == nil && staged.Guest() && staged.Name == p.Name {
+	if staged := StagedGuest(dataDir); staged != nil && staged.Name == p.Name {
 		return staged.ID, staged.SetTrusted(trusted)
 	}
 	pending := &Pending{dataDir: dataDir, WireGuard: p.WireGuard}
@@ -73,10 +73,15 @@ func (p *Peer) StageGuest(now time.Time, podRange netip.Prefix, trusted []Contac
 	return pending.ID, errors.Join(pending.writeManifest(m), syncDir(dataDir))
 }
 
-// HasStagedGuest reports whether StageGuest has completed in a data directory.
-func HasStagedGuest(dataDir string) bool {
-	staged, err := load(filepath.Join(dataDir, pendingName), time.Now())
-	return err == nil && staged.Guest()
+// StagedGuest is the identity that StageGuest has completed in a data directory, nil if there is none.
+func StagedGuest(dataDir string) *Peer {
+	if _, err := os.Stat(filepath.Join(dataDir, dirName)); err != nil {
+		return nil // the files are of an interrupted join
+	}
+	if staged, err := load(filepath.Join(dataDir, pendingName), time.Now()); err == nil && staged.Guest() {
+		return staged
+	}
+	return nil
 }
 
 // UseStagedGuest deletes the trusted peer's identity, and puts the staged one in its place. It can be repeated after a crash.

@@ -54,7 +54,7 @@ func Enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, er
 }
 
 func enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, error) {
-	if err := finishDemotion(cfg); err != nil {
+	if err := finishDemotion(ctx, cfg); err != nil {
 		return nil, err
 	}
 	e := &Entry{Config: cfg, Seeds: cfg.Addresses, log: cfg.Logger, retrier: retrier}

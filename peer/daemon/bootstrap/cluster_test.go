@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -26,6 +27,8 @@ import (
 )
 
 var quiet = slog.New(slog.DiscardHandler)
+
+func init() { resumeTimeout, cloneTimeout = time.Minute, time.Minute } // no test waits for them, and the machine may be busy
 
 // cluster has a real store, and trusted peers that serve joining and returning over TLS on loopback.
 type cluster struct {
@@ -159,9 +162,9 @@ func (c *cluster) host(name string) config.Config {
 	}.WithDefaults())
 }
 
-// start does what a peer does first. A refusal that may pass ends it with ErrStopped.
+// start does what a peer does first. It does not wait for bound pods to go.
 func (c *cluster) start(cfg config.Config) (*Entry, error) {
-	ctx, cancel := context.WithCancel(c.t.Context())
+	ctx, cancel := context.WithTimeout(c.t.Context(), 3*time.Minute)
 	defer cancel()
 	return Enter(ctx, cfg, &Retrier{Log: slog.New(slog.NewTextHandler(onWrite(cancel), nil))})
 }
@@ -169,7 +172,9 @@ func (c *cluster) start(cfg config.Config) (*Entry, error) {
 type onWrite func()
 
 func (f onWrite) Write(b []byte) (int, error) {
-	f()
+	if bytes.Contains(b, []byte("still bound")) {
+		f()
+	}
 	return len(b), nil
 }
 

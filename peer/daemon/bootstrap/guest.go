@@ -24,11 +24,15 @@ const (
 	// refreshEvery is the longest pause between two requests for a guest's state. After an error or a sign of a change, the pause begins at
 	// refreshSoon and doubles up to refreshRetry.
 	refreshEvery, refreshSoon, refreshRetry = 10 * time.Minute, 500 * time.Millisecond, 20 * time.Second
-	// refreshTimeout bounds one refresh, and resumeTimeout the one at the start: a guest without an uplink must start its pods.
-	refreshTimeout, resumeTimeout = 15 * time.Second, 3 * time.Second
+	// refreshTimeout bounds one refresh.
+	refreshTimeout = 15 * time.Second
 	// headStart is how long a trusted peer has before the next is asked, too.
 	headStart = 750 * time.Millisecond
 )
+
+// resumeTimeout bounds the refresh at the start, because a guest without an uplink must start its pods. cloneTimeout is how long a guest's old address
+// has to answer. Tests raise both.
+var resumeTimeout, cloneTimeout = 3 * time.Second, answerTimeout
 
 // host is what this peer reports of itself when it joins, and as a guest when it returns.
 func (e *Entry) host() pki.Joiner {
@@ -234,9 +238,33 @@ func (e *Entry) promote(told pki.Return) error {
 	return ErrTrustChanged
 }
 
+// stagedIsRecorded reports whether the cluster knows the staged guest, as after a crash between the change of the record and the mark. It asks as
+// that guest: the old identity cannot verify the other peers once the keys are rotated.
+func stagedIsRecorded(ctx context.Context, c config.Config) bool {
+	marked, _ := c.Dir().Has(datadir.Demoted)
+	staged := pki.StagedGuest(c.DataDir)
+	if marked || staged == nil {
+		return false
+	}
+	c.Token = ""
+	e := &Entry{Config: c, Self: staged, Seeds: c.Addresses, log: c.Logger}
+	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	var err error
+	if e.Address, err = e.findAddress(); err == nil {
+		_, err = e.askAsGuest(ctx)
+	}
+	return err == nil
+}
+
 // finishDemotion deletes what only a trusted peer may have, and takes the staged identity into use. It can be repeated after a crash.
-func finishDemotion(c config.Config) error {
+func finishDemotion(ctx context.Context, c config.Config) error {
 	dir := c.Dir()
+	if stagedIsRecorded(ctx, c) {
+		if err := dir.Set(datadir.Demoted); err != nil {
+			return err
+		}
+	}
 	if demoted, err := dir.Has(datadir.Demoted); err != nil || !demoted {
 		return err
 	}

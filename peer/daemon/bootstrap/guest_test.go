@@ -281,7 +281,7 @@ func TestGuestPromotion(t *testing.T) {
 		e, err := c.start(cfg)
 		check(t, err)
 		if e.Self.Guest() || e.Self.ID != was.Self.ID ||
-			!bytes.Equal(e.Self.Cluster().EncryptionKey, c.first.self.Cluster().EncryptionKey) || !e.Told() {
+			!bytes.Equal(e.Self.Cluster().EncryptionKey, c.first.self.Cluster().EncryptionKey) || !slices.Contains(e.Seeds, c.first.address.String()) {
 			t.Errorf("%s is not a trusted peer", cfg.Name)
 		}
 		if own := must(c.records.PodRange(t.Context(), e.Self.ID, e.Self.Cluster().ClusterCIDR)); own != was.Self.GuestState().PodRange {

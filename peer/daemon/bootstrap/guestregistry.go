@@ -176,7 +176,7 @@ func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from ne
 
 // guestAnswers reports whether a process with the guest's key answers at the recorded address.
 func (k Known) guestAnswers(ctx context.Context, peerID string) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cloneTimeout)
 	defer cancel()
 	return k.serves(ctx, peerID, noderpc.Service)
 }

@@ -53,7 +53,7 @@ func (e *Entry) comeBack(ctx context.Context, now time.Time) (pki.Return, error)
 // NoteRemoved writes down that the cluster does not count this peer among its own any more, and returns what the user is told, now and at every
 // later start. A peer that was removed in order to become a guest gets ErrTrustChanged.
 func (e *Entry) NoteRemoved() error {
-	if !e.Self.Guest() && pki.HasStagedGuest(e.Config.DataDir) {
+	if !e.Self.Guest() && pki.StagedGuest(e.Config.DataDir) != nil {
 		return errors.Join(ErrTrustChanged, e.Config.Dir().Set(datadir.Demoted))
 	}
 	return errors.Join(errRemoved(e.Config), e.Config.Dir().Set(datadir.Removed))
