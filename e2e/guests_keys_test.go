@@ -304,7 +304,7 @@ func (g *guestLab) carryNothingOfOthers(t *testing.T) {
 	}
 	chosen = append(chosen,
 		g.kubectl(t, "-n", invited, "get", "ingress/site", "-o", "jsonpath={.status.loadBalancer.ingress[*].ip}"),
-		g.kubectl(t, "get", "endpointslices", "kubernetes", "-o", "jsonpath={.endpoints[*].addresses[*]}"))
+		g.kubectl(t, "get", "endpointslices", "-l", "kubernetes.io/service-name=kubernetes", "-o", "jsonpath={.items[*].endpoints[*].addresses[*]}"))
 	for address := range strings.FieldsSeq(strings.Join(chosen, " ")) {
 		if !slices.ContainsFunc(g.Peers, func(peer *lab.Peer) bool { return peer.Address == address }) {
 			t.Errorf("%s has a volume's replica, or serves the Ingress or the API", address)

@@ -114,7 +114,7 @@ func (b *branchLab) feeder(t *testing.T, former *lab.Peer) (feeder, other *lab.P
 	return feeder, other
 }
 
-// feedersFail takes the link from one feeder, so that no connection is closed, and stops the next while the guest is down.
+// feedersFail cuts the power of one feeder, so that no connection is closed, and stops the next while the guest is down.
 func (b *branchLab) feedersFail(t *testing.T) {
 	before := identities([]corev1.Pod{*b.podIs(t, invited, b.guest.Name, "ready", ready)})
 	first, other := b.feeder(t, nil)
@@ -130,7 +130,7 @@ func (b *branchLab) feedersFail(t *testing.T) {
 	})
 	_, err := other.Command(t.Context(), "wait", "-n", invited, "pod/late", "--for=condition=Ready", "--timeout", soon.String())
 	must(t, errors.Join(err, b.Mend(first)))
-	b.nodeIs(t, first.Name, corev1.ConditionTrue)
+	b.back(t, first)
 
 	second, _ := b.feeder(t, nil)
 	must(t, errors.Join(b.guest.Stop(t.Context()), second.KillProcess(), b.guest.Start()))
