@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -215,22 +214,4 @@ func (c *Client) Member(peerID string) (membership.Member, bool) { return c.memb
 // Subscribe is membership.Membership.Subscribe.
 func (c *Client) Subscribe(ctx context.Context) <-chan membership.Event {
 	return c.members.Subscribe(ctx)
-}
-
-// Alive lists the live peers that serve the API.
-func (c *Client) Alive() (peerIDs []string) {
-	for _, m := range c.members.Members() {
-		if m.Status == membership.Alive && !m.Guest && !m.Tags.Witness {
-			peerIDs = append(peerIDs, m.PeerID)
-		}
-	}
-	return peerIDs
-}
-
-// Resolve is transport.Config.Resolve for the peers of the roster.
-func (c *Client) Resolve(peerID string) (string, error) {
-	if address, known := c.members.Address(peerID); known {
-		return address.String(), nil
-	}
-	return "", fmt.Errorf("peer %s is not in the roster", peerID)
 }

@@ -99,8 +99,9 @@ func TestStreamOfAGreedyGuest(t *testing.T) {
 	})
 
 	t.Run("floods", func(t *testing.T) {
-		conn := dial(t, c.host("flood", one).link, subscription)
-		r, begun := synced(t, conn), time.Now()
+		link, begun := c.host("flood", one).link, time.Now()
+		conn := dial(t, link, subscription)
+		r := synced(t, conn)
 		go func() {
 			for id := uint64(1); writeFrame(conn, request{Verb: selectPods, Topic: podTopic, ID: id}) == nil; id++ {
 			}

@@ -33,6 +33,9 @@ func TestStreamContent(t *testing.T) {
 	one := c.feeder("one", "east", host)
 	guest, _ := c.host("pi-1", one).start(t, "")
 	slicesOf, nodes := consensus.ListOptions{Prefix: feed.EndpointSlices}, consensus.ListOptions{Prefix: feed.Nodes}
+	for range 24 { // from here on, the ID in a barrier's response has a constant size
+		read(t, guest, 1, allPods)
+	}
 	cost := func(shard uint64, opts consensus.ListOptions, change func()) int64 {
 		read(t, guest, shard, opts)
 		before := guest.Received()
@@ -196,8 +199,8 @@ func TestStreamResumes(t *testing.T) {
 
 	machine.blocked.Store(two.id, true)
 	eventually(t, "other zones are unreachable", func() bool { m, _ := guest.Member(two.id); return m.Status == membership.Failed })
-	if !slices.Equal(guest.Alive(), []string{one.id}) {
-		t.Errorf("cut off, the guest takes %v for alive, want its own zone", guest.Alive())
+	if m, _ := guest.Member(one.id); m.Status != membership.Alive {
+		t.Errorf("cut off, the guest takes a node of its own zone for %s", m.Status)
 	}
 
 	stop()
