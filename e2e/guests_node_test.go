@@ -197,6 +197,7 @@ func (b *branchLab) restartWhileCutOff(t *testing.T) {
 }
 
 func (b *branchLab) addressChanges(t *testing.T) {
+	must(t, b.guest.Stop(t.Context()))
 	addressChanges(t, b.cluster, b.guest)
 	b.logsAndExec(t)
 	b.kubeletPort(t)
