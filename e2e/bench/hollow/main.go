@@ -21,8 +21,8 @@ import (
 	"shoal/sim/fleet"
 )
 
-// together is how many peers join at a time.
-const together = 4
+// together is how many peers join at a time. Every other peer then updates its tunnel once for all of them.
+const together = 25
 
 type join struct {
 	Address      string     `arg:"" help:"Address of a peer of the cluster."`
