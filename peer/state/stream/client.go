@@ -117,8 +117,8 @@ func (c *Client) choose(failed map[string]time.Time) string {
 	return ""
 }
 
-// rank sorts feeders: first those whose last failure is oldest, and of these the live ones, those in the guest's zone, and those that are not behind a
-// NAT. Ties go by rendezvous hash, which spreads guests evenly and moves only those of a feeder that fails. PURE.
+// rank sorts feeders: first those whose last failure is oldest, and of these the live ones, those in the guest's zone, and those that are not
+// behind a NAT. Ties go by rendezvous hash, which spreads guests evenly and moves only those of a feeder that fails. PURE.
 func rank(self, zone string, candidates []string, roster func(string) (membership.Member, bool), failed map[string]time.Time) []string {
 	penalty := func(id string) (sum int) {
 		m, _ := roster(id)
