@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/peer/liveness/clock"
@@ -27,7 +29,7 @@ func TestGuestWithoutNodeStaysWhileItRenews(t *testing.T) {
 	<-known
 	l := &Leader{
 		Records: book, Guests: guests, Members: gossip(nil), Leases: heartbeat.NewTable(clock.New(nil)), Log: slog.New(slog.DiscardHandler),
-		view: placement.NewView(), judge: lease.Judge{Since: since}, deleted: map[string]bool{"g": true},
+		view: placement.NewView(), judge: lease.Judge{Since: since}, deleted: map[string]bool{"1": true},
 	}
 	want := func(after time.Duration, stays bool) {
 		t.Helper()
@@ -40,6 +42,31 @@ func TestGuestWithoutNodeStaysWhileItRenews(t *testing.T) {
 	l.Leases.Renew("g", since.Add(time.Minute), 0, nil)
 	want(time.Minute+time.Second, true)
 	want(time.Minute+guestSilence, false)
+}
+
+func TestDeletedNodeSparesTheNextPeerOfItsName(t *testing.T) {
+	book, guests := records.New(consensustest.NewHost(t, 1), time.Now), new(records.Guests)
+	record := pki.PeerRecord{PeerID: "new", Name: "g", Guest: true, Joined: time.Now()}
+	if _, err := book.RegisterGuest(t.Context(), record, netip.MustParsePrefix("10.32.0.0/12")); err != nil {
+		t.Fatal(err)
+	}
+	known := guests.Changed()
+	go func() { _ = guests.Run(t.Context(), book) }()
+	<-known
+	l := &Leader{
+		Records: book, Guests: guests, Members: gossip(nil), Leases: heartbeat.NewTable(clock.New(nil)), Log: slog.New(slog.DiscardHandler),
+		view: placement.NewView(), deleted: map[string]bool{},
+	}
+	for _, owner := range []string{"revoked", "new"} {
+		node := &corev1.Node{}
+		node.Name, node.Annotations = "g", map[string]string{records.PeerAnnotation: owner}
+		l.noteNode(node, false)
+		l.noteNode(node, true)
+		l.sweep(t.Context(), time.Now())
+		if _, found, err := book.Guest(t.Context(), "new", consensus.Linearizable); err != nil || found != (owner != "new") {
+			t.Fatalf("after the Node of peer %s was deleted, the new guest is on record: %t, %v", owner, found, err)
+		}
+	}
 }
 
 func TestGuestTakesNoAddressFromAService(t *testing.T) {

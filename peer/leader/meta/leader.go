@@ -55,7 +55,7 @@ type Leader struct {
 	view  *placement.View
 	judge lease.Judge
 	swept time.Time // when it last looked for peers that are gone
-	// deleted are nodes whose objects were deleted while this peer led.
+	// deleted are the IDs of peers whose Nodes were deleted while this peer led. A later peer of the same name is not among them.
 	deleted map[string]bool
 	held    map[string]bool // zones whose evictions are held back
 }
@@ -98,13 +98,7 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 		}
 		for _, c := range l.queue.Take() {
 			servers = nil
-			if c.Gone {
-				l.view.Delete(c.Object)
-				l.deleted[c.Object.GetName()], l.swept = true, time.Time{} // it counts at once
-			} else {
-				l.view.Upsert(c.Object)
-				delete(l.deleted, c.Object.GetName())
-			}
+			l.noteNode(c.Object, c.Gone)
 		}
 		if !l.queue.Told(consensus.MetaShard, feed.Nodes) {
 			continue
@@ -116,6 +110,21 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 		serving.offer(servers)
 		l.sweep(ctx, time.Now())
 	}
+}
+
+// noteNode applies the change of a Node to the view.
+func (l *Leader) noteNode(node feed.Object, gone bool) {
+	peerID := node.GetAnnotations()[records.PeerAnnotation]
+	if !gone {
+		l.view.Upsert(node)
+		delete(l.deleted, peerID)
+		return
+	}
+	if last, known := l.view.Node(node.GetName()); peerID == "" && known && last.Object != nil {
+		peerID = last.Object.Annotations[records.PeerAnnotation]
+	}
+	l.view.Delete(node)
+	l.deleted[peerID], l.swept = true, time.Time{} // it counts at once
 }
 
 // judgeNodes turns leases into node conditions and taints.
@@ -229,9 +238,9 @@ func (l *Leader) sweep(ctx context.Context, now time.Time) {
 	removed, err := l.Records.RemoveGone(ctx, lives, func(name string) bool {
 		node, known := l.view.Node(name)
 		return known && node.Object != nil || restarting[name] // then it makes its Node anew in a moment
-	}, func(name string) bool { return l.deleted[name] })
+	}, func(peerID string) bool { return l.deleted[peerID] })
 	for _, peer := range removed {
-		delete(l.deleted, peer.Name)
+		delete(l.deleted, peer.PeerID)
 		l.Log.Info("a peer without Node is removed from the cluster", "peer", peer.PeerID, "name", peer.Name)
 	}
 	if err != nil && ctx.Err() == nil {

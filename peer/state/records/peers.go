@@ -164,15 +164,15 @@ func (r *Records) removal(ctx context.Context, peerID, name, heir string) ([]sto
 const forgetAfter = 15 * time.Minute
 
 // RemoveGone removes the trusted peers and guests that are not alive and have no Node object any more, and returns their records. One that has had
-// none yet is spared for a while, unless its Node was seen to be deleted.
+// none yet is spared for a while, unless its own Node was seen to be deleted.
 func (r *Records) RemoveGone(ctx context.Context, alive func(peerID string) bool,
-	hasNode, deleted func(name string) bool) (removed []pki.PeerRecord, err error) {
+	hasNode func(name string) bool, deleted func(peerID string) bool) (removed []pki.PeerRecord, err error) {
 	peers, err := r.AllPeers(ctx, consensus.Local)
 	if err != nil {
 		return nil, err
 	}
 	for _, record := range peers {
-		if hasNode(record.Name) || alive(record.PeerID) || r.now().Sub(record.Joined) < forgetAfter && !deleted(record.Name) {
+		if hasNode(record.Name) || alive(record.PeerID) || r.now().Sub(record.Joined) < forgetAfter && !deleted(record.PeerID) {
 			continue
 		}
 		if err := r.RemovePeer(ctx, record.PeerID, record.Name); err != nil {

@@ -139,7 +139,7 @@ func TestANameIsTakenOverFromTheDead(t *testing.T) {
 	if err := register("late", "beta"); err != nil {
 		t.Fatal(err)
 	}
-	if removed, err := records.RemoveGone(t.Context(), isAlive, noNode, func(name string) bool { return name == "beta" }); err != nil ||
+	if removed, err := records.RemoveGone(t.Context(), isAlive, noNode, func(id string) bool { return id == "late" }); err != nil ||
 		len(removed) != 1 {
 		t.Errorf("%v are removed of which a Node was deleted, %v", removed, err)
 	}
