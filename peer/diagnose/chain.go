@@ -175,7 +175,7 @@ func (e *evaluation) explainService(x *Explanation, s *corev1.Service, f *findin
 		} else if ready, wanted := e.tally(w); wanted > 0 {
 			addLink(x, w.Ref, Well, w.Label()+" is healthy: "+readyText(ready, wanted, "pod"))
 		} else {
-			addLink(x, w.Ref, Done, sentence(w.Label()+" "+cmp.Or(w.idle, "has no pods")))
+			addLink(x, w.Ref, Done, sentence(w.Label()+" "+cmp.Or(e.idle(w), "has no pods")))
 		}
 	}
 	return nil

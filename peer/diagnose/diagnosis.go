@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcehelper "k8s.io/component-helpers/resource"
 
+	"shoal/internal/guest"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
 	"shoal/placement/schedule"
@@ -159,6 +160,9 @@ func (p *Snapshot) unscheduled(pod *corev1.Pod) diagnosis {
 		}
 		if strings.Contains(message, "node affinity/selector") && len(pod.Spec.NodeSelector) > 0 {
 			d.detail = sentences(d.detail, "The nodeSelector is "+selectorText(pod.Spec.NodeSelector)+".")
+		}
+		if pod.Spec.NodeSelector[guest.Label] == "true" {
+			d.step = cmp.Or(guestStep(message), d.step)
 		}
 		if missing, found := missingReference(pod, message); found {
 			d.fix, d.detail, d.step = missing.object, missing.detail, missing.step

@@ -88,7 +88,7 @@ func (e *evaluation) explainWorkload(x *Explanation, w *workload, only *corev1.P
 	case w.deleting:
 		concludeHealthy(x, w.Ref, Done, "is being deleted")
 	case wanted == 0:
-		concludeHealthy(x, w.Ref, Done, cmp.Or(w.idle, "has no pods at the moment"))
+		concludeHealthy(x, w.Ref, Done, cmp.Or(e.idle(w), "has no pods at the moment"))
 	default:
 		concludeHealthy(x, w.Ref, Well, "is healthy: "+clause(readyText(ready, wanted, "pod")))
 	}

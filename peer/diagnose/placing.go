@@ -122,6 +122,11 @@ func (p *Snapshot) tell(h advice.Help, e *Explanation, most stats.Minute) (_ Hel
 		return Help{Title: "Bring " + h.Node + " back", Text: "The pod fits there once the node is reachable."}, p.may(Nodes, "")
 	case advice.AskLess:
 		return Help{Title: "Request " + amounts(h.Requests), Text: sentences(goes, usedAtMost(h.Requests, most)), Command: edit}, true
+	case advice.OptIn:
+		return Help{
+			Title: "Let namespace " + e.Workload.Namespace + " run on guests", Command: p.optInCommand(e.Workload.Namespace),
+			Text: sentences(goes, "A guest can read the Secrets and the tokens of its pods."),
+		}, true
 	case advice.Loosen:
 		return Help{Title: loosened[h.Constraint][0], Text: sentences(goes, loosened[h.Constraint][1], "The field is "+string(h.Constraint)+"."),
 			Command: edit}, true

@@ -276,6 +276,10 @@ func (e *evaluation) loadBalancer(s *corev1.Service) *finding {
 		return f.explained("No controller of the loadBalancerClass "+*class+" has assigned an address.",
 			"Install that controller, or re-create the Service without loadBalancerClass.")
 	}
+	if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && e.onlyOnGuests(s) {
+		return f.explained("With externalTrafficPolicy Local only nodes with a ready pod serve the address. All ready pods are on guests, "+
+			"and guests serve no LoadBalancer address.", "Set externalTrafficPolicy to Cluster, run a pod on a full peer, or use the NodePort.")
+	}
 	return f.explained(e.lastWarning(s.UID, "SyncLoadBalancerFailed"),
 		"Use a free port, remove loadBalancerIP, or give Services their own addresses: peer set address-pool")
 }

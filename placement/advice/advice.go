@@ -19,6 +19,7 @@ const (
 	Uncordon Kind = "uncordon" // Node takes pods again
 	Revive   Kind = "revive"   // Node answers again
 	AskLess  Kind = "ask-less" // the pod requests only Requests
+	OptIn    Kind = "opt-in"   // the pod's namespace may use guests
 	Loosen   Kind = "loosen"   // the pod does without Constraint
 	Move     Kind = "move"     // Other leaves Node for Elsewhere
 	AddNode  Kind = "add-node" // one more node joins, with room for Requests and with Labels
@@ -51,7 +52,7 @@ func For(view *placement.View, pod *corev1.Pod, now time.Time) (helps []Help) {
 	if t.place(pod) != "" {
 		return nil
 	}
-	for _, try := range []func() (Help, bool){t.uncordon, t.revive, t.askLess, t.loosen, t.move} {
+	for _, try := range []func() (Help, bool){t.uncordon, t.revive, t.askLess, t.optIn, t.loosen, t.move} {
 		if help, ok := try(); ok {
 			helps = append(helps, help)
 		}

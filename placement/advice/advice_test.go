@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 	"shoal/placement/replvol"
 	"shoal/placement/schedule"
@@ -73,6 +74,12 @@ func TestWhatWouldHelp(t *testing.T) {
 				n.Spec.Taints = []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}
 			}),
 		}, "uncordon a; loosen b tolerations; add-node 1Gi"},
+		"its namespace has not opted in to guests": {
+			pod("web-1", "1Gi", "", func(s *corev1.PodSpec) { s.NodeSelector = map[string]string{guest.Label: "true"} }),
+			[]placement.Object{
+				node("a", "4Gi", nil), node("g", "4Gi", func(n *corev1.Node) { n.Labels[guest.Label] = "true" }),
+				&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop"}},
+			}, "opt-in g; loosen a nodeSelector"},
 		"a host that is not there": {
 			pod("web-1", "1Gi", "", func(s *corev1.PodSpec) { s.NodeSelector = map[string]string{corev1.LabelHostname: "z"} }),
 			[]placement.Object{node("a", "4Gi", nil)}, "loosen a nodeSelector"},

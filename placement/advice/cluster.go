@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 	"shoal/placement/replvol"
 )
@@ -23,6 +24,18 @@ func (t trial) uncordon() (Help, bool) {
 }
 
 func (t trial) revive() (Help, bool) { return t.withWell(Revive, (*placement.Node).Lost) }
+
+// optIn tries what would be if the pod's namespace could use guests.
+func (t trial) optIn() (Help, bool) {
+	if t.view.MayUseGuests(t.pod.Namespace) {
+		return Help{}, false
+	}
+	defer t.view.LearnGuestNamespaces(t.view.GuestNamespaces())
+	all, _ := guest.ParseNamespaces(guest.AllNamespaces) // a constant
+	t.view.LearnGuestNamespaces(all)
+	node := t.place(t.pod)
+	return Help{Kind: OptIn, Node: node}, node != ""
+}
 
 // withWell tries what would be if one of some nodes were well.
 func (t trial) withWell(kind Kind, among func(*placement.Node) bool) (Help, bool) {

@@ -68,3 +68,10 @@ func TestGuestsReportOnlyTheirOwnDevices(t *testing.T) {
 		t.Errorf("in use: %v", used)
 	}
 }
+
+func TestGuestsHaveNoReplicatedVolumes(t *testing.T) {
+	node, pod := storageNode("g", 4), makePod("db", claiming("x"))
+	asGuest(node)
+	d := one(t, viewOf(node, optedIn(pod.Namespace), replicatedClass(), newClaim("x", "1Gi")), pod)
+	expectOutcome(t, "a new claim", d, "1 "+ReasonGuestReplicas)
+}

@@ -17,12 +17,20 @@ import (
 const (
 	reasonAttachedElsewhere = "node(s) cannot attach a ReadWriteOnce volume that is in use on another node"
 	reasonNoFileSystem      = "node(s) lack mkfs for the replicated volume's file system"
+	// ReasonGuestReplicas is why a pod with a replicated volume fits no guest.
+	ReasonGuestReplicas = "node(s) are guests, and guests have no replicated volumes"
 	// MessageReplicating, followed by the node's name, ends the message of a pod whose volumes are being replicated to its nominated node.
 	MessageReplicating = " The pod's volumes are being replicated to node "
 )
 
 func isReplicated(pv *corev1.PersistentVolume) bool {
 	return pv != nil && pv.Spec.CSI != nil && pv.Spec.CSI.Driver == replvol.Driver
+}
+
+// usesReplicas reports whether one of a pod's claims is, or will be, a replicated volume.
+func (b *batch) usesReplicas(v *podVolumes) bool {
+	return slices.ContainsFunc(v.bound, isReplicated) ||
+		slices.ContainsFunc(v.delayed, func(claim *corev1.PersistentVolumeClaim) bool { return b.replicaSize(claim) > 0 })
 }
 
 func hasReplica(n *corev1.Node, pv *corev1.PersistentVolume) bool {

@@ -16,6 +16,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/guest"
 	"shoal/placement"
 )
 
@@ -27,6 +28,9 @@ func (t *trial) judgeVolumes(n *node) objection {
 	}
 	if c.volumes == nil {
 		return objection{}
+	}
+	if guest.Is(n.Object) && c.batch.usesReplicas(c.volumes) {
+		return objection{[]string{ReasonGuestReplicas}, true}
 	}
 	if c.volumes.users > 0 && c.volumes.users-t.claimsOff > 0 {
 		return objection{[]string{reasonClaimInUse}, false}
