@@ -72,6 +72,7 @@ func (r *revokeCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 - guest %s is refused by every peer, its Node is deleted, and its pods are replaced elsewhere
 - the token that it joined with is deleted
 - the Secrets that it was served are listed; no key is rotated
+- the data of its local volumes stays on its disk
 `, r.Peer)
 			return err
 		}

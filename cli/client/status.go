@@ -66,7 +66,7 @@ func printStatus(out io.Writer, status *adminapi.Status) error {
 	for _, peer := range status.Peers {
 		names[peer.PeerID] = peer.Name
 	}
-	if err := printPeers(out, "PEER", status.Peers); err != nil {
+	if err := printPeers(out, "PEER", withoutReplaced(status)); err != nil {
 		return err
 	}
 	fmt.Fprintln(out)
@@ -127,6 +127,15 @@ func printConditions(out io.Writer, status *adminapi.Status) {
 var tunnelLines = map[string]string{
 	"stand-in": "The kernel has no WireGuard: peer-containerd carries the traffic between pods of this host and others.",
 	"peer":     "The kernel has no WireGuard: this peer carries the traffic between pods of this host and others, which pauses when it restarts.",
+}
+
+// withoutReplaced is the full peers without former members whose name a current member has, as after `peer set-trust`.
+func withoutReplaced(status *adminapi.Status) []adminapi.PeerStatus {
+	current := map[string]bool{}
+	for _, peer := range slices.Concat(status.Peers, status.Guests) {
+		current[peer.Name] = current[peer.Name] || !peer.Gone()
+	}
+	return slices.DeleteFunc(slices.Clone(status.Peers), func(peer adminapi.PeerStatus) bool { return peer.Gone() && current[peer.Name] })
 }
 
 // printPeers prints the members as a table, and those that are none any more in a line.

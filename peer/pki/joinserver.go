@@ -184,7 +184,8 @@ func (s *JoinServer) admit(ctx context.Context, request JoinRequest, from netip.
 // NameTakenRefusal says that another peer has the name.
 func NameTakenRefusal(name string) *Refusal {
 	return refusal(ReasonNameTaken,
-		"the name %q is taken by another peer of this cluster: choose another with --name, or remove the old peer first (`peer delete node %s`)",
+		"the name %q is taken by another peer of this cluster: choose another with --name, or remove the old peer first "+
+			"(`peer leave` on it; if it is down for good, `peer delete node %s`)",
 		name, name)
 }
 

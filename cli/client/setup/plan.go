@@ -28,7 +28,7 @@ func checkFacts(hosts []*host, members []adminapi.PeerStatus) error {
 				"(hostnamectl set-hostname NAME)", other.target, h.name()))
 		} else if h.clusterID == "" && slices.ContainsFunc(members, func(p adminapi.PeerStatus) bool { return p.Name == h.name() && !p.Gone() }) {
 			problems = append(problems, fmt.Sprintf("the cluster already has a node %q: change the hostname, or if this host replaces that "+
-				"node, first run `peer delete node %[1]s`", h.name()))
+				"node, first run `peer delete node %[1]s` (or `peer leave` on that node, if it still runs)", h.name()))
 		}
 		named[h.name()] = h
 		if skew := (h.skew - hosts[0].skew).Abs(); skew > maxSkew {

@@ -30,8 +30,8 @@ const (
 	headStart = 750 * time.Millisecond
 )
 
-// resumeTimeout bounds the refresh at the start, because a guest without an uplink must start its pods. cloneTimeout is how long a guest's old address
-// has to answer. Tests raise both.
+// resumeTimeout bounds the refresh at the start, because a guest without an uplink must start its pods. cloneTimeout is how long a guest's old
+// address has to answer. Tests raise both.
 var resumeTimeout, cloneTimeout = 3 * time.Second, answerTimeout
 
 // host is what this peer reports of itself when it joins, and as a guest when it returns.

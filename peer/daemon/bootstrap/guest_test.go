@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -93,11 +94,15 @@ func TestGuestJoin(t *testing.T) {
 		for _, name := range []string{"alpha", "down", "edge", "orphan"} {
 			_, err := c.start(c.host(name))
 			refused(t, err, "is taken")
+			refused(t, err, "`peer leave` on it")
 		}
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: corev1.PodSpec{NodeName: "awaited"}}
+		pod.Labels = map[string]string{"pod-template-hash": "5d7"}
+		pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(
+			&metav1.ObjectMeta{Name: "db-5d7", UID: "1"}, appsv1.SchemeGroupVersion.WithKind("ReplicaSet"))}
 		must(c.api.CoreV1().Pods("shop").Create(t.Context(), pod, metav1.CreateOptions{}))
 		_, err := c.start(c.host("awaited"))
-		refused(t, err, "pods are still bound")
+		refused(t, err, `pods are still bound to the name "awaited" (Deployment shop/db): remove nodeName`)
 		check(t, c.api.CoreV1().Pods("shop").Delete(t.Context(), "db", metav1.DeleteOptions{}))
 	})
 	t.Run("a trusted host takes no guest's name", func(t *testing.T) {
@@ -125,6 +130,15 @@ func TestGuestJoin(t *testing.T) {
 		_, err := c.start(c.host("early"))
 		refused(t, err, "older: down")
 	})
+}
+
+func TestRemovedPeerIsToldOfItsLocalVolumes(t *testing.T) {
+	cfg := config.Config{DataDir: t.TempDir()}
+	if err := errRemoved(cfg); strings.Contains(err.Error(), "local volumes") {
+		t.Errorf("without volumes: %v", err)
+	}
+	check(t, os.MkdirAll(filepath.Join(cfg.Dir().LocalVolumes(), "pvc-1"), 0o700))
+	refused(t, errRemoved(cfg), "copy the data of its local volumes out of "+cfg.Dir().LocalVolumes())
 }
 
 func TestGuestClaims(t *testing.T) {
@@ -281,7 +295,8 @@ func TestGuestPromotion(t *testing.T) {
 		e, err := c.start(cfg)
 		check(t, err)
 		if e.Self.Guest() || e.Self.ID != was.Self.ID ||
-			!bytes.Equal(e.Self.Cluster().EncryptionKey, c.first.self.Cluster().EncryptionKey) || !slices.Contains(e.Seeds, c.first.address.String()) {
+			!bytes.Equal(e.Self.Cluster().EncryptionKey, c.first.self.Cluster().EncryptionKey) ||
+			!slices.Contains(e.Seeds, c.first.address.String()) {
 			t.Errorf("%s is not a trusted peer", cfg.Name)
 		}
 		if own := must(c.records.PodRange(t.Context(), e.Self.ID, e.Self.Cluster().ClusterCIDR)); own != was.Self.GuestState().PodRange {

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -93,8 +96,31 @@ func checkUnusedName(ctx context.Context, client kubernetes.Interface, r *record
 		return err
 	}
 	// The joiner tries again: the pods of a deleted Node are collected within a minute or two.
-	return &pki.Refusal{Reason: pki.ReasonUnavailable, Message: fmt.Sprintf("%d pods are still bound to the name %q: wait until they are collected, "+
-		"delete them (`peer get pods -A --field-selector %s`), or choose another name with --name", len(pods.Items), name, bound)}
+	return &pki.Refusal{Reason: pki.ReasonUnavailable, Message: fmt.Sprintf("%d pods are still bound to the name %q (%s): remove "+
+		"nodeName from the pod template of each workload that sets it, or scale the workload to zero; then delete the pods on a full peer "+
+		"(`peer delete pods -A --field-selector %s --force`). Or choose another name with --name", len(pods.Items), name, owners(pods.Items), bound)}
+}
+
+// owners names the first few workloads of some pods.
+func owners(pods []corev1.Pod) string {
+	const most = 3
+	var names []string
+	for i := range pods {
+		pod := &pods[i]
+		kind, name := "Pod", pod.Name
+		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind != "Node" {
+			kind, name = owner.Kind, owner.Name
+		}
+		if deployment, cut := strings.CutSuffix(name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey]); cut && kind == "ReplicaSet" {
+			kind, name = "Deployment", deployment
+		}
+		names = append(names, kind+" "+pod.Namespace+"/"+name)
+	}
+	slices.Sort(names)
+	if names = slices.Compact(names); len(names) > most {
+		names = append(names[:most], "others")
+	}
+	return strings.Join(names, ", ")
 }
 
 func checkClaims(ctx context.Context, r *records.Records, claimed pki.PeerRecord, from netip.Addr) error {

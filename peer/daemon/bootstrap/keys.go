@@ -60,6 +60,10 @@ func (e *Entry) NoteRemoved() error {
 }
 
 func errRemoved(c config.Config) error {
+	if c.Dir().HasLocalVolumes() {
+		return Final{fmt.Errorf("this peer was removed from its cluster: empty %s and join again with a token (`peer token create` on any peer), "+
+			"but first copy the data of its local volumes out of %s", c.DataDir, c.Dir().LocalVolumes())}
+	}
 	return Final{fmt.Errorf("this peer was removed from its cluster: empty %s and join again with a token (`peer token create` on any peer)",
 		c.DataDir)}
 }

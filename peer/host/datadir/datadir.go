@@ -42,6 +42,12 @@ func (d Dir) Copies() string { return d.path("copies") }
 // LocalVolumes is the directory of the volumes of storage class local.
 func (d Dir) LocalVolumes() string { return d.path("volumes") }
 
+// HasLocalVolumes reports whether LocalVolumes has anything in it.
+func (d Dir) HasLocalVolumes() bool {
+	entries, _ := os.ReadDir(d.LocalVolumes()) // it does not exist before the first volume
+	return len(entries) > 0
+}
+
 // Registry is the directory of this host's blobs of the cluster's registry.
 func (d Dir) Registry() string { return d.path("registry") }
 

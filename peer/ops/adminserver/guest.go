@@ -129,6 +129,7 @@ func (g Guest) Leave(ctx context.Context, progress func(string)) error {
 	if err := serving.Node.Clear(ctx); err != nil {
 		g.Log.Warn("could not stop the remaining pods", "error", err)
 	}
+	g.noteLocalVolumes(progress)
 	progress("left the cluster")
 	g.Process.End()
 	return nil

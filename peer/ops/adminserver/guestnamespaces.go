@@ -3,13 +3,17 @@ package adminserver
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
 	"shoal/internal/guest"
 	"shoal/peer/ops/adminapi"
+	"shoal/placement"
 )
 
 func (s Settings) guestNamespaces(ctx context.Context) (map[string]string, error) {
@@ -27,6 +31,15 @@ func (s Settings) setGuestNamespaces(ctx context.Context, value string, progress
 		return fmt.Errorf("%s: %w", adminapi.SettingGuestNamespaces, err)
 	}
 	before, _ := s.Records.GuestNamespaces(ctx, consensus.Local) // an unreadable value must stay replaceable
+	if text := next.String(); text != guest.NoNamespaces && text != guest.AllNamespaces && text != before.String() {
+		serving, err := s.serving()
+		if err != nil {
+			return fmt.Errorf("the selector cannot be checked against the namespaces: %w", err)
+		}
+		if err := checkGuestNamespaces(ctx, serving.Client, next); err != nil {
+			return fmt.Errorf("%s: %w; nothing was changed", adminapi.SettingGuestNamespaces, err)
+		}
+	}
 	if err := s.Records.SetGuestNamespaces(ctx, next); err != nil {
 		return err
 	}
@@ -52,4 +65,30 @@ func (s Settings) setGuestNamespaces(ctx context.Context, value string, progress
 		progress("pods of these namespaces are evicted from guests: " + strings.Join(dropped, ", "))
 	}
 	return nil
+}
+
+// checkGuestNamespaces refuses a selector that matches no namespace, if it is a list of namespace names or would evict pods from guests.
+func checkGuestNamespaces(ctx context.Context, client kubernetes.Interface, next guest.Namespaces) error {
+	namespaces, err := client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
+	if err != nil || slices.ContainsFunc(namespaces.Items, func(n corev1.Namespace) bool { return next.Selects(n.Labels) }) {
+		return err
+	}
+	words := strings.Split(next.String(), ",")
+	if slices.ContainsFunc(namespaces.Items, func(n corev1.Namespace) bool { return slices.Contains(words, n.Name) }) {
+		return fmt.Errorf("the value is a label selector, not a namespace's name: for names, use '%s in (%s)'", corev1.LabelMetadataName, next)
+	}
+	nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: guest.Label + "=true"})
+	if err != nil || len(nodes.Items) == 0 {
+		return err
+	}
+	guests := map[string]bool{}
+	for i := range nodes.Items {
+		guests[nodes.Items[i].Name] = true
+	}
+	pods, err := client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil || !slices.ContainsFunc(pods.Items, func(pod corev1.Pod) bool { return guests[pod.Spec.NodeName] && placement.Active(&pod) }) {
+		return err
+	}
+	return fmt.Errorf("no namespace matches %s, so all pods would be evicted from guests: label a namespace first, or use %s to evict them",
+		next, guest.NoNamespaces)
 }

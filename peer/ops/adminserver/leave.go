@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/peer/health/problems"
+	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -37,9 +38,18 @@ func (d Departure) Leave(ctx context.Context, progress func(string)) error {
 	if err := leave(ctx, progress); err != nil {
 		return err
 	}
+	d.noteLocalVolumes(progress)
 	progress("left the cluster")
 	d.Process.End()
 	return nil
+}
+
+// noteLocalVolumes says that a leaving peer's local volumes are not handed over.
+func (p *Peer) noteLocalVolumes(progress func(string)) {
+	if dir := datadir.Dir(p.DataDir); dir.HasLocalVolumes() {
+		progress("local volumes are not moved: their data is only in " + dir.LocalVolumes() +
+			", and their pods cannot start elsewhere until you delete the claims")
+	}
 }
 
 // canHandOver refuses at once where minutes of waiting would lead to nothing: others take over only what has a majority.

@@ -11,6 +11,7 @@ import (
 	"shoal/consensus"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
+	"shoal/peer/volume/reclaim"
 )
 
 // guestToRevoke finds the guest that has a name, or that was the last peer with that name.
@@ -59,6 +60,7 @@ func (k Keys) revokeGuest(ctx context.Context, guest pki.PeerRecord, progress fu
 		}
 	}
 	progress("guest " + guest.Name + " is refused by every peer; its Node and its pods are deleted, and the pods' tokens are invalid")
+	listLocalVolumes(ctx, serving.Client, guest.Name, progress)
 	if k.Self.Cluster().KeysKnownTo(guest) {
 		progress(guest.Name + " was a trusted peer, and still knows the cluster's keys")
 		if err := k.rotateAll(ctx, serving.Client, progress); err != nil {
@@ -67,6 +69,27 @@ func (k Keys) revokeGuest(ctx context.Context, guest pki.PeerRecord, progress fu
 		return remains(ctx, serving.Client, progress)
 	}
 	return k.listServed(ctx, guest, progress)
+}
+
+// listLocalVolumes says which volumes stay behind on a removed node. A failure must not hold up the revocation.
+func listLocalVolumes(ctx context.Context, client kubernetes.Interface, node string, progress func(string)) {
+	volumes, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		progress("The data of local volumes stays on " + node + ". The volumes could not be listed: " + err.Error())
+		return
+	}
+	var lines []string
+	for i := range volumes.Items {
+		if pv := &volumes.Items[i]; pv.Spec.Local != nil && pv.Spec.ClaimRef != nil && reclaim.NodeOf(pv) == node {
+			lines = append(lines, "    "+pv.Spec.ClaimRef.Namespace+"/"+pv.Spec.ClaimRef.Name+" in "+pv.Spec.Local.Path)
+		}
+	}
+	if len(lines) > 0 {
+		progress("The data of these local volumes stays on " + node + ". Their pods cannot start elsewhere until you delete the claims.")
+	}
+	for _, line := range lines {
+		progress(line)
+	}
 }
 
 func deleteTokenOf(ctx context.Context, client kubernetes.Interface, guest pki.PeerRecord, progress func(string)) error {
