@@ -20,6 +20,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -35,6 +36,7 @@ import (
 	"shoal/peer/state/keyring"
 	"shoal/peer/state/records"
 	"shoal/runtime/containerd"
+	"shoal/runtime/volumes"
 )
 
 // shutdownTimeout bounds how long a peer hands over before it ends.
@@ -165,7 +167,7 @@ func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener
 	err = errors.Join(err, ground.Wait())
 	switch {
 	case err == nil && end.left.Load():
-		return b.Config.Dir().Forget()
+		return b.forget()
 	case end.again.Load():
 		if err != nil { // what ends half way is begun anew by the next process
 			b.log.Warn("this peer did not shut down cleanly before its restart", "error", err)
@@ -173,6 +175,14 @@ func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener
 		return ErrRestart
 	}
 	return err
+}
+
+// forget removes what tied this host to the cluster that it has left. The pods' volumes go first, because some of them are mounts.
+func (b *base) forget() (err error) {
+	if !b.Config.Machine.Simulated() && !b.Config.Witness {
+		err = volumes.RemoveAll(filepath.Join(b.Config.DataDir, "node", "volumes"))
+	}
+	return errors.Join(err, b.Config.Dir().Forget())
 }
 
 // ending is how a peer is ended from within, and what follows.
