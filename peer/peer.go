@@ -177,10 +177,10 @@ func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener
 	return err
 }
 
-// forget removes what tied this host to the cluster that it has left. The pods' volumes go first, because some of them are mounts.
+// forget removes what tied this host to the cluster that it has left. The node's directory goes first, because it has mounts.
 func (b *base) forget() (err error) {
 	if !b.Config.Machine.Simulated() && !b.Config.Witness {
-		err = volumes.RemoveAll(filepath.Join(b.Config.DataDir, "node", "volumes"))
+		err = volumes.RemoveAll(filepath.Join(b.Config.DataDir, "node"))
 	}
 	return errors.Join(err, b.Config.Dir().Forget())
 }
