@@ -115,9 +115,9 @@ func clusterKeys(t *testing.T, peer *lab.Peer) secrets {
 	self, err := pki.Load(peer.Dir, time.Now())
 	must(t, err)
 	keys := secrets{"the gossip key": self.Cluster().GossipKey, "the encryption key": self.Cluster().EncryptionKey}
-	for _, name := range []string{"ca.key", "serviceaccount.key"} {
-		block, _ := pem.Decode([]byte(read(t, filepath.Join(peer.Dir, "identity", name))))
-		keys[name] = block.Bytes
+	for name, key := range map[string]any{"the CA's key": self.Cluster().CAKey(), "the token key": self.Cluster().ServiceAccountKey} {
+		keys[name], err = x509.MarshalPKCS8PrivateKey(key)
+		must(t, err)
 	}
 	return keys
 }
