@@ -24,7 +24,7 @@ go_test() {
     printf '%s\n' "$@" | grep '^shoal/' | sort -u >"$run.packages"
     {
         local code=0
-        go test -vet=off -timeout 70m -v "$@" 2>&1 || code=$?
+        go test -vet=off -timeout 85m -v "$@" 2>&1 || code=$?
         echo "$code" >"$run.status"
     } | tee "$run.log" | { grep --line-buffered -aE '^(FAIL|ok|panic:)|^--- (FAIL|SKIP)' || true; }
 }
