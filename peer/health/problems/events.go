@@ -3,7 +3,9 @@ package problems
 // Events are the reasons of all warnings that peers write as events, by what they are about. Those of upstream's controllers are Kubernetes' own.
 // A test looks for reasons in the source that are not here, and another one for those that docs/troubleshooting.md does not have.
 var Events = map[string][]string{
-	"hosts and the cluster": {"BackupFailed", "EvictionsHeldBack", "FolderFailed", "ForeignNetwork", "HostNetworkRestored", "NotRead"},
+	"hosts and the cluster": {
+		"BackupFailed", "EvictionsHeldBack", "FolderFailed", "ForeignNetwork", "HostNetworkRestored", "LabelsIgnored", "NotRead",
+	},
 	"from outside to pods": {
 		"AddressConflict", "AnnotationIgnored", "BackendNotFound", "CanaryAlone", "CertificateFailed", "CertificateMismatch", "CertificateNotFound",
 		"LoginFailed", "PageClosed", "PasswordNotRead", "Conflict", "NotServed", "ParentNotFound", "PortUnavailable",
