@@ -98,6 +98,8 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 		return s.Records.ChangeSettings(ctx, func(all *records.Settings) { all.AwayLimit = d })
 	case adminapi.SettingRebalance:
 		return s.setRebalance(ctx, value, progress)
+	case adminapi.SettingReload:
+		return s.setReload(ctx, value)
 	case adminapi.SettingGuestNamespaces:
 		return s.setGuestNamespaces(ctx, value, progress)
 	case adminapi.SettingDataShards:
