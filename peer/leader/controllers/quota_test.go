@@ -80,11 +80,16 @@ func TestQuotaHoldsWhileItIsCounted(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 2 * most {
-			_, err := client.CoreV1().Pods(name).Create(t.Context(), pod(fmt.Sprintf("p-%d", i)), metav1.CreateOptions{})
-			// Upstream's admission gives up when a quota was changed under its hands for the third time.
-			if err != nil && !exceeded(err) && !apierrors.IsConflict(err) {
-				t.Fatal(err)
-			}
+			eventually(t, func() error {
+				_, err := client.CoreV1().Pods(name).Create(t.Context(), pod(fmt.Sprintf("p-%d", i)), metav1.CreateOptions{})
+				if apierrors.IsConflict(err) { // upstream's admission gives up after three conflicts, as long as its informer lags
+					return err
+				}
+				if err != nil && !exceeded(err) {
+					t.Fatal(err)
+				}
+				return nil
+			})
 		}
 	}
 	for _, name := range namespaces {
