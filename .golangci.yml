@@ -1,7 +1,7 @@
 # House rules that run. Which package may import which is for internal/layers; here are modules from elsewhere.
 version: "2"
 run:
-  timeout: 20m
+  timeout: 40m
   tests: true
   build-tags: [figures, operators]
 linters:

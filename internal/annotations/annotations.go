@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// AllPorts, set to "true" on a Service, forwards every other TCP and UDP port of its cluster IPs to the same port of a ready endpoint.
+	// AllPorts is "true" on a Service that forwards every other TCP and UDP port of its cluster IPs to the same port of a ready endpoint.
 	AllPorts = "shoal.io/all-ports"
 	// Names lists further DNS names of a Service in its namespace, separated by commas: "plausible_db,db.local".
 	Names = "shoal.io/names"

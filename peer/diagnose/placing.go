@@ -133,8 +133,9 @@ func (p *Snapshot) tell(h advice.Help, e *Explanation, most stats.Minute) (_ Hel
 	case advice.Move:
 		other := Ref{Namespace: h.Other.Namespace, Name: h.Other.Name}
 		return Help{
-			"Move " + other.String() + " away", fmt.Sprintf("The pod then fits on %s, and the other pod is re-created on %s.", h.Node, h.Elsewhere),
-			"peer delete pod -n " + other.Namespace + " " + other.Name,
+			Title:   "Move " + other.String() + " away",
+			Text:    fmt.Sprintf("The pod then fits on %s, and the other pod is re-created on %s.", h.Node, h.Elsewhere),
+			Command: "peer delete pod -n " + other.Namespace + " " + other.Name,
 		}, p.may(Nodes, "") && p.may(Pods, other.Namespace)
 	}
 	has := []string{cmp.Or(amounts(h.Requests), "any capacity") + " free"}

@@ -233,13 +233,13 @@ func TestStaleSnapshotShowsDeadNodes(t *testing.T) {
 // Alerts suggest `peer why` for every object with a warning.
 func TestExplainShowsTheWarningOfAnyKind(t *testing.T) {
 	c := cluster{}
-	certificate := Ref{"Certificate", "shop", "tls"}
+	certificate := Ref{Kind: "Certificate", Namespace: "shop", Name: "tls"}
 	c.warning(certificate, "tls", "Failed", "the order has failed")
-	e, _ := c.snapshot().Explain(Ref{"certificate", "shop", "tls"})
+	e, _ := c.snapshot().Explain(Ref{Kind: "certificate", Namespace: "shop", Name: "tls"})
 	if e == nil || e.About != certificate || e.Headline != "Certificate shop/tls has the warning Failed" || e.Detail != "the order has failed." {
 		t.Errorf("an object with a warning: %+v", e)
 	}
-	if e, _ := c.snapshot().Explain(Ref{"certificate", "shop", "other"}); e != nil {
+	if e, _ := c.snapshot().Explain(Ref{Kind: "certificate", Namespace: "shop", Name: "other"}); e != nil {
 		t.Errorf("an object without a warning: %+v", e)
 	}
 }

@@ -301,7 +301,7 @@ func (e *evaluation) unservedName(s *corev1.Service) *finding {
 	}
 	for _, name := range names {
 		owner := annotations.TakenBy(name, func(name string) *corev1.Service {
-			return lookup[*corev1.Service](e.content, Ref{kindService, s.Namespace, name})
+			return lookup[*corev1.Service](e.content, Ref{Kind: kindService, Namespace: s.Namespace, Name: name})
 		})
 		if owner != "" && owner != s.Name {
 			return newFinding(alerts.Notice, refOf(kindService, s), "NameTaken", "does not get its extra name "+name).

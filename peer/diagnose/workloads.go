@@ -115,10 +115,12 @@ func (c *content) findReplicated() {
 	for _, o := range all[*appsv1.Deployment](c) {
 		w := c.addWorkload(placement.KindDeployment, appsAPI, o, ptr.Deref(o.Spec.Replicas, 1), o.Spec.Template.Labels)
 		for _, k := range o.Status.Conditions {
-			if k.Type == appsv1.DeploymentProgressing { // its ReplicaFailure is a copy of a ReplicaSet's
+			switch k.Type {
+			case appsv1.DeploymentProgressing: // its ReplicaFailure is a copy of a ReplicaSet's
 				w.note(string(k.Type), k.Status, k.Reason, k.Message, k.LastTransitionTime)
-			} else if k.Type == rollout.RolledBack {
+			case rollout.RolledBack:
 				w.rolledBack = k.Message
+			default:
 			}
 		}
 		policy, _ := rollout.Policy(o.Annotations) // the event InvalidAnnotation reports a wrong value

@@ -19,7 +19,7 @@ import (
 // defaultMode of content files.
 const defaultMode int32 = 0o644
 
-// ErrUnreachable, from Config.Objects, means that the node is cut off from the API. A volume then keeps the content that it has.
+// ErrUnreachable from Config.Objects means that the node is cut off from the API. A volume then keeps the content that it has.
 var ErrUnreachable = errors.New("the API is unreachable")
 
 // content makes or updates a volume whose files come from objects.

@@ -20,7 +20,7 @@ const (
 	findBatch = 10000
 )
 
-// AnySize, as the size of a blob to find, accepts whatever size the replicas have.
+// AnySize is the size of a blob to find that accepts whatever size the replicas have.
 const AnySize = -1
 
 // Query says when Find has found enough.

@@ -71,7 +71,7 @@ func TestStreamContent(t *testing.T) {
 		pods := read(t, guest, 1, selected)
 		if theirs := pods["a/theirs"].Value; keysOf(pods) != "[a/mine a/theirs]" || bytes.Contains(theirs, []byte("password")) ||
 			!bytes.Contains(theirs, []byte("near")) {
-			t.Errorf("the guest has %q", pods)
+			t.Errorf("the guest has %v", pods)
 		}
 	})
 
@@ -124,7 +124,7 @@ func TestStreamContent(t *testing.T) {
 		found := read(t, guest, 0, nodes)
 		if keysOf(found) != "[pi-1 pi-10]" || !bytes.Contains(found["pi-1"].Value, []byte("image")) ||
 			bytes.Contains(found["pi-10"].Value, []byte("image")) {
-			t.Errorf("the guest has %q", found)
+			t.Errorf("the guest has %v", found)
 		}
 		if n := cost(0, nodes, func() { node("pi-10", "another-image") }); n != 0 {
 			t.Errorf("another node's image pull costs %d bytes", n)
@@ -135,7 +135,7 @@ func TestStreamContent(t *testing.T) {
 		check(t, records.New(host, time.Now).SetKeepDeleted(t.Context(), time.Hour))
 		c.put(0, records.KeepDeletedKey+"-more", "hidden")
 		if found := read(t, guest, 0, consensus.ListOptions{Prefix: records.KeepDeletedKey}); len(found) != 1 {
-			t.Errorf("the guest has %q", found)
+			t.Errorf("the guest has %v", found)
 		}
 		book := records.New(guest, time.Now)
 		if keep, err := book.KeepDeleted(t.Context()); keep != time.Hour {

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/api/validation/path"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/json"
@@ -132,8 +132,8 @@ func check(namespace string, o Object) error {
 		return fmt.Errorf("apiVersion %q is not GROUP/VERSION", o.GetAPIVersion())
 	case o.GetName() == "":
 		return errors.New("metadata.name is required; a release cannot use generateName")
-	case len(path.IsValidPathSegmentName(o.GetName())) > 0:
-		return fmt.Errorf("metadata.name %s", strings.Join(path.IsValidPathSegmentName(o.GetName()), " and "))
+	case len(content.IsPathSegmentName(o.GetName())) > 0:
+		return fmt.Errorf("metadata.name %s", strings.Join(content.IsPathSegmentName(o.GetName()), " and "))
 	case o.Kind() == Namespace && o.GetName() != namespace:
 		return fmt.Errorf("a release has one namespace, and this one is in %s", namespace)
 	case o.GetNamespace() != "" && o.GetNamespace() != namespace:
