@@ -85,10 +85,15 @@ func (c *cluster) joinGuest(t *testing.T, name, token string) *lab.Peer {
 	host, err := c.AddGuest()
 	must(t, err)
 	host.Name = name
-	must(t, host.Boot(t.Context(), c.Peers[0].Address, "--token", token))
-	_, err = host.Command(t.Context(), "image", "import", tools.image)
-	must(t, err)
+	c.bootGuest(t, host, token)
 	return host
+}
+
+func (c *cluster) bootGuest(t *testing.T, host *lab.Peer, token string) {
+	t.Helper()
+	must(t, host.Boot(t.Context(), c.Peers[0].Address, "--token", token))
+	_, err := host.Command(t.Context(), "image", "import", tools.image)
+	must(t, err)
 }
 
 // invite creates a namespace whose pods may run on guests.
@@ -329,7 +334,10 @@ func (g *guestLab) changeTrust(t *testing.T) {
 func (u *upgrade) guestJoins(t *testing.T) {
 	token, err := u.Token(t.Context(), true)
 	must(t, err)
-	host := u.joinGuest(t, "guest-1", token)
+	host, err := u.AddGuest()
+	must(t, err)
+	host.Binary = tools.peer // the lab's is the release
+	u.bootGuest(t, host, token)
 	u.invite(t, invited)
 	u.apply(t, invited, secretPod("own", host.Name))
 	wants(t, u.in(t, invited, "own", "cat /secret/key"), secretValue("own"))
