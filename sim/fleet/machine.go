@@ -266,7 +266,7 @@ func (m *Machine) mayStart(spec engine.ContainerSpec) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.known[spec.PodUID].Identity {
-		if spec.Attempt > 0 {
+		if spec.Attempt > 0 && !slices.Contains(spec.Args, crashArg) {
 			m.again = append(m.again, spec.Namespace+"/"+spec.PodName)
 		}
 		return true
