@@ -63,7 +63,6 @@ var results = []figure{
 	{"hosts-fanout", "bytes to a full peer for each change, and the loss of a peer, among hollow full peers", measureFanOut},
 	{"hosts-guests", "a guest beside a full peer; the same guest, and the loss of a full peer, among hollow guests", measureGuests},
 	{"hosts-real", "many real guests on one machine", measureRealGuests},
-	{"hosts-wan", "elections and live peers given up at 150 ms round trip and 1 % loss", measureWAN},
 	{"overload", "recovery time of a cluster whose hosts were all starved of CPU", measureOverload},
 	{"service3", "Service create → its virtual IP responds on every peer of three", measureServiceEverywhere},
 	{"outside", "Service of type LoadBalancer create → a client outside is answered", measureServiceOutside},
@@ -156,7 +155,7 @@ func choose(only []string) ([]figure, error) {
 	}
 	var chosen []figure
 	for _, f := range results {
-		// A name also selects its parts: hosts selects hosts-wan.
+		// A name also selects its parts: hosts selects hosts-real.
 		if whole, _, _ := strings.Cut(f.name, "-"); slices.Contains(only, f.name) || slices.Contains(only, whole) {
 			chosen = append(chosen, f)
 		}

@@ -28,7 +28,7 @@ func TestLostSinceFindsNodesThatCameBack(t *testing.T) {
 }
 
 func TestChooseSelectsPartsByTheirPrefix(t *testing.T) {
-	for name, want := range map[string]int{"hosts": 5, "hosts-wan": 1, "service": 1} {
+	for name, want := range map[string]int{"hosts": 4, "hosts-real": 1, "service": 1} {
 		if chosen, err := choose([]string{name}); err != nil || len(chosen) != want {
 			t.Errorf("%s selects %d benchmarks, want %d: %v", name, len(chosen), want, err)
 		}
