@@ -245,7 +245,7 @@ func (g *guestLab) areRevoked(t *testing.T) {
 	events, err := requests.Watch(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + self.Name})
 	must(t, err)
 	defer events.Stop()
-	must(t, g.stolen.KillProcess()) // whoever has the host does not cooperate
+	must(t, g.stolen.KillProcess()) // a thief does not cooperate
 
 	out := g.says(t, "revoke", g.stolen.Name, "--yes")
 	if wants(t, out, invited, "own"); strings.Contains(out, "neighbours") || strings.Contains(out, "private") {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fetches the programs that `just bench` measures the gateway, pods and the registry against, as Debian has them, into .tools/references.
-# They are not installed: nothing of them starts by itself, or takes a port.
+# They are not installed: none of them starts automatically, or takes a port.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 into=.tools/references

@@ -89,7 +89,7 @@ func (m *table) Member(peerID string) (Member, bool) {
 	return member, ok
 }
 
-// Named is the member with a node's name. A peer that begins anew leaves its former self behind for a day: the living one counts.
+// Named is the member with a node's name. A peer that rejoins leaves its old member behind for a day: the live member counts.
 func (m *table) Named(name string) (found Member, ok bool) {
 	for _, member := range m.Members() {
 		if member.Name == name && (!ok || member.Status == Alive) {

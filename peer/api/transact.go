@@ -62,7 +62,7 @@ func (s *Server) Aggregated(version schema.GroupVersion) bool {
 // ServeReleases sets the handler of the API group release.shoal.io. Its requests are authenticated and authorized like all others.
 func (s *Server) ServeReleases(releases http.Handler) { s.releases.Store(&releases) }
 
-// releaseRoles add releases to the default roles. The release API grants nothing by itself: it checks each object against the user's permissions.
+// releaseRoles add releases to the default roles. The release API alone grants nothing: it checks each object against the user's permissions.
 func releaseRoles() []placement.Object {
 	role := func(to string, rule rbacv1.PolicyRule) placement.Object {
 		rule.APIGroups = []string{releaseapi.Group}

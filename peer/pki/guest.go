@@ -109,7 +109,7 @@ func (p *Peer) Guest() bool { return p.guest.Load() != nil }
 // GuestState is what this guest was last given, nil for a trusted peer. It must not be changed.
 func (p *Peer) GuestState() *GuestState { return p.guest.Load() }
 
-// Trusts reports whether this peer talks to another. A guest pins the IDs of the trusted peers, because whoever has stolen the CA's key can sign
+// Trusts reports whether this peer talks to another. A guest pins the IDs of the trusted peers, because a thief of the CA's key can sign
 // a certificate for any other ID.
 func (p *Peer) Trusts(other PeerCertificate) bool {
 	state := p.guest.Load()

@@ -149,7 +149,7 @@ func (c *Client) retry(ctx context.Context, call func() error) error {
 	}
 }
 
-// transient reports whether an error leaves open what the server did, or may go away by itself.
+// transient reports whether an error leaves open what the server did, or may be temporary.
 func transient(err error) bool {
 	var status apierrors.APIStatus
 	if errors.As(err, &status) {

@@ -26,7 +26,7 @@ const (
 	maxBody = 3 << 20
 )
 
-// maxBudgets bounds the memory of a Limiter. A budget that is dropped starts anew.
+// maxBudgets bounds the memory of a Limiter. A budget that is dropped is reset.
 const maxBudgets = 8192
 
 // Limiter has a token bucket for each guest.

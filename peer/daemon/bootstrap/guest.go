@@ -152,7 +152,7 @@ func (e *Entry) refresh(ctx context.Context) (told pki.Return, err error) {
 	return told, e.Self.AdoptGuest(told.Guest)
 }
 
-// askAsGuest asks the pinned peers. If none responds, a token that this guest has not used yet proves the cluster anew. A used token does not: it may
+// askAsGuest asks the pinned peers. If none responds, a token that this guest has not used yet verifies the cluster. A used token does not: it may
 // remain in the host's configuration, and pin a CA whose key was stolen since.
 func (e *Entry) askAsGuest(ctx context.Context) (pki.Return, error) {
 	var addresses []string

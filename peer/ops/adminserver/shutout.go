@@ -47,7 +47,7 @@ func (k Keys) ShutOut(ctx context.Context, name string, progress func(string)) e
 	if err := k.rotateAll(ctx, serving.Client, progress); err != nil {
 		return err
 	}
-	// It may have made its Node anew before the last of its connections ended. Now it cannot any more.
+	// The guest may have re-created its Node before the last of its connections ended. Now it cannot any more.
 	if err := deleteNode(ctx, serving.Client, name); err != nil {
 		return err
 	}
