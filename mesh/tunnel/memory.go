@@ -1,11 +1,18 @@
 package tunnel
 
-import "sync"
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+)
 
 // Memory is a Device without a kernel, for simulation: it does what a Plan means and carries no packets.
 type Memory struct {
-	mu   sync.Mutex
-	have Have
+	mu     sync.Mutex
+	own    Have // without peers and routes
+	peers  map[Key]Peer
+	routes map[netip.Prefix]Route
 }
 
 // Name is "memory".
@@ -21,14 +28,34 @@ func (m *Memory) Settle() (bool, error) { return false, nil }
 func (m *Memory) Have() (Have, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.have, nil
+	have := m.own
+	have.Peers, have.Routes = slices.SortedFunc(maps.Values(m.peers), byKey), slices.SortedFunc(maps.Values(m.routes), byPrefix)
+	return have, nil
 }
 
-// Configure carries out plan.
+// Configure carries out plan. Like a kernel, it takes time for the plan and not for the peers that stay.
 func (m *Memory) Configure(plan Plan) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.have = m.have.Apply(plan)
+	if m.peers == nil {
+		m.peers, m.routes = map[Key]Peer{}, map[netip.Prefix]Route{}
+	}
+	for _, key := range plan.Remove {
+		delete(m.peers, key)
+	}
+	for _, r := range plan.DelRoutes {
+		if m.routes[r.To] == r {
+			delete(m.routes, r.To)
+		}
+	}
+	set := m.own.Apply(plan)
+	for _, p := range set.Peers {
+		m.peers[p.PublicKey] = p
+	}
+	for _, r := range set.Routes {
+		m.routes[r.To] = r
+	}
+	m.own = Have{PrivateKey: set.PrivateKey, ListenPort: set.ListenPort}
 	return nil
 }
 
@@ -37,7 +64,7 @@ func (m *Memory) Peers() ([]PeerStatus, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var out []PeerStatus
-	for _, p := range m.have.Peers {
+	for _, p := range slices.SortedFunc(maps.Values(m.peers), byKey) {
 		out = append(out, PeerStatus{PublicKey: p.PublicKey, Endpoint: p.Endpoint, AllowedIPs: p.AllowedIPs})
 	}
 	return out, nil
@@ -53,7 +80,7 @@ func (m *Memory) SetMTU(int) error { return nil }
 func (m *Memory) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.have = Have{}
+	m.own, m.peers, m.routes = Have{}, nil, nil
 	return nil
 }
 

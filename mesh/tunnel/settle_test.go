@@ -17,7 +17,8 @@ func (m *moving) Settle() (bool, error) {
 	if m.moved {
 		return false, nil
 	}
-	m.have, m.moved, m.deaf = Have{Routes: m.have.Routes}, true, 2
+	clear(m.peers)
+	m.own, m.moved, m.deaf = Have{}, true, 2
 	return true, nil
 }
 
@@ -45,7 +46,7 @@ func TestWhoeverCarriesThePacketsKnowsThePeers(t *testing.T) {
 	if err := tunnel.settle(); err != nil {
 		t.Error(err)
 	}
-	if rest := Diff(want, device.have); !rest.Empty() {
+	if rest := Diff(want, device.state()); !rest.Empty() {
 		t.Errorf("it lacks %+v", rest)
 	}
 }

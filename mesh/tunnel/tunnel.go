@@ -76,6 +76,8 @@ type Tunnel struct {
 	have *Have // what the device has since the last successful Sync; nil: ask it
 	want *Want // of the last Sync, as far as it could be had; nil: there was none
 	ids  map[Key]string
+	// claims are those of want. They are nil unless the last Sync or Add has applied all of its peers.
+	claims *claims
 }
 
 // New wraps a device. Open is the usual way to get one.
@@ -91,8 +93,8 @@ func New(device Device, logger *slog.Logger) *Tunnel {
 func (t *Tunnel) Sync(_ context.Context, want Want) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	want, conflicts := want.Admit()
-	t.want = &want
+	want, claims, conflicts := want.admit()
+	t.want, t.claims = &want, nil
 	if t.have == nil {
 		have, err := t.device.Have()
 		if err != nil {
@@ -100,20 +102,46 @@ func (t *Tunnel) Sync(_ context.Context, want Want) error {
 		}
 		t.have = &have
 	}
-	plan := Diff(want, *t.have)
-	if plan.Empty() {
-		return conflicts
+	if plan := Diff(want, *t.have); !plan.Empty() {
+		if err := t.configure(plan, *t.have); err != nil {
+			return errors.Join(conflicts, err)
+		}
+		t.logger.Debug("tunnel configured", "interface", t.device.Name(),
+			"added", len(plan.Add), "updated", len(plan.Update), "removed", len(plan.Remove))
 	}
-	if err := t.configure(plan, *t.have); err != nil {
-		return errors.Join(conflicts, err)
+	if t.ids = claims.keys; conflicts == nil {
+		t.claims = claims
 	}
-	clear(t.ids)
-	for _, p := range want.Peers {
-		t.ids[p.PublicKey] = p.ID
-	}
-	t.logger.Debug("tunnel configured", "interface", t.device.Name(),
-		"added", len(plan.Add), "updated", len(plan.Update), "removed", len(plan.Remove))
 	return conflicts
+}
+
+// Add adds peers to those of the last Sync, without comparing the others with the device. It returns false if that does not give what Sync
+// would: after a conflict, an error or Refresh. Then call Sync with all peers.
+func (t *Tunnel) Add(peers []Peer) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	claims := t.claims
+	if claims == nil || t.have == nil {
+		return false
+	}
+	t.claims = nil
+	more := *t.want
+	more.Peers = make([]Peer, 0, len(peers))
+	for _, p := range peers {
+		if p.AllowedIPs = normal(p.AllowedIPs); !claims.takeLater(p) {
+			return false
+		}
+		more.Peers = append(more.Peers, p)
+	}
+	plan := Diff(more, Have{PrivateKey: more.PrivateKey, ListenPort: more.ListenPort})
+	if !plan.Empty() && t.device.Configure(plan) != nil { // Sync reports an error that stays
+		t.have = nil
+		return false
+	}
+	added := Have{}.Apply(plan)
+	t.have.Peers, t.have.Routes = append(t.have.Peers, added.Peers...), append(t.have.Routes, added.Routes...)
+	t.want.Peers, t.claims = append(t.want.Peers, more.Peers...), claims
+	return true
 }
 
 // configure carries out a plan for a device that has this.

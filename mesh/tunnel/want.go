@@ -7,7 +7,6 @@ package tunnel
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -95,37 +94,27 @@ func (p Plan) Empty() bool {
 // (the tunnel would swallow its own packets). The peer with the lower ID keeps what two claim. The error joins one
 // ErrConflict per peer left out.
 func (w Want) Admit() (Want, error) {
+	w, _, err := w.admit()
+	return w, err
+}
+
+func (w Want) admit() (Want, *claims, error) {
 	peers := slices.Clone(w.Peers)
 	slices.SortFunc(peers, func(a, b Peer) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), slices.Compare(a.PublicKey[:], b.PublicKey[:]))
 	})
-	var (
-		errs   []error
-		taken  = map[Key]string{w.PrivateKey.Public(): "this peer"}
-		ranges owners
-		ends   = endpoints(peers)
-		out    = make([]Peer, 0, len(peers))
-	)
+	var errs []error
+	taken := &claims{keys: map[Key]string{w.PrivateKey.Public(): "this peer"}, endpoints: endpoints(peers)}
+	w.Peers = make([]Peer, 0, len(peers))
 	for _, p := range peers {
 		p.AllowedIPs = normal(p.AllowedIPs)
-		if owner, ok := taken[p.PublicKey]; ok {
-			errs = append(errs, fmt.Errorf("%w: %s has the key of %s", ErrConflict, p.ID, owner))
-			continue
+		if err := taken.take(p); err != nil {
+			errs = append(errs, err)
+		} else {
+			w.Peers = append(w.Peers, p)
 		}
-		if clash, owner, ok := ranges.overlap(p.AllowedIPs); ok {
-			errs = append(errs, fmt.Errorf("%w: %s claims %s, which overlaps with %s", ErrConflict, p.ID, clash, owner))
-			continue
-		}
-		if clash, ok := swallows(p.AllowedIPs, ends); ok {
-			errs = append(errs, fmt.Errorf("%w: %s claims %s, which holds an endpoint of the tunnel", ErrConflict, p.ID, clash))
-			continue
-		}
-		taken[p.PublicKey] = p.ID
-		ranges.add(p.AllowedIPs, p.ID)
-		out = append(out, p)
 	}
-	w.Peers = out
-	return w, errors.Join(errs...)
+	return w, taken, errors.Join(errs...)
 }
 
 // Diff returns the Plan that turns have into want. Both sides' orders do not matter; the Plan's lists are sorted.
@@ -243,60 +232,6 @@ func normal(prefixes []netip.Prefix) []netip.Prefix {
 		}
 	}
 	return kept
-}
-
-// endpoints are the addresses of the peers' endpoints, sorted.
-func endpoints(peers []Peer) []netip.Addr {
-	var out []netip.Addr
-	for _, p := range peers {
-		if p.Endpoint.IsValid() {
-			out = append(out, p.Endpoint.Addr())
-		}
-	}
-	slices.SortFunc(out, netip.Addr.Compare)
-	return out
-}
-
-// swallows finds a range (masked) in which one of the sorted endpoints lies.
-func swallows(ranges []netip.Prefix, endpoints []netip.Addr) (netip.Prefix, bool) {
-	for _, r := range ranges {
-		i, _ := slices.BinarySearchFunc(endpoints, r.Addr(), netip.Addr.Compare)
-		if i < len(endpoints) && r.Contains(endpoints[i]) {
-			return r, true
-		}
-	}
-	return netip.Prefix{}, false
-}
-
-// owners finds overlaps among disjoint ranges, kept sorted by first address.
-type owners struct {
-	ranges []netip.Prefix
-	ids    []string
-}
-
-func (o *owners) find(p netip.Prefix) int {
-	i, _ := slices.BinarySearchFunc(o.ranges, p, netip.Prefix.Compare)
-	return i
-}
-
-func (o *owners) overlap(prefixes []netip.Prefix) (netip.Prefix, string, bool) {
-	for _, p := range prefixes {
-		at := o.find(p)
-		for _, i := range []int{at - 1, at} { // disjoint ranges: only the neighbours can overlap
-			if i >= 0 && i < len(o.ranges) && o.ranges[i].Overlaps(p) {
-				return p, o.ids[i], true
-			}
-		}
-	}
-	return netip.Prefix{}, "", false
-}
-
-func (o *owners) add(prefixes []netip.Prefix, id string) {
-	for _, p := range prefixes {
-		at := o.find(p)
-		o.ranges = slices.Insert(o.ranges, at, p)
-		o.ids = slices.Insert(o.ids, at, id)
-	}
 }
 
 func byKey(a, b Peer) int { return slices.Compare(a.PublicKey[:], b.PublicKey[:]) }

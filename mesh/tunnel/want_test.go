@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -112,6 +113,12 @@ type recorder struct {
 	fail  error
 }
 
+// state is Have without counting.
+func (r *recorder) state() Have {
+	have, _ := r.Memory.Have()
+	return have
+}
+
 func (r *recorder) Have() (Have, error) {
 	r.reads++
 	return r.Memory.Have()
@@ -134,8 +141,8 @@ func TestSyncReadsTheDeviceOnlyWhenUnsure(t *testing.T) {
 	if err := tunnel.Sync(t.Context(), want); !errors.Is(err, ErrConflict) || !strings.Contains(err.Error(), "b claims 10.32.1.128/25") {
 		t.Errorf("conflict: %v", err)
 	}
-	if len(device.have.Peers) != 1 || device.have.Peers[0].PublicKey != key(1) {
-		t.Errorf("have %+v", device.have)
+	if len(device.state().Peers) != 1 || device.state().Peers[0].PublicKey != key(1) {
+		t.Errorf("have %+v", device.state())
 	}
 	want.Peers = want.Peers[:1]
 	if err := tunnel.Sync(t.Context(), want); err != nil || device.reads != 1 {
@@ -147,9 +154,41 @@ func TestSyncReadsTheDeviceOnlyWhenUnsure(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	device.fail = nil
-	if err := tunnel.Sync(t.Context(), want); err != nil || device.reads != 2 || device.have.ListenPort != 1 {
-		t.Errorf("%v, %d reads, %+v", err, device.reads, device.have)
+	if err := tunnel.Sync(t.Context(), want); err != nil || device.reads != 2 || device.state().ListenPort != 1 {
+		t.Errorf("%v, %d reads, %+v", err, device.reads, device.state())
 	}
+}
+
+// TestAddEqualsSync: whenever Add accepts peers, the device has what Sync makes of all peers, and it accepts all that conflict with none.
+func TestAddEqualsSync(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		all, device := drawWant(t), new(Memory)
+		if len(all.Peers) > 0 && rapid.Bool().Draw(t, "an endpoint in the pod network") {
+			all.Peers[rapid.IntRange(0, len(all.Peers)-1).Draw(t, "of")].Endpoint = netip.MustParseAddrPort("10.32.1.7:51820")
+		}
+		tunnel, want, known := New(device, nil), all, rapid.IntRange(0, len(all.Peers)).Draw(t, "at first")
+		want.Peers = all.Peers[:known]
+		_ = tunnel.Sync(context.Background(), want) // conflicts are judged below
+		for len(want.Peers) < len(all.Peers) {
+			known = len(want.Peers)
+			want.Peers = all.Peers[:rapid.IntRange(known+1, len(all.Peers)).Draw(t, "then")]
+			admitted, conflicts := want.Admit()
+			if added := tunnel.Add(want.Peers[known:]); added != (conflicts == nil) {
+				t.Fatalf("added: %t; conflicts: %v", added, conflicts)
+			} else if !added {
+				_ = tunnel.Sync(context.Background(), want)
+			}
+			have, _ := device.Have()
+			for who, have := range map[string]Have{"the device": have, "the tunnel": *tunnel.have} {
+				if rest := Diff(admitted, have); !rest.Empty() || len(have.Peers) != len(admitted.Peers) {
+					t.Fatalf("%s has %d peers of %d, and lacks %+v", who, len(have.Peers), len(admitted.Peers), rest)
+				}
+			}
+			if rest := tunnel.want.lacking(Have{}); len(rest.Add) != len(admitted.Peers) {
+				t.Fatalf("Restore would put back %d peers of %d", len(rest.Add), len(admitted.Peers))
+			}
+		}
+	})
 }
 
 func TestKeys(t *testing.T) {

@@ -32,6 +32,25 @@ func (p *Proxy) SetHosts(ctx context.Context, hosts []Host) error {
 	return errors.Join(failed...)
 }
 
+// AddHosts adds nodes to those of the last SetHosts. If it returns false, call SetHosts with all nodes.
+func (p *Proxy) AddHosts(ctx context.Context, hosts []Host) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, v := range p.versions {
+		more := seenAs(hosts, v.node)
+		for from := range more {
+			if _, known := v.hosts[from]; known {
+				return false
+			}
+		}
+		if v.hosts == nil || len(more) > 0 && v.ruleset.ShowMoreHosts(ctx, more) != nil {
+			return false
+		}
+		maps.Copy(v.hosts, more)
+	}
+	return true
+}
+
 // showHosts adds those that have joined, which takes the kernel the same time however many there are. For anything else the table is replaced.
 func (v *version) showHosts(ctx context.Context, seen map[netip.Addr]netip.Addr) error {
 	more := maps.Clone(seen)

@@ -38,6 +38,11 @@ func TestHostsComeAndGo(t *testing.T) {
 	}
 	sees("198.51.100.2", host(outside, "198.51.100.2"))
 	sees("192.0.2.9")
+	if !w.proxy.AddHosts(t.Context(), []Host{host(outside, "198.51.100.4")}) || w.proxy.AddHosts(t.Context(), []Host{host(outside, "198.51.100.5")}) {
+		t.Error("a host can be added once")
+	}
+	w.expect(w.outside, "tcp4", pod+":8080", "198.51.100.4", "a")
+	sees("192.0.2.9")
 	nft("delete")
 	sees("198.51.100.1", host(outside, "198.51.100.1"))
 }

@@ -4,13 +4,12 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"net"
 	"net/netip"
-	"reflect"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,7 +21,7 @@ import (
 	"shoal/consensus"
 	"shoal/mesh/dns"
 	"shoal/mesh/dns/compile"
-	"shoal/mesh/dualstack"
+	"shoal/mesh/membership"
 	"shoal/mesh/services"
 	"shoal/mesh/tunnel"
 	"shoal/mesh/vip"
@@ -78,7 +77,11 @@ type DataPlane struct {
 	// addressesAt is when the hosts' addresses were looked at last.
 	addressesAt time.Time
 
-	membersChanged atomic.Bool
+	// members are the changes of the roster that the loop has not taken yet, by peer ID.
+	membersMu sync.Mutex
+	members   map[string]membership.Member
+	// joined are the nodes that the tunnel lacks, while nothing else has changed.
+	joined []string
 	// nodesChanged, waysDue and silentDue say what is left to do. nodesAt is when the nodes were compared last, and rested wakes the loop for the
 	// next time.
 	nodesChanged, waysDue, silentDue bool
@@ -136,8 +139,8 @@ func (d *DataPlane) Run(ctx context.Context) error {
 		return feed.NewDataShards(ctx, d.Host, shards, follow)
 	})
 	group.Go(func() error {
-		for range d.Members.Subscribe(ctx) {
-			d.membersChanged.Store(true)
+		for event := range d.Members.Subscribe(ctx) {
+			d.noteMember(event.Member)
 			d.queue.Wake()
 		}
 		return nil
@@ -167,9 +170,7 @@ func (d *DataPlane) loop(ctx context.Context, feeds int) error {
 		for _, c := range d.queue.Take() {
 			d.collect(c, changed)
 		}
-		if d.membersChanged.Swap(false) {
-			d.waysDue, d.silentDue = true, true
-		}
+		d.collectMembers()
 		behind := d.queue.Told(consensus.MetaShard, feed.Nodes) && d.syncNodes(ctx) != nil
 		if d.queue.ToldLists() >= feeds {
 			if d.untold {
@@ -190,32 +191,6 @@ func (d *DataPlane) loop(ctx context.Context, feeds int) error {
 	}
 }
 
-// The tunnel and the hosts' addresses are compared with all nodes at once. While many nodes change, that is done once per restPerNode for each node
-// of the cluster, and at least once per maxRest, so its share of the CPU does not grow with the cluster.
-const restPerNode, maxRest = time.Millisecond, time.Second
-
-// syncNodes applies the changes of Nodes and members, now or after the rest.
-func (d *DataPlane) syncNodes(ctx context.Context) error {
-	if time.Since(d.addressesAt) >= hostsAddressesEvery && !d.nodesChanged {
-		d.syncAddresses(ctx)
-	}
-	if !d.nodesChanged && !d.waysDue {
-		return nil
-	}
-	if rest := min(time.Duration(len(d.nodes))*restPerNode, maxRest) - time.Since(d.nodesAt); rest > 0 {
-		d.rested.Reset(rest)
-		return d.nodesErr
-	}
-	d.nodesAt, d.waysDue = time.Now(), false
-	if !d.nodesChanged && d.ways.same(waysOf(d.PeerID, d.Members.Members())) {
-		return nil
-	}
-	d.syncAddresses(ctx)
-	d.nodesErr = d.syncTunnel(ctx)
-	d.nodesChanged = d.nodesErr != nil
-	return d.nodesErr
-}
-
 // collect notes one change. The latest change of an object counts.
 func (d *DataPlane) collect(c feed.Change, changed map[string]feed.Change) {
 	switch o := c.Object.(type) {
@@ -224,7 +199,7 @@ func (d *DataPlane) collect(c feed.Change, changed map[string]feed.Change) {
 			d.SelfChanged()
 			d.Health.setNode(o, c.Gone)
 		}
-		d.nodesChanged = d.collectNode(o, c.Gone) || d.nodesChanged
+		d.collectNode(o, c.Gone)
 	case *corev1.Service:
 		changed[c.Key] = c
 		d.collectBalancer(o, c.Gone)
@@ -257,25 +232,6 @@ func batchOf(changed map[string]feed.Change, full bool) services.Batch {
 	return batch
 }
 
-// collectNode reports whether there is another way to a node than before. A Node changes a dozen times while its host joins, and now and then later,
-// and every host would compare all its ways each time.
-func (d *DataPlane) collectNode(node *corev1.Node, gone bool) bool {
-	before, known := d.nodes[node.Name]
-	if gone {
-		delete(d.nodes, node.Name)
-		return known
-	}
-	now := wayTo(node, d.Second)
-	if known && reflect.DeepEqual(before, now) {
-		return false
-	}
-	if now.problem != nil && node.Name != d.Node {
-		d.Log.Warn("a node cannot be reached through the tunnel", "node", node.Name, "error", now.problem)
-	}
-	d.nodes[node.Name] = now
-	return true
-}
-
 func (d *DataPlane) collectBalancer(svc *corev1.Service, gone bool) {
 	key := types.NamespacedName{Namespace: svc.Namespace, Name: svc.Name}
 	_, was := d.balancers[key]
@@ -299,31 +255,4 @@ func (d *DataPlane) syncServices(ctx context.Context, batch services.Batch) erro
 	d.Names.Change(d.names.Update(batch), batch.Full)
 	d.Edge.ServicesChanged(batch)
 	return nil
-}
-
-// syncTunnel makes the tunnel lead to every other node. A node that is down keeps its place: it may be back any moment, and nothing is
-// sent to it as long as no endpoint there is ready.
-func (d *DataPlane) syncTunnel(ctx context.Context) error {
-	want, excluded := tunnel.Want{PrivateKey: tunnel.Key(d.Key), ListenPort: d.Port, Source: d.Source,
-		Second: dualstack.Of(d.Second, d.Source)}, map[string]bool{}
-	var hosts []vip.Host
-	for name, to := range d.nodes {
-		if to.excluded {
-			excluded[name] = true
-		}
-		if name != d.Node && to.problem == nil {
-			want.Peers, hosts = append(want.Peers, to.peer), append(hosts, to.hosts...)
-		}
-	}
-	if before, told := d.Excluded.Get(); told == 0 || !maps.Equal(before, excluded) {
-		d.Excluded.Set(excluded)
-	}
-	d.ways = waysOf(d.PeerID, d.Members.Members())
-	want.Peers = d.ways.apply(want.Peers)
-	d.spokenTo.Store(new(hostsOf(want.Peers)))
-	err := errors.Join(d.Tunnel.Sync(ctx, want), d.Proxy.SetHosts(ctx, hosts))
-	if err != nil {
-		d.Log.Error("the tunnel could not be brought up to date, trying again", "error", err)
-	}
-	return err
 }

@@ -59,14 +59,18 @@ func (p *Packets) Run(ctx context.Context) error {
 				p.mtu = mtu
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-look.C:
-			now = LinkMTU(p.Address)
-		case _, open := <-members:
-			if !open {
+		for due := false; !due; {
+			select {
+			case <-ctx.Done():
 				return nil
+			case <-look.C:
+				now, due = LinkMTU(p.Address), true
+			case event, open := <-members:
+				if !open {
+					return nil
+				}
+				// Guests are many. One that lets the MTU rise waits for the next look.
+				due = !event.Member.Guest || tunnel.MTU(p.Address, int(event.Member.Tags.MTU)) < p.mtu
 			}
 		}
 	}

@@ -1,11 +1,20 @@
 package dataplane
 
 import (
+	"fmt"
 	"log/slog"
+	"net/netip"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/guest"
+	"shoal/mesh/membership"
+	"shoal/mesh/tunnel"
+	"shoal/mesh/vip"
+	"shoal/peer/pki"
+	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/placement"
 )
@@ -13,6 +22,11 @@ import (
 // TestWhatANodeSaysOfItselfIsNoNews: of all that a Node tells, only what leads to it has the tunnel and the rules compared with all others.
 func TestWhatANodeSaysOfItselfIsNoNews(t *testing.T) {
 	d := &DataPlane{Node: "here", Log: slog.New(slog.DiscardHandler), nodes: map[string]way{}}
+	news := func(node *corev1.Node, gone bool) bool {
+		d.nodesChanged, d.joined = false, nil
+		d.collectNode(node, gone)
+		return d.nodesChanged || len(d.joined) > 0
+	}
 	node := whole()
 	for _, step := range []struct {
 		what   string
@@ -30,11 +44,78 @@ func TestWhatANodeSaysOfItselfIsNoNews(t *testing.T) {
 	} {
 		node = node.DeepCopy()
 		step.change(node)
-		if got := d.collectNode(node, false); got != step.want {
+		if got := news(node, false); got != step.want {
 			t.Errorf("%s: news %t, want %t", step.what, got, step.want)
 		}
 	}
-	if !d.collectNode(node, true) || d.collectNode(node, true) {
+	if !news(node, true) || news(node, true) {
 		t.Error("a node that is gone is news once")
 	}
+}
+
+// countedMembers counts the looks at the whole roster.
+type countedMembers struct {
+	membership.Table
+	looks int
+}
+
+func (c *countedMembers) Members() []membership.Member {
+	c.looks++
+	return c.Table.Members()
+}
+
+// TestGuestsJoinWithoutALookAtAllNodes: with N hosts that each look at N nodes for each of N joins, a large cluster would never form.
+func TestGuestsJoinWithoutALookAtAllNodes(t *testing.T) {
+	ctx, device, roster := t.Context(), new(tunnel.Memory), new(countedMembers)
+	proxy, err := vip.Open(ctx, vip.Config{Ruleset: new(vip.Memory), Node: vip.Node{
+		Name: "here", PodCIDR: netip.MustParsePrefix("10.32.0.0/24"), ClusterCIDR: netip.MustParsePrefix("10.32.0.0/12"),
+		ServiceCIDR: netip.MustParsePrefix("10.96.0.0/16"), IPs: []netip.Addr{netip.MustParseAddr("192.0.2.250")},
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := &DataPlane{
+		Node: "here", Log: slog.New(slog.DiscardHandler), Proxy: proxy, Tunnel: tunnel.New(device, nil), Members: roster,
+		Excluded: new(feed.Latest[map[string]bool]), nodes: map[string]way{}, nodesChanged: true, rested: time.NewTimer(time.Hour),
+	}
+	// apply reports whether all nodes were compared.
+	apply := func(node *corev1.Node, gone bool, statuses ...membership.Status) bool {
+		before := roster.looks
+		d.nodesAt = time.Time{}
+		d.collectNode(node, gone)
+		for _, status := range statuses {
+			d.noteMember(membership.Member{PeerID: node.Name, Name: node.Name, Guest: true, Status: status})
+		}
+		d.collectMembers()
+		if err := d.syncNodes(ctx); err != nil {
+			t.Fatal(err)
+		}
+		return roster.looks > before
+	}
+	numbered := func(n byte) *corev1.Node {
+		node := whole()
+		node.Name, node.Labels, node.Spec.PodCIDR = fmt.Sprint("guest-", n), map[string]string{guest.Label: "true"}, fmt.Sprintf("10.32.%d.0/24", n)
+		node.Annotations[records.PeerAnnotation], node.Annotations[records.WireGuardKeyAnnotation] = node.Name, pki.WireGuardKey{n}.String()
+		return node
+	}
+	leadsTo := func(want int) {
+		t.Helper()
+		if have, _ := device.Have(); len(have.Peers) != want || len(have.Routes) != want {
+			t.Fatalf("the tunnel has %d peers and %d routes, want %d", len(have.Peers), len(have.Routes), want)
+		}
+	}
+	apply(numbered(1), false)
+	for n := byte(2); n <= 20; n++ {
+		bare := numbered(n)
+		bare.Status.Addresses = nil
+		if apply(bare, false) || apply(numbered(n), false, membership.Failed, membership.Alive) || d.silentDue {
+			t.Fatalf("guest %d joins, and all nodes are looked at", n)
+		}
+		leadsTo(int(n))
+	}
+	if apply(numbered(3), false, membership.Failed); !d.silentDue {
+		t.Error("a lost guest keeps its endpoints")
+	}
+	apply(numbered(3), true)
+	leadsTo(19)
 }
