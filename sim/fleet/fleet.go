@@ -14,6 +14,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -25,6 +26,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apiserver/pkg/server/healthz"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -91,6 +93,8 @@ func Open(dir string, seed uint64, log *slog.Logger) *Fleet {
 	// Upstream's code waits for this channel in goroutines of the bubble, so it must be one of the bubble's.
 	never := make(chan struct{})
 	wait.NeverStop = never
+	// Upstream's check compares the time with one that a goroutine of the first bubble stores. It would fail in every later bubble that lasts longer.
+	healthz.LogHealthz = healthz.NamedCheck("log", func(*http.Request) error { return nil })
 	ctx, end := context.WithCancel(context.Background())
 	return &Fleet{
 		Network: NewNetwork(seed), Log: log, dir: dir, ctx: ctx, end: end, never: never, lives: map[string]*life{},
@@ -310,8 +314,13 @@ func (f *Fleet) grow(ctx context.Context, n int, guests bool, zones []string) er
 	return nil
 }
 
+// readyTimeout bounds AwaitReady. Waiting costs CPU for all peers of the fleet.
+const readyTimeout = 3 * time.Minute
+
 // AwaitReady waits until a peer's API is ready.
 func (f *Fleet) AwaitReady(ctx context.Context, m *Machine) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
 	var last error
 	for ctx.Err() == nil {
 		if !f.Running(m) {
@@ -330,6 +339,7 @@ func (f *Fleet) ready(ctx context.Context, m *Machine) error {
 	if err != nil {
 		return err
 	}
+	defer closeIdle(client)
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	return client.RESTClient().Get().AbsPath("/readyz").Do(ctx).Error()
