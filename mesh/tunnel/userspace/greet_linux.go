@@ -17,6 +17,10 @@ const greetAgain = 150 * time.Millisecond
 // sentWithin is how long a device is given to send a packet. One that takes longer makes a handshake more than it needs.
 const sentWithin = 50 * time.Millisecond
 
+// manyPeers is the size from which a device no longer greets the peers that are added to it. They are newcomers, which greet by themselves, and
+// finding them means reading all peers.
+const manyPeers = 32
+
 // greeter opens a session with each peer that is new to a device. They may still have one with the process that carried the packets before, and would
 // send into it until 15 s have gone without an answer.
 //
@@ -33,6 +37,9 @@ type greeter struct {
 func (g *greeter) greet() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if len(g.greeted) >= manyPeers {
+		return
+	}
 	var fresh []device.NoisePublicKey
 	before := g.greeted
 	g.greeted = map[device.NoisePublicKey]bool{}

@@ -111,3 +111,23 @@ func isClosed(c chan struct{}) bool {
 		return false
 	}
 }
+
+// A new device greets all its peers, however many they are. Those that are added later are greeted only while they are few.
+func TestOnlyASmallMeshGreetsNewcomers(t *testing.T) {
+	silent := func(byte) bool { return false }
+	g := &greeter{device: pair(t, [2]func(byte) bool{silent, silent})[0].Device}
+	for _, step := range []struct{ added, greeted int }{{0, 1}, {2 * manyPeers, 2*manyPeers + 1}, {1, 2*manyPeers + 1}} {
+		for range step.added {
+			key, err := ecdh.X25519().GenerateKey(rand.Reader)
+			if err == nil {
+				err = g.device.IpcSet(fmt.Sprintf("public_key=%x\nendpoint=127.0.0.1:1\n", key.PublicKey().Bytes()))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if g.greet(); len(g.greeted) != step.greeted {
+			t.Fatalf("after %d more peers, %d were greeted, want %d", step.added, len(g.greeted), step.greeted)
+		}
+	}
+}
