@@ -25,6 +25,9 @@ const (
 	writeChunk, writeTimeout = 16 << 10, 30 * time.Second
 	// maxOpenRequests bounds the barriers whose responses are not written yet.
 	maxOpenRequests = 1024
+	// Every guest receives every node that joins. Such changes wait for each other, by gatherPerGuest for each guest of the feeder, so that writing
+	// them takes no larger share of its CPU in a larger cluster.
+	gatherPerGuest, maxGather = time.Millisecond, 500 * time.Millisecond
 )
 
 var (
@@ -51,6 +54,7 @@ type session struct {
 	subscriptions map[topicID]*subscription // nil while the topic is catching up
 	due           map[*subscription]struct{}
 	responses     []response
+	gathering     bool // a timer will wake the writer
 
 	pods map[topicID]map[string]ownPod // as Server.Own knows them; the writer's
 }
@@ -197,14 +201,23 @@ func (s *session) subscribe(req request) {
 	if req.Digests == nil {
 		req.Digests = new(digests)
 	}
-	sub := &subscription{node: s.node, namespaces: req.Namespaces, due: func(sub *subscription) {
-		s.due[sub] = struct{}{}
-		poke(s.wake)
-	}}
+	sub := &subscription{node: s.node, namespaces: req.Namespaces, due: s.noteDue}
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
 	s.subscriptions[req.Topic] = sub
 	s.charge(t.subscribe(sub, *req.Digests), sub)
+}
+
+// noteDue wakes the writer, at once or after gathering. The caller holds the hub's lock.
+func (s *session) noteDue(sub *subscription) {
+	s.due[sub] = struct{}{}
+	switch kind := sub.table.id.Kind; {
+	case kind != kindMembers && kind != kindNodes || sub.sync != nil:
+		poke(s.wake)
+	case !s.gathering:
+		s.gathering = true
+		time.AfterFunc(min(time.Duration(len(sub.table.subscribers))*gatherPerGuest, maxGather), func() { poke(s.wake) })
+	}
 }
 
 func (s *session) write() error {
@@ -252,7 +265,7 @@ func (s *session) take() (updates []update, own map[topicID]map[string]*entry, r
 		}
 	}
 	clear(s.due)
-	responses, s.responses = s.responses, nil
+	responses, s.responses, s.gathering = s.responses, nil, false
 	return updates, own, responses
 }
 
