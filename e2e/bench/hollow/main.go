@@ -21,7 +21,7 @@ import (
 	"shoal/sim/fleet"
 )
 
-// together is how many peers join at a time. Every other peer then updates its tunnel once for all of them.
+// together is how many peers join at a time.
 const together = 25
 
 type join struct {

@@ -90,7 +90,7 @@ func (k Keys) canSetTrust(ctx context.Context, client kubernetes.Interface, peer
 	case peer.Guest:
 		node, err := client.CoreV1().Nodes().Get(ctx, peer.Name, metav1.GetOptions{})
 		if err == nil && !isReady(node) {
-			return errors.New("the node " + peer.Name + " is not ready: the keys would go to whoever turns up with its identity")
+			return errors.New("the node " + peer.Name + " is not ready: the keys would go to any host that has its identity")
 		}
 		return err
 	case !k.Members.IsAlive(peer.PeerID):

@@ -78,6 +78,12 @@ func (r *Records) CheckGuestSupport(ctx context.Context) error {
 // RegisterGuest stores a guest's record, its name and a pod range in one transaction, and returns the record with the range. The same guest may
 // repeat it. A guest never takes a name over, not even of a peer that is down: that is ErrNameTaken.
 func (r *Records) RegisterGuest(ctx context.Context, record pki.PeerRecord, cluster netip.Prefix) (pki.PeerRecord, error) {
+	select {
+	case r.registering <- struct{}{}:
+		defer func() { <-r.registering }()
+	case <-ctx.Done():
+		return record, ctx.Err()
+	}
 	for {
 		stored, found, err := r.Guest(ctx, record.PeerID, consensus.Linearizable)
 		if err != nil {

@@ -107,11 +107,13 @@ const GuestKeys = "/shoal/guests/"
 type Records struct {
 	host Store
 	now  func() time.Time
+	// registering is held while a guest gets its pod range. Guests that join together would all choose the same one, and all but one choose again.
+	registering chan struct{}
 }
 
 // New returns the records that a host reaches. now is the time by the cluster's clock (clock.Clock.Now).
 func New(host Store, now func() time.Time) *Records {
-	return &Records{host: host, now: now}
+	return &Records{host: host, now: now, registering: make(chan struct{}, 1)}
 }
 
 // Retry writes something down that a shard without quorum may delay, until it works, ctx ends, or trying again is of no use.
