@@ -80,6 +80,8 @@ type DataPlane struct {
 	// members are the changes of the roster that the loop has not taken yet, by peer ID.
 	membersMu sync.Mutex
 	members   map[string]membership.Member
+	// notable is the roster without the live guests, by peer ID; nil if it has to be read again.
+	notable map[string]membership.Member
 	// joined are the nodes that the tunnel lacks, while nothing else has changed.
 	joined []string
 	// nodesChanged, waysDue and silentDue say what is left to do. nodesAt is when the nodes were compared last, and rested wakes the loop for the

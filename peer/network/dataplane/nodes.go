@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"reflect"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,7 +15,7 @@ import (
 	"shoal/mesh/relay"
 	"shoal/mesh/tunnel"
 	"shoal/mesh/vip"
-	"shoal/placement"
+	"shoal/peer/state/records"
 )
 
 // A node that joins is added at once, without a look at the others. For any other change, the tunnel and the hosts' addresses are compared with all
@@ -39,14 +40,32 @@ func (d *DataPlane) collectMembers() {
 	d.members = nil
 	d.membersMu.Unlock()
 	for _, m := range members {
+		if !m.Guest || relay.Leads(m.Address) || d.ways.behind[m.PeerID] {
+			d.waysDue, d.silentDue, d.notable = true, true, nil
+			continue
+		}
+		if delete(d.notable, m.PeerID); d.notable != nil && isNotable(m) {
+			d.notable[m.PeerID] = m
+		}
 		_, known := d.nodes[m.Name]
-		switch {
-		case !m.Guest || relay.Leads(m.Address) || d.ways.behind[m.PeerID]:
-			d.waysDue, d.silentDue = true, true
-		case d.silent[m.Name] != (known && m.Status == membership.Failed):
-			d.silentDue = true
+		d.silentDue = d.silentDue || d.silent[m.Name] != (known && m.Status == membership.Failed)
+	}
+}
+
+// isNotable leaves out the guests that are not lost, which are most of a large cluster. PURE.
+func isNotable(m membership.Member) bool { return !m.Guest || m.Status == membership.Failed }
+
+// notableMembers are those that decide which nodes are silent.
+func (d *DataPlane) notableMembers() []membership.Member {
+	if d.notable == nil {
+		d.notable = map[string]membership.Member{}
+		for _, m := range d.Members.Members() {
+			if isNotable(m) {
+				d.notable[m.PeerID] = m
+			}
 		}
 	}
+	return slices.Collect(maps.Values(d.notable))
 }
 
 // collectNode notes whether there is another way to a node than before. A Node changes a dozen times while its host joins, and now and then later.
@@ -65,7 +84,7 @@ func (d *DataPlane) collectNode(node *corev1.Node, gone bool) {
 		d.Log.Warn("a node cannot be reached through the tunnel", "node", node.Name, "error", now.problem)
 	}
 	d.nodes[node.Name] = now
-	d.silentDue = d.silentDue || !known && (&placement.Node{Object: node}).Lost()
+	d.silentDue = d.silentDue || !known && d.notable[node.Annotations[records.PeerAnnotation]].Status == membership.Failed
 	switch applied := known && before.problem == nil || len(before.shown) > 0 || before.excluded; {
 	case applied || now.excluded || node.Name == d.Node || now.problem != nil && len(now.shown) > 0:
 		d.nodesChanged = true

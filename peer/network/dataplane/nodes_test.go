@@ -113,8 +113,18 @@ func TestGuestsJoinWithoutALookAtAllNodes(t *testing.T) {
 		}
 		leadsTo(int(n))
 	}
-	if apply(numbered(3), false, membership.Failed); !d.silentDue {
-		t.Error("a lost guest keeps its endpoints")
+	d.notableMembers()
+	for _, step := range []struct {
+		status membership.Status
+		silent int
+	}{{membership.Failed, 1}, {membership.Alive, 0}} {
+		looks := roster.looks
+		apply(numbered(3), false, step.status)
+		due := d.silentDue
+		d.silent, _ = silentNodes(d.notableMembers(), nil)
+		if d.silentDue = false; !due || len(d.silent) != step.silent || roster.looks != looks {
+			t.Errorf("a guest is %v: due %t, silent %v, %d looks at the roster", step.status, due, d.silent, roster.looks-looks)
+		}
 	}
 	apply(numbered(3), true)
 	leadsTo(19)

@@ -20,7 +20,7 @@ func (d *DataPlane) recheckSilent(ctx context.Context) {
 // sides of a partition, Services go on with the endpoints that are left there. The leaders say the same later, where there is a quorum.
 // It reports whether it has to run again even if no member changes.
 func (d *DataPlane) syncSilent(ctx context.Context) (again bool) {
-	members := d.Members.Members()
+	members := d.notableMembers()
 	silent, waited := silentNodes(members, restartingOf(ctx, members, d.Records.Restarting))
 	for _, m := range members {
 		if _, known := d.nodes[m.Name]; m.Guest && !known {

@@ -96,7 +96,7 @@ func projected(p projection.Projection) func([]byte) (visible, error) {
 		}
 		switch o := object.(type) {
 		case *corev1.Node:
-			v.owner = o.Name
+			v.owner, o.Spec.Taints, o.Status.Conditions = o.Name, nil, nil // the roster says who is lost
 		case *corev1.Pod:
 			v.owner, v.uses = o.Spec.NodeName, mounted(o)
 		}

@@ -112,9 +112,10 @@ func TestStreamContent(t *testing.T) {
 	})
 
 	t.Run("Nodes", func(t *testing.T) {
-		node := func(name, image string) {
+		node := func(name, image string, taints ...corev1.Taint) {
 			c.put(0, feed.Nodes+name, &corev1.Node{
 				TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name},
+				Spec:   corev1.NodeSpec{Taints: taints},
 				Status: corev1.NodeStatus{Images: []corev1.ContainerImage{{Names: []string{image}}}},
 			})
 		}
@@ -128,6 +129,10 @@ func TestStreamContent(t *testing.T) {
 		}
 		if n := cost(0, nodes, func() { node("pi-10", "another-image") }); n != 0 {
 			t.Errorf("another node's image pull costs %d bytes", n)
+		}
+		lost := corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}
+		if n := cost(0, nodes, func() { node("pi-10", "another-image", lost) }); n != 0 {
+			t.Errorf("another node's loss costs %d bytes beside the roster's", n)
 		}
 	})
 
