@@ -22,9 +22,12 @@ const (
 	// guestsTogether is how many guests start at a time.
 	guestsTogether = 4
 	// HollowPerHost is the most hollow peers that one process runs.
-	HollowPerHost = 250
+	HollowPerHost = 100
 	// firstHollow is the number of the first hollow peer's address, beyond those of all hosts.
 	firstHollow = 1024
+	// pausePerHollow spaces the groups of joining hollow peers. Each join is work for all the others, and here they share the cores: without a
+	// pause they miss their leases.
+	pausePerHollow = 3 * time.Millisecond
 )
 
 // Token creates a join token on the first peer.
@@ -93,7 +96,8 @@ func (l *Lab) AddHollow(ctx context.Context, binary, token string, n int) error 
 		return fmt.Errorf("adding addresses to %s: %w", host.Name, err)
 	}
 	host.Binary, host.Address = binary, l.underlay.address(first).String()
-	if err := host.Start(l.Peers[0].Address, "--token", token, "--count", strconv.Itoa(n)); err != nil {
+	pause := time.Duration(first-firstHollow) * pausePerHollow
+	if err := host.Start(l.Peers[0].Address, "--token", token, "--count", strconv.Itoa(n), "--pause", pause.String()); err != nil {
 		return err
 	}
 	host.Address = l.underlay.address(first + n - 1).String() // they start in order

@@ -4,6 +4,9 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	goruntime "runtime"
+	"sync"
+	"time"
 
 	"shoal/peer/daemon/config"
 	"shoal/peer/transport"
@@ -37,5 +40,30 @@ func (boundNetwork) ListenPacket(address string) (net.PacketConn, error) {
 // Dial implements config.Network.
 func (n boundNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: n.source.AsSlice()}}
-	return dialer.DialContext(ctx, "tcp", address)
+	conn, err := dialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return takingTurns{conn.(*net.TCPConn)}, nil
+}
+
+// takingTurns lets the hollow peers of a process begin large reads one at a time. A change that all of them receive would otherwise queue
+// seconds of work before their lease renewals. The lost nodes are more such changes, and the cluster would not recover. Real hosts do not share
+// a processor.
+type takingTurns struct{ *net.TCPConn }
+
+var turn sync.Mutex
+
+// largeRead is more than the response to a renewal, a heartbeat or the change of an endpoint, in bytes.
+const largeRead = 512
+
+func (c takingTurns) Read(p []byte) (int, error) {
+	n, err := c.TCPConn.Read(p)
+	if n >= largeRead {
+		turn.Lock()
+		defer turn.Unlock()
+		time.Sleep(200 * time.Microsecond)
+		goruntime.Gosched() // behind the work of the previous read
+	}
+	return n, err
 }

@@ -11,28 +11,35 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"strconv"
 	"sync"
+	"time"
 
 	"github.com/alecthomas/kong"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
+	"shoal/internal/sleep"
 	"shoal/peer"
 	"shoal/peer/daemon/config"
 	"shoal/sim/fleet"
 )
 
 // together is how many peers join at a time.
-const together = 25
+const together = 10
 
 type join struct {
-	Address      string     `arg:"" help:"Address of a peer of the cluster."`
-	Token        string     `required:"" help:"Join token. A guest token makes hollow guests."`
-	Count        int        `default:"1" help:"Number of hollow peers."`
-	DataDir      string     `required:"" help:"Directory for their data directories."`
-	Name         string     `required:"" help:"They are named NAME-1, NAME-2 and so on."`
-	Advertise    netip.Addr `required:"" help:"Address of the first. The others take the following ones, which this host must have."`
-	LogLevel     slog.Level `default:"warn" help:"Lowest level that is logged."`
-	CgroupParent string     `help:"Ignored: hollow peers have no containers."`
+	Address      string        `arg:"" help:"Address of a peer of the cluster."`
+	Token        string        `required:"" help:"Join token. A guest token makes hollow guests."`
+	Count        int           `default:"1" help:"Number of hollow peers."`
+	DataDir      string        `required:"" help:"Directory for their data directories."`
+	Name         string        `required:"" help:"They are named NAME-1, NAME-2 and so on."`
+	Advertise    netip.Addr    `required:"" help:"Address of the first. The others take the following ones, which this host must have."`
+	Pause        time.Duration `help:"Time between two groups of joining peers."`
+	LogLevel     slog.Level    `default:"warn" help:"Lowest level that is logged."`
+	CgroupParent string        `help:"Ignored: hollow peers have no containers."`
 }
 
 func main() {
@@ -40,17 +47,35 @@ func main() {
 		Join join `cmd:"" help:"Join a cluster."`
 	}
 	command := kong.Parse(&grammar)
+	command.FatalIfErrorf(shareMachine())
 	command.FatalIfErrorf(command.Run())
+}
+
+// shareMachine leaves the full peers what they would have on hosts of their own.
+func shareMachine() error {
+	debug.SetGCPercent(50) // each peer knows all nodes, so memory grows with the square of their number
+	runtime.GOMAXPROCS(1)  // or the garbage collector takes every idle core
+	threads, err := os.ReadDir("/proc/self/task")
+	for _, thread := range threads { // a priority is a thread's, and new threads inherit it
+		id, _ := strconv.Atoi(thread.Name())
+		err = errors.Join(err, unix.Setpriority(unix.PRIO_PROCESS, id, 10))
+	}
+	return err
 }
 
 // Run returns when one of the peers fails.
 func (j *join) Run() error {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: j.LogLevel}))
 	group, ctx := errgroup.WithContext(context.Background())
-	joining := make(chan struct{}, together)
-	for n, address := 1, j.Advertise; n <= j.Count && ctx.Err() == nil; n, address = n+1, address.Next() {
-		joining <- struct{}{}
-		name, joined := fmt.Sprintf("%s-%d", j.Name, n), sync.OnceFunc(func() { <-joining })
+	var joining sync.WaitGroup
+	for n, address := 1, j.Advertise; n <= j.Count; n, address = n+1, address.Next() {
+		if n%together == 1 {
+			if joining.Wait(); sleep.For(ctx, j.Pause) != nil {
+				break
+			}
+		}
+		joining.Add(1)
+		name, joined := fmt.Sprintf("%s-%d", j.Name, n), sync.OnceFunc(joining.Done)
 		group.Go(func() error {
 			defer joined()
 			return fmt.Errorf("%s exited: %w", name, j.runPeer(ctx, name, address, log.With("peer", name), joined))
