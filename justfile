@@ -23,9 +23,13 @@ check:
 race:
     SHOAL_INSTALL=no bash hack/check.sh --race
 
-# the whole suite, as CI runs it; installs the Debian packages that it lists (root)
+# the suite, as CI runs it; installs the Debian packages that it lists (root)
 test: setup shim lint
     bash hack/test.sh
+
+# the same with hack/long-tests.txt and the fleet's planted bugs; run it before a release (root)
+test-all: setup shim lint
+    bash hack/test.sh --all
 
 # whole clusters under failure, simulated from seeds, fixed and fresh ones; minutes
 sim *ARGS:

@@ -31,7 +31,7 @@ func TestReleasedCommandLines(t *testing.T) {
 // TestReleasedFormats checks that a released peer accepts today's binary as its upgrade: it compares formats by name.
 func TestReleasedFormats(t *testing.T) {
 	t.Parallel()
-	formats := func(peer string) upgrades.Formats {
+	formats := func(t *testing.T, peer string) upgrades.Formats {
 		out, err := exec.CommandContext(t.Context(), peer, "version", "-o", "json").Output()
 		must(t, err)
 		var version struct{ Formats upgrades.Formats }
@@ -41,17 +41,19 @@ func TestReleasedFormats(t *testing.T) {
 		}
 		return version.Formats
 	}
-	today := formats(tools.peer)
+	today := formats(t, tools.peer)
 	for _, commit := range []string{interimRelease, lastRelease} {
-		released := formats(peerOf(t, commit))
-		for name := range released {
-			if _, known := today[name]; !known {
-				t.Errorf("the format %q of %s is gone", name, commit[:8])
+		t.Run(commit[:8], func(t *testing.T) {
+			released := formats(t, peerOf(t, commit))
+			for name := range released {
+				if _, known := today[name]; !known {
+					t.Errorf("the format %q is gone", name)
+				}
 			}
-		}
-		if err := today.Follows(released); err != nil {
-			t.Errorf("today's binary cannot follow %s: %v", commit[:8], err)
-		}
+			if err := today.Follows(released); err != nil {
+				t.Errorf("today's binary cannot follow: %v", err)
+			}
+		})
 	}
 }
 

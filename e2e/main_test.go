@@ -52,11 +52,9 @@ func testMain(m *testing.M) (int, error) {
 		return 1, err
 	}
 	flag.Parse()
-	if *buildReleases {
-		for _, commit := range releases {
-			if _, err := buildRelease(commit); err != nil {
-				return 1, err
-			}
+	for _, commit := range releases[*buildReleases] {
+		if _, err := buildRelease(commit); err != nil {
+			return 1, err
 		}
 	}
 	before, err := hostNetwork()

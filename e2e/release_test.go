@@ -16,9 +16,10 @@ const (
 	lastRelease    = "432668badb06a485f43900ff0ec2ac81950fa89f" // 0.2
 )
 
-var releases = []string{release, interimRelease, lastRelease}
+// releases are the commits for each value of -build-releases.
+var releases = map[string][]string{"last": {lastRelease}, "all": {release, interimRelease, lastRelease}}
 
-var buildReleases = flag.Bool("build-releases", false, "build the released peers before the first test, instead of when a test needs one")
+var buildReleases = flag.String("build-releases", "", "build the last or all released peers before the first test, instead of when a test needs one")
 
 func releasedPeer(t *testing.T) string     { return peerOf(t, release) }
 func lastReleasedPeer(t *testing.T) string { return peerOf(t, lastRelease) }

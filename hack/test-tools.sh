@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the binaries that tests start. Each test also builds what it needs, so one package can be tested alone; the suite calls this first so
-# that no compiler runs beside a test that depends on time.
+# that no compiler runs beside a test that depends on time. `hack/test-tools.sh --all` builds all releases, not only the last.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -13,5 +13,7 @@ bash hack/npm.sh oidc >/dev/null
 bash hack/registry-tools.sh crane conformance >/dev/null
 bash hack/sshd.sh
 # No timeout: with a cold build cache these builds take longer than the ten minutes after which `go test` kills a test binary.
-go test -vet=off -count=1 -timeout 0 -run '^$' ./e2e -build-releases # its TestMain builds the peer, kubectl and the test workloads
+releases=last
+if [ "${1:-}" = --all ]; then releases=all; fi
+go test -vet=off -count=1 -timeout 0 -run '^$' ./e2e -build-releases $releases # its TestMain builds the peer, kubectl and the test workloads
 go test -vet=off -count=1 -timeout 0 -run '^TestBuild$' ./internal/s3server

@@ -1,10 +1,16 @@
 #!/usr/bin/env bash
-# Runs the whole suite as root: unit, property, in-process and real-kernel tests. hack/gotest.sh decides whether it passed.
+# Runs the suite as root: unit, property, in-process and real-kernel tests. hack/gotest.sh decides whether it passed.
+# `hack/test.sh --all` adds hack/long-tests.txt and the planted bugs of the fleet.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0
 . hack/gotest.sh
 
+case "$*" in
+"") all=false skip=(-skip "$(sed -nE '/^Test/ { s|/|$/^|g; s/.*/^&$/p; }' hack/long-tests.txt | paste -sd '|')") ;;
+--all) all=true skip=() ;;
+*) echo "usage: hack/test.sh [--all]" >&2 && exit 2 ;;
+esac
 if [ "$(id -u)" != 0 ]; then
     echo "test: the suite creates network namespaces, mounts and containers: run it as root, or run \`just check\`" >&2
     exit 1
@@ -34,8 +40,9 @@ warn_of_disk
 echo "test: compiling the tests and the binaries that they start"
 packages=$(all_packages)
 compile $packages
-compile -tags deliberatebugs shoal/sim/fleet
-bash hack/test-tools.sh
+if $all; then compile -tags deliberatebugs shoal/sim/fleet; fi
+bash hack/test-tools.sh "$@"
+echo "test: compiled after $((SECONDS / 60)) min"
 
 begin test
 trap 'kill -- "-$(jobs -p)" 2>/dev/null || true' EXIT
@@ -46,11 +53,13 @@ set -m # a process group of their own, which ends with this script
 (
     renice -n 10 -p $BASHPID >/dev/null
     go_test simulations $simulations
-    go_test planted-bugs -tags deliberatebugs shoal/sim/fleet -run TestDeliberateBugs
+    if $all; then go_test planted-bugs -tags deliberatebugs shoal/sim/fleet -run TestDeliberateBugs; fi
 ) &
 set +m
-# The other tests depend on real time: one package for each core, the longest first.
-longest="shoal/e2e shoal/consensus shoal/runtime/containerd shoal/peer/api shoal/e2e/robustness"
-go_test main -p "$(($(nproc) > 2 ? $(nproc) : 2))" $longest $(grep -vE '^shoal/(sim|placement)' <<<"$packages")
+# The other tests depend on real time. Whole clusters take all cores, and go prints the results of a single package as they come.
+go_test e2e shoal/e2e "${skip[@]}"
+# The other packages wait more than they compute. The longest come first.
+longest="shoal/consensus shoal/runtime/containerd shoal/peer/api shoal/e2e/robustness shoal/cli"
+go_test main -p "$(($(nproc) + 1))" $longest $(grep -vE '^shoal/(sim|placement|e2e$)' <<<"$packages")
 wait $!
 verdict || { warn_of_disk; exit 1; }

@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -66,6 +67,40 @@ func TestVerdict(t *testing.T) {
 
 // indent keeps the stub's results from counting in the log of the real suite.
 func indent(out []byte) []byte { return regexp.MustCompile(`(?m)^`).ReplaceAll(out, []byte("| ")) }
+
+// TestLongTests checks that each line names a test, and that go is told to skip those and no test whose name only begins with one.
+func TestLongTests(t *testing.T) {
+	dir := checkout(t)
+	skipped := func(args ...string) []string {
+		record := filepath.Join(t.TempDir(), "skip")
+		command := exec.CommandContext(t.Context(), "bash", append([]string{filepath.Join(dir, "hack", "test.sh")}, args...)...)
+		command.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "TMPDIR="+t.TempDir(),
+			`ON_TEST=results .; [[ $* != *" shoal/e2e -skip "* ]] || echo -n "${args[-1]}" >`+record)
+		if out, err := command.CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, indent(out))
+		}
+		pattern, _ := os.ReadFile(record) // there is none without -skip
+		return strings.FieldsFunc(string(pattern), func(r rune) bool { return r == '|' })
+	}
+	if patterns := skipped("--all"); len(patterns) > 0 {
+		t.Errorf("--all skips %q", patterns)
+	}
+	list, err := os.ReadFile("../../hack/long-tests.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var want []string
+	for _, name := range regexp.MustCompile(`(?m)^[^#\n].*`).FindAllString(string(list), -1) {
+		want = append(want, "^"+strings.ReplaceAll(name, "/", "$/^")+"$")
+		test, _, _ := strings.Cut(name, "/")
+		if exec.CommandContext(t.Context(), "grep", "-rqF", "--include=*_test.go", "func "+test+"(", "../../e2e").Run() != nil {
+			t.Errorf("hack/long-tests.txt names %s, which is no test of e2e", test)
+		}
+	}
+	if got := skipped(); !slices.Equal(got, want) {
+		t.Errorf("go skips %q, want %q", got, want)
+	}
+}
 
 func TestPrivilegedPackagesExist(t *testing.T) {
 	list, err := os.ReadFile("../../hack/privileged.txt")
