@@ -211,8 +211,8 @@ func (g *guestLab) outliveAllFullPeers(t *testing.T) {
 	g.answers(t, "the pod that waited for its Secret", g.Peers[0].Host, g.serviceIP(t, invited, "own"), "own")
 }
 
-// stateSaved is how long a guest may take to write a change to its disk.
-const stateSaved = 3 * time.Second
+// stateSaved is how long a guest may take to write a change to its disk: it waits two seconds, and the disk is shared.
+const stateSaved = 5 * time.Second
 
 // takeNoNames joins under the names of peers that are down. A trusted host would inherit such a name, with the pods and their Secrets.
 func (g *guestLab) takeNoNames(t *testing.T) {

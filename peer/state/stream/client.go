@@ -55,6 +55,7 @@ type Client struct {
 	cutOffTimer   *time.Timer
 	saveDue       time.Time // zero if the file is current
 	saveWanted    signal
+	podsChanged   time.Time
 }
 
 // NewClient returns a client with the state in its file, if there is one.

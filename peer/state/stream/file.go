@@ -22,6 +22,8 @@ const (
 	useSavedAfter = 3 * time.Second
 	// The guest's pods and the policies are saved within saveSoon, and all else within saveEventually and at shutdown.
 	saveSoon, saveEventually = 2 * time.Second, time.Minute
+	// followsWithin is how long after a change of the pods other changes are saved soon, too: a pod's endpoints follow its readiness.
+	followsWithin = 15 * time.Second
 )
 
 type fileHeader struct {
@@ -90,8 +92,11 @@ func (c *Client) useSaved() {
 
 // saveLater notes that a topic has changed. The caller holds the lock.
 func (c *Client) saveLater(id topicID) {
+	if id.Kind == kindPods {
+		c.podsChanged = time.Now()
+	}
 	delay := saveEventually
-	if r := c.replicas[id]; !r.listed || id.Kind == kindPods || id.Kind == kindPolicies || id.Kind == kindClusterPolicies {
+	if r := c.replicas[id]; !r.listed || time.Since(c.podsChanged) < followsWithin || id.Kind == kindPolicies || id.Kind == kindClusterPolicies {
 		delay = saveSoon
 	}
 	if due := time.Now().Add(delay); !id.kind().names && (c.saveDue.IsZero() || due.Before(c.saveDue)) {
