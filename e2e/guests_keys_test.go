@@ -296,9 +296,22 @@ func (g *guestLab) carryNothingOfOthers(t *testing.T) {
 	})
 	g.notOnGuest(t, secrets{"the site's key": key})
 
+	g.kubectl(t, "-n", invited, "expose", "pod/own", "--name=outside", "--type=LoadBalancer", "--port=8099", "--target-port=8080")
+	defer g.kubectl(t, "-n", invited, "delete", "service/outside")
+	var chosen []string
+	polling.Until(t, often, soon, "all full peers serve the LoadBalancer", func(ctx context.Context) error {
+		service, err := g.client.CoreV1().Services(invited).Get(ctx, "outside", metav1.GetOptions{})
+		if err != nil || len(service.Status.LoadBalancer.Ingress) < len(g.Peers) {
+			return errors.Join(err, errNotYet)
+		}
+		for _, at := range service.Status.LoadBalancer.Ingress {
+			chosen = append(chosen, at.IP)
+		}
+		return nil
+	})
+
 	g.apply(t, invited, replicatedClass("everywhere", `parameters: {copies: "3"}, volumeBindingMode: Immediate`)+
 		replicatedClaim("copied", "everywhere", "16Mi", ""))
-	var chosen []string
 	for _, host := range g.hostsOf(t, g.volumeIs(t, invited+"/copied", "Healthy")) {
 		chosen = append(chosen, host.Address)
 	}
@@ -307,7 +320,7 @@ func (g *guestLab) carryNothingOfOthers(t *testing.T) {
 		g.kubectl(t, "get", "endpointslices", "-l", "kubernetes.io/service-name=kubernetes", "-o", "jsonpath={.items[*].endpoints[*].addresses[*]}"))
 	for address := range strings.FieldsSeq(strings.Join(chosen, " ")) {
 		if !slices.ContainsFunc(g.Peers, func(peer *lab.Peer) bool { return peer.Address == address }) {
-			t.Errorf("%s has a volume's replica, or serves the Ingress or the API", address)
+			t.Errorf("%s has a volume's replica, or serves the Ingress, the LoadBalancer or the API", address)
 		}
 	}
 	awaitShards(t, g.Peers[0], 3, 0)
