@@ -7,10 +7,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/wait"
@@ -129,23 +128,19 @@ func (s *session) killAmongHollow(ctx context.Context, l *lab.Lab, among string)
 	}
 	hollow := slices.DeleteFunc(nodes.Items, func(node corev1.Node) bool { return !strings.HasPrefix(node.Name, hollowProgram) })
 	took := make([]time.Duration, min(sampledNodes, len(hollow)))
-	var failed atomic.Int64
 	begun := time.Now()
 	err = s.step("kill "+l.Peers[victim].Name+"; the meta leader is "+leader, func() error {
 		if err := l.Cut(l.Peers[victim]); err != nil {
 			return err
 		}
-		var pods sync.WaitGroup
+		var group errgroup.Group
 		for i := range took {
-			pods.Go(func() {
-				if runOn(ctx, api, fmt.Sprintf("after-%d", i), hollow[i*len(hollow)/len(took)].Name) != nil {
-					failed.Add(1) // a result: on too few cores, the hollow peers do not catch up
-				}
-				took[i] = time.Since(begun)
+			group.Go(func() error {
+				defer func() { took[i] = time.Since(begun) }()
+				return runOn(ctx, api, fmt.Sprintf("after-%d", i), hollow[i*len(hollow)/len(took)].Name)
 			})
 		}
-		pods.Wait()
-		return sleep.For(ctx, 20*time.Second)
+		return errors.Join(group.Wait(), sleep.For(ctx, 20*time.Second))
 	})
 	if err != nil {
 		return nil, err
@@ -157,7 +152,6 @@ func (s *session) killAmongHollow(ctx context.Context, l *lab.Lab, among string)
 	return []Row{
 		{What: "a full peer is killed " + among + " → a new pod is Ready on the slowest sampled node", Unit: "s",
 			Measured: seconds([]time.Duration{slices.Max(took)}), Aim: Aim{Most: 5}},
-		countRow("  sampled nodes that were given up without a Ready pod", int(failed.Load())),
 		countRow("  live nodes lost", len(lost)),
 	}, nil
 }
