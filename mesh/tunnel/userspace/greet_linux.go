@@ -17,8 +17,8 @@ const greetAgain = 150 * time.Millisecond
 // sentWithin is how long a device is given to send a packet. One that takes longer makes a handshake more than it needs.
 const sentWithin = 50 * time.Millisecond
 
-// manyPeers is the size from which a device no longer greets the peers that are added to it. They are newcomers, which greet by themselves, and
-// finding them means reading all peers.
+// manyPeers is the size from which a device starts no handshake with an added peer. That peer has just joined and starts the handshake, and
+// finding it means listing all peers.
 const manyPeers = 32
 
 // greeter opens a session with each peer that is new to a device. They may still have one with the process that carried the packets before, and would
