@@ -1,7 +1,6 @@
 # Everything a developer or CI does, by name. `just` alone lists it; where just is missing: npx -y rust-just <recipe>.
 
-export GOFLAGS := "-trimpath -buildvcs=false"
-# The peer needs no C. Without it the linker leaves out what only Go plugins would need, a quarter of the file, and the binary is static.
+export GOFLAGS := `bash -c '. hack/flags.sh && echo "$GOFLAGS"'`
 export CGO_ENABLED := "0"
 
 version := `git describe --tags --always --dirty 2>/dev/null || echo dev`

@@ -115,7 +115,8 @@ func buildTools(dir string) error {
 		if err := os.MkdirAll(build[0], 0o755); err != nil {
 			return err
 		}
-		if err := run(root, "go", append([]string{"build", "-ldflags", "-s -w", "-o"}, build...)...); err != nil {
+		const script = `. hack/flags.sh && CGO_ENABLED=0 go build -ldflags "-s -w" -o "$@"`
+		if err := run(root, "bash", append([]string{"-c", script, "build"}, build...)...); err != nil {
 			return err
 		}
 	}
@@ -123,11 +124,10 @@ func buildTools(dir string) error {
 	return writeTestImage(tools.image, e2e)
 }
 
-// run runs a program, with the build flags of the justfile: others would fill a second build cache.
+// run runs a program, and returns its output in the error if it fails.
 func run(dir, program string, args ...string) error {
 	command := exec.Command(program, args...)
 	command.Dir = dir
-	command.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false")
 	var out bytes.Buffer
 	command.Stdout, command.Stderr = &out, &out
 	if err := command.Run(); err != nil {

@@ -7,6 +7,7 @@ mkdir -p "$2"
 into=$(realpath "$2")
 shift 2
 cd "$(dirname "$0")/.."
+. hack/flags.sh
 . hack/version.sh
 
 work=$(mktemp -d)

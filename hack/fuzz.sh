@@ -8,7 +8,7 @@
 # for ten runs and not for a minute, which would be the whole of a short run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:--trimpath -buildvcs=false}"
+. hack/flags.sh
 build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
 export TMPDIR="$build" # the fuzzer ends its workers without asking, and they leave their folders behind

@@ -2,7 +2,7 @@
 # Sourced by the scripts that run `go test`: records each run's output and exit status, and judges them.
 # A run passes only if go exited with 0, every package reported a result, and no test failed or was skipped.
 
-export GOFLAGS=${GOFLAGS:--trimpath -buildvcs=false} CGO_ENABLED=${CGO_ENABLED:-0}
+. hack/flags.sh
 
 # begin NAME creates the directory for the logs, which `verdict` removes only after a pass.
 begin() {

@@ -4,7 +4,7 @@
 set -euo pipefail
 arch=$1 file=$(realpath -m "$2") commit=${3:-}
 cd "$(dirname "$0")/.."
-export GOFLAGS="-trimpath -buildvcs=false" CGO_ENABLED=0
+. hack/flags.sh
 
 if [ -n "$commit" ]; then
     [ ! -e "$file" ] || exit 0

@@ -2,6 +2,7 @@
 # Compiles a product's program for `just operators` and prints where it is: operators.sh PACKAGE. It stays there, so nothing is linked twice.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. hack/flags.sh
 root=$PWD
 program=$root/.tools/operators/$(tr / _ <<<"${1#./}")
 cd e2e/testdata/operators
@@ -17,5 +18,5 @@ flags=()
 for module in $(comm -23 <(modules go.mod) <(modules "$shared")); do
     grep -q "^	$module/" "$shared" || flags+=("-gcflags=$module/...=-N -l -dwarf=false")
 done
-GOGC=400 CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false" go build -p 1 "${flags[@]}" -ldflags "-s -w" -o "$program" "$1"
+GOGC=400 go build -p 1 "${flags[@]}" -ldflags "-s -w" -o "$program" "$1"
 echo "$program"

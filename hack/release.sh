@@ -2,7 +2,7 @@
 # Prints the path of a released peer: hack/release.sh COMMIT. The first call builds it from git's history into .tools.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export CGO_ENABLED=0 GOFLAGS="-trimpath -buildvcs=false" # as in all builds, so most packages come from the build cache
+. hack/flags.sh
 
 commit=$1
 peer=$PWD/.tools/peer-${commit:0:12}

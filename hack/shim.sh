@@ -14,6 +14,7 @@
 # `hack/shim.sh ARCH` builds them for another processor, into bin/ARCH alone.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. hack/flags.sh
 
 bash hack/console.sh
 host=$(go env GOHOSTARCH)

@@ -3,6 +3,7 @@
 # others that come meanwhile wait for it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. hack/flags.sh
 package=$1 version=$2
 name=$(basename "$package")
 tool=.tools/$name-$version
