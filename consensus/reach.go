@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"shoal/internal/sleep"
 )
 
 // defaultTimeout bounds a request whose ctx has no deadline, from its first failure on.
@@ -36,7 +38,7 @@ func patient(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 func backoff(attempt int) time.Duration {
-	return min(5*time.Millisecond<<min(attempt, 6), 200*time.Millisecond)
+	return sleep.Jitter(min(5*time.Millisecond<<min(attempt, 6), 200*time.Millisecond))
 }
 
 // attempts takes a request to its shard, again and again until it is answered: to the local replica if there is one,

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/serf/serf"
+
+	"shoal/internal/sleep"
 )
 
 // Join enters the cluster through any of addrs and returns at the first success; it retries by itself until ctx ends.
@@ -19,7 +21,7 @@ func (m *Membership) Join(ctx context.Context, addrs []netip.AddrPort) error {
 	if len(others) == 0 {
 		return nil
 	}
-	wait := retryFirst
+	retry := sleep.Backoff{First: retryFirst, Max: retryMax}
 	for {
 		missed, err := m.tryJoin(ctx, others)
 		if len(missed) < len(others) {
@@ -30,13 +32,12 @@ func (m *Membership) Join(ctx context.Context, addrs []netip.AddrPort) error {
 			return fmt.Errorf("join through %v: %w", others, errors.Join(ctx.Err(), err))
 		}
 		m.logger.Info("no peer reached yet, trying again", "addresses", others, "error", err)
-		if !m.pause(ctx, wait) {
+		if !m.pause(ctx, retry.Next()) {
 			if ctx.Err() == nil {
 				return ErrClosed
 			}
 			return fmt.Errorf("join through %v: %w", others, errors.Join(ctx.Err(), err))
 		}
-		wait = min(2*wait, retryMax)
 	}
 }
 

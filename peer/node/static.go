@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/sleep"
 	"shoal/runtime/capacity"
 	"shoal/runtime/plan"
 	"shoal/runtime/pods"
@@ -104,7 +105,7 @@ func (s *staticPods) Run(ctx context.Context) error {
 		}
 	}
 	s.mu.Unlock()
-	retry, said := mirrorRetry, ""
+	retry, said := sleep.Backoff{First: mirrorRetry, Max: mirrorRetryMax}, ""
 	for {
 		var wait <-chan time.Time
 		ending := s.bring()
@@ -116,9 +117,10 @@ func (s *staticPods) Run(ctx context.Context) error {
 				said = err.Error()
 				s.log.Warn("static pods run, but the API does not show them all; trying again", "error", err)
 			}
-			wait, retry = time.After(retry), min(2*retry, mirrorRetryMax)
+			wait = time.After(retry.Next())
 		default:
-			retry, said = mirrorRetry, ""
+			retry.Reset()
+			said = ""
 		}
 		if ending {
 			wait = time.After(endPause)

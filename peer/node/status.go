@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/guest"
+	"shoal/internal/sleep"
 	"shoal/mesh/dualstack"
 	"shoal/peer/state/records"
 	"shoal/placement"
@@ -34,6 +35,9 @@ import (
 
 // statusInterval is how often the node's own state is looked at. It is written only when it differs from what is stored.
 const statusInterval = 10 * time.Second
+
+// statusRetry is the first pause after a failed write.
+const statusRetry = 200 * time.Millisecond
 
 // status registers the Node and keeps its status true. Until it is registered, nothing is placed here.
 type status struct {
@@ -61,20 +65,26 @@ type status struct {
 // Run writes until ctx ends.
 func (s *status) Run(ctx context.Context) error {
 	var err error
+	retry := sleep.Backoff{First: statusRetry, Max: 2 * time.Second}
 	for {
 		// Where hosts are overloaded all are unheard, and must not keep the meta shard busy with reading their Nodes.
 		if !errors.Is(err, errUnheard) || s.Clock.Heard() {
 			err = s.sync(ctx)
 		}
 		wait := statusInterval
-		if err != nil && ctx.Err() == nil {
-			if !errors.Is(err, errUnheard) && !errors.Is(err, errNoFeeder) {
-				s.Log.Info("the Node could not be written, trying again", "error", err)
-			}
-			wait, s.stored = 200*time.Millisecond, nil
+		switch {
+		case err == nil || ctx.Err() != nil:
+			retry.Reset()
+		case errors.Is(err, errUnheard) || errors.Is(err, errNoFeeder):
+			wait = statusRetry
+			s.stored = nil
+		default:
+			s.Log.Info("the Node could not be written, trying again", "error", err)
+			wait = retry.Next()
+			s.stored = nil
 		}
 		if s.Feeder != nil {
-			wait = s.guest.note(err, wait)
+			wait = sleep.Jitter(s.guest.note(err, wait))
 		}
 		select {
 		case <-ctx.Done():

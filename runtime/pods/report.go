@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"shoal/internal/sleep"
 	"shoal/runtime/plan"
 )
 
@@ -104,7 +105,7 @@ func (w *worker) sendStatus(ctx context.Context, hold <-chan struct{}) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(wait):
+		case <-time.After(sleep.Jitter(wait)):
 		}
 		wait = min(2*wait, reportRetryMax)
 	}

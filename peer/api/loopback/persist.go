@@ -4,11 +4,14 @@ import (
 	"context"
 	"log/slog"
 	"time"
+
+	"shoal/internal/sleep"
 )
 
 // Persist repeats do until it succeeds or ctx ends.
 func Persist(ctx context.Context, log *slog.Logger, what string, do func(context.Context) error) {
-	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 5*time.Second) {
+	retry := sleep.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
+	for {
 		err := do(ctx)
 		if err == nil {
 			return
@@ -16,13 +19,12 @@ func Persist(ctx context.Context, log *slog.Logger, what string, do func(context
 		if ctx.Err() != nil {
 			return
 		}
+		pause := retry.Next()
 		if pause > time.Second {
 			log.Warn("not done yet, will try again", "what", what, "error", err, "in", pause)
 		}
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, pause) != nil {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

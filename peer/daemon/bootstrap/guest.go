@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"time"
 
+	"shoal/internal/sleep"
 	"shoal/mesh/relay"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/datadir"
@@ -79,10 +79,12 @@ func (e *Entry) resumeGuest(ctx context.Context) error {
 // It returns nil when ctx ends, ErrTrustChanged after a promotion, and a Final error when the guest was removed.
 func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 	again, last := e.Start == Resuming && !e.confirmed, time.Now()
-	pause, seen := refreshSoon, e.Self.GuestState()
+	retry := sleep.Backoff{First: refreshSoon, Max: refreshRetry}
+	seen := e.Self.GuestState()
 	notice := func() {
 		if state := e.Self.GuestState(); state != seen {
-			pause, seen = refreshSoon, state
+			retry.Reset()
+			seen = state
 			changed()
 		}
 	}
@@ -92,16 +94,14 @@ func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 			case <-ctx.Done():
 				return nil
 			case <-e.Self.Outdated():
-			case <-time.After(jittered(refreshEvery)):
+			case <-time.After(sleep.Jitter(refreshEvery)):
 			}
 			if notice(); time.Since(last) > refreshRetry {
-				pause = refreshSoon
+				retry.Reset()
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if retry.Wait(ctx) != nil { // all guests learn of a new CA at the same time
 			return nil
-		case <-time.After(jittered(pause)): // all guests learn of a new CA at the same time
 		}
 		bounded, cancel := context.WithTimeout(ctx, refreshTimeout)
 		told, err := e.refresh(bounded)
@@ -110,12 +110,9 @@ func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 			return err
 		}
 		again, last = err != nil || told.Problem != "" || told.Elsewhere != "", time.Now()
-		pause = min(2*pause, refreshRetry)
 		notice()
 	}
 }
-
-func jittered(d time.Duration) time.Duration { return d/2 + rand.N(d/2) }
 
 // GuestProblem says why this guest's state or record is not current, "" if both are.
 func (e *Entry) GuestProblem() string {

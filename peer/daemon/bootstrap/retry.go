@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
+	"shoal/internal/sleep"
 	"shoal/peer/pki"
 )
 
@@ -63,7 +63,8 @@ func (p *Retrier) until(ctx context.Context, try func() error) error {
 	defer p.reason.Store(nil)
 	var said string
 	var at time.Time
-	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+	retry := sleep.Backoff{First: firstPause, Max: longestPause}
+	for {
 		err := try()
 		if !pki.Passes(err) {
 			return err
@@ -74,10 +75,8 @@ func (p *Retrier) until(ctx context.Context, try func() error) error {
 			p.Log.Warn("waiting for this condition to clear", "reason", err)
 			said, at = reason, time.Now()
 		}
-		select {
-		case <-ctx.Done():
+		if retry.Wait(ctx) != nil {
 			return fmt.Errorf("%w: %w", ErrStopped, err)
-		case <-time.After(pause + rand.N(pause/4)): // hosts that were switched on together do not ask together
 		}
 	}
 }

@@ -53,6 +53,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/sleep"
 	"shoal/peer/state/feed"
 )
 
@@ -118,16 +119,15 @@ func New(host Store, now func() time.Time) *Records {
 
 // Retry writes something down that a shard without quorum may delay, until it works, ctx ends, or trying again is of no use.
 func Retry(ctx context.Context, log *slog.Logger, what string, try func(context.Context) error) error {
-	for wait := 50 * time.Millisecond; ; wait = min(2*wait, 5*time.Second) {
+	retry := sleep.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
+	for {
 		err := try(ctx)
 		if err == nil || ctx.Err() != nil || errors.Is(err, ErrNameTaken) || errors.Is(err, ErrNoPodRange) {
 			return err
 		}
 		log.Info("waiting to "+what, "error", err)
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(wait):
+		if err := retry.Wait(ctx); err != nil {
+			return err
 		}
 	}
 }

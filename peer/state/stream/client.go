@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -21,7 +20,7 @@ const (
 	// A guest leaves a feeder that sends nothing for minSilence. Among overloaded hosts that would never end, so the timeout doubles each time, up to
 	// maxSilence, and is reset by a connection that lasts for stableAfter.
 	minSilence, maxSilence, stableAfter = 3 * time.Second, 12 * time.Second, 30 * time.Second
-	// A guest pauses for a random part of minPause before it connects again. The bound doubles while no feeder accepts it, up to maxPause.
+	// A guest backs off from minPause to maxPause while no feeder accepts it.
 	minPause, maxPause = 250 * time.Millisecond, 4 * time.Second
 	// cutOffAfter is how long a guest has no feeder before it takes the nodes of other zones for unreachable.
 	cutOffAfter = 5 * time.Second
@@ -80,7 +79,8 @@ func (c *Client) Run(ctx context.Context) error {
 
 	failed := map[string]time.Time{}
 	var better move
-	for silence, pause, warned := minSilence, minPause, false; ; {
+	retry := sleep.Backoff{First: minPause, Max: maxPause}
+	for silence, warned := minSilence, false; ; {
 		feeder, begun := cmp.Or(better.to, c.choose(failed)), time.Now()
 		accepted, err := c.follow(ctx, feeder, silence)
 		if ctx.Err() != nil {
@@ -88,13 +88,11 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		switch {
 		case accepted:
-			pause = minPause
+			retry.Reset()
 			clear(failed)
 			c.config.Log.Info("left a feeder", "feeder", feeder, "reason", err)
 		case !warned:
 			c.config.Log.Warn("cannot reach a feeder; pods, DNS and rules stay as they are while other peers are tried", "error", err)
-		default:
-			pause = min(2*pause, maxPause)
 		}
 		if warned, better = !accepted, (move{}); errors.As(err, &better) {
 			continue
@@ -104,7 +102,7 @@ func (c *Client) Run(ctx context.Context) error {
 		} else if isTimeout(err) {
 			silence = min(2*silence, maxSilence)
 		}
-		if sleep.For(ctx, rand.N(pause)) != nil {
+		if retry.Wait(ctx) != nil {
 			return nil
 		}
 	}

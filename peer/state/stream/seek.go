@@ -27,14 +27,16 @@ func (c *Client) seek(ctx context.Context, conn *connection) error {
 	rebalance := time.NewTimer(rebalanceEvery/2 + rand.N(rebalanceEvery))
 	defer rebalance.Stop()
 	tried := map[string]time.Time{}
-	for pause := minPause; ; pause = min(2*pause, maxSeekPause) {
+	retry := sleep.Backoff{First: minPause, Max: maxSeekPause}
+	for {
 		var next string
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-rebalance.C:
 			rebalance.Reset(rebalanceEvery)
-			next, pause = c.choose(nil), minPause
+			retry.Reset()
+			next = c.choose(nil)
 		case <-conn.isolated:
 			tried[conn.feeder] = time.Now()
 			next = c.choose(tried)
@@ -43,7 +45,7 @@ func (c *Client) seek(ctx context.Context, conn *connection) error {
 		if next != conn.feeder && next != "" && c.probe(ctx, next) {
 			return move{next}
 		}
-		if err := sleep.For(ctx, pause/2+rand.N(pause/2)); err != nil {
+		if err := retry.Wait(ctx); err != nil {
 			return err
 		}
 	}
