@@ -7,6 +7,13 @@ type Bug string
 
 // The mistakes.
 const (
+	EndlessAuthority   Bug = "a meta leader grants leases and judges nodes without a quorum's confirmation"
+	CountOwnPause      Bug = "the meta leader counts its own pause as the nodes' silence"
+	MarkTogether       Bug = "many nodes that fall silent together are marked at once"
+	EvictHeard         Bug = "pods are evicted from a lost node that is heard again"
+	NoRelay            Bug = "a renewal has only the direct route"
+	NoRedial           Bug = "raft waits out TCP's retransmission backoff"
+	AskAllVoters       Bug = "a guest that misses a renewal asks all voters, and refreshes its certificate"
 	AcknowledgeUnknown Bug = "a write whose leader is gone is acknowledged, whatever becomes of it"
 	StaleReads         Bug = "a linearizable read is answered from the replica as it is"
 	SkipAtBoundary     Bug = "a watch over several shards loses an event where it goes from one to another"

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -10,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"shoal/consensus/bugs"
 )
 
 // linePending is how much may wait on a line while it writes, in bytes; who comes then waits as well.
@@ -39,6 +42,8 @@ type stream struct {
 	// held says that some of pending waits for company, until due fires.
 	held bool
 	due  *time.Timer
+	// probed is when the connection was last checked for a stall.
+	probed time.Time
 }
 
 func newStream(log *slog.Logger, gone func(*stream)) *stream {
@@ -113,10 +118,28 @@ func (l *stream) watch() {
 	}
 }
 
+// probeEvery bounds how often a connection is checked for a stall, which takes a system call.
+const probeEvery = 300 * time.Millisecond
+
+var errStalled = errors.New("the peer's host acknowledges nothing")
+
+// broken reports whether the stream must be replaced. That includes a connection whose retransmissions go unanswered: TCP doubles the pause between
+// them, so it would stay silent after an outage for as long as the outage lasted. A slow receiver still acknowledges, and keeps its connection.
 func (l *stream) broken() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.err != nil
+	conn, knows := l.conn.(interface{ Stalled() bool })
+	if l.err != nil || !knows || time.Since(l.probed) < probeEvery || bugs.On(bugs.NoRedial) {
+		return l.err != nil
+	}
+	l.probed = time.Now()
+	if !conn.Stalled() {
+		return false
+	}
+	l.err = errStalled
+	l.room.Broadcast()
+	go l.hangUp() // closing TLS writes, which may block
+	return true
 }
 
 func (l *stream) hangUp() {

@@ -134,6 +134,9 @@ func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn) (*tls.Config
 			// on the other side turns into ErrNoService.
 			return &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{"-"}, GetCertificate: l.config.Identity.GetCertificate}, nil
 		}
+		if err := l.paceHandshake(hello.Context(), sourceOf(from)); err != nil {
+			return nil, err
+		}
 		return l.serviceConfig(protocol, q.callers), nil
 	}
 	if l.api.refusing.Load() || l.api.leaving.Load() && !canWait(from) {
@@ -175,36 +178,6 @@ func (l *Link) deliver(conn *tls.Conn) error {
 		return err
 	}
 	return nil
-}
-
-// slots bounds the handshakes in flight, in all and per source address.
-type slots struct {
-	max          int
-	maxPerSource int
-
-	mu    sync.Mutex
-	all   int
-	taken map[netip.Addr]int
-}
-
-func (s *slots) take(source netip.Addr) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.all >= s.max || s.taken[source] >= s.maxPerSource {
-		return false
-	}
-	s.all++
-	s.taken[source]++
-	return true
-}
-
-func (s *slots) release(source netip.Addr) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.all--
-	if s.taken[source]--; s.taken[source] == 0 {
-		delete(s.taken, source)
-	}
 }
 
 // queue is the net.Listener of one service.

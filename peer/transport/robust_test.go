@@ -129,7 +129,8 @@ func TestSlowHandshakes(t *testing.T) {
 }
 
 func TestSlots(t *testing.T) {
-	s := slots{max: 3, maxPerSource: 2, taken: map[netip.Addr]int{}}
+	voter := netip.MustParseAddr("192.0.2.9")
+	s := slots{max: 3, maxPerSource: 2, reserved: func(source netip.Addr) bool { return source == voter }, taken: map[netip.Addr]int{}}
 	one, two, three := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	for i := range 3 {
 		if got := s.take(one); got != (i < 2) {
@@ -139,6 +140,10 @@ func TestSlots(t *testing.T) {
 	if !s.take(two) || s.take(three) {
 		t.Error("there is not room for three in all")
 	}
+	if !s.take(voter) {
+		t.Error("other hosts have taken the slot of a full peer")
+	}
+	s.release(voter)
 	s.release(one)
 	if !s.take(three) || s.take(two) {
 		t.Error("a released slot is not free")

@@ -24,7 +24,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
 
 	"shoal/peer/pki"
 )
@@ -64,7 +64,9 @@ type Config struct {
 	MaxHandshakes    int           // in flight at once; 0: 512
 	// MaxHandshakesPerSource bounds one address's share of them; 0: 128.
 	MaxHandshakesPerSource int
-	Logger                 *slog.Logger
+	// Reserved, when set, reports whether a full peer has that address. Its handshakes pass when those of others must wait or are dropped.
+	Reserved func(source netip.Addr) bool
+	Logger   *slog.Logger
 }
 
 func (c Config) withDefaults() Config {
@@ -83,6 +85,9 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}
+	if c.Reserved == nil {
+		c.Reserved = func(netip.Addr) bool { return false }
+	}
 	if c.OpenPort == nil {
 		c.OpenPort = OpenPort
 	}
@@ -100,6 +105,7 @@ type Link struct {
 	api      *queue
 	apiTLS   atomic.Pointer[apiTLS]
 	slots    slots
+	pace     *rate.Limiter // of the handshakes for services
 	closed   chan struct{}
 	closeOne sync.Once
 
@@ -122,7 +128,10 @@ func Open(config Config) (*Link, error) {
 	}
 	l := &Link{
 		config: config, tcp: listener, closed: make(chan struct{}),
-		slots:    slots{max: config.MaxHandshakes, maxPerSource: config.MaxHandshakesPerSource, taken: map[netip.Addr]int{}},
+		slots: slots{
+			max: config.MaxHandshakes, maxPerSource: config.MaxHandshakesPerSource, reserved: config.Reserved, taken: map[netip.Addr]int{},
+		},
+		pace:     newHandshakePace(),
 		services: map[string]*queue{}, conns: map[*Conn]struct{}{}, quotas: map[quotaKey]*quota{},
 	}
 	l.api = newQueue(listener.Addr(), apiQueueLength, func() {})
@@ -227,22 +236,6 @@ type Conn struct {
 func (c *Conn) Close() error {
 	c.link.forget(c)
 	return c.Conn.Close()
-}
-
-// Delivered reports whether the other host has acknowledged all that was written, whether its peer has read that or not. It is false where no
-// kernel can be asked.
-func (c *Conn) Delivered() (all bool) {
-	socket, ok := c.NetConn().(wholeConn).Conn.(syscall.Conn)
-	if !ok {
-		return false
-	}
-	if raw, err := socket.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // one that is closed has delivered nothing
-			unacknowledged, err := unix.IoctlGetInt(int(fd), unix.SIOCOUTQ)
-			all = err == nil && unacknowledged == 0
-		})
-	}
-	return all
 }
 
 // Surrender gives up TLS, and returns the connection below it with a secret that only its two ends have (RFC 8446, 7.5), for other processes

@@ -256,6 +256,12 @@ func (g *Gossip) SetAPIClaim(claim membership.APIClaim) error {
 	return g.tell(func(tags *membership.Tags) { tags.API = claim })
 }
 
+// IsMemberAddress reports whether a member of gossip, and so a full peer, has that address.
+func (g *Gossip) IsMemberAddress(address netip.Addr) bool {
+	members := g.members.Load()
+	return members != nil && slices.ContainsFunc(members.Addresses(), func(a netip.AddrPort) bool { return a.Addr() == address })
+}
+
 // IsBare reports whether a peer says that it holds no replica.
 func (g *Gossip) IsBare(peerID string) bool {
 	member, _ := g.members.Load().Member(peerID)

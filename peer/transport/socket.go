@@ -1,0 +1,48 @@
+package transport
+
+import (
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Delivered reports whether the other host has acknowledged all that was written, whether its peer has read that or not. It is false where no
+// kernel can be asked.
+func (c *Conn) Delivered() (all bool) {
+	if simulated, ok := c.NetConn().(wholeConn).Conn.(interface{ Delivered() bool }); ok {
+		return simulated.Delivered()
+	}
+	c.withSocket(func(fd int) {
+		unacknowledged, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
+		all = err == nil && unacknowledged == 0
+	})
+	return all
+}
+
+// stalledAfter is how many retransmissions in a row make a connection stalled. On a LAN the third is sent after 1.4 s.
+const stalledAfter = 3
+
+// Stalled reports whether the other host has stopped acknowledging. A host whose peer merely does not read still answers the probes of its closed
+// window, and is not stalled. It is false where no kernel can be asked.
+func (c *Conn) Stalled() (stalled bool) {
+	if simulated, ok := c.NetConn().(wholeConn).Conn.(interface{ Stalled() bool }); ok {
+		return simulated.Stalled()
+	}
+	c.withSocket(func(fd int) {
+		// Data that could not even leave this host is retried by the probe timer. Any acknowledgement resets both counts.
+		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		stalled = err == nil && max(info.Retransmits, info.Probes) >= stalledAfter
+	})
+	return stalled
+}
+
+// withSocket calls use with the connection's descriptor, unless it has none or is closed.
+func (c *Conn) withSocket(use func(fd int)) {
+	socket, ok := c.NetConn().(wholeConn).Conn.(syscall.Conn)
+	if !ok {
+		return
+	}
+	if raw, err := socket.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { use(int(fd)) })
+	}
+}

@@ -1,0 +1,70 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"shoal/internal/polling"
+)
+
+// socketPair returns both ends of a TCP connection. The tests write below TLS.
+func socketPair(t *testing.T) (sender, receiver *Conn) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	wrap := func(raw net.Conn, err error) *Conn {
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = raw.Close() })
+		return &Conn{Conn: tls.Client(wholeConn{raw}, new(tls.Config))}
+	}
+	return wrap(net.Dial("tcp", listener.Addr().String())), wrap(listener.Accept())
+}
+
+func TestStalledWithoutAcknowledgements(t *testing.T) {
+	t.Parallel()
+	sender, receiver := socketPair(t)
+	receiver.withSocket(func(fd int) {
+		dropAll := unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+		if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &dropAll); err != nil {
+			t.Error(err)
+		}
+	})
+	if sender.Stalled() || !sender.Delivered() {
+		t.Error("an idle connection counts as stalled")
+	}
+	if _, err := sender.NetConn().Write([]byte("heartbeat")); err != nil {
+		t.Fatal(err)
+	}
+	polling.Until(t, 50*time.Millisecond, time.Minute, "the connection is stalled", func(context.Context) error {
+		if !sender.Stalled() || sender.Delivered() {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+}
+
+func TestSlowReceiverIsNotStalled(t *testing.T) {
+	t.Parallel()
+	sender, _ := socketPair(t)
+	raw := sender.NetConn().(wholeConn).Conn
+	if err := raw.SetWriteDeadline(time.Now().Add(4 * time.Second)); err != nil { // time for four probes of the closed window
+		t.Fatal(err)
+	}
+	if _, err := raw.Write(make([]byte, 128<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("the window did not close: %v", err)
+	}
+	if sender.Stalled() {
+		t.Error("a receiver that acknowledges counts as stalled")
+	}
+}
