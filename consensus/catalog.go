@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/lni/dragonboat/v4"
 
@@ -18,6 +19,7 @@ type catalog struct {
 	dir      *manifest.Dir
 	replicas *replicas
 	routes   *routes
+	declines atomic.Bool
 
 	mu sync.Mutex
 	// trouble is why replicas here are not as assigned.
@@ -37,7 +39,7 @@ func (c *catalog) Status() []ShardStatus {
 func (c *catalog) status(shard uint64) ShardStatus { return c.describe(shard, c.replicas.raft.infos()) }
 
 func (c *catalog) describe(shard uint64, infos []dragonboat.ShardInfo) ShardStatus {
-	s := ShardStatus{Shard: shard, Leader: c.routes.leader(shard)}
+	s := ShardStatus{Shard: shard, Leader: c.routes.leader(shard), Declines: c.declines.Load()}
 	peers := map[uint64]string{}
 	if a, ok := c.routes.assignment(shard); ok {
 		for _, r := range a.Replicas {
@@ -138,14 +140,29 @@ func (c *catalog) Quarantined() map[uint64]string {
 	return all
 }
 
-// Leads reports whether a replica of this host leads the shard, as far as it knows.
+// DeclineLeadership tells hosts that hand over their leaderships to choose another successor, from now on. Hosts that stop together would otherwise
+// pass their leaderships back and forth. The host still votes, and can win an election.
+func (c *catalog) DeclineLeadership() { c.declines.Store(true) }
+
+// Voters lists the peers that are assigned a vote in the shard, as far as this host knows.
+func (c *catalog) Voters(shard uint64) (peers []string) {
+	assigned, _ := c.routes.assignment(shard)
+	for _, replica := range assigned.Replicas {
+		if replica.Voter {
+			peers = append(peers, replica.Peer)
+		}
+	}
+	return peers
+}
+
+// Leads reports whether a replica of this host believes that it leads the shard. To act as the leader, use Authority.
 func (c *catalog) Leads(shard uint64) bool {
 	r, here := c.replicas.get(shard)
 	return here && r.leads()
 }
 
-// leader is the peer believed to lead the shard, "" if none is known.
-func (c *catalog) leader(shard uint64) string {
+// KnownLeader is the peer believed to lead the shard, "" if none is known. It asks no other peer.
+func (c *catalog) KnownLeader(shard uint64) string {
 	if r, here := c.replicas.get(shard); here {
 		report, _ := r.raft.leaders.get(shard)
 		if m := r.members.Load(); m != nil && report.LeaderID != 0 && m.Voters[report.LeaderID] != "" {

@@ -98,7 +98,7 @@ func (g *groups) successor(ctx context.Context, r *replica) (uint64, bool) {
 		answered := make(chan struct{})
 		asking.Go(func() {
 			defer close(answered)
-			if status, err := g.peers.status(ctx, peer, r.shard); err == nil && status.ReplicaID == id {
+			if status, err := g.peers.status(ctx, peer, r.shard); err == nil && status.ReplicaID == id && !status.Declines {
 				chosen.CompareAndSwap(0, id)
 				cancel()
 			}

@@ -9,17 +9,18 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"shoal/consensus/fault"
+	"shoal/consensus/logstore"
 	"shoal/consensus/manifest"
 )
 
-// Host is one peer's part in the store. It has a room for each of its duties, whose exported methods are the Host's.
+// Host is one peer's part in the store. It embeds one component per duty.
 type Host struct {
 	*client     // reads, writes and watches shards, wherever they are
 	*catalog    // what is known here of all shards
 	*replicas   // those that run here
 	*groups     // changes the raft groups that this host leads
 	*founding   // makes the cluster's first shards, and further ones
-	*recovery   // brings back shards that have lost their majority
+	*recovery   // brings back shards that have lost their quorum
 	*peers      // calls other peers
 	*clock      // stamps what is written
 	*peerClocks // compares it with the others'
@@ -78,7 +79,7 @@ func takeCrash(cfg Config, f *manifest.Dir) (*fault.CrashLog, error) {
 	return log, f.Note(*crashed)
 }
 
-// build makes the rooms, each of which knows some of those before it.
+// build creates the components in the order of their dependencies.
 func build(ctx context.Context, cfg Config, f *manifest.Dir) *Host {
 	life, changed := newLifetime(ctx), &signal{}
 	routes := newRoutes(cfg)
@@ -151,6 +152,12 @@ func (h *Host) start() error {
 // DiskID is drawn when the data directory is made and goes with it.
 func (h *Host) DiskID() string { return h.dir.DiskID() }
 
+// SyncStats says how long the disk takes to make the raft log durable.
+type SyncStats = logstore.SyncStats
+
+// Syncs returns the statistics of this host's disk, also while the disk stalls.
+func (h *Host) Syncs() SyncStats { return h.logs.Syncs() }
+
 // IsBare reports whether the store's directory, which is not open and need not be there, surely has no replica. fs is as in Config.
 func IsBare(fs FS, dir string) bool { return manifest.IsBare(fs, dir) }
 
@@ -166,6 +173,7 @@ func (h *Host) Shutdown(ctx context.Context) error {
 	if !h.life.close() {
 		return nil
 	}
+	h.DeclineLeadership()
 	if !h.failed.happened() {
 		h.HandOver(ctx)
 		h.stop()

@@ -115,7 +115,7 @@ func (s *server) call(ctx context.Context, c *call) *answer {
 	if err := s.answer(ctx, c, a); err != nil {
 		return s.fail(c.Shard, err)
 	}
-	a.Leader = s.catalog.leader(c.Shard)
+	a.Leader = s.catalog.KnownLeader(c.Shard)
 	return a
 }
 
@@ -196,7 +196,7 @@ func (s *server) fail(shard uint64, err error) *answer {
 			f.Assignments[shardmap.Key(n)] = a.Encode()
 		}
 	}
-	return &answer{Failure: f, Leader: s.catalog.leader(shard)}
+	return &answer{Failure: f, Leader: s.catalog.KnownLeader(shard)}
 }
 
 func (s *server) list(c *call, stream grpc.ServerStream) error {

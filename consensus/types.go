@@ -97,6 +97,8 @@ type ShardStatus struct {
 	Assigned []Member
 	// Trouble is one sentence on why the local replica does not work, "" if it does.
 	Trouble string
+	// Declines says that the host is about to stop, and takes over no leadership.
+	Declines bool
 }
 
 // Replicas are the shard's replicas as well as they are known: the group's own list,

@@ -67,7 +67,7 @@ func (c *client) Leader(ctx context.Context, shard uint64) (string, error) {
 	if r, here := c.replicas.get(shard); here && r.leads() && r.ready.Load() {
 		return c.cfg.PeerID, nil
 	}
-	if leader := c.catalog.leader(shard); leader != "" && leader != c.cfg.PeerID {
+	if leader := c.catalog.KnownLeader(shard); leader != "" && leader != c.cfg.PeerID {
 		return leader, nil
 	}
 	status, err := c.Where(ctx, shard)

@@ -10,6 +10,7 @@ import (
 // handOver hands everything over that this peer leads, while it still serves: a planned stop is then not noticed. The others are told that it
 // will be back, and that it is not to lead until then.
 func (s *server) handOver() {
+	s.host.DeclineLeadership()
 	s.endPods(func(ctx context.Context) {
 		// Later the network is gone, and the other copies with it.
 		if err := s.copies.Sync(ctx); err != nil {

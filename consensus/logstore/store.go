@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"time"
 	"weak"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -27,6 +28,7 @@ type Store struct {
 	dir   string
 	opts  options
 	marks *marks
+	syncs syncTimer
 
 	mu   sync.Mutex
 	cond *sync.Cond
@@ -231,7 +233,9 @@ func (s *Store) flush() error {
 		last := s.appended
 		s.pending, s.flushing = nil, true
 		s.mu.Unlock()
+		s.syncs.begin(time.Now())
 		err := s.writeFrames(frames)
+		s.syncs.end(time.Now())
 		s.mu.Lock()
 		s.flushing = false
 		if err != nil {
