@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -69,7 +69,8 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	if b.gossip, err = gossip.New(b.Entry, b.tags()); err != nil {
 		return err
 	}
-	if err := b.openLink(ctx, group, transport.Config{Resolve: b.resolve, Refuse: b.revoked.Refuse, Connect: b.gossip.Connect}); err != nil {
+	link := transport.Config{Resolve: b.resolve, Refuse: b.revoked.Refuse, Connect: b.gossip.Connect, Reserved: b.gossip.IsMemberAddress}
+	if err := b.openLink(ctx, group, link); err != nil {
 		return err
 	}
 	b.nodecalls = noderpc.NewClient(b.link.Dial)
@@ -128,7 +129,7 @@ func (b *base) tags() membership.Tags {
 func (b *base) openStore(ctx context.Context) error {
 	host, err := consensus.Open(ctx, consensus.Config{
 		PeerID: b.Self.ID, ClusterID: b.Self.Cluster().ID, Dir: b.Config.Dir().Store(),
-		Listen: b.link.Listen, Dial: b.link.Dial, Peers: b.members.Alive, PeerName: b.names.Of, Offset: b.clock.Ahead, Now: b.Config.Machine.Now,
+		Listen: b.link.Listen, Dial: b.dialStore, Peers: b.members.Alive, PeerName: b.names.Of, Offset: b.clock.Ahead, Now: b.Config.Machine.Now,
 		Elapsed: b.Config.Machine.Elapsed, NoReadLeases: b.Config.NoReadLeases,
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
 		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
@@ -153,6 +154,14 @@ func (b *base) openStore(ctx context.Context) error {
 		b.clock.Report(b.log)
 	}
 	return b.FoundStore(ctx, host, b.records)
+}
+
+// storeConnectTimeout bounds the wait for a host to accept a connection of the store. TCP doubles the pause between its attempts, so after an
+// outage a new attempt gets through sooner than an old one.
+const storeConnectTimeout = 1500 * time.Millisecond
+
+func (b *base) dialStore(ctx context.Context, peerID, service string) (net.Conn, error) {
+	return b.link.DialWithin(ctx, peerID, service, storeConnectTimeout)
 }
 
 // recovered is for a shard that goes on from the copy here.
@@ -181,22 +190,6 @@ func (b *base) close() error {
 		b.standIn.Forget()
 	}
 	return errors.Join(failed...)
-}
-
-// renew keeps the lease of this peer, and answers what others ask of it.
-func (b *base) renew(ctx context.Context, group *errgroup.Group, node heartbeat.Node, healthy func() error, calls *http.ServeMux) error {
-	listener, err := b.link.Listen(noderpc.Service)
-	if err != nil {
-		return err
-	}
-	calls.Handle("POST "+noderpc.QuarantinedPath, noderpc.QuarantinedHandler(b.host.Quarantined))
-	renewer := &heartbeat.Renewer{
-		Store: b.host, Link: b.link, Calls: b.nodecalls, PeerID: b.Self.ID, Name: b.Self.Name, Table: b.leases, Clock: b.clock,
-		Node: node, Healthy: healthy, Log: b.log,
-	}
-	group.Go(func() error { return transport.Serve(ctx, listener, calls, b.log) })
-	group.Go(func() error { return renewer.Run(ctx) })
-	return nil
 }
 
 // follow does what goes on as long as the peer does, with a node or without.

@@ -160,7 +160,10 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 	own.Handle(ctx, calls)
 	programs.Handle(calls)
 	renewer := heartbeat.ForGuest(g.Self, g.link)
-	renewer.Clock, renewer.Node, renewer.Log = g.clock, g.node, g.log
+	renewer.Clock = g.clock
+	renewer.Node = g.node
+	renewer.Voucher = g.voucher()
+	renewer.Log = g.log
 	edge := external.NewGuestEdge(g.node, g.records, g.Config.Machine.Simulated(), g.log)
 	loops := []func(context.Context) error{
 		renewer.Run, own.ServeKubelet, g.dataPlane(edge).Run, g.policies().Run, edge.Run, g.Config.Dir().Watch,

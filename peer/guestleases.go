@@ -15,7 +15,7 @@ import (
 
 // guestLeases is heartbeat.Guests.
 type guestLeases struct {
-	*server
+	*base
 
 	briefing atomic.Pointer[heartbeat.Briefing]
 	reading  sync.Mutex

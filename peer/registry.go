@@ -8,7 +8,6 @@ import (
 
 	"k8s.io/apiserver/pkg/authentication/user"
 
-	"shoal/consensus"
 	"shoal/peer/registry"
 	"shoal/peer/registry/blobs"
 	"shoal/peer/registry/catalog"
@@ -52,7 +51,7 @@ func (s *server) withRegistry(next http.Handler) (http.Handler, error) {
 	}
 	s.registry = registry.New(registry.Config{
 		Catalog: images, Access: s.api.Access().Registry(), Replicas: s.blobs, Hosts: registry.Hosts{Members: s.members.Members},
-		Leads: func() bool { return s.host.Leads(consensus.MetaShard) }, KeepDeleted: s.records.KeepDeleted, Now: s.clock.Now, Log: s.log,
+		Leads: s.leases.Leads, KeepDeleted: s.records.KeepDeleted, Now: s.clock.Now, Log: s.log,
 	})
 	return s.registry.Before(next), nil
 }

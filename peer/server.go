@@ -9,8 +9,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 
-	"shoal/consensus"
-	"shoal/consensus/store"
 	"shoal/mesh/drift"
 	"shoal/peer/api"
 	"shoal/peer/api/guestlimit"
@@ -22,7 +20,6 @@ import (
 	"shoal/peer/daemon/leadership"
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/host/datadir"
-	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/network/dataplane"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
@@ -182,13 +179,6 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	if err := s.serveGuests(ctx, group); err != nil {
 		return err
 	}
-	leases := &heartbeat.Server{Table: s.leases, Peer: leaseholder{s}, Guests: &guestLeases{server: s}}
-	leases.Handle(calls)
-	renewing, err := s.link.ListenFor(heartbeat.Service, transport.TrustedAndGuests)
-	if err != nil {
-		return err
-	}
-	group.Go(func() error { return leases.Serve(ctx, renewing) })
 	var healthy func() error
 	if s.copies != nil {
 		healthy = s.copies.CheckDisk
@@ -235,21 +225,6 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	})
 	s.remember(ctx, group)
 	return nil
-}
-
-// leaseholder is this peer as the one that holds the table of leases.
-type leaseholder struct{ *server }
-
-// LeadsMeta implements heartbeat.Peer.
-func (s leaseholder) LeadsMeta() bool { return s.host.Leads(consensus.MetaShard) }
-
-// Exchange implements heartbeat.Peer.
-func (s leaseholder) Exchange(seen store.Revision) store.Revision { return s.host.Exchange(seen) }
-
-// NodeOf implements heartbeat.Peer, by gossip.
-func (s leaseholder) NodeOf(peerID string) string {
-	member, _ := s.members.Member(peerID)
-	return member.Name
 }
 
 // useKeys takes the cluster's keys into use in the API and what depends on it.

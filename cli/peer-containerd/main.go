@@ -29,6 +29,8 @@ func main() {
 func standIn(ctx context.Context, stateDir, dataDir string) error {
 	data := datadir.Dir(dataDir)
 	voucher := vouch.Voucher{Data: data, Fence: fence.Dir(stateDir), Log: slog.Default()}
-	s := sockholder.StandIn{Socket: sockholder.Socket(stateDir), Names: data.Names(), Vouch: voucher.Run, Log: slog.Default()}
+	s := sockholder.StandIn{
+		Socket: sockholder.Socket(stateDir), Names: data.Names(), Vouch: voucher.Run, LeaseAge: voucher.Fence.LeaseAge, Log: slog.Default(),
+	}
 	return s.Run(ctx)
 }

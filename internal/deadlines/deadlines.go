@@ -18,6 +18,15 @@ const (
 	RenewTimeout = 700 * time.Millisecond
 	// Judge is how often leases are looked at. It bounds how late a loss is noticed.
 	Judge = 200 * time.Millisecond
+	// Confirm is the pause between two confirmations of the meta leader by a quorum.
+	Confirm = 500 * time.Millisecond
+	// Authority is how long after the start of a confirmation a leader grants leases, judges nodes and commits decisions. A deposed leader does so
+	// for at most this long after its successor was elected.
+	Authority = time.Second
+	// Settle is how long a new meta leader waits before it starts the cluster's controllers, and how long an unconfirmed one keeps running them.
+	Settle = 2 * time.Second
+	// Stall is the age of the last renewal at which the peer's process is checked for a stall, and its host vouched for.
+	Stall = 800 * time.Millisecond
 
 	// Kept is the age of the last renewal up to which a node cannot have been judged lost.
 	Kept = 1500 * time.Millisecond

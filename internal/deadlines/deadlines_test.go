@@ -13,6 +13,9 @@ func TestTheirOrder(t *testing.T) {
 		"a node that was heard just now is not lost":                 Kept < Lost,
 		"a short silence stops nothing":                              Lost < Fence,
 		"what must not run twice has ended before it is replaced":    Fence+FenceGrace+Watch+margin < Lost+Replace,
+		"a lease that a deposed leader granted is fenced in time":    Authority+Fence+FenceGrace+Watch < Replace,
+		"a confirmation may take as long as the pause before it":     2*Confirm <= Authority && Authority < Settle,
+		"a stalled peer is vouched for while its lease is kept":      Renew < Stall && Stall+Renew < Kept,
 		"a node that is back waits for evictions that are under way": Stand > 2*Judge,
 		"the watchdog is as patient as the others":                   Restart <= RestartMax,
 	} {

@@ -127,6 +127,11 @@ func (n *Node) Renewed(at time.Time) error {
 
 // Returned implements heartbeat.Node.
 func (n *Node) Returned(ctx context.Context) error {
+	n.standing.announcing.Lock()
+	defer n.standing.announcing.Unlock()
+	if n.standing.announced { // the watchdog relies on that announcement
+		return nil
+	}
 	return n.markRestarting(ctx, false)
 }
 
@@ -142,6 +147,9 @@ func (n *Node) markRestarting(ctx context.Context, restarting bool) error {
 
 // AnnounceRestart says that this node will be back. Without a quorum nobody judges it either.
 func (n *Node) AnnounceRestart(ctx context.Context) error {
+	n.standing.announcing.Lock()
+	n.standing.announced = true
+	n.standing.announcing.Unlock()
 	begun := time.Now()
 	if err := n.markRestarting(ctx, true); err != nil {
 		return err

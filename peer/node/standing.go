@@ -1,6 +1,9 @@
 package node
 
-import "sync/atomic"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // signal wakes the one loop that looks at something. Signals that it has not taken yet are one.
 type signal chan struct{}
@@ -22,4 +25,7 @@ type standing struct {
 	retired, closing atomic.Bool
 	// tokensSince is when the key that signs tokens changed, in Unix nanoseconds.
 	tokensSince atomic.Int64
+	// announced is set when this process begins to announce its restart. announcing guards it, and is held while an announcement is withdrawn.
+	announcing sync.Mutex
+	announced  bool
 }

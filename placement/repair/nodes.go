@@ -17,7 +17,23 @@ const nodeComponent = "node-controller"
 // Judge turns leases into judgements on nodes for one meta leader. It remembers which nodes it has found to be as they should be, so that
 // asking several times a second about every node costs a look at its lease. The zero Judge has seen none. It has one owner.
 type Judge struct {
+	// Heard are the lost nodes whose renewals arrive again. The owner sets it before each plan.
+	Heard map[string]bool
+
 	calm map[string]*corev1.Node // by name: the version that needs no change while its lease is kept
+}
+
+// Reprieve is how long after its loss a node that is heard again is spared evictions. A node is lost by mere silence, but must write its status to be
+// ready again, and writes are slowest when nodes are lost by mistake. A node that cannot write for this long loses its pods.
+const Reprieve = 30 * time.Second
+
+// reprieved reports whether a lost node goes without the NoExecute taint. Its condition stays Unknown, so it gets no pods, and no lease.
+func (j *Judge) reprieved(node *corev1.Node, now time.Time) bool {
+	if !j.Heard[node.Name] {
+		return false
+	}
+	ready := placement.NodeCondition(node, corev1.NodeReady)
+	return ready != nil && now.Sub(ready.LastTransitionTime.Time).Abs() < Reprieve
 }
 
 // PlanNodes turns lease renewals and node conditions into conditions and taints. renewed holds
@@ -35,7 +51,7 @@ func (j *Judge) PlanNodes(v *placement.View, renewed map[string]time.Time, o Opt
 		if last, ok := renewed[n.Name]; ok && !last.Add(o.LeaseTimeout).After(now) {
 			markUnknown(want, now)
 		}
-		setTaints(want, now)
+		setTaints(want, j.reprieved(n.Object, now), now)
 		addNodeChanges(&plan, n.Object, want)
 	}
 	return plan
@@ -57,9 +73,9 @@ func (j *Judge) unsettled(v *placement.View, renewed map[string]time.Time, o Opt
 		}
 		switch {
 		case !late && j.calm[n.Name] == n.Object:
-		case !settled(n.Object, late):
+		case !settled(n.Object, late, j.reprieved(n.Object, now)):
 			nodes = append(nodes, n)
-		case !late:
+		case !late && !n.Lost():
 			j.calm[n.Name] = n.Object
 		}
 	}
@@ -106,7 +122,7 @@ func addNodeChanges(plan *placement.Plan, seen, want *corev1.Node) {
 
 // settled reports whether a node needs no change: late ones are marked, taints are as conditions
 // ask for, and dated.
-func settled(node *corev1.Node, late bool) bool {
+func settled(node *corev1.Node, late, reprieved bool) bool {
 	if late {
 		for _, kind := range unknownKinds {
 			if c := placement.NodeCondition(node, kind); c == nil || c.Status != corev1.ConditionUnknown {
@@ -114,7 +130,7 @@ func settled(node *corev1.Node, late bool) bool {
 			}
 		}
 	}
-	for _, t := range conditionTaints(node) {
+	for _, t := range conditionTaints(node, reprieved) {
 		if placement.HasTaint(node, t.key, t.effect) != t.on {
 			return false
 		}
@@ -159,7 +175,7 @@ type conditionTaint struct {
 
 // conditionTaints are the taints that follow from a node's conditions.
 // Source: "Taint nodes by condition", kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration.
-func conditionTaints(node *corev1.Node) [9]conditionTaint {
+func conditionTaints(node *corev1.Node, reprieved bool) [9]conditionTaint {
 	is := func(kind corev1.NodeConditionType, status corev1.ConditionStatus) bool {
 		c := placement.NodeCondition(node, kind)
 		return c != nil && c.Status == status
@@ -171,7 +187,7 @@ func conditionTaints(node *corev1.Node) [9]conditionTaint {
 	evict := notReady && placement.NodeCondition(node, corev1.NodeReady) != nil && !placement.ShutsDown(node)
 	return [9]conditionTaint{
 		{corev1.TaintNodeUnreachable, corev1.TaintEffectNoSchedule, unreachable},
-		{corev1.TaintNodeUnreachable, corev1.TaintEffectNoExecute, unreachable},
+		{corev1.TaintNodeUnreachable, corev1.TaintEffectNoExecute, unreachable && !reprieved},
 		{corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule, notReady},
 		{corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute, evict},
 		{corev1.TaintNodeMemoryPressure, corev1.TaintEffectNoSchedule, is(corev1.NodeMemoryPressure, corev1.ConditionTrue)},
@@ -184,8 +200,8 @@ func conditionTaints(node *corev1.Node) [9]conditionTaint {
 
 // setTaints makes the taints that follow from conditions true, and dates NoExecute taints that
 // users have set, because tolerationSeconds count from that date.
-func setTaints(node *corev1.Node, now time.Time) {
-	for _, t := range conditionTaints(node) {
+func setTaints(node *corev1.Node, reprieved bool, now time.Time) {
+	for _, t := range conditionTaints(node, reprieved) {
 		setTaint(node, t.key, t.effect, t.on, now)
 	}
 	for i := range node.Spec.Taints {

@@ -62,10 +62,13 @@ func lostAt(n *placement.Node) time.Time {
 }
 
 // SameLoss reports whether two versions of a node say the same of it: that it is lost since the same moment, or that it is not lost. A node that was
-// lost, came back and was lost again is to be waited for anew.
+// lost, came back and was lost again must be waited for again. A node that has got a Reprieve is not the same either.
 func SameLoss(a, b *placement.Node) bool {
 	if a.Object == nil || b.Object == nil || !a.Lost() || !b.Lost() {
 		return a.Lost() == b.Lost()
 	}
-	return lostAt(a).Equal(lostAt(b))
+	evicts := func(n *placement.Node) bool {
+		return placement.HasTaint(n.Object, corev1.TaintNodeUnreachable, corev1.TaintEffectNoExecute)
+	}
+	return lostAt(a).Equal(lostAt(b)) && evicts(a) == evicts(b)
 }

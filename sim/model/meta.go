@@ -27,7 +27,7 @@ type meta struct {
 
 func newMeta(m *Model, r *replica) *meta {
 	t := &meta{model: m, replica: r, node: r.node, view: placement.NewView()}
-	t.judge = lease.Judge{Since: r.node.monotonic(), Repair: m.repair}
+	t.judge = lease.NewJudge(r.node.monotonic(), m.repair)
 	t.keeper = keeper{meta: t, absent: shards.Absences{}}
 	objects := m.shards[0].objects
 	for _, key := range slices.Sorted(maps.Keys(objects)) {

@@ -39,8 +39,9 @@ func (d *Data) Lead(ctx context.Context, shard uint64) error {
 	if err != nil {
 		return err
 	}
+	commit := confirmedCommitter{authority: d.Host.Authority(shard), api: d.API}
 	loop := datashard.New(datashard.Config{
-		Shard: shard, Host: d.Host, Commit: d.API, Reserve: d.Nodes.Reserver(shard), Events: datashard.NewEvents(recorders),
+		Shard: shard, Host: d.Host, Commit: commit, Reserve: d.Nodes.Reserver(shard), Events: datashard.NewEvents(recorders),
 		ReadScale: read, ReadBudgets: budgets,
 		Balancers: &d.Edge.Balancers, Addresses: &d.Edge.Addresses, Options: turn.Options{Repair: repairOptions(), NodeProvisioner: node.Provisioner},
 		Log: d.Log,

@@ -58,11 +58,31 @@ type Meta struct {
 	Log      *slog.Logger
 }
 
-// Lead does what one peer does for the whole cluster, until ctx ends.
+// outageAfter is the age of this peer's lease at an election from which the cluster has had an outage, and not just lost its leader.
+const outageAfter = 3 * time.Second
+
+// Lead judges the nodes and runs the cluster's controllers, until ctx ends.
 func (m *Meta) Lead(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
+	var beside sync.WaitGroup
+	defer beside.Wait()
 	defer cancel()
-	if len(m.Members.Alive()) > 1 { // a founder has nobody to lose the lead to, and stays smaller without
+	authority := m.Host.Authority(consensus.MetaShard)
+	afterOutage := !m.Clock.HeardWithin(outageAfter)
+	_ = authority.Confirm(ctx) // so that the first look at the nodes need not wait; keepConfirmed retries
+	beside.Go(func() { keepConfirmed(ctx, authority) })
+	beside.Go(func() { whileConfirmed(ctx, authority, m.runDuties) })
+	recorders, end := m.Events.Recorders(ctx)
+	defer end()
+	return (&meta.Leader{
+		Host: m.Host, Records: m.Records, Members: m.Members, Guests: m.Guests, Leases: m.Leases, API: m.API,
+		Event: datashard.NewEvents(recorders).Record, Repair: repairOptions(), Log: m.Log, Authority: authority, AfterOutage: afterOutage,
+	}).Run(ctx)
+}
+
+// runDuties runs what must run on only one peer of the cluster, until ctx ends.
+func (m *Meta) runDuties(ctx context.Context) {
+	if len(m.Members.Alive()) > 1 { // a founder cannot lose its leadership to slow garbage collection, and stays smaller without
 		gctune.ExpectBurst()
 	}
 	objects := defaults.Objects{API: m.API, Records: m.Records, Services: m.Self.Cluster().ServiceCIDR}
@@ -82,8 +102,6 @@ func (m *Meta) Lead(ctx context.Context) error {
 	}
 	beside.Go(func() { m.make(ctx, "the Service kube-dns", objects.KubeDNS) })
 	beside.Go(func() { m.make(ctx, "the kind ClusterNetworkPolicy", objects.ClusterPolicies) })
-	defer beside.Wait()
-	defer cancel()
 	recorders, end := m.Events.Recorders(ctx)
 	defer end()
 	beside.Go(func() { m.Edge.GiveAddresses(ctx, datashard.NewEvents(recorders).Record) })
@@ -96,10 +114,7 @@ func (m *Meta) Lead(ctx context.Context) error {
 			m.Log.Error("the release controller did not start", "error", err)
 		}
 	})
-	return (&meta.Leader{
-		Host: m.Host, Records: m.Records, Members: m.Members, Guests: m.Guests, Leases: m.Leases, API: m.API,
-		Event: datashard.NewEvents(recorders).Record, Repair: repairOptions(), Log: m.Log,
-	}).Run(ctx)
+	beside.Wait()
 }
 
 // make makes what the cluster has from its beginning, once the API is ready.

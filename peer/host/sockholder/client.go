@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,6 +28,7 @@ type Client struct {
 	log  *slog.Logger
 	// changes has a place after a stand-in has come, or gone.
 	changes chan struct{}
+	vouched atomic.Bool
 
 	mu     sync.Mutex
 	conn   *net.UnixConn     // nil while there is no stand-in
@@ -129,6 +131,7 @@ func (c *Client) listen(ctx context.Context, conn *net.UnixConn, take func(net.C
 				take(guest)
 			}
 		}
+		c.takeProbe(conn, m)
 		with.close() // this process has its own of what else is held
 		if err == nil {
 			continue
@@ -151,7 +154,7 @@ func (c *Client) tellAll() {
 		c.tell(message{Holds: name, Address: held.address}, held.descriptor)
 	}
 	c.tell(message{Names: &c.names}, none)
-	c.tell(message{Renews: &c.renews}, none)
+	c.tell(message{Renews: &c.renews, Pongs: true}, none)
 }
 
 // tell sends a message if there is a stand-in. One that cannot be told has ended, which Run notices.
@@ -254,7 +257,7 @@ func (c *Client) RenewsLease() {
 	defer c.mu.Unlock()
 	if !c.renews {
 		c.renews = true
-		c.tell(message{Renews: &c.renews}, none)
+		c.tell(message{Renews: &c.renews, Pongs: true}, none)
 	}
 }
 

@@ -36,6 +36,11 @@ type message struct {
 	// Names says whether the peer answers for names itself, Renews whether it renews its lease.
 	Names  *bool `json:"names,omitempty"`
 	Renews *bool `json:"renews,omitempty"`
+	// Pongs says that the peer responds to Ping with Pong. Vouched tells a peer that the stand-in has vouched during its stall, and has stopped.
+	Pongs   bool `json:"pongs,omitempty"`
+	Ping    bool `json:"ping,omitempty"`
+	Pong    bool `json:"pong,omitempty"`
+	Vouched bool `json:"vouched,omitempty"`
 	// Forget wants everything closed: what comes next knows no stand-in.
 	Forget bool `json:"forget,omitempty"`
 	// Yields comes from a peer with another data directory, and wants this port closed if it is unused in the same network: the inode of its

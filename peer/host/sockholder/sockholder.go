@@ -29,6 +29,8 @@ type StandIn struct {
 	Names string
 	// Vouch tells the other peers that this host lives, until ctx ends; it may be nil.
 	Vouch func(ctx context.Context)
+	// LeaseAge is the age of the node's lease. If it is set, the stand-in also vouches for a peer that is stalled.
+	LeaseAge func() (age time.Duration, known bool)
 	// Limit is how long the port is kept open without a peer; 0 is DefaultLimit.
 	Limit time.Duration
 	Log   *slog.Logger
@@ -43,6 +45,9 @@ type StandIn struct {
 	over   *time.Timer // closes the port
 	answer *dns.Server // nil while the peer answers
 	silent func()      // ends Vouch; nil while the peer renews its lease
+	// vouching is closed when the last call of Vouch has returned.
+	vouching chan struct{}
+	probe    probe
 }
 
 // socket is one that is held, with the address it listens at.
@@ -66,6 +71,9 @@ func (s *StandIn) Run(ctx context.Context) error {
 	}
 	defer context.AfterFunc(ctx, func() { listener.Close() })()
 	defer s.end()
+	if s.LeaseAge != nil && s.Vouch != nil {
+		go s.watchStalls(ctx)
+	}
 	for {
 		conn, err := listener.AcceptUnix()
 		if err != nil {
@@ -87,7 +95,7 @@ func (s *StandIn) attend(conn *net.UnixConn) {
 		if err != nil {
 			with.close()
 			if s.peer == conn {
-				s.peer, s.names = nil, false
+				s.setPeer(nil)
 				s.begin()
 			}
 			s.mu.Unlock()
@@ -97,7 +105,7 @@ func (s *StandIn) attend(conn *net.UnixConn) {
 			if s.peer != nil {
 				s.peer.Close() // there is one peer: what is left of the former does not count
 			}
-			s.peer, s.names = conn, false
+			s.setPeer(conn)
 		}
 		switch {
 		case s.peer == conn:
@@ -113,6 +121,12 @@ func (s *StandIn) attend(conn *net.UnixConn) {
 		}
 		s.mu.Unlock()
 	}
+}
+
+func (s *StandIn) setPeer(conn *net.UnixConn) {
+	s.peer = conn
+	s.names = false
+	s.probe = probe{}
 }
 
 // take does what a message of the peer asks for.
@@ -141,7 +155,10 @@ func (s *StandIn) take(conn *net.UnixConn, m message, with descriptor) {
 		} else {
 			s.beginNames()
 		}
+	case m.Pong:
+		s.resumed(conn)
 	case m.Renews != nil:
+		s.probe.supported = m.Pongs
 		if *m.Renews {
 			s.endVouching()
 		}
@@ -155,7 +172,12 @@ func (s *StandIn) vouch() {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.silent = cancel
-	go s.Vouch(ctx)
+	done := make(chan struct{})
+	s.vouching = done
+	go func() {
+		defer close(done)
+		s.Vouch(ctx)
+	}()
 }
 
 func (s *StandIn) endVouching() {

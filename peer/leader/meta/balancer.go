@@ -116,7 +116,7 @@ func (b *Balancer) unfitMembers(ctx context.Context) map[named]reason {
 		return unfit
 	}
 	short, off := (*node).Short(ctx), map[string]error{}
-	if b.Host.Leads(consensus.MetaShard) {
+	if b.Leases.Leads() {
 		off = b.Leases.ClocksOff()
 	}
 	for _, member := range b.Members.Members() {

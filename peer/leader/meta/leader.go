@@ -13,7 +13,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/guest"
+	"shoal/internal/deadlines"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/liveness/heartbeat"
@@ -24,7 +24,7 @@ import (
 	"shoal/placement/repair"
 )
 
-// Members is the gossip, whose word on who has failed is a hint: the lease is what counts.
+// Members is gossip. Its verdicts are hints: the lease decides.
 type Members interface {
 	Members() []membership.Member
 	Subscribe(ctx context.Context) <-chan membership.Event
@@ -50,6 +50,10 @@ type Leader struct {
 	Event   func(placement.Event)
 	Repair  repair.Options
 	Log     *slog.Logger
+	// Authority is that of this term. The caller keeps it confirmed.
+	Authority heartbeat.Authority
+	// AfterOutage says that this peer had no leader for longer than an election takes. Gossip's verdicts from that time are ignored.
+	AfterOutage bool
 
 	queue *feed.Queue
 	view  *placement.View
@@ -63,7 +67,9 @@ type Leader struct {
 // Run leads until ctx ends.
 func (l *Leader) Run(ctx context.Context) error {
 	l.deleted = map[string]bool{}
-	l.queue, l.view, l.judge = feed.NewQueue(), placement.NewView(), lease.Judge{Since: time.Now(), Repair: l.Repair}
+	l.queue = feed.NewQueue()
+	l.view = placement.NewView()
+	l.judge = lease.NewJudge(time.Now(), l.Repair)
 	group, ctx := errgroup.WithContext(ctx)
 	nodes := &feed.Feed{
 		Host: l.Host, Shard: consensus.MetaShard, Prefix: feed.Nodes, Log: l.Log, Apply: l.queue.From(consensus.MetaShard, feed.Nodes),
@@ -75,7 +81,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	group.Go(func() error { return serving.Run(ctx) })
 	group.Go(func() error { return keeper.Run(ctx) })
 	group.Go(func() error { return l.loop(ctx, serving) })
-	defer l.Leases.Judge(nil, 0)
+	defer l.Leases.Judge(nil, nil, 0)
 	return group.Wait()
 }
 
@@ -100,7 +106,7 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 			servers = nil
 			l.noteNode(c.Object, c.Gone)
 		}
-		if !l.queue.Told(consensus.MetaShard, feed.Nodes) {
+		if !l.queue.Told(consensus.MetaShard, feed.Nodes) || !l.Authority.Within(deadlines.Authority) {
 			continue
 		}
 		l.judgeNodes(ctx, time.Now())
@@ -125,82 +131,6 @@ func (l *Leader) noteNode(node feed.Object, gone bool) {
 	}
 	l.view.Delete(node)
 	l.deleted[peerID], l.swept = true, time.Time{} // it counts at once
-}
-
-// judgeNodes turns leases into node conditions and taints.
-func (l *Leader) judgeNodes(ctx context.Context, now time.Time) {
-	timeout, err := l.Records.Restarting(ctx)
-	if err != nil {
-		return // the meta shard has just lost its leader, which is why this loop is about to end
-	}
-	judged := l.judge.Look(l.view, l.Leases.Times(), timeout, l.failed(), now, now)
-	l.Leases.Judge(judged.Lost, judged.Nodes)
-	size := 1
-	if len(judged.Changes) > fewChanges {
-		size = nodeBatch
-	}
-	var last store.Revision
-	for batch := range slices.Chunk(judged.Changes, size) {
-		last = max(last, l.commit(ctx, batch))
-	}
-	l.await(ctx, last)
-}
-
-// When a site is lost, hundreds of nodes change at once. More than fewChanges are written in transactions of nodeBatch.
-const fewChanges, nodeBatch = 8, 64
-
-// commit writes changes as one transaction, or else one by one, so that one node cannot hold up the others.
-func (l *Leader) commit(ctx context.Context, changes []placement.Change) (last store.Revision) {
-	last, err := l.API.Commit(ctx, changes)
-	if err != nil && len(changes) > 1 {
-		for one := range slices.Chunk(changes, 1) {
-			last = max(last, l.commit(ctx, one))
-		}
-		return last
-	}
-	if err != nil {
-		if ctx.Err() == nil && !placement.Overtaken(err) {
-			l.Log.Warn("a node's condition could not be written", "node", changes[0].Object.GetName(), "error", err)
-		}
-		return 0
-	}
-	for _, change := range changes {
-		if node, ok := change.Object.(*corev1.Node); ok && change.Verb == placement.UpdateStatus {
-			l.Log.Info("a node's readiness changed because of its "+
-				"lease", "node", node.Name, "ready", placement.NodeCondition(node, corev1.NodeReady).Status)
-		}
-	}
-	return last
-}
-
-// await waits until the view's feed has reached a revision, for at most a second: by an older view the same would be decided again.
-func (l *Leader) await(ctx context.Context, revision store.Revision) {
-	deadline := time.Now().Add(time.Second)
-	for l.queue.Reached(consensus.MetaShard, feed.Nodes) < revision && time.Now().Before(deadline) {
-		select {
-		case <-ctx.Done():
-			return
-		case <-l.queue.Woken():
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
-}
-
-// failed are the nodes whose peers gossip has given up on. A host that has joined anew leaves its former self behind: the living one counts.
-// Guests do not gossip, but one that was trusted has left a member of its name behind.
-func (l *Leader) failed() map[string]bool {
-	failed, members := map[string]bool{}, l.Members.Members()
-	for _, member := range members {
-		if node, known := l.view.Node(member.Name); member.Status != membership.Alive && (!known || !guest.Is(node.Object)) {
-			failed[member.Name] = true
-		}
-	}
-	for _, member := range members {
-		if member.Status == membership.Alive {
-			delete(failed, member.Name)
-		}
-	}
-	return failed
 }
 
 // sweepInterval is how often the meta leader looks for peers to forget.

@@ -36,7 +36,11 @@ func TestANewMetaLeaderGivesNodesTimeUnlessGossipHasGivenThemUp(t *testing.T) {
 	table := heartbeat.NewTable(clock.New(nil))
 	table.Renew("heard", now.Add(-100*time.Millisecond), 0, nil)
 	table.Renew("early", now.Add(-10*time.Second), 0, nil) // in an earlier term of this peer
-	const leads = lease.HeardWithin + time.Millisecond     // whoever lives would have been heard by now, so gossip is believed
+	for _, name := range []string{"a", "b", "c", "d"} {    // so the three silent nodes are not many
+		view.Upsert(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}})
+		table.Renew(name, now, 0, nil)
+	}
+	const leads = lease.HeardWithin + time.Millisecond // whoever lives would have been heard by now, so gossip is believed
 	l := &Leader{
 		Leases: table, view: view, judge: lease.Judge{Since: now.Add(-leads), Repair: repair.Defaults()},
 		Members: gossip{{Name: "heard", Status: membership.Alive}, {Name: "failed", Status: membership.Failed}, {Name: "restarting", Status: membership.Failed}},
@@ -62,6 +66,11 @@ func TestANewMetaLeaderGivesNodesTimeUnlessGossipHasGivenThemUp(t *testing.T) {
 	if age("failed") <= l.judge.Repair.LeaseTimeout {
 		t.Errorf("a node that gossip gave up on counts as heard %s ago", age("failed"))
 	}
+	l.AfterOutage = true
+	if age := now.Sub(look(nil)["failed"]); age > l.judge.Repair.LeaseTimeout {
+		t.Errorf("after an outage, a node that gossip gave up on counts as heard %s ago", age)
+	}
+	l.AfterOutage = false
 	l.judge.Since = now.Add(-lease.HeardWithin)
 	if early := now.Sub(look(nil)["failed"]); early > l.judge.Repair.LeaseTimeout {
 		t.Errorf("while others are waited for, a node that gossip gave up on counts as heard %s ago", early)
@@ -88,7 +97,7 @@ func TestJudgingWaitsForNoEndpoints(t *testing.T) {
 	advertising, judged := make(chan struct{}, 1), make(chan string, 100)
 	l := &Leader{
 		Host: host, Records: records.New(host, time.Now), Leases: heartbeat.NewTable(clock.New(nil)), Repair: repair.Defaults(), Members: gossip(nil),
-		Guests: new(records.Guests), API: halfAPI{advertising, judged}, Log: slog.New(slog.DiscardHandler),
+		Guests: new(records.Guests), API: halfAPI{advertising, judged}, Log: slog.New(slog.DiscardHandler), Authority: always{},
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx) }()
@@ -113,6 +122,11 @@ func TestJudgingWaitsForNoEndpoints(t *testing.T) {
 		t.Error("a node that is silent was not judged while the endpoints were being written")
 	}
 }
+
+// always is an authority that never expires.
+type always struct{}
+
+func (always) Within(time.Duration) bool { return true }
 
 // gossip is a membership that does not change.
 type gossip []membership.Member

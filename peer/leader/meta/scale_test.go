@@ -8,18 +8,14 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/peer/liveness/clock"
-	"shoal/peer/liveness/heartbeat"
-	"shoal/peer/liveness/lease"
-	"shoal/peer/state/feed"
-	"shoal/peer/state/records"
+	"shoal/internal/deadlines"
 	"shoal/placement"
 	"shoal/placement/repair"
 )
@@ -28,12 +24,14 @@ import (
 type refusingAPI struct {
 	API
 	refused string
+	takes   time.Duration
 	commits int
 	lost    map[string]bool
 }
 
 func (a *refusingAPI) Commit(_ context.Context, changes []placement.Change) (store.Revision, error) {
 	a.commits++
+	time.Sleep(a.takes)
 	if slices.ContainsFunc(changes, func(c placement.Change) bool { return c.Object.GetName() == a.refused }) {
 		return 0, errors.New("refused")
 	}
@@ -45,20 +43,29 @@ func (a *refusingAPI) Commit(_ context.Context, changes []placement.Change) (sto
 
 func TestLostNodesAreWrittenInBatches(t *testing.T) {
 	const nodes = 40
-	book := records.New(consensustest.NewHost(t, 1), time.Now)
-	for refused, want := range map[string]struct{ lost, commits int }{"": {nodes, 2}, "node-39": {nodes - 1, 2 + 2*nodes - nodeBatch}} {
-		api := &refusingAPI{refused: refused, lost: map[string]bool{}}
-		l := &Leader{
-			Records: book, Leases: heartbeat.NewTable(clock.New(nil)), Members: gossip(nil), API: api, Log: slog.New(slog.DiscardHandler),
-			queue: feed.NewQueue(), view: placement.NewView(), judge: lease.Judge{Since: time.Now().Add(-time.Hour), Repair: repair.Defaults()},
-		}
-		for i := range nodes {
-			l.view.Upsert(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("node-%02d", i)}})
-		}
-		l.judgeNodes(t.Context(), time.Now())
-		if len(api.lost) != want.lost || api.commits != want.commits {
-			t.Errorf("with %q refused: %d nodes in %d commits, want %+v", refused, len(api.lost), api.commits, want)
-		}
+	view, silent := placement.NewView(), map[string]time.Time{}
+	for i := range nodes {
+		name := fmt.Sprintf("node-%02d", i)
+		view.Upsert(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}})
+		silent[name] = time.Time{}
+	}
+	changes := new(repair.Judge).PlanNodes(view, silent, repair.Defaults(), time.Now()).Changes
+	for name, test := range map[string]struct {
+		api           refusingAPI
+		lost, commits int
+	}{
+		"all at once":        {lost: nodes, commits: 2},
+		"one is refused":     {api: refusingAPI{refused: "node-39"}, lost: nodes - 1, commits: 2 + nodes - nodeBatch},
+		"old verdicts lapse": {api: refusingAPI{refused: "node-00", takes: deadlines.Authority / 4}, lost: nodes - nodeBatch + 1, commits: 4},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			api := &test.api
+			api.lost = map[string]bool{}
+			(&Leader{API: api, Log: slog.New(slog.DiscardHandler)}).write(t.Context(), changes, time.Now())
+			if len(api.lost) != test.lost || api.commits != test.commits {
+				t.Errorf("%s: %d nodes in %d commits, want %d in %d", name, len(api.lost), api.commits, test.lost, test.commits)
+			}
+		})
 	}
 }
 

@@ -20,10 +20,10 @@ import (
 
 var processStart = time.Now()
 
-// Clock is lease.Clock over the clock of a machine, for many goroutines.
+// Clock is lease.Clock on a host's real clocks. It is safe for concurrent use.
 type Clock struct {
 	wall func() time.Time
-	// wentOff tells whoever hands leaderships over.
+	// wentOff wakes the loop that transfers leaderships.
 	wentOff chan struct{}
 
 	mu    sync.Mutex
@@ -50,14 +50,14 @@ func (c *Clock) Now() time.Time {
 	return c.wall().Round(0).Add(-ahead) // a monotonic reading knows nothing of jumps
 }
 
-// Note takes in what somebody has said of this clock, at a moment of its own.
+// Note records a measurement of this clock's offset.
 func (c *Clock) Note(v lease.Verdict, at lease.Moment) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.Note(v, at)
 }
 
-// Ahead is how far this clock is ahead of the median; known is false as long as nobody has said so. It is consensus.Config.Offset.
+// Ahead is how far this clock is ahead of the median; known is false before the first measurement. It is consensus.Config.Offset.
 func (c *Clock) Ahead() (by time.Duration, known bool) { return c.aheadAt(c.Moment()) }
 
 func (c *Clock) aheadAt(now lease.Moment) (by time.Duration, known bool) {
@@ -66,15 +66,19 @@ func (c *Clock) aheadAt(now lease.Moment) (by time.Duration, known bool) {
 	return c.clock.Ahead(now)
 }
 
-// Heard reports whether the meta leader has answered a renewal a moment ago.
-func (c *Clock) Heard() bool {
+// Heard reports whether the meta leader has just responded to a renewal. A node that was marked lost does not report itself ready before that: it
+// would be marked again at once, and each mark restarts the wait for its pods.
+func (c *Clock) Heard() bool { return c.HeardWithin(lease.HeardWithin) }
+
+// HeardWithin reports whether the meta leader has responded to a renewal that was requested at most age ago.
+func (c *Clock) HeardWithin(age time.Duration) bool {
 	now := c.Moment()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.clock.Heard(now)
+	return c.clock.HeardWithin(age, now)
 }
 
-// Problem is one sentence on a clock that keeps this peer from writing, "" if it does not.
+// Problem describes a skew that keeps this peer from writing, "" if there is none.
 func (c *Clock) Problem() string {
 	if ahead, known := c.Ahead(); known {
 		if off := store.CheckOffset(ahead); off != nil {

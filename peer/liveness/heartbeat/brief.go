@@ -11,31 +11,45 @@ import (
 	"shoal/peer/liveness/lease"
 )
 
-// A line is a JSON document, or brief: the usual renewal and its answer as decimal numbers, each followed by a blank. JSON is a quarter of what
-// renewals cost the meta leader, and most of their garbage.
+// Requests and responses are lines. A line is a JSON document, or brief: the usual renewal and its response as decimal numbers, each followed by a
+// space. JSON would be a quarter of what renewals cost the meta leader, and most of their garbage.
 //
 //	<now> <seen> <node>
 //	<renewed> <seen> <ahead> <clocks> <nodes>
 //
-// Times are nanoseconds. A peer asks briefly once the leader has offered it on that connection, and only a brief question is answered so.
+// Times are nanoseconds. A peer sends brief requests once the leader has offered them on that connection, and only those get a brief response.
 
-// told is a line of the leader's: an answer, or why there is none.
+// told is a response: the leader's answer, or why there is none.
 type told struct {
 	answer
 	Refused string `json:"refused,omitempty"`
+	// Leader is the meta leader, if another peer responds: that peer has relayed the renewal, or refuses it.
+	Leader string `json:"leader,omitempty"`
 	// Brief says that the leader understands brief lines.
 	Brief bool `json:"brief,omitempty"`
 	// Cluster is told to guests only, see takeGuest.
 	Cluster *Briefing `json:"cluster,omitempty"`
 }
 
+// refusal is the error of a peer that was reached, but has not renewed the lease.
+type refusal struct{ reason, leader string }
+
+func (r refusal) Error() string { return r.reason }
+
+func (t told) err() error {
+	if t.Refused == "" {
+		return nil
+	}
+	return refusal{reason: t.Refused, leader: t.Leader}
+}
+
 var errLine = errors.New("a line is neither JSON nor brief")
 
 func isBrief(line []byte) bool { return !bytes.HasPrefix(line, []byte("{")) }
 
-// appendLine is brief if it may be, and nothing is lost by that.
+// appendLine appends the brief form if that is allowed and can express everything.
 func (r request) appendLine(line []byte, brief bool) ([]byte, error) {
-	if !brief || len(r.Quarantined) > 0 {
+	if !brief || len(r.Quarantined) > 0 || r.RelayTo != "" {
 		return appendJSON(line, r)
 	}
 	return append(append(appendNumbers(line, r.Now.UnixNano(), int64(r.Seen)), r.Node...), '\n'), nil
@@ -50,9 +64,9 @@ func parseRequest(line []byte) (request, error) {
 	return request{Node: string(node), Now: time.Unix(0, now), Seen: store.Revision(seen)}, err
 }
 
-// appendLine is brief if it may be, and nothing is lost by that.
+// appendLine appends the brief form if that is allowed and can express everything.
 func (t told) appendLine(line []byte, brief bool) ([]byte, error) {
-	if !brief || t.Revoked || t.Refused != "" || t.Cluster != nil {
+	if !brief || t.Revoked || t.Refused != "" || t.Leader != "" || t.Cluster != nil {
 		return appendJSON(line, t)
 	}
 	line = appendNumbers(line, t.Renewed.UnixNano(), int64(t.Seen), int64(t.Clock.Ahead), int64(t.Clock.Clocks), int64(t.Clock.Nodes))

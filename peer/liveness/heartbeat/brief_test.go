@@ -39,7 +39,7 @@ func TestBriefRenewalsAreJudgedLikeOthers(t *testing.T) {
 	to := l.leaderConn()
 	defer to.close()
 	for _, lost := range []bool{false, false, true, false} {
-		l.server.Table.Judge(map[string]bool{"one": lost}, 3)
+		l.server.Table.Judge(always{}, map[string]bool{"one": lost}, 3)
 		got, err := to.renew(t.Context(), "leader", request{Node: "one", Now: time.Now(), Seen: 41})
 		if err != nil || !to.brief || got.Seen != 42 || got.Revoked != lost || got.Clock.Nodes != 3 || got.Clock.Clocks != 1 {
 			t.Fatalf("lost %t, brief %t: %+v, %v", lost, to.brief, got, err)

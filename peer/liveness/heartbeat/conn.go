@@ -14,25 +14,28 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// Service carries renewals and nothing else: a line each, asked and answered in turn, on a connection that stays open. The meta leader
-// is asked twice a second by every peer there is, and HTTP would be most of what that costs it.
+// Service carries only renewals: one line per request and response, in turn, on a connection that stays open. Every node calls the meta leader
+// twice a second, and HTTP would be most of the cost.
 const Service = "shoal/lease"
 
 // longestLine bounds a line, in bytes. Quarantined replicas are the only thing in it that may be many.
 const longestLine = 4 << 10
 
-// maxOwed is how many answers a leader may be behind.
+// maxOwed is how many responses a leader may be behind before the connection is replaced.
 const maxOwed = 10
 
-// leaderConn asks the meta leader. It is for one goroutine.
+// errSlow marks the timeout of a request that the peer's host has received.
+var errSlow = errors.New("the peer is slow to respond")
+
+// leaderConn sends renewals to one peer, usually the meta leader. It is for one goroutine.
 //
-// A leader that is slow must not be given more work for that: all peers would begin handshakes with it, break them off and begin anew, and it would
-// never catch up. So a handshake and a connection outlive a renewal that is late, as long as the leader's host takes what is sent. If it does not,
-// they end: after a cut, they would wait for TCP's next retransmission, for seconds that the lease does not have.
+// A slow leader must not get more work for being slow: if all nodes abandoned their handshakes and began new ones, it would never catch up. So a
+// handshake and a connection outlive a late renewal, as long as the leader's host acknowledges what is sent. Otherwise they are closed: after an
+// outage they would wait for TCP's next retransmission, for longer than the lease lasts.
 type leaderConn struct {
 	link    Link
-	longest int // response, if it is more than longestLine
-	// older asks by HTTP, as peers of the release before this service understand it. without is such a peer.
+	longest int // limit of a response, if it is more than longestLine
+	// older renews over HTTP with a peer of 0.1, which lacks the service. without is the ID of such a peer.
 	older   *noderpc.Conn
 	without string
 
@@ -40,9 +43,11 @@ type leaderConn struct {
 	dialing  *dialing // nil unless a connection is being made
 	conn     net.Conn // nil without one
 	answers  *bufio.Reader
-	owed     int       // answers
-	brief    bool      // the leader has offered it
+	owed     int       // responses that are outstanding
+	brief    bool      // the leader has offered brief lines
 	briefing *Briefing // of a response that came late: the leader does not repeat it
+	// relayedTo is the leader to which the peer relayed the last successful renewal, "" if the peer granted it.
+	relayedTo string
 }
 
 // dialing is a connection that is being made. The rest is known when done is closed.
@@ -60,24 +65,28 @@ func (l *leaderConn) close() {
 	if d := l.dialing; d != nil {
 		d.cancel()
 		<-d.done
-		l.dialing, l.conn = nil, d.conn
+		l.dialing = nil
+		l.conn = d.conn
 	}
 	l.hangUp()
 }
 
 func (l *leaderConn) hangUp() {
 	if l.conn != nil {
-		_ = l.conn.Close() // nobody waits for its answers
+		_ = l.conn.Close() // its outstanding responses are of no use
 	}
-	l.conn, l.owed, l.brief = nil, 0, false
+	l.conn = nil
+	l.owed = 0
+	l.brief = false
 }
 
-// renew asks the leader. ctx has a deadline.
+// renew sends one renewal to a peer. ctx has a deadline.
 func (l *leaderConn) renew(ctx context.Context, leader string, asked request) (answer, error) {
 	if l.peer != leader {
 		l.close()
 	}
 	l.peer = leader
+	l.relayedTo = ""
 	if l.without == leader {
 		return l.renewOlder(ctx, asked)
 	}
@@ -86,13 +95,11 @@ func (l *leaderConn) renew(ctx context.Context, leader string, asked request) (a
 		l.without = leader
 		return l.renewOlder(ctx, asked)
 	}
-	if err == nil && got.Refused != "" {
-		err = errors.New(got.Refused)
-	}
-	return got.answer, err
+	l.relayedTo = got.Leader
+	return got.answer, cmp.Or(err, got.err())
 }
 
-// askAgain asks once, and once more if the connection was an old one that has broken.
+// askAgain sends a request, and repeats it if it failed on a connection from an earlier renewal.
 func (l *leaderConn) askAgain(ctx context.Context, asked request) (told, error) {
 	kept := l.conn != nil || l.dialing != nil
 	got, err := l.ask(ctx, asked)
@@ -134,7 +141,7 @@ func (l *leaderConn) connect(ctx context.Context) error {
 	return d.err
 }
 
-// ask returns the answer to this very question: those to earlier ones say nothing about the lease as of now.
+// ask returns the response to this request. Late responses to earlier requests are skipped: they would date the lease too late.
 func (l *leaderConn) ask(ctx context.Context, asked request) (got told, err error) {
 	if l.conn == nil {
 		if err := l.connect(ctx); err != nil {
@@ -154,21 +161,23 @@ func (l *leaderConn) ask(ctx context.Context, asked request) (got told, err erro
 	}
 	for l.owed++; err == nil && l.owed > 0; l.owed-- {
 		if text, err = l.answers.ReadSlice('\n'); errors.Is(err, os.ErrDeadlineExceeded) && len(text) == 0 && l.onlySlow() {
-			return told{}, err
+			return told{}, fmt.Errorf("%w: %w", errSlow, err)
 		}
 		if err == nil {
 			got, err = parseTold(text)
-			l.brief, l.briefing = got.Brief, cmp.Or(got.Cluster, l.briefing)
+			l.brief = got.Brief
+			l.briefing = cmp.Or(got.Cluster, l.briefing)
 		}
 	}
-	got.Cluster, l.briefing = l.briefing, nil
+	got.Cluster = l.briefing
+	l.briefing = nil
 	if err != nil {
 		l.hangUp()
 	}
 	return got, err
 }
 
-// onlySlow reports whether a leader that is late has all questions on its host.
+// onlySlow reports whether the host of a late leader has acknowledged all requests.
 func (l *leaderConn) onlySlow() bool {
 	conn, knows := l.conn.(interface{ Delivered() bool })
 	return knows && l.owed < maxOwed && conn.Delivered()
@@ -189,7 +198,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	}
 }
 
-// converse answers one peer until it has gone, says what is not understood, or ctx ends.
+// converse serves one connection until it is closed, a line is malformed, or ctx ends.
 func (s *Server) converse(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
@@ -211,14 +220,14 @@ func (s *Server) converse(ctx context.Context, conn net.Conn) {
 		if err != nil {
 			return
 		}
-		out := told{Brief: true}
+		var out told
 		if isGuest {
 			if guest.Pace(ctx) != nil {
 				return
 			}
 			out = s.takeGuest(ctx, proven.PeerID(), asked, &briefed)
-		} else if out.answer, err = s.take(proven.PeerID(), asked); err != nil {
-			out.Refused = err.Error()
+		} else {
+			out = s.take(ctx, proven.PeerID(), asked)
 		}
 		if reply, err = out.appendLine(reply[:0], isBrief(text)); err != nil {
 			return

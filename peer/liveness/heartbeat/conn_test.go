@@ -59,6 +59,9 @@ func (l provenListener) Accept() (net.Conn, error) {
 // LeadsMeta implements Peer.
 func (l *leader) LeadsMeta() bool { return l.leads.Load() }
 
+// MetaLeader implements Peer.
+func (*leader) MetaLeader() string { return "" }
+
 // NodeOf implements Peer.
 func (*leader) NodeOf(peerID string) string { return strings.TrimPrefix(peerID, "peer of ") }
 
@@ -75,7 +78,7 @@ func newLeader(t *testing.T, services ...string) *leader {
 	l.server = &Server{
 		Table: NewTable(clock.New(nil)), Peer: l,
 	}
-	l.server.Table.Judge(map[string]bool{}, 1)
+	l.server.Table.Judge(always{}, map[string]bool{}, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
 	for _, service := range services {

@@ -1,6 +1,7 @@
 package heartbeat
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -8,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"shoal/consensus/bugs"
+	"shoal/internal/sleep"
 	"shoal/peer/pki"
 )
 
@@ -15,7 +18,11 @@ const (
 	// surveyEvery is how often a guest asks all voters of the meta shard, not only the leader. That keeps a connection to each, so a new leader gets
 	// no storm of handshakes.
 	surveyEvery = 30 * time.Second
-	// strangers is how many other trusted peers a survey asks while no voter responds.
+	// surveyAfter is how long no voter may respond before a guest suspects its list of voters, and its certificate.
+	surveyAfter = 3 * time.Second
+	// slowFor is how long voters whose hosts acknowledge the requests are taken to be merely slow.
+	slowFor = 30 * time.Second
+	// strangers is how many other full peers a survey asks while no voter responds.
 	strangers = 3
 )
 
@@ -25,16 +32,21 @@ func ForGuest(self *pki.Peer, link Link) *Renewer {
 }
 
 // guestLease renews a guest's lease directly with the meta leader, so the lease does not depend on the guest's feeder. It is for one goroutine.
+//
+// All guests miss a renewal at the same moment, when the voters are busiest. So a miss adds one request to one voter, with backoff, and no handshake.
 type guestLease struct {
 	self *pki.Peer
 	link Link
 
 	conns    map[string]*voterConn
-	leader   string    // "" unless it took the last renewal
+	leader   string    // "" if none is known, or it has said that it does not lead
+	missed   error     // why the leader did not renew in the last round; nil if it did
 	voters   []string  // as any peer last named them
-	answered bool      // a voter responded in the last survey
-	survey   time.Time // of the next one
-	briefing Briefing  // the leader's last
+	answered time.Time // when a voter last responded
+	slow     time.Time // when a voter's host last acknowledged a request that got no response
+	survey   time.Time // when the next one is due
+	search   search
+	briefing Briefing // the leader's last
 }
 
 // voterConn is locked while a request is under way, which may outlast the renewal: the first success ends a survey.
@@ -49,48 +61,114 @@ type voterResponse struct {
 	err  error
 }
 
+var errNoVoter = errors.New("no voter of the meta shard is reachable")
+
 // renew has a ctx with a deadline.
 func (g *guestLease) renew(ctx context.Context, asked request) (answer, error) {
-	peers := []string{g.leader}
-	if g.leader == "" || time.Now().After(g.survey) {
-		peers, g.survey = g.candidates(), time.Now().Add(surveyEvery/2+rand.N(surveyEvery))
-		g.keepOnly(peers)
+	peers, surveys := g.choose()
+	if g.missed != nil && unreachable(g.missed) && !bugs.On(bugs.NoRelay) {
+		asked.RelayTo = g.leader
 	}
-	g.leader, g.answered = "", false
-	responses, waiting := make(chan voterResponse, len(peers)), 0
-	for _, peer := range peers {
+	response, err := g.askAll(ctx, peers, asked)
+	switch {
+	case err == nil:
+		g.search.succeeded()
+	case slices.ContainsFunc(peers, func(peer string) bool { return peer != g.leader }):
+		g.search.failed()
+	}
+	if err != nil && surveys && g.abandoned() {
+		g.self.MarkOutdated() // the certificate may have expired, or the guest was removed or promoted
+	}
+	return response, err
+}
+
+// choose returns the peers to ask in this round, and whether that is a survey.
+func (g *guestLease) choose() (peers []string, surveys bool) {
+	now := time.Now()
+	searching := g.leader == "" || g.missed != nil
+	if searching && g.abandoned() && (!now.Before(g.search.notBefore) || bugs.On(bugs.AskAllVoters)) || !searching && now.After(g.survey) {
+		g.survey = now.Add(sleep.Jitter(surveyEvery * 4 / 3))
+		peers = g.candidates()
+		g.keepOnly(peers)
+		return peers, true
+	}
+	if g.leader != "" {
+		peers = append(peers, g.leader)
+	}
+	if !searching {
+		return peers, false
+	}
+	if voter := g.search.next(g.voters, hashOf(g.self.Name), g.leader); voter != "" {
+		peers = append(peers, voter)
+	}
+	return peers, false
+}
+
+// abandoned reports whether no voter has responded for so long that an election or a slow leader does not explain it.
+func (g *guestLease) abandoned() bool {
+	silence := time.Since(g.answered)
+	return silence > slowFor || silence > surveyAfter && time.Since(g.slow) > surveyAfter || len(g.voters) == 0 || bugs.On(bugs.AskAllVoters)
+}
+
+// askAll asks the peers concurrently, and also the leader that one of them names. It returns at the first renewal.
+func (g *guestLease) askAll(ctx context.Context, peers []string, asked request) (answer, error) {
+	responses, waiting := make(chan voterResponse, len(peers)+1), 0
+	ask := func(peer string) {
 		if g.ask(ctx, peer, asked, responses) {
 			waiting++
 		}
 	}
-	failed := errors.New("no voter of the meta shard is reachable")
-	for ; waiting > 0; waiting-- {
-		switch got := <-responses; {
-		case got.err != nil:
-			if !g.answered {
-				failed = got.err
-			}
-		case got.told.Refused == "":
-			g.leader, g.answered = got.peer, true
-			if got.told.Cluster != nil {
-				g.briefing, g.voters = *got.told.Cluster, got.told.Cluster.Voters
-			}
-			g.compare()
-			return got.told.answer, nil
-		case got.told.Cluster != nil && len(got.told.Cluster.Voters) > 0:
-			g.voters, g.answered, failed = got.told.Cluster.Voters, true, errNotMetaLeader
-		default:
-			failed = errors.New(got.told.Refused)
-		}
+	for _, peer := range peers {
+		ask(peer)
 	}
-	if !g.answered {
-		g.self.MarkOutdated() // the certificate may have expired, or the guest was removed or promoted
+	failed, referred := errNoVoter, false
+	for g.missed = errNoVoter; waiting > 0; waiting-- {
+		got := <-responses
+		if failed = g.take(got); failed == nil {
+			return got.told.answer, nil
+		}
+		if leader := got.told.Leader; leader != "" && leader != g.leader && !referred {
+			referred = true
+			g.leader = leader
+			if !slices.Contains(peers, leader) {
+				ask(leader)
+			}
+		}
 	}
 	return answer{}, failed
 }
 
-// compare holds the guest's state against the leader's briefing. A revoked peer is unpinned here and now: if it were asked for the new state, it
-// could keep the guest for itself.
+// take learns from one response, and returns why it renews nothing.
+func (g *guestLease) take(got voterResponse) error {
+	err := cmp.Or(got.err, got.told.err())
+	briefing := got.told.Cluster
+	switch {
+	case errors.Is(err, errSlow):
+		g.slow = time.Now()
+	case err == nil || briefing != nil && len(briefing.Voters) > 0:
+		g.answered = time.Now()
+	}
+	if briefing != nil && got.err == nil && len(briefing.Voters) > 0 {
+		g.voters = briefing.Voters
+	}
+	switch {
+	case err == nil && got.told.Leader == "": // not relayed
+		g.leader = got.peer
+		g.missed = nil
+		if briefing != nil {
+			g.briefing = *briefing
+		}
+		g.compare()
+	case got.peer == g.leader && got.told.Refused == errNotMetaLeader.Error():
+		g.leader = ""
+	case got.peer == g.leader:
+		g.missed = err
+	}
+	return err
+}
+
+// compare checks the guest's state against the leader's briefing. A revoked peer is unpinned at once: if it were asked for the new state, it could
+// keep the guest for itself.
 func (g *guestLease) compare() {
 	state, trusted := g.self.GuestState(), g.briefing.Trusted
 	same := len(trusted) == 0 || slices.EqualFunc(state.Trusted, trusted, func(c pki.Contact, id string) bool { return c.ID == id })
@@ -127,7 +205,7 @@ func (g *guestLease) candidates() []string {
 	if g.leader != "" && !slices.Contains(peers, g.leader) {
 		peers = append(peers, g.leader)
 	}
-	if g.answered && len(g.voters) > 0 {
+	if !g.abandoned() {
 		return peers
 	}
 	var others []string

@@ -27,15 +27,16 @@ func must[T any](value T, err error) T {
 
 // site is trusted peers and guests on loopback, with real certificates.
 type site struct {
-	t       *testing.T
-	keys    *pki.Cluster
-	peers   []*voter
-	names   map[string]string // of the guests, by ID
-	leader  atomic.Int32
-	dials   atomic.Int32
-	revoked atomic.Int32 // so many of the first peers
-	seen    atomic.Uint64
-	keysAre atomic.Uint64
+	t        *testing.T
+	keys     *pki.Cluster
+	peers    []*voter
+	names    map[string]string // of the guests, by ID
+	leader   atomic.Int32
+	dials    atomic.Int32
+	refusals atomic.Int32
+	revoked  atomic.Int32 // so many of the first peers
+	seen     atomic.Uint64
+	keysAre  atomic.Uint64
 }
 
 type voter struct {
@@ -49,6 +50,14 @@ type voter struct {
 func (v *voter) LeadsMeta() bool            { return v.leader.Load() == v.index }
 func (v *voter) NodeOf(string) string       { return "" }
 func (v *voter) GuestNode(id string) string { return v.names[id] }
+
+func (v *voter) MetaLeader() string {
+	v.refusals.Add(1)
+	if leader := v.leader.Load(); leader >= 0 {
+		return v.peers[leader].self.ID
+	}
+	return ""
+}
 
 func (v *voter) Exchange(seen store.Revision) store.Revision {
 	v.seen.Store(uint64(seen))
@@ -73,7 +82,7 @@ func newSite(t *testing.T, trusted, guests int) (*site, []*Renewer) {
 		v := &voter{site: s, index: int32(i), table: NewTable(clock.New(nil))}
 		v.self = must(must(pki.Prepare(t.TempDir())).Found(time.Now(), s.keys, fmt.Sprint("peer-", i), nil))
 		v.link = s.open(v.self)
-		v.table.Judge(map[string]bool{}, 1)
+		v.table.Judge(always{}, map[string]bool{}, 1)
 		s.peers, contacts = append(s.peers, v), append(contacts, pki.Contact{ID: v.self.ID})
 	}
 	s.leader.Store(int32(trusted - 1))
@@ -118,6 +127,7 @@ func (s *site) open(self *pki.Peer) *transport.Link {
 func (s *site) ask(r *Renewer, asked request) (answer, error) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
+	r.guest.search.notBefore = time.Time{} // rounds follow each other without a pause
 	got, err := r.guest.renew(ctx, asked)
 	for _, conn := range r.guest.conns {
 		conn.Lock()
@@ -178,8 +188,15 @@ func TestGuestFollowsTheMetaLeader(t *testing.T) {
 	dials := s.dials.Load()
 
 	s.leader.Store(-1)
-	if _, err := s.ask(r, request{Node: r.Name}); err == nil {
-		t.Error("renewed without a leader")
+	s.refusals.Store(0)
+	for range 5 {
+		r.guest.answered = time.Now() // however slow this machine is
+		if _, err := s.ask(r, request{Node: r.Name}); err == nil {
+			t.Error("renewed without a leader")
+		}
+	}
+	if asked := s.refusals.Load(); asked != 5 {
+		t.Errorf("five rounds without a leader cost %d requests", asked)
 	}
 	s.leader.Store(6)
 	s.renews(r, 1)

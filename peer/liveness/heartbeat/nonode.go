@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// NoNode is the Node of a peer without one: it renews so that its clock counts among the others'.
+// NoNode is the Node of a witness, which renews only so that its clock counts for the median.
 type NoNode struct{}
 
 var _ Node = NoNode{}

@@ -28,7 +28,7 @@ type Reader struct {
 	Log    *slog.Logger
 }
 
-// Leases are the Lease objects of kube-node-lease. Nobody writes them: they are made when somebody reads.
+// Leases returns the Lease objects of kube-node-lease. They are not stored, but generated at each read.
 func (r *Reader) Leases() []coordinationv1.Lease {
 	ctx, cancel := context.WithTimeout(context.Background(), lease.RenewTimeout)
 	defer cancel()

@@ -3,15 +3,14 @@ package heartbeat
 import (
 	"context"
 	"errors"
+	"hash/crc32"
 	"log/slog"
-	"maps"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
-	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/deadlines"
 	"shoal/internal/sysmon"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/lease"
@@ -20,24 +19,26 @@ import (
 
 // Node is what depends on the lease.
 type Node interface {
-	// Fence stops what must never run twice. It is called once when the lease could not be renewed for fence.After.
+	// Fence holds back the pods that must never run twice. It is called once when the lease has not been renewed for deadlines.Fence.
 	Fence(ctx context.Context)
-	// Unfence lets everything run here again, as soon as it is known what is still this node's. It is called at the start, and once the
-	// lease could be renewed again, beside the renewals: ctx ends before the next Fence.
+	// Unfence releases them as soon as a quorum has confirmed which pods are still bound to this node. It is called at the start, and when the
+	// lease is renewed again. It runs concurrently with the renewals, and ctx ends before the next Fence.
 	Unfence(ctx context.Context)
-	// Revoked is called when the node counts as lost although its peer is heard: it has to say that it is ready, and may not have heard of
-	// its being judged lost otherwise, as long as its watch waits for a peer that is gone.
+	// Revoked is called when the leader hears the peer but has marked its node lost. The node must report that it is ready, and may not know: its
+	// watch may still be waiting for a peer that is gone.
 	Revoked()
-	// Renewed is called after each renewal, with the moment of its request: a watchdog stands in for this process when it dies.
+	// Renewed is called after each renewal with the time of its request, for the watchdog that fences if this process dies.
 	Renewed(at time.Time) error
-	// Returned is called after the first renewal, until it succeeds: the node is up again.
+	// Returned withdraws the node's restart announcement. It is called after the first renewal, and after the first that follows a stall of the
+	// process, until it succeeds.
 	Returned(ctx context.Context) error
 }
 
-// Store is what a renewer asks of consensus.Host.
+// Store is what a renewer needs of consensus.Host.
 type Store interface {
 	Leader(ctx context.Context, shard uint64) (string, error)
 	ForgetLeader(shard uint64, leader string)
+	Voters(shard uint64) []string
 	Exchange(seen store.Revision) store.Revision
 	Quarantined() map[uint64]string
 }
@@ -47,10 +48,18 @@ type Link interface {
 	DialWithin(ctx context.Context, peerID, service string, connect time.Duration) (net.Conn, error)
 }
 
+// Voucher is the process that asks the cluster to wait for this host while the peer is down or stalled. See package vouch.
+type Voucher interface {
+	// LeaseAge is the age of the lease as the watchdog sees it, with any extension that the cluster has granted.
+	LeaseAge() (age time.Duration, known bool)
+	// Vouched reports, once, that the process has vouched during a stall and has stopped.
+	Vouched() bool
+}
+
 // Renewer keeps the lease of this peer's node.
 type Renewer struct {
 	Store Store
-	// Link reaches the leader, Calls those that lack the service.
+	// Link reaches the leader. Calls reaches a leader of 0.1, which lacks the service.
 	Link   Link
 	Calls  *noderpc.Client
 	PeerID string
@@ -61,55 +70,37 @@ type Renewer struct {
 	Log    *slog.Logger
 	// Healthy, if set, withholds the renewal by returning an error, so that the node's pods move to other nodes.
 	Healthy func() error
+	// Voucher is nil on a host without that process.
+	Voucher Voucher
 
-	leaderConn *leaderConn
-	guest      *guestLease // in place of Store, Link, Calls and Table
+	routes routes      // of a full peer
+	guest  *guestLease // in place of Store, Link, Calls and Table
+
+	renewed      time.Time // when the last successful renewal was requested, or Run began
+	fenced       bool
+	returned     bool
+	endUnfencing func()
+	nodes        int // full peers in the cluster, as the leader last said
 }
 
 var errRevoked = errors.New("the node is considered lost until it reports ready again")
 
 // Run renews until ctx ends.
 func (r *Renewer) Run(ctx context.Context) error {
-	last, fenced, returned := time.Now(), false, false
-	endUnfencing := r.beginUnfencing(ctx)
-	defer func() { endUnfencing() }()
-	if r.Calls != nil {
-		r.leaderConn = &leaderConn{link: r.Link, older: r.Calls.Conn()}
-		defer r.leaderConn.close()
-	}
+	r.renewed = time.Now()
+	r.beginUnfencing(ctx)
+	defer func() { r.endUnfencing() }()
+	r.routes.open(r.Link, r.Calls)
+	defer r.routes.close()
 	if r.guest != nil {
 		defer r.guest.keepOnly(nil)
 	}
 	for {
-		// The lease counts from before the request: the leader cannot have noted it earlier.
-		begun := time.Now()
-		next := time.After(sysmon.Together(lease.RenewInterval))
-		if err := r.renew(ctx); err != nil {
-			r.Log.Debug("the lease was not renewed", "error", err)
-			if errors.Is(err, errRevoked) {
-				r.Node.Revoked()
-			}
-		} else {
-			last = begun
-			if err := r.Node.Renewed(begun); err != nil {
-				r.Log.Error("the watchdog cannot be told of the lease and will stop pods that must not run twice", "error", err)
-			} else {
-				// Only now: as long as the watchdog still grants the patience of a restart, the others must grant it too.
-				returned = returned || r.returned(ctx) == nil // tried again with the next renewal
-			}
-		}
+		next := time.After(r.untilNext())
+		r.enforce(ctx) // after a pause of the host, its pods may have been replaced already
+		r.round(ctx)
 		r.Clock.Report(r.Log)
-		switch lease.Next(time.Since(last), fenced) {
-		case lease.Fence:
-			r.Log.Warn("cannot renew the node lease: fencing the singleton pods that could be replaced elsewhere", "since", last)
-			endUnfencing()
-			fenced = true
-			r.Node.Fence(ctx)
-		case lease.Unfence:
-			r.Log.Info("this peer is connected again")
-			fenced = false
-			endUnfencing = r.beginUnfencing(ctx)
-		}
+		r.enforce(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -118,80 +109,116 @@ func (r *Renewer) Run(ctx context.Context) error {
 	}
 }
 
-// beginUnfencing runs Unfence beside the renewals. end ends it and waits for that.
-func (r *Renewer) beginUnfencing(ctx context.Context) (end func()) {
+// In a cluster of more than fewNodes, and on guests, nodes renew in one of several phases of the interval, so that the leader gets no burst. A few
+// nodes renew together, so that an idle leader wakes once for all.
+const fewNodes, phases = 32, 10
+
+// untilNext is the time until this node's next renewal.
+func (r *Renewer) untilNext() time.Duration {
+	together := sysmon.Together(lease.RenewInterval)
+	if r.guest == nil && r.nodes <= fewNodes {
+		return together
+	}
+	phase := time.Duration(hashOf(r.Name)%phases) * lease.RenewInterval / phases
+	return (together+phase-1)%lease.RenewInterval + 1
+}
+
+func hashOf(name string) uint32 { return crc32.ChecksumIEEE([]byte(name)) }
+
+// age is the age of the lease.
+func (r *Renewer) age() time.Duration {
+	age := time.Since(r.renewed)
+	if age > deadlines.Kept && r.Voucher != nil {
+		if extended, known := r.Voucher.LeaseAge(); known {
+			return min(age, extended)
+		}
+	}
+	return age
+}
+
+// enforce fences or unfences the node, as the age of the lease requires.
+func (r *Renewer) enforce(ctx context.Context) {
+	switch lease.Next(r.age(), r.fenced) {
+	case lease.Fence:
+		r.Log.Warn("cannot renew the node lease: fencing the singleton pods that could be replaced elsewhere", "since", r.renewed)
+		r.endUnfencing()
+		r.fenced = true
+		r.Node.Fence(ctx)
+	case lease.Unfence:
+		r.Log.Info("this peer is connected again")
+		r.fenced = false
+		r.beginUnfencing(ctx)
+	}
+}
+
+// beginUnfencing runs Unfence concurrently with the renewals, until endUnfencing.
+func (r *Renewer) beginUnfencing(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var unfencing sync.WaitGroup
 	unfencing.Go(func() { r.Node.Unfence(ctx) })
-	return func() {
+	r.endUnfencing = func() {
 		cancel()
 		unfencing.Wait()
 	}
 }
 
-func (r *Renewer) returned(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
-	defer cancel()
-	return r.Node.Returned(ctx)
+// round renews the lease once, and tells the node the outcome. It returns by the time the node has to be fenced.
+func (r *Renewer) round(ctx context.Context) {
+	if !r.fenced {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, deadlines.Fence-r.age()+time.Millisecond)
+		defer cancel()
+	}
+	if r.Voucher != nil && r.Voucher.Vouched() {
+		r.returned = false
+	}
+	requested, err := r.renew(ctx)
+	if err != nil {
+		r.Log.Debug("the lease was not renewed", "error", err)
+		if errors.Is(err, errRevoked) {
+			r.Node.Revoked()
+		}
+		return
+	}
+	r.renewed = requested
+	if err := r.Node.Renewed(requested); err != nil {
+		r.Log.Error("the watchdog cannot be told of the lease and will fence pods that must not run twice", "error", err)
+		return
+	}
+	// Only now, and not after another stall: while the watchdog honours a restart announcement, the cluster must honour it too.
+	if !r.returned && time.Since(requested) <= lease.RenewTimeout {
+		ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
+		defer cancel()
+		r.returned = r.Node.Returned(ctx) == nil
+	}
 }
 
-func (r *Renewer) renew(ctx context.Context) error {
+// renew returns a time before the successful request. The lease counts from then: the leader cannot have recorded the renewal earlier.
+func (r *Renewer) renew(ctx context.Context) (requested time.Time, err error) {
 	if r.Healthy != nil {
 		if err := r.Healthy(); err != nil {
-			return err
+			return time.Time{}, err
 		}
+	}
+	if r.guest == nil {
+		return r.renewAsPeer(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
 	defer cancel()
-	if r.guest != nil {
-		begun := r.Clock.Moment()
-		told, err := r.guest.renew(ctx, request{Node: r.Name, Now: begun.Wall})
-		if err != nil {
-			return err
-		}
-		return r.note(begun, told)
-	}
-	leader, err := r.Store.Leader(ctx, consensus.MetaShard)
+	requested = time.Now()
+	begun := r.Clock.Moment()
+	response, err := r.guest.renew(ctx, request{Node: r.Name, Now: begun.Wall})
 	if err != nil {
-		return err
+		return requested, err
 	}
-	err = r.renewWith(ctx, leader)
-	if err == nil || errors.Is(err, errRevoked) {
-		return err
-	}
-	r.Store.ForgetLeader(consensus.MetaShard, leader)
-	if next, unknown := r.Store.Leader(ctx, consensus.MetaShard); unknown == nil && next != leader {
-		return r.renewWith(ctx, next)
-	}
-	return err
+	return requested, r.note(begun, response)
 }
 
-// renewWith renews with the peer that is taken for the meta leader.
-func (r *Renewer) renewWith(ctx context.Context, leader string) error {
-	begun, quarantined := r.Clock.Moment(), slices.Sorted(maps.Keys(r.Store.Quarantined()))
-	switch leader {
-	case "":
-		return errors.New("the meta shard has no leader")
-	case r.PeerID:
-		r.Table.Renew(r.Name, time.Now(), 0, quarantined)
-		r.Clock.Note(r.Table.verdictAt(begun), begun)
-		if r.Table.Revoked(r.Name) {
-			return errRevoked
-		}
-		return nil
-	}
-	told, err := r.leaderConn.renew(ctx, leader, request{Node: r.Name, Now: begun.Wall, Seen: r.Store.Exchange(0), Quarantined: quarantined})
-	if err != nil {
-		return err
-	}
-	r.Store.Exchange(told.Seen)
-	return r.note(begun, told)
-}
-
-// note takes in the leader's response to a request that was made at begun.
-func (r *Renewer) note(begun lease.Moment, told answer) error {
-	r.Clock.Note(lease.Exchange(begun, r.Clock.Moment(), told.Renewed, told.Clock), begun)
-	if told.Revoked {
+// note applies the leader's response to a request that was made at begun.
+func (r *Renewer) note(begun lease.Moment, response answer) error {
+	r.Clock.Note(lease.Exchange(begun, r.Clock.Moment(), response.Renewed, response.Clock), begun)
+	r.nodes = response.Clock.Nodes
+	if response.Revoked {
 		return errRevoked
 	}
 	return nil

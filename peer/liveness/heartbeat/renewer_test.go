@@ -25,6 +25,7 @@ func (s *alone) Leader(context.Context, uint64) (string, error) {
 	}
 	return "self", nil
 }
+func (*alone) Voters(uint64) []string                 { return nil }
 func (*alone) ForgetLeader(uint64, string)            {}
 func (*alone) Exchange(store.Revision) store.Revision { return 0 }
 func (*alone) Quarantined() map[uint64]string         { return map[uint64]string{7: "it broke"} }
@@ -66,7 +67,7 @@ func TestAPeerThatIsCutOffFencesOnce(t *testing.T) {
 		node.diskFull.Store(true)
 		c := clock.New(nil)
 		table := NewTable(c)
-		table.Judge(map[string]bool{}, 1)
+		table.Judge(always{}, map[string]bool{}, 1)
 		r := &Renewer{Store: host, PeerID: "self", Name: "one", Table: table, Clock: c, Node: node, Log: slog.New(slog.DiscardHandler)}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
@@ -84,7 +85,7 @@ func TestAPeerThatIsCutOffFencesOnce(t *testing.T) {
 		after(fenced + 5*time.Second)
 		host.cutOff.Store(false)
 		after(fenced + 8*time.Second + 100*time.Millisecond)
-		table.Judge(map[string]bool{"one": true}, 1)
+		table.Judge(always{}, map[string]bool{"one": true}, 1)
 		after(fenced + 8*time.Second + 600*time.Millisecond)
 		cancel()
 		if err := <-done; err != nil {
@@ -108,7 +109,7 @@ func TestAPeerThatIsCutOffFencesOnce(t *testing.T) {
 func TestUnhealthyNodeDoesNotRenew(t *testing.T) {
 	c, hung := clock.New(nil), errors.New("the disk hangs")
 	r := &Renewer{Store: &alone{}, PeerID: "self", Name: "one", Table: NewTable(c), Clock: c, Healthy: func() error { return hung }}
-	if err := r.renew(t.Context()); !errors.Is(err, hung) || len(r.Table.Times()) > 0 {
+	if _, err := r.renew(t.Context()); !errors.Is(err, hung) || len(r.Table.Times()) > 0 {
 		t.Errorf("%v, renewed: %v", err, r.Table.Times())
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"shoal/consensus/store"
@@ -13,39 +14,48 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// Paths of nodecall's service.
+// Paths of the service noderpc.Service.
 const (
-	renewPath = "/lease"
-	timesPath = "/lease/all"
+	renewPath   = "/lease"
+	relayedPath = "/lease/relayed"
+	timesPath   = "/lease/all"
 )
 
-// request renews the lease of the calling peer's node. Now is that peer's clock; Quarantined are the shards whose replica there is
-// left stopped, for whoever decides where replicas are. Seen is the highest revision that the peer knows of (consensus.Host.Exchange).
+// request renews the lease of the calling peer's node.
 type request struct {
-	Node        string         `json:"node"`
-	Now         time.Time      `json:"now"`
-	Seen        store.Revision `json:"seen"`
-	Quarantined []uint64       `json:"quarantined,omitempty"`
+	Node string `json:"node"`
+	// Now is the caller's wall clock, and Seen the highest revision that it knows (consensus.Host.Exchange).
+	Now  time.Time      `json:"now"`
+	Seen store.Revision `json:"seen"`
+	// Quarantined are the shards whose replica on the caller is quarantined, for the placement of replicas.
+	Quarantined []uint64 `json:"quarantined,omitempty"`
+	// RelayTo is a peer that the caller cannot reach. If that peer leads, the receiver relays the renewal to it.
+	RelayTo string `json:"relayTo,omitempty"`
 }
 
-// answer says when the lease was renewed, by the clock of the peer that holds the table, and how far that clock is ahead of the
-// median of all peers', as the table knows it. Seen is the highest revision that the table's peer knows of. Revoked says that the node counts
-// as lost all the same, so that nothing is renewed (repair.Broken).
+// answer is the leader's response to a renewal.
 type answer struct {
-	Renewed time.Time      `json:"renewed"`
-	Clock   lease.Verdict  `json:"clock"`
-	Seen    store.Revision `json:"seen"`
-	Revoked bool           `json:"broken,omitempty"`
+	// Renewed is the leader's wall clock at the renewal, and Clock how far that clock is ahead of the median of all peers' clocks.
+	Renewed time.Time     `json:"renewed"`
+	Clock   lease.Verdict `json:"clock"`
+	// Seen is the highest revision that the leader knows.
+	Seen store.Revision `json:"seen"`
+	// Revoked says that the node is marked lost, so the lease was not renewed (repair.Broken).
+	Revoked bool `json:"broken,omitempty"`
 }
 
 var errNotMetaLeader = errors.New("this peer does not lead the meta shard")
 
-// Server takes renewals in.
+// Server receives renewals. Every full peer runs one.
 type Server struct {
 	Table *Table
 	Peer  Peer
 	// Guests may be nil if the listener admits none.
 	Guests Guests
+	// Calls relays renewals to the leader.
+	Calls Caller
+
+	relaying atomic.Int32
 }
 
 // Guests is what the renewals of guests need.
@@ -56,11 +66,11 @@ type Guests interface {
 	Briefing(ctx context.Context) Briefing
 }
 
-// Briefing is what a guest learns of the cluster with its lease, and so without its feeder.
+// Briefing is what a guest learns of the cluster with its lease, and so independently of its feeder.
 type Briefing struct {
 	// Voters may come to lead the meta shard.
 	Voters []string `json:"voters,omitempty"`
-	// Trusted are the IDs of all trusted peers, sorted; empty if they are not known.
+	// Trusted are the IDs of all full peers, sorted; empty if they are not known.
 	Trusted []string `json:"trusted,omitempty"`
 	// Keys is pki.Cluster.Generation.
 	Keys uint64 `json:"keys,omitempty"`
@@ -69,19 +79,25 @@ type Briefing struct {
 // A response to a guest has at most longestBriefing bytes, which hold maxTrusted IDs.
 const longestBriefing, maxTrusted = 32 << 10, 1500
 
-// Peer is the one that holds the table.
+// Peer is the peer that the server runs on.
 type Peer interface {
-	// LeadsMeta reports whether it leads the meta shard.
+	// LeadsMeta reports whether the peer believes that it leads the meta shard. That is enough to record a renewal, but not to grant it.
 	LeadsMeta() bool
+	// MetaLeader is the peer that it believes to lead, "" if it knows none.
+	MetaLeader() string
 	// NodeOf is the name of a peer's node, "" if it is not known.
 	NodeOf(peerID string) string
 	// Exchange is consensus.Host.Exchange.
 	Exchange(seen store.Revision) store.Revision
 }
 
-// Handle serves the table for those who look, and renewals to peers that do not know [Service].
+// Handle serves the table to a [Reader], relayed renewals, and the renewals of peers of 0.1, which do not know [Service].
 func (s *Server) Handle(mux *http.ServeMux) {
-	mux.Handle("POST "+renewPath, noderpc.Handler(func(r *http.Request, in request) (answer, error) { return s.take(transport.Caller(r), in) }))
+	mux.Handle("POST "+renewPath, noderpc.Handler(func(r *http.Request, in request) (answer, error) {
+		out := s.take(r.Context(), transport.Caller(r), in)
+		return out.answer, out.err()
+	}))
+	mux.Handle("POST "+relayedPath, noderpc.Handler(s.takeRelayed))
 	mux.Handle("POST "+timesPath, noderpc.Handler(func(*http.Request, struct{}) (map[string]time.Time, error) {
 		if !s.Peer.LeadsMeta() {
 			return nil, errNotMetaLeader
@@ -90,20 +106,41 @@ func (s *Server) Handle(mux *http.ServeMux) {
 	}))
 }
 
-// take takes in what a peer says.
-func (s *Server) take(peerID string, in request) (answer, error) {
-	if !s.Peer.LeadsMeta() {
-		return answer{}, errNotMetaLeader
-	}
+// take responds to the renewal of a full peer.
+func (s *Server) take(ctx context.Context, peerID string, in request) told {
 	if in.Node == "" || in.Node != s.Peer.NodeOf(peerID) {
-		return answer{}, errors.New("a peer renews only its own node's lease")
+		return told{Brief: true, Refused: "a peer renews only its own node's lease"}
 	}
-	if len(in.Quarantined) > store.MaxShard+1 {
-		return answer{}, errors.New("more replicas are quarantined than there can be shards")
+	if !s.Peer.LeadsMeta() {
+		return s.redirect(ctx, in, false)
 	}
+	return toldOf(s.grant(in, false))
+}
+
+// grant records a renewal, and grants it if this peer has the authority. Of a guest's request only the name counts: its clock, its revision and its
+// quarantined replicas are ignored.
+func (s *Server) grant(in request, guest bool) (out answer, err error) {
 	now := s.Table.clock.Moment()
-	s.Table.Renew(in.Node, time.Now(), in.Now.Sub(now.Wall), in.Quarantined)
-	return answer{Renewed: now.Wall, Clock: s.Table.verdictAt(now), Seen: s.Peer.Exchange(in.Seen), Revoked: s.Table.Revoked(in.Node)}, nil
+	switch {
+	case guest:
+		s.Table.RenewGuest(in.Node, time.Now())
+	case len(in.Quarantined) > store.MaxShard+1:
+		return out, errors.New("more replicas are quarantined than there can be shards")
+	default:
+		s.Table.Renew(in.Node, time.Now(), in.Now.Sub(now.Wall), in.Quarantined)
+		out.Seen = s.Peer.Exchange(in.Seen)
+	}
+	out.Renewed = now.Wall
+	out.Clock = s.Table.verdictAt(now)
+	out.Revoked, err = s.Table.grant(in.Node)
+	return out, err
+}
+
+func toldOf(response answer, err error) told {
+	if err != nil {
+		return told{Brief: true, Refused: err.Error()}
+	}
+	return told{Brief: true, answer: response}
 }
 
 // guestConn is *transport.Conn.
@@ -112,25 +149,31 @@ type guestConn interface {
 	Pace(ctx context.Context) error
 }
 
-// takeGuest takes only the renewal from a guest. Its clock, its revision and its quarantined replicas are ignored. briefed is what the guest was
-// last told on this connection: repeating that would make every response JSON.
+// takeGuest responds to the renewal of a guest. briefed is the last briefing on this connection: repeating it would make every response JSON.
 func (s *Server) takeGuest(ctx context.Context, peerID string, in request, briefed *Briefing) told {
 	if in.Node == "" || in.Node != s.Guests.GuestNode(peerID) {
 		return told{Brief: true, Refused: "a guest renews only its own node's lease"}
 	}
 	briefing := s.Guests.Briefing(ctx)
-	if !s.Peer.LeadsMeta() {
-		*briefed = Briefing{}
-		return told{Brief: true, Refused: errNotMetaLeader.Error(), Cluster: &Briefing{Voters: briefing.Voters}}
+	var out told
+	if s.Peer.LeadsMeta() {
+		out = toldOf(s.grant(in, true))
+	} else {
+		out = s.redirect(ctx, in, true)
 	}
-	now := s.Table.clock.Moment()
-	s.Table.RenewGuest(in.Node, time.Now())
-	out := told{Brief: true, answer: answer{Renewed: now.Wall, Clock: s.Table.verdictAt(now), Revoked: s.Table.Revoked(in.Node)}}
+	if out.Refused != "" {
+		*briefed = Briefing{}
+		out.Cluster = &Briefing{Voters: briefing.Voters}
+	}
+	if out.Refused != "" || out.Leader != "" { // only the leader's list of full peers is current
+		return out
+	}
 	if len(briefing.Trusted) > maxTrusted {
 		briefing.Trusted = nil
 	}
 	if briefing.Keys != briefed.Keys || !slices.Equal(briefing.Voters, briefed.Voters) || !slices.Equal(briefing.Trusted, briefed.Trusted) {
-		out.Cluster, *briefed = new(briefing), briefing
+		out.Cluster = new(briefing)
+		*briefed = briefing
 	}
 	return out
 }

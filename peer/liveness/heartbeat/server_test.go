@@ -25,6 +25,7 @@ func FuzzRenewals(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, body string) {
 		table := NewTable(clock.New(nil))
+		table.Judge(always{}, map[string]bool{}, 1)
 		table.Renew("third", time.Now(), 0, nil)
 		peer := &leader{}
 		peer.leads.Store(true)

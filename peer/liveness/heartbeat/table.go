@@ -1,23 +1,30 @@
 package heartbeat
 
 import (
+	"errors"
 	"sync"
 	"time"
 
 	"shoal/consensus/store"
+	"shoal/internal/deadlines"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/lease"
 )
 
-// Table is lease.Table for many goroutines: handlers write it, and the loop that judges reads it. Every peer has one, since any may come to
-// lead.
+// Table is lease.Table for concurrent use: the server writes it, and the meta leader's loop reads it. Every peer has one, because any may be elected.
 type Table struct {
 	clock *clock.Clock
 
-	mu      sync.Mutex
-	renewed lease.Table
-	// quarantined are the shards whose replica on a node is left stopped.
+	mu        sync.Mutex
+	renewed   lease.Table
+	authority Authority // nil unless this peer is the meta leader
+	// quarantined are the shards with a quarantined replica, by node.
 	quarantined map[string][]uint64
+}
+
+// Authority is *consensus.Authority.
+type Authority interface {
+	Within(age time.Duration) bool
 }
 
 // NewTable returns an empty table of a peer with the given clock.
@@ -25,7 +32,7 @@ func NewTable(c *clock.Clock) *Table {
 	return &Table{clock: c, quarantined: map[string][]uint64{}}
 }
 
-// Renew notes that a node has renewed its lease, how far its clock was ahead of this one then, and which replicas are left stopped there.
+// Renew records a renewal, how far the node's clock was ahead of this peer's, and which replicas are quarantined on the node.
 func (t *Table) Renew(node string, at time.Time, ahead time.Duration, quarantined []uint64) {
 	now := t.clock.Moment()
 	t.mu.Lock()
@@ -39,24 +46,40 @@ func (t *Table) RenewGuest(node string, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.renewed.RenewGuest(node, at)
-	delete(t.quarantined, node) // it may have been a trusted peer
+	delete(t.quarantined, node) // it may have been a full peer
 }
 
-// Judge takes in which of so many nodes are lost; nil ends a leadership.
-func (t *Table) Judge(lost map[string]bool, nodes int) {
+// Judge records which nodes are lost, and the authority of the term in which that was decided. nodes is the number of full peers. A nil authority
+// ends the term.
+func (t *Table) Judge(authority Authority, lost map[string]bool, nodes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.authority = authority
 	t.renewed.Judged(lost, nodes)
 }
 
-// Revoked reports whether a node's renewals do not count, because it was judged lost. Before the first judgement nobody's do.
-func (t *Table) Revoked(node string) bool {
+// Leads reports whether this peer is the meta leader, and a quorum has just confirmed that.
+func (t *Table) Leads() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.renewed.Revoked(node)
+	return t.leads()
 }
 
-// Quarantined are the shards whose replica on a node is left stopped, as the node said last.
+func (t *Table) leads() bool { return t.authority != nil && t.authority.Within(deadlines.Authority) }
+
+var errUnconfirmed = errors.New("no quorum has confirmed this peer as the meta leader")
+
+// grant decides a renewal. It is revoked if the node is marked lost. Error: errUnconfirmed, because a successor may have marked the node.
+func (t *Table) grant(node string) (revoked bool, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.leads() {
+		return false, errUnconfirmed
+	}
+	return t.renewed.Revoked(node), nil
+}
+
+// Quarantined are the shards whose replica on a node is quarantined, as of its last renewal.
 func (t *Table) Quarantined(node string) []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -15,30 +15,29 @@ type Moment struct {
 // jumped is how far the wall clock was set forward (or, negative, back) between two moments.
 func (m Moment) jumped(since Moment) time.Duration { return m.Wall.Sub(since.Wall) - (m.Up - since.Up) }
 
-// base is what the clock showed when the machine started. It changes only when the clock is set, so bases read at different moments can be
-// compared.
+// base is what the wall clock showed when Up was zero. It changes only when the clock is set, so bases from different moments can be compared.
 func (m Moment) base() time.Duration { return time.Duration(m.Wall.UnixNano()) - m.Up }
 
-// Verdict is how far a clock is ahead of the median of the clocks that a table has heard of lately, how many those are, and of how many nodes;
-// 0 if the table's peer does not know that yet.
+// Verdict is how far a clock is ahead of the median of the clocks that the leader has recently heard. Clocks is their number, and Nodes the number
+// of full peers, 0 if the leader does not know it yet.
 type Verdict struct {
 	Ahead  time.Duration `json:"ahead"`
 	Clocks int           `json:"clocks"`
 	Nodes  int           `json:"nodes"`
 }
 
-// empty reports whether the only clock the verdict rests on may be the one that is judged: whoever has just begun to lead hears itself first.
+// empty reports whether the median may be only the clock that is being measured: a new leader hears itself first.
 func (v Verdict) empty() bool { return v.Clocks <= 1 && v.Nodes != 1 }
 
-// byMost reports whether the clocks of most nodes stand behind the verdict. Of an even number one is not counted: half of them may contradict
-// the other half, as when a table has heard only of its own clock and of the wrong one.
+// byMost reports whether the median is of most nodes' clocks. Of an even number of clocks one is not counted, because half of them may contradict
+// the other half.
 func (v Verdict) byMost() bool {
 	odd := v.Clocks - (v.Clocks+1)%2
 	return 2*odd > v.Nodes && v.Nodes > 0
 }
 
-// Clock is how far a peer's clock is ahead of the peers' median, as the lease's exchange shows it, to within a round trip. Between two
-// exchanges it follows jumps of the peer's own clock, so that not one stamp is made by a clock that was just set wrong.
+// Clock is the offset of a peer's clock from the median, as renewals measure it, to within a round trip. Between two renewals it follows jumps of
+// the peer's own clock, so that no write is stamped by a clock that was just set wrong.
 type Clock struct {
 	verdict Verdict
 	at      Moment
@@ -47,10 +46,11 @@ type Clock struct {
 	asked   bool          // there was one
 }
 
-// Note takes in what an exchange has shown, and reports whether it counts. Where most nodes are cut off, the few that are left may hear a wrong
-// clock and little else: they do not overturn what more of them have said, that a clock is right or is not.
+// Note records a measurement, and reports whether it counts. During a partition the few remaining nodes may hear little but a wrong clock, so a
+// median of fewer clocks does not overturn whether a clock is right.
 func (c *Clock) Note(v Verdict, at Moment) bool {
-	c.heard, c.asked = at.Up, true
+	c.heard = at.Up
+	c.asked = true
 	if v.empty() {
 		return false
 	}
@@ -60,7 +60,9 @@ func (c *Clock) Note(v Verdict, at Moment) bool {
 		}
 		v.Clocks = c.verdict.Clocks // they agree with more of them
 	}
-	c.verdict, c.at, c.known = v, at, true
+	c.verdict = v
+	c.at = at
+	c.known = true
 	return true
 }
 
@@ -74,16 +76,19 @@ func (c *Clock) Ahead(now Moment) (by time.Duration, known bool) {
 	return c.verdict.Ahead + now.jumped(c.at), true
 }
 
-// HeardWithin is how old the last exchange may be at which a peer takes itself for heard.
+// HeardWithin is the time within which a live node reaches the leader, even if it has just missed one renewal.
 const HeardWithin = RenewInterval + RenewTimeout
 
-// Heard reports whether the holder of the table has answered a moment ago. A node that was judged lost does not call itself ready before: as
-// long as it is not heard it would be judged again, several times a second, and each time as if it had been lost only then.
-func (c *Clock) Heard(now Moment) bool { return c.asked && now.Up-c.heard <= HeardWithin }
+// Heard reports whether the meta leader has just responded.
+func (c *Clock) Heard(now Moment) bool { return c.HeardWithin(HeardWithin, now) }
 
-// Exchange is what a renewal tells a peer of its clock: asked and answered are moments of its own, renewed is the table's time at which the
-// renewal was noted, told what the table says of its own peer's clock. If that took longer than a renewal may, it shows nothing: the zero Verdict, which
-// does not count.
+// HeardWithin reports whether the last exchange with the meta leader began at most age ago.
+func (c *Clock) HeardWithin(age time.Duration, now Moment) bool {
+	return c.asked && now.Up-c.heard <= age
+}
+
+// Exchange derives the offset of a peer's clock from one renewal. asked and answered are by the peer's clock, renewed is the leader's wall clock at
+// the renewal, and told is the offset of the leader's clock. A round trip above RenewTimeout is too imprecise, and gives the zero Verdict.
 func Exchange(asked, answered Moment, renewed time.Time, told Verdict) Verdict {
 	if answered.Up-asked.Up > RenewTimeout {
 		return Verdict{}

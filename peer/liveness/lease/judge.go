@@ -3,46 +3,117 @@ package lease
 import (
 	"time"
 
+	"shoal/consensus/bugs"
 	"shoal/internal/guest"
 	"shoal/placement"
 	"shoal/placement/repair"
 )
 
-// Judge is what the leader of the meta shard concludes from the leases. It has one owner.
+// Judge turns the times of renewals into changes of Nodes, for one term of the meta leader. It is for one goroutine.
+//
+// A late verdict never lets a pod run twice, and a false one does harm. So the judge doubts itself: see pauses and patience.
 type Judge struct {
-	// Since is when it took over.
+	// Since is when the term began.
 	Since time.Time
-	// Repair are the times after which nodes are lost.
+	// Repair has the age at which a lease expires.
 	Repair repair.Options
 
-	nodes repair.Judge
+	nodes  repair.Judge
+	pauses pauses
+	// Guests have a patience of their own, so that they cannot delay the verdict on a full peer.
+	peers, guests patience
 }
 
-// Judgement is one look at all leases.
+// NewJudge returns the judge of a term that begins now.
+func NewJudge(now time.Time, options repair.Options) Judge {
+	return Judge{Since: now, Repair: options, pauses: pauses{looked: now}}
+}
+
+// Judgement is the result of one look at all leases.
 type Judgement struct {
-	// Changes are to be written one after the other; the next look comes when all of them are in the view.
+	// Changes are to be written in order. The next look should wait until the view has them.
 	Changes []placement.Change
-	// Lost are the nodes whose renewals do not count from now on, see repair.Broken and Table.Judged, and Nodes is how many have a say in the clock.
-	Lost  map[string]bool
+	// Lost are the nodes whose renewals are revoked from now on: see repair.Broken and Table.Judged.
+	Lost map[string]bool
+	// Nodes is the number of nodes whose clocks count for the median.
 	Nodes int
 }
 
-// Look judges the nodes of a view. renewed is the table's, and changed; patience and failed are as in Takeover. now is by the clock that the
-// table goes by, wall is the same moment by the one that dates are written by.
+// Look judges the nodes of a view. Call it every JudgeInterval, but only while renewals can arrive and be granted: a longer gap counts as a pause.
+//
+// renewed is a copy of the table's times, which Look modifies. restarting and failed are as in Takeover. now is by the table's clock, and wall is the
+// same moment by the clock for the timestamps in Nodes.
 func (j *Judge) Look(view *placement.View, renewed map[string]time.Time, restarting, failed map[string]bool, now, wall time.Time) Judgement {
-	names, trusted := make([]string, 0, len(view.Slots())), 0
+	since := j.discountPauses(renewed, now)
+	names, peers := make([]string, 0, len(view.Slots())), 0
+	quiet, heard := map[string]bool{}, map[string]bool{}
 	for _, node := range view.Slots() {
 		names = append(names, node.Name)
 		if !guest.Is(node.Object) {
-			trusted++
+			peers++
+		}
+		last := renewed[node.Name]
+		if min(now.Sub(last), now.Sub(since)) > HeardWithin {
+			quiet[node.Name] = true
+		}
+		if node.Lost() && last.After(since) && now.Sub(last) < j.Repair.LeaseTimeout && !bugs.On(bugs.EvictHeard) {
+			heard[node.Name] = true
 		}
 	}
-	Takeover{Since: j.Since, Restarting: restarting, Failed: failed, LeaseTimeout: j.Repair.LeaseTimeout}.Complete(renewed, names, now)
+	Takeover{Since: since, Restarting: restarting, Failed: failed, LeaseTimeout: j.Repair.LeaseTimeout}.Complete(renewed, names, now)
+	if !bugs.On(bugs.MarkTogether) {
+		j.spareMany(view, renewed, now, func(node string) bool {
+			return !restarting[node] && (quiet[node] || now.Sub(renewed[node]) > HeardWithin)
+		})
+	}
 	if off := wall.Sub(now); off != 0 {
 		for name, at := range renewed {
 			renewed[name] = at.Add(off)
 		}
 	}
+	j.nodes.Heard = heard
 	plan := j.nodes.PlanNodes(view, renewed, j.Repair, wall)
-	return Judgement{Changes: plan.Changes, Lost: repair.Broken(view, plan), Nodes: trusted}
+	return Judgement{Changes: plan.Changes, Lost: repair.Broken(view, plan), Nodes: peers}
+}
+
+// discountPauses moves the times of renewals forward by the judge's own pauses. It returns the beginning of the term, moved in the same way.
+func (j *Judge) discountPauses(renewed map[string]time.Time, now time.Time) (since time.Time) {
+	before := j.pauses.looked
+	j.pauses.look(now)
+	if len(j.pauses.recent) == 0 || bugs.On(bugs.CountOwnPause) {
+		return j.Since
+	}
+	paused := j.pauses.discount(before).Sub(before)
+	j.peers.postpone(paused)
+	j.guests.postpone(paused)
+	for name, at := range renewed {
+		renewed[name] = j.pauses.discount(at)
+	}
+	return j.pauses.discount(j.Since)
+}
+
+// spareMany enters the nodes whose verdicts are postponed as renewed just now.
+func (j *Judge) spareMany(view *placement.View, renewed map[string]time.Time, now time.Time, isSilent func(node string) bool) {
+	var peers, guests struct {
+		live   int
+		silent []string
+	}
+	for _, node := range view.Slots() {
+		if node.Lost() {
+			continue
+		}
+		group := &peers
+		if guest.Is(node.Object) {
+			group = &guests
+		}
+		group.live++
+		if isSilent(node.Name) {
+			group.silent = append(group.silent, node.Name)
+		}
+	}
+	for _, spared := range [][]string{j.peers.spare(peers.silent, peers.live, now), j.guests.spare(guests.silent, guests.live, now)} {
+		for _, node := range spared {
+			renewed[node] = now
+		}
+	}
 }

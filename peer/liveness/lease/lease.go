@@ -21,16 +21,16 @@ const (
 	RenewTimeout = deadlines.RenewTimeout
 	// JudgeInterval is how often leases are looked at. It bounds how late a loss is noticed.
 	JudgeInterval = deadlines.Judge
-	// TakeoverGrace is what nodes are given, on top of the lease, to find a new meta leader. Too little would take all of them for lost
-	// at once, which stops evictions; a node that is really lost is not waited for, because gossip says so.
+	// TakeoverGrace is the time that nodes get, in addition to the lease, to find a new meta leader. A dead node is not waited for if gossip has
+	// declared it failed.
 	TakeoverGrace = 3 * time.Second
 )
 
 // readingAge is how long a node's clock counts without being heard of.
 const readingAge = 10 * time.Second
 
-// Table is when each node last renewed its lease with a peer, by that peer's clock, and how far the node's clock was ahead then. Liveness
-// lives here and in no log. The zero Table is empty.
+// Table holds the time of each node's last renewal, by the leader's clock, and the offset of the node's clock. It is never stored. The zero Table
+// is empty.
 type Table struct {
 	at     map[string]time.Time
 	clocks map[string]reading
@@ -39,8 +39,8 @@ type Table struct {
 	nodes  int             // 0 before the first judgement
 }
 
-// reading is what a node's clock shows, as Moment.base counts it. A renewal that was long on its way, or that waited long to be looked at, makes it
-// seem earlier than it is, never later: the latest of some seconds counts.
+// reading is a node's clock, as Moment.base. A delayed renewal makes the clock seem earlier than it is, never later, so the latest value of the last
+// few seconds counts.
 type reading struct {
 	before, latest time.Duration // of the span before this one, and of this one
 	since, heard   time.Duration // Up, when this span began, and when the node was last heard
@@ -48,7 +48,7 @@ type reading struct {
 
 func (r reading) clock() time.Duration { return max(r.before, r.latest) }
 
-// with takes in what the clock showed at a moment. What no delay explains was set back.
+// with adds a measurement. If it is earlier than any delay explains, the clock was set back.
 func (r reading) with(clock, up time.Duration) reading {
 	switch {
 	case up-r.heard > readingAge || r.clock()-clock > readingAge:
@@ -89,15 +89,14 @@ type median struct {
 	heard int           // renewals since
 }
 
-// stale reports whether the median of so many clocks has to be found again. That costs as much as there are clocks, and is asked for with every
-// renewal of each, so it is done when an eighth of them have been heard of anew: a median cannot have moved far by those. Few are always asked.
+// stale reports whether the median must be computed again. That is linear in the number of clocks, and every renewal needs the median. So a large
+// cluster waits until an eighth of its clocks have been measured again, which cannot move the median far.
 func (m *median) stale(now Moment, clocks int) bool {
 	return !m.known || m.heard > clocks/8 || clocks < 16 || now.Up-m.at > JudgeInterval
 }
 
-// Ahead is how far this peer's clock is ahead of the median of all clocks that the table has heard of. It takes into account that this
-// peer's own clock may have jumped since the others were heard of. Of an even number the earlier one of the middle is taken: two peers
-// cannot tell which of them is wrong, and a clock that is behind does no lasting harm.
+// Ahead is how far this peer's clock is ahead of the median, also if this peer's clock has jumped since the renewals. Of an even number of clocks the
+// earlier middle one is taken: two peers cannot tell which is wrong, and a clock that is behind does no lasting harm.
 func (t *Table) Ahead(now Moment) time.Duration {
 	if t.median.stale(now, len(t.clocks)) {
 		t.findMedian(now)
@@ -125,7 +124,7 @@ func (t *Table) findMedian(now Moment) {
 		}
 	}
 	if len(clocks) == 1 {
-		// A table that has just begun may have heard of nobody but the one whose clock is wrong, so this peer's own has a say as well.
+		// A new leader may have heard only the node whose clock is wrong, so its own clock counts too.
 		clocks = append(clocks, now.base())
 	}
 	t.median = median{at: now.Up}
@@ -145,10 +144,13 @@ func (t *Table) Offsets(now Moment) map[string]time.Duration {
 	return offsets
 }
 
-// Judged takes in which of so many nodes were judged lost: their renewals do not count any more. nil ends a leadership.
-func (t *Table) Judged(lost map[string]bool, nodes int) { t.lost, t.nodes = lost, nodes }
+// Judged records which nodes are lost, and the number of full peers. A nil map ends the term.
+func (t *Table) Judged(lost map[string]bool, nodes int) {
+	t.lost = lost
+	t.nodes = nodes
+}
 
-// Revoked reports whether a node's renewals do not count. Before the first judgement nobody's do.
+// Revoked reports whether a node's renewals are refused. Before the first judgement of a term, all are.
 func (t *Table) Revoked(node string) bool { return t.lost == nil || t.lost[node] }
 
 // Renewed is when a node last renewed; false if it never did.
@@ -170,18 +172,17 @@ type Takeover struct {
 	Since time.Time
 	// Restarting are nodes that have announced their restart.
 	Restarting map[string]bool
-	// Failed are nodes that gossip has given up. It is a hint: with it, a node that this leader has never heard of need not be waited for.
+	// Failed are nodes that gossip has declared failed. If this leader has never heard such a node, it does not wait for the node.
 	Failed map[string]bool
 	// LeaseTimeout is repair's.
 	LeaseTimeout time.Duration
 }
 
-// Complete fills in, in times, the nodes that have not renewed with this leader yet: they are given time from when it took over, unless
-// gossip has given up on them already. Nodes that restart count as renewed just now.
+// Complete adds to times the nodes that have not renewed with this leader. They get TakeoverGrace, unless gossip has declared them failed. Restarting
+// nodes count as renewed just now.
 //
-// When a zone is lost together with the leader, gossip gives its nodes up one by one. The first must not be lost for so much longer than
-// the others that its pods are evicted before enough are lost to stop that: gossip is believed once nobody else is waited for, or when a
-// node that lives would have been heard.
+// When a zone is lost with the leader, gossip declares its nodes failed one by one. The first must not be marked so much earlier than the others
+// that its pods are evicted before mass-eviction protection applies. So gossip is trusted only once no other node is awaited, or after HeardWithin.
 func (o Takeover) Complete(times map[string]time.Time, nodes []string, now time.Time) {
 	heard := func(node string) bool { return times[node].After(o.Since) }
 	believed := now.Sub(o.Since) > HeardWithin || now.Sub(o.Since) > JudgeInterval && !slices.ContainsFunc(nodes, func(node string) bool {
@@ -206,14 +207,13 @@ type Action int
 const (
 	// Nothing is to be done.
 	Nothing Action = iota
-	// Fence stops what must never run twice, and starts none of it.
+	// Fence holds back the pods that must never run twice.
 	Fence
-	// Unfence goes on, once it is known what is still this node's.
+	// Unfence releases them once their bindings are verified.
 	Unfence
 )
 
-// Next says what a peer does whose last renewal that succeeded was begun so long ago. The lease counts from before the request: the
-// leader cannot have noted it earlier.
+// Next says what a peer does when its last successful renewal was requested age ago.
 func Next(age time.Duration, fenced bool) Action {
 	switch late := age > fence.After; {
 	case late && !fenced:

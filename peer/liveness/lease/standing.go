@@ -6,18 +6,17 @@ import (
 	"shoal/internal/deadlines"
 )
 
-// Standing is since when the store has had a node as one that is not lost, as the node itself has read it. The zero Standing is that of a node
-// that counts as lost.
+// Standing is since when a node has read itself as reachable in the store. The zero Standing is that of a node that is marked lost.
 //
-// It is the last step of coming back: a node whose lease ran out fences (Next), and when it could renew again it waits until Note says that it
-// stands, and until it has read what was decided about its pods, shard by shard. Only then may what must not run twice start there.
+// A fenced node that renews its lease again waits until Note returns zero, and then until it has applied each shard's decisions about its pods.
+// Only then may its singleton pods run.
 type Standing struct{ since time.Time }
 
-// StandFor is how long a node must have stood in the store as one that is not lost, before what must not run twice starts there again. Leaders
-// that saw it lost a moment ago have committed their evictions by then, or see it as it is.
+// StandFor is how long the store must show a node as reachable before its singleton pods run again. By then, shard leaders that saw the node lost
+// have committed their evictions, or see that it is back.
 const StandFor = deadlines.Stand
 
-// Note takes in what was read at now, and returns for how long the node must still stand; zero if others do not take it for lost any more.
+// Note records what was read at now, and returns how much longer the node must wait.
 func (s *Standing) Note(lost bool, now time.Time) time.Duration {
 	switch {
 	case lost:

@@ -1,7 +1,7 @@
-// Package vouch reports to other peers that a host is alive while its peer process is down, so that its pods are not replaced.
+// Package vouch reports to other peers that a host is alive while its peer process is down or stalled, so that its pods are not replaced.
 //
-// A peer announces a graceful restart and gets a grace period (records.MarkRestarting). A crashed peer cannot, so Run does it from another process
-// on the host, repeatedly, until the peer renews its lease again. The receiving peer writes the same record, so peers of older releases honour the
+// A peer announces a graceful restart and gets a grace period (records.MarkRestarting). A crashed or stalled peer cannot, so Run does it from another
+// process on the host, repeatedly, until the peer is back. The receiving peer writes the same record, so peers of older releases honour the
 // grace period too.
 //
 // Pods that must not run twice keep running exactly as long as the other peers wait: only a successful response extends the watchdog's deadline
@@ -21,6 +21,7 @@ import (
 	"net/http"
 	"time"
 
+	"shoal/internal/sleep"
 	"shoal/peer/health/crashlog"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
@@ -30,44 +31,46 @@ import (
 )
 
 const (
-	// Path is where peers are asked, in the service of nodes.
+	// Path is the path of the request in the node service.
 	Path = "/away"
-	// service and guestService are noderpc's, which is too large for this binary.
+	// service and guestService are the names that package noderpc has, which is too large to import into this binary.
 	service, guestService = "node", "guest"
 
-	// pause is between two words, retry after one that was not heard, and headStart what each peer has before the next is asked, too.
-	pause, retry, headStart = 4 * time.Second, 250 * time.Millisecond, 200 * time.Millisecond
-	// afterwards is the pause once the host is waited for no more: then others are only told why its peer does not come up.
+	// pause is the time between two successful requests, and retry the time after a failed one.
+	pause, retry = 4 * time.Second, 250 * time.Millisecond
+	// headStart is how long a peer has to respond before the next one is asked, too.
+	headStart = 200 * time.Millisecond
+	// afterwards is the pause once the grace period is over. From then on the requests only report why the peer does not start.
 	afterwards = 15 * time.Second
-	// limit bounds one question.
+	// limit is the timeout of one request.
 	limit = 3 * time.Second
 
-	// forGood is for how long a peer is away that nobody waits for any more: its host may have been replaced, whatever the limit is by then.
+	// forGood is a downtime above every grace period. The host's pods may have been replaced, even if the setting was raised since.
 	forGood = time.Duration(math.MaxInt64)
 )
 
-// Request says how long the caller's process has been away, and how it went with its starts.
+// Request says how long the caller's peer has been down, and why its starts have failed.
 type Request struct {
 	Away time.Duration `json:"away"`
 	crashlog.Report
 }
 
-// Answer says from when it was asked how long the host is waited for now. 0 means that it is waited for no more.
+// Answer says how long the cluster waits for the host, counted from the request. 0 means that the grace period is over.
 type Answer struct {
 	Lasts time.Duration `json:"lasts"`
 }
 
-// Voucher speaks for one host.
+// Voucher vouches for one host.
 type Voucher struct {
 	Data  datadir.Dir
 	Fence fence.Dir
 	Log   *slog.Logger
 
 	link  *transport.Link
-	guest *pki.GuestState // nil on a trusted peer
+	guest *pki.GuestState // nil on a full peer
 }
 
-// Run speaks for the host until ctx ends.
+// Run vouches until ctx ends.
 func (v *Voucher) Run(ctx context.Context) {
 	begun := time.Now()
 	if err := v.open(); err != nil {
@@ -92,7 +95,7 @@ func (v *Voucher) Run(ctx context.Context) {
 	}
 }
 
-// vouch asks the others to wait. It reports whether they do, and when they want to be asked again.
+// vouch asks the cluster to wait. It reports whether the cluster does, and when to ask again.
 func (v *Voucher) vouch(ctx context.Context, away time.Duration) (waited bool, next time.Duration) {
 	if (control.Place{StateDir: string(v.Fence)}).WantsFailover() { // the grace period lapses, as for an isolated host
 		return true, pause
@@ -104,7 +107,7 @@ func (v *Voucher) vouch(ctx context.Context, away time.Duration) (waited bool, n
 		return true, pause
 	case err != nil:
 		v.Log.Debug("could not report to any peer that this host is alive", "error", err)
-		return true, retry
+		return true, sleep.Jitter(retry)
 	case answer.Lasts == 0:
 		v.Log.Warn("the peer has been down longer than the grace period; its pods will be replaced")
 		return false, afterwards
@@ -115,7 +118,7 @@ func (v *Voucher) vouch(ctx context.Context, away time.Duration) (waited bool, n
 	return true, pause
 }
 
-// open makes the caller's side of a peer's port.
+// open creates a link that only dials.
 func (v *Voucher) open() error {
 	self, err := pki.Load(string(v.Data), time.Now())
 	if err != nil {
@@ -150,7 +153,7 @@ func (v *Voucher) peers() (addresses []string) {
 	return addresses
 }
 
-// ask asks all peers that this one knew, with a small head start each, and returns the first answer.
+// ask asks all known peers, each with a head start on the next, and returns the first response.
 func (v *Voucher) ask(ctx context.Context, request Request) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -1,0 +1,85 @@
+package leadership
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"shoal/consensus/store"
+	"shoal/internal/deadlines"
+	"shoal/internal/sleep"
+	"shoal/internal/sysmon"
+	"shoal/peer/leader/datashard"
+	"shoal/placement"
+)
+
+// authority is *consensus.Authority.
+type authority interface {
+	Confirm(ctx context.Context) error
+	Within(age time.Duration) bool
+	Unopposed() bool
+}
+
+// confirmRetry is the pause after a failed confirmation.
+const confirmRetry = 50 * time.Millisecond
+
+// keepConfirmed has a quorum confirm the leadership every deadlines.Confirm, until ctx ends.
+func keepConfirmed(ctx context.Context, a authority) {
+	for ctx.Err() == nil {
+		next := time.Now().Add(sysmon.Together(deadlines.Confirm))
+		if a.Confirm(ctx) != nil {
+			next = time.Now().Add(confirmRetry)
+		}
+		_ = sleep.For(ctx, time.Until(next))
+	}
+}
+
+// whileConfirmed runs duties whenever the leadership has been confirmed for deadlines.Settle, until ctx ends. Their ctx ends when it has not been
+// confirmed for as long.
+//
+// So the duties of a deposed leader end before those of its successor begin, even if the deposed leader never learns of the election. And a series of
+// short terms does not add the start of all controllers to the load that causes it.
+func whileConfirmed(ctx context.Context, a authority, duties func(context.Context)) {
+	for awaitSettled(ctx, a) == nil {
+		confirmed, end := context.WithCancel(ctx)
+		var running sync.WaitGroup
+		running.Go(func() { duties(confirmed) })
+		for sleep.For(ctx, sysmon.Together(deadlines.Confirm)) == nil {
+			if !a.Within(deadlines.Settle) && !a.Unopposed() {
+				break
+			}
+		}
+		end()
+		running.Wait()
+	}
+}
+
+// awaitSettled waits until the leadership has been confirmed for deadlines.Settle. The only voter has no rival, and waits for nothing.
+func awaitSettled(ctx context.Context, a authority) error {
+	for since := time.Now(); ctx.Err() == nil; _ = sleep.For(ctx, deadlines.Judge) {
+		if !a.Within(deadlines.Settle) {
+			since = time.Now()
+		}
+		if a.Unopposed() || time.Since(since) >= deadlines.Settle {
+			return nil
+		}
+	}
+	return ctx.Err()
+}
+
+// confirmedCommitter commits a shard leader's decisions only while a quorum has just confirmed the leader. A deposed leader whose disk stalls decides
+// from a view that has stopped, and its writes would reach the shard through its successor.
+type confirmedCommitter struct {
+	authority authority
+	api       datashard.Committer
+}
+
+// Commit implements datashard.Committer. An idle shard asks no quorum.
+func (c confirmedCommitter) Commit(ctx context.Context, changes []placement.Change) (store.Revision, error) {
+	if !c.authority.Within(deadlines.Authority) {
+		if err := c.authority.Confirm(ctx); err != nil {
+			return 0, err
+		}
+	}
+	return c.api.Commit(ctx, changes)
+}

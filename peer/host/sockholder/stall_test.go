@@ -1,0 +1,59 @@
+package sockholder
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"shoal/internal/polling"
+)
+
+// TestStalledPeerIsVouchedFor: only a peer that does not respond is, however old its lease. A client that does not run is a stalled peer.
+func TestStalledPeerIsVouchedFor(t *testing.T) {
+	var looks atomic.Int64
+	var vouching atomic.Bool
+	s := &StandIn{
+		Socket: Socket(t.TempDir()), Log: quiet,
+		LeaseAge: func() (time.Duration, bool) {
+			looks.Add(1)
+			return time.Hour, true
+		},
+		Vouch: func(ctx context.Context) {
+			vouching.Store(true)
+			<-ctx.Done()
+			vouching.Store(false)
+		},
+	}
+	go func() { _ = s.Run(t.Context()) }()
+	until := func(what string, holds func() bool) {
+		t.Helper()
+		polling.Until(t, 5*time.Millisecond, timeout, what, func(context.Context) error {
+			if !holds() {
+				return errors.New("not yet")
+			}
+			return nil
+		})
+	}
+	var client *Client
+	until("there is a stand-in", func() bool {
+		client = Connect(s.Socket, quiet)
+		return client.conn != nil
+	})
+	defer client.Close()
+
+	until("the stand-in has seen the old lease", func() bool { return looks.Load() > 3 })
+	if vouching.Load() {
+		t.Fatal("a peer that has not offered to respond, as one of 0.3, is taken for stalled")
+	}
+	client.RenewsLease()
+	until("the stand-in vouches", vouching.Load)
+	if client.Vouched() {
+		t.Error("the peer would withdraw the announcement while the stand-in vouches")
+	}
+	go func() { _ = client.Run(t.Context(), func(net.Conn) {}) }()
+	until("the peer learns that it was vouched for", client.Vouched)
+	until("the stand-in has stopped", func() bool { return !vouching.Load() })
+}

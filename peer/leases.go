@@ -1,0 +1,76 @@
+package peer
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"shoal/consensus"
+	"shoal/consensus/store"
+	"shoal/peer/host/sockholder"
+	"shoal/peer/liveness/heartbeat"
+	"shoal/peer/transport"
+	"shoal/peer/transport/noderpc"
+	"shoal/runtime/containerd"
+	"shoal/runtime/containerd/fence"
+)
+
+// renew renews the lease of a full peer or a witness, receives the renewals of others, and serves calls.
+func (b *base) renew(ctx context.Context, group *errgroup.Group, node heartbeat.Node, healthy func() error, calls *http.ServeMux) error {
+	renewals, err := b.link.ListenFor(heartbeat.Service, transport.TrustedAndGuests)
+	if err != nil {
+		return err
+	}
+	listener, err := b.link.Listen(noderpc.Service)
+	if err != nil {
+		return err
+	}
+	server := &heartbeat.Server{Table: b.leases, Peer: leaseholder{b}, Guests: &guestLeases{base: b}, Calls: b.nodecalls}
+	server.Handle(calls)
+	calls.Handle("POST "+noderpc.QuarantinedPath, noderpc.QuarantinedHandler(b.host.Quarantined))
+	renewer := &heartbeat.Renewer{
+		Store: b.host, Link: b.link, Calls: b.nodecalls, PeerID: b.Self.ID, Name: b.Self.Name, Table: b.leases, Clock: b.clock,
+		Node: node, Healthy: healthy, Voucher: b.voucher(), Log: b.log,
+	}
+	group.Go(func() error { return server.Serve(ctx, renewals) })
+	group.Go(func() error { return transport.Serve(ctx, listener, calls, b.log) })
+	group.Go(func() error { return renewer.Run(ctx) })
+	return nil
+}
+
+// leaseholder is heartbeat.Peer.
+type leaseholder struct{ *base }
+
+// LeadsMeta implements heartbeat.Peer.
+func (l leaseholder) LeadsMeta() bool { return l.host.Leads(consensus.MetaShard) }
+
+// MetaLeader implements heartbeat.Peer.
+func (l leaseholder) MetaLeader() string { return l.host.KnownLeader(consensus.MetaShard) }
+
+// Exchange implements heartbeat.Peer.
+func (l leaseholder) Exchange(seen store.Revision) store.Revision { return l.host.Exchange(seen) }
+
+// NodeOf implements heartbeat.Peer, by gossip.
+func (l leaseholder) NodeOf(peerID string) string {
+	member, _ := l.members.Member(peerID)
+	return member.Name
+}
+
+// voucher returns nil on a host without a stand-in.
+func (b *base) voucher() heartbeat.Voucher {
+	if b.standIn == nil || b.Config.Witness {
+		return nil
+	}
+	return standInVoucher{Client: b.standIn, state: fence.Dir(containerd.StateDir(b.Config.DataDir))}
+}
+
+// standInVoucher is heartbeat.Voucher.
+type standInVoucher struct {
+	*sockholder.Client
+	state fence.Dir
+}
+
+// LeaseAge implements heartbeat.Voucher.
+func (v standInVoucher) LeaseAge() (time.Duration, bool) { return v.state.LeaseAge() }

@@ -1,0 +1,184 @@
+package heartbeat
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"shoal/consensus"
+	"shoal/consensus/bugs"
+	"shoal/internal/deadlines"
+	"shoal/internal/sleep"
+	"shoal/peer/liveness/lease"
+	"shoal/peer/transport/noderpc"
+)
+
+// routes are a full peer's two routes to the meta leader: the direct one, and through another voter. The second helps when only the path to the
+// leader is down, and when this peer's replica is stalled and so believes in a deposed leader.
+type routes struct {
+	direct, viaVoter leaderConn
+	// leader last granted a renewal, or was named by a voter. It is preferred to the store's belief for as long as that is still outdated.
+	leader, outdated string
+	believed         string // the store's belief in this round
+	search           search
+}
+
+func (r *routes) open(link Link, calls *noderpc.Client) {
+	if calls != nil {
+		r.direct = leaderConn{link: link, older: calls.Conn()}
+		r.viaVoter = leaderConn{link: link, older: calls.Conn()}
+	}
+}
+
+func (r *routes) close() {
+	r.direct.close()
+	r.viaVoter.close()
+}
+
+// search asks one voter at a time who leads, with backoff. It stays with a voter that has helped.
+type search struct {
+	turn      uint32
+	retry     sleep.Backoff
+	notBefore time.Time
+}
+
+// The pause between two requests of a search stays well below lease.TakeoverGrace.
+const firstSearchPause, longestSearchPause = 250 * time.Millisecond, time.Second
+
+// next returns the voter to ask, "" during a pause or if there is none. spread, a hash of the node, makes nodes begin with different voters.
+func (s *search) next(voters []string, spread uint32, except ...string) string {
+	voters = slices.DeleteFunc(slices.Clone(voters), func(peer string) bool { return slices.Contains(except, peer) })
+	if len(voters) == 0 || time.Now().Before(s.notBefore) {
+		return ""
+	}
+	return voters[(spread+s.turn)%uint32(len(voters))]
+}
+
+// failed pauses the search, which then continues with another voter.
+func (s *search) failed() {
+	s.retry.First = firstSearchPause
+	s.retry.Max = longestSearchPause
+	s.notBefore = time.Now().Add(s.retry.Next())
+	s.turn++
+}
+
+func (s *search) succeeded() {
+	s.retry.Reset()
+	s.notBefore = time.Time{}
+}
+
+// searchAfter is the age of the lease from which a failed renewal takes the second route: one quick failure is no reason.
+const searchAfter = 2*lease.RenewInterval - 100*time.Millisecond
+
+// reached reports whether the leader has responded to a renewal.
+func reached(err error) bool { return err == nil || errors.Is(err, errRevoked) }
+
+// unreachable reports whether an error shows that a peer cannot be reached directly. A relay would only add to the load of a peer that is slow.
+func unreachable(err error) bool { return !errors.Is(err, errSlow) && !errors.As(err, new(refusal)) }
+
+func (r *Renewer) renewAsPeer(ctx context.Context) (requested time.Time, err error) {
+	routes := &r.routes
+	requested = time.Now()
+	tried, err := r.renewDirectly(ctx)
+	if reached(err) {
+		routes.leader = tried
+		routes.viaVoter.close()
+		routes.search.succeeded()
+		return requested, err
+	}
+	routes.outdated = ""
+	age := time.Since(r.renewed)
+	voter := routes.search.next(r.Store.Voters(consensus.MetaShard), hashOf(r.Name), r.PeerID, tried)
+	if voter == "" || age < searchAfter || errors.Is(err, errSlow) && age < deadlines.Lost || bugs.On(bugs.NoRelay) {
+		return requested, err
+	}
+	relayTo := ""
+	if tried != r.PeerID && unreachable(err) {
+		relayTo = tried
+	}
+	requested = time.Now()
+	if err = r.renewViaVoter(ctx, voter, tried, relayTo); reached(err) {
+		routes.search.succeeded()
+	} else {
+		routes.search.failed()
+	}
+	return requested, err
+}
+
+// renewDirectly renews with the peer that is believed to lead, and returns that peer.
+func (r *Renewer) renewDirectly(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
+	defer cancel()
+	routes := &r.routes
+	believed, err := r.Store.Leader(ctx, consensus.MetaShard)
+	routes.believed = believed
+	if err != nil {
+		return routes.leader, err
+	}
+	leader := believed
+	if believed == routes.outdated {
+		leader = routes.leader
+	}
+	if routes.viaVoter.peer == leader && routes.direct.peer != leader { // the voter was elected
+		routes.direct, routes.viaVoter = routes.viaVoter, routes.direct
+	}
+	if err = r.renewWith(ctx, &routes.direct, leader, ""); reached(err) {
+		return leader, err
+	}
+	r.Store.ForgetLeader(consensus.MetaShard, leader)
+	if next, unknown := r.Store.Leader(ctx, consensus.MetaShard); unknown == nil && next != leader && next != believed && ctx.Err() == nil {
+		return next, r.renewWith(ctx, &routes.direct, next, "")
+	}
+	return leader, err
+}
+
+// renewViaVoter asks a voter, which grants the renewal as the leader, relays it to relayTo, or names another leader than the one that was tried.
+func (r *Renewer) renewViaVoter(ctx context.Context, voter, tried, relayTo string) error {
+	ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
+	defer cancel()
+	routes := &r.routes
+	err := r.renewWith(ctx, &routes.viaVoter, voter, relayTo)
+	var refused refusal
+	switch {
+	case reached(err):
+		routes.leader = cmp.Or(routes.viaVoter.relayedTo, voter)
+	case errors.As(err, &refused) && refused.leader != "" && refused.leader != tried:
+		routes.leader = refused.leader
+		err = r.renewWith(ctx, &routes.direct, refused.leader, "")
+	default:
+		return err
+	}
+	routes.outdated = routes.believed
+	return err
+}
+
+// renewWith sends one renewal to a peer, which may be this one.
+func (r *Renewer) renewWith(ctx context.Context, conn *leaderConn, peer, relayTo string) error {
+	begun, quarantined := r.Clock.Moment(), slices.Sorted(maps.Keys(r.Store.Quarantined()))
+	switch peer {
+	case "":
+		return errors.New("the meta shard has no leader")
+	case r.PeerID:
+		r.Table.Renew(r.Name, time.Now(), 0, quarantined)
+		revoked, err := r.Table.grant(r.Name)
+		if err != nil {
+			return err
+		}
+		r.Clock.Note(r.Table.verdictAt(begun), begun)
+		if revoked {
+			return errRevoked
+		}
+		return nil
+	}
+	response, err := conn.renew(ctx, peer, request{
+		Node: r.Name, Now: begun.Wall, Seen: r.Store.Exchange(0), Quarantined: quarantined, RelayTo: relayTo,
+	})
+	if err != nil {
+		return err
+	}
+	r.Store.Exchange(response.Seen)
+	return r.note(begun, response)
+}

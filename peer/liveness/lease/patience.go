@@ -1,0 +1,69 @@
+package lease
+
+import (
+	"slices"
+	"time"
+)
+
+// Many nodes that fall silent together point to overload or to the network, more likely than to the nodes. Marking them would cost several writes
+// each, when the cluster can least afford it.
+const (
+	// At least severalNodes, and more than a third, are many. So are manyNodes in any cluster.
+	severalNodes, manyNodes = 3, 10
+	// The judge waits for basePatience, and for patiencePerNode more per silent node, after the last of them has returned.
+	basePatience, patiencePerNode = 3 * time.Second, 100 * time.Millisecond
+	// MaxPatience bounds the whole wait.
+	MaxPatience = 30 * time.Second
+)
+
+// patience postpones the verdicts on many nodes that fall silent together, while some of them keep returning. The rest are then marked at once, so
+// that mass-eviction protection sees all of them.
+type patience struct {
+	began, progressed time.Time       // zero while no verdict is postponed
+	waiting           []string        // the nodes whose verdicts were postponed at the last look
+	exhausted         map[string]bool // nodes that were waited for in vain, until they are marked or heard
+}
+
+// spare returns those of the silent nodes that must not be marked yet. live is the number of nodes that are not marked, the silent ones included.
+func (p *patience) spare(silent []string, live int, now time.Time) []string {
+	if len(silent) == 0 {
+		*p = patience{}
+		return nil
+	}
+	isSilent, exhausted := map[string]bool{}, map[string]bool{}
+	var waiting []string
+	for _, node := range silent {
+		isSilent[node] = true
+		if p.exhausted[node] {
+			exhausted[node] = true
+		} else {
+			waiting = append(waiting, node)
+		}
+	}
+	many := len(waiting) >= manyNodes || len(waiting) >= severalNodes && 3*len(waiting) > live
+	switch {
+	case len(waiting) == 0 || p.began.IsZero() && !many:
+		*p = patience{exhausted: exhausted}
+		return nil
+	case p.began.IsZero():
+		p.began = now
+		p.progressed = now
+	case slices.ContainsFunc(p.waiting, func(node string) bool { return !isSilent[node] }):
+		p.progressed = now
+	}
+	if now.Sub(p.began) > MaxPatience || now.Sub(p.progressed) > basePatience+time.Duration(len(waiting))*patiencePerNode {
+		*p = patience{exhausted: isSilent}
+		return nil
+	}
+	p.waiting = waiting
+	p.exhausted = exhausted
+	return waiting
+}
+
+// postpone excludes a pause of the judge from the wait.
+func (p *patience) postpone(by time.Duration) {
+	if !p.began.IsZero() {
+		p.began = p.began.Add(by)
+		p.progressed = p.progressed.Add(by)
+	}
+}
