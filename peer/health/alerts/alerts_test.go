@@ -17,8 +17,9 @@ func TestRulesAskForWhatIsServed(t *testing.T) {
 	now, ahead := time.Unix(1e9, 0), time.Second
 	registry.MustRegister(Collector(func(context.Context) Metrics {
 		return Metrics{
-			Sites:  []Site{{Namespace: "shop", Secret: "web", Begins: now, Ends: now}},
-			Shards: []Shard{{ID: 1, Voters: 3, Alive: 2}, {ID: 2, Voters: 5, Alive: 2}}, Peers: map[string]bool{"peer-1": true, "peer-2": false},
+			Outages: map[string]Outages{"peer-2": {Total: 1}},
+			Sites:   []Site{{Namespace: "shop", Secret: "web", Begins: now, Ends: now}},
+			Shards:  []Shard{{ID: 1, Voters: 3, Alive: 2}, {ID: 2, Voters: 5, Alive: 2}}, Peers: map[string]bool{"peer-1": true, "peer-2": false},
 			ClockAhead: &ahead, DiskFree: 1, DiskSize: 2, Certificates: map[string]time.Time{"peer": now}, Backups: &Backups{Last: now, Due: now, Failed: true},
 		}
 	}))
@@ -61,8 +62,9 @@ func TestRulesAskForWhatIsServed(t *testing.T) {
 			}
 		}
 	}
+	onlyForGraphs := []string{"shoal_backup_last_timestamp_seconds", "shoal_disk_sync_seconds", "shoal_shard_term"}
 	for name := range served {
-		if !asked[name] && name != "shoal_backup_last_timestamp_seconds" {
+		if !asked[name] && !slices.Contains(onlyForGraphs, name) {
 			t.Errorf("no rule asks for %s", name)
 		}
 	}

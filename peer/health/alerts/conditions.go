@@ -81,6 +81,8 @@ const (
 	PeerLost     = "ShoalPeerLost"
 	DiskFills    = "ShoalDiskFullByTomorrow"
 	DiskFull     = "ShoalDiskNearlyFull"
+	DiskSlow     = "ShoalDiskSlow"
+	NodeFlapping = "ShoalNodeFlapping"
 	BackupFailed = "ShoalBackupFailed"
 	BackupLate   = "ShoalBackupLate"
 	OwnEnds      = "ShoalCertificateEnds"
@@ -132,6 +134,8 @@ var kinds = map[string]kind{
 	PeerLost:     {Warning, 5 * time.Minute, "Start the node. If it will not come back, delete its Node object."},
 	DiskFills:    {Warning, time.Hour, makeRoom},
 	DiskFull:     {Critical, 5 * time.Minute, makeRoom},
+	DiskSlow:     {Warning, 5 * time.Minute, "Give the data directory a faster disk, or move the pods that saturate it."},
+	NodeFlapping: {Warning, 5 * time.Minute, "Check the node's network and load. If it pauses for snapshots, see: peer set default-toleration"},
 	BackupFailed: {Warning, 15 * time.Minute, "The backup is retried automatically. peer status shows the error."},
 	BackupLate:   {Critical, 0, "Create one now: peer backup create"},
 	OwnEnds:      {Critical, time.Hour, "Look for an error in that peer's log. For the CA: peer rotate ca"},
@@ -234,7 +238,7 @@ func Judge(f Metrics, now time.Time) []Condition {
 	for topic, line := range f.Problems {
 		all = append(all, OfPeer(f.Host, topic, line))
 	}
-	return Merge(all)
+	return Merge(all, judgeStalls(f))
 }
 
 // Merge has each condition once, the most severe first. Of two with the same key, the later one is kept.

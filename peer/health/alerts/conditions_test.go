@@ -22,8 +22,9 @@ func TestConditionsAreThoseOfTheRules(t *testing.T) {
 		LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 3}},
 	}}}}
 	well := Metrics{
-		Host: "a", Shards: []Shard{{1, 3, 3}, {2, 1, 1}}, Peers: map[string]bool{"a": true}, DiskFree: 30e9, DiskSize: 100e9, DiskFills: 1e5,
+		Host: "a", Shards: []Shard{{1, 3, 3, 1}, {2, 1, 1, 1}}, Peers: map[string]bool{"a": true}, DiskFree: 30e9, DiskSize: 100e9, DiskFills: 1e5,
 		Certificates: map[string]time.Time{"peer": noon.AddDate(0, 1, 0)}, Backups: &Backups{Due: noon}, Pods: []*corev1.Pod{{}},
+		Syncs: Syncs{Slow: 4, Longest: 4 * time.Second}, Outages: map[string]Outages{"c": {Total: 9, Recent: 2}},
 		Volumes: []Volume{{Health: replvol.Health{State: replvol.Healthy}}, {Health: replvol.Health{State: replvol.Filling}}},
 	}
 	if found := Judge(well, noon); len(found) > 0 || len(Judge(Metrics{}, noon)) > 0 {
@@ -31,9 +32,10 @@ func TestConditionsAreThoseOfTheRules(t *testing.T) {
 	}
 	found := map[string]Condition{}
 	for _, c := range Merge(Judge(Metrics{Host: "b", DiskFree: 4, DiskSize: 100}, noon), Judge(Metrics{
-		Host: "a", Shards: []Shard{{1, 3, 2}, {2, 3, 1}}, Peers: map[string]bool{"c": false}, DiskFree: 30e9, DiskSize: 100e9, DiskFills: 1e6,
+		Host: "a", Shards: []Shard{{1, 3, 2, 1}, {2, 3, 1, 1}}, Peers: map[string]bool{"c": false}, DiskFree: 30e9, DiskSize: 100e9, DiskFills: 1e6,
 		ClockAhead: ptr.To(-2 * time.Second), Certificates: map[string]time.Time{"ca": noon}, Sites: []Site{{Ends: noon.Add(-time.Hour)}},
 		Backups: &Backups{Due: noon.Add(-3 * time.Hour), Failed: true}, Folders: 1, Pods: []*corev1.Pod{crashing}, Undelivered: "it refuses",
+		Syncs: Syncs{Slow: 1, Longest: 7 * time.Second}, Outages: map[string]Outages{"c": {Recent: 3, Longest: 4200 * time.Millisecond}},
 		Volumes: []Volume{
 			{Claim: "a", Health: replvol.Health{State: replvol.Degraded}, BackupFailed: "on a: no room"},
 			{Claim: "d", BackupBroken: "a file is missing", BackupDueSince: noon.Add(-7 * time.Hour), KeyProblem: "no Secret"},
@@ -42,6 +44,14 @@ func TestConditionsAreThoseOfTheRules(t *testing.T) {
 		},
 	}, noon)) {
 		found[c.Alert] = c
+	}
+	for alert, want := range map[string]string{
+		DiskSlow:     "Syncs of over a second in the last 10 minutes: 1. The longest took 7.0 s.",
+		NodeFlapping: "It was unreachable 3 times in the last 10 minutes, for up to 4.2 s.",
+	} {
+		if found[alert].Detail != want {
+			t.Errorf("%s says %q", alert, found[alert].Detail)
+		}
 	}
 	found[PeerProblem] = OfPeer("a", "firewall", "it drops")
 	for _, alert := range []string{

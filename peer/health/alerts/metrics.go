@@ -35,6 +35,9 @@ type Metrics struct {
 	DiskFree, DiskSize uint64
 	// DiskFills is by how many bytes a second it does, see Trend.
 	DiskFills float64
+	Syncs     Syncs
+	// Outages are by node.
+	Outages map[string]Outages
 	// Certificates end at these times, by name.
 	Certificates map[string]time.Time
 	// Sites are the certificates that this peer's gateway has.
@@ -59,6 +62,7 @@ type Metrics struct {
 type Shard struct {
 	ID            uint64
 	Voters, Alive int
+	Term          uint64
 }
 
 // spare is how many votes it can lose and keep a majority.
@@ -121,10 +125,10 @@ const timeout = 5 * time.Second
 
 // Describe implements prometheus.Collector.
 func (Collector) Describe(to chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{
+	for _, desc := range append([]*prometheus.Desc{
 		shardVoters, shardSpare, peerAlive, clockAhead, diskFree, diskSize, certificate, siteEnds, siteNoticed,
 		backupLast, backupDue, backupFail, dirs, copiesHas, copiesWants, lacking, mended, volumeUsed, volumeSpace, condition,
-	} {
+	}, stallsMetrics...) {
 		to <- desc
 	}
 }
@@ -177,6 +181,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		}
 	}
 	gauge(dirs, float64(f.Folders))
+	collectStalls(f, to)
 	for _, c := range Merge(Judge(f, time.Now()), f.Objects) {
 		if c.Severity != Info && utf8.ValidString(c.Subject) { // anyone can write an event, or name an owner
 			gauge(condition, 1, c.Alert, c.Severity, c.Namespace, c.Subject)

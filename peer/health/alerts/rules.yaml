@@ -37,6 +37,20 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} has less than 5 % free
           description: A peer stops when its disk is full. Free disk space or use a larger disk.
+      - alert: ShoalDiskSlow
+        expr: shoal_disk_slow_syncs >= 5 or shoal_disk_slow_sync_longest_seconds >= 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is slow
+          description: Slow syncs cause elections. Give the data directory a faster disk, or move the pods that saturate it.
+      - alert: ShoalNodeFlapping
+        expr: max by (node) (increase(shoal_node_outages_total[10m])) >= 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} is flapping
+          description: It was repeatedly unreachable and came back. Check its network and load.
       - alert: ShoalBackupFailed
         expr: max(shoal_backup_failed) == 1
         for: 15m

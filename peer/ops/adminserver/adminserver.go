@@ -36,6 +36,7 @@ import (
 	"shoal/peer/pki"
 	"shoal/peer/registry"
 	"shoal/peer/state/records"
+	"shoal/peer/state/roster"
 	"shoal/peer/transport/noderpc"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/migrate"
@@ -64,6 +65,8 @@ type Peer struct {
 	Process   Process
 	// Roster lists the guests beside the members of gossip.
 	Roster interface{ Members() []membership.Member }
+	// Outages are those of the nodes. It is nil on a guest.
+	Outages func() map[string]roster.Outages
 	// Feeder is nil unless the peer is a guest. A guest has no Host, Members, Records, Calls or Directory.
 	Feeder node.Feeder
 

@@ -26,7 +26,7 @@ func (s State) votes(alive map[string]bool) (shards []alerts.Shard) {
 	for _, status := range s.Host.Status() {
 		shard := describeShard(status, alive, s.NameOf)
 		if voters, missing := len(shard.Voters), len(shard.Missing); status.Members != nil || voters > 0 && 2*missing >= voters {
-			shards = append(shards, alerts.Shard{ID: shard.Shard, Voters: voters, Alive: voters - missing})
+			shards = append(shards, alerts.Shard{ID: shard.Shard, Voters: voters, Alive: voters - missing, Term: status.Term})
 		}
 	}
 	return shards
@@ -71,6 +71,11 @@ func (s State) Metrics(ctx context.Context) alerts.Metrics {
 	}}
 	alive := s.alive()
 	f.Shards, f.Problems = s.votes(alive), s.ownProblems()
+	f.Syncs = alerts.Syncs(s.Host.Syncs())
+	f.Outages = map[string]alerts.Outages{}
+	for node, outages := range s.Outages() {
+		f.Outages[node] = alerts.Outages(outages)
+	}
 	if onRecord, err := s.Records.Peers(ctx); err == nil {
 		for id, record := range onRecord {
 			f.Peers[record.Name] = alive[id]

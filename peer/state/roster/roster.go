@@ -7,6 +7,7 @@ import (
 	"context"
 	"net/netip"
 	"strconv"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -43,6 +44,8 @@ type Roster struct {
 	queue  *feed.Queue
 	nodes  map[string]guestNode
 	known  chan struct{}
+
+	outages outageLog
 }
 
 // guestNode is what the roster reads from a Node.
@@ -95,8 +98,10 @@ func (r *Roster) takeNodes() bool {
 		before := r.nodes[node.Name]
 		if c.Gone {
 			delete(r.nodes, node.Name)
+			r.outages.forget(node.Name)
 		} else {
 			r.nodes[node.Name] = guestNode{alive: !(&placement.Node{Object: node}).Lost(), mtu: mtuOf(node)}
+			r.outages.note(node.Name, !r.nodes[node.Name].alive, time.Now())
 		}
 		changed = changed || before != r.nodes[node.Name]
 	}
