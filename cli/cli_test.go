@@ -245,7 +245,7 @@ func TestHelpAndVersion(t *testing.T) {
 	for line, want := range map[string]string{
 		"--help":        "join",
 		"join --help":   "--cluster-cidr",
-		"version":       "shoal dev (version 0.3, Kubernetes ",
+		"version":       "shoal dev (version 0.4, Kubernetes ",
 		"status --help": "--output",
 	} {
 		out, err := invoke(t, Parts{}, strings.Fields(line)...)

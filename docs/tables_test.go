@@ -135,7 +135,7 @@ func TestReadmeHasTheFiguresOfBenchmarks(t *testing.T) {
 
 // TestReleasesAreNamed: the pages name the version that the program says, and its commits stand in one place.
 func TestReleasesAreNamed(t *testing.T) {
-	commit := regexp.MustCompile(`\b(2b76a7d|b140048|432668ba)\b`)
+	commit := regexp.MustCompile(`\b(2b76a7d|b140048|432668ba|1d529af4)\b`)
 	for _, p := range doctest.Pages(t, repository) {
 		text, err := fs.ReadFile(repository, p.File)
 		if err != nil {

@@ -346,7 +346,7 @@ func (u *upgrade) guestJoins(t *testing.T) {
 
 	old, err := u.AddGuest()
 	must(t, err)
-	old.Binary = lastReleasedPeer(t)
+	old.Binary = peerOf(t, release02)
 	trusted, err := u.Token(t.Context(), false)
 	must(t, err)
 	for _, token := range []string{trusted, token} {

@@ -13,12 +13,13 @@ import (
 const (
 	release        = "2b76a7d6b3c57a5f56cb04df43aaa061b7f9f96f" // 0.1; its peers accept no binary from other peers
 	interimRelease = "b140048f6add73264e46eb79f94ccc421ebb14aa" // between 0.1 and 0.2
-	lastRelease    = "432668badb06a485f43900ff0ec2ac81950fa89f" // 0.2
+	release02      = "432668badb06a485f43900ff0ec2ac81950fa89f" // 0.2
 	release03      = "1d529af4aa66d1c76971160708bd1c71b08eb3e2" // 0.3
+	lastRelease    = release03
 )
 
 // releases are the commits for each value of -build-releases.
-var releases = map[string][]string{"last": {lastRelease}, "all": {release, interimRelease, lastRelease}}
+var releases = map[string][]string{"last": {lastRelease}, "all": {release, interimRelease, release02, lastRelease}}
 
 var buildReleases = flag.String("build-releases", "", "build the last or all released peers before the first test, instead of when a test needs one")
 

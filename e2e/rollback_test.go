@@ -13,12 +13,12 @@ import (
 	"shoal/internal/polling"
 )
 
-// TestRollbackRunsNoContainerTwice goes from the last release to this version and back. The release cannot see the containers of a shared
+// TestRollbackRunsNoContainerTwice goes from 0.2 to this version and back. That release cannot see the containers of a shared
 // shim and starts them again, so the shim must have stopped them. Containers that the release has started keep running.
 func TestRollbackRunsNoContainerTwice(t *testing.T) {
 	t.Parallel()
 	const namespace = "default"
-	c := openClusterOf(t, lab.Config{Peers: 1, Binary: lastReleasedPeer(t)}, faults.Config{})
+	c := openClusterOf(t, lab.Config{Peers: 1, Binary: peerOf(t, release02)}, faults.Config{})
 	peer := c.Peers[0]
 	restartAs := func(binary string) {
 		t.Helper()
@@ -39,7 +39,7 @@ func TestRollbackRunsNoContainerTwice(t *testing.T) {
 	old, oldProcesses := start("old")
 	restartAs(tools.peer)
 	young, youngProcesses := start("young")
-	restartAs(lastReleasedPeer(t))
+	restartAs(peerOf(t, release02))
 	polling.Until(t, often, soon, "the release has restarted the younger container", func(context.Context) error {
 		if now := processesOfPod(t, string(young.UID)); len(now) != 1 || slices.Equal(now, youngProcesses) {
 			return fmt.Errorf("processes %v, before %v", now, youngProcesses)

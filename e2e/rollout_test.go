@@ -31,13 +31,7 @@ func (u *upgrade) roll(t *testing.T) {
 		}))
 	}
 
-	driver := u.Peers[0]
-	out, err := driver.Command(t.Context(), "upgrade", filepath.Join(filepath.Dir(tools.peer), "e2e"))
-	if err == nil {
-		t.Fatalf("a broken program was taken:\n%s", out)
-	}
-	wants(t, err.Error(), "peer-2 did not become healthy with version broken", "version "+testedVersion+" runs again", "no further host was upgraded")
-	awaitStatus(t, driver, "the former version runs everywhere", versions(testedVersion))
+	u.rollBroken(t, testedVersion)
 
 	ns := u.namespace(t, "rolled")
 	u.apply(t, ns, replicatedClaim("writer", "replicated", "16Mi", "")+strings.Replace(holder("writer", "tolerations: [{operator: Exists}]"),
@@ -45,17 +39,10 @@ func (u *upgrade) roll(t *testing.T) {
 		`command: [sh, -ec, "while true; do echo line >>/data/file; sync /data/file; sleep 0.05; done"], volumeMounts:`, 1))
 	writer := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)})
 	u.volumeIs(t, ns+"/writer", "Healthy")
-	_, err = driver.Command(t.Context(), "upgrade", filepath.Join(filepath.Dir(tools.peer), "e2e"))
+	_, err := u.Peers[0].Command(t.Context(), "upgrade", filepath.Join(filepath.Dir(tools.peer), "e2e"))
 	wants(t, fmt.Sprint(err), "it is too old", "copy of a volume", "nothing was changed")
 
-	newer := newerPeer(t)
-	out, err = driver.Command(t.Context(), "upgrade", newer)
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	t.Log(out)
-	wants(t, out, "All 3 hosts run the new binary")
-	awaitStatus(t, driver, "the newer version runs everywhere", versions(newerVersion))
+	u.rollOut(t, newerPeer(t), newerVersion)
 	for _, user := range users {
 		user.end(t, "while programs were replaced")
 	}
@@ -68,6 +55,27 @@ func (u *upgrade) roll(t *testing.T) {
 	if after := identities([]corev1.Pod{*u.podIs(t, ns, "writer", "ready", ready)}); after != writer {
 		t.Errorf("a write to a replicated volume has failed: its container was\n%s\nand is\n%s", writer, after)
 	}
+}
+
+// rollBroken tries to upgrade a cluster that runs a version to a binary that does not start.
+func (u *upgrade) rollBroken(t *testing.T, running string) {
+	out, err := u.Peers[0].Command(t.Context(), "upgrade", filepath.Join(filepath.Dir(tools.peer), "e2e"))
+	if err == nil {
+		t.Fatalf("a broken binary was accepted:\n%s", out)
+	}
+	wants(t, err.Error(), "peer-2 did not become healthy with version broken", "version "+running+" runs again", "no further host was upgraded")
+	awaitStatus(t, u.Peers[0], "the former version runs everywhere", versions(running))
+}
+
+// rollOut upgrades all peers with one command.
+func (u *upgrade) rollOut(t *testing.T, binary, version string) {
+	out, err := u.Peers[0].Command(t.Context(), "upgrade", binary)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	t.Log(out)
+	wants(t, out, "All 3 hosts run the new binary")
+	awaitStatus(t, u.Peers[0], "the newer version runs everywhere", versions(version))
 }
 
 var newerVersion = strings.Replace(testedVersion, "under", "after", 1)

@@ -45,11 +45,30 @@ func TestUpgrade(t *testing.T) {
 	u.takeSteps(t, steps)
 }
 
-// TestUpgradeOfTheLastRelease is shorter: it checks the cluster once, when all peers are upgraded. The clients' guarantees are the same.
-func TestUpgradeOfTheLastRelease(t *testing.T) { upgradeFrom(t, lastRelease) }
+// TestUpgradeOfTheLastRelease upgrades the whole cluster with one command of the release, as the changelog prescribes: first to a build that does
+// not start, then to this one. The clients' guarantees are those of TestUpgrade.
+func TestUpgradeOfTheLastRelease(t *testing.T) {
+	c := openClusterOf(t, lab.Config{Peers: 3, Binary: lastReleasedPeer(t)}, faults.Config{})
+	awaitShards(t, c.Peers[0], 3, 0)
+	u := &upgrade{cluster: c, whole: t, recording: recordDir(t), backup: filepath.Join(c.Dir, "backup")}
+	u.takeSteps(t, []step{
+		{"the release has work to do", u.deploy},
+		{"a broken build is rolled back", func(t *testing.T) { u.rollBroken(t, lastRelease[:7]) }},
+		{"all hosts are upgraded", func(t *testing.T) {
+			u.use(t)
+			u.rollOut(t, tools.peer, testedVersion)
+			u.unnoticed(t, len(c.Peers))
+		}},
+		{"nobody has noticed", u.end},
+		{"the release's backup is restored", u.restore},
+	})
+}
+
+func TestUpgradeOfRelease02(t *testing.T) { upgradeFrom(t, release02) }
 
 func TestUpgradeOfTheInterimRelease(t *testing.T) { upgradeFrom(t, interimRelease) }
 
+// upgradeFrom is shorter than TestUpgrade: it checks the cluster once, when all peers are upgraded.
 func upgradeFrom(t *testing.T, commit string) {
 	c := openClusterOf(t, lab.Config{Peers: 3, Binary: peerOf(t, commit)}, faults.Config{})
 	awaitShards(t, c.Peers[0], 3, 0)
@@ -67,7 +86,7 @@ func upgradeFrom(t *testing.T, commit string) {
 		}},
 		{"nobody has noticed", u.end},
 	}
-	if commit == lastRelease {
+	if commit == release02 {
 		steps = append(steps, step{"a guest joins", u.guestJoins})
 	}
 	u.takeSteps(t, append(steps, step{"the release's backup is restored", u.restore}))
@@ -112,8 +131,13 @@ func (u *upgrade) through(n int, request func(peer int) error) error {
 	return nil
 }
 
-// begin makes the workloads, saves the cluster and lets the users begin.
 func (u *upgrade) begin(t *testing.T) {
+	u.deploy(t)
+	u.use(t)
+}
+
+// deploy creates the workloads, and backs up the cluster.
+func (u *upgrade) deploy(t *testing.T) {
 	for n := range u.Peers {
 		u.clients = append(u.clients, u.clientWithin(t, n, requestTimeout))
 	}
@@ -141,6 +165,11 @@ func (u *upgrade) begin(t *testing.T) {
 	if _, err := u.Peers[2].Command(t.Context(), "backup", u.backup); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// use starts the clients that must notice nothing.
+func (u *upgrade) use(t *testing.T) {
+	near := u.serviceIP(t, upgraded, "near")
 	u.count(t)
 	for n, peer := range u.Peers {
 		u.watchers = append(u.watchers, u.watchCounters(t, n))

@@ -37,10 +37,19 @@ func TestVolumeBackups(t *testing.T) {
 	})
 }
 
-// TestVolumesOfTheLastRelease opens and restores what the last release wrote: plain and encrypted volumes, and their backup chains.
 func TestVolumesOfTheLastRelease(t *testing.T) {
 	t.Parallel()
-	b := enableBackups(t, openClusterOf(t, lab.Config{Peers: 2, Binary: lastReleasedPeer(t)}, faults.Config{}))
+	openVolumesOf(t, lastRelease)
+}
+
+func TestVolumesOfRelease02(t *testing.T) {
+	t.Parallel()
+	openVolumesOf(t, release02)
+}
+
+// openVolumesOf opens and restores what a release wrote: plain and encrypted volumes, and their backup chains.
+func openVolumesOf(t *testing.T, commit string) {
+	b := enableBackups(t, openClusterOf(t, lab.Config{Peers: 2, Binary: peerOf(t, commit)}, faults.Config{}))
 	const ns = "old"
 	claims, pods := []string{"plain", "vault"}, holder("plain", "")+holder("vault", "")
 	b.kubectl(t, "create", "namespace", ns)
@@ -63,7 +72,7 @@ func TestVolumesOfTheLastRelease(t *testing.T) {
 	for n, peer := range b.Peers {
 		peer.Binary = tools.peer
 		_, err := peer.Command(t.Context(), "upgrade", "--here")
-		if must(t, err); n == 0 {
+		if must(t, err); n == 0 && commit == release02 {
 			polling.Until(t, often, soon, "a passphrase change waits for the upgrade of peer-2", func(ctx context.Context) error {
 				_, err := peer.Command(ctx, "volume", "passphrase", ns+"/vault", "--passphrase-file", b.key)
 				if err == nil || !strings.Contains(err.Error(), "peer-2 runs version 0.2") {

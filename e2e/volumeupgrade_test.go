@@ -16,7 +16,7 @@ import (
 func TestVolumeServersOfTwoVersions(t *testing.T) {
 	t.Parallel()
 	const claim = "default/data"
-	c := openClusterOf(t, lab.Config{Peers: 3, Binary: lastReleasedPeer(t)}, faults.Config{})
+	c := openClusterOf(t, lab.Config{Peers: 3, Binary: peerOf(t, release02)}, faults.Config{})
 	awaitShards(t, c.Peers[0], 3, 0)
 	c.apply(t, "default", replicatedClaim("data", "replicated", "64Mi", "")+holder("data", ""))
 	write := func() {
