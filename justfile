@@ -30,6 +30,10 @@ test: setup shim lint
 test-all: setup shim lint
     bash hack/test.sh --all
 
+# one end-to-end test, never from Go's cache: `just e2e TestThreePeers` (root)
+e2e NAME: setup
+    go test -vet=off -count=1 -timeout 1h -v -run '{{NAME}}' ./e2e
+
 # whole clusters under failure, simulated from seeds, fixed and fresh ones; minutes
 sim *ARGS:
     bash hack/sim.sh {{ARGS}}
@@ -126,7 +130,7 @@ arm64: setup
 
 # the binaries that run beside the peer (shim and OCI runtime; container daemon; Helm; gateway), compressed for embedding
 shim: setup
-    bash hack/shim.sh
+    bash -c '. hack/flags.sh && phase binaries bash hack/shim.sh'
 
 # the Debian packages that building and testing need, only if missing
 setup:

@@ -7,3 +7,15 @@
 export GOFLAGS="-trimpath -buildvcs=false -gcflags=all=-dwarf=false"
 # Without cgo the peer is static and a quarter smaller.
 export CGO_ENABLED=${CGO_ENABLED:-0}
+# peer-shim and peer-runc need cgo, and are linked statically.
+cgo_tags="seccomp static_build no_systemd osusergo netgo"
+
+# with_memory COMMAND... runs compilers or the linter, and lets their heaps grow before they collect garbage. Tests run with Go's defaults.
+with_memory() { GOGC=400 GOMEMLIMIT=8GiB "$@"; }
+
+# phase NAME COMMAND... runs a command, and prints its wall and CPU time.
+phase() {
+    local TIMEFORMAT="phase $1: %0lR wall, %0lU user, %0lS system"
+    shift
+    time "$@"
+}

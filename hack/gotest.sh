@@ -14,9 +14,10 @@ begin() {
 all_packages() { go list ./... | grep -vE '/cli/peer-(shim|runc)'; }
 
 # compile ARGS... compiles packages and their tests, so that no compiler competes with a test that depends on time.
-compile() { go list -export -test "$@" >/dev/null; }
+compile() { with_memory go list -export -test "$@" >/dev/null; }
 
 # go_test LABEL ARGS... runs `go test`. Arguments that begin with shoal/ are the packages that must report a result.
+# No result comes from Go's cache, which does not see the binaries that a test builds.
 # Nothing is vetted here: the linter runs all of vet's analyzers.
 go_test() {
     local run=$logs/$1
@@ -24,7 +25,7 @@ go_test() {
     printf '%s\n' "$@" | grep '^shoal/' | sort -u >"$run.packages"
     {
         local code=0
-        go test -vet=off -timeout 85m -v "$@" 2>&1 || code=$?
+        go test -vet=off -count=1 -timeout 85m -v "$@" 2>&1 || code=$?
         echo "$code" >"$run.status"
     } | tee "$run.log" | { grep --line-buffered -aE '^(FAIL|ok|panic:)|^--- (FAIL|SKIP)' || true; }
 }
@@ -67,7 +68,8 @@ verdict() {
         sed -n 1,40p <<<"$problems"
         echo "$name: FAILED; the full log is $log"
     else
-        echo "$name: the slowest tests:"
+        echo "$name: the slowest packages and tests:"
+        { grep -aE '^ok\s' "$log" || true; } | sort -k 3 -rn | sed -n 1,8p
         { grep -aoE '^--- PASS: [^ ]+ \([0-9.]+s\)' "$log" || true; } | sort -t "(" -k 2 -rn | sed -n 1,12p
         rm -rf "$logs"
     fi

@@ -27,7 +27,7 @@ needs=(
     openssh-client buildah redis-tools  # peer setup and peer up
 )
 echo "test: needs these Debian packages, and installs those that are missing: ${needs[*]}"
-bash hack/setup.sh "${needs[@]}"
+phase packages bash hack/setup.sh "${needs[@]}"
 
 warn_of_disk() {
     read -r free size < <(df --output=avail,size "${TMPDIR:-/tmp}" | tail -n 1)
@@ -39,10 +39,9 @@ warn_of_disk
 
 echo "test: compiling the tests and the binaries that they start"
 packages=$(all_packages)
-compile $packages
+phase compile compile $packages
 if $all; then compile -tags deliberatebugs shoal/sim/fleet; fi
-bash hack/test-tools.sh "$@"
-echo "test: compiled after $((SECONDS / 60)) min"
+phase tools with_memory bash hack/test-tools.sh "$@"
 
 begin test
 trap 'kill -- "-$(jobs -p)" 2>/dev/null || true' EXIT
@@ -52,14 +51,14 @@ simulations=$(grep -E '^shoal/(sim|placement)' <<<"$packages")
 set -m # a process group of their own, which ends with this script
 (
     renice -n 10 -p $BASHPID >/dev/null
-    go_test simulations $simulations
-    if $all; then go_test planted-bugs -tags deliberatebugs shoal/sim/fleet -run TestDeliberateBugs; fi
+    phase simulations go_test simulations $simulations
+    if $all; then phase planted-bugs go_test planted-bugs -tags deliberatebugs shoal/sim/fleet -run TestDeliberateBugs; fi
 ) &
 set +m
 # The other tests depend on real time. Whole clusters take all cores, and go prints the results of a single package as they come.
-go_test e2e shoal/e2e "${skip[@]}"
+phase e2e go_test e2e shoal/e2e "${skip[@]}"
 # The other packages wait more than they compute. The longest come first.
 longest="shoal/consensus shoal/runtime/containerd shoal/peer/api shoal/e2e/robustness shoal/cli"
-go_test main -p "$(($(nproc) + 1))" $longest $(grep -vE '^shoal/(sim|placement|e2e$)' <<<"$packages")
+phase others go_test main -p "$(($(nproc) + 1))" $longest $(grep -vE '^shoal/(sim|placement|e2e$)' <<<"$packages")
 wait $!
 verdict || { warn_of_disk; exit 1; }

@@ -14,7 +14,7 @@ if [ ! -x "$tool" ]; then
 fi
 if [ ! -x "$tool" ]; then
     echo "building $name $version (once, some minutes)" >&2
-    CGO_ENABLED=0 GOBIN="$PWD/.tools/new-$name" go install "$package@$version" 9>&-
+    CGO_ENABLED=0 GOBIN="$PWD/.tools/new-$name" with_memory go install "$package@$version" 9>&-
     mv ".tools/new-$name/$name" "$tool"
     rmdir ".tools/new-$name"
 fi
