@@ -154,11 +154,12 @@ func (b *builder) basics() error {
 	b.generic.EnableProfiling = b.config.Profiling
 	b.generic.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
 		api = mountGroup(diagnose.Group, &b.server.answers, overTime{
-			now: b.aggregation.before(b.stores.long.Before(api)), stored: api, past: b.config.Past, clock: b.config.Host.Now, may: b.server.May,
+			now:    b.aggregation.before(limitYAML(b.stores.long.Before(api))),
+			stored: api, past: b.config.Past, clock: b.config.Host.Now, may: b.server.May,
 		})
 		api = beforeAdmin(&b.server.admin, b.server.guests.Before(api))
 		api = mountGroup(releaseapi.Group, &b.server.releases, api)
-		return deepStacks{genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c)}
+		return deepStacks{access.RecordTokens(genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c))}
 	}
 	b.server.fairness = newFairness(b.informers, b.client.FlowcontrolV1())
 	b.generic.FlowControl = b.server.fairness

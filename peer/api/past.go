@@ -5,17 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
 	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 
 	"shoal/consensus/store"
+	"shoal/internal/guest"
 	"shoal/internal/moment"
 	"shoal/peer/api/loopback"
 	"shoal/peer/api/storage"
@@ -85,6 +88,9 @@ const dirsManager = "shoal-folder"
 
 func (o overTime) servePast(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
 	switch {
+	case isNode(r.Context()):
+		return apierrors.NewForbidden(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}, info.Name,
+			errors.New("nodes and guests cannot read the history"))
 	case info.Verb != "get" && info.Verb != "list" || info.Subresource != "" && info.Subresource != "status" && info.Subresource != "scale":
 		return apierrors.NewBadRequest("the history is read-only: only get and list are supported")
 	case o.past == nil || info.Resource == "leases":
@@ -116,6 +122,13 @@ func (o overTime) servePast(w http.ResponseWriter, r *http.Request, info *reques
 		return noPast(info)
 	}
 	return nil
+}
+
+// isNode reports whether a request's user is a node or a guest. A node may read an object because a pod that is bound to the node uses the
+// object now. That says nothing about earlier objects of the same name.
+func isNode(ctx context.Context) bool {
+	who, known := request.UserFrom(ctx)
+	return known && (slices.Contains(who.GetGroups(), user.NodesGroup) || slices.Contains(who.GetGroups(), guest.Group))
 }
 
 // authorizePast requires the cluster-wide permission for a time before the request's namespace was created: the name was then another namespace's.

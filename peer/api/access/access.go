@@ -37,6 +37,7 @@ type Control struct {
 	config       Config
 	certificates *certificates
 	revoked      *revokedUsers
+	open         *openRequests
 	accounts     *AccountIssuer
 	sessions     sessions
 	issuers      *issuers
@@ -67,7 +68,7 @@ func New(ctx context.Context, config Config) *Control {
 	byCertificate := x509request.NewDynamic(config.ClientCA.VerifyOptions, x509request.CommonNameUserConversion)
 	c := &Control{
 		config: config, accounts: config.Accounts, issuers: newIssuers(ctx, config.Server, config.Audiences),
-		webhook:  &tokenWebhook{audiences: config.Audiences},
+		webhook: &tokenWebhook{audiences: config.Audiences}, open: newOpenRequests(ctx),
 		problems: map[settingObject]string{}, certificates: newCertificates(group.NewAuthenticatedGroupAdder(byCertificate)),
 	}
 	// who is asked over the network comes last, and hears only of tokens that are not known here
@@ -115,6 +116,7 @@ func (c *Control) Follow(ctx context.Context, client kubernetes.Interface) {
 	for object, set := range c.objects() {
 		go object.follow(ctx, client, func(data map[string]string) {
 			err := set(data)
+			c.open.closeRevoked()
 			c.note(object, err)
 			if err != nil {
 				c.config.Logger.Error("a cluster setting is invalid; the previous value stays in effect", "object",
@@ -166,20 +168,21 @@ func (c *Control) Audit(name string) (apiaudit.Backend, apiaudit.PolicyRuleEvalu
 // AccountKey signs service accounts' tokens.
 func (c *Control) AccountKey() crypto.Signer { return c.accounts.signs() }
 
-// SetKeys takes other keys into use. A client that came in by a key that is none any more has to come in anew.
+// SetKeys replaces the keys, and closes the long-running requests whose credentials depend on a key that is gone.
 func (c *Control) SetKeys(next keys.Set) error {
 	if err := c.accounts.setKeys(next); err != nil {
 		return err
 	}
 	c.certificates.forget()
 	c.sessions.setKeys(next)
-	c.revoked.endUnknown(c.config.ClientCA)
+	c.open.closeRevoked()
 	return nil
 }
 
-// Before puts before the handler what only who may come in knows to answer, and ends long requests of users whose certificates are taken back.
+// Before wraps the handler of authorized requests. It serves the discovery document of the service account issuer, and closes long-running
+// requests when their access ends. The filter chain around it must be wrapped with RecordTokens.
 func (c *Control) Before(isLong request.LongRunningRequestCheck, next http.Handler) http.Handler {
-	return c.revoked.endLong(isLong, c.accounts.before(next))
+	return c.trackLongRunning(isLong, true, c.accounts.before(next))
 }
 
 // follow calls changed with what the object holds, nil if there is none, and again whenever that changes, one call at a time. It returns when ctx
@@ -242,7 +245,7 @@ func texts(data map[string][]byte) map[string]string {
 // AuthenticateRequest implements authenticator.Request. It adds to the answer why a user was not recognised: upstream's says "Unauthorized" and no
 // more. That comes as a warning, which kubectl prints.
 func (c *Control) AuthenticateRequest(req *http.Request) (*authenticator.Response, bool, error) {
-	response, ok, err := c.revoked.AuthenticateRequest(req)
+	response, ok, err := authenticateAndRecord(c.revoked, req)
 	if err != nil && !errors.Is(err, context.Canceled) {
 		warning.AddWarning(req.Context(), "", strings.Join(strings.Fields(err.Error()), " "))
 	}

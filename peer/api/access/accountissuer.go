@@ -45,7 +45,8 @@ type AccountIssuer struct {
 
 // accountIssuers is one state of the setting.
 type accountIssuers struct {
-	name     string // of the issuer that signs
+	name     string   // of the issuer that signs
+	trusted  []string // beside Issuer
 	signer   serviceaccount.TokenGenerator
 	request  authenticator.Request                 // nil: Issuer alone is believed
 	document serviceaccount.OpenIDMetadataProvider // nil: that of Issuer
@@ -137,7 +138,7 @@ func (i *AccountIssuer) issuers(data map[string]string, key crypto.Signer) (*acc
 		return nil, err
 	}
 	tokens := serviceaccount.JWTTokenAuthenticator(issuers, i.Keys, authenticator.Audiences{Issuer}, serviceaccount.NewValidator(i.Objects))
-	return &accountIssuers{name: issuers[0], signer: signer, document: document, request: byToken(tokens)}, nil
+	return &accountIssuers{name: issuers[0], trusted: issuers, signer: signer, document: document, request: byToken(tokens)}, nil
 }
 
 // before answers who asks for the issuer's discovery document.

@@ -138,6 +138,16 @@ func (i *issuers) names() []string {
 	return names
 }
 
+// find returns the trusted issuer with a URL, or nil.
+func (i *issuers) find(url string) *issuer {
+	for _, one := range i.current.Load().all {
+		if one.settings.Issuer.URL == url {
+			return one
+		}
+	}
+	return nil
+}
+
 // endOthers ends the issuers that are not in the other set too.
 func (s *issuerSet) endOthers(other *issuerSet) {
 	for _, one := range s.all {

@@ -13,17 +13,17 @@ import (
 )
 
 // GuardKubelet lets those requests to a node's kubelet API through that their users may make: they are authenticated as at the API, by certificate or
-// token, and need the rights to nodes/proxy, or to the part that they ask for. As there, requests are in the audit log, and what is under way ends
-// when the user's certificate is taken back.
+// token, and need the rights to nodes/proxy, or to the part that they ask for. As there, requests are in the audit log, and open requests are closed
+// when their credential is revoked or expires.
 // https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/
 func (c *Control) GuardKubelet(node string, kubelet http.Handler) http.Handler {
 	always := func(*http.Request, *request.RequestInfo) bool { return true }
-	known := filters.WithAudit(c.revoked.endLong(always, c.authorizeKubelet(node, kubelet)), c.audit.sink, c.audit.policy, isKubeletSession)
+	known := filters.WithAudit(c.trackLongRunning(always, false, c.authorizeKubelet(node, kubelet)), c.audit.sink, c.audit.policy, isKubeletSession)
 	unknown := filters.WithFailedAuthenticationAudit(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "Unauthorized", http.StatusUnauthorized)
 	}), c.audit.sink, c.audit.policy)
 	return filters.WithAuditInit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx := authenticator.WithAudiences(r.Context(), c.config.Audiences)
+		ctx := authenticator.WithAudiences(withUsedToken(r.Context()), c.config.Audiences)
 		ctx = request.WithRequestInfo(ctx, &request.RequestInfo{
 			IsResourceRequest: true, Path: r.URL.Path, Verb: kubeletVerbs[r.Method], APIVersion: "v1", Resource: "nodes",
 			Subresource: kubeletParts(r.URL.Path)[0], Name: node,

@@ -27,8 +27,10 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	apitest.Main(m, func(c *api.Config) { c.Access = hidingTokens{} },
-		func(c *apitest.Cluster, a kubernetes.Interface) { shared, admin = c, a })
+	apitest.Main(m, func(c *api.Config) {
+		c.Access = hidingTokens{}
+		c.Nodes = newStreamingNodes()
+	}, func(c *apitest.Cluster, a kubernetes.Interface) { shared, admin = c, a })
 }
 
 // hidingTokens is a cluster all of whose peers can check a join token of which a hash alone is stored.

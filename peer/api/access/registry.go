@@ -30,7 +30,8 @@ func (c *Control) Registry() Registry { return Registry{c} }
 // can send. The user name is ignored. Anonymous requests go to unknown.
 func (a Registry) Authenticate(w http.ResponseWriter, r *http.Request, verb, namespace, name string, known http.Handler, unknown func(error)) {
 	c := a.control
-	ctx := request.WithRequestInfo(authenticator.WithAudiences(r.Context(), c.config.Audiences), &request.RequestInfo{
+	ctx := authenticator.WithAudiences(withUsedToken(r.Context()), c.config.Audiences)
+	ctx = request.WithRequestInfo(ctx, &request.RequestInfo{
 		IsResourceRequest: true, Path: r.URL.Path, Verb: verb, APIGroup: imageapi.Group, APIVersion: imageapi.Version, Resource: imageapi.Images,
 		Namespace: namespace, Name: name,
 	})
@@ -46,7 +47,7 @@ func (a Registry) Authenticate(w http.ResponseWriter, r *http.Request, verb, nam
 	filters.WithAuditInit(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		response, ok, err := c.AuthenticateRequest(r)
 		if err == nil && ok && response.User.GetName() != user.Anonymous {
-			filters.WithAudit(c.revoked.endLong(always, known), c.audit.sink, c.audit.policy, nil).
+			filters.WithAudit(c.trackLongRunning(always, false, known), c.audit.sink, c.audit.policy, nil).
 				ServeHTTP(w, r.WithContext(request.WithUser(r.Context(), response.User)))
 			return
 		}

@@ -1,7 +1,6 @@
 package access
 
 import (
-	"context"
 	"crypto/x509"
 	"maps"
 	"net/http"
@@ -11,9 +10,7 @@ import (
 	"time"
 
 	"k8s.io/apiserver/pkg/authentication/authenticator"
-	"k8s.io/apiserver/pkg/endpoints/request"
 
-	"shoal/peer/api/keys"
 	"shoal/peer/pki"
 )
 
@@ -25,26 +22,17 @@ const (
 	revocationsTimeout = 10 * time.Second
 )
 
-// revokedUsers refuses client certificates that were taken back, before anything else looks at a request.
+// revokedUsers refuses revoked client certificates, before any other authenticator sees a request.
 type revokedUsers struct {
 	next  authenticator.Request
 	told  Cluster // of each change
 	list  atomic.Pointer[pki.Revocations]
 	first chan struct{} // closed once the list is known, or will not be waited for any more
 	once  sync.Once
-
-	mu   sync.Mutex
-	long map[*longRequest]bool
-}
-
-// longRequest is a watch, a followed log or a session that is under way.
-type longRequest struct {
-	leaf *x509.Certificate
-	end  context.CancelFunc
 }
 
 func newRevokedUsers(next authenticator.Request, told Cluster) *revokedUsers {
-	r := &revokedUsers{next: next, told: told, first: make(chan struct{}), long: map[*longRequest]bool{}}
+	r := &revokedUsers{next: next, told: told, first: make(chan struct{})}
 	r.list.Store(&pki.Revocations{})
 	return r
 }
@@ -62,7 +50,6 @@ func (r *revokedUsers) set(data map[string]string) error {
 	if maps.EqualFunc(list, *before, time.Time.Equal) {
 		return nil
 	}
-	r.endRefused()
 	r.told.Revoked()
 	return nil
 }
@@ -77,35 +64,12 @@ func (r *revokedUsers) refuse(leaf *x509.Certificate) error {
 	return r.list.Load().Refuse(leaf)
 }
 
-// endRefused ends the long-running requests whose certificates are refused by now.
-func (r *revokedUsers) endRefused() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for one := range r.long {
-		if r.refuse(one.leaf) != nil {
-			one.end()
-		}
-	}
-}
-
-// EndRefused ends the watches and sessions of peers that Cluster.RefusePeer refuses by now.
-func (c *Control) EndRefused() { c.revoked.endRefused() }
+// EndRefused closes the long-running requests of the peers that Cluster.RefusePeer refuses by now.
+func (c *Control) EndRefused() { c.open.closeRevoked() }
 
 // RevokedSince returns an error if a user's certificates were revoked after a time at which the user was authenticated.
 func (c *Control) RevokedSince(user string, authenticated time.Time) error {
 	return c.revoked.list.Load().RefuseSigned(user, authenticated)
-}
-
-// endUnknown ends long requests whose certificates are of a CA that counts no more.
-func (r *revokedUsers) endUnknown(ca *keys.CA) {
-	options, _ := ca.VerifyOptions()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for one := range r.long {
-		if _, err := one.leaf.Verify(options); err != nil {
-			one.end()
-		}
-	}
 }
 
 // AuthenticateRequest implements authenticator.Request.
@@ -139,31 +103,4 @@ func personal(req *http.Request) *x509.Certificate {
 		return nil
 	}
 	return req.TLS.PeerCertificates[0]
-}
-
-// endLong ends long requests when the certificate is taken back that they came with.
-func (r *revokedUsers) endLong(isLong request.LongRunningRequestCheck, next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		leaf := revocable(req)
-		info, ok := request.RequestInfoFrom(req.Context())
-		if leaf == nil || !ok || !isLong(req, info) {
-			next.ServeHTTP(w, req)
-			return
-		}
-		ctx, end := context.WithCancel(req.Context())
-		defer end()
-		one := &longRequest{leaf, end}
-		r.mu.Lock()
-		r.long[one] = true
-		r.mu.Unlock()
-		defer func() {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			delete(r.long, one)
-		}()
-		if r.refuse(leaf) != nil { // since it was authenticated
-			end()
-		}
-		next.ServeHTTP(w, req.WithContext(ctx))
-	})
 }

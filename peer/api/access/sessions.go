@@ -46,17 +46,25 @@ func (s *sessions) sign(text string) string {
 	return base64.RawURLEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// AuthenticateToken implements authenticator.Token. Tokens of other kinds are no error.
-func (s *sessions) AuthenticateToken(ctx context.Context, token string) (*authenticator.Response, bool, error) {
-	rest, ours := strings.CutPrefix(token, sessionPrefix)
-	if !ours {
-		return nil, false, nil
-	}
-	text, signature, _ := strings.Cut(rest, ".")
+// verify checks a token's signature, and returns its session.
+func (s *sessions) verify(token string) (pki.Session, error) {
+	text, signature, _ := strings.Cut(strings.TrimPrefix(token, sessionPrefix), ".")
 	var session pki.Session
 	content, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || !hmac.Equal([]byte(signature), []byte(s.sign(text))) || json.Unmarshal(content, &session) != nil {
-		return nil, false, errors.New("this session belongs to another cluster, or to keys that have been rotated")
+		return pki.Session{}, errors.New("this session belongs to another cluster, or to keys that have been rotated")
+	}
+	return session, nil
+}
+
+// AuthenticateToken implements authenticator.Token. Tokens of other kinds are no error.
+func (s *sessions) AuthenticateToken(ctx context.Context, token string) (*authenticator.Response, bool, error) {
+	if !strings.HasPrefix(token, sessionPrefix) {
+		return nil, false, nil
+	}
+	session, err := s.verify(token)
+	if err != nil {
+		return nil, false, err
 	}
 	if time.Now().After(session.Ends) {
 		return nil, false, fmt.Errorf("this session expired at %s", session.Ends.UTC().Format(time.RFC3339))

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"sync/atomic"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 	tokencache "k8s.io/apiserver/pkg/authentication/token/cache"
@@ -28,6 +30,9 @@ const (
 	// webhookTrust is how long a webhook's answer about a token holds, kube-apiserver's default.
 	webhookTrust = 2 * time.Minute
 )
+
+// errWebhookUnavailable tells an outage of the webhook from its refusal of a token.
+var errWebhookUnavailable = errors.New("unavailable")
 
 // tokenWebhook asks a webhook whose a token is that is not known here.
 type tokenWebhook struct {
@@ -63,7 +68,11 @@ func (w *tokenWebhook) set(data map[string]string) error {
 		ctx, cancel := context.WithTimeout(ctx, webhookTimeout)
 		defer cancel()
 		response, ok, err := remote.AuthenticateToken(ctx, token)
-		if err != nil {
+		var status apierrors.APIStatus
+		switch {
+		case errors.As(err, new(net.Error)) || errors.As(err, &status):
+			err = fmt.Errorf("webhook for tokens: %w: %w", errWebhookUnavailable, err)
+		case err != nil:
 			err = fmt.Errorf("webhook for tokens: %w", err)
 		}
 		return response, ok, err

@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/internal/textfile"
+	"shoal/internal/yamllimit"
 )
 
 // largestManifest is what the API takes in one request.
@@ -34,6 +35,9 @@ func readManifests(r io.Reader) (objects []map[string]any, err error) {
 		return nil, fmt.Errorf("the text %w", err)
 	}
 	if err := textfile.CheckYAML(text); err != nil {
+		return nil, err
+	}
+	if err := yamllimit.Check([]byte(text), largestManifest); err != nil {
 		return nil, err
 	}
 	documents := utilyaml.NewYAMLReader(bufio.NewReader(strings.NewReader(text)))

@@ -1,0 +1,170 @@
+package permissions
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"shoal/mesh/membership"
+	"shoal/peer/api"
+	"shoal/peer/api/apitest"
+	"shoal/peer/api/storage"
+	"shoal/peer/diagnose"
+	"shoal/peer/health/alerts"
+	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/console"
+	"shoal/peer/ops/release"
+	"shoal/peer/registry"
+	"shoal/peer/registry/blobs"
+	"shoal/peer/registry/catalog"
+	"shoal/peer/registry/replicas"
+	"shoal/peer/state/history"
+	"shoal/peer/state/records"
+	"shoal/runtime/stats"
+)
+
+// The tests run the real API server, store, history, console, release service and registry. Only what reports about hosts is a stand-in.
+var (
+	cluster *apitest.Cluster
+	admin   kubernetes.Interface
+	past    *history.Reader
+)
+
+func TestMain(m *testing.M) {
+	apitest.Main(m, func(config *api.Config) {
+		archive := &history.Archive{Dir: config.AuditLog + ".history", Replicas: config.Host, Room: freeSpace, Log: config.Logger}
+		archive.SetLimits(history.Limits{Age: time.Hour, Bytes: 1 << 30})
+		past = &history.Reader{Host: config.Host, Archive: archive, Members: hosts{}}
+		config.Past = past
+		config.Nodes = hosts{}
+	}, func(c *apitest.Cluster, client kubernetes.Interface) {
+		cluster = c
+		admin = client
+		past.Archive.Keep()
+	})
+}
+
+func freeSpace() (uint64, uint64, error) { return 1 << 30, 1 << 30, nil }
+
+// hosts is a cluster without running nodes.
+type hosts struct{}
+
+func (hosts) Alive() []string                                         { return nil }
+func (hosts) Leases() []coordinationv1.Lease                          { return nil }
+func (hosts) Usage(context.Context, []string) map[string]stats.Use    { return nil }
+func (hosts) Stale() *diagnose.Stale                                  { return nil }
+func (hosts) Observe() diagnose.Observed                              { return diagnose.Observed{} }
+func (hosts) Quorum() []alerts.Condition                              { return nil }
+func (hosts) Silences(context.Context) []alerts.Silence               { return nil }
+func (hosts) PageHost(context.Context) (string, error)                { return "", nil }
+func (hosts) OIDCSettings(context.Context) (map[string][]byte, error) { return nil, nil }
+func (hosts) Status(context.Context) (*adminapi.Status, error)        { return &adminapi.Status{}, nil }
+func (hosts) Diagnose(context.Context) (*adminapi.Status, error)      { return &adminapi.Status{}, nil }
+func (hosts) List(context.Context) ([]adminapi.Setting, error)        { return nil, nil }
+func (hosts) Set(context.Context, string, string, func(string)) error { return nil }
+
+func (hosts) Day(context.Context, string, []string) (stats.Curve, error) { return stats.Curve{}, nil }
+
+func (hosts) DialKubelet(context.Context, string) (net.Conn, error) {
+	return nil, errors.New("no node runs")
+}
+
+// kubeletPort is the path prefix that stands for the kubelet's port.
+const kubeletPort = "/kubelet-port"
+
+// serve mounts the handlers as package peer does, and returns their URL.
+func serve(t *testing.T) string {
+	server, log := cluster.Server, slog.Default()
+	ui := console.New(t.Context(), console.Config{
+		Name: "here", Host: cluster.Host, Records: records.New(cluster.Host, time.Now), Past: past, Rights: server, Access: server.Access(),
+		Cluster: hosts{}, Nodes: hosts{}, Unseal: server.Unseal, Log: log,
+		Admin: console.Admin{
+			Settings:     hosts{}.List,
+			Backups:      func(context.Context) (*adminapi.BackupStatus, error) { return nil, nil },
+			Keys:         func(context.Context) ([]adminapi.Key, error) { return nil, nil },
+			Certificates: func() []adminapi.Certificate { return nil },
+		},
+	})
+	server.ServeAnswers(ui)
+	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}}, api.IsAdministrator))
+	server.ServeReleases(must(release.New(release.Config{
+		API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log,
+	}))(t))
+
+	images := must(catalog.New(catalog.Reader{Host: cluster.Host, Directory: storage.NewDirectory(cluster.Host)}, server.Loopback()))(t)
+	members := registry.Hosts{Members: func() []membership.Member {
+		return []membership.Member{{PeerID: "a", Status: membership.Alive, Tags: membership.Tags{Registry: true}}}
+	}}
+	stored := &replicas.Set{Self: "a", Store: must(blobs.Open(t.TempDir(), freeSpace, time.Now))(t), Hosts: members}
+	distribution := registry.New(registry.Config{Catalog: images, Access: server.Access().Registry(), Replicas: stored, Hosts: members, Log: log})
+
+	mux := http.NewServeMux()
+	mux.Handle("/", distribution.Before(ui.Before(server.Handler())))
+	mux.Handle(kubeletPort+"/", http.StripPrefix(kubeletPort, server.GuardKubelet("here", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))))
+	port := httptest.NewUnstartedServer(mux)
+	port.TLS = &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: cluster.Identity.CAPool()}
+	port.EnableHTTP2 = true
+	port.StartTLS()
+	t.Cleanup(port.Close)
+	return port.URL
+}
+
+// send returns the status and the body of a response.
+func send(t *testing.T, as *rest.Config, method, url, body string) (int, string) {
+	t.Helper()
+	request := must(http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body)))(t)
+	response := must(must(rest.HTTPClientFor(as))(t).Do(request))(t)
+	defer response.Body.Close()
+	return response.StatusCode, string(must(io.ReadAll(response.Body))(t))
+}
+
+func awaitStatus(t *testing.T, as *rest.Config, url string, want int) {
+	t.Helper()
+	apitest.Eventually(t, func() error {
+		if status, body := send(t, as, http.MethodGet, url, ""); status != want {
+			return fmt.Errorf("%s: %d, want %d: %s", url, status, want, body)
+		}
+		return nil
+	})
+}
+
+// createNamespace opts the namespace in to guests.
+func createNamespace(t *testing.T, name string) {
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"shoal.io/guests": "true"}}}
+	must(admin.CoreV1().Namespaces().Create(t.Context(), namespace, metav1.CreateOptions{}))(t)
+	cluster.Account(t, name)
+}
+
+// createApp creates the ConfigMap and the pod "db", which both contain the text.
+func createApp(t *testing.T, namespace, node, text string) {
+	meta := metav1.ObjectMeta{Name: "db", Labels: map[string]string{"text": text}}
+	must(admin.CoreV1().ConfigMaps(namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: meta}, metav1.CreateOptions{}))(t)
+	config := &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "db"}}
+	must(admin.CoreV1().Pods(namespace).Create(t.Context(), &corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{
+		NodeName: node, Containers: []corev1.Container{{Name: "db", Image: text, EnvFrom: []corev1.EnvFromSource{{ConfigMapRef: config}}}},
+	}}, metav1.CreateOptions{}))(t)
+}
+
+// pointInTime returns a value of the parameter at that lies after all writes so far, and before all later ones.
+func pointInTime() string {
+	time.Sleep(20 * time.Millisecond)
+	defer time.Sleep(20 * time.Millisecond)
+	return time.Now().UTC().Format(time.RFC3339Nano)
+}
+
+func must[T any](value T, err error) func(testing.TB) T { return apitest.Must(value, err) }
