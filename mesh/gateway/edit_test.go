@@ -30,14 +30,14 @@ func TestReplacedPrefixes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := newRoute(&table.Match{Path: table.Path{Kind: table.Prefix, Value: c[1]}}, nil)
+		r := newPatterns().newRoute(&table.Match{Path: table.Path{Kind: table.Prefix, Value: c[1]}}, nil)
 		u.Path, u.RawPath = editPath(&table.PathEdit{Prefix: &c[2]}, r, u)
 		if got := u.EscapedPath(); got != c[3] {
 			t.Errorf("%s, prefix %s → %q: %s, want %s", c[0], c[1], c[2], got, c[3])
 		}
 	}
 	template := "/new/$2"
-	r := newRoute(&table.Match{Path: table.Path{Kind: table.Regexp, Value: "/old(/|$)(.*)"}}, nil)
+	r := newPatterns().newRoute(&table.Match{Path: table.Path{Kind: table.Regexp, Value: "/old(/|$)(.*)"}}, nil)
 	if got, _ := editPath(&table.PathEdit{Template: &template}, r, &url.URL{Path: "/old/a/b"}); got != "/new/a/b" {
 		t.Errorf("by template: %s", got)
 	}
@@ -64,7 +64,7 @@ func TestLocations(t *testing.T) {
 		if c.encrypted {
 			scheme, q.TLS = "https", &tls.ConnectionState{}
 		}
-		if got := location(&c.to, newRoute(&table.Match{}, nil), q, scheme, c.port); got != c.want {
+		if got := location(&c.to, newPatterns().newRoute(&table.Match{}, nil), q, scheme, c.port); got != c.want {
 			t.Errorf("%+v: %s, want %s", c.to, got, c.want)
 		}
 	}

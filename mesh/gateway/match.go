@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 
+	"shoal/internal/saferegexp"
 	"shoal/mesh/gateway/table"
 )
 
@@ -45,8 +46,9 @@ func (v *value) fits(text string) bool {
 }
 
 // newRoute expects a match that passed table's checks.
-func newRoute(m *table.Match, rule *rule) *route {
+func (p *patterns) newRoute(m *table.Match, rule *rule) *route {
 	r := &route{kind: m.Path.Kind, path: m.Path.Value, method: m.Method, rule: rule, protected: rule != nil && rule.access != nil}
+	var mode saferegexp.Mode
 	switch m.Path.Kind {
 	case table.Prefix:
 		r.path = strings.TrimSuffix(r.path, "/")
@@ -54,39 +56,35 @@ func newRoute(m *table.Match, rule *rule) *route {
 			r.kind = table.AnyPath
 		}
 	case table.Regexp:
-		r.pattern = whole(m.Path.Value)
+		mode = saferegexp.Whole
+		fallthrough
 	case table.Search:
-		r.pattern = regexp.MustCompile(m.Path.Value)
+		r.pattern = p.compile(m.Path.Value, mode)
 	}
-	r.literal = len(m.Path.LiteralPrefix())
+	r.literal = p.literalLength(m.Path)
 	if r.protected {
 		r.folded = &route{kind: r.kind, path: strings.ToLower(r.path)}
 		if r.kind == table.Exact && r.path != "/" {
 			r.folded.path = strings.TrimSuffix(r.folded.path, "/")
 		}
 		if r.pattern != nil {
-			r.folded.pattern = regexp.MustCompile("(?is)" + r.pattern.String())
+			r.folded.pattern = p.compile(m.Path.Value, mode|saferegexp.Loose)
 		}
 	}
 	for _, header := range m.Headers {
-		r.headers = append(r.headers, newValue(textproto.CanonicalMIMEHeaderKey(header.Name), &header))
+		r.headers = append(r.headers, p.newValue(textproto.CanonicalMIMEHeaderKey(header.Name), &header))
 	}
 	for _, parameter := range m.Query {
-		r.query = append(r.query, newValue(parameter.Name, &parameter))
+		r.query = append(r.query, p.newValue(parameter.Name, &parameter))
 	}
 	return r
 }
 
-func newValue(name string, v *table.Value) value {
+func (p *patterns) newValue(name string, v *table.Value) value {
 	if v.Regexp {
-		return value{name: name, pattern: whole(v.Value)}
+		return value{name: name, pattern: p.compile(v.Value, saferegexp.Whole)}
 	}
 	return value{name: name, want: v.Value}
-}
-
-// whole makes an expression fit only all of a text.
-func whole(expression string) *regexp.Regexp {
-	return regexp.MustCompile(`^(?:` + expression + `)$`)
 }
 
 // find returns the first route that the request fits, or nil.

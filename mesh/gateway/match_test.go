@@ -41,7 +41,7 @@ func TestMatches(t *testing.T) {
 		{table.Match{Headers: []table.Value{{Name: "absent", Value: ".*", Regexp: true}}}, nil, []string{"/"}},
 		{table.Match{Method: "POST"}, nil, []string{"/"}},
 	} {
-		routes := []*route{newRoute(&c.match, nil)}
+		routes := []*route{newPatterns().newRoute(&c.match, nil)}
 		for i, target := range append(slices.Clone(c.yes), c.nope...) {
 			if found := find(routes, newRequest("GET", target)) != nil; found != (i < len(c.yes)) {
 				t.Errorf("%+v fits %s: %v", c.match, target, found)
@@ -88,7 +88,7 @@ func FuzzRoutes(f *testing.F) {
 			if slices.Contains(strings.Split(list, ","), "-") {
 				r.Hostnames = nil
 			}
-			routes, compiled = append(routes, r), append(compiled, newRoute(&r.Match, nil))
+			routes, compiled = append(routes, r), append(compiled, newPatterns().newRoute(&r.Match, nil))
 		}
 		want := -1
 		for i, r := range routes {
@@ -104,4 +104,12 @@ func FuzzRoutes(f *testing.F) {
 			t.Errorf("routes %+v: %s%s goes to %d, want %d", routes, host, target, got, want)
 		}
 	})
+}
+
+// The expression is valid alone, but its open quotation would swallow the anchors that are put around it.
+func TestRouteWithAnOpenQuotation(t *testing.T) {
+	r := newPatterns().newRoute(&table.Match{Path: table.Path{Kind: table.Regexp, Value: `/\Qa.b`}}, nil)
+	if !r.fitsPath("/a.b") || r.fitsPath("/axb") || r.fitsPath("/a.b/c") {
+		t.Errorf("the route's expression is %s", r.pattern)
+	}
 }

@@ -106,12 +106,14 @@ type maker struct {
 	backends   map[string]*backend
 	certs      map[string]*tls.Certificate
 	identities map[tenantHost][]string
+	patterns   *patterns
 }
 
 // ready expects a sound table.
 func (g *Gateway) ready(t *table.Table, last *plane) *plane {
 	m := &maker{table: t, last: last, gateway: g, backends: map[string]*backend{}, certs: map[string]*tls.Certificate{}}
 	m.identities = findIdentities(t)
+	m.patterns = newPatterns()
 	m.made = &plane{
 		revision: t.Revision, sites: map[string]*site{}, endpoints: map[string]*endpoint{},
 		encrypted: map[[32]byte]*http.Transport{}, challenges: map[string][]table.Challenge{},

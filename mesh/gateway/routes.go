@@ -45,7 +45,7 @@ func (m *maker) routes(l *table.Listener) names[[]*route] {
 		if rules[from.Rule] == nil {
 			rules[from.Rule] = m.rule(l.Name, from.Rule)
 		}
-		r, key := newRoute(&from.Match, rules[from.Rule]), tenantHostOf(l, from)
+		r, key := m.patterns.newRoute(&from.Match, rules[from.Rule]), tenantHostOf(l, from)
 		r.namespace, r.hosts, r.age, r.httpsOnly, r.identity = key.namespace, key.hosts, from.Age, from.HTTPSOnly, m.identities[key]
 		if r.rule.nginxHeaders {
 			r.identity = append(slices.Clip(r.identity), "X-Scheme", "X-Forwarded-Scheme")

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/saferegexp"
 	"shoal/internal/spelling"
 	"shoal/peer/health/alerts"
 )
@@ -76,8 +76,8 @@ func (r route) matches(path string) bool {
 		return path == r.path
 	}
 	if strings.ContainsAny(r.path, "(*[+$") { // ingress-nginx's use-regex, or the Gateway API's RegularExpression
-		matched, _ := regexp.MatchString("^(?:"+r.path+")", path) // an invalid expression matches nothing
-		return matched
+		fromStart := "^(?:" + r.path + ")"
+		return saferegexp.Check(fromStart) == nil && saferegexp.MustCompile(fromStart, 0).MatchString(path) // an invalid one matches nothing
 	}
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(r.path, "/")+"/")
 }

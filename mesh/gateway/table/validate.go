@@ -8,10 +8,11 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"shoal/internal/saferegexp"
 )
 
 // ErrVersion means that the table is of a newer version than this program reads.
@@ -34,7 +35,7 @@ func (t *Table) Sound(check func(*Certificate) error) (*Table, []error, error) {
 	if t.Version > Version {
 		return nil, nil, fmt.Errorf("%w: %d, this binary reads %d", ErrVersion, t.Version, Version)
 	}
-	c := &checker{table: t}
+	c := &checker{table: t, expressions: map[string]error{}}
 	if t.Version < 1 {
 		c.failf("version", "%d is invalid; the current version is %d", t.Version, Version)
 	}
@@ -104,6 +105,8 @@ func (c *checker) listeners() []Listener {
 type checker struct {
 	table *Table
 	errs  []error
+	// expressions has the result for each regular expression, which many hosts and listeners may repeat.
+	expressions map[string]error
 }
 
 func (c *checker) failf(where, format string, args ...any) {
@@ -333,7 +336,12 @@ func (c *checker) hostname(where, name string) {
 }
 
 func (c *checker) regexp(where, text string) {
-	if _, err := regexp.Compile(text); err != nil {
+	err, checked := c.expressions[text]
+	if !checked {
+		err = saferegexp.Check(text)
+		c.expressions[text] = err
+	}
+	if err != nil {
 		c.failf(where, "%w", err)
 	}
 }

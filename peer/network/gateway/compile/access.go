@@ -30,6 +30,13 @@ func (i *ingressCompiler) accessPolicy() {
 			why = append(why, err.Error())
 		}
 	}
+	paths := 1
+	for _, rule := range i.ingress.Spec.Rules {
+		paths += len(pathsOf(&rule)) + 1 // with the default backend
+	}
+	if err := i.budgetOf(i.ingress.Namespace).policy(paths, g, i.headed, i.CORS, i.Redirect, i.Session, i.Rewrite, i.Prefix, i.Host); err != nil {
+		why = append(why, err.Error())
+	}
 	if len(why) > 0 {
 		i.problem("PageClosed", "all paths return 503, because their access control is invalid or unsupported: %s", strings.Join(why, "; "))
 		i.Closed, i.access = why, &table.AccessPolicy{Closed: true}

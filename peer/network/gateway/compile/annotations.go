@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -29,7 +30,8 @@ func (c *compiler) readAnnotations() {
 	c.annotations = map[*networkingv1.Ingress]*annotated{}
 	c.searched, c.aliases = map[namespaceHost]bool{}, map[namespaceHost][]string{}
 	serves := OfClass(c.IngressClasses, c.Adopted)
-	for _, o := range sorted(c.Ingresses) {
+	ingresses, paths := sorted(c.Ingresses), map[namespaceHost]int{}
+	for _, o := range ingresses {
 		if !serves(o) {
 			continue
 		}
@@ -47,7 +49,7 @@ func (c *compiler) readAnnotations() {
 		for _, rule := range o.Spec.Rules {
 			key := namespaceHost{o.Namespace, strings.ToLower(rule.Host)}
 			c.ruled[key.host] = true
-			c.aliases[key] = append(c.aliases[key], w.Aliases...)
+			paths[key] += len(pathsOf(&rule)) + 1 // with the default backend
 			for _, path := range pathsOf(&rule) {
 				if w.Regexp || w.rewrites(path.Path) {
 					c.searched[key] = true
@@ -55,6 +57,30 @@ func (c *compiler) readAnnotations() {
 			}
 		}
 	}
+	for _, o := range ingresses {
+		if w := c.annotations[o]; w != nil && w.Canary == nil && len(w.Aliases) > 0 {
+			c.addAliases(o, w, paths)
+		}
+	}
+}
+
+// addAliases gives the hosts of an Ingress its aliases, or ignores all of them. paths has the number of paths of each host.
+func (c *compiler) addAliases(o *networkingv1.Ingress, w *annotated, paths map[namespaceHost]int) {
+	added, routes := map[namespaceHost][]string{}, 0
+	for _, rule := range o.Spec.Rules {
+		key := namespaceHost{o.Namespace, strings.ToLower(rule.Host)}
+		if _, done := added[key]; done || routes > maxAliasRoutes {
+			continue
+		}
+		// Several Ingresses of a host often repeat its aliases.
+		added[key] = unique(slices.Concat(c.aliases[key], w.Aliases))
+		routes += (len(added[key]) - len(c.aliases[key])) * paths[key]
+	}
+	if err := c.budgetOf(o.Namespace).aliases(routes); err != nil {
+		w.Ignored = append(w.Ignored, err.Error())
+		return
+	}
+	maps.Copy(c.aliases, added)
 }
 
 func (w *annotated) rewrites(path string) bool { return w.Rewrite != "" && w.Rewrite != path }

@@ -113,7 +113,7 @@ type Problem struct{ Reason, Message string }
 // Compile makes the table.
 func Compile(c Cluster) Result {
 	r := &compiler{Cluster: c, ports: map[front]*port{}, targets: map[target]*targeted{}, secured: map[string]bool{},
-		ruled: map[string]bool{}, claimants: map[claimant]owner{}, result: Result{
+		ruled: map[string]bool{}, claimants: map[claimant]owner{}, budgets: map[string]*budget{}, result: Result{
 			Ingresses: map[types.NamespacedName]Outcome{}, GatewayClasses: map[string][]metav1.Condition{},
 			Gateways: map[types.NamespacedName]gatewayv1.GatewayStatus{}, ListenerSets: map[types.NamespacedName]gatewayv1.ListenerSetStatus{},
 			Routes:   map[RouteKey][]gatewayv1.RouteParentStatus{},
@@ -147,6 +147,8 @@ type compiler struct {
 	// searched are the hosts whose paths are regular expressions, and aliases their other names. Both reach no further than one namespace.
 	searched map[namespaceHost]bool
 	aliases  map[namespaceHost][]string
+	// budgets are by namespace.
+	budgets map[string]*budget
 	// secured are the hosts that have a certificate.
 	secured map[string]bool
 	tenants map[hostKey]tenants

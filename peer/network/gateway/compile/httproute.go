@@ -2,7 +2,6 @@ package compile
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -47,16 +46,17 @@ func (r *routeCompiler) http(rules []gatewayv1.HTTPRouteRule) []entry {
 				entries = append(entries, entry{match: match, rule: r.ruleName(n), age: r.age})
 			} else if rule.Access != nil { // dropping the match would leave its requests to an open rule
 				r.table.Rules[r.ruleName(n)+"/closed"] = table.Rule{Access: &table.AccessPolicy{Closed: true}}
-				entries = append(entries, entry{match: table.Match{Path: validPath(match.Path)}, rule: r.ruleName(n) + "/closed", age: r.age})
+				path := r.budgetOf(r.GetNamespace()).validPath(match.Path)
+				entries = append(entries, entry{match: table.Match{Path: path}, rule: r.ruleName(n) + "/closed", age: r.age})
 			}
 		}
 	}
 	return entries
 }
 
-// validPath replaces an invalid regular expression by the literal text that it begins with.
-func validPath(path table.Path) table.Path {
-	if _, err := regexp.Compile(path.Value); err == nil || path.Kind != table.Regexp && path.Kind != table.Search {
+// validPath replaces a regular expression that cannot be served by the literal text that it begins with.
+func (b *budget) validPath(path table.Path) table.Path {
+	if path.Kind != table.Regexp && path.Kind != table.Search || b.expression(path.Value) == nil {
 		return path
 	}
 	text := strings.TrimPrefix(strings.TrimPrefix(path.Value, "(?i)"), "^")
@@ -109,7 +109,7 @@ func (r *routeCompiler) httpMatch(from *gatewayv1.HTTPRouteMatch) (table.Match, 
 // expressions checks what is a regular expression.
 func (r *routeCompiler) expressions(match table.Match) bool {
 	check := func(text string) bool {
-		_, err := regexp.Compile(text)
+		err := r.budgetOf(r.GetNamespace()).expression(text)
 		if err != nil {
 			r.partial("%s", err)
 		}

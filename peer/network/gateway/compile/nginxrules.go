@@ -26,10 +26,11 @@ func (l *lead) alike(path *networkingv1.HTTPIngressPath) bool {
 		return true
 	}
 	l.match.Path = table.Path{Kind: table.Search, Value: "(?i)^" + l.text}
-	_, err := regexp.Compile(l.match.Path.Value)
+	budget := l.by.budgetOf(l.by.ingress.Namespace)
+	err := budget.expression(l.match.Path.Value)
 	if err != nil {
-		l.match.Path = validPath(l.match.Path)
-		l.by.problem("PageClosed", "%s%s returns 503 for every path that begins with %s: unsupported regular expression: %s",
+		l.match.Path = budget.validPath(l.match.Path)
+		l.by.problem("PageClosed", "%s%.200s returns 503 for every path that begins with %.200s: unsupported regular expression: %s",
 			l.host, l.text, l.match.Path.Value, err)
 		if l.by.access == nil { // a protected path keeps its place, or a shorter open one would get its requests
 			l.text = l.match.Path.Value
@@ -43,7 +44,7 @@ func (c *compiler) aliasesOf(namespace, host string) []string {
 	if host == "" {
 		return nil
 	}
-	return slices.DeleteFunc(unique(c.aliases[namespaceHost{namespace, host}]), func(alias string) bool { return !c.free(namespace, alias) })
+	return slices.DeleteFunc(slices.Clone(c.aliases[namespaceHost{namespace, host}]), func(alias string) bool { return !c.free(namespace, alias) })
 }
 
 // free reports whether no Ingress or route serves a host and no other namespace names it.
@@ -210,7 +211,12 @@ func (i *ingressCompiler) split(l *lead, main table.Rule, canary string) {
 	case c.Value != "":
 		only("canary-header", canary, table.Value{Name: c.Header, Value: c.Value})
 	case c.Pattern != "":
-		only("canary-header", canary, table.Value{Name: c.Header, Value: `(?s:.*)(?:` + c.Pattern + `)(?s:.*)`, Regexp: true})
+		anywhere := `(?s:.*)(?:` + c.Pattern + `)(?s:.*)`
+		if err := i.budgetOf(i.ingress.Namespace).expression(anywhere); err != nil {
+			i.problem("AnnotationIgnored", "canary-by-header-pattern: %s", err)
+			break
+		}
+		only("canary-header", canary, table.Value{Name: c.Header, Value: anywhere, Regexp: true})
 	default:
 		only("canary-header", canary, table.Value{Name: c.Header, Value: "always"})
 		only("main-header", own, table.Value{Name: c.Header, Value: "never"})

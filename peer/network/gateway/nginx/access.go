@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 
+	"shoal/internal/saferegexp"
 	"shoal/mesh/gateway/table"
 )
 
@@ -164,7 +164,7 @@ func (r *reader) unsupportedAccess() {
 }
 
 func expression(text string) (string, error) {
-	if _, err := regexp.Compile(text); err != nil {
+	if err := saferegexp.Check(text); err != nil {
 		return "", fmt.Errorf("is not a supported regular expression: %w", err)
 	}
 	return text, nil

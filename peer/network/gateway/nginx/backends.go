@@ -32,7 +32,7 @@ func (r *reader) cors() {
 		for part := range strings.SplitSeq(origins, ",") {
 			if part = strings.TrimSpace(part); origin.MatchString(part) {
 				c.Origins = append(c.Origins, part)
-			} else if part != "" {
+			} else if part != "" && len(r.Ignored) < maxIgnored {
 				r.ignore("cors-allow-origin: %q is not scheme://host", part)
 			}
 		}

@@ -118,8 +118,19 @@ type reader struct {
 	values map[string]string
 }
 
+const (
+	// maxOthers is more than all annotations that ingress-nginx ever had. Each unknown one is compared with all known ones.
+	maxOthers = 200
+	// maxIgnored bounds the events of one Ingress.
+	maxIgnored = 50
+)
+
 // rest reports the annotations that no parser has taken.
 func (r *reader) rest() {
+	if len(r.values) > maxOthers { // any of them could be a misspelled restriction
+		r.close("more than %d annotations are unknown or unsupported", maxOthers)
+		return
+	}
 	var unsupported, removed, snippets []string
 	for _, name := range slices.Sorted(maps.Keys(r.values)) {
 		value := r.values[name]
@@ -154,5 +165,7 @@ func (r *reader) close(format string, args ...any) {
 }
 
 func (r *reader) ignore(format string, args ...any) {
-	r.Ignored = append(r.Ignored, fmt.Sprintf(format, args...))
+	if len(r.Ignored) < maxIgnored {
+		r.Ignored = append(r.Ignored, fmt.Sprintf(format, args...))
+	}
 }

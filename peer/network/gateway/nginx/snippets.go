@@ -26,39 +26,53 @@ func restrictingDirective(annotation, snippet string) string {
 	if strings.Contains(snippet, "_by_lua") && strings.Contains(snippet, "ngx.exit") {
 		return "ngx.exit"
 	}
-	all, balanced := statements(snippet)
-	if !balanced { // the rest of the snippet would hide in the string
-		all, _ = statements(strings.NewReplacer(`"`, "", "'", "").Replace(snippet))
-	}
-	for _, words := range all {
-		if found := restricting.FindStringSubmatch(strings.Join(words, " ")); found != nil {
-			return found[1]
+	directive := ""
+	inspect := func(words []string) {
+		if directive == "" && len(words) > 0 {
+			if found := restricting.FindStringSubmatch(strings.Join(words, " ")); found != nil {
+				directive = found[1]
+			}
 		}
 	}
-	return ""
+	if balanced := statements(snippet, inspect); !balanced { // the rest of the snippet would hide in the string
+		directive = ""
+		statements(strings.NewReplacer(`"`, "", "'", "").Replace(snippet), inspect)
+	}
+	return directive
 }
 
-// statements splits nginx configuration into the words of its statements, without quotes and comments. balanced is false if a quote is left open.
-func statements(text string) (all [][]string, balanced bool) {
-	var words []string
+// statements splits nginx configuration into statements, without quotes and comments, and passes the first two words of each to visit. It
+// returns false if a quote is left open.
+func statements(text string, visit func(words []string)) (balanced bool) {
+	words := make([]string, 0, 2)
+	add := func(word string) {
+		if len(words) < cap(words) {
+			words = append(words, word)
+		}
+	}
 	for text = strings.TrimSpace(text); text != ""; text = strings.TrimSpace(text) {
 		switch text[0] {
 		case '#':
 			_, text, _ = strings.Cut(text, "\n")
 		case ';', '{', '}':
-			all, words, text = append(all, words), nil, text[1:]
+			visit(words)
+			words = words[:0]
+			text = text[1:]
 		case '"', '\'':
 			end := endOfWord(text[1:], text[:1]) + 1
 			if end == len(text) {
-				return append(all, words), false
+				return false
 			}
-			words, text = append(words, text[1:end]), text[end+1:]
+			add(text[1:end])
+			text = text[end+1:]
 		default:
 			end := endOfWord(text, " \t\r\n;{")
-			words, text = append(words, text[:end]), text[end:]
+			add(text[:end])
+			text = text[end:]
 		}
 	}
-	return append(all, words), true
+	visit(words)
+	return true
 }
 
 // endOfWord is the index of the first unescaped delimiter, or the length of the text. The brace of ${variable} is not a delimiter.

@@ -118,10 +118,20 @@ func oneOf(words ...string) func(string) (string, error) {
 	}
 }
 
+const (
+	// maxValue bounds a value that is not a list.
+	maxValue = 4096
+	// maxNames bounds a list of headers or methods.
+	maxNames = 1000
+)
+
 // made accepts what consists of certain characters only.
 func made(of string) func(string) (string, error) {
 	expression := regexp.MustCompile(`^[` + of + `]+$`)
 	return func(text string) (string, error) {
+		if len(text) > maxValue {
+			return "", fmt.Errorf("has more than %d characters", maxValue)
+		}
 		if !expression.MatchString(text) {
 			return "", errors.New("has characters that ingress-nginx rejects here")
 		}
@@ -134,16 +144,20 @@ var (
 	words    = made(`-.\w~:/ `)
 	object   = made(`-.a-z0-9/`)
 	template = made(`-.\w~/:$`)
+	listItem = made(`-\w*`)
 )
 
 // list reads header names and the like with commas between them.
 func list(text string) ([]string, error) {
+	if strings.Count(text, ",") >= maxNames {
+		return nil, fmt.Errorf("has more than %d entries", maxNames)
+	}
 	var all []string
 	for part := range strings.SplitSeq(text, ",") {
 		if part = strings.TrimSpace(part); part == "" {
 			continue
 		}
-		if _, err := made(`-\w*`)(part); err != nil {
+		if _, err := listItem(part); err != nil {
 			return nil, fmt.Errorf("has %q, which is not a valid name", part)
 		}
 		all = append(all, part)

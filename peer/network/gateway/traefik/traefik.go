@@ -94,6 +94,9 @@ func restrictsAccess(name string) bool {
 		spelling.Nearest(name, []string{"router.middlewares", "router.entrypoints", "router.tls.options"}) != ""
 }
 
+// maxNamed bounds the entry points that a message names.
+const maxNamed = 10
+
 // entryPoints reads their names. A custom entry point is often a port that only a VPN reaches, so its Ingresses must not move to a public port.
 func (s *Settings) entryPoints(list string) {
 	var plain, secure bool
@@ -106,7 +109,9 @@ func (s *Settings) entryPoints(list string) {
 		case "websecure", "https":
 			secure = true
 		default:
-			custom = append(custom, name)
+			if len(custom) < maxNamed {
+				custom = append(custom, name)
+			}
 		}
 	}
 	s.HTTPOnly, s.HTTPSOnly = plain && !secure, secure && !plain
