@@ -52,8 +52,8 @@ var objectName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 // Dependencies reads [After].
 func Dependencies(annotations map[string]string) ([]Dependency, error) {
 	var dependencies []Dependency
-	var errs []error
-	for _, entry := range list(annotations[After]) {
+	entries, errs := list(annotations, After)
+	for _, entry := range entries {
 		parts := strings.Split(entry, ":")
 		kind, name, _ := strings.Cut(parts[0], "/")
 		d := Dependency{Kind: strings.ToLower(kind), Name: name}

@@ -25,9 +25,18 @@ const (
 	User = "shoal.io/user"
 )
 
-// list splits a value at commas and white space.
-func list(value string) []string {
-	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r <= ' ' })
+// maxEntries bounds the entries of a list.
+const maxEntries = 1000
+
+// list splits an annotation at commas and white space. It returns the first entries, and an error if there are more.
+func list(annotations map[string]string, key string) (entries []string, errs []error) {
+	for entry := range strings.FieldsFuncSeq(annotations[key], func(r rune) bool { return r == ',' || r <= ' ' }) {
+		if len(entries) == maxEntries {
+			return entries, []error{fmt.Errorf("%s has more than %d entries", key, maxEntries)}
+		}
+		entries = append(entries, entry)
+	}
+	return entries, nil
 }
 
 // HasAllPorts reads [AllPorts].
@@ -51,8 +60,8 @@ var dnsName = regexp.MustCompile(`^[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*$`)
 // ExtraNames reads [Names]. The names are in lower case, without duplicates.
 func ExtraNames(annotations map[string]string) ([]string, error) {
 	var names []string
-	var errs []error
-	for _, entry := range list(annotations[Names]) {
+	entries, errs := list(annotations, Names)
+	for _, entry := range entries {
 		switch name := strings.ToLower(entry); {
 		case len(name) > maxNameLength || !dnsName.MatchString(name):
 			errs = append(errs, fmt.Errorf("%s: %q is not a DNS name of at most %d letters, digits, '-', '_' and '.'", Names, entry, maxNameLength))
@@ -67,19 +76,21 @@ func ExtraNames(annotations map[string]string) ([]string, error) {
 }
 
 // SeededVolumes reads [Seed].
-func SeededVolumes(annotations map[string]string) []string { return list(annotations[Seed]) }
+func SeededVolumes(annotations map[string]string) ([]string, error) {
+	entries, errs := list(annotations, Seed)
+	return entries, errors.Join(errs...)
+}
 
 var userAndGroup = regexp.MustCompile(`^[^:=]+(:[^:=]+)?$`)
 
 // Users reads [User]: "USER[:GROUP]" by container name. The key "" stands for the pod's other regular containers.
 func Users(annotations map[string]string) (map[string]string, error) {
-	value, set := annotations[User]
-	if !set {
+	if _, set := annotations[User]; !set {
 		return nil, nil
 	}
 	users := map[string]string{}
-	var errs []error
-	for _, entry := range list(value) {
+	entries, errs := list(annotations, User)
+	for _, entry := range entries {
 		container, user, named := strings.Cut(entry, "=")
 		if !named {
 			container, user = "", entry

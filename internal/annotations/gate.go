@@ -30,7 +30,7 @@ func CheckAfter(object runtime.Object) error {
 	dependencies, err := Dependencies(w.meta.Annotations)
 	for _, d := range dependencies {
 		if d.Kind == w.kind && d.Name == w.meta.Name {
-			err = errors.Join(err, fmt.Errorf("%s: %s waits for itself", After, d))
+			return errors.Join(err, fmt.Errorf("%s: %s waits for itself", After, d))
 		}
 	}
 	return err

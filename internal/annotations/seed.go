@@ -12,7 +12,8 @@ import (
 
 // Seeds reports whether a pod asks for one of its volumes to be seeded, and the volume is of a kind that can be.
 func Seeds(pod *corev1.Pod, volume string) bool {
-	return slices.Contains(SeededVolumes(pod.Annotations), volume) && seedable(&pod.Spec, volume)
+	seeded, _ := SeededVolumes(pod.Annotations) // the API has warned
+	return slices.Contains(seeded, volume) && seedable(&pod.Spec, volume)
 }
 
 func seedable(spec *corev1.PodSpec, name string) bool {
@@ -31,11 +32,12 @@ func CheckSeed(object runtime.Object) error {
 	if set, ok := object.(*appsv1.StatefulSet); ok {
 		templates = set.Spec.VolumeClaimTemplates
 	}
-	err := w.misplaced(Seed)
-	for _, name := range SeededVolumes(w.pod.Annotations) {
+	seeded, err := SeededVolumes(w.pod.Annotations)
+	errs := []error{w.misplaced(Seed), err}
+	for _, name := range seeded {
 		if !seedable(w.spec, name) && !slices.ContainsFunc(templates, func(c corev1.PersistentVolumeClaim) bool { return c.Name == name }) {
-			err = errors.Join(err, fmt.Errorf("%s: the pod has no writable claim or emptyDir named %q", Seed, name))
+			errs = append(errs, fmt.Errorf("%s: the pod has no writable claim or emptyDir named %q", Seed, name))
 		}
 	}
-	return err
+	return errors.Join(errs...)
 }

@@ -33,10 +33,11 @@ func CheckUser(object runtime.Object) error {
 		return nil
 	}
 	users, err := Users(w.pod.Annotations)
+	errs := []error{err}
 	for _, name := range slices.Sorted(maps.Keys(users)) {
 		if name != "" && !hasContainer(w.spec.Containers, name) && !hasContainer(w.spec.InitContainers, name) {
-			err = errors.Join(err, fmt.Errorf("%s: the pod has no container %q", User, name))
+			errs = append(errs, fmt.Errorf("%s: the pod has no container %q", User, name))
 		}
 	}
-	return errors.Join(err, w.misplaced(User))
+	return errors.Join(append(errs, w.misplaced(User))...)
 }

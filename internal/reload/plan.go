@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,5 +128,5 @@ func parseRef(text string) Ref {
 // expects reports whether the workload spells out an object's name. The digests of deleted objects that only match a pattern would pile up.
 func (r Rules) expects(ref Ref) bool {
 	_, used := r.used[ref]
-	return used || slices.ContainsFunc(r.kinds[ref.Kind].named, func(re *regexp.Regexp) bool { return re.String() == anchored(ref.Name) })
+	return used || slices.Contains(r.kinds[ref.Kind].named.plain, ref.Name)
 }

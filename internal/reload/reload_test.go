@@ -164,3 +164,22 @@ func TestCheckWarnings(t *testing.T) {
 		t.Error("no warning for a kind that is not reloaded")
 	}
 }
+
+// Reloader crashed on a pattern that is not a regular expression: https://github.com/stakater/Reloader/pull/1193
+func TestRulesIgnoreOnlyTheEntriesBeyondTheirLimits(t *testing.T) {
+	for value, warning := range map[string]string{
+		"env,settings[":                              "neither a name nor a regular expression",
+		strings.Repeat(`\pL{900},`, 30) + "env":      "the expressions of a workload may have 10000 characters",
+		"(abcdefghijkl){1000},e.*":                   "the regular expression is too large",
+		"env," + strings.Repeat("name,", maxEntries): "only the first 1000 entries count",
+	} {
+		rules, err := RulesOf(workload("secret.@reload="+value, ""))
+		if err == nil || !strings.Contains(err.Error(), warning) || !rules.Follows(Ref{Secret, "env"}) {
+			t.Errorf("%.40s: follows %v, with the warning %v", value, rules.Follows(Ref{Secret, "env"}), err)
+		}
+	}
+	many := strings.Repeat("a-config-map-with-a-long.name,", 500) + strings.Repeat("app-[a-z0-9]{10},", 100)
+	if _, err := RulesOf(workload("configmap.@reload="+many, "")); err != nil {
+		t.Errorf("500 names and 100 patterns: %v", err)
+	}
+}

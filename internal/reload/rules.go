@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +19,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
+
+	"shoal/internal/saferegexp"
 )
 
 // Reloader's annotations. Those of one kind begin with the kind.
@@ -68,7 +69,7 @@ type Rules struct {
 
 type kindRules struct {
 	auto, search bool
-	named        []*regexp.Regexp
+	named        names
 	excluded     []string
 }
 
@@ -81,6 +82,7 @@ func RulesOf(workload metav1.Object) (Rules, error) {
 	}
 	r, problems := Rules{kinds: map[string]kindRules{}, used: usedBy(&template.Spec)}, map[string]bool{}
 	known := []string{auto, search, pausePeriod, "deployment." + domain + "paused-at", domain + "last-reloaded-from"}
+	budget := newPatternBudget()
 	for _, kind := range []string{ConfigMap, Secret} {
 		keys, exclude := []string{auto, search, kind + "." + auto, kind + "." + named}, kind+"s.exclude."+named
 		known = append(append(known, keys...), exclude)
@@ -88,9 +90,15 @@ func RulesOf(workload metav1.Object) (Rules, error) {
 		if !slices.ContainsFunc(keys, func(key string) bool { _, set := from[key]; return set }) {
 			from = template.Annotations
 		}
-		k := readKind(kind, from, problems)
-		k.excluded = split(workload.GetAnnotations()[exclude] + "," + from[exclude])
-		if k.auto || k.search || len(k.named) > 0 {
+		k := readKind(kind, from, budget, problems)
+		for _, list := range []string{workload.GetAnnotations()[exclude], from[exclude]} {
+			excluded, err := split(list)
+			if err != nil {
+				problems[exclude+": "+err.Error()] = true
+			}
+			k.excluded = append(k.excluded, excluded...)
+		}
+		if k.auto || k.search || !k.named.empty() {
 			r.kinds[kind] = k
 		}
 	}
@@ -98,7 +106,7 @@ func RulesOf(workload metav1.Object) (Rules, error) {
 		if pause, err := time.ParseDuration(text); err == nil && pause >= 0 {
 			r.Pause = pause
 		} else {
-			problems[fmt.Sprintf("%s: %q is not a duration such as 5m", pausePeriod, text)] = true
+			problems[fmt.Sprintf("%s: %.60q is not a duration such as 5m", pausePeriod, text)] = true
 		}
 	}
 	for _, key := range append(reloaderKeys(workload.GetAnnotations()), reloaderKeys(template.Annotations)...) {
@@ -114,31 +122,23 @@ func RulesOf(workload metav1.Object) (Rules, error) {
 	return r, errors.New(strings.Join(slices.Sorted(maps.Keys(problems)), "\n"))
 }
 
-func readKind(kind string, annotations map[string]string, problems map[string]bool) (k kindRules) {
+func readKind(kind string, annotations map[string]string, budget *saferegexp.Budget, problems map[string]bool) (k kindRules) {
 	flag := func(key string) bool {
 		text, set := annotations[key]
 		on, err := strconv.ParseBool(text)
 		if set && err != nil {
-			problems[fmt.Sprintf(`%s: unknown value %q, use "true" or "false"`, key, text)] = true
+			problems[fmt.Sprintf(`%s: unknown value %.60q, use "true" or "false"`, key, text)] = true
 		}
 		return on
 	}
 	all, typed := flag(auto), flag(kind+"."+auto)
 	k.auto, k.search = all || typed, flag(search)
-	for _, pattern := range split(annotations[kind+"."+named]) {
-		if re, err := regexp.Compile(anchored(pattern)); err == nil {
-			k.named = append(k.named, re)
-		} else {
-			problems[fmt.Sprintf("%s.%s: %q is neither a name nor a regular expression", kind, named, pattern)] = true
-		}
+	var invalid []string
+	k.named, invalid = readNames(annotations[kind+"."+named], budget)
+	for _, problem := range invalid {
+		problems[kind+"."+named+": "+problem] = true
 	}
 	return k
-}
-
-func anchored(pattern string) string { return "^(?:" + pattern + ")$" }
-
-func split(value string) []string {
-	return strings.FieldsFunc(value, func(r rune) bool { return r == ',' || r <= ' ' })
 }
 
 func reloaderKeys(annotations map[string]string) (keys []string) {
@@ -157,17 +157,13 @@ func (r Rules) Enabled() bool { return len(r.kinds) > 0 }
 func (r Rules) Follows(ref Ref) bool {
 	k := r.kinds[ref.Kind]
 	_, used := r.used[ref]
-	return !slices.Contains(k.excluded, ref.Name) && (used && (k.auto || k.search) || k.names(ref.Name))
-}
-
-func (k kindRules) names(name string) bool {
-	return slices.ContainsFunc(k.named, func(re *regexp.Regexp) bool { return re.MatchString(name) })
+	return !slices.Contains(k.excluded, ref.Name) && (used && (k.auto || k.search) || k.named.match(ref.Name))
 }
 
 // rollsFor reports whether a change of a followed object rolls the pods.
 func (r Rules) rollsFor(c Config) bool {
 	k := r.kinds[c.Kind]
-	return c.Annotations[ignore] != "true" && (k.auto || k.names(c.Name) || c.Annotations[match] == "true")
+	return c.Annotations[ignore] != "true" && (k.auto || k.named.match(c.Name) || c.Annotations[match] == "true")
 }
 
 // usedBy finds the ConfigMaps and Secrets that containers read. Pull secrets and the credentials of volume drivers are not among them.

@@ -11,6 +11,9 @@ func Nearest(got string, known []string) string {
 	got = strings.ToLower(got)
 	best, least := "", max(1, len(got)/3)
 	for _, k := range known {
+		if max(len(got)-len(k), len(k)-len(got)) > least {
+			continue
+		}
 		if d := distance(got, k); d <= least && (best == "" || d < least) {
 			best, least = k, d
 		}
@@ -23,17 +26,14 @@ func distance(a, b string) int {
 	if len(a) > longest || len(b) > longest {
 		return longest
 	}
-	rows := make([][]int, len(a)+1)
+	var rows [longest + 1][longest + 1]uint8 // on the stack: users choose how many words are compared
 	for i := range rows {
-		rows[i] = make([]int, len(b)+1)
-		rows[i][0] = i
-	}
-	for j := range rows[0] {
-		rows[0][j] = j
+		rows[i][0] = uint8(i)
+		rows[0][i] = uint8(i)
 	}
 	for i := 1; i <= len(a); i++ {
 		for j := 1; j <= len(b); j++ {
-			change := 1
+			change := uint8(1)
 			if a[i-1] == b[j-1] {
 				change = 0
 			}
@@ -43,5 +43,5 @@ func distance(a, b string) int {
 			}
 		}
 	}
-	return rows[len(a)][len(b)]
+	return int(rows[len(a)][len(b)])
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 
 	"github.com/containernetworking/cni/libcni"
 	current "github.com/containernetworking/cni/pkg/types/100"
@@ -33,6 +34,21 @@ type Link struct {
 	Addresses []netip.Addr
 }
 
+// shortQuantity excludes long numbers and exponents: resource.ParseQuantity would compute all digits of 1e-999999999.
+var shortQuantity = regexp.MustCompile(`^\+?[0-9.]{1,32}([a-zA-Z]{1,2}|[eE][-+]?[0-9]{1,2})?$`)
+
+// Bandwidth parses the value of a pod's bandwidth annotation, in bits per second. It returns 0 for an invalid one.
+func Bandwidth(text string) int64 {
+	if !shortQuantity.MatchString(text) {
+		return 0
+	}
+	rate, err := resource.ParseQuantity(text)
+	if err != nil {
+		return 0
+	}
+	return rate.Value()
+}
+
 // runtime has the arguments that containerd gives to plugins.
 func (p Pod) runtime(namespace string) *libcni.RuntimeConf {
 	r := &libcni.RuntimeConf{
@@ -45,9 +61,9 @@ func (p Pod) runtime(namespace string) *libcni.RuntimeConf {
 	}
 	bandwidth := map[string]int64{}
 	for _, way := range []string{"ingress", "egress"} {
-		if rate, err := resource.ParseQuantity(p.Annotations["kubernetes.io/"+way+"-bandwidth"]); err == nil && rate.Value() > 0 {
+		if rate := Bandwidth(p.Annotations["kubernetes.io/"+way+"-bandwidth"]); rate > 0 {
 			// In bits. A tenth of a second may come at once, and always the largest packet.
-			bandwidth[way+"Rate"], bandwidth[way+"Burst"] = rate.Value(), min(max(rate.Value()/10, 1<<20), 1<<31)
+			bandwidth[way+"Rate"], bandwidth[way+"Burst"] = rate, min(max(rate/10, 1<<20), 1<<31)
 		}
 	}
 	if len(bandwidth) > 0 {

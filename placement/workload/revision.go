@@ -106,10 +106,11 @@ func (r *rollout) annotateRevision(rs *appsv1.ReplicaSet) bool {
 	rs.Annotations[revisionAnnotation] = strconv.FormatInt(newest, 10)
 	if had {
 		history := append(strings.FieldsFunc(rs.Annotations[revisionHistoryAnnotation], isComma), text)
-		for len(strings.Join(history, ",")) > revisionHistoryLimit {
-			history = history[1:]
+		joined := strings.Join(history, ",")
+		for len(joined) > revisionHistoryLimit {
+			_, joined, _ = strings.Cut(joined, ",")
 		}
-		rs.Annotations[revisionHistoryAnnotation] = strings.Join(history, ",")
+		rs.Annotations[revisionHistoryAnnotation] = joined
 	}
 	return had
 }
