@@ -13,7 +13,7 @@ import (
 // KeepFor returns how long the replaced version of a Secret is kept; 0 is not at all.
 type KeepFor func(context.Context) time.Duration
 
-// keepReplaced returns the op that keeps the version of a Secret which a write replaces, if there is one to keep.
+// keepReplaced returns the ops that keep the version of a Secret which a write replaces, if there is one to keep.
 func (s *Storage) keepReplaced(ctx context.Context, w write) ([]store.Op, error) {
 	if s.keepFor == nil || len(w.replaced) == 0 || !strings.HasPrefix(w.key, feed.Secrets) {
 		return nil, nil
@@ -26,5 +26,9 @@ func (s *Storage) keepReplaced(ctx context.Context, w write) ([]store.Op, error)
 	if err != nil {
 		return nil, err
 	}
-	return []store.Op{kept.Secret{Key: w.key, Revision: w.expect, Sealed: sealed}.Op(time.Now().Add(keep).UnixMilli())}, nil
+	shard, err := s.shardOf(ctx, w.key)
+	if err != nil {
+		return nil, err
+	}
+	return kept.Secret{Key: w.key, Revision: w.expect, Sealed: sealed}.Keep(ctx, s.host, shard, time.Now().Add(keep).UnixMilli())
 }

@@ -22,6 +22,7 @@ var Events = map[string][]string{
 		"Evicted", "FailedKillPod", "FailedPostStartHook", "FailedPreStopHook", "ProbeWarning", "Resize", "ResizeDeferred", "ResizeError",
 		"ResizeInfeasible", "Terminated", "Unhealthy", "VolumeResizeFailed",
 	},
+	"undo":               {"KeptVolumeOverBudget"},
 	"releases":           {"ReleaseFailed", "RollbackFailed"},
 	"replicated volumes": {"VolumeDamaged", "VolumeDegraded", "VolumeLost", "VolumeModifyFailed", "VolumeUnavailable"},
 	"workloads": {

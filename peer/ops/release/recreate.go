@@ -48,7 +48,8 @@ func readVersion(kv store.KV) (version, error) {
 func (s *session) keptSecret(ctx context.Context, key string, from, to store.Revision) (store.KV, error) {
 	kv, err := s.API.KeptSecret(ctx, key)
 	if err == nil && (kv.Value == nil || kv.Mod < from || kv.Mod > to) {
-		err = refuse("its value is not kept: the setting keep-deleted was off, its time is over, or the encryption key was rotated")
+		err = refuse("its value is not kept: the setting keep-deleted was off, its time is over, newer values have displaced it, " +
+			"or the encryption key was rotated")
 	}
 	return kv, err
 }

@@ -1,7 +1,8 @@
 // Package kept defines where the previous value of a Secret is stored for `peer undo`.
 //
 // The history holds no Secret values. While the setting keep-deleted is on, the transaction that changes or deletes a Secret also writes the
-// replaced value, still encrypted, to an expiring key in the same shard. A Secret has one such key, so frequent updates do not grow the store.
+// replaced value, still encrypted, to an expiring key in the same shard. A Secret has one such key, so frequent updates do not grow the store,
+// and a namespace has a [Budget] for them.
 package kept
 
 import (
@@ -33,12 +34,6 @@ type Secret struct {
 }
 
 func keyOf(secretKey string) string { return prefix + strings.TrimPrefix(secretKey, feed.Secrets) }
-
-// Op stores the version until a time in Unix milliseconds.
-func (s Secret) Op(expires int64) store.Op {
-	value := binary.BigEndian.AppendUint64([]byte{format}, uint64(s.Revision))
-	return store.Op{Key: keyOf(s.Key), Value: append(value, s.Sealed...), Expires: expires}
-}
 
 func decode(kv store.KV) (Secret, bool) {
 	if len(kv.Value) < header || kv.Value[0] != format {
@@ -75,7 +70,7 @@ func Drop(ctx context.Context, host *consensus.Host, unwanted func(Secret) bool)
 		var ops []store.Op
 		for _, kv := range list.KVs {
 			if secret, ok := decode(kv); !ok || unwanted(secret) {
-				ops = append(ops, store.Op{Key: kv.Key, Delete: true})
+				ops = append(ops, deletion(kv.Key)...)
 			}
 		}
 		for batch := range slices.Chunk(ops, dropBatch) {

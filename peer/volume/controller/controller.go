@@ -28,6 +28,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 
 	"shoal/peer/state/records"
+	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
 )
 
@@ -104,7 +105,7 @@ func (k *Controller) notice(object any) {
 	case *corev1.PersistentVolumeClaim:
 		concerns = o.Annotations[volume.AnnStorageProvisioner] == replvol.Driver || k.Volumes.Get(o.Spec.VolumeName) != nil
 	case *corev1.PersistentVolume:
-		concerns = isOurs(o) || awaitsNode(o)
+		concerns = isOurs(o) || reclaim.Held(o)
 	case *corev1.Pod:
 		concerns = concerns && len(claimsOf(o)) > 0
 	case *storagev1.VolumeAttributesClass:
@@ -195,7 +196,7 @@ func (k *Controller) pass(ctx context.Context) (waiting bool, err error) {
 			p.byHandle[pv.Spec.CSI.VolumeHandle] = pv
 		}
 	}
-	failed := []error{p.freeOrphans(ctx, volumes)}
+	failed := []error{p.freeOrphans(ctx, volumes), p.trimKept(ctx, volumes)}
 	var wanting []*corev1.PersistentVolumeClaim
 	claims, _ := k.claims.List(labels.Everything())
 	for _, claim := range claims {

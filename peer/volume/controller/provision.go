@@ -15,6 +15,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
 )
 
@@ -247,7 +248,9 @@ func (p *pass) cloneSource(o *order, name string) (string, error) {
 func (o *order) object() *corev1.PersistentVolume {
 	claim, name := o.claim, volumeName(o.claim)
 	pv := &corev1.PersistentVolume{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{volume.AnnDynamicallyProvisioned: replvol.Driver}},
+		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{
+			volume.AnnDynamicallyProvisioned: replvol.Driver, reclaim.BudgetAnnotation: "true",
+		}},
 		Spec: corev1.PersistentVolumeSpec{
 			Capacity:    corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(o.size, resource.BinarySI)},
 			AccessModes: claim.Spec.AccessModes, VolumeMode: claim.Spec.VolumeMode, MountOptions: o.class.MountOptions,

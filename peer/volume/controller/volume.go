@@ -149,6 +149,21 @@ func (p *pass) kept(ctx context.Context, pv *corev1.PersistentVolume) (bool, err
 	return kept, nil
 }
 
+// trimKept holds the kept volumes, local ones included, to their namespace's budget.
+func (p *pass) trimKept(ctx context.Context, volumes []*corev1.PersistentVolume) error {
+	released := slices.DeleteFunc(slices.Clone(volumes), func(pv *corev1.PersistentVolume) bool {
+		return !reclaim.Released(pv) || !isOurs(pv) && !reclaim.Held(pv)
+	})
+	if len(released) == 0 {
+		return nil
+	}
+	keep, err := p.Records.KeepDeleted(ctx)
+	if err != nil {
+		return err
+	}
+	return reclaim.Trim(ctx, p.Client, p.events, released, keep, p.now)
+}
+
 // awaitsNode reports whether a deleted local volume waits for its node to remove the directory.
 func awaitsNode(pv *corev1.PersistentVolume) bool {
 	return pv.DeletionTimestamp != nil && reclaim.Held(pv)
