@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	quotav1 "k8s.io/apiserver/pkg/quota/v1"
 	"k8s.io/apiserver/pkg/quota/v1/generic"
@@ -82,7 +83,7 @@ type patientQuota struct {
 }
 
 // UpdateStatus writes what was counted. Where that is less than what was charged, it waits and counts again; charges that come in
-// meanwhile stay. While they come in it goes on, for quotaRounds at the most: an object may then have been counted beside its charge.
+// meanwhile stay. While they come in it goes on, for quotaRounds at the most: a deleted object's charge may then stay until the next count.
 func (p patientQuota) UpdateStatus(ctx context.Context, counted *corev1.ResourceQuota, options metav1.UpdateOptions) (*corev1.ResourceQuota, error) {
 	before, err := p.lister.Get(counted.Name)
 	if err != nil || !lowers(before.Status.Used, counted.Status.Used) {
@@ -128,18 +129,32 @@ func (p patientQuota) count(before, now *corev1.ResourceQuota) (corev1.ResourceQ
 	}
 	charged := quotav1.SubtractWithNonNegativeResult(now.Status.Used, before.Status.Used)
 	used := quotav1.Add(corev1.ResourceList{}, now.Status.Used)
-	for resource, amount := range usage {
-		amount.Add(charged[resource])
-		used[resource] = amount
+	for name, seen := range usage {
+		used[name] = recount(seen, charged[name], now.Status.Used[name])
 	}
 	hard := quotav1.Add(corev1.ResourceList{}, now.Spec.Hard)
 	return corev1.ResourceQuotaStatus{Hard: hard, Used: quotav1.Mask(used, quotav1.ResourceNames(hard))}, nil
 }
 
+// recount is the usage of one resource: what the caches show, plus the recent charges, whose objects they may not show yet. If they do show
+// them, that sum counts the objects twice, and admission would refuse what the quota allows. So recent charges never raise the usage above
+// used, which already includes them.
+func recount(seen, charged, used resource.Quantity) resource.Quantity {
+	sum := seen.DeepCopy()
+	sum.Add(charged)
+	switch {
+	case sum.Cmp(used) <= 0:
+		return sum
+	case seen.Cmp(used) > 0:
+		return seen
+	}
+	return used
+}
+
 // lowers reports whether a count is below what was charged in any resource.
 func lowers(charged, counted corev1.ResourceList) bool {
-	for resource, amount := range counted {
-		if was, ok := charged[resource]; ok && amount.Cmp(was) < 0 {
+	for name, amount := range counted {
+		if was, ok := charged[name]; ok && amount.Cmp(was) < 0 {
 			return true
 		}
 	}
