@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/alecthomas/kong"
 	"github.com/spf13/cobra"
@@ -62,8 +59,8 @@ func (p *Program) Run(ctx context.Context, args []string, std stdio.Streams) err
 	}
 	// kubectl's verbs handle interrupts themselves, or rely on the default.
 	if selected := command.Selected(); selected != nil && !selected.Passthrough {
-		var stop context.CancelFunc
-		ctx, stop = signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+		var stop func()
+		ctx, stop = interruptible(ctx)
 		defer stop()
 	}
 	command.BindTo(ctx, (*context.Context)(nil))

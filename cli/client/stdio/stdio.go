@@ -2,6 +2,7 @@
 package stdio
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -43,6 +44,18 @@ func (s Streams) Confirm(question string) error {
 		return errors.New("nothing was changed")
 	}
 	return nil
+}
+
+// ConfirmContext is Confirm that Ctrl-C ends. A read from the terminal cannot be cancelled; it ends with the process.
+func (s Streams) ConfirmContext(ctx context.Context, question string) error {
+	answer := make(chan error, 1)
+	go func() { answer <- s.Confirm(question) }()
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return errors.New("interrupted; nothing was changed")
+	}
 }
 
 // Dash is a table cell for a text that may be empty.

@@ -1,0 +1,51 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// stuckVariable makes the test binary a command that notices an interrupt, and then never returns.
+const stuckVariable = "SHOAL_TEST_STUCK_COMMAND"
+
+func TestSecondInterruptEndsAnyCommand(t *testing.T) {
+	if os.Getenv(stuckVariable) != "" {
+		ctx, stop := interruptible(context.Background())
+		defer stop()
+		fmt.Println("started")
+		<-ctx.Done()
+		fmt.Println("interrupted")
+		time.Sleep(time.Hour)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	command := exec.CommandContext(ctx, os.Args[0], "-test.run=^"+t.Name()+"$")
+	command.Env = append(os.Environ(), stuckVariable+"=1")
+	out, err := command.StdoutPipe()
+	if err == nil {
+		err = command.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := bufio.NewScanner(out)
+	for _, want := range []string{"started", "interrupted"} {
+		if !lines.Scan() || lines.Text() != want {
+			t.Fatalf("the command printed %q, want %q", lines.Text(), want)
+		}
+		time.Sleep(10 * echoWindow)
+		if err := command.Process.Signal(os.Interrupt); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err = command.Wait()
+	if status := command.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGINT {
+		t.Errorf("the command ended with %v, want the second interrupt", err)
+	}
+}
