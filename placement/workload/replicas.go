@@ -58,6 +58,8 @@ func (r *replicas) scale(v *placement.View, plan *placement.Plan, related []*pla
 	}
 	diff := int(r.want) - len(r.active)
 	switch {
+	case diff > 0 && awaitsDeletion(v, r.object.GetNamespace(), &r.template.Spec, workloadOf(r.object)):
+		plan.RecheckAt(now.Add(outgoingRecheck))
 	case diff > 0:
 		r.create(v, plan, min(diff, quotaOf(v, r.account, r.waiting, plan, now)), now)
 	case diff < 0:

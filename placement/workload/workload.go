@@ -29,15 +29,15 @@ func Plan(v *placement.View, ref placement.Ref, now time.Time) placement.Plan {
 	case placement.KindReplicationController:
 		return planNamed(v, &v.Replication, PlanReplicationController, ref, now)
 	case placement.KindStatefulSet:
-		return planNamed(v, &v.StatefulSets, PlanStatefulSet, ref, now)
+		return afterDeletions(v, planNamed(v, &v.StatefulSets, PlanStatefulSet, ref, now), now)
 	case placement.KindDaemonSet:
-		return planNamed(v, &v.DaemonSets, PlanDaemonSet, ref, now)
+		return afterDeletions(v, planNamed(v, &v.DaemonSets, PlanDaemonSet, ref, now), now)
 	case placement.KindBudget:
 		return planNamed(v, &v.Budgets, PlanBudget, ref, now)
 	case placement.KindCronJob:
 		return planNamed(v, &v.CronJobs, PlanCronJob, ref, now)
 	case placement.KindJob:
-		return planJobRef(v, ref.NamespacedName, now)
+		return afterDeletions(v, planJobRef(v, ref.NamespacedName, now), now)
 	case placement.KindGates:
 		return PlanGates(v, ref.Namespace, now)
 	default:

@@ -1,6 +1,7 @@
 package pods
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"time"
@@ -25,7 +26,7 @@ func (w *worker) run(ctx context.Context) (over bool) {
 		case <-w.wake:
 		case <-timer.C:
 		}
-		predecessor := w.predecessor()
+		predecessor := cmp.Or(w.predecessor(), w.replaced())
 		wake, done := w.step(ctx, predecessor)
 		if predecessor != nil {
 			wake = plan.Earliest(wake, time.Now().Add(predecessorPoll))

@@ -1,0 +1,86 @@
+// Package writers says which persistent storage a pod can write to. It is pure.
+//
+// No pod starts on a volume while a pod that it replaces runs there. Three parts enforce that, and must agree on what a volume is: a release
+// stops the workload that another takes over from, the shard leader creates the new pod after the old one was deleted, and the node starts the
+// new pod after the old one has stopped. docs/design/releases.md has the design.
+package writers
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Target is a directory of a claim, or a path on the node if Claim is empty. Path is absolute and clean.
+type Target struct{ Claim, Path string }
+
+// String names the target in a message.
+func (t Target) String() string {
+	if t.Claim == "" {
+		return "the path " + t.Path + " on the node"
+	}
+	return "the claim " + t.Claim
+}
+
+// Overlaps reports whether two targets in one namespace hold the same files. Paths on a node must be equal: an agent that mounts /var or /
+// does not replace every pod that has a directory below.
+func (t Target) Overlaps(other Target) bool {
+	if t.Claim == "" || t.Claim != other.Claim {
+		return t == other
+	}
+	return within(t.Path, other.Path) || within(other.Path, t.Path)
+}
+
+func within(name, dir string) bool { return dir == "/" || name == dir || strings.HasPrefix(name, dir+"/") }
+
+// systemPaths are the node's own files, which unrelated pods mount, often without readOnly.
+var systemPaths = []string{
+	"/dev", "/etc/localtime", "/etc/timezone", "/lib/modules", "/proc", "/run", "/sys", "/var/lib/kubelet", "/var/log", "/var/run",
+}
+
+// Of returns what the containers of a pod mount for writing. A claim that no container mounts does not count.
+func Of(pod *corev1.PodSpec) (targets []Target) {
+	for i := range pod.Volumes {
+		volume := &pod.Volumes[i]
+		var root Target
+		switch claim := volume.PersistentVolumeClaim; {
+		case claim != nil && !claim.ReadOnly:
+			root.Claim = claim.ClaimName
+		case volume.HostPath != nil:
+			root.Path = volume.HostPath.Path
+		default:
+			continue
+		}
+		for _, subPath := range writableMounts(pod, volume.Name) {
+			target := Target{Claim: root.Claim, Path: path.Join("/", root.Path, subPath)}
+			if target.Claim != "" || !slices.ContainsFunc(systemPaths, func(dir string) bool { return within(target.Path, dir) }) {
+				targets = append(targets, target)
+			}
+		}
+	}
+	return targets
+}
+
+// writableMounts returns the subPath of each mount. A subPathExpr and a block device count as the whole volume.
+func writableMounts(pod *corev1.PodSpec, volume string) (subPaths []string) {
+	for _, containers := range [][]corev1.Container{pod.InitContainers, pod.Containers} {
+		for i := range containers {
+			for _, mount := range containers[i].VolumeMounts {
+				if mount.Name == volume && !mount.ReadOnly {
+					subPaths = append(subPaths, mount.SubPath)
+				}
+			}
+			if slices.ContainsFunc(containers[i].VolumeDevices, func(device corev1.VolumeDevice) bool { return device.Name == volume }) {
+				subPaths = append(subPaths, "")
+			}
+		}
+	}
+	return subPaths
+}
+
+// Overlap reports whether a target of a overlaps one of b.
+func Overlap(a, b []Target) bool {
+	return slices.ContainsFunc(a, func(t Target) bool { return slices.ContainsFunc(b, t.Overlaps) })
+}

@@ -1,0 +1,103 @@
+package workload
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"shoal/internal/writers"
+	"shoal/placement"
+)
+
+// outgoingRecheck is how soon a workload asks again whether its predecessor's pods have been deleted.
+const outgoingRecheck = 100 * time.Millisecond
+
+// awaitsDeletion reports whether a new pod would write to the volume of a pod that is about to be deleted. The pods of the workload with the
+// UID own do not count: their order is up to its strategy.
+//
+// A node starts no pod while a deleted pod writes to its volume. That helps only if the deletion comes first, and the garbage collector deletes
+// the pods of a deleted workload at a time of its own. This wait never depends on a node.
+func awaitsDeletion(v *placement.View, namespace string, spec *corev1.PodSpec, own types.UID) (waits bool) {
+	targets := writers.Of(spec)
+	if len(targets) == 0 {
+		return false
+	}
+	v.EachPodIn(namespace, func(p *placement.Pod) {
+		if pod := p.Object; !waits && placement.Active(pod) {
+			workload, leaves := outgoing(v, pod)
+			waits = leaves && workload != own && writers.Overlap(targets, writers.Of(&pod.Spec))
+		}
+	})
+	return waits
+}
+
+// outgoing returns the workload of a pod, and whether a controller is going to delete the pod without waiting for anything.
+func outgoing(v *placement.View, pod *corev1.Pod) (workload types.UID, leaves bool) {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	if owner == nil {
+		return "", false
+	}
+	switch owner.APIVersion + "/" + owner.Kind {
+	case "apps/v1/" + placement.KindReplicaSet:
+		rs, exists := v.ReplicaSets.Get(pod.Namespace, owner.Name)
+		if !exists || isGone(rs, owner) {
+			return owner.UID, true
+		}
+		return outgoingSet(v, rs)
+	case "apps/v1/" + placement.KindStatefulSet, "apps/v1/" + placement.KindDaemonSet, "batch/v1/" + placement.KindJob:
+		found := findWorkload(v, pod.Namespace, strings.ToLower(owner.Kind), owner.Name)
+		return owner.UID, found == nil || isGone(found, owner)
+	}
+	return owner.UID, false
+}
+
+func outgoingSet(v *placement.View, rs *appsv1.ReplicaSet) (workload types.UID, leaves bool) {
+	emptied := ptr.Deref(rs.Spec.Replicas, 1) == 0
+	owner := metav1.GetControllerOfNoCopy(rs)
+	if owner == nil || owner.APIVersion != "apps/v1" || owner.Kind != placement.KindDeployment {
+		return workloadOf(rs), emptied
+	}
+	d, exists := v.Deployments.Get(rs.Namespace, owner.Name)
+	if !exists || isGone(d, owner) {
+		return owner.UID, true
+	}
+	recreates := d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType && d.Status.ObservedGeneration < d.Generation &&
+		!sameTemplate(&rs.Spec.Template, &d.Spec.Template)
+	return owner.UID, emptied || recreates || ptr.Deref(d.Spec.Replicas, 1) == 0
+}
+
+func isGone(found metav1.Object, owner *metav1.OwnerReference) bool {
+	return found.GetUID() != owner.UID || found.GetDeletionTimestamp() != nil
+}
+
+// workloadOf returns the UID of a set's controller, or else its own.
+func workloadOf(set metav1.Object) types.UID {
+	if owner := metav1.GetControllerOfNoCopy(set); owner != nil {
+		return owner.UID
+	}
+	return set.GetUID()
+}
+
+// afterDeletions postpones a whole plan while a pod that it creates awaits a deletion. ReplicaSets postpone only their creations, because the
+// same plan may delete what another workload waits for.
+func afterDeletions(v *placement.View, plan placement.Plan, now time.Time) placement.Plan {
+	var last []writers.Target // most pods of a plan have the same volumes
+	for _, change := range plan.Changes {
+		pod, isPod := change.Object.(*corev1.Pod)
+		if !isPod || change.Verb != placement.Create {
+			continue
+		}
+		targets := writers.Of(&pod.Spec)
+		if !slices.Equal(targets, last) && awaitsDeletion(v, pod.Namespace, &pod.Spec, workloadOf(pod)) {
+			return placement.Plan{Recheck: now.Add(outgoingRecheck)}
+		}
+		last = targets
+	}
+	return plan
+}

@@ -1,0 +1,100 @@
+package workload
+
+import (
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"shoal/placement"
+	"shoal/placement/internal/world"
+)
+
+// writerOf returns a Deployment whose pod mounts a claim.
+func writerOf(name, claim string) *appsv1.Deployment {
+	d := makeDeployment(1, "v1", intstr.FromInt32(1), intstr.FromInt32(0))
+	d.Name = name
+	d.UID = types.UID(name)
+	d.Spec.Strategy = appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
+	d.Spec.Selector.MatchLabels["app"] = name
+	d.Spec.Template.Labels["app"] = name
+	source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+	d.Spec.Template.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: source}}
+	d.Spec.Template.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
+	return d
+}
+
+// createsPod plans a workload once, and applies the plan.
+func (c cluster) createsPod(kind, name string) bool {
+	c.t.Helper()
+	before := len(c.Pods("default"))
+	plan := Plan(c.View, placement.Ref{Kind: kind, NamespacedName: types.NamespacedName{Namespace: "default", Name: name}}, c.Now)
+	if err := c.Apply(plan); err != nil {
+		c.t.Fatalf("%v", err)
+	}
+	created := len(c.Pods("default")) > before
+	if !created && plan.Recheck.IsZero() {
+		c.t.Fatalf("%s has no pod, and is not planned again", name)
+	}
+	return created
+}
+
+func TestSuccessorIsCreatedAfterTheDeletion(t *testing.T) {
+	endings := map[string]func(cluster, *appsv1.Deployment){
+		"deleted": func(c cluster, d *appsv1.Deployment) { c.Remove(d) },
+		"deleted with its ReplicaSet": func(c cluster, d *appsv1.Deployment) {
+			c.Remove(c.View.ReplicaSets.Of(d.UID)[0])
+			c.Remove(d)
+		},
+		"scaled to 0": func(c cluster, d *appsv1.Deployment) {
+			d.Spec.Replicas = new(int32(0))
+			c.Put(d)
+		},
+		"given another claim": func(c cluster, _ *appsv1.Deployment) { c.Put(writerOf("db", "other")) },
+	}
+	for name, end := range endings {
+		for _, kind := range []string{placement.KindDeployment, placement.KindStatefulSet} {
+			c := cluster{world.New(), t}
+			c.Put(writerOf("db", "rows"))
+			c.createsPod(placement.KindDeployment, "db")
+			c.Bind(c.Pods("default")[0], "node")
+			old := c.Pods("default")[0]
+			end(c, writerOf("db", "rows"))
+			next := writerOf("next", "rows")
+			if kind == placement.KindDeployment {
+				c.Put(next)
+			} else {
+				c.Put(&appsv1.StatefulSet{ObjectMeta: next.ObjectMeta, Spec: appsv1.StatefulSetSpec{
+					Replicas: next.Spec.Replicas, Selector: next.Spec.Selector, Template: next.Spec.Template,
+				}})
+			}
+			if c.createsPod(kind, "next") {
+				t.Errorf("%s: the %s got its pod before the old pod was deleted", name, kind)
+				continue
+			}
+			c.DeleteNow(old) // it stays Terminating, as on a dead node
+			if !c.createsPod(kind, "next") {
+				t.Errorf("%s: the %s waits for the old pod's node", name, kind)
+			}
+		}
+	}
+}
+
+func TestSuccessorRuleLetsWorkloadsShareAClaim(t *testing.T) {
+	c := cluster{world.New(), t}
+	for _, name := range []string{"db", "backup"} {
+		c.Put(writerOf(name, "rows"))
+		if !c.createsPod(placement.KindDeployment, name) {
+			t.Errorf("%s has no pod", name)
+		}
+	}
+	rolling := writerOf("db", "rows")
+	rolling.Spec.Strategy = makeDeployment(1, "", intstr.FromInt32(1), intstr.FromInt32(0)).Spec.Strategy
+	rolling.Spec.Template.Spec.Containers[0].Image = "v2"
+	c.Put(rolling)
+	if !c.createsPod(placement.KindDeployment, "db") {
+		t.Error("a rolling update creates no pod beside the old one")
+	}
+}

@@ -1,0 +1,73 @@
+package pods
+
+import (
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/internal/fencing"
+	"shoal/internal/writers"
+)
+
+// replaced returns a deleted pod on this node that still writes where this pod is about to write, or nil. A frozen container counts as running.
+//
+// Only deleted pods are waited for, and those stop within their grace period. So a rolling update, whose old pod is deleted only when the new
+// one is ready, cannot deadlock.
+func (w *worker) replaced() *corev1.Pod {
+	w.mu.Lock()
+	pod := w.pod
+	first := w.state.Bound && !w.state.Removed && len(w.state.Containers) == 0 && !w.active()
+	multiWriter := w.classified == fencing.Stateless // all its claims are ReadWriteMany
+	w.mu.Unlock()
+	if !first || pod.DeletionTimestamp != nil {
+		return nil
+	}
+	targets := slices.DeleteFunc(writers.Of(&pod.Spec), func(t writers.Target) bool { return multiWriter && t.Claim != "" })
+	if len(targets) == 0 {
+		return nil
+	}
+	deleted, staying := w.otherWriters(pod.Namespace, targets)
+	// Replicas that share a volume write side by side anyway. Waiting would add each grace period to their rollout.
+	if staying[controllerOf(pod)] {
+		return nil
+	}
+	for _, old := range deleted {
+		if !staying[controllerOf(old)] {
+			return old
+		}
+	}
+	return nil
+}
+
+// otherWriters returns the running pods that write to one of the targets: those that are deleted, and the controllers of the others.
+func (w *worker) otherWriters(namespace string, targets []writers.Target) (deleted []*corev1.Pod, staying map[types.UID]bool) {
+	staying = map[types.UID]bool{}
+	for _, other := range w.host.siblings() {
+		other.mu.Lock()
+		pod := other.pod
+		running := other != w && other.active()
+		// A pod restored from a checkpoint may have been deleted meanwhile.
+		leaving := other.state.Removed || other.unconfirmed || pod.DeletionTimestamp != nil
+		other.mu.Unlock()
+		switch {
+		case !running || pod.Namespace != namespace || !writers.Overlap(targets, writers.Of(&pod.Spec)):
+		case leaving:
+			deleted = append(deleted, pod)
+		default:
+			staying[controllerOf(pod)] = true
+		}
+	}
+	slices.SortFunc(deleted, func(a, b *corev1.Pod) int { return strings.Compare(a.Name, b.Name) }) // each new predecessor is an event
+	return deleted, staying
+}
+
+// controllerOf returns the pod's own UID if it has no controller.
+func controllerOf(pod *corev1.Pod) types.UID {
+	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.UID != "" {
+		return owner.UID
+	}
+	return pod.UID
+}
