@@ -36,6 +36,7 @@ func (a *app) run(c command, succeeds bool, texts ...string) string {
 		defer close(played)
 		for sleep.For(ctx, 100*time.Millisecond) == nil {
 			a.writeStatus(ctx)
+			a.releaseClaims(ctx)
 			services, _ := admin.CoreV1().Services(a.namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.type=LoadBalancer"})
 			for _, service := range services.Items {
 				if len(service.Status.LoadBalancer.Ingress) == 0 {
@@ -57,6 +58,17 @@ func (a *app) run(c command, succeeds bool, texts ...string) string {
 	}
 	apitest.WantTexts(a.T, out.String(), texts...)
 	return out.String()
+}
+
+// releaseClaims is the protection controller's part. It ignores errors: it is called again.
+func (a *app) releaseClaims(ctx context.Context) {
+	claims, _ := admin.CoreV1().PersistentVolumeClaims(a.namespace).List(ctx, metav1.ListOptions{})
+	for _, claim := range claims.Items {
+		if claim.DeletionTimestamp != nil {
+			claim.Finalizers = nil
+			_, _ = admin.CoreV1().PersistentVolumeClaims(a.namespace).Update(ctx, &claim, metav1.UpdateOptions{})
+		}
+	}
 }
 
 const shopCompose = `

@@ -26,7 +26,7 @@ import (
 
 var groups = map[string]string{
 	"deployments": "apps", "jobs": "batch", "roles": rbacv1.GroupName, "rolebindings": rbacv1.GroupName,
-	"ingresses": "networking.k8s.io",
+	"ingresses": "networking.k8s.io", "replicasets": "apps",
 }
 
 func (a *app) resource(name string) dynamic.ResourceInterface {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"shoal/consensus/store"
+	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/history"
 	"shoal/placement"
@@ -41,15 +42,29 @@ type Change struct {
 	Difference string `json:"difference,omitempty"`
 	Outcome    []Line `json:"outcome,omitempty"`
 	Undo       *Undo  `json:"undo,omitempty"`
+	// UndoRequest takes precedence over Undo.
+	UndoRequest *UndoRequest `json:"undoRequest,omitempty"`
 
 	version       `json:"-"`
 	revision      store.Revision
 	before, after map[string]any
 	empties       bool      // pods have to leave the node
 	until         time.Time // of the next change to the object, or to a host that pods have to leave
+	creates       bool
+	deletes       bool
+	// release and parts are set for a transaction of a release, which is shown as one change.
+	release ReleaseRevision
+	parts   []*Change
 }
 
-// Undo is the request that reverts a change and keeps later changes to other fields. The body of a PATCH is a merge patch.
+// UndoRequest is the POST to the undo API that reverts a change, as `peer undo` does. Label names its effect.
+type UndoRequest struct {
+	Label string          `json:"label"`
+	Path  string          `json:"path"`
+	Body  json.RawMessage `json:"body"`
+}
+
+// Undo is the plain API request that reverts a change and keeps later changes to other fields. The body of a PATCH is a merge patch.
 type Undo struct {
 	Method string          `json:"method"`
 	Path   string          `json:"path"`
@@ -60,6 +75,7 @@ type Undo struct {
 func Tell(noted []history.Change, may May, limit int) *Changes {
 	out := &Changes{Items: []*Change{}}
 	next, emptied := map[string]time.Time{}, time.Time{}
+	releases, rows := RevisionsOf(noted), map[ReleaseRevision]*Change{}
 	for _, one := range slices.Backward(noted) {
 		value := one.Value
 		if one.Deleted {
@@ -73,10 +89,11 @@ func Tell(noted []history.Change, may May, limit int) *Changes {
 			Revision: one.Revision.String(), At: one.Revision.Time(), By: one.By, About: v.Ref, Severity: Well,
 			version: v, revision: one.Revision, until: next[one.Key],
 		}
-		if one.By == "" && !c.befell(one) || one.By != "" && !c.wasDone(one) {
+		release, inRelease := releases[one.Revision]
+		if one.By == "" && !c.befell(one) || one.By != "" && !c.wasDone(one) || inRelease && isHousekeeping(one, v.Kind) {
 			continue
 		}
-		if out.More = len(out.Items) == limit; out.More {
+		if out.More = len(out.Items) == limit && rows[release] == nil; out.More {
 			break
 		}
 		if c.empties {
@@ -84,7 +101,16 @@ func Tell(noted []history.Change, may May, limit int) *Changes {
 		} else if !emptied.IsZero() && (c.until.IsZero() || emptied.Before(c.until)) {
 			c.until = emptied
 		}
-		out.Items, next[one.Key] = append(out.Items, c), c.At
+		next[one.Key] = c.At
+		if !inRelease {
+			out.Items = append(out.Items, c)
+			continue
+		}
+		if rows[release] == nil {
+			rows[release] = releaseChange(release, one.By)
+			out.Items = append(out.Items, rows[release])
+		}
+		rows[release].addPart(c)
 	}
 	return out
 }
@@ -120,17 +146,16 @@ func (c *Change) wasDone(one history.Change) bool {
 	if !one.Deleted && unread == nil {
 		c.after, unread = written(one.Value)
 	}
-	who, what := c.By, c.About.Kind+" "+c.About.String()
-	if account, is := strings.CutPrefix(who, "system:serviceaccount:"); is {
-		who = strings.Replace(account, ":", "/", 1)
-	}
+	who, what := userName(c.By), c.About.Kind+" "+c.About.String()
 	switch was, is := c.before, c.after; {
 	case one.Created:
 		c.Title = who + " created " + what
+		c.creates = true
 	case text(was, "metadata", "deletionTimestamp") != "" && one.Deleted:
 		return false // it was said when that began
 	case one.Deleted || text(was, "metadata", "deletionTimestamp") == "" && text(is, "metadata", "deletionTimestamp") != "":
 		c.Title, c.after = who+" deleted "+what, nil
+		c.deletes = true
 	case unread != nil:
 		c.Title = who + " changed " + what
 	case reflect.DeepEqual(was, is):
@@ -142,6 +167,13 @@ func (c *Change) wasDone(one history.Change) bool {
 		c.before, c.after = nil, nil
 	}
 	return true
+}
+
+func userName(user string) string {
+	if account, is := strings.CutPrefix(user, "system:serviceaccount:"); is {
+		return strings.Replace(account, ":", "/", 1)
+	}
+	return user
 }
 
 func text(content map[string]any, path ...string) string {
@@ -186,8 +218,33 @@ func imagesOf(content map[string]any) (images []string) {
 	return images
 }
 
-// Detail adds the diff and the request that reverts the change.
+// Detail adds the diff and the requests that revert the change.
 func (c *Change) Detail() {
+	if len(c.parts) > 0 {
+		c.detailParts()
+		return
+	}
+	c.detailObject()
+	label := "Revert"
+	if c.creates {
+		label = "Delete"
+	} else if c.deletes {
+		label = "Re-create"
+	}
+	isClaim := c.resource.GroupResource() == corev1.Resource("persistentvolumeclaims")
+	isSecret := c.resource.GroupResource() == corev1.Resource("secrets")
+	switch {
+	case c.resource.GroupResource() == corev1.Resource("namespaces") && c.deletes:
+		c.UndoRequest = undoRequest("Restore", c.About.Name, releaseapi.UndoRequest{Namespace: true})
+	case c.About.Namespace != "" && (c.Undo != nil || isClaim || isSecret && !isRecord(feed.Secrets+c.About.Name)):
+		c.UndoRequest = undoRequest(label, c.About.Namespace, releaseapi.UndoRequest{Change: c.Revision})
+	}
+	if isClaim && c.deletes { // the binder would mark a plain copy as Lost
+		c.Undo = nil
+	}
+}
+
+func (c *Change) detailObject() {
 	if c.before == nil && c.after == nil {
 		return
 	}

@@ -33,13 +33,17 @@ func (c *Change) Aftermath() (scope history.Scope, after, upTo store.Revision, s
 	if !c.empties {
 		scope = history.Scope{Prefixes: []string{feed.Pods + c.About.Namespace + "/"}, Namespace: c.About.Namespace}
 	}
-	return scope, c.revision, history.End(until), c.empties || len(c.selector()) > 0
+	return scope, c.revision, history.End(until), c.empties || len(c.selectors()) > 0
 }
 
-// selector is that of a workload's pods.
-func (c *Change) selector() labels.Set {
-	set, _, _ := unstructured.NestedStringMap(c.after, "spec", "template", "metadata", "labels")
-	return set
+// selectors are those of the changed workloads' pods.
+func (c *Change) selectors() (all []labels.Selector) {
+	for _, part := range append([]*Change{c}, c.parts...) {
+		if set, _, _ := unstructured.NestedStringMap(part.after, "spec", "template", "metadata", "labels"); len(set) > 0 {
+			all = append(all, labels.Set(set).AsSelector())
+		}
+	}
+	return all
 }
 
 // fate is what became of one pod.
@@ -78,7 +82,10 @@ func fatesOf(changes []history.Change, may May) []*fate {
 // Conclude adds the outcome of the change.
 func (c *Change) Conclude(pods []history.Change, may May) {
 	fates := fatesOf(pods, may)
-	ours := func(f *fate) bool { return c.selector().AsSelector().Matches(labels.Set(f.pod.Labels)) }
+	selectors := c.selectors()
+	ours := func(f *fate) bool {
+		return slices.ContainsFunc(selectors, func(s labels.Selector) bool { return s.Matches(labels.Set(f.pod.Labels)) })
+	}
 	if c.empties {
 		owners := map[types.UID]bool{}
 		for _, f := range fates {

@@ -99,7 +99,6 @@ func Convert(in Input) *Result {
 		c.addIngress(s)
 		c.addServices(s)
 	}
-	c.checkRenames()
 	c.placeGroups()
 	c.addPolicies()
 	c.addWorkloads()

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/cli/client/compose"
@@ -156,26 +155,6 @@ Secret/motd-*: {text: {content: hello t}}
 container/web: {volumeMounts: [{mountPath: /motd}, {mountPath: /run/secrets/api}, {mountPath: /run/secrets/shared_key, subPath: key}]}
 pod/web: {volumes: [{}, {secret: {secretName: shared-key}}, {secret: {defaultMode: 256}}]}`,
 	}})
-}
-
-func TestConvertRenamedService(t *testing.T) {
-	const rest = `: {image: a, volumes: ["rows:/rows"], ports: ["127.0.0.1:5432:5432"]}, backup: {image: a, volumes: ["rows:/rows"]}}
-volumes: {rows: {}}`
-	var running, stopped compose.Cluster
-	for _, object := range (example{compose: "services: {db" + rest}).convert(t).Objects {
-		if d, isDeployment := object.Object.(*appsv1.Deployment); isDeployment {
-			running.Deployments = append(running.Deployments, *d.DeepCopy())
-			d.Spec.Replicas = new(int32(0))
-			stopped.Deployments = append(stopped.Deployments, *d)
-		}
-	}
-	run(t, []example{
-		{name: "unchanged", compose: "services: {db" + rest, cluster: running},
-		{name: "after the old one was stopped", compose: "services: {pg" + rest, cluster: stopped},
-		{name: "beside the old one", compose: "services: {pg" + rest, cluster: running, refusals: []string{
-			"services.pg: deployment/db is no longer in the project, but uses the port 5432/TCP", "uses the volume rows",
-		}},
-	})
 }
 
 func TestConvertIgnoresItsOwnClaims(t *testing.T) {

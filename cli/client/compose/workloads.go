@@ -2,7 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -190,48 +189,4 @@ func (c *converter) strategy(s *service) appsv1.DeploymentStrategy {
 		rolling.MaxSurge, rolling.MaxUnavailable = rolling.MaxUnavailable, rolling.MaxSurge
 	}
 	return appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType, RollingUpdate: rolling}
-}
-
-// checkRenames refuses to start a new service beside the one that it replaces. A release prunes the old Deployment only when the new one is ready,
-// so two databases would write to one volume, or the new pod would wait for the old pod's port.
-func (c *converter) checkRenames() {
-	for _, old := range c.Cluster.Deployments {
-		stays := slices.ContainsFunc(c.services, func(s *service) bool { return s.name == old.Name && !s.job && !s.global })
-		if stays || old.Spec.Replicas != nil && *old.Spec.Replicas == 0 {
-			continue
-		}
-		held := holdings(&old.Spec.Template.Spec)
-		for _, s := range c.services {
-			isNew := !slices.ContainsFunc(c.Cluster.Deployments, func(d appsv1.Deployment) bool { return d.Name == s.name && d.Name != old.Name })
-			for _, what := range holdings(&s.pod.Spec) {
-				if isNew && slices.Contains(held, what) && (!s.job || s.name == old.Name) {
-					c.refuse(s.key(""), fmt.Sprintf("stop it first: peer scale -n %s deployment/%s --replicas=0", old.Namespace, old.Name),
-						"deployment/%s is no longer in the project, but uses %s until the release is ready", old.Name, what)
-				}
-			}
-		}
-	}
-}
-
-// holdings names what a pod writes to or listens on, on its node.
-func holdings(pod *corev1.PodSpec) []string {
-	var all []string
-	if pod.HostNetwork {
-		all = append(all, "the node's network")
-	}
-	for _, container := range pod.Containers {
-		for _, port := range container.Ports {
-			all = append(all, fmt.Sprintf("the port %d/%s", port.HostPort, port.Protocol))
-		}
-		for _, volume := range pod.Volumes {
-			switch {
-			case !slices.ContainsFunc(container.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume.Name && !m.ReadOnly }):
-			case volume.PersistentVolumeClaim != nil:
-				all = append(all, "the volume "+volume.PersistentVolumeClaim.ClaimName)
-			case volume.HostPath != nil && !isOnEveryNode(volume.HostPath.Path):
-				all = append(all, hostPathPrefix+volume.HostPath.Path)
-			}
-		}
-	}
-	return all
 }

@@ -51,8 +51,21 @@ func PrintNewWarnings(w io.Writer, plan, result *releaseapi.Result) {
 	}
 }
 
+// PrintGood writes the last line for a good revision. It says "ready" only if every workload is.
+func PrintGood(w io.Writer, r *releaseapi.Release) {
+	if r.Message == "" {
+		fmt.Fprintf(w, "Revision %d of release %s is ready.\n", r.Revision, r.Name)
+	} else {
+		fmt.Fprintf(w, "Revision %d of release %s is deployed; %s.\n", r.Revision, r.Name, printable(r.Message))
+	}
+}
+
 func remarks(change releaseapi.Change) string {
 	switch {
+	case change.Reason != "" && change.Downtime:
+		return " (stops first, with downtime: " + change.Reason + ")"
+	case change.Reason != "":
+		return " (" + change.Reason + ")"
 	case change.Downtime:
 		return " (restarts, with downtime)"
 	case change.Restarts:
@@ -83,7 +96,7 @@ func PrintProgress(w io.Writer) func(*releaseapi.Release) {
 		for _, line := range r.Waiting {
 			once("  waiting for " + line)
 		}
-		if r.State == releaseapi.Good {
+		if r.State == releaseapi.Good || r.State == releaseapi.Removed {
 			for _, warning := range r.Warnings {
 				once("warning: " + warning)
 			}

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -24,6 +25,9 @@ import (
 // ErrUnsupported is returned if the server has no release API.
 var ErrUnsupported = errors.New("this cluster does not support releases: upgrade all peers to Shoal 0.3 or later")
 
+// ErrOlderPeer is returned if the server does not know an option of the request.
+var ErrOlderPeer = errors.New("the peer that was asked is too old for this request, so nothing was changed: upgrade all peers")
+
 // ErrUnknownOutcome is returned if a commit was sent but no response arrived.
 var ErrUnknownOutcome = errors.New("the cluster did not confirm the commit, so it applied all of it or none: run the command again to see which")
 
@@ -33,6 +37,8 @@ type Client struct {
 	RetryFor time.Duration
 	// Interval is the time between two requests of a wait or a retry.
 	Interval time.Duration
+	// Origin, if set, is recorded with the revisions that Commit creates.
+	Origin *releaseapi.Origin
 
 	rest      rest.Interface
 	namespace string
@@ -112,6 +118,10 @@ func (c *Client) post(ctx context.Context, body any, dryRun bool, path ...string
 		return nil, err
 	}
 	request := c.request(http.MethodPost, path...).SetHeader("Content-Type", "application/json").Body(data).Timeout(writeTimeout)
+	if c.Origin != nil {
+		origin, _ := json.Marshal(c.Origin) // only strings
+		request.Param(releaseapi.OriginParameter, string(origin))
+	}
 	if dryRun {
 		request.Param("dryRun", metav1.DryRunAll)
 	}
@@ -157,11 +167,14 @@ func transient(err error) bool {
 		return code == http.StatusTooManyRequests || code >= http.StatusInternalServerError && code != http.StatusInsufficientStorage
 	}
 	var untrusted *tls.CertificateVerificationError
-	return !errors.Is(err, ErrUnsupported) && !errors.As(err, &untrusted)
+	return !errors.Is(err, ErrUnsupported) && !errors.Is(err, ErrOlderPeer) && !errors.As(err, &untrusted)
 }
 
 func decode[T any](result rest.Result) (*T, error) {
 	if err := result.Error(); err != nil {
+		if apierrors.IsBadRequest(err) && strings.Contains(err.Error(), "read the request: json: unknown field") {
+			return nil, fmt.Errorf("%w (%w)", ErrOlderPeer, err)
+		}
 		// The release API names what it did not find; a server without the API names nothing.
 		var status apierrors.APIStatus
 		if apierrors.IsNotFound(err) && errors.As(err, &status) {

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
 	"shoal/internal/sleep"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -41,6 +43,29 @@ func (c *Client) Wait(ctx context.Context, release *releaseapi.Release, progress
 		return release, &FailedError{Release: release}
 	}
 	return release, nil
+}
+
+// WaitUntilGone follows a removal until the pods and claims that it deleted are gone, or overdue. A peer of version 0.3 reports none.
+func (c *Client) WaitUntilGone(ctx context.Context, removal *releaseapi.Release, progress func(*releaseapi.Release)) error {
+	for {
+		var next *releaseapi.Release
+		err := c.retry(ctx, func() (err error) {
+			next, err = c.Get(ctx, removal.Name, removal.Revision)
+			return err
+		})
+		if apierrors.IsNotFound(err) { // a later removal has deleted the record
+			return nil
+		}
+		if err == nil {
+			if progress(next); len(next.Waiting) == 0 {
+				return nil
+			}
+			err = sleep.For(ctx, c.Interval)
+		}
+		if err != nil {
+			return fmt.Errorf("release %s is removed, but its pods may still be stopping: %w", removal.Name, err)
+		}
+	}
 }
 
 // FailedError reports a revision that did not become good.

@@ -22,6 +22,7 @@ type Command struct {
 	Target     string `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
 	Namespace  string `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
 	ToRevision int    `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
+	Merge      bool   `help:"Restore a namespace although another one has its name now, and merge the two."`
 	DryRun     bool   `help:"Show the plan and change nothing."`
 	Yes        bool   `short:"y" help:"Do not ask for confirmation."`
 	connect.Flags
@@ -41,6 +42,8 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 	switch kind = strings.ToLower(kind); {
 	case c.ToRevision < 0:
 		return request, "", fmt.Errorf("--to-revision %d: revisions begin at 1", c.ToRevision)
+	case c.Merge && (!named || kind != "namespace" && kind != "namespaces" && kind != "ns"):
+		return request, "", errors.New("--merge applies only to namespace/NAME")
 	case c.Target == "":
 		return releaseapi.UndoRequest{ToRevision: c.ToRevision}, c.Namespace, nil
 	case named && (kind == "release" || kind == "releases"):
@@ -52,7 +55,7 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 	case c.Namespace != "" && c.Namespace != name:
 		return request, "", fmt.Errorf("%s and --namespace %s contradict each other", c.Target, c.Namespace)
 	}
-	return releaseapi.UndoRequest{Namespace: true}, name, nil
+	return releaseapi.UndoRequest{Namespace: true, Merge: c.Merge}, name, nil
 }
 
 // chooseNamespace returns the named namespace. Without one it is where `peer up` deploys from the current directory, or else the kubeconfig's.
@@ -100,7 +103,7 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	case !stdio.IsTerminal(std.In):
 		return errors.New("without a terminal, confirm the plan with --yes; nothing was changed")
 	default:
-		if err := std.Confirm("Undo?"); err != nil {
+		if err := std.ConfirmContext(ctx, "Undo?"); err != nil {
 			return err
 		}
 	}
@@ -122,7 +125,7 @@ func report(ctx context.Context, client *releases.Client, plan, result *releasea
 	}
 	release, err := client.Wait(ctx, result.Release, releases.PrintProgress(std.Out))
 	if err == nil {
-		fmt.Fprintf(std.Out, "Revision %d of release %s is ready.\n", release.Revision, release.Name)
+		releases.PrintGood(std.Out, release)
 	}
 	return err
 }

@@ -30,6 +30,9 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if d.target, err = c.connectTo(ctx, source, project.Name, ""); err != nil {
 		return err
 	}
+	if err := c.checkOrigin(ctx, std, d.target, project); err != nil {
+		return err
+	}
 	if d.images, err = newImageSet(c, d.target, project, std); err != nil {
 		return err
 	}

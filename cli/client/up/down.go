@@ -2,10 +2,16 @@ package up
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"slices"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
@@ -16,13 +22,14 @@ import (
 // DownCommand is `peer down`.
 type DownCommand struct {
 	Project
-	Volumes bool `short:"v" help:"Also delete the project's volumes with their data, and its history."`
+	Volumes    bool `short:"v" help:"Also delete the named and anonymous volumes with their data, and the history."`
+	AllVolumes bool `help:"As --volumes, and also delete the data of bind mounts and of volumes that left the project."`
 }
 
 // Help returns the details of the help.
 func (*DownCommand) Help() string {
-	return "Deletes the objects of the release in one transaction. The volumes and the namespace stay, so `peer up` finds the data again. " +
-		"With -p, needs no files.\n\n\tpeer down\n\tpeer down -p shop --volumes"
+	return "Deletes the objects of the release in one transaction, and waits until its pods have stopped. The volumes and the namespace stay, so " +
+		"`peer up` finds the data again. With -p, needs no files.\n\n\tpeer down\n\tpeer down -p shop --volumes"
 }
 
 // Run removes the project's release.
@@ -35,40 +42,123 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	if err != nil {
 		return err
 	}
-	request := releaseapi.Request{Remove: true, RemoveClaims: c.Volumes}
+	request, err := c.request(ctx, std, t)
+	if err != nil {
+		return err
+	}
 	plan, err := t.releases.Plan(ctx, t.release, request)
+	if errors.Is(err, releases.ErrOlderPeer) && c.AllVolumes && len(request.KeepClaims) == 0 {
+		request.RemoveAllClaims = false // version 0.3 deletes all claims anyway
+		plan, err = t.releases.Plan(ctx, t.release, request)
+	}
 	switch {
 	case apierrors.IsNotFound(err):
 		return fmt.Errorf("there is no %s", t)
+	case errors.Is(err, releases.ErrOlderPeer):
+		return fmt.Errorf("version 0.3 would also delete the claims %s: %w", strings.Join(request.KeepClaims, ", "), releases.ErrOlderPeer)
 	case err != nil:
 		return err
 	case plan.UpToDate:
 		fmt.Fprintf(std.Out, "Nothing to remove of %s.\n", t)
-		return nil
+		if c.DryRun {
+			return nil
+		}
+		return t.releases.WaitUntilGone(ctx, plan.Release, releases.PrintProgress(std.Out))
 	}
-	fmt.Fprintf(std.Out, "Plan for %s:\n", t)
-	if releases.PrintPlan(std.Out, plan); c.Volumes {
-		fmt.Fprintf(std.Out, "The release's revisions are deleted for good. The data is lost too, unless the setting keep-deleted is on: within "+
-			"that time, `peer undo -n %s release/%s` restores the claims, and a later `peer up` uses them.\n", t.namespace, t.release)
-	}
+	question := printRemoval(std.Out, t, request, plan)
 	if c.DryRun {
 		return nil
-	}
-	question := "Remove the release, and keep its volumes?"
-	if c.Volumes {
-		question = "Remove the release, and DELETE the data of its volumes?"
 	}
 	if err := c.confirm(ctx, std, question); err != nil {
 		return err
 	}
 	committed, err := t.releases.Commit(ctx, t.release, request, plan)
 	if err == nil && committed.Release != nil {
-		_, err = t.releases.Wait(ctx, committed.Release, releases.PrintProgress(std.Out))
+		err = t.releases.WaitUntilGone(ctx, committed.Release, releases.PrintProgress(std.Out))
 	}
 	if err == nil {
 		fmt.Fprintf(std.Out, "Removed release %s.\n", t.release)
 	}
 	return err
+}
+
+// printRemoval prints the plan, and returns the question that confirms it.
+func printRemoval(out io.Writer, t *target, request releaseapi.Request, plan *releaseapi.Result) (question string) {
+	fmt.Fprintf(out, "Plan for %s:\n", t)
+	if releases.PrintPlan(out, plan); !request.RemoveClaims {
+		return "Remove the release, and keep its volumes?"
+	}
+	fmt.Fprintf(out, "The release's revisions are deleted for good. The data of deleted claims is lost too, unless the setting keep-deleted is on: "+
+		"within that time, `peer undo -n %s release/%s` restores the claims, and a later `peer up` uses them.\n", t.namespace, t.release)
+	if !request.RemoveAllClaims && slices.ContainsFunc(plan.Changes, func(c releaseapi.Change) bool { return c.Action == releaseapi.Keep }) {
+		fmt.Fprintln(out, "As in Docker, bind mounts and volumes that the project no longer declares stay; --all-volumes deletes them.")
+	}
+	return "Remove the release, and DELETE the data of these volumes?"
+}
+
+// request checks that the release is this project's, and names the claims that Docker would keep. The cluster knows the deployed files, but
+// Docker goes by the present ones, and a peer of version 0.3 would keep nothing.
+func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target) (releaseapi.Request, error) {
+	request := releaseapi.Request{Remove: true, RemoveClaims: c.Volumes || c.AllVolumes, RemoveAllClaims: c.AllVolumes}
+	project, err := c.presentProject(ctx)
+	switch {
+	case err != nil && request.RemoveClaims:
+		fmt.Fprintln(std.Out, "warning: the deployed revision decides which volumes are deleted, because the files cannot be read:",
+			stdio.Plain(err.Error()))
+	case project != nil:
+		if err := c.checkOrigin(ctx, std, t, project); err != nil {
+			return request, err
+		}
+		t.releases.Origin = nil // the data that stays is that of the deployed project
+	}
+	if !request.RemoveClaims {
+		return request, nil
+	}
+	ofProject := metav1.ListOptions{LabelSelector: compose.ProjectLabel + "=" + t.release}
+	claims, err := t.api.CoreV1().PersistentVolumeClaims(t.namespace).List(ctx, ofProject)
+	if apierrors.IsForbidden(err) && project == nil {
+		return request, nil
+	} else if err != nil {
+		return request, err
+	}
+	for _, claim := range claims.Items {
+		if c.keeps(project, claim.Annotations[releaseapi.ClaimSourceAnnotation]) {
+			request.KeepClaims = append(request.KeepClaims, claim.Name)
+		}
+	}
+	return request, nil
+}
+
+// presentProject loads the Compose files with all profiles. It is nil if the command uses none.
+func (c *DownCommand) presentProject(ctx context.Context) (*compose.Project, error) {
+	if c.ProjectName != "" && len(c.File) == 0 {
+		return nil, nil
+	}
+	options, err := c.composeOptions()
+	if options == nil {
+		return nil, err
+	}
+	options.Profiles = []string{"*"}
+	project, _, err := load.Project(ctx, *options)
+	return project, err
+}
+
+// keeps reports whether the claim with a source stays. project may be nil.
+func (c *DownCommand) keeps(project *compose.Project, source string) bool {
+	id, named := strings.CutPrefix(source, "volume ")
+	if !named || project == nil {
+		return !c.AllVolumes && !releaseapi.IsVolumeSource(source)
+	}
+	declared := false
+	for key, volume := range project.Volumes {
+		switch {
+		case bool(volume.External) && (key == id || compose.Name(volume.Name) == compose.Name(id)):
+			return true
+		case volume.Name == id || key == id && volume.Name == project.Name+"_"+key:
+			declared = true
+		}
+	}
+	return !declared && !c.AllVolumes
 }
 
 // name returns the name of the project, and the namespace that its manifests name.

@@ -37,6 +37,7 @@ type Project struct {
 	Namespace   string   `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
 	EnvFile     []string `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
 	Yes         bool     `short:"y" help:"Do not ask for confirmation."`
+	Allow       []string `enum:"empty-volume,other-origin" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
 	DryRun      bool     `help:"Show the plan and change nothing."`
 	connect.Flags
 }
@@ -175,14 +176,7 @@ func (p *Project) confirm(ctx context.Context, std stdio.Streams, question strin
 	return ask(ctx, std, question)
 }
 
-// ask is Confirm that Ctrl-C ends. A read from the terminal cannot be cancelled; it ends with the process.
+// ask is Confirm that Ctrl-C ends.
 func ask(ctx context.Context, std stdio.Streams, question string) error {
-	answer := make(chan error, 1)
-	go func() { answer <- std.Confirm(question) }()
-	select {
-	case err := <-answer:
-		return err
-	case <-ctx.Done():
-		return errors.New("interrupted; nothing was changed")
-	}
+	return std.ConfirmContext(ctx, question)
 }

@@ -33,6 +33,7 @@ type Command struct {
 	Builder          string        `placeholder:"NAME" help:"Build with docker, podman or buildah. Default: the first that works."`
 	WithRegistryAuth bool          `help:"Copy this machine's logins for private images into the namespace."`
 	NoRollback       bool          `help:"Leave a failed release in place."`
+	NoRollbackFor    []string      `placeholder:"SERVICE" help:"Leave a service or workload as it is if the rest is rolled back."`
 	Timeout          time.Duration `default:"10m" help:"How long the workloads have to become ready."`
 	Output           string        `short:"o" placeholder:"FORMAT" help:"With yaml, print the manifests, including Secrets, and contact no cluster."`
 }
@@ -105,6 +106,10 @@ func (c *Command) timeoutSeconds() int32 { return int32(min(c.Timeout.Seconds(),
 
 func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) error {
 	request := releaseapi.Request{Manifests: d.manifests, NoRollback: c.NoRollback, TimeoutSeconds: int(c.timeoutSeconds())}
+	var err error
+	if request.NoRollbackFor, err = workloadsNamed(d.manifests, c.NoRollbackFor); err != nil {
+		return err
+	}
 	plan, err := d.releases.Plan(ctx, d.release, request)
 	if err == nil {
 		err = d.images.checkState(ctx)
@@ -138,10 +143,13 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	if release, err = d.releases.Wait(ctx, release, releases.PrintProgress(std.Out)); err != nil {
 		return withHint(err, d.images != nil)
 	}
+	if plan.UpToDate && plan.Release.State == releaseapi.Good {
+		release.Message = "" // what was down at that time has recovered, or the command has failed above
+	}
 	if err := d.reportAddresses(ctx, std.Out, release); err != nil {
 		return err
 	}
-	fmt.Fprintf(std.Out, "Revision %d of release %s is ready.\n", release.Revision, release.Name)
+	releases.PrintGood(std.Out, release)
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
@@ -20,6 +21,9 @@ type batch struct {
 	changes   []releaseapi.Change
 	inventory record.Inventory
 	problems  manifest.Problems
+	// removal is set if the draft removes the release. stopping becomes the record's.
+	removal  removal
+	stopping []types.UID
 }
 
 // applyAll applies the manifests of a draft. It returns only errors that abort the attempt.
@@ -56,13 +60,13 @@ func (b *batch) applyAll(ctx context.Context, d *draft, owners map[manifest.Key]
 	return nil
 }
 
-// otherOwners maps objects to the other releases of the namespace that own them. A claim that a release merely keeps is free.
+// otherOwners maps objects to the other releases of the namespace that own them. What a release merely keeps is free.
 func otherOwners(all map[string]record.History, release string) map[manifest.Key]string {
 	owners := map[manifest.Key]string{}
 	for name, h := range all {
 		if head := h.Head(); head != nil && name != release {
 			for _, item := range head.Inventory {
-				if !isClaim(item) || !item.Retired {
+				if !isClaim(item) && !isConfig(item) || !item.Retired {
 					owners[item.Key()] = name
 				}
 			}
@@ -106,55 +110,98 @@ func (b *batch) needsEarlierWrite(o manifest.Object, err error, cluster clusterP
 		return !apierrors.IsForbidden(err)
 	}
 	role := manifest.Key{GroupKind: manifest.Role, Name: o.Text("roleRef", "name")}
-	return o.Kind() == manifest.RoleBinding && o.Text("roleRef", "kind") == manifest.Role.Kind && apierrors.IsNotFound(err) && b.creates(role)
+	return o.Kind() == manifest.RoleBinding && o.Text("roleRef", "kind") == manifest.Role.Kind && apierrors.IsNotFound(err) && creates(b.changes, role)
 }
 
-func (b *batch) creates(key manifest.Key) bool {
-	return slices.ContainsFunc(b.changes, func(c releaseapi.Change) bool { return c.Action == releaseapi.Create && manifest.KeyOf(c.Ref) == key })
+func creates(changes []releaseapi.Change, key manifest.Key) bool {
+	return slices.ContainsFunc(changes, func(c releaseapi.Change) bool { return c.Action == releaseapi.Create && manifest.KeyOf(c.Ref) == key })
 }
 
 func (b *batch) withRemedy(o manifest.Object, err error) error {
 	account := manifest.Key{GroupKind: manifest.ServiceAccount, Name: o.Text("spec", "serviceAccountName")}
-	if o.Kind() == manifest.Pod && apierrors.IsForbidden(err) && b.creates(account) {
+	if o.Kind() == manifest.Pod && apierrors.IsForbidden(err) && creates(b.changes, account) {
 		return fmt.Errorf("%w; admission does not see a ServiceAccount of the same transaction, so use a Job or a Deployment", err)
 	}
 	return err
 }
 
-// retire handles the objects that the release owns and the draft lacks. A removal deletes them now. Otherwise they are pruned when the revision
-// is good, and a dry run checks now that the user may delete them.
-func (b *batch) retire(ctx context.Context, d *draft, owners map[manifest.Key]string) error {
+// retire handles the objects that the release owns and the draft lacks. A removal deletes them now, and so does a draft in which another
+// workload replaces them. Otherwise they are pruned when the revision is good, and a dry run checks now that the user may delete them.
+func (b *batch) retire(ctx context.Context, d *draft, owners map[manifest.Key]string) (err error) {
 	refs := make([]releaseapi.Ref, len(d.Objects))
 	for i, o := range d.Objects {
 		refs[i] = o.Ref()
 	}
 	_, left := b.owned.Split(refs)
-	remover, action := b.writer, releaseapi.Delete
+	var inUse map[manifest.Key]bool
 	if !d.Remove {
-		remover.dryRun, action = true, releaseapi.Prune
+		if inUse, err = b.configInUse(ctx, left); err != nil {
+			return err
+		}
 	}
 	for _, item := range slices.Backward(left) {
-		if owners[item.Key()] != "" { // a kept claim that another release has taken over
-			continue
+		switch item.Down = false; {
+		case owners[item.Key()] != "": // a kept object that another release has taken over
+		case isClaim(item):
+			err = b.retireClaim(ctx, d, item)
+		case inUse[item.Key()]:
+			b.keep(item, !item.Retired, "`rollout undo` needs it")
+		default:
+			err = b.retireObject(ctx, item, d.Remove)
 		}
-		if isClaim(item) && !d.RemoveClaims {
-			if d.Remove || !item.Retired {
-				b.changes = append(b.changes, releaseapi.Change{Ref: item.Ref, Action: releaseapi.Keep})
-			}
-			item.Retired = true
-			b.inventory = append(b.inventory, item)
-			continue
-		}
-		switch exists, err := remover.remove(ctx, item); {
-		case aborts(ctx, err):
+		if aborts(ctx, err) {
 			return err
-		case err != nil:
+		} else if err != nil {
 			b.problems = append(b.problems, manifest.Problem{Ref: item.Ref, Err: err})
-		case exists:
-			if b.changes = append(b.changes, releaseapi.Change{Ref: item.Ref, Action: action}); !d.Remove {
-				b.inventory = append(b.inventory, item)
-			}
+			err = nil
 		}
+	}
+	return nil
+}
+
+func (b *batch) keep(item record.Item, listed bool, reason string) {
+	if listed {
+		b.changes = append(b.changes, releaseapi.Change{Ref: item.Ref, Action: releaseapi.Keep, Reason: reason})
+	}
+	item.Retired = true
+	b.inventory = append(b.inventory, item)
+}
+
+func (b *batch) retireClaim(ctx context.Context, d *draft, item record.Item) error {
+	if !d.RemoveClaims {
+		b.keep(item, d.Remove || !item.Retired, "")
+		return nil
+	}
+	claim, err := b.claimNamed(ctx, item.Name)
+	if claim == nil {
+		return err
+	}
+	if reason := b.removal.keeps(d.Request, claim); reason != "" {
+		b.keep(item, true, reason)
+		return nil
+	}
+	b.stopping = append(b.stopping, claim.UID)
+	return b.retireObject(ctx, item, true)
+}
+
+// retireObject deletes an object at once if that is asked for or if the object is replaced, and otherwise plans its pruning.
+func (b *batch) retireObject(ctx context.Context, item record.Item, atOnce bool) error {
+	reason, err := b.replacedBy(ctx, item)
+	if err != nil {
+		return err
+	}
+	change := releaseapi.Change{Ref: item.Ref, Action: releaseapi.Delete, Reason: reason, Downtime: reason != ""}
+	remover := b.writer
+	if !atOnce && reason == "" {
+		change.Action = releaseapi.Prune
+		remover.dryRun = true
+	}
+	if exists, err := remover.remove(ctx, item); !exists {
+		return err
+	}
+	b.changes = append(b.changes, change)
+	if change.Action == releaseapi.Prune {
+		b.inventory = append(b.inventory, item)
 	}
 	return nil
 }
@@ -162,13 +209,17 @@ func (b *batch) retire(ctx context.Context, d *draft, owners map[manifest.Key]st
 // upToDate reports whether a new revision would equal the latest one.
 func (b *batch) upToDate(d *draft, head *record.Record) bool {
 	pending := head != nil && head.State == releaseapi.Progressing
-	changes := slices.DeleteFunc(slices.Clone(b.changes), func(c releaseapi.Change) bool { return pending && c.Action == releaseapi.Prune })
+	changes := slices.DeleteFunc(slices.Clone(b.changes), func(c releaseapi.Change) bool {
+		item, _ := b.owned.Find(manifest.KeyOf(c.Ref))
+		return c.Action == releaseapi.Prune && (pending || item.Retired && isConfig(item)) // its last ReplicaSet is gone; the next revision prunes it
+	})
 	switch {
 	case head == nil || writes(changes):
 		return false
 	case d.Remove:
 		return head.State == releaseapi.Removed && !d.RemoveClaims
-	case head.State != releaseapi.Good && (!pending || head.NoRollback != d.NoRollback) || len(head.Objects) != len(d.Objects):
+	case head.State != releaseapi.Good && (!pending || head.NoRollback != d.NoRollback || !slices.Equal(head.NoRollbackFor, d.NoRollbackFor)),
+		len(head.Objects) != len(d.Objects):
 		return false
 	}
 	for i, o := range d.Objects {

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -31,18 +32,24 @@ type draft struct {
 	problems manifest.Problems
 	// reverting is set for an undo.
 	reverting bool
+	origin    *releaseapi.Origin
 }
 
 // release plans or commits a revision.
-func (s *session) release(ctx context.Context, name string, request releaseapi.Request, dryRun bool) (*releaseapi.Result, error) {
-	d := &draft{name: name, Request: request}
+func (s *session) release(ctx context.Context, d *draft, dryRun bool) (*releaseapi.Result, error) {
+	request := d.Request
 	switch {
 	case request.Remove && len(request.Manifests) > 0, request.RemoveClaims && !request.Remove:
 		return nil, apierrors.NewBadRequest("a request has either manifests or remove, and removeClaims needs remove")
+	case !request.RemoveClaims && (request.RemoveAllClaims || len(request.KeepClaims) > 0):
+		return nil, apierrors.NewBadRequest("removeAllClaims and keepClaims need removeClaims")
 	case request.TimeoutSeconds < 0 || request.TimeoutSeconds > int(maxTimeout/time.Second):
 		return nil, refuse("the timeout must be positive and at most %s", maxTimeout)
 	case !request.Remove:
 		d.Set, d.problems = manifest.Parse(s.namespace, request.Manifests)
+	}
+	if err := d.checkNoRollbackFor(); err != nil && len(d.problems) == 0 {
+		return nil, err
 	}
 	return s.repeat(ctx, func() (*releaseapi.Result, error) {
 		all, err := s.histories(ctx)
@@ -157,24 +164,17 @@ func (s *session) collect(ctx context.Context, d *draft, all map[string]record.H
 	h := all[d.name]
 	head := h.Head()
 	b := &batch{
-		writer:   writer{session: s, dryRun: dryRun, revision: h.Last + 1, reverting: d.reverting, removesClaims: d.RemoveClaims},
+		writer: writer{
+			session: s, dryRun: dryRun, revision: h.Last + 1, reverting: d.reverting, removesClaims: d.RemoveClaims, handover: &handover{},
+		},
 		changes:  slices.Clone(cluster.changes),
 		problems: slices.Concat(d.problems, cluster.problems),
 	}
 	if head != nil {
 		b.owned = head.Inventory
 	}
-	owners := otherOwners(all, d.name)
-	if err := b.applyAll(ctx, d, owners, cluster); err != nil {
+	if err := b.write(ctx, d, all, cluster); err != nil {
 		return nil, nil, err
-	}
-	if len(d.problems) == 0 { // otherwise an unreadable manifest would look like a removed object
-		if err := b.retire(ctx, d, owners); err != nil {
-			return nil, nil, err
-		}
-	}
-	if len(b.problems) > 0 {
-		return nil, nil, b.problems
 	}
 	result := &releaseapi.Result{Base: baseOf(h), Changes: b.changes}
 	if b.upToDate(d, head) {
@@ -182,19 +182,54 @@ func (s *session) collect(ctx context.Context, d *draft, all map[string]record.H
 		result.Release.Waiting = s.warnOfUnready(ctx, head)
 		return result, nil, nil
 	}
-	s.warnOfRisks(d, h, b.changes)
-	next, err := s.newRecord(d, h, b.inventory)
+	b.warnOfRisks(ctx, d, h)
+	if err := b.excuseUnready(ctx, d, h); err != nil {
+		return nil, nil, err
+	}
+	next, err := s.newRecord(d, h, record.Status{Inventory: b.inventory, Stopping: b.stopping})
 	if err != nil {
 		return nil, nil, manifest.Problems{{Err: err}}
 	}
 	return result, next, nil
 }
 
-func (s *session) newRecord(d *draft, h record.History, inventory record.Inventory) (*record.Record, error) {
+// write applies the draft's objects, and deals with those that it lacks or replaces.
+func (b *batch) write(ctx context.Context, d *draft, all map[string]record.History, cluster clusterPlan) (err error) {
+	if d.Remove {
+		if b.removal, err = b.planRemoval(ctx, all[d.name]); err != nil {
+			return err
+		}
+		b.stopping = slices.Clone(b.removal.owners)
+	}
+	owners := otherOwners(all, d.name)
+	if err := b.applyAll(ctx, d, owners, cluster); err != nil {
+		return err
+	}
+	if len(d.problems) == 0 { // otherwise an unreadable manifest would look like a removed object
+		if err := b.retire(ctx, d, owners); err != nil {
+			return err
+		}
+	}
+	if len(b.problems) > 0 {
+		return b.problems
+	}
+	if d.RemoveClaims {
+		return b.checkRecordRemoval(ctx, all[d.name])
+	}
+	reasons, err := b.stopFormerWriters(ctx)
+	for ref, reason := range reasons {
+		change := b.changeOf(ref)
+		change.Downtime = true
+		change.Reason = reason
+	}
+	return err
+}
+
+func (s *session) newRecord(d *draft, h record.History, status record.Status) (*record.Record, error) {
 	now := s.Now().UTC()
 	spec := record.Spec{
 		Namespace: s.namespace, Name: d.name, Revision: h.Last + 1, ID: d.ID, Committed: now, Timeout: releaseapi.DefaultTimeout,
-		Good: h.Good(), NoRollback: d.NoRollback,
+		Good: h.Good(), NoRollback: d.NoRollback, NoRollbackFor: d.NoRollbackFor, Origin: cmp.Or(d.origin, h.Origin()),
 		Sender: authenticationv1.UserInfo{Username: s.user.GetName(), UID: s.user.GetUID(), Groups: s.user.GetGroups()},
 	}
 	for key, values := range s.user.GetExtra() {
@@ -206,25 +241,12 @@ func (s *session) newRecord(d *draft, h record.History, inventory record.Invento
 	if d.TimeoutSeconds > 0 {
 		spec.Timeout = time.Duration(d.TimeoutSeconds) * time.Second
 	}
-	status := record.Status{State: releaseapi.Progressing, Since: now, Inventory: inventory}
+	status.State = releaseapi.Progressing
+	status.Since = now
 	if d.Remove {
 		status.State, spec.NoRollback = releaseapi.Removed, true
 	}
 	return record.New(spec, status, d.Objects)
-}
-
-func (s *session) warnOfRisks(d *draft, h record.History, changes []releaseapi.Change) {
-	if head := h.Head(); head != nil && !head.State.Final() {
-		s.warn("revision %d by %s is still in progress, and this one supersedes it", head.Revision, head.Sender.Username)
-	}
-	if d.Remove || d.NoRollback || h.Good() == (record.Pointer{}) {
-		return
-	}
-	for _, c := range changes {
-		if manifest.KeyOf(c.Ref).GroupKind == manifest.Job && (c.Action == releaseapi.Create || c.Action == releaseapi.Replace) {
-			s.warn("a rollback does not undo what %s does; if the previous version cannot run after it, use --no-rollback", c.Ref)
-		}
-	}
 }
 
 // warnOfUnready keeps "up to date" from being read as "healthy".
@@ -232,7 +254,7 @@ func (s *session) warnOfUnready(ctx context.Context, head *record.Record) []stri
 	if head.State != releaseapi.Good {
 		return nil
 	}
-	waiting := s.waiting(ctx, head)
+	waiting := s.waiting(ctx, head, slices.Concat(watched(head), excused(head)))
 	for _, line := range waiting {
 		s.warn("not ready: %s", line)
 	}

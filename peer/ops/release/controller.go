@@ -114,12 +114,16 @@ func (f *follower) step(ctx context.Context, namespace, name string, uid types.U
 		return false, f.fail(ctx, r)
 	}
 	items := watched(r)
-	snapshot, err := f.snapshot(ctx, r, items)
+	snapshot, err := f.snapshot(ctx, r, slices.Concat(items, excused(r)))
 	if err != nil {
 		return false, err
 	}
 	now := f.Now()
 	verdict := f.judge.Check(items, snapshot, now)
+	// The revision may have repaired what an excused workload lacked. Its crash-looping pods try again at once, too.
+	if pods := (&health.Judge{Since: r.Since}).Check(excused(r), snapshot, now).Restart; len(pods) > 0 {
+		_ = f.restart(ctx, r, pods) // these pods decide nothing
+	}
 	switch {
 	case verdict.Ready:
 		return false, f.succeed(ctx, r)

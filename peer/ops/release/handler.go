@@ -20,6 +20,8 @@ import (
 // maxBody is the limit of a transaction, which the manifests of a request must fit into.
 const maxBody = 8 << 20
 
+const maxOrigin = 8 << 10
+
 var releases = schema.GroupResource{Group: releaseapi.Group, Resource: releaseapi.Releases}
 
 // ServeHTTP serves requests that the API server has authenticated and authorized.
@@ -80,7 +82,12 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 		return session.get(r.Context(), info.Name, r.URL.Query())
 	case info.Resource == releaseapi.Releases && info.Verb == "create" && named:
 		return post(s, w, r, func(ctx context.Context, body releaseapi.Request, dryRun bool) (*releaseapi.Result, error) {
-			return session.release(ctx, info.Name, body, dryRun)
+			d := &draft{name: info.Name, Request: body}
+			origin := r.URL.Query().Get(releaseapi.OriginParameter)
+			if len(origin) > maxOrigin || origin != "" && json.Unmarshal([]byte(origin), &d.origin) != nil {
+				return nil, apierrors.NewBadRequest(fmt.Sprintf("the origin must be a JSON object of at most %d bytes", maxOrigin))
+			}
+			return session.release(ctx, d, dryRun)
 		})
 	case info.Resource == releaseapi.Undos && info.Verb == "create" && !named:
 		return post(s, w, r, session.undo)

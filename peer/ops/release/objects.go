@@ -28,6 +28,8 @@ type writer struct {
 	reverting bool
 	// removesClaims lets the garbage collector delete the claims that a deleted object owns.
 	removesClaims bool
+	// handover is required by apply.
+	handover *handover
 }
 
 // apply writes one manifest, and returns the change and the object's item for the inventory.
@@ -60,6 +62,7 @@ func (w writer) apply(ctx context.Context, o manifest.Object) (change releaseapi
 	if err != nil {
 		return change, item, err
 	}
+	w.handover.note(live, after)
 	if live == nil || !owned {
 		if item.Adopted = live != nil && !managed(live); item.Adopted {
 			w.warn("%s already exists and becomes part of the release", o.Ref())
@@ -68,6 +71,7 @@ func (w writer) apply(ctx context.Context, o manifest.Object) (change releaseapi
 	item.Ref, item.Resource, item.UID, item.Digest = o.Ref(), resource.Resource, after.GetUID(), record.Digest(o)
 	item.TTL, _ = manifest.JobTTL(o)
 	item.Retired = false
+	item.Down = false
 	if item.Done = o.Kind() == manifest.Job && hasCondition(after, batchv1.JobComplete); change.Action != releaseapi.Unchanged {
 		item.Written = w.revision
 	}

@@ -28,8 +28,6 @@ const (
 	rollbackRetry = time.Minute
 	// rollbackPatience is how long a rollback is tried again after any other error. Only a final state raises an alert.
 	rollbackPatience = 5 * time.Minute
-	// controllerName is the author of rollbacks and of pruning in the history.
-	controllerName = "system:shoal:releases"
 )
 
 // asSender returns a session of the user who committed a revision. Authorization is that of now. The error is manifest.Problems if the user's
@@ -107,37 +105,64 @@ func (f *follower) addOutput(ctx context.Context, r *record.Record, failure *rel
 // succeed marks a revision good and prunes, in one transaction, or finishes a rollback.
 func (f *follower) succeed(ctx context.Context, r *record.Record) error {
 	r.Since = f.Now()
+	down, err := f.stillDown(ctx, r)
+	if err != nil {
+		return err
+	}
 	if r.Reverted {
-		r.State, r.Message = releaseapi.RolledBack, fmt.Sprintf("rolled back to revision %d, which is ready", r.Good.Revision)
+		r.State = releaseapi.RolledBack
+		r.Message = rolledBack(r, down)
 		return f.updateRecord(ctx, r)
 	}
 	r.State = releaseapi.Good
+	if down != "" {
+		r.Message = "still not ready, as before this revision: " + down
+	}
 	current, left := r.Inventory.Split(r.Objects)
 	if !slices.ContainsFunc(left, func(item record.Item) bool { return !isClaim(item) }) {
 		return f.updateRecord(ctx, r)
 	}
 	s, err := f.asSender(ctx, r)
 	if errors.As(err, new(manifest.Problems)) {
-		r.Warnings = []string{"nothing was pruned: " + err.Error()}
+		r.Warnings = append(r.Warnings, "nothing was pruned: "+err.Error())
 		return f.updateRecord(ctx, r)
 	} else if err != nil {
 		return err
 	}
-	return f.API.Transact(ctx, controllerName, func(ctx context.Context) error {
+	return f.API.Transact(ctx, releaseapi.ControllerName, func(ctx context.Context) error {
 		remaining, err := writer{session: s}.prune(ctx, left)
 		if err != nil {
 			return err
 		}
-		r.Inventory, r.Warnings = append(current, remaining...), s.warnings
+		r.Inventory = append(current, remaining...)
+		r.Warnings = append(r.Warnings, s.warnings...)
 		return f.updateRecord(ctx, r)
 	})
 }
 
-// prune deletes items, except for claims, and returns those that remain. The next revision tries again what is refused now.
+// rolledBack is the message of a finished rollback. down names the workloads that it did not wait for, and that are not ready.
+func rolledBack(r *record.Record, down string) string {
+	message := fmt.Sprintf("rolled back to revision %d", r.Good.Revision)
+	if down == "" {
+		message += ", which is ready"
+	} else {
+		message += "; still not ready, as before this revision: " + down
+	}
+	for _, ref := range r.NoRollbackFor {
+		message += fmt.Sprintf("; %s stays as in revision %d, as requested", ref, r.Revision)
+	}
+	return message
+}
+
+// prune deletes items, except for claims and for what a ReplicaSet names, and returns those that remain. The next revision tries again.
 func (w writer) prune(ctx context.Context, items record.Inventory) (remaining record.Inventory, err error) {
+	inUse, err := w.configInUse(ctx, items)
+	if err != nil {
+		return nil, err
+	}
 	for _, item := range items {
 		item.Retired = true
-		if isClaim(item) {
+		if isClaim(item) || inUse[item.Key()] {
 			remaining = append(remaining, item)
 		} else if _, err := w.remove(ctx, item); aborts(ctx, err) {
 			return nil, err
@@ -184,79 +209,4 @@ func (f *follower) fail(ctx context.Context, r *record.Record) error {
 		f.event(r, f.failure.Workload, reason, f.failure.Message+"; "+next.Message)
 	}
 	return err
-}
-
-// rollBack applies the good revision and stores r, in one transaction. It acts as the sender of the failed revision: as the sender of the good
-// one, it would let anybody who can commit a broken release restore what an administrator once applied.
-func (f *follower) rollBack(ctx context.Context, r record.Record) error {
-	good, err := f.readRecord(ctx, r.Namespace, record.SecretName(r.Name, r.Good.Revision))
-	if err != nil {
-		return err
-	}
-	if good == nil || good.Pointer() != r.Good {
-		return manifest.Problems{{Err: errors.New("its record was deleted")}}
-	}
-	objects, err := good.Manifests()
-	if err != nil {
-		return manifest.Problems{{Err: err}}
-	}
-	s, err := f.asSender(ctx, &r)
-	if err != nil {
-		return err
-	}
-	return f.API.Transact(ctx, controllerName, func(ctx context.Context) (err error) {
-		w := writer{session: s, revision: good.Revision, owned: r.Inventory, reverting: true}
-		if r.Inventory, err = w.revert(ctx, objects, good.Objects); err != nil {
-			return err
-		}
-		r.Reverted, r.Warnings = true, s.warnings
-		return f.updateRecord(ctx, &r)
-	})
-}
-
-// revert applies the objects of the good revision that later revisions have changed, and deletes what those have added. It returns the inventory.
-func (w writer) revert(ctx context.Context, objects []manifest.Object, refs []releaseapi.Ref) (inventory record.Inventory, err error) {
-	changed := func(item record.Item) bool { return item.Written > w.revision }
-	_, added := w.owned.Split(refs)
-	var problems manifest.Problems
-	for _, o := range objects {
-		item, owned := w.owned.Find(manifest.KeyOf(o.Ref()))
-		switch item.Retired = false; {
-		case o.Kind() == manifest.Job && changed(item):
-			item.Adopted = false
-			added = append(added, item)
-			continue
-		case o.Kind() == manifest.Job && !owned:
-			continue
-		case o.Kind() == manifest.Job, owned && !changed(item) && item.Digest == record.Digest(o):
-			inventory = append(inventory, item)
-			continue
-		}
-		manifest.WaiveJobs(o, func(name string) bool {
-			job, found := w.owned.Find(manifest.Key{GroupKind: manifest.Job, Name: name})
-			return found && !changed(job) && job.TTL == 0
-		})
-		var change releaseapi.Change
-		if change, item, err = w.apply(ctx, o); aborts(ctx, err) {
-			return nil, err
-		} else if err != nil {
-			problems.Add(o, err)
-		} else if change.Action == releaseapi.Create {
-			w.warn("%s had been deleted, and the rollback created it again", o.Ref())
-		}
-		item.Written = w.revision
-		inventory = append(inventory, item)
-	}
-	if len(problems) > 0 {
-		return nil, problems
-	}
-	added = slices.DeleteFunc(added, func(item record.Item) bool {
-		adopted := item.Adopted && !isClaim(item) && !item.Retired
-		if adopted && changed(item) {
-			w.warn("%s existed before the release took it over, so it was neither deleted nor reverted", item.Ref)
-		}
-		return adopted
-	})
-	remaining, err := w.prune(ctx, added)
-	return append(inventory, remaining...), err
 }

@@ -63,7 +63,8 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 	}
 	key := feed.Namespaces + s.namespace
 	changes, _ := s.History.Changes(ctx, history.Scope{Prefixes: []string{key}, Meta: true}, 0, s.latest(), false)
-	d, found := lastDeletion(slices.DeleteFunc(changes, func(c history.Change) bool { return c.Key != key }))
+	changes = slices.DeleteFunc(changes, func(c history.Change) bool { return c.Key != key })
+	d, found := lastDeletion(changes)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
@@ -71,6 +72,14 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 		return nil, refuse("the history has no deletion of namespace %s: see the setting history-retention, or restore a backup", s.namespace)
 	case !dryRun && request.Base != d.ended.String():
 		return nil, fmt.Errorf("namespace %s was deleted again since the plan; %w", s.namespace, errOutdated)
+	}
+	if exists && !recreatedByUndo(changes, d) {
+		if !request.Merge {
+			return nil, refuse("namespace %s was created again after its deletion, perhaps for another tenant: its users could read the old Secrets, "+
+				"and the old RoleBindings would apply to it. Delete it first, or restore into it with --merge", s.namespace)
+		}
+		s.warn("namespace %s was created again: its users get access to the restored objects, the restored RoleBindings apply to its objects, "+
+			"and it keeps its present labels", s.namespace)
 	}
 	wanted, err := s.readRestoration(ctx, d, all)
 	if err != nil {
@@ -102,6 +111,18 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 	})
 	result.UpToDate = !writes(result.Changes) && len(wanted.records) == 0
 	return result, err
+}
+
+// recreatedByUndo reports whether the present namespace is from an earlier attempt of the undo. A client can choose that field manager too, but
+// a client's request has an author, and the server's own has none.
+func recreatedByUndo(changes []history.Change, d deletion) bool {
+	return slices.ContainsFunc(changes, func(c history.Change) bool {
+		if !c.Created || c.Revision <= d.ended || c.By != "" {
+			return false
+		}
+		fields := diagnose.Metadata(diagnose.Ref{}, store.KV{Key: c.Key, Value: c.Value}).GetManagedFields()
+		return slices.ContainsFunc(fields, func(entry metav1.ManagedFieldsEntry) bool { return entry.Manager == undoManager })
+	})
 }
 
 func (s *session) recreateNamespace(ctx context.Context, d deletion, dryRun bool) (releaseapi.Change, error) {

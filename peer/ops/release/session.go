@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -32,8 +33,11 @@ type session struct {
 	user      user.Info
 	client    dynamic.Interface
 	served    map[schema.GroupVersion][]metav1.APIResource
-	// claims are those of the namespace, once the current attempt has read them.
+	// claims and sets are those of the namespace, once the current attempt has read them.
 	claims *corev1.PersistentVolumeClaimList
+	sets   *appsv1.ReplicaSetList
+	// reverted are the objects that the current attempt has given an earlier version.
+	reverted []manifest.Object
 	// warnings are those of the current attempt, including the API's. subject prefixes the API's.
 	warnings []string
 	subject  string
@@ -140,7 +144,10 @@ const maxAttempts = 10
 // repeat runs an attempt again while it loses races, and gives its result the attempt's warnings.
 func (s *session) repeat(ctx context.Context, attempt func() (*releaseapi.Result, error)) (*releaseapi.Result, error) {
 	for n := 1; ; n++ {
-		s.warnings, s.claims = nil, nil
+		s.warnings = nil
+		s.claims = nil
+		s.sets = nil
+		s.reverted = nil
 		result, err := attempt()
 		switch {
 		case err == nil:
@@ -171,6 +178,17 @@ func (s *session) histories(ctx context.Context) (map[string]record.History, err
 		return nil, refuse("%v", err)
 	}
 	return all, nil
+}
+
+func (s *session) replicaSets(ctx context.Context) ([]appsv1.ReplicaSet, error) {
+	if s.sets == nil {
+		list, err := s.own.AppsV1().ReplicaSets(s.namespace).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return nil, err
+		}
+		s.sets = list
+	}
+	return s.sets.Items, nil
 }
 
 func (s *Service) createRecord(ctx context.Context, r *record.Record) error {

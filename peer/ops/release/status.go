@@ -30,7 +30,7 @@ func (s *session) list(ctx context.Context) (*releaseapi.List, error) {
 }
 
 func (s *session) get(ctx context.Context, name string, query url.Values) (*releaseapi.Release, error) {
-	r, err := s.selectRecord(ctx, name, query)
+	r, origin, err := s.selectRecord(ctx, name, query)
 	if err != nil {
 		return nil, err
 	}
@@ -38,8 +38,14 @@ func (s *session) get(ctx context.Context, name string, query url.Values) (*rele
 		return nil, apierrors.NewNotFound(releases, name)
 	}
 	out := r.Release()
+	out.Origin = origin
 	if !r.State.Final() {
-		out.Waiting = s.waiting(ctx, r)
+		out.Waiting = s.waiting(ctx, r, watched(r))
+	}
+	if len(r.Stopping) > 0 {
+		if err := s.addStopping(ctx, r, out); err != nil {
+			return nil, err
+		}
 	}
 	if r.Failure != nil && s.may(ctx, "get", corev1.Resource("pods/log"), s.namespace, r.Failure.Pod) {
 		out.Failure.Log = r.Failure.Log
@@ -50,19 +56,21 @@ func (s *session) get(ctx context.Context, name string, query url.Values) (*rele
 	return out, err
 }
 
-func (s *session) selectRecord(ctx context.Context, name string, query url.Values) (*record.Record, error) {
+// selectRecord also returns the release's origin, unless the query names a revision.
+func (s *session) selectRecord(ctx context.Context, name string, query url.Values) (*record.Record, *releaseapi.Origin, error) {
 	if query.Has("revision") {
 		revision, err := strconv.Atoi(query.Get("revision"))
 		if err != nil || revision < 1 {
-			return nil, apierrors.NewBadRequest("the revision must be a positive number")
+			return nil, nil, apierrors.NewBadRequest("the revision must be a positive number")
 		}
-		return s.readRecord(ctx, s.namespace, record.SecretName(name, revision))
+		r, err := s.readRecord(ctx, s.namespace, record.SecretName(name, revision))
+		return r, nil, err
 	}
 	all, err := s.histories(ctx)
 	if query.Get("current") == "true" {
-		return all[name].Current(), err
+		return all[name].Current(), all[name].Origin(), err
 	}
-	return all[name].Head(), err
+	return all[name].Head(), all[name].Origin(), err
 }
 
 // readRecord returns nil if the Secret does not exist or is not a record.
@@ -97,14 +105,15 @@ func (s *session) addManifests(ctx context.Context, r *record.Record, out *relea
 func watched(r *record.Record) record.Inventory {
 	if !r.Reverted {
 		items, _ := r.Inventory.Split(r.Objects)
-		return items
+		return slices.DeleteFunc(items, func(item record.Item) bool { return item.Down })
 	}
-	return slices.DeleteFunc(slices.Clone(r.Inventory), func(item record.Item) bool { return item.Key().GroupKind == manifest.Job || item.Retired })
+	return slices.DeleteFunc(slices.Clone(r.Inventory), func(item record.Item) bool {
+		return item.Key().GroupKind == manifest.Job || item.Retired || item.Down
+	})
 }
 
 // waiting describes the workloads of a revision that are not ready. It is for display only, so errors are ignored.
-func (s *Service) waiting(ctx context.Context, r *record.Record) []string {
-	items := watched(r)
+func (s *Service) waiting(ctx context.Context, r *record.Record, items record.Inventory) []string {
 	snapshot, err := s.snapshot(ctx, r, items)
 	if err != nil {
 		return nil

@@ -17,10 +17,11 @@ import (
 	"shoal/peer/state/history"
 )
 
-// undo plans or commits the reverse of a release, of the user's last change, or of the deletion of the namespace.
+// undo plans or commits the reverse of a release, of a change, or of the deletion of the namespace.
 func (s *session) undo(ctx context.Context, request releaseapi.UndoRequest, dryRun bool) (*releaseapi.Result, error) {
-	if request.Namespace && (request.Release != "" || request.ToRevision != 0) {
-		return nil, apierrors.NewBadRequest("a request names either the namespace or a release")
+	ofRelease := request.Release != "" || request.ToRevision != 0
+	if request.Namespace && ofRelease || request.Change != "" && (request.Namespace || ofRelease) || request.Merge && !request.Namespace {
+		return nil, apierrors.NewBadRequest("a request names either the namespace, a release or a change, and merge needs the namespace")
 	}
 	if !dryRun && request.Base == "" {
 		return nil, apierrors.NewBadRequest("a commit needs the base that a dry run returns")
@@ -40,6 +41,8 @@ func (s *session) undo(ctx context.Context, request releaseapi.UndoRequest, dryR
 			return s.restoreNamespace(ctx, request, namespace != nil, all, dryRun)
 		case namespace == nil:
 			return nil, refuse("namespace %s does not exist; if it was deleted, `peer undo namespace/%[1]s` restores it", s.namespace)
+		case request.Change != "":
+			return s.undoChange(ctx, request, all, dryRun)
 		case request.Release != "":
 			return s.undoRelease(ctx, request, request.Release, all, dryRun)
 		case request.ToRevision != 0 && len(all) != 1:
@@ -203,7 +206,8 @@ func (s *session) undoRelease(ctx context.Context, request releaseapi.UndoReques
 	for _, o := range objects {
 		manifest.WaiveJobs(o, func(job string) bool { return stays[job] })
 	}
-	d := &draft{name: name, Request: releaseapi.Request{Base: request.Base, ID: request.ID}, Set: manifest.Set{Objects: objects}, reverting: true}
+	d := &draft{name: name, Set: manifest.Set{Objects: objects}, reverting: true, origin: good.Origin}
+	d.Request = releaseapi.Request{Base: request.Base, ID: request.ID}
 	result, err := s.attempt(ctx, d, all, dryRun)
 	if err == nil {
 		result.Summary = fmt.Sprintf("Return release %s from revision %d (%s, by %s) to revision %d. Data in volumes stays as it is.",

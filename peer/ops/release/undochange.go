@@ -66,9 +66,14 @@ type edit struct {
 	laterBy string
 	// earlier is the last change of the object that a user made before the burst, if any.
 	earlier store.Revision
+	// createdLater are the creations of objects after the burst.
+	createdLater []history.Change
 }
 
-func (e edit) errChangedSince() error {
+func (e edit) errChangedSince(user string) error {
+	if e.last.By != user || e.laterBy == user {
+		return refuse("%s has changed it since", cmp.Or(e.laterBy, "a controller"))
+	}
 	return refuse("%s changed it after you", cmp.Or(e.laterBy, "a controller"))
 }
 
@@ -86,7 +91,10 @@ func editsOf(burst, all []history.Change) (edits []edit) {
 			edits = append(edits, edit{first: c, last: c})
 		}
 	}
+	end := burst[len(burst)-1].Revision
+	created := slices.DeleteFunc(slices.Clone(all), func(c history.Change) bool { return !c.Created || c.Revision <= end })
 	for i, e := range edits {
+		edits[i].createdLater = created
 		if later := slices.IndexFunc(all, func(c history.Change) bool { return c.Key == e.last.Key && c.Revision > e.last.Revision }); later >= 0 {
 			edits[i].laterBy = all[later].By
 		}
@@ -119,6 +127,9 @@ func (s *session) undoChanges(ctx context.Context, base string, burst, all []his
 			case change != nil:
 				result.Changes = append(result.Changes, *change)
 			}
+		}
+		for _, o := range s.reverted {
+			s.warnOfMissingConfig(ctx, o, result.Changes)
 		}
 		return problems.Err()
 	})
@@ -166,15 +177,15 @@ func (s *session) undoEdit(ctx context.Context, e edit, dryRun bool) (*releaseap
 	case live != nil && live.GetDeletionTimestamp() != nil && old.skipped() == "":
 		return nil, refuse("the object is still being deleted: wait until it is gone")
 	case e.deletes():
-		return s.undoDeletion(ctx, old, live, dryRun)
+		return s.undoDeletion(ctx, e, old, live, dryRun)
 	case live == nil || live.GetDeletionTimestamp() != nil:
-		return nil, refuse("the object was deleted after your change")
+		return nil, refuse("the object was deleted after the change")
 	case old.Kind() == manifest.Secret && e.laterBy != "":
-		return nil, e.errChangedSince()
+		return nil, e.errChangedSince(s.user.GetName())
 	case old.Kind() == manifest.Secret && before.Mod >= e.first.Revision:
 		return nil, refuse("the Secret was changed several times, and only its previous value is kept")
 	}
-	return revertFields(ctx, client, e, old, live, dryRun)
+	return s.revertFields(ctx, client, e, old, live, dryRun)
 }
 
 // secretBefore returns the version of a Secret that an edit replaced. If that version was not kept, an older one may be, even one of an earlier
@@ -188,7 +199,7 @@ func (s *session) secretBefore(ctx context.Context, e edit) (store.KV, error) {
 }
 
 // revertFields restores the fields that an edit changed, and keeps later changes to other fields, such as an autoscaler's.
-func revertFields(ctx context.Context, client dynamic.ResourceInterface, e edit, old version, live *unstructured.Unstructured,
+func (s *session) revertFields(ctx context.Context, client dynamic.ResourceInterface, e edit, old version, live *unstructured.Unstructured,
 	dryRun bool) (*releaseapi.Change, error) {
 	stored, err := live.MarshalJSON()
 	if err != nil {
@@ -206,9 +217,16 @@ func revertFields(ctx context.Context, client dynamic.ResourceInterface, e edit,
 		return nil, refuse("the change cannot be read: %v", err)
 	}
 	if conflict, err := mergepatch.HasConflicts(patch, since); err != nil || conflict {
-		return nil, e.errChangedSince()
+		return nil, e.errChangedSince(s.user.GetName())
 	}
-	return patchObject(ctx, client, live, patch, dryRun)
+	change, err := patchObject(ctx, client, live, patch, dryRun)
+	if err == nil && change.Restarts {
+		s.reverted = append(s.reverted, old.Object)
+		if data := dataOf(old.Object); data != "" {
+			s.warnOfDowngrade(old.Ref(), data)
+		}
+	}
+	return change, err
 }
 
 // patchObject applies a merge patch on the condition that the object is still as it was read.
@@ -228,7 +246,8 @@ func patchObject(ctx context.Context, client dynamic.ResourceInterface, live *un
 	return new(manifest.Compare(live, patched)), nil
 }
 
-func (s *session) undoDeletion(ctx context.Context, old version, live *unstructured.Unstructured, dryRun bool) (*releaseapi.Change, error) {
+func (s *session) undoDeletion(ctx context.Context, e edit, old version, live *unstructured.Unstructured,
+	dryRun bool) (*releaseapi.Change, error) {
 	if why := old.skipped(); why != "" {
 		s.warn("%s is not restored: %s", old.Ref(), why)
 		return nil, nil
@@ -237,9 +256,13 @@ func (s *session) undoDeletion(ctx context.Context, old version, live *unstructu
 		s.warn("%s exists again and stays as it is", old.Ref())
 		return nil, nil
 	}
+	if err := s.checkSuccessors(ctx, old, e); err != nil {
+		return nil, err
+	}
 	if err := s.prepare(ctx, &old); err != nil {
 		return nil, err
 	}
+	s.reverted = append(s.reverted, old.Object)
 	return &releaseapi.Change{Ref: old.Ref(), Action: releaseapi.Create}, s.recreate(ctx, old, dryRun)
 }
 
@@ -265,7 +288,7 @@ func (s *session) undoCreation(ctx context.Context, e edit, dryRun bool) (*relea
 		return nil, err
 	}
 	if e.laterBy != "" && !strings.HasPrefix(e.laterBy, "system:serviceaccount:kube-system:") { // an autoscaler does not count
-		return nil, e.errChangedSince()
+		return nil, e.errChangedSince(s.user.GetName())
 	}
 	if created.Kind() == manifest.Claim {
 		return &releaseapi.Change{Ref: created.Ref(), Action: releaseapi.Keep}, nil

@@ -173,6 +173,9 @@ func explain(pod *corev1.Pod) (container, detail string) {
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
 			return "", fmt.Sprintf("pod %s cannot be scheduled: %s", pod.Name, c.Message)
 		}
+		if c.Type == corev1.PodReady && c.Reason == "NodeNotReady" {
+			return "", fmt.Sprintf("pod %s is on the node %s, which is not ready", pod.Name, pod.Spec.NodeName)
+		}
 	}
 	for _, c := range statuses(pod) {
 		exit := c.State.Terminated

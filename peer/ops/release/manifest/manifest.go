@@ -26,6 +26,7 @@ var (
 	CRD            = schema.GroupKind{Group: "apiextensions.k8s.io", Kind: "CustomResourceDefinition"}
 	ServiceAccount = schema.GroupKind{Kind: "ServiceAccount"}
 	Secret         = schema.GroupKind{Kind: "Secret"}
+	ConfigMap      = schema.GroupKind{Kind: "ConfigMap"}
 	Claim          = schema.GroupKind{Kind: "PersistentVolumeClaim"}
 	Service        = schema.GroupKind{Kind: "Service"}
 	Role           = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "Role"}
@@ -206,7 +207,7 @@ func Order(a, b Object) int {
 	return cmp.Or(rank(a)-rank(b), strings.Compare(a.Kind().String(), b.Kind().String()), strings.Compare(a.GetName(), b.GetName()))
 }
 
-var firstKinds = []schema.GroupKind{Namespace, CRD, ServiceAccount, Secret, {Kind: "ConfigMap"}, Claim, Role, RoleBinding, Service}
+var firstKinds = []schema.GroupKind{Namespace, CRD, ServiceAccount, Secret, ConfigMap, Claim, Role, RoleBinding, Service}
 
 func rank(o Object) int {
 	if i := slices.Index(firstKinds, o.Kind()); i >= 0 {

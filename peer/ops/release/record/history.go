@@ -27,8 +27,10 @@ type Item struct {
 	Written int    `json:"written,omitempty"`
 	// Adopted is set if the object existed before the release.
 	Adopted bool `json:"adopted,omitempty"`
-	// Retired is set if the object has left the manifests, and is a claim or could not be deleted.
+	// Retired is set if the object has left the manifests, and is a claim, is named by a ReplicaSet, or could not be deleted.
 	Retired bool `json:"retired,omitempty"`
+	// Down is set for an unchanged workload that was not ready when the revision was committed. The revision does not wait for it.
+	Down bool `json:"down,omitempty"`
 	// TTL is the ttlSecondsAfterFinished of a Job. Done is set if the Job had completed when it was applied last.
 	TTL  int64 `json:"ttl,omitempty"`
 	Done bool  `json:"done,omitempty"`
@@ -146,6 +148,32 @@ func (h History) Current() *Record {
 		return h.At(head.Good)
 	}
 	return head
+}
+
+// Deployed returns the objects of the last manifests that were applied, also after a removal. After a rollback those are of two revisions.
+func (h History) Deployed() []releaseapi.Ref {
+	for _, r := range slices.Backward(h.Records) {
+		if good := h.At(r.Good); r.Reverted && good != nil {
+			return slices.Concat(r.Objects, good.Objects)
+		}
+		if r.State != releaseapi.Removed {
+			return r.Objects
+		}
+	}
+	return nil
+}
+
+// Origin returns the last known origin of the release's objects. It is nil if a removal has left none.
+func (h History) Origin() *releaseapi.Origin {
+	for _, r := range slices.Backward(h.Records) {
+		switch {
+		case r.State == releaseapi.Removed && len(r.Inventory) == 0:
+			return nil
+		case r.Origin != nil && !r.Reverted: // a peer of version 0.3 records none
+			return r.Origin
+		}
+	}
+	return nil
 }
 
 // Expired returns the records that are no longer needed once next is committed.

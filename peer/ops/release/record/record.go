@@ -55,6 +55,9 @@ type Spec struct {
 	Good       Pointer          `json:"good,omitzero"`
 	NoRollback bool             `json:"noRollback,omitempty"`
 	Objects    []releaseapi.Ref `json:"objects,omitempty"`
+	// NoRollbackFor are the workloads that a rollback leaves in place.
+	NoRollbackFor []releaseapi.Ref   `json:"noRollbackFor,omitempty"`
+	Origin        *releaseapi.Origin `json:"origin,omitempty"`
 }
 
 // Pointer names one record. The zero value names none.
@@ -75,6 +78,8 @@ type Status struct {
 	Reverted bool `json:"reverted,omitempty"`
 	// Inventory are the objects that the release owns: those of this revision, and those of earlier revisions that were not deleted yet.
 	Inventory Inventory `json:"inventory,omitempty"`
+	// Stopping are the UIDs of the workloads, ReplicaSets and claims that a removal has deleted.
+	Stopping []types.UID `json:"stopping,omitempty"`
 }
 
 // Record is one revision. Changes to Spec are not stored.

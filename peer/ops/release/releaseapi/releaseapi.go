@@ -28,6 +28,9 @@ const (
 // FieldManager owns the fields that releases apply.
 const FieldManager = "shoal-release"
 
+// ControllerName is the author of rollbacks and of pruning in the history.
+const ControllerName = "system:shoal:releases"
+
 // Each revision is recorded in a Secret of the release's namespace.
 const (
 	// RecordType is the type of these Secrets.
@@ -39,6 +42,15 @@ const (
 	// ImagesAnnotation lists the images that the revision's manifests name, separated by commas.
 	ImagesAnnotation = "shoal.io/release-images"
 )
+
+// ClaimSourceAnnotation says what the claim of a Compose project stores.
+const ClaimSourceAnnotation = "compose.shoal.io/source"
+
+// IsVolumeSource reports whether a value of ClaimSourceAnnotation is that of a named or an anonymous volume, or of a claim from a manifest.
+// Other claims stand for directories of the user, which Docker never deletes.
+func IsVolumeSource(source string) bool {
+	return source == "" || strings.HasPrefix(source, "volume ") || strings.HasPrefix(source, "service ")
+}
 
 // DefaultTimeout is how long workloads have to become ready, unless the request sets a timeout.
 const DefaultTimeout = 10 * time.Minute
@@ -55,12 +67,17 @@ type Request struct {
 	// Manifests are objects of the release's namespace. The Namespace itself and CustomResourceDefinitions may be among them; those are applied
 	// before the transaction and are never pruned or rolled back. A missing namespace is created even without a manifest.
 	Manifests []Manifest `json:"manifests,omitempty"`
-	// Remove deletes the objects of the release, except for PersistentVolumeClaims. RemoveClaims deletes the claims and the history too.
+	// Remove deletes the objects of the release, except for PersistentVolumeClaims. RemoveClaims also deletes the history, and the
+	// claims of the last manifests that are not bind mounts.
 	Remove       bool `json:"remove,omitempty"`
 	RemoveClaims bool `json:"removeClaims,omitempty"`
+	// RemoveAllClaims extends RemoveClaims to all claims that the release ever had. KeepClaims names exceptions to both.
+	RemoveAllClaims bool     `json:"removeAllClaims,omitempty"`
+	KeepClaims      []string `json:"keepClaims,omitempty"`
 
-	// NoRollback leaves a failed revision in place.
-	NoRollback bool `json:"noRollback,omitempty"`
+	// NoRollback leaves a failed revision in place. NoRollbackFor leaves only these workloads in place.
+	NoRollback    bool  `json:"noRollback,omitempty"`
+	NoRollbackFor []Ref `json:"noRollbackFor,omitempty"`
 	// TimeoutSeconds replaces DefaultTimeout if it is positive.
 	TimeoutSeconds int `json:"timeoutSeconds,omitempty"`
 
@@ -68,6 +85,19 @@ type Request struct {
 	Base string `json:"base,omitempty"`
 	// ID makes a commit idempotent: a repeated request returns the revision that the first request created.
 	ID string `json:"id,omitempty"`
+}
+
+// OriginParameter is the query parameter that carries the Origin of a Request, as JSON. It is not a field, because a peer of version 0.3 refuses
+// unknown fields. Without it, a revision has the origin of the previous one.
+const OriginParameter = "origin"
+
+// Origin says where the files of a revision came from. The cluster only stores it; clients compare it.
+type Origin struct {
+	// Repositories are the Git remotes as HOST/PATH, without user and password. Path is the project's directory in the repository.
+	Repositories []string `json:"repositories,omitempty"`
+	Path         string   `json:"path,omitempty"`
+	// Directory is the project's directory on the sender's machine.
+	Directory string `json:"directory,omitempty"`
 }
 
 // UndoRequest asks to revert something in a namespace.
@@ -78,6 +108,11 @@ type UndoRequest struct {
 	Release   string `json:"release,omitempty"`
 	// ToRevision, if positive, is the good revision to return to. Release may be empty then, if the namespace has only one.
 	ToRevision int `json:"toRevision,omitempty"`
+	// Change is the revision of one change in the history, by any user. For a change that a release made, the release returns to the good
+	// revision before that change.
+	Change string `json:"change,omitempty"`
+	// Merge lets Namespace restore into a namespace that was created again by something other than an undo.
+	Merge bool `json:"merge,omitempty"`
 
 	// Base and ID are as in Request.
 	Base string `json:"base,omitempty"`
@@ -107,7 +142,7 @@ const (
 	// Delete happens in the transaction; Prune happens when the revision is good.
 	Delete Action = "delete"
 	Prune  Action = "prune"
-	// Keep is for a PersistentVolumeClaim that is no longer in the manifests.
+	// Keep is for an object that is no longer in the manifests: a PersistentVolumeClaim, or a Secret or ConfigMap that a ReplicaSet names.
 	Keep Action = "keep"
 )
 
@@ -122,6 +157,8 @@ type Change struct {
 	Downtime bool `json:"downtime,omitempty"`
 	// NotAtomic is set for cluster-scoped objects, which are written outside the transaction.
 	NotAtomic bool `json:"notAtomic,omitempty"`
+	// Reason says why an object is kept, or why a workload stops before the revision is ready.
+	Reason string `json:"reason,omitempty"`
 }
 
 // Result is the plan of a dry run, or what a commit did.
@@ -145,7 +182,8 @@ type State string
 const (
 	// Progressing: committed, and the workloads are not ready yet.
 	Progressing State = "Progressing"
-	// Good: all workloads became ready, and objects that left the manifests were pruned.
+	// Good: all workloads became ready, and objects that left the manifests were pruned. If there is a Message, it names unchanged workloads
+	// that were not ready before the revision and still are not.
 	Good State = "Good"
 	// Failed: a workload failed, and the revision stays in place, because there is no good revision or because of NoRollback.
 	Failed State = "Failed"
@@ -182,6 +220,8 @@ type Release struct {
 	Sender    string    `json:"sender"`
 	Committed time.Time `json:"committed"`
 	Objects   []Ref     `json:"objects,omitempty"`
+	// Origin is returned for the latest revision, unless the release has left nothing behind.
+	Origin *Origin `json:"origin,omitempty"`
 	// Manifests are returned for ?current=true, which selects the revision that is applied now. Objects that the reader may not get are omitted.
 	Manifests []json.RawMessage `json:"manifests,omitempty"`
 
@@ -191,7 +231,8 @@ type Release struct {
 	Failure *Failure `json:"failure,omitempty"`
 	// RollbackTo is the revision that a failure returns to; 0 if there is none.
 	RollbackTo int `json:"rollbackTo,omitempty"`
-	// Waiting has a line for each workload that is not ready, while the state is not final, and in a plan that is UpToDate.
+	// Waiting has a line for each workload that is not ready, while the state is not final, and in a plan that is UpToDate. After a
+	// removal it names the pods and claims that are not gone yet.
 	Waiting []string `json:"waiting,omitempty"`
 	// Warnings name objects that could not be pruned or rolled back.
 	Warnings []string `json:"warnings,omitempty"`

@@ -40,8 +40,14 @@ export type Way = Line & { name: string; outside: boolean; through: Ref[]; to: R
 export type Reach = { ways: Way[]; note?: string; ports: { name: string; verdicts: { admitted: boolean; why: string; from: string[] }[] }[] };
 
 export type Undo = { method: string; path: string; body?: { metadata?: { name?: string } } };
+export type UndoRequest = { label: string; path: string; body: object };
+export type UndoResult = {
+  summary?: string; base: string; warnings?: string[]; upToDate?: boolean;
+  changes: { kind: string; name: string; action: string; reason?: string; restarts?: boolean; downtime?: boolean }[] | null;
+};
 export type Change = {
   revision: string; at: string; by?: string; about: Ref; sign: Sign; title: string; difference?: string; outcome?: Line[]; undo?: Undo;
+  undoRequest?: UndoRequest;
 };
 export type Changes = List<Change> & { whole: string; more?: boolean };
 export type Differences = List<{ about: Ref; is: string; by?: string[]; text?: string }> &

@@ -20,7 +20,10 @@ export type Write = {
 };
 
 /** Plan is a set of writes. concurrent is a diff of someone else's change, and overwrites says that the writes undo part of it. */
-export type Plan = { writes: Write[]; notice?: string; concurrent?: string; overwrites?: boolean };
+export type Plan = { writes: Write[]; notice?: string; concurrent?: string; overwrites?: boolean; transaction?: Transaction };
+
+/** Transaction is a plan of the server, which is committed in place of the writes. commit returns new warnings, and is absent if nothing changes. */
+type Transaction = { summary?: string; steps: string[]; warnings: string[]; commit?: () => Promise<string[]> };
 
 export const mergePatch = (path: string, body: Write["body"]): Write =>
   ({ method: "PATCH", path, object: path, type: "application/merge-patch+json", body });
@@ -105,6 +108,8 @@ export function Apply({ title, verb = "Apply", plan, close }: Props) {
   const load = async () => setShown(await preview(plan));
   useEffect(() => void attempt(load), []);
   const changes = shown?.changes ?? [];
+  const transaction = shown?.transaction;
+  const pending = transaction ? Boolean(transaction.commit) : changes.length > 0;
   const apply = async () => {
     // A namespace can gain a volume while its own manifest stays the same.
     const recheck = async (c: Previewed) => (c.losses?.confirm ? { ...c, losses: await lossesOf(c.before, c.after, c.write.scales) } : c);
@@ -112,6 +117,12 @@ export function Apply({ title, verb = "Apply", plan, close }: Props) {
     if (lost(again).some((item) => !lost(changes).includes(item))) {
       setShown({ ...shown!, changes: again });
       throw new Error("the list of lost data has changed since the preview: check it again");
+    }
+    if (transaction) {
+      const warnings = await transaction.commit!();
+      if (!warnings.length) return close(true);
+      setShown({ writes: [], changes: [], transaction: { steps: [], warnings } });
+      throw new Error("applied, with new warnings");
     }
     for (const { write, before } of changes) {
       if (await perform(write, false, before)) continue;
@@ -125,9 +136,12 @@ export function Apply({ title, verb = "Apply", plan, close }: Props) {
   return (
     <Dialog title={title} close={() => close(false)}>
       <p role="status" class={problem ? "strip" : "soft"}>
-        {problem || (busy ? "Working…" : changes.length ? "Preview: nothing has changed yet." : "No changes to apply.")}
+        {problem || (busy ? "Working…" : pending ? "Preview: nothing has changed yet." : "No changes to apply.")}
       </p>
       {shown?.notice && <p class="strip">{shown.notice}</p>}
+      {transaction?.summary && <p>{plain(transaction.summary)}</p>}
+      {Boolean(transaction?.steps.length) && <ul>{transaction!.steps.map((step) => <li>{plain(step)}</li>)}</ul>}
+      {transaction?.warnings.map((warning) => <p class="strip">Warning: {plain(warning)}</p>)}
       {shown?.concurrent && <div><h3>Changed by someone else</h3><Difference text={plain(shown.concurrent)} /></div>}
       {changes.map(({ write, before, after, losses }) => (
         <div key={write.object}>
@@ -139,7 +153,7 @@ export function Apply({ title, verb = "Apply", plan, close }: Props) {
         </div>
       ))}
       <Confirm
-        name={guarded.join(" ")} verb={changes.length ? (deletes ? "Delete" : shown?.overwrites ? "Overwrite" : verb) : ""} busy={busy}
+        name={guarded.join(" ")} verb={pending ? (deletes ? "Delete" : shown?.overwrites ? "Overwrite" : verb) : ""} busy={busy}
         danger={deletes || shown?.overwrites || lost(changes).length}
         act={() => attempt(apply)} cancel={() => close(false)}
       >

@@ -1,9 +1,9 @@
 // Changes: who changed what, the outcome, the diff, and revert.
 
 import { useState } from "preact/hooks";
-import type { Change, Changes as Answer, Differences, Undo } from "./answers";
-import { useAnswer, withQuery } from "./api";
-import { Apply, type Write } from "./apply";
+import type { Change, Changes as Answer, Differences, Undo, UndoRequest, UndoResult } from "./answers";
+import { type Refusal, request, useAnswer, withQuery } from "./api";
+import { Apply, type Plan, type Write } from "./apply";
 import { Difference, matching, Missing, nameOf, Title } from "./parts";
 import { amend, every, link, linkTo, route } from "./route";
 import { clock, day, when } from "./words";
@@ -21,8 +21,37 @@ function writeOf({ method, path, body }: Undo): Write {
 }
 
 /** labelOf names what reverting a change does: to revert a creation is to delete. */
-const labelOf = ({ undo }: Change) => (undo!.method === "DELETE" ? "Delete" : undo!.method === "POST" ? "Re-create" : "Revert");
+const labelOf = ({ undo, undoRequest }: Change) =>
+  undoRequest?.label ?? (undo!.method === "DELETE" ? "Delete" : undo!.method === "POST" ? "Re-create" : "Revert");
 const titleOf = (c: Change) => `${labelOf(c)} ${c.about.kind} ${nameOf(c.about)}`;
+
+/** postUndo asks for the plan, or commits the plan that has the given base. */
+async function postUndo({ path, body }: UndoRequest, base?: string): Promise<UndoResult> {
+  const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify({ ...body, base }) };
+  return (await request(withQuery(path, { dryRun: base ? "" : "All" }), init)).json();
+}
+
+/** planOf has the undo API plan and commit, as `peer undo` does. The plain request then serves only for the diff and the list of lost data. */
+async function planOf({ undo, undoRequest }: Change): Promise<Plan> {
+  const plainly = () => ({ writes: [writeOf(undo!)], notice: undo!.method === "POST" ? recreated : undefined });
+  if (!undoRequest) return plainly();
+  let plan: UndoResult;
+  try {
+    plan = await postUndo(undoRequest);
+  } catch (error) {
+    const { code, message } = error as Refusal;
+    if (undo && code === 403 && message.includes('resource "undos"')) return plainly(); // a role from before the undo API
+    throw error;
+  }
+  const steps = (plan.changes ?? []).filter(({ action }) => action !== "unchanged").map(({ action, kind, name, reason, restarts, downtime }) => {
+    const remark = reason ?? (downtime ? "restarts, with downtime" : restarts && "restarts");
+    return `${action} ${kind} ${name}${remark ? ` (${remark})` : ""}`;
+  });
+  const warnings = plan.warnings ?? [];
+  const commit = async () => ((await postUndo(undoRequest, plan.base)).warnings ?? []).filter((warning) => !warnings.includes(warning));
+  const writes = undo && undo.method !== "POST" && !plan.upToDate ? [writeOf(undo)] : [];
+  return { writes, transaction: { summary: plan.summary, steps, warnings, commit: plan.upToDate ? undefined : commit } };
+}
 
 export function Changes() {
   const { at, query, namespace } = route.use();
@@ -57,14 +86,15 @@ export function Changes() {
               {c.outcome && <ul class="then">{c.outcome.map((line) => <li class={line.sign}>{line.text}</li>)}</ul>}
               {c.difference && (c.undo?.method === "PATCH"
                 ? <Difference text={c.difference} />
-                : <details><summary>Manifest</summary><Difference text={c.difference} /></details>)}
+                : <details><summary>{c.about.kind === "Release" ? "Objects" : "Manifest"}</summary><Difference text={c.difference} /></details>)}
               <p class="row small">
-                {c.undo && !at && (
-                  <button class={c.undo.method === "DELETE" ? "off" : undefined} aria-label={titleOf(c)} onClick={() => setUndoing(c)}>
+                {(c.undo || c.undoRequest) && !at && (
+                  <button class={labelOf(c) === "Delete" ? "off" : undefined} aria-label={titleOf(c)} onClick={() => setUndoing(c)}>
                     {labelOf(c)}…
                   </button>
                 )}
-                {c.undo?.method !== "POST" && <a href={linkTo(c.about)}>Open {c.about.name}</a>}
+                {c.undo?.method !== "POST" && c.undoRequest?.label !== "Re-create" && c.about.kind !== "Release" &&
+                  <a href={linkTo(c.about)}>Open {c.about.name}</a>}
                 <a href={link(["now"], { at: before(c.at) })}>View the cluster before this change</a>
               </p>
             </div>
@@ -76,13 +106,7 @@ export function Changes() {
           : `History starts at ${when(whole)}.`}
         {query.until && <button onClick={() => amend({ until: undefined })}>Newest changes</button>}
       </p>
-      {undoing && (
-        <Apply
-          title={titleOf(undoing)} verb={labelOf(undoing)}
-          plan={async () => ({ writes: [writeOf(undoing.undo!)], notice: undoing.undo!.method === "POST" ? recreated : undefined })}
-          close={() => setUndoing(undefined)}
-        />
-      )}
+      {undoing && <Apply title={titleOf(undoing)} verb={labelOf(undoing)} plan={() => planOf(undoing)} close={() => setUndoing(undefined)} />}
     </>
   );
 }

@@ -19,7 +19,10 @@ addEventListener("hashchange", () => route.set(read()));
 export const link = (path: string[], query: Route["query"] = {}) =>
   withQuery("#/" + path.map(encodeURIComponent).join("/"), { at: route.value.at, ns: route.value.namespace, ...query });
 
-export const linkTo = (ref: Ref, query?: Route["query"]) => link(["of", ref.namespace ?? "", ref.kind, ref.name], { group: ref.group, ...query });
+/** linkTo leads to the details of an object. A release is no object: its revisions are among the changes. */
+export const linkTo = (ref: Ref, query?: Route["query"]) => (ref.kind === "Release" && !ref.group
+  ? link(["changes"], { filter: `release ${ref.namespace}/${ref.name}` })
+  : link(["of", ref.namespace ?? "", ref.kind, ref.name], { group: ref.group, ...query }));
 
 /** inNamespace applies the namespace filter. Cluster-scoped things always pass. */
 export const inNamespace = (namespace?: string) => !namespace || !route.value.namespace || namespace === route.value.namespace;

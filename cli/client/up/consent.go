@@ -1,0 +1,28 @@
+package up
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"shoal/cli/client/stdio"
+)
+
+// The values of --allow.
+const (
+	riskEmptyVolume = "empty-volume"
+	riskOtherOrigin = "other-origin"
+)
+
+// consent asks about a risk to data, which --yes does not accept: scripts pass that flag on every run. remedy says how to avoid the risk.
+func (p *Project) consent(ctx context.Context, std stdio.Streams, risk, reason, remedy string) error {
+	reason = stdio.Plain(reason)
+	if !p.DryRun && !slices.Contains(p.Allow, risk) && (p.Yes || !stdio.IsTerminal(std.In)) {
+		return fmt.Errorf("%s: %s, or accept that with --allow %s; nothing was changed", reason, stdio.Plain(remedy), risk)
+	}
+	fmt.Fprintln(std.Out, "warning:", reason)
+	if p.DryRun || slices.Contains(p.Allow, risk) {
+		return nil
+	}
+	return std.ConfirmContext(ctx, "Continue anyway?")
+}
