@@ -51,6 +51,11 @@ robustness *ARGS: build
     bash hack/setup.sh postgresql e2fsprogs
     go run ./e2e/robustness {{ARGS}}
 
+# random edits, deployments, undos and outages of a Compose app: the seeds of CI, --for 20m, or --seed N --steps N (root)
+[positional-arguments]
+lifecycle *ARGS: setup shim
+    bash hack/lifecycle.sh "$@"
+
 # upstream's conformance specs on three peers: --focus '\[sig-apps\]', --kill-every 2m; all take long (root)
 [positional-arguments]
 conformance *ARGS: build

@@ -9,6 +9,8 @@
 //	e2e pause        do nothing until SIGTERM
 //	e2e record DIR   keep in a new file of DIR, named after the host and the moment, when this process began and when it last ran, in
 //	                 nanoseconds of CLOCK_MONOTONIC, which all containers of a machine share; SIGTERM does not end it
+//	e2e rows DIR NAME append numbered rows to a file in DIR, also for two seconds after SIGTERM. On 8080, GET /append adds one and GET /rows
+//	                 returns all
 //	e2e version      say the version as a peer does, and then fail as everything else: a peer that does not start
 package main
 
@@ -65,6 +67,8 @@ func run(args []string) error {
 			return err
 		}
 		return ask(ctx, args[1], n)
+	case len(args) == 3 && args[0] == "rows":
+		return serveRows(ctx, args[1], args[2])
 	case len(args) == 2 && args[0] == "record":
 		return record(args[1])
 	case len(args) == 2 && args[0] == "resolve":

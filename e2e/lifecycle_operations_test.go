@@ -1,0 +1,287 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/cli/lab"
+	"shoal/internal/polling"
+	"shoal/peer/diagnose"
+	"shoal/peer/diagnose/answer"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// operation is one step of a lifecycle. It may be refused: the checks decide whether the outcome is right.
+type operation struct {
+	name   string
+	weight int
+	do     func(*lifecycle)
+}
+
+// edits change one service of the Compose file.
+var edits = []operation{
+	{"rename a service", 4, editing(func(l *lifecycle, s *rowService) { s.name = fmt.Sprintf("%s%d", s.role, l.step) })},
+	{"rename a volume", 1, editing(func(l *lifecycle, s *rowService) {
+		s.volume = fmt.Sprintf("%s%d", strings.TrimRight(s.volume, digits), l.step)
+	})},
+	{"move a mount", 1, editing(func(l *lifecycle, s *rowService) { s.target = fmt.Sprintf("/data%d", l.step) })},
+	{"swap the volumes", 1, editing(func(l *lifecycle, _ *rowService) {
+		l.services[0].volume, l.services[1].volume = l.services[1].volume, l.services[0].volume
+	})},
+	{"change a variable", 3, editing(func(_ *lifecycle, s *rowService) { s.variable++ })},
+	{"scale", 1, editing(func(_ *lifecycle, s *rowService) { s.replicas = 1 - s.replicas })},
+}
+
+const digits = "0123456789"
+
+// deployments need no particular host, so they are also drawn during an outage.
+var deployments = []operation{
+	{"edit and deploy", 6, func(l *lifecycle) { l.edit(); l.up() }},
+	{"down", 1, func(l *lifecycle) { l.down("") }},
+	{"down and up", 2, func(l *lifecycle) { l.down(""); l.up() }},
+}
+
+var operations = slices.Concat(deployments, []operation{
+	{"deploy again", 1, (*lifecycle).up},
+	{"edit twice and deploy", 1, func(l *lifecycle) { l.edit(); l.edit(); l.up() }},
+	{"deploy a broken image", 2, (*lifecycle).upBroken},
+	{"interrupt a deployment", 2, func(l *lifecycle) {
+		l.edit()
+		l.deploy([]string{"Plan for", "Committed", "waiting for"}[l.random.IntN(3)])
+	}},
+	{"interrupt down, and up", 1, func(l *lifecycle) { l.command("down --yes", "waiting for"); l.up() }},
+	{"down with volumes, and up", 1, func(l *lifecycle) { l.down(" --volumes"); l.up() }},
+	{"undo", 3, func(l *lifecycle) { l.command("undo --yes", "") }},
+	{"edit, deploy and undo", 3, func(l *lifecycle) { l.edit(); l.up(); l.check(); l.command("undo --yes", "") }},
+	{"rollout undo", 3, (*lifecycle).rolloutUndo},
+	{"revert in the web UI", 3, (*lifecycle).revert},
+	{"delete and restore the namespace", 2, (*lifecycle).restoreNamespace},
+	{"migrate a volume", 3, (*lifecycle).migrateVolume},
+	{"drain a host", 2, func(l *lifecycle) {
+		l.during(func(host *lab.Peer) {
+			l.command("drain "+host.Name+" --ignore-daemonsets --delete-emptydir-data --timeout 60s", "")
+		},
+			func(host *lab.Peer) { l.succeeds("uncordon %s", host.Name) })
+	}},
+	{"kill a host", 2, func(l *lifecycle) {
+		l.during(func(host *lab.Peer) { l.note("# %s loses power", host.Name); must(l.t, l.Cut(host)) },
+			func(host *lab.Peer) { l.note("# %s boots", host.Name); must(l.t, l.Mend(host)); l.back(l.t, host) })
+	}},
+})
+
+func editing(change func(*lifecycle, *rowService)) func(*lifecycle) {
+	return func(l *lifecycle) {
+		before := l.composeFile()
+		change(l, l.anyService())
+		l.saveEdit(before)
+	}
+}
+
+func (l *lifecycle) saveEdit(before string) {
+	if l.save(); l.composeFile() != before {
+		l.note("cat >compose.yaml <<EOF\n%sEOF", l.composeFile())
+	}
+}
+
+func (l *lifecycle) anyService() *rowService { return l.services[l.random.IntN(len(l.services))] }
+
+func (l *lifecycle) edit() {
+	o := l.draw(edits)
+	l.note("# %s", o.name)
+	o.do(l)
+}
+
+// deploy runs `peer up`, and gives the consent that it asks for.
+func (l *lifecycle) deploy(killAt string) (output string, succeeded bool) {
+	const consent = "--allow empty-volume"
+	line := "up --yes --timeout 3m"
+	if l.outage.Load() != nil {
+		line = "up --yes --timeout 15s"
+	}
+	if output, succeeded = l.command(line, killAt); succeeded || !strings.Contains(output, consent) {
+		return output, succeeded
+	}
+	for _, s := range l.services {
+		l.ledger.consented[s.volume] = true
+	}
+	return l.command(line+" "+consent, killAt)
+}
+
+// up deploys a sound file, which must succeed while all hosts run.
+func (l *lifecycle) up() {
+	if output, succeeded := l.deploy(""); !succeeded && l.outage.Load() == nil {
+		l.t.Fatalf("peer up failed:\n%s", output)
+	}
+}
+
+// The faults of a rowService.
+const missingImage, crashingImage = "shoal.local/missing:1", "crash"
+
+// upBroken deploys an edit together with a broken image. The owner then repairs the file, but does not deploy it yet.
+func (l *lifecycle) upBroken() {
+	l.edit()
+	s, before := l.anyService(), l.composeFile()
+	s.fault = []string{crashingImage, crashingImage, missingImage}[l.random.IntN(3)]
+	l.saveEdit(before)
+	if output, succeeded := l.deploy(""); succeeded && s.replicas > 0 {
+		l.t.Fatalf("peer up of a broken image succeeded:\n%s", output)
+	}
+	before, s.fault = l.composeFile(), ""
+	l.saveEdit(before)
+}
+
+func (l *lifecycle) down(flags string) {
+	if output, succeeded := l.command("down --yes"+flags, ""); succeeded {
+		l.ledger.confirmLosses(output)
+	} else if l.outage.Load() == nil {
+		l.t.Fatalf("peer down failed:\n%s", output)
+	}
+}
+
+// anyWriter returns the Deployment of a service, if it has one.
+func (l *lifecycle) anyWriter() (w writer, found bool) { return l.writerAt(l.anyService().port) }
+
+// rolloutUndo leaves out a template whose volume the other service has by now: the owner would ask for two writers.
+func (l *lifecycle) rolloutUndo() {
+	l.awaitRelease()
+	w, found := l.anyWriter()
+	if !found {
+		return
+	}
+	if l.previousVolume(w) == "" { // the owner first makes a change to take back
+		before := l.composeFile()
+		for _, s := range l.services {
+			s.variable++
+		}
+		l.saveEdit(before)
+		l.up()
+		w, _ = l.writerAt(w.port)
+	}
+	volume := l.previousVolume(w)
+	if volume != "" && !slices.ContainsFunc(l.writers(), func(other writer) bool { return other.port != w.port && other.volume == volume }) {
+		l.succeeds("rollout undo -n %s deployment/%s", lifecycleApp, w.Name)
+	}
+}
+
+// previousVolume is that of the template to which `rollout undo` returns; "" if there is no such template.
+func (l *lifecycle) previousVolume(w writer) string {
+	sets, err := l.api().AppsV1().ReplicaSets(lifecycleApp).List(l.t.Context(), metav1.ListOptions{})
+	must(l.t, err)
+	revision := func(set appsv1.ReplicaSet) int {
+		n, _ := strconv.Atoi(set.Annotations["deployment.kubernetes.io/revision"])
+		return n
+	}
+	own := slices.DeleteFunc(sets.Items, func(set appsv1.ReplicaSet) bool { return !metav1.IsControlledBy(&set, w.Deployment) })
+	if len(own) < 2 {
+		return ""
+	}
+	slices.SortFunc(own, func(a, b appsv1.ReplicaSet) int { return revision(b) - revision(a) })
+	return own[1].Spec.Template.Spec.Containers[0].Args[2]
+}
+
+// revert presses Revert on one of the last changes of a release or a Deployment, with the requests that the web UI sends.
+func (l *lifecycle) revert() {
+	ctx, api := l.t.Context(), l.api().CoreV1().RESTClient()
+	var changes diagnose.Changes
+	data, err := api.Get().AbsPath(answer.Path, "namespaces", lifecycleApp, "changes").Param("details", "true").Param("limit", "20").DoRaw(ctx)
+	must(l.t, errors.Join(err, json.Unmarshal(data, &changes)))
+	offered := slices.DeleteFunc(changes.Items, func(c *diagnose.Change) bool {
+		return !(c.About.Kind == "Release" && c.UndoRequest != nil || c.About.Kind == "Deployment" && c.Undo != nil && c.Undo.Method == "PATCH")
+	})
+	if len(offered) == 0 {
+		return
+	}
+	c := offered[min(l.random.IntN(3)/2, len(offered)-1)]
+	l.note("# in the web UI, revert: %s", c.Title)
+	if c.UndoRequest == nil {
+		err = api.Patch(types.MergePatchType).AbsPath(c.Undo.Path).Body([]byte(c.Undo.Body)).Do(ctx).Error()
+	} else {
+		var request releaseapi.UndoRequest
+		must(l.t, json.Unmarshal(c.UndoRequest.Body, &request))
+		client := l.releasesOf(l.t, l.living(), lifecycleApp, "")
+		var plan *releaseapi.Result
+		if plan, err = client.PlanUndo(ctx, request); err == nil && !plan.UpToDate {
+			_, err = client.CommitUndo(ctx, request, plan)
+		}
+	}
+	if l.saidReady = false; err != nil {
+		l.note("#   refused: %v", err)
+	}
+}
+
+// awaitRelease waits until the cluster has finished a revision whose client is gone.
+func (l *lifecycle) awaitRelease() {
+	client := l.releasesOf(l.t, l.living(), lifecycleApp, "")
+	polling.Until(l.t, often, 4*soon, "the last revision has ended", func(ctx context.Context) error {
+		r, err := client.Get(ctx, lifecycleApp, 0)
+		if err == nil && !r.State.Final() {
+			err = fmt.Errorf("revision %d is %s: %q", r.Revision, r.State, r.Waiting)
+		}
+		return err
+	})
+}
+
+func (l *lifecycle) restoreNamespace() {
+	l.awaitRelease()
+	l.succeeds("delete namespace %s", lifecycleApp)
+	l.succeeds("undo namespace/%s --yes", lifecycleApp)
+}
+
+// migrateVolume makes a local volume replicated, and a replicated one local.
+func (l *lifecycle) migrateVolume() {
+	l.awaitRelease()
+	w, found := l.anyWriter()
+	if !found || *w.Spec.Replicas == 0 || w.broken {
+		return
+	}
+	claim, err := l.api().CoreV1().PersistentVolumeClaims(lifecycleApp).Get(l.t.Context(), w.claim, metav1.GetOptions{})
+	must(l.t, err)
+	destination := "--class replicated --size 64Mi"
+	if *claim.Spec.StorageClassName == "replicated" {
+		destination = "--class local --node " + l.Peers[l.random.IntN(len(l.Peers))].Name
+	}
+	l.succeeds("scale -n %s deployment/%s --replicas 0", lifecycleApp, w.Name)
+	polling.Until(l.t, often, soon, "the service has stopped", func(ctx context.Context) error {
+		pods, err := l.api().CoreV1().Pods(lifecycleApp).List(ctx, w.selector())
+		if err == nil && len(pods.Items) > 0 {
+			err = errNotYet
+		}
+		return err
+	})
+	l.succeeds("volume migrate %s/%s %s --yes", lifecycleApp, w.claim, destination)
+	l.succeeds("scale -n %s deployment/%s --replicas 1", lifecycleApp, w.Name)
+}
+
+// during takes the host of a service away, checks the app, and perhaps deploys before the host returns.
+func (l *lifecycle) during(begin, end func(*lab.Peer)) {
+	l.awaitRelease()
+	host := l.Peers[l.random.IntN(len(l.Peers))]
+	if w, found := l.anyWriter(); found {
+		pods, err := l.api().CoreV1().Pods(lifecycleApp).List(l.t.Context(), w.selector())
+		must(l.t, err)
+		for _, peer := range l.Peers {
+			if len(pods.Items) > 0 && pods.Items[0].Spec.NodeName == peer.Name {
+				host = peer
+			}
+		}
+	}
+	l.outage.Store(host)
+	l.saidReady = false
+	begin(host)
+	l.check()
+	if l.random.IntN(2) == 0 {
+		l.perform(l.draw(deployments))
+	}
+	end(host)
+	l.outage.Store(nil)
+	l.saidReady = false
+}
