@@ -233,7 +233,8 @@ func composeDown(t *testing.T, p *project) {
 	if got := p.shell(t, "outsider", "ls /notes; cat /notes/a"); got != "a\nkept\n" {
 		t.Errorf("the data directory has %q", got)
 	}
-	wants(t, p.peer(t, 0, "down -p store --volumes --yes"), "delete  persistentvolumeclaim/rows")
+	wants(t, p.peer(t, 0, "down --volumes --yes"), "delete  persistentvolumeclaim/rows", "keep    persistentvolumeclaim/notes-")
+	wants(t, p.peer(t, 0, "down -p store --all-volumes --yes"), "delete  persistentvolumeclaim/notes-")
 	gone("pods,persistentvolumeclaims")
 }
 

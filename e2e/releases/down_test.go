@@ -53,7 +53,7 @@ func TestDownDeletesTheVolumesThatDockerWould(t *testing.T) {
 		project.Allow = []string{"empty-volume"}
 		return project
 	}
-	a.run(deploying(file(`, "old:/old"`, "old: {}, keep: {}, late: {}")), true)
+	a.run(deploying(file(`, "old:/old", "skipped:/skipped"`, "old: {}, skipped: {}, keep: {}, late: {}")), true)
 	project := file("", "keep: {external: true}, late: {}")
 	a.run(deploying(project), true)
 	a.run(&up.DownCommand{Project: project}, true)
@@ -63,7 +63,7 @@ func TestDownDeletesTheVolumesThatDockerWould(t *testing.T) {
 	a.wantPlan(plan, "delete persistentvolumeclaim/late", "keep persistentvolumeclaim/keep", "keep persistentvolumeclaim/old",
 		"stores the bind mount")
 
-	project = file("", "keep: {external: true}, late: {external: true}") // it is not deployed
+	project = file(`, "skipped:/skipped"`, "skipped: {}, keep: {external: true}, late: {external: true}") // it is not deployed
 	a.run(&up.DownCommand{Project: project, Volumes: true}, true, "--all-volumes")
 	if got := a.claimNames(); got != "keep late old photos" {
 		t.Errorf("--volumes has left %q", got)

@@ -47,8 +47,8 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 		return err
 	}
 	plan, err := t.releases.Plan(ctx, t.release, request)
-	if errors.Is(err, releases.ErrOlderPeer) && c.AllVolumes && len(request.KeepClaims) == 0 {
-		request.RemoveAllClaims = false // version 0.3 deletes all claims anyway
+	if errors.Is(err, releases.ErrOlderPeer) && len(request.KeepClaims) == 0 {
+		request = releaseapi.Request{Remove: true, RemoveClaims: true} // version 0.3 deletes all claims anyway
 		plan, err = t.releases.Plan(ctx, t.release, request)
 	}
 	switch {
@@ -96,8 +96,8 @@ func printRemoval(out io.Writer, t *target, request releaseapi.Request, plan *re
 	return "Remove the release, and DELETE the data of these volumes?"
 }
 
-// request checks that the release is this project's, and names the claims that Docker would keep. The cluster knows the deployed files, but
-// Docker goes by the present ones, and a peer of version 0.3 would keep nothing.
+// request checks that the release is this project's, and names the claims that Docker would keep or delete. The cluster knows the
+// deployed files, but Docker goes by the present ones, and a peer of version 0.3 would keep nothing.
 func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target) (releaseapi.Request, error) {
 	request := releaseapi.Request{Remove: true, RemoveClaims: c.Volumes || c.AllVolumes, RemoveAllClaims: c.AllVolumes}
 	project, err := c.presentProject(ctx)
@@ -122,8 +122,10 @@ func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target)
 		return request, err
 	}
 	for _, claim := range claims.Items {
-		if c.keeps(project, claim.Annotations[releaseapi.ClaimSourceAnnotation]) {
+		if source := claim.Annotations[releaseapi.ClaimSourceAnnotation]; c.keeps(project, source) {
 			request.KeepClaims = append(request.KeepClaims, claim.Name)
+		} else if project != nil && strings.HasPrefix(source, "volume ") { // also if the last revision skipped its service
+			request.DeclaredClaims = append(request.DeclaredClaims, claim.Name)
 		}
 	}
 	return request, nil

@@ -41,8 +41,8 @@ func (s *session) release(ctx context.Context, d *draft, dryRun bool) (*releasea
 	switch {
 	case request.Remove && len(request.Manifests) > 0, request.RemoveClaims && !request.Remove:
 		return nil, apierrors.NewBadRequest("a request has either manifests or remove, and removeClaims needs remove")
-	case !request.RemoveClaims && (request.RemoveAllClaims || len(request.KeepClaims) > 0):
-		return nil, apierrors.NewBadRequest("removeAllClaims and keepClaims need removeClaims")
+	case !request.RemoveClaims && (request.RemoveAllClaims || len(request.DeclaredClaims)+len(request.KeepClaims) > 0):
+		return nil, apierrors.NewBadRequest("removeAllClaims, declaredClaims and keepClaims need removeClaims")
 	case request.TimeoutSeconds < 0 || request.TimeoutSeconds > int(maxTimeout/time.Second):
 		return nil, refuse("the timeout must be positive and at most %s", maxTimeout)
 	case !request.Remove:

@@ -84,7 +84,8 @@ func (r removal) keeps(request releaseapi.Request, claim *corev1.PersistentVolum
 		return "it stores the bind mount " + strings.TrimPrefix(source, "path ")
 	case slices.Contains(request.KeepClaims, claim.Name):
 		return "the Compose file has it as external, or no longer has it"
-	case !request.RemoveAllClaims && !slices.Contains(r.deployed, releaseapi.Ref{APIVersion: "v1", Kind: manifest.Claim.Kind, Name: claim.Name}):
+	case request.RemoveAllClaims || slices.Contains(request.DeclaredClaims, claim.Name):
+	case !slices.Contains(r.deployed, releaseapi.Ref{APIVersion: "v1", Kind: manifest.Claim.Kind, Name: claim.Name}):
 		return "it is external, or has left the release earlier"
 	}
 	return ""

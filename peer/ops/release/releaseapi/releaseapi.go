@@ -71,8 +71,9 @@ type Request struct {
 	// claims of the last manifests that are not bind mounts.
 	Remove       bool `json:"remove,omitempty"`
 	RemoveClaims bool `json:"removeClaims,omitempty"`
-	// RemoveAllClaims extends RemoveClaims to all claims that the release ever had. KeepClaims names exceptions to both.
+	// RemoveAllClaims extends RemoveClaims to all claims that the release ever had, and DeclaredClaims to some of those. KeepClaims names exceptions.
 	RemoveAllClaims bool     `json:"removeAllClaims,omitempty"`
+	DeclaredClaims  []string `json:"declaredClaims,omitempty"`
 	KeepClaims      []string `json:"keepClaims,omitempty"`
 
 	// NoRollback leaves a failed revision in place. NoRollbackFor leaves only these workloads in place.
