@@ -126,7 +126,7 @@ func (m *maker) makeContainer(ctx context.Context, c *container, image *imagesto
 	files := image.Files()
 	prepared := false
 	if files == nil {
-		// The first container of an image: its root file system is looked at.
+		// Usually the image's first container.
 		mounts, err := m.prepare(ctx, c.ID, image, input.sandbox)
 		if err != nil {
 			return err

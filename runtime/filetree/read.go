@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/runtime/safefile"
 )
 
 const (
@@ -118,12 +120,16 @@ func (w *walker) visit(parent int, name, relative string) error {
 	if fileType != unix.S_IFDIR && (fileType != unix.S_IFREG || w.buffer == nil) {
 		return w.emit(e, &stat)
 	}
-	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOATIME|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return &fs.PathError{Op: "open", Path: relative, Err: err}
+	flags := unix.O_NOATIME
+	if fileType == unix.S_IFDIR {
+		flags |= unix.O_DIRECTORY
 	}
-	file := os.NewFile(uintptr(fd), relative)
+	file, err := safefile.OpenEntry(parent, name, flags) // a container may have replaced the file since the stat
+	if err != nil {
+		return fmt.Errorf("%s: %w", path.Dir(relative), err)
+	}
 	defer file.Close()
+	fd := int(file.Fd())
 	var children []string
 	if fileType == unix.S_IFDIR {
 		if children, err = file.Readdirnames(0); err != nil || relative == lostAndFound && len(children) == 0 {

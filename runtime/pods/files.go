@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/runtime/safefile"
 )
 
 // Limits of resolv.conf that Kubernetes validates against.
@@ -222,11 +224,11 @@ func writeEtc(dir string, pod *corev1.Pod, ips []netip.Addr, dns DNS) error {
 		"hostname":    name + "\n",
 	}
 	for _, name := range etcFiles {
-		path := filepath.Join(dir, name)
-		if have, err := os.ReadFile(path); err == nil && string(have) == content[name] {
+		// A container may have grown the file to any size.
+		if have, err := safefile.Read(dir, name, int64(len(content[name]))); err == nil && string(have) == content[name] {
 			continue
 		}
-		if err := os.WriteFile(path, []byte(content[name]), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content[name]), 0o644); err != nil {
 			return fmt.Errorf("pod files: %w", err)
 		}
 	}

@@ -1,8 +1,10 @@
 package pods
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -156,5 +158,19 @@ func TestSearchDomainsOfSystemdResolved(t *testing.T) {
 		if got := parseResolver(text).text(); got != want {
 			t.Errorf("%q becomes %q, want %q", text, got, want)
 		}
+	}
+}
+
+// A container can write its /etc/hosts.
+func TestGrownHostsFileIsNotRead(t *testing.T) {
+	dir := t.TempDir()
+	hosts := write(t, filepath.Join(dir, "hosts"), "")
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	err := errors.Join(os.Truncate(hosts, 256<<20), writeEtc(dir, &corev1.Pod{}, nil, DNS{HostFile: filepath.Join(dir, "none")}))
+	runtime.ReadMemStats(&after)
+	text, _ := os.ReadFile(hosts)
+	if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || allocated > 64<<20 || !strings.Contains(string(text), "localhost") {
+		t.Errorf("%v; %d MiB allocated; the file has %.100q", err, allocated>>20, text)
 	}
 }

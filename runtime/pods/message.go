@@ -5,12 +5,14 @@ import (
 	"bytes"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
+	"shoal/runtime/safefile"
 )
 
 // Bounds of termination messages, as documented:
@@ -36,7 +38,7 @@ func terminationMessage(c *corev1.Container, cur *engine.ContainerState) string 
 }
 
 func readHead(path string, most int64) ([]byte, error) {
-	f, err := os.Open(path)
+	f, err := safefile.Open(filepath.Dir(path), filepath.Base(path))
 	if err != nil {
 		return nil, err
 	}

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/runtime/filetree"
+	"shoal/runtime/safefile"
 )
 
 const (
@@ -156,7 +157,12 @@ func publish(root *os.Root, top *os.File) error {
 	if err := top.Sync(); err != nil { // the directory complete must outlast any move
 		return err
 	}
-	entries, err := fs.ReadDir(root.FS(), complete)
+	staged, err := safefile.OpenEntry(int(top.Fd()), complete, unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer staged.Close()
+	entries, err := staged.ReadDir(0)
 	if err != nil {
 		return err
 	}

@@ -144,3 +144,11 @@ func TestFillStaysInTheVolume(t *testing.T) {
 		}
 	}
 }
+
+func TestFillOpensNoNamedPipe(t *testing.T) {
+	volume := t.TempDir()
+	must(t, unix.Mkfifo(filepath.Join(volume, complete), 0o600))
+	if err := Fill(t.Context(), volume, tree(t, "a=1")); !errors.Is(err, unix.ENOTDIR) {
+		t.Errorf("error %v", err)
+	}
+}

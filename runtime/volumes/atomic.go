@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"shoal/runtime/safefile"
 )
 
 // File is one file of a volume's content.
@@ -125,11 +127,11 @@ func holds(dir string, content map[string]file) (bool, error) {
 			same = false
 			return fs.SkipAll
 		}
-		have, err := os.ReadFile(path)
-		if err != nil {
+		have, err := safefile.Read(dir, name, int64(len(want.data)))
+		if err != nil && !errors.Is(err, safefile.ErrTooLarge) && !errors.Is(err, safefile.ErrNotRegular) {
 			return err
 		}
-		if !bytes.Equal(have, want.data) {
+		if err != nil || !bytes.Equal(have, want.data) {
 			same = false
 			return fs.SkipAll
 		}

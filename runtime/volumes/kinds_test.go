@@ -1,6 +1,8 @@
 package volumes
 
 import (
+	"errors"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -8,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"shoal/runtime/safefile"
 )
 
 // TestVolumesWithoutAPluginAreRefused: whatever kind of volume or source is not made here, and those of later versions, are refused by name.
@@ -83,5 +87,15 @@ func TestBlockVolumes(t *testing.T) {
 	w.volumes["disk"].Spec.VolumeMode = nil
 	if _, err := m.Prepare(t.Context(), pod); err == nil || !strings.Contains(err.Error(), "Filesystem, but is specified in volumeDevices") {
 		t.Errorf("a file system as a device: %v", err)
+	}
+}
+
+func TestEnvFilesAreRegularFiles(t *testing.T) {
+	m, pod := newManager(t, &world{}), newPod("p", volume("disk", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}))
+	if err := unix.Mkfifo(filepath.Join(prepared(t, m, pod)["disk"].HostPath, "env"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.File(pod, "disk", "env"); !errors.Is(err, safefile.ErrNotRegular) {
+		t.Errorf("error %v", err)
 	}
 }

@@ -13,13 +13,13 @@ import (
 	"strings"
 
 	securejoin "github.com/cyphar/filepath-securejoin/pathrs-lite"
-	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/internal/annotations"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
+	"shoal/runtime/safefile"
 )
 
 // subPathDir holds the bind mounts of subPaths, in the pod's directory on disk. No volume can have this name.
@@ -133,12 +133,7 @@ func (m *Manager) File(pod *corev1.Pod, volume, path string) (io.ReadCloser, err
 	if !have || s.block {
 		return nil, fmt.Errorf("cannot find the volume %q", volume)
 	}
-	f, err := securejoin.OpenInRoot(s.path, path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return securejoin.Reopen(f, unix.O_RDONLY)
+	return safefile.Open(s.path, path)
 }
 
 // openSubPath opens a path inside a volume, whatever links a container may have put there: none leads out of the volume, and one that would is an

@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/runtime/safefile"
 )
 
 // Bits that a pod's fsGroup gets.
@@ -33,25 +35,8 @@ func setOwnership(pod *corev1.Pod, dir string, readOnly bool) error {
 			return nil
 		}
 	}
-	// The root is changed last, so that a walk that was interrupted is seen as not done.
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || path == dir {
-			return err
-		}
-		info, err := d.Info()
-		if err != nil {
-			return err
-		}
-		return giveToGroup(path, info, group, bits)
-	})
-	if err != nil {
-		return err
-	}
-	info, err := os.Lstat(dir)
-	if err != nil {
-		return err
-	}
-	return giveToGroup(dir, info, group, bits)
+	// The root is changed last, so that a walk that was interrupted is seen as not done. Other pods may be using the volume meanwhile.
+	return safefile.Walk(dir, func(path string, info fs.FileInfo) error { return giveToGroup(path, info, group, bits) })
 }
 
 // ownedDir holds a mark for each persistent volume that was given to the fsGroup, in the pod's directory on disk.
@@ -103,11 +88,8 @@ func giveToGroup(path string, info fs.FileInfo, group int, bits fs.FileMode) err
 	if owned(info, group, bits) {
 		return nil
 	}
-	if err := os.Lchown(path, -1, group); err != nil {
+	if err := os.Chown(path, -1, group); err != nil {
 		return err
-	}
-	if info.Mode()&fs.ModeSymlink != 0 {
-		return nil
 	}
 	return os.Chmod(path, wantMode(info, bits))
 }

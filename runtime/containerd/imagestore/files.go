@@ -15,7 +15,8 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/mount"
-	continuityfs "github.com/containerd/continuity/fs"
+
+	"shoal/runtime/safefile"
 )
 
 // Files are what a container's spec needs of its image's files.
@@ -37,60 +38,64 @@ func (f Files) MayRun32(command []string) bool {
 // loaders of 32-bit programs that share libraries.
 var loaders32 = []string{"lib/ld-linux.so.2", "lib/ld-musl-i386.so.1", "lib/ld-linux-armhf.so.3", "lib/ld-musl-armhf.so.1"}
 
-// readFiles mounts a root file system for a moment. An image's files never
-// change, so this is done once for each image.
+const (
+	// maxUserFile bounds /etc/passwd and /etc/group, in bytes.
+	maxUserFile = 10 << 20
+	// maxCachedFiles is up to how many bytes these two stay in memory. Larger ones are read again for each container.
+	maxCachedFiles = 64 << 10
+	// maxPrograms is how many entries of a directory are inspected. A directory with more may have a 32-bit program.
+	maxPrograms = 10_000
+)
+
+// readFiles mounts a root file system for a moment.
 func readFiles(ctx context.Context, mounts []mount.Mount, entrypoint string) (Files, error) {
 	var files Files
+	var invalid error // kept apart from the errors of the mount, which name a temporary directory
 	err := mount.WithReadonlyTempMount(ctx, mounts, func(root string) error {
-		var err error
-		if files.Passwd, err = readInside(root, "etc/passwd"); err != nil {
-			return err
-		}
-		if files.Group, err = readInside(root, "etc/group"); err != nil {
-			return err
-		}
-		for _, loader := range loaders32 {
-			if path, err := continuityfs.RootPath(root, loader); err == nil && exists(path) {
-				files.code32 = true
-			}
-		}
-		if path, err := continuityfs.RootPath(root, entrypoint); err == nil && elf32(path) {
-			files.code32 = true
-		}
-		files.code32 = files.code32 || programs32(root)
+		files, invalid = inspect(root, entrypoint)
 		return nil
 	})
-	return files, err
+	return files, errors.Join(err, invalid)
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
+func inspect(root, entrypoint string) (files Files, err error) {
+	if files.Passwd, err = readUserFile(root, "/etc/passwd"); err != nil {
+		return files, err
+	}
+	if files.Group, err = readUserFile(root, "/etc/group"); err != nil {
+		return files, err
+	}
+	is32 := func(name string) bool { return elf32(safefile.Open(root, name)) }
+	files.code32 = slices.ContainsFunc(loaders32, is32) || is32(entrypoint) || programs32(root)
+	return files, nil
+}
+
+// readUserFile returns nil if the image has no such file.
+func readUserFile(root, name string) ([]byte, error) {
+	data, err := safefile.Read(root, name, maxUserFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return data, err
 }
 
 // programs32 reports whether one of the usual directories has a 32-bit program.
 func programs32(root string) bool {
-	for _, name := range programDirs {
-		dir, err := continuityfs.RootPath(root, name)
+	return slices.ContainsFunc(programDirs, func(name string) bool {
+		dir, err := safefile.OpenDir(root, name)
 		if err != nil {
-			continue
+			return false
 		}
-		entries, err := os.ReadDir(dir)
-		if err != nil {
-			continue
-		}
-		if slices.ContainsFunc(entries, func(entry fs.DirEntry) bool {
-			return entry.Type().IsRegular() && elf32(filepath.Join(dir, entry.Name()))
-		}) {
-			return true
-		}
-	}
-	return false
+		defer dir.Close()
+		entries, _ := dir.Readdirnames(maxPrograms) // an empty directory gives io.EOF
+		return len(entries) == maxPrograms || slices.ContainsFunc(entries, func(entry string) bool {
+			return elf32(safefile.OpenEntry(int(dir.Fd()), entry, 0))
+		})
+	})
 }
 
-// elf32 reports whether the file is a 32-bit program. Scripts are none.
-func elf32(path string) bool {
-	file, err := os.Open(path)
+// elf32 reports whether the result of an open is a 32-bit program, and closes the file. Scripts are none.
+func elf32(file *os.File, err error) bool {
 	if err != nil {
 		return false
 	}
@@ -98,18 +103,4 @@ func elf32(path string) bool {
 	var head [elf.EI_CLASS + 1]byte
 	_, err = io.ReadFull(file, head[:])
 	return err == nil && bytes.HasPrefix(head[:], []byte(elf.ELFMAG)) && elf.Class(head[elf.EI_CLASS]) == elf.ELFCLASS32
-}
-
-// readInside reads a file below root and follows no link out of it. nil when
-// there is none.
-func readInside(root, name string) ([]byte, error) {
-	path, err := continuityfs.RootPath(root, name)
-	if err != nil {
-		return nil, err
-	}
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	return data, err
 }

@@ -52,7 +52,7 @@ func (i *Image) setNames(change func(map[string]digest.Digest)) {
 	i.targets = names
 }
 
-// Files are what containers' specs need of the image's files, nil until ReadFiles was called.
+// Files are what containers' specs need of the image's files. They are nil until ReadFiles was called, and if they are too large to keep.
 func (i *Image) Files() *Files {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -69,10 +69,12 @@ func (i *Image) ReadFiles(ctx context.Context, mounts []mount.Mount) (*Files, er
 	if err != nil {
 		return nil, err
 	}
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	i.files = &files
-	return i.files, nil
+	if len(files.Passwd)+len(files.Group) <= maxCachedFiles {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		i.files = &files
+	}
+	return &files, nil
 }
 
 // Name returns one of the image's names, always the same.
