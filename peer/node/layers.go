@@ -34,7 +34,8 @@ type layerStore interface {
 }
 
 // layers finds layers of images on other nodes. For each layer one of the live peers, which all of them find by its digest, keeps the list of
-// who has it: so of many nodes that start an image at once, one fetches it from the registry.
+// who has it: so of many nodes that start an image at once, one fetches it from the registry. A digest here is the runtime's key for a
+// layer, which also names the layer's registry.
 type layers struct {
 	self    string
 	members Members

@@ -116,9 +116,13 @@ func (p *Puller) Resolve(ctx context.Context, _ *corev1.Pod, name imagename.Name
 		return engine.ImageSource{}, err
 	}
 	content := imageapi.ContentOf(specs)
+	var digests []string
+	for _, blob := range content {
+		digests = append(digests, blob.Digest.String())
+	}
 	root := image.Spec
 	return engine.ImageSource{
-		MediaType: root.MediaType, Digest: root.Digest.String(), Size: root.Size,
+		MediaType: root.MediaType, Digest: root.Digest.String(), Size: root.Size, Blobs: digests,
 		Open: func(ctx context.Context, d string) (io.ReadSeekCloser, error) {
 			for _, blob := range content {
 				if blob.Digest.String() == d {

@@ -121,7 +121,9 @@ func TestLayersComeFromNeighboursWhileTheyArrive(t *testing.T) {
 	}
 	pulls.Go(func() { pull(source) })
 	<-from.half
-	if !source.engine.HasLayer(t.Context(), from.layer) {
+	origin, _, _ := strings.Cut(from.ref, "/")
+	key := from.layer + "@" + origin
+	if !source.engine.HasLayer(t.Context(), key) {
 		t.Error("a layer on its way is not known")
 	}
 	pulls.Go(func() { pull(target) })
@@ -131,8 +133,10 @@ func TestLayersComeFromNeighboursWhileTheyArrive(t *testing.T) {
 	if from.times.Load() != 1 || from.sent.Load() != from.size {
 		t.Errorf("the registry sent the layer %d times, %d bytes of %d", from.times.Load(), from.sent.Load(), from.size)
 	}
-	if !target.engine.HasLayer(t.Context(), from.layer) || target.engine.HasLayer(t.Context(), "sha256:"+strings.Repeat("0", 64)) || target.engine.HasLayer(t.Context(), "x") {
-		t.Error("what is here is not what was pulled")
+	for _, asked := range []string{key, from.layer, from.layer + "@other.test", "sha256:" + strings.Repeat("0", 64) + "@" + origin, "x"} {
+		if has := target.engine.HasLayer(t.Context(), asked); has != (asked == key) {
+			t.Errorf("the node has %s: %t", asked, has)
+		}
 	}
 	response, err := http.Get(peer.URL + "/sha256:" + strings.Repeat("0", 64))
 	if err != nil {

@@ -10,6 +10,8 @@ type ImageSource struct {
 	// MediaType, Digest and Size describe the manifest or the index.
 	MediaType, Digest string
 	Size              int64
+	// Blobs are the digests that Open serves. The node reuses its own copies of these; any other blob must come from Open.
+	Blobs []string
 	// Open returns a manifest, a configuration or a layer of the image.
 	Open func(ctx context.Context, digest string) (io.ReadSeekCloser, error)
 }

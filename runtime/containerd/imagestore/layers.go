@@ -17,7 +17,7 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/content"
-	"github.com/containerd/containerd/v2/core/remotes"
+	"github.com/containerd/errdefs"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -34,7 +34,7 @@ const (
 // arrivals are the layers that are being fetched.
 type arrivals struct {
 	mu sync.Mutex
-	on map[digest.Digest]*arrival
+	on map[string]*arrival // by origin.key
 }
 
 type arrival struct {
@@ -43,61 +43,74 @@ type arrival struct {
 }
 
 // begin notes that a layer is being fetched, until the returned function is called.
-func (a *arrivals) begin(blob ocispec.Descriptor) (ended func()) {
+func (a *arrivals) begin(key string, blob ocispec.Descriptor) (ended func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.on == nil {
-		a.on = map[digest.Digest]*arrival{}
+		a.on = map[string]*arrival{}
 	}
 	one := &arrival{blob: blob, ended: make(chan struct{})}
-	a.on[blob.Digest] = one
+	a.on[key] = one
 	return sync.OnceFunc(func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if a.on[blob.Digest] == one {
-			delete(a.on, blob.Digest)
+		if a.on[key] == one {
+			delete(a.on, key)
 		}
 		close(one.ended)
 	})
 }
 
-func (a *arrivals) find(dgst digest.Digest) *arrival {
+func (a *arrivals) find(key string) *arrival {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.on[dgst]
+	return a.on[key]
 }
 
-// HasLayer reports whether a layer is here or on its way.
-func (s *Store) HasLayer(ctx context.Context, text string) bool {
-	dgst, err := digest.Parse(text)
-	if err != nil {
-		return false
-	}
-	if s.arrivals.find(dgst) != nil {
+// HasLayer reports whether a layer is here or on its way. key is DIGEST@ORIGIN: a layer from another origin does not count.
+func (s *Store) HasLayer(ctx context.Context, key string) bool {
+	if s.arrivals.find(key) != nil {
 		return true
 	}
-	_, err = s.config.Client.ContentStore().Info(s.in(ctx), dgst)
+	_, err := s.storedLayer(s.in(ctx), key)
 	return err == nil
 }
 
-// ServeLayer sends a layer by its digest, also one that is still on its way. It authenticates nobody: the listener must.
-func (s *Store) ServeLayer(w http.ResponseWriter, r *http.Request, text string) {
+// storedLayer finds a blob that the origin in key is known to have.
+func (s *Store) storedLayer(ctx context.Context, key string) (ocispec.Descriptor, error) {
+	text, name, _ := strings.Cut(key, "@")
 	dgst, err := digest.Parse(text)
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+		return ocispec.Descriptor{}, err
 	}
+	info, err := s.config.Client.ContentStore().Info(ctx, dgst)
+	if err == nil && info.Labels[labelOrigin+name] == "" {
+		err = errdefs.ErrNotFound
+	}
+	return ocispec.Descriptor{Digest: dgst}, err
+}
+
+func (s *Store) openLayer(ctx context.Context, key string) (content.ReaderAt, error) {
+	blob, err := s.storedLayer(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	return s.config.Client.ContentStore().ReaderAt(ctx, blob)
+}
+
+// ServeLayer sends the layer with a key as for HasLayer, also one that is still on its way. It authenticates nobody: the listener must.
+func (s *Store) ServeLayer(w http.ResponseWriter, r *http.Request, key string) {
 	ctx := s.in(r.Context())
 	for deadline := time.Now().Add(beginWait); ; {
-		if blob, err := s.config.Client.ContentStore().ReaderAt(ctx, ocispec.Descriptor{Digest: dgst}); err == nil {
+		if blob, err := s.openLayer(ctx, key); err == nil {
 			defer blob.Close()
 			w.Header().Set("Content-Length", strconv.FormatInt(blob.Size(), 10))
 			// Who gets less than all of it sees that, and looks elsewhere.
 			_, _ = io.Copy(w, content.NewReader(blob))
 			return
 		}
-		if arriving := s.arrivals.find(dgst); arriving != nil {
-			if file, err := s.openIngest(ctx, arriving.blob); err == nil {
+		if arriving := s.arrivals.find(key); arriving != nil {
+			if file, err := s.openIngest(ctx, key); err == nil {
 				defer file.Close()
 				w.Header().Set("Content-Length", strconv.FormatInt(arriving.blob.Size, 10))
 				_ = arriving.follow(ctx, w, file)
@@ -144,7 +157,7 @@ func (a *arrival) follow(ctx context.Context, w io.Writer, file io.Reader) error
 }
 
 // openIngest opens what is there of a blob that is being written. containerd's API reads whole blobs alone, so its directory is looked into.
-func (s *Store) openIngest(ctx context.Context, blob ocispec.Descriptor) (*os.File, error) {
+func (s *Store) openIngest(ctx context.Context, key string) (*os.File, error) {
 	root, err := PluginRoot(ctx, s.config.Client, "io.containerd.content.v1", "content")
 	if err != nil {
 		return nil, err
@@ -153,7 +166,7 @@ func (s *Store) openIngest(ctx context.Context, blob ocispec.Descriptor) (*os.Fi
 	if err != nil {
 		return nil, err
 	}
-	prefix, suffix := s.config.Namespace+"/", "/"+remotes.MakeRefKey(ctx, blob)
+	prefix, suffix := s.config.Namespace+"/", "/"+key
 	for _, entry := range dirs {
 		dir := filepath.Join(root, "ingest", entry.Name())
 		if ref, err := os.ReadFile(filepath.Join(dir, "ref")); err == nil && strings.HasPrefix(string(ref), prefix) && strings.HasSuffix(string(ref), suffix) {

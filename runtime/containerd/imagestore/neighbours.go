@@ -6,80 +6,42 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"fmt"
 	"io"
-	"sync"
 
 	"github.com/containerd/containerd/v2/core/images"
-	"github.com/containerd/containerd/v2/core/remotes"
-	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-
-	"shoal/runtime/containerd/failure"
 )
 
 // leastShared is the size, bytes, from which on it pays to look for a layer elsewhere.
 const leastShared = 256 << 10
 
-// sharing is a resolver whose layers come from neighbours where they have them. Manifests and configurations come from the registry alone: so it
-// decides with each pull who may have the image.
-type sharing struct {
-	remotes.Resolver
-	store *Store
-
-	mu      sync.Mutex
-	corrupt []ocispec.Descriptor
-}
-
-// Fetcher implements remotes.Resolver.
-func (s *sharing) Fetcher(ctx context.Context, ref string) (remotes.Fetcher, error) {
-	registry, err := s.Resolver.Fetcher(ctx, ref)
-	if err != nil {
-		return nil, err
+// open returns the content of a blob, and whether it comes from another node. Other nodes are asked only for large layers, and serve only
+// what they got from the same origin. The origin still decides whether this pull may have the layer.
+func (p *pull) open(ctx context.Context, blob ocispec.Descriptor, askNeighbours bool) (body io.ReadCloser, near bool, err error) {
+	config := p.store.config
+	if config.Neighbours == nil || !images.IsLayerType(blob.MediaType) || blob.Size < leastShared || p.from.external(blob) {
+		body, err = p.from.fetch(ctx, blob)
+		return body, false, err
 	}
-	return remotes.FetcherFunc(func(ctx context.Context, blob ocispec.Descriptor) (io.ReadCloser, error) {
-		if !images.IsLayerType(blob.MediaType) || blob.Size < leastShared {
-			return registry.Fetch(ctx, blob)
+	key := p.from.key(blob)
+	if askNeighbours {
+		if body, err = config.Neighbours(ctx, key); err != nil {
+			config.Logger.Debug("a layer comes from the registry", "digest", blob.Digest, "error", err)
 		}
-		return s.fetch(ctx, registry, blob)
-	}), nil
-}
-
-func (s *sharing) fetch(ctx context.Context, registry remotes.Fetcher, blob ocispec.Descriptor) (io.ReadCloser, error) {
-	near, err := s.store.config.Neighbours(ctx, blob.Digest.String())
-	ended := s.store.arrivals.begin(blob)
-	if err == nil && near != nil {
-		return &borrowed{
-			source: near, blob: blob, verifier: blob.Digest.Verifier(), ended: ended, spoilt: s.note,
-			registry: func() (io.ReadCloser, error) { return registry.Fetch(ctx, blob) },
-		}, nil
 	}
-	if err != nil {
-		s.store.config.Logger.Debug("a layer comes from the registry", "digest", blob.Digest, "error", err)
+	ended := p.store.arrivals.begin(key, blob)
+	if err == nil && body != nil {
+		if p.from.offers(ctx, blob) {
+			registry := func() (io.ReadCloser, error) { return p.from.fetch(ctx, blob) }
+			return &borrowed{source: body, blob: blob, ended: ended, registry: registry}, true, nil
+		}
+		body.Close()
 	}
-	own, err := registry.Fetch(ctx, blob)
-	if err != nil {
+	if body, err = p.from.fetch(ctx, blob); err != nil {
 		ended()
-		return nil, err
+		return nil, false, err
 	}
-	return &fetched{own, ended}, nil
-}
-
-func (s *sharing) note(blob ocispec.Descriptor) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.corrupt = append(s.corrupt, blob)
-}
-
-// discard drops what came wrong, so that the next attempt does not go on with it, and reports whether there was any.
-func (s *sharing) discard(ctx context.Context) (bool, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var failed error
-	for _, blob := range s.corrupt {
-		failed = errors.Join(failed, failure.IgnoreNotFound(s.store.config.Client.ContentStore().Abort(ctx, remotes.MakeRefKey(ctx, blob))))
-	}
-	return len(s.corrupt) > 0, failed
+	return &fetched{body, ended}, false, nil
 }
 
 // fetched is a layer on its way from the registry.
@@ -102,16 +64,13 @@ func (f *fetched) Close() error {
 	return f.ReadCloser.Close()
 }
 
-// borrowed is a layer from a neighbour. Where that ends too early, the registry has the rest. The last bytes are given only when all of them
-// were right.
+// borrowed is a layer from a neighbour. Where that ends too early, the registry has the rest.
 type borrowed struct {
 	source   io.ReadCloser
 	blob     ocispec.Descriptor
 	done     int64
-	verifier digest.Verifier
 	registry func() (io.ReadCloser, error) // nil once it was asked
 	ended    func()
-	spoilt   func(ocispec.Descriptor)
 }
 
 // Read implements io.Reader.
@@ -120,13 +79,8 @@ func (b *borrowed) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	n, err := b.source.Read(p[:min(int64(len(p)), b.blob.Size-b.done)])
-	// A digest takes whatever is written to it.
-	_, _ = b.verifier.Write(p[:n])
 	b.done += int64(n)
 	switch {
-	case b.done == b.blob.Size && !b.verifier.Verified():
-		b.spoilt(b.blob)
-		return 0, fmt.Errorf("layer %s from another node is corrupt", b.blob.Digest)
 	case b.done == b.blob.Size:
 		return n, nil
 	case err != nil && b.registry != nil:

@@ -6,11 +6,11 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
-	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -21,6 +21,10 @@ import (
 type tracker struct {
 	store    contentStatus
 	progress func(engine.Progress)
+	// ref names a blob's unfinished download in the store.
+	ref func(ocispec.Descriptor) string
+	// unverified is how many bytes of blobs that are in the store have yet to be downloaded again.
+	unverified atomic.Int64
 
 	mu    sync.Mutex
 	blobs map[digest.Digest]ocispec.Descriptor
@@ -34,8 +38,8 @@ const stallLimit = 5 * time.Minute
 
 var errStalled = fmt.Errorf("the registry has sent nothing for %s", stallLimit)
 
-func newTracker(store contentStatus, progress func(engine.Progress)) *tracker {
-	return &tracker{store: store, progress: progress, blobs: map[digest.Digest]ocispec.Descriptor{}}
+func newTracker(store contentStatus, ref func(ocispec.Descriptor) string, progress func(engine.Progress)) *tracker {
+	return &tracker{store: store, ref: ref, progress: progress, blobs: map[digest.Digest]ocispec.Descriptor{}}
 }
 
 // wrap learns of every blob that belongs to the image before it is fetched.
@@ -88,10 +92,11 @@ func (t *tracker) count(ctx context.Context) engine.Progress {
 		p.TotalBytes += blob.Size
 		if info, err := t.store.Info(ctx, blob.Digest); err == nil {
 			p.DoneBytes += info.Size
-		} else if status, err := t.store.Status(ctx, remotes.MakeRefKey(ctx, blob)); err == nil {
+		} else if status, err := t.store.Status(ctx, t.ref(blob)); err == nil {
 			p.DoneBytes += status.Offset
 		}
 	}
+	p.DoneBytes = max(0, p.DoneBytes-t.unverified.Load())
 	return p
 }
 

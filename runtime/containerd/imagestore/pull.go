@@ -8,11 +8,15 @@ import (
 	"fmt"
 
 	"github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/diff"
 	"github.com/containerd/containerd/v2/core/images"
-	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
+	"github.com/containerd/containerd/v2/core/unpack"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
+	"github.com/distribution/reference"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/semaphore"
 
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/engine"
@@ -24,7 +28,7 @@ func (s *Store) Pull(ctx context.Context, ref string, auth []engine.Auth, progre
 	if err != nil {
 		return engine.Image{}, err
 	}
-	return s.once(ctx, named.String(), func() (any, error) { return s.pull(s.in(ctx), named.String(), auth, progress) })
+	return s.once(ctx, named.String(), func() (any, error) { return s.pull(s.in(ctx), named, auth, progress) })
 }
 
 // once shares one pull among concurrent callers with the same key.
@@ -44,7 +48,7 @@ func (s *Store) once(ctx context.Context, key string, pull func() (any, error)) 
 
 // pull tries one credential after the other, then none. Any error of the registry's
 // makes it try the next: some say to the wrong account that there is no such image.
-func (s *Store) pull(ctx context.Context, name string, auth []engine.Auth, progress func(engine.Progress)) (image engine.Image, err error) {
+func (s *Store) pull(ctx context.Context, name reference.Named, auth []engine.Auth, progress func(engine.Progress)) (image engine.Image, err error) {
 	var failed error
 	for _, credential := range append(auth, engine.Auth{}) {
 		info, err := s.pullAs(ctx, name, credential, progress)
@@ -69,52 +73,133 @@ func (s *Store) pull(ctx context.Context, name string, auth []engine.Auth, progr
 	return image, fmt.Errorf("%w: %s: %w", engine.ErrImagePull, name, explainPull(failed))
 }
 
-func (s *Store) pullAs(ctx context.Context, name string, auth engine.Auth, progress func(engine.Progress)) (*Image, error) {
-	return s.pullSharing(ctx, docker.NewResolver(docker.ResolverOptions{Hosts: s.hosts(ctx, auth)}), name, progress)
-}
-
-// pullSharing takes layers from neighbours where they have them. If one of them sends something else, all come from the registry.
-func (s *Store) pullSharing(ctx context.Context, registry remotes.Resolver, name string, progress func(engine.Progress)) (*Image, error) {
-	if s.config.Neighbours == nil {
-		return s.pullFrom(ctx, registry, name, progress)
+func (s *Store) pullAs(ctx context.Context, named reference.Named, auth engine.Auth, progress func(engine.Progress)) (*Image, error) {
+	name := named.String()
+	resolver := docker.NewResolver(docker.ResolverOptions{Hosts: s.hosts(ctx, auth)})
+	resolving, cancel := context.WithTimeoutCause(ctx, stallLimit, errStalled)
+	defer cancel()
+	_, root, err := resolver.Resolve(resolving, name)
+	if err != nil {
+		if errors.Is(context.Cause(resolving), errStalled) {
+			return nil, errStalled
+		}
+		return nil, fmt.Errorf("failed to resolve reference %q: %w", name, err)
 	}
-	shared := &sharing{Resolver: registry, store: s}
-	info, err := s.pullFrom(ctx, shared, name, progress)
-	if err == nil || ctx.Err() != nil {
-		return info, err
-	}
-	damaged, failed := shared.discard(ctx)
-	if !damaged {
+	fetcher, err := resolver.Fetcher(ctx, name)
+	if err != nil {
 		return nil, err
 	}
-	s.config.Logger.Warn("a layer from another node is corrupt; fetching it again", "image", name, "error", err)
-	if failed != nil {
-		return nil, errors.Join(err, failed)
-	}
-	return s.pullFrom(ctx, registry, name, progress)
+	return s.pullFrom(ctx, registryOrigin(reference.Domain(named), fetcher, auth), name, root, progress)
 }
 
-func (s *Store) pullFrom(ctx context.Context, resolver remotes.Resolver, name string, progress func(engine.Progress)) (*Image, error) {
-	track := newTracker(s.config.Client.ContentStore(), progress)
-	ctx, giveUp := context.WithCancelCause(ctx)
+// pullFrom gets the image with the manifest or index root, to which the origin has just resolved name.
+//
+// It does what containerd's client does in Pull, except that the image is recorded only after it was verified. A record is therefore the proof
+// for all later uses of the image, which need no registry.
+func (s *Store) pullFrom(ctx context.Context, from origin, name string, root ocispec.Descriptor, progress func(engine.Progress)) (*Image, error) {
+	records := s.config.Client.ImageService()
+	if have, err := s.index.lookup(name); err == nil && have.names()[name] == root.Digest {
+		if _, err := records.Get(ctx, name); err == nil { // another client of a system's containerd may have deleted it
+			return have, nil
+		}
+	}
+	leased, release, err := s.config.Client.WithLease(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = release(leased) }() // after a cancellation this fails, and the next pull resumes the downloads
+	p := s.newPull(from, progress)
+	ctx, giveUp := context.WithCancelCause(leased)
 	defer giveUp(nil)
-	stop := track.start(ctx, giveUp)
-	defer stop()
-	image, err := s.config.Client.Pull(ctx, name,
-		client.WithPullUnpack,
-		client.WithUnpackOpts([]client.UnpackOpt{durably()}),
-		client.WithPullSnapshotter(s.config.Snapshotter),
-		client.WithPlatformMatcher(platforms.Default()),
-		client.WithResolver(resolver),
-		client.WithImageHandlerWrapper(track.wrap),
-	)
+	defer p.track.start(ctx, giveUp)()
+	record := images.Image{Name: name, Target: root}
+	image, err := p.run(ctx, record)
 	if errors.Is(context.Cause(ctx), errStalled) {
 		return nil, errStalled
 	}
 	if err != nil {
 		return nil, err
 	}
-	return s.indexImage(ctx, images.Image{Name: image.Name(), Target: image.Target()})
+	if _, err = records.Create(ctx, record); errdefs.IsAlreadyExists(err) {
+		_, err = records.Update(ctx, record)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.index.add(image), nil
+}
+
+// run downloads, unpacks and verifies an image.
+func (p *pull) run(ctx context.Context, record images.Image) (*Image, error) {
+	unpacked, err := p.fetchAndUnpack(ctx, record.Target)
+	if err != nil {
+		return nil, err
+	}
+	// The unpacker skips a layer whose snapshot exists, and a manifest can hide a blob from the handlers. So what counts is checked afterwards.
+	manifest, config, err := readMetadata(ctx, p, record.Target)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.verifyLayers(ctx, manifest, config); err != nil {
+		return nil, err
+	}
+	if !unpacked { // the configuration has an unusual media type
+		err := client.NewImageWithPlatform(p.store.config.Client, record, platforms.Default()).Unpack(ctx, p.store.config.Snapshotter, durably())
+		if err != nil {
+			return nil, err
+		}
+	}
+	return newImage(record, manifest, config), nil
+}
+
+// parallelLayers bounds the concurrent downloads of one pull.
+const parallelLayers = 16
+
+// fetchAndUnpack unpacks each layer while the later ones are still downloading. It reports whether containerd took the content for an image.
+func (p *pull) fetchAndUnpack(ctx context.Context, root ocispec.Descriptor) (bool, error) {
+	config := p.store.config
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	unpacker, err := unpack.NewUnpacker(ctx, p.content, unpack.WithFetchAllContent(), unpack.WithLimiter(semaphore.NewWeighted(parallelLayers)),
+		unpack.WithUnpackPlatform(unpack.Platform{
+			SnapshotterKey: config.Snapshotter, Snapshotter: config.Client.SnapshotService(config.Snapshotter),
+			Applier: config.Client.DiffService(), ApplyOpts: []diff.ApplyOpt{diff.WithSyncFs(true)}, // see durably
+		}))
+	if err != nil {
+		return false, err
+	}
+	fetch := images.HandlerFunc(func(ctx context.Context, blob ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+		if blob.MediaType == images.MediaTypeDockerSchema1Manifest {
+			return nil, errors.New("the image has a manifest of Docker's schema 1, which containerd no longer supports: rebuild the image")
+		}
+		if images.IsIndexType(blob.MediaType) || images.IsManifestType(blob.MediaType) || images.IsConfigType(blob.MediaType) {
+			if err := checkMetadataSize(blob, blob.Size); err != nil {
+				return nil, err
+			}
+		}
+		return nil, p.obtain(ctx, blob)
+	})
+	platform := platforms.Default()
+	children := images.SetChildrenLabels(p.content, images.ChildrenHandler(p.content))
+	children = images.LimitManifests(images.FilterPlatforms(children, platform), platform, 1)
+	if err := images.Dispatch(ctx, unpacker.Unpack(p.track.wrap(images.Handlers(fetch, children))), nil, root); err != nil {
+		cancel()
+		_, _ = unpacker.Wait() // fails because of the cancellation
+		return false, err
+	}
+	result, err := unpacker.Wait()
+	return result.Unpacks > 0, err
+}
+
+// DiscardPulls lets containerd delete what unfinished pulls have downloaded. A pull that is running may fail.
+func (s *Store) DiscardPulls(ctx context.Context) error {
+	ctx = s.in(ctx)
+	service := s.config.Client.LeasesService()
+	all, err := service.List(ctx, `labels."containerd.io/gc.expire"`)
+	for _, lease := range all {
+		err = errors.Join(err, failure.IgnoreNotFound(service.Delete(ctx, lease)))
+	}
+	return err
 }
 
 // explainPull says in one sentence what users need to know.

@@ -5,6 +5,7 @@ package imagestore
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/containerd/containerd/v2/core/content"
@@ -45,19 +46,14 @@ func (s *Store) indexImage(ctx context.Context, image images.Image) (*Image, err
 
 // readImage reads an image's manifest and config from the content store.
 func (s *Store) readImage(ctx context.Context, image images.Image) (*Image, error) {
-	store := s.config.Client.ContentStore()
-	manifest, err := images.Manifest(ctx, store, image.Target, platforms.Default())
+	manifest, config, err := readMetadata(ctx, s.config.Client.ContentStore(), image.Target)
 	if err != nil {
-		return nil, fmt.Errorf("manifest: %w", err)
+		return nil, err
 	}
-	data, err := content.ReadBlob(ctx, store, manifest.Config)
-	if err != nil {
-		return nil, fmt.Errorf("config: %w", err)
-	}
-	var config ocispec.Image
-	if err := json.Unmarshal(data, &config); err != nil {
-		return nil, fmt.Errorf("config: %w", err)
-	}
+	return newImage(image, manifest, config), nil
+}
+
+func newImage(image images.Image, manifest ocispec.Manifest, config ocispec.Image) *Image {
 	size := image.Target.Size + manifest.Config.Size
 	for _, layer := range manifest.Layers {
 		size += layer.Size
@@ -68,5 +64,51 @@ func (s *Store) readImage(ctx context.Context, image images.Image) (*Image, erro
 		ChainID: identity.ChainID(config.RootFS.DiffIDs).String(),
 		size:    size,
 		targets: map[string]digest.Digest{image.Name: image.Target.Digest},
-	}, nil
+	}
+}
+
+// readMetadata returns the manifest and the configuration for this node's platform.
+func readMetadata(ctx context.Context, blobs content.Provider, root ocispec.Descriptor) (ocispec.Manifest, ocispec.Image, error) {
+	var config ocispec.Image
+	blobs = boundedProvider{blobs}
+	manifest, err := images.Manifest(ctx, blobs, root, platforms.Default())
+	if err != nil {
+		return manifest, config, fmt.Errorf("manifest: %w", err)
+	}
+	data, err := content.ReadBlob(ctx, blobs, manifest.Config)
+	if err == nil {
+		err = json.Unmarshal(data, &config)
+	}
+	if err != nil {
+		return manifest, config, fmt.Errorf("config: %w", err)
+	}
+	return manifest, config, nil
+}
+
+// maxMetadata bounds an index, a manifest and a configuration, in bytes. The peer reads them into its memory.
+const maxMetadata = 8 << 20
+
+func checkMetadataSize(blob ocispec.Descriptor, size int64) error {
+	if size > maxMetadata {
+		return fmt.Errorf("%s has %d bytes, but an image's manifest or configuration may have at most %d MiB", blob.Digest, size, maxMetadata>>20)
+	}
+	return nil
+}
+
+// boundedProvider refuses blobs above maxMetadata, whatever size their descriptors claim.
+type boundedProvider struct{ content.Provider }
+
+// ReaderAt implements content.Provider.
+func (p boundedProvider) ReaderAt(ctx context.Context, blob ocispec.Descriptor) (content.ReaderAt, error) {
+	if err := checkMetadataSize(blob, blob.Size); err != nil {
+		return nil, err
+	}
+	reader, err := p.Provider.ReaderAt(ctx, blob)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkMetadataSize(blob, reader.Size()); err != nil {
+		return nil, errors.Join(err, reader.Close())
+	}
+	return reader, nil
 }

@@ -4,10 +4,10 @@ package imagestore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"sync"
+	"slices"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/errdefs"
@@ -28,8 +28,8 @@ func (s *Store) PullSource(ctx context.Context, ref string, source engine.ImageS
 	}
 	// The key differs from Pull's, so a pull that the caller has not authorized cannot join this one.
 	return s.once(ctx, named.String()+" "+source.Digest, func() (any, error) {
-		ctx, resolver := s.in(ctx), &sourceResolver{source: source}
-		info, err := s.pullSharing(ctx, resolver, named.String(), progress)
+		root := ocispec.Descriptor{MediaType: source.MediaType, Digest: digest.Digest(source.Digest), Size: source.Size}
+		info, err := s.pullFrom(s.in(ctx), builtInOrigin(source), named.String(), root, progress)
 		switch {
 		case err == nil:
 			return info.public(), nil
@@ -38,64 +38,53 @@ func (s *Store) PullSource(ctx context.Context, ref string, source engine.ImageS
 		case errdefs.IsUnavailable(err):
 			return nil, failure.Engine(err)
 		}
-		for _, blob := range resolver.failedBlobs() { // the next pull must not continue after bytes that may be corrupt
-			err = errors.Join(err, failure.IgnoreNotFound(s.config.Client.ContentStore().Abort(ctx, remotes.MakeRefKey(ctx, blob))))
-		}
 		return nil, fmt.Errorf("%w: %s: %w", engine.ErrImagePull, named, explainPull(err))
 	})
 }
 
-// sourceResolver adapts an engine.ImageSource to containerd.
-type sourceResolver struct {
-	source engine.ImageSource
-
-	mu     sync.Mutex
-	failed []ocispec.Descriptor
+// origin is where a pull gets its content, with the pod's credentials.
+type origin struct {
+	// name is the registry's host, or builtIn.
+	name string
+	// anonymous says that the pull has no credentials of a pod.
+	anonymous bool
+	// fetch opens a blob.
+	fetch func(context.Context, ocispec.Descriptor) (io.ReadCloser, error)
+	// offers reports whether the origin says that it would serve a blob to this pull. A tenant's own registry can say anything.
+	offers func(context.Context, ocispec.Descriptor) bool
 }
 
-// Resolve implements remotes.Resolver.
-func (r *sourceResolver) Resolve(_ context.Context, ref string) (string, ocispec.Descriptor, error) {
-	return ref, ocispec.Descriptor{MediaType: r.source.MediaType, Digest: digest.Digest(r.source.Digest), Size: r.source.Size}, nil
-}
+// builtIn names the cluster's registry. No reference has such a host, which would need a dot or a port.
+const builtIn = "built-in"
 
-// Fetcher implements remotes.Resolver.
-func (r *sourceResolver) Fetcher(context.Context, string) (remotes.Fetcher, error) { return r, nil }
+// offerTimeout bounds the HEAD request for a blob.
+const offerTimeout = 30 * time.Second
 
-// Pusher implements remotes.Resolver.
-func (*sourceResolver) Pusher(context.Context, string) (remotes.Pusher, error) {
-	return nil, errors.ErrUnsupported
-}
-
-// Fetch implements remotes.Fetcher.
-func (r *sourceResolver) Fetch(ctx context.Context, blob ocispec.Descriptor) (io.ReadCloser, error) {
-	content, err := r.source.Open(ctx, blob.Digest.String())
-	if err != nil {
-		return nil, err
+func registryOrigin(host string, fetcher remotes.Fetcher, auth engine.Auth) origin {
+	return origin{
+		name: host, anonymous: auth == engine.Auth{}, fetch: fetcher.Fetch,
+		offers: func(ctx context.Context, blob ocispec.Descriptor) bool {
+			registry, ok := fetcher.(remotes.FetcherByDigest)
+			if !ok {
+				return false
+			}
+			ctx, cancel := context.WithTimeout(ctx, offerTimeout)
+			defer cancel()
+			// This sends only HEAD until the body is read, and never to the URLs in a descriptor.
+			body, _, err := registry.FetchByDigest(ctx, blob.Digest, remotes.WithMediaType(blob.MediaType))
+			return err == nil && body.Close() == nil
+		},
 	}
-	return watchedBlob{content, func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.failed = append(r.failed, blob)
-	}}, nil
 }
 
-func (r *sourceResolver) failedBlobs() []ocispec.Descriptor {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.failed
-}
-
-// watchedBlob reports a failed read.
-type watchedBlob struct {
-	io.ReadSeekCloser
-	failed func()
-}
-
-// Read implements io.Reader.
-func (b watchedBlob) Read(p []byte) (int, error) {
-	n, err := b.ReadSeekCloser.Read(p)
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) {
-		b.failed()
+func builtInOrigin(source engine.ImageSource) origin {
+	return origin{
+		name: builtIn,
+		fetch: func(ctx context.Context, blob ocispec.Descriptor) (io.ReadCloser, error) {
+			return source.Open(ctx, blob.Digest.String())
+		},
+		offers: func(_ context.Context, blob ocispec.Descriptor) bool {
+			return slices.Contains(source.Blobs, blob.Digest.String())
+		},
 	}
-	return n, err
 }

@@ -29,7 +29,7 @@ func (d download) Status(context.Context, string) (content.Status, error) {
 func TestASilentRegistryIsGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begun := time.Now()
-		track := newTracker(download{until: begun.Add(10 * time.Minute)}, nil)
+		track := newTracker(download{until: begun.Add(10 * time.Minute)}, origin{}.key, nil)
 		blob := ocispec.Descriptor{Digest: digest.FromString("x"), Size: 5000}
 		track.blobs[blob.Digest] = blob
 		ctx, giveUp := context.WithCancelCause(t.Context())

@@ -36,9 +36,9 @@ type Config struct {
 	Snapshotter string
 	Registries  registries.Dirs // say how registries are reached
 	StateDir    string          // a directory that registries may keep files in
-	// Neighbours opens a layer, by its digest, that another node has or is fetching. nil without an error, or an error: the registry is asked.
-	// May itself be nil.
-	Neighbours func(ctx context.Context, digest string) (io.ReadCloser, error)
+	// Neighbours opens a layer that another node has or is fetching, by the key for that node's ServeLayer. If the result is nil or an error,
+	// the registry is asked. May itself be nil.
+	Neighbours func(ctx context.Context, key string) (io.ReadCloser, error)
 	Logger     *slog.Logger
 }
 
