@@ -165,6 +165,34 @@ func TestK3sFileSelectsTheRegistrysOwnEndpoint(t *testing.T) {
 	}
 }
 
+func TestWildcardMirrorSparesConfiguredRegistries(t *testing.T) {
+	const wildcard = `mirrors: {"*": {endpoint: ["http://mirror.test"]}}` + "\n"
+	root := dir(t, map[string]string{
+		"both.yaml":                   wildcard + "configs: {a.test: {auth: {username: me, password: x}}, mirror.test: {auth: {auth: bWU6MDA3}}}",
+		"wildcard.yaml":               wildcard,
+		"own.yaml":                    "configs: {a.test: {tls: {insecure_skip_verify: true}}}",
+		"default/_default/hosts.toml": `[host."http://mirror.test"]`,
+		"own/a.test/hosts.toml":       `server = "https://a.test"`,
+	})
+	for _, names := range []string{"both.yaml", "wildcard.yaml own.yaml", "wildcard.yaml own", "default own.yaml", "default own"} {
+		var dirs Dirs
+		for name := range strings.FieldsSeq(names) {
+			dirs = append(dirs, filepath.Join(root, name))
+		}
+		for registry, want := range map[string]string{
+			"a.test": "https://a.test", "b.test": "http://mirror.test", "mirror.test": "http://mirror.test",
+		} {
+			hosts, err := dirs.Hosts(t.Context(), registry, t.TempDir())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := hosts[0].Scheme + "://" + hosts[0].Host; got != want {
+				t.Errorf("%v: %s is first asked of %s, want %s", names, registry, got, want)
+			}
+		}
+	}
+}
+
 var k3sMistakes = map[string]string{
 	"mirrors:\n  a.test:\n    endpoints: [b.test]":        `line 3: the unknown key "endpoints" in the mirror a.test is ignored; did you mean`,
 	"configs:\n  a.test:\n    insecure_skip_verify: true": "is ignored; expected auth, tls",

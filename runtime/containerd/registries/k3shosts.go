@@ -82,16 +82,23 @@ func (f Dirs) Problems(stateDir string) (problems []string) {
 	return problems
 }
 
-// k3sHosts returns the hosts of a registry, or nil if the file at path does not configure the registry.
-func k3sHosts(ctx context.Context, path, registry, scratch string) ([]docker.RegistryHost, error) {
+// k3sHosts returns the hosts of a registry, or nil if the file at path does not configure the registry. "*" counts only with fallback.
+func k3sHosts(ctx context.Context, path, registry, scratch string, fallback bool) ([]docker.RegistryHost, error) {
 	file, err := loadK3sFile(path, scratch)
 	if file == nil {
 		return nil, err
 	}
 	key := hostKey(registry)
-	m, own := file.mirrors[key]
-	if !own {
+	m, hasMirror := file.mirrors[key]
+	_, hasConfig := file.ownConfig(key)
+	if !hasMirror && !hasConfig && !fallback {
+		return nil, nil
+	}
+	if !hasMirror {
 		m = file.mirrors[wildcard]
+	}
+	if !hasMirror && hasConfig { // as in k3s; but a registry that is itself the wildcard's endpoint keeps that endpoint's scheme
+		m.endpoints = slices.DeleteFunc(slices.Clone(m.endpoints), func(endpoint *url.URL) bool { return hostKey(endpoint.Host) != key })
 	}
 	if _, configured := file.configOf(key); !configured && len(m.endpoints) == 0 {
 		return nil, nil
@@ -118,13 +125,20 @@ func k3sHosts(ctx context.Context, path, registry, scratch string) ([]docker.Reg
 	return append(hosts, host), nil
 }
 
-func (file *k3sFile) configOf(host string) (hostConfig, bool) {
-	for _, key := range []string{host, strings.TrimSuffix(host, ":443"), wildcard} {
-		if c, found := file.configs[key]; found {
-			return c, true
-		}
+func (file *k3sFile) ownConfig(host string) (hostConfig, bool) {
+	if c, found := file.configs[host]; found {
+		return c, true
 	}
-	return hostConfig{}, false
+	c, found := file.configs[strings.TrimSuffix(host, ":443")]
+	return c, found
+}
+
+func (file *k3sFile) configOf(host string) (hostConfig, bool) {
+	if c, found := file.ownConfig(host); found {
+		return c, true
+	}
+	c, found := file.configs[wildcard]
+	return c, found
 }
 
 // host configures one endpoint of a registry, or with nil the registry's default endpoint. It goes through a hosts.toml, so that both formats get

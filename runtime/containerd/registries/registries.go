@@ -20,32 +20,35 @@ import (
 )
 
 // Dirs are searched in their order for the directory of a registry: HOST_PORT_, HOST:PORT, HOST or _default. An entry that ends in .yaml or .yml is
-// a registries.yaml of k3s instead. The first entry that configures a registry is used.
+// a registries.yaml of k3s instead. The first entry that names a registry is used; if none does, the first with _default or "*".
 type Dirs []string
 
 // Hosts returns where the images of a registry ("docker.io", "10.0.0.7:5000") are fetched from: its mirrors in their order, and the registry
 // itself last. scratch is a private directory for temporary files. An error names the file, and the line where there is one.
 func (f Dirs) Hosts(ctx context.Context, registry, scratch string) ([]docker.RegistryHost, error) {
-	for _, root := range f {
-		read := dirHosts
-		if isK3sFile(root) {
-			read = k3sHosts
-		}
-		hosts, err := read(ctx, root, registry, scratch)
-		if err != nil {
-			return nil, fmt.Errorf("configuration of registry %s: %w", registry, err)
-		}
-		if hosts != nil {
-			return hosts, nil
+	// A wildcard mirror may serve a stranger's image under the name of a private one, so a registry's own configuration wins in any entry.
+	for _, fallback := range []bool{false, true} {
+		for _, root := range f {
+			read := dirHosts
+			if isK3sFile(root) {
+				read = k3sHosts
+			}
+			hosts, err := read(ctx, root, registry, scratch, fallback)
+			if err != nil {
+				return nil, fmt.Errorf("configuration of registry %s: %w", registry, err)
+			}
+			if hosts != nil {
+				return hosts, nil
+			}
 		}
 	}
 	return configure(ctx, registry, scratch, "", nil)
 }
 
-// dirHosts returns the hosts of a registry, or nil if root has no directory for the registry.
-func dirHosts(ctx context.Context, root, registry, scratch string) ([]docker.RegistryHost, error) {
+// dirHosts returns the hosts of a registry, or nil if root has no directory for the registry. _default counts only with fallback.
+func dirHosts(ctx context.Context, root, registry, scratch string, fallback bool) ([]docker.RegistryHost, error) {
 	dir, err := config.HostDirFromRoot(root)(registry)
-	if errdefs.IsNotFound(err) {
+	if errdefs.IsNotFound(err) || err == nil && !fallback && filepath.Base(dir) == "_default" {
 		return nil, nil
 	}
 	if err != nil {
