@@ -101,6 +101,15 @@ func (n *Node) Images(ctx context.Context) ([]engine.Image, error) { return n.en
 // KeepImages replaces the names and IDs of the images that are not removed to make room.
 func (n *Node) KeepImages(images map[string]bool) { n.images.keep.Store(&images) }
 
+// PruneImages removes all images except those of some pods, and those of KeepImages.
+func (n *Node) PruneImages(ctx context.Context, pods []*corev1.Pod) error {
+	defer n.standing.changed.give()
+	return n.pulls.Prune(ctx, pods, func(image engine.Image) bool { return len(n.images.removable([]engine.Image{image})) == 0 })
+}
+
+// StuckStarts names the pods whose start does not end.
+func (n *Node) StuckStarts() []string { return n.agent.StuckStarts() }
+
 // ImportImages unpacks the images of a tarball.
 func (n *Node) ImportImages(ctx context.Context, tarball io.Reader) ([]engine.Image, error) {
 	images, err := n.engine.Import(ctx, tarball)

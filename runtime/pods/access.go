@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -127,4 +128,19 @@ func (a *imageAccess) allows(image engine.Image, ref string, has func() []creden
 	return !pulled || keys.Open || slices.ContainsFunc(has(), func(c credentials.Credential) bool {
 		return slices.Contains(keys.Sources, c.Source) || c.Auth != (engine.Auth{}) && slices.Contains(keys.Hashes, authHash(c.Auth))
 	})
+}
+
+// repositories are those from which an image was pulled.
+func (a *imageAccess) repositories(image engine.Image) (names []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.load() != nil {
+		return nil
+	}
+	for key := range a.opened {
+		if name, ok := strings.CutPrefix(key, image.ID+" "); ok {
+			names = append(names, name)
+		}
+	}
+	return names
 }

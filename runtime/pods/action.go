@@ -1,8 +1,6 @@
 package pods
 
 import (
-	"context"
-
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -28,16 +26,6 @@ func (w *worker) event(pod *corev1.Pod, path, reason, message string) {
 
 func (w *worker) warn(pod *corev1.Pod, path, reason, message string) {
 	w.host.cfg.Reports.Event(pod, path, corev1.EventTypeWarning, reason, message)
-}
-
-// slot waits for one of a bounded number of slots and returns how to give it back.
-func slot(ctx context.Context, slots chan struct{}) (release func(), err error) {
-	select {
-	case slots <- struct{}{}:
-		return func() { <-slots }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
 }
 
 func isGone(err error) bool { return apierrors.IsNotFound(err) }

@@ -26,7 +26,7 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, action pla
 		return nil, w.startFailed(ctx, pod, c.Name, plan.ReasonConfigError, err)
 	}
 	w.joinTarget(pod, &spec)
-	release, err := slot(ctx, a.starts)
+	release, err := w.beginStart(ctx, pod, path)
 	if err != nil {
 		return nil, err
 	}

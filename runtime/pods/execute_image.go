@@ -43,7 +43,7 @@ func (w *worker) inspectImage(ctx context.Context, pod *corev1.Pod, action plan.
 func (w *worker) pullImage(ctx context.Context, pod *corev1.Pod, action plan.Action) (effect, error) {
 	ref, path := action.Subject, plan.FieldPath(pod, action.Container)
 	queued := time.Now()
-	release, err := slot(ctx, w.host.cfg.Images.pulls)
+	release, err := w.host.cfg.Images.pulls.acquire(ctx, pod)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ func (w *worker) deletePod(ctx context.Context, pod *corev1.Pod) (effect, error)
 }
 
 func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) (effect, error) {
-	release, err := slot(ctx, w.host.starts)
+	release, err := w.beginStart(ctx, pod, "")
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -24,7 +25,8 @@ type host struct {
 	probed     probeTotals
 	life       lifeTotals
 	rejections rejections
-	starts     chan struct{} // slots for making sandboxes and containers
+	starts     *slots // for making sandboxes and containers
+	stuck      stuckStarts
 }
 
 func newHost(cfg Config) *host {
@@ -32,7 +34,8 @@ func newHost(cfg Config) *host {
 		cfg: cfg, log: cfg.Logger,
 		paths:  paths{root: cfg.DataDir, logDir: orText(cfg.LogDir, filepath.Join(cfg.DataDir, "logs")), linkDir: cfg.LinkDir},
 		prober: prober{dial: cfg.Dial, exec: cfg.Engine.Exec},
-		starts: make(chan struct{}, orCount(cfg.StartConcurrency, 8)),
+		starts: newSlots(orCount(cfg.StartConcurrency, 8)),
+		stuck:  stuckStarts{pods: map[*time.Timer]string{}},
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -37,13 +38,13 @@ type ImagesConfig struct {
 type Images struct {
 	cfg    ImagesConfig
 	access *imageAccess
-	pulls  chan struct{} // slots
+	pulls  *slots
 }
 
 // NewImages has pulled nothing yet, and knows what a predecessor has.
 func NewImages(cfg ImagesConfig) *Images {
 	access := &imageAccess{path: filepath.Join(cfg.DataDir, "pulled.json")}
-	return &Images{cfg: cfg, access: access, pulls: make(chan struct{}, orCount(cfg.Concurrency, 4))}
+	return &Images{cfg: cfg, access: access, pulls: newSlots(orCount(cfg.Concurrency, 4))}
 }
 
 // Volume shows the files of the image that a pod's volume names, and pulls it when its policy says so. The directory goes with the sandbox.
@@ -66,7 +67,7 @@ func (i *Images) Volume(ctx context.Context, pod *corev1.Pod, volume *corev1.Vol
 	case volume.Image.PullPolicy == corev1.PullNever:
 		return "", fmt.Errorf("Container image %q is not present with pull policy of Never", ref) //nolint:staticcheck // the kubelet's words
 	default:
-		release, err := slot(ctx, i.pulls)
+		release, err := i.pulls.acquire(ctx, pod)
 		if err != nil {
 			return "", err
 		}
@@ -147,6 +148,11 @@ func (i *Images) allows(ctx context.Context, pod *corev1.Pod, image engine.Image
 	if owners := i.owners(image, ref); len(owners) > 0 {
 		return slices.ContainsFunc(owners, func(owner imageOwner) bool { return i.ownerAllows(ctx, pod, owner) })
 	}
+	if isID(image, ref) { // an ID is no secret: the pod must be allowed one of the image's names, present or former
+		if names := slices.Concat(image.Names, image.Digests, i.access.repositories(image)); len(names) > 0 {
+			return slices.ContainsFunc(names, func(name string) bool { return !isID(image, name) && i.allows(ctx, pod, image, name) })
+		}
+	}
 	return i.access.allows(image, ref, func() []credentials.Credential {
 		found := i.pullSecrets(ctx, pod, ref)
 		if get := i.cfg.Objects.ServiceAccount; get != nil && pod.Spec.ServiceAccountName != "" {
@@ -157,4 +163,8 @@ func (i *Images) allows(ctx context.Context, pod *corev1.Pod, image engine.Image
 		}
 		return found
 	})
+}
+
+func isID(image engine.Image, ref string) bool {
+	return strings.TrimPrefix(ref, "sha256:") == strings.TrimPrefix(image.ID, "sha256:")
 }

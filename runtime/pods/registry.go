@@ -89,7 +89,7 @@ func (i *Images) owners(image engine.Image, ref string) []imageOwner {
 	}
 	var owners []imageOwner
 	names := []string{ref}
-	if strings.TrimPrefix(ref, "sha256:") == strings.TrimPrefix(image.ID, "sha256:") {
+	if isID(image, ref) {
 		owners, names = i.access.owners(image), slices.Concat(image.Names, image.Digests) // the image may have lost its names to newer ones
 	}
 	for _, name := range names {

@@ -16,7 +16,7 @@ var Events = map[string][]string{
 		"FailedScheduling", "FailedRebalance",
 		"FailedToRetrieveImageCredentials", "FailedToRetrieveImagePullSecret", "HostPortUnavailable", "InspectFailed", "NodeAffinity", "NodePorts",
 		"NodeShutdown", "OutOf", "PodOSNotSupported", "ProvisioningFailed",
-		"SysctlForbidden", "TaintToleration",
+		"StartStuck", "SysctlForbidden", "TaintToleration",
 	},
 	"pods that run": {
 		"Evicted", "FailedKillPod", "FailedPostStartHook", "FailedPreStopHook", "ProbeWarning", "Resize", "ResizeDeferred", "ResizeError",

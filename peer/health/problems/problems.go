@@ -46,6 +46,7 @@ var (
 	Starting = problem("the API is starting", "the API is starting (try again in a moment)")
 	NotReady = problem("the API is not ready", "the API is not ready: %s")
 	Folder   = problem("not applied", "not applied: %s")
+	Stuck    = problem("pod starts are stuck", "pod starts are stuck for over %s on this node: %s (delete the pods; if that fails, restart the peer)")
 )
 
 // Problems of a guest.

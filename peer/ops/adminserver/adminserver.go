@@ -16,8 +16,10 @@ package adminserver
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -30,6 +32,7 @@ import (
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/diagnose"
 	"shoal/peer/health/alerts"
+	"shoal/peer/health/problems"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/node"
 	"shoal/peer/ops/autodeploy"
@@ -40,6 +43,7 @@ import (
 	"shoal/peer/transport/noderpc"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/migrate"
+	"shoal/runtime/pods"
 )
 
 // Peer is the peer that is asked, with what it has from the moment on in which it can be.
@@ -139,6 +143,23 @@ func (s *Serving) registryProblems() []string {
 		return nil
 	}
 	return s.Registry.Problems()
+}
+
+// stuckStarts is the problem of pods whose start does not end on this node, if there are any.
+func (p *Peer) stuckStarts() []string {
+	const named = 5
+	serving := p.serves.Load()
+	if serving == nil || serving.Node == nil {
+		return nil
+	}
+	names := serving.Node.StuckStarts()
+	if more := len(names) - named; more > 0 {
+		names = append(names[:named], fmt.Sprintf("%d more", more))
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []string{problems.Stuck.Say(pods.StuckAfter, strings.Join(names, ", "))}
 }
 
 // dirProblems is what is wrong with the directories of this host, as far as that is known.

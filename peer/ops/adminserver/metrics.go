@@ -54,6 +54,7 @@ func (s State) ownProblems() map[string]string {
 	if serving, err := s.serving(); err == nil {
 		lines["firewall"], lines["authentication"] = []string{s.Firewall.Recent()}, serving.API.AccessProblems()
 		lines["registry"] = serving.registryProblems()
+		lines["pod starts"] = s.stuckStarts()
 	}
 	found := map[string]string{}
 	for topic, lines := range lines {

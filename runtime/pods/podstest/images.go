@@ -126,6 +126,6 @@ func (e *Engine) RemoveImage(ctx context.Context, ref string) error {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	delete(e.images, ref)
+	maps.DeleteFunc(e.images, func(name string, image engine.Image) bool { return name == ref || image.ID == ref })
 	return nil
 }
