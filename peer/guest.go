@@ -126,7 +126,8 @@ func (g *guest) openNode(ctx context.Context, group *errgroup.Group) error {
 	settings := g.nodeConfig()
 	settings.Feeder = g.feeder
 	if !g.Config.Machine.Simulated() {
-		settings.Registry = &registry.GuestPuller{Feeder: g.feeder, Platform: "linux/" + runtime.GOARCH}
+		grants := registry.OpenGrants(g.Config.Dir().PullGrants(), g.log)
+		settings.Registry = &registry.GuestPuller{Feeder: g.feeder, Platform: "linux/" + runtime.GOARCH, Grants: grants}
 	}
 	if g.node, err = node.Open(ctx, settings); err != nil {
 		return err

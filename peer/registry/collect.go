@@ -38,13 +38,19 @@ func (r *Registry) collect(ctx context.Context, images []imageapi.Image) error {
 	if err != nil || len(retention.Plan(images, tags, nil, now)) == 0 {
 		return err
 	}
-	used, err := catalog.Used(ctx)
-	if err != nil {
+	used := retention.NewUses(images, tags)
+	if err := catalog.Used(ctx, used.Add); err != nil {
 		return err
+	}
+	for _, name := range used.Names {
+		if name.App == "" {
+			r.config.Log.Warn("a Helm release is too large to search for images, so the registry keeps all images of its namespace",
+				"namespace", name.Namespace)
+		}
 	}
 	r.collected = now
 	var failed error
-	for _, steps := range retention.Plan(images, tags, used, now) {
+	for _, steps := range retention.Plan(images, tags, used.Names, now) {
 		// A conflict means that a user has pushed or changed the object meanwhile.
 		if err := r.delete(ctx, steps); !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
 			failed = errors.Join(failed, err)

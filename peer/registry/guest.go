@@ -7,9 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
-	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -17,6 +15,7 @@ import (
 	"shoal/internal/imagename"
 	"shoal/peer/transport/noderpc"
 	"shoal/runtime/engine"
+	"shoal/runtime/pods"
 )
 
 // The narrow calls with which a guest pulls. All but the first two name a pod, and get only what that pod's spec names.
@@ -42,6 +41,8 @@ type guestImage struct {
 	MediaType string `json:"mediaType"`
 	Digest    string `json:"digest"`
 	Size      int64  `json:"size"`
+	// Blobs are absent from a feeder of 0.3. The guest then downloads each blob, even one that it has.
+	Blobs []string `json:"blobs,omitempty"`
 }
 
 // GuestServer serves guests the images of their own pods.
@@ -74,7 +75,7 @@ func (s GuestServer) Handle(mux *http.ServeMux) {
 	}))
 	mux.Handle("POST "+guestImagePath, noderpc.Handler(func(r *http.Request, in guestPull) (guestImage, error) {
 		source, err := s.resolve(r, in)
-		return guestImage{source.MediaType, source.Digest, source.Size}, err
+		return guestImage{source.MediaType, source.Digest, source.Size, source.Blobs}, err
 	}))
 	mux.Handle("GET "+guestBlobPath, http.HandlerFunc(s.serveBlob))
 }
@@ -84,7 +85,7 @@ func (s GuestServer) resolve(r *http.Request, in guestPull) (engine.ImageSource,
 	if err != nil {
 		return engine.ImageSource{}, err
 	}
-	for _, ref := range imagesOf(pod) {
+	for _, ref := range pods.ImagesOf(pod) {
 		name, err := imagename.Parse(ref)
 		if err != nil || name.String() != in.Image || !s.Puller.Serves(r.Context(), ref) {
 			continue
@@ -97,21 +98,6 @@ func (s GuestServer) resolve(r *http.Request, in guestPull) (engine.ImageSource,
 		return puller.Resolve(r.Context(), pod, name)
 	}
 	return engine.ImageSource{}, fmt.Errorf("pod %s/%s does not use the image %q", pod.Namespace, pod.Name, in.Image)
-}
-
-func imagesOf(pod *corev1.Pod) (refs []string) {
-	for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-		refs = append(refs, container.Image)
-	}
-	for i := range pod.Spec.EphemeralContainers {
-		refs = append(refs, pod.Spec.EphemeralContainers[i].Image)
-	}
-	for i := range pod.Spec.Volumes {
-		if image := pod.Spec.Volumes[i].Image; image != nil {
-			refs = append(refs, image.Reference)
-		}
-	}
-	return refs
 }
 
 // serveBlob resolves the image again. If its tag has moved meanwhile the blob is refused, and the guest's next attempt pulls the new image.
@@ -149,12 +135,8 @@ type GuestPuller struct {
 	}
 	// Platform is the node's, such as linux/amd64.
 	Platform string
-
-	// allowed are the last successful authorizations, so that a container restarts from its cached image without a feeder.
-	allowed sync.Map // of grant
+	Grants   *Grants
 }
-
-type grant struct{ namespace, account, images string }
 
 // Serves implements pods.Registry.
 func (p *GuestPuller) Serves(ctx context.Context, ref string) bool {
@@ -173,16 +155,15 @@ func (p *GuestPuller) Authorize(ctx context.Context, pod *corev1.Pod, namespace 
 	var refusal string
 	err := p.Feeder.Post(ctx, guestAuthorizePath, guestPull{Namespace: pod.Namespace, Pod: pod.Name, Image: namespace}, &refusal)
 	if err != nil {
-		if _, allowed := p.allowed.Load(key); allowed {
+		if p.Grants.has(key) {
 			return nil
 		}
 		return err
 	}
+	p.Grants.set(key, refusal == "")
 	if refusal != "" {
-		p.allowed.Delete(key)
 		return errors.New(refusal)
 	}
-	p.allowed.Store(key, true)
 	return nil
 }
 
@@ -208,7 +189,7 @@ func (p *GuestPuller) Resolve(ctx context.Context, pod *corev1.Pod, name imagena
 			})
 		}}, nil
 	}
-	return engine.ImageSource{MediaType: image.MediaType, Digest: image.Digest, Size: image.Size, Open: open}, nil
+	return engine.ImageSource{MediaType: image.MediaType, Digest: image.Digest, Size: image.Size, Blobs: image.Blobs, Open: open}, nil
 }
 
 // guestBlob makes its request at the first read, because containerd seeks before it resumes a pull. containerd verifies the digest.

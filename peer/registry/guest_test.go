@@ -5,10 +5,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
@@ -45,8 +49,10 @@ func TestGuestPullsOnlyItsPodsImages(t *testing.T) {
 			{Image: "shoal.internal/shop/web:1"}, {Image: "shoal.internal/bank/core:1"}, {Image: "hub.example.com/shop/hub:1"},
 		},
 	}}
+	var revoked atomic.Bool
+	revoked.Store(true)
 	may := func(_ context.Context, _ user.Info, _, namespace string) error {
-		if namespace != "base" {
+		if namespace != "base" && (namespace != "bank" || revoked.Load()) {
 			return errors.New("denied")
 		}
 		return nil
@@ -63,7 +69,8 @@ func TestGuestPullsOnlyItsPodsImages(t *testing.T) {
 	}.Handle(mux)
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	guest := &registry.GuestPuller{Platform: "linux/amd64", Feeder: feeder{noderpc.NewGuestClient(
+	file := filepath.Join(t.TempDir(), "grants.json")
+	guest := &registry.GuestPuller{Platform: "linux/amd64", Grants: registry.OpenGrants(file, slog.Default()), Feeder: feeder{noderpc.NewGuestClient(
 		func(context.Context, string, string) (net.Conn, error) {
 			return net.Dial("tcp", server.Listener.Addr().String())
 		})}}
@@ -72,6 +79,9 @@ func TestGuestPullsOnlyItsPodsImages(t *testing.T) {
 	source, err := guest.Resolve(t.Context(), pod, web)
 	if err != nil || source.Digest != own.digest().String() {
 		t.Fatalf("its own image: %+v, %v", source, err)
+	}
+	if !slices.Contains(source.Blobs, digest.FromBytes(own.blobs[1]).String()) || len(source.Blobs) != len(own.digests()) {
+		t.Errorf("the blobs that the guest may reuse: %v", source.Blobs)
 	}
 	read := func(blob []byte, offset int64) ([]byte, error) {
 		content, err := source.Open(t.Context(), digest.FromBytes(blob).String())
@@ -105,7 +115,15 @@ func TestGuestPullsOnlyItsPodsImages(t *testing.T) {
 		t.Error("resolved an image for a pod of another node")
 	}
 
-	for _, when := range []string{"connected", "cut off"} {
+	revoked.Store(false)
+	if err := guest.Authorize(t.Context(), pod, "bank"); err != nil {
+		t.Errorf("before the grant is revoked: %v", err)
+	}
+	revoked.Store(true)
+	for _, when := range []string{"connected", "cut off", "rebooted"} {
+		if when == "rebooted" {
+			guest = &registry.GuestPuller{Feeder: guest.Feeder, Grants: registry.OpenGrants(file, slog.Default())}
+		}
 		if base, bank := guest.Authorize(t.Context(), pod, "base"), guest.Authorize(t.Context(), pod, "bank"); base != nil || bank == nil {
 			t.Errorf("%s: base: %v; bank: %v", when, base, bank)
 		}

@@ -1,10 +1,13 @@
 package registry_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"shoal/peer/registry/imageapi"
 	"shoal/peer/registry/registrytest"
 )
 
@@ -56,4 +59,66 @@ func TestQuotaLimitsUploadsWithoutManifests(t *testing.T) {
 	if got := c.Peers[0].Bytes("uploads"); got != 400 {
 		t.Errorf("after a refusal in the middle of a layer, the uploads have %d bytes", got)
 	}
+}
+
+// annotated is an image whose manifest has an annotation of some bytes. With a subject, its Image has the annotation, too.
+func annotated(size int, subject bool) image {
+	return imageFor("amd64", func(manifest *ocispec.Manifest) {
+		manifest.Annotations = map[string]string{"note": strings.Repeat("x", size)}
+		if subject {
+			manifest.Subject = new(descriptor(ocispec.MediaTypeImageManifest, []byte("{}")))
+		}
+	})
+}
+
+func TestQuotaLimitsDeletedManifests(t *testing.T) {
+	c := registrytest.Start(t, 2)
+	setQuota(c, 300<<10)
+	for round := range 6 {
+		a, i := admin(t, c.Peers[round%2]), annotated(200_000, false)
+		a.upload("shop/web", i.blobs[0]).want(201)
+		if round >= 3 {
+			a.putManifest("shop/web", "1", i).want(403, "DENIED", "belong to no image")
+			continue
+		}
+		a.putManifest("shop/web", "1", i).want(201)
+		a.do("DELETE", "/v2/shop/web/manifests/"+i.digest().String(), nil).want(202)
+	}
+	for _, peer := range c.Peers {
+		if got := peer.Bytes("blobs"); got > 2*300<<10 {
+			t.Errorf("a host stores %d bytes", got)
+		}
+	}
+}
+
+// https://github.com/goharbor/harbor/issues/11217, https://github.com/goharbor/harbor/issues/8809
+func TestQuotaCountsAManifestInEachRepository(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	setQuota(c, 300<<10)
+	a, signature := admin(t, c.Peers[0]), annotated(200_000, true)
+	a.push("shop/one", "1", signature)
+	writes, stored := c.Catalog.Writes(), c.Peers[0].Bytes("blobs")
+	a.putManifest("shop/two", "1", signature).want(403, "DENIED", "exceeded quota")
+	if c.Catalog.Writes() != writes || c.Peers[0].Bytes("blobs") != stored {
+		t.Error("the refused push has left something behind")
+	}
+	a.push("shop/one", "2", signature)
+}
+
+func TestImageObjectsAreLimitedWithoutAQuota(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	a, first, large := admin(t, c.Peers[0]), newImage(), map[string]string{"note": strings.Repeat("x", 250<<10)}
+	a.push("shop/web", "1", first)
+	for i := range 270 { // as an earlier release let a namespace have them
+		spec := imageapi.ImageSpec{Repository: "old", Blob: imageapi.Blob{Digest: digest.FromBytes(random(8 + i))}, Annotations: large}
+		if err := c.Catalog.PutImage(t.Context(), imageapi.NewImage("shop", spec)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	next := newImage()
+	a.upload("shop/web", next.blobs[0]).want(201)
+	a.putManifest("shop/web", "2", next).want(403, "DENIED", "would exceed 64.0 MiB")
+	a.push("shop/web", "again", first)
+	a.pull("shop/web", "1", first)
+	a.push("bank/web", "1", next)
 }

@@ -25,8 +25,8 @@ import (
 // Catalog is the registry's view of the store.
 type Catalog interface {
 	distribution.Catalog
-	// Used returns the references to the registry in the cluster's objects.
-	Used(ctx context.Context) ([]imagename.Name, error)
+	// Used passes the references to the registry in the cluster's objects to found.
+	Used(ctx context.Context, found func(...imagename.Name)) error
 	Platforms(ctx context.Context) ([]string, error)
 	PublicHost(ctx context.Context) (string, error)
 }

@@ -66,6 +66,9 @@ func (d Dir) APIEndpoint() string { return filepath.Join(d.node(), "api-endpoint
 // Stream holds what a guest knows of the cluster, for a start without a feeder.
 func (d Dir) Stream() string { return filepath.Join(d.node(), "stream") }
 
+// PullGrants holds which namespaces' images a guest's pods may use, for a start without a feeder.
+func (d Dir) PullGrants() string { return filepath.Join(d.node(), "pull-grants.json") }
+
 func (d Dir) node() string { return d.path("node") }
 
 // Make makes the directory if need be and proves that it can be written to durably, which a full or read-only disk cannot.
@@ -104,7 +107,8 @@ func (d Dir) Forget() error {
 // ForgetTrusted removes what a guest must not have, except for the identity.
 func (d Dir) ForgetTrusted() error {
 	audit, _ := filepath.Glob(d.path("audit*.log*")) // the pattern is valid
-	return removeAll(append(audit, d.Store(), d.History(), d.Kubeconfig(), d.Registry(), d.Copies(), d.Path(Founded))...)
+	return removeAll(append(audit, d.Store(), d.History(), d.Kubeconfig(), d.Registry(), d.Copies(), d.Path(Founded), d.Usage(),
+		d.path("kubectl-cache"))...)
 }
 
 func removeAll(paths ...string) (err error) {

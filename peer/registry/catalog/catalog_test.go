@@ -174,8 +174,13 @@ func (f fixture) uses(t *testing.T) {
 		},
 	}}, metav1.CreateOptions{}))
 	var tags []string
-	for _, name := range must(f.catalog.Used(ctx)) {
-		tags = append(tags, name.Tag)
+	err := f.catalog.Used(ctx, func(names ...imagename.Name) {
+		for _, name := range names {
+			tags = append(tags, name.Tag)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	if slices.Sort(tags); !slices.Equal(slices.Compact(tags), []string{"1", "2", "3", "5", "6", "7"}) {
 		t.Errorf("the used tags are %v", tags)

@@ -62,35 +62,34 @@ func (r Reader) Platforms(ctx context.Context) (platforms []string, err error) {
 // notUses are the kinds that mention images without needing them.
 var notUses = []string{groupPrefix, feed.Nodes, feed.Registry + "events/"}
 
-// Used returns the references to the registry in all objects of the cluster: pods and templates, but also custom resources and ConfigMaps,
-// from which operators create pods. Of Secrets it reads only release records and those of Helm. It fails if any shard is unreadable.
-func (c *Catalog) Used(ctx context.Context) ([]imagename.Name, error) {
+// Used passes to found the references to the registry in all objects of the cluster: pods and templates, but also custom resources and
+// ConfigMaps, from which operators create pods. Of Secrets it reads only release records and those of Helm. It fails if any shard is unreadable.
+func (c *Catalog) Used(ctx context.Context, found func(...imagename.Name)) error {
 	public, publicErr := c.PublicHost(ctx)
 	shards, shardsErr := c.dataShards(ctx)
 	released, err := c.releasedImages(ctx)
 	if err = errors.Join(publicErr, shardsErr, err); err != nil {
-		return nil, err
+		return err
 	}
 	hosts := slices.DeleteFunc([]string{imagename.Host, public}, func(host string) bool { return host == "" })
-	used, err := c.helmImages(ctx, hosts)
-	if err != nil {
-		return nil, err
+	if err := c.helmImages(ctx, hosts, found); err != nil {
+		return err
 	}
 	for _, host := range hosts {
-		used = append(used, retention.References(released, host)...)
+		found(retention.References(released, host)...)
 		options := consensus.ListOptions{Prefix: feed.Registry, Filter: consensus.Filter{Containing: []byte(host + "/")}}
 		err := c.each(ctx, append(shards, consensus.MetaShard), options, consensus.Linearizable, func(kv store.KV) error {
 			ignored := slices.ContainsFunc(notUses, func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) })
 			if !ignored && bytes.Contains(kv.Value, options.Filter.Containing) {
-				used = append(used, retention.References(asText(kv), host)...)
+				found(retention.References(asText(kv), host)...)
 			}
 			return nil
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return used, nil
+	return nil
 }
 
 // asText converts protobuf to JSON, because in protobuf the byte after a string may look like a part of an image name. Custom resources are
@@ -123,21 +122,23 @@ func (c *Catalog) releasedImages(ctx context.Context) (string, error) {
 // helmPage is how many of Helm's Secrets are in memory at once.
 const helmPage = 20
 
-// helmImages returns the references in the revisions that `helm rollback` can return to.
-func (c *Catalog) helmImages(ctx context.Context, hosts []string) (used []imagename.Name, err error) {
+// helmImages finds the references in the revisions that `helm rollback` can return to. A revision that is too large to search uses all images
+// of its namespace.
+func (c *Catalog) helmImages(ctx context.Context, hosts []string, found func(...imagename.Name)) error {
 	for options := (metav1.ListOptions{LabelSelector: "owner=helm", Limit: helmPage}); ; {
 		list, err := c.secrets.List(ctx, options)
 		if err != nil {
-			return nil, fmt.Errorf("list Helm's releases: %w", err)
+			return fmt.Errorf("list Helm's releases: %w", err)
 		}
 		for _, secret := range list.Items {
-			text := retention.HelmText(secret.Data["release"])
-			for _, host := range hosts {
-				used = append(used, retention.References(text, host)...)
+			names, complete := retention.HelmReferences(secret.Data["release"], hosts...)
+			if !complete {
+				names = append(names, imagename.Name{Namespace: secret.Namespace})
 			}
+			found(names...)
 		}
 		if options.Continue = list.Continue; options.Continue == "" {
-			return used, nil
+			return nil
 		}
 	}
 }

@@ -56,6 +56,10 @@ func (c *call) PushManifest(ctx context.Context, _, tag string, data []byte, _ s
 	if err := c.Replicas.Store.Put(root.Blob, bytes.NewReader(data)); err != nil {
 		return ocispec.Descriptor{}, c.onThisHost(err)
 	}
+	// The links of an upload make the manifest count against the quota after its Image is deleted.
+	if err := c.Replicas.Spread(ctx, root.Blob, []string{c.Replicas.Self}, c.owner); err != nil {
+		return ocispec.Descriptor{}, err
+	}
 	fewest, err := c.Replicas.Secure(ctx, imageapi.ContentOf(specs))
 	if errors.Is(err, replicas.ErrMissing) {
 		return ocispec.Descriptor{}, refuse(ociregistry.ErrManifestBlobUnknown, "%v: upload it again", err)

@@ -2,7 +2,9 @@ package distribution
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 
 	"cuelabs.dev/go/oci/ociregistry"
 	"github.com/opencontainers/go-digest"
@@ -18,27 +20,73 @@ const unlistedFactor = 2
 
 func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
 
-// checkImageQuota refuses a manifest that brings the namespace's Images above the quota. One that adds nothing passes, so lost content can
+// maxRecords bounds the Image objects of a namespace, in bytes, with or without a quota. They are in the memory of each replica of its shard.
+const maxRecords = 64 << 20
+
+// usage is what some Images cost.
+type usage struct {
+	// stored counts against the quota: each layer once, and each manifest once per repository, because each repository has an Image for it.
+	stored int64
+	// records is the size of the Image objects.
+	records int64
+	seen    map[digest.Digest]bool
+}
+
+func (u *usage) add(spec imageapi.ImageSpec) {
+	record, _ := json.Marshal(spec) // the type has nothing that fails
+	u.records += int64(len(record))
+	u.stored += max(spec.Size, int64(len(record)))
+	for _, blob := range spec.Blobs {
+		if !u.seen[blob.Digest] {
+			u.seen[blob.Digest] = true
+			u.stored += blob.Size
+		}
+	}
+}
+
+// checkImageQuota refuses a manifest that brings the namespace above a limit. One that the repository has already passes, so lost content can
 // always be pushed again.
 func (c *call) checkImageQuota(ctx context.Context, images []imageapi.Image) error {
+	spec := c.manifest.Spec
+	if slices.ContainsFunc(images, func(image imageapi.Image) bool {
+		return image.Spec.Repository == c.app && image.Spec.Digest == spec.Digest
+	}) {
+		return nil
+	}
 	quota, err := c.Catalog.Quota(ctx, c.namespace)
 	if err != nil {
 		return err
 	}
-	var used, added int64
-	sizes := listedSizes(images)
-	for _, size := range sizes {
-		used += size
+	total := usage{seen: map[digest.Digest]bool{}}
+	for _, image := range images {
+		total.add(image.Spec)
 	}
-	for _, blob := range c.manifest.Spec.Content() {
-		if _, listed := sizes[blob.Digest]; !listed {
-			sizes[blob.Digest], added = blob.Size, added+blob.Size
-		}
-	}
-	if added == 0 || used+added <= quota {
+	used := total.stored
+	total.add(spec)
+	switch {
+	case total.records > maxRecords:
+		return refuse(ociregistry.ErrDenied, "the Image objects of namespace %s would exceed %s; delete images", c.namespace, mebibytes(maxRecords))
+	case total.stored > quota:
+		return c.overQuota("requested %s, used %s, limited to %s; delete images, or raise the quota",
+			mebibytes(total.stored-used), mebibytes(used), mebibytes(quota))
+	case quota == imageapi.NoQuota:
 		return nil
 	}
-	return c.overQuota("requested %s, used %s, limited to %s; delete images, or raise the quota", mebibytes(added), mebibytes(used), mebibytes(quota))
+	// The manifest's file outlives its Image, as a layer's does.
+	listed := listedSizes(images)
+	for _, blob := range spec.Content() {
+		listed[blob.Digest] = blob.Size
+	}
+	return c.checkUnlisted(quota, listed, spec.Size)
+}
+
+// checkUnlisted refuses incoming bytes if the namespace has too many on this host that belong to no image.
+func (c *call) checkUnlisted(quota int64, listed map[digest.Digest]int64, incoming int64) error {
+	unlisted, err := c.Replicas.Store.Unlisted(c.owner, listed)
+	if err != nil || (unlisted+incoming)/unlistedFactor <= quota {
+		return c.onThisHost(err)
+	}
+	return c.overQuota("the uploads of the last day that belong to no image have %s; wait until they expire, or raise the quota", mebibytes(unlisted))
 }
 
 func (c *call) overQuota(format string, args ...any) error {
@@ -79,9 +127,5 @@ func (w *writer) checkQuota(incoming int) (err error) {
 	if w.Size()+int64(incoming) > q.limit {
 		return c.overQuota("the layer alone has more than %s; push a smaller image, or raise the quota", mebibytes(q.limit))
 	}
-	unlisted, err := c.Replicas.Store.Unlisted(c.owner, q.listed)
-	if err != nil || (unlisted+int64(incoming))/unlistedFactor <= q.limit {
-		return c.onThisHost(err)
-	}
-	return c.overQuota("the uploads of the last day that belong to no image have %s; wait until they expire, or raise the quota", mebibytes(unlisted))
+	return c.checkUnlisted(q.limit, q.listed, int64(incoming))
 }

@@ -110,12 +110,13 @@ func (c *Catalog) DeleteTag(_ context.Context, tag imageapi.Tag) error {
 }
 
 // Used implements registry.Catalog.
-func (c *Catalog) Used(context.Context) ([]imagename.Name, error) {
+func (c *Catalog) Used(_ context.Context, found func(...imagename.Name)) error {
 	state := c.current()
 	if state.OnUsed != nil {
 		state.OnUsed()
 	}
-	return state.Used, nil
+	found(state.Used...)
+	return nil
 }
 
 // Platforms implements registry.Catalog.

@@ -5,17 +5,36 @@ import (
 	"compress/gzip"
 	"encoding/base64"
 	"io"
+	"strings"
+
+	"shoal/internal/imagename"
 )
 
-// maxHelmRelease bounds the memory for one release. A Secret has at most 1 MiB, and real releases expand about tenfold.
-const maxHelmRelease = 32 << 20
+// These bound the cost of one of Helm's Secrets, which any tenant can write. Real releases expand about tenfold, and name a few images.
+const (
+	maxHelmRelease    = 32 << 20
+	maxHelmExpansion  = 100
+	maxHelmReferences = 10_000
+)
 
-// HelmText returns the JSON in the key "release" of one of Helm's Secrets, which Helm compresses and encodes in base64 once more. Any tenant
-// can write such a Secret, so damaged content gives what is readable and no error that would stop the collection.
-func HelmText(value []byte) string {
+// HelmReferences finds the images of the registry in the key "release" of one of Helm's Secrets, which Helm compresses and encodes in base64
+// once more. hosts are the registry's names. Damaged content gives what is readable. complete is false if a limit cut the search short.
+func HelmReferences(value []byte, hosts ...string) (names []imagename.Name, complete bool) {
 	data, _ := io.ReadAll(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(value)))
+	complete = true
 	if plain, err := gzip.NewReader(bytes.NewReader(data)); err == nil {
-		data, _ = io.ReadAll(io.LimitReader(plain, maxHelmRelease))
+		limit := min(maxHelmRelease, maxHelmExpansion*len(data))
+		data, _ = io.ReadAll(io.LimitReader(plain, int64(limit)))
+		complete = len(data) < limit
 	}
-	return string(data)
+	text := string(data)
+	for _, host := range hosts {
+		searched := text
+		if parts := strings.SplitN(text, host+"/", maxHelmReferences+2); len(parts) == maxHelmReferences+2 {
+			searched = text[:len(text)-len(parts[len(parts)-1])]
+			complete = false
+		}
+		names = append(names, References(searched, host)...)
+	}
+	return names, complete
 }

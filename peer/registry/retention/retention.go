@@ -30,7 +30,8 @@ type Deletion struct {
 }
 
 // Plan returns the deletions of each repository, parents before their children. If a step fails because its object was pushed again, the
-// caller must skip the rest of that repository. used are the references in the cluster's objects.
+// caller must skip the rest of that repository. used are the references in the cluster's objects; one without an App keeps all of
+// its namespace.
 func Plan(images []imageapi.Image, tags []imageapi.Tag, used []imagename.Name, now time.Time) [][]Deletion {
 	repositories := map[string]*repository{}
 	of := func(namespace, app string) *repository {
@@ -53,6 +54,9 @@ func Plan(images []imageapi.Image, tags []imageapi.Tag, used []imagename.Name, n
 	}
 	var plan [][]Deletion
 	for _, key := range slices.Sorted(maps.Keys(repositories)) {
+		if namespace, _, _ := strings.Cut(key, "/"); repositories[namespace+"/"] != nil {
+			continue
+		}
 		if steps := repositories[key].plan(now); len(steps) > 0 {
 			plan = append(plan, steps)
 		}
