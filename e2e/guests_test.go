@@ -309,6 +309,7 @@ func (g *guestLab) changeTrust(t *testing.T) {
 		return err
 	})
 	trusted := g.identity(t, host)
+	foreignDataIsGone := g.leaveForeignData(t, host.Name, host.Dir)
 
 	g.says(t, "set-trust", host.Name, "guest", "--yes")
 	must(t, g.RenewKubeconfig(t.Context())) // the CA is a new one
@@ -316,6 +317,7 @@ func (g *guestLab) changeTrust(t *testing.T) {
 	g.client, err = g.Client()
 	must(t, err)
 	becomes(true)
+	foreignDataIsGone()
 	if found := known.inFiles(t, host.Dir); len(found) > 0 {
 		t.Errorf("the host still has %q", found)
 	}

@@ -25,6 +25,7 @@ import (
 	"shoal/peer/transport/noderpc"
 	"shoal/placement"
 	"shoal/placement/replvol"
+	"shoal/runtime/plan"
 )
 
 // demotePath is where a trusted peer is told to become a guest.
@@ -58,6 +59,9 @@ func (k Keys) SetTrust(ctx context.Context, name, trust string, apply bool, prog
 	if err := k.canSetTrust(ctx, serving.Client, peer, trust); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
+	if fullPeers := slices.DeleteFunc(peers, func(p pki.PeerRecord) bool { return p.Guest }); !peer.Guest && len(fullPeers) == 3 {
+		progress(problems.OneVote.Say())
+	}
 	switch {
 	case !apply:
 		progress("Nothing was changed. With --yes:\n" + fmt.Sprintf(trustEffects[trust], name))
@@ -72,7 +76,7 @@ var trustEffects = map[string]string{
 	adminapi.Trusted: `- %s gets all of the cluster's keys, so root on that host is root on the cluster
 - its peer restarts, and may be given replicas; its pods keep running`,
 	adminapi.Guest: `- %s hands its replicas over, and its pods are evicted unless they may run on guests and have no claim
-- it gets a new key, deletes its replicas, its history and the cluster's keys, and restarts as a guest
+- it gets a new key, deletes its replicas, its history, the cluster's keys and the images of other namespaces, and restarts as a guest
 - all join tokens are deleted, and the CA, the gossip key, the encryption key and the service account key are rotated
 - every existing kubeconfig is refused; pods get new tokens automatically`,
 }
@@ -96,7 +100,7 @@ func (k Keys) canSetTrust(ctx context.Context, client kubernetes.Interface, peer
 	case !k.Members.IsAlive(peer.PeerID):
 		return fmt.Errorf("%s is unreachable: start it, or run `peer revoke %[1]s` and let it join again with a guest token", peer.Name)
 	}
-	return errors.Join(k.Records.CheckGuestSupport(ctx), k.Keyring.CheckAble(ctx, peer.Name))
+	return errors.Join(k.Records.CheckGuestSupport(ctx), k.Keyring.CheckAble(ctx, peer.Name), k.checkNoStrandedVolumes(ctx, client, peer.Name))
 }
 
 func isReady(node *corev1.Node) bool {
@@ -198,10 +202,24 @@ func (d Departure) becomeGuest(ctx context.Context) error {
 	if err := d.canHandOver(ctx); err != nil {
 		return err
 	}
-	if d.stays, err = d.staysOnGuest(ctx, serving.Client); err != nil {
+	if err := d.checkNoStrandedVolumes(ctx, serving.Client, d.Self.Name); err != nil {
+		return fmt.Errorf("%w; nothing was changed", err)
+	}
+	invited, err := d.invitedNamespaces(ctx, serving.Client)
+	if err != nil {
 		return err
 	}
+	d.stays = func(pod *corev1.Pod) bool { return invited[pod.Namespace] && !hasClaim(pod) }
+	welcome, _ := serving.Node.Pods() // before the drain: a pod with a local volume returns
+	welcome = slices.DeleteFunc(welcome, func(pod *corev1.Pod) bool { return !invited[pod.Namespace] && !plan.IsStatic(pod) })
 	return d.handOver(ctx, func(line string) { d.Log.Info("becoming a guest: " + line) }, func(ctx context.Context, _ *Serving) error {
+		// A pod may have got a volume here before the node was cordoned.
+		if err := d.checkNoStrandedVolumes(ctx, serving.Client, d.Self.Name); err != nil {
+			return err
+		}
+		if err := serving.Node.PruneImages(ctx, welcome); err != nil {
+			return fmt.Errorf("the images of other namespaces could not be deleted: %w", err)
+		}
 		record, err := d.stageGuest(ctx)
 		if err != nil {
 			return err
@@ -214,24 +232,9 @@ func (d Departure) becomeGuest(ctx context.Context) error {
 	})
 }
 
-// staysOnGuest tells the pods that need not be evicted. A claim may be that of a replicated volume, which no guest serves.
-func (d Departure) staysOnGuest(ctx context.Context, client kubernetes.Interface) (func(*corev1.Pod) bool, error) {
-	selector, err := d.Records.GuestNamespaces(ctx, consensus.Linearizable)
-	if err != nil {
-		return nil, err
-	}
-	namespaces, err := client.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	invited := map[string]bool{}
-	for i := range namespaces.Items {
-		invited[namespaces.Items[i].Name] = selector.Selects(namespaces.Items[i].Labels)
-	}
-	return func(pod *corev1.Pod) bool {
-		return invited[pod.Namespace] &&
-			!slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil || v.Ephemeral != nil })
-	}, nil
+// hasClaim reports whether a pod may have a replicated volume, which no guest serves.
+func hasClaim(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil || v.Ephemeral != nil })
 }
 
 // stageGuest prepares this peer's identity as a guest, and returns that guest's record.
