@@ -159,12 +159,15 @@ func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener
 		if err != nil {
 			leave()
 		}
-		err = errors.Join(err, inner.Wait())
+		err = errors.Join(err, awaitStop(innerCtx, "the node and the API", inner.Wait))
 		stop()
 	}
-	err = errors.Join(err, b.close())
-	endOuter()
-	err = errors.Join(err, ground.Wait())
+	leave()
+	err = errors.Join(err, awaitStop(ctx, "the store and the port", func() error {
+		closed := b.close()
+		endOuter()
+		return errors.Join(closed, ground.Wait())
+	}))
 	switch {
 	case err == nil && end.left.Load():
 		return b.forget()

@@ -2,10 +2,39 @@ package peer
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"shoal/peer/node"
 )
+
+// stopTimeout is how long each of a peer's two circles gets to stop. With the handover, both fit into the TimeoutStopSec of peer.service.
+const stopTimeout = 30 * time.Second
+
+// awaitStop returns the result of wait, but gives up stopTimeout after ctx has ended: a goroutine that is blocked in the kernel ignores its
+// context. Nothing is lost when the process then exits, as nothing is lost in a crash.
+func awaitStop(ctx context.Context, what string, wait func() error) error {
+	result := make(chan error, 1)
+	go func() { result <- wait() }()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+	timer := time.NewTimer(stopTimeout)
+	defer timer.Stop()
+	select {
+	case err := <-result:
+		return err
+	case <-timer.C:
+	}
+	err := fmt.Errorf("%s did not stop within %s; pods keep running", what, stopTimeout)
+	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
+		return errors.Join(cause, err)
+	}
+	return err
+}
 
 // handOver hands everything over that this peer leads, while it still serves: a planned stop is then not noticed. The others are told that it
 // will be back, and that it is not to lead until then.
