@@ -29,8 +29,9 @@ func TestImageFilesAreUntrusted(t *testing.T) {
 		"a named pipe":  {[]tarEntry{special("etc/passwd", tar.TypeFifo, "")}, "open /etc/passwd: not a regular file"},
 		"a device node": {[]tarEntry{null}, "open /etc/passwd: not a regular file"},
 		// https://github.com/moby/moby/issues/38972
-		"a huge file":                    {[]tarEntry{regular("etc/passwd", users), regular("etc/group", make([]byte, 11<<20))}, "/etc/group: the file is too large"},
-		"a large file":                   {entries: []tarEntry{regular("etc/passwd", append([]byte(strings.Repeat("x:x:1:1:::\n", 20_000)), users...))}},
+		"a huge file":  {[]tarEntry{regular("etc/passwd", users), regular("etc/group", make([]byte, 11<<20))}, "/etc/group: the file is too large"},
+		"a large file": {entries: []tarEntry{regular("etc/passwd", append([]byte(strings.Repeat("x:x:1:1:::\n", 20_000)), users...))}},
+
 		"a named pipe as the entrypoint": {entries: []tarEntry{regular("etc/passwd", users), special("probe", tar.TypeFifo, "")}},
 		// https://github.com/containerd/containerd/issues/12683
 		"an absolute link": {entries: []tarEntry{regular("nix/x/passwd", users), special("etc/passwd", tar.TypeSymlink, "/nix/x/passwd")}},
