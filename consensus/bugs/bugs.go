@@ -23,4 +23,9 @@ const (
 	KeepRemoved        Bug = "a removed replica is not deleted"
 	KeepReservations   Bug = "a node keeps the reservations of deleted pods"
 	NoBrake            Bug = "leaders evict from a zone of which most looks lost"
+
+	KillToFence           Bug = "a fenced pod is killed although it could be frozen"
+	ThawUnverified        Bug = "a frozen pod is thawed as soon as a leader answers its node"
+	EvictJobsEarly        Bug = "pods of Jobs and bare pods are evicted as early as replicas"
+	EvictWithoutSuccessor Bug = "a replica is evicted although its successor fits nowhere"
 )

@@ -3,10 +3,12 @@
 //
 //	 0 s    the last renewal of the lease that succeeded
 //	 2 s    Lost: the meta leader marks the node
-//	 5 s    Lost and Toleration: pods are replaced, but for what must not run twice
-//	 6 s    Fence: a peer that lives stops what must not run twice, within FenceGrace
-//	 8 s    Fence and FenceGrace: the watchdog kills what is left
-//	12 s    Lost and Replace: what must not run twice is replaced
+//	 5 s    Lost and Toleration: replicas are replaced, except those that must not run twice
+//	 6 s    Fence: the peer freezes the pods that must not run twice, or stops them within FenceGrace
+//	 8 s    Fence and FenceGrace: the watchdog freezes or kills those that still run
+//	12 s    Lost and Replace: fenced pods are replaced
+//	302 s   Lost and LongToleration: all other pods are evicted
+//	306 s   Fence and FreezeLimit: frozen pods are killed
 package deadlines
 
 import "time"
@@ -32,14 +34,19 @@ const (
 	Kept = 1500 * time.Millisecond
 	// Lost is the age at which it is.
 	Lost = 2 * time.Second
-	// Toleration is how long a pod stays bound to a lost node, unless it says otherwise or must not run twice. A peer that restarts or crashes is
+	// Toleration is how long a replica stays bound to a lost node by default, if its successor fits elsewhere. A peer that restarts or crashes is
 	// vouched for meanwhile, so this is for hosts that are gone, or cut off.
 	Toleration = 3 * time.Second
+	// LongToleration is the default for pods that gain nothing from an early eviction. It is Kubernetes' default.
+	LongToleration = 300 * time.Second
 
-	// Fence is the age of the last renewal at which a peer stops by itself what must not run twice, and starts no more of it.
+	// Fence is the age of the last renewal at which a peer fences the pods that must not run twice, and starts no more of them.
 	Fence = 6 * time.Second
-	// FenceGrace is what it gives those pods to end, before the watchdog beside it kills them.
+	// FenceGrace is the grace period of the fenced pods that are stopped instead of frozen. The watchdog acts after it.
 	FenceGrace = 2 * time.Second
+	// FreezeLimit is how long a fenced pod stays frozen before it is killed. The kernel keeps a frozen process's connections open, and with them
+	// the locks that it holds in other systems.
+	FreezeLimit = 5 * time.Minute
 	// Watch is how often the watchdog looks.
 	Watch = 500 * time.Millisecond
 	// Replace is how long after a loss an isolated node has surely stopped what must not run twice.

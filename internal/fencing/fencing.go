@@ -1,7 +1,7 @@
 // Package fencing classifies pods by what prevents two instances from running at once when their node is unreachable.
 //
 // The node and the shard leader apply the same rule, and its two halves must match: the leader replaces a singleton pod without the node's
-// confirmation only if the node stops the pod ([Fenced]) or a volume lease freezes it ([Leased]). docs/fencing.md has the rule as a table.
+// confirmation only if the node freezes or stops the pod ([Fenced]) or a volume lease freezes it ([Leased]). docs/fencing.md has the table.
 package fencing
 
 import (
@@ -21,7 +21,7 @@ const (
 	Unknown Policy = ""
 	// Stateless pods may run twice. They keep running and are replaced.
 	Stateless Policy = "Stateless"
-	// Fenced pods are stopped by their node, and replaced after the fencing deadline.
+	// Fenced pods are frozen or stopped by their node (see [Freezable]), and replaced after the fencing deadline.
 	Fenced Policy = "Fenced"
 	// Leased pods run while their replicated volumes hold a lease. A replacement gets the volumes only after the lease has expired.
 	Leased Policy = "Leased"
@@ -131,4 +131,23 @@ func toleratesUnreachable(pod *corev1.Pod) (tolerates bool) {
 		}
 	}
 	return tolerates
+}
+
+// Freezable reports whether a [Fenced] pod can be frozen instead of stopped, because all its volumes are on its node. A frozen process would keep
+// its locks and unwritten pages on external storage, which its replacement needs. A claim that lookup does not find counts as external.
+func Freezable(pod *corev1.Pod, lookup Lookup) bool {
+	onNode := func(claim string) bool {
+		_, volume := lookup(claim)
+		return volume != nil && (volume.Spec.Local != nil || volume.Spec.HostPath != nil)
+	}
+	return !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+		switch {
+		case v.PersistentVolumeClaim != nil:
+			return !onNode(v.PersistentVolumeClaim.ClaimName)
+		case v.Ephemeral != nil:
+			return !onNode(pod.Name + "-" + v.Name)
+		}
+		return v.EmptyDir == nil && v.HostPath == nil && v.ConfigMap == nil && v.Secret == nil && v.DownwardAPI == nil && v.Projected == nil &&
+			v.Image == nil
+	})
 }

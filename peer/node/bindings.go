@@ -11,11 +11,11 @@ import (
 	"shoal/internal/fencing"
 )
 
-// bindings are the pods bound to this node, as the store has them. Among them are the mirrors of its static pods, which nobody runs.
+// bindings are the pods that the store has bound to this node, including the mirrors of its static pods, which do not run.
 //
-// What this peer has read may be old: older than what its predecessor runs here, by all that raft has not told its copies to be committed,
-// or from before others took this node for lost. By such bindings pods may be started, but for those that must not run twice, which wait
-// until their shard's are verified; and none that runs may be removed before the bindings are complete.
+// What this peer has read may be stale: its replicas lag after a restart, and pods may have been replaced while the node was unreachable. Stateless
+// pods may start from stale bindings. Singleton pods start or thaw only once their shard's bindings are verified, and no running pod is removed
+// before the bindings are complete.
 type bindings struct {
 	self string
 
@@ -25,7 +25,7 @@ type bindings struct {
 	// granted are the shards of a guest's reservations, and mirrorShards those of the mirrors' namespaces. A guest has no directory of namespaces.
 	granted      map[types.UID]uint64
 	mirrorShards map[string]uint64
-	// verified are the shards whose bindings are; nil is all.
+	// verified holds the shards whose bindings are verified; nil means all.
 	verified map[uint64]bool
 	// noQuorum is set once this node has stopped waiting for verification. From then on, pods that are exempt from fencing restart without it.
 	noQuorum bool
@@ -160,7 +160,7 @@ func (b *bindings) isVerified(shard uint64) bool {
 	return b.verified == nil || b.verified[shard]
 }
 
-// setVerified says that those of a shard are.
+// setVerified marks a shard's bindings as verified.
 func (b *bindings) setVerified(shard uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -169,14 +169,14 @@ func (b *bindings) setVerified(shard uint64) {
 	}
 }
 
-// setAllVerified says so of all, those of shards included that will be there later.
+// setAllVerified marks all bindings as verified, including those of future shards.
 func (b *bindings) setAllVerified() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.verified = nil
 }
 
-// unverify takes that back for all. What runs goes on until it is fenced.
+// unverify marks all bindings as unverified. Running pods continue until they are fenced.
 func (b *bindings) unverify() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

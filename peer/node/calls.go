@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/consensus/bugs"
 	"shoal/peer/state/records"
 	"shoal/peer/transport/noderpc"
 	"shoal/runtime/capacity"
@@ -126,11 +127,17 @@ func (n *Node) Fence(ctx context.Context) { n.follower.fence(ctx) }
 func (n *Node) Unfence(ctx context.Context) { n.follower.unfence(ctx) }
 
 // Revoked implements heartbeat.Node.
-func (n *Node) Revoked() { n.standing.changed.give() }
+func (n *Node) Revoked() {
+	n.standing.changed.give()
+	if bugs.On(bugs.ThawUnverified) {
+		n.bound.verifyAll()
+	}
+}
 
 // Renewed implements heartbeat.Node.
 func (n *Node) Renewed(at time.Time) error {
 	n.cfg.StandIn.RenewsLease()
+	defer n.follower.renewed.give()
 	return n.watchdog.renewed(at)
 }
 

@@ -17,8 +17,21 @@ import (
 	"shoal/runtime/containerd/fence"
 )
 
-// fence stops the singleton pods that the cluster is about to replace. Exempt pods keep running and may restart.
+// fence is called when the lease has expired. The cluster's only host keeps its pods running.
 func (f *follower) fence(ctx context.Context) {
+	f.fencing.Lock()
+	defer f.fencing.Unlock()
+	f.leaseExpired = true
+	f.only.state.CompareAndSwap(nil, new(false))
+	if alone, _ := f.only.get(); alone {
+		f.log.Info("no pod is fenced, because this is the cluster's only host")
+		return
+	}
+	f.fencePods(ctx)
+}
+
+// fencePods freezes or stops the singleton pods that the cluster may replace. Exempt pods keep running and may restart.
+func (f *follower) fencePods(ctx context.Context) {
 	f.bound.unverify()
 	ctx, cancel := context.WithTimeout(ctx, fence.Grace+time.Second)
 	defer cancel()
@@ -33,21 +46,55 @@ func (n *Node) Disown(ctx context.Context) {
 	n.Retire()
 	ctx, cancel := context.WithTimeout(ctx, fence.Grace+time.Second)
 	defer cancel()
-	if err := n.follower.agent.Fence(ctx, func(*corev1.Pod, fencing.Policy) bool { return true }, fence.Grace); err != nil {
+	if err := n.follower.agent.StopAll(ctx, fence.Grace); err != nil {
 		n.follower.log.Error("pods that belong to another node are still running", "error", err)
 	}
 }
 
-// unfence releases the fenced pods shard by shard, until all are released or ctx ends. A shard's pods are released once this node has applied
-// everything that the shard decided while the node was unreachable, because a pod that was replaced meanwhile must not start again. A shard
-// without quorum holds back only its own pods.
+// unfence runs while the node has its lease, until ctx ends. It verifies the bindings, and again whenever it finds that the watchdog has frozen a
+// pod: that happens without a call of fence if this process stalls and its next renewal succeeds.
 func (f *follower) unfence(ctx context.Context) {
+	f.fencing.Lock()
+	f.leaseExpired = false
+	f.fencing.Unlock()
+	stop := f.beginVerifying(ctx)
+	defer func() { stop() }()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-f.renewed:
+		}
+		f.agent.SyncFrozen(func() {
+			stop()
+			f.bound.unverify()
+			f.agent.Hold(f.bound.mayRunElsewhere)
+			stop = f.beginVerifying(ctx)
+		})
+	}
+}
+
+// beginVerifying runs verify in the background. stop cancels it and waits for it.
+func (f *follower) beginVerifying(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var verifying sync.WaitGroup
+	verifying.Go(func() { f.verify(ctx) })
+	return func() {
+		cancel()
+		verifying.Wait()
+	}
+}
+
+// verify releases the fenced pods shard by shard, until all are released or ctx ends. A shard's pods are released once this node has applied
+// everything that the shard decided while the node was unreachable, because a pod that was replaced meanwhile must not run again. A shard
+// without quorum holds back only its own pods.
+func (f *follower) verify(ctx context.Context) {
 	var standing lease.Standing
 	begun, warned := time.Now(), false
 	err := f.untilDone(ctx, "this node's pod bindings are not verified yet", func(ctx context.Context) error {
 		err := f.verifyShards(ctx, &standing)
 		if err != nil && !warned && time.Since(begun) > confirmTimeout {
-			f.log.Warn("singleton pods are not started until a quorum confirms that they are still bound to this node", "error", err)
+			f.log.Warn("singleton pods are neither started nor thawed until a quorum confirms that they are still bound to this node", "error", err)
 			warned = true
 		}
 		return err
@@ -107,5 +154,5 @@ func (f *follower) accepted(ctx context.Context, standing *lease.Standing) error
 	return nil
 }
 
-// isFenced selects the pods that this node stops when it cannot renew its lease.
+// isFenced selects the pods that this node freezes or stops when it cannot renew its lease.
 func isFenced(_ *corev1.Pod, policy fencing.Policy) bool { return policy == fencing.Fenced }

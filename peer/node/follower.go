@@ -31,6 +31,14 @@ type follower struct {
 
 	queue *feed.Queue
 
+	hosts hosts // nil on a guest, which is never the only host
+	only  *onlyHost
+	// renewed is given after each renewal of the lease.
+	renewed signal
+	// fencing is held while pods are being fenced, and guards leaseExpired.
+	fencing      sync.Mutex
+	leaseExpired bool
+
 	mu    sync.Mutex
 	feeds map[uint64]*feed.Feed // of pods, by shard
 }
@@ -39,6 +47,10 @@ type follower struct {
 func (f *follower) Run(ctx context.Context, changed func(kind, namespace, name string)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return f.apply(ctx) })
+	group.Go(func() error {
+		f.followHosts(ctx)
+		return nil
+	})
 	group.Go(func() error {
 		return feed.NewDataShards(ctx, f.host, nil, func(shard uint64) {
 			group.Go(func() error { return f.followShard(ctx, shard) })

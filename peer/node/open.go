@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/consensus/bugs"
 	"shoal/peer/state/feed"
 	"shoal/peer/transport"
 	"shoal/placement/replvol"
@@ -103,6 +104,7 @@ func (g *base) dir() string { return filepath.Join(g.cfg.DataDir, "node") }
 // podResources are what pods get of this host, and who has how much of it.
 type podResources struct {
 	bindings    *bindings
+	only        onlyHost
 	reports     reports
 	plugged     *plugged
 	plugins     *plugins.Registry
@@ -188,13 +190,17 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 			leaseDriver = replvol.Driver
 		}
 	}
+	var freezer engine.Freezer
+	if (c.Platform.Simulated() || fence.CanFreeze()) && !bugs.On(bugs.KillToFence) {
+		freezer = g.engine
+	}
 	return pods.New(pods.Config{
 		Engine: g.engine, Volumes: s.volumes,
 		Network: podNetwork{g.network.Pods, g.network.Policies, g.network.Proxy, g.network.loopback, s.plugged, g.client},
 		Devices: s.podDevices(), Objects: g.client.objects(), Reports: s.reports.all(), Images: s.pulls,
 		NodeName: c.Self.Name, HostIPs: c.addresses(), DataDir: g.dir(), LogDir: logs, LinkDir: links,
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },
-		Allocatable: g.host.Allocatable, Frozen: frozen, LeaseDriver: leaseDriver, Exempt: g.engine.Exempt,
+		Allocatable: g.host.Allocatable, Frozen: frozen, LeaseDriver: leaseDriver, Exempt: g.engine.Exempt, Freezer: freezer, Alone: s.only.get,
 		DNS: pods.DNS{Domain: c.Self.Cluster().Domain()}, Dial: c.Platform.DialPod, Logger: c.Log,
 	})
 }
@@ -243,12 +249,16 @@ func build(g *base, s *podResources) (*Node, error) {
 	})
 	bound := newDispatcher(s.bindings, agent, s.ledger, static)
 	images := &images{engine: g.engine, stats: g.host, bound: bound, thresholds: c.Images, log: c.Log}
+	follower := &follower{
+		host: c.Host, name: c.Self.Name, bound: bound, agent: agent, lost: g.standing.changed, log: c.Log, queue: feed.NewQueue(),
+		only: &s.only, renewed: newSignal(),
+	}
+	if c.Feeder == nil {
+		follower.hosts = c.Records
+	}
 	return &Node{
 		base: g, podResources: s, watchdog: &watchdog{runtime: g.engine}, agent: agent, stats: measured, kubelet: served,
-		static: static, bound: bound, status: status, images: images,
-		follower: &follower{
-			host: c.Host, name: c.Self.Name, bound: bound, agent: agent, lost: g.standing.changed, log: c.Log, queue: feed.NewQueue(),
-		},
+		static: static, bound: bound, status: status, images: images, follower: follower,
 		evictor: &evictor{engine: g.engine, stats: measured, agent: agent, bound: bound, images: images, status: status, log: c.Log},
 	}, nil
 }

@@ -42,9 +42,10 @@ type Platform struct {
 // Simulated reports whether there is no kernel below.
 func (p Platform) Simulated() bool { return p.Runtime != nil }
 
-// Runtime is the container runtime of a machine, and its watchdog, which stops what must not run twice when the peer falls silent.
+// Runtime is the container runtime of a machine, and its watchdog, which fences singleton pods when the peer stops renewing its lease.
 type Runtime interface {
 	engine.Engine
+	engine.Freezer
 	// Usage is Stats without the sizes of writable layers.
 	Usage(ctx context.Context) ([]engine.PodStats, error)
 	// Renewed says that the peer's lease was renewed by a request begun at that moment; Restarting, that the peer ends and will be

@@ -283,7 +283,7 @@ func (e *Engine) Teardown(ctx context.Context) error {
 	if err := errors.Join(failed...); err != nil {
 		return err
 	}
-	for _, name := range []string{"p", "k", "b", "h", "s", "r", "spare", "fence", "heartbeat"} {
+	for _, name := range []string{"p", "k", "b", "h", "s", "r", "spare", "fence", "exempt", "freezable", "frozen", "heartbeat"} {
 		failed = append(failed, os.RemoveAll(path.Join(e.config.StateDir, name)))
 	}
 	return errors.Join(failed...)

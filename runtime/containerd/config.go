@@ -33,7 +33,7 @@ type Config struct {
 	CgroupRoot string
 	// Lease says that Renewed will be called: containers of pods that must not run
 	// twice (SandboxSpec.Identity) start only while the lease is young, and are
-	// killed by the daemon's watchdog when it is not. See package fence.
+	// fenced by the daemon's watchdog when it is not. See package fence.
 	Lease bool
 	// PodPids bounds the processes and threads of each pod; 0 is no limit.
 	PodPids int64

@@ -39,7 +39,7 @@ func (l *lease) close() {
 
 // Renewed says that the peer's lease was renewed by a request begun at that
 // moment (with a monotonic reading). Not called for fence.After, nothing that
-// must not run twice is started; for fence.KillAfter, what runs is killed.
+// must not run twice is started; for fence.KillAfter, the watchdog fences what runs.
 func (l *lease) Renewed(at time.Time) error {
 	l.heart.Lock()
 	defer l.heart.Unlock()
@@ -76,11 +76,16 @@ func (l *lease) mayRun(s *sandbox) error {
 	if l.fence.Barred(s.PodUID) {
 		return fmt.Errorf("%w: the pod has lost a replicated volume, and may run elsewhere", engine.ErrUnavailable)
 	}
+	return l.checkLease(s.PodUID)
+}
+
+// checkLease returns engine.ErrUnavailable while the lease is expired, unless the pod is exempt.
+func (l *lease) checkLease(podUID string) error {
 	old, err := l.fence.Overdue(fence.After)
 	if err != nil {
 		return fmt.Errorf("%w: heartbeat: %w", engine.ErrUnavailable, err)
 	}
-	if old && !l.fence.IsExempt(s.PodUID) {
+	if old && !l.fence.IsExempt(podUID) {
 		return fmt.Errorf("%w: the node's lease is not renewed, the pod may run elsewhere", engine.ErrUnavailable)
 	}
 	return nil

@@ -155,6 +155,9 @@ func (sb *sandboxes) RemoveSandbox(ctx context.Context, podUID string) error {
 	if s == nil {
 		return nil
 	}
+	if err := sb.lease.fence.KillIfFrozen(sb.lease.fenced(s)); err != nil {
+		return fmt.Errorf("kill frozen pod: %w", err)
+	}
 	if err := sb.removeContainers(ctx, podUID); err != nil {
 		return err
 	}

@@ -62,8 +62,8 @@ type DaemonConfig struct {
 	KubeletDir string
 	// CgroupRoot is that of Config: containerd has a cgroup beside it. Empty leaves it in that of the peer.
 	CgroupRoot string
-	// FenceAfter is the age of the peer's last renewal at which the daemon kills
-	// what must not run twice; default fence.KillAfter.
+	// FenceAfter is the age of the peer's last renewal at which the daemon fences
+	// the pods that must not run twice; default fence.KillAfter.
 	FenceAfter time.Duration
 	Logger     *slog.Logger
 }
@@ -349,8 +349,8 @@ const replaceAfter = fence.After - 2*time.Second
 
 // awaitEnd returns true when the daemon has exited, and false when ctx ends.
 //
-// The watchdog of an adopted daemon may not know exemptions, so the daemon is ended before it could kill an exempt pod. It is not ended earlier,
-// because it may carry the tunnel, and an upgrade must not interrupt traffic.
+// The watchdog of an adopted daemon may not know exemptions or freezing, so the daemon is ended before it could kill a pod that should survive. It
+// is not ended earlier, because it may carry the tunnel, and an upgrade must not interrupt traffic.
 func (d *Daemon) awaitEnd(ctx context.Context, p process) bool {
 	for dir := fence.Dir(d.config.StateDir); ; {
 		var look <-chan time.Time
@@ -365,8 +365,8 @@ func (d *Daemon) awaitEnd(ctx context.Context, p process) bool {
 			return true
 		case <-look:
 		}
-		if overdue, _ := dir.Overdue(replaceAfter); overdue && dir.AnyExempt() { // an unreadable heartbeat is the watchdog's to report
-			d.config.Logger.Info("replacing containerd of another release, whose watchdog may kill exempt pods; containers keep running", "pid", p.pid)
+		if overdue, _ := dir.Overdue(replaceAfter); overdue && dir.AnySpared() { // an unreadable heartbeat is the watchdog's to report
+			d.config.Logger.Info("replacing containerd of another release, whose watchdog may kill pods needlessly; containers keep running", "pid", p.pid)
 			if err := endProcess(p.pid, deadlines.Watch); err != nil {
 				d.config.Logger.Warn("containerd of another release does not exit", "error", err)
 			}

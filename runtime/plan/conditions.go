@@ -118,6 +118,7 @@ func (p *planner) containersReady(s *corev1.PodStatus) corev1.PodCondition {
 		return c
 	}
 	c.Reason, c.Message = "ContainersNotReady", fmt.Sprintf("containers with unready status: %s", unready)
+	p.explainFrozen(&c)
 	return c
 }
 

@@ -25,6 +25,7 @@ func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
 	refused := p.rejected()
 	p.checkDeadline()
 	switch {
+	case p.planFreeze():
 	case p.over():
 		p.end()
 	case refused: // and not bound yet: nothing is prepared

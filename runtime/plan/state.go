@@ -17,11 +17,15 @@ type PodState struct {
 	Bound bool
 	// Removed says that the object no longer exists or belongs to another node: end it without a final delete.
 	Removed bool
-	// Fenced stops the containers, with FenceGrace, and starts none, until it is false again.
+	// Fenced freezes the pod if it is Freezable, and otherwise stops its containers with FenceGrace. No container starts until it is false again.
 	Fenced     bool
+	Freezable  bool
 	FenceGrace time.Duration
-	// Held starts no container until it is false again; what runs goes on.
+	// Held neither starts a container nor thaws the pod until it is false again; running containers continue.
 	Held bool
+	// FrozenSince is when the pod was frozen for the node lease, or zero. FrozenByOther names another reason for which it has been frozen for long.
+	FrozenSince   time.Time
+	FrozenByOther string
 
 	HostIPs    []netip.Addr
 	Sandbox    *engine.Sandbox         // nil: none
@@ -88,6 +92,8 @@ type Record struct {
 	From map[string]int `json:",omitempty"`
 	// Fencing is the pod's classification. It is set once the pod's volumes are prepared and nothing holds the pod back.
 	Fencing fencing.Policy `json:",omitempty"`
+	// Freezable is true once the pod is known to have no external volume; see fencing.Freezable.
+	Freezable bool `json:",omitempty"`
 	// Allocated is what the node has agreed to give the pod; Applied what its containers have of it, and Around what its own cgroup has.
 	Allocated, Applied, Around Allocation `json:",omitempty"`
 }
@@ -119,6 +125,9 @@ const (
 	StopContainer   Verb = "stop-container"
 	KillContainer   Verb = "kill-container"
 	RemoveContainer Verb = "remove-container"
+	FreezePod       Verb = "freeze-pod"
+	ThawPod         Verb = "thaw-pod"
+	KillPod         Verb = "kill-pod" // a frozen one
 	ResizePod       Verb = "resize-pod"
 	Teardown        Verb = "teardown" // containers, sandbox, network, volumes
 	DeletePod       Verb = "delete-pod"
@@ -138,7 +147,7 @@ type Action struct {
 	Attempt   int           // start
 	Grace     time.Duration // stop
 	PreStop   bool          // stop: run the preStop hook first, within Grace
-	Reason    string        // stop: for the Killing event
+	Reason    string        // stop, kill-pod: for the Killing event
 	Image     engine.Image  // start
 	// Allocation is what a container is started with, or a pod gets; Containers whose cgroups change with it, IDs by name.
 	Allocation Allocation
@@ -178,9 +187,19 @@ func (s *PodState) started(c *corev1.Container, cur *engine.ContainerState) bool
 	return c.StartupProbe == nil || s.Probes[cur.ID].Startup == ProbeSuccess
 }
 
-// ready reports whether a started container passes its readiness probe.
+// Active reports whether a container is running, frozen or being started.
+func (s *PodState) Active() bool {
+	for key := range s.InFlight {
+		if key.Verb == StartContainer {
+			return true
+		}
+	}
+	return slices.ContainsFunc(s.Containers, func(c engine.ContainerState) bool { return c.Status == engine.StatusRunning })
+}
+
+// ready reports whether a started container is not frozen and passes its readiness probe.
 func (s *PodState) ready(c *corev1.Container, cur *engine.ContainerState) bool {
-	return s.started(c, cur) && (c.ReadinessProbe == nil || s.Probes[cur.ID].Readiness == ProbeSuccess)
+	return s.frozenBy() == "" && s.started(c, cur) && (c.ReadinessProbe == nil || s.Probes[cur.ID].Readiness == ProbeSuccess)
 }
 
 func (s *PodState) hooked(c *corev1.Container, cur *engine.ContainerState) bool {

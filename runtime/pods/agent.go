@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/fencing"
 	"shoal/runtime/capacity"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
@@ -33,6 +35,8 @@ type Agent struct {
 	synced   bool          // Set was called: what nobody asked for is an orphan
 	fence    fence
 	running  sync.WaitGroup
+	// anyFrozen is true if the last SyncFrozen found a frozen pod.
+	anyFrozen atomic.Bool
 }
 
 // New makes the agent of a node, which does nothing yet.
@@ -160,15 +164,24 @@ func (a *Agent) Prepare(pod *corev1.Pod) {
 	a.launch(w)
 }
 
-// Hold starts no containers of pods that match, until Lift; those that run go on. Called before Run, it holds for what Run adopts.
+// Hold neither starts nor thaws the pods that match, until Lift; running containers continue. Called before Run, it applies to adopted pods.
 func (a *Agent) Hold(match Selector) {
 	a.setFence(func(fence) fence { return fence{match: match} })
 }
 
-// Fence stops the containers of all pods that match, giving each at most grace, and holds back new ones until Lift. It returns
-// nil once none of them runs, or ctx's error.
+// Fence freezes the pods that match, and starts none of their containers until Lift. A pod that is not freezable is stopped within grace. Fence
+// returns nil once none of the pods runs, or ctx's error.
 func (a *Agent) Fence(ctx context.Context, match Selector, grace time.Duration) error {
-	a.setFence(func(fence) fence { return fence{match: match, stops: true, grace: grace} })
+	return a.enforce(ctx, fence{match: match, stops: true, freezes: true, grace: grace})
+}
+
+// StopAll is Fence for all pods, without freezing: it stops running pods and kills frozen ones.
+func (a *Agent) StopAll(ctx context.Context, grace time.Duration) error {
+	return a.enforce(ctx, fence{match: func(*corev1.Pod, fencing.Policy) bool { return true }, stops: true, grace: grace})
+}
+
+func (a *Agent) enforce(ctx context.Context, f fence) error {
+	a.setFence(func(fence) fence { return f })
 	ticker := time.NewTicker(5 * time.Millisecond)
 	defer ticker.Stop()
 	for {
@@ -187,7 +200,7 @@ func (a *Agent) Fence(ctx context.Context, match Selector, grace time.Duration) 
 	}
 }
 
-// Lift lets pods run again that were held or fenced and do not match any more; nil matches none.
+// Lift thaws or starts the held and fenced pods that do not match any more; nil matches none.
 func (a *Agent) Lift(match Selector) {
 	a.setFence(func(f fence) fence {
 		f.match = match

@@ -67,6 +67,11 @@ type Config struct {
 	LeaseDriver string
 	// Exempt tells the watchdog whether a singleton pod keeps running without the node's lease; optional.
 	Exempt func(podUID string, exempt bool) error
+	// Freezer freezes fenced pods; nil stops them instead.
+	Freezer engine.Freezer
+	// Alone reports whether this host is the whole cluster, which exempts all pods, and whether that is known yet. Call Look when the answer
+	// changes. Default: not alone.
+	Alone func() (alone, known bool)
 	// SeccompDir holds Localhost seccomp profiles, and what is not there is looked for where kubelets have it; default DataDir/seccomp.
 	SeccompDir string
 	// StartConcurrency bounds how many sandboxes and containers are being made at once; default 8.
@@ -97,6 +102,9 @@ func (cfg Config) complete() (Config, error) {
 	}
 	if cfg.Exempt == nil {
 		cfg.Exempt = func(string, bool) error { return nil }
+	}
+	if cfg.Alone == nil {
+		cfg.Alone = func() (bool, bool) { return false, true }
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()

@@ -87,6 +87,12 @@ func (w *worker) do(ctx context.Context, pod *corev1.Pod, sandbox *engine.Sandbo
 			return nil, err
 		}
 		return func(s *plan.PodState) { plan.DropContainer(s, action.ID) }, nil
+	case plan.FreezePod:
+		return w.freezePod(ctx, pod)
+	case plan.ThawPod:
+		return w.thawPod(pod)
+	case plan.KillPod:
+		return w.killPod(ctx, pod, action.Reason)
 	case plan.ResizePod:
 		return w.resizePod(ctx, pod, action)
 	case plan.Teardown:

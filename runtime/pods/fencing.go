@@ -17,15 +17,17 @@ type Selector func(pod *corev1.Pod, policy fencing.Policy) bool
 
 // fence selects the pods that must not start containers now.
 type fence struct {
-	match Selector // nil matches none
-	stops bool     // running containers are stopped too, with grace
-	grace time.Duration
+	match   Selector // nil matches none
+	stops   bool     // running containers are stopped too, with grace
+	freezes bool     // or frozen, if their pod is freezable
+	grace   time.Duration
 }
 
 // exemption is what the watchdog was last told about a sandbox.
 type exemption struct {
-	sandbox time.Time // when the sandbox was created
-	exempt  bool
+	sandbox   time.Time // when the sandbox was created
+	exempt    bool
+	freezable bool
 }
 
 // predecessorPoll is how often a pod checks whether its predecessor has stopped.
@@ -43,7 +45,9 @@ func (w *worker) selected() bool {
 func (w *worker) applyFence(predecessor *corev1.Pod) {
 	selected := w.selected()
 	w.state.Fenced, w.state.FenceGrace = selected && w.fence.stops, w.fence.grace
-	w.state.Held = selected || predecessor != nil
+	w.state.Freezable = w.fence.freezes && w.freezable()
+	// A frozen pod that only a checkpoint knows may have been deleted while the peer was down.
+	w.state.Held = selected || predecessor != nil || w.unconfirmed && !w.state.FrozenSince.IsZero()
 	if predecessor != nil && !selected && w.awaited != predecessor.UID {
 		w.awaited = predecessor.UID
 		w.event(w.pod, "", "WaitingForPredecessor", "Waiting for the deleted pod "+predecessor.Name+" to stop on this node")
@@ -51,31 +55,52 @@ func (w *worker) applyFence(predecessor *corev1.Pod) {
 	if !w.state.Held && w.state.Record.Fencing == fencing.Unknown {
 		w.state.Record.Fencing = w.classified
 	}
-	if w.state.Sandbox == nil || !fencing.MayBeSingleton(w.pod) {
-		return
+	if w.state.Sandbox != nil && fencing.MayBeSingleton(w.pod) {
+		w.tellWatchdog()
 	}
-	want := exemption{w.state.Sandbox.CreatedAt, w.state.Record.Fencing.For(w.pod) != fencing.Fenced}
+}
+
+// freezable reports whether the pod is fenced by freezing; mu is held.
+func (w *worker) freezable() bool {
+	unread := func(string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) { return nil, nil }
+	return w.host.cfg.Freezer != nil && (w.state.Record.Freezable || fencing.Freezable(w.pod, unread))
+}
+
+// tellWatchdog tells the watchdog what to do with the pod when the node lease expires; mu is held.
+func (w *worker) tellWatchdog() {
+	cfg := &w.host.cfg
+	fenced := w.state.Record.Fencing.For(w.pod) == fencing.Fenced
+	alone, known := cfg.Alone()
+	if fenced && !known {
+		return // what the previous peer told the watchdog still applies
+	}
+	want := exemption{sandbox: w.state.Sandbox.CreatedAt, exempt: alone || !fenced, freezable: w.freezable()}
 	if want == w.exemption {
 		return
 	}
-	if err := w.host.cfg.Exempt(string(w.uid), want.exempt); err != nil {
-		w.host.log.Error("cannot update the watchdog's fencing exemption", "pod", plan.PodText(w.pod), "error", err)
+	var err error
+	if cfg.Freezer != nil {
+		err = cfg.Freezer.SetFreezable(string(w.uid), want.freezable)
+	}
+	if err = errors.Join(err, cfg.Exempt(string(w.uid), want.exempt)); err != nil {
+		w.host.log.Error("cannot tell the watchdog how to fence a pod", "pod", plan.PodText(w.pod), "error", err)
 		return // retried in the next step
 	}
 	w.exemption = want
 }
 
-// classify reads the claims of a pod whose volumes are prepared, unless its policy is already known.
+// classify reads the claims of a pod whose volumes are prepared, unless the checkpoint has the result. Checkpoints of 0.3 lack Freezable.
 func (w *worker) classify(ctx context.Context, pod *corev1.Pod) error {
 	w.mu.Lock()
-	known := w.classified != fencing.Unknown || w.state.Record.Fencing != fencing.Unknown
+	policy := w.state.Record.Fencing
+	known := w.claimsRead || policy != fencing.Unknown && (policy != fencing.Fenced || w.freezable())
 	w.mu.Unlock()
 	if known || !fencing.MayBeSingleton(pod) {
 		return nil
 	}
 	var failed error
 	objects := w.host.cfg.Objects
-	policy := fencing.Classify(pod, func(name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
+	lookup := func(name string) (*corev1.PersistentVolumeClaim, *corev1.PersistentVolume) {
 		if objects.PersistentVolumeClaim == nil || objects.PersistentVolume == nil {
 			return nil, nil
 		}
@@ -88,9 +113,15 @@ func (w *worker) classify(ctx context.Context, pod *corev1.Pod) error {
 			return nil, nil
 		}
 		return claim, volume
-	}, w.host.cfg.LeaseDriver)
+	}
+	policy = fencing.Classify(pod, lookup, w.host.cfg.LeaseDriver)
+	freezable := policy == fencing.Fenced && fencing.Freezable(pod, lookup)
 	if failed == nil {
-		w.update(func(*plan.PodState) { w.classified = policy })
+		w.update(func(s *plan.PodState) {
+			w.classified = policy
+			w.claimsRead = true
+			s.Record.Freezable = freezable
+		})
 	}
 	return failed
 }

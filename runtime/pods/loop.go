@@ -97,7 +97,7 @@ func (w *worker) save() {
 	r := w.state.Record
 	if !w.state.Bound || w.saved == w.pod && r.StopFrom.Equal(w.savedRecord.StopFrom) && r.End == w.savedRecord.End &&
 		r.Allocated.Equal(w.savedRecord.Allocated) && r.Applied.Equal(w.savedRecord.Applied) &&
-		r.Around.Equal(w.savedRecord.Around) && r.Fencing == w.savedRecord.Fencing &&
+		r.Around.Equal(w.savedRecord.Around) && r.Fencing == w.savedRecord.Fencing && r.Freezable == w.savedRecord.Freezable &&
 		maps.Equal(r.Backoffs, w.savedRecord.Backoffs) && equality.Semantic.DeepEqual(r.Status, w.savedRecord.Status) {
 		return
 	}

@@ -62,8 +62,8 @@ func (w *worker) runProbe(ctx context.Context, t plan.ProbeTarget, c *corev1.Con
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && t.Kind != plan.ReadinessProbe && w.host.cfg.Frozen(pod.UID) {
-			err = notTried("the pod is frozen while it waits for a replicated volume")
+		if err != nil && t.Kind != plan.ReadinessProbe && w.host.isFrozen(pod.UID) {
+			err = notTried("the pod is frozen")
 		}
 		if redirected := new(redirectedError); errors.As(err, &redirected) {
 			w.warn(pod, plan.FieldPath(pod, c.Name), "ProbeWarning", fmt.Sprintf("%s probe warning: %v", t.Kind, err))

@@ -26,6 +26,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := a.adopt(ctx); err != nil {
 		return err
 	}
+	a.SyncFrozen(func() {}) // at the start, Hold already applies until the bindings are verified
 	a.mu.Lock()
 	a.ctx = ctx
 	for _, w := range a.workers {

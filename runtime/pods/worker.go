@@ -32,7 +32,9 @@ type worker struct {
 	launched      bool      // guarded by agent.mu
 	fence         fence
 	classified    fencing.Policy // not yet in effect; see applyFence
+	claimsRead    bool           // by classify, in this life of the agent
 	exemption     exemption
+	thawedAt      time.Time // when the last freeze for the node lease ended
 	unconfirmed   bool      // restored from a checkpoint, and not seen in the cluster since
 	awaited       types.UID // the predecessor that was last reported
 	cancels       map[plan.Key]context.CancelFunc
@@ -102,22 +104,15 @@ func (w *worker) roomIsFree() {
 
 func (w *worker) setFence(f fence) { w.update(func(*plan.PodState) { w.fence = f }) }
 
-// fencedAndRunning reports whether a pod that matches the fence still has, or may yet get, a running container.
+// fencedAndRunning reports whether a pod that matches the fence still has, or may yet get, a container that runs and is not frozen.
 func (w *worker) fencedAndRunning() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.selected() && w.active()
+	return w.selected() && w.active() && (!w.fence.freezes || w.state.FrozenSince.IsZero())
 }
 
-// active reports whether a container is running or being started; mu is held.
-func (w *worker) active() bool {
-	for key := range w.state.InFlight {
-		if key.Verb == plan.StartContainer {
-			return true
-		}
-	}
-	return slices.ContainsFunc(w.state.Containers, func(c engine.ContainerState) bool { return c.Status == engine.StatusRunning })
-}
+// active reports whether a container is running, frozen or being started; mu is held.
+func (w *worker) active() bool { return w.state.Active() }
 
 // restore takes over the record of a predecessor.
 func (w *worker) restore(r plan.Record) { w.update(func(s *plan.PodState) { s.Record = r }) }

@@ -37,7 +37,11 @@ func (f *freezer) set(pods []control.Pod, frozen bool) {
 		} else {
 			delete(f.frozen, pod.UID)
 		}
-		f.with(pod, func(p fence.Pod) error { return p.SetFrozen(frozen) })
+		apply := f.dir.Thaw
+		if frozen {
+			apply = f.dir.Freeze
+		}
+		f.with(pod, func(p fence.Pod) error { return apply(p, fence.VolumeLease) })
 	}
 }
 

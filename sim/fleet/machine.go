@@ -291,7 +291,7 @@ func (m *Machine) watch(ctx context.Context) {
 		}
 		m.mu.Unlock()
 		for _, uid := range victims {
-			m.engine.ExitPod(uid, 137)
+			m.engine.Fence(uid)
 		}
 	}
 }

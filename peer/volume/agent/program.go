@@ -70,7 +70,7 @@ func (h *Host) sweep(ctx context.Context) {
 		pods, _ := fence.Dir(h.StateDir).Pods() // those that can be read
 		for _, pod := range pods {
 			if slices.ContainsFunc(mounts, func(path string) bool { return strings.Contains(path, pod.UID) }) {
-				_, err := pod.Kill()
+				err := fence.Dir(h.StateDir).KillFrozen(pod, fence.VolumeLease)
 				failed = errors.Join(failed, err, fence.Dir(h.StateDir).Unbar(pod.UID)) // it gets new mounts
 			}
 		}

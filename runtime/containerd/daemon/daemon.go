@@ -75,7 +75,7 @@ func Main(args []string, standIn StandIn) error {
 	socket := flags.String("address", "", "socket to listen on")
 	shims := flags.String("shim-sockets", "", "directory of the shims' sockets")
 	fenceDir := flags.String("fence", "", "state directory of the peer whose pods to fence when it falls silent; empty for none")
-	fenceAfter := flags.Duration("fence-after", fence.KillAfter, "age of its last renewal at which they are killed")
+	fenceAfter := flags.Duration("fence-after", fence.KillAfter, "age of its last renewal at which they are frozen or killed")
 	dataDir := flags.String("data-dir", "", "data directory of the peer, if it is stood in for while it is away")
 	standInAfter := flags.Duration("stand-in-after", 0, "how long nobody stands in for that peer")
 	flags.String("root-dir", "", "the kubelet's directory, for those who look for it in this command line")

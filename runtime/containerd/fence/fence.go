@@ -1,19 +1,21 @@
-// Package fence kills pods that must never run twice when their peer has died but their containers still run.
+// Package fence freezes or kills pods that must never run twice, from any process on their host.
 //
-// A peer that cannot renew its lease stops these pods itself. A killed peer cannot, and the cluster replaces the pods when the lease expires. So a
-// Watchdog runs in the daemon (runtime/containerd/daemon), which outlives the peer. It only reads small files and kills the processes of cgroups, so
+// A peer that cannot renew its lease fences these pods itself. A killed or stalled peer cannot, and the cluster replaces the pods when the lease
+// expires. So a Watchdog runs in the daemon (runtime/containerd/daemon), which outlives the peer. It only reads small files and acts on cgroups, so
 // it also works when containerd hangs.
 //
 // # Files, below the peer's state directory
 //
-//	heartbeat       when the lease was renewed last, rewritten at each renewal;
-//	                in the future when the peer has announced its restart
-//	fence/<podUID>  cgroups of one pod that must not run twice; written before
-//	                its first process starts, removed after its last has ended
-//	exempt/<podUID> the pod keeps running without the lease; see package fencing
-//	barred/<podUID> the pod has lost a volume, and none of its containers starts again
+//	heartbeat               when the lease was renewed last, rewritten at each renewal;
+//	                        in the future when the peer has announced its restart
+//	fence/<podUID>          cgroups of one pod that must not run twice; written before
+//	                        its first process starts, removed after its last has ended
+//	exempt/<podUID>         the pod keeps running without the lease; see package fencing
+//	freezable/<podUID>      the pod is frozen without the lease, instead of killed
+//	frozen/<hold>/<podUID>  a symbolic link to the time since which the pod has this Hold
+//	barred/<podUID>         the pod has lost a volume, and none of its containers starts again
 //
-// Without a heartbeat file nothing is killed: an Engine that is used without leases has no watchdog.
+// Without a heartbeat file nothing is fenced: an Engine that is used without leases has no watchdog.
 //
 // # Time
 //
@@ -27,23 +29,25 @@
 package fence
 
 import (
+	"fmt"
 	"math"
 	"strconv"
+	"strings"
 	"time"
 
 	"shoal/internal/deadlines"
 )
 
 const (
-	// After is the age of the last renewal at which a peer stops by itself what
-	// must not run twice, and starts no more of it.
+	// After is the age of the last renewal at which a peer fences the pods that must not run twice, and starts no more of them.
 	After = deadlines.Fence
-	// Grace is what it gives those pods to end.
+	// Grace is the grace period of the pods that the peer stops instead of freezing them.
 	Grace = deadlines.FenceGrace
-	// KillAfter is the age at which the Watchdog kills: not before a peer that
-	// lives, but is cut off, has had its chance to stop them gracefully, and long
-	// before others replace them.
+	// KillAfter is the age at which the Watchdog freezes or kills: after a live peer has had its chance to stop pods gracefully, and long before
+	// the cluster replaces them.
 	KillAfter = After + Grace
+	// FreezeLimit is how long a pod stays frozen for the node lease before it is killed.
+	FreezeLimit = deadlines.FreezeLimit
 	// Kept is the age of the last renewal up to which the node cannot have been judged lost.
 	Kept = deadlines.Kept
 	// pollEvery is how often the Watchdog looks. It adds to KillAfter.
@@ -59,6 +63,14 @@ const aheadMax = deadlines.RestartMax
 
 // never is a renewal longer ago than any limit.
 const never = time.Duration(math.MinInt64 / 2)
+
+// heartbeatText formats a renewal, always with a sign. Peers up to 0.3 write no plus sign, and their watchdogs accept one.
+func heartbeatText(renewed time.Duration) []byte { return fmt.Appendf(nil, "%+d", int64(renewed)) }
+
+// peerThaws reports whether the peer that wrote a heartbeat thaws frozen pods. Those up to 0.3 do not, so after a rollback the watchdog kills.
+func peerThaws(heartbeat string) bool {
+	return strings.HasPrefix(heartbeat, "+") || strings.HasPrefix(heartbeat, "-")
+}
 
 // sight is what was seen of the heartbeat.
 type sight struct {

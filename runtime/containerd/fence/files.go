@@ -3,13 +3,13 @@
 package fence
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
@@ -37,13 +37,19 @@ func (d Dir) heartbeat() string { return filepath.Join(string(d), "heartbeat") }
 
 func (d Dir) pod(uid string) string { return filepath.Join(string(d), "fence", uid) }
 
-// Arm makes a heartbeat that is overdue unless there is one: from now on a
-// renewal is needed.
+// Arm requires renewals from now on: it creates an overdue heartbeat if there is none. It marks the heartbeat of an older release as that of a
+// peer that thaws pods, and keeps its time.
 func (d Dir) Arm() error {
-	if _, err := os.Stat(d.heartbeat()); !errors.Is(err, fs.ErrNotExist) {
+	text, found, err := d.read()
+	switch {
+	case err != nil:
 		return err
+	case !found:
+		return d.beat(never)
+	case !peerThaws(text):
+		return replace(d.heartbeat(), []byte("+"+text))
 	}
-	return d.beat(never)
+	return nil
 }
 
 // Renewed notes that the lease was renewed at that moment, which must carry a
@@ -63,11 +69,20 @@ func (d Dir) Extend(until time.Time) error {
 	if old, err := d.Overdue(Kept); err != nil || old {
 		return err
 	}
-	return d.Renewed(until.Add(-KillAfter))
+	before, found, err := d.read()
+	now, noClock := boottime.Now()
+	if err := errors.Join(err, noClock); err != nil {
+		return err
+	}
+	text := heartbeatText(now + time.Until(until) - KillAfter)
+	if found && !peerThaws(before) { // this process vouches for a peer of an older release
+		text = bytes.TrimPrefix(text, []byte("+"))
+	}
+	return replace(d.heartbeat(), text)
 }
 
 func (d Dir) beat(renewed time.Duration) error {
-	return replace(d.heartbeat(), strconv.AppendInt(nil, int64(renewed), 10))
+	return replace(d.heartbeat(), heartbeatText(renewed))
 }
 
 // Overdue reports whether there is a heartbeat and the last renewal is limit or
@@ -107,28 +122,43 @@ func (d Dir) Add(pod Pod) error {
 
 // Remove takes a pod from the list. Unknown UID: nil.
 func (d Dir) Remove(uid string) error {
-	return errors.Join(remove(d.pod(uid)), d.Unbar(uid), d.SetExempt(uid, false))
+	return errors.Join(remove(d.pod(uid)), d.Unbar(uid), d.SetExempt(uid, false), d.SetFreezable(uid, false), d.releaseAll(uid))
 }
 
 func (d Dir) exemption(uid string) string { return filepath.Join(string(d), "exempt", uid) }
 
-// SetExempt says whether a listed pod keeps running without the node's lease. An exempt pod stays listed, so that its volumes can freeze it.
-func (d Dir) SetExempt(uid string, exempt bool) error {
-	if !exempt {
-		return remove(d.exemption(uid))
-	}
-	return errors.Join(os.MkdirAll(d.exemption(""), 0o700), os.WriteFile(d.exemption(uid), nil, 0o600))
-}
+func (d Dir) freezable(uid string) string { return filepath.Join(string(d), "freezable", uid) }
 
-// AnyExempt reports whether some pod is exempt.
-func (d Dir) AnyExempt() bool {
-	entries, _ := os.ReadDir(d.exemption("")) // it is created with the first exemption
-	return len(entries) > 0
-}
+// SetExempt says whether a listed pod keeps running without the node's lease. An exempt pod stays listed, so that its volumes can freeze it.
+func (d Dir) SetExempt(uid string, exempt bool) error { return setMarker(d.exemption(uid), exempt) }
 
 // IsExempt reports whether a pod keeps running without the node's lease.
-func (d Dir) IsExempt(uid string) bool {
-	_, err := os.Stat(d.exemption(uid))
+func (d Dir) IsExempt(uid string) bool { return exists(d.exemption(uid)) }
+
+// SetFreezable says whether the watchdog freezes a listed pod, instead of killing it.
+func (d Dir) SetFreezable(uid string, freezable bool) error {
+	return setMarker(d.freezable(uid), freezable)
+}
+
+// IsFreezable reports whether the watchdog freezes a pod, instead of killing it.
+func (d Dir) IsFreezable(uid string) bool { return exists(d.freezable(uid)) }
+
+// AnySpared reports whether some pod is exempt or freezable, and so must not be killed when the lease expires.
+func (d Dir) AnySpared() bool {
+	exempt, _ := os.ReadDir(d.exemption("")) // each directory is created with its first marker
+	freezable, _ := os.ReadDir(d.freezable(""))
+	return len(exempt)+len(freezable) > 0
+}
+
+func setMarker(path string, set bool) error {
+	if !set {
+		return remove(path)
+	}
+	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600))
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
 	return err == nil
 }
 
@@ -143,16 +173,13 @@ func (d Dir) bar(uid string) string { return filepath.Join(string(d), "barred", 
 
 // Expel kills a pod for good. Deleting it takes the API, which its host may not reach: until then it would be started again, beside its successor.
 func (d Dir) Expel(pod Pod) error {
-	barred := errors.Join(os.MkdirAll(d.bar(""), 0o700), os.WriteFile(d.bar(pod.UID), nil, 0o600))
+	barred := setMarker(d.bar(pod.UID), true)
 	_, err := pod.Kill()
 	return errors.Join(barred, err)
 }
 
 // Barred reports whether a pod was expelled.
-func (d Dir) Barred(uid string) bool {
-	_, err := os.Stat(d.bar(uid))
-	return err == nil
-}
+func (d Dir) Barred(uid string) bool { return exists(d.bar(uid)) }
 
 // Unbar lets a pod start again.
 func (d Dir) Unbar(uid string) error { return remove(d.bar(uid)) }

@@ -12,7 +12,8 @@ import (
 // https://docs.kernel.org/admin-guide/cgroup-v2.html#core-interface-files, https://docs.kernel.org/admin-guide/cgroup-v1/freezer-subsystem.html
 var freezers = []struct{ file, frozen, thawed string }{{"cgroup.freeze", "1", "0"}, {"freezer.state", "FROZEN", "THAWED"}}
 
-// SetFrozen stops the pod's processes, or lets them go on. It does not wait: none of them runs another instruction of its own.
+// SetFrozen freezes or thaws the pod's processes, regardless of holds; see Dir.Freeze. It does not wait: no process runs another instruction of its
+// own.
 func (p Pod) SetFrozen(frozen bool) error {
 	var failed []error
 	for _, top := range p.Cgroups {

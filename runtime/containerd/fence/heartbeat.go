@@ -5,7 +5,6 @@ package fence
 import (
 	"errors"
 	"os"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -28,7 +27,7 @@ func (h *Heartbeat) Renewed(at time.Time) error {
 	if err != nil {
 		return err
 	}
-	text := strconv.AppendInt(nil, int64(now-time.Since(at)), 10)
+	text := heartbeatText(now - time.Since(at))
 	if h.files[1] != nil && len(text) == h.size && h.exchange(text) == nil {
 		return nil
 	}

@@ -4,6 +4,7 @@ package fence
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -11,22 +12,25 @@ import (
 	"shoal/internal/boottime"
 )
 
-// Watchdog kills the listed pods that are not exempt while the heartbeat is overdue, including
-// containers started meanwhile. When the lease is renewed again it lets them be; what
-// becomes of the killed ones is the peer's business.
+// Watchdog fences the listed pods that are not exempt while the heartbeat is overdue, including containers that start meanwhile. It freezes the
+// pods that are marked freezable, and kills the others. It never thaws a pod that is alive: only the peer can verify that a pod was not replaced.
 type Watchdog struct {
-	Dir       Dir
-	KillAfter time.Duration // 0 = the constant
-	Logger    *slog.Logger  // nil = slog.Default()
+	Dir         Dir
+	KillAfter   time.Duration // 0 = the constant
+	FreezeLimit time.Duration // 0 = the constant
+	Logger      *slog.Logger  // nil = slog.Default()
 
 	seen sight
-	told map[string]bool // pods whose end was logged during this silence; nil while there is none
+	told map[string]bool // pods whose killing was logged during this silence; nil while there is none
 }
 
-// Run looks until ctx ends. It fails only when there is no clock.
+// Run checks the heartbeat until ctx ends. It fails only when there is no clock.
 func (w *Watchdog) Run(ctx context.Context) error {
 	if w.KillAfter == 0 {
 		w.KillAfter = KillAfter
+	}
+	if w.FreezeLimit == 0 {
+		w.FreezeLimit = FreezeLimit
 	}
 	if w.Logger == nil {
 		w.Logger = slog.Default()
@@ -45,10 +49,13 @@ func (w *Watchdog) Run(ctx context.Context) error {
 	}
 }
 
-// look reads the heartbeat and acts on it. One that cannot be read grows old.
+// look reads the heartbeat and acts on it. An unreadable heartbeat ages like an unchanged one.
 func (w *Watchdog) look(now time.Duration) {
 	if text, found, err := w.Dir.read(); err == nil {
 		w.seen = w.seen.next(now, text, found)
+	}
+	if w.seen.armed && !peerThaws(w.seen.text) {
+		w.killAbandoned()
 	}
 	if !w.seen.overdue(now, w.KillAfter) {
 		if w.told != nil {
@@ -61,13 +68,52 @@ func (w *Watchdog) look(now time.Duration) {
 	pods = slices.DeleteFunc(pods, func(pod Pod) bool { return w.Dir.IsExempt(pod.UID) })
 	if w.told == nil {
 		w.told = map[string]bool{}
-		w.Logger.Warn("the node lease has expired: killing the singleton pods that are not exempt from fencing", "listed", len(pods), "error", err)
+		w.Logger.Warn("the node lease has expired: fencing the singleton pods that are not exempt", "listed", len(pods), "error", err)
 	}
 	for _, pod := range pods {
-		killed, err := pod.Kill()
-		if (killed > 0 || err != nil) && !w.told[pod.UID] {
-			w.told[pod.UID] = true
-			w.Logger.Warn("pod killed because the peer stopped renewing its lease", "pod", pod.UID, "processes", killed, "error", err)
+		if !w.freeze(pod) {
+			w.kill(pod)
 		}
+	}
+}
+
+// freeze reports whether the pod is frozen or has no process. If not, the pod has to be killed.
+func (w *Watchdog) freeze(pod Pod) bool {
+	age, held := w.Dir.HeldFor(pod.UID, NodeLease)
+	if !w.Dir.IsFreezable(pod.UID) || !peerThaws(w.seen.text) || held && age >= w.FreezeLimit {
+		return false
+	}
+	if pids, err := pod.processes(); err == nil && len(pids) == 0 {
+		return true
+	}
+	err := w.Dir.Freeze(pod, NodeLease)
+	if err != nil {
+		w.Logger.Error("cannot freeze pod", "pod", pod.UID, "error", err)
+	} else if !held {
+		w.Logger.Warn("pod frozen because the peer stopped renewing its lease", "pod", pod.UID)
+	}
+	return err == nil
+}
+
+func (w *Watchdog) kill(pod Pod) {
+	killed, err := pod.Kill()
+	if _, held := w.Dir.HeldFor(pod.UID, NodeLease); held && err == nil {
+		err = w.Dir.Thaw(pod, NodeLease)
+	}
+	if (killed > 0 || err != nil) && !w.told[pod.UID] {
+		w.told[pod.UID] = true
+		w.Logger.Warn("pod killed because the peer stopped renewing its lease", "pod", pod.UID, "processes", killed, "error", err)
+	}
+}
+
+// killAbandoned kills the pods that were frozen before the peer was rolled back to a release that never thaws them. That peer restarts them.
+func (w *Watchdog) killAbandoned() {
+	for _, frozen := range w.Dir.Frozen() {
+		if frozen.Hold != NodeLease {
+			continue
+		}
+		pod, unlisted := w.Dir.Pod(frozen.UID)
+		err := errors.Join(unlisted, w.Dir.KillFrozen(pod, NodeLease))
+		w.Logger.Warn("frozen pod killed because the peer's release cannot thaw it", "pod", frozen.UID, "error", err)
 	}
 }

@@ -45,6 +45,8 @@ type Engine struct {
 	Private map[string]engine.Auth
 	// PullErr fails pulls of a reference when it returns an error.
 	PullErr func(ref string) error
+	// FreezeErr fails every Freeze.
+	FreezeErr error
 
 	mu         sync.Mutex
 	events     chan engine.Event
@@ -55,6 +57,10 @@ type Engine struct {
 	mounted    map[string]bool // images that are volumes, by directory
 	calls      []string
 	down       bool
+
+	frozen       map[string]*freeze // by pod UID
+	freezable    map[string]bool
+	otherFreezes []engine.Frozen
 }
 
 type container struct {
@@ -63,6 +69,7 @@ type container struct {
 	program Program
 	done    chan struct{}
 	timer   *time.Timer
+	due     bool // Program.RunFor has passed
 }
 
 var _ engine.Engine = (*Engine)(nil)
@@ -70,7 +77,7 @@ var _ engine.Engine = (*Engine)(nil)
 // NewEngine returns an Engine that holds images by the given references.
 func NewEngine(images ...string) *Engine {
 	e := &Engine{events: make(chan engine.Event, 1024), sandboxes: map[string]engine.Sandbox{}, containers: map[string]*container{},
-		images: map[string]engine.Image{}}
+		images: map[string]engine.Image{}, frozen: map[string]*freeze{}, freezable: map[string]bool{}}
 	for _, ref := range images {
 		e.images[ref] = imageOf(ref)
 	}
@@ -173,6 +180,8 @@ func (e *Engine) RemoveSandbox(ctx context.Context, podUID string) error {
 	}
 	delete(e.sandboxes, podUID)
 	delete(e.specs, podUID)
+	delete(e.freezable, podUID)
+	e.thaw(podUID)
 	return nil
 }
 
@@ -238,11 +247,7 @@ func (e *Engine) Start(ctx context.Context, id string) (engine.ContainerState, e
 		c.timer = time.AfterFunc(c.program.RunFor, func() {
 			e.mu.Lock()
 			defer e.mu.Unlock()
-			code := c.program.ExitCode
-			if c.program.OOM {
-				code = 137
-			}
-			e.exit(c, code, false)
+			e.finish(c)
 		})
 	}
 	return c.state, nil
@@ -264,11 +269,19 @@ func (e *Engine) Stop(ctx context.Context, id string, grace time.Duration) (engi
 		wait, code = min(wait, grace), 137
 	}
 	done := c.done
+	var thawed chan struct{}
+	if f := e.frozen[c.spec.PodUID]; f != nil { // the signal stays pending
+		wait = grace
+		code = 137
+		thawed = f.thawed
+	}
 	e.mu.Unlock()
 	if wait > 0 {
 		select {
 		case <-time.After(wait):
 		case <-done:
+		case <-thawed:
+			return e.Stop(ctx, id, grace)
 		case <-ctx.Done():
 			return engine.ContainerState{}, ctx.Err()
 		}

@@ -1,7 +1,6 @@
 package podstest
 
 import (
-	"maps"
 	"slices"
 
 	"shoal/runtime/engine"
@@ -47,15 +46,17 @@ func (e *Engine) Crash() {
 		}
 	}
 	e.containers, e.sandboxes = map[string]*container{}, map[string]engine.Sandbox{}
+	clear(e.frozen)
+	clear(e.freezable)
 }
 
-// Running returns "pod/container" of everything that runs, sorted.
+// Running returns "pod/container" of everything that runs and is not frozen, sorted.
 func (e *Engine) Running() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var out []string
 	for _, c := range e.containers {
-		if c.state.Status == engine.StatusRunning {
+		if c.state.Status == engine.StatusRunning && e.frozen[c.spec.PodUID] == nil {
 			out = append(out, c.spec.PodName+"/"+c.spec.Name)
 		}
 	}
@@ -88,7 +89,7 @@ func (e *Engine) Spec(id string) (engine.ContainerSpec, bool) {
 	return c.spec, true
 }
 
-// ExitPod ends all containers of a pod from outside, as a watchdog does.
+// ExitPod ends all containers of a pod from outside.
 func (e *Engine) ExitPod(podUID string, code int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -97,17 +98,4 @@ func (e *Engine) ExitPod(podUID string, code int) {
 			e.exit(c, code, false)
 		}
 	}
-}
-
-// RunningPods returns the UIDs of pods of which anything runs, sorted.
-func (e *Engine) RunningPods() []string {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	uids := map[string]bool{}
-	for _, c := range e.containers {
-		if c.state.Status == engine.StatusRunning {
-			uids[c.spec.PodUID] = true
-		}
-	}
-	return slices.Sorted(maps.Keys(uids))
 }

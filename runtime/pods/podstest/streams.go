@@ -37,7 +37,7 @@ func (e *Engine) running(id string) (*container, error) {
 	switch {
 	case !have:
 		return nil, engine.ErrNotFound
-	case c.state.Status != engine.StatusRunning:
+	case c.state.Status != engine.StatusRunning, e.frozen[c.spec.PodUID] != nil:
 		return nil, engine.ErrNotRunning
 	}
 	return c, nil

@@ -1,0 +1,16 @@
+package records
+
+import (
+	"context"
+
+	"shoal/consensus"
+)
+
+// SeveralHosts reports whether more than one host is registered, counting witnesses and guests. A host registers before it has a replica or a Node.
+func (r *Records) SeveralHosts(ctx context.Context, level consensus.ReadLevel) (bool, error) {
+	list, err := r.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: nameKeys, Limit: 2}, level)
+	return len(list.KVs) > 1, err
+}
+
+// FollowHosts calls changed at the start and whenever a host may have joined or left, until ctx ends.
+func (r *Records) FollowHosts(ctx context.Context, changed func()) { r.follow(ctx, nameKeys, changed) }
