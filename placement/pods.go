@@ -143,6 +143,9 @@ func Ready(pod *corev1.Pod) bool {
 	return c != nil && c.Status == corev1.ConditionTrue
 }
 
+// ReasonNodeNotReady is the reason of the Ready condition of a pod that was ready until its node became unready or unreachable.
+const ReasonNodeNotReady = "NodeNotReady"
+
 // Available reports whether the pod has been ready for at least minReadySeconds; if it is ready
 // but not yet available, the second result is when it will be.
 func Available(pod *corev1.Pod, minReadySeconds int32, now time.Time) (bool, time.Time) {

@@ -36,6 +36,13 @@ func MayBeSingleton(pod *corev1.Pod) bool {
 	return inStatefulSet(pod) || slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
 }
 
+// IsReplica reports whether a pod's controller replaces it without loss as soon as it is deleted. Only such a pod gains from an early eviction: a
+// Job would lose its work and one retry, a bare pod would be gone, and what other controllers do is unknown.
+func IsReplica(pod metav1.Object) bool {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	return owner != nil && (owner.Kind == "ReplicaSet" || owner.Kind == "StatefulSet" || owner.Kind == "ReplicationController")
+}
+
 func inStatefulSet(pod *corev1.Pod) bool {
 	owner := metav1.GetControllerOfNoCopy(pod)
 	return owner != nil && owner.Kind == "StatefulSet"

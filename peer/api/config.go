@@ -23,7 +23,7 @@ import (
 // GitVersion is the Kubernetes version the API reports when the build did not set one.
 const GitVersion = "v1.37.2"
 
-// DefaultTolerationSeconds is how long a pod stays bound to a lost node unless it says otherwise (Kubernetes: 300).
+// DefaultTolerationSeconds is how long a replica stays bound to a lost node unless it says otherwise. Other pods get Kubernetes' 300 s.
 const DefaultTolerationSeconds = int64(deadlines.Toleration / time.Second)
 
 // Nodes is what the API asks the cluster's nodes for.

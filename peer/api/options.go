@@ -7,10 +7,8 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strconv"
 	"sync"
 
-	"github.com/spf13/pflag"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/client-go/informers"
@@ -87,14 +85,9 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config, guests *g
 	o.GenericAdmission.Plugins.Register(annotationWarningsName, func(io.Reader) (admission.Interface, error) { return newAnnotationWarnings(), nil })
 	o.GenericAdmission.RecommendedPluginOrder = append(slices.Clone(o.GenericAdmission.RecommendedPluginOrder), access.GuardName,
 		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName, guestauth.PluginName, annotationWarningsName)
-	// the plugin's only settings are flags
-	flags := pflag.NewFlagSet("admission", pflag.ContinueOnError)
-	defaulttolerationseconds.RegisterFlags(flags)
-	for _, name := range []string{"default-not-ready-toleration-seconds", "default-unreachable-toleration-seconds"} {
-		if err := flags.Set(name, strconv.FormatInt(DefaultTolerationSeconds, 10)); err != nil {
-			return fmt.Errorf("default tolerations: %w", err)
-		}
-	}
+	o.GenericAdmission.Plugins.Register(replicaTolerationsName, func(io.Reader) (admission.Interface, error) { return newReplicaTolerations(), nil })
+	order := o.GenericAdmission.RecommendedPluginOrder
+	o.GenericAdmission.RecommendedPluginOrder = slices.Insert(order, slices.Index(order, defaulttolerationseconds.PluginName), replicaTolerationsName)
 	return nil
 }
 

@@ -1,7 +1,9 @@
 // Package endpoints computes EndpointSlices and Endpoints from Services and pods.
 //
-// A pod is removed as soon as its node is unreachable, before the pod is evicted, so a Service keeps working while a failed node is handled. Every
-// peer watches every slice, so changes are minimal: an endpoint stays in its slice, and an update touches as few slices as possible.
+// A pod is removed as soon as its node is unreachable, before the pod is evicted, so a Service keeps working while a failed node is handled. A
+// Service's last endpoints stay, though: the node may only be paused, and an endpoint that might answer is better than none.
+//
+// Every peer watches every slice, so changes are minimal: an endpoint stays in its slice, and an update touches as few slices as possible.
 package endpoints
 
 import (
@@ -85,6 +87,8 @@ type backend struct {
 	node        *corev1.Node
 	ready       bool // its Ready condition is true and its node is
 	terminating bool
+	// lastResort publishes a pod as ready, though not as serving, because nothing but its node's silence speaks against it and no other pod serves.
+	lastResort bool
 	// at are its addresses of one type, which slices and Endpoints ask for.
 	family discoveryv1.AddressType
 	at     []string
@@ -94,6 +98,7 @@ func (p *planner) findBackends() {
 	if len(p.service.Spec.Selector) == 0 {
 		return
 	}
+	var unreachable []backend
 	p.view.EachPodIn(p.service.Namespace, func(pod *placement.Pod) {
 		o := pod.Object
 		if placement.Finished(o) || o.Spec.NodeName == "" || o.Status.PodIP == "" && len(o.Status.PodIPs) == 0 ||
@@ -101,16 +106,31 @@ func (p *planner) findBackends() {
 			return
 		}
 		node, ok := p.view.Node(o.Spec.NodeName)
-		if !ok || node.Lost() {
+		if !ok {
 			return
 		}
-		p.backends = append(p.backends, backend{
-			pod: o, node: node.Object,
-			ready:       placement.Ready(o) && node.Ready() != corev1.ConditionFalse,
-			terminating: o.DeletionTimestamp != nil,
-		})
+		b := backend{pod: o, node: node.Object, terminating: o.DeletionTimestamp != nil}
+		if !node.Lost() {
+			b.ready = placement.Ready(o) && node.Ready() != corev1.ConditionFalse
+			p.backends = append(p.backends, b)
+		} else if b.lastResort = !b.terminating && wasReady(o); b.lastResort {
+			unreachable = append(unreachable, b)
+		}
 	})
+	if !slices.ContainsFunc(p.backends, func(b backend) bool { return b.ready || p.leadsTo(&b) }) {
+		for i := range p.backends { // a node that is back reports its pods a moment later
+			b := &p.backends[i]
+			b.lastResort = !b.terminating && wasReady(b.pod) && (&placement.Node{Object: b.node}).Ready() == corev1.ConditionTrue
+		}
+		p.backends = append(p.backends, unreachable...)
+	}
 	slices.SortFunc(p.backends, func(a, b backend) int { return cmp.Compare(a.pod.Name, b.pod.Name) })
+}
+
+// wasReady reports whether a pod was ready when its node last reported on it.
+func wasReady(pod *corev1.Pod) bool {
+	c := placement.PodCondition(pod, corev1.PodReady)
+	return c != nil && (c.Status == corev1.ConditionTrue || c.Reason == placement.ReasonNodeNotReady)
 }
 
 // sayMissingPorts names the ports of the Service that no pod has: clients are refused there, and nothing else says why.
@@ -245,7 +265,7 @@ func sameHints(a, b *discoveryv1.EndpointHints) bool {
 
 // leadsTo reports whether a backend's endpoint says that it is ready.
 func (p *planner) leadsTo(b *backend) bool {
-	return p.service.Spec.PublishNotReadyAddresses || b.ready && !b.terminating
+	return p.service.Spec.PublishNotReadyAddresses || b.lastResort || b.ready && !b.terminating
 }
 
 func (b *backend) zone() string { return b.node.Labels[corev1.LabelTopologyZone] }

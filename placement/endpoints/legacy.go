@@ -71,7 +71,7 @@ func (p *planner) subsets() (subsets []corev1.EndpointSubset, cut bool) { //noli
 			publish := p.service.Spec.PublishNotReadyAddresses
 			addresses := b.addresses(family)
 			ports, key := p.slicePorts(b)
-			if (publish || b.ready) != ready || b.terminating && !publish || len(addresses) == 0 ||
+			if (publish || b.ready || b.lastResort) != ready || b.terminating && !publish || len(addresses) == 0 ||
 				len(ports) == 0 && (len(p.service.Spec.Ports) > 0 || !headless(p.service)) {
 				continue
 			}

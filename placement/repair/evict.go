@@ -14,8 +14,10 @@ import (
 	"shoal/placement/replvol"
 )
 
+// EvictionComponent is the source of events about evictions.
+const EvictionComponent = "taint-eviction-controller"
+
 const (
-	evictionComponent = "taint-eviction-controller"
 	// Reasons of the condition DisruptionTarget.
 	deletionByTaint   = "DeletionByTaintManager"
 	deletionFromGuest = "GuestNotAllowed"
@@ -29,6 +31,8 @@ const pardonAfter = 2 * time.Minute
 type Evictions struct {
 	placement.Plan
 	Brakes []Brake
+	// Replaceable are the replicas that are evicted as soon as their successors have a node; see Losses.AllowEviction.
+	Replaceable []*corev1.Pod
 }
 
 // PlanEvictions deletes the view's pods that must leave: from nodes with NoExecute taints when
@@ -79,7 +83,10 @@ func (e *evictor) visit(n *placement.Node) {
 		if e.full() {
 			return
 		}
-		at, leaves := e.leavesAt(n, pod.Object, taints, lost)
+		at, leaves, needsSuccessor := e.evictionAt(n, pod.Object, taints, lost)
+		if needsSuccessor && !braked {
+			e.Replaceable = append(e.Replaceable, pod.Object)
+		}
 		switch {
 		case leaves && !braked && !at.After(e.now):
 			// Nobody is there to answer a graceful deletion of a pod on a lost node.
@@ -134,16 +141,33 @@ func noExecute(node *corev1.Node) []corev1.Taint {
 	return taints
 }
 
-// leavesAt is when a pod must leave its node, if ever.
-func (e *evictor) leavesAt(n *placement.Node, pod *corev1.Pod, taints []corev1.Taint, lost bool) (time.Time, bool) {
+// evictionAt is when a pod is evicted, if ever. needsSuccessor means that the pod could be evicted now if its successor had a node.
+func (e *evictor) evictionAt(n *placement.Node, pod *corev1.Pod, taints []corev1.Taint, lost bool) (at time.Time, leaves, needsSuccessor bool) {
+	o := &e.options
+	late, leaves := e.leavesAt(n, pod, max(o.LongToleration, o.EvictAfter), taints, lost)
+	replica := fencing.IsReplica(pod)
+	if !leaves || !replica && !o.EvictAllEarly {
+		return late, leaves, false
+	}
+	early, _ := e.leavesAt(n, pod, o.EvictAfter, taints, lost)
+	_, allowed := e.losses.allowed[pod.UID]
+	if allowed || !replica || o.EvictWithoutSuccessor || early.After(e.now) || !late.After(e.now) {
+		return early, true, false
+	}
+	return late, true, placement.Active(pod)
+}
+
+// leavesAt is when a pod must leave its node, if ever, given the length of the default toleration.
+func (e *evictor) leavesAt(n *placement.Node, pod *corev1.Pod, byDefault time.Duration, taints []corev1.Taint, lost bool) (time.Time, bool) {
 	if _, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]; mirror {
 		return time.Time{}, false // its node owns it
 	}
+	tolerations := withDefaultToleration(e.view, pod, byDefault)
 	if !lost {
-		return toleratedUntil(pod, taints)
+		return toleratedUntil(tolerations, taints)
 	}
 	noted := e.losses.nodes[n.Name]
-	at, leaves := toleratedUntil(pod, seenSince(taints, noted.since))
+	at, leaves := toleratedUntil(tolerations, seenSince(taints, noted.since))
 	if placement.HasTaint(n.Object, corev1.TaintNodeOutOfService, corev1.TaintEffectNoExecute) {
 		// An administrator has sworn that the node is off.
 		return at, leaves
@@ -170,10 +194,10 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// toleratedUntil is when the pod's tolerations of the taints run out; false if never. A taint
+// toleratedUntil is when a pod's tolerations of the taints run out; false if never. A taint
 // that has no date yet is not acted upon before PlanNodes has dated it, unless it is not
 // tolerated at all.
-func toleratedUntil(pod *corev1.Pod, taints []corev1.Taint) (time.Time, bool) {
+func toleratedUntil(tolerations []corev1.Toleration, taints []corev1.Taint) (time.Time, bool) {
 	var until time.Time
 	leaves := false
 	for i := range taints {
@@ -181,8 +205,8 @@ func toleratedUntil(pod *corev1.Pod, taints []corev1.Taint) (time.Time, bool) {
 		added := ptr.Deref(taint.TimeAdded, metav1.Time{}).Time
 		tolerated := false
 		var seconds *int64 // the shortest; nil is for ever
-		for j := range pod.Spec.Tolerations {
-			t := &pod.Spec.Tolerations[j]
+		for j := range tolerations {
+			t := &tolerations[j]
 			if !t.ToleratesTaint(logr.Discard(), taint, false) {
 				continue
 			}
@@ -241,7 +265,7 @@ func (e *evictor) delete(pod *corev1.Pod, force bool, reason, message string) {
 		}}
 	case deletionByTaint:
 		change.Events = []placement.Event{{
-			Regarding: pod, Type: corev1.EventTypeNormal, Reason: "TaintManagerEviction", Component: evictionComponent,
+			Regarding: pod, Type: corev1.EventTypeNormal, Reason: "TaintManagerEviction", Component: EvictionComponent,
 			Message: "Marking for deletion Pod " + pod.Namespace + "/" + pod.Name,
 		}}
 	}
@@ -272,7 +296,7 @@ func (e *evictor) markNotReady(pod *corev1.Pod) {
 	want := pod.DeepCopy()
 	c := placement.PodCondition(want, corev1.PodReady)
 	c.Status, c.LastTransitionTime = corev1.ConditionFalse, metav1.NewTime(e.now)
-	c.Reason, c.Message = "NodeNotReady", "The pod's node is not ready."
+	c.Reason, c.Message = placement.ReasonNodeNotReady, "The pod's node is not ready."
 	e.Add(placement.Updating(placement.UpdateStatus, pod, want))
 }
 

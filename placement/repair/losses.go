@@ -1,11 +1,13 @@
 package repair
 
 import (
+	"maps"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/placement"
 )
@@ -20,10 +22,17 @@ type Losses struct {
 	nodes map[string]*loss
 	next  map[string]time.Time // by zone: when the next lost node may have its turn
 	old   bool                 // the leader has looked before: what it sees now, it sees happen
+	// allowed holds the replicas whose successors have a node, and until when that is valid.
+	allowed map[types.UID]time.Time
 }
 
 // NewLosses returns the memory of a leader that has seen nothing yet.
-func NewLosses() *Losses { return &Losses{nodes: map[string]*loss{}, next: map[string]time.Time{}} }
+func NewLosses() *Losses {
+	return &Losses{nodes: map[string]*loss{}, next: map[string]time.Time{}, allowed: map[types.UID]time.Time{}}
+}
+
+// AllowEviction lets plans evict one of Evictions.Replaceable until a moment, because its successor has a node.
+func (l *Losses) AllowEviction(pod types.UID, until time.Time) { l.allowed[pod] = until }
 
 // loss is one node's.
 type loss struct {
@@ -40,6 +49,7 @@ type loss struct {
 
 // note takes in which of the view's nodes are lost at now, and forgets those that are not.
 func (l *Losses) note(v *placement.View, zones map[string]*zone, held []Brake, o Options, now time.Time) {
+	maps.DeleteFunc(l.allowed, func(_ types.UID, until time.Time) bool { return !now.Before(until) })
 	for name := range l.nodes {
 		if n, ok := v.Node(name); !ok || !n.Lost() {
 			delete(l.nodes, name)

@@ -4,7 +4,8 @@
 // its own pods. Node objects carry all state between the two, so a new leader continues where its predecessor stopped.
 //
 // When a pod on an unreachable node is replaced depends on its policy (package fencing): a stateless or lease-protected pod when its toleration
-// expires, a fenced pod after the fencing deadline, and a pod that keeps running there never.
+// expires, a fenced pod after the fencing deadline, and a pod that keeps running there never. The default toleration is short only for a replica
+// whose successor has a node; see Evictions.Replaceable.
 package repair
 
 import (
@@ -32,6 +33,13 @@ type Options struct {
 	TakeoverGrace time.Duration
 	// NodeInterval is the pause between the evictions of two lost nodes of one zone, also when a brake has come off.
 	NodeInterval time.Duration
+	// EvictAfter is the default toleration of a replica whose successor has a node, and LongToleration that of all other pods, unless EvictAfter
+	// is longer.
+	EvictAfter     time.Duration
+	LongToleration time.Duration
+	// EvictWithoutSuccessor applies EvictAfter to every replica, and EvictAllEarly to every other pod.
+	EvictWithoutSuccessor bool
+	EvictAllEarly         bool
 	// MaxChanges bounds one plan.
 	MaxChanges int
 	// MaxTerminated is how many finished pods are kept before the oldest are collected.
@@ -42,6 +50,7 @@ type Options struct {
 func Defaults() Options {
 	return Options{
 		LeaseTimeout: deadlines.Lost, Fencing: deadlines.Replace,
+		EvictAfter: deadlines.Toleration, LongToleration: deadlines.LongToleration,
 		BrakeShare: 0.55, BrakeNodes: 3, BrakeWindow: time.Minute,
 		TakeoverGrace: 3 * time.Second, NodeInterval: 500 * time.Millisecond, MaxChanges: 500, MaxTerminated: 12500,
 	}

@@ -79,6 +79,8 @@ type Leader struct {
 	// losses is what this leader has seen of lost nodes, braked are the zones whose evictions are held back.
 	losses *repair.Losses
 	braked map[string]bool
+	// standIns hold reservations for the successors of pods that are about to be evicted, by the UIDs of those pods.
+	standIns map[types.UID]heldStandIn
 	// moving is nil unless pods are to be rebalanced.
 	moving *moving
 }
@@ -95,6 +97,7 @@ func New(o Options) *Leader {
 		avoided: map[string]time.Time{}, unanswered: map[string]int{}, surprises: map[string]int{}, lastReason: map[types.NamespacedName]string{},
 		reports: map[string]report{}, heard: map[string]time.Time{}, displacing: map[types.NamespacedName]time.Time{},
 		lastEvents: map[placement.Ref][]placement.Event{}, conflicts: map[placement.Ref]conflictSeries{}, losses: repair.NewLosses(),
+		standIns: map[types.UID]heldStandIn{},
 	}
 }
 

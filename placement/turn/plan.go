@@ -105,6 +105,7 @@ func (l *Leader) evict(t *Turn, now time.Time) {
 	evictions := repair.PlanEvictions(l.view, l.losses, l.options.Repair, now)
 	l.brake(t, evictions.Brakes)
 	l.recheck(EvictionRef, evictions.Recheck)
+	l.findSuccessors(t, evictions.Replaceable, now)
 	changes := evictions.Changes
 	for len(changes) > 0 {
 		n := 1

@@ -128,12 +128,13 @@ func (t *Turn) surprises(name string) bool {
 		return true
 	}
 	given := node.Requested
-	for _, d := range t.decisions {
+	asked := t.reservations()
+	for _, d := range asked {
 		if d.Node == name && !t.refused[d.Pod.UID] {
 			given = given.Plus(placement.Requests(d.Pod))
 		}
 	}
-	return slices.ContainsFunc(t.decisions, func(d schedule.Decision) bool {
+	return slices.ContainsFunc(asked, func(d schedule.Decision) bool {
 		return d.Node == name && t.refused[d.Pod.UID] && schedule.HasRoom(node, given, d.Pod)
 	})
 }

@@ -76,6 +76,7 @@ type Turn struct {
 	plans     []Planned // of the steps to come
 	urgent    []Planned // those of the next step
 	decisions []schedule.Decision
+	standIns  []schedule.Decision // for the successors of pods that are to be evicted
 	refused   map[types.UID]bool
 	released  map[string][]*corev1.Pod        // by node; see Request.Release
 	refresh   []string                        // nodes whose report is old

@@ -50,7 +50,7 @@ func (t *Turn) request(now time.Time) {
 		}
 		return &t.work.Reserve[i]
 	}
-	for _, decision := range t.decisions {
+	for _, decision := range t.reservations() {
 		if decision.Node != "" {
 			request := of(decision.Node)
 			request.Pods = append(request.Pods, decision.Pod)
@@ -62,6 +62,7 @@ func (t *Turn) request(now time.Time) {
 	}
 	t.keepRoom(now, of)
 	t.askForMove(of)
+	t.releaseStandIns(now, of)
 	t.open += len(t.work.Reserve)
 }
 
@@ -70,6 +71,12 @@ func (l *Leader) chooseRefresh(t *Turn, now time.Time) {
 	if len(l.reports)+len(l.keptAt) == 0 || !l.view.AnyPending() {
 		return
 	}
+	t.refresh = l.oldReports(now)
+	l.recheck(usageRef, now.Add(refreshUsage))
+}
+
+// oldReports returns the nodes whose reports of foreign pods are outdated, the oldest first and at most maxRefresh.
+func (l *Leader) oldReports(now time.Time) []string {
 	var old []string
 	for name, r := range l.reports {
 		// Who is lost would only be waited for.
@@ -80,8 +87,7 @@ func (l *Leader) chooseRefresh(t *Turn, now time.Time) {
 	slices.SortFunc(old, func(a, b string) int {
 		return cmp.Or(l.reports[a].at.Compare(l.reports[b].at), cmp.Compare(a, b))
 	})
-	t.refresh = old[:min(len(old), maxRefresh)]
-	l.recheck(usageRef, now.Add(refreshUsage))
+	return old[:min(len(old), maxRefresh)]
 }
 
 // Answered takes in what a node has said at now: what it has given to pods of other shards, and which of the pods it refused.
@@ -113,8 +119,9 @@ func (t *Turn) Answered(usage placement.NodeUsage, refused []types.UID, now time
 
 // tookAll reports whether a node was asked for room in this turn and has refused none.
 func (t *Turn) tookAll(node string) bool {
-	return slices.ContainsFunc(t.decisions, func(d schedule.Decision) bool { return d.Node == node }) &&
-		(len(t.refused) == 0 || !slices.ContainsFunc(t.decisions, func(d schedule.Decision) bool { return d.Node == node && t.refused[d.Pod.UID] }))
+	asked := t.reservations()
+	return slices.ContainsFunc(asked, func(d schedule.Decision) bool { return d.Node == node }) &&
+		(len(t.refused) == 0 || !slices.ContainsFunc(asked, func(d schedule.Decision) bool { return d.Node == node && t.refused[d.Pod.UID] }))
 }
 
 // avoid keeps pods from a node for a while.
@@ -137,7 +144,7 @@ func (t *Turn) Silent(node string, now time.Time) {
 		t.refused[standIn(t.move).UID] = true
 	}
 	asked := false
-	for _, decision := range t.decisions {
+	for _, decision := range t.reservations() {
 		if decision.Node == node {
 			t.refused[decision.Pod.UID], asked = true, true
 		}

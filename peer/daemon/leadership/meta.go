@@ -197,5 +197,7 @@ func repairOptions() repair.Options {
 	if bugs.On(bugs.NoBrake) {
 		options.BrakeNodes = math.MaxInt
 	}
+	options.EvictAllEarly = bugs.On(bugs.EvictJobsEarly)
+	options.EvictWithoutSuccessor = bugs.On(bugs.EvictWithoutSuccessor)
 	return options
 }

@@ -64,6 +64,8 @@ type Leader struct {
 	rebalancing rebalancing
 	// guestNamespaces is the setting. Until it is known the default would evict pods that may stay.
 	guestNamespaces feed.Latest[guest.Namespaces]
+	// evictAfter is the setting of that name.
+	evictAfter feed.Latest[time.Duration]
 	// balancersAt and addressesAt are the versions of Balancers and Addresses that the view knows.
 	balancersAt, addressesAt int
 	queue                    *feed.Queue
@@ -103,6 +105,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	group.Go(func() error { return l.devices.follow(ctx, l) })
 	group.Go(func() error { return l.rebalancing.follow(ctx, l) })
 	group.Go(func() error { return l.followGuestNamespaces(ctx) })
+	group.Go(func() error { return l.followEvictAfter(ctx) })
 	group.Go(func() error { return l.loop(ctx) })
 	return group.Wait()
 }
@@ -115,6 +118,21 @@ func (l *Leader) followGuestNamespaces(ctx context.Context) error {
 			setting, err := l.records.GuestNamespaces(ctx, consensus.Local)
 			if err == nil {
 				l.guestNamespaces.Set(setting)
+			}
+			return err
+		})
+	})
+	return nil
+}
+
+// followEvictAfter keeps the setting up to date until ctx ends.
+func (l *Leader) followEvictAfter(ctx context.Context) error {
+	defer l.evictAfter.Follow(l.queue)()
+	l.records.FollowEvictAfter(ctx, func() {
+		l.persist(ctx, "cannot read the setting evict-after", func() error {
+			after, err := l.records.EvictAfter(ctx)
+			if err == nil {
+				l.evictAfter.Set(after)
 			}
 			return err
 		})
@@ -142,7 +160,8 @@ func (l *Leader) loop(ctx context.Context) error {
 		// Before all lists are there nothing is due: only they can wake the loop.
 		_, devices := l.devices.latest.Get()
 		_, setting := l.guestNamespaces.Get()
-		listed := l.queue.Listed(l.Shard, feed.Registry) && l.queue.Listed(consensus.MetaShard, feed.Registry) && devices > 0 && setting > 0
+		_, evictAfter := l.evictAfter.Get()
+		listed := l.queue.Listed(l.Shard, feed.Registry) && l.queue.Listed(consensus.MetaShard, feed.Registry) && min(devices, setting, evictAfter) > 0
 		var due <-chan time.Time
 		if listed {
 			due = time.After(l.untilNext(time.Now()))
@@ -183,6 +202,8 @@ func (l *Leader) turn(ctx context.Context) {
 	l.rebalancing.tell(l.state)
 	setting, _ := l.guestNamespaces.Get()
 	l.state.View().LearnGuestNamespaces(setting)
+	evictAfter, _ := l.evictAfter.Get()
+	l.state.SetEvictAfter(evictAfter)
 	l.tellBalancers()
 	if last := l.work(ctx, l.state.Begin(time.Now())); last > 0 {
 		l.await(ctx, l.Shard, last)

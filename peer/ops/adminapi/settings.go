@@ -15,6 +15,7 @@ const (
 	SettingVoters          = "voters"
 	SettingReplaceAfter    = "replace-after"
 	SettingAwayLimit       = "restart-grace-period"
+	SettingEvictAfter      = "evict-after"
 	SettingRebalance       = "rebalance"
 	SettingReload          = "reload"
 	SettingGuestNamespaces = "guest-namespaces"
@@ -52,6 +53,7 @@ var Settings = []Setting{
 	{Name: SettingVoters, Help: "Voting replicas per shard, given enough peers: 3 or 5."},
 	{Name: SettingReplaceAfter, Help: "How long a peer must be down before its replicas are rebuilt on other peers."},
 	{Name: SettingAwayLimit, Help: "How long a peer's process may be down on a live host before its pods are replaced. Off: no grace period."},
+	{Name: SettingEvictAfter, Help: "How long replicas stay on an unreachable node by default. Other pods stay this long, and at least 5m."},
 	{Name: SettingRebalance, Help: "Moves poorly placed pods to better nodes, within their disruption budgets: off, once or always."},
 	{Name: SettingReload, Help: "Rolls pods with Reloader's annotations when their ConfigMaps or Secrets change. Off if you run Reloader."},
 	{Name: SettingGuestNamespaces, Help: "Label selector of the namespaces whose pods may run on guests, or * for all. Off: none."},

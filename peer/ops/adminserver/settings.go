@@ -33,7 +33,7 @@ type Settings struct {
 func (s Settings) List(ctx context.Context) ([]adminapi.Setting, error) {
 	values := map[string]string{}
 	for _, read := range []func(context.Context) (map[string]string, error){s.shards, s.addressPool, s.second, s.Backups.settings, s.certifying,
-		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns, s.reload, s.guestNamespaces} {
+		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns, s.reload, s.guestNamespaces, s.evictAfter} {
 		some, err := read(ctx)
 		if err != nil {
 			return nil, err
@@ -96,6 +96,8 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 			return fmt.Errorf("%s must be a duration such as 2m, or off, not %q", name, value)
 		}
 		return s.Records.ChangeSettings(ctx, func(all *records.Settings) { all.AwayLimit = d })
+	case adminapi.SettingEvictAfter:
+		return s.setEvictAfter(ctx, value)
 	case adminapi.SettingRebalance:
 		return s.setRebalance(ctx, value, progress)
 	case adminapi.SettingReload:

@@ -15,6 +15,7 @@
 //	/shoal/settings                [Settings], as JSON                                   settings.go
 //	/shoal/reload                  the setting reload, and the key for its digests       reload.go
 //	/shoal/guest-namespaces        the setting of that name                              guestnamespaces.go
+//	/shoal/evict-after             the setting of that name                              evictafter.go
 //	/shoal/served/<node>/<secret>  the ID of a guest that was served the Secret          served.go
 //	/shoal/backup/settings         backupplan.Settings, as JSON                              backups.go
 //	/shoal/backup/state            backupplan.State, as JSON                                 backups.go

@@ -1,0 +1,162 @@
+package turn
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/placement"
+	"shoal/placement/repair"
+	"shoal/placement/schedule"
+)
+
+// A replica leaves an unreachable or unready node early only if that restores service. The successor cannot be created first: it may need the
+// pod's name, quota or claim, or be kept away by the pod's anti-affinity. So a stand-in takes its place, in three turns:
+//
+//  1. The scheduler places the stand-in as if the pod were gone, and the chosen node grants it a reservation.
+//  2. The pod is evicted.
+//  3. The controller creates the successor. The request for its reservation releases that of the stand-in.
+const (
+	// standInFor is how long a stand-in keeps its reservation if the eviction does not come, for example because the node is back.
+	standInFor = 3 * time.Second
+	// retrySuccessor is how often a successor that fits nowhere is tried again.
+	retrySuccessor = time.Second
+
+	successorSuffix = "-successor"
+)
+
+// SetEvictAfter applies the setting evict-after, between two turns; see repair.Options.EvictAfter.
+func (l *Leader) SetEvictAfter(d time.Duration) {
+	if l.options.Repair.EvictAfter != d {
+		l.options.Repair.EvictAfter = d
+		l.due.add(EvictionRef, time.Time{})
+	}
+}
+
+// heldStandIn is a stand-in that has a reservation.
+type heldStandIn struct {
+	pod   *corev1.Pod
+	node  string
+	until time.Time
+}
+
+// standInOf returns the stand-in for a pod's successor. It has the pod's spec, because a template lacks what admission adds.
+func standInOf(pod *corev1.Pod) *corev1.Pod {
+	standIn := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID + successorSuffix, Labels: pod.Labels, OwnerReferences: pod.OwnerReferences,
+		},
+		Spec: pod.Spec,
+	}
+	standIn.Spec.NodeName = ""
+	standIn.Spec.Volumes = slices.DeleteFunc(slices.Clone(pod.Spec.Volumes), func(v corev1.Volume) bool { return v.Ephemeral != nil })
+	return standIn
+}
+
+func predecessorOf(standIn *corev1.Pod) types.UID {
+	return types.UID(strings.TrimSuffix(string(standIn.UID), successorSuffix))
+}
+
+// unpredictable reports whether only the real successor can show where it goes: another scheduler places it, or it needs its group or new
+// resource claims.
+func unpredictable(pod *corev1.Pod) bool {
+	_, grouped := placement.GroupOf(pod)
+	return grouped || placement.OtherScheduler(pod) != "" || len(pod.Spec.ResourceClaims) > 0
+}
+
+// findSuccessors looks for nodes for the successors of pods, and says in events which pods stay.
+func (l *Leader) findSuccessors(t *Turn, pods []*corev1.Pod, now time.Time) {
+	var events []placement.Event
+	stays := func(pod *corev1.Pod, why string) {
+		events = append(events, placement.Event{
+			Regarding: pod, Type: corev1.EventTypeWarning, Reason: "EvictionPostponed", Component: repair.EvictionComponent,
+			Message: "The pod stays on node " + pod.Spec.NodeName + " for now, because its replacement fits on no other node: " + why,
+		})
+	}
+	var standIns []*corev1.Pod
+	byUID := map[types.UID]*corev1.Pod{}
+	for _, pod := range pods {
+		switch template := repair.TemplateOf(l.view, pod); {
+		case template != nil && template.Spec.NodeName == pod.Spec.NodeName:
+			stays(pod, "its template names that node.")
+		case unpredictable(pod):
+			l.allowEviction(pod.UID, now)
+		default:
+			byUID[pod.UID] = pod
+			standIns = append(standIns, standInOf(pod))
+		}
+	}
+	var decisions []schedule.Decision
+	if len(standIns) > 0 {
+		decisions = schedule.Successors(l.view, pods, standIns, now)
+	}
+	for _, d := range decisions {
+		pod := byUID[predecessorOf(d.Pod)]
+		switch node, _ := l.view.Node(d.Node); {
+		case d.Preempt != nil || d.ReplicateTo != "" || len(d.Claims) > 0: // only a real pod gets victims, volume replicas or devices
+			l.allowEviction(pod.UID, now)
+		case d.Node == "":
+			stays(pod, d.Unschedulable.Message)
+		case d.Node == pod.Spec.NodeName || node.Lost():
+			stays(pod, "it would be scheduled to an unavailable node.")
+		default:
+			t.standIns = append(t.standIns, d)
+		}
+	}
+	if l.say(t, EvictionRef, events); len(events) > 0 {
+		t.refresh = append(t.refresh, l.oldReports(now)...)
+		l.recheck(EvictionRef, now.Add(retrySuccessor))
+	}
+}
+
+// allowEviction lets the next turn evict a pod.
+func (l *Leader) allowEviction(pod types.UID, now time.Time) {
+	l.losses.AllowEviction(pod, now.Add(standInFor))
+	l.due.add(EvictionRef, time.Time{})
+}
+
+// releaseStandIns gives back the reservations of the stand-ins whose pods were evicted, or whose time is over.
+func (t *Turn) releaseStandIns(now time.Time, of func(node string) *Request) {
+	l := t.leader
+	for _, uid := range slices.Sorted(maps.Keys(l.standIns)) {
+		held := l.standIns[uid]
+		pod, exists := l.view.Pod(held.pod.Namespace, held.pod.Name)
+		if exists && pod.Object.UID == uid && pod.Object.DeletionTimestamp == nil && now.Before(held.until) {
+			l.recheck(EvictionRef, held.until)
+			continue
+		}
+		delete(l.standIns, uid)
+		renewed := slices.ContainsFunc(t.standIns, func(d schedule.Decision) bool { return d.Pod.UID == held.pod.UID && d.Node == held.node })
+		if node, known := l.view.Node(held.node); known && node.Object != nil && !node.Lost() && !renewed {
+			request := of(held.node)
+			request.Release = append(request.Release, held.pod)
+		}
+	}
+}
+
+// noteStandIns allows the evictions for which a node has granted a reservation in this turn.
+func (t *Turn) noteStandIns(now time.Time) {
+	l := t.leader
+	for _, d := range t.standIns {
+		if t.refused[d.Pod.UID] {
+			l.recheck(EvictionRef, now.Add(RetryReservation))
+			continue
+		}
+		uid := predecessorOf(d.Pod)
+		l.standIns[uid] = heldStandIn{pod: d.Pod, node: d.Node, until: now.Add(standInFor)}
+		l.allowEviction(uid, now)
+	}
+}
+
+// reservations are the decisions for which this turn may ask nodes.
+func (t *Turn) reservations() []schedule.Decision {
+	if len(t.standIns) == 0 {
+		return t.decisions
+	}
+	return slices.Concat(t.decisions, t.standIns)
+}
