@@ -14,8 +14,10 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/lab"
+	"shoal/cli/lab/faults"
 	"shoal/internal/deadlines"
 	"shoal/internal/polling"
 )
@@ -52,19 +54,25 @@ func mainProcess(pod *corev1.Pod) int {
 	return 0
 }
 
-// survivesFencing waits until the fenced pod has stopped and the watchdog has had its turn. The other pods must keep their processes.
-func survivesFencing(t *testing.T, fenced *corev1.Pod, exempt map[*corev1.Pod]int) {
+// awaitFrozen waits until a pod is frozen, or thawed.
+func awaitFrozen(t *testing.T, on *lab.Peer, pod *corev1.Pod, frozen bool) {
 	t.Helper()
-	polling.Until(t, often, soon, fenced.Name+" is fenced", func(context.Context) error {
-		if mainProcess(fenced) != 0 {
+	polling.Until(t, often, 2*soon, fmt.Sprintf("%s has frozen=%t", pod.Name, frozen), func(context.Context) error {
+		if isFrozen(on, string(pod.UID)) != frozen {
 			return errNotYet
 		}
 		return nil
 	})
+}
+
+// survivesFencing waits until the fenced pod is frozen and the watchdog has had its turn. The other pods must keep their processes.
+func survivesFencing(t *testing.T, on *lab.Peer, fenced *corev1.Pod, exempt map[*corev1.Pod]int) {
+	t.Helper()
+	awaitFrozen(t, on, fenced, true)
 	polling.Throughout(t, 500*time.Millisecond, deadlines.FenceGrace+2*deadlines.Watch, "exempt pods keep running", func() error {
 		for pod, pid := range exempt {
-			if now := mainProcess(pod); now != pid || pid == 0 {
-				return fmt.Errorf("%s has process %d, and had %d", pod.Name, now, pid)
+			if now := mainProcess(pod); now != pid || pid == 0 || isFrozen(on, string(pod.UID)) {
+				return fmt.Errorf("%s is frozen, or has process %d and had %d", pod.Name, now, pid)
 			}
 		}
 		return nil
@@ -108,9 +116,16 @@ func TestFencingOnTwoHosts(t *testing.T) {
 		{"a force-deleted pod and its successor do not overlap", func(t *testing.T) {
 			exempt, old := running("local", "tolerating"), c.podIs(t, ns, "local-0", "ready", ready)
 			plain := c.podIs(t, ns, "plain-0", "ready", ready)
+			pid := mainProcess(plain)
 			must(t, c.SetLoss(apart(other, voter)...))
-			survivesFencing(t, plain, exempt)
-			c.podIs(t, ns, "plain-0", "replaced", func(pod *corev1.Pod) bool { return pod.UID != plain.UID })
+			survivesFencing(t, other, plain, exempt)
+			polling.Until(t, often, soon, "the pod stays, because it fits on no other node", func(ctx context.Context) error {
+				events, err := c.client.CoreV1().Events(ns).List(ctx, metav1.ListOptions{FieldSelector: "reason=EvictionPostponed,involvedObject.name=plain-0"})
+				if err == nil && len(events.Items) == 0 {
+					return errNotYet
+				}
+				return err
+			})
 			for pod := range exempt {
 				c.podIs(t, ns, pod.Name, "not replaced", func(now *corev1.Pod) bool { return now.UID == pod.UID })
 			}
@@ -121,23 +136,73 @@ func TestFencingOnTwoHosts(t *testing.T) {
 			if writers := slices.Compact(strings.Fields(log)); !slices.Equal(writers, []string{string(old.UID), string(next.UID)}) {
 				t.Errorf("the volume was written by %v", writers)
 			}
+			expectThawed(t, c, other, plain, pid)
+		}},
+		{"a frozen pod that was deleted never runs again", func(t *testing.T) {
+			plain := c.podIs(t, ns, "plain-0", "ready", ready)
+			log, err := os.Open(fmt.Sprintf("/proc/%d/root/data/log", mainProcess(plain)))
+			must(t, err)
+			defer log.Close()
+			must(t, c.SetLoss(apart(other, voter)...))
+			awaitFrozen(t, other, plain, true)
+			c.kubectl(t, "-n", ns, "delete", "pod", plain.Name, "--force")
+			before, err := log.Stat()
+			must(t, errors.Join(err, c.SetLoss()))
+			c.podIs(t, ns, plain.Name, "replaced", func(pod *corev1.Pod) bool { return ready(pod) && pod.UID != plain.UID })
+			after, err := log.Stat()
+			if must(t, err); after.Size() != before.Size() || mainProcess(plain) != 0 {
+				t.Errorf("the deleted pod wrote %d bytes, and has process %d", after.Size()-before.Size(), mainProcess(plain))
+			}
 		}},
 		{"exempt pods run and restart without the voter", func(t *testing.T) {
 			exempt := running("local", "leased", "tolerating")
 			plain := c.podIs(t, ns, "plain-0", "ready", ready)
+			pid := mainProcess(plain)
 			must(t, c.Cut(voter))
-			survivesFencing(t, plain, exempt)
+			survivesFencing(t, other, plain, exempt)
 			crashAndRestart(t, exempt)
 			must(t, errors.Join(other.KillProcess(), other.Start()))
 			crashAndRestart(t, exempt)
-			if mainProcess(plain) != 0 {
+			if !isFrozen(other, string(plain.UID)) {
 				t.Error("the fenced pod runs without quorum")
 			}
 			must(t, c.Mend(voter))
 			c.back(t, voter)
-			running("local", "leased", "tolerating", "plain")
+			running("local", "leased", "tolerating")
+			expectThawed(t, c, other, plain, pid)
 		}},
 	})
+}
+
+// expectThawed waits until a fenced pod is ready again, with the process that it had.
+func expectThawed(t *testing.T, c *cluster, on *lab.Peer, pod *corev1.Pod, pid int) {
+	t.Helper()
+	awaitFrozen(t, on, pod, false)
+	if now := c.podIs(t, pod.Namespace, pod.Name, "ready", ready); now.UID != pod.UID || mainProcess(now) != pid {
+		t.Errorf("%s was replaced or restarted: process %d, was %d", pod.Name, mainProcess(now), pid)
+	}
+}
+
+// TestOnlyHostNeverFences stalls the peer of a cluster of one host beyond the watchdog's deadline.
+func TestOnlyHostNeverFences(t *testing.T) {
+	t.Parallel()
+	c := openCluster(t, 1)
+	only := c.Peers[0]
+	c.apply(t, "default", singleton("plain", only.Name, "", ""))
+	pod := c.podIs(t, "default", "plain-0", "running", func(pod *corev1.Pod) bool { return ready(pod) && mainProcess(pod) != 0 })
+	pid := mainProcess(pod)
+	runs := func() error {
+		if mainProcess(pod) != pid || isFrozen(only, string(pod.UID)) {
+			return errors.New("it was fenced")
+		}
+		return nil
+	}
+	must(t, faults.Pause(only))
+	t.Cleanup(func() { _ = faults.Resume(only) }) // in case the test fails before it does so
+	polling.Throughout(t, often, deadlines.Fence+deadlines.FenceGrace+2*deadlines.Watch, "the pod runs while its peer is stalled", runs)
+	must(t, faults.Resume(only))
+	polling.Throughout(t, often, deadlines.Lost, "the pod runs afterwards", runs)
+	expectThawed(t, c, only, pod, pid)
 }
 
 // replicasOutliveQuorum kills the two peers that have no replica of a volume. Two of the meta shard's three voters are among them.
@@ -154,7 +219,7 @@ func replicasOutliveQuorum(t *testing.T, c *cluster) {
 	c.volumeIs(t, ns+"/leased", "Healthy")
 	exempt := map[*corev1.Pod]int{pod: mainProcess(pod)}
 	must(t, errors.Join(c.Cut(victims[0]), c.Cut(victims[1])))
-	survivesFencing(t, plain, exempt)
+	survivesFencing(t, left[0], plain, exempt)
 	log := fmt.Sprintf("/proc/%d/root/data/log", exempt[pod])
 	before := len(read(t, log))
 	polling.Until(t, often, soon, "the pod's synced writes go on", func(context.Context) error {

@@ -51,6 +51,9 @@ func TestCommitOneDecision(t *testing.T) {
 	for i := range 20 {
 		changes = append(changes, placement.Change{Verb: placement.Create, Object: boundPod("decided", fmt.Sprint("p", i), "somewhere")})
 	}
+	changes[1].Object.SetOwnerReferences([]metav1.OwnerReference{
+		{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "rs", UID: "rs", Controller: new(true)},
+	})
 	begin := time.Now()
 	committed(t, changes...)
 	t.Logf("%d objects in %v", len(changes), time.Since(begin))
@@ -59,9 +62,10 @@ func TestCommitOneDecision(t *testing.T) {
 	if pod.Spec.NodeName != "somewhere" || pod.Spec.ServiceAccountName != "default" || pod.Status.Phase != corev1.PodPending {
 		t.Errorf("defaults and admission did not run: %+v", pod.Spec)
 	}
-	for _, toleration := range pod.Spec.Tolerations {
-		if *toleration.TolerationSeconds != api.DefaultTolerationSeconds {
-			t.Errorf("toleration %+v", toleration)
+	for name, want := range map[string]int64{"p0": api.DefaultTolerationSeconds, "p7": 300} { // a replica and a bare pod
+		tolerations := must(admin.CoreV1().Pods("decided").Get(t.Context(), name, metav1.GetOptions{}))(t).Spec.Tolerations
+		if len(tolerations) != 2 || *tolerations[0].TolerationSeconds != want || *tolerations[1].TolerationSeconds != want {
+			t.Errorf("%s has the tolerations %+v, want two of %d s", name, tolerations, want)
 		}
 	}
 	if len(pod.Spec.Tolerations) != 2 || len(pod.Spec.Volumes) != 1 {

@@ -28,6 +28,7 @@ type Layout struct {
 	Witnesses    map[string]string `json:"witnesses,omitempty"`
 	Voters       int               `json:"voters"`
 	ReplaceAfter time.Duration     `json:"replaceAfter"`
+	EvictAfter   time.Duration     `json:"evictAfter,omitempty"`
 }
 
 // unsimulated are the kinds that do not affect scheduling.

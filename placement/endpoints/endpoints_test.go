@@ -62,6 +62,10 @@ func makePod(i int, node string, ready bool, edits ...func(*corev1.Pod)) *corev1
 	return p
 }
 
+func markedByLeader(p *corev1.Pod) {
+	placement.PodCondition(p, corev1.PodReady).Reason = placement.ReasonNodeNotReady
+}
+
 type fataler interface {
 	Helper()
 	Fatalf(string, ...any)
@@ -119,6 +123,14 @@ func TestEndpoints(t *testing.T) {
 			[]string{"web-001 10.32.0.2 http/8080 zone-a - serving+terminating"}},
 		{"lost node drops its pods", []placement.Object{makeService(), makeNode("a", "True"), makeNode("b", "Unknown"), makePod(1, "a", true), makePod(2, "b", true)},
 			[]string{"web-001 10.32.0.2 http/8080 zone-a - ready+serving"}},
+		{"the last endpoints stay on a lost node", []placement.Object{makeService(), makeNode("a", "True"), makeNode("b", "Unknown"),
+			makePod(1, "a", false), makePod(2, "b", true), makePod(3, "b", false, markedByLeader), makePod(4, "b", false), makePod(5, "b", true, terminating)},
+			[]string{"web-001 10.32.0.2 http/8080 zone-a -", "web-002 10.32.0.3 http/8080 zone-b - ready", "web-003 10.32.0.4 http/8080 zone-b - ready"}},
+		{"and until the node reports again", []placement.Object{makeService(), makeNode("b", "True"), makePod(1, "b", false, markedByLeader)},
+			[]string{"web-001 10.32.0.2 http/8080 zone-b - ready"}},
+		{"but not beside a pod that still serves", []placement.Object{makeService(), makeNode("a", "True"), makeNode("b", "Unknown"),
+			makePod(1, "a", true, terminating), makePod(2, "b", true)},
+			[]string{"web-001 10.32.0.2 http/8080 zone-a - serving+terminating"}},
 		{"unknown node is gone", []placement.Object{makeService(), makePod(1, "a", true)}, nil},
 		{"unready node", []placement.Object{makeService(), makeNode("a", "False"), makePod(1, "a", true)},
 			[]string{"web-001 10.32.0.2 http/8080 zone-a -"}},
@@ -285,12 +297,20 @@ func TestSlicesAreTrue(t *testing.T) {
 }
 
 func checkSlices(t *rapid.T, w *world.World) {
-	want := map[string]string{}
+	want, lastResort, anyReady := map[string]string{}, map[string]string{}, false
 	for _, p := range w.Pods("default") {
-		if n, ok := w.View.Node(p.Spec.NodeName); ok && !n.Lost() {
+		n, ok := w.View.Node(p.Spec.NodeName)
+		switch port := p.Spec.Containers[0].Ports[0].ContainerPort; {
+		case ok && !n.Lost():
 			ready := placement.Ready(p) && n.Ready() == corev1.ConditionTrue
-			want[p.Name] = fmt.Sprint(p.Status.PodIP, ready, p.Spec.Containers[0].Ports[0].ContainerPort, p.Spec.NodeName)
+			anyReady = anyReady || ready
+			want[p.Name] = fmt.Sprint(p.Status.PodIP, ready, port, p.Spec.NodeName)
+		case ok && placement.Ready(p):
+			lastResort[p.Name] = fmt.Sprint(p.Status.PodIP, true, port, p.Spec.NodeName)
 		}
+	}
+	if !anyReady {
+		maps.Copy(want, lastResort)
 	}
 	got := map[string]string{}
 	for _, s := range w.View.EndpointSlices.In("default") {

@@ -226,3 +226,53 @@ func TestHangingContainerdFences(t *testing.T) {
 	}
 	h.waitExit(state.ID)
 }
+
+// TestFreezablePodSurvivesItsPeer has the watchdog freeze two pods. The next peer thaws one and kills the other, which then starts again. A third
+// is removed while it is frozen, with the pause process of its shared PID namespace.
+func TestFreezablePodSurvivesItsPeer(t *testing.T) {
+	h := newHost(t, func(c *containerd.Config) { c.Lease = true })
+	check := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check(h.engine.Renewed(time.Now().Add(time.Minute)))
+	var pods []engine.ContainerState
+	for i := range 3 {
+		uid := h.sandbox(func(s *engine.SandboxSpec) { s.Identity, s.ShareProcessNamespace = true, i == 2 })
+		check(h.engine.SetFreezable(uid, true))
+		spec := h.spec(uid, "stubborn")
+		spec.SharePID = i == 2
+		pods = append(pods, h.run(spec))
+	}
+	kept, killed, removed := pods[0], pods[1], pods[2]
+	check(h.engine.Renewed(time.Now().Add(-fence.KillAfter)), h.engine.Close())
+	h.open()
+	eventually(t, "the watchdog freezes the pods", func() error {
+		if frozen := h.engine.Frozen(); len(frozen) != 3 || frozen[0].Reason != engine.FrozenByNodeLease {
+			return fmt.Errorf("frozen: %v", frozen)
+		}
+		return nil
+	})
+	if err := h.engine.Thaw(kept.PodUID); !errors.Is(err, engine.ErrUnavailable) {
+		t.Errorf("thawed without a lease: %v", err)
+	}
+	check(h.engine.KillPod(killed.PodUID), h.engine.RemoveSandbox(t.Context(), removed.PodUID))
+	if state := h.waitExit(killed.ID); state.ExitCode != 137 || running(removed.PID) {
+		t.Errorf("state %+v; the removed pod runs: %t", state, running(removed.PID))
+	}
+	check(h.engine.Renewed(time.Now().Add(time.Minute)))
+	eventually(t, "the pod is thawed", func() error { // the watchdog may be finishing its last check
+		if err := h.engine.Thaw(kept.PodUID); err != nil || len(h.engine.Frozen()) > 0 {
+			return fmt.Errorf("frozen: %v, %w", h.engine.Frozen(), err)
+		}
+		return nil
+	})
+	if state := h.state(kept.ID); state.PID != kept.PID || state.Status != engine.StatusRunning {
+		t.Errorf("the thawed container is %+v", state)
+	}
+	next := h.spec(killed.PodUID, "sleep")
+	next.Attempt = 1
+	h.run(next)
+}

@@ -99,6 +99,9 @@ func (m *model) plan() Decision {
 		m.flying[a.Key] = a
 	}
 	m.checkStatus(before, d.Status)
+	if !m.state.FrozenSince.IsZero() && (len(d.Probes) > 0 || IsReady(&d.Status)) {
+		m.t.Fatalf("a frozen pod is probed or ready: %+v", d)
+	}
 	for _, key := range d.Cancel {
 		delete(m.flying, key)
 		delete(m.state.InFlight, key)
@@ -140,6 +143,10 @@ func (m *model) checkAction(a Action) {
 		}
 		if a.Verb == DeletePod && (!m.state.TornDown || m.pod.DeletionTimestamp == nil) {
 			m.t.Fatalf("deleted while something is left, or nobody asked")
+		}
+	case ThawPod:
+		if m.state.Fenced || m.state.Held || m.state.Removed || m.pod.DeletionTimestamp != nil {
+			m.t.Fatalf("a pod is thawed that is fenced, held or deleted")
 		}
 	case StopContainer, KillContainer, RunPostStart:
 		if !slices.ContainsFunc(m.state.Containers, func(c engine.ContainerState) bool { return c.ID == a.ID && c.Status == engine.StatusRunning }) {
@@ -235,6 +242,15 @@ func (m *model) finish(a Action, ok bool) {
 		m.state.Record.Resized(a)
 	case StopContainer, KillContainer:
 		m.exit(a.ID, 0)
+	case FreezePod:
+		m.state.FrozenSince = m.now
+	case ThawPod:
+		m.state.FrozenSince = time.Time{}
+	case KillPod:
+		for _, id := range m.running() {
+			m.exit(id, 137)
+		}
+		m.state.FrozenSince = time.Time{}
 	case RemoveContainer:
 		DropContainer(&m.state, a.ID)
 	case Teardown:
@@ -295,6 +311,7 @@ func (m *model) chaos() {
 	case 9:
 		if rapid.IntRange(0, 9).Draw(t, "fence") == 0 {
 			m.state.Fenced = !m.state.Fenced
+			m.state.Freezable = rapid.Bool().Draw(t, "freezable")
 		}
 		if rapid.IntRange(0, 9).Draw(t, "hold") == 0 {
 			m.state.Held = !m.state.Held

@@ -31,9 +31,14 @@ func (c *cluster) claim(_ context.Context, _, name string) (*corev1.PersistentVo
 	return &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{VolumeName: name, AccessModes: modes}}, nil
 }
 
-// volume returns a node-local volume if the name is "local", and otherwise one of the CSI driver NAME.example.org.
+// volume returns a node-local volume if the name is "local", a host path without node affinity if it is "hostpath", and otherwise
+// one of the CSI driver NAME.example.org.
 func (*cluster) volume(_ context.Context, name string) (*corev1.PersistentVolume, error) {
 	pv := &corev1.PersistentVolume{}
+	if name == "hostpath" {
+		pv.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/data"}
+		return pv, nil
+	}
 	if name != "local" {
 		pv.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: name + ".example.org"}
 		return pv, nil

@@ -83,6 +83,8 @@ type rig struct {
 	frozen  atomic.Bool
 	exempt  sync.Map // what the watchdog was told, by UID
 	stop    func()
+
+	alone, hostsUnknown atomic.Bool
 }
 
 func newRig(t *testing.T, dir string) *rig {
@@ -112,6 +114,7 @@ func (r *rig) start(known ...*corev1.Pod) {
 		DNS:     pods.DNS{HostFile: filepath.Join(r.dir, "none")},
 		Objects: objects, Ledger: r.ledger, Frozen: func(types.UID) bool { return r.frozen.Load() },
 		LeaseDriver: leaseDriver, Exempt: func(uid string, exempt bool) error { r.exempt.Store(uid, exempt); return nil },
+		Freezer: r.engine, Alone: func() (bool, bool) { return r.alone.Load(), !r.hostsUnknown.Load() },
 		Reports: pods.Reports{Status: r.cluster.report, Deleted: r.cluster.delete, Event: r.cluster.event},
 	})
 	if err != nil {

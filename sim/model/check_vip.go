@@ -111,7 +111,8 @@ func (m *Model) deadEnds(namespace string) []deadEnd {
 	for key, slice := range m.vipIn[namespace] {
 		for i := range slice.Endpoints {
 			endpoint := &slice.Endpoints[i]
-			if ptr.Deref(endpoint.Conditions.Ready, true) && !m.answers(ptr.Deref(endpoint.NodeName, ""), endpoint.TargetRef.UID) {
+			lastResort := !ptr.Deref(endpoint.Conditions.Serving, true) // a Service keeps its last endpoints, whether they answer or not
+			if ptr.Deref(endpoint.Conditions.Ready, true) && !lastResort && !m.answers(ptr.Deref(endpoint.NodeName, ""), endpoint.TargetRef.UID) {
 				dead = append(dead, deadEnd{key, slice, i})
 			}
 		}

@@ -23,6 +23,8 @@ type Live struct {
 	Voters [][]string
 	// ShardOf says where namespaces are.
 	ShardOf map[string]uint64
+	// EvictAfter is the setting evict-after; 0 is the default.
+	EvictAfter time.Duration
 }
 
 // LiveBegins is when such a cluster is as it was found: faults belong after that.

@@ -271,6 +271,11 @@ func newModel(cfg Config) (*Model, error) {
 			m.jobs[w.Name] = w
 		}
 	}
+	// A forecast tells the outcome, and why a replacement finds no node. Waiting five minutes for a successor would only delay the same answer.
+	m.repair.EvictWithoutSuccessor = found != nil
+	if found != nil {
+		m.repair.EvictAfter = max(m.repair.EvictAfter, found.EvictAfter)
+	}
 	if cfg.bug == bugNoBrake {
 		m.repair.BrakeShare = 2
 	}

@@ -33,7 +33,7 @@ func clusterOf(state *diagnose.State) (*cluster, error) {
 	for _, o := range objects {
 		moment.Shift(o, model.Epoch.Sub(state.At))
 	}
-	c := &cluster{live: model.Live{Objects: objects, ShardOf: state.Namespaces}, nodes: map[string]*corev1.Node{}}
+	c := &cluster{live: model.Live{Objects: objects, ShardOf: state.Namespaces, EvictAfter: state.EvictAfter}, nodes: map[string]*corev1.Node{}}
 	for _, o := range objects {
 		switch o := o.(type) {
 		case *corev1.Node:

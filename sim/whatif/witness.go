@@ -97,7 +97,11 @@ func newWitness(c *cluster, fault model.Fault, targets []string) *witness {
 		}
 		for _, t := range pod.Spec.Tolerations {
 			if t.TolerationSeconds != nil && fault.Kind == model.Crash {
-				w.until = max(w.until, fault.At+time.Duration(min(*t.TolerationSeconds, int64(longest/time.Second)/2))*time.Second)
+				stays := max(time.Duration(min(*t.TolerationSeconds, int64(longest/time.Second)))*time.Second, c.live.EvictAfter)
+				if !fencing.IsReplica(pod) { // whatever 0.3 has stored
+					stays = max(stays, deadlines.LongToleration)
+				}
+				w.until = max(w.until, fault.At+min(stays, longest/2))
 			}
 		}
 	}

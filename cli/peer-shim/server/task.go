@@ -64,23 +64,9 @@ func (t *task) signal(signal unix.Signal) error {
 		return err
 	}
 	if signal == unix.SIGKILL && t.running() {
-		return t.thaw()
+		return fence.Pod{Cgroups: t.Cgroups}.ThawAll() // under cgroup v1 a frozen process does not die
 	}
 	return nil
-}
-
-// thaw includes cgroups that the container has created. Under cgroup v1, a frozen process does not die.
-func (t *task) thaw() error {
-	var all fence.Pod
-	for _, top := range t.Cgroups {
-		_ = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
-			if err == nil && entry.IsDir() { // a cgroup may vanish meanwhile
-				all.Cgroups = append(all.Cgroups, path)
-			}
-			return nil
-		})
-	}
-	return all.SetFrozen(false)
 }
 
 // killAll kills every process in the container's cgroup.

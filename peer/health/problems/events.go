@@ -19,8 +19,8 @@ var Events = map[string][]string{
 		"StartStuck", "SysctlForbidden", "TaintToleration",
 	},
 	"pods that run": {
-		"Evicted", "FailedKillPod", "FailedPostStartHook", "FailedPreStopHook", "ProbeWarning", "Resize", "ResizeDeferred", "ResizeError",
-		"ResizeInfeasible", "Terminated", "Unhealthy", "VolumeResizeFailed",
+		"Evicted", "EvictionPostponed", "FailedKillPod", "FailedPostStartHook", "FailedPreStopHook", "Frozen", "ProbeWarning", "Resize",
+		"ResizeDeferred", "ResizeError", "ResizeInfeasible", "Terminated", "Unhealthy", "VolumeResizeFailed",
 	},
 	"undo":               {"KeptVolumeOverBudget"},
 	"releases":           {"ReleaseFailed", "RollbackFailed"},

@@ -60,6 +60,9 @@ func (q *question) layout() (layout diagnose.Layout, err error) {
 		Shards: shardsOf(status), Namespaces: map[string]uint64{}, Witnesses: map[string]string{},
 		Voters: settings.Voters, ReplaceAfter: settings.ReplaceAfter,
 	}
+	if layout.EvictAfter, err = q.Records.EvictAfter(q.ctx); err != nil {
+		return layout, err
+	}
 	for _, peer := range status.Peers {
 		if peer.Witness && peer.State == "alive" {
 			layout.Witnesses[peer.Name] = peer.Zone

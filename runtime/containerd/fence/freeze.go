@@ -4,6 +4,7 @@ package fence
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 )
@@ -33,6 +34,20 @@ func (p Pod) SetFrozen(frozen bool) error {
 		}
 	}
 	return errors.Join(failed...)
+}
+
+// ThawAll thaws the pod's cgroups and all below them, which a container may have frozen itself. It is for processes that were sent SIGKILL.
+func (p Pod) ThawAll() error {
+	var all Pod
+	for _, top := range p.Cgroups {
+		_ = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
+			if err == nil && entry.IsDir() { // a cgroup may vanish meanwhile
+				all.Cgroups = append(all.Cgroups, path)
+			}
+			return nil
+		})
+	}
+	return all.SetFrozen(false)
 }
 
 // CanFreeze reports whether the host has a freezer for pods.

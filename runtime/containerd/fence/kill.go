@@ -40,7 +40,7 @@ func (p Pod) Kill() (int, error) {
 				return len(seen), fmt.Errorf("kill process %d: %w", pid, err)
 			}
 		}
-		if err := p.SetFrozen(false); err != nil { // under cgroup v1 what is frozen does not die
+		if err := p.ThawAll(); err != nil { // under cgroup v1 a frozen process does not die
 			return len(seen), err
 		}
 		time.Sleep(killPause)
