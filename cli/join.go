@@ -48,6 +48,8 @@ type Join struct {
 	ProviderID     string            `name:"provider-id" help:"The node's spec.providerID, for a cloud provider or an autoscaler." placeholder:"ID"`
 	MaxPods        int64             `help:"Maximum number of pods on this node, at most 253. Default: 110." placeholder:"N"`
 	PodMaxPids     int64             `name:"pod-max-pids" help:"Maximum number of processes and threads per pod. Default: no limit." placeholder:"N"`
+	SystemReserved map[string]string `help:"Resources kept from pods, for the peer and the system: cpu, memory and ephemeral-storage. Default: an eighth of the memory, between 100Mi and 256Mi." placeholder:"RESOURCE=QUANTITY" mapsep:","`
+	EvictionHard   []string          `help:"Thresholds of node pressure, as for the kubelet. Signals that are not given keep their defaults: memory.available<100Mi, nodefs.available<10%, nodefs.inodesFree<5%, imagefs.available<15%, pid.available<5%." placeholder:"SIGNAL<VALUE"`
 	CgroupParent   string            `help:"Parent cgroup of the pods' cgroups. Default: shoal." placeholder:"CGROUP"`
 	HistoryBytes   byteSize          `name:"watch-history-bytes" aliases:"history-bytes" help:"Size of the old object versions that each shard keeps for watches and paginated lists." default:"32MiB" placeholder:"SIZE"`
 	HistoryAge     time.Duration     `name:"watch-history-age" aliases:"history-age" help:"Maximum age of the old object versions that each shard keeps." default:"10m" placeholder:"DURATION"`

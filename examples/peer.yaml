@@ -24,6 +24,10 @@ log-level: info
 # How long pods may take to end when the host shuts down.
 # shutdown-grace-period: 1m
 
+# What pods may not use, and when they are evicted.
+# system-reserved: {cpu: 250m, memory: 512Mi}
+# eviction-hard: [memory.available<200Mi, nodefs.available<5%]
+
 # zone: rack-a
 # label:
 #   disk: ssd

@@ -74,6 +74,8 @@ type Config struct {
 	// These are as in config.Config.
 	KubeletDir, CNIConfDir, CNIBinDir string
 	MaxPods, PodMaxPids               int64
+	Reserved                          corev1.ResourceList
+	Thresholds                        stats.Thresholds
 	// Members are the cluster's peers. Calls asks their nodes, and Link leads to their APIs.
 	Members Members
 	Calls   *noderpc.Client
@@ -133,6 +135,7 @@ type Node struct {
 	status   *status
 	images   *images
 	evictor  *evictor
+	limit    *podsLimit
 }
 
 // Connect gives the node the API of its own peer, and who records its events, once that API serves. sign makes pods' tokens where the API cannot,
@@ -207,6 +210,7 @@ func (n *Node) measure(ctx context.Context) error {
 		if err := n.stats.SampleUse(ctx); err != nil && ctx.Err() == nil {
 			n.cfg.Log.Debug("could not measure resource usage", "error", err)
 		}
+		n.limit.apply()
 		n.plugged.tellForeign()
 		n.images.collect(ctx, time.Now())
 		n.evictor.relieve(ctx)

@@ -67,6 +67,10 @@ func openBase(ctx context.Context, cfg Config) (*base, error) {
 		g.client.guest = &guestClient{Feeder: cfg.Feeder, stream: cfg.Host, lastRead: openLastRead(filepath.Join(g.dir(), "objects.json"), cfg.Log)}
 		neighbours = nil // a layer's digest would be all that a guest needs to get a private image
 	}
+	smallReserve, err := keepsSmallReserve(g.dir())
+	if err != nil {
+		return nil, err
+	}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() (err error) {
 		g.engine, err = cfg.openRuntime(groupCtx, neighbours)
@@ -76,10 +80,10 @@ func openBase(ctx context.Context, cfg Config) (*base, error) {
 		g.network, err = cfg.openNetwork(groupCtx)
 		return err
 	})
-	err := group.Wait()
-	if err == nil {
+	if err = group.Wait(); err == nil {
 		g.host, err = stats.OpenHost(stats.HostConfig{
 			Engine: g.engine, NodeName: cfg.Self.Name, DataDir: cfg.DataDir, MaxPods: cfg.MaxPods, Proc: cfg.Platform.Proc, Logger: cfg.Log,
+			Reserved: cfg.Reserved, SmallReserve: smallReserve, Thresholds: cfg.Thresholds,
 		})
 	}
 	if err != nil {
@@ -256,9 +260,11 @@ func build(g *base, s *podResources) (*Node, error) {
 	if c.Feeder == nil {
 		follower.hosts = c.Records
 	}
+	limit := &podsLimit{host: g.host, log: c.Log}
+	limit.runtime, _ = g.engine.(podsLimiter)
 	return &Node{
 		base: g, podResources: s, watchdog: &watchdog{runtime: g.engine}, agent: agent, stats: measured, kubelet: served,
-		static: static, bound: bound, status: status, images: images, follower: follower,
+		static: static, bound: bound, status: status, images: images, follower: follower, limit: limit,
 		evictor: &evictor{engine: g.engine, stats: measured, agent: agent, bound: bound, images: images, status: status, log: c.Log},
 	}, nil
 }

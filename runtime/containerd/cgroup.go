@@ -250,7 +250,7 @@ func usageV2(path string) (engine.Usage, error) {
 }
 
 // memoryRoom looks for limits of memory from the root upwards: an administrator, or a container that the peer runs in, may give all pods
-// together less than the machine has.
+// together less than the machine has. The limit that LimitPods sets does not count.
 func (t *cgroupTree) memoryRoom() (engine.MemoryRoom, error) {
 	var room engine.MemoryRoom
 	for path := t.root; ; path = filepath.Dir(path) {
@@ -258,7 +258,7 @@ func (t *cgroupTree) memoryRoom() (engine.MemoryRoom, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // before the first pod there is no root, and v2's own root has no limit
 			return room, fmt.Errorf("memory limit of cgroup %s: %w", path, err)
 		}
-		if err == nil && limit > 0 {
+		if err == nil && limit > 0 && (path != t.root || !t.ownsLimit(limit)) {
 			available := limit - min(limit, used)
 			if room.Limit == 0 {
 				room = engine.MemoryRoom{Limit: limit, Available: available}
@@ -273,19 +273,26 @@ func (t *cgroupTree) memoryRoom() (engine.MemoryRoom, error) {
 
 // memoryLimit is the limit that a cgroup itself has, 0 for none, and the working set of all that is in it.
 func (t *cgroupTree) memoryLimit(path string) (limit, used uint64, err error) {
-	dir, limitFile, usedFile, inactive := filepath.Join(cgroupMount, path), "memory.max", "memory.current", "inactive_file"
+	if limit, err = readLimit(filepath.Join(t.memoryFile(path))); err != nil || limit == 0 {
+		return 0, 0, err
+	}
+	used, err = t.workingSet(path)
+	return limit, used, err
+}
+
+// workingSet is the memory that a cgroup uses, without its inactive file cache.
+func (t *cgroupTree) workingSet(path string) (uint64, error) {
+	dir, _ := t.memoryFile(path)
+	usedFile, inactive := "memory.current", "inactive_file"
 	if !t.unified {
-		dir = filepath.Join(cgroupMount, "memory", path)
-		limitFile, usedFile, inactive = "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file"
+		usedFile, inactive = "memory.usage_in_bytes", "total_inactive_file"
 	}
-	if limit, err = readLimit(filepath.Join(dir, limitFile)); err != nil || limit == 0 {
-		return 0, 0, err
-	}
-	if used, err = readUint(filepath.Join(dir, usedFile)); err != nil {
-		return 0, 0, err
+	used, err := readUint(filepath.Join(dir, usedFile))
+	if err != nil {
+		return 0, err
 	}
 	stat, err := readStat(filepath.Join(dir, "memory.stat"))
-	return limit, used - min(used, stat[inactive]), err
+	return used - min(used, stat[inactive]), err
 }
 
 // readLimit reads a limit of memory; 0 is none, which v2 writes as "max" and v1 as the largest multiple of a page.

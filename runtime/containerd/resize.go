@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs"
@@ -29,6 +30,8 @@ type resources struct {
 	cgroups  *cgroupTree
 	shims    *shims
 	weighing sync.Mutex // held while cgroups are weighed
+	// podsMemory is the limit of LimitPods; 0 before the first call.
+	podsMemory atomic.Uint64
 }
 
 // Resize implements engine.Sandboxes. The kernel allows no cgroup more than the one

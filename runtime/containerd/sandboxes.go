@@ -96,6 +96,7 @@ func (sb *sandboxes) CreateSandbox(ctx context.Context, spec engine.SandboxSpec)
 	}
 	sb.table.addSandbox(s)
 	sb.resources.weigh()
+	_ = sb.resources.applyPodsLimit() // the first pod has created the root; the next LimitPods reports errors
 	return s.Sandbox, nil
 }
 

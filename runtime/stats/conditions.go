@@ -18,16 +18,6 @@ import (
 	"shoal/runtime/engine"
 )
 
-// Below these the node is under pressure: the kubelet's default hard eviction thresholds.
-// https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#hard-eviction-thresholds
-const (
-	minMemory     = 100 << 20 // bytes available
-	minNodeDisk   = 0.10
-	minNodeInodes = 0.05
-	minImageDisk  = 0.15
-	minPIDs       = 0.05
-)
-
 // Pressure is what the node is short of, and whether its runtime answers.
 type Pressure struct {
 	Memory, Disk, PIDs bool
@@ -42,21 +32,22 @@ func (h *Host) Pressure(ctx context.Context) (Pressure, error) {
 	if err != nil {
 		return p, err
 	}
-	p.Memory = m.available < minMemory
+	limits := h.cfg.Thresholds
+	p.Memory = limits[signalMemory].crossed(m.available, m.total)
 	d, err := statfs(h.cfg.DataDir)
 	if err != nil {
 		return p, err
 	}
-	p.Disk = below(d.available, d.capacity, minNodeDisk) || below(d.inodesFree, d.inodes, minNodeInodes)
+	p.Disk = limits[signalNodeDisk].crossed(d.available, d.capacity) || limits[signalNodeInodes].crossed(d.inodesFree, d.inodes)
 	info, err := h.cfg.Engine.Info(ctx)
 	p.Runtime = err
 	if err == nil && info.ImageRoot != "" {
 		if d, err := statfs(info.ImageRoot); err == nil {
-			p.Disk = p.Disk || below(d.available, d.capacity, minImageDisk)
+			p.Disk = p.Disk || limits[signalImageDisk].crossed(d.available, d.capacity)
 		}
 	}
 	used, most := pids(h.cfg.Proc)
-	p.PIDs = most > 0 && below(uint64(max(0, most-used)), uint64(most), minPIDs)
+	p.PIDs = limits[signalPIDs].crossed(uint64(max(0, most-used)), uint64(most))
 	return p, nil
 }
 
@@ -97,11 +88,6 @@ func (h *Host) imageDisk(ctx context.Context) (disk, error) {
 		return disk{}, err
 	}
 	return statfs(info.ImageRoot)
-}
-
-// below reports whether a part is less than a share of the whole. File systems without inode counts have none to run out of.
-func below(part, whole uint64, share float64) bool {
-	return whole > 0 && float64(part) < share*float64(whole)
 }
 
 // pids counts the threads of the host and how many there may be, as the kubelet does.

@@ -46,10 +46,14 @@ type HostConfig struct {
 	NodeName  string
 	DataDir   string              // on the file system that emptyDirs and logs use
 	MaxPods   int64               // 0 = DefaultMaxPods
-	Reserved  corev1.ResourceList // kept from pods: capacity less this is allocatable; nil = DefaultReserved
+	Reserved  corev1.ResourceList // kept from pods: capacity less this is allocatable; memory has a default
 	Proc, Sys string              // roots of these file systems; default /proc and /sys
 	Etc       string              // default /etc
 	Logger    *slog.Logger        // nil = slog.Default()
+	// SmallReserve keeps the default memory reserve at the 100 MiB of releases up to 0.3.
+	SmallReserve bool
+	// Thresholds are those of ParseThresholds; nil means the defaults.
+	Thresholds Thresholds
 }
 
 // Host is what a node is, and what it is short of, whatever runs on it.
@@ -57,6 +61,7 @@ type Host struct {
 	cfg      HostConfig
 	log      *slog.Logger
 	capacity corev1.ResourceList
+	reserved corev1.ResourceList
 	system   corev1.NodeSystemInfo
 }
 
@@ -85,11 +90,6 @@ type Node struct {
 	day day
 }
 
-// DefaultReserved is what the peer itself needs: some memory, so that pods cannot starve it.
-func DefaultReserved() corev1.ResourceList {
-	return corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("100Mi")}
-}
-
 // OpenHost reads what does not change while the node is up.
 func OpenHost(cfg HostConfig) (*Host, error) {
 	if cfg.Engine == nil || cfg.DataDir == "" {
@@ -99,8 +99,8 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 	if cfg.MaxPods == 0 {
 		cfg.MaxPods = DefaultMaxPods
 	}
-	if cfg.Reserved == nil {
-		cfg.Reserved = DefaultReserved()
+	if cfg.Thresholds == nil {
+		cfg.Thresholds, _ = ParseThresholds(nil) // there is nothing to refuse
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
@@ -109,6 +109,9 @@ func OpenHost(cfg HostConfig) (*Host, error) {
 	var err error
 	if h.capacity, err = h.readCapacity(); err != nil {
 		return nil, fmt.Errorf("stats: %w", err)
+	}
+	if err := h.reserve(); err != nil {
+		return nil, err
 	}
 	if h.system, err = h.readSystem(); err != nil {
 		return nil, fmt.Errorf("stats: %w", err)
@@ -143,7 +146,7 @@ func (h *Host) Allocatable() corev1.ResourceList {
 			out[name] = have
 		}
 	}
-	for name, reserved := range h.cfg.Reserved {
+	for name, reserved := range h.reserved {
 		take(name, reserved)
 	}
 	for name, pages := range h.capacity {

@@ -38,7 +38,7 @@ func newNode(t *testing.T, edit func(*configs)) (*Node, *podstest.Engine) {
 }
 
 func TestRealNode(t *testing.T) {
-	n, _ := newNode(t, func(c *configs) { c.DataDir = filepath.Join(c.DataDir, "not/made/yet") })
+	n, _ := newNode(t, func(c *configs) { c.DataDir, c.SmallReserve = filepath.Join(c.DataDir, "not/made/yet"), true })
 	capacity, allocatable := n.Capacity(), n.Allocatable()
 	if capacity.Cpu().Value() < 1 || capacity.Memory().Value() < 64<<20 || capacity.Pods().Value() != 110 ||
 		capacity.StorageEphemeral().Value() < 1<<20 {

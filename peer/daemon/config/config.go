@@ -82,6 +82,9 @@ type Config struct {
 	MaxPods int64
 	// PodMaxPids bounds the processes and threads of each pod; 0 and -1 mean no limit.
 	PodMaxPids int64
+	// SystemReserved is kept from pods, by resource. EvictionHard replaces eviction thresholds, each SIGNAL<VALUE.
+	SystemReserved map[string]string
+	EvictionHard   []string
 	// CgroupParent is the cgroup below which the pods' cgroups are made.
 	// Several peers on one machine need one each. Empty means "shoal".
 	CgroupParent string

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/peer/state/records"
+	"shoal/runtime/stats"
 )
 
 // podAddresses is the size of a node's pod CIDR without the network, gateway and broadcast addresses.
@@ -33,6 +34,18 @@ func (c Config) NodeSpec() corev1.NodeSpec {
 	return corev1.NodeSpec{ProviderID: c.ProviderID, Taints: taints}
 }
 
+// Reserved is what the user keeps from pods, by flags that ValidateFlags has accepted.
+func (c Config) Reserved() corev1.ResourceList {
+	reserved, _ := stats.ParseReserved(c.SystemReserved)
+	return reserved
+}
+
+// Thresholds are the node's eviction thresholds, by flags that ValidateFlags has accepted.
+func (c Config) Thresholds() stats.Thresholds {
+	thresholds, _ := stats.ParseThresholds(c.EvictionHard)
+	return thresholds
+}
+
 // checkNode refuses what the API would: the peer would run, and never have a Node.
 func (c Config) checkNode() error {
 	for _, key := range slices.Sorted(maps.Keys(c.Labels)) {
@@ -45,6 +58,12 @@ func (c Config) checkNode() error {
 	}
 	if c.PodMaxPids < -1 {
 		return fmt.Errorf("--pod-max-pids %d is not a number of processes: omit it for no limit", c.PodMaxPids)
+	}
+	if _, err := stats.ParseReserved(c.SystemReserved); err != nil {
+		return fmt.Errorf("--system-reserved: %w", err)
+	}
+	if _, err := stats.ParseThresholds(c.EvictionHard); err != nil {
+		return fmt.Errorf("--eviction-hard: %w", err)
 	}
 	_, err := parseTaints(c.Taints)
 	return err

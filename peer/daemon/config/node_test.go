@@ -18,13 +18,16 @@ func TestTaintsAsPeopleWriteThem(t *testing.T) {
 
 func TestWhatNoNodeCanHaveIsRefused(t *testing.T) {
 	for want, c := range map[string]Config{
-		"with the effect NoSchedule, ": {Taints: []string{"gpu=a100"}},
-		`--taint "a b:NoSchedule": `:   {Taints: []string{"a b:NoSchedule"}},
-		"gpu is given twice":           {Taints: []string{"gpu=a:NoSchedule", "gpu=b:NoSchedule"}},
-		"--label rack=a b: ":           {Labels: map[string]string{"rack": "a b"}},
-		"--max-pods -1":                {MaxPods: -1},
-		"must be between 1 and 253":    {MaxPods: 254},
-		"--pod-max-pids -7":            {PodMaxPids: -7},
+		"with the effect NoSchedule, ":  {Taints: []string{"gpu=a100"}},
+		`--taint "a b:NoSchedule": `:    {Taints: []string{"a b:NoSchedule"}},
+		"gpu is given twice":            {Taints: []string{"gpu=a:NoSchedule", "gpu=b:NoSchedule"}},
+		"--label rack=a b: ":            {Labels: map[string]string{"rack": "a b"}},
+		"--max-pods -1":                 {MaxPods: -1},
+		"must be between 1 and 253":     {MaxPods: 254},
+		"--pod-max-pids -7":             {PodMaxPids: -7},
+		`--system-reserved: "gpu"`:      {SystemReserved: map[string]string{"gpu": "1"}},
+		"memory=1GB is not a quantity":  {SystemReserved: map[string]string{"memory": "1GB"}},
+		`--eviction-hard: "memory<1Gi"`: {EvictionHard: []string{"memory<1Gi"}},
 	} {
 		if err := c.checkNode(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
