@@ -18,6 +18,7 @@ import (
 	"github.com/opencontainers/cgroups"
 	"golang.org/x/sys/unix"
 
+	"shoal/runtime/containerd/fence"
 	"shoal/runtime/engine"
 )
 
@@ -164,8 +165,13 @@ func (t *cgroupTree) processes(path string) ([]int, error) {
 	return pids, nil
 }
 
-// killAll sends SIGKILL to every process in a cgroup and below it.
-func (t *cgroupTree) killAll(path string) error { return t.signalAll(path, unix.SIGKILL) }
+// killAll sends SIGKILL to every process in a cgroup and below it, and then thaws them: under cgroup v1 a frozen process does not die.
+func (t *cgroupTree) killAll(path string) error {
+	if err := t.signalAll(path, unix.SIGKILL); err != nil {
+		return err
+	}
+	return fence.Pod{Cgroups: t.dirs(path)}.ThawAll()
+}
 
 func (t *cgroupTree) signalAll(path string, signal unix.Signal) error {
 	pids, err := t.processes(path)
