@@ -106,7 +106,7 @@ func (p *planner) findBackends() {
 			return
 		}
 		node, ok := p.view.Node(o.Spec.NodeName)
-		if !ok {
+		if !ok || node.Object == nil {
 			return
 		}
 		b := backend{pod: o, node: node.Object, terminating: o.DeletionTimestamp != nil}

@@ -30,6 +30,9 @@ const (
 	successorSuffix = "-successor"
 )
 
+// postponedRef is the key under which the leader remembers its events about postponed evictions.
+var postponedRef = placement.Ref{Kind: "Postponed"}
+
 // SetEvictAfter applies the setting evict-after, between two turns; see repair.Options.EvictAfter.
 func (l *Leader) SetEvictAfter(d time.Duration) {
 	if l.options.Repair.EvictAfter != d {
@@ -101,14 +104,15 @@ func (l *Leader) findSuccessors(t *Turn, pods []*corev1.Pod, now time.Time) {
 		case d.Preempt != nil || d.ReplicateTo != "" || len(d.Claims) > 0: // only a real pod gets victims, volume replicas or devices
 			l.allowEviction(pod.UID, now)
 		case d.Node == "":
-			stays(pod, d.Unschedulable.Message)
+			why, _, _ := strings.Cut(d.Unschedulable.Message, " preemption:")
+			stays(pod, why)
 		case d.Node == pod.Spec.NodeName || node.Lost():
 			stays(pod, "it would be scheduled to an unavailable node.")
 		default:
 			t.standIns = append(t.standIns, d)
 		}
 	}
-	if l.say(t, EvictionRef, events); len(events) > 0 {
+	if l.say(t, postponedRef, events); len(events) > 0 {
 		t.refresh = append(t.refresh, l.oldReports(now)...)
 		l.recheck(EvictionRef, now.Add(retrySuccessor))
 	}
