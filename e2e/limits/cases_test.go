@@ -107,7 +107,7 @@ var exempt = map[string][]string{
 		"peer/node turn.SelectedNode", "peer/volume/controller volume.AnnSelectedNode", "placement/schedule volume.AnnSelectedNode",
 		"peer/registry/retention imageapi.KeepAnnotation", "placement/endpoints corev1.AnnotationTopologyMode",
 		"placement/endpoints corev1.DeprecatedAnnotationTopologyAwareHints", "placement/workload corev1.PodDeletionCost",
-		"runtime/credentials key", "runtime/plan key",
+		"runtime/credentials key", "runtime/plan key", "peer/ops/release releaseapi.ClaimSourceAnnotation",
 	},
 	"only the command `peer migrate check` reads it, from another cluster": {
 		`peer/ops/migration "k3s.io/node-args"`, `peer/ops/migration "kubernetes.io/ingress.class"`,
