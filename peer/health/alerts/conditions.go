@@ -135,7 +135,7 @@ var kinds = map[string]kind{
 	DiskFills:    {Warning, time.Hour, makeRoom},
 	DiskFull:     {Critical, 5 * time.Minute, makeRoom},
 	DiskSlow:     {Warning, 5 * time.Minute, "Give the data directory a faster disk, or move the pods that saturate it."},
-	NodeFlapping: {Warning, 5 * time.Minute, "Check the node's network and load. If it pauses for snapshots, see: peer set default-toleration"},
+	NodeFlapping: {Warning, 5 * time.Minute, "Check the node's network and load. If it pauses for snapshots, see: peer set evict-after"},
 	BackupFailed: {Warning, 15 * time.Minute, "The backup is retried automatically. peer status shows the error."},
 	BackupLate:   {Critical, 0, "Create one now: peer backup create"},
 	OwnEnds:      {Critical, time.Hour, "Look for an error in that peer's log. For the CA: peer rotate ca"},
