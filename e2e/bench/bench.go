@@ -75,6 +75,7 @@ var results = []figure{
 	{"volumes", "writes to a replicated volume and pgbench on it, beside ext4 on a plain loop file", measureVolumes},
 	{"claims", "claim → pod Ready, beside a local volume; 50 idle replicated volumes", measureClaims},
 	{"restart", "DNS and API of a host whose peer restarts or crashes", measureRestart},
+	{"outage", "a network outage of 15 s ends → writes resume", measureOutage},
 	{"loss", "kill of a peer → everything works again", measureLoss},
 	{"endpoint", "kill of the host with the API address → a new client is answered, an informer resumes", measureEndpoint},
 	{"moves", "PostgreSQL under pgbench: the volume server killed, its host drained, its host killed", measureMoves},

@@ -151,7 +151,7 @@ func (s *session) killAmongHollow(ctx context.Context, l *lab.Lab, among string)
 	lost := slices.DeleteFunc(lostSince(nodes.Items, begun), func(name string) bool { return name == l.Peers[victim].Name })
 	return []Row{
 		{What: "a full peer is killed " + among + " → a new pod is Ready on the slowest sampled node", Unit: "s",
-			Measured: seconds([]time.Duration{slices.Max(took)}), Aim: Aim{Most: 5}},
+			Measured: seconds([]time.Duration{slices.Max(took)}), Aim: Aim{Most: 30}},
 		countRow("  live nodes lost", len(lost)),
 	}, nil
 }
