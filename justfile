@@ -11,6 +11,7 @@ default:
 
 # three peers on this machine: real containers, raft, tunnel and VIPs; Ctrl-C ends it and leaves nothing behind (root)
 lab *ARGS: build
+    bash hack/setup.sh postgresql e2fsprogs
     bin/peer lab {{ARGS}}
 
 # lint and every package that needs no privileges; any user, installs nothing
@@ -112,7 +113,8 @@ bench *ARGS: build
 
 # bin/peer, with the other binaries embedded
 build: setup shim
-    go build -ldflags "{{ldflags}}" -o bin/ ./cli/peer
+    @echo "build: compiling the peer; the first time takes about 15 minutes on two cores"
+    GOGC=400 go build -ldflags "{{ldflags}}" -o bin/ ./cli/peer
 
 # builds and installs it on this host: the binary, its man pages and completion, and a systemd unit (root)
 install: build
