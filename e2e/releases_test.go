@@ -33,6 +33,7 @@ func TestReleasesAndUndo(t *testing.T) {
 		{"a rollback grants nothing", rollbackGrantsNothing},
 		{"a released volume survives being bound again", releasedVolumeIsBoundAgain},
 		{"a deleted namespace returns with its data", deletedNamespaceReturns},
+		{"kept volumes have a budget", keptVolumesHaveABudget},
 		{"a killed peer leaves all or none", killedPeerLeavesAllOrNone},
 	} {
 		t.Run(one.name, func(t *testing.T) { one.run(t, c) })
@@ -246,6 +247,32 @@ func deleteKeptVolumes(t *testing.T, c *cluster) {
 			t.Errorf("the directory of a deleted volume with the policy %s: %v", policy, err)
 		}
 	}
+}
+
+// keptVolumesHaveABudget creates and deletes three claims under a quota of one. The first volume goes, with its data.
+func keptVolumesHaveABudget(t *testing.T, c *cluster) {
+	ns := c.namespace(t, "kept-budget")
+	c.says(t, "set", "keep-deleted", "1h")
+	defer c.says(t, "set", "keep-deleted", "off")
+	c.kubectl(t, "-n", ns, "create", "quota", "claims", "--hard=persistentvolumeclaims=1")
+	var volumes, directories []string
+	for _, name := range []string{"first", "second", "third"} {
+		c.kubectl(t, "-n", ns, "wait", "resourcequota/claims", "--for=jsonpath={.status.used.persistentvolumeclaims}=0", "--timeout=60s")
+		c.apply(t, ns, replicatedClaim(name, "local", "16Mi", "")+holder(name, ""))
+		c.in(t, ns, name, "echo rows >/data/table")
+		volume := c.kubectl(t, "-n", ns, "get", "pvc", name, "-o", "jsonpath={.spec.volumeName}")
+		volumes = append(volumes, volume)
+		directories = append(directories, c.kubectl(t, "get", "pv", volume, "-o", "jsonpath={.spec.local.path}"))
+		c.kubectl(t, "-n", ns, "delete", "pod/"+name, "pvc/"+name)
+		c.kubectl(t, "wait", "pv/"+volume, "--for=jsonpath={.status.phase}=Released", "--timeout=60s")
+	}
+	c.kubectl(t, "wait", "pv/"+volumes[0], "--for=delete", "--timeout=60s")
+	for i, directory := range directories {
+		if _, err := os.Stat(directory); errors.Is(err, os.ErrNotExist) != (i == 0) {
+			t.Errorf("the directory of volume %d: %v", i+1, err)
+		}
+	}
+	wants(t, c.kubectl(t, "-n", ns, "get", "events"), "KeptVolumeOverBudget")
 }
 
 func killedPeerLeavesAllOrNone(t *testing.T, c *cluster) {
