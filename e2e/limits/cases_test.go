@@ -46,6 +46,11 @@ func parserCases(t *testing.T) []parserCase {
 			parse:  checkWorkloadAndService,
 		},
 		{
+			places: []string{"internal/annotations Sync", "internal/annotations OnExit", "internal/annotations ReadyPort"},
+			keys:   []string{annotations.Sync, annotations.OnExit, annotations.ReadyPort},
+			parse:  checkWorkloadAndService,
+		},
+		{
 			places: []string{
 				"internal/reload exclude", "internal/reload key", "internal/reload pausePeriod", `internal/reload kind + "." + named`,
 				"peer/leader/reloader reload.NoteAnnotation",
@@ -156,6 +161,7 @@ func report(err error) {
 func checkWorkloadAndService(all map[string]string) {
 	for _, check := range []func(runtime.Object) error{
 		annotations.CheckAfter, annotations.CheckAllPorts, annotations.CheckNames, annotations.CheckSeed, annotations.CheckUser, rollout.Check,
+		annotations.CheckSync, annotations.CheckDockerBehavior,
 	} {
 		report(check(deployment(all)))
 		report(check(service(all)))

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/annotations"
 )
 
 const (
@@ -44,6 +46,10 @@ func PodProblem(pod *corev1.Pod) (problem Problem, found bool) {
 			c := &statuses[i]
 			if c.Ready { // it has recovered, or is an init container that completed
 				continue
+			}
+			if annotations.Exited(pod, c) && pod.Annotations[annotations.OnExit] == annotations.ExitStops {
+				cause := fmt.Sprintf("container %s of pod %s exited with code 0 and is not restarted", c.Name, pod.Name)
+				return Problem{Pod: pod.Name, Container: c.Name, Fatal: true, Cause: cause}, true
 			}
 			if n, last := exits(c); n >= MaxExits {
 				cause := fmt.Sprintf("container %s of pod %s exited %d times, last with code %d (%s)%s",

@@ -140,7 +140,11 @@ func (s *Server) remember() {
 	}
 	if names != nil {
 		s.zone.Store(s.zone.Load().With(names))
-		close(s.known)
+		// Clients can be recorded before the first Change.
+		owners := slices.Collect(maps.Keys(names))
+		if len(owners) == 0 || slices.ContainsFunc(owners, func(owner string) bool { return !strings.HasPrefix(owner, clientOwner) }) {
+			close(s.known)
+		}
 	}
 }
 
@@ -250,7 +254,7 @@ func (s *Server) Change(changes map[string][]Name, all bool) {
 	if all {
 		changes = maps.Clone(changes)
 		for _, owner := range before.Owners() {
-			if _, there := changes[owner]; !there && owner != "" {
+			if _, there := changes[owner]; !there && owner != "" && !strings.HasPrefix(owner, clientOwner) {
 				changes[owner] = nil // known from the file alone
 			}
 		}
@@ -268,13 +272,13 @@ func (s *Server) Change(changes map[string][]Name, all bool) {
 
 // ServeDNS answers one query; it is called by the sockets' loops, each query in its own goroutine.
 func (s *Server) ServeDNS(w dns.ResponseWriter, request *dns.Msg) {
-	reply := s.reply(request, isTCP(w.RemoteAddr()))
+	reply := s.reply(request, clientAddress(w.RemoteAddr()), isTCP(w.RemoteAddr()))
 	if err := w.WriteMsg(reply); err != nil && !errors.Is(err, net.ErrClosed) {
 		s.logger.Debug("DNS response not sent", "to", w.RemoteAddr(), "error", err)
 	}
 }
 
-func (s *Server) reply(request *dns.Msg, tcp bool) *dns.Msg {
+func (s *Server) reply(request *dns.Msg, client netip.Addr, tcp bool) *dns.Msg {
 	reply := new(dns.Msg).SetReply(request)
 	reply.RecursionAvailable = true
 	reply.Compress = true
@@ -285,6 +289,7 @@ func (s *Server) reply(request *dns.Msg, tcp bool) *dns.Msg {
 		reply.Rcode = dns.RcodeFormatError
 	case request.Question[0].Qclass != dns.ClassINET, isTransfer(request.Question[0].Qtype):
 		reply.Rcode = dns.RcodeRefused
+	case answerBareName(s.zone.Load(), s.domain, client, request.Question[0], reply):
 	default:
 		s.resolve(request, reply, tcp)
 	}

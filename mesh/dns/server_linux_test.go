@@ -216,12 +216,12 @@ func TestTruncationAndOddQueries(t *testing.T) {
 	} {
 		request := new(dns.Msg).SetQuestion(name, dns.TypeA)
 		change(request)
-		got := dns.RcodeToString[s.reply(request, false).Rcode]
+		got := dns.RcodeToString[s.reply(request, netip.Addr{}, false).Rcode]
 		if got != what {
 			t.Errorf("got %s, want %s", got, what)
 		}
 	}
-	if got := s.reply(new(dns.Msg).SetAxfr("cluster.local."), true).Rcode; got != dns.RcodeRefused {
+	if got := s.reply(new(dns.Msg).SetAxfr("cluster.local."), netip.Addr{}, true).Rcode; got != dns.RcodeRefused {
 		t.Errorf("transfer: %s", dns.RcodeToString[got])
 	}
 }

@@ -33,6 +33,8 @@ var annotationChecks = []func(runtime.Object) error{
 	annotations.CheckAfter,
 	annotations.CheckSeed,
 	annotations.CheckUser,
+	annotations.CheckSync,
+	annotations.CheckDockerBehavior,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,
@@ -84,7 +86,10 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 }
 
 // userAnnotations are the annotations below shoal.io/ that users write.
-var userAnnotations = []string{"after", "all-ports", "ignore-last-replica", "keep", "login", "names", "on-failure", "seed", "shared-with", "user"}
+var userAnnotations = []string{
+	"after", "all-ports", "ignore-last-replica", "keep", "login", "names", "net-sysctls", "on-exit", "on-failure", "oom-kill", "ready-port",
+	"resolver", "seed", "shared-with", "sync", "user",
+}
 
 func warnOfSpelling(ctx context.Context, all map[string]string) {
 	for _, key := range slices.Sorted(maps.Keys(all)) {

@@ -29,6 +29,17 @@ func failure(pod *corev1.Pod) diagnosis {
 	return d
 }
 
+// exited diagnoses a pod with a container that annotations.OnExit keeps from being restarted.
+func exited(pod *corev1.Pod) diagnosis {
+	if placement.Ready(pod) {
+		return diagnosis{stage: arrived, sign: Well, reason: "has completed, and is not restarted", word: "Completed"}
+	}
+	return diagnosis{
+		stage: started, sign: Fails, reason: "has exited with code 0, and is not restarted", word: "Completed",
+		step: fmt.Sprintf("Start it again: peer delete -n %s pod/%s. In a Compose file, restart: always keeps it running.", pod.Namespace, pod.Name),
+	}
+}
+
 // crash diagnoses a container that is restarted again and again.
 func (p *Snapshot) crash(pod *corev1.Pod, s *corev1.ContainerStatus, end *corev1.ContainerStateTerminated) diagnosis {
 	d := diagnosis{

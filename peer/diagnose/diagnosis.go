@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcehelper "k8s.io/component-helpers/resource"
 
+	"shoal/internal/annotations"
 	"shoal/internal/guest"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
@@ -85,6 +86,9 @@ func (p *Snapshot) diagnose(pod *corev1.Pod) diagnosis {
 	}
 	if crashed, end := alerts.Crashing(pod, p.At); crashed != nil {
 		return p.crash(pod, crashed, end)
+	}
+	if annotations.HasExited(pod) {
+		return exited(pod)
 	}
 	if placement.Ready(pod) {
 		return diagnosis{stage: arrived, sign: Well, reason: "runs on " + pod.Spec.NodeName + " and is ready", word: "Running"}
@@ -203,6 +207,9 @@ func (p *Snapshot) blocked(pod *corev1.Pod) (diagnosis, bool) {
 			d.stage, d.reason = image, "cannot pull the image "+s.Image
 			d.detail = sentences(d.detail, p.lastWarning(pod.UID, "FailedToRetrieveImagePullSecret", "FailedToRetrieveImageCredentials"))
 			d.step = "Check the image name and tag, imagePullSecrets, and that the node can reach the registry."
+			if pod.Labels["compose.shoal.io/project"] != "" {
+				d.step += " If the registry has dropped the pinned digest, run peer up --pull; if a login has expired, peer up --with-registry-auth."
+			}
 		case "InvalidImageName":
 			d.stage, d.reason, d.step = image, "has the invalid image name "+s.Image, "Correct the image of container "+s.Name+"."
 		case "ErrImageNeverPull":

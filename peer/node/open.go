@@ -158,7 +158,7 @@ func (g *base) openPodResources() (*podResources, error) {
 	s.volumes, err = c.openVolumes(volumes.Config{
 		Dir: filepath.Join(g.dir(), "volumes"), Objects: g.client.objects(), Allocatable: g.host.Allocatable, Provision: s.provisioner.provision,
 		Image: s.pulls.Volume, TokensSince: func() time.Time { return time.Unix(0, g.standing.tokensSince.Load()) },
-		KubeletDir: c.KubeletDir, CSI: s.csi, Resized: g.client.resized, Mounts: c.Mounts, Logger: c.Log,
+		KubeletDir: c.KubeletDir, CSI: s.csi, Resized: g.client.resized, Mounts: c.Mounts, Logger: c.Log, Event: g.client.event,
 	})
 	return s, err
 }
@@ -200,7 +200,7 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 	}
 	return pods.New(pods.Config{
 		Engine: g.engine, Volumes: s.volumes,
-		Network: podNetwork{g.network.Pods, g.network.Policies, g.network.Proxy, g.network.loopback, s.plugged, g.client},
+		Network: podNetwork{g.network.Pods, g.network.Policies, g.network.Proxy, g.network.loopback, s.plugged, g.client, g.network.Names},
 		Devices: s.podDevices(), Objects: g.client.objects(), Reports: s.reports.all(), Images: s.pulls,
 		NodeName: c.Self.Name, HostIPs: c.addresses(), DataDir: g.dir(), LogDir: logs, LinkDir: links,
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },

@@ -10,7 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/annotations"
 	"shoal/mesh/cni"
+	"shoal/mesh/dns"
 	"shoal/mesh/podnet"
 	"shoal/mesh/policy"
 	"shoal/mesh/vip"
@@ -24,6 +26,7 @@ type podNetwork struct {
 	loopback *loopbackPorts
 	plugins  *plugged
 	client   *client // tells users of a pod about it
+	names    *dns.Server
 }
 
 // Attach implements engine.Network.
@@ -44,6 +47,11 @@ func (w podNetwork) Attach(ctx context.Context, pod *corev1.Pod, netns string) (
 		return nil, fmt.Errorf("network policies: %w", err)
 	}
 	addresses := w.pods.Addresses(string(pod.UID))
+	if w.registerResolver(pod) && w.loopback != nil { // a simulated machine has no network namespaces
+		if err := dns.RedirectDockerAddress(netns); err != nil {
+			return nil, err
+		}
+	}
 	if err := w.publishHostPorts(ctx, pod); err != nil {
 		return nil, err
 	}
@@ -55,7 +63,20 @@ func (w podNetwork) Attach(ctx context.Context, pod *corev1.Pod, netns string) (
 
 // Adopt implements engine.Network. The proxy of a new peer knows no host ports, and its first sync would remove the predecessor's.
 func (w podNetwork) Adopt(ctx context.Context, pod *corev1.Pod) error {
+	w.registerResolver(pod)
 	return w.publishHostPorts(ctx, pod)
+}
+
+// registerResolver tells the DNS server whether the address of an attached pod resolves as under Docker, and reports that.
+func (w podNetwork) registerResolver(pod *corev1.Pod) bool {
+	namespace := ""
+	if pod.Annotations[annotations.Resolver] == annotations.ResolverDocker {
+		namespace = pod.Namespace
+	}
+	if addresses := w.pods.Addresses(string(pod.UID)); len(addresses) > 0 {
+		w.names.SetClientNamespace(addresses[0], namespace)
+	}
+	return namespace != ""
 }
 
 // publishHostPorts opens the host ports of an attached pod, and reports those that do not work as events.

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/annotations"
 	"shoal/placement"
 	"shoal/placement/pool"
 )
@@ -106,7 +107,7 @@ func (p *planner) findBackends() {
 			return
 		}
 		node, ok := p.view.Node(o.Spec.NodeName)
-		if !ok || node.Object == nil {
+		if !ok || node.Object == nil || annotations.HasExited(o) {
 			return
 		}
 		b := backend{pod: o, node: node.Object, terminating: o.DeletionTimestamp != nil}

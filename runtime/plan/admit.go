@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/node/util/sysctl"
 
+	"shoal/internal/annotations"
 	"shoal/internal/safesysctl"
 )
 
@@ -24,7 +25,7 @@ func Forbidden(pod *corev1.Pod) *End {
 		namespace, _, _ := sysctl.GetNamespace(name)
 		why := ""
 		switch {
-		case !safesysctl.Has(name):
+		case !safesysctl.Has(name) && (namespace != sysctl.NetNamespace || pod.Annotations[annotations.NetSysctls] != "true"):
 			why = "not allowlisted"
 		case namespace == sysctl.NetNamespace && pod.Spec.HostNetwork, namespace == sysctl.IPCNamespace && pod.Spec.HostIPC:
 			why = fmt.Sprintf("not allowed with host %s enabled", namespace)

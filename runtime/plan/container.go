@@ -1,10 +1,13 @@
 package plan
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/annotations"
 )
 
 // Labels on containers and sandboxes. The io.kubernetes ones are what other tools look for.
@@ -96,6 +99,11 @@ func allContainers(pod *corev1.Pod) []*corev1.Container {
 // UsedVolumes names the volumes that a pod's containers ask for. The others are not made, as by a kubelet.
 func UsedVolumes(pod *corev1.Pod) map[string]bool {
 	used := map[string]bool{}
+	rules, _ := annotations.SyncRules(pod.Annotations, &pod.Spec) // the start of a container reports the error
+	for _, rule := range rules {
+		used[rule.Volume] = true
+		used[cmp.Or(rule.From, rule.Volume)] = true
+	}
 	for _, c := range allContainers(pod) {
 		for i := range c.VolumeMounts {
 			used[c.VolumeMounts[i].Name] = true

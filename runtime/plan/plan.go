@@ -45,6 +45,7 @@ func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
 	if !p.ending {
 		p.removeOld()
 	}
+	p.noteStops()
 	p.rec.Status = p.status()
 	p.out.Status = p.rec.Status
 	return p.out
@@ -190,6 +191,7 @@ func (p *planner) container(c *corev1.Container, restart func(*corev1.Pod, *core
 		p.start(c, cur.Attempt, time.Time{})
 	case cur.Status == engine.StatusRunning:
 		p.tend(c, cur)
+	case p.staysExited(c, cur): // and the pod is not over, or its workload would replace it
 	case !restart(p.pod, c, cur.ExitCode) && !p.mustRestart(c) && !p.earlier(cur):
 		return true
 	default:

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
+	"shoal/internal/annotations"
 	"shoal/runtime/engine"
 )
 
@@ -16,7 +17,7 @@ const ConsentEvery = 10 * time.Second
 
 // DeclaredFeatures are what a node must say that it can, before the API accepts what needs it; sorted.
 var DeclaredFeatures = []string{"InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers",
-	"RestartAllContainersOnContainerExits"}
+	"RestartAllContainersOnContainerExits", annotations.NodeFeature}
 
 // resize brings the resources of a running pod to what its spec asks for: first the node must agree, then the cgroups change, and containers
 // that cannot do without are started again.

@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	resourcehelper "k8s.io/component-helpers/resource"
 
+	"shoal/internal/annotations"
 	"shoal/runtime/engine"
 )
 
@@ -31,7 +32,7 @@ func ContainerResources(pod *corev1.Pod, c *corev1.Container, allocatable corev1
 		limits = limitsWithin(pod.Spec.Resources.Limits, limits)
 	}
 	r := cgroupMetrics(c.Resources.Requests, limits)
-	r.OOMGroup = true // what is left of a container that lost one of its processes is worth nothing
+	r.OOMGroup = pod.Annotations[annotations.OOMKill] != annotations.OOMKillProcess
 	r.OOMScoreAdj = oomScore(pod, c, allocatable)
 	for name, q := range limits {
 		if size, ok := strings.CutPrefix(string(name), corev1.ResourceHugePagesPrefix); ok {

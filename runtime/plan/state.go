@@ -90,6 +90,8 @@ type Record struct {
 	BackoffNoted map[string]int
 	// From is, by container name, the first attempt since all containers of the pod began again.
 	From map[string]int `json:",omitempty"`
+	// Stopped is, by container name, the ID of the last container that this node stopped. Only pods with annotations.OnExit have it.
+	Stopped map[string]string `json:",omitempty"`
 	// Fencing is the pod's classification. It is set once the pod's volumes are prepared and nothing holds the pod back.
 	Fencing fencing.Policy `json:",omitempty"`
 	// Freezable is true once the pod is known to have no external volume; see fencing.Freezable.

@@ -140,7 +140,7 @@ func (p *planner) containerStatus(c *corev1.Container, podInitialises bool) core
 	}
 	started := p.state.started(c, cur)
 	s.Started = &started
-	s.Ready = p.state.ready(c, cur)
+	s.Ready = p.state.ready(c, cur) || p.completed(c, cur)
 	if isInit(p.pod, c.Name) && !Restartable(c) {
 		s.Ready = s.State.Terminated != nil && s.State.Terminated.ExitCode == 0
 	}

@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/annotations"
 	"shoal/runtime/plan"
 )
 
@@ -59,6 +60,9 @@ func (w *worker) runProbe(ctx context.Context, t plan.ProbeTarget, c *corev1.Con
 		pod := w.withStatus()
 		w.mu.Unlock()
 		err := w.host.prober.probe(ctx, pod, t.ContainerID, c, probe)
+		if port := annotations.ReadyPortOf(pod.Annotations); err == nil && port != 0 && t.Kind != plan.LivenessProbe {
+			err = w.host.prober.probe(ctx, pod, t.ContainerID, c, portProbe(port, probe))
+		}
 		if ctx.Err() != nil {
 			return
 		}

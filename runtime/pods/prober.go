@@ -254,3 +254,9 @@ func orDefault(v, d int32) int {
 	}
 	return int(v)
 }
+
+// portProbe connects to a port, with the timeout of another probe.
+func portProbe(port int32, other *corev1.Probe) *corev1.Probe {
+	connect := &corev1.TCPSocketAction{Port: intstr.FromInt32(port)}
+	return &corev1.Probe{ProbeHandler: corev1.ProbeHandler{TCPSocket: connect}, TimeoutSeconds: other.TimeoutSeconds}
+}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/internal/mounts"
@@ -46,6 +47,8 @@ type Config struct {
 	Logger  *slog.Logger // nil = slog.Default()
 	// TokensSince is the moment from which on service accounts' tokens were signed with the key in use: older ones are replaced; optional.
 	TokensSince func() time.Time
+	// Event records an event about a pod; optional.
+	Event func(about runtime.Object, kind, reason, message string)
 }
 
 // Manager makes volumes. It implements engine.Volumes.

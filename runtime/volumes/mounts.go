@@ -28,6 +28,9 @@ const subPathDir = ".subpaths"
 // Mounts implements engine.Volumes.
 func (m *Manager) Mounts(ctx context.Context, pod *corev1.Pod, c *corev1.Container, env []engine.EnvVar) ([]engine.Mount, []engine.Device, error) {
 	sources, err := m.sourcesFor(ctx, pod, c)
+	if err == nil {
+		err = m.sync(ctx, pod, sources)
+	}
 	if err != nil {
 		return nil, nil, err
 	}

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/annotations"
 	"shoal/internal/order"
 )
 
@@ -274,7 +275,8 @@ func Crashing(pod *corev1.Pod, now time.Time) (*corev1.ContainerStatus, *corev1.
 		for i := range statuses {
 			s := &statuses[i]
 			end := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated)
-			done := s.State.Terminated != nil && end.ExitCode == 0 && (which == 0 || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways)
+			done := s.State.Terminated != nil && end.ExitCode == 0 && (which == 0 || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways) ||
+				annotations.Exited(pod, s)
 			waits := s.State.Waiting != nil && s.State.Waiting.Reason == "CrashLoopBackOff"
 			if end != nil && !done && (waits || s.RestartCount >= 2 && (s.State.Running == nil || now.Sub(end.FinishedAt.Time) < calmAfter)) {
 				return s, end

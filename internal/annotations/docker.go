@@ -1,0 +1,87 @@
+package annotations
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+)
+
+// Annotations of a pod, and their values.
+const (
+	// OnExit keeps a container from being restarted after it has exited with 0 by itself. The pod stays, so its workload does not replace it.
+	OnExit = "shoal.io/on-exit"
+	// ExitCompletes counts such a container as ready, and ExitStops does not.
+	ExitCompletes, ExitStops = "complete", "stop"
+
+	// OOMKill is OOMKillProcess if the kernel may kill one process of a container that exceeds its memory limit, instead of all.
+	OOMKill        = "shoal.io/oom-kill"
+	OOMKillProcess = "process"
+
+	// Resolver is ResolverDocker if the cluster's DNS also listens on 127.0.0.11, and resolves the namespace's Services without a search list.
+	Resolver       = "shoal.io/resolver"
+	ResolverDocker = "docker"
+
+	// ReadyPort is a TCP port that must accept connections for the pod's startup and readiness probes to pass.
+	ReadyPort = "shoal.io/ready-port"
+
+	// NetSysctls is "true" if the pod may set any sysctl of its own network namespace. Pod Security still restricts them.
+	NetSysctls = "shoal.io/net-sysctls"
+)
+
+// NodeFeature is among the declared features of a Node that acts on [Sync] and on the annotations above. Nodes of version 0.3 ignore them.
+const NodeFeature = "ShoalDockerBehavior"
+
+// Exited reports whether a container has exited with 0 and stays so because of [OnExit].
+func Exited(pod *corev1.Pod, status *corev1.ContainerStatus) bool {
+	end := status.State.Terminated
+	return end != nil && end.ExitCode == 0 && StaysExited(pod, status.Name)
+}
+
+// HasExited reports whether [Exited] holds for one of a pod's containers.
+func HasExited(pod *corev1.Pod) bool {
+	return pod.Annotations[OnExit] != "" &&
+		slices.ContainsFunc(pod.Status.ContainerStatuses, func(status corev1.ContainerStatus) bool { return Exited(pod, &status) })
+}
+
+// StaysExited reports whether [OnExit] applies to a container.
+func StaysExited(pod *corev1.Pod, container string) bool {
+	value := pod.Annotations[OnExit]
+	return (value == ExitCompletes || value == ExitStops) && pod.Spec.RestartPolicy == corev1.RestartPolicyAlways &&
+		hasContainer(pod.Spec.Containers, container)
+}
+
+// ReadyPortOf reads [ReadyPort]. It returns 0 if there is no valid port.
+func ReadyPortOf(annotations map[string]string) int32 {
+	port, err := strconv.ParseUint(annotations[ReadyPort], 10, 16)
+	if err != nil {
+		return 0
+	}
+	return int32(port)
+}
+
+// CheckDockerBehavior says, one problem a line, which of this file's annotations have no effect.
+func CheckDockerBehavior(object runtime.Object) error {
+	w, ok := workloadOf(object)
+	if !ok {
+		return nil
+	}
+	var err error
+	for _, known := range [][]string{
+		{OnExit, ExitCompletes, ExitStops}, {OOMKill, OOMKillProcess}, {Resolver, ResolverDocker}, {NetSysctls, "true", "false"},
+	} {
+		key, values := known[0], known[1:]
+		if value, set := w.pod.Annotations[key]; set && !slices.Contains(values, value) {
+			err = errors.Join(err, fmt.Errorf("%s: unknown value %q, use %s", key, value, strings.Join(values, " or ")))
+		}
+		err = errors.Join(err, w.misplaced(key))
+	}
+	if value, set := w.pod.Annotations[ReadyPort]; set && ReadyPortOf(w.pod.Annotations) == 0 {
+		err = errors.Join(err, fmt.Errorf("%s: %q is not a port", ReadyPort, value))
+	}
+	return errors.Join(err, w.misplaced(ReadyPort))
+}

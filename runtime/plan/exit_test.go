@@ -1,0 +1,86 @@
+package plan
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/annotations"
+	"shoal/runtime/engine"
+)
+
+func TestOnExit(t *testing.T) {
+	start := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	fence := func(pod *corev1.Pod, state *PodState) {
+		state.Fenced = true
+		state.Record = Plan(pod, *state, start).Record
+		state.Fenced = false
+	}
+	reboot := func(_ *corev1.Pod, state *PodState) { state.Sandbox.CreatedAt = start.Add(time.Minute) }
+	for name, c := range map[string]struct {
+		value           string
+		code            int
+		before          func(*corev1.Pod, *PodState)
+		restarts, ready bool
+	}{
+		"an import completes":   {value: annotations.ExitCompletes, ready: true},
+		"a server stops":        {value: annotations.ExitStops},
+		"a crash":               {value: annotations.ExitCompletes, code: 1, restarts: true},
+		"exit 0 after a fence":  {value: annotations.ExitCompletes, before: fence, restarts: true},
+		"exit 0 in a reboot":    {value: annotations.ExitCompletes, before: reboot, restarts: true},
+		"a pod from a manifest": {restarts: true},
+	} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{
+			RestartPolicy: corev1.RestartPolicyAlways, Containers: []corev1.Container{{Name: "c", Image: "a", ImagePullPolicy: corev1.PullNever}},
+		}}
+		pod.Annotations = map[string]string{annotations.OnExit: c.value}
+		state := PodState{
+			Bound: true, Volumes: true, Sandbox: &engine.Sandbox{CreatedAt: start}, IPs: []netip.Addr{netip.MustParseAddr("10.0.0.1")},
+			Images:     map[string]ImageFact{"a": {At: start.Add(time.Hour)}},
+			Containers: []engine.ContainerState{{ID: "c-0", Name: "c", Image: "a", Status: engine.StatusRunning, CreatedAt: start}},
+		}
+		if c.before != nil {
+			c.before(pod, &state)
+		}
+		exited := &state.Containers[0]
+		exited.Status = engine.StatusExited
+		exited.ExitCode = c.code
+		exited.FinishedAt = start.Add(time.Second)
+		d := Plan(pod, state, start.Add(time.Hour))
+		restarts := slices.ContainsFunc(d.Actions, func(a Action) bool { return a.Verb == StartContainer })
+		if restarts != c.restarts || IsReady(&d.Status) != c.ready || d.Status.Phase != corev1.PodRunning {
+			t.Errorf("%s: restarts %t, ready %t, phase %s", name, restarts, IsReady(&d.Status), d.Status.Phase)
+		}
+	}
+}
+
+func TestOOMKillOfOneProcess(t *testing.T) {
+	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: make([]corev1.Container, 1)}}
+	for value, whole := range map[string]bool{"": true, annotations.OOMKillProcess: false} {
+		pod.Annotations = map[string]string{annotations.OOMKill: value}
+		if got := ContainerResources(pod, &pod.Spec.Containers[0], nil).OOMGroup; got != whole {
+			t.Errorf("%q: memory.oom.group is %t", value, got)
+		}
+	}
+}
+
+func TestNetSysctlsNeedTheAnnotation(t *testing.T) {
+	for _, c := range []struct {
+		name, value          string
+		hostNetwork, allowed bool
+	}{
+		{"net.core.somaxconn", "true", false, true}, {"net.core.somaxconn", "", false, false},
+		{"net.core.somaxconn", "true", true, false}, {"kernel.msgmax", "true", false, false},
+	} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{
+			HostNetwork: c.hostNetwork, SecurityContext: &corev1.PodSecurityContext{Sysctls: []corev1.Sysctl{{Name: c.name, Value: "1"}}},
+		}}
+		pod.Annotations = map[string]string{annotations.NetSysctls: c.value}
+		if end := Forbidden(pod); (end == nil) != c.allowed {
+			t.Errorf("%+v: %+v", c, end)
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/annotations"
+	"shoal/runtime/filesync"
+)
+
+const (
+	// syncedMark says that annotations.Sync was applied. It is on tmpfs, because a reboot empties memory-backed volumes. No volume has this name.
+	syncedMark = ".synced"
+	// maxNamedFiles is how many files an event lists.
+	maxNamedFiles = 10
+)
+
+// sync applies annotations.Sync once for each pod. A container that restarts must not bring its files back over those of a newer pod.
+func (m *Manager) sync(ctx context.Context, pod *corev1.Pod, sources map[string]source) error {
+	rules, err := annotations.SyncRules(pod.Annotations, &pod.Spec)
+	if len(rules) == 0 {
+		return err
+	}
+	mark := m.memoryDir(pod.UID, syncedMark)
+	if _, err := os.Stat(mark); err == nil {
+		return nil
+	}
+	for _, rule := range rules {
+		volume, prepared := sources[rule.Volume]
+		if !prepared || volume.readOnly || volume.block {
+			return fmt.Errorf("%s: the volume %q is not a writable file system", annotations.Sync, rule.Volume)
+		}
+		result, err := filesync.Apply(ctx, volume.path, sources[rule.From].path, rule)
+		if err != nil {
+			return fmt.Errorf("copy files to %s: %w", containerPath(pod, rule), err)
+		}
+		if len(result.Conflicts) > 0 {
+			m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, containerPath(pod, rule), result.Conflicts,
+				"changed both in the volume and in its source; the volume's version was kept")
+		}
+		if len(result.Removed) > 0 {
+			m.report(pod, corev1.EventTypeNormal, annotations.SyncRemoved, containerPath(pod, rule), result.Removed,
+				"deleted from the volume, as in its source")
+		}
+	}
+	return errors.Join(os.MkdirAll(filepath.Dir(mark), 0o750), os.WriteFile(mark, nil, 0o640))
+}
+
+func (m *Manager) report(pod *corev1.Pod, kind, reason, dir string, names []string, what string) {
+	if m.cfg.Event == nil {
+		return
+	}
+	var paths []string
+	for _, name := range names[:min(len(names), maxNamedFiles)] {
+		paths = append(paths, path.Join(dir, name))
+	}
+	if more := len(names) - len(paths); more > 0 {
+		paths = append(paths, fmt.Sprintf("and %d more", more))
+	}
+	m.cfg.Event(pod, kind, reason, strings.Join(paths, ", ")+": "+what)
+}
+
+// containerPath is where a container sees the path of a rule.
+func containerPath(pod *corev1.Pod, rule annotations.SyncRule) string {
+	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
+		for _, mount := range c.VolumeMounts {
+			if mount.Name == rule.Volume && mount.SubPath == rule.Path {
+				return mount.MountPath
+			}
+		}
+	}
+	return path.Join(rule.Volume, rule.Path)
+}
