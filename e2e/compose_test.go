@@ -42,6 +42,8 @@ func TestCompose(t *testing.T) {
 		{"another project is refused what the first has", composeConflicts},
 		{"down keeps the volumes", composeDown},
 		{"images stay pinned, and bring volumes and health checks", composePinsImages},
+		{"a project of 0.3 keeps its claims and copies", composeAdoptsRelease},
+		{"a URL that refuses connections is rolled back", composeAwaitsURL},
 		{"a directory of manifests", upManifests},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.test(t, store) }) {
@@ -180,9 +182,8 @@ func composeWritesNothing(t *testing.T, p *project) {
 			"-o", "jsonpath={range .items[*]}{.metadata.name}@{.metadata.resourceVersion} {end}")
 	}
 	before := versions()
-	// As after a new checkout, and after `docker compose up` has filled the data directory.
+	// As after a new checkout.
 	must(t, os.Chtimes(filepath.Join(p.dir, "site/index.html"), time.Now(), time.Now().Add(time.Hour)))
-	p.write(t, "notes/local", "local")
 	wants(t, p.peer(t, 0, "up"), "No changes")
 	if after := versions(); after != before {
 		t.Errorf("the objects changed from\n%s\nto\n%s", before, after)

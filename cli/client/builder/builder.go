@@ -2,6 +2,7 @@
 package builder
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -11,7 +12,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -80,39 +83,75 @@ type Job struct {
 	Tag string
 	// Pull updates the base images.
 	Pull bool
+	// Bases are the tags of other builds in the builder's store, by the names that the Dockerfile has for them.
+	Bases map[string]string
 }
 
 // Build builds an image, and returns its ID, which stays the same while the builder's cache serves every step. The builder's output goes to log.
+// Docker gets no temporary file, because its snap has a /tmp of its own.
 func (b Builder) Build(ctx context.Context, job Job, log io.Writer) (id string, err error) {
-	scratch, err := os.MkdirTemp("", "peer-build-")
-	if err != nil {
-		return "", err
+	if b != Docker && len(job.Build.CacheFrom)+len(job.Build.CacheTo) > 0 {
+		fmt.Fprintf(log, "warning: cache_from and cache_to are ignored with %s\n", b)
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
-	if err := os.WriteFile(filepath.Join(scratch, inlineFile), []byte(job.Build.DockerfileInline), 0o600); err != nil {
-		return "", err
+	if b == Podman && runtime.GOOS != "linux" {
+		var dir string
+		if dir, err = os.MkdirTemp("", "peer-build-"); err != nil {
+			return "", err
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+		if job, err = job.withSecretFiles(dir); err != nil {
+			return "", err
+		}
 	}
-	args, env := b.arguments(job, scratch)
+	args, env := b.arguments(job)
 	command := exec.CommandContext(ctx, string(b), args...)
-	command.Env, command.Stdout, command.Stderr = append(os.Environ(), env...), log, log
+	command.Env = append(os.Environ(), env...)
+	command.Stdin = strings.NewReader(job.Build.DockerfileInline)
+	command.Stdout = log
+	command.Stderr = log
 	if err := command.Run(); err != nil {
 		return "", fmt.Errorf("%s could not build the image for %s: %w", b, job.Platform, err)
 	}
-	text, err := os.ReadFile(filepath.Join(scratch, idFile))
-	if id = strings.TrimSpace(string(text)); err == nil && id == "" {
-		err = fmt.Errorf("%s reported no image ID", b)
-	}
-	return id, err
+	return b.imageID(ctx, job.Tag)
 }
 
-// Files in the scratch directory of a build.
-const (
-	inlineFile = "Dockerfile"
-	idFile     = "id"
-)
+// withSecretFiles writes the secrets that come from variables into dir. Podman's remote client would pass them on empty.
+func (job Job) withSecretFiles(dir string) (Job, error) {
+	project := &types.Project{Secrets: maps.Clone(job.Project.Secrets)}
+	for i, use := range job.Build.Secrets {
+		if secret := project.Secrets[use.Source]; secret.Environment != "" {
+			file := filepath.Join(dir, strconv.Itoa(i))
+			if err := os.WriteFile(file, []byte(secret.Content), 0o600); err != nil {
+				return job, err
+			}
+			project.Secrets[use.Source] = types.SecretConfig{File: file}
+		}
+	}
+	job.Project = project
+	return job, nil
+}
+
+func (b Builder) imageID(ctx context.Context, tag string) (string, error) {
+	args := []string{"image", "inspect", "--format={{.Id}}", tag}
+	if b == Buildah {
+		args = []string{"inspect", "--type=image", "--format={{.FromImageID}}", tag}
+	}
+	var stderr bytes.Buffer
+	command := exec.CommandContext(ctx, string(b), args...)
+	command.Stderr = &stderr
+	out, err := command.Output()
+	id := strings.TrimPrefix(strings.TrimSpace(string(out)), "sha256:")
+	if err == nil && id == "" {
+		err = errors.New("it is empty")
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s reported no image ID: %w", b, withLastLine(err, stderr.Bytes()))
+	}
+	return "sha256:" + id, nil
+}
 
 // arguments returns the command line of a build, and the variables that it needs.
-func (b Builder) arguments(job Job, scratch string) (args, env []string) {
+func (b Builder) arguments(job Job) (args, env []string) {
 	build := job.Build
 	add := func(flag string, values ...string) {
 		for _, value := range values {
@@ -131,13 +170,17 @@ func (b Builder) arguments(job Job, scratch string) (args, env []string) {
 	}
 	add("--platform", job.Platform)
 	add("--tag", job.Tag)
-	add("--iidfile", filepath.Join(scratch, idFile))
-	add("--file", dockerfile(build, scratch))
+	add("--file", dockerfile(build))
 	add("--target", build.Target)
 	add("--network", build.Network)
 	add("--build-arg", pairs(build.Args.ToMapping())...)
 	add("--label", pairs(build.Labels)...)
-	add("--build-context", pairs(build.AdditionalContexts)...)
+	contexts := map[string]string{}
+	maps.Copy(contexts, build.AdditionalContexts)
+	for name, tag := range job.Bases {
+		contexts[name] = "docker-image://" + tag
+	}
+	add("--build-context", pairs(contexts)...)
 	add("--add-host", slices.Sorted(slices.Values(build.ExtraHosts.AsList(":")))...)
 	if build.ShmSize > 0 {
 		add("--shm-size", fmt.Sprint(int64(build.ShmSize)))
@@ -157,16 +200,16 @@ func (b Builder) arguments(job Job, scratch string) (args, env []string) {
 	if build.NoCache {
 		args = append(args, "--no-cache")
 	}
-	if build.Pull || job.Pull {
+	if (build.Pull || job.Pull) && len(job.Bases) == 0 { // no registry has the bases
 		args = append(args, map[bool]string{true: "--pull", false: "--pull=always"}[b == Docker])
 	}
 	return append(args, build.Context), env
 }
 
-func dockerfile(build *types.BuildConfig, scratch string) string {
+func dockerfile(build *types.BuildConfig) string {
 	switch {
 	case build.DockerfileInline != "":
-		return filepath.Join(scratch, inlineFile)
+		return "-"
 	case build.Dockerfile == "Dockerfile": // the default; Podman and Buildah also find a Containerfile
 		return ""
 	case filepath.IsAbs(build.Dockerfile) || !filepath.IsAbs(build.Context): // the latter is a URL
@@ -184,13 +227,21 @@ func pairs(values map[string]string) []string {
 }
 
 // Save writes an image of the builder's store to a new file, in the format of `docker save`.
-func (b Builder) Save(ctx context.Context, tag, file string) error {
-	args := []string{"save", "--output=" + file, tag}
-	if b == Buildah {
-		args = []string{"push", "--quiet", tag, "docker-archive:" + file}
+func (b Builder) Save(ctx context.Context, tag, file string) (err error) {
+	var stderr bytes.Buffer
+	command := exec.CommandContext(ctx, string(b), "push", "--quiet", tag, "docker-archive:"+file)
+	if b != Buildah {
+		var archive *os.File
+		if archive, err = os.Create(file); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, archive.Close()) }()
+		command = exec.CommandContext(ctx, string(b), "save", tag)
+		command.Stdout = struct{ io.Writer }{archive} // a pipe: a snap may not write to an inherited file either
 	}
-	if out, err := exec.CommandContext(ctx, string(b), args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s could not export %s: %w", b, tag, withLastLine(err, out))
+	command.Stderr = &stderr
+	if err := command.Run(); err != nil {
+		return fmt.Errorf("%s could not export %s: %w", b, tag, withLastLine(err, stderr.Bytes()))
 	}
 	return nil
 }

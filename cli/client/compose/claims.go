@@ -39,8 +39,8 @@ func (c *converter) claimNamed(name string) *corev1.PersistentVolumeClaim {
 	return c.existingClaim(func(claim *corev1.PersistentVolumeClaim) bool { return claim.Name == name })
 }
 
-// addClaim adds the claim that stores source. An existing claim keeps its class and size unless the file sets them.
-func (c *converter) addClaim(key, name, source string, settings volumeExtension) {
+// addClaim adds the claim that stores source, and returns its name. An existing claim keeps its class and size unless the file sets them.
+func (c *converter) addClaim(key, name, source string, settings volumeExtension, syncs bool) string {
 	class, capacity := cmp.Or(settings.Class, defaultClass), *cmp.Or(settings.Size, new(resource.MustParse(defaultSize)))
 	if old := c.claimNamed(name); old != nil {
 		oldClass, oldSize := *cmp.Or(old.Spec.StorageClassName, new("")), *old.Spec.Resources.Requests.Storage()
@@ -50,7 +50,8 @@ func (c *converter) addClaim(key, name, source string, settings volumeExtension)
 		case old.DeletionTimestamp != nil:
 			c.refuse(key, "wait until the claim is gone", "the claim %s is being deleted", name)
 		case settings.Class != "" && settings.Class != oldClass:
-			c.refuse(key, "keep the class, or use a new volume", "the claim %s has the class %s, which cannot change", name, oldClass)
+			c.refuse(key, "keep the class, or move the data first with `peer volume migrate`",
+				"the claim %s has the class %s, which cannot change", name, oldClass)
 		case settings.Size != nil && settings.Size.Cmp(oldSize) < 0:
 			c.refuse(key, "keep the size", "the claim %s cannot shrink from %s", name, &oldSize)
 		}
@@ -58,7 +59,11 @@ func (c *converter) addClaim(key, name, source string, settings volumeExtension)
 	}
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: c.meta(nil, name), Spec: claimSpec(class, capacity)}
 	claim.Annotations = map[string]string{SourceAnnotation: source}
+	if syncs {
+		claim.Annotations[syncAnnotation] = "true"
+	}
 	c.add(key, corev1.SchemeGroupVersion, claim)
+	return name
 }
 
 func claimSpec(class string, capacity resource.Quantity) corev1.PersistentVolumeClaimSpec {
@@ -72,7 +77,8 @@ func claimSource(name string) corev1.VolumeSource {
 	return corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
 }
 
-func (c *converter) mountClaim(s *service, name, subPath string, v types.ServiceVolumeConfig) {
+// mountClaim returns the name of the pod's volume.
+func (c *converter) mountClaim(s *service, name, subPath string, v types.ServiceVolumeConfig) string {
 	options := cmp.Or(v.Volume, &types.ServiceVolumeVolume{})
 	mount := corev1.VolumeMount{MountPath: v.Target, ReadOnly: v.ReadOnly, SubPath: c.subPath(s, subPath, options.Subpath)}
 	volume := s.mount(name, claimSource(name), mount)
@@ -80,13 +86,14 @@ func (c *converter) mountClaim(s *service, name, subPath string, v types.Service
 		s.seeded = append(s.seeded, volume)
 	}
 	if old := c.claimNamed(name); old != nil && slices.Contains(old.Spec.AccessModes, corev1.ReadWriteMany) {
-		return
+		return volume
 	}
 	if s.global {
 		c.refuse(s.key("volumes"), "mount a path on the nodes", "a service in global mode cannot use the volume at %s on every node", v.Target)
 	}
 	s.claims, s.shared = append(s.claims, name), append(s.shared, "volume "+name)
 	s.exclusive = "it uses the volume " + name
+	return volume
 }
 
 func (c *converter) subPath(s *service, dir, below string) string {
@@ -117,7 +124,11 @@ func (c *converter) mountNamedVolume(s *service, v types.ServiceVolumeConfig) {
 	case len(volume.DriverOpts) > 0:
 		c.mountDevice(s, key+".driver_opts", volume.DriverOpts, v)
 	default:
-		c.addClaim(key, Name(id), "volume "+id, settings)
+		if volume.Name != c.Project.Name+"_"+v.Source {
+			c.warn(key+".name", "other projects that name %s get a volume of their own; to share it, deploy them to one namespace with -n, "+
+				"and set `external: true` in all but one", id)
+		}
+		c.addClaim(key, Name(id), "volume "+id, settings, false)
 		c.mountClaim(s, Name(id), dataDir, v)
 	}
 }
@@ -174,7 +185,7 @@ func (c *converter) mountAnonymousVolume(s *service, v types.ServiceVolumeConfig
 	}
 	source := anonymousSource(s, v.Target)
 	name := withHash(Name(s.name+"-"+v.Target), hash(nil, source)[:6])
-	c.addClaim(s.key("volumes"), name, source, volumeExtension{})
+	c.addClaim(s.key("volumes"), name, source, volumeExtension{}, false)
 	c.mountClaim(s, name, dataDir, v)
 }
 
@@ -186,74 +197,4 @@ func (c *converter) mountImageVolumes(s *service) {
 			c.mountAnonymousVolume(s, types.ServiceVolumeConfig{Target: target})
 		}
 	}
-}
-
-// fileSuffixes mark a missing source as a mistake. Docker would create a directory, and the service would fail to read its file.
-var fileSuffixes = strings.Fields(`.cfg .cnf .conf .config .crt .db .env .ini .js .json .key .pem .php .properties .py .sh .sql .sqlite .toml
-	.txt .xml .yaml .yml`)
-
-// bindName is the name of a bind mount's source that is the same on every machine.
-func (c *converter) bindName(v types.ServiceVolumeConfig) string {
-	return cmp.Or(c.Project.Paths[v.Source].Name, path.Clean(v.Source))
-}
-
-// isEmpty reports whether the source of a bind mount is an empty local directory, or one that Docker would create.
-func (c *converter) isEmpty(v types.ServiceVolumeConfig) bool {
-	local, isLocal := c.Project.Paths[v.Source]
-	base := path.Base(local.Name)
-	looksLikeFile := slices.Contains(fileSuffixes, path.Ext(base)) && (path.Ext(base) != base || base == ".env") || strings.HasSuffix(base, "file")
-	mayCreate := v.Bind == nil || bool(v.Bind.CreateHostPath)
-	return isLocal && (local.Kind == EmptyDirectory || local.Kind == Missing && mayCreate && !looksLikeFile)
-}
-
-// declaresData reports whether a bind mount asks for a claim, or is an empty directory in which some service can write. Without a writer, the
-// directory is configuration that this machine lacks, and a claim would hide the files that a later release brings.
-func (c *converter) declaresData(s *service, v types.ServiceVolumeConfig) bool {
-	if slices.ContainsFunc(s.shoal.Data, func(target string) bool { return path.Clean(target) == v.Target }) {
-		return true
-	}
-	return c.isEmpty(v) && slices.ContainsFunc(c.services, func(writer *service) bool {
-		return slices.ContainsFunc(writer.Volumes, func(other types.ServiceVolumeConfig) bool {
-			return other.Type == types.VolumeTypeBind && !other.ReadOnly && within(c.bindName(other), c.bindName(v))
-		})
-	})
-}
-
-// dataRoot returns the path whose claim stores a bind mount, or "". A path that has a claim keeps it, whatever this machine has there now;
-// otherwise the outermost data directory of any service stores all directories below it.
-func (c *converter) dataRoot(v types.ServiceVolumeConfig) string {
-	name, root := c.bindName(v), ""
-	for _, claim := range c.Cluster.Claims {
-		old, isPath := strings.CutPrefix(claim.Annotations[SourceAnnotation], pathPrefix)
-		if isPath && claim.Labels[ProjectLabel] == c.release && within(name, old) && len(old) > len(root) {
-			root = old
-		}
-	}
-	if root == "" {
-		for _, s := range c.services {
-			for _, other := range s.Volumes {
-				if dir := c.bindName(other); other.Type == types.VolumeTypeBind && within(name, dir) && c.declaresData(s, other) &&
-					(root == "" || len(dir) < len(root)) {
-					root = dir
-				}
-			}
-		}
-	}
-	if local, isLocal := c.Project.Paths[v.Source]; root != name && isLocal && (local.Kind == File || local.Kind == Missing && !c.isEmpty(v)) {
-		return ""
-	}
-	return root
-}
-
-func (c *converter) mountDataPath(s *service, v types.ServiceVolumeConfig) {
-	root := c.dataRoot(v)
-	name := withHash(Name(root), hash(nil, root)[:6])
-	switch kind := c.Project.Paths[v.Source].Kind; {
-	case kind == Directory || kind == Unreadable:
-		c.warn(s.key("volumes"), "%s is stored in the claim %s; the files on this machine are not copied", c.bindName(v), name)
-	case c.claimNamed(name) == nil:
-		c.note(s.key("volumes"), "%s becomes the new claim %s", c.bindName(v), name)
-	}
-	c.addClaim(s.key("volumes"), name, pathPrefix+root, volumeExtension{})
-	c.mountClaim(s, name, path.Join(dataDir, strings.TrimPrefix(c.bindName(v), root)), v)
 }

@@ -12,6 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"shoal/internal/annotations"
 )
 
 // converter holds one conversion.
@@ -27,6 +29,11 @@ type converter struct {
 	ports map[string][]publication
 	// urls are by hostname and path.
 	urls map[string]*service
+	// binds are the bind mounts of all services, outer paths first.
+	binds []bind
+	roots []*dataRoot
+	// fromLabels is set if the routing labels of proxies become Ingresses.
+	fromLabels bool
 }
 
 // service is a Compose service and the pod that it becomes.
@@ -35,6 +42,8 @@ type service struct {
 	deploy types.DeployConfig // Deploy, or the zero value
 	shoal  serviceExtension
 	image  Image
+	// deployed is nil for a new service.
+	deployed *Workload
 	// name is the name of the objects. workload differs from it for Jobs.
 	name, workload string
 	job, global    bool
@@ -57,18 +66,27 @@ type service struct {
 	seeded []string
 	// uploads are mounts whose image volume is added when all other mounts are known.
 	uploads []types.ServiceVolumeConfig
+	rules   []annotations.SyncRule
+	// files are the targets of rules that deliver a single file, and copies those of copiesAnnotation.
+	files, copies []string
 }
 
 // serviceExtension is x-shoal of a service.
 type serviceExtension struct {
-	URL  string   `json:"url"`
-	Port int32    `json:"port"`
-	Host string   `json:"host"`
-	Job  *bool    `json:"job"`
-	Data []string `json:"data"`
+	URL    string   `json:"url"`
+	Port   int32    `json:"port"`
+	Host   string   `json:"host"`
+	Job    *bool    `json:"job"`
+	Data   []string `json:"data"`
+	Sync   []string `json:"sync"`
+	Socket string   `json:"socket"`
 }
 
-const extension = "x-shoal"
+const (
+	extension = "x-shoal"
+	// dropSocket is the only value of x-shoal.socket.
+	dropSocket = "drop"
+)
 
 // Convert converts the enabled services of a project. The objects have no namespace.
 func Convert(in Input) *Result {
@@ -77,9 +95,7 @@ func Convert(in Input) *Result {
 		byName: map[string]*service{}, added: map[string]Object{}, ports: map[string][]publication{}, urls: map[string]*service{},
 	}
 	c.checkKeys()
-	if _, set := in.Project.Extensions[extension]; set {
-		c.refuse(extension, "move it to a service or a volume", "not supported at the top level")
-	}
+	c.readProjectExtension()
 	for _, name := range in.Project.ServiceNames() {
 		c.addService(in.Project.Services[name])
 	}
@@ -87,8 +103,10 @@ func Convert(in Input) *Result {
 		c.refuse("services", "enable a profile with --profile; `peer down` removes a project", "no service is enabled")
 	}
 	c.assignAliases()
+	c.findRoots()
 	for _, s := range c.services {
 		c.convertProcess(s)
+		c.convertRestart(s)
 		c.convertHealthCheck(s)
 		c.convertSecurity(s)
 		c.convertResources(s)
@@ -97,8 +115,12 @@ func Convert(in Input) *Result {
 		c.convertPorts(s)
 		c.convertPlacement(s)
 		c.addIngress(s)
+		c.addProxyRoutes(s)
 		c.addServices(s)
 	}
+	c.findLosses()
+	c.annotateClaims()
+	c.noteUpgrade()
 	c.placeGroups()
 	c.addPolicies()
 	c.addWorkloads()
@@ -117,10 +139,14 @@ func (c *converter) addService(config types.ServiceConfig) {
 	if config.Deploy != nil {
 		s.deploy = *config.Deploy
 	}
-	c.readExtension(s.key(extension), config.Extensions, &s.shoal, "url, port, host, job and data")
+	c.readExtension(s.key(extension), config.Extensions, &s.shoal, "url, port, host, job, data, sync and socket")
+	if s.shoal.Socket != "" && s.shoal.Socket != dropSocket {
+		c.refuse(s.key(extension+".socket"), "the only value is "+dropSocket, "%q is unknown", s.shoal.Socket)
+	}
+	s.deployed = c.deployedAs(s.name)
 	s.workload, s.job, s.global = s.name, c.isJob(s), s.deploy.Mode == "global"
 	s.pod = corev1.PodTemplateSpec{
-		ObjectMeta: metav1.ObjectMeta{Labels: c.selector(s), Annotations: map[string]string{}},
+		ObjectMeta: metav1.ObjectMeta{Labels: c.selector(s), Annotations: map[string]string{conversionAnnotation: conversion}},
 		Spec: corev1.PodSpec{
 			Containers: []corev1.Container{{Name: s.name, TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError}},
 			// Links would add variables such as WEB_PORT=tcp://..., which programs mistake for their settings.

@@ -6,6 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"shoal/internal/annotations"
 )
 
 // Limits of the resolver and the kernel.
@@ -21,6 +23,8 @@ func (c *converter) convertDNS(s *service) {
 	spec := &s.pod.Spec
 	if spec.HostNetwork {
 		spec.DNSPolicy = corev1.DNSClusterFirstWithHostNet
+	} else {
+		s.pod.Annotations[annotations.Resolver] = annotations.ResolverDocker
 	}
 	config := &corev1.PodDNSConfig{}
 	for _, server := range s.DNS {

@@ -9,10 +9,12 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/annotations"
 )
 
 // contentKey is the key of a Secret that holds one file.
-const contentKey = "content"
+const contentKey = annotations.SyncEntry
 
 // fileMode lets every user read a file, because the container's user is not its owner.
 func fileMode(local Path) int32 {

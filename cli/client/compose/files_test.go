@@ -66,7 +66,7 @@ services:
 		files: map[string]string{
 			".env":                  "COMPOSE_PROFILES=tools\nCOMPOSE_PROJECT_NAME=my_shop",
 			"compose.override.yaml": `services: {web: {ports: !reset []}}`,
-			"base/base.yaml":        `services: {base: {image: base, volumes: ["./a.conf:/a.conf"]}}`, "base/a.conf": "a",
+			"base/base.yaml":        `services: {base: {image: base, volumes: ["./a.conf:/a.conf:ro"]}}`, "base/a.conf": "a",
 			"db/compose.yaml": `services: {db: {image: db, env_file: db.env, volumes: ["./data:/data"]}}`, "db/db.env": "A=1",
 		},
 		want: `

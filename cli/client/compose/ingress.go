@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -10,7 +11,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"shoal/internal/annotations"
 )
 
 // addIngress serves x-shoal.url.
@@ -37,32 +42,89 @@ func (c *converter) addIngress(s *service) {
 		c.refuse(key, "set x-shoal.port", "the container's HTTP port is not known")
 		return
 	}
-	if target := (corev1.ContainerPort{ContainerPort: port, Protocol: corev1.ProtocolTCP}); !slices.Contains(s.open, target) {
+	r := route{
+		name: s.name, hosts: []string{strings.ToLower(u.Host)}, path: cmp.Or(strings.TrimSuffix(u.Path, "/"), "/"),
+		port: port, tls: u.Scheme == "https",
+	}
+	c.addRoute(s, key, r)
+}
+
+// route is one path of some hostnames. The empty hostname stands for all.
+type route struct {
+	name  string
+	hosts []string
+	path  string
+	// exact matches only the path itself, and strip removes the path from requests.
+	exact, strip bool
+	port         int32
+	tls          bool
+	// options are annotations of ingress-nginx, without their prefix.
+	options map[string]string
+}
+
+const nginxPrefix = "nginx.ingress.kubernetes.io/"
+
+// addRoute adds an Ingress.
+func (c *converter) addRoute(s *service, key string, r route) {
+	if target := (corev1.ContainerPort{ContainerPort: r.port, Protocol: corev1.ProtocolTCP}); !slices.Contains(s.open, target) {
 		s.open = append(s.open, target)
 	}
-	host, prefix := strings.ToLower(u.Host), cmp.Or(strings.TrimSuffix(u.Path, "/"), "/")
-	if other := c.urls[host+prefix]; other != nil {
-		c.refuse(key, "use another hostname or path", "service %s has the same URL", other.Name)
+	s.awaitPort(r.port)
+	ingress := &networkingv1.Ingress{ObjectMeta: c.meta(s, r.name), Spec: networkingv1.IngressSpec{IngressClassName: new("shoal")}}
+	for name, value := range r.options {
+		metav1.SetMetaDataAnnotation(&ingress.ObjectMeta, nginxPrefix+name, value)
 	}
-	c.urls[host+prefix] = s
-	backend := networkingv1.IngressBackend{
-		Service: &networkingv1.IngressServiceBackend{Name: s.name, Port: networkingv1.ServiceBackendPort{Number: port}},
-	}
-	paths := []networkingv1.HTTPIngressPath{{Path: prefix, PathType: new(networkingv1.PathTypePrefix), Backend: backend}}
-	ingress := &networkingv1.Ingress{ObjectMeta: c.meta(s, s.name), Spec: networkingv1.IngressSpec{
-		IngressClassName: new("shoal"),
-		Rules: []networkingv1.IngressRule{
-			{Host: host, IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{Paths: paths}}},
-		},
+	match := networkingv1.HTTPIngressPath{Path: r.path, PathType: new(networkingv1.PathTypePrefix), Backend: networkingv1.IngressBackend{
+		Service: &networkingv1.IngressServiceBackend{Name: s.name, Port: networkingv1.ServiceBackendPort{Number: r.port}},
 	}}
-	if u.Scheme == "https" {
-		secret := Name(host) + "-tls"
-		ingress.Annotations = map[string]string{"nginx.ingress.kubernetes.io/ssl-redirect": "true"}
-		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{host}, SecretName: secret}}
-		c.note(key, "the certificate comes from the Secret %s, which the cluster orders if acme-email is set", secret)
+	switch {
+	case r.exact:
+		match.PathType = new(networkingv1.PathTypeExact)
+	case r.strip && r.path != "/":
+		match.Path = regexp.QuoteMeta(r.path) + "(/|$)(.*)"
+		match.PathType = new(networkingv1.PathTypeImplementationSpecific)
+		for name, value := range map[string]string{"use-regex": "true", "rewrite-target": "/$2", "x-forwarded-prefix": r.path} {
+			metav1.SetMetaDataAnnotation(&ingress.ObjectMeta, nginxPrefix+name, value)
+		}
 	}
-	c.note(key, "public at %s://%s%s", u.Scheme, host, prefix)
+	for _, host := range r.hosts {
+		id := fmt.Sprint(host, r.path, r.exact)
+		if other := c.urls[id]; other != nil {
+			c.refuse(key, "use another hostname or path", "service %s has the same URL", other.Name)
+		}
+		c.urls[id] = s
+		paths := &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{match}}
+		ingress.Spec.Rules = append(ingress.Spec.Rules,
+			networkingv1.IngressRule{Host: host, IngressRuleValue: networkingv1.IngressRuleValue{HTTP: paths}})
+		scheme := "http"
+		if r.tls {
+			scheme = "https"
+			secret := Name(host) + "-tls"
+			metav1.SetMetaDataAnnotation(&ingress.ObjectMeta, nginxPrefix+"ssl-redirect", "true")
+			ingress.Spec.TLS = append(ingress.Spec.TLS, networkingv1.IngressTLS{Hosts: []string{host}, SecretName: secret})
+			c.note(key, "the certificate comes from the Secret %s, which the cluster orders if acme-email is set", secret)
+		}
+		c.note(key, "public at %s://%s%s", scheme, cmp.Or(host, "*"), r.path)
+	}
 	c.add(key, networkingv1.SchemeGroupVersion, ingress)
+}
+
+// portCheckPeriod is in seconds.
+const portCheckPeriod = 2
+
+// awaitPort makes a service unready while the port of its first URL refuses connections. A health check does not replace this: it usually
+// connects to localhost, and passes for a server that listens only there.
+func (s *service) awaitPort(port int32) {
+	switch probe := s.container.ReadinessProbe; {
+	case probe == nil:
+		connect := corev1.ProbeHandler{TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(port)}}
+		s.container.ReadinessProbe = &corev1.Probe{ProbeHandler: connect, PeriodSeconds: portCheckPeriod}
+	case probe.TCPSocket == nil && s.pod.Annotations[annotations.ReadyPort] == "":
+		s.pod.Annotations[annotations.ReadyPort] = fmt.Sprint(port)
+	}
+	if s.pod.Annotations[annotations.OnExit] != "" {
+		s.pod.Annotations[annotations.OnExit] = annotations.ExitStops
+	}
 }
 
 func isSite(u *url.URL) bool {
@@ -100,7 +162,7 @@ var (
 	caddyPort     = regexp.MustCompile(`upstreams\s+(\d+)`)
 )
 
-// suggestURL only suggests what a proxy's labels mean: converting them without their middlewares could drop a login.
+// suggestURL says what the labels of a proxy mean that are not converted.
 func (c *converter) suggestURL(s *service) {
 	var host, prefix, port string
 	scheme, routed := "http", false
@@ -117,7 +179,7 @@ func (c *converter) suggestURL(s *service) {
 				host, scheme, routed = strings.TrimPrefix(strings.TrimPrefix(value, "https://"), "http://"), "https", true
 			case name == "caddy.reverse_proxy":
 				port = match(caddyPort, value)
-			case !strings.HasPrefix(name, "traefik.http."):
+			case c.fromLabels || !strings.HasPrefix(name, "traefik.http."):
 			case strings.HasSuffix(name, ".rule"):
 				host, prefix, routed = cmp.Or(host, match(traefikHost, value)), cmp.Or(prefix, match(traefikPrefix, value)), true
 			case strings.HasSuffix(name, ".server.port"):

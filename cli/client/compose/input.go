@@ -15,9 +15,10 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/tree"
 	"github.com/compose-spec/compose-go/v2/types"
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"shoal/internal/annotations"
 )
 
 // Labels and annotations of the converted objects.
@@ -40,6 +41,12 @@ type Project struct {
 	// Paths describes the local files and directories that the project names, by their absolute path. The source of a bind mount that is not
 	// listed is a path on a node.
 	Paths map[string]Path
+	// Home is the user's home directory.
+	Home string
+	// Owners is nil on macOS and Windows.
+	Owners *Owners
+	// Proxies are the reverse proxies that were left out, because Ingresses replace them.
+	Proxies []string
 }
 
 // PathKind is what a local path leads to.
@@ -73,6 +80,10 @@ type Path struct {
 	// Content is set for a file of at most MaxSecretSize.
 	Content    []byte
 	Executable bool
+	// Owner is set if the project has Owners.
+	Owner annotations.Owner
+	// Skipped lists the first few sockets, pipes and devices in the directory.
+	Skipped []string
 	// CRLFScript is the relative path of a script in the directory for which IsCRLFScript holds, if there is one.
 	CRLFScript string
 	// Hidden lists the subdirectories that every service covers with another mount. They are neither counted nor uploaded.
@@ -107,6 +118,9 @@ func MountedImage(reference string) string { return "mount " + reference }
 type Node struct {
 	Name, Architecture string
 	Addresses          []string
+	Guest              bool
+	// Outdated is set if the node lacks annotations.NodeFeature.
+	Outdated bool
 }
 
 // Cluster is the state that the conversion depends on. A nil slice or map is unknown, for lack of a connection or a permission, and the checks
@@ -119,8 +133,10 @@ type Cluster struct {
 	// Claims and Secrets exist in the namespace.
 	Claims  []corev1.PersistentVolumeClaim
 	Secrets map[string][]string // the keys, by name; only the Secrets that ExternalSecrets names are needed
-	// Deployments are those of the project.
-	Deployments []appsv1.Deployment
+	// Workloads are those of the project, oldest first.
+	Workloads []Workload
+	// NoGuests says why the namespace's pods may not run on guests, if that is known.
+	NoGuests string
 	// Ports maps ports on the nodes' addresses, such as "80/TCP", to the Service of another project that has them.
 	Ports map[string]string
 	// Gateway is set if Ingresses use ports 80 and 443 of the nodes.
@@ -141,19 +157,6 @@ type Input struct {
 	Salt []byte
 	// TimeoutSeconds is how long the release waits for its workloads. Deployments wait at least as long.
 	TimeoutSeconds int32
-}
-
-// UploadedFile is the name of the only file in the image of an Upload whose source is a file.
-const UploadedFile = "content"
-
-// Upload is a local file or directory that pods mount as an image volume.
-type Upload struct {
-	// Name is a DNS label that is unique in the project.
-	Name string
-	// Source is a key of Project.Paths.
-	Source string
-	// MountPoints are relative paths that must exist in the image, because nothing can be created in a read-only mount. Directories end in "/".
-	MountPoints []string
 }
 
 // Severity is the consequence of a Finding.
@@ -198,7 +201,9 @@ type Object struct {
 type Result struct {
 	Objects  []Object
 	Findings []Finding
-	Uploads  []Upload
+	// Losses are the mount points that would no longer show their data. They need the user's consent.
+	Losses  []Finding
+	Uploads []Upload
 }
 
 // Err lists all refusals, or is nil.

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -35,9 +34,11 @@ func (c *converter) convertMounts(s *service) {
 			c.refuse(s.key("volumes"), "use a named volume", "mounts of type %s are not supported", v.Type)
 		}
 	}
-	for _, target := range s.shoal.Data {
-		if !slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Target == path.Clean(target) }) {
-			c.refuse(s.key(extension+".data"), "list the target of one of the service's bind mounts", "nothing is mounted at %s", target)
+	for key, targets := range map[string][]string{".data": s.shoal.Data, ".sync": s.shoal.Sync} {
+		for _, target := range targets {
+			if !slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Target == path.Clean(target) }) {
+				c.refuse(s.key(extension+key), "list the target of one of the service's bind mounts", "nothing is mounted at %s", target)
+			}
 		}
 	}
 	c.mountTmpfs(s)
@@ -48,6 +49,7 @@ func (c *converter) convertMounts(s *service) {
 		c.mountFileObject(s, "configs", types.FileReferenceConfig(config), types.FileObjectConfig(c.Project.Configs[config.Source]))
 	}
 	c.mountImageVolumes(s)
+	c.mountNestedRoots(s)
 	c.mountUploads(s)
 
 	// The order of the file must not restart pods.
@@ -59,6 +61,15 @@ func (c *converter) convertMounts(s *service) {
 	}
 	if slices.Sort(s.seeded); len(s.seeded) > 0 {
 		s.pod.Annotations[annotations.Seed] = strings.Join(slices.Compact(s.seeded), ",")
+	}
+	if slices.Sort(s.copies); len(s.copies) > 0 {
+		s.pod.Annotations[copiesAnnotation] = strings.Join(s.copies, "\n")
+	}
+	slices.SortFunc(s.rules, func(a, b annotations.SyncRule) int {
+		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Path, b.Path))
+	})
+	if len(s.rules) > 0 {
+		s.pod.Annotations[annotations.Sync] = annotations.FormatSyncRules(s.rules)
 	}
 }
 
@@ -72,10 +83,17 @@ func (s *service) addVolume(name string, source corev1.VolumeSource) {
 
 // mount adds a volume and its mount. The volume's name is the hint and a hash of its source, so different sources never share a name.
 func (s *service) mount(hint string, source corev1.VolumeSource, mount corev1.VolumeMount) string {
-	mount.Name, mount.MountPath = volumeName(hint, source), path.Clean(mount.MountPath)
-	s.addVolume(mount.Name, source)
+	mount.Name = s.addSource(hint, source)
+	mount.MountPath = path.Clean(mount.MountPath)
 	s.container.VolumeMounts = append(s.container.VolumeMounts, mount)
 	return mount.Name
+}
+
+// addSource adds a volume, and returns its name.
+func (s *service) addSource(hint string, source corev1.VolumeSource) string {
+	name := volumeName(hint, source)
+	s.addVolume(name, source)
+	return name
 }
 
 func volumeName(hint string, source corev1.VolumeSource) string {
@@ -95,9 +113,12 @@ func (s *service) mountMemory(target string, limit *resource.Quantity) {
 	s.mount(target, corev1.VolumeSource{EmptyDir: dir}, corev1.VolumeMount{MountPath: target})
 }
 
+func imageSource(reference string) corev1.VolumeSource {
+	return corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: reference, PullPolicy: corev1.PullIfNotPresent}}
+}
+
 func (s *service) mountImage(hint, reference, target, subPath string) {
-	source := corev1.VolumeSource{Image: &corev1.ImageVolumeSource{Reference: reference, PullPolicy: corev1.PullIfNotPresent}}
-	s.mount(hint, source, corev1.VolumeMount{MountPath: target, SubPath: strings.TrimPrefix(subPath, "/"), ReadOnly: true})
+	s.mount(hint, imageSource(reference), corev1.VolumeMount{MountPath: target, SubPath: strings.TrimPrefix(subPath, "/"), ReadOnly: true})
 }
 
 func (c *converter) mountTmpfs(s *service) {
@@ -114,48 +135,6 @@ func (c *converter) mountTmpfs(s *service) {
 	if s.ShmSize > 0 && !s.mounted("/dev/shm") {
 		s.mountMemory("/dev/shm", size(s.ShmSize))
 	}
-}
-
-// mountBind decides what a bind mount stands for: a path on a node, configuration from this machine, or data that the service writes.
-func (c *converter) mountBind(s *service, v types.ServiceVolumeConfig) {
-	key := s.key("volumes")
-	local, isLocal := c.Project.Paths[v.Source]
-	switch base := path.Base(strings.ReplaceAll(v.Source, `\`, "/")); {
-	case base == "docker.sock" || base == "podman.sock" || base == "docker_engine":
-		c.refuse(key, "skip this service; to replace a reverse proxy, set x-shoal.url on the services behind it",
-			"nodes do not run Docker, so there is no %s", base)
-	case c.dataRoot(v) != "" && local.Kind == File:
-		c.refuse(s.key(extension+".data"), "mount the file's directory", "%s is a file", local.Name)
-	case c.dataRoot(v) != "":
-		c.mountDataPath(s, v)
-	case !isLocal:
-		c.mountHostPath(s, v)
-	case c.isEmpty(v):
-		c.warn(key, "%s has no files, so %s is empty", local.Name, v.Target)
-		s.mount(v.Target, corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}, corev1.VolumeMount{MountPath: v.Target, ReadOnly: true})
-	case local.Kind == Missing:
-		c.refuse(key, "create it, or correct the path", "%s does not exist", local.Name)
-	case local.Kind == Unreadable:
-		c.refuse(key, dataRemedy(v), "%s cannot be read (%s)", local.Name, local.Problem)
-	case local.Size > MaxUploadSize:
-		c.refuse(key, dataRemedy(v), "%s has more than %d MiB, which is too much for configuration", local.Name, MaxUploadSize>>20)
-	default:
-		if !v.ReadOnly {
-			c.warn(key, "%s is copied to %s and is read-only there", local.Name, v.Target)
-		}
-		if local.CRLFScript != "" {
-			c.warnOfCRLF(key, local.Name+"/"+local.CRLFScript)
-		}
-		if local.Kind == File && local.Size <= MaxSecretSize {
-			c.mountContent(s, key, local.Name, local.Content, v.Target, fileMode(local))
-		} else {
-			s.uploads = append(s.uploads, v)
-		}
-	}
-}
-
-func dataRemedy(v types.ServiceVolumeConfig) string {
-	return fmt.Sprintf("if it holds data, set `x-shoal: {data: [%s]}` for a new, empty volume; otherwise copy it into the image", v.Target)
 }
 
 // onEveryNode are paths that describe a node instead of holding a service's data.
@@ -195,36 +174,3 @@ func (c *converter) mountHostPath(s *service, v types.ServiceVolumeConfig) {
 }
 
 const hostPathPrefix = "host path "
-
-// mountUploads mounts local directories and large files as image volumes.
-func (c *converter) mountUploads(s *service) {
-	targets := map[string]bool{} // whether the mount is a file
-	for _, mount := range s.container.VolumeMounts {
-		targets[mount.MountPath] = slices.ContainsFunc(s.pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.Name == mount.Name && v.Secret != nil
-		})
-	}
-	for _, v := range s.uploads {
-		targets[v.Target] = c.Project.Paths[v.Source].Kind == File
-	}
-	for _, v := range s.uploads {
-		local := c.Project.Paths[v.Source]
-		upload := Upload{Source: v.Source}
-		for _, target := range sortedKeys(targets) {
-			if below, nested := strings.CutPrefix(target, strings.TrimSuffix(v.Target, "/")+"/"); nested && targets[target] {
-				upload.MountPoints = append(upload.MountPoints, below)
-			} else if nested && below != "" {
-				upload.MountPoints = append(upload.MountPoints, below+"/")
-			}
-		}
-		upload.Name = withHash(Name("files-"+local.Name), hash(nil, []any{local.Name, upload.MountPoints})[:6])
-		if !slices.ContainsFunc(c.result.Uploads, func(u Upload) bool { return u.Name == upload.Name }) {
-			c.result.Uploads = append(c.result.Uploads, upload)
-		}
-		subPath := ""
-		if local.Kind == File {
-			subPath = UploadedFile
-		}
-		s.mountImage(local.Name, cmp.Or(c.Uploads[upload.Name], upload.Name), v.Target, subPath)
-	}
-}

@@ -5,10 +5,13 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
 	"strings"
+
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"shoal/internal/annotations"
 )
@@ -53,6 +56,9 @@ func hash(salt []byte, value any) string {
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
+// maxContainerNames is how many of Docker's names PROJECT-SERVICE-N resolve.
+const maxContainerNames = 16
+
 // assignAliases gives each service the further DNS names that Docker would resolve to it.
 func (c *converter) assignAliases() {
 	owners := map[string]*service{}
@@ -89,6 +95,14 @@ func (c *converter) assignAliases() {
 		for _, link := range s.Links {
 			if target, alias, _ := strings.Cut(link, ":"); c.byName[target] != nil {
 				claim(c.byName[target], s.key("links"), alias)
+			}
+		}
+	}
+	for _, s := range c.services {
+		for i := range min(s.GetScale(), maxContainerNames) {
+			name := strings.ToLower(fmt.Sprintf("%s-%s-%d", c.Project.Name, s.Name, i+1))
+			if s.ContainerName == "" && owners[name] == nil && len(name) <= validation.DNS1123LabelMaxLength {
+				claim(s, s.key(""), name)
 			}
 		}
 	}

@@ -146,12 +146,13 @@ func overlap(a, b string) bool {
 	return a == b || isPath && (within(a, b) || within(b, a))
 }
 
-// sharing returns what two services have in common that needs one node, or "".
-func sharing(a, b *service) string {
+// sharing returns what two services have in common that needs one node, or "". A service on the node's network needs the ports that others
+// publish on the loopback address. With forHostProxy, services that publish there also stay together, for a proxy outside the project.
+func sharing(a, b *service, forHostProxy bool) string {
+	loopback := a.pod.Spec.HostNetwork || b.pod.Spec.HostNetwork || forHostProxy && a.GetScale() <= 1 && b.GetScale() <= 1
 	for _, x := range a.shared {
 		for _, y := range b.shared {
-			// A service on the node's network connects to the loopback address; two that only publish there do not need each other.
-			if overlap(x, y) && (x != loopbackGroup || a.pod.Spec.HostNetwork || b.pod.Spec.HostNetwork) && !a.global && !b.global {
+			if overlap(x, y) && (x != loopbackGroup || loopback) && !a.global && !b.global {
 				return x
 			}
 		}
@@ -159,8 +160,8 @@ func sharing(a, b *service) string {
 	return ""
 }
 
-// placeGroups keeps services on one node if they share a volume, directly or through other services.
-func (c *converter) placeGroups() {
+// groups returns the services that share something, directly or through other services.
+func (c *converter) groups(forHostProxy bool) (groups [][]*service) {
 	placed := map[*service]bool{}
 	for _, first := range c.services {
 		if placed[first] {
@@ -170,10 +171,42 @@ func (c *converter) placeGroups() {
 		group := []*service{first}
 		for i := 0; i < len(group); i++ {
 			for _, other := range c.services {
-				if what := sharing(group[i], other); what != "" && !placed[other] {
-					placed[other], group = true, append(group, other)
-					c.note(other.key(""), "runs on the node of %s, because both use %s", group[i].Name, what)
+				if !placed[other] && sharing(group[i], other, forHostProxy) != "" {
+					placed[other] = true
+					group = append(group, other)
 				}
+			}
+		}
+		groups = append(groups, group)
+	}
+	return groups
+}
+
+// homes returns the nodes to which pins and local claims tie the services of a group.
+func (c *converter) homes(group []*service) (nodes []string) {
+	for _, s := range group {
+		nodes = append(nodes, s.node)
+		for _, claim := range s.claims {
+			nodes = append(nodes, c.homeOf(claim))
+		}
+	}
+	slices.Sort(nodes)
+	return slices.DeleteFunc(slices.Compact(nodes), func(node string) bool { return node == "" })
+}
+
+// placeGroups keeps the services of each group on one node.
+func (c *converter) placeGroups() {
+	isTorn := func(group []*service) bool { return len(c.homes(group)) > 1 }
+	groups, forHostProxy := c.groups(true), true
+	if needed := c.groups(false); len(needed) > len(groups) && slices.ContainsFunc(groups, isTorn) {
+		c.warn("services", "the ports on the loopback address are on different nodes, because their services are tied to different nodes")
+		groups = needed
+		forHostProxy = false
+	}
+	for _, group := range groups {
+		for i, s := range group {
+			if j := slices.IndexFunc(group[:i], func(other *service) bool { return sharing(other, s, forHostProxy) != "" }); j >= 0 {
+				c.note(s.key(""), "runs on the node of %s, because both use %s", group[j].Name, sharing(group[j], s, forHostProxy))
 			}
 		}
 		c.placeGroup(group)
@@ -182,6 +215,10 @@ func (c *converter) placeGroups() {
 
 func (c *converter) placeGroup(group []*service) {
 	node := c.groupNode(group)
+	if homes := c.homes(group); node == "" && len(homes) > 1 {
+		c.refuse(group[0].key("volumes"), "move the claims to the class replicated with `peer volume migrate`, or delete a claim that is empty",
+			"the service must share a node with claims that are on %s", strings.Join(homes, " and "))
+	}
 	var claims []string
 	for _, s := range group {
 		claims = append(claims, s.claims...)
@@ -190,13 +227,14 @@ func (c *converter) placeGroup(group []*service) {
 		switch {
 		case node != "":
 			s.requireNodes(corev1.LabelHostname, corev1.NodeSelectorOpIn, node)
+			c.convertForGuest(s, node)
 		case len(group) > 1 || len(claims) > 0 && s.GetScale() > 1:
 			s.pod.Labels[groupLabel] = group[0].name
 			terms := sameNode(map[string]string{ProjectLabel: c.release, groupLabel: group[0].name})
 			s.affinity().PodAffinity = &corev1.PodAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}
 			// Whichever pod is scheduled first must go to the node that has the others' volumes. It does not mount them.
 			for _, claim := range claims {
-				s.addVolume(volumeName(claim, claimSource(claim)), claimSource(claim))
+				s.addSource(claim, claimSource(claim))
 			}
 		default:
 			continue
@@ -251,11 +289,7 @@ const selectedNode = "volume.kubernetes.io/selected-node"
 func (c *converter) checkClaimNodes(group []*service, node string) {
 	for _, s := range group {
 		for _, name := range s.claims {
-			claim := c.claimNamed(name)
-			if claim == nil || claim.Spec.StorageClassName == nil || *claim.Spec.StorageClassName != defaultClass {
-				continue
-			}
-			if home := claim.Annotations[selectedNode]; home != "" && home != node {
+			if home := c.homeOf(name); home != "" && home != node {
 				c.refuse(s.key(""), "keep the service on "+home, "it cannot run on %s, because the claim %s is on %s", node, name, home)
 			}
 		}

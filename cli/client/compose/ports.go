@@ -23,7 +23,7 @@ const (
 	sshPort         = 22
 	firstNodePort   = 30000
 	lastNodePort    = 32767
-	// loopbackGroup keeps services on the node's network together with those that publish ports on the node's loopback address.
+	// loopbackGroup keeps services together that publish ports on the node's loopback address, and those on the node's network.
 	loopbackGroup = "the node's loopback address"
 )
 
@@ -55,7 +55,14 @@ func (c *converter) convertPorts(s *service) {
 		for _, port := range s.public {
 			names = append(names, fmt.Sprintf("%d/%s", port.Port, port.Protocol))
 		}
-		c.note(key, "public on every node: %s", strings.Join(names, ", "))
+		where := "every node"
+		if slices.ContainsFunc(c.Cluster.Nodes, func(n Node) bool { return n.Guest }) {
+			where = "every node except guests"
+		}
+		c.note(key, "public on %s: %s", where, strings.Join(names, ", "))
+		if len(c.Cluster.Nodes) > 1 {
+			c.note(key, "through another node than its own, the service sees that node's address instead of the client's; `mode: host` keeps it")
+		}
 	}
 }
 
@@ -151,7 +158,7 @@ func (c *converter) publishOnNode(s *service, address netip.Addr, id string, por
 // checkPublicPort names what may keep a LoadBalancer Service from getting a port. With an address pool, nothing of this applies.
 func (c *converter) checkPublicPort(s *service, port int32, id string) {
 	key := s.key("ports")
-	gateway := c.Cluster.Gateway || slices.ContainsFunc(c.services, func(other *service) bool { return other.shoal.URL != "" })
+	gateway := c.Cluster.Gateway || slices.ContainsFunc(c.services, func(other *service) bool { return other.shoal.URL != "" }) || c.fromLabels
 	isWeb := id == "80/TCP" || id == "443/TCP"
 	switch holder := c.Cluster.Ports[id]; {
 	case c.Cluster.AddressPool:

@@ -11,6 +11,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"shoal/internal/annotations"
 )
 
 // convertProcess sets the image, the command line, the environment and the annotations.
@@ -22,18 +24,12 @@ func (c *converter) convertProcess(s *service) {
 		c.warn(s.key("pull_policy"), "the image must be on the nodes, and is not inspected: declare its volumes and health check in the Compose file")
 	}
 	s.usePullSecret(s.image.PullSecret)
-	if s.Build != nil {
-		for _, name := range sortedKeys(s.Build.AdditionalContexts) {
-			if strings.HasPrefix(s.Build.AdditionalContexts[name], types.ServicePrefix) {
-				c.refuse(s.key("build.additional_contexts"), "make the other image a stage of this Dockerfile", "%s is another service's image", name)
-			}
-		}
-	}
 	c.convertCommand(s)
 	c.convertEnvironment(s)
 	s.container.WorkingDir, s.container.TTY, s.container.Stdin = s.WorkingDir, s.Tty, s.StdinOpen
 	// Docker waits 10 s. The Kubernetes default of 30 s would add downtime for programs that ignore SIGTERM.
 	s.pod.Spec.TerminationGracePeriodSeconds = new(int64(seconds(s.StopGracePeriod, 10)))
+	s.pod.Annotations[annotations.OOMKill] = annotations.OOMKillProcess
 	c.annotate(s.pod.Annotations, s.key("labels"), s.Labels)
 	c.annotate(s.pod.Annotations, s.key("annotations"), s.Annotations)
 }

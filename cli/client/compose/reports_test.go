@@ -24,7 +24,10 @@ func TestPublicReports(t *testing.T) {
 services: {my_api: {image: a, ports: [{target: 80}], volumes: ["my_data:/d"], networks: [my_net]}, b: {image: a}}
 volumes: {my_data: {}}
 networks: {my_net: {}}`,
-		want: `{Service/my-api: {metadata: {annotations: {shoal.io/names: my_api}}}, PersistentVolumeClaim/my-data: {}, NetworkPolicy/my-api: {}}`,
+		want: `
+Service/my-api: {metadata: {annotations: {shoal.io/names: "my_api,*"}}}
+PersistentVolumeClaim/my-data: {}
+NetworkPolicy/my-api: {}`,
 	}, {
 		// https://github.com/kubernetes/kompose/pull/1029
 		name:    "one port for TCP and UDP",

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,22 +35,38 @@ func (c *converter) convertSecurity(s *service) {
 		}
 	}
 	c.convertNamespaces(s)
-	for _, name := range sortedKeys(s.Sysctls) {
-		switch {
-		case !safesysctl.Has(strings.ReplaceAll(name, "/", ".")):
-			c.refuse(s.key("sysctls"), "remove it, or set `privileged: true` and run sysctl in the entrypoint", "pods may not set %s", name)
-		case s.pod.Spec.HostNetwork && strings.HasPrefix(name, "net"), s.pod.Spec.HostIPC && strings.HasPrefix(name, "kernel"):
-			c.refuse(s.key("sysctls"), "set it on the nodes", "%s would change the node, whose namespace the service uses", name)
-		default:
-			pod.Sysctls = append(pod.Sysctls, corev1.Sysctl{Name: name, Value: s.Sysctls[name]})
-		}
-	}
+	pod.Sysctls = c.convertSysctls(s)
 	if *container != (corev1.SecurityContext{}) {
 		s.container.SecurityContext = container
 	}
 	if len(pod.Sysctls)+len(pod.SupplementalGroups) > 0 {
 		s.pod.Spec.SecurityContext = pod
 	}
+}
+
+// ofInterface matches the sysctls of one network interface, whose name is the group.
+var ofInterface = regexp.MustCompile(`^net\.ipv[46]\.(?:conf|neigh)\.([^.]+)\.`)
+
+func (c *converter) convertSysctls(s *service) (sysctls []corev1.Sysctl) {
+	key := s.key("sysctls")
+	for _, name := range sortedKeys(s.Sysctls) {
+		dotted := strings.ReplaceAll(name, "/", ".")
+		isNet, link := strings.HasPrefix(dotted, "net."), ofInterface.FindStringSubmatch(dotted)
+		switch {
+		case !safesysctl.Has(dotted) && !isNet:
+			c.refuse(key, "remove it, or set `privileged: true` and run sysctl in the entrypoint", "pods may not set %s", name)
+		case s.pod.Spec.HostNetwork && isNet, s.pod.Spec.HostIPC && !isNet:
+			c.refuse(key, "set it on the nodes", "%s would change the node, whose namespace the service uses", name)
+		case link != nil && !slices.Contains([]string{"all", "default", "lo"}, link[1]):
+			c.refuse(key, "write default in the place of "+link[1], "%s is set before the pod has that interface", name)
+		case !safesysctl.Has(dotted) && len(c.outdatedNodes()) > 0:
+			c.refuse(key, "finish the upgrade first", "%s cannot be set, because %s", name, c.outdatedText())
+		case !safesysctl.Has(dotted):
+			s.pod.Annotations[annotations.NetSysctls] = "true"
+		}
+		sysctls = append(sysctls, corev1.Sysctl{Name: name, Value: s.Sysctls[name]})
+	}
+	return sysctls
 }
 
 func capabilities(names []string) []corev1.Capability {

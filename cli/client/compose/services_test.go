@@ -89,8 +89,7 @@ services:
   web: {image: a, restart: on-failure, ports: ["81:80"]}
   plain: {image: a}
   forced: {image: a, x-shoal: {job: true}}`,
-		remarks: []string{"services.seed.restart: the service is taken as one-shot"},
-		want:    `{Job/seed-*: {spec: {backoffLimit: 0}}, Job/forced-*: {}, Deployment/worker: {}, Deployment/web: {}, Deployment/plain: {}}`,
+		want: `{Deployment/seed: {}, Job/forced-*: {spec: {backoffLimit: 0}}, Deployment/worker: {}, Deployment/web: {}, Deployment/plain: {}}`,
 	}, {
 		name: "names",
 		compose: `
@@ -102,7 +101,7 @@ services:
 		want: `
 Service/plausible-db: {metadata: {annotations: {shoal.io/names: "database,db.example.com,pg.main,plausible_db,postgres"}}}
 pod/plausible-db: {hostnameOverride: db.example.com, hostname: null}
-Service/s-3scale: {metadata: {annotations: {shoal.io/names: "3scale,my_host"}}}`,
+Service/s-3scale: {metadata: {annotations: {shoal.io/names: "3scale,my_host,shop-3scale-1"}}}`,
 	}, {
 		name:     "names that collide",
 		compose:  `services: {a_b: {image: a}, a-b: {image: a}, web: {image: a, ports: ["81:80"]}, web-public: {image: a}}`,
@@ -205,7 +204,7 @@ pod/web:
 		compose: `
 services:
   proxy: {image: a, volumes: ["/var/run/docker.sock:/tmp/docker.sock:ro"], post_start: [{command: ls}], logging: {driver: syslog}}
-  vpn: {image: a, devices: [/dev/net/tun], sysctls: [net.ipv4.ip_forward=1], networks: {default: {ipv4_address: 10.0.0.2}}}
+  vpn: {image: a, devices: [/dev/net/tun], sysctls: [kernel.msgmax=1], networks: {default: {ipv4_address: 10.0.0.2}}}
   web: {image: a, network_mode: "service:vpn", volumes_from: [proxy], user: "${UID}:${GID}", x-shoal: {hots: a}}`,
 		remarks: []string{"services.proxy.logging: ignored"},
 		refusals: []string{

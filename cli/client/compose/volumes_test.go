@@ -94,7 +94,7 @@ PersistentVolumeClaim/certs-*: null
 container/web: {volumeMounts: [{name: data-*, subPath: data}, {name: certs-*}]}
 container/db: {volumeMounts: [{name: data-*, subPath: data/db}]}`,
 	}, {
-		name: "a path that was a claim stays one", compose: dataBind, cluster: claimsOf(t, example{compose: dataBind}),
+		name: "a path that was a claim stays one", compose: dataBind, cluster: deployedBy03(t, example{compose: dataBind}),
 		files:   map[string]string{"data/rows": "local"},
 		remarks: []string{"the files on this machine are not copied"},
 		want:    `{PersistentVolumeClaim/data-*: {}, pod/db: {volumes: [{persistentVolumeClaim: {}}]}}`,
@@ -105,9 +105,8 @@ container/db: {volumeMounts: [{name: data-*, subPath: data/db}]}`,
 		want:    `pod/db: {volumes: [{persistentVolumeClaim: {}}]}`,
 	}, {
 		name:    "files",
-		compose: `services: {web: {image: a, volumes: ["./nginx.conf:/etc/nginx.conf:ro", "./run.sh:/run.sh", "./big.db:/big.db:ro"]}}`,
+		compose: `services: {web: {image: a, volumes: ["./nginx.conf:/etc/nginx.conf:ro", "./run.sh:/run.sh:ro", "./big.db:/big.db:ro"]}}`,
 		files:   map[string]string{"nginx.conf": "a\r\n", "run.sh": "#!/bin/sh", "big.db": strings.Repeat("x", compose.MaxSecretSize+1)},
-		remarks: []string{"./run.sh is copied to /run.sh and is read-only there"},
 		want: `
 Secret/nginx-conf-*: {immutable: true, text: {content: "a\r\n"}}
 pod/web: {volumes: [{image: {}}, {secret: {defaultMode: 292}}, {secret: {defaultMode: 365}}]}
@@ -172,7 +171,7 @@ volumes: {rows: {x-shoal: {size: 1024Mi}}}`}
 
 func TestConvertUploads(t *testing.T) {
 	e := example{
-		compose: `services: {web: {image: a, volumes: ["./app:/app", /app/node_modules, "./app.ini:/app/conf/app.ini"]}}`,
+		compose: `services: {web: {image: a, volumes: ["./app:/app:ro", /app/node_modules, "./app.ini:/app/conf/app.ini"]}}`,
 		files:   map[string]string{"app/main.js": "1", "app/node_modules/big": "22", "app/.git/HEAD": "333", "app.ini": ""},
 		images:  map[string]compose.Image{"web": {Volumes: []string{"/app/tmp"}}},
 	}

@@ -26,14 +26,14 @@ const (
 	jobRetries = 3
 )
 
-// restartPolicy returns "no", "on-failure", another value for a server, and the number of retries if it is limited.
+// restartPolicy returns "", "no", "on-failure" or another value for a server, and the number of retries if it is limited.
 func (s *service) restartPolicy() (string, *int32) {
 	if policy := s.deploy.RestartPolicy; policy != nil {
 		var retries *int32
 		if policy.MaxAttempts != nil {
 			retries = new(int32(min(*policy.MaxAttempts, math.MaxInt32)))
 		}
-		return strings.Replace(policy.Condition, "none", types.RestartPolicyNo, 1), retries
+		return strings.Replace(cmp.Or(policy.Condition, "any"), "none", types.RestartPolicyNo, 1), retries
 	}
 	policy, limit, _ := strings.Cut(s.Restart, ":")
 	if retries, err := strconv.ParseUint(limit, 10, 31); err == nil {
@@ -61,12 +61,39 @@ func (c *converter) isJob(s *service) bool {
 		return *s.shoal.Job
 	case awaited || mode == "replicated-job":
 		return true
-	case (policy == types.RestartPolicyNo || policy == types.RestartPolicyOnFailure) && !needed &&
-		len(s.Ports)+len(s.Expose) == 0 && s.HealthCheck == nil && s.shoal.URL == "" && s.NetworkMode != "host":
-		c.warn(s.key("restart"), "the service is taken as one-shot, and must exit; set `x-shoal: {job: false}` if it keeps running")
+	case policy != types.RestartPolicyNo && policy != types.RestartPolicyOnFailure || needed || s.isServer() || s.NetworkMode == "host":
+	case s.wasJob() || len(c.outdatedNodes()) > 0:
+		c.warn(s.key("restart"), "the service is taken as one-shot, as by Shoal 0.3; set `x-shoal.job` to true, or to false if it keeps running")
 		return true
 	}
 	return false
+}
+
+// wasJob reports whether a service is deployed as a Job that works. Version 0.3 also took workers for Jobs, which never completed.
+func (s *service) wasJob() bool {
+	old := s.deployed
+	return old != nil && old.Spec.RestartPolicy == corev1.RestartPolicyNever && (old.Completed || !old.isOutdated())
+}
+
+// isServer reports whether the file says that others use the service, so that it is down when it has exited.
+func (s *service) isServer() bool {
+	command, _ := s.healthCheck()
+	return len(s.Ports)+len(s.Expose) > 0 || s.shoal.URL != "" || s.HealthCheck != nil && command != nil
+}
+
+// convertRestart lets a service end with its own exit with 0, unless it asks to be restarted. Every service is restarted after a failure.
+func (c *converter) convertRestart(s *service) {
+	policy, retries := s.restartPolicy()
+	if s.job || !slices.Contains([]string{"", types.RestartPolicyNo, types.RestartPolicyOnFailure}, policy) {
+		return
+	}
+	if retries != nil {
+		c.warn(s.key("restart"), "the limit of %d attempts is ignored, unless you set `x-shoal: {job: true}`", *retries)
+	}
+	s.pod.Annotations[annotations.OnExit] = annotations.ExitCompletes
+	if s.isServer() {
+		s.pod.Annotations[annotations.OnExit] = annotations.ExitStops
+	}
 }
 
 // addWorkloads names each Job after the whole release, so that one-shot services run again with every change, and only then.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
@@ -22,6 +23,10 @@ import (
 type Client struct {
 	// Progress receives a line for each uploaded layer, retry and warning. It may be nil, and is called by one goroutine at a time.
 	Progress func(line string)
+	// Insecure lists other registries that may use plain HTTP or an untrusted certificate.
+	Insecure []string
+	// Logins, by registry, are tried if this machine's login is missing or refused.
+	Logins map[string]authn.AuthConfig
 
 	config    *rest.Config
 	server    *url.URL

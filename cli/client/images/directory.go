@@ -76,14 +76,14 @@ func (s *Source) addLayerImage(layer v1.Descriptor, diffID v1.Hash, platform v1.
 func writeTree(to io.Writer, tree fs.FS) error {
 	buffered := bufio.NewWriter(to)
 	archive := tar.NewWriter(buffered)
-	err := fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+	err := Walk(tree, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		if name == "." && !entry.IsDir() {
 			return errors.New("not a directory")
 		}
-		return writeEntry(archive, tree, name, entry, false)
+		return writeEntry(archive, tree, name, entry, func(*tar.Header, fs.FileInfo) {})
 	})
 	if err != nil {
 		return err
@@ -91,27 +91,29 @@ func writeTree(to io.Writer, tree fs.FS) error {
 	return errors.Join(archive.Close(), buffered.Flush())
 }
 
-func writeEntry(archive *tar.Writer, tree fs.FS, name string, entry fs.DirEntry, withTime bool) error {
+// writeEntry lets edit change the header before it is written.
+func writeEntry(archive *tar.Writer, tree fs.FS, name string, entry fs.DirEntry, edit func(*tar.Header, fs.FileInfo)) error {
 	info, err := entry.Info()
 	if err != nil || name == "." {
 		return err
 	}
 	// Not the epoch itself: some web servers take a time of zero for "unknown".
 	header := &tar.Header{Name: name, Mode: 0o755, ModTime: time.Unix(1, 0)}
-	if withTime {
-		header.ModTime = info.ModTime().Truncate(time.Second)
+	writeHeader := func() error {
+		edit(header, info)
+		return archive.WriteHeader(header)
 	}
 	switch {
 	case info.IsDir():
 		header.Typeflag, header.Name = tar.TypeDir, name+"/"
-		return archive.WriteHeader(header)
+		return writeHeader()
 	case info.Mode()&fs.ModeSymlink != 0:
 		target, err := fs.ReadLink(tree, name)
 		if err != nil {
 			return err
 		}
 		header.Typeflag, header.Linkname = tar.TypeSymlink, filepath.ToSlash(target)
-		return archive.WriteHeader(header)
+		return writeHeader()
 	case !info.Mode().IsRegular():
 		return nil
 	}
@@ -124,7 +126,7 @@ func writeEntry(archive *tar.Writer, tree fs.FS, name string, entry fs.DirEntry,
 		return err
 	}
 	defer file.Close()
-	if err := archive.WriteHeader(header); err != nil {
+	if err := writeHeader(); err != nil {
 		return err
 	}
 	if n, err := io.Copy(archive, file); err != nil || n != header.Size {

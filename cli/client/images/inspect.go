@@ -29,7 +29,9 @@ type Info struct {
 	Platforms []string
 	// Config is the configuration for the first requested platform that the image has.
 	Config v1.Config
-	// Login holds this machine's credentials for Registry if the registry refused anonymous access. Nodes then need a pull secret.
+	// Private is set if Registry refuses anonymous access, so that nodes need a login.
+	Private bool
+	// Login is this machine's login, if Registry accepted one.
 	Login    *authn.AuthConfig
 	Registry string
 }
@@ -50,7 +52,7 @@ func (c *Client) Inspect(ctx context.Context, ref string, platforms ...string) (
 	if imagename.IsLocal(ref) {
 		found, err = remote.Get(parsed, c.options(ctx)...)
 	} else {
-		found, info.Login, err = getExternal(ctx, parsed)
+		found, err = c.inspectExternal(ctx, ref, &info)
 	}
 	if isStatus(err, http.StatusNotFound) {
 		err = ErrNotFound
@@ -59,6 +61,9 @@ func (c *Client) Inspect(ctx context.Context, ref string, platforms ...string) (
 		unpinned, _, _ := strings.Cut(ref, "@")
 		info.Digest, info.Reference = found.Digest.String(), unpinned+"@"+found.Digest.String()
 		info.Platforms, info.Config, err = readConfig(found, platforms)
+	}
+	if isStatus(err, http.StatusTooManyRequests) {
+		err = errors.New("the registry's rate limit is reached: log in, or try again later")
 	}
 	if err != nil {
 		return Info{}, fmt.Errorf("%s: %w", ref, plain(err))
@@ -78,23 +83,20 @@ func (c *Client) Has(ctx context.Context, ref string) (bool, error) {
 	return err == nil, plain(err)
 }
 
-// getExternal tries anonymous access first, as a node without a pull secret would.
-func getExternal(ctx context.Context, ref name.Reference) (*remote.Descriptor, *authn.AuthConfig, error) {
-	found, refused := remote.Get(ref, remote.WithContext(ctx))
-	denials := []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusTooManyRequests}
-	if !slices.ContainsFunc(denials, func(status int) bool { return isStatus(refused, status) }) {
-		return found, nil, refused
-	}
-	login, err := authn.Resolve(ctx, authn.DefaultKeychain, ref.Context())
-	if err != nil || login == authn.Anonymous {
-		return nil, nil, errors.Join(refused, err)
-	}
-	credentials, err := authn.Authorization(ctx, login)
+func (c *Client) inspectExternal(ctx context.Context, ref string, info *Info) (*remote.Descriptor, error) {
+	e, err := c.external(ref)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	found, err = remote.Get(ref, remote.WithContext(ctx), remote.WithAuth(login))
-	return found, credentials, err
+	found, used, own, err := c.get(ctx, e)
+	if own {
+		info.Login = used
+	}
+	if used != nil {
+		_, refused := remote.Head(e.ref, e.options(ctx, nil)...)
+		info.Private = isDenial(refused)
+	}
+	return found, err
 }
 
 func readConfig(found *remote.Descriptor, wanted []string) ([]string, v1.Config, error) {

@@ -16,6 +16,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"shoal/internal/annotations"
 )
 
 // Selection says what of a directory goes into an image. Paths are relative and have slashes.
@@ -26,6 +28,9 @@ type Selection struct {
 	Create []string
 	// FileName is the name in the image if the source is a file instead of a directory.
 	FileName string
+	// Owner, if set, returns the owner and mode of an entry in the image. It gets the mode that the entry has otherwise. A directory's files are
+	// then below FileName, so that the directory has an owner too.
+	Owner func(info fs.FileInfo, mode uint32) annotations.Owner
 }
 
 // FromSelection is FromDirectory for a part of a directory or for one file. Files keep their modification times.
@@ -52,26 +57,45 @@ func (s Selection) write(to io.Writer, source string, withTimes bool) error {
 	if err != nil {
 		return err
 	}
+	top := ""
+	if s.Owner != nil && info.IsDir() {
+		top = s.FileName + "/"
+	}
+	edit := func(header *tar.Header, info fs.FileInfo) {
+		if header.Name = top + header.Name; withTimes {
+			header.ModTime = info.ModTime().Truncate(time.Second)
+		}
+		if s.Owner != nil {
+			owner := s.Owner(info, uint32(header.Mode))
+			header.Uid = int(owner.UID)
+			header.Gid = int(owner.GID)
+			header.Mode = int64(owner.Mode)
+		}
+	}
 	buffered := bufio.NewWriter(to)
-	archive, written := tar.NewWriter(buffered), map[string]bool{".": true}
+	archive, written := tar.NewWriter(buffered), map[string]bool{".": true, s.FileName: top != ""}
 	if tree := os.DirFS(source); info.IsDir() {
-		err = fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+		err = Walk(tree, func(name string, entry fs.DirEntry, err error) error {
 			switch {
 			case err != nil:
 				return err
+			case name == "." && top != "":
+				header := &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755, ModTime: time.Unix(1, 0)}
+				edit(header, info)
+				return archive.WriteHeader(header)
 			case name == "." || !s.Omit(name):
-				written[name] = true
-				return writeEntry(archive, tree, name, entry, withTimes)
+				written[top+name] = true
+				return writeEntry(archive, tree, name, entry, edit)
 			case entry.IsDir():
 				return fs.SkipDir
 			}
 			return nil
 		})
 	} else {
-		err = writeEntry(archive, oneFile(source), s.FileName, fs.FileInfoToDirEntry(info), withTimes)
+		err = writeEntry(archive, oneFile(source), s.FileName, fs.FileInfoToDirEntry(info), edit)
 	}
 	for _, name := range s.Create {
-		err = errors.Join(err, writeEmpty(archive, name, written))
+		err = errors.Join(err, writeEmpty(archive, top+name, written))
 	}
 	if err != nil {
 		return err

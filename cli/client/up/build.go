@@ -1,10 +1,12 @@
 package up
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -16,7 +18,43 @@ import (
 	"shoal/cli/client/builder"
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
+	"shoal/cli/client/stdio"
 )
+
+// preferPublished turns services with both image and build into services that pull, where Compose would pull.
+func (s *imageSet) preferPublished(ctx context.Context) {
+	for name, service := range s.project.Services {
+		policy, _, _ := service.GetPullPolicy() // the schema has checked the value
+		if service.Build == nil || service.Image == "" || policy == types.PullPolicyNever || policy == types.PullPolicyBuild {
+			continue
+		}
+		_, wasBuilt := s.last.Images["build "+name]
+		_, canBuild := builder.Dockerfile(service.Build)
+		pull := !canBuild
+		if s.flags.NoBuild {
+			pull = !wasBuilt
+		} else if canBuild && service.PullPolicy != "" && (!wasBuilt || policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh) {
+			pull = s.isPublished(ctx, service)
+		}
+		if pull {
+			service.Build = nil
+			s.project.Services[name] = service
+		}
+	}
+}
+
+func (s *imageSet) isPublished(ctx context.Context, service types.ServiceConfig) bool {
+	if _, pinned := s.last.Images[imageKey(service.Image, platformOf(service))]; pinned {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	_, err := s.registry.Inspect(ctx, service.Image, s.platforms...)
+	if err != nil {
+		fmt.Fprintln(s.std.Err, "warning:", stdio.Plain(fmt.Sprintf("%s is built, because its image cannot be pulled: %v", service.Name, err)))
+	}
+	return err == nil
+}
 
 // buildAll adds the built images to resolved. Services with the same build share one image.
 func (s *imageSet) buildAll(ctx context.Context, resolved map[string]compose.Image) error {
@@ -45,6 +83,49 @@ func (s *imageSet) buildAll(ctx context.Context, resolved map[string]compose.Ima
 		}
 	}
 	return nil
+}
+
+// bases returns the services whose images a build uses, by the name that its Dockerfile has for them. They need not be deployed.
+func (s *imageSet) bases(service types.ServiceConfig) map[string]types.ServiceConfig {
+	all, bases := s.project.AllServices(), map[string]types.ServiceConfig{}
+	for _, image := range builder.BaseImages(service.Build) {
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			other := all[name]
+			if other.Build != nil && name != service.Name && !reflect.DeepEqual(other.Build, service.Build) &&
+				service.Build.AdditionalContexts[image] == "" && sameImage(cmp.Or(other.Image, s.project.Name+"-"+name), image) {
+				bases[image] = other
+			}
+		}
+	}
+	for name, source := range service.Build.AdditionalContexts {
+		if other, is := strings.CutPrefix(source, types.ServicePrefix); is {
+			bases[name] = all[other]
+		}
+	}
+	return bases
+}
+
+// buildLocally builds an image in the builder's store, after its bases, and returns its tag and ID.
+func (s *imageSet) buildLocally(ctx context.Context, service types.ServiceConfig, platform string) (tag, id string, err error) {
+	tag = s.localTag(compose.Name(service.Name), platform)
+	if id, begun := s.built[tag]; begun && id == "" {
+		return "", "", fmt.Errorf("the build of %s depends on itself", service.Name)
+	} else if begun {
+		return tag, id, nil
+	}
+	s.built[tag] = ""
+	job := builder.Job{Project: s.project.Project, Build: service.Build, Platform: platform, Tag: tag, Pull: s.flags.Pull, Bases: map[string]string{}}
+	for name, base := range s.bases(service) {
+		if job.Bases[name] = base.Image; base.Build == nil { // it is pulled
+			continue
+		}
+		if job.Bases[name], _, err = s.buildLocally(ctx, base, platform); err != nil {
+			return "", "", err
+		}
+	}
+	fmt.Fprintf(s.std.Err, "Building %s for %s with %s\n", service.Name, platform, s.builder)
+	s.built[tag], err = s.builder.Build(ctx, job, s.std.Err)
+	return tag, s.built[tag], err
 }
 
 // buildPlatforms returns the platforms of the nodes that a service allows.
@@ -79,10 +160,7 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 	app := compose.Name(service.Name)
 	var tags, ids []string
 	for _, platform := range platforms {
-		fmt.Fprintf(s.std.Err, "Building %s for %s with %s\n", service.Name, platform, s.builder)
-		tag := s.localTag(app, platform)
-		job := builder.Job{Project: s.project.Project, Build: service.Build, Platform: platform, Tag: tag, Pull: s.flags.Pull}
-		id, err := s.builder.Build(ctx, job, s.std.Err)
+		tag, id, err := s.buildLocally(ctx, service, platform)
 		if err != nil {
 			return entry, err
 		}

@@ -40,6 +40,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		return err
 	}
 	in.Salt = []byte(d.images.next.Salt)
+	d.images.keepOwner()
 	if result := compose.Convert(in); result.Err() != nil {
 		printFindings(std.Err, slices.DeleteFunc(slices.Clone(result.Findings), func(f compose.Finding) bool { return f.Severity == compose.Note }))
 		return result.Err()
@@ -75,5 +76,6 @@ func (d *deployment) adopt(result *compose.Result) error {
 		d.manifests = append(d.manifests, releaseapi.Manifest{Source: object.Source, Object: data})
 	}
 	d.findings = result.Findings
+	d.losses = result.Losses
 	return nil
 }

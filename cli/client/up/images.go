@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"slices"
@@ -23,12 +24,15 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
 	"shoal/cli/client/stdio"
+	"shoal/internal/annotations"
 	"shoal/internal/imagename"
 )
 
 const (
 	parallelInspections = 8
 	inspectTimeout      = time.Minute
+	// checkTimeout is short, because an unchanged project must deploy without its registries.
+	checkTimeout = 5 * time.Second
 )
 
 // imageSet pins, builds and pushes the images of a Compose project. The nil set has no images.
@@ -46,22 +50,30 @@ type imageSet struct {
 
 	builder builder.Builder // empty until it is needed
 	scratch string          // likewise
+	// built has the IDs of this run's builds by their local tags, and "" while one is in progress.
+	built   map[string]string
 	pending []pendingPush
 }
 
 type pendingPush struct {
 	source *images.Source
 	target images.Target
+	isCopy bool
 }
 
 func newImageSet(flags *Command, t *target, project *compose.Project, std stdio.Streams) (*imageSet, error) {
 	registry, err := images.New(t.cluster.Config)
-	return &imageSet{flags: flags, target: t, project: project, std: std, registry: registry}, err
+	if err != nil {
+		return nil, err
+	}
+	registry.Insecure = flags.InsecureRegistry
+	return &imageSet{flags: flags, target: t, project: project, std: std, registry: registry, built: map[string]string{}}, nil
 }
 
 func (s *imageSet) readCluster(ctx context.Context) (err error) {
 	s.last, err = s.target.readState(ctx)
 	s.next = state{Salt: s.last.Salt, Images: map[string]pinned{}, Logins: map[string]authn.AuthConfig{}}
+	s.registry.Logins = s.last.Logins
 	if err != nil || len(s.externals())+len(s.project.ServicesWithBuild()) == 0 {
 		return err
 	}
@@ -80,12 +92,18 @@ type external struct {
 	users               []string
 
 	pinned pinned
-	login  *authn.AuthConfig
-	err    error
+	// login is this machine's. expired is set if the registry refuses the release's.
+	login   *authn.AuthConfig
+	expired bool
+	// copy has yet to be pushed to the cluster's registry.
+	copy     *images.Source
+	findings []compose.Finding
+	err      error
 }
 
 // resolve returns the images by the keys of compose.Input.Images. It inspects before it builds, because a wrong name is found faster.
 func (s *imageSet) resolve(ctx context.Context) (map[string]compose.Image, error) {
+	s.preferPublished(ctx)
 	externals, resolved := s.externals(), map[string]compose.Image{}
 	var group errgroup.Group
 	group.SetLimit(parallelInspections)
@@ -102,6 +120,9 @@ func (s *imageSet) resolve(ctx context.Context) (map[string]compose.Image, error
 	asked := map[string]bool{}
 	for _, key := range slices.Sorted(maps.Keys(externals)) {
 		e := externals[key]
+		if s.findings = append(s.findings, e.findings...); e.copy != nil {
+			s.scheduleCopy(e)
+		}
 		s.next.Images[key] = e.pinned
 		image := e.pinned.Image
 		if e.pinned.Private != "" && s.keepLogin(ctx, e, asked) {
@@ -135,10 +156,14 @@ func sameImage(a, b string) bool {
 	return a == b || firstErr == nil && secondErr == nil && first.String() == second.String()
 }
 
+func imageKey(reference, platform string) string {
+	return strings.TrimSpace("image " + reference + " " + platform)
+}
+
 func (s *imageSet) externals() map[string]*external {
 	all := map[string]*external{}
 	add := func(user, reference, platform string, refresh bool) {
-		key := strings.TrimSpace("image " + reference + " " + platform)
+		key := imageKey(reference, platform)
 		if all[key] == nil {
 			all[key] = &external{reference: reference, platform: platform}
 		}
@@ -169,65 +194,19 @@ func platformOf(service types.ServiceConfig) string {
 	return ""
 }
 
-func (s *imageSet) inspect(ctx context.Context, e *external, last pinned) {
-	reference, platforms := e.reference, s.platforms
-	if e.pinned = last; last.Reference != "" && !e.refresh && !imagename.IsLocal(last.Reference) {
-		if last.Private == "" || !s.flags.WithRegistryAuth {
-			return
-		}
-		reference = last.Reference // only for the login
-	}
-	if e.platform != "" {
-		platforms = []string{e.platform}
-	}
-	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
-	defer cancel()
-	info, err := s.registry.Inspect(ctx, reference, platforms...)
-	if _, wrongPlatform := errors.AsType[*images.PlatformError](err); wrongPlatform {
-		e.err = fmt.Errorf("%s: %w", e.users[0], err)
-	} else if err != nil {
-		e.err = fmt.Errorf("%s: %w\n  fix: check the name and your login; upload a local image with `peer image push`; "+
-			"or set `pull_policy: never` for an image that the nodes have", e.users[0], err)
-	}
-	e.pinned, e.login = pinned{Image: imageOf(info.Reference, info.Platforms, info.Config)}, info.Login
-	if info.Login != nil {
-		e.pinned.Private = info.Registry
-	}
-}
-
-// keepLogin reports whether the release has a login for a private image. A login is copied only with the user's consent, because everybody who
-// may read the namespace's Secrets gets it.
-func (s *imageSet) keepLogin(ctx context.Context, e *external, asked map[string]bool) bool {
-	registry := e.pinned.Private
-	if !asked[registry] {
-		asked[registry] = true
-		old, had := s.last.Logins[registry]
-		mayAsk := !had && e.login != nil && !s.flags.Yes && !s.flags.DryRun && stdio.IsTerminal(s.std.In)
-		question := fmt.Sprintf("%s is private. Copy your login for %s into namespace %s?", e.reference, registry, s.target.namespace)
-		switch {
-		case e.login != nil && s.flags.WithRegistryAuth, mayAsk && ask(ctx, s.std, question) == nil:
-			s.next.Logins[registry] = *e.login
-		case had:
-			s.next.Logins[registry] = old
-		default:
-			s.findings = append(s.findings, compose.Finding{
-				Severity: compose.Warning, Key: e.reference,
-				Message: "the nodes need a login for " + registry + "; if they have none, --with-registry-auth copies yours",
-			})
+func architectures(platforms []string) (names []string) {
+	for _, platform := range platforms {
+		if name := compose.Architecture(platform); name != "" && !slices.Contains(names, name) {
+			names = append(names, name)
 		}
 	}
-	_, has := s.next.Logins[registry]
-	return has
+	return names
 }
 
 func imageOf(reference string, platforms []string, config v1.Config) compose.Image {
 	image := compose.Image{
 		Reference: reference, Entrypoint: config.Entrypoint, Cmd: config.Cmd, Shell: config.Shell, Volumes: slices.Sorted(maps.Keys(config.Volumes)),
-	}
-	for _, platform := range platforms {
-		if architecture := compose.Architecture(platform); architecture != "" && !slices.Contains(image.Architectures, architecture) {
-			image.Architectures = append(image.Architectures, architecture)
-		}
+		Architectures: architectures(platforms),
 	}
 	for _, text := range slices.Sorted(maps.Keys(config.ExposedPorts)) {
 		if port, err := strconv.ParseUint(strings.TrimSuffix(text, "/tcp"), 10, 16); err == nil {
@@ -248,7 +227,10 @@ func (s *imageSet) pack(ctx context.Context, uploads []compose.Upload) (map[stri
 	references := map[string]string{}
 	for _, upload := range uploads {
 		local, key := s.project.Paths[upload.Source], "upload "+upload.Name
-		selection := images.Selection{Omit: local.Omits, Create: upload.MountPoints, FileName: compose.UploadedFile}
+		selection := images.Selection{
+			Omit:   func(name string) bool { return local.Omits(name) || slices.Contains(upload.Omit, name) },
+			Create: upload.MountPoints, FileName: compose.UploadedFile, Owner: ownerFunc(upload.Modes, s.project.Owners),
+		}
 		// The files keep their times, by which web servers tell browsers of a change. A checkout changes only the times, and must restart nothing.
 		content, err := images.Fingerprint(upload.Source, selection)
 		if err != nil {
@@ -265,6 +247,37 @@ func (s *imageSet) pack(ctx context.Context, uploads []compose.Upload) (map[stri
 		s.next.Images[key], references[upload.Name] = entry, entry.Reference
 	}
 	return references, nil
+}
+
+func ownerFunc(modes compose.Modes, owners *compose.Owners) func(fs.FileInfo, uint32) annotations.Owner {
+	switch modes {
+	case compose.WritableModes:
+		return func(_ fs.FileInfo, mode uint32) annotations.Owner { return annotations.Owner{Mode: mode | 0o222} }
+	case compose.PreserveModes:
+		return func(info fs.FileInfo, _ uint32) annotations.Owner {
+			local, _ := images.OwnerOf(info) // the project has owners
+			return *owners.Map(local)
+		}
+	}
+	return nil
+}
+
+// keepOwner gives the files of this machine's user the owner that the first release gave them, so that a laptop and CI deploy the same files.
+// A service that runs as this machine's user shows that its ID is meant.
+func (s *imageSet) keepOwner() {
+	owners := s.project.Owners
+	if s.next.Owner = s.last.Owner; owners == nil {
+		return
+	}
+	isMeant := false
+	for _, service := range s.project.Services {
+		user, _, _ := strings.Cut(service.User, ":")
+		isMeant = isMeant || user != "0" && user == strconv.FormatUint(uint64(owners.Checkout.UID), 10)
+	}
+	if s.next.Owner == nil || isMeant {
+		s.next.Owner = &annotations.Owner{UID: owners.Checkout.UID, GID: owners.Checkout.GID}
+	}
+	owners.Deployed = *s.next.Owner
 }
 
 // lost reports whether the registry lacks an image of the current release, as it does after a restore from a backup. A failed request proves
@@ -295,7 +308,7 @@ func (s *imageSet) checkState(ctx context.Context) error {
 // schedule notes an image for the push, and returns the reference that it will have.
 func (s *imageSet) schedule(source *images.Source, app string) string {
 	target := images.Target{Namespace: s.target.namespace, App: app}
-	s.pending = append(s.pending, pendingPush{source, target})
+	s.pending = append(s.pending, pendingPush{source: source, target: target})
 	return target.Reference(source)
 }
 
@@ -306,7 +319,9 @@ func (s *imageSet) push(ctx context.Context, out io.Writer) error {
 	s.registry.Progress = func(line string) { fmt.Fprintln(out, " ", stdio.Plain(line)) }
 	for _, p := range s.pending {
 		fmt.Fprintf(out, "Pushing %s/%s/%s\n", imagename.Host, p.target.Namespace, p.target.App)
-		if _, err := s.registry.Push(ctx, p.source, p.target); err != nil {
+		if _, err := s.registry.Push(ctx, p.source, p.target); err != nil && p.isCopy && ctx.Err() == nil {
+			return copyError{fmt.Errorf("copy %s: %w", p.target.App, err)}
+		} else if err != nil {
 			return fmt.Errorf("push %s: %w; the release was not changed", p.target.App, err)
 		}
 	}

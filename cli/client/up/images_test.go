@@ -167,14 +167,14 @@ func TestImagesArePinnedUntilPull(t *testing.T) {
 	l, host := newLaptop(t), otherRegistry(t, "")
 	first := publish(host+"/db:1", "amd64", "")
 	l.write("compose.yaml", fmt.Sprintf(`services: {db: {image: "%s/db:1"}}`, host))
-	if got, _ := l.up(Command{}); got["db"].Reference != first || !slices.Equal(got["db"].Volumes, []string{"/data"}) {
+	if got, _ := l.up(Command{CopyImages: copyNone}); got["db"].Reference != first || !slices.Equal(got["db"].Volumes, []string{"/data"}) {
 		t.Errorf("the image is %+v, want %s", got["db"], first)
 	}
 	second := publish(host+"/db:1", "amd64", "")
-	if got, _ := l.up(Command{}); got["db"].Reference != first {
+	if got, _ := l.up(Command{CopyImages: copyNone}); got["db"].Reference != first {
 		t.Errorf("without --pull the image is %s", got["db"].Reference)
 	}
-	if got, _ := l.up(Command{Pull: true}); got["db"].Reference != second {
+	if got, _ := l.up(Command{CopyImages: copyNone, Pull: true}); got["db"].Reference != second {
 		t.Errorf("with --pull the image is %s", got["db"].Reference)
 	}
 
@@ -191,12 +191,12 @@ func TestImagesOfAPrivateRegistry(t *testing.T) {
 	l.write("compose.yaml", fmt.Sprintf(`services: {web: {image: "%s/team/web:1"}}`, host))
 	l.wantRefusal(Command{}, "check the name and your login")
 	l.login(host, "pa$$:word")
-	if got, _ := l.up(Command{}); got["web"].PullSecret != "" {
+	if got, _ := l.up(Command{CopyImages: copyNone}); got["web"].PullSecret != "" {
 		t.Error("the login was copied without consent")
 	}
-	l.up(Command{WithRegistryAuth: true})
+	l.up(Command{CopyImages: copyNone, WithRegistryAuth: true})
 	l.write("config.json", "{}") // a colleague without the login
-	got, _ := l.up(Command{})
+	got, _ := l.up(Command{CopyImages: copyNone})
 	if login := l.prepare(Command{}).last.Logins[host]; got["web"].PullSecret == "" || login.Password != "pa$$:word" {
 		t.Errorf("the image is %+v, and the login %+v", got["web"], login)
 	}
@@ -225,14 +225,13 @@ cd "$HOME" || exit
 for arg; do
 	case $arg in
 	--platform=*) archive=${arg##*/}.tar ;;
-	--iidfile=*) idfile=${arg#*=} ;;
 	--tag=*) tag=${arg#*=} ;;
-	--output=*) output=${arg#*=} ;;
 	esac
 done
 case $1 in
-build) mkdir -p "store/${tag%/*}" && cp "$archive" "store/$tag" && cksum <"$archive" >"$idfile" ;;
-save) cp "store/$3" "$output" ;;
+build) mkdir -p "store/${tag%/*}" && cp "$archive" "store/$tag" && echo "$@" >>builds ;;
+image) cksum <"store/$4" ;;
+save) cat "store/$2" ;;
 esac
 `
 

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/annotations"
 )
 
 // state is what one `peer up` of a Compose project leaves for the next, on any machine. It is a Secret of the release, so it is committed and
@@ -22,6 +23,8 @@ type state struct {
 	Images map[string]pinned `json:"images,omitempty"`
 	// Logins are by registry.
 	Logins map[string]authn.AuthConfig `json:"logins,omitempty"`
+	// Owner is what the owner of the Compose file becomes in containers.
+	Owner *annotations.Owner `json:"owner,omitempty"`
 
 	stored string // as it was read; empty for a new state
 }
@@ -29,7 +32,9 @@ type state struct {
 // pinned is an image at one digest.
 type pinned struct {
 	compose.Image
-	// Input identifies what a build or an upload was made from.
+	// Origin is the pin in another registry, if Reference names a copy of that.
+	Origin string `json:"origin,omitempty"`
+	// Input identifies what a build or an upload was made from, or the platforms of a copy.
 	Input string `json:"input,omitempty"`
 	// Private names the registry if the image needs a login.
 	Private string `json:"private,omitempty"`

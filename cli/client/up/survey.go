@@ -13,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/annotations"
+	"shoal/internal/guest"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -39,14 +41,13 @@ func (t *target) survey(ctx context.Context, project *compose.Project, more func
 		}
 		return err
 	})
-	optional(func() error {
-		list, err := t.api.AppsV1().Deployments(t.namespace).List(ctx, metav1.ListOptions{LabelSelector: compose.ProjectLabel + "=" + t.release})
-		if err == nil {
-			cluster.Deployments = list.Items
+	group.Go(func() (err error) { cluster.Workloads, err = t.workloads(ctx); return err })
+	optional(func() (err error) {
+		if cluster.Nodes, err = t.nodes(ctx); slices.ContainsFunc(cluster.Nodes, func(node compose.Node) bool { return node.Guest }) {
+			cluster.NoGuests = t.whyNoGuests(ctx)
 		}
 		return err
 	})
-	optional(func() (err error) { cluster.Nodes, err = t.nodes(ctx); return err })
 	optional(func() (err error) { cluster.RuntimeClasses, err = t.runtimeClasses(ctx); return err })
 	optional(func() (err error) {
 		cluster.Secrets, err = t.secretKeys(ctx, compose.ExternalSecrets(project))
@@ -93,7 +94,10 @@ func (t *target) nodes(ctx context.Context) ([]compose.Node, error) {
 	}
 	var nodes []compose.Node
 	for _, node := range list.Items {
-		entry := compose.Node{Name: node.Name, Architecture: node.Labels[corev1.LabelArchStable]}
+		entry := compose.Node{
+			Name: node.Name, Architecture: node.Labels[corev1.LabelArchStable], Guest: guest.Is(&node),
+			Outdated: !slices.Contains(node.Status.DeclaredFeatures, annotations.NodeFeature),
+		}
 		for _, address := range node.Status.Addresses {
 			entry.Addresses = append(entry.Addresses, address.Address)
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,7 +32,9 @@ type Command struct {
 	Build            bool          `help:"Accepted as in Compose. Images are always built, unless --no-build is set."`
 	NoBuild          bool          `help:"Use the images that the current release built."`
 	Builder          string        `placeholder:"NAME" help:"Build with docker, podman or buildah. Default: the first that works."`
-	WithRegistryAuth bool          `help:"Copy this machine's logins for private images into the namespace."`
+	WithRegistryAuth bool          `help:"Copy this machine's logins for the images' registries into the namespace."`
+	CopyImages       string        `enum:"auto,all,none" default:"auto" help:"Copy images into the cluster. Auto skips Docker Hub's public ones."`
+	InsecureRegistry []string      `placeholder:"HOST" help:"Reach this registry over plain HTTP, or without checking its certificate."`
 	NoRollback       bool          `help:"Leave a failed release in place."`
 	NoRollbackFor    []string      `placeholder:"SERVICE" help:"Leave a service or workload as it is if the rest is rolled back."`
 	Timeout          time.Duration `default:"10m" help:"How long the workloads have to become ready."`
@@ -50,9 +53,9 @@ func (*Command) Help() string {
 type deployment struct {
 	*target
 	manifests []releaseapi.Manifest
-	// findings and images are set for a Compose project.
-	findings []compose.Finding
-	images   *imageSet
+	// findings, losses and images are set for a Compose project.
+	findings, losses []compose.Finding
+	images           *imageSet
 }
 
 // Run deploys the project.
@@ -84,7 +87,14 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 		printFindings(std.Err, d.findings)
 		return printManifests(std.Out, d.manifests)
 	}
-	return c.deploy(ctx, std, d)
+	err = c.deploy(ctx, std, d)
+	if failed, is := errors.AsType[copyError](err); is { // for example for a quota, or without the permission to push
+		fmt.Fprintln(std.Err, "warning:", stdio.Plain(failed.Error()+"; continuing as with --copy-images=none"))
+		again := *c
+		again.CopyImages = copyNone
+		return again.Run(ctx, source, std)
+	}
+	return err
 }
 
 func (c *Command) prepareManifests(ctx context.Context, source *connect.Source, std stdio.Streams, d *deployment) error {
@@ -121,10 +131,14 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	if plan.UpToDate {
 		fmt.Fprintf(std.Out, "No changes to %s.\n", d.target)
 		releases.PrintNewWarnings(std.Out, &releaseapi.Result{}, plan)
+		printFindings(std.Out, slices.DeleteFunc(d.findings, func(f compose.Finding) bool { return f.Severity == compose.Note }))
 	} else {
 		fmt.Fprintf(std.Out, "Plan for %s:\n", d.target)
 		releases.PrintPlan(std.Out, plan)
 		printFindings(std.Out, append(d.changedVariables(ctx), d.findings...))
+	}
+	if err := c.consentToLosses(ctx, std, d.losses); err != nil {
+		return err
 	}
 	switch {
 	case c.DryRun:
@@ -146,11 +160,24 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	if plan.UpToDate && plan.Release.State == releaseapi.Good {
 		release.Message = "" // what was down at that time has recovered, or the command has failed above
 	}
+	d.reportServices(ctx, std.Out)
 	if err := d.reportAddresses(ctx, std.Out, release); err != nil {
 		return err
 	}
 	releases.PrintGood(std.Out, release)
 	return nil
+}
+
+func (c *Command) consentToLosses(ctx context.Context, std stdio.Streams, losses []compose.Finding) error {
+	if len(losses) == 0 {
+		return nil
+	}
+	var reasons, remedies []string
+	for _, loss := range losses {
+		reasons = append(reasons, loss.Key+": "+loss.Message)
+		remedies = append(remedies, loss.Remedy)
+	}
+	return c.consent(ctx, std, riskEmptyVolume, strings.Join(reasons, ". "), strings.Join(slices.Compact(remedies), "; "))
 }
 
 // commit writes nothing to the cluster, not even an image, before the user has confirmed.
@@ -193,7 +220,7 @@ func withHint(err error, isCompose bool) error {
 		return fmt.Errorf("%w\nhint: service %s exits without an error; if it is meant to run once, give it `x-shoal: {job: true}`",
 			err, failure.Workload.Name)
 	case strings.Contains(text, "read-only file system"):
-		return fmt.Errorf("%w\nhint: local directories are mounted read-only; list the paths that hold data in `x-shoal: {data: [PATH]}`", err)
+		return fmt.Errorf("%w\nhint: a mount with :ro, a secret and a config are read-only, and so is the container with read_only", err)
 	}
 	return err
 }

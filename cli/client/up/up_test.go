@@ -145,8 +145,8 @@ func TestPlanNamesVariablesWithoutValues(t *testing.T) {
 
 func TestHints(t *testing.T) {
 	for want, failure := range map[string]releaseapi.Failure{
-		"{job: true}":    {Workload: releaseapi.Ref{Kind: "Deployment"}, Message: "exited 3 times, last with code 0 (Completed)"},
-		"{data: [PATH]}": {Log: []string{"mkdir: Read-only file system"}},
+		"{job: true}": {Workload: releaseapi.Ref{Kind: "Deployment"}, Message: "exited 3 times, last with code 0 (Completed)"},
+		"with :ro":    {Log: []string{"mkdir: Read-only file system"}},
 	} {
 		failed := &releases.FailedError{Release: &releaseapi.Release{Failure: &failure}}
 		if !strings.Contains(withHint(failed, true).Error(), want) || strings.Contains(withHint(failed, false).Error(), want) {

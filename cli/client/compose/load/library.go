@@ -32,7 +32,11 @@ func withLibrary(call func() error) (warnings []string, err error) {
 		logger.SetOutput(out)
 		logger.ReplaceHooks(hooks)
 		warnings = logged.warnings()
-		if cause := recover(); cause != nil {
+		switch cause := recover().(type) {
+		case nil:
+		case refusal:
+			err = cause.error
+		default:
 			err = fmt.Errorf("the Compose file has a value of the wrong type (%v)", cause)
 		}
 	}()
@@ -104,8 +108,15 @@ func parseEnv(r io.Reader, name string, into map[string]string, lookup func(stri
 	if err != nil {
 		return fmt.Errorf("%s %w", name, err)
 	}
+	limited := (&expansion{of: name}).limit(func(key string) (string, bool) {
+		if value, set := lookup(key); set {
+			return value, true
+		}
+		value, set := into[key] // which the parser would otherwise look up itself
+		return value, set
+	})
 	// Without the last line's end, the parser would take a name without a value for a value without a name.
-	return dotenv.ParseWithFormat(strings.NewReader(text+"\n"), name, into, lookup, dotenv.DotEnv)
+	return dotenv.ParseWithFormat(strings.NewReader(text+"\n"), name, into, limited, dotenv.DotEnv)
 }
 
 // parseRawEnv reads `format: raw`, in which quotes and $ are part of the value.

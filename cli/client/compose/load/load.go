@@ -2,6 +2,7 @@
 package load
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -86,7 +87,14 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 	options := loader.ToOptions(&details, []func(*loader.Options){loader.WithProfiles(profiles)})
 	options.SetProjectName(model["name"].(string), true)
 	options.SkipResolveEnvironment, options.SkipResolveLabels = true, true // a skipped service's files need not exist
+	dependencies, err := takeDependencies(model)
+	if err != nil {
+		return nil, err
+	}
 	project, err := loader.ModelToProject(model, options, details)
+	if err == nil {
+		err = restoreDependencies(project, dependencies)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +113,9 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 			service.EnvFiles[i].Format = cmp.Or(file.Format, savedEnv)
 		}
 	}
-	if project, err = project.WithServicesDisabled(o.Skip...).WithoutUnnecessaryResources().WithServicesEnvironmentResolved(true); err != nil {
+	project = project.WithServicesDisabled(o.Skip...)
+	proxies := compose.ReplacedProxies(project)
+	if project, err = project.WithServicesDisabled(proxies...).WithoutUnnecessaryResources().WithServicesEnvironmentResolved(true); err != nil {
 		return nil, err
 	}
 	if project, err = project.WithServicesLabelsResolved(true); err != nil {
@@ -114,7 +124,10 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 	for _, file := range details.ConfigFiles {
 		project.ComposeFiles = append(project.ComposeFiles, file.Filename)
 	}
-	return &compose.Project{Project: project, Unmapped: unmapped, Paths: inspectPaths(project, relative)}, nil
+	home, _ := os.UserHomeDir() // without one, no path is below it
+	return &compose.Project{
+		Project: project, Unmapped: unmapped, Paths: inspectPaths(project, relative), Home: home, Owners: owners(project), Proxies: proxies,
+	}, nil
 }
 
 // checkProfiles finds a profile that no service has. A mistyped one would prune the services of the intended one.
@@ -146,33 +159,43 @@ func (o Options) model(ctx context.Context) (types.ConfigDetails, map[string]any
 		if err := textfile.CheckYAML(text); err != nil {
 			return details, nil, fmt.Errorf("%s, %w", file.Filename, err)
 		}
+		if err := checkDepth(file.Filename, text); err != nil {
+			return details, nil, err
+		}
 		details.ConfigFiles[i].Content = append([]byte{}, text...)
 	}
-	var unreadable error
 	model, err := loader.LoadModelWithContext(ctx, details, func(options *loader.Options) {
 		options.ResolvePaths = false
+		options.Interpolate.Substitute = (&expansion{of: "the Compose files"}).substitute
 		options.Listeners = append(options.Listeners, func(event string, metadata map[string]any) {
 			if files, _ := metadata["path"].(types.StringList); event == "include" && len(files) > 0 {
-				unreadable = errors.Join(unreadable, checkIncludedEnv(details.WorkingDir, files[0]))
+				if err := checkIncluded(details, files[0]); err != nil {
+					panic(refusal{err})
+				}
 			}
 		})
 		name := cmp.Or(o.Name, details.Environment[consts.ComposeProjectName])
 		options.SetProjectName(cmp.Or(name, loader.NormalizeProjectName(filepath.Base(details.WorkingDir))), name != "")
 	})
-	return details, model, cmp.Or(unreadable, explainUnknownKey(err))
+	return details, model, explainUnknownKey(err)
 }
 
-// checkIncludedEnv refuses the .env beside an included file if compose-go, which reads that one itself, would misread it.
-func checkIncludedEnv(dir, included string) error {
+// checkIncluded applies the limits to an included file and to the .env beside it, which compose-go reads itself. It also refuses a .env that
+// compose-go would misread.
+func checkIncluded(details types.ConfigDetails, included string) error {
 	if !filepath.IsAbs(included) {
-		included = filepath.Join(dir, included)
+		included = filepath.Join(details.WorkingDir, included)
+	}
+	text, _ := textfile.Read(included) // compose-go reports the error
+	if err := checkDepth(included, text); err != nil {
+		return err
 	}
 	name := filepath.Join(filepath.Dir(included), ".env")
 	data, _ := os.ReadFile(name) // it is optional
 	if strings.ContainsAny(strings.ReplaceAll(string(data), "\r\n", "\n"), "\r\x00") {
 		return fmt.Errorf("%s belongs to an included file: save it as UTF-8, with LF or CRLF line endings", name)
 	}
-	return nil
+	return parseEnv(bytes.NewReader(data), name, map[string]string{}, details.Environment.Resolve)
 }
 
 // find locates the files and reads the environment. As in Docker, .env in the current directory can name the files, and .env beside the

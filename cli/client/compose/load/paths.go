@@ -15,6 +15,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 
 	"shoal/cli/client/compose"
+	"shoal/cli/client/images"
 )
 
 // relativeSources returns the absolute paths of the bind mounts that the model writes as relative paths.
@@ -125,21 +126,42 @@ func inspect(source, name string, hidden []string) compose.Path {
 	}
 	if err != nil {
 		p.Kind, p.Problem = compose.Unreadable, err.Error()
+	} else {
+		p.Owner, _ = images.OwnerOf(info)
 	}
 	return p
 }
+
+// owners returns nil where files have no owners that mean something in a container.
+func owners(project *types.Project) *compose.Owners {
+	info, err := os.Stat(project.ComposeFiles[0])
+	if err != nil {
+		return nil
+	}
+	owner, known := images.OwnerOf(info)
+	if !known {
+		return nil
+	}
+	return &compose.Owners{Checkout: owner, Deployed: owner}
+}
+
+// maxSkipped is how many special files a warning names.
+const maxSkipped = 5
 
 // placeholders are files that do not make a directory configuration: they keep it in Git, or a file manager left them.
 var placeholders = []string{".DS_Store", ".gitignore", ".gitkeep", ".keep", "Thumbs.db"}
 
 func measure(dir string, p *compose.Path) error {
 	p.Kind = compose.EmptyDirectory
-	return fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+	return images.Walk(os.DirFS(dir), func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case entry != nil && p.Omits(name) && entry.IsDir():
 			return fs.SkipDir
 		case err != nil || entry.IsDir() || p.Omits(name):
 			return err
+		case !entry.Type().IsRegular() && entry.Type()&fs.ModeSymlink == 0:
+			p.Skipped = append(p.Skipped, name)[:min(len(p.Skipped)+1, maxSkipped)]
+			return nil
 		case !slices.Contains(placeholders, entry.Name()):
 			p.Kind = compose.Directory
 		}

@@ -1,0 +1,257 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/annotations"
+)
+
+// mountBind decides what a bind mount stands for: data in a claim, a path on a node, or a copy of files on this machine.
+func (c *converter) mountBind(s *service, v types.ServiceVolumeConfig) {
+	key := s.key("volumes")
+	local, isLocal := c.Project.Paths[v.Source]
+	root := c.rootOf(v)
+	switch {
+	case IsDockerSocket(v.Source) && s.shoal.Socket == dropSocket:
+		c.warn(key, "%s is not mounted, because nodes do not run Docker", v.Target)
+	case IsDockerSocket(v.Source):
+		c.refuse(key, "if the service works without it, set `x-shoal: {socket: drop}` on the service; to replace Traefik or nginx-proxy, set "+
+			"`x-shoal: {ingress: labels}` at the top level; otherwise skip the service", "nodes do not run Docker, so there is no %s", v.Target)
+	case root != nil && local.Kind == File && !c.delivers(root, c.bindName(v)):
+		c.refuse(s.key(extension+".data"), "mount the file's directory", "%s is a file", local.Name)
+	case root != nil:
+		c.mountRoot(s, root, v)
+	case !isLocal:
+		c.mountHostPath(s, v)
+	case c.isEmpty(v):
+		c.mountEmpty(s, v)
+	case local.Kind == Missing:
+		c.refuse(key, "create it, or correct the path", "%s does not exist", local.Name)
+	case local.Kind == Unreadable:
+		c.refuse(key, dataRemedy(v), "%s cannot be read (%s)", local.Name, local.Problem)
+	case local.Size > MaxUploadSize:
+		c.refuse(key, dataRemedy(v), "%s has more than %d MiB, which is too much to copy", local.Name, MaxUploadSize>>20)
+	default:
+		c.mountCopy(s, v)
+	}
+}
+
+// IsDockerSocket reports whether the source of a bind mount is the socket of a container engine.
+func IsDockerSocket(source string) bool {
+	return slices.Contains([]string{"docker.sock", "podman.sock", "docker_engine"}, path.Base(strings.ReplaceAll(source, `\`, "/")))
+}
+
+func dataRemedy(v types.ServiceVolumeConfig) string {
+	return fmt.Sprintf("if it holds data, set `x-shoal: {data: [%s]}` for a new, empty volume; otherwise copy it into the image", v.Target)
+}
+
+var emptyDir = corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}
+
+func (c *converter) mountEmpty(s *service, v types.ServiceVolumeConfig) {
+	if len(c.rootsBelow(c.bindName(v))) == 0 {
+		c.warn(s.key("volumes"), "%s has no files, so %s is empty", c.bindName(v), v.Target)
+	}
+	s.mount(v.Target, emptyDir, corev1.VolumeMount{MountPath: v.Target, ReadOnly: true})
+}
+
+// mountRoot mounts a path that a claim stores.
+func (c *converter) mountRoot(s *service, root *dataRoot, v types.ServiceVolumeConfig) {
+	key, name, local := s.key("volumes"), c.bindName(v), c.Project.Paths[v.Source]
+	below, _ := c.below(root, name)
+	subPath, delivers := path.Join(dataDir, below), c.delivers(root, name)
+	claim := c.addClaim(key, root.claim(), pathPrefix+root.name, volumeExtension{}, root.syncs)
+	if root.syncs { // Docker copies nothing from the image into a bind mount
+		v.Volume = &types.ServiceVolumeVolume{NoCopy: true}
+	}
+	volume := c.mountClaim(s, claim, subPath, v)
+	hasFiles := local.Kind == Directory || local.Kind == File
+	switch {
+	case delivers && hasFiles && local.Size <= MaxUploadSize:
+		if !root.exists && name == root.name {
+			c.note(key, "%s becomes the new claim %s, which starts with its files; with :ro, it would be a copy that allows rolling updates",
+				name, claim)
+		}
+		c.deliver(s, v, annotations.SyncRule{Volume: volume, Path: subPath}, PreserveModes)
+	case delivers && (hasFiles || local.Kind == Unreadable):
+		c.warn(key, "%s is stored in the claim %s; the files on this machine are not copied: %s", name, claim,
+			cmp.Or(local.Problem, fmt.Sprintf("they have more than %d MiB", MaxUploadSize>>20)))
+	case hasFiles || local.Kind == Unreadable:
+		remedy := ""
+		if !c.isDeclaredData(name) {
+			remedy = fmt.Sprintf(" without `x-shoal: {sync: [%s]}`", v.Target)
+		}
+		c.warn(key, "%s is stored in the claim %s; the files on this machine are not copied%s", name, claim, remedy)
+	case !root.exists:
+		c.note(key, "%s becomes the new claim %s", name, claim)
+	}
+	if delivers && (local.Kind == Missing || local.Kind == EmptyDirectory) {
+		c.deliverOwner(s, v, annotations.SyncRule{Volume: volume, Path: subPath})
+	}
+}
+
+// deliverOwner gives an empty directory its owner and mode. A machine that lacks the directory, as a fresh checkout does, changes neither.
+func (c *converter) deliverOwner(s *service, v types.ServiceVolumeConfig, rule annotations.SyncRule) {
+	local := c.Project.Paths[v.Source]
+	if local.Kind == EmptyDirectory {
+		rule.Owner = c.Project.Owners.Map(local.Owner)
+	}
+	if old := s.deployed; old != nil {
+		rules, _ := annotations.SyncRules(old.Annotations, &old.Spec) // this package wrote them
+		for _, before := range rules {
+			switch {
+			case before.Volume != rule.Volume || before.Path != rule.Path:
+			case before.From != "":
+				c.warn(s.key("volumes"), "%s has no files on this machine; those copied earlier stay in its claim until it has another file",
+					local.Name)
+			case rule.Owner == nil:
+				rule.Owner = before.Owner
+			}
+		}
+	}
+	if rule.Owner != nil {
+		s.addRule(rule)
+	}
+}
+
+func (s *service) addRule(rule annotations.SyncRule) {
+	if !slices.ContainsFunc(s.rules, func(other annotations.SyncRule) bool { return other.Volume == rule.Volume && other.Path == rule.Path }) {
+		s.rules = append(s.rules, rule)
+	}
+}
+
+// deliver completes a rule with the files of a bind mount. A small file travels in a Secret, because it may be a key.
+func (c *converter) deliver(s *service, v types.ServiceVolumeConfig, rule annotations.SyncRule, modes Modes) {
+	local := c.Project.Paths[v.Source]
+	c.checkFiles(s, local)
+	if c.Project.Owners == nil {
+		modes = WritableModes
+	}
+	if local.Kind == File {
+		s.files = append(s.files, v.Target)
+	}
+	if local.Kind == File && local.Size <= MaxSecretSize {
+		secret := c.addSecret(s.key("volumes"), nil, local.Name, map[string][]byte{contentKey: append([]byte{}, local.Content...)})
+		rule.From = s.addSource(local.Name, corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: secret}})
+		rule.Owner = &annotations.Owner{Mode: uint32(fileMode(local)) | 0o222}
+		if modes == PreserveModes {
+			rule.Owner = c.Project.Owners.Map(local.Owner)
+		}
+	} else {
+		rule.From = s.addSource(local.Name, imageSource(c.addUpload(Upload{Source: v.Source, Modes: modes, Omit: c.storedElsewhere(local.Name)})))
+	}
+	s.addRule(rule)
+}
+
+func (c *converter) checkFiles(s *service, local Path) {
+	key := s.key("volumes")
+	if IsCRLFScript(local.Content) {
+		c.warnOfCRLF(key, local.Name)
+	}
+	if local.CRLFScript != "" {
+		c.warnOfCRLF(key, local.Name+"/"+local.CRLFScript)
+	}
+	if len(local.Skipped) > 0 {
+		c.warn(key, "not copied from %s, because they are no files, directories or links: %s", local.Name, strings.Join(local.Skipped, ", "))
+	}
+}
+
+// mountCopy gives each pod a copy of local files.
+func (c *converter) mountCopy(s *service, v types.ServiceVolumeConfig) {
+	key, local := s.key("volumes"), c.Project.Paths[v.Source]
+	asBefore := c.copiesAsBefore(s, v)
+	if asBefore {
+		s.copies = append(s.copies, v.Target)
+	}
+	if root := c.innermostRoot(local.Name); root != nil {
+		c.warn(key, "%s is a copy from this machine, not the file in the claim %s", v.Target, root.claim())
+	}
+	isSmall := local.Kind == File && local.Size <= MaxSecretSize
+	mount := corev1.VolumeMount{MountPath: v.Target, SubPath: dataDir, ReadOnly: v.ReadOnly}
+	switch {
+	case !v.ReadOnly && len(c.outdatedNodes()) == 0:
+		c.warn(key, "each pod gets its own copy of %s, and what it writes to %s is lost with the pod; "+
+			"add :ro, or keep it with `x-shoal: {sync: [%[2]s]}`", local.Name, v.Target)
+		modes := PreserveModes
+		if asBefore {
+			modes = WritableModes
+		}
+		c.deliver(s, v, annotations.SyncRule{Volume: s.mount("copy-"+local.Name, emptyDir, mount), Path: dataDir}, modes)
+		return
+	case !v.ReadOnly:
+		c.warn(key, "%s is copied to %s and is read-only there", local.Name, v.Target)
+	case isSmall && !asBefore && c.Project.Owners != nil && local.Owner.Mode&0o004 == 0: // the files of a Secret volume belong to root
+		memory := corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}
+		c.deliver(s, v, annotations.SyncRule{Volume: s.mount("private-"+local.Name, memory, mount), Path: dataDir}, PreserveModes)
+		return
+	}
+	if c.checkFiles(s, local); isSmall {
+		c.mountContent(s, key, local.Name, local.Content, v.Target, fileMode(local))
+	} else {
+		s.uploads = append(s.uploads, v)
+	}
+}
+
+// mountNestedRoots shows, in each mounted directory, the claims that store paths below it.
+func (c *converter) mountNestedRoots(s *service) {
+	for _, v := range s.Volumes {
+		if v.Type != types.VolumeTypeBind || !s.mounted(v.Target) {
+			continue
+		}
+		_, isLocal := c.Project.Paths[v.Source]
+		outer := c.rootOf(v)
+		for _, root := range c.rootsBelow(c.bindName(v)) {
+			below, _ := cutDir(c.locate(root.name), c.locate(c.bindName(v)))
+			inner := types.ServiceVolumeConfig{Source: c.sourceOf(root.name), Target: path.Join(v.Target, below), ReadOnly: v.ReadOnly}
+			switch {
+			case s.covers(v.Target, inner.Target):
+			case outer == nil && (!isLocal || s.global || !c.isEmpty(v) && c.mustStayCopy(s, v)):
+				c.warn(s.key("volumes"), "%s does not show the files of %s, which are in the claim %s; to see them, mount %[2]s at %[1]s",
+					inner.Target, root.name, root.claim())
+			default:
+				c.note(s.key("volumes"), "%s shows %s from the claim %s", inner.Target, root.name, root.claim())
+				s.addMountPoint(inner.Target, c.Project.Paths[inner.Source].Kind == File)
+				c.mountNested(s, root, inner)
+			}
+		}
+	}
+}
+
+// mountNested mounts a root that the project may no longer name.
+func (c *converter) mountNested(s *service, root *dataRoot, v types.ServiceVolumeConfig) {
+	if v.Source != "" {
+		c.mountRoot(s, root, v)
+		return
+	}
+	v.Volume = &types.ServiceVolumeVolume{NoCopy: true}
+	c.mountClaim(s, c.addClaim(s.key("volumes"), root.claim(), pathPrefix+root.name, volumeExtension{}, root.syncs), dataDir, v)
+}
+
+// covers reports whether one of the file's mounts below the directory outer hides target.
+func (s *service) covers(outer, target string) bool {
+	return s.mounted(target) || slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool {
+		return v.Target != outer && within(v.Target, outer) && within(target, v.Target)
+	})
+}
+
+// addMountPoint creates a directory in the read-only claim or emptyDir around it, where the runtime cannot. Uploads get theirs in the image.
+func (s *service) addMountPoint(target string, isFile bool) {
+	var around corev1.VolumeMount
+	for _, mount := range s.container.VolumeMounts {
+		if within(target, mount.MountPath) && len(mount.MountPath) > len(around.MountPath) {
+			around = mount
+		}
+	}
+	inUpload := slices.ContainsFunc(s.uploads, func(v types.ServiceVolumeConfig) bool {
+		return within(target, v.Target) && len(v.Target) > len(around.MountPath)
+	})
+	if below, _ := cutDir(target, around.MountPath); around.ReadOnly && !inUpload && !isFile {
+		s.addRule(annotations.SyncRule{Volume: around.Name, Path: path.Join(around.SubPath, below)})
+	}
+}

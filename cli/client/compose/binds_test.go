@@ -1,0 +1,192 @@
+package compose_test
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/compose/load"
+	"shoal/internal/annotations"
+)
+
+// deployed returns a cluster that has the claims and workloads of a project.
+func deployed(t *testing.T, e example) compose.Cluster {
+	t.Helper()
+	cluster := claimsOf(t, e)
+	for _, object := range e.convert(t).Objects {
+		switch o := object.Object.(type) {
+		case *appsv1.Deployment:
+			cluster.Workloads = append(cluster.Workloads, compose.Workload{PodTemplateSpec: o.Spec.Template})
+		case *batchv1.Job:
+			cluster.Workloads = append(cluster.Workloads, compose.Workload{PodTemplateSpec: o.Spec.Template, Completed: true})
+		}
+	}
+	return cluster
+}
+
+// deployedBy03 relies on the conversion for nodes of version 0.3 being that of version 0.3. TestCompose uses the real client.
+func deployedBy03(t *testing.T, e example) compose.Cluster {
+	t.Helper()
+	e.cluster.Nodes = []compose.Node{{Name: "node-1", Outdated: true}}
+	cluster := deployed(t, e)
+	for _, w := range cluster.Workloads {
+		maps.DeleteFunc(w.Annotations, func(key, _ string) bool { return key != annotations.Seed })
+	}
+	return cluster
+}
+
+func TestConvertBindMounts(t *testing.T) {
+	const db = `services: {db: {image: a, volumes: ["./data/db:/v"]}`
+	const site = `services: {web: {image: a, volumes: ["./html:/html"]}}`
+	const backup = db + `, backup: {image: a, volumes: ["./data:/src:ro"]}}`
+	page := map[string]string{"html/index.html": "1"}
+	withDB, copied := deployed(t, example{compose: db + "}"}), deployedBy03(t, example{compose: site, files: page})
+	torn := deployed(t, example{compose: `services: {a: {image: a, volumes: ["./data/a:/v"]}, b: {image: a, volumes: ["./data/b:/v"]}}`})
+	torn.Claims[1].Annotations["volume.kubernetes.io/selected-node"] = "node-2"
+	const ownCopy = `
+PersistentVolumeClaim/*: null
+Deployment/web: {spec: {strategy: {type: RollingUpdate}}}
+pod/web: {affinity: null, volumes: [{emptyDir: {}}, {image: {}}]}
+container/web: {volumeMounts: [{readOnly: null}]}`
+	run(t, []example{{
+		name: "a directory around a claim shows it", compose: backup, cluster: withDB,
+		want: `
+container/backup: {volumeMounts: [{mountPath: /src, name: src-*}, {mountPath: /src/db, name: data-db-*, subPath: data, readOnly: true}]}
+podmeta/backup: {annotations: {shoal.io/sync: '[{"volume":"src-*","path":"db"}]'}}
+pod/backup: {affinity: {podAffinity: {}}}`,
+	}, {
+		name: "a parent directory shows a claim", cluster: withDB,
+		compose: db + `, backup: {image: a, volumes: ["..:/src:ro"]}}`,
+		want:    `container/backup: {volumeMounts: [{mountPath: /src}, {mountPath: /src/shop/data/db}]}`,
+	}, {
+		name: "claims on two nodes cannot be shown together", cluster: torn,
+		compose:  `services: {backup: {image: a, volumes: ["./data:/src:ro"]}}`,
+		refusals: []string{"claims that are on node-1 and node-2"},
+	}, {
+		name: "a writable directory with files", compose: site, files: page, remarks: []string{"which starts with its files"},
+		want: `
+PersistentVolumeClaim/html-*: {}
+podmeta/web: {annotations: {shoal.io/seed: null, shoal.io/sync: '[{"volume":"html-*","path":"data","from":"html-*"}]'}}
+container/web: {volumeMounts: [{subPath: data, readOnly: null}]}`,
+	}, {
+		name: "a reader of a writable directory shares its claim", files: page,
+		compose: `services: {editor: {image: a, volumes: ["./html:/html"]}, web: {image: a, volumes: ["./html/index.html:/i:ro"]}}`,
+		want:    `container/web: {volumeMounts: [{subPath: data/index.html, readOnly: true}]}`,
+	}, {
+		name: "replicas keep rolling", files: page, compose: strings.Replace(site, "image: a", "image: a, scale: 2", 1),
+		remarks: []string{"is lost with the pod"}, want: ownCopy,
+	}, {
+		name: "a copy of 0.3 keeps rolling", compose: site, files: page, cluster: copied, want: ownCopy,
+		remarks: []string{"is lost with the pod", "the new conversion restarts them once: web"},
+	}, {
+		name: "also in later releases", compose: site, files: page, want: ownCopy,
+		cluster: deployed(t, example{compose: site, files: page, cluster: copied}),
+	}, {
+		name: "until the file asks for a claim", files: page, cluster: copied, want: `PersistentVolumeClaim/html-*: {}`,
+		compose: strings.Replace(site, "image: a", "image: a, x-shoal: {sync: [/html]}", 1),
+	}, {
+		name: "a claim of 0.3 gets no local files", compose: site, files: page, cluster: deployedBy03(t, example{compose: site}),
+		remarks: []string{"not copied without `x-shoal: {sync: [/html]}`", "web (with downtime)"},
+		want:    `podmeta/web: {annotations: {shoal.io/sync: null}}`,
+	}, {
+		name: "a node of 0.3 would ignore the delivery", compose: site, files: page,
+		cluster: compose.Cluster{Nodes: []compose.Node{{Name: "old", Outdated: true}}},
+		remarks: []string{"is read-only there", "these nodes run Shoal 0.3: old"},
+		want:    `{podmeta/web: {annotations: {shoal.io/sync: null}}, container/web: {volumeMounts: [{readOnly: true, subPath: null}]}}`,
+	}, {
+		name:    "a volume with a name is not shared",
+		compose: "services: {a: {image: a, volumes: [\"media:/m\"]}}\nvolumes: {media: {name: shared-media}}",
+		remarks: []string{"other projects that name shared-media get a volume of their own"},
+	}})
+}
+
+func TestConvertAsksBeforeDataLeavesSight(t *testing.T) {
+	service := func(name string, mounts ...string) string {
+		return fmt.Sprintf("name: shop\nvolumes: {rows: {}, other: {}}\nservices: {%s: {image: a, volumes: [%s]}}", name, strings.Join(mounts, ", "))
+	}
+	for name, c := range map[string]struct {
+		before, after, want string
+		down                bool
+	}{
+		"a first release":                {before: service("db"), after: service("db", `"rows:/v"`)},
+		"a further volume":               {before: service("db", `"rows:/v"`), after: service("db", `"rows:/v"`, `"other:/w"`)},
+		"a moved mount":                  {before: service("db", `"rows:/v"`), after: service("db", `"rows:/w"`)},
+		"a mount of the parent":          {before: service("db", `"./d/db:/v"`), after: service("db", `"./d:/w"`)},
+		"a renamed service":              {before: service("db", `"rows:/v"`), after: service("pg", `"rows:/v"`)},
+		"a removed service":              {before: service("db", `"rows:/v"`), after: service("web")},
+		"the same project after down":    {before: service("db", `"rows:/v"`, "/w"), after: service("db", `"rows:/v"`, "/w"), down: true},
+		"a moved Compose file":           {service("db", `"./data:/v"`), service("db", `"../data:/v"`), "/v starts empty", false},
+		"a renamed volume":               {service("db", `"rows:/v"`), service("db", `"other:/v"`), "stays in the claim rows", false},
+		"a renamed volume after down":    {service("db", `"rows:/v"`), service("db", `"other:/v"`), "/v starts empty", true},
+		"another directory of the claim": {service("db", `"./d:/v"`), service("db", `"./d/sub:/v"`), "/v would no longer show", false},
+		"a removed mount":                {service("db", `"rows:/v"`), service("db"), "/v would no longer show", false},
+		"a renamed service's own volume": {service("db", "/v"), service("pg", "/v"), "services.pg.volumes: /v starts empty", false},
+		"a path on the node":             {service("db", `"/srv/db:/v"`), service("db", `"rows:/v"`), "stays in the host path /srv/db", false},
+	} {
+		cluster := deployed(t, example{compose: c.before})
+		if c.down {
+			cluster.Workloads = nil
+		}
+		losses := example{compose: c.after, cluster: cluster}.convert(t).Losses
+		if (len(losses) == 0) != (c.want == "") || !strings.Contains(fmt.Sprint(losses), c.want) {
+			t.Errorf("%s: %v, want %q", name, losses, c.want)
+		}
+	}
+}
+
+// A checkout on CI lacks the ignored directories, and must not restart the database.
+func TestConvertIsStableWithoutEmptyDirectories(t *testing.T) {
+	laptop := example{
+		compose: `services: {db: {image: a, volumes: ["./data:/v", "./conf:/conf"]}}`, files: map[string]string{"data/": "", "conf/a": ""},
+	}
+	ci := example{compose: laptop.compose, files: map[string]string{"conf/a": ""}, cluster: deployed(t, laptop)}
+	if before, after := view(t, laptop.convert(t)), view(t, ci.convert(t)); !reflect.DeepEqual(before, after) {
+		t.Errorf("CI would write: %v", differences("", before, after))
+	}
+}
+
+func TestConvertKeepsPrivateFilesPrivate(t *testing.T) {
+	project, _, err := example{compose: `services: {a: {image: a, volumes: ["./key:/key:ro"]}}`, files: map[string]string{"key": "k"}}.load(t)
+	if err == nil {
+		err = os.Chmod(filepath.Join(project.WorkingDir, "key"), 0o600)
+	}
+	if err == nil {
+		project, _, err = load.Project(t.Context(), load.Options{Dir: project.WorkingDir})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	project.Owners.Deployed = annotations.Owner{UID: 70, GID: 71}
+	result := compose.Convert(compose.Input{Project: project})
+	i := slices.IndexFunc(result.Objects, func(o compose.Object) bool { _, is := o.Object.(*appsv1.Deployment); return is })
+	pod := result.Objects[i].Object.(*appsv1.Deployment).Spec.Template
+	rules, err := annotations.SyncRules(pod.Annotations, &pod.Spec)
+	inMemory := slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil && v.EmptyDir.Medium == "Memory" })
+	if err != nil || len(rules) != 1 || *rules[0].Owner != (annotations.Owner{UID: 70, GID: 71, Mode: 0o600}) || !inMemory ||
+		len(result.Uploads) > 0 {
+		t.Errorf("the pod is %+v, with the rules %+v (%v)", pod, rules, err)
+	}
+}
+
+func TestOwnersMapOtherCheckouts(t *testing.T) {
+	owners := &compose.Owners{Checkout: annotations.Owner{UID: 1001, GID: 127, Mode: 0o664}, Deployed: annotations.Owner{UID: 1000, GID: 1000}}
+	for local, want := range map[annotations.Owner]annotations.Owner{
+		{UID: 1001, GID: 127, Mode: 0o775}: {UID: 1000, GID: 1000, Mode: 0o755},
+		{UID: 1001, GID: 127, Mode: 0o777}: {UID: 1000, GID: 1000, Mode: 0o777},
+		{UID: 999, GID: 999, Mode: 0o770}:  {UID: 999, GID: 999, Mode: 0o770},
+	} {
+		if got := *owners.Map(local); got != want {
+			t.Errorf("%+v becomes %+v, want %+v", local, got, want)
+		}
+	}
+}

@@ -1,0 +1,227 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+)
+
+// Annotations by which one conversion informs the next.
+const (
+	// conversionAnnotation is on every pod template since version 0.4.
+	conversionAnnotation = "compose.shoal.io/conversion"
+	conversion           = "2"
+	// copiesAnnotation lists, one a line, the targets of a pod template that version 0.3 deployed as copies.
+	copiesAnnotation = "compose.shoal.io/copies"
+	// syncAnnotation is "true" on a claim that gets local files.
+	syncAnnotation = "compose.shoal.io/sync"
+	// mountsAnnotation lists, one a line, the SERVICE:TARGET that last mounted a claim. It outlasts `peer down`.
+	mountsAnnotation = "compose.shoal.io/mounts"
+)
+
+// Workload is a deployed Deployment, DaemonSet or Job of the project.
+type Workload struct {
+	corev1.PodTemplateSpec
+	// Completed is set for a Job that has succeeded.
+	Completed bool
+}
+
+func (w *Workload) isOutdated() bool { return w.Annotations[conversionAnnotation] == "" }
+
+// deployedAs returns the last of a service's workloads, or nil.
+func (c *converter) deployedAs(name string) *Workload {
+	for i, w := range slices.Backward(c.Cluster.Workloads) {
+		if w.Labels[ServiceLabel] == name {
+			return &c.Cluster.Workloads[i]
+		}
+	}
+	return nil
+}
+
+func (c *converter) outdatedNodes() (names []string) {
+	for _, node := range c.Cluster.Nodes {
+		if node.Outdated {
+			names = append(names, node.Name)
+		}
+	}
+	return names
+}
+
+func (c *converter) outdatedText() string {
+	return "these nodes run Shoal 0.3: " + strings.Join(c.outdatedNodes(), ", ")
+}
+
+// copiesAsBefore reports whether a mount stays the copy that version 0.3 made of it, with files that every user can read.
+func (c *converter) copiesAsBefore(s *service, v types.ServiceVolumeConfig) bool {
+	old := s.deployed
+	switch {
+	case old == nil:
+		return len(c.outdatedNodes()) > 0
+	case !old.isOutdated():
+		return len(c.outdatedNodes()) > 0 || slices.Contains(strings.Split(old.Annotations[copiesAnnotation], "\n"), v.Target)
+	}
+	_, source := mountAt(&old.Spec, v.Target)
+	return len(c.outdatedNodes()) > 0 || source.Image != nil || source.Secret != nil
+}
+
+// noteUpgrade explains restarts that no edit has caused.
+func (c *converter) noteUpgrade() {
+	if len(c.outdatedNodes()) > 0 {
+		c.warn("services", "%s; there, services lack DNS at 127.0.0.11, restart after any exit, and get no writable copies", c.outdatedText())
+	}
+	var names []string
+	for _, s := range c.services {
+		switch {
+		case s.deployed == nil || !s.deployed.isOutdated():
+		case s.job:
+			names = append(names, s.Name+" (runs again)")
+		case s.exclusive != "":
+			names = append(names, s.Name+" (with downtime)")
+		default:
+			names = append(names, s.Name)
+		}
+	}
+	if len(names) > 0 {
+		c.warn("services", "Shoal 0.3 deployed these services, and the new conversion restarts them once: %s", strings.Join(names, ", "))
+	}
+}
+
+// storage is data that outlives a pod. The zero value is a mount without such data.
+type storage struct {
+	// volume is "claim NAME", "host path PATH" or "NFS share SERVER:PATH".
+	volume, claim, subPath string
+}
+
+func (st storage) String() string {
+	if dir, _ := cutDir(st.subPath, dataDir); dir != "" {
+		return fmt.Sprintf("%s of the %s", dir, st.volume)
+	}
+	return "the " + st.volume
+}
+
+func mountAt(pod *corev1.PodSpec, target string) (mount corev1.VolumeMount, source corev1.VolumeSource) {
+	for _, m := range pod.Containers[0].VolumeMounts {
+		if i := slices.IndexFunc(pod.Volumes, func(v corev1.Volume) bool { return v.Name == m.Name }); m.MountPath == target && i >= 0 {
+			return m, pod.Volumes[i].VolumeSource
+		}
+	}
+	return mount, source
+}
+
+func storageAt(pod *corev1.PodSpec, target string) storage {
+	switch mount, source := mountAt(pod, target); {
+	case source.PersistentVolumeClaim != nil:
+		return storage{"claim " + source.PersistentVolumeClaim.ClaimName, source.PersistentVolumeClaim.ClaimName, mount.SubPath}
+	case source.NFS != nil:
+		return storage{volume: "NFS share " + source.NFS.Server + ":" + path.Join(source.NFS.Path, mount.SubPath)}
+	case source.HostPath != nil && !mount.ReadOnly && !isOnEveryNode(source.HostPath.Path):
+		return storage{volume: hostPathPrefix + source.HostPath.Path}
+	}
+	return storage{}
+}
+
+// sees reports whether a service mounts some data, at any target.
+func (s *service) sees(data storage) bool {
+	return slices.ContainsFunc(s.container.VolumeMounts, func(mount corev1.VolumeMount) bool {
+		is := storageAt(&s.pod.Spec, mount.MountPath)
+		return is.volume == data.volume && (is.subPath == "" || within(data.subPath, is.subPath))
+	})
+}
+
+// findLosses lists the mount points that have data now, and would not show it after the release.
+func (c *converter) findLosses() {
+	for i := range c.Cluster.Workloads {
+		old := &c.Cluster.Workloads[i]
+		if name := old.Labels[ServiceLabel]; c.deployedAs(name) == old && len(old.Spec.Containers) > 0 {
+			for _, mount := range old.Spec.Containers[0].VolumeMounts {
+				if was := storageAt(&old.Spec, mount.MountPath); was.volume != "" && (was.claim == "" || c.claimNamed(was.claim) != nil) {
+					c.checkMountPoint(name, mount, was)
+				}
+			}
+		}
+	}
+	for _, claim := range c.Cluster.Claims {
+		for entry := range strings.SplitSeq(claim.Annotations[mountsAnnotation], "\n") {
+			if name, target, _ := strings.Cut(entry, ":"); claim.Labels[ProjectLabel] == c.release && c.deployedAs(name) == nil {
+				c.checkNewServices(name, target, storage{"claim " + claim.Name, claim.Name, ""})
+			}
+		}
+	}
+	c.result.Losses = sortFindings(c.result.Losses)
+}
+
+func (c *converter) checkMountPoint(name string, old corev1.VolumeMount, was storage) {
+	i := slices.IndexFunc(c.services, func(s *service) bool { return s.name == name })
+	if i < 0 {
+		c.checkNewServices(name, old.MountPath, was)
+		return
+	}
+	s := c.services[i]
+	switch mount, source := mountAt(&s.pod.Spec, old.MountPath); {
+	case storageAt(&s.pod.Spec, old.MountPath) == was:
+	case source.HostPath != nil && hostPathPrefix+source.HostPath.Path == was.volume: // it became read-only
+	case mount.Name != "" || !old.ReadOnly && !s.sees(was):
+		c.lose(s, old.MountPath, was)
+	}
+}
+
+// checkNewServices finds the successor of a service that was renamed or removed, if it would start on a new claim at the same target.
+func (c *converter) checkNewServices(name, target string, was storage) {
+	inUse := slices.ContainsFunc(c.services, func(s *service) bool { return slices.Contains(s.claims, was.claim) || s.sees(was) })
+	stays := slices.ContainsFunc(c.services, func(s *service) bool { return s.name == name })
+	for _, s := range c.services {
+		if s.deployed != nil || s.name != name && (stays || inUse) {
+			continue
+		}
+		if is := storageAt(&s.pod.Spec, target); is.claim != "" && c.claimNamed(is.claim) == nil {
+			c.lose(s, target, was)
+		}
+	}
+}
+
+func (c *converter) lose(s *service, target string, was storage) {
+	outcome := "would no longer show its data"
+	if is := storageAt(&s.pod.Spec, target); is.claim != "" && c.claimNamed(is.claim) == nil && !slices.ContainsFunc(s.Volumes,
+		func(v types.ServiceVolumeConfig) bool {
+			return v.Target == target && slices.Contains([]PathKind{File, Directory}, c.Project.Paths[v.Source].Kind)
+		}) {
+		outcome = "starts empty"
+	}
+	remedy := "keep the old source"
+	if was.claim != "" {
+		remedy = fmt.Sprintf("keep the old name or path, or mount a volume with `{external: true, name: %s}`", was.claim)
+	}
+	c.result.Losses = append(c.result.Losses, Finding{
+		Severity: Warning, Key: s.key("volumes"), Message: fmt.Sprintf("%s %s; the data stays in %s", target, outcome, was), Remedy: remedy,
+	})
+}
+
+// annotateClaims records where the project's claims are mounted.
+func (c *converter) annotateClaims() {
+	entries := map[string][]string{}
+	for _, s := range c.services {
+		for _, mount := range s.container.VolumeMounts {
+			claim := storageAt(&s.pod.Spec, mount.MountPath).claim
+			entries[claim] = append(entries[claim], s.name+":"+mount.MountPath)
+		}
+	}
+	for _, object := range c.result.Objects {
+		if claim, isClaim := object.Object.(*corev1.PersistentVolumeClaim); isClaim {
+			claim.Annotations[mountsAnnotation] = strings.Join(entries[claim.Name], "\n")
+		}
+	}
+}
+
+// homeOf returns the node that has the data of a local claim, or "".
+func (c *converter) homeOf(name string) string {
+	claim := c.claimNamed(name)
+	if claim == nil || *cmp.Or(claim.Spec.StorageClassName, new("")) != defaultClass {
+		return ""
+	}
+	return claim.Annotations[selectedNode]
+}

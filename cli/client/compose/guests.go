@@ -1,0 +1,31 @@
+package compose
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// convertForGuest adapts a service that must run on a node, if that node is a guest.
+func (c *converter) convertForGuest(s *service, node string) {
+	if !slices.ContainsFunc(c.Cluster.Nodes, func(n Node) bool { return n.Name == node && n.Guest }) {
+		return
+	}
+	if c.Cluster.NoGuests != "" {
+		c.refuse(s.key(""), "create the namespace if it is missing, and let it opt in, by default with the label shoal.io/guests=true",
+			"%s is a guest, and %s", node, c.Cluster.NoGuests)
+	}
+	// The pod can run nowhere else, so replacing it while the guest is cut off would only restart it.
+	for _, taint := range []string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable} {
+		s.pod.Spec.Tolerations = append(s.pod.Spec.Tolerations,
+			corev1.Toleration{Key: taint, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute})
+	}
+	if len(s.public) > 0 {
+		c.warn(s.key("ports"), "the guest %s does not serve these ports itself; a port with `mode: host` is open on the guest instead", node)
+	}
+	if len(s.container.EnvFrom)+len(s.container.Env) > 0 ||
+		slices.ContainsFunc(s.pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Secret != nil }) {
+		c.warn(s.key(""), "after a reboot, the guest %s starts the service only when it reaches the cluster: variables and single files are "+
+			"Secrets, which a guest does not store", node)
+	}
+}

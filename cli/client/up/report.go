@@ -1,0 +1,66 @@
+package up
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/stdio"
+	"shoal/internal/annotations"
+)
+
+// reportServices prints what only the nodes know: the local files that they did not deliver, and the services that have exited.
+func (d *deployment) reportServices(ctx context.Context, out io.Writer) {
+	if d.images == nil {
+		return
+	}
+	pods, err := d.api.CoreV1().Pods(d.namespace).List(ctx, metav1.ListOptions{LabelSelector: compose.ProjectLabel + "=" + d.release})
+	if err != nil { // the release is ready all the same
+		fmt.Fprintln(out, "warning: the delivery of local files was not checked:", stdio.Plain(err.Error()))
+		return
+	}
+	events := &corev1.EventList{}
+	if slices.ContainsFunc(pods.Items, func(pod corev1.Pod) bool { return pod.Annotations[annotations.Sync] != "" }) {
+		if events, err = d.api.CoreV1().Events(d.namespace).List(ctx, metav1.ListOptions{FieldSelector: "involvedObject.kind=Pod"}); err != nil {
+			fmt.Fprintln(out, "warning: the delivery of local files was not checked:", stdio.Plain(err.Error()))
+			return
+		}
+	}
+	printFindings(out, serviceFindings(pods.Items, events.Items))
+}
+
+func serviceFindings(pods []corev1.Pod, events []corev1.Event) (findings []compose.Finding) {
+	add := func(finding compose.Finding) {
+		if !slices.Contains(findings, finding) {
+			findings = append(findings, finding)
+		}
+	}
+	for i := range pods {
+		pod := &pods[i]
+		if pod.DeletionTimestamp != nil {
+			continue
+		}
+		key := "services." + pod.Labels[compose.ServiceLabel]
+		if annotations.HasExited(pod) {
+			add(compose.Finding{Key: key, Message: "exited with 0, and is not restarted"})
+		}
+		for _, event := range events {
+			switch {
+			case event.InvolvedObject.UID != pod.UID:
+			case event.Reason == annotations.SyncConflict:
+				add(compose.Finding{
+					Severity: compose.Warning, Key: key + ".volumes", Message: event.Message,
+					Remedy: "to use yours, delete the file in the container and restart the service",
+				})
+			case event.Reason == annotations.SyncRemoved:
+				add(compose.Finding{Key: key + ".volumes", Message: event.Message + "; `peer undo` brings the files back"})
+			}
+		}
+	}
+	return findings
+}
