@@ -33,7 +33,7 @@ type Command struct {
 	NoBuild          bool          `help:"Use the images that the current release built."`
 	Builder          string        `placeholder:"NAME" help:"Build with docker, podman or buildah. Default: the first that works."`
 	WithRegistryAuth bool          `help:"Copy this machine's logins for the images' registries into the namespace."`
-	CopyImages       string        `enum:"auto,all,none" default:"auto" help:"Copy images into the cluster. Auto skips Docker Hub's public ones."`
+	CopyImages       string        `enum:"auto,all,none" default:"auto" help:"Images to keep in the cluster: all, none, or auto (not Docker Hub's)."`
 	InsecureRegistry []string      `placeholder:"HOST" help:"Reach this registry over plain HTTP, or without checking its certificate."`
 	NoRollback       bool          `help:"Leave a failed release in place."`
 	NoRollbackFor    []string      `placeholder:"SERVICE" help:"Leave a service or workload as it is if the rest is rolled back."`
