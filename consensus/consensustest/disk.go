@@ -3,6 +3,7 @@ package consensustest
 import (
 	"errors"
 	"path/filepath"
+	"sync"
 
 	"github.com/lni/vfs"
 
@@ -10,13 +11,19 @@ import (
 )
 
 // Disk is a disk in memory that keeps the rules of a real one: what was not synced is lost with the power.
-type Disk struct{ fs *vfs.MemFS }
+type Disk struct {
+	fs *vfs.MemFS
+
+	mu      sync.Mutex
+	stalls  int           // calls of Stall that were not resumed
+	resumed chan struct{} // closed when the last of them is; nil without a stall
+}
 
 // NewDisk returns an empty disk.
-func NewDisk() *Disk { return &Disk{vfs.NewStrictMem()} }
+func NewDisk() *Disk { return &Disk{fs: vfs.NewStrictMem()} }
 
 // FS is what a host keeps its store on.
-func (d *Disk) FS() consensus.FS { return d.fs }
+func (d *Disk) FS() consensus.FS { return stallingFS{d.fs, d} }
 
 // Make makes a directory durably, with all the directories above it.
 func (d *Disk) Make(dir string) error {
@@ -41,4 +48,53 @@ func (d *Disk) Fail() { d.fs.SetIgnoreSyncs(true) }
 func (d *Disk) Restore() {
 	d.fs.ResetToSyncedState()
 	d.fs.SetIgnoreSyncs(false)
+}
+
+// Stall blocks every sync of raft's log until Resume. Calls nest. Other files are still synced, because their writers hold mutexes, and a
+// goroutine that waits for a mutex stops the clock of testing/synctest.
+func (d *Disk) Stall() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.stalls++; d.stalls == 1 {
+		d.resumed = make(chan struct{})
+	}
+}
+
+// Resume ends one Stall.
+func (d *Disk) Resume() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.stalls--; d.stalls == 0 {
+		close(d.resumed)
+		d.resumed = nil
+	}
+}
+
+// stallingFS creates the log's segments as stallingFiles. The log store never appends to a segment of an earlier process.
+type stallingFS struct {
+	vfs.FS
+	disk *Disk
+}
+
+func (s stallingFS) Create(name string) (vfs.File, error) {
+	file, err := s.FS.Create(name)
+	if err != nil || filepath.Ext(name) != ".segment" {
+		return file, err
+	}
+	return stallingFile{file, s.disk}, nil
+}
+
+type stallingFile struct {
+	vfs.File
+	disk *Disk
+}
+
+func (f stallingFile) Sync() error {
+	f.disk.mu.Lock()
+	resumed := f.disk.resumed
+	f.disk.mu.Unlock()
+	if resumed != nil {
+		<-resumed
+	}
+	return f.File.Sync()
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/consensus/bugs"
+	"shoal/sim/model"
 )
 
 // kinds are the faults with the given names.
@@ -54,6 +55,8 @@ var deliberate = []struct {
 
 // TestDeliberateBugs makes one mistake at a time, once the fleet stands; the checker that is named beside it must find it.
 func TestDeliberateBugs(t *testing.T) {
+	t.Run("in stalls", bugsInStalls)
+	t.Run(string(bugs.CountOwnPause), judgeCountsOwnPause)
 	for _, test := range deliberate {
 		t.Run(string(test.bug), func(t *testing.T) {
 			defer bugs.Stop()
@@ -83,5 +86,58 @@ func TestDeliberateBugs(t *testing.T) {
 				t.Log(v)
 			}
 		})
+	}
+}
+
+// bugsInStalls plants a bug in each mechanism that makes a stall harmless. Without it, its step passes in TestStalls or TestFailover.
+func bugsInStalls(t *testing.T) {
+	for _, test := range []struct {
+		bug           bugs.Bug
+		checker, says string
+		step          Step
+	}{
+		{bugs.EndlessAuthority, "identity", "", expected(DiskStall, Leader, 40*time.Second)},
+		{bugs.KillToFence, "kills", "", expected(Outage, All, 15*time.Second)},
+		{bugs.ThawUnverified, "identity", "", expected(Outage, Follower, 15*time.Second)},
+		{bugs.EvictJobsEarly, "kills", kindJob, expected(Pause, Follower, 7*time.Second)},
+		{bugs.EvictWithoutSuccessor, "kills", kindPinned, expected(Pause, Follower, 7*time.Second)},
+		{bugs.MarkTogether, "verdicts", "", guestsPause},
+		{bugs.EvictHeard, "kills", "", heardButStalled},
+		{bugs.NoRelay, "verdicts", "", leaderUnreachable()},
+		{bugs.NoRedial, "recovery", "", expected(Outage, All, 15*time.Second)},
+	} {
+		t.Run(string(test.bug), func(t *testing.T) {
+			bugs.Make(test.bug) // some are read when a term begins
+			defer bugs.Stop()
+			plan := scripted(test.step, test.step, test.step) // what is under way when a fault strikes differs
+			plan.Enough = func(v Violation) bool { return v.Checker == test.checker && strings.Contains(v.Message, test.says) }
+			if test.step.Target == Guests {
+				plan.Guests = 3
+			}
+			if report, err := try(t, plan); !slices.ContainsFunc(report.Violations, plan.Enough) {
+				t.Errorf("not found by %s; found were %v, and %v", test.checker, report.Violations, err)
+			}
+		})
+	}
+}
+
+// judgeCountsOwnPause uses the model, because the timers of a fleet's paused judge keep firing. Two nodes are too few for the judge's patience.
+func judgeCountsOwnPause(t *testing.T) {
+	lost := func() int {
+		cfg := model.Config{Seed: 1, Nodes: 2, Shards: 1, NoClients: true, Length: time.Minute}
+		for at := 10 * time.Second; at < 50*time.Second; at += 7100 * time.Millisecond {
+			cfg.Faults = append(cfg.Faults, model.Fault{At: at, Kind: model.Pause, Target: "all", For: 3 * time.Second})
+		}
+		outcome, err := model.Run(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return outcome.Lost
+	}
+	without := lost()
+	bugs.Make(bugs.CountOwnPause)
+	defer bugs.Stop()
+	if with := lost(); without > 0 || with == 0 {
+		t.Errorf("%d nodes were marked lost without the bug, and %d with it", without, with)
 	}
 }

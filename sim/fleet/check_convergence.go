@@ -14,6 +14,9 @@ import (
 // converged says what is not as it should be when nothing is wrong any more; nil when all is.
 func (r *run) converged(ctx context.Context) error {
 	for _, m := range r.machines() {
+		if frozen := m.engine.FrozenPods(); len(frozen) > 0 {
+			return fmt.Errorf("%s has the frozen pods %v", m.Name, frozen)
+		}
 		client, err := r.fleet.Client(m)
 		if err != nil {
 			return err

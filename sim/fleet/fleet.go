@@ -134,6 +134,10 @@ func withoutGuests(machines []*Machine) []*Machine {
 	return slices.DeleteFunc(slices.Clone(machines), func(m *Machine) bool { return m.Guest })
 }
 
+func guestsOf(all []*Machine) []*Machine {
+	return slices.DeleteFunc(slices.Clone(all), func(m *Machine) bool { return !m.Guest })
+}
+
 // Start starts the peer of a machine: `peer join`. It returns at once.
 func (f *Fleet) Start(m *Machine) {
 	ctx, stop := context.WithCancel(f.ctx)

@@ -8,9 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"strconv"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"shoal/internal/cputime"
@@ -69,13 +67,7 @@ func try(t *testing.T, plan Plan) (Report, error) {
 	dir, begun, used := t.TempDir(), time.Now(), cputime.Used()
 	var report Report
 	var err error
-	var ticks atomic.Int64
-	defer watchTime(&ticks)()
-	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(Epoch)) // a bubble begins in 2000
-		ticking, stop := context.WithCancel(context.Background())
-		defer stop()
-		go tick(ticking, &ticks)
+	inBubble(t, func() {
 		ctx, cancel := context.WithTimeout(context.Background(), plan.For+time.Hour)
 		defer cancel()
 		report, err = Run(ctx, dir, plan, peerLog)

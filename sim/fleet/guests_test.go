@@ -15,10 +15,6 @@ func guestPlan(seed uint64) Plan {
 	}
 }
 
-func guestsOf(all []*Machine) []*Machine {
-	return slices.DeleteFunc(slices.Clone(all), func(m *Machine) bool { return !m.Guest })
-}
-
 // TestGuestsAreFenced cuts a guest with singleton pods off in each way. The pods must then run elsewhere, so the checker for identities has seen
 // each of them move.
 func TestGuestsAreFenced(t *testing.T) {

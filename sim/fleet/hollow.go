@@ -15,7 +15,7 @@ import (
 // Hollow is the machine of a hollow peer: the kernel, disk and containers of a fleet's machine, but real time and real sockets, all bound to one
 // address of this host. dir is the peer's data directory.
 func Hollow(dir string, address netip.Addr) (config.Machine, error) {
-	m := newMachine(nil, "", address, dir, dir+".proc")
+	m := newMachine(NewNetwork(0), "", address, dir, dir+".proc")
 	if err := m.disk.Make(dir); err != nil {
 		return config.Machine{}, err
 	}

@@ -63,9 +63,12 @@ type Machine struct {
 	known   map[string]engine.SandboxSpec
 	exempt  map[string]bool // pods that the watchdog leaves running, by UID
 	again   []string        // pods of which a container was started again
+	attempt map[string]int  // of the container that was started last, by pod UID
 	peerID  string          // of the last peer that served here
 
 	skew atomic.Int64 // how far the wall clock is ahead, in nanoseconds
+	// unwatched is set from the beginning of a pause until the watchdog's first look after it.
+	unwatched atomic.Bool
 }
 
 // procFiles are the memory and the processes of every machine of a fleet, as /proc tells them. The host's own would make it a matter of luck whether
@@ -93,7 +96,7 @@ func newMachine(network *Network, name string, address netip.Addr, dir, proc str
 	return &Machine{
 		Name: name, Address: address, network: network, dir: dir, proc: proc, disk: consensustest.NewDisk(),
 		links: &podnet.Memory{}, device: &tunnel.Memory{}, rules: &vip.Memory{}, judge: &policy.Memory{}, volumes: &podstest.Volumes{},
-		engine: newEngine(), known: map[string]engine.SandboxSpec{}, exempt: map[string]bool{},
+		engine: newEngine(), known: map[string]engine.SandboxSpec{}, exempt: map[string]bool{}, attempt: map[string]int{},
 	}
 }
 
@@ -168,6 +171,7 @@ var _ peernode.Runtime = runtime{}
 
 // CreateSandbox remembers which pods must never run twice, for the watchdog.
 func (r runtime) CreateSandbox(ctx context.Context, spec engine.SandboxSpec) (engine.Sandbox, error) {
+	ctx = r.process.machine.afterPause(ctx)
 	if !r.process.alive() {
 		return engine.Sandbox{}, engine.ErrUnavailable
 	}
@@ -180,17 +184,23 @@ func (r runtime) CreateSandbox(ctx context.Context, spec engine.SandboxSpec) (en
 
 // Start refuses what must not run twice while the lease is old, as the host's runtime does.
 func (r runtime) Start(ctx context.Context, id string) (engine.ContainerState, error) {
+	ctx = r.process.machine.afterPause(ctx)
 	if !r.process.alive() {
 		return engine.ContainerState{}, engine.ErrUnavailable
 	}
 	if spec, ok := r.Spec(id); ok && !r.process.machine.mayStart(spec) {
 		return engine.ContainerState{}, engine.ErrUnavailable
 	}
-	return r.Engine.Start(ctx, id)
+	state, err := r.Engine.Start(ctx, id)
+	if err == nil {
+		r.process.machine.started(state)
+	}
+	return state, err
 }
 
 // Stop implements engine.Containers.
 func (r runtime) Stop(ctx context.Context, id string, grace time.Duration) (engine.ContainerState, error) {
+	ctx = r.process.machine.afterPause(ctx)
 	if !r.process.alive() {
 		return engine.ContainerState{}, engine.ErrUnavailable
 	}
@@ -199,6 +209,7 @@ func (r runtime) Stop(ctx context.Context, id string, grace time.Duration) (engi
 
 // Kill implements engine.Containers.
 func (r runtime) Kill(ctx context.Context, id string) (engine.ContainerState, error) {
+	ctx = r.process.machine.afterPause(ctx)
 	if !r.process.alive() {
 		return engine.ContainerState{}, engine.ErrUnavailable
 	}
@@ -207,6 +218,7 @@ func (r runtime) Kill(ctx context.Context, id string) (engine.ContainerState, er
 
 // RemoveSandbox implements engine.Sandboxes.
 func (r runtime) RemoveSandbox(ctx context.Context, podUID string) error {
+	ctx = r.process.machine.afterPause(ctx)
 	if !r.process.alive() {
 		return engine.ErrUnavailable
 	}
@@ -277,7 +289,7 @@ func (m *Machine) mayStart(spec engine.ContainerSpec) bool {
 // watch is the machine's watchdog (runtime/containerd/fence): it kills what must not run twice when nobody renews the lease.
 func (m *Machine) watch(ctx context.Context) {
 	for {
-		if sleep.For(ctx, 500*time.Millisecond) != nil {
+		if sleep.For(ctx, 500*time.Millisecond) != nil || m.network.awaitResumed(ctx, m.Address) != nil {
 			return
 		}
 		m.mu.Lock()
@@ -293,6 +305,7 @@ func (m *Machine) watch(ctx context.Context) {
 		for _, uid := range victims {
 			m.engine.Fence(uid)
 		}
+		m.unwatched.Store(m.network.isPaused(m.Address))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 // Freeze implements engine.Freezer.
 func (r runtime) Freeze(podUID string) (time.Time, error) {
+	r.process.machine.sitOutPause()
 	if !r.process.alive() {
 		return time.Time{}, engine.ErrUnavailable
 	}
@@ -18,6 +19,7 @@ func (r runtime) Freeze(podUID string) (time.Time, error) {
 
 // Thaw implements engine.Freezer. Like the host's runtime, it refuses while the lease is expired.
 func (r runtime) Thaw(podUID string) error {
+	r.process.machine.sitOutPause()
 	m := r.process.machine
 	m.mu.Lock()
 	leased := m.exempt[podUID] || time.Since(m.renewed) < fence.After
@@ -30,6 +32,7 @@ func (r runtime) Thaw(podUID string) error {
 
 // KillPod implements engine.Freezer.
 func (r runtime) KillPod(podUID string) error {
+	r.process.machine.sitOutPause()
 	if !r.process.alive() {
 		return engine.ErrUnavailable
 	}

@@ -23,7 +23,10 @@ type Network struct {
 	mu        sync.Mutex
 	chance    *rand.Rand
 	weather   Weather
-	cut       map[[2]netip.Addr]bool       // from, to: nothing arrives
+	cut       map[[2]netip.Addr]blockage   // from, to
+	paused    map[netip.Addr]chan struct{} // closed when the machine resumes
+	resumed   map[netip.Addr]time.Time     // when a machine's last pause ended
+	cpus      map[netip.Addr]*cpu
 	slow      map[netip.Addr]time.Duration // how much later arrives what a machine sends or is sent
 	listeners map[netip.AddrPort]*listener
 	sockets   map[netip.AddrPort]*socket
@@ -46,7 +49,8 @@ var Calm = Weather{Delay: 200 * time.Microsecond, Retransmit: 200 * time.Millise
 // NewNetwork returns a calm network without machines.
 func NewNetwork(seed uint64) *Network {
 	return &Network{
-		chance: rand.New(rand.NewPCG(seed, 0x6e6574)), weather: Calm, cut: map[[2]netip.Addr]bool{}, slow: map[netip.Addr]time.Duration{},
+		chance: rand.New(rand.NewPCG(seed, 0x6e6574)), weather: Calm, cut: map[[2]netip.Addr]blockage{}, slow: map[netip.Addr]time.Duration{},
+		paused: map[netip.Addr]chan struct{}{}, resumed: map[netip.Addr]time.Time{}, cpus: map[netip.Addr]*cpu{},
 		listeners: map[netip.AddrPort]*listener{}, sockets: map[netip.AddrPort]*socket{}, streams: map[*stream]struct{}{},
 	}
 }
@@ -68,28 +72,6 @@ func (n *Network) Slow(machine netip.Addr, by time.Duration) {
 // delay is how long everything takes from one address to another; n.mu is held.
 func (n *Network) delay(from, to netip.Addr) time.Duration {
 	return n.weather.Delay + n.slow[from] + n.slow[to]
-}
-
-// Cut ends or mends the way from one address to another; the way back is another.
-func (n *Network) Cut(from, to netip.Addr, cut bool) {
-	n.mu.Lock()
-	var concerned []*stream
-	if n.cut[[2]netip.Addr{from, to}] != cut {
-		if cut {
-			n.cut[[2]netip.Addr{from, to}] = true
-		} else {
-			delete(n.cut, [2]netip.Addr{from, to})
-		}
-		for s := range n.streams {
-			if s.from.Addr() == from && s.to.Addr() == to {
-				concerned = append(concerned, s)
-			}
-		}
-	}
-	n.mu.Unlock()
-	for _, s := range concerned {
-		s.setStalled(cut)
-	}
 }
 
 // Reset breaks every connection of a machine at once, as the end of a process does, and withdraws its ports.
@@ -153,9 +135,12 @@ func (n *Network) dial(ctx context.Context, from netip.Addr, address string) (ne
 		return nil, err
 	}
 	for {
+		if err := n.awaitResumed(ctx, from); err != nil {
+			return nil, fmt.Errorf("dial %s: %w", to, err)
+		}
 		n.mu.Lock()
 		l, delay := n.listeners[to], n.delay(from, to.Addr())
-		blocked := n.cut[[2]netip.Addr{from, to.Addr()}] || n.cut[[2]netip.Addr{to.Addr(), from}]
+		blocked := n.blockage(from, to.Addr()) != unblocked || n.blockage(to.Addr(), from) != unblocked
 		n.mu.Unlock()
 		if !blocked {
 			if err := sleep.For(ctx, 2*delay); err != nil {
@@ -183,11 +168,11 @@ type listener struct {
 
 func (l *listener) connect(ctx context.Context, from netip.Addr) (net.Conn, error) {
 	here := l.network.ephemeral(from)
-	forth, back := l.network.stream(here, l.at), l.network.stream(l.at, here)
-	there := &conn{in: forth, out: back, local: l.at, remote: here}
+	forth, back := l.network.streamPair(here, l.at)
+	there := &conn{in: forth, out: back, local: l.at, remote: here, cpu: l.network.cpu(l.at.Addr())}
 	select {
 	case l.conns <- there:
-		return &conn{in: back, out: forth, local: here, remote: l.at}, nil
+		return &conn{in: back, out: forth, local: here, remote: l.at, cpu: l.network.cpu(from)}, nil
 	case <-l.closed:
 	case <-ctx.Done():
 	}
@@ -271,6 +256,7 @@ type packet struct {
 func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 	select {
 	case p := <-s.packets:
+		s.network.cpu(s.at.Addr()).work(messageCost)
 		return copy(b, p.data), net.UDPAddrFromAddrPort(p.from), nil
 	case <-s.closed:
 		return 0, nil, net.ErrClosed
@@ -295,7 +281,7 @@ func (n *Network) fates(from, to netip.Addr) []time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	w := n.weather
-	if n.cut[[2]netip.Addr{from, to}] || n.chance.Float64() < w.Loss {
+	if n.blockage(from, to) != unblocked || n.chance.Float64() < w.Loss {
 		return nil
 	}
 	copies := 1
@@ -317,7 +303,7 @@ func (n *Network) deliver(p packet, to netip.AddrPort) {
 	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
 	n.mu.Lock()
 	s := n.sockets[to]
-	if n.cut[[2]netip.Addr{p.from.Addr(), to.Addr()}] {
+	if n.blockage(p.from.Addr(), to.Addr()) != unblocked {
 		s = nil
 	}
 	n.mu.Unlock()

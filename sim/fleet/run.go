@@ -38,10 +38,12 @@ type Plan struct {
 	// Settled, if there is one, is called when everything is as desired for the first time.
 	Settled func()
 	Mode    Mode
-	Faults  []Fault       // kinds to draw from; none is a calm run
-	For     time.Duration // of virtual time with faults
-	Settle  time.Duration // within which everything must be as desired after the last fault
-	Calm    time.Duration // for how long the checkers look on after that: some promises are broken late
+	Faults  []Fault // kinds to draw from; none is a calm run
+	// Script, if set, replaces the drawn faults, and adds the checkers for needless kills, false verdicts and slow recovery.
+	Script []Step
+	For    time.Duration // of virtual time with faults
+	Settle time.Duration // within which everything must be as desired after the last fault
+	Calm   time.Duration // for how long the checkers look on after that: some promises are broken late
 	// Enough, if there is one, ends the run when it says so of a violation.
 	Enough func(Violation) bool
 }
@@ -78,15 +80,16 @@ type run struct {
 
 	reads, compared atomic.Int64
 
-	mu     sync.Mutex
-	report Report
-	wrong  map[string]bool // violations that were told, by checker and message
-	hurt   map[string]bool // machines under a fault
-	lost   map[string]bool // machines that have lost their power once
-	vips   []vip.FrontKey
-	core   []*Machine // who has to do without the rest; nil is everybody
-	enough context.CancelFunc
-	found  bool // what Plan.Enough waits for
+	mu      sync.Mutex
+	report  Report
+	wrong   map[string]bool        // violations that were told, by checker and message
+	hurt    map[string]bool        // machines under a fault
+	lost    map[string]bool        // machines that have lost their power once
+	exposed map[*Machine]time.Time // machines that may lose containers to the current step of a script, and since when
+	vips    []vip.FrontKey
+	core    []*Machine // who has to do without the rest; nil is everybody
+	enough  context.CancelFunc
+	found   bool // what Plan.Enough waits for
 }
 
 // machines are those that must work in the end.
@@ -152,7 +155,12 @@ func (r *run) hurtAndJudge(ctx context.Context) error {
 	}
 	defer checkers.Wait()
 	defer stop()
-	if len(r.plan.Faults) > 0 {
+	if len(r.plan.Script) > 0 {
+		checkers.Go(func() { r.watchKills(watching) })
+		if err := r.playScript(ctx); err != nil {
+			return r.unless(err)
+		}
+	} else if len(r.plan.Faults) > 0 {
 		n := &nemesis{fleet: r.fleet, chance: rand.New(rand.NewPCG(r.plan.Seed, 0x6661756c74)), kinds: r.plan.Faults, story: r}
 		if err := r.hurtFleet(ctx, n); err != nil {
 			return r.unless(err)

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"runtime/pprof"
 	"sync/atomic"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	"shoal/internal/cputime"
@@ -62,4 +64,17 @@ func watchTime(ticks *atomic.Int64) (stop func()) {
 		}
 	}()
 	return func() { close(done) }
+}
+
+// inBubble runs a function in a bubble at the fleet's epoch, and fails if virtual time stands still.
+func inBubble(t *testing.T, run func()) {
+	var ticks atomic.Int64
+	defer watchTime(&ticks)()
+	synctest.Test(t, func(*testing.T) {
+		time.Sleep(time.Until(Epoch)) // a bubble begins in 2000
+		ticking, stop := context.WithCancel(context.Background())
+		defer stop()
+		go tick(ticking, &ticks)
+		run()
+	})
 }

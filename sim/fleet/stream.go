@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,6 +17,7 @@ const streamBuffer = 1 << 20
 type stream struct {
 	network  *Network
 	from, to netip.AddrPort
+	reverse  *stream // carries the acknowledgements
 
 	mu       sync.Mutex
 	toRead   gate        // opens when a reader that waits has to look again
@@ -25,9 +26,13 @@ type stream struct {
 	segments []segment
 	held     int       // bytes in segments
 	last     time.Time // when the last segment arrives: none overtakes another
-	stalled  bool
-	stalls   int  // changes of stalled so far
-	ended    bool // the writer has closed
+	blocked  blockage
+	changes  int       // of blocked so far
+	lostAt   time.Time // when the first segment was lost to the blockage; zero if none was
+	unacked  time.Time // when the first segment was written whose acknowledgement is blocked; zero if none was
+	retry    time.Time // the retransmission that follows the last blockage
+	mute     bool      // the reverse direction is blocked
+	ended    bool      // the writer has closed
 	err      error
 	readBy   time.Time
 	writeBy  time.Time
@@ -38,14 +43,20 @@ type segment struct {
 	at   time.Time
 }
 
-func (n *Network) stream(from, to netip.AddrPort) *stream {
-	s := &stream{network: n, from: from, to: to, arrives: time.NewTimer(0)}
-	s.arrives.Stop()
+// streamPair returns both directions of a new connection.
+func (n *Network) streamPair(client, server netip.AddrPort) (forth, back *stream) {
+	forth = &stream{network: n, from: client, to: server, arrives: time.NewTimer(0)}
+	back = &stream{network: n, from: server, to: client, arrives: time.NewTimer(0), reverse: forth}
+	forth.reverse = back
 	n.mu.Lock()
-	n.streams[s] = struct{}{}
-	s.stalled = n.cut[[2]netip.Addr{from.Addr(), to.Addr()}]
-	n.mu.Unlock()
-	return s
+	defer n.mu.Unlock()
+	for _, s := range []*stream{forth, back} {
+		s.arrives.Stop()
+		s.blocked = n.blockage(s.from.Addr(), s.to.Addr())
+		s.reverse.mute = s.blocked != unblocked
+		n.streams[s] = struct{}{}
+	}
+	return forth, back
 }
 
 // arrival is how long a segment takes that is written now.
@@ -109,6 +120,12 @@ func (s *stream) write(b []byte) (int, error) {
 				at = s.last
 			}
 			s.last = at
+			if s.mute && s.unacked.IsZero() {
+				s.unacked = time.Now()
+			}
+			if s.blocked != unblocked && s.lostAt.IsZero() {
+				s.lostAt = time.Now()
+			}
 			s.segments = append(s.segments, segment{append([]byte(nil), b...), at})
 			s.held += len(b)
 			if len(s.segments) == 1 {
@@ -129,7 +146,7 @@ func (s *stream) write(b []byte) (int, error) {
 func (s *stream) read(b []byte) (int, error) {
 	for {
 		s.mu.Lock()
-		ready := len(s.segments) > 0 && !s.stalled && !s.segments[0].at.After(time.Now())
+		ready := len(s.segments) > 0 && s.blocked == unblocked && !s.segments[0].at.After(time.Now())
 		switch {
 		case expired(s.readBy):
 			s.mu.Unlock()
@@ -151,7 +168,7 @@ func (s *stream) read(b []byte) (int, error) {
 		case s.err != nil:
 			defer s.mu.Unlock()
 			return 0, s.err
-		case s.ended && len(s.segments) == 0 && !s.stalled:
+		case s.ended && len(s.segments) == 0 && s.blocked == unblocked:
 			s.mu.Unlock()
 			return 0, io.EOF
 		}
@@ -206,36 +223,37 @@ func (s *stream) forget() {
 	s.network.mu.Unlock()
 }
 
-// setStalled holds back what is on its way. A stream that is stalled for too long breaks.
-func (s *stream) setStalled(stalled bool) {
-	s.mu.Lock()
-	s.stalled = stalled
-	s.stalls++
-	which := s.stalls
-	s.change()
-	s.mu.Unlock()
-	if stalled {
-		time.AfterFunc(timeout, func() {
-			s.mu.Lock()
-			still := s.stalls == which
-			s.mu.Unlock()
-			if still {
-				s.fail(syscall.ETIMEDOUT)
-			}
-		})
-	}
-}
-
 // conn is one end of a connection.
 type conn struct {
 	in, out       *stream
 	local, remote netip.AddrPort
+	cpu           *cpu
+	greeted       atomic.Bool // the first bytes were read
 }
 
 var _ net.Conn = (*conn)(nil)
 
-func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
+// Read charges the machine's CPU for what it returns. A connection's first bytes are a TLS handshake.
+func (c *conn) Read(b []byte) (int, error) {
+	n, err := c.in.read(b)
+	switch {
+	case n == 0:
+	case c.greeted.Swap(true):
+		c.cpu.work(messageCost)
+	default:
+		c.cpu.handshakes.Add(1)
+		c.cpu.work(handshakeCost)
+	}
+	return n, err
+}
+
 func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
+
+// Delivered reports whether the other machine has acknowledged all that was written, as a kernel would tell transport.Conn.
+func (c *conn) Delivered() bool { return c.out.acknowledged() }
+
+// Stalled reports whether three retransmissions in a row went unanswered, likewise.
+func (c *conn) Stalled() bool { return c.out.backsOff() }
 
 // Close implements net.Conn: the other end reads to the end of what was written.
 func (c *conn) Close() error {

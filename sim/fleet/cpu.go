@@ -1,0 +1,48 @@
+package fleet
+
+import (
+	"net/netip"
+	"sync/atomic"
+	"time"
+)
+
+// What a machine's CPU is charged, in messages. A TLS handshake's signatures and key exchange cost about a millisecond, and a message's system
+// calls and wake-up about 50 µs.
+const messageCost, handshakeCost = 1, 20
+
+// cpu is a machine's run queue. Whoever receives a message waits for its turn, and holds the CPU for as long as the message costs.
+type cpu struct {
+	turn       chan struct{} // senders wait in order
+	perMessage atomic.Int64  // in nanoseconds; 0 is unlimited
+	charged    atomic.Int64  // messages so far
+	handshakes atomic.Int64  // so far, at either end
+}
+
+// cpu is that of a machine.
+func (n *Network) cpu(machine netip.Addr) *cpu {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.cpus[machine] == nil {
+		n.cpus[machine] = &cpu{turn: make(chan struct{}, 1)}
+	}
+	return n.cpus[machine]
+}
+
+func (c *cpu) work(cost int64) {
+	c.charged.Add(cost)
+	if c.perMessage.Load() == 0 {
+		return
+	}
+	c.turn <- struct{}{}
+	time.Sleep(time.Duration(cost * c.perMessage.Load()))
+	<-c.turn
+}
+
+// LimitCPU lets a machine handle so many messages a second, including those that are queued already. 0 lifts the limit.
+func (f *Fleet) LimitCPU(m *Machine, messages float64) {
+	var each time.Duration
+	if messages > 0 {
+		each = time.Duration(float64(time.Second) / messages)
+	}
+	f.Network.cpu(m.Address).perMessage.Store(int64(each))
+}
