@@ -12,13 +12,13 @@ import (
 )
 
 const formExpect = "expect ready within DURATION, expect not ready, expect brake ZONE, expect no brake, expect [no] volume STATE, or " +
-	"expect evictions|elections|fenced|refused|flushes|moves|frozen|killed|made|dropped =|<|> NUMBER"
+	"expect lost|evictions|elections|fenced|refused|flushes|moves|frozen|killed|made|dropped =|<|> NUMBER"
 
 // countNames are what may be compared, in the order of counts.
-var countNames = []string{"evictions", "elections", "fenced", "refused", "flushes", "moves", "frozen", "killed", "made", "dropped"}
+var countNames = []string{"lost", "evictions", "elections", "fenced", "refused", "flushes", "moves", "frozen", "killed", "made", "dropped"}
 
 func counts(o model.Outcome) []int {
-	return []int{o.Evictions, o.Elections, o.Fenced, o.Refused, o.Flushes, o.Moves, o.Frozen, o.Killed, o.Made, o.Dropped}
+	return []int{o.Lost, o.Evictions, o.Elections, o.Fenced, o.Refused, o.Flushes, o.Moves, o.Frozen, o.Killed, o.Made, o.Dropped}
 }
 
 // Expectation is one line that begins with expect.

@@ -30,6 +30,7 @@ var deliberateBugs = []struct {
 	{bugNoFencingTime, checkerIdentity, 5, threeCutInTurn},
 	{bugUnfenceTooEarly, checkerIdentity, 1, threeCutInTurn},
 	{bugVouchUnheard, checkerIdentity, 1, awayTooLong},
+	{bugEndlessAuthority, checkerIdentity, 1, leadersDiskStalls},
 	{bugEvictUnread, checkerIdentity, 20, backUnheard},
 	{bugBrokenLease, checkerIdentity, 3, faultsOf(Slow, Jump)},
 	{bugReadyUnheard, checkerCalm, 1, faultsOf(Slow)},
@@ -176,6 +177,13 @@ func awayTooLong(c *Config) {
 			At: time.Duration(10+40*i) * time.Second, Kind: Away, Target: "n" + string(rune('1'+i)), By: 5 * time.Second, For: 35 * time.Second,
 		})
 	}
+}
+
+// leadersDiskStalls is a cluster of three with a database on each node.
+func leadersDiskStalls(c *Config) {
+	c.Nodes, c.Shards = 3, 2
+	c.Allocatable = list("16", "32Gi", "110")
+	c.Faults = []Fault{{At: 15 * time.Second, Kind: StallDisk, Target: "leader 0", For: 30 * time.Second}}
 }
 
 // tooSmall is a cluster that is asked for more than it has.

@@ -18,7 +18,7 @@ const fencingBound = fence.KillAfter + 750*time.Millisecond
 
 func (fencingCheck) look(m *Model) {
 	for _, n := range m.nodes {
-		if !n.up || m.now-n.heartbeat <= fencingBound {
+		if !n.up || n.paused || m.now-n.heartbeat <= fencingBound {
 			continue
 		}
 		for _, uid := range n.running() {

@@ -29,7 +29,8 @@ func (c *identityCheck) look(m *Model, n *node, started *container) {
 	}
 	name := types.NamespacedName{Namespace: started.pod.Namespace, Name: started.pod.Name}
 	running := slices.DeleteFunc(c.started[name], func(s start) bool {
-		return s.node.pods[s.container.pod.UID] != s.container || !s.container.running || s.container.frozen || s.container == started
+		runs := s.node.pods[s.container.pod.UID] == s.container && s.container.running && !s.container.frozen && !s.node.paused
+		return !runs || s.container == started
 	})
 	slices.SortFunc(running, func(a, b start) int {
 		return cmp.Or(byIndex(a.node, b.node), cmp.Compare(a.container.pod.UID, b.container.pod.UID))

@@ -90,7 +90,7 @@ func (s *shard) well() bool {
 
 // ails reports whether a machine is slow, or a fault of the network concerns it.
 func (n *node) ails() bool {
-	return n.slow > 1 || n.disk.slower > 0 || n.disk.full || n.model.network.troubled(n)
+	return n.slow > 1 || n.disk.slower > 0 || n.disk.full || n.disk.stalled || n.model.network.troubled(n)
 }
 
 func flatten[K comparable, V any](m map[K][]V) iter.Seq[V] {
@@ -123,7 +123,7 @@ func (m *Model) deadEnds(namespace string) []deadEnd {
 // answers reports whether a pod's processes run where packets reach them.
 func (m *Model) answers(name string, uid types.UID) bool {
 	n := m.byName[name]
-	if n == nil || !n.up || n.model.network.isolated(n) {
+	if n == nil || !n.up || n.paused || n.model.network.isolated(n) {
 		return false
 	}
 	c := n.pods[uid]

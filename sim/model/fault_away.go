@@ -57,7 +57,7 @@ func (v *voucher) speak() {
 		}
 	}
 	other := v.listener()
-	if other == nil {
+	if other == nil || n.paused {
 		next(vouchRetry)
 		return
 	}

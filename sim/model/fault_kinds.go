@@ -38,13 +38,15 @@ const (
 	Wipe    FaultKind = "wipe"
 	Freeze  FaultKind = "freeze"
 	Stall   FaultKind = "stall"
+	Pause   FaultKind = "pause"
 	Thaw    FaultKind = "thaw"
 
-	Slow     FaultKind = "slow"
-	SlowDisk FaultKind = "slow-disk"
-	FullDisk FaultKind = "full-disk"
-	FailSync FaultKind = "fail-sync"
-	Mend     FaultKind = "mend"
+	Slow      FaultKind = "slow"
+	SlowDisk  FaultKind = "slow-disk"
+	StallDisk FaultKind = "stall-disk"
+	FullDisk  FaultKind = "full-disk"
+	FailSync  FaultKind = "fail-sync"
+	Mend      FaultKind = "mend"
 
 	Cut       FaultKind = "cut"
 	Part      FaultKind = "part"
@@ -99,11 +101,13 @@ var FaultForms = []FaultForm{
 	{Kind: Wipe, Target: true, Meaning: "the machine is down and comes back under its name with an empty disk"},
 	{Kind: Freeze, Target: true, Ends: Thaw, Meaning: "the peer's process is paused; containers and watchdog keep running"},
 	{Kind: Stall, Target: true, Ends: Thaw, Meaning: "the same, and the volume server is paused with its pods"},
-	{Kind: Thaw, Target: true, Meaning: "the paused process resumes"},
+	{Kind: Pause, Target: true, Ends: Thaw, Meaning: "the whole machine is paused, with its containers and watchdog, as for a snapshot of a VM"},
+	{Kind: Thaw, Target: true, Meaning: "the paused process or machine resumes"},
 
 	{Kind: Slow, Target: true, Rate: "how many times as slow, 1 to 1000", Ends: Mend, Meaning: "everything that the peer does is slower by this " +
 		"factor"},
 	{Kind: SlowDisk, Target: true, By: "longer for each sync", Ends: Mend, Meaning: "every disk sync takes this much longer"},
+	{Kind: StallDisk, Target: true, Ends: Mend, Meaning: "the datastore's disk hangs, and Raft with it; the rest of the peer keeps running"},
 	{Kind: FullDisk, Target: true, Ends: Mend, Meaning: "the disk is full: no log entry, no new container"},
 	{Kind: FailSync, Target: true, Meaning: "the next sync of each volume replica there fails"},
 	{Kind: Mend, Target: true, Meaning: "machine and disk are healthy again"},

@@ -208,11 +208,12 @@ func (n *node) suffer(f Fault) {
 		if !n.up || n.dead {
 			n.boot()
 		}
-	case Freeze, Stall:
+	case Freeze, Stall, Pause:
 		if n.active() {
 			n.frozen, n.stale = true, true
 		}
-		if f.Kind == Stall && n.frozen && n.program != nil {
+		n.paused = n.paused || f.Kind == Pause && n.frozen
+		if f.Kind != Freeze && n.frozen && n.program != nil {
 			n.program.stall()
 		}
 	case Thaw:
@@ -221,6 +222,8 @@ func (n *node) suffer(f Fault) {
 		n.setSlow(f.Rate)
 	case SlowDisk:
 		n.disk.slower = f.By
+	case StallDisk:
+		n.stallDisk()
 	case FullDisk:
 		n.disk.full = true
 	case FailSync:
@@ -232,6 +235,7 @@ func (n *node) suffer(f Fault) {
 	case Mend:
 		n.disk.slower, n.disk.full = 0, false
 		n.setSlow(0)
+		n.resumeDisk()
 	case Jump:
 		n.setClock(n.clock.real(m.now)+f.By, n.clock.rate)
 	case Drift:
@@ -261,6 +265,7 @@ func (n *node) crash() {
 	}
 	n.up, n.dead, n.frozen, n.life = false, false, false, n.life+1
 	n.offSince = n.model.now
+	n.paused = false
 	n.heartbeat, n.voucher = longAgo, nil
 	for _, c := range n.pods {
 		n.model.changedPod(c.pod.Namespace, n)
@@ -284,6 +289,7 @@ func (n *node) kill() {
 			n.model.changedPod(c.pod.Namespace, n)
 		}
 	}
+	n.unpause()
 	n.resume()
 	n.closeVolumes()
 	n.dropReplicas()
@@ -312,6 +318,7 @@ func (n *node) thaw() {
 		return
 	}
 	n.frozen = false
+	n.unpause()
 	n.resume()
 	waited := slices.Clone(n.deferred)
 	n.deferred = nil

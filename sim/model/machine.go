@@ -128,8 +128,11 @@ func (n *node) syncDelay() time.Duration {
 
 // diskState is what a machine keeps its logs on.
 type diskState struct {
-	identity string        // of the data directory; another one after the disk was lost
-	slower   time.Duration // every sync takes so much longer
-	full     bool
-	images   []*image // of replicated volumes
+	identity  string        // of the data directory; another one after the disk was lost
+	slower    time.Duration // every sync takes so much longer
+	full      bool
+	stalled   bool
+	stalledAt time.Duration
+	waiting   []step   // of raft, for the end of the stall
+	images    []*image // of replicated volumes
 }

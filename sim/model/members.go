@@ -282,7 +282,7 @@ func (r *replica) transfer(to uint64) {
 		return
 	}
 	term := r.term
-	r.model.send(r.node, other.node, "timeout now", func() {
+	r.send(other, "timeout now", func() {
 		if other.gone || other.term != term || other.role != follower {
 			return
 		}

@@ -90,7 +90,7 @@ func (t *meta) look() {
 		return
 	}
 	t.node.do(lease.JudgeInterval, "judge", t.look)
-	if t.judging {
+	if t.judging || !t.replica.confirmed() {
 		return
 	}
 	timeout := map[string]bool{}
@@ -133,6 +133,9 @@ func (t *meta) write(changes []placement.Change) {
 		case err != nil:
 			m.note("judging %s failed: %s", node.Name, err)
 		case change.Verb == placement.UpdateStatus:
+			if readiness(node) == corev1.ConditionUnknown {
+				m.outcome.Lost++
+			}
 			m.note("%s is judged Ready=%s", node.Name, placement.NodeCondition(node, corev1.NodeReady).Status)
 		}
 		t.write(changes[1:])

@@ -99,6 +99,7 @@ type Workload struct {
 type Outcome struct {
 	Hash      string // of the whole trace, in hexadecimal
 	Steps     uint64
+	Lost      int // how often a node was marked lost
 	Evictions int // pods taken off lost nodes
 	Elections int // of new leaders, the first ones not counted
 	Fenced    int // containers stopped by their own node because it was cut off

@@ -91,7 +91,7 @@ const deadLoss = 0.8
 
 // hears reports whether one peer would notice within an election timeout that another lives.
 func (m *Model) hears(from, to *node) bool {
-	if !from.active() || !m.passes(from, to) {
+	if !from.active() || from.disk.stalled || !m.passes(from, to) {
 		return false
 	}
 	for _, l := range m.network.links {

@@ -30,6 +30,7 @@ type node struct {
 	up       bool // the machine runs
 	dead     bool // the peer's process does not; containers run on
 	frozen   bool // the peer's process stands still; containers run on
+	paused   bool // so do its containers and its watchdog
 	life     int  // of the peer's process; steps of an earlier one are void
 	deferred []step
 	stale    bool    // something was missed while out of reach
@@ -116,6 +117,7 @@ func (n *node) boot() {
 	n.up, n.dead, n.frozen, n.fenced, n.known, n.stale = true, false, false, false, false, true
 	n.ledger, n.bound, n.dirty, n.deferred = capacity.NewLedger(), nil, map[types.UID]bool{}, nil
 	n.reserved = map[types.UID]time.Duration{}
+	n.disk.waiting = nil
 	n.booted, n.renewed, n.stopping = m.now, m.now, false
 	n.forgetClock()
 	n.seen = 0
@@ -566,22 +568,29 @@ func (n *node) guard() {
 	if !n.up {
 		return
 	}
-	if m.now-n.heartbeat > fence.KillAfter+m.lateness() {
-		for _, uid := range n.running() {
-			if c := n.pods[uid]; c.running && n.fences(c) {
-				m.outcome.Fenced++
-				m.note("the watchdog of %s kills %s/%s", n.name, c.pod.Namespace, c.pod.Name)
-				delete(n.pods, uid)
-				m.changedPod(c.pod.Namespace, n)
-				n.fenced, n.standing = true, lease.Standing{}
-				if !n.dead {
-					n.report(c.pod)
-				}
-			}
-		}
-	}
+	n.stopOverdue()
 	if !n.connected() || n.ails() || n.renewed <= max(n.befallen, n.booted) || m.now-n.heartbeat > 2*lease.RenewInterval {
 		n.watch()
+	}
+}
+
+// stopOverdue is one look of the watchdog.
+func (n *node) stopOverdue() {
+	m := n.model
+	if n.paused || m.now-n.heartbeat <= fence.KillAfter+m.lateness() {
+		return
+	}
+	for _, uid := range n.running() {
+		if c := n.pods[uid]; c.running && n.fences(c) {
+			m.outcome.Fenced++
+			m.note("the watchdog of %s kills %s/%s", n.name, c.pod.Namespace, c.pod.Name)
+			delete(n.pods, uid)
+			m.changedPod(c.pod.Namespace, n)
+			n.fenced, n.standing = true, lease.Standing{}
+			if !n.dead {
+				n.report(c.pod)
+			}
+		}
 	}
 }
 

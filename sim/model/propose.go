@@ -88,7 +88,7 @@ func (m *Model) request(from *node, s *shard, tx store.Transaction, changes []pl
 // leaderFor is the leader that a peer would turn to: itself if it leads as far as it knows, else of those that it can talk to the one of the
 // highest term.
 func (s *shard) leaderFor(n *node) *replica {
-	if own := s.on(n); own != nil && own.leads && n.active() {
+	if own := s.on(n); own != nil && own.leads && own.confirmed() && n.active() {
 		return own
 	}
 	if s.leads != nil && s.model.reaches(n, s.leads.node) {
@@ -96,7 +96,7 @@ func (s *shard) leaderFor(n *node) *replica {
 	}
 	var best *replica
 	for _, r := range s.replicas {
-		if r.leads && !r.gone && s.model.reaches(n, r.node) && (best == nil || r.term > best.term) {
+		if r.leads && r.confirmed() && !r.gone && s.model.reaches(n, r.node) && (best == nil || r.term > best.term) {
 			best = r
 		}
 	}

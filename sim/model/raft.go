@@ -73,6 +73,9 @@ func (s *shard) settleLeader() {
 
 // hasQuorum reports whether the replica reaches most voters of its group, itself included.
 func (r *replica) hasQuorum() bool {
+	if r.node.disk.stalled {
+		return false
+	}
 	reached := 0
 	for id := range r.members.Voters {
 		if other := r.shard.replica(id); other != nil && r.model.reaches(r.node, other.node) && r.model.hears(other.node, r.node) {
@@ -100,7 +103,7 @@ func (r *replica) checkQuorum() {
 	}
 	r.electing = true
 	term := r.term
-	r.node.do(r.model.between(electionTimeout, 2*electionTimeout), "check quorum", func() {
+	r.after(r.model.between(electionTimeout, 2*electionTimeout), "check quorum", func() {
 		r.electing = false
 		if r.role == leading && r.term == term && !r.gone && !r.hasQuorum() {
 			r.model.note("shard %d: %s loses quorum and steps down", r.shard.number, r.node.name)
@@ -117,7 +120,7 @@ func (r *replica) waitForElection() {
 		return
 	}
 	r.electing = true
-	r.node.do(r.model.between(electionTimeout, 2*electionTimeout), "election", func() {
+	r.after(r.model.between(electionTimeout, 2*electionTimeout), "election", func() {
 		r.electing = false
 		if r.role != leading && !r.gone {
 			r.campaign()
@@ -159,7 +162,7 @@ func (r *replica) campaign() {
 	term, lastTerm, last := r.term, r.termAt(r.last()), r.last()
 	for _, id := range sortedKeys(r.members.Voters) {
 		if other := r.shard.replica(id); other != nil && other != r {
-			r.model.send(r.node, other.node, "request vote", func() { other.onVote(r, term, lastTerm, last) })
+			r.send(other, "request vote", func() { other.onVote(r, term, lastTerm, last) })
 		}
 	}
 	r.count()
@@ -179,7 +182,7 @@ func (r *replica) onVote(from *replica, term, lastTerm, last uint64) {
 	}
 	r.vote = from.id
 	r.sync(func() {
-		r.model.send(r.node, from.node, "vote", func() {
+		r.send(from, "vote", func() {
 			if from.role == candidate && from.term == term && !from.gone {
 				from.votes[r.id] = true
 				from.count()
@@ -279,12 +282,12 @@ func (r *replica) replicate(id uint64) {
 	term, message := r.term, p.message
 	if p.next <= r.base {
 		s := r.snapshot()
-		r.model.send(r.node, other.node, "snapshot", func() { other.onSnapshot(r, term, message, s) })
+		r.send(other, "snapshot", func() { other.onSnapshot(r, term, message, s) })
 	} else {
 		prev := p.next - 1
 		prevTerm, commit := r.termAt(prev), r.applied
 		entries := r.log[prev-r.base : min(uint64(len(r.log)), prev-r.base+entriesAtOnce)]
-		r.model.send(r.node, other.node, "append", func() { other.onAppend(r, term, message, prev, prevTerm, entries, commit) })
+		r.send(other, "append", func() { other.onAppend(r, term, message, prev, prevTerm, entries, commit) })
 	}
 	r.tick()
 }
@@ -295,7 +298,7 @@ func (r *replica) tick() {
 		return
 	}
 	r.ticking = true
-	r.node.do(beat, "beat", func() {
+	r.after(beat, "beat", func() {
 		r.ticking = false
 		if r.gone || r.role != leading {
 			return
@@ -316,7 +319,7 @@ func (r *replica) follows(from *replica, term uint64) bool {
 		return false
 	case term < r.term:
 		later := r.term
-		r.model.send(r.node, from.node, "later term", func() {
+		r.send(from, "later term", func() {
 			if !from.gone && later > from.term {
 				from.stepDown(later)
 			}
@@ -335,7 +338,7 @@ func (r *replica) onAppend(from *replica, term, message, prev, prevTerm uint64, 
 	}
 	if prev > r.last() || prev > r.base && r.termAt(prev) != prevTerm {
 		hint := min(r.last(), prev-1)
-		r.model.send(r.node, from.node, "reject", func() { from.onReject(r.id, term, prev, hint) })
+		r.send(from, "reject", func() { from.onReject(r.id, term, prev, hint) })
 		return
 	}
 	if len(entries) > 0 && r.node.disk.full {
@@ -358,7 +361,7 @@ func (r *replica) onAppend(from *replica, term, message, prev, prevTerm uint64, 
 		}
 		knows := min(commit, through)
 		r.learn(knows)
-		r.model.send(r.node, from.node, "ack", func() { from.onAck(r.id, term, message, through, knows) })
+		r.send(from, "ack", func() { from.onAck(r.id, term, message, through, knows) })
 	})
 }
 
@@ -383,7 +386,7 @@ func (r *replica) onSnapshot(from *replica, term, message uint64, s snapshot) {
 		r.restore(s)
 	}
 	r.sync(func() {
-		r.model.send(r.node, from.node, "ack", func() { from.onAck(r.id, term, message, s.index, s.index) })
+		r.send(from, "ack", func() { from.onAck(r.id, term, message, s.index, s.index) })
 	})
 }
 
@@ -468,11 +471,11 @@ func (r *replica) confirm(then func()) {
 		if other == nil {
 			continue
 		}
-		r.model.send(r.node, other.node, "confirm", func() {
+		r.send(other, "confirm", func() {
 			if other.gone || other.term != term {
 				return
 			}
-			r.model.send(other.node, r.node, "confirmed", func() {
+			other.send(r, "confirmed", func() {
 				said[id] = true
 				check()
 			})

@@ -148,7 +148,7 @@ func (r *replica) add(e *entry) uint64 {
 // sync makes the log durable, and then does what waits for that. A disk that is full takes nothing.
 func (r *replica) sync(then func()) {
 	last := r.last()
-	r.node.do(r.node.syncDelay(), "sync", func() {
+	r.after(r.node.syncDelay(), "sync", func() {
 		if r.gone {
 			return
 		}

@@ -245,7 +245,7 @@ func family(kind model.FaultKind) string {
 	switch kind {
 	case model.Crash, model.Kill, model.Wipe, model.Restart, model.Upgrade, model.Leave, model.Remove:
 		return "machine"
-	case model.Freeze, model.Slow, model.SlowDisk, model.FullDisk:
+	case model.Freeze, model.Stall, model.Pause, model.Slow, model.SlowDisk, model.StallDisk, model.FullDisk:
 		return "slow"
 	case model.Jump, model.Drift:
 		return "clock"
