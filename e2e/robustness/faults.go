@@ -37,6 +37,10 @@ var faultKinds = map[string]faultKind{
 	"disk-error": {help: "every write and fsync fails with EIO, until the disk is replaced by what was synced", do: breakDisk},
 	"disk-full":  {help: "no room on the disk", do: fillDisk},
 	"pause":      {help: "SIGSTOP, then SIGCONT", do: pause},
+	"host-pause": {help: "SIGSTOP for everything on the host, which drops all packets meanwhile", long: true, do: pauseHosts},
+	"all-pause":  {help: "the same for all hosts at once", spread: all, long: true, do: pauseHosts},
+	"disk-stall": {help: "every write to the disk waits", long: true, do: stallDisk},
+	"outage":     {help: "no packet between any two hosts, long enough for TCP to back off", spread: all, long: true, do: outage},
 	"slow":       {help: "a small share of one processor", do: slow},
 	"isolate":    {help: "no packet to or from all others", do: isolate},
 	"halves":     {help: "no packet between two halves", spread: half, do: isolate},
@@ -95,6 +99,32 @@ func pause(ctx context.Context, n *nemesis, p planned) error {
 	return errors.Join(faults.Pause(victim.peer), n.hold(ctx, p), faults.Resume(victim.peer))
 }
 
+func pauseHosts(ctx context.Context, n *nemesis, p planned) error {
+	err := n.trouble(p, n.between(p, true, true))
+	for _, peer := range p.peers {
+		n.hosts[peer].paused.Add(1)
+		err = errors.Join(err, faults.PauseHost(n.hosts[peer].peer))
+	}
+	err = errors.Join(err, n.hold(ctx, p), n.trouble(p, nil))
+	for _, peer := range p.peers {
+		err = errors.Join(err, faults.ResumeHost(n.hosts[peer].peer))
+		time.AfterFunc(faults.ResumeWindow, func() { n.hosts[peer].paused.Add(-1) })
+	}
+	return err
+}
+
+func stallDisk(ctx context.Context, n *nemesis, p planned) error {
+	resume, err := faults.HangDisk(n.hosts[p.peers[0]].peer)
+	if err != nil {
+		return err
+	}
+	return errors.Join(n.hold(ctx, p), resume())
+}
+
+func outage(ctx context.Context, n *nemesis, p planned) error {
+	return errors.Join(n.trouble(p, n.everywhere(1)), n.hold(ctx, p), n.trouble(p, nil))
+}
+
 func slow(ctx context.Context, n *nemesis, p planned) error {
 	victim := n.hosts[p.peers[0]]
 	return errors.Join(faults.Slow(victim.peer, 0.05+p.degree*0.2), n.hold(ctx, p), faults.Slow(victim.peer, 0))
@@ -125,15 +155,20 @@ func flap(ctx context.Context, n *nemesis, p planned) error {
 }
 
 func lose(ctx context.Context, n *nemesis, p planned) error {
+	return errors.Join(n.trouble(p, n.everywhere(0.02+0.28*p.degree)), n.hold(ctx, p), n.trouble(p, nil))
+}
+
+// everywhere are all paths between hosts, with a share of lost packets.
+func (n *nemesis) everywhere(loss float64) []faults.Path {
 	var paths []faults.Path
 	for _, from := range n.hosts {
 		for _, to := range n.hosts {
 			if from != to {
-				paths = append(paths, faults.Path{From: from.peer, To: to.peer, Loss: 0.02 + 0.28*p.degree})
+				paths = append(paths, faults.Path{From: from.peer, To: to.peer, Loss: loss})
 			}
 		}
 	}
-	return errors.Join(n.trouble(p, paths), n.hold(ctx, p), n.trouble(p, nil))
+	return paths
 }
 
 func thin(ctx context.Context, n *nemesis, p planned) error {

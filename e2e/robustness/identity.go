@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/lab"
+	"shoal/cli/lab/faults"
 	"shoal/examples"
 	"shoal/sim/clients"
 )
@@ -76,23 +78,7 @@ func (n *nemesis) watchSingles(ctx context.Context) (seen int) {
 	return len(known)
 }
 
-// frozen reports whether a process is frozen, given its file /proc/PID/cgroup.
-func frozen(cgroups []byte) bool {
-	for line := range strings.Lines(string(cgroups)) {
-		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(fields) < 3 {
-			continue
-		}
-		v1, _ := os.ReadFile(filepath.Join("/sys/fs/cgroup", fields[1], fields[2], "freezer.state")) // only one hierarchy has either file
-		v2, _ := os.ReadFile(filepath.Join("/sys/fs/cgroup", fields[1], fields[2], "cgroup.events"))
-		if bytes.HasPrefix(v1, []byte("FR")) || bytes.Contains(v2, []byte("frozen 1")) {
-			return true
-		}
-	}
-	return false
-}
-
-// identities are the processes of each identity on these hosts, except frozen ones.
+// identities are the processes of each identity that run on these hosts. Frozen ones do not.
 func identities(hosts []*host) map[string][]string {
 	found := map[string][]string{}
 	files, _ := filepath.Glob("/proc/[0-9]*/comm") // the pattern is right
@@ -104,8 +90,12 @@ func identities(hosts []*host) map[string][]string {
 		environment, _ := os.ReadFile(filepath.Join(process, "environ")) // one that has ended has none
 		cgroup, _ := os.ReadFile(filepath.Join(process, "cgroup"))
 		at := slices.IndexFunc(hosts, func(h *host) bool { return bytes.Contains(cgroup, []byte(h.peer.Cgroup+"/")) })
+		pid, _ := strconv.Atoi(filepath.Base(process)) // the pattern has digits there
+		if at < 0 || hosts[at].paused.Load() > 0 || !faults.Runs(pid) {
+			continue
+		}
 		for variable := range bytes.SplitSeq(environment, []byte{0}) {
-			if identity, ok := bytes.CutPrefix(variable, []byte(singleEnv+"=")); ok && at >= 0 && !frozen(cgroup) {
+			if identity, ok := bytes.CutPrefix(variable, []byte(singleEnv+"=")); ok {
 				found[string(identity)] = append(found[string(identity)], "process "+filepath.Base(process)+" on "+hosts[at].peer.Name)
 			}
 		}

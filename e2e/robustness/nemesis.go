@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -46,6 +47,8 @@ type nemesis struct {
 type host struct {
 	peer *lab.Peer
 	say  func(format string, args ...any)
+	// paused is positive during a pause of the host, and for faults.ResumeWindow after it.
+	paused atomic.Int32
 
 	mu      sync.Mutex
 	wanted  bool // that the process runs

@@ -55,8 +55,8 @@ func run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
 	n := newNemesis(l, injector, say)
-	away := slices.Contains(cfg.Faults, "away")
-	if away {
+	long := slices.ContainsFunc(cfg.Faults, func(kind string) bool { return faultKinds[kind].long }) // enough for singletons to be replaced
+	if long {
 		if err := beginSingles(ctx, l, cfg.Peers); err != nil {
 			return err
 		}
@@ -76,7 +76,7 @@ func run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 			err = fmt.Errorf("only %d of %d pods that must not run twice were seen: nothing is proven about them", singles, cfg.Peers)
 		}
 	}()
-	if away {
+	if long {
 		watching.Go(func() { singles = n.watchSingles(watched) })
 	}
 	began := time.Now()

@@ -27,7 +27,7 @@ func TestBadArguments(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"run", "--faults", "earthquake"}, `there is no fault "earthquake"; there are [away bit-flip`},
+		{[]string{"run", "--faults", "earthquake"}, `there is no fault "earthquake"; there are [all-pause away bit-flip`},
 		{[]string{"check", "/no/such/file"}, "no such file"},
 		{[]string{"run", "--for", "soon"}, "duration"},
 	} {

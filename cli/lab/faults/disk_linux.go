@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/cli/lab"
+	"shoal/peer/host/datadir"
 )
 
 // ext4's ioctl to end a mounted file system at once (fs/ext4/ext4.h, EXT4_IOC_SHUTDOWN), and its flag to leave the journal as it is.
@@ -63,6 +64,15 @@ func mountDisk(peer *lab.Peer) error {
 	return os.Chmod(peer.Dir, 0o700)
 }
 
+// mountNew mounts a new ext4 on a directory below a peer's. The file system goes with its mount.
+func mountNew(dir, image string, size int64) error {
+	defer os.Remove(image)
+	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(image, nil, 0o600), os.Truncate(image, size)); err != nil {
+		return err
+	}
+	return errors.Join(tool("mkfs.ext4", "-q", "-F", "-m", "0", image), tool("mount", "-o", "loop", image, dir))
+}
+
 // FillDisk writes until nothing more fits on the peer's disk.
 func FillDisk(peer *lab.Peer) error { return fill(ballast(peer)) }
 
@@ -74,6 +84,11 @@ func ballast(peer *lab.Peer) string { return filepath.Join(peer.Dir, "ballast") 
 // HangDisk makes every write to the peer's disk wait until resume is called. No process that waits for the disk can be killed before that.
 func HangDisk(peer *lab.Peer) (resume func() error, err error) { return hang(peer.Dir) }
 
+// HangStore is HangDisk for the store alone. It needs Config.StoreDisk.
+func HangStore(peer *lab.Peer) (resume func() error, err error) {
+	return hang(datadir.Dir(peer.Dir).Store())
+}
+
 func hang(mount string) (resume func() error, err error) {
 	if is, err := mountinfo.Mounted(mount); err != nil || !is { // or the machine's own file system would hang
 		return nil, errors.Join(fmt.Errorf("%s is not a disk of the lab", mount), err)
@@ -82,10 +97,34 @@ func hang(mount string) (resume func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.IoctlSetInt(int(dir.Fd()), freezeRequest, 0); err != nil {
-		return nil, errors.Join(fmt.Errorf("freezing %s: %w", mount, err), dir.Close())
+	dismiss, err := thawAtExit(dir)
+	if err != nil {
+		return nil, errors.Join(err, dir.Close())
 	}
-	return sync.OnceValue(func() error { return errors.Join(unix.IoctlSetInt(int(dir.Fd()), thawRequest, 0), dir.Close()) }), nil
+	if err := unix.IoctlSetInt(int(dir.Fd()), freezeRequest, 0); err != nil {
+		return nil, errors.Join(fmt.Errorf("freezing %s: %w", mount, err), dismiss(), dir.Close())
+	}
+	return sync.OnceValue(func() error {
+		return errors.Join(unix.IoctlSetInt(int(dir.Fd()), thawRequest, 0), dismiss(), dir.Close())
+	}), nil
+}
+
+// thawAtExit starts a process that thaws a file system if this one exits before it calls dismiss, as a test that times out does.
+func thawAtExit(dir *os.File) (dismiss func() error, err error) {
+	guard := exec.Command("sh", "-c", "read -r _ || exec fsfreeze --unfreeze /proc/self/fd/3")
+	guard.ExtraFiles = []*os.File{dir}
+	guard.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // out of Ctrl-C's reach
+	input, err := guard.StdinPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := guard.Start(); err != nil {
+		return nil, err
+	}
+	return func() error {
+		_, err := io.WriteString(input, "\n")
+		return errors.Join(err, guard.Wait())
+	}, nil
 }
 
 // BreakDisk makes every further write and fsync on the peer's disk fail with EIO, and forgets what was written and not yet synced: all

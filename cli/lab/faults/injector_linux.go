@@ -7,12 +7,15 @@ import (
 	"sync"
 
 	"shoal/cli/lab"
+	"shoal/peer/host/datadir"
 )
 
 // Config says what the hosts get.
 type Config struct {
 	// Disk gives every peer's data directory a disk of its own, of so many bytes, that can be filled and broken; 0 means a directory.
 	Disk int64
+	// StoreDisk gives the store in every peer's data directory a disk of its own, of so many bytes, for HangStore.
+	StoreDisk int64
 	// Memory is how many bytes of memory the pods of a peer may have together; 0 means the machine's.
 	Memory int64
 	// Clocks gives every peer's process a clock that SetClock sets wrong. Reading it then takes a system call.
@@ -56,7 +59,12 @@ func (i *Injector) Equip(peer *lab.Peer) error {
 	}
 	if i.cfg.Disk > 0 {
 		h.disk = true
-		return giveDisk(peer, i.cfg.Disk)
+		if err := giveDisk(peer, i.cfg.Disk); err != nil {
+			return err
+		}
+	}
+	if i.cfg.StoreDisk > 0 {
+		return mountNew(datadir.Dir(peer.Dir).Store(), peer.Dir+".store", i.cfg.StoreDisk)
 	}
 	return nil
 }

@@ -54,13 +54,8 @@ type ReplicaDisk string
 
 // NewReplicaDisk mounts one of so many bytes. The host must have no replicas yet. The disk goes with the lab.
 func NewReplicaDisk(peer *lab.Peer, size int64) (ReplicaDisk, error) {
-	dir, image := datadir.Dir(peer.Dir).Copies(), peer.Dir+".replicas"
-	defer os.Remove(image)
-	err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(image, nil, 0o600), os.Truncate(image, size))
-	if err == nil {
-		err = errors.Join(tool("mkfs.ext4", "-q", "-F", "-m", "0", image), tool("mount", "-o", "loop", image, dir))
-	}
-	return ReplicaDisk(dir), err
+	dir := datadir.Dir(peer.Dir).Copies()
+	return ReplicaDisk(dir), mountNew(dir, peer.Dir+".replicas", size)
 }
 
 // Fill is FillDisk for this disk.
