@@ -190,3 +190,12 @@ func TestOwnersMapOtherCheckouts(t *testing.T) {
 		}
 	}
 }
+
+func TestConvertDoesNotAskAboutClaimsLeftBehind(t *testing.T) {
+	cluster := deployed(t, example{compose: `services: {web: {image: a}, old: {image: a, volumes: [/data]}}`})
+	cluster.Workloads = deployed(t, example{compose: `services: {web: {image: a}}`}).Workloads
+	later := example{compose: `services: {web: {image: a}, cache: {image: a, volumes: [/data]}}`, cluster: cluster}
+	if losses := later.convert(t).Losses; len(losses) > 0 {
+		t.Errorf("a new service needs consent: %v", losses)
+	}
+}

@@ -147,7 +147,10 @@ func (c *converter) findLosses() {
 	}
 	for _, claim := range c.Cluster.Claims {
 		for entry := range strings.SplitSeq(claim.Annotations[mountsAnnotation], "\n") {
-			if name, target, _ := strings.Cut(entry, ":"); claim.Labels[ProjectLabel] == c.release && c.deployedAs(name) == nil {
+			name, target, _ := strings.Cut(entry, ":")
+			// Beside running services, a claim that an earlier release left behind concerns only a service of its old name.
+			returns := len(c.Cluster.Workloads) == 0 || slices.ContainsFunc(c.services, func(s *service) bool { return s.name == name })
+			if claim.Labels[ProjectLabel] == c.release && c.deployedAs(name) == nil && returns {
 				c.checkNewServices(name, target, storage{"claim " + claim.Name, claim.Name, ""})
 			}
 		}

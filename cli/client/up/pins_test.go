@@ -1,6 +1,7 @@
 package up
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -12,12 +13,17 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"shoal/cli/client/compose"
+	"shoal/internal/annotations"
+	"shoal/peer/registry/registrytest"
 )
 
 func (l *laptop) wantFinding(flags Command, text string) {
@@ -141,6 +147,34 @@ func TestPublishedImagesReplaceBuilds(t *testing.T) {
 		l.write("compose.yaml", fmt.Sprintf("services: {app: {image: %s/%s}}", host, c.keys))
 		if got, _ := l.up(Command{Builder: "podman", NoBuild: c.noBuild, CopyImages: copyNone}); (got["app"].Reference == published) != c.pulls {
 			t.Errorf("%+v: the image is %s", c, got["app"].Reference)
+		}
+	}
+}
+
+func TestFailedCopiesCanBeLeftOut(t *testing.T) {
+	l, host := newLaptop(t), otherRegistry(t, "")
+	publish(host+"/app:1", "amd64", "")
+	l.write("compose.yaml", fmt.Sprintf(`services: {app: {image: "%s/app:1"}}`, host))
+	for _, p := range l.cluster.Peers {
+		p.Free.Store(registrytest.DiskSize / 10)
+	}
+	s := l.prepare(Command{})
+	must(s.resolve(t.Context()))
+	if err := s.push(t.Context(), io.Discard); !errors.As(err, new(copyError)) {
+		t.Errorf("with full disks: %v", err)
+	}
+}
+
+func TestOwnerOfTheFirstReleaseStays(t *testing.T) {
+	laptop := annotations.Owner{UID: 1000, GID: 1000}
+	for user, want := range map[string]uint32{"": 1000, "1000": 1000, "1001:1001": 1001} {
+		project := &compose.Project{
+			Project: &types.Project{Services: types.Services{"a": {ContainerSpec: types.ContainerSpec{User: user}}}},
+			Owners:  &compose.Owners{Checkout: annotations.Owner{UID: 1001, GID: 1001}},
+		}
+		s := &imageSet{project: project, last: state{Owner: &laptop}}
+		if s.keepOwner(); project.Owners.Deployed.UID != want || s.next.Owner.UID != want {
+			t.Errorf("with the user %q, the files of CI get %+v", user, project.Owners.Deployed)
 		}
 	}
 }
