@@ -83,7 +83,8 @@ func TestAnnotationsHaveABoundedCost(t *testing.T) {
 
 func TestManyAnnotationsHaveABoundedCost(t *testing.T) {
 	for prefix, parse := range map[string]func(map[string]string){
-		nginx.Prefix: compileIngress, traefik.Prefix: compileIngress, traefik.Prefix + "service.": compileIngress, "reloader.stakater.com/": planReload,
+		nginx.Prefix: compileIngress, traefik.Prefix: compileIngress, traefik.Prefix + "service.": compileIngress,
+		"reloader.stakater.com/": planReload,
 	} {
 		for _, count := range []int{150, 4000} {
 			all := map[string]string{}

@@ -56,8 +56,9 @@ func parserCases(t *testing.T) []parserCase {
 				"peer/leader/reloader reload.NoteAnnotation",
 			},
 			keys: []string{
-				reloader + "auto", reloader + "search", "secret." + reloader + "auto", "secret." + reloader + "reload", "configmap." + reloader + "reload",
-				"secrets.exclude." + reloader + "reload", "deployment." + reloader + "pause-period", reload.NoteAnnotation,
+				reloader + "auto", reloader + "search", "secret." + reloader + "auto", "secret." + reloader + "reload",
+				"configmap." + reloader + "reload", "secrets.exclude." + reloader + "reload",
+				"deployment." + reloader + "pause-period", reload.NoteAnnotation,
 			},
 			parse: planReload,
 		},
@@ -70,7 +71,8 @@ func parserCases(t *testing.T) []parserCase {
 			parse: compileIngress,
 		},
 		{
-			keys:  prefixed(nginx.Prefix, wordsOf(t, "peer/network/gateway/nginx", `"([a-z]+(?:-[a-z]+)+|affinity|canary|satisfy)"`), nginxComposed...),
+			keys: prefixed(nginx.Prefix, wordsOf(t, "peer/network/gateway/nginx", `"([a-z]+(?:-[a-z]+)+|affinity|canary|satisfy)"`),
+				nginxComposed...),
 			parse: compileIngress,
 		},
 		{
@@ -212,7 +214,8 @@ func (oneService) ConfigMap(types.NamespacedName) (*corev1.ConfigMap, error) {
 
 // compileIngress gives the annotations to an Ingress with several paths, to its canary and to its Service.
 func compileIngress(all map[string]string) {
-	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "web", Port: networkingv1.ServiceBackendPort{Number: 80}}}
+	port := networkingv1.ServiceBackendPort{Number: 80}
+	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "web", Port: port}}
 	rule := networkingv1.IngressRule{Host: "shop.test"}
 	rule.HTTP = &networkingv1.HTTPIngressRuleValue{}
 	for i := range 10 {

@@ -12,7 +12,8 @@ import (
 // route is a route, named by its groups.
 var dispatchers = []struct{ family, files, within, route string }{
 	{"console", "peer/ops/console/*.go", `(?ms)^var (?:resources|parts) = .*?^}$`, `"([\w/]+)": `},
-	{"release", "peer/ops/release/*.go", `(?m)^\s*case info\.Resource == .*`, `info\.Resource == (?:releaseapi\.)?(\S+)(?: && info\.Verb == "(\w+)")?`},
+	{"release", "peer/ops/release/*.go", `(?m)^\s*case info\.Resource == .*`,
+		`info\.Resource == (?:releaseapi\.)?(\S+)(?: && info\.Verb == "(\w+)")?`},
 	{"admin", "peer/ops/adminapi/*.go", `(?ms)^func (?:Remote|handleStatusAndSettings)\(.*?^}$`, `(\w+)\(mux, (\w+Path)|mux\.(Handle\w*)\(([^,]+),`},
 	{"registry", "peer/registry/distribution/*.go", `(?ms)^\s*unknownRoute routeKind = iota.*?^\)`, `(?m)^\s*(\w+Route)\b`},
 	{"ui", "peer/ops/console/page/page.go", `(?m)^\s*case name == .*`, `name == "([^"]*)"`},
@@ -24,7 +25,8 @@ var dispatchers = []struct{ family, files, within, route string }{
 // families are the routes that only lead to the routes of a family.
 var families = map[string]string{
 	"filter diagnose": "console", "filter releaseapi": "release", "filter beforeAdmin": "admin",
-	"mount ServeAnswers": "console", "mount ServeReleases": "release", "mount ServeAdmin": "admin", "mount console": "ui", "mount registry": "registry",
+	"mount ServeAnswers": "console", "mount ServeReleases": "release", "mount ServeAdmin": "admin",
+	"mount console": "ui", "mount registry": "registry",
 }
 
 // findRoutes reads the routes from the source code, and returns the file of each.

@@ -115,7 +115,8 @@ func serve(t *testing.T) string {
 
 	mux := http.NewServeMux()
 	mux.Handle("/", distribution.Before(ui.Before(server.Handler())))
-	mux.Handle(kubeletPort+"/", http.StripPrefix(kubeletPort, server.GuardKubelet("here", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))))
+	kubelet := server.GuardKubelet("here", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	mux.Handle(kubeletPort+"/", http.StripPrefix(kubeletPort, kubelet))
 	port := httptest.NewUnstartedServer(mux)
 	port.TLS = &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: cluster.Identity.CAPool()}
 	port.EnableHTTP2 = true

@@ -36,7 +36,8 @@ func TestTrimKeepsNamespacesWithinTheirBudget(t *testing.T) {
 		"all deleted at once":      {quota: "persistentvolumeclaims=0", lives: [][2]int{{0, 5}, {1, 5}, {2, 6}, {3, 7}}, left: "0123"},
 		"an empty replacement":     {quota: "persistentvolumeclaims=1", lives: churn[:2], left: "01"},
 		"a volume of 0.3": {
-			quota: "persistentvolumeclaims=2", lives: churn, left: "0123", events: 1, change: func(pv *corev1.PersistentVolume) { pv.Annotations = nil },
+			quota: "persistentvolumeclaims=2", lives: churn, left: "0123", events: 1,
+			change: func(pv *corev1.PersistentVolume) { pv.Annotations = nil },
 		},
 		"its node has not seen the release": {
 			quota: "persistentvolumeclaims=2", lives: churn, left: "0123", change: func(pv *corev1.PersistentVolume) { pv.Finalizers = nil },
@@ -46,7 +47,8 @@ func TestTrimKeepsNamespacesWithinTheirBudget(t *testing.T) {
 			change: func(pv *corev1.PersistentVolume) { pv.Spec.ClaimRef.Namespace = "bank" },
 		},
 		"an undo has created its claim": {
-			quota: "persistentvolumeclaims=2", lives: churn, left: "0123", change: func(pv *corev1.PersistentVolume) { pv.Spec.ClaimRef.UID = "undone" },
+			quota: "persistentvolumeclaims=2", lives: churn, left: "0123",
+			change: func(pv *corev1.PersistentVolume) { pv.Spec.ClaimRef.UID = "undone" },
 		},
 	} {
 		key, hard, _ := strings.Cut(c.quota, "=")
