@@ -101,7 +101,8 @@ func serve(t *testing.T) string {
 		},
 	})
 	server.ServeAnswers(ui)
-	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}}, api.IsAdministrator))
+	calls := adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}}
+	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(calls, api.IsAdministrator))
 	server.ServeReleases(must(release.New(release.Config{
 		API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log,
 	}))(t))
