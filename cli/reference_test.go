@@ -126,7 +126,7 @@ var settingDefaults = map[string]string{
 	adminapi.SettingBackupSchedule: "0 3 * * *", adminapi.SettingBackupKeep: "last=3,daily=7,weekly=4",
 	adminapi.SettingDirectory: "https://acme-v02.api.letsencrypt.org/directory", adminapi.SettingAuthority: "the host's list",
 	adminapi.SettingPastAge: "7d", adminapi.SettingPastSize: "1Gi", adminapi.SettingHSTS: "max-age=31536000; includeSubDomains",
-	adminapi.SettingReload: "on", adminapi.SettingGuestNamespaces: "shoal.io/guests=true",
+	adminapi.SettingReload: "on", adminapi.SettingGuestNamespaces: "shoal.io/guests=true", adminapi.SettingEvictAfter: "3s",
 }
 
 func settingsReference() string {
