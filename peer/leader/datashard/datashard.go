@@ -161,7 +161,8 @@ func (l *Leader) loop(ctx context.Context) error {
 		_, devices := l.devices.latest.Get()
 		_, setting := l.guestNamespaces.Get()
 		_, evictAfter := l.evictAfter.Get()
-		listed := l.queue.Listed(l.Shard, feed.Registry) && l.queue.Listed(consensus.MetaShard, feed.Registry) && min(devices, setting, evictAfter) > 0
+		listed := l.queue.Listed(l.Shard, feed.Registry) && l.queue.Listed(consensus.MetaShard, feed.Registry) &&
+			min(devices, setting, evictAfter) > 0
 		var due <-chan time.Time
 		if listed {
 			due = time.After(l.untilNext(time.Now()))
