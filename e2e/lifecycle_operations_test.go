@@ -10,10 +10,12 @@ import (
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/cli/lab"
+	"shoal/cli/lab/faults"
 	"shoal/internal/polling"
 	"shoal/peer/diagnose"
 	"shoal/peer/diagnose/answer"
@@ -75,6 +77,14 @@ var operations = slices.Concat(deployments, []operation{
 	{"kill a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) { l.note("# %s loses power", host.Name); must(l.t, l.Cut(host)) },
 			func(host *lab.Peer) { l.note("# %s boots", host.Name); must(l.t, l.Mend(host)); l.back(l.t, host) })
+	}},
+	{"pause a host", 2, func(l *lifecycle) {
+		l.during(func(host *lab.Peer) { l.note("# %s is paused", host.Name); must(l.t, faults.PauseHost(host)) },
+			func(host *lab.Peer) {
+				l.note("# %s resumes", host.Name)
+				must(l.t, faults.ResumeHost(host))
+				l.nodeIs(l.t, host.Name, corev1.ConditionTrue)
+			})
 	}},
 })
 
