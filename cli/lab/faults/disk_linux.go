@@ -70,7 +70,10 @@ func mountNew(dir, image string, size int64) error {
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(image, nil, 0o600), os.Truncate(image, size)); err != nil {
 		return err
 	}
-	return errors.Join(tool("mkfs.ext4", "-q", "-F", "-m", "0", image), tool("mount", "-o", "loop", image, dir))
+	if err := errors.Join(tool("mkfs.ext4", "-q", "-F", "-m", "0", image), tool("mount", "-o", "loop", image, dir)); err != nil {
+		return err
+	}
+	return os.Remove(filepath.Join(dir, "lost+found")) // or a peer would take it for a store
 }
 
 // FillDisk writes until nothing more fits on the peer's disk.
