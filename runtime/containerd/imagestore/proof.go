@@ -192,11 +192,17 @@ func (p *pull) prove(ctx context.Context, blob ocispec.Descriptor) error {
 		return nil
 	}
 	known := p.from.name == builtIn || info.Labels[labelOrigin+p.from.name] != ""
-	if !sameSize || !known || !p.from.offers(ctx, blob) {
-		if err := p.downloadAgain(ctx, blob); err != nil {
-			return err
-		}
+	if sameSize && known && p.from.offers(ctx, blob) {
+		return p.record(ctx, blob, info)
 	}
+	if err = p.downloadAgain(ctx, blob, info, true); errors.Is(err, errCorruptNeighbour) {
+		err = p.downloadAgain(ctx, blob, info, false)
+	}
+	return err
+}
+
+// record gives a stored blob the labels that this pull has earned it.
+func (p *pull) record(ctx context.Context, blob ocispec.Descriptor, info content.Info) (err error) {
 	labels := p.from.labels(blob)
 	var missing []string
 	for name := range labels {
@@ -210,9 +216,10 @@ func (p *pull) prove(ctx context.Context, blob ocispec.Descriptor) error {
 	return err
 }
 
-// downloadAgain has the origin send a blob that the store has, and keeps nothing.
-func (p *pull) downloadAgain(ctx context.Context, blob ocispec.Descriptor) error {
-	body, err := p.from.fetch(ctx, blob)
+// downloadAgain gets a blob that the store has, and keeps only the proof. As for a new layer, only one of several nodes asks the origin: the others
+// wait until that node has recorded the proof and closed the body.
+func (p *pull) downloadAgain(ctx context.Context, blob ocispec.Descriptor, info content.Info, askNeighbours bool) error {
+	body, near, err := p.open(ctx, blob, askNeighbours)
 	if err != nil {
 		return err
 	}
@@ -227,8 +234,11 @@ func (p *pull) downloadAgain(ctx context.Context, blob ocispec.Descriptor) error
 		left -= n
 		p.track.unverified.Add(-n)
 	}
-	if !verifier.Verified() {
-		return fmt.Errorf("the content that the registry sent for %s does not match that digest", blob.Digest)
+	switch {
+	case verifier.Verified():
+		return p.record(ctx, blob, info)
+	case near:
+		return errCorruptNeighbour
 	}
-	return nil
+	return fmt.Errorf("the content that the registry sent for %s does not match that digest", blob.Digest)
 }
