@@ -101,8 +101,9 @@ func TestSingletonsBesideRelease03(t *testing.T) {
 	old, upgraded := r.Peers[:2], r.Peers[2:]
 	today := sameHost(upgraded[0])
 	today.Binary = tools.peer
-	_, err := today.Command(t.Context(), "upgrade", "--here")
-	must(t, err)
+	if out, err := today.Command(t.Context(), "upgrade", "--here"); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 	for _, test := range []struct {
 		name             string
 		leaders, victims []*lab.Peer

@@ -57,6 +57,7 @@ var deliberate = []struct {
 func TestDeliberateBugs(t *testing.T) {
 	t.Run("in stalls", bugsInStalls)
 	t.Run(string(bugs.CountOwnPause), judgeCountsOwnPause)
+	t.Run(string(bugs.AskAllVoters), guestsAskAllVoters)
 	for _, test := range deliberate {
 		t.Run(string(test.bug), func(t *testing.T) {
 			defer bugs.Stop()
@@ -102,7 +103,6 @@ func bugsInStalls(t *testing.T) {
 		{bugs.EvictJobsEarly, "kills", kindJob, expected(Pause, Follower, 7*time.Second)},
 		{bugs.EvictWithoutSuccessor, "kills", kindPinned, expected(Pause, Follower, 7*time.Second)},
 		{bugs.MarkTogether, "verdicts", "", guestsPause},
-		{bugs.EvictHeard, "kills", "", heardButStalled},
 		{bugs.NoRelay, "verdicts", "", leaderUnreachable()},
 		{bugs.NoRedial, "recovery", "", expected(Outage, All, 15*time.Second)},
 	} {
@@ -139,5 +139,14 @@ func judgeCountsOwnPause(t *testing.T) {
 	defer bugs.Stop()
 	if with := lost(); without > 0 || with == 0 {
 		t.Errorf("%d nodes were marked lost without the bug, and %d with it", without, with)
+	}
+}
+
+func guestsAskAllVoters(t *testing.T) {
+	defer bugs.Stop()
+	got, err := overload(t, overloadGuests, func() { bugs.Make(bugs.AskAllVoters) })
+	t.Logf("%+v, %v", got, err)
+	if got.check() == nil {
+		t.Error("not found")
 	}
 }

@@ -61,7 +61,7 @@ func leaderUnreachable() Step {
 // guestsPause silences three guests at once, for longer than a lease.
 var guestsPause = Step{Fault: Pause, Target: Guests, For: 3 * time.Second, Harmless: true, Unnoticed: true}
 
-// heardButStalled has a follower marked lost and heard again, while its own disk keeps it from writing that it is ready.
+// heardButStalled has a follower marked lost and heard again while its own disk stalls.
 var heardButStalled = Step{Target: Follower, For: 6 * time.Second, Harmless: true, Fault: Fault{
 	Name: "outage with a longer disk stall",
 	begin: func(f *Fleet, victims []*Machine) {

@@ -181,6 +181,20 @@ func (s *stream) read(b []byte) (int, error) {
 	}
 }
 
+// arrived counts what can be read without waiting.
+func (s *stream) arrived() (segments, bytes int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, segment := range s.segments {
+		if s.blocked != unblocked || segment.at.After(time.Now()) {
+			break
+		}
+		segments++
+		bytes += int64(len(segment.data))
+	}
+	return segments, bytes
+}
+
 func expired(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
 
 // waitChange returns at a change, an arrival, or at a moment, which may be zero for never.
@@ -228,26 +242,31 @@ type conn struct {
 	in, out       *stream
 	local, remote netip.AddrPort
 	cpu           *cpu
-	greeted       atomic.Bool // the first bytes were read
+	greeted       atomic.Bool  // the first bytes were written
+	paid          atomic.Int64 // unread bytes for which the CPU was charged
 }
 
 var _ net.Conn = (*conn)(nil)
 
-// Read charges the machine's CPU for what it returns. A connection's first bytes are a TLS handshake.
+// Read charges the machine's CPU for each message. A reader that has its turn handles all that has arrived, as one system call would return it.
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.in.read(b)
-	switch {
-	case n == 0:
-	case c.greeted.Swap(true):
-		c.cpu.work(messageCost)
-	default:
-		c.cpu.handshakes.Add(1)
-		c.cpu.work(handshakeCost)
+	if n > 0 && c.paid.Add(-int64(n)) < 0 {
+		messages, bytes := c.in.arrived()
+		c.paid.Store(bytes)
+		c.cpu.work((1 + messages) * messageCost)
 	}
 	return n, err
 }
 
-func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
+// Write charges a TLS handshake for a connection's first bytes. A server that refuses or postpones the handshake has written none.
+func (c *conn) Write(b []byte) (int, error) {
+	if !c.greeted.Swap(true) {
+		c.cpu.handshakes.Add(1)
+		c.cpu.work(handshakeCost)
+	}
+	return c.out.write(b)
+}
 
 // Delivered reports whether the other machine has acknowledged all that was written, as a kernel would tell transport.Conn.
 func (c *conn) Delivered() bool { return c.out.acknowledged() }
