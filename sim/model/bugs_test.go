@@ -61,24 +61,29 @@ func TestCheckersCatchDeliberateBugs(t *testing.T) {
 			cfg := swarm(c.seed)
 			cfg.Random, cfg.Length = Swarm{}, 75*time.Second
 			c.story(&cfg)
-			good, err := Run(cfg)
-			if err != nil {
-				t.Fatal(err)
+			for ; cfg.Seed < c.seed+furtherSeeds; cfg.Seed++ {
+				buggy := cfg
+				buggy.bug = c.bug
+				bad, err := Run(buggy)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if !slices.ContainsFunc(bad.Violations, func(v Violation) bool { return v.Checker == c.checker }) {
+					t.Logf("seed %d: the checker %q has found nothing; all that was found: %v", cfg.Seed, c.checker, bad.Violations)
+					continue
+				}
+				if good, err := Run(cfg); err != nil || len(good.Violations) > 0 {
+					t.Fatalf("seed %d, without the bug: %v, %v", cfg.Seed, good.Violations, err)
+				}
+				return
 			}
-			if len(good.Violations) > 0 {
-				t.Fatalf("without the bug: %v", good.Violations)
-			}
-			cfg.bug = c.bug
-			bad, err := Run(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !slices.ContainsFunc(bad.Violations, func(v Violation) bool { return v.Checker == c.checker }) {
-				t.Errorf("seed %d: the checker %q has found nothing; all that was found: %v", c.seed, c.checker, bad.Violations)
-			}
+			t.Errorf("no seed finds the bug")
 		})
 	}
 }
+
+// furtherSeeds is how many seeds a bug gets. Any changed decision shifts all later random choices, so the listed seed may stop finding it.
+const furtherSeeds = 20
 
 // volumeUnder is a database whose volume has its copies on n7 and n8, where no shard has a voter, and whose pod is replaced at once.
 func volumeUnder(faults ...Fault) func(*Config) {
