@@ -32,7 +32,7 @@ var deliberateBugs = []struct {
 	{bugVouchUnheard, checkerIdentity, 1, awayTooLong},
 	{bugEndlessAuthority, checkerIdentity, 1, leadersDiskStalls},
 	{bugEvictUnread, checkerIdentity, 20, backUnheard},
-	{bugBrokenLease, checkerIdentity, 3, faultsOf(Slow, Jump)},
+	{bugBrokenLease, checkerIdentity, 1, heardButNeverReady},
 	{bugReadyUnheard, checkerCalm, 1, faultsOf(Slow)},
 	{bugRestartKills, checkerRestarts, 1, faultsOf(Kill)},
 	{bugReservationKept, checkerReservations, 1, faultsOf(Crash, Freeze, Cut)},
@@ -170,6 +170,19 @@ func backUnheard(c *Config) {
 		{At: 15 * time.Second, Kind: Cut, Target: "n6", For: 9 * time.Second},
 		{At: 22 * time.Second, Kind: Part, Target: "leader 0", Other: "leader 1", For: 20 * time.Second},
 		{At: 22 * time.Second, Kind: Part, Target: "leader 0", Other: "leader 2", For: 20 * time.Second},
+	}
+}
+
+// heardButNeverReady is a cluster in which a node is marked lost and is heard again, but cannot report ready because its clock is far off. Its pods
+// are replaced when its reprieve is over.
+func heardButNeverReady(c *Config) {
+	c.Nodes = 3
+	c.Shards = 2
+	c.Length = 100 * time.Second
+	c.Allocatable = list("16", "32Gi", "110")
+	c.Faults = []Fault{
+		{At: 15 * time.Second, Kind: Cut, Target: "n3", For: 3 * time.Second},
+		{At: 16 * time.Second, Kind: Jump, Target: "n3", By: time.Hour, For: 60 * time.Second},
 	}
 }
 
