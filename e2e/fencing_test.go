@@ -120,7 +120,8 @@ func TestFencingOnTwoHosts(t *testing.T) {
 			must(t, c.SetLoss(apart(other, voter)...))
 			survivesFencing(t, other, plain, exempt)
 			polling.Until(t, often, soon, "the pod stays, because it fits on no other node", func(ctx context.Context) error {
-				events, err := c.client.CoreV1().Events(ns).List(ctx, metav1.ListOptions{FieldSelector: "reason=EvictionPostponed,involvedObject.name=plain-0"})
+				postponed := metav1.ListOptions{FieldSelector: "reason=EvictionPostponed,involvedObject.name=plain-0"}
+				events, err := c.client.CoreV1().Events(ns).List(ctx, postponed)
 				if err == nil && len(events.Items) == 0 {
 					return errNotYet
 				}

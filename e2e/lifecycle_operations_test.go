@@ -205,7 +205,9 @@ func (l *lifecycle) revert() {
 	data, err := api.Get().AbsPath(answer.Path, "namespaces", lifecycleApp, "changes").Param("details", "true").Param("limit", "20").DoRaw(ctx)
 	must(l.t, errors.Join(err, json.Unmarshal(data, &changes)))
 	offered := slices.DeleteFunc(changes.Items, func(c *diagnose.Change) bool {
-		return !(c.About.Kind == "Release" && c.UndoRequest != nil || c.About.Kind == "Deployment" && c.Undo != nil && c.Undo.Method == "PATCH")
+		release := c.About.Kind == "Release" && c.UndoRequest != nil
+		edit := c.About.Kind == "Deployment" && c.Undo != nil && c.Undo.Method == "PATCH"
+		return !release && !edit
 	})
 	if len(offered) == 0 {
 		return

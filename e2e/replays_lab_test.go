@@ -58,7 +58,9 @@ func (r *replaying) victims(t *testing.T, target replayTarget) []*lab.Peer {
 	for range 10 {
 		r.awaitCalm(t)
 		leader := r.metaLeader(t)
-		hosts := slices.DeleteFunc(slices.Clone(r.Peers), func(p *lab.Peer) bool { return target != allHosts && (p == leader) != (target == theLeader) })
+		hosts := slices.DeleteFunc(slices.Clone(r.Peers), func(p *lab.Peer) bool {
+			return target != allHosts && (p == leader) != (target == theLeader)
+		})
 		fullest := slices.MinFunc(hosts, func(a, b *lab.Peer) int { return len(r.missing(a)) - len(r.missing(b)) })
 		switch {
 		case len(r.missing(fullest)) > 0:

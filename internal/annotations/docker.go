@@ -15,8 +15,10 @@ import (
 const (
 	// OnExit keeps a container from being restarted after it has exited with 0 by itself. The pod stays, so its workload does not replace it.
 	OnExit = "shoal.io/on-exit"
-	// ExitCompletes counts such a container as ready, and ExitStops does not.
-	ExitCompletes, ExitStops = "complete", "stop"
+	// ExitCompletes counts such a container as ready.
+	ExitCompletes = "complete"
+	// ExitStops counts such a container as not ready.
+	ExitStops = "stop"
 
 	// OOMKill is OOMKillProcess if the kernel may kill one process of a container that exceeds its memory limit, instead of all.
 	OOMKill        = "shoal.io/oom-kill"

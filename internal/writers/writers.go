@@ -33,7 +33,9 @@ func (t Target) Overlaps(other Target) bool {
 	return within(t.Path, other.Path) || within(other.Path, t.Path)
 }
 
-func within(name, dir string) bool { return dir == "/" || name == dir || strings.HasPrefix(name, dir+"/") }
+func within(name, dir string) bool {
+	return dir == "/" || name == dir || strings.HasPrefix(name, dir+"/")
+}
 
 // systemPaths are the node's own files, which unrelated pods mount, often without readOnly.
 var systemPaths = []string{

@@ -42,7 +42,7 @@ func (s *slots) release(source netip.Addr) {
 	}
 }
 
-// handshakesPerCore is how many handshakes for services a peer accepts in a second from hosts that are not full peers, after a burst of twice as many.
+// handshakesPerCore is how many service handshakes a peer accepts per second from hosts that are not full peers, after a burst of twice as many.
 const handshakesPerCore = 100
 
 func newHandshakePace() *rate.Limiter {

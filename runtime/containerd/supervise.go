@@ -366,7 +366,8 @@ func (d *Daemon) awaitEnd(ctx context.Context, p process) bool {
 		case <-look:
 		}
 		if overdue, _ := dir.Overdue(replaceAfter); overdue && dir.AnySpared() { // an unreadable heartbeat is the watchdog's to report
-			d.config.Logger.Info("replacing containerd of another release, whose watchdog may kill spared pods; containers keep running", "pid", p.pid)
+			d.config.Logger.Info("replacing containerd of another release, whose watchdog may kill spared pods; containers keep running",
+				"pid", p.pid)
 			if err := endProcess(p.pid, deadlines.Watch); err != nil {
 				d.config.Logger.Warn("containerd of another release does not exit", "error", err)
 			}

@@ -63,7 +63,9 @@ func TestEvictionThresholds(t *testing.T) {
 			t.Errorf("%s with 200Mi of 1Gi available: %+v, %v", item, p, err)
 		}
 	}
-	for _, item := range []string{"", "memory.available", "memory.available>1Gi", "cpu<1", "memory.available<-1", "pid.available<100%", "pid.available<NaN%"} {
+	for _, item := range []string{
+		"", "memory.available", "memory.available>1Gi", "cpu<1", "memory.available<-1", "pid.available<100%", "pid.available<NaN%",
+	} {
 		if _, err := ParseThresholds([]string{item}); err == nil {
 			t.Errorf("%q is accepted", item)
 		}

@@ -75,7 +75,10 @@ func TestAHungStoreResumesWhenItsTestDies(t *testing.T) {
 	}
 	go write()
 	select {
-	case <-written:
+	case err := <-written:
+		if err != nil {
+			t.Error(err)
+		}
 	case <-time.After(soon / 6):
 		t.Errorf("the store still hangs; thawing it: %v", tool("fsfreeze", "--unfreeze", store))
 	}

@@ -178,7 +178,9 @@ func TestVouchedPeerFencesOnlyWhenTheExtensionEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host, node, c := &alone{}, &recorded{begun: time.Now()}, clock.New(nil)
 		voucher := &extended{until: time.Now().Add(10 * time.Second)}
-		r := &Renewer{Store: host, PeerID: "self", Name: "one", Table: NewTable(c), Clock: c, Node: node, Voucher: voucher, Log: slog.New(slog.DiscardHandler)}
+		r := &Renewer{
+			Store: host, PeerID: "self", Name: "one", Table: NewTable(c), Clock: c, Node: node, Voucher: voucher, Log: slog.New(slog.DiscardHandler),
+		}
 		r.Table.Judge(always{}, map[string]bool{}, 1)
 		r.renewed = time.Now()
 		r.endUnfencing = func() {}

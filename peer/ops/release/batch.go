@@ -110,7 +110,8 @@ func (b *batch) needsEarlierWrite(o manifest.Object, err error, cluster clusterP
 		return !apierrors.IsForbidden(err)
 	}
 	role := manifest.Key{GroupKind: manifest.Role, Name: o.Text("roleRef", "name")}
-	return o.Kind() == manifest.RoleBinding && o.Text("roleRef", "kind") == manifest.Role.Kind && apierrors.IsNotFound(err) && creates(b.changes, role)
+	return o.Kind() == manifest.RoleBinding && o.Text("roleRef", "kind") == manifest.Role.Kind && apierrors.IsNotFound(err) &&
+		creates(b.changes, role)
 }
 
 func creates(changes []releaseapi.Change, key manifest.Key) bool {

@@ -75,7 +75,8 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 	}
 	if exists && !recreatedByUndo(changes, d) {
 		if !request.Merge {
-			return nil, refuse("namespace %s was created again after its deletion, perhaps for another tenant: its users could read the old Secrets, "+
+			return nil, refuse("namespace %s was created again after its deletion, perhaps for another tenant: "+
+				"its users could read the old Secrets, "+
 				"and the old RoleBindings would apply to it. Delete it first, or restore into it with --merge", s.namespace)
 		}
 		s.warn("namespace %s was created again: its users get access to the restored objects, the restored RoleBindings apply to its objects, "+

@@ -132,7 +132,7 @@ func (s *Service) stillDown(ctx context.Context, r *record.Record) (string, erro
 	var names []string
 	for _, item := range items {
 		if cause, down := causes[item.Ref]; down {
-			names = append(names, item.Ref.String())
+			names = append(names, item.String())
 			r.Warnings = append(r.Warnings, fmt.Sprintf("not ready: %s: %s", item.Ref, cause))
 		}
 	}
