@@ -98,7 +98,7 @@ type ShardStatus struct {
 	// Trouble is one sentence on why the local replica does not work, "" if it does.
 	Trouble string
 	// Declines says that the host is about to stop, and takes over no leadership.
-	Declines bool
+	Declines bool `cbor:",omitempty"`
 }
 
 // Replicas are the shard's replicas as well as they are known: the group's own list,
