@@ -31,7 +31,7 @@ func final(err error) error {
 // Pauses between attempts grow from firstPause to longestPause.
 const (
 	firstPause   = 250 * time.Millisecond
-	longestPause = 15 * time.Second
+	longestPause = 20 * time.Second // 15 s on average, with the jitter
 )
 
 // What one waits for is said at once, and again when it is another thing or sayAgain has passed. Reasons that take turns are not said more often
