@@ -149,17 +149,13 @@ func TestHonestImagesShareLayers(t *testing.T) {
 			t.Errorf("the registry sent the layer %d times, want %d", got, want)
 		}
 	}
-	t.Run("a node gets a private layer once from each registry at most", func(t *testing.T) {
+	t.Run("two nodes get a private layer once from each registry", func(t *testing.T) {
 		base := uniqueLayer(t)
 		for _, registry := range []*handmadeRegistry{private, other} {
 			for _, h := range []*host{first, first, second} {
 				h.pull(t, registry.add(t, nil, base), login)
 			}
-			if registry == other { // a node that has the layer asks no neighbour
-				sent(t, registry, base, 2)
-			} else {
-				sent(t, registry, base, 1)
-			}
+			sent(t, registry, base, 1)
 		}
 		ref := public.add(t, nil, base)
 		_, err := first.engine.PullSource(t.Context(), ref, public.source(ref), nil)
