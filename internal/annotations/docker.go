@@ -13,7 +13,7 @@ import (
 
 // Annotations of a pod, and their values.
 const (
-	// OnExit keeps a container from being restarted after it has exited with 0 by itself. The pod stays, so its workload does not replace it.
+	// OnExit keeps a container from being restarted after it has exited with 0 on its own. The pod stays, so its workload does not replace it.
 	OnExit = "shoal.io/on-exit"
 	// ExitCompletes counts such a container as ready.
 	ExitCompletes = "complete"

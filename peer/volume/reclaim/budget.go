@@ -17,7 +17,7 @@ import (
 )
 
 // A ResourceQuota counts claims, and a kept volume has none. By creating and deleting claims, a tenant could fill the disks. So a kept volume
-// is deleted early once the namespace's kept volumes that were created after its release exceed a quota by themselves.
+// is deleted early once the namespace's kept volumes that were created after its release alone exceed a quota.
 //
 // Volumes that existed at the same time never displace each other, so deleting all claims of a namespace loses nothing. Neither does deleting
 // the empty claims that a controller has created in their place. A namespace keeps at most twice its quota.

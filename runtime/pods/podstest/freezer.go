@@ -11,7 +11,7 @@ import (
 
 var _ engine.Freezer = (*Engine)(nil)
 
-// freeze is a frozen pod. Its containers stay running by their status, but do not exit by themselves, and answer neither Exec nor a stop signal.
+// freeze is a frozen pod. Its containers stay running by their status, but do not exit on their own, and answer neither Exec nor a stop signal.
 type freeze struct {
 	since  time.Time
 	thawed chan struct{}
