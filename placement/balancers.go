@@ -67,6 +67,10 @@ func (v *View) LearnBalancers(all []*corev1.Service) {
 			ports[svc.Spec.Ports[i].Port] = ports[svc.Spec.Ports[i].Port] || is
 		}
 	}
+	v.markBalancersOn(ports)
+}
+
+func (v *View) markBalancersOn(ports map[int32]bool) {
 	for key, svc := range v.balancers.own {
 		if slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool { return ports[p.Port] }) {
 			v.mark(KindService, key)
@@ -91,12 +95,23 @@ func (v *View) Balancers() ([]*corev1.Service, bool) {
 	return list, true
 }
 
+// noteBalancer also marks the Services that may get the ports of the previous version. LearnBalancers does not suffice for that: it may come
+// first, while the view still has the previous version.
 func (v *View) noteBalancer(svc *corev1.Service, gone bool) {
+	previous := v.balancers.own[keyOf(svc)]
 	if gone || svc.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		delete(v.balancers.own, keyOf(svc))
 	} else {
 		v.balancers.own[keyOf(svc)] = svc
 	}
+	if previous == nil || !v.balancers.known {
+		return
+	}
+	ports := map[int32]bool{}
+	for i := range previous.Spec.Ports {
+		ports[previous.Spec.Ports[i].Port] = true
+	}
+	v.markBalancersOn(ports)
 }
 
 func (v *View) markBalancers() {

@@ -363,3 +363,41 @@ func TestClaims(t *testing.T) {
 		}
 	}
 }
+
+// The list of all shards' Services and the shard's own changes arrive separately, in either order.
+func TestBalancerGetsAPortThatBecameFree(t *testing.T) {
+	releases := map[string]func(*leader, *corev1.Service){
+		"deleted": func(l *leader, holder *corev1.Service) { l.Remove(holder) },
+		"another port": func(l *leader, holder *corev1.Service) {
+			holder.Spec.Ports[0].Port = 81
+			l.Put(holder)
+		},
+		"another type": func(l *leader, holder *corev1.Service) {
+			holder.Spec.Type = corev1.ServiceTypeClusterIP
+			l.Put(holder)
+		},
+	}
+	for name, release := range releases {
+		t.Run(name, func(t *testing.T) {
+			l := &leader{World: world.New()}
+			l.Put(outerNode(1, ""))
+			l.Put(balancer("old", 80))
+			l.settle(t)
+			l.Put(balancer("new", 80))
+			l.settle(t)
+			holder, _ := l.View.Services.Get("default", "old")
+			successor, _ := l.View.Services.Get("default", "new")
+			l.deaf = true
+			l.View.LearnBalancers([]*corev1.Service{successor})
+			l.settle(t)
+			if got := l.has(t, "new"); got != "" {
+				t.Fatalf("the successor has %q while the port is taken", got)
+			}
+			release(l, holder.DeepCopy())
+			l.settle(t)
+			if got := l.has(t, "new"); got != "192.0.2.1" {
+				t.Errorf("the successor has %q", got)
+			}
+		})
+	}
+}
