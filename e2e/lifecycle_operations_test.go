@@ -167,19 +167,24 @@ func (l *lifecycle) rolloutUndo() {
 	if !found {
 		return
 	}
-	if l.previousVolume(w) == "" { // the owner first makes a change to take back
-		before := l.composeFile()
-		for _, s := range l.services {
-			s.variable++
-		}
-		l.saveEdit(before)
-		l.up()
+	if l.previousVolume(w) == "" {
+		l.deployNewVariables()
 		w, _ = l.writerAt(w.port)
 	}
 	volume := l.previousVolume(w)
 	if volume != "" && !slices.ContainsFunc(l.writers(), func(other writer) bool { return other.port != w.port && other.volume == volume }) {
 		l.succeeds("rollout undo -n %s deployment/%s", lifecycleApp, w.Name)
 	}
+}
+
+// deployNewVariables makes a change that the owner can revert.
+func (l *lifecycle) deployNewVariables() {
+	before := l.composeFile()
+	for _, s := range l.services {
+		s.variable++
+	}
+	l.saveEdit(before)
+	l.up()
 }
 
 // previousVolume is that of the template to which `rollout undo` returns; "" if there is no such template.
@@ -198,22 +203,35 @@ func (l *lifecycle) previousVolume(w writer) string {
 	return own[1].Spec.Template.Spec.Containers[0].Args[2]
 }
 
-// revert presses Revert on one of the last changes of a release or a Deployment, with the requests that the web UI sends.
-func (l *lifecycle) revert() {
-	ctx, api := l.t.Context(), l.api().CoreV1().RESTClient()
+// revertible returns the changes of releases and Deployments for which the web UI offers Revert, newest first.
+func (l *lifecycle) revertible() []*diagnose.Change {
 	var changes diagnose.Changes
-	data, err := api.Get().AbsPath(answer.Path, "namespaces", lifecycleApp, "changes").Param("details", "true").Param("limit", "20").DoRaw(ctx)
+	data, err := l.api().CoreV1().RESTClient().Get().AbsPath(answer.Path, "namespaces", lifecycleApp, "changes").
+		Param("releases", "true").Param("details", "true").Param("limit", "20").DoRaw(l.t.Context())
 	must(l.t, errors.Join(err, json.Unmarshal(data, &changes)))
-	offered := slices.DeleteFunc(changes.Items, func(c *diagnose.Change) bool {
+	return slices.DeleteFunc(changes.Items, func(c *diagnose.Change) bool {
 		release := c.About.Kind == "Release" && c.UndoRequest != nil
 		edit := c.About.Kind == "Deployment" && c.Undo != nil && c.Undo.Method == "PATCH"
 		return !release && !edit
 	})
-	if len(offered) == 0 {
-		return
+}
+
+// revert presses Revert on one of the last changes, with the requests that the web UI sends. A first revision has nothing to return to.
+func (l *lifecycle) revert() {
+	ctx := l.t.Context()
+	api := l.api().CoreV1().RESTClient()
+	offered := l.revertible()
+	if len(offered) < 2 {
+		l.deployNewVariables()
+		l.check()
+		offered = l.revertible()
 	}
-	c := offered[min(l.random.IntN(3)/2, len(offered)-1)]
+	if len(offered) == 0 {
+		l.t.Fatal("the web UI offers no Revert for a deployment")
+	}
+	c := offered[min(l.random.IntN(3)/2, max(0, len(offered)-2))]
 	l.note("# in the web UI, revert: %s", c.Title)
+	var err error
 	if c.UndoRequest == nil {
 		err = api.Patch(types.MergePatchType).AbsPath(c.Undo.Path).Body([]byte(c.Undo.Body)).Do(ctx).Error()
 	} else {

@@ -110,8 +110,9 @@ func newLifecycle(t *testing.T, binary string, seed uint64) *lifecycle {
 
 func (l *lifecycle) run(steps int) {
 	defer func() {
+		// The failure comes first in the output, because CI's summary shows only the first lines.
+		l.t.Logf("to repeat: just lifecycle --seed %d --steps %d\n\n%s\n", l.seed, steps, strings.Join(l.commands, "\n"))
 		if l.t.Failed() {
-			l.t.Logf("to repeat: just lifecycle --seed %d --steps %d\n\n%s\n", l.seed, steps, strings.Join(l.commands, "\n"))
 			l.show(l.t)
 		}
 	}()
@@ -140,7 +141,7 @@ func (l *lifecycle) perform(o operation) {
 	l.note("# step %d: %s", l.step, o.name)
 	o.do(l)
 	l.check()
-	l.t.Logf("step %d, %s: %s", l.step, o.name, time.Since(begun).Round(time.Second))
+	l.note("#   took %s", time.Since(begun).Round(time.Second))
 }
 
 // note adds a line to the sequence that a failure prints.
