@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"shoal/consensus/store"
 	"shoal/peer/api/apitest"
 	"shoal/peer/diagnose"
 	"shoal/peer/ops/release/releaseapi"
@@ -18,10 +19,12 @@ import (
 )
 
 // changes are the rows of the web UI's Changes that concern the namespace, newest first.
-func (a *app) changes() []*diagnose.Change {
+func (a *app) changes() []*diagnose.Change { return a.changesJoinedBy(diagnose.RevisionsOf) }
+
+func (a *app) changesJoinedBy(join func([]history.Change) map[store.Revision]diagnose.ReleaseRevision) []*diagnose.Change {
 	scope := history.Scope{Prefixes: []string{feed.Registry}}
 	noted, _ := service.History.Changes(a.Context(), scope, 0, history.End(time.Now().Add(time.Second)), true)
-	rows := diagnose.Tell(noted, func(schema.GroupResource, string) bool { return true }, 1000).Items
+	rows := diagnose.Tell(noted, join(noted), func(schema.GroupResource, string) bool { return true }, 1000).Items
 	rows = slices.DeleteFunc(rows, func(c *diagnose.Change) bool { return c.About.Namespace != a.namespace && c.About.Name != a.namespace })
 	for _, row := range rows {
 		row.Detail()
@@ -71,6 +74,18 @@ func TestChangesShowARevisionAsOneChange(t *testing.T) {
 	result := a.undo(a.button("committed revision 2"), "to revision 1", "create secret/env-1", "also reverts all later revisions")
 	a.finish(result.Release, releaseapi.Good)
 	a.want("secrets/env-1", namePath, "env-1")
+}
+
+// Scripts read one row per object, each with the plain request that reverts it.
+func TestChangesHaveOneRowPerObjectByDefault(t *testing.T) {
+	a := newApp(t)
+	a.up(deployment("web", "v1"))
+	a.up(deployment("web", "v2"))
+	rows := a.changesJoinedBy(func([]history.Change) map[store.Revision]diagnose.ReleaseRevision { return nil })
+	rows = slices.DeleteFunc(rows, func(c *diagnose.Change) bool { return c.About.Kind != "Deployment" })
+	if len(rows) != 2 || rows[0].Undo == nil || rows[0].Undo.Method != "PATCH" {
+		t.Errorf("the Deployment's rows are %+v", rows)
+	}
 }
 
 func TestChangesRevertAsPeerUndoDoes(t *testing.T) {

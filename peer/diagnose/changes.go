@@ -71,11 +71,11 @@ type Undo struct {
 	Body   json.RawMessage `json:"body,omitempty"`
 }
 
-// Tell makes the newest of the noted changes that a user may see into what people read.
-func Tell(noted []history.Change, may May, limit int) *Changes {
+// Tell describes the newest of the noted changes that a user may see. The changes that releases names are joined into one row per revision.
+func Tell(noted []history.Change, releases map[store.Revision]ReleaseRevision, may May, limit int) *Changes {
 	out := &Changes{Items: []*Change{}}
 	next, emptied := map[string]time.Time{}, time.Time{}
-	releases, rows := RevisionsOf(noted), map[ReleaseRevision]*Change{}
+	rows := map[ReleaseRevision]*Change{}
 	for _, one := range slices.Backward(noted) {
 		value := one.Value
 		if one.Deleted {

@@ -65,7 +65,12 @@ func (q *question) changes() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := diagnose.Tell(access.changes(noted), q.within, limit)
+	noted = access.changes(noted)
+	var releases map[store.Revision]diagnose.ReleaseRevision
+	if q.query.Has("releases") {
+		releases = diagnose.RevisionsOf(noted)
+	}
+	out := diagnose.Tell(noted, releases, q.within, limit)
 	out.Whole = whole.Time().Truncate(time.Second)
 	if founded, err := q.Past.Founded(q.ctx); err == nil && founded.After(out.Whole) {
 		out.Whole = founded

@@ -56,7 +56,7 @@ async function planOf({ undo, undoRequest }: Change): Promise<Plan> {
 export function Changes() {
   const { at, query, namespace } = route.use();
   const until = query.until ?? at;
-  const resource = withQuery(scoped("changes"), { details: "true", limit: "20", since: "3650d", until });
+  const resource = withQuery(scoped("changes"), { releases: "true", details: "true", limit: "20", since: "3650d", until });
   const asked = useAnswer<Answer>(resource, until ? 0 : every(3000), namespace ?? "");
   const [undoing, setUndoing] = useState<Change>();
   if (query.since) return <Compared since={query.since} until={at} />;

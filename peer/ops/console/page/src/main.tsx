@@ -74,9 +74,10 @@ function Notices({ overview: { answer, error } }: { overview: Asked<Overview> })
 
 /** useChanges returns the changes of the last day, the newest five with their outcomes. */
 function useChanges() {
-  const all = useAnswer<AllChanges>("changes", 2000).answer?.items ?? [];
+  const all = useAnswer<AllChanges>("changes?releases", 2000).answer?.items ?? [];
   const lately = all.length > 0 && Date.now() - Date.parse(all[0].at) < 6 * 60_000;
-  const detailed = useAnswer<AllChanges>(all.length ? `changes?details&limit=5&until=now#${all[0].revision}` : null, lately ? 3000 : 0, "");
+  const newest = all.length ? `changes?releases&details&limit=5&until=now#${all[0].revision}` : null;
+  const detailed = useAnswer<AllChanges>(newest, lately ? 3000 : 0, "");
   return all.map((change) => detailed.answer?.items.find((one) => one.revision === change.revision) ?? change);
 }
 
