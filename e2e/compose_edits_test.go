@@ -60,3 +60,23 @@ services:
 	p.peer(t, 0, "up --yes") // although nothing listens on the debugger's port
 	wants(t, p.peer(t, 1, "up --yes --timeout 10s", "LISTEN=127.0.0.1:8080"), "connection refused", "rolled back to revision 1")
 }
+
+func composeStopsInOrder(t *testing.T, store *project) {
+	p := newProject(t, store.cluster, "ordered", map[string]string{"compose.yaml": `
+x-app: &app {image: "` + testImage + `", pull_policy: never, deploy: {update_config: {monitor: 1s}}}
+services:
+  db: {<<: *app, command: serve 8080}
+  worker:
+    <<: *app
+    entrypoint: [sh, -c, "trap 'sleep 2; e2e get http://db:8080/ && echo flushed >/log/last; exit' TERM; sleep 999 & wait"]
+    depends_on: [db]
+    volumes: ["log:/log"]
+volumes: {log: {}}
+`})
+	p.peer(t, 0, "up --yes")
+	wants(t, p.peer(t, 0, "down --yes"), "waiting for deployment/worker to stop before its dependencies")
+	p.peer(t, 0, "undo --yes")
+	if got := p.shell(t, "worker", "cat /log/last"); got != "flushed\n" {
+		t.Errorf("the worker's last write is %q", got)
+	}
+}

@@ -41,6 +41,7 @@ func TestCompose(t *testing.T) {
 		{"a failure rolls the whole project back", composeRollsBack},
 		{"another project is refused what the first has", composeConflicts},
 		{"down keeps the volumes", composeDown},
+		{"down stops a service before its dependency", composeStopsInOrder},
 		{"images stay pinned, and bring volumes and health checks", composePinsImages},
 		{"a project of 0.3 keeps its claims and copies", composeAdoptsRelease},
 		{"a URL that refuses connections is rolled back", composeAwaitsURL},

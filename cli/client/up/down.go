@@ -28,8 +28,9 @@ type DownCommand struct {
 
 // Help returns the details of the help.
 func (*DownCommand) Help() string {
-	return "Deletes the objects of the release in one transaction, and waits until its pods have stopped. The volumes and the namespace stay, so " +
-		"`peer up` finds the data again. With -p, needs no files.\n\n\tpeer down\n\tpeer down -p shop --volumes"
+	return "Stops services before those that they depend on, deletes the release, and waits until its pods have stopped. The volumes and " +
+		"the namespace stay, so `peer up` finds the data again. With -p, needs no files." +
+		"\n\n\tpeer down\n\tpeer down -p shop --volumes"
 }
 
 // Run removes the project's release.
@@ -70,6 +71,9 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 		return nil
 	}
 	if err := c.confirm(ctx, std, question); err != nil {
+		return err
+	}
+	if err := t.stopDependents(ctx, std.Out, plan); err != nil {
 		return err
 	}
 	committed, err := t.releases.Commit(ctx, t.release, request, plan)
