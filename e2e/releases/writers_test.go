@@ -136,6 +136,20 @@ func TestRollbackOfAServiceWithData(t *testing.T) {
 	a.undo(releaseapi.UndoRequest{}, "deployment/db returns to an earlier version")
 }
 
+func TestUndoNamesTheDataThatItConcerns(t *testing.T) {
+	a := newApp(t)
+	a.up(claim("rows", "1Gi"), database("db", "v1"))
+	a.up(claim("rows", "1Gi"), database("postgres", "v2"))
+	a.finish(a.undo(releaseapi.UndoRequest{}, "deployment/db returns to an earlier version", "wrote to the claim rows").Release, releaseapi.Good)
+
+	a.up(claim("fresh", "1Gi"), writing(deployment("db", "v2", recreate), "fresh"))
+	plan := apitest.Must(a.PlanUndo(t.Context(), releaseapi.UndoRequest{}))(t)
+	a.wantPlan(plan, "the earlier revision does not write to the claim fresh")
+	if warnings := strings.Join(plan.Warnings, "\n"); strings.Contains(warnings, "the claim rows") {
+		t.Errorf("the plan warns of a claim that the present revision does not write to:\n%s", warnings)
+	}
+}
+
 func TestUnchangedServiceThatIsDownFailsNoRevision(t *testing.T) {
 	a := newApp(t)
 	db := withContainer(deployment("db", "v1"), "envFrom: [{configMapRef: {name: config}}]")

@@ -21,6 +21,11 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 		b.warn("revision %d by %s is still in progress, and this one supersedes it", head.Revision, head.Sender.Username)
 	}
 	good := h.At(h.Good())
+	var written []writers.Target
+	if d.reverting {
+		written = presentTargets(h)
+		b.warnOfUnmountedClaims(d, written)
+	}
 	for _, o := range d.Objects {
 		change := b.changeOf(o.Ref())
 		action, restarts := change.Action, change.Restarts
@@ -29,8 +34,11 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 		switch {
 		case d.reverting && o.Kind() == manifest.Claim && action == releaseapi.Create:
 			b.warn("%s was deleted, and starts empty", o.Ref())
-		case d.reverting && restarts && data != "":
-			b.warnOfDowngrade(o.Ref(), data)
+		case d.reverting && data != "" && (restarts || action == releaseapi.Create):
+			untouched := func(t writers.Target) bool { return !slices.ContainsFunc(written, t.Overlaps) }
+			if shared := slices.DeleteFunc(manifest.HoldingsOf(o).Targets, untouched); len(shared) > 0 {
+				b.warnOfDowngrade(o.Ref(), describeData(shared))
+			}
 		case d.reverting || d.NoRollback || good == nil || slices.Contains(d.NoRollbackFor, o.Ref()):
 		case o.Kind() == manifest.Job && (action == releaseapi.Create || action == releaseapi.Replace):
 			b.warn("a rollback does not undo what %s does; if the previous version cannot run after it, use --no-rollback", o.Ref())
@@ -40,6 +48,37 @@ func (b *batch) warnOfRisks(ctx context.Context, d *draft, h record.History) {
 		}
 		if d.reverting && action != releaseapi.Unchanged {
 			b.warnOfMissingConfig(ctx, o, b.changes)
+		}
+	}
+}
+
+// presentTargets returns what the long-running workloads of the applied revision write to.
+func presentTargets(h record.History) (targets []writers.Target) {
+	current := h.Current()
+	if current == nil {
+		return nil
+	}
+	objects, _ := current.Manifests() // an unreadable record has nothing to warn of
+	for _, o := range objects {
+		if o.Kind() != manifest.Job {
+			targets = append(targets, manifest.HoldingsOf(o).Targets...)
+		}
+	}
+	return targets
+}
+
+// warnOfUnmountedClaims names the claims whose data an undo puts out of sight.
+func (b *batch) warnOfUnmountedClaims(d *draft, written []writers.Target) {
+	known := map[string]bool{"": true}
+	for _, o := range d.Objects {
+		for _, target := range manifest.HoldingsOf(o).Targets {
+			known[target.Claim] = true
+		}
+	}
+	for _, target := range written {
+		if !known[target.Claim] {
+			known[target.Claim] = true
+			b.warn("the earlier revision does not write to %s: its data stays there, and a second `peer undo` mounts it again", target)
 		}
 	}
 }
@@ -61,6 +100,11 @@ func dataOf(o manifest.Object) string {
 	if len(targets) == 0 || o.Kind() == manifest.Job {
 		return ""
 	}
+	return describeData(targets)
+}
+
+// describeData prefers a claim to a path on the node.
+func describeData(targets []writers.Target) string {
 	return targets[max(0, slices.IndexFunc(targets, func(t writers.Target) bool { return t.Claim != "" }))].String()
 }
 
