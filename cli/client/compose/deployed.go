@@ -199,9 +199,12 @@ func (c *converter) lose(s *service, target string, was storage) {
 	if was.claim != "" {
 		remedy = fmt.Sprintf("keep the old name or path, or mount a volume with `{external: true, name: %s}`", was.claim)
 	}
-	c.result.Losses = append(c.result.Losses, Finding{
-		Severity: Warning, Key: s.key("volumes"), Message: fmt.Sprintf("%s %s; the data stays in %s", target, outcome, was), Remedy: remedy,
-	})
+	message := fmt.Sprintf("%s %s; the data stays in %s", target, outcome, was)
+	if s.sees(was) {
+		message += ", which the service mounts at another path"
+		remedy = "check that the service reads its data there"
+	}
+	c.result.Losses = append(c.result.Losses, Finding{Severity: Warning, Key: s.key("volumes"), Message: message, Remedy: remedy})
 }
 
 // annotateClaims records where the project's claims are mounted.

@@ -20,6 +20,9 @@ func (p *Project) consent(ctx context.Context, std stdio.Streams, risk, reason, 
 	if !p.DryRun && !slices.Contains(p.Allow, risk) && (p.Yes || !stdio.IsTerminal(std.In)) {
 		return fmt.Errorf("%s: %s, or accept that with --allow %s; nothing was changed", reason, stdio.Plain(remedy), risk)
 	}
+	if p.DryRun && !slices.Contains(p.Allow, risk) {
+		reason += "; with --yes, that needs --allow " + risk
+	}
 	fmt.Fprintln(std.Out, "warning:", reason)
 	if p.DryRun || slices.Contains(p.Allow, risk) {
 		return nil

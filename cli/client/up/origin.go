@@ -36,6 +36,10 @@ func (p *Project) checkOrigin(ctx context.Context, std stdio.Streams, t *target,
 	}
 	other := otherProject(ctx, *deployed.Origin, own, project, p.ProjectName != "")
 	if other == "" {
+		if dir := unprovenNeighbour(*deployed.Origin, own); dir != "" {
+			fmt.Fprintf(std.Out, "warning: release %s was deployed from %s; if that is another project, give this one a name of its own with -p\n",
+				t.release, stdio.Plain(dir))
+		}
 		return nil
 	}
 	return p.consent(ctx, std, riskOtherOrigin,
@@ -67,6 +71,16 @@ func otherProject(ctx context.Context, deployed, own releaseapi.Origin, project 
 		return dir
 	}
 	return ""
+}
+
+// unprovenNeighbour returns the deployed project's directory if that is another one on this machine, and no repository shows that both are the
+// same project; otherwise "".
+func unprovenNeighbour(deployed, own releaseapi.Origin) string {
+	inGit := len(deployed.Repositories) > 0 && len(own.Repositories) > 0
+	if inGit || deployed.Directory == "" || deployed.Directory == own.Directory || !load.HasFile(deployed.Directory) {
+		return ""
+	}
+	return deployed.Directory
 }
 
 // hasOtherServices reports whether the project in a directory and this one each have a service that the other lacks. A service with another image
