@@ -5,126 +5,25 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"slices"
-	"strings"
+	"path/filepath"
 	"time"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
-	"shoal/internal/atomicfile"
-	"shoal/internal/spelling"
-	"shoal/peer/ops/adminapi"
+	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"
 )
 
-// backupCommand is `peer backup`.
-type backupCommand struct {
-	List   backupListCommand   `cmd:"" help:"List the scheduled backups, or the backups in a directory or bucket."`
-	Create backupCreateCommand `cmd:"" help:"Back up the cluster now: to the 'backup-to' location, or to a file."`
-	Key    backupKeyCommand    `cmd:"" help:"Generate the key pair that encrypts scheduled backups."`
-	File   backupFileCommand   `cmd:"" default:"withargs" hidden:"" name:"to-file"`
-}
-
-// commandWords are words that people type after `peer backup` and do not mean as a file name.
-var commandWords = []string{
-	"list", "create", "key", "ls", "make", "now", "new", "run", "start", "save", "help", "status", "show", "get", "describe", "info",
-	"restore", "verify", "check", "delete", "remove", "rm", "prune", "schedule", "generate",
-}
-
-// checkFileName keeps a mistyped command from writing the cluster's secrets to a file of that name.
-func checkFileName(name string) error {
-	if slices.Contains(commandWords, strings.ToLower(name)) {
-		return fmt.Errorf("%q looks like a command, so no file was written: see `peer backup --help`, or write ./%s for a file", name, name)
-	}
-	return nil
-}
-
-// backupFileCommand is `peer backup` without a subcommand. With a file it is the released form of `peer backup create FILE`.
-type backupFileCommand struct{ backupCreateCommand }
-
-// Run lists the backups, or writes one to the file.
-func (b *backupFileCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	if b.backupCreateCommand == (backupCreateCommand{}) {
-		return (&backupListCommand{}).Run(ctx, root, std)
-	}
-	if b.File != nil && !strings.ContainsAny(*b.File, "./") {
-		if meant := spelling.Nearest(*b.File, []string{"list", "create", "key"}); meant != "" {
-			return fmt.Errorf("unknown command %q: did you mean `peer backup %s`? For a file, write ./%s", *b.File, meant, *b.File)
-		}
-	}
-	return b.backupCreateCommand.Run(ctx, root, std)
-}
-
-type backupCreateCommand struct {
-	passphraseFlags
-	File  *string `arg:"" optional:"" help:"The file to write, or - for standard output. Default: the 'backup-to' location."`
-	Force bool    `help:"Replace the file if it exists."`
-}
-
-// Run creates a backup.
-func (b *backupCreateCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	switch {
-	case b.File == nil && *b != backupCreateCommand{}:
-		return errors.New("--passphrase-file and --force need a file: peer backup create FILE")
-	case b.File == nil:
-		return root.local().MakeBackup(ctx, func(line string) { fmt.Fprintln(std.Out, line) })
-	case *b.File == "":
-		return errors.New("the file name is empty")
-	}
-	if err := checkFileName(*b.File); err != nil {
-		return err
-	}
-	return b.write(ctx, root, *b.File, std)
-}
-
-// write saves the cluster. The file appears, with mode 0600, only after it is complete and verified.
-func (b *backupCreateCommand) write(ctx context.Context, root *grammar, name string, std stdio.Streams) error {
-	passphrase, err := b.read()
-	if err != nil {
-		return err
-	}
-	if name == "-" {
-		_, err := saveBackup(ctx, root.local(), passphrase, std.Out)
-		return err
-	}
-	if _, err := os.Lstat(name); err == nil && !b.Force {
-		return fmt.Errorf("%s exists: choose another name, or replace it with --force", name)
-	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("backup: %w", err)
-	}
-	file, err := atomicfile.Create(name)
-	if err != nil {
-		return fmt.Errorf("backup: %w", err)
-	}
-	summary, err := saveBackup(ctx, root.local(), passphrase, file)
-	if err != nil {
-		return errors.Join(fmt.Errorf("no backup was made: %w", err), file.Abort())
-	}
-	if err := file.Commit(atomicfile.Durable); err != nil { // the user may delete the cluster next
-		return fmt.Errorf("no backup was made: %w", err)
-	}
-	fmt.Fprintf(std.Out, "%s: %s\n", name, summary)
-	if passphrase == "" {
-		fmt.Fprintln(std.Err, "Warning: the file is not encrypted. It holds every Secret and the cluster's keys, so anyone who reads it "+
-			"controls the cluster. Use --passphrase-file to encrypt it.")
-	}
-	return nil
-}
-
-// saveBackup copies the peer's stream and verifies that the backup is complete.
-func saveBackup(ctx context.Context, peer *adminapi.Client, passphrase string, to io.Writer) (summary string, err error) {
+// verifyBackup is the client.BackupReader of a node's binary.
+func verifyBackup(stream io.Reader, passphrase string) (summary string, err error) {
 	key, err := backupfile.PassphraseKey(passphrase)
 	if err != nil {
 		return "", err
 	}
-	err = peer.Backup(ctx, passphrase, func(stream io.Reader) error {
-		head, totals, err := backupfile.Verify(io.TeeReader(stream, to), key)
-		summary = fmt.Sprintf("cluster %s, saved at %s with its last change from %s, %d keys in %d shards",
-			head.Cluster, time.Now().UTC().Format(time.DateTime+" UTC"), head.Time.UTC().Format(time.DateTime+" UTC"), totals.Keys, totals.Shards)
-		return err
-	})
-	return summary, err
+	head, totals, err := backupfile.Verify(stream, key)
+	return fmt.Sprintf("cluster %s, saved at %s with its last change from %s, %d keys in %d shards",
+		head.Cluster, time.Now().UTC().Format(time.DateTime+" UTC"), head.Time.UTC().Format(time.DateTime+" UTC"), totals.Keys, totals.Shards), err
 }
 
 // Restore is `peer restore`: what a cluster is begun anew from.
@@ -171,4 +70,40 @@ func (r *Restore) Run(ctx context.Context, root *grammar, parts Parts, std stdio
 	fmt.Fprintf(std.Out, "Done in %s. Start the first peer with `peer join` here, then make a token for the next with `peer token create`.\n",
 		time.Since(begun).Round(time.Millisecond))
 	return nil
+}
+
+// openBackup opens a file, an object in a bucket, or the newest backup of a directory or bucket, and says which.
+func openBackup(ctx context.Context, address string) (file io.ReadSeekCloser, name string, err error) {
+	var place target.Depot
+	if target.IsBucket(address) {
+		place, name, err = client.OpenPlace(address)
+	} else {
+		info, statErr := os.Stat(address)
+		if statErr != nil {
+			return nil, "", fmt.Errorf("backup: %w", statErr)
+		}
+		if !info.IsDir() {
+			file, err = os.Open(address)
+			return file, address, err
+		}
+		if address, err = filepath.Abs(address); err == nil {
+			place, _, err = client.OpenPlace(address)
+		}
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	if name == "" {
+		files, err := place.List(ctx)
+		if err != nil {
+			return nil, "", err
+		}
+		newest, err := target.Newest(files)
+		if err != nil {
+			return nil, "", fmt.Errorf("%s: %w", address, err)
+		}
+		name = newest.Name
+	}
+	file, err = place.Open(ctx, name)
+	return file, name, err
 }

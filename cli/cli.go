@@ -47,9 +47,7 @@ type grammar struct {
 	Audit      auditCommand      `cmd:"" help:"Check this host's peer and its cluster against the CIS Kubernetes Benchmark."`
 	Migrate    migrateCommand    `cmd:"" help:"Check what of another Kubernetes cluster, such as k3s, runs on Shoal."`
 	Upgrade    upgradeCommand    `cmd:"" help:"Rolling upgrade of all nodes without downtime, with automatic rollback of a node that fails."`
-	Backup     backupCommand     `cmd:"" help:"Create and list backups of the cluster."`
 	Volume     volumeCommand     `cmd:"" help:"List the replicated volumes with their replicas; check, rescue or restore one."`
-	Backups    backupsCommand    `cmd:"" hidden:"" help:"Alias of 'peer backup'."`
 	Restore    Restore           `cmd:"" help:"Restore a cluster from a backup into this host's empty data directory."`
 	Token      tokenCommand      `cmd:"" help:"Create, list and delete join tokens."`
 	Kubeconfig kubeconfigCommand `cmd:"" help:"Print a kubeconfig that lists all known peers, for an administrator or another user, or revoke a user's certificates."`
@@ -82,7 +80,7 @@ func program(parts Parts) *client.Program {
 			"data_dir": pki.DefaultDataDir, "questions": whatif.Forms, "figures": bench.Choices(), "registries": defaultRegistries,
 			"registries_help": registriesHelp,
 		},
-		Details: details, Bindings: []any{parts},
+		Details: details, Bindings: []any{parts, client.BackupReader(verifyBackup)},
 	}
 }
 

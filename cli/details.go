@@ -52,25 +52,6 @@ Each host waits until the cluster can tolerate its restart, installs the new bin
 	peer upgrade --check
 	./peer upgrade
 	peer upgrade shoal_0.3_amd64.deb shoal_0.3_arm64.deb`,
-	"backup": `
-Without a subcommand it lists the scheduled backups. To restore one, use peer restore.
-
-	peer backup list
-	peer backup create
-	peer backup create cluster.backup --passphrase-file passphrase.txt`,
-	"backup list": `
-For a bucket, set $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY.
-
-	peer backup list
-	peer backup list /mnt/backups -o json
-	peer backup list 's3://backups/shoal?endpoint=https://s3.example.com'`,
-	"backup create": `
-A backup holds every Secret and the cluster's keys. A file is encrypted only with --passphrase-file.
-
-	peer backup create
-	peer backup create cluster.backup --passphrase-file passphrase.txt`,
-	"backup key": `
-	peer backup key backup.key`,
 	"restore": `
 The new cluster has the objects, the keys and the ID of the old one, whose peers must not run any more. Nothing is written into a data directory that holds a peer.
 

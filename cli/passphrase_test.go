@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/cli/client"
 	"shoal/peer/state/backupfile"
 )
 
@@ -23,7 +24,7 @@ func TestPassphraseFiles(t *testing.T) {
 		"random bytes":                           {"\x00\x01\xFF\n\x02", "\x00\x01\xFF"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			flags := keyFlags{passphraseFlags: passphraseFlags{PassphraseFile: filepath.Join(t.TempDir(), "passphrase")}}
+			flags := keyFlags{PassphraseFlags: client.PassphraseFlags{PassphraseFile: filepath.Join(t.TempDir(), "passphrase")}}
 			if err := os.WriteFile(flags.PassphraseFile, []byte(test.saved), 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -36,11 +37,11 @@ func TestPassphraseFiles(t *testing.T) {
 			}
 		})
 	}
-	empty := passphraseFlags{PassphraseFile: filepath.Join(t.TempDir(), "empty")}
+	empty := client.PassphraseFlags{PassphraseFile: filepath.Join(t.TempDir(), "empty")}
 	if err := os.WriteFile(empty.PassphraseFile, []byte("\xEF\xBB\xBF\r\nsecond"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := empty.read(); err == nil || !strings.Contains(err.Error(), "is empty") {
+	if _, err := empty.Read(); err == nil || !strings.Contains(err.Error(), "is empty") {
 		t.Errorf("an empty first line: %v", err)
 	}
 }

@@ -174,7 +174,7 @@ type volumePassphraseCommand struct {
 
 // Run changes the passphrase. Pods keep running, and no data is rewritten.
 func (c *volumePassphraseCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	passphrase, err := passphraseFlags{PassphraseFile: c.PassphraseFile}.read()
+	passphrase, err := client.PassphraseFlags{PassphraseFile: c.PassphraseFile}.Read()
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
 	"shoal/peer/backup/target"
@@ -46,7 +47,7 @@ func openLocation(address string) (place target.Depot, err error) {
 			return nil, err
 		}
 	}
-	place, _, err = openPlace(address)
+	place, _, err = client.OpenPlace(address)
 	return place, err
 }
 

@@ -40,8 +40,9 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 		Nodes: nodes, Unseal: s.api.Unseal, Admin: s.consoleAdmin(), Log: s.log,
 	})
 	s.api.ServeAnswers(s.console)
-	remote := adminapi.Calls{State: s.adminServices.state, Diagnosis: s.adminServices.state, Settings: s.adminServices.settings}
-	s.api.ServeAdmin(adminapi.RemotePath, adminapi.Remote(remote, api.IsAdministrator))
+	admin := s.adminServices
+	remote := adminapi.Calls{State: admin.state, Diagnosis: admin.state, Settings: admin.settings, Backups: admin.backups}
+	s.api.ServeAdmin(adminapi.RemotePath, adminapi.Remote(remote, api.IsAdministrator), adminapi.LongRunning)
 	return s.console.Before(s.api.Handler())
 }
 

@@ -25,6 +25,8 @@ type Commands struct {
 	Since    sinceCommand     `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
 	Set      setCommand       `cmd:"" help:"Show or change cluster settings. With image, env, resources and the like, runs kubectl set."`
 	Alerts   alertsCommand    `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
+	Backup   backupCommand    `cmd:"" help:"Create and list backups of the cluster."`
+	Backups  backupsCommand   `cmd:"" hidden:"" help:"Alias of 'peer backup'."`
 	Help     helpCommand      `cmd:"" help:"Show the help of a command."`
 }
 

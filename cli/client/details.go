@@ -37,6 +37,25 @@ A change applies to all peers immediately. Except on a node, it needs an adminis
 	peer set api-address 192.168.1.50
 	peer set dns "$(cat dns.yaml)"
 	peer set acme-ca "$(cat ca.pem)"`,
+	"backup": `
+Without a subcommand it lists the scheduled backups. To restore one, use peer restore. Except on a node, it needs an administrator's kubeconfig.
+
+	peer backup list
+	peer backup create
+	peer backup create cluster.backup --passphrase-file passphrase.txt`,
+	"backup list": `
+For a bucket, set $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY.
+
+	peer backup list
+	peer backup list /mnt/backups -o json
+	peer backup list 's3://backups/shoal?endpoint=https://s3.example.com'`,
+	"backup create": `
+A backup holds every Secret and the cluster's keys. A file is encrypted only with --passphrase-file.
+
+	peer backup create
+	peer backup create cluster.backup --passphrase-file passphrase.txt`,
+	"backup key": `
+	peer backup key backup.key`,
 	"help": `
 	peer help backup create`,
 	"alerts": `

@@ -28,7 +28,7 @@ type standaloneImage struct {
 
 // hostCommands are the commands that only a node's binary has.
 var hostCommands = []string{
-	"join", "leave", "explain-placement", "recover", "rotate", "revoke", "audit", "migrate", "upgrade", "backup", "backups", "volume", "restore",
+	"join", "leave", "explain-placement", "recover", "rotate", "revoke", "audit", "migrate", "upgrade", "volume", "restore",
 	"set-trust", "token", "kubeconfig", "uninstall", "sim", "lab", "bench",
 }
 
@@ -38,7 +38,7 @@ func Standalone(version string) *Program {
 		Description: "The client of Shoal, a container orchestrator without masters. `peer setup` creates a cluster, and `peer up` deploys to it.",
 		NewRoot:     func() Root { return new(standalone) },
 		Details:     map[string]string{"version": "\tpeer version\n\tpeer version -o json"},
-		Bindings:    []any{binaryVersion(version)},
+		Bindings:    []any{binaryVersion(version), BackupReader(measureBackup)},
 	}
 	for _, name := range hostCommands {
 		p.Options = append(p.Options, kong.DynamicCommand(name, "", "", &hostCommand{}, `cmd:""`, `passthrough:""`, `hidden:""`))

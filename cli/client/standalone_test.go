@@ -126,7 +126,7 @@ func TestStatusOfANodeUsesItsSocket(t *testing.T) {
 func TestHostCommandsPrintTheSSHLine(t *testing.T) {
 	useCluster(t, http.NotFoundHandler())
 	for want, line := range map[string][]string{
-		"ssh -t anna@a sudo /usr/bin/peer backup list -o json":    {"backup", "list", "-o", "json"},
+		"ssh -t anna@a sudo /usr/bin/peer token list -o json":     {"token", "list", "-o", "json"},
 		"ssh -t anna@a sudo /usr/bin/peer image list":             {"image", "list"},
 		"token create --description " + connect.Quote("'rack 7'"): {"token", "create", "--description", "rack 7"},
 		"peer setup": {"join", "10.0.0.1"},

@@ -84,6 +84,22 @@ func (hosts) DialKubelet(context.Context, string) (net.Conn, error) {
 	return nil, errors.New("no node runs")
 }
 
+// backups fails a call that has a deadline: a backup takes as long as its data does.
+type backups struct{}
+
+func (backups) List(context.Context) (*adminapi.BackupStatus, error) {
+	return &adminapi.BackupStatus{}, nil
+}
+func (backups) Make(ctx context.Context, _ func(string)) error         { return withoutDeadline(ctx) }
+func (backups) Write(ctx context.Context, _ string, _ io.Writer) error { return withoutDeadline(ctx) }
+
+func withoutDeadline(ctx context.Context) error {
+	if _, limited := ctx.Deadline(); limited {
+		return errors.New("the request has a deadline")
+	}
+	return nil
+}
+
 // kubeletPort is the path prefix that stands for the kubelet's port.
 const kubeletPort = "/kubelet-port"
 
@@ -101,8 +117,8 @@ func serve(t *testing.T) string {
 		},
 	})
 	server.ServeAnswers(ui)
-	calls := adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}}
-	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(calls, api.IsAdministrator))
+	calls := adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}, Backups: backups{}}
+	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(calls, api.IsAdministrator), adminapi.LongRunning)
 	server.ServeReleases(must(release.New(release.Config{
 		API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log,
 	}))(t))

@@ -73,6 +73,9 @@ var rows = []row{
 	{"admin ask diagnosisPath", "GET /shoal-admin/v1/diagnosis", "", admins},
 	{"admin ask settingsPath", "GET /shoal-admin/v1/settings", "", admins},
 	{"admin handleChange settingsPath", "POST /shoal-admin/v1/settings", "{}", admins},
+	{"admin ask backupsPath", "GET /shoal-admin/v1/backups", "", admins},
+	{`admin HandleFunc "POST "+backupsPath`, "POST /shoal-admin/v1/backups", "", admins},
+	{`admin HandleFunc "POST "+backupPath`, "POST /shoal-admin/v1/backup", "{}", admins},
 
 	{"registry pingRoute", "GET /v2/", "", "401 200 200 200 200 401 200"},
 	{"registry catalogRoute", "GET /v2/_catalog", "", "401 200 200 200 200 401 200"},

@@ -14,11 +14,18 @@ import (
 type mounted struct {
 	prefix  string
 	handler http.Handler
+	// longRunning selects the requests that have no timeout.
+	longRunning func(*http.Request) bool
 }
 
 // ServeAdmin serves the paths below prefix with handler, after authentication, audit and authorization.
-func (s *Server) ServeAdmin(prefix string, handler http.Handler) {
-	s.admin.Store(&mounted{prefix + "/", handler})
+func (s *Server) ServeAdmin(prefix string, handler http.Handler, longRunning func(*http.Request) bool) {
+	s.admin.Store(&mounted{prefix + "/", handler, longRunning})
+}
+
+func (s *Server) isLongAdminRequest(r *http.Request) bool {
+	m := s.admin.Load()
+	return m != nil && strings.HasPrefix(r.URL.Path, m.prefix) && m.longRunning(r)
 }
 
 // IsAdministrator reports whether a request's user, after impersonation, is in the group system:masters. RBAC would not do: monitoring roles

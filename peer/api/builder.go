@@ -263,7 +263,7 @@ func (b *builder) aggregate() error {
 	// the limits of this server's own requests are no concern of those that it hands on, see remoteAPI
 	here := b.generic.LongRunningFunc
 	b.generic.LongRunningFunc = func(r *http.Request, info *request.RequestInfo) bool {
-		return here(r, info) || b.aggregation.find(r.URL.Path) != nil
+		return here(r, info) || b.aggregation.find(r.URL.Path) != nil || b.server.isLongAdminRequest(r)
 	}
 	return err
 }

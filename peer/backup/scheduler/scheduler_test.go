@@ -17,6 +17,7 @@ import (
 
 	"shoal/consensus/store"
 	"shoal/internal/s3server"
+	"shoal/peer/backup/backupkey"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"
@@ -39,7 +40,7 @@ type cluster struct {
 
 func newCluster(t *testing.T, to string) *cluster {
 	t.Helper()
-	secret, public, err := backupfile.NewKeyFile()
+	secret, public, err := backupkey.New()
 	if err != nil {
 		t.Fatal(err)
 	}

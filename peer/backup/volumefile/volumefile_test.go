@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/s3server"
+	"shoal/peer/backup/backupkey"
 	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"
 	"shoal/placement/replvol"
@@ -41,7 +42,7 @@ func newStore(t *testing.T, address string) store {
 	must(t, err)
 	place, err := target.Open(parsed, target.Credentials{AccessKey: s3server.AccessKey, SecretKey: s3server.SecretKey})
 	must(t, err)
-	secret, public, err := backupfile.NewKeyFile()
+	secret, public, err := backupkey.New()
 	must(t, err)
 	lock, err := backupfile.PublicLock(public)
 	must(t, err)

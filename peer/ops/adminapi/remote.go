@@ -6,13 +6,14 @@ import (
 	"net/http"
 )
 
-// RemotePath is the path of the Kubernetes API below which the status and the settings are served.
+// RemotePath is the path of the Kubernetes API below which some of the admin calls are served.
 const RemotePath = "/shoal-admin"
 
-// Remote serves the status and the settings, and none of the other calls. The caller authenticates; isAdministrator authorizes.
+// Remote serves the status, the settings and the backups, and none of the other calls. The caller authenticates; isAdministrator authorizes.
 func Remote(calls Calls, isAdministrator func(*http.Request) bool) http.Handler {
 	mux := http.NewServeMux()
 	handleStatusAndSettings(mux, calls)
+	handleBackups(mux, calls)
 	return http.StripPrefix(RemotePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !isAdministrator(r) {
 			refuse(w, http.StatusForbidden, ErrNotAdministrator)
@@ -23,16 +24,21 @@ func Remote(calls Calls, isAdministrator func(*http.Request) bool) http.Handler 
 	}))
 }
 
+// LongRunning reports whether a request below RemotePath takes as long as its data does, so that the API's timeout must not end it.
+func LongRunning(r *http.Request) bool {
+	return r.Method == http.MethodPost && r.URL.Path != RemotePath+settingsPath
+}
+
 // maxRemoteRequest is far more than the largest setting, a bundle of certificates.
 const maxRemoteRequest = 3 << 20
 
-// ErrNotAdministrator is the API's response to other users. Settings name buckets and mail accounts, and a change affects all hosts.
-var ErrNotAdministrator = errors.New("the status and the settings need an administrator's kubeconfig (group system:masters)")
+// ErrNotAdministrator is the API's response to other users. Settings name buckets and mail accounts, and a backup holds every Secret.
+var ErrNotAdministrator = errors.New("this command needs an administrator's kubeconfig (group system:masters)")
 
-// ErrNotRemote means that the server does not serve RemotePath.
-var ErrNotRemote = errors.New("the server is not a peer of version 0.3 or later: check the kubeconfig's context, or run this command on a node")
+// ErrNotRemote means that the server does not serve a call below RemotePath.
+var ErrNotRemote = errors.New("the server is no peer, or too old for this command: check the kubeconfig's context, or run the command on a node")
 
-// NewRemoteClient is a client of the Kubernetes API at server. Only Status, Diagnose, Settings and Set work.
+// NewRemoteClient is a client of the Kubernetes API at server. Only the calls of Remote work.
 func NewRemoteClient(authenticated *http.Client, server string) *Client {
 	return &Client{http: *authenticated, remote: server + RemotePath}
 }

@@ -43,6 +43,7 @@ func Run(ctx context.Context, listener net.Listener, calls Calls, logger *slog.L
 func handler(calls Calls) http.Handler {
 	mux := http.NewServeMux()
 	handleStatusAndSettings(mux, calls)
+	handleBackups(mux, calls)
 	handleCluster(mux, calls)
 	handleNode(mux, calls)
 	handlePrograms(mux, calls)
@@ -99,6 +100,17 @@ func handleStatusAndSettings(mux *http.ServeMux, calls Calls) {
 	}
 }
 
+// handleBackups serves calls that the Kubernetes API offers too.
+func handleBackups(mux *http.ServeMux, calls Calls) {
+	if backups := calls.Backups; offered(mux, backups != nil, "POST "+backupPath, backupsPath) {
+		mux.HandleFunc("POST "+backupPath, func(w http.ResponseWriter, r *http.Request) { serveBackup(w, r, backups.Write) })
+		ask(mux, backupsPath, backups.List)
+		mux.HandleFunc("POST "+backupsPath, func(w http.ResponseWriter, r *http.Request) {
+			stream(w, func(progress func(string)) ([]Image, error) { return nil, backups.Make(r.Context(), progress) })
+		})
+	}
+}
+
 // handleCluster serves what any peer can do for its cluster.
 func handleCluster(mux *http.ServeMux, calls Calls) {
 	if departure := calls.Departure; offered(mux, departure != nil, "POST "+leavePath) {
@@ -110,13 +122,6 @@ func handleCluster(mux *http.ServeMux, calls Calls) {
 		ask(mux, lossesPath, recovery.Losses)
 		handleChange(mux, recoverPath, func(ctx context.Context, c change, progress func(string)) error {
 			return recovery.Recover(ctx, c.Shards, progress)
-		})
-	}
-	if backups := calls.Backups; offered(mux, backups != nil, "POST "+backupPath, backupsPath) {
-		mux.HandleFunc("POST "+backupPath, func(w http.ResponseWriter, r *http.Request) { serveBackup(w, r, backups.Write) })
-		ask(mux, backupsPath, backups.List)
-		mux.HandleFunc("POST "+backupsPath, func(w http.ResponseWriter, r *http.Request) {
-			stream(w, func(progress func(string)) ([]Image, error) { return nil, backups.Make(r.Context(), progress) })
 		})
 	}
 	if gossip := calls.Gossip; offered(mux, gossip != nil, "POST "+hintPath) {

@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal/consensus/store"
+	"shoal/peer/backup/backupkey"
 )
 
 func write(t testing.TB, passphrase string, shards map[uint64][]store.KV, order []uint64) []byte {
@@ -107,7 +108,7 @@ func TestPassphrases(t *testing.T) {
 
 // TestKeys: whoever has the public key can write a backup and not read it.
 func TestKeys(t *testing.T) {
-	text, public, err := NewKeyFile()
+	text, public, err := backupkey.New()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,7 +124,7 @@ func TestKeys(t *testing.T) {
 	if got, _, err := readWith(file, key); err != nil || len(got[0]) != 1 {
 		t.Errorf("with its key: %v, %v", got, err)
 	}
-	other, _, _ := NewKeyFile()
+	other, _, _ := backupkey.New()
 	wrong, err := SecretKey(other)
 	if err != nil {
 		t.Fatal(err)

@@ -61,21 +61,11 @@ func PublicLock(keys string) (Lock, error) {
 	return lock, nil
 }
 
-// SecretKey reads the text of a key file, as NewKeyFile or age-keygen make them.
+// SecretKey reads the text of a key file, as backupkey.New and age-keygen make them.
 func SecretKey(text string) (Key, error) {
 	identities, err := age.ParseIdentities(strings.NewReader(text))
 	if err != nil {
 		return nil, errors.New("it holds no secret key, a line that begins with AGE-SECRET-KEY-1") // the library's words may quote the content
 	}
 	return identities, nil
-}
-
-// NewKeyFile makes a pair of keys: the text of a file that opens backups, and the public key to encrypt them for.
-func NewKeyFile() (text, public string, err error) {
-	identity, err := age.GenerateX25519Identity()
-	if err != nil {
-		return "", "", fmt.Errorf("make a key: %w", err)
-	}
-	public = identity.Recipient().String()
-	return "# Opens backups that are encrypted for the public key " + public + "\n" + identity.String() + "\n", public, nil
 }

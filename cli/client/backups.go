@@ -1,23 +1,22 @@
-package cli
+package client
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 
-	"shoal/cli/client"
+	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/atomicfile"
+	"shoal/peer/backup/backupkey"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/target"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
-	"shoal/peer/state/backupfile"
 )
 
 // backupsCommand is `peer backups`, the released and now hidden name of the subcommands of `peer backup`.
@@ -30,17 +29,12 @@ type backupsCommand struct {
 type backupListCommand struct {
 	Place  string `arg:"" optional:"" name:"location" help:"A directory or bucket to list instead. Needs no cluster."`
 	Output string `short:"o" help:"text or json." enum:"text,json" default:"text"`
+	connect.Flags
 }
 
 // Run lists the cluster's scheduled backups, or all backups in a location.
-func (b *backupListCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	status := &adminapi.BackupStatus{}
-	var err error
-	if b.Place == "" {
-		status, err = root.local().Backups(ctx)
-	} else {
-		status.Files, err = listPlace(ctx, b.Place)
-	}
+func (b *backupListCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	status, err := b.list(ctx, source)
 	if err != nil {
 		return err
 	}
@@ -54,21 +48,32 @@ func (b *backupListCommand) Run(ctx context.Context, root *grammar, std stdio.St
 	}
 	table := stdio.NewTable(std.Out, "BACKUP", "CREATED", "SIZE")
 	for _, file := range status.Files {
-		table.Row(file.Name, client.Minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6))
+		table.Row(file.Name, Minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6))
 	}
 	return table.Print(std.Out)
 }
 
+func (b *backupListCommand) list(ctx context.Context, source *connect.Source) (*adminapi.BackupStatus, error) {
+	if b.Place != "" {
+		files, err := listPlace(ctx, b.Place)
+		return &adminapi.BackupStatus{Files: files}, err
+	}
+	peer, err := admin(b.Flags, source)
+	if err != nil {
+		return nil, err
+	}
+	return peer.Backups(ctx)
+}
+
 // backupHead precedes the list and says why a backup is missing.
 func backupHead(s *adminapi.BackupStatus) string {
-	head := client.BackupLine(s) + "\n"
+	head := BackupLine(s) + "\n"
 	if s.State.FailedWith(s.Settings) {
 		head += problems.BackupFailed.Say(s.State.FailedOn, s.State.Failed) + "\n"
 	}
 	return head
 }
 
-// backupLine summarizes the scheduled backups.
 type backupKeyCommand struct {
 	File string `arg:"" help:"The file to write the private key to."`
 }
@@ -81,7 +86,7 @@ func (b *backupKeyCommand) Run(std stdio.Streams) error {
 	if _, err := os.Lstat(b.File); !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(fmt.Errorf("%s exists: choose another name", b.File), err)
 	}
-	text, public, err := backupfile.NewKeyFile()
+	text, public, err := backupkey.New()
 	if err != nil {
 		return err
 	}
@@ -94,8 +99,8 @@ func (b *backupKeyCommand) Run(std stdio.Streams) error {
 	return nil
 }
 
-// openPlace opens a place for backups with the credentials of the environment, and splits off the name of a file in it.
-func openPlace(address string) (place target.Depot, name string, err error) {
+// OpenPlace opens a place for backups with the credentials of the environment, and splits off the name of a file in it.
+func OpenPlace(address string) (place target.Depot, name string, err error) {
 	parsed, err := target.ParseAddress(address)
 	if err != nil {
 		return nil, "", err
@@ -116,45 +121,9 @@ func listPlace(ctx context.Context, address string) ([]backupplan.File, error) {
 			return nil, fmt.Errorf("backups: %w", err)
 		}
 	}
-	place, _, err := openPlace(address)
+	place, _, err := OpenPlace(address)
 	if err != nil {
 		return nil, err
 	}
 	return place.List(ctx)
-}
-
-// openBackup opens a file, an object in a bucket, or the newest backup of a directory or bucket, and says which.
-func openBackup(ctx context.Context, address string) (file io.ReadSeekCloser, name string, err error) {
-	var place target.Depot
-	if target.IsBucket(address) {
-		place, name, err = openPlace(address)
-	} else {
-		info, statErr := os.Stat(address)
-		if statErr != nil {
-			return nil, "", fmt.Errorf("backup: %w", statErr)
-		}
-		if !info.IsDir() {
-			file, err = os.Open(address)
-			return file, address, err
-		}
-		if address, err = filepath.Abs(address); err == nil {
-			place, _, err = openPlace(address)
-		}
-	}
-	if err != nil {
-		return nil, "", err
-	}
-	if name == "" {
-		files, err := place.List(ctx)
-		if err != nil {
-			return nil, "", err
-		}
-		newest, err := target.Newest(files)
-		if err != nil {
-			return nil, "", fmt.Errorf("%s: %w", address, err)
-		}
-		name = newest.Name
-	}
-	file, err = place.Open(ctx, name)
-	return file, name, err
 }

@@ -1,0 +1,84 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal/peer/backup/backupplan"
+	"shoal/peer/ops/adminapi"
+)
+
+func TestTheListOfBackupsSaysWhyOneIsMissing(t *testing.T) {
+	failed := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
+	status := &adminapi.BackupStatus{
+		Settings: backupplan.Settings{To: "/b", Changed: failed.Add(-time.Hour)},
+		State:    backupplan.State{Failed: "/b is full", FailedAt: failed, FailedOn: "peer-2"},
+	}
+	if head := backupHead(status); !strings.Contains(head, "\nthe last backup failed on peer-2: /b is full") {
+		t.Errorf("after a failure: %s", head)
+	}
+	status.Changed = failed.Add(time.Hour)
+	if head := backupHead(status); strings.Contains(head, "failed") {
+		t.Errorf("after new settings: %s", head)
+	}
+}
+
+// fakeBackups stands in for a peer's backups. The passphrase "fail" breaks a stream off.
+type fakeBackups struct{ files []backupplan.File }
+
+func (b *fakeBackups) List(context.Context) (*adminapi.BackupStatus, error) {
+	return &adminapi.BackupStatus{Files: b.files}, nil
+}
+
+func (b *fakeBackups) Make(_ context.Context, progress func(string)) error {
+	b.files = append(b.files, backupplan.File{Name: "first.backup"})
+	progress("created")
+	return nil
+}
+
+func (*fakeBackups) Write(_ context.Context, passphrase string, to io.Writer) error {
+	if _, err := io.WriteString(to, "the cluster"); err != nil || passphrase != "fail" {
+		return err
+	}
+	return errors.New("a shard has no quorum")
+}
+
+func TestBackupCommandsUseTheAPI(t *testing.T) {
+	useCluster(t, adminapi.Remote(adminapi.Calls{Backups: &fakeBackups{}}, func(r *http.Request) bool {
+		return r.Header.Get("Authorization") == "Bearer admin"
+	}))
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("fail.txt", []byte("fail\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, test := range []struct{ line, out, err string }{
+		{"backup key backup.key", "age1", ""},
+		{"backup create --context anna", "", "system:masters"},
+		{"backup create denied.backup --context anna", "", "system:masters"},
+		{"backup --context anna", "", "system:masters"},
+		{"backup create", "created", ""},
+		{"backup list", "first.backup", ""},
+		{"backups list -o json", "first.backup", ""},
+		{"backup create whole.backup", "whole.backup: ", ""},
+		{"backup create half.backup --passphrase-file fail.txt", "", "no backup was made: a shard has no quorum"},
+	} {
+		out, err := runClient(t, strings.Fields(test.line)...)
+		if !strings.Contains(out, test.out) || (err == nil) != (test.err == "") || !strings.Contains(fmt.Sprint(err), test.err) {
+			t.Errorf("peer %s: %v\n%s", test.line, err, out)
+		}
+	}
+	if files, _ := filepath.Glob("*"); strings.Join(files, " ") != "backup.key fail.txt whole.backup" {
+		t.Errorf("the commands left %v", files)
+	}
+	if content, err := os.ReadFile("whole.backup"); string(content) != "the cluster" {
+		t.Errorf("the backup is %q: %v", content, err)
+	}
+}
