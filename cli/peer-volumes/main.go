@@ -86,9 +86,9 @@ func run(args []string) error {
 	}
 }
 
-// runFileTree reads or writes the files of a claim for a migration. It ends when the peer closes its standard input.
+// runFileTree reads or writes the files of a claim. It ends when the peer closes its standard input.
 func runFileTree(op filetree.Operation, dir string) error {
-	if op != filetree.OpReceive {
+	if !op.Reads() {
 		go func() {
 			_, _ = io.Copy(io.Discard, os.Stdin)
 			os.Exit(1)

@@ -1,5 +1,5 @@
 // Package filetree copies a directory tree through a stream and verifies the copy. `peer volume migrate` uses it to move the files of a claim, and
-// package seed to fill a new one.
+// package seed to fill a new one. `peer volume export` and `import` use it to read and write tar archives.
 //
 // A copy keeps file contents, holes, owners, modes, modification times, extended attributes (which include ACLs and file capabilities), hard links,
 // symbolic links and special files. The tree belongs to a pod and the caller is root, so every access is relative to an open directory and no
@@ -24,7 +24,12 @@ const (
 	OpSend      Operation = "send"      // writes the tree
 	OpReceive   Operation = "receive"   // replaces the tree with the one that it reads
 	OpDigest    Operation = "digest"    // writes the checksum of the tree
+	OpExport    Operation = "export"    // writes the tree as a tar archive
+	OpImport    Operation = "import"    // replaces the tree with what SendArchive sends, and writes archive.Totals as JSON
 )
+
+// Reads reports whether an operation has input.
+func (op Operation) Reads() bool { return op == OpReceive || op == OpImport }
 
 // Run performs one operation on a directory.
 func Run(op Operation, dir string, in io.Reader, out io.Writer) error {
@@ -39,6 +44,14 @@ func Run(op Operation, dir string, in io.Reader, out io.Writer) error {
 		return Send(dir, out)
 	case OpReceive:
 		return Receive(dir, in)
+	case OpExport:
+		return Export(dir, out)
+	case OpImport:
+		totals, err := Import(dir, in)
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(out).Encode(totals)
 	case OpDigest:
 		digest, err := Digest(dir)
 		if err == nil {

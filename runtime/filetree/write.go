@@ -67,11 +67,15 @@ func (r *receiver) clear(top *os.File) error {
 	for _, name := range names {
 		err = errors.Join(err, r.root.RemoveAll(name))
 	}
-	attributes, failed := readAttributes(procPath(int(top.Fd()), "."))
+	return errors.Join(err, clearAttributes(int(top.Fd())))
+}
+
+func clearAttributes(dir int) error {
+	attributes, err := readAttributes(procPath(dir, "."))
 	for _, a := range attributes {
-		err = errors.Join(err, unix.Fremovexattr(int(top.Fd()), a.Name))
+		err = errors.Join(err, unix.Fremovexattr(dir, a.Name))
 	}
-	return errors.Join(err, failed)
+	return err
 }
 
 func (r *receiver) fillDirectory(dir int, relative string) error {

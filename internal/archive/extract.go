@@ -1,0 +1,199 @@
+// Package archive extracts the tar archives of `peer volume import` and `peer volume export`. It is portable: a node extracts into a volume,
+// and the client into a directory.
+//
+// An archive is not trusted. Every access goes through an [os.Root], and no entry is created below a symbolic link.
+package archive
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+)
+
+// System does what depends on the operating system and on the caller's privileges. Names are relative to the root.
+type System interface {
+	// SetMetadata gives a file the owner, mode, time and extended attributes of a header. It must not follow a symbolic link.
+	SetMetadata(name string, header *tar.Header) error
+	CreatePipe(name string) error
+	// Reserve is called before a file is created and before bytes are written. Its error stops the extraction.
+	Reserve(bytes int) error
+}
+
+// Options control [Extract].
+type Options struct {
+	// OutsideLinks allows symbolic links whose target is outside the root. They are stored, and never followed.
+	OutsideLinks bool
+	// Unique refuses an entry whose file exists, as two names do on a case-insensitive file system. Otherwise the later entry wins, as with tar.
+	Unique bool
+}
+
+// Totals count the entries of an archive except its root, and the bytes of its regular files.
+type Totals struct {
+	Files int64 `json:"files"`
+	Bytes int64 `json:"bytes"`
+}
+
+type extractor struct {
+	Options
+	root   *os.Root
+	system System
+	// directories are all that exist. They get their metadata last, because a directory may be read-only, and new entries change its time.
+	directories map[string]*tar.Header
+	buffer      []byte
+}
+
+// Extract writes an uncompressed tar archive into an empty root, and reads from to its end. After an error the caller deletes what was written.
+func Extract(root *os.Root, from io.Reader, system System, options Options) (totals Totals, err error) {
+	x := &extractor{Options: options, root: root, system: system, directories: map[string]*tar.Header{".": nil}, buffer: make([]byte, 256<<10)}
+	entries := newReader(from)
+	for {
+		header, err := entries.next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return totals, err
+		}
+		if err := x.create(header, entries); err != nil {
+			return totals, fmt.Errorf("%.200q: %w", header.Name, err)
+		}
+		if header.Name != "." {
+			totals.Files++
+			totals.Bytes += header.Size
+		}
+	}
+	deepestFirst := func(a, b string) int { return cmp.Compare(depth(b), depth(a)) }
+	for _, name := range slices.SortedFunc(maps.Keys(x.directories), deepestFirst) {
+		if header := x.directories[name]; header != nil {
+			if err := system.SetMetadata(name, header); err != nil {
+				return totals, fmt.Errorf("%.200q: %w", name, err)
+			}
+		}
+	}
+	return totals, nil
+}
+
+func (x *extractor) create(header *tar.Header, content io.Reader) error {
+	name := header.Name
+	if _, isDirectory := x.directories[name]; isDirectory {
+		if header.Typeflag != tar.TypeDir {
+			return errors.New("the archive also has a directory of this name")
+		}
+		x.directories[name] = header
+		return nil
+	}
+	if err := x.createParents(name, header); err != nil {
+		return err
+	}
+	if err := x.system.Reserve(0); err != nil {
+		return err
+	}
+	err := x.createEntry(header, content)
+	if errors.Is(err, fs.ErrExist) && !x.Unique && header.Linkname != name {
+		if err = x.root.Remove(name); err == nil {
+			err = x.createEntry(header, content)
+		}
+	}
+	if err != nil || header.Typeflag == tar.TypeDir || header.Typeflag == tar.TypeLink {
+		return err
+	}
+	return x.system.SetMetadata(name, header)
+}
+
+// createParents creates the directories that an archive leaves out. They belong to the owner of their first entry.
+func (x *extractor) createParents(name string, child *tar.Header) error {
+	parent := path.Dir(name)
+	if _, exists := x.directories[parent]; exists {
+		return nil
+	}
+	if err := x.createParents(parent, child); err != nil {
+		return err
+	}
+	err := x.createEntry(&tar.Header{Typeflag: tar.TypeDir, Name: parent, Mode: 0o755, Uid: child.Uid, Gid: child.Gid, ModTime: child.ModTime}, nil)
+	if errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("its parent %.200q is a symbolic link or a file, not a directory", parent)
+	}
+	return err
+}
+
+func (x *extractor) createEntry(header *tar.Header, content io.Reader) error {
+	switch header.Typeflag {
+	case tar.TypeDir:
+		err := x.root.Mkdir(header.Name, 0o700)
+		if err == nil {
+			x.directories[header.Name] = header
+		}
+		return err
+	case tar.TypeSymlink:
+		if err := x.checkLink(header.Name, header.Linkname); err != nil {
+			return err
+		}
+		return x.root.Symlink(header.Linkname, header.Name)
+	case tar.TypeLink:
+		return x.createHardLink(header.Name, header.Linkname)
+	case tar.TypeFifo:
+		return x.system.CreatePipe(header.Name)
+	default:
+		file, err := x.root.OpenFile(header.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
+			return err
+		}
+		return errors.Join(x.write(file, content, header.Size), file.Close())
+	}
+}
+
+func (x *extractor) checkLink(name, target string) error {
+	if !x.OutsideLinks && leadsOutside(name, target) {
+		return fmt.Errorf("the symbolic link to %.200q leads outside the volume: pass --outside-links to keep such links", target)
+	}
+	return nil
+}
+
+func (x *extractor) createHardLink(name, target string) error {
+	info, err := x.root.Lstat(target)
+	if _, direct := x.directories[path.Dir(target)]; !direct || err != nil || info.IsDir() {
+		return fmt.Errorf("the hard link to %.200q names no earlier file of the archive", target)
+	}
+	if info.Mode()&fs.ModeSymlink != 0 { // its target is relative to the new name
+		text, err := x.root.Readlink(target)
+		if err := errors.Join(err, x.checkLink(name, text)); err != nil {
+			return err
+		}
+	}
+	return x.root.Link(target, name)
+}
+
+var zeros = make([]byte, 4096)
+
+// write leaves holes for blocks of zeros, so a sparse file stays sparse.
+func (x *extractor) write(file *os.File, content io.Reader, size int64) error {
+	for at := int64(0); at < size; at += int64(len(x.buffer)) {
+		chunk := x.buffer[:min(int64(len(x.buffer)), size-at)]
+		if _, err := io.ReadFull(content, chunk); err != nil {
+			return err
+		}
+		for start, end := 0, 0; start < len(chunk); start = end + len(zeros) {
+			for end = start; end < len(chunk) && !bytes.HasPrefix(zeros, chunk[end:min(end+len(zeros), len(chunk))]); {
+				end = min(end+len(zeros), len(chunk))
+			}
+			if end == start {
+				continue
+			}
+			if err := x.system.Reserve(end - start); err != nil {
+				return err
+			}
+			if _, err := file.WriteAt(chunk[start:end], at+int64(start)); err != nil {
+				return err
+			}
+		}
+	}
+	return file.Truncate(size)
+}

@@ -1,0 +1,151 @@
+package filetree
+
+import (
+	"archive/tar"
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http/httputil"
+	"os"
+	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"shoal/internal/archive"
+)
+
+// ImportOptions control [Import].
+type ImportOptions struct {
+	// Replace allows an import into a tree that has files.
+	Replace bool `json:"replace,omitempty"`
+	// OutsideLinks is that of archive.Options.
+	OutsideLinks bool `json:"outsideLinks,omitempty"`
+}
+
+// SendArchive writes the input of [Import]: a line with the options, then the archive in HTTP's chunked encoding. Its last chunk is only written
+// if the archive was read without an error, which a closed pipe or connection cannot tell.
+func SendArchive(to io.Writer, options ImportOptions, tarball io.Reader) error {
+	if err := json.NewEncoder(to).Encode(options); err != nil {
+		return err
+	}
+	chunks := httputil.NewChunkedWriter(to)
+	if _, err := io.Copy(chunks, tarball); err != nil {
+		return err
+	}
+	return chunks.Close()
+}
+
+// Import replaces a tree with the archive that [SendArchive] sends. The old files stay until the new ones are complete and synced, so both
+// need space at once. After a crash, [Settle] leaves either all of the old files or all of the new.
+func Import(dir string, from io.Reader) (totals archive.Totals, err error) {
+	buffered := bufio.NewReader(from)
+	var options ImportOptions
+	line, err := buffered.ReadSlice('\n')
+	if err != nil || json.Unmarshal(line, &options) != nil {
+		return totals, archive.ErrIncomplete
+	}
+	v, err := lockVolume(dir)
+	if err != nil {
+		return totals, err
+	}
+	defer v.close()
+	if err := v.settle(); err != nil {
+		return totals, err
+	}
+	if empty, err := v.isEmpty(); err != nil {
+		return totals, err
+	} else if !empty && !options.Replace {
+		return totals, errors.New("it has files, which the import would delete: pass --replace")
+	}
+	totals, err = v.stage(httputil.NewChunkedReader(buffered), options)
+	if err == nil {
+		err = v.advance(staging, staged)
+	}
+	if errors.Is(err, unix.ENOSPC) {
+		err = fmt.Errorf("%w: the old and the new files must fit at the same time", err)
+	}
+	return totals, errors.Join(err, v.settle())
+}
+
+// stage extracts an archive into the directory staging. An archive without an entry for its root keeps the metadata of the volume's root.
+func (v volume) stage(tarball io.Reader, options ImportOptions) (totals archive.Totals, err error) {
+	if err := v.root.Mkdir(staging, 0o700); err != nil {
+		return totals, err
+	}
+	root, err := v.root.OpenRoot(staging)
+	if err != nil {
+		return totals, err
+	}
+	defer root.Close()
+	if err := inDirectory(root, ".", clearAttributes); err != nil { // new files would inherit a default ACL
+		return totals, err
+	}
+	system := &stagingSystem{root: root, disk: v.fd()}
+	if system.shared, err = v.sharesDisk(); err != nil {
+		return totals, err
+	}
+	if totals, err = archive.Extract(root, tarball, system, archive.Options{OutsideLinks: options.OutsideLinks}); err != nil || system.hasRoot {
+		return totals, err
+	}
+	return totals, v.copyMetadata(".", staging)
+}
+
+// sharesDisk reports whether a volume is a directory of a larger file system, and not the root of its own.
+func (v volume) sharesDisk() (bool, error) {
+	var own, parent unix.Stat_t
+	err := errors.Join(unix.Fstat(v.fd(), &own), unix.Fstatat(v.fd(), "..", &parent, 0))
+	return own.Dev == parent.Dev, err
+}
+
+// stagingSystem implements archive.System.
+type stagingSystem struct {
+	root    *os.Root
+	disk    int
+	shared  bool
+	hasRoot bool
+	// credit is how many bytes may be written before the free space is checked again.
+	credit int
+}
+
+func (s *stagingSystem) SetMetadata(name string, header *tar.Header) error {
+	if strings.HasPrefix(name, reservedPrefix) {
+		return fmt.Errorf("names that begin with %s are reserved", reservedPrefix)
+	}
+	s.hasRoot = s.hasRoot || name == "."
+	return inDirectory(s.root, path.Dir(name), func(dir int) error { return setMetadata(dir, entryOf(path.Base(name), header)) })
+}
+
+func (s *stagingSystem) CreatePipe(name string) error {
+	return inDirectory(s.root, path.Dir(name), func(dir int) error { return unix.Mknodat(dir, path.Base(name), unix.S_IFIFO|0o600, 0) })
+}
+
+// checkEvery is the credit of one check.
+const checkEvery = 32 << 20
+
+// Reserve stops short of the tenth of a shared disk below which a node evicts pods by default.
+func (s *stagingSystem) Reserve(bytes int) error {
+	if s.credit -= max(bytes, blockSize); s.credit > 0 || !s.shared {
+		return nil
+	}
+	s.credit = checkEvery
+	var stat unix.Statfs_t
+	if err := unix.Fstatfs(s.disk, &stat); err != nil {
+		return os.NewSyscallError("statfs", err)
+	}
+	if (int64(stat.Bavail)-int64(stat.Blocks/10))*stat.Frsize < 2*checkEvery {
+		return fmt.Errorf("%w without using the last tenth of the node's disk", unix.ENOSPC)
+	}
+	return nil
+}
+
+func inDirectory(root *os.Root, name string, use func(dir int) error) error {
+	dir, err := root.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return use(int(dir.Fd()))
+}
