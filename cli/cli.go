@@ -47,7 +47,7 @@ type grammar struct {
 	Audit      auditCommand      `cmd:"" help:"Check this host's peer and its cluster against the CIS Kubernetes Benchmark."`
 	Migrate    migrateCommand    `cmd:"" help:"Check what of another Kubernetes cluster, such as k3s, runs on Shoal."`
 	Upgrade    upgradeCommand    `cmd:"" help:"Rolling upgrade of all nodes without downtime, with automatic rollback of a node that fails."`
-	Volume     volumeCommand     `cmd:"" help:"List the replicated volumes with their replicas; check, rescue or restore one."`
+	Volume     volumeCommand     `cmd:"" help:"List volumes; export, import, migrate, check, rescue or restore one."`
 	Restore    Restore           `cmd:"" help:"Restore a cluster from a backup into this host's empty data directory."`
 	Token      tokenCommand      `cmd:"" help:"Create, list and delete join tokens."`
 	Kubeconfig kubeconfigCommand `cmd:"" help:"Print a kubeconfig that lists all known peers, for an administrator or another user, or revoke a user's certificates."`

@@ -57,14 +57,6 @@ The new cluster has the objects, the keys and the ID of the old one, whose peers
 
 	peer restore --check cluster.backup
 	peer restore /mnt/backups --key-file backup.key`,
-	"volume": `
-A claim with storageClassName: replicated gets a volume with replicas on two nodes.
-
-	peer volume list
-	peer volume scrub default/data-postgres-0`,
-	"volume list": `
-	peer volume list
-	peer volume list -o json`,
 	"volume scrub": `
 	peer volume scrub default/data-postgres-0`,
 	"volume accept": `

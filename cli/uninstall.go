@@ -63,6 +63,10 @@ func (u *uninstallCommand) Run(ctx context.Context, root *grammar, std stdio.Str
 	if err := u.describe(std.Out, self, found, here); err != nil {
 		return err
 	}
+	if found != nil && len(found.OtherDisks) > 0 && !u.KeepData {
+		fmt.Fprintf(std.Out, "The local volumes in %s are not deleted. Their pods cannot start on another node.\n",
+			strings.Join(found.OtherDisks, ", "))
+	}
 	if err := u.mayLose(ctx, root, self, found); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}

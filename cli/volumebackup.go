@@ -109,9 +109,9 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 				remarks = append(remarks, b.Problem)
 			}
 		}
-		table.Row(claimCell(b.Claim, b.Released), b.Time.Format(time.RFC3339), b.Type, replvol.Bytes(b.Size), chain, b.Volume)
+		table.Row(client.ClaimCell(b.Claim, b.Released), b.Time.Format(time.RFC3339), b.Type, replvol.Bytes(b.Size), chain, b.Volume)
 	}
-	return printWithRemarks(std.Out, table, remarks)
+	return client.PrintWithRemarks(std.Out, table, remarks)
 }
 
 type volumeRestoreCommand struct {
@@ -143,8 +143,8 @@ func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	say := lines(std.Out)
-	say(fmt.Sprintf("Backup of %s from %s (%s).", claimCell(head.Claim, head.Released), head.Time.Format(time.RFC3339), head.Name()))
+	say := stdio.Lines(std.Out)
+	say(fmt.Sprintf("Backup of %s from %s (%s).", client.ClaimCell(head.Claim, head.Released), head.Time.Format(time.RFC3339), head.Name()))
 	if len(head.Group) > 0 {
 		say(fmt.Sprintf("Taken together with %s: restore these too, with --at %s.", strings.Join(head.Group, ", "), head.Time.Format(time.RFC3339)))
 	}
@@ -224,7 +224,7 @@ func (r *Restore) CheckVolumes(ctx context.Context, volumes []*replvol.Record, o
 	table := stdio.NewTable(out, "CLAIM", "VOLUME BACKUP", "RESULT", "VOLUME")
 	var failed []string
 	for _, v := range volumes {
-		claim, result := claimCell(v.Claim, v.Released), "ok"
+		claim, result := client.ClaimCell(v.Claim, v.Released), "ok"
 		at, err := verifyVolume(ctx, volumefile.Reader{Place: place, Key: r.Key}, v.Name, taken)
 		when := "-"
 		if !at.IsZero() {

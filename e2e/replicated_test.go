@@ -48,7 +48,7 @@ func (r replicating) join(t *testing.T, peer *lab.Peer) {
 }
 
 func (r replicating) oneHost(t *testing.T) {
-	wants(t, r.says(t, "volume"), "There are no replicated volumes")
+	wants(t, r.says(t, "volume"), "No volumes found")
 	r.kubectl(t, "create", "namespace", shelf)
 	r.apply(t, shelf, replicatedClaim("first", "replicated", "64Mi", "")+holder("first", "securityContext: {runAsUser: 7, fsGroup: 8}"))
 	r.in(t, shelf, "first", "echo precious >/data/file; sync")

@@ -3,7 +3,7 @@
 # With SHOAL_INSTALL=no it names the missing packages and fails instead.
 set -euo pipefail
 
-packages=(gcc libc6-dev libseccomp-dev pkg-config zstd iproute2 nftables procps busybox-static "$@")
+packages=(gcc libc6-dev libseccomp-dev pkg-config zstd xz-utils bzip2 iproute2 nftables procps busybox-static "$@")
 if ! command -v dpkg-query >/dev/null; then
     echo "setup: this is not Debian, so nothing is installed; the equivalents of these packages are needed: ${packages[*]}" >&2
     exit 0

@@ -62,6 +62,7 @@ func (p *Peer) calls() adminapi.Calls {
 		Peer: o.self, Firewall: o.firewall, Link: p.link, Cgroup: "/" + p.Config.CgroupParent + "/pods", Controllers: controllers.Flags(),
 	}
 	calls.Volumes = adminserver.Volumes{Peer: o.self}
+	calls.VolumeData = adminserver.Volumes{Peer: o.self}
 	calls.Keys = o.keys
 	return calls
 }

@@ -11,6 +11,7 @@ import (
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/adminserver"
 	"shoal/peer/ops/console"
 	"shoal/peer/state/history"
 	"shoal/peer/transport/noderpc"
@@ -42,6 +43,7 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 	s.api.ServeAnswers(s.console)
 	admin := s.adminServices
 	remote := adminapi.Calls{State: admin.state, Diagnosis: admin.state, Settings: admin.settings, Backups: admin.backups}
+	remote.VolumeData = adminserver.Volumes{Peer: admin.self}
 	s.api.ServeAdmin(adminapi.RemotePath, adminapi.Remote(remote, api.IsAdministrator), adminapi.LongRunning)
 	return s.console.Before(s.api.Handler())
 }

@@ -178,7 +178,7 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 	if g.Config.Machine.Simulated() {
 		g.node.SetStaticPods(nil)
 	} else {
-		loops = append(loops, g.toolPorts(g.relay).Run, g.packets(g.node.SetLinkMTU).Run, g.drift.Run, g.dirs.Run)
+		loops = append(loops, g.toolPorts(g.relay).Run, g.packets(g.node.SetLinkMTU).Run, g.drift.Run, g.dirs.Run, g.localFiles().Run)
 	}
 	for _, run := range loops {
 		group.Go(func() error { return run(ctx) })

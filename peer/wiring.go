@@ -57,7 +57,16 @@ func (s *server) copiesConfig() agent.Config {
 
 // volumeFiles gives migrations access to the files of claims, on this node and on others.
 func (s *server) volumeFiles() *migrate.Files {
-	return &migrate.Files{Host: s.copies, LocalDir: s.Config.Dir().LocalVolumes()}
+	files := s.localFiles()
+	files.Host = s.copies
+	files.PeerOf = s.nodes.PeerOf
+	return files
+}
+
+// localFiles serves the files of this node's local volumes.
+func (h *nodeHost) localFiles() *migrate.Files {
+	dir := h.Config.Dir()
+	return &migrate.Files{Node: h.Self.Name, Link: h.link, Programs: dir.Programs(), Holds: h.node.Holds(), LocalDir: dir.LocalVolumes()}
 }
 
 // apiConfig is that of the Kubernetes API.

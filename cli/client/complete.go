@@ -122,7 +122,7 @@ func (c *completer) arguments(path string) cobra.CompletionFunc {
 				values = append(values, setting.Name+"\t"+setting.Help)
 			}
 		}
-		if files || path == "image push" || strings.HasPrefix(path, "backup") {
+		if files || path == "image push" || strings.HasPrefix(path, "backup") || path == "volume export" || path == "volume import" {
 			return matching(values, before, typed), cobra.ShellCompDirectiveDefault
 		}
 		return matching(values, before, typed), cobra.ShellCompDirectiveNoFileComp

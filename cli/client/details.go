@@ -56,6 +56,29 @@ A backup holds every Secret and the cluster's keys. A file is encrypted only wit
 	peer backup create cluster.backup --passphrase-file passphrase.txt`,
 	"backup key": `
 	peer backup key backup.key`,
+	"volume": `
+A claim gets a local volume on one node, or with storageClassName: replicated a volume with replicas on two nodes. Except on a node, the
+ commands need an administrator's kubeconfig.
+
+	peer volume list
+	peer volume export default/data-postgres-0 postgres.tar.zst`,
+	"volume list": `
+	peer volume list
+	peer volume list --type all -o json`,
+	"volume export": `
+Scale the claim's workload to zero first. No pod starts on the volume until the export ends. Only root keeps the owners in a directory.
+
+	peer volume export shop/db db.tar.gz
+	peer volume export shop/uploads ./uploads`,
+	"volume import": `
+Scale the claim's workload to zero first. No pod starts on the volume until the import ends. The old files stay until the new ones are complete.
+
+	peer volume import shop/db db.tar.gz --replace
+	peer volume import shop/uploads ./uploads --owner 33:33 --node peer-2`,
+	"volume reset": `
+The claim's pods then start without their data. To get the data back, mount its disk or use peer volume restore instead.
+
+	peer volume reset shop/db --yes`,
 	"help": `
 	peer help backup create`,
 	"alerts": `

@@ -16,8 +16,9 @@ import (
 // standalone is the grammar of the client binary, which runs no peer.
 type standalone struct {
 	Commands
-	Image   standaloneImage `cmd:"" help:"Push images to the cluster."`
-	Version versionCommand  `cmd:"" help:"Print the version."`
+	Image   standaloneImage  `cmd:"" help:"Push images to the cluster."`
+	Volume  standaloneVolume `cmd:"" help:"List volumes, and copy their files out and in."`
+	Version versionCommand   `cmd:"" help:"Print the version."`
 }
 
 type standaloneImage struct {
@@ -26,9 +27,20 @@ type standaloneImage struct {
 	List   hostCommand `cmd:"" passthrough:"" hidden:""`
 }
 
+type standaloneVolume struct {
+	VolumeCommands
+	Backups    hostCommand `cmd:"" passthrough:"" hidden:""`
+	Restore    hostCommand `cmd:"" passthrough:"" hidden:""`
+	Migrate    hostCommand `cmd:"" passthrough:"" hidden:""`
+	Passphrase hostCommand `cmd:"" passthrough:"" hidden:""`
+	Scrub      hostCommand `cmd:"" passthrough:"" hidden:""`
+	Accept     hostCommand `cmd:"" passthrough:"" hidden:""`
+	Delete     hostCommand `cmd:"" passthrough:"" hidden:""`
+}
+
 // hostCommands are the commands that only a node's binary has.
 var hostCommands = []string{
-	"join", "leave", "explain-placement", "recover", "rotate", "revoke", "audit", "migrate", "upgrade", "volume", "restore",
+	"join", "leave", "explain-placement", "recover", "rotate", "revoke", "audit", "migrate", "upgrade", "restore",
 	"set-trust", "token", "kubeconfig", "uninstall", "sim", "lab", "bench",
 }
 

@@ -14,7 +14,7 @@ var dispatchers = []struct{ family, files, within, route string }{
 	{"console", "peer/ops/console/*.go", `(?ms)^var (?:resources|parts) = .*?^}$`, `"([\w/]+)": `},
 	{"release", "peer/ops/release/*.go", `(?m)^\s*case info\.Resource == .*`,
 		`info\.Resource == (?:releaseapi\.)?(\S+)(?: && info\.Verb == "(\w+)")?`},
-	{"admin", "peer/ops/adminapi/*.go", `(?ms)^func (?:Remote|handleStatusAndSettings|handleBackups)\(.*?^}$`,
+	{"admin", "peer/ops/adminapi/*.go", `(?ms)^func (?:Remote|handleStatusAndSettings|handleBackups|handleVolumeData)\(.*?^}$`,
 		`(\w+)\(mux, (\w+Path)|mux\.(Handle\w*)\(([^,]+),`},
 	{"registry", "peer/registry/distribution/*.go", `(?ms)^\s*unknownRoute routeKind = iota.*?^\)`, `(?m)^\s*(\w+Route)\b`},
 	{"ui", "peer/ops/console/page/page.go", `(?m)^\s*case name == .*`, `name == "([^"]*)"`},

@@ -93,6 +93,19 @@ func (backups) List(context.Context) (*adminapi.BackupStatus, error) {
 func (backups) Make(ctx context.Context, _ func(string)) error         { return withoutDeadline(ctx) }
 func (backups) Write(ctx context.Context, _ string, _ io.Writer) error { return withoutDeadline(ctx) }
 
+// volumes is like backups.
+type volumes struct{}
+
+func (volumes) List(context.Context) ([]adminapi.Volume, error)         { return nil, nil }
+func (volumes) ListLocal(context.Context) ([]adminapi.Volume, error)    { return nil, nil }
+func (volumes) Export(ctx context.Context, _ string, _ io.Writer) error { return withoutDeadline(ctx) }
+func (volumes) Reset(context.Context, string, bool, func(string)) error { return nil }
+
+func (volumes) Import(ctx context.Context, _ adminapi.VolumeImport, tarball io.Reader, _ func(string)) error {
+	_, err := io.Copy(io.Discard, tarball)
+	return errors.Join(err, withoutDeadline(ctx))
+}
+
 func withoutDeadline(ctx context.Context) error {
 	if _, limited := ctx.Deadline(); limited {
 		return errors.New("the request has a deadline")
@@ -117,7 +130,7 @@ func serve(t *testing.T) string {
 		},
 	})
 	server.ServeAnswers(ui)
-	calls := adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}, Backups: backups{}}
+	calls := adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}, Backups: backups{}, VolumeData: volumes{}}
 	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(calls, api.IsAdministrator), adminapi.LongRunning)
 	server.ServeReleases(must(release.New(release.Config{
 		API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log,

@@ -76,6 +76,11 @@ var rows = []row{
 	{"admin ask backupsPath", "GET /shoal-admin/v1/backups", "", admins},
 	{`admin HandleFunc "POST "+backupsPath`, "POST /shoal-admin/v1/backups", "", admins},
 	{`admin HandleFunc "POST "+backupPath`, "POST /shoal-admin/v1/backup", "{}", admins},
+	{"admin ask volumesPath", "GET /shoal-admin/v1/volumes", "", admins},
+	{"admin ask localVolumesPath", "GET /shoal-admin/v1/volumes/local", "", admins},
+	{`admin HandleFunc "POST "+exportPath`, "POST /shoal-admin/v1/volumes/export?claim=shop/db", "", admins},
+	{`admin HandleFunc "POST "+importPath`, "POST /shoal-admin/v1/volumes/import?claim=shop/db", "", admins},
+	{"admin handleChange resetPath", "POST /shoal-admin/v1/volumes/reset", "{}", admins},
 
 	{"registry pingRoute", "GET /v2/", "", "401 200 200 200 200 401 200"},
 	{"registry catalogRoute", "GET /v2/_catalog", "", "401 200 200 200 200 401 200"},

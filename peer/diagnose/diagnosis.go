@@ -236,12 +236,19 @@ func (p *Snapshot) blocked(pod *corev1.Pod) (diagnosis, bool) {
 func (p *Snapshot) starting(pod *corev1.Pod) diagnosis {
 	d := diagnosis{stage: ready, sign: Waits, reason: "is running but not ready", word: "Running", slow: true}
 	waited, allowed := p.At.Sub(unreadySince(pod)), startupGrace
-	if pod.Status.Phase == corev1.PodPending {
+	if pod.Status.Phase == corev1.PodPending || noneRuns(pod) {
 		d.stage, d.reason, d.word = image, "is still being created", "ContainerCreating"
 		d.detail, d.step = "The node may be pulling a large image.", fmt.Sprintf("See the events: peer describe -n %s pod/%s", pod.Namespace,
 			pod.Name)
 	}
+	if pod.Status.Phase != corev1.PodPending && d.stage == image {
+		d.reason = "has no running container"
+		d.detail = "The node has yet to start the containers again."
+	}
 	for _, s := range statuses(pod) {
+		if s.State.Waiting != nil && d.stage == ready && d.step == "" {
+			d.reason = "waits for container " + s.Name + " to start"
+		}
 		if s.State.Running == nil || s.Ready {
 			continue
 		}
@@ -266,6 +273,12 @@ func (p *Snapshot) starting(pod *corev1.Pod) diagnosis {
 	}
 	d.passing = waited < allowed
 	return d
+}
+
+// noneRuns reports whether no container of a pod runs. The phase does not tell: it stays Running after a reboot.
+func noneRuns(pod *corev1.Pod) bool {
+	all := statuses(pod)
+	return len(all) > 0 && !slices.ContainsFunc(all, func(s corev1.ContainerStatus) bool { return s.State.Running != nil })
 }
 
 // setupFailed fills in why the node cannot prepare a pod's volumes, devices or sandbox.

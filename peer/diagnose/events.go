@@ -55,8 +55,11 @@ var covered = map[string][]string{
 	placement.KindReplicationController: {"FailedCreate"}, placement.KindDeployment: {"RolloutFailed"},
 
 	kindService: {"SyncLoadBalancerFailed", "TargetPortNotFound"},
-	kindClaim:   {"ClaimLost", "FailedBinding", "ProvisioningFailed", "VolumeDamaged", "VolumeDegraded", "VolumeMismatch", "VolumeUnavailable"},
-	kindNode:    {"BackupFailed", "EvictionsHeldBack", "FolderFailed"},
+	kindClaim: {
+		"ClaimLost", "FailedBinding", "ProvisioningFailed", "VolumeDamaged", "VolumeDataLost", "VolumeDegraded", "VolumeMismatch",
+		"VolumeUnavailable",
+	},
+	kindNode: {"BackupFailed", "EvictionsHeldBack", "FolderFailed"},
 	kindAutoscaler: {
 		"FailedComputeMetricsReplicas", "FailedGetContainerResourceMetric", "FailedGetExternalMetric", "FailedGetObjectMetric", "FailedGetPodsMetric",
 		"FailedGetResourceMetric", "FailedGetScale",

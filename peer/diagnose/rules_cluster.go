@@ -114,7 +114,7 @@ func (e *evaluation) claim(claim *corev1.PersistentVolumeClaim) *finding {
 			if f != nil {
 				f.About, f.Fix = alerts.Object(ref), alerts.Object(ref)
 			}
-			return f
+			return cmp.Or(f, e.lostDirectory(claim))
 		}
 		f := e.pendingClaim(claim, newFinding(alerts.ClaimUnbound, ref, "ProvisioningFailed", "is Pending"))
 		if f != nil {

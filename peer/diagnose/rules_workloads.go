@@ -170,7 +170,10 @@ func (e *evaluation) causeOf(p diagnosedPod) *finding {
 			return f
 		}
 	}
-	if p.Status.Phase != corev1.PodPending || p.stage > image || p.sign == Fails {
+	if f := e.lostClaimOf(p.Pod); f != nil {
+		return f
+	}
+	if p.Status.Phase != corev1.PodPending && p.stage != volumes || p.stage > image || p.sign == Fails {
 		return nil
 	}
 	for _, name := range claimsOf(p.Pod) {

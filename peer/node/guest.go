@@ -226,8 +226,11 @@ func (p *provisioner) provisionAsGuest(ctx context.Context, client *kubernetes.C
 	}
 	name := "pvc-" + string(claim.UID)
 	err := volumes.CheckLocalClaim(&claim.Spec)
+	if provisioning.Refused != "" {
+		err = errors.New(provisioning.Refused)
+	}
 	if err == nil {
-		request.Path, err = p.local.Make(name)
+		request.Path, err = p.local.MakeIn(provisioning.NodePath, name)
 	}
 	if err == nil {
 		err = p.client.guest.Post(ctx, noderpc.GuestVolumePath, request, &struct{}{})

@@ -120,6 +120,7 @@ type podResources struct {
 	pulls       *pods.Images
 	provisioner *provisioner
 	volumes     Volumes
+	holds       volumes.Holds
 }
 
 func (g *base) openPodResources() (*podResources, error) {
@@ -159,6 +160,7 @@ func (g *base) openPodResources() (*podResources, error) {
 		Dir: filepath.Join(g.dir(), "volumes"), Objects: g.client.objects(), Allocatable: g.host.Allocatable, Provision: s.provisioner.provision,
 		Image: s.pulls.Volume, TokensSince: func() time.Time { return time.Unix(0, g.standing.tokensSince.Load()) },
 		KubeletDir: c.KubeletDir, CSI: s.csi, Resized: g.client.resized, Mounts: c.Mounts, Logger: c.Log, Event: g.client.event,
+		Holds: &s.holds, NodeName: c.Self.Name,
 	})
 	return s, err
 }

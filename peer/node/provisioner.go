@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
+	"shoal/internal/localvolume"
 	"shoal/peer/state/feed"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
@@ -95,8 +96,12 @@ func (p *provisioner) create(ctx context.Context, client *kubernetes.Clientset, 
 	if err := volumes.CheckLocalClaim(&claim.Spec); err != nil {
 		return err
 	}
+	nodePath, err := localvolume.NodePathOf(class)
+	if err != nil {
+		return err
+	}
 	name := "pvc-" + string(claim.UID)
-	path, err := p.local.Make(name)
+	path, err := p.local.MakeIn(nodePath, name)
 	if err != nil {
 		return err
 	}
@@ -152,19 +157,20 @@ func awaitBound(ctx context.Context, client *kubernetes.Clientset, claim *corev1
 	}
 }
 
-// Run deletes released volumes until ctx ends. Only those whose directories are here, or that a finalizer holds, are looked at.
+// Run deletes released volumes and reports lost ones until ctx ends. It decodes only the volumes that may be this node's.
 func (p *provisioner) Run(ctx context.Context) error {
 	released := feed.NewQueue()
 	f := &feed.Feed{
 		Host: p.host, Shard: consensus.MetaShard, Prefix: feed.Volumes, Log: p.log,
 		Filter: feed.Filter{Value: func(key string, value []byte) bool {
-			return bytes.Contains(value, []byte(reclaim.Finalizer)) || p.local.Has(strings.TrimPrefix(key, feed.Volumes))
+			return bytes.Contains(value, []byte(reclaim.Finalizer)) || p.local.Has(strings.TrimPrefix(key, feed.Volumes)) ||
+				bytes.Contains(value, []byte(Provisioner)) && bytes.Contains(value, []byte(p.node))
 		}},
 		Apply: released.From(consensus.MetaShard, feed.Volumes),
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- f.Run(ctx) }()
-	doomed := map[string]*corev1.PersistentVolume{}
+	doomed, bound := map[string]*corev1.PersistentVolume{}, boundVolumes{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -174,12 +180,16 @@ func (p *provisioner) Run(ctx context.Context) error {
 		}
 		for _, c := range released.Take() {
 			volume, ok := c.Object.(*corev1.PersistentVolume)
+			if ok {
+				bound.follow(volume, !c.Gone && reclaim.NodeOf(volume) == p.node)
+			}
 			if ok && !c.Gone && p.reclaims(volume) {
 				doomed[volume.Name] = volume
 			} else if ok {
 				delete(doomed, volume.Name)
 			}
 		}
+		p.reportLosses(ctx, bound)
 		for name, volume := range doomed {
 			if done, err := p.reclaim(ctx, volume); done {
 				delete(doomed, name)
@@ -190,7 +200,7 @@ func (p *provisioner) Run(ctx context.Context) error {
 	}
 }
 
-// volumeRetry is how soon a deletion that failed is tried again, and how often kept volumes are checked.
+// volumeRetry is how soon a deletion that failed is tried again, and how often kept volumes and directories are checked.
 const volumeRetry = 15 * time.Second
 
 // reclaims reports whether a volume needs a step of this node. The finalizer outlasts the directory for a moment.

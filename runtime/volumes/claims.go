@@ -11,7 +11,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/storage/ephemeral"
 
+	"shoal/internal/localvolume"
 	"shoal/runtime/csi"
+	"shoal/runtime/filetree"
 )
 
 // claim finds where a pod's persistent volume is on this node, or has its driver mount it. Who binds claims and whether the volume belongs to
@@ -21,9 +23,41 @@ func (m *Manager) claim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) 
 	if err == nil {
 		err = checkMode(pod, v.Name, pv)
 	}
+	if err == nil {
+		err = m.cfg.Holds.check(pv.Name)
+	}
 	if err != nil {
 		return source{}, time.Time{}, err
 	}
+	s, next, err = m.mountClaim(ctx, pod, v, pvc, pv)
+	// No import begins while a pod exists, so one that has run has seen the end of the last import.
+	if err == nil && pv.Spec.CSI != nil && pv.Spec.CSI.Driver == replicatedDriver && !s.block && !hasRun(pod) {
+		err = filetree.Settle(s.path)
+	}
+	return s, next, err
+}
+
+// replicatedDriver is replvol.Driver of package placement.
+const replicatedDriver = "replicated.shoal.io"
+
+// checkLocal refuses a provisioned local volume whose directory is lost, and settles an interrupted import. It returns source.lost.
+func (m *Manager) checkLocal(pod *corev1.Pod, pvc *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) (lost, err error) {
+	if !localvolume.Is(pv) {
+		return nil, nil
+	}
+	claim, dir := pvc.Namespace+"/"+pvc.Name, pv.Spec.Local.Path
+	lost = fmt.Errorf("%s. %s", localvolume.Missing(claim, m.cfg.NodeName, dir), localvolume.Remedy(claim))
+	switch {
+	case IsLost(dir):
+		return lost, lost
+	case hasRun(pod):
+		return lost, nil
+	}
+	return lost, filetree.Settle(dir)
+}
+
+func (m *Manager) mountClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume, pvc *corev1.PersistentVolumeClaim,
+	pv *corev1.PersistentVolume) (s source, next time.Time, err error) {
 	volume, readOnly := v.Name, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
 	if pv.Spec.CSI != nil && m.cfg.CSI != nil {
 		return m.driven(ctx, csi.Volume{Pod: pod, Name: volume, Persistent: pv, Claim: pvc, ReadOnly: readOnly})
@@ -33,7 +67,12 @@ func (m *Manager) claim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) 
 		s.readOnly, s.plugin, s.shownAs = s.readOnly || readOnly, nfsPlugin, pv.Name
 		return s, time.Time{}, err
 	}
+	lost, err := m.checkLocal(pod, pvc, pv)
+	if err != nil {
+		return source{}, time.Time{}, err
+	}
 	s, err = m.ownVolume(pod, volume, pv, readOnly)
+	s.lost = lost
 	s.plugin, s.shownAs = localPlugin, pv.Name
 	if pv.Spec.HostPath != nil {
 		s.plugin, s.shownAs = "kubernetes.io/host-path", ""

@@ -10,6 +10,9 @@ import (
 )
 
 // Local makes directories of this node that live longer than any pod: persistent volumes of kind local. Their capacity is not enforced.
+//
+// A volume on another disk has a symbolic link in the directory, so the directory lists all volumes of the node, and the node deletes nothing
+// elsewhere that it has not linked.
 type Local struct {
 	dir string
 }
@@ -37,6 +40,14 @@ func NewLocal(dir string) (*Local, error) {
 			}
 		}
 	}
+	for _, disk := range l.Disks() {
+		graves, _ := os.ReadDir(disk) // a disk that is missing or faulty must not stop the node
+		for _, e := range graves {
+			if strings.HasPrefix(e.Name(), doomed) {
+				_ = removeTree(filepath.Join(disk, e.Name()))
+			}
+		}
+	}
 	return l, nil
 }
 
@@ -60,7 +71,7 @@ func (l *Local) Make(name string) (string, error) {
 	return path, makeDir(path, 0o777)
 }
 
-// Has reports whether a volume's directory is there.
+// Has reports whether a volume's directory, or the link to it, is there.
 func (l *Local) Has(name string) bool {
 	path, err := l.Path(name)
 	if err != nil {
@@ -76,7 +87,27 @@ func (l *Local) Remove(name string) error {
 	if err != nil {
 		return err
 	}
-	grave := filepath.Join(l.dir, doomed+name)
+	if target := l.linked(name); target != "" {
+		if _, err := os.Stat(filepath.Dir(target)); err != nil { // the data would stay on a disk that is not mounted
+			return fmt.Errorf("local volumes: mount the disk, or create this directory if the disk is gone: %w", err)
+		}
+		if err := bury(target); err != nil {
+			return err
+		}
+		return os.Remove(path)
+	}
+	return bury(path)
+}
+
+func graveOf(path string) string {
+	return filepath.Join(filepath.Dir(path), doomed+filepath.Base(path))
+}
+
+func bury(path string) error {
+	grave := graveOf(path)
+	if err := removeTree(grave); err != nil {
+		return err
+	}
 	if err := os.Rename(path, grave); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("local volumes: %w", err)
 	}

@@ -36,6 +36,10 @@ type Config struct {
 	Allocatable func() corev1.ResourceList
 	// Provision makes the volume of a claim that is not bound, if this node is to make it, and returns the claim as it is then; optional.
 	Provision func(ctx context.Context, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error)
+	// Holds are the volumes on which no pod may start; optional.
+	Holds *Holds
+	// NodeName is for messages.
+	NodeName string
 	// Image shows the files of the image that a volume names, in a directory that goes with the pod's sandbox; optional.
 	Image func(ctx context.Context, pod *corev1.Pod, volume *corev1.Volume) (dir string, err error)
 	// CSI mounts volumes by drivers; optional.
@@ -71,6 +75,8 @@ type source struct {
 	block    bool   // a device, not a directory
 	plugin   string // of a claim's volume, and of those that are shown
 	shownAs  string // its name in the kubelet's directory; "" if it is not to be shown there
+	// lost is the error for a provisioned local volume whose directory is gone; nil for other volumes.
+	lost error
 }
 
 var _ engine.Volumes = (*Manager)(nil)

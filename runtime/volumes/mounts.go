@@ -78,7 +78,11 @@ func (m *Manager) sourcesFor(ctx context.Context, pod *corev1.Pod, c *corev1.Con
 		return nil, errors.New("the pod's volumes are not prepared")
 	}
 	for i := range c.VolumeMounts {
-		if _, have := sources[c.VolumeMounts[i].Name]; !have {
+		s, have := sources[c.VolumeMounts[i].Name]
+		if s.lost != nil && IsLost(s.path) { // since the pod has started
+			return nil, s.lost
+		}
+		if !have {
 			_, err := m.Prepare(ctx, pod)
 			sources, _ = read()
 			return sources, err

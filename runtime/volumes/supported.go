@@ -4,10 +4,12 @@ import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/localvolume"
 )
 
 // LocalProvisioner is the provisioner of [Local] volumes.
-const LocalProvisioner = "shoal.io/local"
+const LocalProvisioner = localvolume.Provisioner
 
 // CheckKind refuses a pod's volume of a kind that no node mounts.
 func CheckKind(v *corev1.Volume) error {
@@ -39,6 +41,10 @@ func errPersistentKind(pv *corev1.PersistentVolume) error {
 func CheckLocalClaim(claim *corev1.PersistentVolumeClaimSpec) error {
 	if claim.VolumeMode != nil && *claim.VolumeMode != corev1.PersistentVolumeFilesystem {
 		return fmt.Errorf("%s provisions directories, not volumes of mode %s", LocalProvisioner, *claim.VolumeMode)
+	}
+	if claim.DataSource != nil || claim.DataSourceRef != nil {
+		return fmt.Errorf("%s cannot fill a volume from a dataSource: use the class replicated for both claims, or remove the dataSource and copy "+
+			"the files with `peer volume export` and `peer volume import`", LocalProvisioner)
 	}
 	for _, mode := range claim.AccessModes {
 		if mode == corev1.ReadWriteMany || mode == corev1.ReadOnlyMany {

@@ -50,6 +50,9 @@ Deployment/db: {spec: {strategy: {type: Recreate}}}`,
 		name: "a claim cannot change its class", compose: withSettings("{x-shoal: {class: local}}"), cluster: replicated,
 		refusals: []string{"has the class replicated, which cannot change"},
 	}, {
+		name: "a change of class names the migration", compose: withSettings("{x-shoal: {class: local}}"), cluster: replicated,
+		refusals: []string{"peer volume migrate"},
+	}, {
 		name: "another project's claim", compose: withSettings("{}"), cluster: replicated, options: load.Options{Name: "blog"},
 		refusals: []string{"the claim db-data exists and holds other data"},
 	}, {

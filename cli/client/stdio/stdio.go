@@ -98,3 +98,8 @@ func PrintJSON(out io.Writer, value any) error {
 	encoder.SetIndent("", "  ")
 	return encoder.Encode(value)
 }
+
+// Lines returns a function that prints a peer's progress reports.
+func Lines(out io.Writer) func(string) {
+	return func(line string) { fmt.Fprintln(out, Plain(line)) }
+}

@@ -42,6 +42,7 @@ func (s *Server) Handle(mux *http.ServeMux) {
 	mux.Handle("POST "+noderpc.GuestClaimPath, Call(s.Records, s.claim))
 	mux.Handle("POST "+noderpc.GuestVolumePath, Call(s.Records, s.createVolume))
 	mux.Handle("POST "+noderpc.GuestReclaimPath, Call(s.Records, s.reclaim))
+	mux.Handle("POST "+noderpc.GuestLossPath, Call(s.Records, s.loss))
 }
 
 // callTimeout bounds a call while a shard has no quorum.

@@ -14,6 +14,7 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 	"k8s.io/component-helpers/storage/volume"
 
+	"shoal/internal/localvolume"
 	"shoal/peer/node"
 	"shoal/peer/pki"
 	"shoal/peer/transport/noderpc"
@@ -68,7 +69,23 @@ func usesClaim(pod *corev1.Pod, name string) bool {
 
 func (s *Server) claim(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestClaim) (noderpc.GuestProvisioning, error) {
 	_, class, err := s.localClaim(ctx, caller.Name, in)
-	return noderpc.GuestProvisioning{Local: class != nil}, err
+	if class == nil {
+		return noderpc.GuestProvisioning{}, err
+	}
+	out := noderpc.GuestProvisioning{Local: true}
+	if out.NodePath, err = localvolume.NodePathOf(class); err != nil {
+		out.Refused = err.Error()
+	}
+	return out, nil
+}
+
+// loss takes only the fact from the guest, and writes the message itself.
+func (s *Server) loss(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestLoss) (none struct{}, err error) {
+	pv, err := s.Client.CoreV1().PersistentVolumes().Get(ctx, in.Volume, metav1.GetOptions{})
+	if err != nil || !localvolume.Is(pv) || !isLocalTo(pv, caller.Name) {
+		return none, fmt.Errorf("cannot find %.100q among the local volumes of guest %s", in.Volume, caller.Name)
+	}
+	return none, node.ReportLoss(ctx, s.Client, pv, in.Lost, s.Events.Event)
 }
 
 // createVolume builds the PersistentVolume itself. Only the directory is the guest's, and the node affinity keeps every other node from using it.
@@ -86,8 +103,12 @@ func (s *Server) createVolume(ctx context.Context, caller pki.PeerRecord, in nod
 	case !path.IsAbs(in.Path) || path.Clean(in.Path) != in.Path || path.Base(in.Path) != name || len(in.Path) > maxPath:
 		return none, fmt.Errorf("the directory of the volume must be an absolute path that ends in %s", name)
 	}
-	if err := volumes.CheckLocalClaim(&claim.Spec); err != nil {
+	nodePath, err := localvolume.NodePathOf(class)
+	if err := errors.Join(err, volumes.CheckLocalClaim(&claim.Spec)); err != nil {
 		return none, err
+	}
+	if nodePath != "" && in.Path != localvolume.PathIn(nodePath, name) {
+		return none, fmt.Errorf("guest %s ignores the nodePath of storage class %s: upgrade it to version 0.4", caller.Name, class.Name)
 	}
 	_, err = s.Client.CoreV1().PersistentVolumes().Create(ctx, node.LocalVolume(name, in.Path, caller.Name, claim, class), metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/localvolume"
 	"shoal/peer/node"
 	"shoal/peer/transport/noderpc"
 	"shoal/peer/volume/reclaim"
@@ -63,7 +64,22 @@ func TestGuestVolumesAreItsOwn(t *testing.T) {
 	if pv.Spec.Local.Path != claims["local"].Path || pv.Spec.ClaimRef.UID != claims["local"].UID || !isLocalTo(pv, g.Name) {
 		t.Errorf("%v", pv.Spec)
 	}
+	checkLoss(t, g, other, pv)
 	checkReclaim(t, g, other, pv)
+}
+
+func checkLoss(t *testing.T, g, other testGuest, pv *corev1.PersistentVolume) {
+	report := func(g testGuest, lost bool) error {
+		return errOf(call[struct{}](t, g, noderpc.GuestLossPath, noderpc.GuestLoss{Volume: pv.Name, Lost: lost}))
+	}
+	wantError(t, report(other, true), "among the local volumes of guest")
+	for _, lost := range []bool{true, false} {
+		err := report(g, lost)
+		claim := must(admin.CoreV1().PersistentVolumeClaims(pv.Spec.ClaimRef.Namespace).Get(t.Context(), pv.Spec.ClaimRef.Name, get))(t)
+		if err != nil || (localvolume.Loss(claim) != nil) != lost {
+			t.Errorf("lost %t: %v, %v", lost, claim.Status.Conditions, err)
+		}
+	}
 }
 
 func checkReclaim(t *testing.T, g, other testGuest, pv *corev1.PersistentVolume) {

@@ -38,7 +38,8 @@ type Nodes struct {
 	Log     *slog.Logger
 }
 
-func (n *Nodes) peerOf(name string) (string, error) {
+// PeerOf returns the peer ID of a node.
+func (n *Nodes) PeerOf(name string) (string, error) {
 	if record, isGuest := n.Guests.ByName(name); isGuest { // first: gossip may remember the peer from when it was trusted
 		return record.PeerID, nil
 	}
@@ -51,7 +52,7 @@ func (n *Nodes) peerOf(name string) (string, error) {
 
 // DialKubelet reaches a node's kubelet API over the peers' port.
 func (n *Nodes) DialKubelet(ctx context.Context, name string) (net.Conn, error) {
-	peerID, err := n.peerOf(name)
+	peerID, err := n.PeerOf(name)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +64,7 @@ func (n *Nodes) Use(ctx context.Context, name string) (use stats.Use, err error)
 	if name == n.Self.Name {
 		return n.Own.Use(), nil
 	}
-	peerID, err := n.peerOf(name)
+	peerID, err := n.PeerOf(name)
 	if err == nil {
 		err = n.Calls.Post(ctx, peerID, noderpc.UsagePath, struct{}{}, &use)
 	}
@@ -78,7 +79,7 @@ func (n *Nodes) Day(ctx context.Context, name string, uids []string) (curve stat
 	if name == n.Self.Name {
 		return n.Own.Day(uids), nil
 	}
-	peerID, err := n.peerOf(name)
+	peerID, err := n.PeerOf(name)
 	if err == nil {
 		err = n.Calls.Post(ctx, peerID, dayPath, uids, &curve)
 	}

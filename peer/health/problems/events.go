@@ -24,7 +24,7 @@ var Events = map[string][]string{
 	},
 	"undo":               {"KeptVolumeOverBudget"},
 	"releases":           {"ReleaseFailed", "RollbackFailed"},
-	"replicated volumes": {"VolumeDamaged", "VolumeDegraded", "VolumeLost", "VolumeModifyFailed", "VolumeUnavailable"},
+	"replicated volumes": {"VolumeDamaged", "VolumeDataLost", "VolumeDegraded", "VolumeLost", "VolumeModifyFailed", "VolumeUnavailable"},
 	"workloads": {
 		"BackoffLimitExceeded", "DeadlineExceeded", "FailedDaemonPod", "FailedIndexes", "FailedSync", "InvalidSchedule", "MaxFailedIndexesExceeded",
 		"InvalidAnnotation", "MissSchedule", "ReloadFailed", "RolloutFailed",

@@ -275,8 +275,9 @@ type Calls struct {
 		// SetTrust makes a peer Trusted or a Guest. Without apply it says what it would do.
 		SetTrust(ctx context.Context, peer, trust string, apply bool, progress func(string)) error
 	}
-	Volumes VolumeCalls
-	Audits  interface {
+	Volumes    VolumeCalls
+	VolumeData VolumeDataCalls
+	Audits     interface {
 		// Audit goes through the CIS Kubernetes Benchmark.
 		Audit(ctx context.Context) ([]finding.Result, error)
 	}

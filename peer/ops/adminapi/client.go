@@ -174,10 +174,15 @@ func (c *Client) Backup(ctx context.Context, passphrase string, use func(io.Read
 	if _, drained := io.Copy(io.Discard, response.Body); drained != nil {
 		return fmt.Errorf("the connection to the peer was lost before the backup was complete: %w", drained)
 	}
+	return cmp.Or(trailerError(response), err) // the peer's error says more than what use made of half a stream
+}
+
+// trailerError is the error of a call that serveBytes has served. Call it at the end of the body.
+func trailerError(response *http.Response) error {
 	if failed := response.Trailer.Get(errorTrailer); failed != "" {
-		return errors.New(failed) // it says more than what use made of half a stream
+		return errors.New(failed)
 	}
-	return err
+	return nil
 }
 
 // Backups lists the backups that the cluster made by itself.

@@ -48,6 +48,7 @@ func handler(calls Calls) http.Handler {
 	handleNode(mux, calls)
 	handlePrograms(mux, calls)
 	handleVolumes(mux, calls.Volumes)
+	handleVolumeData(mux, calls.VolumeData)
 	// For those who look for time or memory: go tool pprof over the socket (CONTRIBUTING.md).
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
@@ -195,9 +196,15 @@ func serveBackup(w http.ResponseWriter, r *http.Request, call func(context.Conte
 		refuse(w, http.StatusBadRequest, fmt.Errorf("unreadable request: %w", err))
 		return
 	}
+	serveBytes(w, func() error { return call(r.Context(), what.Passphrase, w) })
+}
+
+// serveBytes serves a call that writes the response's body itself.
+func serveBytes(w http.ResponseWriter, write func() error) {
 	w.Header().Set("Trailer", errorTrailer)
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if err := call(r.Context(), what.Passphrase, w); err != nil {
+	w.WriteHeader(http.StatusOK) // or an error before the first byte would be sent as a header
+	if err := write(); err != nil {
 		w.Header().Set(errorTrailer, strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 }

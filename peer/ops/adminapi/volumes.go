@@ -11,9 +11,12 @@ import (
 	"shoal/placement/replvol"
 )
 
-// Volume is a replicated volume, or a snapshot of one.
+// Volume is a replicated volume, a snapshot of one, or a local volume.
 type Volume struct {
 	Name string `json:"name"`
+	// Local is set for a local volume, and Path is its directory. Its one entry in Copies names its node.
+	Local bool   `json:"local,omitempty"`
+	Path  string `json:"path,omitempty"`
 	// Claim is NAMESPACE/NAME of the bound claim, or of the snapshot. If the volume is Released, it is the last claim that it had.
 	Claim     string        `json:"claim"`
 	Released  bool          `json:"released,omitempty"`
@@ -60,7 +63,6 @@ type VolumeRestore struct {
 
 // VolumeCalls manage replicated volumes. A volume is given by its name, or as NAMESPACE/CLAIM.
 type VolumeCalls interface {
-	List(ctx context.Context) ([]Volume, error)
 	// Resolve returns the name of a volume. It is empty for a claim that is missing or pending.
 	Resolve(ctx context.Context, volume string) (string, error)
 	// Accept continues from a replica that is not in sync. It reports what would be lost, and changes the volume only if sure.
@@ -96,10 +98,9 @@ type passphraseChange struct {
 const volumesPath = "/v1/volumes"
 
 func handleVolumes(mux *http.ServeMux, volumes VolumeCalls) {
-	if !offered(mux, volumes != nil, volumesPath, volumesPath+"/") {
+	if !offered(mux, volumes != nil, volumesPath+"/") {
 		return
 	}
-	ask(mux, volumesPath, volumes.List)
 	handleChange(mux, volumesPath+"/accept", func(ctx context.Context, c change, progress func(string)) error {
 		return volumes.Accept(ctx, c.Name, c.Value, c.Finish, progress)
 	})
@@ -133,11 +134,6 @@ func handleVolumes(mux *http.ServeMux, volumes VolumeCalls) {
 func (c *Client) Volumes() VolumeCalls { return volumeClient{c} }
 
 type volumeClient struct{ *Client }
-
-func (c volumeClient) List(ctx context.Context) (all []Volume, err error) {
-	err = c.get(ctx, volumesPath, &all)
-	return all, err
-}
 
 func (c volumeClient) Accept(ctx context.Context, volume, node string, sure bool, progress func(string)) error {
 	return c.change(ctx, volumesPath+"/accept", change{Name: volume, Value: node, Finish: sure}, progress)

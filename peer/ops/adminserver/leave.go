@@ -14,6 +14,7 @@ import (
 	"shoal/peer/health/problems"
 	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
+	"shoal/runtime/volumes"
 )
 
 // Departure is how this peer leaves its cluster for good.
@@ -47,7 +48,8 @@ func (d Departure) Leave(ctx context.Context, progress func(string)) error {
 // noteLocalVolumes says that a leaving peer's local volumes are not handed over.
 func (p *Peer) noteLocalVolumes(progress func(string)) {
 	if dir := datadir.Dir(p.DataDir); dir.HasLocalVolumes() {
-		progress("local volumes are not moved: their data is only in " + dir.LocalVolumes() +
+		places := append([]string{dir.LocalVolumes()}, volumes.LocalAt(dir.LocalVolumes()).Disks()...)
+		progress("local volumes are not moved: their data is only in " + strings.Join(places, " and ") +
 			", and their pods cannot start elsewhere until you delete the claims")
 	}
 }

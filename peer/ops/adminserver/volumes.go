@@ -19,7 +19,7 @@ import (
 	"shoal/placement/replvol"
 )
 
-// Volumes are the cluster's replicated ones.
+// Volumes are the cluster's replicated and local volumes.
 type Volumes struct{ *Peer }
 
 var _ adminapi.VolumeCalls = Volumes{}
@@ -50,7 +50,7 @@ func (p *Peer) copyLives(m *replvol.Member) bool {
 	return m.Host == p.Self.ID || p.Members.IsAlive(m.Host)
 }
 
-// List implements adminapi.VolumeCalls.
+// List implements adminapi.VolumeDataCalls.
 func (v Volumes) List(context.Context) ([]adminapi.Volume, error) {
 	if _, err := v.copies(); err != nil {
 		return nil, err

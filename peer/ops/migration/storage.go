@@ -7,6 +7,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/component-helpers/storage/volume"
 
+	"shoal/internal/localvolume"
 	"shoal/runtime/volumes"
 )
 
@@ -28,8 +29,12 @@ func (c *checker) storage() {
 		case isLocalPath(provisioner) && class.Name == localPath:
 			o.note(Replaced, "local-path-provisioner: local volumes are built in")
 		case isLocalPath(provisioner):
-			o.note(Blocked, "nothing provisions for %s: change the provisioner to %s, which puts volumes into the data directory", provisioner,
-				volumes.LocalProvisioner)
+			o.note(Blocked, "nothing provisions for %s: change the provisioner to %s, which puts volumes into the data directory, or into "+
+				"the class's nodePath", provisioner, volumes.LocalProvisioner)
+		case provisioner == volumes.LocalProvisioner:
+			if _, err := localvolume.NodePathOf(class); err != nil {
+				o.note(Blocked, "%s", err)
+			}
 		case strings.HasPrefix(provisioner, "kubernetes.io/") && provisioner != volume.NotSupportedProvisioner:
 			o.note(Blocked, "the in-tree provisioner %s is not built in: use a class of its CSI driver", provisioner)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/localvolume"
 	"shoal/mesh/cleanup"
 	"shoal/mesh/cni"
 	"shoal/peer/health/crashlog"
@@ -55,6 +56,8 @@ type Remains struct {
 	Owned []string
 	// Volumes are the directories of persistent volumes with something in them. No other host has a copy.
 	Volumes []string
+	// OtherDisks are the directories outside the data directory that have local volumes. They are not deleted.
+	OtherDisks []string
 	// LastCopies are the directories of copies of replicated volumes of which no other was known to be in sync.
 	LastCopies []string
 
@@ -86,7 +89,11 @@ func Find(dataDir string) (*Remains, error) {
 		return nil, err
 	}
 	r.findPods()
-	r.Volumes = filled(filepath.Join(r.dataDir, "volumes", "*"))
+	r.Volumes = slices.DeleteFunc(filled(filepath.Join(r.dataDir, "volumes", "*")), func(dir string) bool {
+		target, _ := os.Readlink(dir) // it fails for a directory
+		return localvolume.NodePathAt(target, filepath.Base(dir)) != ""
+	})
+	r.OtherDisks = volumes.LocalAt(datadir.Dir(dataDir).LocalVolumes()).Disks()
 	found, err := disk.List(datadir.Dir(dataDir).Copies())
 	if err != nil {
 		return nil, err

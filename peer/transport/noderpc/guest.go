@@ -19,6 +19,8 @@ const (
 	GuestVolumePath = "/guest/volume"
 	// GuestReclaimPath takes GuestReclaim and returns GuestReclaimed.
 	GuestReclaimPath = "/guest/reclaim"
+	// GuestLossPath takes GuestLoss and returns an empty object.
+	GuestLossPath = "/guest/loss"
 	// GuestLeavePath takes and returns an empty object. The full peer deletes the guest's Node and its record.
 	GuestLeavePath = "/guest/leave"
 )
@@ -41,6 +43,15 @@ type GuestClaim struct {
 type GuestProvisioning struct {
 	// Local is set if the guest does: the claim has a class of the local provisioner, and selects no other node.
 	Local bool `json:"local"`
+	// NodePath is that parameter of the class. Refused says why the class's parameters allow no volume.
+	NodePath string `json:"nodePath,omitempty"`
+	Refused  string `json:"refused,omitempty"`
+}
+
+// GuestLoss says whether the directory of a local volume of the guest is lost.
+type GuestLoss struct {
+	Volume string `json:"volume"`
+	Lost   bool   `json:"lost,omitempty"`
 }
 
 // GuestReclaim asks about a released local volume of the guest.

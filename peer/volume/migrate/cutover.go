@@ -99,7 +99,7 @@ func (m Migrator) askSource(ctx context.Context, j *journal, summary *filetree.S
 	if err != nil {
 		return err
 	}
-	return m.ask(ctx, Location{node, source.Name}, filetree.OpSummarize, summary)
+	return m.ask(ctx, Location{Node: node, Volume: source.Name}, filetree.OpSummarize, summary)
 }
 
 // claim returns nil if the claim does not exist.

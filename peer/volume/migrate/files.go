@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,10 +11,13 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/localvolume"
+	"shoal/peer/transport"
 	"shoal/peer/volume/agent"
 	"shoal/runtime/containerd/embedded"
 	"shoal/runtime/filetree"
@@ -24,6 +28,7 @@ import (
 const (
 	opSpace  filetree.Operation = "space"  // writes a space as JSON
 	opCreate filetree.Operation = "create" // creates the directory
+	opReset  filetree.Operation = "reset"  // creates an empty directory in place of a lost one
 )
 
 // space says where a new local volume would be on a node, and how many bytes fit there.
@@ -34,7 +39,15 @@ type space struct {
 
 // Files accesses the files of claims: on this node itself, on other nodes through their Files.
 type Files struct {
+	Node string
+	Link *transport.Link
+	// PeerOf returns the peer ID of a node. It is nil on a guest, which only serves.
+	PeerOf func(node string) (string, error)
+	// Host is nil on a guest, which has no replicated volumes and takes no part in migrations.
 	Host *agent.Host
+	// Programs is the directory of the embedded binaries.
+	Programs string
+	Holds    *volumes.Holds
 	// LocalDir is the directory of this node's local volumes.
 	LocalDir string
 
@@ -45,12 +58,12 @@ type Files struct {
 }
 
 // Do runs an operation of package filetree on the files of a PersistentVolume. A replicated volume is mounted for the duration. Only the target
-// of a migration that is still copying can be written.
+// of a migration that is still copying can receive a tree.
 func (f *Files) Do(ctx context.Context, at Location, op filetree.Operation, in io.Reader, out io.Writer) (err error) {
-	if at.Node == f.Host.Node {
-		err = f.local(ctx, request{at.Volume, op}, in, out)
+	if r := (request{Volume: at.Volume, Op: op, Path: at.Path}); at.Node == f.Node {
+		err = f.local(ctx, r, in, out)
 	} else {
-		err = f.remote(ctx, at.Node, request{at.Volume, op}, in, out)
+		err = f.remote(ctx, at.Node, r, in, out)
 	}
 	if err != nil {
 		return fmt.Errorf("volume %s on node %s: %w", at.Volume, at.Node, err)
@@ -59,8 +72,13 @@ func (f *Files) Do(ctx context.Context, at Location, op filetree.Operation, in i
 }
 
 func (f *Files) local(ctx context.Context, r request, in io.Reader, out io.Writer) error {
-	if r.Op == opSpace || r.Op == opCreate {
-		return Prepare(f.LocalDir, r.Volume, r.Op, out)
+	switch {
+	case r.Op == opSpace || r.Op == opCreate:
+		return Prepare(f.LocalDir, Location{Volume: r.Volume, Path: r.Path}, r.Op, out)
+	case holdReasons[r.Op] != "" && (r.Path != "" || f.Host != nil):
+		return f.held(ctx, r, in, out)
+	case f.Host == nil:
+		return errors.New("a guest only exports, imports and resets local volumes")
 	}
 	pv, err := f.Host.Client.CoreV1().PersistentVolumes().Get(ctx, r.Volume, metav1.GetOptions{})
 	if err != nil {
@@ -73,28 +91,27 @@ func (f *Files) local(ctx context.Context, r request, in io.Reader, out io.Write
 	if isReplicated(pv) {
 		return f.withMount(ctx, pv, run)
 	}
-	dir, err := volumes.LocalAt(f.LocalDir).Path(pv.Name)
-	if err != nil {
+	if !localvolume.Is(pv) {
+		return errors.New("it is not a provisioned local volume")
+	}
+	if err := volumes.LocalAt(f.LocalDir).Check(pv.Name, pv.Spec.Local.Path); err != nil {
 		return err
 	}
-	if !isLocal(pv) || pv.Spec.Local.Path != dir {
-		return fmt.Errorf("it is not a local volume in %s", f.LocalDir)
-	}
-	return run(dir)
+	return run(pv.Spec.Local.Path)
 }
 
 // Prepare runs the operations on a local volume that has no directory yet. dir is the directory of the node's local volumes.
-func Prepare(dir, volume string, op filetree.Operation, out io.Writer) (err error) {
-	local := volumes.LocalAt(dir)
+func Prepare(dir string, at Location, op filetree.Operation, out io.Writer) (err error) {
+	local, nodePath := volumes.LocalAt(dir), localvolume.NodePathAt(at.Path, at.Volume)
 	if op == opCreate {
-		_, err := local.Make(volume)
+		_, err := local.MakeIn(nodePath, at.Volume)
 		return err
 	}
 	var found space
-	if found.Path, err = local.Path(volume); err != nil {
+	if found.Path, err = local.PathIn(nodePath, at.Volume); err != nil {
 		return err
 	}
-	if found.Free, err = agent.FreeSpace(dir); err != nil {
+	if found.Free, err = agent.FreeSpace(cmp.Or(nodePath, dir)); err != nil {
 		return err
 	}
 	return json.NewEncoder(out).Encode(found)
@@ -116,7 +133,7 @@ func (f *Files) withMount(ctx context.Context, pv *corev1.PersistentVolume, use 
 // runTree leaves the file I/O to a child process. I/O on a replicated volume can wait for this peer, and a thread that waits in the kernel
 // would keep the peer from restarting.
 func (f *Files) runTree(ctx context.Context, op filetree.Operation, dir string, in io.Reader, out io.Writer) error {
-	program, err := embedded.Find(embedded.Volumes, f.Host.Programs)
+	program, err := embedded.Find(embedded.Volumes, f.Programs)
 	if err != nil {
 		return err
 	}
@@ -126,6 +143,10 @@ func (f *Files) runTree(ctx context.Context, op filetree.Operation, dir string, 
 	input, err := command.StdinPipe() // the child ends when it is closed, also if this process dies
 	if err != nil {
 		return err
+	}
+	if op == filetree.OpImport { // the child deletes an incomplete import, or finishes a complete one
+		command.Cancel = input.Close
+		command.WaitDelay = time.Minute
 	}
 	if in != nil {
 		go func() {

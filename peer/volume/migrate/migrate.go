@@ -7,6 +7,8 @@
 //
 // The source is only read, and is retained until the claim is bound to the verified copy. The state of a migration is a journal in an annotation
 // of the target's PersistentVolume, so any peer can resume or abort a migration that was interrupted.
+//
+// [Migrator.Export], [Migrator.Import] and [Migrator.Reset] reach the files of a claim in the same way, and keep its volume.
 package migrate
 
 import (
@@ -53,12 +55,17 @@ type Migrator struct {
 	// Files runs an operation on the files of a PersistentVolume on a node. See [Files.Do].
 	Files    func(ctx context.Context, at Location, op filetree.Operation, in io.Reader, out io.Writer) error
 	Progress func(string)
+	// Self is this peer's node, and Invited returns the namespaces that may use guests. Only an import into a new claim needs them.
+	Self    string
+	Invited func(context.Context) (map[string]bool, error)
 }
 
 // Location is a PersistentVolume and the node on which its files are accessed.
 type Location struct {
 	Node   string `json:"node"`
 	Volume string `json:"volume"`
+	// Path is the directory of a local volume. A migration sets it only for a target on another disk.
+	Path string `json:"path,omitempty"`
 }
 
 // Run migrates a claim. If an earlier migration of the claim was interrupted after its copy was verified, Run completes that one instead.
@@ -195,7 +202,7 @@ func (w *countingWriter) Write(p []byte) (int, error) {
 // ask runs an operation that answers in JSON.
 func (m Migrator) ask(ctx context.Context, at Location, op filetree.Operation, answer any) error {
 	var out bytes.Buffer
-	if err := m.Files(ctx, at, op, nil, &out); err != nil {
+	if err := m.Files(ctx, at, op, nil, &boundedWriter{&out, 64 << 10}); err != nil {
 		return err
 	}
 	return json.Unmarshal(out.Bytes(), answer)

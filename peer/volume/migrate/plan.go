@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/guest"
+	"shoal/internal/localvolume"
 	"shoal/peer/node"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/controller"
@@ -121,19 +122,22 @@ func (m Migrator) checkUnused(ctx context.Context, claim *corev1.PersistentVolum
 		return err
 	}
 	for i := range pods.Items {
-		pod := &pods.Items[i]
-		if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
-			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name ||
-				v.Ephemeral != nil && pod.Name+"-"+v.Name == claim.Name
-		}) {
-			return fmt.Errorf("pod %s uses the claim: scale its workload to 0 or delete the pod", pod.Name)
+		if pod := &pods.Items[i]; Uses(pod, claim.Name) {
+			return errUsedBy(pod)
 		}
 	}
 	return nil
 }
 
-func isLocal(pv *corev1.PersistentVolume) bool {
-	return pv.Spec.Local != nil && pv.Annotations[volume.AnnDynamicallyProvisioned] == node.Provisioner
+// Uses reports whether a pod has a claim of its namespace as a volume.
+func Uses(pod *corev1.Pod, claim string) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim || v.Ephemeral != nil && pod.Name+"-"+v.Name == claim
+	})
+}
+
+func errUsedBy(pod *corev1.Pod) error {
+	return fmt.Errorf("pod %s uses the claim: scale its workload to 0 or delete the pod", pod.Name)
 }
 
 func isReplicated(pv *corev1.PersistentVolume) bool {
@@ -142,7 +146,7 @@ func isReplicated(pv *corev1.PersistentVolume) bool {
 
 // sourceNode returns a node that can read a volume, the preferred one if possible.
 func (m Migrator) sourceNode(pv *corev1.PersistentVolume, preferred string) (string, error) {
-	if affinity := pv.Spec.NodeAffinity; isLocal(pv) && affinity != nil && affinity.Required != nil {
+	if affinity := pv.Spec.NodeAffinity; localvolume.Is(pv) && affinity != nil && affinity.Required != nil {
 		for _, term := range affinity.Required.NodeSelectorTerms {
 			for _, e := range term.MatchExpressions {
 				if e.Key == corev1.LabelHostname && len(e.Values) == 1 {
@@ -169,12 +173,17 @@ func (m Migrator) sourceNode(pv *corev1.PersistentVolume, preferred string) (str
 }
 
 func (m Migrator) readyNode(ctx context.Context, name string) (*corev1.Node, error) {
+	found, err := m.reachableNode(ctx, name)
+	if err == nil && guest.Is(found) {
+		return nil, fmt.Errorf("node %s is a guest: volumes cannot be migrated from or to guests; use `peer volume export` and `import`", name)
+	}
+	return found, err
+}
+
+func (m Migrator) reachableNode(ctx context.Context, name string) (*corev1.Node, error) {
 	found, err := m.Client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
-	}
-	if guest.Is(found) {
-		return nil, fmt.Errorf("node %s is a guest: volumes cannot be migrated from or to guests", name)
 	}
 	if ready := placement.NodeCondition(found, corev1.NodeReady); ready == nil || ready.Status == corev1.ConditionUnknown {
 		return nil, fmt.Errorf("node %s is unreachable", name)
@@ -210,21 +219,34 @@ func retarget(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass
 }
 
 func (m Migrator) planLocal(ctx context.Context, p *plan, class *storagev1.StorageClass, target *corev1.Node) error {
-	if err := controller.CheckTopology(class, target); err != nil {
-		return err
-	}
 	placeholder := p.NewClaim.DeepCopy()
 	placeholder.UID = uuid.NewUUID()
 	name := "pvc-" + string(placeholder.UID)
-	var found space
-	if err := m.ask(ctx, Location{target.Name, name}, opSpace, &found); err != nil {
+	at, found, err := m.placeLocal(ctx, name, class, target)
+	if err != nil {
 		return err
 	}
+	p.Target = at
 	if found.Free < p.files.Bytes {
 		return fmt.Errorf("node %s has %s of free space, and the files need %s", target.Name, replvol.Bytes(found.Free), replvol.Bytes(p.files.Bytes))
 	}
 	p.volume, p.LocalTarget = node.LocalVolume(name, found.Path, target.Name, placeholder, class), true
 	return nil
+}
+
+// placeLocal finds where a class puts a new local volume on a node. It changes nothing.
+func (m Migrator) placeLocal(ctx context.Context, name string, class *storagev1.StorageClass, on *corev1.Node) (at Location, found space, err error) {
+	nodePath, err := localvolume.NodePathOf(class)
+	if err := errors.Join(err, controller.CheckTopology(class, on)); err != nil {
+		return at, found, err
+	}
+	if at = (Location{Node: on.Name, Volume: name}); nodePath != "" {
+		at.Path = localvolume.PathIn(nodePath, name)
+	}
+	if err = m.ask(ctx, at, opSpace, &found); err == nil && nodePath != "" && found.Path != at.Path {
+		err = fmt.Errorf("node %s ignores the nodePath of storage class %s: upgrade it to version 0.4", on.Name, class.Name)
+	}
+	return at, found, err
 }
 
 func (m Migrator) planReplicated(ctx context.Context, p *plan, target *corev1.Node) error {

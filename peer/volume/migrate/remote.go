@@ -20,6 +20,7 @@ const service = "volume-files"
 type request struct {
 	Volume string
 	Op     filetree.Operation
+	Path   string
 }
 
 // frame is a piece of an operation's output, or its result.
@@ -29,16 +30,21 @@ type frame struct {
 	Error string
 }
 
+// maxFrame bounds the memory that a guest can make its caller use. Frames are as large as the buffer of io.Copy.
+const maxFrame = 4 << 20
+
 // Run serves the other peers until ctx ends.
 func (f *Files) Run(ctx context.Context) error {
-	listener, err := f.Host.Link.Listen(service)
+	listener, err := f.Link.Listen(service)
 	if err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
-	f.recovering.Lock()
-	f.Host.UnmountLeftovers(ctx)
-	f.recovering.Unlock()
+	if f.Host != nil {
+		f.recovering.Lock()
+		f.Host.UnmountLeftovers(ctx)
+		f.recovering.Unlock()
+	}
 	for {
 		conn, err := listener.Accept()
 		if err != nil {
@@ -80,13 +86,13 @@ type frameWriter struct{ encoder *gob.Encoder }
 func (w frameWriter) Write(p []byte) (int, error) { return len(p), w.encoder.Encode(frame{Data: p}) }
 
 func (f *Files) remote(ctx context.Context, node string, r request, in io.Reader, out io.Writer) error {
-	member, known := f.Host.Members.Named(node)
-	if !known {
-		return errors.New("no peer has that name")
-	}
-	conn, err := f.Host.Link.Dial(ctx, member.PeerID, service)
+	peerID, err := f.PeerOf(node)
 	if err != nil {
-		return fmt.Errorf("the node is unreachable, or runs version 0.2, which cannot migrate volumes: %w", err)
+		return err
+	}
+	conn, err := f.Link.Dial(ctx, peerID, service)
+	if err != nil {
+		return fmt.Errorf("the node is unreachable, or its version is too old for this command: %w", err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
@@ -96,7 +102,9 @@ func (f *Files) remote(ctx context.Context, node string, r request, in io.Reader
 	if in != nil {
 		go func() { _, _ = io.Copy(conn, in) }() // the other side reports an incomplete stream
 	}
-	for decoder := gob.NewDecoder(conn); ; {
+	limited := &io.LimitedReader{R: conn}
+	for decoder := gob.NewDecoder(limited); ; {
+		limited.N = maxFrame
 		var next frame
 		switch err := decoder.Decode(&next); {
 		case err != nil:

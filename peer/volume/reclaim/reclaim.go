@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"shoal/internal/localvolume"
 )
 
 // Released reports whether a volume has the reclaim policy Delete and has lost its claim.
@@ -31,10 +33,15 @@ const Discarded = "discarded"
 // The wait ends early if one of them has disk pressure, or if the volume's object is deleted by hand.
 func Kept(pv *corev1.PersistentVolume, keep time.Duration, now time.Time, nodes ...*corev1.Node) bool {
 	released := pv.Status.LastPhaseTransitionTime
-	if keep <= 0 || released == nil || pv.DeletionTimestamp != nil || slices.ContainsFunc(nodes, hasDiskPressure) {
+	if keep <= 0 || released == nil || pv.DeletionTimestamp != nil || slices.ContainsFunc(nodes, hasDiskPressure) && !onAnotherDisk(pv) {
 		return false
 	}
 	return now.Before(released.Add(keep)) && (pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != Discarded)
+}
+
+// onAnotherDisk reports whether deleting a volume would not relieve its node's disk pressure.
+func onAnotherDisk(pv *corev1.PersistentVolume) bool {
+	return pv.Spec.Local != nil && localvolume.NodePathAt(pv.Spec.Local.Path, pv.Name) != ""
 }
 
 func hasDiskPressure(node *corev1.Node) bool {

@@ -1,0 +1,146 @@
+package tarballs
+
+import (
+	"archive/tar"
+	"cmp"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+
+	"shoal/cli/client/stdio"
+	"shoal/internal/archive"
+	"shoal/internal/atomicfile"
+)
+
+// Save stores the archive that write produces: on standard output for "-", in a file if the target's name is that of an archive, and otherwise
+// in a new or empty directory. The file or directory appears only when it is complete. force allows it to replace a file.
+func Save(target string, force bool, std stdio.Streams, write func(io.Writer) error) error {
+	switch extension := strings.ToLower(filepath.Ext(target)); extension {
+	case ".tar", ".gz", ".tgz", ".zst", ".tzst":
+		return saveFile(target, extension, force, write)
+	case ".xz", ".txz", ".bz2", ".tbz2", ".zip":
+		return fmt.Errorf("%s files cannot be written: use .tar.gz or .tar.zst, or pipe the output of - through another program", extension)
+	}
+	switch {
+	case target == "":
+		return errors.New("the target's name is empty")
+	case target != "-":
+		return saveDirectory(target, std, write)
+	case stdio.IsTerminal(std.Out):
+		return errors.New("standard output is a terminal: name a file, or redirect the output")
+	}
+	return write(std.Out)
+}
+
+func saveFile(name, extension string, force bool, write func(io.Writer) error) error {
+	if _, err := os.Lstat(name); err == nil && !force {
+		return fmt.Errorf("%s exists: choose another name, or replace it with --force", name)
+	}
+	file, err := atomicfile.Create(name)
+	if err != nil {
+		return err
+	}
+	var compressor io.WriteCloser
+	switch extension {
+	case ".gz", ".tgz":
+		compressor, err = gzip.NewWriterLevel(file, gzip.BestSpeed)
+	case ".zst", ".tzst":
+		compressor, err = zstd.NewWriter(file)
+	default:
+		err = write(file)
+	}
+	if compressor != nil && err == nil {
+		err = errors.Join(write(compressor), compressor.Close())
+	}
+	if err != nil {
+		return errors.Join(err, file.Abort())
+	}
+	return file.Commit(atomicfile.Durable) // the user may delete the claim next
+}
+
+func saveDirectory(dir string, std stdio.Streams, write func(io.Writer) error) error {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	if entries, err := os.ReadDir(dir); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s exists and is not an empty directory: choose another name, or one that ends in .tar for a file", dir)
+	}
+	partial, err := os.MkdirTemp(filepath.Dir(dir), filepath.Base(dir)+atomicfile.Partial)
+	if err != nil {
+		return err
+	}
+	system := &userSystem{}
+	if err = system.extract(partial, write); err == nil {
+		_ = os.Remove(dir) // it is empty, or the rename fails
+		err = os.Rename(partial, dir)
+	}
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(partial))
+	}
+	if system.lostOwners {
+		fmt.Fprintln(std.Err, "Warning: only root keeps the owners of the files in a directory. A .tar file keeps them for every user.")
+	}
+	for _, name := range system.pipes {
+		fmt.Fprintf(std.Err, "Warning: skipped the named pipe %q.\n", name)
+	}
+	return nil
+}
+
+// userSystem implements archive.System with what every operating system and user can do.
+type userSystem struct {
+	root       *os.Root
+	lostOwners bool
+	pipes      []string
+}
+
+func (s *userSystem) extract(dir string, write func(io.Writer) error) (err error) {
+	if s.root, err = os.OpenRoot(dir); err != nil {
+		return err
+	}
+	defer s.root.Close()
+	from, to := io.Pipe()
+	written := make(chan error, 1)
+	go func() {
+		err := write(to)
+		_ = to.CloseWithError(err)
+		written <- err
+	}()
+	_, err = archive.Extract(s.root, from, s, archive.Options{OutsideLinks: true, Unique: true})
+	_ = from.Close()
+	if failed := <-written; !errors.Is(failed, io.ErrClosedPipe) {
+		return cmp.Or(failed, err)
+	}
+	return err
+}
+
+func (s *userSystem) SetMetadata(name string, header *tar.Header) error {
+	if header.Typeflag == tar.TypeFifo {
+		return nil
+	}
+	mode := header.FileInfo().Mode()
+	if os.Geteuid() != 0 {
+		s.lostOwners = s.lostOwners || header.Uid != os.Geteuid()
+		mode &^= fs.ModeSetuid | fs.ModeSetgid // they would act as this user
+	} else if err := s.root.Lchown(name, header.Uid, header.Gid); err != nil {
+		return err
+	}
+	if header.Typeflag == tar.TypeSymlink {
+		return nil
+	}
+	return errors.Join(s.root.Chtimes(name, header.ModTime, header.ModTime), s.root.Chmod(name, mode))
+}
+
+func (s *userSystem) CreatePipe(name string) error {
+	s.pipes = append(s.pipes, name)
+	return nil
+}
+
+func (*userSystem) Reserve(int) error { return nil }

@@ -1,0 +1,203 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/cli/client/tarballs"
+	"shoal/peer/ops/adminapi"
+	"shoal/placement/replvol"
+)
+
+// VolumeCommands are the subcommands of `peer volume` in both binaries.
+type VolumeCommands struct {
+	List   volumeListCommand   `cmd:"" default:"withargs" help:"List local and replicated volumes with state, usage and last backup (the default)."`
+	Export volumeExportCommand `cmd:"" help:"Copy the files of a claim to a tar file or a directory."`
+	Import volumeImportCommand `cmd:"" help:"Replace the files of a claim with a tar file or a directory."`
+	Reset  volumeResetCommand  `cmd:"" help:"Start empty with a local volume whose directory is lost."`
+}
+
+type volumeListCommand struct {
+	Output string `short:"o" help:"Output format: text or json." enum:"text,json" default:"text"`
+	Type   string `help:"local, replicated or all. Default: all, but replicated with -o json." enum:",local,replicated,all" default:""`
+	connect.Flags
+}
+
+// Run prints a table, and below it the problems of each volume.
+func (c *volumeListCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	all, err := c.list(ctx, source, std)
+	switch {
+	case err != nil:
+		return err
+	case c.Output == "json":
+		return stdio.PrintJSON(std.Out, all)
+	case len(all) == 0:
+		_, err = fmt.Fprintln(std.Out, "No volumes found. A claim gets a local volume, or a replicated one with storageClassName: replicated")
+		return err
+	}
+	slices.SortStableFunc(all, func(a, b adminapi.Volume) int { return cmp.Compare(a.Claim, b.Claim) })
+	table := stdio.NewTable(std.Out, "CLAIM", "SIZE", "USAGE", "STATE", "REPLICAS", "NODES", "USED ON", "LAST BACKUP", "VOLUME")
+	var remarks []string
+	for _, v := range all {
+		var nodes []string
+		for _, c := range v.Copies {
+			nodes = append(nodes, c.Node)
+		}
+		claim, usage, backedUp := ClaimCell(v.Claim, v.Released), "-", "-"
+		if v.Usage.Capacity > 0 {
+			usage = fmt.Sprintf("%d%%", v.Usage.Percent())
+		}
+		if v.BackupBroken != "" {
+			backedUp = "broken"
+		} else if !v.BackedUp.IsZero() {
+			backedUp = Minute(v.BackedUp)
+		}
+		replicas := fmt.Sprintf("%d/%d", v.InSync, v.Wanted)
+		if v.Local {
+			replicas = "local"
+		}
+		table.Row(claim, replvol.Bytes(v.Size), usage, v.State, replicas, cmp.Or(strings.Join(nodes, ","), "-"),
+			cmp.Or(v.UsedOn, "-"), backedUp, v.Name)
+		for _, problem := range volumeProblems(v) {
+			remarks = append(remarks, claim+": "+problem)
+		}
+	}
+	return PrintWithRemarks(std.Out, table, remarks)
+}
+
+// list leaves local volumes out of JSON unless they are asked for: scripts for version 0.3 take every entry for a replicated volume.
+func (c *volumeListCommand) list(ctx context.Context, source *connect.Source, std stdio.Streams) ([]adminapi.Volume, error) {
+	peer, err := admin(c.Flags, source)
+	if err != nil {
+		return nil, err
+	}
+	if c.Type == "local" {
+		return peer.VolumeData().ListLocal(ctx)
+	}
+	all, err := peer.VolumeData().List(ctx)
+	if err != nil || c.Type == "replicated" || c.Type == "" && c.Output == "json" {
+		return all, err
+	}
+	local, err := peer.VolumeData().ListLocal(ctx)
+	if err != nil && c.Type == "" { // as with an older peer, or without a shard
+		fmt.Fprintln(std.Err, "Warning: local volumes are not listed:", stdio.Plain(err.Error()))
+		return all, nil
+	}
+	return append(all, local...), err
+}
+
+// ClaimCell names the claim of a volume in a table.
+func ClaimCell(claim string, released bool) string {
+	if released {
+		return claim + " (released)"
+	}
+	return cmp.Or(claim, "-")
+}
+
+// PrintWithRemarks prints a table, and below it a paragraph for each remark.
+func PrintWithRemarks(out io.Writer, table *stdio.Table, remarks []string) error {
+	if err := table.Print(out); err != nil {
+		return err
+	}
+	for _, remark := range remarks {
+		fmt.Fprintln(out)
+		stdio.Paragraph(out, "", remark)
+	}
+	return nil
+}
+
+func volumeProblems(v adminapi.Volume) (problems []string) {
+	if v.State != string(replvol.Healthy) {
+		problems = append(problems, v.Message)
+	}
+	if full := v.Usage.NearlyFull(); full != "" && !v.Released {
+		problems = append(problems, full)
+	}
+	if v.KeyProblem != "" {
+		problems = append(problems, v.KeyProblem)
+	}
+	if v.BackupBroken != "" {
+		problems = append(problems, "the last backup cannot be restored: "+v.BackupBroken+". `peer backup create` takes a full backup")
+	}
+	if v.BackupFailed != "" {
+		problems = append(problems, "the backup failed "+v.BackupFailed)
+	} else if !v.BackupDueSince.IsZero() && time.Since(v.BackupDueSince) > replvol.BackupLateAfter {
+		problems = append(problems, "a backup has been due since "+Minute(v.BackupDueSince))
+	}
+	return problems
+}
+
+type claimArgument struct {
+	Claim string `arg:"" help:"NAMESPACE/CLAIM."`
+	connect.Flags
+}
+
+type volumeExportCommand struct {
+	claimArgument
+	Target string `arg:"" help:"A file that ends in .tar, .tar.gz, .tgz or .tar.zst, - for standard output, or a new directory."`
+	Force  bool   `help:"Replace the file if it exists."`
+}
+
+// Run writes the target, which appears only when it is complete.
+func (c *volumeExportCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	peer, err := admin(c.Flags, source)
+	if err != nil {
+		return err
+	}
+	err = tarballs.Save(c.Target, c.Force, std, func(to io.Writer) error { return peer.VolumeData().Export(ctx, c.Claim, to) })
+	if err != nil {
+		return fmt.Errorf("claim %s was not exported: %s", c.Claim, stdio.Plain(err.Error()))
+	}
+	_, err = fmt.Fprintf(std.Err, "Exported claim %s.\n", c.Claim)
+	return err
+}
+
+type volumeImportCommand struct {
+	claimArgument
+	Source       string `arg:"" help:"A directory, a tar file, or - for standard input. The file may be compressed with gzip, zstd, bzip2 or xz."`
+	Replace      bool   `help:"Delete the files that the volume has."`
+	Node         string `help:"Node of the volume, for a claim that has none yet." placeholder:"NAME"`
+	Owner        string `help:"Give the files of a directory this numeric owner instead of their own." placeholder:"UID:GID"`
+	OutsideLinks bool   `help:"Keep symbolic links that lead outside the volume. They are never followed."`
+}
+
+// Run streams the source to a peer.
+func (c *volumeImportCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	peer, err := admin(c.Flags, source)
+	if err != nil {
+		return err
+	}
+	request := adminapi.VolumeImport{Claim: c.Claim, Node: c.Node, Replace: c.Replace, OutsideLinks: c.OutsideLinks}
+	err = tarballs.Load(ctx, c.Source, c.Owner, std, func(tarball io.Reader) error {
+		return peer.VolumeData().Import(ctx, request, tarball, stdio.Lines(std.Out))
+	})
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil || errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("the import was interrupted (%w). The volume has all of its old files or all of the new: run the command again", err)
+	}
+	return fmt.Errorf("cannot import into claim %s: %s", c.Claim, stdio.Plain(err.Error()))
+}
+
+type volumeResetCommand struct {
+	claimArgument
+	Yes bool `help:"Create the empty directory. Without this flag the command only shows what it would do."`
+}
+
+// Run never deletes a file: the node refuses a volume that has its directory.
+func (c *volumeResetCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	peer, err := admin(c.Flags, source)
+	if err != nil {
+		return err
+	}
+	return peer.VolumeData().Reset(ctx, c.Claim, c.Yes, stdio.Lines(std.Out))
+}

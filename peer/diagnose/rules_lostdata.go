@@ -1,0 +1,37 @@
+package diagnose
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/localvolume"
+	"shoal/peer/health/alerts"
+	"shoal/peer/volume/reclaim"
+)
+
+// lostDirectory finds that the node of a bound claim has reported the directory of its local volume as missing.
+func (e *evaluation) lostDirectory(claim *corev1.PersistentVolumeClaim) *finding {
+	loss := localvolume.Loss(claim)
+	if loss == nil {
+		return nil
+	}
+	predicate := "has lost its data"
+	if pv := lookup[*corev1.PersistentVolume](e.content, Ref{Kind: "PersistentVolume", Name: claim.Spec.VolumeName}); pv != nil {
+		predicate += " on node " + reclaim.NodeOf(pv)
+	}
+	f := newFinding(alerts.VolumeUnavailable, refOf(kindClaim, claim), localvolume.DataLost, predicate).
+		explained(sentence(loss.Message), localvolume.Remedy(claim.Namespace+"/"+claim.Name))
+	f.Since = loss.LastTransitionTime.Time
+	return f
+}
+
+// lostClaimOf finds a claim of a pod that has lost its data.
+func (e *evaluation) lostClaimOf(pod *corev1.Pod) *finding {
+	for _, name := range claimsOf(pod) {
+		if claim := lookup[*corev1.PersistentVolumeClaim](e.content, Ref{Kind: kindClaim, Namespace: pod.Namespace, Name: name}); claim != nil {
+			if f := e.claim(claim); f != nil && f.Reason == localvolume.DataLost {
+				return f
+			}
+		}
+	}
+	return nil
+}

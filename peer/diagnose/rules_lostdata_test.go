@@ -1,0 +1,62 @@
+package diagnose
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/localvolume"
+)
+
+// localDatabase is a Deployment whose claim has a local volume on the node b, and whose container has not started since a reboot.
+func localDatabase(c cluster) (*corev1.Pod, *corev1.PersistentVolumeClaim) {
+	c.host("a", corev1.ConditionTrue)
+	pod := c.site("shop", "db", "b").pods[0]
+	pod.Spec.Volumes = []corev1.Volume{{VolumeSource: corev1.VolumeSource{
+		PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "users"},
+	}}}
+	waits(pod, "ContainerCreating", "")
+	pod.Status.Phase = corev1.PodRunning
+	claim := add(c, kindClaim, "shop", "users", &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "pvc-1"}})
+	claim.Status.Phase = corev1.ClaimBound
+	pv := add(c, "PersistentVolume", "", "pvc-1", &corev1.PersistentVolume{Status: corev1.PersistentVolumeStatus{Phase: corev1.VolumeBound}})
+	pv.Annotations = map[string]string{"pv.kubernetes.io/provisioned-by": localvolume.Provisioner}
+	pv.Spec.Local = &corev1.LocalVolumeSource{Path: "/volumes/pvc-1"}
+	pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "shop", Name: "users"}
+	pv.Spec.NodeAffinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Values: []string{"b"}}},
+	}}}}
+	return pod, claim
+}
+
+func TestLostLocalVolume(t *testing.T) {
+	const restore = "peer volume restore shop/users LOCATION --key-file KEY"
+	for name, test := range map[string]struct {
+		change func(cluster, *corev1.Pod, *corev1.PersistentVolumeClaim)
+		want   []string
+	}{
+		"the directory is missing": {func(c cluster, _ *corev1.Pod, claim *corev1.PersistentVolumeClaim) {
+			c.host("b", corev1.ConditionTrue)
+			claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: localvolume.DataLost, Status: corev1.ConditionTrue}}
+		}, []string{"users has lost its data on node b", "db waits for PersistentVolumeClaim", restore, "peer volume reset shop/users"}},
+		"another mount fails": {func(c cluster, pod *corev1.Pod, _ *corev1.PersistentVolumeClaim) {
+			c.host("b", corev1.ConditionTrue)
+			c.warn(pod, "FailedMount", "the server is down")
+		}, []string{"cannot mount a volume", "server is down"}},
+		"no cause is known": {func(c cluster, _ *corev1.Pod, _ *corev1.PersistentVolumeClaim) {
+			c.host("b", corev1.ConditionTrue)
+		}, []string{"has no running container"}},
+	} {
+		c := cluster{}
+		pod, claim := localDatabase(c)
+		test.change(c, pod, claim)
+		got := fmt.Sprintf("%+v", c.snapshot().Problems())
+		for _, want := range test.want {
+			if !strings.Contains(got, want) || strings.Contains(got, "is running") {
+				t.Errorf("%s: want %q in %s", name, want, got)
+			}
+		}
+	}
+}

@@ -1,0 +1,100 @@
+package adminapi
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+)
+
+// VolumeDataCalls list local and replicated volumes, and move their files. The Kubernetes API offers them too. A claim is NAMESPACE/CLAIM.
+type VolumeDataCalls interface {
+	// List returns the replicated volumes, and ListLocal the local ones. Clients of version 0.3 take every entry of List for a replicated volume.
+	List(ctx context.Context) ([]Volume, error)
+	ListLocal(ctx context.Context) ([]Volume, error)
+	// Export writes the files of a claim as a tar archive. What was written is complete only if the error is nil.
+	Export(ctx context.Context, claim string, to io.Writer) error
+	// Import replaces the files of a claim with an uncompressed tar archive.
+	Import(ctx context.Context, request VolumeImport, tarball io.Reader, progress func(string)) error
+	// Reset gives a local volume whose directory is lost an empty one. It changes the volume only if sure.
+	Reset(ctx context.Context, claim string, sure bool, progress func(string)) error
+}
+
+// VolumeImport has the arguments of `peer volume import`.
+type VolumeImport struct {
+	Claim, Node           string
+	Replace, OutsideLinks bool
+}
+
+const (
+	localVolumesPath = volumesPath + "/local"
+	exportPath       = volumesPath + "/export" // ?claim=…
+	importPath       = volumesPath + "/import" // ?claim=…&node=…&replace=…&outsideLinks=…
+	resetPath        = volumesPath + "/reset"
+)
+
+// handleVolumeData serves calls that the Kubernetes API offers too.
+func handleVolumeData(mux *http.ServeMux, volumes VolumeDataCalls) {
+	if !offered(mux, volumes != nil, volumesPath, localVolumesPath, exportPath, importPath, resetPath) {
+		return
+	}
+	ask(mux, volumesPath, volumes.List)
+	ask(mux, localVolumesPath, volumes.ListLocal)
+	mux.HandleFunc("POST "+exportPath, func(w http.ResponseWriter, r *http.Request) {
+		serveBytes(w, func() error { return volumes.Export(r.Context(), r.URL.Query().Get("claim"), w) })
+	})
+	mux.HandleFunc("POST "+importPath, func(w http.ResponseWriter, r *http.Request) {
+		query := r.URL.Query()
+		request := VolumeImport{
+			Claim: query.Get("claim"), Node: query.Get("node"),
+			Replace: query.Get("replace") == "true", OutsideLinks: query.Get("outsideLinks") == "true",
+		}
+		stream(w, func(progress func(string)) ([]Image, error) {
+			return nil, volumes.Import(r.Context(), request, r.Body, progress)
+		})
+	})
+	handleChange(mux, resetPath, func(ctx context.Context, c change, progress func(string)) error {
+		return volumes.Reset(ctx, c.Name, c.Apply, progress)
+	})
+}
+
+// VolumeData returns the calls that list volumes and move their files.
+func (c *Client) VolumeData() VolumeDataCalls { return volumeDataClient{c} }
+
+type volumeDataClient struct{ *Client }
+
+func (c volumeDataClient) List(ctx context.Context) (all []Volume, err error) {
+	err = c.get(ctx, volumesPath, &all)
+	return all, err
+}
+
+func (c volumeDataClient) ListLocal(ctx context.Context) (all []Volume, err error) {
+	err = c.get(ctx, localVolumesPath, &all)
+	return all, err
+}
+
+func (c volumeDataClient) Export(ctx context.Context, claim string, to io.Writer) error {
+	response, err := c.do(ctx, http.MethodPost, exportPath+"?"+url.Values{"claim": {claim}}.Encode(), http.NoBody)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if _, err := io.Copy(to, response.Body); err != nil {
+		return err
+	}
+	return trailerError(response)
+}
+
+func (c volumeDataClient) Import(ctx context.Context, request VolumeImport, tarball io.Reader, progress func(string)) error {
+	query := url.Values{
+		"claim": {request.Claim}, "node": {request.Node}, "replace": {strconv.FormatBool(request.Replace)},
+		"outsideLinks": {strconv.FormatBool(request.OutsideLinks)},
+	}
+	_, err := c.stream(ctx, importPath+"?"+query.Encode(), tarball, progress)
+	return err
+}
+
+func (c volumeDataClient) Reset(ctx context.Context, claim string, sure bool, progress func(string)) error {
+	return c.change(ctx, resetPath, change{Name: claim, Apply: sure}, progress)
+}
