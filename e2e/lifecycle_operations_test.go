@@ -68,6 +68,7 @@ var operations = slices.Concat(deployments, []operation{
 	{"revert in the web UI", 3, (*lifecycle).revert},
 	{"delete and restore the namespace", 2, (*lifecycle).restoreNamespace},
 	{"migrate a volume", 3, (*lifecycle).migrateVolume},
+	{"export and import a volume", 2, (*lifecycle).exportAndImport},
 	{"drain a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) {
 			l.command("drain "+host.Name+" --ignore-daemonsets --delete-emptydir-data --timeout 60s", "")

@@ -29,9 +29,9 @@ var (
 
 // fixedLifecycles are the sequences for CI, as seed and length. A new operation changes what they do.
 var fixedLifecycles = [][2]int{
-	{2889, 3}, // down and up, rollout undo, a rename and its undo
-	{216, 3},  // a changed variable, a restored namespace, Revert
-	{7473, 3}, // a migration, a killed host, an interrupted rename
+	{165212, 3}, // down and up, rollout undo, a rename and its undo
+	{216, 3},    // a changed variable, a restored namespace, Revert
+	{7473, 3},   // a migration, a killed host, an interrupted rename
 }
 
 // TestLifecycle does to a Compose app what its owner might, in an order that follows from a seed, and checks the app after every step.
