@@ -10,6 +10,8 @@ import (
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/internal/deadlines"
 )
 
 // Policy says what happens to a pod on an unreachable node. The values are stored in pod checkpoints.
@@ -94,7 +96,7 @@ func (p Policy) For(pod *corev1.Pod) Policy {
 		return Fenced
 	case p == Unknown:
 		return Stateless
-	case p == Fenced && toleratesUnreachable(pod):
+	case p == Fenced && toleratesUnreachable(pod, forever):
 		return Tolerated
 	default:
 		return p
@@ -126,12 +128,16 @@ func mounts(pod *corev1.Pod, volume string) bool {
 	})
 }
 
-// toleratesUnreachable reports whether the unreachable taint never evicts a pod. Of several matching tolerations the shortest applies.
-func toleratesUnreachable(pod *corev1.Pod) (tolerates bool) {
+// forever is a time that only a toleration without a limit reaches.
+const forever = -1
+
+// toleratesUnreachable reports whether the unreachable taint leaves a pod alone for at least so many seconds. Of several matching tolerations the
+// shortest applies.
+func toleratesUnreachable(pod *corev1.Pod, seconds int64) (tolerates bool) {
 	taint := corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}
 	for i := range pod.Spec.Tolerations {
 		if t := &pod.Spec.Tolerations[i]; t.ToleratesTaint(logr.Discard(), &taint, false) {
-			if t.TolerationSeconds != nil {
+			if t.TolerationSeconds != nil && (seconds == forever || *t.TolerationSeconds < seconds) {
 				return false
 			}
 			tolerates = true
@@ -140,9 +146,13 @@ func toleratesUnreachable(pod *corev1.Pod) (tolerates bool) {
 	return tolerates
 }
 
-// Freezable reports whether a [Fenced] pod can be frozen instead of stopped, because all its volumes are on its node. A frozen process would keep
-// its locks and unwritten pages on external storage, which its replacement needs. A claim that lookup does not find counts as external.
+// Freezable reports whether a [Fenced] pod can be frozen instead of stopped. A frozen process keeps its locks and unwritten pages on external
+// storage, which its replacement needs. So all its volumes must be on its node, or no replacement may come for as long as a freeze lasts, as for a
+// Job. A claim that lookup does not find counts as external.
 func Freezable(pod *corev1.Pod, lookup Lookup) bool {
+	if !IsReplica(pod) && toleratesUnreachable(pod, int64(deadlines.FreezeLimit.Seconds())) {
+		return true
+	}
 	onNode := func(claim string) bool {
 		_, volume := lookup(claim)
 		return volume != nil && (volume.Spec.Local != nil || volume.Spec.HostPath != nil)

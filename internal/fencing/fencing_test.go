@@ -56,6 +56,10 @@ func podOf(description string) *corev1.Pod {
 			toleration.Key = ""
 		case "limited":
 			toleration.TolerationSeconds = new(int64(3600))
+		case "brief":
+			toleration.TolerationSeconds = new(int64(10))
+		case "default":
+			toleration.TolerationSeconds = new(int64(300))
 		case "noschedule":
 			toleration.Effect = corev1.TaintEffectNoSchedule
 		default:
@@ -98,6 +102,18 @@ func TestPolicyIsFencedWithoutEvidence(t *testing.T) {
 	for description, want := range map[string]Policy{"ReplicaSet": Stateless, "ReplicaSet local": Fenced, "StatefulSet forever": Fenced} {
 		if got := Unknown.For(podOf(description)); got != want {
 			t.Errorf("%s before it is classified: %s, want %s", description, got, want)
+		}
+	}
+}
+
+func TestFreezableWithExternalVolumeOnlyIfNotReplacedEarly(t *testing.T) {
+	for description, want := range map[string]bool{
+		"StatefulSet": true, "StatefulSet csi": false, "StatefulSet csi limited": false, "ReplicaSet csi default": false,
+		"Job csi default": true, "Job missing limited": true, "Cluster csi default": true,
+		"Job csi": false, "Job csi brief": false, "Job csi default brief": false,
+	} {
+		if got := Freezable(podOf(description), lookup); got != want {
+			t.Errorf("%s: %v, want %v", description, got, want)
 		}
 	}
 }
