@@ -15,12 +15,12 @@ import (
 	"shoal/consensus/bugs"
 )
 
-// linePending is how much may wait on a line while it writes, in bytes; who comes then waits as well.
+// linePending is how many bytes may queue on a stream during a write. Beyond that, senders block.
 const linePending = 4 << 20
 
 // stream is a connection that raft sends on. dragonboat can spread a host's shards over several connections to each peer, with a goroutine for
-// each; here these share one line. What they have to say at the same moment is collected and leaves with one write, so that a peer with
-// many shards is woken once and not four times, and less is spent on TLS records and system calls.
+// each; here these share one stream. Messages that they send at the same time leave in one write, so that a peer with many shards is woken once
+// and not four times, and less is spent on TLS records and system calls.
 type stream struct {
 	log  *slog.Logger
 	gone func(*stream) // takes it out of the transport's table
@@ -30,16 +30,16 @@ type stream struct {
 	conn    net.Conn
 
 	mu sync.Mutex
-	// room wakes those who wait for pending to be written.
+	// room wakes the senders that wait for pending to be written.
 	room *sync.Cond
-	// users are the connections that dragonboat has on the line.
+	// users are the connections that dragonboat has on the stream.
 	users int
-	// err is why the line cannot be used any more.
+	// err is why the stream cannot be used any more.
 	err     error
 	writing bool
 	// pending is what is to be written, nil for nothing.
 	pending []byte
-	// held says that some of pending waits for company, until due fires.
+	// held says that some of pending waits for further frames, until due fires.
 	held bool
 	due  *time.Timer
 	// probed is when the connection was last checked for a stall.
@@ -52,7 +52,7 @@ func newStream(log *slog.Logger, gone func(*stream)) *stream {
 	return l
 }
 
-// dial connects the line, once, for its first user.
+// dial connects the stream, once, for its first user.
 func (l *stream) dial(ctx context.Context, dial func(context.Context) (net.Conn, error)) error {
 	conn, err := dial(ctx)
 	l.mu.Lock()
@@ -65,7 +65,7 @@ func (l *stream) dial(ctx context.Context, dial func(context.Context) (net.Conn,
 	return err
 }
 
-// await waits until the line is dialled, for a user that joined.
+// await waits until the stream is dialled, for a user that joined.
 func (l *stream) await(ctx context.Context) error {
 	var err error
 	select {
@@ -82,7 +82,7 @@ func (l *stream) await(ctx context.Context) error {
 	return err
 }
 
-// release gives one connection on the line back. The last closes it.
+// release removes a user. The last one closes the stream.
 func (l *stream) release() {
 	l.mu.Lock()
 	l.users--
@@ -100,7 +100,7 @@ func (l *stream) release() {
 	}
 }
 
-// watch ends the line when the other side is gone, also while nothing is sent: nobody writes on it but this side.
+// watch closes the stream when the other end is gone, also while nothing is sent. The other end never writes.
 func (l *stream) watch() {
 	_, err := l.conn.Read(make([]byte, 1))
 	if err == nil {
@@ -148,7 +148,7 @@ func (l *stream) hangUp() {
 	}
 }
 
-// join takes a further connection on the line; it returns false if that is over.
+// join adds a user. It returns false if the stream is closed or broken.
 func (l *stream) join() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,10 +164,10 @@ type marshaler interface {
 	MarshalTo([]byte) (int, error)
 }
 
-// send puts a frame on the line. Whoever finds it idle writes, for itself and for all who come meanwhile; the others do not wait. A write
-// that fails is told to whoever sends next: raft's messages may be lost.
+// send queues a frame. The sender that finds the stream idle writes, also the frames that others queue meanwhile; the others do not wait. The
+// error of a write goes to the next sender: raft's messages may be lost.
 //
-// A frame with patience may wait for so long, and leaves earlier if anything else does.
+// A frame with a timeout may be delayed for so long, and leaves earlier with any other frame.
 func (l *stream) send(kind byte, m marshaler, timeout time.Duration) error {
 	n := m.Size()
 	if n > maxFrame {
@@ -189,7 +189,7 @@ func (l *stream) send(kind byte, m marshaler, timeout time.Duration) error {
 		return nil
 	}
 	l.writing = true
-	// Other shards of this host often have something to say to the peer at the same moment.
+	// Other shards of this host often send to the peer at the same time.
 	l.mu.Unlock()
 	runtime.Gosched()
 	l.mu.Lock()
@@ -217,7 +217,7 @@ func (l *stream) letGo() {
 		return
 	}
 	l.writing = true
-	_ = l.empty() // told to whoever sends next
+	_ = l.empty() // the next sender gets the error
 }
 
 // empty writes until nothing is pending.
@@ -246,7 +246,7 @@ func (l *stream) add(kind byte, n int, m marshaler) error {
 	return nil
 }
 
-// write writes what is pending. It lets go of the mutex meanwhile.
+// write writes what is pending. It releases the mutex meanwhile.
 func (l *stream) write() {
 	if l.held {
 		l.held = false
@@ -265,7 +265,7 @@ func (l *stream) write() {
 	if err != nil {
 		l.err = err
 		l.mu.Unlock()
-		l.hangUp() // TLS says goodbye, which may take a while
+		l.hangUp() // closing TLS writes, which may block
 		l.mu.Lock()
 	}
 }

@@ -130,7 +130,8 @@ func (l *Leader) noteNode(node feed.Object, gone bool) {
 		peerID = last.Object.Annotations[records.PeerAnnotation]
 	}
 	l.view.Delete(node)
-	l.deleted[peerID], l.swept = true, time.Time{} // it counts at once
+	l.deleted[peerID] = true
+	l.swept = time.Time{} // the next sweep is due at once
 }
 
 // sweepInterval is how often the meta leader looks for peers to forget.

@@ -39,7 +39,7 @@ func New(wall func() time.Time) *Clock {
 	return &Clock{wall: wall, wentOff: make(chan struct{}, 1)}
 }
 
-// Moment is now, by both clocks of the process.
+// Moment is the current time by the wall clock and the monotonic clock.
 func (c *Clock) Moment() lease.Moment {
 	return lease.Moment{Wall: c.wall().Round(0), Up: time.Since(processStart)}
 }
@@ -47,7 +47,7 @@ func (c *Clock) Moment() lease.Moment {
 // Now is the time of day by the peers' median, as far as it is known.
 func (c *Clock) Now() time.Time {
 	ahead, _ := c.Ahead()
-	return c.wall().Round(0).Add(-ahead) // a monotonic reading knows nothing of jumps
+	return c.wall().Round(0).Add(-ahead) // a monotonic reading would hide jumps
 }
 
 // Note records a measurement of this clock's offset.

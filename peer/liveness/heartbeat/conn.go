@@ -136,7 +136,8 @@ func (l *leaderConn) connect(ctx context.Context) error {
 	}
 	d.cancel()
 	if l.dialing = nil; d.err == nil {
-		l.conn, l.answers = d.conn, bufio.NewReaderSize(d.conn, max(longestLine, l.longest))
+		l.conn = d.conn
+		l.answers = bufio.NewReaderSize(d.conn, max(longestLine, l.longest))
 	}
 	return d.err
 }
@@ -183,7 +184,7 @@ func (l *leaderConn) onlySlow() bool {
 	return knows && l.owed < maxOwed && conn.Delivered()
 }
 
-// Serve answers on the listener of [Service] until ctx ends.
+// Serve responds on the listener of [Service] until ctx ends.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
 	for {

@@ -41,7 +41,7 @@ func (t *Table) Renew(node string, at time.Time, ahead time.Duration, quarantine
 	t.quarantined[node] = quarantined
 }
 
-// RenewGuest notes that a guest has renewed its lease.
+// RenewGuest records a guest's renewal.
 func (t *Table) RenewGuest(node string, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,7 +86,7 @@ func (t *Table) Quarantined(node string) []uint64 {
 	return t.quarantined[node]
 }
 
-// Verdict is how far this peer's clock is ahead of the median of all clocks that the table has heard of.
+// Verdict is how far this peer's clock is ahead of the median of all clocks in the table.
 func (t *Table) Verdict() lease.Verdict { return t.verdictAt(t.clock.Moment()) }
 
 func (t *Table) verdictAt(now lease.Moment) lease.Verdict {

@@ -13,7 +13,7 @@ import (
 	"shoal/runtime/containerd/fence"
 )
 
-// Times of the lease. A node is lost when the meta leader has not heard of it for repair.Options.LeaseTimeout.
+// Times of the lease. A node is lost when the meta leader has received no renewal for repair.Options.LeaseTimeout.
 const (
 	// RenewInterval is the pause between two renewals.
 	RenewInterval = deadlines.Renew
@@ -26,7 +26,7 @@ const (
 	TakeoverGrace = 3 * time.Second
 )
 
-// readingAge is how long a node's clock counts without being heard of.
+// readingAge is how long a node's clock counts after its last renewal.
 const readingAge = 10 * time.Second
 
 // Table holds the time of each node's last renewal, by the leader's clock, and the offset of the node's clock. It is never stored. The zero Table
@@ -59,29 +59,30 @@ func (r reading) with(clock, up time.Duration) reading {
 	return reading{r.before, max(r.latest, clock), r.since, up}
 }
 
-// Renew notes a renewal, and that the node's clock was ahead of this one then.
+// Renew records a renewal, and how far the node's clock was ahead of this one.
 func (t *Table) Renew(node string, at time.Time, ahead time.Duration, now Moment) {
-	if t.at == nil {
-		t.at, t.clocks = map[string]time.Time{}, map[string]reading{}
-	}
+	t.record(node, at)
 	clock := ahead + now.base()
 	read, known := t.clocks[node]
 	if !known {
 		read = reading{clock, clock, now.Up, now.Up}
 	}
-	t.at[node], t.clocks[node] = at, read.with(clock, now.Up)
+	t.clocks[node] = read.with(clock, now.Up)
 	t.median.heard++
 }
 
-// RenewGuest notes a renewal without a clock: guests have no say in the cluster's time.
-func (t *Table) RenewGuest(node string, at time.Time) {
+// RenewGuest records a renewal without a clock: the clocks of guests do not count for the median.
+func (t *Table) RenewGuest(node string, at time.Time) { t.record(node, at) }
+
+func (t *Table) record(node string, at time.Time) {
 	if t.at == nil {
-		t.at, t.clocks = map[string]time.Time{}, map[string]reading{}
+		t.at = map[string]time.Time{}
+		t.clocks = map[string]reading{}
 	}
 	t.at[node] = at
 }
 
-// median is the middle one of all clocks, as it was found a moment ago.
+// median caches the median of all clocks.
 type median struct {
 	known bool
 	clock time.Duration // see Moment.base
@@ -107,13 +108,13 @@ func (t *Table) Ahead(now Moment) time.Duration {
 	return now.base() - t.median.clock
 }
 
-// Verdict is Ahead, of as many nodes as were judged.
+// Verdict is Ahead, with the numbers of clocks and of full peers.
 func (t *Table) Verdict(now Moment) Verdict {
 	ahead := t.Ahead(now)
 	return Verdict{Ahead: ahead, Clocks: len(t.clocks), Nodes: t.nodes}
 }
 
-// findMedian forgets clocks that were not heard of for long, and finds the middle one of the others.
+// findMedian drops the readings that are older than readingAge, and computes the median of the others.
 func (t *Table) findMedian(now Moment) {
 	clocks := make([]time.Duration, 0, len(t.clocks))
 	for node, read := range t.clocks {
@@ -130,11 +131,12 @@ func (t *Table) findMedian(now Moment) {
 	t.median = median{at: now.Up}
 	if len(clocks) > 0 {
 		slices.Sort(clocks)
-		t.median.known, t.median.clock = true, clocks[(len(clocks)-1)/2]
+		t.median.known = true
+		t.median.clock = clocks[(len(clocks)-1)/2]
 	}
 }
 
-// Offsets is how far every node's clock that was heard of lately is ahead of the median.
+// Offsets is how far each recently measured clock is ahead of the median.
 func (t *Table) Offsets(now Moment) map[string]time.Duration {
 	t.Ahead(now)
 	offsets := map[string]time.Duration{}
