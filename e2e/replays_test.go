@@ -43,10 +43,14 @@ type replayFault func(t *testing.T, r *replaying, victims []*lab.Peer, lasts tim
 //	the leader's disk    etcd-io/etcd#7970, etcd-io/etcd#15247, cloudamqp/lavinmq#2151
 //	a follower's disk    cockroachdb/cockroach#81100
 //	all disks            k3s-io/k3s#2853
-//	one host pauses      moby/moby#38321
+//	one host pauses      moby/moby#38321, kubernetes/kubernetes#80968, kubernetes/kubernetes#85725
+//	the leader pauses    hashicorp/nomad#4666, cockroachdb/cockroach#13541
 //	all hosts pause      moby/moby#48145
 //	a process stalls     moby/moby#43508
+//	the leader's process etcd-io/etcd#12528, apache/hadoop#852
+//	a process is killed  moby/swarmkit#881
 //	all links            hashicorp/nomad#5876, kubernetes/kubernetes#20640
+//	one direction        cockroachdb/cockroach#84289
 //	a link flaps         moby/moby#40750
 //	one path             Cloudflare's outage of 2020-11-02
 var replays = []replay{
@@ -60,12 +64,15 @@ var replays = []replay{
 	{name: "all hosts pause", target: allHosts, fault: pauseHosts, lasts: 15 * time.Second},
 	{name: "all hosts pause", target: allHosts, fault: pauseHosts, lasts: 40 * time.Second},
 	{name: "a peer process stalls", fault: stallProcesses, lasts: 15 * time.Second, short: true},
+	{name: "the leader's process stalls", target: theLeader, fault: stallProcesses, lasts: 15 * time.Second},
 	{name: "a peer process is killed", fault: killProcess, lasts: 15 * time.Second},
 	{name: "all peer processes stutter", target: allHosts, fault: stutter, lasts: 30 * time.Second, mayMove: true},
 	{name: "all links are down", target: allHosts, fault: losePackets(1), lasts: 15 * time.Second, short: true},
 	{name: "the path to the leader is down", fault: cutFromLeader, lasts: 20 * time.Second, short: true},
+	{name: "the leader receives nothing", target: theLeader, fault: dropInbound, lasts: 15 * time.Second, mayMove: true},
 	{name: "a link flaps", fault: flapLink, lasts: 30 * time.Second, mayMove: true},
 	{name: "a host loses a fifth of its packets", fault: losePackets(0.2), lasts: 30 * time.Second, mayMove: true},
+	{name: "the leader pauses", target: theLeader, fault: pauseHosts, lasts: 15 * time.Second, mayMove: true},
 	{name: "a host pauses", fault: pauseHosts, lasts: 3300 * time.Millisecond, mayMove: true},
 	{name: "a host pauses", fault: pauseHosts, lasts: 3700 * time.Millisecond, mayMove: true},
 	{name: "a host pauses", fault: pauseHosts, lasts: 7 * time.Second, mayMove: true},
@@ -199,6 +206,11 @@ func losePackets(share float64) replayFault {
 
 func cutFromLeader(t *testing.T, r *replaying, victims []*lab.Peer, lasts time.Duration) {
 	r.lose(t, apart(victims[0], r.metaLeader(t)), lasts)
+}
+
+// dropInbound drops the packets to a host, whose own packets still arrive.
+func dropInbound(t *testing.T, r *replaying, victims []*lab.Peer, lasts time.Duration) {
+	r.lose(t, slices.DeleteFunc(apart(victims[0], r.Peers...), func(p faults.Path) bool { return p.To != victims[0] }), lasts)
 }
 
 // flapLink takes a host's link down for 3.5 s in every 10.
