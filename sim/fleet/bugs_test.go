@@ -102,6 +102,7 @@ func bugsInStalls(t *testing.T) {
 		{bugs.ThawUnverified, "identity", "", expected(Outage, Follower, 15*time.Second)},
 		{bugs.EvictJobsEarly, "kills", kindJob, expected(Pause, Follower, 7*time.Second)},
 		{bugs.EvictWithoutSuccessor, "kills", kindPinned, expected(Pause, Follower, 7*time.Second)},
+		{bugs.EvictHeard, "kills", kindReplica, heardButHeld},
 		{bugs.MarkTogether, "verdicts", "", guestsPause},
 		{bugs.NoRelay, "verdicts", "", leaderUnreachable()},
 		{bugs.NoRedial, "recovery", "", expected(Outage, All, 15*time.Second)},

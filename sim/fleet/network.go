@@ -26,6 +26,7 @@ type Network struct {
 	cut       map[[2]netip.Addr]blockage   // from, to
 	paused    map[netip.Addr]chan struct{} // closed when the machine resumes
 	resumed   map[netip.Addr]time.Time     // when a machine's last pause ended
+	held      map[netip.Addr]time.Time     // see HoldRequests
 	cpus      map[netip.Addr]*cpu
 	slow      map[netip.Addr]time.Duration // how much later arrives what a machine sends or is sent
 	listeners map[netip.AddrPort]*listener
@@ -51,6 +52,7 @@ func NewNetwork(seed uint64) *Network {
 	return &Network{
 		chance: rand.New(rand.NewPCG(seed, 0x6e6574)), weather: Calm, cut: map[[2]netip.Addr]blockage{}, slow: map[netip.Addr]time.Duration{},
 		paused: map[netip.Addr]chan struct{}{}, resumed: map[netip.Addr]time.Time{}, cpus: map[netip.Addr]*cpu{},
+		held:      map[netip.Addr]time.Time{},
 		listeners: map[netip.AddrPort]*listener{}, sockets: map[netip.AddrPort]*socket{}, streams: map[*stream]struct{}{},
 	}
 }
@@ -67,6 +69,13 @@ func (n *Network) Slow(machine netip.Addr, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.slow[machine] = by
+}
+
+// HoldRequests delays all that a machine sends on the connections that it has dialled, except its lease renewals, until a point in time.
+func (n *Network) HoldRequests(machine netip.Addr, until time.Time) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.held[machine] = until
 }
 
 // delay is how long everything takes from one address to another; n.mu is held.

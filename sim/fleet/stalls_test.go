@@ -73,6 +73,18 @@ var heardButStalled = Step{Target: Follower, For: 6 * time.Second, Harmless: tru
 	end: DiskStall.end,
 }}
 
+// heardButHeld has a follower marked lost and heard again, while its report that it is ready arrives only after the toleration has run out.
+var heardButHeld = Step{Target: Follower, For: 8 * time.Second, Harmless: true, Fault: Fault{
+	Name: "outage after which only renewals pass",
+	begin: func(f *Fleet, victims []*Machine) {
+		f.Network.HoldRequests(victims[0].Address, time.Now().Add(11*time.Second))
+		Outage.begin(f, victims)
+		time.Sleep(3 * time.Second)
+		Outage.end(f, victims)
+	},
+	end: func(*Fleet, []*Machine) {},
+}}
+
 // death cuts a machine's power, and expects the successors of its replica and its singleton at the given times after that.
 func death(t *testing.T, target Target, replica, singleton [2]time.Duration) Step {
 	begin := func(f *Fleet, victim *Machine) {
@@ -109,7 +121,7 @@ func death(t *testing.T, target Target, replica, singleton [2]time.Duration) Ste
 func TestFailover(t *testing.T) {
 	const ms = time.Millisecond
 	plan := scripted(
-		leaderUnreachable(), heardButStalled, guestsPause,
+		leaderUnreachable(), heardButStalled, heardButHeld, guestsPause,
 		death(t, Follower, [2]time.Duration{4000 * ms, 6000 * ms}, [2]time.Duration{11000 * ms, 13000 * ms}),
 		death(t, Leader, [2]time.Duration{4000 * ms, 7000 * ms}, [2]time.Duration{11000 * ms, 14000 * ms}),
 	)

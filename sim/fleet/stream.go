@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"bytes"
 	"io"
 	"net"
 	"net/netip"
@@ -8,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"shoal/peer/liveness/heartbeat"
 )
 
 // streamBuffer is how much a stream holds that nobody has read, in bytes.
@@ -33,6 +36,7 @@ type stream struct {
 	retry    time.Time // the retransmission that follows the last blockage
 	mute     bool      // the reverse direction is blocked
 	ended    bool      // the writer has closed
+	requests bool      // it carries a client's requests other than lease renewals
 	err      error
 	readBy   time.Time
 	writeBy  time.Time
@@ -60,14 +64,25 @@ func (n *Network) streamPair(client, server netip.AddrPort) (forth, back *stream
 }
 
 // arrival is how long a segment takes that is written now.
-func (n *Network) arrival(from, to netip.Addr) time.Duration {
+func (n *Network) arrival(from, to netip.Addr, request bool) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delay := n.delay(from, to)
 	if n.weather.Loss > 0 && n.chance.Float64() < n.weather.Loss {
 		delay += n.weather.Retransmit
 	}
+	if request {
+		return max(delay, time.Until(n.held[from]))
+	}
 	return delay
+}
+
+// greet takes the first TLS record, in which a client names its service.
+func (s *stream) greet(record []byte) {
+	const typeAt, clientHello = 5, 1
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.requests = len(record) > typeAt && record[typeAt] == clientHello && !bytes.Contains(record, []byte(heartbeat.Service))
 }
 
 // gate is where goroutines wait for a change of what a mutex guards, which is held for all but the waiting itself.
@@ -115,7 +130,7 @@ func (s *stream) write(b []byte) (int, error) {
 			s.mu.Unlock()
 			return written, os.ErrDeadlineExceeded
 		case s.held < streamBuffer:
-			at := time.Now().Add(s.network.arrival(s.from.Addr(), s.to.Addr()))
+			at := time.Now().Add(s.network.arrival(s.from.Addr(), s.to.Addr(), s.requests))
 			if at.Before(s.last) {
 				at = s.last
 			}
@@ -182,7 +197,7 @@ func (s *stream) read(b []byte) (int, error) {
 }
 
 // arrived counts what can be read without waiting.
-func (s *stream) arrived() (segments, bytes int64) {
+func (s *stream) arrived() (segments, size int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, segment := range s.segments {
@@ -190,9 +205,9 @@ func (s *stream) arrived() (segments, bytes int64) {
 			break
 		}
 		segments++
-		bytes += int64(len(segment.data))
+		size += int64(len(segment.data))
 	}
-	return segments, bytes
+	return segments, size
 }
 
 func expired(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
@@ -252,16 +267,20 @@ var _ net.Conn = (*conn)(nil)
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.in.read(b)
 	if n > 0 && c.paid.Add(-int64(n)) < 0 {
-		messages, bytes := c.in.arrived()
-		c.paid.Store(bytes)
+		messages, size := c.in.arrived()
+		c.paid.Store(size)
 		c.cpu.work((1 + messages) * messageCost)
 	}
 	return n, err
 }
 
-// Write charges a TLS handshake for a connection's first bytes. A server that refuses or postpones the handshake has written none.
+// tlsHandshake is the first byte of a TLS record that carries a handshake, and not an alert.
+const tlsHandshake = 22
+
+// Write charges a TLS handshake for a connection's first bytes. A server that refuses or postpones the handshake has written no such record.
 func (c *conn) Write(b []byte) (int, error) {
-	if !c.greeted.Swap(true) {
+	if !c.greeted.Swap(true) && len(b) > 0 && b[0] == tlsHandshake {
+		c.out.greet(b)
 		c.cpu.handshakes.Add(1)
 		c.cpu.work(handshakeCost)
 	}
