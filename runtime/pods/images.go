@@ -36,9 +36,10 @@ type ImagesConfig struct {
 // Images get the images of a node's pods, each by the credentials that its pod has. The agent's containers need them, and so do volumes, which
 // are there before the agent.
 type Images struct {
-	cfg    ImagesConfig
-	access *imageAccess
-	pulls  *slots
+	cfg        ImagesConfig
+	access     *imageAccess
+	unrecorded unrecordedPulls
+	pulls      *slots
 }
 
 // NewImages has pulled nothing yet, and knows what a predecessor has.
@@ -87,6 +88,9 @@ func (i *Images) pull(ctx context.Context, pod *corev1.Pod, ref string, progress
 		return i.pullFromCluster(ctx, pod, ref, progress)
 	}
 	has := i.credentials(ctx, pod, ref)
+	if len(has) > 0 {
+		defer i.unrecorded.begin(ctx, i.cfg.Engine, ref)()
+	}
 	auth := make([]engine.Auth, len(has))
 	for n, credential := range has {
 		auth[n] = credential.Auth
@@ -145,6 +149,9 @@ func (i *Images) pullSecrets(ctx context.Context, pod *corev1.Pod, ref string) [
 
 // allows reports whether a pod may run an image that is here.
 func (i *Images) allows(ctx context.Context, pod *corev1.Pod, image engine.Image, ref string) bool {
+	if i.unrecorded.brought(ctx, i.cfg.Engine, image) { // checked first: a pull that has ended since has left its record
+		return false
+	}
 	if owners := i.owners(image, ref); len(owners) > 0 {
 		return slices.ContainsFunc(owners, func(owner imageOwner) bool { return i.ownerAllows(ctx, pod, owner) })
 	}

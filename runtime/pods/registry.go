@@ -46,6 +46,7 @@ func (i *Images) pullFromCluster(ctx context.Context, pod *corev1.Pod, ref strin
 	if err != nil {
 		return engine.Image{}, fmt.Errorf("%w: %s: %w", engine.ErrImagePull, ref, err)
 	}
+	defer i.unrecorded.begin(ctx, i.cfg.Engine, ref)()
 	image, err := puller.PullSource(ctx, ref, source, progress)
 	if err != nil {
 		return image, err
