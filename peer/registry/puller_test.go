@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/authentication/user"
@@ -70,6 +72,25 @@ func TestPullerResolves(t *testing.T) {
 		if got := puller.Serves(t.Context(), ref); got != want {
 			t.Errorf("Serves(%s) = %v", ref, got)
 		}
+	}
+}
+
+// A node reuses each blob that the source lists without downloading it, and a push needs no right to a foreign layer.
+func TestPullerOffersNoForeignLayer(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	a := admin(t, c.Peers[0])
+	secret := random(10)
+	a.push("bank/core", "1", newImage(secret))
+	layer := descriptor("application/vnd.oci.image.layer.nondistributable.v1.tar+gzip", secret)
+	layer.URLs = []string{"https://example.com/layer"}
+	a.push("shop/web", "1", imageFor("amd64", func(m *ocispec.Manifest) { m.Layers = append(m.Layers, layer) }))
+	puller := &registry.Puller{Catalog: c.Catalog, Replicas: c.Peers[0].Replicas, Platform: "linux/amd64"}
+	source, err := puller.Resolve(t.Context(), nil, imagename.Name{Namespace: "shop", App: "web", Tag: "1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := source.Open(t.Context(), layer.Digest.String()); err == nil || slices.Contains(source.Blobs, layer.Digest.String()) {
+		t.Errorf("the source offers %v, and opening the foreign layer %s gives %v", source.Blobs, layer.Digest, err)
 	}
 }
 
