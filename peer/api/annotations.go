@@ -14,11 +14,13 @@ import (
 	"k8s.io/kubernetes/pkg/apis/apps"
 	"k8s.io/kubernetes/pkg/apis/batch"
 	"k8s.io/kubernetes/pkg/apis/core"
+	"k8s.io/kubernetes/pkg/apis/networking"
 
 	"shoal/internal/annotations"
 	"shoal/internal/reload"
 	"shoal/internal/rollout"
 	"shoal/internal/spelling"
+	"shoal/peer/network/gateway/compile"
 )
 
 // annotationWarningsName is the admission plugin's.
@@ -65,6 +67,8 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 		warnOfSpelling(ctx, o.Spec.Template.Annotations)
 	case *batch.CronJob:
 		warnOfSpelling(ctx, o.Spec.JobTemplate.Spec.Template.Annotations)
+	case *networking.Ingress:
+		checks = []func(runtime.Object) error{compile.CheckLimits}
 	case *apps.ReplicaSet, *core.Pod, *core.Service:
 	case *core.ConfigMap, *core.Secret:
 		checks = []func(runtime.Object) error{reload.Check}

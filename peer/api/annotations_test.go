@@ -1,16 +1,19 @@
 package api_test
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/rollout"
+	"shoal/peer/network/gateway/nginx"
 )
 
 func TestAnnotationWarnings(t *testing.T) {
@@ -34,5 +37,50 @@ func TestAnnotationWarnings(t *testing.T) {
 	got := slices.DeleteFunc(warnings, func(text string) bool { return !strings.HasPrefix(text, rollout.OnFailure) })
 	if len(got) != 2 || !strings.Contains(got[0], `unknown value "roll\nback"`) || !strings.Contains(got[1], "without a readiness probe") {
 		t.Errorf("warnings: %q", got)
+	}
+}
+
+func TestIngressBeyondALimitGetsAWarning(t *testing.T) {
+	namespace(t, "ingress-limits")
+	unknown := func(n int) map[string]string {
+		all := map[string]string{}
+		for i := range n {
+			all[fmt.Sprint(nginx.Prefix, "x-", i)] = "1"
+		}
+		return all
+	}
+	regex := map[string]string{nginx.Prefix + "use-regex": "true"}
+	const large = "/(abcdefghijkl){1000}"
+	for name, test := range map[string]struct {
+		annotations map[string]string
+		path, want  string
+	}{
+		"an ordinary expression":          {regex, "/app(/|$)(.*)", ""},
+		"an expression for another proxy": {regex, "/(?!admin)", ""},
+		"a large expression":              {regex, large, "the regular expression is too large"},
+		"a large expression of a rewrite": {map[string]string{nginx.Prefix + "rewrite-target": "/"}, large, "the regular expression is too large"},
+		"a literal path":                  {nil, large, ""},
+		"64 groups":                       {regex, "/" + strings.Repeat("(a)", 64), ""},
+		"65 groups":                       {regex, "/" + strings.Repeat("(a)", 65), "64 groups"},
+		"200 unknown annotations":         {unknown(200), "/", ""},
+		"201 unknown annotations":         {unknown(201), "/", "more than 200 annotations"},
+	} {
+		var warnings heardWarnings
+		config := must(shared.Remote("admin", "system:masters"))(t)
+		config.WarningHandler = &warnings
+		path := networkingv1.HTTPIngressPath{
+			Path: test.path, PathType: new(networkingv1.PathTypeImplementationSpecific),
+			Backend: networkingv1.IngressBackend{
+				Service: &networkingv1.IngressServiceBackend{Name: "web", Port: networkingv1.ServiceBackendPort{Number: 80}},
+			},
+		}
+		ingress := &networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Name: "web", Annotations: test.annotations}}
+		ingress.Spec.Rules = []networkingv1.IngressRule{{Host: "web.test"}}
+		ingress.Spec.Rules[0].HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{path}}
+		ingresses := must(kubernetes.NewForConfig(config))(t).NetworkingV1().Ingresses("ingress-limits")
+		must(ingresses.Create(t.Context(), ingress, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}))(t)
+		if got := strings.Join(warnings, "\n"); (got == "") != (test.want == "") || !strings.Contains(got, test.want) {
+			t.Errorf("%s: the warnings are %q, want %q", name, got, test.want)
+		}
 	}
 }

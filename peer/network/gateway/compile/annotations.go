@@ -50,10 +50,8 @@ func (c *compiler) readAnnotations() {
 			key := namespaceHost{o.Namespace, strings.ToLower(rule.Host)}
 			c.ruled[key.host] = true
 			paths[key] += len(pathsOf(&rule)) + 1 // with the default backend
-			for _, path := range pathsOf(&rule) {
-				if w.Regexp || w.rewrites(path.Path) {
-					c.searched[key] = true
-				}
+			if slices.ContainsFunc(pathsOf(&rule), w.makesExpressions) {
+				c.searched[key] = true
 			}
 		}
 	}
@@ -84,6 +82,11 @@ func (c *compiler) addAliases(o *networkingv1.Ingress, w *annotated, paths map[n
 }
 
 func (w *annotated) rewrites(path string) bool { return w.Rewrite != "" && w.Rewrite != path }
+
+// makesExpressions reports whether a path turns all paths of its host into regular expressions.
+func (w *annotated) makesExpressions(path networkingv1.HTTPIngressPath) bool {
+	return w.Regexp || w.rewrites(path.Path)
+}
 
 func pathsOf(rule *networkingv1.IngressRule) []networkingv1.HTTPIngressPath {
 	if rule.HTTP == nil {

@@ -26,9 +26,13 @@ type budget struct {
 	policyBytes int
 }
 
+func newBudget() *budget {
+	return &budget{expressions: saferegexp.Budget{Size: maxExpressions, Of: "a namespace"}, checked: map[string]error{}}
+}
+
 func (c *compiler) budgetOf(namespace string) *budget {
 	if c.budgets[namespace] == nil {
-		c.budgets[namespace] = &budget{expressions: saferegexp.Budget{Size: maxExpressions, Of: "a namespace"}, checked: map[string]error{}}
+		c.budgets[namespace] = newBudget()
 	}
 	return c.budgets[namespace]
 }

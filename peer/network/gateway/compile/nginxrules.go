@@ -25,7 +25,7 @@ func (l *lead) alike(path *networkingv1.HTTPIngressPath) bool {
 		}
 		return true
 	}
-	l.match.Path = table.Path{Kind: table.Search, Value: "(?i)^" + l.text}
+	l.match.Path = table.Path{Kind: table.Search, Value: pathExpression(l.text)}
 	budget := l.by.budgetOf(l.by.ingress.Namespace)
 	err := budget.expression(l.match.Path.Value)
 	if err != nil {
@@ -38,6 +38,9 @@ func (l *lead) alike(path *networkingv1.HTTPIngressPath) bool {
 	}
 	return err == nil
 }
+
+// pathExpression is what ingress-nginx matches for a path that is a regular expression.
+func pathExpression(path string) string { return "(?i)^" + path }
 
 // aliasesOf are the server aliases of a namespace's host that nothing else uses.
 func (c *compiler) aliasesOf(namespace, host string) []string {

@@ -125,10 +125,13 @@ const (
 	maxIgnored = 50
 )
 
+// TooManyUnknown is the reason in Settings.Closed for an Ingress beyond maxOthers.
+var TooManyUnknown = fmt.Sprintf("more than %d annotations are unknown or unsupported", maxOthers)
+
 // rest reports the annotations that no parser has taken.
 func (r *reader) rest() {
 	if len(r.values) > maxOthers { // any of them could be a misspelled restriction
-		r.close("more than %d annotations are unknown or unsupported", maxOthers)
+		r.close("%s", TooManyUnknown)
 		return
 	}
 	var unsupported, removed, snippets []string
