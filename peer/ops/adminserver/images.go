@@ -42,10 +42,19 @@ func (i Images) List(ctx context.Context) ([]adminapi.Image, error) {
 func describeImages(images []engine.Image) []adminapi.Image {
 	var described []adminapi.Image
 	for _, image := range images {
-		for _, name := range image.Names {
+		for _, name := range listedNames(image) {
 			described = append(described, adminapi.Image{Name: name, Digest: image.ID, Size: image.Size})
 		}
 	}
 	order.By(described, func(a, b *adminapi.Image) int { return strings.Compare(a.Name, b.Name) })
 	return slices.CompactFunc(described, func(a, b adminapi.Image) bool { return a.Name == b.Name }) // an image with several names was listed by each
+}
+
+// listedNames are an image's tags, and its digests in the repositories in which it has no tag. `peer up` has nodes pull by digest.
+func listedNames(image engine.Image) []string {
+	untagged := slices.DeleteFunc(slices.Clone(image.Digests), func(digested string) bool {
+		repository, _, _ := strings.Cut(digested, "@")
+		return slices.ContainsFunc(image.Names, func(name string) bool { return strings.HasPrefix(name, repository+":") })
+	})
+	return slices.Concat(image.Names, untagged)
 }
