@@ -97,6 +97,10 @@ func TestDigestIsNoPermission(t *testing.T) {
 		"a layer of another platform": {named, func(m *ocispec.Manifest) {
 			m.Layers[0].Platform = &ocispec.Platform{OS: "plan9", Architecture: "386"}
 		}},
+		"more layers than diff IDs": {claimed, func(m *ocispec.Manifest) {
+			m.Layers = append(m.Layers, m.Layers[0])
+			m.Layers[1].Platform = &ocispec.Platform{OS: "plan9", Architecture: "386"}
+		}},
 		"no layer at all": {named, func(m *ocispec.Manifest) { m.Layers = nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -136,6 +140,29 @@ func TestDigestIsNoPermission(t *testing.T) {
 			t.Errorf("the pull gives %v", err)
 		}
 	})
+}
+
+// The author of a manifest chooses the URLs of a foreign layer, so their content says nothing about the registry.
+func TestForeignLayerIsNoProofForItsRegistry(t *testing.T) {
+	t.Parallel()
+	h := near(t, nil)
+	registry := newHandmadeRegistry(t, true)
+	foreign := uniqueLayer(t)
+	pushed := uniqueLayer(t)
+	content := foreign.blob
+	elsewhere := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(content) }))
+	defer elsewhere.Close()
+	foreign.blob = nil
+	foreign.MediaType = "application/vnd.oci.image.layer.nondistributable.v1.tar+gzip"
+	foreign.URLs = []string{elsewhere.URL + "/layer"}
+	h.pull(t, registry.add(t, nil, foreign, pushed), login)
+	origin := "@" + registry.Listener.Addr().String()
+	if h.engine.HasLayer(t.Context(), foreign.Digest.String()+origin) {
+		t.Error("the node passes the foreign layer on as the registry's")
+	}
+	if !h.engine.HasLayer(t.Context(), pushed.Digest.String()+origin) {
+		t.Error("the node does not pass the registry's own layer on")
+	}
 }
 
 func TestHonestImagesShareLayers(t *testing.T) {
