@@ -65,6 +65,21 @@ func TestRenamedWriterStopsInTheCommit(t *testing.T) {
 	a.wantPlan(plan, "prune deployment/db (when the release is ready)")
 }
 
+// A published port must not stay with a Service whose pods are gone: the revision may never become good.
+func TestRenamedWriterPassesItsPortOn(t *testing.T) {
+	published := func(name string, port int) string {
+		return fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %s-public},
+  spec: {type: LoadBalancer, allocateLoadBalancerNodePorts: false, selector: {app: %[1]s}, ports: [{port: %d}]}}`, name, port)
+	}
+	a := newApp(t)
+	a.send(a.request(claim("rows", "1Gi"), database("db", "v1"), published("db", 5432), deployment("web", "v1"), published("web", 8080)))
+	plan, _ := a.send(a.request(claim("rows", "1Gi"), database("pg", "v1"), published("pg", 5432), deployment("www", "v1"), published("www", 8080)))
+	a.wantPlan(plan, "delete service/db-public (stops first, with downtime: service/pg-public takes over the port 5432/TCP)",
+		"prune service/web-public (when the release is ready)")
+	a.want("services/db-public", namePath, absent)
+	a.want("services/web-public", namePath, "web-public")
+}
+
 func TestRenameWaitsOnlyForWhatIsExclusive(t *testing.T) {
 	shared := strings.Replace(claim("rows", "1Gi"), "ReadWriteOnce", "ReadWriteMany", 1)
 	const port = "ports: [{containerPort: 53, hostPort: 53}]"

@@ -188,6 +188,9 @@ func (b *batch) retireClaim(ctx context.Context, d *draft, item record.Item) err
 // retireObject deletes an object at once if that is asked for or if the object is replaced, and otherwise plans its pruning.
 func (b *batch) retireObject(ctx context.Context, item record.Item, atOnce bool) error {
 	reason, err := b.replacedBy(ctx, item)
+	if reason == "" && err == nil {
+		reason, err = b.portTakenOver(ctx, item)
+	}
 	if err != nil {
 		return err
 	}

@@ -25,6 +25,9 @@ type handover struct {
 	applied map[types.UID]manifest.Object
 	// successors are those that get something that they did not hold before.
 	successors []successor
+	// replaced are the workloads that were found to stop, and balancers the revision's LoadBalancer Services.
+	replaced  []*unstructured.Unstructured
+	balancers []corev1.Service
 }
 
 type successor struct {
@@ -36,6 +39,7 @@ type successor struct {
 func (h *handover) note(before, after *unstructured.Unstructured) {
 	o := manifest.Object{Unstructured: after}
 	if !manifest.IsWorkload(o.Kind()) {
+		h.noteBalancer(o)
 		return
 	}
 	if h.applied == nil {
@@ -117,7 +121,11 @@ func (w writer) replacedBy(ctx context.Context, item record.Item) (string, error
 			held.Ports = append(held.Ports, older.Ports...)
 		}
 	}
-	return w.takeOver(ctx, old, held, w.handover.successors)
+	reason, err := w.takeOver(ctx, old, held, w.handover.successors)
+	if reason != "" {
+		w.handover.replaced = append(w.handover.replaced, live)
+	}
+	return reason, err
 }
 
 func wantsPods(set *appsv1.ReplicaSet) bool { return ptr.Deref(set.Spec.Replicas, 1) > 0 }
