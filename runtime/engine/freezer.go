@@ -20,9 +20,12 @@ type Freezer interface {
 // Frozen is one reason for which one pod is frozen.
 type Frozen struct {
 	PodUID string
-	Reason string // FrozenByNodeLease, "volume-lease" or "backup"
+	Reason string // FrozenByNodeLease, "volume-lease" or FrozenByBackup
 	Since  time.Time
 }
 
 // FrozenByNodeLease is the reason of Freezer.Freeze and of the watchdog.
 const FrozenByNodeLease = "node-lease"
+
+// FrozenByBackup is the reason while a local volume is captured.
+const FrozenByBackup = "backup"

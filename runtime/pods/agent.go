@@ -232,6 +232,21 @@ func (a *Agent) Refresh() {
 	}
 }
 
+// RetryNow ends the back-off of failed pulls, because images have been restored.
+func (a *Agent) RetryNow() {
+	for _, w := range a.allWorkers() {
+		w.mu.Lock()
+		for key, failure := range w.state.Failures {
+			if key.Verb == plan.PullImage {
+				failure.At = time.Time{}
+				w.state.Failures[key] = failure
+			}
+		}
+		w.mu.Unlock()
+		w.poke()
+	}
+}
+
 // Look has all pods planned again: something that their status tells of has changed.
 func (a *Agent) Look() {
 	for _, w := range a.allWorkers() {

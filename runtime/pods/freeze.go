@@ -73,10 +73,11 @@ func (w *worker) noteFrozen(since time.Time, other string) {
 	w.poke()
 }
 
-// isFrozen reports whether a pod is frozen right now, for any reason.
-func (h *host) isFrozen(uid types.UID) bool {
-	return h.cfg.Frozen(uid) || h.cfg.Freezer != nil &&
-		slices.ContainsFunc(h.cfg.Freezer.Frozen(), func(f engine.Frozen) bool { return f.PodUID == string(uid) })
+// excusesProbe reports whether a failed probe does not count because the pod is frozen right now. Only a backup excuses a readiness probe.
+func (h *host) excusesProbe(uid types.UID, readiness bool) bool {
+	return !readiness && h.cfg.Frozen(uid) || h.cfg.Freezer != nil && slices.ContainsFunc(h.cfg.Freezer.Frozen(), func(f engine.Frozen) bool {
+		return f.PodUID == string(uid) && (!readiness || f.Reason == engine.FrozenByBackup)
+	})
 }
 
 // freezePod kills a pod that it cannot freeze.

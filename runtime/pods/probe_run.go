@@ -66,7 +66,7 @@ func (w *worker) runProbe(ctx context.Context, t plan.ProbeTarget, c *corev1.Con
 		if ctx.Err() != nil {
 			return
 		}
-		if err != nil && t.Kind != plan.ReadinessProbe && w.host.isFrozen(pod.UID) {
+		if err != nil && w.host.excusesProbe(pod.UID, t.Kind == plan.ReadinessProbe) {
 			err = notTried("the pod is frozen")
 		}
 		if redirected := new(redirectedError); errors.As(err, &redirected) {

@@ -13,6 +13,7 @@
 //	exempt/<podUID>         the pod keeps running without the lease; see package fencing
 //	freezable/<podUID>      the pod is frozen without the lease, instead of killed
 //	frozen/<hold>/<podUID>  a symbolic link to the time since which the pod has this Hold
+//	backup-deadline         when the watchdog releases the holds of a backup
 //	barred/<podUID>         the pod has lost a volume, and none of its containers starts again
 //
 // Without a heartbeat file nothing is fenced: an Engine that is used without leases has no watchdog.

@@ -13,7 +13,8 @@ import (
 )
 
 // Watchdog fences the listed pods that are not exempt while the heartbeat is overdue, including containers that start meanwhile. It freezes the
-// pods that are marked freezable, and kills the others. It never thaws a pod that is alive: only the peer can verify that a pod was not replaced.
+// pods that are marked freezable, and kills the others. It never releases the node lease's hold on a live pod: only the peer can verify that the pod
+// was not replaced.
 type Watchdog struct {
 	Dir         Dir
 	KillAfter   time.Duration // 0 = the constant
@@ -54,6 +55,7 @@ func (w *Watchdog) look(now time.Duration) {
 	if text, found, err := w.Dir.read(); err == nil {
 		w.seen = w.seen.next(now, text, found)
 	}
+	w.endOverdueBackup(now)
 	if w.seen.armed && !peerThaws(w.seen.text) {
 		w.killAbandoned()
 	}
