@@ -53,7 +53,8 @@ Each host waits until the cluster can tolerate its restart, installs the new bin
 	./peer upgrade
 	peer upgrade shoal_0.3_amd64.deb shoal_0.3_arm64.deb`,
 	"restore": `
-The new cluster has the objects, the keys and the ID of the old one, whose peers must not run any more. Nothing is written into a data directory that holds a peer.
+This restores the objects, the keys and the ID of the old cluster, and lists the remaining steps. peer setup --restore takes all steps at once.
+Nothing is written into a data directory that holds a peer.
 
 	peer restore --check cluster.backup
 	peer restore /mnt/backups --key-file backup.key`,
@@ -65,10 +66,12 @@ The volume continues from a stale replica, without the newer writes. Start the n
 	peer volume accept default/data-postgres-0
 	peer volume accept default/data-postgres-0 --node peer-2 --yes`,
 	"volume restore": `
-No pod may use the volume during the restore.
+No pod may use a volume whose data is replaced. Before you restore the volumes of a lost node, delete that node.
 
 	peer volume restore default/data-postgres-0 /mnt/backups --key-file backup.key
-	peer volume restore default/data-postgres-0 /mnt/backups --key-file backup.key --at 2h --yes`,
+	peer volume restore default/data-postgres-0 /mnt/backups --key-file backup.key --at 2h --yes
+	peer volume restore --node peer-2 /mnt/backups --key-file backup.key --yes
+	peer volume restore --all /mnt/backups --key-file backup.key --yes`,
 	"volume backups": `
 	peer volume backups /mnt/backups --key-file backup.key`,
 	"volume migrate": `

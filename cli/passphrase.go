@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"os"
 
 	"shoal/cli/client"
 	"shoal/internal/textfile"
@@ -11,7 +12,7 @@ import (
 // keyFlags say how a backup is opened.
 type keyFlags struct {
 	client.PassphraseFlags
-	KeyFile string `help:"File with the secret key that opens the backup, from 'peer backup key'." placeholder:"FILE"`
+	KeyFile string `help:"File with the secret key that opens the backup, from 'peer backup key'; - for standard input." placeholder:"FILE"`
 }
 
 // key is what the flags give. A passphrase counts in both its forms.
@@ -27,7 +28,12 @@ func (k keyFlags) key() (backupfile.Key, error) {
 	if err != nil || k.KeyFile == "" {
 		return key, err
 	}
-	text, err := textfile.Read(k.KeyFile)
+	var text string
+	if k.KeyFile == "-" {
+		text, err = textfile.ReadAll(os.Stdin, 1<<20)
+	} else {
+		text, err = textfile.Read(k.KeyFile)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("secret key: %w", err)
 	}

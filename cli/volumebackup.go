@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -79,7 +78,10 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 	if err != nil {
 		return err
 	}
-	listed := []listedVolumeBackup{}
+	listed, err := c.listLocal(ctx, reader)
+	if err != nil {
+		return err
+	}
 	for _, b := range all {
 		one := listedVolumeBackup{Claim: b.Claim, Released: b.Released, Volume: b.Volume, Time: b.Time, Size: b.Size, File: b.Name}
 		if one.Type = "incremental"; b.Full {
@@ -115,19 +117,40 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 }
 
 type volumeRestoreCommand struct {
-	volumeArgument
-	volumeBackupLocation
-	Of    string `help:"Use the backups of another claim (NAMESPACE/CLAIM) or volume." placeholder:"NAME"`
-	At    string `help:"Use the last backup at or before this time, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
-	Class string `help:"Storage class of a claim that is created. Default: the one that was backed up." placeholder:"NAME"`
-	Yes   bool   `help:"Restore. Without this flag the command reads the whole backup and checks the target, but changes nothing."`
+	Volume  string `arg:"" help:"NAMESPACE/CLAIM, or the name of the volume. Left out with --all and --node."`
+	Place   string `arg:"" optional:"" name:"location" help:"The directory or bucket with the backups, as for peer restore."`
+	KeyFile string `help:"File with the secret key from 'peer backup key'." placeholder:"FILE"`
+	All     bool   `help:"Restore all volumes and images whose data the cluster lacks. Existing data is never replaced."`
+	Node    string `help:"Restore the volumes whose data was lost with this node." placeholder:"NAME"`
+	To      string `help:"The node for local volumes whose own node is gone. Default: this node; with --all, none." placeholder:"NODE"`
+	Of      string `help:"Use the backups of another claim (NAMESPACE/CLAIM) or volume." placeholder:"NAME"`
+	At      string `help:"Use the last backup at or before this time, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
+	Class   string `help:"Storage class of a claim that is created. Default: the one that was backed up." placeholder:"NAME"`
+
+	AllowInconsistent bool          `help:"Use the newest backup of a local volume even if its pods could not be kept frozen."`
+	Wait              time.Duration `help:"With --all or --node: wait this long for all workloads to be ready." placeholder:"DURATION"`
+	Yes               bool          `help:"Restore. Without this flag the command checks the backup and the target, but changes nothing."`
 }
 
-// Run decrypts the backup here, where the key is, and streams the blocks to the peer on this host.
+// Run decrypts the backup here, where the key is, and streams the data to the peer on this host.
 func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
-	reader, err := c.open()
+	switch {
+	case c.All || c.Node != "":
+		return c.restoreMany(ctx, root.local(), std)
+	case c.Place == "":
+		return errors.New("the location of the backups is missing: peer volume restore NAMESPACE/CLAIM LOCATION")
+	case c.Wait != 0:
+		return errors.New("--wait needs --all or --node")
+	}
+	reader, err := volumeBackupLocation{c.Place, c.KeyFile}.open()
 	if err != nil {
 		return err
+	}
+	if isLocal, err := c.restoreLocal(ctx, root.local(), reader, std); isLocal || err != nil {
+		return err
+	}
+	if c.To != "" {
+		return errors.New("--to applies only to local volumes: a replicated volume is restored on this node")
 	}
 	// The name is resolved once, so that the source and the target are the same volume.
 	volumes := root.local().Volumes()
@@ -153,7 +176,7 @@ func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio
 	}
 	if c.Yes {
 		to.DryRun = false
-		return streamRestore(ctx, reader, head, func(from io.Reader) error { return volumes.Restore(ctx, to, from, say) })
+		return restoreReplicated(ctx, volumes, reader, head, to, say)
 	}
 	text, _ := json.Marshal(head) // it was JSON
 	if err := volumes.Restore(ctx, to, bytes.NewReader(append(text, '\n')), say); err != nil {
@@ -166,29 +189,50 @@ func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio
 	return nil
 }
 
-func (c *volumeRestoreCommand) choose(ctx context.Context, reader volumefile.Reader, to adminapi.VolumeRestore) (_ *volumefile.Head, err error) {
-	var at time.Time
-	if c.At != "" {
-		if at, err = moment.Parse(c.At, time.Now()); err != nil {
-			return nil, fmt.Errorf("--at %w", err)
-		}
+// time is zero without --at.
+func (c *volumeRestoreCommand) time() (at time.Time, err error) {
+	if c.At == "" {
+		return at, nil
 	}
-	file, err := reader.Find(ctx, cmp.Or(c.Of, to.Volume), at)
-	if errors.Is(err, volumefile.ErrNoBackup) {
-		err = fmt.Errorf("%s: %w. `peer volume backups` lists the backups, and --of NAMESPACE/CLAIM takes those of another volume or claim",
-			c.Place, err)
+	if at, err = moment.Parse(c.At, time.Now()); err != nil {
+		return at, fmt.Errorf("--at %w", err)
 	}
+	return at, nil
+}
+
+func (c *volumeRestoreCommand) choose(ctx context.Context, reader volumefile.Reader, to adminapi.VolumeRestore) (*volumefile.Head, error) {
+	at, err := c.time()
 	if err != nil {
 		return nil, err
+	}
+	file, err := reader.Find(ctx, cmp.Or(c.Of, to.Volume), at)
+	if err != nil {
+		return nil, c.explain(err)
 	}
 	return reader.Describe(ctx, file.Name)
 }
 
-func streamRestore(ctx context.Context, reader volumefile.Reader, head *volumefile.Head, restore func(io.Reader) error) error {
+// explain says what to do about a volume without a backup.
+func (c *volumeRestoreCommand) explain(err error) error {
+	if !errors.Is(err, volumefile.ErrNoBackup) {
+		return err
+	}
+	return fmt.Errorf("%s: %w. `peer volume backups` lists the backups, and --of NAMESPACE/CLAIM takes those of another volume or claim",
+		c.Place, err)
+}
+
+func restoreReplicated(ctx context.Context, volumes adminapi.VolumeCalls, reader volumefile.Reader, head *volumefile.Head,
+	to adminapi.VolumeRestore, say func(string)) error {
+	return streamRestore(func(stream io.Writer) error { return reader.Merge(ctx, stream, head) },
+		func(from io.Reader) error { return volumes.Restore(ctx, to, from, say) })
+}
+
+// streamRestore connects the reader of a backup to the peer. The reader's error says more than the peer's about half a stream.
+func streamRestore(merge func(io.Writer) error, restore func(io.Reader) error) error {
 	from, to := io.Pipe()
 	merged := make(chan error, 1)
 	go func() {
-		merged <- reader.Merge(ctx, to, head)
+		merged <- merge(to)
 		_ = to.Close() // the peer refuses a stream without its end marker
 	}()
 	err := restore(from)
@@ -197,62 +241,4 @@ func streamRestore(ctx context.Context, reader volumefile.Reader, head *volumefi
 		return fmt.Errorf("%w; nothing was changed", failed)
 	}
 	return err
-}
-
-// CheckVolumes reads the backup chains of the volumes that a cluster backup has records of, for --check. It fails if one cannot be restored.
-func (r *Restore) CheckVolumes(ctx context.Context, volumes []*replvol.Record, out io.Writer) error {
-	volumes = slices.DeleteFunc(slices.Clone(volumes), func(v *replvol.Record) bool {
-		return v.Deleted || v.Snapshot || v.Backup.Off || v.Released && v.Backup.File == ""
-	})
-	if len(volumes) == 0 {
-		return nil
-	}
-	taken, scheduled := target.TimeOf(filepath.Base(r.opened))
-	if !scheduled {
-		fmt.Fprintf(out, "\nThis file does not include the data of the %d replicated volumes. Only scheduled backups do.\n", len(volumes))
-		return nil
-	}
-	location := r.File
-	if info, err := os.Stat(location); err == nil && !info.IsDir() {
-		location = filepath.Dir(location)
-	}
-	place, err := openLocation(location)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintln(out)
-	table := stdio.NewTable(out, "CLAIM", "VOLUME BACKUP", "RESULT", "VOLUME")
-	var failed []string
-	for _, v := range volumes {
-		claim, result := client.ClaimCell(v.Claim, v.Released), "ok"
-		at, err := verifyVolume(ctx, volumefile.Reader{Place: place, Key: r.Key}, v.Name, taken)
-		when := "-"
-		if !at.IsZero() {
-			when = at.Format(time.RFC3339)
-		}
-		if err != nil {
-			result, failed = "FAILED", append(failed, claim+": "+err.Error())
-		} else if at.Before(taken) {
-			result = "ok, but older than the cluster backup"
-		}
-		table.Row(claim, when, result, v.Name)
-	}
-	if err := table.Print(out); err != nil || len(failed) == 0 {
-		return err
-	}
-	return fmt.Errorf("%d of %d volumes cannot be restored: %s", len(failed), len(volumes), strings.Join(failed, "; "))
-}
-
-// verifyVolume reads the backup of a volume that belongs to a cluster backup, and returns its time.
-func verifyVolume(ctx context.Context, reader volumefile.Reader, volume string, clusterBackup time.Time) (time.Time, error) {
-	files, err := volumefile.List(ctx, reader.Place, volume)
-	if err != nil || len(files) == 0 {
-		return time.Time{}, cmp.Or(err, volumefile.ErrNoBackup)
-	}
-	file := volumefile.For(files, clusterBackup)
-	head, err := reader.Head(ctx, file.Name)
-	if err == nil {
-		err = reader.Verify(ctx, head)
-	}
-	return file.Time, err
 }

@@ -63,6 +63,7 @@ func (p *Peer) calls() adminapi.Calls {
 	}
 	calls.Volumes = adminserver.Volumes{Peer: o.self}
 	calls.VolumeData = adminserver.Volumes{Peer: o.self}
+	calls.Restores = adminserver.Restores{Peer: o.self}
 	calls.Keys = o.keys
 	return calls
 }

@@ -160,6 +160,9 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 	calls, own := http.NewServeMux(), &nodeclient.Nodes{Self: g.Self, Own: g.node, Link: g.link, Log: g.log}
 	own.Handle(ctx, calls)
 	programs.Handle(calls)
+	if !g.Config.Machine.Simulated() {
+		g.localVolumes().Handle(calls)
+	}
 	renewer := heartbeat.ForGuest(g.Self, g.link)
 	renewer.Clock = g.clock
 	renewer.Node = g.node

@@ -13,7 +13,6 @@ import (
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
-	"shoal/runtime/containerd"
 	"shoal/runtime/containerd/fence"
 )
 
@@ -63,7 +62,7 @@ func (b *base) voucher() heartbeat.Voucher {
 	if b.standIn == nil || b.Config.Witness {
 		return nil
 	}
-	return standInVoucher{Client: b.standIn, state: fence.Dir(containerd.StateDir(b.Config.DataDir))}
+	return standInVoucher{Client: b.standIn, state: b.fenceDir()}
 }
 
 // standInVoucher is heartbeat.Voucher.

@@ -112,6 +112,7 @@ func live(ctx context.Context, cfg config.Config, socket net.Listener) error {
 		return err
 	}
 	b := newBase(entered)
+	b.thawAfterBackup()
 	if entered.Self.Guest() {
 		g := &guest{nodeHost: nodeHost{base: b, end: new(ending)}, started: started}
 		return b.run(ctx, g, g.end, socket)
@@ -237,7 +238,7 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 	p.adminServices.self.Serve(&adminserver.Serving{
 		API: server.api, Client: server.client, Node: server.node, Backups: server.backups, Kernel: server.drift, Folders: server.dirs,
 		Edge: &server.edge, Past: server.past.Archive, Copies: server.copies, VolumeFiles: server.files, Objects: server.console,
-		Registry: server.registry,
+		Registry: server.registry, Nodes: server.volumeNodes(),
 	})
 	balancer.Serve(server.node)
 	if err := server.start(ctx, group, p.keys); err != nil {

@@ -13,6 +13,7 @@ import (
 	"shoal/peer/api"
 	"shoal/peer/api/guestlimit"
 	"shoal/peer/api/keys"
+	"shoal/peer/backup/localvol"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/config"
@@ -56,6 +57,7 @@ type server struct {
 	edge          external.Edge
 	copies        *agent.Host        // nil on a simulated machine
 	files         *migrate.Files     // nil on a simulated machine
+	uploader      *localvol.Uploader // nil on a simulated machine
 	blobs         *replicas.Set      // nil on a simulated machine
 	registry      *registry.Registry // nil on a simulated machine
 }
@@ -127,6 +129,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 		s.dirs.API, s.dirs.Ready, s.dirs.Alive = s.api.Loopback(), s.api.WaitReadyForUsers, s.names.IsAlive
 		s.dirs.Release = charts.Program(dir.Programs(), dir.Kubeconfig())
 		s.copies.Client, s.files = s.client, s.volumeFiles()
+		s.uploader = s.newUploader(ctx)
 	}
 	handler = guestlimit.Handler(handler)
 	group.Go(func() error { return s.serveRelayed(ctx, handler) })
@@ -173,6 +176,8 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	s.past.Archive.Handle(calls)
 	if s.registry != nil {
 		s.registry.Handle(calls)
+		s.uploader.Handle(calls)
+		s.uploader.Nodes.Own.Handle(calls)
 	}
 	adminserver.Departure{Peer: s.adminServices.self}.Handle(calls, s.Config.NodeLabels())
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)

@@ -60,6 +60,7 @@ type backupCreateCommand struct {
 	PassphraseFlags
 	File  *string `arg:"" optional:"" help:"The file to write, or - for standard output. Default: the 'backup-to' location."`
 	Force bool    `help:"Replace the file if it exists."`
+	Wait  bool    `help:"Wait for the volumes and images, and fail unless all are stored that are not left out."`
 	connect.Flags
 }
 
@@ -72,7 +73,9 @@ func (b *backupCreateCommand) Run(ctx context.Context, source *connect.Source, r
 	case b.File == nil && (b.Force || b.PassphraseFile != ""):
 		return errors.New("--passphrase-file and --force need a file: peer backup create FILE")
 	case b.File == nil:
-		return peer.MakeBackup(ctx, func(line string) { fmt.Fprintln(std.Out, line) })
+		return makeBackup(ctx, peer, b.Wait, std.Out)
+	case b.Wait:
+		return errors.New("--wait is for the volumes and images, which a backup to a file does not have")
 	case *b.File == "":
 		return errors.New("the file name is empty")
 	}
@@ -113,7 +116,7 @@ func (b *backupCreateCommand) write(ctx context.Context, peer *adminapi.Client, 
 	if err := file.Commit(atomicfile.Durable); err != nil { // the user may delete the cluster next
 		return fmt.Errorf("no backup was made: %w", err)
 	}
-	fmt.Fprintf(std.Out, "%s: %s\n", name, summary)
+	fmt.Fprintf(std.Out, "%s: %s\nThe file has no volumes and no images: only backups to the `backup-to` location do.\n", name, summary)
 	if passphrase == "" {
 		fmt.Fprintln(std.Err, "Warning: the file is not encrypted. It holds every Secret and the cluster's keys, so anyone who reads it "+
 			"controls the cluster. Use --passphrase-file to encrypt it.")

@@ -46,11 +46,14 @@ func (b *backupListCommand) Run(ctx context.Context, source *connect.Source, std
 	if b.Place == "" {
 		fmt.Fprintf(std.Out, "%s\n", backupHead(status))
 	}
-	table := stdio.NewTable(std.Out, "BACKUP", "CREATED", "SIZE")
+	table := stdio.NewTable(std.Out, "BACKUP", "CREATED", "SIZE", "VOLUMES AND IMAGES")
 	for _, file := range status.Files {
-		table.Row(file.Name, Minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6))
+		table.Row(file.Name, Minute(file.Time), fmt.Sprintf("%.1f MB", float64(file.Size)/1e6), stateOf(file, status))
 	}
-	return table.Print(std.Out)
+	if err := table.Print(std.Out); err != nil || status.Runs == nil {
+		return err
+	}
+	return printLastBackup(std.Out, status)
 }
 
 func (b *backupListCommand) list(ctx context.Context, source *connect.Source) (*adminapi.BackupStatus, error) {
@@ -125,5 +128,5 @@ func listPlace(ctx context.Context, address string) ([]backupplan.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return place.List(ctx)
+	return target.Backups(ctx, place)
 }

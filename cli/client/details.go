@@ -38,10 +38,14 @@ A change applies to all peers immediately. Except on a node, it needs an adminis
 	peer set dns "$(cat dns.yaml)"
 	peer set acme-ca "$(cat ca.pem)"`,
 	"backup": `
-Without a subcommand it lists the scheduled backups. To restore one, use peer restore. Except on a node, it needs an administrator's kubeconfig.
+Without a subcommand it lists the scheduled backups. Except on a node, it needs an administrator's kubeconfig.
+To turn backups on, generate a key, and set its public key and a location. To restore one, use peer setup --restore.
 
+	peer backup key backup.key
+	peer set backup-key age1…
+	peer set backup-to /mnt/backups
+	peer backup create --wait
 	peer backup list
-	peer backup create
 	peer backup create cluster.backup --passphrase-file passphrase.txt`,
 	"backup list": `
 For a bucket, set $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY.
@@ -50,9 +54,9 @@ For a bucket, set $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY.
 	peer backup list /mnt/backups -o json
 	peer backup list 's3://backups/shoal?endpoint=https://s3.example.com'`,
 	"backup create": `
-A backup holds every Secret and the cluster's keys. A file is encrypted only with --passphrase-file.
+A backup holds every Secret and the cluster's keys. A file has no volumes or images, and is encrypted only with --passphrase-file.
 
-	peer backup create
+	peer backup create --wait
 	peer backup create cluster.backup --passphrase-file passphrase.txt`,
 	"backup key": `
 	peer backup key backup.key`,

@@ -13,6 +13,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -257,6 +258,9 @@ func BackupLine(s *adminapi.BackupStatus) string {
 	last := "none yet"
 	if made := s.State.Last; made.To == s.To {
 		last = fmt.Sprintf("last %s by %s", Minute(made.Time), made.By)
+		if state := stateOf(backupplan.File{Name: made.Name}, s); state != noManifest {
+			last += " (" + state + ")"
+		}
 	}
 	return fmt.Sprintf("Backups to %s: %s, next %s, retention: %s", s.To, last, Minute(s.Next), s.Keep)
 }

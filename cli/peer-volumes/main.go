@@ -21,6 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/sysmon"
+	"shoal/peer/backup/filejob"
+	"shoal/runtime/capture"
 	"shoal/runtime/filetree"
 	"shoal/runtime/replvol"
 	"shoal/runtime/replvol/control"
@@ -47,6 +49,9 @@ func run(args []string) error {
 	}
 	if args[0] == filetree.Command && len(args) == 3 {
 		return runFileTree(filetree.Operation(args[1]), args[2])
+	}
+	if args[0] == filejob.CaptureCommand || args[0] == filejob.ApplyCommand {
+		return runBackup(args)
 	}
 	c := replvol.Config{Program: os.Args[0], Log: slog.New(slog.NewTextHandler(os.Stderr, nil))}
 	flags := flag.NewFlagSet("peer-volumes", flag.ContinueOnError)
@@ -95,6 +100,18 @@ func runFileTree(op filetree.Operation, dir string) error {
 		}()
 	}
 	return filetree.Run(op, dir, os.Stdin, os.Stdout)
+}
+
+// runBackup captures or restores local volumes. A pod decides how many files there are, so this process is the first to go when memory runs out.
+func runBackup(args []string) error {
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // or it shares the peer's protection
+	if args[0] == filejob.CaptureCommand {
+		return filejob.Run(os.Stdin, os.Stdout, func() { os.Exit(1) })
+	}
+	if len(args) != 2 {
+		return errUsage
+	}
+	return capture.Apply(args[1], os.Stdin)
 }
 
 // inherited is nil for 0.

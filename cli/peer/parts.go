@@ -31,11 +31,11 @@ func parts() cli.Parts {
 // restoreBackup begins a cluster anew from a backup.
 func restoreBackup(ctx context.Context, flags cli.Restore, file io.ReadSeeker) error {
 	return restore.Cluster(ctx, file, restore.Options{
-		DataDir: flags.DataDir, Name: flags.Name, Key: flags.Key, Progress: flags.Progress,
+		DataDir: flags.DataDir, Name: flags.Name, Key: flags.Key, Backup: flags.Backup, Progress: flags.Progress,
 	})
 }
 
-// rehearseRestore tells what a backup holds, and proves that it can be restored.
+// rehearseRestore tells which objects a backup holds, and proves that they can be restored.
 func rehearseRestore(ctx context.Context, flags cli.Restore, file io.ReadSeeker, out io.Writer) error {
 	found, err := restore.Rehearse(ctx, file, restore.Options{Key: flags.Key, Progress: flags.Progress})
 	if err != nil {
@@ -48,14 +48,7 @@ func rehearseRestore(ctx context.Context, flags cli.Restore, file io.ReadSeeker,
 	for _, kind := range slices.Sorted(maps.Keys(found.Objects)) {
 		fmt.Fprintf(table, "%s\t%d\n", kind, found.Objects[kind])
 	}
-	if err := table.Flush(); err != nil {
-		return err
-	}
-	if err := flags.CheckVolumes(ctx, found.Volumes, out); err != nil {
-		return err
-	}
-	fmt.Fprintln(out, "\nThe backup is whole and can be restored. Nothing was changed.")
-	return nil
+	return table.Flush()
 }
 
 // join runs a peer as the flags say.

@@ -51,6 +51,11 @@ func parserCases(t *testing.T) []parserCase {
 			parse:  checkWorkloadAndService,
 		},
 		{
+			places: []string{"internal/annotations Backup"},
+			keys:   []string{annotations.Backup},
+			parse:  func(all map[string]string) { _, _ = annotations.ParseBackup(all) },
+		},
+		{
 			places: []string{
 				"internal/reload exclude", "internal/reload key", "internal/reload pausePeriod", `internal/reload kind + "." + named`,
 				"peer/leader/reloader reload.NoteAnnotation",

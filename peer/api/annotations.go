@@ -72,6 +72,11 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 	case *apps.ReplicaSet, *core.Pod, *core.Service:
 	case *core.ConfigMap, *core.Secret:
 		checks = []func(runtime.Object) error{reload.Check}
+	case *core.PersistentVolumeClaim:
+		if _, err := annotations.ParseBackup(o.Annotations); err != nil {
+			warning.AddWarning(ctx, "", err.Error())
+		}
+		return nil
 	default:
 		return nil
 	}
@@ -91,8 +96,8 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 
 // userAnnotations are the annotations below shoal.io/ that users write.
 var userAnnotations = []string{
-	"after", "all-ports", "ignore-last-replica", "keep", "login", "names", "net-sysctls", "on-exit", "on-failure", "oom-kill", "ready-port",
-	"resolver", "seed", "shared-with", "sync", "user",
+	"after", "all-ports", "backup", "ignore-last-replica", "keep", "login", "names", "net-sysctls", "on-exit", "on-failure", "oom-kill",
+	"ready-port", "resolver", "seed", "shared-with", "sync", "user",
 }
 
 func warnOfSpelling(ctx context.Context, all map[string]string) {

@@ -63,6 +63,7 @@ func (e *evaluation) node(node *corev1.Node) *finding {
 			if lost(node) {
 				f.Since = placement.NodeCondition(node, corev1.NodeReady).LastTransitionTime.Time
 			}
+			f.Detail = e.localData(node.Name)
 			return f
 		}
 		f := newFinding(alerts.NodeUnhealthy, ref, strings.Replace(string(condition.Type), "Ready", "NodeNotReady", 1), state)
@@ -110,6 +111,9 @@ func (e *evaluation) claim(claim *corev1.PersistentVolumeClaim) *finding {
 			return newFinding(alerts.ClaimUnbound, ref, "ClaimLost", "has lost its volume").
 				explained("PersistentVolume "+claim.Spec.VolumeName+" was deleted or is bound to another claim.", "Restore the PersistentVolume.")
 		case claim.Status.Phase == corev1.ClaimBound:
+			if f := e.lostWithNode(claim); f != nil {
+				return f
+			}
 			f := e.reportedAbout(claim.Namespace, claim.Name, alerts.VolumeUnavailable, alerts.VolumeDamaged, alerts.VolumeDegraded)
 			if f != nil {
 				f.About, f.Fix = alerts.Object(ref), alerts.Object(ref)

@@ -52,6 +52,9 @@ func (n *Node) RenewTokens() {
 	n.agent.Refresh()
 }
 
+// RetryPods ends the back-off of the pods that wait for an image.
+func (n *Node) RetryPods() { n.agent.RetryNow() }
+
 // RefreshVolumes brings those of all pods up to date now.
 func (n *Node) RefreshVolumes() { n.agent.Refresh() }
 

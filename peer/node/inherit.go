@@ -8,9 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// inherit adds a former node's labels, annotations, taints and cordon to the new one, which wins where both have something. What the
+// Inherit adds a former node's labels, annotations, taints and cordon to the new one, which wins where both have something. What the
 // cluster wrote by itself is left behind: taints of node.kubernetes.io, and our own annotations.
-func inherit(node, former *corev1.Node) *corev1.Node {
+func Inherit(node, former *corev1.Node) *corev1.Node {
 	if former == nil {
 		return node
 	}

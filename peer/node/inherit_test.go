@@ -25,14 +25,14 @@ func TestInherit(t *testing.T) {
 		ObjectMeta: metav1.ObjectMeta{Name: "n", Labels: map[string]string{corev1.LabelTopologyZone: "new"}, Annotations: map[string]string{records.PeerAnnotation: "new"}},
 		Spec:       corev1.NodeSpec{PodCIDR: "10.0.1.0/24"},
 	}
-	got := inherit(node, former)
+	got := Inherit(node, former)
 	if got.Labels["disk"] != "fast" || got.Labels[corev1.LabelTopologyZone] != "new" || got.Annotations[records.PeerAnnotation] != "new" || got.Annotations["note"] != "kept" {
 		t.Errorf("metadata: %+v", got.ObjectMeta)
 	}
 	if len(got.Spec.Taints) != 1 || got.Spec.Taints[0].Key != "dedicated" || !got.Spec.Unschedulable || got.Spec.PodCIDR != "10.0.1.0/24" || got.UID != "" {
 		t.Errorf("spec: %+v", got.Spec)
 	}
-	if got := inherit(node, nil); got != node {
+	if got := Inherit(node, nil); got != node {
 		t.Errorf("without a former node: %+v", got)
 	}
 }

@@ -157,7 +157,7 @@ func (s *status) create(ctx context.Context, client kubernetes.Interface, want *
 	if s.Copies != nil {
 		s.Copies.Describe(want)
 	}
-	stored, err := client.CoreV1().Nodes().Create(ctx, inherit(want, former), metav1.CreateOptions{})
+	stored, err := client.CoreV1().Nodes().Create(ctx, Inherit(want, former), metav1.CreateOptions{})
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"shoal/peer/health/problems"
@@ -103,28 +102,9 @@ func (r *Registry) audit(ctx context.Context, images []imageapi.Image) error {
 
 // lostImages names the images that lack a blob, by their tags if they have any. The children of an index are not named separately.
 func lostImages(images []imageapi.Image, tags []imageapi.Tag, missing func(imageapi.Blob) bool) (names []string) {
-	key := func(namespace, app string, d digest.Digest) string { return namespace + "/" + app + "@" + d.String() }
-	byKey, child, tagged := map[string]imageapi.Image{}, map[string]bool{}, map[string][]string{}
-	for _, image := range images {
-		byKey[key(image.Namespace, image.Spec.Repository, image.Spec.Digest)] = image
-		for _, manifest := range image.Spec.Manifests {
-			child[key(image.Namespace, image.Spec.Repository, manifest.Digest)] = true
-		}
-	}
-	for _, tag := range tags {
-		target := key(tag.Namespace, tag.Spec.Repository, tag.Spec.Digest)
-		tagged[target] = append(tagged[target], tag.Namespace+"/"+tag.Spec.Repository+":"+tag.Spec.Tag)
-	}
-	for name, image := range byKey {
-		specs, _ := imageapi.Closure(image.Spec, func(d digest.Digest) (imageapi.Image, error) {
-			return byKey[key(image.Namespace, image.Spec.Repository, d)], nil // a deleted child is empty, and its blob is missing
-		})
-		switch {
-		case !slices.ContainsFunc(imageapi.ContentOf(specs), missing):
-		case len(tagged[name]) > 0:
-			names = append(names, tagged[name]...)
-		case !child[name]:
-			names = append(names, name)
+	for _, image := range imageapi.List(images, tags) {
+		if slices.ContainsFunc(image.Blobs, missing) {
+			names = append(names, image.Names()...)
 		}
 	}
 	slices.Sort(names)

@@ -29,6 +29,8 @@ type Backup struct {
 	// Failed is the error of the last attempt. Broken says why File cannot be restored.
 	Failed string `json:"failed,omitempty"`
 	Broken string `json:"broken,omitempty"`
+	// FailedDue is the Due for which the failed attempt was made. Peers of version 0.3 drop it.
+	FailedDue time.Time `json:"failedDue,omitzero"`
 
 	// For are the public keys that File is encrypted for. UpTo and Again are the disk.Since of the next incremental backup.
 	For   string    `json:"for,omitempty"`
@@ -88,6 +90,7 @@ func (b Backup) NeedsFull(now time.Time) bool {
 // Add records a new backup file.
 func (b *Backup) Add(file BackupFile, full bool) {
 	b.File, b.Time, b.Failed, b.Broken = file.Name, file.Time, "", ""
+	b.FailedDue = time.Time{}
 	if full {
 		b.Chain, b.Whole, b.Changes, b.Changed = []BackupFile{file}, file.Size, 0, 0
 	} else {

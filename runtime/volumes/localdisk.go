@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
 
 	"shoal/internal/localvolume"
 )
@@ -141,6 +142,29 @@ func (l *Local) Recreate(name, path string, fill func(dir string) error) error {
 		return errors.Join(err, removeTree(next))
 	}
 	return errors.Join(l.Adopt(name, path), syncDir(filepath.Dir(path)))
+}
+
+// Replace is [Local.Recreate] for a volume that has a directory, and that no pod uses. The old contents stay until fill has succeeded.
+func (l *Local) Replace(name, path string, fill func(dir string) error) error {
+	next := graveOf(path)
+	if err := l.Check(name, path); err != nil {
+		return err
+	}
+	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
+		return errors.Join(fmt.Errorf("%s is not a directory", path), err)
+	}
+	if err := errors.Join(removeTree(next), makeDir(next, 0o777)); err != nil {
+		return err
+	}
+	err := fill(next)
+	if err == nil {
+		err = os.NewSyscallError("renameat2", unix.Renameat2(unix.AT_FDCWD, next, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE))
+	}
+	if err == nil {
+		err = errors.Join(l.Adopt(name, path), syncDir(filepath.Dir(path)))
+	}
+	_ = removeTree(next) // or the next start does
+	return err
 }
 
 // IsLost reports whether the directory of a volume is missing or unreadable.

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -9,6 +10,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"shoal/internal/annotations"
 )
 
 const (
@@ -24,6 +27,8 @@ const (
 type volumeExtension struct {
 	Class string             `json:"class"`
 	Size  *resource.Quantity `json:"size"`
+	// Backup is a boolean, or "live".
+	Backup any `json:"backup"`
 }
 
 func (c *converter) existingClaim(match func(*corev1.PersistentVolumeClaim) bool) *corev1.PersistentVolumeClaim {
@@ -61,6 +66,12 @@ func (c *converter) addClaim(key, name, source string, settings volumeExtension,
 	claim.Annotations = map[string]string{SourceAnnotation: source}
 	if syncs {
 		claim.Annotations[syncAnnotation] = "true"
+	}
+	if settings.Backup != nil {
+		claim.Annotations[annotations.Backup] = fmt.Sprint(settings.Backup)
+	}
+	if _, err := annotations.ParseBackup(claim.Annotations); err != nil {
+		c.refuse(key+"."+extension+".backup", "use true, false or live", "the value %v is unknown", settings.Backup)
 	}
 	c.add(key, corev1.SchemeGroupVersion, claim)
 	return name
@@ -111,7 +122,7 @@ func (c *converter) mountNamedVolume(s *service, v types.ServiceVolumeConfig) {
 		id = v.Source
 	}
 	var settings volumeExtension
-	c.readExtension(key+"."+extension, volume.Extensions, &settings, "class and size")
+	c.readExtension(key+"."+extension, volume.Extensions, &settings, "class, size and backup")
 	switch old := c.claimNamed(Name(id)); {
 	case bool(volume.External) && old == nil && c.Cluster.Claims != nil:
 		c.refuse(key, "create the claim in the project's namespace, or remove `external`", "the claim %s does not exist", Name(id))

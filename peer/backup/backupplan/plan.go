@@ -2,6 +2,7 @@
 package backupplan
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -19,6 +20,11 @@ type Settings struct {
 	For      string `json:"for,omitempty"`      // public keys that they are encrypted for
 	Schedule string `json:"schedule,omitempty"` // see ParseSchedule
 	Keep     string `json:"keep,omitempty"`     // see ParseKeep
+	// MaxPause is how long the pods of a local volume may be frozen; see PauseLimit.
+	MaxPause time.Duration `json:"maxPause,omitempty"`
+	// Suspended is what To was before the cluster was restored from the backup RestoredFrom. Setting To clears both.
+	Suspended    string `json:"suspended,omitempty"`
+	RestoredFrom string `json:"restoredFrom,omitempty"`
 	// Changed is when any of them was set last: what failed before says nothing about them.
 	Changed time.Time `json:"changed"`
 }
@@ -28,6 +34,15 @@ const (
 	DefaultSchedule = "0 3 * * *"
 	DefaultKeep     = "last=3,daily=7,weekly=4"
 )
+
+// The bounds of a pause. A pod that is frozen for more than 6 s is reported as not ready.
+const (
+	DefaultMaxPause = 5 * time.Second
+	LongestPause    = 10 * time.Minute
+)
+
+// PauseLimit is the setting backup-max-pause.
+func (s Settings) PauseLimit() time.Duration { return cmp.Or(s.MaxPause, DefaultMaxPause) }
 
 // WithDefaults fills in what was not set.
 func (s Settings) WithDefaults() Settings {
@@ -72,7 +87,15 @@ type File struct {
 	Cluster string    `json:"cluster"` // its ID
 	Time    time.Time `json:"time"`    // when it was begun
 	Size    int64     `json:"size"`    // bytes
+	// State is that of the backup's manifest; empty if there is none.
+	State string `json:"state,omitempty"`
 }
+
+// The states of a manifest. An incomplete backup lacks something that is not left out by design or by the user.
+const (
+	Complete   = "complete"
+	Incomplete = "incomplete"
+)
 
 // ParseSchedule reads a duration such as 6h, or the five fields of a CronJob's schedule, in UTC.
 func ParseSchedule(text string) (cron.Schedule, error) {
@@ -201,4 +224,25 @@ func (k Keep) Superseded(made []time.Time) []int {
 		}
 	}
 	return gone
+}
+
+// Expired returns the backups that the retention removes, of files that are in order. The newest complete backup stays, however many incomplete
+// ones follow, and so does the newest that has a manifest.
+func (k Keep) Expired(files []File) (expired []File) {
+	times := make([]time.Time, len(files))
+	complete, described := -1, -1
+	for i, file := range files {
+		if times[i] = file.Time; file.State != "" {
+			described = i
+		}
+		if file.State == Complete {
+			complete = i
+		}
+	}
+	for _, i := range k.Superseded(times) {
+		if i != complete && i != described {
+			expired = append(expired, files[i])
+		}
+	}
+	return expired
 }

@@ -27,6 +27,8 @@ type Scheduler struct {
 	Log *slog.Logger
 	// PruneVolumes removes the volume backups that no cluster backup since oldest needs. It may be nil.
 	PruneVolumes func(ctx context.Context, place target.Depot, oldest time.Time) error
+	// CheckSpace fails if a backup directory is on the node's own disk, and that is close to disk pressure. It may be nil.
+	CheckSpace func(dir string) error
 
 	one sync.Mutex // backup at a time
 }
@@ -87,7 +89,7 @@ func (k *Scheduler) Make(ctx context.Context) (backupplan.Made, error) {
 		}
 		return made, err
 	}
-	untidy := k.tidy(ctx, place, settings)
+	untidy := k.tidy(ctx, place, settings, func() error { return nil })
 	if untidy != "" {
 		k.Log.Warn("old backups could not be removed", "error", untidy)
 	}
@@ -122,8 +124,21 @@ func (k *Scheduler) write(ctx context.Context, settings backupplan.Settings) (ba
 	return made, place, err
 }
 
+// Prune applies the retention again when a backup has got its manifest, and records why it could not. more removes further files.
+func (k *Scheduler) Prune(ctx context.Context, place target.Depot, settings backupplan.Settings, more func() error) {
+	k.one.Lock()
+	defer k.one.Unlock()
+	untidy := k.tidy(ctx, place, settings, more)
+	if _, state, err := k.Source.Backups(ctx); err != nil || state.Untidy == untidy {
+		return
+	}
+	if err := k.Source.NoteBackup(ctx, func(s *backupplan.State) { s.Untidy = untidy }); err != nil {
+		k.Log.Warn("cannot record how the removal of old backups went", "reason", untidy, "error", err)
+	}
+}
+
 // tidy removes superseded backups of this cluster, and says why it could not.
-func (k *Scheduler) tidy(ctx context.Context, place target.Depot, settings backupplan.Settings) string {
+func (k *Scheduler) tidy(ctx context.Context, place target.Depot, settings backupplan.Settings, more func() error) string {
 	keep, err := backupplan.ParseKeep(settings.WithDefaults().Keep)
 	if err != nil {
 		return err.Error()
@@ -135,23 +150,20 @@ func (k *Scheduler) tidy(ctx context.Context, place target.Depot, settings backu
 	if err != nil {
 		return err.Error()
 	}
-	times := make([]time.Time, len(files))
-	for i, file := range files {
-		times[i] = file.Time
-	}
-	superseded := keep.Superseded(times)
-	for _, i := range superseded {
-		if err := place.Remove(ctx, files[i].Name); err != nil {
-			return fmt.Sprintf("%s: %v", files[i].Name, err)
+	expired := keep.Expired(files)
+	for _, file := range expired {
+		if err := place.Remove(ctx, file.Name); err != nil {
+			return fmt.Sprintf("%s: %v", file.Name, err)
 		}
 	}
-	for i, oldest := range times {
-		if k.PruneVolumes != nil && !slices.Contains(superseded, i) {
-			if err := k.PruneVolumes(ctx, place, oldest); err != nil {
-				return err.Error()
-			}
-			break
+	files = slices.DeleteFunc(files, func(file backupplan.File) bool { return slices.Contains(expired, file) })
+	if k.PruneVolumes != nil && len(files) > 0 {
+		if err := k.PruneVolumes(ctx, place, files[0].Time); err != nil {
+			return err.Error()
 		}
+	}
+	if err := more(); err != nil {
+		return err.Error()
 	}
 	if err := place.Tidy(ctx, k.Now().Add(-unfinished)); err != nil {
 		return err.Error()
@@ -171,7 +183,11 @@ func (k *Scheduler) Open(ctx context.Context, to string) (target.Depot, error) {
 			return nil, err
 		}
 	}
-	return target.Open(address, credentials)
+	place, err := target.Open(address, credentials)
+	if err == nil && address.Folder != "" && k.CheckSpace != nil {
+		place = sparing{place, func() error { return k.CheckSpace(address.Folder) }}
+	}
+	return place, err
 }
 
 // List returns the cluster's own backups, the oldest first.
@@ -184,7 +200,7 @@ func (k *Scheduler) List(ctx context.Context, to string) ([]backupplan.File, err
 }
 
 func (k *Scheduler) own(ctx context.Context, place target.Depot) ([]backupplan.File, error) {
-	files, err := place.List(ctx)
+	files, err := target.Backups(ctx, place)
 	own := files[:0]
 	for _, file := range files {
 		if file.Cluster == k.Cluster {

@@ -182,7 +182,7 @@ func (b *bucket) List(ctx context.Context) ([]backupplan.File, error) {
 		if object.Err != nil {
 			return nil, b.explain(object.Err)
 		}
-		if file, ours := parseName(strings.TrimPrefix(object.Key, b.Prefix)); ours {
+		if file, ours := ParseName(strings.TrimPrefix(object.Key, b.Prefix)); ours {
 			file.Size = object.Size
 			files = append(files, file)
 		}
@@ -229,8 +229,8 @@ func (b *bucket) Tidy(ctx context.Context, before time.Time) error {
 			return b.explain(upload.Err)
 		}
 		name := strings.TrimPrefix(upload.Key, b.Prefix)
-		_, ours := parseName(name)
-		if strings.HasPrefix(name, VolumePrefix) {
+		_, ours := ParseName(name)
+		if ours = ours || strings.HasPrefix(name, ManifestPrefix); isData(name) {
 			ours = upload.Initiated.Add(volumeUploadTime).Before(before)
 		}
 		if !ours || upload.Initiated.After(before) {

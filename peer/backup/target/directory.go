@@ -62,7 +62,7 @@ func (f dir) List(context.Context) ([]backupplan.File, error) {
 	}
 	var files []backupplan.File
 	for _, entry := range entries {
-		file, ours := parseName(entry.Name())
+		file, ours := ParseName(entry.Name())
 		if info, err := entry.Info(); ours && err == nil && info.Mode().IsRegular() {
 			file.Size = info.Size()
 			files = append(files, file)
@@ -81,7 +81,7 @@ func (f dir) Files(_ context.Context, prefix string) (files []Entry, err error) 
 		return nil, fmt.Errorf("backup directory: %w", err)
 	}
 	for _, entry := range entries {
-		if !strings.HasPrefix(entry.Name(), prefix) {
+		if !strings.HasPrefix(entry.Name(), prefix) || strings.HasSuffix(entry.Name(), atomicfile.Partial) {
 			continue
 		}
 		info, err := os.Stat(filepath.Join(string(f), entry.Name()))
@@ -105,7 +105,10 @@ func (f dir) Open(_ context.Context, name string) (io.ReadSeekCloser, error) {
 
 // Remove implements Depot.
 func (f dir) Remove(_ context.Context, name string) error {
-	return os.Remove(filepath.Join(string(f), name))
+	if err := os.Remove(filepath.Join(string(f), name)); !errors.Is(err, fs.ErrNotExist) { // as in a bucket
+		return err
+	}
+	return nil
 }
 
 // Tidy implements Depot.
@@ -117,8 +120,9 @@ func (f dir) Tidy(_ context.Context, before time.Time) error {
 	var failed error
 	for _, entry := range entries {
 		name, partial := strings.CutSuffix(entry.Name(), atomicfile.Partial)
-		_, ours := parseName(name)
-		if info, err := entry.Info(); partial && (ours || strings.HasPrefix(name, VolumePrefix)) && err == nil && info.ModTime().Before(before) {
+		_, ours := ParseName(name)
+		ours = ours || isData(name) || strings.HasPrefix(name, ManifestPrefix)
+		if info, err := entry.Info(); partial && ours && err == nil && info.ModTime().Before(before) {
 			failed = errors.Join(failed, os.Remove(filepath.Join(string(f), entry.Name())))
 		}
 	}

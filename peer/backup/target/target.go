@@ -147,14 +147,8 @@ func NameFor(cluster string, at time.Time) string {
 	return namePrefix + cluster + "-" + at.UTC().Format(nameTime) + nameSuffix
 }
 
-// TimeOf returns when a scheduled cluster backup began, from its name. It is false for any other file.
-func TimeOf(name string) (time.Time, bool) {
-	file, ours := parseName(name)
-	return file.Time, ours
-}
-
-// parseName reads what NameFor wrote.
-func parseName(name string) (backupplan.File, bool) {
+// ParseName reads what NameFor wrote. It is false for any file but a scheduled cluster backup.
+func ParseName(name string) (backupplan.File, bool) {
 	middle, prefixed := strings.CutPrefix(name, namePrefix)
 	middle, suffixed := strings.CutSuffix(middle, nameSuffix)
 	cut := strings.LastIndexByte(middle, '-')

@@ -46,11 +46,11 @@ func TestAddresses(t *testing.T) {
 func TestNames(t *testing.T) {
 	at := time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC)
 	name := NameFor("0123456789abcdef", at)
-	if file, ours := parseName(name); !ours || file.Cluster != "0123456789abcdef" || !file.Time.Equal(at) {
+	if file, ours := ParseName(name); !ours || file.Cluster != "0123456789abcdef" || !file.Time.Equal(at) {
 		t.Errorf("%s: %+v, %v", name, file, ours)
 	}
 	for _, foreign := range []string{"", "shoal-.backup", "shoal-x.backup", "x-" + name, name + ".partial", "shoal--20260301T030000Z.backup"} {
-		if file, ours := parseName(foreign); ours {
+		if file, ours := ParseName(foreign); ours {
 			t.Errorf("%q: %+v", foreign, file)
 		}
 	}

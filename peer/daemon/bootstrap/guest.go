@@ -175,7 +175,8 @@ func (e *Entry) askAsGuest(ctx context.Context) (pki.Return, error) {
 		err = e.Config.Dir().NoteUsedToken(token.ID)
 	}
 	if errors.Is(err, pki.ErrForeignCluster) {
-		err = fmt.Errorf("%w: if all trusted peers were replaced, start this guest with the address of one and a new token", err)
+		err = fmt.Errorf("%w: if all trusted peers were replaced, start this guest with the address of one and a new token. "+
+			"If the cluster was restored from a backup, the guest must join as a new host: first empty its data directory, except for volumes/", err)
 	}
 	return told, err
 }

@@ -15,6 +15,7 @@ import (
 
 	"shoal/internal/guest"
 	"shoal/mesh/dualstack"
+	"shoal/peer/node"
 	"shoal/peer/node/events"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
@@ -54,7 +55,7 @@ func (s *Server) writeNode(ctx context.Context, caller pki.PeerRecord, sent *cor
 		s.Events.Event(about, corev1.EventTypeWarning, "LabelsIgnored", ignored.Error())
 	}
 	if stored == nil {
-		return nodes.Create(ctx, want, metav1.CreateOptions{})
+		return s.createNode(ctx, want)
 	}
 	status := want.Status
 	if !equality.Semantic.DeepEqual(stored.ObjectMeta, want.ObjectMeta) || !equality.Semantic.DeepEqual(stored.Spec, want.Spec) {
@@ -67,6 +68,23 @@ func (s *Server) writeNode(ctx context.Context, caller pki.PeerRecord, sent *cor
 	}
 	stored.Status.Addresses, stored.Status.DaemonEndpoints = status.Addresses, status.DaemonEndpoints
 	return nodes.UpdateStatus(ctx, stored, metav1.UpdateOptions{})
+}
+
+// createNode gives the Node what users had written on the guest of this name in a cluster that was restored. The labels of a former full peer
+// would attract pods that are not meant for a guest.
+func (s *Server) createNode(ctx context.Context, want *corev1.Node) (*corev1.Node, error) {
+	former, err := s.Records.FormerNode(ctx, want.Name)
+	if err != nil {
+		return nil, err
+	}
+	if former == nil || !guest.Is(former) {
+		return s.Client.CoreV1().Nodes().Create(ctx, want, metav1.CreateOptions{})
+	}
+	created, err := s.Client.CoreV1().Nodes().Create(ctx, node.Inherit(want, former), metav1.CreateOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return created, s.Records.RemoveFormerNode(ctx, want.Name)
 }
 
 // pin returns the Node to store, from what the guest sent and from the stored Node, which is nil if there is none. What other peers trust comes from

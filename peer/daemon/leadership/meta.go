@@ -18,6 +18,7 @@ import (
 	"shoal/internal/gctune"
 	"shoal/mesh/membership"
 	"shoal/peer/api"
+	"shoal/peer/backup/runner"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/defaults"
@@ -56,6 +57,8 @@ type Meta struct {
 	Edge     *external.Edge
 	Events   events.Source
 	Log      *slog.Logger
+	// BackupRunner is nil on a simulated machine.
+	BackupRunner *runner.Runner
 }
 
 // outageAfter is the age of this peer's lease at an election from which the cluster has had an outage, and not just lost its leader.
@@ -89,6 +92,11 @@ func (m *Meta) runDuties(ctx context.Context) {
 	var beside sync.WaitGroup
 	beside.Go(func() { m.runControllers(ctx) })
 	beside.Go(func() { m.Backups.Run(ctx) })
+	beside.Go(func() {
+		if m.BackupRunner != nil && m.API.WaitReady(ctx) == nil {
+			m.BackupRunner.Run(ctx)
+		}
+	})
 	beside.Go(func() { m.Edge.LeadGateways(ctx, objects) })
 	beside.Go(func() {
 		if m.API.WaitReady(ctx) == nil {

@@ -19,8 +19,6 @@ import (
 	"shoal/peer/state/backupfile"
 	"shoal/peer/state/codec"
 	"shoal/peer/state/feed"
-	"shoal/peer/state/records"
-	"shoal/placement/replvol"
 )
 
 // Rehearsal is what a rehearsed restore has found.
@@ -29,8 +27,6 @@ type Rehearsal struct {
 	Totals backupfile.Totals
 	// Objects counts the objects by kind, such as Deployment or Widget.example.com.
 	Objects map[string]int
-	// Volumes are the records of the replicated volumes.
-	Volumes []*replvol.Record
 }
 
 // Rehearse restores a backup into a directory that is removed afterwards, and counts what is then in the store. It needs no peer, and room on the
@@ -79,12 +75,6 @@ func (r *Rehearsal) count(ctx context.Context, host *consensus.Host) error {
 			for _, kv := range kvs {
 				if kind := kindOf(kv); kind != "" {
 					r.Objects[kind]++
-				} else if name, is := strings.CutPrefix(kv.Key, records.VolumeKeys); is {
-					volume := &replvol.Record{Name: name}
-					if err := json.Unmarshal(kv.Value, volume); err != nil {
-						return fmt.Errorf("record %s: %w", kv.Key, err)
-					}
-					r.Volumes = append(r.Volumes, volume)
 				}
 			}
 			return nil

@@ -33,6 +33,8 @@ type Options struct {
 	Name string
 	// Key opens an encrypted backup.
 	Key backupfile.Key
+	// Backup is the name of the file, by which the volumes and images are found later.
+	Backup string
 	// Progress takes one line per step; nil is silence.
 	Progress func(string)
 }
@@ -40,7 +42,8 @@ type Options struct {
 // Cluster begins a cluster anew from a backup, in the data directory of its first peer, which must not run. The cluster keeps its identity:
 // its CA, its encryption key and the key of its service accounts come from the backup, so Secrets are readable, and kubeconfigs and
 // tokens stay valid. Its peers do not come back: the directory gets a peer of its own, and those of the backup are refused for ever, as
-// after `peer leave`. Nodes vanish, and the pods on them; only the one with the new peer's name keeps its object and its pods.
+// after `peer leave`. Nodes vanish, and the pods on them; only the one with the new peer's name keeps its object and its pods. Scheduled
+// backups are suspended.
 //
 // The file is read twice, the first time to prove it whole. If anything is wrong, the directory is left as it was. What is missing then
 // for a running cluster is `peer join`.
@@ -58,6 +61,7 @@ func Cluster(ctx context.Context, file io.ReadSeeker, o Options) error {
 	if err != nil {
 		return err
 	}
+	plan.backup = o.Backup
 	dir := cfg.Dir()
 	if err := dir.Make(); err != nil {
 		return err
@@ -122,6 +126,7 @@ type restorePlan struct {
 	totals  backupfile.Totals
 	cluster *pki.Cluster
 	name    string
+	backup  string
 	now     time.Time
 	former  records.Former
 }
@@ -242,7 +247,7 @@ func (p *restorePlan) ops(shard uint64, kvs []store.KV) []store.Op {
 		key, means := kv.Key, true
 		if shard == consensus.MetaShard {
 			key, means = records.RestoredKey(key, p.name)
-			kv.Value = records.RestoredValue(key, kv.Value)
+			kv.Value = records.SuspendBackups(key, records.RestoredValue(key, kv.Value), p.backup)
 		}
 		if means && (kv.Expires == 0 || kv.Expires > p.now.UnixMilli()) {
 			ops = append(ops, store.Op{Key: key, Value: kv.Value, Expires: kv.Expires})

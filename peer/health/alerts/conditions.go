@@ -160,9 +160,9 @@ var kinds = map[string]kind{
 	Notice:              {Info, 0, ""},
 
 	VolumeDegraded:     {Warning, 15 * time.Minute, "Start the missing node, or add a node with free disk space."},
-	VolumeUnavailable:  {Critical, time.Minute, "Start the missing nodes. If they cannot come back: peer volume accept"},
+	VolumeUnavailable:  {Critical, time.Minute, "Start the missing nodes. If they cannot come back: peer volume accept, or peer volume restore"},
 	VolumeDamaged:      {Critical, 0, "Free space on a full disk, or repair one that does not respond. For damaged blocks: peer volume scrub"},
-	VolumeNotBackedUp:  {Warning, 15 * time.Minute, "The backup is retried every 5 minutes. `peer volume list` shows the error."},
+	VolumeNotBackedUp:  {Warning, 15 * time.Minute, "The backup is retried every 5 minutes. `peer backup list` shows the error."},
 	VolumeBackupBroken: {Critical, 0, "Run `peer backup create`: the volume gets a full backup."},
 	VolumeBackupLate:   {Warning, 0, "Check that the volume is available and the backup location is fast enough."},
 	VolumeNearlyFull:   {Warning, 5 * time.Minute, "Delete files, or raise the claim's storage request."},
@@ -196,12 +196,7 @@ func Judge(f Metrics, now time.Time) []Condition {
 	case free < 0.4 && f.DiskFills*(24*time.Hour).Seconds() > float64(f.DiskFree):
 		add(own(DiskFills), "The disk of %s will be full in %.0f hours at this rate", f.Host, float64(f.DiskFree)/f.DiskFills/3600)
 	}
-	if b := f.Backups; b != nil && b.Failed {
-		add(Condition{Alert: BackupFailed}, "The last backup failed")
-	}
-	if b := f.Backups; b != nil && now.Sub(b.Due) > 2*time.Hour {
-		add(Condition{Alert: BackupLate}, "A backup is more than two hours late")
-	}
+	all = append(all, f.backupConditions(now)...)
 	for name, ends := range f.Certificates {
 		c, whose := own(OwnEnds), "The certificate of "+f.Host
 		if name == "ca" {

@@ -44,6 +44,8 @@ type Metrics struct {
 	Sites []Site
 	// Backups are the cluster's own; nil if it makes none.
 	Backups *Backups
+	// BackupsSuspended is the line of `peer status` in a restored cluster.
+	BackupsSuspended string
 	// Folders counts the problems with what is applied from folders of this host.
 	Folders int
 	// Volumes are the replicated ones that this peer tells of.
@@ -82,8 +84,14 @@ type Volume struct {
 	Usage                                  replvol.Usage
 }
 
+// Unsaved is a claim, or without a namespace an image, that a backup lacks.
+type Unsaved struct{ Namespace, Name, Reason string }
+
 // Backups says how the cluster's own backups stand.
 type Backups struct {
+	// Unsaved has the reason for each local volume and image that the last backup lacks, and Broken why that backup cannot be restored.
+	Unsaved   []Unsaved
+	Broken    string
 	Last, Due time.Time // Last is zero before the first
 	Failed    bool      // the last attempt
 }

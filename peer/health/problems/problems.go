@@ -68,6 +68,13 @@ var (
 	IssuerRefused = problem("tokens of an issuer are refused", "tokens of an issuer are refused: %s")
 )
 
+// Problems of the volumes and images of a backup.
+var (
+	BackupIncomplete = problem("the last backup lacks", "the last backup lacks %s (retried every 5 minutes; for the reasons: peer backup list)")
+	BackupBroken     = problem("the last backup cannot be restored", "the last backup cannot be restored: %s (create one: peer backup create)")
+	BackupSlow       = problem("a backup has been running since", "a backup has been running since %s, and waits for %s")
+)
+
 // Problems of guests.
 var (
 	GuestKnowsKeys = problem("still knows the cluster's keys",
@@ -83,7 +90,16 @@ var (
 )
 
 // Notes are informational: they do not make `peer status` fail.
-var Notes = []*Problem{OneVote, SiteEnds, History, Strays}
+var Notes = []*Problem{OneVote, SiteEnds, History, Strays, NoBackup, BackupsSuspended}
+
+// NoBackup is about bound claims.
+var NoBackup = &Problem{Phrase: "No backup has the data of", format: "No backup has the data of %s: %s"}
+
+// BackupsSuspended is about a restored cluster.
+var BackupsSuspended = &Problem{
+	Phrase: "Backups are suspended",
+	format: "Backups are suspended, because this cluster was restored. Unless the original still runs, resume them: peer set backup-to '%s'",
+}
 
 // Strays is about replica directories that belong to no volume.
 var Strays = &Problem{

@@ -69,6 +69,9 @@ func (d Dir) Stream() string { return filepath.Join(d.node(), "stream") }
 // PullGrants holds which namespaces' images a guest's pods may use, for a start without a feeder.
 func (d Dir) PullGrants() string { return filepath.Join(d.node(), "pull-grants.json") }
 
+// BackupIndexes describe the last backups of the node's local volumes.
+func (d Dir) BackupIndexes() string { return filepath.Join(d.node(), "backup-indexes") }
+
 func (d Dir) node() string { return d.path("node") }
 
 // Make makes the directory if need be and proves that it can be written to durably, which a full or read-only disk cannot.

@@ -61,7 +61,17 @@ type BackupStatus struct {
 	State backupplan.State  `json:"state"`
 	Next  time.Time         `json:"next"`            // the next attempt
 	Files []backupplan.File `json:"files,omitempty"` // those that are kept, the oldest first; only in a listing
+	// Runs accounts for the volumes and images. It is nil from a peer of version 0.3.
+	Runs *backupplan.Runs `json:"runs,omitempty"`
+	// Waiting are the bound claims that Runs does not list yet.
+	Waiting []backupplan.Item `json:"waiting,omitempty"`
 }
+
+// SuspendedError says that a restore has turned the backups off, and how to resume them.
+type SuspendedError string
+
+// Error implements error.
+func (e SuspendedError) Error() string { return string(e) }
 
 // PeerStatus is one peer as this one sees it.
 type PeerStatus struct {
@@ -246,7 +256,8 @@ type Calls struct {
 		List(ctx context.Context) (*BackupStatus, error)
 		Make(ctx context.Context, progress func(string)) error
 	}
-	Gossip interface {
+	Restores RestoreCalls
+	Gossip   interface {
 		// Hint tells of addresses at which peers of the cluster may be, after all have changed theirs.
 		Hint(ctx context.Context, addresses []string) error
 	}

@@ -49,6 +49,7 @@ func handler(calls Calls) http.Handler {
 	handlePrograms(mux, calls)
 	handleVolumes(mux, calls.Volumes)
 	handleVolumeData(mux, calls.VolumeData)
+	handleRestores(mux, calls.Restores)
 	// For those who look for time or memory: go tool pprof over the socket (CONTRIBUTING.md).
 	mux.HandleFunc("GET /debug/pprof/", pprof.Index)
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)

@@ -29,6 +29,7 @@ const (
 	SettingBackupKey       = "backup-key"
 	SettingBackupSchedule  = "backup-schedule"
 	SettingBackupKeep      = "backup-retention"
+	SettingBackupMaxPause  = "backup-max-pause"
 	SettingEmail           = "acme-email"
 	SettingDirectory       = "acme-directory"
 	SettingAuthority       = "acme-ca"
@@ -67,6 +68,7 @@ var Settings = []Setting{
 	{Name: SettingBackupKey, Help: "Public key that backups are encrypted for; peer backup key creates one."},
 	{Name: SettingBackupSchedule, Help: "Backup schedule: a duration, or a cron expression in UTC."},
 	{Name: SettingBackupKeep, Help: "Backup retention: a number, last=N,daily=N,weekly=N, or all."},
+	{Name: SettingBackupMaxPause, Help: "How long a backup may freeze the pods of a local volume."},
 	{Name: SettingEmail, Help: "Contact address of the ACME account. Enables automatic certificates for TLS Secrets that Ingresses and Gateways " +
 		"name."},
 	{Name: SettingDirectory, Help: "URL of the ACME CA's directory."},

@@ -5,6 +5,7 @@
 //	Keys         key rotation and peer revocation
 //	Backups      scheduled and manual backups
 //	Volumes      status and administration of replicated volumes
+//	Restores     restores of local volumes and images
 //	Programs     the peer's binary and its replacement
 //	Placements   explanations of scheduling decisions
 //	Images       this host's images
@@ -29,6 +30,7 @@ import (
 	"shoal/mesh/drift"
 	"shoal/mesh/membership"
 	"shoal/peer/api/storage"
+	"shoal/peer/backup/localvol"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/diagnose"
 	"shoal/peer/health/alerts"
@@ -123,6 +125,8 @@ type Serving struct {
 	Copies *agent.Host
 	// VolumeFiles reads and writes the files of claims for migrations; nil on a simulated machine.
 	VolumeFiles *migrate.Files
+	// Nodes reach the local volumes of every node; nil on a simulated machine.
+	Nodes *localvol.Nodes
 	// Registry is this peer's part of the cluster's registry; nil on a simulated machine.
 	Registry *registry.Registry
 }

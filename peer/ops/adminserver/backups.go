@@ -34,7 +34,7 @@ type Backups struct{ *Peer }
 func (b Backups) NewScheduler(client kubernetes.Interface, events record.EventRecorder, node *corev1.ObjectReference) *scheduler.Scheduler {
 	return &scheduler.Scheduler{
 		Cluster: b.Self.Cluster().ID, Peer: b.Self.Name, Source: source{b.Records.BackupBook(), b, client, events, node}, Now: b.Clock.Now,
-		Log: b.Log, PruneVolumes: Volumes(b).pruneBackups,
+		Log: b.Log, PruneVolumes: Volumes(b).pruneBackups, CheckSpace: b.checkSpace,
 	}
 }
 
@@ -80,7 +80,7 @@ func (b Backups) Make(ctx context.Context, progress func(string)) error {
 	if err == nil {
 		progress(fmt.Sprintf("%s, %.1f MB", made.Name, float64(made.Size)/1e6))
 	}
-	return err
+	return b.explainOff(ctx, err)
 }
 
 // List is what `peer backups` shows.
@@ -94,20 +94,10 @@ func (b Backups) List(ctx context.Context) (*adminapi.BackupStatus, error) {
 		return nil, err
 	}
 	if status == nil {
-		return nil, scheduler.ErrOff
+		return nil, b.explainOff(ctx, scheduler.ErrOff)
 	}
 	status.Files, err = serving.Backups.List(ctx, status.To)
 	return status, err
-}
-
-// status is nil if the cluster makes no backups.
-func (b Backups) status(ctx context.Context) (status *adminapi.BackupStatus, problems []string, err error) {
-	settings, state, err := b.Records.BackupBook().Backups(ctx)
-	if err != nil || settings.To == "" {
-		return nil, nil, err
-	}
-	return &adminapi.BackupStatus{Settings: settings.WithDefaults(), State: state, Next: backupplan.Next(settings, state)},
-		backupplan.Problems(settings, state, b.Clock.Now()), nil
 }
 
 func (b Backups) settings(ctx context.Context) (map[string]string, error) {
@@ -115,6 +105,7 @@ func (b Backups) settings(ctx context.Context) (map[string]string, error) {
 	s = s.WithDefaults()
 	return map[string]string{
 		adminapi.SettingBackupTo: s.To, adminapi.SettingBackupKey: s.For, adminapi.SettingBackupSchedule: s.Schedule, adminapi.SettingBackupKeep: s.Keep,
+		adminapi.SettingBackupMaxPause: s.PauseLimit().String(),
 	}, err
 }
 
@@ -133,6 +124,12 @@ func (b Backups) set(ctx context.Context, name, value string, progress func(stri
 			return fmt.Errorf("%s: %w", name, err)
 		}
 		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.Schedule = value })
+	case adminapi.SettingBackupMaxPause:
+		limit, err := time.ParseDuration(value)
+		if err != nil || limit < time.Millisecond || limit > backupplan.LongestPause {
+			return fmt.Errorf("%s is a duration from 1ms to %s, not %q", name, backupplan.LongestPause, value)
+		}
+		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.MaxPause = limit })
 	default:
 		if _, err := backupplan.ParseKeep(value); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -167,8 +164,15 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 	if _, err := b.serving(); err != nil {
 		return err
 	}
+	change := func(to string) error {
+		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) {
+			s.To = to
+			s.Suspended = ""
+			s.RestoredFrom = ""
+		})
+	}
 	if to == off {
-		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.To = "" })
+		return change("")
 	}
 	settings, _, err := b.Records.BackupBook().Backups(ctx)
 	if err != nil {
@@ -184,13 +188,16 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 	}
 	looking, cancel := context.WithTimeout(ctx, placeTimeout)
 	defer cancel()
-	if _, err := serving.Backups.List(looking, to); err != nil {
+	if _, err = serving.Backups.List(looking, to); err == nil && !target.IsBucket(to) {
+		err = b.checkDirectory(looking, to, progress)
+	}
+	if err != nil {
 		return fmt.Errorf("%s: %w; nothing was changed", adminapi.SettingBackupTo, err)
 	}
-	if err := b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.To = to }); err != nil {
+	if err := change(to); err != nil {
 		return err
 	}
-	progress("the first backup starts within a minute: see `peer backup list`")
+	progress("the first backup starts within a minute: `peer backup list` shows what it has, and what it leaves out")
 	return nil
 }
 
@@ -218,7 +225,7 @@ func (b Backups) write(ctx context.Context, lock backupfile.Lock, to io.Writer) 
 		format = backupfile.Format
 	}
 	file, err := backupfile.NewWriter(to, lock, backupfile.Head{
-		Format: format, Cluster: b.Self.Cluster().ID, Version: b.Version, At: at, Time: at.Time(), Shards: shards,
+		Format: format, Cluster: b.Self.Cluster().ID, Version: b.Version, At: at, Time: at.Time(), Shards: shards, WithData: true,
 	}, secrets)
 	if err != nil {
 		return err

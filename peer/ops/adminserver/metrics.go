@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"shoal/mesh/membership"
-	"shoal/peer/backup/backupplan"
 	"shoal/peer/health/alerts"
 	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
@@ -88,9 +87,7 @@ func (s State) Metrics(ctx context.Context) alerts.Metrics {
 	if free, size, err := datadir.Dir(s.DataDir).Room(); err == nil {
 		f.DiskFree, f.DiskSize = free, size
 	}
-	if settings, state, err := s.Records.BackupBook().Backups(ctx); err == nil && settings.To != "" {
-		f.Backups = &alerts.Backups{Last: state.Last.Time, Due: backupplan.Due(settings, state), Failed: state.Failed != ""}
-	}
+	Backups{s.Peer}.measure(ctx, &f)
 	if serving, err := s.serving(); err == nil {
 		f.Sites = serving.Edge.Sites()
 		f.Pods, _ = serving.Node.Pods()

@@ -120,7 +120,8 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 		return s.setDNS(ctx, value, progress)
 	case adminapi.SettingIPv6:
 		return s.setSecond(ctx, value, progress)
-	case adminapi.SettingBackupTo, adminapi.SettingBackupKey, adminapi.SettingBackupSchedule, adminapi.SettingBackupKeep:
+	case adminapi.SettingBackupTo, adminapi.SettingBackupKey, adminapi.SettingBackupSchedule, adminapi.SettingBackupKeep,
+		adminapi.SettingBackupMaxPause:
 		return s.Backups.set(ctx, name, value, progress)
 	case adminapi.SettingEmail, adminapi.SettingDirectory, adminapi.SettingAuthority:
 		return s.setCertifying(ctx, name, value)

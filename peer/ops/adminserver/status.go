@@ -43,7 +43,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	}
 	var ready bool
 	var silent map[string]bool
-	var backups, serving, brakes, api, trust []string
+	var backups, backupNotes, serving, brakes, api, trust []string
 	var all sync.WaitGroup
 	for _, ask := range []func(context.Context){
 		func(ctx context.Context) { s.describePeers(ctx, out) },
@@ -56,6 +56,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 		func(ctx context.Context) {
 			if status, found, err := (Backups{Peer: s.Peer}).status(ctx); err == nil {
 				out.Backups, backups = status, found
+				backupNotes = Backups{Peer: s.Peer}.notes(ctx, status)
 			}
 		},
 		func(ctx context.Context) { ready, serving = s.serves(ctx) },
@@ -81,6 +82,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	if note := oneVote(out); note != "" {
 		out.Notes = append(out.Notes, note)
 	}
+	out.Notes = append(out.Notes, backupNotes...)
 	if serving, err := s.serving(); err == nil {
 		out.Tunnel = string(serving.Node.Network().Tunnel.Home())
 		out.Restored = serving.restored()

@@ -11,6 +11,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/localvolume"
+	"shoal/peer/backup/backupplan"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/migrate"
 	"shoal/peer/volume/reclaim"
@@ -41,12 +42,16 @@ func (v Volumes) ListLocal(ctx context.Context) ([]adminapi.Volume, error) {
 		return nil, err
 	}
 	all, users := []adminapi.Volume{}, map[string]*volumeUsers{}
+	backups := Backups(v).lastItems(ctx)
 	for i := range pvs.Items {
 		pv := &pvs.Items[i]
 		if !localvolume.Is(pv) {
 			continue
 		}
 		one := describeLocal(pv, nodes.Items)
+		if one.BackedUp = backups[pv.Name].Time; backups[pv.Name].Outcome == backupplan.Failed {
+			one.BackupFailed = "(" + backups[pv.Name].Reason + ")"
+		}
 		if ref := pv.Spec.ClaimRef; !one.Released {
 			if users[ref.Namespace] == nil {
 				if users[ref.Namespace], err = listVolumeUsers(ctx, serving.Client, ref.Namespace); err != nil {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -94,6 +95,9 @@ func (q *question) backups() (any, error) {
 	defer cancel()
 	status, err := q.Admin.Backups(ctx)
 	if status == nil {
+		if suspended, is := errors.AsType[adminapi.SuspendedError](err); is {
+			return map[string]any{"status": nil, "failure": suspended.Error()}, nil
+		}
 		return map[string]any{"status": nil}, err
 	}
 	out := map[string]any{"status": status}

@@ -10,6 +10,7 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
@@ -59,8 +60,21 @@ func (s *session) release(ctx context.Context, d *draft, dryRun bool) (*releasea
 		if result := repeated(all, request.ID); result != nil && !dryRun {
 			return result, nil
 		}
-		return s.attempt(ctx, d, all, dryRun)
+		result, err := s.attempt(ctx, d, all, dryRun)
+		s.warnOfBackups(ctx, d)
+		return result, err
 	})
+}
+
+// warnOfBackups warns if a release has volumes that nothing backs up.
+func (s *session) warnOfBackups(ctx context.Context, d *draft) {
+	hasVolumes := slices.ContainsFunc(d.Objects, func(o manifest.Object) bool {
+		templates, _, _ := unstructured.NestedFieldNoCopy(o.Object, "spec", "volumeClaimTemplates")
+		return o.GetKind() == "PersistentVolumeClaim" || o.GetKind() == "StatefulSet" && templates != nil
+	})
+	if hasVolumes && s.BackupsOff != nil && s.BackupsOff(ctx) {
+		s.warnings = append(s.warnings, "the volumes have no backup, because the cluster's backups are off: see `peer help backup`")
+	}
 }
 
 // repeated returns the result for a request whose response was lost.

@@ -50,6 +50,8 @@ type Config struct {
 	History History
 	// OlderPeers names the members whose version knows no releases.
 	OlderPeers func() []string
+	// BackupsOff reports that the cluster makes no backups. It may be nil.
+	BackupsOff func(context.Context) bool
 	// Now is the cluster's clock.
 	Now func() time.Time
 	Log *slog.Logger

@@ -19,6 +19,8 @@
 //	/shoal/served/<node>/<secret>  the ID of a guest that was served the Secret          served.go
 //	/shoal/backup/settings         backupplan.Settings, as JSON                              backups.go
 //	/shoal/backup/state            backupplan.State, as JSON                                 backups.go
+//	/shoal/backup/runs             backupplan.Runs, as JSON                              backupruns.go
+//	/shoal/backup/volumes/<name>   backupplan.LocalVolume, as JSON                       backupruns.go
 //	/shoal/keep-deleted            how long deleted volumes and Secrets are kept         keepdeleted.go
 //	/shoal/certificates            [Certifying], as JSON                                 certifying.go
 //	/shoal/ingresses               [Adopted], as JSON: whose Ingresses are served, too     adopted.go
@@ -78,6 +80,8 @@ const (
 
 	backupSettingsKey = "/shoal/backup/settings"
 	backupStateKey    = "/shoal/backup/state"
+	backupRunsKey     = "/shoal/backup/runs"
+	backupVolumeKeys  = "/shoal/backup/volumes/"
 	certifyKey        = "/shoal/certificates"
 	secondKey         = "/shoal/ipv6"
 	adoptedKey        = "/shoal/ingresses"

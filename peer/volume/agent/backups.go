@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/stall"
 	"shoal/peer/backup/target"
 	"shoal/peer/backup/volumefile"
 	"shoal/peer/state/backupfile"
@@ -82,16 +83,38 @@ type backupJob struct {
 
 // backUp takes the backups of a group at one instant, and uploads them one after the other.
 func (h *Host) backUp(ctx context.Context, group []*replvol.Record) {
+	h.backingUp.Lock()
+	defer h.backingUp.Unlock()
+	if h.followed(group) {
+		return // BackUpWith came first
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // closes the exports
+	jobs := h.prepareGroup(ctx, group)
+	h.exportTogether(ctx, jobs)
+	h.uploadGroup(ctx, group, jobs)
+}
+
+// followed reports whether no volume of a group is due any more.
+func (h *Host) followed(group []*replvol.Record) bool {
+	return !slices.ContainsFunc(group, func(before *replvol.Record) bool {
+		now := h.Volumes.Get(before.Name)
+		return now != nil && now.Backup.IsDue()
+	})
+}
+
+func (h *Host) prepareGroup(ctx context.Context, group []*replvol.Record) []backupJob {
 	jobs := make([]backupJob, len(group))
 	for i, r := range group {
-		job, err := watch(ctx, stallTimeout, func(ctx context.Context, progress func()) (backupJob, error) {
+		job, err := stall.Watch(ctx, func(ctx context.Context, progress func()) (backupJob, error) {
 			return h.prepareBackup(ctx, r, progress)
 		})
 		jobs[i], jobs[i].err = job, err
 	}
-	h.exportTogether(ctx, jobs)
+	return jobs
+}
+
+func (h *Host) uploadGroup(ctx context.Context, group []*replvol.Record, jobs []backupJob) {
 	failed := false
 	for i, r := range group {
 		// A volume that is not due is only here to match the others.
@@ -100,7 +123,7 @@ func (h *Host) backUp(ctx context.Context, group []*replvol.Record) {
 		}
 		state, err := jobs[i].state, jobs[i].err
 		if err == nil {
-			state, err = watch(ctx, stallTimeout, func(ctx context.Context, progress func()) (replvol.Backup, error) {
+			state, err = stall.Watch(ctx, func(ctx context.Context, progress func()) (replvol.Backup, error) {
 				return h.upload(ctx, jobs[i], progress)
 			})
 			_ = jobs[i].export.Close() // it was only read
@@ -232,6 +255,7 @@ func (h *Host) recordBackup(ctx context.Context, before *replvol.Record, state r
 		case !h.continues(before, r):
 		case failure != nil:
 			r.Backup.Failed = fmt.Sprintf("on %s: %v", h.Node, failure)
+			r.Backup.FailedDue = before.Backup.Due
 		default:
 			state.Off, state.Due, state.Waiting = r.Backup.Off, r.Backup.Due, time.Time{}
 			r.Backup = state

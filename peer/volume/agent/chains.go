@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/sleep"
+	"shoal/internal/stall"
 	"shoal/peer/backup/target"
 	"shoal/peer/backup/volumefile"
 	"shoal/placement/replvol"
@@ -32,7 +33,7 @@ func (h *Host) monitorChains(ctx context.Context) {
 			if r.Backup.File == "" || r.Backup.Due.IsZero() || r.Backup.IsDue() { // a due backup begins with the same check
 				continue
 			}
-			bucket, err := watch(ctx, stallTimeout, func(ctx context.Context, progress func()) (bool, error) {
+			bucket, err := stall.Watch(ctx, func(ctx context.Context, progress func()) (bool, error) {
 				return h.monitorChain(ctx, r, volumefile.Check{ReadAll: readAll, Progress: progress})
 			})
 			if bucket {

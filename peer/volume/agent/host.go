@@ -74,6 +74,7 @@ type Host struct {
 	driver     *driver.Driver
 	chores     workqueue.TypedRateLimitingInterface[string] // volumes with something to write down or to wait for
 	backupsDue chan struct{}
+	backingUp  sync.Mutex                // held for the backup of a group
 	needed     chan struct{}             // the program is
 	probeBegan atomic.Pointer[time.Time] // nil unless a probe of the data directory is running
 

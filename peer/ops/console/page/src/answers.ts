@@ -77,11 +77,14 @@ export type Volume = {
   name: string; claim: string; snapshot?: boolean; encrypted?: boolean; size: number; state: string; message: string; inSync: number; wanted: number;
   usedOn?: string; copies: { node: string; inSync: boolean }[] | null; backedUp?: string; backupFailed?: string;
 };
+export type BackupItem = { name: string; kind: string; volume?: string; outcome: "saved" | "left out" | "failed" | ""; reason?: string; time?: string };
 export type Backups = {
   failure?: string; listError?: string;
   status?: {
     to: string; schedule: string; keep: string; next: string; state: { last?: { to: string; time: string; by: string } };
-    files?: { name: string; time: string; size: number }[];
+    files?: { name: string; time: string; size: number; state?: string }[];
+    runs?: { running?: { name: string }; last?: { items?: BackupItem[]; omitted?: number; failed?: string; broken?: string } };
+    waiting?: BackupItem[];
   };
 };
 export type Certificates = {

@@ -108,18 +108,21 @@ function BackupList({ status, failure, listError }: Backups) {
   if (!status) {
     return (
       <section>
-        <p class="strip">Scheduled backups are off.</p>
+        <p class="strip">Scheduled backups are off. No object, volume or image is backed up. {failure}</p>
         <p>
-          To enable them, run on a node: <code>peer backup key FILE</code>, <code>peer set backup-key KEY</code>,{" "}
+          To enable them, run: <code>peer backup key FILE</code>, <code>peer set backup-key KEY</code>,{" "}
           <code>peer set backup-to LOCATION</code>.
         </p>
       </section>
     );
   }
-  const { to, schedule, keep, next, state: { last }, files = [] } = status;
+  const { to, schedule, keep, next, state: { last }, files = [], runs, waiting = [] } = status;
+  const { items = [], omitted, failed, broken } = runs?.last ?? {};
   return (
     <section>
       {failure && <p class="strip danger">{capital(failure)}</p>}
+      {failed && <p class="strip danger">The volumes and images of the last backup failed: {failed}</p>}
+      {broken && <p class="strip danger">The last backup cannot be restored: {broken}</p>}
       <dl class="facts">
         <dt>Location</dt><dd>{to}</dd>
         <dt>Schedule (UTC)</dt><dd>{schedule}</dd>
@@ -128,12 +131,24 @@ function BackupList({ status, failure, listError }: Backups) {
         <dt>Next backup</dt><dd>{date(next)}</dd>
       </dl>
       {listError ? <p class="strip">The backups cannot be listed: {listError}</p> : (
-        <Table label="Backups" columns={["Backup", "Created", "Size"]} empty="No backups in this location yet.">
+        <Table label="Backups" columns={["Backup", "Created", "Size", "Volumes and images"]} empty="No backups in this location yet.">
           {files.toReversed().map((file) => (
-            <tr key={file.name}><th scope="row">{file.name}</th><td>{date(file.time)}</td><td>{bytes(file.size)}</td></tr>
+            <tr key={file.name}>
+              <th scope="row">{file.name}</th><td>{date(file.time)}</td><td>{bytes(file.size)}</td>
+              <td>{file.name === runs?.running?.name ? "running" : file.state ?? "no manifest"}</td>
+            </tr>
           ))}
         </Table>
       )}
+      <Table label="Data in the last backup" columns={["Claim or image", "Kind", "Result", "Data from", "Details"]} empty="No claims or images.">
+        {[...waiting, ...items].map((item) => (
+          <tr key={item.name + item.volume}>
+            <th scope="row">{item.name}</th><td>{item.kind}</td><td>{item.outcome || "not yet"}</td><td>{item.time && date(item.time)}</td>
+            <td class="wraps">{item.reason}</td>
+          </tr>
+        ))}
+      </Table>
+      {omitted && <p>And {omitted} more.</p>}
     </section>
   );
 }

@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"shoal/cli/client/backupview"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/peer/backup/backupplan"
+	"shoal/peer/backup/recovery"
+	"shoal/peer/backup/target"
+	"shoal/peer/backup/volumefile"
+	"shoal/peer/state/backupfile"
+)
+
+// account says of every bound claim and image in a cluster backup whether the location has its data. With verify it reads that data.
+func (b *openedBackup) account(ctx context.Context, key backupfile.Key, verify bool) (*backupplan.RestorePlan, error) {
+	contents, err := recovery.ReadContents(b, key)
+	if err != nil {
+		return nil, err
+	}
+	plan := &backupplan.RestorePlan{Cluster: contents.Head.Cluster, Backup: filepath.Base(b.name), Nodes: contents.Nodes, Ranges: contents.Ranges}
+	if file, scheduled := target.ParseName(plan.Backup); scheduled {
+		location := &recovery.Location{Reader: volumefile.Reader{Place: b.place, Key: key}}
+		backup, err := location.Open(ctx, file)
+		if err != nil {
+			return nil, err
+		}
+		plan.Time = file.Time
+		plan.Items = backup.Account(ctx, contents, verify)
+		return plan, ctx.Err()
+	}
+	plan.Items = contents.Volumes
+	for _, image := range contents.Images {
+		plan.Items = append(plan.Items, backupplan.Item{Name: image.Names()[0], Kind: backupplan.Image})
+	}
+	for i := range plan.Items {
+		if item := &plan.Items[i]; item.Outcome == "" {
+			item.Outcome = backupplan.LeftOut
+			item.Reason = "only scheduled backups have volumes and images"
+		}
+	}
+	return plan, nil
+}
+
+func (b *openedBackup) printPlan(ctx context.Context, key backupfile.Key, out io.Writer) error {
+	plan, err := b.account(ctx, key, false)
+	if err != nil {
+		return err
+	}
+	return stdio.PrintJSON(out, plan)
+}
+
+// check is the second half of `peer restore --check`. What is left out does not fail it.
+func (b *openedBackup) check(ctx context.Context, key backupfile.Key, out io.Writer) error {
+	plan, err := b.account(ctx, key, true)
+	if err != nil {
+		return err
+	}
+	if len(plan.Items) > 0 {
+		fmt.Fprintln(out)
+	}
+	if err := backupview.Print(out, backupplan.Condense(plan.Items)); err != nil {
+		return err
+	}
+	var failed []string
+	for _, item := range backupplan.With(plan.Items, backupplan.Failed) {
+		failed = append(failed, item.Name+": "+item.Reason)
+	}
+	switch leftOut := backupplan.With(plan.Items, backupplan.LeftOut); {
+	case len(failed) > 0:
+		return fmt.Errorf("%d of %d volumes and images cannot be restored: %s", len(failed), len(plan.Items), strings.Join(failed, "; "))
+	case len(leftOut) > 0:
+		fmt.Fprintf(out, "\nThe backup can be restored, but WITHOUT the data of %s. Nothing was changed.\n", stdio.Plain(backupplan.Names(leftOut)))
+	default:
+		fmt.Fprintln(out, "\nThe backup is whole and can be restored. Nothing was changed.")
+	}
+	fmt.Fprintln(out, "No backup has the hostPath, NFS and emptyDir volumes of pods, images of other registries, or the hosts' own files.")
+	return nil
+}
+
+// printNextSteps ends `peer restore`.
+func (b *openedBackup) printNextSteps(ctx context.Context, r *Restore, key backupfile.Key, out io.Writer) error {
+	steps := []string{
+		"Start the first peer here: peer join",
+		"Join the other hosts, under their former names if you can. For a token: peer token create",
+	}
+	plan, err := b.account(ctx, key, false)
+	if err != nil { // the objects are restored all the same
+		fmt.Fprintf(out, "The backup's volumes and images cannot be listed: %v\n", err)
+		plan = &backupplan.RestorePlan{}
+	}
+	if len(plan.Items) > 0 {
+		fmt.Fprint(out, "The cluster does not have the data of its volumes and images yet. The backup has:\n\n")
+	}
+	if err := backupview.Print(out, backupplan.Condense(plan.Items)); err != nil {
+		return err
+	}
+	if err != nil || slices.ContainsFunc(plan.Items, func(item backupplan.Item) bool { return item.Outcome == backupplan.Saved }) {
+		steps = append(steps, fmt.Sprintf("Restore the volumes and images: peer volume restore --all %s --key-file %s --yes",
+			connect.Quote(r.File), connect.Quote(cmp.Or(r.KeyFile, "KEY"))))
+	}
+	steps = append(steps, "Scheduled backups are off, so that a drill leaves the original's backups alone. To resume them: peer set backup-to")
+	fmt.Fprintln(out, "\nNext:")
+	for i, step := range steps {
+		fmt.Fprintf(out, "  %d. %s\n", i+1, step)
+	}
+	return nil
+}

@@ -1,0 +1,50 @@
+// Package backupview prints what a backup has and lacks, in the same form for every command.
+package backupview
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"shoal/cli/client/stdio"
+	"shoal/peer/backup/backupplan"
+)
+
+// Print writes a table of claims and images. An item without an outcome has not been in a backup yet.
+func Print(out io.Writer, items []backupplan.Item) error {
+	if len(items) == 0 {
+		return nil
+	}
+	table := stdio.NewTable(out, "CLAIM OR IMAGE", "KIND", "DATA FROM", "SIZE", "RESULT")
+	for _, item := range items {
+		from := "-"
+		if !item.Time.IsZero() {
+			from = item.Time.UTC().Format(time.RFC3339)
+		}
+		result := string(cmp.Or(item.Outcome, "not yet"))
+		if item.Outcome == backupplan.Failed {
+			result = strings.ToUpper(result)
+		}
+		if item.Pause > 0 && item.Outcome == backupplan.Saved {
+			result += fmt.Sprintf(" with a pause of %s", item.Pause.Round(time.Millisecond))
+		}
+		if item.Reason != "" {
+			result += ": " + item.Reason
+		}
+		table.Row(stdio.Plain(item.Name), string(item.Kind), from, Size(item.Bytes), stdio.Plain(result))
+	}
+	return table.Print(out)
+}
+
+// Size formats bytes as `peer backup list` does.
+func Size(bytes int64) string {
+	switch {
+	case bytes == 0:
+		return "-"
+	case bytes >= 1e9:
+		return fmt.Sprintf("%.1f GB", float64(bytes)/1e9)
+	}
+	return fmt.Sprintf("%.1f MB", float64(bytes)/1e6)
+}

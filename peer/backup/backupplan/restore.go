@@ -1,0 +1,24 @@
+package backupplan
+
+import (
+	"net/netip"
+	"time"
+)
+
+// RestorePlan is what `peer setup --restore` learns about a backup from the first host.
+type RestorePlan struct {
+	Cluster string `json:"cluster"`
+	Backup  string `json:"backup"`
+	// Time is zero for a file that was not written by the schedule.
+	Time  time.Time    `json:"time,omitzero"`
+	Nodes []FormerNode `json:"nodes"`
+	// Ranges are the cluster's CIDRs for pods and Services, which a restore keeps.
+	Ranges []netip.Prefix `json:"ranges"`
+	Items  []Item         `json:"items"`
+}
+
+// FormerNode is a node in a backup.
+type FormerNode struct {
+	Name  string `json:"name"`
+	Guest bool   `json:"guest,omitempty"`
+}

@@ -1,0 +1,116 @@
+package localvol
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"shoal/internal/localvolume"
+	"shoal/peer/backup/filejob"
+	"shoal/peer/volume/agent"
+	"shoal/placement/replvol"
+	"shoal/runtime/replvol/disk"
+	"shoal/runtime/volumes"
+)
+
+// Probe asks what data a host has.
+type Probe struct {
+	Paths []string `json:"paths,omitempty"`
+	// RetryPods is for after a restore.
+	RetryPods bool `json:"retryPods,omitempty"`
+}
+
+// Holdings is the response to a Probe.
+type Holdings struct {
+	// Existing are those of the paths that exist.
+	Existing []string `json:"existing,omitempty"`
+	// Replicas names the replicated volumes with a replica on the disk, whatever the records say.
+	Replicas []string `json:"replicas,omitempty"`
+	// LocalDir is the default directory of local volumes.
+	LocalDir string `json:"localDir"`
+}
+
+// Probe looks at the host's disk.
+func (n *Node) Probe(p Probe) (Holdings, error) {
+	if p.RetryPods {
+		n.Pods.RetryPods()
+	}
+	found := Holdings{LocalDir: n.Dir.LocalVolumes()}
+	for _, path := range p.Paths {
+		if _, err := os.Stat(path); err == nil {
+			found.Existing = append(found.Existing, path)
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return found, err
+		}
+	}
+	replicas, err := disk.List(n.Dir.Copies())
+	for _, replica := range replicas {
+		found.Replicas = append(found.Replicas, replica.Volume)
+	}
+	return found, err
+}
+
+// Delivery asks a host to restore a volume's directory.
+type Delivery struct {
+	filejob.Volume
+	// Bytes is the disk space that the files need.
+	Bytes int64 `json:"bytes"`
+	// Replace allows the directory to exist. It is replaced when the new one is complete.
+	Replace bool `json:"replace,omitempty"`
+	DryRun  bool `json:"dryRun,omitempty"`
+}
+
+// Receive restores a directory from the stream for capture.Apply. The directory appears complete and synced, or not at all.
+func (n *Node) Receive(ctx context.Context, d Delivery, stream io.Reader) error {
+	local := volumes.LocalAt(n.Dir.LocalVolumes())
+	if err := local.Check(d.Name, d.Dir); err != nil {
+		return err
+	}
+	release, err := n.Pods.Holds().Take(d.Name, "being restored")
+	if err != nil {
+		return err
+	}
+	defer release()
+	place := cmp.Or(localvolume.NodePathAt(d.Dir, d.Name), n.Dir.LocalVolumes())
+	free, err := agent.FreeSpace(place)
+	exists := !volumes.IsLost(d.Dir)
+	switch users := n.users([]filejob.Volume{d.Volume}, false); {
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("there is no directory %s: mount the disk of the volume's storage class, or create the directory", place)
+	case err != nil:
+		return err
+	case exists && !d.Replace:
+		return fmt.Errorf("%s exists, and may be from an earlier time: move it away, or restore this claim by itself to replace it", d.Dir)
+	case exists && len(users) > 0:
+		return fmt.Errorf("pod %s/%s uses the volume: %w", d.Namespace, users[0].Name, agent.ErrInUse)
+	case free < d.Bytes:
+		return fmt.Errorf("%s has %s of free space, and the volume needs %s", place, replvol.Bytes(free), replvol.Bytes(d.Bytes))
+	case d.DryRun:
+		return nil
+	}
+	fill := func(dir string) error { return n.apply(ctx, dir, stream) }
+	if exists {
+		return local.Replace(d.Name, d.Dir, fill)
+	}
+	return local.Recreate(d.Name, d.Dir, fill)
+}
+
+func (n *Node) apply(ctx context.Context, dir string, stream io.Reader) error {
+	command, err := n.command(ctx, filejob.ApplyCommand, dir)
+	if err != nil {
+		return err
+	}
+	var complaint bytes.Buffer
+	command.Stdin = stream
+	command.Stderr = &complaint
+	if err = command.Run(); err != nil && complaint.Len() > 0 {
+		return errors.New(strings.TrimPrefix(strings.TrimSpace(complaint.String()), "peer-volumes: "))
+	}
+	return err
+}

@@ -1,0 +1,126 @@
+package recovery
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/consensus/store"
+	"shoal/internal/guest"
+	"shoal/peer/backup/backupplan"
+	"shoal/peer/backup/manifest"
+	"shoal/peer/pki"
+	"shoal/peer/registry/imageapi"
+	"shoal/peer/state/backupfile"
+	"shoal/peer/state/feed"
+	"shoal/peer/state/records"
+	"shoal/placement/replvol"
+)
+
+// Contents are the objects of a cluster backup that stand for data outside it.
+type Contents struct {
+	Head   backupfile.Head
+	Ranges []netip.Prefix
+	Nodes  []backupplan.FormerNode
+	// Volumes are the bound claims, and the replicated volumes that were retained without one.
+	Volumes []backupplan.Item
+	Images  []imageapi.Listed
+}
+
+type objects struct {
+	nodes      []backupplan.FormerNode
+	claims     []corev1.PersistentVolumeClaim
+	pvs        []corev1.PersistentVolume
+	replicated []*replvol.Record
+	images     []imageapi.Image
+	tags       []imageapi.Tag
+}
+
+// ReadContents reads a whole cluster backup.
+func ReadContents(file io.ReadSeeker, key backupfile.Key) (*Contents, error) {
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return nil, fmt.Errorf("read the backup: %w", err)
+	}
+	reader, err := backupfile.NewReader(file, key)
+	if err != nil {
+		return nil, err
+	}
+	var cluster pki.Cluster
+	if err := json.Unmarshal(reader.Secrets(), &cluster); err != nil {
+		return nil, fmt.Errorf("%w: %w", backupfile.ErrDamaged, err)
+	}
+	var found objects
+	for {
+		_, kvs, err := reader.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, kv := range kvs {
+			if err := found.add(kv); err != nil {
+				return nil, fmt.Errorf("%w: %s: %w", backupfile.ErrDamaged, kv.Key, err)
+			}
+		}
+	}
+	return &Contents{
+		Head: reader.Head(), Ranges: []netip.Prefix{cluster.ClusterCIDR, cluster.ServiceCIDR}, Nodes: found.nodes, Volumes: found.volumes(),
+		Images: imageapi.List(found.images, found.tags),
+	}, nil
+}
+
+const (
+	claimKeys    = feed.Registry + "persistentvolumeclaims/"
+	registryKeys = feed.Registry + imageapi.Group + "/"
+)
+
+func (o *objects) add(kv store.KV) error {
+	below := func(prefix string) bool { return strings.HasPrefix(kv.Key, prefix) }
+	switch {
+	case below(registryKeys + imageapi.Images + "/"):
+		o.images = append(o.images, imageapi.Image{})
+		return json.Unmarshal(kv.Value, &o.images[len(o.images)-1])
+	case below(registryKeys + imageapi.Tags + "/"):
+		o.tags = append(o.tags, imageapi.Tag{})
+		return json.Unmarshal(kv.Value, &o.tags[len(o.tags)-1])
+	case below(records.VolumeKeys):
+		record := &replvol.Record{Name: strings.TrimPrefix(kv.Key, records.VolumeKeys)}
+		o.replicated = append(o.replicated, record)
+		return json.Unmarshal(kv.Value, record)
+	case !below(claimKeys) && !below(feed.Volumes) && !below(feed.Nodes):
+		return nil
+	}
+	object, err := feed.Decode(kv.Value, kv.Mod)
+	switch object := object.(type) {
+	case *corev1.PersistentVolumeClaim:
+		o.claims = append(o.claims, *object)
+	case *corev1.PersistentVolume:
+		o.pvs = append(o.pvs, *object)
+	case *corev1.Node:
+		o.nodes = append(o.nodes, backupplan.FormerNode{Name: object.Name, Guest: guest.Is(object)})
+	}
+	return err
+}
+
+func (o *objects) volumes() (items []backupplan.Item) {
+	byName := map[string]*replvol.Record{}
+	for _, r := range o.replicated {
+		byName[r.Name] = r
+	}
+	for _, b := range manifest.Inventory(o.claims, o.pvs, func(name string) *replvol.Record { return byName[name] }) {
+		items = append(items, b.Item)
+		delete(byName, b.Volume)
+	}
+	for _, r := range o.replicated {
+		if byName[r.Name] != nil && !r.Deleted && !r.Snapshot && !r.Backup.Off && r.Backup.File != "" {
+			items = append(items, backupplan.Item{Name: r.Claim + " (released)", Kind: backupplan.Replicated, Volume: r.Name})
+		}
+	}
+	return items
+}

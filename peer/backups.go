@@ -1,0 +1,58 @@
+package peer
+
+import (
+	"context"
+
+	"shoal/peer/backup/localvol"
+	"shoal/peer/backup/runner"
+	"shoal/runtime/containerd"
+	"shoal/runtime/containerd/fence"
+)
+
+// The wiring of the backups of local volumes and images. A simulated machine has neither.
+
+func (b *base) fenceDir() fence.Dir { return fence.Dir(containerd.StateDir(b.Config.DataDir)) }
+
+// thawAfterBackup thaws the pods that the previous process had frozen for a backup.
+func (b *base) thawAfterBackup() {
+	if b.Config.Machine.Simulated() || b.Config.Witness {
+		return
+	}
+	if err := b.fenceDir().EndBackup(); err != nil {
+		b.log.Error("cannot thaw the pods of an interrupted backup", "error", err)
+	}
+}
+
+func (s *nodeHost) localVolumes() *localvol.Node {
+	return &localvol.Node{Dir: s.Config.Dir(), Fence: s.fenceDir(), Pods: s.node, Log: s.log}
+}
+
+func (s *server) newUploader(ctx context.Context) *localvol.Uploader {
+	own := s.localVolumes()
+	own.Companions = s.copies
+	return &localvol.Uploader{Nodes: localvol.Nodes{Self: s.Self.ID, Own: own, Calls: s.nodecalls}, Life: ctx, Open: s.backups.Open, Now: s.clock.Now}
+}
+
+func (s *server) volumeNodes() *localvol.Nodes {
+	if s.uploader == nil {
+		return nil
+	}
+	return &s.uploader.Nodes
+}
+
+func (s *server) backupRunner() *runner.Runner {
+	if s.uploader == nil {
+		return nil
+	}
+	return &runner.Runner{
+		Cluster: s.Self.Cluster().ID, Self: s.Self.ID, Book: s.records.BackupBook(), Location: s.backups, Client: s.client, Registry: s.registry,
+		Replicated: s.volumes, Uploaders: s.uploader, IsAlive: func(id string) bool { return id == s.Self.ID || s.members.IsAlive(id) },
+		Now: s.clock.Now, Log: s.log,
+	}
+}
+
+// backupsOff is for the warning of a release with volumes.
+func (s *server) backupsOff(ctx context.Context) bool {
+	settings, _, err := s.records.BackupBook().Backups(ctx)
+	return err == nil && settings.To == ""
+}

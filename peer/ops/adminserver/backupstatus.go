@@ -1,0 +1,183 @@
+package adminserver
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/guest"
+	"shoal/peer/backup/backupplan"
+	"shoal/peer/backup/localvol"
+	"shoal/peer/backup/manifest"
+	"shoal/peer/backup/scheduler"
+	"shoal/peer/health/alerts"
+	"shoal/peer/health/problems"
+	"shoal/peer/host/datadir"
+	"shoal/peer/ops/adminapi"
+	"shoal/peer/volume/agent"
+)
+
+// status is nil if the cluster makes no backups.
+func (b Backups) status(ctx context.Context) (status *adminapi.BackupStatus, problems []string, err error) {
+	settings, state, err := b.Records.BackupBook().Backups(ctx)
+	if err != nil || settings.To == "" {
+		return nil, nil, err
+	}
+	runs, err := b.Records.BackupBook().Runs(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	runs = runs.In(settings)
+	status = &adminapi.BackupStatus{Settings: settings.WithDefaults(), State: state, Next: backupplan.Next(settings, state), Runs: &runs}
+	status.Waiting = b.unlisted(ctx, runs.Last)
+	return status, append(backupplan.Problems(settings, state, b.Clock.Now()), runs.Problems(b.Clock.Now())...), nil
+}
+
+// lastItems returns what the last backup has of each volume, by the volume's name.
+func (b Backups) lastItems(ctx context.Context) map[string]backupplan.Item {
+	settings, _, _ := b.Records.BackupBook().Backups(ctx) // an unreadable meta shard is a problem of its own
+	runs, _ := b.Records.BackupBook().Runs(ctx)
+	items := map[string]backupplan.Item{}
+	for _, item := range runs.In(settings).Last.Items {
+		items[item.Volume] = item
+	}
+	return items
+}
+
+// unlisted returns the bound claims that a report does not account for.
+func (b Backups) unlisted(ctx context.Context, report backupplan.Report) (items []backupplan.Item) {
+	listed := map[string]bool{}
+	for _, item := range report.Items {
+		listed[item.Volume] = true
+	}
+	pvs, _ := b.Records.PersistentVolumes(ctx) // an unreadable meta shard is a problem of its own
+	for _, pv := range pvs {
+		if pv.Spec.ClaimRef == nil || pv.Status.Phase != corev1.VolumeBound {
+			continue
+		}
+		omitted := report.Omitted > 0 && !pv.CreationTimestamp.After(report.Backup.Time)
+		if item := manifest.Describe(pv); !listed[item.Volume] && !omitted {
+			items = append(items, item)
+		}
+	}
+	slices.SortFunc(items, func(a, b backupplan.Item) int { return strings.Compare(a.Name, b.Name) })
+	return items
+}
+
+// notes name the claims that have no backup although nothing has failed. status is nil if backups are off.
+func (b Backups) notes(ctx context.Context, status *adminapi.BackupStatus) (notes []string) {
+	note := func(items []backupplan.Item, reason string) {
+		if len(items) > 0 {
+			notes = append(notes, problems.NoBackup.Say(backupplan.Names(items), reason))
+		}
+	}
+	if status != nil {
+		note(status.Runs.Last.With(backupplan.LeftOut), "left out, see `peer backup list`")
+		note(status.Waiting, "not in the last backup (peer backup create)")
+		return notes
+	}
+	if settings, _, err := b.Records.BackupBook().Backups(ctx); err == nil && settings.Suspended == "" { // that has an alert
+		note(b.unlisted(ctx, backupplan.Report{}), "backups are off (peer help backup)")
+	}
+	return notes
+}
+
+// explainOff replaces scheduler.ErrOff if a restore has turned the backups off.
+func (b Backups) explainOff(ctx context.Context, err error) error {
+	if !errors.Is(err, scheduler.ErrOff) {
+		return err
+	}
+	if settings, _, unread := b.Records.BackupBook().Backups(ctx); unread == nil && settings.Suspended != "" {
+		return adminapi.SuspendedError(problems.BackupsSuspended.Say(settings.Suspended))
+	}
+	return err
+}
+
+// measure adds the state of the backups to the metrics.
+func (b Backups) measure(ctx context.Context, f *alerts.Metrics) {
+	settings, state, err := b.Records.BackupBook().Backups(ctx)
+	if err == nil && settings.Suspended != "" {
+		// Conditions reach users who may not read the settings.
+		f.BackupsSuspended = "Backups are suspended, because this cluster was restored: `peer backup list` says how to resume them"
+	}
+	if err != nil || settings.To == "" {
+		return
+	}
+	runs, _ := b.Records.BackupBook().Runs(ctx) // the settings were readable
+	runs = runs.In(settings)
+	f.Backups = &alerts.Backups{
+		Last: state.Last.Time, Due: backupplan.Due(settings, state), Failed: state.Failed != "" || runs.Last.Failed != "", Broken: runs.Last.Broken,
+	}
+	if late := runs.Since.Add(backupplan.RunLateAfter); runs.Running.Name != "" && late.Before(f.Backups.Due) {
+		f.Backups.Due = late
+	}
+	for _, item := range runs.Last.With(backupplan.Failed) {
+		unsaved := alerts.Unsaved{Name: item.Name, Reason: item.Reason}
+		if item.Kind != backupplan.Image {
+			unsaved.Namespace, unsaved.Name, _ = strings.Cut(item.Name, "/")
+		}
+		if item.Kind != backupplan.Replicated { // their records have alerts
+			f.Backups.Unsaved = append(f.Backups.Unsaved, unsaved)
+		}
+	}
+}
+
+// checkSpace is scheduler.Scheduler.CheckSpace.
+func (b Backups) checkSpace(dir string) error {
+	var target, own unix.Stat_t
+	if unix.Stat(dir, &target) != nil || unix.Stat(b.DataDir, &own) != nil || target.Dev != own.Dev {
+		return nil
+	}
+	if free, err := agent.FreeSpace(dir); err == nil && free < 8*scheduler.SpaceStep {
+		return fmt.Errorf("%s is on the disk of node %s, which has no space left for backups", dir, b.Self.Name)
+	}
+	return nil
+}
+
+// checkDirectory refuses a backup directory inside a volume, and warns of one that other peers do not share.
+func (b Backups) checkDirectory(ctx context.Context, dir string, progress func(string)) error {
+	serving, err := b.serving()
+	if err != nil || serving.Nodes == nil {
+		return err
+	}
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return err
+	}
+	pvs, err := b.Records.PersistentVolumes(ctx)
+	if err != nil {
+		return err
+	}
+	volumes := []string{datadir.Dir(b.DataDir).LocalVolumes()}
+	for _, pv := range pvs {
+		if pv.Spec.ClaimRef != nil && manifest.Describe(pv).Kind == backupplan.Local {
+			volumes = append(volumes, pv.Spec.Local.Path)
+		}
+	}
+	for _, volume := range volumes {
+		if strings.HasPrefix(resolved+"/", volume+"/") || strings.HasPrefix(filepath.Clean(dir)+"/", volume+"/") {
+			return fmt.Errorf("%s is inside a local volume, so each backup would contain the earlier ones", dir)
+		}
+	}
+	marker := filepath.Join(dir, ".shoal-shared-"+rand.Text())
+	if err := os.WriteFile(marker, nil, 0o600); err != nil {
+		return err
+	}
+	defer os.Remove(marker)
+	hosts, _ := Restores(b).probe(ctx, func(*corev1.Node) localvol.Probe { return localvol.Probe{Paths: []string{marker}} }) // it only warns
+	for _, name := range slices.Sorted(maps.Keys(hosts)) {
+		if h := hosts[name]; h.err == nil && !guest.Is(h.node) && len(h.Existing) == 0 {
+			progress(fmt.Sprintf("warning: node %s does not see the files in %s: mount the same storage there, or backups will fail", name, dir))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,260 @@
+package adminserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/utils/ptr"
+
+	"shoal/internal/annotations"
+	"shoal/internal/guest"
+	"shoal/peer/backup/backupplan"
+	"shoal/peer/backup/localvol"
+	"shoal/peer/backup/manifest"
+	"shoal/peer/ops/adminapi"
+	"shoal/peer/registry/imageapi"
+	"shoal/peer/state/records"
+	"shoal/placement"
+	"shoal/placement/replvol"
+)
+
+// Restores bring local volumes and images back into the running cluster.
+type Restores struct{ *Peer }
+
+var _ adminapi.RestoreCalls = Restores{}
+
+func (r Restores) parts() (*Serving, error) {
+	if _, err := r.copies(); err != nil {
+		return nil, err
+	}
+	return r.serving()
+}
+
+// probed is a node with what it has on its disk, or with the reason why that is unknown.
+type probed struct {
+	node *corev1.Node
+	localvol.Holdings
+	err error
+}
+
+// peerOf returns the peer ID of a node. The object of a restored cluster's first node has the former peer's for a moment.
+func (r Restores) peerOf(node *corev1.Node) string {
+	if node.Name == r.Self.Name {
+		return r.Self.ID
+	}
+	return node.Annotations[records.PeerAnnotation]
+}
+
+const probeTimeout = 10 * time.Second
+
+func (r Restores) probeNode(ctx context.Context, nodes *localvol.Nodes, node *corev1.Node, p localvol.Probe) probed {
+	found := probed{node: node, err: errors.New("it is unreachable")}
+	if !(&placement.Node{Object: node}).Lost() {
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+		defer cancel()
+		found.Holdings, found.err = nodes.Probe(ctx, r.peerOf(node), p)
+	}
+	if found.err != nil {
+		found.err = fmt.Errorf("node %s: %w", node.Name, found.err)
+	}
+	return found
+}
+
+// probe asks all nodes, and returns them by name.
+func (r Restores) probe(ctx context.Context, request func(*corev1.Node) localvol.Probe) (map[string]probed, error) {
+	serving, err := r.parts()
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := serving.Client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	results := make([]probed, len(nodes.Items))
+	var calls sync.WaitGroup
+	for i := range nodes.Items {
+		calls.Go(func() { results[i] = r.probeNode(ctx, serving.Nodes, &nodes.Items[i], request(&nodes.Items[i])) })
+	}
+	calls.Wait()
+	byName := map[string]probed{}
+	for _, result := range results {
+		byName[result.node.Name] = result
+	}
+	return byName, nil
+}
+
+// Claims implements adminapi.RestoreCalls.
+func (r Restores) Claims(ctx context.Context) (*adminapi.ClusterData, error) {
+	serving, err := r.parts()
+	if err != nil {
+		return nil, err
+	}
+	pvs, noVolumes := serving.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	claims, noClaims := serving.Client.CoreV1().PersistentVolumeClaims("").List(ctx, metav1.ListOptions{})
+	settings, _, noSettings := r.Records.BackupBook().Backups(ctx)
+	if err := errors.Join(noVolumes, noClaims, noSettings); err != nil {
+		return nil, err
+	}
+	bound := manifest.Inventory(claims.Items, pvs.Items, serving.Copies.Volumes.Get)
+	hosts, err := r.probe(ctx, func(node *corev1.Node) (p localvol.Probe) {
+		for _, b := range bound {
+			if b.Node == node.Name {
+				p.Paths = append(p.Paths, b.PV.Spec.Local.Path)
+			}
+		}
+		return p
+	})
+	if err != nil {
+		return nil, err
+	}
+	data := &adminapi.ClusterData{Cluster: r.Self.Cluster().ID, RestoredFrom: settings.RestoredFrom}
+	for _, b := range bound {
+		claim := adminapi.ClaimData{Item: b.Item, State: adminapi.DataUnknown, Unknown: b.Reason}
+		switch host, exists := hosts[b.Node]; {
+		case b.Kind == backupplan.Replicated:
+			findReplicas(&claim, serving.Copies.Volumes.Get(b.Volume), hosts)
+		case b.Kind != backupplan.Local:
+		case !exists:
+			claim.State = adminapi.DataNodeGone
+		case host.err != nil:
+			claim.Unknown = host.err.Error()
+		case slices.Contains(host.Existing, b.PV.Spec.Local.Path):
+			claim.State = adminapi.DataPresent
+		default:
+			claim.State = adminapi.DataMissing
+		}
+		data.Claims = append(data.Claims, claim)
+	}
+	return data, nil
+}
+
+// findReplicas goes by the disks: after a restore of the cluster, a host may have a replica that it has not reported yet.
+func findReplicas(claim *adminapi.ClaimData, record *replvol.Record, hosts map[string]probed) {
+	if record == nil {
+		claim.Unknown = "the volume has no record"
+		return
+	}
+	for _, m := range record.Members {
+		claim.Nodes = append(claim.Nodes, m.Node)
+	}
+	claim.State = adminapi.DataMissing
+	for name, host := range hosts {
+		if slices.Contains(host.Replicas, record.Name) {
+			claim.State = adminapi.DataPresent
+			return
+		}
+		if host.err != nil && !guest.Is(host.node) && (record.Unsure || slices.Contains(claim.Nodes, name)) {
+			claim.State = adminapi.DataUnknown
+			claim.Unknown = host.err.Error()
+		}
+	}
+	if record.Blank && !record.Unsure && claim.State == adminapi.DataMissing { // it has never had data
+		claim.State = adminapi.DataPresent
+	}
+}
+
+// MissingImages implements adminapi.RestoreCalls.
+func (r Restores) MissingImages(ctx context.Context) (all []adminapi.MissingImage, err error) {
+	serving, err := r.parts()
+	if err != nil {
+		return nil, err
+	}
+	images, err := serving.Registry.Contents(ctx)
+	if err != nil || len(images) == 0 {
+		return nil, err
+	}
+	used, err := serving.Registry.InUse(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, image := range images {
+		missing := adminapi.MissingImage{Listed: image, Used: used(image)}
+		if missing.Blobs = serving.Registry.Missing(ctx, image.Blobs); len(missing.Blobs) > 0 {
+			all = append(all, missing)
+		}
+	}
+	return all, nil
+}
+
+// Blob implements adminapi.RestoreCalls.
+func (r Restores) Blob(ctx context.Context, blob imageapi.Blob, from io.Reader) error {
+	serving, err := r.parts()
+	if err != nil {
+		return err
+	}
+	return serving.Registry.Restore(ctx, blob, from)
+}
+
+// RetryPods implements adminapi.RestoreCalls. The pods of a node that is not reached retry later by themselves.
+func (r Restores) RetryPods(ctx context.Context) error {
+	_, err := r.probe(ctx, func(*corev1.Node) localvol.Probe { return localvol.Probe{RetryPods: true} })
+	return err
+}
+
+// Unready implements adminapi.RestoreCalls. It counts pods, because the statuses of restored workloads are from before the loss.
+func (r Restores) Unready(ctx context.Context) (lines []string, err error) {
+	serving, err := r.parts()
+	if err != nil {
+		return nil, err
+	}
+	all := metav1.ListOptions{}
+	apps := serving.Client.AppsV1()
+	deployments, noDeployments := apps.Deployments("").List(ctx, all)
+	statefulSets, noStatefulSets := apps.StatefulSets("").List(ctx, all)
+	daemonSets, noDaemonSets := apps.DaemonSets("").List(ctx, all)
+	pods, noPods := serving.Client.CoreV1().Pods("").List(ctx, all)
+	nodes, noNodes := serving.Client.CoreV1().Nodes().List(ctx, all)
+	if err := errors.Join(noDeployments, noStatefulSets, noDaemonSets, noPods, noNodes); err != nil {
+		return nil, err
+	}
+	ready := readyPods(pods.Items, nodes.Items)
+	count := func(kind string, meta metav1.ObjectMeta, selector *metav1.LabelSelector, want int32) {
+		selects, _ := metav1.LabelSelectorAsSelector(selector) // the API has validated it
+		var have int32
+		for _, pod := range ready[meta.Namespace] {
+			if selects.Matches(labels.Set(pod.Labels)) {
+				have++
+			}
+		}
+		if have < want {
+			lines = append(lines, fmt.Sprintf("%s %s/%s has %d of %d pods ready: see `peer why -n %[2]s %[1]s/%[3]s`",
+				kind, meta.Namespace, meta.Name, have, want))
+		}
+	}
+	for _, w := range deployments.Items {
+		count("deployment", w.ObjectMeta, w.Spec.Selector, ptr.Deref(w.Spec.Replicas, 1))
+	}
+	for _, w := range statefulSets.Items {
+		count("statefulset", w.ObjectMeta, w.Spec.Selector, ptr.Deref(w.Spec.Replicas, 1))
+	}
+	for _, w := range daemonSets.Items {
+		count("daemonset", w.ObjectMeta, w.Spec.Selector, w.Status.DesiredNumberScheduled)
+	}
+	return lines, nil
+}
+
+// readyPods returns, by namespace, the pods that are ready on a live node. A Compose service that has exited with 0 for good counts too.
+func readyPods(pods []corev1.Pod, nodes []corev1.Node) map[string][]*corev1.Pod {
+	live := map[string]bool{}
+	for i, node := range nodes {
+		live[node.Name] = !(&placement.Node{Object: &nodes[i]}).Lost()
+	}
+	ready := map[string][]*corev1.Pod{}
+	for i := range pods {
+		pod := &pods[i]
+		condition := placement.PodCondition(pod, corev1.PodReady)
+		exited := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return annotations.Exited(pod, &s) })
+		if live[pod.Spec.NodeName] && pod.DeletionTimestamp == nil && (exited || condition != nil && condition.Status == corev1.ConditionTrue) {
+			ready[pod.Namespace] = append(ready[pod.Namespace], pod)
+		}
+	}
+	return ready
+}
