@@ -20,6 +20,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"shoal/cli/client/connect"
+	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -49,10 +50,16 @@ func (r *run) connect(ctx context.Context, k *kubeconfig) error {
 		return fmt.Errorf("the cluster runs, but the kubeconfig could not be saved: %w", err)
 	}
 	for _, problem := range status.Problems {
-		r.print(r.std.Err, "Warning: "+first.target.String()+": "+problem)
+		if r.restoring == nil || !strings.Contains(problem, problems.LostImages.Phrase) { // they are restored next
+			r.print(r.std.Err, "Warning: "+first.target.String()+": "+problem)
+		}
 	}
 	nodes := slices.DeleteFunc(status.Peers, adminapi.PeerStatus.Gone)
-	r.print(r.std.Out, fmt.Sprintf("Cluster %s is ready. Nodes: %d.", status.ClusterID, len(nodes)+len(status.Guests)))
+	state := "is ready"
+	if r.restoring != nil {
+		state = "has its objects back"
+	}
+	r.print(r.std.Out, fmt.Sprintf("Cluster %s %s. Nodes: %d.", status.ClusterID, state, len(nodes)+len(status.Guests)))
 	r.print(r.std.Out, fmt.Sprintf("The current context in %s is now %q.", k.path, k.name))
 	if before := k.merged.CurrentContext; before != "" && before != k.name {
 		r.print(r.std.Out, "To switch back: peer config use-context "+connect.Quote(before))
@@ -62,7 +69,9 @@ func (r *run) connect(ctx context.Context, k *kubeconfig) error {
 		_, port, _ := net.SplitHostPort(strings.TrimPrefix(server, "https://"))
 		return fmt.Errorf("this machine cannot reach the API at %s or on another node: allow TCP %s from this machine (docs/setup.md)", server, port)
 	}
-	r.print(r.std.Out, "Next, run `peer up` in a directory with a Compose file.")
+	if r.restoring == nil {
+		r.print(r.std.Out, "Next, run `peer up` in a directory with a Compose file.")
+	}
 	return nil
 }
 

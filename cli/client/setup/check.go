@@ -22,6 +22,9 @@ func (r *run) check(ctx context.Context) (*kubeconfig, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.restoring, err = r.restoreFlags.read(); err != nil {
+		return nil, err
+	}
 	if err := r.open(ctx); err != nil {
 		return nil, err
 	}
@@ -41,13 +44,16 @@ func (r *run) check(ctx context.Context) (*kubeconfig, error) {
 		return nil, err
 	}
 	warnings, err := checkReports(r.hosts, members)
+	if err == nil && r.restoring != nil {
+		err = r.planRestore(ctx, members)
+	}
 	if err == nil && !r.NoPortCheck {
 		err = r.checkPorts(ctx, members)
 	}
 	for _, warning := range warnings {
 		r.print(r.std.Err, "Warning: "+warning)
 	}
-	if err != nil || len(warnings) == 0 || r.Yes || !stdio.IsTerminal(r.std.In) {
+	if err != nil || len(warnings) == 0 && r.restoring == nil || r.Yes || !stdio.IsTerminal(r.std.In) {
 		return kubeconfig, err
 	}
 	if !r.FixFirewall && slices.ContainsFunc(r.hosts, func(h *host) bool { return h.report.Remedy != "" }) {

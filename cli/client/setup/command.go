@@ -37,7 +37,8 @@ type Command struct {
 	AdvertiseSSH bool     `name:"advertise-ssh" help:"Let peers reach each other at the addresses that ssh connects to."`
 	FixFirewall  bool     `help:"Allow pod traffic on hosts where Docker, ufw or firewalld drops it."`
 	NoPortCheck  bool     `help:"Do not test the ports between the hosts."`
-	Yes          bool     `short:"y" help:"Do not ask for confirmation after warnings."`
+	Yes          bool     `short:"y" help:"Do not ask for confirmation after warnings, or before a restore."`
+	restoreFlags
 }
 
 // Help implements kong.HelpProvider.
@@ -47,6 +48,7 @@ func (*Command) Help() string {
 		"\tpeer setup root@a root@b root@c\n" +
 		"\tpeer setup --from dist --name staging anna@192.168.77.10:2222\n" +
 		"\tpeer setup root@a root@d\n" +
+		"\tpeer setup --restore /mnt/backups --key-file backup.key root@a root@b root@c\n" +
 		"\tpeer setup root@a --guest root@shop-1 --guest root@shop-2"
 }
 
@@ -55,6 +57,8 @@ type run struct {
 	*Command
 	std   stdio.Streams
 	hosts []*host
+	// restoring is nil without --restore.
+	restoring *restoration
 
 	printing sync.Mutex
 }
@@ -70,6 +74,8 @@ type host struct {
 	sshHost string
 	// advertise is the address to write into the configuration, or empty.
 	advertise string
+	// renamed says that nodeName is that of a node in a backup, and has to be written into the configuration.
+	renamed bool
 	// archive is what gets installed; nil if the installed binary is used.
 	archive *archive
 	// staged is the temporary directory with the unpacked archive.
@@ -88,7 +94,11 @@ func (c *Command) Run(ctx context.Context, std stdio.Streams) error {
 	if err := r.install(ctx); err != nil {
 		return fmt.Errorf("%w\nThe setup is incomplete: run the same command again to continue", err)
 	}
-	return r.connect(ctx, kubeconfig)
+	if r.restoring == nil {
+		return r.connect(ctx, kubeconfig)
+	}
+	// The kubeconfig comes first: the user needs it to look into what is missing.
+	return errors.Join(r.connect(ctx, kubeconfig), r.restoreData(ctx))
 }
 
 func (h *host) disconnect() error {

@@ -77,12 +77,17 @@ func parseConfig(content []byte) (config, error) {
 	return c, nil
 }
 
+// advertising is the user's text with an address to advertise, unless that is empty.
+func (c config) advertising(address string) string {
+	if address == "" {
+		return c.text
+	}
+	return c.text + fmt.Sprintf("advertise: %q\n", address)
+}
+
 // starting is the file with which the peer first starts. seed is the address to join, or empty to create the cluster.
 func (c config) starting(advertise, seed string) string {
-	text := c.text
-	if advertise != "" {
-		text += fmt.Sprintf("advertise: %q\n", advertise)
-	}
+	text := c.advertising(advertise)
 	if seed == "" {
 		return text + temporary + "\n"
 	}

@@ -36,6 +36,9 @@ func (r *run) install(ctx context.Context) error {
 		if h.clusterID != "" {
 			return r.resume(ctx, h)
 		}
+		if r.restoring != nil {
+			return r.restoreObjects(ctx, h)
+		}
 		r.say(h, "creating the cluster")
 		return r.start(ctx, h, "")
 	})
@@ -70,6 +73,9 @@ func (r *run) installFiles(ctx context.Context, h *host) error {
 	}
 	var err error
 	h.config, err = readConfig(ctx, h.shell) // install.sh has added the default file, if there was none
+	if h.renamed {
+		h.config.text += fmt.Sprintf("name: %q\n", h.nodeName)
+	}
 	return err
 }
 

@@ -10,6 +10,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shoal/cli/client/connect"
@@ -28,6 +29,7 @@ type Shell struct {
 	stdin     io.Writer
 	stop      func()
 	responses chan response
+	follow    atomic.Pointer[func(line string)]
 	ended     error // set before responses is closed
 }
 
@@ -133,11 +135,17 @@ func (s *Shell) read(stdout io.Reader) {
 	for lines := bufio.NewReader(stdout); ; {
 		line, err := lines.ReadString('\n')
 		if before, word, found := strings.Cut(line, s.marker+" "); found && err == nil {
+			if strings.TrimSpace(word) == "output" {
+				s.follow.Store(nil)
+			}
 			s.responses <- response{output.String() + before, strings.TrimSpace(word)}
 			output.Reset()
 			continue
 		}
 		if output.WriteString(line); err == nil {
+			if follow := s.follow.Load(); follow != nil {
+				(*follow)(strings.TrimSuffix(line, "\n"))
+			}
 			continue
 		}
 		if s.ended = err; strings.TrimSpace(output.String()) != "" { // cloud images print here which user to log in as
@@ -188,6 +196,9 @@ func (s *Shell) Define(ctx context.Context, line string) error {
 	_, err := s.exchange(ctx, line+"; "+s.say("done")+"\n")
 	return err
 }
+
+// Follow passes each line of the next script's standard output to a function, as it arrives.
+func (s *Shell) Follow(each func(line string)) { s.follow.Store(&each) }
 
 // Run runs a script with `set -e` and returns its standard output. If the script fails, the error is a *ScriptError.
 func (s *Shell) Run(ctx context.Context, script string) (string, error) {

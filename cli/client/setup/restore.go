@@ -1,0 +1,188 @@
+package setup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal/cli/client/backupview"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/setup/remote"
+	"shoal/internal/textfile"
+	"shoal/peer/backup/backupplan"
+	"shoal/peer/backup/target"
+	"shoal/peer/ops/adminapi"
+)
+
+type restoreFlags struct {
+	Restore string `help:"Restore the cluster from a bucket, or from a directory or file on the first host." placeholder:"LOCATION"`
+	KeyFile string `help:"With --restore: the file on this machine with the secret key from 'peer backup key'." placeholder:"FILE"`
+	At      string `help:"With --restore: use the last backup at or before this time, such as 2d. Default: the newest." placeholder:"TIME"`
+}
+
+// restoration is the state of --restore. The first host reads the backup, because it has the binary that can.
+type restoration struct {
+	// secrets is the input of a script that begins with readSecrets.
+	secrets string
+	ca      []byte
+	plan    backupplan.RestorePlan
+	// moves has the new node of the local volumes of each node that gets no host.
+	moves map[string]string
+}
+
+// readSecrets leaves the key on standard input. So no secret is in a command line or on a host's disk.
+const readSecrets = "read -r AWS_ACCESS_KEY_ID; read -r AWS_SECRET_ACCESS_KEY; read -r AWS_SESSION_TOKEN; " +
+	"export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN; "
+
+// read returns nil without --restore.
+func (f restoreFlags) read() (*restoration, error) {
+	if f.Restore == "" {
+		if f != (restoreFlags{}) {
+			return nil, errors.New("--key-file and --at need --restore")
+		}
+		return nil, nil
+	}
+	if _, err := target.ParseAddress(f.Restore); err != nil {
+		return nil, fmt.Errorf("--restore: %w", err)
+	}
+	var keys target.Credentials
+	var key string
+	var err error
+	if target.IsBucket(f.Restore) {
+		if keys, err = target.FromEnvironment(); err != nil {
+			return nil, err
+		}
+	}
+	if f.KeyFile != "" {
+		if key, err = textfile.Read(f.KeyFile); err != nil {
+			return nil, fmt.Errorf("--key-file: %w", err)
+		}
+		if !strings.Contains(key, "AGE-SECRET-KEY-1") {
+			return nil, fmt.Errorf("%s holds no secret key, a line that begins with AGE-SECRET-KEY-1", f.KeyFile)
+		}
+	}
+	lines := []string{keys.AccessKey, keys.SecretKey, keys.SessionToken}
+	for i, line := range lines {
+		lines[i] = strings.Join(strings.Fields(line), " ")
+	}
+	return &restoration{secrets: strings.Join(append(lines, key), "\n"), ca: keys.CA}, nil
+}
+
+// withBackup runs a command of the first host's binary on the backup location.
+func (r *run) withBackup(ctx context.Context, args ...string) (string, error) {
+	first := r.hosts[0]
+	script := readSecrets
+	if ca := r.restoring.ca; len(ca) > 0 {
+		text, err := textfile.Decode(ca)
+		if err != nil {
+			return "", fmt.Errorf("AWS_CA_BUNDLE %w", err)
+		}
+		script += `export AWS_CA_BUNDLE="$(mktemp)"; trap 'rm -f "$AWS_CA_BUNDLE"' EXIT; printf %s ` + connect.Quote(text) + ` >"$AWS_CA_BUNDLE"; `
+	}
+	if args = append(args, r.Restore); r.KeyFile != "" {
+		args = append(args, "--key-file=-")
+	}
+	secrets := r.restoring.secrets
+	return first.shell.Feed(ctx, script+first.peer(args...), strings.NewReader(secrets), int64(len(secrets)))
+}
+
+// planRestore reads the backup, checks the hosts against it, and prints the plan.
+func (r *run) planRestore(ctx context.Context, members []adminapi.PeerStatus) error {
+	first := r.hosts[0]
+	plan := &r.restoring.plan
+	r.say(first, "reading the backup")
+	out, err := r.withBackup(ctx, "restore", "--plan", "--at="+r.At)
+	if err != nil && strings.Contains(err.Error(), "unknown flag") {
+		err = errors.New("its version of Shoal is older than 0.4, and cannot restore volumes and images: upgrade or remove " + first.binary)
+	}
+	if err == nil {
+		err = json.Unmarshal([]byte(out), plan)
+	}
+	if err == nil && first.clusterID != "" && first.clusterID != plan.Cluster {
+		err = fmt.Errorf("it belongs to cluster %s, and the backup is of cluster %s: to reuse the host, first run `peer uninstall` there",
+			first.clusterID, plan.Cluster)
+	}
+	if err != nil {
+		return first.failure(err)
+	}
+	r.restoring.moves = assign(r.hosts, plan, members)
+	if err := r.each(newHosts(r.hosts), func(h *host) error { return r.checkForRestore(ctx, h) }); err != nil {
+		return err
+	}
+	r.printPlan()
+	return nil
+}
+
+func (r *run) printPlan() {
+	plan := r.restoring.plan
+	r.print(r.std.Out, fmt.Sprintf("Plan: restore cluster %s from %s.", plan.Cluster, plan.Backup))
+	for _, h := range r.hosts {
+		r.print(r.std.Out, fmt.Sprintf("  %s is node %s", h.target, h.name()))
+	}
+	for _, node := range plan.Nodes {
+		if to := r.restoring.moves[node.Name]; to != "" {
+			r.print(r.std.Out, fmt.Sprintf("  node %s gets no host: its local volumes go to node %s", node.Name, to))
+		} else if !slices.ContainsFunc(r.hosts, func(h *host) bool { return h.name() == node.Name }) {
+			r.print(r.std.Out, fmt.Sprintf("  node %s is not among the hosts", node.Name))
+		}
+	}
+	_ = backupview.Print(r.std.Out, backupplan.Condense(plan.Items)) // as for the other lines
+}
+
+// follow runs a command on the backup location, and shows its output as it comes. Lines that begin with until, and all later ones, are left out.
+func (r *run) follow(ctx context.Context, until string, args ...string) error {
+	first := r.hosts[0]
+	shown := true
+	first.shell.Follow(func(line string) {
+		if shown = shown && (until == "" || !strings.HasPrefix(line, until)); shown && line != "" {
+			r.say(first, "%s", line)
+		}
+	})
+	_, err := r.withBackup(ctx, args...)
+	return err
+}
+
+// restoreObjects restores the cluster on its first host, and starts the peer. The configuration comes first: after an interruption the host
+// counts as a member, and is only started.
+func (r *run) restoreObjects(ctx context.Context, h *host) error {
+	if err := h.write(ctx, configPath, h.config.advertising(h.advertise)); err != nil {
+		return err
+	}
+	args := []string{"restore", "--name", h.name()}
+	if taken := r.restoring.plan.Time; !taken.IsZero() && !strings.HasSuffix(strings.Split(r.Restore, "?")[0], ".backup") {
+		args = append(args, "--at", taken.Format(time.RFC3339)) // the original may have made another backup since the plan
+	}
+	if err := r.follow(ctx, "Restored the cluster's objects", args...); err != nil {
+		return err
+	}
+	if _, err := h.shell.Run(ctx, "systemctl enable --quiet peer; systemctl restart peer"); err != nil {
+		return err
+	}
+	return r.await(ctx, h)
+}
+
+// workloadTimeout is how long the restored workloads may take to become ready.
+const workloadTimeout = "10m"
+
+// restoreData restores the images and volumes, and waits for the workloads.
+func (r *run) restoreData(ctx context.Context) error {
+	first := r.hosts[0]
+	for _, node := range slices.Sorted(maps.Keys(r.restoring.moves)) {
+		err := r.follow(ctx, "Missing:", "volume", "restore", "--yes", "--node", node, "--to", r.restoring.moves[node])
+		if _, refused := errors.AsType[*remote.ScriptError](err); err != nil && !refused { // the next step lists what is missing
+			return first.failure(err)
+		}
+	}
+	args := []string{"volume", "restore", "--yes", "--all", "--wait", workloadTimeout}
+	if len(r.restoring.moves) > 0 && !r.restoring.lacksGuests(r.hosts) {
+		args = append(args, "--to", first.name()) // so that a volume that could not be moved fails with its cause
+	}
+	err := r.follow(ctx, "", args...)
+	r.print(r.std.Out, "Scheduled backups are off, so that a drill leaves the original's backups alone. `peer backup list` says how to resume them.")
+	return first.failure(err)
+}

@@ -1,0 +1,61 @@
+package setup
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"shoal/peer/backup/backupplan"
+)
+
+func TestRestoreAssignsNodes(t *testing.T) {
+	plan := &backupplan.RestorePlan{
+		Nodes: []backupplan.FormerNode{{Name: "a"}, {Name: "b"}, {Name: "c"}, {Name: "shop", Guest: true}},
+		Items: []backupplan.Item{
+			{Kind: backupplan.Local, Node: "b", Bytes: 5}, {Kind: backupplan.Local, Node: "c", Bytes: 9}, {Kind: backupplan.Local, Node: "shop"},
+		},
+	}
+	for hostnames, want := range map[string]string{
+		"c b a":        "[c b a] map[]",
+		"x y z w":      "[a b c w] map[]",
+		"x y":          "[b c] map[]",
+		"x":            "[c] map[b:c]",
+		"a x":          "[a c] map[b:a]",
+		"x guest":      "[c shop] map[b:c]",
+		"configured x": "[configured c] map[b:configured]",
+	} {
+		var hosts []*host
+		for name := range strings.FieldsSeq(hostnames) {
+			h := &host{facts: facts{hostname: name}, guest: name == "guest"}
+			if hosts = append(hosts, h); name == "configured" {
+				h.config.name = name
+			}
+		}
+		for _, run := range []string{"first", "resumed"} {
+			moves := assign(hosts, plan, nil)
+			var names []string
+			for _, h := range hosts {
+				names = append(names, h.name())
+				h.clusterID = "restored"
+			}
+			if got := fmt.Sprint(names, moves); got != want {
+				t.Errorf("%s, %s run: %s, want %s", hostnames, run, got, want)
+			}
+		}
+	}
+}
+
+func TestRestoreRefusesCollidingRoutes(t *testing.T) {
+	ranges := []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}
+	for route, collides := range map[string]bool{
+		"eth0 00000000 0100000A 0003 0 0 0 00000000": false, // the default route
+		"eth0 0000000A 00000000 0001 0 0 0 000000FF": false, // 10.0.0.0/8
+		"eth0 0007280A 00000000 0001 0 0 0 00FFFFFF": true,  // 10.40.7.0/24
+		"shl0 0007280A 00000000 0001 0 0 0 00FFFFFF": false,
+	} {
+		if err := checkRoutes("Iface Destination Gateway Flags RefCnt Use Metric Mask\n"+route, ranges); (err != nil) != collides {
+			t.Errorf("%s: %v", route, err)
+		}
+	}
+}
