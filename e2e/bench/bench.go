@@ -74,6 +74,7 @@ var results = []figure{
 	{"crowd", "100,000 pods of 3 KB in three peers: memory, a list of all, start of a peer", measureCrowd},
 	{"volumes", "writes to a replicated volume and pgbench on it, beside ext4 on a plain loop file", measureVolumes},
 	{"claims", "claim → pod Ready, beside a local volume; 50 idle replicated volumes", measureClaims},
+	{"backup", "backup and restore of a local volume, beside tar, zstd and age; the pause of PostgreSQL under pgbench", measureBackup},
 	{"restart", "DNS and API of a host whose peer restarts or crashes", measureRestart},
 	{"outage", "a network outage of 15 s ends → writes resume", measureOutage},
 	{"loss", "kill of a peer → everything works again", measureLoss},
