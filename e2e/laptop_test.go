@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -26,7 +25,7 @@ import (
 // project that buildah builds. Only systemd is a stand-in, because the hosts are namespaces.
 func TestFromLaptopToApp(t *testing.T) {
 	t.Parallel()
-	l := newLaptop(t, labtest.Open(t, lab.Config{Peers: 3, Idle: true}))
+	l := newLaptop(t, labtest.Open(t, lab.Config{Peers: 3, Idle: true}), "a", "b", "c")
 	a, b, c := l.hosts[0], l.hosts[1], l.hosts[2]
 	const setup = "setup -F ../ssh/config root@a root@b root@c"
 	step := func(name string, run func(t *testing.T)) {
@@ -137,7 +136,7 @@ type laptop struct {
 	env           []string
 }
 
-func newLaptop(t *testing.T, l *lab.Lab) *laptop {
+func newLaptop(t *testing.T, l *lab.Lab, hosts ...string) *laptop {
 	t.Helper()
 	home := filepath.Join(l.Dir, "laptop")
 	laptop := &laptop{lab: l, home: home, project: filepath.Join(home, "shop")}
@@ -157,7 +156,7 @@ func newLaptop(t *testing.T, l *lab.Lab) *laptop {
 		"CONTAINERS_STORAGE_CONF=" + filepath.Join(home, "storage.conf"), "BUILDAH_ISOLATION=chroot",
 	}
 	var config, known strings.Builder
-	for i, name := range []string{"a", "b", "c"} {
+	for i, name := range hosts {
 		h := newSSHHost(t, l, i, name, read(t, filepath.Join(home, "ssh", "key.pub")))
 		laptop.hosts = append(laptop.hosts, h)
 		fmt.Fprintf(&config, "Host %s\n  HostName %s\n  Port %d\n  HostKeyAlias %[1]s\n", name, h.peer.Address, h.port)
@@ -198,19 +197,24 @@ done`
 
 // try runs the client in the project's directory.
 func (l *laptop) try(ctx context.Context, line string) (string, error) {
+	return l.tryArgs(ctx, "", strings.Fields(line)...)
+}
+
+// tryArgs kills the client as soon as its output has killAt, unless that is empty.
+func (l *laptop) tryArgs(ctx context.Context, killAt string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 6*soon)
 	defer cancel()
-	command := exec.CommandContext(ctx, filepath.Join(l.home, "dist", "peer"), strings.Fields(line)...)
-	var out bytes.Buffer
+	command := exec.CommandContext(ctx, filepath.Join(l.home, "dist", "peer"), args...)
+	out := killingBuffer{at: killAt, kill: cancel}
 	command.Dir, command.Env, command.Stdout, command.Stderr, command.WaitDelay = l.project, l.env, &out, &out, time.Second
 	err := l.lab.Outside.Do(command.Start)
 	if err == nil {
 		err = command.Wait()
 	}
 	if err != nil {
-		err = fmt.Errorf("peer %s: %w\n%s", line, err, &out)
+		err = fmt.Errorf("peer %s: %w\n%s", strings.Join(args, " "), err, &out.text)
 	}
-	return out.String(), err
+	return out.text.String(), err
 }
 
 func (l *laptop) does(t *testing.T, line string) string {

@@ -69,6 +69,7 @@ var operations = slices.Concat(deployments, []operation{
 	{"delete and restore the namespace", 2, (*lifecycle).restoreNamespace},
 	{"migrate a volume", 3, (*lifecycle).migrateVolume},
 	{"export and import a volume", 2, (*lifecycle).exportAndImport},
+	{"back up", 4, func(l *lifecycle) { l.perform(l.draw(recoveries)) }},
 	{"drain a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) {
 			l.command("drain "+host.Name+" --ignore-daemonsets --delete-emptydir-data --timeout 60s", "")

@@ -320,9 +320,11 @@ func (u *upgrade) restore(t *testing.T) {
 		t.Fatal(err)
 	}
 	fresh.Binary = tools.peer
-	if out, err := fresh.Command(t.Context(), "restore", "--name", fresh.Name, u.backup); err != nil {
+	out, err := fresh.Command(t.Context(), "restore", "--name", fresh.Name, u.backup)
+	if err != nil {
 		t.Fatalf("%v %s", err, out)
 	}
+	wants(t, flat(out), upgraded+"/data-db-0 local - - left out", upgraded+"/data-db-2")
 	if err := fresh.Boot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -340,6 +342,10 @@ func (u *upgrade) restore(t *testing.T) {
 	}
 	u.readyPods(t, 2*soon, upgraded, "app=web", 3)
 	u.answers(t, "the restored Service", fresh.Host, u.vip, "steady")
+	if out, err = fresh.Command(t.Context(), "volume", "restore", "--all", u.backup, "--yes"); err == nil {
+		t.Error("the restore does not say that volumes are missing")
+	}
+	wants(t, out, "Missing:", "claim "+upgraded+"/data-db-0: ")
 }
 
 // counter is a ConfigMap that is written again and again, by one more each time.

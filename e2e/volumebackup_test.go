@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -62,6 +63,8 @@ func openVolumesOf(t *testing.T, commit string) {
 		}
 	}
 	inBoth("head -c 5000000 /dev/urandom >/data/large; md5sum /data/large >/data/sum")
+	b.apply(t, ns, localClaim("own", "peer-2", ""))
+	b.in(t, ns, "own", "echo own >/data/state")
 	b.backUp(t)
 	inBoth("echo incremental >/data/state")
 	b.backUp(t)
@@ -69,6 +72,8 @@ func openVolumesOf(t *testing.T, commit string) {
 	if files := b.files(t, "*", "changes"); len(files) < 2 {
 		t.Fatalf("the release wrote the incremental backups %v", files)
 	}
+	checked := must1(exec.CommandContext(t.Context(), tools.peer, "restore", "--check", "--key-file", b.key, b.dir).CombinedOutput())(t)
+	wants(t, flat(string(checked)), "did not back up local volumes", "can be restored, but WITHOUT the data of old/own")
 	for n, peer := range b.Peers {
 		peer.Binary = tools.peer
 		_, err := peer.Command(t.Context(), "upgrade", "--here")
@@ -301,8 +306,8 @@ func (b volumeBackups) passphrase(t *testing.T) {
 
 func (b volumeBackups) retention(t *testing.T) {
 	b.says(t, "set", "backup-keep", "1")
-	b.backUp(t)
-	b.backUp(t)
+	b.says(t, "backup", "create", "--wait")
+	b.says(t, "backup", "create", "--wait")
 	live := []string{b.volumeIs(t, "saved/data", "Healthy").Name, b.volumeIs(t, "saved/vault", "Healthy").Name}
 	for _, file := range b.files(t, "*", "*") {
 		if !strings.Contains(file, live[0]) && !strings.Contains(file, live[1]) {

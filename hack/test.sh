@@ -24,7 +24,7 @@ needs=(
     nginx-light                         # the oracle for the order of Ingress paths
     skopeo                              # the registry
     dnsmasq-base tinyproxy-bin          # stub domains, HTTP proxy
-    openssh-client buildah redis-tools  # peer setup and peer up
+    openssh-client buildah redis-tools sqlite3  # peer setup and peer up
 )
 echo "test: needs these Debian packages, and installs those that are missing: ${needs[*]}"
 phase packages bash hack/setup.sh "${needs[@]}"
