@@ -234,3 +234,17 @@ func TestUnavailableCallsSayWhy(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A call that ends before it has read its upload must still get its result to the caller, and so must the next call.
+func TestEarlyResultOfAnUploadArrives(t *testing.T) {
+	client, _ := serve(t, Calls{Images: importFunc(func(context.Context, io.Reader, func(string)) ([]Image, error) {
+		return nil, errors.New("no space")
+	})})
+	data := make([]byte, 4<<20)
+	for i := range 300 {
+		upload := io.MultiReader(bytes.NewReader(data[:i%2*len(data)])) // of unknown length
+		if _, err := client.stream(t.Context(), imagesPath, upload, func(string) {}); err == nil || err.Error() != "no space" {
+			t.Fatalf("call %d: %v", i, err)
+		}
+	}
+}

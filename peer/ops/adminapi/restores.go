@@ -98,7 +98,7 @@ func handleRestores(mux *http.ServeMux, restores RestoreCalls) {
 // handleUpload serves a call whose body is a line of JSON and a stream.
 func handleUpload[T any](mux *http.ServeMux, path string, call func(context.Context, T, io.Reader, func(string)) error) {
 	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
-		stream(w, func(progress func(string)) ([]Image, error) {
+		streamUpload(w, r, func(progress func(string)) ([]Image, error) {
 			var request T
 			body := bufio.NewReader(r.Body)
 			line, err := body.ReadBytes('\n')

@@ -136,7 +136,7 @@ func handleNode(mux *http.ServeMux, calls Calls) {
 	if images := calls.Images; offered(mux, images != nil, imagesPath) {
 		ask(mux, imagesPath, images.List)
 		mux.HandleFunc("POST "+imagesPath, func(w http.ResponseWriter, r *http.Request) {
-			stream(w, func(progress func(string)) ([]Image, error) { return images.Import(r.Context(), r.Body, progress) })
+			streamUpload(w, r, func(progress func(string)) ([]Image, error) { return images.Import(r.Context(), r.Body, progress) })
 		})
 	}
 	if placements := calls.Placements; offered(mux, placements != nil, "GET "+placementPath) {
@@ -241,4 +241,15 @@ func stream(w http.ResponseWriter, run func(progress func(string)) ([]Image, err
 		last.Error = err.Error()
 	}
 	send(last)
+}
+
+// drainTime is how long a caller has to read a result and to stop sending.
+const drainTime = 5 * time.Second
+
+// streamUpload is stream for a call that may end before it has read its body. If the connection were closed then, the caller's next write would
+// fail, and hide the result.
+func streamUpload(w http.ResponseWriter, r *http.Request, run func(progress func(string)) ([]Image, error)) {
+	stream(w, run)
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(drainTime)) // without one, the caller's close ends the read
+	_, _ = io.Copy(io.Discard, r.Body)                                           // the result is sent
 }

@@ -50,7 +50,7 @@ func handleVolumeData(mux *http.ServeMux, volumes VolumeDataCalls) {
 			Claim: query.Get("claim"), Node: query.Get("node"),
 			Replace: query.Get("replace") == "true", OutsideLinks: query.Get("outsideLinks") == "true",
 		}
-		stream(w, func(progress func(string)) ([]Image, error) {
+		streamUpload(w, r, func(progress func(string)) ([]Image, error) {
 			return nil, volumes.Import(r.Context(), request, r.Body, progress)
 		})
 	})

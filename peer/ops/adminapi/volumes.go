@@ -119,7 +119,7 @@ func handleVolumes(mux *http.ServeMux, volumes VolumeCalls) {
 		mux.HandleFunc("POST "+volumesPath+path, func(w http.ResponseWriter, r *http.Request) {
 			query := r.URL.Query()
 			to := VolumeRestore{Volume: query.Get("volume"), Create: query.Get("create") == "true", Class: query.Get("class"), DryRun: dryRun}
-			stream(w, func(progress func(string)) ([]Image, error) {
+			streamUpload(w, r, func(progress func(string)) ([]Image, error) {
 				return nil, volumes.Restore(r.Context(), to, r.Body, progress)
 			})
 		})
