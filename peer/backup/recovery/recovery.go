@@ -119,8 +119,8 @@ type Source struct {
 	backupplan.Item
 	// Chain has only the last file for a replicated volume.
 	Chain *backupplan.Chain
-	// Unlisted says that no manifest knows a local volume.
-	Unlisted bool
+	// Listed says that a manifest names files of the volume.
+	Listed bool
 }
 
 func (s Source) failed(reason string) Source {
@@ -173,12 +173,12 @@ func (b *Backup) find(ctx context.Context, s Source) Source {
 		}
 		if reason = cmp.Or(reason, v.Reason); b.chainOf(v) != nil {
 			s.Chain = b.chainOf(v)
+			s.Listed = true
 			s.Reason = reason
 			return s
 		}
 	}
 	if s.Kind == backupplan.Local {
-		s.Unlisted = reason == ""
 		return s.failed(cmp.Or(reason, "no finished backup has it"))
 	}
 	files, err := volumefile.List(ctx, b.Place, s.Volume)
@@ -213,7 +213,8 @@ func (b *Backup) Account(ctx context.Context, c *Contents, verify bool) (items [
 	tooOld := "version " + c.Head.Version + " did not back up "
 	for _, item := range c.Volumes {
 		s := b.Volume(ctx, item)
-		if s.Unlisted && !c.Head.WithData {
+		// After an upgrade the leader adds what it can to the last backup, so an old one may have a manifest.
+		if s.Kind == backupplan.Local && s.Outcome == backupplan.Failed && !s.Listed && !c.Head.WithData {
 			s.Outcome = backupplan.LeftOut
 			s.Reason = tooOld + "local volumes"
 		}
