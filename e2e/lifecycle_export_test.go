@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"os"
 	"path/filepath"
 
 	"shoal/internal/polling"
@@ -26,6 +27,9 @@ func (l *lifecycle) exportAndImport() {
 		return err
 	})
 	l.succeeds("volume export %s/%s %s", lifecycleApp, w.claim, target)
+	if _, err := os.Stat(filepath.Join(target, "rows")); filepath.Ext(target) == "" && err != nil {
+		l.t.Fatalf("the export is not what the service sees: %v", err)
+	}
 	l.succeeds("volume import %s/%s %s --replace", lifecycleApp, w.claim, target)
 	l.succeeds("scale -n %s deployment/%s --replicas 1", lifecycleApp, w.Name)
 }

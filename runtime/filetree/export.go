@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -28,6 +30,22 @@ func Export(dir string, to io.Writer) error {
 	if err := Settle(dir); err != nil {
 		return err
 	}
+	return export(dir, to)
+}
+
+// ExportData is [Export] for the part of a Compose project's volume that its services see.
+func ExportData(dir string, to io.Writer) error {
+	if err := Settle(dir); err != nil {
+		return err
+	}
+	data := filepath.Join(dir, dataDir)
+	if info, err := os.Lstat(data); err != nil || !info.IsDir() {
+		return fmt.Errorf("it has no directory %s, in which the services of a Compose project keep their files", dataDir)
+	}
+	return export(data, to)
+}
+
+func export(dir string, to io.Writer) error {
 	buffered := bufio.NewWriterSize(to, chunkSize)
 	x := &exporter{Writer: tar.NewWriter(buffered)}
 	if err := walk(dir, &walker{buffer: make([]byte, chunkSize), emit: x.emit}); err != nil {

@@ -26,7 +26,12 @@ const (
 	OpDigest    Operation = "digest"    // writes the checksum of the tree
 	OpExport    Operation = "export"    // writes the tree as a tar archive
 	OpImport    Operation = "import"    // replaces the tree with what SendArchive sends, and writes archive.Totals as JSON
+
+	OpExportData Operation = "export-data" // is OpExport for the subdirectory dataDir
 )
+
+// dataDir is the part of a Compose project's volume that its services see.
+const dataDir = "data"
 
 // Reads reports whether an operation has input.
 func (op Operation) Reads() bool { return op == OpReceive || op == OpImport }
@@ -46,6 +51,8 @@ func Run(op Operation, dir string, in io.Reader, out io.Writer) error {
 		return Receive(dir, in)
 	case OpExport:
 		return Export(dir, out)
+	case OpExportData:
+		return ExportData(dir, out)
 	case OpImport:
 		totals, err := Import(dir, in)
 		if err != nil {

@@ -23,6 +23,8 @@ type ImportOptions struct {
 	Replace bool `json:"replace,omitempty"`
 	// OutsideLinks is that of archive.Options.
 	OutsideLinks bool `json:"outsideLinks,omitempty"`
+	// Data puts the files where the services of a Compose project see them.
+	Data bool `json:"data,omitempty"`
 }
 
 // SendArchive writes the input of [Import]: a line with the options, then the archive in HTTP's chunked encoding. Its last chunk is only written
@@ -70,12 +72,31 @@ func Import(dir string, from io.Reader) (totals archive.Totals, err error) {
 	return totals, errors.Join(err, v.settle())
 }
 
-// stage extracts an archive into the directory staging. An archive without an entry for its root keeps the metadata of the volume's root.
+// stage extracts an archive into the directory staging. An archive without an entry for its root keeps the metadata of the directory that it replaces.
 func (v volume) stage(tarball io.Reader, options ImportOptions) (totals archive.Totals, err error) {
 	if err := v.root.Mkdir(staging, 0o700); err != nil {
 		return totals, err
 	}
-	root, err := v.root.OpenRoot(staging)
+	if !options.Data {
+		return v.extract(tarball, options, staging, ".")
+	}
+	target := path.Join(staging, dataDir)
+	if err := v.root.Mkdir(target, 0o700); err != nil {
+		return totals, err
+	}
+	model := "."
+	if info, err := v.root.Lstat(dataDir); err == nil && info.IsDir() {
+		model = dataDir
+	}
+	if totals, err = v.extract(tarball, options, target, model); err != nil {
+		return totals, err
+	}
+	return totals, v.copyMetadata(".", staging)
+}
+
+// extract fills the empty directory target, which gets the metadata of model unless the archive has its own.
+func (v volume) extract(tarball io.Reader, options ImportOptions, target, model string) (totals archive.Totals, err error) {
+	root, err := v.root.OpenRoot(target)
 	if err != nil {
 		return totals, err
 	}
@@ -90,7 +111,7 @@ func (v volume) stage(tarball io.Reader, options ImportOptions) (totals archive.
 	if totals, err = archive.Extract(root, tarball, system, archive.Options{OutsideLinks: options.OutsideLinks}); err != nil || system.hasRoot {
 		return totals, err
 	}
-	return totals, v.copyMetadata(".", staging)
+	return totals, v.copyMetadata(model, target)
 }
 
 // sharesDisk reports whether a volume is a directory of a larger file system, and not the root of its own.

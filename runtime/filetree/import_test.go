@@ -78,6 +78,29 @@ func TestImportOfAnExportIsTheSameTree(t *testing.T) {
 	}
 }
 
+// A Docker volume's archive may itself have only a directory named data.
+func TestImportAndExportOfComposeVolumes(t *testing.T) {
+	source := scripted(t, "mkdir data; echo rows >data/table")
+	volume := scripted(t, "mkdir data; echo old >data/old")
+	var tarball, exported bytes.Buffer
+	if err := Export(source, &tarball); err != nil {
+		t.Fatal(err)
+	}
+	want := bytes.Clone(tarball.Bytes())
+	if err := errors.Join(importArchive(volume, ImportOptions{Replace: true, Data: true}, &tarball), ExportData(volume, &exported)); err != nil {
+		t.Fatal(err)
+	}
+	if rows, err := os.ReadFile(filepath.Join(volume, "data/data/table")); string(rows) != "rows\n" {
+		t.Errorf("the service sees %q, %v", rows, err)
+	}
+	if !bytes.Equal(exported.Bytes(), want) {
+		t.Error("the export differs from the imported archive")
+	}
+	if err := ExportData(scripted(t, "ln -s /etc data"), io.Discard); err == nil {
+		t.Error("the export has followed a link")
+	}
+}
+
 func TestImportThatFailsChangesNothing(t *testing.T) {
 	pack := func(script string) []byte {
 		out, err := exec.Command("tar", "-C", scripted(t, script), "-cf", "-", ".").Output()

@@ -20,6 +20,7 @@ import (
 	"shoal/internal/localvolume"
 	"shoal/internal/sleep"
 	"shoal/peer/node"
+	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
 	"shoal/placement/replvol"
 	"shoal/runtime/filetree"
@@ -35,7 +36,16 @@ func (m Migrator) Export(ctx context.Context, name string, to io.Writer) error {
 	if err != nil {
 		return err
 	}
-	return m.whileStopped(ctx, claim, at, filetree.OpExport, func(io.Writer) error { return nil }, to)
+	op := filetree.OpExport
+	if isOfCompose(claim) {
+		op = filetree.OpExportData
+	}
+	return m.whileStopped(ctx, claim, at, op, func(io.Writer) error { return nil }, to)
+}
+
+// isOfCompose reports whether the claim's services see only a subdirectory. Exports and imports have the files that the services see.
+func isOfCompose(claim *corev1.PersistentVolumeClaim) bool {
+	return claim.Annotations[releaseapi.ClaimSourceAnnotation] != ""
 }
 
 // Import replaces the files of a claim with a tar archive, under the conditions of Export. A claim without a volume gets one, on the given node
@@ -55,6 +65,7 @@ func (m Migrator) Import(ctx context.Context, name, on string, options filetree.
 	if on != "" && on != at.Node && localvolume.Is(pv) {
 		return fmt.Errorf("the claim already has its volume on node %s: leave --node out", at.Node)
 	}
+	options.Data = isOfCompose(claim)
 	var response bytes.Buffer
 	send := func(to io.Writer) error { return filetree.SendArchive(to, options, tarball) }
 	if err := m.whileStopped(ctx, claim, at, filetree.OpImport, send, &boundedWriter{&response, 1024}); err != nil {
@@ -88,11 +99,29 @@ func (m Migrator) Reset(ctx context.Context, name string, sure bool) error {
 		m.say("Nothing was changed. If the disk is only not mounted, mount it instead. Otherwise add --yes.")
 		return nil
 	}
+	if err := m.refuseRunning(ctx, claim); err != nil {
+		return err
+	}
 	if err := m.Files(ctx, at, opReset, nil, io.Discard); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 	m.clearLoss(ctx, pv)
 	m.say("Claim %s has an empty volume on %s.", name, at.Node)
+	return nil
+}
+
+// refuseRunning fails if a container still runs on a lost volume. It would go on writing to the old directory.
+func (m Migrator) refuseRunning(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	pods, err := m.Client.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	running := func(status corev1.ContainerStatus) bool { return status.State.Running != nil }
+	for i := range pods.Items {
+		if pod := &pods.Items[i]; Uses(pod, claim.Name) && slices.ContainsFunc(pod.Status.ContainerStatuses, running) {
+			return errUsedBy(pod)
+		}
+	}
 	return nil
 }
 

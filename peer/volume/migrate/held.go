@@ -15,7 +15,9 @@ import (
 )
 
 // holdReasons are the operations during which no pod starts on the volume.
-var holdReasons = map[filetree.Operation]string{filetree.OpExport: "being exported", filetree.OpImport: "being imported", opReset: "being reset"}
+var holdReasons = map[filetree.Operation]string{
+	filetree.OpExport: "being exported", filetree.OpExportData: "being exported", filetree.OpImport: "being imported", opReset: "being reset",
+}
 
 // holdTimeout lets an operation that was just cancelled clean up.
 const holdTimeout = 5 * time.Second
