@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"shoal/peer/backup/recovery"
 	"shoal/peer/backup/volumefile"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/release/releaseapi"
 )
 
 // listLocal lists the backups of local volumes. The size is that of the files which a backup has added.
@@ -89,9 +91,12 @@ func (c *volumeRestoreCommand) restoreLocal(ctx context.Context, peer *adminapi.
 		say("It replaces all data in " + claim.Name + ".")
 	}
 	to := adminapi.FilesRestore{Claim: claim.Name, Template: backup.Claim, Class: c.Class, Node: c.To, Bytes: backup.Chain.Bytes, Replace: true}
-	if to.Template != nil && claim.Name != backup.Name { // a copy must not be taken for the original by selectors, Helm or kubectl apply
+	if claim.Name == backup.Name {
+		to.Former = backup.Node
+	} else if to.Template != nil { // a copy must not be taken for the original by selectors, Helm or kubectl apply
 		to.Template.Labels = nil
-		to.Template.Annotations = nil
+		// The source of a Compose project's claim says where its services see the files.
+		maps.DeleteFunc(to.Template.Annotations, func(key, _ string) bool { return key != releaseapi.ClaimSourceAnnotation })
 	}
 	dryRun := to
 	dryRun.DryRun = true

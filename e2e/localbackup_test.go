@@ -276,6 +276,14 @@ func (b localBackups) deletedClaim(t *testing.T) {
 	wants(t, b.says(t, b.restore("kept/copy", "--of", "kept/till", "--to", "shop", "--yes")...), "Claim kept/copy is restored on shop.")
 	b.apply(t, filesNamespace, holder("files", ""))
 	wants(t, b.in(t, filesNamespace, "files", "cat /data/state /data/backdated"), "first\nbbbb")
+
+	// A container that runs would keep the lost directory.
+	dir := b.dirOf(t, "till")
+	must(t, os.Rename(dir, dir+".away"))
+	b.fails(t, b.restore("kept/till", "--yes"), "stop them first")
+	must(t, os.Rename(dir+".away", dir))
+	b.kubectl(t, "-n", filesNamespace, "delete", "pod/till", "pvc/till")
+	wants(t, b.says(t, b.restore("kept/till", "--yes")...), "Claim kept/till is restored on shop.")
 }
 
 // lostHost moves volumes to a node of another name: https://github.com/velero-io/velero/issues/6384 and 3822.

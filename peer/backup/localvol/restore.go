@@ -9,7 +9,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/localvolume"
 	"shoal/peer/backup/filejob"
@@ -80,14 +83,18 @@ func (n *Node) Receive(ctx context.Context, d Delivery, stream io.Reader) error 
 	place := cmp.Or(localvolume.NodePathAt(d.Dir, d.Name), n.Dir.LocalVolumes())
 	free, err := agent.FreeSpace(place)
 	exists := !volumes.IsLost(d.Dir)
-	switch users := n.users([]filejob.Volume{d.Volume}, false); {
+	users := n.users([]filejob.Volume{d.Volume}, false)
+	if !exists { // pods may wait for the data, but a container that still runs would go on writing to the old directory
+		users = slices.DeleteFunc(users, func(pod *corev1.Pod) bool { return !n.runs(pod) })
+	}
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("there is no directory %s: mount the disk of the volume's storage class, or create the directory", place)
 	case err != nil:
 		return err
 	case exists && !d.Replace:
 		return fmt.Errorf("%s exists, and may be from an earlier time: move it away, or restore this claim by itself to replace it", d.Dir)
-	case exists && len(users) > 0:
+	case len(users) > 0:
 		return fmt.Errorf("pod %s/%s uses the volume: %w", d.Namespace, users[0].Name, agent.ErrInUse)
 	case free < d.Bytes:
 		return fmt.Errorf("%s has %s of free space, and the volume needs %s", place, replvol.Bytes(free), replvol.Bytes(d.Bytes))
@@ -99,6 +106,12 @@ func (n *Node) Receive(ctx context.Context, d Delivery, stream io.Reader) error 
 		return local.Replace(d.Name, d.Dir, fill)
 	}
 	return local.Recreate(d.Name, d.Dir, fill)
+}
+
+// runs does not trust the status alone, which may be from the backup of a restored cluster.
+func (n *Node) runs(pod *corev1.Pod) bool {
+	_, err := n.Fence.Pod(string(pod.UID))
+	return err == nil && slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.State.Running != nil })
 }
 
 func (n *Node) apply(ctx context.Context, dir string, stream io.Reader) error {

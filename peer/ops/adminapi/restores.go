@@ -57,8 +57,10 @@ type FilesRestore struct {
 	Claim    string                        `json:"claim"`
 	Template *corev1.PersistentVolumeClaim `json:"template,omitempty"`
 	Class    string                        `json:"class,omitempty"`
-	// Node gets a volume whose node is gone, or a new one. The default is the peer's own.
+	// Node gets a volume whose node is gone, or a new one. The default is Former if that node exists, and otherwise the peer's own.
 	Node string `json:"node,omitempty"`
+	// Former is the node of the volume in the backup. The other volumes of its pods are probably there.
+	Former string `json:"former,omitempty"`
 	// Bytes is the disk space that the files need.
 	Bytes int64 `json:"bytes"`
 	// Replace allows the volume to have data.

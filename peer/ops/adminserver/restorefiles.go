@@ -54,6 +54,9 @@ func (r Restores) Files(ctx context.Context, to adminapi.FilesRestore, from io.R
 		return fmt.Errorf("node %s: %w", t.node.Name, err)
 	}
 	if to.DryRun {
+		if t.before == nil { // the name is chosen again by the restore itself
+			dir = "a new volume"
+		}
 		progress(fmt.Sprintf("The files of %s go to %s on node %s.", to.Claim, dir, t.node.Name))
 		return nil
 	}
@@ -88,6 +91,13 @@ func (r Restores) findTarget(ctx context.Context, serving *Serving, to adminapi.
 			return nil, fmt.Errorf("the volume is on node %s: restore it there, and move it with `peer volume migrate`", own.Name)
 		default:
 			t.node = own
+		}
+	}
+	if t.before == nil && to.Node == "" && to.Former != "" {
+		if former, err := nodes.Get(ctx, to.Former, metav1.GetOptions{}); err == nil {
+			t.node = former
+		} else if !apierrors.IsNotFound(err) {
+			return nil, err
 		}
 	}
 	if t.node == nil {
