@@ -51,7 +51,8 @@ func TestFromLaptopToApp(t *testing.T) {
 		}
 		l.does(t, "set replace-after 1h") // host a returns later
 		wants(t, b.does(t, "peer set replace-after"), "1h0m0s")
-		l.fails(t, "backup list", "ssh -t root@a /usr/local/bin/peer backup list")
+		l.fails(t, "backup list", "scheduled backups are disabled")
+		l.fails(t, "token list", "ssh -t root@a /usr/local/bin/peer token list")
 		if tokens := a.does(t, "peer token list"); strings.Contains(tokens, "peer setup") {
 			t.Errorf("the join token is left:\n%s", tokens)
 		}
