@@ -22,7 +22,7 @@ func (r *run) check(ctx context.Context) (*kubeconfig, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.restoring, err = r.restoreFlags.read(); err != nil {
+	if r.restoring, err = r.readRestoreFlags(); err != nil {
 		return nil, err
 	}
 	if err := r.open(ctx); err != nil {

@@ -39,8 +39,8 @@ type restoration struct {
 const readSecrets = "read -r AWS_ACCESS_KEY_ID; read -r AWS_SECRET_ACCESS_KEY; read -r AWS_SESSION_TOKEN; " +
 	"export AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY AWS_SESSION_TOKEN; "
 
-// read returns nil without --restore.
-func (f restoreFlags) read() (*restoration, error) {
+// readRestoreFlags returns nil without --restore.
+func (f restoreFlags) readRestoreFlags() (*restoration, error) {
 	if f.Restore == "" {
 		if f != (restoreFlags{}) {
 			return nil, errors.New("--key-file and --at need --restore")

@@ -63,7 +63,7 @@ func (n *Node) users(of []filejob.Volume, writing bool) []*corev1.Pod {
 	return slices.DeleteFunc(slices.Clone(bound), func(pod *corev1.Pod) bool {
 		return placement.Finished(pod) || !slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
 			claim := v.PersistentVolumeClaim
-			return claim != nil && !(writing && claim.ReadOnly) && slices.ContainsFunc(of, func(own filejob.Volume) bool {
+			return claim != nil && (!writing || !claim.ReadOnly) && slices.ContainsFunc(of, func(own filejob.Volume) bool {
 				return own.Namespace == pod.Namespace && own.Claim == claim.ClaimName
 			})
 		})
