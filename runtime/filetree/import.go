@@ -72,7 +72,7 @@ func Import(dir string, from io.Reader) (totals archive.Totals, err error) {
 	return totals, errors.Join(err, v.settle())
 }
 
-// stage extracts an archive into the directory staging. An archive without an entry for its root keeps the metadata of the directory that it replaces.
+// stage extracts an archive into the directory staging. Without an entry for the root, the replaced directory's metadata stays.
 func (v volume) stage(tarball io.Reader, options ImportOptions) (totals archive.Totals, err error) {
 	if err := v.root.Mkdir(staging, 0o700); err != nil {
 		return totals, err
