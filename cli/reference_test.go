@@ -123,7 +123,7 @@ func flagSyntax(option *kong.Flag) string {
 // settingDefaults are the values that `peer set` prints on a new cluster, if not "off". The e2e test TestMembership compares them with one.
 var settingDefaults = map[string]string{
 	adminapi.SettingVoters: "3", adminapi.SettingReplaceAfter: "1m0s", adminapi.SettingAwayLimit: "2m0s", adminapi.SettingDataShards: "8",
-	adminapi.SettingBackupSchedule: "0 3 * * *", adminapi.SettingBackupKeep: "last=3,daily=7,weekly=4",
+	adminapi.SettingBackupSchedule: "0 3 * * *", adminapi.SettingBackupKeep: "last=3,daily=7,weekly=4", adminapi.SettingBackupMaxPause: "5s",
 	adminapi.SettingDirectory: "https://acme-v02.api.letsencrypt.org/directory", adminapi.SettingAuthority: "the host's list",
 	adminapi.SettingPastAge: "7d", adminapi.SettingPastSize: "1Gi", adminapi.SettingHSTS: "max-age=31536000; includeSubDomains",
 	adminapi.SettingReload: "on", adminapi.SettingGuestNamespaces: "shoal.io/guests=true", adminapi.SettingEvictAfter: "3s",
