@@ -122,7 +122,7 @@ type volumeRestoreCommand struct {
 	KeyFile string `help:"File with the secret key from 'peer backup key'." placeholder:"FILE"`
 	All     bool   `help:"Restore all volumes and images whose data the cluster lacks. Existing data is never replaced."`
 	Node    string `help:"Restore the volumes whose data was lost with this node." placeholder:"NAME"`
-	To      string `help:"The node for local volumes whose own node is gone. Default: this node; with --all, none." placeholder:"NODE"`
+	To      string `help:"Node for a local volume that has none. Default: its former node, else this one; with --all, none." placeholder:"NODE"`
 	Of      string `help:"Use the backups of another claim (NAMESPACE/CLAIM) or volume." placeholder:"NAME"`
 	At      string `help:"Use the last backup at or before this time, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
 	Class   string `help:"Storage class of a claim that is created. Default: the one that was backed up." placeholder:"NAME"`
