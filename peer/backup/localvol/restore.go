@@ -93,7 +93,7 @@ func (n *Node) Receive(ctx context.Context, d Delivery, stream io.Reader) error 
 	case err != nil:
 		return err
 	case exists && !d.Replace:
-		return fmt.Errorf("%s exists, and may be from an earlier time: move it away, or restore this claim by itself to replace it", d.Dir)
+		return fmt.Errorf("%s exists, and may be from an earlier time: rename it, or restore only this claim to replace it", d.Dir)
 	case len(users) > 0:
 		return fmt.Errorf("pod %s/%s uses the volume: %w", d.Namespace, users[0].Name, agent.ErrInUse)
 	case free < d.Bytes:

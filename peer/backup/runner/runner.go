@@ -1,7 +1,7 @@
 // Package runner completes each cluster backup with its volumes and images, and writes its manifest. It runs on the leader of the meta shard.
 //
 // All progress is in records or in the backup location, so the next leader continues a run. Local volumes are uploaded by their own peer, and those
-// of guests by the leader. Replicated volumes follow a cluster backup by themselves; the runner waits for them.
+// of guests by the leader. The nodes of replicated volumes start those backups; the runner waits for them.
 package runner
 
 import (

@@ -193,7 +193,7 @@ func (r Restores) Blob(ctx context.Context, blob imageapi.Blob, from io.Reader) 
 	return serving.Registry.Restore(ctx, blob, from)
 }
 
-// RetryPods implements adminapi.RestoreCalls. The pods of a node that is not reached retry later by themselves.
+// RetryPods implements adminapi.RestoreCalls. The pods of an unreachable node retry after their back-off.
 func (r Restores) RetryPods(ctx context.Context) error {
 	_, err := r.probe(ctx, func(*corev1.Node) localvol.Probe { return localvol.Probe{RetryPods: true} })
 	return err
