@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/internal/ctxio"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/manifest"
 	"shoal/peer/backup/sealed"
@@ -54,19 +55,7 @@ func (l *Location) read(ctx context.Context, name string, use func(io.Reader) er
 		return fmt.Errorf("backup file %s cannot be read: %w", name, err)
 	}
 	defer file.Close()
-	return sealed.Read(cancellable{ctx, file}, l.Key, name, use)
-}
-
-type cancellable struct {
-	ctx  context.Context
-	from io.Reader
-}
-
-func (c cancellable) Read(p []byte) (int, error) {
-	if err := c.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return c.from.Read(p)
+	return sealed.Read(ctxio.Reader(ctx, file), l.Key, name, use)
 }
 
 // MergeFiles writes a local volume as the stream for capture.Apply. If a file is missing or damaged, the error names it, and the stream has no end.

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"shoal/internal/ctxio"
 	"shoal/peer/registry/imageapi"
 	"shoal/peer/registry/replicas"
 )
@@ -29,20 +30,6 @@ type content struct {
 
 // Descriptor implements ociregistry.BlobReader.
 func (c content) Descriptor() ocispec.Descriptor { return c.descriptor }
-
-// untilDone stops a download when its request is cancelled, as on revocation. Neither a file nor the library watches the context.
-type untilDone struct {
-	ctx context.Context
-	io.Reader
-}
-
-// Read implements io.Reader.
-func (u untilDone) Read(p []byte) (int, error) {
-	if err := u.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return u.Reader.Read(p)
-}
 
 func describe(mediaType string, blob imageapi.Blob) ocispec.Descriptor {
 	return ocispec.Descriptor{MediaType: mediaType, Digest: blob.Digest, Size: blob.Size}
@@ -112,7 +99,8 @@ func (c *call) GetBlobRange(ctx context.Context, _ string, d digest.Digest, star
 	if _, err := reader.Seek(start, io.SeekStart); err != nil {
 		return nil, errors.Join(err, reader.Close())
 	}
-	return content{io.LimitReader(untilDone{ctx, reader}, end-start), reader, describe(octetStream, blob)}, nil
+	// A revocation cancels the request, and neither a file nor the library watches the context.
+	return content{io.LimitReader(ctxio.Reader(ctx, reader), end-start), reader, describe(octetStream, blob)}, nil
 }
 
 func (c *call) image(ctx context.Context, d digest.Digest) (imageapi.Image, error) {
