@@ -28,13 +28,21 @@ func (n *Network) cpu(machine netip.Addr) *cpu {
 	return n.cpus[machine]
 }
 
+// limitReadEvery is how soon a new limit applies to a batch that has the CPU. Otherwise a starvation would outlast its end by a whole backlog.
+const limitReadEvery = 50 * time.Millisecond
+
 func (c *cpu) work(cost int64) {
 	c.charged.Add(cost)
 	if c.perMessage.Load() == 0 {
 		return
 	}
 	c.turn <- struct{}{}
-	time.Sleep(time.Duration(cost * c.perMessage.Load()))
+	for cost > 0 {
+		each := c.perMessage.Load()
+		handled := min(cost, 1+int64(limitReadEvery)/max(each, 1))
+		time.Sleep(time.Duration(handled * each))
+		cost -= handled
+	}
 	<-c.turn
 }
 
