@@ -95,7 +95,9 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 func (b *base) openLink(ctx context.Context, group *errgroup.Group, config transport.Config) (err error) {
 	config.Identity, config.Listen, config.Port, config.Logger = b.Self, b.Config.Listen, b.Config.Port, b.log
 	config.OpenPort = b.Config.Machine.Network().Listen
-	if !b.Config.Machine.Simulated() {
+	if b.Config.Machine.Simulated() {
+		config.ComputingHandshakes = 1 // such a machine has one core, whatever its host has
+	} else {
 		b.standIn = sockholder.Connect(sockholder.Socket(containerd.StateDir(b.Config.DataDir)), b.log)
 		config.Keep = b.standIn.Keep
 		config.OpenPort = func(ctx context.Context, address string) (net.Listener, error) {

@@ -24,6 +24,7 @@ const (
 	KeepReservations   Bug = "a node keeps the reservations of deleted pods"
 	NoBrake            Bug = "leaders evict from a zone of which most looks lost"
 
+	UnboundedHandshakes   Bug = "all handshakes of guests compute at once, ahead of raft's messages"
 	KillToFence           Bug = "a fenced pod is killed although it could be frozen"
 	ThawUnverified        Bug = "a frozen pod is thawed as soon as a leader answers its node"
 	EvictJobsEarly        Bug = "pods of Jobs and bare pods are evicted as early as replicas"

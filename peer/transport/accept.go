@@ -106,9 +106,11 @@ func (l *Link) dispatch(ctx context.Context, raw net.Conn) {
 			return
 		}
 	}
-	conn := tls.Server(wholeConn{raw}, &tls.Config{
+	turn := &admission{link: l, source: sourceOf(raw)}
+	defer turn.end()
+	conn := tls.Server(wholeConn{Conn: raw, admission: turn}, &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, raw) },
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, raw, turn) },
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
@@ -123,7 +125,7 @@ func (l *Link) dispatch(ctx context.Context, raw net.Conn) {
 
 // configFor chooses the rules by the protocol the client asks for first. A
 // client that names none is a plain HTTPS client.
-func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn) (*tls.Config, error) {
+func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn, turn *admission) (*tls.Config, error) {
 	for _, protocol := range hello.SupportedProtos {
 		if !strings.HasPrefix(protocol, servicePrefix) {
 			continue
@@ -134,7 +136,7 @@ func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn) (*tls.Config
 			// on the other side turns into ErrNoService.
 			return &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{"-"}, GetCertificate: l.config.Identity.GetCertificate}, nil
 		}
-		if err := l.paceHandshake(hello.Context(), sourceOf(from)); err != nil {
+		if err := turn.await(hello.Context(), protocol); err != nil {
 			return nil, err
 		}
 		return l.serviceConfig(protocol, q.callers), nil
@@ -142,6 +144,9 @@ func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn) (*tls.Config
 	if l.api.refusing.Load() || l.api.leaving.Load() && !canWait(from) {
 		// A client whose handshake fails has sent nothing yet, so it can ask another peer without harm.
 		return nil, errNoAPI
+	}
+	if err := turn.await(hello.Context(), "h2"); err != nil {
+		return nil, err
 	}
 	return l.apiConfig(), nil
 }

@@ -4,10 +4,11 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"runtime"
 	"sync"
+	"sync/atomic"
+	"time"
 
-	"golang.org/x/time/rate"
+	"shoal/consensus/bugs"
 )
 
 // slots bounds the handshakes in flight, in all and per source address. Full peers have as many again for themselves: a thousand guests that
@@ -42,21 +43,34 @@ func (s *slots) release(source netip.Addr) {
 	}
 }
 
-// handshakesPerCore is how many service handshakes a peer accepts per second from hosts that are not full peers, after a burst of twice as many.
-const handshakesPerCore = 100
-
-func newHandshakePace() *rate.Limiter {
-	perSecond := handshakesPerCore * runtime.GOMAXPROCS(0)
-	return rate.NewLimiter(rate.Limit(perSecond), 2*perSecond)
+// admission is the turn of one accepted connection. It lasts from the ClientHello to the first write, which is the server's whole response. So it
+// covers the key exchange and the signature, and never waits for the client.
+type admission struct {
+	link   *Link
+	source netip.Addr
+	since  time.Time
+	held   atomic.Bool
 }
 
-// paceHandshake waits for the turn of a handshake, before any of its cryptography is computed.
-func (l *Link) paceHandshake(ctx context.Context, source netip.Addr) error {
-	if l.pace.Allow() || l.config.Reserved(source) {
-		return nil
+// await waits for the turn, before any of the handshake's cryptography is computed. A full peer does not wait.
+func (a *admission) await(ctx context.Context, protocol string) error {
+	l := a.link
+	if !l.turns.tryTake() {
+		if l.config.Reserved(a.source) || bugs.On(bugs.UnboundedHandshakes) {
+			return nil
+		}
+		if err := l.turns.take(ctx, protocol); err != nil {
+			return fmt.Errorf("too many handshakes: %w", err)
+		}
 	}
-	if err := l.pace.Wait(ctx); err != nil {
-		return fmt.Errorf("too many handshakes: %w", err)
-	}
+	a.since = time.Now()
+	a.held.Store(true)
 	return nil
+}
+
+// end releases the turn, if the connection has one.
+func (a *admission) end() {
+	if a.held.CompareAndSwap(true, false) {
+		a.link.turns.finish(time.Since(a.since))
+	}
 }

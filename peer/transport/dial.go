@@ -76,7 +76,7 @@ func (l *Link) dial(ctx context.Context, address, service, want string, connect 
 	}
 	ctx, end := context.WithTimeout(ctx, l.config.HandshakeTimeout)
 	defer end()
-	raw = wholeConn{raw}
+	raw = wholeConn{Conn: raw}
 	conn := &Conn{service: service, link: l}
 	conn.Conn = tls.Client(raw, &tls.Config{
 		MinVersion:           tls.VersionTLS13,

@@ -26,7 +26,7 @@ func socketPair(t *testing.T) (sender, receiver *Conn) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = raw.Close() })
-		return &Conn{Conn: tls.Client(wholeConn{raw}, new(tls.Config))}
+		return &Conn{Conn: tls.Client(wholeConn{Conn: raw}, new(tls.Config))}
 	}
 	return wrap(net.Dial("tcp", listener.Addr().String())), wrap(listener.Accept())
 }

@@ -16,6 +16,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,8 +24,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"golang.org/x/time/rate"
 
 	"shoal/peer/pki"
 )
@@ -64,6 +63,8 @@ type Config struct {
 	MaxHandshakes    int           // in flight at once; 0: 512
 	// MaxHandshakesPerSource bounds one address's share of them; 0: 128.
 	MaxHandshakesPerSource int
+	// ComputingHandshakes bounds those that use the CPU at once; 0: one per core.
+	ComputingHandshakes int
 	// Reserved, when set, reports whether a full peer has that address. Its handshakes pass when those of others must wait or are dropped.
 	Reserved func(source netip.Addr) bool
 	Logger   *slog.Logger
@@ -81,6 +82,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.MaxHandshakesPerSource == 0 {
 		c.MaxHandshakesPerSource = 128
+	}
+	if c.ComputingHandshakes == 0 {
+		c.ComputingHandshakes = runtime.GOMAXPROCS(0)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()
@@ -105,7 +109,7 @@ type Link struct {
 	api      *queue
 	apiTLS   atomic.Pointer[apiTLS]
 	slots    slots
-	pace     *rate.Limiter // of the handshakes for services
+	turns    turns
 	closed   chan struct{}
 	closeOne sync.Once
 
@@ -131,7 +135,7 @@ func Open(config Config) (*Link, error) {
 		slots: slots{
 			max: config.MaxHandshakes, maxPerSource: config.MaxHandshakesPerSource, reserved: config.Reserved, taken: map[netip.Addr]int{},
 		},
-		pace:     newHandshakePace(),
+		turns:    turns{free: config.ComputingHandshakes},
 		services: map[string]*queue{}, conns: map[*Conn]struct{}{}, quotas: map[quotaKey]*quota{},
 	}
 	l.api = newQueue(listener.Addr(), apiQueueLength, func() {})
@@ -222,71 +226,6 @@ func (l *Link) service(name string) *queue {
 	defer l.mu.Unlock()
 	return l.services[name]
 }
-
-// Conn is a connection between two peers.
-type Conn struct {
-	*tls.Conn
-	peer    pki.PeerCertificate
-	service string
-	link    *Link
-	quota   *quota // nil unless a guest has called
-}
-
-// Close implements net.Conn.
-func (c *Conn) Close() error {
-	c.link.forget(c)
-	return c.Conn.Close()
-}
-
-// Surrender gives up TLS, and returns the connection below it with a secret that only its two ends have (RFC 8446, 7.5), for other processes
-// to go on with. Both ends must have read all that the other has written.
-func (c *Conn) Surrender(secretSize int) (net.Conn, []byte, error) {
-	state := c.ConnectionState()
-	secret, err := state.ExportKeyingMaterial("EXPERIMENTAL "+c.service, nil, secretSize)
-	if err != nil {
-		return nil, nil, errors.Join(err, c.Close())
-	}
-	c.link.forget(c)
-	return c.NetConn().(wholeConn).Conn, secret, nil
-}
-
-// note remembers an open connection.
-func (l *Link) note(c *Conn) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.conns[c] = struct{}{}
-}
-
-func (l *Link) forget(c *Conn) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if _, open := l.conns[c]; open && c.quota != nil {
-		c.quota.conns--
-	}
-	delete(l.conns, c)
-}
-
-// EndRefused closes the connections of peers that would not be let in now.
-func (l *Link) EndRefused() {
-	l.mu.Lock()
-	conns := slices.Collect(maps.Keys(l.conns))
-	l.mu.Unlock()
-	for _, c := range conns {
-		if c.peer.PeerID != "" && l.refuse(c.peer) != nil {
-			_ = c.Close() // whatever it says: it is of no use any more
-		}
-	}
-}
-
-// PeerID is the verified ID of the peer at the other end; empty only on
-// accepted connections of shoal/join.
-func (c *Conn) PeerID() string { return c.peer.PeerID }
-
-// Guest reports whether the peer at the other end is a guest. Of AnyKey callers it is only their claim.
-func (c *Conn) Guest() bool { return c.peer.Guest }
-
-// Service is the name of the service, `shoal/raft` for example.
-func (c *Conn) Service() string { return c.service }
 
 // apiTLS is how users of the API are served while the cluster has certain keys.
 type apiTLS struct {

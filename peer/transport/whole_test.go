@@ -8,7 +8,7 @@ import (
 
 // The reader of a connection that takes nothing more ends too.
 func TestConnectionsEndAsAWhole(t *testing.T) {
-	broken := wholeConn{halfBroken{closed: make(chan struct{})}}
+	broken := wholeConn{Conn: halfBroken{closed: make(chan struct{})}}
 	if _, err := broken.Write([]byte("x")); err == nil {
 		t.Fatal("no error")
 	}
