@@ -6,7 +6,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
@@ -20,6 +19,7 @@ type hub struct {
 	ctx      context.Context
 	stop     context.CancelFunc
 	isolated atomic.Bool
+	reads    quorumReads
 
 	// mu guards the tables, their subscriptions, and what the sessions have to send.
 	mu     sync.Mutex
@@ -183,31 +183,17 @@ func (h *hub) catchUp(ctx context.Context, t *followed, level consensus.ReadLeve
 	}
 	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
-	_, _, at, err := h.Host.Get(ctx, t.feed.Shard, t.feed.Prefix, level)
-	if level == consensus.Local && (err != nil || at < atLeast) {
-		_, _, at, err = h.Host.Get(ctx, t.feed.Shard, t.feed.Prefix, consensus.Linearizable)
+	var at store.Revision
+	var err error
+	if level == consensus.Local {
+		_, _, at, err = h.Host.Get(ctx, t.feed.Shard, t.feed.Prefix, level)
+	}
+	if level != consensus.Local || err != nil || at < atLeast {
+		at, err = h.confirmedRevision(ctx, t.feed.Shard)
 	}
 	if err != nil {
 		return err
 	}
 	t.feed.Mark(at)
 	return await(ctx, &h.mu, &t.changed, func() bool { return t.revision >= at })
-}
-
-// quorumTimeout bounds a linearizable read, and is the interval of checkQuorum.
-const quorumTimeout = 2 * time.Second
-
-// checkQuorum lets guests leave a feeder on the minority's side of a partition, which would serve them an old state for ever.
-func (h *hub) checkQuorum() {
-	for failures := 0; h.ctx.Err() == nil; {
-		ctx, cancel := context.WithTimeout(h.ctx, quorumTimeout)
-		if _, _, _, err := h.Host.Get(ctx, consensus.MetaShard, feed.Nodes, consensus.Linearizable); err == nil {
-			failures = 0
-		} else {
-			failures++
-		}
-		h.isolated.Store(failures > 1)
-		<-ctx.Done()
-		cancel()
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"time"
@@ -127,6 +128,7 @@ func (s *Server) beat(h *hub) {
 	defer h.stop()
 	ticker := time.NewTicker(heartbeatEvery)
 	defer ticker.Stop()
+	var scouts scouts
 	for used := time.Now(); ; {
 		select {
 		case <-h.ctx.Done():
@@ -134,13 +136,18 @@ func (s *Server) beat(h *hub) {
 		case <-ticker.C:
 		}
 		s.mu.Lock()
+		var sessions []*session
 		for node, g := range s.guests {
 			if g.session != nil {
 				used = time.Now()
-				g.session.heartbeat()
+				sessions = append(sessions, g.session)
 			} else if g.tokens.Tokens() >= tokenBurst {
 				delete(s.guests, node)
 			}
+		}
+		told := scouts.next(h.isolated.Load(), len(sessions))
+		for i, at := range rand.Perm(len(sessions)) {
+			sessions[at].heartbeat(i < told)
 		}
 		if time.Since(used) > hubLinger {
 			s.hub = nil

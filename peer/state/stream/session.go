@@ -47,6 +47,7 @@ type session struct {
 	done    chan struct{}
 	wake    chan struct{}
 	beatDue atomic.Bool
+	seek    atomic.Bool   // what the next heartbeat says
 	open    chan struct{} // has an element for each open request
 	tasks   sync.WaitGroup
 
@@ -78,7 +79,7 @@ func newSession(h *hub, node string, conn net.Conn, tokens *rate.Limiter) *sessi
 func (s *session) run() error {
 	defer close(s.done)
 	context.AfterFunc(s.ctx, func() { abort(s.conn) })
-	s.heartbeat() // tells the guest that it was accepted
+	s.heartbeat(false) // tells the guest that it was accepted
 	s.tasks.Go(func() { s.end(s.write()) })
 	s.end(s.read())
 	s.tasks.Wait()
@@ -110,7 +111,9 @@ func poke(wake chan<- struct{}) {
 	}
 }
 
-func (s *session) heartbeat() {
+// heartbeat has the writer send one. With seek, it tells the guest to look for another feeder.
+func (s *session) heartbeat(seek bool) {
+	s.seek.Store(seek)
 	s.beatDue.Store(true)
 	poke(s.wake)
 }
@@ -240,7 +243,7 @@ func (s *session) write() error {
 			err = errors.Join(err, writeFrame(w, r))
 		}
 		if s.beatDue.Swap(false) {
-			err = errors.Join(err, writeFrame(w, response{Isolated: s.hub.isolated.Load()}))
+			err = errors.Join(err, writeFrame(w, response{Isolated: s.seek.Load()}))
 		}
 		if err = errors.Join(err, w.Flush()); errors.Is(err, os.ErrDeadlineExceeded) {
 			return errNotReading

@@ -66,7 +66,7 @@ type response struct {
 	// ID completes a request, with Error if it failed.
 	ID    uint64 `cbor:"2,keyasint,omitempty"`
 	Error string `cbor:"3,keyasint,omitempty"`
-	// Isolated is a heartbeat of a feeder that reaches no quorum of the meta shard.
+	// Isolated is a heartbeat of a feeder that reaches no quorum of the meta shard, and wants this guest to look for another; see scouts.
 	Isolated bool `cbor:"4,keyasint,omitempty"`
 }
 
