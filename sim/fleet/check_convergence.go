@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -9,6 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+
+	"shoal/internal/sleep"
 )
 
 // converged says what is not as it should be when nothing is wrong any more; nil when all is.
@@ -61,6 +64,23 @@ func (r *run) seenFrom(ctx context.Context, m *Machine, client *kubernetes.Clien
 		}
 	}
 	return nil
+}
+
+// awaitSchedulable waits until every machine takes pods. A peer's API is ready before its node is, and the last machine would often stay empty.
+func (r *run) awaitSchedulable(ctx context.Context, client kubernetes.Interface) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	const schedulerLag = 500 * time.Millisecond
+	unschedulable := func(node corev1.Node) bool { return !isReady(node.Status.Conditions) || len(node.Spec.Taints) > 0 }
+	for {
+		nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+		if ended := sleep.For(ctx, schedulerLag); ended != nil {
+			return fmt.Errorf("not all nodes take pods: %w", errors.Join(ended, err))
+		}
+		if err == nil && len(slices.DeleteFunc(nodes.Items, unschedulable)) == len(r.fleet.Machines()) {
+			return nil
+		}
+	}
 }
 
 func isReady(conditions []corev1.NodeCondition) bool {

@@ -122,6 +122,9 @@ func Run(ctx context.Context, dir string, plan Plan, log *slog.Logger) (Report, 
 			return r.report, err
 		}
 	}
+	if err := r.awaitSchedulable(ctx, client); err != nil {
+		return r.report, err
+	}
 	if err := plan.Workload.apply(ctx, client); err != nil {
 		return r.report, err
 	}
