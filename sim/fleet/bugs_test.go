@@ -57,7 +57,7 @@ var deliberate = []struct {
 func TestDeliberateBugs(t *testing.T) {
 	t.Run("in stalls", bugsInStalls)
 	t.Run(string(bugs.CountOwnPause), judgeCountsOwnPause)
-	t.Run(string(bugs.AskAllVoters), guestsAskAllVoters)
+	t.Run("in an overload", bugsInOverload)
 	for _, test := range deliberate {
 		t.Run(string(test.bug), func(t *testing.T) {
 			defer bugs.Stop()
@@ -143,11 +143,16 @@ func judgeCountsOwnPause(t *testing.T) {
 	}
 }
 
-func guestsAskAllVoters(t *testing.T) {
-	defer bugs.Stop()
-	got, err := overload(t, overloadGuests, func() { bugs.Make(bugs.AskAllVoters) })
-	t.Logf("%+v, %v", got, err)
-	if got.check() == nil {
-		t.Error("not found")
+// bugsInOverload plants a bug in each mechanism that bounds the work of a recovery. Without them, TestOverloadEnds passes.
+func bugsInOverload(t *testing.T) {
+	for _, bug := range []bugs.Bug{bugs.AskAllVoters, bugs.UnboundedHandshakes} {
+		t.Run(string(bug), func(t *testing.T) {
+			defer bugs.Stop()
+			got, err := overload(t, overloadGuests, func() { bugs.Make(bug) })
+			t.Logf("%+v, %v", got, err)
+			if got.check() == nil {
+				t.Error("not found")
+			}
+		})
 	}
 }

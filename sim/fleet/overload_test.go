@@ -11,12 +11,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// overloadGuests is as many as stay cheap.
-const overloadGuests = 40
+// overloadGuests must not be much smaller. The CPU is scaled down to the fleet, and what full peers send each other is not: beside 40 guests, that
+// traffic alone would take most of the spare capacity.
+const overloadGuests = 100
 
-// overloadShare is the meta leader's load before the fault: that of about 1,500 guests on one core. The CPU is scaled down to the fleet, but the
-// peers' limit on handshakes is not, and never engages. At 0.6 the overload does not end.
-const overloadShare = 0.15
+// overloadShare is the meta leader's load before the fault: that of about 6,000 guests on one core.
+const overloadShare = 0.6
 
 // recovery is what the end of an overload took.
 type recovery struct {
