@@ -31,19 +31,28 @@ func (n *Network) cpu(machine netip.Addr) *cpu {
 // limitReadEvery is how soon a new limit applies to a batch that has the CPU. Otherwise a starvation would outlast its end by a whole backlog.
 const limitReadEvery = 50 * time.Millisecond
 
-func (c *cpu) work(cost int64) {
+// work returns early once dropped is closed, which may be nil.
+func (c *cpu) work(cost int64, dropped <-chan struct{}) {
 	c.charged.Add(cost)
 	if c.perMessage.Load() == 0 {
 		return
 	}
-	c.turn <- struct{}{}
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-dropped:
+		return
+	}
 	for cost > 0 {
 		each := c.perMessage.Load()
 		handled := min(cost, 1+int64(limitReadEvery)/max(each, 1))
-		time.Sleep(time.Duration(handled * each))
-		cost -= handled
+		select {
+		case <-time.After(time.Duration(handled * each)):
+			cost -= handled
+		case <-dropped:
+			return
+		}
 	}
-	<-c.turn
 }
 
 // LimitCPU lets a machine handle so many messages a second, including those that are queued already. 0 lifts the limit.

@@ -265,7 +265,7 @@ type packet struct {
 func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 	select {
 	case p := <-s.packets:
-		s.network.cpu(s.at.Addr()).work(messageCost)
+		s.network.cpu(s.at.Addr()).work(messageCost, nil)
 		return copy(b, p.data), net.UDPAddrFromAddrPort(p.from), nil
 	case <-s.closed:
 		return 0, nil, net.ErrClosed

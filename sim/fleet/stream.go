@@ -20,7 +20,8 @@ const streamBuffer = 1 << 20
 type stream struct {
 	network  *Network
 	from, to netip.AddrPort
-	reverse  *stream // carries the acknowledgements
+	reverse  *stream       // carries the acknowledgements
+	failed   chan struct{} // closed when err is set
 
 	mu       sync.Mutex
 	toRead   gate        // opens when a reader that waits has to look again
@@ -49,8 +50,8 @@ type segment struct {
 
 // streamPair returns both directions of a new connection.
 func (n *Network) streamPair(client, server netip.AddrPort) (forth, back *stream) {
-	forth = &stream{network: n, from: client, to: server, arrives: time.NewTimer(0)}
-	back = &stream{network: n, from: server, to: client, arrives: time.NewTimer(0), reverse: forth}
+	forth = &stream{network: n, from: client, to: server, failed: make(chan struct{}), arrives: time.NewTimer(0)}
+	back = &stream{network: n, from: server, to: client, failed: make(chan struct{}), arrives: time.NewTimer(0), reverse: forth}
 	forth.reverse = back
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -232,6 +233,7 @@ func (s *stream) fail(err error) {
 	s.mu.Lock()
 	if s.err == nil {
 		s.err = err
+		close(s.failed)
 		s.change()
 	}
 	s.mu.Unlock()
@@ -264,12 +266,15 @@ type conn struct {
 var _ net.Conn = (*conn)(nil)
 
 // Read charges the machine's CPU for each message. A reader that has its turn handles all that has arrived, as one system call would return it.
+//
+// The reader of a closed connection waits no longer. gRPC retries without a pause from its writer's failure until its reader's, and virtual time
+// would stand still meanwhile.
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.in.read(b)
 	if n > 0 && c.paid.Add(-int64(n)) < 0 {
 		messages, size := c.in.arrived()
 		c.paid.Store(size)
-		c.cpu.work((1 + messages) * messageCost)
+		c.cpu.work((1+messages)*messageCost, c.in.failed)
 	}
 	return n, err
 }
@@ -282,7 +287,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	if !c.greeted.Swap(true) && len(b) > 0 && b[0] == tlsHandshake {
 		c.out.greet(b)
 		c.cpu.handshakes.Add(1)
-		c.cpu.work(handshakeCost)
+		c.cpu.work(handshakeCost, nil)
 	}
 	return c.out.write(b)
 }
