@@ -10,7 +10,6 @@ import (
 	"net/http/httputil"
 	"os"
 	"path"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -62,7 +61,13 @@ func Import(dir string, from io.Reader) (totals archive.Totals, err error) {
 	} else if !empty && !options.Replace {
 		return totals, errors.New("it has files, which the import would delete: pass --replace")
 	}
+	if err := v.createWorkDir(); err != nil {
+		return totals, err
+	}
 	totals, err = v.stage(httputil.NewChunkedReader(buffered), options)
+	if _, absent := v.root.Lstat(path.Join(staging, workDir)); err == nil && absent == nil {
+		err = fmt.Errorf("the archive has a file named %s, which is reserved", workDir)
+	}
 	if err == nil {
 		err = v.advance(staging, staged)
 	}
@@ -132,8 +137,8 @@ type stagingSystem struct {
 }
 
 func (s *stagingSystem) SetMetadata(name string, header *tar.Header) error {
-	if strings.HasPrefix(name, reservedPrefix) {
-		return fmt.Errorf("names that begin with %s are reserved", reservedPrefix)
+	if _, marked := header.PAXRecords[attributeRecord+workMark]; marked {
+		return fmt.Errorf("the extended attribute %s is reserved", workMark)
 	}
 	s.hasRoot = s.hasRoot || name == "."
 	return inDirectory(s.root, path.Dir(name), func(dir int) error { return setMetadata(dir, entryOf(path.Base(name), header)) })

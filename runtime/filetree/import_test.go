@@ -1,6 +1,7 @@
 package filetree
 
 import (
+	"archive/tar"
 	"bytes"
 	"errors"
 	"fmt"
@@ -110,13 +111,20 @@ func TestImportThatFailsChangesNothing(t *testing.T) {
 		return out
 	}
 	good := pack("echo new >new")
+	var marked bytes.Buffer
+	writer := tar.NewWriter(&marked)
+	header := &tar.Header{Typeflag: tar.TypeDir, Name: "renamed-later", PAXRecords: map[string]string{attributeRecord + workMark: "1"}}
+	if err := errors.Join(writer.WriteHeader(header), writer.Close()); err != nil {
+		t.Fatal(err)
+	}
 	for cause, tarball := range map[string]io.Reader{
 		"pass --replace":           bytes.NewReader(good),
 		"before tar's end marker":  bytes.NewReader(good[:1536]),
 		"the input was cut off":    io.MultiReader(bytes.NewReader(good), iotest.ErrReader(errors.New("wrong checksum"))),
 		"is a device":              bytes.NewReader(pack("echo new >new; mknod null c 1 3")),
 		"leads outside the volume": bytes.NewReader(pack("ln -s /etc link")),
-		"are reserved":             bytes.NewReader(pack("mkdir " + staged)),
+		"which is reserved":        bytes.NewReader(pack("mkdir -p " + staged)),
+		workMark + " is reserved":  &marked,
 	} {
 		dir := scripted(t, "echo old >old")
 		err := importArchive(dir, ImportOptions{Replace: cause != "pass --replace"}, tarball)
@@ -146,6 +154,34 @@ func TestImportKeepsSpaceFree(t *testing.T) {
 	}
 }
 
+var phases = strings.NewReplacer("$staging", staging, "$staged", staged, "$moving", moving, "$work", workDir)
+
+// A pod can create any name in its volume, with any owner, mode and user attribute.
+func TestSettleLeavesAPodsFilesAlone(t *testing.T) {
+	var tarball bytes.Buffer
+	if err := Export(scripted(t, "echo new >new"), &tarball); err != nil {
+		t.Fatal(err)
+	}
+	for _, script := range []string{
+		"mkdir -p $staging; echo own >$staging/a", "mkdir -p $staged", "mkdir -p $moving; echo own >$moving/a", "echo own >$work", "ln -s . $work",
+	} {
+		dir := scripted(t, "echo old >a; mkdir staged; "+phases.Replace(script))
+		if err := unix.Setxattr(filepath.Join(dir, workDir), "user.shoal.import", []byte("1"), 0); err != nil {
+			t.Fatal(err)
+		}
+		want := contents(t, dir)
+		if err := errors.Join(Settle(dir), Export(dir, io.Discard)); err != nil || contents(t, dir) != want {
+			t.Errorf("%s: %v; the volume had %s, and has %s", script, err, want, contents(t, dir))
+		}
+		for cause, replace := range map[string]bool{"pass --replace": false, "rename or delete": true} {
+			err := importArchive(dir, ImportOptions{Replace: replace}, bytes.NewReader(tarball.Bytes()))
+			if !strings.Contains(fmt.Sprint(err), cause) || contents(t, dir) != want {
+				t.Errorf("%s: the import says %v, want %s; the volume has %s", script, err, cause, contents(t, dir))
+			}
+		}
+	}
+}
+
 func TestSettleLeavesTheOldFilesOrTheNew(t *testing.T) {
 	const complete = "./a ./b new new"
 	for script, want := range map[string]string{
@@ -154,9 +190,13 @@ func TestSettleLeavesTheOldFilesOrTheNew(t *testing.T) {
 		"mkdir $staged; echo new >$staged/a; echo new >$staged/b":                           complete,
 		"mkdir $moving; echo new >a; echo new >$moving/b":                                   complete,
 		"mkdir $moving; echo new >a; echo new >b":                                           complete,
-		"echo old >a; ln -s .. $staged; mkdir $staging; ln -s ../.. $staging/up":            "./" + staged + " ./a old",
+		"echo new >a; echo new >b":                                                          complete,
+		"echo old >a; ln -s .. $staged; mkdir $staging; ln -s ../.. $staging/up":            "./a old",
 	} {
-		dir := scripted(t, strings.NewReplacer("$staging", staging, "$staged", staged, "$moving", moving).Replace(script))
+		dir := scripted(t, "mkdir "+workDir+"; "+phases.Replace(script))
+		if err := unix.Setxattr(filepath.Join(dir, workDir), workMark, []byte("1"), 0); err != nil {
+			t.Fatal(err)
+		}
 		if err := Settle(dir); err != nil || contents(t, dir) != want {
 			t.Errorf("%s: %v; the volume has %s", script, err, contents(t, dir))
 		}

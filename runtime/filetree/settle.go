@@ -7,27 +7,31 @@ import (
 	"io/fs"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 
 	"golang.org/x/sys/unix"
 )
 
-// The root of a replicated volume is a mount point, which no rename can replace. So an import works in a directory of the volume, whose name is
-// the phase of the import.
+// The root of a replicated volume is a mount point, which no rename can replace. So an import works in the volume's directory workDir. The new
+// files are in a subdirectory, whose name is the phase of the import.
 const (
-	reservedPrefix = ".shoal-import-"
-	staging        = reservedPrefix + "staging" // incomplete; the old files count
-	staged         = reservedPrefix + "staged"  // complete; the old files are being deleted
-	moving         = reservedPrefix + "moving"  // the old files are gone, and the new ones are being moved up
+	workDir = ".shoal-import"
+	staging = workDir + "/staging" // incomplete; the old files count
+	staged  = workDir + "/staged"  // complete; the old files are being deleted
+	moving  = workDir + "/moving"  // the old files are gone, and the new ones are being moved up
 )
+
+// workMark is the extended attribute that tells workDir from a pod's directory of that name. Setting it needs CAP_SYS_ADMIN on the host.
+const workMark = "trusted.shoal.import"
+
+func hasWorkDir(dir string) bool {
+	_, err := unix.Lgetxattr(dir+"/"+workDir, workMark, nil)
+	return err == nil
+}
 
 // Settle discards or completes an interrupted [Import]. Call it before anything uses the files of a volume.
 func Settle(dir string) error {
-	if !slices.ContainsFunc([]string{staging, staged, moving}, func(phase string) bool {
-		info, err := os.Lstat(filepath.Join(dir, phase))
-		return err == nil && info.IsDir()
-	}) {
+	if !hasWorkDir(dir) {
 		return nil
 	}
 	v, err := lockVolume(dir)
@@ -97,6 +101,21 @@ func (v volume) names(name string, limit int) ([]string, error) {
 
 func (v volume) sync() error { return os.NewSyscallError("syncfs", unix.Syncfs(v.fd())) }
 
+func (v volume) createWorkDir() error {
+	_ = unix.Unlinkat(v.fd(), workDir, unix.AT_REMOVEDIR) // an empty one is left by a crash before the mark
+	err := v.root.Mkdir(workDir, 0o700)
+	if errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("it has a file named %s, and the import needs that name: rename or delete the file", workDir)
+	}
+	if err != nil {
+		return err
+	}
+	if err := unix.Lsetxattr(procPath(v.fd(), workDir), workMark, []byte("1"), 0); err != nil {
+		return errors.Join(fmt.Errorf("an import needs the extended attribute %s on its file system: %w", workMark, err), v.root.Remove(workDir))
+	}
+	return nil
+}
+
 // advance begins the next phase once the work of the previous one is on the disk.
 func (v volume) advance(from, to string) error {
 	if err := v.sync(); err != nil {
@@ -105,13 +124,12 @@ func (v volume) advance(from, to string) error {
 	if err := v.root.Rename(from, to); err != nil {
 		return err
 	}
-	return v.top.Sync()
+	return inDirectory(v.root, workDir, unix.Fsync)
 }
 
 func (v volume) settle() error {
-	// A volume that is mounted read-only cannot drop an incomplete import, and need not.
-	if err := v.root.RemoveAll(staging); err != nil && !errors.Is(err, unix.EROFS) {
-		return err
+	if !hasWorkDir(procPath(v.fd(), ".")) {
+		return nil
 	}
 	if v.isIn(staged) {
 		if err := v.deleteOldFiles(); err != nil {
@@ -121,13 +139,17 @@ func (v volume) settle() error {
 	if v.isIn(moving) {
 		return v.moveNewFiles()
 	}
+	// A volume that is mounted read-only cannot drop an incomplete import, and need not.
+	if err := v.root.RemoveAll(workDir); err != nil && !errors.Is(err, unix.EROFS) {
+		return err
+	}
 	return nil
 }
 
 func (v volume) deleteOldFiles() error {
 	names, err := v.names(".", 0)
 	for _, name := range names {
-		if name != staged {
+		if name != workDir {
 			err = errors.Join(err, v.root.RemoveAll(name))
 		}
 	}
@@ -151,13 +173,13 @@ func (v volume) moveNewFiles() error {
 			return err
 		}
 	}
-	if err := v.root.Remove(moving); err != nil {
+	if err := errors.Join(v.root.Remove(moving), v.root.Remove(workDir)); err != nil {
 		return err
 	}
 	return errors.Join(unix.UtimesNanoAt(v.fd(), ".", []unix.Timespec{before.Mtim, before.Mtim}, 0), v.sync())
 }
 
-// copyMetadata works on the root and the directories in it.
+// copyMetadata works on the root and the directories below it.
 func (v volume) copyMetadata(from, to string) error {
 	var stat unix.Stat_t
 	if err := unix.Fstatat(v.fd(), from, &stat, unix.AT_SYMLINK_NOFOLLOW); err != nil {
