@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"shoal/internal/guest"
+	"shoal/internal/localvolume"
 	"shoal/internal/spelling"
 	"shoal/peer/health/alerts"
 )
@@ -170,7 +171,9 @@ func (e *evaluation) explainService(x *Explanation, s *corev1.Service, f *findin
 		concludeHealthy(x, refOf(kindService, s), line.Severity, "has "+clause(line.Text))
 	}
 	for _, w := range e.backends(s) {
-		if f := e.workload(w); f != nil {
+		if f := e.workload(w); f != nil && f.Reason == localvolume.DataLost {
+			return e.concludeChain(x, f)
+		} else if f != nil {
 			addLink(x, w.Ref, signOf(f.Condition), sentence(f.Summary))
 		} else if ready, wanted := e.tally(w); wanted > 0 {
 			addLink(x, w.Ref, Well, w.Label()+" is healthy: "+readyText(ready, wanted, "pod"))

@@ -70,7 +70,9 @@ func (e *evaluation) explainWorkload(x *Explanation, w *workload, only *corev1.P
 	if x.About = w.Ref; only != nil {
 		x.About = refOf(placement.KindPod, only)
 		d := diagnosedPod{only, e.diagnose(only)}
-		if d.sign.Weight() <= Well.Weight() {
+		if f := e.runsWithoutData(x.About, only); f != nil && d.sign == Well {
+			conclude(x, f)
+		} else if d.sign.Weight() <= Well.Weight() {
 			concludeHealthy(x, x.About, d.sign, d.reason)
 		} else {
 			conclude(x, e.unhealthyPods(&workload{Ref: x.About}, "", []diagnosedPod{d}, 0))

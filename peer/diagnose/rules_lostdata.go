@@ -6,6 +6,7 @@ import (
 	"shoal/internal/localvolume"
 	"shoal/peer/health/alerts"
 	"shoal/peer/volume/reclaim"
+	"shoal/placement"
 )
 
 // lostDirectory finds that the node of a bound claim has reported the directory of its local volume as missing.
@@ -31,6 +32,20 @@ func (e *evaluation) lostClaimOf(pod *corev1.Pod) *finding {
 			if f := e.claim(claim); f != nil && f.Reason == localvolume.DataLost {
 				return f
 			}
+		}
+	}
+	return nil
+}
+
+// runsWithoutData finds a pod that looks healthy although the data of its claim is lost. about is the pod or its workload.
+func (e *evaluation) runsWithoutData(about Ref, pods ...*corev1.Pod) *finding {
+	for _, pod := range pods {
+		if !placement.Active(pod) {
+			continue
+		}
+		if cause := e.lostClaimOf(pod); cause != nil {
+			predicate := "runs without the data of " + Ref(cause.About).Label()
+			return newFinding(alerts.WorkloadDegraded, about, localvolume.DataLost, predicate).because(cause)
 		}
 	}
 	return nil

@@ -60,3 +60,32 @@ func TestLostLocalVolume(t *testing.T) {
 		}
 	}
 }
+
+func TestLostVolumeOfAReadyPod(t *testing.T) {
+	c := cluster{}
+	pod, claim := localDatabase(c)
+	c.host("b", corev1.ConditionTrue)
+	pod.Status = cluster{}.site("shop", "db", "b").pods[0].Status
+	explain := func(ref Ref) string {
+		x, _ := c.snapshot().Explain(ref)
+		return fmt.Sprintf("%t %s %+v %s", x.Severity == Well, x.Headline, x.Chain, x.Step)
+	}
+	refs := []Ref{
+		{Kind: "Deployment", Namespace: "shop", Name: "db"}, {Kind: "Pod", Namespace: "shop", Name: pod.Name},
+		{Kind: kindService, Namespace: "shop", Name: "db"},
+	}
+	for _, ref := range refs {
+		if got := explain(ref); !strings.HasPrefix(got, "true ") {
+			t.Errorf("%s with its data: %s", ref.Kind, got)
+		}
+	}
+	claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: localvolume.DataLost, Status: corev1.ConditionTrue}}
+	for _, ref := range refs {
+		got := explain(ref)
+		for _, want := range []string{"false ", "users has lost its data on node b", "runs without the data of", "peer volume restore shop/users"} {
+			if !strings.Contains(got, want) {
+				t.Errorf("%s: want %q in %s", ref.Kind, want, got)
+			}
+		}
+	}
+}

@@ -109,7 +109,7 @@ func (e *evaluation) workload(w *workload) *finding {
 			f = newFinding(alert, w.Ref, "", "is waiting for its pods to be created")
 			f.Transient = true
 		default:
-			return nil
+			return e.runsWithoutData(w.Ref, w.pods...)
 		}
 		if w.wanted > 0 {
 			f.Detail = sentences(f.Detail, readyText(min(serving, wanted), wanted, "pod"))
