@@ -67,6 +67,7 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 		return t.releases.WaitUntilGone(ctx, plan.Release, releases.PrintProgress(std.Out))
 	}
 	question := printRemoval(std.Out, t, request, plan)
+	t.printBackupsOfDeleted(ctx, std.Out, plan)
 	if c.DryRun {
 		return nil
 	}

@@ -136,6 +136,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 		fmt.Fprintf(std.Out, "Plan for %s:\n", d.target)
 		releases.PrintPlan(std.Out, plan)
 		printFindings(std.Out, append(d.changedVariables(ctx), d.findings...))
+		d.printBackupsOfCreated(ctx, std.Out, plan)
 	}
 	if err := c.consentToLosses(ctx, std, d.losses); err != nil {
 		return err
@@ -162,6 +163,9 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	}
 	d.reportServices(ctx, std.Out)
 	if err := d.reportAddresses(ctx, std.Out, release); err != nil {
+		return err
+	}
+	if err := d.checkData(ctx, std.Out, release.Revision); err != nil {
 		return err
 	}
 	releases.PrintGood(std.Out, release)

@@ -1,0 +1,150 @@
+package up
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/internal/localvolume"
+	"shoal/peer/backup/backupplan"
+	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// checkData fails if a claim of the release has lost its data. The pods that were running then stay ready.
+func (d *deployment) checkData(ctx context.Context, out io.Writer, revision int) error {
+	claims, err := d.api.CoreV1().PersistentVolumeClaims(d.namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		if !apierrors.IsForbidden(err) {
+			fmt.Fprintln(out, "warning: the volumes were not checked:", stdio.Plain(err.Error()))
+		}
+		return nil
+	}
+	var losses []error
+	for i := range claims.Items {
+		claim := &claims.Items[i]
+		loss := localvolume.Loss(claim)
+		if loss != nil && slices.ContainsFunc(d.manifests, func(m releaseapi.Manifest) bool { return usesClaim(m, claim.Name) }) {
+			losses = append(losses, errors.New(stdio.Plain(loss.Message)+". "+localvolume.Remedy(d.namespace+"/"+claim.Name)))
+		}
+	}
+	if len(losses) == 0 {
+		return nil
+	}
+	return fmt.Errorf("revision %d is deployed, but %w", revision, errors.Join(losses...))
+}
+
+// usesClaim reports whether a manifest is a claim, or a pod or workload that mounts it.
+func usesClaim(manifest releaseapi.Manifest, name string) bool {
+	var object struct {
+		Kind     string
+		Metadata struct{ Name string }
+		Spec     struct {
+			appsv1.StatefulSetSpec // has the template of any workload
+			Volumes                []corev1.Volume
+		}
+	}
+	_ = json.Unmarshal(manifest.Object, &object) // other kinds have other types in these fields
+	if object.Kind == "PersistentVolumeClaim" {
+		return object.Metadata.Name == name
+	}
+	mounts := func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == name
+	}
+	stamps := func(template corev1.PersistentVolumeClaim) bool {
+		return regexp.MustCompile(`^` + regexp.QuoteMeta(template.Name+"-"+object.Metadata.Name) + `-\d+$`).MatchString(name)
+	}
+	spec := &object.Spec
+	return slices.ContainsFunc(slices.Concat(spec.Volumes, spec.Template.Spec.Volumes), mounts) || slices.ContainsFunc(spec.VolumeClaimTemplates, stamps)
+}
+
+// claimsWith returns the claims that a plan does one thing to, as NAMESPACE/NAME.
+func (t *target) claimsWith(plan *releaseapi.Result, action releaseapi.Action) (claims []string) {
+	for _, change := range plan.Changes {
+		if change.Kind == "PersistentVolumeClaim" && change.Action == action {
+			claims = append(claims, t.namespace+"/"+change.Name)
+		}
+	}
+	return claims
+}
+
+// backups returns nil if the cluster's backups are off, or if the user may not read their state.
+func (t *target) backups(ctx context.Context) *adminapi.BackupStatus {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	status, err := adminapi.NewRemoteClient(t.cluster.HTTP, t.cluster.Host).Status(ctx)
+	if err != nil || status.Backups == nil || status.Backups.Runs == nil {
+		return nil
+	}
+	return status.Backups
+}
+
+// lastBackup returns the time of a claim's data in the last backup, and the command that restores it. Both are empty if that backup has none.
+func lastBackup(s *adminapi.BackupStatus, claim string) (taken, command string) {
+	i := slices.IndexFunc(s.Runs.Last.Items, func(item backupplan.Item) bool { return item.Name == claim && !item.Time.IsZero() })
+	if i < 0 {
+		return "", ""
+	}
+	return s.Runs.Last.Items[i].Time.UTC().Format(time.DateTime + " UTC"), "peer volume restore " + claim + " " + backupArguments(s)
+}
+
+func backupArguments(s *adminapi.BackupStatus) string {
+	return stdio.Plain(connect.Quote(s.To)) + " --key-file KEY"
+}
+
+// printBackupsOfDeleted says which of the claims that a plan deletes can be restored, and how.
+func (t *target) printBackupsOfDeleted(ctx context.Context, out io.Writer, plan *releaseapi.Result) {
+	claims := t.claimsWith(plan, releaseapi.Delete)
+	if len(claims) == 0 {
+		return
+	}
+	status := t.backups(ctx)
+	if status == nil {
+		fmt.Fprintln(out, "If the claims have backups, `peer volume backups LOCATION --key-file KEY` lists them.")
+		return
+	}
+	var lacking []string
+	for _, claim := range claims {
+		if taken, command := lastBackup(status, claim); command != "" {
+			fmt.Fprintf(out, "The backup of %s from %s stays until backup-retention removes it. To restore it, before the next `peer up`: %s\n",
+				claim, taken, command)
+		} else {
+			lacking = append(lacking, claim)
+		}
+	}
+	if len(lacking) > 0 {
+		fmt.Fprintf(out, "The last backup does not have %s. To look for older ones: peer volume backups %s\n", strings.Join(lacking, ", "),
+			backupArguments(status))
+	}
+}
+
+// printBackupsOfCreated names the claims that a plan creates although the last backup has data under their names.
+func (t *target) printBackupsOfCreated(ctx context.Context, out io.Writer, plan *releaseapi.Result) {
+	claims := t.claimsWith(plan, releaseapi.Create)
+	if len(claims) == 0 {
+		return
+	}
+	status := t.backups(ctx)
+	if status == nil {
+		return
+	}
+	for _, claim := range claims {
+		if taken, command := lastBackup(status, claim); command != "" {
+			fmt.Fprintf(out, "warning: claim %s is created without the data of its backup from %s. To use that data, first run: %s\n",
+				claim, taken, command)
+		}
+	}
+}
