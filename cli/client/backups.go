@@ -53,7 +53,12 @@ func (b *backupListCommand) Run(ctx context.Context, source *connect.Source, std
 	if err := table.Print(std.Out); err != nil || status.Runs == nil {
 		return err
 	}
-	return printLastBackup(std.Out, status)
+	if err := printLastBackup(std.Out, status); err != nil || len(status.Files) == 0 {
+		return err
+	}
+	_, err = fmt.Fprintf(std.Out, "\nTo list the backups of each claim, also of deleted ones: peer volume backups %s --key-file KEY\n",
+		stdio.Plain(connect.Quote(status.To)))
+	return err
 }
 
 func (b *backupListCommand) list(ctx context.Context, source *connect.Source) (*adminapi.BackupStatus, error) {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,30 @@ func TestTheListOfBackupsSaysWhyOneIsMissing(t *testing.T) {
 	status.Changed = failed.Add(time.Hour)
 	if head := backupHead(status); strings.Contains(head, "failed") {
 		t.Errorf("after new settings: %s", head)
+	}
+}
+
+func TestBackupCreateNamesWhatTheRetentionRemoves(t *testing.T) {
+	listing := func(names ...string) *adminapi.BackupStatus {
+		status := &adminapi.BackupStatus{Settings: backupplan.Settings{Keep: "1"}}
+		for _, name := range names {
+			file := backupplan.File{Name: name, Time: time.Unix(int64(name[0]), 0), State: backupplan.Complete}
+			if name == "c-new" {
+				file.State = ""
+			}
+			status.Files = append(status.Files, file)
+		}
+		return status
+	}
+	for want, after := range map[string]*adminapi.BackupStatus{
+		`^backup-retention \(1\) has removed .*\n  a-old, .*\n  b-last, .*\n$`:                listing("c-new"),
+		`^.* has removed .*\n  a-old, .*\n.* once the new one is complete.*\n  b-last, .*\n$`: listing("b-last", "c-new"),
+		`^$`: nil,
+	} {
+		var out strings.Builder
+		if printRetention(&out, listing("a-old", "b-last"), after, "c-new"); !regexp.MustCompile(want).MatchString(out.String()) {
+			t.Errorf("want %s, got:\n%s", want, &out)
+		}
 	}
 }
 

@@ -55,6 +55,7 @@ func printLastBackup(out io.Writer, s *adminapi.BackupStatus) error {
 
 // makeBackup backs the cluster up to its backup location.
 func makeBackup(ctx context.Context, peer *adminapi.Client, wait bool, out io.Writer) error {
+	before := listBackups(ctx, peer)
 	var name string
 	err := peer.MakeBackup(ctx, func(line string) {
 		name, _, _ = strings.Cut(line, ",")
@@ -64,11 +65,13 @@ func makeBackup(ctx context.Context, peer *adminapi.Client, wait bool, out io.Wr
 		return err
 	}
 	if !wait {
+		printRetention(out, before, listBackups(ctx, peer), name)
 		fmt.Fprintln(out, "The volumes and images follow in the background: see `peer backup list`, or use --wait.")
 		return nil
 	}
 	status, err := awaitBackup(ctx, peer, name, out)
 	if err == nil {
+		printRetention(out, before, listBackups(ctx, peer), "")
 		err = printLastBackup(out, status)
 	}
 	switch {
@@ -81,6 +84,45 @@ func makeBackup(ctx context.Context, peer *adminapi.Client, wait bool, out io.Wr
 	}
 	fmt.Fprintln(out, "\nThe backup is complete.")
 	return nil
+}
+
+// listTimeout keeps a location that hangs from delaying the error of the backup itself.
+const listTimeout = 20 * time.Second
+
+// listBackups returns nil if the location cannot be listed. The retention then fails too, and `peer status` reports that.
+func listBackups(ctx context.Context, peer *adminapi.Client) *adminapi.BackupStatus {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	status, err := peer.Backups(ctx)
+	if err != nil {
+		return nil
+	}
+	return status
+}
+
+// printRetention names the backups that are gone since an earlier listing. If the backup running has yet to store its volumes, it also names those
+// that only stay until then.
+func printRetention(out io.Writer, before, after *adminapi.BackupStatus, running string) {
+	if before == nil || after == nil {
+		return
+	}
+	list := func(what string, files []backupplan.File) {
+		if len(files) > 0 {
+			fmt.Fprintf(out, "backup-retention (%s) %s, and the volume data that no other backup needs:\n", stdio.Plain(after.Keep), what)
+		}
+		for _, file := range files {
+			fmt.Fprintf(out, "  %s, from %s\n", file.Name, Minute(file.Time))
+		}
+	}
+	list("has removed these backups", slices.DeleteFunc(slices.Clone(before.Files), func(old backupplan.File) bool {
+		return slices.ContainsFunc(after.Files, func(kept backupplan.File) bool { return kept.Name == old.Name })
+	}))
+	keep, err := backupplan.ParseKeep(after.Keep)
+	if i := slices.IndexFunc(after.Files, func(file backupplan.File) bool { return file.Name == running }); err == nil && i >= 0 {
+		files := slices.Clone(after.Files)
+		files[i].State = backupplan.Complete
+		list("removes these backups once the new one is complete", keep.Expired(files))
+	}
 }
 
 // idleLimit is how long the cluster may neither work on a backup nor respond. It covers an election, or the restart of a peer.
