@@ -54,6 +54,7 @@ type volumeBackupsCommand struct {
 	volumeBackupLocation
 	Of     string `help:"List only the backups of a claim (NAMESPACE/CLAIM) or of a volume." placeholder:"NAME"`
 	Output string `short:"o" help:"Output format: text or json." enum:"text,json" default:"text"`
+	Type   string `help:"local, replicated or all. Default: all, but replicated with -o json." enum:",local,replicated,all" default:""`
 }
 
 // listedVolumeBackup is an element of the JSON output.
@@ -68,20 +69,19 @@ type listedVolumeBackup struct {
 	Problem  string    `json:"problem,omitempty"`
 }
 
-// Run lists the backups. It needs no cluster.
-func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error {
+// list keeps the JSON of version 0.3, whose scripts take every element for the backup of a replicated volume, and every problem for a broken chain.
+func (c *volumeBackupsCommand) list(ctx context.Context) ([]listedVolumeBackup, error) {
 	reader, err := c.open()
 	if err != nil {
-		return err
+		return nil, err
+	}
+	listed := []listedVolumeBackup{}
+	if c.Type != "replicated" && (c.Type != "" || c.Output != "json") {
+		if listed, err = c.listLocal(ctx, reader); err != nil || c.Type == "local" {
+			return listed, err
+		}
 	}
 	all, err := reader.Catalog(ctx)
-	if err != nil {
-		return err
-	}
-	listed, err := c.listLocal(ctx, reader)
-	if err != nil {
-		return err
-	}
 	for _, b := range all {
 		one := listedVolumeBackup{Claim: b.Claim, Released: b.Released, Volume: b.Volume, Time: b.Time, Size: b.Size, File: b.Name}
 		if one.Type = "incremental"; b.Full {
@@ -94,8 +94,16 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 			listed = append(listed, one)
 		}
 	}
+	return listed, err
+}
+
+// Run lists the backups. It needs no cluster.
+func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error {
+	listed, err := c.list(ctx)
 	slices.SortStableFunc(listed, func(a, b listedVolumeBackup) int { return cmp.Compare(a.Claim, b.Claim) })
 	switch {
+	case err != nil:
+		return err
 	case c.Output == "json":
 		return stdio.PrintJSON(std.Out, listed)
 	case len(listed) == 0:

@@ -123,6 +123,13 @@ func (b localBackups) fidelity(t *testing.T) {
 	want := must1(filetree.Digest(dir))(t)
 	b.create(t)
 	wants(t, flat(b.says(t, "volume", "backups", b.dir, "--key-file", b.key, "--of", "kept/files")), "full", "incremental")
+	asJSON := []string{"volume", "backups", b.dir, "--key-file", b.key, "-o", "json"}
+	if listed := flat(b.says(t, asJSON...)); listed != "[]" {
+		t.Errorf("a script of version 0.3, which expects replicated volumes, gets %s", listed)
+	}
+	for _, kind := range []string{"local", "all"} {
+		wants(t, b.says(t, append(asJSON, "--type", kind)...), `"kept/files"`, `"kept/till"`)
+	}
 	if files := b.stored(t, "files", ".data"); must1(os.Stat(files[len(files)-1]))(t).Size() > 100_000 {
 		t.Errorf("the incremental backup %s has unchanged data", files[len(files)-1])
 	}
@@ -170,7 +177,11 @@ func (b localBackups) badFiles(t *testing.T) {
 	b.alerts(t, "The last backup cannot be restored")
 	must(t, os.RemoveAll(filepath.Join(b.guest.Dir, "node", "backup-indexes")))
 	b.says(t, "set", "backup-retention", "1")
-	b.create(t)
+	older := must1(filepath.Glob(filepath.Join(b.dir, "*.backup")))(t)
+	_, removed, _ := strings.Cut(b.create(t), "backup-retention (1) has removed")
+	for _, file := range older {
+		wants(t, removed, filepath.Base(file))
+	}
 	wants(t, b.says(t, b.check()...), "can be restored")
 	for _, claim := range []string{"files", "till"} {
 		if left := b.stored(t, claim, ""); len(left) != 2 {
