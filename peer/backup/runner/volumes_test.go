@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -43,5 +44,20 @@ func TestGroupsShareAPod(t *testing.T) {
 	}
 	if want := []string{"[ns/a ns/b ns/c] true", "[ns/d] true", "[ns/live] false"}; !slices.Equal(got, want) {
 		t.Errorf("the groups are %q, want %q", got, want)
+	}
+}
+
+// A limit of 0 would mean a backup without a pause, and so without consistency.
+func TestOrderHasThePauseLimit(t *testing.T) {
+	for _, test := range []struct {
+		setting, want time.Duration
+		live          bool
+	}{{want: 5 * time.Second}, {setting: time.Minute, want: time.Minute}, {setting: time.Minute, live: true}} {
+		r := &run{Runner: &Runner{Now: time.Now}, settings: backupplan.Settings{MaxPause: test.setting}}
+		volume := manifest.Bound{Live: test.live, Claim: &corev1.PersistentVolumeClaim{}, PV: &corev1.PersistentVolume{}}
+		volume.PV.Spec.Local = &corev1.LocalVolumeSource{}
+		if got := r.order([]manifest.Bound{volume}, &corev1.Node{}).Job.MaxPause; got != test.want {
+			t.Errorf("%+v: the limit is %s", test, got)
+		}
 	}
 }
