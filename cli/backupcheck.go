@@ -25,7 +25,9 @@ func (b *openedBackup) account(ctx context.Context, key backupfile.Key, verify b
 	if err != nil {
 		return nil, err
 	}
-	plan := &backupplan.RestorePlan{Cluster: contents.Head.Cluster, Backup: filepath.Base(b.name), Nodes: contents.Nodes, Ranges: contents.Ranges}
+	plan := &backupplan.RestorePlan{
+		Cluster: contents.Head.Cluster, Backup: filepath.Base(b.name), Nodes: contents.Nodes, Ranges: contents.Ranges, CronJobs: contents.CronJobs,
+	}
 	if file, scheduled := target.ParseName(plan.Backup); scheduled {
 		location := &recovery.Location{Reader: volumefile.Reader{Place: b.place, Key: key}}
 		backup, err := location.Open(ctx, file)
@@ -106,8 +108,8 @@ func (b *openedBackup) printNextSteps(ctx context.Context, r *Restore, key backu
 		steps = append(steps, fmt.Sprintf("Restore the volumes and images: peer volume restore --all %s --key-file %s --yes",
 			connect.Quote(r.File), connect.Quote(cmp.Or(r.KeyFile, "KEY"))))
 	}
-	steps = append(steps, "Scheduled backups are off, so that a drill leaves the original's backups alone. To resume them: peer set backup-to")
-	fmt.Fprintln(out, "\nNext:")
+	steps = append(steps, "Scheduled backups are off, so that a drill leaves the original's backups alone. To resume: peer set backup-to LOCATION")
+	fmt.Fprintf(out, "\n%s\n\nNext:\n", backupview.WhatRuns(plan))
 	for i, step := range steps {
 		fmt.Fprintf(out, "  %d. %s\n", i+1, step)
 	}

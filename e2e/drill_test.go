@@ -58,6 +58,7 @@ func TestRestoreDrill(t *testing.T) {
 		{"an interrupted restore is continued", d.restore},
 		{"every acknowledged row is there", d.verify},
 		{"the drill leaves the backups alone", d.suspended},
+		{"a running pod loses its volume", d.lostVolume},
 	} {
 		if !t.Run(s.name, s.test) {
 			d.describe(t)
@@ -117,7 +118,10 @@ const tillManifest = `
 {apiVersion: apps/v1, kind: Deployment, metadata: {name: till}, spec: {selector: {matchLabels: {app: till}}, template: {
   metadata: {labels: {app: till}}, spec: {nodeSelector: {site: shop-1}, tolerations: [{key: %q, operator: Exists}], terminationGracePeriodSeconds: 1,
     containers: [{name: main, image: %q, command: [sleep, "1000000"], volumeMounts: [{name: till, mountPath: /one}]}],
-    volumes: [{name: till, persistentVolumeClaim: {claimName: till}}]}}}}`
+    volumes: [{name: till, persistentVolumeClaim: {claimName: till}}]}}}}
+---
+{apiVersion: batch/v1, kind: CronJob, metadata: {name: invoices}, spec: {schedule: "0 0 29 2 *", jobTemplate: {spec: {template: {
+  spec: {restartPolicy: Never, containers: [{name: main, image: %[2]q, command: [sleep, "0"]}]}}}}}}`
 
 func (d *drill) deploy(t *testing.T) {
 	d.does(t, "setup -F ../ssh/config root@a root@b --guest root@c")
@@ -193,11 +197,14 @@ func (d *drill) refusals(t *testing.T) {
 
 func (d *drill) restore(t *testing.T) {
 	before := d.stored(t, "*")
-	out, err := d.tryArgs(t.Context(), "is restored on", strings.Fields(drillRestore)...)
+	// The first attempt reads a directory, as the manual's command does.
+	must(t, os.CopyFS(filepath.Join(d.hosts[3].root, "mnt", "backups"), os.DirFS(filepath.Join(d.storage.Dir, "backups", "drill"))))
+	out, err := d.tryArgs(t.Context(), "is restored on", strings.Fields(strings.Replace(drillRestore, drillBucket, "/mnt/backups", 1))...)
 	if err == nil {
 		t.Fatalf("the restore was not interrupted:\n%s", out)
 	}
 	wants(t, out, "x is node a", "y is node c", "shop/wal", "shop/mirror", "images of the registry", "Claim shop/")
+	wants(t, out, "is restored on", "last missed run at once: shop/invoices.")
 	out = d.does(t, drillRestore)
 	t.Log(out)
 	wants(t, out, "already a member", "keeps the data that it has", "All workloads are ready.")
@@ -242,4 +249,18 @@ func (d *drill) suspended(t *testing.T) {
 	}
 	d.does(t, "set backup-to "+drillBucket)
 	wants(t, d.does(t, "backup create --wait"), "The backup is complete.")
+	wants(t, d.does(t, "down --volumes --dry-run"), "peer volume restore shop/data '"+drillBucket+"' --key-file KEY")
+}
+
+func (d *drill) lostVolume(t *testing.T) {
+	volume := d.does(t, "get pvc -n shop notes -o jsonpath={.spec.volumeName}")
+	dir := d.does(t, "get pv "+volume+" -o jsonpath={.spec.local.path}")
+	d.hosts[3].does(t, "mv "+dir+" "+dir+".away")
+	polling.Until(t, time.Second, 2*soon, "peer why says so", func(ctx context.Context) error {
+		if out, _ := d.try(ctx, "why -n shop deployment/notes"); !strings.Contains(out, "runs without the data of") {
+			return fmt.Errorf("it says: %s", out)
+		}
+		return nil
+	})
+	d.fails(t, "up --yes --builder buildah", "the data of claim shop/notes is lost", "peer volume restore shop/notes")
 }

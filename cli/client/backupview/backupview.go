@@ -48,3 +48,16 @@ func Size(bytes int64) string {
 	}
 	return fmt.Sprintf("%.1f MB", float64(bytes)/1e6)
 }
+
+// WhatRuns warns that a restored cluster acts like the original.
+func WhatRuns(plan *backupplan.RestorePlan) string {
+	text := "The restored workloads run with the original's Secrets. For a drill, cut the hosts off from the systems that they write to."
+	var cronJobs []backupplan.Item
+	for _, name := range plan.CronJobs {
+		cronJobs = append(cronJobs, backupplan.Item{Name: name})
+	}
+	if len(cronJobs) > 0 {
+		text += "\nThese CronJobs run too, and start their last missed run at once: " + stdio.Plain(backupplan.Names(cronJobs)) + "."
+	}
+	return text
+}

@@ -15,6 +15,8 @@ type RestorePlan struct {
 	// Ranges are the cluster's CIDRs for pods and Services, which a restore keeps.
 	Ranges []netip.Prefix `json:"ranges"`
 	Items  []Item         `json:"items"`
+	// CronJobs are those that are not suspended, as NAMESPACE/NAME.
+	CronJobs []string `json:"cronJobs,omitempty"`
 }
 
 // FormerNode is a node in a backup.

@@ -8,7 +8,9 @@ import (
 	"net/netip"
 	"strings"
 
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 
 	"shoal/consensus/store"
 	"shoal/internal/guest"
@@ -30,6 +32,8 @@ type Contents struct {
 	// Volumes are the bound claims, and the replicated volumes that were retained without one.
 	Volumes []backupplan.Item
 	Images  []imageapi.Listed
+	// CronJobs are those that are not suspended, as NAMESPACE/NAME.
+	CronJobs []string
 }
 
 type objects struct {
@@ -39,6 +43,7 @@ type objects struct {
 	replicated []*replvol.Record
 	images     []imageapi.Image
 	tags       []imageapi.Tag
+	cronJobs   []string
 }
 
 // ReadContents reads a whole cluster backup.
@@ -71,12 +76,13 @@ func ReadContents(file io.ReadSeeker, key backupfile.Key) (*Contents, error) {
 	}
 	return &Contents{
 		Head: reader.Head(), Ranges: []netip.Prefix{cluster.ClusterCIDR, cluster.ServiceCIDR}, Nodes: found.nodes, Volumes: found.volumes(),
-		Images: imageapi.List(found.images, found.tags),
+		Images: imageapi.List(found.images, found.tags), CronJobs: found.cronJobs,
 	}, nil
 }
 
 const (
 	claimKeys    = feed.Registry + "persistentvolumeclaims/"
+	cronJobKeys  = feed.Registry + "cronjobs/"
 	registryKeys = feed.Registry + imageapi.Group + "/"
 )
 
@@ -93,7 +99,7 @@ func (o *objects) add(kv store.KV) error {
 		record := &replvol.Record{Name: strings.TrimPrefix(kv.Key, records.VolumeKeys)}
 		o.replicated = append(o.replicated, record)
 		return json.Unmarshal(kv.Value, record)
-	case !below(claimKeys) && !below(feed.Volumes) && !below(feed.Nodes):
+	case !below(claimKeys) && !below(cronJobKeys) && !below(feed.Volumes) && !below(feed.Nodes):
 		return nil
 	}
 	object, err := feed.Decode(kv.Value, kv.Mod)
@@ -104,6 +110,10 @@ func (o *objects) add(kv store.KV) error {
 		o.pvs = append(o.pvs, *object)
 	case *corev1.Node:
 		o.nodes = append(o.nodes, backupplan.FormerNode{Name: object.Name, Guest: guest.Is(object)})
+	case *batchv1.CronJob:
+		if !ptr.Deref(object.Spec.Suspend, false) {
+			o.cronJobs = append(o.cronJobs, object.Namespace+"/"+object.Name)
+		}
 	}
 	return err
 }
