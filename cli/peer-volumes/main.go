@@ -106,12 +106,19 @@ func runFileTree(op filetree.Operation, dir string) error {
 func runBackup(args []string) error {
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // or it shares the peer's protection
 	if args[0] == filejob.CaptureCommand {
+		widenPipe(unix.Stdout)
 		return filejob.Run(os.Stdin, os.Stdout, func() { os.Exit(1) })
 	}
 	if len(args) != 2 {
 		return errUsage
 	}
+	widenPipe(unix.Stdin)
 	return capture.Apply(args[1], os.Stdin)
+}
+
+// widenPipe lets this process and the peer work at the same time. With the default of 64 KiB, each waits for the other after every chunk.
+func widenPipe(fd int) {
+	_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETPIPE_SZ, 1<<20) // a narrow pipe works too
 }
 
 // inherited is nil for 0.
