@@ -34,33 +34,38 @@ const (
 
 // backupRig is one peer with a local volume, and a directory for its backups.
 type backupRig struct {
+	lab                 *lab.Lab
 	peer                *lab.Peer
 	volume, target, key string
 	scratch             string // for the reference
 	identity            *age.X25519Identity
 }
 
-// measureBackup takes turns with the reference. Both sync what they write, and read from the page cache.
-func measureBackup(ctx context.Context, s *session) (rows []Row, err error) {
-	l, err := s.openWithImage(ctx, 1)
-	if err != nil {
+// withBackupRig gives a measurement a new lab.
+func withBackupRig(measure func(*backupRig, context.Context, *session) ([]Row, error)) func(context.Context, *session) ([]Row, error) {
+	return func(ctx context.Context, s *session) (rows []Row, err error) {
+		l, err := s.openWithImage(ctx, 1)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { err = errors.Join(err, s.closeLab()) }()
+		r := &backupRig{
+			lab: l, peer: l.Peers[0], target: filepath.Join(l.Dir, "backups"), key: filepath.Join(l.Dir, "key"), scratch: filepath.Join(l.Dir, "tar"),
+		}
+		if err := s.step("a local volume, and a directory for its backups", func() error { return r.open(ctx) }); err != nil {
+			return nil, err
+		}
+		return measure(r, ctx, s)
+	}
+}
+
+// measureSpeed takes turns with the reference. Both sync what they write, and read from the page cache.
+func (r *backupRig) measureSpeed(ctx context.Context, s *session) (rows []Row, err error) {
+	if err := s.step("512 MiB in 50,000 files", func() error { return fillVolume(ctx, r.volume, backupBytes) }); err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.closeLab()) }()
-	r := &backupRig{peer: l.Peers[0], target: filepath.Join(l.Dir, "backups"), key: filepath.Join(l.Dir, "key"), scratch: filepath.Join(l.Dir, "tar")}
-	if err := s.step("512 MiB in 50,000 files on a local volume", func() error { return r.open(ctx, l) }); err != nil {
-		return nil, err
-	}
-	var memory []float64
-	full := func(ctx context.Context) (time.Duration, error) {
-		took, peak, err := r.backUp(ctx, true)
-		memory = append(memory, peak)
-		return took, err
-	}
-	unchanged := func(ctx context.Context) (time.Duration, error) {
-		took, _, err := r.backUp(ctx, false)
-		return took, err
-	}
+	full := func(ctx context.Context) (time.Duration, error) { return r.backUp(ctx, true) }
+	unchanged := func(ctx context.Context) (time.Duration, error) { return r.backUp(ctx, false) }
 	for _, figure := range []struct {
 		what, against string
 		ratio         float64
@@ -88,22 +93,28 @@ func measureBackup(ctx context.Context, s *session) (rows []Row, err error) {
 			Aim: Aim{Ratio: figure.ratio},
 		})
 	}
-	err = s.step("a full backup of ten times the bytes", func() error {
-		if err := fillVolume(ctx, r.volume, 10*backupBytes); err != nil {
+	return rows, nil
+}
+
+func (r *backupRig) measureMemory(ctx context.Context, s *session) ([]Row, error) {
+	var peaks []float64
+	for _, total := range []int{backupBytes, 10 * backupBytes} {
+		err := s.step(fmt.Sprintf("a full backup of %d MiB in 50,000 files", total>>20), func() error {
+			if err := fillVolume(ctx, r.volume, total); err != nil {
+				return err
+			}
+			peak, err := r.peakOfBackup(ctx)
+			peaks = append(peaks, peak)
 			return err
-		}
-		_, peak, err := r.backUp(ctx, true)
-		rows = append(rows, Row{
-			What: "peak memory of a backup of 5 GiB", Unit: "MiB", Measured: sampleOf([]float64{peak}), Against: "512 MiB",
-			Reference: sampleOf(memory), Aim: Aim{Ratio: 1.5},
 		})
-		return err
-	})
-	if err != nil {
-		return rows, err
+		if err != nil {
+			return nil, err
+		}
 	}
-	stalls, err := r.measureStalls(ctx, s, l)
-	return append(rows, stalls...), err
+	return []Row{{
+		What: "peak memory of a backup of 5 GiB", Unit: "MiB", Measured: sampleOf(peaks[1:]), Against: "512 MiB", Reference: sampleOf(peaks[:1]),
+		Aim: Aim{Ratio: 1.5},
+	}}, nil
 }
 
 func timed(work func(context.Context) error) func(context.Context) (time.Duration, error) {
@@ -123,8 +134,8 @@ func (r *backupRig) run(ctx context.Context, lines ...string) (out string, err e
 	return strings.TrimSpace(out), err
 }
 
-func (r *backupRig) open(ctx context.Context, l *lab.Lab) error {
-	api, err := client(l, 0)
+func (r *backupRig) open(ctx context.Context) error {
+	api, err := client(r.lab, 0)
 	if err != nil {
 		return err
 	}
@@ -139,10 +150,7 @@ func (r *backupRig) open(ctx context.Context, l *lab.Lab) error {
 	}
 	r.volume, err = r.run(ctx, "set backup-key "+r.identity.Recipient().String(), "set backup-schedule 720h", "set backup-retention 1",
 		"set backup-to "+r.target, "backup create --wait", "delete pod files --now", "get pv -o jsonpath={.items[0].spec.local.path}")
-	if err != nil {
-		return err
-	}
-	return fillVolume(ctx, r.volume, backupBytes)
+	return err
 }
 
 // fillVolume writes files that compress to about half, and lets them settle.
@@ -161,17 +169,23 @@ func fillVolume(ctx context.Context, dir string, total int) error {
 
 var peakMemory = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)
 
-// backUp returns the time from the cluster's export to the manifest, and the peak memory of the process that reads the files, in MiB.
-func (r *backupRig) backUp(ctx context.Context, full bool) (took time.Duration, peak float64, err error) {
+// backUp returns the time from the cluster's export to the manifest.
+func (r *backupRig) backUp(ctx context.Context, full bool) (time.Duration, error) {
 	if full {
 		if err := os.RemoveAll(datadir.Dir(r.peer.Dir).BackupIndexes()); err != nil {
-			return 0, 0, err
+			return 0, err
 		}
 	}
+	report, err := r.create(ctx)
+	return report.Finished.Sub(report.Backup.Time), err
+}
+
+// peakOfBackup takes a full backup, and returns the peak memory of the process that reads the files, in MiB.
+func (r *backupRig) peakOfBackup(ctx context.Context) (peak float64, err error) {
 	watching, stop := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		for pid := 0; full && sleep.For(watching, 20*time.Millisecond) == nil; {
+		for pid := 0; sleep.For(watching, 20*time.Millisecond) == nil; {
 			if pid == 0 {
 				pid = lab.CaptureProcess(r.peer)
 			}
@@ -182,10 +196,13 @@ func (r *backupRig) backUp(ctx context.Context, full bool) (took time.Duration, 
 			}
 		}
 	})
-	report, err := r.create(ctx)
+	_, err = r.backUp(ctx, true)
 	stop()
 	watcher.Wait()
-	return report.Finished.Sub(report.Backup.Time), peak, err
+	if err == nil && peak == 0 {
+		err = errors.New("the backup's process was not seen")
+	}
+	return peak, err
 }
 
 func (r *backupRig) create(ctx context.Context) (backupplan.Report, error) {
@@ -197,8 +214,13 @@ func (r *backupRig) create(ctx context.Context) (backupplan.Report, error) {
 	return status.Runs.Last, err
 }
 
+// moveAway clears a path. Deleting its tree would slow down what follows: the disk discards its blocks, and ext4 may skip its inodes one by one.
+func (r *backupRig) moveAway(ctx context.Context, dir string) error {
+	return shell(ctx, nil, nil, fmt.Sprintf("mkdir -p %[1]s && mv %[1]s $(mktemp -d -p %[2]s) && sync -f %[2]s", dir, r.lab.Dir))
+}
+
 func (r *backupRig) restore(ctx context.Context) (time.Duration, error) {
-	if err := shell(ctx, nil, nil, "rm -rf "+r.volume+" && sync -f "+r.target); err != nil {
+	if err := r.moveAway(ctx, r.volume); err != nil {
 		return 0, err
 	}
 	return timed(func(ctx context.Context) error {
@@ -238,7 +260,7 @@ func (r *backupRig) extract(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	defer file.Close()
-	if err := shell(ctx, nil, nil, fmt.Sprintf("rm -rf %[1]s && mkdir %[1]s && sync -f %[1]s", r.scratch)); err != nil {
+	if err := errors.Join(r.moveAway(ctx, r.scratch), os.Mkdir(r.scratch, 0o700)); err != nil {
 		return 0, err
 	}
 	return timed(func(ctx context.Context) error {
@@ -254,18 +276,18 @@ func (r *backupRig) list(ctx context.Context) error {
 	return shell(ctx, nil, nil, "find "+r.volume+" -ls")
 }
 
-// measureStalls backs up PostgreSQL while pgbench writes to all parts of its tables.
-func (r *backupRig) measureStalls(ctx context.Context, s *session, l *lab.Lab) (rows []Row, err error) {
+// measureStalls backs up PostgreSQL while pgbench writes to all parts of its tables. backup-max-pause has its default.
+func (r *backupRig) measureStalls(ctx context.Context, s *session) (rows []Row, err error) {
 	scale := s.times(140, 16) // 15 MiB each
 	var db *lab.Database
 	err = s.step(fmt.Sprintf("PostgreSQL with %d MiB on a local volume", 15*scale), func() error {
 		if _, err := r.run(ctx, "delete pvc files"); err != nil {
 			return err
 		}
-		if _, err := l.LoadPostgres(ctx); err != nil {
+		if _, err := r.lab.LoadPostgres(ctx); err != nil {
 			return err
 		}
-		if db, err = l.StartDatabase(ctx, "default", "storageClassName: replicated", "storageClassName: local"); err != nil {
+		if db, err = r.lab.StartDatabase(ctx, "default", "storageClassName: replicated", "storageClassName: local"); err != nil {
 			return err
 		}
 		_, err = db.Run(ctx, r.peer, "pgbench", "-iq", "-I", "dtGp", "-s", strconv.Itoa(scale))

@@ -74,7 +74,9 @@ var results = []figure{
 	{"crowd", "100,000 pods of 3 KB in three peers: memory, a list of all, start of a peer", measureCrowd},
 	{"volumes", "writes to a replicated volume and pgbench on it, beside ext4 on a plain loop file", measureVolumes},
 	{"claims", "claim → pod Ready, beside a local volume; 50 idle replicated volumes", measureClaims},
-	{"backup", "backup and restore of a local volume, beside tar, zstd and age; the pause of PostgreSQL under pgbench", measureBackup},
+	{"backup-speed", "backup and restore of a local volume, beside tar, zstd and age", withBackupRig((*backupRig).measureSpeed)},
+	{"backup-memory", "the memory of a backup with ten times the bytes", withBackupRig((*backupRig).measureMemory)},
+	{"backup-pause", "the pause of PostgreSQL under pgbench during a backup", withBackupRig((*backupRig).measureStalls)},
 	{"restart", "DNS and API of a host whose peer restarts or crashes", measureRestart},
 	{"outage", "a network outage of 15 s ends → writes resume", measureOutage},
 	{"loss", "kill of a peer → everything works again", measureLoss},
@@ -163,7 +165,7 @@ func choose(only []string) ([]figure, error) {
 		}
 	}
 	for _, name := range only {
-		if !slices.ContainsFunc(results, func(f figure) bool { return f.name == name }) {
+		if !slices.ContainsFunc(results, func(f figure) bool { return f.name == name || strings.HasPrefix(f.name, name+"-") }) {
 			return nil, fmt.Errorf("there is no benchmark %q; there are:\n%s", name, Names())
 		}
 	}
