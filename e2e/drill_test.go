@@ -204,7 +204,7 @@ func (d *drill) restore(t *testing.T) {
 		t.Fatalf("the restore was not interrupted:\n%s", out)
 	}
 	wants(t, out, "x is node a", "y is node c", "shop/wal", "shop/mirror", "images of the registry", "Claim shop/")
-	wants(t, out, "is restored on", "last missed run at once: shop/invoices.")
+	wants(t, out, "\nThese CronJobs run too, and start their last missed run at once: shop/invoices.")
 	out = d.does(t, drillRestore)
 	t.Log(out)
 	wants(t, out, "already a member", "keeps the data that it has", "All workloads are ready.")

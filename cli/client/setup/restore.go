@@ -132,7 +132,9 @@ func (r *run) printPlan() {
 		}
 	}
 	_ = backupview.Print(r.std.Out, backupplan.Condense(plan.Items)) // as for the other lines
-	r.print(r.std.Out, backupview.WhatRuns(&plan))
+	for line := range strings.SplitSeq(backupview.WhatRuns(&plan), "\n") {
+		r.print(r.std.Out, line)
+	}
 }
 
 // follow runs a command on the backup location, and shows its output as it comes. Lines that begin with until, and all later ones, are left out.
