@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -16,6 +17,37 @@ type cpu struct {
 	perMessage atomic.Int64  // in nanoseconds; 0 is unlimited
 	charged    atomic.Int64  // messages so far
 	handshakes atomic.Int64  // so far, at either end
+	refreshes  atomic.Int64  // handshakes so far by which the machine asked for its certificate
+
+	mu         sync.Mutex
+	queued     map[netip.Addr]int // handshakes in the run queue, by the machine at their other end
+	mostQueued int                // the most machines that were in queued at once
+}
+
+// handshake charges a TLS handshake with another machine.
+func (c *cpu) handshake(other netip.Addr) {
+	c.handshakes.Add(1)
+	if c.perMessage.Load() > 0 {
+		c.enqueue(other, 1)
+		defer c.enqueue(other, -1)
+	}
+	c.work(handshakeCost, nil)
+}
+
+func (c *cpu) enqueue(other netip.Addr, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.queued[other] += n; c.queued[other] == 0 {
+		delete(c.queued, other)
+	}
+	c.mostQueued = max(c.mostQueued, len(c.queued))
+}
+
+// longestQueue is the most machines whose handshakes have waited for this CPU at once.
+func (c *cpu) longestQueue() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mostQueued
 }
 
 // cpu is that of a machine.
@@ -23,7 +55,7 @@ func (n *Network) cpu(machine netip.Addr) *cpu {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.cpus[machine] == nil {
-		n.cpus[machine] = &cpu{turn: make(chan struct{}, 1)}
+		n.cpus[machine] = &cpu{turn: make(chan struct{}, 1), queued: map[netip.Addr]int{}}
 	}
 	return n.cpus[machine]
 }

@@ -22,6 +22,8 @@ const overloadShare = 0.6
 type recovery struct {
 	calm       time.Duration // until all nodes were ready for good, and a new pod ran
 	handshakes float64       // at the peers, for each guest, from the kill until then
+	refreshes  float64       // of its certificate, by each guest, from the overload's start until then
+	queued     int           // the most machines whose handshakes were ahead of a peer's raft messages
 	marked     int           // live nodes that were marked lost
 }
 
@@ -29,11 +31,13 @@ type recovery struct {
 const (
 	calmWithin         = 30 * time.Second
 	handshakesPerGuest = 10
+	refreshesPerGuest  = 0.5
+	queuedMachines     = 8 // twice what is expected: two other voters, the test's client, and one guest
 )
 
 func (r recovery) check() error {
-	if r.calm > calmWithin || r.handshakes > handshakesPerGuest || r.marked > 0 {
-		return fmt.Errorf("%+v; want calm within %s, at most %d handshakes, and no live node marked", r, calmWithin, handshakesPerGuest)
+	if r.calm > calmWithin || r.handshakes > handshakesPerGuest || r.refreshes > refreshesPerGuest || r.queued > queuedMachines || r.marked > 0 {
+		return fmt.Errorf("%+v; want at most %+v", r, recovery{calmWithin, handshakesPerGuest, refreshesPerGuest, queuedMachines, 0})
 	}
 	return nil
 }
@@ -79,6 +83,14 @@ func (f *Fleet) overload(ctx context.Context, t *testing.T) (got recovery, err e
 	defer limit(0)
 	limit(capacity)
 	time.Sleep(5 * time.Second)
+	guests := guestsOf(f.Machines())
+	refreshes := func() (sum int64) {
+		for _, m := range guests {
+			sum += f.Network.cpu(m.Address).refreshes.Load()
+		}
+		return sum
+	}
+	refreshed := refreshes()
 	begun := time.Now()
 	limit(capacity / 10)
 	time.Sleep(30 * time.Second)
@@ -91,7 +103,9 @@ func (f *Fleet) overload(ctx context.Context, t *testing.T) (got recovery, err e
 	}
 	shaken := handshakes()
 	got.calm, got.marked, err = f.awaitCalm(ctx, survivors[0], leader, begun)
-	got.handshakes = float64(handshakes()-shaken) / float64(len(guestsOf(f.Machines())))
+	got.handshakes = float64(handshakes()-shaken) / float64(len(guests))
+	got.refreshes = float64(refreshes()-refreshed) / float64(len(guests))
+	got.queued = max(f.Network.cpu(survivors[0].Address).longestQueue(), f.Network.cpu(survivors[1].Address).longestQueue())
 	return got, err
 }
 

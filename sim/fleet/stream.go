@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal/peer/liveness/heartbeat"
+	"shoal/peer/pki"
 )
 
 // streamBuffer is how much a stream holds that nobody has read, in bytes.
@@ -80,10 +81,14 @@ func (n *Network) arrival(from, to netip.Addr, request bool) time.Duration {
 
 // greet takes the first TLS record, in which a client names its service.
 func (s *stream) greet(record []byte) {
-	const typeAt, clientHello = 5, 1
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.requests = len(record) > typeAt && record[typeAt] == clientHello && !bytes.Contains(record, []byte(heartbeat.Service))
+	s.requests = isClientHello(record) && !bytes.Contains(record, []byte(heartbeat.Service))
+}
+
+func isClientHello(record []byte) bool {
+	const typeAt, clientHello = 5, 1
+	return len(record) > typeAt && record[typeAt] == clientHello
 }
 
 // gate is where goroutines wait for a change of what a mutex guards, which is held for all but the waiting itself.
@@ -286,8 +291,10 @@ const tlsHandshake = 22
 func (c *conn) Write(b []byte) (int, error) {
 	if !c.greeted.Swap(true) && len(b) > 0 && b[0] == tlsHandshake {
 		c.out.greet(b)
-		c.cpu.handshakes.Add(1)
-		c.cpu.work(handshakeCost, nil)
+		if bytes.Contains(b, []byte(pki.ReturnService)) && isClientHello(b) {
+			c.cpu.refreshes.Add(1)
+		}
+		c.cpu.handshake(c.remote.Addr())
 	}
 	return c.out.write(b)
 }
