@@ -10,12 +10,13 @@
 //
 // A stream that stops before End was cut. An empty record is a heartbeat. Clients ignore fields that they do not know.
 //
-// The receiving peer posts the same Query to NodePath of each node, whose stream begins with a Summary.
+// The receiving peer posts the same Query to NodePath of each node, whose stream has summaries, and ends with its Trailer.
 package logapi
 
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -45,6 +46,22 @@ func Path(namespace string) string {
 		return Prefix + Resource
 	}
 	return Prefix + "namespaces/" + url.PathEscape(namespace) + "/" + Resource
+}
+
+// Command prints all that is left of the logs of a pod, which may be gone. container may be empty.
+func Command(namespace, pod, container string) string {
+	if container != "" {
+		pod += " -c " + container
+	}
+	return "peer logs -n " + namespace + " pod/" + pod + " --tail all"
+}
+
+// Parameters is the query string of a request. It marks a followed query as a stream, which a peer that stops ends at once.
+func (q *Query) Parameters() string {
+	if q.Follow {
+		return "?follow=true"
+	}
+	return ""
 }
 
 // The limits of a query.
@@ -95,7 +112,7 @@ type Query struct {
 	TailEach bool `json:"tailEach,omitempty"`
 	// Exits adds a record for each container that has exited. A query with Grep has none.
 	Exits bool `json:"exits,omitempty"`
-	// LastFailure selects on each node only the container that exited last with a code other than 0. It implies Exits.
+	// LastFailure selects only the container that failed last: its code is not 0, and its pod was not being deleted. It implies Exits.
 	LastFailure bool `json:"lastFailure,omitempty"`
 	Follow      bool `json:"follow,omitempty"`
 	// Cursor resumes a followed query, through any peer. The other fields must not change.
@@ -132,6 +149,8 @@ func (q *Query) Validate() error {
 		return fmt.Errorf("--tail %d: use 0 to %d lines, or all", *q.Tail, MaxTail)
 	case q.Cursor != nil && !q.Follow:
 		return errors.New("a cursor resumes only a followed query")
+	case q.Cursor != nil && (q.Cursor.Since.IsZero() || slices.Contains(slices.Collect(maps.Values(q.Cursor.Nodes)), nil)):
+		return errors.New("the cursor is incomplete")
 	case len(q.Targets) > MaxTargets:
 		return fmt.Errorf("a query may have at most %d names", MaxTargets)
 	case q.Container != "" && len(validation.IsDNS1123Label(q.Container)) > 0:

@@ -1,10 +1,6 @@
 package logapi
 
 import (
-	"bufio"
-	"encoding/json"
-	"fmt"
-	"io"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -126,7 +122,7 @@ type Following struct {
 	More bool `json:"more,omitempty"`
 }
 
-// Summary begins a node's stream. Clients never see it.
+// Summary begins a node's stream twice: at once with Matched and Names, and before the first line with the rest. Clients never see it.
 type Summary struct {
 	// Matched has the indexes of the targets for which the node has pods. Names are those of its workloads, if some target has none.
 	Matched []int    `json:"matched,omitempty"`
@@ -134,6 +130,8 @@ type Summary struct {
 	// Counts has the numbers of lines that follow for a query with Tail, by TailGroup.
 	Counts map[string]int `json:"counts,omitempty"`
 	More   bool           `json:"more,omitempty"`
+	// Failed is the time of the exit that Query.LastFailure selects on this node.
+	Failed time.Time `json:"failed,omitzero"`
 }
 
 // TailGroup names the lines that share one Tail.
@@ -184,32 +182,4 @@ func (c *Cursor) move(source Source, position string) {
 		node.Positions = map[string]string{}
 	}
 	node.Positions[source.Key()] = position
-}
-
-// maxRecord fits a line of MaxLine bytes that are all escaped, with Raw.
-const maxRecord = 8 * MaxLine
-
-// Decoder reads a response.
-type Decoder struct{ lines *bufio.Scanner }
-
-// NewDecoder returns a decoder whose memory is bounded, whatever the stream holds.
-func NewDecoder(stream io.Reader) *Decoder {
-	lines := bufio.NewScanner(stream)
-	lines.Buffer(make([]byte, 0, 16<<10), maxRecord)
-	return &Decoder{lines}
-}
-
-// Next returns the next record, which may be a heartbeat. Readers stop at a stream's last record, so its end is io.ErrUnexpectedEOF.
-func (d *Decoder) Next() (*Record, error) {
-	if !d.lines.Scan() {
-		if err := d.lines.Err(); err != nil {
-			return nil, err
-		}
-		return nil, io.ErrUnexpectedEOF
-	}
-	record := new(Record)
-	if err := json.Unmarshal(d.lines.Bytes(), record); err != nil {
-		return nil, fmt.Errorf("invalid record: %w", err)
-	}
-	return record, nil
 }
