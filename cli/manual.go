@@ -91,6 +91,7 @@ func manualPages(program *kong.Application, day time.Time) map[string]string {
 	p.item(escape(pki.DefaultDataDir), "The data directory: identity, keys, the cluster's state, images and volumes.")
 	p.item(escape("/etc/shoal/peer.yaml"), "Configuration of `peer join` for the systemd unit peer.service; keys are flag names.")
 	p.item(escape("/var/log/pods"), "Logs of the containers.")
+	p.item(escape("/var/log/shoal-archive"), "Rotated logs and those of deleted pods, which `peer logs` searches.")
 	pages["peer"] = p.String()
 	return pages
 }

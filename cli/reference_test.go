@@ -127,6 +127,7 @@ var settingDefaults = map[string]string{
 	adminapi.SettingDirectory: "https://acme-v02.api.letsencrypt.org/directory", adminapi.SettingAuthority: "the host's list",
 	adminapi.SettingPastAge: "7d", adminapi.SettingPastSize: "1Gi", adminapi.SettingHSTS: "max-age=31536000; includeSubDomains",
 	adminapi.SettingReload: "on", adminapi.SettingGuestNamespaces: "shoal.io/guests=true", adminapi.SettingEvictAfter: "3s",
+	adminapi.SettingLogAge: "7d", adminapi.SettingLogSize: "1Gi",
 }
 
 func settingsReference() string {

@@ -31,7 +31,17 @@ func (c *cluster) leaveForeignData(t *testing.T, name, dir string) (isGone func(
 		_, err := c.Peers[0].Command(ctx, "set-trust", name, "guest")
 		return err
 	})
+	archived := func() []string {
+		dirs, _ := filepath.Glob(filepath.Join(dir, "node", "log-archive", uninvited+"_foreign_*")) // the pattern is valid
+		return dirs
+	}
+	if len(archived()) == 0 {
+		t.Fatal("the host has not archived the pod's log")
+	}
 	return func() {
+		if left := archived(); len(left) > 0 {
+			t.Errorf("the host still has %q", left)
+		}
 		polling.Until(t, often, soon, "the host has deleted the layer", func(context.Context) error {
 			if exists(blob) {
 				return fmt.Errorf("%s exists", blob)

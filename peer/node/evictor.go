@@ -8,13 +8,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	statsv1alpha1 "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"shoal/runtime/logarchive"
 	"shoal/runtime/plan"
 	"shoal/runtime/pods"
 	"shoal/runtime/stats"
 )
 
 // evictor makes room on a node under pressure: one pod at a time goes, so that the next look can tell whether it was enough. Where disk is
-// short, images that nobody uses go first. The conditions, which keep new pods away, are written at once.
+// short, archived logs go first, and then unused images. The conditions, which keep new pods away, are written at once.
 type evictor struct {
 	engine Runtime
 	stats  *stats.Node
@@ -23,11 +24,18 @@ type evictor struct {
 	images *images
 	status *status
 	log    *slog.Logger
+	// logs is nil on a simulated machine. Deleting them helps only if they are on the file system of dataDir.
+	logs    *logarchive.Archive
+	dataDir string
 }
 
 // relieve makes room if there is too little.
 func (e *evictor) relieve(ctx context.Context) {
 	pressure, err := e.stats.Pressure(ctx)
+	for err == nil && pressure.Disk && e.logs != nil && e.logs.Shrink(e.dataDir) {
+		e.log.Info("deleted archived logs, because the node is under disk pressure")
+		pressure, err = e.stats.Pressure(ctx)
+	}
 	if err != nil {
 		e.log.Debug("the node's pressure could not be measured", "error", err)
 		return

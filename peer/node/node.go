@@ -170,6 +170,7 @@ func (n *Node) Run(ctx context.Context, changed func(kind, namespace, name strin
 		group.Go(func() error { return n.followHealth(ctx) })
 		group.Go(func() error { return n.plugins.Run(ctx) })
 		group.Go(func() error { return n.csi.Run(ctx) })
+		group.Go(func() error { return n.maintainLogs(ctx) })
 	}
 	if n.cfg.Feeder != nil {
 		group.Go(func() error { return n.keepLastRead(ctx) })

@@ -22,6 +22,7 @@ import (
 	"shoal/runtime/devices"
 	"shoal/runtime/engine"
 	"shoal/runtime/kubelet"
+	"shoal/runtime/logarchive"
 	"shoal/runtime/plugins"
 	"shoal/runtime/pods"
 	"shoal/runtime/stats"
@@ -54,6 +55,7 @@ type base struct {
 	engine   Runtime
 	network  Network
 	host     *stats.Host
+	logs     *logarchive.Archive // nil on a simulated machine
 }
 
 // openBase opens the container runtime and the network, the slow ones, at once.
@@ -89,6 +91,7 @@ func openBase(ctx context.Context, cfg Config) (*base, error) {
 	if err != nil {
 		return nil, errors.Join(err, g.close())
 	}
+	g.logs = g.openLogArchive()
 	return g, nil
 }
 
@@ -204,7 +207,7 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 		Engine: g.engine, Volumes: s.volumes,
 		Network: podNetwork{g.network.Pods, g.network.Policies, g.network.Proxy, g.network.loopback, s.plugged, g.client, g.network.Names},
 		Devices: s.podDevices(), Objects: g.client.objects(), Reports: s.reports.all(), Images: s.pulls,
-		NodeName: c.Self.Name, HostIPs: c.addresses(), DataDir: g.dir(), LogDir: logs, LinkDir: links,
+		NodeName: c.Self.Name, HostIPs: c.addresses(), DataDir: g.dir(), LogDir: logs, LinkDir: links, Archive: g.logs, NamespaceUID: g.namespaceUID,
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },
 		Allocatable: g.host.Allocatable, Frozen: frozen, LeaseDriver: leaseDriver, Exempt: g.engine.Exempt, Freezer: freezer, Alone: s.only.get,
 		DNS: pods.DNS{Domain: c.Self.Cluster().Domain()}, Dial: c.Platform.DialPod, Logger: c.Log,
@@ -237,7 +240,7 @@ func build(g *base, s *podResources) (*Node, error) {
 	}
 	measured := stats.New(g.host, stats.Config{Pods: agent.Pods, VolumeUsage: s.volumes.Usage, Placed: s.volumes.Placed, LogDir: agent.LogDir})
 	served, err := kubelet.New(kubelet.Config{
-		Agent: agent, Streams: g.engine, Stats: measured, HostLogs: "/var/log", Logger: c.Log,
+		Agent: agent, Streams: g.engine, Stats: measured, Archive: g.logs, HostLogs: "/var/log", Logger: c.Log,
 		OwnLogs: map[string]string{"containerd": containerd.LogFile(c.DataDir)},
 		// The port has proved that the caller is a peer of this cluster; whom it acts for, its API has authorised.
 		Authorize: func(r *http.Request) error {
@@ -267,6 +270,9 @@ func build(g *base, s *podResources) (*Node, error) {
 	return &Node{
 		base: g, podResources: s, watchdog: &watchdog{runtime: g.engine}, agent: agent, stats: measured, kubelet: served,
 		static: static, bound: bound, status: status, images: images, follower: follower, limit: limit,
-		evictor: &evictor{engine: g.engine, stats: measured, agent: agent, bound: bound, images: images, status: status, log: c.Log},
+		evictor: &evictor{
+			engine: g.engine, stats: measured, agent: agent, bound: bound, images: images, status: status, log: c.Log,
+			logs: g.logs, dataDir: c.DataDir,
+		},
 	}, nil
 }

@@ -18,7 +18,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/logapi"
 	"shoal/runtime/engine"
+	"shoal/runtime/logarchive"
 	"shoal/runtime/pods"
 	"shoal/runtime/stats"
 )
@@ -41,6 +43,8 @@ type Config struct {
 	Agent   *pods.Agent
 	Streams engine.Streams // the Engine
 	Stats   *stats.Node
+	// Archive serves log queries; optional.
+	Archive *logarchive.Archive
 	// HostLogs is the host's directory of logs; empty: they are not shown.
 	HostLogs string
 	// OwnLogs are files of services that are part of the peer, by the services' names: neither the journal nor HostLogs has them.
@@ -81,6 +85,12 @@ func New(cfg Config) (*Server, error) {
 	s.handle("GET /metrics/probes", s.metrics(cfg.Agent.WriteProbeMetrics))
 	s.handle("GET /logs/", s.serveHostLogs)
 	s.handle("GET /containerLogs/{namespace}/{pod}/{container}", s.serveLogs)
+	if cfg.Archive != nil {
+		s.handle("POST "+logapi.NodePath, func(w http.ResponseWriter, r *http.Request) {
+			cfg.Agent.IdentifyLogs(r.Context())
+			cfg.Archive.ServeHTTP(w, r)
+		})
+	}
 	for _, method := range []string{"GET", "POST"} {
 		s.handle(method+" /exec/{namespace}/{pod}/{container}", s.serveExec)
 		s.handle(method+" /exec/{namespace}/{pod}/{uid}/{container}", s.serveExec)

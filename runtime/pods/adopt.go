@@ -35,12 +35,14 @@ func (a *Agent) adopt(ctx context.Context) error {
 			a.log.Warn("cannot restore the host ports of a pod", "pod", plan.PodText(c.Pod), "error", err)
 		}
 	}
+	found := byPod(inventory)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range checkpoints {
 		if err := a.paths.adoptLogs(c.Pod); err != nil {
 			a.log.Warn("logs of a pod stay where they were", "pod", plan.PodText(c.Pod), "error", err)
 		}
+		a.archiveAdopted(c.Pod, found[c.Pod.UID].containers)
 		w := a.workers[c.Pod.UID]
 		if w == nil {
 			w = newWorker(a.host, c.Pod, a.fence)
@@ -56,7 +58,6 @@ func (a *Agent) adopt(ctx context.Context) error {
 		}
 		w.restore(c.Record)
 	}
-	found := byPod(inventory)
 	for uid, w := range a.workers {
 		w.adopt(found[uid], networks[uid])
 	}
@@ -152,7 +153,7 @@ func (a *Agent) sweepPod(ctx context.Context, uid types.UID) error {
 		a.mu.Unlock()
 		close(done)
 	}()
-	if err := errors.Join(a.removeAll(ctx, uid), a.paths.removeLogsOf(uid)); err != nil {
+	if err := errors.Join(a.removeAll(ctx, uid), a.removeLogsOf(uid)); err != nil {
 		return err
 	}
 	a.log.Info("removed an orphan from an earlier run", "pod", uid)

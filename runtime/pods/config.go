@@ -14,6 +14,7 @@ import (
 
 	"shoal/runtime/capacity"
 	"shoal/runtime/engine"
+	"shoal/runtime/logarchive"
 )
 
 // DNS is what pods' resolv.conf files are made from.
@@ -55,6 +56,9 @@ type Config struct {
 	DataDir  string       // the agent's own directory: checkpoints, hosts files
 	LogDir   string       // the pods' logs, in directories NAMESPACE_NAME_UID; default DataDir/logs
 	LinkDir  string       // links to them, one a container, as log collectors look for them; default none
+	// Archive receives the logs that would otherwise be deleted; optional. NamespaceUID returns "" if the UID is unknown.
+	Archive      *logarchive.Archive
+	NamespaceUID func(ctx context.Context, name string) string
 	// Ledger says for which pods room was granted, and whether one that runs may have more. nil: whatever is bound here fits.
 	Ledger *capacity.Ledger
 	// Node reads this node's object, for what a pod that was bound by hand asks of its labels and taints; optional.

@@ -31,6 +31,7 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, action pla
 		return nil, err
 	}
 	defer release()
+	w.archiveStart(ctx, pod, c.Name, action.Attempt)
 	removeOldLogs(a.paths, pod, c.Name, action.Attempt)
 	a.life.container(pod, c.Name)
 	state, err := a.cfg.Engine.Create(ctx, spec)

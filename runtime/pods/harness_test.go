@@ -23,6 +23,7 @@ import (
 	"shoal/runtime/capacity"
 	"shoal/runtime/credentials"
 	"shoal/runtime/engine"
+	"shoal/runtime/logarchive"
 	"shoal/runtime/pods"
 	"shoal/runtime/pods/podstest"
 )
@@ -83,6 +84,7 @@ type rig struct {
 	frozen  atomic.Bool
 	exempt  sync.Map // what the watchdog was told, by UID
 	stop    func()
+	archive *logarchive.Archive // optional
 
 	alone, hostsUnknown atomic.Bool
 }
@@ -115,6 +117,7 @@ func (r *rig) start(known ...*corev1.Pod) {
 		Objects: objects, Ledger: r.ledger, Frozen: func(types.UID) bool { return r.frozen.Load() },
 		LeaseDriver: leaseDriver, Exempt: func(uid string, exempt bool) error { r.exempt.Store(uid, exempt); return nil },
 		Freezer: r.engine, Alone: func() (bool, bool) { return r.alone.Load(), !r.hostsUnknown.Load() },
+		Archive: r.archive, NamespaceUID: func(_ context.Context, name string) string { return "uid-of-" + name },
 		Reports: pods.Reports{Status: r.cluster.report, Deleted: r.cluster.delete, Event: r.cluster.event},
 	})
 	if err != nil {

@@ -69,9 +69,10 @@ func (h *host) removeAll(ctx context.Context, uid types.UID) error {
 	return os.RemoveAll(h.paths.pod(string(uid)))
 }
 
-// removeFiles deletes checkpoint, files and logs of a pod that is over.
+// removeFiles archives the logs of a pod that is over, and deletes its files. The checkpoint goes last, so that a crash leaves an orphan.
 func (h *host) removeFiles(pod *corev1.Pod) error {
-	return errors.Join(os.RemoveAll(h.paths.pod(string(pod.UID))), h.paths.removeLogs(pod))
+	h.archiveLogs(h.paths.logs(pod))
+	return errors.Join(h.paths.removeLogs(pod), os.RemoveAll(h.paths.pod(string(pod.UID))))
 }
 
 // WriteProbeMetrics writes what the kubelet has at /metrics/probes, in Prometheus' text format.

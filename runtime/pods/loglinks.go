@@ -81,18 +81,22 @@ func (p paths) removeLogs(pod *corev1.Pod) error {
 	return errors.Join(p.unlink(pod, true), os.RemoveAll(p.logs(pod)), os.RemoveAll(filepath.Join(p.root, "logs", filepath.Base(p.logs(pod)))))
 }
 
-// removeLogsOf deletes the logs of a pod of which only the UID is known.
-func (p paths) removeLogsOf(uid types.UID) error {
-	dirs, err := filepath.Glob(filepath.Join(p.logDir, "*_*_"+string(uid)))
+// removeLogsOf archives and deletes the logs of a pod of which only the UID is known.
+func (h *host) removeLogsOf(uid types.UID) error {
+	dirs, err := filepath.Glob(filepath.Join(h.paths.logDir, "*_*_"+string(uid)))
 	for _, dir := range dirs {
+		h.archiveLogs(dir)
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
 	return err
 }
 
-// DropLogs removes the logs of all pods, for a node that leaves for good.
+// DropLogs removes the logs of all pods and the archive, for a node that leaves for good.
 func (a *Agent) DropLogs() error {
 	var err error
+	if a.cfg.Archive != nil {
+		err = a.cfg.Archive.Drop()
+	}
 	for _, w := range a.allWorkers() {
 		w.mu.Lock()
 		pod := w.pod

@@ -20,7 +20,8 @@ import (
 // Log rotation: what a container may keep.
 const (
 	logMaxBytes = 10 << 20
-	logMaxFiles = 5
+	// LogMaxFiles counts the current file too.
+	LogMaxFiles = 5
 )
 
 // sandboxSpec is what the pod's containers share. handler is its runtime class's.
@@ -105,7 +106,7 @@ func (h *host) containerSpec(ctx context.Context, pod *corev1.Pod, c *corev1.Con
 		HostPID:     pod.Spec.HostPID,
 		SharePID:    pod.Spec.ShareProcessNamespace != nil && *pod.Spec.ShareProcessNamespace,
 		LogPath:     h.paths.log(pod, c.Name, attempt),
-		LogMaxBytes: logMaxBytes, LogMaxFiles: logMaxFiles,
+		LogMaxBytes: logMaxBytes, LogMaxFiles: LogMaxFiles,
 		Labels: podLabels(pod),
 	}
 	if c.Lifecycle != nil && c.Lifecycle.StopSignal != nil {

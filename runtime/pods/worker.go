@@ -153,9 +153,11 @@ func (w *worker) observe(c engine.ContainerState) {
 	var message string
 	if c.Status == engine.StatusExited {
 		w.mu.Lock()
-		spec := plan.FindContainer(w.pod, c.Name)
+		pod := w.pod
+		removed := w.state.Removed
 		w.mu.Unlock()
-		message = terminationMessage(spec, &c)
+		message = terminationMessage(plan.FindContainer(pod, c.Name), &c)
+		w.host.archiveExit(pod, c, removed)
 	}
 	w.update(func(s *plan.PodState) {
 		w.changedAt[c.ID] = time.Now()

@@ -42,6 +42,8 @@ const (
 	SettingPageHost        = "ui-host"
 	SettingPastAge         = "history-retention"
 	SettingPastSize        = "history-max-size"
+	SettingLogAge          = "log-retention"
+	SettingLogSize         = "log-max-size"
 	SettingKeepDeleted     = "keep-deleted"
 	SettingWebhook         = "alert-webhook"
 	SettingMail            = "alert-mail"
@@ -82,6 +84,8 @@ var Settings = []Setting{
 	{Name: SettingPageHost, Help: "Hostname at which every node serves the web UI and the API over HTTPS. Off: use peer ui."},
 	{Name: SettingPastAge, Help: "Retention of the history that peer get --at and the web UI read. Off: no history is kept on disk."},
 	{Name: SettingPastSize, Help: "Disk space for the history on each peer; the oldest entries are removed first."},
+	{Name: SettingLogAge, Help: "How long nodes keep rotated logs and those of deleted pods for peer logs. Off deletes the archive."},
+	{Name: SettingLogSize, Help: "Disk space for archived logs on each node; the oldest of the largest namespace are removed first."},
 	{Name: SettingKeepDeleted, Help: "How long the volumes of deleted claims and the previous values of Secrets are kept for peer undo."},
 	{Name: SettingWebhook, Help: "Address that alerts are posted to, as Alertmanager does and with a text for chats."},
 	{Name: SettingMail, Help: "How alerts are mailed: smtp://USER:PASSWORD@HOST:587?to=ADDRESS."},

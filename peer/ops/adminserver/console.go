@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -34,11 +33,7 @@ func (s Settings) console(ctx context.Context) (map[string]string, error) {
 		return nil, err
 	}
 	values := map[string]string{adminapi.SettingPastSize: resource.NewQuantity(past.Bytes, resource.BinarySI).String()}
-	if days := past.Age / (24 * time.Hour); days > 0 && past.Age%(24*time.Hour) == 0 {
-		values[adminapi.SettingPastAge] = fmt.Sprint(int(days), "d")
-	} else if past.Age > 0 {
-		values[adminapi.SettingPastAge] = past.Age.String()
-	}
+	values[adminapi.SettingPastAge] = retentionText(past.Age)
 	if _, err := s.serving(); err != nil {
 		for _, name := range []string{adminapi.SettingPageHost, adminapi.SettingWebhook, adminapi.SettingMail,
 			adminapi.SettingHeartbeat, adminapi.SettingClusterName} {

@@ -33,7 +33,8 @@ type Settings struct {
 func (s Settings) List(ctx context.Context) ([]adminapi.Setting, error) {
 	values := map[string]string{}
 	for _, read := range []func(context.Context) (map[string]string, error){s.shards, s.addressPool, s.second, s.Backups.settings, s.certifying,
-		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns, s.reload, s.guestNamespaces, s.evictAfter} {
+		s.adopted, s.storageClasses, s.gateway, s.console, s.keepDeleted, s.apiEndpoint, s.dns, s.reload, s.guestNamespaces, s.evictAfter,
+		s.logLimits} {
 		some, err := read(ctx)
 		if err != nil {
 			return nil, err
@@ -137,6 +138,8 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 		return s.setPastAge(ctx, value)
 	case adminapi.SettingPastSize:
 		return s.setPastSize(ctx, value)
+	case adminapi.SettingLogAge, adminapi.SettingLogSize:
+		return s.setLogLimit(ctx, name, value)
 	case adminapi.SettingKeepDeleted:
 		return s.setKeepDeleted(ctx, value, progress)
 	case adminapi.SettingWebhook, adminapi.SettingMail:

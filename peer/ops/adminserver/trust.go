@@ -76,7 +76,7 @@ var trustEffects = map[string]string{
 	adminapi.Trusted: `- %s gets all of the cluster's keys, so root on that host is root on the cluster
 - its peer restarts, and may be given replicas; its pods keep running`,
 	adminapi.Guest: `- %s hands its replicas over, and its pods are evicted unless they may run on guests and have no claim
-- it gets a new key, deletes its replicas, its history, the cluster's keys and the images of other namespaces, and restarts as a guest
+- it gets a new key, deletes its replicas, its history, the cluster's keys and the images and logs of other namespaces, and restarts as a guest
 - all join tokens are deleted, and the CA, the gossip key, the encryption key and the service account key are rotated
 - every existing kubeconfig is refused; pods get new tokens automatically`,
 }
@@ -219,6 +219,9 @@ func (d Departure) becomeGuest(ctx context.Context) error {
 		}
 		if err := serving.Node.PruneImages(ctx, welcome); err != nil {
 			return fmt.Errorf("the images of other namespaces could not be deleted: %w", err)
+		}
+		if err := serving.Node.PruneLogs(welcome); err != nil {
+			return fmt.Errorf("the archived logs could not be deleted: %w", err)
 		}
 		record, err := d.stageGuest(ctx)
 		if err != nil {

@@ -28,6 +28,7 @@ import (
 	"shoal/runtime/containerd"
 	"shoal/runtime/containerd/fence"
 	"shoal/runtime/csi"
+	"shoal/runtime/logarchive"
 	"shoal/runtime/replvol/control"
 	"shoal/runtime/replvol/device"
 	"shoal/runtime/replvol/disk"
@@ -251,7 +252,7 @@ func (r *Remains) Delete(progress func(string)) error {
 	kubelet := r.host.KubeletDir
 	if r.dataDir == pki.DefaultDataDir {
 		kubelet = cmp.Or(kubelet, kubeletDir) // releases did not note it
-		if err := errors.Join(r.deleteLogs(), containerd.DropAppArmor()); err != nil {
+		if err := errors.Join(r.deleteLogs(), os.RemoveAll(logarchive.HostDir), containerd.DropAppArmor()); err != nil {
 			return err
 		}
 	}

@@ -183,7 +183,7 @@ func trimService(service *corev1.Service) *corev1.Service {
 }
 
 func trimNamespace(namespace *corev1.Namespace) *corev1.Namespace {
-	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace.Name, Labels: namespace.Labels}}
+	return &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace.Name, UID: namespace.UID, Labels: namespace.Labels}}
 }
 
 func trimPolicy(policy *networkingv1.NetworkPolicy) *networkingv1.NetworkPolicy {

@@ -29,6 +29,7 @@
 //	/shoal/dns                     record.Settings, as JSON: the DNS settings            network.go
 //	/shoal/gateway/hosts/<host>    by namespace, as JSON: when it claimed the hostname   gateway.go
 //	/shoal/past                    [Past], as JSON: how much history peers keep          console.go
+//	/shoal/logs                    [LogLimits], as JSON: how much log nodes archive      logs.go
 //	/shoal/alerts                  alerts.Told, as JSON                                  console.go
 //	/shoal/links/<hash>            pki.Session, for a link to the web UI; expires     console.go
 //	/shoal/addresses/pool          the addresses that `peer set address-pool` sets aside  addresses.go

@@ -36,6 +36,7 @@ const (
 	kindPods
 	kindConfigMaps
 	kindSecrets
+	kindLogLimits
 )
 
 // kind says what guests see of some keys.
@@ -78,6 +79,7 @@ var kinds = [...]kind{
 	kindPods:            {prefix: feed.Pods, read: projected(projection.Pod)},
 	kindConfigMaps:      {prefix: feed.ConfigMaps, names: true},
 	kindSecrets:         {prefix: feed.Secrets, names: true},
+	kindLogLimits:       {prefix: records.LogLimitsKey, meta: true, read: public},
 }
 
 func (k *kind) covers(key string) bool {
