@@ -118,6 +118,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	if s.client, err = kubernetes.NewForConfig(s.api.Loopback()); err != nil {
 		return err
 	}
+	s.serveLogs()
 	s.events = events.Source{Client: s.client, Node: s.Self.Name}
 	recorders, end := s.events.Recorders(ctx)
 	s.node.Connect(s.client, recorders("kubelet"), s.api.PodToken)

@@ -14,6 +14,7 @@ var dispatchers = []struct{ family, files, within, route string }{
 	{"console", "peer/ops/console/*.go", `(?ms)^var (?:resources|parts) = .*?^}$`, `"([\w/]+)": `},
 	{"release", "peer/ops/release/*.go", `(?m)^\s*case info\.Resource == .*`,
 		`info\.Resource == (?:releaseapi\.)?(\S+)(?: && info\.Verb == "(\w+)")?`},
+	{"logs", "peer/ops/logs/*.go", `(?s).*`, `r\.URL\.Path != logapi\.(\w+)`},
 	{"admin", "peer/ops/adminapi/*.go", `(?ms)^func (?:Remote|handleStatusAndSettings|handleBackups|handleVolumeData)\(.*?^}$`,
 		`(\w+)\(mux, (\w+Path)|mux\.(Handle\w*)\(([^,]+),`},
 	{"registry", "peer/registry/distribution/*.go", `(?ms)^\s*unknownRoute routeKind = iota.*?^\)`, `(?m)^\s*(\w+Route)\b`},
@@ -27,7 +28,7 @@ var dispatchers = []struct{ family, files, within, route string }{
 var families = map[string]string{
 	"filter diagnose": "console", "filter releaseapi": "release", "filter beforeAdmin": "admin",
 	"mount ServeAnswers": "console", "mount ServeReleases": "release", "mount ServeAdmin": "admin",
-	"mount console": "ui", "mount registry": "registry",
+	"mount console": "ui", "mount registry": "registry", "filter logapi": "logs", "mount ServeLogs": "logs",
 }
 
 // findRoutes reads the routes from the source code, and returns the file of each.

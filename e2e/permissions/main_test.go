@@ -28,6 +28,7 @@ import (
 	"shoal/peer/health/alerts"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/console"
+	"shoal/peer/ops/logs"
 	"shoal/peer/ops/release"
 	"shoal/peer/registry"
 	"shoal/peer/registry/blobs"
@@ -135,6 +136,9 @@ func serve(t *testing.T) string {
 	server.ServeReleases(must(release.New(release.Config{
 		API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log,
 	}))(t))
+	server.ServeLogs(logs.New(logs.Config{May: server.May, Dial: hosts{}.DialKubelet, Cluster: logs.Store{
+		Host: cluster.Host, Records: records.New(cluster.Host, time.Now), Client: admin, Peer: func(string) (guest, down bool) { return true, true },
+	}}))
 
 	images := must(catalog.New(catalog.Reader{Host: cluster.Host, Directory: storage.NewDirectory(cluster.Host)}, server.Loopback()))(t)
 	members := registry.Hosts{Members: func() []membership.Member {

@@ -69,6 +69,11 @@ var rows = []row{
 	{"release Releases create", "POST " + releasesPath + "releases/app?dryRun=All", `{"manifests": [{"object": ` + configMap + `}]}`, writers},
 	{"release Undos create", "POST " + releasesPath + "undos?dryRun=All", "{}", "403 403 422 403 403 401 200"},
 
+	{"logs Path", "POST /apis/logs.shoal.io/v1/namespaces/shop/queries", "{}", readers},
+	{"logs Path", "POST /apis/logs.shoal.io/v1/namespaces/shop/queries", `{"targets": [{"name": "db"}]}`, readers},
+	{"logs Path", "POST /apis/logs.shoal.io/v1/namespaces/shop/queries", `{"targets": [{"name": "dv"}]}`, "403 404 404 403 403 401 404"},
+	{"logs Path", "POST /apis/logs.shoal.io/v1/queries", "{}", admins},
+
 	{"admin ask statusPath", "GET /shoal-admin/v1/status", "", admins},
 	{"admin ask diagnosisPath", "GET /shoal-admin/v1/diagnosis", "", admins},
 	{"admin ask settingsPath", "GET /shoal-admin/v1/settings", "", admins},

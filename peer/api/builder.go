@@ -39,6 +39,7 @@ import (
 	"k8s.io/kubernetes/pkg/registry/core/service/ipallocator"
 
 	"shoal/internal/informing"
+	"shoal/internal/logapi"
 	"shoal/peer/api/access"
 	"shoal/peer/api/guestauth"
 	"shoal/peer/api/loopback"
@@ -159,13 +160,14 @@ func (b *builder) basics() error {
 		})
 		api = beforeAdmin(&b.server.admin, b.server.guests.Before(api))
 		api = mountGroup(releaseapi.Group, &b.server.releases, api)
+		api = mountGroup(logapi.Group, &b.server.logs, api)
 		return deepStacks{access.RecordTokens(genericapiserver.DefaultBuildHandlerChain(b.server.access.Before(c.LongRunningFunc, api), c))}
 	}
 	b.server.fairness = newFairness(b.informers, b.client.FlowcontrolV1())
 	b.generic.FlowControl = b.server.fairness
 	b.generic.DisabledPostStartHooks.Insert(disabledHooks...)
-	b.generic.LongRunningFunc = filters.BasicLongRunningRequestCheck(
-		sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "proxy", "log", "portforward"))
+	b.generic.LongRunningFunc = orLogQuery(filters.BasicLongRunningRequestCheck(
+		sets.NewString("watch", "proxy"), sets.NewString("attach", "exec", "proxy", "log", "portforward")))
 	b.generic.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
 	return b.options.APIEnablement.ApplyTo(b.generic, servedResources(), legacyscheme.Scheme)
 }

@@ -53,6 +53,7 @@ type Server struct {
 	answers     atomic.Pointer[http.Handler]
 	admin       atomic.Pointer[mounted]
 	releases    atomic.Pointer[http.Handler]
+	logs        atomic.Pointer[http.Handler]
 
 	options  options.CompletedOptions
 	fairness fairness
