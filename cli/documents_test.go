@@ -16,6 +16,7 @@ import (
 	kubectl "k8s.io/kubectl/pkg/cmd"
 
 	"shoal/cli/client"
+	"shoal/cli/client/logs"
 	"shoal/cli/client/stdio"
 	"shoal/e2e/bench"
 	"shoal/internal/doctest"
@@ -37,6 +38,7 @@ func TestCommandsAreUnderstood(t *testing.T) {
 	verbs := kubectl.NewKubectlCommand(kubectl.KubectlOptions{ConfigFlags: genericclioptions.NewConfigFlags(true), Arguments: []string{"kubectl"}})
 	ownVerbs := kubectl.NewKubectlCommand(kubectl.KubectlOptions{ConfigFlags: genericclioptions.NewConfigFlags(true), Arguments: []string{"peer"}})
 	client.AddHistoryFlags(ownVerbs)
+	logs.Extend(ownVerbs, nil)
 	// parse takes a whole command line as the program would.
 	parse := func(command []string) error {
 		args, verbs := command[1:], verbs

@@ -21,7 +21,8 @@ Prints a single-use link and runs until it is stopped. The web UI acts as the us
 	peer ui
 	peer ui --link`,
 	"why": `
-Follows the chain from the object to its first broken link, and names the object to fix. For a crash, prints the last log lines. Changes nothing.
+Follows the chain from the object to its first broken link, and names the object to fix. For a crash, prints the last log lines,
+also if the pod is gone. Changes nothing.
 
 	peer why web-976d9c577-cvdlt
 	peer why https://shop.example.com/cart

@@ -16,6 +16,7 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	"shoal/cli/client/connect"
+	"shoal/cli/client/logs"
 	"shoal/cli/client/stdio"
 )
 
@@ -46,7 +47,7 @@ var KubectlVerbs = []KubectlVerb{
 	{Name: "create", Help: "Create a resource from a file or from standard input."},
 	{Name: "delete", Help: "Delete resources."},
 	{Name: "edit", Help: "Edit a resource on the server."},
-	{Name: "logs", Help: "Print the logs of a container."},
+	{Name: "logs", Help: "Print the logs of a container, or search those of all pods, also of deleted ones."},
 	{Name: "exec", Help: "Execute a command in a container."},
 	{Name: "attach", Help: "Attach to a running container."},
 	{Name: "port-forward", Help: "Forward local ports to a pod."},
@@ -153,6 +154,9 @@ func (k *kubectlCommand) Run(program *Program, root Root, source *connect.Source
 	}
 	past.addFlag(command)
 	acceptDays(command)
+	if verb != anyKubectl {
+		logs.Extend(command, flags)
+	}
 	waitAfterDrain(command, flags, std.Err)
 	if isCompletion(verb) {
 		complete, err := newCompleter(program, root, std)

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"shoal/cli/client/connect"
+	"shoal/cli/client/logs"
 	"shoal/cli/client/stdio"
+	"shoal/internal/logapi"
 	"shoal/internal/moment"
 	"shoal/peer/diagnose/answer"
 )
@@ -32,6 +34,9 @@ type explanation struct {
 	// Logs are the last lines of the log that Crash names. LogsError says why they could not be read.
 	Logs      []string `json:"logs,omitempty"`
 	LogsError string   `json:"logsError,omitempty"`
+	// LastFailure is set if there are no Logs. NodesNotAsked may know of a later one.
+	LastFailure   *logs.Failure `json:"lastFailure,omitempty"`
+	NodesNotAsked []string      `json:"nodesNotAsked,omitempty"`
 }
 
 // target reads the arguments. For a URL, the kind is answer.KindURL.
@@ -99,13 +104,28 @@ func (c *whyCommand) Run(ctx context.Context, source *connect.Source, std stdio.
 			e, err = second, nil
 		}
 	}
+	until, _ := time.Parse(time.RFC3339Nano, query.Get(moment.Parameter)) // zero without --at
 	if err != nil {
+		if c.Output == "text" { // a deleted pod or Job has left its log
+			var gone explanation
+			ref.Kind = cmp.Or(answer.KindNamed(ref.Kind), ref.Kind)
+			gone.readLastFailure(ctx, a, ref, until)
+			if gone.LastFailure != nil {
+				gone.LastFailure.Print(std.Out)
+			}
+		}
 		return err
 	}
 	if e.Crash != nil && c.At == "" {
 		if e.Logs, err = lastLines(ctx, a, e.Workload.Namespace, e.Pod, *e.Crash); err != nil {
 			e.LogsError = err.Error()
 		}
+	}
+	if about := e.Workload; len(e.Logs) == 0 {
+		if e.About.Kind == "Pod" {
+			about = e.About
+		}
+		e.readLastFailure(ctx, a, about, until)
 	}
 	if c.Output == "json" {
 		return stdio.PrintJSON(std.Out, e)
@@ -128,6 +148,13 @@ const (
 	logBytes   = 64 << 10
 	logTimeout = 5 * time.Second
 )
+
+// readLastFailure asks the nodes' log archives. It is an addition, so a user without the permission, or an older peer, gets the rest.
+func (e *explanation) readLastFailure(ctx context.Context, a *connect.Cluster, about answer.Ref, until time.Time) {
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+	e.LastFailure, e.NodesNotAsked, _ = logs.LastFailure(ctx, a, about.Namespace, logapi.Target{Kind: about.Kind, Name: about.Name}, until, logLines)
+}
 
 // lastLines reads the end of a container's log. A restart may have moved the log since the diagnosis, so the other run is tried too.
 func lastLines(ctx context.Context, a *connect.Cluster, namespace, pod string, crash answer.Crash) (lines []string, err error) {
@@ -183,8 +210,14 @@ func printExplanation(out io.Writer, e *explanation) error {
 		for _, line := range e.Logs {
 			fmt.Fprintln(out, "  | "+stdio.Plain(line))
 		}
+	case e.LastFailure != nil:
+		fmt.Fprintln(out)
+		e.LastFailure.Print(out)
 	case e.LogsError != "":
 		fmt.Fprintln(out, "\nThe log cannot be read: "+stdio.Plain(e.LogsError))
+	}
+	if len(e.NodesNotAsked) > 0 && (e.LastFailure != nil || e.Severity == answer.Fails) {
+		stdio.Paragraph(out, "", "The logs of these nodes could not be read: "+strings.Join(e.NodesNotAsked, ", ")+".")
 	}
 	// Why a pod is on its node matters only when nothing is wrong with the pod.
 	scheduling := e.Node == "" || e.Severity == answer.Well || e.Severity == answer.Done

@@ -3,6 +3,7 @@ package logs
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,9 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/rest"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
@@ -63,6 +67,9 @@ func Stream(ctx context.Context, cluster *connect.Cluster, namespace string, que
 	if err := query.Validate(); err != nil {
 		return err
 	}
+	if namespace != "" && len(validation.IsDNS1123Label(namespace)) > 0 {
+		return fmt.Errorf("%q is not a valid name of a namespace", namespace)
+	}
 	var cursor logapi.Cursor
 	var heard time.Time
 	for {
@@ -79,7 +86,13 @@ func Stream(ctx context.Context, cluster *connect.Cluster, namespace string, que
 			return err
 		}
 		query.Cursor = &cursor
-		cluster.HTTP.CloseIdleConnections() // a peer that lost power has not closed its connection
+		if errors.Is(err, errSilent) { // a peer that lost power has not closed its connection, which the client would use again
+			fresh := *cluster
+			if fresh.HTTP, err = rest.HTTPClientFor(cluster.Config); err != nil {
+				return err
+			}
+			cluster = &fresh
+		}
 		if err := sleep.For(ctx, resumePause); err != nil {
 			return err
 		}
@@ -103,14 +116,14 @@ func request(ctx context.Context, cluster *connect.Cluster, namespace string, qu
 	defer cancel(nil)
 	silence := time.AfterFunc(2*logapi.Silence, func() { cancel(errSilent) }) // the peer first waits for silent nodes
 	defer silence.Stop()
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost, cluster.Host+logapi.Path(namespace), bytes.NewReader(body))
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost, cluster.Host+logapi.Path(namespace)+query.Parameters(), bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
 	post.Header.Set("Content-Type", "application/json")
 	response, err := cluster.HTTP.Do(post)
 	if err != nil {
-		return &lostError{fmt.Errorf("no peer is reachable: %w", errors.Unwrap(err))}
+		return &lostError{fmt.Errorf("no peer is reachable: %w", cmp.Or(context.Cause(ctx), errors.Unwrap(err)))}
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {

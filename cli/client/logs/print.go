@@ -60,7 +60,7 @@ func (p *printer) record(r *logapi.Record) error {
 	case r.Following != nil && !p.following:
 		p.following = true
 		p.summarize(r.Following.More)
-	case r.End != nil && !p.following:
+	case r.End != nil && r.End.Error == "" && !p.following:
 		p.summarize(r.End.More)
 	}
 	return nil

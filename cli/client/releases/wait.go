@@ -10,6 +10,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"shoal/internal/logapi"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -84,6 +85,9 @@ func (e *FailedError) Error() string {
 		}
 		for _, line := range f.Log {
 			lines = append(lines, "  "+line)
+		}
+		if f.Pod != "" {
+			lines = append(lines, "full log: "+logapi.Command(r.Namespace, f.Pod, f.Container))
 		}
 	}
 	if r.Message != "" {

@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
+	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
@@ -37,7 +38,7 @@ func (c *ListCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	if err != nil {
 		return err
 	}
-	namespace, err := chooseNamespace(ctx, c.Namespace, cluster.Namespace)
+	namespace, err := load.Namespace(ctx, c.Namespace, cluster.Namespace)
 	if err != nil {
 		return err
 	}

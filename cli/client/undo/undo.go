@@ -2,14 +2,11 @@
 package undo
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 
-	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
@@ -58,18 +55,6 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 	return releaseapi.UndoRequest{Namespace: true, Merge: c.Merge}, name, nil
 }
 
-// chooseNamespace returns the named namespace. Without one it is where `peer up` deploys from the current directory, or else the kubeconfig's.
-func chooseNamespace(ctx context.Context, named, ofKubeconfig string) (string, error) {
-	if named != "" || !load.HasFile(".") {
-		return cmp.Or(named, ofKubeconfig), nil
-	}
-	project, err := load.Name(ctx, load.Options{Environ: os.Environ()})
-	if err != nil {
-		return "", fmt.Errorf("%w\nname the namespace with -n to do without the Compose file", err)
-	}
-	return compose.Name(project), nil
-}
-
 // Run plans the undo, asks, commits, and waits for a release.
 func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	request, namespace, err := c.request()
@@ -80,7 +65,7 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	if err != nil {
 		return err
 	}
-	if namespace, err = chooseNamespace(ctx, namespace, cluster.Namespace); err != nil {
+	if namespace, err = load.Namespace(ctx, namespace, cluster.Namespace); err != nil {
 		return err
 	}
 	client, err := releases.New(cluster.Config, namespace)

@@ -4,6 +4,7 @@ import (
 	"os"
 	"testing"
 
+	"shoal/cli/client/compose/load"
 	"shoal/peer/ops/release/releaseapi"
 )
 
@@ -35,7 +36,7 @@ func TestUndoFollowsUpIntoTheProjectsNamespace(t *testing.T) {
 	t.Chdir(t.TempDir())
 	check := func(named, want string) {
 		t.Helper()
-		if got, err := chooseNamespace(t.Context(), named, "default"); err != nil || got != want {
+		if got, err := load.Namespace(t.Context(), named, "default"); err != nil || got != want {
 			t.Errorf("with -n %q: %q, %v; want %q", named, got, err, want)
 		}
 	}
