@@ -138,6 +138,8 @@ func pinnedWeb(name, node string) string {
 func (g *guestLab) runPods(t *testing.T) {
 	wants(t, g.in(t, invited, "own", "cat /secret/key"), secretValue("own"))
 	wants(t, g.kubectl(t, "--server", g.stolen.API, "-n", invited, "logs", "neighbours"), "serving")
+	g.kubectl(t, "-n", invited, "create", "rolebinding", "log-reader", "--clusterrole=view", "--user=log-reader")
+	g.awaitLogs(t, "--as log-reader logs -o json --grep serving -n "+invited, `"node":"`+g.stolen.Name+`"`, `"node":"`+g.neighbour.Name+`"`)
 	wants(t, g.kubectl(t, "--server", g.stolen.API, "-n", uninvited, "exec", "private", "--", "cat", "/secret/key"), secretValue("private"))
 	for name, namespace := range map[string]string{"own": invited, "neighbours": invited, "private": uninvited} {
 		for _, from := range []*lab.Peer{g.stolen, g.Peers[1]} {

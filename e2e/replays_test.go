@@ -1,15 +1,18 @@
 package e2e
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
+	"shoal/internal/polling"
 )
 
 var allReplays = flag.Bool("replays.all", false, "run all of TestReplays, not only one replay of each kind")
@@ -111,6 +114,12 @@ func TestSingletonsBesideRelease03(t *testing.T) {
 	if out, err := today.Command(t.Context(), "upgrade", "--here"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	polling.Until(t, often, soon, "a log search names the old nodes", func(ctx context.Context) error {
+		if _, err := today.Command(ctx, "logs", "-A"); err == nil || strings.Count(err.Error(), "is too old") != len(old) {
+			return fmt.Errorf("the search ends with %v", err)
+		}
+		return nil
+	})
 	for _, test := range []struct {
 		name             string
 		leaders, victims []*lab.Peer

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -45,6 +48,7 @@ func TestThreePeers(t *testing.T) {
 		{"a change of a Service reaches all peers", serviceChangeReaches},
 		{"a DaemonSet has a pod per node", daemonSetEverywhere},
 		{"three nodes fetch an image from its registry once", imageShared},
+		{"logs outlive pods", logsOutlivePods},
 		{"peers restart one after the other without a failed request", rollingRestart},
 		{"a lost peer is replaced", lostPeerReplaced},
 		{"keys are replaced while a peer is off", keysReplaced},
@@ -342,6 +346,9 @@ func peerLeaves(t *testing.T, c *cluster) {
 		}
 		return nil
 	})
+	if _, err := os.Stat(filepath.Join(leaver.Dir, "node", "log-archive")); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the leaver keeps its log archive: %v", err)
+	}
 	awaitShards(t, c.Peers[0], 1, 1)
 	polling.Until(t, often, soon, "the API refuses the leaver's certificate", func(ctx context.Context) error {
 		if status, err := listServices(ctx); status != http.StatusUnauthorized {

@@ -285,6 +285,7 @@ func (u *upgrade) end(t *testing.T) {
 	for _, w := range u.watchers {
 		w.end(t, u.counters)
 	}
+	u.awaitLogs(t, "logs --grep serving -n "+upgraded, "| serving") // of pods that the release started
 	for name, value := range settingValues(u.settings) {
 		out, err := u.Peers[2].Command(t.Context(), "set", name)
 		if got := settingValues(out)[name]; err != nil || got != value {

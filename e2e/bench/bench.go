@@ -77,6 +77,7 @@ var results = []figure{
 	{"backup-speed", "backup and restore of a local volume, beside tar, zstd and age", withBackupRig((*backupRig).measureSpeed)},
 	{"backup-memory", "the memory of a backup with ten times the bytes", withBackupRig((*backupRig).measureMemory)},
 	{"backup-pause", "the pause of PostgreSQL under pgbench during a backup", withBackupRig((*backupRig).measureStalls)},
+	{"logs", "a search of archived logs, beside zstd and grep", measureLogs},
 	{"restart", "DNS and API of a host whose peer restarts or crashes", measureRestart},
 	{"outage", "a network outage of 15 s ends → writes resume", measureOutage},
 	{"loss", "kill of a peer → everything works again", measureLoss},
