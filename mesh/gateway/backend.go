@@ -13,7 +13,9 @@ import (
 
 // backend is a table.Backend made ready.
 type backend struct {
-	status    int // answers without asking anybody
+	name      string
+	failed    chan<- struct{} // wakes the recheck of failing endpoints
+	status    int             // answers without asking anybody
 	text      string
 	endpoints []*endpoint
 	plain     bool            // speaks HTTP/1.1
@@ -55,8 +57,18 @@ func (b *backend) pick(tried []*endpoint) *endpoint {
 	return best
 }
 
-// ask sends a request to one endpoint.
+// ask sends a request to one endpoint, and records the result.
 func (b *backend) ask(ctx context.Context, e *endpoint, o *outgoing) (*http.Response, error) {
+	response, err := b.roundTrip(ctx, e, o)
+	if err != nil {
+		b.noteFailure(ctx, e, err, o.body != nil)
+		return nil, err
+	}
+	b.noteSuccess(e)
+	return response, nil
+}
+
+func (b *backend) roundTrip(ctx context.Context, e *endpoint, o *outgoing) (*http.Response, error) {
 	if b.plain && !o.grpc {
 		return e.exchange(ctx, o)
 	}
@@ -89,11 +101,13 @@ func (b *backend) stream(ctx context.Context) (net.Conn, *endpoint, error) {
 		}
 		var conn net.Conn
 		if conn, err = e.dial(ctx); err == nil {
+			b.noteSuccess(e)
 			if b.tls != nil {
 				conn = tls.Client(conn, b.tls)
 			}
 			return conn, e, nil
 		}
+		b.noteFailure(ctx, e, err, false)
 		tried = append(tried, e)
 	}
 }

@@ -13,7 +13,7 @@
 //   - The request to the backend. Plain HTTP/1.1 uses the client in http1.go, which runs in the goroutine of the request, because the two goroutines
 //     per connection of http.Transport cost a third of all CPU time. All other protocols use http.Transport.
 //
-// Prometheus metrics are in metrics.go.
+// Prometheus metrics are in metrics.go, the request rates of the last hour in rates.go, and the record of failing endpoints in failures.go.
 //
 // A new table is prepared beside the old one and then replaces it (plane.go). Requests in flight finish under the old table, and connections to
 // backends are kept.

@@ -30,10 +30,12 @@ type endpoint struct {
 	dialer  *net.Dialer  // of a server outside the cluster, else nil
 	busy    atomic.Int64 // requests and streams in progress
 	shunned atomic.Int64 // until when, in Unix nanoseconds
+	failing atomic.Bool  // failures is not empty
 
-	mu     sync.Mutex
-	idle   []*http1Conn // the last used at the end
-	closed bool
+	mu       sync.Mutex
+	idle     []*http1Conn // the last used at the end
+	closed   bool
+	failures map[string]failure // by backend
 }
 
 // dialerKey is the context key by which an http.Transport gets the dialer of an endpoint.

@@ -35,6 +35,7 @@ type Gateway struct {
 	mirroring   chan struct{}
 
 	loginFailures loginFailures
+	failed        chan struct{} // an endpoint has failed
 
 	mu       sync.Mutex // over what follows
 	plane    *plane
@@ -44,13 +45,14 @@ type Gateway struct {
 	pairs    map[table.Certificate]*tls.Certificate // parsed
 	counts   map[place]*counts
 	counted  map[place]*counts // by the table that is being made ready
+	sampled  time.Time         // the last sample of the rates
 	draining bool
 }
 
 // New returns a gateway that does nothing until Apply. Run must run beside it.
 func New(log *slog.Logger) *Gateway {
 	g := &Gateway{log: log, h2c: newTransport(), outside: outside(others), binds: map[string]*bind{}, counts: map[place]*counts{},
-		mirroring: make(chan struct{}, mirrorMax)}
+		mirroring: make(chan struct{}, mirrorMax), failed: make(chan struct{}, 1), sampled: time.Now()}
 	g.external = outsideDialer(others)
 	g.h2c.Protocols = new(http.Protocols)
 	g.h2c.Protocols.SetUnencryptedHTTP2(true)
@@ -144,15 +146,21 @@ func (p *plane) sweep(last *plane) {
 	}
 }
 
-// Run tries again what could not be bound, and closes connections that were idle for long, until the context ends.
+// Run retries failed binds and failing endpoints, closes idle connections and samples the request rates, until the context ends.
 func (g *Gateway) Run(ctx context.Context) {
 	binding, sweeping := time.NewTicker(retryBind), time.NewTicker(sweepIdle)
 	defer binding.Stop()
 	defer sweeping.Stop()
+	sampling := time.NewTimer(untilNextMinute())
+	defer sampling.Stop()
+	go g.recheckFailures(ctx)
 	for {
 		select {
 		case <-ctx.Done():
 			return
+		case <-sampling.C:
+			g.sampleRates(time.Now())
+			sampling.Reset(untilNextMinute())
 		case <-binding.C:
 			g.mu.Lock()
 			if !g.draining {

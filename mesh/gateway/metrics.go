@@ -23,6 +23,7 @@ type counts struct {
 	mu      sync.Mutex                   // to add one
 	buckets [len(limits) + 1]atomic.Uint64
 	nanos   atomic.Int64
+	rates   rates
 }
 
 type codeCount struct {

@@ -23,6 +23,7 @@ import (
 type plane struct {
 	revision   string
 	sites      map[string]*site // by address
+	backends   map[string]*backend
 	endpoints  map[string]*endpoint
 	encrypted  map[[32]byte]*http.Transport // by what they verify
 	challenges map[string][]table.Challenge // by token
@@ -115,7 +116,7 @@ func (g *Gateway) ready(t *table.Table, last *plane) *plane {
 	m.identities = findIdentities(t)
 	m.patterns = newPatterns()
 	m.made = &plane{
-		revision: t.Revision, sites: map[string]*site{}, endpoints: map[string]*endpoint{},
+		revision: t.Revision, backends: m.backends, sites: map[string]*site{}, endpoints: map[string]*endpoint{},
 		encrypted: map[[32]byte]*http.Transport{}, challenges: map[string][]table.Challenge{},
 		basics: map[table.Basic]*basic{}, clients: map[string]*clients{}, logins: map[string]*login{},
 	}
@@ -123,7 +124,7 @@ func (g *Gateway) ready(t *table.Table, last *plane) *plane {
 		m.certs[name] = g.pairs[c]
 	}
 	for name, b := range t.Backends {
-		m.backends[name] = m.backend(&b)
+		m.backends[name] = m.backend(name, &b)
 	}
 	for _, c := range t.Challenges {
 		m.made.challenges[c.Token] = append(m.made.challenges[c.Token], c)
@@ -253,8 +254,10 @@ func (m *maker) mirrors(list []table.Mirror) []mirror {
 	return made
 }
 
-func (m *maker) backend(b *table.Backend) *backend {
-	made := &backend{status: b.Status, text: b.Body, plain: b.Protocol == table.BackendHTTP, h2c: m.gateway.h2c}
+func (m *maker) backend(name string, b *table.Backend) *backend {
+	made := &backend{
+		name: name, failed: m.gateway.failed, status: b.Status, text: b.Body, plain: b.Protocol == table.BackendHTTP, h2c: m.gateway.h2c,
+	}
 	for _, address := range b.Endpoints {
 		if e := m.endpoint(address, false); !slices.Contains(made.endpoints, e) {
 			made.endpoints = append(made.endpoints, e)
@@ -317,7 +320,12 @@ func (m *maker) clientTLS(t *table.UpstreamTLS) *tls.Config {
 	}
 	if len(t.Names) > 0 && !t.Unverified {
 		roots, names := config.RootCAs, t.Names
-		config.VerifyConnection = func(state tls.ConnectionState) error { return verify(state.PeerCertificates, roots, names) }
+		config.VerifyConnection = func(state tls.ConnectionState) error {
+			if err := verify(state.PeerCertificates, roots, names); err != nil {
+				return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
+			}
+			return nil
+		}
 	}
 	return config
 }
@@ -354,8 +362,7 @@ func newTransport() *http.Transport {
 			if dialer, ok := ctx.Value(dialerKey{}).(*net.Dialer); ok {
 				return dialer.DialContext(ctx, network, address)
 			}
-			limit, _ := ctx.Value(timeout{}).(time.Duration)
-			return (&net.Dialer{Timeout: limit}).DialContext(ctx, network, address)
+			return (&net.Dialer{Timeout: dialLimit(ctx)}).DialContext(ctx, network, address)
 		},
 		MaxIdleConnsPerHost: idleMax, IdleConnTimeout: idleFor, DisableCompression: true, TLSHandshakeTimeout: 10 * time.Second,
 		MaxResponseHeaderBytes: maxAnswerHeaders,

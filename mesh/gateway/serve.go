@@ -39,6 +39,8 @@ func (g *Gateway) Handler(drain func(within time.Duration)) http.Handler {
 	mux.HandleFunc("POST /login-failures", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(g.loginFailures.take()) // the log has them too
 	})
+	mux.HandleFunc("GET /failures", func(w http.ResponseWriter, _ *http.Request) { answer(w, g.Failures()) })
+	mux.HandleFunc("GET /requests", func(w http.ResponseWriter, r *http.Request) { answer(w, g.Requests(r.URL.Query()["prefix"])) })
 	mux.HandleFunc("POST /drain", func(w http.ResponseWriter, r *http.Request) {
 		within, err := time.ParseDuration(r.FormValue("within"))
 		if err != nil || within < 0 {
@@ -53,7 +55,7 @@ func (g *Gateway) Handler(drain func(within time.Duration)) http.Handler {
 	return mux
 }
 
-func answer(w http.ResponseWriter, report *table.Report) {
+func answer(w http.ResponseWriter, response any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(report) // the peer asks again
+	_ = json.NewEncoder(w).Encode(response) // the peer asks again
 }

@@ -4,6 +4,8 @@
 //	PUT  /table     replace the routing table; returns the report
 //	GET  /report    the report
 //	GET  /metrics   Prometheus metrics
+//	GET  /failures  the endpoints that fail
+//	GET  /requests  the requests of the last hour by minute, for the rules whose names have a ?prefix=
 //	POST /login-failures  the failed OIDC logins since the last call
 //	POST /drain     stop listening and exit after the last connection, or after ?within=30s
 package control
@@ -21,6 +23,7 @@ import (
 	"time"
 
 	"shoal/mesh/gateway/table"
+	"shoal/mesh/gateway/traffic"
 )
 
 // ErrRefused means that the program reads tables, but not this one; the one before stays in force. The text says why.
@@ -65,6 +68,24 @@ func (c *Client) LoginFailures(ctx context.Context) (failures []table.LoginFailu
 		err = json.Unmarshal(answer, &failures)
 	}
 	return failures, err
+}
+
+// Failures returns the endpoints that fail. It is an error for a gateway before version 0.4.
+func (c *Client) Failures(ctx context.Context) (failures []traffic.Failure, err error) {
+	response, err := c.ask(ctx, http.MethodGet, "/failures", nil)
+	if err == nil {
+		err = json.Unmarshal(response, &failures)
+	}
+	return failures, err
+}
+
+// Requests returns the last hour of the rules whose names have one of the prefixes. It is an error for a gateway before version 0.4.
+func (c *Client) Requests(ctx context.Context, prefixes []string) (minutes []traffic.Minute, err error) {
+	response, err := c.ask(ctx, http.MethodGet, "/requests?"+url.Values{"prefix": prefixes}.Encode(), nil)
+	if err == nil {
+		err = json.Unmarshal(response, &minutes)
+	}
+	return minutes, err
 }
 
 // Drain makes the program give its addresses free and end with its last connection, after within at the latest. It returns at once. Another program that was
