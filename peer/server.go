@@ -78,7 +78,9 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 	if s.node, err = node.Open(ctx, s.fullNodeConfig()); err != nil {
 		return nil, err
 	}
-	s.nodes = &nodeclient.Nodes{Self: s.Self, Own: s.node, Members: s.members, Guests: &s.guests, Link: s.link, Calls: s.nodecalls, Log: s.log}
+	s.nodes = &nodeclient.Nodes{
+		Self: s.Self, Own: s.node, Members: s.members, Guests: &s.guests, Link: s.link, Calls: s.nodecalls, Gateway: &s.edge, Log: s.log,
+	}
 	if observe := s.Config.Machine.Observe; observe != nil {
 		observe(config.Inside{PeerID: s.Self.ID, Store: s.host, Members: s.members, Node: s.node})
 	}

@@ -72,7 +72,8 @@ func TestFailuresNameTheCause(t *testing.T) {
 			encrypted(secure, table.UpstreamTLS{Hostname: "other.example", CA: ca}), traffic.TLS, "backend.example, not other.example",
 		},
 		"a certificate without the names": {
-			encrypted(secure, table.UpstreamTLS{Hostname: "backend.example", Names: []string{"other.example"}, CA: ca}), traffic.TLS, "none of the names",
+			encrypted(secure, table.UpstreamTLS{Hostname: "backend.example", Names: []string{"other.example"}, CA: ca}),
+			traffic.TLS, "none of the names",
 		},
 		"another protocol": {banner, traffic.NoResponse, "not HTTP"},
 	} {

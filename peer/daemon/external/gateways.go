@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/order"
+	"shoal/mesh/gateway/traffic"
 	"shoal/mesh/vip"
 	"shoal/peer/daemon/defaults"
 	"shoal/peer/diagnose"
@@ -41,6 +42,22 @@ func (e *Edge) openGateway(ctx context.Context, proxy *vip.Proxy) (*gateway.Gate
 func (e *Edge) Gather() ([]*dto.MetricFamily, error) {
 	if open := e.open.Load(); open != nil {
 		return open.gateway.Gather()
+	}
+	return nil, nil
+}
+
+// Failures are the endpoints that this host's gateway cannot use.
+func (e *Edge) Failures(ctx context.Context) ([]traffic.Failure, error) {
+	if open := e.open.Load(); open != nil {
+		return open.gateway.Failures(ctx)
+	}
+	return nil, nil
+}
+
+// Requests are those that this host's gateway has served for some routes in the last hour.
+func (e *Edge) Requests(ctx context.Context, routes []string) ([]traffic.Minute, error) {
+	if open := e.open.Load(); open != nil {
+		return open.gateway.Requests(ctx, routes)
 	}
 	return nil, nil
 }

@@ -35,6 +35,8 @@ type Nodes struct {
 	Guests  *records.Guests
 	Link    *transport.Link
 	Calls   *noderpc.Client
+	// Gateway is nil on a guest.
+	Gateway Gateway
 	Log     *slog.Logger
 }
 
@@ -128,6 +130,7 @@ func (n *Nodes) Handle(ctx context.Context, mux *http.ServeMux) {
 	}))
 	mux.Handle("POST "+noderpc.UsagePath, noderpc.Handler(func(*http.Request, struct{}) (stats.Use, error) { return n.Own.Use(), nil }))
 	mux.Handle("POST "+dayPath, noderpc.Handler(func(_ *http.Request, uids []string) (stats.Curve, error) { return n.Own.Day(uids), nil }))
+	n.handleTraffic(mux)
 	n.Own.Handle(mux)
 }
 

@@ -1,0 +1,66 @@
+package nodeclient
+
+import (
+	"context"
+	"net/http"
+	"net/netip"
+
+	"shoal/mesh/gateway/traffic"
+	"shoal/peer/transport/noderpc"
+)
+
+// Where a node serves what its gateway has observed, and the sockets of a pod.
+const (
+	failuresPath  = "/gateway/failures"
+	requestsPath  = "/gateway/requests"
+	listenersPath = "/listeners"
+)
+
+// Gateway is this host's.
+type Gateway interface {
+	Failures(ctx context.Context) ([]traffic.Failure, error)
+	Requests(ctx context.Context, routes []string) ([]traffic.Minute, error)
+}
+
+// GatewayFailures asks a node for the endpoints that its gateway cannot use.
+func (n *Nodes) GatewayFailures(ctx context.Context, name string) ([]traffic.Failure, error) {
+	return call(ctx, n, name, failuresPath, struct{}{}, n.ownFailures)
+}
+
+// GatewayRequests asks a node for the requests that its gateway has served for some routes.
+func (n *Nodes) GatewayRequests(ctx context.Context, name string, routes []string) ([]traffic.Minute, error) {
+	return call(ctx, n, name, requestsPath, routes, n.Gateway.Requests)
+}
+
+// Listeners asks a node for the addresses on which one of its pods accepts TCP connections.
+func (n *Nodes) Listeners(ctx context.Context, name, podUID string) ([]netip.AddrPort, error) {
+	return call(ctx, n, name, listenersPath, podUID, n.Own.Listeners)
+}
+
+func (n *Nodes) ownFailures(ctx context.Context, _ struct{}) ([]traffic.Failure, error) {
+	return n.Gateway.Failures(ctx)
+}
+
+func (n *Nodes) handleTraffic(mux *http.ServeMux) {
+	handle(mux, listenersPath, n.Own.Listeners)
+	if n.Gateway != nil {
+		handle(mux, failuresPath, n.ownFailures)
+		handle(mux, requestsPath, n.Gateway.Requests)
+	}
+}
+
+// call sends a request to a node. If that is this host's node, own serves it.
+func call[In, Out any](ctx context.Context, n *Nodes, name, path string, in In, own func(context.Context, In) (Out, error)) (out Out, err error) {
+	if name == n.Self.Name {
+		return own(ctx, in)
+	}
+	peerID, err := n.PeerOf(name)
+	if err == nil {
+		err = n.Calls.Post(ctx, peerID, path, in, &out)
+	}
+	return out, err
+}
+
+func handle[In, Out any](mux *http.ServeMux, path string, own func(context.Context, In) (Out, error)) {
+	mux.Handle("POST "+path, noderpc.Handler(func(r *http.Request, in In) (Out, error) { return own(r.Context(), in) }))
+}
