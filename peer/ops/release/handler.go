@@ -77,6 +77,9 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 	}
 	switch named := info.Name != ""; {
 	case info.Resource == releaseapi.Releases && info.Verb == "list":
+		if name := r.URL.Query().Get("changes"); name != "" {
+			return session.listChanges(r.Context(), name)
+		}
 		return session.list(r.Context())
 	case info.Resource == releaseapi.Releases && info.Verb == "get":
 		return session.get(r.Context(), info.Name, r.URL.Query())

@@ -4,7 +4,7 @@
 //
 //	POST /apis/release.shoal.io/v1/namespaces/NS/releases/NAME[?dryRun=All]   Request → Result
 //	GET  /apis/release.shoal.io/v1/namespaces/NS/releases/NAME[?revision=N]   Release
-//	GET  /apis/release.shoal.io/v1/namespaces/NS/releases                     List
+//	GET  /apis/release.shoal.io/v1/namespaces/NS/releases[?changes=NAME]      List
 //	POST /apis/release.shoal.io/v1/namespaces/NS/undos[?dryRun=All]           UndoRequest → Result
 //
 // Errors are Kubernetes Status objects. A refused request has the code 422, or 403 if only permissions are missing, and one cause per problem.
@@ -160,6 +160,8 @@ type Change struct {
 	NotAtomic bool `json:"notAtomic,omitempty"`
 	// Reason says why an object is kept, or why a workload stops before the revision is ready.
 	Reason string `json:"reason,omitempty"`
+	// Images are those that the object did not name before. They are set only in Release.Changes.
+	Images []string `json:"images,omitempty"`
 }
 
 // Result is the plan of a dry run, or what a commit did.
@@ -225,6 +227,10 @@ type Release struct {
 	Origin *Origin `json:"origin,omitempty"`
 	// Manifests are returned for ?current=true, which selects the revision that is applied now. Objects that the reader may not get are omitted.
 	Manifests []json.RawMessage `json:"manifests,omitempty"`
+	// Changes are returned for ?changes=NAME, which lists only that release. They compare the manifests with those that were applied before.
+	// Compared is false if the record of those has expired.
+	Changes  []Change `json:"changes,omitempty"`
+	Compared bool     `json:"compared,omitempty"`
 
 	State State `json:"state"`
 	// Message explains the state, for example why there was no rollback.
