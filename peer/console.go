@@ -51,7 +51,9 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 // consoleAdmin gives the web UI the read-only calls of the admin API.
 func (s *server) consoleAdmin() console.Admin {
 	admin := s.adminServices
+	volumes := adminserver.Volumes{Peer: admin.self}
 	return console.Admin{
+		Volumes: volumes.List, LocalVolumes: volumes.ListLocal,
 		Settings: admin.settings.List, Keys: admin.keys.States, Certificates: admin.self.Certificates,
 		Backups: func(ctx context.Context) (*adminapi.BackupStatus, error) {
 			status, err := admin.backups.List(ctx)

@@ -59,7 +59,7 @@ func (c *whyCommand) target(namespace string) (answer.Ref, error) {
 		return ref, nil
 	case !both:
 		ref.Name = text
-	case kind != "":
+	case kind != "" || before == "release":
 		ref.Kind, ref.Name = before, after
 	case c.Namespace != "" && before != c.Namespace: // the kind of a custom controller, such as rollout/web
 		ref.Kind, ref.Name = before, after

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"shoal/mesh/gateway/traffic"
 	"shoal/mesh/membership"
 	"shoal/peer/api"
 	"shoal/peer/api/apitest"
@@ -81,6 +83,12 @@ func (hosts) Set(context.Context, string, string, func(string)) error { return n
 
 func (hosts) Day(context.Context, string, []string) (stats.Curve, error) { return stats.Curve{}, nil }
 
+func (hosts) GatewayFailures(context.Context, string) ([]traffic.Failure, error) { return nil, nil }
+func (hosts) GatewayRequests(context.Context, string, []string) ([]traffic.Minute, error) {
+	return nil, nil
+}
+func (hosts) Listeners(context.Context, string, string) ([]netip.AddrPort, error) { return nil, nil }
+
 func (hosts) DialKubelet(context.Context, string) (net.Conn, error) {
 	return nil, errors.New("no node runs")
 }
@@ -125,6 +133,8 @@ func serve(t *testing.T) string {
 		Cluster: hosts{}, Nodes: hosts{}, Unseal: server.Unseal, Log: log,
 		Admin: console.Admin{
 			Settings:     hosts{}.List,
+			Volumes:      volumes{}.List,
+			LocalVolumes: volumes{}.ListLocal,
 			Backups:      func(context.Context) (*adminapi.BackupStatus, error) { return nil, nil },
 			Keys:         func(context.Context) ([]adminapi.Key, error) { return nil, nil },
 			Certificates: func() []adminapi.Certificate { return nil },

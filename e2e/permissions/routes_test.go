@@ -42,6 +42,11 @@ const (
 // A status other than 401 and 403 means that the request was authorized; most of those name an object that does not exist.
 var rows = []row{
 	{"console overview", "GET " + consolePath + "overview", "", allUsers},
+	{"console overview/apps", "GET " + consolePath + "overview/apps", "", allUsers},
+	{"console overview/app", "GET " + consolePath + "overview/app?namespace=shop", "", readers},
+	{"console overview/app", "GET " + consolePath + "overview/app?namespace=shop&at=BEFORE", "", readers},
+	{"console overview/requests", "GET " + consolePath + "overview/requests?namespace=shop", "", readers},
+	{"console overview/images", "GET " + consolePath + "overview/images", "", allUsers},
 	{"console rows", "GET " + consolePath + "rows", "", allUsers},
 	{"console rows", "GET " + consolePath + "rows?at=BEFORE", "", allUsers},
 	{"console ways", "GET " + consolePath + "ways", "", allUsers},
@@ -65,6 +70,7 @@ var rows = []row{
 	{"console state/settings", "GET " + consolePath + "state/settings", "", admins},
 
 	{"release Releases list", "GET " + releasesPath + "releases", "", readers},
+	{"release Releases list", "GET " + releasesPath + "releases?changes=app", "", readers},
 	{"release Releases get", "GET " + releasesPath + "releases/app", "", "403 404 404 403 403 401 404"},
 	{"release Releases create", "POST " + releasesPath + "releases/app?dryRun=All", `{"manifests": [{"object": ` + configMap + `}]}`, writers},
 	{"release Undos create", "POST " + releasesPath + "undos?dryRun=All", "{}", "403 403 422 403 403 401 200"},

@@ -205,7 +205,7 @@ func (e *evaluation) explainRoutes(x *Explanation, routes []route) *corev1.Pod {
 	for _, r := range routes {
 		if s := lookup[*corev1.Service](e.content, r.service); s != nil {
 			port, _ := findPort(s, r.port)
-			if e.explainService(x, s, e.undeclaredTarget(s), port); x.Severity != Well {
+			if e.explainService(x, s, e.routeHint(r, s), port); x.Severity != Well {
 				return nil
 			}
 		}
@@ -215,6 +215,6 @@ func (e *evaluation) explainRoutes(x *Explanation, routes []route) *corev1.Pod {
 		return nil
 	}
 	x.Severity, x.Headline = answer.Severity, answer.Text
-	x.Detail = "No request was sent. If clients still fail, check DNS, the firewall and the application's own responses."
+	x.Detail = e.gatewaysText() + " No request was sent. If clients still fail, check DNS, the firewall and the application's own responses."
 	return nil
 }

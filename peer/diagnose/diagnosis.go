@@ -207,7 +207,7 @@ func (p *Snapshot) blocked(pod *corev1.Pod) (diagnosis, bool) {
 			d.stage, d.reason = image, "cannot pull the image "+s.Image
 			d.detail = sentences(d.detail, p.lastWarning(pod.UID, "FailedToRetrieveImagePullSecret", "FailedToRetrieveImageCredentials"))
 			d.step = "Check the image name and tag, imagePullSecrets, and that the node can reach the registry."
-			if pod.Labels["compose.shoal.io/project"] != "" {
+			if pod.Labels[composeProject] != "" {
 				d.step += " If the registry has dropped the pinned digest, run peer up --pull; if a login has expired, peer up --with-registry-auth."
 			}
 		case "InvalidImageName":

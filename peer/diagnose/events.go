@@ -6,11 +6,14 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/peer/health/alerts"
+	"shoal/peer/state/feed"
 	"shoal/placement"
 )
 
@@ -56,8 +59,8 @@ var covered = map[string][]string{
 
 	kindService: {"SyncLoadBalancerFailed", "TargetPortNotFound"},
 	kindClaim: {
-		"ClaimLost", "FailedBinding", "ProvisioningFailed", "VolumeDamaged", "VolumeDataLost", "VolumeDegraded", "VolumeMismatch",
-		"VolumeUnavailable",
+		"BackupFailed", "ClaimLost", "FailedBinding", "ProvisioningFailed", "VolumeDamaged", "VolumeDataLost", "VolumeDegraded",
+		"VolumeMismatch", "VolumeUnavailable",
 	},
 	kindNode: {"BackupFailed", "EvictionsHeldBack", "FolderFailed"},
 	kindAutoscaler: {
@@ -94,7 +97,7 @@ func (e *evaluation) unknownWarnings() (found []*finding) {
 	return found
 }
 
-// subjectOf is the object or workload that a warning is about. It reports false if a rule covers the warning, or its object is gone.
+// subjectOf is the object or workload that a warning is about. It reports false if a rule covers the warning, or its cause or object is gone.
 func (e *evaluation) subjectOf(event *corev1.Event) (Ref, bool) {
 	involved := event.InvolvedObject
 	ref := Ref{Kind: involved.Kind, Namespace: involved.Namespace, Name: involved.Name}
@@ -107,7 +110,7 @@ func (e *evaluation) subjectOf(event *corev1.Event) (Ref, bool) {
 	case o == nil: // a kind that is not in the snapshot is taken to exist; another group may have a kind of the same name
 		kind := kinds[ref.Kind]
 		return ref, kind == nil || involved.APIVersion != "" && involved.GroupVersionKind().Group != kind.Group
-	case involved.UID != "" && involved.UID != o.GetUID() && ref.Kind != kindNode, o.GetDeletionTimestamp() != nil:
+	case involved.UID != "" && involved.UID != o.GetUID() && ref.Kind != kindNode, o.GetDeletionTimestamp() != nil, e.cleared(event, o):
 		return ref, false
 	}
 	switch o := o.(type) {
@@ -119,6 +122,26 @@ func (e *evaluation) subjectOf(event *corev1.Event) (Ref, bool) {
 		return ref, involved.ResourceVersion == "" || involved.ResourceVersion == o.ResourceVersion
 	}
 	return ref, true
+}
+
+// cleared reports whether an object's state shows that the cause of a warning is over.
+func (e *evaluation) cleared(event *corev1.Event, o feed.Object) bool {
+	is := func(reasons ...string) bool { return slices.Contains(reasons, event.Reason) }
+	switch o := o.(type) {
+	case *corev1.Pod:
+		if is("ResizeDeferred", "ResizeError", "ResizeInfeasible") {
+			return placement.PodCondition(o, corev1.PodResizePending) == nil && placement.PodCondition(o, corev1.PodResizeInProgress) == nil
+		}
+		return is("EvictionPostponed", "Frozen", "StartStuck") && e.diagnose(o).sign == Well
+	case *corev1.PersistentVolumeClaim:
+		return is("VolumeResizeFailed") && o.Status.Capacity.Storage().Cmp(*o.Spec.Resources.Requests.Storage()) >= 0
+	case *appsv1.DaemonSet:
+		return is("FailedDaemonPod") && o.Status.NumberReady >= o.Status.DesiredNumberScheduled
+	case *batchv1.CronJob:
+		ranSince := o.Status.LastScheduleTime != nil && o.Status.LastScheduleTime.After(timeOf(event))
+		return is("InvalidSchedule", "MissSchedule", "TooManyMissedTimes", "UnknownTimeZone", "UnparseableSchedule") && ranSince
+	}
+	return false
 }
 
 // maxWarnings bounds the warnings of an explanation; the newest are kept.

@@ -20,15 +20,25 @@ func (p *Snapshot) Explain(ref Ref) (x *Explanation, pod *corev1.Pod) {
 	x = &Explanation{Pods: []Sibling{}, Stale: p.Stale}
 	if w, one := p.find(ref); w != nil {
 		pod = e.explainWorkload(x, w, one)
+		e.addGatewayFailure(x, w, one)
 	} else if ref, found := p.resolve(ref); found {
 		pod = e.explainObject(x, ref)
 	} else if f := e.noticeAbout(ref); f != nil { // snapshots have only the warnings of other kinds
 		x.About = Ref(f.About)
 		conclude(x, f)
-	} else {
+	} else if !p.explainRelease(x, ref) {
 		return nil, nil
 	}
 	return e.finish(x), pod
+}
+
+// addGatewayFailure corrects the verdict on a workload or pod that is ready, but that the gateway cannot use.
+func (e *evaluation) addGatewayFailure(x *Explanation, w *workload, only *corev1.Pod) {
+	if f := e.workloadFailure(w, only); f != nil && x.Severity == Well {
+		x.Chain = nil
+		addLink(x, x.About, signOf(f.Condition), x.About.Label()+" is ready, but the gateway's requests fail.")
+		conclude(x, f)
+	}
 }
 
 // finish adds the warnings of the chain's objects.

@@ -31,6 +31,7 @@ const (
 	kindIngress    = "Ingress"
 	kindGateway    = "Gateway"
 	kindClaim      = "PersistentVolumeClaim"
+	kindRelease    = "Release"
 	kindAutoscaler = "HorizontalPodAutoscaler"
 )
 

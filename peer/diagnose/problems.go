@@ -23,6 +23,8 @@ type Observed struct {
 	Conditions []alerts.Condition
 	// Gateway is the configuration that this peer's gateway serves; nil if the peer has none.
 	Gateway *Served
+	// Backends is what the gateways of all nodes report.
+	Backends Backends
 	// GuestNamespaces is the setting guest-namespaces.
 	GuestNamespaces guest.Namespaces
 }
@@ -97,6 +99,8 @@ func (f *finding) root() *finding {
 type evaluation struct {
 	*Snapshot
 	known map[Ref]*finding
+	// failing is built by the first call of failingEndpoints.
+	failing map[Ref][]failingEndpoint
 }
 
 func (p *Snapshot) evaluate() *evaluation {

@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	policyv1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
@@ -77,7 +76,7 @@ func (p *Snapshot) Reach(ref Ref, whole *Snapshot) *Reach {
 		r.Ports = append(r.Ports, out)
 	}
 	if len(r.Ports) == 0 {
-		r.Note = "The pods declare no ports, and no Service selects them."
+		r.Note = "Neither the pods nor their Services declare a port."
 	}
 	return r
 }
@@ -120,7 +119,7 @@ func (p *Snapshot) portsOf(pod *corev1.Pod) (ports []corev1.ContainerPort) {
 		}
 	}
 	for _, s := range all[*corev1.Service](p.content) {
-		if s.Namespace != pod.Namespace || len(s.Spec.Selector) == 0 || !labels.Set(s.Spec.Selector).AsSelector().Matches(labels.Set(pod.Labels)) {
+		if s.Namespace != pod.Namespace || !selects(s.Spec.Selector, pod.Labels) || hasPlaceholder(s) {
 			continue
 		}
 		for _, port := range s.Spec.Ports {

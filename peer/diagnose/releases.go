@@ -17,13 +17,16 @@ import (
 )
 
 // revisions are the revisions of releases. They are not among Kinds: their records are Secrets, which the history does not have.
-var revisions = &Kind{Name: "Release", Group: releaseapi.Group, Resource: releaseapi.Releases, Prefix: feed.Secrets}
+var revisions = &Kind{Name: kindRelease, Group: releaseapi.Group, Resource: releaseapi.Releases, Prefix: feed.Secrets}
 
 // revision is what a snapshot keeps of a record: no manifests and no log, so only what a user who may list releases can read.
 type revision struct {
 	metav1.PartialObjectMetadata
 	release releaseapi.Release
 	since   metav1.Time
+	// objects are those that the release owns at this revision, and images those that its manifests name.
+	objects []releaseapi.Ref
+	images  []string
 }
 
 // LiveFilter is Filter, and also selects the records of releases. unseal decrypts a stored Secret.
@@ -60,6 +63,12 @@ func revisionOf(secret *corev1.Secret) *revision {
 	if r, err := record.Read(secret); err == nil {
 		out.release, out.since = *r.Release(), metav1.NewTime(r.Since)
 		out.release.Objects = nil
+		out.objects = r.Objects
+		_, others := r.Inventory.Split(r.Objects)
+		for _, item := range others {
+			out.objects = append(out.objects, item.Ref)
+		}
+		out.images = strings.Split(secret.Annotations[releaseapi.ImagesAnnotation], ",")
 	}
 	return out
 }

@@ -17,7 +17,7 @@ type Routes struct {
 	Stale *Stale  `json:"stale,omitempty"`
 }
 
-// Route is one address, and whether it works according to the stored objects. Nothing is probed.
+// Route is one address, and whether it works according to the stored objects and the gateways' reports.
 type Route struct {
 	// Name is the address as clients write it.
 	Name    string `json:"name"`
@@ -42,10 +42,16 @@ func (p *Snapshot) Routes() *Routes {
 			if r.service != (Ref{}) {
 				through = append(slices.Clip(through), r.service)
 			}
+			var hint *finding
 			if s != nil {
 				port, _ = findPort(s, r.port)
+				hint = e.routeHint(r, s)
 			}
-			routes = append(routes, e.describeRoute(Route{Name: r.name, Outside: true, Through: through}, r.broken, s, port))
+			described := e.describeRoute(Route{Name: r.name, Outside: true, Through: through}, cmp.Or(r.broken, hint), s, port)
+			if r.broken == nil && hint != nil {
+				described.Severity = Waits
+			}
+			routes = append(routes, described)
 		}
 	}
 	var inside []Route
@@ -53,7 +59,10 @@ func (p *Snapshot) Routes() *Routes {
 		for _, port := range s.Spec.Ports {
 			number, proto := fmt.Sprint(port.Port), suffix(port.Protocol)
 			r := Route{Name: s.Name + "." + s.Namespace + ":" + number + proto, Through: []Ref{refOf(kindService, s)}}
-			r = e.describeRoute(r, cmp.Or(e.servicePort(s, port), e.undeclaredTarget(s)), s, port)
+			if hasPlaceholder(s) {
+				r.Name = s.Name + "." + s.Namespace
+			}
+			r = e.describeRoute(r, cmp.Or(e.servicePort(s, port), e.portFailure(s, port), e.undeclaredTarget(s)), s, port)
 			inside, r.Outside = append(inside, r), true
 			if at := s.Status.LoadBalancer.Ingress; len(at) > 0 {
 				r.Name = net.JoinHostPort(cmp.Or(at[0].IP, at[0].Hostname), number) + proto
@@ -65,6 +74,11 @@ func (p *Snapshot) Routes() *Routes {
 		}
 	}
 	return &Routes{Items: append(routes, inside...), Stale: p.Stale}
+}
+
+// routeHint is a problem of a path's Service that does not prove that requests fail.
+func (e *evaluation) routeHint(r route, s *corev1.Service) *finding {
+	return cmp.Or(e.routeFailure(r, s).finding, e.undeclaredTarget(s))
 }
 
 // describeRoute completes a route to a Service, which may be nil.

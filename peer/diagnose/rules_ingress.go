@@ -120,6 +120,11 @@ func (e *evaluation) backend(r route) *finding {
 		f.Detail = r.service.Label() + " has no ready endpoints."
 		return f
 	}
+	if failure := e.routeFailure(r, s); failure.finding != nil && failure.failsRequests() {
+		f := broken(failure.finding.Reason, "cannot serve "+r.name).because(failure.finding)
+		f.Detail = sentence(failure.finding.Summary)
+		return f
+	}
 	return nil
 }
 

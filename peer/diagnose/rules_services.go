@@ -166,7 +166,7 @@ const (
 
 func (e *evaluation) service(s *corev1.Service) *finding {
 	return e.once(refOf(kindService, s), func() *finding {
-		if s.Spec.Type == corev1.ServiceTypeExternalName || s.DeletionTimestamp != nil {
+		if s.DeletionTimestamp != nil {
 			return nil
 		}
 		for _, port := range orOne(s.Spec.Ports) {
@@ -174,8 +174,23 @@ func (e *evaluation) service(s *corev1.Service) *finding {
 				return f
 			}
 		}
-		return e.within(settle, s, cmp.Or(e.loadBalancer(s), e.undeclaredTarget(s), wrongAllPorts(s), e.unservedName(s)))
+		failure := e.worstFailure(s, func(failingEndpoint) bool { return true }).finding
+		if failure != nil && !failure.Transient || s.Spec.Type == corev1.ServiceTypeExternalName {
+			return failure
+		}
+		return cmp.Or(e.within(settle, s, cmp.Or(e.loadBalancer(s), e.undeclaredTarget(s), wrongAllPorts(s), e.unservedName(s))), failure)
 	})
+}
+
+// hasPlaceholder reports whether a Service forwards all ports, and lists the discard port only because the API requires a port.
+func hasPlaceholder(s *corev1.Service) bool {
+	const discard = 9
+	return forwardsAll(s) && len(s.Spec.Ports) == 1 && s.Spec.Ports[0].Port == discard
+}
+
+func forwardsAll(s *corev1.Service) bool {
+	all, _ := annotations.HasAllPorts(s.Annotations) // wrongAllPorts reports an invalid value
+	return all
 }
 
 // builtInDNS reports whether a Service leads to the DNS server of each node, which no EndpointSlice lists.
@@ -320,8 +335,7 @@ func (e *evaluation) undeclaredTarget(s *corev1.Service) *finding {
 			pod = cmp.Or(pod, e.Pod(s.Namespace, slice.Endpoints[0].TargetRef.Name))
 		}
 	}
-	all, _ := annotations.HasAllPorts(s.Annotations) // such a Service may list a port only because the API wants one
-	if all || pod == nil || len(s.Spec.Ports) == 0 || len(declared(pod)) == 0 || s.Spec.ClusterIP == corev1.ClusterIPNone ||
+	if forwardsAll(s) || pod == nil || len(s.Spec.Ports) == 0 || len(declared(pod)) == 0 || s.Spec.ClusterIP == corev1.ClusterIPNone ||
 		slices.ContainsFunc(s.Spec.Ports, func(port corev1.ServicePort) bool { return declares(pod, port) }) {
 		return nil
 	}

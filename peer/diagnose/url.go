@@ -28,7 +28,7 @@ func (p *Snapshot) ExplainURL(address *url.URL, namespace string) (*Explanation,
 	case len(matched) > 0 && (s == nil || hostMatch(matched[0].host, host) > 1):
 		pod = e.explainRoutes(x, forScheme(matched, address.Scheme))
 	case found:
-		pod = e.explainService(x, s, cmp.Or(e.servicePort(s, port), e.undeclaredTarget(s)), port)
+		pod = e.explainService(x, s, cmp.Or(e.servicePort(s, port), e.portFailure(s, port), e.undeclaredTarget(s)), port)
 	case s != nil:
 		conclude(x, newFinding(alerts.ServiceUnavailable, refOf(kindService, s), "PortNotFound", fmt.Sprint("has no port ", portOf(address))).
 			explained("Its ports: "+portsText(s)+".", "Use one of these ports, or add the port to the Service."))
@@ -111,6 +111,9 @@ func (e *evaluation) serviceAt(host string, number int32, namespace string) (s *
 				return other, port, true
 			}
 		}
+	}
+	if s != nil && forwardsAll(s) {
+		return s, orOne(s.Spec.Ports)[0], true
 	}
 	return s, port, false
 }

@@ -159,7 +159,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.subject }} in {{ $labels.namespace }} has no ready endpoints, or no external IP"
+          summary: "{{ $labels.subject }} in {{ $labels.namespace }} has no ready endpoints, a failing one, or no external IP"
           description: "Run: peer why -n {{ $labels.namespace }} {{ $labels.subject }}"
       - alert: ShoalRouteBroken
         expr: max by (namespace, subject) (shoal_condition{name="ShoalRouteBroken"})

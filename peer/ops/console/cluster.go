@@ -22,6 +22,8 @@ type Admin struct {
 	Backups      func(ctx context.Context) (*adminapi.BackupStatus, error)
 	Keys         func(ctx context.Context) ([]adminapi.Key, error)
 	Certificates func() []adminapi.Certificate
+	// Volumes are the replicated ones.
+	Volumes, LocalVolumes func(ctx context.Context) ([]adminapi.Volume, error)
 }
 
 // adminTimeout bounds a call that needs quorum or a bucket.
@@ -55,11 +57,16 @@ func (q *question) volumes() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	items := slices.DeleteFunc(append([]adminapi.Volume{}, status.Volumes...), func(v adminapi.Volume) bool {
+	local, err := q.Admin.LocalVolumes(q.ctx)
+	items := slices.DeleteFunc(append(append([]adminapi.Volume{}, status.Volumes...), local...), func(v adminapi.Volume) bool {
 		namespace, _, _ := strings.Cut(v.Claim, "/")
 		return !q.may(corev1.Resource("persistentvolumeclaims"), namespace)
 	})
-	return map[string]any{"items": items}, nil
+	out := map[string]any{"items": items}
+	if err != nil {
+		out["localError"] = err.Error()
+	}
+	return out, nil
 }
 
 func (q *question) certificates() (any, error) {

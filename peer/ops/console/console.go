@@ -15,6 +15,7 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -27,6 +28,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"shoal/consensus"
+	"shoal/mesh/gateway/traffic"
 	"shoal/peer/diagnose"
 	"shoal/peer/health/alerts"
 	"shoal/peer/ops/adminapi"
@@ -67,6 +69,9 @@ type Config struct {
 	Nodes interface {
 		Usage(ctx context.Context, nodes []string) map[string]stats.Use
 		Day(ctx context.Context, node string, uids []string) (stats.Curve, error)
+		GatewayFailures(ctx context.Context, node string) ([]traffic.Failure, error)
+		GatewayRequests(ctx context.Context, node string, routes []string) ([]traffic.Minute, error)
+		Listeners(ctx context.Context, node, podUID string) ([]netip.AddrPort, error)
 	}
 	// Unseal decrypts a stored Secret. It is used only for the records of releases.
 	Unseal func(ctx context.Context, key string, sealed []byte) ([]byte, error)
@@ -82,6 +87,7 @@ type Console struct {
 	status    recent[*adminapi.Status]
 	silences  recent[[]alerts.Silence]
 	usage     recent[map[string]stats.Use]
+	backends  recent[diagnose.Backends]
 	sso       sso.Client
 	simulator chan struct{} // holds the one turn
 }
@@ -93,6 +99,7 @@ func New(ctx context.Context, config Config) *Console {
 		status:   recent[*adminapi.Status]{lifetime: ctx, age: 3 * time.Second},
 		silences: recent[[]alerts.Silence]{lifetime: ctx, age: 3 * time.Second},
 		usage:    recent[map[string]stats.Use]{lifetime: ctx, age: stats.UseInterval / 2},
+		backends: recent[diagnose.Backends]{lifetime: ctx, age: 2 * time.Second},
 	}
 }
 
@@ -113,6 +120,8 @@ var resources = map[string]struct {
 var parts = map[string]func(*question) (any, error){
 	"state/peers": (*question).peers, "state/volumes": (*question).volumes, "state/backups": (*question).backups,
 	"state/certificates": (*question).certificates, "state/settings": (*question).settings, "manifests/losses": (*question).losses,
+	"overview/apps": (*question).apps, "overview/app": (*question).app, "overview/requests": (*question).requests,
+	"overview/images": (*question).images,
 }
 
 // ServeHTTP serves the group of answers.

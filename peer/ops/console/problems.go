@@ -9,7 +9,7 @@ import (
 	"shoal/peer/ops/adminapi"
 )
 
-// Snapshot is the whole cluster now, with what this peer observes without asking others. The notifier, the metrics and `peer status` share it
+// Snapshot is the whole cluster now, with what this peer and the gateways observe. The notifier, the metrics and `peer status` share it
 // with the web UI, so the objects are held once, and only while someone asks.
 func (c *Console) Snapshot(ctx context.Context) (*diagnose.Snapshot, error) {
 	return c.liveSnapshot(ctx, c.Host.Now().Time())
@@ -22,6 +22,7 @@ func (c *Console) liveSnapshot(ctx context.Context, at time.Time) (*diagnose.Sna
 	}
 	observed := c.Cluster.Observe()
 	observed.Partial = c.live.partial()
+	observed.Backends = c.observeBackends(snapshot.With(observed))
 	return snapshot.With(observed), nil
 }
 
