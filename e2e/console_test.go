@@ -72,7 +72,11 @@ func TestConsole(t *testing.T) {
 		{"the editor reports a concurrent change", concurrentEditIsReported},
 		{"restart, scale, delete and run now", workloadsAreOperated},
 		{"previous logs and download", logsAreDownloaded},
+		{"an app has a page", appHasAPage},
 		{"cluster state", clusterStateIsShown},
+		{"a release is undone and diagnosed", releaseIsUndoneAndDiagnosed},
+		{"a 502 is explained, and clears", badGatewayIsExplained},
+		{"a user of one namespace sees its app", appIsShownToItsOwner},
 		{"the drain forecast knows images", missingImageIsForeseen},
 		{"deletions list the lost data", deletionsAreConfirmed},
 		{"alerts have a receiver and a dashboard", alertsAreTold},
@@ -483,7 +487,7 @@ func othersAreHidden(t *testing.T, c *console) {
 	now := "at=" + time.Now().UTC().Format(time.RFC3339Nano)
 	paths := slices.Concat(asked("mail", "relay"), asked("shop", "web")[2:5], []string{
 		diagnose.Path + "namespaces/mail/explanations/relay?replay", diagnose.Path + "namespaces/shop/changes?details",
-		"/api/v1/pods", "/api/v1/namespaces/shop/pods", "/api/v1/nodes",
+		"/api/v1/pods", "/api/v1/namespaces/shop/pods", "/api/v1/nodes", diagnose.Path + "overview/apps",
 	})
 	answered := 0
 	for _, path := range paths {
@@ -638,6 +642,10 @@ func lossIsForeseen(t *testing.T, c *console) {
 	c.page.accessible(t, "past")
 	c.page.keys(t, "]")
 	c.page.shows(t, "Live. ", "need attention.")
+	c.page.open(t, c.origin+"/ui/#/app/shop/?tab=logs&grep=nowhere")
+	c.page.shows(t, "Node "+serving+" did not answer", "No matching lines on the nodes that answered.")
+	c.page.accessible(t, "logs-incomplete")
+	c.page.press(t, "Overview")
 }
 
 func (c *console) allPods(t *testing.T) []corev1.Pod {

@@ -259,9 +259,10 @@ func logsAreDownloaded(t *testing.T, c *console) {
 		}
 		return err
 	})
-	c.page.reach(t, "Previous container")
+	c.page.reach(t, "Last failure only")
 	c.page.keys(t, " ")
-	if text := c.page.shows(t, "the first run failed"); strings.Contains(text, "line 2500") {
+	c.page.lacks(t, "line 2500")
+	if text := c.page.shows(t, "the first run failed", "[exited with code 1]"); strings.Contains(text, "line 2500") {
 		t.Errorf("the previous log has lines of the current container:\n%.500s", text)
 	}
 }
@@ -279,7 +280,7 @@ func clusterStateIsShown(t *testing.T, c *console) {
 	c.page.open(t, c.origin+"/ui/#/cluster")
 	for _, tab := range [][]string{
 		{"Peers and shards", "3 peers", testedVersion, "0 (meta)", "peer-1, peer-2, peer-3"},
-		{"Replicated volumes", "desk/data", "64 MiB", "2/2"},
+		{"Volumes", "desk/data", "64 MiB", "2/2", "blog/data", "local"},
 		{"Backups", place, "48h0m0s", ".backup"},
 		{"Certificates", "kube-system/shoal-ui", "gossip"},
 		{"Settings", "ui-host", pageHost},
@@ -288,6 +289,7 @@ func clusterStateIsShown(t *testing.T, c *console) {
 		c.page.shows(t, tab[1:]...)
 		c.page.accessible(t, "cluster-"+strings.ToLower(strings.Fields(tab[0])[0]))
 	}
+	appShowsItsBackup(t, c)
 	c.set(t, "backup-to", "off")
 	user := c.kubeconfigOf(t, "clerk")
 	for _, part := range []string{"peers", "volumes", "backups", "certificates", "settings"} {

@@ -33,11 +33,28 @@ export type Explanation = {
   pods: Sibling[];
   fix?: Ref; chain?: (Line & { about: Ref })[]; crash?: { container: string; previous: boolean };
   warnings?: { about: Ref; reason: string; message: string; count: number; at: string }[];
+  lastExit?: { pod: string; container: string; node: string; time: string; code: number; reason?: string; lines?: string[] };
 };
 export type Curves = { from: number; step: number; points: number[][]; requests?: number[]; limits?: number[] };
 
 export type Way = Line & { name: string; outside: boolean; through: Ref[]; to: Ref[]; fix?: Ref };
 export type Reach = { ways: Way[]; note?: string; ports: { name: string; verdicts: { admitted: boolean; why: string; from: string[] }[] }[] };
+
+export type ReleaseChange = { kind: string; name: string; action: string; fields?: string[]; images?: string[] };
+export type Release = {
+  namespace: string; name: string; revision: number; sender: string; committed: string; state: string; message?: string; rollbackTo?: number;
+  failure?: { workload: Ref; message: string }; changes?: ReleaseChange[]; compared?: boolean;
+};
+export type AppVolume = Line & { name: string; class?: string; size: number; used?: number; usedBy?: string[]; backedUp?: string; backup?: Line };
+export type App = Line & {
+  namespace: string; name: string; ready: number; wanted: number; release?: Release; alone?: boolean; urls?: Way[]; problems?: Need[];
+  services?: (Ref & Line & { ready: number; wanted: number; restarts: number; images?: string[]; addresses?: string[] })[];
+  volumes?: AppVolume[];
+};
+export type Requests = { minutes: { start: number; requests: number; errors?: number }[]; unreported?: number; nodes?: string[] };
+export type Image = {
+  about: Ref; repository: string; tags?: string[]; digest: string; size: number; pushed: string; usedBy?: Ref[]; releases?: Ref[];
+};
 
 export type Undo = { method: string; path: string; body?: { metadata?: { name?: string } } };
 export type UndoRequest = { label: string; path: string; body: object };
@@ -76,6 +93,7 @@ export type Peers = {
 export type Volume = {
   name: string; claim: string; snapshot?: boolean; encrypted?: boolean; size: number; state: string; message: string; inSync: number; wanted: number;
   usedOn?: string; copies: { node: string; inSync: boolean }[] | null; backedUp?: string; backupFailed?: string;
+  backupBroken?: string; local?: boolean; released?: boolean; usage?: { bytes?: number };
 };
 export type BackupItem = { name: string; kind: string; volume?: string; outcome: "saved" | "left out" | "failed" | ""; reason?: string; time?: string };
 export type Backups = {

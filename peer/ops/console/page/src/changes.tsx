@@ -32,7 +32,7 @@ async function postUndo({ path, body }: UndoRequest, base?: string): Promise<Und
 }
 
 /** planOf has the undo API plan and commit, as `peer undo` does. The plain request then serves only for the diff and the list of lost data. */
-async function planOf({ undo, undoRequest }: Change): Promise<Plan> {
+export async function planOf({ undo, undoRequest }: Pick<Change, "undo" | "undoRequest">): Promise<Plan> {
   const plainly = () => ({ writes: [writeOf(undo!)], notice: undo!.method === "POST" ? recreated : undefined });
   if (!undoRequest) return plainly();
   let plan: UndoResult;
@@ -93,8 +93,7 @@ export function Changes() {
                     {labelOf(c)}…
                   </button>
                 )}
-                {c.undo?.method !== "POST" && c.undoRequest?.label !== "Re-create" && c.about.kind !== "Release" &&
-                  <a href={linkTo(c.about)}>Open {c.about.name}</a>}
+                {c.undo?.method !== "POST" && c.undoRequest?.label !== "Re-create" && <a href={linkTo(c.about)}>Open {c.about.name}</a>}
                 <a href={link(["now"], { at: before(c.at) })}>View the cluster before this change</a>
               </p>
             </div>

@@ -7,7 +7,7 @@ import { capital, Mark, Missing, Table, Title } from "./parts";
 import { inNamespace, link, linkTo, route } from "./route";
 import { age, bytes, count, date } from "./words";
 
-const tabs = { "": "Peers and shards", volumes: "Replicated volumes", backups: "Backups", certificates: "Certificates", settings: "Settings" };
+const tabs = { "": "Peers and shards", volumes: "Volumes", backups: "Backups", certificates: "Certificates", settings: "Settings" };
 
 export function Cluster() {
   const { path: [, tab = ""], at } = route.use();
@@ -80,22 +80,30 @@ function PeersAndShards({ clusterID, peers, shards }: Peers) {
   );
 }
 
-function Volumes({ items }: List<Volume>) {
-  const columns = ["Claim", "State", "Size", "In sync", "Replicas", "Attached to", "Last backup", "Details"];
+function Volumes({ items, localError }: List<Volume> & { localError?: string }) {
+  const columns = ["Claim", "State", "Size", "In sync", "Nodes", "Attached to", "Last backup", "Details"];
   return (
     <section>
-      <Table label="Replicated volumes" columns={columns} empty="No replicated volumes. A claim gets one with storageClassName: replicated.">
+      {localError && <p class="strip">The local volumes cannot be listed: {localError}</p>}
+      <Table label="Volumes" columns={columns} empty="No local or replicated volumes.">
         {items.filter((v) => inNamespace(v.claim.split("/")[0])).map((v) => {
           const [namespace, name] = v.claim.split("/");
-          const sign: Sign = v.state === "Healthy" ? (v.backupFailed ? "waits" : "well") : v.inSync ? "waits" : "fails";
+          const sign: Sign = v.state === "Healthy" ? (v.backupFailed || v.backupBroken ? "waits" : "well") : v.inSync ? "waits" : "fails";
           const about = { kind: v.snapshot ? "VolumeSnapshot" : "PersistentVolumeClaim", namespace, name };
           return (
             <tr key={v.name}>
-              <th scope="row"><Mark sign={sign} />{name ? <a href={linkTo(about)}>{v.claim}</a> : v.name}{v.snapshot && " (snapshot)"}</th>
-              <td>{v.state}</td><td>{bytes(v.size)}{v.encrypted && ", encrypted"}</td><td>{v.inSync}/{v.wanted}</td>
+              <th scope="row">
+                <Mark sign={sign} />{name && !v.released ? <a href={linkTo(about)}>{v.claim}</a> : v.claim || v.name}
+                {v.snapshot && " (snapshot)"}{v.released && " (released)"}
+              </th>
+              <td>{v.state}</td><td>{v.usage?.bytes ? `${bytes(v.usage.bytes)} of ` : ""}{bytes(v.size)}{v.encrypted && ", encrypted"}</td>
+              <td>{v.local ? "local" : `${v.inSync}/${v.wanted}`}</td>
               <td>{v.copies?.map((replica) => replica.node + (replica.inSync ? "" : " (out of sync)")).join(", ")}</td>
               <td>{v.usedOn}</td><td>{v.backedUp ? date(v.backedUp) : "never"}</td>
-              <td class="wraps">{v.state !== "Healthy" && v.message} {v.backupFailed && `Backup failed: ${v.backupFailed}`}</td>
+              <td class="wraps">
+                {v.state !== "Healthy" && v.message} {v.backupFailed && `Backup failed: ${v.backupFailed}`}
+                {v.backupBroken && ` The last backup cannot be restored: ${v.backupBroken}`}
+              </td>
             </tr>
           );
         })}

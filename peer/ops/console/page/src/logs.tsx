@@ -1,169 +1,144 @@
-// The logs of several containers, merged by time.
+// The log view. A peer searches the logs of all nodes, also those of deleted pods, and merges them by time.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { Sibling } from "./answers";
 import { poll, request, withQuery } from "./api";
+import { type Entry, entryOf, type Query, search, type Target, type Trailer, useLogs } from "./logsearch";
 import { capital } from "./parts";
-import { socket } from "./token";
-import { clock, messageOf, plain } from "./words";
+import { amend, route } from "./route";
+import { clock, count, day, messageOf, plain, when } from "./words";
 
-const [maxSources, maxLines, longestLine] = [20, 2000, 16_000];
+const [maxLines, longestLine] = [2000, 16_000];
 
-type Range = Record<string, string>;
-const ranges: Record<string, Range> = {
-  "Last 200 lines": { tailLines: "200" },
-  "Last 5 minutes": { sinceSeconds: "300", tailLines: String(maxLines) },
-  "Last hour": { sinceSeconds: "3600", tailLines: String(maxLines) },
-  "Last 2,000 lines": { tailLines: String(maxLines) },
+/** ranges end at the timeline's point in time. Their keys are in URLs. */
+const ranges: Record<string, { label: string; hours?: number; tail: number }> = {
+  "": { label: "Last 200 lines", tail: 200 },
+  all: { label: "Last 2,000 lines", tail: maxLines },
+  "1h": { label: "Last hour", hours: 1, tail: maxLines },
+  "1d": { label: "Last day", hours: 24, tail: maxLines },
+  "7d": { label: "Last 7 days", hours: 168, tail: maxLines },
 };
 
-type Entry = { at: string; from: string; text: string; id: number };
-let made = 0;
+/** Choice narrows the view to some of its logs. */
+export type Choice = { label: string; targets: Target[]; container?: string };
 
-const logPath = (namespace: string, source: string) => `/api/v1/namespaces/${namespace}/pods/${source.split("/")[0]}/log`;
+const lacking = ({ node, state, reason }: Trailer) => {
+  const why = { "cut": "stopped in mid-response", "too-old": "runs a version without log search" }[state] ?? "did not answer";
+  return plain(`Node ${node} ${why}, so its lines are missing${reason ? ` (${reason})` : ""}.`);
+};
 
-/** readLog fetches the log of a source, POD/CONTAINER, without following it. */
-const readLog = (namespace: string, source: string, query: Range) =>
-  request(withQuery(logPath(namespace, source), { container: source.split("/")[1], timestamps: "true", ...query }));
-
-/** download saves the complete logs, not only the lines on screen. A source that cannot be read is named in the file. */
-async function download(name: string, namespace: string, sources: string[], previous: boolean) {
-  const parts: BlobPart[] = [];
-  for (const source of sources) {
-    if (sources.length > 1) parts.push(`==> ${source} <==\n`);
-    const log = readLog(namespace, source, previous ? { previous: "true" } : {}).then((response) => response.blob());
-    parts.push(await (sources.length > 1 ? log.catch((error) => `${messageOf(error)}\n`) : log));
-  }
-  const href = URL.createObjectURL(new Blob(parts, { type: "text/plain" }));
-  Object.assign(document.createElement("a"), { href, download: `${name}${previous ? "-previous" : ""}.log` }).click();
+/** download saves all lines that match, not only those on screen. It returns what is missing, which the file says too. */
+async function download(name: string, namespace: string, query: Query) {
+  const [lines, missing]: string[][] = [[], []];
+  await search(namespace, { ...query, tail: undefined, follow: false }, new AbortController().signal, (record) => {
+    const entry = entryOf(record);
+    if (entry) lines.push(`${entry.at} ${entry.pod}/${entry.container} ${entry.text}\n`);
+    if (record.trailer && record.trailer.state !== "complete") missing.push(lacking(record.trailer));
+  });
+  const href = URL.createObjectURL(new Blob([...lines, ...missing.map((text) => `${text}\n`)], { type: "text/plain" }));
+  Object.assign(document.createElement("a"), { href, download: `${name}.log` }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  return missing.join(" ");
 }
 
-/** parse splits a line into its timestamp and its text. */
-function parse(line: string, otherwise: string): [at: string, text: string] {
-  const [, at = otherwise, text = line] = /^(\d{4}-\S+) (.*)$/s.exec(line) ?? [];
-  return [at, text.slice(0, longestLine).replace(/\r$/, "")];
+/** useSettled follows a value after it has stopped changing, so that typing does not start a search per key. */
+function useSettled(value: string) {
+  const [settled, set] = useState(value);
+  useEffect(() => {
+    const timer = setTimeout(() => set(value), 300);
+    return () => clearTimeout(timer);
+  }, [value]);
+  return settled;
 }
 
-/** follow streams one container's log, and resumes after a lost connection or a restart. It returns a stop function. */
-function follow(path: string, container: string, range: Range, take: (at: string, text: string) => void, problem: (text: string) => void) {
-  let [last, ended] = ["", false];
-  let connection: WebSocket;
-  const open = () => {
-    if (ended) return;
-    const [seen, decoder] = [last, new TextDecoder()];
-    const query = { container, timestamps: "true", ...(last ? { sinceTime: last.replace(/\.\d+/, "") } : range) };
-    let [rest, opened] = ["", false];
-    connection = socket(withQuery(path, { ...query, follow: "true" }), "binary.k8s.io");
-    connection.onopen = () => {
-      opened = true;
-      problem("");
-    };
-    connection.onmessage = ({ data }) => {
-      const lines = (rest + decoder.decode(data, { stream: true })).split("\n");
-      rest = lines.pop()!.slice(0, longestLine);
-      for (const whole of lines) {
-        const [at, text] = parse(whole, last);
-        if (at > seen) take((last = at), text);
-      }
-    };
-    connection.onclose = () => {
-      if (ended) return;
-      // A browser is not told why a WebSocket was refused.
-      if (!opened) request(withQuery(path, { container, tailLines: "0" })).catch((error) => problem(capital(messageOf(error))));
-      setTimeout(open, 2000);
-    };
-  };
-  open();
-  return () => {
-    ended = true;
-    connection.close();
-  };
-}
+type Props = { name: string; namespace: string; targets: Target[]; noun: string; choices: Choice[] };
 
-export function Logs({ name, namespace, pods }: { name: string; namespace: string; pods: Sibling[] }) {
-  const [chosen, setChosen] = useState("");
-  const [range, setRange] = useState(Object.keys(ranges)[0]);
-  const [previous, setPrevious] = useState(false);
-  const [find, setFind] = useState("");
+/** Logs shows the logs of the targets, or without any those of the namespace. */
+export function Logs({ name, namespace, targets, noun, choices }: Props) {
+  const { at, query: given } = route.use();
   const [problem, setProblem] = useState("");
-  const all = pods.filter((pod) => pod.node).flatMap((pod) => pod.containers.map((container) => `${pod.name}/${container}`));
-  const sources = all.includes(chosen) ? [chosen] : all;
-  const save = () => download(name, namespace, sources, previous).then(() => setProblem(""), (error) => setProblem(capital(messageOf(error))));
+  const grep = useSettled(given.grep ?? "");
+  const chosen = useRef<Choice | undefined>(undefined);
+  // A pod stays selected after its deletion.
+  chosen.current = [...choices, chosen.current].find((choice) => choice && choice.label === given.source);
+  const { hours, tail } = Object.hasOwn(ranges, given.range ?? "") ? ranges[given.range ?? ""] : ranges[""];
+  const end = at ? Date.parse(at) : Date.now();
+  const query: Query = {
+    targets: chosen.current?.targets ?? targets, container: chosen.current?.container, tail, exits: true, lastFailure: Boolean(given.failure),
+    grep, literal: !given.regexp, ignoreCase: true, follow: !at && !given.failure,
+    until: at && !isNaN(end) ? new Date(end).toISOString() : at,
+  };
+  const since = hours && !isNaN(end) ? new Date(end - hours * 3_600_000).toISOString() : undefined;
+  const save = () => download(name, namespace, { ...query, since }).then(setProblem, (error) => setProblem(capital(messageOf(error))));
+  const toggle = (parameter: string, label: string) => (
+    <label>
+      <input type="checkbox" checked={Boolean(given[parameter])} onChange={(e) => amend({ [parameter]: e.currentTarget.checked ? "on" : "" })} />
+      {label}
+    </label>
+  );
   return (
     <section>
       <p class="row">
+        <label class="grow">
+          Search logs <input type="search" value={given.grep ?? ""} onInput={(e) => amend({ grep: e.currentTarget.value })} />
+        </label>
+        {toggle("regexp", "Regular expression")}
+        <button onClick={save}>Download</button>
+      </p>
+      <p class="row">
         <label>
-          Container{" "}
-          <select onChange={(e) => setChosen(e.currentTarget.value)}>
+          {noun}{" "}
+          <select value={chosen.current?.label ?? ""} onChange={(e) => amend({ source: e.currentTarget.value })}>
             <option value="">All</option>
-            {all.toSorted().map((source) => <option key={source}>{source}</option>)}
+            {[...new Set([...choices, chosen.current].flatMap((choice) => choice?.label ?? []))].sort().map((label) => (
+              <option key={label} value={label}>{label}</option>
+            ))}
           </select>
         </label>
         <label>
-          Range <select onChange={(e) => setRange(e.currentTarget.value)}>{Object.keys(ranges).map((one) => <option>{one}</option>)}</select>
+          Range{" "}
+          <select value={given.range ?? ""} onChange={(e) => amend({ range: e.currentTarget.value })}>
+            {Object.entries(ranges).map(([key, { label }]) => <option key={key} value={key}>{label}</option>)}
+          </select>
         </label>
-        <label><input type="checkbox" onChange={(e) => setPrevious(e.currentTarget.checked)} /> Previous container</label>
-        <label>Filter <input type="search" onInput={(e) => setFind(e.currentTarget.value.toLowerCase())} /></label>
-        <button onClick={save}>Download</button>
+        {toggle("failure", "Last failure only")}
       </p>
       {problem && <p class="strip" role="alert">{problem}</p>}
-      {sources.length > maxSources && <p class="soft">Showing the {maxSources} least healthy of {sources.length} containers.</p>}
-      <Lines
-        key={[chosen, range, previous].join()} namespace={namespace} wanted={sources.slice(0, maxSources).sort()} range={ranges[range]}
-        previous={previous} find={find} several={pods.some((pod) => pod.containers.length > 1)}
-      />
+      <Lines key={JSON.stringify([query, hours])} namespace={namespace} query={{ ...query, since }} />
     </section>
   );
 }
 
-type Props = { namespace: string; wanted: string[]; range: Range; previous: boolean; find: string; several: boolean };
-
-function Lines({ namespace, wanted, range, previous, find, several }: Props) {
-  const [entries, setEntries] = useState<Entry[]>([]);
-  const [problems, setProblems] = useState<Record<string, string>>({});
-  const followed = useRef(new Map<string, () => void>());
-  const fresh = useRef<Entry[]>([]);
-  useEffect(() => {
-    for (const [from, end] of followed.current) {
-      if (!wanted.includes(from) && followed.current.delete(from)) end();
-    }
-    for (const from of wanted.filter((from) => !followed.current.has(from))) {
-      const take = (at: string, text: string) => fresh.current.push({ at, from, text: plain(text), id: made++ });
-      const problem = (text: string) => setProblems((all) => ({ ...all, [from]: text }));
-      const readPrevious = async () => {
-        const text = await (await readLog(namespace, from, { ...range, previous: "true" })).text();
-        for (const line of text.split("\n").filter(Boolean)) take(...parse(line, ""));
-        problem("");
-      };
-      const end = previous
-        ? poll(0, readPrevious, (error) => problem(capital(messageOf(error))))
-        : follow(logPath(namespace, from), from.split("/")[1], range, take, problem);
-      followed.current.set(from, end);
-    }
-  }, [wanted.join()]);
-  useEffect(() => {
-    const timer = setInterval(() => {
-      const more = fresh.current.splice(0);
-      if (more.length) setEntries((all) => [...all, ...more].sort((a, b) => Date.parse(a.at) - Date.parse(b.at)).slice(-maxLines));
-    }, 200);
-    return () => {
-      clearInterval(timer);
-      followed.current.forEach((end) => end());
-    };
-  }, []);
+function Lines({ namespace, query }: { namespace: string; query: Query }) {
+  const { entries, trailers, more, loaded, error } = useLogs(namespace, query, maxLines, longestLine);
   const box = useRef<HTMLPreElement>(null);
   const atEnd = !box.current || box.current.scrollHeight - box.current.scrollTop - box.current.clientHeight < 30;
   useLayoutEffect(() => void (atEnd && box.current!.scrollTo(0, box.current!.scrollHeight)));
+  const incomplete = trailers.filter((trailer) => trailer.state !== "complete");
+  const begins = Math.max(...trailers.map((trailer) => Date.parse(trailer.begins ?? "") || 0));
+  const asked = query.since ?? (entries.length ? undefined : query.until);
+  const several = new Set(entries.map((entry) => `${entry.workload}/${entry.container}`)).size > new Set(entries.map((e) => e.workload)).size;
+  const none = `No ${query.grep ? "matching" : "log"} lines${incomplete.length ? " on the nodes that answered" : ""}.`;
+  const newDay = (entry: Entry, i: number) => day(entry.at) !== day(i ? entries[i - 1].at : Date.now());
   return (
     <>
-      {wanted.map((from) => problems[from] && <p class="soft small">{from}: {problems[from]}</p>)}
+      <div role="status">
+        {error && <p class="strip">{capital(error)}</p>}
+        {incomplete.map((trailer) => <p class="strip" key={trailer.node}>{lacking(trailer)}</p>)}
+      </div>
       <pre class="log" ref={box} role="group" aria-label="Logs" tabIndex={0}>
-        {entries.length === 0 && <span class="soft">No log lines.</span>}
-        {entries.filter((entry) => entry.text.toLowerCase().includes(find)).map(({ id, at, from, text }) => (
-          <span key={id}><span class="soft">{at && clock(at)} {several ? from : from.split("/")[0]} </span><bdi>{text}</bdi></span>
+        {entries.length === 0 && !error && <span class="soft">{loaded ? none : "Searching…"}</span>}
+        {entries.map((entry, i) => (
+          <span key={entry.id} class={entry.note ? "note" : undefined}>
+            {newDay(entry, i) && <b class="soft">{day(entry.at)}</b>}
+            <span class="soft">{clock(entry.at)} {entry.pod}{several && `/${entry.container}`} </span><bdi>{entry.text}</bdi>
+          </span>
         ))}
       </pre>
+      <p class="soft small">
+        {loaded && !error && (query.follow ? "Following. " : query.until && `Until ${when(query.until)}. `)}
+        {more && `Showing the last ${count(entries.length, "line")}. Search, move the timeline or download to see older ones. `}
+        {asked && begins > Date.parse(asked) && `Some nodes have logs only since ${when(begins)}.`}
+      </p>
     </>
   );
 }
@@ -172,8 +147,8 @@ function Lines({ namespace, wanted, range, previous, find, several }: Props) {
 export function LastLines({ namespace, pod, container, previous }: { namespace: string; pod: string; container: string; previous: boolean }) {
   const [text, setText] = useState("");
   const read = async () => {
-    const query = { timestamps: "false", tailLines: "15", limitBytes: String(longestLine), previous: String(previous) };
-    setText(await (await readLog(namespace, `${pod}/${container}`, query)).text());
+    const query = { container, tailLines: "15", limitBytes: String(longestLine), previous: String(previous) };
+    setText(await (await request(withQuery(`/api/v1/namespaces/${namespace}/pods/${pod}/log`, query))).text());
   };
   useEffect(() => poll(5000, read, () => {}), [pod, container, previous]); // the Logs tab shows why a log cannot be read
   return text ? <section><h2>Last log lines of {container}</h2><pre>{plain(text)}</pre></section> : null;

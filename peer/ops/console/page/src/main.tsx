@@ -4,11 +4,13 @@ import { render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Change, Changes as AllChanges, Overview } from "./answers";
 import { type Asked, shutOut, useAnswer, useJSON, withQuery } from "./api";
+import { AppPage, Apps } from "./apps";
 import { Changes } from "./changes";
 import { Cluster } from "./cluster";
 import { Create } from "./edit";
 import { Events } from "./events";
 import { Nodes } from "./hosts";
+import { Images } from "./images";
 import { arrive, Login } from "./login";
 import { Now } from "./now";
 import { capital, Missing, Title } from "./parts";
@@ -24,8 +26,8 @@ import { clock, messageOf } from "./words";
 
 /** The keys are in released URLs. */
 const views = {
-  now: "Overview", pods: "Pods", resources: "Resources", ways: "Network", events: "Events", changes: "Changes", hosts: "Nodes",
-  cluster: "Cluster", new: "Create",
+  now: "Overview", apps: "Apps", pods: "Pods", resources: "Resources", images: "Images", ways: "Network", events: "Events", changes: "Changes",
+  hosts: "Nodes", cluster: "Cluster", new: "Create",
 };
 
 function View({ overview, changes }: { overview: Asked<Overview>; changes: Change[] }) {
@@ -33,6 +35,10 @@ function View({ overview, changes }: { overview: Asked<Overview>; changes: Chang
   const [error] = useErrorBoundary();
   if (error) return <Title text="This view failed" lead={`Internal error in the web UI: ${messageOf(error)}`} />;
   const of = { namespace: namespace || undefined, kind, name, group: query.group };
+  if (view === "apps") return <Apps />;
+  if (view === "app" && namespace) return <AppPage namespace={namespace} name={kind} />;
+  if (view === "of" && kind === "Release" && !query.group) return <AppPage namespace={namespace} name={name} />;
+  if (view === "images") return <Images />;
   if (view === "of" && name) return <Details of={of} stale={Boolean(overview.answer?.stale)} />;
   if (view === "resources") return <Resources />;
   if (view === "events") return <Events />;
@@ -101,7 +107,7 @@ function Page() {
   const overview = useAnswer<Overview>(withQuery("overview", { at }), every(1000), "");
   const changes = useChanges();
   const [find, content] = [useRef<HTMLInputElement>(null), useRef<HTMLElement>(null)];
-  const view = path[0] || "now";
+  const view = path[0] === "app" ? "apps" : path[0] || "now";
   useEffect(() => {
     const keys = (event: KeyboardEvent) => {
       if (event.key !== "/" || typing(event)) return;

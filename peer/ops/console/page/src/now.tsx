@@ -13,12 +13,15 @@ const [maxProblems, maxEffects] = [20, 8];
 /** concerns keeps cluster-wide problems visible under a namespace filter. */
 const concerns = (need: Need) => [need, ...(need.effects ?? [])].some((one) => inNamespace(one.about?.namespace));
 
-function Problem({ need }: { need: Need }) {
+/** Problem has the mark of its most severe part. That of a release leads to its revisions. */
+export function Problem({ need }: { need: Need }) {
   const { at } = route.value;
   const effects = need.effects ?? [];
+  const worst = [need, ...effects].find((one) => one.severity === "critical") ?? need;
+  const diagnosis = need.about && linkTo(need.about, need.about.kind === "Release" ? { tab: "revisions" } : {});
   return (
     <li>
-      <Mark sign={need.sign} label={need.severity} />
+      <Mark sign={worst.sign} label={worst.severity} />
       <strong>{need.title}</strong>
       <p>
         {need.cause} {need.step && !at && <Step text={need.step} />} <Fix fix={need.fix} about={need.about} />
@@ -30,7 +33,7 @@ function Problem({ need }: { need: Need }) {
           {effects.length > maxEffects && <li>and {effects.length - maxEffects} more</li>}
         </ul>
       )}
-      {need.about && <a class="button" aria-label={`Diagnose ${need.about.kind} ${need.about.name}`} href={linkTo(need.about)}>Diagnose</a>}
+      {need.about && <a class="button" aria-label={`Diagnose ${need.about.kind} ${need.about.name}`} href={diagnosis}>Diagnose</a>}
     </li>
   );
 }

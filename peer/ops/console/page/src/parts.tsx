@@ -9,7 +9,13 @@ import { plain } from "./words";
 
 export const meanings: Record<Sign, string> = { well: "ready", done: "completed", waits: "pending", away: "unreachable", fails: "failing" };
 
-export const Mark = ({ sign, label }: { sign: Sign; label?: string }) => <i class={`mark ${sign}`} role="img" aria-label={label ?? meanings[sign]} />;
+/** Mark shows a state. A problem of the severity warning has a shape of its own. */
+export const Mark = ({ sign, label }: { sign: Sign; label?: string }) => (
+  <i class={`mark ${label === "warning" ? "warns" : sign}`} role="img" aria-label={label ?? meanings[sign]} />
+);
+
+/** ImageName shortens the digest of an image. */
+export const ImageName = ({ image }: { image: string }) => <span title={image}>{image.replace(/@sha256:(.{8}).*/, "@$1")}</span>;
 
 export const nameOf = (ref: Ref) => (ref.namespace ? `${ref.namespace}/${ref.name}` : ref.name);
 

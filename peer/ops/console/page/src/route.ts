@@ -19,9 +19,9 @@ addEventListener("hashchange", () => route.set(read()));
 export const link = (path: string[], query: Route["query"] = {}) =>
   withQuery("#/" + path.map(encodeURIComponent).join("/"), { at: route.value.at, ns: route.value.namespace, ...query });
 
-/** linkTo leads to the details of an object. A release is no object: its revisions are among the changes. */
+/** linkTo leads to the details of an object. A release is no object, and has the page of its app. */
 export const linkTo = (ref: Ref, query?: Route["query"]) => (ref.kind === "Release" && !ref.group
-  ? link(["changes"], { filter: `release ${ref.namespace}/${ref.name}` })
+  ? link(["app", ref.namespace ?? "", ref.name], query)
   : link(["of", ref.namespace ?? "", ref.kind, ref.name], { group: ref.group, ...query }));
 
 /** inNamespace applies the namespace filter. Cluster-scoped things always pass. */

@@ -9,15 +9,15 @@ import { Edit } from "./edit";
 import { ObjectEvents } from "./events";
 import { pathOf, useKind } from "./kinds";
 import { LastLines, Logs } from "./logs";
+import { logKinds } from "./logsearch";
 import { Fix, Mark, Missing, nameOf, Scrolling, Step, Table, Title } from "./parts";
 import { every, link, linkTo, route } from "./route";
 import { Status } from "./status";
 import { Reached } from "./ways";
 import { plain, when } from "./words";
 
-const workloads = ["Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob"];
 const diagnosed = [
-  ...workloads, "Service", "Ingress", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Gateway", "PersistentVolumeClaim",
+  ...logKinds, "Service", "Ingress", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Gateway", "PersistentVolumeClaim",
   "HorizontalPodAutoscaler", "Node",
 ];
 
@@ -30,10 +30,14 @@ export function Details({ of, stale }: { of: Ref; stale: boolean }) {
   const asked = useAnswer<Explanation>(asks ? about("explanations", of, { at, replay }) : null, every(replay ? 0 : 1000), "");
   const e = asked.answer;
   if (asks && !asked.answer && !asked.error) return <Missing asked={asked} whole />;
-  const hasPods = e && (workloads.includes(of.kind) || e.workload.kind === of.kind);
+  const hasPods = e && (logKinds.includes(of.kind) || e.workload.kind === of.kind);
   const path = kind.answer && pathOf(kind.answer, of.namespace, of.name);
+  // The logs of a pod or workload outlive it. Those of a custom kind are found by its current pods.
+  const targets = logKinds.includes(of.kind) ? [{ kind: of.kind, name: of.name }] : hasPods ? e.pods.map(({ name }) => ({ kind: "Pod", name })) : [];
+  const choices = (e?.pods ?? []).flatMap(({ name, containers }) =>
+    containers.map((container) => ({ label: `${name}/${container}`, targets: [{ kind: "Pod", name }], container })));
   const tabs = Object.entries({
-    "": e && "Diagnosis", logs: hasPods && !at && "Logs", use: hasPods && !at && "Metrics", reach: hasPods && "Network",
+    "": e && "Diagnosis", logs: targets.length > 0 && "Logs", use: hasPods && !at && "Metrics", reach: hasPods && "Network",
     edit: !at && "Manifest", status: "Status", events: "Events",
   }).filter(([, label]) => label);
   const [tab] = tabs.find(([name]) => name === query.tab) ?? tabs[0];
@@ -54,7 +58,7 @@ export function Details({ of, stale }: { of: Ref; stale: boolean }) {
         {tabs.map(([name, label]) => <a key={name} href={linkTo(of, { tab: name })} aria-current={name === tab ? "page" : undefined}>{label}</a>)}
       </nav>
       {tab === "" && <Diagnosis e={e!} replay={() => setReplay("true")} />}
-      {tab === "logs" && <Logs name={of.name} namespace={of.namespace!} pods={e!.pods} />}
+      {tab === "logs" && <Logs name={of.name} namespace={of.namespace!} targets={targets} noun="Container" choices={choices} />}
       {tab === "use" && <Metrics of={of} />}
       {tab === "reach" && <Reached of={of} />}
       {tab === "events" && <ObjectEvents of={of} pods={hasPods ? e.pods.map((pod) => pod.name) : []} />}
@@ -93,6 +97,16 @@ function Diagnosis({ e, replay }: { e: Explanation; replay: () => void }) {
         </ol>
       )}
       {e.crash && e.pod && !at && <LastLines namespace={namespace} pod={e.pod} {...e.crash} />}
+      {e.lastExit && !(e.crash && e.pod && !at) && (
+        <section>
+          <h2>Last failure</h2>
+          <p>
+            Container {e.lastExit.container} of pod {e.lastExit.pod} exited with code {e.lastExit.code}
+            {e.lastExit.reason && ` (${e.lastExit.reason})`} at {when(e.lastExit.time)}.
+          </p>
+          {e.lastExit.lines && <pre>{e.lastExit.lines.join("\n")}</pre>}
+        </section>
+      )}
       {e.warnings && (
         <section>
           <h2>Warning events</h2>
