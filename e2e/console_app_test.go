@@ -104,7 +104,7 @@ func (b *tab) lacks(t *testing.T, unwanted ...string) {
 	})
 }
 
-func appHasAPage(t *testing.T, c *console) {
+func appLogsAreSearched(t *testing.T, c *console) {
 	c.kubectl(t, "create", "namespace", "blog")
 	c.says(t, "image", "push", "-n", "blog", tools.image, "app:1")
 	must(t, c.upBlog(t, "first"))
@@ -132,7 +132,9 @@ func appHasAPage(t *testing.T, c *console) {
 	c.page.keys(t, " ")
 	c.page.shows(t, "slow query: Timeout (5 s)")
 	c.page.accessible(t, "app-logs")
+}
 
+func appHasAPage(t *testing.T, c *console) {
 	c.visit(t, 0, "blog.example", 30, http.StatusOK)
 	c.visit(t, 2, "blog.example", 12, http.StatusOK)
 	c.page.press(t, "Apps")
@@ -173,7 +175,7 @@ func releaseIsUndoneAndDiagnosed(t *testing.T, c *console) {
 	wants(t, c.kubectl(t, "-n", "blog", "get", "secrets", "-o", "jsonpath={.items[*].data.ANSWER}"), "Zmlyc3Q=")
 	wants(t, c.peer(t, "why", "-n", "blog", "release/blog"), "Release blog/blog is at revision 3")
 
-	before := time.Now().UTC().Format(time.RFC3339Nano)
+	c.beforeFailure = time.Now().UTC().Format(time.RFC3339Nano)
 	if c.upBlog(t, "broken") == nil {
 		t.Fatal("a crashing release is good")
 	}
@@ -182,9 +184,12 @@ func releaseIsUndoneAndDiagnosed(t *testing.T, c *console) {
 	c.page.press(t, "Diagnose Release blog")
 	c.page.shows(t, "Revision 4: failed, rolled back", "Revision 3: good, current", "Deployment web: ")
 	c.page.accessible(t, "app-revisions")
+}
+
+func logsOutliveARollback(t *testing.T, c *console) {
 	c.page.open(t, c.origin+"/ui/#/app/blog/blog?tab=logs&source=web")
 	c.page.shows(t, "as broken", "[exited with code 3]")
-	c.page.open(t, c.origin+"/ui/#/app/blog/blog?tab=logs&source=web&at="+before)
+	c.page.open(t, c.origin+"/ui/#/app/blog/blog?tab=logs&source=web&at="+c.beforeFailure)
 	if text := c.page.shows(t, "Until ", "as second"); strings.Contains(text, "as broken") {
 		t.Errorf("the log does not end at the timeline's point in time:\n%s", text)
 	}

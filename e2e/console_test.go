@@ -43,6 +43,8 @@ type console struct {
 	then, printed string
 	// deskCreated is a time just after the namespace desk was created.
 	deskCreated string
+	// beforeFailure is a time just before the failing revision of blog.
+	beforeFailure string
 }
 
 // TestConsole asks the five questions of a cluster in trouble, in the page and at the terminal, now and afterwards. The steps build on each other.
@@ -72,9 +74,11 @@ func TestConsole(t *testing.T) {
 		{"the editor reports a concurrent change", concurrentEditIsReported},
 		{"restart, scale, delete and run now", workloadsAreOperated},
 		{"previous logs and download", logsAreDownloaded},
+		{"an app's logs are searched across releases", appLogsAreSearched},
 		{"an app has a page", appHasAPage},
 		{"cluster state", clusterStateIsShown},
 		{"a release is undone and diagnosed", releaseIsUndoneAndDiagnosed},
+		{"logs outlive a rollback, and follow the timeline", logsOutliveARollback},
 		{"a 502 is explained, and clears", badGatewayIsExplained},
 		{"a user of one namespace sees its app", appIsShownToItsOwner},
 		{"the drain forecast knows images", missingImageIsForeseen},

@@ -33,7 +33,6 @@ export type Explanation = {
   pods: Sibling[];
   fix?: Ref; chain?: (Line & { about: Ref })[]; crash?: { container: string; previous: boolean };
   warnings?: { about: Ref; reason: string; message: string; count: number; at: string }[];
-  lastExit?: { pod: string; container: string; node: string; time: string; code: number; reason?: string; lines?: string[] };
 };
 export type Curves = { from: number; step: number; points: number[][]; requests?: number[]; limits?: number[] };
 

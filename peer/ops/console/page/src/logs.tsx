@@ -143,6 +143,21 @@ function Lines({ namespace, query }: { namespace: string; query: Query }) {
   );
 }
 
+/** LastFailure shows the last lines and the exit code of the container that failed last, even if its pod is gone. */
+export function LastFailure({ namespace, target }: { namespace: string; target: Target }) {
+  const until = Date.parse(route.value.at ?? "") ? new Date(route.value.at!).toISOString() : undefined;
+  const query = { targets: [target], until, tail: 15, lastFailure: true, exits: true, follow: false, grep: "", literal: true, ignoreCase: false };
+  const { entries } = useLogs(namespace, query, maxLines, longestLine);
+  const last = entries.at(-1);
+  if (!last) return null;
+  return (
+    <section>
+      <h2>Last failure: {last.pod}/{last.container} at {when(last.at)}</h2>
+      <pre>{entries.filter(({ pod, container }) => pod === last.pod && container === last.container).map(({ text }) => text).join("\n")}</pre>
+    </section>
+  );
+}
+
 /** LastLines shows the end of a crashed container's log. */
 export function LastLines({ namespace, pod, container, previous }: { namespace: string; pod: string; container: string; previous: boolean }) {
   const [text, setText] = useState("");

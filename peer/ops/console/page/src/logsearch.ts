@@ -41,7 +41,8 @@ const silence = 15_000;
 /** search passes each record to take. It fails if the stream stops before its end. */
 export async function search(namespace: string, query: Query, signal: AbortSignal, take: (record: LogRecord) => void) {
   const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(query), signal };
-  const response = await request(`/apis/logs.shoal.io/v1/namespaces/${encodeURIComponent(namespace)}/queries`, init).catch((error: Refusal) => {
+  const path = `/apis/logs.shoal.io/v1/namespaces/${encodeURIComponent(namespace)}/queries${query.follow ? "?follow=true" : ""}`;
+  const response = await request(path, init).catch((error: Refusal) => {
     const older = error.code === 404 && /requested resource|status 404/.test(error.message);
     throw older ? new Refusal("this peer has no log search: upgrade it to version 0.4", 404) : error;
   });

@@ -8,7 +8,7 @@ import { Metrics } from "./curves";
 import { Edit } from "./edit";
 import { ObjectEvents } from "./events";
 import { pathOf, useKind } from "./kinds";
-import { LastLines, Logs } from "./logs";
+import { LastFailure, LastLines, Logs } from "./logs";
 import { logKinds } from "./logsearch";
 import { Fix, Mark, Missing, nameOf, Scrolling, Step, Table, Title } from "./parts";
 import { every, link, linkTo, route } from "./route";
@@ -77,6 +77,7 @@ function Manifest({ path, secret }: { path: string; secret: boolean }) {
 function Diagnosis({ e, replay }: { e: Explanation; replay: () => void }) {
   const { at } = route.value;
   const namespace = (e.workload.namespace ?? e.about.namespace)!;
+  const failed = logKinds.includes(e.about.kind) && (e.sign === "fails" || e.pods.some((pod) => pod.restarts > 0));
   return (
     <>
       {e.chain && e.chain.length > 1 && (
@@ -96,17 +97,9 @@ function Diagnosis({ e, replay }: { e: Explanation; replay: () => void }) {
           ))}
         </ol>
       )}
-      {e.crash && e.pod && !at && <LastLines namespace={namespace} pod={e.pod} {...e.crash} />}
-      {e.lastExit && !(e.crash && e.pod && !at) && (
-        <section>
-          <h2>Last failure</h2>
-          <p>
-            Container {e.lastExit.container} of pod {e.lastExit.pod} exited with code {e.lastExit.code}
-            {e.lastExit.reason && ` (${e.lastExit.reason})`} at {when(e.lastExit.time)}.
-          </p>
-          {e.lastExit.lines && <pre>{e.lastExit.lines.join("\n")}</pre>}
-        </section>
-      )}
+      {e.crash && e.pod && !at
+        ? <LastLines namespace={namespace} pod={e.pod} {...e.crash} />
+        : failed && <LastFailure key={`${at} ${e.headline}`} namespace={namespace} target={{ kind: e.about.kind, name: e.about.name }} />}
       {e.warnings && (
         <section>
           <h2>Warning events</h2>
