@@ -27,14 +27,14 @@ name: blog
 services:
   web:
     image: ` + blogImage + `
-    command: [sh, -c, 'echo "<div>started</div> as $$ANSWER"; [ $$ANSWER != broken ] || exit 3; exec e2e serve 8080']
+    entrypoint: [sh, -c, 'echo "<div>started</div> as $$ANSWER"; [ $$ANSWER != broken ] || exit 3; exec e2e serve 8080']
     environment: {ANSWER: VERSION}
     stop_grace_period: 1s
     deploy: {replicas: 2}
     x-shoal: {url: "http://blog.example", port: 8080}
   db:
     image: ` + blogImage + `
-    command: [sh, -c, 'seq 300 | sed "s/^/query /"; echo "slow query: Timeout (5 s)"; exec e2e pause']
+    entrypoint: [sh, -c, 'seq 300 | sed "s/^/query /"; echo "slow query: Timeout (5 s)"; exec e2e pause']
     volumes: ["data:/data"]
 volumes: {data: }
 `

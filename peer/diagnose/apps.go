@@ -278,12 +278,10 @@ func (a *App) state() Line {
 	switch {
 	case len(a.Problems) > 0:
 		worst := a.Problems[0]
-		for _, effect := range worst.Effects {
-			if effect.Severity.Weight() > worst.Severity.Weight() {
-				worst.Severity = effect.Severity
-			}
+		if worst.Level == alerts.Critical || slices.ContainsFunc(worst.Effects, func(n Need) bool { return n.Level == alerts.Critical }) {
+			return Line{Severity: Fails, Text: sentence(worst.Title)}
 		}
-		return Line{Severity: worst.Severity, Text: sentence(worst.Title)}
+		return Line{Severity: Waits, Text: sentence(worst.Title)}
 	case a.Release != nil && a.Release.State == releaseapi.Removed && a.Wanted == 0:
 		return Line{Severity: Done, Text: "The release was removed."}
 	case a.Release != nil && a.Release.State == releaseapi.Progressing:

@@ -114,6 +114,6 @@ func (e *evaluation) failedRelease(ref Ref, r *revision) *finding {
 			f.cause = cause
 		}
 	}
-	return f.explained(sentences(f.Detail, sentence(strings.Join(strings.Fields(r.release.Message), " "))),
+	return f.explained(sentences(f.Detail, capitalized(sentence(sentences(r.release.Message)))),
 		fmt.Sprintf("Deploy a working version with peer up. For the log: peer releases -n %s %s", ref.Namespace, ref.Name))
 }

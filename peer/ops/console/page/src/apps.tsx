@@ -52,10 +52,12 @@ export function AppPage({ namespace, name = "" }: { namespace: string; name?: st
   const targets = (app.services ?? []).filter(({ kind }) => logKinds.includes(kind)).map(({ kind, name }) => ({ kind, name }));
   return (
     <>
-      <p class="crumb soft"><a href={link(["apps"])}>Apps</a> / {plain(namespace)}{name && ` / ${plain(name)}`}</p>
+      <p class="crumb soft"><a href={link(["apps"])}>Apps</a> / {plain(namespace)}{name && name !== namespace && ` / ${plain(name)}`}</p>
       <Title
         text={name ? app.name : `Workloads in ${app.namespace}`}
-        lead={<><Mark sign={app.sign} /> {app.problems ? `${app.ready} of ${count(app.wanted, "pod")} ready.` : app.text}</>}
+        lead={app.problems
+          ? `${count(app.problems.length, "problem")}. ${app.ready} of ${count(app.wanted, "pod")} ready.`
+          : <><Mark sign={app.sign} /> {app.text}</>}
       />
       {app.problems && <ul class="needs">{app.problems.map((need) => <Problem key={need.title} need={need} />)}</ul>}
       <nav class="tabs" aria-label="App">
@@ -138,6 +140,7 @@ function RequestRates({ app }: { app: App }) {
   const sum = (last: number, field: "requests" | "errors") => minutes.slice(-last).reduce((n, minute) => n + (minute[field] ?? 0), 0);
   const share = (last: number) => `${+((100 * sum(last, "errors")) / (sum(last, "requests") || 1)).toPrecision(2)} %`;
   const elapsed = 4 + Math.min(1, Math.max(0, Date.now() / 60_000 - minutes.at(-1)!.start));
+  const rate = sum(5, "requests") / elapsed;
   const top = Math.max(1, ...minutes.map((minute) => minute.requests));
   const bars = (field: "requests" | "errors") =>
     minutes.map((minute, i) => (minute[field] ? `M${i + 0.1} 100v${-Math.max(2, (100 * minute[field]) / top)}h.8V100z` : "")).join("");
@@ -146,7 +149,7 @@ function RequestRates({ app }: { app: App }) {
     <section>
       <h2>Requests</h2>
       <dl class="figures">
-        <div><dt>Per minute, last 5 minutes</dt><dd>{(+(sum(5, "requests") / elapsed).toPrecision(3)).toLocaleString("en")}</dd></div>
+        <div><dt>Per minute, last 5 minutes</dt><dd>{rate.toLocaleString("en", { maximumFractionDigits: rate < 10 ? 1 : 0 })}</dd></div>
         <div><dt>Errors (5xx), last 5 minutes</dt><dd class={sum(5, "errors") ? "off" : undefined}>{share(5)}</dd></div>
       </dl>
       <div class="chart rates soft small">
