@@ -90,7 +90,7 @@ export function useLogs(namespace: string, query: Query, maxLines: number, longe
         const again = ![400, 403, 404].includes(error.code);
         const last = next.entries.length ? next : undefined;
         changed = undefined;
-        setFound((was) => ({ ...(last ?? was), error: messageOf(error) + (again ? "; retrying" : "") }));
+        setFound((was) => ({ ...(last ?? was), error: messageOf(error).replace(/^--\w+: /, "") + (again ? "; retrying" : "") }));
         if (again) setTimeout(() => signal.aborted || start(), 2000);
       });
     };
