@@ -86,7 +86,7 @@ func (e *evaluation) workload(w *workload) *finding {
 		}
 		var f *finding
 		switch lasting := len(unhealthy) > 0 && !unhealthy[0].passing; {
-		case w.deleting && !lasting:
+		case w.deleting && !lasting, w.isFinishedOneOff():
 			return nil
 		case w.failed != nil:
 			return e.failedJob(w)

@@ -14,6 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rollout"
+	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
 )
 
@@ -50,6 +51,11 @@ type setback struct {
 func (w *workload) batch() bool {
 	finite := []corev1.RestartPolicy{corev1.RestartPolicyNever, corev1.RestartPolicyOnFailure}
 	return w.Kind == placement.KindJob || w.Kind == placement.KindCronJob || len(w.pods) > 0 && slices.Contains(finite, w.pods[0].Spec.RestartPolicy)
+}
+
+// isFinishedOneOff is true for a pod of `peer compose run`, whose exit code is a result for its user.
+func (w *workload) isFinishedOneOff() bool {
+	return w.Kind == placement.KindPod && w.pods[0].Labels[releaseapi.OneOffLabel] != "" && placement.Finished(w.pods[0])
 }
 
 // note takes in a condition of the workload, or of one of its ReplicaSets or Jobs. Shoal sets ReplicaFailure on every kind that creates pods.

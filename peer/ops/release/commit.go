@@ -180,6 +180,7 @@ func (s *session) collect(ctx context.Context, d *draft, all map[string]record.H
 	b := &batch{
 		writer: writer{
 			session: s, dryRun: dryRun, revision: h.Last + 1, reverting: d.reverting, removesClaims: d.RemoveClaims, handover: &handover{},
+			untouched: d.Untouched,
 		},
 		changes:  slices.Clone(cluster.changes),
 		problems: slices.Concat(d.problems, cluster.problems),

@@ -26,6 +26,8 @@ type writer struct {
 	owned record.Inventory
 	// reverting leaves existing claims as they are: a claim cannot shrink.
 	reverting bool
+	// untouched is Request.Untouched.
+	untouched []releaseapi.Ref
 	// removesClaims lets the garbage collector delete the claims that a deleted object owns.
 	removesClaims bool
 	// handover is required by apply.
@@ -50,14 +52,17 @@ func (w writer) apply(ctx context.Context, o manifest.Object) (change releaseapi
 		return change, item, refuse("the object is being deleted: wait until it is gone")
 	case live != nil && w.reverting && o.Kind() == manifest.Claim:
 		change = manifest.Compare(live, live)
+	case live != nil && slices.Contains(w.untouched, o.Ref()):
+		if item.Digest != record.Digest(o) { // the record would describe what does not run
+			return change, item, refuse("it cannot be left as it is, because the release last applied another version of it: deploy it too")
+		}
+		change = manifest.Compare(live, live)
 	case live != nil && o.Kind() == manifest.Job && owned:
 		change, after, err = w.applyJob(ctx, client, o, live)
-	case live != nil && o.Kind() == manifest.Deployment:
-		change, after, err = w.applyDeployment(ctx, client, o, live)
+	case live != nil && hasStopMark(live):
+		change, after, err = w.applyStopped(ctx, client, o, live)
 	default:
-		if after, err = serverSideApply(ctx, client, o, w.dryRun); err == nil {
-			change = manifest.Compare(live, after)
-		}
+		change, after, err = w.applyManifest(ctx, client, o, live)
 	}
 	if err != nil {
 		return change, item, err
@@ -76,6 +81,18 @@ func (w writer) apply(ctx context.Context, o manifest.Object) (change releaseapi
 		item.Written = w.revision
 	}
 	return change, item, nil
+}
+
+// applyManifest creates or updates an object. live is nil for a new one.
+func (w writer) applyManifest(ctx context.Context, client dynamic.ResourceInterface, o manifest.Object,
+	live *unstructured.Unstructured) (change releaseapi.Change, after *unstructured.Unstructured, err error) {
+	if live != nil && o.Kind() == manifest.Deployment {
+		return w.applyDeployment(ctx, client, o, live)
+	}
+	if after, err = serverSideApply(ctx, client, o, w.dryRun); err != nil {
+		return change, nil, err
+	}
+	return manifest.Compare(live, after), after, nil
 }
 
 // serverSideApply takes over fields that others have changed: the manifests are what the user wants to run.

@@ -24,7 +24,7 @@ const stopMargin = 20 * time.Second
 type removal struct {
 	// deployed are the objects of the last manifests that were applied.
 	deployed []releaseapi.Ref
-	// owners are the UIDs of the release's workloads and of their ReplicaSets.
+	// owners are the UIDs of the release's workloads, of their ReplicaSets, and of its one-off pods.
 	owners []types.UID
 	pods   []corev1.Pod
 }
@@ -53,7 +53,11 @@ func (s *session) planRemoval(ctx context.Context, h record.History) (removal, e
 	r.pods = pods.Items
 	hasPods := map[types.UID]bool{}
 	for i := range r.pods {
-		hasPods[controllerUID(&r.pods[i])] = true
+		pod := &r.pods[i]
+		hasPods[controllerUID(pod)] = true
+		if isOneOffOf(pod, head.Inventory) {
+			r.owners = append(r.owners, pod.UID)
+		}
 	}
 	for i := range sets {
 		if set := &sets[i]; slices.Contains(r.owners, controllerUID(set)) && (wantsPods(set) || hasPods[set.UID]) {

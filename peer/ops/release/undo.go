@@ -69,7 +69,7 @@ func (s *session) undoLast(ctx context.Context, request releaseapi.UndoRequest, 
 			}
 		}
 	}
-	if burst := lastBurst(changes, s.user.GetName()); len(burst) > 0 {
+	if burst := lastBurst(slices.DeleteFunc(slices.Clone(changes), isRoutine), s.user.GetName()); len(burst) > 0 {
 		return s.undoChanges(ctx, request.Base, burst, changes, dryRun)
 	}
 	if last == nil {

@@ -52,6 +52,18 @@ func IsVolumeSource(source string) bool {
 	return source == "" || strings.HasPrefix(source, "volume ") || strings.HasPrefix(source, "service ")
 }
 
+// Marks of `peer compose`.
+const (
+	// StoppedAnnotation is "true" on a workload that `peer stop` has stopped. Such a Deployment has no replicas, and such a DaemonSet has the
+	// same key in its node selector. A new revision starts the workload again, but a rollback and an undo do not.
+	StoppedAnnotation = "shoal.io/stopped"
+	// ServiceLabel is on the objects and pods of a Compose service. OneOffLabel replaces it on a pod of `peer compose run`.
+	ServiceLabel = "compose.shoal.io/service"
+	OneOffLabel  = "compose.shoal.io/run"
+	// OneOffPrefix begins the names of the objects that belong to such a pod.
+	OneOffPrefix = "shoal.run."
+)
+
 // DefaultTimeout is how long workloads have to become ready, unless the request sets a timeout.
 const DefaultTimeout = 10 * time.Minute
 
@@ -67,6 +79,9 @@ type Request struct {
 	// Manifests are objects of the release's namespace. The Namespace itself and CustomResourceDefinitions may be among them; those are applied
 	// before the transaction and are never pruned or rolled back. A missing namespace is created even without a manifest.
 	Manifests []Manifest `json:"manifests,omitempty"`
+	// Untouched are objects whose manifests are as the release last applied them. If they exist, they stay as they are, also if they were
+	// stopped or edited since.
+	Untouched []Ref `json:"untouched,omitempty"`
 	// Remove deletes the objects of the release, except for PersistentVolumeClaims. RemoveClaims also deletes the history, and the
 	// claims of the last manifests that are not bind mounts.
 	Remove       bool `json:"remove,omitempty"`
@@ -158,7 +173,7 @@ type Change struct {
 	Downtime bool `json:"downtime,omitempty"`
 	// NotAtomic is set for cluster-scoped objects, which are written outside the transaction.
 	NotAtomic bool `json:"notAtomic,omitempty"`
-	// Reason says why an object is kept, or why a workload stops before the revision is ready.
+	// Reason says why an object is kept, or why a workload starts, or stops before the revision is ready.
 	Reason string `json:"reason,omitempty"`
 	// Images are those that the object did not name before. They are set only in Release.Changes.
 	Images []string `json:"images,omitempty"`

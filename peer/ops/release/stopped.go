@@ -1,0 +1,87 @@
+package release
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
+
+	"shoal/consensus/store"
+	"shoal/peer/diagnose"
+	"shoal/peer/ops/release/manifest"
+	"shoal/peer/ops/release/record"
+	"shoal/peer/ops/release/releaseapi"
+	"shoal/peer/state/history"
+)
+
+// stopSelector is the field that keeps a stopped DaemonSet off all nodes.
+var stopSelector = []string{"spec", "template", "spec", "nodeSelector", releaseapi.StoppedAnnotation}
+
+func hasStopMark(live *unstructured.Unstructured) bool {
+	kind := live.GroupVersionKind().GroupKind()
+	return (kind == manifest.Deployment || kind == manifest.DaemonSet) && live.GetAnnotations()[releaseapi.StoppedAnnotation] != ""
+}
+
+// applyStopped writes the manifest of a workload that `peer stop` has marked. A rollback and an undo change its version, but leave it stopped:
+// its owner may be working on its data.
+func (w writer) applyStopped(ctx context.Context, client dynamic.ResourceInterface, o manifest.Object,
+	live *unstructured.Unstructured) (change releaseapi.Change, after *unstructured.Unstructured, err error) {
+	before := manifest.Object{Unstructured: live}
+	isDeployment := o.Kind() == manifest.Deployment
+	stopped := isDeployment && manifest.Replicas(before) == 0 || before.Text(stopSelector...) != ""
+	if stopped && w.reverting {
+		w.warn("%s stays stopped; `peer start` starts it", o.Ref())
+		if o.Unstructured = o.DeepCopy(); isDeployment {
+			if err := unstructured.SetNestedField(o.Object, int64(0), "spec", "replicas"); err != nil {
+				return change, nil, err
+			}
+		}
+		return w.applyManifest(ctx, client, o, live)
+	}
+	// The apply would keep the marks, which another field manager owns.
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:null}},"spec":{"template":{"spec":{"nodeSelector":{%[1]q:null}}}}}`,
+		releaseapi.StoppedAnnotation)
+	options := metav1.PatchOptions{FieldManager: releaseapi.FieldManager, DryRun: dryRunOption(w.dryRun)}
+	if _, err := client.Patch(ctx, o.GetName(), types.MergePatchType, patch, options); err != nil {
+		return change, nil, err
+	}
+	if _, after, err = w.applyManifest(ctx, client, o, live); err != nil {
+		return change, nil, err
+	}
+	// A dry run does not see the patch.
+	unstructured.RemoveNestedField(after.Object, "metadata", "annotations", releaseapi.StoppedAnnotation)
+	unstructured.RemoveNestedField(after.Object, stopSelector...)
+	if change = manifest.Compare(live, after); stopped && manifest.Replicas(o) > 0 {
+		change.Reason = "it was stopped, and starts"
+	}
+	return change, after, nil
+}
+
+// isOneOffOf reports whether `peer compose run` has created a pod that the garbage collector deletes with a release.
+func isOneOffOf(pod *corev1.Pod, inventory record.Inventory) bool {
+	return pod.Labels[releaseapi.OneOffLabel] != "" && slices.ContainsFunc(pod.OwnerReferences, func(owner metav1.OwnerReference) bool {
+		_, found := inventory.Find(manifest.KeyOf(releaseapi.Ref{APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name}))
+		return found
+	})
+}
+
+// isRoutine reports whether a change is one of `peer compose run` or `peer restart`. Those have nothing to revert, and must not hide the release
+// that a script wants to undo after a failed check.
+func isRoutine(c history.Change) bool {
+	if path.Base(path.Dir(path.Dir(c.Key))) != "pods" {
+		return strings.HasPrefix(path.Base(c.Key), releaseapi.OneOffPrefix)
+	}
+	value := c.Value
+	if c.Deleted {
+		value = c.Before
+	}
+	labels := diagnose.Metadata(diagnose.Ref{}, store.KV{Key: c.Key, Value: value}).GetLabels()
+	return labels[releaseapi.OneOffLabel] != "" || labels[releaseapi.ServiceLabel] != "" && edit{last: c}.deletes()
+}
