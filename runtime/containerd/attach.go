@@ -3,21 +3,17 @@
 package containerd
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs/pkg/errgrpc"
-	"github.com/fsnotify/fsnotify"
 	"golang.org/x/sys/unix"
 
-	"shoal/runtime/containerd/crilog"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/containerd/shimapi"
 	"shoal/runtime/engine"
@@ -38,6 +34,26 @@ func (st *streams) Attach(ctx context.Context, id string, stdio engine.Stdio) er
 	if err != nil {
 		return fmt.Errorf("output of container %s: %w", c.Name, err)
 	}
+	return st.attach(ctx, c, tail, stdio)
+}
+
+// AttachFromStart is Attach with all output of the container, which may have exited. It fails rather than skip output that the log has lost.
+func (st *streams) AttachFromStart(ctx context.Context, id string, stdio engine.Stdio) error {
+	c, err := st.table.find(id)
+	if err != nil {
+		return err
+	}
+	tail, err := openTailFromStart(c.LogPath, c.LogMaxFiles)
+	if err != nil {
+		return fmt.Errorf("output of container %s: %w", c.Name, err)
+	}
+	if !c.is(engine.StatusRunning) {
+		stdio.In = nil
+	}
+	return st.attach(ctx, c, tail, stdio)
+}
+
+func (st *streams) attach(ctx context.Context, c *container, tail *tail, stdio engine.Stdio) error {
 	defer tail.close()
 	ctx, cancel := context.WithCancel(st.in(ctx))
 	defer cancel()
@@ -116,134 +132,4 @@ func (st *streams) attachSizes(ctx context.Context, c *container, sizes <-chan e
 			}
 		}
 	}
-}
-
-// tail follows a log from its present end, over rotations.
-type tail struct {
-	path    string
-	watcher *fsnotify.Watcher
-	file    *os.File
-	reader  *bufio.Reader
-	begun   []byte // an entry of which the end is not written yet
-}
-
-func openTail(path string) (*tail, error) {
-	watcher, err := fsnotify.NewWatcher()
-	if err != nil {
-		return nil, err
-	}
-	// The directory, because a rotation replaces the file.
-	if err := watcher.Add(filepath.Dir(path)); err != nil {
-		return nil, errors.Join(err, watcher.Close())
-	}
-	t := &tail{path: path, watcher: watcher}
-	if err := t.open(); err != nil {
-		return nil, errors.Join(err, watcher.Close())
-	}
-	if _, err := t.file.Seek(0, io.SeekEnd); err != nil {
-		t.close()
-		return nil, err
-	}
-	return t, nil
-}
-
-func (t *tail) open() error {
-	file, err := os.Open(t.path)
-	if err != nil {
-		return err
-	}
-	t.file, t.reader = file, bufio.NewReader(file)
-	return nil
-}
-
-func (t *tail) close() {
-	// Nothing was written through them.
-	_ = t.file.Close()
-	_ = t.watcher.Close()
-}
-
-// copy writes entries to the streams until the container has exited or the client is
-// released, and all is read, or ctx ends.
-func (t *tail) copy(ctx context.Context, exited, released <-chan struct{}, stdio engine.Stdio) error {
-	for {
-		if err := t.read(stdio); err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-exited:
-			// The log is complete when the exit is known.
-			return t.read(stdio)
-		case <-released:
-			return t.read(stdio)
-		case _, open := <-t.watcher.Events:
-			if !open {
-				return errors.New("the log is not watched any more")
-			}
-		case err := <-t.watcher.Errors:
-			return err
-		}
-	}
-}
-
-// read copies all there is, in this file and in its successor.
-func (t *tail) read(stdio engine.Stdio) error {
-	for {
-		// Asked before reading: what is written between must not be skipped.
-		replaced := t.replaced()
-		for {
-			part, err := t.reader.ReadBytes('\n')
-			t.begun = append(t.begun, part...)
-			if errors.Is(err, io.EOF) {
-				break
-			}
-			if err != nil {
-				return err
-			}
-			if err := deliver(t.begun, stdio); err != nil {
-				return err
-			}
-			t.begun = t.begun[:0]
-		}
-		if !replaced {
-			return nil
-		}
-		if err := t.file.Close(); err != nil {
-			return err
-		}
-		if err := t.open(); err != nil {
-			return err
-		}
-	}
-}
-
-// replaced reports whether another file lies at the path than the open one.
-func (t *tail) replaced() bool {
-	now, err := os.Stat(t.path)
-	if err != nil {
-		return false // in the middle of a rotation
-	}
-	have, err := t.file.Stat()
-	return err == nil && !os.SameFile(now, have)
-}
-
-func deliver(line []byte, stdio engine.Stdio) error {
-	entry, err := crilog.ParseEntry(line)
-	if err != nil {
-		return err
-	}
-	to := stdio.Out
-	if entry.Stream == "stderr" && stdio.Err != nil {
-		to = stdio.Err
-	}
-	if to == nil {
-		return nil
-	}
-	content := entry.Content
-	if !entry.Partial {
-		content = append(content, '\n')
-	}
-	_, err = to.Write(content)
-	return err
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/pidfd"
+	"shoal/internal/podexec"
 	"shoal/internal/sleep"
 	"shoal/runtime/containerd/shimapi"
 	"shoal/runtime/engine"
@@ -25,11 +26,12 @@ import (
 
 // execShared runs a command in a container of a shared shim. The engine reads and writes the process's own pipes, so a slow client blocks only
 // that process, and a session survives the death of the shim.
-func (st *streams) execShared(ctx context.Context, c *container, command []string, stdio engine.Stdio) (int, error) {
+func (st *streams) execShared(ctx context.Context, c *container, command []string, process podexec.Process, stdio engine.Stdio) (int, error) {
 	var spec struct{ Process *specs.Process }
 	if err := readJSON(filepath.Join(st.bundleDir(c.ID), bundleSpec), &spec); err != nil {
 		return 0, execError(c, err)
 	}
+	override(spec.Process, process)
 	encoded, err := json.Marshal(withCommand(spec.Process, command, stdio.TTY))
 	if err != nil {
 		return 0, err

@@ -3,6 +3,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -11,6 +12,7 @@ import (
 	"io"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -23,6 +25,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/podexec"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/containerd/shimapi"
 	"shoal/runtime/engine"
@@ -40,6 +43,11 @@ type streams struct {
 
 // Exec implements engine.Streams.
 func (st *streams) Exec(ctx context.Context, id string, command []string, stdio engine.Stdio) (int, error) {
+	return st.ExecWith(ctx, id, command, podexec.Process{}, stdio)
+}
+
+// ExecWith is Exec with another environment, directory or user than the container's.
+func (st *streams) ExecWith(ctx context.Context, id string, command []string, process podexec.Process, stdio engine.Stdio) (int, error) {
 	c, err := st.table.find(id)
 	if err != nil {
 		return 0, err
@@ -51,13 +59,14 @@ func (st *streams) Exec(ctx context.Context, id string, command []string, stdio 
 		return 0, fmt.Errorf("%w: no command", engine.ErrStart)
 	}
 	if c.Shim != "" {
-		return st.execShared(ctx, c, command, stdio)
+		return st.execShared(ctx, c, command, process, stdio)
 	}
 	ctx = st.in(ctx)
 	spec, err := st.execSpec(ctx, c, command, stdio.TTY)
 	if err != nil {
 		return 0, err
 	}
+	override(spec, process)
 	execID := randomID()
 	x := execution{room: st, container: c, id: execID}
 	if x.streams, err = x.open(context.WithoutCancel(ctx), stdio); err != nil {
@@ -87,6 +96,17 @@ func withCommand(process *specs.Process, command []string, tty bool) *specs.Proc
 		process.Env = append(process.Env, "TERM=xterm")
 	}
 	return process
+}
+
+func override(spec *specs.Process, process podexec.Process) {
+	spec.Cwd = cmp.Or(process.Dir, spec.Cwd)
+	if user := process.User; user != nil {
+		spec.User = specs.User{UID: user.UID, GID: user.GID, AdditionalGids: user.Groups}
+	}
+	for _, entry := range process.Env {
+		name, _, _ := strings.Cut(entry, "=")
+		spec.Env = append(slices.DeleteFunc(spec.Env, func(old string) bool { return strings.HasPrefix(old, name+"=") }), entry)
+	}
 }
 
 func hasVariable(env []string, name string) bool {

@@ -14,6 +14,7 @@ import (
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	utilexec "k8s.io/utils/exec"
 
+	"shoal/internal/podexec"
 	"shoal/runtime/engine"
 )
 
@@ -26,6 +27,10 @@ func (s *Server) serveExec(w http.ResponseWriter, r *http.Request) {
 	command := r.URL.Query()["command"]
 	if len(command) == 0 {
 		http.Error(w, "a command is needed", http.StatusBadRequest)
+		return
+	}
+	if command[0] == podexec.Marker {
+		s.serveOperation(w, r, command, options)
 		return
 	}
 	pod, id := s.running(w, r)
@@ -72,7 +77,11 @@ func (s streams) ExecInContainer(ctx context.Context, id, _, _ string, cmd []str
 	resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	code, err := s.engine.Exec(ctx, id, cmd, stdio(ctx, in, out, errOut, tty, resize))
+	return exitError(s.engine.Exec(ctx, id, cmd, stdio(ctx, in, out, errOut, tty, resize)))
+}
+
+// exitError puts an exit code into the form that the library reports to the client.
+func exitError(code int, err error) error {
 	if err != nil {
 		return err
 	}

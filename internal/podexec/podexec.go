@@ -1,0 +1,95 @@
+// Package podexec defines the operations that `peer compose` needs of a node, and that Kubernetes lacks. They travel as the command of pods/exec,
+// so RBAC, admission and the audit log treat them as any other command:
+//
+//	shoal.io/exec REQUEST [COMMAND...]
+//
+// REQUEST is a [Request] as JSON. A node of version 0.3 looks for a program of that name, and fails.
+package podexec
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// Marker is the first word of the command.
+const Marker = "shoal.io/exec"
+
+// Op is an operation.
+type Op string
+
+// The operations.
+const (
+	// Exec runs COMMAND.
+	Exec Op = "exec"
+	// Attach connects to the container's main process, with all its output so far. The container may have exited.
+	Attach Op = "attach"
+	// Read writes Path to the standard output, as an archive of package filecopy.
+	Read Op = "read"
+	// Write copies such an archive from the standard input to Path, and Extract any tar archive into the directory Path.
+	Write   Op = "write"
+	Extract Op = "extract"
+)
+
+// Completed is the exit code with which all operations but Exec succeed. A client cannot tell the exit code 0 from a lost connection.
+const Completed = 200
+
+// MaxEnvSize bounds Request.EnvSize.
+const MaxEnvSize = 1 << 20
+
+// Request describes an operation.
+type Request struct {
+	Op Op `json:"op"`
+
+	// User is USER[:GROUP].
+	User string `json:"user,omitempty"`
+	Dir  string `json:"dir,omitempty"`
+	// EnvSize is the number of bytes at the start of the standard input that hold variables, as NAME=VALUE separated by NUL. Values are often
+	// passwords, and the command is in the audit log.
+	EnvSize int `json:"envSize,omitempty"`
+	// Detach leaves the command running, and discards its output.
+	Detach bool `json:"detach,omitempty"`
+
+	Path string `json:"path,omitempty"`
+	// Follow reads the target of Path if that is a symbolic link.
+	Follow bool `json:"follow,omitempty"`
+	// Chown gives written files to the container's user.
+	Chown bool `json:"chown,omitempty"`
+}
+
+// Command returns the command for pods/exec.
+func (r Request) Command(command ...string) []string {
+	text, _ := json.Marshal(r) // strings, numbers and booleans
+	return append([]string{Marker, string(text)}, command...)
+}
+
+// Parse reads a command that begins with Marker. It refuses the options of a newer client.
+func Parse(words []string) (r Request, command []string, err error) {
+	if len(words) < 2 {
+		return r, nil, errors.New(Marker + " needs a request")
+	}
+	decoder := json.NewDecoder(strings.NewReader(words[1]))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&r); err != nil {
+		return r, nil, fmt.Errorf("the request of %s: %w", Marker, err)
+	}
+	if r.EnvSize < 0 || r.EnvSize > MaxEnvSize {
+		return r, nil, fmt.Errorf("the variables may have %d bytes", MaxEnvSize)
+	}
+	return r, words[2:], nil
+}
+
+// Process is what a command has instead of the container's own settings. The zero value changes nothing.
+type Process struct {
+	// Env are NAME=VALUE, on top of the container's.
+	Env  []string
+	Dir  string
+	User *User
+}
+
+// User has the IDs that the container sees.
+type User struct {
+	UID, GID uint32
+	Groups   []uint32
+}

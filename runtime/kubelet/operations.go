@@ -1,0 +1,139 @@
+package kubelet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
+
+	"shoal/internal/podexec"
+	"shoal/runtime/engine"
+)
+
+// operator is an engine that supports package podexec.
+type operator interface {
+	ExecWith(ctx context.Context, id string, command []string, process podexec.Process, stdio engine.Stdio) (exitCode int, err error)
+	AttachFromStart(ctx context.Context, id string, stdio engine.Stdio) error
+}
+
+// composeLabel is on the pods of Compose projects.
+const composeLabel = "compose.shoal.io/project"
+
+// detachWait is how long a detached command has to report that it cannot start.
+const detachWait = time.Second
+
+// operation is one request of package podexec.
+type operation struct {
+	podexec.Request
+	engine operator
+	pod    *corev1.Pod
+	// container returns the container's present state, and an error unless it runs.
+	container func() (engine.ContainerState, error)
+}
+
+func (s *Server) serveOperation(w http.ResponseWriter, r *http.Request, words []string, options *remotecommand.Options) {
+	request, command, err := podexec.Parse(words)
+	operator, supported := s.cfg.Streams.(operator)
+	if err == nil && !supported {
+		err = errors.New("the container runtime does not support " + podexec.Marker)
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	pod := s.pod(w, r)
+	if pod == nil {
+		return
+	}
+	name := r.PathValue("container")
+	o := operation{Request: request, engine: operator, pod: pod}
+	o.container = func() (engine.ContainerState, error) { return s.cfg.Agent.Container(pod.UID, name) }
+	remotecommand.ServeExec(w, r, o, pod.Name, string(pod.UID), name, command, options, StreamIdle, streamCreation,
+		remotecommand.SupportedStreamingProtocols)
+}
+
+// ExecInContainer implements remotecommand.Executor.
+func (o operation) ExecInContainer(ctx context.Context, _, _, _ string, command []string, in io.Reader, out, errOut io.WriteCloser, tty bool,
+	resize <-chan remotecommand.TerminalSize, _ time.Duration) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	streams := stdio(ctx, in, out, errOut, tty, resize)
+	container, err := o.container()
+	switch {
+	case o.Op == podexec.Attach && container.ID != "":
+		return exitError(podexec.Completed, o.engine.AttachFromStart(ctx, container.ID, streams))
+	case err != nil:
+		return err
+	case o.Op == podexec.Exec:
+		return o.exec(ctx, container, command, streams)
+	}
+	return exitError(podexec.Completed, o.copyFiles(container, streams))
+}
+
+func (o operation) exec(ctx context.Context, container engine.ContainerState, command []string, streams engine.Stdio) (err error) {
+	process := podexec.Process{Dir: o.Dir}
+	if o.EnvSize > 0 {
+		if process.Env, err = readEnv(streams.In, o.EnvSize); err != nil {
+			return err
+		}
+	}
+	if o.User != "" {
+		if process.User, err = o.lookUpUser(container); err != nil {
+			return err
+		}
+	}
+	if !o.Detach {
+		return exitError(o.engine.ExecWith(ctx, container.ID, command, process, streams))
+	}
+	failed := make(chan error, 1)
+	go func() { // ends with the command, and at the latest with the container
+		_, err := o.engine.ExecWith(context.WithoutCancel(ctx), container.ID, command, process, engine.Stdio{})
+		failed <- err
+	}()
+	select {
+	case err := <-failed:
+		return err
+	case <-time.After(detachWait):
+		return nil
+	}
+}
+
+func readEnv(in io.Reader, size int) ([]string, error) {
+	if in == nil {
+		return nil, errors.New("the variables need the standard input")
+	}
+	text := make([]byte, size)
+	if _, err := io.ReadFull(in, text); err != nil {
+		return nil, fmt.Errorf("read the variables: %w", err)
+	}
+	env := strings.Split(string(text), "\x00")
+	if slices.ContainsFunc(env, func(entry string) bool { return strings.Index(entry, "=") < 1 }) {
+		return nil, errors.New("a variable is not NAME=VALUE")
+	}
+	return env, nil
+}
+
+// checkRootAccess decides whether a caller may act as another user than the container's. Plain exec does not grant that, so it is limited to the
+// pods of Compose projects, and never overrides Pod Security.
+func checkRootAccess(pod *corev1.Pod, container string) error {
+	nonRoot := pod.Spec.SecurityContext != nil && isTrue(pod.Spec.SecurityContext.RunAsNonRoot)
+	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == container })
+	switch {
+	case pod.Labels[composeLabel] == "" || i < 0:
+		return errors.New("only the containers of Compose services allow that")
+	case nonRoot || pod.Spec.Containers[i].SecurityContext != nil && isTrue(pod.Spec.Containers[i].SecurityContext.RunAsNonRoot):
+		return errors.New("the pod has runAsNonRoot, so only the container's own user has access")
+	case pod.Spec.RuntimeClassName != nil || pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers:
+		return errors.New("the node cannot reach the files of a pod with a runtime class or a user namespace")
+	}
+	return nil
+}
+
+func isTrue(value *bool) bool { return value != nil && *value }
