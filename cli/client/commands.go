@@ -6,6 +6,7 @@
 package client
 
 import (
+	"shoal/cli/client/composecmd"
 	"shoal/cli/client/images"
 	"shoal/cli/client/setup"
 	"shoal/cli/client/undo"
@@ -14,20 +15,25 @@ import (
 
 // Commands are the top-level commands of both binaries.
 type Commands struct {
-	Setup    setup.Command    `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
-	Up       up.Command       `cmd:"" help:"Deploy a Compose project or a directory of manifests as one release, which rolls back if it fails."`
-	Down     up.DownCommand   `cmd:"" help:"Remove what peer up deployed, and keep the volumes."`
-	Undo     undo.Command     `cmd:"" help:"Revert your last release or change, or restore a deleted namespace."`
-	Releases undo.ListCommand `cmd:"" help:"List the revisions of the releases in a namespace."`
-	Status   statusCommand    `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
-	UI       uiCommand        `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
-	Why      whyCommand       `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
-	Since    sinceCommand     `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
-	Set      setCommand       `cmd:"" help:"Show or change cluster settings. With image, env, resources and the like, runs kubectl set."`
-	Alerts   alertsCommand    `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
-	Backup   backupCommand    `cmd:"" help:"Create and list backups of the cluster."`
-	Backups  backupsCommand   `cmd:"" hidden:"" help:"Alias of 'peer backup'."`
-	Help     helpCommand      `cmd:"" help:"Show the help of a command."`
+	Setup    setup.Command       `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
+	Up       up.Command          `cmd:"" help:"Deploy a Compose project or a directory of manifests as one release, which rolls back if it fails."`
+	Down     up.DownCommand      `cmd:"" help:"Remove what peer up deployed, and keep the volumes."`
+	Compose  composecmd.Commands `cmd:"" help:"Work on a Compose project with the commands of Docker Compose: up, ps, logs, exec, run and more."`
+	Ps       composecmd.Ps       `cmd:"" help:"List the containers of a Compose project. Short for 'peer compose ps'."`
+	Restart  composecmd.Restart  `cmd:"" help:"Restart Compose services. Short for 'peer compose restart'."`
+	Stop     composecmd.Stop     `cmd:"" help:"Stop Compose services. Short for 'peer compose stop'."`
+	Start    composecmd.Start    `cmd:"" help:"Start Compose services. Short for 'peer compose start'."`
+	Undo     undo.Command        `cmd:"" help:"Revert your last release or change, or restore a deleted namespace."`
+	Releases undo.ListCommand    `cmd:"" help:"List the revisions of the releases in a namespace."`
+	Status   statusCommand       `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
+	UI       uiCommand           `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
+	Why      whyCommand          `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
+	Since    sinceCommand        `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
+	Set      setCommand          `cmd:"" help:"Show or change cluster settings. With image, env, resources and the like, runs kubectl set."`
+	Alerts   alertsCommand       `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
+	Backup   backupCommand       `cmd:"" help:"Create and list backups of the cluster."`
+	Backups  backupsCommand      `cmd:"" hidden:"" help:"Alias of 'peer backup'."`
+	Help     helpCommand         `cmd:"" help:"Show the help of a command."`
 }
 
 // ImageCommands are the subcommands of `peer image` in both binaries.

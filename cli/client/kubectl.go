@@ -184,7 +184,7 @@ func (k *kubectlCommand) Run(program *Program, root Root, source *connect.Source
 	}
 	cmdutil.BehaviorOnFatal(func(message string, code int) {
 		manifests.remove()
-		failAsKubectl(past.explain(manifests.inPlace(message)), code)
+		failAsKubectl(withServiceHint(past.explain(manifests.inPlace(message)), arguments, flags), code)
 	})
 	defer cmdutil.DefaultBehaviorOnFatal()
 	command.SetArgs(arguments)

@@ -57,6 +57,9 @@ func (p *Program) Run(ctx context.Context, args []string, std stdio.Streams) err
 	if err != nil {
 		return usageError(err)
 	}
+	if err := nameMeaningless(command, std.Err); err != nil {
+		return err
+	}
 	// kubectl's verbs handle interrupts themselves, or rely on the default.
 	if selected := command.Selected(); selected != nil && !selected.Passthrough {
 		var stop func()
@@ -143,11 +146,20 @@ func whichSet(args []string) []string {
 	return args
 }
 
-// verbFirst lets kubectl's flags stand before the verb, as in
-// `peer -n kube-system get pods`: kong would not know them there.
+// verbFirst lets flags stand before the verb, as in `peer -n shop get pods` and `peer -n shop why pod/x`: kong would not know them there.
 func verbFirst(args []string) []string {
 	if !strings.HasPrefix(args[0], "-") || slices.Contains([]string{"-h", "--help"}, args[0]) || strings.HasPrefix(args[0], "--data-dir") {
 		return args
+	}
+	if first := afterClusterFlags(args); first < len(args) && !strings.HasPrefix(args[first], "-") {
+		// The flags of our own commands follow the last subcommand.
+		end := slices.IndexFunc(args[first:], func(arg string) bool { return strings.HasPrefix(arg, "-") })
+		if args[first] == composeVerb || IsKubectl(args[first]) {
+			end = 1
+		} else if end < 0 {
+			end = len(args) - first
+		}
+		return slices.Concat(args[first:first+end], args[:first], args[first+end:])
 	}
 	for i, arg := range args {
 		if IsKubectl(arg) {
@@ -155,4 +167,18 @@ func verbFirst(args []string) []string {
 		}
 	}
 	return args
+}
+
+// afterClusterFlags returns the index of the first word that does not select a cluster or a namespace.
+func afterClusterFlags(args []string) (i int) {
+	for i < len(args) {
+		name, _, joined := strings.Cut(args[i], "=")
+		if !slices.Contains([]string{"-n", "--namespace", "--context", "--kubeconfig"}, name) {
+			break
+		}
+		if i++; !joined {
+			i++
+		}
+	}
+	return i
 }

@@ -25,6 +25,10 @@ const dashes = "dashes"
 
 // PlainWords returns the words of a command of ours as kong understands them. Its error names a flag whose value is missing.
 func PlainWords(program *kong.Node, args []string) ([]string, error) {
+	args, err := dockerWords(program, args)
+	if err != nil {
+		return nil, err
+	}
 	node, given := program, 0 // the command, and how many of its arguments
 	var plain, texts []string
 	for i := 0; i < len(args) && !node.Passthrough; i++ {

@@ -3,7 +3,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"os"
 
 	"shoal/cli/client"
@@ -16,7 +15,6 @@ var version = "dev"
 func main() {
 	std := stdio.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}
 	if err := client.Standalone(version).Run(context.Background(), os.Args[1:], std); err != nil {
-		fmt.Fprintln(os.Stderr, "peer: "+err.Error())
-		os.Exit(1)
+		os.Exit(client.Report(os.Stderr, err))
 	}
 }

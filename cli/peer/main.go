@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"shoal/cli"
+	"shoal/cli/client"
 	"shoal/internal/cmdline"
 	"shoal/peer"
 )
@@ -31,8 +32,7 @@ func main() {
 		err = again(arguments)
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "peer: "+err.Error())
-		os.Exit(status(err))
+		os.Exit(max(client.Report(os.Stderr, err), status(err)))
 	}
 }
 

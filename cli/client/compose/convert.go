@@ -129,7 +129,7 @@ func Convert(in Input) *Result {
 }
 
 func (c *converter) addService(config types.ServiceConfig) {
-	s := &service{ServiceConfig: config, name: serviceName(config.Name), image: c.Images[config.Name]}
+	s := &service{ServiceConfig: config, name: ServiceName(config.Name), image: c.Images[config.Name]}
 	for _, other := range c.services {
 		if other.name == s.name {
 			c.refuse(s.key(""), "rename one of the services", "this service and %s would both be named %s", other.Name, s.name)

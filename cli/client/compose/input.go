@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"shoal/internal/annotations"
+	"shoal/peer/ops/release/releaseapi"
 )
 
 // Labels and annotations of the converted objects.
@@ -26,7 +27,7 @@ const (
 	// ProjectLabel is on every object, with the name of the release.
 	ProjectLabel = "compose.shoal.io/project"
 	// ServiceLabel is on the objects and pods of a service.
-	ServiceLabel = "compose.shoal.io/service"
+	ServiceLabel = releaseapi.ServiceLabel
 	// groupLabel is on pods that must share a node.
 	groupLabel = "compose.shoal.io/group"
 	// SourceAnnotation says what a claim stores: "volume NAME", "path PATH", or "service NAME at PATH".

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
@@ -40,12 +41,18 @@ func withHash(name, sum string) string {
 	return strings.TrimRight(name[:min(len(name), maxName-len(sum)-1)], "-") + "-" + sum
 }
 
-// serviceName is Name for Services, whose names begin with a letter.
-func serviceName(text string) string {
+// ServiceName returns the name of a service's objects. The name of a Service begins with a letter.
+func ServiceName(text string) string {
 	if name := Name(text); name[0] >= 'a' {
 		return name
 	}
 	return Name("s-" + text)
+}
+
+// NoSuchService is the error for a name that is none of the services. It begins as Docker's.
+func NoSuchService(name string, services []string) error {
+	known := slices.Compact(slices.Sorted(slices.Values(services)))
+	return fmt.Errorf("no such service: %s; the services are: %s", name, cmp.Or(strings.Join(known, ", "), "none"))
 }
 
 func hash(salt []byte, value any) string {

@@ -45,6 +45,7 @@ func (c *converter) convertCommand(s *service) {
 	command, args := []string(s.Entrypoint), []string(s.Command)
 	switch {
 	case command != nil && strings.Join(command, "") == "":
+		s.pod.Annotations[noEntrypointAnnotation] = "true"
 		if command, args = args, nil; command == nil {
 			command = s.image.Cmd
 		}

@@ -50,6 +50,7 @@ func (d *deployment) reportAddresses(ctx context.Context, out io.Writer, release
 	var problems []error
 	for _, service := range services {
 		fmt.Fprintln(out, stdio.Plain(describeService(service)))
+		d.ports = append(d.ports, portsOf(service)...)
 		if pending(service) && d.images != nil {
 			problems = append(problems, fmt.Errorf("revision %d is running, but service/%s has no address: %s",
 				release.Revision, service.Name, d.whyPending(ctx, service)))

@@ -23,7 +23,8 @@ import (
 
 // preferPublished turns services with both image and build into services that pull, where Compose would pull.
 func (s *imageSet) preferPublished(ctx context.Context) {
-	for name, service := range s.project.Services {
+	for _, name := range s.services() {
+		service := s.project.Services[name]
 		policy, _, _ := service.GetPullPolicy() // the schema has checked the value
 		if service.Build == nil || service.Image == "" || policy == types.PullPolicyNever || policy == types.PullPolicyBuild {
 			continue
@@ -59,7 +60,7 @@ func (s *imageSet) isPublished(ctx context.Context, service types.ServiceConfig)
 // buildAll adds the built images to resolved. Services with the same build share one image.
 func (s *imageSet) buildAll(ctx context.Context, resolved map[string]compose.Image) error {
 	var built []types.ServiceConfig
-	for _, name := range s.project.ServiceNames() {
+	for _, name := range s.services() {
 		service := s.project.Services[name]
 		if service.Build == nil {
 			continue
@@ -77,8 +78,8 @@ func (s *imageSet) buildAll(ctx context.Context, resolved map[string]compose.Ima
 		}
 		s.next.Images["build "+name], built = entry, append(built, service)
 	}
-	for name, service := range s.project.Services {
-		if by := builtBy(s.project, service); by != "" {
+	for _, name := range s.services() {
+		if by := builtBy(s.project, s.project.Services[name]); by != "" {
 			resolved[name] = s.next.Images["build "+by].Image
 		}
 	}
@@ -145,6 +146,9 @@ func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entr
 	switch {
 	case s.flags.NoBuild && last.Reference == "":
 		return entry, errors.New("the current release has no image of this service: leave out --no-build")
+	case s.flags.Docker.oneOff && !s.flags.Build && last.Reference != "" && !s.lost(ctx, last):
+		fmt.Fprintf(s.std.Err, "note: %s has the image of the release; --build builds it first\n", service.Name)
+		return last, nil
 	case s.flags.NoBuild:
 		if s.lost(ctx, last) {
 			fmt.Fprintf(s.std.Err, "warning: the registry has lost the image of %s, which nodes may need: leave out --no-build\n", service.Name)

@@ -23,7 +23,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		return err
 	}
 	in := compose.Input{Project: project, TimeoutSeconds: c.timeoutSeconds()}
-	if c.Output != "" {
+	if c.Output == outputYAML {
 		fmt.Fprintln(std.Err, "warning: no image was built or inspected, so the digests, volumes, ports and health checks of images are missing")
 		return d.adopt(compose.Convert(in))
 	}
@@ -33,35 +33,45 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if err := c.checkOrigin(ctx, std, d.target, project); err != nil {
 		return err
 	}
+	if len(c.Services) > 0 || c.Docker.KeepOthers {
+		if project, err = c.limitScope(ctx, options, project, d); err != nil {
+			return err
+		}
+		in.Project = project
+	}
 	if d.images, err = newImageSet(c, d.target, project, std); err != nil {
 		return err
 	}
+	d.images.scope = d.scope
 	if in.Cluster, err = d.survey(ctx, project, d.images.readCluster); err != nil {
 		return err
 	}
 	in.Salt = []byte(d.images.next.Salt)
 	d.images.keepOwner()
-	if result := compose.Convert(in); result.Err() != nil {
+	if result := d.scope.convert(in); result.Err() != nil {
 		printFindings(std.Err, slices.DeleteFunc(slices.Clone(result.Findings), func(f compose.Finding) bool { return f.Severity == compose.Note }))
 		return result.Err()
 	}
 	if in.Images, err = d.images.resolve(ctx); err != nil {
 		return err
 	}
-	result := compose.Convert(in)
+	result := d.scope.convert(in)
 	if err := result.Err(); err != nil {
 		return err
 	}
 	if in.Uploads, err = d.images.pack(ctx, result.Uploads); err != nil {
 		return err
 	}
-	result = compose.Convert(in)
+	result = d.scope.convert(in)
 	secrets, err := d.images.next.secrets(d.release)
 	if err != nil {
 		return err
 	}
 	result.Objects, result.Findings = append(result.Objects, secrets...), append(result.Findings, d.images.findings...)
-	return d.adopt(result)
+	if err := d.adopt(result); err != nil || d.scope == nil {
+		return err
+	}
+	return d.mergeScope(ctx, in.Cluster.Claims)
 }
 
 func (d *deployment) adopt(result *compose.Result) error {

@@ -24,6 +24,8 @@ type DownCommand struct {
 	Project
 	Volumes    bool `short:"v" help:"Also delete the named and anonymous volumes with their data, and the history."`
 	AllVolumes bool `help:"As --volumes, and also delete the data of bind mounts and of volumes that left the project."`
+	// MayBeAbsent makes it a success if there is no release, as in Docker.
+	MayBeAbsent bool `kong:"-"`
 }
 
 // Help returns the details of the help.
@@ -53,6 +55,9 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 		plan, err = t.releases.Plan(ctx, t.release, request)
 	}
 	switch {
+	case apierrors.IsNotFound(err) && c.MayBeAbsent:
+		fmt.Fprintf(std.Out, "There is no %s.\n", t)
+		return nil
 	case apierrors.IsNotFound(err):
 		return fmt.Errorf("there is no %s", t)
 	case errors.Is(err, releases.ErrOlderPeer):
@@ -74,11 +79,17 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	if err := c.confirm(ctx, std, question); err != nil {
 		return err
 	}
-	if err := t.stopDependents(ctx, std.Out, plan); err != nil {
-		return err
+	var committed *releaseapi.Result
+	if err = t.stopDependents(ctx, std.Out, plan); err == nil {
+		committed, err = t.releases.Commit(ctx, t.release, request, plan)
 	}
-	committed, err := t.releases.Commit(ctx, t.release, request, plan)
-	if err == nil && committed.Release != nil {
+	if err != nil {
+		if ctx.Err() != nil {
+			err = errors.New("interrupted")
+		}
+		return fmt.Errorf("%w\nsome services of release %s may have stopped: %s", err, t.release, howToContinue)
+	}
+	if committed.Release != nil {
 		err = t.releases.WaitUntilGone(ctx, committed.Release, releases.PrintProgress(std.Out))
 	}
 	if err == nil {
@@ -86,6 +97,8 @@ func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	}
 	return err
 }
+
+const howToContinue = "repeat this command to remove the rest, or run `peer up` to bring them back"
 
 // printRemoval prints the plan, and returns the question that confirms it.
 func printRemoval(out io.Writer, t *target, request releaseapi.Request, plan *releaseapi.Result) (question string) {

@@ -42,6 +42,7 @@ type imageSet struct {
 	project  *compose.Project
 	std      stdio.Streams
 	registry *images.Client
+	scope    *scope
 	// platforms are those of the nodes.
 	platforms []string
 	// last is the state of the current release, and next the state of the new one.
@@ -132,7 +133,55 @@ func (s *imageSet) resolve(ctx context.Context) (map[string]compose.Image, error
 			resolved[user] = image
 		}
 	}
-	return resolved, s.buildAll(ctx, resolved)
+	err := s.buildAll(ctx, resolved)
+	s.keepOthers(resolved)
+	return resolved, err
+}
+
+// services are those whose images are resolved: the ones in scope, and the ones that build their images.
+func (s *imageSet) services() []string {
+	names := s.project.ServiceNames()
+	if s.scope == nil {
+		return names
+	}
+	wanted := map[string]bool{}
+	for _, name := range names {
+		if s.scope.converts(name) {
+			wanted[name] = true
+			wanted[builtBy(s.project, s.project.Services[name])] = true
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !wanted[name] })
+}
+
+// keepOthers carries the pins and logins of the services outside the scope into the next state.
+func (s *imageSet) keepOthers(resolved map[string]compose.Image) {
+	if s.scope == nil || s.scope.isWhole(s.project) {
+		return
+	}
+	for key, last := range s.last.Images {
+		if _, has := s.next.Images[key]; !has {
+			s.next.Images[key] = last
+		}
+	}
+	for registry, login := range s.last.Logins {
+		if _, has := s.next.Logins[registry]; !has {
+			s.next.Logins[registry] = login
+		}
+	}
+	for name, service := range s.project.Services {
+		if _, has := resolved[name]; has {
+			continue
+		}
+		last, built := s.next.Images["build "+builtBy(s.project, service)]
+		if !built {
+			last = s.next.Images[imageKey(service.Image, platformOf(service))]
+		}
+		if _, has := s.next.Logins[last.Private]; has {
+			last.PullSecret = pullSecretName(s.target.release)
+		}
+		resolved[name] = last.Image
+	}
 }
 
 // builtBy returns the service that builds a service's image, or "". Services often name the image that another one builds.
@@ -171,7 +220,7 @@ func (s *imageSet) externals() map[string]*external {
 		all[key].refresh = all[key].refresh || refresh || s.flags.Pull || imagename.IsLocal(reference)
 		all[key].users = append(all[key].users, user)
 	}
-	for _, name := range s.project.ServiceNames() {
+	for _, name := range s.services() {
 		service := s.project.Services[name]
 		policy, _, _ := service.GetPullPolicy() // the schema has checked the value
 		if builtBy(s.project, service) == "" && policy != types.PullPolicyNever {

@@ -40,11 +40,13 @@ type Project struct {
 	Allow       []string `enum:"empty-volume,other-origin" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
 	DryRun      bool     `help:"Show the plan and change nothing."`
 	connect.Flags
+	// Directory is Docker's --project-directory.
+	Directory string `kong:"-"`
 }
 
 // composeOptions returns how to load the project, or nil if the files are manifests.
 func (p *Project) composeOptions() (*load.Options, error) {
-	options := &load.Options{Files: p.File, Name: p.ProjectName, EnvFiles: p.EnvFile, Environ: os.Environ()}
+	options := &load.Options{Files: p.File, Name: p.ProjectName, EnvFiles: p.EnvFile, WorkingDir: p.Directory, Environ: os.Environ()}
 	if len(p.File) == 1 && load.HasFile(p.File[0]) {
 		options.Files, options.Dir = nil, p.File[0]
 		return options, nil

@@ -74,7 +74,10 @@ func (t *target) stopDependents(ctx context.Context, out io.Writer, plan *releas
 	} else if err != nil {
 		return err
 	}
-	for _, stage := range stopStages(workloads) {
+	for i, stage := range stopStages(workloads) {
+		if i == 0 { // a killed process cannot say so later
+			fmt.Fprintln(out, "Services stop in order. After an interruption,", howToContinue+".")
+		}
 		for _, w := range stage {
 			if err := w.delete(ctx); err != nil && !apierrors.IsNotFound(err) {
 				return fmt.Errorf("delete %s: %w", w.name, err)

@@ -1,6 +1,7 @@
 package up
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,8 @@ const requestTimeout = 30 * time.Second
 // Command is `peer up`.
 type Command struct {
 	Project
+	Services         []string      `arg:"" optional:"" name:"service" help:"Deploy only these services and their dependencies. The others stay."`
+	NoDeps           bool          `help:"Do not deploy the dependencies of the named services."`
 	Profile          []string      `placeholder:"NAME" help:"Also deploy the services of a Compose profile."`
 	Skip             []string      `placeholder:"SERVICE" help:"Leave a Compose service out of the release."`
 	Pull             bool          `help:"Update images, and the base images of builds, to what their tags name now."`
@@ -38,7 +41,8 @@ type Command struct {
 	NoRollback       bool          `help:"Leave a failed release in place."`
 	NoRollbackFor    []string      `placeholder:"SERVICE" help:"Leave a service or workload as it is if the rest is rolled back."`
 	Timeout          time.Duration `default:"10m" help:"How long the workloads have to become ready."`
-	Output           string        `short:"o" placeholder:"FORMAT" help:"With yaml, print the manifests, including Secrets, and contact no cluster."`
+	Output           string        `short:"o" placeholder:"FORMAT" help:"json: report the result. yaml: only print the manifests, with Secrets."`
+	Docker           Docker        `kong:"-"`
 }
 
 // Help returns the details of the help.
@@ -46,7 +50,7 @@ func (*Command) Help() string {
 	return "Builds the images, shows the plan, pushes, commits all objects in one transaction, and waits until they are ready. If a workload " +
 		"fails, the cluster rolls the whole release back, and the command exits with 1. Without -f, uses the Compose file of the current " +
 		"directory.\n\n" +
-		"\tpeer up\n\tpeer up --yes --skip traefik\n\tpeer up -f manifests/ -n shop"
+		"\tpeer up\n\tpeer up web\n\tpeer up --yes --skip traefik -o json\n\tpeer up -f manifests/ -n shop"
 }
 
 // deployment is a release that is ready to be planned.
@@ -56,57 +60,90 @@ type deployment struct {
 	// findings, losses and images are set for a Compose project.
 	findings, losses []compose.Finding
 	images           *imageSet
+	// scope is set if only some services are deployed.
+	scope *scope
+	// plan, revision and ports are the outcome so far.
+	plan     *releaseapi.Result
+	revision *releaseapi.Release
+	ports    []publishedPort
 }
 
+// Values of --output.
+const (
+	outputYAML = "yaml"
+	outputJSON = "json"
+)
+
 // Run deploys the project.
-func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Streams) (err error) {
+func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	switch {
-	case c.Output != "" && c.Output != "yaml":
-		return fmt.Errorf("--output %s: the only format is yaml", c.Output)
+	case c.Output != "" && c.Output != outputYAML && c.Output != outputJSON:
+		return fmt.Errorf("--output %s: the formats are json and yaml", c.Output)
 	case c.Build && c.NoBuild:
 		return errors.New("--build and --no-build contradict each other")
 	case c.Timeout < time.Second:
 		return fmt.Errorf("--timeout %s: use 1s or more", c.Timeout)
+	case c.Output == outputYAML && len(c.Services) > 0:
+		return errors.New("--output yaml prints the whole project: name no service")
 	}
+	out := std.Out
+	if c.Output == outputJSON {
+		std.Out = std.Err
+	}
+	d, err := c.execute(ctx, source, std)
+	if c.Output == outputJSON {
+		err = errors.Join(err, stdio.PrintJSON(out, d.summarize(err)))
+	}
+	return err
+}
+
+// execute returns the deployment, as far as it got, also with an error.
+func (c *Command) execute(ctx context.Context, source *connect.Source, std stdio.Streams) (d *deployment, err error) {
+	d = &deployment{}
 	options, err := c.composeOptions()
 	if err != nil {
-		return err
+		return d, err
 	}
-	d := &deployment{}
-	defer func() { err = errors.Join(err, d.images.close()) }()
+	defer func(d *deployment) { err = errors.Join(err, d.images.close()) }(d)
 	if options != nil {
-		options.Profiles, options.Skip = c.Profile, c.Skip
+		options.Profiles = c.Profile
+		options.Skip = c.Skip
+		options.Enable = c.Services
 		err = c.prepareCompose(ctx, source, std, *options, d)
 	} else {
 		err = c.prepareManifests(ctx, source, std, d)
 	}
 	switch {
 	case err != nil:
-		return err
-	case c.Output != "":
+		return d, err
+	case c.Output == outputYAML:
 		printFindings(std.Err, d.findings)
-		return printManifests(std.Out, d.manifests)
+		return d, printManifests(std.Out, d.manifests)
+	case !d.scope.needsRelease() && c.DryRun:
+	case !d.scope.needsRelease():
+		err = d.images.push(ctx, std.Out)
+	default:
+		err = c.deploy(ctx, std, d)
 	}
-	err = c.deploy(ctx, std, d)
 	if failed, is := errors.AsType[copyError](err); is { // for example for a quota, or without the permission to push
 		fmt.Fprintln(std.Err, "warning:", stdio.Plain(failed.Error()+"; continuing as with --copy-images=none"))
 		again := *c
 		again.CopyImages = copyNone
-		return again.Run(ctx, source, std)
+		return again.execute(ctx, source, std)
 	}
-	return err
+	return d, err
 }
 
 func (c *Command) prepareManifests(ctx context.Context, source *connect.Source, std stdio.Streams, d *deployment) error {
-	if len(c.Profile)+len(c.Skip)+len(c.EnvFile) > 0 || c.Pull || c.WithRegistryAuth {
-		return errors.New("--profile, --skip, --env-file, --pull and --with-registry-auth apply only to Compose files")
+	if len(c.Services)+len(c.Profile)+len(c.Skip)+len(c.EnvFile) > 0 || c.Pull || c.WithRegistryAuth || c.NoDeps {
+		return errors.New("service names, --no-deps, --profile, --skip, --env-file, --pull and --with-registry-auth apply only to Compose files")
 	}
-	c.DryRun = c.DryRun || c.Output != ""
+	c.DryRun = c.DryRun || c.Output == outputYAML
 	set, name, err := c.readManifests(std)
 	if err != nil {
 		return err
 	}
-	if d.manifests = set.Manifests; c.Output == "" {
+	if d.manifests = set.Manifests; c.Output != outputYAML {
 		d.target, err = c.connectTo(ctx, source, name, set.Namespace)
 	}
 	return err
@@ -116,17 +153,22 @@ func (c *Command) timeoutSeconds() int32 { return int32(min(c.Timeout.Seconds(),
 
 func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) error {
 	request := releaseapi.Request{Manifests: d.manifests, NoRollback: c.NoRollback, TimeoutSeconds: int(c.timeoutSeconds())}
+	if d.scope != nil {
+		request.Untouched = d.scope.untouched
+	}
 	var err error
 	if request.NoRollbackFor, err = workloadsNamed(d.manifests, c.NoRollbackFor); err != nil {
 		return err
 	}
 	plan, err := d.releases.Plan(ctx, d.release, request)
 	if err == nil {
-		err = d.images.checkState(ctx)
+		err = cmp.Or(d.images.checkState(ctx), d.checkScope(ctx), d.checkOneOffs(ctx))
 	}
 	if err != nil {
 		return err
 	}
+	d.plan = plan
+	d.revision = plan.Release
 	release := plan.Release
 	if plan.UpToDate {
 		fmt.Fprintf(std.Out, "No changes to %s.\n", d.target)
@@ -155,7 +197,8 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	if err != nil {
 		return err
 	}
-	if release, err = d.releases.Wait(ctx, release, releases.PrintProgress(std.Out)); err != nil {
+	release, err = d.releases.Wait(ctx, release, releases.PrintProgress(std.Out))
+	if d.revision = release; err != nil {
 		return withHint(err, d.images != nil)
 	}
 	if plan.UpToDate && plan.Release.State == releaseapi.Good {

@@ -38,8 +38,14 @@ type Options struct {
 	// EnvFiles replace .env.
 	EnvFiles []string
 	Profiles []string
+	// Enable lists services whose profiles also apply.
+	Enable []string
 	// Skip lists services to leave out.
 	Skip []string
+	// WorkingDir replaces the first file's directory as the base of relative paths.
+	WorkingDir string
+	// ModelOnly reads none of the files that the services name.
+	ModelOnly bool
 	// Environ is the shell's environment, as "NAME=VALUE".
 	Environ []string
 }
@@ -84,6 +90,9 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 	if len(profiles) == 0 {
 		profiles = strings.FieldsFunc(details.Environment[consts.ComposeProfiles], func(r rune) bool { return r == ',' || r == ' ' })
 	}
+	if profiles, err = withProfilesOf(profiles, model, o.Enable); err != nil {
+		return nil, err
+	}
 	options := loader.ToOptions(&details, []func(*loader.Options){loader.WithProfiles(profiles)})
 	options.SetProjectName(model["name"].(string), true)
 	options.SkipResolveEnvironment, options.SkipResolveLabels = true, true // a skipped service's files need not exist
@@ -108,6 +117,9 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 			return nil, fmt.Errorf("--skip %s: the services are %s", name, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
 		}
 	}
+	if o.ModelOnly {
+		return &compose.Project{Project: project}, nil
+	}
 	for _, service := range project.Services {
 		for i, file := range service.EnvFiles {
 			service.EnvFiles[i].Format = cmp.Or(file.Format, savedEnv)
@@ -128,6 +140,22 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 	return &compose.Project{
 		Project: project, Unmapped: unmapped, Paths: inspectPaths(project, relative), Home: home, Owners: owners(project), Proxies: proxies,
 	}, nil
+}
+
+// withProfilesOf adds the profiles of services, as Docker does for those on the command line.
+func withProfilesOf(profiles []string, model map[string]any, names []string) ([]string, error) {
+	services, _ := model["services"].(map[string]any)
+	for _, name := range names {
+		service, found := services[name].(map[string]any)
+		if !found {
+			return nil, compose.NoSuchService(name, slices.Collect(maps.Keys(services)))
+		}
+		own, _ := service["profiles"].([]any)
+		for _, profile := range own {
+			profiles = append(slices.Clip(profiles), fmt.Sprint(profile))
+		}
+	}
+	return profiles, nil
 }
 
 // checkProfiles finds a profile that no service has. A mistyped one would prune the services of the intended one.
@@ -203,6 +231,9 @@ func checkIncluded(details types.ConfigDetails, included string) error {
 func (o Options) find() (types.ConfigDetails, error) {
 	details := types.ConfigDetails{Environment: types.NewMapping(o.Environ)}
 	dir, err := filepath.Abs(o.Dir)
+	if len(o.Files) == 0 && o.WorkingDir != "" {
+		dir, err = filepath.Abs(o.WorkingDir)
+	}
 	if err != nil {
 		return details, err
 	}
@@ -221,7 +252,9 @@ func (o Options) find() (types.ConfigDetails, error) {
 		}
 		details.ConfigFiles = append(details.ConfigFiles, types.ConfigFile{Filename: file})
 	}
-	details.WorkingDir = filepath.Dir(details.ConfigFiles[0].Filename)
+	if details.WorkingDir, err = filepath.Abs(cmp.Or(o.WorkingDir, filepath.Dir(details.ConfigFiles[0].Filename))); err != nil {
+		return details, err
+	}
 	return details, o.readEnv(details.Environment, details.WorkingDir)
 }
 
@@ -237,6 +270,15 @@ func defaultFiles(env types.Mapping, dir string) ([]string, error) {
 		return nil, ErrNoFile
 	}
 	return options.ConfigPaths, nil
+}
+
+// EnvFiles returns the variables of env files. A later file overrides an earlier one.
+func EnvFiles(names []string) (map[string]string, error) {
+	env := types.Mapping{}
+	if len(names) == 0 {
+		return env, nil
+	}
+	return env, Options{EnvFiles: names}.readEnv(env, "")
 }
 
 // readEnv adds the variables of the env files that env does not have yet.

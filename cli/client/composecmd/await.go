@@ -1,0 +1,146 @@
+package composecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"shoal/internal/rollout"
+	"shoal/internal/sleep"
+)
+
+const (
+	pollPause = 200 * time.Millisecond
+	// stopMargin is how long after its grace period a pod may still exist. A pod on a dead node stays longer.
+	stopMargin = 20 * time.Second
+	// outageLimit is how long a wait continues while the API is unreachable.
+	outageLimit = time.Minute
+	// noticeAfter is how long a wait lasts before its reason is printed.
+	noticeAfter = 3 * time.Second
+)
+
+// poll calls check until it is done. It continues after an error of the API, but not after a failure.
+func poll(ctx context.Context, check func() (done bool, err error)) error {
+	for answered := time.Now(); ; {
+		done, err := check()
+		switch {
+		case done:
+			return err
+		case err == nil:
+			answered = time.Now()
+		case apierrors.IsForbidden(err) || time.Since(answered) > outageLimit:
+			return err
+		}
+		if sleep.For(ctx, pollPause) != nil {
+			return errors.New("interrupted; the cluster continues, and `peer ps -a` shows the result")
+		}
+	}
+}
+
+// goal is what a command waits for in one service.
+type goal struct {
+	label          string
+	stopped, ready bool
+	// old are pods that must be gone.
+	old []*corev1.Pod
+	// quiet is set if the command has not changed the service.
+	quiet bool
+	startWatch
+}
+
+// startWatch tells a pod that cannot start from one that takes its time.
+type startWatch struct{ problemSince time.Time }
+
+// check returns why a pod has not started, or an error if it is not going to.
+func (w *startWatch) check(pod *corev1.Pod, now time.Time) (reason string, err error) {
+	problem, found := rollout.PodProblem(pod)
+	switch {
+	case !found:
+		return cmp.Or(conditionOf(pod, corev1.PodScheduled).Message, "pod "+pod.Name+" is starting"), nil
+	case w.problemSince.IsZero():
+		w.problemSince = now
+	}
+	if problem.Fatal || now.Sub(w.problemSince) > rollout.StartErrorGrace {
+		return "", errors.New(problem.Cause)
+	}
+	return problem.Cause, nil
+}
+
+func hasStarted(pod *corev1.Pod) bool {
+	status := statusOf(pod)
+	return status.State.Running != nil || status.State.Terminated != nil || status.LastTerminationState.Terminated != nil
+}
+
+// pending says what a service lacks of the goal, or "".
+func (g *goal) pending(s *service, now time.Time) (reason string, err error) {
+	for _, pod := range s.pods {
+		isOld := slices.ContainsFunc(g.old, func(old *corev1.Pod) bool { return old.UID == pod.UID })
+		switch deleted := pod.DeletionTimestamp; {
+		case !isOld && !g.stopped, deleted == nil && isFinished(pod):
+		case deleted != nil && now.After(deleted.Add(stopMargin)):
+			return "", fmt.Errorf("pod %s is not gone after its grace period, and may still run on node %s", pod.Name, pod.Spec.NodeName)
+		case g.stopped && !s.stopped:
+			return "", errors.New("somebody has started it again")
+		default:
+			return "pod " + pod.Name + " is stopping", nil
+		}
+	}
+	if g.stopped {
+		return "", nil
+	}
+	pods := s.live()
+	behind := slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool { return isReady(pod) || !g.ready && hasStarted(pod) })
+	switch {
+	case !s.observed:
+	case len(pods)-len(behind) >= int(s.wanted):
+		return "", nil
+	case len(behind) > 0:
+		return g.check(behind[0], now)
+	}
+	return "its pods are being created", nil
+}
+
+// await waits for all goals, until the deadline unless that is zero.
+func (p *project) await(ctx context.Context, goals []*goal, deadline time.Time) error {
+	if p.dryRun || len(goals) == 0 {
+		return nil
+	}
+	begun, said := time.Now(), map[string]bool{}
+	var failures []error
+	err := poll(ctx, func() (bool, error) {
+		if err := p.refresh(ctx); err != nil {
+			return false, err
+		}
+		goals = slices.DeleteFunc(goals, func(g *goal) bool {
+			s := p.find(g.label)
+			if s == nil {
+				failures = append(failures, fmt.Errorf("service %s was removed meanwhile", g.label))
+				return true
+			}
+			reason, err := g.pending(s, time.Now())
+			if err == nil && reason != "" && !deadline.IsZero() && time.Now().After(deadline) {
+				err = fmt.Errorf("the time is over, and %s", reason)
+			}
+			switch {
+			case err != nil:
+				failures = append(failures, fmt.Errorf("service %s: %w; see `peer why -n %s %s/%s`", s.name, err, p.Namespace, s.kind, s.meta.Name))
+			case reason == "" && g.stopped:
+				p.say("Stopped %s", s.name)
+			case reason == "" && !g.quiet && s.wanted > 0:
+				p.say("Started %s", s.name)
+			case reason != "" && time.Since(begun) > noticeAfter && !said[reason]:
+				said[reason] = true
+				p.say("  waiting for %s: %s", s.name, reason)
+			}
+			return reason == "" || err != nil
+		})
+		return len(goals) == 0, nil
+	})
+	return errors.Join(append(failures, err)...)
+}

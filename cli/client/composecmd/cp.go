@@ -1,0 +1,154 @@
+package composecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/internal/filecopy"
+	"shoal/internal/podexec"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+type cpCommand struct {
+	Source      string `arg:"" help:"SERVICE:PATH, a local path, or - for a tar archive on the standard input."`
+	Destination string `arg:"" help:"SERVICE:PATH, a local path, or - for a tar archive on the standard output."`
+	Archive     bool   `short:"a" help:"Give the files to the container's user; when copying out, keep their owners."`
+	FollowLink  bool   `short:"L" help:"Copy the target if the source is a symbolic link."`
+	Index       int    `placeholder:"N" help:"The replica, counted from 1. Default: from the first, and to all."`
+	All         bool   `help:"Also copy to the pods of 'peer compose run'."`
+}
+
+// Help returns the details of the help.
+func (*cpCommand) Help() string {
+	return "The service must be running, but its image needs neither tar nor a shell. Only files in a volume outlast the pod.\n\n" +
+		"\tpeer compose cp dump.sql db:/tmp/\n\tpeer compose cp web:/srv/uploads ./uploads"
+}
+
+// splitPath returns no service for a local path. One with a colon must be absolute, or begin with a dot.
+func splitPath(text string) (service, path string) {
+	service, path, found := strings.Cut(text, ":")
+	if !found || filepath.IsAbs(text) || strings.HasPrefix(text, ".") || strings.HasPrefix(text, "/") {
+		return "", text
+	}
+	return service, path
+}
+
+// Run copies in one direction.
+func (c *cpCommand) Run(ctx context.Context, flags *Selection, source *connect.Source, std stdio.Streams) error {
+	from, sourcePath := splitPath(c.Source)
+	to, destinationPath := splitPath(c.Destination)
+	switch {
+	case from != "" && to != "":
+		return errors.New("copying between services is not supported")
+	case from == "" && to == "" || sourcePath == "" || destinationPath == "":
+		return errors.New("one argument must be SERVICE:PATH, and the other a local path")
+	}
+	p, err := flags.openOwn(ctx, source, std)
+	if err != nil {
+		return err
+	}
+	pods, err := c.pods(p, from+to)
+	switch {
+	case err != nil:
+		return err
+	case from != "":
+		p.say("Copying %s:%s to %s", pods[0].Name, sourcePath, destinationPath)
+		return c.download(ctx, p, pods[0], sourcePath, std)
+	case sourcePath == "-" && len(pods) > 1:
+		return fmt.Errorf("the standard input can go to only one of the %d replicas: choose it with --index", len(pods))
+	}
+	for _, pod := range pods {
+		p.say("Copying %s to %s:%s", sourcePath, pod.Name, destinationPath)
+		if err := c.upload(ctx, p, pod, destinationPath, std); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *cpCommand) pods(p *project, service string) ([]*corev1.Pod, error) {
+	pods, err := p.running(service, c.Index)
+	if !c.All || c.Index != 0 {
+		return pods, err
+	}
+	for i := range p.pods {
+		if pod := &p.pods[i]; pod.Labels[releaseapi.OneOffLabel] == compose.ServiceName(service) && stateOf(pod).state == stateRunning {
+			pods = append(slices.Clip(pods), pod)
+			err = nil
+		}
+	}
+	return pods, err
+}
+
+func (c *cpCommand) download(ctx context.Context, p *project, pod *corev1.Pod, path string, std stdio.Streams) error {
+	request := podexec.Request{Op: podexec.Read, Path: path, Follow: c.FollowLink}
+	switch {
+	case p.dryRun:
+		return nil
+	case c.Destination == "-" && stdio.IsTerminal(std.Out):
+		return errors.New("the standard output is a terminal: name a path, or redirect the output")
+	case c.Destination == "-":
+		return p.operate(ctx, pod, request, session{out: std.Out})
+	}
+	var owner filecopy.Owner
+	if c.Archive && os.Geteuid() == 0 {
+		owner = filecopy.KeepOwner
+	} else if c.Archive {
+		fmt.Fprintln(std.Err, "warning: --archive is ignored, because only root can keep the owners; copy to - for an archive that has them")
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	reader, writer := io.Pipe()
+	defer reader.Close()
+	remote := make(chan error, 1)
+	go func() {
+		err := p.operate(ctx, pod, request, session{out: writer})
+		remote <- err
+		_ = writer.CloseWithError(err)
+	}()
+	err := filecopy.Unpack(reader, filecopy.Local{}, c.Destination, owner)
+	if err == nil {
+		_, err = io.Copy(io.Discard, reader)
+	}
+	select {
+	case cause := <-remote:
+		return cmp.Or(cause, err)
+	default:
+		return err
+	}
+}
+
+func (c *cpCommand) upload(ctx context.Context, p *project, pod *corev1.Pod, path string, std stdio.Streams) error {
+	request := podexec.Request{Op: podexec.Write, Path: path, Chown: c.Archive}
+	switch {
+	case p.dryRun:
+		return nil
+	case c.Source == "-":
+		request.Op = podexec.Extract
+		return p.operate(ctx, pod, request, session{in: std.In, out: io.Discard})
+	}
+	reader, writer := io.Pipe()
+	local := make(chan error, 1)
+	go func() {
+		local <- filecopy.Pack(writer, filecopy.Local{}, c.Source, c.FollowLink)
+		_ = writer.Close()
+	}()
+	err := p.operate(ctx, pod, request, session{in: reader, out: io.Discard})
+	_ = reader.Close()
+	if cause := <-local; cause != nil && !errors.Is(cause, io.ErrClosedPipe) {
+		return cause
+	}
+	return err
+}

@@ -1,0 +1,95 @@
+package composecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/logs"
+	"shoal/cli/client/stdio"
+	"shoal/internal/logapi"
+	"shoal/internal/moment"
+)
+
+type logsCommand struct {
+	Services    []string `arg:"" optional:"" name:"service" help:"Default: all services."`
+	Follow      bool     `shadow:"f" help:"Keep printing, also across restarts and releases. Short form: -f."`
+	Tail        string   `shadow:"n" default:"all" placeholder:"N" help:"Only the last lines of each service. Short form: -n."`
+	Since       string   `placeholder:"TIME" help:"Only lines after a point in time: ${moments}."`
+	Until       string   `placeholder:"TIME" help:"Only lines before a point in time."`
+	Timestamps  bool     `short:"t" help:"Print the time of each line."`
+	Index       int      `placeholder:"N" help:"Only one replica of the service, counted from 1."`
+	NoLogPrefix bool     `help:"Do not print the names of the pods."`
+	NoColor     bool     `help:"Do not color the names."`
+}
+
+// Help returns the details of the help.
+func (*logsCommand) Help() string {
+	return "\tpeer compose logs -f --tail 20 web\n\tpeer compose logs --since 2h"
+}
+
+// Run prints the lines of all nodes, merged by time.
+func (c *logsCommand) Run(ctx context.Context, flags *Selection, source *connect.Source, std stdio.Streams) error {
+	query, err := c.query()
+	if err != nil {
+		return err
+	}
+	p, err := flags.open(ctx, source)
+	if err != nil {
+		return err
+	}
+	if _, err := p.named(c.Services); err != nil && len(p.services) > 0 { // the logs of a removed project remain
+		return err
+	}
+	query.Selector = compose.ProjectLabel + "=" + p.Release + "," + compose.ServiceLabel
+	for _, name := range c.Services {
+		query.Targets = append(query.Targets, logapi.Target{Name: compose.ServiceName(name)})
+	}
+	if c.Index != 0 {
+		pods, err := p.running(c.Services[0], c.Index)
+		if err != nil {
+			return err
+		}
+		query.Targets = []logapi.Target{{Kind: "Pod", Name: pods[0].Name}}
+	}
+	return logs.Print(ctx, p.Cluster, logs.Options{
+		Namespace: p.Namespace, Query: query, Timestamps: c.Timestamps, Prefix: !c.NoLogPrefix, Color: !c.NoColor && stdio.IsTerminal(std.Out),
+		Label: func(source logapi.Source) string { return source.Pod },
+	}, std)
+}
+
+func (c *logsCommand) query() (query logapi.Query, err error) {
+	query = logapi.Query{Follow: c.Follow, Exits: c.Follow}
+	if c.Index != 0 && len(c.Services) != 1 {
+		return query, errors.New("--index needs exactly one service")
+	}
+	if lines, err := strconv.Atoi(c.Tail); err == nil && lines >= 0 {
+		query.Tail = &lines
+		query.TailEach = true
+	} else if err != nil && c.Tail != "all" {
+		return query, fmt.Errorf("--tail %s: use a number, or all", c.Tail)
+	}
+	if query.Since, err = pointInTime("--since", c.Since); err == nil {
+		query.Until, err = pointInTime("--until", c.Until)
+	}
+	return query, err
+}
+
+// pointInTime also reads seconds since 1970, as Docker does.
+func pointInTime(flag, text string) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if seconds, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return time.Unix(seconds, 0), nil
+	}
+	at, err := moment.Parse(text, time.Now())
+	if err != nil {
+		return at, fmt.Errorf("%s %w", flag, err)
+	}
+	return at, nil
+}

@@ -1,0 +1,95 @@
+package up
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// summary is the output of `peer up -o json`.
+type summary struct {
+	Namespace string `json:"namespace,omitempty"`
+	Release   string `json:"release,omitempty"`
+	// Revision and State are missing if nothing was committed, unless the release was up to date.
+	Revision int              `json:"revision,omitempty"`
+	State    releaseapi.State `json:"state,omitempty"`
+	Message  string           `json:"message,omitempty"`
+	// Changed is false if the release was up to date.
+	Changed bool            `json:"changed"`
+	URLs    []string        `json:"urls"`
+	Ports   []publishedPort `json:"ports"`
+	Error   string          `json:"error,omitempty"`
+}
+
+type publishedPort struct {
+	Service   string          `json:"service"`
+	Port      int32           `json:"port"`
+	Protocol  corev1.Protocol `json:"protocol"`
+	Addresses []string        `json:"addresses"`
+}
+
+func (d *deployment) summarize(err error) summary {
+	s := summary{Changed: d.plan != nil && !d.plan.UpToDate, URLs: urlsOf(d.manifests), Ports: append([]publishedPort{}, d.ports...)}
+	if d.target != nil {
+		s.Namespace = d.namespace
+		s.Release = d.release
+	}
+	if r := d.revision; r != nil {
+		s.Revision = r.Revision
+		s.State = r.State
+		s.Message = r.Message
+	}
+	if err != nil {
+		s.Error = err.Error()
+	}
+	return s
+}
+
+func portsOf(service corev1.Service) (ports []publishedPort) {
+	addresses := []string{}
+	for _, ingress := range service.Status.LoadBalancer.Ingress {
+		addresses = append(addresses, cmp.Or(ingress.IP, ingress.Hostname))
+	}
+	name := cmp.Or(service.Labels[releaseapi.ServiceLabel], service.Name)
+	for _, port := range service.Spec.Ports {
+		ports = append(ports, publishedPort{Service: name, Port: port.Port, Protocol: port.Protocol, Addresses: addresses})
+	}
+	return ports
+}
+
+// urlsOf returns the sorted URLs of the Ingresses among the manifests. A path that is a regular expression counts up to its first group.
+func urlsOf(manifests []releaseapi.Manifest) []string {
+	urls := []string{}
+	for _, manifest := range manifests {
+		var ingress networkingv1.Ingress
+		if json.Unmarshal(manifest.Object, &ingress) != nil || ingress.Kind != "Ingress" {
+			continue
+		}
+		for _, rule := range ingress.Spec.Rules {
+			if rule.Host == "" || rule.HTTP == nil {
+				continue
+			}
+			scheme := "http://"
+			if slices.ContainsFunc(ingress.Spec.TLS, func(tls networkingv1.IngressTLS) bool { return covers(tls.Hosts, rule.Host) }) {
+				scheme = "https://"
+			}
+			for _, match := range rule.HTTP.Paths {
+				path, _, _ := strings.Cut(match.Path, "(")
+				urls = append(urls, scheme+rule.Host+cmp.Or(path, "/"))
+			}
+		}
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}
+
+func covers(hosts []string, host string) bool {
+	_, domain, _ := strings.Cut(host, ".")
+	return slices.Contains(hosts, host) || slices.Contains(hosts, "*."+domain)
+}
