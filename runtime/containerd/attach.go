@@ -53,6 +53,16 @@ func (st *streams) AttachFromStart(ctx context.Context, id string, stdio engine.
 	return st.attach(ctx, c, tail, stdio)
 }
 
+// Replay copies the output of a container that was removed from its log, which has at most so many files.
+func (*streams) Replay(logPath string, files int, stdio engine.Stdio) error {
+	tail, err := openTailFromStart(logPath, files)
+	if err != nil {
+		return err
+	}
+	defer tail.close()
+	return tail.read(stdio)
+}
+
 func (st *streams) attach(ctx context.Context, c *container, tail *tail, stdio engine.Stdio) error {
 	defer tail.close()
 	ctx, cancel := context.WithCancel(st.in(ctx))

@@ -15,12 +15,14 @@ import (
 
 	"shoal/internal/podexec"
 	"shoal/runtime/engine"
+	"shoal/runtime/pods"
 )
 
 // operator is an engine that supports package podexec.
 type operator interface {
 	ExecWith(ctx context.Context, id string, command []string, process podexec.Process, stdio engine.Stdio) (exitCode int, err error)
 	AttachFromStart(ctx context.Context, id string, stdio engine.Stdio) error
+	Replay(logPath string, files int, stdio engine.Stdio) error
 }
 
 // composeLabel is on the pods of Compose projects.
@@ -34,6 +36,8 @@ type operation struct {
 	podexec.Request
 	engine operator
 	pod    *corev1.Pod
+	// firstLog is the log of the container's first attempt.
+	firstLog string
 	// container returns the container's present state, and an error unless it runs.
 	container func() (engine.ContainerState, error)
 }
@@ -54,6 +58,9 @@ func (s *Server) serveOperation(w http.ResponseWriter, r *http.Request, words []
 	}
 	name := r.PathValue("container")
 	o := operation{Request: request, engine: operator, pod: pod}
+	if slices.ContainsFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == name }) {
+		o.firstLog = s.cfg.Agent.LogPath(pod, name, 0)
+	}
 	o.container = func() (engine.ContainerState, error) { return s.cfg.Agent.Container(pod.UID, name) }
 	remotecommand.ServeExec(w, r, o, pod.Name, string(pod.UID), name, command, options, StreamIdle, streamCreation,
 		remotecommand.SupportedStreamingProtocols)
@@ -67,8 +74,17 @@ func (o operation) ExecInContainer(ctx context.Context, _, _, _ string, command 
 	streams := stdio(ctx, in, out, errOut, tty, resize)
 	container, err := o.container()
 	switch {
-	case o.Op == podexec.Attach && container.ID != "":
-		return exitError(podexec.Completed, o.engine.AttachFromStart(ctx, container.ID, streams))
+	case o.Op == podexec.Attach:
+		if container.ID != "" {
+			err = o.engine.AttachFromStart(ctx, container.ID, streams)
+		}
+		if errors.Is(err, engine.ErrNotFound) && o.firstLog != "" { // the containers of a finished pod are removed at once
+			err = o.engine.Replay(o.firstLog, pods.LogMaxFiles, streams)
+		}
+		if in != nil {
+			go io.Copy(io.Discard, in) //nolint:errcheck // unread input would block the connection, and so the result
+		}
+		return exitError(podexec.Completed, err)
 	case err != nil:
 		return err
 	case o.Op == podexec.Exec:
