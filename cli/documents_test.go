@@ -52,7 +52,10 @@ func TestCommandsAreUnderstood(t *testing.T) {
 		if slices.Contains(args, "--help") {
 			return known(parser.Model.Node, command)
 		}
-		_, err := parser.Parse(client.Dispatch(args))
+		words, err := client.PlainWords(parser.Model.Node, client.Dispatch(args))
+		if err == nil {
+			_, err = parser.Parse(words)
+		}
 		return err
 	}
 	recipes, err := fs.ReadFile(repository, "justfile")

@@ -57,11 +57,16 @@ func TestFlagsTakeTheirValues(t *testing.T) {
 	const certificate = "-----BEGIN CERTIFICATE-----\nMIIB"
 	ownCommands(t, func(command *kong.Node, parse func(args ...string) error) {
 		path := strings.Fields(strings.TrimPrefix(command.FullPath(), "peer "))
-		line := slices.Clone(path)
+		var arguments []string
 		for _, argument := range command.Positional {
 			if argument.Required {
-				line = append(line, "1")
+				arguments = append(arguments, "1")
 			}
+		}
+		line, after := slices.Concat(path, arguments), []string(nil)
+		if len(arguments) > 0 && command.Positional[0].Tag.Has("last") { // what follows it is a container's command
+			line = path
+			after = arguments
 		}
 		for _, flag := range command.Flags {
 			if flag.IsBool() || flag.Name == "config" {
@@ -78,7 +83,7 @@ func TestFlagsTakeTheirValues(t *testing.T) {
 			if kind.Kind() == reflect.Pointer {
 				kind = kind.Elem()
 			}
-			err := parse(append(slices.Clone(line), name, certificate)...)
+			err := parse(slices.Concat(line, []string{name, certificate}, after)...)
 			switch {
 			case kind == reflect.TypeFor[time.Duration]():
 				if err == nil || !strings.Contains(err.Error(), "is no duration, such as 90s") {

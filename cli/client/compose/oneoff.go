@@ -141,7 +141,8 @@ func (o *OneOff) override() error {
 	if len(options.CapAdd)+len(options.CapDrop) > 0 {
 		own := cmp.Or(security.Capabilities, &corev1.Capabilities{})
 		merge := func(list []corev1.Capability, more, less []string) []corev1.Capability {
-			return append(slices.DeleteFunc(list, func(c corev1.Capability) bool { return slices.Contains(capabilities(less), c) }), capabilities(more)...)
+			list = slices.DeleteFunc(list, func(c corev1.Capability) bool { return slices.Contains(capabilities(less), c) })
+			return append(list, capabilities(more)...)
 		}
 		security.Capabilities = &corev1.Capabilities{
 			Add: merge(own.Add, options.CapAdd, options.CapDrop), Drop: merge(own.Drop, options.CapDrop, options.CapAdd),

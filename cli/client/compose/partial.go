@@ -219,7 +219,8 @@ func (s Selection) checkHandover(converted, deployed []Part) error {
 				if slices.Contains(s.Orphans, old.Service) {
 					remedy = "remove " + old.Service + " with `peer compose up --remove-orphans`"
 				}
-				return fmt.Errorf("%s takes over %s, but %s would stay and write to it too: %s; nothing was changed", service, target, old.Service, remedy)
+				return fmt.Errorf("%s takes over %s, but %s would stay and write to it too: %s; nothing was changed",
+					service, target, old.Service, remedy)
 			}
 		}
 	}

@@ -70,7 +70,8 @@ func stateOf(pod *corev1.Pod) podState {
 		return runningState(pod, c)
 	case end != nil || last != nil:
 		end = cmp.Or(end, last)
-		return podState{state: stateRestarting, status: fmt.Sprintf("Restarting (%d) %s", end.ExitCode, ago(end.FinishedAt.Time)), exitCode: end.ExitCode}
+		status := fmt.Sprintf("Restarting (%d) %s", end.ExitCode, ago(end.FinishedAt.Time))
+		return podState{state: stateRestarting, status: status, exitCode: end.ExitCode}
 	case c.State.Waiting != nil:
 		return podState{state: stateCreated, status: "Created (" + c.State.Waiting.Reason + ")"}
 	}

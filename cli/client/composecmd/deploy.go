@@ -93,6 +93,9 @@ func (c *upCommand) Run(ctx context.Context, flags *Selection, source *connect.S
 			return err
 		}
 	}
+	if c.Output == "" { // as in Docker
+		std.Out = std.Err
+	}
 	if err := command.Run(ctx, source, std); err != nil {
 		return err
 	}
@@ -146,7 +149,8 @@ func (p *project) restartUnchanged(ctx context.Context, names []string) error {
 	isOld := func(pod *corev1.Pod) bool {
 		return slices.ContainsFunc(before, func(old corev1.Pod) bool { return old.UID == pod.UID })
 	}
-	return p.restart(ctx, slices.DeleteFunc(slices.Clone(services), func(s *service) bool { return !slices.ContainsFunc(s.live(), isOld) }), nil, true)
+	unchanged := slices.DeleteFunc(slices.Clone(services), func(s *service) bool { return !slices.ContainsFunc(s.live(), isOld) })
+	return p.restart(ctx, unchanged, nil, true)
 }
 
 type downCommand struct {
@@ -175,5 +179,6 @@ func (c *downCommand) Run(ctx context.Context, flags *Selection, source *connect
 	}
 	command := &up.DownCommand{Project: flags.project(), Volumes: c.Volumes, MayBeAbsent: true}
 	command.Yes = c.Yes || !c.Volumes || !stdio.IsTerminal(std.In)
+	std.Out = std.Err // as in Docker
 	return command.Run(ctx, source, std)
 }

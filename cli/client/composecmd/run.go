@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os/signal"
 	"strings"
@@ -43,7 +44,7 @@ type runCommand struct {
 	Publish       []string `hidden:"" shadow:"p" refused:"a one-off pod publishes no port; reach it with 'peer port-forward'"`
 	ServicePorts  bool     `hidden:"" short:"P" refused:"a one-off pod publishes no port; reach it with 'peer port-forward'"`
 	UseAliases    bool     `hidden:"" refused:"a one-off pod never gets its service's traffic"`
-	Volume        []string `hidden:"" short:"v" aliases:"volumes" refused:"the pod runs on a node; add the mount in an override file, or pipe the data"`
+	Volume        []string `hidden:"" short:"v" aliases:"volumes" refused:"the pod runs on a node; mount it in an override file, or pipe the data"`
 }
 
 // Help returns the details of the help.
@@ -93,12 +94,17 @@ func (c *runCommand) options(s session) (o compose.OneOffOptions, err error) {
 
 // Run creates the pod, and stays with it unless it is detached.
 func (c *runCommand) Run(ctx context.Context, flags *Selection, source *connect.Source, std stdio.Streams) error {
-	// A closed terminal and a closed pipe must not leave the pod behind.
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGPIPE)
+	// A closed terminal and a closed pipe must not leave the pod behind. SIGPIPE itself means nothing: closed connections raise it too.
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
+	_, restore := signal.NotifyContext(ctx, syscall.SIGPIPE)
+	defer restore()
 	var s session
 	if !c.Detach {
 		s = c.session(std)
+	}
+	if s.terminal == nil {
+		s.out = interruptingWriter{std.Out, stop}
 	}
 	options, err := c.options(s)
 	if err != nil {
@@ -139,6 +145,20 @@ func (c *runCommand) Run(ctx context.Context, flags *Selection, source *connect.
 		return err
 	}
 	return p.attend(ctx, pod, s, c.Rm)
+}
+
+// interruptingWriter interrupts the command when its output cannot be written, as after `| head` or on a full disk.
+type interruptingWriter struct {
+	io.Writer
+	interrupt func()
+}
+
+func (w interruptingWriter) Write(p []byte) (int, error) {
+	n, err := w.Writer.Write(p)
+	if err != nil {
+		w.interrupt()
+	}
+	return n, err
 }
 
 func (p *project) planOneOff(ctx context.Context, parts []compose.Part, options compose.OneOffOptions) (*compose.OneOff, error) {
