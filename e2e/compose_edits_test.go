@@ -74,7 +74,11 @@ services:
 volumes: {log: {}}
 `})
 	p.peer(t, 0, "up --yes")
-	wants(t, p.peer(t, 0, "down --yes"), "waiting for deployment/worker to stop before its dependencies")
+	interrupted := p.script(t, `set -m; peer down --yes >out 2>&1 & until grep -q waiting out; do sleep 0.1; done; kill -INT $!; wait $! || cat out`)
+	wants(t, interrupted, "waiting for deployment/worker to stop before its dependencies", "may have stopped: repeat this command")
+	p.peer(t, 0, "up --yes")
+	p.shell(t, "worker", "rm /log/last")
+	p.peer(t, 0, "down --yes")
 	p.peer(t, 0, "undo --yes")
 	if got := p.shell(t, "worker", "cat /log/last"); got != "flushed\n" {
 		t.Errorf("the worker's last write is %q", got)

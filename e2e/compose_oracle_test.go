@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -21,12 +22,13 @@ import (
 )
 
 // TestComposeAgreesWithDocker deploys the same files and edits with Docker Compose and with `peer up`, and compares what the containers see.
-// They must agree, except where "Differences from Docker" in the manual says otherwise; and each row there must be observed.
+// It also runs each command of `peer compose` beside Docker's. They must agree, except where "Differences from Docker" in the manual says otherwise;
+// and each row there must be observed.
 func TestComposeAgreesWithDocker(t *testing.T) {
 	t.Parallel()
 	docker, shoal := compareWithDocker(t, tools.peer)
 	var observed []string
-	for _, o := range slices.Concat(firstObservations, secondObservations) {
+	for _, o := range slices.Concat(firstObservations, secondObservations, commandObservations) {
 		if observed = append(observed, o.difference); (docker[o.name] == shoal[o.name]) != (o.difference == "") {
 			t.Errorf("%s (listed difference: %q)\nDocker: %s\nShoal:  %s", o.name, o.difference, docker[o.name], shoal[o.name])
 		} else if o.difference != "" && shoal[o.name] != o.instead {
@@ -375,7 +377,14 @@ func compareWithDocker(t *testing.T, binary string) (docker, shoal map[string]st
 		group.Go(func() { seen[i], outputs[i] = s.play(t) })
 	}
 	group.Wait()
-	for _, o := range slices.Concat(firstObservations, secondObservations) {
+	observations := slices.Concat(firstObservations, secondObservations)
+	if binary == tools.peer {
+		observations = append(observations, commandObservations...)
+		ofDocker, ofShoal := compareCommands(ctx, t, c, daemon)
+		maps.Copy(seen[0], ofDocker)
+		maps.Copy(seen[1], ofShoal)
+	}
+	for _, o := range observations {
 		if seen[0][o.name] != o.want {
 			t.Errorf("%s: Docker shows %q, but the test expects %q of it", o.name, seen[0][o.name], o.want)
 		}

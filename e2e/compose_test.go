@@ -46,6 +46,8 @@ func TestCompose(t *testing.T) {
 		{"a project of 0.3 keeps its claims and copies", composeAdoptsRelease},
 		{"a URL that refuses connections is rolled back", composeAwaitsURL},
 		{"a directory of manifests", upManifests},
+		{"daily commands keep data and stopped services", composeDaily},
+		{"a pipeline deploys with rights in one namespace", composeDeploysFromCI},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.test(t, store) }) {
 			c.show(t)

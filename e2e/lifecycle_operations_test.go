@@ -70,6 +70,10 @@ var operations = slices.Concat(deployments, []operation{
 	{"migrate a volume", 3, (*lifecycle).migrateVolume},
 	{"export and import a volume", 2, (*lifecycle).exportAndImport},
 	{"back up", 4, func(l *lifecycle) { l.perform(l.draw(recoveries)) }},
+	{"stop a service", 2, (*lifecycle).stopService},
+	{"start the services", 2, (*lifecycle).startServices},
+	{"restart a service", 2, (*lifecycle).restartService},
+	{"run a command", 2, (*lifecycle).runBeside},
 	{"drain a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) {
 			l.command("drain "+host.Name+" --ignore-daemonsets --delete-emptydir-data --timeout 60s", "")

@@ -29,10 +29,10 @@ var (
 
 // fixedLifecycles are the sequences for CI, as seed and length. A new operation changes what they do.
 var fixedLifecycles = [][2]int{
-	{90818, 3},   // down and up, rollout undo, a rename and its undo
-	{1772, 3},    // a changed variable, a restored namespace, Revert
-	{2890080, 3}, // a migration, a killed host, an interrupted rename
-	{1101, 2},    // a backup and a restored volume, a backup and a lost host
+	{51094, 3},  // down and up, rollout undo, a rename and its undo
+	{177515, 4}, // a changed variable, a restored namespace, Revert, a one-off command
+	{579786, 4}, // a migration, a killed host, an interrupted rename, a restart
+	{267291, 4}, // a backup and a restored volume, a backup and a lost host, a stop with an undo, a start
 }
 
 // TestLifecycle does to a Compose app what its owner might, in an order that follows from a seed, and checks the app after every step.
