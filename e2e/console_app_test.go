@@ -143,11 +143,18 @@ func appHasAPage(t *testing.T, c *console) {
 	c.page.press(t, "blog")
 	text := c.page.shows(t, "3 of 3 pods are ready.", "http://blog.example/", "db.blog", "Backups are off.", "Revision 2: good, current",
 		"By kubernetes-admin", "data.ANSWER", "in the last hour")
-	// The gateway may have had no endpoint yet for the first requests.
-	if found := regexp.MustCompile(`(\d+) requests and (\d+) errors?`).FindStringSubmatch(text); found == nil ||
-		decoded[int](t, found[1])-decoded[int](t, found[2]) != 42 || strings.Contains(text, "db.blog:9") {
-		t.Errorf("want the 42 good requests of two gateways, and no placeholder port:\n%s", text)
+	if strings.Contains(text, "db.blog:9") {
+		t.Errorf("the page shows the placeholder port:\n%s", text)
 	}
+	// A gateway may report late, and may have had no endpoint yet for the first requests.
+	polling.Until(t, often, soon, "the page counts the 42 good requests of two gateways", func(context.Context) error {
+		text := c.page.shows(t)
+		found := regexp.MustCompile(`(\d+) requests and (\d+) errors?`).FindStringSubmatch(text)
+		if found == nil || decoded[int](t, found[1])-decoded[int](t, found[2]) != 42 {
+			return errors.New(text)
+		}
+		return nil
+	})
 	c.page.press(t, "Images")
 	if text := c.page.shows(t, "blog/app", "db, web"); !regexp.MustCompile(`blog/app\s+1\s+\w{12}\s+[\d.]+ MiB`).MatchString(text) {
 		t.Errorf("want tag and size:\n%s", text)
@@ -245,7 +252,8 @@ func appIsShownToItsOwner(t *testing.T, c *console) {
 	owner.keys(t, token+kb.Enter)
 	seen := owner.shows(t, "2 apps", "http://blog.example/")
 	for _, view := range [][]string{
-		{"app/blog/blog", "Backups are off.", "in the last hour", "Revision 4", "Changed Secret"}, {"app/blog/blog?tab=logs&grep=started", "as first"},
+		{"app/blog/blog", "Backups are off.", "in the last hour", "Revision 4", "Changed Secret"},
+		{"app/blog/blog?tab=logs&grep=started", "as first"},
 		{"images", "1 image", "db, web"},
 	} {
 		owner.open(t, "https://"+pageHost+"/ui/#/"+view[0])

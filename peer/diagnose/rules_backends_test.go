@@ -72,7 +72,9 @@ func TestGatewayFailures(t *testing.T) {
 		problems string
 		why      []string
 	}{
-		"the pod's node is of version 0.3": {func(*failingSite) {}, refuses + broken, []string{"fails: ", "gateway on edge", "listens on 0.0.0.0:8080"}},
+		"the pod's node is of version 0.3": {
+			func(*failingSite) {}, refuses + broken, []string{"fails: ", "gateway on edge", "listens on 0.0.0.0:8080"},
+		},
 		// https://github.com/nginx/kubernetes-ingress/issues/685
 		"a new pod listens on loopback": {func(f *failingSite) {
 			f.listens("127.0.0.1:8080", "[::1]:8080", "0.0.0.0:9090")
