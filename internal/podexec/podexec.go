@@ -80,6 +80,15 @@ func Parse(words []string) (r Request, command []string, err error) {
 	return r, words[2:], nil
 }
 
+// NeedsRoot reports whether a command of pods/exec may act as another user than the container's. A request that this version cannot read may.
+func NeedsRoot(words []string) bool {
+	if len(words) == 0 || words[0] != Marker {
+		return false
+	}
+	r, _, err := Parse(words)
+	return err != nil || r.User != "" || r.Op != Exec && r.Op != Attach
+}
+
 // Process is what a command has instead of the container's own settings. The zero value changes nothing.
 type Process struct {
 	// Env are NAME=VALUE, on top of the container's.

@@ -136,8 +136,8 @@ func readEnv(in io.Reader, size int) ([]string, error) {
 	return env, nil
 }
 
-// checkRootAccess decides whether a caller may act as another user than the container's. Plain exec does not grant that, so it is limited to the
-// pods of Compose projects, and never overrides Pod Security.
+// checkRootAccess decides whether a caller may act as another user than the container's. The API server has checked that the caller may
+// create pods. That access is limited to the pods of Compose projects, and never overrides Pod Security.
 func checkRootAccess(pod *corev1.Pod, container string) error {
 	nonRoot := pod.Spec.SecurityContext != nil && isTrue(pod.Spec.SecurityContext.RunAsNonRoot)
 	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == container })
