@@ -12,9 +12,11 @@ import (
 
 	"shoal/cli/client/setup/hostcheck"
 	"shoal/cli/client/stdio"
+	"shoal/internal/cidrs"
 	"shoal/mesh/podnet"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/hostaddr"
+	"shoal/peer/host/hostnet"
 	"shoal/peer/host/preflight"
 )
 
@@ -71,7 +73,7 @@ func (c *checkHostCommand) report(dataDir string) (*hostcheck.Report, error) {
 		ClusterCIDR: c.ClusterCIDR, ServiceCIDR: c.ServiceCIDR, Zone: c.Zone, Labels: c.Label, Taints: c.Taint, Voters: c.Voters,
 	}.WithDefaults()
 	if err == nil {
-		err = flags.ValidateFlags()
+		err = validateExceptCollision(flags)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w (flags are keys of %s/peer.yaml)", err, configDir)
@@ -82,12 +84,23 @@ func (c *checkHostCommand) report(dataDir string) (*hostcheck.Report, error) {
 	}
 	address, err := netip.ParseAddr(c.Advertise)
 	if err != nil {
-		if address, err = hostaddr.Default(pods, services); err != nil {
-			return nil, err
-		}
+		address, err = hostaddr.Default(pods, services)
+	}
+	if errors.Is(err, hostaddr.ErrNone) { // the host's only address may be inside the CIDRs
+		address, err = hostaddr.Default(netip.Prefix{}, netip.Prefix{})
+	}
+	if err != nil {
+		return nil, err
+	}
+	uses, err := hostnet.Uses()
+	if err != nil {
+		return nil, err
 	}
 	own := netip.AddrPortFrom(address, uint16(flags.Port))
-	report := &hostcheck.Report{Version: version, Address: own.String(), Witness: c.Witness, BehindNAT: c.BehindNAT}
+	report := &hostcheck.Report{
+		Version: version, Address: own.String(), Witness: c.Witness, BehindNAT: c.BehindNAT,
+		PodCIDR: pods, ServiceCIDR: services, Uses: append(uses, cidrs.Address("advertised address", address)),
+	}
 	ports := []hostcheck.Port{hostcheck.NewPort("tcp", own), hostcheck.NewPort("udp", own)}
 	var gateway []hostcheck.Port
 	if !c.Witness {
@@ -108,6 +121,15 @@ func (c *checkHostCommand) report(dataDir string) (*hostcheck.Report, error) {
 		report.Ports = ports
 	}
 	return report, nil
+}
+
+// validateExceptCollision accepts an advertised address inside the CIDRs. The report lists it, and `peer setup` chooses other CIDRs or refuses.
+func validateExceptCollision(flags config.Config) error {
+	pods, services, _ := flags.Ranges() // ValidateFlags reports the error
+	if address, err := netip.ParseAddr(flags.Advertise); err == nil && (pods.Contains(address) || services.Contains(address)) {
+		flags.Advertise = ""
+	}
+	return flags.ValidateFlags()
 }
 
 // checkNode adds what would keep pods from running on this host.

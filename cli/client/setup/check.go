@@ -46,6 +46,11 @@ func (r *run) check(ctx context.Context) (*kubeconfig, error) {
 	warnings, err := checkReports(r.hosts, members)
 	if err == nil && r.restoring != nil {
 		err = r.planRestore(ctx, members)
+	} else if err == nil {
+		err = r.planCIDRs(ctx)
+	}
+	if err == nil {
+		warnings, err = checkReports(r.hosts, members) // other CIDRs change the reports
 	}
 	if err == nil && !r.NoPortCheck {
 		err = r.checkPorts(ctx, members)
@@ -113,13 +118,22 @@ func (r *run) checkHost(ctx context.Context, h *host) error {
 		}
 	}
 	r.say(h, "checking the kernel, ports and firewall")
+	return h.examine(ctx)
+}
+
+// examine fetches the host's report.
+func (h *host) examine(ctx context.Context) error {
 	script := h.peer("check-host")
+	for _, flag := range h.flags {
+		script += " --" + flag.name + " " + flag.value
+	}
 	if h.advertise != "" {
 		script += " --advertise " + h.advertise
 	}
 	if h.config.exists {
 		script += " --config " + configPath
 	}
+	h.report = hostcheck.Report{}
 	err := h.decode(ctx, script, &h.report)
 	if err != nil && h.archive == nil && strings.Contains(err.Error(), "check-host") {
 		return errors.New("its installed version of Shoal is older than 0.3: upgrade or remove " + h.binary)

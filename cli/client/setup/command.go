@@ -74,6 +74,8 @@ type host struct {
 	sshHost string
 	// advertise is the address to write into the configuration, or empty.
 	advertise string
+	// flags are further keys to write into the configuration.
+	flags []joinFlag
 	// renamed says that nodeName is that of a node in a backup, and has to be written into the configuration.
 	renamed bool
 	// archive is what gets installed; nil if the installed binary is used.

@@ -26,6 +26,8 @@ type config struct {
 	name, advertise, dataDir string
 	// joins says that the user has configured a cluster to join.
 	joins bool
+	// hasPodCIDR and hasServiceCIDR say that the file sets these CIDRs.
+	hasPodCIDR, hasServiceCIDR bool
 }
 
 func readConfig(ctx context.Context, shell *remote.Shell) (config, error) {
@@ -70,6 +72,10 @@ func parseConfig(content []byte) (config, error) {
 			c.advertise = value.Value
 		case "data-dir":
 			c.dataDir = path.Join("/", value.Value) // systemd starts the peer in /
+		case "cluster-cidr":
+			c.hasPodCIDR = true
+		case "service-cidr":
+			c.hasServiceCIDR = true
 		case "peer", "token", "token-file":
 			c.joins = true
 		}

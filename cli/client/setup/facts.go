@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
@@ -36,8 +37,9 @@ type facts struct {
 	// running says that peer.service is active.
 	running bool
 	config  config
-	// clusterID and nodeName are empty unless the data directory holds a peer.
+	// clusterID, nodeName and cidrs are empty unless the data directory holds a peer.
 	clusterID, nodeName string
+	cidrs               clusterCIDRs
 	// left and removed are the data directory's marks.
 	left, removed bool
 	// joinedAsGuest says that the data directory holds a guest.
@@ -78,11 +80,15 @@ if [ -e identity ]; then cat identity/identity.json; fi`)
 	if !found {
 		return f, nil
 	}
-	var identity struct{ ClusterID, Name string }
+	var identity struct {
+		ClusterID, Name          string
+		ClusterCIDR, ServiceCIDR netip.Prefix
+	}
 	if err := json.Unmarshal([]byte("{"+manifest), &identity); err != nil || identity.ClusterID == "" {
 		return f, fmt.Errorf("%s/identity/identity.json is damaged", f.config.dataDir)
 	}
 	f.clusterID, f.nodeName = identity.ClusterID, identity.Name
+	f.cidrs = clusterCIDRs{identity.ClusterCIDR, identity.ServiceCIDR}
 	return f, nil
 }
 

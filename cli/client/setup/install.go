@@ -76,6 +76,9 @@ func (r *run) installFiles(ctx context.Context, h *host) error {
 	if h.renamed {
 		h.config.text += fmt.Sprintf("name: %q\n", h.nodeName)
 	}
+	for _, flag := range h.flags {
+		h.config.text += flag.name + ": " + flag.value + "\n"
+	}
 	return err
 }
 

@@ -114,6 +114,11 @@ func (r *run) planRestore(ctx context.Context, members []adminapi.PeerStatus) er
 	if err := r.each(newHosts(r.hosts), func(h *host) error { return r.checkForRestore(ctx, h) }); err != nil {
 		return err
 	}
+	if len(plan.Ranges) >= 2 {
+		if err := r.useCIDRs(ctx, clusterCIDRs{plan.Ranges[0], plan.Ranges[1]}, "the backup's CIDR %s, which a restore keeps"); err != nil {
+			return err
+		}
+	}
 	r.printPlan()
 	return nil
 }

@@ -3,10 +3,7 @@ package setup
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
-	"math/bits"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -86,10 +83,10 @@ func (r *restoration) needs(h *host, isFirst bool) (bytes int64) {
 	return bytes
 }
 
-// checkForRestore refuses a new host with too little disk space, or with a route into the backup's CIDRs.
+// checkForRestore refuses a new host with too little disk space.
 func (r *run) checkForRestore(ctx context.Context, h *host) error {
 	out, err := h.shell.Run(ctx, `dir="${DESTDIR:-}"`+connect.Quote(h.config.dataDir)+`; du -sk "$dir/volumes" 2>/dev/null | cut -f1; echo
-until [ -e "$dir" ]; do dir=$(dirname "$dir"); done; stat -f -c 'disk %S %b %a' "$dir"; cat /proc/net/route`)
+until [ -e "$dir" ]; do dir=$(dirname "$dir"); done; stat -f -c 'disk %S %b %a' "$dir"`)
 	if err != nil {
 		return err
 	}
@@ -103,26 +100,6 @@ until [ -e "$dir" ]; do dir=$(dirname "$dir"); done; stat -f -c 'disk %S %b %a' 
 	if needs := r.restoring.needs(h, h == r.hosts[0]) - kept<<10; needs > free {
 		return fmt.Errorf("it has %s of usable disk space in %s, and the restore needs %s", backupview.Size(free), h.config.dataDir,
 			backupview.Size(needs))
-	}
-	return checkRoutes(out, r.restoring.plan.Ranges)
-}
-
-// checkRoutes reads /proc/net/route, whose addresses are little-endian on both architectures. Only a route within a CIDR collides with it.
-func checkRoutes(table string, ranges []netip.Prefix) error {
-	for line := range strings.Lines(table) {
-		fields := strings.Fields(line)
-		if len(fields) < 8 || strings.HasPrefix(fields[0], "shl") || fields[0] == "*" { // these are left of an earlier cluster
-			continue
-		}
-		destination, noDestination := strconv.ParseUint(fields[1], 16, 32)
-		mask, noMask := strconv.ParseUint(fields[7], 16, 32)
-		address := netip.AddrFrom4([4]byte(binary.LittleEndian.AppendUint32(nil, uint32(destination))))
-		route := netip.PrefixFrom(address, bits.OnesCount64(mask))
-		for _, cidr := range ranges {
-			if noDestination == nil && noMask == nil && route.Bits() >= cidr.Bits() && cidr.Contains(address) {
-				return fmt.Errorf("its route to %s on %s collides with the backup's CIDR %s, which a restore keeps", route, fields[0], cidr)
-			}
-		}
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package setup
 
 import (
 	"fmt"
-	"net/netip"
 	"strings"
 	"testing"
 
@@ -42,20 +41,6 @@ func TestRestoreAssignsNodes(t *testing.T) {
 			if got := fmt.Sprint(names, moves); got != want {
 				t.Errorf("%s, %s run: %s, want %s", hostnames, run, got, want)
 			}
-		}
-	}
-}
-
-func TestRestoreRefusesCollidingRoutes(t *testing.T) {
-	ranges := []netip.Prefix{netip.MustParsePrefix("10.32.0.0/12")}
-	for route, collides := range map[string]bool{
-		"eth0 00000000 0100000A 0003 0 0 0 00000000": false, // the default route
-		"eth0 0000000A 00000000 0001 0 0 0 000000FF": false, // 10.0.0.0/8
-		"eth0 0007280A 00000000 0001 0 0 0 00FFFFFF": true,  // 10.40.7.0/24
-		"shl0 0007280A 00000000 0001 0 0 0 00FFFFFF": false,
-	} {
-		if err := checkRoutes("Iface Destination Gateway Flags RefCnt Use Metric Mask\n"+route, ranges); (err != nil) != collides {
-			t.Errorf("%s: %v", route, err)
 		}
 	}
 }

@@ -90,7 +90,13 @@ var (
 )
 
 // Notes are informational: they do not make `peer status` fail.
-var Notes = []*Problem{OneVote, SiteEnds, History, Strays, NoBackup, BackupsSuspended}
+var Notes = []*Problem{OneVote, SiteEnds, History, Strays, NoBackup, BackupsSuspended, Collision}
+
+// Collision is a note, because the CIDRs cannot be changed: a cluster that lives with a collision would never be healthy again.
+var Collision = &Problem{
+	Phrase: "collides with the cluster's CIDR",
+	format: "This host's %s collides with the cluster's CIDR %s: this node or its pods cannot reach those addresses outside the cluster",
+}
 
 // NoBackup is about bound claims.
 var NoBackup = &Problem{Phrase: "No backup has the data of", format: "No backup has the data of %s: %s"}

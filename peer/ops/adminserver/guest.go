@@ -83,7 +83,9 @@ func (g Guest) describeHost(ctx context.Context, out *adminapi.Status) {
 	if problem := g.Registration(); problem != "" {
 		out.Problems = append(out.Problems, problems.GuestOutdated.Say(problem))
 	}
-	out.Problems = append(out.Problems, State{Peer: g.Peer, Firewall: g.Firewall}.hostProblems()...)
+	host := State{Peer: g.Peer, Firewall: g.Firewall}
+	out.Problems = append(out.Problems, host.hostProblems()...)
+	out.Notes = append(out.Notes, host.collisionNotes()...)
 	for _, problem := range g.dirProblems() {
 		out.Problems = append(out.Problems, problems.Folder.Say(problem))
 	}

@@ -83,6 +83,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 		out.Notes = append(out.Notes, note)
 	}
 	out.Notes = append(out.Notes, backupNotes...)
+	out.Notes = append(out.Notes, s.collisionNotes()...)
 	if serving, err := s.serving(); err == nil {
 		out.Tunnel = string(serving.Node.Network().Tunnel.Home())
 		out.Restored = serving.restored()

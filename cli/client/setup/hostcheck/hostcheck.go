@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"shoal/internal/cidrs"
 )
 
 // Report describes a host that is not a peer yet.
@@ -31,6 +33,10 @@ type Report struct {
 	// Firewall says how the host's firewall drops pod traffic. Remedy is the shell command that fixes it, if there is one.
 	Firewall string `json:"firewall,omitempty"`
 	Remedy   string `json:"remedy,omitempty"`
+	// PodCIDR and ServiceCIDR are those of the host's flags, or the defaults. Uses are what they must not collide with.
+	PodCIDR     netip.Prefix `json:"podCIDR,omitzero"`
+	ServiceCIDR netip.Prefix `json:"serviceCIDR,omitzero"`
+	Uses        []cidrs.Use  `json:"uses,omitempty"`
 }
 
 // Port is a port of a host, written as tcp/IP:PORT or udp/IP:PORT.

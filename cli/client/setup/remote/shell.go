@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,8 @@ import (
 type Shell struct {
 	// Sudo says that the login user is not root.
 	Sudo bool
+	// Client is the address from which the host sees the connection come. It is invalid if the server does not tell it.
+	Client netip.Addr
 
 	marker    string
 	stdin     io.Writer
@@ -61,6 +64,9 @@ func (s SSH) Open(ctx context.Context, t Target) (*Shell, error) {
 	defer cancel()
 	_, err = shell.exchange(login, shell.say("ready")+"\n") // skips what login scripts print
 	if err == nil {
+		err = shell.readClient(ctx)
+	}
+	if err == nil {
 		err = shell.becomeRoot(ctx, s, t)
 	}
 	if err == nil {
@@ -71,6 +77,14 @@ func (s SSH) Open(ctx context.Context, t Target) (*Shell, error) {
 		return nil, err
 	}
 	return shell, nil
+}
+
+// readClient runs before sudo, which clears the environment.
+func (s *Shell) readClient(ctx context.Context) error {
+	out, err := s.Run(ctx, `echo "${SSH_CONNECTION:-}"`)
+	address, _, _ := strings.Cut(strings.TrimSpace(out), " ")
+	s.Client, _ = netip.ParseAddr(address) // not every server sets the variable
+	return err
 }
 
 func (s SSH) start(ctx context.Context, t Target) (*Shell, error) {
