@@ -296,7 +296,7 @@ func (s *Server) reply(request *dns.Msg, client netip.Addr, tcp bool) *dns.Msg {
 	size := dns.MaxMsgSize
 	if edns := request.IsEdns0(); edns != nil {
 		reply.Extra = slices.DeleteFunc(reply.Extra, func(rr dns.RR) bool { return rr.Header().Rrtype == dns.TypeOPT })
-		reply.SetEdns0(udpSize, false)
+		reply.SetEdns0(udpSize, edns.Do()) // RFC 3225, section 3
 		if !tcp {
 			size = min(max(int(edns.UDPSize()), dns.MinMsgSize), udpSize)
 		}
@@ -330,6 +330,7 @@ func (s *Server) resolve(request, reply *dns.Msg, tcp bool) {
 	}
 	reply.Authoritative = false
 	reply.Rcode, reply.Truncated, reply.RecursionAvailable = upstream.Rcode, upstream.Truncated, true
+	reply.AuthenticatedData = upstream.AuthenticatedData && len(reply.Answer) == 0 // nobody has validated a local alias
 	reply.Answer = append(reply.Answer, upstream.Answer...)
 	reply.Ns, reply.Extra = upstream.Ns, upstream.Extra
 }

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/miekg/dns"
@@ -21,6 +21,12 @@ const (
 	forwardTimeout  = 4 * time.Second // for all of them
 	reloadInterval  = 5 * time.Second // how often resolv.conf is looked at, and only when a query needs it
 	maxForwards     = 1024            // at once; more are refused with SERVFAIL instead of piling up
+
+	// A server that has missed a query gets its place back after retryInterval. While it stays down, that delays a query by retryTimeout.
+	retryInterval = 5 * time.Second
+	retryTimeout  = 500 * time.Millisecond
+	// maxUDPReply is what is read, whatever size the query allows: some servers exceed that size instead of truncating.
+	maxUDPReply = 4096
 )
 
 // errNoUpstream says that a name outside the cluster was asked for and there is nobody to ask.
@@ -31,17 +37,18 @@ type upstreams struct {
 	path  string           // resolv.conf; empty: servers are fixed
 	avoid []netip.AddrPort // our own addresses: asking ourselves would never end
 	slots chan struct{}
-	good  atomic.Int64 // index of the server to ask first
 
 	mu      sync.Mutex
 	checked time.Time
 	mtime   time.Time
 	servers []netip.AddrPort
+	missed  map[netip.AddrPort]time.Time // when a server last missed a query, unless it has responded since
 }
 
 func newUpstreams(c Config) *upstreams {
 	return &upstreams{
 		path: c.ResolvConf, avoid: c.Listen, servers: without(c.Upstreams, c.Listen), slots: make(chan struct{}, maxForwards),
+		missed: map[netip.AddrPort]time.Time{},
 	}
 }
 
@@ -55,13 +62,50 @@ func (u *upstreams) list() []netip.AddrPort {
 			u.servers, u.mtime = nil, time.Time{}
 		} else if !info.ModTime().Equal(u.mtime) {
 			u.servers, u.mtime = without(readServers(u.path), u.avoid), info.ModTime()
+			maps.DeleteFunc(u.missed, func(server netip.AddrPort, _ time.Time) bool { return !slices.Contains(u.servers, server) })
 		}
 	}
 	return u.servers
 }
 
-// forward asks the servers in turn, starting with the one that answered last. A reply that says "server failure" or
-// "refused" counts only if no other server knows better.
+// attempt is one query to one server.
+type attempt struct {
+	server  netip.AddrPort
+	timeout time.Duration
+}
+
+// attempts keeps the configured order, because servers may know different names. Those that have missed a query come last, the most
+// recent at the end: two dead servers use up forwardTimeout.
+func (u *upstreams) attempts(servers []netip.AddrPort, now time.Time) []attempt {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	var first, last []attempt
+	for _, server := range servers {
+		missed, down := u.missed[server]
+		if !down {
+			first = append(first, attempt{server, upstreamTimeout})
+			continue
+		}
+		if now.Sub(missed) >= retryInterval && len(u.missed) < len(servers) {
+			first = append(first, attempt{server, retryTimeout})
+		}
+		last = append(last, attempt{server, upstreamTimeout})
+	}
+	slices.SortStableFunc(last, func(a, b attempt) int { return u.missed[a.server].Compare(u.missed[b.server]) })
+	return append(first, last...)
+}
+
+func (u *upstreams) record(server netip.AddrPort, responded bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if responded {
+		delete(u.missed, server)
+	} else {
+		u.missed[server] = time.Now()
+	}
+}
+
+// forward asks the servers in turn. A reply that says "server failure" or "refused" counts only if no other server knows better.
 func (u *upstreams) forward(ctx context.Context, request *dns.Msg, tcp bool) (*dns.Msg, error) {
 	servers := u.list()
 	if len(servers) == 0 {
@@ -79,22 +123,21 @@ func (u *upstreams) forward(ctx context.Context, request *dns.Msg, tcp bool) (*d
 		errs  []error
 		worst *dns.Msg
 	)
-	start := int(u.good.Load())
-	for i := range servers {
-		at := (start + i) % len(servers)
-		reply, err := exchange(ctx, request, servers[at], tcp)
+	for _, next := range u.attempts(servers, time.Now()) {
+		bounded, release := context.WithTimeout(ctx, next.timeout)
+		reply, err := exchange(bounded, request, next.server, tcp)
+		release()
+		u.record(next.server, err == nil)
 		switch {
 		case err != nil:
-			errs = append(errs, fmt.Errorf("ask %s: %w", servers[at], err))
-			// Two dead servers use up forwardTimeout, so the next query must start behind them.
-			u.good.CompareAndSwap(int64(at), int64((at+1)%len(servers)))
+			errs = append(errs, fmt.Errorf("ask %s: %w", next.server, err))
 		case reply.Rcode == dns.RcodeServerFailure || reply.Rcode == dns.RcodeRefused:
 			worst = reply
 		default:
-			u.good.Store(int64(at))
 			return reply, nil
 		}
-		if ctx.Err() != nil {
+		// A socket's deadline can pass before the context notices, and the next server must not be blamed for that.
+		if deadline, _ := ctx.Deadline(); ctx.Err() != nil || !time.Now().Before(deadline) {
 			break
 		}
 	}
@@ -107,12 +150,27 @@ func (u *upstreams) forward(ctx context.Context, request *dns.Msg, tcp bool) (*d
 func exchange(ctx context.Context, request *dns.Msg, server netip.AddrPort, tcp bool) (*dns.Msg, error) {
 	query := request.Copy()
 	query.Id = dns.Id() // not the client's to choose
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
+	defer cancel()
 	client := &dns.Client{Timeout: upstreamTimeout}
 	if tcp {
 		client.Net = "tcp"
 	}
-	reply, _, err := client.ExchangeContext(ctx, query, server.String())
-	return reply, err
+	conn, err := client.DialContext(ctx, server.String())
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	conn.UDPSize = maxUDPReply // the client's Exchange would read only the query's size
+	deadline, _ := ctx.Deadline()
+	if err := errors.Join(conn.SetDeadline(deadline), conn.WriteMsg(query)); err != nil {
+		return nil, err
+	}
+	for {
+		if reply, err := conn.ReadMsg(); err != nil || reply.Id == query.Id {
+			return reply, err
+		}
+	}
 }
 
 // readServers takes what is readable; a broken file has no servers.
