@@ -84,3 +84,23 @@ func TestNetSysctlsNeedTheAnnotation(t *testing.T) {
 		}
 	}
 }
+
+func TestTerminationReasonAndTimes(t *testing.T) {
+	start := time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
+	later := start.Add(23 * time.Second)
+	for name, c := range map[string]struct {
+		state engine.ContainerState
+		want  string
+	}{
+		"a lost exit code":     {engine.ContainerState{StartedAt: start, FinishedAt: later, ExitCode: 137, Message: "lost"}, lostReason},
+		"a failed start":       {engine.ContainerState{StartedAt: start, FinishedAt: start, ExitCode: 128, Message: "failed"}, reasonStartError},
+		"stopped before start": {engine.ContainerState{FinishedAt: later, ExitCode: 137, Message: "stopped"}, reasonStartError},
+		"a short command":      {engine.ContainerState{StartedAt: later, FinishedAt: start}, "Completed"},
+	} {
+		p := planner{pod: &corev1.Pod{}, state: &PodState{}}
+		got := p.termination(&c.state)
+		if got.Reason != c.want || got.Message != c.state.Message || got.FinishedAt.Before(&got.StartedAt) {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}

@@ -41,8 +41,9 @@ func SecurityOf(pod *corev1.Pod, c *corev1.Container, image engine.Image, seccom
 	}
 	s.Seccomp = seccomp(first(cs.SeccompProfile, ps.SeccompProfile), s.Privileged, seccompDir)
 	s.AppArmor = appArmor(first(cs.AppArmorProfile, ps.AppArmorProfile), s.Privileged)
-	if se := first(cs.SELinuxOptions, ps.SELinuxOptions); se != nil {
-		s.SELinuxUser, s.SELinux = se.User, strings.Join([]string{se.Role, se.Type, se.Level}, ":")
+	if se := first(cs.SELinuxOptions, ps.SELinuxOptions); se != nil && confines(se) {
+		s.SELinuxUser = se.User
+		s.SELinux = strings.Join([]string{cmp.Or(se.Role, "system_r"), se.Type, cmp.Or(se.Level, "s0")}, ":")
 	}
 	if s.User == nil {
 		var err error
@@ -59,6 +60,12 @@ func SecurityOf(pod *corev1.Pod, c *corev1.Container, image engine.Image, seccom
 		}
 	}
 	return s, nil
+}
+
+// confines reports whether the options ask for a label. Containers have none by default, so there is no type to which a level could apply.
+// spc_t means "unconfined", and not every policy has that type.
+func confines(options *corev1.SELinuxOptions) bool {
+	return options.Type != "" && options.Type != "spc_t"
 }
 
 // first returns the first pointer that is set.

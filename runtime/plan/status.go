@@ -229,6 +229,9 @@ func (p *planner) termination(c *engine.ContainerState) *corev1.ContainerStateTe
 	if started.IsZero() {
 		started = c.FinishedAt // it was ended before it ran
 	}
+	if !c.FinishedAt.IsZero() && started.After(c.FinishedAt) {
+		started = c.FinishedAt // the start is recorded after the runtime has responded, which a short command does not wait for
+	}
 	t := &corev1.ContainerStateTerminated{
 		ExitCode: int32(c.ExitCode), Reason: "Error", Message: p.state.Messages[c.ID], ContainerID: ContainerIDPrefix + c.ID,
 		StartedAt: *stamp(started), FinishedAt: *stamp(c.FinishedAt),
@@ -236,6 +239,9 @@ func (p *planner) termination(c *engine.ContainerState) *corev1.ContainerStateTe
 	switch {
 	case c.OOMKilled:
 		t.Reason = "OOMKilled"
+	case c.Message != "" && c.ExitCode == exitUnknown && c.FinishedAt.After(started): // it ran, and its exit code was lost
+		t.Reason = lostReason
+		t.Message = c.Message
 	case c.Message != "":
 		t.Reason, t.Message = reasonStartError, c.Message
 	case c.ExitCode == 0:
