@@ -50,6 +50,8 @@ type Download struct {
 	Username     string `json:"username,omitempty"`
 	Password     string `json:"password,omitempty"`
 	DockerConfig string `json:"dockerConfig,omitempty"` // as JSON
+	ClientCert   string `json:"clientCert,omitempty"`   // as PEM, like ClientKey
+	ClientKey    string `json:"clientKey,omitempty"`
 }
 
 // ChartAnswer is what became of a job: the revision of the release, or a sentence that says why there is none.

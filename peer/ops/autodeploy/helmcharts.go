@@ -26,6 +26,9 @@ import (
 // helmChartsRecord names the inventory of the releases that HelmChart manifests define. Their files are in the directory manifests.
 const helmChartsRecord = "helmcharts"
 
+// errUnmanaged is no problem: the release is neither installed nor uninstalled.
+var errUnmanaged = errors.New("the HelmChart is unmanaged")
+
 // helmCharts is the content that k3s' HelmChart manifests define: releases, like those of the directory charts.
 type helmCharts struct {
 	releases
@@ -67,7 +70,7 @@ func (h *helmCharts) read(root, dir string) (found []Entry, unread map[string]bo
 	for _, entry := range entries {
 		c, err := all.release(entry)
 		switch first, twice := h.charts[c.Key]; {
-		case served:
+		case served, errors.Is(err, errUnmanaged):
 			unread[entry.File] = true
 			continue
 		case err != nil:
@@ -135,6 +138,9 @@ func (all manifests) release(entry Entry) (chart, error) {
 			return chart{}, errors.New("there is no Traefik to configure; " + helmchart.TraefikEquivalent)
 		}
 		return chart{}, errors.New("no HelmChart in this directory has the same name and namespace")
+	}
+	if helmchart.Unmanaged(all[entry.Key].content) {
+		return chart{}, errUnmanaged
 	}
 	parsed, err := helmchart.Parse(all[entry.Key].content)
 	if err != nil {
@@ -204,6 +210,7 @@ func (r *remoteChart) complete(ctx context.Context, c *cluster, job *ChartJob) e
 	job.Download = &Download{
 		Source: r.Source, Username: string(auth[corev1.BasicAuthUsernameKey]), Password: string(auth[corev1.BasicAuthPasswordKey]),
 		DockerConfig: string(docker[corev1.DockerConfigJsonKey]),
+		ClientCert:   string(auth[corev1.TLSCertKey]), ClientKey: string(auth[corev1.TLSPrivateKeyKey]),
 	}
 	if name := r.RepoCAConfigMap.Name; name != "" {
 		found, err := c.client.CoreV1().ConfigMaps(r.namespace).Get(ctx, name, metav1.GetOptions{})

@@ -18,7 +18,6 @@ import (
 	"helm.sh/helm/v4/pkg/cli"
 	"helm.sh/helm/v4/pkg/registry"
 	"helm.sh/helm/v4/pkg/strvals"
-	"sigs.k8s.io/yaml"
 
 	"shoal/peer/ops/autodeploy"
 )
@@ -30,9 +29,10 @@ const downloadTimeout = 2 * time.Minute
 func valuesOf(job autodeploy.ChartJob) (map[string]any, error) {
 	values := map[string]any{}
 	for _, text := range append([]string{job.Values}, job.MoreValues...) {
-		var more map[string]any
-		if err := yaml.Unmarshal([]byte(text), &more); err != nil {
-			return nil, fmt.Errorf("its values are not readable: %s", strings.TrimPrefix(err.Error(), "error converting YAML to JSON: "))
+		more, err := loaderv2.LoadValues(strings.NewReader(text))
+		if err != nil {
+			reason := strings.TrimPrefix(err.Error(), "cannot unmarshal yaml document: ")
+			return nil, fmt.Errorf("its values are not readable: %s", strings.TrimPrefix(reason, "error converting YAML to JSON: "))
 		}
 		values = loaderv2.MergeMaps(values, more)
 	}
@@ -93,6 +93,14 @@ func download(from *autodeploy.Download, dir string) (string, error) {
 			return "", err
 		}
 	}
+	if from.ClientCert != "" {
+		locate.CertFile = filepath.Join(dir, "tls.crt")
+		locate.KeyFile = filepath.Join(dir, "tls.key")
+		err := errors.Join(os.WriteFile(locate.CertFile, []byte(from.ClientCert), 0o600), os.WriteFile(locate.KeyFile, []byte(from.ClientKey), 0o600))
+		if err != nil {
+			return "", err
+		}
+	}
 	return locate.LocateChart(from.Chart, settings)
 }
 
@@ -105,6 +113,13 @@ func registryClient(from *autodeploy.Download, path string) (*registry.Client, e
 		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(from.RepoCA)) {
 			return nil, errors.New("the repository's CA is no certificate in PEM form")
 		}
+	}
+	if from.ClientCert != "" {
+		certificate, err := tls.X509KeyPair([]byte(from.ClientCert), []byte(from.ClientKey))
+		if err != nil {
+			return nil, fmt.Errorf("tls.crt and tls.key of authSecret: %w", err)
+		}
+		transport.TLSClientConfig.Certificates = []tls.Certificate{certificate}
 	}
 	if from.DockerConfig != "" {
 		if err := os.WriteFile(path, []byte(from.DockerConfig), 0o600); err != nil {

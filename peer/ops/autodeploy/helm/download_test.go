@@ -2,6 +2,7 @@ package helm
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/util/cert"
 
 	"shoal/internal/polling"
 	"shoal/peer/api/apitest"
@@ -63,6 +65,32 @@ func serveCharts(t *testing.T) (repository, oci *httptest.Server) {
 	pusher := apitest.Must(registry.NewClient(registry.ClientOptPlainHTTP()))(t)
 	apitest.Must(pusher.Push(archive(t, "3.0.0"), oci.Listener.Addr().String()+"/charts/echo:3.0.0"))(t)
 	return repository, oci
+}
+
+func TestValuesOfSeveralDocuments(t *testing.T) {
+	values, err := valuesOf(autodeploy.ChartJob{MoreValues: []string{"a: 1\n---\nb: 2", "", "null", `{"a": 3}`}})
+	if err != nil || fmt.Sprint(values) != "map[a:3 b:2]" {
+		t.Errorf("%v, %v", values, err)
+	}
+}
+
+func TestDownloadWithAClientCertificate(t *testing.T) {
+	t.Setenv("HELM_CACHE_HOME", "") // download sets it
+	content := archive(t, "1.0.0")
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(content) }))
+	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	server.StartTLS()
+	defer server.Close()
+	certificate, key, err := cert.GenerateSelfSignedCertKey("client", nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	from := &autodeploy.Download{ClientCert: string(certificate), ClientKey: string(key)}
+	from.Chart = server.URL + "/echo-1.0.0.tgz"
+	from.RepoCA = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+	if _, err := download(from, t.TempDir()); err != nil {
+		t.Error(err)
+	}
 }
 
 // withoutImages is the node of a directory that has no image archives.

@@ -126,6 +126,12 @@ func Parse(manifest []byte) (*Chart, error) {
 	return c, nil
 }
 
+// Unmanaged reports whether a HelmChart in JSON has the annotation with which k3s leaves its release alone, whatever the value.
+func Unmanaged(manifest []byte) bool {
+	var object struct{ Metadata metav1.ObjectMeta }
+	return json.Unmarshal(manifest, &object) == nil && metav1.HasAnnotation(object.Metadata, "helmcharts.helm.cattle.io/unmanaged")
+}
+
 // ParseConfig reads a HelmChartConfig in JSON.
 func ParseConfig(manifest []byte) (Values, error) {
 	var values Values
