@@ -99,9 +99,10 @@ func TestDevicesOfAPlugin(t *testing.T) {
 	two := pod("two", container("main", 2))
 	r.start(t)
 	plugin := &plugintest.Plugin{Dir: filepath.Join(r.dir, "device-plugins"), Resource: gadget, Answer: &v1beta1.ContainerAllocateResponse{
-		Mounts:     []*v1beta1.Mount{{HostPath: library, ContainerPath: "/gadget", ReadOnly: true}},
-		Devices:    []*v1beta1.DeviceSpec{{HostPath: "/dev/null", ContainerPath: "/dev/gadget", Permissions: "rw"}},
-		CdiDevices: []*v1beta1.CDIDevice{{Name: "example.org/gadget=a"}}, Annotations: map[string]string{"a": "b"},
+		Mounts:      []*v1beta1.Mount{{HostPath: library, ContainerPath: "/gadget", ReadOnly: true}},
+		Devices:     []*v1beta1.DeviceSpec{{HostPath: "/dev/null", ContainerPath: "/dev/gadget", Permissions: "rw"}},
+		CdiDevices:  []*v1beta1.CDIDevice{{Name: "example.org/gadget=a"}},
+		Annotations: map[string]string{"a": "b", "cdi.k8s.io/gadgets": "example.org/gadget=b,example.org/gadget=a"},
 	}}
 	for version, endpoint := range map[string]string{"v0": "x.sock", v1beta1.Version: "../x.sock"} {
 		if err := plugin.Register(t.Context(), version, endpoint); status.Code(err) != codes.InvalidArgument {
@@ -114,7 +115,7 @@ func TestDevicesOfAPlugin(t *testing.T) {
 	r.has(t, 0, 4, 4)
 	given, err := r.Allocate(t.Context(), two, &two.Spec.Containers[0])
 	if err != nil || len(given.Mounts) != 1 || !given.Mounts[0].ReadOnly || given.Devices[0].Permissions != "rw" ||
-		given.CDI[0] != "example.org/gadget=a" || given.Annotations["a"] != "b" {
+		len(given.CDI) != 2 || given.CDI[0] != "example.org/gadget=a" || given.CDI[1] != "example.org/gadget=b" || given.Annotations["a"] != "b" {
 		t.Fatalf("%+v, %v", given, err)
 	}
 	if made, err := os.Stat(library); err != nil || !made.IsDir() {

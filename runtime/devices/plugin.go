@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
+	"tags.cncf.io/container-device-interface/pkg/cdi"
 
 	"shoal/runtime/engine"
 )
@@ -97,6 +98,17 @@ func (p *plugin) allocate(ctx context.Context, devices []string) (*engine.Equipm
 	}
 	for _, d := range given.CdiDevices {
 		equipment.CDI = append(equipment.CDI, d.Name)
+	}
+	// Plugins that predate that field name their devices in annotations.
+	_, annotated, err := cdi.ParseAnnotations(given.Annotations)
+	if err != nil {
+		return nil, fmt.Errorf("annotations of the plugin: %w", err)
+	}
+	slices.Sort(annotated)
+	for _, name := range annotated {
+		if !slices.Contains(equipment.CDI, name) {
+			equipment.CDI = append(equipment.CDI, name)
+		}
 	}
 	return equipment, nil
 }
