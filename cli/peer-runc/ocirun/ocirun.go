@@ -19,6 +19,8 @@ import (
 	"github.com/opencontainers/runc/libcontainer"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"github.com/sirupsen/logrus"
+
+	"shoal/cli/peer-runc/hooks"
 )
 
 // defaultRoot is where state lives when --root is not given (runc's default).
@@ -124,6 +126,10 @@ var inline = map[string]bool{
 func Inline(args []string, stdin io.Reader, stdout io.Writer) (ok bool, err error) {
 	g, err := parseGlobal(args, stdin, stdout)
 	if err != nil || !inline[g.command] {
+		return false, nil
+	}
+	// Inside the shim, the reaper would race with the wait for a hook's process. The container's ID is the last argument.
+	if len(g.args) > 0 && hooks.RunBy(g.command, filepath.Join(g.root, g.args[len(g.args)-1])) {
 		return false, nil
 	}
 	return true, commands[g.command](&g.runtime, g.args)
