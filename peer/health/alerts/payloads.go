@@ -5,6 +5,7 @@ import (
 	"maps"
 	"mime"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -121,8 +122,12 @@ func common(shared, next map[string]string) map[string]string {
 // slackEscaper escapes the three control characters of Slack's messages: "<!channel>" would notify everyone.
 var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
 
+// mention matches an @ that begins a word. Mattermost ignores mrkdwn, and would notify "@channel" unless a zero-width space follows the @.
+var mention = regexp.MustCompile(`(^|[^\pL\pN])@+`)
+
 func slackPayload(news News, _ time.Time, _ http.Header) ([]byte, error) {
-	return json.Marshal(map[string]any{"text": slackEscaper.Replace(truncate(news.Text(), maxSlack)), "mrkdwn": false, "unfurl_links": false})
+	text := mention.ReplaceAllString(news.Text(), "${0}\u200b")
+	return json.Marshal(map[string]any{"text": slackEscaper.Replace(truncate(text, maxSlack)), "mrkdwn": false, "unfurl_links": false})
 }
 
 var discordEscaper = strings.NewReplacer(`\`, `\\`, "*", `\*`, "_", `\_`, "~", `\~`, "`", "\\`", "|", `\|`, "[", `\[`, "<", `\<`, ">", `\>`, "#", `\#`)

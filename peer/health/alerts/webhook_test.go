@@ -127,6 +127,9 @@ func TestWebhookSlackPayload(t *testing.T) {
 	if text := got["text"].(string); !strings.Contains(text, "&lt;!channel&gt;") || got["mrkdwn"] != false {
 		t.Errorf("the summary is markup: %v", got)
 	}
+	if text := got["text"].(string); !strings.Contains(text, "@\u200beveryone") || !strings.Contains(text, "x@example.com") {
+		t.Errorf("a mention is intact, or an address is not: %q", text)
+	}
 }
 
 func TestWebhookDiscordPayload(t *testing.T) {
