@@ -178,6 +178,9 @@ func (h *host) notReady(ctx context.Context) (string, error) {
 		}
 	}
 	if errors.As(err, new(*remote.ScriptError)) {
+		if strings.HasSuffix(err.Error(), "or use --data-dir") { // that advice does not apply while a new peer starts
+			return "the peer does not respond yet", nil
+		}
 		return err.Error(), nil
 	}
 	return "", err

@@ -109,6 +109,7 @@ func TestSetupContinuesAfterAFailure(t *testing.T) {
 		"connection lost while founding": {"a/disconnects", "", "a: the SSH connection failed"},
 		"connection lost while joining":  {"c/disconnects", "", "c: the SSH connection failed"},
 		"peer fails":                     {"c/failure", "peer: the clocks differ", "the clocks differ"},
+		"peer never responds":            {"c/failure", "", "the peer does not respond yet"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t, "a", "b", "c")
@@ -172,6 +173,13 @@ func TestSetupWithSudo(t *testing.T) {
 	s.refuses("anna@a anna@b", "b: sudo failed, and there is no terminal", "NOPASSWD")
 	s.setup("anna@a root@b")
 	s.formed("a", "b")
+}
+
+func TestSetupNamesRequiretty(t *testing.T) {
+	s := newSite(t, "a")
+	s.write("a/tools/sudo", "#!/bin/sh\necho 'sudo: sorry, you must have a tty to run sudo' >&2; exit 1")
+	s.write("a/login", `PATH=$DESTDIR/tools:$PATH`)
+	s.refuses("anna@a", "turn requiretty off")
 }
 
 // https://github.com/k0sproject/k0sctl/issues/1135: fish, like csh, rejects the syntax of sh.

@@ -41,7 +41,8 @@ func hostFeatures() []feature {
 		{"veth pairs", "modprobe veth, or a kernel with CONFIG_VETH", func() error { return inThrowAwayNamespace(probeVeth) }},
 		{"WireGuard or /dev/net/tun", "modprobe wireguard, or modprobe tun", probeTunnel},
 		{"overlayfs", "modprobe overlay, or a kernel with CONFIG_OVERLAY_FS", probeOverlay},
-		{"cgroup controllers cpu, memory and pids", "enable them on the kernel's command line (cgroup_enable=memory) and mount /sys/fs/cgroup",
+		{"cgroup controllers cpu, memory and pids", "enable them on the kernel's command line (cgroup_enable=memory; " +
+			"on Raspberry Pi OS in /boot/firmware/cmdline.txt) and mount /sys/fs/cgroup",
 			probeCgroups},
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,9 +44,15 @@ type response struct{ output, word string }
 const loginTimeout = 2 * time.Minute
 
 // sessionOptions override the settings of ssh's configuration that would break the protocol or expose the laptop.
-var sessionOptions = []string{
-	"-T", "-a", "-x", "-o", "RemoteCommand=none", "-o", "ClearAllForwardings=yes", "-o", "ConnectTimeout=30",
-	"-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=3",
+func sessionOptions(system string) []string {
+	options := []string{
+		"-T", "-a", "-x", "-o", "RemoteCommand=none", "-o", "ClearAllForwardings=yes",
+		"-o", "ServerAliveInterval=10", "-o", "ServerAliveCountMax=3",
+	}
+	if system == "windows" { // its OpenSSH before 8.5 always waits for the whole ConnectTimeout
+		return options
+	}
+	return append(options, "-o", "ConnectTimeout=30")
 }
 
 // environment makes scripts independent of the login user's. sudo's secure_path often lacks /usr/local/bin, and a hardened umask would make
@@ -89,7 +96,7 @@ func (s *Shell) readClient(ctx context.Context) error {
 
 func (s SSH) start(ctx context.Context, t Target) (*Shell, error) {
 	ctx, kill := context.WithCancel(ctx)
-	command := s.command(ctx, t, sessionOptions...)
+	command := s.command(ctx, t, sessionOptions(runtime.GOOS)...)
 	command.Args = append(command.Args, "sh")
 	stdout, stdoutWriter := io.Pipe()
 	notices := &lineWriter{each: func(line string) {

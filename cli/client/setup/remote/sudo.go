@@ -28,6 +28,9 @@ func (s *Shell) becomeRoot(ctx context.Context, ssh SSH, t Target) error {
 		if !errors.As(err, new(*ScriptError)) {
 			return err
 		}
+		if strings.Contains(err.Error(), "must have a tty") {
+			return errors.New("sudo requires a terminal on this host: log in as root, or turn requiretty off for this user in sudoers")
+		}
 		if ssh.Password == nil {
 			return fmt.Errorf("sudo failed, and there is no terminal to ask for a password: run this command in a terminal, log in as root, "+
 				"or allow sudo with NOPASSWD (%w)", err)
