@@ -83,7 +83,10 @@ func composeDaily(t *testing.T, first *project) {
 	wants(t, p.peer(t, 0, "up --yes"), "No changes")
 
 	p.peer(t, 0, "compose up -d --force-recreate db")
-	rows := p.script(t, "peer compose run --rm --entrypoint cat db /data/rows 2>/dev/null")
+	// These commands end while their input is still being closed.
+	p.script(t, `for i in $(seq 12); do peer compose run --rm --entrypoint sh db -c : 2>&1; done
+		for i in $(seq 30); do yes | peer compose exec db sh -c 'exit 3' 2>&1 || code=$?; [ "$code" = 3 ]; code=; done`)
+	rows := p.script(t, "peer compose run --rm --entrypoint cat db /data/rows 2>err || { cat err; exit 1; }")
 	must(t, checkRows("rows", strings.Split(strings.TrimSpace(rows), "\n"), nil))
 	wants(t, p.peer(t, 0, "undo --dry-run"), "Return release routine") // not the restart, nor the command
 	p.write(t, "compose.yaml", strings.Replace(dailyCompose, "  db:", "  postgres:", 1))

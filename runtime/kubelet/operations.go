@@ -62,7 +62,7 @@ func (s *Server) serveOperation(w http.ResponseWriter, r *http.Request, words []
 		o.firstLog = s.cfg.Agent.LogPath(pod, name, 0)
 	}
 	o.container = func() (engine.ContainerState, error) { return s.cfg.Agent.Container(pod.UID, name) }
-	remotecommand.ServeExec(w, r, o, pod.Name, string(pod.UID), name, command, options, StreamIdle, streamCreation,
+	remotecommand.ServeExec(lingering{w}, r, o, pod.Name, string(pod.UID), name, command, options, StreamIdle, streamCreation,
 		remotecommand.SupportedStreamingProtocols)
 }
 

@@ -1,0 +1,39 @@
+package kubelet
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
+
+// On a closed socket the first write would draw a reset, and the second would fail.
+func TestLateInputMeetsNoClosedSocket(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, err := lingering{w}.Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer conn.Close()
+		_, _ = io.WriteString(conn, "exit code") // the client checks it
+	}))
+	defer server.Close()
+	conn, err := net.Dial("tcp", server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: node\r\n\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := io.ReadAll(conn); string(got) != "exit code" || err != nil {
+		t.Fatalf("read %q: %v", got, err)
+	}
+	for range 10 {
+		if _, err := io.WriteString(conn, "input"); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
