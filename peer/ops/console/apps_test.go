@@ -91,4 +91,9 @@ func TestObserveBackendsBesideOlderPeers(t *testing.T) {
 	if len(got.Failures) != 1 || got.Failures[0].Node != "new" || !slices.Equal(got.Unreported, []string{"hung", "old"}) {
 		t.Errorf("%+v", got)
 	}
+	delete(objects, feed.Nodes+"hung")
+	c.backends.expire()
+	if got := c.observeBackends(diagnose.NewSnapshot(objects, time.Now(), false)); !slices.Equal(got.Unreported, []string{"old"}) {
+		t.Errorf("an expired report was used: %+v", got)
+	}
 }

@@ -197,6 +197,13 @@ func (r *recent[T]) get(timeout time.Duration, ask func(context.Context) T) T {
 	return r.value
 }
 
+// expire makes the next get wait for a new value.
+func (r *recent[T]) expire() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.at = time.Time{}
+}
+
 func (r *recent[T]) renew(ask func(context.Context) T) {
 	value := ask(r.lifetime)
 	r.mu.Lock()

@@ -20,6 +20,7 @@ import (
 
 // explain finds the subject of the request, an object or a URL, and explains it.
 func (q *question) explain() (e *diagnose.Explanation, pod *corev1.Pod, seen, whole *diagnose.Snapshot, err error) {
+	q.backends.expire() // the user may have seen a 502 since the last report
 	if q.about.Kind != diagnose.KindURL {
 		seen, whole, err = q.having(func(seen *diagnose.Snapshot) bool {
 			seen, _ = q.withConditions(seen)
