@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/connect"
@@ -59,6 +62,10 @@ func (c *logsCommand) Run(ctx context.Context, flags *Selection, source *connect
 	return logs.Print(ctx, p.Cluster, logs.Options{
 		Namespace: p.Namespace, Query: query, Timestamps: c.Timestamps, Prefix: !c.NoLogPrefix, Color: !c.NoColor && stdio.IsTerminal(std.Out),
 		Label: func(source logapi.Source) string { return source.Pod },
+		// A deploy script must not end because of a dead node that runs nothing of the project.
+		Matters: func(node string) bool {
+			return slices.ContainsFunc(p.pods, func(pod corev1.Pod) bool { return pod.Spec.NodeName == node })
+		},
 	}, std)
 }
 

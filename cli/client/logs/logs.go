@@ -46,6 +46,8 @@ type Options struct {
 	JSON bool
 	// NoteMore prints a note if Query.Tail left out lines.
 	NoteMore bool
+	// Matters, if set, reports whether a node without logs fails a query that has found lines elsewhere. Such a node is always named.
+	Matters func(node string) bool
 }
 
 // Print writes the matching lines to std.Out, and what is missing to std.Err. With Query.Follow it runs until ctx ends, and then returns nil.
@@ -56,7 +58,7 @@ func Print(ctx context.Context, cluster *connect.Cluster, options Options, std s
 	if options.Query.Follow && ctx.Err() != nil {
 		return nil
 	}
-	if err == nil && p.incomplete {
+	if err == nil && (p.incomplete || len(p.down) > 0 && !p.printed) {
 		return ErrIncomplete
 	}
 	return err

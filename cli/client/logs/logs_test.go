@@ -1,7 +1,9 @@
 package logs
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -14,6 +16,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	kubectllogs "k8s.io/kubectl/pkg/cmd/logs"
 
+	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/logapi"
 )
@@ -123,6 +126,25 @@ func TestIncompleteResponsesFail(t *testing.T) {
 		})
 		if err == nil || !strings.Contains(notes+err.Error(), want) || strings.Contains(notes, "No log lines") {
 			t.Errorf("%s: %q, %v; want %q", response, notes, err, want)
+		}
+	}
+}
+
+func TestMissingNodeThatDoesNotMatter(t *testing.T) {
+	const line = `{"line": {` + source + `"text": "ready"}}` + "\n"
+	for _, test := range []struct {
+		lines, matters string
+		want           error
+	}{{line, "a", nil}, {line, "b", ErrIncomplete}, {"", "a", ErrIncomplete}} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintln(w, test.lines+`{"trailer": {"node": "b", "state": "unreachable"}}`+"\n"+`{"end": {}}`)
+		}))
+		var notes strings.Builder
+		options := Options{Namespace: "shop", Matters: func(node string) bool { return node == test.matters }}
+		err := Print(t.Context(), &connect.Cluster{Host: server.URL, HTTP: server.Client()}, options, stdio.Streams{Out: io.Discard, Err: &notes})
+		server.Close()
+		if !errors.Is(err, test.want) || !strings.Contains(notes.String(), "Node b is unreachable") {
+			t.Errorf("%+v: %v, with the notes %q", test, err, &notes)
 		}
 	}
 }

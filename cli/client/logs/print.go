@@ -103,7 +103,7 @@ func (p *printer) trailer(t *logapi.Trailer) {
 		delete(p.down, t.Node)
 		return
 	}
-	p.incomplete = true
+	p.incomplete = p.incomplete || p.Matters == nil || p.Matters(t.Node)
 	if p.down[t.Node] {
 		return
 	}
