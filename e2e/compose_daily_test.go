@@ -59,6 +59,12 @@ func composeDaily(t *testing.T, first *project) {
 
 	p.peer(t, 0, "compose up -d", "V=2")
 	p.peer(t, 0, "stop db agent")
+	polling.Until(t, often, soon, "the diagnosis knows of the stop", func(context.Context) error {
+		if out := p.peer(t, 0, "why -n routine deployment/db"); !strings.Contains(out, "is stopped (peer compose -n routine start db)") {
+			return errors.New(out)
+		}
+		return nil
+	})
 	p.peer(t, 4, "compose run --entrypoint sh db -c exit${IFS}4")
 	p.peer(t, 0, "restart web")
 	wants(t, p.peer(t, 1, "compose up -d web", "WEB=crash"), "rolled back to revision 2")

@@ -80,6 +80,13 @@ func (c *content) addWorkload(kind, api string, o metav1.Object, wanted int32, l
 	return w
 }
 
+// noteStop names the command that starts a service again after `peer stop`.
+func (w *workload) noteStop(o metav1.Object) {
+	if w.wanted == 0 && o.GetAnnotations()[releaseapi.StoppedAnnotation] != "" {
+		w.idle = "is stopped (peer compose -n " + w.Namespace + " start " + cmp.Or(w.labels[releaseapi.ServiceLabel], w.Name) + ")"
+	}
+}
+
 // addPart adds an object to its owner's workload, or as a workload if it has no known owner.
 func (c *content) addPart(kind, api string, o metav1.Object, wanted int32, labels map[string]string) *workload {
 	if owner := metav1.GetControllerOfNoCopy(o); owner != nil && c.of[owner.UID] != nil {
@@ -131,6 +138,7 @@ func (c *content) findReplicated() {
 		}
 		policy, _ := rollout.Policy(o.Annotations) // the event InvalidAnnotation reports a wrong value
 		w.judged = policy != ""
+		w.noteStop(o)
 	}
 	for _, o := range all[*appsv1.StatefulSet](c) {
 		w := c.addWorkload(placement.KindStatefulSet, appsAPI, o, ptr.Deref(o.Spec.Replicas, 1), o.Spec.Template.Labels)
@@ -144,6 +152,7 @@ func (c *content) findReplicated() {
 		if w.wanted == 0 {
 			w.idle = "has no pods: no node matches its nodeSelector, affinity and tolerations"
 		}
+		w.noteStop(o)
 		for _, k := range o.Status.Conditions {
 			w.note(string(k.Type), k.Status, k.Reason, k.Message, k.LastTransitionTime)
 		}
