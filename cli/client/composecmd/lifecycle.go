@@ -28,7 +28,7 @@ type stopCommand struct {
 // Help returns the details of the help.
 func (*stopCommand) Help() string {
 	return "Stops services before those that they depend on, and waits. A stopped service raises no alert, and stays stopped after a reboot, " +
-		"a rollback and an undo. `peer start` and `peer up` start it.\n\n\tpeer compose stop db"
+		"a rollback and the undo of a release. `peer start` and `peer up` start it.\n\n\tpeer compose stop db"
 }
 
 // Run goes on after a service that has not stopped, and fails at the end.

@@ -33,7 +33,8 @@ type psCommand struct {
 
 // Help returns the details of the help.
 func (*psCommand) Help() string {
-	return "NAME is the pod's, which kubectl's commands accept.\n\n\tpeer compose ps -a\n\tpeer compose ps --format json web"
+	return "NAME is the pod's, which kubectl's commands accept with the project's namespace in -n.\n\n" +
+		"\tpeer compose ps -a\n\tpeer compose ps --format json web"
 }
 
 const defaultFormat = `table {{.Name}}\t{{.Image}}\t{{.Command}}\t{{.Service}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}\t{{.Node}}`
