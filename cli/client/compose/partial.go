@@ -58,7 +58,7 @@ func ReadPart(manifest releaseapi.Manifest) (Part, error) {
 }
 
 // id has the form KIND/NAME, as a dependency does.
-func (p Part) id() string { return p.Ref.String() }
+func (p Part) id() string { return p.String() }
 
 func idOf(kind, name string) string { return releaseapi.Ref{Kind: kind, Name: name}.String() }
 

@@ -89,14 +89,7 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 		}
 		return s.Records.ChangeSettings(ctx, func(all *records.Settings) { all.ReplaceAfter = d })
 	case adminapi.SettingAwayLimit:
-		d, err := moment.Duration(value)
-		switch {
-		case value == off || err == nil && d == 0:
-			d = records.NotAway
-		case err != nil || d < 0:
-			return fmt.Errorf("%s must be a duration such as 2m, or off, not %q", name, value)
-		}
-		return s.Records.ChangeSettings(ctx, func(all *records.Settings) { all.AwayLimit = d })
+		return s.setAwayLimit(ctx, name, value)
 	case adminapi.SettingEvictAfter:
 		return s.setEvictAfter(ctx, value)
 	case adminapi.SettingRebalance:
@@ -151,6 +144,17 @@ func (s Settings) Set(ctx context.Context, name, value string, progress func(str
 	default:
 		return adminapi.UnknownSetting(name)
 	}
+}
+
+func (s Settings) setAwayLimit(ctx context.Context, name, value string) error {
+	d, err := moment.Duration(value)
+	switch {
+	case value == off || err == nil && d == 0:
+		d = records.NotAway
+	case err != nil || d < 0:
+		return fmt.Errorf("%s must be a duration such as 2m, or off, not %q", name, value)
+	}
+	return s.Records.ChangeSettings(ctx, func(all *records.Settings) { all.AwayLimit = d })
 }
 
 // addShards makes data shards on this peer until there are n; the shard keeper then spreads them.
