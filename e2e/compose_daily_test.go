@@ -140,7 +140,9 @@ volumes: {rows: {}}`, "site/index.html": ""})
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	must(t, os.Rename(filepath.Join(p.dir, "shop-ci.conf"), kubeconfig))
 	polling.Until(t, often, soon, "the role applies", func(ctx context.Context) error {
-		_, err := p.try(ctx, "", tools.kubectl, "--kubeconfig", kubeconfig, "get", "secrets", "-n", "shop")
+		// The kubeconfig has the nodes' addresses, which exist only in the lab's namespaces.
+		env := []string{"HOME=" + p.Dir, "KUBECONFIG=" + kubeconfig}
+		_, err := runProgram(ctx, p.Outside, p.dir, env, tools.kubectl, "get", "secrets", "-n", "shop")
 		return err
 	})
 	wants(t, p.peer(t, 1, "get pods -n default --kubeconfig "+kubeconfig), "forbidden")
