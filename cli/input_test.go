@@ -33,11 +33,12 @@ func TestBackupCommandForms(t *testing.T) {
 	dir, work := t.TempDir(), t.TempDir()
 	t.Setenv("SHOAL_DATA_DIR", dir)
 	t.Chdir(work)
-	calls := backupCalls{make(chan string, 1)}
+	calls := backupCalls{make(chan string, 10)}
 	startSocket(t, dir, adminapi.Calls{Backups: calls})
+	const create = "list,make,list" // it names the backups that the retention has removed
 	for line, want := range map[string]string{
 		"backup": "list", "backup list": "list", "backup list -o json": "list", "backups": "list", "backups list": "list",
-		"backup create": "make", "backups make": "make", "backups create": "make",
+		"backup create": create, "backups make": create, "backups create": create,
 		"backup create a.backup": "write", "backup a.backup": "write", "backup --force nightly": "write",
 		"backup ./list": "write", "backup -": "write",
 		"backup ls": "looks like a command", "backup restore": "looks like a command", "backup create now": "looks like a command",
@@ -47,6 +48,9 @@ func TestBackupCommandForms(t *testing.T) {
 		_, err := invoke(t, Parts{}, strings.Fields(line)...)
 		select {
 		case got := <-calls.called:
+			for len(calls.called) > 0 {
+				got += "," + <-calls.called
+			}
 			if got != want {
 				t.Errorf("peer %s calls %s, want %s", line, got, want)
 			}

@@ -114,6 +114,7 @@ var exempt = map[string][]string{
 		"peer/network/gateway records.GatewayPortsAnnotation", "peer/network/gateway/crds versionAnnotation", "peer/volume/migrate marker",
 		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation",
 	},
+	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {
 		"peer/api corev1.ServiceAccountNameKey", "peer/api/sources corev1.MirrorPodAnnotationKey", "peer/daemon/guestcalls volume.AnnSelectedNode",
 		"peer/node turn.SelectedNode", "peer/volume/controller volume.AnnSelectedNode", "placement/schedule volume.AnnSelectedNode",
