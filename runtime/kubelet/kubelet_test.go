@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -99,7 +100,10 @@ func newNode(t *testing.T) *node {
 			Containers: []corev1.Container{{Name: "main", Image: "img:1"}, {Name: "absent", Image: "none:1", ImagePullPolicy: corev1.PullNever}}},
 	}
 	agent.Set([]*corev1.Pod{n.pod})
-	waitFor(t, func() bool { _, err := agent.Container("u-1", "main"); return err == nil })
+	waitFor(t, func() bool { // logs go by the pod's status, which follows the container's start
+		pod, err := agent.Pod("default", "web", "u-1")
+		return err == nil && slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.State.Running != nil })
+	})
 	return n
 }
 
