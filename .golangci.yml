@@ -1,4 +1,4 @@
-# House rules that run. Which package may import which is for internal/layers; here are modules from elsewhere.
+# House rules that run. Which package may import which is for internal/testkit/layers; here are modules from elsewhere.
 version: "2"
 run:
   timeout: 40m
@@ -32,7 +32,7 @@ linters:
           files: ["!**/peer/api/**", "!**/peer/state/codec/**", "!**/peer/leader/controllers/**", "!**/e2e/conformance/csinode/**", "!$test"]
           deny: [{pkg: k8s.io/kubernetes, desc: "k8s.io/kubernetes only in peer/api, peer/state/codec, peer/leader/controllers and tests"}]
         kong:
-          files: ["!**/cli/**", "!**/e2e/machines/**", "!**/e2e/robustness/**", "!**/e2e/conformance/**", "!**/e2e/bench/**"]
+          files: ["!**/cli/**", "!**/e2e/machines/**", "!**/e2e/robustness/**", "!**/e2e/conformance/**"]
           deny: [{pkg: github.com/alecthomas/kong, desc: "kong only in cli and the test rigs"}]
         kernel:
           files: ["!**/*_linux.go", "!**/*_linux_test.go", "!**/mesh/nstest/**"]

@@ -105,7 +105,7 @@ lint: setup
 bench *ARGS: build
     bash hack/setup.sh wrk postgresql
     bash hack/references.sh
-    go build -ldflags "-s -w" -o bin/ ./e2e/bench/etcdref ./e2e/bench/storeref ./e2e/bench/hollow github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
+    go build -ldflags "-s -w" -o bin/ ./cli/bench/etcdref ./cli/bench/storeref ./cli/bench/hollow github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
     go test -c -ldflags "-s -w" -o bin/peerbench ./peer/leader/datashard
     go test -c -ldflags "-s -w" -o bin/policybench ./mesh/policy
     go test -c -ldflags "-s -w" -o bin/meshbench ./mesh
@@ -137,7 +137,7 @@ arm64: setup
 
 # the binaries that run beside the peer (shim and OCI runtime; container daemon; Helm; gateway), compressed for embedding
 shim: setup
-    bash -c '. hack/flags.sh && phase binaries bash hack/shim.sh'
+    bash -c '. hack/flags.sh && phase binaries bash hack/embedded.sh'
 
 # the Debian packages that building and testing need, only if missing
 setup:

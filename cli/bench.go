@@ -3,8 +3,8 @@ package cli
 import (
 	"context"
 
+	"shoal/cli/bench"
 	"shoal/cli/client/stdio"
-	"shoal/e2e/bench"
 )
 
 // benchCommand is `peer bench`.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/alecthomas/kong"
 
+	"shoal/cli/bench"
 	"shoal/cli/client"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
-	"shoal/e2e/bench"
 	"shoal/peer/ops/migration"
 	"shoal/peer/pki"
 	"shoal/sim/whatif"

@@ -15,11 +15,11 @@ import (
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	kubectl "k8s.io/kubectl/pkg/cmd"
 
+	"shoal/cli/bench"
 	"shoal/cli/client"
 	"shoal/cli/client/logs"
 	"shoal/cli/client/stdio"
-	"shoal/e2e/bench"
-	"shoal/internal/doctest"
+	"shoal/internal/testkit/doctest"
 )
 
 // These tests of the documentation need the command-line grammar. All others are in package docs, which links much faster.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // halfEnded in the environment has the tests' program end its first thread, on which init runs, and no other.

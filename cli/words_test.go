@@ -12,7 +12,7 @@ import (
 
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
-	"shoal/internal/doctest"
+	"shoal/internal/testkit/doctest"
 	"shoal/peer/ops/adminapi"
 )
 

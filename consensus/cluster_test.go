@@ -12,7 +12,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 const timeout = 30 * time.Second

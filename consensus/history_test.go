@@ -9,7 +9,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // A shard to which nobody writes any more drops its history once that is too old, by

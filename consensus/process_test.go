@@ -18,7 +18,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/fault"
-	"shoal/internal/transcript"
+	"shoal/internal/testkit/transcript"
 )
 
 // The tests of faults that end a process run each host in one of its own: this test binary, started anew, over real sockets. It takes

@@ -12,7 +12,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // A new replica is no reason to connect to every peer, and neither is one that has lost its leader.

@@ -18,7 +18,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // BenchmarkScale fills three hosts in one process, each with a voter of all of eight

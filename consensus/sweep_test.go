@@ -9,7 +9,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestExpiredKeysGoByTheClustersClock: the leader's own clock is 30 s behind the others', by which the key was written.

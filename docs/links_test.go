@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/doctest"
+	"shoal/internal/testkit/doctest"
 )
 
 var repository = os.DirFS("..")

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/doctest"
+	"shoal/internal/testkit/doctest"
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/upgrade"

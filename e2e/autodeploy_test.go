@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // dirImage is in no registry.

@@ -19,7 +19,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // tab is one of a real browser. It has no mouse: whatever a test does, it does by keyboard.

@@ -19,7 +19,7 @@ import (
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
 	"shoal/cli/lab/labtest"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // soon bounds what takes a second or two on an idle machine. It is a bound on liveness for a machine that is anything but idle.

@@ -13,7 +13,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // script runs a shell on the first host, with peer in its PATH. It must succeed.

@@ -17,7 +17,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestCompose covers `peer up` and `peer down` on one lab. The first steps share the project store, so the first failure ends the test.

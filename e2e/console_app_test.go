@@ -14,8 +14,8 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"shoal/internal/imagename"
-	"shoal/internal/polling"
+	"shoal/internal/rules/imagename"
+	"shoal/internal/testkit/polling"
 )
 
 // The steps of TestConsole that work on the Compose project blog, and end by deleting its namespace.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"shoal/examples"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // examplesAreOffered applies each by its button. The test's image stands in for those that they name, and answers at their ports.

@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/util/cert"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 const pageHost = "cluster.example"

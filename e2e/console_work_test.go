@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // The steps of TestConsole that do the daily work in the namespace desk, and end by deleting it.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/health/crashlog"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // leaveForeignData gives a full peer an image and a local volume of a namespace that may not run on guests, and sees `peer set-trust` refuse until

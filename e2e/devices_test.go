@@ -9,7 +9,7 @@ import (
 
 	"k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/devices/plugintest"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/diagnose"
 	"shoal/peer/health/alerts"
 	"shoal/peer/ops/adminapi"

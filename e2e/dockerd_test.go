@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // dockerd is Debian's Docker on a host of a lab. It has that host's network namespace, and mount and PID namespaces of its own.

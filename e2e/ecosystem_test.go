@@ -12,7 +12,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestWhatPeopleBring has a host that an autoscaler has made, and looks where charts and operators look.

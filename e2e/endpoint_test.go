@@ -25,7 +25,7 @@ import (
 	"shoal/cli/lab/faults"
 	"shoal/cli/lab/labtest"
 	"shoal/internal/httpproxy"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/adminapi"
 )
 

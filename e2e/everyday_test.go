@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // longestAnswer is less than what a resolver waits before it asks again, and than a connection that was tried three times, so that what got lost is

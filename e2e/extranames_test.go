@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 func serviceHasExtraNames(t *testing.T, c *cluster) {

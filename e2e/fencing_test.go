@@ -18,8 +18,8 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/deadlines"
-	"shoal/internal/polling"
+	"shoal/internal/rules/deadlines"
+	"shoal/internal/testkit/polling"
 )
 
 // singleton is a StatefulSet of one pod on a node. The pod appends its UID to /data/log ten times a second and ignores SIGTERM. class is that of

@@ -12,7 +12,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestFullDisk fills the file system under a peer: it ends and says why, no write that was confirmed is lost, and with room again

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // gangStarts: six pods that each want a node for themselves get none of the five, until their group makes do with five. The group stays while

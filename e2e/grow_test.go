@@ -19,7 +19,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/adminapi"
 )
 

@@ -25,9 +25,9 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/cli/lab"
-	"shoal/internal/guest"
 	"shoal/internal/httpproxy"
-	"shoal/internal/polling"
+	"shoal/internal/rules/guest"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/state/records"
 	"shoal/peer/transport/noderpc"
 	"shoal/placement/replvol"

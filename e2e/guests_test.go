@@ -16,8 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/lab"
-	"shoal/internal/guest"
-	"shoal/internal/polling"
+	"shoal/internal/rules/guest"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
 )

@@ -27,8 +27,8 @@ import (
 	certutil "k8s.io/client-go/util/cert"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
-	"shoal/internal/s3server"
+	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/s3server"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
 )

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // visitor sends requests from outside the cluster to one node's gateway, and follows no redirect.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // namesServed leads two names to the Deployment web, one by an Ingress with a certificate and one by the Gateway API, and asks every peer for both.

@@ -121,7 +121,7 @@ func TestInstall(t *testing.T) {
 	if err := run(root, "git", "clone", "--quiet", "--depth", "1", "file://"+root, clone); err != nil {
 		t.Fatal(err)
 	}
-	// What is built already need not be built again, if it is the same: go build and hack/shim.sh look.
+	// What is built already need not be built again, if it is the same: go build and hack/embedded.sh look.
 	script := `cd "$1"; mkdir -p bin; cp "$2" bin/; cp "$3"/bin/peer-* bin/; cp "$3"/runtime/containerd/embedded/binary/*.zst runtime/containerd/embedded/binary/
 just=just; command -v just >/dev/null || just="npx -y rust-just"
 $just ldflags="-s -w -X shoal/cli.version=` + testedVersion + `" install`

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
 )

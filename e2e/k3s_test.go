@@ -21,7 +21,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/migration"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/labtest"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestFromLaptopToApp goes the quick start's way with the packed client: peer setup over OpenSSH to three empty hosts, and peer up of a Compose

@@ -18,8 +18,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/polling"
 	"shoal/internal/sleep"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 )

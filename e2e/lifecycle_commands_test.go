@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/diagnose/answer"
 )
 

@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // exportAndImport stops a service, and replaces the files of its volume with an export of them.

@@ -16,7 +16,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/diagnose"
 	"shoal/peer/diagnose/answer"
 	"shoal/peer/ops/release/releaseapi"

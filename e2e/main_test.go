@@ -22,7 +22,7 @@ var tools struct {
 	operator string
 }
 
-// testedVersion is that of the peer under test, as hack/tested.sh gives it. It is found in the program's file, so that a test can make a program of another version.
+// testedVersion is that of the peer under test, as hack/test-peer.sh gives it. It is found in the program's file, so that a test can make a program of another version.
 const testedVersion = "e2e-version-under-test"
 
 // TestMain builds the programs, and proves at the end that the host's own network is as it was.
@@ -105,7 +105,7 @@ func buildTools(dir string) error {
 	tools.peer, tools.kubectl = filepath.Join(kept, "peer"), filepath.Join(kept, "kubectl")
 	tools.operator = filepath.Join(kept, "operator", "operator")
 	e2e := filepath.Join(kept, "e2e")
-	if err := run(root, "bash", "hack/tested.sh"); err != nil {
+	if err := run(root, "bash", "hack/test-peer.sh"); err != nil {
 		return err
 	}
 	for _, build := range [][]string{

@@ -35,7 +35,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/migration"
 )
 

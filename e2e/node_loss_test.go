@@ -15,8 +15,8 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/deadlines"
-	"shoal/internal/polling"
+	"shoal/internal/rules/deadlines"
+	"shoal/internal/testkit/polling"
 )
 
 // departures is when pods were seen to be gone, and when a node was lost: after it was last seen not to be (kept), and before it was first

@@ -16,7 +16,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestDiskPressure fills the disk of a node: it says so, takes no more pods, and of its pods that one leaves which has written most beyond

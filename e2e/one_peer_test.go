@@ -12,7 +12,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestOnePeer proves what a single peer does for its user. Everything but the restarts runs beside each other on one lab.

@@ -15,8 +15,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
-	"shoal/internal/s3server"
+	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/s3server"
 )
 
 // veleroRestores backs up a namespace with the files of a claim and of an emptyDir, deletes it, and restores it.

@@ -14,7 +14,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 func stateMetricsCount(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/miekg/dns"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // istioRedirects lets Istio's installer chain its plugin, which then leads a pod's traffic to the container istio-proxy. No Envoy runs there, but a

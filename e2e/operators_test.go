@@ -22,7 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestOperators installs public products as their users do, each in a lab of its own, and uses them. Their versions are in the go.mod of

@@ -11,7 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 func podEnvironment(t *testing.T, c *cluster) {

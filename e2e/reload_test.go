@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // changedSecretRollsPods uses server-side apply, as Flux does, which must neither undo a reload nor cause one.

@@ -9,7 +9,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestRepair proves what becomes of pods when nodes are emptied, die, are cut off and come back, and when the store's leaders and

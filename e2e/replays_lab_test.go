@@ -16,8 +16,8 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
 	"shoal/internal/sleep"
+	"shoal/internal/testkit/polling"
 )
 
 // replaying is the lab of the replays. All its workloads have one pod, in the namespace default.

@@ -12,7 +12,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 var allReplays = flag.Bool("replays.all", false, "run all of TestReplays, not only one replay of each kind")

@@ -12,7 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/announce"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 func writeStatic(t *testing.T, folder, name, content string) {

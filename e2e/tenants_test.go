@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/diagnose"
 )
 

@@ -19,7 +19,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestThreePeers proves what peers do for each other. The steps share one lab and build on one another, so the first failure ends it.

@@ -19,7 +19,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // upgraded is the namespace of the workloads that must not notice anything.

@@ -13,7 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // volumesWithoutSetup: a StatefulSet with volume claims works on a fresh cluster, keeps its data over its pods' deaths, and its volumes go

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestTwoHostsAndAWitness takes from two hosts the one that has had the only vote, with its cable: the witness's vote lets the other go on

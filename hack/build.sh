@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 arch=$1 ldflags=$2
-bash hack/shim.sh "$arch"
+bash hack/embedded.sh "$arch"
 # What the machine's own peer embeds stays where it is: this build sees the other programs in its place.
 embedded=$PWD/runtime/containerd/embedded/binary
 cat >"bin/$arch/overlay.json" <<END

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds and packs the client: hack/client.sh VERSION DIRECTORY SYSTEM/ARCH…. VERSION is what `peer version` prints. The web UI must be built
-# (hack/shim.sh). The first build for a platform compiles kubectl, which takes about five minutes of a CPU.
+# (hack/embedded.sh). The first build for a platform compiles kubectl, which takes about five minutes of a CPU.
 set -euo pipefail
 printed=$1
 mkdir -p "$2"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs upstream's conformance specs on a lab of three peers; e2e/conformance has the flags. hack/suite.sh builds them. With --gateway it is the suite
+# Runs upstream's conformance specs on a lab of three peers; e2e/conformance has the flags. hack/conformance-suite.sh builds them. With --gateway it is the suite
 # of the Gateway API.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -8,7 +8,7 @@ bash hack/setup.sh curl netcat-openbsd bind9-dnsutils dnsmasq-base iperf wget xf
 tools=.tools/conformance
 if [[ " $* " == *" --gateway "* ]]; then
     mkdir -p "$tools"
-    cp go.mod "$tools/go.mod" # see hack/suite.sh
+    cp go.mod "$tools/go.mod" # see hack/conformance-suite.sh
     touch "$tools/go.sum"
     sort -u go.sum "$tools/go.sum" -o "$tools/go.sum"
     flags=(-mod=mod "-modfile=$tools/go.mod")
@@ -18,7 +18,7 @@ if [[ " $* " == *" --gateway "* ]]; then
     go build -o "$tools/conformance" ./e2e/conformance
     exec "$tools/conformance" "$@"
 fi
-bash hack/suite.sh
+bash hack/conformance-suite.sh
 bash hack/sidecars.sh
 export PATH="$PWD/$tools/handlers:$PATH"
 exec "$tools/conformance" --source "$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)" "$@"

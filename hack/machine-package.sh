@@ -17,7 +17,7 @@ if [ -n "$commit" ]; then
     cd "$source"
 fi
 ldflags="-s -w -X shoal/cli.version=$(git describe --tags --always --dirty)"
-bash hack/shim.sh
+bash "$(ls hack/embedded.sh hack/shim.sh 2>/dev/null)" # the script was renamed in 0.4
 go build -ldflags "$ldflags" -o bin/ ./cli/peer # it writes the man pages of any
 program=bin/peer
 if [ "$arch" != "$(go env GOHOSTARCH)" ]; then

@@ -22,7 +22,7 @@ if [ ! -x "$peer" ]; then
     find "$PWD/.tools" -maxdepth 1 -name 'esbuild-*' -exec ln -s {} "$source/.tools/" \;
     (
         cd "$source"
-        bash hack/shim.sh # the release embeds its own shim and containerd
+        bash "$(ls hack/embedded.sh hack/shim.sh 2>/dev/null)" # the release embeds its own shim and containerd; the script was renamed in 0.4
         go build -ldflags "-s -w -X shoal/cli.version=${commit:0:7}" -o bin/peer ./cli/peer
     ) >&2 9>&-
     mv "$source/bin/peer" "$peer"

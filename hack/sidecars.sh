@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds what runs beside CSI drivers in upstream's specs of storage into .tools/conformance, after hack/suite.sh.
+# Builds what runs beside CSI drivers in upstream's specs of storage into .tools/conformance, after hack/conformance-suite.sh.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -17,4 +17,4 @@ bash hack/docker.sh
 releases=last
 if [ "${1:-}" = --all ]; then releases=all; fi
 go test -vet=off -count=1 -timeout 0 -run '^$' ./e2e -build-releases $releases # its TestMain builds the peer, kubectl and the test workloads
-go test -vet=off -count=1 -timeout 0 -run '^TestBuild$' ./internal/s3server
+go test -vet=off -count=1 -timeout 0 -run '^TestBuild$' ./internal/testkit/s3server

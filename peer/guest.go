@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	guestapi "shoal/internal/guest"
+	guestapi "shoal/internal/rules/guest"
 	"shoal/mesh/relay"
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/config"

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 // HostPortsAnnotation is where a node lists the ports of its addresses that are taken by programs of the host and by pods' host ports, as

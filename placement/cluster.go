@@ -28,7 +28,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 // Object is any API object: metadata and kind.

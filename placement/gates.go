@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // KindGates says that pods of a namespace may no longer have to wait at the gate shoal.io/after. It is no object, and has no name.

@@ -5,7 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 // LearnGuestNamespaces tells the view the setting guest-namespaces.

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"pgregory.net/rapid"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 func TestMisplacedFollowsEveryChange(t *testing.T) {

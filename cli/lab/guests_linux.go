@@ -81,7 +81,7 @@ func (l *Lab) JoinGuests(ctx context.Context, n int) error {
 	return err
 }
 
-// AddHollow adds a host on which binary, built from e2e/bench/hollow, runs n hollow peers, and returns when the last is ready. They are named
+// AddHollow adds a host on which binary, built from cli/bench/hollow, runs n hollow peers, and returns when the last is ready. They are named
 // after the host (hollow-1-1, hollow-1-2, …) and each has an address of its own. The token decides whether they are guests.
 func (l *Lab) AddHollow(ctx context.Context, binary, token string, n int) error {
 	first := firstHollow + len(l.Hollow)*HollowPerHost

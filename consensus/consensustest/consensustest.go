@@ -19,7 +19,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // Network joins peers in memory. The zero value is not usable: see NewNetwork.

@@ -18,7 +18,7 @@ import (
 	"github.com/lni/vfs"
 	"pgregory.net/rapid"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 const dir = "/data/log"

@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"shoal/cli/lab"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 // run opens a lab, lets ginkgo run the specs against it, and prints which did not pass.

@@ -14,10 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/annotations"
-	"shoal/internal/imagename"
-	"shoal/internal/reload"
-	"shoal/internal/rollout"
+	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/imagename"
+	"shoal/internal/rules/reload"
+	"shoal/internal/rules/rollout"
 	"shoal/mesh/cni"
 	"shoal/mesh/services"
 	"shoal/peer/network/gateway/compile"
@@ -41,23 +41,23 @@ func parserCases(t *testing.T) []parserCase {
 	const reloader = "reloader.stakater.com/"
 	return []parserCase{
 		{
-			places: []string{"internal/annotations key", "internal/annotations AllPorts", "internal/rollout OnFailure"},
+			places: []string{"internal/rules/annotations key", "internal/rules/annotations AllPorts", "internal/rules/rollout OnFailure"},
 			keys:   []string{annotations.After, annotations.AllPorts, annotations.Names, annotations.Seed, annotations.User, rollout.OnFailure},
 			parse:  checkWorkloadAndService,
 		},
 		{
-			places: []string{"internal/annotations Sync", "internal/annotations OnExit", "internal/annotations ReadyPort"},
+			places: []string{"internal/rules/annotations Sync", "internal/rules/annotations OnExit", "internal/rules/annotations ReadyPort"},
 			keys:   []string{annotations.Sync, annotations.OnExit, annotations.ReadyPort},
 			parse:  checkWorkloadAndService,
 		},
 		{
-			places: []string{"internal/annotations Backup"},
+			places: []string{"internal/rules/annotations Backup"},
 			keys:   []string{annotations.Backup},
 			parse:  func(all map[string]string) { _, _ = annotations.ParseBackup(all) },
 		},
 		{
 			places: []string{
-				"internal/reload exclude", "internal/reload key", "internal/reload pausePeriod", `internal/reload kind + "." + named`,
+				"internal/rules/reload exclude", "internal/rules/reload key", "internal/rules/reload pausePeriod", `internal/rules/reload kind + "." + named`,
 				"peer/leader/reloader reload.NoteAnnotation",
 			},
 			keys: []string{

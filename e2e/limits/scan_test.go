@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/doctest"
+	"shoal/internal/testkit/doctest"
 )
 
 // sources are the Go files of the peer and its libraries, by path.

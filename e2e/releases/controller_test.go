@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	releaseclient "shoal/cli/client/releases"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/api/apitest"
 	"shoal/peer/ops/release/record"
 	"shoal/peer/ops/release/releaseapi"

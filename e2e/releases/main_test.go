@@ -25,7 +25,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	releaseclient "shoal/cli/client/releases"
-	"shoal/internal/rollout"
+	"shoal/internal/rules/rollout"
 	"shoal/peer/api"
 	"shoal/peer/api/apitest"
 	"shoal/peer/ops/release"

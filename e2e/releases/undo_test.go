@@ -17,7 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/consensus"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/api/apitest"
 	"shoal/peer/api/keys"
 	"shoal/peer/ops/release/releaseapi"

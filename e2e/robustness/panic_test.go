@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/adminapi"
 )
 

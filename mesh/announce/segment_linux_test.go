@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 func TestSegmentCheckAndNeighbours(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/mesh/dns/compile"
 	"shoal/mesh/services"
 )

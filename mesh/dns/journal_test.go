@@ -17,7 +17,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"pgregory.net/rapid"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/services"
 )
 

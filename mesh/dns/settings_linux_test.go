@@ -16,7 +16,7 @@ import (
 	"github.com/miekg/dns"
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/dns/record"
 	"shoal/mesh/dns/setting"
 	"shoal/mesh/services"

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal/internal/oidcserver"
+	"shoal/internal/testkit/oidcserver"
 	"shoal/mesh/gateway/table"
 )
 

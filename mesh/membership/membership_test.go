@@ -17,7 +17,7 @@ import (
 
 	"github.com/hashicorp/serf/serf"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }

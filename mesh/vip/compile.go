@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/mesh/dns/record"
 	"shoal/mesh/services"
 )

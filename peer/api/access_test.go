@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 func TestRoles(t *testing.T) {

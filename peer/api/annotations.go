@@ -16,9 +16,9 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core"
 	"k8s.io/kubernetes/pkg/apis/networking"
 
-	"shoal/internal/annotations"
-	"shoal/internal/reload"
-	"shoal/internal/rollout"
+	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/reload"
+	"shoal/internal/rules/rollout"
 	"shoal/internal/spelling"
 	"shoal/peer/network/gateway/compile"
 )

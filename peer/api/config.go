@@ -13,7 +13,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 
 	"shoal/consensus"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/peer/api/access"
 	"shoal/peer/api/keys"
 	"shoal/peer/pki"

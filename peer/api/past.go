@@ -18,8 +18,8 @@ import (
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 
 	"shoal/consensus/store"
-	"shoal/internal/guest"
 	"shoal/internal/moment"
+	"shoal/internal/rules/guest"
 	"shoal/peer/api/loopback"
 	"shoal/peer/api/storage"
 	"shoal/peer/state/history"

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/kubernetes/pkg/apis/core"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 )
 
 const replicaTolerationsName = "ReplicaTolerations"

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/podexec"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // The pod does not exist, so an admitted request ends with NotFound.

@@ -11,7 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/registry/imageapi"
 	"shoal/peer/state/feed"

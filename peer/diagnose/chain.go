@@ -11,8 +11,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"shoal/internal/guest"
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/guest"
+	"shoal/internal/rules/localvolume"
 	"shoal/internal/spelling"
 	"shoal/peer/health/alerts"
 )

@@ -12,8 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcehelper "k8s.io/component-helpers/resource"
 
-	"shoal/internal/annotations"
-	"shoal/internal/guest"
+	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/guest"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
 	"shoal/placement/schedule"

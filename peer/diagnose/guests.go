@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/placement"
 	"shoal/placement/schedule"
 )

@@ -8,7 +8,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/registry/imageapi"
 	"shoal/placement"
 )

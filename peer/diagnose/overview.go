@@ -8,8 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/guest"
 	"shoal/internal/order"
+	"shoal/internal/rules/guest"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
 	"shoal/runtime/stats"

@@ -3,7 +3,7 @@ package diagnose
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/health/alerts"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement"

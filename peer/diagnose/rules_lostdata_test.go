@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 )
 
 // localDatabase is a Deployment whose claim has a local volume on the node b, and whose container has not started since a reboot.

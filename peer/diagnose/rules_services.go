@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
 )

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 )
 
 // bindings are the pods that the store has bound to this node, including the mirrors of its static pods, which do not run.

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus"
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/peer/liveness/lease"
 	"shoal/peer/state/feed"
 	"shoal/placement"

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/peer/transport/noderpc"

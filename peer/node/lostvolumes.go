@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/retry"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/transport/noderpc"
 	"shoal/peer/volume/reclaim"
 	"shoal/runtime/volumes"

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/mesh/cni"
 	"shoal/mesh/dns"
 	"shoal/mesh/podnet"

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/state/feed"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"

@@ -20,7 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/internal/sleep"
 	"shoal/mesh/dualstack"
 	"shoal/peer/state/records"

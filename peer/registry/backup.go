@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/registry/imageapi"
 	"shoal/peer/registry/replicas"
 	"shoal/peer/registry/retention"

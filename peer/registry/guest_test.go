@@ -20,7 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/authentication/user"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/registry"
 	"shoal/peer/registry/registrytest"
 	"shoal/peer/transport/noderpc"

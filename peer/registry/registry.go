@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/mesh/membership"
 	"shoal/peer/registry/distribution"
 	"shoal/peer/registry/replicas"

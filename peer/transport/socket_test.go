@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // socketPair returns both ends of a TCP connection. The tests write below TLS.

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/pki"
 )
 

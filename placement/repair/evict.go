@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/placement"
 	"shoal/placement/replvol"
 )

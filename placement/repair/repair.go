@@ -13,7 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/placement"
 )
 

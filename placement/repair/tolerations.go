@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/deadlines"
-	"shoal/internal/fencing"
+	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/fencing"
 	"shoal/placement"
 )
 

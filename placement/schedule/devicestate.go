@@ -15,7 +15,7 @@ import (
 	"k8s.io/dynamic-resource-allocation/structured"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/placement"
 )
 

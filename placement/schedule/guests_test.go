@@ -8,7 +8,7 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/placement"
 )
 

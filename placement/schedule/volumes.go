@@ -16,7 +16,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/placement"
 )
 

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/annotations"
-	rules "shoal/internal/rollout"
+	"shoal/internal/rules/annotations"
+	rules "shoal/internal/rules/rollout"
 	"shoal/placement"
 )
 

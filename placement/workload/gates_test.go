@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"shoal/internal/annotations"
-	rules "shoal/internal/rollout"
+	"shoal/internal/rules/annotations"
+	rules "shoal/internal/rules/rollout"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 )

@@ -19,7 +19,7 @@ import (
 	"k8s.io/utils/dump"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/reload"
+	"shoal/internal/rules/reload"
 	"shoal/placement"
 )
 

@@ -7,7 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	rules "shoal/internal/rollout"
+	rules "shoal/internal/rules/rollout"
 	"shoal/placement"
 )
 

@@ -17,7 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
-	rules "shoal/internal/rollout"
+	rules "shoal/internal/rules/rollout"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 )

@@ -26,7 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/mounts"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/containerd"
 	"shoal/runtime/engine"
 )

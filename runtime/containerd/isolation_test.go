@@ -15,8 +15,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/polling"
 	"shoal/internal/sleep"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/containerd/fence"
 	"shoal/runtime/engine"
 )

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/transcript"
+	"shoal/internal/testkit/transcript"
 	"shoal/runtime/engine"
 )
 

@@ -21,8 +21,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/deadlines"
 	"shoal/internal/pidfd"
+	"shoal/internal/rules/deadlines"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/containerd/fence"
 )

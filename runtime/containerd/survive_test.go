@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/containerd"
 	"shoal/runtime/containerd/fence"
 	"shoal/runtime/engine"

@@ -10,7 +10,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/csi"
 )
 

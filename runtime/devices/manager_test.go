@@ -22,7 +22,7 @@ import (
 	"k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 	podresources "k8s.io/kubelet/pkg/apis/podresources/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/devices/plugintest"
 )
 

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 func must(t *testing.T, err error) {

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"syscall"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // MaxEntries is the most files and directories that a source may have.

@@ -28,7 +28,7 @@ import (
 	"k8s.io/client-go/transport/spdy"
 	utilexec "k8s.io/utils/exec"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/engine"
 	"shoal/runtime/pods"
 	"shoal/runtime/pods/podstest"

@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // Labels on containers and sandboxes. The io.kubernetes ones are what other tools look for.

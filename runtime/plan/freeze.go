@@ -5,7 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 )
 
 // ReasonFrozen is the reason of a frozen pod's conditions Ready and ContainersReady, and of the event that reports the freeze.

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/runtime/engine"
 )
 

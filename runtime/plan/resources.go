@@ -7,7 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	resourcehelper "k8s.io/component-helpers/resource"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/runtime/engine"
 )
 

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/runtime/capacity"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/runtime/plan"
 )
 

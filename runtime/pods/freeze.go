@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 )

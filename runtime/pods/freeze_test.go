@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 	"shoal/runtime/pods/podstest"

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/runtime/engine"
 )
 

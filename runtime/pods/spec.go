@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/node/util/sysctl"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 )

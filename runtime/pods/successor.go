@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/internal/writers"
 )
 

@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 )

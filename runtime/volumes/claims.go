@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/component-helpers/storage/ephemeral"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/runtime/csi"
 	"shoal/runtime/filetree"
 )

@@ -15,7 +15,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/csi"
 	"shoal/runtime/csi/csitest"
 	"shoal/runtime/engine"

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 )
 
 // fstab lists the disks that the host should have mounted. Tests replace it.

@@ -16,7 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 	"shoal/runtime/safefile"

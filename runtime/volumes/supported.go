@@ -5,7 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 )
 
 // LocalProvisioner is the provisioner of [Local] volumes.

@@ -13,7 +13,7 @@ import (
 	"k8s.io/component-base/metrics/legacyregistry"
 	"k8s.io/component-base/metrics/testutil"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestInformersWaitOutAnOutage: no peer hears another for longer than an informer keeps a watch. None of them asks in vain meanwhile, and so none is

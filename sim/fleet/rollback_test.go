@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/rollout"
+	"shoal/internal/rules/rollout"
 )
 
 // TestRollbackAcrossLeaderChanges: a crashing template is rolled back while the shards keep changing their leaders, and no good pod is lost.

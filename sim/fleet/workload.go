@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 // Workload is what the users of a fleet run: in each namespace a Deployment with a Service and a StatefulSet.

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/store"
-	"shoal/internal/fencing"
+	"shoal/internal/rules/fencing"
 	"shoal/peer/liveness/lease"
 	"shoal/placement"
 	"shoal/placement/replvol"

@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/deadlines"
-	"shoal/internal/fencing"
+	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/fencing"
 	"shoal/placement"
 	"shoal/sim/model"
 )

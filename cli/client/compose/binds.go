@@ -10,7 +10,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // mountBind decides what a bind mount stands for: data in a claim, a path on a node, or a copy of files on this machine.

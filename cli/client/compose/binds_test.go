@@ -16,7 +16,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // deployed returns a cluster that has the claims and workloads of a project.

@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // converter holds one conversion.

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // Limits of the resolver and the kernel.

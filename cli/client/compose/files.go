@@ -10,7 +10,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // contentKey is the key of a Secret that holds one file.

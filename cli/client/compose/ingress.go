@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // addIngress serves x-shoal.url.

@@ -18,7 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/ops/release/releaseapi"
 )
 

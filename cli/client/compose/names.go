@@ -14,7 +14,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // maxName leaves room in a DNS label for a suffix such as "-public" or a hash.

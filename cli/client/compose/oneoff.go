@@ -13,7 +13,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/internal/writers"
 	"shoal/peer/ops/release/releaseapi"
 )

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/internal/writers"
 	"shoal/peer/ops/release/releaseapi"
 )

@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 const (

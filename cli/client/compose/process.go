@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // convertProcess sets the image, the command line, the environment and the annotations.

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/internal/safesysctl"
 )
 

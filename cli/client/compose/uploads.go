@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // UploadedFile is the only entry at the top of an Upload's image. With ReadableModes, the files of a directory are at the top instead.

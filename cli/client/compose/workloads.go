@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 const (

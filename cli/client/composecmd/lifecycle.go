@@ -16,7 +16,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/ops/release/releaseapi"
 )
 

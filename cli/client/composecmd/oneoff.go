@@ -15,8 +15,8 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/stdio"
-	"shoal/internal/annotations"
 	"shoal/internal/podexec"
+	"shoal/internal/rules/annotations"
 )
 
 const (

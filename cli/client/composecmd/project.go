@@ -14,7 +14,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/up"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/ops/release/releaseapi"
 )
 

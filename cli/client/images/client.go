@@ -16,7 +16,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/rest"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 )
 
 // Client reaches the registry of one cluster at the address of its API, with the credentials of a kubeconfig.

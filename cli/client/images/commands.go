@@ -18,7 +18,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 )
 
 // PushCommand is `peer image push`.

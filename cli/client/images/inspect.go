@@ -13,7 +13,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 )
 
 // ErrNotFound is the error for an image that its registry does not have.

@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"shoal/cli/client/connect"
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 )
 
 // Login is what other tools need to use the registry.

@@ -4,7 +4,7 @@ import (
 	"io/fs"
 	"syscall"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // OwnerOf returns the owner and permissions that Docker would show for a file in a bind mount, if this system has them.

@@ -5,7 +5,7 @@ package images
 import (
 	"io/fs"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // OwnerOf returns false: Docker Desktop shows no real owners in a bind mount.

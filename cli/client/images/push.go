@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sync/errgroup"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 )
 
 // parallelUploads is the number of blobs that are uploaded at once.

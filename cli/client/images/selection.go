@@ -17,7 +17,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // Selection says what of a directory goes into an image. Paths are relative and have slashes.

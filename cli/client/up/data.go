@@ -18,7 +18,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/release/releaseapi"

@@ -16,7 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/cli/client/connect"
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/release/releaseapi"

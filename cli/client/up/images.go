@@ -24,8 +24,8 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
 	"shoal/cli/client/stdio"
-	"shoal/internal/annotations"
-	"shoal/internal/imagename"
+	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/imagename"
 )
 
 const (

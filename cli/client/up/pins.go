@@ -15,7 +15,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
 	"shoal/cli/client/stdio"
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 )
 
 // Values of --copy-images, beside the default.

@@ -22,7 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"shoal/cli/client/compose"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/registry/registrytest"
 )
 

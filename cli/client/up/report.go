@@ -11,7 +11,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/stdio"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // reportServices prints what only the nodes know: the local files that they did not deliver, and the services that have exited.

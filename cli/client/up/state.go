@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/compose"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 )
 
 // state is what one `peer up` of a Compose project leaves for the next, on any machine. It is a Secret of the release, so it is committed and

@@ -16,7 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/stdio"
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/ops/release/releaseapi"
 )
 

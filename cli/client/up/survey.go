@@ -13,8 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/compose"
-	"shoal/internal/annotations"
-	"shoal/internal/guest"
+	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/guest"
 	"shoal/peer/ops/adminapi"
 )
 

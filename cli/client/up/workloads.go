@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/compose"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/ops/adminapi"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"shoal/cli/lab"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/host/datadir"
 )
 

@@ -18,7 +18,7 @@ import (
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/kubernetes/pkg/apis/core"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/dualstack"
 	"shoal/peer/api/guestlimit"
 	"shoal/peer/api/loopback"

@@ -22,7 +22,7 @@ import (
 	"k8s.io/kubernetes/pkg/auth/nodeidentifier"
 
 	"shoal/consensus"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/api/storage"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"

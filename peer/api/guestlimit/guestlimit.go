@@ -12,7 +12,7 @@ import (
 	"golang.org/x/time/rate"
 	"k8s.io/utils/lru"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 // The limits of a guest's requests. The burst covers the start of a full node, at about 15 tokens a pod.

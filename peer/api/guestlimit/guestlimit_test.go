@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 // served counts how many of n requests pass. All certificates have the same name.

@@ -13,7 +13,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/api/sources"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"

@@ -11,7 +11,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // cluster is four peers: three with a vote in every shard, of which the first leads

@@ -15,7 +15,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // While shards have no quorum, reads that may be stale answer from local replicas,

@@ -20,7 +20,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/merge"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/backup/filejob"
 	"shoal/peer/volume/agent"
 	"shoal/placement/replvol"

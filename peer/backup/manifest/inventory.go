@@ -7,8 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/annotations"
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"

@@ -13,7 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/consensus/store"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/manifest"
 	"shoal/peer/pki"

@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/internal/sleep"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/filejob"

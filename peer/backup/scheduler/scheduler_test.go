@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
-	"shoal/internal/s3server"
+	"shoal/internal/testkit/s3server"
 	"shoal/peer/backup/backupkey"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/target"

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"shoal/internal/s3server"
+	"shoal/internal/testkit/s3server"
 )
 
 // TestALockedBucketThatMayNotBeRead: before a real server stand Amazon's rule for buckets with Object Lock, and keys that may only write and list.

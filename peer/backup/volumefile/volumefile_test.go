@@ -13,7 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/s3server"
+	"shoal/internal/testkit/s3server"
 	"shoal/peer/backup/backupkey"
 	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"

@@ -18,7 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/consensus"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/relay"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/datadir"

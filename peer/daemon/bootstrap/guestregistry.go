@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/relay"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"

@@ -21,7 +21,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/api/apitest"
 )
 

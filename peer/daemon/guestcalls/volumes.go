@@ -14,7 +14,7 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 	"k8s.io/component-helpers/storage/volume"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/node"
 	"shoal/peer/pki"
 	"shoal/peer/transport/noderpc"

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/internal/sleep"
 	"shoal/internal/sysmon"
 	"shoal/peer/leader/datashard"

@@ -10,8 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/annotations"
 	"shoal/internal/order"
+	"shoal/internal/rules/annotations"
 )
 
 // Condition is one problem of the cluster. `peer status`, the web UI, the metrics and notifications all show the same list of them.

@@ -21,7 +21,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	names "shoal/mesh/dns"
 	"shoal/mesh/dns/record"
 )

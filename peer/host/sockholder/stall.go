@@ -5,7 +5,7 @@ import (
 	"net"
 	"time"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/internal/sleep"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestStalledPeerIsVouchedFor: only a peer that does not respond is, however old its lease. A client that does not run is a stalled peer.

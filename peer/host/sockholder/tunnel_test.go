@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/nstest"
 	"shoal/mesh/tunnel"
 )

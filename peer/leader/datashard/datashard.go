@@ -17,7 +17,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/placement"

@@ -19,7 +19,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/api/storage"
 	"shoal/peer/state/feed"
 	"shoal/placement"

@@ -19,7 +19,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/state/feed"
 	"shoal/placement"
 )

@@ -13,7 +13,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/liveness/heartbeat"

@@ -16,7 +16,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/membership"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/heartbeat"

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/consensus/store"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/placement"
 	"shoal/placement/repair"
 )

@@ -18,7 +18,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/fault"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/heartbeat"

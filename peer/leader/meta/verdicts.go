@@ -9,8 +9,8 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/deadlines"
-	"shoal/internal/guest"
+	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/membership"
 	"shoal/peer/state/feed"
 	"shoal/placement"

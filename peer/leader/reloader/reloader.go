@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	"k8s.io/client-go/util/workqueue"
 
-	"shoal/internal/reload"
+	"shoal/internal/rules/reload"
 )
 
 const (

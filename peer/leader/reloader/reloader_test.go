@@ -20,7 +20,7 @@ import (
 	k8stesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 
-	"shoal/internal/reload"
+	"shoal/internal/rules/reload"
 )
 
 // cluster is a fake API with one Secret, and Deployments that read it. It is also the controller's settings.

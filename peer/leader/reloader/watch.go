@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 
-	"shoal/internal/reload"
+	"shoal/internal/rules/reload"
 )
 
 const deployment, statefulSet, daemonSet = "Deployment", "StatefulSet", "DaemonSet"

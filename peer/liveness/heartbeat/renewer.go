@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/internal/sysmon"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/lease"

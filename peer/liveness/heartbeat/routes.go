@@ -10,7 +10,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/bugs"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/internal/sleep"
 	"shoal/peer/liveness/lease"
 	"shoal/peer/transport/noderpc"

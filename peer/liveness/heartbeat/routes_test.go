@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/transport/noderpc"
 )

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"shoal/consensus/bugs"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/placement"
 	"shoal/placement/repair"
 )

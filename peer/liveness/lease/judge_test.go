@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/deadlines"
-	"shoal/internal/guest"
+	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/guest"
 	"shoal/placement"
 	"shoal/placement/repair"
 )

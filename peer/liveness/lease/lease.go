@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/runtime/containerd/fence"
 )
 

@@ -3,7 +3,7 @@ package lease
 import (
 	"time"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 )
 
 // Standing is since when a node has read itself as reachable in the store. The zero Standing is that of a node that is marked lost.

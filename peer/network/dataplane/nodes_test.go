@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/membership"
 	"shoal/mesh/tunnel"
 	"shoal/mesh/vip"

@@ -18,7 +18,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/policy"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"

@@ -12,7 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/dualstack"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/membership"
 )
 

@@ -22,7 +22,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
 	"shoal/mesh/services"
 	"shoal/mesh/vip"

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/peer/pki"
 )

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/localvol"
 	"shoal/peer/backup/manifest"

@@ -13,7 +13,7 @@ import (
 	storagehelpers "k8s.io/component-helpers/storage/volume"
 
 	"shoal/consensus"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/host/datadir"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"

@@ -8,7 +8,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/node"
 	"shoal/placement/replvol"
 )

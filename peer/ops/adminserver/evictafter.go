@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"shoal/internal/deadlines"
 	"shoal/internal/moment"
+	"shoal/internal/rules/deadlines"
 	"shoal/peer/ops/adminapi"
 )
 

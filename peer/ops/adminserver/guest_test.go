@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/node"
 	"shoal/peer/ops/adminapi"
 )

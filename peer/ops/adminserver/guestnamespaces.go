@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/ops/adminapi"
 	"shoal/placement"
 )

@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/annotations"
-	"shoal/internal/guest"
+	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/guest"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/localvol"
 	"shoal/peer/backup/manifest"

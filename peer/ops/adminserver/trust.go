@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/relay"
 	"shoal/peer/health/problems"
 	"shoal/peer/host/datadir"

@@ -23,7 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/daemon/scratch"
 )
 

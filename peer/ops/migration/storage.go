@@ -7,7 +7,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/component-helpers/storage/volume"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/runtime/volumes"
 )
 

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	events "k8s.io/client-go/tools/record"
 
-	"shoal/internal/rollout"
+	"shoal/internal/rules/rollout"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/release/health"
 	"shoal/peer/ops/release/manifest"

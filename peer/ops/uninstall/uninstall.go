@@ -19,7 +19,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/mesh/cleanup"
 	"shoal/mesh/cni"
 	"shoal/peer/health/crashlog"

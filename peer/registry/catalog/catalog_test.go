@@ -30,8 +30,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"shoal/internal/imagename"
-	"shoal/internal/polling"
+	"shoal/internal/rules/imagename"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/peer/api/apitest"
 	"shoal/peer/api/storage"

@@ -15,7 +15,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/registry/imageapi"
 	"shoal/peer/registry/retention"

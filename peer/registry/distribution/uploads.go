@@ -18,7 +18,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/registry/blobs"
 	"shoal/peer/registry/imageapi"
 )

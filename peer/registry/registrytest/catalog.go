@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/registry/imageapi"
 )
 

@@ -21,7 +21,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/mesh/membership"
 	"shoal/peer/registry"
 	"shoal/peer/registry/blobs"

@@ -7,7 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 )
 
 // These bound the cost of one of Helm's Secrets, which any tenant can write. Real releases expand about tenfold, and name a few images.

@@ -1,7 +1,7 @@
 package retention
 
 import (
-	"shoal/internal/imagename"
+	"shoal/internal/rules/imagename"
 	"shoal/peer/registry/imageapi"
 )
 

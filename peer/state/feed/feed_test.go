@@ -18,7 +18,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // BenchmarkReadPod is what a leader that takes a shard over does for each of its pods, besides indexing it.

@@ -14,7 +14,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 )

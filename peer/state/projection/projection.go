@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"shoal/consensus"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/peer/state/codec"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"shoal/consensus"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 )
 
 // evictAfterKey is a record of its own, because older peers drop unknown fields when they change [Settings].

@@ -5,7 +5,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 )
 
 const guestNamespacesKey = "/shoal/guest-namespaces"

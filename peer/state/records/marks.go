@@ -8,7 +8,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/peer/health/crashlog"
 )
 

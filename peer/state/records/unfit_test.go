@@ -8,7 +8,7 @@ import (
 
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // TestMarksAreReadOnlyAfterAChange, by a peer without a copy of the meta shard.

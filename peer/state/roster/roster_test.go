@@ -12,7 +12,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/pki"

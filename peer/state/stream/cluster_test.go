@@ -20,7 +20,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/peer/pki"
 	"shoal/peer/state/feed"

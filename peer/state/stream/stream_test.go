@@ -19,7 +19,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"

@@ -17,7 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/archive"
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 	"shoal/internal/sleep"
 	"shoal/peer/node"
 	"shoal/peer/ops/release/releaseapi"

@@ -16,8 +16,8 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/guest"
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/guest"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/node"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/controller"

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/volume"
 
-	"shoal/internal/guest"
+	"shoal/internal/rules/guest"
 	"shoal/internal/sleep"
 	"shoal/peer/node"
 	"shoal/peer/volume/controller"

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/localvolume"
+	"shoal/internal/rules/localvolume"
 )
 
 // Released reports whether a volume has the reclaim policy Delete and has lost its claim.

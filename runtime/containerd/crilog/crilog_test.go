@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // content joins the entries of a log by stream, newlines where lines ended.

@@ -36,7 +36,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 )
 
 const (

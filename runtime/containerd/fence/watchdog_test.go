@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/boottime"
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 )
 
 // newCgroup makes a cgroup of its own, in a hierarchy of v1 or in v2.

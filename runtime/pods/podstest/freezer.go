@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"shoal/internal/deadlines"
+	"shoal/internal/rules/deadlines"
 	"shoal/runtime/engine"
 )
 

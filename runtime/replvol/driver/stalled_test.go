@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/replvol/device"
 	"shoal/runtime/replvol/fuse"
 )

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/oauth2"
 	"k8s.io/apiserver/pkg/apis/apiserver"
 
-	"shoal/internal/oidcserver"
+	"shoal/internal/testkit/oidcserver"
 	"shoal/peer/ops/console/page"
 )
 

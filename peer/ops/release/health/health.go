@@ -9,7 +9,7 @@ import (
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/rollout"
+	"shoal/internal/rules/rollout"
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
 	"shoal/peer/ops/release/releaseapi"

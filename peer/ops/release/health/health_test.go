@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/rollout"
+	"shoal/internal/rules/rollout"
 	"shoal/peer/ops/release/record"
 	"shoal/peer/ops/release/releaseapi"
 )

@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/rollout"
+	"shoal/internal/rules/rollout"
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
 	"shoal/peer/ops/release/releaseapi"

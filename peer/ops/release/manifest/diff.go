@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"shoal/internal/annotations"
+	"shoal/internal/rules/annotations"
 	"shoal/peer/ops/release/releaseapi"
 )
 

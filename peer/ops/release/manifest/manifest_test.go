@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
 
-	"shoal/internal/rollout"
+	"shoal/internal/rules/rollout"
 	"shoal/peer/ops/release/releaseapi"
 )
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"shoal/internal/polling"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/upgrade"
 )

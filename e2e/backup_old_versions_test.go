@@ -1,0 +1,185 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"shoal/cli/lab"
+	"shoal/cli/lab/faults"
+	"shoal/cli/lab/labtest"
+	"shoal/internal/testkit/polling"
+)
+
+var writeBackups = flag.Bool("write-backups", false, "let TestBackupsOfReleases build each release that has no backup in testdata, and write one")
+
+// releasedBackup is what a release has written of a lab, in testdata/backups. Its key and the keys in it protect nothing else.
+type releasedBackup struct {
+	commit string
+	// The features of the release.
+	scheduled, replicated, registry bool
+}
+
+func (b releasedBackup) path(name string) string {
+	dir, _ := os.Getwd() // the files are not found then
+	return filepath.Join(dir, "testdata", "backups", b.commit[:8], name)
+}
+
+// args open the backup.
+func (b releasedBackup) args() []string {
+	if b.scheduled {
+		return []string{b.path("location"), "--key-file", b.path("key")}
+	}
+	return []string{b.path("cluster.backup"), "--passphrase-file", b.path("passphrase")}
+}
+
+// TestBackupsOfReleases checks and restores a backup of each release, without its binary.
+func TestBackupsOfReleases(t *testing.T) {
+	t.Parallel()
+	for _, commit := range releases["all"] {
+		b := releasedBackup{
+			commit: commit, scheduled: commit != release, replicated: commit != release && commit != interimRelease,
+			registry: !slices.Contains([]string{release, interimRelease, release02}, commit),
+		}
+		t.Run(commit[:8], func(t *testing.T) {
+			if _, err := os.Stat(b.path("")); err != nil && !*writeBackups {
+				t.Fatalf("%v: run this test with -write-backups", err)
+			} else if err != nil && !t.Run("write", b.write) {
+				return
+			}
+			t.Run("check", b.check)
+			t.Run("restore", b.restore)
+		})
+	}
+}
+
+const onFirstPeer = "nodeSelector: {kubernetes.io/hostname: peer-1}"
+
+func (b releasedBackup) write(t *testing.T) {
+	c := openClusterOf(t, lab.Config{Peers: 2, Binary: peerOf(t, b.commit)}, faults.Config{})
+	c.kubectl(t, "create", "namespace", "old")
+	c.kubectl(t, "-n", "old", "create", "secret", "generic", "hidden", "--from-literal=password=swordfish")
+	c.apply(t, "old", web("web", 1, "steady")+localClaim("own", "peer-1", ""))
+	c.kubectl(t, "-n", "old", "rollout", "status", "deployment/web")
+	c.in(t, "old", "own", "echo own >/data/state")
+	if b.registry {
+		c.says(t, "image", "push", "-n", "old", smallImage(t), "app:1")
+	}
+	written := t.TempDir()
+	if !b.scheduled {
+		passphrase := filepath.Join(written, "passphrase")
+		must(t, os.WriteFile(passphrase, []byte("test data\n"), 0o600))
+		c.says(t, "backup", filepath.Join(written, "cluster.backup"), "--passphrase-file", passphrase)
+		must(t, os.CopyFS(b.path(""), os.DirFS(written)))
+		return
+	}
+	location := enableBackups(t, c)
+	c.says(t, "set", "backup-keep", "1")
+	if b.replicated {
+		c.apply(t, "old", replicatedClaim("plain", "replicated", "64Mi", "")+holder("plain", onFirstPeer))
+		c.in(t, "old", "plain", "seq 20000 >/data/large; md5sum /data/large >/data/sum; echo full >/data/state")
+		location.backUp(t)
+		c.in(t, "old", "plain", "echo incremental >/data/state")
+		location.backUp(t)
+		if files := location.files(t, "*", "changes"); len(files) == 0 {
+			t.Fatal("the release wrote no incremental backup")
+		}
+	}
+	must(t, errors.Join(os.CopyFS(b.path("location"), os.DirFS(location.dir)), os.WriteFile(b.path("key"), []byte(read(t, location.key)), 0o600)))
+}
+
+func smallImage(t *testing.T) (archive string) {
+	base := must1(mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"}}))(t)
+	image := must1(mutate.AppendLayers(base, must1(random.Layer(100, types.DockerLayer))(t)))(t)
+	archive = filepath.Join(t.TempDir(), "image.tar")
+	must(t, tarball.WriteToFile(archive, name.MustParseReference("app:1"), image))
+	return archive
+}
+
+// lacks are the rows about what the release did not back up, and their summary.
+func (b releasedBackup) lacks() (rows []string, names string) {
+	tooOld := " - - left out: version " + b.commit[:7] + " did not back up "
+	switch {
+	case !b.scheduled:
+		return []string{"old/own local - - left out: only scheduled backups have volumes and images"}, "old/own"
+	case !b.registry:
+		return []string{"old/own local" + tooOld + "local volumes"}, "old/own"
+	}
+	const image = "old/app:1"
+	return []string{"old/own local" + tooOld + "local volumes", image + " image" + tooOld + "images"}, "old/own, " + image
+}
+
+func (b releasedBackup) check(t *testing.T) {
+	offline := func(args ...string) string {
+		out, err := exec.CommandContext(t.Context(), tools.peer, append(args, b.args()...)...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v: %v\n%s", args, err, out)
+		}
+		return flat(string(out))
+	}
+	checked := offline("restore", "--check")
+	rows, names := b.lacks()
+	wants(t, checked, append(rows, "can be restored, but WITHOUT the data of "+names+". Nothing was changed")...)
+	if b.replicated {
+		wants(t, checked, "old/plain replicated")
+		wants(t, offline("volume", "backups", "-o", "json"), `"claim": "old/plain"`, `"type": "full"`, `"type": "incremental"`)
+	}
+}
+
+func (b releasedBackup) restore(t *testing.T) {
+	peer := labtest.Open(t, lab.Config{Peers: 1, Idle: true, Binary: tools.peer}).Peers[0]
+	says := func(line string, more ...string) string {
+		t.Helper()
+		return flat(must1(peer.Command(t.Context(), append(strings.Fields(line), more...)...))(t))
+	}
+	rows, _ := b.lacks()
+	wants(t, says("restore --name peer-1", b.args()...), rows...)
+	must(t, peer.Boot(t.Context()))
+	says("image import", tools.image)
+	if password := says("get secret -n old hidden -o jsonpath={.data.password}"); password != "c3dvcmRmaXNo" {
+		t.Errorf("the Secret has %q", password)
+	}
+	awaits := func(line string, wanted ...string) {
+		t.Helper()
+		polling.Until(t, 5*often, 2*soon, "peer "+line, func(ctx context.Context) error {
+			out, err := peer.Command(ctx, strings.Fields(line)...) // some commands fail because of what is missing
+			if slices.ContainsFunc(wanted, func(want string) bool { return !strings.Contains(out, want) }) {
+				return errors.Join(errors.New(out), err)
+			}
+			return nil
+		})
+	}
+	location := b.args()
+	if !b.scheduled {
+		location = location[:1]
+	}
+	out, err := peer.Command(t.Context(), append([]string{"volume", "restore", "--all", "--yes"}, location...)...)
+	if err == nil {
+		t.Error("the restore of the volumes does not fail, although one is missing")
+	}
+	wants(t, out, "Missing:\n  claim old/own: ")
+	if b.replicated {
+		awaits("exec -n old plain -- md5sum -c /data/sum", "/data/large: OK")
+		wants(t, says("exec -n old plain -- cat /data/state"), "incremental")
+	}
+	awaits("exec -n old deployment/web -- echo runs", "runs")
+	awaits("why -n old pod/own", "own has lost its data on node peer-1")
+	if _, err := peer.Command(t.Context(), "exec", "-n", "old", "own", "--", "true"); err == nil {
+		t.Error("a pod has started without its data")
+	}
+}

@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Builds the small programs that run beside the peer, compresses them, and puts them where the peer's build embeds them.
+#
+#   peer-shim        runs the containers of all pods, and writes their logs
+#   peer-runc        the OCI runtime, executed several times per container, so it is kept small
+#   peer-containerd  the container daemon
+#   peer-charts      Helm, run when a folder has a chart
+#   peer-gateway     takes the connections of Gateways and Ingresses
+#   peer-volumes     keeps copies of replicated volumes, and serves their blocks
+#   peer-demo        the workload of `peer lab`, so that it needs no compiler
+#
+# The page is embedded, too, so it is made here as well.
+#
+# `hack/embedded.sh ARCH` builds them for another processor, into bin/ARCH alone.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. hack/flags.sh
+
+bash hack/console.sh
+host=$(go env GOHOSTARCH)
+arch=${1:-$host}
+bin=bin out=runtime/containerd/embedded/binary
+if [ "$arch" != "$host" ]; then
+    . hack/cross.sh "$arch"
+    bin=bin/$arch out=bin/$arch
+fi
+mkdir -p "$bin"
+exec 8>"$bin/shim.lock" # tests of several packages may begin with this
+flock 8
+CGO_ENABLED=1 with_memory go build -tags "$cgo_tags" \
+    -ldflags "-s -w -linkmode external -extldflags -static" -o "$bin/" ./cli/peer-shim ./cli/peer-runc
+CGO_ENABLED=0 with_memory go build -tags "no_systemd osusergo netgo" -ldflags "-s -w" -o "$bin/peer-containerd" ./cli/peer-containerd
+CGO_ENABLED=0 with_memory go build -ldflags "-s -w" -o "$bin/" ./cli/peer-charts ./cli/peer-gateway ./cli/peer-volumes
+CGO_ENABLED=0 with_memory go build -ldflags "-s -w" -o "$bin/peer-demo" ./examples/web
+for program in peer-shim peer-runc peer-containerd peer-charts peer-gateway peer-volumes peer-demo; do
+    # Compressing takes longer than building: only what changed.
+    sum=$(sha256sum <"$bin/$program")
+    if [ ! -f "$out/$program.zst" ] || [ "$(cat "$bin/$program.sum" 2>/dev/null)" != "$sum" ]; then
+        zstd -q -f -12 -T0 "$bin/$program" -o "$out/$program.zst"
+        printf '%s\n' "$sum" >"$bin/$program.sum"
+    fi
+done
