@@ -22,7 +22,6 @@ import (
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/host/datadir"
 	"shoal/peer/liveness/heartbeat"
-	"shoal/peer/network/dataplane"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
 	"shoal/peer/ops/adminapi"
@@ -55,7 +54,10 @@ func (g *guest) open(ctx context.Context, group *errgroup.Group) error {
 		return g.link.Dial(ctx, peerID, service)
 	}
 	contacts := &feeder.Contacts{Self: g.Self, Dial: g.Config.Machine.Network().Dial}
-	contacts.Away.ID, contacts.Away.Self, contacts.Away.Dial, contacts.Away.Relays = g.Self.ID, g.Endpoint(), dial, contacts.Relays
+	contacts.Away.ID = g.Self.ID
+	contacts.Away.Self = g.Endpoint()
+	contacts.Away.Dial = dial
+	contacts.Away.Relays = contacts.Relays
 	client := stream.ClientConfig{
 		PeerID: g.Self.ID, Zone: g.Config.Zone, Dial: dial, Known: contacts.Feeders, Outdated: g.Self.MarkOutdated, Log: g.log,
 	}
@@ -66,7 +68,10 @@ func (g *guest) open(ctx context.Context, group *errgroup.Group) error {
 		}
 	}
 	g.stream = stream.NewClient(client)
-	g.source, g.peers, g.records, contacts.Roster = g.stream, g.stream, records.New(g.stream, g.clock.Now), g.stream
+	g.source = g.stream
+	g.peers = g.stream
+	g.records = records.New(g.stream, g.clock.Now)
+	contacts.Roster = g.stream
 	if err := g.openLink(ctx, group, transport.Config{Resolve: contacts.Resolve, Connect: contacts.Connect}); err != nil {
 		return err
 	}
@@ -169,22 +174,15 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 	renewer.Voucher = g.voucher()
 	renewer.Log = g.log
 	edge := external.NewGuestEdge(g.node, g.records, g.Config.Machine.Simulated(), g.log)
-	loops := []func(context.Context) error{
-		renewer.Run, own.ServeKubelet, g.dataPlane(edge).Run, g.policies().Run, edge.Run, g.Config.Dir().Watch,
-		func(ctx context.Context) error { return transport.Serve(ctx, listener, calls, g.log) },
-		func(ctx context.Context) error { return g.node.Run(ctx, func(_, _, _ string) {}) },
-		func(ctx context.Context) error {
-			return g.nodeFeed.Run(ctx, dataplane.NodeFeed(g.stream, g.Self.Name, g.log))
-		},
-		func(ctx context.Context) error { return g.Confirm(ctx, g.records) },
-	}
-	if g.Config.Machine.Simulated() {
-		g.node.SetStaticPods(nil)
-	} else {
-		loops = append(loops, g.toolPorts(g.relay).Run, g.packets(g.node.SetLinkMTU).Run, g.drift.Run, g.dirs.Run, g.localFiles().Run)
-	}
-	for _, run := range loops {
-		group.Go(func() error { return run(ctx) })
+	group.Go(func() error { return renewer.Run(ctx) })
+	group.Go(func() error { return g.Config.Dir().Watch(ctx) })
+	group.Go(func() error { return transport.Serve(ctx, listener, calls, g.log) })
+	g.runNode(ctx, group, nodeParts{
+		nodes: own, plane: g.dataPlane(edge), edge: edge.Run, contentChanged: func(_, _, _ string) {},
+		kubeletPort: g.relay, publishMTU: g.node.SetLinkMTU,
+	})
+	if !g.Config.Machine.Simulated() {
+		group.Go(func() error { return g.localFiles().Run(ctx) })
 	}
 	g.log.Info("ready as a guest", "name", g.Self.Name, "address", g.Endpoint(), "after", time.Since(g.started).Round(time.Millisecond))
 	return nil

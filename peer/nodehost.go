@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 
+	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/tools/record"
 
@@ -14,6 +15,7 @@ import (
 	"shoal/peer/api"
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/kubeletports"
+	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/network/dataplane"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
@@ -39,6 +41,36 @@ type nodeHost struct {
 	mounts      mounts.Holder
 	dirs        *autodeploy.Folders // nil on a simulated machine
 	drift       *drift.Reconciler   // nil on a simulated machine
+}
+
+// nodeParts is what a node's loops take from a full peer in one way, and from a guest in another.
+type nodeParts struct {
+	nodes          *nodeclient.Nodes
+	plane          *dataplane.DataPlane
+	edge           func(context.Context) error
+	contentChanged func(kind, namespace, name string)
+	kubeletPort    func(context.Context, net.Listener) error
+	publishMTU     func(mtu int) error
+}
+
+// runNode starts the loops that every node has, on a full peer and on a guest. They run until ctx ends.
+func (s *nodeHost) runNode(ctx context.Context, group *errgroup.Group, parts nodeParts) {
+	loops := []func(context.Context) error{
+		parts.nodes.ServeKubelet, parts.plane.Run, parts.edge, s.policies().Run,
+		func(ctx context.Context) error { return s.Confirm(ctx, s.records) },
+		func(ctx context.Context) error { return s.node.Run(ctx, parts.contentChanged) },
+		func(ctx context.Context) error {
+			return s.nodeFeed.Run(ctx, dataplane.NodeFeed(s.source, s.Self.Name, s.log))
+		},
+	}
+	if s.Config.Machine.Simulated() {
+		s.node.SetStaticPods(nil)
+	} else {
+		loops = append(loops, s.toolPorts(parts.kubeletPort).Run, s.packets(parts.publishMTU).Run, s.drift.Run, s.dirs.Run)
+	}
+	for _, run := range loops {
+		group.Go(func() error { return run(ctx) })
+	}
 }
 
 // readSecond reads the cluster's IPv6 ranges, on which the pod network depends.

@@ -21,7 +21,6 @@ import (
 	"shoal/peer/daemon/leadership"
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/host/datadir"
-	"shoal/peer/network/dataplane"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
 	"shoal/peer/ops/adminserver"
@@ -194,33 +193,26 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	if err := s.renew(ctx, group, s.node, healthy, calls); err != nil {
 		return err
 	}
-	door := s.joinServer()
+	joins := s.joinServer()
 	joining, err := s.link.ListenFor(pki.JoinService, transport.Anyone)
 	if err != nil {
 		return err
 	}
-	group.Go(func() error { return door.Serve(ctx, joining) })
-	group.Go(func() error { return s.Confirm(ctx, s.records) })
-	group.Go(func() error { return s.nodes.ServeKubelet(ctx) })
-	group.Go(func() error { return s.node.Run(ctx, s.edge.ContentChanged) })
-	group.Go(func() error { return s.nodeFeed.Run(ctx, dataplane.NodeFeed(s.host, s.Self.Name, s.log)) })
-	group.Go(func() error { return s.feedGuests(ctx) })
+	group.Go(func() error { return joins.Serve(ctx, joining) })
 	plane := s.dataPlane(&s.edge)
-	plane.Balancers, plane.Excluded = &s.edge.Balancers, &s.edge.Excluded
-	group.Go(func() error { return plane.Run(ctx) })
-	group.Go(func() error { return s.policies().Run(ctx) })
-	group.Go(func() error { return s.edge.Run(ctx) })
+	plane.Balancers = &s.edge.Balancers
+	plane.Excluded = &s.edge.Excluded
+	s.runNode(ctx, group, nodeParts{
+		nodes: s.nodes, plane: plane, edge: s.edge.Run, contentChanged: s.edge.ContentChanged,
+		kubeletPort: s.serveKubeletPort, publishMTU: s.gossip.SetMTU,
+	})
+	group.Go(func() error { return s.feedGuests(ctx) })
 	group.Go(func() error { return leadership.Follow(ctx, s.host, s.dutyOf(keys), s.log) })
 	group.Go(func() error { return s.kubeconfig.Keep(ctx) })
 	s.follow(ctx, group)
 	if s.Config.Machine.Simulated() {
-		s.node.SetStaticPods(nil)
 		return nil
 	}
-	group.Go(func() error { return s.toolPorts(s.serveKubeletPort).Run(ctx) })
-	group.Go(func() error { return s.packets(s.gossip.SetMTU).Run(ctx) })
-	group.Go(func() error { return s.drift.Run(ctx) })
-	group.Go(func() error { return s.dirs.Run(ctx) })
 	group.Go(func() error { return s.volumes.Run(ctx, s.log) })
 	group.Go(func() error { return s.files.Run(ctx) })
 	group.Go(func() error { return s.registry.Run(ctx) })
