@@ -133,7 +133,7 @@ func TestReadmeHasTheFiguresOfBenchmarks(t *testing.T) {
 	}
 }
 
-// TestReleasesAreNamed: the pages name the version that the program says, and its commits stand in one place.
+// TestReleasesAreNamed: the pages name the version that the program says, and only the list of releases and the changelog name commits.
 func TestReleasesAreNamed(t *testing.T) {
 	commit := regexp.MustCompile(`\b(2b76a7d|b140048|432668ba|1d529af4)\b`)
 	for _, p := range doctest.Pages(t, repository) {
@@ -141,7 +141,11 @@ func TestReleasesAreNamed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if found := commit.FindString(string(text)); found != "" && p.File != "docs/formats.md" {
+		listsReleases := p.File == "docs/formats.md" || p.File == "CHANGELOG.md"
+		if listsReleases && !strings.Contains(string(text), "1d529af4") {
+			t.Errorf("%s does not name the commit of 0.3", p.File)
+		}
+		if found := commit.FindString(string(text)); found != "" && !listsReleases {
 			t.Errorf("%s names the commit %s: it belongs into docs/formats.md, and here the version", p.File, found)
 		}
 		if slices.Contains([]string{"docs/formats.md", "CHANGELOG.md", "README.md"}, p.File) && !strings.Contains(string(text), upgrade.Release) {
