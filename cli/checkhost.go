@@ -10,10 +10,11 @@ import (
 	"syscall"
 	"time"
 
+	"shoal/cli/client/connect"
 	"shoal/cli/client/setup/hostcheck"
 	"shoal/cli/client/stdio"
 	"shoal/internal/cidrs"
-	"shoal/mesh/podnet"
+	"shoal/mesh/firewall"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/hostaddr"
 	"shoal/peer/host/hostnet"
@@ -53,7 +54,7 @@ func (c *checkHostCommand) Run(ctx context.Context, root *grammar, std stdio.Str
 		<-ctx.Done()
 		return nil
 	}
-	report, err := c.report(root.DataDir)
+	report, err := c.report(ctx, root.DataDir)
 	if err != nil {
 		return err
 	}
@@ -67,7 +68,7 @@ func portsOf(texts []string) (ports []hostcheck.Port) {
 	return ports
 }
 
-func (c *checkHostCommand) report(dataDir string) (*hostcheck.Report, error) {
+func (c *checkHostCommand) report(ctx context.Context, dataDir string) (*hostcheck.Report, error) {
 	flags, err := config.Config{
 		DataDir: dataDir, Name: c.Name, Advertise: c.Advertise, Listen: c.Listen.IP, Port: c.Listen.Port,
 		ClusterCIDR: c.ClusterCIDR, ServiceCIDR: c.ServiceCIDR, Zone: c.Zone, Labels: c.Label, Taints: c.Taint, Voters: c.Voters,
@@ -108,7 +109,7 @@ func (c *checkHostCommand) report(dataDir string) (*hostcheck.Report, error) {
 		for _, number := range []uint16{80, 443} {
 			gateway = append(gateway, hostcheck.NewPort("tcp", netip.AddrPortFrom(address, number)))
 		}
-		checkNode(report, pods)
+		checkNode(ctx, report, flags)
 	}
 	for _, port := range slices.Concat(ports, gateway) {
 		if listener, err := hostcheck.Listen(port); err == nil {
@@ -133,13 +134,15 @@ func validateExceptCollision(flags config.Config) error {
 }
 
 // checkNode adds what would keep pods from running on this host.
-func checkNode(report *hostcheck.Report, pods netip.Prefix) {
+func checkNode(ctx context.Context, report *hostcheck.Report, flags config.Config) {
 	if err := preflight.Check(); err != nil {
 		report.Problems = append(report.Problems, err.Error())
 	}
-	report.Firewall, _ = podnet.Blocked(pods) // the check above reports a kernel without nftables
-	_, remedy, _ := strings.Cut(report.Firewall, "; to fix: ")
-	if tool, _, _ := strings.Cut(remedy, " "); slices.Contains([]string{"iptables", "ufw", "firewall-cmd"}, tool) {
-		report.Remedy = remedy
+	second, _ := flags.SecondRanges()                              // validated before
+	closed, _ := firewall.Closed(ctx, report.PodCIDR, second.Pods) // the check above reports a kernel without nftables
+	if len(closed) > 0 && !firewallConsent(flags.DataDir).Given() {
+		report.Firewall = "the host's firewall denies pod traffic by default: " + strings.Join(closed, ", ") + "; to fix: --fix-firewall"
+		// A client of version 0.3 runs this after the installation, perhaps with sudo's PATH.
+		report.Remedy = "PATH=/usr/local/bin:$PATH peer --data-dir " + connect.Quote(flags.DataDir) + " fix-firewall --yes"
 	}
 }

@@ -39,27 +39,28 @@ type grammar struct {
 	Join  Join         `cmd:"" help:"Run a peer on this host: create a cluster, join one, or resume."`
 	Leave leaveCommand `cmd:"" help:"Remove this host's peer from its cluster."`
 	client.Commands
-	Explain    explainCommand    `cmd:"" name:"explain-placement" help:"Explain which node the scheduler chooses for a pod, and why it rejects the others."`
-	Recover    recoverCommand    `cmd:"" help:"Show shards that lost quorum, and recover them from replicas on this host."`
-	Rotate     rotateCommand     `cmd:"" help:"Show or rotate the cluster's keys: ca, gossip, encryption, tokens."`
-	Revoke     revokeCommand     `cmd:"" help:"Permanently revoke a compromised peer, and rotate every key that it knows."`
-	SetTrust   setTrustCommand   `cmd:"" name:"set-trust" help:"Make a guest a trusted peer, or a trusted peer a guest."`
-	Audit      auditCommand      `cmd:"" help:"Check this host's peer and its cluster against the CIS Kubernetes Benchmark."`
-	Migrate    migrateCommand    `cmd:"" help:"Check what of another Kubernetes cluster, such as k3s, runs on Shoal."`
-	Upgrade    upgradeCommand    `cmd:"" help:"Rolling upgrade of all nodes without downtime, with automatic rollback of a node that fails."`
-	Volume     volumeCommand     `cmd:"" help:"List volumes; export, import, migrate, check, rescue or restore one."`
-	Restore    Restore           `cmd:"" help:"Restore a cluster from a backup into this host's empty data directory."`
-	Token      tokenCommand      `cmd:"" help:"Create, list and delete join tokens."`
-	Kubeconfig kubeconfigCommand `cmd:"" help:"Print a kubeconfig that lists all known peers, for an administrator or another user, or revoke a user's certificates."`
-	Image      imageCommand      `cmd:"" help:"Push images to the cluster's registry; import and list images on this host."`
-	Uninstall  uninstallCommand  `cmd:"" help:"Remove this host from its cluster and uninstall Shoal."`
-	Version    versionCommand    `cmd:"" help:"Print the version."`
-	Replace    replaceCommand    `cmd:"" name:"replace-program" help:"Replace a peer's binary with the one staged beside it." hidden:""`
-	CheckHost  checkHostCommand  `cmd:"" name:"check-host" help:"Check this host for peer setup." hidden:""`
-	Sim        simCommand        `cmd:"" help:"Simulate clusters under failure, reproducibly from a seed."`
-	Lab        labCommand        `cmd:"" help:"Run a demo cluster on this machine, in network namespaces."`
-	Manual     manualCommand     `cmd:"" hidden:"" help:"Write the man pages."`
-	Bench      benchCommand      `cmd:"" help:"Run the benchmarks on local labs, each against a reference measured in the same run."`
+	Explain    explainCommand     `cmd:"" name:"explain-placement" help:"Explain which node the scheduler chooses for a pod, and why it rejects the others."`
+	Recover    recoverCommand     `cmd:"" help:"Show shards that lost quorum, and recover them from replicas on this host."`
+	Rotate     rotateCommand      `cmd:"" help:"Show or rotate the cluster's keys: ca, gossip, encryption, tokens."`
+	Revoke     revokeCommand      `cmd:"" help:"Permanently revoke a compromised peer, and rotate every key that it knows."`
+	SetTrust   setTrustCommand    `cmd:"" name:"set-trust" help:"Make a guest a trusted peer, or a trusted peer a guest."`
+	Audit      auditCommand       `cmd:"" help:"Check this host's peer and its cluster against the CIS Kubernetes Benchmark."`
+	Migrate    migrateCommand     `cmd:"" help:"Check what of another Kubernetes cluster, such as k3s, runs on Shoal."`
+	Upgrade    upgradeCommand     `cmd:"" help:"Rolling upgrade of all nodes without downtime, with automatic rollback of a node that fails."`
+	Volume     volumeCommand      `cmd:"" help:"List volumes; export, import, migrate, check, rescue or restore one."`
+	Restore    Restore            `cmd:"" help:"Restore a cluster from a backup into this host's empty data directory."`
+	Token      tokenCommand       `cmd:"" help:"Create, list and delete join tokens."`
+	Kubeconfig kubeconfigCommand  `cmd:"" help:"Print a kubeconfig that lists all known peers, for an administrator or another user, or revoke a user's certificates."`
+	Image      imageCommand       `cmd:"" help:"Push images to the cluster's registry; import and list images on this host."`
+	Uninstall  uninstallCommand   `cmd:"" help:"Remove this host from its cluster and uninstall Shoal."`
+	Firewall   fixFirewallCommand `cmd:"" name:"fix-firewall" help:"Allow pod traffic in this host's firewall, also after reboots and reloads."`
+	Version    versionCommand     `cmd:"" help:"Print the version."`
+	Replace    replaceCommand     `cmd:"" name:"replace-program" help:"Replace a peer's binary with the one staged beside it." hidden:""`
+	CheckHost  checkHostCommand   `cmd:"" name:"check-host" help:"Check this host for peer setup." hidden:""`
+	Sim        simCommand         `cmd:"" help:"Simulate clusters under failure, reproducibly from a seed."`
+	Lab        labCommand         `cmd:"" help:"Run a demo cluster on this machine, in network namespaces."`
+	Manual     manualCommand      `cmd:"" hidden:"" help:"Write the man pages."`
+	Bench      benchCommand       `cmd:"" help:"Run the benchmarks on local labs, each against a reference measured in the same run."`
 }
 
 // Run carries out one command line, without the program's name. Its error is

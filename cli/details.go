@@ -108,6 +108,12 @@ Scale the claim's workload to zero first. The source is kept until the copy is v
 	peer image import -`,
 	"image list": `
 	peer image list`,
+	"fix-firewall": `
+Shows the exceptions for ufw, firewalld, iptables, nftables and Docker, asks for confirmation, and saves the consent. Published ports then bypass
+the firewall.
+
+	sudo peer fix-firewall
+	sudo peer fix-firewall --undo`,
 	"uninstall": `
 Lists what will be removed and asks for confirmation.
 

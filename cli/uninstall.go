@@ -48,7 +48,7 @@ func (u *uninstallCommand) Run(ctx context.Context, root *grammar, std stdio.Str
 	root.DataDir = here.dataDir
 	found, err := uninstall.Find(root.DataDir)
 	if errors.Is(err, uninstall.ErrNoData) {
-		if u.KeepData || len(here.files) == 0 {
+		if u.KeepData || len(here.files) == 0 && !firewallConsent(root.DataDir).Given() {
 			fmt.Fprintf(std.Out, "%v: there is nothing to remove\n", err)
 			return nil
 		}
@@ -159,6 +159,9 @@ func (u *uninstallCommand) describe(out io.Writer, self member, found *uninstall
 			row("your files", found.Owned)
 		}
 	}
+	if firewallConsent(here.dataDir).Given() {
+		row("firewall", []string{"the exceptions of peer fix-firewall"})
+	}
 	if !u.KeepData {
 		row("program", here.files)
 	}
@@ -233,6 +236,9 @@ func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stdio.
 			return fmt.Errorf("%w; run this command again to remove the rest", err)
 		}
 	}
+	if err := u.restoreFirewall(ctx, root.DataDir, found != nil); err != nil {
+		return fmt.Errorf("%w; run this command again to remove the rest", err)
+	}
 	if u.KeepData {
 		fmt.Fprintf(std.Out, "Shoal no longer runs on this host. The data stays in %s.\n", root.DataDir)
 		return nil
@@ -247,6 +253,19 @@ func (u *uninstallCommand) remove(ctx context.Context, root *grammar, std stdio.
 	}
 	fmt.Fprintln(std.Out, "Nothing of Shoal is left on this host"+here.except()+".")
 	return nil
+}
+
+// restoreFirewall removes the exceptions. The consent stays with the data.
+func (u *uninstallCommand) restoreFirewall(ctx context.Context, dataDir string, peerHasRun bool) error {
+	consent := firewallConsent(dataDir)
+	if u.KeepData || !consent.Given() {
+		return consent.Remove(ctx)
+	}
+	err := consent.Withdraw(ctx)
+	if err == nil && !peerHasRun {
+		_ = os.Remove(dataDir) // it was created for the consent, unless it has other files
+	}
+	return err
 }
 
 // leave takes the peer out of its cluster: by itself if it runs, and else through the others.

@@ -20,6 +20,7 @@ needs=(
     rpm        # packages
     e2fsprogs xfsprogs mount postgresql # volumes
     containernetworking-plugins         # chained CNI plugins
+    iptables                            # the host's firewall; it has no daemon
     chromium                            # the web UI
     nginx-light                         # the oracle for the order of Ingress paths
     skopeo                              # the registry

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 
+	"shoal/mesh/firewall"
 	"shoal/peer/leader/controllers"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/adminserver"
@@ -40,11 +41,11 @@ func (p *Peer) newAdminServices() adminServices {
 }
 
 func (b *base) newFirewall() *adminserver.Firewall {
-	firewall := &adminserver.Firewall{Log: b.log}
+	host := &adminserver.Firewall{Consent: firewall.Consent(b.Config.Dir().FirewallConsent()), APIPort: uint16(b.Config.Port), Log: b.log}
 	if !b.Config.Machine.Simulated() {
-		firewall.Pods = b.Self.Cluster().ClusterCIDR
+		host.Pods = b.Self.Cluster().ClusterCIDR
 	}
-	return firewall
+	return host
 }
 
 // calls are what the local administration socket offers.

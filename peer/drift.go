@@ -20,6 +20,8 @@ func (s *nodeHost) newDriftReconciler(more ...drift.Part) *drift.Reconciler {
 			{Name: "Services", Tables: vip.Tables, Network: true, Restore: network.Proxy.Restore},
 			{Name: "name server", Network: true, Restore: plain(func() ([]string, error) { return dns.Assign(dns.DefaultAddress.Addr()) })},
 			{Name: "tunnel", Network: true, Unannounced: true, Restore: plain(network.Tunnel.Restore)},
+			// iptables-legacy announces no change.
+			{Name: "exceptions in the host's firewall", Firewall: true, Unannounced: true, Restore: s.firewall.Restore},
 			{Name: "mounts of pods", Mounts: true, Restore: plain(s.mounts.Restore)},
 		}, more...),
 		Lost: func(loss drift.Loss) {

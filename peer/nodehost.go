@@ -40,7 +40,8 @@ type nodeHost struct {
 	proxyHealth dataplane.ProxyHealth
 	mounts      mounts.Holder
 	dirs        *autodeploy.Folders // nil on a simulated machine
-	drift       *drift.Reconciler   // nil on a simulated machine
+	firewall    *adminserver.Firewall
+	drift       *drift.Reconciler // nil on a simulated machine
 }
 
 // nodeParts is what a node's loops take from a full peer in one way, and from a guest in another.
@@ -73,7 +74,7 @@ func (s *nodeHost) runNode(ctx context.Context, group *errgroup.Group, parts nod
 	}
 }
 
-// readSecond reads the cluster's IPv6 ranges, on which the pod network depends.
+// readSecond reads the cluster's IPv6 ranges, on which the pod network depends, and prepares the host's firewall.
 func (s *nodeHost) readSecond(ctx context.Context, firewall *adminserver.Firewall) (err error) {
 	if s.second, err = s.Second(ctx, s.records); err != nil {
 		return err
@@ -84,6 +85,10 @@ func (s *nodeHost) readSecond(ctx context.Context, firewall *adminserver.Firewal
 	s.LogProxy()
 	if s.second.IsValid() {
 		firewall.SetSecond(s.second.Pods)
+	}
+	s.firewall = firewall
+	if changed, _ := firewall.Restore(ctx, drift.Change{}); len(changed) > 0 { // Problem reports the error
+		s.log.Info("added exceptions for pod traffic to the host's firewall", "firewalls", changed)
 	}
 	if problem := firewall.Problem(); problem != "" {
 		s.log.Warn("this host's firewall blocks pod traffic", "error", problem)

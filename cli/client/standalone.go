@@ -41,7 +41,7 @@ type standaloneVolume struct {
 // hostCommands are the commands that only a node's binary has.
 var hostCommands = []string{
 	"join", "leave", "explain-placement", "recover", "rotate", "revoke", "audit", "migrate", "upgrade", "restore",
-	"set-trust", "token", "kubeconfig", "uninstall", "sim", "lab", "bench",
+	"set-trust", "token", "kubeconfig", "uninstall", "fix-firewall", "sim", "lab", "bench",
 }
 
 // Standalone returns the command line of the client binary.

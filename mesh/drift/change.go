@@ -14,6 +14,8 @@ type Table struct {
 // Change says what another program may have changed in the kernel.
 type Change struct {
 	Tables map[Table]struct{}
+	// Firewall means the chains and rules of tables that are not Shoal's.
+	Firewall bool
 	// Network means routes, links, addresses or settings.
 	Network bool
 	Mounts  bool
@@ -43,14 +45,14 @@ func (c Change) Has(table Table) bool {
 func (c Change) Touches(table Table) bool { return c.All || c.Has(table) }
 
 func (c Change) empty() bool {
-	return len(c.Tables) == 0 && !c.Network && !c.Mounts && !c.Unannounced && !c.All
+	return len(c.Tables) == 0 && !c.Firewall && !c.Network && !c.Mounts && !c.Unannounced && !c.All
 }
 
 // and is both.
 func (c Change) and(other Change) Change {
 	both := Change{
 		Network: c.Network || other.Network, Mounts: c.Mounts || other.Mounts, Unannounced: c.Unannounced || other.Unannounced,
-		All: c.All || other.All, By: other.By,
+		Firewall: c.Firewall || other.Firewall, All: c.All || other.All, By: other.By,
 	}
 	if both.By == "" {
 		both.By = c.By
@@ -69,5 +71,6 @@ func (c Change) of(p Part) (concerned, tables bool) {
 		tables = tables || slices.Contains(p.Tables, table.Name)
 	}
 	tables = tables || c.All && len(p.Tables) > 0
-	return tables || p.Network && (c.Network || c.All) || p.Mounts && (c.Mounts || c.All) || p.Unannounced && c.Unannounced, tables
+	announced := p.Network && (c.Network || c.All) || p.Mounts && (c.Mounts || c.All) || p.Firewall && (c.Firewall || c.All)
+	return tables || announced || p.Unannounced && c.Unannounced, tables
 }

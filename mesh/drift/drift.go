@@ -22,6 +22,8 @@ type Part struct {
 	// Tables are the names of its tables in nftables. Network says that it has routes, links, addresses or settings, Mounts that it has mounts.
 	Tables          []string
 	Network, Mounts bool
+	// Firewall says that it depends on the host's own rules.
+	Firewall bool
 	// Unannounced says that it has settings that change without a word from the kernel.
 	Unannounced bool
 	// Restore puts back what is missing, and returns what that was, in a few words each.

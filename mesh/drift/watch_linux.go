@@ -121,7 +121,8 @@ func (c *Change) addRules(message netlink.Message) (done bool) {
 	if len(message.Data) < familyBytes || nft.IsOwn(message.Header.PID) {
 		return false
 	}
-	last := uint16(message.Header.Type)&0xff == unix.NFT_MSG_NEWGEN
+	operation := uint16(message.Header.Type) & 0xff
+	last := operation == unix.NFT_MSG_NEWGEN
 	attributes, err := netlink.NewAttributeDecoder(message.Data[familyBytes:])
 	if err != nil {
 		c.All = true
@@ -137,6 +138,8 @@ func (c *Change) addRules(message netlink.Message) (done bool) {
 					c.Tables = map[Table]struct{}{}
 				}
 				c.Tables[Table{name, message.Data[0] == unix.NFPROTO_IPV6}] = struct{}{}
+			} else if operation != unix.NFT_MSG_NEWSETELEM && operation != unix.NFT_MSG_DELSETELEM { // ban lists change all the time
+				c.Firewall = true
 			}
 		}
 	}

@@ -57,7 +57,11 @@ func TestWhatOthersChangeIsTold(t *testing.T) {
 		conn.DelTable(table)
 		install()
 	}
-	run(t, "nft add table ip others; nft flush table ip others; ip route add 10.3.0.0/16 dev shltest")
+	run(t, "nft add table ip others")
+	if c := next(t, changes); !c.Firewall || c.Network || len(c.Tables) > 0 {
+		t.Errorf("a table of the host: %+v", c)
+	}
+	run(t, "ip route add 10.3.0.0/16 dev shltest")
 	quiet("what is not ours")
 	for _, command := range []string{
 		"ip route del 10.2.0.0/16", "ip address del 10.1.1.1/24 dev shltest", "sysctl -qw net.ipv4.ip_forward=0",

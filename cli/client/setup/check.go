@@ -61,9 +61,7 @@ func (r *run) check(ctx context.Context) (*kubeconfig, error) {
 	if err != nil || len(warnings) == 0 && r.restoring == nil || r.Yes || !stdio.IsTerminal(r.std.In) {
 		return kubeconfig, err
 	}
-	if !r.FixFirewall && slices.ContainsFunc(r.hosts, func(h *host) bool { return h.report.Remedy != "" }) {
-		r.FixFirewall = r.confirm(ctx, "Run these firewall commands?") == nil
-	}
+	r.offerFirewallFix(ctx)
 	if ctx.Err() != nil || r.confirm(ctx, "Install?") != nil {
 		return nil, errors.New("the setup was cancelled")
 	}

@@ -35,7 +35,7 @@ type Command struct {
 	Identity     string   `short:"i" help:"SSH private key, as for ssh -i." placeholder:"FILE"`
 	SSHConfig    string   `short:"F" name:"ssh-config" help:"SSH configuration, as for ssh -F." placeholder:"FILE"`
 	AdvertiseSSH bool     `name:"advertise-ssh" help:"Let peers reach each other at the addresses that ssh connects to."`
-	FixFirewall  bool     `help:"Allow pod traffic on hosts where Docker, ufw or firewalld drops it."`
+	FixFirewall  bool     `help:"Run 'peer fix-firewall' on every host: allow pod traffic, and let published ports bypass the firewall."`
 	NoPortCheck  bool     `help:"Do not test the ports between the hosts."`
 	Yes          bool     `short:"y" help:"Do not ask for confirmation after warnings, or before a restore."`
 	restoreFlags
@@ -78,6 +78,8 @@ type host struct {
 	flags []joinFlag
 	// renamed says that nodeName is that of a node in a backup, and has to be written into the configuration.
 	renamed bool
+	// fixFirewall says that the user has consented at the prompt.
+	fixFirewall bool
 	// archive is what gets installed; nil if the installed binary is used.
 	archive *archive
 	// staged is the temporary directory with the unpacked archive.

@@ -30,6 +30,9 @@ func (r *run) install(ctx context.Context) error {
 	if err := r.each(newHosts(r.hosts), func(h *host) error { return r.installFiles(ctx, h) }); err != nil {
 		return err
 	}
+	if err := r.each(r.hosts, func(h *host) error { return r.fixFirewall(ctx, h) }); err != nil {
+		return err
+	}
 	// The existing peers start first and together, because each needs the others for quorum.
 	starting := slices.DeleteFunc(slices.Clone(r.hosts), func(h *host) bool { return slices.Contains(joining, h) })
 	err := r.each(starting, func(h *host) error {
@@ -61,15 +64,6 @@ func (r *run) installFiles(ctx context.Context, h *host) error {
 			return err
 		}
 		h.binary = strings.TrimSpace(out)
-	}
-	if r.FixFirewall && h.report.Remedy != "" {
-		r.say(h, "running: %s", h.report.Remedy)
-		if _, err := h.shell.Run(ctx, h.report.Remedy); err != nil {
-			return fmt.Errorf("fix the firewall: %w", err)
-		}
-		if strings.HasPrefix(h.report.Remedy, "iptables") {
-			r.say(h, "these rules are lost at the next reboot unless you save them, for example with iptables-persistent")
-		}
 	}
 	var err error
 	h.config, err = readConfig(ctx, h.shell) // install.sh has added the default file, if there was none

@@ -141,6 +141,24 @@ func TestSetupWarnsOfDockerAndProxies(t *testing.T) {
 	}
 }
 
+func TestSetupFixesFirewalls(t *testing.T) {
+	s := newSite(t, "a", "old", "guest")
+	s.setup("a")
+	s.write("old/old", "")
+	s.report("old", func(r *hostcheck.Report) { r.Remedy = `echo once >"$DESTDIR/firewall"` })
+	s.wants(s.setup("--fix-firewall a old --guest guest"), "old: this version has no lasting firewall fix")
+	for host, want := range map[string]string{"a": "lasting", "old": "once", "guest": "lasting"} {
+		s.wants(s.read(host+"/firewall"), want)
+	}
+}
+
+func TestSetupFailsWithTheFirewallFix(t *testing.T) {
+	s := newSite(t, "a")
+	s.write("a/locked", "")
+	_, err := s.try("--fix-firewall a")
+	s.wants(fmt.Sprint(err), "a: fix the firewall", "the table is locked")
+}
+
 func TestSetupKeepsConfigurationAndPackages(t *testing.T) {
 	s := newSite(t, "a", "b")
 	s.write("b/etc/shoal/peer.yaml", "\xEF\xBB\xBF# mine\r\nzone: rack-b")

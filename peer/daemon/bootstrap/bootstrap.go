@@ -237,7 +237,7 @@ func (e *Entry) NoteHost(second records.Second) error {
 	return uninstall.Note(e.Config.DataDir, uninstall.Host{
 		CgroupParent: e.Config.CgroupParent, Containerd: e.Config.Containerd, Pods: e.Self.Cluster().ClusterCIDR,
 		Services:   e.Self.Cluster().ServiceCIDR,
-		SecondPods: second.Pods, SecondServices: second.Services, Range: before.Range,
+		SecondPods: second.Pods, SecondServices: second.Services, Range: before.Range, Port: e.Config.Port,
 		KubeletDir: e.Config.KubeletDir, CNIConfDir: e.Config.CNIConfDir, CNIBinDir: e.Config.CNIBinDir,
 	})
 }

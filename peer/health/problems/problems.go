@@ -42,11 +42,17 @@ var (
 // Problems of a host.
 var (
 	Clock    = problem("this peer's clock is", "this peer's clock is %v: it refuses writes until the clock is corrected (is NTP running?)")
-	Firewall = problem("the host's firewall drops forwarded packets", "%s")
 	Starting = problem("the API is starting", "the API is starting (try again in a moment)")
 	NotReady = problem("the API is not ready", "the API is not ready: %s")
 	Folder   = problem("not applied", "not applied: %s")
 	Stuck    = problem("pod starts are stuck", "pod starts are stuck for over %s on this node: %s (delete the pods; if that fails, restart the peer)")
+)
+
+// Problems of a host's network.
+var (
+	Firewall = problem("the host's firewall drops forwarded packets",
+		"the host's firewall drops forwarded packets, including pod traffic: %s (on that host: sudo peer fix-firewall)")
+	FirewallFix = problem("the firewall fix cannot be applied", "the firewall fix cannot be applied: %s (retried automatically)")
 )
 
 // Problems of a guest.

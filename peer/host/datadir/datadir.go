@@ -27,6 +27,9 @@ func (d Dir) Socket() string { return d.path("peer.sock") }
 // Kubeconfig is the administrator's, which the peer keeps up to date.
 func (d Dir) Kubeconfig() string { return d.path("kubeconfig") }
 
+// FirewallConsent exists after `peer fix-firewall`. It belongs to the host, and outlasts the membership of a cluster.
+func (d Dir) FirewallConsent() string { return d.path("fix-firewall") }
+
 // AuditLog is where requests are written down.
 func (d Dir) AuditLog() string { return d.path("audit.log") }
 

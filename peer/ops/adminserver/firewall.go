@@ -1,21 +1,29 @@
 package adminserver
 
 import (
+	"context"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"sync/atomic"
 	"time"
 
-	"shoal/mesh/podnet"
+	"shoal/mesh/drift"
+	"shoal/mesh/firewall"
+	"shoal/peer/health/problems"
 )
 
-// Firewall looks at the host's own rules.
+// Firewall reports on the host's own firewall, and keeps the rules of `peer fix-firewall` in it.
 type Firewall struct {
-	// Pods is the range of the cluster's pods, invalid on a simulated machine.
-	Pods   netip.Prefix
-	Log    *slog.Logger
-	second atomic.Pointer[netip.Prefix]
-	recent atomic.Pointer[firewallCheck]
+	// Pods is the cluster's pod CIDR, invalid on a simulated machine.
+	Pods    netip.Prefix
+	Consent firewall.Consent
+	APIPort uint16
+	Log     *slog.Logger
+
+	second  atomic.Pointer[netip.Prefix]
+	recent  atomic.Pointer[firewallCheck]
+	failure atomic.Pointer[error] // of the last Restore
 }
 
 type firewallCheck struct {
@@ -36,19 +44,34 @@ func (f *Firewall) Recent() string {
 // SetSecond is told the pods' IPv6 range once it is known that there is one.
 func (f *Firewall) SetSecond(pods netip.Prefix) { f.second.Store(&pods) }
 
-// Problem says how the rules keep pods from reaching anything, with the remedy; "" if they do not. It is asked anew each time: Docker, for instance,
-// makes such rules when it starts, which may be after the peer.
+// Restore adds the rules that are missing, if the host's administrator has consented.
+func (f *Firewall) Restore(ctx context.Context, _ drift.Change) (missing []string, err error) {
+	if !f.Pods.IsValid() {
+		return nil, nil
+	}
+	missing, err = f.Consent.Apply(ctx, f.APIPort)
+	f.failure.Store(&err)
+	return missing, err
+}
+
+// Problem says which firewall blocks pods and what to do about it, or returns "". It reads the rules each time, because Docker may start later.
 func (f *Firewall) Problem() string {
 	if !f.Pods.IsValid() {
 		return ""
 	}
-	ranges := []netip.Prefix{f.Pods}
-	if second := f.second.Load(); second != nil {
-		ranges = append(ranges, *second)
+	if failure := f.failure.Load(); failure != nil && *failure != nil {
+		return problems.FirewallFix.Say(*failure)
 	}
-	problem, err := podnet.Blocked(ranges...)
+	cidrs := []netip.Prefix{f.Pods}
+	if second := f.second.Load(); second != nil {
+		cidrs = append(cidrs, *second)
+	}
+	names, err := firewall.DropsForwarded(context.Background(), cidrs...)
 	if err != nil {
 		f.Log.Info("could not check whether the host's firewall allows pod traffic", "error", err)
 	}
-	return problem
+	if len(names) == 0 {
+		return ""
+	}
+	return problems.Firewall.Say(strings.Join(names, ", "))
 }

@@ -1,0 +1,58 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"shoal/cli/client/setup/remote"
+)
+
+// firewallQuestion follows the warnings that name the firewalls.
+const firewallQuestion = "Shoal can keep exceptions for pod traffic in these firewalls (peer fix-firewall). Published ports and Ingresses then " +
+	"bypass ufw and other host firewalls, as Docker's ports do.\nAdd the exceptions?"
+
+// offerFirewallFix asks for the hosts whose firewall needs the fix. The consent covers only those.
+func (r *run) offerFirewallFix(ctx context.Context) {
+	needs := func(h *host) bool { return h.report.Remedy != "" }
+	if r.FixFirewall || !slices.ContainsFunc(r.hosts, needs) || r.confirm(ctx, firewallQuestion) != nil {
+		return
+	}
+	for _, h := range r.hosts {
+		h.fixFirewall = needs(h)
+	}
+}
+
+// fixFirewall saves the consent on a host, also if nothing blocks pods yet: Docker may be installed later. The host checks the result.
+func (r *run) fixFirewall(ctx context.Context, h *host) error {
+	if !r.FixFirewall && !h.fixFirewall || h.report.Witness {
+		return nil
+	}
+	_, err := h.shell.Run(ctx, h.peer("fix-firewall", "--help"))
+	if errors.As(err, new(*remote.ScriptError)) {
+		return r.fixFirewallOnce(ctx, h)
+	}
+	out, err := h.shell.Run(ctx, h.peer("fix-firewall", "--yes"))
+	if err != nil {
+		return fmt.Errorf("fix the firewall: %w", err)
+	}
+	for line := range strings.Lines(out) {
+		r.say(h, "%s", strings.TrimRight(line, "\n"))
+	}
+	return nil
+}
+
+// fixFirewallOnce is for a binary of version 0.3, which only reports commands.
+func (r *run) fixFirewallOnce(ctx context.Context, h *host) error {
+	r.say(h, "this version has no lasting firewall fix: after `peer upgrade`, run `sudo peer fix-firewall` there")
+	if h.report.Remedy == "" {
+		return nil
+	}
+	r.say(h, "running: %s", h.report.Remedy)
+	if _, err := h.shell.Run(ctx, h.report.Remedy); err != nil {
+		return fmt.Errorf("fix the firewall: %w", err)
+	}
+	return nil
+}
