@@ -12,11 +12,18 @@
 # The page is embedded, too, so it is made here as well.
 #
 # `hack/embedded.sh ARCH` builds them for another processor, into bin/ARCH alone.
+# `hack/embedded.sh --runtime` builds only the first three, into bin.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . hack/flags.sh
 
-bash hack/console.sh
+runtime_only=false
+if [ "${1:-}" = --runtime ]; then
+    runtime_only=true
+    shift
+else
+    bash hack/console.sh
+fi
 host=$(go env GOHOSTARCH)
 arch=${1:-$host}
 bin=bin out=runtime/containerd/embedded/binary
@@ -30,6 +37,7 @@ flock 8
 CGO_ENABLED=1 with_memory go build -tags "$cgo_tags" \
     -ldflags "-s -w -linkmode external -extldflags -static" -o "$bin/" ./cli/peer-shim ./cli/peer-runc
 CGO_ENABLED=0 with_memory go build -tags "no_systemd osusergo netgo" -ldflags "-s -w" -o "$bin/peer-containerd" ./cli/peer-containerd
+if $runtime_only; then exit 0; fi
 CGO_ENABLED=0 with_memory go build -ldflags "-s -w" -o "$bin/" ./cli/peer-charts ./cli/peer-gateway ./cli/peer-volumes
 CGO_ENABLED=0 with_memory go build -ldflags "-s -w" -o "$bin/peer-demo" ./examples/web
 for program in peer-shim peer-runc peer-containerd peer-charts peer-gateway peer-volumes peer-demo; do

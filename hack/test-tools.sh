@@ -13,6 +13,7 @@ bash hack/npm.sh oidc >/dev/null
 bash hack/registry-tools.sh crane conformance >/dev/null
 bash hack/sshd.sh
 bash hack/docker.sh
+bash hack/test-runtime.sh
 # No timeout: with a cold build cache these builds take longer than the ten minutes after which `go test` kills a test binary.
 releases=last
 if [ "${1:-}" = --all ]; then releases=all; fi

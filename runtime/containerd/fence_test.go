@@ -142,6 +142,7 @@ func TestSilentPeerIsFenced(t *testing.T) {
 
 // TestWhoIsExpelledStaysOut: a pod that has lost its volume is not started again, although the node's lease is as good as ever.
 func TestWhoIsExpelledStaysOut(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	uid, dir := h.sandbox(func(s *engine.SandboxSpec) { s.Identity = true }), fence.Dir(h.stateDir)
 	first := h.run(h.spec(uid, "stubborn"))
@@ -192,6 +193,7 @@ func TestRestartedDaemonFences(t *testing.T) {
 // TestHangingContainerdFences: a daemon whose containerd waits for a database
 // that another holds, for ever, still watches.
 func TestHangingContainerdFences(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	uid := h.sandbox(func(s *engine.SandboxSpec) { s.Identity = true })
 	state := h.run(h.spec(uid, "stubborn"))
@@ -230,6 +232,7 @@ func TestHangingContainerdFences(t *testing.T) {
 // TestFreezablePodSurvivesItsPeer has the watchdog freeze two pods. The next peer thaws one and kills the other, which then starts again. A third
 // is removed while it is frozen, with the pause process of its shared PID namespace.
 func TestFreezablePodSurvivesItsPeer(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, func(c *containerd.Config) { c.Lease = true })
 	check := func(errs ...error) {
 		t.Helper()
@@ -237,9 +240,9 @@ func TestFreezablePodSurvivesItsPeer(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(h.engine.Renewed(time.Now().Add(time.Minute)))
 	var pods []engine.ContainerState
 	for i := range 3 {
+		check(h.engine.Renewed(time.Now().Add(time.Minute)))
 		uid := h.sandbox(func(s *engine.SandboxSpec) { s.Identity, s.ShareProcessNamespace = true, i == 2 })
 		check(h.engine.SetFreezable(uid, true))
 		spec := h.spec(uid, "stubborn")

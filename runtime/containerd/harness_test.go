@@ -36,16 +36,23 @@ var programs struct{ shim, runcShim, runtime, daemon, probe string }
 
 const imageName = "shoal.test/probe:1"
 
+// binariesVariable names a directory that already has the binaries of hack/test-runtime.sh. TestOnCgroupV2 sets it for its guest.
+const binariesVariable = "SHOAL_TEST_BINARIES"
+
 func TestMain(m *testing.M) {
+	if dir := os.Getenv(binariesVariable); dir != "" {
+		os.Exit(runWithBinaries(m, dir))
+	}
 	dir, err := os.MkdirTemp("", "shoal-engine-bin-")
-	if err == nil {
-		err = buildPrograms(dir)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 	code := 1
-	if err == nil {
-		code = m.Run()
+	if out, err := exec.Command("bash", "../../hack/test-runtime.sh", dir).CombinedOutput(); err != nil {
+		fmt.Fprintf(os.Stderr, "hack/test-runtime.sh: %v\n%s", err, out)
 	} else {
-		fmt.Fprintln(os.Stderr, err)
+		code = runWithBinaries(m, dir)
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -54,34 +61,13 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func buildPrograms(dir string) error {
-	build := func(name, pkg string, env []string, flags ...string) (string, error) {
-		path := filepath.Join(dir, name)
-		command := exec.Command("go", append(append([]string{"build", "-o", path}, flags...), pkg)...)
-		command.Env = append(os.Environ(), env...)
-		if out, err := command.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("build %s: %w\n%s", pkg, err, out)
-		}
-		return path, nil
-	}
-	var err error
-	static := []string{"-tags", "seccomp static_build no_systemd osusergo netgo", "-ldflags", "-s -w -linkmode external -extldflags -static"}
-	if programs.shim, err = build("peer-shim", "shoal/cli/peer-shim", []string{"CGO_ENABLED=1"}, static...); err != nil {
-		return err
-	}
-	if programs.runtime, err = build("peer-runc", "shoal/cli/peer-runc", []string{"CGO_ENABLED=1"}, static...); err != nil {
-		return err
-	}
-	if programs.daemon, err = build("peer-containerd", "shoal/cli/peer-containerd", []string{"CGO_ENABLED=0"},
-		"-tags", "no_systemd osusergo netgo", "-ldflags", "-s -w"); err != nil {
-		return err
-	}
-	if programs.runcShim, err = build("runc-shim", "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2", []string{"CGO_ENABLED=0"},
-		"-ldflags", "-s -w"); err != nil {
-		return err
-	}
-	programs.probe, err = build("probe", "./testdata/probe", []string{"CGO_ENABLED=0"}, "-ldflags", "-s -w")
-	return err
+func runWithBinaries(m *testing.M, dir string) int {
+	programs.shim = filepath.Join(dir, "peer-shim")
+	programs.runtime = filepath.Join(dir, "peer-runc")
+	programs.daemon = filepath.Join(dir, "peer-containerd")
+	programs.runcShim = filepath.Join(dir, "containerd-shim-runc-v2")
+	programs.probe = filepath.Join(dir, "probe")
+	return m.Run()
 }
 
 // host is one peer's container runtime: a daemon and an engine on it.
@@ -98,7 +84,8 @@ type host struct {
 	unmount    string // a test's own file system, or empty
 }
 
-// newHost starts both, with the test image; everything is gone after the test.
+// newHost starts both, with the test image; everything is gone after the test. Hosts are independent, so a test may be parallel unless it
+// measures time, inspects or changes the test's own process, or writes a program or unmounts a disk, which another test's fork would keep busy.
 func newHost(t testing.TB, change func(*containerd.Config)) *host {
 	t.Helper()
 	h := emptyHost(t, change)
@@ -185,7 +172,7 @@ func (h *host) reopen() {
 
 // destroy removes everything and fails the test if something stays.
 func (h *host) destroy() {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if h.engine != nil {
 		if err := h.engine.Teardown(ctx); err != nil {
@@ -343,10 +330,10 @@ func (h *host) finished(spec engine.ContainerSpec) (engine.ContainerState, strin
 	return state, out["stdout"] + out["stderr"]
 }
 
-// eventually retries for up to ten seconds.
+// eventually retries for up to a minute.
 func eventually(t testing.TB, what string, check func() error) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, 10*time.Second, what, func(context.Context) error { return check() })
+	polling.Until(t, 5*time.Millisecond, time.Minute, what, func(context.Context) error { return check() })
 }
 
 // probeImage is built from the probe program and an /etc/passwd.

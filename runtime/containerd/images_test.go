@@ -59,6 +59,7 @@ func testRegistry(t *testing.T, password string) (ref string, requests *atomic.I
 }
 
 func TestPull(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	ref, requests := testRegistry(t, "")
 	private, _ := testRegistry(t, "secret")
@@ -137,6 +138,7 @@ func TestPull(t *testing.T) {
 }
 
 func TestMirrorsGetNoCredentials(t *testing.T) {
+	t.Parallel()
 	private, _ := testRegistry(t, "secret")
 	registry, _, _ := strings.Cut(private, "/")
 	var asked atomic.Int64
@@ -171,6 +173,7 @@ func TestMirrorsGetNoCredentials(t *testing.T) {
 }
 
 func TestImport(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil) // imports the plain tarball
 	image, err := h.engine.Image(t.Context(), imageName)
 	if err != nil || image.Size == 0 {

@@ -174,6 +174,7 @@ func kernelKeepsExitCodes(t *testing.T) bool {
 
 // TestShimDeathsLoseNothing kills each process of the shim in turn, under 50 pods that log numbered lines.
 func TestShimDeathsLoseNothing(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	pods := h.runNumbered(50)
 	server := h.shim(shimServer)
@@ -252,6 +253,7 @@ func TestShimDeathsLoseNothing(t *testing.T) {
 
 // TestShimDeathKeepsStdin attaches to containers after both processes of their shim were replaced.
 func TestShimDeathKeepsStdin(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	containers := map[bool]engine.ContainerState{}
 	for _, tty := range []bool{false, true} {
@@ -308,6 +310,7 @@ func TestShimDeathsDuringStarts(t *testing.T) {
 // TestShimLostWithThePeer: then the pipes are gone. Containers must not run on unobserved, nor count as successful
 // (https://github.com/moby/moby/pull/45800).
 func TestShimLostWithThePeer(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	uid := h.sandbox(nil)
 	state := h.run(h.spec(uid, "sleep"))

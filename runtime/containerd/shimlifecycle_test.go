@@ -53,6 +53,7 @@ func TestShimOfAnEarlierBuild(t *testing.T) {
 
 // TestShimYieldsToAnOlderPeer: a peer before 0.3 restarts the containers that it cannot see, so they must have stopped by then.
 func TestShimYieldsToAnOlderPeer(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	state := h.run(h.spec(h.sandbox(nil), "stubborn"))
 	if err := errors.Join(h.engine.Close(), h.engine.StopIncompleteSandboxes(t.Context())); err != nil {
@@ -71,6 +72,7 @@ func TestShimYieldsToAnOlderPeer(t *testing.T) {
 
 // TestShimIsSwept: uninstalling stops a shim for good, although its processes replace each other.
 func TestShimIsSwept(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	waitOutput(h, h.run(h.spec(h.sandbox(nil), "sleep")), "sleeping")
 	if err := errors.Join(h.engine.Close(), h.daemon.Close(false)); err != nil {
@@ -87,6 +89,7 @@ func TestShimIsSwept(t *testing.T) {
 }
 
 func TestStandbyRuntime(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	h.run(h.spec(h.sandbox(nil), "sleep"))
 	for _, killed := range []bool{false, true} {

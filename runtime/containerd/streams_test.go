@@ -95,6 +95,7 @@ func TestStreams(t *testing.T) {
 }
 
 func TestAttach(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	for _, tty := range []bool{false, true} {
 		t.Run(fmt.Sprintf("tty %v", tty), func(t *testing.T) {
@@ -167,6 +168,7 @@ func TestAttach(t *testing.T) {
 }
 
 func TestLogRotation(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	uid := h.sandbox(nil)
 	spec := h.spec(uid, "count", "60")

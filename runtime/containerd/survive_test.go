@@ -65,6 +65,7 @@ func TestContainerdBelongsToNoSession(t *testing.T) {
 }
 
 func TestContainersSurviveContainerd(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	uid := h.sandbox(nil)
 	steady := h.run(h.spec(uid, "sleep"))
@@ -101,6 +102,7 @@ func TestContainersSurviveContainerd(t *testing.T) {
 }
 
 func TestExitsWhileEverythingIsDown(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	first := h.sandbox(nil)
 	state := h.run(h.spec(h.sandbox(nil), "sleep"))
@@ -149,6 +151,7 @@ func TestExitsWhileEverythingIsDown(t *testing.T) {
 }
 
 func TestAllExitsOfAPodOutlastContainerd(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	sandbox := h.sandbox(nil)
 	var running []engine.ContainerState
@@ -183,6 +186,7 @@ func TestAllExitsOfAPodOutlastContainerd(t *testing.T) {
 }
 
 func TestDaemonIsAdopted(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	pid := h.daemon.PID()
 	if err := h.daemon.Close(false); err != nil {
@@ -202,6 +206,7 @@ func TestDaemonIsAdopted(t *testing.T) {
 }
 
 func TestDaemonOfAnotherReleaseIsReplacedBeforeFencing(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	steady, old := h.run(h.spec(h.sandbox(nil), "sleep")), h.daemon.PID()
 	config := h.daemonConfig()
@@ -247,6 +252,7 @@ func TestDaemonThatCannotStartSaysWhy(t *testing.T) {
 }
 
 func TestOpenWithoutContainerd(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	state := containerd.StateDir(dir)
 	left := containerd.SweepConfig{StateDir: state, CgroupRoot: "/shoal-engine-none/pods"}
@@ -266,6 +272,7 @@ func TestOpenWithoutContainerd(t *testing.T) {
 }
 
 func TestTwoEnginesSideBySide(t *testing.T) {
+	t.Parallel()
 	a, b := newHost(t, nil), newHost(t, nil)
 	uid := a.sandbox(nil)
 	one := a.run(a.spec(uid, "sleep"))
@@ -293,6 +300,7 @@ func TestTwoEnginesSideBySide(t *testing.T) {
 }
 
 func TestSweepAfterLostState(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	uid := h.sandbox(nil)
 	state := h.run(h.spec(uid, "stubborn"))

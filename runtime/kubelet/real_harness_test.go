@@ -65,28 +65,15 @@ func buildPrograms(t *testing.T) {
 		if built.dir, built.err = os.MkdirTemp("", "shoal-node-bin-"); built.err != nil {
 			return
 		}
-		static := []string{"-tags", "seccomp static_build no_systemd osusergo netgo", "-ldflags", "-s -w -linkmode external -extldflags -static"}
-		built.err = errors.Join(
-			build("peer-shim", "shoal/cli/peer-shim", "CGO_ENABLED=1", static...),
-			build("peer-runc", "shoal/cli/peer-runc", "CGO_ENABLED=1", static...),
-			build("peer-containerd", "shoal/cli/peer-containerd", "CGO_ENABLED=0", "-tags", "no_systemd osusergo netgo", "-ldflags", "-s -w"),
-			build("probe", "../containerd/testdata/probe", "CGO_ENABLED=0", "-ldflags", "-s -w"))
-		if built.err == nil {
-			built.image, built.err = imageTarball(filepath.Join(built.dir, "probe"))
+		if out, err := exec.Command("bash", "../../hack/test-runtime.sh", built.dir).CombinedOutput(); err != nil {
+			built.err = fmt.Errorf("hack/test-runtime.sh: %w\n%s", err, out)
+			return
 		}
+		built.image, built.err = imageTarball(filepath.Join(built.dir, "probe"))
 	})
 	if built.err != nil {
 		t.Fatal(built.err)
 	}
-}
-
-func build(name, pkg, env string, flags ...string) error {
-	command := exec.Command("go", append(append([]string{"build", "-o", filepath.Join(built.dir, name)}, flags...), pkg)...)
-	command.Env = append(os.Environ(), env)
-	if out, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("build %s: %w\n%s", pkg, err, out)
-	}
-	return nil
 }
 
 // imageTarball is an image of one program, as docker save writes it.
