@@ -18,6 +18,7 @@ import (
 )
 
 func TestLifeOfContainers(t *testing.T) {
+	t.Parallel()
 	h := newHost(t, nil)
 	for name, test := range map[string]func(*testing.T, *host){
 		"a run gives exit code, both streams and an event": runAndExit,
@@ -155,7 +156,7 @@ func stopCreated(t *testing.T, h *host) {
 func startFails(t *testing.T, h *host) {
 	uid := h.sandbox(nil)
 	spec := h.spec(uid)
-	spec.Command = []string{"/no/such/program"}
+	spec.Command = []string{"/no/such/program/create"} // "create: " is also a prefix that the engine removes from the runtime's errors
 	created, err := h.engine.Create(t.Context(), spec)
 	if err != nil {
 		t.Fatal(err)
@@ -164,7 +165,8 @@ func startFails(t *testing.T, h *host) {
 	if !errors.Is(err, engine.ErrStart) || !strings.Contains(err.Error(), "/no/such/program") {
 		t.Errorf("error %v", err)
 	}
-	if state.Status != engine.StatusExited || state.ExitCode != 127 || state.Message == "" || !state.StartedAt.Equal(state.FinishedAt) {
+	const message = `exec: "/no/such/program/create": stat /no/such/program/create: no such file or directory`
+	if state.Status != engine.StatusExited || state.ExitCode != 127 || state.Message != message || !state.StartedAt.Equal(state.FinishedAt) {
 		t.Errorf("state %+v", state)
 	}
 	t.Log(err)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -227,16 +228,14 @@ func (r *runner) startFailed(ctx context.Context, c *container, cause error) (en
 	return c.state(), err
 }
 
-// startMessage strips what only says which layers the error went through.
+// startMessage removes the parts of an error that only name the layers through which it has passed.
 func startMessage(err error) string {
-	message := err.Error()
-	for _, noise := range []string{
-		"failed to create shim task: ", "OCI runtime create failed: ", "OCI runtime start failed: ",
-		"create: ", "runc create failed: ", "unable to start container process: ", "error during container init: ",
-	} {
-		message = strings.ReplaceAll(message, noise, "")
+	layers := []string{
+		"failed to create shim task", "OCI runtime create failed", "OCI runtime start failed",
+		"create", "runc create failed", "unable to start container process", "error during container init",
 	}
-	return strings.TrimSuffix(message, ": unknown")
+	parts := slices.DeleteFunc(strings.Split(err.Error(), ": "), func(part string) bool { return slices.Contains(layers, part) })
+	return strings.TrimSuffix(strings.Join(parts, ": "), ": unknown")
 }
 
 // Stop implements engine.Containers.
