@@ -73,9 +73,6 @@ const (
 	MaxLine    = 1 << 20 // bytes; the rest of a longer line is dropped
 )
 
-// ServiceLabel is the label that names a pod's Compose service.
-const ServiceLabel = "compose.shoal.io/service"
-
 // Kinds are the values of Target.Kind.
 var Kinds = []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob"}
 

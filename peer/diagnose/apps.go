@@ -13,13 +13,11 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/order"
+	"shoal/internal/rules/composepod"
 	"shoal/peer/health/alerts"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
 )
-
-// composeProject is the label that names the release of a Compose service's pods.
-const composeProject = "compose.shoal.io/project"
 
 // App is a release with its objects. The workloads of a namespace that belong to no release are an app without a name.
 type App struct {
@@ -148,7 +146,7 @@ func (x *appIndex) appOfWorkload(w *workload) *App {
 		}
 	}
 	rest := Ref{Namespace: w.Namespace}
-	if app = cmp.Or(app, x.apps[Ref{Namespace: w.Namespace, Name: w.podLabels()[composeProject]}], x.apps[rest]); app == nil {
+	if app = cmp.Or(app, x.apps[Ref{Namespace: w.Namespace, Name: w.podLabels()[composepod.ProjectLabel]}], x.apps[rest]); app == nil {
 		app = &App{Namespace: w.Namespace}
 		x.apps[rest] = app
 	}
@@ -202,7 +200,7 @@ func (e *evaluation) workloadLine(w *workload) Line {
 	if f := e.workloadFailure(w, nil); f != nil {
 		return Line{Severity: signOf(f.Condition), Text: "Ready, but the gateway's requests fail"}
 	}
-	if w.wanted == 0 && w.labels[composeProject] != "" {
+	if w.wanted == 0 && w.labels[composepod.ProjectLabel] != "" {
 		return Line{Severity: Done, Text: "Stopped"}
 	}
 	if _, wanted := e.tally(w); wanted == 0 {

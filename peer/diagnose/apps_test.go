@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/imagename"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/registry/imageapi"
@@ -56,7 +57,7 @@ func TestApps(t *testing.T) {
 		PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"},
 	}}}
 	add(c, kindClaim, "shop", "data", &corev1.PersistentVolumeClaim{Status: corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimBound}})
-	c.pod("shop", "once", "a", "1Mi").Labels = map[string]string{composeProject: "store"}
+	c.pod("shop", "once", "a", "1Mi").Labels = map[string]string{composepod.ProjectLabel: "store"}
 	c.revision("store", 1, 30, "Deployment/web")
 	c.revision("store", 2, 10, "Deployment/web", "Deployment/db")
 	live := c.snapshot()

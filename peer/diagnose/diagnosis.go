@@ -13,6 +13,7 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/guest"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
@@ -207,7 +208,7 @@ func (p *Snapshot) blocked(pod *corev1.Pod) (diagnosis, bool) {
 			d.stage, d.reason = image, "cannot pull the image "+s.Image
 			d.detail = sentences(d.detail, p.lastWarning(pod.UID, "FailedToRetrieveImagePullSecret", "FailedToRetrieveImageCredentials"))
 			d.step = "Check the image name and tag, imagePullSecrets, and that the node can reach the registry."
-			if pod.Labels[composeProject] != "" {
+			if pod.Labels[composepod.ProjectLabel] != "" {
 				d.step += " If the registry has dropped the pinned digest, run peer up --pull; if a login has expired, peer up --with-registry-auth."
 			}
 		case "InvalidImageName":

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/mesh/gateway/traffic"
 	"shoal/peer/health/alerts"
 	"shoal/peer/state/records"
@@ -233,7 +234,7 @@ func (e *evaluation) explainRefusal(f *finding, failure *BackendFailure, pod *co
 		f.Step = "Check that the process listens on " + wildcard.String() + ", and read the log: " + podLogs(pod)
 	case len(listeners) > 0:
 		setting := "targetPort of the Service"
-		if pod.Labels[composeProject] != "" {
+		if pod.Labels[composepod.ProjectLabel] != "" {
 			setting = "x-shoal.port"
 		}
 		f.explained(fmt.Sprintf("The process listens on %s, not on port %d.", addressesText(listeners), endpoint.Port()),

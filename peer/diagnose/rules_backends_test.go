@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/mesh/gateway/traffic"
 	"shoal/peer/diagnose/answer"
 )
@@ -88,7 +89,7 @@ func TestGatewayFailures(t *testing.T) {
 		// https://github.com/coollabsio/coolify/issues/2472
 		"another port in a Compose project": {func(f *failingSite) {
 			f.listens("[::]:3000")
-			f.pods[0].Labels = map[string]string{"app": "web", composeProject: "shop"}
+			f.pods[0].Labels = map[string]string{"app": "web", composepod.ProjectLabel: "shop"}
 		}, refuses + broken, []string{"Set x-shoal.port"}},
 		// https://github.com/exaco/laravel-docktane/issues/141
 		"no server runs": {func(f *failingSite) { f.listens() }, refuses + broken, []string{"No process in the pod listens", "readiness probe"}},

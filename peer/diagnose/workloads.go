@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/rollout"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
@@ -55,7 +56,7 @@ func (w *workload) batch() bool {
 
 // isFinishedOneOff is true for a pod of `peer compose run`, whose exit code is a result for its user.
 func (w *workload) isFinishedOneOff() bool {
-	return w.Kind == placement.KindPod && w.pods[0].Labels[releaseapi.OneOffLabel] != "" && placement.Finished(w.pods[0])
+	return w.Kind == placement.KindPod && w.pods[0].Labels[composepod.OneOffLabel] != "" && placement.Finished(w.pods[0])
 }
 
 // note takes in a condition of the workload, or of one of its ReplicaSets or Jobs. Shoal sets ReplicaFailure on every kind that creates pods.
@@ -83,7 +84,7 @@ func (c *content) addWorkload(kind, api string, o metav1.Object, wanted int32, l
 // noteStop names the command that starts a service again after `peer stop`.
 func (w *workload) noteStop(o metav1.Object) {
 	if w.wanted == 0 && o.GetAnnotations()[releaseapi.StoppedAnnotation] != "" {
-		w.idle = "is stopped (peer compose -n " + w.Namespace + " start " + cmp.Or(w.labels[releaseapi.ServiceLabel], w.Name) + ")"
+		w.idle = "is stopped (peer compose -n " + w.Namespace + " start " + cmp.Or(w.labels[composepod.ServiceLabel], w.Name) + ")"
 	}
 }
 

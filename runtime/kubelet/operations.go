@@ -14,6 +14,7 @@ import (
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 
 	"shoal/internal/podexec"
+	"shoal/internal/rules/composepod"
 	"shoal/runtime/engine"
 	"shoal/runtime/pods"
 )
@@ -24,9 +25,6 @@ type operator interface {
 	AttachFromStart(ctx context.Context, id string, stdio engine.Stdio) error
 	Replay(logPath string, files int, stdio engine.Stdio) error
 }
-
-// composeLabel is on the pods of Compose projects.
-const composeLabel = "compose.shoal.io/project"
 
 // detachWait is how long a detached command has to report that it cannot start.
 const detachWait = time.Second
@@ -142,7 +140,7 @@ func checkRootAccess(pod *corev1.Pod, container string) error {
 	nonRoot := pod.Spec.SecurityContext != nil && isTrue(pod.Spec.SecurityContext.RunAsNonRoot)
 	i := slices.IndexFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == container })
 	switch {
-	case pod.Labels[composeLabel] == "" || i < 0:
+	case pod.Labels[composepod.ProjectLabel] == "" || i < 0:
 		return errors.New("only the containers of Compose services allow that")
 	case nonRoot || pod.Spec.Containers[i].SecurityContext != nil && isTrue(pod.Spec.Containers[i].SecurityContext.RunAsNonRoot):
 		return errors.New("the pod has runAsNonRoot, so only the container's own user has access")

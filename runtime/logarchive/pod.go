@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/logapi"
+	"shoal/internal/rules/composepod"
 )
 
 const podFile = "pod.json"
@@ -67,11 +68,11 @@ func (p *Pod) workload() string {
 	if len(p.Owners) > 0 {
 		top = p.Owners[len(p.Owners)-1].Name
 	}
-	return cmp.Or(p.Labels[logapi.ServiceLabel], top)
+	return cmp.Or(p.Labels[composepod.ServiceLabel], top)
 }
 
 func (p *Pod) matches(target logapi.Target) bool {
-	if target.Kind == "" && p.Labels[logapi.ServiceLabel] == target.Name {
+	if target.Kind == "" && p.Labels[composepod.ServiceLabel] == target.Name {
 		return true
 	}
 	named := func(t logapi.Target) bool {

@@ -19,15 +19,15 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"shoal/internal/rules/annotations"
-	"shoal/peer/ops/release/releaseapi"
+	"shoal/internal/rules/composepod"
 )
 
 // Labels and annotations of the converted objects.
 const (
 	// ProjectLabel is on every object, with the name of the release.
-	ProjectLabel = "compose.shoal.io/project"
+	ProjectLabel = composepod.ProjectLabel
 	// ServiceLabel is on the objects and pods of a service.
-	ServiceLabel = releaseapi.ServiceLabel
+	ServiceLabel = composepod.ServiceLabel
 	// groupLabel is on pods that must share a node.
 	groupLabel = "compose.shoal.io/group"
 	// SourceAnnotation says what a claim stores: "volume NAME", "path PATH", or "service NAME at PATH".

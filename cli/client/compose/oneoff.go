@@ -14,13 +14,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/writers"
 	"shoal/peer/ops/release/releaseapi"
+	"shoal/placement"
 )
 
 const (
-	// ownCommandAnnotation is "true" on a one-off pod that runs its service's own command.
-	ownCommandAnnotation = "compose.shoal.io/own-command"
 	// noEntrypointAnnotation is "true" on a pod template whose command is no entrypoint, because the file has reset that.
 	noEntrypointAnnotation = "compose.shoal.io/no-entrypoint"
 	// oneOffIDLabel lets the policies of a one-off pod select it.
@@ -77,7 +77,7 @@ func NewOneOff(parts []Part, options OneOffOptions, pods []corev1.Pod, policies 
 		return nil, err
 	}
 	if options.Command == nil && options.Entrypoint == nil && workload.Kind != kindJob && workload.Replicas <= 1 {
-		o.Pod.Annotations[ownCommandAnnotation] = "true"
+		o.Pod.Annotations[composepod.OwnCommandAnnotation] = "true"
 	}
 	return o, o.placeBeside(pods)
 }
@@ -87,7 +87,7 @@ func (o *OneOff) detach() {
 	pod := o.Pod
 	pod.Name = cmp.Or(o.options.Name, o.options.Service+"-run-"+o.options.ID)
 	delete(pod.Labels, ServiceLabel)
-	pod.Labels[releaseapi.OneOffLabel] = o.options.Service
+	pod.Labels[composepod.OneOffLabel] = o.options.Service
 	pod.Labels[oneOffIDLabel] = o.options.ID
 	if pod.Annotations == nil {
 		pod.Annotations = map[string]string{}
@@ -234,25 +234,16 @@ func (o *OneOff) copyPolicy(parts []Part, existing []networkingv1.NetworkPolicy)
 	return nil
 }
 
-func isLive(pod *corev1.Pod) bool {
-	return pod.DeletionTimestamp == nil && pod.Status.Phase != corev1.PodSucceeded && pod.Status.Phase != corev1.PodFailed
-}
-
 // placeBeside ties the pod to the node on which its claims are in use. It refuses a second server on a volume.
 func (o *OneOff) placeBeside(pods []corev1.Pod) error {
-	targets := writers.Of(&o.Pod.Spec)
 	for i := range pods {
-		pod := &pods[i]
-		isServer := pod.Labels[ServiceLabel] == o.options.Service ||
-			pod.Labels[releaseapi.OneOffLabel] == o.options.Service && pod.Annotations[ownCommandAnnotation] != ""
-		if o.Pod.Annotations[ownCommandAnnotation] != "" && isServer && isLive(pod) && !annotations.HasExited(pod) &&
-			writers.Overlap(targets, writers.Of(&pod.Spec)) {
+		if pod := &pods[i]; placement.Active(pod) && !annotations.HasExited(pod) && composepod.Conflict(o.Pod, pod) {
 			return fmt.Errorf("without a command, this would run a second %s on %s, beside pod %s: give a command, or stop the service first",
-				o.options.Service, targets[0], pod.Name)
+				o.options.Service, writers.Of(&o.Pod.Spec)[0], pod.Name)
 		}
 	}
 	for i := range pods {
-		if pod := &pods[i]; isLive(pod) && pod.Spec.NodeName != "" && sharesClaim(&pod.Spec, &o.Pod.Spec) {
+		if pod := &pods[i]; placement.Active(pod) && pod.Spec.NodeName != "" && sharesClaim(&pod.Spec, &o.Pod.Spec) {
 			s := &service{pod: corev1.PodTemplateSpec{Spec: o.Pod.Spec}}
 			s.requireNodes(corev1.LabelHostname, corev1.NodeSelectorOpIn, pod.Spec.NodeName)
 			o.Pod.Spec.Affinity = s.affinity()
@@ -271,12 +262,11 @@ func sharesClaim(a, b *corev1.PodSpec) bool {
 	})
 }
 
-// CheckOneOffs refuses to start a service while a one-off pod runs the service's own command on one of its volumes.
+// CheckOneOffs refuses to start a service while a one-off pod runs in its place. The node would only let the service's pod wait.
 func CheckOneOffs(pods []corev1.Pod, service string, spec *corev1.PodSpec) error {
+	replica := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{ServiceLabel: service}}, Spec: *spec}
 	for i := range pods {
-		pod := &pods[i]
-		if isLive(pod) && pod.Labels[releaseapi.OneOffLabel] == service && pod.Annotations[ownCommandAnnotation] != "" &&
-			writers.Overlap(writers.Of(spec), writers.Of(&pod.Spec)) {
+		if pod := &pods[i]; placement.Active(pod) && composepod.Conflict(replica, pod) {
 			return fmt.Errorf("the one-off pod %s runs %s on the same volume, so the service was not started: end it with "+
 				"`peer delete pod -n %s %[1]s`", pod.Name, service, pod.Namespace)
 		}

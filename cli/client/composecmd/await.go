@@ -13,12 +13,12 @@ import (
 
 	"shoal/internal/rules/rollout"
 	"shoal/internal/sleep"
+	"shoal/peer/ops/release/releaseapi"
+	"shoal/placement"
 )
 
 const (
 	pollPause = 200 * time.Millisecond
-	// stopMargin is how long after its grace period a pod may still exist. A pod on a dead node stays longer.
-	stopMargin = 20 * time.Second
 	// outageLimit is how long a wait continues while the API is unreachable.
 	outageLimit = time.Minute
 	// noticeAfter is how long a wait lasts before its reason is printed.
@@ -62,7 +62,7 @@ func (w *startWatch) check(pod *corev1.Pod, now time.Time) (reason string, err e
 	problem, found := rollout.PodProblem(pod)
 	switch {
 	case !found:
-		return cmp.Or(conditionOf(pod, corev1.PodScheduled).Message, "pod "+pod.Name+" is starting"), nil
+		return cmp.Or(scheduling(pod).Message, "pod "+pod.Name+" is starting"), nil
 	case w.problemSince.IsZero():
 		w.problemSince = now
 	}
@@ -82,8 +82,8 @@ func (g *goal) pending(s *service, now time.Time) (reason string, err error) {
 	for _, pod := range s.pods {
 		isOld := slices.ContainsFunc(g.old, func(old *corev1.Pod) bool { return old.UID == pod.UID })
 		switch deleted := pod.DeletionTimestamp; {
-		case !isOld && !g.stopped, deleted == nil && isFinished(pod):
-		case deleted != nil && now.After(deleted.Add(stopMargin)):
+		case !isOld && !g.stopped, deleted == nil && placement.Finished(pod):
+		case deleted != nil && now.After(deleted.Add(releaseapi.StopMargin)):
 			return "", fmt.Errorf("pod %s is not gone after its grace period, and may still run on node %s", pod.Name, pod.Spec.NodeName)
 		case g.stopped && !s.stopped:
 			return "", errors.New("somebody has started it again")
@@ -95,7 +95,7 @@ func (g *goal) pending(s *service, now time.Time) (reason string, err error) {
 		return "", nil
 	}
 	pods := s.live()
-	behind := slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool { return isReady(pod) || !g.ready && hasStarted(pod) })
+	behind := slices.DeleteFunc(slices.Clone(pods), func(pod *corev1.Pod) bool { return placement.Ready(pod) || !g.ready && hasStarted(pod) })
 	switch {
 	case !s.observed:
 	case len(pods)-len(behind) >= int(s.wanted):

@@ -13,7 +13,8 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/stdio"
-	"shoal/peer/ops/release/releaseapi"
+	"shoal/internal/rules/composepod"
+	"shoal/placement"
 )
 
 // Docker's states of a container, and one for a pod whose node is unreachable.
@@ -58,13 +59,13 @@ func ago(t time.Time) string { return units.HumanDuration(time.Since(t)) + " ago
 func stateOf(pod *corev1.Pod) podState {
 	c := statusOf(pod)
 	switch end, last := c.State.Terminated, c.LastTerminationState.Terminated; {
-	case end != nil && (isFinished(pod) || end.ExitCode == 0):
+	case end != nil && (placement.Finished(pod) || end.ExitCode == 0):
 		return podState{state: stateExited, status: fmt.Sprintf("Exited (%d) %s", end.ExitCode, ago(end.FinishedAt.Time)), exitCode: end.ExitCode}
-	case isFinished(pod):
+	case placement.Finished(pod):
 		return podState{state: stateExited, status: "Exited (" + cmp.Or(pod.Status.Reason, string(pod.Status.Phase)) + ")", exitCode: 1}
 	case pod.DeletionTimestamp != nil:
 		return podState{state: stateRemoving, status: "Removal In Progress"}
-	case c.State.Running != nil && c.Ready && !isReady(pod): // the cluster has overruled the node's last report
+	case c.State.Running != nil && c.Ready && !placement.Ready(pod): // the cluster has overruled the node's last report
 		return podState{state: stateUnknown, status: "Unknown (its node is unreachable)"}
 	case c.State.Running != nil:
 		return runningState(pod, c)
@@ -75,7 +76,7 @@ func stateOf(pod *corev1.Pod) podState {
 	case c.State.Waiting != nil:
 		return podState{state: stateCreated, status: "Created (" + c.State.Waiting.Reason + ")"}
 	}
-	return podState{state: stateCreated, status: "Created (" + cmp.Or(conditionOf(pod, corev1.PodScheduled).Reason, "Pending") + ")"}
+	return podState{state: stateCreated, status: "Created (" + cmp.Or(scheduling(pod).Reason, "Pending") + ")"}
 }
 
 func runningState(pod *corev1.Pod, c corev1.ContainerStatus) podState {
@@ -102,7 +103,7 @@ func (p *project) describe(pod *corev1.Pod, services []corev1.Service) container
 		ID: pod.Name, Name: pod.Name, Names: pod.Name, Image: stdio.Plain(spec.Image), Command: strconv.Quote(command), Project: p.Release,
 		CreatedAt: pod.CreationTimestamp.String(), RunningFor: ago(pod.CreationTimestamp.Time), Node: pod.Spec.NodeName,
 		State: state.state, Status: stdio.Plain(state.status), Health: state.health, ExitCode: state.exitCode, Publishers: []publisher{},
-		label: cmp.Or(pod.Labels[compose.ServiceLabel], pod.Labels[releaseapi.OneOffLabel]), oneOff: pod.Labels[releaseapi.OneOffLabel] != "",
+		label: cmp.Or(pod.Labels[compose.ServiceLabel], pod.Labels[composepod.OneOffLabel]), oneOff: pod.Labels[composepod.OneOffLabel] != "",
 	}
 	row.Service = p.nameOf(row.label)
 	if row.oneOff || state.state != stateRunning {

@@ -18,7 +18,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/filecopy"
 	"shoal/internal/podexec"
-	"shoal/peer/ops/release/releaseapi"
+	"shoal/internal/rules/composepod"
 )
 
 type cpCommand struct {
@@ -84,7 +84,7 @@ func (c *cpCommand) pods(p *project, service string) ([]*corev1.Pod, error) {
 		return pods, err
 	}
 	for i := range p.pods {
-		if pod := &p.pods[i]; pod.Labels[releaseapi.OneOffLabel] == compose.ServiceName(service) && stateOf(pod).state == stateRunning {
+		if pod := &p.pods[i]; pod.Labels[composepod.OneOffLabel] == compose.ServiceName(service) && stateOf(pod).state == stateRunning {
 			pods = append(slices.Clip(pods), pod)
 			err = nil
 		}

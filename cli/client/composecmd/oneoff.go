@@ -17,6 +17,8 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/podexec"
 	"shoal/internal/rules/annotations"
+	"shoal/peer/ops/release/releaseapi"
+	"shoal/placement"
 )
 
 const (
@@ -126,7 +128,7 @@ func (p *project) awaitStart(ctx context.Context, pod *corev1.Pod) error {
 		switch {
 		case err != nil:
 			return true, err
-		case isFinished(pod):
+		case placement.Finished(pod):
 			return true, fmt.Errorf("pod %s has failed: %s", pod.Name, stdio.Plain(cmp.Or(pod.Status.Message, pod.Status.Reason)))
 		case time.Since(begun) > waitLimit(0):
 			return true, fmt.Errorf("pod %s has not started: %s", pod.Name, stdio.Plain(reason))
@@ -142,7 +144,7 @@ func (p *project) awaitStart(ctx context.Context, pod *corev1.Pod) error {
 func (p *project) attend(ctx context.Context, pod *corev1.Pod, s session, remove bool) error {
 	err := p.operate(ctx, pod, podexec.Request{Op: podexec.Attach}, s)
 	if err == nil {
-		err = p.follow(ctx, pod, func() (bool, error) { return isFinished(pod), nil })
+		err = p.follow(ctx, pod, func() (bool, error) { return placement.Finished(pod), nil })
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -182,7 +184,7 @@ func (p *project) remove(ctx context.Context, pod *corev1.Pod) error {
 	err := p.deletePods(ctx, []*corev1.Pod{pod}, nil)
 	if err == nil {
 		err = p.follow(ctx, pod, func() (bool, error) {
-			if deleted := pod.DeletionTimestamp; deleted != nil && time.Now().After(deleted.Add(stopMargin)) {
+			if deleted := pod.DeletionTimestamp; deleted != nil && time.Now().After(deleted.Add(releaseapi.StopMargin)) {
 				return true, errors.New("its node has not confirmed the end")
 			}
 			return false, nil

@@ -16,6 +16,7 @@ import (
 	"shoal/cli/client/up"
 	"shoal/internal/rules/annotations"
 	"shoal/peer/ops/release/releaseapi"
+	"shoal/placement"
 )
 
 // project is a deployed project, as it was last read.
@@ -164,10 +165,6 @@ func (p *project) deployed(names []string) ([]*service, error) {
 	return services, err
 }
 
-func isFinished(pod *corev1.Pod) bool {
-	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-}
-
 func statusOf(pod *corev1.Pod) corev1.ContainerStatus {
 	for _, status := range pod.Status.ContainerStatuses {
 		if status.Name == pod.Spec.Containers[0].Name {
@@ -177,22 +174,14 @@ func statusOf(pod *corev1.Pod) corev1.ContainerStatus {
 	return corev1.ContainerStatus{}
 }
 
-func conditionOf(pod *corev1.Pod, kind corev1.PodConditionType) corev1.PodCondition {
-	for _, condition := range pod.Status.Conditions {
-		if condition.Type == kind {
-			return condition
-		}
-	}
-	return corev1.PodCondition{}
-}
-
-func isReady(pod *corev1.Pod) bool {
-	return conditionOf(pod, corev1.PodReady).Status == corev1.ConditionTrue
+// scheduling returns the condition PodScheduled, which is empty until the scheduler has seen the pod.
+func scheduling(pod *corev1.Pod) corev1.PodCondition {
+	return ptr.Deref(placement.PodCondition(pod, corev1.PodScheduled), corev1.PodCondition{})
 }
 
 // live returns the pods that are neither deleted nor finished.
 func (s *service) live() []*corev1.Pod {
-	return slices.DeleteFunc(slices.Clone(s.pods), func(pod *corev1.Pod) bool { return pod.DeletionTimestamp != nil || isFinished(pod) })
+	return slices.DeleteFunc(slices.Clone(s.pods), func(pod *corev1.Pod) bool { return !placement.Active(pod) })
 }
 
 // running returns the pods of a service whose container runs: the one with an index from 1, or all for 0.

@@ -13,6 +13,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
+	"shoal/internal/rules/composepod"
 	"shoal/peer/ops/release/releaseapi"
 )
 
@@ -254,7 +255,7 @@ func (d *deployment) checkOneOffs(ctx context.Context) error {
 	if d.images == nil || d.missing {
 		return nil
 	}
-	selector := compose.ProjectLabel + "=" + d.release + "," + releaseapi.OneOffLabel
+	selector := compose.ProjectLabel + "=" + d.release + "," + composepod.OneOffLabel
 	pods, err := d.api.CoreV1().Pods(d.namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
 	if apierrors.IsForbidden(err) {
 		return nil

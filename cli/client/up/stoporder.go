@@ -20,11 +20,7 @@ import (
 	"shoal/peer/ops/release/releaseapi"
 )
 
-const (
-	// stopMargin is how long after its grace period a pod may still exist. A pod on a dead node stays longer.
-	stopMargin = 20 * time.Second
-	stopPause  = 200 * time.Millisecond
-)
+const stopPause = 200 * time.Millisecond
 
 // stoppable is a workload that a removal deletes. Its name and those in needs have the form KIND/NAME.
 type stoppable struct {
@@ -86,7 +82,7 @@ func (t *target) stopDependents(ctx context.Context, out io.Writer, plan *releas
 		begun := time.Now()
 		for _, w := range stage {
 			fmt.Fprintf(out, "  waiting for %s to stop before its dependencies\n", w.name)
-			if err := t.awaitStop(ctx, out, w, begun.Add(w.grace+stopMargin)); err != nil {
+			if err := t.awaitStop(ctx, out, w, begun.Add(w.grace+releaseapi.StopMargin)); err != nil {
 				return err
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/peer/ops/release/releaseapi"
 )
 
@@ -56,7 +57,7 @@ func portsOf(service corev1.Service) (ports []publishedPort) {
 	for _, ingress := range service.Status.LoadBalancer.Ingress {
 		addresses = append(addresses, cmp.Or(ingress.IP, ingress.Hostname))
 	}
-	name := cmp.Or(service.Labels[releaseapi.ServiceLabel], service.Name)
+	name := cmp.Or(service.Labels[composepod.ServiceLabel], service.Name)
 	for _, port := range service.Spec.Ports {
 		ports = append(ports, publishedPort{Service: name, Port: port.Port, Protocol: port.Protocol, Addresses: addresses})
 	}

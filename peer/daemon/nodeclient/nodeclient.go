@@ -62,30 +62,22 @@ func (n *Nodes) DialKubelet(ctx context.Context, name string) (net.Conn, error) 
 }
 
 // Use asks a node for what it uses.
-func (n *Nodes) Use(ctx context.Context, name string) (use stats.Use, err error) {
-	if name == n.Self.Name {
-		return n.Own.Use(), nil
-	}
-	peerID, err := n.PeerOf(name)
-	if err == nil {
-		err = n.Calls.Post(ctx, peerID, noderpc.UsagePath, struct{}{}, &use)
-	}
-	return use, err
+func (n *Nodes) Use(ctx context.Context, name string) (stats.Use, error) {
+	return call(ctx, n, name, noderpc.UsagePath, struct{}{}, n.ownUse)
 }
+
+func (n *Nodes) ownUse(context.Context, struct{}) (stats.Use, error) { return n.Own.Use(), nil }
 
 // dayPath is where a node says what some pods used over the last day.
 const dayPath = "/day"
 
 // Day asks a node for that.
-func (n *Nodes) Day(ctx context.Context, name string, uids []string) (curve stats.Curve, err error) {
-	if name == n.Self.Name {
-		return n.Own.Day(uids), nil
-	}
-	peerID, err := n.PeerOf(name)
-	if err == nil {
-		err = n.Calls.Post(ctx, peerID, dayPath, uids, &curve)
-	}
-	return curve, err
+func (n *Nodes) Day(ctx context.Context, name string, uids []string) (stats.Curve, error) {
+	return call(ctx, n, name, dayPath, uids, n.ownDay)
+}
+
+func (n *Nodes) ownDay(_ context.Context, uids []string) (stats.Curve, error) {
+	return n.Own.Day(uids), nil
 }
 
 // Reserver asks nodes for room for pods of one shard.
@@ -128,8 +120,8 @@ func (n *Nodes) Handle(ctx context.Context, mux *http.ServeMux) {
 	mux.Handle("POST "+noderpc.ReservePath, noderpc.Handler(func(_ *http.Request, in noderpc.ReserveRequest) (noderpc.ReserveAnswer, error) {
 		return n.Own.Reserve(ctx, in), nil
 	}))
-	mux.Handle("POST "+noderpc.UsagePath, noderpc.Handler(func(*http.Request, struct{}) (stats.Use, error) { return n.Own.Use(), nil }))
-	mux.Handle("POST "+dayPath, noderpc.Handler(func(_ *http.Request, uids []string) (stats.Curve, error) { return n.Own.Day(uids), nil }))
+	handle(mux, noderpc.UsagePath, n.ownUse)
+	handle(mux, dayPath, n.ownDay)
 	n.handleTraffic(mux)
 	n.Own.Handle(mux)
 }

@@ -25,6 +25,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"shoal/internal/logapi"
+	"shoal/internal/rules/composepod"
 	"shoal/runtime/logarchive"
 )
 
@@ -134,7 +135,7 @@ func (c *cluster) log(node int, namespace, text string) {
 	dir := fmt.Sprintf("%s_%s_%s%d", namespace, name, namespace, node)
 	archive.Track(dir, logarchive.Pod{
 		Namespace: namespace, NamespaceUID: "uid-of-" + namespace, Name: name, UID: fmt.Sprint(namespace, node),
-		Labels: map[string]string{logapi.ServiceLabel: "webshop"},
+		Labels: map[string]string{composepod.ServiceLabel: "webshop"},
 	})
 	archive.Start(dir, "main", 0)
 	path := filepath.Join(archive.Live, dir, "main", "0.log")

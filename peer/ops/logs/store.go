@@ -13,6 +13,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/store"
 	"shoal/internal/logapi"
+	"shoal/internal/rules/composepod"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 )
@@ -95,7 +96,7 @@ func (s Store) Workloads(ctx context.Context, namespace string, mayList func(sch
 		err = meta.EachListItem(list, func(item runtime.Object) error {
 			object := item.(metav1.Object)
 			targets = append(targets, logapi.Target{Kind: k.kind, Name: object.GetName()})
-			if service := object.GetLabels()[logapi.ServiceLabel]; service != "" {
+			if service := object.GetLabels()[composepod.ServiceLabel]; service != "" {
 				targets = append(targets, logapi.Target{Name: service})
 			}
 			return nil

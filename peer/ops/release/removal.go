@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,9 +15,6 @@ import (
 	"shoal/peer/ops/release/record"
 	"shoal/peer/ops/release/releaseapi"
 )
-
-// stopMargin is how long after its grace period a pod's node has to report that the pod has stopped.
-const stopMargin = 20 * time.Second
 
 // removal is what the removal of a release knows of the objects that it deletes.
 type removal struct {
@@ -138,7 +134,7 @@ func (s *session) addStopping(ctx context.Context, r *record.Record, out *releas
 		pod := &pods.Items[i]
 		switch deleted := pod.DeletionTimestamp; {
 		case !belongsTo(pod, r.Stopping):
-		case deleted != nil && now.After(deleted.Add(stopMargin)):
+		case deleted != nil && now.After(deleted.Add(releaseapi.StopMargin)):
 			overdue = true
 			out.Warnings = append(out.Warnings, fmt.Sprintf("pod/%s is not gone after its grace period, and may still run on node %s",
 				pod.Name, pod.Spec.NodeName))

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"shoal/consensus/store"
+	"shoal/internal/rules/composepod"
 	"shoal/peer/diagnose"
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
@@ -66,7 +67,7 @@ func (w writer) applyStopped(ctx context.Context, client dynamic.ResourceInterfa
 
 // isOneOffOf reports whether `peer compose run` has created a pod that the garbage collector deletes with a release.
 func isOneOffOf(pod *corev1.Pod, inventory record.Inventory) bool {
-	return pod.Labels[releaseapi.OneOffLabel] != "" && slices.ContainsFunc(pod.OwnerReferences, func(owner metav1.OwnerReference) bool {
+	return pod.Labels[composepod.OneOffLabel] != "" && slices.ContainsFunc(pod.OwnerReferences, func(owner metav1.OwnerReference) bool {
 		_, found := inventory.Find(manifest.KeyOf(releaseapi.Ref{APIVersion: owner.APIVersion, Kind: owner.Kind, Name: owner.Name}))
 		return found
 	})
@@ -83,5 +84,5 @@ func isRoutine(c history.Change) bool {
 		value = c.Before
 	}
 	labels := diagnose.Metadata(diagnose.Ref{}, store.KV{Key: c.Key, Value: value}).GetLabels()
-	return labels[releaseapi.OneOffLabel] != "" || labels[releaseapi.ServiceLabel] != "" && edit{last: c}.deletes()
+	return labels[composepod.OneOffLabel] != "" || labels[composepod.ServiceLabel] != "" && edit{last: c}.deletes()
 }

@@ -57,15 +57,15 @@ const (
 	// StoppedAnnotation is "true" on a workload that `peer stop` has stopped. Such a Deployment has no replicas, and such a DaemonSet has the
 	// same key in its node selector. A new revision starts the workload again, but a rollback and an undo do not.
 	StoppedAnnotation = "shoal.io/stopped"
-	// ServiceLabel is on the objects and pods of a Compose service. OneOffLabel replaces it on a pod of `peer compose run`.
-	ServiceLabel = "compose.shoal.io/service"
-	OneOffLabel  = "compose.shoal.io/run"
-	// OneOffPrefix begins the names of the objects that belong to such a pod.
+	// OneOffPrefix begins the names of the objects that belong to a pod of `peer compose run`.
 	OneOffPrefix = "shoal.run."
 )
 
 // DefaultTimeout is how long workloads have to become ready, unless the request sets a timeout.
 const DefaultTimeout = 10 * time.Minute
+
+// StopMargin is how long after its grace period a pod may still exist. A pod on a dead node stays longer.
+const StopMargin = 20 * time.Second
 
 // Manifest is one object as JSON.
 type Manifest struct {
