@@ -211,6 +211,11 @@ func (p *Snapshot) blocked(pod *corev1.Pod) (diagnosis, bool) {
 			if pod.Labels[composepod.ProjectLabel] != "" {
 				d.step += " If the registry has dropped the pinned digest, run peer up --pull; if a login has expired, peer up --with-registry-auth."
 			}
+		case composepod.ReasonVolumeInUse:
+			d.sign = Waits
+			d.stage = volumes
+			d.reason = "waits for another pod to leave its volume"
+			d.step = "Stop the other pod, or let it finish. This pod then starts by itself."
 		case "InvalidImageName":
 			d.stage, d.reason, d.step = image, "has the invalid image name "+s.Image, "Correct the image of container "+s.Name+"."
 		case "ErrImageNeverPull":

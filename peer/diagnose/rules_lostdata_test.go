@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/localvolume"
 )
 
@@ -87,5 +88,16 @@ func TestLostVolumeOfAReadyPod(t *testing.T) {
 				t.Errorf("%s: want %q in %s", ref.Kind, want, got)
 			}
 		}
+	}
+}
+
+func TestVolumeInUseByAOneOffPod(t *testing.T) {
+	c := cluster{}
+	pod, _ := localDatabase(c)
+	c.host("b", corev1.ConditionTrue)
+	waits(pod, composepod.ReasonVolumeInUse, "the one-off pod db-run-x runs db on the same volume")
+	x, _ := c.snapshot().Explain(Ref{Kind: "Deployment", Namespace: "shop", Name: "db"})
+	if x.Severity == Well || !strings.Contains(x.Headline, "waits for another pod to leave its volume") || !strings.Contains(x.Detail, "db-run-x") {
+		t.Errorf("%+v", x)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/composepod"
 	"shoal/runtime/engine"
 )
 
@@ -253,6 +254,10 @@ func (p *planner) start(c *corev1.Container, attempt int, lastExit time.Time) bo
 	image, have := p.image(c, lastExit)
 	if why := p.imageWaiting(c); !have && why != nil {
 		p.waiting[c.Name] = why
+	}
+	if why := p.state.VolumeInUse; why != "" {
+		p.waiting[c.Name] = &corev1.ContainerStateWaiting{Reason: composepod.ReasonVolumeInUse, Message: why}
+		return false
 	}
 	if !have || p.state.Sandbox == nil || !p.networked() || !p.state.Volumes || p.state.Held {
 		return false

@@ -23,6 +23,8 @@ type PodState struct {
 	FenceGrace time.Duration
 	// Held neither starts a container nor thaws the pod until it is false again; running containers continue.
 	Held bool
+	// VolumeInUse, unless it is empty, says which other pod writes to a volume. No container starts meanwhile.
+	VolumeInUse string
 	// FrozenSince is when the pod was frozen for the node lease, or zero. FrozenByOther names another reason for which it has been frozen for long.
 	FrozenSince   time.Time
 	FrozenByOther string

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,6 +28,7 @@ type host struct {
 	rejections rejections
 	starts     *slots // for making sandboxes and containers
 	stuck      stuckStarts
+	servers    sync.Map // a *sync.Mutex for each Compose service with a volume; see lockServer
 }
 
 func newHost(cfg Config) *host {

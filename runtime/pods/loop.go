@@ -27,9 +27,14 @@ func (w *worker) run(ctx context.Context) (over bool) {
 		case <-timer.C:
 		}
 		predecessor := cmp.Or(w.predecessor(), w.replaced())
-		wake, done := w.step(ctx, predecessor)
+		unlock := w.lockServer()
+		rival := w.rival()
+		wake, done := w.step(ctx, predecessor, rival)
+		unlock()
 		if predecessor != nil {
 			wake = plan.Earliest(wake, time.Now().Add(predecessorPoll))
+		} else if rival != nil {
+			wake = plan.Earliest(wake, time.Now().Add(rivalPoll))
 		}
 		if done {
 			w.finish()
@@ -43,8 +48,8 @@ func (w *worker) run(ctx context.Context) (over bool) {
 	}
 }
 
-// step plans once and starts what the plan asks for. No container starts while there is a predecessor.
-func (w *worker) step(ctx context.Context, predecessor *corev1.Pod) (wake time.Time, done bool) {
+// step plans once and starts what the plan asks for. No container starts while there is a predecessor or a rival.
+func (w *worker) step(ctx context.Context, predecessor, rival *corev1.Pod) (wake time.Time, done bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
@@ -52,6 +57,7 @@ func (w *worker) step(ctx context.Context, predecessor *corev1.Pod) (wake time.T
 		w.state.Removed = true // the grant ran out
 	}
 	w.applyFence(predecessor)
+	w.state.VolumeInUse = describeRival(rival)
 	if !w.refreshAt.IsZero() && !w.refreshAt.After(now) {
 		w.refreshAt = time.Time{}
 		w.start(ctx, plan.Action{Key: plan.Key{Verb: refreshVolumes}})

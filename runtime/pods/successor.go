@@ -1,13 +1,17 @@
 package pods
 
 import (
+	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/fencing"
 	"shoal/internal/writers"
 )
@@ -70,4 +74,56 @@ func controllerOf(pod *corev1.Pod) types.UID {
 		return owner.UID
 	}
 	return pod.UID
+}
+
+// rivalPoll is how often a pod checks whether its rival has stopped. That may take hours.
+const rivalPoll = time.Second
+
+// lockServer makes the pods of a Compose service take turns. Otherwise two of them could each find no rival, and both start.
+func (w *worker) lockServer() (unlock func()) {
+	w.mu.Lock()
+	pod := w.pod
+	w.mu.Unlock()
+	service := composepod.Server(pod)
+	if service == "" || len(writers.Of(&pod.Spec)) == 0 {
+		return func() {}
+	}
+	stored, _ := w.host.servers.LoadOrStore(types.NamespacedName{Namespace: pod.Namespace, Name: service}, &sync.Mutex{})
+	lock := stored.(*sync.Mutex)
+	lock.Lock()
+	return lock.Unlock
+}
+
+// rival returns a running pod on this node that excludes this one, or nil: a one-off pod that runs in place of this pod's service, or the
+// reverse. The pod that started first keeps the volume, so the wait also covers the restart of a container.
+func (w *worker) rival() *corev1.Pod {
+	w.mu.Lock()
+	pod := w.pod
+	w.mu.Unlock()
+	if composepod.Server(pod) == "" {
+		return nil
+	}
+	for _, other := range w.host.siblings() {
+		other.mu.Lock()
+		candidate := other.pod
+		running := other != w && other.active()
+		other.mu.Unlock()
+		if running && candidate.Namespace == pod.Namespace && composepod.Conflict(pod, candidate) {
+			return candidate
+		}
+	}
+	return nil
+}
+
+// describeRival returns "" for nil.
+func describeRival(rival *corev1.Pod) string {
+	if rival == nil {
+		return ""
+	}
+	service := composepod.Server(rival)
+	if rival.Labels[composepod.OneOffLabel] == "" {
+		return fmt.Sprintf("pod %s runs the service %s on the same volume", rival.Name, service)
+	}
+	return fmt.Sprintf("the one-off pod %s runs %s on the same volume: end it with `peer delete pod -n %s %[1]s`",
+		rival.Name, service, rival.Namespace)
 }

@@ -2,6 +2,7 @@ package pods_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/composepod"
 	"shoal/runtime/engine"
 	"shoal/runtime/pods/podstest"
 )
@@ -85,5 +87,87 @@ func TestSuccessorDoesNotSlowReplicasThatShareAClaim(t *testing.T) {
 		r.agent.Upsert(replica("a2", "a", terminating))
 		r.agent.Upsert(replica("b2", "b"))
 		r.expectRunning("after the second step", "a1 a2 b1 b2")
+	})
+}
+
+// ofService makes a pod a replica of a Compose service with a volume.
+func ofService(service string, set types.UID) func(*corev1.Pod) {
+	return func(p *corev1.Pod) {
+		withClaim("local")(p)
+		replicaOf(set)(p)
+		p.Labels = map[string]string{composepod.ServiceLabel: service}
+	}
+}
+
+// oneOff makes a pod that of `peer compose run db COMMAND`.
+func oneOff(p *corev1.Pod) {
+	withClaim("local")(p)
+	p.Labels = map[string]string{composepod.OneOffLabel: "db"}
+	p.Spec.RestartPolicy = corev1.RestartPolicyNever
+}
+
+// ownCommand makes a pod that of `peer compose run db`.
+func ownCommand(p *corev1.Pod) {
+	oneOff(p)
+	p.Annotations = map[string]string{composepod.OwnCommandAnnotation: "true"}
+}
+
+func TestServiceWaitsForOneOffServer(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		r.engine.Program = programs(map[string]podstest.Program{"main": {StopDelay: 10 * time.Second}})
+		run, db := newPod("run", ownCommand), newPod("db", ofService("db", "db"))
+		r.start(run)
+		r.expectRunning("at first", "run")
+		r.agent.Upsert(db)
+		r.expectRunning("after the service was started", "run")
+		waiting := containerStatus(t, r.cluster.status(db), "main").State.Waiting
+		if waiting == nil || waiting.Reason != composepod.ReasonVolumeInUse || !strings.Contains(waiting.Message, "peer delete pod -n default run") {
+			t.Errorf("the service's container waits with %+v", waiting)
+		}
+		r.stop()
+		r.start(db, run)
+		r.expectRunning("after a restart of the peer", "run")
+		r.agent.Upsert(newPod("run", ownCommand, terminating))
+		if after(9 * time.Second); !slices.Equal(r.engine.RunningPods(), []string{string(run.UID)}) {
+			t.Errorf("while the one-off pod stops, the running pods are %v", r.engine.RunningPods())
+		}
+		r.expectRunning("in the end", "db")
+	})
+}
+
+// The client checks before it creates a one-off pod, so the service may start in between.
+func TestOneOffServerNeverStartsBesideAnother(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		r.start(newPod("db", ofService("db", "db")), newPod("first", ownCommand), newPod("second", ownCommand))
+		after(time.Second)
+		if running := r.engine.RunningPods(); len(running) != 1 {
+			t.Errorf("the running pods are %v, want one", running)
+		}
+	})
+}
+
+func TestOneOffCommandRunsBesideItsService(t *testing.T) {
+	bubble(t, func(_ *testing.T, r *rig) {
+		r.start(newPod("db1", ofService("db", "v1")), newPod("psql", oneOff))
+		r.expectRunning("at first", "db1 psql")
+		r.agent.Upsert(newPod("db1", ofService("db", "v1"), terminating))
+		r.agent.Upsert(newPod("db2", ofService("db", "v1")))
+		r.expectRunning("after a restart", "db2 psql")
+		r.agent.Upsert(newPod("db3", ofService("db", "v2")))
+		r.expectRunning("during a rolling update", "db2 db3 psql")
+	})
+}
+
+func TestOneOffServerHoldsOnlyItsOwnService(t *testing.T) {
+	readOnly := func(p *corev1.Pod) { p.Spec.Containers[0].VolumeMounts[0].ReadOnly = true }
+	elsewhere := func(p *corev1.Pod) { p.Namespace = "other" }
+	bubble(t, func(_ *testing.T, r *rig) {
+		r.start(newPod("run", ownCommand))
+		r.expectRunning("at first", "run")
+		r.agent.Upsert(newPod("backup", ofService("backup", "backup")))
+		r.agent.Upsert(newPod("psql", oneOff))
+		r.agent.Upsert(newPod("reader", ofService("db", "db"), readOnly))
+		r.agent.Upsert(newPod("tenant", ofService("db", "tenant"), elsewhere))
+		r.expectRunning("beside the one-off pod", "backup psql reader run tenant")
 	})
 }

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/rollout"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/release/releaseapi"
@@ -59,6 +60,9 @@ type startWatch struct{ problemSince time.Time }
 
 // check returns why a pod has not started, or an error if it is not going to.
 func (w *startWatch) check(pod *corev1.Pod, now time.Time) (reason string, err error) {
+	if waiting := statusOf(pod).State.Waiting; waiting != nil && waiting.Reason == composepod.ReasonVolumeInUse {
+		return waiting.Message, nil
+	}
 	problem, found := rollout.PodProblem(pod)
 	switch {
 	case !found:
