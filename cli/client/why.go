@@ -59,7 +59,7 @@ func (c *whyCommand) target(namespace string) (answer.Ref, error) {
 		return ref, nil
 	case !both:
 		ref.Name = text
-	case kind != "" || before == "release":
+	case kind != "":
 		ref.Kind, ref.Name = before, after
 	case c.Namespace != "" && before != c.Namespace: // the kind of a custom controller, such as rollout/web
 		ref.Kind, ref.Name = before, after
@@ -73,9 +73,13 @@ func (c *whyCommand) target(namespace string) (answer.Ref, error) {
 }
 
 // otherMeaning is what to try if ref does not exist. A namespace may be named like a kind (ingress/controller-0), and a name may be a hostname.
-func (c *whyCommand) otherMeaning(ref answer.Ref) (_ answer.Ref, ambiguous bool) {
+// For release/NAME the namespace comes first, because that was the only meaning in version 0.3.
+func (c *whyCommand) otherMeaning(ref answer.Ref, namespace string) (_ answer.Ref, ambiguous bool) {
 	if strings.Contains(ref.Kind, ".") || ref.Kind == "" && strings.Contains(ref.Name, ".") {
 		return answer.Ref{Kind: answer.KindURL, Namespace: ref.Namespace, Name: c.Object}, true
+	}
+	if ref.Kind == "" && strings.HasPrefix(c.Object, "release/") {
+		return answer.Ref{Kind: "release", Namespace: cmp.Or(c.Namespace, namespace), Name: ref.Name}, true
 	}
 	return answer.Ref{Namespace: ref.Kind, Name: ref.Name}, ref.Kind != "" && ref.Kind != answer.KindURL && c.Name == ""
 }
@@ -99,7 +103,7 @@ func (c *whyCommand) Run(ctx context.Context, source *connect.Source, std stdio.
 		return err
 	}
 	e, err := explain(ctx, a, ref, query)
-	if other, ambiguous := c.otherMeaning(ref); err != nil && ambiguous {
+	if other, ambiguous := c.otherMeaning(ref, a.Namespace); err != nil && ambiguous {
 		if second, failed := explain(ctx, a, other, query); failed == nil && second.Reason != answer.ReasonNoRoute {
 			e, err = second, nil
 		}

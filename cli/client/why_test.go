@@ -25,6 +25,25 @@ func TestWhyTarget(t *testing.T) {
 	}
 }
 
+func TestWhyMeanings(t *testing.T) {
+	for want, c := range map[string]whyCommand{
+		" release/web, release default/web": {Object: "release/web"},
+		" release/web, release release/web": {Object: "release/web", Namespace: "release"},
+		"release shop/web,  release/web":    {Object: "release/web", Namespace: "shop"},
+		"ingress default/web,  ingress/web": {Object: "ingress/web"},
+		" release/web":                      {Object: "web", Namespace: "release"},
+	} {
+		ref, err := c.target("default")
+		got := ref.Kind + " " + ref.String()
+		if other, ambiguous := c.otherMeaning(ref, "default"); ambiguous {
+			got += ", " + other.Kind + " " + other.String()
+		}
+		if got != want || err != nil {
+			t.Errorf("%s with -n %q means %q, %v; want %q", c.Object, c.Namespace, got, err, want)
+		}
+	}
+}
+
 func TestSilenceFlags(t *testing.T) {
 	now := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
 	for want, c := range map[string]silenceCommand{
