@@ -80,6 +80,13 @@ var Kinds = []string{"Pod", "Deployment", "StatefulSet", "DaemonSet", "ReplicaSe
 type Target struct {
 	Kind string `json:"kind,omitempty"`
 	Name string `json:"name"`
+	// Service is the label of the Compose service called Name, if that label differs from the name.
+	Service string `json:"service,omitempty"`
+}
+
+// IsService reports whether the target names the Compose service with a label.
+func (t Target) IsService(label string) bool {
+	return t.Kind == "" && label != "" && (label == t.Name || label == t.Service)
 }
 
 // String is the form that the command line accepts.

@@ -72,7 +72,7 @@ func (p *Pod) workload() string {
 }
 
 func (p *Pod) matches(target logapi.Target) bool {
-	if target.Kind == "" && p.Labels[composepod.ServiceLabel] == target.Name {
+	if target.IsService(p.Labels[composepod.ServiceLabel]) {
 		return true
 	}
 	named := func(t logapi.Target) bool {

@@ -18,6 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/logapi"
+	"shoal/internal/rules/composepod"
 )
 
 const web = "shop_web_u1"
@@ -209,6 +210,9 @@ func TestScopeAndTargets(t *testing.T) {
 			OwnerReferences: []metav1.OwnerReference{{Kind: pod.kind, Name: pod.owner, Controller: new(true)}},
 		}})
 		meta.NamespaceUID = pod.namespaceUID
+		if pod.name == "report-1" {
+			meta.Labels[composepod.ServiceLabel] = "s-1report"
+		}
 		dir := "shop_" + pod.name + "_u"
 		n.Track(dir, meta)
 		n.append(n.start(dir, 0), entries(fmt.Sprint(i, " stdout F ", pod.name)))
@@ -220,6 +224,7 @@ func TestScopeAndTargets(t *testing.T) {
 	n.want(logapi.Query{Targets: target("", "web")}, "web-abc-1", "web-abc-2")
 	n.want(logapi.Query{Targets: target("Deployment", "web"), Scope: tenant}, "web-abc-1")
 	n.want(logapi.Query{Targets: target("StatefulSet", "web")})
+	n.want(logapi.Query{Targets: []logapi.Target{{Name: "1report", Service: "s-1report"}}}, "report-1")
 	n.want(logapi.Query{Targets: target("CronJob", "report")}, "report-1")
 	n.want(logapi.Query{Targets: target("CronJob", "dated")})
 	n.want(logapi.Query{Selector: "pod-template-hash!=abc"})

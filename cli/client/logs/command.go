@@ -216,15 +216,24 @@ var composeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]*(\.[a-zA-Z0-9_-]
 
 func parseTarget(arg string) (logapi.Target, error) {
 	word, name, hasKind := strings.Cut(arg, "/")
-	if !hasKind && composeName.MatchString(arg) && (strings.Contains(arg, "_") || arg != strings.ToLower(arg)) {
-		return logapi.Target{Name: compose.Name(arg)}, nil
-	}
 	if !hasKind {
-		return logapi.Target{Name: arg}, nil
+		return bareTarget(arg), nil
 	}
 	kind := answer.KindNamed(word)
 	if !slices.Contains(logapi.Kinds, kind) {
 		return logapi.Target{}, fmt.Errorf("cannot search the logs of %q: name a pod or a workload, as in web or deploy/web, or use --selector", arg)
 	}
 	return logapi.Target{Kind: kind, Name: name}, nil
+}
+
+// bareTarget reads a name without a kind. One such as 3proxy may be that of a pod or workload, or that of a service whose objects have another.
+func bareTarget(name string) logapi.Target {
+	switch service := compose.ServiceName(name); {
+	case service == name || !composeName.MatchString(name):
+		return logapi.Target{Name: name}
+	case strings.Contains(name, "_") || name != strings.ToLower(name):
+		return logapi.Target{Name: service}
+	default:
+		return logapi.Target{Name: name, Service: service}
+	}
 }

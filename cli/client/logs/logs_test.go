@@ -16,6 +16,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	kubectllogs "k8s.io/kubectl/pkg/cmd/logs"
 
+	"shoal/cli/client/compose"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/logapi"
@@ -57,6 +58,22 @@ func run(t *testing.T, args string, search func(w http.ResponseWriter, namespace
 	root.SetArgs(append([]string{"logs", "--kubeconfig", os.DevNull, "--server", server.URL}, strings.Fields(args)...))
 	err = root.ExecuteContext(t.Context())
 	return stdout.String(), stderr.String(), err
+}
+
+func TestComposeServiceNames(t *testing.T) {
+	for _, name := range []string{"web", "3proxy", "3_Proxy", "my.db", "My_DB", strings.Repeat("long", 14)} {
+		var targets []logapi.Target
+		_, _, err := run(t, "-n shop "+name, func(w http.ResponseWriter, _ string, q *logapi.Query) {
+			targets = q.Targets
+			fmt.Fprintln(w, `{"end": {}}`)
+		})
+		if err != nil || len(targets) != 1 || !targets[0].IsService(compose.ServiceName(name)) {
+			t.Fatalf("peer logs %s searches %#v, %v", name, targets, err)
+		}
+		if name == "3proxy" && targets[0].Name != name {
+			t.Errorf("the search misses a workload named %s: %#v", name, targets)
+		}
+	}
 }
 
 func TestDispatch(t *testing.T) {

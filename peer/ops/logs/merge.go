@@ -65,7 +65,7 @@ func (s *search) checkExist(ctx context.Context, targets []logapi.Target, names 
 		names = append(names, workload.Name)
 	}
 	for _, target := range targets {
-		if slices.ContainsFunc(existing, func(w logapi.Target) bool { return w == target || target.Kind == "" && w.Name == target.Name }) {
+		if slices.ContainsFunc(existing, func(w logapi.Target) bool { return w == target || target.IsService(w.Name) }) {
 			continue
 		}
 		message := fmt.Sprintf("%s not found: no service, workload or pod has that name, and no node has its logs", target)
