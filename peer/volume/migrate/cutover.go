@@ -16,6 +16,7 @@ import (
 
 	"shoal/internal/sleep"
 	"shoal/peer/volume/reclaim"
+	"shoal/placement"
 	"shoal/runtime/filetree"
 )
 
@@ -186,7 +187,7 @@ func (m Migrator) bindStep(ctx context.Context, j *journal, manifest *corev1.Per
 		_, err = claims.Update(ctx, claim, metav1.UpdateOptions{})
 		return "the old claim is still terminating", ignoreNotFound(err)
 	case claim.DeletionTimestamp != nil:
-		return "the old claim is still terminating, because of a pod or a finalizer", nil
+		return "the old claim is still terminating, because of a pod or a finalizer", m.dropProtection(ctx, j, claim)
 	case claim.Spec.VolumeName != volume:
 		return "", fmt.Errorf("claim %s/%s was re-created with another volume: stop its workload and delete it", claim.Namespace, claim.Name)
 	case claim.Status.Phase != corev1.ClaimBound:
@@ -194,6 +195,25 @@ func (m Migrator) bindStep(ctx context.Context, j *journal, manifest *corev1.Per
 	default:
 		return "", nil
 	}
+}
+
+// dropProtection lets the original claim go if only finished pods hold it. Kubernetes would keep it until those pods are deleted, and their exit
+// codes with them. As there, a pod without a node does not count: it cannot start with a terminating claim.
+func (m Migrator) dropProtection(ctx context.Context, j *journal, claim *corev1.PersistentVolumeClaim) error {
+	if claim.UID != j.ClaimUID || !slices.Contains(claim.Finalizers, claimProtection) {
+		return nil
+	}
+	pods, err := m.Client.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	holders := slices.DeleteFunc(pods.Items, func(pod corev1.Pod) bool { return pod.Spec.NodeName == "" || !Uses(&pod, claim.Name) })
+	if len(holders) == 0 || slices.ContainsFunc(holders, func(pod corev1.Pod) bool { return !placement.Finished(&pod) }) {
+		return nil
+	}
+	claim.Finalizers = slices.DeleteFunc(claim.Finalizers, func(f string) bool { return f == claimProtection })
+	_, err = m.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Update(ctx, claim, metav1.UpdateOptions{})
+	return ignoreNotFound(err)
 }
 
 // reserve makes a volume available to the next claim of a name, and to no other. It reports whether the volume binder has seen that: a claim

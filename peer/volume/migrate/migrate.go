@@ -91,6 +91,7 @@ func (m Migrator) Run(ctx context.Context, request Request) error {
 			m.say("An interrupted migration to volume %s on %s is rolled back.", j.Target.Volume, j.Target.Node)
 		case resume:
 			m.say("Resuming the interrupted migration to volume %s on %s.", j.Target.Volume, j.Target.Node)
+			j.KeepSource = j.KeepSource || request.KeepSource
 			return m.complete(ctx, j)
 		default:
 			if err := m.rollBack(ctx, j); err != nil {

@@ -115,14 +115,14 @@ func (m Migrator) readSource(ctx context.Context, namespace, name string) (*core
 	return claim, source, err
 }
 
-// checkUnused counts pending and completed pods too: the first may start, and the second keep the claim from being deleted.
+// checkUnused counts pending pods too, because they may start. Finished pods do not count.
 func (m Migrator) checkUnused(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
 	pods, err := m.Client.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
 	for i := range pods.Items {
-		if pod := &pods.Items[i]; Uses(pod, claim.Name) {
+		if pod := &pods.Items[i]; Uses(pod, claim.Name) && !placement.Finished(pod) {
 			return errUsedBy(pod)
 		}
 	}
