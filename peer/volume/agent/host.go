@@ -294,17 +294,19 @@ func (h *Host) chore(ctx context.Context, name string) error {
 }
 
 func (h *Host) writeDown(ctx context.Context, name string) error {
+	amended := false // the status may become known right after the record was read, and the retry must not count as done then
 	_, err := h.Volumes.Change(ctx, name, func(r *replvol.Record) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if l := h.entry(name); h.program != nil || h.absent {
+		l := h.entry(name)
+		if amended = h.program != nil || h.absent; amended {
 			h.situation(l, r).Amend(!l.retried, h.Now())
 		}
 		return nil
 	})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if err == nil && (h.program != nil || h.absent) {
+	if err == nil && amended {
 		h.entry(name).retried = true
 	}
 	return err
