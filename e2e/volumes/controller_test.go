@@ -1,0 +1,224 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/peer/api/apitest"
+	"shoal/peer/volume/controller"
+	"shoal/placement/replvol"
+)
+
+// No agent runs in these tests, so they write what the nodes would report.
+
+// written returns a volume with data on the nodes a and b.
+func written(t *testing.T) replicated {
+	v := newWorld(t, "a", "b").provision(newClaim("replicated", "a"))
+	v.await("a:sync b:sync")
+	v.reportInSync("a", "b")
+	return v
+}
+
+// reportInSync does what the primary on the first node does when it has compared the replicas.
+func (v replicated) reportInSync(nodes ...string) {
+	v.Helper()
+	v.change(func(r *replvol.Record) {
+		var ids []uint32
+		for _, name := range nodes {
+			ids = append(ids, r.On(v.peers[name]).ID)
+		}
+		if !r.Swap(r.Epoch+1, ids[0], ids, time.Now()) {
+			v.Fatalf("%s cannot be the primary of %+v", nodes[0], r)
+		}
+	})
+}
+
+func (w *world) setUnreachable(name string, duration time.Duration) {
+	patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":"Ready","status":"Unknown","lastTransitionTime":%q}]}}`,
+		time.Now().Add(-duration).Format(time.RFC3339))
+	apitest.Must(admin.CoreV1().Nodes().PatchStatus(w.Context(), name, patch))(w)
+}
+
+func (v replicated) patchVolume(patch string) {
+	apitest.Must(admin.CoreV1().PersistentVolumes().Patch(v.Context(), v.handle, types.MergePatchType, []byte(patch), metav1.PatchOptions{}))(v)
+}
+
+func (v replicated) deleteVolume() {
+	v.must(admin.CoreV1().PersistentVolumes().Delete(v.Context(), v.handle, metav1.DeleteOptions{}))
+}
+
+// awaitPhase waits for a phase of the PersistentVolume, or with "" for its deletion.
+func (v replicated) awaitPhase(want corev1.PersistentVolumePhase) {
+	v.Helper()
+	v.eventually(fmt.Sprintf("the PersistentVolume has the phase %q", want), func() error {
+		pv, err := admin.CoreV1().PersistentVolumes().Get(v.Context(), v.handle, metav1.GetOptions{})
+		if want == "" && apierrors.IsNotFound(err) || want != "" && err == nil && pv.Status.Phase == want {
+			return nil
+		}
+		return errors.Join(err, fmt.Errorf("%+v", pv))
+	})
+}
+
+func TestControllerKeepsTheLastReplicaInSync(t *testing.T) {
+	for name, test := range map[string]struct {
+		lose func(replicated)
+		want string
+	}{
+		"unreachable": {func(v replicated) { v.setUnreachable("a", 2*replaceAfter) }, "a:sync b:behind"},
+		"removed":     {func(v replicated) { v.remove("a") }, "a:sync b:behind"},
+		"reinstalled": {func(v replicated) { v.remove("a"); v.join("a", unique("peer")) }, "a:sync b:behind"},
+		"failed": {func(v replicated) {
+			v.change(func(r *replvol.Record) { r.Fail(r.On(v.peers["a"]), "I/O error", time.Now().Add(-2*replaceAfter)) })
+		}, "a:failed,sync b:behind"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := written(t)
+			v.reportInSync("a")
+			v.join("c", unique("peer"))
+			test.lose(v)
+			v.awaitCondition(controller.Replicated, string(replvol.Unavailable))
+			v.stays(test.want)
+		})
+	}
+}
+
+func TestControllerReplacesAReplicaBeforeItDropsIt(t *testing.T) {
+	for name, lose := range map[string]func(replicated){
+		"unreachable": func(v replicated) {
+			v.setUnreachable("b", time.Second)
+			v.awaitCondition(controller.Replicated, string(replvol.Degraded))
+			v.stays("a:sync b:sync")
+			v.setUnreachable("b", 2*replaceAfter)
+		},
+		"leaving": func(v replicated) { v.must(book.MarkLeaving(v.Context(), v.peers["b"], "b")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := written(t)
+			v.join("c", unique("peer"))
+			lose(v)
+			v.stays("a:sync b:sync c:behind")
+			v.reportInSync("a", "b", "c")
+			v.stays("a:sync b:dropped c:sync")
+			v.awaitCondition(controller.Replicated, string(replvol.Healthy))
+		})
+	}
+}
+
+// The new peer has the name of the old one, and an empty disk.
+func TestControllerRebuildsOnAReinstalledNode(t *testing.T) {
+	v := written(t)
+	v.remove("b")
+	v.join("b", unique("peer"))
+	v.stays("a:sync b:behind")
+	if r := v.record(); r.On(v.peers["b"]) == nil {
+		t.Errorf("the replica is not on the new peer: %+v", r)
+	}
+}
+
+func TestControllerDropsTheOutdatedSurplusReplica(t *testing.T) {
+	v := written(t)
+	v.reportInSync("b")
+	v.change(func(r *replvol.Record) { r.Want = 1 })
+	v.stays("a:dropped b:sync")
+}
+
+func TestControllerDeletesAVolumeOnlyAfterItsClaim(t *testing.T) {
+	v := written(t)
+	v.deleteVolume()
+	v.stays("a:sync b:sync")
+	v.deleteClaim()
+	v.awaitPhase("")
+	v.stays("deleted a:sync b:sync") // until the nodes have deleted their replicas
+	v.remove("a")
+	v.remove("b")
+	v.await("gone")
+}
+
+func TestControllerRetainsAVolume(t *testing.T) {
+	v := written(t)
+	v.patchVolume(`{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
+	v.deleteClaim()
+	v.awaitPhase(corev1.VolumeReleased)
+	v.stays("a:sync b:sync")
+
+	// Another claim takes the volume. The phase is still Released when the policy becomes Delete.
+	v.patchVolume(`{"spec":{"claimRef":null,"persistentVolumeReclaimPolicy":"Delete"}}`)
+	v.awaitPhase(corev1.VolumeAvailable)
+	v.stays("a:sync b:sync")
+	next := newClaim("replicated", "a")
+	next.Spec.VolumeName = v.handle
+	v = v.provision(next)
+	v.stays("a:sync b:sync")
+	if r := v.record(); r.Released || r.Claim != v.namespace+"/"+v.name {
+		t.Errorf("the record does not follow the new claim: %+v", r)
+	}
+
+	v.patchVolume(`{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
+	v.deleteClaim()
+	v.deleteVolume()
+	v.awaitPhase("")
+	v.stays("a:sync b:sync")
+}
+
+func TestControllerKeepsADeletedVolumeForUndo(t *testing.T) {
+	v := written(t)
+	v.must(book.SetKeepDeleted(t.Context(), time.Hour))
+	t.Cleanup(func() { v.must(book.SetKeepDeleted(context.WithoutCancel(t.Context()), 0)) })
+	v.deleteClaim()
+	v.awaitPhase(corev1.VolumeReleased)
+	v.stays("a:sync b:sync")
+	v.must(book.SetKeepDeleted(t.Context(), time.Nanosecond))
+	v.settle()
+	v.await("deleted a:sync b:sync")
+	v.awaitPhase("")
+}
+
+func TestControllerKeepsTheSourceOfAnUnfinishedClone(t *testing.T) {
+	source := written(t)
+	claim := newClaim("replicated", "a")
+	claim.Spec.DataSource = &corev1.TypedLocalObjectReference{Kind: "PersistentVolumeClaim", Name: source.name}
+	clone := source.provision(claim)
+	source.deleteClaim()
+	source.awaitPhase(corev1.VolumeReleased)
+	source.stays("a:sync b:sync")
+	clone.change(func(r *replvol.Record) { r.Source = "" })
+	source.await("deleted a:sync b:sync")
+	clone.await("a:sync b:behind")
+}
+
+func TestControllerExpandsOnlyWhereAllReplicasFit(t *testing.T) {
+	v := written(t)
+	request := func(size string) {
+		patch := fmt.Appendf(nil, `{"spec":{"resources":{"requests":{"storage":%q}}}}`, size)
+		claims := admin.CoreV1().PersistentVolumeClaims(v.namespace)
+		apitest.Must(claims.Patch(t.Context(), v.name, types.MergePatchType, patch, metav1.PatchOptions{}))(t)
+	}
+	wantSize := func(want int64) {
+		t.Helper()
+		v.stays("a:sync b:sync")
+		if size, capacity := v.record().Size, v.volume(v.handle).Spec.Capacity.Storage().Value(); size != want || capacity != want {
+			t.Fatalf("the record has %d bytes and the PersistentVolume %d, want %d", size, capacity, want)
+		}
+	}
+	before := v.record().Size
+	v.annotateNode("b", replvol.OfferAnnotation, offer(100<<20))
+	v.awaitInformers()
+	request("1Gi")
+	v.awaitCondition(corev1.PersistentVolumeClaimControllerResizeError, "host b has")
+	wantSize(before)
+
+	v.annotateNode("b", replvol.OfferAnnotation, offer(2<<30))
+	v.awaitCondition(corev1.PersistentVolumeClaimFileSystemResizePending, "Waiting for the node")
+	wantSize(1 << 30)
+
+	request("512Mi") // the API allows that while the file system is smaller, but a node may have grown it already
+	wantSize(1 << 30)
+}
