@@ -111,47 +111,52 @@ func fences(n Node) []netlink.Route {
 	return out
 }
 
-// Attach makes the veth pair with one end in the pod's namespace already. The alias comes last: it marks a
-// connection as complete.
+// Attach connects a pod. The alias comes last: it marks a connection as complete.
 func (k *kernelLinks) Attach(_ context.Context, a Attachment) error {
+	link, err := k.connect(HostLink(a.PodUID), a)
+	if err != nil {
+		return err
+	}
+	if err := k.links.LinkSetAlias(link, aliasPrefix+a.PodUID+" "+a.IP.String()); err != nil {
+		return fmt.Errorf("mark %s: %w", link.Attrs().Name, err)
+	}
+	return nil
+}
+
+// connect creates the veth pair with one end in the pod's namespace already, and returns the host's end.
+func (k *kernelLinks) connect(name string, a Attachment) (netlink.Link, error) {
 	k.mu.Lock()
 	n := k.node
 	k.mu.Unlock()
 	pod, err := netns.GetFromPath(a.NetNS)
 	if err != nil {
-		return fmt.Errorf("open network namespace %s: %w", a.NetNS, err)
+		return nil, fmt.Errorf("open network namespace %s: %w", a.NetNS, err)
 	}
 	defer pod.Close()
 
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = HostLink(a.PodUID), a.MTU, hardwareAddr(n.Gateway)
+	attrs.Name, attrs.MTU, attrs.HardwareAddr = name, a.MTU, hardwareAddr(n.Gateway)
 	attrs.TxQLen, attrs.NumTxQueues, attrs.NumRxQueues = queueLength, 1, 1
 	veth := netlink.NewVeth(attrs)
 	veth.PeerName, veth.PeerNamespace, veth.PeerMTU = podLink, netlink.NsFd(pod), uint32(a.MTU)
 	veth.PeerHardwareAddr = hardwareAddr(a.IP)
 	if err := k.links.LinkAdd(veth); err != nil {
-		return fmt.Errorf("create veth pair %s: %w", attrs.Name, err)
+		return nil, fmt.Errorf("create veth pair %s: %w", attrs.Name, err)
 	}
 	if err := configurePod(pod, n, a); err != nil {
-		return fmt.Errorf("configure %s in the pod: %w", podLink, err)
+		return nil, fmt.Errorf("configure %s in the pod: %w", podLink, err)
 	}
 	link, err := k.links.LinkByName(attrs.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := k.configureHost(link, n, a); err != nil {
-		return fmt.Errorf("configure %s: %w", attrs.Name, err)
+		return nil, fmt.Errorf("configure %s: %w", attrs.Name, err)
 	}
 	if err := carried(k.links, link.Attrs().Name); err != nil {
-		return err
+		return nil, err
 	}
-	if err := carriedIn(pod, podLink); err != nil {
-		return err
-	}
-	if err := k.links.LinkSetAlias(link, aliasPrefix+a.PodUID+" "+a.IP.String()); err != nil {
-		return fmt.Errorf("mark %s: %w", attrs.Name, err)
-	}
-	return nil
+	return link, carriedIn(pod, podLink)
 }
 
 // carried waits until an end that is up also sends. The end that was brought up first learns of the other one from a
@@ -306,7 +311,11 @@ func neighbour(link netlink.Link, ip, number netip.Addr) *netlink.Neigh {
 
 // Detach removes the host's end; the pod's end and the route go with it.
 func (k *kernelLinks) Detach(_ context.Context, podUID string) error {
-	link, err := k.links.LinkByName(HostLink(podUID))
+	return k.remove(HostLink(podUID))
+}
+
+func (k *kernelLinks) remove(name string) error {
+	link, err := k.links.LinkByName(name)
 	if err == nil {
 		err = k.links.LinkDel(link)
 	}
@@ -315,7 +324,7 @@ func (k *kernelLinks) Detach(_ context.Context, podUID string) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("remove %s: %w", HostLink(podUID), err)
+		return fmt.Errorf("remove %s: %w", name, err)
 	}
 	return nil
 }

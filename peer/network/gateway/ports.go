@@ -80,8 +80,7 @@ type ports struct {
 	balancersAt, addressesAt int
 }
 
-// The program's ports lie below those from which clients are given theirs, and below node ports.
-const firstOwn, lastOwn = 20000, 29999
+const firstOwn, lastOwn = vip.FirstGatewayPort, vip.LastGatewayPort
 
 // choose gives each port that the listeners want one of the program's.
 func (p *ports) choose(listeners []table.Listener) {
