@@ -54,7 +54,7 @@ func (p *Peer) calls() adminapi.Calls {
 	calls := adminapi.Calls{
 		State: o.state, Diagnosis: o.state,
 		Departure: adminserver.Departure{Peer: o.self}, Settings: o.settings, Recovery: o.recovery, Backups: o.backups, Gossip: p.gossip,
-		Programs: o.programs,
+		Programs: o.programs, Network: adminserver.Network{Peer: o.self},
 	}
 	if p.Config.Witness {
 		return calls // the others are for peers with a node and an API

@@ -23,6 +23,10 @@ func (s *nodeHost) newDriftReconciler(more ...drift.Part) *drift.Reconciler {
 			// iptables-legacy announces no change.
 			{Name: "exceptions in the host's firewall", Firewall: true, Unannounced: true, Restore: s.firewall.Restore},
 			{Name: "mounts of pods", Mounts: true, Restore: plain(s.mounts.Restore)},
+			{Name: "host's firewall", Firewall: true, Restore: plain(func() ([]string, error) {
+				s.node.FirewallChanged()
+				return nil, nil
+			})},
 		}, more...),
 		Lost: func(loss drift.Loss) {
 			s.log.Warn("restored kernel configuration that another process had removed", "what", loss.String(), "after", loss.Took,

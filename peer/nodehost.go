@@ -12,11 +12,13 @@ import (
 
 	"shoal/internal/mounts"
 	"shoal/mesh/drift"
+	"shoal/mesh/netcheck"
 	"shoal/peer/api"
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/kubeletports"
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/network/dataplane"
+	"shoal/peer/network/netmonitor"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
 	"shoal/peer/ops/adminserver"
@@ -108,8 +110,19 @@ func (s *nodeHost) nodeConfig() node.Config {
 		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir, CNIConfDir: c.CNIConfDir, CNIBinDir: c.CNIBinDir, PodMaxPids: c.PodMaxPids,
 		StandIn: s.standIn, Mounts: &s.mounts, MaxPods: c.MaxPods, Reserved: c.Reserved(), Thresholds: c.Thresholds(),
 		PodRange: func(ctx context.Context) (netip.Prefix, error) { return s.PodRange(ctx, s.records) },
-		Host:     s.source, Records: s.records, Clock: s.clock, Log: s.log,
+		Host:     s.source, Records: s.records, Clock: s.clock, Neighbors: s.neighbors, Log: s.log,
 	}
+}
+
+// neighbors are the nodes to which the pod network check sends packets.
+func (s *nodeHost) neighbors(own netip.Prefix) []netcheck.Node {
+	var nodes []*corev1.Node
+	for _, object := range s.nodeFeed.Objects() {
+		if node, ok := object.(*corev1.Node); ok {
+			nodes = append(nodes, node)
+		}
+	}
+	return netmonitor.Neighbors(own, nodes, s.peers.Members())
 }
 
 // dataPlane is what keeps this host's kernel in step with Services and Nodes.

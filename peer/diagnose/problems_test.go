@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/cputime"
+	"shoal/internal/netreport"
 	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 	"shoal/peer/state/feed"
@@ -213,6 +214,20 @@ warning Job shop/migrate has failed`},
 		if got := outline(c.snapshot()); got != test.want {
 			t.Errorf("%s:\n%s\nwant:\n%s", name, got, test.want)
 		}
+	}
+}
+
+func TestFailedNetworkCheckIsAProblemWithItsFix(t *testing.T) {
+	c := cluster{}
+	node := c.host("a", corev1.ConditionTrue)
+	node.CreationTimestamp.Time = c.snapshot().At // a new node has no grace period for this
+	message := netreport.Message([]netreport.Probe{{Problem: "pods cannot reach DNS", Fix: "open port 53"}})
+	failing := corev1.NodeCondition{Type: netreport.Condition, Status: corev1.ConditionTrue, Message: message}
+	node.Status.Conditions = append(node.Status.Conditions, failing)
+	found := c.snapshot().Problems()
+	if len(found) != 1 || found[0].Summary != "Node a fails the pod network check" || found[0].Detail != "Pods cannot reach DNS." ||
+		found[0].Step != "Open port 53." {
+		t.Errorf("%+v", found)
 	}
 }
 

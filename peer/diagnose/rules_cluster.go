@@ -12,6 +12,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/component-helpers/storage/volume"
 
+	"shoal/internal/netreport"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
 	"shoal/placement/repair"
@@ -39,6 +40,9 @@ func (p *Snapshot) stateOf(node *corev1.Node) (Severity, string, corev1.NodeCond
 	}
 	if c := placement.NodeCondition(node, corev1.NodeReady); c != nil && c.Status != corev1.ConditionTrue {
 		return Fails, "is not ready", *c
+	}
+	if c := placement.NodeCondition(node, netreport.Condition); c != nil && c.Status == corev1.ConditionTrue {
+		return Fails, "fails the pod network check", *c
 	}
 	for _, c := range node.Status.Conditions {
 		if short := pressures[c.Type]; short != "" && c.Status == corev1.ConditionTrue {
@@ -68,6 +72,10 @@ func (e *evaluation) node(node *corev1.Node) *finding {
 		}
 		f := newFinding(alerts.NodeUnhealthy, ref, strings.Replace(string(condition.Type), "Ready", "NodeNotReady", 1), state)
 		f.Since, f.Host = condition.LastTransitionTime.Time, node.Name
+		if condition.Type == netreport.Condition { // the node has waited out its own start
+			failures, fixes := netreport.Split(condition.Message)
+			return f.explained(sentence(capitalized(failures)), sentence(capitalized(fixes)))
+		}
 		return e.within(startupGrace, node, f.explained(sentence(condition.Message), "Run peer status on that node for details."))
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"shoal/internal/mounts"
+	"shoal/mesh/netcheck"
 	"shoal/peer/api/storage"
 	"shoal/peer/host/datadir"
 	"shoal/peer/host/sockholder"
@@ -80,6 +81,8 @@ type Config struct {
 	Members Members
 	Calls   *noderpc.Client
 	Link    *transport.Link
+	// Neighbors are the nodes to which the pod network check of the node with this pod CIDR sends packets.
+	Neighbors func(own netip.Prefix) []netcheck.Node
 	// StandIn answers for names while the peer is away; nil on a simulated machine.
 	StandIn *sockholder.Client
 	// Mounts keeps those of pods where they are; nil on a simulated machine.
@@ -171,6 +174,7 @@ func (n *Node) Run(ctx context.Context, changed func(kind, namespace, name strin
 		group.Go(func() error { return n.plugins.Run(ctx) })
 		group.Go(func() error { return n.csi.Run(ctx) })
 		group.Go(func() error { return n.maintainLogs(ctx) })
+		group.Go(func() error { return n.status.monitor.Run(ctx) })
 	}
 	if n.cfg.Feeder != nil {
 		group.Go(func() error { return n.keepLastRead(ctx) })

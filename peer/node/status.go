@@ -23,6 +23,7 @@ import (
 	"shoal/internal/rules/guest"
 	"shoal/internal/sleep"
 	"shoal/mesh/dualstack"
+	"shoal/peer/network/netmonitor"
 	"shoal/peer/state/records"
 	"shoal/placement"
 	"shoal/runtime/capacity"
@@ -50,6 +51,7 @@ type status struct {
 	cidr     netip.Prefix
 	standing *standing
 	ports    *hostPorts
+	monitor  *netmonitor.Monitor // nil on a simulated machine
 
 	kubelet atomic.Int32 // port of the kubelet API for users; 0 if there is none
 	pressed stats.Lasting
@@ -137,6 +139,7 @@ func (s *status) sync(ctx context.Context) error {
 	}
 	next := stored.DeepCopy()
 	mergeNodeStatus(&next.Status, want.Status)
+	s.mergeNetworkCondition(&next.Status)
 	if !apiequality.Semantic.DeepEqual(stored.Status, next.Status) {
 		if stored, err = client.CoreV1().Nodes().UpdateStatus(ctx, next, metav1.UpdateOptions{}); err != nil {
 			return err
@@ -205,7 +208,7 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 
 // describe is the Node as it is now.
 func (s *status) describe(ctx context.Context) (*corev1.Node, error) {
-	now, endpoint, groupsPolicy := time.Now(), netip.AddrPortFrom(s.apiAddress(), uint16(s.Port)), true
+	now, endpoint, groupsPolicy := time.Now(), netip.AddrPortFrom(s.apiAddress(s.cidr), uint16(s.Port)), true
 	pressure, err := s.host.Pressure(ctx)
 	if err != nil {
 		return nil, err
@@ -262,11 +265,11 @@ func (s *status) labels() map[string]string {
 
 // apiAddress is where pods reach this node's API. The kubernetes Service has an IPv4 address, which cannot lead to one of IPv6: on hosts that have
 // IPv6 alone it leads through the tunnel, to the node's own address among the pods.
-func (s *status) apiAddress() netip.Addr {
-	if s.Address.Is6() {
-		return s.cidr.Masked().Addr().Next()
+func (c Config) apiAddress(pods netip.Prefix) netip.Addr {
+	if c.Address.Is6() {
+		return pods.Masked().Addr().Next()
 	}
-	return s.Address
+	return c.Address
 }
 
 // podRanges are the node's, one for each IP version. A Node that was made when the cluster had one version keeps the one: the API lets nobody add

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/netreport"
 	"shoal/internal/rules/guest"
 	"shoal/mesh/membership"
 	"shoal/peer/leader/datashard"
@@ -122,6 +123,7 @@ func (n *Nodes) Handle(ctx context.Context, mux *http.ServeMux) {
 	}))
 	handle(mux, noderpc.UsagePath, n.ownUse)
 	handle(mux, dayPath, n.ownDay)
+	handle(mux, noderpc.CheckNetworkPath, func(ctx context.Context, _ struct{}) (netreport.Node, error) { return n.Own.CheckNetwork(ctx) })
 	n.handleTraffic(mux)
 	n.Own.Handle(mux)
 }

@@ -53,6 +53,7 @@ var (
 	Firewall = problem("the host's firewall drops forwarded packets",
 		"the host's firewall drops forwarded packets, including pod traffic: %s (on that host: sudo peer fix-firewall)")
 	FirewallFix = problem("the firewall fix cannot be applied", "the firewall fix cannot be applied: %s (retried automatically)")
+	PodNetwork  = problem("the pod network check fails", "the pod network check fails: %s")
 )
 
 // Problems of a guest.

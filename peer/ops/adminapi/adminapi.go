@@ -288,6 +288,7 @@ type Calls struct {
 	}
 	Volumes    VolumeCalls
 	VolumeData VolumeDataCalls
+	Network    NetworkCalls
 	Audits     interface {
 		// Audit goes through the CIS Kubernetes Benchmark.
 		Audit(ctx context.Context) ([]finding.Result, error)

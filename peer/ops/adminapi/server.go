@@ -46,6 +46,7 @@ func handler(calls Calls) http.Handler {
 	handleBackups(mux, calls)
 	handleCluster(mux, calls)
 	handleNode(mux, calls)
+	handleNetwork(mux, calls.Network)
 	handlePrograms(mux, calls)
 	handleVolumes(mux, calls.Volumes)
 	handleVolumeData(mux, calls.VolumeData)

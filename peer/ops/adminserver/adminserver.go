@@ -9,6 +9,7 @@
 //	Programs     the peer's binary and its replacement
 //	Placements   explanations of scheduling decisions
 //	Images       this host's images
+//	Network      the pod network check
 //	Audits       the CIS Kubernetes Benchmark
 //	Departure    leaving the cluster
 //	Guest        status and departure of a guest, which has no store

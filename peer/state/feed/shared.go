@@ -33,6 +33,17 @@ func (s *Shared) Follow(apply func([]Change, store.Revision)) {
 	}
 }
 
+// Objects returns the current objects, in no order. The caller must not change them.
+func (s *Shared) Objects() []Object {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	objects := make([]Object, 0, len(s.objects))
+	for _, c := range s.objects {
+		objects = append(objects, c.Object)
+	}
+	return objects
+}
+
 func (s *Shared) apply(changes []Change, upTo store.Revision) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

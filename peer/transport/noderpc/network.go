@@ -1,0 +1,4 @@
+package noderpc
+
+// CheckNetworkPath makes a node test its pod network. The request is empty, and the response is a netreport.Node.
+const CheckNetworkPath = "/check-network"
