@@ -28,6 +28,7 @@ type Commands struct {
 	Status   statusCommand       `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
 	UI       uiCommand           `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
 	Why      whyCommand          `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
+	Network  checkNetworkCommand `cmd:"" name:"check-network" help:"Test the pod network of each node with real packets."`
 	Since    sinceCommand        `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
 	Set      setCommand          `cmd:"" help:"Show or change cluster settings. With image, env, resources and the like, runs kubectl set."`
 	Alerts   alertsCommand       `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
