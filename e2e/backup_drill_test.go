@@ -47,7 +47,6 @@ func TestRestoreDrill(t *testing.T) {
 	}
 	for _, h := range []*sshHost{d.hosts[0], d.hosts[1], d.hosts[3]} { // guests need no access
 		d.offerBucket(t, h)
-		must(t, run(h.root, "bash", "-ec", installDiskTools))
 	}
 	must(t, run(d.project, "bash", "-ec", furnishDrill, "furnish", filepath.Join(must1(os.Getwd())(t), "testdata", "drill")))
 	for _, s := range []step{
@@ -86,17 +85,6 @@ cp /usr/bin/sqlite3 bin/
 for library in $(ldd bin/sqlite3 | grep -oP '/\S+(?= \(0x)'); do
     mkdir -p ".$(dirname "$library")"
     cp -L "$library" ".$library"
-done`
-
-// installDiskTools adds what replicated volumes need to a host's root directory.
-const installDiskTools = `
-cp /etc/mke2fs.conf etc/
-for program in mkfs.ext4 e2fsck resize2fs blkid; do
-    cp "/usr/sbin/$program" usr/bin/
-    for library in $(ldd "usr/bin/$program" | grep -o '/[^ ]*'); do
-        mkdir -p ".$(dirname "$library")"
-        [ -e ".$library" ] || cp -L "$library" ".$library"
-    done
 done`
 
 // offerBucket forwards a port of a host to the S3 server.
@@ -181,7 +169,7 @@ func (d *drill) stored(t *testing.T, pattern string) map[string]time.Time {
 
 func (d *drill) destroy(t *testing.T) {
 	for _, h := range d.hosts[:3] {
-		must(t, d.lab.Cut(h.peer))
+		h.cutPower(t)
 	}
 	must(t, os.RemoveAll(filepath.Join(d.home, ".kube")))
 }

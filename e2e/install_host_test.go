@@ -63,7 +63,7 @@ func newMachine(t *testing.T) *machine {
 	return m
 }
 
-// powerOn starts process 1, also after the machine was killed.
+// powerOn starts process 1.
 func (m *machine) powerOn(t *testing.T) {
 	t.Helper()
 	first := exec.Command("sh", "-c", boot, "boot", m.root)
@@ -141,8 +141,8 @@ cp -r /usr/lib/rpm/macros /usr/lib/rpm/rpmrc usr/lib/rpm/`
 // command is a line for the machine's shell.
 func (m *machine) command(ctx context.Context, line string) *exec.Cmd {
 	pid := strconv.Itoa(m.first.Process.Pid)
-	command := exec.CommandContext(ctx, "nsenter", "--target", pid, "--mount", "--pid", "--net", "--uts", "--root", "--wd", "/bin/sh", "-c", line)
-	command.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "HOME=/root"}
+	command := exec.CommandContext(ctx, "nsenter", "--target", pid, "--all", "--root", "--wd", "/bin/sh", "-c", line)
+	command.Env = []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/bin", "HOME=/root"}
 	return command
 }
 

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,9 +23,13 @@ import (
 )
 
 // TestFromLaptopToApp goes the quick start's way with the packed client: peer setup over OpenSSH to three empty hosts, and peer up of a Compose
-// project that buildah builds. Only systemd is a stand-in, because the hosts are namespaces.
+// project that buildah builds.
 func TestFromLaptopToApp(t *testing.T) {
 	t.Parallel()
+	if *trialHosts != "" {
+		holdTrial(t, strings.Split(*trialHosts, ","))
+		return
+	}
 	l := newLaptop(t, labtest.Open(t, lab.Config{Peers: 3, Idle: true}), "a", "b", "c")
 	a, b, c := l.hosts[0], l.hosts[1], l.hosts[2]
 	const setup = "setup -F ../ssh/config root@a root@b root@c"
@@ -35,10 +40,9 @@ func TestFromLaptopToApp(t *testing.T) {
 		}
 	}
 	step("a closed port is refused before any change", func(t *testing.T) {
-		must(t, c.nft(t, "add table inet test; add chain inet test incoming { type filter hook input priority 0; }"))
-		must(t, c.nft(t, "add rule inet test incoming udp dport 51820 drop"))
+		c.does(t, "nft 'add table inet test; add chain inet test incoming { type filter hook input priority 0; udp dport 51820 drop; }'")
 		l.fails(t, setup, "a: it cannot reach UDP 51820 of c", "No host was changed")
-		must(t, c.nft(t, "delete table inet test"))
+		c.does(t, "nft delete table inet test")
 		for _, h := range l.hosts {
 			h.does(t, "test ! -e /usr/local/bin/peer && test ! -e /var/lib/shoal && ! ls -a /usr/local | grep shoal")
 		}
@@ -56,9 +60,9 @@ func TestFromLaptopToApp(t *testing.T) {
 		if tokens := a.does(t, "peer token list"); strings.Contains(tokens, "peer setup") {
 			t.Errorf("the join token is left:\n%s", tokens)
 		}
-		before := b.does(t, "cat /run/peer.pid")
+		before := b.does(t, "systemctl show --property MainPID peer")
 		wants(t, l.does(t, setup), "b: already a member")
-		if after := b.does(t, "cat /run/peer.pid"); after != before {
+		if after := b.does(t, "systemctl show --property MainPID peer"); after != before {
 			t.Error("the second setup restarted a peer")
 		}
 	})
@@ -100,7 +104,8 @@ func TestFromLaptopToApp(t *testing.T) {
 		if pushedTo := config.Contexts["shoal"].Cluster; pushedTo != "shoal/a" {
 			t.Fatalf("the image went to %s", pushedTo)
 		}
-		must(t, l.lab.Cut(a.peer))
+		a.does(t, "systemctl disable peer") // a later step needs a stopped peer
+		a.cutPower(t)
 		polling.Until(t, time.Second, 3*soon, "web runs on another host", func(ctx context.Context) error {
 			out, err := l.try(ctx, "get pods -n shop -l compose.shoal.io/service=web --field-selector spec.nodeName!=a,status.phase=Running -o name")
 			if err == nil && !strings.Contains(out, "pod/") {
@@ -110,11 +115,8 @@ func TestFromLaptopToApp(t *testing.T) {
 		})
 		l.serves(t, b, "version=two orders=3 cache=PONG")
 	})
-	// The machine belongs to the whole test, not to a step.
-	must(t, l.lab.Mend(a.peer))
-	a.powerOn(t)
-	a.startSSH(t)
 	step("setup starts the host again", func(t *testing.T) {
+		a.powerOn(t)
 		wants(t, l.does(t, setup), "a: starting the stopped peer", "a: node a is ready")
 	})
 	step("undo returns to the previous release", func(t *testing.T) {
@@ -151,7 +153,7 @@ func newLaptop(t *testing.T, l *lab.Lab, hosts ...string) *laptop {
 		must(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		must(t, os.WriteFile(path, []byte(read(t, outside)), 0o755))
 	}
-	must(t, run(home, "bash", "-ec", furnishLaptop, "furnish", root, tools.peer, testedVersion, runtime.GOARCH))
+	must(t, run(home, "bash", "-ec", furnishLaptop, "furnish", root, must1(packedRelease())(t)))
 	laptop.env = []string{
 		"HOME=" + home, "PATH=" + os.Getenv("PATH"), "TMPDIR=" + filepath.Join(home, "tmp"),
 		"CONTAINERS_STORAGE_CONF=" + filepath.Join(home, "storage.conf"), "BUILDAH_ISOLATION=chroot",
@@ -160,23 +162,31 @@ func newLaptop(t *testing.T, l *lab.Lab, hosts ...string) *laptop {
 	for i, name := range hosts {
 		h := newSSHHost(t, l, i, name, read(t, filepath.Join(home, "ssh", "key.pub")))
 		laptop.hosts = append(laptop.hosts, h)
-		fmt.Fprintf(&config, "Host %s\n  HostName %s\n  Port %d\n  HostKeyAlias %[1]s\n", name, h.peer.Address, h.port)
-		fmt.Fprintf(&known, "%s %s", name, read(t, filepath.Join(h.root, "etc/ssh/key.pub")))
+		fmt.Fprintf(&config, "Host %s %s\n  HostName %[2]s\n  Port %d\n  HostKeyAlias %[1]s\n", name, h.peer.Address, h.port)
+		fmt.Fprintf(&known, "%s %s", name, read(t, filepath.Join(h.root, "etc/ssh/ssh_host_ed25519_key.pub")))
 	}
-	// RequestTTY and RemoteCommand are what people have for tmux.
-	fmt.Fprintf(&config, "Host *\n  IdentityFile %[1]s/key\n  UserKnownHostsFile %[1]s/known_hosts\n  StrictHostKeyChecking yes\n  BatchMode yes\n"+
-		"  RequestTTY force\n  RemoteCommand tmux attach\n", filepath.Join(home, "ssh"))
+	fmt.Fprintf(&config, "Host *\n  IdentityFile %[1]s/key\n  UserKnownHostsFile %[1]s/known_hosts\n  StrictHostKeyChecking yes\n  BatchMode yes\n",
+		filepath.Join(home, "ssh"))
+	must(t, os.WriteFile(filepath.Join(home, "ssh", "plain"), []byte(config.String()), 0o600))
+	config.WriteString("  RequestTTY force\n  RemoteCommand tmux attach\n") // what people have for tmux
 	must(t, os.WriteFile(filepath.Join(home, "ssh", "config"), []byte(config.String()), 0o600))
 	must(t, os.WriteFile(filepath.Join(home, "ssh", "known_hosts"), []byte(known.String()), 0o600))
 	return laptop
 }
 
-// furnishLaptop runs in the laptop's home with the repository, the peer, its version and the architecture as arguments. Debian's redis-server
-// is a link to redis-check-rdb, whose package starts no service.
+// packedRelease returns a directory with the peer's archive and the unpacked client. Compressing the peer is too slow to repeat for each laptop.
+var packedRelease = sync.OnceValues(func() (string, error) {
+	const pack = `bash hack/pack.sh "$2" "$4" "$1" tar
+bash hack/client.sh "$3" "$1" "linux/$4"
+cd "$1" && sha256sum -- * >SHA256SUMS && tar -xzf shoal-client-*.tar.gz`
+	dist := filepath.Join(filepath.Dir(tools.image), "dist") // TestMain removes it
+	return dist, run("..", "bash", "-ec", pack, "pack", dist, tools.peer, testedVersion, runtime.GOARCH)
+})
+
+// furnishLaptop runs in the laptop's home with the repository and the packed release as arguments. Debian's redis-server is a link to
+// redis-check-rdb, whose package starts no service.
 const furnishLaptop = `
-bash "$1/hack/pack.sh" "$2" "$4" dist tar
-bash "$1/hack/client.sh" "$3" dist "linux/$4"
-(cd dist && sha256sum -- * >SHA256SUMS && tar -xzf shoal-client-*.tar.gz)
+cp -al "$2" dist
 mkdir ssh tmp
 ssh-keygen -q -t ed25519 -N '' -f ssh/key
 printf '[storage]\ndriver = "vfs"\ngraphroot = "%s/images"\nrunroot = "%s/run"\n' "$PWD" "$PWD" >storage.conf
@@ -258,14 +268,12 @@ func (l *laptop) serves(t *testing.T, h *sshHost, want string) {
 }
 
 func (l *laptop) describe(t *testing.T) {
-	for _, line := range []string{"status", "get all,pvc,events -n shop -o wide", "logs -n shop --prefix -l compose.shoal.io/service"} {
+	for _, line := range []string{"status", "get all,pvc,events -A -o wide", "logs -n shop --prefix -l compose.shoal.io/service"} {
 		out, _ := l.try(t.Context(), line)
 		t.Logf("peer %s:\n%s", line, out)
 	}
 	for _, h := range l.hosts {
-		for _, name := range []string{"sshd.log", "peer.log"} {
-			text, _ := os.ReadFile(filepath.Join(h.root, "var/log", name))
-			t.Logf("the end of %s on %s:\n%s", name, h.name, text[max(0, len(text)-4000):])
-		}
+		out, _ := h.run(t.Context(), "journalctl --lines 40 --no-hostname | cut -c 1-400")
+		t.Logf("the end of the journal on %s:\n%s", h.name, out)
 	}
 }

@@ -11,7 +11,7 @@ fi
 bash hack/npm.sh >/dev/null
 bash hack/npm.sh oidc >/dev/null
 bash hack/registry-tools.sh crane conformance >/dev/null
-bash hack/sshd.sh
+bash hack/debian-root.sh
 bash hack/docker.sh
 bash hack/test-runtime.sh
 # No timeout: with a cold build cache these builds take longer than the ten minutes after which `go test` kills a test binary.

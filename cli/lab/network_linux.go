@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"runtime"
 
 	"github.com/vishvananda/netlink"
@@ -31,8 +32,10 @@ const bridge = "underlay"
 // Host is one machine of the lab as the network sees it. Inside, its cable is eth0.
 type Host struct {
 	name    string // of its namespace
+	number  int    // in the underlay
 	address netip.Addr
-	cable   string // its end of the cable on the bridge's side
+	mac     net.HardwareAddr // nil lets the kernel choose
+	cable   string           // its end of the cable on the bridge's side
 	ns      netns.NsHandle
 	at      *underlay
 	router  *Host // before it, if it is behind a NAT
@@ -90,7 +93,7 @@ func (u *underlay) plug(name string, n int) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &Host{name: u.name + "-" + name, address: address, cable: "to-" + name, ns: ns, at: u}
+	h := &Host{name: u.name + "-" + name, number: n, address: address, cable: "to-" + name, ns: ns, at: u}
 	if err := u.connect(h, n); err != nil {
 		return nil, errors.Join(fmt.Errorf("connecting %s to the underlay: %w", name, err), h.close())
 	}
@@ -103,9 +106,10 @@ func (u *underlay) connect(h *Host, n int) error {
 		return err
 	}
 	cable := &netlink.Veth{
-		LinkAttrs:     netlink.LinkAttrs{Name: h.cable, MasterIndex: joint.Attrs().Index},
-		PeerName:      "eth0",
-		PeerNamespace: netlink.NsFd(int(h.ns)),
+		LinkAttrs:        netlink.LinkAttrs{Name: h.cable, MasterIndex: joint.Attrs().Index},
+		PeerName:         "eth0",
+		PeerHardwareAddr: h.mac,
+		PeerNamespace:    netlink.NsFd(int(h.ns)),
 	}
 	if err := u.link.LinkAdd(cable); err != nil {
 		return err
@@ -205,6 +209,9 @@ func (h *Host) Dial(ctx context.Context, network, address string) (net.Conn, err
 	})
 	return conn, err
 }
+
+// Namespace is the path of the host's network namespace, for nsenter.
+func (h *Host) Namespace() string { return filepath.Join(namespaces, h.name) }
 
 // Do runs f on a thread that is in the host's namespace. Processes that f starts and sockets that it opens belong there.
 func (h *Host) Do(f func() error) error { return inside(h.ns, h.name, f) }

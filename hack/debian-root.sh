@@ -1,0 +1,62 @@
+#!/usr/bin/env bash
+# Builds .tools/debian, the root filesystem of the end-to-end tests' SSH hosts: Debian's systemd and sshd, and firewalls that are not enabled.
+# It unpacks packages from this machine's apt sources, and configures the little that the hosts need, because the packages' own scripts take
+# minutes. Needs root.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+packages=(
+    base-files base-passwd bash coreutils dash diffutils findutils grep gzip hostname libc-bin mawk sed tar util-linux usr-is-merged
+    systemd-sysv dbus openssh-server iproute2 procps e2fsprogs ufw firewalld iptables nftables docker.io
+)
+# The hosts share this machine's kernel, whose settings, modules, clock and devices these units would change.
+masked=(
+    systemd-sysctl.service systemd-modules-load.service modprobe@.service kmod-static-nodes.service systemd-binfmt.service
+    proc-sys-fs-binfmt_misc.{mount,automount} dev-hugepages.mount sys-kernel-{config,debug,tracing}.mount sys-fs-fuse-connections.mount
+    systemd-{random-seed,pstore,remount-fs,repart,timesyncd,timedated,logind,udevd,firstboot}.service systemd-journald-audit.socket
+    getty.target timers.target swap.target
+)
+
+mkdir -p .tools
+exec 9>.tools/debian.lock
+flock 9
+root=$PWD/.tools/debian
+version=$(sha256sum <hack/debian-root.sh)
+if [ "$(cat "$root/.built" 2>/dev/null)" = "$version" ]; then
+    exit 0
+fi
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+download() {
+    apt-get install -qq --yes --download-only --no-install-recommends -o APT::Sandbox::User=root -o Debug::NoLocking=true \
+        -o Dir::State::status=/dev/null -o Dir::Cache="$scratch" -o Dir::Cache::archives="$scratch" "${packages[@]}"
+}
+download 2>/dev/null || { apt-get update -qq && download; }
+
+rm -rf --one-file-system "$root"
+mkdir -p "$root"/{media,mnt,usr/local/bin,var/log/journal}
+cd "$root"
+for dir in bin sbin lib lib64; do
+    mkdir usr/$dir
+    ln -s usr/$dir $dir
+done
+unpack='dpkg-deb --fsys-tarfile "$0" | tar -x --keep-directory-symlink --exclude=./etc/init.d --exclude=./usr/share/{doc,info,locale,man}'
+printf '%s\0' "$scratch"/*.deb | xargs -0 -n 1 -P "$(nproc)" bash -eo pipefail -c "$unpack"
+
+rm -r var/run
+ln -s ../run var/run
+ln -s mawk usr/bin/awk
+ln -s which.debianutils usr/bin/which
+for tool in {iptables,ip6tables}{,-save,-restore}; do ln -s xtables-nft-multi "usr/sbin/$tool"; done
+cp usr/share/base-passwd/passwd.master etc/passwd
+cp usr/share/base-passwd/group.master etc/group
+cp usr/share/libc-bin/nsswitch.conf usr/share/base-files/profile etc/
+cp usr/share/ufw/{ufw.conf,*.init} usr/share/ufw/iptables/*.rules etc/ufw/
+sed 's/^UsePAM yes/UsePAM no/' usr/share/openssh/sshd_config >etc/ssh/sshd_config
+printf 'u sshd - - /run/sshd\ng docker -\n' >usr/lib/sysusers.d/lab.conf
+chroot . ldconfig
+chroot . systemd-sysusers --root=/ 2>/dev/null
+chroot . systemctl --root=/ --quiet enable ssh.service
+chroot . systemctl --root=/ --quiet mask "${masked[@]}"
+# Python caches what ufw and firewalld import, which every host would compile otherwise.
+chroot . python3 -c 'import firewall.server.server, firewall.client, firewall.command, ufw.frontend'
+echo "$version" >.built
