@@ -11,6 +11,7 @@ import (
 
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
+	"shoal/internal/detached"
 	"shoal/peer/ops/upgrade"
 	"shoal/peer/ops/upgrade/swap"
 )
@@ -24,9 +25,16 @@ type replaceCommand struct {
 const replaceName = "replace-program"
 
 // StartReplacing starts the process that replaces the program of the peer on a data directory, by the one that lies beside it.
-func StartReplacing(dataDir string) error {
+func StartReplacing(dataDir string, cgroup detached.Cgroup) error {
+	if os.Getenv("INVOCATION_ID") == "" || os.Getppid() != 1 {
+		cgroup = "" // without systemd, that process starts the next peer, which belongs in this one's cgroup
+	}
 	command := itself(dataDir, replaceName)
-	if err := command.Run(); err != nil {
+	err := cgroup.Start(command)
+	if err == nil {
+		err = command.Wait()
+	}
+	if err != nil {
 		return fmt.Errorf("start replacing the binary: %w", err)
 	}
 	return nil

@@ -158,7 +158,7 @@ func (s *server) openEdge(ctx context.Context) error {
 	return s.edge.Open(ctx, external.Config{
 		Self: s.Self, Dir: s.Config.Dir(), Host: s.host, Members: s.members, Records: s.records, Node: s.node, API: s.api, Events: s.events,
 		Listen: s.Config.Listen, Port: s.Endpoint().Port(), BehindNAT: s.Config.BehindNAT, SavedAPI: s.API, PublishAPIClaim: s.gossip.SetAPIClaim,
-		Leaves: s.givesUpEdge, Simulated: s.Config.Machine.Simulated(), Log: s.log,
+		Cgroup: s.Config.Detached(), Leaves: s.givesUpEdge, Simulated: s.Config.Machine.Simulated(), Log: s.log,
 	})
 }
 

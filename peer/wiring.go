@@ -50,7 +50,7 @@ func (s *server) copiesConfig() agent.Config {
 	dir := s.Config.Dir()
 	return agent.Config{
 		Place:  control.Place{Root: dir.Copies(), StateDir: containerd.StateDir(s.Config.DataDir), Cluster: s.Self.Cluster().ID},
-		PeerID: s.Self.ID, Node: s.Self.Name, Programs: dir.Programs(),
+		PeerID: s.Self.ID, Node: s.Self.Name, Programs: dir.Programs(), Cgroup: s.Config.Detached(),
 		Store: s.host, Volumes: s.volumes, Members: s.members, Link: s.link, Now: s.clock.Now, Log: s.log,
 	}
 }

@@ -65,7 +65,7 @@ func join(ctx context.Context, flags cli.Join) error {
 		logger.Debug("cannot slow the Go runtime's monitor thread; the peer will use more CPU", "error", err)
 	}
 	go gctune.FollowLoad(ctx)
-	return peer.Run(ctx, config.Config{
+	c := config.Config{
 		DataDir: flags.DataDir, Addresses: flags.Addresses, Token: flags.Token, Advertise: flags.Advertise, Name: flags.Name,
 		ClusterCIDR: flags.ClusterCIDR, ServiceCIDR: flags.ServiceCIDR, ClusterDomain: flags.ClusterDomain, Containerd: flags.Containerd,
 		Listen: flags.Listen.IP, Port: flags.Listen.Port, Zone: flags.Zone, Labels: flags.Label, Voters: flags.Voters,
@@ -77,6 +77,8 @@ func join(ctx context.Context, flags cli.Join) error {
 		CNIConfDir: flags.CNIConfDir, CNIBinDir: flags.CNIBinDir, Taints: flags.Taint, ProviderID: flags.ProviderID, PodMaxPids: flags.PodMaxPids,
 		Shutdown: pods.Shutdown{Total: flags.Shutdown, Critical: flags.Critical}, MaxPods: flags.MaxPods,
 		SystemReserved: flags.SystemReserved, EvictionHard: flags.EvictionHard,
-		Logger: logger, ReplaceProgram: cli.StartReplacing,
-	})
+		Logger: logger,
+	}
+	c.ReplaceProgram = func(dataDir string) error { return cli.StartReplacing(dataDir, c.Detached()) }
+	return peer.Run(ctx, c)
 }

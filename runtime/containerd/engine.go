@@ -63,10 +63,7 @@ func Open(ctx context.Context, config Config) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	shims, err := openShims(ctx, l, cgroups)
-	if err != nil {
-		return nil, errors.Join(err, l.client.Close())
-	}
+	shims := openShims(ctx, l, cgroups)
 	e, err := build(l.in(ctx), shims, lease, &specMaker{cgroups: cgroups, oomMin: oomMin})
 	if err != nil {
 		return nil, errors.Join(err, shims.close(), l.client.Close())

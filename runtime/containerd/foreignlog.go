@@ -8,11 +8,11 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"syscall"
 
 	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/detached"
 	"shoal/internal/pidfd"
 	"shoal/runtime/containerd/crilog"
 	"shoal/runtime/containerd/failure"
@@ -23,6 +23,7 @@ import (
 // these into the container's log.
 type foreignLog struct {
 	program, url string
+	cgroup       detached.Cgroup
 	streams      []*os.File // stdout and stderr
 }
 
@@ -31,7 +32,7 @@ func (r *runner) foreignLog(c *container, request *tasksapi.CreateTaskRequest) (
 	if c.Runtime == "" {
 		return nil, nil
 	}
-	log := &foreignLog{program: r.config.Shim, url: c.logTarget().URL()}
+	log := &foreignLog{program: r.config.Shim, url: c.logTarget().URL(), cgroup: detachedBeside(r.config.CgroupRoot)}
 	request.Stdout, request.Stderr = c.file("stdout"), c.file("stderr")
 	for _, path := range []string{request.Stdout, request.Stderr} {
 		if err := unix.Mkfifo(path, 0o600); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -64,8 +65,7 @@ func (l *foreignLog) write() error {
 	defer ready.Close()
 	command := exec.Command(l.program, crilog.Scheme, l.url)
 	command.ExtraFiles = append(l.streams, told)
-	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	err = command.Start()
+	err = l.cgroup.Start(command)
 	told.Close()
 	if err != nil {
 		return fmt.Errorf("log writer: %w", err)

@@ -8,11 +8,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/osthread"
 	"shoal/runtime/containerd/failure"
 	"shoal/runtime/engine"
 )
@@ -50,7 +50,7 @@ func pinNamespaces(dir string, spec engine.SandboxSpec, firstID uint32) error {
 		if err := pinMapped(dir, firstID, wanted); err != nil {
 			return err
 		}
-		return onOwnThread(func() error {
+		return osthread.Disposable(func() error {
 			if err := enter(dir, wanted); err != nil {
 				return err
 			}
@@ -60,26 +60,7 @@ func pinNamespaces(dir string, spec engine.SandboxSpec, firstID uint32) error {
 	if len(wanted) == 0 {
 		return nil
 	}
-	return onOwnThread(func() error { return enterAndPin(dir, spec, wanted) })
-}
-
-// onOwnThread runs f on a thread that ends with it, and takes the strange
-// namespaces with it that f has entered. It is never the main thread: that one
-// cannot end, holds its namespaces as long as the process lives, and is what
-// /proc/<pid>/ns shows to others.
-func onOwnThread(f func() error) error {
-	result := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread() // and never unlocked, which is what ends the thread
-		if unix.Gettid() != unix.Getpid() {
-			result <- f()
-			return
-		}
-		// While this goroutine holds the main thread, another gets a different one.
-		defer runtime.UnlockOSThread()
-		result <- onOwnThread(f)
-	}()
-	return <-result
+	return osthread.Disposable(func() error { return enterAndPin(dir, spec, wanted) })
 }
 
 func enterAndPin(dir string, spec engine.SandboxSpec, wanted map[string]int) error {
@@ -188,7 +169,7 @@ func inNetwork(path string, f func() error) error {
 		return err
 	}
 	defer ns.Close()
-	return onOwnThread(func() error {
+	return osthread.Disposable(func() error {
 		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("enter network namespace: %w", err)
 		}

@@ -18,7 +18,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -42,7 +41,6 @@ const (
 type shims struct {
 	*link
 	cgroups *cgroupTree
-	home    *home
 	current string // name of this build's shim
 	keeper  keeper
 
@@ -52,19 +50,15 @@ type shims struct {
 	launching sync.Mutex // held while a shim's socket is created or removed
 }
 
-func openShims(ctx context.Context, l *link, cgroups *cgroupTree) (*shims, error) {
-	home, err := openHome(l.config.CgroupRoot)
-	if err != nil {
-		return nil, err
-	}
+func openShims(ctx context.Context, l *link, cgroups *cgroupTree) *shims {
 	sh := &shims{
-		link: l, cgroups: cgroups, home: home, current: shimName(l.config),
+		link: l, cgroups: cgroups, current: shimName(l.config),
 		keeper: keeper{kept: map[string]keptContainer{}}, hangLimit: shimHangLimit,
 	}
 	if err := sh.stopSpareShim(ctx); err != nil {
 		l.logger.Warn("the spare shim of an earlier release did not exit", "error", err)
 	}
-	return sh, nil
+	return sh
 }
 
 // shimName differs if anything differs that a shim passes on to containers: the binaries, whose paths contain their hashes, and what the shim
@@ -85,7 +79,6 @@ func shimName(config Config) string {
 
 // close stops the shims that have no containers.
 func (sh *shims) close() error {
-	defer sh.home.close()
 	sh.keeper.forgetAll()
 	var failed []error
 	for _, name := range sh.shimNames() {
@@ -208,9 +201,7 @@ func (sh *shims) launch(name string) error {
 	command.Env = append(os.Environ(), "PATH="+cmp.Or(os.Getenv("PATH"), "/usr/bin")+":"+sh.runcDir())
 	command.ExtraFiles = append([]*os.File{socket}, inherited...) // from shimapi.ListenerFD
 	command.Stdout, command.Stderr = logFile, logFile
-	// A session of its own: a Ctrl-C for the peer is not for the pods.
-	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := sh.home.start(command); err != nil {
+	if err := detachedBeside(sh.config.CgroupRoot).Start(command); err != nil {
 		return fmt.Errorf("start shim: %w", err)
 	}
 	pidfd.Reap(command)

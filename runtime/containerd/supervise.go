@@ -146,10 +146,10 @@ func (d *Daemon) Close(stop bool) error {
 	if err := endProcess(pid, stopTimeout); err != nil || d.config.CgroupRoot == "" {
 		return err
 	}
-	if err := removeHome(d.config.CgroupRoot); !errors.Is(err, unix.EBUSY) {
+	if err := removeDetached(d.config.CgroupRoot); !errors.Is(err, unix.EBUSY) {
 		return err
 	}
-	return nil // the shims of pods that run on are there
+	return nil // other detached processes still run
 }
 
 // process is a daemon that is ours by birth or by adoption.
@@ -170,7 +170,7 @@ func (d *Daemon) ensure(ctx context.Context) (process, error) {
 		}
 	}
 	if d.config.CgroupRoot != "" {
-		if err := moveHome(p.pid, d.config.CgroupRoot); err != nil {
+		if err := detachedBeside(d.config.CgroupRoot).Move(p.pid); err != nil {
 			d.config.Logger.Warn("containerd may stop before the pods when this host shuts down", "error", err)
 		}
 	}

@@ -55,7 +55,7 @@ func Sweep(ctx context.Context, config SweepConfig) error {
 	if err := endPrograms(config.StateDir); err != nil {
 		return err
 	}
-	return errors.Join(removeHome(config.CgroupRoot), tree.removeRoot())
+	return errors.Join(removeDetached(config.CgroupRoot), tree.removeRoot())
 }
 
 // end asks every process below the root to end, and kills what is left after the grace.

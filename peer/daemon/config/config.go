@@ -2,6 +2,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -16,6 +17,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"shoal/internal/detached"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
@@ -135,6 +137,14 @@ type Config struct {
 	nameFromHost bool
 }
 
+// DefaultCgroupParent is used if Config.CgroupParent is empty.
+const DefaultCgroupParent = "shoal"
+
+// Detached is the cgroup of the processes that outlive the peer.
+func (c Config) Detached() detached.Cgroup {
+	return detached.Below(cmp.Or(c.CgroupParent, DefaultCgroupParent))
+}
+
 // Dir is the data directory.
 func (c Config) Dir() datadir.Dir { return datadir.Dir(c.DataDir) }
 
@@ -187,7 +197,7 @@ func (c Config) WithDefaults() (Config, error) {
 		c.Port = DefaultPort
 	}
 	if c.CgroupParent == "" {
-		c.CgroupParent = "shoal"
+		c.CgroupParent = DefaultCgroupParent
 	}
 	if c.Images == (plan.ImageThresholds{}) {
 		c.Images = plan.DefaultImageThresholds()

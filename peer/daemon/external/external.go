@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus"
+	"shoal/internal/detached"
 	"shoal/mesh/announce"
 	"shoal/mesh/membership"
 	"shoal/mesh/services"
@@ -38,6 +39,8 @@ type Config struct {
 	Node    *node.Node
 	API     *api.Server
 	Events  events.Source
+	// Cgroup is where peer-gateway runs.
+	Cgroup detached.Cgroup
 	// Listen and Port are where the peer port is bound; Listen is empty for all addresses.
 	Listen    string
 	Port      uint16

@@ -33,7 +33,7 @@ func (e *Edge) openGateway(ctx context.Context, proxy *vip.Proxy) (*gateway.Gate
 	state := containerd.StateDir(string(e.Dir))
 	return gateway.Open(ctx, gateway.Config{
 		Host: e.Host, Node: proxy.Node(), Proxy: proxy, Balancers: &e.Balancers, Addresses: &e.Addresses, Client: client, Log: e.Log,
-		Program: gateway.NewProcess(e.Dir.Programs(), state, e.Log), StateFile: filepath.Join(state, "gateway.json"),
+		Program: gateway.NewProcess(e.Dir.Programs(), state, e.Cgroup, e.Log), StateFile: filepath.Join(state, "gateway.json"),
 		Peer: gatewayPeer{e, client}, Domain: e.Self.Cluster().Domain(),
 	}), nil
 }

@@ -11,11 +11,11 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/net/http/httpproxy"
 
+	"shoal/internal/detached"
 	"shoal/internal/pidfd"
 	"shoal/mesh/gateway/control"
 	"shoal/mesh/gateway/table"
@@ -35,6 +35,7 @@ const (
 type Process struct {
 	Folder   string // for programs that the peer carries
 	StateDir string // of sockets and logs, see containerd.StateDir
+	Cgroup   detached.Cgroup
 	Log      *slog.Logger
 
 	client *control.Client
@@ -46,8 +47,8 @@ type Process struct {
 }
 
 // NewProcess starts nothing yet.
-func NewProcess(dir, stateDir string, log *slog.Logger) *Process {
-	return &Process{Folder: dir, StateDir: stateDir, Log: log, ended: make(chan struct{}, 1)}
+func NewProcess(dir, stateDir string, cgroup detached.Cgroup, log *slog.Logger) *Process {
+	return &Process{Folder: dir, StateDir: stateDir, Cgroup: cgroup, Log: log, ended: make(chan struct{}, 1)}
 }
 
 // Ended implements Program.
@@ -160,7 +161,7 @@ func (p *Process) retire(ctx context.Context, but string, within time.Duration) 
 	}
 }
 
-// start runs the program in a session of its own, as the container daemon.
+// start starts the gateway, and waits until it responds.
 func (p *Process) start(ctx context.Context, program string) error {
 	if err := os.MkdirAll(p.StateDir, 0o711); err != nil {
 		return err
@@ -173,8 +174,7 @@ func (p *Process) start(ctx context.Context, program string) error {
 	defer log.Close()
 	command := exec.Command(program, "--socket", p.socket)
 	command.Stdout, command.Stderr, command.Dir = log, log, p.StateDir
-	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := command.Start(); err != nil {
+	if err := p.Cgroup.Start(command); err != nil {
 		return fmt.Errorf("%s: %w", embedded.Gateway, err)
 	}
 	gone := pidfd.Reap(command) // watch reports the exit

@@ -30,6 +30,7 @@ import (
 	"k8s.io/client-go/util/workqueue"
 
 	"shoal/consensus"
+	"shoal/internal/detached"
 	"shoal/mesh/membership"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/state/records"
@@ -46,6 +47,8 @@ type Config struct {
 	PeerID, Node string
 	// Programs is the directory for those that the peer carries.
 	Programs string
+	// Cgroup is where peer-volumes runs.
+	Cgroup detached.Cgroup
 
 	Store   *consensus.Host
 	Volumes *records.Volumes

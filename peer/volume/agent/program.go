@@ -120,7 +120,7 @@ func (h *Host) start(path func() (string, error)) error {
 	if err != nil {
 		return err
 	}
-	return h.Start(program)
+	return h.Start(program, h.Cgroup)
 }
 
 // adopt takes in what a program has, or that there is none.

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"shoal/internal/detached"
 )
 
 // The roles of the program's two processes.
@@ -67,8 +69,8 @@ func (p Place) Dial(ctx context.Context) (*Conn, error) {
 	return NewConn(conn.(*net.UnixConn)), nil
 }
 
-// Start starts a program where none runs, in a session of its own. It can be dialed at once.
-func (p Place) Start(program string) error {
+// Start starts peer-volumes, which must not be running. It can be dialed at once.
+func (p Place) Start(program string, cgroup detached.Cgroup) error {
 	if err := os.MkdirAll(p.StateDir, 0o711); err != nil {
 		return err
 	}
@@ -87,8 +89,7 @@ func (p Place) Start(program string) error {
 	defer log.Close()
 	command := exec.Command(program, p.Args(RoleHold, 3, 0)...) //nolint:noctx // it outlives the caller
 	command.Stderr, command.Dir, command.ExtraFiles = log, "/", []*os.File{listener}
-	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := command.Start(); err != nil {
+	if err := cgroup.Start(command); err != nil {
 		return err
 	}
 	go func() { _ = command.Wait() }() // its socket tells of its end
