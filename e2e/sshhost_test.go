@@ -57,7 +57,7 @@ func newSSHHost(t *testing.T, l *lab.Lab, n int, name, authorizedKey string) *ss
 // own overlays cannot be stored on one. Without a machine ID, systemd would enable every unit at the first boot.
 const installDebian = `
 mkdir "$1" && cd "$1"
-find "$2" -mindepth 1 -maxdepth 1 ! -name usr -exec cp -a -t . {} +
+find "$2/" -mindepth 1 -maxdepth 1 ! -name usr -exec cp -a -t . {} +
 tr -d - </proc/sys/kernel/random/uuid >etc/machine-id
 echo "$3" >etc/hostname
 echo "127.0.0.1 localhost $3" >etc/hosts
