@@ -39,6 +39,7 @@ func TestGuests(t *testing.T) {
 	g := openGuestLab(t)
 	for _, step := range []step{
 		{"RunPodsAndServeThem", g.runPods},
+		{"CheckTheirNetwork", g.checkTheirNetwork},
 		{"HoldNoKey", g.holdNoKey},
 		{"CallOnlyTheirServices", g.callOnlyTheirServices},
 		{"ReturnWithoutKeys", g.returnWithoutKeys},
