@@ -70,7 +70,7 @@ func portsOf(texts []string) (ports []hostcheck.Port) {
 
 func (c *checkHostCommand) report(ctx context.Context, dataDir string) (*hostcheck.Report, error) {
 	flags, err := config.Config{
-		DataDir: dataDir, Name: c.Name, Advertise: c.Advertise, Listen: c.Listen.IP, Port: c.Listen.Port,
+		DataDir: dataDir, Name: c.Name, Advertise: c.Advertise, PublicAddress: c.PublicAddress, Listen: c.Listen.IP, Port: c.Listen.Port,
 		ClusterCIDR: c.ClusterCIDR, ServiceCIDR: c.ServiceCIDR, Zone: c.Zone, Labels: c.Label, Taints: c.Taint, Voters: c.Voters,
 	}.WithDefaults()
 	if err == nil {
@@ -101,6 +101,9 @@ func (c *checkHostCommand) report(ctx context.Context, dataDir string) (*hostche
 	report := &hostcheck.Report{
 		Version: version, Address: own.String(), Witness: c.Witness, BehindNAT: c.BehindNAT,
 		PodCIDR: pods, ServiceCIDR: services, Uses: append(uses, cidrs.Address("advertised address", address)),
+	}
+	if second, _ := flags.SecondRanges(); second.IsValid() { // validated above
+		report.IPv6CIDRs = []netip.Prefix{second.Pods, second.Services}
 	}
 	ports := []hostcheck.Port{hostcheck.NewPort("tcp", own), hostcheck.NewPort("udp", own)}
 	var gateway []hostcheck.Port
@@ -138,8 +141,7 @@ func checkNode(ctx context.Context, report *hostcheck.Report, flags config.Confi
 	if err := preflight.Check(); err != nil {
 		report.Problems = append(report.Problems, err.Error())
 	}
-	second, _ := flags.SecondRanges()                              // validated before
-	closed, _ := firewall.Closed(ctx, report.PodCIDR, second.Pods) // the check above reports a kernel without nftables
+	closed, _ := firewall.Closed(ctx, append([]netip.Prefix{report.PodCIDR}, report.IPv6CIDRs...)...) // preflight reports missing nftables
 	if len(closed) > 0 && !firewallConsent(flags.DataDir).Given() {
 		report.Firewall = "the host's firewall denies pod traffic by default: " + strings.Join(closed, ", ") + "; to fix: --fix-firewall"
 		// A client of version 0.3 runs this after the installation, perhaps with sudo's PATH.

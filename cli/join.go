@@ -34,6 +34,7 @@ type Join struct {
 	Peer           []string          `help:"The same as an address argument; for the configuration file." placeholder:"HOST[:PORT]"`
 	Name           string            `help:"Name of this node, unique in the cluster. Default: the hostname."`
 	Advertise      string            `help:"IP address at which other peers reach this peer. Default: the source address of the default route." placeholder:"IP"`
+	PublicAddress  string            `help:"IPv4 address of a 1:1 NAT in front of this host, or none. Default: peer setup's." placeholder:"IP"`
 	Listen         listenAddress     `help:"Port, or IP:PORT, to bind (TCP and UDP)." default:"7443" placeholder:"PORT"`
 	ClusterCIDR    string            `name:"cluster-cidr" help:"Pod CIDR; add an IPv6 CIDR after a comma for dual-stack. Set when the cluster is created. Default: 10.32.0.0/12." placeholder:"CIDR"`
 	ServiceCIDR    string            `name:"service-cidr" help:"Service CIDR; add an IPv6 CIDR after a comma for dual-stack. Set when the cluster is created. Default: 10.96.0.0/16." placeholder:"CIDR"`

@@ -85,9 +85,7 @@ func (s *nodeHost) readSecond(ctx context.Context, firewall *adminserver.Firewal
 		return err
 	}
 	s.LogProxy()
-	if s.second.IsValid() {
-		firewall.SetSecond(s.second.Pods)
-	}
+	firewall.SetSecond(s.second)
 	s.firewall = firewall
 	if changed, _ := firewall.Restore(ctx, drift.Change{}); len(changed) > 0 { // Problem reports the error
 		s.log.Info("added exceptions for pod traffic to the host's firewall", "firewalls", changed)
@@ -104,7 +102,7 @@ func (s *nodeHost) nodeConfig() node.Config {
 	return node.Config{
 		Self: s.Self, Address: s.Address, Second: s.second, SecondAddress: s.SecondAddress(s.second), Behind: s.BehindRouter(), Port: c.Port,
 		WireGuardPort: wireGuardPort, Newcomer: s.Start == bootstrap.Joining, Zone: c.Zone, Labels: c.NodeLabels(), Spec: c.NodeSpec(),
-		KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.peers.Members()),
+		Public: s.Public(), KubernetesVersion: api.GitVersion, MTU: dataplane.MTU(s.Address, s.LinkMTU(), s.peers.Members()),
 		DataDir: c.DataDir, Containerd: c.Containerd, CgroupParent: c.CgroupParent, Images: c.Images, Platform: c.Machine.Platform,
 		Registries: c.Registries, ProviderConfig: c.ProviderConfig, ProviderDir: c.ProviderDir,
 		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir, CNIConfDir: c.CNIConfDir, CNIBinDir: c.CNIBinDir, PodMaxPids: c.PodMaxPids,

@@ -158,6 +158,6 @@ func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Dut
 func (s *server) joinServer() *bootstrap.JoinServer {
 	return &bootstrap.JoinServer{
 		Self: s.Self, Version: s.Config.Version, Endpoint: s.Endpoint(), Members: s.members, Records: s.records, Client: s.client,
-		Clock: s.clock, Log: s.log,
+		Second: s.second, Clock: s.clock, Log: s.log,
 	}
 }

@@ -146,7 +146,7 @@ func outside(o *corev1.Node) Outside {
 	if _, excluded := o.Labels[corev1.LabelNodeExcludeBalancers]; excluded || !tells {
 		return Outside{}
 	}
-	return Outside{strings.Join(NodeAddresses(o), ","), taken}
+	return Outside{strings.Join(ClientAddresses(o), ","), taken}
 }
 
 // NodeAddresses are a node's addresses among its cluster: one, or one of each IP version.
@@ -156,6 +156,25 @@ func NodeAddresses(o *corev1.Node) []string {
 		if address.Type == corev1.NodeInternalIP {
 			all = append(all, address.Address)
 		}
+	}
+	return all
+}
+
+// PublicAddress is the IPv4 address of a 1:1 NAT in front of a node, or "".
+func PublicAddress(o *corev1.Node) string {
+	for _, address := range o.Status.Addresses {
+		if address.Type == corev1.NodeExternalIP {
+			return address.Address
+		}
+	}
+	return ""
+}
+
+// ClientAddresses are NodeAddresses, with the public address in place of the private IPv4 address.
+func ClientAddresses(o *corev1.Node) []string {
+	all := NodeAddresses(o)
+	if public := PublicAddress(o); public != "" && len(all) > 0 {
+		all[0] = public
 	}
 	return all
 }

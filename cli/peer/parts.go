@@ -71,7 +71,7 @@ func join(ctx context.Context, flags cli.Join) error {
 		Listen: flags.Listen.IP, Port: flags.Listen.Port, Zone: flags.Zone, Labels: flags.Label, Voters: flags.Voters,
 		CgroupParent: flags.CgroupParent, Version: flags.Version, Folder: flags.Folder, StaticPods: flags.StaticPods,
 		HistoryBytes: int64(flags.HistoryBytes), HistoryAge: flags.HistoryAge, NoReadLeases: !flags.ReadLeases, Witness: flags.Witness,
-		BehindNAT: flags.BehindNAT, Profiling: flags.Profiling,
+		BehindNAT: flags.BehindNAT, PublicAddress: flags.PublicAddress, Profiling: flags.Profiling,
 		Images: plan.ImageThresholds{High: flags.ImageGCHigh, Low: flags.ImageGCLow}, Registries: flags.Registries,
 		ProviderConfig: flags.ProviderConfig, ProviderDir: flags.ProviderDir, CRISocket: flags.CRISocket, KubeletDir: flags.KubeletDir,
 		CNIConfDir: flags.CNIConfDir, CNIBinDir: flags.CNIBinDir, Taints: flags.Taint, ProviderID: flags.ProviderID, PodMaxPids: flags.PodMaxPids,

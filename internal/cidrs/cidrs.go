@@ -1,4 +1,4 @@
-// Package cidrs compares a cluster's IPv4 pod and Service CIDRs with the networks that its hosts use. A node routes both CIDRs into the cluster,
+// Package cidrs compares a cluster's pod and Service CIDRs with the networks that its hosts use. A node routes both CIDRs into the cluster,
 // so it loses every other destination inside them. The package is pure.
 package cidrs
 
@@ -23,10 +23,12 @@ func Address(role string, address netip.Addr) Use {
 // summaryBits is the longest prefix that says nothing about the addresses in use: a default route, a VPN's 0.0.0.0/1, a cloud's 10.0.0.0/8.
 const summaryBits = 8
 
-// Collision returns the first use that collides with a CIDR. An invalid CIDR collides with nothing.
+// Collision returns the first use that collides with a CIDR. An invalid CIDR collides with nothing. Nor does an IPv6 network that is
+// wider than the CIDR: it is the site's prefix, from which the CIDR was taken.
 func Collision(cidr netip.Prefix, uses []Use) (Use, bool) {
 	for _, use := range uses {
-		if use.Prefix.Bits() > summaryBits && use.Prefix.Overlaps(cidr) {
+		summary := use.Prefix.Bits() <= summaryBits || cidr.Addr().Is6() && use.Prefix.Bits() < cidr.Bits()
+		if !summary && use.Prefix.Overlaps(cidr) {
 			return use, true
 		}
 	}
@@ -55,4 +57,15 @@ func Free(preferred, other netip.Prefix, uses []Use) (netip.Prefix, bool) {
 		}
 	}
 	return preferred, false
+}
+
+// Choose returns the CIDRs of a new cluster: those that are given, and free ones in place of the defaults. If nothing is free, a default stays.
+func Choose(pods, services netip.Prefix, podsGiven, servicesGiven bool, uses []Use) (chosenPods, chosenServices netip.Prefix) {
+	if !podsGiven {
+		pods, _ = Free(pods, services, uses)
+	}
+	if !servicesGiven {
+		services, _ = Free(services, pods, uses)
+	}
+	return pods, services
 }

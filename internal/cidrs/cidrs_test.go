@@ -51,3 +51,33 @@ func TestFree(t *testing.T) {
 		}
 	}
 }
+
+func TestCollisionOfIPv6(t *testing.T) {
+	for prefix, want := range map[string]bool{
+		"::/0": false, "fc00::/7": false, "fd32::/48": false, "fd32:0:0:1::/64": false, "10.32.0.0/12": false,
+		"fd32::/64": true, "fd32::53/128": true,
+	} {
+		if _, got := Collision(netip.MustParsePrefix("fd32::/64"), usesOf(prefix)); got != want {
+			t.Errorf("%s collides: %t", prefix, got)
+		}
+	}
+}
+
+func TestChoose(t *testing.T) {
+	services := netip.MustParsePrefix("10.96.0.0/16")
+	for _, c := range []struct {
+		uses  string
+		given bool
+		want  string
+	}{
+		{"10.42.0.0/23", false, "10.48.0.0/12 10.96.0.0/16"},              // a home network: k3s-io/k3s#588
+		{"10.42.0.0/16 10.42.0.2/32", false, "10.48.0.0/12 10.96.0.0/16"}, // a VPC with its DNS server: k3s-io/k3s#3451
+		{"10.96.0.10/32 192.168.0.0/24", false, "10.32.0.0/12 10.97.0.0/16"},
+		{"10.42.0.0/23 10.96.0.10/32", true, "10.32.0.0/12 10.96.0.0/16"},
+	} {
+		chosenPods, chosenServices := Choose(pods, services, c.given, c.given, usesOf(c.uses))
+		if got := chosenPods.String() + " " + chosenServices.String(); got != c.want {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}

@@ -80,15 +80,17 @@ func compileAnyPort(s services.Service, node Node) (fronts []Front) {
 	return fronts
 }
 
-// behindRouter adds to the fronts at the router's address those that a packet finds when it has passed the router.
+// behindRouter repeats the fronts of the node's first address at its other names: on the far side of a router, and of a 1:1 NAT.
 func behindRouter(fronts []Front, node Node) []Front {
-	if !node.Behind.IsValid() || !node.speaks(node.Behind) || len(node.IPs) == 0 {
-		return fronts
-	}
-	for _, front := range fronts {
-		if front.Key.Addr == node.IPs[0] {
-			front.Key.Addr = node.Behind
-			fronts = append(fronts, front)
+	for _, alias := range slices.Compact([]netip.Addr{node.Behind, node.Public}) {
+		if !node.speaks(alias) || len(node.IPs) == 0 || alias == node.IPs[0] {
+			continue
+		}
+		for _, front := range fronts {
+			if front.Key.Addr == node.IPs[0] {
+				front.Key.Addr = alias
+				fronts = append(fronts, front)
+			}
 		}
 	}
 	return fronts
@@ -130,7 +132,7 @@ func compilePort(s services.Service, port *corev1.ServicePort, node Node) []Fron
 	}
 	outer := func(template Front, right Right, addrs []netip.Addr) {
 		for _, addr := range addrs {
-			if node.lends(addr) {
+			if addr = node.private(addr); node.lends(addr) {
 				template.Shared = node.has(addr)
 				add(template, right, addr, port.Port)
 			}
@@ -159,7 +161,7 @@ func CompileHostPorts(ports []HostPort, node Node) []Front {
 		}
 		addrs := node.IPs
 		if p.HostIP.IsValid() && !p.HostIP.IsUnspecified() {
-			addrs = []netip.Addr{p.HostIP}
+			addrs = []netip.Addr{node.private(p.HostIP)}
 		}
 		for _, addr := range addrs {
 			if node.speaks(addr) && !addr.IsLoopback() && (p.Pooled || node.has(addr)) { // see package loopback
@@ -210,7 +212,7 @@ func balancerIPs(s *corev1.Service, node Node) []netip.Addr {
 	var addrs []netip.Addr
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		for _, addr := range parseAddrs([]string{in.IP}) {
-			if in.IPMode == nil || *in.IPMode == corev1.LoadBalancerIPModeVIP || slices.Contains(node.IPs, addr) {
+			if in.IPMode == nil || *in.IPMode == corev1.LoadBalancerIPModeVIP || slices.Contains(node.IPs, node.private(addr)) {
 				addrs = append(addrs, addr)
 			}
 		}

@@ -359,6 +359,35 @@ func TestBehindARouter(t *testing.T) {
 	}
 }
 
+// A leader of version 0.3 lists the private address. The source ranges and the local policy apply at both addresses (k3s-io/docs#351).
+func TestPublicAddress(t *testing.T) {
+	node := testNode()
+	node.Public = netip.MustParseAddr("203.0.113.7")
+	proxy := pointer(corev1.LoadBalancerIPModeProxy)
+	for _, listed := range []string{"203.0.113.7", "192.0.2.1"} {
+		s := service(func(spec *corev1.ServiceSpec) {
+			spec.Type = corev1.ServiceTypeLoadBalancer
+			spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
+			spec.LoadBalancerSourceRanges = []string{"198.51.100.0/24"}
+		})
+		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: listed, IPMode: proxy}, {IP: "203.0.113.8", IPMode: proxy}}
+		var guarded []string
+		endpoints := []*discoveryv1.EndpointSlice{slice(endpoint("10.32.7.2", "n1", nil))}
+		for _, front := range Compile(services.Service{Service: s, Slices: endpoints}, node) {
+			if front.Key.Addr.String() != "10.96.0.10" {
+				guarded = append(guarded, fmt.Sprint(front.Key.Addr, front.Shared && front.LocalOutside && len(front.Sources) > 0))
+			}
+		}
+		if want := []string{"192.0.2.1 true", "203.0.113.7 true"}; !slices.Equal(guarded, want) {
+			t.Errorf("with %s in the status: %q, want %q", listed, guarded, want)
+		}
+	}
+	port := HostPort{HostIP: node.Public, Port: 8080, Protocol: corev1.ProtocolTCP, PodIP: netip.MustParseAddr("10.32.7.2"), PodPort: 80}
+	if fronts := CompileHostPorts([]HostPort{port}, node); len(fronts) != 2 || fronts[0].Key.Addr != node.IPs[0] {
+		t.Errorf("a host port at the public address: %v", fronts)
+	}
+}
+
 func TestCompileSurvivesOddObjects(t *testing.T) {
 	odd := slice(discoveryv1.Endpoint{}, discoveryv1.Endpoint{Addresses: []string{"not an address"}},
 		discoveryv1.Endpoint{Addresses: []string{"fd00::1"}})

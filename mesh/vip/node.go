@@ -16,6 +16,8 @@ type Node struct {
 	IPs  []netip.Addr // the node's addresses: where NodePorts and host ports answer
 	// Behind is the host's own address if the first of these is its router's, which leads everything to it, as public addresses of clouds do.
 	Behind netip.Addr
+	// Public is the address of a 1:1 NAT in front of the first of IPs. Clients' packets arrive translated, and those of the node's pods do not.
+	Public netip.Addr
 	// Silent are the nodes of which this one hears nothing. Their endpoints get no connections from here as long as a Service has others.
 	Silent map[string]bool
 	// Reserved are ports of the node's addresses that no Service gets, whatever it says.
@@ -41,7 +43,15 @@ func (n Node) Own() []netip.Addr {
 
 // has reports whether an address is this host's: its programs answer there.
 func (n Node) has(a netip.Addr) bool {
-	return a.IsLoopback() || a == n.Behind || slices.Contains(n.IPs, a) || slices.Contains(n.Further, a)
+	return a.IsLoopback() || a == n.Behind || a == n.Public || slices.Contains(n.IPs, a) || slices.Contains(n.Further, a)
+}
+
+// private returns the node's own address for its public address, and any other address unchanged.
+func (n Node) private(a netip.Addr) netip.Addr {
+	if a == n.Public && n.speaks(a) && len(n.IPs) > 0 {
+		return n.IPs[0]
+	}
+	return a
 }
 
 // FurtherOf picks what Further is out of all addresses on the host's interfaces: those that are neither in IPs nor the pod network's.

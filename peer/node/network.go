@@ -49,7 +49,7 @@ func (c Config) openNetwork(ctx context.Context) (n Network, err error) {
 		return n, err
 	}
 	vips := vip.Node{
-		Name: c.Self.Name, Zone: c.Zone, IPs: c.addresses(), Behind: c.Behind,
+		Name: c.Self.Name, Zone: c.Zone, IPs: c.addresses(), Behind: c.Behind, Public: c.Public,
 		Reserved: []uint16{sshPort, uint16(c.Port), kubelet.Port, uint16(c.WireGuardPort)},
 		PodCIDR:  n.CIDR, ClusterCIDR: cluster.ClusterCIDR, ServiceCIDR: cluster.ServiceCIDR,
 		Second: vip.Ranges{PodCIDR: dualstack.Range(c.Second.Pods, n.CIDR), ClusterCIDR: c.Second.Pods, ServiceCIDR: c.Second.Services},

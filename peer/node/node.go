@@ -46,7 +46,9 @@ type Config struct {
 	Second        records.Second
 	SecondAddress netip.Addr
 	// Behind is the host's own address if Address is that of its router, which leads everything to it.
-	Behind        netip.Addr
+	Behind netip.Addr
+	// Public is the address of a 1:1 NAT in front of Address, for clients. It may be invalid.
+	Public        netip.Addr
 	WireGuardPort int
 	// Newcomer says that this peer has joined just now.
 	Newcomer bool

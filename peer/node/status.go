@@ -242,7 +242,7 @@ func (s *status) describe(ctx context.Context) (*corev1.Node, error) {
 			Capacity: capacity, Allocatable: allocatable, NodeInfo: system, Images: images,
 			DeclaredFeatures: plan.DeclaredFeatures, Features: &corev1.NodeFeatures{SupplementalGroupsPolicy: &groupsPolicy},
 			Conditions:      stats.Conditions(s.pressed.Note(pressure, now), nil, now),
-			Addresses:       nodeAddresses(s.addresses(), s.Self.Name),
+			Addresses:       nodeAddresses(s.addresses(), s.Public, s.Self.Name),
 			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: cmp.Or(s.kubelet.Load(), int32(s.Port))}},
 			VolumesInUse:    s.csi.InUse(),
 		},
@@ -281,10 +281,13 @@ func (s *status) podRanges() []string {
 	return []string{s.cidr.String()}
 }
 
-func nodeAddresses(own []netip.Addr, name string) []corev1.NodeAddress {
+func nodeAddresses(own []netip.Addr, public netip.Addr, name string) []corev1.NodeAddress {
 	var all []corev1.NodeAddress
 	for _, address := range own {
 		all = append(all, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: address.String()})
+	}
+	if public.IsValid() {
+		all = append(all, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: public.String()})
 	}
 	return append(all, corev1.NodeAddress{Type: corev1.NodeHostName, Address: name})
 }

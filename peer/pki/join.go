@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/netip"
 	"time"
+
+	"shoal/internal/cidrs"
 )
 
 const (
@@ -60,6 +62,8 @@ type JoinRequest struct {
 	Guests    bool `json:"guests,omitempty"`
 	BehindNAT bool `json:"behindNAT,omitempty"`
 	Witness   bool `json:"witness,omitempty"`
+	// Uses are the joiner's networks, which must not collide with the cluster's CIDRs.
+	Uses []cidrs.Use `json:"uses,omitempty"`
 }
 
 // JoinResponse makes the joiner a trusted peer, or has only Guest.
@@ -116,6 +120,7 @@ const (
 	ReasonUnavailable  Reason = "Unavailable"
 	ReasonTooOld       Reason = "TooOld"
 	ReasonRemoved      Reason = "Removed"
+	ReasonCollision    Reason = "CIDRCollision"
 	ReasonUnknown      Reason = "Unknown"
 )
 

@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"shoal/internal/cidrs"
 )
 
 // door is a peer that lets others in, on a real TLS port of the loopback.
@@ -203,6 +205,9 @@ func TestJoinRefusals(t *testing.T) {
 		{"an address among the pods", func(_ *testing.T, _ *door, j *Joiner) {
 			j.Addresses[0] = netip.MustParseAddr("10.33.1.1")
 		}, "inside the cluster's pod range"},
+		{"a DNS server among the pods", func(_ *testing.T, _ *door, j *Joiner) {
+			j.Uses = []cidrs.Use{cidrs.Address("DNS server", netip.MustParseAddr("10.42.0.2"))}
+		}, "its DNS server 10.42.0.2 collides with the cluster's CIDR 10.32.0.0/12"},
 		{"a store without quorum", func(_ *testing.T, d *door, _ *Joiner) { d.broken = errors.New("secret internals") }, "its store is unavailable"},
 		{"another cluster's token", func(t *testing.T, _ *door, j *Joiner) {
 			j.Token.Pin = newCluster(t, noon).Pin()

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"shoal/internal/cidrs"
 )
 
 const (
@@ -41,6 +43,7 @@ type Joiner struct {
 	Port      int
 	BehindNAT bool
 	Witness   bool
+	Uses      []cidrs.Use
 	Now       func() time.Time // nil: time.Now
 	Dial      Dial             // nil: TCP
 }
@@ -178,7 +181,7 @@ func (j Joiner) request(conn *tls.Conn) (JoinRequest, error) {
 	return JoinRequest{
 		TokenID: j.Token.ID, TokenSecret: j.Token.Secret, Request: csr, Name: j.Name, Version: j.Version, Zone: j.Zone,
 		WireGuard: j.Pending.WireGuard.Public().String(), Time: j.Now(), Addresses: addresses, Port: j.Port,
-		Keys: formatVersion, Domains: true, Guests: true, BehindNAT: j.BehindNAT, Witness: j.Witness,
+		Keys: formatVersion, Domains: true, Guests: true, BehindNAT: j.BehindNAT, Witness: j.Witness, Uses: j.Uses,
 	}, nil
 }
 

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"shoal/internal/cidrs"
 )
 
 // Clock tells the time.
@@ -36,6 +38,8 @@ type Registry interface {
 type JoinServer struct {
 	Peer    *Peer
 	Version string
+	// IPv6CIDRs are those of a dual-stack cluster.
+	IPv6CIDRs []netip.Prefix
 
 	Registry Registry
 	Guests   GuestJoins
@@ -147,6 +151,9 @@ func (s *JoinServer) admit(ctx context.Context, request JoinRequest, from netip.
 	if err := s.checkKeys(ctx, cluster); err != nil {
 		return nil, err
 	}
+	if err := s.checkCollisions(request, cluster); err != nil {
+		return nil, err
+	}
 	if token.Guest {
 		return s.admitGuest(ctx, request, from, now)
 	}
@@ -225,6 +232,17 @@ func (s *JoinServer) checkToken(ctx context.Context, request JoinRequest, now ti
 		record = TokenRecord{}
 	}
 	return record, record.Check(request.TokenID, request.TokenSecret, now)
+}
+
+// checkCollisions refuses a host that would lose one of its networks to the cluster's routes.
+func (s *JoinServer) checkCollisions(request JoinRequest, cluster *Cluster) error {
+	for _, cidr := range append([]netip.Prefix{cluster.ClusterCIDR, cluster.ServiceCIDR}, s.IPv6CIDRs...) {
+		if use, collides := cidrs.Collision(cidr, request.Uses); collides {
+			return refusal(ReasonCollision, "its %.100s collides with the cluster's CIDR %s: renumber that network, or accept its loss with "+
+				"--cluster-cidr %s --service-cidr %s", use.What, cidr, cluster.ClusterCIDR, cluster.ServiceCIDR)
+		}
+	}
+	return nil
 }
 
 // validate turns the request into the record of a peer.

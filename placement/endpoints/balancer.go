@@ -95,7 +95,9 @@ func wantsNodes(svc *corev1.Service) bool {
 // ownAddresses reports whether a Service has no addresses but those it got here.
 func ownAddresses(v *placement.View, svc *corev1.Service) bool {
 	return ours(svc, v.Given().Of[types.NamespacedName{Namespace: svc.Namespace, Name: svc.Name}], func(ip string) bool {
-		return slices.ContainsFunc(v.Slots(), func(n *placement.Node) bool { return slices.Contains(placement.NodeAddresses(n.Object), ip) })
+		return slices.ContainsFunc(v.Slots(), func(n *placement.Node) bool {
+			return slices.Contains(placement.NodeAddresses(n.Object), ip) || slices.Contains(placement.ClientAddresses(n.Object), ip)
+		})
 	})
 }
 
@@ -155,7 +157,8 @@ func nodeAddresses(v *placement.View, svc *corev1.Service, all []*corev1.Service
 			continue
 		}
 		slices.SortFunc(found[family], netip.Addr.Compare)
-		for _, address := range found[family][:min(len(found[family]), maxNodeAddresses)] {
+		distinct := slices.Compact(found[family])
+		for _, address := range distinct[:min(len(distinct), maxNodeAddresses)] {
 			addresses = append(addresses, address.String())
 		}
 	}

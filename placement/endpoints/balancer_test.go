@@ -151,6 +151,21 @@ func TestBalancerHasTheReadyNodes(t *testing.T) {
 	}
 }
 
+func TestBalancerHasPublicAddresses(t *testing.T) {
+	l := &leader{World: world.New()}
+	l.Put(outerNode(1, ""))
+	l.Put(outerNode(2, ""))
+	l.Put(balancer("web", 80))
+	l.settle(t)
+	translated := outerNode(2, "")
+	translated.Status.Addresses = append(translated.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: "203.0.113.7"})
+	l.Put(translated)
+	l.settle(t)
+	if got, want := l.has(t, "web"), "192.0.2.1 203.0.113.7"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestBalancerPortsAreRefused(t *testing.T) {
 	elsewhere := balancer("shop", 80, func(s *corev1.Service) { s.Namespace = "other" })
 	elsewhere.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1", IPMode: ptr.To(corev1.LoadBalancerIPModeProxy)}}

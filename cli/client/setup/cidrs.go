@@ -10,8 +10,11 @@ import (
 	"shoal/internal/cidrs"
 )
 
-// clusterCIDRs are a cluster's IPv4 CIDRs. They are invalid if a binary of version 0.3 did not report them.
-type clusterCIDRs struct{ pods, services netip.Prefix }
+// clusterCIDRs are invalid if a binary of version 0.3 did not report them.
+type clusterCIDRs struct {
+	pods, services netip.Prefix
+	ipv6           []netip.Prefix
+}
 
 // joinFlag is a flag of `peer join`, and so a key of peer.yaml.
 type joinFlag struct{ name, value string }
@@ -34,27 +37,21 @@ func (r *run) planCIDRs(ctx context.Context) error {
 	for _, h := range r.hosts {
 		uses = append(uses, h.uses()...)
 	}
-	// If nothing is free, the default stays and is refused below.
-	defaults := clusterCIDRs{first.report.PodCIDR, first.report.ServiceCIDR}
-	chosen := defaults
-	if !first.config.hasPodCIDR {
-		chosen.pods, _ = cidrs.Free(chosen.pods, chosen.services, uses)
-	}
-	if !first.config.hasServiceCIDR {
-		chosen.services, _ = cidrs.Free(chosen.services, chosen.pods, uses)
-	}
-	if chosen != defaults {
+	chosen := clusterCIDRs{ipv6: first.report.IPv6CIDRs}
+	chosen.pods, chosen.services = cidrs.Choose(first.report.PodCIDR, first.report.ServiceCIDR, first.config.hasPodCIDR,
+		first.config.hasServiceCIDR, uses)
+	if chosen.pods != first.report.PodCIDR || chosen.services != first.report.ServiceCIDR {
 		r.say(first, "the default CIDRs collide with the hosts' networks: pods get %s, and Services %s", chosen.pods, chosen.services)
 	}
 	return r.useCIDRs(ctx, chosen, "the CIDR %s: set a free cluster-cidr and service-cidr in /etc/shoal/peer.yaml of the first host")
 }
 
 // useCIDRs refuses the new hosts that collide with the CIDRs; whose is a format that names one CIDR. The other hosts get CIDRs that are not
-// the defaults as flags, because a peer checks its address against those, and the firewall's fix names the pod CIDR.
+// the defaults as flags, because a peer checks its address against those.
 func (r *run) useCIDRs(ctx context.Context, c clusterCIDRs, whose string) error {
 	return r.each(newHosts(r.hosts), func(h *host) error {
 		var collisions []error
-		for _, cidr := range []netip.Prefix{c.pods, c.services} {
+		for _, cidr := range append([]netip.Prefix{c.pods, c.services}, c.ipv6...) {
 			if use, collides := cidrs.Collision(cidr, h.uses()); collides && !h.report.Witness { // a witness adds no routes
 				collisions = append(collisions, fmt.Errorf("its %s collides with %s", use.What, fmt.Sprintf(whose, cidr)))
 			}

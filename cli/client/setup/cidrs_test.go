@@ -56,3 +56,11 @@ func TestCIDRsOfTheUserAreNotReplaced(t *testing.T) {
 	s.write("a/etc/shoal/peer.yaml", "cluster-cidr: 10.32.0.0/12")
 	s.refuses("a", "a: its route to 10.40.1.0/24 collides with the CIDR 10.32.0.0/12")
 }
+
+func TestCIDRsOfIPv6AreCompared(t *testing.T) {
+	s := newSite(t, "a", "b")
+	s.setup("a")
+	s.write("a/var/lib/shoal/host.json", `{"secondPods": "fd32::/64", "secondServices": "fd96::/112"}`)
+	s.routes("b", "fd32::/64")
+	s.refuses("a b", "b: its route to fd32::/64 collides with the cluster's CIDR fd32::/64")
+}

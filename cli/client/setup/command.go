@@ -70,8 +70,8 @@ type host struct {
 	shell  *remote.Shell
 	// guest says that the host was named with --guest.
 	guest bool
-	// sshHost is the name or address that ssh connects to.
-	sshHost string
+	// sshHost and sshPort are what ssh connects to.
+	sshHost, sshPort string
 	// advertise is the address to write into the configuration, or empty.
 	advertise string
 	// flags are further keys to write into the configuration.
@@ -130,7 +130,7 @@ func (r *run) open(ctx context.Context) error {
 		r.say(h, "connecting")
 		var err error
 		if h.shell, err = ssh.Open(ctx, h.target); err == nil {
-			h.sshHost = ssh.Hostname(ctx, h.target)
+			h.sshHost, h.sshPort = ssh.Endpoint(ctx, h.target)
 			err = h.shell.Define(ctx, cleanup)
 		}
 		if err == nil {

@@ -28,6 +28,7 @@ type config struct {
 	joins bool
 	// hasPodCIDR and hasServiceCIDR say that the file sets these CIDRs.
 	hasPodCIDR, hasServiceCIDR bool
+	hasPublicAddress           bool
 }
 
 func readConfig(ctx context.Context, shell *remote.Shell) (config, error) {
@@ -76,6 +77,8 @@ func parseConfig(content []byte) (config, error) {
 			c.hasPodCIDR = true
 		case "service-cidr":
 			c.hasServiceCIDR = true
+		case "public-address":
+			c.hasPublicAddress = true
 		case "peer", "token", "token-file":
 			c.joins = true
 		}

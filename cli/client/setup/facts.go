@@ -88,8 +88,11 @@ if [ -e identity ]; then cat identity/identity.json; fi`)
 		return f, fmt.Errorf("%s/identity/identity.json is damaged", f.config.dataDir)
 	}
 	f.clusterID, f.nodeName = identity.ClusterID, identity.Name
-	f.cidrs = clusterCIDRs{identity.ClusterCIDR, identity.ServiceCIDR}
-	return f, nil
+	var noted struct{ SecondPods, SecondServices netip.Prefix }
+	out, err = shell.Run(ctx, `cat "${DESTDIR:-}"`+connect.Quote(f.config.dataDir+"/host.json")+" 2>/dev/null || true")
+	_ = json.Unmarshal([]byte(out), &noted) // without the file, the cluster refuses an IPv6 collision when the host joins
+	f.cidrs = clusterCIDRs{identity.ClusterCIDR, identity.ServiceCIDR, []netip.Prefix{noted.SecondPods, noted.SecondServices}}
+	return f, err
 }
 
 func parseFacts(out string, now time.Time) facts {

@@ -73,7 +73,10 @@ func (r *run) installFiles(ctx context.Context, h *host) error {
 	for _, flag := range h.flags {
 		h.config.text += flag.name + ": " + flag.value + "\n"
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return r.savePublicAddress(ctx, h)
 }
 
 // start starts a new peer. The configuration is written before the unit is enabled: a host that booted without it would create its own cluster.

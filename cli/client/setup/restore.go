@@ -115,7 +115,8 @@ func (r *run) planRestore(ctx context.Context, members []adminapi.PeerStatus) er
 		return err
 	}
 	if len(plan.Ranges) >= 2 {
-		if err := r.useCIDRs(ctx, clusterCIDRs{plan.Ranges[0], plan.Ranges[1]}, "the backup's CIDR %s, which a restore keeps"); err != nil {
+		kept := clusterCIDRs{plan.Ranges[0], plan.Ranges[1], plan.Ranges[2:]}
+		if err := r.useCIDRs(ctx, kept, "the backup's CIDR %s, which a restore keeps"); err != nil {
 			return err
 		}
 	}

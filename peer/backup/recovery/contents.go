@@ -44,6 +44,7 @@ type objects struct {
 	images     []imageapi.Image
 	tags       []imageapi.Tag
 	cronJobs   []string
+	second     records.Second
 }
 
 // ReadContents reads a whole cluster backup.
@@ -74,8 +75,12 @@ func ReadContents(file io.ReadSeeker, key backupfile.Key) (*Contents, error) {
 			}
 		}
 	}
+	ranges := []netip.Prefix{cluster.ClusterCIDR, cluster.ServiceCIDR}
+	if found.second.IsValid() {
+		ranges = append(ranges, found.second.Pods, found.second.Services)
+	}
 	return &Contents{
-		Head: reader.Head(), Ranges: []netip.Prefix{cluster.ClusterCIDR, cluster.ServiceCIDR}, Nodes: found.nodes, Volumes: found.volumes(),
+		Head: reader.Head(), Ranges: ranges, Nodes: found.nodes, Volumes: found.volumes(),
 		Images: imageapi.List(found.images, found.tags), CronJobs: found.cronJobs,
 	}, nil
 }
@@ -95,6 +100,8 @@ func (o *objects) add(kv store.KV) error {
 	case below(registryKeys + imageapi.Tags + "/"):
 		o.tags = append(o.tags, imageapi.Tag{})
 		return json.Unmarshal(kv.Value, &o.tags[len(o.tags)-1])
+	case kv.Key == records.SecondKey:
+		return json.Unmarshal(kv.Value, &o.second)
 	case below(records.VolumeKeys):
 		record := &replvol.Record{Name: strings.TrimPrefix(kv.Key, records.VolumeKeys)}
 		o.replicated = append(o.replicated, record)

@@ -106,7 +106,7 @@ func (e *Entry) found(ctx context.Context) error {
 		}
 	}
 	now := time.Now()
-	clusterCIDR, serviceCIDR, err := e.Config.Ranges()
+	clusterCIDR, serviceCIDR, err := e.chooseCIDRs()
 	if err != nil {
 		return err
 	}
@@ -158,6 +158,9 @@ func (e *Entry) join(ctx context.Context) error {
 	}
 	joiner := e.host()
 	joiner.Token, joiner.Pending = token, pending
+	if e.Config.ClusterCIDR == "" || e.Config.ServiceCIDR == "" {
+		joiner.Uses = e.hostNetworks()
+	}
 	if e.Config.Advertise != "" {
 		joiner.Addresses = []netip.Addr{netip.MustParseAddr(e.Config.Advertise)}
 	}
@@ -280,6 +283,21 @@ func (e *Entry) SecondAddress(second records.Second) netip.Addr {
 		return netip.Addr{}
 	}
 	return hostaddr.Second(second.Pods, second.Services)
+}
+
+// Public is the address at which clients reach this host through a 1:1 NAT, or invalid. An unusable address does not keep the pods from running.
+func (e *Entry) Public() netip.Addr {
+	public, err := e.Config.Public()
+	if cluster := e.Self.Cluster(); cluster.ClusterCIDR.Contains(public) || cluster.ServiceCIDR.Contains(public) {
+		err = fmt.Errorf("%s is inside the pod or Service CIDR", public)
+	} else if public.IsValid() && e.Address.Is6() {
+		err = errors.New("this host advertises no IPv4 address to translate it to")
+	}
+	if err != nil {
+		e.log.Warn("ignoring the public address", "error", err)
+		return netip.Addr{}
+	}
+	return public
 }
 
 // BehindRouter is this host's own address, if the one that it was given to advertise is on none of its interfaces; invalid otherwise.

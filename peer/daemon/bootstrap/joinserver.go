@@ -31,6 +31,7 @@ type JoinServer struct {
 	Self     *pki.Peer
 	Version  string // of this program
 	Endpoint netip.AddrPort
+	Second   records.Second
 	Members  *membership.Membership
 	Records  *records.Records
 	Client   kubernetes.Interface
@@ -44,6 +45,7 @@ func (d *JoinServer) Serve(ctx context.Context, listener net.Listener) error {
 	guests := &arrivals{arrived: d.arrived, limit: func() int { return guestsAtOnce }}
 	r := registry{d, coming, guests}
 	server := &pki.JoinServer{Peer: d.Self, Version: d.Version, Clock: d.Clock, Logger: d.Log, Registry: r, Guests: r}
+	server.IPv6CIDRs = []netip.Prefix{d.Second.Pods, d.Second.Services}
 	return server.Run(ctx, listener)
 }
 

@@ -51,6 +51,8 @@ type Config struct {
 	// Advertise is the IP address under which the other peers reach this one.
 	// Empty means the address of the interface that holds the default route.
 	Advertise string
+	// PublicAddress is the IPv4 address of a 1:1 NAT in front of this host, or "none". Empty means the one that `peer setup` has saved.
+	PublicAddress string
 	// Name is the Kubernetes Node name: a DNS subdomain, unique in the
 	// cluster. Empty means the host's name in lower case.
 	Name string
@@ -258,7 +260,7 @@ func (c Config) ValidateFlags() error {
 	if problems := validation.IsValidLabelValue(c.Zone); len(problems) > 0 {
 		return fmt.Errorf("--zone %q is not a label value: %s", c.Zone, problems[0])
 	}
-	if err := errors.Join(c.checkDomain(), c.checkNode()); err != nil {
+	if err := errors.Join(c.checkDomain(), c.checkNode(), c.checkPublic()); err != nil {
 		return err
 	}
 	if c.Voters != 0 && !records.ValidVoters(c.Voters) {

@@ -168,6 +168,7 @@ func annotationsOf(caller pki.PeerRecord, sent, stored map[string]string) map[st
 }
 
 // addressesOf is the address of the guest's record, and in a cluster with both IP versions an IPv6 address that is no pod's and no Service's.
+// A guest's public address is only shown: no traffic is sent to it.
 func addressesOf(caller pki.PeerRecord, second records.Second, sent *corev1.Node) []corev1.NodeAddress {
 	own := caller.Endpoint().Addr()
 	addresses := []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: own.String()}}
@@ -179,6 +180,9 @@ func addressesOf(caller pki.PeerRecord, second records.Second, sent *corev1.Node
 			addresses = append(addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: other.String()})
 			break
 		}
+	}
+	if public, err := netip.ParseAddr(placement.PublicAddress(sent)); err == nil && public.Is4() && public.IsGlobalUnicast() {
+		addresses = append(addresses, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: public.String()})
 	}
 	return append(addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: caller.Name})
 }

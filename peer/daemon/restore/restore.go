@@ -11,14 +11,17 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"time"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/cidrs"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/datadir"
+	"shoal/peer/host/hostnet"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
 	"shoal/peer/state/backupfile"
@@ -62,6 +65,7 @@ func Cluster(ctx context.Context, file io.ReadSeeker, o Options) error {
 		return err
 	}
 	plan.backup = o.Backup
+	plan.warnOfCollisions(progress)
 	dir := cfg.Dir()
 	if err := dir.Make(); err != nil {
 		return err
@@ -132,6 +136,16 @@ type restorePlan struct {
 }
 
 // readPlan proves that the file is whole and collects what has to be known before anything of it is written.
+// warnOfCollisions does not refuse: the cluster may have run with the same collision, and this may be its only host.
+func (p *restorePlan) warnOfCollisions(progress func(string)) {
+	uses, _ := hostnet.Uses() // the peer reports the error
+	for _, cidr := range []netip.Prefix{p.cluster.ClusterCIDR, p.cluster.ServiceCIDR} {
+		if use, collides := cidrs.Collision(cidr, uses); collides {
+			progress(fmt.Sprintf("warning: this host's %s collides with the backup's CIDR %s, and is lost when the peer starts", use.What, cidr))
+		}
+	}
+}
+
 func readPlan(file io.ReadSeeker, key backupfile.Key, name string, now time.Time) (*restorePlan, error) {
 	r, err := rewound(file, key)
 	if err != nil {

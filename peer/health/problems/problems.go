@@ -54,6 +54,8 @@ var (
 		"the host's firewall drops forwarded packets, including pod traffic: %s (on that host: sudo peer fix-firewall)")
 	FirewallFix = problem("the firewall fix cannot be applied", "the firewall fix cannot be applied: %s (retried automatically)")
 	PodNetwork  = problem("the pod network check fails", "the pod network check fails: %s")
+	Collision   = problem("collides with the cluster's CIDR",
+		"this host's %s collides with the cluster's CIDR %s, so the node or its pods cannot reach it (renumber that network, or remove it)")
 )
 
 // Problems of a guest.
@@ -97,13 +99,7 @@ var (
 )
 
 // Notes are informational: they do not make `peer status` fail.
-var Notes = []*Problem{OneVote, SiteEnds, History, Strays, NoBackup, BackupsSuspended, Collision}
-
-// Collision is a note, because the CIDRs cannot be changed: a cluster that lives with a collision would never be healthy again.
-var Collision = &Problem{
-	Phrase: "collides with the cluster's CIDR",
-	format: "This host's %s collides with the cluster's CIDR %s: this node or its pods cannot reach those addresses outside the cluster",
-}
+var Notes = []*Problem{OneVote, SiteEnds, History, Strays, NoBackup, BackupsSuspended}
 
 // NoBackup is about bound claims.
 var NoBackup = &Problem{Phrase: "No backup has the data of", format: "No backup has the data of %s: %s"}

@@ -30,6 +30,9 @@ func (d Dir) Kubeconfig() string { return d.path("kubeconfig") }
 // FirewallConsent exists after `peer fix-firewall`. It belongs to the host, and outlasts the membership of a cluster.
 func (d Dir) FirewallConsent() string { return d.path("fix-firewall") }
 
+// PublicAddress has the address at which `peer setup` reached this host through a 1:1 NAT.
+func (d Dir) PublicAddress() string { return d.path("public-address") }
+
 // AuditLog is where requests are written down.
 func (d Dir) AuditLog() string { return d.path("audit.log") }
 

@@ -1,4 +1,4 @@
-// Package hostnet lists the IPv4 addresses and networks that this host uses apart from Shoal.
+// Package hostnet lists the addresses and networks that this host uses apart from Shoal.
 package hostnet
 
 import (
@@ -31,8 +31,8 @@ type snapshot struct {
 // Uses returns the host's addresses, its routes in all tables, and its DNS servers.
 func Uses() ([]cidrs.Use, error) {
 	links, linksErr := net.Interfaces()
-	addresses, addressesErr := netlink.AddrList(nil, netlink.FAMILY_V4)
-	routes, routesErr := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	addresses, addressesErr := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	routes, routesErr := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	for _, err := range []error{linksErr, addressesErr, routesErr} {
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // containers come and go meanwhile
 			return nil, fmt.Errorf("read this host's addresses and routes: %w", err)
@@ -55,7 +55,8 @@ func (s snapshot) uses() []cidrs.Use {
 	var addresses, routes, resolvers []cidrs.Use
 	for _, address := range s.addresses {
 		link := s.links[address.LinkIndex]
-		if ip, valid := netip.AddrFromSlice(address.IP); valid && link != "" && link != "lo" && !strings.HasPrefix(link, podnet.LinkPrefix) {
+		ip, valid := netip.AddrFromSlice(address.IP)
+		if valid && !ip.IsLinkLocalUnicast() && link != "" && link != "lo" && !strings.HasPrefix(link, podnet.LinkPrefix) {
 			use := cidrs.Address("address", ip)
 			use.What += " on " + link
 			addresses = append(addresses, use)
@@ -63,13 +64,20 @@ func (s snapshot) uses() []cidrs.Use {
 	}
 	for _, route := range s.routes {
 		link, known := s.links[route.LinkIndex]
-		own := strings.HasPrefix(link, podnet.LinkPrefix) || link == "lo" && (route.Src != nil || route.Priority >= podnet.FenceMetric)
+		six := route.Family == netlink.FAMILY_V6 // the kernel adds a route for each IPv6 address of the loopback interface
+		own := strings.HasPrefix(link, podnet.LinkPrefix) || link == "lo" && (six || route.Src != nil || route.Priority >= podnet.FenceMetric)
 		if own || route.Type != unix.RTN_UNICAST || !known && route.LinkIndex != 0 { // a new interface may be a pod's
 			continue
 		}
 		to := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+		if six {
+			to = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
+		}
 		if route.Dst != nil {
-			to, _ = netip.ParsePrefix(route.Dst.String()) // an invalid prefix collides with nothing
+			to, _ = netip.ParsePrefix(route.Dst.String()) // that of an MPLS route is invalid
+		}
+		if !to.IsValid() || to.Addr().IsLinkLocalUnicast() {
+			continue
 		}
 		use := cidrs.Use{Prefix: to, What: "route to " + to.String()}
 		if link != "" { // a multipath route has none

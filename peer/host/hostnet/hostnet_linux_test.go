@@ -24,6 +24,7 @@ func TestUsesLeaveOutShoalsOwn(t *testing.T) {
 		addresses: []netlink.Addr{
 			{LinkIndex: 1, IPNet: network("10.32.0.1/32")}, {LinkIndex: 2, IPNet: network("10.40.1.21/24")},
 			{LinkIndex: 3, IPNet: network("10.32.0.1/32")},
+			{LinkIndex: 2, IPNet: network("fd32::21/64")}, {LinkIndex: 2, IPNet: network("fe80::1/64")},
 		},
 		routes: []netlink.Route{
 			{Type: unix.RTN_UNICAST, LinkIndex: 2, Dst: network("10.40.1.0/24")},
@@ -33,17 +34,19 @@ func TestUsesLeaveOutShoalsOwn(t *testing.T) {
 			{Type: unix.RTN_UNICAST, LinkIndex: 9, Dst: network("10.32.0.9/32")},
 			{Type: unix.RTN_UNICAST, LinkIndex: 1, Dst: network("10.96.0.0/16"), Src: net.IPv4(10, 32, 0, 1)},
 			{Type: unix.RTN_UNICAST, LinkIndex: 1, Dst: network("10.40.1.200/32"), Priority: podnet.FenceMetric + 1},
+			{Type: unix.RTN_UNICAST, Family: netlink.FAMILY_V6, LinkIndex: 1, Dst: network("fd32::a20:1/128")},
+			{Type: unix.RTN_UNICAST, Family: netlink.FAMILY_V6, LinkIndex: 2},
 			{Type: unix.RTN_UNREACHABLE, Dst: network("10.32.0.0/12")},
 			{Type: unix.RTN_LOCAL, LinkIndex: 1, Dst: network("10.32.0.1/32")},
 		},
-		resolvConf: "# nameserver 10.40.1.3\nnameserver 10.40.1.2\r\nnameserver 10.96.0.10\nnameserver\n",
+		resolvConf: "# nameserver 10.40.1.3\nnameserver 10.40.1.2\r\nnameserver 10.96.0.10\nnameserver\nnameserver fd96::a\n",
 	}
 	var got []string
 	for _, use := range s.uses() {
 		got = append(got, use.What)
 	}
-	const want = "address 10.40.1.21 on eth0, route to 10.40.1.0/24 on eth0, route to 10.40.7.0/24 on lo, route to 10.41.0.0/16, " +
-		"DNS server 10.40.1.2"
+	const want = "address 10.40.1.21 on eth0, address fd32::21 on eth0, route to 10.40.1.0/24 on eth0, route to 10.40.7.0/24 on lo, " +
+		"route to 10.41.0.0/16, route to ::/0 on eth0, DNS server 10.40.1.2, DNS server fd96::a"
 	if strings.Join(got, ", ") != want {
 		t.Errorf("got %q", got)
 	}
@@ -55,7 +58,7 @@ func TestUsesOfThisHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, use := range uses {
-		if !use.Prefix.IsValid() || !use.Prefix.Addr().Is4() {
+		if !use.Prefix.IsValid() {
 			t.Errorf("%+v", use)
 		}
 	}

@@ -57,5 +57,6 @@ func addressesOfOthers(nodes map[string]way, node vip.Node) map[netip.Addr]bool 
 	for _, own := range append(node.Own(), node.IPs...) {
 		delete(others, own)
 	}
+	delete(others, node.Public)
 	return others
 }

@@ -392,7 +392,7 @@ func (g *Gateway) taken() map[int]string {
 	for _, service := range balancers {
 		here := slices.ContainsFunc(service.Status.LoadBalancer.Ingress, func(in corev1.LoadBalancerIngress) bool {
 			address, err := netip.ParseAddr(in.IP)
-			return err == nil && slices.Contains(g.Node.IPs, address)
+			return err == nil && (slices.Contains(g.Node.IPs, address) || address == g.Node.Public)
 		})
 		for _, port := range service.Spec.Ports {
 			// What the gateway has it keeps: should both have taken a port at the same moment, the Service's leader gives way.

@@ -148,7 +148,8 @@ func (w *Writer) addresses(ports []int) []string {
 	var texts []string
 	for _, family := range []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol} {
 		slices.SortFunc(found[family], netip.Addr.Compare)
-		for _, address := range found[family][:min(len(found[family]), maxAddresses)] {
+		distinct := slices.Compact(found[family])
+		for _, address := range distinct[:min(len(distinct), maxAddresses)] {
 			texts = append(texts, address.String())
 		}
 	}

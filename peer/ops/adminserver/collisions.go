@@ -2,14 +2,16 @@ package adminserver
 
 import (
 	"net/netip"
+	"strings"
+	"time"
 
 	"shoal/internal/cidrs"
 	"shoal/peer/health/problems"
 	"shoal/peer/host/hostnet"
 )
 
-// collisionNotes names what this host uses inside the pod and Service CIDRs.
-func (s State) collisionNotes() (notes []string) {
+// collisions names what this host uses inside the pod and Service CIDRs.
+func (s State) collisions() (found []string) {
 	if s.Witness || !s.Firewall.Pods.IsValid() { // neither a witness nor a simulated machine adds routes
 		return nil
 	}
@@ -18,10 +20,16 @@ func (s State) collisionNotes() (notes []string) {
 		s.Firewall.Log.Info("could not compare the host's networks with the cluster's CIDRs", "error", err)
 	}
 	cluster := s.Self.Cluster()
-	for _, cidr := range []netip.Prefix{cluster.ClusterCIDR, cluster.ServiceCIDR} {
+	second := s.Firewall.ipv6()
+	for _, cidr := range []netip.Prefix{cluster.ClusterCIDR, cluster.ServiceCIDR, second.Pods, second.Services} {
 		if use, collides := cidrs.Collision(cidr, uses); collides {
-			notes = append(notes, problems.Collision.Say(use.What, cidr))
+			found = append(found, problems.Collision.Say(use.What, cidr))
 		}
 	}
-	return notes
+	return found
+}
+
+// recentCollisions is for the alerts, which ask often. A host may have thousands of routes.
+func (s State) recentCollisions() []string {
+	return []string{s.Firewall.collisions.get(time.Minute, func() string { return strings.Join(s.collisions(), "; ") })}
 }

@@ -8,9 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"k8s.io/utils/ptr"
+
 	"shoal/mesh/drift"
 	"shoal/mesh/firewall"
 	"shoal/peer/health/problems"
+	"shoal/peer/state/records"
 )
 
 // Firewall reports on the host's own firewall, and keeps the rules of `peer fix-firewall` in it.
@@ -21,28 +24,35 @@ type Firewall struct {
 	APIPort uint16
 	Log     *slog.Logger
 
-	second  atomic.Pointer[netip.Prefix]
-	recent  atomic.Pointer[firewallCheck]
-	failure atomic.Pointer[error] // of the last Restore
+	second             atomic.Pointer[records.Second]
+	recent, collisions cachedProblem
+	failure            atomic.Pointer[error] // of the last Restore
 }
 
-type firewallCheck struct {
+// cachedProblem is the last result of a check of the host.
+type cachedProblem struct{ last atomic.Pointer[timedProblem] }
+
+type timedProblem struct {
 	problem string
 	at      time.Time
 }
 
-// Recent is Problem as of at most a few seconds ago. Every peer asks every other for its conditions, and reading the rules is not free.
-func (f *Firewall) Recent() string {
-	check := f.recent.Load()
-	if check == nil || time.Since(check.at) > 5*time.Second {
-		check = &firewallCheck{f.Problem(), time.Now()}
-		f.recent.Store(check)
+func (c *cachedProblem) get(maxAge time.Duration, check func() string) string {
+	last := c.last.Load()
+	if last == nil || time.Since(last.at) > maxAge {
+		last = &timedProblem{check(), time.Now()}
+		c.last.Store(last)
 	}
-	return check.problem
+	return last.problem
 }
 
-// SetSecond is told the pods' IPv6 range once it is known that there is one.
-func (f *Firewall) SetSecond(pods netip.Prefix) { f.second.Store(&pods) }
+// Recent is Problem as of at most a few seconds ago. Every peer asks every other for its conditions, and reading the rules is not free.
+func (f *Firewall) Recent() string { return f.recent.get(5*time.Second, f.Problem) }
+
+// SetSecond is told the cluster's IPv6 CIDRs once they are known.
+func (f *Firewall) SetSecond(second records.Second) { f.second.Store(&second) }
+
+func (f *Firewall) ipv6() records.Second { return ptr.Deref(f.second.Load(), records.Second{}) }
 
 // Restore adds the rules that are missing, if the host's administrator has consented.
 func (f *Firewall) Restore(ctx context.Context, _ drift.Change) (missing []string, err error) {
@@ -62,11 +72,7 @@ func (f *Firewall) Problem() string {
 	if failure := f.failure.Load(); failure != nil && *failure != nil {
 		return problems.FirewallFix.Say(*failure)
 	}
-	cidrs := []netip.Prefix{f.Pods}
-	if second := f.second.Load(); second != nil {
-		cidrs = append(cidrs, *second)
-	}
-	names, err := firewall.DropsForwarded(context.Background(), cidrs...)
+	names, err := firewall.DropsForwarded(context.Background(), f.Pods, f.ipv6().Pods)
 	if err != nil {
 		f.Log.Info("could not check whether the host's firewall allows pod traffic", "error", err)
 	}

@@ -85,7 +85,6 @@ func (g Guest) describeHost(ctx context.Context, out *adminapi.Status) {
 	}
 	host := State{Peer: g.Peer, Firewall: g.Firewall}
 	out.Problems = append(out.Problems, host.hostProblems()...)
-	out.Notes = append(out.Notes, host.collisionNotes()...)
 	for _, problem := range g.dirProblems() {
 		out.Problems = append(out.Problems, problems.Folder.Say(problem))
 	}

@@ -52,6 +52,7 @@ func (s State) ownProblems() map[string]string {
 	lines["replicas"] = shardProblems(shards, s.NameOf)
 	if serving, err := s.serving(); err == nil {
 		lines["firewall"], lines["authentication"] = []string{s.Firewall.Recent()}, serving.API.AccessProblems()
+		lines["CIDRs"] = s.recentCollisions()
 		lines["registry"] = serving.registryProblems()
 		lines["pod starts"] = s.stuckStarts()
 	}

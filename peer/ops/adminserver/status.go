@@ -83,7 +83,6 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 		out.Notes = append(out.Notes, note)
 	}
 	out.Notes = append(out.Notes, backupNotes...)
-	out.Notes = append(out.Notes, s.collisionNotes()...)
 	if serving, err := s.serving(); err == nil {
 		out.Tunnel = string(serving.Node.Network().Tunnel.Home())
 		out.Restored = serving.restored()
@@ -131,6 +130,7 @@ func (s State) hostProblems() (found []string) {
 	if problem := s.Firewall.Problem(); problem != "" && !s.Witness {
 		found = append(found, problem)
 	}
+	found = append(found, s.collisions()...)
 	if ends := s.Self.Cluster().CA.NotAfter; ends.Sub(s.Clock.Now()) < caNotice {
 		found = append(found, problems.CAEnds.Say(ends.Format(time.DateOnly)))
 	}

@@ -34,9 +34,10 @@ type Report struct {
 	Firewall string `json:"firewall,omitempty"`
 	Remedy   string `json:"remedy,omitempty"`
 	// PodCIDR and ServiceCIDR are those of the host's flags, or the defaults. Uses are what they must not collide with.
-	PodCIDR     netip.Prefix `json:"podCIDR,omitzero"`
-	ServiceCIDR netip.Prefix `json:"serviceCIDR,omitzero"`
-	Uses        []cidrs.Use  `json:"uses,omitempty"`
+	PodCIDR     netip.Prefix   `json:"podCIDR,omitzero"`
+	ServiceCIDR netip.Prefix   `json:"serviceCIDR,omitzero"`
+	IPv6CIDRs   []netip.Prefix `json:"ipv6CIDRs,omitempty"`
+	Uses        []cidrs.Use    `json:"uses,omitempty"`
 }
 
 // Port is a port of a host, written as tcp/IP:PORT or udp/IP:PORT.

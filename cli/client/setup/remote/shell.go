@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"runtime"
 	"strings"
@@ -28,6 +29,8 @@ type Shell struct {
 	Sudo bool
 	// Client is the address from which the host sees the connection come. It is invalid if the server does not tell it.
 	Client netip.Addr
+	// Server is the address at which the connection arrived, after any NAT. It is invalid like Client.
+	Server netip.AddrPort
 
 	marker    string
 	stdin     io.Writer
@@ -89,8 +92,10 @@ func (s SSH) Open(ctx context.Context, t Target) (*Shell, error) {
 // readClient runs before sudo, which clears the environment.
 func (s *Shell) readClient(ctx context.Context) error {
 	out, err := s.Run(ctx, `echo "${SSH_CONNECTION:-}"`)
-	address, _, _ := strings.Cut(strings.TrimSpace(out), " ")
-	s.Client, _ = netip.ParseAddr(address) // not every server sets the variable
+	if fields := strings.Fields(out); len(fields) == 4 { // not every server sets the variable
+		s.Client, _ = netip.ParseAddr(fields[0])
+		s.Server, _ = netip.ParseAddrPort(net.JoinHostPort(fields[2], fields[3]))
+	}
 	return err
 }
 

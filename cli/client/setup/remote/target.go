@@ -86,13 +86,17 @@ func (s SSH) command(ctx context.Context, t Target, options ...string) *exec.Cmd
 	return command
 }
 
-// Hostname resolves an alias of ssh's configuration to the name or address that ssh connects to.
-func (s SSH) Hostname(ctx context.Context, t Target) string {
+// Endpoint returns the name or address, and the port, that ssh connects to after it has applied its configuration. The port may be empty.
+func (s SSH) Endpoint(ctx context.Context, t Target) (host, port string) {
 	out, _ := s.command(ctx, t, "-G").Output() // without a result, the target is taken to be a hostname
+	host = t.Host
 	for line := range strings.Lines(string(out)) {
-		if name, found := strings.CutPrefix(line, "hostname "); found {
-			return strings.TrimSpace(name)
+		switch key, value, _ := strings.Cut(strings.TrimSpace(line), " "); key {
+		case "hostname":
+			host = value
+		case "port":
+			port = value
 		}
 	}
-	return t.Host
+	return host, port
 }
