@@ -13,18 +13,13 @@ import (
 	"strings"
 
 	"shoal/mesh/dns/record"
+	"shoal/mesh/vip"
 )
 
 // podLinks is the prefix of the pods' interfaces and of the tunnel. The exceptions match interfaces, because any neighbor can forge a source address.
 const podLinks = "shl"
 
 const kubeletPort = 10250
-
-// The gateway listens on these ports. Ports 80 and 443 are translated to them.
-const (
-	FirstGatewayPort = 20000
-	LastGatewayPort  = 29999
-)
 
 // Summary describes the exceptions to the person who consents to them.
 const Summary = `  - Pods may connect to other pods and to the network.
@@ -72,7 +67,7 @@ func exceptions(at hook, of family, apiPort uint16) []exception {
 		all = append(all, exception{fromPods: true, protocol: "tcp", firstPort: port, lastPort: port})
 	}
 	for _, protocol := range []string{"tcp", "udp"} {
-		all = append(all, exception{translated: true, protocol: protocol, firstPort: FirstGatewayPort, lastPort: LastGatewayPort})
+		all = append(all, exception{translated: true, protocol: protocol, firstPort: vip.FirstGatewayPort, lastPort: vip.LastGatewayPort})
 		if dns := record.Server; of != ipv6 {
 			all = append(all, exception{fromPods: true, destination: dns.Addr(), protocol: protocol, firstPort: dns.Port(), lastPort: dns.Port()})
 		}
