@@ -46,6 +46,7 @@ rm -r var/run
 ln -s ../run var/run
 ln -s mawk usr/bin/awk
 ln -s which.debianutils usr/bin/which
+ln -s org.fedoraproject.FirewallD1.server.policy.choice usr/share/polkit-1/actions/org.fedoraproject.FirewallD1.policy
 for tool in {iptables,ip6tables}{,-save,-restore}; do ln -s xtables-nft-multi "usr/sbin/$tool"; done
 cp usr/share/base-passwd/passwd.master etc/passwd
 cp usr/share/base-passwd/group.master etc/group
