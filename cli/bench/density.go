@@ -103,14 +103,17 @@ func (d density) onReference(ctx context.Context, size int) (f footprint, err er
 // onPeer rests for longer than onReference, because a peer returns memory some time after a burst.
 func (d density) onPeer(ctx context.Context, size int) (f footprint, err error) {
 	err = f.pods(ctx, d.api, size, func() error {
-		return f.observe(ctx, time.Duration(d.times(30, 20))*time.Second, d.span(), func() []int {
-			return slices.DeleteFunc(d.peer.Processes(), func(pid int) bool {
-				cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // it may have exited
-				return bytes.Contains(cgroups, []byte(d.peer.Cgroup+"/pods/"))
-			})
-		})
+		return f.observe(ctx, time.Duration(d.times(30, 20))*time.Second, d.span(), func() []int { return systemProcesses(d.peer) })
 	})
 	return f, err
+}
+
+// systemProcesses are a host's processes outside its pods.
+func systemProcesses(peer *lab.Peer) []int {
+	return slices.DeleteFunc(peer.Processes(), func(pid int) bool {
+		cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)) // it may have exited
+		return bytes.Contains(cgroups, []byte(peer.Cgroup+"/pods/"))
+	})
 }
 
 func (d density) span() time.Duration { return time.Duration(d.times(15, 5)) * time.Second }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shoal/internal/cputime"
@@ -51,6 +52,18 @@ func usedBy(pids []int) (time.Duration, error) {
 
 // Run has that many workers do something again and again for a span; do gets the worker's number. It stops at the first error.
 func Run(ctx context.Context, workers int, span time.Duration, do func(ctx context.Context, worker int) error) (Result, error) {
+	begun := time.Now()
+	// Once at least, also on a machine so busy that the span is over before the worker begins.
+	return run(ctx, workers, func(first bool) bool { return first || time.Since(begun) < span }, do)
+}
+
+// Repeat is Run for a number of operations instead of a span.
+func Repeat(ctx context.Context, workers, count int, do func(ctx context.Context, worker int) error) (Result, error) {
+	var begun atomic.Int64
+	return run(ctx, workers, func(bool) bool { return begun.Add(1) <= int64(count) }, do)
+}
+
+func run(ctx context.Context, workers int, more func(first bool) bool, do func(ctx context.Context, worker int) error) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	times := make([][]time.Duration, workers)
@@ -58,8 +71,7 @@ func Run(ctx context.Context, workers int, span time.Duration, do func(ctx conte
 	var all sync.WaitGroup
 	for worker := range workers {
 		all.Go(func() {
-			// Once at least, also on a machine so busy that the span is over before the worker begins.
-			for first := true; (first || time.Since(begun) < span) && ctx.Err() == nil; first = false {
+			for first := true; more(first) && ctx.Err() == nil; first = false {
 				started := time.Now()
 				if err := do(ctx, worker); err != nil {
 					cancel(err)

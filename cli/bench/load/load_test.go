@@ -28,6 +28,17 @@ func TestRunKeepsWorkersBusy(t *testing.T) {
 	})
 }
 
+func TestRepeatDoesExactlyCount(t *testing.T) {
+	var done atomic.Int64
+	result, err := Repeat(t.Context(), 8, 101, func(context.Context, int) error {
+		done.Add(1)
+		return nil
+	})
+	if err != nil || result.Count != 101 || done.Load() != 101 {
+		t.Errorf("%d operations, result %+v, error %v; want 101", done.Load(), result, err)
+	}
+}
+
 func TestRunStopsAtAnError(t *testing.T) {
 	broken := errors.New("broken")
 	_, err := Run(t.Context(), 2, time.Minute, func(context.Context, int) error { return broken })
