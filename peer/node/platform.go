@@ -46,7 +46,7 @@ func (p Platform) Simulated() bool { return p.Runtime != nil }
 type Runtime interface {
 	engine.Engine
 	engine.Freezer
-	// Usage is Stats without the sizes of writable layers.
+	// Usage is the cheap part of Stats: CPU time, working sets and disk I/O.
 	Usage(ctx context.Context) ([]engine.PodStats, error)
 	// Renewed says that the peer's lease was renewed by a request begun at that moment; Restarting, that the peer ends and will be
 	// waited for until that moment.

@@ -3,7 +3,6 @@
 package containerd
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -186,75 +185,6 @@ func (t *cgroupTree) signalAll(path string, signal unix.Signal) error {
 	return nil
 }
 
-// usage reads what a cgroup consumes at present.
-func (t *cgroupTree) usage(path string) (engine.Usage, error) {
-	if t.unified {
-		return usageV2(filepath.Join(cgroupMount, path))
-	}
-	return usageV1(path)
-}
-
-func usageV1(path string) (engine.Usage, error) {
-	memory := filepath.Join(cgroupMount, "memory", path)
-	u := engine.Usage{At: time.Now()}
-	var err error
-	if u.MemoryBytes, err = readUint(filepath.Join(memory, "memory.usage_in_bytes")); err != nil {
-		return u, err
-	}
-	if u.CPUNanos, err = readUint(filepath.Join(cgroupMount, "cpuacct", path, "cpuacct.usage")); err != nil {
-		return u, err
-	}
-	stat, err := readStat(filepath.Join(memory, "memory.stat"))
-	if err != nil {
-		return u, err
-	}
-	u.WorkingSetBytes = u.MemoryBytes - min(u.MemoryBytes, stat["total_inactive_file"])
-	u.RSSBytes, u.CacheBytes, u.SwapBytes = stat["total_rss"], stat["total_cache"], stat["total_swap"]
-	if cpu, err := readStat(filepath.Join(cgroupMount, "cpu", path, "cpu.stat")); err == nil {
-		u.Periods, u.ThrottledPeriods, u.ThrottledNanos = cpu["nr_periods"], cpu["nr_throttled"], cpu["throttled_time"]
-	}
-	u.PageFaults, u.MajorPageFaults = stat["total_pgfault"], stat["total_pgmajfault"]
-	u.MemoryLimitBytes = stat["hierarchical_memory_limit"]
-	if u.MemoryLimitBytes > 1<<62 {
-		u.MemoryLimitBytes = 0 // v1 writes "no limit" as the largest multiple of a page
-	}
-	if u.Processes, err = readUint(filepath.Join(cgroupMount, "pids", path, "pids.current")); errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	return u, err
-}
-
-func usageV2(path string) (engine.Usage, error) {
-	u := engine.Usage{At: time.Now()}
-	var err error
-	if u.MemoryBytes, err = readUint(filepath.Join(path, "memory.current")); err != nil {
-		return u, err
-	}
-	cpu, err := readStat(filepath.Join(path, "cpu.stat"))
-	if err != nil {
-		return u, err
-	}
-	u.CPUNanos = cpu["usage_usec"] * 1000
-	u.Periods, u.ThrottledPeriods, u.ThrottledNanos = cpu["nr_periods"], cpu["nr_throttled"], cpu["throttled_usec"]*1000
-	stat, err := readStat(filepath.Join(path, "memory.stat"))
-	if err != nil {
-		return u, err
-	}
-	u.WorkingSetBytes = u.MemoryBytes - min(u.MemoryBytes, stat["inactive_file"])
-	u.RSSBytes, u.CacheBytes = stat["anon"], stat["file"]
-	if u.SwapBytes, err = readUint(filepath.Join(path, "memory.swap.current")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return u, err
-	}
-	u.PageFaults, u.MajorPageFaults = stat["pgfault"], stat["pgmajfault"]
-	if u.MemoryLimitBytes, err = readLimit(filepath.Join(path, "memory.max")); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return u, err
-	}
-	if u.Processes, err = readUint(filepath.Join(path, "pids.current")); errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	return u, err
-}
-
 // memoryRoom looks for limits of memory from the root upwards: an administrator, or a container that the peer runs in, may give all pods
 // together less than the machine has. The limit that LimitPods sets does not count.
 func (t *cgroupTree) memoryRoom() (engine.MemoryRoom, error) {
@@ -297,8 +227,9 @@ func (t *cgroupTree) workingSet(path string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	stat, err := readStat(filepath.Join(dir, "memory.stat"))
-	return used - min(used, stat[inactive]), err
+	var cached uint64
+	err = readCounters(filepath.Join(dir, "memory.stat"), counters{inactive: &cached})
+	return used - min(used, cached), err
 }
 
 // readLimit reads a limit of memory; 0 is none, which v2 writes as "max" and v1 as the largest multiple of a page.
@@ -329,35 +260,4 @@ func (t *cgroupTree) children(path string) ([]string, error) {
 		}
 	}
 	return slices.Sorted(maps.Keys(names)), nil
-}
-
-func readUint(path string) (uint64, error) {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64)
-}
-
-// readStat reads lines of "name value".
-func readStat(path string) (map[string]uint64, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	values := map[string]uint64{}
-	lines := bufio.NewScanner(file)
-	for lines.Scan() {
-		name, text, ok := strings.Cut(lines.Text(), " ")
-		if !ok {
-			continue
-		}
-		value, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
-		}
-		values[name] = value
-	}
-	return values, lines.Err()
 }

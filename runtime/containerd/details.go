@@ -49,14 +49,15 @@ func (t *cgroupTree) details(path string) (engine.Details, error) {
 	}
 	// Files that a kernel does not have leave their figures at 0.
 	if dir := filepath.Join(cgroupMount, path); t.unified {
-		events, _ := readStat(filepath.Join(dir, "memory.events"))
-		d.MappedBytes, d.LimitHits, d.HighHits, d.OOMKills = memory.Stats["file_mapped"], events["max"], events["high"], events["oom_kill"]
+		_ = readCounters(filepath.Join(dir, "memory.events"), counters{"max": &d.LimitHits, "high": &d.HighHits, "oom_kill": &d.OOMKills})
+		d.MappedBytes = memory.Stats["file_mapped"]
 		d.ReservationBytes, _ = readLimit(filepath.Join(dir, "memory.low"))
 		d.SwapLimitBytes, _ = readLimit(filepath.Join(dir, "memory.swap.max"))
 	} else {
 		dir = filepath.Join(cgroupMount, "memory", path)
-		control, _ := readStat(filepath.Join(dir, "memory.oom_control"))
-		d.MappedBytes, d.LimitHits, d.OOMKills = memory.Stats["total_mapped_file"], memory.Usage.Failcnt, control["oom_kill"]
+		_ = readCounters(filepath.Join(dir, "memory.oom_control"), counters{"oom_kill": &d.OOMKills})
+		d.MappedBytes = memory.Stats["total_mapped_file"]
+		d.LimitHits = memory.Usage.Failcnt
 		d.ReservationBytes, _ = readLimit(filepath.Join(dir, "memory.soft_limit_in_bytes"))
 		d.SwapLimitBytes, _ = readLimit(filepath.Join(dir, "memory.memsw.limit_in_bytes"))
 	}

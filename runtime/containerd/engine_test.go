@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -373,9 +374,24 @@ func usage(t *testing.T, h *host) {
 		if u.WorkingSetBytes < 20<<20 || u.CPUNanos == 0 || u.Processes == 0 || pod.Usage.MemoryBytes < 20<<20 {
 			t.Errorf("usage %+v, pod %+v", u, pod.Usage)
 		}
+		checkSample(t, h, pod)
 		return
 	}
 	t.Errorf("pod is not in %+v", all)
+}
+
+// checkSample compares Usage with earlier Stats of a pod whose container has 20 MiB.
+func checkSample(t *testing.T, h *host, earlier engine.PodStats) {
+	all, err := h.engine.Usage(t.Context())
+	i := slices.IndexFunc(all, func(pod engine.PodStats) bool { return pod.PodUID == earlier.PodUID })
+	if err != nil || i < 0 || len(all[i].Containers) != 1 {
+		t.Fatalf("sample %+v, %v", all, err)
+	}
+	for _, u := range []engine.Usage{all[i].Usage, all[i].Containers[0].Usage} {
+		if u.WorkingSetBytes < 20<<20 || u.CPUNanos < earlier.Containers[0].Usage.CPUNanos || u.At.Before(earlier.Usage.At) {
+			t.Errorf("sample %+v after %+v", u, earlier)
+		}
+	}
 }
 
 func dial(t *testing.T, h *host) {

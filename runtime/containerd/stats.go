@@ -20,15 +20,15 @@ const fsUsageEvery = 30 * time.Second
 // Stats implements engine.Engine. It reads the cgroups, asks containerd only for
 // the size of writable layers, and leaves out what ends meanwhile.
 func (rs *resources) Stats(ctx context.Context) ([]engine.PodStats, error) {
-	return rs.stats(func(c *container) engine.FSUsage { return rs.layerUsage(rs.in(ctx), c) })
+	return rs.stats(rs.cgroups.usage, func(c *container) engine.FSUsage { return rs.layerUsage(rs.in(ctx), c) })
 }
 
-// Usage is Stats without the size of writable layers: nothing but a look at the cgroups.
+// Usage is the part of Stats that a node samples all the time: CPUNanos and WorkingSetBytes of pods and containers, and DiskBytes.
 func (rs *resources) Usage(context.Context) ([]engine.PodStats, error) {
-	return rs.stats(func(*container) engine.FSUsage { return engine.FSUsage{} })
+	return rs.stats(rs.cgroups.sample, func(*container) engine.FSUsage { return engine.FSUsage{} })
 }
 
-func (rs *resources) stats(layer func(*container) engine.FSUsage) ([]engine.PodStats, error) {
+func (rs *resources) stats(read func(cgroup string) (engine.Usage, error), layer func(*container) engine.FSUsage) ([]engine.PodStats, error) {
 	sandboxes, containers := rs.table.all()
 	byPod := map[string][]*container{}
 	for _, c := range containers {
@@ -39,16 +39,16 @@ func (rs *resources) stats(layer func(*container) engine.FSUsage) ([]engine.PodS
 
 	var all []engine.PodStats
 	for _, s := range sandboxes {
-		usage, err := rs.cgroups.usage(s.Cgroup)
+		usage, err := read(s.Cgroup)
 		if gone(err) {
 			continue // no container was started yet
 		}
 		if err != nil {
 			return nil, err
 		}
-		stats := engine.PodStats{PodUID: s.PodUID, Usage: usage}
+		stats := engine.PodStats{PodUID: s.PodUID, Usage: usage, DiskBytes: rs.cgroups.diskBytes(s.Cgroup)}
 		for _, c := range byPod[s.PodUID] {
-			usage, err := rs.cgroups.usage(c.Cgroup)
+			usage, err := read(c.Cgroup)
 			if gone(err) {
 				continue
 			}

@@ -329,6 +329,7 @@ type Stdio struct {
 type PodStats struct {
 	PodUID     string
 	Usage      Usage
+	DiskBytes  uint64 // read from and written to block devices since the start
 	Containers []ContainerStats
 }
 

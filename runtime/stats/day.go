@@ -151,10 +151,7 @@ func (n *Node) noteDay(now time.Time, usage []engine.PodStats, known map[string]
 		}
 		r := reading{at: now}
 		r.counters[CPU], r.counters[Memory] = float64(used.Usage.CPUNanos)/1e9, float64(used.Usage.WorkingSetBytes)
-		details, _ := n.cfg.Engine.Details(used.PodUID, "") // it may have ended
-		for _, disk := range details.Disks {
-			r.counters[Disk] += float64(disk.ReadBytes + disk.WrittenBytes)
-		}
+		r.counters[Disk] = float64(used.DiskBytes)
 		if !pod.Spec.HostNetwork {
 			r.counters[Network] = n.traffic(used.Containers[0].PID)
 		}

@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/kernelfile"
 	"shoal/runtime/engine"
 )
 
@@ -33,7 +34,7 @@ const KubeletVersion = "v1.37.2"
 // Engine is what is needed of a container runtime.
 type Engine interface {
 	Stats(ctx context.Context) ([]engine.PodStats, error)
-	Usage(ctx context.Context) ([]engine.PodStats, error) // Stats without the sizes of writable layers
+	Usage(ctx context.Context) ([]engine.PodStats, error) // of Stats only CPU time, working sets and disk I/O
 	Details(podUID, containerID string) (engine.Details, error)
 	Info(ctx context.Context) (engine.Info, error)
 	ListImages(ctx context.Context) ([]engine.Image, error)
@@ -241,12 +242,12 @@ func osImage(etc string) string {
 }
 
 // readText is a small file's content without white space around it; "" when there is none.
-func readText(path string) string {
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(data))
+func readText(path string) (text string) {
+	_ = kernelfile.Read(path, func(content []byte) error {
+		text = strings.TrimSpace(string(content))
+		return nil
+	})
+	return text
 }
 
 // Images lists the largest images for the Node object, at most most of them.

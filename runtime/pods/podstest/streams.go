@@ -99,7 +99,7 @@ func (e *Engine) Stats(ctx context.Context) ([]engine.PodStats, error) {
 	now := time.Now()
 	byPod := map[string]*engine.PodStats{}
 	for uid := range e.sandboxes {
-		byPod[uid] = &engine.PodStats{PodUID: uid, Usage: engine.Usage{At: now}}
+		byPod[uid] = &engine.PodStats{PodUID: uid, Usage: engine.Usage{At: now}, DiskBytes: 4096}
 	}
 	for _, c := range e.containers {
 		if p := byPod[c.spec.PodUID]; p != nil && c.state.Status == engine.StatusRunning {
