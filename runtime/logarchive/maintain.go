@@ -67,11 +67,14 @@ func (a *Archive) spaceShort() int64 {
 
 func (a *Archive) sweep() {
 	for _, r := range a.runs(func(r *run) bool { return r.live }) {
-		if _, err := os.Stat(a.livePath(r, 1)); errors.Is(err, fs.ErrNotExist) { // most containers never rotate
+		rotated, err := inspect(a.livePath(r, 1))
+		if errors.Is(err, fs.ErrNotExist) { // most containers never rotate
 			continue
 		}
 		a.mu.Lock()
-		err := a.link(r, false)
+		if err != nil || rotated.id == 0 || rotated.id != r.newest().id { // otherwise nothing has rotated since the last sweep
+			err = a.link(r, false)
+		}
 		a.mu.Unlock()
 		if err != nil { // the next sweep tries again, and queries report what is lost by then
 			a.Log.Debug("cannot archive a rotated log", "dir", r.pod.dir, "container", r.container, "error", err)
