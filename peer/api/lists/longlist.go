@@ -62,6 +62,7 @@ func (l longLists) serveLong(w http.ResponseWriter, r *http.Request, page *recor
 	if l.whole.serve(w, r, page.Head, part) {
 		return
 	}
+	start := readHeap()
 	whole, err := newJoinedList(page.Head, part)
 	for {
 		if err == nil {
@@ -75,7 +76,7 @@ func (l longLists) serveLong(w http.ResponseWriter, r *http.Request, page *recor
 			whole.writeTo(w)
 			return
 		}
-		collectPages()
+		collectPages(start)
 		func() {
 			defer awaitListTurn(r.Context())()
 			l.read(page, r, part.meta.Continue, longListPage)

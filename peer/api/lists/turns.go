@@ -20,15 +20,32 @@ const (
 // collecting lets one list at a time collect, for all of them.
 var collecting sync.Mutex
 
-// collectPages collects what the pages of long lists have left, once that is worth it. The collector would do so by itself, but beside the lists:
-// while it goes through a large store on a busy machine, they go on and leave as much again.
-func collectPages() {
+// heap is the state of the process's heap, in bytes.
+type heap struct {
+	allocated uint64 // since the process started
+	live      uint64 // at the last collection
+	objects   uint64 // live and garbage
+}
+
+func readHeap() heap {
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"}}
+	metrics.Read(sample)
+	return heap{allocated: sample[0].Value.Uint64(), live: sample[1].Value.Uint64(), objects: sample[2].Value.Uint64()}
+}
+
+// worthCollecting counts only the garbage since start. A busy peer always has older garbage, and a short list would wait longer for its
+// collection than for all its objects.
+func (h heap) worthCollecting(start heap) bool {
+	garbage := min(h.objects-min(h.objects, h.live), h.allocated-start.allocated)
+	return garbage > max(pageGarbage, h.live/pageGarbagePart)
+}
+
+// collectPages collects what the pages of long lists have left since a list's start, once that is worth it. The collector would do so by itself, but
+// beside the lists: while it goes through a large store on a busy machine, they go on and leave as much again.
+func collectPages(start heap) {
 	collecting.Lock()
 	defer collecting.Unlock()
-	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/objects:bytes"}}
-	metrics.Read(sample)
-	alive, all := sample[0].Value.Uint64(), sample[1].Value.Uint64()
-	if all > alive+max(pageGarbage, alive/pageGarbagePart) {
+	if readHeap().worthCollecting(start) {
 		goruntime.GC()
 	}
 }
@@ -79,6 +96,7 @@ func inParts[T any](ctx context.Context, n int, work func(from, to int) (T, erro
 		made T
 		err  error
 	}
+	start := readHeap()
 	ctx, cancel := context.WithCancel(ctx)
 	var working sync.WaitGroup
 	defer working.Wait()
@@ -108,7 +126,7 @@ func inParts[T any](ctx context.Context, n int, work func(from, to int) (T, erro
 		if err := take(out.made); err != nil {
 			return err
 		}
-		collectPages()
+		collectPages(start)
 	}
 	return ctx.Err()
 }
