@@ -20,16 +20,16 @@ import (
 
 // client speaks the protocol by hand, so that tests can send what no library would.
 type client struct {
-	t     *testing.T
+	t     testing.TB
 	url   string
 	token string
 }
 
-func admin(t *testing.T, p *registrytest.Peer) client { return client{t, p.URL, registrytest.Admin} }
+func admin(t testing.TB, p *registrytest.Peer) client { return client{t, p.URL, registrytest.Admin} }
 
 type response struct {
 	*http.Response
-	t    *testing.T
+	t    testing.TB
 	body []byte
 }
 

@@ -195,6 +195,25 @@ func TestCorruptReplicasAreNeverServedAndGetRepaired(t *testing.T) {
 	admin(t, c.Peers[0]).pull("shop/web", "1", i)
 }
 
+func TestCopyFromACorruptReplicaStoresNothingAndDeletesIt(t *testing.T) {
+	c := registrytest.Start(t, 1)
+	layer := random(1 << 20)
+	blob := imageapi.Blob{Digest: digest.FromBytes(layer), Size: 1 << 20}
+	source := c.Peers[0]
+	admin(t, source).upload("shop/web", layer).want(201)
+	layer[0]++
+	overwrite(t, source.BlobPath(blob.Digest), layer)
+	c.Add()
+	if err := source.Replicas.Spread(t.Context(), blob, []string{source.Replicas.Self}, ""); err == nil {
+		t.Error("the corrupt blob was copied")
+	}
+	for i, p := range c.Peers {
+		if _, err := os.Stat(p.BlobPath(blob.Digest)); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the blob on host %d: %v", i, err)
+		}
+	}
+}
+
 // https://github.com/spegel-org/spegel/issues/752: in a large cluster, content was not found although one node had it.
 func TestReadFindsTheLastHolderOfALargeCluster(t *testing.T) {
 	c := registrytest.Start(t, 2)

@@ -161,12 +161,35 @@ func (s *Store) Put(blob imageapi.Blob, content io.Reader) error {
 // Read opens a blob at an offset. A read from the start verifies the content: a corrupt blob ends in ErrDigest and is deleted, so that repair
 // or the next push replaces it.
 func (s *Store) Read(blob imageapi.Blob, offset int64) (io.ReadCloser, error) {
-	file, err := os.Open(s.path("blobs", blob.Digest))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, ErrNotFound
-	}
+	file, info, err := s.open(blob, offset)
 	if err != nil {
 		return nil, err
+	}
+	if offset > 0 {
+		return file, nil
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{Verify(file, blob, func() error { return s.discard(blob.Digest, info) }), file}, nil
+}
+
+// ReadUnverified is Read for a caller that checks the digest itself.
+func (s *Store) ReadUnverified(blob imageapi.Blob, offset int64) (io.ReadCloser, error) {
+	file, _, err := s.open(blob, offset)
+	if err != nil {
+		return nil, err
+	}
+	return file, nil
+}
+
+func (s *Store) open(blob imageapi.Blob, offset int64) (*os.File, fs.FileInfo, error) {
+	file, err := os.Open(s.path("blobs", blob.Digest))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil, ErrNotFound
+	}
+	if err != nil {
+		return nil, nil, err
 	}
 	info, err := file.Stat()
 	if err == nil && info.Size() != blob.Size {
@@ -176,15 +199,9 @@ func (s *Store) Read(blob imageapi.Blob, offset int64) (io.ReadCloser, error) {
 		_, err = file.Seek(offset, io.SeekStart)
 	}
 	if err != nil {
-		return nil, errors.Join(err, file.Close())
+		return nil, nil, errors.Join(err, file.Close())
 	}
-	if offset > 0 {
-		return file, nil
-	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{Verify(file, blob, func() error { return s.discard(blob.Digest, info) }), file}, nil
+	return file, info, nil
 }
 
 // discard deletes a corrupt file, unless a push has replaced it meanwhile.

@@ -22,6 +22,8 @@ type reader struct {
 	sources []string // not tried yet
 	tried   []string
 	search  bool // whether to look for more sources when these have failed
+	// unverified spares other hosts the check of their replica. Version 0.3 checks it anyway.
+	unverified bool
 
 	offset  int64
 	current io.ReadCloser
@@ -107,6 +109,7 @@ func (r *reader) openAt(peer string) (io.ReadCloser, error) {
 	}
 	return r.set.Calls.Stream(r.ctx, peer, contentPath, url.Values{
 		"digest": {r.blob.Digest.String()}, "size": {strconv.FormatInt(r.blob.Size, 10)}, "offset": {strconv.FormatInt(r.offset, 10)},
+		"unverified": {strconv.FormatBool(r.unverified)},
 	})
 }
 

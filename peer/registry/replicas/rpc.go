@@ -156,9 +156,16 @@ func (s *Set) fetch(ctx context.Context, request storeRequest) error {
 	if size, err := s.Store.Keep(request.Blob.Digest); err == nil && size == request.Blob.Size {
 		return nil
 	}
-	content := &reader{set: s, ctx: ctx, blob: request.Blob, sources: request.Sources}
-	defer content.Close()
-	return s.Store.Put(request.Blob, content)
+	put := func(unverified bool) error {
+		content := &reader{set: s, ctx: ctx, blob: request.Blob, sources: request.Sources, unverified: unverified}
+		defer content.Close()
+		return s.Store.Put(request.Blob, content)
+	}
+	// Put checks the digest, so the source need not hash the blob too. After a mismatch it does, and deletes its replica if that is corrupt.
+	if err := put(true); !errors.Is(err, blobs.ErrDigest) {
+		return err
+	}
+	return put(false)
 }
 
 func (s *Set) serveContent(w http.ResponseWriter, r *http.Request) {
@@ -169,7 +176,11 @@ func (s *Set) serveContent(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid size or offset", http.StatusBadRequest)
 		return
 	}
-	content, err := s.Store.Read(imageapi.Blob{Digest: digest.Digest(query.Get("digest")), Size: size}, offset)
+	read := s.Store.Read
+	if query.Get("unverified") == "true" {
+		read = s.Store.ReadUnverified
+	}
+	content, err := read(imageapi.Blob{Digest: digest.Digest(query.Get("digest")), Size: size}, offset)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusGone)
 		return
