@@ -3,9 +3,7 @@ package dataplane
 import (
 	"context"
 	"log/slog"
-	"net"
 	"net/netip"
-	"strings"
 	"time"
 
 	"shoal/mesh/membership"
@@ -85,27 +83,4 @@ func MTU(outer netip.Addr, link int, members []membership.Member) int {
 		}
 	}
 	return tunnel.MTU(outer, links...)
-}
-
-// LinkMTU is that of the interface that has an address; 0 if there is none.
-func LinkMTU(address netip.Addr) int {
-	links, err := net.Interfaces()
-	if err != nil {
-		return 0
-	}
-	for _, link := range links {
-		if strings.HasPrefix(link.Name, podnet.LinkPrefix) {
-			continue // there may be hundreds, and each is asked by itself
-		}
-		addresses, err := link.Addrs()
-		if err != nil {
-			continue // it is gone by now
-		}
-		for _, one := range addresses {
-			if prefix, err := netip.ParsePrefix(one.String()); err == nil && prefix.Addr().Unmap() == address {
-				return min(link.MTU, 1<<16-1) // the loopback interface has one more
-			}
-		}
-	}
-	return 0
 }

@@ -1,0 +1,32 @@
+package dataplane
+
+import (
+	"errors"
+	"net/netip"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+
+	"shoal/mesh/podnet"
+)
+
+// LinkMTU is that of the interface that has an address; 0 if there is none. It does not list the interfaces, of which each pod has one.
+func LinkMTU(address netip.Addr) int {
+	family := netlink.FAMILY_V6
+	if address.Is4() {
+		family = netlink.FAMILY_V4
+	}
+	addresses, err := netlink.AddrList(nil, family)
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) { // pods come and go meanwhile
+		return 0
+	}
+	for _, one := range addresses {
+		if one.IPNet == nil || !one.IP.Equal(address.AsSlice()) {
+			continue
+		}
+		if link, err := netlink.LinkByIndex(one.LinkIndex); err == nil && !strings.HasPrefix(link.Attrs().Name, podnet.LinkPrefix) {
+			return min(link.Attrs().MTU, 1<<16-1) // the loopback interface has one more
+		}
+	}
+	return 0
+}
