@@ -198,7 +198,8 @@ func (c comparison) requests(ctx context.Context) ([]Row, error) {
 	rate := func(r load.Result) float64 { return r.PerSecond }
 	cpu := func(r load.Result) float64 { return r.CPU }
 	const cpuTime = "  CPU time of one, client and server"
-	add("first list of new ConfigMaps, per object", "µs", Aim{Ratio: 1 / 1.5}, lists, func(r load.Result) float64 { return 1000 * r.P50 / roundObjects })
+	add("first list of new ConfigMaps, per object", "µs", Aim{Ratio: 1 / 1.5}, lists,
+		func(r load.Result) float64 { return 1000 * r.P50 / roundObjects })
 	add(cpuTime, "µs", Aim{}, lists, func(r load.Result) float64 { return 1000 * r.CPU / roundObjects })
 	add(fmt.Sprintf("gets, %d in flight", inFlight), "1/s", Aim{LeastRatio: 2.5}, gets, rate)
 	add(cpuTime, "ms", Aim{}, gets, cpu)

@@ -1,5 +1,5 @@
 // Package kernelfile reads the small files of /proc and of cgroups, which a node does several times for each pod in each sample. It takes four system
-// calls and leaves no garbage. os.ReadFile takes about ten, because it registers such a file with the poller, and asks for a size that the file lacks.
+// calls and leaves no garbage. os.ReadFile takes about ten, because it also registers the file with the poller and asks for its size.
 package kernelfile
 
 import (
