@@ -12,6 +12,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/sleep"
+	"shoal/peer/transport/noderpc"
+	"shoal/runtime/capacity"
 )
 
 // converged says what is not as it should be when nothing is wrong any more; nil when all is.
@@ -66,21 +68,38 @@ func (r *run) seenFrom(ctx context.Context, m *Machine, client *kubernetes.Clien
 	return nil
 }
 
-// awaitSchedulable waits until every machine takes pods. A peer's API is ready before its node is, and the last machine would often stay empty.
+// awaitSchedulable waits until every machine takes pods, or one might stay empty. A peer's API is ready before its Node is, and the Node before
+// its ledger, which refuses reservations until it has read the pods of every shard.
 func (r *run) awaitSchedulable(ctx context.Context, client kubernetes.Interface) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	const schedulerLag = 500 * time.Millisecond
 	unschedulable := func(node corev1.Node) bool { return !isReady(node.Status.Conditions) || len(node.Spec.Taints) > 0 }
 	for {
+		refused := slices.ContainsFunc(r.fleet.Machines(), func(m *Machine) bool { return !r.grants(ctx, m) })
 		nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 		if ended := sleep.For(ctx, schedulerLag); ended != nil {
 			return fmt.Errorf("not all nodes take pods: %w", errors.Join(ended, err))
 		}
-		if err == nil && len(slices.DeleteFunc(nodes.Items, unschedulable)) == len(r.fleet.Machines()) {
+		if err == nil && !refused && len(slices.DeleteFunc(nodes.Items, unschedulable)) == len(r.fleet.Machines()) {
 			return nil
 		}
 	}
+}
+
+// grants reports whether a machine's node grants a reservation, which it then releases.
+func (r *run) grants(ctx context.Context, m *Machine) bool {
+	inside, there := r.fleet.Inside(m)
+	if !there {
+		return false
+	}
+	probe := capacity.Reservation{PodUID: "probe", Namespace: metav1.NamespaceDefault, Name: "probe"}
+	release := probe
+	release.Keep = true
+	release.Release = true
+	answer := inside.Node.Reserve(ctx, noderpc.ReserveRequest{Reservations: []capacity.Reservation{probe}})
+	inside.Node.Reserve(ctx, noderpc.ReserveRequest{Reservations: []capacity.Reservation{release}})
+	return answer.Answers[0].Granted
 }
 
 func isReady(conditions []corev1.NodeCondition) bool {
