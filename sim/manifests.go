@@ -1,11 +1,9 @@
 package sim
 
 import (
-	"bufio"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,10 +16,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
-	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	"k8s.io/utils/ptr"
 	"sigs.k8s.io/yaml"
 
+	"shoal/internal/manifestfile"
 	"shoal/internal/textfile"
 	"shoal/placement"
 	"shoal/sim/model"
@@ -168,24 +166,17 @@ func space(meta *metav1.ObjectMeta) string { return cmp.Or(meta.Namespace, manif
 
 // read takes in the documents of a file.
 func (all *manifests) read(text string) error {
-	documents := utilyaml.NewYAMLReader(bufio.NewReader(strings.NewReader(text)))
-	for number := 1; ; number++ {
-		document, err := documents.Read()
-		if errors.Is(err, io.EOF) {
-			return nil
+	for what, err := range manifestfile.Objects(text) {
+		if errors.Is(err, manifestfile.ErrNoObject) && what.Kind == "" && what.APIVersion == "" {
+			continue // another tool's file, such as a chart's values
 		}
-		if err != nil {
-			return fmt.Errorf("document %d: %w", number, err)
+		if err != nil && !errors.Is(err, manifestfile.ErrNoObject) {
+			return fmt.Errorf("document %d: %w", what.Document, err)
 		}
-		var what metav1.TypeMeta
-		if err := yaml.Unmarshal(document, &what); err != nil {
-			return fmt.Errorf("document %d: %w", number, err)
-		}
+		document := what.JSON
 		var meta metav1.ObjectMeta
 		var w model.Workload
 		switch {
-		case what.Kind == "" && what.APIVersion == "":
-			continue // nothing, or only comments
 		case what.Kind == "Deployment" && what.APIVersion == "apps/v1":
 			var d appsv1.Deployment
 			if err = yaml.UnmarshalStrict(document, &d); err == nil {
@@ -222,12 +213,13 @@ func (all *manifests) read(text string) error {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("document %d, a %s: %w", number, what.Kind, err)
+			return fmt.Errorf("document %d, a %s: %w", what.Document, what.Kind, err)
 		}
 		if w.Replicas > 0 {
 			all.workloads, all.spaces = append(all.workloads, w), append(all.spaces, space(&meta))
 		}
 	}
+	return nil
 }
 
 // checkBudget says what of a budget the API would refuse.

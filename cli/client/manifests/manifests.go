@@ -2,7 +2,7 @@
 package manifests
 
 import (
-	"encoding/json"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -13,8 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/yaml"
-
+	"shoal/internal/manifestfile"
 	"shoal/internal/textfile"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -105,88 +104,24 @@ func readText(file string, stdin io.Reader) (string, error) {
 	return text, nil
 }
 
-var separator = regexp.MustCompile(`^---(\s|$)`)
-
 func (s *Set) addFile(file, text string) error {
 	if err := textfile.CheckYAML(text); err != nil {
 		return fmt.Errorf("%s, %w", file, err)
 	}
-	if objects, lines, isJSON := splitJSON(text); isJSON {
-		var problems []error
-		for i, object := range objects {
-			problems = append(problems, s.add(fmt.Sprintf("%s:%d", file, lines[i]), object))
-		}
-		return errors.Join(problems...)
-	}
 	var problems []error
-	lines, start := strings.SplitAfter(text, "\n"), 0
-	for i := range len(lines) + 1 {
-		if i == len(lines) || i > start && separator.MatchString(lines[i]) {
-			problems, start = append(problems, s.addDocument(file, start, lines[start:i])), i
+	for object, err := range manifestfile.Objects(text) {
+		source := fmt.Sprintf("%s:%d%s", file, object.Line, object.Item)
+		if err != nil {
+			problems = append(problems, fmt.Errorf("%s: %w", source, err))
+			continue
 		}
+		if object.Kind == "Namespace" && object.APIVersion == "v1" {
+			object.Namespace = object.Name
+		}
+		s.Namespace = cmp.Or(s.Namespace, object.Namespace)
+		s.Manifests = append(s.Manifests, releaseapi.Manifest{Source: source, Object: object.JSON})
 	}
 	return errors.Join(problems...)
-}
-
-// splitJSON reads a sequence of JSON values, of which a YAML parser would read only the first.
-func splitJSON(text string) (values []json.RawMessage, lines []int, isJSON bool) {
-	decoder := json.NewDecoder(strings.NewReader(text))
-	for line, counted := 1, 0; ; {
-		var value json.RawMessage
-		if err := decoder.Decode(&value); err != nil {
-			return values, lines, errors.Is(err, io.EOF)
-		}
-		begin := int(decoder.InputOffset()) - len(value)
-		line, counted = line+strings.Count(text[counted:begin], "\n"), begin
-		values, lines = append(values, value), append(lines, line)
-	}
-}
-
-// addDocument adds a YAML document that follows so many lines of its file.
-func (s *Set) addDocument(file string, before int, lines []string) error {
-	first := slices.IndexFunc(lines, func(line string) bool {
-		line = strings.TrimSpace(strings.TrimPrefix(line, "---"))
-		return line != "" && line[0] != '#' && line[0] != '%'
-	})
-	if first < 0 {
-		return nil
-	}
-	// The empty lines make the parser's errors count from the start of the file.
-	object, err := yaml.YAMLToJSONStrict([]byte(strings.Repeat("\n", before) + strings.Join(lines, "")))
-	if err != nil {
-		return fmt.Errorf("%s: %w", file, err)
-	}
-	return s.add(fmt.Sprintf("%s:%d", file, before+first+1), object)
-}
-
-func (s *Set) add(source string, object json.RawMessage) error {
-	var header struct {
-		APIVersion, Kind string
-		Metadata         struct{ Name, Namespace string }
-		Items            json.RawMessage
-	}
-	if string(object) == "null" {
-		return nil
-	}
-	if err := json.Unmarshal(object, &header); err != nil || header.APIVersion == "" || header.Kind == "" {
-		return fmt.Errorf("%s: not a Kubernetes object with apiVersion, kind and metadata.name as text", source)
-	}
-	var items []json.RawMessage
-	if strings.HasSuffix(header.Kind, "List") && json.Unmarshal(header.Items, &items) == nil {
-		var problems []error
-		for i, item := range items {
-			problems = append(problems, s.add(fmt.Sprintf("%s, item %d", source, i+1), item))
-		}
-		return errors.Join(problems...)
-	}
-	if header.Kind == "Namespace" && header.APIVersion == "v1" {
-		header.Metadata.Namespace = header.Metadata.Name
-	}
-	if s.Namespace == "" {
-		s.Namespace = header.Metadata.Namespace
-	}
-	s.Manifests = append(s.Manifests, releaseapi.Manifest{Source: source, Object: object})
-	return nil
 }
 
 // genericNames say nothing about a project. Two projects with such a release name would prune each other's objects.

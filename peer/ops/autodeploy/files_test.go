@@ -68,8 +68,8 @@ func TestManifestsAsPeopleSaveThem(t *testing.T) {
 	}
 	for i, want := range []string{
 		"manifests/f.yaml: ConfigMap one is also in manifests/a.yaml", "manifests/g.yaml: document 1: yaml:",
-		"manifests/h.yaml: document 1: an object needs",
-		"manifests/i.yaml: document 1: the Pod has no metadata.name", "manifests/j.yaml: document 1 is not a Kubernetes object",
+		"manifests/h.yaml: document 1: not a Kubernetes object with apiVersion, kind",
+		"manifests/i.yaml: document 1: the Pod has no metadata.name", "manifests/j.yaml: document 1: not a Kubernetes object",
 	} {
 		if i >= len(problems) || !strings.HasPrefix(problems[i].String(), want) {
 			t.Fatalf("problem %d of %q should be %q", i, problems, want)

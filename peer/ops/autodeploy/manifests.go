@@ -1,15 +1,12 @@
 package autodeploy
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -17,11 +14,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
-	utiljson "k8s.io/apimachinery/pkg/util/json"
-	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
-	"sigs.k8s.io/yaml"
 
+	"shoal/internal/manifestfile"
 	"shoal/internal/textfile"
 	"shoal/peer/ops/autodeploy/helmchart"
 )
@@ -125,50 +119,14 @@ func readManifest(path string, info fs.FileInfo, name string) ([]manifest, error
 	return parseManifest(text, name)
 }
 
-// parseManifest reads the documents of a file: objects, and lists of objects.
+// parseManifest reads the objects of a file.
 func parseManifest(text, file string) ([]manifest, error) {
+	objects, err := manifestfile.Unstructured(text)
 	var found []manifest
-	documents := utilyaml.NewYAMLReader(bufio.NewReader(strings.NewReader(text)))
-	for n := 1; ; n++ {
-		document, err := documents.Read()
-		if errors.Is(err, io.EOF) {
-			return found, nil
-		}
-		if err != nil {
-			return nil, err
-		}
-		content, err := yaml.YAMLToJSONStrict(document)
-		if err != nil {
-			return nil, fmt.Errorf("document %d: %s", n, strings.TrimPrefix(err.Error(), "error converting YAML to JSON: "))
-		}
-		if bytes.Equal(content, []byte("null")) { // nothing, or comments only
-			continue
-		}
-		object := &unstructured.Unstructured{}
-		if err := utiljson.Unmarshal(content, &object.Object); err != nil {
-			return nil, fmt.Errorf("document %d is not a Kubernetes object", n)
-		}
-		if found, err = flatten(found, object, file); err != nil {
-			return nil, fmt.Errorf("document %d: %w", n, err)
-		}
+	for _, object := range objects {
+		found = append(found, describe(&unstructured.Unstructured{Object: object}, file))
 	}
-}
-
-func flatten(into []manifest, object *unstructured.Unstructured, file string) ([]manifest, error) {
-	if object.GetKind() == "" || object.GetAPIVersion() == "" {
-		return nil, errors.New("an object needs apiVersion and kind")
-	}
-	if object.IsList() {
-		err := object.EachListItem(func(item runtime.Object) (err error) {
-			into, err = flatten(into, item.(*unstructured.Unstructured), file)
-			return err
-		})
-		return into, err
-	}
-	if object.GetName() == "" {
-		return nil, fmt.Errorf("the %s has no metadata.name", object.GetKind())
-	}
-	return append(into, describe(object, file)), nil
+	return found, err
 }
 
 // describe is how an object stands in the inventory, and as it is applied. What the API writes into objects, and `kubectl get -o yaml` out of them,

@@ -1,18 +1,13 @@
 package console
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	utiljson "k8s.io/apimachinery/pkg/util/json"
-	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
-	"sigs.k8s.io/yaml"
 
+	"shoal/internal/manifestfile"
 	"shoal/internal/textfile"
 	"shoal/internal/yamllimit"
 )
@@ -40,31 +35,8 @@ func readManifests(r io.Reader) (objects []map[string]any, err error) {
 	if err := yamllimit.Check([]byte(text), largestManifest); err != nil {
 		return nil, err
 	}
-	documents := utilyaml.NewYAMLReader(bufio.NewReader(strings.NewReader(text)))
-	for number := 1; ; number++ {
-		document, err := documents.Read()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		var object unstructured.Unstructured
-		if err == nil {
-			document, err = yaml.YAMLToJSONStrict(document)
-		}
-		if err == nil {
-			err = utiljson.Unmarshal(document, &object.Object)
-		}
-		switch {
-		case err != nil:
-			return nil, fmt.Errorf("document %d: %w", number, err)
-		case object.Object == nil: // nothing but comments
-		case object.GetAPIVersion() == "" || object.GetKind() == "" || object.GetName() == "":
-			return nil, fmt.Errorf("document %d needs apiVersion, kind and metadata.name", number)
-		default:
-			objects = append(objects, object.Object)
-		}
-	}
-	if len(objects) == 0 {
+	if objects, err = manifestfile.Unstructured(text); err == nil && len(objects) == 0 {
 		return nil, errors.New("there is no object in the text")
 	}
-	return objects, nil
+	return objects, err
 }

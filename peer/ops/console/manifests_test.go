@@ -22,7 +22,7 @@ func TestManifestsAsPeopleSaveThem(t *testing.T) {
 		}
 	}
 	for want, text := range map[string]string{
-		"there is no object": "# nothing\n", "document 1 needs apiVersion": "kind: Pod", "already set": "kind: Pod\nkind: Job",
+		"there is no object": "# nothing\n", "document 1: not a Kubernetes object": "kind: Pod", "already set": "kind: Pod\nkind: Job",
 		"document 1: ": "just words", "the text ": strings.Repeat("#", largestManifest+1),
 		"aliases expand too far": "a: &a " + strings.Repeat("x", 1<<20) + "\nb: [*a, *a, *a, *a]",
 	} {
