@@ -36,8 +36,8 @@ func ownCommands(t *testing.T, do func(command *kong.Node, parse func(args ...st
 				continue
 			}
 			count++
+			parser := fresh() // Parse resets the values of the parse before
 			do(command, func(args ...string) error {
-				parser := fresh()
 				words, err := client.PlainWords(parser.Model.Node, args)
 				if err == nil {
 					_, err = parser.Parse(words)
