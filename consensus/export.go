@@ -80,9 +80,10 @@ func (c *client) Export(ctx context.Context, shard uint64, at store.Revision, fn
 }
 
 func exportView(view store.View, at store.Revision, fn func([]store.KV) error) error {
+	shard := view.Shard()
 	view, err := view.At(at, store.Range{})
 	if err != nil {
-		return fmt.Errorf("export shard %d: %w", view.Shard(), err)
+		return fmt.Errorf("export shard %d: %w", shard, err)
 	}
 	page := make([]store.KV, 0, exportPage)
 	view.Walk(store.Range{}, func(kv *store.KV) bool {

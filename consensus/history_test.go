@@ -2,6 +2,7 @@ package consensus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -37,6 +38,22 @@ func TestIdleShardsForgetOldHistory(t *testing.T) {
 	polling.Throughout(t, 100*time.Millisecond, 2500*time.Millisecond, "an idle shard stays", func() error {
 		if now, _ := host.Local(1); now.Revision() != view.Revision() {
 			return fmt.Errorf("it went from %v to %v", view.Revision(), now.Revision())
+		}
+		return nil
+	})
+}
+
+func TestExportOfACompactedRevisionFails(t *testing.T) {
+	t.Parallel()
+	host := consensustest.NewNetwork().Open(t, "peer-a", t.TempDir(), func(c *consensus.Config) {
+		c.History = store.Limits{Age: 500 * time.Millisecond}
+	})
+	consensustest.Found(t, host)
+	old := mustPut(t, host, 1, "k", "old")
+	mustPut(t, host, 1, "k", "new")
+	polling.Until(t, 20*time.Millisecond, time.Minute, "the export fails with ErrCompacted", func(ctx context.Context) error {
+		if err := host.Export(ctx, 1, old, func([]store.KV) error { return nil }); !errors.Is(err, consensus.ErrCompacted) {
+			return errors.Join(errors.New("not compacted"), err)
 		}
 		return nil
 	})
