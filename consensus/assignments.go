@@ -49,6 +49,23 @@ func (s *assignments) write(ctx context.Context, was assignment, next shardmap.A
 	return nil
 }
 
+// update changes a shard's assignment, for a caller that relies on the result. If another writer comes first, change is called again.
+func (s *assignments) update(ctx context.Context, shard uint64, change func(shardmap.Assignment) shardmap.Assignment) error {
+	for {
+		was, found, err := s.read(ctx, shard)
+		if err != nil || !found {
+			return errors.Join(errors.New("its assignment is not readable"), err)
+		}
+		result, err := s.client.Propose(ctx, MetaShard, replace(shardmap.Key(shard), was.mod, change(was.Assignment).Encode()))
+		if err != nil {
+			return fmt.Errorf("record the assignment of shard %d: %w", shard, err)
+		}
+		if result.OK {
+			return nil
+		}
+	}
+}
+
 // follow keeps the routes as the meta shard has the assignments, until ctx ends.
 func (s *assignments) follow(ctx context.Context) {
 	for ctx.Err() == nil {

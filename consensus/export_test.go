@@ -11,6 +11,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"shoal/consensus/fault"
+	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
 )
 
@@ -35,6 +36,11 @@ func BreakMachine(h *Host, shard uint64) error {
 	field := reflect.ValueOf(r.machine.Load()).Elem().FieldByName("store")
 	(*atomic.Pointer[store.Store])(field.Addr().UnsafePointer()).Store(nil)
 	return nil
+}
+
+// UpdateAssignment changes a shard's assignment as a recovery does.
+func UpdateAssignment(ctx context.Context, h *Host, shard uint64, change func(shardmap.Assignment) shardmap.Assignment) error {
+	return h.assignments.update(ctx, shard, change)
 }
 
 // Faults reads what a host wrote down.

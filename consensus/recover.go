@@ -113,12 +113,11 @@ func (r *recovery) prepare(ctx context.Context, shard uint64, metaLost bool) (ma
 		plan.Replica = max(known.Next, from.id+1) + spareIDs
 		return plan, nil
 	}
-	a, found, err := r.assignments.read(ctx, shard)
-	if err != nil || !found {
-		return manifest.Recovery{}, errors.Join(errors.New("its assignment is not readable"), err)
-	}
-	plan.Replica = max(a.Next, from.id+1)
-	return plan, r.assignments.write(ctx, a, a.Recover(r.cfg.PeerID, r.dir.DiskID(), plan.Replica))
+	err := r.assignments.update(ctx, shard, func(a shardmap.Assignment) shardmap.Assignment {
+		plan.Replica = max(a.Next, from.id+1)
+		return a.Recover(r.cfg.PeerID, r.dir.DiskID(), plan.Replica)
+	})
+	return plan, err
 }
 
 // export writes the copy's state, and what its log holds beyond it, into the data directory.
