@@ -10,25 +10,17 @@ import (
 	"time"
 )
 
-// TestDrawnSeeds simulates clusters that are drawn from a few fixed seeds.
-func TestDrawnSeeds(t *testing.T) { drawn(t, "fixed", 3, 4) }
-
-// TestFreshSeeds simulates clusters that nobody has simulated before: their seeds are drawn when the test runs. Since a seed always does
-// the same, whatever it finds can be found again. SHOAL_SIM_FRESH says how many; `just sim` asks for six.
-func TestFreshSeeds(t *testing.T) {
-	seeds := 0
+// TestDrawnSeeds simulates clusters that are drawn from a few fixed seeds, and from as many fresh seeds as SHOAL_SIM_FRESH says; `just sim` asks
+// for six. A seed always does the same, so whatever a fresh one finds can be found again.
+func TestDrawnSeeds(t *testing.T) {
+	drawn(t, "fixed", 3, 4)
 	if text := os.Getenv("SHOAL_SIM_FRESH"); text != "" {
-		n, err := strconv.Atoi(text)
-		if err != nil || n < 1 {
+		seeds, err := strconv.Atoi(text)
+		if err != nil || seeds < 1 {
 			t.Fatalf("SHOAL_SIM_FRESH is %q; expected: how many seeds", text)
 		}
-		seeds = n
+		drawn(t, "fresh", rand.Uint64N(1_000_000_000), seeds)
 	}
-	if seeds == 0 {
-		t.Log("simulated: no fresh seeds, SHOAL_SIM_FRESH asks for none")
-		return
-	}
-	drawn(t, "fresh", rand.Uint64N(1_000_000_000), seeds)
 }
 
 func drawn(t *testing.T, which string, first uint64, seeds int) {
