@@ -22,7 +22,7 @@ var tools struct {
 	operator string
 }
 
-// testedVersion is that of the peer under test, as hack/test-peer.sh gives it. It is found in the program's file, so that a test can make a program of another version.
+// testedVersion is the version that hack/test-peer.sh gives the peer under test. Tests replace it in the binary to get another version.
 const testedVersion = "e2e-version-under-test"
 
 // TestMain builds the programs, and proves at the end that the host's own network is as it was.

@@ -57,7 +57,8 @@ func parserCases(t *testing.T) []parserCase {
 		},
 		{
 			places: []string{
-				"internal/rules/reload exclude", "internal/rules/reload key", "internal/rules/reload pausePeriod", `internal/rules/reload kind + "." + named`,
+				"internal/rules/reload exclude", "internal/rules/reload key", "internal/rules/reload pausePeriod",
+				`internal/rules/reload kind + "." + named`,
 				"peer/leader/reloader reload.NoteAnnotation",
 			},
 			keys: []string{
