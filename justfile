@@ -23,11 +23,11 @@ check:
 race:
     SHOAL_INSTALL=no bash hack/check.sh --race
 
-# the suite, as CI runs it; installs the Debian packages that it lists (root)
-test: setup shim lint
-    bash hack/test.sh
+# the suite, as CI runs it; installs the Debian packages that it lists; `--turn N` chooses the turn of hack/rotation.txt (root)
+test *ARGS: setup shim lint
+    bash hack/test.sh {{ARGS}}
 
-# the same with hack/long-tests.txt and the fleet's planted bugs; run it before a release (root)
+# the same with all turns, the older releases and the fleet's planted bugs; run it before a release (root)
 test-all: setup shim lint
     bash hack/test.sh --all
 

@@ -1,16 +1,23 @@
 #!/usr/bin/env bash
 # Runs the suite as root: unit, property, in-process and real-kernel tests. hack/gotest.sh decides whether it passed.
-# `hack/test.sh --all` adds hack/long-tests.txt and the planted bugs of the fleet.
+# It takes one turn of hack/rotation.txt: that of the commit, or `--turn N`. `--all` takes all, the older releases and the fleet's planted bugs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0
 . hack/gotest.sh
 
+turns=$(awk '$1 ~ /^[0-9]+$/ && $1 > last { last = $1 } END { print last }' hack/rotation.txt)
+all=false
 case "$*" in
-"") all=false skip=(-skip "$(sed -nE '/^Test/ { s|/|$/^|g; s/.*/^&$/p; }' hack/long-tests.txt | paste -sd '|')") ;;
---all) all=true skip=() ;;
-*) echo "usage: hack/test.sh [--all]" >&2 && exit 2 ;;
+"") turn=$(($(git rev-list --count --no-merges HEAD 2>/dev/null || echo 0) % turns + 1)) ;;
+"--turn "[1-$turns]) turn=$2 ;;
+--all) all=true ;;
+*) echo "usage: hack/test.sh [--all | --turn 1..$turns]" >&2 && exit 2 ;;
 esac
+skip=()
+if ! $all; then
+    skip=(-skip "$(awk -v turn="$turn" '/^[^#]/ && $1 != turn { gsub("/", "$/^", $2); print "^" $2 "$" }' hack/rotation.txt | paste -sd '|')")
+fi
 if [ "$(id -u)" != 0 ]; then
     echo "test: the suite creates network namespaces, mounts and containers: run it as root, or run \`just check\`" >&2
     exit 1
@@ -63,4 +70,5 @@ phase e2e go_test e2e shoal/e2e "${skip[@]}"
 longest="shoal/consensus shoal/runtime/containerd shoal/peer/api shoal/e2e/robustness shoal/cli"
 phase others go_test main -p "$(($(nproc) + 1))" $longest $(grep -vE '^shoal/(sim|placement|e2e$)' <<<"$packages")
 wait $!
+if ! $all; then echo "test: ran turn $turn of $turns in hack/rotation.txt:" $(awk -v turn="$turn" '$1 == turn { print $2 }' hack/rotation.txt); fi
 verdict || { warn_of_disk; exit 1; }

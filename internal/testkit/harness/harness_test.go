@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -68,8 +69,8 @@ func TestVerdict(t *testing.T) {
 // indent keeps the stub's results from counting in the log of the real suite.
 func indent(out []byte) []byte { return regexp.MustCompile(`(?m)^`).ReplaceAll(out, []byte("| ")) }
 
-// TestLongTests checks that each line names a test, and that go is told to skip those and no test whose name only begins with one.
-func TestLongTests(t *testing.T) {
+// TestRotation checks that each line names a test, that a turn skips exactly the other turns' tests, and that the commits take all turns.
+func TestRotation(t *testing.T) {
 	dir := checkout(t)
 	skipped := func(args ...string) []string {
 		record := filepath.Join(t.TempDir(), "skip")
@@ -85,20 +86,38 @@ func TestLongTests(t *testing.T) {
 	if patterns := skipped("--all"); len(patterns) > 0 {
 		t.Errorf("--all skips %q", patterns)
 	}
-	list, err := os.ReadFile("../../../hack/long-tests.txt")
+	list, err := os.ReadFile("../../../hack/rotation.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var want []string
-	for _, name := range regexp.MustCompile(`(?m)^[^#\n].*`).FindAllString(string(list), -1) {
-		want = append(want, "^"+strings.ReplaceAll(name, "/", "$/^")+"$")
-		test, _, _ := strings.Cut(name, "/")
+	lines := regexp.MustCompile(`(?m)^([^#\s]+) (.*)`).FindAllStringSubmatch(string(list), -1)
+	turns := map[string][]string{} // what each must skip
+	for _, line := range lines {
+		test, _, _ := strings.Cut(line[2], "/")
 		if exec.CommandContext(t.Context(), "grep", "-rqF", "--include=*_test.go", "func "+test+"(", "../../../e2e").Run() != nil {
-			t.Errorf("hack/long-tests.txt names %s, which is no test of e2e", test)
+			t.Errorf("hack/rotation.txt names %s, which is no test of e2e", test)
+		}
+		if line[1] != "old" {
+			turns[line[1]] = nil
 		}
 	}
-	if got := skipped(); !slices.Equal(got, want) {
-		t.Errorf("go skips %q, want %q", got, want)
+	for turn := range turns {
+		for _, line := range lines {
+			if line[1] != turn {
+				turns[turn] = append(turns[turn], "^"+strings.ReplaceAll(line[2], "/", "$/^")+"$")
+			}
+		}
+		if got := skipped("--turn", turn); !slices.Equal(got, turns[turn]) {
+			t.Errorf("turn %s skips %q, want %q", turn, got, turns[turn])
+		}
+	}
+	for commits := range len(turns) {
+		if err := os.WriteFile(filepath.Join(dir, "git"), fmt.Appendf(nil, "#!/bin/sh\necho %d\n", commits), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := skipped(), turns[fmt.Sprint(commits+1)]; !slices.Equal(got, want) {
+			t.Errorf("after %d commits go skips %q, want %q", commits, got, want)
+		}
 	}
 }
 
