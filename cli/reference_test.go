@@ -55,8 +55,16 @@ func cliReference(program *kong.Application) string {
 	}
 	return "# CLI reference\n\n" + generatedNotice + "| command | description |\n|---|---|\n" + index.String() +
 		"\n## kubectl commands\n\nThese commands take kubectl's arguments: " + strings.Join(verbs, ", ") + ".\n" +
-		"\n## Global flags\n" + optionTable(program.Node) + commands.String()
+		"\n## Global flags\n" + optionTable(program.Node) +
+		"\n## Cluster flags\n\nA table that names the cluster flags stands for these:\n" + tableHead + clusterFlagRows + commands.String()
 }
+
+const (
+	tableHead = "\n| argument or flag | description |\n|---|---|\n"
+	// clusterFlagRows are in the tables of many commands, so the page has them once.
+	clusterFlagRows = "| `--kubeconfig FILE` | The kubeconfig to use. Default: this host's, or kubectl's. |\n" +
+		"| `--context NAME` | The kubeconfig's context to use. |\n"
+)
 
 // describeCommand writes a command and its subcommands. Examples are indented, not fenced: e2e runs the manual's fenced commands, and
 // TestHelpShows already parses these.
@@ -102,7 +110,7 @@ func optionTable(command *kong.Node) string {
 	if rows.Len() == 0 {
 		return ""
 	}
-	return "\n| argument or flag | description |\n|---|---|\n" + rows.String()
+	return tableHead + strings.Replace(rows.String(), clusterFlagRows, "| [cluster flags](#cluster-flags) | |\n", 1)
 }
 
 func flagSyntax(option *kong.Flag) string {
