@@ -28,7 +28,7 @@ type Clock struct {
 
 	mu    sync.Mutex
 	clock lease.Clock
-	off   bool // was reported as too far off
+	off   bool // Report has logged a clock skew
 }
 
 // New returns the clock of a machine with the given wall clock, which may be wrong and jump; nil is the host's.
@@ -44,7 +44,7 @@ func (c *Clock) Moment() lease.Moment {
 	return lease.Moment{Wall: c.wall().Round(0), Up: time.Since(processStart)}
 }
 
-// Now is the time of day by the peers' median, as far as it is known.
+// Now returns the cluster's time: the wall clock, corrected by its last known offset from the peers' median.
 func (c *Clock) Now() time.Time {
 	ahead, _ := c.Ahead()
 	return c.wall().Round(0).Add(-ahead) // a monotonic reading would hide jumps
@@ -66,8 +66,8 @@ func (c *Clock) aheadAt(now lease.Moment) (by time.Duration, known bool) {
 	return c.clock.Ahead(now)
 }
 
-// Heard reports whether the meta leader has just responded to a renewal. A node that was marked lost does not report itself ready before that: it
-// would be marked again at once, and each mark restarts the wait for its pods.
+// Heard reports whether the meta leader has just responded to a renewal. Until then, a node that was marked lost must not report itself
+// ready: the leader would mark the node again at once, and each mark restarts the delay before the node's pods are evicted.
 func (c *Clock) Heard() bool { return c.HeardWithin(lease.HeardWithin) }
 
 // HeardWithin reports whether the meta leader has responded to a renewal that was requested at most age ago.
@@ -91,7 +91,7 @@ func (c *Clock) Problem() string {
 // WentOff receives when Report has found the clock too far off.
 func (c *Clock) WentOff() <-chan struct{} { return c.wentOff }
 
-// Report logs that the clock went wrong, or is right again, once each.
+// Report logs when the clock skew exceeds the limit and when it is within the limit again, once per transition.
 func (c *Clock) Report(log *slog.Logger) {
 	problem := c.Problem()
 	c.mu.Lock()

@@ -19,7 +19,7 @@ import (
 //
 // Times are nanoseconds. A peer sends brief requests once the leader has offered them on that connection, and only those get a brief response.
 
-// told is a response: the leader's answer, or why there is none.
+// told is a response on the wire: the leader's answer, or the reason for a refusal.
 type told struct {
 	answer
 	Refused string `json:"refused,omitempty"`
@@ -27,7 +27,7 @@ type told struct {
 	Leader string `json:"leader,omitempty"`
 	// Brief says that the leader understands brief lines.
 	Brief bool `json:"brief,omitempty"`
-	// Cluster is told to guests only, see takeGuest.
+	// Cluster is sent only to guests: see takeGuest.
 	Cluster *Briefing `json:"cluster,omitempty"`
 }
 
@@ -47,7 +47,7 @@ var errLine = errors.New("a line is neither JSON nor brief")
 
 func isBrief(line []byte) bool { return !bytes.HasPrefix(line, []byte("{")) }
 
-// appendLine appends the brief form if that is allowed and can express everything.
+// appendLine appends the request to line: in the brief form if that is allowed and can express every field, and otherwise as JSON.
 func (r request) appendLine(line []byte, brief bool) ([]byte, error) {
 	if !brief || len(r.Quarantined) > 0 || r.RelayTo != "" {
 		return appendJSON(line, r)
@@ -64,7 +64,7 @@ func parseRequest(line []byte) (request, error) {
 	return request{Node: string(node), Now: time.Unix(0, now), Seen: store.Revision(seen)}, err
 }
 
-// appendLine appends the brief form if that is allowed and can express everything.
+// appendLine appends the response to line: in the brief form if that is allowed and can express every field, and otherwise as JSON.
 func (t told) appendLine(line []byte, brief bool) ([]byte, error) {
 	if !brief || t.Revoked || t.Refused != "" || t.Leader != "" || t.Cluster != nil {
 		return appendJSON(line, t)
@@ -92,7 +92,7 @@ func appendNumbers(line []byte, numbers ...int64) []byte {
 	return line
 }
 
-// cutNumbers reads the beginning of a line, and returns the rest without the line's end.
+// cutNumbers parses the numbers at the start of a line, and returns the rest without the newline.
 func cutNumbers(line []byte, into ...*int64) (rest []byte, err error) {
 	for _, n := range into {
 		var digits []byte

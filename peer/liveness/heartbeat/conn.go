@@ -18,39 +18,39 @@ import (
 // twice a second, and HTTP would be most of the cost.
 const Service = "shoal/lease"
 
-// longestLine bounds a line, in bytes. Quarantined replicas are the only thing in it that may be many.
+// longestLine is the maximum size of a line, in bytes. Only the list of quarantined replicas can make a line long.
 const longestLine = 4 << 10
 
-// maxOwed is how many responses a leader may be behind before the connection is replaced.
+// maxOwed is the number of outstanding responses at which the connection is replaced.
 const maxOwed = 10
 
 // errSlow marks the timeout of a request that the peer's host has received.
 var errSlow = errors.New("the peer is slow to respond")
 
-// leaderConn sends renewals to one peer, usually the meta leader. It is for one goroutine.
+// leaderConn sends renewals to one peer, usually the meta leader. It is not safe for concurrent use.
 //
-// A slow leader must not get more work for being slow: if all nodes abandoned their handshakes and began new ones, it would never catch up. So a
-// handshake and a connection outlive a late renewal, as long as the leader's host acknowledges what is sent. Otherwise they are closed: after an
-// outage they would wait for TCP's next retransmission, for longer than the lease lasts.
+// A slow leader must not get more work for being slow: if all nodes abandoned their handshakes and began new ones, the leader would never
+// catch up. So a handshake and a connection survive a renewal's timeout, as long as the leader's host acknowledges the data at the TCP
+// level. Otherwise the connection is closed: after an outage, TCP's retransmission backoff could exceed the lease.
 type leaderConn struct {
 	link    Link
 	longest int // limit of a response, if it is more than longestLine
-	// older renews over HTTP with a peer of 0.1, which lacks the service. without is the ID of such a peer.
+	// older renews over HTTP with a peer of version 0.1, which lacks [Service]. without is the ID of such a peer.
 	older   *noderpc.Conn
 	without string
 
 	peer     string
-	dialing  *dialing // nil unless a connection is being made
-	conn     net.Conn // nil without one
+	dialing  *dialing // nil unless a dial is in progress
+	conn     net.Conn // nil while disconnected
 	answers  *bufio.Reader
 	owed     int       // responses that are outstanding
 	brief    bool      // the leader has offered brief lines
-	briefing *Briefing // of a response that came late: the leader does not repeat it
+	briefing *Briefing // from a late response; kept because the leader does not repeat it
 	// relayedTo is the leader to which the peer relayed the last successful renewal, "" if the peer granted it.
 	relayedTo string
 }
 
-// dialing is a connection that is being made. The rest is known when done is closed.
+// dialing is a dial in progress. conn and err are valid once done is closed.
 type dialing struct {
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -111,12 +111,12 @@ func (l *leaderConn) askAgain(ctx context.Context, asked request) (told, error) 
 
 func (l *leaderConn) renewOlder(ctx context.Context, asked request) (got answer, err error) {
 	if err = l.older.Post(ctx, l.peer, renewPath, asked, &got); err != nil {
-		l.without = "" // it may be of another version by now
+		l.without = "" // the peer may have been upgraded
 	}
 	return got, err
 }
 
-// connect waits for a connection, and begins to make one unless that is under way.
+// connect waits for a connection. It starts a dial unless one is in progress.
 func (l *leaderConn) connect(ctx context.Context) error {
 	if l.dialing == nil {
 		deadline, _ := ctx.Deadline()
@@ -142,14 +142,15 @@ func (l *leaderConn) connect(ctx context.Context) error {
 	return d.err
 }
 
-// ask returns the response to this request. Late responses to earlier requests are skipped: they would date the lease too late.
+// ask sends a request and returns its response. Late responses to earlier requests are skipped: the node would count its lease from a later
+// time than the leader does.
 func (l *leaderConn) ask(ctx context.Context, asked request) (got told, err error) {
 	if l.conn == nil {
 		if err := l.connect(ctx); err != nil {
 			return got, err
 		}
 	}
-	if ctx.Err() != nil { // a write that is too late would end the connection
+	if ctx.Err() != nil { // a write after the deadline would break the connection
 		return got, ctx.Err()
 	}
 	text, err := asked.appendLine(nil, l.brief)
@@ -178,7 +179,7 @@ func (l *leaderConn) ask(ctx context.Context, asked request) (got told, err erro
 	return got, err
 }
 
-// onlySlow reports whether the host of a late leader has acknowledged all requests.
+// onlySlow reports whether the leader is slow rather than unreachable: its host has acknowledged all requests.
 func (l *leaderConn) onlySlow() bool {
 	conn, knows := l.conn.(interface{ Delivered() bool })
 	return knows && l.owed < maxOwed && conn.Delivered()

@@ -22,7 +22,7 @@ const (
 	surveyAfter = 3 * time.Second
 	// slowFor is how long voters whose hosts acknowledge the requests are taken to be merely slow.
 	slowFor = 30 * time.Second
-	// strangers is how many other full peers a survey asks while no voter responds.
+	// strangers is how many other full peers a survey adds while no voter responds.
 	strangers = 3
 )
 
@@ -31,22 +31,24 @@ func ForGuest(self *pki.Peer, link Link) *Renewer {
 	return &Renewer{PeerID: self.ID, Name: self.Name, guest: &guestLease{self: self, link: link, conns: map[string]*voterConn{}}}
 }
 
-// guestLease renews a guest's lease directly with the meta leader, so the lease does not depend on the guest's feeder. It is for one goroutine.
+// guestLease renews a guest's lease directly with the meta leader, so the lease does not depend on the guest's feeder. It is not safe for
+// concurrent use.
 //
-// All guests miss a renewal at the same moment, when the voters are busiest. So a miss adds one request to one voter, with backoff, and no handshake.
+// When the leader fails, all guests miss a renewal at the same time, while the voters are busiest. So a missed renewal adds only one
+// request to one voter, with backoff, and no handshake.
 type guestLease struct {
 	self *pki.Peer
 	link Link
 
 	conns    map[string]*voterConn
-	leader   string    // "" if none is known, or it has said that it does not lead
+	leader   string    // "" if unknown, or after that peer responded that it is not the leader
 	missed   error     // why the leader did not renew in the last round; nil if it did
-	voters   []string  // as any peer last named them
+	voters   []string  // from the latest response that listed voters
 	answered time.Time // when a voter last responded
 	slow     time.Time // when a voter's host last acknowledged a request that got no response
-	survey   time.Time // when the next one is due
+	survey   time.Time // when the next survey is due
 	search   search
-	briefing Briefing // the leader's last
+	briefing Briefing // the leader's latest briefing
 }
 
 // voterConn is locked while a request is under way, which may outlast the renewal: the first success ends a survey.
@@ -63,7 +65,7 @@ type voterResponse struct {
 
 var errNoVoter = errors.New("no voter of the meta shard is reachable")
 
-// renew has a ctx with a deadline.
+// renew sends one round of renewal requests. ctx must have a deadline.
 func (g *guestLease) renew(ctx context.Context, asked request) (answer, error) {
 	peers, surveys := g.choose()
 	if g.missed != nil && unreachable(g.missed) && !bugs.On(bugs.NoRelay) {
@@ -138,7 +140,7 @@ func (g *guestLease) askAll(ctx context.Context, peers []string, asked request) 
 	return answer{}, failed
 }
 
-// take learns from one response, and returns why it renews nothing.
+// take updates the known leader and voters from one response. It returns nil if the response renewed the lease.
 func (g *guestLease) take(got voterResponse) error {
 	err := cmp.Or(got.err, got.told.err())
 	briefing := got.told.Cluster
@@ -167,8 +169,8 @@ func (g *guestLease) take(got voterResponse) error {
 	return err
 }
 
-// compare checks the guest's state against the leader's briefing. A revoked peer is unpinned at once: if it were asked for the new state, it could
-// keep the guest for itself.
+// compare checks the guest's state against the leader's briefing. A revoked peer is unpinned at once: if the guest asked that peer for the
+// new state, the peer could respond with a list of full peers that keeps the guest under its control.
 func (g *guestLease) compare() {
 	state, trusted := g.self.GuestState(), g.briefing.Trusted
 	same := len(trusted) == 0 || slices.EqualFunc(state.Trusted, trusted, func(c pki.Contact, id string) bool { return c.ID == id })
@@ -199,7 +201,7 @@ func (g *guestLease) ask(ctx context.Context, peer string, asked request, respon
 	return true
 }
 
-// candidates are the peers that may lead.
+// candidates returns the peers that may be the leader.
 func (g *guestLease) candidates() []string {
 	peers := slices.Clone(g.voters)
 	if g.leader != "" && !slices.Contains(peers, g.leader) {

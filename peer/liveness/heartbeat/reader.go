@@ -16,10 +16,10 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// duration is what Lease objects say: how long after its last renewal a node is taken for alive.
+// duration is the leaseDurationSeconds of the Lease objects: how long after its last renewal a node is considered alive.
 const duration = 2 * time.Second
 
-// Reader shows the meta leader's table, which may be this peer's.
+// Reader reads the meta leader's table, locally or by RPC.
 type Reader struct {
 	Host   *consensus.Host
 	Calls  *noderpc.Client

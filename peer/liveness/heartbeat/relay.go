@@ -13,13 +13,13 @@ type Caller interface {
 	Post(ctx context.Context, peerID, path string, body, answer any) error
 }
 
-// relayed is a renewal that a voter passes on to the leader. The voter has checked that the sender is that node.
+// relayed is a renewal that a voter forwards to the leader. The voter has verified that the sender is the node named in the request.
 type relayed struct {
 	request
 	Guest bool `json:"guest,omitempty"`
 }
 
-// maxRelayed bounds the renewals that a voter relays at once. When a leader dies, every node takes it for unreachable.
+// maxRelayed bounds the renewals that a voter relays concurrently: when a leader dies, every node asks for a relay.
 const maxRelayed = 32
 
 // redirect responds to a renewal on a peer that does not lead. It relays the renewal if the sender cannot reach the leader, and otherwise names

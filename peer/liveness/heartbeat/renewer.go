@@ -17,15 +17,15 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// Node is what depends on the lease.
+// Node is the local node, whose singleton pods depend on the lease.
 type Node interface {
-	// Fence holds back the pods that must never run twice. It is called once when the lease has not been renewed for deadlines.Fence.
+	// Fence freezes or stops the pods that must never run twice. It is called once when the lease has not been renewed for deadlines.Fence.
 	Fence(ctx context.Context)
-	// Unfence releases them as soon as a quorum has confirmed which pods are still bound to this node. It is called at the start, and when the
-	// lease is renewed again. It runs concurrently with the renewals, and ctx ends before the next Fence.
+	// Unfence releases the fenced pods as soon as a quorum has confirmed which pods are still bound to this node. It is called at startup,
+	// and when the lease is renewed again. It runs concurrently with the renewals, and ctx is canceled before the next Fence.
 	Unfence(ctx context.Context)
-	// Revoked is called when the leader hears the peer but has marked its node lost. The node must report that it is ready, and may not know: its
-	// watch may still be waiting for a peer that is gone.
+	// Revoked is called when the leader receives the renewal but has marked the node lost. The node must report itself ready again, and may
+	// not have seen the mark: its watch may still be connected to a dead peer.
 	Revoked()
 	// Renewed is called after each renewal with the time of its request, for the watchdog that fences if this process dies.
 	Renewed(at time.Time) error
@@ -59,12 +59,12 @@ type Voucher interface {
 // Renewer keeps the lease of this peer's node.
 type Renewer struct {
 	Store Store
-	// Link reaches the leader. Calls reaches a leader of 0.1, which lacks the service.
+	// Link connects to the leader. Calls is the fallback for a leader of version 0.1, which lacks [Service].
 	Link   Link
 	Calls  *noderpc.Client
 	PeerID string
-	Name   string // the node's
-	Table  *Table // this peer's own, for when it leads the meta shard
+	Name   string // of the node
+	Table  *Table // used while this peer leads the meta shard
 	Clock  *clock.Clock
 	Node   Node
 	Log    *slog.Logger
@@ -80,7 +80,7 @@ type Renewer struct {
 	fenced       bool
 	returned     bool
 	endUnfencing func()
-	nodes        int // full peers in the cluster, as the leader last said
+	nodes        int // number of full peers, from the leader's latest response
 }
 
 var errRevoked = errors.New("the node is considered lost until it reports ready again")
@@ -185,7 +185,8 @@ func (r *Renewer) round(ctx context.Context) {
 		r.Log.Error("the watchdog cannot be told of the lease and will fence pods that must not run twice", "error", err)
 		return
 	}
-	// Only now, and not after another stall: while the watchdog honours a restart announcement, the cluster must honour it too.
+	// Withdraw the restart announcement only after a fresh renewal, and not if the process has stalled again since: as long as the watchdog
+	// honours the announcement, the cluster must honour it too.
 	if !r.returned && time.Since(requested) <= lease.RenewTimeout {
 		ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
 		defer cancel()
@@ -193,7 +194,8 @@ func (r *Renewer) round(ctx context.Context) {
 	}
 }
 
-// renew returns a time before the successful request. The lease counts from then: the leader cannot have recorded the renewal earlier.
+// renew renews the lease and returns a time just before the successful request was sent. The lease counts from that time, because the
+// leader cannot have recorded the renewal earlier.
 func (r *Renewer) renew(ctx context.Context) (requested time.Time, err error) {
 	if r.Healthy != nil {
 		if err := r.Healthy(); err != nil {

@@ -16,13 +16,14 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// routes are a full peer's two routes to the meta leader: the direct one, and through another voter. The second helps when only the path to the
-// leader is down, and when this peer's replica is stalled and so believes in a deposed leader.
+// routes are a full peer's two routes to the meta leader: direct, and through another voter. The second route helps when only the path to
+// the leader is down, and when this peer's replica is stalled and still reports a deposed leader.
 type routes struct {
 	direct, viaVoter leaderConn
-	// leader last granted a renewal, or was named by a voter. It is preferred to the store's belief for as long as that is still outdated.
+	// leader is the peer that last granted a renewal, or that a voter named. It overrides the store's leader for as long as the store still
+	// reports the peer in outdated.
 	leader, outdated string
-	believed         string // the store's belief in this round
+	believed         string // the leader that the store reported in this round
 	search           search
 }
 
@@ -38,7 +39,7 @@ func (r *routes) close() {
 	r.viaVoter.close()
 }
 
-// search asks one voter at a time who leads, with backoff. It stays with a voter that has helped.
+// search asks one voter at a time for the leader, with backoff. It moves to the next voter only after a failure.
 type search struct {
 	turn      uint32
 	retry     sleep.Backoff
@@ -70,7 +71,7 @@ func (s *search) succeeded() {
 	s.notBefore = time.Time{}
 }
 
-// searchAfter is the age of the lease from which a failed renewal takes the second route: one quick failure is no reason.
+// searchAfter is the lease age from which a failed renewal is retried through a voter. A single quick failure does not justify the extra request.
 const searchAfter = 2*lease.RenewInterval - 100*time.Millisecond
 
 // reached reports whether the leader has responded to a renewal.

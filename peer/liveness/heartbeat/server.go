@@ -40,7 +40,7 @@ type answer struct {
 	Clock   lease.Verdict `json:"clock"`
 	// Seen is the highest revision that the leader knows.
 	Seen store.Revision `json:"seen"`
-	// Revoked says that the node is marked lost, so the lease was not renewed (repair.Broken).
+	// Revoked means that the node is marked lost, so the lease was not renewed (repair.Broken).
 	Revoked bool `json:"broken,omitempty"`
 }
 
@@ -60,7 +60,7 @@ type Server struct {
 
 // Guests is what the renewals of guests need.
 type Guests interface {
-	// GuestNode is the name of a guest's node, "" if the guest is not on record.
+	// GuestNode returns the name of a guest's node, or "" if the guest has no record.
 	GuestNode(peerID string) string
 	// Briefing is called for every renewal. Its slices are never changed.
 	Briefing(ctx context.Context) Briefing
@@ -68,7 +68,7 @@ type Guests interface {
 
 // Briefing is what a guest learns of the cluster with its lease, and so independently of its feeder.
 type Briefing struct {
-	// Voters may come to lead the meta shard.
+	// Voters are the voters of the meta shard, any of which may become its leader.
 	Voters []string `json:"voters,omitempty"`
 	// Trusted are the IDs of all full peers, sorted; empty if they are not known.
 	Trusted []string `json:"trusted,omitempty"`
@@ -83,7 +83,7 @@ const longestBriefing, maxTrusted = 32 << 10, 1500
 type Peer interface {
 	// LeadsMeta reports whether the peer believes that it leads the meta shard. That is enough to record a renewal, but not to grant it.
 	LeadsMeta() bool
-	// MetaLeader is the peer that it believes to lead, "" if it knows none.
+	// MetaLeader returns the meta leader as far as this peer knows, or "".
 	MetaLeader() string
 	// NodeOf is the name of a peer's node, "" if it is not known.
 	NodeOf(peerID string) string
@@ -117,8 +117,8 @@ func (s *Server) take(ctx context.Context, peerID string, in request) told {
 	return toldOf(s.grant(in, false))
 }
 
-// grant records a renewal, and grants it if this peer has the authority. Of a guest's request only the name counts: its clock, its revision and its
-// quarantined replicas are ignored.
+// grant records a renewal, and grants it if a quorum has recently confirmed this peer as the leader. From a guest's request only the node
+// name is used: the clock, the revision and the quarantined replicas are ignored.
 func (s *Server) grant(in request, guest bool) (out answer, err error) {
 	now := s.Table.clock.Moment()
 	switch {

@@ -69,7 +69,8 @@ func (t *Table) leads() bool { return t.authority != nil && t.authority.Within(d
 
 var errUnconfirmed = errors.New("no quorum has confirmed this peer as the meta leader")
 
-// grant decides a renewal. It is revoked if the node is marked lost. Error: errUnconfirmed, because a successor may have marked the node.
+// grant decides a renewal, which is revoked if the node is marked lost. Without a quorum's recent confirmation it returns errUnconfirmed,
+// because a newer leader may have marked the node.
 func (t *Table) grant(node string) (revoked bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -95,7 +96,7 @@ func (t *Table) verdictAt(now lease.Moment) lease.Verdict {
 	return t.renewed.Verdict(now)
 }
 
-// ClocksOff are the nodes whose clocks keep their peers from writing, with how far they are off the median.
+// ClocksOff returns the nodes whose clock skew keeps their peers from writing, each with an error that gives the skew.
 func (t *Table) ClocksOff() map[string]error { return t.clocksOffAt(t.clock.Moment()) }
 
 func (t *Table) clocksOffAt(now lease.Moment) map[string]error {

@@ -6,7 +6,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// Moment is a point in time by both clocks of a process: the wall's, which may jump, and the one since its start, which does not.
+// Moment is a point in time on both clocks of a process: the wall clock, which may jump, and the monotonic time since the process started.
 type Moment struct {
 	Wall time.Time // without monotonic reading
 	Up   time.Duration
@@ -18,19 +18,19 @@ func (m Moment) jumped(since Moment) time.Duration { return m.Wall.Sub(since.Wal
 // base is what the wall clock showed when Up was zero. It changes only when the clock is set, so bases from different moments can be compared.
 func (m Moment) base() time.Duration { return time.Duration(m.Wall.UnixNano()) - m.Up }
 
-// Verdict is how far a clock is ahead of the median of the clocks that the leader has recently heard. Clocks is their number, and Nodes the number
-// of full peers, 0 if the leader does not know it yet.
+// Verdict is how far a clock is ahead of the median of the clocks that the leader has recently measured. Clocks is the number of those
+// clocks. Nodes is the number of full peers, or 0 if the leader does not know it yet.
 type Verdict struct {
 	Ahead  time.Duration `json:"ahead"`
 	Clocks int           `json:"clocks"`
 	Nodes  int           `json:"nodes"`
 }
 
-// empty reports whether the median may be only the clock that is being measured: a new leader hears itself first.
+// empty reports whether the median may consist only of the clock being measured, as when a new leader has received only its own renewal.
 func (v Verdict) empty() bool { return v.Clocks <= 1 && v.Nodes != 1 }
 
-// byMost reports whether the median is of most nodes' clocks. Of an even number of clocks one is not counted, because half of them may contradict
-// the other half.
+// byMost reports whether the median covers a majority of the nodes' clocks. An even number of clocks is rounded down to an odd one, because
+// half of the clocks may contradict the other half.
 func (v Verdict) byMost() bool {
 	odd := v.Clocks - (v.Clocks+1)%2
 	return 2*odd > v.Nodes && v.Nodes > 0
@@ -43,11 +43,11 @@ type Clock struct {
 	at      Moment
 	known   bool
 	heard   time.Duration // Up at the last exchange
-	asked   bool          // there was one
+	asked   bool          // at least one exchange has happened
 }
 
-// Note records a measurement, and reports whether it counts. During a partition the few remaining nodes may hear little but a wrong clock, so a
-// median of fewer clocks does not overturn whether a clock is right.
+// Note records a measurement, and reports whether it was accepted. During a partition, wrong clocks may dominate the few reachable nodes.
+// So a median of a minority, and of fewer clocks than before, cannot change whether this clock is considered right.
 func (c *Clock) Note(v Verdict, at Moment) bool {
 	c.heard = at.Up
 	c.asked = true
@@ -58,7 +58,7 @@ func (c *Clock) Note(v Verdict, at Moment) bool {
 		if right(before) != right(v.Ahead) {
 			return false
 		}
-		v.Clocks = c.verdict.Clocks // they agree with more of them
+		v.Clocks = c.verdict.Clocks // the result agrees with the earlier, larger sample
 	}
 	c.verdict = v
 	c.at = at
@@ -68,7 +68,7 @@ func (c *Clock) Note(v Verdict, at Moment) bool {
 
 func right(ahead time.Duration) bool { return store.CheckOffset(ahead) == nil }
 
-// Ahead is how far the clock is ahead; known is false before the first exchange that counts.
+// Ahead returns how far the clock is ahead of the median. known is false before the first accepted measurement.
 func (c *Clock) Ahead(now Moment) (by time.Duration, known bool) {
 	if !c.known {
 		return 0, false

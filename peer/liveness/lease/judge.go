@@ -9,18 +9,19 @@ import (
 	"shoal/placement/repair"
 )
 
-// Judge turns the times of renewals into changes of Nodes, for one term of the meta leader. It is for one goroutine.
+// Judge decides from the times of renewals which Nodes to mark lost, for one term of the meta leader. It is not safe for concurrent use.
 //
-// A late verdict never lets a pod run twice, and a false one does harm. So the judge doubts itself: see pauses and patience.
+// Marking a node late never lets a pod run twice, whereas marking a live node does harm. So the judge discounts the time in which it could
+// not receive renewals (see pauses), and waits longer when many nodes stop renewing together (see patience).
 type Judge struct {
 	// Since is when the term began.
 	Since time.Time
-	// Repair has the age at which a lease expires.
+	// Repair holds LeaseTimeout, the age at which a lease expires.
 	Repair repair.Options
 
 	nodes  repair.Judge
 	pauses pauses
-	// Guests have a patience of their own, so that they cannot delay the verdict on a full peer.
+	// Full peers and guests are postponed separately, so that guests cannot delay the verdict on a full peer.
 	peers, guests patience
 }
 
@@ -29,20 +30,20 @@ func NewJudge(now time.Time, options repair.Options) Judge {
 	return Judge{Since: now, Repair: options, pauses: pauses{looked: now}}
 }
 
-// Judgement is the result of one look at all leases.
+// Judgement is the result of one call of Look.
 type Judgement struct {
-	// Changes are to be written in order. The next look should wait until the view has them.
+	// Changes must be written in order. The next Look should wait until the view reflects them.
 	Changes []placement.Change
 	// Lost are the nodes whose renewals are revoked from now on: see repair.Broken and Table.Judged.
 	Lost map[string]bool
-	// Nodes is the number of nodes whose clocks count for the median.
+	// Nodes is the number of full peers, whose clocks form the median.
 	Nodes int
 }
 
 // Look judges the nodes of a view. Call it every JudgeInterval, but only while renewals can arrive and be granted: a longer gap counts as a pause.
 //
-// renewed is a copy of the table's times, which Look modifies. restarting and failed are as in Takeover. now is by the table's clock, and wall is the
-// same moment by the clock for the timestamps in Nodes.
+// renewed is a copy of the table's times, which Look modifies. restarting holds the nodes that have announced a restart, and failed the
+// nodes that gossip has declared failed. now is on the table's clock. wall is the same instant on the clock that timestamps Nodes.
 func (j *Judge) Look(view *placement.View, renewed map[string]time.Time, restarting, failed map[string]bool, now, wall time.Time) Judgement {
 	since := j.discountPauses(renewed, now)
 	names, peers := make([]string, 0, len(view.Slots())), 0
@@ -92,7 +93,7 @@ func (j *Judge) discountPauses(renewed map[string]time.Time, now time.Time) (sin
 	return j.pauses.discount(j.Since)
 }
 
-// spareMany enters the nodes whose verdicts are postponed as renewed just now.
+// spareMany treats the nodes whose verdicts are postponed (see patience) as if they had just renewed.
 func (j *Judge) spareMany(view *placement.View, renewed map[string]time.Time, now time.Time, isSilent func(node string) bool) {
 	var peers, guests struct {
 		live   int

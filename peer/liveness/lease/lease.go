@@ -19,14 +19,14 @@ const (
 	RenewInterval = deadlines.Renew
 	// RenewTimeout bounds one attempt.
 	RenewTimeout = deadlines.RenewTimeout
-	// JudgeInterval is how often leases are looked at. It bounds how late a loss is noticed.
+	// JudgeInterval is how often the leader checks the leases. It bounds how late a loss is detected.
 	JudgeInterval = deadlines.Judge
 	// TakeoverGrace is the time that nodes get, in addition to the lease, to find a new meta leader. A dead node is not waited for if gossip has
 	// declared it failed.
 	TakeoverGrace = 3 * time.Second
 )
 
-// readingAge is how long a node's clock counts after its last renewal.
+// readingAge is how long a node's clock stays in the median after the node's last renewal.
 const readingAge = 10 * time.Second
 
 // Table holds the time of each node's last renewal, by the leader's clock, and the offset of the node's clock. It is never stored. The zero Table
@@ -39,11 +39,11 @@ type Table struct {
 	nodes  int             // 0 before the first judgement
 }
 
-// reading is a node's clock, as Moment.base. A delayed renewal makes the clock seem earlier than it is, never later, so the latest value of the last
-// few seconds counts.
+// reading is a node's clock, as Moment.base. Network delay makes a clock seem earlier than it is, never later, so a reading is the maximum
+// over two consecutive windows of a few seconds.
 type reading struct {
-	before, latest time.Duration // of the span before this one, and of this one
-	since, heard   time.Duration // Up, when this span began, and when the node was last heard
+	before, latest time.Duration // the maxima of the previous window and of the current one
+	since, heard   time.Duration // as Moment.Up: the start of the current window, and the last renewal
 }
 
 func (r reading) clock() time.Duration { return max(r.before, r.latest) }
@@ -86,8 +86,8 @@ func (t *Table) record(node string, at time.Time) {
 type median struct {
 	known bool
 	clock time.Duration // see Moment.base
-	at    time.Duration // Up, when it was found
-	heard int           // renewals since
+	at    time.Duration // as Moment.Up: when the median was computed
+	heard int           // renewals since then
 }
 
 // stale reports whether the median must be computed again. That is linear in the number of clocks, and every renewal needs the median. So a large
@@ -96,8 +96,9 @@ func (m *median) stale(now Moment, clocks int) bool {
 	return !m.known || m.heard > clocks/8 || clocks < 16 || now.Up-m.at > JudgeInterval
 }
 
-// Ahead is how far this peer's clock is ahead of the median, also if this peer's clock has jumped since the renewals. Of an even number of clocks the
-// earlier middle one is taken: two peers cannot tell which is wrong, and a clock that is behind does no lasting harm.
+// Ahead returns how far this peer's clock is ahead of the median, even if this peer's clock has jumped since the renewals. With an even
+// number of clocks, the median is the earlier of the middle two: two peers cannot tell which of them is wrong, and a clock that is behind
+// does no lasting harm.
 func (t *Table) Ahead(now Moment) time.Duration {
 	if t.median.stale(now, len(t.clocks)) {
 		t.findMedian(now)
@@ -168,15 +169,15 @@ func (t *Table) Times() map[string]time.Time {
 	return at
 }
 
-// Takeover says what a meta leader knows besides the table.
+// Takeover is what a meta leader knows about the nodes besides their renewals.
 type Takeover struct {
-	// Since is when it took over.
+	// Since is when the leader's term began.
 	Since time.Time
 	// Restarting are nodes that have announced their restart.
 	Restarting map[string]bool
-	// Failed are nodes that gossip has declared failed. If this leader has never heard such a node, it does not wait for the node.
+	// Failed are nodes that gossip has declared failed. Such a node gets no TakeoverGrace if it has not renewed with this leader.
 	Failed map[string]bool
-	// LeaseTimeout is repair's.
+	// LeaseTimeout is repair.Options.LeaseTimeout.
 	LeaseTimeout time.Duration
 }
 
@@ -207,11 +208,11 @@ func (o Takeover) Complete(times map[string]time.Time, nodes []string, now time.
 type Action int
 
 const (
-	// Nothing is to be done.
+	// Nothing means that the state does not change.
 	Nothing Action = iota
-	// Fence holds back the pods that must never run twice.
+	// Fence freezes or stops the pods that must never run twice.
 	Fence
-	// Unfence releases them once their bindings are verified.
+	// Unfence releases the fenced pods once their bindings are verified.
 	Unfence
 )
 

@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// Many nodes that fall silent together point to overload or to the network, more likely than to the nodes. Marking them would cost several writes
-// each, when the cluster can least afford it.
+// When many nodes stop renewing together, overload or the network is a more likely cause than the nodes. Marking them lost would cost
+// several writes each, when the cluster can least afford it.
 const (
-	// At least severalNodes, and more than a third, are many. So are manyNodes in any cluster.
+	// Verdicts are postponed if at least manyNodes are silent, or at least severalNodes that are also more than a third of the live nodes.
 	severalNodes, manyNodes = 3, 10
-	// The judge waits for basePatience, and for patiencePerNode more per silent node, after the last of them has returned.
+	// The wait lasts basePatience plus patiencePerNode for each silent node, and restarts whenever one of those nodes renews.
 	basePatience, patiencePerNode = 3 * time.Second, 100 * time.Millisecond
 	// MaxPatience bounds the whole wait.
 	MaxPatience = 30 * time.Second
 )
 
-// patience postpones the verdicts on many nodes that fall silent together, while some of them keep returning. The rest are then marked at once, so
-// that mass-eviction protection sees all of them.
+// patience postpones the verdicts on many nodes that stop renewing together, for as long as some of them keep coming back. The remaining
+// nodes are then marked together, so that mass-eviction protection sees all of them.
 type patience struct {
 	began, progressed time.Time       // zero while no verdict is postponed
 	waiting           []string        // the nodes whose verdicts were postponed at the last look
-	exhausted         map[string]bool // nodes that were waited for in vain, until they are marked or heard
+	exhausted         map[string]bool // nodes whose wait has expired, until they are marked or renew
 }
 
 // spare returns those of the silent nodes that must not be marked yet. live is the number of nodes that are not marked, the silent ones included.

@@ -6,23 +6,23 @@ import (
 )
 
 const (
-	// lateLook is the time between two looks from which the judge assumes that it was not listening in between.
+	// lateLook is the gap between two calls of Judge.Look above which the judge assumes that it was paused.
 	lateLook = 2 * JudgeInterval
-	// pauseMemory is for how much listening time a pause is remembered. A node that was silent before the pause is overdue by then.
+	// pauseMemory is how long a pause is remembered, not counting later pauses. By then, a node that was silent before the pause is overdue.
 	pauseMemory = 10 * time.Second
 )
 
-// pauses are the periods in which the judge was not listening: its process or host was paused, or no quorum confirmed it. The nodes' silence in such
-// a period says nothing about the nodes.
+// pauses are the periods in which the judge could not receive renewals: its process or host was paused, or no quorum confirmed it as the
+// leader. Missing renewals in such a period say nothing about the nodes.
 type pauses struct {
 	looked   time.Time     // the last look; zero before the first
-	listened time.Duration // in all
+	listened time.Duration // total time outside pauses
 	recent   []pause
 }
 
 type pause struct {
 	from, to time.Time
-	listened time.Duration // before the pause
+	listened time.Duration // pauses.listened when the pause began
 }
 
 // look records a look, and a pause if the look is late.

@@ -6,10 +6,10 @@ import (
 	"shoal/internal/rules/deadlines"
 )
 
-// Standing is since when a node has read itself as reachable in the store. The zero Standing is that of a node that is marked lost.
+// Standing tracks since when the store has shown this node as reachable. The zero Standing belongs to a node that is marked lost.
 //
-// A fenced node that renews its lease again waits until Note returns zero, and then until it has applied each shard's decisions about its pods.
-// Only then may its singleton pods run.
+// A fenced node that renews its lease again waits until Note returns zero, and then until it has applied each shard's decisions about its
+// pods. Only then may its singleton pods run.
 type Standing struct{ since time.Time }
 
 // StandFor is how long the store must show a node as reachable before its singleton pods run again. By then, shard leaders that saw the node lost

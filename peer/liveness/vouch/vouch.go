@@ -33,7 +33,7 @@ import (
 const (
 	// Path is the path of the request in the node service.
 	Path = "/away"
-	// service and guestService are the names that package noderpc has, which is too large to import into this binary.
+	// service and guestService repeat the service names of package noderpc, which is too large to import into this binary.
 	service, guestService = "node", "guest"
 
 	// pause is the time between two successful requests, and retry the time after a failed one.
@@ -133,7 +133,7 @@ func (v *Voucher) open() error {
 	return err
 }
 
-// noPort is the port of a process that only calls.
+// noPort is the listener of a process that only dials.
 type noPort struct{}
 
 func (noPort) Accept() (net.Conn, error) { return nil, net.ErrClosed }
