@@ -14,11 +14,11 @@ import (
 type apiCertificate struct {
 	mu     sync.Mutex
 	hosts  []string
-	base   *tls.Certificate // that signed was derived from; nil if it must be signed again
+	base   *tls.Certificate // the certificate that signed was derived from; nil if signed is stale
 	signed *tls.Certificate
 }
 
-// SetAPINames replaces the further DNS names and IP addresses in the certificate that clients of the API get from now on.
+// SetAPINames replaces the additional DNS names and IP addresses in the certificate that is served to API clients.
 func (p *Peer) SetAPINames(hosts []string) {
 	p.api.mu.Lock()
 	defer p.api.mu.Unlock()

@@ -9,12 +9,11 @@ import (
 const (
 	attemptWindow     = time.Minute
 	attemptsPerSource = 10   // failed joins per window from one address
-	attemptsInAll     = 200  // failed joins per window from everywhere
+	attemptsInAll     = 200  // failed joins per window from all addresses
 	attemptSources    = 4096 // addresses remembered at once
 )
 
-// attempts counts failed joins in fixed windows, so that guessing a token is
-// hopeless and a flood costs a map lookup each.
+// attempts counts failed joins in fixed windows. It makes guessing a token infeasible, and each request of a flood costs only a map lookup.
 type attempts struct {
 	mu      sync.Mutex
 	since   time.Time

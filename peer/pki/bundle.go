@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// bundle is a Cluster on the wire of the join exchange. It holds every secret
-// of the cluster and travels only over a connection whose two ends proved
-// themselves: the server by the pinned CA, the joiner by its token.
+// bundle is the wire format of a Cluster. It holds every secret of the cluster, and is sent only over a mutually authenticated connection:
+// in a join, the server is verified by the pinned CA and the joiner by its token.
 type bundle struct {
 	CA                string       `json:"ca"`
 	CAKey             string       `json:"caKey"`
@@ -19,11 +18,11 @@ type bundle struct {
 	ClusterCIDR       netip.Prefix `json:"clusterCIDR"`
 	ServiceCIDR       netip.Prefix `json:"serviceCIDR"`
 	CustomDomain      string       `json:"domain,omitempty"`
-	// Replaced is there once a key was replaced. Versions that do not know it cannot be in such a cluster.
+	// Replaced is set once a key rotation has begun. Versions that do not know the field cannot be members of such a cluster.
 	Replaced *replaced `json:"replaced,omitempty"`
 }
 
-// replaced is what the keys in use do not tell.
+// replaced is the state of key rotation, which cannot be derived from the active keys.
 type replaced struct {
 	ID         string        `json:"id"`
 	Generation uint64        `json:"generation"`
@@ -53,7 +52,7 @@ func (c *Cluster) MarshalJSON() ([]byte, error) {
 	return json.Marshal(b)
 }
 
-// UnmarshalJSON reads a cluster and refuses one whose parts do not fit.
+// UnmarshalJSON reads a cluster, and refuses one whose keys and certificates are inconsistent.
 func (c *Cluster) UnmarshalJSON(text []byte) error {
 	var b bundle
 	if err := json.Unmarshal(text, &b); err != nil {

@@ -86,8 +86,8 @@ func notAfter(ca *x509.Certificate, now time.Time, life time.Duration) time.Time
 	return ca.NotAfter
 }
 
-// within is the last moment of a CA if it has ended. Among peers its certificates go on to count: a cluster that was off when its CA ended must
-// come up, to get another one.
+// within returns now, or the last valid second of the CA if the CA has expired. Peers keep accepting each other's certificates from an
+// expired CA: a cluster that was powered off when its CA expired must be able to start, in order to rotate the CA.
 func within(ca *x509.Certificate, now time.Time) time.Time {
 	if last := ca.NotAfter.Add(-time.Second); now.After(last) {
 		return last
@@ -121,8 +121,7 @@ func (c *Cluster) uri(kind, peerID string) []*url.URL {
 	return []*url.URL{{Scheme: "shoal", Host: c.ID, Path: kind + peerID}}
 }
 
-// Client makes a key and a client certificate for a user of the API, for
-// example ("kubernetes-admin", "system:masters").
+// Client creates a key and a client certificate for a user of the API, for example ("kubernetes-admin", "system:masters").
 func (c *Cluster) Client(now time.Time, life time.Duration, user string, groups ...string) (certPEM, keyPEM []byte, err error) {
 	key, err := newKey()
 	if err != nil {
@@ -142,7 +141,7 @@ func (c *Cluster) Client(now time.Time, life time.Duration, user string, groups 
 	return encodeCertificate(certificate.Raw), keyPEM, err
 }
 
-// Admin is a client certificate with every right (group system:masters).
+// Admin creates a client certificate with all permissions (group system:masters).
 func (c *Cluster) Admin(now time.Time) (certPEM, keyPEM []byte, err error) {
 	admin := Administrator()
 	return c.Client(now, admin.Life, admin.Name, admin.Groups...)
@@ -156,13 +155,11 @@ type PeerCertificate struct {
 	Guest     bool
 }
 
-// ErrNotPeer means that a certificate, however valid, is not a peer's of this
-// cluster: an administrator's, a pod's, or a peer's of another cluster.
+// ErrNotPeer means that a certificate, even if valid, does not belong to a peer of this cluster but to a user, a pod or another cluster's peer.
 var ErrNotPeer = errors.New("not a peer's certificate")
 
-// VerifyPeer checks that a presented chain is a certificate of a peer of this
-// cluster: signed by the CA, valid at now, for the given use, and naming the
-// very key it was issued to. The peer may be a guest.
+// VerifyPeer checks that a presented chain belongs to a peer of this cluster: the leaf is signed by an accepted CA, is valid at now for the
+// given usage, and has the ID of its own key in its URI. The peer may be a guest.
 func (c *Cluster) VerifyPeer(now time.Time, chain []*x509.Certificate, usage x509.ExtKeyUsage) (PeerCertificate, error) {
 	if len(chain) == 0 {
 		return PeerCertificate{}, fmt.Errorf("%w: none was given", ErrNotPeer)
@@ -190,8 +187,8 @@ func (c *Cluster) VerifyPeer(now time.Time, chain []*x509.Certificate, usage x50
 	return peer, nil
 }
 
-// ParsePeer reads the peer out of a certificate whose signature was checked,
-// and refuses one whose URI names another key than its own.
+// ParsePeer extracts the peer's identity from a certificate whose signature has been verified. It refuses a certificate whose URI does not
+// match its key.
 func ParsePeer(leaf *x509.Certificate) (PeerCertificate, error) {
 	if len(leaf.URIs) != 1 || leaf.URIs[0].Scheme != "shoal" {
 		return PeerCertificate{}, fmt.Errorf("%w: %q has no peer URI", ErrNotPeer, leaf.Subject.CommonName)

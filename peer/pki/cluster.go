@@ -1,8 +1,8 @@
 // Package pki holds the identities of a peer and its cluster: the cluster's CA and keys, the peer's key and certificate, join tokens, and the join
 // protocol.
 //
-// A peer's ID is a hash of its public key, so it does not depend on an address or a name. Every trusted peer holds the cluster's CA key,
-// because there is no master to sign for the others. Anyone who can read a trusted peer's data directory therefore controls the cluster, as with a
+// A peer's ID is a hash of its public key, so it does not depend on an address or a name. Every full peer holds the cluster's CA key,
+// because there is no master to sign for the others. Anyone who can read a full peer's data directory therefore controls the cluster, as with a
 // Kubernetes control plane node. A guest holds only its own keys (guest.go).
 package pki
 
@@ -29,9 +29,8 @@ import (
 const (
 	caLife = 10 * 365 * 24 * time.Hour
 
-	// backdate is how far a certificate's validity reaches into the past, so
-	// that users of a host whose clock is hours behind are told so, and not that
-	// nobody knows them.
+	// backdate is how long before signing a certificate becomes valid, so that users of a host whose clock is hours behind get an error
+	// about the clock instead of an authentication failure.
 	backdate = 12 * time.Hour
 
 	gossipKeySize     = 32 // AES-256, memberlist's largest
@@ -39,13 +38,12 @@ const (
 	pinSize           = 20 // bytes of the CA's hash in a token: 160 bits
 )
 
-// Cluster is what all peers of one cluster share. It is made at founding and
-// handed to every joining peer. A value never changes: keys are replaced by
-// making the next one (see turn.go).
+// Cluster holds the keys and settings that all peers of a cluster share. It is created with the cluster and given to every full peer that
+// joins. A Cluster is immutable: each step of a key rotation returns a new one (see turn.go).
 type Cluster struct {
 	// ID is the first 16 hex characters of the SHA-256 of the first CA's public key.
 	ID string
-	// CA signs certificates. See CAs for those that count.
+	// CA signs certificates. CAs returns all accepted CAs.
 	CA    *x509.Certificate
 	caKey *ecdsa.PrivateKey
 	// GossipKey encrypts gossip packets (32 bytes).
@@ -54,25 +52,25 @@ type Cluster struct {
 	EncryptionKey []byte
 	// ServiceAccountKey signs service-account tokens (ES256).
 	ServiceAccountKey *ecdsa.PrivateKey
-	// ClusterCIDR and ServiceCIDR are the ranges of pods and Services.
+	// ClusterCIDR and ServiceCIDR are the CIDRs of pods and Services.
 	ClusterCIDR netip.Prefix
 	ServiceCIDR netip.Prefix
-	// CustomDomain is the cluster domain that was chosen at founding, or empty for the default. See Domain.
+	// CustomDomain is the cluster domain that was chosen when the cluster was created, or empty for the default. See Domain.
 	CustomDomain string
 
-	// Generation counts the steps in which keys were replaced. While it is 0, all keys are those of the founding.
+	// Generation counts the steps of all key rotations. While it is 0, all keys are the initial ones.
 	Generation uint64
-	// Founded is when the first keys were made. Zero: it follows from the CA, which is the first one.
+	// Founded is when the initial keys were created. If it is zero, CA is the initial CA and the time is derived from its certificate.
 	Founded time.Time
 	turns   map[Kind]Turn
 	links   []Link
 
-	otherCA       *x509.Certificate // of turns, parsed
+	otherCA       *x509.Certificate // parsed from Turn.Other, like the next two fields
 	otherCAKey    *ecdsa.PrivateKey
 	otherAccounts *ecdsa.PublicKey
 }
 
-// Found makes the secrets of a new cluster.
+// Found creates the keys of a new cluster.
 func Found(now time.Time, clusterCIDR, serviceCIDR netip.Prefix) (*Cluster, error) {
 	caKey, err := newKey()
 	if err != nil {
@@ -103,8 +101,8 @@ func Found(now time.Time, clusterCIDR, serviceCIDR netip.Prefix) (*Cluster, erro
 	return cluster, nil
 }
 
-// PeerID names a public key: the first 16 hex characters of the SHA-256 of its
-// SubjectPublicKeyInfo. It is the raft address and the gossip identity.
+// PeerID derives an ID from a public key: the first 16 hex characters of the SHA-256 of its SubjectPublicKeyInfo. The ID is the peer's raft
+// address and gossip identity.
 func PeerID(public crypto.PublicKey) (string, error) {
 	spki, err := x509.MarshalPKIXPublicKey(public)
 	if err != nil {
@@ -118,11 +116,10 @@ func peerIDOf(spki []byte) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Pin is the hash of the public key of the CA whose certificates peers show, as tokens carry it:
-// 32 characters of base32, 160 bits of SHA-256.
+// Pin identifies, in join tokens, the CA that signs the peers' certificates: 160 bits of the SHA-256 of its public key, as 32 base32 characters.
 func (c *Cluster) Pin() string { return PinOf(c.CAs()[0]) }
 
-// pins are those of all CAs that count.
+// pins returns the pins of all accepted CAs.
 func (c *Cluster) pins() []string {
 	var pins []string
 	for _, ca := range c.CAs() {
@@ -137,7 +134,7 @@ func PinOf(ca *x509.Certificate) string {
 	return strings.ToLower(base32.StdEncoding.EncodeToString(sum[:pinSize]))
 }
 
-// CAPool holds the CAs whose certificates count.
+// CAPool returns a pool of all accepted CAs.
 func (c *Cluster) CAPool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, ca := range c.CAs() {
@@ -146,7 +143,7 @@ func (c *Cluster) CAPool() *x509.CertPool {
 	return pool
 }
 
-// CAPEM holds their certificates in PEM, as kubeconfigs and pods carry them.
+// CAPEM returns the certificates of all accepted CAs in PEM, for kubeconfigs and pods.
 func (c *Cluster) CAPEM() []byte {
 	var text []byte
 	for _, ca := range c.CAs() {
@@ -168,12 +165,10 @@ const DefaultDomain = "cluster.local"
 // Domain is the cluster domain, without a trailing dot.
 func (c *Cluster) Domain() string { return cmp.Or(c.CustomDomain, DefaultDomain) }
 
-// KubernetesServiceIP is the first address of the Service range, where the API
-// answers as kubernetes.default.
+// KubernetesServiceIP is the first address of the Service CIDR: the cluster IP of kubernetes.default.
 func (c *Cluster) KubernetesServiceIP() netip.Addr { return c.ServiceCIDR.Masked().Addr().Next() }
 
-// check proves that the parts fit each other; a data directory or a join answer
-// whose parts do not is refused as a whole.
+// check verifies that the keys, the CA and the ID are consistent. A data directory or join response that fails the check is refused as a whole.
 func (c *Cluster) check() error {
 	switch {
 	case c.CA == nil || c.caKey == nil || c.ServiceAccountKey == nil:

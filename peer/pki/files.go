@@ -17,11 +17,9 @@ import (
 // DefaultDataDir is the data directory of a host's one peer.
 const DefaultDataDir = "/var/lib/shoal"
 
-// The layout of <data>/identity. Every file is 0600, the directory 0700. The
-// directory appears whole, by one rename; later only single files are replaced, by
-// a rename too, so a crash at any moment leaves a directory that loads: peer.crt,
-// and keys.json, which takes the place of the five files of the founding's keys
-// once one of them has been replaced. A guest has guest.json in place of peer.crt and of the cluster's keys.
+// The layout of <data>/identity. Every file has mode 0600, the directory 0700. The directory is created by one rename, and later changes
+// replace single files by rename, so a crash at any point leaves a directory that loads. After the first key rotation, keys.json replaces
+// the five files of the initial keys. A guest has guest.json instead of peer.crt and the cluster's keys.
 const (
 	dirName     = "identity"
 	pendingName = "identity.new" // a peer's own keys, before it belongs to a cluster
@@ -39,7 +37,7 @@ const (
 	guestFile          = "guest.json"
 )
 
-// formatVersion is the newest layout of a trusted peer. This binary writes foundingFormat as long as no key was replaced, which older versions
+// formatVersion is the newest layout of a full peer. Until the first key rotation this binary writes foundingFormat, which older versions
 // read too. guestFormat is the layout of a guest.
 const (
 	guestFormat    = 3
@@ -47,11 +45,10 @@ const (
 	foundingFormat = 1
 )
 
-// foundingFiles hold the keys of the founding.
+// foundingFiles hold the cluster's initial keys.
 var foundingFiles = []string{caFile, caKeyFile, serviceAccountFile, gossipFile, encryptionFile}
 
-// manifest names what the directory holds. Sums are the SHA-256 of every file
-// that never changes, to tell a damaged disk from a bad certificate.
+// manifest describes the identity directory. Sums holds the SHA-256 of every immutable file, to distinguish disk corruption from a bad certificate.
 type manifest struct {
 	Format      int               `json:"format"`
 	ClusterID   string            `json:"clusterID"`
@@ -64,7 +61,7 @@ type manifest struct {
 	Sums        map[string]string `json:"sha256"`
 }
 
-// manifestOf is the manifest of a trusted peer, without sums.
+// manifestOf is the manifest of a full peer, without sums.
 func manifestOf(c *Cluster, peerID, name string) manifest {
 	m := manifest{
 		Format: foundingFormat, ClusterID: c.ID, PeerID: peerID, Name: name,
@@ -76,10 +73,9 @@ func manifestOf(c *Cluster, peerID, name string) manifest {
 	return m
 }
 
-// writeFile writes name in dir so that either the old or the new content is
-// there after a crash, never a part.
+// writeFile replaces name in dir atomically: after a crash the file has either the old or the new content.
 func writeFile(dir, name string, content []byte) (err error) {
-	temporary, err := os.CreateTemp(dir, "."+name+".*") // made with mode 0600
+	temporary, err := os.CreateTemp(dir, "."+name+".*") // created with mode 0600
 	if err != nil {
 		return fmt.Errorf("write %s: %w", filepath.Join(dir, name), err)
 	}
@@ -115,13 +111,13 @@ func syncDir(dir string) error {
 	return errors.Join(folder.Sync(), folder.Close())
 }
 
-// directory reads files of one identity directory and refuses those others can read.
+// folder reads the files of one identity directory, and refuses files that other users can access.
 type folder struct {
 	path string
 	sums map[string]string
 }
 
-// openDir checks the directory itself. A missing one is fs.ErrNotExist.
+// openDir checks the directory's type and permissions. It returns fs.ErrNotExist if the directory is missing.
 func openDir(path string) (folder, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -190,11 +186,11 @@ func (f folder) manifest() (manifest, error) {
 
 // replacedKeys is the content of keys.json.
 type replacedKeys struct {
-	Sum  string          `json:"sha256"` // of what follows
+	Sum  string          `json:"sha256"` // of Keys
 	Keys json.RawMessage `json:"keys"`
 }
 
-// replaced reads keys.json; fs.ErrNotExist if no key was ever replaced.
+// replaced reads keys.json. It returns fs.ErrNotExist if no key was ever rotated.
 func (f folder) replaced() (*Cluster, error) {
 	if _, err := os.Lstat(filepath.Join(f.path, keysFile)); err != nil {
 		return nil, err
@@ -229,8 +225,8 @@ func writeReplaced(dir string, c *Cluster) error {
 	return writeFile(dir, keysFile, text)
 }
 
-// replaceKeys writes the keys of a newer generation. The manifest follows, so that versions which do not know them refuse the directory, and then
-// the founding's keys go.
+// replaceKeys stores the keys of a newer generation. It writes keys.json, then raises the manifest's format so that versions without key
+// rotation refuse the directory, and last deletes the initial keys.
 func (f folder) replaceKeys(c *Cluster) error {
 	if err := writeReplaced(f.path, c); err != nil {
 		return err
@@ -269,10 +265,10 @@ func (f folder) cluster(m manifest) (*Cluster, error) {
 	cluster, err := f.replaced()
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && m.Format > foundingFormat:
-		_, err = f.read(keysFile) // says what to do
+		_, err = f.read(keysFile) // for the error that tells the user what to do
 	case errors.Is(err, fs.ErrNotExist):
 		if cluster, err = f.founding(m); err != nil {
-			if replaced, late := f.replaced(); late == nil { // a running peer has replaced a key meanwhile
+			if replaced, late := f.replaced(); late == nil { // a running peer has rotated a key meanwhile
 				cluster, err = replaced, nil
 			}
 		}
@@ -286,7 +282,7 @@ func (f folder) cluster(m manifest) (*Cluster, error) {
 	return cluster, nil
 }
 
-// founding reads the keys of the founding.
+// founding reads the cluster's initial keys.
 func (f folder) founding(m manifest) (*Cluster, error) {
 	texts := map[string]string{}
 	for _, name := range foundingFiles {

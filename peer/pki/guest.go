@@ -18,7 +18,7 @@ import (
 // ErrGuest means that a guest was asked for something that needs the cluster's keys.
 var ErrGuest = errors.New("this peer is a guest, and holds none of the cluster's keys")
 
-// Contact is a trusted peer, as a guest knows it.
+// Contact is what a guest knows about a full peer.
 type Contact struct {
 	ID      string         `json:"id"`
 	Address netip.AddrPort `json:"address"`
@@ -57,7 +57,7 @@ func (c *Cluster) signGuest(now time.Time, public *ecdsa.PublicKey, id, name str
 	return c.signNode(now, public, name, &x509.Certificate{URIs: c.uri(guestURI, id), Subject: pkix.Name{Organization: []string{guestGroup}}})
 }
 
-// StateFor is what the guest with a certificate is given.
+// StateFor returns the state to send to the guest that holds leaf.
 func (c *Cluster) StateFor(leaf *x509.Certificate, podRange netip.Prefix, trusted []Contact) *GuestState {
 	state := &GuestState{
 		ClusterID: c.ID, Generation: c.Generation, Founded: c.founded(), ClusterCIDR: c.ClusterCIDR, ServiceCIDR: c.ServiceCIDR,
@@ -73,7 +73,7 @@ func sortedContacts(contacts []Contact) []Contact {
 	return slices.SortedFunc(slices.Values(contacts), func(a, b Contact) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// open returns the cluster without keys and the certificate, or an error unless the state is that of the given guest.
+// open returns the cluster, without keys, and the guest's certificate. It fails unless the state belongs to the given guest.
 func (s *GuestState) open(peerID, name string) (*Cluster, *x509.Certificate, error) {
 	if len(s.CAs) < 1 || len(s.CAs) > 2 || !s.ClusterCIDR.IsValid() || !s.ServiceCIDR.IsValid() || len(s.Trusted) == 0 {
 		return nil, nil, errors.New("the CA, the cluster's CIDRs or the trusted peers are missing")
@@ -106,11 +106,11 @@ func (s *GuestState) open(peerID, name string) (*Cluster, *x509.Certificate, err
 // Guest reports whether this peer is a guest. A guest's Cluster has the CAs and the CIDRs, and no key.
 func (p *Peer) Guest() bool { return p.guest.Load() != nil }
 
-// GuestState is what this guest was last given, nil for a trusted peer. It must not be changed.
+// GuestState is what this guest was last given, nil for a full peer. It must not be changed.
 func (p *Peer) GuestState() *GuestState { return p.guest.Load() }
 
-// Trusts reports whether this peer talks to another. A guest pins the IDs of the trusted peers, because a thief of the CA's key can sign
-// a certificate for any other ID.
+// Trusts reports whether this peer may communicate with another. A guest pins the IDs of the full peers, because an attacker with the CA's
+// key can sign a certificate for any other ID.
 func (p *Peer) Trusts(other PeerCertificate) bool {
 	state := p.guest.Load()
 	return state == nil || !other.Guest && slices.ContainsFunc(state.Trusted, func(c Contact) bool { return c.ID == other.PeerID })
@@ -131,8 +131,9 @@ func (p *Peer) SetTrusted(trusted []Contact) error {
 	return p.saveGuest(&next)
 }
 
-// AdoptGuest takes a state into use, even if it could not be stored. GuestState returns the same pointer unless something changed.
-// A state from a peer with older keys is ignored. The current certificate is kept until it is due by the cluster's clock, or of another CA.
+// AdoptGuest makes offered the guest's state, even if the state cannot be stored. GuestState keeps returning the same pointer unless
+// something changed. A state from a peer with older keys is ignored. The current certificate is kept until it is due for renewal by the
+// cluster's clock, or the offered certificate is from another CA.
 func (p *Peer) AdoptGuest(offered *GuestState) error {
 	p.renewal.Lock()
 	defer p.renewal.Unlock()
@@ -167,7 +168,7 @@ func (p *Peer) saveGuest(state *GuestState) error {
 	return err
 }
 
-// MarkOutdated notes a sign that this guest's state is no longer the cluster's.
+// MarkOutdated signals that this guest's state may be stale and should be refreshed.
 func (p *Peer) MarkOutdated() {
 	select {
 	case p.outdated <- struct{}{}:
@@ -231,7 +232,7 @@ func (p *Pending) writeGuest(state *GuestState, name string) (manifest, error) {
 	}
 	m := manifestOf(cluster, p.ID, name)
 	m.Format, m.Sums = guestFormat, map[string]string{}
-	// An interrupted join with a trusted peer's token may have left keys here.
+	// An interrupted join with a full peer's token may have left keys here.
 	for _, file := range append([]string{keysFile, peerCertFile}, foundingFiles...) {
 		if err := os.RemoveAll(filepath.Join(p.dir(), file)); err != nil {
 			return m, err

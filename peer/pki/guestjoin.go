@@ -21,7 +21,7 @@ const guestReturnPath = "/guest"
 // maxVersion bounds the version that a guest reports, which every peer stores and prints.
 const maxVersion = 64
 
-// Contacts lists the trusted peers.
+// Contacts lists the full peers.
 type Contacts interface {
 	Contacts(ctx context.Context) ([]Contact, error)
 }
@@ -29,15 +29,15 @@ type Contacts interface {
 // GuestJoins records the guests that join. Its errors may be a *Refusal.
 type GuestJoins interface {
 	Contacts
-	// RegisterGuest stores the record of a guest that joins from an address, and returns it with its pod range.
+	// RegisterGuest stores the record of a guest that joins from an address, and returns it with its pod CIDR.
 	RegisterGuest(ctx context.Context, record PeerRecord, from netip.Addr) (PeerRecord, error)
 }
 
 // GuestReturns records the guests that return. Its errors may be a *Refusal.
 type GuestReturns interface {
 	Contacts
-	// UpdateGuest stores the endpoint and the version that a guest reports. It returns the stored record, which is a trusted peer's after a
-	// promotion. The Standing says why a change was not stored.
+	// UpdateGuest stores the endpoint and the version that a guest reports. It returns the stored record, which after a promotion is a full
+	// peer's. The Standing says why a change was not stored.
 	UpdateGuest(ctx context.Context, reported PeerRecord, from netip.Addr) (PeerRecord, Standing, error)
 }
 
@@ -63,11 +63,11 @@ func (s *JoinServer) admitGuest(ctx context.Context, request JoinRequest, from n
 	return &JoinResponse{Guest: state}, err
 }
 
-// validateGuest is validate for a host that may lie.
+// validateGuest is validate with stricter checks, because a guest is not trusted.
 func (r JoinRequest) validateGuest(cluster *Cluster, from netip.Addr) (PeerRecord, *x509.CertificateRequest, error) {
 	var addresses []netip.Addr // one of each IP version
 	for _, address := range r.Addresses {
-		address = address.Unmap().WithZone("") // or it would equal no other address, and lie in no prefix
+		address = address.Unmap().WithZone("") // normalized, or comparisons with other addresses and prefixes would never match
 		if len(addresses) == 0 || len(addresses) == 1 && address.Is6() != addresses[0].Is6() {
 			addresses = append(addresses, address)
 		}
@@ -95,7 +95,7 @@ func (r JoinRequest) validateGuest(cluster *Cluster, from netip.Addr) (PeerRecor
 	return record, csr, err
 }
 
-// grant signs for a guest that is on record. The name comes from the record.
+// grant signs a certificate for a registered guest and returns the guest's state. The name comes from the record, not from the request.
 func grant(ctx context.Context, c *Cluster, guests Contacts, now time.Time, csr *x509.CertificateRequest, record PeerRecord) (*GuestState, error) {
 	trusted, err := guests.Contacts(ctx)
 	if err != nil {
@@ -108,7 +108,7 @@ func grant(ctx context.Context, c *Cluster, guests Contacts, now time.Time, csr 
 	return c.StateFor(leaf, record.PodRange, trusted), nil
 }
 
-// serveGuest decides by the caller's record alone: the caller's certificate may be expired, or self-signed.
+// serveGuest authorizes the caller by its record alone, because the caller's certificate may be expired or self-signed.
 func (s *ReturnServer) serveGuest(w http.ResponseWriter, r *http.Request) (*Return, error) {
 	var request JoinRequest
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, guestRequestLimit)).Decode(&request); err != nil {
@@ -138,10 +138,10 @@ func (s *ReturnServer) serveGuest(w http.ResponseWriter, r *http.Request) (*Retu
 // guestRequestLimit is several times the size of a request, in bytes.
 const guestRequestLimit = 8 << 10
 
-// GuestReturned asks the trusted peer at an address for this guest's state. Its response has the cluster's keys instead if the guest was promoted.
-// host has the guest's address, port, zone and version.
+// GuestReturned asks the full peer at an address for this guest's state. If the guest was promoted, the response has the cluster's keys
+// instead. host supplies the guest's address, port, zone and version.
 //
-// The peer is verified by its pinned ID, so the CA may have been replaced meanwhile. With a token, the peer is verified by the token's CA instead.
+// The peer is verified by its pinned ID, which still works after a CA rotation. If host has a token, the peer is verified by the token's CA instead.
 func (p *Peer) GuestReturned(ctx context.Context, host Joiner, address string) (*Return, error) {
 	c := caller{dial: host.Dial, service: ReturnService, own: p.Certificate(), trusts: p.Trusts}
 	if host.Token.Pin != "" {

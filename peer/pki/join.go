@@ -25,21 +25,20 @@ const (
 	joinLimit = 1 << 20
 )
 
-// Hello is what a peer tells anyone about its cluster; nothing in it is secret.
+// Hello is the public information that a peer gives to unauthenticated callers.
 type Hello struct {
 	ClusterID string    `json:"clusterID"`
 	PeerID    string    `json:"peerID"`
 	Name      string    `json:"name"`
 	Version   string    `json:"version"`
 	Time      time.Time `json:"time"`
-	// Links prove this cluster's CA to who knows an earlier one.
+	// Links prove the current CA to a caller that trusts an earlier CA.
 	Links []Link `json:"links,omitempty"`
 	// Guests says that the peer knows guest tokens.
 	Guests bool `json:"guests,omitempty"`
 }
 
-// JoinRequest asks for membership. It is sent only to a server that proved to
-// hold a certificate of the pinned cluster.
+// JoinRequest asks for membership. It is sent only to a server that has presented a certificate of the pinned cluster.
 type JoinRequest struct {
 	TokenID     string    `json:"tokenID"`
 	TokenSecret string    `json:"tokenSecret"`
@@ -54,7 +53,7 @@ type JoinRequest struct {
 	Addresses []netip.Addr `json:"addresses"`
 	// Port is the joiner's one TCP port and UDP gossip port.
 	Port int `json:"port"`
-	// Keys is the newest format of the cluster's keys that the joiner reads; older versions do not say.
+	// Keys is the newest format of the cluster's keys that the joiner can read. Older versions omit it.
 	Keys int `json:"keys,omitempty"`
 	// Domains says that the joiner supports a custom cluster domain.
 	Domains bool `json:"domains,omitempty"`
@@ -66,7 +65,7 @@ type JoinRequest struct {
 	Uses []cidrs.Use `json:"uses,omitempty"`
 }
 
-// JoinResponse makes the joiner a trusted peer, or has only Guest.
+// JoinResponse admits the joiner. For a guest only Guest is set, and for a full peer only the other fields.
 type JoinResponse struct {
 	Cluster     *Cluster `json:"cluster"`     // with every shared secret
 	Certificate []byte   `json:"certificate"` // the joiner's, DER
@@ -75,7 +74,7 @@ type JoinResponse struct {
 	Guest   *GuestState `json:"guest,omitempty"`
 }
 
-// PeerRecord is what the cluster writes down about a peer that joins.
+// PeerRecord is the cluster's record of a peer.
 type PeerRecord struct {
 	PeerID    string
 	Name      string
@@ -93,9 +92,9 @@ type PeerRecord struct {
 	Guest     bool         `json:",omitempty"`
 	BehindNAT bool         `json:",omitempty"`
 	PodRange  netip.Prefix `json:",omitzero"`  // assigned with the record
-	TokenID   string       `json:",omitempty"` // that it joined with
-	Changed   time.Time    `json:",omitzero"`  // when its address or version last did
-	KnewCA    int          `json:",omitempty"` // Cluster.NewestCA when it stopped being a trusted peer
+	TokenID   string       `json:",omitempty"` // of the token that the guest joined with
+	Changed   time.Time    `json:",omitzero"`  // last change of address or version
+	KnewCA    int          `json:",omitempty"` // Cluster.NewestCA when it was demoted from a full peer
 }
 
 // Endpoint is the advertised address with the port.
@@ -124,7 +123,7 @@ const (
 	ReasonUnknown      Reason = "Unknown"
 )
 
-// Refusal is a peer's no to a joiner: one sentence for people, a reason for programs.
+// Refusal is the error with which a peer rejects a joiner. Message is for users, and Reason for code.
 type Refusal struct {
 	Reason  Reason `json:"reason"`
 	Message string `json:"message"`

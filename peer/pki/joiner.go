@@ -51,16 +51,15 @@ type Joiner struct {
 // Joined is the outcome of a successful exchange.
 type Joined struct {
 	Peer *Peer
-	// Members are gossip addresses, host:port, of peers to greet.
+	// Members are the gossip addresses (host:port) of peers to contact first.
 	Members []string
-	// Advertise is the address that the cluster wrote down for this peer.
+	// Advertise is the address that the cluster recorded for this peer.
 	Advertise netip.Addr
 }
 
-// Join asks the peers at the given addresses (host:port) one after the other
-// and stops at the first that lets it in, or whose refusal would be every
-// peer's. Its error is one sentence for the user. Nothing is stored before the
-// whole exchange succeeded, except the peer's own keys.
+// Join tries the peers at the given addresses (host:port) in order. It stops at the first peer that admits this host, or that refuses for a
+// reason that holds on every peer. The error is one sentence for the user. Except for the peer's own keys, nothing is stored before the
+// whole exchange has succeeded.
 func (j Joiner) Join(ctx context.Context, addresses []string) (*Joined, error) {
 	if j.Now == nil {
 		j.Now = time.Now
@@ -146,8 +145,7 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 	return &Joined{Peer: peer, Members: response.Members, Advertise: request.Addresses[0]}, nil
 }
 
-// checkHello compares the clocks before the token's secret is told: a
-// certificate's validity means nothing to a host that has the wrong date.
+// checkHello compares the clocks before the token's secret is sent: a host with the wrong date cannot check a certificate's validity period.
 func (j Joiner) checkHello(ctx context.Context, conn *pinnedConn, address string) (Hello, error) {
 	var hello Hello
 	if err := call(ctx, conn.client, http.MethodGet, address, helloPath, nil, &hello); err != nil {
@@ -185,9 +183,8 @@ func (j Joiner) request(conn *tls.Conn) (JoinRequest, error) {
 	}, nil
 }
 
-// CheckAddress refuses an address whose peer belongs to another cluster than
-// this data directory. An address where nobody answers is no error: a cluster may
-// start all its peers at once. A nil dial is TCP.
+// CheckAddress refuses an address whose peer belongs to a different cluster than this data directory. An unreachable address is not an
+// error, because all peers of a cluster may start at once. A nil dial uses TCP.
 func (p *Peer) CheckAddress(ctx context.Context, dial Dial, address string) error {
 	conn, err := dialPinned(ctx, caller{dial: dial, service: JoinService, pins: p.Cluster().pins()}, address)
 	if errors.Is(err, ErrForeignCluster) {
@@ -200,7 +197,7 @@ func (p *Peer) CheckAddress(ctx context.Context, dial Dial, address string) erro
 	return nil
 }
 
-// WhoIsAt is the ID of the peer of this cluster that answers at an address. A nil dial is TCP.
+// WhoIsAt returns the ID of this cluster's peer at an address. A nil dial uses TCP.
 func (p *Peer) WhoIsAt(ctx context.Context, dial Dial, address string) (peerID string, err error) {
 	conn, err := dialPinned(ctx, caller{dial: dial, service: ReturnService, pins: p.Cluster().pins(), own: p.Certificate()}, address)
 	if err != nil {
@@ -258,8 +255,7 @@ func call(ctx context.Context, client *http.Client, method, address, path string
 	return &refused
 }
 
-// briefly is the last part of a network error's chain, without the addresses
-// that our own sentence already names.
+// briefly returns the cause of a network error, without the addresses that the caller's message already has.
 func briefly(err error) string {
 	var errno syscall.Errno
 	var name *net.DNSError

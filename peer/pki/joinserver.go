@@ -20,21 +20,21 @@ import (
 // Clock tells the time.
 type Clock interface{ Now() time.Time }
 
-// Registry is what the cluster has on record about its peers, and about who may become one.
+// Registry gives access to the cluster's records of peers and join tokens.
 type Registry interface {
 	// LookupToken reads the token with the given ID; found is false when there is none.
 	LookupToken(ctx context.Context, id string) (record TokenRecord, found bool, err error)
 	// NameTaken reports whether another peer than peerID has the node name.
 	NameTaken(ctx context.Context, name, peerID string) (bool, error)
-	// RegisterPeer writes the peer down before it gets its certificate. It may return a *Refusal, for example when the name was taken meanwhile.
+	// RegisterPeer records the peer before it receives its certificate. It may return a *Refusal, for example if the name was taken meanwhile.
 	RegisterPeer(ctx context.Context, record PeerRecord) error
-	// NewestKeys are the cluster's as all peers should have them; nil if they cannot be read here yet.
+	// NewestKeys returns the cluster's latest keys from the store, or nil if this peer cannot decrypt them yet.
 	NewestKeys(ctx context.Context) (*Cluster, error)
-	// Members are the gossip addresses of peers believed alive, itself included.
+	// Members returns the gossip addresses of the peers believed alive, including this peer.
 	Members() []string
 }
 
-// JoinServer lets further hosts into the cluster. Any peer runs one.
+// JoinServer admits new hosts to the cluster. Every full peer runs one.
 type JoinServer struct {
 	Peer    *Peer
 	Version string
@@ -81,7 +81,7 @@ func (s *JoinServer) Handler() http.Handler {
 	return mux
 }
 
-// hello is what anyone may know.
+// hello returns the peer's public information.
 func (p *Peer) hello(version string, now time.Time) Hello {
 	cluster := p.Cluster()
 	return Hello{ClusterID: cluster.ID, PeerID: p.ID, Name: p.Name, Version: version, Time: now, Links: cluster.links, Guests: true}
@@ -91,7 +91,7 @@ func reply(w http.ResponseWriter, status int, body any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(body) // the joiner went away: it will ask again
+	_ = json.NewEncoder(w).Encode(body) // on an error the joiner has disconnected, and will retry
 }
 
 func (s *JoinServer) serveJoin(w http.ResponseWriter, r *http.Request) {
@@ -117,8 +117,7 @@ func (s *JoinServer) serveJoin(w http.ResponseWriter, r *http.Request) {
 	}
 	var refused *Refusal
 	if !errors.As(err, &refused) {
-		// The cause may name internals; the joiner has proved nothing or
-		// cannot help it, so only the log gets it.
+		// The cause is only logged: it may reveal internals, and the joiner is either unauthenticated or unable to fix it.
 		refused = refusal(ReasonUnavailable, "the cluster cannot admit a peer now (its store is unavailable): try again")
 	}
 	if refused.Reason == ReasonWrongToken || refused.Reason == ReasonExpiredToken || refused.Reason == ReasonMalformed {
@@ -131,13 +130,12 @@ func (s *JoinServer) serveJoin(w http.ResponseWriter, r *http.Request) {
 func sourceOf(r *http.Request) netip.Addr {
 	source, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil {
-		return netip.Addr{} // all unreadable ones share one count
+		return netip.Addr{} // all unparsable sources share one rate limit
 	}
 	return source.Addr().Unmap()
 }
 
-// admit decides in the order that tells a stranger least: clock and token
-// first, then the request's own form, then the name.
+// admit checks the request in the order that reveals least to an unauthenticated caller: the clock and the token, then the fields, then the name.
 func (s *JoinServer) admit(ctx context.Context, request JoinRequest, from netip.Addr) (*JoinResponse, error) {
 	now := s.Clock.Now()
 	if err := CheckClock(request.Time, now); err != nil {
@@ -196,8 +194,8 @@ func NameTakenRefusal(name string) *Refusal {
 		name, name)
 }
 
-// checkKeys admits no host while keys count that are known outside of the cluster: a thief would be given the new ones. This peer may
-// not have heard of it yet.
+// checkKeys refuses all joins while a compromised key is still accepted: an attacker could join and receive the new keys. It checks the
+// store's keys as well as own, because this peer may not have learned of the compromise yet.
 func (s *JoinServer) checkKeys(ctx context.Context, own *Cluster) error {
 	newest, err := s.Registry.NewestKeys(ctx)
 	if err != nil {
@@ -214,7 +212,7 @@ func (s *JoinServer) checkKeys(ctx context.Context, own *Cluster) error {
 	return nil
 }
 
-// CopiedRefusal says that another host has the keys with which this one wants in: both were made of one that had begun to join.
+// CopiedRefusal says that a live peer already has the joiner's key: both hosts were cloned from a host that had begun to join.
 func CopiedRefusal(peerID string) *Refusal {
 	return refusal(ReasonNameTaken, "peer %s is in the cluster already, and this host's data directory is a copy of that one's: empty it and join again",
 		peerID)

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// newSharedKey makes a key of a kind.
+// newSharedKey generates a key of the given kind.
 func newSharedKey(kind Kind, now time.Time) (*Key, error) {
 	if kind == KeyGossip || kind == KeyEncryption {
 		secret := make([]byte, gossipKeySize)
@@ -66,7 +66,7 @@ func newCA(now time.Time, key *ecdsa.PrivateKey) (*x509.Certificate, error) {
 	return ca, nil
 }
 
-// key is the key of a kind that is in use.
+// key returns the active key of a kind.
 func (c *Cluster) key(kind Kind) (*Key, error) {
 	switch kind {
 	case KeyCA:
@@ -86,7 +86,7 @@ func (c *Cluster) key(kind Kind) (*Key, error) {
 	}
 }
 
-// use takes a key of a kind into use.
+// use makes key the active key of its kind.
 func (c *Cluster) use(kind Kind, key Key) (err error) {
 	switch kind {
 	case KeyCA:
@@ -115,7 +115,7 @@ func parseSecret(der []byte) (*ecdsa.PrivateKey, error) {
 	return ec, nil
 }
 
-// parseOther reads the second keys, which are needed for every connection, once.
+// parseOther validates each Turn.Other, and caches the parsed keys because every connection needs them.
 func (c *Cluster) parseOther() error {
 	c.otherCA, c.otherCAKey, c.otherAccounts = nil, nil, nil
 	for kind, turn := range c.turns {
@@ -162,7 +162,7 @@ func (c *Cluster) parseOther() error {
 	return nil
 }
 
-// founded is when the first keys were made.
+// founded returns when the cluster's initial keys were created.
 func (c *Cluster) founded() time.Time {
 	if c.Founded.IsZero() {
 		return c.CA.NotBefore.Add(backdate)
@@ -170,7 +170,8 @@ func (c *Cluster) founded() time.Time {
 	return c.Founded
 }
 
-// shownCA signs the certificates that peers show. While an old CA is kept it is that one: kubeconfigs from before know no other.
+// shownCA returns the CA that signs the peers' certificates. In the phases Used and Kept that is still the old CA, because earlier
+// kubeconfigs trust no other.
 func (c *Cluster) shownCA() (*x509.Certificate, *ecdsa.PrivateKey) {
 	if phase := c.Turn(KeyCA).Phase; phase == Used || phase == Kept {
 		return c.otherCA, c.otherCAKey
@@ -178,7 +179,7 @@ func (c *Cluster) shownCA() (*x509.Certificate, *ecdsa.PrivateKey) {
 	return c.CA, c.caKey
 }
 
-// CAs are the CAs whose certificates count. The first is that of the certificates that peers show.
+// CAs returns the accepted CAs. The first one signs the peers' certificates.
 func (c *Cluster) CAs() []*x509.Certificate {
 	shown, _ := c.shownCA()
 	cas := []*x509.Certificate{shown}
@@ -190,7 +191,7 @@ func (c *Cluster) CAs() []*x509.Certificate {
 	return cas
 }
 
-// GossipKeys are the keys of gossip that are accepted. The first is used.
+// GossipKeys returns the accepted gossip keys. The first one encrypts.
 func (c *Cluster) GossipKeys() [][]byte {
 	keys := [][]byte{c.GossipKey}
 	if other := c.Turn(KeyGossip).Other; other != nil {
@@ -199,7 +200,7 @@ func (c *Cluster) GossipKeys() [][]byte {
 	return keys
 }
 
-// EncryptionKeys open Secrets at rest, by their numbers. That of Turn(KeyEncryption) seals them.
+// EncryptionKeys returns the keys that decrypt Secrets at rest, by key number. The key with the number of Turn(KeyEncryption) encrypts.
 func (c *Cluster) EncryptionKeys() map[int][]byte {
 	turn := c.Turn(KeyEncryption)
 	keys := map[int][]byte{turn.Number: c.EncryptionKey}
@@ -209,7 +210,7 @@ func (c *Cluster) EncryptionKeys() map[int][]byte {
 	return keys
 }
 
-// AccountKeys verify service accounts' tokens. The first is that of ServiceAccountKey, which signs them.
+// AccountKeys returns the public keys that verify service account tokens. The first belongs to ServiceAccountKey, which signs new tokens.
 func (c *Cluster) AccountKeys() []*ecdsa.PublicKey {
 	keys := []*ecdsa.PublicKey{&c.ServiceAccountKey.PublicKey}
 	if c.otherAccounts != nil {
@@ -218,7 +219,7 @@ func (c *Cluster) AccountKeys() []*ecdsa.PublicKey {
 	return keys
 }
 
-// SetGossipKey leaves one gossip key, another one. It is for a cluster that nobody uses yet.
+// SetGossipKey replaces all gossip keys by key. It modifies c, so call it only before c is shared.
 func (c *Cluster) SetGossipKey(key []byte) {
 	c.GossipKey = key
 	if turn, ok := c.turns[KeyGossip]; ok {
@@ -227,7 +228,7 @@ func (c *Cluster) SetGossipKey(key []byte) {
 	}
 }
 
-// Seal writes all keys so that only who holds the encryption key can read them.
+// Seal returns all of the cluster's keys, encrypted with a key that is derived from EncryptionKey.
 func (c *Cluster) Seal() ([]byte, error) {
 	text, err := c.MarshalJSON()
 	if err != nil {
@@ -240,10 +241,10 @@ func (c *Cluster) Seal() ([]byte, error) {
 	return box.Seal(nil, nil, text, []byte(c.ID)), nil
 }
 
-// ErrSealed means that keys are sealed with a key that is not known here.
+// ErrSealed means that this peer has no encryption key that decrypts the sealed keys.
 var ErrSealed = errors.New("the keys are sealed with one that this peer does not have")
 
-// Open reads what another peer of the cluster has sealed.
+// Open decrypts the result of another peer's Seal.
 func (c *Cluster) Open(sealed []byte) (*Cluster, error) {
 	for _, key := range c.EncryptionKeys() {
 		box, err := boxOf(key)

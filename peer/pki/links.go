@@ -9,15 +9,15 @@ import (
 	"fmt"
 )
 
-// Link is a CA to which another one has handed over. By it whoever knows the old one can trust the new one: a host that was off meanwhile, and
-// one that joins with an older token. Nothing in it is secret.
+// Link is an old CA's signature on its successor. It lets a host that trusts the old CA verify the new one: a host that was down during the
+// rotation, or that joins with an older token. A Link holds no secret.
 type Link struct {
 	From      []byte `json:"from"`      // the old CA's certificate, DER
-	To        []byte `json:"to"`        // the new one's
-	Signature []byte `json:"signature"` // by the old one's key
+	To        []byte `json:"to"`        // the new CA's certificate, DER
+	Signature []byte `json:"signature"` // by the old CA's key
 }
 
-// linked appends the CA that follows c's.
+// linked returns c's links plus a link from c's CA to the CA certificate in to.
 func (c *Cluster) linked(to []byte) ([]Link, error) {
 	sum := linkSum(to)
 	signature, err := ecdsa.SignASN1(rand.Reader, c.caKey, sum[:])
@@ -31,7 +31,7 @@ func linkSum(ca []byte) [sha256.Size]byte {
 	return sha256.Sum256(append([]byte("shoal: the CA that follows\x00"), ca...))
 }
 
-// follows proves that a CA is one of the pinned, or has taken over from one. Without such a proof it is ErrForeignCluster.
+// follows verifies that ca is pinned, or that a chain of links leads to it from a pinned CA. If there is no such chain, it returns ErrForeignCluster.
 func follows(ca *x509.Certificate, pins []string, links []Link) error {
 	trusted := map[string]bool{}
 	for _, pin := range pins {

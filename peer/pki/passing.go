@@ -10,27 +10,27 @@ import (
 	"syscall"
 )
 
-// Passing is an error that goes by itself, or when it is mended elsewhere: no peer is there yet, or a clock is not set yet.
+// Passing marks an error that can clear without a change to this peer, such as a peer that is not up yet or a clock that is not synchronized yet.
 type Passing struct{ Err error }
 
 func (p Passing) Error() string { return p.Err.Error() }
 
-// Unwrap is the error itself.
+// Unwrap returns the underlying error.
 func (p Passing) Unwrap() error { return p.Err }
 
-// Passes reports whether it is worth trying again.
+// Passes reports whether the operation that returned err is worth retrying.
 func Passes(err error) bool {
 	var passing Passing
 	return errors.As(err, &passing)
 }
 
-// passes reports whether a refusal may be another one later: for the same request a cluster says yes once its store answers or the clocks agree.
+// passes reports whether the same request may be accepted later: once the store is available, the clocks agree, or the rate limit resets.
 func (r *Refusal) passes() bool {
 	return r.Reason == ReasonUnavailable || r.Reason == ReasonClock || r.Reason == ReasonTooMany
 }
 
-// interrupted reports whether a handshake has failed as one with a peer does that begins or ends at that moment. Whatever else answers at an
-// address is none, and stays none.
+// interrupted reports whether a TLS handshake failed as it does with a peer that is starting or stopping. Any other failure means that the
+// server is not a peer, so a retry would not help.
 func interrupted(err error) bool {
 	var errno syscall.Errno
 	var garbage tls.RecordHeaderError
@@ -43,5 +43,5 @@ func interrupted(err error) bool {
 	case errors.As(err, &errno):
 		return true
 	}
-	return strings.HasSuffix(err.Error(), "tls: no application protocol") // the alert of RFC 7301: it does not let anybody in yet
+	return strings.HasSuffix(err.Error(), "tls: no application protocol") // RFC 7301's alert: the peer does not serve this protocol yet
 }

@@ -17,21 +17,20 @@ import (
 	"time"
 )
 
-// renewalRetry is how long a failed renewal waits for its next attempt; the
-// last third of a certificate's life holds more than 200 of them.
+// renewalRetry is the delay after a failed renewal. The last third of a certificate's lifetime allows more than 200 attempts.
 const renewalRetry = time.Hour
 
-// renewalLook is how often the certificate is looked at.
+// renewalLook is how often Run checks whether the certificate is due for renewal.
 const renewalLook = time.Minute
 
-// Peer is who this process is: its own keys, its certificate, its cluster.
+// Peer is this process's identity: its own keys, its certificate and its cluster.
 type Peer struct {
 	// ID is the peer's ID, a hash of its public key.
 	ID string
 	// Name is its Kubernetes Node name.
 	Name string
-	// Founder says that this peer made the cluster, so that a crash between
-	// founding the identity and founding the store can be taken up again.
+	// Founder is set if this peer created the cluster. It lets the peer initialize the store after a crash that followed the creation of
+	// the identity.
 	Founder bool
 	// WireGuard is the private key of the peer's tunnel.
 	WireGuard WireGuardKey
@@ -41,14 +40,14 @@ type Peer struct {
 
 	cluster     atomic.Pointer[Cluster]
 	certificate atomic.Pointer[tls.Certificate]
-	guest       atomic.Pointer[GuestState] // nil for a trusted peer
+	guest       atomic.Pointer[GuestState] // nil for a full peer
 	renewal     sync.Mutex                 // one change at a time, so that disk and memory agree
 	api         apiCertificate
 	outdated    chan struct{}
 	unsaved     bool // the guest's state could not be written; guarded by renewal
 }
 
-// Cluster is the peer's cluster with its keys as they are now.
+// Cluster returns the peer's cluster with its current keys.
 func (p *Peer) Cluster() *Cluster { return p.cluster.Load() }
 
 // Load reads the identity in a data directory. Its error is fs.ErrNotExist when
@@ -108,12 +107,11 @@ func (p *Peer) loadCertificate(f folder, now time.Time) error {
 	if err != nil {
 		return f.damaged(peerCertFile, err)
 	}
-	// Judged at a moment inside its validity: being expired is repaired by a
-	// renewal, everything else is not.
+	// Verify at a time within the validity period: a renewal repairs expiry, but no other defect.
 	peer, err := p.Cluster().VerifyPeer(leaf.NotAfter.Add(-time.Second), []*x509.Certificate{leaf}, x509.ExtKeyUsageClientAuth)
 	var unknown x509.UnknownAuthorityError
 	if errors.As(err, &unknown) && p.Cluster().Generation > 0 {
-		// The peer ended between taking a new CA and showing a certificate of it.
+		// The peer stopped after it stored a new CA and before it stored a certificate from that CA.
 		addresses := addressesOf(leaf)
 		leaf, err = p.Cluster().signPeer(now, &p.key.PublicKey, p.ID, p.Name, addresses)
 		if err == nil {
@@ -151,8 +149,7 @@ func (f folder) ownKeys() (*ecdsa.PrivateKey, WireGuardKey, error) {
 	return key, wireGuard, nil
 }
 
-// swap puts a certificate into use for every connection from now on. The CA
-// goes along, so that a joiner that knows only its hash can check it.
+// swap installs the certificate for all new connections. The chain includes the CA, because a joiner knows only the CA's hash.
 func (p *Peer) swap(cluster *Cluster, leaf *x509.Certificate) {
 	p.certificate.Store(&tls.Certificate{
 		Certificate: [][]byte{leaf.Raw, cluster.CAs()[0].Raw}, PrivateKey: p.key, Leaf: leaf,
@@ -195,8 +192,8 @@ func (p *Peer) renew(now time.Time, cluster *Cluster, addresses []netip.Addr) er
 	return writeFile(p.dir, peerCertFile, encodeCertificate(leaf.Raw))
 }
 
-// Adopt takes over the cluster's keys if they are newer than those here, and reports whether they are. If they cannot be written down the
-// peer keeps those that it has. A certificate of another CA comes with them where there is one.
+// Adopt switches to the keys of next if they are of a newer generation, and reports whether it did. If the keys cannot be stored, the peer
+// keeps its current ones. If the CA that signs the peers' certificates changes, Adopt also renews the certificate.
 func (p *Peer) Adopt(now time.Time, next *Cluster) (bool, error) {
 	p.renewal.Lock()
 	defer p.renewal.Unlock()
@@ -234,14 +231,14 @@ func addressesOf(leaf *x509.Certificate) []netip.Addr {
 	return addresses
 }
 
-// due reports whether the certificate has to be made anew: because two thirds of its life are over, or because it begins in the future. A clock
-// that was ahead when it was made does that, and users would be told for as long that it does not count yet.
+// due reports whether the certificate must be renewed: two thirds of its lifetime have passed, or it is not valid yet. The latter happens
+// if the clock was ahead at signing, and clients would reject the certificate until that time.
 func (p *Peer) due(now time.Time) bool {
 	return !now.Before(p.DueForRenewal()) || now.Before(p.Certificate().Leaf.NotBefore) && !now.Before(p.Cluster().founded())
 }
 
 // Ensure renews the certificate when it is due, or lacks one of the addresses
-// because the host moved, and reports whether it did. A guest cannot sign, and gets its certificates from a trusted peer.
+// because the host moved, and reports whether it did. A guest cannot sign, and gets its certificates from a full peer.
 func (p *Peer) Ensure(now time.Time, addresses []netip.Addr) (bool, error) {
 	held := p.Addresses()
 	complete := true
@@ -254,7 +251,7 @@ func (p *Peer) Ensure(now time.Time, addresses []netip.Addr) (bool, error) {
 	return true, p.Renew(now, addresses)
 }
 
-// Run keeps the certificate fresh until ctx ends. now is the time by the cluster's clock, which may be another one a moment after the start.
+// Run renews the certificate when it is due, until ctx is done. now is the cluster's clock, which may jump shortly after startup.
 func (p *Peer) Run(ctx context.Context, now func() time.Time, logger *slog.Logger) error {
 	var failed time.Time
 	for {
@@ -270,7 +267,7 @@ func (p *Peer) Run(ctx context.Context, now func() time.Time, logger *slog.Logge
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(renewalLook): // in short steps: a suspended host's timers stand still, and clocks are set
+		case <-time.After(renewalLook): // short steps, because timers stop while a host is suspended and clocks can be stepped
 		}
 	}
 }

@@ -12,9 +12,8 @@ import (
 	"time"
 )
 
-// Pending is a peer that has its keys but no cluster yet. The keys are kept,
-// so that a join repeated after a crash is the same peer and not a stranger
-// that claims a name already taken.
+// Pending is a peer that has its own keys but no cluster yet. The keys are stored, so that a join that is retried after a crash has the
+// same peer ID and is not refused because its name is taken.
 type Pending struct {
 	// ID is the ID the peer is going to have.
 	ID        string
@@ -23,8 +22,7 @@ type Pending struct {
 	key       *ecdsa.PrivateKey
 }
 
-// Prepare makes the peer's own keys in the data directory, or finds those of an
-// earlier attempt. A directory that already has an identity is refused.
+// Prepare generates the peer's own keys in the data directory, or loads those of an earlier attempt. It refuses a directory that has an identity.
 func Prepare(dataDir string) (*Pending, error) {
 	if _, err := os.Stat(filepath.Join(dataDir, dirName)); err == nil {
 		return nil, fmt.Errorf("%s already belongs to a cluster: start without addresses to resume, or choose another --data-dir", dataDir)
@@ -80,8 +78,7 @@ func (p *Pending) Found(now time.Time, cluster *Cluster, name string, addresses 
 	return p.complete(now, cluster, name, leaf, true)
 }
 
-// Complete makes the peer a member of a cluster that signed its certificate,
-// in one step: before it the data directory has no identity, afterwards a whole one.
+// Complete makes the peer a member of the cluster that signed its certificate. It is atomic: the data directory has no identity or a complete one.
 func (p *Pending) Complete(now time.Time, cluster *Cluster, name string, leaf *x509.Certificate) (*Peer, error) {
 	return p.complete(now, cluster, name, leaf, false)
 }

@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// caller says how a peer is called that cannot be judged by the cluster's keys as they are now.
+// caller configures a call to a peer that cannot be verified with the cluster's current keys, because the caller may not have them.
 type caller struct {
 	dial    Dial
 	service string
 	pins    []string         // of the CAs that the caller trusts
-	own     *tls.Certificate // proves who calls; nil: the service asks for none
-	// trusts, if set, judges the peer by its ID, in place of pins.
+	own     *tls.Certificate // the client certificate; nil if the service requires none
+	// trusts, if set, verifies the peer by its ID instead of by pins.
 	trusts func(PeerCertificate) bool
 }
 
@@ -29,8 +29,8 @@ type pinnedConn struct {
 	ca     *x509.Certificate // of the peer's certificate
 }
 
-// dialPinned connects to a service at an address and proves that it is a peer of the pinned cluster: its CA is pinned, or has taken over from
-// one that is. The clock plays no part in it.
+// dialPinned connects to a service at an address and verifies that the server is a peer of the pinned cluster: its CA is pinned, or is
+// linked to a pinned CA. The verification does not depend on the clock.
 func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, error) {
 	raw, err := c.dial.connect(ctx, address)
 	if err != nil {
@@ -41,7 +41,7 @@ func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, err
 	pinned.Conn = tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		NextProtos: []string{c.service},
-		// The chain is checked against the pins instead of a host name: a joiner has no CA yet, and a peer is its key, not its address.
+		// The chain is checked against the pins instead of a hostname: a joiner has no CA yet, and a peer is identified by its key.
 		InsecureSkipVerify: true,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			if c.own == nil {
@@ -89,21 +89,22 @@ func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, err
 	return pinned, nil
 }
 
-// prove asks a peer whose CA is not pinned from whom it took over.
+// prove verifies that the peer's CA is pinned, or else fetches the peer's links and verifies that they lead from a pinned CA to that CA.
 func (p *pinnedConn) prove(ctx context.Context, pins []string, address string) error {
 	if slices.Contains(pins, PinOf(p.ca)) {
 		return nil
 	}
 	var hello Hello
 	if call(ctx, p.client, http.MethodGet, address, helloPath, nil, &hello) != nil {
-		return ErrForeignCluster // also a peer that knows of no succession
+		return ErrForeignCluster // also for a version without links
 	}
 	return follows(p.ca, pins, hello.Links)
 }
 
 var errGuestServer = errors.New("is a guest, and admits no hosts")
 
-// checkChain accepts a trusted peer's certificate with the CA that signed it, at any moment of its validity.
+// checkChain verifies a full peer's certificate against the CA in the same chain, ignoring expiry, and returns that CA. The caller must
+// still decide whether to trust the CA.
 func checkChain(chain []*x509.Certificate) (*x509.Certificate, error) {
 	for _, ca := range chain {
 		if !ca.IsCA {
@@ -113,7 +114,7 @@ func checkChain(chain []*x509.Certificate) (*x509.Certificate, error) {
 		if err != nil {
 			return nil, err
 		}
-		if peer.Guest { // it must never be told a token
+		if peer.Guest { // a token must never be sent to a guest
 			return nil, errGuestServer
 		}
 		cluster := Cluster{ID: peer.ClusterID, CA: ca}

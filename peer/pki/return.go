@@ -11,48 +11,48 @@ import (
 )
 
 const (
-	// ReturnService is the ALPN name of the service for peers that were away while keys were replaced. They prove their key, which is all that
-	// counts: their certificate may have ended, or be of a CA that is no more. It is the one thing that they may use then.
+	// ReturnService is the ALPN name of the service for peers that were down during a key rotation. A caller only has to prove that it
+	// holds its private key: its certificate may be expired, or from a retired CA. Such a caller can use no other authenticated service.
 	ReturnService = "shoal/return"
 
 	returnPath = "/return"
 )
 
-// Return is what a peer that comes back is told.
+// Return is the response to a peer that rejoins.
 type Return struct {
-	Cluster *Cluster  `json:"cluster"`       // with its keys as they are now
-	Time    time.Time `json:"time,omitzero"` // by the cluster's clock; older versions do not say
+	Cluster *Cluster  `json:"cluster"`       // with the current keys
+	Time    time.Time `json:"time,omitzero"` // by the cluster's clock; older versions omit it
 	// Guest is what a guest gets in place of Cluster.
 	Guest *GuestState `json:"guest,omitempty"`
 	Standing
 }
 
-// Standing is what the others know of a peer. Those of older versions know nothing.
+// Standing is what the other peers know about a rejoining peer. Older versions leave it empty.
 type Standing struct {
-	// Incarnation is the newest of its data directory.
+	// Incarnation is the highest recorded incarnation of the peer's data directory.
 	Incarnation uint64 `json:"incarnation,omitempty"`
-	// Elsewhere is the address at which another process answers with its key.
+	// Elsewhere is the address of another running process with the peer's key.
 	Elsewhere string `json:"elsewhere,omitempty"`
 	// Problem says why what a guest reported was not recorded.
 	Problem string `json:"problem,omitempty"`
 }
 
-// Known is what is known of a peer that comes back.
+// Known looks up a rejoining peer in the cluster's records.
 type Known interface {
-	// OnRecord refuses all but the cluster's trusted peers.
+	// OnRecord returns an error unless peerID is a full peer of the cluster.
 	OnRecord(ctx context.Context, peerID string) error
-	// Standing is what else is known of a peer that calls from an address.
+	// Standing returns the Standing of a peer that calls from the given address.
 	Standing(ctx context.Context, peerID string, from netip.Addr) Standing
 }
 
-// ReturnServer gives the cluster's keys to peers that come back.
+// ReturnServer gives the cluster's current keys to full peers that rejoin, and a GuestState to guests.
 type ReturnServer struct {
 	Peer    *Peer
 	Version string
-	// Known is what is known here of peers that come back.
+	// Known decides which callers get the keys.
 	Known  Known
 	Guests GuestReturns
-	// Caller is the peer whose key the caller has proved to hold.
+	// Caller returns the ID of the key that the caller has proved to hold.
 	Caller func(*http.Request) string
 	Clock  Clock
 	Logger *slog.Logger
@@ -85,7 +85,7 @@ func (s *ReturnServer) respond(serve func(http.ResponseWriter, *http.Request) (*
 			if !errors.As(err, &refused) {
 				refused = refusal(ReasonUnavailable, "the cluster's records cannot be read now: try again")
 			}
-			if r.Context().Err() == nil { // or it has its answer from another, or asks again
+			if r.Context().Err() == nil { // otherwise the caller got a response from another peer, or will retry
 				s.Logger.Warn("a rejoining peer was refused", "peer", s.Caller(r), "error", err)
 			}
 			reply(w, refused.status(), refused)
@@ -95,26 +95,26 @@ func (s *ReturnServer) respond(serve func(http.ResponseWriter, *http.Request) (*
 	}
 }
 
-// RemovedRefusal says that a peer is not the cluster's any more.
+// RemovedRefusal says that a peer was removed from the cluster.
 func RemovedRefusal(peerID string) *Refusal {
 	return refusal(ReasonRemoved,
 		"peer %s was removed from its cluster: empty this host's data directory and join again with a token (`peer token create` on any "+
 			"peer)", peerID)
 }
 
-// UnknownRefusal says that a peer is not on record, without a word on why: the cluster may go on from an older copy of its records.
+// UnknownRefusal says that a peer has no record. It does not claim a removal: the cluster may have been recovered from older records.
 func UnknownRefusal(peerID string) *Refusal {
 	return refusal(ReasonUnknown, "peer %s is not on the cluster's record", peerID)
 }
 
-// Removed reports whether an error is a cluster's word that the peer is not its own any more.
+// Removed reports whether err is the cluster's response that this peer was removed.
 func Removed(err error) bool {
 	var refused *Refusal
 	return errors.As(err, &refused) && refused.Reason == ReasonRemoved
 }
 
-// Returned asks the peer at an address (host:port) for the cluster's keys as they are now, and what it knows of this peer. A token, which may be
-// empty, proves a cluster whose CA did not take over from the one known here: that is so after keys were stolen.
+// Returned asks the peer at an address (host:port) for the cluster's current keys and for this peer's Standing. The token is optional. It
+// verifies a cluster whose CA is not linked to a CA known here, which is the case after a rotation of compromised keys.
 func (p *Peer) Returned(ctx context.Context, dial Dial, address string, token Token) (*Return, error) {
 	pins := p.Cluster().pins()
 	if token.Pin != "" {

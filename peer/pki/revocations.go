@@ -9,20 +9,20 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// The object in which a cluster keeps its Revocations: a ConfigMap in kube-system, and its one key.
+// A cluster stores its Revocations in this ConfigMap in kube-system, under this key.
 const (
 	RevocationsName = "revoked-users"
 	RevocationsKey  = "users.yaml"
 )
 
-// RequestBackdate is how far certificates reach into the past that are signed upon a CertificateSigningRequest.
+// RequestBackdate is how far a certificate that is issued for a CertificateSigningRequest is backdated.
 const RequestBackdate = 5 * time.Minute
 
-// Revocations says, by user, since when client certificates count: those that were signed before were taken back. Users who are not in it
-// have lost none. A certificate as such cannot be revoked in Kubernetes, where nobody asks its CA.
+// Revocations maps a user to a time: that user's client certificates that were signed earlier are revoked. Other users are not affected.
+// Kubernetes itself cannot revoke a certificate, because it checks neither CRLs nor OCSP.
 type Revocations map[string]time.Time
 
-// ParseRevocations reads what Text wrote, or a person.
+// ParseRevocations parses the output of Text, which a user may have edited.
 func ParseRevocations(text string) (Revocations, error) {
 	var r Revocations
 	if err := yaml.UnmarshalStrict([]byte(text), &r); err != nil {
@@ -39,13 +39,13 @@ func ParseRevocations(text string) (Revocations, error) {
 	return r, nil
 }
 
-// Text is a line per user.
+// Text returns YAML with one line per user.
 func (r Revocations) Text() (string, error) {
 	text, err := yaml.Marshal(map[string]time.Time(r))
 	return string(text), err
 }
 
-// Revoke takes back what was signed for a user before since. Users whose last certificate from before has run out are forgotten.
+// Revoke returns a copy of r that revokes the user's certificates signed before since. It drops entries whose certificates have all expired.
 func (r Revocations) Revoke(user string, since time.Time) Revocations {
 	next := Revocations{user: since.UTC()}
 	for other, earlier := range r {
@@ -56,7 +56,7 @@ func (r Revocations) Revoke(user string, since time.Time) Revocations {
 	return next
 }
 
-// Refuse returns an error if a client certificate was taken back.
+// Refuse returns an error if a client certificate is revoked.
 func (r Revocations) Refuse(leaf *x509.Certificate) error {
 	return r.RefuseSigned(leaf.Subject.CommonName, signedAt(leaf))
 }
@@ -70,8 +70,8 @@ func (r Revocations) RefuseSigned(user string, signed time.Time) error {
 	return fmt.Errorf("the certificates of user %q from before %s have been revoked", user, since.UTC().Format(time.RFC3339))
 }
 
-// signedAt is when the cluster signed a client certificate, to the second. It follows from the beginning of its validity, which depends on
-// who signed: only what is signed upon a request says that it is no CA.
+// signedAt returns when the cluster signed a client certificate, to the second: NotBefore plus the signer's backdating. Only certificates
+// issued for a CertificateSigningRequest have the basic constraints extension, which tells the two signers apart.
 func signedAt(leaf *x509.Certificate) time.Time {
 	if leaf.BasicConstraintsValid {
 		return leaf.NotBefore.Add(RequestBackdate)

@@ -12,12 +12,9 @@ import (
 	"time"
 )
 
-// Token lets one or more hosts join until it expires. Its text is
-// `id.secret.pin`: the first two parts are a Kubernetes bootstrap token
-// (kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens), kept as a
-// Secret in kube-system (package kube) so that upstream's token cleaner removes
-// it in time; the pin lets the joiner recognise the cluster before it tells the
-// secret.
+// Token lets one or more hosts join until it expires. Its text is `id.secret.pin`. The first two parts are a Kubernetes bootstrap token
+// (kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens), stored as a Secret in kube-system (package kube) so that upstream's
+// token cleaner deletes it when it expires. The pin lets the joiner authenticate the cluster before it sends the secret.
 type Token struct {
 	ID     string // 6 characters of a-z0-9, public
 	Secret string // 16 characters of a-z0-9
@@ -36,7 +33,7 @@ var (
 	pinPattern         = regexp.MustCompile(`\A[a-z2-7]{32}\z`)
 )
 
-// NewToken makes a token for the cluster with the given pin.
+// NewToken generates a token for the cluster with the given pin.
 func NewToken(pin string) (Token, error) {
 	id, err := randomText(tokenIDLength)
 	if err != nil {
@@ -65,7 +62,7 @@ func randomText(length int) (string, error) {
 	return string(text), nil
 }
 
-// ParseToken reads `id.secret.pin`, also as people copy it: with space and a byte-order mark around it. Its errors never repeat the secret.
+// ParseToken parses `id.secret.pin`, ignoring surrounding whitespace and a byte-order mark. Its errors never contain the secret.
 func ParseToken(text string) (Token, error) {
 	text = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(text), "\ufeff"))
 	parts := strings.Split(text, ".")
@@ -91,7 +88,7 @@ func ParseToken(text string) (Token, error) {
 // String is the text that ParseToken reads. It holds the secret.
 func (t Token) String() string { return t.ID + "." + t.Secret + "." + t.Pin }
 
-// HashOfToken is what the cluster keeps of a token's secret. A random one of 82 bits needs no slow hash.
+// HashOfToken returns the stored form of a token's secret. The secret has 82 random bits, so it needs no slow hash.
 func HashOfToken(id, secret string) string {
 	sum := sha256.Sum256([]byte("shoal join token " + id + "." + secret))
 	return hex.EncodeToString(sum[:])
@@ -100,23 +97,22 @@ func HashOfToken(id, secret string) string {
 // TokenRecord is what the cluster knows about a token.
 type TokenRecord struct {
 	ID          string
-	Secret      string // as peers of b140048 write it; else there is the Hash
+	Secret      string // as peers of b140048 store it; otherwise Hash is set
 	Hash        string
 	Expires     time.Time // zero: never
 	Description string
 	// Usable says that the token was meant for authentication.
 	Usable bool
-	// Guest tokens admit guests, and no trusted peers.
+	// Guest tokens admit guests, and no full peers.
 	Guest bool
 }
 
-// Expired reports whether the token is over at now.
+// Expired reports whether the token has expired at now.
 func (r TokenRecord) Expired(now time.Time) bool {
 	return !r.Expires.IsZero() && !now.Before(r.Expires)
 }
 
-// Check accepts or refuses a presented secret at now. A wrong secret is
-// refused before anything about the token is told, and in constant time.
+// Check verifies a presented secret at now. It compares in constant time, and refuses a wrong secret before it reveals anything about the token.
 func (r TokenRecord) Check(id, secret string, now time.Time) error {
 	known := r.Hash
 	if known == "" {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Promote turns the identity on disk into that of a trusted peer with the same key. The peer must be loaded again. The manifest is written last, so a
+// Promote turns the identity on disk into that of a full peer with the same key. The peer must be loaded again. The manifest is written last, so a
 // crash leaves a guest.
 func (p *Peer) Promote(now time.Time, cluster *Cluster, address netip.Addr) error {
 	p.renewal.Lock()
@@ -40,7 +40,7 @@ func (p *Peer) Promote(now time.Time, cluster *Cluster, address netip.Addr) erro
 	return os.Remove(filepath.Join(p.dir, guestFile))
 }
 
-// StageGuest prepares, beside this trusted peer's identity, that of a guest with the same name, and returns the guest's ID. The guest has a new key,
+// StageGuest prepares, beside this full peer's identity, that of a guest with the same name, and returns the guest's ID. The guest has a new key,
 // because the old ID is revoked. It keeps the WireGuard key, which no other host knows, so that tunnels stay up.
 func (p *Peer) StageGuest(now time.Time, podRange netip.Prefix, trusted []Contact) (guestID string, err error) {
 	dataDir := filepath.Dir(p.dir)
@@ -84,7 +84,7 @@ func StagedGuest(dataDir string) *Peer {
 	return nil
 }
 
-// UseStagedGuest deletes the trusted peer's identity, and puts the staged one in its place. It can be repeated after a crash.
+// UseStagedGuest replaces the full peer's identity by the staged guest's. It can be repeated after a crash.
 func UseStagedGuest(dataDir string) error {
 	staged, used := filepath.Join(dataDir, pendingName), filepath.Join(dataDir, dirName)
 	if _, err := os.Stat(staged); errors.Is(err, fs.ErrNotExist) {
@@ -105,5 +105,5 @@ func (c *Cluster) NewestCA() int {
 	return turn.Number
 }
 
-// KeysKnownTo reports whether a guest was a trusted peer once, and the rotation of the keys that it held has not been started.
+// KeysKnownTo reports whether a guest was once a full peer, and the keys that it held have not been marked as compromised yet (see Condemn).
 func (c *Cluster) KeysKnownTo(guest PeerRecord) bool { return guest.KnewCA > c.Turn(KeyCA).Condemned }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Kind is one of the keys that all peers share, and that are replaced while the cluster runs.
+// Kind identifies one of the keys that all full peers share. Each can be rotated while the cluster runs.
 type Kind string
 
 // The kinds of keys.
@@ -19,60 +19,60 @@ const (
 	KeyTokens     Kind = "tokens" // of service accounts
 )
 
-// Kinds are all of them.
+// Kinds lists every Kind.
 var Kinds = []Kind{KeyCA, KeyGossip, KeyEncryption, KeyTokens}
 
-// Phase is how far the replacement of a key is. No phase begins before all peers that are there hold what the one before it has brought.
+// Phase is a stage of a key rotation. A phase begins only when all live peers hold the keys of the previous phase.
 type Phase string
 
 // The phases, in their order.
 const (
 	Settled  Phase = ""         // there is one key
 	Accepted Phase = "accepted" // the new key is accepted; the old one is still used
-	Used     Phase = "used"     // the new key is used; what the cluster keeps of the old one's is made anew
-	Kept     Phase = "kept"     // what the old key made for others still counts
-	Leaving  Phase = "leaving"  // of the CA alone: peers show certificates of the new one, and still accept both
+	Used     Phase = "used"     // the new key is used; stored data that depends on the old key is rewritten
+	Kept     Phase = "kept"     // certificates, tokens and ciphertexts of the old key are still accepted
+	Leaving  Phase = "leaving"  // CA only: peers present certificates of the new CA, and still accept both CAs
 )
 
 var phases = []Phase{Settled, Accepted, Used, Kept, Leaving}
 
 const (
-	// notice is how long a phase lasts at least, for those who follow the keys without being asked whether they hold them: aggregated
-	// servers, and pods that read the CA from a volume.
+	// notice is the minimum duration of a phase, for consumers that do not acknowledge new keys: aggregated API servers, and pods that read
+	// the CA from a volume.
 	notice = 5 * time.Second
-	// rereadLife is how long programs in pods may use a token after its file has changed: Kubernetes' clients read it once a minute, or when
-	// they are refused.
+	// rereadLife is how long a pod may keep using a token after its file has changed. Kubernetes clients reread the file once a minute, or
+	// after an authentication failure.
 	rereadLife = 2 * time.Minute
-	// historyLife is how long superseded versions of objects can be read at most, with room to spare.
+	// historyLife is an upper bound, with a margin, on how long superseded versions of objects can be read.
 	historyLife = 15 * time.Minute
 )
 
-// keep is how long an old key counts for what it made for others: users' certificates and tokens, and old versions of Secrets.
+// keep is how long the phase Kept lasts: the lifetime of users' certificates, of tokens, and of old versions of Secrets.
 var keep = map[Kind]time.Duration{KeyCA: AdminCertificateLife, KeyTokens: AdminCertificateLife, KeyEncryption: historyLife}
 
-// Turn is where one kind of key stands.
+// Turn is the rotation state of one kind of key.
 type Turn struct {
-	Number int       `json:"number"` // of the key in use; that of the founding is 1
+	Number int       `json:"number"` // of the active key; the initial key is 1
 	Made   time.Time `json:"made"`
 	Phase  Phase     `json:"phase,omitempty"`
 	Since  time.Time `json:"since,omitzero"` // when the phase began
-	// Hurry ends what the old key made as soon as all peers can do without it.
+	// Hurry retires the old key as soon as no peer needs it, without waiting for its certificates or tokens to expire.
 	Hurry bool `json:"hurry,omitempty"`
-	// Condemned is the number of the last key that somebody knows who must not. It and all before it are replaced.
+	// Condemned is the number of the newest compromised key. That key and all earlier ones must be rotated out.
 	Condemned int `json:"condemned,omitempty"`
 	// Other is the second key while there are two: the new one while the phase is Accepted, the old one afterwards.
 	Other *Key `json:"other,omitempty"`
 }
 
-// Key is a key that is not in use.
+// Key is the inactive key during a rotation.
 type Key struct {
 	Number int       `json:"number"`
 	Made   time.Time `json:"made"`
 	Secret []byte    `json:"secret,omitempty"` // PKCS #8, or the key itself; empty if only the public half is left
-	Public []byte    `json:"public,omitempty"` // of the CA its certificate, of service accounts their public key, DER
+	Public []byte    `json:"public,omitempty"` // DER: the CA's certificate, or the public key for service account tokens
 }
 
-// Turn says where a kind of key stands.
+// Turn returns the rotation state of a kind of key.
 func (c *Cluster) Turn(kind Kind) Turn {
 	if turn, ok := c.turns[kind]; ok {
 		return turn
@@ -80,14 +80,14 @@ func (c *Cluster) Turn(kind Kind) Turn {
 	return Turn{Number: 1, Made: c.founded()}
 }
 
-// Turning reports whether any key is being replaced, or has to be.
+// Turning reports whether any key is being rotated, or is compromised and must be rotated.
 func (c *Cluster) Turning() bool {
 	return slices.ContainsFunc(Kinds, func(kind Kind) bool { return c.Turn(kind).turning() })
 }
 
 func (t Turn) turning() bool { return t.Phase != Settled || t.Number <= t.Condemned }
 
-// Due is the earliest moment of the next phase.
+// Due returns the earliest time at which the next phase may begin.
 func (c *Cluster) Due(kind Kind) time.Time {
 	turn := c.Turn(kind)
 	switch turn.Phase {
@@ -104,7 +104,7 @@ func (c *Cluster) Due(kind Kind) time.Time {
 		}
 		due := turn.Since.Add(keep[kind])
 		if kind == KeyCA && c.otherCA.NotAfter.Add(-PeerCertificateLife).Before(due) {
-			return c.otherCA.NotAfter.Add(-PeerCertificateLife) // what it signed has ended by then, or ends now
+			return c.otherCA.NotAfter.Add(-PeerCertificateLife) // no certificate outlives its CA, so move on before the old CA expires
 		}
 		return due
 	default:
@@ -112,10 +112,10 @@ func (c *Cluster) Due(kind Kind) time.Time {
 	}
 }
 
-// ErrTurning means that a key of the kind is being replaced already.
+// ErrTurning means that a rotation of that kind of key is already in progress.
 var ErrTurning = errors.New("is already being rotated")
 
-// Begin makes a new key of a kind, which is accepted from then on. The cluster itself stays as it is.
+// Begin starts a rotation: it returns a copy of c that also accepts a newly generated key of the given kind.
 func (c *Cluster) Begin(kind Kind, now time.Time) (*Cluster, error) {
 	turn := c.Turn(kind)
 	if turn.Phase != Settled {
@@ -129,7 +129,7 @@ func (c *Cluster) Begin(kind Kind, now time.Time) (*Cluster, error) {
 	next := c.changed()
 	if kind == KeyCA {
 		if turn.Number <= turn.Condemned {
-			next.links = nil // whoever has the old key could name any successor
+			next.links = nil // an attacker with the old key could sign a link to any CA
 		} else if next.links, err = c.linked(fresh.Public); err != nil {
 			return nil, err
 		}
@@ -140,7 +140,7 @@ func (c *Cluster) Begin(kind Kind, now time.Time) (*Cluster, error) {
 	return next, next.parseOther()
 }
 
-// Hurry lets no old key of a kind count for longer than the peers need.
+// Hurry returns a copy of c in which the old key of a kind is retired as soon as no peer needs it.
 func (c *Cluster) Hurry(kind Kind) *Cluster {
 	next, turn := c.changed(), c.Turn(kind)
 	turn.Hurry = true
@@ -148,7 +148,7 @@ func (c *Cluster) Hurry(kind Kind) *Cluster {
 	return next
 }
 
-// Condemn says that somebody knows all keys there are who must not. They are replaced one after the other without further ado.
+// Condemn returns a copy of c in which all existing keys are marked as compromised. Next then rotates each of them as with Hurry.
 func (c *Cluster) Condemn() *Cluster {
 	next := c.changed()
 	for _, kind := range Kinds {
@@ -163,8 +163,8 @@ func (c *Cluster) Condemn() *Cluster {
 	return next
 }
 
-// Next takes the step that is due for a kind of key, and returns nil if none is. Whoever calls it has made sure that all peers hold what there
-// is, and that what the old key made is made anew if the phase is Used.
+// Next returns a copy of c in the next phase for a kind of key, or nil if no step is due. The caller must have ensured that all peers hold
+// c's keys and, in the phase Used, that the data that depends on the old key has been rewritten.
 func (c *Cluster) Next(kind Kind, now time.Time) (*Cluster, error) {
 	turn := c.Turn(kind)
 	if !turn.turning() || now.Before(c.Due(kind)) {
@@ -202,7 +202,7 @@ func (c *Cluster) Next(kind Kind, now time.Time) (*Cluster, error) {
 	return next, next.parseOther()
 }
 
-// changed is a copy that counts as newer.
+// changed returns a copy of c with the next Generation.
 func (c *Cluster) changed() *Cluster {
 	next := *c
 	next.Generation++
@@ -212,7 +212,7 @@ func (c *Cluster) changed() *Cluster {
 	return &next
 }
 
-// Condemned reports whether a key is still accepted that somebody knows who must not.
+// Condemned reports whether a compromised key is still accepted.
 func (c *Cluster) Condemned() bool {
 	return slices.ContainsFunc(Kinds, func(kind Kind) bool {
 		turn := c.Turn(kind)

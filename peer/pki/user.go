@@ -17,7 +17,7 @@ type Endpoint struct {
 // adminUser is the user of kubeconfigs that are for no particular user.
 const adminUser = "kubernetes-admin"
 
-// User is whom a kubeconfig is for.
+// User is the subject of a kubeconfig's client certificate.
 type User struct {
 	Name   string
 	Groups []string
@@ -25,7 +25,7 @@ type User struct {
 }
 
 const (
-	// UserCertificateLife is how long a person's certificate is valid if nobody says.
+	// UserCertificateLife is the default lifetime of a user's certificate.
 	UserCertificateLife = 8 * time.Hour
 
 	leastCertificateLife = time.Minute
@@ -37,13 +37,13 @@ const (
 	longestName = 64
 )
 
-// Administrator has every right.
+// Administrator returns the user with all permissions.
 func Administrator() User {
 	return User{Name: adminUser, Groups: []string{mastersGroup}, Life: AdminCertificateLife}
 }
 
-// Check refuses what no certificate should be signed for: a user who is one of the cluster's own parts, a group that only the API gives, a
-// life that outlasts everybody's memory of it.
+// Check refuses a user for whom no certificate may be signed: the name of a cluster component, a group that only the API server assigns, or
+// a lifetime under a minute or so long that the certificate would be forgotten while still valid.
 func (u User) Check() error {
 	if err := checkName(u.Name); err != nil {
 		return fmt.Errorf("user name %q: %w", u.Name, err)

@@ -12,7 +12,7 @@ import (
 // WireGuardKey is a Curve25519 private or public key as WireGuard takes it.
 type WireGuardKey [32]byte
 
-// NewWireGuardKey makes a private key.
+// NewWireGuardKey generates a private key.
 func NewWireGuardKey() (WireGuardKey, error) {
 	var key WireGuardKey
 	if _, err := rand.Read(key[:]); err != nil {

@@ -18,10 +18,8 @@ func AdminConfig(c *pki.Cluster, now time.Time, endpoints []pki.Endpoint) ([]byt
 	return Config(c, now, pki.Administrator(), endpoints)
 }
 
-// Config is a user's kubeconfig with one cluster and one context
-// per peer, all with the same CA, by which our own client knows that they are
-// alternatives. The first endpoint is the current context. The client
-// certificate in it is new.
+// Config returns a kubeconfig with a new client certificate for user. It has one cluster and one context per peer, all with the same CA, by
+// which Shoal's client recognizes them as failover targets. The first endpoint is the current context.
 func Config(c *pki.Cluster, now time.Time, user pki.User, endpoints []pki.Endpoint) ([]byte, error) {
 	if err := user.Check(); err != nil {
 		return nil, err
@@ -33,15 +31,15 @@ func Config(c *pki.Cluster, now time.Time, user pki.User, endpoints []pki.Endpoi
 	return kubeconfig{authority: c.CAPEM(), user: user.Name, certificate: certificate, key: key, endpoints: endpoints}.text(), nil
 }
 
-// kubeconfig is what Config says.
+// kubeconfig is the content of the file that Config returns.
 type kubeconfig struct {
 	authority, certificate, key []byte
 	user                        string
 	endpoints                   []pki.Endpoint
 }
 
-// text is what clientcmd.Write would make of it. Every peer writes such a file when a host joins, and with that function it took each of
-// forty 16 ms. PURE.
+// text renders the same YAML as clientcmd.Write, but faster. Every peer rewrites its kubeconfig when a host joins, and clientcmd.Write took
+// 16 ms on each of forty peers.
 func (k kubeconfig) text() []byte {
 	addresses, current := map[string]string{}, ""
 	for i, endpoint := range k.endpoints {
@@ -60,13 +58,13 @@ func (k kubeconfig) text() []byte {
 	return fmt.Appendf(nil, wholeText, clusters, contexts, scalar(current), user, encoded(k.certificate), encoded(k.key))
 }
 
-// plain are names and addresses that need no quotes, but for words that YAML 1.1 takes for other things.
+// plain matches names and addresses that need no quotes in YAML, except for words, which YAML 1.1 reads as booleans or null.
 var (
 	plain = regexp.MustCompile(`^[A-Za-z]([-\w.@:/\[\]]*\w)?$`)
 	words = []string{"y", "n", "yes", "no", "true", "false", "on", "off", "null"}
 )
 
-// scalar is a text in YAML, which knows all of Go's escapes.
+// scalar formats text as a YAML scalar. strconv.Quote is safe, because YAML supports all of its escapes.
 func scalar(text string) string {
 	if plain.MatchString(text) && !slices.Contains(words, strings.ToLower(text)) {
 		return text

@@ -63,9 +63,9 @@ func ForGuests(data map[string][]byte) bool {
 	return has
 }
 
-// Conceal replaces the secret in the content of a join token's Secret by its hash, so that its readers cannot join. It reports whether there
-// was anything to replace. Peers of 2b76a7d and b140048 can read none: they must have left the cluster. Tokens with groups of their own are for the
-// API, which needs their secret; they let no host in.
+// Conceal replaces the secret in the data of a join token's Secret by its hash, so that reading the Secret is not enough to join. It
+// reports whether it changed the data. Peers of 2b76a7d and b140048 cannot check a hash, so they must have left the cluster. Tokens with
+// extra groups are left alone: they authenticate to the API, which needs the secret, and they admit no host.
 func Conceal(data map[string][]byte) bool {
 	secret := data[bootstrapapi.BootstrapTokenSecretKey]
 	if len(secret) == 0 || forAPI(data) {
@@ -76,12 +76,13 @@ func Conceal(data map[string][]byte) bool {
 	return true
 }
 
-// forAPI tells bootstrap tokens that were made for access to the API.
+// forAPI reports whether a bootstrap token was created for access to the API.
 func forAPI(data map[string][]byte) bool {
 	return len(data[bootstrapapi.BootstrapTokenExtraGroupsKey]) > 0
 }
 
-// ReadToken reads a bootstrap token's Secret. One that Kubernetes would call invalid is refused, an unreadable expiry included: never is too long.
+// ReadToken parses a bootstrap token's Secret, and refuses one that Kubernetes considers invalid. That includes an unparsable expiration,
+// which must not be read as "never expires".
 func ReadToken(secret *corev1.Secret) (pki.TokenRecord, error) {
 	record := pki.TokenRecord{
 		ID:          string(secret.Data[bootstrapapi.BootstrapTokenIDKey]),

@@ -16,13 +16,13 @@ import (
 	"shoal/peer/pki/kube"
 )
 
-// Members is the gossip.
+// Members is the gossip membership.
 type Members interface {
 	Members() []membership.Member
 	Subscribe(ctx context.Context) <-chan membership.Event
 }
 
-// File is one peer's.
+// File is one peer's administrator kubeconfig.
 type File struct {
 	path     string
 	self     *pki.Peer
@@ -30,20 +30,20 @@ type File struct {
 	members  Members
 	log      *slog.Logger
 	outdated chan struct{}
-	named    []pki.Endpoint // in the file as it was written last
+	named    []pki.Endpoint // the endpoints in the file as last written
 }
 
-// New names the file of the peer whose API is at the endpoint. It is there after [File.Write].
+// New returns the File of the peer whose API is at endpoint. The file exists only after [File.Write].
 func New(path string, self *pki.Peer, endpoint netip.AddrPort, members Members, log *slog.Logger) *File {
 	return &File{path: path, self: self, endpoint: endpoint, members: members, log: log, outdated: make(chan struct{}, 1)}
 }
 
-// Write writes it with a new certificate. Once [File.Keep] runs, nothing else may call it.
+// Write writes the file with a new client certificate. Once [File.Keep] runs, no other goroutine may call Write.
 func (f *File) Write() error {
 	endpoints := f.endpoints()
 	text, err := kube.AdminConfig(f.self.Cluster(), time.Now(), endpoints)
 	if err == nil {
-		err = atomicfile.Write(f.path, text, atomicfile.Volatile) // made anew at every start
+		err = atomicfile.Write(f.path, text, atomicfile.Volatile) // re-created at every start
 	}
 	if err != nil {
 		return fmt.Errorf("writing the administrator's kubeconfig: %w", err)
@@ -52,12 +52,12 @@ func (f *File) Write() error {
 	return nil
 }
 
-// endpoints are this peer's API, and those that a client can ask instead.
+// endpoints returns this peer's API endpoint, followed by the failover targets.
 func (f *File) endpoints() []pki.Endpoint {
 	return append([]pki.Endpoint{{Name: f.self.Name, Address: f.endpoint.String()}}, others(f.self.ID, f.members.Members())...)
 }
 
-// others are the peers that a client can ask instead. PURE.
+// others returns the peers that a client can fail over to.
 func others(self string, members []membership.Member) (endpoints []pki.Endpoint) {
 	for _, member := range members {
 		if member.PeerID != self && member.Status == membership.Alive && !member.Tags.Witness && !relay.Leads(member.Address) {
@@ -67,7 +67,7 @@ func others(self string, members []membership.Member) (endpoints []pki.Endpoint)
 	return endpoints
 }
 
-// Outdate says that the certificate in it may have been taken back, or the cluster's CA have changed.
+// Outdate requests a rewrite, because the file's certificate may have been revoked or the cluster's CA may have changed.
 func (f *File) Outdate() {
 	select {
 	case f.outdated <- struct{}{}:
@@ -76,30 +76,30 @@ func (f *File) Outdate() {
 }
 
 const (
-	// outdatedPause is how long after certificates were taken back a new one is sure to count: it is judged by whole seconds, and by two clocks.
+	// outdatedPause is how long after a revocation a new certificate is certain to be accepted: the check compares whole seconds from two clocks.
 	outdatedPause = 2 * time.Second
-	// gather is how long changes of the members are collected before the file is written, and rest is how long it is left alone after that. Each
-	// peer has such a file, with a kilobyte for each other one, and hosts often join many at a time. Who asks the peer for a kubeconfig gets one
-	// that is up to date.
+	// gather is how long membership changes are batched before a write, and rest is the minimum time between two such writes. Every peer's
+	// file has a kilobyte for each other peer, and hosts often join in batches. A kubeconfig that is requested from the peer is always
+	// current.
 	gather = time.Second
 	rest   = 15 * time.Second
-	// restEach is the rest for each peer that it names, if that comes to more.
+	// restEach, times the number of peers in the file, replaces rest if that is longer.
 	restEach = 300 * time.Millisecond
-	// A clock that was set by more than jump may have signed a certificate that has ended, or does not count yet. It is looked at every jumpLook.
+	// If the clock was stepped by more than jump, the certificate may be expired or not yet valid. The clock is checked every jumpLook.
 	jump     = time.Hour
 	jumpLook = time.Minute
 )
 
-// jumped reports whether the clock was set between two of its readings. PURE.
+// jumped reports whether the wall clock was stepped by more than jump between two readings.
 func jumped(before, now time.Time) bool {
 	return (now.Round(0).Sub(before.Round(0)) - now.Sub(before)).Abs() > jump
 }
 
-// Keep writes it when it is outdated, when others serve the API than it names, and when the clock was set, until ctx ends.
+// Keep rewrites the file after Outdate, when the peers that serve the API change, and when the clock was stepped. It runs until ctx is done.
 func (f *File) Keep(ctx context.Context) error {
 	changes := f.members.Subscribe(ctx)
 	var due <-chan time.Time
-	var written time.Time // for a change of the members
+	var written time.Time // the last write for a membership change
 	signed, look := time.Now(), time.NewTicker(jumpLook)
 	defer look.Stop()
 	for {
