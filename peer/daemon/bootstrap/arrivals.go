@@ -12,31 +12,32 @@ import (
 	"shoal/placement"
 )
 
-// arrivals lets hosts in a few at a time. A start takes a processor for seconds, and every newcomer asks the others for all that it has to know:
-// where many of them share few processors, or ask one small host, all would be too slow for each other to be taken for alive, and none would ever be
-// ready.
+// arrivals limits how many hosts join at a time. A peer's startup takes seconds of CPU, and each new peer fetches its state from the
+// others. If many new peers shared few CPUs or fetched from one small host, all would be slow enough to be considered dead, and none would
+// become ready.
 //
-// Who has to wait only sees that the answer takes longer, so hosts of earlier versions wait as well.
+// A waiting host only sees a slower response, so the limit also works for hosts of earlier versions.
 type arrivals struct {
-	// limit is how many may be on their way at once, and arrived reports whether one that was let in has a node that is ready.
+	// limit returns how many hosts may be starting at once. arrived reports whether an admitted host's Node is ready.
 	limit   func() int
 	arrived func(ctx context.Context, name string) bool
 
 	mu     sync.Mutex
-	on     map[string]time.Time // their way, by name, since when
+	on     map[string]time.Time // admission times of the starting hosts, by name
 	looked time.Time
 }
 
 const (
-	// arriveWithin is after what time a host is not waited for any more, and turnWithin how long one waits for its turn: less than it has patience.
+	// arriveWithin is how long a starting host occupies a slot at most. turnWithin is how long a host waits for a slot, which is less than
+	// the joiner's timeout.
 	arriveWithin = 20 * time.Second
 	turnWithin   = 40 * time.Second
 	arrivalsLook = 250 * time.Millisecond
-	// leastAtOnce may always arrive at the same time, and a quarter as many as there are peers.
+	// leastAtOnce is the minimum number of slots. A larger cluster has one slot for every four live peers.
 	leastAtOnce = 4
 )
 
-// wait returns when it is a host's turn.
+// wait blocks until the host gets a slot.
 func (a *arrivals) wait(ctx context.Context, name string) error {
 	for begun := time.Now(); !a.take(ctx, name); {
 		if time.Since(begun) > turnWithin {
@@ -74,7 +75,7 @@ func (a *arrivals) take(ctx context.Context, name string) bool {
 	return true
 }
 
-// forget is for one that was not let in after all.
+// forget frees the slot of a host whose join failed.
 func (a *arrivals) forget(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -12,25 +12,25 @@ import (
 )
 
 const (
-	// fetchTimeout bounds how long other peers are asked for the cluster's keys. One that is there answers in milliseconds.
+	// fetchTimeout bounds a request to the other peers for the cluster's keys. A live peer responds in milliseconds.
 	fetchTimeout = time.Second
-	// othersPause is how long the answers of other peers are waited for once one has answered: they do not all know the same.
+	// othersPause is how long to wait for more responses after the first, because another peer may have newer information.
 	othersPause = 50 * time.Millisecond
-	// firstAsked is how many peers are asked at first, and askMoreAfter is when as many again are, while none has answered. Each question is a TLS
-	// handshake: if all were asked at once, a cluster whose power is back would begin with one between any two hosts.
+	// firstAsked is how many peers are asked at first. Until one responds, the number of outstanding requests doubles every askMoreAfter.
+	// Each request costs a TLS handshake: asking all peers at once would cost a handshake between every pair of hosts after a power outage.
 	firstAsked   = 8
 	askMoreAfter = 100 * time.Millisecond
 )
 
-// ask asks other peers for the cluster's keys as they are now and for what they know of this peer.
+// ask requests the cluster's current keys and this peer's pki.Standing from other peers.
 func (e *Entry) ask(ctx context.Context, addresses []string, token pki.Token) (pki.Return, error) {
 	return canvass(ctx, addresses, func(ctx context.Context, address string) (*pki.Return, error) {
 		return e.Self.Returned(ctx, e.Config.Machine.Network().Dial, address, token)
 	})
 }
 
-// canvass asks more and more of the peers until one answers. What those say is put together that answer at about the same time as the first.
-// Without a peer to ask it returns nothing.
+// canvass asks a growing number of peers until one responds, and merges the responses that arrive within othersPause of the first. Without
+// addresses it returns a zero Return and no error.
 func canvass(ctx context.Context, addresses []string, ask func(context.Context, string) (*pki.Return, error)) (pki.Return, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -60,7 +60,7 @@ func canvass(ctx context.Context, addresses []string, ask func(context.Context, 
 			awaited--
 			switch {
 			case pki.Removed(a.err):
-				return pki.Return{}, a.err // no peer is taken back
+				return pki.Return{}, a.err // a removal is final, whatever other peers respond
 			case a.err != nil:
 				failed = append(failed, a.err)
 				if ctx.Err() == nil {
@@ -90,7 +90,7 @@ func shuffled(addresses []string) []string {
 	return addresses
 }
 
-// together is what two peers know: the newest of each. PURE.
+// together merges two responses, keeping the newer keys and the higher incarnation.
 func together(a, b pki.Return) pki.Return {
 	if a.Cluster == nil || b.Cluster != nil && b.Cluster.Generation > a.Cluster.Generation {
 		a.Cluster = b.Cluster

@@ -9,20 +9,20 @@ import (
 )
 
 const (
-	// belongEvery is how often a peer that the meta leader does not hear asks the others whether it still belongs to them.
+	// belongEvery is how often a peer that cannot reach the meta leader asks other peers whether it is still a member.
 	belongEvery = 5 * time.Second
-	// belongRarely is what that pause grows to while it sees others in the gossip: then it is more likely that all are asking, of hosts that are
-	// overloaded already. One that was removed while it was cut off sees nobody.
+	// belongRarely is the limit of the backoff while the peer sees other members in gossip. In that case all peers are probably asking, and
+	// the hosts are already overloaded. A peer that was removed during a partition sees no members.
 	belongRarely = time.Minute
-	// belongAsks is how many it asks each time. Without a meta leader all peers do so, and each question is a TLS handshake.
+	// belongAsks is how many peers are asked each time. Without a meta leader all peers ask, and each request costs a TLS handshake.
 	belongAsks = 4
-	// unseenEvery is how often one looks for others that has started without an answer of any. Before its lease has lasted for a second, nothing
-	// starts here that must not run twice.
+	// unseenEvery is how often a peer that got no response at startup looks for other members. The check comes in time, because no
+	// singleton pod starts here until the lease has been held for a second.
 	unseenEvery = 100 * time.Millisecond
 )
 
-// Belongs returns when this peer may not go on, because another process has its key, or because it was removed from the cluster while no peer could
-// tell it; or nil when ctx ends.
+// Belongs blocks until this peer must stop, and returns the reason: another process has its key, its data directory is outdated, or it was
+// removed from the cluster while unreachable. It returns nil when ctx is done.
 func (e *Entry) Belongs(ctx context.Context, members *membership.Membership, clock *clock.Clock) error {
 	var asking backoff
 	for {
@@ -33,7 +33,7 @@ func (e *Entry) Belongs(ctx context.Context, members *membership.Membership, clo
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-members.Done(): // gossip has asked the others who of two is this peer
+		case <-members.Done(): // gossip has resolved an ID conflict in favour of the other process
 			return e.errElsewhere("another address")
 		case <-time.After(pause):
 		}
@@ -48,10 +48,10 @@ func (e *Entry) Belongs(ctx context.Context, members *membership.Membership, clo
 	}
 }
 
-// backoff doubles the pause between questions, in turns of belongEvery. PURE.
+// backoff doubles the pause between requests, in ticks of belongEvery.
 type backoff struct{ pause, left int }
 
-// waits reports whether a turn goes by without a question. Without a reason to back off none does, and the pauses begin anew.
+// waits reports whether to skip this tick's request. If reason is false, it resets the backoff and returns false.
 func (p *backoff) waits(reason bool) bool {
 	if !reason {
 		*p = backoff{}
@@ -65,7 +65,8 @@ func (p *backoff) waits(reason bool) bool {
 	return false
 }
 
-// whomToAsk is who of the others is asked whether this peer belongs to them: nobody while the meta leader hears it, or while it has seen nobody yet.
+// whomToAsk selects the peers to ask whether this peer is still a member: all known peers if none has responded since startup and gossip
+// now has members, a few if the meta leader is unreachable, and otherwise none.
 func whomToAsk(told, heard, alone bool, others func() []string) []string {
 	switch {
 	case told && !heard:

@@ -21,30 +21,30 @@ import (
 	"shoal/peer/state/records"
 )
 
-// Entry is who this peer is, where it is and how it began: what is settled before anything of it runs.
+// Entry is the result of bootstrapping, before any component runs: the peer's identity, its address and how it started.
 type Entry struct {
-	// Config is what the peer was told, and what it remembers of earlier starts.
+	// Config is the given configuration, plus what earlier starts stored.
 	Config  config.Config
 	Start   Start
 	Self    *pki.Peer
-	Address netip.Addr // where the others reach this host
-	Seeds   []string   // where other peers may be
+	Address netip.Addr // advertised to the other peers
+	Seeds   []string   // possible addresses of other peers
 	// API is the stable API endpoint as this peer last knew it before this start.
 	API apiendpoint.Endpoint
-	// told says that another peer has answered at the start, and so that this one is no copy.
+	// told is set once another peer has responded, and so has checked that this data directory is not a copy (see copy.go).
 	told atomic.Bool
-	// incarnation is that of the data directory now.
+	// incarnation is the data directory's current incarnation.
 	incarnation atomic.Uint64
 	log         *slog.Logger
 	retrier     *Retrier
-	alone       bool // no majority has answered, and this host goes on by what it knew
+	alone       bool // no quorum responded, so this host started from its stored state
 
-	confirmed    bool // a trusted peer recorded this guest at its start
+	confirmed    bool // a full peer recorded this guest at its start
 	guestProblem atomic.Pointer[string]
 }
 
-// Enter makes or loads who this peer is, and where it is. It waits for what may come by itself, such as the first host of a cluster, and says so. An
-// error that comes again with every start is a [Final] one.
+// Enter creates or loads this peer's identity and finds its address. It logs and retries errors that can clear by themselves, such as a
+// cluster whose first host is not up yet. An error that would recur at every start is [Final].
 func Enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, error) {
 	e, err := enter(ctx, cfg, retrier)
 	if errors.Is(err, ErrTrustChanged) {
@@ -68,7 +68,7 @@ func enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, er
 	if e.Config.Witness, err = isWitness(cfg, e.Start); err != nil {
 		return nil, final(err)
 	}
-	if e.Start != Resuming { // the port of one that comes back may be held for it
+	if e.Start != Resuming { // for a resuming peer, the socket holder may be holding the port
 		if err := e.retrier.until(ctx, func() error { return cfg.PortFree(ctx) }); err != nil {
 			return nil, err
 		}
@@ -88,7 +88,7 @@ func (e *Entry) Endpoint() netip.AddrPort {
 	return netip.AddrPortFrom(e.Address, uint16(e.Config.Port))
 }
 
-// LinkMTU is that of the link to the other hosts; 0 on a simulated machine.
+// LinkMTU returns the MTU of the link to the other hosts, or 0 on a simulated machine.
 func (e *Entry) LinkMTU() int {
 	if e.Config.Machine.Simulated() {
 		return 0
@@ -128,8 +128,8 @@ func (e *Entry) found(ctx context.Context) error {
 	return e.settleIn(0)
 }
 
-// prepare makes this peer's own keys. Those of an earlier attempt count only on the machine that made them: a template for virtual machines may
-// have been made of one that still waited for its cluster.
+// prepare generates this peer's own keys. Keys from an earlier attempt are reused only on the machine that generated them: a VM template
+// may have been taken from a host that was still waiting to join.
 func (e *Entry) prepare() (*pki.Pending, error) {
 	dir, now := e.Config.Dir(), thisMachine(e.Config)
 	noted, err := dir.Machine()
@@ -225,12 +225,12 @@ func (e *Entry) resume(ctx context.Context) error {
 	return nil
 }
 
-// NoteHost writes down what is about to be changed on this host, for whoever removes the peer from it.
+// NoteHost records what the peer is about to change on this host, so that an uninstall can revert it.
 func (e *Entry) NoteHost(second records.Second) error {
 	if e.Config.Machine.Simulated() {
 		return nil
 	}
-	before, _ := e.noted() // what is asked for later in a start, and stays what it is
+	before, _ := e.noted() // keeps the values that are read later in startup and never change
 	if second.Pods.IsValid() && second.Pods != before.SecondPods {
 		defer e.Self.MarkOutdated() // a guest now has an IPv6 address to report
 	}
@@ -255,7 +255,7 @@ func (e *Entry) awaitAddress(ctx context.Context) error {
 	})
 }
 
-// findAddress is the address that the user gave, or else the host's own.
+// findAddress returns the --advertise address, or else the host's default address.
 func (e *Entry) findAddress() (netip.Addr, error) {
 	if e.Config.Advertise != "" {
 		return netip.MustParseAddr(e.Config.Advertise), nil
@@ -270,14 +270,14 @@ func (e *Entry) findAddress() (netip.Addr, error) {
 	return hostaddr.Default(pods, services)
 }
 
-// Moved tells the host's address if it is another one by now. One that was given is its owner's to change.
+// Moved returns the host's current address, and whether it differs from the address at startup. An --advertise address never counts as moved.
 func (e *Entry) Moved() (now netip.Addr, moved bool) {
 	now, err := e.findAddress()
 	return now, err == nil && now != e.Address && e.Config.Advertise == ""
 }
 
-// SecondAddress is this host's own of IPv6, beside the one that it advertises, for a node in a cluster that has both versions; invalid if it has
-// none that others could reach.
+// SecondAddress returns this host's IPv6 address in a dual-stack cluster, in addition to the advertised IPv4 address. The result is invalid
+// if the host has none that other hosts could reach.
 func (e *Entry) SecondAddress(second records.Second) netip.Addr {
 	if !second.IsValid() || e.Config.Machine.Simulated() || e.Address.Is6() {
 		return netip.Addr{}
@@ -300,7 +300,7 @@ func (e *Entry) Public() netip.Addr {
 	return public
 }
 
-// BehindRouter is this host's own address, if the one that it was given to advertise is on none of its interfaces; invalid otherwise.
+// BehindRouter returns this host's local address if the --advertise address is on none of its interfaces, and otherwise an invalid address.
 func (e *Entry) BehindRouter() netip.Addr {
 	if e.Config.Advertise == "" || e.Config.Machine.Simulated() {
 		return netip.Addr{}

@@ -10,14 +10,14 @@ import (
 	"shoal/peer/pki"
 )
 
-// clockTimeout is how long after its boot a host's clock is waited for. A minute is what its first exchange with a time server may take.
+// clockTimeout is how long after boot a peer waits for the clock to be synchronized. The first NTP exchange can take a minute.
 const clockTimeout = 90 * time.Second
 
-// timeError is what adjtimex(2) returns as long as no time server was heard (TIME_ERROR in linux/timex.h).
+// timeError is what adjtimex(2) returns while the clock is not synchronized (TIME_ERROR in linux/timex.h).
 const timeError = 5
 
-// clockSettled fails as long as this host's clock is likely to jump: the host has just booted, nothing keeps the time while it is off, and no time
-// server has been heard. A founder would then sign certificates that begin in another year.
+// clockSettled fails while this host's clock is likely to jump: the host has just booted, has no working real-time clock, and is not
+// synchronized yet. A peer that created a cluster then could sign certificates with the wrong year.
 func clockSettled() error {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil || time.Duration(info.Uptime)*time.Second > clockTimeout {
@@ -31,7 +31,7 @@ func clockSettled() error {
 		"90 s after boot")}
 }
 
-// keepsTime reports whether the kernel has taken the time from a clock with a battery, and that clock is not at its beginning.
+// keepsTime reports whether the kernel set the time from a real-time clock, and that time is plausible: at most a day before this binary's mtime.
 func keepsTime() bool {
 	taken, err := os.ReadFile("/sys/class/rtc/rtc0/hctosys")
 	if err != nil || len(taken) == 0 || taken[0] != '1' {

@@ -16,14 +16,13 @@ import (
 	"shoal/peer/state/records"
 )
 
-// A data directory is one peer, and it must not be two: the same pods would run twice, and replicas would vote twice. Copies come about when a
-// virtual machine is cloned, a snapshot is put back, or a directory is copied to other hardware. They are found out before anything runs:
+// A data directory must never be used by two processes: the same pods would run twice, and replicas would vote twice. Copies arise when a
+// VM is cloned, a snapshot is restored, or a directory is copied to other hardware. Three checks detect a copy before anything runs:
+//   - the directory records its machine (datadir.Machine);
+//   - the other peers report another running process with this peer's key, and the directory's highest incarnation;
+//   - the peer probes its previous address.
 //
-//   - by the machine, which the directory names (datadir.Machine);
-//   - by the other peers, who know whether another process answers with this peer's key, and the directory's newest incarnation;
-//   - at the address that the peer had before.
-//
-// Two that have begun unseen find each other in the gossip (membership.Done).
+// Two copies that both started undetected find each other in gossip (membership.Done).
 
 // checkMachine refuses a directory that was used on another machine, unless the operator says that it was moved.
 func checkMachine(c config.Config, now datadir.Machine) error {
@@ -45,7 +44,7 @@ func checkMachine(c config.Config, now datadir.Machine) error {
 		c.DataDir, c.Dir().Path(datadir.Moved))
 }
 
-// thisMachine is the machine that the peer stands on; of a simulated one nothing is known.
+// thisMachine identifies the machine that the peer runs on. A simulated machine has only an architecture.
 func thisMachine(c config.Config) datadir.Machine {
 	if c.Machine.Simulated() {
 		return datadir.Machine{Architecture: runtime.GOARCH}
@@ -53,7 +52,8 @@ func thisMachine(c config.Config) datadir.Machine {
 	return datadir.ThisMachine("/")
 }
 
-// settleIn writes down where and how often the directory is used, before anything of it runs.
+// settleIn records the machine and the next incarnation in the data directory, before any component runs. known is the highest incarnation
+// that other peers have recorded; a directory with a store and a lower incarnation is refused as outdated.
 func (e *Entry) settleIn(known uint64) error {
 	dir := e.Config.Dir()
 	own, err := dir.Incarnation()
@@ -77,7 +77,7 @@ func (e *Entry) settleIn(known uint64) error {
 	return nil
 }
 
-// grow gives the data directory its next incarnation.
+// grow stores next as the data directory's incarnation.
 func (e *Entry) grow(next uint64) error {
 	if err := e.Config.Dir().SetIncarnation(next); err != nil {
 		return err
@@ -92,17 +92,18 @@ func (e *Entry) errOlder() error {
 		e.Config.DataDir, e.Self.Name, e.Config.Dir().Store())}
 }
 
-// errElsewhere is the end of a peer that runs at another address, too.
+// errElsewhere is the fatal error of a peer that is also running at another address.
 func (e *Entry) errElsewhere(address string) error {
 	return Final{fmt.Errorf("peer %s is already running at %s, and %s is a copy of its data directory: to make this host a separate peer, empty "+
 		"the directory and join with a token; to move the peer here, stop it there first",
 		e.Self.Name, address, e.Config.DataDir)}
 }
 
-// Told reports whether another peer has answered this one since it started.
+// Told reports whether another peer has responded to this one since startup. It is always true for a peer that has just joined or created a cluster.
 func (e *Entry) Told() bool { return e.told.Load() || e.Start != Resuming }
 
-// AskAgain asks the peers at known addresses what was to be asked at the start, when no peer answered. Its error is for a peer that has to end.
+// AskAgain repeats the startup checks with the peers at the known addresses, for a peer that got no response at startup. After an error the
+// peer must stop.
 func (e *Entry) AskAgain(ctx context.Context, known []netip.AddrPort) error {
 	return e.askAgain(ctx, e.others(known))
 }
@@ -116,7 +117,7 @@ func (e *Entry) askAgain(ctx context.Context, addresses []string) error {
 		return nil
 	}
 	e.told.Store(true)
-	// By now it is this very process that answers at its own address, and at one that leads to it.
+	// This process is listening by now, so it is the one that responds at its own address, and at a NAT address that forwards to it.
 	if own := e.Endpoint().String(); told.Elsewhere != "" && told.Elsewhere != own && !e.Config.BehindNAT {
 		return e.errElsewhere(told.Elsewhere)
 	}
@@ -126,8 +127,8 @@ func (e *Entry) askAgain(ctx context.Context, addresses []string) error {
 	return nil
 }
 
-// askFormer asks at the address that this peer had when it ran last whether another process answers there with its key. Usually it is the same
-// address, and then nobody is asked.
+// askFormer returns this peer's previous address if another process responds there with this peer's key, and otherwise "". Usually the
+// address has not changed, and no request is sent.
 func (e *Entry) askFormer(ctx context.Context) (address string) {
 	cluster := e.Self.Cluster()
 	for _, former := range e.Self.Addresses() {
@@ -144,10 +145,10 @@ func (e *Entry) askFormer(ctx context.Context) (address string) {
 	return ""
 }
 
-// incarnationGrows is how often the directory's incarnation grows while the peer runs. A copy that is older than that is found out.
+// incarnationGrows is how often a running peer increments the incarnation. A copy of the directory that is older than this is detected.
 const incarnationGrows = 10 * time.Minute
 
-// KeepIncarnation tells the others the incarnation of this peer's data directory, and makes it grow, until ctx ends.
+// KeepIncarnation publishes the data directory's incarnation in the store and increments it periodically, until ctx is done.
 func (e *Entry) KeepIncarnation(ctx context.Context, r *records.Records) error {
 	for {
 		err := records.Retry(ctx, e.log, "publish this data directory's incarnation", func(ctx context.Context) error {
@@ -167,28 +168,27 @@ func (e *Entry) KeepIncarnation(ctx context.Context, r *records.Records) error {
 	}
 }
 
-// StandingOf is what the others say of a peer that comes back: where another process answers with its key, and the newest incarnation of its
-// directory.
+// StandingOf computes the pki.Standing of a rejoining peer: the address of another process with its key, and its highest recorded incarnation.
 type StandingOf struct {
 	Records *records.Records
-	// Address is where gossip has the peer, and Answers reports whether it can be reached there.
+	// Address returns the peer's address in gossip. Answers reports whether the peer responds at that address.
 	Address func(peerID string) (netip.AddrPort, bool)
 	Answers func(ctx context.Context, peerID string) bool
 }
 
-// answerTimeout is how long a peer may take to answer that may be a second one. One that has just ended refuses at once.
+// answerTimeout bounds the probe for a duplicate of a peer. If the process has just exited, the connection is refused at once.
 const answerTimeout = 500 * time.Millisecond
 
-// Tell says it of a peer that calls from an address.
+// Tell returns the Standing of a peer that calls from the given address.
 func (s StandingOf) Tell(ctx context.Context, peerID string, from netip.Addr) pki.Standing {
 	var standing pki.Standing
 	var err error
 	if standing.Incarnation, err = s.Records.Incarnation(ctx, peerID, consensus.Local); err != nil {
-		standing.Incarnation = 0 // the others may know
+		standing.Incarnation = 0 // another peer may know it
 	}
 	address, known := s.Address(peerID)
 	if !known || address.Addr() == from {
-		return standing // it calls from where it was
+		return standing // no other address to probe
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()

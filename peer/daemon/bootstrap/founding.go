@@ -10,8 +10,8 @@ import (
 	"shoal/peer/state/records"
 )
 
-// FoundStore founds the store if this peer founds the cluster, once: a founder whose store was lost later is a member like any other, and a
-// second founding would make a second cluster of the same name.
+// FoundStore initializes the store if this peer creates the cluster. It does so only once: a founder that later loses its store is an
+// ordinary member, and a second initialization would create a second cluster with the same ID.
 func (e *Entry) FoundStore(ctx context.Context, host *consensus.Host, r *records.Records) error {
 	before, err := e.Config.Dir().Has(datadir.Founded)
 	switch {
@@ -43,7 +43,7 @@ func (e *Entry) FoundStore(ctx context.Context, host *consensus.Host, r *records
 	return nil
 }
 
-// chooseVoters writes down how many voters the founder was told to found the cluster with.
+// chooseVoters stores the founder's --voters in the cluster's settings.
 func (e *Entry) chooseVoters(ctx context.Context, r *records.Records) error {
 	if e.Config.Voters == 0 {
 		return nil
@@ -53,8 +53,8 @@ func (e *Entry) chooseVoters(ctx context.Context, r *records.Records) error {
 	})
 }
 
-// chooseSecond writes down the IPv6 ranges that the founder was told to found the cluster with. Where hosts have IPv6 alone, pods need some to
-// reach anybody outside.
+// chooseSecond stores the IPv6 CIDRs that the founder was given. An IPv6-only founder gets default CIDRs, because its pods need IPv6
+// addresses to reach anything outside the cluster.
 func (e *Entry) chooseSecond(ctx context.Context, r *records.Records) error {
 	second, err := e.Config.SecondRanges()
 	if err == nil && !second.IsValid() && e.Address.Is6() {
@@ -68,7 +68,7 @@ func (e *Entry) chooseSecond(ctx context.Context, r *records.Records) error {
 	})
 }
 
-// compareVoters tells whoever starts a founder with --voters again that the cluster has another number by now.
+// compareVoters warns if a founder is restarted with a --voters that differs from the cluster's current setting.
 func (e *Entry) compareVoters(ctx context.Context, r *records.Records) {
 	s, err := r.Settings(ctx)
 	if err == nil && e.Config.Voters != 0 && e.Config.Voters != s.Voters {

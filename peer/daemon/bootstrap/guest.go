@@ -26,15 +26,15 @@ const (
 	refreshEvery, refreshSoon, refreshRetry = 10 * time.Minute, 500 * time.Millisecond, 20 * time.Second
 	// refreshTimeout bounds one refresh.
 	refreshTimeout = 15 * time.Second
-	// headStart is how long a trusted peer has before the next is asked, too.
+	// headStart is how long a full peer has before the next is asked, too.
 	headStart = 750 * time.Millisecond
 )
 
-// resumeTimeout bounds the refresh at the start, because a guest without an uplink must start its pods. cloneTimeout is how long a guest's old
-// address has to answer. Tests raise both.
+// resumeTimeout bounds the refresh at startup, because a guest without an uplink must still start its pods. cloneTimeout bounds the probe
+// of a guest's old address. Tests raise both.
 var resumeTimeout, cloneTimeout = 3 * time.Second, answerTimeout
 
-// host is what this peer reports of itself when it joins, and as a guest when it returns.
+// host returns what this peer reports about itself when it joins, or rejoins as a guest.
 func (e *Entry) host() pki.Joiner {
 	c := e.Config
 	return pki.Joiner{
@@ -52,7 +52,7 @@ func (e *Entry) returning() pki.Joiner {
 	return host
 }
 
-// joinedAsGuest stores the given addresses: DNS names still lead to the cluster when all its IP addresses have changed.
+// joinedAsGuest stores the given addresses, because hostnames still resolve after all IP addresses have changed, and marks the token as used.
 func (e *Entry) joinedAsGuest(token pki.Token) error {
 	return errors.Join(e.Config.Dir().SaveSeeds(e.Config.Addresses), e.Config.Dir().NoteUsedToken(token.ID))
 }
@@ -75,7 +75,7 @@ func (e *Entry) resumeGuest(ctx context.Context) error {
 	return e.settleIn(0)
 }
 
-// KeepGuest keeps a guest's certificate, CAs, trusted peers and record current, and calls changed after one of the first three has changed.
+// KeepGuest keeps a guest's certificate, CAs, full peers and record current, and calls changed after one of the first three has changed.
 // It returns nil when ctx ends, ErrTrustChanged after a promotion, and a Final error when the guest was removed.
 func (e *Entry) KeepGuest(ctx context.Context, changed func()) error {
 	again, last := e.Start == Resuming && !e.confirmed, time.Now()
@@ -122,7 +122,7 @@ func (e *Entry) GuestProblem() string {
 	return ""
 }
 
-// refresh asks the trusted peers for this guest's state, and adopts it.
+// refresh asks the full peers for this guest's state, and adopts it.
 func (e *Entry) refresh(ctx context.Context) (told pki.Return, err error) {
 	defer func() {
 		problem := told.Problem
@@ -236,8 +236,8 @@ func (e *Entry) promote(told pki.Return) error {
 	return ErrTrustChanged
 }
 
-// stagedIsRecorded reports whether the cluster knows the staged guest, as after a crash between the change of the record and the mark. It asks as
-// that guest: the old identity cannot verify the other peers once the keys are rotated.
+// stagedIsRecorded reports whether the cluster has recorded the staged guest although the datadir.Demoted mark is missing, as after a crash
+// between the two writes. It asks with the guest's identity: the old identity cannot verify the other peers once the keys are rotated.
 func stagedIsRecorded(ctx context.Context, c config.Config) bool {
 	marked, _ := c.Dir().Has(datadir.Demoted)
 	staged := pki.StagedGuest(c.DataDir)
@@ -255,7 +255,7 @@ func stagedIsRecorded(ctx context.Context, c config.Config) bool {
 	return err == nil
 }
 
-// finishDemotion deletes what only a trusted peer may have, and takes the staged identity into use. It can be repeated after a crash.
+// finishDemotion deletes the data that only a full peer may hold, and activates the staged guest identity. It can be repeated after a crash.
 func finishDemotion(ctx context.Context, c config.Config) error {
 	dir := c.Dir()
 	if stagedIsRecorded(ctx, c) {

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// guestsAtOnce is how many guests one peer lets start at a time. A guest's start costs the cluster much less than a trusted peer's.
+	// guestsAtOnce is how many guests one peer lets start at a time. A guest's start costs the cluster much less than a full peer's.
 	guestsAtOnce = 32
 	// moveEvery bounds how often a guest's record changes. Every change is sent to all peers.
 	moveEvery = 10 * time.Second
@@ -75,7 +75,8 @@ func (r registry) registerGuest(ctx context.Context, record pki.PeerRecord, from
 	return stored, err
 }
 
-// checkUnusedName refuses a name that belongs to no peer but still has something attached: the Node authorizer would give that to the guest.
+// checkUnusedName refuses a name that no peer owns but that a Node or pods still use: the Node authorizer would give the guest access to
+// their objects.
 func checkUnusedName(ctx context.Context, client kubernetes.Interface, r *records.Records, name string) error {
 	if _, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{}); err == nil {
 		return pki.NameTakenRefusal(name)
@@ -154,7 +155,7 @@ func conflict(claimed pki.PeerRecord, from netip.Addr, peers []pki.PeerRecord) s
 	return ""
 }
 
-// UpdateGuest implements pki.GuestReturns. Name, keys, zone and pod range never change.
+// UpdateGuest implements pki.GuestReturns. Name, keys, zone and pod CIDR never change.
 func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from netip.Addr) (pki.PeerRecord, pki.Standing, error) {
 	var standing pki.Standing
 	record, found, err := k.Records.Guest(ctx, reported.PeerID, consensus.Local)
@@ -164,7 +165,7 @@ func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from ne
 	if err != nil {
 		return record, standing, err
 	}
-	if !found { // only a trusted peer's record passes
+	if !found { // succeeds only if the guest was promoted to a full peer
 		return pki.PeerRecord{}, standing, k.OnRecord(ctx, reported.PeerID)
 	}
 	if reported.Zone != record.Zone {
@@ -200,7 +201,7 @@ func (k Known) UpdateGuest(ctx context.Context, reported pki.PeerRecord, from ne
 	return record, standing, err
 }
 
-// guestAnswers reports whether a process with the guest's key answers at the recorded address.
+// guestAnswers reports whether a process with the guest's key responds at the recorded address.
 func (k Known) guestAnswers(ctx context.Context, peerID string) bool {
 	ctx, cancel := context.WithTimeout(ctx, cloneTimeout)
 	defer cancel()

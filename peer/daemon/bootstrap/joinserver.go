@@ -23,13 +23,13 @@ import (
 	"shoal/peer/state/records"
 )
 
-// firstToken is how long the token lives that a founding peer prints.
+// firstToken is the lifetime of the join token that is printed when a cluster is created.
 const firstToken = 24 * time.Hour
 
-// JoinServer is where further hosts come in.
+// JoinServer admits new hosts to the cluster.
 type JoinServer struct {
 	Self     *pki.Peer
-	Version  string // of this program
+	Version  string // of this binary
 	Endpoint netip.AddrPort
 	Second   records.Second
 	Members  *membership.Membership
@@ -39,7 +39,7 @@ type JoinServer struct {
 	Log      *slog.Logger
 }
 
-// Serve lets them in until ctx ends.
+// Serve handles join requests until ctx is done.
 func (d *JoinServer) Serve(ctx context.Context, listener net.Listener) error {
 	coming := &arrivals{arrived: d.arrived, limit: func() int { return max(leastAtOnce, len(d.Members.Alive())/4) }}
 	guests := &arrivals{arrived: d.arrived, limit: func() int { return guestsAtOnce }}
@@ -109,7 +109,7 @@ func (r registry) Members() []string {
 	return addresses
 }
 
-// NewestKeys implements pki.Registry: they are nil if they are sealed with one that this peer has yet to get.
+// NewestKeys implements pki.Registry. It returns nil if the stored keys are sealed with an encryption key that this peer does not have yet.
 func (r registry) NewestKeys(ctx context.Context) (*pki.Cluster, error) {
 	own := r.Self.Cluster()
 	sealed, _, err := r.Records.Keys(ctx, consensus.Linearizable)
@@ -140,8 +140,8 @@ func (d *JoinServer) LookupToken(ctx context.Context, id string) (pki.TokenRecor
 	return record, true, nil
 }
 
-// Invite tells the founder's user how the next host is added. People at a terminal get a token at once. What is written elsewhere is read by others:
-// the journal by the group adm, for instance, and by who may read a node's logs.
+// Invite tells the user who created the cluster how to add the next host. It prints a token only to a terminal, because other output has
+// other readers: the journal, for example, is readable by the group adm and by users who may read a node's logs.
 func (d *JoinServer) Invite(ctx context.Context, out io.Writer) error {
 	if !forPeople(out) {
 		_, err := fmt.Fprint(out, "\nThe cluster is created. To get the join command for the next host, run here:\n\n    peer token create\n\n")

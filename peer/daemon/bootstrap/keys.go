@@ -14,8 +14,8 @@ import (
 	"shoal/peer/pki"
 )
 
-// comeBack gets the cluster's keys as they are now, if another peer is there: they may have been replaced while this one was away. A token for
-// a CA that is not known here proves the cluster anew. It returns what the others say, which is nothing if none is there.
+// comeBack fetches and adopts the cluster's current keys, which may have been rotated while this peer was down. A new token that pins an
+// unknown CA is used to verify the cluster again. comeBack returns the other peers' merged response, which is zero if no peer is reachable.
 func (e *Entry) comeBack(ctx context.Context, now time.Time) (pki.Return, error) {
 	if e.Config.Token != "" {
 		token, err := pki.ParseToken(e.Config.Token)
@@ -36,7 +36,7 @@ func (e *Entry) comeBack(ctx context.Context, now time.Time) (pki.Return, error)
 	case pki.Removed(err):
 		return told, e.NoteRemoved()
 	case err != nil || told.Cluster == nil:
-		level := slog.LevelDebug // that nobody is there is said elsewhere
+		level := slog.LevelDebug // unreachable peers are reported elsewhere
 		if errors.Is(err, pki.ErrForeignCluster) {
 			level = slog.LevelWarn
 		}
@@ -50,8 +50,8 @@ func (e *Entry) comeBack(ctx context.Context, now time.Time) (pki.Return, error)
 	return told, err
 }
 
-// NoteRemoved writes down that the cluster does not count this peer among its own any more, and returns what the user is told, now and at every
-// later start. A peer that was removed in order to become a guest gets ErrTrustChanged.
+// NoteRemoved records in the data directory that this peer was removed from the cluster, and returns the error that the user gets now and
+// at every later start. For a peer that was removed in order to become a guest, it returns ErrTrustChanged.
 func (e *Entry) NoteRemoved() error {
 	if !e.Self.Guest() && pki.StagedGuest(e.Config.DataDir) != nil {
 		return errors.Join(ErrTrustChanged, e.Config.Dir().Set(datadir.Demoted))
@@ -68,13 +68,13 @@ func errRemoved(c config.Config) error {
 		c.DataDir)}
 }
 
-// FetchKeys asks the other peers that are known, here or to gossip, for the cluster's keys as they are now.
+// FetchKeys requests the cluster's current keys from the seeds and from the peers at the known addresses.
 func (e *Entry) FetchKeys(ctx context.Context, known []netip.AddrPort) (*pki.Cluster, error) {
 	told, err := e.ask(ctx, e.others(known), pki.Token{})
 	return told.Cluster, err
 }
 
-// others are all addresses at which another peer of the cluster may be: those of old, and those that gossip knows.
+// others returns the seeds and the known addresses, without duplicates and without this peer's own address.
 func (e *Entry) others(known []netip.AddrPort) []string {
 	addresses := slices.Clone(e.Seeds)
 	for _, address := range known {

@@ -10,7 +10,7 @@ import (
 	"shoal/peer/transport"
 )
 
-// Known is what this peer knows of others that come back.
+// Known looks up rejoining peers in the cluster's records and in gossip.
 type Known struct {
 	Records *records.Records
 	Members *membership.Membership

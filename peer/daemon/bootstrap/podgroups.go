@@ -6,7 +6,7 @@ import (
 	"shoal/mesh/membership"
 )
 
-// WithoutPodGroups names the peers of a release that knows no pod groups, also those that are down: any of them may come to lead a shard. PURE.
+// WithoutPodGroups names the members whose version does not support pod groups. Members that are down are included: any may later lead a shard.
 func WithoutPodGroups(members []membership.Member) (names []string) {
 	for _, m := range members {
 		if m.Belongs() && !m.Tags.PodGroups {

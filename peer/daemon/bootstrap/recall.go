@@ -10,15 +10,16 @@ import (
 	"shoal/peer/state/records"
 )
 
-// A host that starts without the others, as after a power cut, must run its pods before there is a majority. What it needs for that is written once
-// in the cluster's life, or in the peer's, and stands in host.json.
+// A host that starts before the others, as after a power outage, must run its pods before there is a quorum. The values that it needs are
+// written once in the lifetime of the cluster or of the peer, and are cached in host.json.
 
 const (
-	// timeout is how long a majority is waited for before this host goes on by itself, and timeoutAlone how long once it has done so.
+	// timeout is how long to wait for a quorum before using a cached value. timeoutAlone applies once an earlier wait has timed out.
 	timeout, timeoutAlone = 4 * time.Second, 100 * time.Millisecond
 )
 
-// recall asks a majority until it answers. Where this host has noted the answer, it does so for a moment only. sure is false if the note had to do.
+// recall retries ask, which needs a quorum, until it succeeds. If known is set, noted is a cached result: recall then gives up after a
+// short timeout, and returns noted with sure set to false.
 func recall[T any](ctx context.Context, e *Entry, what string, noted T, known bool,
 	ask func(context.Context) (T, error)) (answer T, sure bool, err error) {
 	try := func(ctx context.Context) error {
@@ -47,7 +48,7 @@ func recall[T any](ctx context.Context, e *Entry, what string, noted T, known bo
 	return noted, false, nil
 }
 
-// noted is what this host knew when its node ran last; false if it never did.
+// noted returns the values that were cached when this host's node last ran, or false if it never ran.
 func (e *Entry) noted() (uninstall.Host, bool) {
 	if e.Config.Machine.Simulated() || e.Start != Resuming {
 		return uninstall.Host{}, false
@@ -56,7 +57,7 @@ func (e *Entry) noted() (uninstall.Host, bool) {
 	return host, host.Range.IsValid()
 }
 
-// Second are the cluster's IPv6 ranges, if it has any.
+// Second returns the cluster's IPv6 CIDRs, if it has any.
 func (e *Entry) Second(ctx context.Context, r *records.Records) (records.Second, error) {
 	host, known := e.noted()
 	second, sure, err := recall(ctx, e, "read the cluster's IPv6 CIDRs", records.Second{Pods: host.SecondPods, Services: host.SecondServices},
@@ -67,7 +68,7 @@ func (e *Entry) Second(ctx context.Context, r *records.Records) (records.Second,
 	return second, err
 }
 
-// PodRange is that of this host's pods.
+// PodRange returns this host's pod CIDR.
 func (e *Entry) PodRange(ctx context.Context, r *records.Records) (netip.Prefix, error) {
 	host, known := e.noted()
 	own, sure, err := recall(ctx, e, "take a pod range", host.Range, known, func(ctx context.Context) (netip.Prefix, error) {
@@ -86,7 +87,7 @@ func (e *Entry) takeRange(ctx context.Context, r *records.Records) (netip.Prefix
 	return r.PodRange(ctx, e.Self.ID, e.Self.Cluster().ClusterCIDR)
 }
 
-// Confirm returns when a majority has answered, with an error if this host has gone on by something that is not so any more.
+// Confirm waits for a quorum if this host started from cached values, and returns an error if those values are outdated.
 func (e *Entry) Confirm(ctx context.Context, r *records.Records) error {
 	if !e.alone {
 		return nil

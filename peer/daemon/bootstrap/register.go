@@ -17,15 +17,16 @@ import (
 // never is longer than any cluster lives.
 const never = 100 * 365 * 24 * time.Hour
 
-// Register writes this peer down. A founder does it here, a joiner was written down by the peer that let it in, and both keep the
-// record up to date: address, version and zone may change between two starts.
+// Register creates or updates this peer's record. A founder's record is created here, and a joiner's by the peer that admitted it. Every
+// start updates the record, because the address, version and zone may have changed.
 //
-// One whose clock is far off may not write. If it is on record all the same, it does the rest: its pods must not suffer for its clock.
+// A peer with too much clock skew cannot write. If its record already exists, startup continues and the write is retried in group, so that
+// a wrong clock does not keep the peer's pods from running. The same applies to a resuming peer that finds no quorum.
 func (e *Entry) Register(ctx context.Context, group *errgroup.Group, r *records.Records, now func() time.Time, alive func(peerID string) bool) error {
 	write := func(ctx context.Context) error {
 		joined := now()
 		if e.Config.Witness {
-			joined = joined.Add(never) // who has no Node a while after it joined is forgotten, by peers of older versions too
+			joined = joined.Add(never) // or the record would be deleted for lack of a Node, also by peers of older versions
 		}
 		return r.Register(ctx, alive, pki.PeerRecord{
 			PeerID: e.Self.ID, Name: e.Self.Name, Version: e.Config.Version, Zone: e.Config.Zone, Witness: e.Config.Witness,
@@ -64,7 +65,7 @@ func (e *Entry) Register(ctx context.Context, group *errgroup.Group, r *records.
 	})
 }
 
-// onRecord reports whether this peer is written down under its name, as it was or as it is.
+// onRecord reports whether the cluster has this peer's name registered to its ID. The rest of the record may be outdated.
 func (e *Entry) onRecord(ctx context.Context, r *records.Records) bool {
 	owner, err := r.Owner(ctx, e.Self.Name)
 	return err == nil && owner == e.Self.ID

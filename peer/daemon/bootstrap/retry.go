@@ -12,15 +12,15 @@ import (
 	"shoal/peer/pki"
 )
 
-// Final marks an error that waiting does not mend: the next start ends with the same one, until an operator does what it says.
+// Final marks an error that a retry cannot fix: every start fails with it until an operator follows its instructions.
 type Final struct{ Err error }
 
 func (f Final) Error() string { return f.Err.Error() }
 
-// Unwrap is the error itself.
+// Unwrap returns the underlying error.
 func (f Final) Unwrap() error { return f.Err }
 
-// final marks an error, unless it may pass by itself.
+// final wraps err in Final, unless err is nil or retryable.
 func final(err error) error {
 	if err == nil || pki.Passes(err) {
 		return err
@@ -34,23 +34,22 @@ const (
 	longestPause = 20 * time.Second // 15 s on average, with the jitter
 )
 
-// What one waits for is said at once, and again when it is another thing or sayAgain has passed. Reasons that take turns are not said more often
-// than every sayOther.
+// The reason for a wait is logged at once, and repeated every sayAgain. A different reason is logged no sooner than sayOther after the last message.
 const (
 	sayOther = time.Minute
 	sayAgain = time.Hour
 )
 
-// ErrStopped says that the peer was asked to end before it had begun.
+// ErrStopped means that the peer was told to stop while its startup was waiting.
 var ErrStopped = errors.New("the peer was stopped while it waited")
 
-// Retrier waits for what may come by itself.
+// Retrier retries the steps of startup whose errors can clear by themselves.
 type Retrier struct {
 	Log    *slog.Logger
 	reason atomic.Pointer[string]
 }
 
-// Reason is what is waited for now, "" if nothing is.
+// Reason returns the error that is being retried, or "".
 func (p *Retrier) Reason() string {
 	if reason := p.reason.Load(); reason != nil {
 		return *reason
@@ -58,7 +57,7 @@ func (p *Retrier) Reason() string {
 	return ""
 }
 
-// until tries until it succeeds, or fails with an error that does not pass. If ctx ends before, its error is ErrStopped.
+// until calls try until it succeeds or returns an error that is not retryable. If ctx is done first, until returns ErrStopped.
 func (p *Retrier) until(ctx context.Context, try func() error) error {
 	defer p.reason.Store(nil)
 	var said string

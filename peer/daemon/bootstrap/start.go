@@ -17,19 +17,18 @@ import (
 	"shoal/peer/pki"
 )
 
-// Start is the way a peer begins. Nobody chooses it: it follows from the data
-// directory and from whether addresses were given.
+// Start is how a peer starts. It is not a flag: it follows from the data directory and from whether addresses were given.
 type Start string
 
-// The three ways to begin.
+// The kinds of start.
 const (
 	Founding Start = "found"  // nothing in the data directory, no address
 	Joining  Start = "join"   // nothing in the data directory, an address
 	Resuming Start = "resume" // an identity in the data directory
 )
 
-// Check checks the flags, the host and the data directory, in this order, so that a typing error is told to any user and missing root before
-// missing kernel features. Call it on what WithDefaults returned.
+// Check checks the flags, the host and the data directory, in this order, so that a typo is reported even without root, and missing root
+// before missing kernel features. Call it on the result of WithDefaults.
 func Check(c config.Config) error {
 	if err := c.ValidateFlags(); err != nil {
 		return Final{err}
@@ -45,8 +44,8 @@ func Check(c config.Config) error {
 	return c.Dir().Make()
 }
 
-// howToStart reads the data directory and decides, or refuses what contradicts it. The identity is returned when the peer resumes. Nothing is
-// changed.
+// howToStart derives the Start from the data directory, and refuses flags that contradict the directory. It returns the identity of a
+// resuming peer, and changes nothing.
 func howToStart(ctx context.Context, c config.Config, now time.Time) (Start, *pki.Peer, error) {
 	if removed, err := c.Dir().Has(datadir.Removed); err != nil || removed {
 		return "", nil, errors.Join(err, errRemoved(c))
@@ -88,12 +87,11 @@ func howToStart(ctx context.Context, c config.Config, now time.Time) (Start, *pk
 	return Joining, nil, nil
 }
 
-// errVotersOfAnother refuses the choice of the founder to everybody else.
+// errVotersOfAnother refuses --voters on any peer but the founder.
 var errVotersOfAnother = errors.New("--voters applies only when a cluster is created, and this peer's cluster already exists: start without the " +
 	"flag, and run `peer set voters` on any peer to change the number")
 
-// checkResume refuses flags that would make this peer another one, or a member
-// of another cluster, than its data directory says.
+// checkResume refuses flags that contradict the identity or the cluster in the data directory.
 func checkResume(ctx context.Context, c config.Config, self *pki.Peer) error {
 	if c.NameGiven() && c.Name != self.Name {
 		return fmt.Errorf("%s belongs to the peer %q: start it without --name %s, or choose another --data-dir", c.DataDir, self.Name, c.Name)
@@ -103,7 +101,7 @@ func checkResume(ctx context.Context, c config.Config, self *pki.Peer) error {
 		"--service-cidr": {c.ServiceCIDR, self.Cluster().ServiceCIDR.String()},
 	} {
 		given, held := pair[0], pair[1]
-		given, _, _ = strings.Cut(given, ",") // the second range is a setting by now
+		given, _, _ = strings.Cut(given, ",") // the IPv6 CIDR is a cluster setting after the first start
 		if given != "" && given != held {
 			return fmt.Errorf("the cluster was created with %s %s, which cannot be changed to %s: start without the flag", flag, held, given)
 		}
@@ -111,7 +109,7 @@ func checkResume(ctx context.Context, c config.Config, self *pki.Peer) error {
 	if err := checkDomain(c, self); err != nil {
 		return err
 	}
-	if c.Voters != 0 && !self.Founder && !self.Guest() { // a founder that was made a guest still has its flags
+	if c.Voters != 0 && !self.Founder && !self.Guest() { // a founder that was demoted to a guest still has its flags
 		return errVotersOfAnother
 	}
 	if c.Token != "" {
@@ -121,7 +119,7 @@ func checkResume(ctx context.Context, c config.Config, self *pki.Peer) error {
 		}
 		if foreign := self.CheckToken(token); foreign != nil && token.ID != c.Dir().UsedToken() {
 			for _, address := range c.Addresses {
-				// After its keys were stolen, a cluster has a CA that only a new token proves.
+				// After a rotation of compromised keys, only a new token can verify the cluster's CA.
 				if self.Guest() && self.ProvesCluster(ctx, c.Machine.Network().Dial, address, token) {
 					return nil
 				}
@@ -133,7 +131,7 @@ func checkResume(ctx context.Context, c config.Config, self *pki.Peer) error {
 		}
 	}
 	if self.Guest() {
-		return nil // it knows its peers by ID, also after their CA was replaced
+		return nil // a guest verifies peers by ID, which also works after a CA rotation
 	}
 	return checkSeeds(ctx, c, self)
 }

@@ -16,16 +16,16 @@ import (
 	"shoal/peer/pki/kube"
 )
 
-// HashesSuffice reports whether all peers can check a join token of which only a hash is stored. Those of b140048 and before cannot: while one of
-// them is there, also if it is down, tokens are stored as it reads them, so that every peer lets hosts in. PURE.
+// HashesSuffice reports whether all peers can check a join token that is stored only as a hash. Versions up to b140048 cannot. While such a
+// peer is a member, even if it is down, tokens are stored with their secret, so that every peer can admit hosts.
 func HashesSuffice(members []membership.Member) bool {
 	return len(members) > 0 && !slices.ContainsFunc(members, func(m membership.Member) bool { return m.Belongs() && !m.Tags.Hashes })
 }
 
-// tokensEvery is how often it is looked for join tokens that still hold their secret, if no peer has come or gone.
+// tokensEvery is how often HideTokens looks for join tokens that are stored with their secret, unless the membership changes.
 const tokensEvery = 10 * time.Minute
 
-// HideTokens has the join tokens from before an upgrade lose their secrets, once all peers can do without these. It returns when ctx ends.
+// HideTokens replaces the secrets of join tokens from before an upgrade by hashes, once all peers can check hashes. It returns when ctx is done.
 func HideTokens(ctx context.Context, members *membership.Membership, client kubernetes.Interface, log *slog.Logger) {
 	changes := members.Subscribe(ctx)
 	again := time.NewTimer(0)
@@ -57,7 +57,7 @@ func HideTokens(ctx context.Context, members *membership.Membership, client kube
 	}
 }
 
-// hideTokens writes tokens that hold their secret again without it.
+// hideTokens rewrites each join token that is stored with its secret, so that it holds only the hash.
 func hideTokens(ctx context.Context, client kubernetes.Interface) error {
 	secrets := client.CoreV1().Secrets(metav1.NamespaceSystem)
 	list, err := secrets.List(ctx, metav1.ListOptions{FieldSelector: "type=" + string(corev1.SecretTypeBootstrapToken)})

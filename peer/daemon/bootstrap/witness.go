@@ -7,7 +7,7 @@ import (
 	"shoal/peer/host/datadir"
 )
 
-// isWitness settles whether this peer is a witness, and writes that down for the next start: a peer stays what it has joined as.
+// isWitness decides whether this peer is a witness, and records that for later starts: a peer keeps the role that it joined with.
 func isWitness(c config.Config, start Start) (bool, error) {
 	was, err := c.Dir().Has(datadir.Witness)
 	switch {
@@ -22,12 +22,12 @@ func isWitness(c config.Config, start Start) (bool, error) {
 	case start == Joining && c.Witness:
 		return true, c.Dir().Set(datadir.Witness)
 	case start == Joining && was:
-		return false, c.Dir().Clear(datadir.Witness) // of an attempt to join that did not succeed
+		return false, c.Dir().Clear(datadir.Witness) // left by a failed attempt to join
 	}
 	return was, nil
 }
 
-// mayBeWitness reports whether this host may do without what pods need.
+// mayBeWitness reports whether this peer may be a witness, whose host need not be able to run pods.
 func mayBeWitness(c config.Config) bool {
 	was, _ := c.Dir().Has(datadir.Witness)
 	return c.Witness || was
