@@ -15,8 +15,8 @@ type hosts interface {
 
 // onlyHost records whether this host is the whole cluster. Such a host does not fence, because its pods cannot be replaced.
 //
-// Only a linearizable read establishes it, and any sign of a second host ends it. That sign comes in time: the only host is the only voter, so its
-// own replica has the record of a joining host before that host can vote or register a Node.
+// Only a linearizable read sets the state, and any read that shows a second host clears it. That read comes in time: the only host is the
+// only voter, so its own replica has the record of a joining host before that host can vote or register a Node.
 type onlyHost struct{ state atomic.Pointer[bool] }
 
 // get returns known = false between the peer's start and the first read.

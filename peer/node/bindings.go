@@ -27,9 +27,9 @@ type bindings struct {
 	mirrorShards map[string]uint64
 	// verified holds the shards whose bindings are verified; nil means all.
 	verified map[uint64]bool
-	// noQuorum is set once this node has stopped waiting for verification. From then on, pods that are exempt from fencing restart without it.
+	// noQuorum is set once this node has stopped waiting for verification. From then on, pods that are exempt from fencing restart unverified.
 	noQuorum bool
-	// next is closed when another pod is bound; nil while none is waited for.
+	// next is closed when another pod is bound. It is nil while no call of await is waiting.
 	next chan struct{}
 }
 
@@ -45,7 +45,7 @@ func newBindings(self string) *bindings {
 	}
 }
 
-// note takes in a pod that was changed, or is gone. It reports whether the pod is this node's, and whether it was before.
+// note records a changed or deleted pod. It reports whether the pod is bound to this node now, and whether it was before.
 func (b *bindings) note(shard uint64, pod *corev1.Pod, gone bool) (mine, had bool) {
 	mine = pod.Spec.NodeName == b.self && !gone
 	b.mu.Lock()
@@ -63,7 +63,7 @@ func (b *bindings) note(shard uint64, pod *corev1.Pod, gone bool) (mine, had boo
 	return mine, had
 }
 
-// noteMirror does the same with the mirror of a static pod. It reports whether that is another one than before.
+// noteMirror records a changed or deleted mirror pod. It reports whether the mirror is new: the first of its name, or one with another UID.
 func (b *bindings) noteMirror(mirror *corev1.Pod, gone bool) (another bool) {
 	name := nameOf(mirror)
 	b.mu.Lock()
@@ -79,7 +79,7 @@ func (b *bindings) noteMirror(mirror *corev1.Pod, gone bool) (another bool) {
 	return before == nil || before.UID != mirror.UID
 }
 
-// pod is the pod of that UID; nil if none is bound here.
+// pod returns the pod with that UID, or nil if it is not bound to this node.
 func (b *bindings) pod(uid types.UID) *corev1.Pod {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -106,7 +106,7 @@ func (b *bindings) await(ctx context.Context, uid types.UID) {
 	}
 }
 
-// mirror is that of a static pod, nil if it has none yet.
+// mirror returns the mirror pod of a static pod, or nil if there is none yet.
 func (b *bindings) mirror(static *corev1.Pod) *corev1.Pod {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -116,7 +116,7 @@ func (b *bindings) mirror(static *corev1.Pod) *corev1.Pod {
 	return nil
 }
 
-// allMirrors are those of all static pods.
+// allMirrors returns the mirror pods of this node.
 func (b *bindings) allMirrors() podsByName {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -18,26 +18,26 @@ import (
 	"shoal/runtime/stats"
 )
 
-// Network is what the data plane works on.
+// Network returns the parts of the network that the data plane programs.
 func (n *Node) Network() Network { return n.network }
 
 // Kubelet is the node's kubelet API.
 func (n *Node) Kubelet() http.Handler { return n.kubelet }
 
-// SetKubeletPort says at which port users reach the node's kubelet API; 0 is at none.
+// SetKubeletPort sets the port at which users reach the node's kubelet API. 0 means that there is no such port.
 func (n *Node) SetKubeletPort(port int) {
 	n.status.kubelet.Store(int32(port))
 	n.standing.changed.give()
 }
 
-// Handle serves what other peers ask for when they pull images.
+// Handle registers the handlers through which other peers fetch image layers.
 func (n *Node) Handle(mux *http.ServeMux) {
-	if shared, ok := n.engine.(layerStore); ok && n.cfg.Feeder == nil { // a simulated one has none
+	if shared, ok := n.engine.(layerStore); ok && n.cfg.Feeder == nil { // a simulated runtime has no layers
 		layerServer{n.layers, shared}.handle(mux)
 	}
 }
 
-// Changed makes the node look at itself at once: somebody has changed its object.
+// Changed triggers an immediate sync of the Node object, after another writer has modified it.
 func (n *Node) Changed() { n.standing.changed.give() }
 
 // Warn records an event about this host's node.
@@ -46,7 +46,7 @@ func (n *Node) Warn(reason, message string) {
 		corev1.EventTypeWarning, reason, message)
 }
 
-// RenewTokens gives the pods here new tokens: the key that signs them has changed.
+// RenewTokens reissues the service account tokens of this node's pods, after the signing key has changed.
 func (n *Node) RenewTokens() {
 	n.standing.tokensSince.Store(time.Now().UnixNano())
 	n.agent.Refresh()
@@ -55,10 +55,10 @@ func (n *Node) RenewTokens() {
 // RetryPods ends the back-off of the pods that wait for an image.
 func (n *Node) RetryPods() { n.agent.RetryNow() }
 
-// RefreshVolumes brings those of all pods up to date now.
+// RefreshVolumes updates the volumes of all pods at once.
 func (n *Node) RefreshVolumes() { n.agent.Refresh() }
 
-// Reserve answers a leader that asks for room, as the ledger does.
+// Reserve handles a leader's request to reserve capacity. The response also lists what the node holds for other shards.
 func (n *Node) Reserve(ctx context.Context, request noderpc.ReserveRequest) noderpc.ReserveAnswer {
 	answer := noderpc.ReserveAnswer{Answers: n.ledger.Reserve(request.Reservations, time.Now())}
 	all := n.ledger.Held(time.Now())
@@ -75,16 +75,16 @@ func (n *Node) Reserve(ctx context.Context, request noderpc.ReserveRequest) node
 	return answer
 }
 
-// Held is all for which the node holds room.
+// Held returns all reservations for which the node holds capacity.
 func (n *Node) Held(now time.Time) []capacity.Reservation { return n.ledger.Held(now) }
 
-// Use is what the node and its pods used last.
+// Use returns the latest resource usage of the node and its pods.
 func (n *Node) Use() stats.Use { return n.stats.Use() }
 
-// Day is what some pods used here over the last day, see stats.Node.Day.
+// Day returns the resource usage of the given pods over the last day: see stats.Node.Day.
 func (n *Node) Day(uids []string) stats.Curve { return n.stats.Day(uids) }
 
-// Short is what the host is short of, "" if of nothing.
+// Short describes the host's memory or disk pressure, or returns "" if there is none.
 func (n *Node) Short(ctx context.Context) string {
 	now, err := n.stats.Pressure(ctx)
 	switch {
@@ -102,16 +102,16 @@ func (n *Node) Short(ctx context.Context) string {
 // Images lists the images on this host.
 func (n *Node) Images(ctx context.Context) ([]engine.Image, error) { return n.engine.ListImages(ctx) }
 
-// KeepImages replaces the names and IDs of the images that are not removed to make room.
+// KeepImages replaces the set of image names and IDs that are exempt from garbage collection.
 func (n *Node) KeepImages(images map[string]bool) { n.images.keep.Store(&images) }
 
-// PruneImages removes all images except those of some pods, and those of KeepImages.
+// PruneImages removes all images except those of the given pods and those set with KeepImages.
 func (n *Node) PruneImages(ctx context.Context, pods []*corev1.Pod) error {
 	defer n.standing.changed.give()
 	return n.pulls.Prune(ctx, pods, func(image engine.Image) bool { return len(n.images.removable([]engine.Image{image})) == 0 })
 }
 
-// StuckStarts names the pods whose start does not end.
+// StuckStarts names the pods whose startup hangs.
 func (n *Node) StuckStarts() []string { return n.agent.StuckStarts() }
 
 // ImportImages unpacks the images of a tarball.
@@ -164,7 +164,8 @@ func (n *Node) markRestarting(ctx context.Context, restarting bool) error {
 	return n.cfg.Records.ClearRestarting(ctx, n.cfg.Self.Name)
 }
 
-// AnnounceRestart says that this node will be back. Without a quorum nobody judges it either.
+// AnnounceRestart tells the cluster that this peer is restarting, so that its pods are not replaced. Without a quorum it fails, but then no
+// leader can mark the node lost either.
 func (n *Node) AnnounceRestart(ctx context.Context) error {
 	n.standing.announcing.Lock()
 	n.standing.announced = true
@@ -173,25 +174,26 @@ func (n *Node) AnnounceRestart(ctx context.Context) error {
 	if err := n.markRestarting(ctx, true); err != nil {
 		return err
 	}
-	// What must not run twice may run as long as this peer is waited for.
+	// Singleton pods may keep running for as long as the cluster waits for this peer.
 	return n.watchdog.restart(begun.Add(records.RestartTimeout))
 }
 
-// Refuse gives no more room to pods, for the given reason; "" gives it again.
+// Refuse rejects all new reservations with the given reason. An empty reason accepts them again.
 func (n *Node) Refuse(reason string) { n.ledger.Close(reason) }
 
-// SetStaticPods says which pods of its own files this host runs. Until it was called, none that runs is taken for nobody's.
+// SetStaticPods sets the static pods that this host runs. Before the first call, no running pod is removed as an orphan.
 func (n *Node) SetStaticPods(all []*corev1.Pod) { n.static.take(all) }
 
-// Pods are the pods bound here, and granted is how many were given room whose binding has not come yet.
+// Pods returns the pods bound to this node, and the number of granted reservations whose pods are not bound yet.
 func (n *Node) Pods() (bound []*corev1.Pod, granted int) {
 	return n.bound.all(), n.ledger.Granted(time.Now())
 }
 
-// Retire keeps the node, which leaves the cluster, from writing itself down again. Its runtime will end with it.
+// Retire keeps a node that leaves the cluster from registering again. The container runtime then stops with the peer.
 func (n *Node) Retire() { n.standing.retired.Store(true) }
 
-// Clear ends what still runs here, for a peer that leaves for good: pods of DaemonSets, which no drain moves.
+// Clear removes all remaining pods, their logs and the node's network rules, for a peer that leaves permanently. A drain leaves the pods of
+// DaemonSets.
 func (n *Node) Clear(ctx context.Context) error {
 	inventory, err := n.engine.List(ctx)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"shoal/peer/transport"
 )
 
-// client is the node's way to the API: that of its own peer, which begins to serve later than the node opens, or a guest's feeder's.
+// client is the node's access to the API: its own peer's, which starts serving after the node is opened, or on a guest the feeder's.
 type client struct {
 	clock   *clock.Clock
 	link    *transport.Link
@@ -34,13 +34,13 @@ type client struct {
 	sign   atomic.Pointer[TokenSigner]
 }
 
-// TokenSigner makes a pod's token by what this peer knows of pod and account.
+// TokenSigner signs a pod's service account token from this peer's local view of the pod and the account.
 type TokenSigner func(ctx context.Context, namespace, account string,
 	spec authenticationv1.TokenRequestSpec) (*authenticationv1.TokenRequestStatus, error)
 
 var errStarting = errors.New("the API of this peer is starting")
 
-// api is the peer's own, once it serves.
+// api returns the client that Connect has set, or an error while the API is not available.
 func (c *client) api() (*kubernetes.Clientset, error) {
 	if c.guest != nil && !c.guest.Connected() {
 		return nil, errNoFeeder
@@ -51,8 +51,8 @@ func (c *client) api() (*kubernetes.Clientset, error) {
 	return nil, errStarting
 }
 
-// writer is for what the node says of itself and its pods. A peer whose clock is off takes no writes. After a restart its node would count as
-// lost for as long as that lasts, and its pods would be replaced although it runs them. So it asks another peer then.
+// writer returns the client for the status of the node and its pods. A peer with too much clock skew accepts no writes, so after a restart
+// its node would stay marked lost, and its running pods would be replaced. In that case writer uses another peer's API.
 func (c *client) writer() (kubernetes.Interface, error) {
 	if c.indirect() {
 		return c.other()
@@ -63,7 +63,7 @@ func (c *client) writer() (kubernetes.Interface, error) {
 // indirect reports whether writer goes through another peer, with the node's credentials.
 func (c *client) indirect() bool { return c.guest == nil && c.clock.Problem() != "" }
 
-// other reaches the API of whichever other peer answers first, as this one's node.
+// other returns a client for the API of the first other peer that is reachable. The client authenticates as this node.
 func (c *client) other() (kubernetes.Interface, error) {
 	others := &http.Transport{DisableKeepAlives: true, DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		err := errNobody
@@ -83,18 +83,18 @@ func (c *client) other() (kubernetes.Interface, error) {
 
 var errNobody = errors.New("no other peer is known to be alive")
 
-// event records what users should know about an object. Before the API serves it says nothing.
+// event records a Kubernetes event. Events before Connect are dropped.
 func (c *client) event(about runtime.Object, kind, reason, message string) {
 	if recorder := c.events.Load(); recorder != nil {
 		(*recorder).Event(about, kind, reason, message)
 	}
 }
 
-// askTimeout bounds one attempt to see what a majority says.
+// askTimeout bounds one attempt at a request that needs a quorum.
 const askTimeout = 2 * time.Second
 
-// read reads what is stored now, or else, where that cannot be found out in time, any copy of it (resourceVersion 0): a container that ends
-// is started again, and one that needs a Service of another namespace is started, whether or not a shard has a quorum.
+// read tries a linearizable read, and falls back to any replica (resourceVersion 0) if that fails or times out. So containers start and
+// restart even if a shard that they read from has no quorum, such as the shard of a Service in another namespace.
 func read[T any](ctx context.Context, c *client, get func(ctx context.Context, api *kubernetes.Clientset, at string) (T, error)) (T, error) {
 	api, err := c.api()
 	if err != nil {

@@ -27,15 +27,15 @@ import (
 )
 
 const (
-	// attachedByController is the annotation of nodes whose volumes the cluster attaches, not the node.
+	// attachedByController marks a Node whose volumes are attached by the attach/detach controller, not by the node itself.
 	attachedByController = "volumes.kubernetes.io/controller-managed-attach-detach"
-	// driverIDs is the annotation with what drivers call the node.
+	// driverIDs is the annotation that maps each CSI driver to its ID for this node.
 	driverIDs = "csi.volume.kubernetes.io/nodeid"
-	// attachTimeout is how long a pod's start waits for a volume to be attached, before an event says so and it is tried anew.
+	// attachTimeout is how long a starting pod waits for a volume to be attached, before an event is recorded and the start is retried.
 	attachTimeout = 2 * time.Minute
 )
 
-// openCSI makes what has drivers mount volumes.
+// openCSI creates the manager that mounts volumes through CSI drivers.
 func (g *base) openCSI(drivers *plugins.Registry) *csi.Manager {
 	c, attachments := g.cfg, attachments{g.client, g.cfg.Self.Name, g.standing.changed}
 	if !c.Platform.Simulated() {
@@ -66,11 +66,11 @@ func (g *base) openCSI(drivers *plugins.Registry) *csi.Manager {
 type attachments struct {
 	client *client
 	node   string
-	look   signal // the Node's status should have what is in use
+	look   signal // triggers a sync of the Node's status.volumesInUse
 }
 
-// await waits until the cluster has attached a volume to this node, and will not detach it before this node lets go. Whoever detaches first
-// takes it out of the Node's status, and does not begin while the status says that it is in use.
+// await waits until a volume is attached to this node and cannot be detached before the node releases it. The controller removes a volume
+// from the Node's status before it detaches the volume, and does not begin while the status lists the volume as in use.
 func (a attachments) await(ctx context.Context, driver, handle string) (map[string]string, error) {
 	name := fmt.Sprintf("csi-%x", sha256.Sum256([]byte(handle+driver+a.node)))
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
@@ -114,7 +114,7 @@ func (a attachments) holds(ctx context.Context, volume corev1.UniqueVolumeName) 
 	return slices.ContainsFunc(node.Status.VolumesAttached, func(a corev1.AttachedVolume) bool { return a.Name == volume })
 }
 
-// resized writes into a claim's status how the growing of its file system gets on.
+// resized records the progress of a file system expansion in the claim's status.
 func (c *client) resized(ctx context.Context, claim *corev1.PersistentVolumeClaim, progress csi.Resize) error {
 	api, err := c.api()
 	if err != nil {
@@ -176,7 +176,7 @@ func ofResize(condition corev1.PersistentVolumeClaimConditionType) bool {
 	}
 }
 
-// describeDrivers adds to a Node what its CSI drivers have said of it.
+// describeDrivers adds the CSI drivers' node IDs and topology labels to a Node.
 func describeDrivers(node *corev1.Node, drivers []csi.Description) error {
 	node.Annotations[attachedByController] = "true"
 	if len(drivers) == 0 {
@@ -192,7 +192,8 @@ func describeDrivers(node *corev1.Node, drivers []csi.Description) error {
 	return err
 }
 
-// writeDrivers keeps the node's CSINode true, by which provisioners and schedulers know where its volumes can be. There is none without drivers.
+// writeDrivers keeps the node's CSINode up to date, from which provisioners and schedulers learn its topology. A node that never had a
+// driver gets no CSINode.
 func (s *status) writeDrivers(ctx context.Context, client kubernetes.Interface, node *corev1.Node) error {
 	drivers, known := s.csi.Drivers()
 	if !known || s.driversWritten != nil && slices.EqualFunc(*s.driversWritten, drivers, sameDriver) {
@@ -221,7 +222,7 @@ func sameDriver(a, b csi.Description) bool {
 	return a.Driver == b.Driver && a.NodeID == b.NodeID && a.MaxVolumes == b.MaxVolumes && maps.Equal(a.Topology, b.Topology)
 }
 
-// csiNode goes with the Node.
+// csiNode builds the CSINode. It is owned by the Node, and garbage-collected with it.
 func csiNode(node *corev1.Node, drivers []csi.Description) *storagev1.CSINode {
 	out := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{
 		Name: node.Name, OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}},

@@ -8,7 +8,7 @@ import (
 	"shoal/runtime/pods"
 )
 
-// dispatcher brings the bindings to the agent and the ledger.
+// dispatcher passes the bound pods to the agent and the ledger.
 type dispatcher struct {
 	*bindings
 	agent  *pods.Agent
@@ -21,7 +21,7 @@ func newDispatcher(bindings *bindings, agent *pods.Agent, ledger *capacity.Ledge
 	return &dispatcher{bindings: bindings, agent: agent, ledger: ledger, static: static}
 }
 
-// take brings one pod of a shard that was changed, or is gone.
+// take applies one changed or deleted pod of a shard.
 func (d *dispatcher) take(shard uint64, pod *corev1.Pod, gone bool) {
 	if _, mirror := pod.Annotations[corev1.MirrorPodAnnotationKey]; mirror {
 		d.noteMirrorShard(pod.Namespace, shard)
@@ -40,7 +40,7 @@ func (d *dispatcher) take(shard uint64, pod *corev1.Pod, gone bool) {
 	}
 }
 
-// verify marks a shard's bindings as verified: everything is known that was decided about its pods while this node could not be heard.
+// verify marks a shard's bindings as verified: this node has applied all that the shard decided about its pods while it was unreachable.
 func (d *dispatcher) verify(shard uint64) {
 	d.setVerified(shard)
 	d.agent.Lift(d.mayRunElsewhere)
@@ -52,14 +52,15 @@ func (d *dispatcher) verifyAll() {
 	d.agent.Lift(nil)
 }
 
-// complete says that these are all: what runs here and is not among them is nobody's any more.
+// complete declares the bindings complete: the agent removes any running pod that is not among them.
 func (d *dispatcher) complete() {
 	all := d.all()
 	d.ledger.SetRunning(all)
 	d.agent.Set(all)
 }
 
-// useProvisional gives room away, to shards that have a quorum, beside all that is known and all that runs.
+// useProvisional lets the ledger grant reservations before the bindings are complete, so that shards with a quorum can schedule. Both the
+// known and the running pods count as used capacity.
 func (d *dispatcher) useProvisional() {
 	d.ledger.SetRunning(append(d.agent.Pods(), d.all()...))
 	d.setNoQuorum()

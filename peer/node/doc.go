@@ -15,8 +15,8 @@
 //   - images (images.go) garbage-collects images, and evictor (evictor.go) evicts pods under node pressure.
 //   - provisioner (provisioner.go) creates and deletes local volumes.
 //
-// On a guest the store is the feeder's stream, the API is the feeder's, and the rest are narrow calls (guest.go). What its pods refer to is kept for
-// the time without a feeder (lastread.go).
+// On a guest the store is the feeder's stream, the API is the feeder's, and everything else is an RPC to the feeder (guest.go). The objects
+// that its pods refer to are cached for the time without a feeder (lastread.go).
 //
 // Package heartbeat renews the lease, and fences and unfences this node ([Node.Fence], [Node.Unfence]). Containers, interfaces and rules outlive the
 // process, so Open adopts them.

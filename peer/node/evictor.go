@@ -14,8 +14,8 @@ import (
 	"shoal/runtime/stats"
 )
 
-// evictor makes room on a node under pressure: one pod at a time goes, so that the next look can tell whether it was enough. Where disk is
-// short, archived logs go first, and then unused images. The conditions, which keep new pods away, are written at once.
+// evictor relieves node pressure. It evicts one pod per round, so that the next measurement shows whether that was enough. Under disk
+// pressure it first deletes archived logs, and then unused images. The pressure conditions, which keep new pods away, are written at once.
 type evictor struct {
 	engine Runtime
 	stats  *stats.Node
@@ -24,12 +24,12 @@ type evictor struct {
 	images *images
 	status *status
 	log    *slog.Logger
-	// logs is nil on a simulated machine. Deleting them helps only if they are on the file system of dataDir.
+	// logs is nil on a simulated machine. Deleting archived logs helps only if they are on the file system of dataDir.
 	logs    *logarchive.Archive
 	dataDir string
 }
 
-// relieve makes room if there is too little.
+// relieve frees memory or disk space if the node is under pressure.
 func (e *evictor) relieve(ctx context.Context) {
 	pressure, err := e.stats.Pressure(ctx)
 	for err == nil && pressure.Disk && e.logs != nil && e.logs.Shrink(e.dataDir) {
@@ -65,7 +65,7 @@ func (e *evictor) relieve(ctx context.Context) {
 	}
 }
 
-// consumers are what pods use of memory or of disk, measured now: what a node is short of was taken by who began last, more often than not.
+// consumers measures the pods' memory or disk usage afresh, because the pressure most often comes from the pod that started last.
 func (e *evictor) consumers(ctx context.Context, resource corev1.ResourceName) ([]plan.Consumer, error) {
 	used := map[string]map[string]int64{} // by pod's UID and container
 	if resource == corev1.ResourceMemory {
@@ -97,7 +97,7 @@ func (e *evictor) consumers(ctx context.Context, resource corev1.ResourceName) (
 	return consumers, nil
 }
 
-// diskOf is what a pod's containers have written; emptyDirs count under no container's name.
+// diskOf returns a pod's disk usage by container. The usage of emptyDir volumes is under the empty name.
 func diskOf(pod *statsv1alpha1.PodStats) map[string]int64 {
 	of := map[string]int64{}
 	var sum int64

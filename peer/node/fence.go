@@ -104,7 +104,7 @@ func (f *follower) verify(ctx context.Context) {
 	}
 }
 
-// verifyShards verifies the bindings of the shards that can be asked before ctx ends. Its error says why others cannot.
+// verifyShards verifies the bindings of each shard that responds before ctx is done. The error says why the other shards are not verified.
 func (f *follower) verifyShards(ctx context.Context, standing *lease.Standing) error {
 	if err := f.accepted(ctx, standing); err != nil {
 		return err

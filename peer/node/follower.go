@@ -15,17 +15,17 @@ import (
 	"shoal/runtime/pods"
 )
 
-// confirmTimeout is how long this node waits to confirm, with a majority of every shard, which pods are its own, before it gives room away
-// by what its own copies say.
+// confirmTimeout is how long this node waits for a quorum of every shard to confirm its pods. After that, it grants reservations based on
+// its local replicas.
 const confirmTimeout = 30 * time.Second
 
-// follower follows the pods that the store has as this node's, and finds out which of them a majority of their shard confirms.
+// follower watches the pods that are bound to this node, and confirms them with a quorum of each shard.
 type follower struct {
 	host  feed.Source
-	name  string // this node's
+	name  string // of this node
 	bound *dispatcher
 	agent *pods.Agent
-	// lost is given as long as the store takes this node for lost, which keeps what must not run twice from starting here.
+	// lost is signaled while the store has this node marked lost, to trigger a status update. The mark keeps singleton pods from starting here.
 	lost signal
 	log  *slog.Logger
 
@@ -33,7 +33,7 @@ type follower struct {
 
 	hosts hosts // nil on a guest, which is never the only host
 	only  *onlyHost
-	// renewed is given after each renewal of the lease.
+	// renewed is signaled after each renewal of the lease.
 	renewed signal
 	// fencing is held while pods are being fenced, and guards leaseExpired.
 	fencing      sync.Mutex
@@ -43,7 +43,7 @@ type follower struct {
 	feeds map[uint64]*feed.Feed // of pods, by shard
 }
 
-// Run follows all shards until ctx ends. changed is told which ConfigMaps and Secrets change.
+// Run watches all shards until ctx is done. It calls changed for each ConfigMap or Secret that changes.
 func (f *follower) Run(ctx context.Context, changed func(kind, namespace, name string)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return f.apply(ctx) })
@@ -62,7 +62,7 @@ func (f *follower) Run(ctx context.Context, changed func(kind, namespace, name s
 	return group.Wait()
 }
 
-// apply brings what the feeds deliver to the bindings.
+// apply passes the feeds' changes to the bindings, and completes the bindings once all shards and the static pods are known.
 func (f *follower) apply(ctx context.Context) error {
 	complete := make(chan struct{})
 	var confirming sync.WaitGroup
@@ -101,8 +101,8 @@ func (f *follower) apply(ctx context.Context) error {
 	}
 }
 
-// confirmAll waits until this node has seen, of each shard, what a majority says of its pods there. Which shards there are is for a majority
-// to say too: this peer may know no more yet than those it has replicas of. Error: ctx's.
+// confirmAll waits until this node has caught up with a linearizable read of each shard. The list of shards comes from a quorum too,
+// because this peer may so far know only the shards that it has replicas of. confirmAll fails only when ctx is done.
 func (f *follower) confirmAll(ctx context.Context) error {
 	var shards []uint64
 	err := f.untilDone(ctx, "the list of shards is not known yet", func(ctx context.Context) (err error) {
@@ -123,7 +123,7 @@ func (f *follower) confirmAll(ctx context.Context) error {
 	return each.Wait()
 }
 
-// untilDone tries until it succeeds. Error: ctx's.
+// untilDone calls try until it succeeds. It fails only when ctx is done.
 func (f *follower) untilDone(ctx context.Context, notYet string, try func(ctx context.Context) error) error {
 	return wait.PollUntilContextCancel(ctx, feed.Retry, true, func(ctx context.Context) (bool, error) {
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -136,8 +136,8 @@ func (f *follower) untilDone(ctx context.Context, notYet string, try func(ctx co
 	})
 }
 
-// caughtUp waits until everything has been applied that had been decided about this node's pods in the shard when it was called. Errors:
-// ctx's, and those of consensus.Host.Get for a shard without a quorum.
+// caughtUp waits until this node has applied every change to its pods that the shard had committed before the call. It fails when ctx is
+// done, or with the error of consensus.Host.Get if the shard has no quorum.
 func (f *follower) caughtUp(ctx context.Context, shard uint64) error {
 	_, _, decided, err := f.host.Get(ctx, shard, feed.Pods, consensus.Linearizable)
 	if err != nil {
@@ -147,20 +147,21 @@ func (f *follower) caughtUp(ctx context.Context, shard uint64) error {
 	return f.queue.AwaitApplied(ctx, shard, feed.Pods, decided)
 }
 
-// ownCopy is how long this node waits for its peer's own replicas to catch up after a start. Most of a store are pods: to read them all from
-// another peer would keep both busy for longer.
+// ownCopy is how long this node waits after startup for its peer's replicas to catch up. Pods are most of the store, and reading them all
+// from another peer would keep both peers busy for longer.
 const ownCopy = 10 * time.Second
 
 // followShard runs the feed of a shard.
 func (f *follower) followShard(ctx context.Context, shard uint64) error {
 	waiting, cancel := context.WithTimeout(ctx, ownCopy)
-	_ = f.host.AwaitReplica(waiting, shard) // without it, another peer is asked
+	_ = f.host.AwaitReplica(waiting, shard) // on a timeout the feed reads from another peer
 	cancel()
 	return f.podsOf(shard).Run(ctx)
 }
 
-// podsOf is the feed of a shard's pods that may be this node's: what is bound to it has its name in it. The others, which are most of a
-// cluster's objects, are neither sent nor decoded. It goes without Progress, by which every write to a shard would wake every peer.
+// podsOf returns the feed of a shard's pods whose stored bytes contain this node's name, which includes every pod bound here. The other
+// pods, most of a cluster's objects, are neither sent nor decoded. The feed omits Progress, with which every write to a shard would wake
+// every peer.
 func (f *follower) podsOf(shard uint64) *feed.Feed {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -176,9 +177,9 @@ func (f *follower) podsOf(shard uint64) *feed.Feed {
 	return f.feeds[shard]
 }
 
-// followContent tells the agent, and changed, which ConfigMaps or Secrets of a shard change, so that mounted ones are brought up to date at once.
-// Only names matter here: Secrets are sealed, and the agent reads what it needs through the API. What is missed while a watch is opened anew is
-// caught by the agent's own periodic look.
+// followContent notifies the agent and changed of each change to a shard's ConfigMaps or Secrets, so that mounted ones are updated at once.
+// It watches only names: Secrets are encrypted in the store, and the agent reads the content through the API. The agent's periodic resync
+// covers changes that are missed while the watch reconnects.
 func (f *follower) followContent(ctx context.Context, shard uint64, prefix, kind string, changed func(kind, namespace, name string),
 ) error {
 	names := consensus.Filter{NoValue: true, NoPrev: true}

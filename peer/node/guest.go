@@ -29,7 +29,7 @@ import (
 // Feeder is the full peer that serves a guest.
 type Feeder interface {
 	Connected() bool
-	// Post makes a narrow call.
+	// Post calls one of the feeder's RPCs for guests.
 	Post(ctx context.Context, path string, body, answer any) error
 }
 
@@ -43,7 +43,7 @@ func unreachable(err error) error {
 	return fmt.Errorf("%w: %w", volumes.ErrUnreachable, err)
 }
 
-// guestClient is what a guest's node has beside the API.
+// guestClient holds a guest's data sources other than the API.
 type guestClient struct {
 	Feeder
 	stream   feed.Source
@@ -96,7 +96,8 @@ func (c Config) needsBinding(pod *corev1.Pod) bool {
 		}))
 }
 
-// foreign returns what a guest holds for other shards than the one that asks. A static pod without a mirror is foreign to all.
+// foreign returns the reservations that a guest holds for shards other than the requesting one. A static pod without a mirror is foreign to
+// every shard.
 func (b *bindings) foreign(request noderpc.ReserveRequest, held []capacity.Reservation) (foreign []capacity.Reservation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

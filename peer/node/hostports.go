@@ -16,26 +16,27 @@ import (
 	"shoal/peer/state/records"
 )
 
-// sshPort is never given to a Service, also while nobody listens: SSH may be restarting, or be started by its first client.
+// sshPort is never given to a Service, even while no process listens on it: sshd may be restarting, or be socket-activated.
 const sshPort = 22
 
-// hostPorts finds the ports of this node's addresses that no Service of type LoadBalancer can have here: for placement.HostPortsAnnotation. The
-// kernel's rules leave every port to programs that listen there, whatever is written; this says so to those who give addresses to Services.
+// hostPorts finds the ports on this node's addresses that are unavailable to LoadBalancer Services, for placement.HostPortsAnnotation. The
+// nftables rules never take a port from a listening process, whatever the annotation says. The annotation only informs the assignment of
+// addresses to Services.
 type hostPorts struct {
-	proc      string // what stands in for /proc; "" is the host's
+	proc      string // replaces /proc; "" is the host's
 	addresses []netip.Addr
-	own       []string // the peer's, and others that are always taken
+	own       []string // the peer's own ports, and others that are always reserved
 	pods      func() []vip.HostPort
 
 	looked time.Time
-	seen   map[string]bool // at the last look
+	seen   map[string]bool // in the last scan
 	lasting
 }
 
-// lasting are the ports that programs have for longer than a moment.
+// lasting is the set of ports that processes hold across consecutive scans.
 type lasting map[string]bool
 
-// firstNodePort is from where on Services get no ports on nodes' addresses but those that are meant for that, and clients have theirs.
+// firstNodePort is the lowest port that scans ignore: from there on, ports are node ports or clients' ephemeral ports.
 const firstNodePort = 30000
 
 func portName(protocol string, port int) string { return protocol + "/" + strconv.Itoa(port) }
@@ -56,7 +57,7 @@ func (h *hostPorts) taken(now time.Time) (string, error) {
 	all := slices.Concat(slices.Collect(maps.Keys(h.lasting)), h.own)
 	for _, port := range h.pods() {
 		if h.elsewhere(port) || port.Shared && port.Protocol == corev1.ProtocolUDP {
-			continue // the gateway gives that to whoever wants it
+			continue // the gateway yields its UDP ports to any other user
 		}
 		all = append(all, portName(strings.ToLower(string(cmp.Or(port.Protocol, corev1.ProtocolTCP))), int(port.Port)))
 	}
@@ -64,18 +65,19 @@ func (h *hostPorts) taken(now time.Time) (string, error) {
 	return strings.Join(slices.Compact(all), ","), nil
 }
 
-// elsewhere reports whether a port is of none of the node's addresses.
+// elsewhere reports whether a host port is bound to an address that is not one of the node's.
 func (h *hostPorts) elsewhere(port vip.HostPort) bool {
 	return port.HostIP.IsValid() && !port.HostIP.IsUnspecified() && !slices.Contains(h.addresses, port.HostIP)
 }
 
-// gateway lists the ports that lead to this node's gateway, as records.GatewayPortsAnnotation has them: those that it wants and nobody else has.
+// gateway lists the ports that reach this node's gateway, in the format of records.GatewayPortsAnnotation: the gateway's ports that no
+// other pod and no host process uses.
 func (h *hostPorts) gateway() string {
 	others := map[uint16]bool{}
 	var wanted []vip.HostPort
 	for _, port := range h.pods() {
 		switch {
-		case h.elsewhere(port), port.Protocol == corev1.ProtocolUDP: // the latter is HTTP/3, beside the same port of TCP
+		case h.elsewhere(port), port.Protocol == corev1.ProtocolUDP: // UDP is HTTP/3, on the same port number as TCP
 		case port.Shared:
 			wanted = append(wanted, port)
 		default:
@@ -92,7 +94,8 @@ func (h *hostPorts) gateway() string {
 	return strings.Join(served, ",")
 }
 
-// settle believes what two looks in a row agree on: resolvers, for instance, ask from changing ports, and each change is a write.
+// settle adds or removes a port only when two consecutive scans agree. DNS resolvers, for example, use a new port for each query, and each
+// change of the set costs a write.
 func (l lasting) settle(before, now map[string]bool) lasting {
 	next := lasting{}
 	for _, ports := range []map[string]bool{l, before, now} {
@@ -105,7 +108,7 @@ func (l lasting) settle(before, now map[string]bool) lasting {
 	return next
 }
 
-// look finds the ports of the sockets that take what comes to the node's addresses.
+// look scans for the ports of sockets that listen on the node's addresses or on the wildcard address.
 func (h *hostPorts) look() (map[string]bool, error) {
 	ports := map[string]bool{}
 	for _, protocol := range []string{"tcp", "udp"} {

@@ -14,7 +14,7 @@ import (
 	"shoal/runtime/stats"
 )
 
-// credentials are what this host has for the images of its pods.
+// credentials returns this host's sources of image pull credentials.
 func (g *base) credentials() (*credentials.Node, error) {
 	found := &credentials.Node{}
 	if g.cfg.Platform.Simulated() {
@@ -33,10 +33,10 @@ func (g *base) credentials() (*credentials.Node, error) {
 	return found, nil
 }
 
-// collectPause is how long the disk is given to show what a removal of images has freed: the daemon deletes their content in its own time.
+// collectPause is the minimum time between two collections. containerd deletes content asynchronously, so freed space shows only later.
 const collectPause = time.Minute
 
-// images removes images that no pod here uses. It has one owner, the measuring loop.
+// images garbage-collects the images that no pod on this node uses. Only the goroutine of Node.measure runs it.
 type images struct {
 	engine     engine.Engine
 	stats      *stats.Host
@@ -46,11 +46,11 @@ type images struct {
 
 	used      plan.ImageUse
 	collected time.Time
-	// keep are names and IDs of images that stay, used or not.
+	// keep holds the names and IDs of images that are never removed, even if unused.
 	keep atomic.Pointer[map[string]bool]
 }
 
-// removable are those that may go if nobody uses them.
+// removable returns the images that are not in keep.
 func (i *images) removable(there []engine.Image) []engine.Image {
 	keep := i.keep.Load()
 	if keep == nil {
@@ -61,11 +61,11 @@ func (i *images) removable(there []engine.Image) []engine.Image {
 	})
 }
 
-// collect removes unused images when the disk with the images fills, those that have not been used for longest first.
+// collect removes unused images, least recently used first, when the image disk is above its threshold.
 func (i *images) collect(ctx context.Context, now time.Time) {
 	there, err := i.engine.ListImages(ctx)
 	if err != nil {
-		return // the evictor says so when it matters
+		return // the evictor logs this error under disk pressure
 	}
 	bound := i.bound.all()
 	i.used.Note(there, bound, now)

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Inherit adds a former node's labels, annotations, taints and cordon to the new one, which wins where both have something. What the
-// cluster wrote by itself is left behind: taints of node.kubernetes.io, and our own annotations.
+// Inherit adds a former Node's labels, annotations, taints and cordon to a new Node, whose own values take precedence. It omits what the
+// cluster set itself: taints under node.kubernetes.io, and labels and annotations under shoal.io.
 func Inherit(node, former *corev1.Node) *corev1.Node {
 	if former == nil {
 		return node

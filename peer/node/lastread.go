@@ -66,11 +66,11 @@ func openLastRead(file string, log *slog.Logger) *lastRead {
 		log.Warn("cannot read the saved ConfigMaps and claims: pods that use them wait for a full peer", "file", file, "error", err)
 	}
 	maps.Copy(l.objects, objects)
-	l.saved, _ = json.Marshal(l.objects) // it was JSON a moment ago
+	l.saved, _ = json.Marshal(l.objects) // cannot fail: the values were just parsed as JSON
 	return l
 }
 
-// behind returns objects that fall back to what was last read.
+// behind wraps api's getters so that they fall back to the last result when the feeder is unreachable.
 func (l *lastRead) behind(api engine.Objects) engine.Objects {
 	objects := api
 	objects.ConfigMap = remembering(l, configMaps, api.ConfigMap)
@@ -159,7 +159,7 @@ func (l *lastRead) keepOnly(pods []*corev1.Pod) error {
 }
 
 const (
-	// saveAfter collects the reads of pods that start together.
+	// saveAfter batches the reads of pods that start together into one save.
 	saveAfter = time.Second
 	// forgetEvery is how long the objects of a deleted pod are held at most.
 	forgetEvery = time.Minute
@@ -170,7 +170,7 @@ func (n *Node) keepLastRead(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-n.agent.Adopted(): // before, it is not known which pods there are
+	case <-n.agent.Adopted(): // until then, the running pods are not known
 	}
 	l := n.client.guest.lastRead
 	for ctx.Err() == nil {

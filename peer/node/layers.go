@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// sourceTimeout bounds the question where to get a layer from, heldTimeout that whether a peer has it.
+	// sourceTimeout bounds a request for a layer's source, and heldTimeout a request whether a peer has a layer.
 	sourceTimeout = 2 * time.Second
 	heldTimeout   = 300 * time.Millisecond
-	// layerAsked is how many peers are asked whether they have a layer that nobody has asked for lately.
+	// layerAsked is how many peers are probed for a layer that was not requested recently.
 	layerAsked = 16
-	// layerReaders is how many peers get a layer from the same one. They pass it on while it arrives.
+	// layerReaders is how many peers download a layer from the same peer. They serve it to further peers while it is still arriving.
 	layerReaders = 4
-	// layerRemembered is how long it is remembered who has a layer, after it was last asked for.
+	// layerRemembered is how long the holders of a layer are remembered after the last request for it.
 	layerRemembered = time.Minute
 )
 
@@ -33,9 +33,9 @@ type layerStore interface {
 	ServeLayer(w http.ResponseWriter, r *http.Request, digest string)
 }
 
-// layers finds layers of images on other nodes. For each layer one of the live peers, which all of them find by its digest, keeps the list of
-// who has it: so of many nodes that start an image at once, one fetches it from the registry. A digest here is the runtime's key for a
-// layer, which also names the layer's registry.
+// layers locates image layers on other nodes. For each layer, one live peer, chosen by rendezvous hashing of the digest, tracks which peers
+// have the layer. So when many nodes pull an image at once, only one fetches each layer from the registry. A digest here is the runtime's
+// key for a layer, which includes the layer's registry.
 type layers struct {
 	self    string
 	members Members
@@ -43,21 +43,21 @@ type layers struct {
 
 	mu   sync.Mutex
 	held map[string]*holders
-	old  map[string]bool // peers that do not know these questions
+	old  map[string]bool // peers that do not support these requests
 }
 
-// holders are the peers that have a layer or were told to fetch it, in the order in which they came.
+// holders are the peers that have a layer or are fetching it, in order of arrival.
 type holders struct {
-	mu    sync.Mutex // held while others are asked
+	mu    sync.Mutex // held while other peers are probed
 	peers []string
-	asked time.Time // last; guarded by layers.mu
+	asked time.Time // the last request; guarded by layers.mu
 }
 
-// source adds a peer and says from whom it gets the layer: the first from its registry, "", and each other one from one before it, so that no
-// peer serves more than a few.
+// source adds a peer and returns the peer that it should download from. The first peer gets "", which means the registry. Each later peer
+// gets an earlier one, in a tree in which no peer serves more than layerReaders others.
 func (h *holders) source(peer string) string {
 	if slices.Contains(h.peers, peer) {
-		return "" // it has asked before, and whatever it was told was of no use
+		return "" // a repeated request: the first source has failed
 	}
 	h.peers = append(h.peers, peer)
 	if len(h.peers) == 1 {
@@ -66,7 +66,7 @@ func (h *holders) source(peer string) string {
 	return h.peers[(len(h.peers)-2)/layerReaders]
 }
 
-// byDigest sorts peers as all peers do for a layer, whoever else is there.
+// byDigest sorts peers by rendezvous hash for a layer. The relative order of two peers is the same everywhere, whichever other peers are listed.
 func byDigest(peers []string, digest string) []string {
 	rank := func(peer string) string {
 		sum := sha256.Sum256([]byte(digest + " " + peer))
@@ -77,14 +77,14 @@ func byDigest(peers []string, digest string) []string {
 	return sorted
 }
 
-// others are the live peers that share layers, this one included, in the order for a digest.
+// others returns the live peers that share layers, including this one, sorted by byDigest.
 func (l *layers) others(digest string) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return byDigest(slices.DeleteFunc(slices.Clone(l.members.Alive()), func(peer string) bool { return l.old[peer] }), digest)
 }
 
-// post asks a peer. One of an older version, or a witness, is not asked again.
+// post sends a request to a peer. A peer that does not support it, an older version or a witness, is excluded from later requests.
 func (l *layers) post(ctx context.Context, peer, path, digest string, answer any) error {
 	err := l.calls.Post(ctx, peer, path, noderpc.LayerRequest{Digest: digest}, answer)
 	if errors.Is(err, noderpc.ErrUnknownCall) {
@@ -122,7 +122,7 @@ func (l *layers) open(ctx context.Context, digest string) (io.ReadCloser, error)
 	return l.calls.Layer(ctx, from.PeerID, digest)
 }
 
-// source answers a peer that is about to fetch a layer. own are the layers of this one; nil if it asks itself, for one that it lacks.
+// source chooses the source for a peer that is about to fetch a layer. own is this peer's layer store, or nil if this peer is the requester.
 func (l *layers) source(ctx context.Context, own layerStore, peer, digest string) string {
 	one := l.holders(digest, time.Now())
 	one.mu.Lock()
@@ -137,7 +137,7 @@ func (l *layers) source(ctx context.Context, own layerStore, peer, digest string
 	return from
 }
 
-// holders returns those of a layer, and forgets what nobody has asked for lately.
+// holders returns the holders of a layer, and drops the entries of layers that were not requested recently.
 func (l *layers) holders(digest string, now time.Time) *holders {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -158,7 +158,7 @@ func (l *layers) holders(digest string, now time.Time) *holders {
 	return one
 }
 
-// find asks some peers at once whether they have a layer, but for the one that asks for it.
+// find probes up to layerAsked peers other than asker concurrently, and returns those that have the layer.
 func (l *layers) find(ctx context.Context, own layerStore, asker, digest string) []string {
 	ctx, cancel := context.WithTimeout(ctx, heldTimeout)
 	defer cancel()
@@ -192,7 +192,7 @@ type layerServer struct {
 	store layerStore
 }
 
-// handle serves the other peers.
+// handle registers the handlers for other peers' layer requests.
 func (l layerServer) handle(mux *http.ServeMux) {
 	mux.Handle("POST "+noderpc.LayerSourcePath, noderpc.Handler(func(r *http.Request, in noderpc.LayerRequest) (noderpc.LayerSource, error) {
 		return noderpc.LayerSource{PeerID: l.source(r.Context(), l.store, transport.Caller(r), in.Digest)}, nil

@@ -41,7 +41,7 @@ func (g *base) namespaceUID(ctx context.Context, name string) string {
 	return string(namespace.GetUID())
 }
 
-// PruneLogs deletes the archived logs of all pods but some, for a host that is no longer trusted.
+// PruneLogs deletes the archived logs of all pods except those in keep, for a host that is no longer trusted.
 func (n *Node) PruneLogs(keep []*corev1.Pod) error {
 	if n.logs == nil {
 		return nil

@@ -50,7 +50,7 @@ func (l *loopbackPorts) set(pod types.UID, ports []vip.HostPort, reserved []uint
 		if l.closed || !address.IsLoopback() || l.open[at].pod == pod { // a dual-stack pod has each port twice
 			continue
 		}
-		l.closeIf(func(other loopback.Port, _ openPort) bool { return other == at }) // of a finished pod: the scheduler has given the port away
+		l.closeIf(func(other loopback.Port, _ openPort) bool { return other == at }) // held by a finished pod: the scheduler has reassigned the port
 		var closer io.Closer
 		err := fmt.Errorf("port %d is reserved for the node", port.Port)
 		if !slices.Contains(reserved, port.Port) && !slices.Contains(peerLoopbackPorts, port.Port) {

@@ -34,7 +34,7 @@ func (b boundVolumes) follow(pv *corev1.PersistentVolume, here bool) {
 	}
 }
 
-// reportLosses checks the directories of all bound volumes, also of those that no pod uses. What fails is repeated in the next round.
+// reportLosses checks the directories of all bound volumes, including volumes that no pod uses. A failed report is retried in the next round.
 func (p *provisioner) reportLosses(ctx context.Context, bound boundVolumes) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout) // without quorum, released volumes must not wait for long
 	defer cancel()
@@ -92,5 +92,5 @@ func ReportLoss(ctx context.Context, client kubernetes.Interface, pv *corev1.Per
 	return err
 }
 
-// Holds are the volumes on which this node starts no pod.
+// Holds returns the volumes on which this node starts no pod.
 func (n *Node) Holds() *volumes.Holds { return &n.holds }

@@ -16,24 +16,24 @@ import (
 	"shoal/runtime/kubelet"
 )
 
-// Network is what this host has for the pods' traffic. Package dataplane fills tunnel, virtual IPs and names.
+// Network is this host's pod networking. Package dataplane programs the tunnel, the virtual IPs and the DNS records.
 type Network struct {
-	CIDR   netip.Prefix // this node's pod range
+	CIDR   netip.Prefix // this node's pod CIDR
 	Pods   *podnet.Network
 	Tunnel *tunnel.Tunnel
 	Proxy  *vip.Proxy
 	Names  *dns.Server
-	// Policies says which connections of pods are admitted.
+	// Policies enforces network policies.
 	Policies *policy.Enforcer
 
 	loopback *loopbackPorts
 }
 
-// openNetwork takes this node's pod range and makes the pods' network, the tunnel, the virtual IPs and the name server. What a predecessor
-// left stands until the data plane has something better.
+// openNetwork gets this node's pod CIDR and opens the pod network, the tunnel, the Service proxy and the DNS server. Kernel state from the
+// previous peer process stays in effect until the data plane replaces it.
 func (c Config) openNetwork(ctx context.Context) (n Network, err error) {
 	cluster := c.Self.Cluster()
-	// First: pods that run ask for names while the rest waits for others.
+	// DNS comes first: running pods need it while the other steps wait for a quorum.
 	if n.Names, err = c.openNames(ctx); err != nil {
 		return n, err
 	}
@@ -73,7 +73,7 @@ func (c Config) openNetwork(ctx context.Context) (n Network, err error) {
 	return n, err
 }
 
-// addresses are the host's own, one for each IP version that it has.
+// addresses returns the host's addresses, one for each IP family that it has.
 func (c Config) addresses() []netip.Addr {
 	if c.SecondAddress.IsValid() {
 		return []netip.Addr{c.Address, c.SecondAddress}
@@ -81,8 +81,8 @@ func (c Config) addresses() []netip.Addr {
 	return []netip.Addr{c.Address}
 }
 
-// close leaves interfaces and rules as they are, for the next peer on this host. A tunnel without a next peer, and one that would end with this
-// process, is closed in order.
+// close leaves interfaces and rules in place for the next peer process on this host. It closes the tunnel only if the peer is gone
+// permanently, or if the tunnel runs inside this process and would end with it anyway.
 func (n Network) close(gone bool) error {
 	n.loopback.close()
 	if n.Tunnel == nil || !gone && n.Tunnel.Home() != tunnel.Here {

@@ -34,31 +34,31 @@ import (
 	"shoal/runtime/stats"
 )
 
-// Config is what a node is, and what it needs of its peer.
+// Config holds a node's settings and its dependencies on the peer.
 type Config struct {
 	Self *pki.Peer
 	// Address and Port are where the other peers reach the API and the kubelet of this node, WireGuardPort its tunnel.
 	Address netip.Addr
 	Port    int
-	// PodRange asks for the range of this node's pods.
+	// PodRange returns this node's pod CIDR.
 	PodRange func(context.Context) (netip.Prefix, error)
-	// Second are the cluster's IPv6 ranges, and SecondAddress is the host's own, if there are any.
+	// Second holds the cluster's IPv6 CIDRs, and SecondAddress is the host's IPv6 address. Either may be unset.
 	Second        records.Second
 	SecondAddress netip.Addr
-	// Behind is the host's own address if Address is that of its router, which leads everything to it.
+	// Behind is the host's local address if Address belongs to a router that forwards all traffic to the host (1:1 NAT).
 	Behind netip.Addr
 	// Public is the address of a 1:1 NAT in front of Address, for clients. It may be invalid.
 	Public        netip.Addr
 	WireGuardPort int
-	// Newcomer says that this peer has joined just now.
+	// Newcomer is set if this peer has joined during this start.
 	Newcomer bool
-	// MTU is that of the tunnel and the pods, in the beginning.
+	// MTU is the initial MTU of the tunnel and the pods.
 	MTU    int
 	Zone   string
 	Labels map[string]string
-	// Spec has the taints that the Node is made with, and its provider's ID.
+	// Spec holds the Node's initial taints and its provider ID.
 	Spec corev1.NodeSpec
-	// KubernetesVersion is that of the peer's API.
+	// KubernetesVersion is the version of the peer's API server.
 	KubernetesVersion string
 
 	// DataDir is the peer's data directory. Containerd, CgroupParent, Images and Registries are those of config.Config.
@@ -67,31 +67,31 @@ type Config struct {
 	CgroupParent string
 	Images       plan.ImageThresholds
 	Registries   []string
-	// ProviderConfig names the configuration of the kubelet's credential providers, if there are any, and ProviderDir their programs.
+	// ProviderConfig is the configuration file of the kubelet credential providers, if any, and ProviderDir is the directory of their binaries.
 	ProviderConfig string
 	ProviderDir    string
 	Platform       Platform
 
-	// CRISocket is where crictl and node agents find what runs here; "" for nowhere.
+	// CRISocket is where the CRI is served to crictl and node agents; "" disables it.
 	CRISocket string
 	// These are as in config.Config.
 	KubeletDir, CNIConfDir, CNIBinDir string
 	MaxPods, PodMaxPids               int64
 	Reserved                          corev1.ResourceList
 	Thresholds                        stats.Thresholds
-	// Members are the cluster's peers. Calls asks their nodes, and Link leads to their APIs.
+	// Members lists the cluster's peers. Calls sends RPCs to their nodes, and Link connects to their APIs.
 	Members Members
 	Calls   *noderpc.Client
 	Link    *transport.Link
 	// Neighbors are the nodes to which the pod network check of the node with this pod CIDR sends packets.
 	Neighbors func(own netip.Prefix) []netcheck.Node
-	// StandIn answers for names while the peer is away; nil on a simulated machine.
+	// StandIn is the socket holder, which serves DNS while the peer is down; nil on a simulated machine.
 	StandIn *sockholder.Client
-	// Mounts keeps those of pods where they are; nil on a simulated machine.
+	// Mounts keeps the pods' mounts in place. A simulated machine does not use it.
 	Mounts *mounts.Holder
-	// Copies are those of replicated volumes; nil on a simulated machine.
+	// Copies is this host's replicas of replicated volumes; nil on a simulated machine.
 	Copies Copies
-	// Registry is the cluster's own; nil on a simulated machine.
+	// Registry is the cluster's image registry; nil on a simulated machine.
 	Registry pods.Registry
 
 	Host    feed.Source
@@ -104,28 +104,28 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// reference is the Node, as events name it.
+// reference returns the Node's reference for events.
 func (c Config) reference() *corev1.ObjectReference {
 	return events.Source{Node: c.Self.Name}.Reference()
 }
 
-// Members knows the other peers.
+// Members is the gossip membership.
 type Members interface {
-	// Alive are the IDs of those that live, this one's among them.
+	// Alive returns the IDs of the live peers, including this one.
 	Alive() []string
 }
 
-// Copies has this host's copies of replicated volumes.
+// Copies manages this host's replicas of replicated volumes.
 type Copies interface {
-	// Driver is the CSI driver that mounts them.
+	// Driver returns the CSI driver that mounts replicated volumes.
 	Driver() rpc.NodeServer
-	// Describe writes its labels and annotations into the Node.
+	// Describe adds the volume agent's labels and annotations to the Node.
 	Describe(node *corev1.Node)
-	// Freezes reports whether a pod stands still for one of its volumes.
+	// Freezes reports whether a pod is frozen because of one of its volumes.
 	Freezes(types.UID) bool
 }
 
-// Node is this host's. It is whole when Open returns it: what stands on the ground and the supplies was made after them.
+// Node runs this host as a Kubernetes Node. Open builds base, then podResources, then the other fields, and returns a complete Node.
 type Node struct {
 	*base
 	*podResources
@@ -143,8 +143,8 @@ type Node struct {
 	limit    *podsLimit
 }
 
-// Connect gives the node the API of its own peer, and who records its events, once that API serves. sign makes pods' tokens where the API cannot,
-// without a majority. A guest has its feeder's API, and no signer.
+// Connect gives the node its peer's API client and event recorder, once that API is serving. sign issues pods' tokens when the API cannot,
+// for lack of a quorum. A guest passes its feeder's API, and no signer.
 func (n *Node) Connect(api *kubernetes.Clientset, events record.EventRecorder, sign TokenSigner) {
 	n.client.events.Store(&events)
 	if sign != nil {
@@ -153,8 +153,8 @@ func (n *Node) Connect(api *kubernetes.Clientset, events record.EventRecorder, s
 	n.client.own.Store(api)
 }
 
-// Run follows the pods bound to this node until ctx ends. It is called after Connect. Pods go on running afterwards. changed is told which ConfigMaps
-// and Secrets change.
+// Run runs the pods bound to this node until ctx is done, and leaves them running afterwards. Call it after Connect. It calls changed for
+// each ConfigMap or Secret that changes.
 func (n *Node) Run(ctx context.Context, changed func(kind, namespace, name string)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if n.cfg.CRISocket != "" {
@@ -188,7 +188,7 @@ func (n *Node) Run(ctx context.Context, changed func(kind, namespace, name strin
 	return errors.Join(err, n.close())
 }
 
-// followHealth has the agent look at its pods again when their devices are in another state: their status says so.
+// followHealth triggers a resync of the agent's pods when the health of a device changes, because a pod's status reports that health.
 func (n *Node) followHealth(ctx context.Context) error {
 	for {
 		select {
@@ -200,16 +200,16 @@ func (n *Node) followHealth(ctx context.Context) error {
 	}
 }
 
-// saveDayEvery is after how many samples the curves of pods are written down: what a crash can cost of them.
+// saveDayEvery is the number of samples between two saves of the usage history. It bounds how much a crash can lose.
 const saveDayEvery = int(10 * time.Minute / stats.UseInterval)
 
-// measure keeps this node's figures until ctx ends, and makes room where they call for it.
+// measure samples this node's resource usage until ctx is done. After each sample it collects images and evicts pods as needed.
 func (n *Node) measure(ctx context.Context) error {
 	ticker := time.NewTicker(stats.UseInterval)
 	defer ticker.Stop()
 	day := datadir.Dir(n.cfg.DataDir).Usage()
 	n.stats.LoadDay(day)
-	defer func() { _ = n.stats.SaveDay(day) }() // curves are not worth an error
+	defer func() { _ = n.stats.SaveDay(day) }() // losing the usage history is not worth an error
 	for round := 1; ; round++ {
 		if round%saveDayEvery == 0 {
 			_ = n.stats.SaveDay(day)

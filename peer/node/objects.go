@@ -18,8 +18,9 @@ import (
 	"shoal/runtime/engine"
 )
 
-// objects reads what pods refer to. A full peer asks with all rights: it holds the cluster's keys anyway, and the node authoriser, which learns
-// of a pod by watching, would refuse in the first moments after the binding. The agent asks for nothing but what its pods name.
+// objects returns getters for the objects that pods refer to. A full peer reads with all permissions: it holds the cluster's keys anyway,
+// and the Node authorizer, which learns of pods from a watch, would deny requests just after a binding. The agent requests only what its
+// pods refer to.
 func (c *client) objects() engine.Objects {
 	objects := engine.Objects{
 		ConfigMap: func(ctx context.Context, namespace, name string) (*corev1.ConfigMap, error) {
@@ -73,7 +74,8 @@ func (c *client) objects() engine.Objects {
 	return objects
 }
 
-// token asks the API for a pod's token. What has no majority to ask is no refusal: then this peer signs it by what it knows.
+// token requests a pod's service account token from the API. If the request fails without being denied, as without a quorum, a full peer
+// signs the token itself from its local view.
 func (c *client) token(ctx context.Context, namespace, account string,
 	spec authenticationv1.TokenRequestSpec) (*authenticationv1.TokenRequestStatus, error) {
 	api, err := c.api()
@@ -98,7 +100,7 @@ func (c *client) token(ctx context.Context, namespace, account string,
 	return (*sign)(ctx, namespace, account, spec)
 }
 
-// deviceClaim is a resource claim as it is stored now.
+// deviceClaim reads a ResourceClaim.
 func (c *client) deviceClaim(ctx context.Context, namespace, name string) (*resourcev1.ResourceClaim, error) {
 	return read(ctx, c, func(ctx context.Context, api *kubernetes.Clientset, at string) (*resourcev1.ResourceClaim, error) {
 		return api.ResourceV1().ResourceClaims(namespace).Get(ctx, name, metav1.GetOptions{ResourceVersion: at})
@@ -128,7 +130,7 @@ func (c *client) withdrawDevices(ctx context.Context, node string, present []str
 	return nil
 }
 
-// node is a Node as it is stored now, or on a guest without a feeder as it was last sent.
+// node reads a Node from the API. A guest without a feeder returns its own Node as last received.
 func (c *client) node(ctx context.Context, name string) (*corev1.Node, error) {
 	api, err := c.api()
 	if errors.Is(err, errNoFeeder) {

@@ -29,7 +29,7 @@ import (
 	"shoal/runtime/volumes"
 )
 
-// Open opens the host's parts. Nothing runs yet.
+// Open builds the node's components. Their loops start with Run.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	g, err := openBase(ctx, cfg)
 	if err != nil {
@@ -46,7 +46,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// base is what all parts of a node stand on.
+// base holds the components that all other parts of a node depend on.
 type base struct {
 	cfg      Config
 	client   *client
@@ -58,7 +58,7 @@ type base struct {
 	logs     *logarchive.Archive // nil on a simulated machine
 }
 
-// openBase opens the container runtime and the network, the slow ones, at once.
+// openBase opens the container runtime and the network concurrently, because both are slow.
 func openBase(ctx context.Context, cfg Config) (*base, error) {
 	g := &base{
 		cfg: cfg, client: &client{clock: cfg.Clock, link: cfg.Link, self: cfg.Self.ID, members: cfg.Members, log: cfg.Log},
@@ -67,7 +67,7 @@ func openBase(ctx context.Context, cfg Config) (*base, error) {
 	neighbours := g.layers.open
 	if cfg.Feeder != nil {
 		g.client.guest = &guestClient{Feeder: cfg.Feeder, stream: cfg.Host, lastRead: openLastRead(filepath.Join(g.dir(), "objects.json"), cfg.Log)}
-		neighbours = nil // a layer's digest would be all that a guest needs to get a private image
+		neighbours = nil // otherwise a guest could get a private image by knowing only its layers' digests
 	}
 	smallReserve, err := keepsSmallReserve(g.dir())
 	if err != nil {
@@ -95,7 +95,7 @@ func openBase(ctx context.Context, cfg Config) (*base, error) {
 	return g, nil
 }
 
-// close leaves containers, network and rules as they are, for the next peer on this host. Only the daemon of a peer that has left ends.
+// close leaves containers, network and rules in place for the next peer process. containerd is stopped only if the peer has left the cluster.
 func (g *base) close() error {
 	gone := g.standing.retired.Load()
 	var err error
@@ -105,10 +105,10 @@ func (g *base) close() error {
 	return errors.Join(err, g.network.close(gone))
 }
 
-// dir is where the node keeps what it has to remember.
+// dir is the directory of the node's persistent state.
 func (g *base) dir() string { return filepath.Join(g.cfg.DataDir, "node") }
 
-// podResources are what pods get of this host, and who has how much of it.
+// podResources are the host's resources that pods use, and their allocation.
 type podResources struct {
 	bindings    *bindings
 	only        onlyHost
@@ -118,7 +118,7 @@ type podResources struct {
 	csi         *csi.Manager
 	devices     *devices.Manager
 	claims      *devices.Claims
-	health      signal // devices of resource claims are in another state
+	health      signal // the health of a claimed device has changed
 	ledger      *capacity.Ledger
 	pulls       *pods.Images
 	provisioner *provisioner
@@ -188,7 +188,7 @@ func (s *podResources) podDevices() engine.Devices {
 	}
 }
 
-// newAgent makes what runs pods.
+// newAgent creates the agent, which runs the pods.
 func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 	c := g.cfg
 	logs, links := c.podLogs()
@@ -214,7 +214,7 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 	})
 }
 
-// newStatus makes what keeps the Node true.
+// newStatus creates the loop that keeps the Node object up to date.
 func (g *base) newStatus(s *podResources) *status {
 	c := g.cfg
 	return &status{
@@ -227,7 +227,7 @@ func (g *base) newStatus(s *podResources) *status {
 	}
 }
 
-// build makes the agent, and what stands beside it.
+// build creates the agent and the components that depend on it.
 func build(g *base, s *podResources) (*Node, error) {
 	c, status := g.cfg, g.newStatus(s)
 	agent, err := g.newAgent(s)
@@ -243,7 +243,7 @@ func build(g *base, s *podResources) (*Node, error) {
 	served, err := kubelet.New(kubelet.Config{
 		Agent: agent, Streams: g.engine, Stats: measured, Archive: g.logs, HostLogs: "/var/log", Logger: c.Log,
 		OwnLogs: map[string]string{"containerd": containerd.LogFile(c.DataDir)},
-		// The port has proved that the caller is a peer of this cluster; whom it acts for, its API has authorised.
+		// The peer port has authenticated the caller as a peer, and that peer's API server has authorized the user.
 		Authorize: func(r *http.Request) error {
 			if transport.Caller(r) == "" {
 				return errors.New("only peers may call")

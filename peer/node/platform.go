@@ -23,23 +23,23 @@ import (
 	"shoal/runtime/volumes"
 )
 
-// Platform is the kernel and the container runtime below a node. The zero value is this host. A simulation sets every field, and keeps the
-// values over the deaths of the peers on a machine, as a kernel does.
+// Platform is the kernel and the container runtime below a node. The zero value is the real host. A simulation sets every field, and keeps
+// the values across restarts of a machine's peer, as a kernel keeps its state.
 type Platform struct {
 	Runtime Runtime
 	Links   podnet.Links
 	Device  tunnel.Device
 	Ruleset vip.Ruleset
-	// Policies judges connections.
+	// Policies enforces network policies.
 	Policies policy.Ruleset
 	Volumes  Volumes
 	// DialPod reaches pods for probes.
 	DialPod pods.DialFunc
-	// Proc is what stands in for /proc, where the node reads its memory and processes; "" is the host's.
+	// Proc replaces /proc, from which the node reads memory and process statistics; "" is the host's.
 	Proc string
 }
 
-// Simulated reports whether there is no kernel below.
+// Simulated reports whether the platform is a simulation instead of the real host.
 func (p Platform) Simulated() bool { return p.Runtime != nil }
 
 // Runtime is the container runtime of a machine, and its watchdog, which fences singleton pods when the peer stops renewing its lease.
@@ -48,17 +48,17 @@ type Runtime interface {
 	engine.Freezer
 	// Usage is the cheap part of Stats: CPU time, working sets and disk I/O.
 	Usage(ctx context.Context) ([]engine.PodStats, error)
-	// Renewed says that the peer's lease was renewed by a request begun at that moment; Restarting, that the peer ends and will be
-	// waited for until that moment.
+	// Renewed tells the watchdog that the lease was renewed by a request sent at the given time. Restarting tells the watchdog that the
+	// peer is stopping, and that the cluster waits for it until the given time.
 	Renewed(at time.Time) error
 	Restarting(until time.Time) error
 	// Exempt says whether a singleton pod keeps running without the lease.
 	Exempt(podUID string, exempt bool) error
-	// Close lets go. Containers run on, unless the peer is gone for good: then the runtime ends too.
+	// Close disconnects from the runtime, and containers keep running. If gone is set, the peer has left permanently and the runtime stops too.
 	Close(gone bool) error
 }
 
-// Volumes makes the volumes of pods and knows how much they hold.
+// Volumes sets up the volumes of pods and measures their usage.
 type Volumes interface {
 	engine.Volumes
 	Usage(pod *corev1.Pod) map[string]engine.FSUsage
@@ -125,8 +125,8 @@ func (c Config) openRuntime(ctx context.Context, neighbours func(ctx context.Con
 	return host, nil
 }
 
-// podLogs are the directories where log collectors look for the logs of a node's pods, and for links to them. Only one peer of a host can have
-// them: the one whose data lie where they usually do. Others keep their logs with their data.
+// podLogs returns the standard directories in which log collectors expect pod logs and their symlinks. Only one peer per host can use them:
+// the peer with the default data directory. Any other peer gets empty strings, and keeps the logs in its data directory.
 func (c Config) podLogs() (logs, links string) {
 	if c.Platform.Simulated() || c.DataDir != pki.DefaultDataDir {
 		return "", ""
@@ -134,8 +134,8 @@ func (c Config) podLogs() (logs, links string) {
 	return "/var/log/pods", "/var/log/containers"
 }
 
-// tunnelPrefix is completed by the peer's ID: control sockets of userspace tunnels lie in one directory of the machine, whichever network
-// namespace their peers are in.
+// tunnelPrefix is followed by the peer's ID in the interface name. The name must be unique on the machine, because the control sockets of
+// userspace tunnels share one directory across network namespaces.
 const tunnelPrefix = "shl"
 
 // openTunnel opens the WireGuard device.
@@ -148,7 +148,7 @@ func (c Config) openTunnel(ctx context.Context) (*tunnel.Tunnel, error) {
 	})
 }
 
-// openNames opens the name server. A simulated machine has names and no sockets.
+// openNames opens the DNS server. On a simulated machine the server has records but no sockets.
 func (c Config) openNames(ctx context.Context) (*dns.Server, error) {
 	if c.Platform.Simulated() {
 		return dns.New(dns.Config{Domain: c.Self.Cluster().Domain(), Logger: c.Log}), nil

@@ -15,19 +15,19 @@ import (
 	"shoal/runtime/plan"
 )
 
-// storedTimeout is how long a pod that is being prepared is waited for to be stored.
+// storedTimeout is how long CNI setup waits for a pod that is being prepared to be committed to the store.
 const storedTimeout = 3 * time.Second
 
-// plugged hands pods to the CNI plugins of this host.
+// plugged calls this host's chained CNI plugins for pods.
 type plugged struct {
 	*cni.Chain
 	node     *corev1.ObjectReference
 	bindings *bindings
 	client   *client
-	told     []string // foreign configurations
+	told     []string // the foreign CNI configurations that were last reported
 }
 
-// openPlugged makes room for plugins. A simulated machine has none.
+// openPlugged installs the CNI configuration that plugins chain themselves to. A simulated machine has no plugins.
 func (g *base) openPlugged(bindings *bindings) *plugged {
 	c := g.cfg
 	config := cni.Config{ConfDir: c.CNIConfDir, BinDir: c.CNIBinDir, Dir: filepath.Join(g.dir(), "cni"), Log: c.Log}
@@ -40,7 +40,8 @@ func (g *base) openPlugged(bindings *bindings) *plugged {
 	return p
 }
 
-// add calls the plugins, if there are any. They look the pod up in the API, and a node begins with a pod before that has it.
+// add calls the plugins, if there are any. It first waits for the pod's binding, because plugins look the pod up in the API, and a node
+// starts preparing a pod before the pod is stored.
 func (p *plugged) add(ctx context.Context, pod *corev1.Pod, netns string, addresses []netip.Addr) error {
 	uid := string(pod.UID)
 	if !p.Unfinished(uid) {
@@ -54,7 +55,7 @@ func (p *plugged) add(ctx context.Context, pod *corev1.Pod, netns string, addres
 	return p.Add(ctx, uid, cni.Link{Namespace: netns, Host: podnet.HostLink(uid), Addresses: addresses})
 }
 
-// tellForeign says once that another network plugin is installed on this host.
+// tellForeign records an event, once per change, if another network plugin is installed on this host.
 func (p *plugged) tellForeign() {
 	if foreign := p.Foreign(); !slices.Equal(foreign, p.told) {
 		if p.told = foreign; len(foreign) > 0 {

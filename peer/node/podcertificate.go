@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 )
 
-// podCertificate makes a request, unless it has a name already, and waits for the answer as long as ctx lasts.
+// podCertificate creates a PodCertificateRequest, or reads it if it already has a name, and waits for the signer until ctx is done.
 func (c *client) podCertificate(ctx context.Context, request *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error) {
 	api, err := c.api()
 	if err != nil {
@@ -27,7 +27,7 @@ func (c *client) podCertificate(ctx context.Context, request *certificatesv1.Pod
 	own := fields.Set{"metadata.name": request.Name, "spec.nodeName": string(request.Spec.NodeName)} // a node may watch only its own
 	watch, err := requests.Watch(ctx, metav1.ListOptions{FieldSelector: own.String(), ResourceVersion: request.ResourceVersion})
 	if err != nil {
-		return request, nil // the request is made all the same: its answer is read next time
+		return request, nil // the request exists, and the next call reads its result
 	}
 	defer watch.Stop()
 	for event := range watch.ResultChan() { // ends with ctx

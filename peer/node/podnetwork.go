@@ -18,14 +18,14 @@ import (
 	"shoal/mesh/vip"
 )
 
-// podNetwork connects pods, has the policies hold for them, publishes their host ports, and hands them to CNI plugins.
+// podNetwork attaches pods to the network, applies network policies to them, publishes their host ports, and calls the CNI plugins.
 type podNetwork struct {
 	pods     *podnet.Network
 	policies *policy.Enforcer
 	proxy    *vip.Proxy
 	loopback *loopbackPorts
 	plugins  *plugged
-	client   *client // tells users of a pod about it
+	client   *client // records events about pods
 	names    *dns.Server
 }
 
@@ -61,13 +61,13 @@ func (w podNetwork) Attach(ctx context.Context, pod *corev1.Pod, netns string) (
 	return addresses, nil
 }
 
-// Adopt implements engine.Network. The proxy of a new peer knows no host ports, and its first sync would remove the predecessor's.
+// Adopt implements engine.Network. After a peer restart the proxy knows no host ports, and its first sync would remove the existing rules.
 func (w podNetwork) Adopt(ctx context.Context, pod *corev1.Pod) error {
 	w.registerResolver(pod)
 	return w.publishHostPorts(ctx, pod)
 }
 
-// registerResolver tells the DNS server whether the address of an attached pod resolves as under Docker, and reports that.
+// registerResolver tells the DNS server whether an attached pod uses Docker-style name resolution, and reports whether it does.
 func (w podNetwork) registerResolver(pod *corev1.Pod) bool {
 	namespace := ""
 	if pod.Annotations[annotations.Resolver] == annotations.ResolverDocker {
@@ -139,7 +139,7 @@ func hostPortsOf(pod *corev1.Pod, ips []netip.Addr) []vip.HostPort {
 	return ports
 }
 
-// portHolders are the containers whose ports last as long as the pod: the regular ones, and init containers that run beside them.
+// portHolders returns the containers whose ports last as long as the pod: regular containers and sidecars.
 func portHolders(pod *corev1.Pod) []corev1.Container {
 	holders := slices.Clone(pod.Spec.Containers)
 	for _, container := range pod.Spec.InitContainers {

@@ -25,17 +25,17 @@ import (
 	"shoal/runtime/volumes"
 )
 
-// Provisioner is the name of the provisioner of volumes that are directories of the node on which their first consumer runs.
+// Provisioner names the provisioner of local volumes: directories on the node of their first consumer.
 const Provisioner = volumes.LocalProvisioner
 
 // provisionedBy is the annotation that names a volume's provisioner, which alone deletes it.
 // https://kubernetes.io/docs/reference/labels-annotations-taints/#pv-kubernetes-io-provisioned-by
 const provisionedBy = "pv.kubernetes.io/provisioned-by"
 
-// bindTimeout is how long the mounting of a claim waits for its binding, once its volume is there, before it is tried anew.
+// bindTimeout is how long a mount waits for a claim to be bound to its new volume, before the mount is retried.
 const bindTimeout = 10 * time.Second
 
-// provisioner makes the volumes of claims whose pods are bound to this node, and deletes those that are released.
+// provisioner creates the volumes for claims of this node's pods, and deletes released volumes.
 type provisioner struct {
 	node   string
 	host   feed.Source
@@ -46,8 +46,9 @@ type provisioner struct {
 	log    *slog.Logger
 }
 
-// provision makes the volume of a claim, if it is of this provisioner's class and this node's to make, and waits until the two are bound.
-// Any other claim comes back as it is. It may be called again at any point: directory and volume are named after the claim.
+// provision creates the volume for a claim of this provisioner's class that selects this node or none, and waits until the claim is bound.
+// A claim of a foreign class is returned unchanged. provision is idempotent, because the directory and the volume are named after the
+// claim.
 func (p *provisioner) provision(ctx context.Context, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error) {
 	client, err := p.client.api()
 	if err != nil || claim.Spec.VolumeName != "" || claim.Spec.StorageClassName == nil || claim.DeletionTimestamp != nil {
@@ -79,7 +80,8 @@ func (p *provisioner) provision(ctx context.Context, claim *corev1.PersistentVol
 	return awaitBound(ctx, client, claim)
 }
 
-// awaitReplicated waits for the meta leader to make a volume. A pod that has named its node was not seen by the scheduler, so the claim is told here.
+// awaitReplicated waits for the meta leader to create a replicated volume. A pod with spec.nodeName bypasses the scheduler, so
+// awaitReplicated sets the claim's selected node if it is missing.
 func (p *provisioner) awaitReplicated(ctx context.Context, client *kubernetes.Clientset,
 	claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error) {
 	if claim.Annotations[turn.SelectedNode] == "" {
@@ -144,14 +146,14 @@ func LocalVolume(name, path, node string, claim *corev1.PersistentVolumeClaim, c
 func awaitBound(ctx context.Context, client *kubernetes.Clientset, claim *corev1.PersistentVolumeClaim) (*corev1.PersistentVolumeClaim, error) {
 	ctx, cancel := context.WithTimeout(ctx, bindTimeout)
 	defer cancel()
-	for pause := 20 * time.Millisecond; ; pause = min(pause*5/4, time.Second/2) { // a guest's requests are limited
+	for pause := 20 * time.Millisecond; ; pause = min(pause*5/4, time.Second/2) { // a guest's requests are rate-limited
 		now, err := client.CoreV1().PersistentVolumeClaims(claim.Namespace).Get(ctx, claim.Name, metav1.GetOptions{})
 		if err != nil || now.UID == claim.UID && now.Status.Phase == corev1.ClaimBound {
 			return now, err
 		}
 		select {
 		case <-ctx.Done():
-			return now, nil // it is tried again
+			return now, nil // the caller retries
 		case <-time.After(pause):
 		}
 	}
@@ -203,14 +205,14 @@ func (p *provisioner) Run(ctx context.Context) error {
 // volumeRetry is how soon a deletion that failed is tried again, and how often kept volumes and directories are checked.
 const volumeRetry = 15 * time.Second
 
-// reclaims reports whether a volume needs a step of this node. The finalizer outlasts the directory for a moment.
+// reclaims reports whether this node has reclaim work for a volume. The finalizer briefly outlives the directory.
 func (p *provisioner) reclaims(volume *corev1.PersistentVolume) bool {
 	held := reclaim.Held(volume)
 	return volume.Annotations[provisionedBy] == Provisioner && (held || reclaim.Released(volume)) &&
 		(p.local.Has(volume.Name) || held && reclaim.NodeOf(volume) == p.node)
 }
 
-// reclaim keeps or deletes a released volume. It reports false if the volume has to be looked at again.
+// reclaim keeps or deletes a released volume. It returns false if the volume must be checked again later.
 func (p *provisioner) reclaim(ctx context.Context, volume *corev1.PersistentVolume) (bool, error) {
 	client, err := p.client.api()
 	if err != nil {

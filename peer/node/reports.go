@@ -11,7 +11,7 @@ import (
 	"shoal/runtime/pods"
 )
 
-// reports is how the agent's findings reach the store.
+// reports writes the agent's pod statuses, deletions and events to the API.
 type reports struct {
 	client   *client
 	bindings *bindings
@@ -23,20 +23,20 @@ func (r reports) all() pods.Reports {
 
 func (r reports) status(ctx context.Context, pod *corev1.Pod, status corev1.PodStatus) error {
 	if !plan.IsStatic(pod) {
-		// The pod as the feed has it is nearly always the stored one: try with it, and read only after a conflict.
+		// The feed's version of the pod is nearly always current, so write with it and read only after a conflict.
 		return r.write(ctx, pod, r.bindings.pod(pod.UID), status)
 	}
 	mirror := r.bindings.mirror(pod)
 	if mirror == nil || plan.EndedWithHost(mirror) && status.Reason != mirror.Status.Reason {
-		return nil // it is told again when there is one, or another
+		return nil // the status is reported again when a new mirror appears
 	}
 	if err := r.write(ctx, mirror, mirror, status); !apierrors.IsNotFound(err) {
 		return err
 	}
-	return nil // a static pod does not go with its mirror
+	return nil // a static pod outlives its mirror
 }
 
-// write writes the status of a pod; stored is what is thought to be stored of it.
+// write updates the status of a pod. stored is the cached version of the pod, or nil.
 func (r reports) write(ctx context.Context, pod, stored *corev1.Pod, status corev1.PodStatus) error {
 	client, err := r.client.writer()
 	if err != nil {
@@ -58,7 +58,7 @@ func (r reports) write(ctx context.Context, pod, stored *corev1.Pod, status core
 		next := stored.DeepCopy()
 		next.Status = plan.MergeStatus(stored.Status, status)
 		_, err = client.CoreV1().Pods(pod.Namespace).UpdateStatus(ctx, next, metav1.UpdateOptions{})
-		// NodeRestriction takes outdated labels for a change, before the version is compared.
+		// NodeRestriction runs before the resourceVersion check, and rejects stale labels as a forbidden change.
 		if !apierrors.IsConflict(err) && (!cached || !apierrors.IsForbidden(err)) {
 			return err
 		}
@@ -76,7 +76,7 @@ func (r reports) deleted(ctx context.Context, pod *corev1.Pod) error {
 		GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &pod.UID},
 	})
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
-		return nil // it is gone, or there is another one of that name by now
+		return nil // the pod is gone, or a new pod has its name
 	}
 	return err
 }

@@ -27,7 +27,7 @@ func keepsSmallReserve(dir string) (bool, error) {
 	return false, atomicfile.Write(marker, nil, atomicfile.Volatile) // if it is lost, the reserve is merely small
 }
 
-// podsLimit keeps all pods together within the node's allocatable memory, so that they cannot take the peer's.
+// podsLimit keeps all pods together within the node's allocatable memory, so that they cannot take the memory reserved for the peer.
 type podsLimit struct {
 	// runtime is nil on a simulated machine.
 	runtime podsLimiter

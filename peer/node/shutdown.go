@@ -12,7 +12,7 @@ import (
 	"shoal/runtime/pods"
 )
 
-// ShutDown ends this node's pods in order, for a host that shuts down; see pods.Agent.ShutDown. The node takes no more and says why.
+// ShutDown stops this node's pods gracefully for a host shutdown: see pods.Agent.ShutDown. The node refuses new pods and reports the reason.
 func (n *Node) ShutDown(ctx context.Context, within pods.Shutdown) {
 	n.Refuse(capacity.ShuttingDown)
 	n.standing.closing.Store(true)
@@ -21,8 +21,9 @@ func (n *Node) ShutDown(ctx context.Context, within pods.Shutdown) {
 	n.agent.ShutDown(ctx, within)
 }
 
-// HostShutsDown asks systemd. It stops the peer's unit before the network and before any process of a pod, whichever way the shutdown was asked
-// for, and waits for it as long as the unit says; so no lock of logind is needed, which would last five seconds at most.
+// HostShutsDown asks systemd whether the host is shutting down. However the shutdown was requested, systemd stops the peer's unit before
+// the network and before any pod process, and waits for the unit's stop timeout. So no logind inhibitor lock is needed, which would last at
+// most five seconds.
 func HostShutsDown() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// waitingSockets are where the sockets of "tcp" or "udp" are bound that wait for anybody. proc is what stands in for /proc, "" for the host's.
+// waitingSockets returns the addresses of listening "tcp" sockets or of unconnected "udp" sockets. proc replaces /proc; "" is the host's.
 func waitingSockets(proc, protocol string) ([]netip.AddrPort, error) {
 	if proc == "" && protocol == "tcp" {
 		if found, err := tcpListeners(); err == nil { // a kernel may be without tcp_diag
@@ -34,12 +34,12 @@ func waitingSockets(proc, protocol string) ([]netip.AddrPort, error) {
 			return nil, err
 		}
 		lines := bufio.NewScanner(file)
-		lines.Scan() // the heading
+		lines.Scan() // the header line
 		for lines.Scan() {
 			if at, waiting := parseSocket(lines.Text()); waiting {
 				found = append(found, at)
 			} else if protocol == "tcp" {
-				break // the kernel lists those that listen first, and the others may be many
+				break // the kernel lists listening sockets first, and there may be many others
 			}
 		}
 		if err := errors.Join(lines.Err(), file.Close()); err != nil {
@@ -49,7 +49,7 @@ func waitingSockets(proc, protocol string) ([]netip.AddrPort, error) {
 	return found, nil
 }
 
-// Of sock_diag(7): the size of inet_diag_req_v2 and where its states are; where inet_diag_msg has the socket's own port and address.
+// From sock_diag(7): the size of inet_diag_req_v2 and the offset of its states, and the offsets of the local port and address in inet_diag_msg.
 const (
 	diagRequest = 56
 	diagStates  = 4
@@ -57,8 +57,8 @@ const (
 	diagAddress = 8
 )
 
-// tcpListeners asks the kernel for them alone. To end their list in /proc/net/tcp it goes through a table with room for all connections of
-// the host, which takes milliseconds.
+// tcpListeners asks the kernel for the listening sockets only. Reading past them in /proc/net/tcp makes the kernel walk its hash table of
+// all connections, which takes milliseconds.
 func tcpListeners() (found []netip.AddrPort, err error) {
 	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, nil)
 	if err != nil {
@@ -86,14 +86,14 @@ func tcpListeners() (found []netip.AddrPort, err error) {
 	return found, nil
 }
 
-// States of sockets in the kernel's tables: of TCP, and of UDP without a peer.
+// States in /proc/net: a listening TCP socket, and an unconnected UDP socket.
 const (
 	stateListen = "0A"
 	stateClose  = "07"
 )
 
-// parseSocket reads one line of /proc/net/tcp and its like: where a socket is bound, and whether it waits for anybody. Addresses are words in
-// the machine's order.
+// parseSocket parses one line of /proc/net/{tcp,udp}[6]: the local address, and whether the socket is listening or unconnected. Addresses
+// are 32-bit words in host byte order.
 func parseSocket(line string) (at netip.AddrPort, waiting bool) {
 	fields := strings.Fields(line)
 	if len(fields) < 4 {
@@ -112,6 +112,6 @@ func parseSocket(line string) (at netip.AddrPort, waiting bool) {
 		}
 		raw = binary.NativeEndian.AppendUint32(raw, uint32(word))
 	}
-	addr, _ := netip.AddrFromSlice(raw) // of another length it is nobody's
+	addr, _ := netip.AddrFromSlice(raw) // any other length gives an invalid address, which matches nothing
 	return netip.AddrPortFrom(addr.Unmap(), uint16(port)), fields[3] == stateListen || fields[3] == stateClose
 }

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// signal wakes the one loop that looks at something. Signals that it has not taken yet are one.
+// signal wakes one loop. Signals that the loop has not received yet are coalesced.
 type signal chan struct{}
 
 func newSignal() signal { return make(signal, 1) }
@@ -17,11 +17,11 @@ func (s signal) give() {
 	}
 }
 
-// standing is how this node stands in its cluster and on its host, for all its parts.
+// standing is the node's lifecycle state, shared by all its components.
 type standing struct {
-	// changed is given when the node should look at itself.
+	// changed is signaled when the Node object should be synced.
 	changed signal
-	// retired: it has left the cluster. closing: the host shuts down.
+	// retired is set once the node has left the cluster, and closing once the host is shutting down.
 	retired, closing atomic.Bool
 	// tokensSince is when the key that signs tokens changed, in Unix nanoseconds.
 	tokensSince atomic.Int64

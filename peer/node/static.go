@@ -22,25 +22,26 @@ import (
 	"shoal/runtime/pods"
 )
 
-// staticPods runs the pods of a directory of this host, without asking anybody. Each has a mirror in the API, where users see it: a pod that nobody
-// runs and that has the status of the one that it shows.
-// https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/
+// staticPods runs the pods defined in a directory of this host, independently of the API. Each has a mirror pod in the API, which no node
+// runs and which shows users the static pod's status.
+//
+// See https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/.
 type staticPods struct {
 	node     string
 	client   *client
-	bindings *bindings // have the mirrors
+	bindings *bindings // holds the mirror pods
 	agent    *pods.Agent
 	ledger   *capacity.Ledger
-	standing *standing // what ended with the host stays as it is
+	standing *standing // during a host shutdown, mirror pods are left unchanged
 	log      *slog.Logger
 
-	known chan struct{} // closed when it is known what should run
+	known chan struct{} // closed once the desired pods are known
 	poked signal
 
 	mu      sync.Mutex
 	told    bool
 	want    podsByName
-	running podsByName // those that the agent has; one that was changed is another, which follows when the former has ended
+	running podsByName // given to the agent; a changed pod is a new pod, and starts when the old one has stopped
 }
 
 type podsByName map[types.NamespacedName]*corev1.Pod
@@ -49,13 +50,13 @@ func nameOf(pod *corev1.Pod) types.NamespacedName {
 	return types.NamespacedName{Namespace: pod.Namespace, Name: pod.Name}
 }
 
-// newStaticPods completes them: it is not known yet what should run.
+// newStaticPods initializes the remaining fields of s. The desired pods are unknown until take is called.
 func newStaticPods(s *staticPods) *staticPods {
 	s.known, s.poked, s.running = make(chan struct{}), newSignal(), podsByName{}
 	return s
 }
 
-// take says which pods should run here.
+// take sets the desired static pods.
 func (s *staticPods) take(all []*corev1.Pod) {
 	want := podsByName{}
 	for _, pod := range all {
@@ -67,7 +68,7 @@ func (s *staticPods) take(all []*corev1.Pod) {
 	s.poked.give()
 }
 
-// mirrored is told that the bindings have a mirror as it is stored now, or that it is gone. Another one than before has no status yet.
+// mirrored is called after a mirror pod has changed or was deleted. another means that the mirror is new, and so needs the pod's status.
 func (s *staticPods) mirrored(mirror *corev1.Pod, another bool) {
 	s.mu.Lock()
 	shown := s.running[nameOf(mirror)]
@@ -78,7 +79,7 @@ func (s *staticPods) mirrored(mirror *corev1.Pod, another bool) {
 	s.poked.give()
 }
 
-// all lists what runs, in no particular order.
+// all returns the running static pods, in no particular order.
 func (s *staticPods) all() []*corev1.Pod {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -86,12 +87,12 @@ func (s *staticPods) all() []*corev1.Pod {
 }
 
 const (
-	endPause       = 200 * time.Millisecond // between two looks whether a pod has ended that others wait for
+	endPause       = 200 * time.Millisecond // how often to check whether a removed pod has stopped
 	mirrorRetry    = time.Second
 	mirrorRetryMax = time.Minute
 )
 
-// Run keeps pods and mirrors as the directory says, until ctx ends.
+// Run reconciles the static pods and their mirrors with the desired pods, until ctx is done.
 func (s *staticPods) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -134,7 +135,7 @@ func (s *staticPods) Run(ctx context.Context) error {
 	}
 }
 
-// bring ends and starts pods as the directory says. It reports whether one that is to go has not ended yet.
+// bring stops and starts pods to match the desired ones. It reports whether a removed pod is still terminating.
 func (s *staticPods) bring() (ending bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,7 +152,7 @@ func (s *staticPods) bring() (ending bool) {
 			s.ledger.Remove(pod.UID)
 			delete(s.running, name)
 		}
-		s.agent.Remove(pod.UID) // after the ledger: it has pods that wait to grow ask at once
+		s.agent.Remove(pod.UID) // after the ledger, because Remove makes pods with a pending resize retry at once
 	}
 	for name, pod := range s.want {
 		if s.running[name] == nil {
@@ -168,7 +169,7 @@ func (s *staticPods) bring() (ending bool) {
 	return ending
 }
 
-// reflect makes and deletes mirrors.
+// reflect creates and deletes mirror pods.
 func (s *staticPods) reflect(ctx context.Context) error {
 	s.mu.Lock()
 	told := s.told && !s.standing.closing.Load()
@@ -198,7 +199,7 @@ func (s *staticPods) reflect(ctx context.Context) error {
 	return errors.Join(failed...)
 }
 
-// create makes a pod's mirror. It goes with the node.
+// create creates a static pod's mirror, which is owned by the Node.
 func (s *staticPods) create(ctx context.Context, api kubernetes.Interface, pod *corev1.Pod) error {
 	node, err := s.client.node(ctx, s.node)
 	if err != nil {
@@ -210,13 +211,13 @@ func (s *staticPods) create(ctx context.Context, api kubernetes.Interface, pod *
 	mirror.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID, Controller: &controls}}
 	_, err = api.CoreV1().Pods(pod.Namespace).Create(ctx, mirror, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
-		return nil // the feed brings it, or that it is another one
+		return nil // the feed will deliver the existing mirror, which is replaced if it is wrong
 	}
 	return err
 }
 
-// planMirrors finds the static pods that the API does not show, and mirrors that show none: of a pod that is not there any more or was another one,
-// of one that had ended with the host, and those that somebody has deleted, which are then made again. The latter go first.
+// planMirrors returns the static pods that have no mirror, and the mirrors to delete: those of a removed or changed pod, those of a pod
+// that stopped with the host, and those that a user has begun to delete. A mirror is re-created only after the old one is gone.
 func planMirrors(running, mirrors podsByName) (missing, wrong []*corev1.Pod) {
 	for name, mirror := range mirrors {
 		shown := running[name]

@@ -34,13 +34,13 @@ import (
 	"shoal/runtime/stats"
 )
 
-// statusInterval is how often the node's own state is looked at. It is written only when it differs from what is stored.
+// statusInterval is how often the node's state is checked. The Node is written only if it differs from the stored object.
 const statusInterval = 10 * time.Second
 
 // statusRetry is the first pause after a failed write.
 const statusRetry = 200 * time.Millisecond
 
-// status registers the Node and keeps its status true. Until it is registered, nothing is placed here.
+// status registers the Node and keeps it up to date. No pod is scheduled here before the Node is registered.
 type status struct {
 	Config
 	client   *client
@@ -55,21 +55,21 @@ type status struct {
 
 	kubelet atomic.Int32 // port of the kubelet API for users; 0 if there is none
 	pressed stats.Lasting
-	// otherProvider says once that the Node has another ID than the flag.
+	// otherProvider limits the warning that the Node's providerID differs from the flag to one message.
 	otherProvider sync.Once
-	// stored is the Node as the last look left it, nil if it may have changed. Every change is told, so nobody is asked for it meanwhile.
+	// stored caches the Node from the last sync, and is nil if the Node may have changed. Every change is signaled, so a sync need not read it.
 	stored *corev1.Node
-	// driversWritten are those that the CSINode has, nil if that is not known.
+	// driversWritten are the drivers in the stored CSINode, or nil if unknown.
 	driversWritten *[]csi.Description
 	guest          guestStatus
 }
 
-// Run writes until ctx ends.
+// Run syncs the Node until ctx is done.
 func (s *status) Run(ctx context.Context) error {
 	var err error
 	retry := sleep.Backoff{First: statusRetry, Max: 2 * time.Second}
 	for {
-		// Where hosts are overloaded all are unheard, and must not keep the meta shard busy with reading their Nodes.
+		// Under overload all nodes may fail to renew their leases, and they must not add to the meta shard's load by reading their Nodes.
 		if !errors.Is(err, errUnheard) || s.Clock.Heard() {
 			err = s.sync(ctx)
 		}
@@ -98,14 +98,14 @@ func (s *status) Run(ctx context.Context) error {
 	}
 }
 
-// errUnheard keeps a node that was judged lost from calling itself ready before its lease is renewed again (lease.Clock.Heard).
+// errUnheard keeps a node that was marked lost from reporting itself ready before its lease is renewed again (lease.Clock.Heard).
 var errUnheard = errors.New("the node was marked lost, and its lease is not renewed yet")
 
 func (s *status) sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	if s.standing.retired.Load() {
-		return nil // a node that is leaving does not come back by itself
+		return nil // a node that is leaving must not register again
 	}
 	client, err := s.client.writer()
 	if err != nil {
@@ -129,7 +129,8 @@ func (s *status) sync(ctx context.Context) error {
 		return err
 	}
 	if s.Feeder != nil || s.client.indirect() {
-		// Another peer accepts no change of the fields that peers trust. On a full peer they wait for the clock; readiness must not.
+		// Another peer's API rejects changes to the fields that peers trust. A full peer updates those once its clock is right again;
+		// readiness cannot wait for that.
 		want.Status.Addresses, want.Status.DaemonEndpoints = stored.Status.Addresses, stored.Status.DaemonEndpoints
 	} else if stored, err = s.writeMetadata(ctx, client, stored, want); err != nil {
 		return err
@@ -150,7 +151,7 @@ func (s *status) sync(ctx context.Context) error {
 	return s.writeDrivers(ctx, client, stored)
 }
 
-// create makes the Node. What users had written on a node of this name in a cluster that was restored comes back with it.
+// create creates the Node. In a restored cluster, it inherits what users had set on the former Node of the same name.
 func (s *status) create(ctx context.Context, client kubernetes.Interface, want *corev1.Node) (*corev1.Node, error) {
 	former, err := s.Records.FormerNode(ctx, want.Name)
 	if err != nil {
@@ -167,7 +168,7 @@ func (s *status) create(ctx context.Context, client kubernetes.Interface, want *
 	return stored, s.Records.RemoveFormerNode(ctx, want.Name)
 }
 
-// writeMetadata brings what this peer owns of labels, annotations and spec up to date, and leaves the rest to its users.
+// writeMetadata updates the labels, annotations and spec fields that this peer owns, and leaves the others unchanged.
 func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface, stored, want *corev1.Node) (*corev1.Node, error) {
 	next := stored.DeepCopy()
 	if next.Labels == nil {
@@ -186,7 +187,7 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 	if s.Copies != nil {
 		s.Copies.Describe(next)
 	}
-	next.Spec.ProviderID = cmp.Or(next.Spec.ProviderID, want.Spec.ProviderID) // the API lets nobody change it
+	next.Spec.ProviderID = cmp.Or(next.Spec.ProviderID, want.Spec.ProviderID) // immutable once set
 	if next.Spec.PodCIDR == "" {
 		next.Spec.PodCIDR, next.Spec.PodCIDRs = want.Spec.PodCIDR, want.Spec.PodCIDRs
 	}
@@ -206,7 +207,7 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 	return client.CoreV1().Nodes().Update(ctx, next, metav1.UpdateOptions{})
 }
 
-// describe is the Node as it is now.
+// describe builds the Node from the host's current state.
 func (s *status) describe(ctx context.Context) (*corev1.Node, error) {
 	now, endpoint, groupsPolicy := time.Now(), netip.AddrPortFrom(s.apiAddress(s.cidr), uint16(s.Port)), true
 	pressure, err := s.host.Pressure(ctx)
@@ -263,8 +264,8 @@ func (s *status) labels() map[string]string {
 	return labels
 }
 
-// apiAddress is where pods reach this node's API. The kubernetes Service has an IPv4 address, which cannot lead to one of IPv6: on hosts that have
-// IPv6 alone it leads through the tunnel, to the node's own address among the pods.
+// apiAddress returns the address at which pods reach this node's API. The kubernetes Service has an IPv4 address, which cannot have an IPv6
+// endpoint. So an IPv6-only host uses the node's own address in its pod CIDR, which is reached through the tunnel.
 func (c Config) apiAddress(pods netip.Prefix) netip.Addr {
 	if c.Address.Is6() {
 		return pods.Masked().Addr().Next()
@@ -272,8 +273,8 @@ func (c Config) apiAddress(pods netip.Prefix) netip.Addr {
 	return c.Address
 }
 
-// podRanges are the node's, one for each IP version. A Node that was made when the cluster had one version keeps the one: the API lets nobody add
-// another, and nobody needs it.
+// podRanges returns the node's pod CIDRs, one for each IP family. A Node that was created before the cluster became dual-stack keeps its
+// single CIDR: the field is immutable, and nothing depends on the second entry.
 func (s *status) podRanges() []string {
 	if second := dualstack.Range(s.Second.Pods, s.cidr); second.IsValid() {
 		return []string{s.cidr.String(), second.String()}
@@ -295,11 +296,11 @@ func nodeAddresses(own []netip.Addr, public netip.Addr, name string) []corev1.No
 // maxNodeImages bounds the list in the Node object, as the kubelet does.
 const maxNodeImages = 50
 
-// mergeNodeStatus puts what this peer knows of itself over what is stored. Conditions of others stay, and so do extended resources: whoever
-// knows what else the node has writes it into the capacity, and all of it is given to pods.
-// https://kubernetes.io/docs/tasks/administer-cluster/extended-resource-node/
+// mergeNodeStatus applies this peer's view to the stored status. It keeps conditions that other controllers have set. It also keeps
+// extended resources, which other clients add to the capacity, and makes them fully allocatable. See
+// https://kubernetes.io/docs/tasks/administer-cluster/extended-resource-node/.
 //
-// A condition keeps the time of its last change, and has no heartbeat of its own: liveness is the lease's, and an unchanged node costs no write.
+// A condition keeps its last transition time and gets no heartbeat updates: the lease shows liveness, so an unchanged node costs no write.
 func mergeNodeStatus(stored *corev1.NodeStatus, want corev1.NodeStatus) {
 	before := *stored
 	*stored = want

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// watchdog is what the machine's watchdog is told of the lease. Once it is told that this peer restarts, and for how long it is waited for,
-// renewals say nothing any more: this process goes on for a moment, and its next renewal would take that patience back.
+// watchdog reports the lease to the machine's watchdog process. Once a restart has been announced, it stops reporting renewals: this
+// process runs a little longer, and its next renewal would cancel the restart's grace period.
 type watchdog struct {
 	runtime Runtime
 

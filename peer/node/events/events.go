@@ -18,12 +18,12 @@ type Source struct {
 	Node   string
 }
 
-// Reference is the node itself, as events name it. Kubelets name it so too, without its UID.
+// Reference returns the Node's reference for events. As with the kubelet, the UID field holds the node's name.
 func (s Source) Reference() *corev1.ObjectReference {
 	return &corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: s.Node, UID: types.UID(s.Node)}
 }
 
-// Recorders writes events into the namespaces of the objects that they are about. It is open until the returned function is called.
+// Recorders returns a factory of recorders, which write each event into the namespace of its object until end is called.
 func (s Source) Recorders(ctx context.Context) (from func(component string) record.EventRecorder, end func()) {
 	broadcaster := record.NewBroadcaster(record.WithContext(ctx))
 	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: s.Client.CoreV1().Events("")})
