@@ -10,19 +10,19 @@ import (
 	"shoal/consensus/store"
 )
 
-// assignments reads and writes which peer is to hold which replica: records of the meta shard.
+// assignments reads and writes the meta shard's records of which peer should hold which replica.
 type assignments struct {
 	client *client
 	routes *routes
 }
 
-// assignment is a record as it was read: it is replaced only if it is unchanged.
+// assignment is a record with the revision at which it was read, for a compare-and-swap.
 type assignment struct {
 	shardmap.Assignment
 	mod store.Revision
 }
 
-// replace is the transaction that writes the key if it was last modified at the revision, 0 for never.
+// replace returns a compare-and-swap: it writes the key only if the key was last modified at mod. A mod of 0 requires that the key does not exist.
 func replace(key string, mod store.Revision, value []byte) store.Transaction {
 	return store.Transaction{
 		Conditions: []store.Condition{{Key: key, Revision: mod}},
@@ -30,7 +30,7 @@ func replace(key string, mod store.Revision, value []byte) store.Transaction {
 	}
 }
 
-// read reads a shard's assignment with a quorum.
+// read reads a shard's assignment linearizably.
 func (s *assignments) read(ctx context.Context, shard uint64) (a assignment, found bool, err error) {
 	kv, found, _, err := s.client.Get(ctx, MetaShard, shardmap.Key(shard), Linearizable)
 	if err != nil || !found {
@@ -41,7 +41,8 @@ func (s *assignments) read(ctx context.Context, shard uint64) (a assignment, fou
 	return a, err == nil, err
 }
 
-// write replaces what read has returned. Losing the race is no error: whoever won it is seen in the next round.
+// write replaces the record that read returned, unless the record has changed since. Such a conflict is not an error: the caller's next
+// round reads the winner's record.
 func (s *assignments) write(ctx context.Context, was assignment, next shardmap.Assignment) error {
 	if _, err := s.client.Propose(ctx, MetaShard, replace(shardmap.Key(was.Shard), was.mod, next.Encode())); err != nil {
 		return fmt.Errorf("record the assignment of shard %d: %w", was.Shard, err)
@@ -66,7 +67,7 @@ func (s *assignments) update(ctx context.Context, shard uint64, change func(shar
 	}
 }
 
-// follow keeps the routes as the meta shard has the assignments, until ctx ends.
+// follow keeps the routes in sync with the assignments in the meta shard, until ctx is done.
 func (s *assignments) follow(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := s.followOnce(ctx)
@@ -87,7 +88,7 @@ func (s *assignments) followOnce(ctx context.Context) error {
 		return err
 	}
 	if list.Revision == 0 {
-		// It is just being founded. A watch after 0 would begin from then on, and might miss the founding.
+		// The meta shard is being initialized. A watch after revision 0 means "from now on", and could miss the initial assignments.
 		return errors.New("the meta shard holds nothing yet")
 	}
 	for _, kv := range list.KVs {

@@ -15,10 +15,10 @@ import (
 // ErrNotLeader reports that the term of an Authority is over.
 var ErrNotLeader = errors.New("this peer no longer leads the shard")
 
-// Authority is the leadership of a shard in one term, as far as a quorum keeps confirming it. It is safe for concurrent use.
+// Authority is the leadership of a shard in one term, for as long as a quorum keeps confirming it. It is safe for concurrent use.
 //
-// Leads is only a belief. Raft has one worker, and while that worker waits for the disk the replica does not learn that it was deposed. So whatever
-// acts on "I lead" outside the log must ask Within first.
+// Leads alone is not enough. Raft has one worker, and while that worker waits for the disk, the replica does not learn that it was deposed.
+// So code that acts as the leader without going through the log must call Within first.
 type Authority struct {
 	replica *replica // nil if the host did not lead
 	term    uint64
@@ -51,7 +51,8 @@ func (a *Authority) Confirm(ctx context.Context) error {
 			return shardError(r.shard, ErrNoQuorum, err)
 		}
 	}
-	// A deposed replica forwards the read to its successor, and gets a response. But it has stepped down a round trip earlier.
+	// A deposed replica forwards the ReadIndex to the new leader, and so succeeds too. But it stepped down at least a round trip earlier,
+	// which this check sees.
 	if term, leads := r.leaderTerm(); !leads || term != a.term {
 		return ErrNotLeader
 	}
@@ -59,7 +60,8 @@ func (a *Authority) Confirm(ctx context.Context) error {
 	return nil
 }
 
-// Within reports whether a successful confirmation began less than age ago. No successor was elected before that moment. It never blocks.
+// Within reports whether a successful confirmation began less than age ago. No other leader was elected before that confirmation began.
+// Within never blocks.
 func (a *Authority) Within(age time.Duration) bool {
 	confirmed := a.confirmed.Load()
 	return confirmed != nil && (a.replica.raft.cfg.Elapsed()-*confirmed < age || bugs.On(bugs.EndlessAuthority))
@@ -75,7 +77,7 @@ func (a *Authority) Unopposed() bool {
 	return slices.ContainsFunc(r.raft.infos(), func(info dragonboat.ShardInfo) bool { return info.ShardID == r.shard && len(info.Replicas) == 1 })
 }
 
-// leaderTerm asks raft itself. Its reports, which leads goes by, arrive asynchronously.
+// leaderTerm queries raft directly, whereas leads relies on raft's asynchronous notifications.
 func (r *replica) leaderTerm() (term uint64, leads bool) {
 	leader, term, known, err := r.raft.nh.GetLeaderID(r.shard)
 	return term, err == nil && known && leader == r.id

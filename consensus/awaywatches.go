@@ -5,14 +5,14 @@ import (
 	"sync"
 )
 
-// awayWatches are this host's watches that read from other peers for lack of a replica that is ready. Once there is one they go on here: else a
-// peer that has joined would be sent, for as long as it runs, everything that its replicas have anyway.
+// awayWatches are this host's watches that read from other peers because no local replica is ready. They move to the local replica once it
+// is ready. Otherwise a peer that has joined would keep receiving, for as long as it runs, events that its own replicas already have.
 type awayWatches struct {
 	mu      sync.Mutex
 	ofShard map[uint64]map[*remoteWatch]struct{}
 }
 
-// callHome ends the shard's watches at other peers.
+// callHome stops the shard's remote watches, which then reopen on the local replica.
 func (a *awayWatches) callHome(shard uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -31,15 +31,15 @@ func (a *awayWatches) forget(shard uint64, watch *remoteWatch) {
 	}
 }
 
-// awaitHome ends the watch once a replica of the shard is ready here. One that has left a replica which is, for instance because that is cut
-// off, stays away.
+// awaitHome stops the remote watch once a local replica of the shard becomes ready. A watch that left a ready replica, for example because
+// that replica is cut off, stays remote.
 func (s *replicas) awaitHome(shard uint64, watch *remoteWatch) {
 	if s.ready(shard) {
 		return
 	}
 	s.away.mu.Lock()
 	defer s.away.mu.Unlock()
-	if s.ready(shard) { // meanwhile, and has called already
+	if s.ready(shard) { // became ready meanwhile, and callHome may have run already
 		watch.Stop()
 		return
 	}
@@ -53,7 +53,7 @@ func (s *replicas) awaitHome(shard uint64, watch *remoteWatch) {
 	context.AfterFunc(watch.stream.Context(), func() { s.away.forget(shard, watch) })
 }
 
-// ready says whether there is a replica that answers.
+// ready reports whether a local replica of the shard is ready to serve reads.
 func (s *replicas) ready(shard uint64) bool {
 	r, here := s.get(shard)
 	return here && r.ready.Load()

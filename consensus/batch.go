@@ -15,10 +15,10 @@ import (
 	"shoal/consensus/store"
 )
 
-// answerSlack is how much longer an attempt is waited for than whoever carries it out tries.
+// answerSlack is how much longer a caller waits than the attempt's own timeout, so that the attempt's response can still arrive.
 const answerSlack = 500 * time.Millisecond
 
-// leaderTimeout is how long an attempt to write waits for an election.
+// leaderTimeout is how long a write attempt waits for a leader to be elected.
 const leaderTimeout = writeAttempt / 2
 
 var (
@@ -26,9 +26,8 @@ var (
 	errNoLeader      = errors.New("it has no leader")
 )
 
-// propose makes one attempt to apply the encoded transaction through the replica, which passes it on to
-// the leader. It ends early when the shard gets a new leader, because what was under
-// way to the old one is often lost. forLeader is how long one is waited for.
+// propose makes one attempt to commit the encoded transaction through this replica, which forwards it to the leader. It returns early when
+// the shard gets a new leader, because proposals in flight to the old leader are often lost. forLeader bounds the wait for a leader.
 func (r *replica) propose(ctx context.Context, cmd []byte, forLeader time.Duration) (store.Result, error) {
 	if err := r.awaitLeader(ctx, forLeader); err != nil {
 		return store.Result{}, err
@@ -46,7 +45,7 @@ func (r *replica) propose(ctx context.Context, cmd []byte, forLeader time.Durati
 	return store.DecodeResult(answer)
 }
 
-// awaitLeader waits until the replica knows of one. Without a leader raft drops a proposal; waiting saves the turns.
+// awaitLeader waits until the replica knows a leader. Raft drops proposals while there is none, so waiting saves futile attempts.
 func (r *replica) awaitLeader(ctx context.Context, limit time.Duration) error {
 	var late <-chan time.Time
 	for {
@@ -67,7 +66,7 @@ func (r *replica) awaitLeader(ctx context.Context, limit time.Duration) error {
 	}
 }
 
-// pretended is the outcome that a transaction would have, of which nobody knows whether it was applied.
+// pretended fakes a successful result for a transaction whose outcome is unknown. Only the planted bug AcknowledgeUnknown uses it.
 func pretended(cmd []byte) (store.Result, error) {
 	tx, err := store.DecodeTransaction(cmd)
 	res := store.Result{OK: true, Revision: tx.Stamp}
@@ -77,11 +76,11 @@ func pretended(cmd []byte) (store.Result, error) {
 	return res, err
 }
 
-// proposeTogether proposes the command, with others that come at the same moment, and returns its encoded result.
+// proposeTogether proposes the command in one batch with concurrent commands, and returns its encoded result.
 func (r *replica) proposeTogether(ctx context.Context, cmd []byte) ([]byte, error) {
 	b, at := r.batches.join(cmd)
 	if at == 0 {
-		// Callers released by one commit run together: yield, so that they join this batch.
+		// One commit wakes many callers at once. Yield, so that their next proposals join this batch.
 		runtime.Gosched()
 		r.batches.begin(b)
 		defer r.batches.end()
@@ -104,7 +103,7 @@ func (r *replica) proposeTogether(ctx context.Context, cmd []byte) ([]byte, erro
 	}
 }
 
-// proposeBatch answers all who wait for the batch. It belongs to none of them, since each may give up.
+// proposeBatch proposes a batch and publishes the results. It runs on its own goroutine with the host's context, because any caller may give up.
 func (r *replica) proposeBatch(b *batch) {
 	defer close(b.done)
 	entry := store.BeginBatch(make([]byte, 0, b.bytes+4*len(b.commands)), len(b.commands))
@@ -121,7 +120,7 @@ func (r *replica) proposeBatch(b *batch) {
 	b.err = err
 }
 
-// proposeEntry puts a log entry through raft and returns the state machine's answer.
+// proposeEntry proposes one log entry and returns the state machine's result.
 func (r *replica) proposeEntry(ctx context.Context, entry []byte) ([]byte, error) {
 	was, changed := r.raft.leaders.get(r.shard)
 	request, err := inRaft(r.raft, func() (*dragonboat.RequestState, error) {
@@ -133,7 +132,7 @@ func (r *replica) proposeEntry(ctx context.Context, entry []byte) ([]byte, error
 		}
 		return nil, &tryAgain{cause: err}
 	}
-	// dragonboat's own timeout needs its workers, which may wait for a disk that hangs.
+	// dragonboat's own timeout depends on its workers, which may be blocked on a hung disk.
 	late := time.NewTimer(writeAttempt + answerSlack)
 	defer late.Stop()
 	for {
@@ -161,7 +160,7 @@ func answerIn(out dragonboat.RequestResult) ([]byte, error) {
 	case out.Completed():
 		data := out.GetResult().Data
 		if len(data) == 0 {
-			// The local machine could not take the entry, or one before it.
+			// The local state machine failed to apply this entry or an earlier one.
 			return nil, &tryAgain{cause: errNotReady, uncertain: true}
 		}
 		return data, nil
@@ -174,40 +173,40 @@ func answerIn(out dragonboat.RequestResult) ([]byte, error) {
 	}
 }
 
-// batchBytes is how much transactions that share a log entry hold together. What a log entry costs is then little beside what they cost
-// themselves, and larger ones would only hold up others.
+// batchBytes bounds the total size of the transactions that share a log entry. At this size the per-entry overhead is negligible, and
+// larger entries would only delay other proposals.
 const batchBytes = 64 << 10
 
-// batch is what is proposed on a replica at the same moment. It goes through raft as one log entry, which costs about as much as that of a
-// single transaction: a message, a frame of the log and a call of the state machine on each replica, and a request to wait for.
+// batch is a set of concurrent proposals on one replica. It goes through raft as one log entry, whose overhead is about that of a single
+// transaction: a message, a log frame and a state machine call on each replica, and one pending request.
 type batch struct {
-	// commands are encoded transactions, of so many bytes.
+	// commands are the encoded transactions, and bytes is their total size.
 	commands [][]byte
 	bytes    int
-	// done is closed when answers, which are encoded results, or err are there.
+	// done is closed once answers, the encoded results, or err is set.
 	done    chan struct{}
 	answers [][]byte
 	err     error
 }
 
-// What is proposed on a replica while entriesUnderWay of its log entries wait for their answers shares the next entry, if that does not hold it up
-// for longer than gatherFor. The busier a peer is, the more writes share an entry, and the less each costs.
+// While a replica has entriesUnderWay log entries in flight, new proposals wait for up to gatherFor and share the next entry. So the busier
+// a peer is, the more writes share an entry, and the less each write costs.
 const (
 	entriesUnderWay = 2
 	gatherFor       = time.Millisecond
 )
 
-// batches puts a replica's proposals together.
+// batches groups a replica's proposals into batches.
 type batches struct {
 	mu sync.Mutex
-	// open still takes commands. Whoever began it proposes it.
+	// open is the batch that still accepts commands. The caller that created it proposes it.
 	open *batch
-	// underWay counts the entries that were proposed and not answered. landed is closed when one was, if somebody waits for that.
+	// underWay counts the entries in flight. landed is non-nil while a batch waits, and is closed when an entry completes.
 	underWay int
 	landed   chan struct{}
 }
 
-// join adds a command to the open batch; at is its place there. The first one has to begin and to end the batch.
+// join adds a command to the open batch, and returns the command's index. The caller that gets index 0 must call begin and end.
 func (g *batches) join(cmd []byte) (b *batch, at int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -220,7 +219,7 @@ func (g *batches) join(cmd []byte) (b *batch, at int) {
 	return b, len(b.commands) - 1
 }
 
-// begin closes the batch for others, once it may be proposed.
+// begin waits until the batch may be proposed, and closes it to further commands.
 func (g *batches) begin(b *batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -233,7 +232,7 @@ func (g *batches) begin(b *batch) {
 	}
 }
 
-// await waits until fewer entries are under way, or long enough. It lets go of the mutex meanwhile.
+// await waits until fewer than entriesUnderWay entries are in flight, or for gatherFor. It releases the mutex while it waits.
 func (g *batches) await() {
 	enough := time.NewTimer(gatherFor)
 	defer enough.Stop()
@@ -252,7 +251,7 @@ func (g *batches) await() {
 	}
 }
 
-// end notes that an entry was answered.
+// end records that an entry has completed.
 func (g *batches) end() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

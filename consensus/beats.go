@@ -10,16 +10,16 @@ import (
 	"shoal/consensus/store"
 )
 
-// Another peer's watch that has had nothing else is told now and then how far it has come: if it changes peers, the history has to reach back
-// that far. Each peer has dozens on each shard, so they are told only when a part of the history's limits has passed. Where nothing happens nothing
-// is said; whether the other side lives is the connection's affair.
+// An idle remote watch occasionally gets a progress mark: to resume on another peer, it needs a position that is still within the history.
+// Each peer has dozens of watches on each shard, so a mark is sent only when a watch lags by a fraction of the history's age or size limit.
+// An idle shard sends nothing, because the connection's keepalive detects dead peers.
 const (
 	watchBeat    = 5 * time.Second
 	beatsPerAge  = 8
 	beatsPerSize = 64
 )
 
-// beats are the watches that other peers read here.
+// beats sends progress marks to the watches that this host serves to other peers.
 type beats struct {
 	history store.Limits
 
@@ -27,16 +27,16 @@ type beats struct {
 	readers map[*remoteReader]struct{}
 }
 
-// remoteReader is one of them. heard is the revision of what it was sent last.
+// remoteReader is one such watch. heard is the last revision that was sent to it.
 type remoteReader struct {
 	sub   *fsm.Subscription
 	heard atomic.Int64
-	// behind is for how long it has not been up to date, churn the shard's when it was.
+	// behind is how long the watch has lagged the shard, and churn is the shard's Churn when the watch was last up to date.
 	behind time.Duration
 	churn  int64
 }
 
-// add begins to beat for a subscription that is told to have begun where it stands.
+// add registers a subscription whose reader has been sent the subscription's current position.
 func (b *beats) add(sub *fsm.Subscription) *remoteReader {
 	r := &remoteReader{sub: sub, churn: sub.View().Churn()}
 	r.heard.Store(int64(sub.Position()))
@@ -55,7 +55,7 @@ func (b *beats) remove(r *remoteReader) {
 	delete(b.readers, r)
 }
 
-// run beats until ctx ends.
+// run calls beat periodically until ctx is done.
 func (b *beats) run(ctx context.Context) {
 	ticker := time.NewTicker(watchBeat)
 	defer ticker.Stop()
@@ -69,7 +69,7 @@ func (b *beats) run(ctx context.Context) {
 	}
 }
 
-// beat has those told whose shard is much further than they know.
+// beat sends a progress mark to each watch that lags far behind its shard.
 func (b *beats) beat() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -77,7 +77,7 @@ func (b *beats) beat() {
 		view := r.sub.View()
 		if view.Revision() > store.Revision(r.heard.Load()) {
 			r.behind += watchBeat
-			passed := view.Churn() - r.churn // below zero after a snapshot
+			passed := view.Churn() - r.churn // negative after a snapshot was restored
 			if r.behind < b.history.Age/beatsPerAge && passed >= 0 && passed < b.history.Bytes/beatsPerSize {
 				continue
 			}

@@ -13,7 +13,7 @@ import (
 	"shoal/consensus/manifest"
 )
 
-// catalog is what this host knows of all shards, without asking anybody.
+// catalog is this host's local view of all shards. It sends no requests.
 type catalog struct {
 	cfg      Config
 	dir      *manifest.Dir
@@ -22,7 +22,7 @@ type catalog struct {
 	declines atomic.Bool
 
 	mu sync.Mutex
-	// trouble is why replicas here are not as assigned.
+	// trouble says, by shard, why the local replica does not match its assignment.
 	trouble map[uint64]string
 }
 
@@ -105,15 +105,15 @@ func (c *catalog) Shards() []uint64 {
 	return slices.Sorted(maps.Keys(known))
 }
 
-// ShardsRead reports whether this host has read the meta shard's list of shards since it started, by whichever copy. Before that, Shards
-// are those that it has replicas of, and what others have said.
+// ShardsRead reports whether this host has read the list of shards from any replica of the meta shard since it started. Until then, Shards
+// has only the local shards and those that other peers have mentioned.
 func (c *catalog) ShardsRead() bool { return c.routes.loaded() }
 
 // ShardsChanged is closed when this host has learned of a shard that it did not know.
 func (c *catalog) ShardsChanged() <-chan struct{} { return c.routes.grown.wait() }
 
-// HostedShards lists the shards that count on this host: it is assigned a replica, or has one that its group has not removed yet, running
-// or not.
+// HostedShards lists the shards that depend on this host: it is assigned a replica, or has a replica, running or not, that its raft group
+// has not removed yet.
 func (c *catalog) HostedShards() []uint64 {
 	hosted := map[uint64]bool{}
 	for _, d := range c.dir.Replicas() {
@@ -129,7 +129,7 @@ func (c *catalog) HostedShards() []uint64 {
 	return slices.Sorted(maps.Keys(hosted))
 }
 
-// Quarantined lists the shards whose replica here is left stopped, with the reason.
+// Quarantined lists the shards whose local replica is quarantined, with the reason.
 func (c *catalog) Quarantined() map[uint64]string {
 	all := map[uint64]string{}
 	for _, d := range c.dir.Replicas() {
@@ -172,7 +172,7 @@ func (c *catalog) KnownLeader(shard uint64) string {
 	return c.routes.leader(shard)
 }
 
-// ForgetLeader drops what other peers have said about who leads the shard, if that was this peer.
+// ForgetLeader drops the cached hint about the shard's leader, if the hint names peer.
 func (c *catalog) ForgetLeader(shard uint64, peer string) {
 	if c.routes.leader(shard) == peer {
 		c.routes.unhint(shard)
@@ -195,7 +195,7 @@ func (c *catalog) missing(shard uint64) (gone []string, voters int) {
 	return gone, voters
 }
 
-// noQuorum is ErrNoQuorum with the reason that a user can act on.
+// noQuorum returns ErrNoQuorum, with the names of the missing voters if they explain the failure.
 func (c *catalog) noQuorum(shard uint64, cause error) error {
 	gone, voters := c.missing(shard)
 	if 2*(voters-len(gone)) > voters || voters == 0 {

@@ -8,7 +8,7 @@ import (
 	"shoal/consensus/shardmap"
 )
 
-// client reads, writes and watches shards, wherever they are: see attempts.
+// client reads, writes and watches shards, through a local replica or another peer: see attempts.
 type client struct {
 	cfg      Config
 	life     *lifetime
@@ -24,7 +24,7 @@ type client struct {
 	crowds   crowds
 }
 
-// DataShards lists the numbers of all data shards, in order, as a majority of the meta shard's voters knows them. Errors: those of List.
+// DataShards lists the numbers of all data shards, in order, from a linearizable read of the meta shard. Errors: those of List.
 func (c *client) DataShards(ctx context.Context) ([]uint64, error) {
 	list, err := c.List(ctx, MetaShard, ListOptions{Prefix: shardmap.Prefix}, Linearizable)
 	if err != nil {

@@ -9,8 +9,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// clock is the hybrid logical clock: the wall clock, lifted over every revision
-// this host has seen.
+// clock is a hybrid logical clock: the wall clock, raised to at least every revision that this host has seen.
 type clock struct {
 	seen   atomic.Int64
 	wall   func() time.Time
@@ -40,14 +39,12 @@ func (c *clock) observe(rev store.Revision) {
 	}
 }
 
-// hearsay is how far ahead of the wall clock a revision may be that this host has
-// only been told of. A cluster founded by a clock that is ahead lives with it, so it
-// is long; whoever speaks nonsense must not use up the revisions that there are.
+// hearsay bounds how far ahead of the wall clock a revision from Exchange may be. The bound is generous, because a cluster that was created
+// with a fast clock keeps its high revisions. It exists so that a faulty peer cannot exhaust the range of revisions.
 const hearsay = 365 * 24 * time.Hour
 
-// Exchange takes in the highest revision that another peer has seen, and returns the
-// highest that this host has seen. What exists somewhere is no stamp from the future,
-// even if it is hours ahead: where everybody knows of it, it is not refused (admit).
+// Exchange observes the highest revision that another peer has seen, and returns the highest that this host has seen. Once all peers have
+// observed an existing revision, admit accepts stamps up to it, even if it is hours ahead of the wall clock.
 func (c *clock) Exchange(seen store.Revision) store.Revision {
 	if seen <= store.At(c.wall().Add(hearsay)) {
 		c.observe(seen)
@@ -55,7 +52,7 @@ func (c *clock) Exchange(seen store.Revision) store.Revision {
 	return store.Revision(c.seen.Load())
 }
 
-// fit says by how much this peer's clock is too far off the others' to stamp.
+// fit returns an error if this peer's clock is too far from the other peers' to stamp transactions.
 func (c *clock) fit(ctx context.Context) error {
 	if ahead, ok := c.offset(ctx); ok {
 		if err := store.CheckOffset(ahead); err != nil {
@@ -65,9 +62,8 @@ func (c *clock) fit(ctx context.Context) error {
 	return nil
 }
 
-// admit refuses a stamp from elsewhere that lies further ahead than clocks may. The
-// measure is the others' time where it is known: a clock that is behind must not take
-// everybody else for ahead.
+// admit refuses a stamp from elsewhere that is further ahead than the allowed clock skew. It compares with the peers' median time if that
+// is known, so that a host with a slow clock does not refuse every other peer's stamps.
 func (c *clock) admit(ctx context.Context, stamp store.Revision) error {
 	wall := c.wall()
 	if ahead, ok := c.offset(ctx); ok {

@@ -10,8 +10,8 @@ import (
 	"shoal/consensus/store"
 )
 
-// Reached is the shard's revision, at or above every write that was acknowledged before the call. It writes nothing. Concurrent calls that
-// go to another peer share a question: a peer that starts lists a dozen kinds in all shards at once.
+// Reached returns the shard's revision, which is at or above every write that was acknowledged before the call. It writes nothing.
+// Concurrent calls that go to another peer share one request, because a starting peer lists a dozen kinds in all shards at once.
 //
 // Errors: those of Get.
 func (c *client) Reached(ctx context.Context, shard uint64) (store.Revision, error) {
@@ -33,10 +33,9 @@ func (c *client) reachedNow(ctx context.Context, shard uint64, _ store.Revision)
 	return at, err
 }
 
-// Close makes the shard's closed timestamp, which is its last applied revision, at
-// least upTo: afterwards no event at or below the returned revision can appear. It
-// is a linearizable barrier for local reads through this host. Concurrent calls
-// share one log entry, and a shard that is there already gets none.
+// Close advances the shard's closed timestamp, which is its last applied revision, to at least upTo: afterwards no event at or below the
+// returned revision can appear. It is a linearizable barrier for local reads through this host. Concurrent calls share one log entry, and a
+// shard that has already reached upTo needs none.
 //
 // Errors: ErrFuture if upTo is ahead of the clock; those of Propose.
 func (c *client) Close(ctx context.Context, shard uint64, upTo store.Revision) (store.Revision, error) {
@@ -47,8 +46,8 @@ func (c *client) Close(ctx context.Context, shard uint64, upTo store.Revision) (
 }
 
 func (c *client) closeNow(ctx context.Context, shard uint64, upTo store.Revision) (store.Revision, error) {
-	// Most often the shard is there already: somebody else has closed it, or the caller has no replica and cannot know. An entry that says
-	// nothing would take it further still, and all the others would have to follow.
+	// Usually the shard has already reached upTo: another peer has closed it, or the caller has no replica and cannot know. A needless
+	// empty entry would advance the shard further, and all other shards would then have to be closed up to that revision.
 	_, _, at, err := c.Get(ctx, shard, "", Linearizable)
 	if err != nil || at >= upTo {
 		return at, err
@@ -60,8 +59,9 @@ func (c *client) closeNow(ctx context.Context, shard uint64, upTo store.Revision
 	return at, c.awaitLocal(ctx, shard, at)
 }
 
-// Pass is Close without the barrier, for watches, which are told themselves when the shard has passed a revision. It costs a third: the
-// shard's leader is not asked whether it is there already if this host's copy has not moved for a while, and nobody waits for that copy.
+// Pass is Close without the barrier, for watches, which learn from their own events that the shard has passed a revision. It costs a third
+// as much: it skips the read from the leader if the local replica has been idle, and it does not wait for the local replica to apply the
+// entry.
 func (c *client) Pass(ctx context.Context, shard uint64, upTo store.Revision) error {
 	if err := c.admit(ctx, shard, upTo); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (c *client) Pass(ctx context.Context, shard uint64, upTo store.Revision) er
 	return err
 }
 
-// settled is for how long a copy has not moved whose leader, most probably, has not moved either.
+// settled is how long the local replica must have been idle for Pass to assume that the leader is idle too.
 const settled = 5 * time.Millisecond
 
 func (c *client) passNow(ctx context.Context, shard uint64, upTo store.Revision) (store.Revision, error) {
@@ -94,24 +94,23 @@ func (c *client) admit(ctx context.Context, shard uint64, upTo store.Revision) e
 	return nil
 }
 
-// raise writes an entry that says nothing, and returns its revision, above upTo.
+// raise commits an empty transaction, and returns its revision, which is above upTo.
 func (c *client) raise(ctx context.Context, shard uint64, upTo store.Revision) (store.Revision, error) {
-	// Up to what exists somewhere else already, a clock that is off does no harm, and
-	// reads of all shards go on.
+	// A skewed clock does no harm if upTo is at most a revision that already exists. Allowing that case keeps reads across all shards working.
 	if err := c.clock.fit(ctx); err != nil && int64(upTo) > c.clock.seen.Load() {
 		return 0, shardError(shard, ErrClockSkew, err)
 	}
 	res, _, err := c.propose(ctx, shard, store.AppendTransaction(nil, store.Transaction{Stamp: upTo}))
 	var kind *ShardError
 	if errors.As(err, &kind) && kind.Kind == ErrUnknownOutcome {
-		// An empty transaction that was lost has no outcome to be unsure of.
+		// An empty transaction changes no key, so its unknown outcome does not matter.
 		err = shardError(shard, ErrNoQuorum, kind.Cause)
 	}
 	return res.Revision, err
 }
 
-// awaitLocal waits until the local replica, if there is one and it answers, has
-// applied the revision: the barrier may have gone through another peer.
+// awaitLocal waits until the local replica has applied the revision, because the barrier may have gone through another peer. It does not
+// wait for a replica that is missing, not ready or being bypassed (see detour).
 func (c *client) awaitLocal(ctx context.Context, shard uint64, rev store.Revision) error {
 	for attempt := 0; ; attempt++ {
 		r, here := c.replicas.get(shard)
@@ -133,8 +132,8 @@ func (c *client) awaitLocal(ctx context.Context, shard uint64, rev store.Revisio
 		case err == nil && view.Revision() >= rev, r.detour.set():
 			return nil
 		}
-		// A replica that knows no leader is refused at once, and would be again and again; one that leads by a lease answers at once, also
-		// where the revision was lost, which must not be.
+		// Back off, because the read can return at once, every time: it fails on a replica without a leader, and it succeeds on a leader
+		// with a read lease even if the revision was lost, which must never happen.
 		select {
 		case <-ctx.Done():
 		case <-c.life.ctx.Done():
@@ -144,12 +143,10 @@ func (c *client) awaitLocal(ctx context.Context, shard uint64, rev store.Revisio
 	}
 }
 
-// closers joins concurrent Close calls of a shard: one log entry is under way at a
-// time, and all calls that come meanwhile share the next one. It must be the next,
-// because the one under way may have been ordered before a write that the caller
-// has already seen.
+// closers coalesces concurrent Close calls for a shard: one log entry is in flight at a time, and all calls that arrive meanwhile share the
+// next entry. They cannot share the entry in flight, which may be ordered before a write that the caller has already seen.
 type closers struct {
-	// serve runs a loop that works until nobody waits; false says that the host has ended.
+	// serve starts a goroutine, and returns false if the host has stopped.
 	serve  func(func()) bool
 	mu     sync.Mutex
 	shards map[uint64]*closer
@@ -198,8 +195,7 @@ func (c *closers) close(ctx context.Context, shard uint64, upTo store.Revision, 
 	}
 }
 
-// run works until nobody waits. Its patience is its own: one caller's end must not
-// fail the others.
+// run processes batches until no caller is waiting. It has its own timeout, so that one caller's cancellation does not fail the others.
 func (c *closers) run(shard uint64, s *closer, do closeFunc) {
 	for {
 		c.mu.Lock()

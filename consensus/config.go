@@ -38,26 +38,24 @@ type Config struct {
 	ClusterID string
 	// Dir is the data directory, created 0700.
 	Dir string
-	// Listen opens this peer's end of a service. Accepted connections should have
-	// a method PeerID() string with the caller's proven identity; where they have,
-	// raft messages in another peer's name are dropped.
+	// Listen opens this peer's listener for a service. Accepted connections should have a method PeerID() string that returns the caller's
+	// authenticated identity. If they do, raft messages that claim another sender are dropped.
 	Listen func(service string) (net.Listener, error)
 	// Dial reaches a peer by its ID, wherever its address is now.
 	Dial func(ctx context.Context, peerID, service string) (net.Conn, error)
-	// Peers lists the peers believed alive, this one included or not. It is asked
-	// when a shard has to be found before its assignment is known. Nil is none.
+	// Peers lists the peers believed alive, with or without this one. It is used to find a shard whose assignment is not known yet. Nil
+	// means no peers.
 	Peers func() []string
-	// Bare reports whether a peer says that it holds no replica: see [IsBare] and [Host.Holds]. Nil is that none does.
+	// Bare reports whether a peer advertises that it holds no replica: see [IsBare] and [Host.Holds]. Nil means that no peer does.
 	Bare func(peerID string) bool
-	// PeerName is what errors call a peer. Nil, and an unknown ID, are the ID itself.
+	// PeerName returns a peer's name for error messages. If it is nil or returns "", the ID is used.
 	PeerName func(peerID string) string
-	// Offset is how far this peer's clock is ahead of its peers' median; ok is
-	// false as long as that is not known: then the other peers are asked before the
-	// first stamp. Nil is never known, and nobody is asked.
+	// Offset returns how far this peer's clock is ahead of the peers' median. While ok is false, the host samples other peers' clocks
+	// before it stamps a transaction. If Offset is nil, the offset is never known and no clock is sampled.
 	Offset func() (ahead time.Duration, ok bool)
 	// Now is the wall clock. Nil is the host's.
 	Now func() time.Time
-	// DataShards is the number of data shards that Found makes. Default 8.
+	// DataShards is the number of data shards that Found creates. Default 8.
 	DataShards int
 	// History bounds each shard's record of past changes. Its Requests must be the
 	// same on every peer of a cluster. Zero fields have defaults (32 MiB, 10 minutes).
@@ -65,16 +63,16 @@ type Config struct {
 	// MaxTransaction is the largest encoded transaction, in bytes. Default 8 MiB,
 	// at most 32 MiB.
 	MaxTransaction int
-	// SnapshotEntries is how many log entries lie between two snapshots of a shard,
-	// however large. By default a shard makes one when its log since the last has
-	// become as large as its state, so that a start reads at most twice what it keeps.
+	// SnapshotEntries, if set, is a fixed number of log entries between two snapshots of a shard. By default a replica takes a snapshot
+	// when its log since the last one is as large as its state, so that a start reads at most twice the state.
 	SnapshotEntries uint64
-	// NoReadLeases makes this host ask a majority for every linearizable read, also where it leads and was confirmed just before.
+	// NoReadLeases makes this host confirm every linearizable read with a quorum, even as a leader that was just confirmed.
 	NoReadLeases bool
-	// Elapsed measures durations for read leases, from any moment on. It must not run slower or faster than other hosts' by a tenth, and
-	// should count the time for which the machine sleeps. Nil is CLOCK_BOOTTIME.
+	// Elapsed is the monotonic clock for read leases, with any origin. Its rate must be within 10 % of the other hosts', and it should keep
+	// counting while the machine is suspended. Nil is CLOCK_BOOTTIME.
 	Elapsed func() time.Duration
-	// RTT is raft's tick, in which each leader speaks: who hears none for three to five of them calls an election. Default 200 ms.
+	// RTT is raft's tick. Leaders send a heartbeat every tick, and a follower starts an election after three to five ticks without one.
+	// Default 200 ms.
 	RTT time.Duration
 	// FS replaces the disk in simulations. Nil is the host's disk.
 	FS FS
@@ -82,16 +80,18 @@ type Config struct {
 	// tests and simulations with many hosts in one process. Like the rest of the
 	// engine's layout it is frozen at the directory's first start.
 	Frugal bool
-	// Recovered is called when a shard goes on from the copy here, until it has succeeded. The shard may have lost its last changes.
+	// Recovered is called after a shard was recovered from the local replica, and is retried until it succeeds. The shard may have lost its
+	// last changes.
 	Recovered func(ctx context.Context, host *Host, shard uint64) error
-	// Withheld is a prefix of keys that nobody but Recovered writes until then: what rests on their last changes must not go on from older ones.
+	// Withheld is a key prefix that only Recovered may write until the recovery is complete: whatever depends on the last changes to those
+	// keys must not continue from older values.
 	Withheld string
 	// Projections are what other peers may ask for in a Filter, by name.
 	Projections map[string]Projection
 	// Logger is where the host reports. Default slog.Default().
 	Logger *slog.Logger
 
-	// asksClocks says that there is an Offset to wait for.
+	// asksClocks is set if the caller supplied Offset.
 	asksClocks bool
 }
 

@@ -12,7 +12,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// read gives the replica's View at the level, in one attempt.
+// read makes one attempt to get the replica's View at the given level.
 func (r *replica) read(ctx context.Context, level ReadLevel) (store.View, error) {
 	if level == Local || bugs.On(bugs.StaleReads) {
 		if view, ok := r.view(); ok {
@@ -29,7 +29,7 @@ func (r *replica) read(ctx context.Context, level ReadLevel) (store.View, error)
 
 // list reads a range of keys at the level, in one attempt.
 func (r *replica) list(ctx context.Context, opts ListOptions, level ReadLevel) (ListResult, error) {
-	// A past revision does not change any more: no quorum has to be asked.
+	// A past revision is immutable, so it needs no quorum.
 	if view, ok := r.view(); ok && opts.At != 0 && opts.At <= view.Revision() {
 		return listView(view, opts)
 	}
@@ -40,9 +40,8 @@ func (r *replica) list(ctx context.Context, opts ListOptions, level ReadLevel) (
 	return listView(view, opts)
 }
 
-// confirmed confirms with a quorum what the newest committed entry is, waits until
-// the replica has applied it and returns the View. It is one attempt, shared with
-// the other reads that wait. A leader that was confirmed just before needs none.
+// confirmed returns a View that is valid for a linearizable read. It makes one ReadIndex attempt, which it shares with the other waiting
+// reads. A leader with a valid read lease needs no ReadIndex.
 func (r *replica) confirmed(ctx context.Context) (store.View, error) {
 	if view, ok := r.leased(); ok {
 		return view, nil
@@ -61,7 +60,7 @@ func (r *replica) confirmed(ctx context.Context) (store.View, error) {
 	}
 }
 
-// leased is the replica's View, if it may be read without asking anybody.
+// leased returns the replica's View, and whether the read lease makes that View valid for a linearizable read.
 func (r *replica) leased() (store.View, bool) {
 	if r.raft.cfg.NoReadLeases {
 		return store.View{}, false
@@ -78,7 +77,7 @@ func (r *replica) leased() (store.View, bool) {
 	return view, r.lease.Holds(r.raft.cfg.Elapsed())
 }
 
-// confirmAll carries out a confirmation, and those that are waited for when it is done.
+// confirmAll runs a confirmation, and then the following ones for as long as reads are waiting.
 func (r *replica) confirmAll(c *confirmation) {
 	for ; c != nil; c = r.confirmations.pass(c) {
 		attempt, cancel := context.WithTimeout(r.raft.life.ctx, readAttempt)
@@ -90,9 +89,8 @@ func (r *replica) confirmAll(c *confirmation) {
 	}
 }
 
-// confirm asks a quorum what the newest committed entry is, waits until the replica
-// has applied it and returns the View. It ends early when the shard gets a new
-// leader, because the old one's confirmation is lost.
+// confirm runs raft's ReadIndex: it gets the commit index, confirmed by a quorum, waits until the replica has applied that index, and
+// returns the View. It returns early when the shard gets a new leader, because a request to the old leader is lost.
 func (r *replica) confirm(ctx context.Context) (store.View, error) {
 	was, changed := r.raft.leaders.get(r.shard)
 	request, err := inRaft(r.raft, func() (*dragonboat.RequestState, error) { return r.raft.nh.ReadIndex(r.shard, readAttempt) })
@@ -106,7 +104,7 @@ func (r *replica) confirm(ctx context.Context) (store.View, error) {
 			if !out.Completed() {
 				return store.View{}, fmt.Errorf("no confirmed read: %v", outcomeName(out))
 			}
-			// The replica has applied all that the quorum had, unless its machine died.
+			// The replica has applied the commit index, unless its state machine has failed.
 			if m := r.machine.Load(); !m.Dead() {
 				return m.View(), nil
 			}
@@ -137,24 +135,22 @@ func outcomeName(out dragonboat.RequestResult) string {
 	}
 }
 
-// confirmations lets linearizable reads of one replica share them: one is under way
-// at a time, and whoever comes meanwhile takes part in the next. A confirmation
-// counts only for reads that had begun before it was asked for.
+// confirmations lets a replica's linearizable reads share ReadIndex requests: one is in flight at a time, and reads that arrive meanwhile
+// share the next. A confirmation is valid only for reads that began before it was requested.
 type confirmations struct {
 	mu      sync.Mutex
 	running bool
 	next    *confirmation
 }
 
-// confirmation is what several reads wait for.
+// confirmation is one ReadIndex request and its result.
 type confirmation struct {
 	done chan struct{}
 	view store.View
 	err  error
 }
 
-// join returns the confirmation to wait for. The caller must carry it out if lead is
-// true, and then what pass gives, until that is nothing.
+// join returns the confirmation to wait for. If lead is true, the caller must run that confirmation, and then each one that pass returns until nil.
 func (s *confirmations) join() (c *confirmation, lead bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -168,7 +164,7 @@ func (s *confirmations) join() (c *confirmation, lead bool) {
 	return c, lead
 }
 
-// pass closes a confirmation and returns the next one that somebody waits for.
+// pass completes a confirmation and returns the next one, or nil if no read is waiting.
 func (s *confirmations) pass(c *confirmation) *confirmation {
 	s.mu.Lock()
 	defer s.mu.Unlock()

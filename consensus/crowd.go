@@ -7,33 +7,33 @@ import (
 )
 
 const (
-	// stalledAfter is for how long a request makes attempts at its own pace: longer than an election.
+	// stalledAfter is how long a request retries on its own before it forms a crowd. It is longer than an election.
 	stalledAfter = 2 * time.Second
-	// joinAfter is how many it makes in any case, also where others have stalled already.
+	// joinAfter is how many attempts a request makes on its own, even if a crowd already exists.
 	joinAfter = 3
-	// A turn lasts for a turnShare-th of the time for which its request has failed, within these bounds.
+	// A turn lasts 1/turnShare of the time for which its request has been failing, between shortestTurn and longestTurn.
 	turnShare    = 20
 	shortestTurn = 50 * time.Millisecond
 	longestTurn  = time.Second
 )
 
-// crowds are the requests that a shard has not answered for long. A peer has more than a hundred watches: if each asked five times a second, the few
-// holders of a shard would never get over the load. So they take turns, longer ones the longer it lasts, and the first that is answered wakes the
-// others. How often a peer asks does not depend on how many requests wait.
+// crowds throttles the retries of requests that a shard has failed for a long time. A peer has more than a hundred watches: if each retried
+// five times a second, the shard's few replicas would never recover from the load. So the requests form a crowd and take turns, which grow
+// longer with the outage, and the first success wakes the others. A peer's retry rate does not depend on how many requests are waiting.
 type crowds struct {
-	waiting atomic.Int32 // of all shards
+	waiting atomic.Int32 // requests in all crowds
 
 	mu sync.Mutex
 	by map[question]*crowd
 }
 
-// need is what it takes to answer a request. Each includes those before it.
+// need is what a request requires of a replica. Each level includes the lower ones.
 type need int
 
 const (
-	anyCopy  need = iota // the word of a replica that is cut off from its leader will do
+	anyCopy  need = iota // any replica, even one that is cut off from its leader
 	liveCopy             // a replica that knows a leader, as for a watch
-	quorum               // the request is led past a local replica that has not answered such a one just before
+	quorum               // a quorum; such a request bypasses a local replica that has just failed one (see detour)
 )
 
 func needOf(level ReadLevel) need {
@@ -43,7 +43,7 @@ func needOf(level ReadLevel) need {
 	return anyCopy
 }
 
-// question is what requests have in common that fail and succeed together.
+// question identifies the requests that fail and succeed together.
 type question struct {
 	shard uint64
 	needs need
@@ -51,20 +51,20 @@ type question struct {
 
 type crowd struct {
 	size int
-	// turn is passed from one request to the next, so that together they go through the shard's replicas as a single one would.
+	// turn is a token that passes from request to request, so that the crowd cycles through the shard's replicas as a single request would.
 	turn chan walk
-	// answered is closed when by is set: the peer that has answered, "" for this one.
+	// answered is closed after a success. by is then the peer that responded, or "" for the local replica.
 	answered chan struct{}
 	by       string
 }
 
-// turnOf is how long a request keeps its crowd waiting that has failed for so long. PURE.
+// turnOf returns how long a request holds the turn, given how long it has been failing.
 func turnOf(failing time.Duration) time.Duration {
 	return min(max(failing/turnShare, shortestTurn), longestTurn)
 }
 
-// join is for a request that has failed for so long. It returns nil for one that is not slowed down. Otherwise the request waits for
-// its turn or for the crowd's answer, and leaves.
+// join adds a request that has been failing for the given time to its crowd. It returns nil if the request is not throttled yet. Otherwise
+// the request must wait for its turn or for the crowd's success, and then call leave.
 func (c *crowds) join(q question, w walk, failing time.Duration) *crowd {
 	if w.made < joinAfter {
 		return nil
@@ -97,7 +97,7 @@ func (c *crowds) leave(q question, joined *crowd) {
 	}
 }
 
-// answered ends a crowd, and those of the shard that need less.
+// answered releases the crowd of q, and the shard's crowds with a lower need.
 func (c *crowds) answered(q question, by string) {
 	if c.waiting.Load() == 0 {
 		return

@@ -7,23 +7,23 @@ import (
 )
 
 const (
-	// detourAfter is how long an attempt at a local replica may have taken when it fails for others to be led past it.
+	// detourAfter is how long a failed attempt at the local replica must have taken to start a detour.
 	detourAfter = 500 * time.Millisecond
-	// detourFor is how long they are before one of them tries it again.
+	// detourFor is how long requests bypass the replica before one of them probes it again.
 	detourFor = 2 * time.Second
 )
 
-// detour leads requests past a local replica that has not answered: it may be cut off from its leader while others here can be reached that
-// are not. Without it each request would find that out by itself, at the price of one or two attempts, and each write that ends so may have
-// been applied.
+// detour is a circuit breaker that routes requests around an unresponsive local replica. The replica may be cut off from its leader, while
+// other replicas that this peer can reach are not. Without the detour, each request would spend one or two attempts to find that out, and
+// each write that timed out would have an unknown outcome.
 type detour struct {
-	// until is when one request tries the replica again, by the host's Elapsed; 0 without a detour.
+	// until is when the next probe is due, by Config.Elapsed; 0 without a detour.
 	until atomic.Int64
-	// term is that of the leader whom the replica followed, if any, when it did not answer.
+	// term is the term of the replica's leader when the attempt failed, or 0 if it had none.
 	term atomic.Uint64
 }
 
-// begin notes that an attempt has failed, after so long.
+// begin records a failed attempt that lasted for took.
 func (d *detour) begin(now, took time.Duration, term uint64) {
 	if took < detourAfter {
 		return
@@ -32,7 +32,7 @@ func (d *detour) begin(now, took time.Duration, term uint64) {
 	d.until.Store(int64(now + detourFor))
 }
 
-// end notes that the replica has answered.
+// end records that the replica has responded.
 func (d *detour) end() {
 	if d.set() {
 		d.until.Store(0)
@@ -41,8 +41,8 @@ func (d *detour) end() {
 
 func (d *detour) set() bool { return d.until.Load() != 0 }
 
-// taken reports whether a request is to go elsewhere first. term is that of the leader whom the replica follows now, 0 without one: with
-// another than before, the replica is worth a try.
+// taken reports whether a request should bypass the replica. term is the term of the replica's current leader, or 0 if it has none. A
+// leader of another term ends the detour.
 func (d *detour) taken(now time.Duration, term uint64) bool {
 	until := d.until.Load()
 	if until == 0 {
@@ -55,12 +55,12 @@ func (d *detour) taken(now time.Duration, term uint64) bool {
 	return int64(now) < until || !d.until.CompareAndSwap(until, int64(now+detourFor))
 }
 
-// passedOver reports whether a request goes to others instead of the replica.
+// passedOver reports whether a request should bypass this replica.
 func (r *replica) passedOver() bool {
 	return r.detour.set() && r.detour.taken(r.raft.cfg.Elapsed(), r.raft.leaders.term(r.shard))
 }
 
-// noteAnswer notes whether the replica has answered a request that only the quorum can answer.
+// noteAnswer records the outcome of an attempt that needed a quorum.
 func (r *replica) noteAnswer(begun time.Time, err error) {
 	var again *tryAgain
 	if errors.As(err, &again) {

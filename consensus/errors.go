@@ -20,9 +20,8 @@ var (
 	// read, because too many of its replicas are lost or unreachable. Nothing was
 	// written. Errors of this kind name the shard: see ShardError.
 	ErrNoQuorum = errors.New("no quorum")
-	// ErrUnknownOutcome reports that a transaction was handed to the shard and no
-	// answer came in time: it may or may not have been applied. Proposing it again
-	// with the same RequestID and Stamp is safe.
+	// ErrUnknownOutcome reports that a transaction was sent to the shard and no response came in time: it may or may not have been applied.
+	// Proposing it again with the same RequestID and Stamp is safe.
 	ErrUnknownOutcome = errors.New("outcome unknown")
 	// ErrTooLarge reports a transaction beyond Config.MaxTransaction. Nothing was
 	// written.
@@ -31,8 +30,7 @@ var (
 	// than store.MaxAhead or store.MaxBehind, so that it must not stamp revisions.
 	// Nothing was written.
 	ErrClockSkew = errors.New("this peer's clock is too far off the other peers'")
-	// ErrSlowWatcher reports that a watch was cut because its reader fell behind the
-	// shard's history. The reader has to list and watch anew.
+	// ErrSlowWatcher reports that a watch was closed because its reader fell behind the shard's history. The reader must list and watch again.
 	ErrSlowWatcher = fsm.ErrSlow
 	// ErrUnknownShard reports a shard that no reachable peer knows.
 	ErrUnknownShard = errors.New("unknown shard")
@@ -42,7 +40,7 @@ var (
 	ErrForeignData = manifest.ErrForeign
 	// ErrNewerFormat reports a data directory written by a newer version.
 	ErrNewerFormat = manifest.ErrNewer
-	// ErrAlreadyFounded reports a founding over existing state.
+	// ErrAlreadyFounded reports a call of Found on a data directory that already belongs to a cluster.
 	ErrAlreadyFounded = errors.New("data directory already holds a cluster")
 )
 

@@ -13,12 +13,10 @@ import (
 // exportPage is how many keys Export reads at a time from another peer.
 const exportPage = 100
 
-// Snapshot is a moment of the whole store: the state of every shard after each change
-// at or below the revision, and after no other. No write that was acknowledged before
-// the call is missing. It can be read for as long as the shards' histories reach back
-// to it.
+// Snapshot returns a consistent point in time for the whole store: a revision up to which every shard is closed. The state at that revision
+// includes every write that was acknowledged before the call, and can be read for as long as the shards' histories reach back to it.
 //
-// Errors: ErrNoQuorum if any shard has none; those of Propose.
+// Errors: ErrNoQuorum if any shard has no quorum; those of Propose.
 func (c *client) Snapshot(ctx context.Context) (shards []uint64, at store.Revision, err error) {
 	list, err := c.List(ctx, MetaShard, ListOptions{Prefix: shardmap.Prefix}, Linearizable)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// founding makes shards, whose first voter is this host's replica.
+// founding creates shards, with this host's replica as their first voter.
 type founding struct {
 	cfg      Config
 	changed  *signal
@@ -21,9 +21,8 @@ type founding struct {
 	client   *client
 }
 
-// Found founds a cluster: the meta shard and the data shards, with this peer as
-// their only voter. It returns once all of them take writes. A founding that was
-// interrupted is finished by calling it again. Error: ErrAlreadyFounded.
+// Found initializes a cluster: the meta shard and the data shards, with this peer as their only voter. It returns once all shards accept
+// writes. If it is interrupted, calling it again completes the work. Error: ErrAlreadyFounded.
 func (f *founding) Found(ctx context.Context) error {
 	if f.Founded() {
 		return fmt.Errorf("%w: %s", ErrAlreadyFounded, f.cfg.Dir)
@@ -46,7 +45,7 @@ func (f *founding) Found(ctx context.Context) error {
 			return fmt.Errorf("found: %w", err)
 		}
 	}
-	// Failed conditions mean that an interrupted founding came this far.
+	// If the conditions fail, an interrupted call has already written the assignments.
 	if _, err := f.client.Propose(ctx, MetaShard, tx); err != nil {
 		return fmt.Errorf("found: %w", err)
 	}
@@ -65,30 +64,27 @@ func (f *founding) startFirst(shard uint64) error {
 	return f.replicas.start(r)
 }
 
-// begin writes a shard's first entry: a replica that has caught up is then told
-// from one that holds nothing.
+// begin writes a shard's first entry, so that a replica that has caught up can be distinguished from an empty one.
 func (f *founding) begin(ctx context.Context, shard uint64) error {
 	_, err := f.client.Propose(ctx, shard, store.Transaction{})
 	return err
 }
 
-// reservations is where a number is reserved for a data shard that is being made:
-// reservations + number → for whom. Only that directory may found it, so two
-// groups can never come to have one number.
+// reservations is the key prefix under which the number of a new data shard is reserved for one data directory. Only that directory may
+// create the shard, so two raft groups never get the same number.
 const reservations = "/shoal/founding/"
 
-// reservation names the directory that makes a shard.
+// reservation identifies the data directory that creates a shard.
 type reservation struct {
 	Peer string `json:"peer"`
 	Disk string `json:"disk"`
 }
 
-// AddShard makes one more data shard, with this host's replica as its only voter,
-// and returns its number once it takes writes and is recorded; growing it to more
-// replicas is up to whoever writes assignments. Interrupted, it is finished by the
-// next call on this host; a number whose maker is gone for good stays unused.
+// AddShard creates a data shard with this host's replica as its only voter, and returns the shard's number once the shard accepts writes
+// and is recorded. Further replicas are added by changing its assignment. If AddShard is interrupted, the next call on this host completes
+// the work; if this host never returns, the number stays unused.
 //
-// Errors: those of Propose; no number is left above store.MaxShard shards.
+// Errors: those of Propose, and an error if the cluster already has store.MaxShard data shards.
 func (f *founding) AddShard(ctx context.Context) (uint64, error) {
 	shard, reserved, err := f.reserve(ctx)
 	if err != nil {

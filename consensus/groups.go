@@ -10,8 +10,8 @@ import (
 	"shoal/consensus/shardmap"
 )
 
-// A group that is as it should be is looked at when something changes, and every calmEvery in case that was not noticed: each look asks a
-// majority. While one of its learners has not said that it hears its leader, it is looked at every settledEvery.
+// A group that matches its assignment is checked after each change, and every calmEvery in case a change was missed; each check costs a
+// quorum read. While a learner has not confirmed that it knows its leader, the group is checked every settledEvery.
 const (
 	stepEvery    = 100 * time.Millisecond
 	settledEvery = 2 * time.Second
@@ -19,7 +19,7 @@ const (
 	stepTimeout  = 5 * time.Second
 )
 
-// groups changes the raft groups that this host leads: who is in them, and who leads them next.
+// groups changes the membership and the leadership of the raft groups that this host leads.
 type groups struct {
 	cfg         Config
 	changed     *signal
@@ -28,11 +28,11 @@ type groups struct {
 	routes      *routes
 	peers       *peers
 	assignments *assignments
-	// learners belongs to regroup alone.
+	// learners is used only by the goroutine of regroup.
 	learners map[uint64]learners
 }
 
-// regroup brings the groups towards their assignments, one change at a time, until ctx ends.
+// regroup moves each group towards its assignment, one membership change at a time, until ctx is done.
 func (g *groups) regroup(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := g.changed.wait()
@@ -62,8 +62,7 @@ func (g *groups) regroup(ctx context.Context) {
 	}
 }
 
-// step makes the next change of a group, if there is one. acted says that the
-// group is not settled.
+// step makes a group's next membership change, if there is one. acted reports that the group did not match its assignment.
 func (g *groups) step(ctx context.Context, r *replica) (acted bool, err error) {
 	known, found := g.routes.assignment(r.shard)
 	if !found || g.dir.Recovering(r.shard) {
@@ -73,12 +72,11 @@ func (g *groups) step(ctx context.Context, r *replica) (acted bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	// A learner that hears no heartbeats never catches up either, so a change may wait for this.
+	// A learner that gets no heartbeats never catches up, so a pending change may depend on this call.
 	if err := g.wakeLearners(ctx, r, m); err != nil || known.SettledIn(m.group()) {
 		return false, err
 	}
-	// The cached assignment is good enough to see that something is to be done, not
-	// to do it: a removal cannot be taken back.
+	// The cached assignment is good enough to detect work, but not to act on: a removal cannot be undone.
 	a, found, err := g.assignments.read(ctx, r.shard)
 	if err != nil || !found {
 		return true, err
@@ -98,8 +96,7 @@ func (g *groups) step(ctx context.Context, r *replica) (acted bool, err error) {
 	return true, g.take(ctx, r, step, m)
 }
 
-// caughtUp asks a non-voting replica's peer whether it has all that this leader has
-// now.
+// caughtUp asks a learner's peer whether the learner has applied this leader's current revision.
 func (g *groups) caughtUp(ctx context.Context, r *replica, id uint64, peer string) bool {
 	machine := r.machine.Load()
 	if machine == nil {
@@ -120,7 +117,7 @@ func (g *groups) take(ctx context.Context, r *replica, step shardmap.Step, m mem
 	case shardmap.Remove:
 		err = nh.SyncRequestDeleteReplica(ctx, r.shard, step.Replica, m.Change)
 	case shardmap.TransferAway:
-		// The step's choice knows nothing of who is alive.
+		// shardmap.Next chose the target without knowing which peers are alive.
 		to := step.Replica
 		if status, err := g.peers.status(ctx, step.Peer, r.shard); err != nil || status.ReplicaID != to {
 			other, found := g.successor(ctx, r)

@@ -9,17 +9,16 @@ import (
 )
 
 const (
-	// handOverTimeout bounds handing over all leaderships, and handOverEvery is how often that is asked for again.
+	// handOverTimeout bounds the transfer of all leaderships, and handOverEvery is the retry interval.
 	handOverTimeout = 5 * time.Second
 	handOverEvery   = 100 * time.Millisecond
-	// headStart is how long a voter has to say that it can lead before the next one is asked, too. A host without power does not refuse: it says
-	// nothing. Asking all at once would give every shard to the nearest.
+	// headStart is how long a voter has to confirm that it can lead before the next voter is asked too: a host without power never
+	// responds. Asking all voters at once would give every shard to the nearest one.
 	headStart = 50 * time.Millisecond
 )
 
-// TransferLeadership asks the shard's leader, which must be this host's replica, to
-// hand over to the peer's voting replica, and waits until this host does not lead
-// any more. raft may lose a transfer, so it is asked for again until ctx ends.
+// TransferLeadership transfers the shard's leadership from the local replica to the peer's voting replica, and waits until this host no
+// longer leads. Raft may drop a transfer, so the request is repeated until ctx is done.
 func (g *groups) TransferLeadership(ctx context.Context, shard uint64, peer string) error {
 	for {
 		r, here := g.replicas.get(shard)
@@ -51,9 +50,8 @@ func (g *groups) TransferLeadership(ctx context.Context, shard uint64, peer stri
 	}
 }
 
-// HandOver transfers leaderships until none is left, there is nobody to take them,
-// or ctx ends. A transfer may be lost without a trace, so it is asked for again. The
-// host goes on serving.
+// HandOver transfers this host's leaderships until none is left, no voter can take them, or ctx is done. Raft may drop a transfer silently,
+// so the requests are repeated. The host keeps serving.
 func (g *groups) HandOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
@@ -85,7 +83,7 @@ func (g *groups) offerAll(ctx context.Context) bool {
 	return offered.Load()
 }
 
-// successor picks a voter on another peer that runs and can take over leadership.
+// successor picks a voter on another peer that is running and does not decline leadership.
 func (g *groups) successor(ctx context.Context, r *replica) (uint64, bool) {
 	ctx, cancel := context.WithTimeout(ctx, readAttempt)
 	defer cancel()

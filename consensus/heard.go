@@ -6,14 +6,15 @@ import (
 	"shoal/consensus/store"
 )
 
-// heard is the furthest that this host's watches have been told of each shard by other peers. Whoever is woken by a watch and then reads
-// must find what woke it: no second event would come. But a Local read may go to another copy, which is behind.
+// heard holds, for each shard, the highest revision that this host's watches have received from another peer. Code that is woken by a watch
+// and then reads must see the change that woke it, because no second event will come. But a Local read may go to a different replica, which
+// lags.
 type heard struct {
 	mu      sync.RWMutex
 	ofShard map[uint64]word
 }
 
-// word is a revision that a peer's copy has reached. The zero word is one that every copy has.
+// word is a revision that a peer's replica has reached. Every replica has reached the zero word.
 type word struct {
 	peer string
 	at   store.Revision
@@ -30,7 +31,7 @@ func (h *heard) note(shard uint64, w word) {
 	}
 }
 
-// floor is what a read that begins now has to show. A linearizable one does so by itself.
+// floor returns the revision that a read starting now must reach, and a peer that has it. A linearizable read needs no floor.
 func (h *heard) floor(shard uint64, level ReadLevel) word {
 	if level != Local {
 		return word{}
@@ -40,7 +41,7 @@ func (h *heard) floor(shard uint64, level ReadLevel) word {
 	return h.ofShard[shard]
 }
 
-// forget is for a peer that does not stand by its word: Local reads are answered also without it, and only the first waits for it.
+// forget drops a floor that its peer failed to serve. Local reads must work without that peer, and only the first one should wait for it.
 func (h *heard) forget(shard uint64, w word) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

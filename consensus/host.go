@@ -15,15 +15,15 @@ import (
 
 // Host is one peer's part in the store. It embeds one component per duty.
 type Host struct {
-	*client     // reads, writes and watches shards, wherever they are
-	*catalog    // what is known here of all shards
-	*replicas   // those that run here
+	*client     // reads, writes and watches shards, local or remote
+	*catalog    // the local view of all shards
+	*replicas   // the local replicas
 	*groups     // changes the raft groups that this host leads
-	*founding   // makes the cluster's first shards, and further ones
-	*recovery   // brings back shards that have lost their quorum
+	*founding   // creates shards
+	*recovery   // recovers shards that have lost their quorum
 	*peers      // calls other peers
-	*clock      // stamps what is written
-	*peerClocks // compares it with the others'
+	*clock      // stamps transactions
+	*peerClocks // measures the clock's offset from the other peers'
 
 	cfg         Config
 	life        *lifetime
@@ -33,11 +33,10 @@ type Host struct {
 	assignments *assignments
 }
 
-// Open starts the host over its data directory: replicas that the directory holds come
-// back to life, nothing else happens until Found is called or an assignment names
-// this peer.
+// Open starts the host on its data directory, and restarts the replicas that the directory holds. No replica is created until Found is
+// called or an assignment names this peer.
 //
-// Errors: ErrForeignData, ErrNewerFormat, and what the disk says.
+// Errors: ErrForeignData, ErrNewerFormat, and I/O errors.
 func Open(ctx context.Context, cfg Config) (*Host, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -66,7 +65,7 @@ func Open(ctx context.Context, cfg Config) (*Host, error) {
 	return h, nil
 }
 
-// takeCrash writes down what ended the process before, if that was a replica's fault.
+// takeCrash opens the crash log, and records the fault if a replica crashed the previous process.
 func takeCrash(cfg Config, f *manifest.Dir) (*fault.CrashLog, error) {
 	if cfg.FS != nil {
 		return nil, nil
@@ -149,7 +148,7 @@ func (h *Host) start() error {
 	return nil
 }
 
-// DiskID is drawn when the data directory is made and goes with it.
+// DiskID returns the random ID that the data directory got when it was created.
 func (h *Host) DiskID() string { return h.dir.DiskID() }
 
 // SyncStats says how long the disk takes to make the raft log durable.
@@ -158,17 +157,17 @@ type SyncStats = logstore.SyncStats
 // Syncs returns the statistics of this host's disk, also while the disk stalls.
 func (h *Host) Syncs() SyncStats { return h.logs.Syncs() }
 
-// IsBare reports whether the store's directory, which is not open and need not be there, surely has no replica. fs is as in Config.
+// IsBare reports whether a store directory is certain to hold no replica. The directory must not be open, and need not exist. fs is as in Config.
 func IsBare(fs FS, dir string) bool { return manifest.IsBare(fs, dir) }
 
-// Holds is closed when the host has a replica, before that starts, and stays so.
+// Holds returns a channel that is closed once the host has a replica, before that replica starts.
 func (h *Host) Holds() <-chan struct{} { return h.dir.Holds() }
 
-// failedTimeout bounds each half of the end of a host that has failed.
+// failedTimeout bounds each of the two steps, handover and stop, in the shutdown of a failed host.
 const failedTimeout = time.Second
 
-// Shutdown hands the local replicas' leaderships to other peers, then stops. The
-// data stay in the directory. ctx bounds the handing over, not the stop.
+// Shutdown transfers the local replicas' leaderships to other peers, then stops the host. The data stays in the directory. ctx bounds the
+// transfers, not the stop.
 func (h *Host) Shutdown(ctx context.Context) error {
 	if !h.life.close() {
 		return nil
@@ -182,8 +181,8 @@ func (h *Host) Shutdown(ctx context.Context) error {
 	return h.giveWay(ctx)
 }
 
-// giveWay ends a host that has failed: some of dragonboat's goroutines stand still, so
-// nothing may wait for them for long. What is still able to goes to other peers first.
+// giveWay shuts down a failed host. Some of dragonboat's goroutines are blocked forever, so every wait is bounded. Leaderships that can
+// still be transferred are transferred first.
 func (h *Host) giveWay(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, failedTimeout)
 	defer cancel()
@@ -200,7 +199,7 @@ func (h *Host) giveWay(ctx context.Context) error {
 	return nil
 }
 
-// stop ends the host at once, as a crash would but without losing the process.
+// stop stops the host at once, like a crash but without ending the process.
 func (h *Host) stop() {
 	h.life.end()
 	h.server.stop()

@@ -8,9 +8,9 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 )
 
-// leaders follows who leads the shards of local replicas.
+// leaders tracks the leader of each shard that has a local replica.
 type leaders struct {
-	// changed wakes whoever acts on leaderships.
+	// changed is broadcast at every change of a leader.
 	changed *signal
 	mu      sync.Mutex
 	shards  map[uint64]*leaderState
@@ -18,7 +18,7 @@ type leaders struct {
 
 type leaderState struct {
 	info raftio.LeaderInfo
-	// seen is when a leader was last known, while none is.
+	// seen is when the last known leader was lost.
 	seen time.Time
 	// changed is closed and replaced with every change.
 	changed chan struct{}
@@ -41,7 +41,7 @@ func (l *leaders) get(shard uint64) (raftio.LeaderInfo, <-chan struct{}) {
 	return s.info, s.changed
 }
 
-// term is that of the leader that is known, 0 without one.
+// term returns the term of the known leader, or 0 if there is none.
 func (l *leaders) term(shard uint64) uint64 {
 	info, _ := l.get(shard)
 	if info.LeaderID == raftio.NoLeader {
@@ -50,7 +50,7 @@ func (l *leaders) term(shard uint64) uint64 {
 	return info.Term
 }
 
-// LeaderUpdated is dragonboat's report.
+// LeaderUpdated receives dragonboat's notifications of leader changes.
 func (l *leaders) LeaderUpdated(info raftio.LeaderInfo) {
 	l.mu.Lock()
 	s := l.state(info.ShardID)
@@ -93,8 +93,7 @@ func (r *replica) leads() bool {
 	return leads(info) && info.ReplicaID == r.id
 }
 
-// mailbox passes leaderships on. It keeps the newest per shard, so that a slow
-// reader holds nothing up.
+// mailbox delivers leadership changes. It keeps only the newest per shard, so that a slow reader blocks no sender.
 type mailbox struct {
 	mu      sync.Mutex
 	pending map[uint64]Leadership
@@ -148,12 +147,11 @@ func (m *mailbox) run(ctx context.Context) {
 	}
 }
 
-// barrierPause is how long a new leader waits before it asks again for its first confirmed read.
+// barrierPause is how long a new leader waits before it retries its first linearizable read.
 const barrierPause = time.Millisecond
 
-// followLeadership reports the replica's leaderships until ctx ends. A gained one is
-// reported after a barrier: raft makes a leader before it has applied what its
-// predecessor committed, and whoever decides from the local View must see that.
+// followLeadership reports the replica's leadership changes until ctx is done. A gain is reported only after a read barrier: raft elects a
+// leader before it has applied all that its predecessor committed, and code that decides from the local View must see those entries.
 func (r *replica) followLeadership(ctx context.Context) {
 	var reported Leadership
 	report := func(l Leadership) {
@@ -174,7 +172,7 @@ func (r *replica) followLeadership(ctx context.Context) {
 				r.becomeReady()
 				report(Leadership{Shard: r.shard, Leader: true, Term: info.Term})
 			} else if ctx.Err() == nil {
-				// A leader refuses reads until it has committed something of its own term; asking without a pause would only keep it busy.
+				// A leader refuses reads until it has committed an entry of its own term. Retrying without a pause would only keep it busy.
 				retry = time.After(barrierPause)
 			}
 		}

@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// leaderlessAfter is how long a learner, a non-voting replica, may know no leader before its leader does something about it.
+// leaderlessAfter is how long a learner, a non-voting replica, may know no leader before the leader restarts its own replica.
 const leaderlessAfter = 2 * time.Second
 
-// learners is what a leader knows about those of a shard whose only voter it is.
+// learners is the state of a shard's learners, as seen by a leader that is the shard's only voter.
 type learners struct {
-	change uint64 // of the membership
-	// since is from when on one of them has known no leader, zero if all do. heard says that all have answered that they know one.
+	change uint64 // membership.Change
+	// since is when a learner was first seen without a leader, or zero. heard is set once all learners have reported a leader.
 	since time.Time
 	heard bool
 }
 
-// wakeLearners makes the only voter of a shard be heard by its learners.
+// wakeLearners makes sure that the learners of a shard with one voter receive heartbeats.
 //
-// When a shard shrinks to one voter, a read that the former fellow voter was to confirm may be under way. Nobody confirms it any more, so
-// raft keeps it pending for ever, and as long as any read is pending, heartbeats go to voters only (dragonboat, raft.go,
-// broadcastHeartbeatMessageWithHint). A learner that is added then hears of no leader and stays empty. Such a read ends when the leader's
-// replica is started anew, which costs the shard one election of one.
+// When a shard shrinks to one voter, a ReadIndex may be waiting for the removed voter's confirmation. Raft keeps that read pending forever,
+// and while any read is pending, heartbeats go to voters only (dragonboat, raft.go, broadcastHeartbeatMessageWithHint). A learner that is
+// added later never learns of the leader and stays empty. Restarting the leader's replica drops the pending read, at the cost of one
+// single-voter election.
 func (g *groups) wakeLearners(ctx context.Context, r *replica, m membership) error {
 	was := g.learners[r.shard]
 	if len(m.Voters) != 1 || len(m.NonVoters) == 0 || (was.heard && was.change == m.Change) {
@@ -34,7 +34,7 @@ func (g *groups) wakeLearners(ctx context.Context, r *replica, m membership) err
 	for id, peer := range m.NonVoters {
 		status, err := g.peers.status(ctx, peer, r.shard)
 		if err != nil || !status.Local || status.ReplicaID != id {
-			answered = false // down, or not there yet
+			answered = false // down, or not started yet
 			continue
 		}
 		leaderless = leaderless || status.Leader == ""

@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// lifetime is that of a host and of the goroutines that it runs.
+// lifetime tracks a host's goroutines and its shutdown.
 type lifetime struct {
-	// ctx ends with the host. A host that hands over still serves.
+	// ctx is canceled when the host stops. It stays live while the host transfers its leaderships.
 	ctx    context.Context
 	cancel context.CancelFunc
 
@@ -22,7 +22,7 @@ func newLifetime(ctx context.Context) *lifetime {
 	return l
 }
 
-// begin runs the loops, for which wait waits; false if the host is being shut down.
+// begin starts each loop in a goroutine that wait waits for. It returns false once the shutdown has begun.
 func (l *lifetime) begin(loops ...func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -35,7 +35,7 @@ func (l *lifetime) begin(loops ...func()) bool {
 	return true
 }
 
-// serve is begin for what a host does as long as it answers: false only once it has ended.
+// serve is begin for work on requests, which continues during the shutdown. It returns false only once ctx is canceled.
 func (l *lifetime) serve(f func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +46,7 @@ func (l *lifetime) serve(f func()) bool {
 	return true
 }
 
-// close lets nothing begin any more; false if it was called before.
+// close makes further calls of begin fail. It returns false if the shutdown had already begun.
 func (l *lifetime) close() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +55,7 @@ func (l *lifetime) close() bool {
 	return !was
 }
 
-// end ends ctx, under the mutex: whoever begins something after it is refused, and whoever did before it is waited for.
+// end cancels ctx under the mutex, so that each goroutine is either refused or waited for.
 func (l *lifetime) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +65,7 @@ func (l *lifetime) end() {
 
 func (l *lifetime) wait() { l.loops.Wait() }
 
-// signal wakes everybody who waits for it.
+// signal is a broadcast that wakes all current waiters.
 type signal struct {
 	mu sync.Mutex
 	c  chan struct{}

@@ -13,8 +13,8 @@ import (
 
 // membership is a raft group's membership.
 type membership struct {
-	// Change is the log index of the last change; the next one names it, so that two
-	// leaders cannot both change the same membership.
+	// Change is the log index of the last membership change. The next change must name it, so that two leaders cannot both change the same
+	// membership.
 	Change    uint64
 	Voters    map[uint64]string
 	NonVoters map[uint64]string
@@ -23,7 +23,7 @@ type membership struct {
 
 func (m membership) removed(replica uint64) bool { return slices.Contains(m.Removed, replica) }
 
-// group is the membership without what raft alone needs of it.
+// group converts the membership for package shardmap, which does not need Change.
 func (m membership) group() shardmap.Members {
 	return shardmap.Members{Voters: m.Voters, NonVoters: m.NonVoters, Removed: m.Removed}
 }
@@ -48,7 +48,7 @@ func (r *replica) voters() map[uint64]string {
 	return nil
 }
 
-// readMembers asks the group itself, with a quorum.
+// readMembers reads the membership from raft, linearizably, and caches it.
 func (r *replica) readMembers(ctx context.Context) (membership, error) {
 	ctx, cancel := context.WithTimeout(ctx, readAttempt)
 	defer cancel()
@@ -66,8 +66,7 @@ func (r *replica) readMembers(ctx context.Context) (membership, error) {
 	return out, nil
 }
 
-// followMembers keeps the replica's picture of its group: raft says that it changed,
-// not how.
+// followMembers keeps the cached membership current. Raft only signals that the membership has changed, so each signal triggers a read.
 func (r *replica) followMembers(ctx context.Context) {
 	for {
 		pause := time.Hour
@@ -83,8 +82,7 @@ func (r *replica) followMembers(ctx context.Context) {
 	}
 }
 
-// membershipEvents takes dragonboat's reports on the host's replicas. Only changes of
-// membership matter to us.
+// membershipEvents receives dragonboat's system events, and ignores all but membership changes.
 type membershipEvents struct{ replicas *replicas }
 
 func (e membershipEvents) MembershipChanged(info raftio.NodeInfo) {

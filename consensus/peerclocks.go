@@ -13,18 +13,18 @@ import (
 const (
 	// clockTimeout bounds how long a first stamp waits for other peers' clocks.
 	clockTimeout = time.Second
-	// clockAge is how long what they said counts, if Config.Offset goes on not
-	// knowing.
+	// clockAge is how long a sample of the peers' clocks stays valid while Config.Offset is unknown.
 	clockAge = 10 * time.Second
-	// It is enough if mediansEnough peers answer that know the median, so that two outvote a wrong one, or clocksEnough at all. Each question is a
-	// TLS handshake: asking all would cost every peer one for each that starts, and one between any two when a cluster's power is back.
+	// A sample is complete with mediansEnough responses from peers that know the median, so that two outvote a wrong one, or with
+	// clocksEnough responses of any kind. Each request costs a TLS handshake: asking all peers would cost every peer a handshake for each
+	// peer that starts, and one between every pair of peers after a power outage.
 	mediansEnough = 3
 	clocksEnough  = 15
-	// moreClocksAfter is when as many again are asked as have not answered.
+	// moreClocksAfter is the interval at which the number of outstanding requests doubles.
 	moreClocksAfter = 200 * time.Millisecond
 )
 
-// clockReading is what one peer says about its clock.
+// clockReading is a peer's response about its clock.
 type clockReading struct {
 	// Now is its wall clock, in nanoseconds since 1970.
 	Now int64 `cbor:"1,keyasint"`
@@ -33,23 +33,22 @@ type clockReading struct {
 	Known bool  `cbor:"3,keyasint,omitempty"`
 }
 
-// peerClocks knows how far this host's clock is ahead of the other peers'. As long as Config.Offset
-// does not, which takes a quorum, they are asked: a host that comes back with a clock that is hours ahead would
-// lift a shard's revisions up there with its very first write.
+// peerClocks provides the offset of this host's clock from the other peers'. Config.Offset needs a quorum, so until it is known, peerClocks
+// samples the peers directly. Otherwise a host that restarts with a clock hours ahead would raise a shard's revisions that far with its
+// first write.
 type peerClocks struct {
 	cfg   Config
 	peers *peers
-	// asking is held while the others are asked; who has to know meanwhile waits for their answers, or for its own end.
+	// asking is held during a sample. Concurrent callers wait for the result, or until their context is done.
 	asking *semaphore.Weighted
-	at     time.Time // by the monotonic clock; zero: never asked
-	wall   time.Time // the same moment by Config.Now, which may be set since
+	at     time.Time // of the last sample, by the monotonic clock; zero before the first
+	wall   time.Time // the same instant by Config.Now, which may have been stepped since
 	ahead  time.Duration
 	known  bool
 }
 
-// ClockAhead is how far this host's clock is ahead of the median of the peers'
-// clocks: by Config.Offset, and where that does not know, by what the other peers say
-// when they are asked. It is not known when nobody answers.
+// ClockAhead returns how far this host's clock is ahead of the peers' median: from Config.Offset if that is known, and otherwise from a
+// sample of the other peers' clocks. known is false if no peer responds.
 func (c *peerClocks) ClockAhead(ctx context.Context) (ahead time.Duration, known bool) {
 	ahead, known = c.cfg.Offset()
 	if known || !c.cfg.asksClocks {
@@ -67,7 +66,7 @@ func (c *peerClocks) ClockAhead(ctx context.Context) (ahead time.Duration, known
 	return c.ahead, c.known
 }
 
-// following are the others of the peers, beginning behind this one: so each peer asks others first. PURE.
+// following returns the other peers, rotated to start after self, so that different peers ask different peers first.
 func following(self string, peers []string) []string {
 	i := slices.Index(peers, self)
 	if i < 0 {
@@ -76,7 +75,8 @@ func following(self string, peers []string) []string {
 	return slices.Concat(peers[i+1:], peers[:i])
 }
 
-// sampleClocks asks more and more of the peers, in their order, until enough have answered or clockTimeout is over. ask ends with its ctx.
+// sampleClocks asks a growing number of peers, in order, until enough have responded or clockTimeout expires. ask must return when its
+// context is done.
 func sampleClocks(ctx context.Context, peers []string, ask func(context.Context, string) *store.ClockOffset) (offsets []store.ClockOffset) {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)
 	defer cancel()
@@ -109,7 +109,7 @@ func sampleClocks(ctx context.Context, peers []string, ask func(context.Context,
 	return offsets
 }
 
-// ask compares the clock with a peer's; nil if that is gone, or of a version that does not know the question.
+// ask compares this host's clock with a peer's. It returns nil if the peer is unreachable, or too old to support the request.
 func (c *peerClocks) ask(ctx context.Context, peer string) *store.ClockOffset {
 	begun, before := time.Now(), c.cfg.Now()
 	a, err := c.peers.ask(ctx, peer, call{Verb: verbClock}, clockTimeout)
@@ -124,7 +124,7 @@ func (c *peerClocks) ask(ctx context.Context, peer string) *store.ClockOffset {
 	return offset
 }
 
-// reading answers another host's question.
+// reading returns the response to another host's clock request.
 func (c *peerClocks) reading() *clockReading {
 	ahead, known := c.cfg.Offset()
 	return &clockReading{Now: c.cfg.Now().UnixNano(), Ahead: int64(ahead), Known: known}

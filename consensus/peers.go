@@ -19,7 +19,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// peers calls other peers, which answer from their own replicas. It never goes on to a third one: see attempts.
+// peers sends requests to other peers, which respond from their own replicas and never forward a request. For retries, see attempts.
 type peers struct {
 	cfg    Config
 	life   *lifetime
@@ -34,11 +34,11 @@ type peers struct {
 
 type peerConn struct {
 	*grpc.ClientConn
-	woken atomic.Pointer[time.Time] // when it last began to connect after a rest
+	woken atomic.Pointer[time.Time] // when the connection last left the idle state
 }
 
-// Requests wait for a new connection for connectTimeout. It may take connectLimit: an overloaded peer whose handshakes were broken off and begun
-// anew would stay overloaded.
+// A request waits connectTimeout for a new connection, but the handshake may continue for connectLimit: an overloaded peer would stay
+// overloaded if its handshakes were aborted and restarted.
 const (
 	connectTimeout = 2 * time.Second
 	connectLimit   = 20 * time.Second
@@ -48,7 +48,7 @@ func newPeers(cfg Config, life *lifetime, c *clock, r *routes) *peers {
 	return &peers{cfg: cfg, life: life, clock: c, routes: r, conns: map[string]*peerConn{}}
 }
 
-// disconnect ends all connections, and lets nobody make others.
+// disconnect closes all connections and prevents new ones.
 func (p *peers) disconnect() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,9 +64,8 @@ func (p *peers) hangUp(peer string, conn *peerConn) {
 	}
 }
 
-// DropPeer ends the connections to a peer that is believed dead: requests and watches
-// that wait for its answer go elsewhere now. A machine that loses its power says no
-// word, and the connections to it would stand for some twenty seconds.
+// DropPeer closes the connection to a peer that is believed dead, so that its pending requests and watches fail over at once. A machine
+// that loses power sends no reset, and its connections would stay open for about twenty seconds.
 func (p *peers) DropPeer(peer string) {
 	p.mu.Lock()
 	conn, ok := p.conns[peer]
@@ -78,12 +77,11 @@ func (p *peers) DropPeer(peer string) {
 	}
 }
 
-// hangUpAfter is how long a connection stands that nobody uses. Every peer is asked once in a while, and both ends of a connection wake up again and
-// again to see whether the other lives.
+// hangUpAfter is the idle timeout of a connection. Every peer is contacted occasionally, and each open connection keeps waking both ends
+// for keepalives.
 const hangUpAfter = 2 * time.Minute
 
-// conn is the connection to a peer, made on first use. It is authenticated and
-// encrypted by Config.Dial; gRPC need not do so again.
+// conn returns the connection to a peer, and creates it on first use. Config.Dial authenticates and encrypts it, so gRPC does not.
 func (p *peers) conn(peer string) (*peerConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -110,7 +108,7 @@ func (p *peers) conn(peer string) (*peerConn, error) {
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connectionWindow),
-		grpc.WithReadBufferSize(0), // TLS has one
+		grpc.WithReadBufferSize(0), // TLS already buffers
 		grpc.WithIdleTimeout(hangUpAfter),
 		grpc.WithDisableServiceConfig(),
 	)
@@ -123,8 +121,7 @@ func (p *peers) conn(peer string) (*peerConn, error) {
 	return made, nil
 }
 
-// connected waits until the peer's connection stands, so that a call that fails
-// before is known not to have been sent.
+// connected waits until the connection to the peer is ready, so that a call that fails earlier is known not to have been sent.
 func (p *peers) connected(ctx context.Context, peer string) (*grpc.ClientConn, error) {
 	if peer == "" {
 		return nil, &tryAgain{cause: errNoPeer}
@@ -172,7 +169,7 @@ func (p *peers) ask(ctx context.Context, peer string, c call, timeout time.Durat
 	return &a, p.digest(peer, c.Shard, &a)
 }
 
-// digest takes an answer's hints and returns its failure.
+// digest records the routing hints of a response, and returns the response's error.
 func (p *peers) digest(peer string, shard uint64, a *answer) error {
 	p.routes.hint(shard, a.Leader)
 	if a.Failure == nil {
@@ -217,7 +214,7 @@ func (p *peers) status(ctx context.Context, peer string, shard uint64) (ShardSta
 	return *a.Status, nil
 }
 
-// statuses are those of the shard and of the peer's others; a peer that does not know the question names no others.
+// statuses returns a peer's status of the shard and of its other shards. An older peer returns only the first.
 func (p *peers) statuses(ctx context.Context, peer string, shard uint64) ([]ShardStatus, error) {
 	a, err := p.askStatus(ctx, peer, call{Verb: verbStatus, Shard: shard, All: true})
 	if err != nil {
@@ -284,8 +281,7 @@ func (p *peers) list(ctx context.Context, peer string, shard uint64, opts ListOp
 	if err != nil {
 		return ListResult{}, err
 	}
-	// The first message has to come within an attempt; a large list may then take
-	// as long as ctx allows.
+	// The first message must arrive within the timeout of one attempt. A large list may then take as long as ctx allows.
 	slow := time.AfterFunc(readAttempt+answerSlack, cancel)
 	defer slow.Stop()
 	var res ListResult

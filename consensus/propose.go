@@ -10,13 +10,12 @@ import (
 	"shoal/consensus/store"
 )
 
-// Propose applies the transaction to the shard and returns its outcome once this
-// is durable. ID and Stamp are filled in when zero. Retries inside are safe: the ID
-// keeps the transaction from being applied twice. Values may not be changed until
-// it returns.
+// Propose applies the transaction to the shard and returns the result once it is durable. ID and Stamp are filled in if they are zero.
+// Propose retries internally, which is safe because the shard deduplicates by ID. The caller must not modify the values until Propose
+// returns.
 //
-// Errors: ErrNoQuorum, ErrUnknownOutcome, ErrTooLarge, ErrClockSkew,
-// ErrUnknownShard, ErrClosed. A failed condition is no error: Result.OK is false.
+// Errors: ErrNoQuorum, ErrUnknownOutcome, ErrTooLarge, ErrClockSkew, ErrUnknownShard, ErrClosed. A failed condition is not an error:
+// Result.OK is false.
 func (c *client) Propose(ctx context.Context, shard uint64, tx store.Transaction) (store.Result, error) {
 	if err := checkSize(tx, c.cfg.MaxTransaction); err != nil {
 		return store.Result{}, err
@@ -43,16 +42,15 @@ func (c *client) Propose(ctx context.Context, shard uint64, tx store.Transaction
 		if !res.Forgotten {
 			return res, nil
 		}
-		// Too old for the shard's memory of requests. If it cannot have been applied
-		// before, it only was slow: a new stamp helps.
+		// The stamp is older than the shard's deduplication window. If no earlier attempt can have been applied, the request was only slow,
+		// and is retried with a new stamp.
 		if retried || uncertain || tx.Stamp != 0 {
 			return res, shardError(shard, ErrUnknownOutcome, errors.New("the request is older than the shard remembers"))
 		}
 	}
 }
 
-// propose hands the encoded transaction to the shard until it answers. uncertain
-// says that an attempt before the answering one may have been applied too.
+// propose retries the encoded transaction until the shard responds. uncertain reports that an earlier attempt may also have been applied.
 func (c *client) propose(ctx context.Context, shard uint64, cmd []byte) (res store.Result, uncertain bool, err error) {
 	try, begun := c.attempts(ctx, shard, Linearizable), time.Now()
 	for try.next() {
@@ -60,7 +58,7 @@ func (c *client) propose(ctx context.Context, shard uint64, cmd []byte) (res sto
 		case try.replica != nil:
 			res, try.err = try.replica.propose(try.ctx, cmd, leaderTimeout)
 		case try.cause != nil && !try.uncertain && nearlyOver(try.ctx, begun):
-			// An attempt whose answer comes too late would turn "nothing was written" into "outcome unknown".
+			// Skip the attempt: a response after the deadline would turn "nothing was written" into "outcome unknown".
 			try.err = &tryAgain{cause: try.cause}
 		default:
 			res, try.err = c.peers.propose(try.ctx, try.peer, shard, cmd)
@@ -72,14 +70,13 @@ func (c *client) propose(ctx context.Context, shard uint64, cmd []byte) (res sto
 	return res, try.uncertain, try.err
 }
 
-// nearlyOver reports whether a request is in the last fifth of its time, and has less left than an answer may take.
+// nearlyOver reports whether a request is in the last fifth of its timeout, with less than answerSlack left.
 func nearlyOver(ctx context.Context, begun time.Time) bool {
 	deadline, ok := ctx.Deadline()
 	return ok && time.Until(deadline) < min(answerSlack, deadline.Sub(begun)/5)
 }
 
-// Request draws an ID and a stamp, for a transaction that its proposer may have to
-// propose again in a later call. Error: ErrClockSkew.
+// Request returns a new ID and stamp, for a transaction that the caller may have to pass to Propose more than once. Error: ErrClockSkew.
 func (c *client) Request(ctx context.Context) (store.RequestID, store.Revision, error) {
 	var id store.RequestID
 	rand.Read(id[:]) //nolint:errcheck // never fails since Go 1.24

@@ -13,11 +13,11 @@ import (
 	"shoal/consensus/manifest"
 )
 
-// errQuarantined is the end of a start of a replica that is left stopped.
+// errQuarantined is returned by the start of a quarantined replica.
 var errQuarantined = errors.New("quarantined")
 
-// Failed waits until ctx ends, then returns nil, or until the host cannot go on: then the process has to end, after Shutdown, and the
-// error, a fault.Fault, is the sentence that it ends with.
+// Failed blocks until the host has a fatal fault, and returns that fault.Fault. The caller must then call Shutdown and exit with the error.
+// Failed returns nil when ctx is done.
 func (s *replicas) Failed(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -27,8 +27,7 @@ func (s *replicas) Failed(ctx context.Context) error {
 	}
 }
 
-// fail writes the fault down and tells the owner to end the process. It may be called from anywhere, with any lock of dragonboat's held,
-// and does not wait for any.
+// fail records a fatal fault and wakes Failed. It takes none of dragonboat's locks, so it may be called with any of them held.
 func (s *replicas) fail(f fault.Fault) {
 	f.At = time.Now()
 	log := s.raft.cfg.Logger
@@ -41,11 +40,11 @@ func (s *replicas) fail(f fault.Fault) {
 			log.Error("could not record the fault", "error", err)
 		}
 	})
-	// What stands still will not answer, and the process ends once nobody waits for it.
+	// Release all waiters: the blocked goroutines will never respond, and the process exits only when nothing waits for them.
 	s.raft.life.cancel()
 }
 
-// logFailed takes what the log store reports: damage of one replica's log stops that replica, all else the host.
+// logFailed handles an error of the log store. Corruption of one replica's log stops that replica, and any other error stops the host.
 func (s *replicas) logFailed(err error) {
 	var damage *logstore.DamageError
 	if errors.As(err, &damage) {
@@ -55,7 +54,8 @@ func (s *replicas) logFailed(err error) {
 	s.fail(fault.Fault{Kind: fault.Disk, What: err.Error()})
 }
 
-// contain takes one replica out of the process, which goes on. The reconciler starts it again, or does not.
+// contain stops one faulty replica while the process keeps running. The reconciler restarts the replica unless it is quarantined. A fault
+// of the kind fault.Version stops the whole host instead.
 func (s *replicas) contain(f fault.Fault) {
 	if f.Kind == fault.Version {
 		s.fail(f)
@@ -85,7 +85,7 @@ func (s *replicas) contain(f fault.Fault) {
 	})
 }
 
-// quarantine leaves a replica stopped, over restarts, until it is replaced.
+// quarantine keeps a replica stopped, across restarts, until it is replaced.
 func (s *replicas) quarantine(shard, replica uint64, why string) error {
 	done, err := s.dir.Quarantine(shard, replica, why)
 	if done {
@@ -94,7 +94,7 @@ func (s *replicas) quarantine(shard, replica uint64, why string) error {
 	return err
 }
 
-// unfit says why the replica must not be started, "" if it may. It quarantines one that must not.
+// unfit returns why the replica must not be started, or "" if it may be. It quarantines an unfit replica.
 func (s *replicas) unfit(d manifest.Replica) (why string, err error) {
 	if d.Quarantine != "" {
 		return d.Quarantine, nil
@@ -116,7 +116,7 @@ func (s *replicas) unfit(d manifest.Replica) (why string, err error) {
 	return why, s.quarantine(d.Shard, d.Replica, why)
 }
 
-// check compares what is on the disk with what the replica has promised. Error: logstore.ErrDamaged.
+// check verifies that the replica's log and snapshot on disk still hold what the replica has acknowledged. Error: logstore.ErrDamaged.
 func (s *replicas) check(d manifest.Replica) error {
 	if err := s.logs.Check(d.Shard, d.Replica); err != nil {
 		return err
@@ -131,7 +131,7 @@ func (s *replicas) check(d manifest.Replica) error {
 	return nil
 }
 
-// ending is the first fault that ends the host.
+// ending holds the host's first fatal fault.
 type ending struct {
 	mu    sync.Mutex
 	fault fault.Fault
@@ -140,7 +140,7 @@ type ending struct {
 
 func newEnding() *ending { return &ending{c: make(chan struct{})} }
 
-// set takes the first fault, does what has to be done before anybody acts on it, and wakes who waits.
+// set stores the first fault and ignores later ones. It calls before, and only then wakes the waiters.
 func (e *ending) set(f fault.Fault, before func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -5,37 +5,38 @@ import (
 	_ "unsafe" // for go:linkname
 )
 
-// dragonboat keeps room for thousands of messages, proposals and reads for every replica, and for every connection to a peer: 20 MiB in a
-// peer with nine shards. Its settings for that are read from a file beside the process, before anything else runs. What it makes of them is set
-// here. The queues are emptied with every step, and proposals that are made together share an entry, so a shard under full load has dozens
-// waiting. What does not fit is refused or lost, which is tried again.
+// dragonboat preallocates queues for thousands of messages, proposals and reads per replica and per connection: 20 MiB in a peer with nine
+// shards. It reads those sizes from a file in the working directory at package initialization, so init overrides the resulting variables
+// instead. Small queues suffice: every raft step drains them and concurrent proposals share an entry, so a shard under full load has only
+// dozens waiting. What overflows is refused or dropped, and then retried.
 //
 //go:linkname receiveQueueLen github.com/lni/dragonboat/v4.receiveQueueLen
-var receiveQueueLen uint64 // messages for a replica, of 304 bytes, twice
+var receiveQueueLen uint64 // messages per replica; two buffers, 304 bytes per slot
 
 //go:linkname incomingProposalsMaxLen github.com/lni/dragonboat/v4.incomingProposalsMaxLen
-var incomingProposalsMaxLen uint64 // of 80 bytes, twice
+var incomingProposalsMaxLen uint64 // two buffers, 80 bytes per slot
 
 //go:linkname incomingReadIndexMaxLen github.com/lni/dragonboat/v4.incomingReadIndexMaxLen
 var incomingReadIndexMaxLen uint64
 
 //go:linkname sendQueueLen github.com/lni/dragonboat/v4/internal/transport.sendQueueLen
-var sendQueueLen uint64 // messages for each connection
+var sendQueueLen uint64 // messages per connection
 
-// streamConnections is over how many connections dragonboat spreads its shards to each peer. They would share a line all the same, and each has
-// a goroutine that wakes for every heartbeat.
+// streamConnections is the number of connections per peer over which dragonboat spreads its shards. They would all share one network path,
+// and each has a goroutine that wakes for every heartbeat.
 //
 //go:linkname streamConnections github.com/lni/dragonboat/v4.streamConnections
 var streamConnections uint64
 
-// pendingProposalShards is over how many tables each replica spreads the proposals that wait for their outcome, which are looked at in every tick.
-// Transactions share entries here, and few of those wait at a time.
+// pendingProposalShards is the number of tables that hold a replica's pending proposals. Every tick scans each table. Transactions are
+// batched here, so few proposals are pending at a time.
 //
 //go:linkname pendingProposalShards github.com/lni/dragonboat/v4.pendingProposalShards
 var pendingProposalShards uint64
 
-// entrySliceSize is for how many entries a replica makes room anew whenever it has applied all that it had, so for nearly every write: 40 KiB
-// each time. More entries fit all the same. Room is also made when less than minEntrySliceSize is left, which has to be less.
+// entrySliceSize is the capacity of the entry slice that a replica allocates whenever it has applied all its entries, which is after nearly
+// every write: 40 KiB each time by default. The slice still grows as needed. It is also reallocated when fewer than minEntrySliceSize slots
+// are free, so minEntrySliceSize must be the smaller value.
 //
 //go:linkname entrySliceSize github.com/lni/dragonboat/v4/internal/raft.entrySliceSize
 var entrySliceSize uint64
@@ -43,13 +44,13 @@ var entrySliceSize uint64
 //go:linkname minEntrySliceSize github.com/lni/dragonboat/v4/internal/raft.minEntrySliceSize
 var minEntrySliceSize uint64
 
-// reloadEvery is how often each of dragonboat's workers looks at all replicas, though it is told of whatever concerns it: five workers woke
-// an idle peer 20 times a second.
+// reloadEvery is how often each of dragonboat's workers polls all replicas, although it is notified of all work anyway. By default, five
+// workers woke an idle peer 20 times a second.
 //
 //go:linkname reloadEvery github.com/lni/dragonboat/v4.nodeReloadInterval
 var reloadEvery time.Duration
 
-// roomy are dragonboat's own settings: zeros if it has come to call them otherwise.
+// roomy and eager are dragonboat's default values. A zero means that dragonboat has renamed the variable, so the override has no effect.
 var (
 	roomy []uint64
 	eager time.Duration

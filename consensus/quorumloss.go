@@ -9,29 +9,26 @@ import (
 	"shoal/consensus/store"
 )
 
-// probeTicks is how long a shard is given to answer before it counts as lost, in raft
-// ticks: several elections, 3 s by default.
+// probeTicks is how long a shard may take to respond before its quorum counts as lost, in raft ticks: several elections, 3 s by default.
 const probeTicks = 15
 
-// Copy is one peer's copy of a shard, as it is on that peer now.
+// Copy describes the current state of one peer's replica of a shard.
 type Copy struct {
 	Peer      string
 	ReplicaID uint64
 	Voter     bool
-	// Revision is the newest change that the copy shows. Its Time is when that was
-	// written.
+	// Revision is the replica's last applied revision. Its Time is when that change was written.
 	Revision store.Revision
-	// LastTerm and LastIndex are the end of its raft log. Of two copies, the one with
-	// the higher pair has everything of the other that was ever confirmed.
+	// LastTerm and LastIndex identify the last entry of the raft log. Of two replicas, the one with the higher pair has every committed
+	// entry that the other has.
 	LastTerm, LastIndex uint64
-	// LeaderSeen is when the copy last had a leader, in unix milliseconds; 0 is not
-	// since its peer started.
+	// LeaderSeen is when the replica last had a leader, in Unix milliseconds; 0 if it has had none since its peer started.
 	LeaderSeen int64
-	// Members is the shard's group, as the copy has it.
+	// Members are the shard's voters, as this replica knows them.
 	Members []Member
 }
 
-// fresher orders copies, the best to recover from first.
+// fresher orders replicas so that the best one to recover from comes first.
 func fresher(a, b Copy) int {
 	return cmp.Or(
 		-cmp.Compare(a.LastTerm, b.LastTerm), -cmp.Compare(a.LastIndex, b.LastIndex),
@@ -39,19 +36,18 @@ func fresher(a, b Copy) int {
 	)
 }
 
-// QuorumLoss is a shard without quorum, and what is left of it.
+// QuorumLoss describes a shard without quorum, and its surviving replicas.
 type QuorumLoss struct {
 	Shard uint64
-	// Voters are its voting members, Missing the peers of those that do not answer.
+	// Voters are the shard's voting members, and Missing are the peers of the unreachable ones.
 	Voters  []Member
 	Missing []string
-	// Copies are the copies within reach, the best first. Without any, only a backup
-	// helps.
+	// Copies are the reachable replicas, best first. If there are none, only a backup can restore the shard.
 	Copies []Copy
 }
 
-// Final reports whether the voters within reach are no majority: without those missing, the
-// shard stays as it is until it is recovered.
+// Final reports whether the reachable voters are fewer than a quorum. Unless missing voters return, the shard then stays unavailable until
+// it is recovered.
 func (l QuorumLoss) Final() bool { return 2*(len(l.Voters)-len(l.Missing)) <= len(l.Voters) }
 
 // QuorumLosses finds the shards that have no quorum now, in order of their numbers.
@@ -78,7 +74,7 @@ func (r *recovery) QuorumLosses(ctx context.Context) ([]QuorumLoss, error) {
 	return found, ctx.Err()
 }
 
-// inspect collects what is left of a shard.
+// inspect collects the state of a shard's reachable replicas.
 func (r *recovery) inspect(ctx context.Context, shard uint64) *QuorumLoss {
 	loss := &QuorumLoss{Shard: shard}
 	if own, err := r.replicas.copy(shard); err == nil {
@@ -109,8 +105,7 @@ func (r *recovery) inspect(ctx context.Context, shard uint64) *QuorumLoss {
 	return loss
 }
 
-// copy describes the local copy of a shard. One that holds nothing yet, or has not read
-// its log, is none. Error: errNoReplica.
+// copy describes the local replica of a shard. It returns errNoReplica if there is none, or if the replica is empty or has not replayed its log.
 func (s *replicas) copy(shard uint64) (Copy, error) {
 	r, here := s.get(shard)
 	view, ready := store.View{}, false
@@ -134,7 +129,7 @@ func (s *replicas) copy(shard uint64) (Copy, error) {
 			continue
 		}
 		c.Voter = !info.IsNonVoting
-		// The group's voters are known here also when nobody can confirm them.
+		// Raft's local list of voters is available even without a quorum.
 		for id, peer := range info.Replicas {
 			c.Members = append(c.Members, Member{Peer: peer, ReplicaID: id, Voter: true})
 		}

@@ -19,17 +19,17 @@ import (
 	"shoal/consensus/transport"
 )
 
-// raft is dragonboat, and what the replicas of a host share beside it.
+// raft wraps dragonboat's NodeHost, with the state that a host's replicas share.
 type raft struct {
 	cfg     Config
 	life    *lifetime
 	changed *signal
 	leaders leaders
-	// reports are leaderships that were gained and lost.
+	// reports delivers gained and lost leaderships.
 	reports mailbox
 
 	nh *dragonboat.NodeHost
-	// calling is held, shared, during calls of dragonboat that it does not keep apart from its own end, and for good by that.
+	// calling is read-locked during the dragonboat calls that race with NodeHost.Close (see inRaft). close locks it forever.
 	calling sync.RWMutex
 }
 
@@ -41,9 +41,9 @@ func newRaft(cfg Config, life *lifetime, changed *signal) *raft {
 	}
 }
 
-// nodeHostConfig is dragonboat's configuration, with one log for many small raft groups, and one worker that steps them: it takes all
-// groups that have something to do at a time, so what they store shares one sync and what they say to a peer one message. Several
-// workers would each wait for the same disk in turn.
+// nodeHostConfig configures dragonboat with one log for many small raft groups, and one step worker. That worker processes all groups with
+// pending work together, so their writes share one fsync and their messages to a peer share one batch. Several workers would only queue for
+// the same disk.
 func nodeHostConfig(cfg Config, dir string, logs *logstore.Factory, t *transport.Factory) config.NodeHostConfig {
 	cluster := fnv.New64a()
 	cluster.Write([]byte(cfg.ClusterID)) //nolint:errcheck // a hash never fails
@@ -60,7 +60,7 @@ func nodeHostConfig(cfg Config, dir string, logs *logstore.Factory, t *transport
 		Expert: config.ExpertConfig{
 			TransportFactory: t,
 			Engine:           engine,
-			LogDB:            config.LogDBConfig{Shards: 1}, // of dragonboat's own store
+			LogDB:            config.LogDBConfig{Shards: 1}, // applies to dragonboat's built-in log store
 			LogDBFactory:     logs,
 			FS:               cfg.FS,
 		},
@@ -76,13 +76,13 @@ func transportOf(cfg Config) *transport.Factory {
 	}
 }
 
-// senders knows who may speak for which replica: see transport.Factory.
+// senders tells the transport which peer may send messages as which replica: see transport.Factory.
 type senders interface {
 	owner(shard, replica uint64) string
 	removed(shard, replica uint64) bool
 }
 
-// open starts dragonboat, after recoveries that were prepared. events are told of changes to the replicas.
+// open imports the planned recoveries and starts dragonboat. events receives dragonboat's system events.
 func (r *raft) open(f *manifest.Dir, logs *logstore.Factory, leases *readlease.Leases, events raftio.ISystemEventListener, of senders) (err error) {
 	// dragonboat turns some failures of its start into panics.
 	defer func() {
@@ -100,7 +100,7 @@ func (r *raft) open(f *manifest.Dir, logs *logstore.Factory, leases *readlease.L
 	t.Owner, t.Removed = of.owner, of.removed
 	t.Incoming = func(b raftpb.MessageBatch) raftpb.MessageBatch { logs.Incoming(b); return leases.Incoming(b) }
 	t.Outgoing = func(b raftpb.MessageBatch) raftpb.MessageBatch { return leases.Outgoing(logs.Outgoing(b)) }
-	t.Timeout = r.cfg.RTT // then this host's own leaders speak
+	t.Timeout = r.cfg.RTT // heartbeat responses wait up to a tick, to share a batch with this host's own heartbeats
 	c := nodeHostConfig(r.cfg, f.RaftDir(), logs, t)
 	c.RaftEventListener, c.SystemEventListener = &r.leaders, events
 	nh, err := dragonboat.NewNodeHost(c)
@@ -108,23 +108,22 @@ func (r *raft) open(f *manifest.Dir, logs *logstore.Factory, leases *readlease.L
 		return fmt.Errorf("start raft in %s: %w", f.RaftDir(), err)
 	}
 	if nh == nil {
-		// NewNodeHost recovers from panics that are no errors and then returns
-		// neither a host nor an error.
+		// NewNodeHost recovers from a panic whose value is not an error, and then returns neither a host nor an error.
 		return fmt.Errorf("start raft in %s: it failed without a reason", f.RaftDir())
 	}
 	r.nh = nh
 	return nil
 }
 
-// close ends dragonboat, and calls of it for good.
+// close stops dragonboat, and makes all later calls of inRaft fail.
 func (r *raft) close() {
 	r.calling.Lock()
 	r.nh.Close()
 }
 
-// replicaConfig is raft's configuration of one replica. Ticks and heartbeats of idle shards are much of what an idle peer does, so a tick is as
-// long as it can be: all leaders of a host speak in each, and who hears none is elected as soon as with more and shorter ones. Quiesce stays
-// off: a leader that dies while its group sleeps is never replaced.
+// replicaConfig returns raft's configuration of one replica. Ticks and heartbeats are much of an idle peer's work, so the tick is as long
+// as possible: every leader sends a heartbeat in each tick, and the election timeout is as short as it would be with more, shorter ticks.
+// Quiesce stays off, because a leader that dies while its group is quiesced is never replaced.
 func replicaConfig(cfg Config, r manifest.Replica) config.Config {
 	return config.Config{
 		ShardID:             r.Shard,
@@ -141,8 +140,8 @@ func replicaConfig(cfg Config, r manifest.Replica) config.Config {
 	}
 }
 
-// inRaft makes a call of dragonboat's that must not meet its end: NodeHost.Close takes away what reads and proposals use after they have
-// found it open. A call that waits has to end with the host's ctx. Error: ErrClosed, or the call's.
+// inRaft runs a dragonboat call that must not overlap NodeHost.Close, which frees state that reads and proposals use after their check that
+// the host is open. A call that blocks must return when the host's context is canceled. Errors: ErrClosed, or the call's.
 func inRaft[T any](r *raft, call func() (T, error)) (T, error) {
 	if !r.calling.TryRLock() {
 		var none T
@@ -152,7 +151,7 @@ func inRaft[T any](r *raft, call func() (T, error)) (T, error) {
 	return call()
 }
 
-// infos is what dragonboat says of the replicas that run.
+// infos returns dragonboat's information about the running replicas.
 func (r *raft) infos() []dragonboat.ShardInfo {
 	info := r.nh.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true})
 	if info == nil {

@@ -12,8 +12,7 @@ import (
 // defaultTimeout bounds a request whose ctx has no deadline, from its first failure on.
 const defaultTimeout = 15 * time.Second
 
-// tryAgain marks a failure that says nothing about the shard's answer: another
-// attempt, perhaps elsewhere, may succeed.
+// tryAgain marks a failed attempt that is not the shard's response to the request: another attempt, perhaps at another peer, may succeed.
 type tryAgain struct {
 	cause error
 	// uncertain says that the request may have taken effect.
@@ -29,7 +28,7 @@ var (
 	errNoPeer    = errors.New("no reachable peer is known to hold it")
 )
 
-// patient bounds a request whose ctx has no deadline.
+// patient adds defaultTimeout to a ctx that has no deadline.
 func patient(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, bounded := ctx.Deadline(); bounded {
 		return ctx, func() {}
@@ -41,8 +40,8 @@ func backoff(attempt int) time.Duration {
 	return sleep.Jitter(min(5*time.Millisecond<<min(attempt, 6), 200*time.Millisecond))
 }
 
-// attempts takes a request to its shard, again and again until it is answered: to the local replica if there is one,
-// and to peers that hold one.
+// attempts is the retry loop of a request. It sends the request to the shard's local replica, if there is one, and to other peers that
+// hold a replica.
 //
 //	try := c.attempts(ctx, shard, level)
 //	for try.next() {
@@ -54,37 +53,37 @@ func backoff(attempt int) time.Duration {
 //	}
 //	return answer, try.err
 //
-// It ends with the first attempt whose error is not tryAgain, or when ctx does. An attempt bounds itself: a deadline in its
-// ctx would be a quarter of the CPU time that a read takes.
+// The loop ends with the first attempt whose error is not tryAgain, or when ctx is done. Each attempt enforces its own timeout, because a
+// context with a deadline would cost a quarter of a read's CPU time.
 type attempts struct {
 	client *client
 	question
-	// endless says that only ctx ends it, also if that has no deadline.
+	// endless disables defaultTimeout, so that only ctx ends the request.
 	endless bool
 
-	// ctx is that of the attempt.
+	// ctx is the context for the current attempt.
 	ctx context.Context
-	// replica is the local one, if it is to be asked. Else it is peer, "" if nobody is known.
+	// replica is set if this attempt goes to the local replica. Otherwise the attempt goes to peer, which is "" if no candidate is known.
 	replica *replica
 	peer    string
-	// err is how the attempt ended, and after the last one how the request did.
+	// err is the result of the current attempt, and after the last attempt the result of the request.
 	err error
 
 	walk
-	// begun is when the attempt did, failed when the first had ended.
+	// begun is when the current attempt began, and failed is when the first attempt failed.
 	begun, failed time.Time
-	// changed wakes who waits for another attempt.
+	// changed ends the backoff early, when a leader, a replica or an assignment changes.
 	changed <-chan struct{}
-	// uncertain says that a failed attempt may have taken effect, cause why the last one failed.
+	// uncertain is set if a failed attempt may have taken effect. cause is why the last attempt failed.
 	uncertain bool
 	cause     error
 	cancel    context.CancelFunc
 }
 
-// walk is how many attempts were made, and how many of them at other peers: that decides who is asked next.
+// walk counts all attempts, and those at other peers. The two counts select the next target.
 type walk struct{ made, elsewhere int }
 
-// attempts begins a request. For one that only the quorum can answer, as a write, level is Linearizable.
+// attempts begins a request. For a request that needs a quorum, such as a write, level is Linearizable.
 func (c *client) attempts(ctx context.Context, shard uint64, level ReadLevel) attempts {
 	return attempts{client: c, question: question{shard, needOf(level)}, ctx: ctx}
 }
@@ -112,20 +111,20 @@ func (a *attempts) prepare() {
 	a.made++
 }
 
-// choose picks whom to ask. Two of three attempts go to the local replica, if there is one and others exist. While it
-// catches up after a start, others are asked first.
+// choose picks the target of the next attempt. With a local replica, two of three attempts go to it. Other peers are tried first while the
+// replica is catching up after a start, or is being bypassed (see detour).
 func (a *attempts) choose() {
 	a.peer = ""
 	r, here := a.client.replicas.get(a.shard)
 	a.replica = r
 	if here && a.needs == quorum {
-		a.begun = time.Now() // reading Elapsed is a system call
+		a.begun = time.Now() // not Config.Elapsed, which costs a system call
 	}
 	away := !here || a.made%3 == 2 || a.made%2 == 0 && !r.ready.Load() || a.needs == quorum && r.passedOver()
 	if !away {
 		return
 	}
-	// A request without a replica here walks through the candidates.
+	// Remote attempts cycle through the candidates.
 	candidates := a.client.routes.candidates
 	if a.needs == liveCopy {
 		candidates = a.client.routes.sources
@@ -136,7 +135,7 @@ func (a *attempts) choose() {
 	}
 }
 
-// again reports, after an attempt, whether to make another. It waits until that is worth it, and prepares it.
+// again reports, after an attempt, whether to retry. If so, it backs off and prepares the next attempt.
 func (a *attempts) again() bool {
 	if a.replica != nil && a.needs == quorum {
 		a.replica.noteAnswer(a.begun, a.err)
@@ -157,7 +156,7 @@ func (a *attempts) again() bool {
 	}
 	a.client.routes.unhint(a.shard)
 	a.uncertain = a.uncertain || failed.uncertain
-	// The first cause that is not a mere consequence of ctx's end tells most.
+	// Keep the latest cause, unless it may only be a consequence of ctx being done.
 	if a.cause == nil || a.ctx.Err() == nil {
 		a.cause = failed.cause
 	}
@@ -172,16 +171,16 @@ func (a *attempts) again() bool {
 	return true
 }
 
-// takeTurn prepares the next attempt when it is the request's turn, or when somebody has answered the crowd. It is false if the request ends before.
+// takeTurn waits for the request's turn or for a success in its crowd, and prepares the next attempt. It returns false if the request ends first.
 func (a *attempts) takeTurn(c *crowd) bool {
-	if !a.wait(backoff(a.made-1), nil) { // others may be answered all the time, and this one never
+	if !a.wait(backoff(a.made-1), nil) { // back off in any case: other requests may keep succeeding while this one fails
 		return false
 	}
 	select {
 	case <-c.answered:
 	case a.walk = <-c.turn:
 		defer func() { c.turn <- a.walk }()
-		a.changed = a.client.changed.wait() // after what has changed before, others have asked
+		a.changed = a.client.changed.wait() // other requests have already retried after earlier changes
 	case <-a.ctx.Done():
 		a.err = a.gaveUp()
 		return false
@@ -200,7 +199,7 @@ func (a *attempts) takeTurn(c *crowd) bool {
 	return true
 }
 
-// wait is false if the request has ended meanwhile.
+// wait pauses until the time has passed, a.changed fires or the channel or is closed. It returns false if the request has ended meanwhile.
 func (a *attempts) wait(pause time.Duration, or <-chan struct{}) bool {
 	select {
 	case <-a.ctx.Done():
@@ -216,8 +215,8 @@ func (a *attempts) wait(pause time.Duration, or <-chan struct{}) bool {
 	return true
 }
 
-// final is the end of a request that no further attempt helps. Once one may have taken effect, none makes it a refused
-// request, whatever it says of itself.
+// final returns the error of a request that cannot be retried. If any attempt may have taken effect, the error is ErrUnknownOutcome,
+// whatever the last attempt returned.
 func (a *attempts) final(err error) error {
 	if a.uncertain && !errors.Is(err, ErrUnknownOutcome) {
 		return shardError(a.shard, ErrUnknownOutcome, err)
@@ -225,7 +224,7 @@ func (a *attempts) final(err error) error {
 	return err
 }
 
-// gaveUp is the end of a request that nobody has answered in time.
+// gaveUp returns the error of a request whose context is done.
 func (a *attempts) gaveUp() error {
 	c := a.client
 	cause := fmt.Errorf("%w (%w)", a.cause, a.ctx.Err())

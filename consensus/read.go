@@ -7,8 +7,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// Get reads one key. at is the shard's revision that the answer shows. Errors:
-// ErrNoQuorum (linearizable only), ErrUnknownShard, ErrClosed.
+// Get reads one key. at is the shard's revision at which the key was read. Errors: ErrNoQuorum (linearizable only), ErrUnknownShard, ErrClosed.
 func (c *client) Get(ctx context.Context, shard uint64, key string, level ReadLevel) (kv store.KV, found bool, at store.Revision, err error) {
 	try, floor := c.attempts(ctx, shard, level), c.peers.heard.floor(shard, level)
 	for try.next() {

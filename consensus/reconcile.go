@@ -14,14 +14,13 @@ import (
 )
 
 const (
-	// reconcileEvery is how often a peer compares what it runs with what it is to run,
-	// when nothing tells it to.
+	// reconcileEvery is how often the local replicas are compared with the assignments if no change is signaled.
 	reconcileEvery = 2 * time.Second
-	// renewWindow is how long a shard's new replica has to hold out before it may be given up for another one.
+	// renewWindow is how long after the automatic replacement of a quarantined replica no second one is made for the same shard.
 	renewWindow = time.Hour
 )
 
-// reconciler makes this host's replicas what the assignments say.
+// reconciler starts, stops and deletes this host's replicas to match the assignments.
 type reconciler struct {
 	cfg         Config
 	changed     *signal
@@ -57,8 +56,9 @@ func (c *reconciler) run(ctx context.Context) {
 	}
 }
 
-// stopGivenUp stops replicas of groups that a recovery has replaced: with a majority they would answer, and confirm writes that are lost. It comes
-// before all that waits for other peers. Their data stay until the new group says that it has removed them.
+// stopGivenUp stops the replicas of raft groups that a recovery has replaced. If enough of them formed a quorum, they would serve reads and
+// acknowledge writes that are then lost. It runs before any step that waits for other peers. The replicas' data stays until the new group
+// reports them as removed.
 func (c *reconciler) stopGivenUp() {
 	for _, r := range c.replicas.all() {
 		if a, _ := c.routes.assignment(r.shard); !a.GaveUp(r.id) {
@@ -81,7 +81,7 @@ func (c *reconciler) reconcile(ctx context.Context, a shardmap.Assignment) error
 		}
 		var started error
 		if !a.GaveUp(d.Replica) {
-			// Its group may need it to agree on the very change that removes it.
+			// The group may need this replica's vote to commit the replica's own removal.
 			started = c.replicas.keepRunning(d)
 		}
 		gone, err := c.removeIfGone(ctx, d)
@@ -108,8 +108,7 @@ func (c *reconciler) reconcile(ctx context.Context, a shardmap.Assignment) error
 	return c.replicas.keepRunning(d)
 }
 
-// claim binds this peer's replica to this data directory in the assignment, before the
-// replica is started for the first time.
+// claim binds this peer's replica to this data directory in the assignment, before the replica's first start.
 func (c *reconciler) claim(ctx context.Context, shard uint64) error {
 	a, found, err := c.assignments.read(ctx, shard)
 	if err != nil || !found {
@@ -122,9 +121,8 @@ func (c *reconciler) claim(ctx context.Context, shard uint64) error {
 	return c.assignments.write(ctx, a, next)
 }
 
-// removeIfGone deletes a replica that its group has removed; gone says that it is
-// no more. As long as the group counts it, it stays, also if it is not assigned any
-// more: it may be needed for the quorum that removes it.
+// removeIfGone deletes a replica once its raft group has removed it, and reports whether the replica is gone. A replica that is still a
+// member stays, even if it is no longer assigned: the quorum that removes it may need its vote.
 func (c *reconciler) removeIfGone(ctx context.Context, d manifest.Replica) (gone bool, err error) {
 	if !d.Removing {
 		m, err := c.peers.group(ctx, d.Shard)
@@ -142,8 +140,8 @@ func (c *reconciler) removeIfGone(ctx context.Context, d manifest.Replica) (gone
 	return err == nil, err
 }
 
-// renew gives a quarantined replica up for a new one on this peer, if the shard does without it: its data are deleted once its group
-// has removed it, and the new one gets all from the others. A shard that has just had that done is left to a human.
+// renew replaces a quarantined replica by a new one on this peer, if the shard has a quorum without it. The old data is deleted once the
+// group has removed the replica, and the new replica syncs from the others. A second failure within renewWindow is left to an operator.
 func (c *reconciler) renew(ctx context.Context, d manifest.Replica) error {
 	why := fmt.Errorf("replica %d is quarantined: %s", d.Replica, d.Quarantine)
 	for _, f := range c.dir.Faults() {
@@ -164,7 +162,7 @@ func (c *reconciler) renew(ctx context.Context, d manifest.Replica) error {
 		return errors.Join(why, err)
 	}
 	if now, ok := a.Of(c.cfg.PeerID); !ok || now.ID != d.Replica {
-		return nil // under way already
+		return nil // the replacement has already begun
 	}
 	if err := c.dir.Note(fault.Fault{At: time.Now(), Shard: d.Shard, Replica: d.Replica, Kind: fault.Renewed, What: d.Quarantine}); err != nil {
 		return err

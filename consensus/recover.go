@@ -21,16 +21,14 @@ import (
 
 const (
 	exportTimeout = 5 * time.Minute
-	// spareIDs is how far above the known replica IDs a recovered copy's ID lies when
-	// the meta shard is lost too: some may have been given out that are not known here.
+	// spareIDs is the gap between the known replica IDs and a recovered replica's ID if the meta shard is lost too, because IDs may have
+	// been assigned that this host has not seen.
 	spareIDs = 1000
 )
 
-// recovery finds shards that have lost their majority, and lets them go on from one surviving copy: the
-// copy is exported, which needs no quorum, and imported under a new replica ID as
-// the only voter of a group that counts all former replicas as removed, so those
-// delete themselves should they ever come back. The import rewrites raft's log and
-// needs raft to be stopped: it happens at the next Open.
+// recovery finds shards that have lost their quorum, and restarts them from one surviving replica. The replica is exported, which needs no
+// quorum, and imported under a new replica ID as the only voter of a new group. That group lists all former replicas as removed, so they
+// delete themselves if they ever return. The import rewrites raft's log and needs raft to be stopped, so it happens at the next Open.
 type recovery struct {
 	cfg         Config
 	dir         *manifest.Dir
@@ -43,12 +41,11 @@ type recovery struct {
 	recovered   func(ctx context.Context, shard uint64) error // Config.Recovered
 }
 
-// Recover prepares this host's copies of the shards to become their shards' only
-// voters. The caller has to shut the host down and open it again: that is when it
-// happens. What other copies had and this one lacks is lost.
+// Recover prepares this host's replicas of the shards to become their only voters. The recovery takes effect when the caller shuts the host
+// down and opens it again. Changes that only other replicas had are lost.
 //
-// Every shard must have lost its majority for good (QuorumLoss.Final), and the local copy
-// must be the best within reach. Otherwise nothing is changed.
+// Every shard must have lost its quorum (QuorumLoss.Final), and the local replica must be the most current reachable one. Otherwise nothing
+// is changed.
 func (r *recovery) Recover(ctx context.Context, shards []uint64) error {
 	losses, err := r.QuorumLosses(ctx)
 	if err != nil {
@@ -79,7 +76,7 @@ func (r *recovery) Recover(ctx context.Context, shards []uint64) error {
 	return r.dir.PlanRecoveries(plans)
 }
 
-// mayRecover refuses what could lose more than it must.
+// mayRecover refuses a recovery that is unnecessary, or that would lose more than a recovery on another peer.
 func (r *recovery) mayRecover(l QuorumLoss) error {
 	if !l.Final() {
 		return fmt.Errorf("shard %d: %d of its %d voters are reachable, which is a quorum: wait for them to elect a leader",
@@ -97,8 +94,7 @@ func (r *recovery) mayRecover(l QuorumLoss) error {
 	return fmt.Errorf("shard %d: there is no local replica, or it is still loading", l.Shard)
 }
 
-// prepare exports the local copy, and writes down in the meta shard, if that has a
-// quorum, who holds the shard from now on.
+// prepare exports the local replica. If the meta shard has a quorum, prepare also assigns the shard to this peer there.
 func (r *recovery) prepare(ctx context.Context, shard uint64, metaLost bool) (manifest.Recovery, error) {
 	from, here := r.replicas.get(shard)
 	if !here {
@@ -120,7 +116,7 @@ func (r *recovery) prepare(ctx context.Context, shard uint64, metaLost bool) (ma
 	return plan, err
 }
 
-// export writes the copy's state, and what its log holds beyond it, into the data directory.
+// export writes a snapshot of the replica, and the log entries after the snapshot, into the data directory.
 func (r *replica) export(ctx context.Context, to *manifest.Dir) error {
 	dir, err := to.BeginExport(r.shard)
 	if err != nil {
@@ -148,9 +144,8 @@ func (r *replica) export(ctx context.Context, to *manifest.Dir) error {
 	}
 }
 
-// transactionsBehind reads the transactions in the log behind the index: the lost majority
-// may have confirmed them. Each is proposed again after the import; a request ID
-// keeps it from being applied twice.
+// transactionsBehind reads the transactions in the log after index, which the lost quorum may have committed. Each is proposed again after
+// the import, and its request ID keeps it from being applied twice.
 func (r *replica) transactionsBehind(index uint64) (tail []store.Transaction, err error) {
 	log, err := r.raft.nh.GetLogReader(r.shard)
 	if err != nil {
@@ -170,8 +165,8 @@ func (r *replica) transactionsBehind(index uint64) (tail []store.Transaction, er
 	return tail, nil
 }
 
-// transactionsIn decodes the transactions of a log entry that change something; entries of raft's own hold none. dragonboat puts one byte,
-// which is zero without compression and session, before a proposal (internal/rsm/encoded.go).
+// transactionsIn decodes the non-empty transactions of a log entry; raft's internal entries have none. dragonboat prefixes a proposal with
+// one byte, which is zero without compression and sessions (internal/rsm/encoded.go).
 func transactionsIn(e raftpb.Entry) (all []store.Transaction) {
 	if e.Type != raftpb.EncodedEntry || len(e.Cmd) < 2 || e.Cmd[0] != 0 {
 		return nil
@@ -188,7 +183,7 @@ func transactionsIn(e raftpb.Entry) (all []store.Transaction) {
 	return all
 }
 
-// importRecoveries carries planned recoveries out. Raft is not running yet.
+// importRecoveries imports the snapshots of the planned recoveries. Raft must not be running.
 func importRecoveries(cfg Config, f *manifest.Dir, logs *logstore.Factory) error {
 	for _, plan := range f.Recoveries() {
 		if plan.Imported {
@@ -210,8 +205,8 @@ func importRecoveries(cfg Config, f *manifest.Dir, logs *logstore.Factory) error
 	return nil
 }
 
-// finishRecoveries completes imported recoveries as soon as their shards lead, the
-// meta shard's first, because the others' assignments are in it.
+// finishRecoveries completes the imported recoveries once their shards have a leader. The meta shard comes first, because it holds the
+// other shards' assignments.
 func (r *recovery) finishRecoveries(ctx context.Context) {
 	for {
 		waiting := false
@@ -239,8 +234,9 @@ func (r *recovery) finishRecoveries(ctx context.Context) {
 // finishing marks the context of a recovery's own requests.
 type finishing struct{}
 
-// withholding returns what keeps others from keys with a prefix while a shard is being recovered; nil if it is not. The replica here is its only
-// one, so all proposals pass it. One that merely has the prefix in a value waits, too.
+// withholding returns a predicate that blocks proposals for keys with a prefix while the shard is being recovered, or nil if no recovery is
+// in progress. The local replica is then the only one, so every proposal passes through it. A proposal that merely has the prefix in a
+// value is blocked too.
 func withholding(prefix string, f *manifest.Dir, shard uint64) func(context.Context, []byte) bool {
 	if prefix == "" || !f.Recovering(shard) {
 		return nil
@@ -250,7 +246,8 @@ func withholding(prefix string, f *manifest.Dir, shard uint64) func(context.Cont
 	}
 }
 
-// finish proposes the end of the old log again, ends the watches that may have seen more, and records who holds the shard now.
+// finish proposes the tail of the old log again, ends the watches that may have seen lost changes, calls Config.Recovered, and records the
+// new assignment.
 func (r *recovery) finish(ctx context.Context, plan manifest.Recovery) error {
 	ctx = context.WithValue(ctx, finishing{}, true)
 	tail, err := r.dir.Tail(plan.Shard)
@@ -277,7 +274,7 @@ func (r *recovery) finish(ctx context.Context, plan manifest.Recovery) error {
 	return r.dir.EndRecovery(plan.Shard)
 }
 
-// record makes the assignment say that the shard goes on from the recovered replica, and returns it.
+// record assigns the shard to the recovered replica in the meta shard, and returns that assignment.
 func (r *recovery) record(ctx context.Context, plan manifest.Recovery) (shardmap.Assignment, error) {
 	for {
 		a, found, err := r.assignments.read(ctx, plan.Shard)

@@ -22,7 +22,7 @@ type remoteWatch struct {
 	stream        grpc.ClientStream
 	cancel        context.CancelFunc
 	at, recovered store.Revision
-	// marked is whether any mark was asked for. Those in marks wait to be sent, and sending says that somebody does.
+	// marked is set once any progress mark was requested. marks are the requests not yet sent, and sending is set while sendMarks runs.
 	marked  atomic.Bool
 	mu      sync.Mutex
 	marks   []store.Revision
@@ -30,7 +30,7 @@ type remoteWatch struct {
 }
 
 func (p *peers) watch(ctx context.Context, peer string, shard uint64, opts WatchOptions) (*remoteWatch, error) {
-	// The stream outlives ctx, which bounds the opening only.
+	// The stream outlives ctx, which bounds only the opening.
 	living, cancel := context.WithCancel(p.life.ctx)
 	opening := context.AfterFunc(ctx, cancel)
 	w := &remoteWatch{peers: p, peer: peer, shard: shard, progress: opts.Progress, cancel: cancel}
@@ -51,7 +51,7 @@ func (p *peers) watch(ctx context.Context, peer string, shard uint64, opts Watch
 		return nil, &tryAgain{cause: fmt.Errorf("peer %s: too slow", peer)}
 	}
 	w.stream, w.at, w.recovered = stream, first.At, first.Recovered
-	if opts.After == 0 { // else it is the reader's own revision, which may be ahead of every copy; so may marks
+	if opts.After == 0 { // otherwise At is the reader's own revision, which, like a progress mark, may be ahead of every replica
 		p.heard.note(shard, word{peer, first.At})
 	}
 	return w, nil
@@ -63,7 +63,8 @@ func (w *remoteWatch) Recovered() store.Revision { return w.recovered }
 
 func (w *remoteWatch) Stop() { w.cancel() }
 
-// Mark passes the question on, and does not wait for the network. Of those that wait the lowest and the highest count, as with a subscription.
+// Mark forwards a request for a progress mark without blocking. As in a local subscription, only the lowest and the highest pending
+// revision are kept.
 func (w *remoteWatch) Mark(rev store.Revision) {
 	w.marked.Store(true)
 	w.mu.Lock()
@@ -76,7 +77,8 @@ func (w *remoteWatch) Mark(rev store.Revision) {
 	w.sending = w.sending || w.peers.life.serve(w.sendMarks)
 }
 
-// sendMarks sends until no mark waits: a peer has hundreds of watches, which are seldom asked for one. If it fails, the stream has, and Next says so.
+// sendMarks sends the pending requests and exits. It is started on demand, because a peer has hundreds of watches that rarely need a mark.
+// If a send fails, the stream is broken, and Next reports that.
 func (w *remoteWatch) sendMarks() {
 	for {
 		w.mu.Lock()

@@ -17,20 +17,17 @@ import (
 // removalEvery is how often a peer asks others whether its replicas were removed.
 const removalEvery = time.Second
 
-// unasked are, for each local replica, the peers in sight that have not answered for it.
+// unasked holds, for each local replica, the live peers that have not yet said whether the replica was removed.
 type unasked map[raftio.NodeInfo]sets.Set[string]
 
-// lookForRemovals finds out when a local replica's group goes on without it, although
-// no assignment that can be read here says so: after the meta shard was recovered
-// elsewhere, replicas of the old one would else go on believing themselves, and with
-// enough of them back even elect a leader.
+// lookForRemovals detects that a local replica was removed from its raft group although no assignment that is readable here says so. That
+// happens after the meta shard was recovered elsewhere: the old group's replicas would keep running, and could even elect a leader if
+// enough of them returned.
 //
-// A group that lists a replica ID as removed is conclusive, whoever reports it: IDs
-// are never used again, and nothing else makes a group forget a member. Every peer
-// that comes into sight is asked once about each replica that is here then, unless it
-// is bare, as most are in a large cluster. As long as a replica knows no leader, the
-// shard's candidates are asked again, and not all peers: under overload no replica
-// knows one. It ends with ctx.
+// A report that a replica ID was removed is conclusive, from any peer: IDs are never reused, and only a removal drops a member from a
+// group. Each peer that becomes alive is asked once about each replica that is local at that time, unless the peer holds no replicas
+// (Config.Bare), like most peers of a large cluster. While a replica knows no leader, the shard's candidates are asked repeatedly. Asking
+// all peers would be too costly, because under overload no replica knows a leader. lookForRemovals runs until ctx is done.
 func (c *reconciler) lookForRemovals(ctx context.Context) {
 	var inSight []string
 	open := unasked{}
@@ -57,7 +54,7 @@ func (c *reconciler) lookForRemovals(ctx context.Context) {
 	}
 }
 
-// next is for the replicas that there are now, when other peers may be in sight than before.
+// next returns the sets for the current replicas, after the live peers have changed from before to now.
 func (u unasked) next(replicas []manifest.Replica, before, now []string, bare func(peer string) bool) unasked {
 	var come, gone sets.Set[string]
 	if len(replicas) > 0 && !slices.Equal(before, now) {
@@ -72,7 +69,7 @@ func (u unasked) next(replicas []manifest.Replica, before, now []string, bare fu
 	return next
 }
 
-// askRemoved asks the peers, and takes out those that know of no removal.
+// askRemoved reports whether any of the peers knows that the replica was removed. It deletes the peers that know of no removal from the set.
 func (c *reconciler) askRemoved(ctx context.Context, d manifest.Replica, peers sets.Set[string]) bool {
 	for peer := range peers {
 		m, err := c.peers.members(ctx, peer, d.Shard)
@@ -86,7 +83,7 @@ func (c *reconciler) askRemoved(ctx context.Context, d manifest.Replica, peers s
 	return false
 }
 
-// markRemoved marks a replica for deletion; run carries it out, and may have done so while others were asked.
+// markRemoved marks a replica for deletion by run, which may already have deleted it while the peers were being asked.
 func (c *reconciler) markRemoved(d manifest.Replica) {
 	found, err := c.dir.MarkRemoved(d.Shard, d.Replica)
 	switch {

@@ -11,12 +11,11 @@ import (
 	"shoal/consensus/store"
 )
 
-// How long one attempt at a replica may take before another is made.
+// The timeouts of one attempt at a replica.
 const (
 	readAttempt  = time.Second
 	writeAttempt = 2 * time.Second
-	// staleAfter is when a replica that found no quorum since its start answers
-	// local reads with what its disk held.
+	// staleAfter is how long after its start a replica without a quorum begins to serve Local reads from the state on its disk.
 	staleAfter = 5 * time.Second
 )
 
@@ -26,17 +25,15 @@ type replica struct {
 	raft      *raft
 	shard, id uint64
 	machine   atomic.Pointer[fsm.Machine]
-	// ready says that the replica shows at least what it showed before it was
-	// started: until then its log may not be replayed.
+	// ready is set once the replica's state is at least as new as before its restart. Until then it may still be replaying its log.
 	ready atomic.Bool
 	// away are this host's watches that read from other peers until the replica is ready.
 	away *awayWatches
-	// cutOff says that the replica has not known a leader for some time.
+	// cutOff is set while the replica has known no leader for cutOffAfter.
 	cutOff atomic.Bool
-	// leading follows reported leaderships.
+	// leading is the leadership that followLeadership last reported.
 	leading atomic.Bool
-	// members is the group as it was last read, nil before; regrouped says that it
-	// has to be read again.
+	// members is the cached membership, nil before the first read. regrouped signals that it must be read again.
 	members       atomic.Pointer[membership]
 	regrouped     chan struct{}
 	confirmations confirmations
@@ -44,7 +41,7 @@ type replica struct {
 	lease         *readlease.Lease
 	detour        detour
 	snapshots     snapshots
-	// withholds is there if the replica was started by a recovery: see Config.Withheld.
+	// withholds is set if the replica was started during a recovery: see Config.Withheld.
 	withholds func(ctx context.Context, cmd []byte) bool
 	cancel    context.CancelFunc
 }
@@ -57,15 +54,15 @@ func (r *replica) view() (store.View, bool) {
 	return store.View{}, false
 }
 
-// becomeReady makes the replica answer, also the watches that went elsewhere meanwhile.
+// becomeReady lets the replica serve reads, and moves this host's remote watches of the shard to it.
 func (r *replica) becomeReady() {
 	r.ready.Store(true)
 	r.away.callHome(r.shard)
 	r.raft.changed.broadcast()
 }
 
-// awaitReady waits until the replica has caught up with a quorum once, or for lack
-// of one long enough to trust that its own log is replayed.
+// awaitReady marks the replica ready after its first linearizable read. Without a quorum it does so after staleAfter, assuming that the log
+// has been replayed by then.
 func (r *replica) awaitReady(ctx context.Context) {
 	start := time.Now()
 	for ctx.Err() == nil {
@@ -84,8 +81,7 @@ func (r *replica) awaitReady(ctx context.Context) {
 	}
 }
 
-// cutOffAfter is how long a replica may know no leader before watches leave it: what is
-// written elsewhere does not reach it.
+// cutOffAfter is how long a replica may know no leader before watches leave it, because it no longer receives the shard's writes.
 const cutOffAfter = 5 * time.Second
 
 var errCutOff = errors.New("its replica is cut off from the others")
@@ -111,7 +107,7 @@ func (r *replica) leaveCutOff(ctx context.Context) {
 			if now, _ := r.raft.leaders.get(r.shard); now.LeaderID == 0 {
 				r.cutOff.Store(true)
 				if m := r.machine.Load(); m != nil {
-					m.Detach() // again and again: those that stay look elsewhere each time
+					m.Detach() // repeated every cutOffAfter, so that watches with Stay look for a better source each time
 				}
 			}
 		}

@@ -19,26 +19,25 @@ import (
 	"shoal/consensus/store"
 )
 
-// replicas are those of a host: what the directory has on record, and which of it runs.
+// replicas manages a host's replicas: those that the data directory records, and those that are running.
 type replicas struct {
 	raft   *raft
 	dir    *manifest.Dir
 	logs   *logstore.Factory
 	leases *readlease.Leases
 	clock  *clock
-	// beside is run beside every replica, until its ctx ends.
+	// beside runs in a goroutine for each replica, until the replica stops.
 	beside func(context.Context, *replica)
 
-	// starting keeps starts of replicas apart; mu is never held while raft works,
-	// because raft's reports take it.
+	// starting serializes the starts of replicas. mu is never held during a call into raft, because raft's callbacks take it.
 	starting sync.Mutex
 	mu       sync.Mutex
 	running  map[uint64]*replica
 	away     awayWatches
-	// former are, for each shard, the replicas that its snapshot counted as removed when the one here started.
+	// former holds, for each shard, the removed replica IDs in the local replica's snapshot when that replica started.
 	former map[uint64]map[uint64]bool
 
-	// tracer is there once raft is. See quarantine.go for what follows.
+	// tracer is set once raft has started. For tracer, failed and contained, see quarantine.go.
 	tracer *fault.Tracer
 	failed *ending
 	// contained are replicas that are being stopped for a fault of their own.
@@ -63,12 +62,12 @@ func (s *replicas) startRaft(crashes *fault.CrashLog) error {
 	return nil
 }
 
-// startReplicas brings the replicas that the directory holds back to life.
+// startReplicas starts the replicas that the data directory holds.
 func (s *replicas) startReplicas() error {
 	s.removeLeftovers()
 	for _, d := range s.dir.Replicas() {
 		if d.Removing {
-			continue // the reconciler finishes it
+			continue // the reconciler completes the removal
 		}
 		if err := s.start(d); err != nil && !errors.Is(err, errQuarantined) {
 			return err
@@ -131,8 +130,8 @@ func (s *replicas) startInRaft(d manifest.Replica, r *replica) error {
 	if err := errors.Join(s.recallFormer(d), s.tracer.Starting(d.Shard, d.Replica)); err != nil {
 		return err
 	}
-	// A replica that raft's log knows starts without members. One it does not know
-	// joins its group, or, if it came from an interrupted founding, founds it.
+	// A replica that is already in raft's log starts without a member list. A new one joins its group as a learner, or bootstraps the group
+	// if it is the shard's first voter.
 	err := fault.Guard(func() error {
 		var members map[uint64]dragonboat.Target
 		fresh := !s.raft.nh.HasNodeInfo(d.Shard, d.Replica)
@@ -150,7 +149,7 @@ func (s *replicas) startInRaft(d manifest.Replica, r *replica) error {
 	return nil
 }
 
-// keepRunning starts a replica that has stopped, unless it is to stay so.
+// keepRunning restarts a stopped replica, unless it is quarantined or being removed.
 func (s *replicas) keepRunning(d manifest.Replica) error {
 	if _, running := s.get(d.Shard); running || d.Removing || d.Quarantine != "" {
 		return nil
@@ -175,7 +174,7 @@ func (s *replicas) stop(shard, id uint64) error {
 	}
 	err := s.raft.nh.StopReplica(shard, id)
 	if !running || r.id == id {
-		s.raft.leaders.forget(shard) // not when its successor runs already
+		s.raft.leaders.forget(shard) // unless a newer replica of the shard is already running
 	}
 	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) {
 		return fmt.Errorf("stop replica %d of shard %d: %w", id, shard, err)
@@ -183,7 +182,7 @@ func (s *replicas) stop(shard, id uint64) error {
 	return nil
 }
 
-// restart stops a replica and starts it anew.
+// restart stops a replica and starts it again.
 func (s *replicas) restart(r *replica) error {
 	d, found := s.dir.Replica(r.shard, r.id)
 	if !found || d.Removing {
@@ -218,9 +217,9 @@ func (s *replicas) remove(ctx context.Context, d manifest.Replica) error {
 	return s.dir.Drop(d.Shard, d.Replica)
 }
 
-// removeLeftovers deletes replicas whose removal a stop has interrupted, and those that a
-// recovery has replaced, before anything runs: raft does not delete one replica of a shard
-// while another one runs. What fails is left to the reconciler, which says why.
+// removeLeftovers deletes replicas whose removal was interrupted, and replicas that a recovery has replaced. It runs before any replica
+// starts, because raft does not delete one replica of a shard while another is running. Failures are left to the reconciler, which reports
+// them.
 func (s *replicas) removeLeftovers() {
 	for _, d := range s.dir.Replicas() {
 		if !d.Removing {
@@ -238,7 +237,7 @@ func (s *replicas) removeLeftovers() {
 	}
 }
 
-// get is the replica of a shard that runs here, if one does.
+// get returns the shard's running local replica, if there is one.
 func (s *replicas) get(shard uint64) (*replica, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -257,8 +256,7 @@ func (s *replicas) all() []*replica {
 	return all
 }
 
-// owner is the peer that holds a replica of a shard that is here too, "" if that is
-// not known.
+// owner returns the peer that holds a replica, according to the local replica of the same shard, or "" if that is not known.
 func (s *replicas) owner(shard, replica uint64) string {
 	r, here := s.get(shard)
 	if !here {
@@ -274,7 +272,8 @@ func (s *replicas) owner(shard, replica uint64) string {
 	return m.NonVoters[replica]
 }
 
-// recallFormer makes removed know what the replica's disk does, before the first message comes: its group can be asked only once it has a leader.
+// recallFormer loads the removed replica IDs from the replica's snapshot, so that removed works before the first message arrives. The
+// membership can be read from raft only once the group has a leader.
 func (s *replicas) recallFormer(d manifest.Replica) error {
 	snapshot, err := s.logs.Snapshot(d.Shard, d.Replica)
 	if err != nil {
@@ -286,7 +285,7 @@ func (s *replicas) recallFormer(d manifest.Replica) error {
 	return nil
 }
 
-// removed reports whether a replica of a shard that is here too is known to have left its group.
+// removed reports whether the shard's local replica knows that the given replica was removed from the group.
 func (s *replicas) removed(shard, replica uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

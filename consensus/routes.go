@@ -10,8 +10,7 @@ import (
 	"shoal/consensus/shardmap"
 )
 
-// routes knows which peers to ask about a shard: from the assignments, as they were
-// last read, and from hints that answers carry.
+// routes tracks which peers to ask about a shard, from the cached assignments and from hints in responses.
 type routes struct {
 	cfg   Config
 	begun time.Time
@@ -20,9 +19,9 @@ type routes struct {
 	assignments map[uint64]shardmap.Assignment
 	complete    bool
 	leaders     map[uint64]string
-	// rumours are assignments that others have called newer than those that were read. They only say whom to ask.
+	// rumours are assignments from other peers that are newer than the cached ones. They are used only for routing.
 	rumours map[uint64]shardmap.Assignment
-	// grown tells of shards that were not known before.
+	// grown is broadcast when a new shard becomes known.
 	grown signal
 }
 
@@ -46,7 +45,7 @@ func (r *routes) assign(a shardmap.Assignment) {
 	delete(r.rumours, a.Shard)
 }
 
-// suggest takes a newer assignment from another peer: as a rumour, if there is one that was read from the meta shard.
+// suggest takes a newer assignment from another peer. Once the assignments have been read from the meta shard, it is kept only as a rumour.
 func (r *routes) suggest(a shardmap.Assignment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,7 +113,7 @@ func (r *routes) unhint(shard uint64) {
 	delete(r.leaders, shard)
 }
 
-// unhintPeer forgets all that the peer was said to lead.
+// unhintPeer drops all hints that name the peer as a leader.
 func (r *routes) unhintPeer(peer string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,15 +126,15 @@ func (r *routes) leader(shard uint64) string {
 	return r.leaders[shard]
 }
 
-// A peer asks so many others that are not known to hold a shard, and the next ones after so long. If it asked all, a shard without a majority
-// would have every peer connect to every other.
+// Besides a shard's known holders, a peer asks strangersAsked other peers, and rotates to the next ones every strangersFor. If it asked
+// all, a shard without quorum would make every peer connect to every other.
 const (
 	strangersAsked = 3
 	strangersFor   = 10 * time.Second
 )
 
-// candidates lists the other peers to ask about a shard, best first: its leader, those that are assigned to it and alive, some others that are
-// alive (they may know more than we), those that are assigned and look dead.
+// candidates lists the other peers to ask about a shard, best first: its leader, its live holders, a few other live peers, which may have a
+// newer assignment, and its holders that appear dead.
 func (r *routes) candidates(shard uint64) []string {
 	alive := r.cfg.Peers()
 	r.mu.Lock()
@@ -154,9 +153,9 @@ func (r *routes) candidates(shard uint64) []string {
 			add(replica.Peer)
 		}
 	}
-	first := slices.Index(alive, r.cfg.PeerID) + 1 + strangersAsked*int(time.Since(r.begun)/strangersFor) // each peer has others
+	first := slices.Index(alive, r.cfg.PeerID) + 1 + strangersAsked*int(time.Since(r.begun)/strangersFor) // differs between peers
 	most := len(list) + strangersAsked
-	if len(holders) == 0 { // until the first that knows any
+	if len(holders) == 0 { // ask all peers, until one returns an assignment
 		most = len(list) + len(alive)
 	}
 	for i := 0; i < len(alive) && len(list) < most; i++ {
@@ -168,9 +167,9 @@ func (r *routes) candidates(shard uint64) []string {
 	return list
 }
 
-// sources are the candidates for a watch. Those of the meta shard begin with the one of its living voters that this peer's ID picks: every host
-// has forty watches there, which would all be at the leader, and all move at once when it is lost. Data shards have their leaders on many
-// hosts, and nodes wait for what these decide: a follower hears it later.
+// sources returns the candidates for a watch. For the meta shard, the first is a live voter chosen by this peer's ID: every host has forty
+// watches on that shard, which would otherwise all load the leader, and all move at once when it fails. For data shards the leader stays
+// first: their leaders are spread over many hosts, and nodes wait for their decisions, which reach a follower later.
 func (r *routes) sources(shard uint64) []string {
 	list := r.candidates(shard)
 	if shard != MetaShard {

@@ -22,12 +22,12 @@ const (
 	methodList  = "/" + grpcService + "/List"
 	methodWatch = "/" + grpcService + "/Watch"
 
-	// listChunk is about how many bytes of versions one message of a List holds.
+	// listChunk is the approximate size, in bytes, of one message of a List or a Watch.
 	listChunk = 1 << 20
 )
 
-// server answers other peers from the local replicas. It never passes a call
-// on: a peer that asks the wrong one is told so, with what is known here.
+// server serves other peers from the local replicas. It never forwards a request: without a replica of the shard, it returns an error with
+// routing hints.
 type server struct {
 	projector projector
 	cfg       Config
@@ -49,7 +49,7 @@ type service interface {
 	watch(c *call, stream grpc.ServerStream) error
 }
 
-// listen opens the service. Nothing is answered before serve.
+// listen opens the listener. Requests are handled only once serve runs.
 func (s *server) listen() error {
 	codec, err := newWireCodec()
 	if err != nil {
@@ -60,7 +60,7 @@ func (s *server) listen() error {
 	}
 	s.grpc = grpc.NewServer(
 		grpc.ForceServerCodec(codec),
-		grpc.ReadBufferSize(0), // TLS has one
+		grpc.ReadBufferSize(0), // TLS already buffers
 		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage),
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connectionWindow),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 5 * time.Second}),
@@ -103,7 +103,7 @@ func (s *server) serve() {
 	}
 }
 
-// stop ends what is being answered, if it has begun.
+// stop aborts all requests. It does nothing if listen has not succeeded.
 func (s *server) stop() {
 	if s.grpc != nil {
 		s.grpc.Stop()
@@ -167,8 +167,7 @@ func (s *server) answer(ctx context.Context, c *call, a *answer) error {
 	}
 }
 
-// propose checks what would stop or mislead every replica of the shard, had it come
-// into the log.
+// propose validates another peer's transaction before proposing it: in the log, a bad transaction would stop or mislead every replica of the shard.
 func (s *server) propose(ctx context.Context, r *replica, cmd []byte) (store.Result, error) {
 	tx, err := store.DecodeTransaction(cmd)
 	if err != nil {
@@ -180,7 +179,7 @@ func (s *server) propose(ctx context.Context, r *replica, cmd []byte) (store.Res
 	if err := s.clock.admit(ctx, tx.Stamp); err != nil {
 		return store.Result{}, err
 	}
-	// Only an answer tells the caller that nothing was written, so it has to be there before the caller's time is over.
+	// Only a response tells the caller that nothing was written, so it must be sent before the caller's deadline.
 	forLeader := leaderTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		forLeader = min(forLeader, time.Until(deadline)-answerSlack)
@@ -238,7 +237,7 @@ func (s *server) watch(c *call, stream grpc.ServerStream) error {
 		return stream.SendMsg(s.fail(c.Shard, closedToTryAgain(err)))
 	}
 	defer sub.Stop()
-	// The first message says that the watch stands, and where.
+	// The first message confirms the watch and gives its starting revision.
 	if err := stream.SendMsg(&answer{At: sub.Position(), Recovered: sub.Recovered()}); err != nil {
 		return err
 	}
@@ -255,7 +254,7 @@ func (s *server) watch(c *call, stream grpc.ServerStream) error {
 	}()
 	for {
 		events, err := sub.Next(stream.Context())
-		if events = c.Watch.Filter.events(events, &s.projector); len(events) > 0 { // beats report the position without them
+		if events = c.Watch.Filter.events(events, &s.projector); len(events) > 0 { // if all events are filtered out, beats reports the position
 			reader.heard.Store(int64(events[len(events)-1].Revision))
 		}
 		if sendErr := sendEvents(stream, events); sendErr != nil {

@@ -10,27 +10,26 @@ import (
 	"shoal/internal/sysmon"
 )
 
-// A replica makes a snapshot once its log since the last one is as large as its state: a start then reads at most twice the state. Counting
-// entries instead, as dragonboat can, made a snapshot of 300 MB for 3 MB of log in one shard, and let another replay a gigabyte.
+// A replica takes a snapshot once its log since the last one is as large as its state, so a start reads at most twice the state. Counting
+// entries instead, as dragonboat can, caused a 300 MB snapshot for 3 MB of log in one shard, and let another shard replay a gigabyte.
 //
-// Under load that would write as much for snapshots as for the log, to a disk that everybody waits for. So while a log grows fast it may
-// become larger than the state, as long as the logs of all replicas here hold no more than logsBudget.
+// Under load, that rule would write as much for snapshots as for the log, to a disk that all writes wait for. So a fast-growing log may
+// exceed the state, up to the replica's share of logsBudget.
 const (
-	// leastLogged is not worth a snapshot.
+	// leastLogged is the log size below which a snapshot is not worthwhile.
 	leastLogged = 16 << 20
-	// logsBudget is what a start can apply in a second or two.
+	// logsBudget is how much log a starting host can replay in a second or two.
 	logsBudget = 512 << 20
-	// fastGrowth is what a log grows by in a look, if it grows fast.
+	// fastGrowth is the growth per snapshotLook from which a log counts as fast-growing.
 	fastGrowth = 2 << 20
-	// snapshotLook is how often the replicas are looked at, snapshotTimeout how long one
-	// snapshot may take.
+	// snapshotLook is how often the replicas are checked, and snapshotTimeout bounds one snapshot.
 	snapshotLook    = time.Second
 	snapshotTimeout = 5 * time.Minute
-	// keptEntries are kept of the log behind a snapshot, for replicas that lag a little.
+	// keptEntries is how many entries before a snapshot stay in the log, for replicas that lag slightly.
 	keptEntries = 2000
 )
 
-// compactionOverhead is the number of entries that stay in the log behind a snapshot.
+// compactionOverhead returns how many entries before a snapshot stay in the log.
 func compactionOverhead(snapshotEntries uint64) uint64 {
 	if snapshotEntries == 0 {
 		return keptEntries
@@ -38,16 +37,16 @@ func compactionOverhead(snapshotEntries uint64) uint64 {
 	return snapshotEntries / 5
 }
 
-// snapshots is what a host knows of a replica's.
+// snapshots is a replica's state for makeSnapshots.
 type snapshots struct {
-	// logged is the size of the log at the last look.
+	// logged is the size of the log at the last check.
 	logged int64
-	// making says that one is under way.
+	// making is set while a snapshot is in progress.
 	making atomic.Bool
 }
 
-// snapshotDue reports whether a replica is to make a snapshot: its log has so many bytes, grown of them since the last look, and its state has
-// size, of all that the replicas here have together.
+// snapshotDue reports whether a replica should take a snapshot. logged is the size of its log, grown the growth since the last check, size
+// the size of its state, and all the total state of the local replicas, all in bytes.
 func snapshotDue(logged, grown, size, all int64) bool {
 	allowed := max(leastLogged, size)
 	if grown >= fastGrowth {
@@ -56,7 +55,7 @@ func snapshotDue(logged, grown, size, all int64) bool {
 	return logged >= allowed
 }
 
-// makeSnapshots makes the replicas' snapshots until ctx ends.
+// makeSnapshots takes the replicas' snapshots when they are due, until ctx is done.
 func (s *replicas) makeSnapshots(ctx context.Context) {
 	for {
 		select {
@@ -83,8 +82,8 @@ func (s *replicas) makeSnapshots(ctx context.Context) {
 	}
 }
 
-// makeSnapshot has raft make a snapshot and waits for it. One that is refused, because
-// another is under way or nothing is new, is none to wait for.
+// makeSnapshot requests a snapshot from raft and waits for it. It returns at once if raft refuses, because another snapshot is in progress
+// or nothing has changed.
 func (r *replica) makeSnapshot(ctx context.Context) {
 	defer r.snapshots.making.Store(false)
 	request, err := r.raft.nh.RequestSnapshot(r.shard, dragonboat.SnapshotOption{}, snapshotTimeout)

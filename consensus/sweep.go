@@ -13,10 +13,9 @@ const (
 	sweepBatch = 256
 )
 
-// sweepExpired deletes keys whose time has come, while the replica leads its shard.
-// The moment is by the median of the peers' clocks, as far as the leader knows it, since
-// another peer has written down when; the deletion is an ordinary transaction, so every
-// replica deletes at the same revision.
+// sweepExpired deletes expired keys while the replica leads its shard. Another peer may have set the expiry time, so the leader compares it
+// with the median of the peers' clocks, if that is known. The deletion is an ordinary transaction, so every replica deletes at the same
+// revision.
 func (c *client) sweepExpired(ctx context.Context, r *replica) {
 	for {
 		select {
@@ -36,16 +35,14 @@ func (c *client) sweepExpired(ctx context.Context, r *replica) {
 	}
 }
 
-// forgetOld makes a shard to which nobody writes any more drop what has grown too old:
-// the history is trimmed when something is applied, and without this an idle
-// shard would keep all of it in memory for ever. It writes one empty entry, and
-// none once the history is empty.
+// forgetOld trims the history of an idle shard by writing an empty entry. The history is trimmed only when an entry is applied, so an idle
+// shard would otherwise keep it in memory forever. Once the history is empty, forgetOld writes nothing.
 func (c *client) forgetOld(ctx context.Context, r *replica) error {
 	view, ok := r.view()
 	if !ok || view.Oldest() == 0 {
 		return nil
 	}
-	// a little late, so that what is trimmed at all is worth the entry
+	// Wait a quarter longer than the limit, so that each entry trims enough to be worth writing.
 	if now := c.clock.Now(); now.Time().Sub(view.Oldest().Time()) < c.cfg.History.Age*5/4 {
 		return nil
 	}

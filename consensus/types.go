@@ -8,9 +8,8 @@ type ReadLevel int
 const (
 	// Linearizable reads see every write that was acknowledged before they began.
 	Linearizable ReadLevel = iota
-	// Local reads answer from a replica as it is, possibly behind, and also without
-	// a quorum. They show what this host's watches have told, as long as the peer that
-	// these had it from answers.
+	// Local reads are served by any replica, which may lag, and need no quorum. They include every change that this host's watches have
+	// delivered, as long as the peer that sent those changes is reachable.
 	Local
 )
 
@@ -28,11 +27,11 @@ type ListOptions struct {
 	CountOnly bool
 	// Reverse lists from the highest key down.
 	Reverse bool
-	// Filter takes from KVs alone: Limit, More and Count are of all keys.
+	// Filter applies only to KVs: Limit, More and Count refer to the unfiltered keys.
 	Filter Filter `cbor:"Sieve,omitempty"`
 }
 
-// ListResult is the answer to a List.
+// ListResult is the result of a List.
 type ListResult struct {
 	KVs []store.KV
 	// More says that Limit cut the list.
@@ -41,26 +40,23 @@ type ListResult struct {
 	Count int64
 	// Revision is the shard's revision that the list shows: At if that was given.
 	Revision store.Revision
-	// Whole is Revision, unless At lies among the changes of one transaction, of which
-	// the list then shows a part: it is the revision of that transaction's last change.
+	// Whole equals Revision, unless At falls between the changes of one transaction, so that the list shows only part of that transaction.
+	// Whole is then the revision of the transaction's last change.
 	Whole store.Revision
 }
 
 // WatchOptions selects the events of a watch.
 type WatchOptions struct {
 	Prefix string
-	// After is the revision whose later events are delivered; 0 is from now on. One
-	// ahead of the shard is allowed: events up to it are left out.
+	// After is the revision after which events are delivered; 0 means from now on. It may be ahead of the shard: events up to it are skipped.
 	After store.Revision
-	// Progress asks for a progress mark at the end of every batch, and whenever the
-	// shard's revision has advanced without an event for this watch. Whoever needs
-	// one now and then asks with Watch.Mark instead.
+	// Progress requests a progress mark at the end of every batch, and whenever the shard's revision advances without an event for this
+	// watch. For an occasional mark, use Watch.Mark instead.
 	Progress bool
-	// Stay lets the watch wait, however long, where no replica that knows a leader can
-	// be reached: it then reads the local one, which may be cut off. Without it such a
-	// watch ends with ErrNoQuorum, so that its reader learns that it sees nothing new.
+	// Stay keeps the watch open indefinitely while no replica with a leader is reachable. The watch then reads from the local replica,
+	// which may be cut off. Without Stay the watch ends with ErrNoQuorum, so that its reader learns that it is missing changes.
 	Stay bool
-	// Filter lets progress marks through.
+	// Filter never drops progress marks.
 	Filter Filter `cbor:"Sieve,omitempty"`
 }
 
@@ -87,11 +83,9 @@ type ShardStatus struct {
 	// Leader is the peer believed to lead the shard, "" if none is known.
 	Leader string
 	Term   uint64
-	// Members are the shard's replicas as its raft group had them when a replica last
-	// read that, nil if none was asked yet. See Replicas.
+	// Members is the raft group's membership as a replica last read it, or nil if it is not known yet. See Replicas.
 	Members []Member
-	// Quarantine is why the local replica is left stopped, "" if it is not. It is
-	// replaced by itself once the shard has a majority without it.
+	// Quarantine is why the local replica is quarantined, or "". Such a replica is replaced automatically once the shard has a quorum without it.
 	Quarantine string
 	// Assigned are the replicas that the shard is to have; nil if that is not known here.
 	Assigned []Member
@@ -101,8 +95,7 @@ type ShardStatus struct {
 	Declines bool `cbor:",omitempty"`
 }
 
-// Replicas are the shard's replicas as well as they are known: the group's own list,
-// or else those that are assigned, which may not be in the group yet or any more.
+// Replicas returns the raft group's membership if it is known, and otherwise the assigned replicas, which may differ from the membership.
 func (s ShardStatus) Replicas() []Member {
 	if s.Members != nil {
 		return s.Members

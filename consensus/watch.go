@@ -16,8 +16,7 @@ type Watch struct {
 	cancel context.CancelFunc
 	mu     sync.Mutex
 	err    error
-	// source is where the watch reads from, nil between two; wanted is the highest
-	// revision that a mark was asked for at.
+	// source is where the watch reads from, and nil while it switches. wanted is the highest revision for which a progress mark was requested.
 	source source
 	wanted store.Revision
 }
@@ -66,10 +65,9 @@ func (w *Watch) Err() error {
 // are dropped.
 func (w *Watch) Stop() { w.cancel() }
 
-// Mark asks for one progress mark, as soon as the shard is at or above the revision
-// and everything up to there was delivered; with 0 at once. A mark that would say
-// nothing new is left out. It costs nobody else anything, unlike
-// WatchOptions.Progress, which wakes the watch at every change of the shard.
+// Mark requests one progress mark, which is delivered once the shard has reached rev and all events up to rev were delivered; for 0, at
+// once. A mark that would not advance the position is omitted. Mark is cheaper than WatchOptions.Progress, which wakes the watch at every
+// change of the shard.
 func (w *Watch) Mark(rev store.Revision) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -91,25 +89,23 @@ func (w *Watch) read(src source) {
 
 // source is where a watch reads from: a local replica or a peer.
 type source interface {
-	// Next waits for events. Errors: ctx's; fsm.ErrStopped or tryAgain when
-	// another source has to be found; else the watch is over.
+	// Next waits for events. After fsm.ErrStopped or tryAgain, the watch needs another source. Any other error, including ctx's, ends the watch.
 	Next(ctx context.Context) ([]store.Event, error)
 	// Position is the revision up to which everything was returned by Next.
 	Position() store.Revision
-	// Recovered is the revision of the last recovery that the replica knew at the beginning, 0 for none.
+	// Recovered is the revision of the shard's last recovery, as the replica knew it when the source was opened; 0 for none.
 	Recovered() store.Revision
 	// Mark asks for a progress mark at or above the revision.
 	Mark(rev store.Revision)
 	Stop()
 }
 
-// Watch delivers the shard's events in revision order, without gap or double, also
-// over changes of leader and of the replica they are read from. It ends with ctx
-// or Watch.Stop. A reader may lag as far as the shard's history reaches; then the
-// watch is cut with ErrSlowWatcher. A recovery of the shard ends it with ErrCompacted.
+// Watch delivers the shard's events in revision order, without gaps or duplicates, across changes of the leader and of the replica that it
+// reads from. It ends with ctx or Watch.Stop. If the reader lags by more than the shard's history, the watch ends with ErrSlowWatcher. A
+// recovery of the shard ends it with ErrCompacted.
 //
-// Errors: ErrCompacted if After is older than the history or the last recovery, ErrNoQuorum if no peer
-// with a replica that knows a leader answers, ErrClosed.
+// Errors: ErrCompacted if After is older than the history or the last recovery; ErrNoQuorum if no replica that knows a leader is reachable;
+// ErrClosed.
 func (c *client) Watch(ctx context.Context, shard uint64, opts WatchOptions) (*Watch, error) {
 	src, err := c.openSource(ctx, shard, opts, false)
 	if err != nil {
@@ -140,7 +136,7 @@ func (c *client) Watch(ctx context.Context, shard uint64, opts WatchOptions) (*W
 	return w, nil
 }
 
-// pump passes events on and finds a new source where the old one ended.
+// pump forwards events to the reader, and resumes from a new source when the current one ends.
 func (c *client) pump(ctx context.Context, shard uint64, opts WatchOptions, src source, w *Watch) error {
 	w.read(src)
 	defer func() {
@@ -170,7 +166,7 @@ func (c *client) pump(ctx context.Context, shard uint64, opts WatchOptions, src 
 		opts.After = src.Position()
 		w.read(nil)
 		src.Stop()
-		// A source that ends as soon as it is there, time and again, must not keep everybody busy with opening others.
+		// Back off if sources keep ending right after they are opened, so that reopening does not load the other peers.
 		if time.Since(opened) > usefulAfter {
 			useless = 0
 		}
@@ -184,7 +180,8 @@ func (c *client) pump(ctx context.Context, shard uint64, opts WatchOptions, src 
 		if src, err = c.reopenSource(ctx, shard, opts); err != nil {
 			return err
 		}
-		// A group that was given up may have gone on for a moment, and so beyond the revision of the recovery.
+		// The replaced raft group may have run on briefly, so the watch's position can be past the recovery's revision and does not reveal
+		// the recovery.
 		if src.Recovered() > recovered {
 			return shardError(shard, ErrCompacted, errRecovered)
 		}
@@ -194,12 +191,10 @@ func (c *client) pump(ctx context.Context, shard uint64, opts WatchOptions, src 
 
 var errRecovered = errors.New("it was recovered from one replica since the watch began")
 
-// usefulAfter is how long a source has to live, or else to deliver something, not to count as one in a row that is of no use.
+// usefulAfter is how long a source that delivers no event must last to reset the backoff.
 const usefulAfter = time.Second
 
-// reopenSource looks for a source until ctx ends, if the watch is one that stays, or
-// else until all that could be one have been asked in vain for the patience of a
-// request.
+// reopenSource looks for a new source: until ctx is done if opts.Stay is set, and otherwise for at most defaultTimeout.
 func (c *client) reopenSource(ctx context.Context, shard uint64, opts WatchOptions) (source, error) {
 	if !opts.Stay {
 		var cancel context.CancelFunc
@@ -209,7 +204,7 @@ func (c *client) reopenSource(ctx context.Context, shard uint64, opts WatchOptio
 	return c.openSource(ctx, shard, opts, true)
 }
 
-// openSource makes attempts until it has one; see attempts.endless.
+// openSource retries until it has opened a source. For endless, see attempts.
 func (c *client) openSource(ctx context.Context, shard uint64, opts WatchOptions, endless bool) (src source, err error) {
 	try := attempts{client: c, question: question{shard, liveCopy}, endless: endless, ctx: ctx}
 	for try.next() {
@@ -227,10 +222,10 @@ func (c *client) openSource(ctx context.Context, shard uint64, opts WatchOptions
 	return src, try.err
 }
 
-// cutOffAttempts is with which attempt a watch that may stay reads from a replica that is cut off: two others have been asked by then.
+// cutOffAttempts is the attempt from which a watch with Stay accepts a replica that is cut off. By then, two attempts have gone to other peers.
 const cutOffAttempts = 8
 
-// watch subscribes to the replica's events. One that is cut off takes nobody but those who may stay, in the last resort.
+// watch subscribes to the replica's events. A replica that is cut off accepts only watches with Stay, and only as a last resort.
 func (r *replica) watch(opts WatchOptions, lastResort bool) (source, error) {
 	if _, ready := r.view(); !ready {
 		return nil, &tryAgain{cause: errNotReady}

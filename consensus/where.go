@@ -9,8 +9,8 @@ import (
 	"github.com/lni/dragonboat/v4"
 )
 
-// Where answers where a shard's replicas are and who leads it, from what is known
-// here and else from the peers that hold it. Errors: those of Get.
+// Where returns a shard's replicas and leader, from the local replica if it knows them, and otherwise from a peer that has a replica.
+// Errors: those of Get.
 func (c *client) Where(ctx context.Context, shard uint64) (ShardStatus, error) {
 	known := c.catalog.status(shard)
 	if known.answersWhere() {
@@ -23,8 +23,8 @@ func (c *client) Where(ctx context.Context, shard uint64) (ShardStatus, error) {
 	return known.completed(there), nil
 }
 
-// WhereAll answers Where for all shards that this host knows of (all there are after ShardsRead), those left out that nobody answers for
-// until ctx ends. Few peers are asked, each for all that it knows.
+// WhereAll is Where for all shards that this host knows of, which after ShardsRead are all shards. It omits shards for which no peer
+// responds before ctx is done. It needs few requests, because each peer reports on all its shards.
 func (c *client) WhereAll(ctx context.Context) map[uint64]ShardStatus {
 	open, found := map[uint64]ShardStatus{}, map[uint64]ShardStatus{}
 	take := func(answers ...ShardStatus) {
@@ -42,7 +42,7 @@ func (c *client) WhereAll(ctx context.Context) map[uint64]ShardStatus {
 	for _, shard := range slices.Sorted(maps.Keys(open)) {
 		known, unanswered := open[shard]
 		if !unanswered || known.Local {
-			continue // its own replica knows no leader: the others are asked until they do
+			continue // a local replica without a leader is retried below
 		}
 		take(c.askOnce(ctx, shard)...)
 	}
@@ -61,8 +61,8 @@ func (c *client) WhereAll(ctx context.Context) map[uint64]ShardStatus {
 	return found
 }
 
-// Leader answers who leads a shard by what is known here, which may be out of date, and only else as Where does. If the peer turns out
-// not to lead, call ForgetLeader and ask again. Errors: those of Get.
+// Leader returns the cached leader of a shard, which may be stale, and falls back to Where. If that peer turns out not to lead, call
+// ForgetLeader and ask again. Errors: those of Get.
 func (c *client) Leader(ctx context.Context, shard uint64) (string, error) {
 	if r, here := c.replicas.get(shard); here && r.leads() && r.ready.Load() {
 		return c.cfg.PeerID, nil
@@ -74,7 +74,7 @@ func (c *client) Leader(ctx context.Context, shard uint64) (string, error) {
 	return status.Leader, err
 }
 
-// askWhere asks whoever has a replica of the shard, until one knows its group and its leader.
+// askWhere asks the shard's replicas until one knows the membership and the leader.
 func (c *client) askWhere(ctx context.Context, shard uint64) (there ShardStatus, err error) {
 	try := c.attempts(ctx, shard, Local)
 	for try.next() {
@@ -90,7 +90,7 @@ func (c *client) askWhere(ctx context.Context, shard uint64) (there ShardStatus,
 	return there, try.err
 }
 
-// askOnce asks one peer that may hold the shard for all that it knows.
+// askOnce asks the shard's best candidate for the status of all its shards.
 func (c *client) askOnce(ctx context.Context, shard uint64) []ShardStatus {
 	peers := c.routes.candidates(shard)
 	if len(peers) == 0 {

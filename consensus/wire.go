@@ -9,16 +9,15 @@ import (
 	"shoal/consensus/store"
 )
 
-// The service shoal/store is gRPC over the peers' own connections: it brings
-// multiplexing, deadlines and flow control. Its messages are CBOR envelopes;
-// transactions, versions and events inside them have package store's encoding.
+// The service shoal/store is gRPC over the peers' own connections, for its multiplexing, deadlines and flow control. Messages are CBOR
+// envelopes; the transactions, versions and events inside them use package store's encoding.
 
 // maxMessage bounds one message: a transaction or a batch of events, which holds at
 // least one event with its value before and after.
 const maxMessage = 2*store.MaxValue + 1<<20
 
-// How much may be under way on a stream and on a connection. gRPC would find that out by a ping after each message that follows a pause, which
-// wakes both peers once more.
+// The flow control windows of a stream and of a connection are static. gRPC's dynamic sizing would send a ping after each message that
+// follows a pause, which wakes both peers once more.
 const (
 	streamWindow     = 4 << 20
 	connectionWindow = 16 << 20
@@ -84,12 +83,12 @@ type answer struct {
 	Status  *ShardStatus `cbor:"10,keyasint,omitempty"`
 	Members *membership  `cbor:"11,keyasint,omitempty"`
 	Copy    *Copy        `cbor:"12,keyasint,omitempty"`
-	// Whole is a List's.
+	// Whole is ListResult.Whole.
 	Whole store.Revision `cbor:"13,keyasint,omitempty"`
 	Clock *clockReading  `cbor:"14,keyasint,omitempty"`
 	// Statuses are those of the peer's replicas, for a call with All.
 	Statuses []ShardStatus `cbor:"15,keyasint,omitempty"`
-	// Recovered is in the first answer of a Watch: see source.
+	// Recovered is set in the first response of a Watch: see source.
 	Recovered store.Revision `cbor:"16,keyasint,omitempty"`
 }
 
@@ -98,8 +97,7 @@ type failure struct {
 	Kind      string `cbor:"1,keyasint"`
 	Text      string `cbor:"2,keyasint"`
 	Uncertain bool   `cbor:"3,keyasint,omitempty"`
-	// Assignments are what the answering peer knows of the shard asked for and of
-	// the meta shard, for a peer that asked the wrong one.
+	// Assignments are the responding peer's assignments of the requested shard and of the meta shard, so that the caller can find the right peer.
 	Assignments map[string][]byte `cbor:"4,keyasint,omitempty"`
 }
 
@@ -161,6 +159,6 @@ func (f *failure) asError(peer string) error {
 	if f.Kind == kindNoReplica {
 		err.kind = errNoReplica
 	}
-	// Unknown kinds, a newer peer's perhaps, are worth asking somebody else.
+	// Retry elsewhere, also for an unknown kind, which may come from a newer peer.
 	return &tryAgain{cause: err, uncertain: f.Uncertain || f.Kind == kindOther}
 }
