@@ -34,7 +34,7 @@ import (
 // wireGuardPort is the UDP port of every peer's tunnel.
 const wireGuardPort = config.WireGuardPort
 
-// base is what everything else stands on: port, gossip and store.
+// base is the lowest layer of a peer: the peer port, gossip and the store.
 type base struct {
 	*bootstrap.Entry
 	log       *slog.Logger
@@ -63,7 +63,7 @@ func newBase(entered *bootstrap.Entry) *base {
 	return b
 }
 
-// open brings it up.
+// open opens the port, gossip and the store.
 func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	var err error
 	if b.gossip, err = gossip.New(b.Entry, b.tags()); err != nil {
@@ -87,16 +87,16 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	group.Go(func() error { return b.host.Failed(ctx) })
-	go b.gossip.TellHolding(ctx, b.host.Holds()) // a peer that stops does not wait until that is sent
+	go b.gossip.TellHolding(ctx, b.host.Holds()) // not in group: a stopping peer does not wait for this announcement
 	return nil
 }
 
-// openLink opens the port. config says how other peers are found, and who is refused.
+// openLink opens the peer port. config says how other peers are resolved, and which are refused.
 func (b *base) openLink(ctx context.Context, group *errgroup.Group, config transport.Config) (err error) {
 	config.Identity, config.Listen, config.Port, config.Logger = b.Self, b.Config.Listen, b.Config.Port, b.log
 	config.OpenPort = b.Config.Machine.Network().Listen
 	if b.Config.Machine.Simulated() {
-		config.ComputingHandshakes = 1 // such a machine has one core, whatever its host has
+		config.ComputingHandshakes = 1 // a simulated machine has one core, however many the real host has
 	} else {
 		b.standIn = sockholder.Connect(sockholder.Socket(containerd.StateDir(b.Config.DataDir)), b.log)
 		config.Keep = b.standIn.Keep
@@ -116,7 +116,7 @@ func (b *base) openLink(ctx context.Context, group *errgroup.Group, config trans
 	return nil
 }
 
-// tags are what gossip tells of this peer from the beginning.
+// tags returns this peer's initial gossip tags.
 func (b *base) tags() membership.Tags {
 	return membership.Tags{
 		Zone: b.Config.Zone, Version: b.Config.Version, WireGuardPort: wireGuardPort, WireGuardKey: b.Self.WireGuard.Public().String(),
@@ -127,7 +127,7 @@ func (b *base) tags() membership.Tags {
 	}
 }
 
-// openStore opens the replicas. A founder that was interrupted takes founding up again.
+// openStore opens the local replicas, and on a founder initializes the store or completes an interrupted initialization.
 func (b *base) openStore(ctx context.Context) error {
 	host, err := consensus.Open(ctx, consensus.Config{
 		PeerID: b.Self.ID, ClusterID: b.Self.Cluster().ID, Dir: b.Config.Dir().Store(),
@@ -150,9 +150,9 @@ func (b *base) openStore(ctx context.Context) error {
 	if !b.Config.Machine.Simulated() && !b.Config.Witness {
 		b.volumes = records.NewVolumes(b.records)
 	}
-	// Until the lease is renewed, which takes a leader of the meta shard.
+	// Seed the clock's offset for the time until the first lease renewal, which needs a meta leader.
 	if ahead, known := host.ClockAhead(ctx); known {
-		b.clock.Note(lease.Verdict{Ahead: ahead, Clocks: 2}, b.clock.Moment()) // at least one other's, and this one's
+		b.clock.Note(lease.Verdict{Ahead: ahead, Clocks: 2}, b.clock.Moment()) // this clock, and at least one other
 		b.clock.Report(b.log)
 	}
 	return b.FoundStore(ctx, host, b.records)
@@ -166,7 +166,7 @@ func (b *base) dialStore(ctx context.Context, peerID, service string) (net.Conn,
 	return b.link.DialWithin(ctx, peerID, service, storeConnectTimeout)
 }
 
-// recovered is for a shard that goes on from the copy here.
+// recovered is consensus.Config.Recovered: it runs after a shard was recovered from the local replica.
 func (b *base) recovered(ctx context.Context, host *consensus.Host, shard uint64) error {
 	if shard != consensus.MetaShard {
 		return nil
@@ -174,7 +174,7 @@ func (b *base) recovered(ctx context.Context, host *consensus.Host, shard uint64
 	return records.New(host, b.clock.Now).DoubtVolumes(ctx)
 }
 
-// close hands leadership over and ends store, gossip and port, in this order: the store needs the other two.
+// close transfers leaderships and stops the store, gossip and the port, in this order: the store needs the other two.
 func (b *base) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
@@ -194,7 +194,7 @@ func (b *base) close() error {
 	return errors.Join(failed...)
 }
 
-// follow does what goes on as long as the peer does, with a node or without.
+// follow starts the loops that run for the lifetime of both a full peer and a witness.
 func (b *base) follow(ctx context.Context, group *errgroup.Group) {
 	group.Go(func() error { return b.gossip.KeepSeeds(ctx) })
 	group.Go(func() error { return b.KeepIncarnation(ctx, b.records) })

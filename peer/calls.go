@@ -9,7 +9,7 @@ import (
 	"shoal/peer/ops/adminserver"
 )
 
-// adminServices is what answers an operator, and other peers in an operator's name.
+// adminServices handle an operator's requests, whether local or forwarded by another peer.
 type adminServices struct {
 	self       *adminserver.Peer
 	firewall   *adminserver.Firewall
@@ -22,7 +22,7 @@ type adminServices struct {
 	programs   *adminserver.Programs
 }
 
-// newAdminServices needs the store and gossip. It is told when the peer serves.
+// newAdminServices needs only the store and gossip. The node and the API are added later, with adminserver.Peer.Serve.
 func (p *Peer) newAdminServices() adminServices {
 	self := &adminserver.Peer{
 		Self: p.Self, Version: p.Config.Version, DataDir: p.Config.DataDir, Witness: p.Config.Witness, Started: p.started, Endpoint: p.Endpoint(),
@@ -48,7 +48,7 @@ func (b *base) newFirewall() *adminserver.Firewall {
 	return host
 }
 
-// calls are what the local administration socket offers.
+// calls returns the handlers of the local admin socket.
 func (p *Peer) calls() adminapi.Calls {
 	o := &p.adminServices
 	calls := adminapi.Calls{
@@ -57,7 +57,7 @@ func (p *Peer) calls() adminapi.Calls {
 		Programs: o.programs, Network: adminserver.Network{Peer: o.self},
 	}
 	if p.Config.Witness {
-		return calls // the others are for peers with a node and an API
+		return calls // the remaining calls need a node and an API
 	}
 	calls.Images, calls.Placements, calls.Audits = adminserver.Images{Peer: o.self}, o.placements, adminserver.Audits{
 		Peer: o.self, Firewall: o.firewall, Link: p.link, Cgroup: "/" + p.Config.CgroupParent + "/pods", Controllers: controllers.Flags(),

@@ -17,9 +17,9 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// What people see of the cluster: its past, the answers and the page.
+// The wiring of the web UI, its query endpoints and the history.
 
-// newPast is this peer's archive, and the way to those of the others.
+// newPast creates the history reader, over this peer's archive and those of the other peers.
 func (s *server) newPast() *history.Reader {
 	dir := s.Config.Dir()
 	return &history.Reader{
@@ -28,13 +28,13 @@ func (s *server) newPast() *history.Reader {
 	}
 }
 
-// reached are the nodes of the cluster, as the API and the console ask for them.
+// reached returns the access to the cluster's nodes that the API and the web UI use.
 func (s *server) reached() reachedNodes {
 	leases := &heartbeat.Reader{Host: s.host, Calls: s.nodecalls, PeerID: s.Self.ID, Table: s.leases, Log: s.log}
 	return reachedNodes{s.nodes, leases, &noderpc.Usages{Ask: s.nodes.Use}}
 }
 
-// withConsole is the API with the answers in it, and the page before it.
+// withConsole adds the web UI's query endpoints and the remote admin API to the API, and returns a handler that serves the web UI in front of it.
 func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handler {
 	s.console = console.New(ctx, console.Config{
 		Name: s.Self.Name, Host: s.host, Records: s.records, Past: s.past, Rights: s.api, Access: s.api.Access(), Cluster: s.adminServices.state,
@@ -66,7 +66,7 @@ func (s *server) consoleAdmin() console.Admin {
 	}
 }
 
-// remember keeps the past as the cluster's settings say, and tells people what needs them.
+// remember starts the history archive, which follows the cluster's retention settings, and the notifier.
 func (s *server) remember(ctx context.Context, group *errgroup.Group) {
 	for _, run := range []func(context.Context){s.past.Archive.Run, s.adminServices.state.RunNotifier, s.followPastLimits} {
 		group.Go(func() error {
@@ -78,7 +78,7 @@ func (s *server) remember(ctx context.Context, group *errgroup.Group) {
 
 func (s *server) followPastLimits(ctx context.Context) {
 	s.records.FollowPast(ctx, func() {
-		if past, err := s.records.Past(ctx); err == nil { // or it is called again
+		if past, err := s.records.Past(ctx); err == nil { // otherwise the old limits stay until the next call
 			s.past.Archive.SetLimits(history.Limits{Age: past.Age, Bytes: past.Bytes})
 		}
 	})

@@ -10,7 +10,8 @@ import (
 	"shoal/mesh/vip"
 )
 
-// newDriftReconciler puts back what others take away of what this peer has in its host's kernel: first what forbids, then each part after those that it needs.
+// newDriftReconciler returns the reconciler that restores this peer's kernel configuration when another process removes it. Network
+// policies are restored first, and then each part after the parts that it depends on.
 func (s *nodeHost) newDriftReconciler(more ...drift.Part) *drift.Reconciler {
 	network := s.node.Network()
 	return drift.New(drift.Config{

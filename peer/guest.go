@@ -45,10 +45,10 @@ type guest struct {
 	running atomic.Bool // the node is open
 }
 
-// open implements role with the port and the stream, which are still needed to announce a restart.
+// open implements role. It opens the port and the stream, which outlive the node because announcing a restart needs them.
 func (g *guest) open(ctx context.Context, group *errgroup.Group) error {
 	if err := guestapi.CheckLabels(g.Config.NodeLabels()); err != nil {
-		g.log.Warn("ignoring a label", "error", err) // a peer that was made a guest must start with its old flags
+		g.log.Warn("ignoring a label", "error", err) // a peer that was demoted to a guest must start with its old flags
 	}
 	dial := func(ctx context.Context, peerID, service string) (net.Conn, error) {
 		return g.link.Dial(ctx, peerID, service)
@@ -156,7 +156,7 @@ func (g *guest) openNode(ctx context.Context, group *errgroup.Group) error {
 	return g.node.SetLinkMTU(g.LinkMTU())
 }
 
-// start starts what runs until ctx ends.
+// start starts the loops that run until ctx is done.
 func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *adminserver.Programs) error {
 	listener, err := g.link.Listen(noderpc.Service)
 	if err != nil {
@@ -196,7 +196,7 @@ func (g *guest) relay(ctx context.Context, clients net.Listener) error {
 	}, g.log)
 }
 
-// belong keeps the guest's identity current, and ends the guest when it was promoted or removed. The pods of a removed guest are stopped first.
+// belong keeps the guest's identity current, and stops the guest when it is promoted or removed. The pods of a removed guest are stopped first.
 func (g *guest) belong(ctx context.Context) error {
 	keys := g.Self.Cluster().Generation
 	end := g.KeepGuest(ctx, func() {
@@ -209,7 +209,7 @@ func (g *guest) belong(ctx context.Context) error {
 	})
 	switch {
 	case g.end.left.Load():
-		return g.Config.Dir().Clear(datadir.Removed) // the cluster may have said so before `peer leave` has finished
+		return g.Config.Dir().Clear(datadir.Removed) // the guest may have learned of its removal before `peer leave` finished
 	case errors.Is(end, bootstrap.ErrTrustChanged):
 		g.end.Restart()
 		return nil

@@ -28,8 +28,8 @@ func (g *guestLeases) GuestNode(peerID string) string {
 	return record.Name
 }
 
-// Briefing implements heartbeat.Guests. Every guest asks twice a second, so the result is kept for half a second, and no renewal waits for another's
-// reading.
+// Briefing implements heartbeat.Guests. Every guest renews twice a second, so the result is cached for half a second, and no renewal waits
+// while another refreshes the cache.
 func (g *guestLeases) Briefing(ctx context.Context) heartbeat.Briefing {
 	if g.reading.TryLock() {
 		if time.Since(g.read) > lease.RenewInterval {
@@ -47,7 +47,7 @@ func (g *guestLeases) Briefing(ctx context.Context) heartbeat.Briefing {
 func (g *guestLeases) readBriefing(ctx context.Context) *heartbeat.Briefing {
 	ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 	defer cancel()
-	peers, _ := g.records.Peers(ctx)                    // none with an error
+	peers, _ := g.records.Peers(ctx)                    // empty after an error
 	status, _ := g.host.Where(ctx, consensus.MetaShard) // with an error, the status is the last known one
 	briefing := &heartbeat.Briefing{Trusted: slices.Sorted(maps.Keys(peers)), Keys: g.Self.Cluster().Generation}
 	for _, replica := range status.Replicas() {

@@ -11,14 +11,14 @@ import (
 	"shoal/peer/transport"
 )
 
-// newKeyring is what keeps this peer's keys those of the cluster.
+// newKeyring creates the keyring, which keeps this peer's keys in sync with the cluster's.
 func (p *Peer) newKeyring() *keyring.Keyring {
 	return keyring.New(keyring.Keyring{
 		Self: p.Self, Records: p.records, Members: p.members, Peer: keyed{p}, Version: p.Config.Version, Clock: p.clock, Log: p.log,
 	})
 }
 
-// keyed is a peer that works with the cluster's keys.
+// keyed adapts Peer to keyring.Peer.
 type keyed struct{ peer *Peer }
 
 // FetchKeys implements keyring.Peer.
@@ -26,7 +26,7 @@ func (k keyed) FetchKeys(ctx context.Context) (*pki.Cluster, error) {
 	return k.peer.FetchKeys(ctx, k.peer.members.Addresses())
 }
 
-// UseKeys implements keyring.Peer. The API opens with the newest keys.
+// UseKeys implements keyring.Peer. Before the API is open there is nothing to do: the API starts with the newest keys.
 func (k keyed) UseKeys(keys *pki.Cluster) error {
 	if server := k.peer.server.Load(); server != nil {
 		return server.useKeys(keys)
@@ -34,7 +34,7 @@ func (k keyed) UseKeys(keys *pki.Cluster) error {
 	return nil
 }
 
-// RenewSecrets implements keyring.Peer. Who leads the meta shard, and so replaces keys, has an API.
+// RenewSecrets implements keyring.Peer. Only the meta leader rotates keys, and it always has an API.
 func (k keyed) RenewSecrets(ctx context.Context) error {
 	return k.peer.server.Load().api.RenewSecrets(ctx)
 }
@@ -42,7 +42,8 @@ func (k keyed) RenewSecrets(ctx context.Context) error {
 // ForgetCAs implements keyring.Peer.
 func (k keyed) ForgetCAs(ctx context.Context) error { return k.peer.server.Load().api.ForgetCAs(ctx) }
 
-// followKeys follows them, and gives them to peers that come back. It needs neither the API nor a quorum.
+// followKeys starts watching the cluster's keys, revocations and guests, and serving the keys to peers that rejoin. It needs neither the
+// API nor a quorum.
 func (p *Peer) followKeys(ctx context.Context, group *errgroup.Group) error {
 	p.revoked.Told = func(peerIDs []string) {
 		p.link.EndRefused()

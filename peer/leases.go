@@ -57,7 +57,7 @@ func (l leaseholder) NodeOf(peerID string) string {
 	return member.Name
 }
 
-// voucher returns nil on a host without a stand-in.
+// voucher returns nil on a witness, and on a host without a socket holder.
 func (b *base) voucher() heartbeat.Voucher {
 	if b.standIn == nil || b.Config.Witness {
 		return nil

@@ -36,7 +36,7 @@ type nodeHost struct {
 	source feed.Source
 	peers  dataplane.Members
 
-	second      records.Second // the cluster's IPv6 ranges, if it has any: they hold from a peer's start to its end
+	second      records.Second // the cluster's IPv6 CIDRs, if any; fixed for the lifetime of the process
 	node        *node.Node
 	events      events.Source
 	proxyHealth dataplane.ProxyHealth
@@ -76,7 +76,7 @@ func (s *nodeHost) runNode(ctx context.Context, group *errgroup.Group, parts nod
 	}
 }
 
-// readSecond reads the cluster's IPv6 ranges, on which the pod network depends, and prepares the host's firewall.
+// readSecond reads the cluster's IPv6 CIDRs, on which the pod network depends, and prepares the host's firewall.
 func (s *nodeHost) readSecond(ctx context.Context, firewall *adminserver.Firewall) (err error) {
 	if s.second, err = s.Second(ctx, s.records); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (s *nodeHost) readSecond(ctx context.Context, firewall *adminserver.Firewal
 	return nil
 }
 
-// nodeConfig is that of this host's node.
+// nodeConfig returns the node's configuration that full peers and guests share.
 func (s *nodeHost) nodeConfig() node.Config {
 	c := s.Config
 	return node.Config{
@@ -123,7 +123,7 @@ func (s *nodeHost) neighbors(own netip.Prefix) []netcheck.Node {
 	return netmonitor.Neighbors(own, nodes, s.peers.Members())
 }
 
-// dataPlane is what keeps this host's kernel in step with Services and Nodes.
+// dataPlane creates the loop that programs this host's kernel from Services and Nodes.
 func (s *nodeHost) dataPlane(edge dataplane.Edge) *dataplane.DataPlane {
 	network := s.node.Network()
 	var ownAddresses func() ([]net.Addr, error)
@@ -139,12 +139,12 @@ func (s *nodeHost) dataPlane(edge dataplane.Edge) *dataplane.DataPlane {
 	}
 }
 
-// policies keeps what this host's pods may reach, and who may reach them, in step with the store.
+// policies creates the loop that programs the network policies of this host's pods.
 func (s *nodeHost) policies() *dataplane.Policies {
 	return &dataplane.Policies{Host: s.source, Nodes: &s.nodeFeed, Node: s.Self.Name, Enforcer: s.node.Network().Policies, Log: s.log}
 }
 
-// packets keeps packets between pods as large as the links between the hosts take them.
+// packets creates the loop that fits the pods' MTU to the links between the hosts.
 func (s *nodeHost) packets(publish func(mtu int) error) *dataplane.Packets {
 	network := s.node.Network()
 	return &dataplane.Packets{
@@ -152,7 +152,7 @@ func (s *nodeHost) packets(publish func(mtu int) error) *dataplane.Packets {
 	}
 }
 
-// move starts this peer again when its host has another address, by which everything here goes.
+// move restarts this peer if the host's address has changed, because every component is configured with that address.
 func (s *nodeHost) move() {
 	if now, moved := s.Moved(); moved {
 		s.log.Warn("this host's address changed; restarting the peer", "before", s.Address, "now", now)
@@ -160,12 +160,12 @@ func (s *nodeHost) move() {
 	}
 }
 
-// toolPorts are those at which tools look for a kubelet and a kube-proxy. They come as users, not as peers do.
+// toolPorts creates the server for the standard kubelet and kube-proxy ports. Its clients connect as users, not as peers.
 func (s *nodeHost) toolPorts(kubelet func(context.Context, net.Listener) error) *kubeletports.Ports {
 	return &kubeletports.Ports{Listen: s.Config.Listen, Name: s.Self.Name, Node: s.node, Kubelet: kubelet, Proxy: &s.proxyHealth, Log: s.log}
 }
 
-// newDirs is what applies the directories of this host. They lie in the data directory unless the flags name another.
+// newDirs creates the loop that applies this host's auto-deploy directories. They are in the data directory unless a flag names another.
 func (s *nodeHost) newDirs(events record.EventRecorder) *autodeploy.Folders {
 	dir := s.Config.Dir()
 	return &autodeploy.Folders{

@@ -39,30 +39,30 @@ import (
 	"shoal/runtime/volumes"
 )
 
-// shutdownTimeout bounds how long a peer hands over before it ends.
+// shutdownTimeout bounds the handover of leaderships at shutdown.
 const shutdownTimeout = 10 * time.Second
 
-// Peer is a peer that runs or is about to.
+// Peer is a full peer or a witness.
 type Peer struct {
 	*base
 	started       time.Time
 	end           ending
 	keys          *keyring.Keyring
 	adminServices adminServices
-	server        atomic.Pointer[server] // there once node and API are
+	server        atomic.Pointer[server] // set once the node and the API are open
 }
 
-// ErrRestart is what Run returns when the peer has ended in order to be started anew with the same arguments: a recovery of shards is
-// carried out at the start, and another program may be in the place of this one.
+// ErrRestart is what Run returns when the peer must be started again with the same arguments, for example because a shard recovery takes
+// effect only at startup, or because the binary was replaced.
 var ErrRestart = errors.New("the peer must restart")
 
-// Final reports whether a peer that is started again ends with the same error, until an operator does what the error says.
+// Final reports whether a restart would fail with the same error, until an operator does what the error says.
 func Final(err error) bool {
 	return errors.As(err, new(bootstrap.Final))
 }
 
-// Run founds, joins or resumes, as the data directory and the addresses say, and serves until ctx ends. It returns nil after an orderly
-// shutdown, and otherwise one sentence for the user.
+// Run creates a cluster, joins one or resumes, depending on the data directory and the addresses, and serves until ctx is done. It returns
+// nil after a graceful shutdown, and otherwise an error that is one sentence for the user.
 func Run(ctx context.Context, cfg config.Config) error {
 	cfg, err := cfg.WithDefaults()
 	if err != nil {
@@ -71,7 +71,7 @@ func Run(ctx context.Context, cfg config.Config) error {
 	if err := bootstrap.Check(cfg); err != nil {
 		return err
 	}
-	// One process per data directory, before anything in it is touched.
+	// The admin socket comes first: it ensures one process per data directory, before anything in the directory is changed.
 	socket, err := cfg.OpenAdmin()
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func Run(ctx context.Context, cfg config.Config) error {
 	return err
 }
 
-// live is the life of the one process of a data directory.
+// live bootstraps and runs the peer. The caller has exclusive use of the data directory.
 func live(ctx context.Context, cfg config.Config, socket net.Listener) error {
 	started := time.Now()
 	api.LogTo(cfg.Logger)
@@ -121,9 +121,9 @@ func live(ctx context.Context, cfg config.Config, socket net.Listener) error {
 	return b.run(ctx, p, &p.end, socket)
 }
 
-// role is a trusted peer or a guest.
+// role is a full peer or a guest.
 type role interface {
-	// open starts the outer circle, and serve the inner one. Both return when all of it has been started.
+	// open starts the outer layer, and serve the inner one (see base.run). Each returns once its goroutines have been started.
 	open(ctx context.Context, group *errgroup.Group) error
 	serve(ctx context.Context, group *errgroup.Group, socket net.Listener) error
 	// handOver precedes an orderly shutdown.
@@ -136,8 +136,8 @@ func (p *Peer) handOver() {
 	}
 }
 
-// run keeps two circles: the inner one, made of everything that decides and serves, ends first and leaves the store and the port to the
-// outer one. Before either ends, leadership is handed over.
+// run runs a peer in two layers. The inner layer has the node, the API and the control loops. It stops first, while the outer layer still
+// provides the store and the port. In a graceful shutdown, leaderships are transferred before either layer stops.
 func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener) error {
 	asked, shutDown := context.WithCancel(ctx)
 	defer shutDown()
@@ -155,7 +155,7 @@ func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener
 	err := p.open(outer, ground)
 	if err == nil {
 		inner, innerCtx := errgroup.WithContext(ctx)
-		stop := context.AfterFunc(outer, leave) // what the inner circle stands on has failed
+		stop := context.AfterFunc(outer, leave) // stop the inner layer if the outer one fails
 		err = p.serve(innerCtx, inner, socket)
 		if err != nil {
 			leave()
@@ -173,7 +173,7 @@ func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener
 	case err == nil && end.left.Load():
 		return b.forget()
 	case end.again.Load():
-		if err != nil { // what ends half way is begun anew by the next process
+		if err != nil { // the next process redoes any interrupted work
 			b.log.Warn("this peer did not shut down cleanly before its restart", "error", err)
 		}
 		return ErrRestart
@@ -181,7 +181,7 @@ func (b *base) run(ctx context.Context, p role, end *ending, socket net.Listener
 	return err
 }
 
-// forget removes what tied this host to the cluster that it has left. The node's directory goes first, because it has mounts.
+// forget deletes this host's state of the cluster that it has left. The node's directory goes first, because it contains mounts.
 func (b *base) forget() (err error) {
 	if !b.Config.Machine.Simulated() && !b.Config.Witness {
 		err = volumes.RemoveAll(filepath.Join(b.Config.DataDir, "node"))
@@ -189,12 +189,12 @@ func (b *base) forget() (err error) {
 	return errors.Join(err, b.Config.Dir().Forget())
 }
 
-// ending is how a peer is ended from within, and what follows.
+// ending lets a peer's components stop the peer, and records what happens afterwards.
 type ending struct {
-	inOrder context.CancelFunc // as its caller's ctx does: it hands over first
+	inOrder context.CancelFunc // graceful, like canceling Run's ctx: leaderships are transferred first
 	atOnce  context.CancelFunc
-	left    atomic.Bool // the cluster, for good
-	again   atomic.Bool // to be started anew
+	left    atomic.Bool // the peer has left the cluster permanently
+	again   atomic.Bool // the peer must restart
 }
 
 var _ adminserver.Process = (*ending)(nil)
@@ -211,7 +211,7 @@ func (e *ending) Leave() { e.left.Store(true) }
 // End implements adminserver.Process.
 func (e *ending) End() { e.atOnce() }
 
-// serve starts everything else and returns when all of it has been started. What it starts ends with ctx.
+// serve implements role. It starts the inner layer, which runs until ctx is done.
 func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.Listener) error {
 	p.keys = p.newKeyring()
 	p.adminServices = p.newAdminServices()
@@ -248,7 +248,7 @@ func (p *Peer) serve(ctx context.Context, group *errgroup.Group, socket net.List
 	return nil
 }
 
-// belong ends this peer when it may not go on. Its pods are stopped first.
+// belong stops this peer if it was removed or is a duplicate, after stopping its pods. A peer that was demoted to a guest restarts instead.
 func (p *Peer) belong(ctx context.Context) error {
 	end := p.Belongs(ctx, p.members, p.clock)
 	if end == nil || ctx.Err() != nil || p.end.left.Load() {

@@ -16,7 +16,7 @@ import (
 
 // The wiring of the cluster's registry. A simulated machine has none.
 
-// openBlobs comes before the node, which pulls from the blobs.
+// openBlobs opens the registry's blob store. It must run before the node opens, because the node pulls from the blobs.
 func (s *server) openBlobs() error {
 	if s.Config.Machine.Simulated() {
 		return nil
@@ -30,7 +30,7 @@ func (s *server) openBlobs() error {
 	return nil
 }
 
-// registryPuller is made before the API. The node starts no pod until the API exists.
+// registryPuller runs before the API is created. That is safe, because the node starts no pod until the API exists.
 func (s *server) registryPuller() *registry.Puller {
 	return &registry.Puller{
 		Catalog: catalog.Reader{Host: s.host, Directory: s.directory, Fallback: true}, Replicas: s.blobs, Platform: "linux/" + runtime.GOARCH,

@@ -21,7 +21,8 @@ func (s *server) serveReleases() (err error) {
 	return err
 }
 
-// keepDeleted reads that setting for writes of Secrets. They must not fail with the meta shard, so without it the last known value holds.
+// keepDeleted returns a reader of the setting keep-deleted, for writes of Secrets. Those writes must not fail when the meta shard is
+// unavailable, so the reader falls back to the last known value.
 func (s *server) keepDeleted() func(context.Context) time.Duration {
 	var last atomic.Int64
 	return func(ctx context.Context) time.Duration {

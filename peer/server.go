@@ -61,7 +61,7 @@ type server struct {
 	registry      *registry.Registry // nil on a simulated machine
 }
 
-// openServer brings node and API up, in this order.
+// openServer opens the node and then the API.
 func openServer(ctx context.Context, group *errgroup.Group, base *base, end *ending, adminServices *adminServices) (*server, error) {
 	s := &server{nodeHost: nodeHost{base: base, end: end, source: base.host, peers: base.roster}, adminServices: adminServices}
 	err := s.readSecond(ctx, adminServices.firewall)
@@ -99,9 +99,9 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 	return s, nil
 }
 
-// openAPI builds the Kubernetes API, serves it on the peer's port, and connects to it what writes as this host's node.
+// openAPI builds the Kubernetes API, serves it on the peer's port, and connects the node and the other local clients to it.
 func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
-	cluster := s.Self.Cluster() // it may have other keys in a moment
+	cluster := s.Self.Cluster() // read once, because a key rotation may replace it at any time
 	var err error
 	nodes := s.reached()
 	s.past = s.newPast()
@@ -135,7 +135,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	}
 	handler = guestlimit.Handler(handler)
 	group.Go(func() error { return s.serveRelayed(ctx, handler) })
-	// The API outlasts its port, whose clients get a moment for a last request: once it ends, it refuses all.
+	// The API server outlives its listener, whose clients get a short time to finish: a stopped API server refuses all requests.
 	serving, served := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error {
 		defer end()
@@ -150,7 +150,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 }
 
 func (s *server) openEdge(ctx context.Context) error {
-	if s.SecondAddress(s.second).IsValid() { // gossip began before it was known whether the cluster has both IP versions
+	if s.SecondAddress(s.second).IsValid() { // gossip started before the peer knew whether the cluster is dual-stack
 		if err := s.gossip.SetBoth(); err != nil {
 			return err
 		}
@@ -168,7 +168,7 @@ func (s *server) givesUpEdge() bool {
 	return demoted || s.end.left.Load()
 }
 
-// start starts what runs until ctx ends.
+// start starts the loops that run until ctx is done.
 func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring.Keyring) error {
 	calls := http.NewServeMux()
 	s.nodes.Handle(ctx, calls)
@@ -227,7 +227,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	return nil
 }
 
-// useKeys takes the cluster's keys into use in the API and what depends on it.
+// useKeys applies the cluster's keys to the API, the pods' tokens and the kubeconfig.
 func (s *server) useKeys(cluster *pki.Cluster) error {
 	if s.keysInUse.Are(cluster) {
 		return nil
@@ -240,7 +240,7 @@ func (s *server) useKeys(cluster *pki.Cluster) error {
 		s.node.RenewTokens()
 	}
 	if tokens || others {
-		s.kubeconfig.Outdate() // it names the CAs
+		s.kubeconfig.Outdate() // it contains the CAs
 	}
 	return nil
 }

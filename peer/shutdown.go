@@ -9,7 +9,8 @@ import (
 	"shoal/peer/node"
 )
 
-// stopTimeout is how long each of a peer's two circles gets to stop. With the handover, both fit into the TimeoutStopSec of peer.service.
+// stopTimeout is how long each of a peer's two layers (see base.run) gets to stop. With the handover, both fit into the TimeoutStopSec of
+// peer.service.
 const stopTimeout = 30 * time.Second
 
 // awaitStop returns the result of wait, but gives up stopTimeout after ctx has ended: a goroutine that is blocked in the kernel ignores its
@@ -36,12 +37,12 @@ func awaitStop(ctx context.Context, what string, wait func() error) error {
 	return err
 }
 
-// handOver hands everything over that this peer leads, while it still serves: a planned stop is then not noticed. The others are told that it
-// will be back, and that it is not to lead until then.
+// handOver transfers this peer's leaderships while the peer still serves, so that clients do not notice a planned stop. It also announces
+// the restart, and declines new leaderships.
 func (s *server) handOver() {
 	s.host.DeclineLeadership()
 	s.endPods(func(ctx context.Context) {
-		// Later the network is gone, and the other copies with it.
+		// Sync now: later in the host's shutdown the network is down, and the other replicas are unreachable.
 		if err := s.copies.Sync(ctx); err != nil {
 			s.log.Warn("data that pods have not synced may be missing from their replicated volumes", "error", err)
 		}
@@ -63,7 +64,7 @@ func (s *nodeHost) announceRestart(ctx context.Context) {
 	}
 }
 
-// endPods ends this host's pods, and then calls ended, if the host itself shuts down. They outlive a peer that merely ends.
+// endPods stops this host's pods and then calls ended, but only if the host itself is shutting down. Pods keep running if only the peer stops.
 func (s *nodeHost) endPods(ended func(context.Context)) {
 	if s.Config.Shutdown.Total <= 0 || s.Config.Machine.Simulated() || !node.HostShutsDown() {
 		return

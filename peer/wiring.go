@@ -30,9 +30,9 @@ import (
 	"shoal/runtime/stats"
 )
 
-// What the rooms are made of.
+// The configuration of the server's components.
 
-// fullNodeConfig is that of a full peer's node.
+// fullNodeConfig returns the node's configuration on a full peer.
 func (s *server) fullNodeConfig() node.Config {
 	config := s.nodeConfig()
 	config.Members, config.Calls, config.Link, config.Directory = s.members, s.nodecalls, s.link, s.directory
@@ -45,7 +45,7 @@ func (s *server) fullNodeConfig() node.Config {
 	return config
 }
 
-// copiesConfig is that of this host's part in replicated volumes.
+// copiesConfig returns the configuration of this host's agent for replicated volumes.
 func (s *server) copiesConfig() agent.Config {
 	dir := s.Config.Dir()
 	return agent.Config{
@@ -69,7 +69,7 @@ func (h *nodeHost) localFiles() *migrate.Files {
 	return &migrate.Files{Node: h.Self.Name, Link: h.link, Programs: dir.Programs(), Holds: h.node.Holds(), LocalDir: dir.LocalVolumes()}
 }
 
-// apiConfig is that of the Kubernetes API.
+// apiConfig returns the configuration of the Kubernetes API.
 func (s *server) apiConfig(cluster *pki.Cluster, nodes reachedNodes) api.Config {
 	return api.Config{
 		Host:     s.host,
@@ -92,7 +92,7 @@ func (s *server) builtinCRDs() api.BuiltinCRDs {
 	return defaults.BuiltinCRDs(s.records, s.Start == bootstrap.Founding)
 }
 
-// reachedNodes are those of the cluster, as the API asks for them.
+// reachedNodes implements api.Nodes: the API's access to the cluster's nodes.
 type reachedNodes struct {
 	*nodeclient.Nodes
 	leases *heartbeat.Reader
@@ -107,7 +107,7 @@ func (n reachedNodes) Usage(ctx context.Context, names []string) map[string]stat
 	return n.usages.Of(ctx, names)
 }
 
-// clusterAccess is what the cluster has to say to the API about who may come in.
+// clusterAccess implements access.Cluster: the cluster state that the API's authentication depends on.
 type clusterAccess struct{ *server }
 
 // HidesTokens implements access.Cluster.
@@ -124,19 +124,19 @@ func (s clusterAccess) CheckGuestSupport(ctx context.Context) error {
 // RefusePeer implements access.Cluster.
 func (s clusterAccess) RefusePeer(peer pki.PeerCertificate) error { return s.revoked.Refuse(peer) }
 
-// Revoked implements access.Cluster: the administrator's kubeconfig may have a certificate that is refused.
+// Revoked implements access.Cluster. The certificate in the administrator's kubeconfig may be among the revoked ones.
 func (s clusterAccess) Revoked() { s.kubeconfig.Outdate() }
 
 // serveKubeletPort serves the users of the kubelet API.
 func (s *server) serveKubeletPort(ctx context.Context, listener net.Listener) error {
 	own := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// This peer's API has authorised the user for whom it now asks its own node.
+		// This peer's API has authorized the user, so the request reaches the node with this peer's identity.
 		s.node.Kubelet().ServeHTTP(w, r.WithContext(transport.WithCaller(r.Context(), s.Self.ID)))
 	})
 	return transport.Serve(ctx, tls.NewListener(listener, s.link.ForUsers()), s.api.GuardKubelet(s.Self.Name, own), s.log)
 }
 
-// dutyOf is what this peer does as a leader.
+// dutyOf returns the work that this peer runs while it leads a shard.
 func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Duty {
 	meta := &leadership.Meta{
 		Self: s.Self, Host: s.host, Members: s.members, Records: s.records, Leases: s.leases, API: s.api, Keys: keys, InUse: &s.keysInUse,
@@ -154,7 +154,7 @@ func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Dut
 	}
 }
 
-// door is where further hosts come in.
+// joinServer creates the server that admits new hosts.
 func (s *server) joinServer() *bootstrap.JoinServer {
 	return &bootstrap.JoinServer{
 		Self: s.Self, Version: s.Config.Version, Endpoint: s.Endpoint(), Members: s.members, Records: s.records, Client: s.client,

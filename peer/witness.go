@@ -13,13 +13,14 @@ import (
 	"shoal/peer/ops/adminserver"
 )
 
-// A witness is a peer that only holds copies of the shards and votes: the third vote of a cluster of two hosts. It has no Node, runs no pods,
-// serves no API and leads nothing. Its copies are ordinary ones, so that everything that holds for three peers holds for two and a witness.
+// A witness is a peer that only holds shard replicas and votes: the third vote in a cluster of two hosts. It has no Node, runs no pods,
+// serves no API and hands on any leadership. Its replicas are ordinary ones, so every guarantee for three peers also holds for two peers
+// and a witness.
 
 // serveWitness is serve for a witness.
 func (p *Peer) serveWitness(ctx context.Context, group *errgroup.Group) error {
 	if door, ok := p.link.API().(interface{ Refuse() }); ok {
-		door.Refuse() // who asks for the API finds another peer at once
+		door.Refuse() // API clients fail over to another peer at once
 	}
 	if err := p.Register(ctx, group, p.records, p.clock.Now, p.members.IsAlive); err != nil {
 		return err
