@@ -225,8 +225,8 @@ func TestJoinRefusals(t *testing.T) {
 				strings.Contains(err.Error(), joiner.Token.Secret)) {
 				t.Errorf("says too much: %q", err)
 			}
-			if passes := strings.Contains(c.name, "clock") || c.name == "a store without quorum"; Passes(err) != passes {
-				t.Errorf("is it worth trying again after %v? %t", err, Passes(err))
+			if retryable := strings.Contains(c.name, "clock") || c.name == "a store without quorum"; IsRetryable(err) != retryable {
+				t.Errorf("is it worth trying again after %v? %t", err, IsRetryable(err))
 			}
 			if _, err := Load(dir, noon); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("a refused host has an identity: %v", err)
@@ -294,7 +294,7 @@ func TestJoinAtDeadAddresses(t *testing.T) {
 	t.Cleanup(secure.Close)
 	for _, c := range []struct {
 		address, want string
-		passes        bool
+		retryable     bool
 	}{
 		{dead, "no peer is reachable at " + dead + " (connection refused): check the address", true},
 		{web.Listener.Addr().String(), "is not a Shoal peer", false},
@@ -306,8 +306,8 @@ func TestJoinAtDeadAddresses(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.address, err, c.want)
 		}
-		if Passes(err) != c.passes {
-			t.Errorf("%s: is it worth trying again after %v? %t", c.address, err, Passes(err))
+		if IsRetryable(err) != c.retryable {
+			t.Errorf("%s: is it worth trying again after %v? %t", c.address, err, IsRetryable(err))
 		}
 	}
 	joiner, _ := d.knock(t, "second")

@@ -74,8 +74,8 @@ func (j Joiner) Join(ctx context.Context, addresses []string) (*Joined, error) {
 		var refused *Refusal
 		if errors.As(err, &refused) && refused.Reason != ReasonUnavailable {
 			err = fmt.Errorf("the cluster refused this host: %w", err)
-			if refused.passes() {
-				err = Passing{err}
+			if refused.retryable() {
+				err = RetryableError{err}
 			}
 			return nil, err
 		}
@@ -83,7 +83,7 @@ func (j Joiner) Join(ctx context.Context, addresses []string) (*Joined, error) {
 			return nil, fmt.Errorf("join: %w", context.Cause(ctx))
 		}
 		failures = append(failures, err.Error())
-		hopeless = hopeless || refused == nil && !Passes(err)
+		hopeless = hopeless || refused == nil && !IsRetryable(err)
 	}
 	if len(failures) == 0 {
 		return nil, errors.New("no address to join through: give that of any peer")
@@ -92,7 +92,7 @@ func (j Joiner) Join(ctx context.Context, addresses []string) (*Joined, error) {
 	if hopeless {
 		return nil, err
 	}
-	return nil, Passing{err}
+	return nil, RetryableError{err}
 }
 
 func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error) {
@@ -235,12 +235,12 @@ func call(ctx context.Context, client *http.Client, method, address, path string
 	}
 	response, err := client.Do(request)
 	if err != nil {
-		return Passing{fmt.Errorf("the connection to the peer at %s was lost during the join (%s): try again", address, briefly(err))}
+		return RetryableError{fmt.Errorf("the connection to the peer at %s was lost during the join (%s): try again", address, briefly(err))}
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(response.Body, joinLimit))
 	if err != nil {
-		return Passing{fmt.Errorf("the connection to the peer at %s was lost during the join (%s): try again", address, briefly(err))}
+		return RetryableError{fmt.Errorf("the connection to the peer at %s was lost during the join (%s): try again", address, briefly(err))}
 	}
 	if response.StatusCode == http.StatusOK {
 		if err := json.Unmarshal(text, result); err != nil {

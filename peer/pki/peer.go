@@ -97,7 +97,7 @@ func load(dir string, now time.Time) (*Peer, error) {
 
 func (p *Peer) loadCertificate(f folder, now time.Time) error {
 	if founded := p.Cluster().founded(); now.Before(founded.Add(-backdate)) {
-		return Passing{fmt.Errorf("this host's clock says %s, but the cluster was created at %s: set the clock", stamp(now), stamp(founded))}
+		return RetryableError{fmt.Errorf("this host's clock says %s, but the cluster was created at %s: set the clock", stamp(now), stamp(founded))}
 	}
 	content, err := f.read(peerCertFile)
 	if err != nil {

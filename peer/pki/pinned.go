@@ -34,8 +34,8 @@ type pinnedConn struct {
 func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, error) {
 	raw, err := c.dial.connect(ctx, address)
 	if err != nil {
-		return nil, Passing{fmt.Errorf("no peer is reachable at %s (%s): check the address, that a peer runs there, and that TCP port %s is open "+
-			"to this host", address, briefly(err), portOf(address))}
+		return nil, RetryableError{fmt.Errorf("no peer is reachable at %s (%s): check the address, that a peer runs there, and that TCP port "+
+			"%s is open to this host", address, briefly(err), portOf(address))}
 	}
 	pinned := &pinnedConn{}
 	pinned.Conn = tls.Client(raw, &tls.Config{
@@ -73,8 +73,8 @@ func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, err
 			return nil, fmt.Errorf("the peer at %s %w: give the address of a trusted peer", address, err)
 		}
 		if interrupted(err) {
-			return nil, Passing{fmt.Errorf("the server at %s is not a Shoal peer, or does not accept joins yet (%s): check the address and the port",
-				address, briefly(err))}
+			return nil, RetryableError{fmt.Errorf("the server at %s is not a Shoal peer, or does not accept joins yet (%s): check the address "+
+				"and the port", address, briefly(err))}
 		}
 		return nil, fmt.Errorf("the server at %s is not a Shoal peer (%s): check the address and the port", address, briefly(err))
 	}

@@ -249,7 +249,7 @@ func (e *Entry) NoteHost(second records.Second) error {
 func (e *Entry) awaitAddress(ctx context.Context) error {
 	return e.retrier.until(ctx, func() (err error) {
 		if e.Address, err = e.findAddress(); errors.Is(err, hostaddr.ErrNone) {
-			return pki.Passing{Err: err}
+			return pki.RetryableError{Err: err}
 		}
 		return err
 	})

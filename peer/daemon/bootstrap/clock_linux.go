@@ -27,8 +27,8 @@ func clockSettled() error {
 	if state, err := unix.Adjtimex(&clock); err != nil || state != timeError || keepsTime() {
 		return nil
 	}
-	return pki.Passing{Err: errors.New("this host has just booted and its clock is not synchronized (NTP): the cluster is created when it is, or " +
-		"90 s after boot")}
+	return pki.RetryableError{Err: errors.New("this host has just booted and its clock is not synchronized (NTP): the cluster is created " +
+		"when it is, or 90 s after boot")}
 }
 
 // keepsTime reports whether the kernel set the time from a real-time clock, and that time is plausible: at most a day before this binary's mtime.

@@ -87,7 +87,7 @@ func TestWaiting(t *testing.T) {
 				t.Errorf("before attempt %d it waits: %t", attempts+1, waits)
 			}
 			if attempts++; time.Since(begun) < 30*time.Minute {
-				return pki.Passing{Err: errors.New("nobody is there")}
+				return pki.RetryableError{Err: errors.New("nobody is there")}
 			}
 			return errors.New("the token is wrong")
 		})
@@ -96,7 +96,7 @@ func TestWaiting(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := retrier.until(ctx, func() error { return pki.Passing{Err: errors.New("nobody is there")} }); !errors.Is(err, ErrStopped) {
+		if err := retrier.until(ctx, func() error { return pki.RetryableError{Err: errors.New("nobody is there")} }); !errors.Is(err, ErrStopped) {
 			t.Errorf("stopped: %v", err)
 		}
 	})

@@ -190,7 +190,7 @@ func firstResponse(ctx context.Context, addresses []string, ask func(context.Con
 		err  error
 	}
 	responses := make(chan response, len(addresses))
-	var failed error = pki.Passing{Err: errors.New("no trusted peer is reachable")}
+	var failed error = pki.RetryableError{Err: errors.New("no trusted peer is reachable")}
 	for waiting := 0; len(addresses) > 0 || waiting > 0; {
 		var slow <-chan time.Time
 		if len(addresses) > 0 && ctx.Err() == nil {
@@ -210,7 +210,7 @@ func firstResponse(ctx context.Context, addresses []string, ask func(context.Con
 				return *got.told, nil
 			case pki.Removed(got.err):
 				return pki.Return{}, got.err
-			case pki.Passes(failed):
+			case pki.IsRetryable(failed):
 				failed = got.err
 			}
 		}

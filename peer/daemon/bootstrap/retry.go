@@ -22,7 +22,7 @@ func (f Final) Unwrap() error { return f.Err }
 
 // final wraps err in Final, unless err is nil or retryable.
 func final(err error) error {
-	if err == nil || pki.Passes(err) {
+	if err == nil || pki.IsRetryable(err) {
 		return err
 	}
 	return Final{err}
@@ -65,7 +65,7 @@ func (p *Retrier) until(ctx context.Context, try func() error) error {
 	retry := sleep.Backoff{First: firstPause, Max: longestPause}
 	for {
 		err := try()
-		if !pki.Passes(err) {
+		if !pki.IsRetryable(err) {
 			return err
 		}
 		reason := err.Error()

@@ -102,7 +102,7 @@ func (c Config) PortFree(ctx context.Context) error {
 		taken := errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, syscall.EADDRNOTAVAIL)
 		err = fmt.Errorf("TCP port %d cannot be used (%w): stop what uses it, or choose another with --listen", c.Port, err)
 		if taken {
-			return pki.Passing{Err: err}
+			return pki.RetryableError{Err: err}
 		}
 		return err
 	}

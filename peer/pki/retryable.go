@@ -10,22 +10,23 @@ import (
 	"syscall"
 )
 
-// Passing marks an error that can clear without a change to this peer, such as a peer that is not up yet or a clock that is not synchronized yet.
-type Passing struct{ Err error }
+// RetryableError marks an error that can clear without a change to this peer, such as a peer that is not up yet or a clock that
+// is not synchronized yet.
+type RetryableError struct{ Err error }
 
-func (p Passing) Error() string { return p.Err.Error() }
+func (e RetryableError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the underlying error.
-func (p Passing) Unwrap() error { return p.Err }
+func (e RetryableError) Unwrap() error { return e.Err }
 
-// Passes reports whether the operation that returned err is worth retrying.
-func Passes(err error) bool {
-	var passing Passing
-	return errors.As(err, &passing)
+// IsRetryable reports whether the operation that returned err is worth retrying.
+func IsRetryable(err error) bool {
+	var retryable RetryableError
+	return errors.As(err, &retryable)
 }
 
-// passes reports whether the same request may be accepted later: once the store is available, the clocks agree, or the rate limit resets.
-func (r *Refusal) passes() bool {
+// retryable reports whether the same request may be accepted later: once the store is available, the clocks agree, or the rate limit resets.
+func (r *Refusal) retryable() bool {
 	return r.Reason == ReasonUnavailable || r.Reason == ReasonClock || r.Reason == ReasonTooMany
 }
 
