@@ -19,8 +19,8 @@ import (
 
 // serveWitness is serve for a witness.
 func (p *Peer) serveWitness(ctx context.Context, group *errgroup.Group) error {
-	if door, ok := p.link.API().(interface{ Refuse() }); ok {
-		door.Refuse() // API clients fail over to another peer at once
+	if listener, ok := p.link.API().(interface{ Refuse() }); ok {
+		listener.Refuse() // API clients fail over to another peer at once
 	}
 	if err := p.Register(ctx, group, p.records, p.clock.Now, p.members.IsAlive); err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 
 // A peer was stolen, and its keys are being replaced: a host that joined now would get the new ones, by a token that the thief knows or has made.
 func TestNobodyJoinsWhileKeysAreCondemned(t *testing.T) {
-	d := openDoor(t, noon)
+	d := newJoinFixture(t, noon)
 	own := d.peer.Cluster()
 	for name, c := range map[string]struct {
 		newest *Cluster
@@ -20,14 +20,14 @@ func TestNobodyJoinsWhileKeysAreCondemned(t *testing.T) {
 		"the records cannot be read": {nil, errors.New("no majority"), "its store is unavailable"},
 	} {
 		d.newest = func() (*Cluster, error) { return c.newest, c.err }
-		joiner, _ := d.knock(t, "second")
+		joiner, _ := d.newJoiner(t, "second")
 		if _, err := joiner.Join(t.Context(), []string{d.address}); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 	}
 	d.newest = nil
 	d.peer.cluster.Store(own.Condemn())
-	joiner, _ := d.knock(t, "second")
+	joiner, _ := d.newJoiner(t, "second")
 	if _, err := joiner.Join(t.Context(), []string{d.address}); err == nil || !strings.Contains(err.Error(), "after a peer was revoked") {
 		t.Errorf("this peer knows it: %v", err)
 	}

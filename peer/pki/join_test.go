@@ -21,8 +21,8 @@ import (
 	"shoal/internal/cidrs"
 )
 
-// door is a peer that lets others in, on a real TLS port of the loopback.
-type door struct {
+// joinFixture is a peer that admits hosts, on a real TLS port on loopback.
+type joinFixture struct {
 	peer    *Peer
 	server  *JoinServer
 	address string
@@ -38,14 +38,14 @@ type door struct {
 }
 
 // LookupToken implements Registry.
-func (d *door) LookupToken(_ context.Context, id string) (TokenRecord, bool, error) {
+func (d *joinFixture) LookupToken(_ context.Context, id string) (TokenRecord, bool, error) {
 	d.lookups.Add(1)
 	record, found := d.tokens[id]
 	return record, found, d.broken
 }
 
 // NameTaken implements Registry.
-func (d *door) NameTaken(_ context.Context, name, peerID string) (bool, error) {
+func (d *joinFixture) NameTaken(_ context.Context, name, peerID string) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	record, found := d.peers[name]
@@ -53,7 +53,7 @@ func (d *door) NameTaken(_ context.Context, name, peerID string) (bool, error) {
 }
 
 // RegisterPeer implements Registry.
-func (d *door) RegisterPeer(_ context.Context, record PeerRecord) error {
+func (d *joinFixture) RegisterPeer(_ context.Context, record PeerRecord) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.peers[record.Name] = record
@@ -61,7 +61,7 @@ func (d *door) RegisterPeer(_ context.Context, record PeerRecord) error {
 }
 
 // NewestKeys implements Registry.
-func (d *door) NewestKeys(context.Context) (*Cluster, error) {
+func (d *joinFixture) NewestKeys(context.Context) (*Cluster, error) {
 	if d.newest != nil {
 		return d.newest()
 	}
@@ -69,19 +69,19 @@ func (d *door) NewestKeys(context.Context) (*Cluster, error) {
 }
 
 // Members implements Registry.
-func (d *door) Members() []string { return []string{"192.0.2.1:7443"} }
+func (d *joinFixture) Members() []string { return []string{"192.0.2.1:7443"} }
 
 // Now implements Clock.
-func (d *door) Now() time.Time {
+func (d *joinFixture) Now() time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.clock
 }
 
-func openDoor(t *testing.T, now time.Time) *door {
+func newJoinFixture(t *testing.T, now time.Time) *joinFixture {
 	t.Helper()
 	cluster := newCluster(t, now)
-	d := &door{clock: now, peers: map[string]PeerRecord{}}
+	d := &joinFixture{clock: now, peers: map[string]PeerRecord{}}
 	d.peer, _ = newPeer(t, cluster, "founder", now)
 	var err error
 	if d.token, err = NewToken(cluster.Pin()); err != nil {
@@ -119,8 +119,8 @@ func (l plainListener) Accept() (net.Conn, error) {
 	return struct{ net.Conn }{conn}, err
 }
 
-// knock is a host with an empty data directory that wants in.
-func (d *door) knock(t *testing.T, name string) (Joiner, string) {
+// newJoiner returns a joining host with an empty data directory.
+func (d *joinFixture) newJoiner(t *testing.T, name string) (Joiner, string) {
 	t.Helper()
 	dir := t.TempDir()
 	pending, err := Prepare(dir)
@@ -134,8 +134,8 @@ func (d *door) knock(t *testing.T, name string) (Joiner, string) {
 }
 
 func TestJoin(t *testing.T) {
-	d := openDoor(t, noon)
-	joiner, dir := d.knock(t, "second")
+	d := newJoinFixture(t, noon)
+	joiner, dir := d.newJoiner(t, "second")
 	joined, err := joiner.Join(t.Context(), []string{d.address})
 	if err != nil {
 		t.Fatal(err)
@@ -162,8 +162,8 @@ func TestJoin(t *testing.T) {
 }
 
 func TestJoinTakesTheConnectionsAddress(t *testing.T) {
-	d := openDoor(t, noon)
-	joiner, _ := d.knock(t, "second")
+	d := newJoinFixture(t, noon)
+	joiner, _ := d.newJoiner(t, "second")
 	joiner.Addresses = nil
 	joined, err := joiner.Join(t.Context(), []string{d.address})
 	if err != nil || joined.Advertise.String() != "127.0.0.1" {
@@ -173,8 +173,8 @@ func TestJoinTakesTheConnectionsAddress(t *testing.T) {
 
 // The answer got lost, or the host crashed before it wrote it down.
 func TestJoinAgainIsTheSamePeer(t *testing.T) {
-	d := openDoor(t, noon)
-	joiner, dir := d.knock(t, "second")
+	d := newJoinFixture(t, noon)
+	joiner, dir := d.newJoiner(t, "second")
 	d.peers["second"] = PeerRecord{Name: "second", PeerID: joiner.Pending.ID}
 	if _, err := joiner.Join(t.Context(), []string{d.address}); err != nil {
 		t.Fatal(err)
@@ -187,35 +187,41 @@ func TestJoinAgainIsTheSamePeer(t *testing.T) {
 func TestJoinRefusals(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		spoil func(t *testing.T, d *door, j *Joiner)
+		spoil func(t *testing.T, d *joinFixture, j *Joiner)
 		want  string
 	}{
-		{"wrong secret", func(_ *testing.T, _ *door, j *Joiner) { j.Token.Secret = "aaaaaaaaaaaaaaaa" }, "the token is not known to this cluster"},
-		{"unknown token", func(_ *testing.T, _ *door, j *Joiner) { j.Token.ID = "zzzzzz" }, "the token is not known to this cluster"},
-		{"expired token", func(_ *testing.T, d *door, _ *Joiner) {
+		{"wrong secret", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Token.Secret = "aaaaaaaaaaaaaaaa" },
+			"the token is not known to this cluster"},
+		{"unknown token", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Token.ID = "zzzzzz" }, "the token is not known to this cluster"},
+		{"expired token", func(_ *testing.T, d *joinFixture, _ *Joiner) {
 			d.clock = noon.Add(2 * time.Hour)
 		}, "the token expired at 2026-06-01 13:00:00 UTC"},
-		{"a clock ahead", func(_ *testing.T, d *door, j *Joiner) { j.Now = func() time.Time { return noon.Add(3 * time.Minute) } },
+		{"a clock ahead", func(_ *testing.T, d *joinFixture, j *Joiner) {
+			j.Now = func() time.Time { return noon.Add(3 * time.Minute) }
+		},
 			"this host's clock says 2026-06-01 12:03:00 UTC, the cluster's says 2026-06-01 12:00:00 UTC, 3m0s apart"},
-		{"a clock a year behind", func(_ *testing.T, d *door, j *Joiner) { j.Now = func() time.Time { return noon.AddDate(-1, 0, 0) } },
+		{"a clock a year behind", func(_ *testing.T, d *joinFixture, j *Joiner) {
+			j.Now = func() time.Time { return noon.AddDate(-1, 0, 0) }
+		},
 			"set this host's clock"},
-		{"name taken", func(_ *testing.T, _ *door, j *Joiner) { j.Name = "founder" }, `the name "founder" is taken by another peer`},
-		{"no DNS name", func(_ *testing.T, _ *door, j *Joiner) { j.Name = "Not_A_Name" }, "not a DNS name"},
-		{"an address nobody reaches", func(_ *testing.T, _ *door, j *Joiner) { j.Addresses[0] = netip.IPv4Unspecified() }, "--advertise"},
-		{"an address among the pods", func(_ *testing.T, _ *door, j *Joiner) {
+		{"name taken", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Name = "founder" }, `the name "founder" is taken by another peer`},
+		{"no DNS name", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Name = "Not_A_Name" }, "not a DNS name"},
+		{"an address nobody reaches", func(_ *testing.T, _ *joinFixture, j *Joiner) { j.Addresses[0] = netip.IPv4Unspecified() }, "--advertise"},
+		{"an address among the pods", func(_ *testing.T, _ *joinFixture, j *Joiner) {
 			j.Addresses[0] = netip.MustParseAddr("10.33.1.1")
 		}, "inside the cluster's pod range"},
-		{"a DNS server among the pods", func(_ *testing.T, _ *door, j *Joiner) {
+		{"a DNS server among the pods", func(_ *testing.T, _ *joinFixture, j *Joiner) {
 			j.Uses = []cidrs.Use{cidrs.Address("DNS server", netip.MustParseAddr("10.42.0.2"))}
 		}, "its DNS server 10.42.0.2 collides with the cluster's CIDR 10.32.0.0/12"},
-		{"a store without quorum", func(_ *testing.T, d *door, _ *Joiner) { d.broken = errors.New("secret internals") }, "its store is unavailable"},
-		{"another cluster's token", func(t *testing.T, _ *door, j *Joiner) {
+		{"a store without quorum", func(_ *testing.T, d *joinFixture, _ *Joiner) { d.broken = errors.New("secret internals") },
+			"its store is unavailable"},
+		{"another cluster's token", func(t *testing.T, _ *joinFixture, j *Joiner) {
 			j.Token.Pin = newCluster(t, noon).Pin()
 		}, "belongs to another cluster than the token"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := openDoor(t, noon)
-			joiner, dir := d.knock(t, "second")
+			d := newJoinFixture(t, noon)
+			joiner, dir := d.newJoiner(t, "second")
 			c.spoil(t, d, &joiner)
 			_, err := joiner.Join(t.Context(), []string{d.address})
 			if err == nil || !strings.Contains(err.Error(), c.want) {
@@ -241,8 +247,8 @@ func TestJoinRefusals(t *testing.T) {
 // The secret must not be told to a server that did not prove to be the pinned
 // cluster, nor while the clocks disagree.
 func TestSecretIsToldLast(t *testing.T) {
-	d := openDoor(t, noon)
-	joiner, _ := d.knock(t, "second")
+	d := newJoinFixture(t, noon)
+	joiner, _ := d.newJoiner(t, "second")
 	foreign := joiner
 	foreign.Token.Pin = newCluster(t, noon).Pin()
 	late := joiner
@@ -259,7 +265,7 @@ func TestSecretIsToldLast(t *testing.T) {
 
 // A thief with a token's text and any certificate of his own is no peer.
 func TestJoinRefusesImpostorServers(t *testing.T) {
-	d := openDoor(t, noon)
+	d := newJoinFixture(t, noon)
 	other := newCluster(t, noon)
 	thief, _ := newPeer(t, other, "founder", noon)
 	// He shows the real CA's certificate, which is public, above his own leaf.
@@ -271,7 +277,7 @@ func TestJoinRefusesImpostorServers(t *testing.T) {
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	joiner, _ := d.knock(t, "second")
+	joiner, _ := d.newJoiner(t, "second")
 	_, err := joiner.Join(t.Context(), []string{server.Listener.Addr().String()})
 	if err == nil || !strings.Contains(err.Error(), "not a Shoal peer") {
 		t.Errorf("%v", err)
@@ -279,7 +285,7 @@ func TestJoinRefusesImpostorServers(t *testing.T) {
 }
 
 func TestJoinAtDeadAddresses(t *testing.T) {
-	d := openDoor(t, noon)
+	d := newJoinFixture(t, noon)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -301,7 +307,7 @@ func TestJoinAtDeadAddresses(t *testing.T) {
 		{secure.Listener.Addr().String(), "is not a Shoal peer", true}, // so a peer answers that is about to begin
 		{"no-such-host.invalid:7443", "no peer is reachable at no-such-host.invalid:7443", true},
 	} {
-		joiner, _ := d.knock(t, "second")
+		joiner, _ := d.newJoiner(t, "second")
 		_, err := joiner.Join(t.Context(), []string{c.address})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", c.address, err, c.want)
@@ -310,7 +316,7 @@ func TestJoinAtDeadAddresses(t *testing.T) {
 			t.Errorf("%s: is it worth trying again after %v? %t", c.address, err, IsRetryable(err))
 		}
 	}
-	joiner, _ := d.knock(t, "second")
+	joiner, _ := d.newJoiner(t, "second")
 	if _, err := joiner.Join(t.Context(), []string{dead, d.address}); err != nil {
 		t.Errorf("one living address of two: %v", err)
 	}
@@ -320,8 +326,8 @@ func TestJoinAtDeadAddresses(t *testing.T) {
 }
 
 func TestGuessingIsSlowedDown(t *testing.T) {
-	d := openDoor(t, noon)
-	joiner, _ := d.knock(t, "second")
+	d := newJoinFixture(t, noon)
+	joiner, _ := d.newJoiner(t, "second")
 	wrong := joiner
 	wrong.Token.Secret = "aaaaaaaaaaaaaaaa"
 	var err error
@@ -358,7 +364,7 @@ func TestAttemptsOfOneSourceLeaveOthersAlone(t *testing.T) {
 }
 
 func TestCheckAddress(t *testing.T) {
-	d := openDoor(t, noon)
+	d := newJoinFixture(t, noon)
 	stranger, _ := newPeer(t, newCluster(t, noon), "stranger", noon)
 	if err := stranger.CheckAddress(t.Context(), nil, d.address); err == nil ||
 		!strings.Contains(err.Error(), "belongs to another cluster than this data directory") {
@@ -398,7 +404,7 @@ func FuzzJoinRequest(f *testing.F) {
 	self.cluster.Store(cluster)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		server := &JoinServer{
-			Peer: self, Logger: slog.New(slog.DiscardHandler), Clock: &door{clock: noon}, Registry: closed{t, self},
+			Peer: self, Logger: slog.New(slog.DiscardHandler), Clock: &joinFixture{clock: noon}, Registry: closed{t, self},
 		}
 		recorder := httptest.NewRecorder()
 		server.Handler().ServeHTTP(recorder, httptest.NewRequest(http.MethodPost, joinPath, bytes.NewReader(body)))
@@ -445,8 +451,8 @@ func FuzzBundle(f *testing.F) {
 }
 
 func TestGuestRequests(t *testing.T) {
-	d := openDoor(t, noon)
-	joiner, _ := d.knock(t, "edge")
+	d := newJoinFixture(t, noon)
+	joiner, _ := d.newJoiner(t, "edge")
 	from := netip.MustParseAddr("198.51.100.1")
 	at := func(addresses ...string) func(*JoinRequest) {
 		return func(r *JoinRequest) {

@@ -116,11 +116,11 @@ func (c *cluster) serve(name string, keys *pki.Cluster) *trustedPeer {
 		Keys:       keys.GossipKeys(), Logger: quiet,
 	}))
 	c.t.Cleanup(func() { _ = members.Shutdown() })
-	door := &JoinServer{Self: p.self, Version: "new", Endpoint: p.address, Members: members, Records: c.records, Client: c.api, Clock: c, Log: quiet}
+	joins := &JoinServer{Self: p.self, Version: "new", Endpoint: p.address, Members: members, Records: c.records, Client: c.api, Clock: c, Log: quiet}
 	known := Known{Records: c.records, Members: members, Link: p.link, Clock: c}
 	returns := &pki.ReturnServer{Peer: p.self, Known: known, Guests: known, Caller: transport.Caller, Clock: c, Logger: quiet}
 	joining, returning := must(p.link.ListenFor(pki.JoinService, transport.Anyone)), must(p.link.ListenFor(pki.ReturnService, transport.AnyKey))
-	c.run(func(ctx context.Context) error { return door.Serve(ctx, joining) })
+	c.run(func(ctx context.Context) error { return joins.Serve(ctx, joining) })
 	c.run(func(ctx context.Context) error { return transport.Serve(ctx, returning, returns.Handler(), quiet) })
 	return p
 }

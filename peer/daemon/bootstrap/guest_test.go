@@ -124,8 +124,8 @@ func TestGuestJoin(t *testing.T) {
 		refused(t, err, "is a guest")
 	})
 	t.Run("older versions", func(t *testing.T) {
-		door := registry{JoinServer: &JoinServer{Records: c.records}}
-		refused(t, door.checkVersion(t.Context(), pki.PeerRecord{Version: "0.2"}), "this cluster has guests")
+		joins := registry{JoinServer: &JoinServer{Records: c.records}}
+		refused(t, joins.checkVersion(t.Context(), pki.PeerRecord{Version: "0.2"}), "this cluster has guests")
 		c.register(pki.PeerRecord{PeerID: "00000000000000aa", Name: "down"})
 		_, err := c.start(c.host("early"))
 		refused(t, err, "older: down")

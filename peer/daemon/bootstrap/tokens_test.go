@@ -81,7 +81,7 @@ func TestTokensFromBeforeLoseTheirSecrets(t *testing.T) {
 func TestAFounderWritesNoSecretIntoALog(t *testing.T) {
 	_, self := founded(t, "first")
 	client := fake.NewClientset()
-	door := &JoinServer{Self: self, Endpoint: netip.MustParseAddrPort("192.0.2.1:7443"), Client: client, Clock: clock.New(nil),
+	joins := &JoinServer{Self: self, Endpoint: netip.MustParseAddrPort("192.0.2.1:7443"), Client: client, Clock: clock.New(nil),
 		Log: slog.New(slog.DiscardHandler)}
 	tokens := func() int {
 		list, err := client.CoreV1().Secrets(metav1.NamespaceSystem).List(t.Context(), metav1.ListOptions{})
@@ -97,7 +97,7 @@ func TestAFounderWritesNoSecretIntoALog(t *testing.T) {
 	defer file.Close()
 	var journal strings.Builder
 	for _, out := range []io.Writer{&journal, file} {
-		if err := door.Invite(t.Context(), out); err != nil {
+		if err := joins.Invite(t.Context(), out); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -111,7 +111,7 @@ func TestAFounderWritesNoSecretIntoALog(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer terminal.Close()
-	if err := door.Invite(t.Context(), terminal); err != nil || tokens() != 1 {
+	if err := joins.Invite(t.Context(), terminal); err != nil || tokens() != 1 {
 		t.Errorf("%v; at a terminal there are %d tokens", err, tokens())
 	}
 }
