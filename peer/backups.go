@@ -29,7 +29,7 @@ func (s *nodeHost) localVolumes() *localvol.Node {
 
 func (s *server) newUploader(ctx context.Context) *localvol.Uploader {
 	own := s.localVolumes()
-	own.Companions = s.copies
+	own.Companions = s.volumeAgent
 	return &localvol.Uploader{Nodes: localvol.Nodes{Self: s.Self.ID, Own: own, Calls: s.nodecalls}, Life: ctx, Open: s.backups.Open, Now: s.clock.Now}
 }
 

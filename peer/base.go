@@ -37,23 +37,23 @@ const wireGuardPort = config.WireGuardPort
 // base is the lowest layer of a peer: the peer port, gossip and the store.
 type base struct {
 	*bootstrap.Entry
-	log       *slog.Logger
-	clock     *clock.Clock
-	leases    *heartbeat.Table
-	gossip    *gossip.Gossip
-	standIn   *sockholder.Client // nil on a simulated machine
-	link      *transport.Link
-	nodecalls *noderpc.Client
-	members   *membership.Membership
-	host      *consensus.Host
-	directory *storage.Directory
-	records   *records.Records
-	volumes   *records.Volumes // nil on a simulated machine, and on a witness
-	names     gossip.Names
-	revoked   records.Revoked
-	guests    records.Guests
-	nodeFeed  feed.Shared // a witness does not run it
-	roster    *roster.Roster
+	log          *slog.Logger
+	clock        *clock.Clock
+	leases       *heartbeat.Table
+	gossip       *gossip.Gossip
+	socketHolder *sockholder.Client // nil on a simulated machine
+	link         *transport.Link
+	nodecalls    *noderpc.Client
+	members      *membership.Membership
+	host         *consensus.Host
+	directory    *storage.Directory
+	records      *records.Records
+	volumes      *records.Volumes // nil on a simulated machine, and on a witness
+	names        gossip.Names
+	revoked      records.Revoked
+	guests       records.Guests
+	nodeFeed     feed.Shared // a witness does not run it
+	roster       *roster.Roster
 }
 
 func newBase(entered *bootstrap.Entry) *base {
@@ -98,18 +98,18 @@ func (b *base) openLink(ctx context.Context, group *errgroup.Group, config trans
 	if b.Config.Machine.Simulated() {
 		config.ComputingHandshakes = 1 // a simulated machine has one core, however many the real host has
 	} else {
-		b.standIn = sockholder.Connect(sockholder.Socket(containerd.StateDir(b.Config.DataDir)), b.log)
-		config.Keep = b.standIn.Keep
+		b.socketHolder = sockholder.Connect(sockholder.Socket(containerd.StateDir(b.Config.DataDir)), b.log)
+		config.Keep = b.socketHolder.Keep
 		config.OpenPort = func(ctx context.Context, address string) (net.Listener, error) {
-			return b.standIn.Listen(address, func() (net.Listener, error) { return transport.OpenPort(ctx, address) })
+			return b.socketHolder.Listen(address, func() (net.Listener, error) { return transport.OpenPort(ctx, address) })
 		}
 	}
 	if b.link, err = transport.Open(config); err != nil {
 		return err
 	}
-	if b.standIn != nil {
+	if b.socketHolder != nil {
 		group.Go(func() error {
-			return b.standIn.Run(ctx, func(client net.Conn) { go b.link.Take(ctx, client) })
+			return b.socketHolder.Run(ctx, func(client net.Conn) { go b.link.Take(ctx, client) })
 		})
 	}
 	group.Go(func() error { return b.link.Run(ctx) })
@@ -188,8 +188,8 @@ func (b *base) close() error {
 	if b.link != nil {
 		b.link.Close()
 	}
-	if b.standIn != nil && !upgrade.NextAsksStandIn(ctx) {
-		b.standIn.Forget()
+	if b.socketHolder != nil && !upgrade.NextAsksStandIn(ctx) {
+		b.socketHolder.Forget()
 	}
 	return errors.Join(failed...)
 }

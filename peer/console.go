@@ -19,8 +19,8 @@ import (
 
 // The wiring of the web UI, its query endpoints and the history.
 
-// newPast creates the history reader, over this peer's archive and those of the other peers.
-func (s *server) newPast() *history.Reader {
+// newHistory creates the history reader, over this peer's archive and those of the other peers.
+func (s *server) newHistory() *history.Reader {
 	dir := s.Config.Dir()
 	return &history.Reader{
 		Host: s.host, PeerID: s.Self.ID, Members: s.members, Calls: s.nodecalls,
@@ -37,7 +37,7 @@ func (s *server) reached() reachedNodes {
 // withConsole adds the web UI's query endpoints and the remote admin API to the API, and returns a handler that serves the web UI in front of it.
 func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handler {
 	s.console = console.New(ctx, console.Config{
-		Name: s.Self.Name, Host: s.host, Records: s.records, Past: s.past, Rights: s.api, Access: s.api.Access(), Cluster: s.adminServices.state,
+		Name: s.Self.Name, Host: s.host, Records: s.records, Past: s.history, Rights: s.api, Access: s.api.Access(), Cluster: s.adminServices.state,
 		Nodes: nodes, Unseal: s.api.Unseal, Admin: s.consoleAdmin(), Log: s.log,
 	})
 	s.api.ServeAnswers(s.console)
@@ -68,7 +68,7 @@ func (s *server) consoleAdmin() console.Admin {
 
 // remember starts the history archive, which follows the cluster's retention settings, and the notifier.
 func (s *server) remember(ctx context.Context, group *errgroup.Group) {
-	for _, run := range []func(context.Context){s.past.Archive.Run, s.adminServices.state.RunNotifier, s.followPastLimits} {
+	for _, run := range []func(context.Context){s.history.Archive.Run, s.adminServices.state.RunNotifier, s.followHistoryLimits} {
 		group.Go(func() error {
 			run(ctx)
 			return nil
@@ -76,10 +76,10 @@ func (s *server) remember(ctx context.Context, group *errgroup.Group) {
 	}
 }
 
-func (s *server) followPastLimits(ctx context.Context) {
+func (s *server) followHistoryLimits(ctx context.Context) {
 	s.records.FollowPast(ctx, func() {
 		if past, err := s.records.Past(ctx); err == nil { // otherwise the old limits stay until the next call
-			s.past.Archive.SetLimits(history.Limits{Age: past.Age, Bytes: past.Bytes})
+			s.history.Archive.SetLimits(history.Limits{Age: past.Age, Bytes: past.Bytes})
 		}
 	})
 }

@@ -59,17 +59,17 @@ func (l leaseholder) NodeOf(peerID string) string {
 
 // voucher returns nil on a witness, and on a host without a socket holder.
 func (b *base) voucher() heartbeat.Voucher {
-	if b.standIn == nil || b.Config.Witness {
+	if b.socketHolder == nil || b.Config.Witness {
 		return nil
 	}
-	return standInVoucher{Client: b.standIn, state: b.fenceDir()}
+	return socketHolderVoucher{Client: b.socketHolder, state: b.fenceDir()}
 }
 
-// standInVoucher is heartbeat.Voucher.
-type standInVoucher struct {
+// socketHolderVoucher is heartbeat.Voucher.
+type socketHolderVoucher struct {
 	*sockholder.Client
 	state fence.Dir
 }
 
 // LeaseAge implements heartbeat.Voucher.
-func (v standInVoucher) LeaseAge() (time.Duration, bool) { return v.state.LeaseAge() }
+func (v socketHolderVoucher) LeaseAge() (time.Duration, bool) { return v.state.LeaseAge() }

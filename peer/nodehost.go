@@ -106,7 +106,7 @@ func (s *nodeHost) nodeConfig() node.Config {
 		DataDir: c.DataDir, Containerd: c.Containerd, CgroupParent: c.CgroupParent, Images: c.Images, Platform: c.Machine.Platform,
 		Registries: c.Registries, ProviderConfig: c.ProviderConfig, ProviderDir: c.ProviderDir,
 		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir, CNIConfDir: c.CNIConfDir, CNIBinDir: c.CNIBinDir, PodMaxPids: c.PodMaxPids,
-		StandIn: s.standIn, Mounts: &s.mounts, MaxPods: c.MaxPods, Reserved: c.Reserved(), Thresholds: c.Thresholds(),
+		SocketHolder: s.socketHolder, Mounts: &s.mounts, MaxPods: c.MaxPods, Reserved: c.Reserved(), Thresholds: c.Thresholds(),
 		PodRange: func(ctx context.Context) (netip.Prefix, error) { return s.PodRange(ctx, s.records) },
 		Host:     s.source, Records: s.records, Clock: s.clock, Neighbors: s.neighbors, Log: s.log,
 	}

@@ -12,7 +12,7 @@ import (
 // serveReleases adds the release API to this peer's API.
 func (s *server) serveReleases() (err error) {
 	s.releases, err = release.New(release.Config{
-		API: s.api, History: s.past, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff,
+		API: s.api, History: s.history, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff,
 		OlderPeers: func() []string { return bootstrap.WithoutReleases(s.members.Members()) },
 	})
 	if err == nil {

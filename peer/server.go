@@ -46,7 +46,7 @@ type server struct {
 	nodes         *nodeclient.Nodes
 	kubeconfig    *kubeconfig.File
 	api           *api.Server
-	past          *history.Reader
+	history       *history.Reader
 	releases      *release.Service
 	console       *console.Console
 	keysInUse     keyring.InUse
@@ -54,7 +54,7 @@ type server struct {
 	guestEvents   record.EventRecorder
 	backups       *scheduler.Scheduler
 	edge          external.Edge
-	copies        *agent.Host        // nil on a simulated machine
+	volumeAgent   *agent.Host        // nil on a simulated machine
 	files         *migrate.Files     // nil on a simulated machine
 	uploader      *localvol.Uploader // nil on a simulated machine
 	blobs         *replicas.Set      // nil on a simulated machine
@@ -69,7 +69,7 @@ func openServer(ctx context.Context, group *errgroup.Group, base *base, end *end
 		return nil, err
 	}
 	if s.volumes != nil {
-		s.copies = agent.Open(ctx, s.copiesConfig())
+		s.volumeAgent = agent.Open(ctx, s.volumeAgentConfig())
 	}
 	if err := s.openBlobs(); err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 	cluster := s.Self.Cluster() // read once, because a key rotation may replace it at any time
 	var err error
 	nodes := s.reached()
-	s.past = s.newPast()
+	s.history = s.newHistory()
 	if s.api, err = api.New(ctx, s.apiConfig(cluster, nodes)); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 		s.dirs = s.newDirs(recorders("folders"))
 		s.dirs.API, s.dirs.Ready, s.dirs.Alive = s.api.Loopback(), s.api.WaitReadyForUsers, s.names.IsAlive
 		s.dirs.Release = charts.Program(dir.Programs(), dir.Kubeconfig())
-		s.copies.Client, s.files = s.client, s.volumeFiles()
+		s.volumeAgent.Client, s.files = s.client, s.volumeFiles()
 		s.uploader = s.newUploader(ctx)
 	}
 	handler = guestlimit.Handler(handler)
@@ -175,7 +175,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	s.adminServices.placements.Handle(calls)
 	s.adminServices.programs.Handle(calls)
 	s.adminServices.state.Handle(calls)
-	s.past.Archive.Handle(calls)
+	s.history.Archive.Handle(calls)
 	if s.registry != nil {
 		s.registry.Handle(calls)
 		s.uploader.Handle(calls)
@@ -187,8 +187,8 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 		return err
 	}
 	var healthy func() error
-	if s.copies != nil {
-		healthy = s.copies.CheckDisk
+	if s.volumeAgent != nil {
+		healthy = s.volumeAgent.CheckDisk
 	}
 	if err := s.renew(ctx, group, s.node, healthy, calls); err != nil {
 		return err
@@ -219,7 +219,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	group.Go(func() error {
 		recorders, end := s.events.Recorders(ctx)
 		defer end()
-		return s.copies.Run(ctx, agent.API{
+		return s.volumeAgent.Run(ctx, agent.API{
 			Events: recorders(replvol.Driver), Backups: s.backups, Changed: s.node.Changed, Grown: s.node.RefreshVolumes,
 		})
 	})

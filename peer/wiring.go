@@ -36,8 +36,8 @@ import (
 func (s *server) fullNodeConfig() node.Config {
 	config := s.nodeConfig()
 	config.Members, config.Calls, config.Link, config.Directory = s.members, s.nodecalls, s.link, s.directory
-	if s.copies != nil {
-		config.Copies = s.copies
+	if s.volumeAgent != nil {
+		config.VolumeAgent = s.volumeAgent
 	}
 	if s.blobs != nil {
 		config.Registry = s.registryPuller()
@@ -45,8 +45,8 @@ func (s *server) fullNodeConfig() node.Config {
 	return config
 }
 
-// copiesConfig returns the configuration of this host's agent for replicated volumes.
-func (s *server) copiesConfig() agent.Config {
+// volumeAgentConfig returns the configuration of this host's agent for replicated volumes.
+func (s *server) volumeAgentConfig() agent.Config {
 	dir := s.Config.Dir()
 	return agent.Config{
 		Place:  control.Place{Root: dir.Copies(), StateDir: containerd.StateDir(s.Config.DataDir), Cluster: s.Self.Cluster().ID},
@@ -58,7 +58,7 @@ func (s *server) copiesConfig() agent.Config {
 // volumeFiles gives migrations access to the files of claims, on this node and on others.
 func (s *server) volumeFiles() *migrate.Files {
 	files := s.localFiles()
-	files.Host = s.copies
+	files.Host = s.volumeAgent
 	files.PeerOf = s.nodes.PeerOf
 	return files
 }
@@ -76,7 +76,7 @@ func (s *server) apiConfig(cluster *pki.Cluster, nodes reachedNodes) api.Config 
 		PeerName: s.Self.Name, AdvertiseAddress: s.Endpoint(), ServiceCIDR: cluster.ServiceCIDR, SecondServiceCIDR: s.second.Services,
 		PodCIDRs: []netip.Prefix{cluster.ClusterCIDR, s.second.Pods},
 		Keys:     keys.Of(cluster),
-		Nodes:    nodes, Past: s.past, KeepDeleted: s.keepDeleted(),
+		Nodes:    nodes, Past: s.history, KeepDeleted: s.keepDeleted(),
 		AuditLog: s.Config.AuditLog(), Logger: s.log,
 		Access: clusterAccess{s}, Metrics: alerts.Collector(s.adminServices.state.Scraped), More: &s.edge, Profiling: s.Config.Profiling,
 		BuiltinCRDs:      s.builtinCRDs(),

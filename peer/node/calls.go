@@ -139,7 +139,7 @@ func (n *Node) Revoked() {
 
 // Renewed implements heartbeat.Node.
 func (n *Node) Renewed(at time.Time) error {
-	n.cfg.StandIn.RenewsLease()
+	n.cfg.SocketHolder.RenewsLease()
 	defer n.follower.renewed.give()
 	return n.watchdog.renewed(at)
 }

@@ -44,8 +44,8 @@ func (g *base) openCSI(drivers *plugins.Registry) *csi.Manager {
 		}
 	}
 	var builtIn *csi.BuiltIn
-	if c.Copies != nil {
-		builtIn = &csi.BuiltIn{Object: driver.Object(replvol.Driver), Node: c.Copies.Driver()}
+	if c.VolumeAgent != nil {
+		builtIn = &csi.BuiltIn{Object: driver.Object(replvol.Driver), Node: c.VolumeAgent.Driver()}
 	}
 	return csi.New(csi.Config{
 		Dir: c.KubeletDir, File: filepath.Join(c.DataDir, "node", "csi.json"), Plugins: drivers, BuiltIn: builtIn,

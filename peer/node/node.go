@@ -85,12 +85,12 @@ type Config struct {
 	Link    *transport.Link
 	// Neighbors are the nodes to which the pod network check of the node with this pod CIDR sends packets.
 	Neighbors func(own netip.Prefix) []netcheck.Node
-	// StandIn is the socket holder, which serves DNS while the peer is down; nil on a simulated machine.
-	StandIn *sockholder.Client
+	// SocketHolder serves DNS while the peer is down; nil on a simulated machine.
+	SocketHolder *sockholder.Client
 	// Mounts keeps the pods' mounts in place. A simulated machine does not use it.
 	Mounts *mounts.Holder
-	// Copies is this host's replicas of replicated volumes; nil on a simulated machine.
-	Copies Copies
+	// VolumeAgent is nil on a simulated machine.
+	VolumeAgent VolumeAgent
 	// Registry is the cluster's image registry; nil on a simulated machine.
 	Registry pods.Registry
 
@@ -115,8 +115,8 @@ type Members interface {
 	Alive() []string
 }
 
-// Copies manages this host's replicas of replicated volumes.
-type Copies interface {
+// VolumeAgent manages this host's replicas of replicated volumes.
+type VolumeAgent interface {
 	// Driver returns the CSI driver that mounts replicated volumes.
 	Driver() rpc.NodeServer
 	// Describe adds the volume agent's labels and annotations to the Node.

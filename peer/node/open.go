@@ -194,8 +194,8 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 	logs, links := c.podLogs()
 	var frozen func(types.UID) bool
 	var leaseDriver string
-	if c.Copies != nil {
-		if frozen = c.Copies.Freezes; fence.CanFreeze() {
+	if c.VolumeAgent != nil {
+		if frozen = c.VolumeAgent.Freezes; fence.CanFreeze() {
 			leaseDriver = replvol.Driver
 		}
 	}

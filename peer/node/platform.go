@@ -144,7 +144,7 @@ func (c Config) openTunnel(ctx context.Context) (*tunnel.Tunnel, error) {
 		return tunnel.New(c.Platform.Device, c.Log), nil
 	}
 	return tunnel.Open(ctx, tunnel.Config{
-		Interface: tunnelPrefix + c.Self.ID[:12], MTU: c.MTU, StandIn: c.StandIn, Newcomer: c.Newcomer, Logger: c.Log,
+		Interface: tunnelPrefix + c.Self.ID[:12], MTU: c.MTU, StandIn: c.SocketHolder, Newcomer: c.Newcomer, Logger: c.Log,
 	})
 }
 
@@ -154,11 +154,11 @@ func (c Config) openNames(ctx context.Context) (*dns.Server, error) {
 		return dns.New(dns.Config{Domain: c.Self.Cluster().Domain(), Logger: c.Log}), nil
 	}
 	names, err := dns.Open(ctx, dns.Config{
-		Domain: c.Self.Cluster().Domain(), File: datadir.Dir(c.DataDir).Names(), Sockets: c.StandIn.Sockets,
-		Ends: func() { c.StandIn.AnswersNames(false) }, Logger: c.Log,
+		Domain: c.Self.Cluster().Domain(), File: datadir.Dir(c.DataDir).Names(), Sockets: c.SocketHolder.Sockets,
+		Ends: func() { c.SocketHolder.AnswersNames(false) }, Logger: c.Log,
 	})
 	if err == nil {
-		c.StandIn.AnswersNames(true)
+		c.SocketHolder.AnswersNames(true)
 	}
 	return names, err
 }

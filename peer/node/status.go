@@ -158,8 +158,8 @@ func (s *status) create(ctx context.Context, client kubernetes.Interface, want *
 		return nil, err
 	}
 	want = want.DeepCopy()
-	if s.Copies != nil {
-		s.Copies.Describe(want)
+	if s.VolumeAgent != nil {
+		s.VolumeAgent.Describe(want)
 	}
 	stored, err := client.CoreV1().Nodes().Create(ctx, Inherit(want, former), metav1.CreateOptions{})
 	if err != nil {
@@ -184,8 +184,8 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 		delete(next.Annotations, driverIDs)
 	}
 	maps.Copy(next.Annotations, want.Annotations)
-	if s.Copies != nil {
-		s.Copies.Describe(next)
+	if s.VolumeAgent != nil {
+		s.VolumeAgent.Describe(next)
 	}
 	next.Spec.ProviderID = cmp.Or(next.Spec.ProviderID, want.Spec.ProviderID) // immutable once set
 	if next.Spec.PodCIDR == "" {
