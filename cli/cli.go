@@ -43,7 +43,7 @@ type grammar struct {
 	Recover    recoverCommand     `cmd:"" help:"Show shards that lost quorum, and recover them from replicas on this host."`
 	Rotate     rotateCommand      `cmd:"" help:"Show or rotate the cluster's keys: ca, gossip, encryption, tokens."`
 	Revoke     revokeCommand      `cmd:"" help:"Permanently revoke a compromised peer, and rotate every key that it knows."`
-	SetTrust   setTrustCommand    `cmd:"" name:"set-trust" help:"Make a guest a trusted peer, or a trusted peer a guest."`
+	SetTrust   setTrustCommand    `cmd:"" name:"set-trust" help:"Make a guest a full peer, or a full peer a guest."`
 	Audit      auditCommand       `cmd:"" help:"Check this host's peer and its cluster against the CIS Kubernetes Benchmark."`
 	Migrate    migrateCommand     `cmd:"" help:"Check what of another Kubernetes cluster, such as k3s, runs on Shoal."`
 	Upgrade    upgradeCommand     `cmd:"" help:"Rolling upgrade of all nodes without downtime, with automatic rollback of a node that fails."`

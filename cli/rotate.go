@@ -87,9 +87,9 @@ func (r *revokeCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 	return root.local().ShutOut(ctx, r.Peer, func(line string) { fmt.Fprintln(std.Out, line) })
 }
 
-// setTrustCommand turns a guest into a trusted peer, or the reverse.
+// setTrustCommand turns a guest into a full peer, or the reverse.
 type setTrustCommand struct {
-	Peer  string `arg:"" help:"Name of the peer. Run the command on another, trusted peer."`
+	Peer  string `arg:"" help:"Name of the peer. Run the command on another full peer."`
 	Trust string `arg:"" help:"trusted or guest." enum:"trusted,guest"`
 	Yes   bool   `help:"Change the trust. Without --yes, the command only shows what would be done."`
 }

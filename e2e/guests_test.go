@@ -33,7 +33,7 @@ type guestLab struct {
 }
 
 // TestGuests uses guests as their owner does, and then as somebody who has root on one of them. Each row of the table in docs/security.md is a
-// subtest. Each shows that what it tries works for a trusted peer, or for the guest's own objects.
+// subtest. Each shows that what it tries works for a full peer, or for the guest's own objects.
 func TestGuests(t *testing.T) {
 	t.Parallel()
 	g := openGuestLab(t)

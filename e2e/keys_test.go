@@ -124,7 +124,7 @@ func peerShutOut(t *testing.T, c *cluster) {
 		}
 	}
 	if out, err := mine.Command(t.Context(), "revoke", mine.Name, "--yes"); err == nil ||
-		!strings.Contains(err.Error(), "another, trusted peer") {
+		!strings.Contains(err.Error(), "another full peer") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	out, err := mine.Command(t.Context(), "revoke", thief.Name)

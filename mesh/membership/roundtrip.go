@@ -104,7 +104,7 @@ func (m *Membership) noteLate(member netip.AddrPort) {
 	m.transport.roundTrips.late(member, now)
 	if longest := m.transport.roundTrips.longest(now); longest > warnRoundTrip && now.Sub(time.Unix(m.warned.Load(), 0)) > time.Hour {
 		m.warned.Store(now.Unix())
-		m.logger.Warn("the round trip to another trusted peer is too long for elections and evictions: the hosts are overloaded, or so far "+
+		m.logger.Warn("the round trip to another full peer is too long for elections and evictions: the hosts are overloaded, or so far "+
 			"apart that the distant ones should be guests", "roundTrip", longest.Round(time.Millisecond), "limit", warnRoundTrip)
 	}
 }

@@ -14,7 +14,7 @@
 // sync with the table. A node without isolated pods has no rules.
 //
 // Policies do not apply to: traffic between a node and its own pods (probes, DNS), a pod's traffic to itself and to the API on its own node,
-// replies, and traffic from the hosts of trusted peers, because any of them may call a webhook. Established connections survive a new policy.
+// replies, and traffic from the hosts of full peers, because any of them may call a webhook. Established connections survive a new policy.
 package policy
 
 import (

@@ -76,7 +76,7 @@ func sortedContacts(contacts []Contact) []Contact {
 // open returns the cluster, without keys, and the guest's certificate. It fails unless the state belongs to the given guest.
 func (s *GuestState) open(peerID, name string) (*Cluster, *x509.Certificate, error) {
 	if len(s.CAs) < 1 || len(s.CAs) > 2 || !s.ClusterCIDR.IsValid() || !s.ServiceCIDR.IsValid() || len(s.Trusted) == 0 {
-		return nil, nil, errors.New("the CA, the cluster's CIDRs or the trusted peers are missing")
+		return nil, nil, errors.New("the CA, the cluster's CIDRs or the full peers are missing")
 	}
 	cluster := &Cluster{
 		ID: s.ClusterID, Generation: s.Generation, Founded: s.Founded, ClusterCIDR: s.ClusterCIDR, ServiceCIDR: s.ServiceCIDR,

@@ -99,7 +99,7 @@ func (r JoinRequest) validateGuest(cluster *Cluster, from netip.Addr) (PeerRecor
 func grant(ctx context.Context, c *Cluster, guests Contacts, now time.Time, csr *x509.CertificateRequest, record PeerRecord) (*GuestState, error) {
 	trusted, err := guests.Contacts(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list the trusted peers: %w", err)
+		return nil, fmt.Errorf("list the full peers: %w", err)
 	}
 	leaf, err := c.SignGuest(now, csr, record.Name)
 	if err != nil {

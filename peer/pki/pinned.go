@@ -70,7 +70,7 @@ func dialPinned(ctx context.Context, c caller, address string) (*pinnedConn, err
 			return nil, err
 		}
 		if errors.Is(err, errGuestServer) {
-			return nil, fmt.Errorf("the peer at %s %w: give the address of a trusted peer", address, err)
+			return nil, fmt.Errorf("the peer at %s %w: give the address of a full peer", address, err)
 		}
 		if interrupted(err) {
 			return nil, RetryableError{fmt.Errorf("the server at %s is not a Shoal peer, or does not accept joins yet (%s): check the address "+

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// TestServiceCallers walks the source for every service that admits more than trusted peers. TestCallers shows that the handshake enforces the
+// TestServiceCallers walks the source for every service that admits more than full peers. TestCallers shows that the handshake enforces the
 // declaration. Before you add a line here, decide what a stolen guest can do with the service.
 func TestServiceCallers(t *testing.T) {
 	want := map[string]string{
@@ -54,6 +54,6 @@ func TestServiceCallers(t *testing.T) {
 		return nil
 	})
 	if err != nil || !maps.Equal(got, want) {
-		t.Errorf("services that admit more than trusted peers: %v, %v", got, err)
+		t.Errorf("services that admit more than full peers: %v, %v", got, err)
 	}
 }

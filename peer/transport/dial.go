@@ -55,7 +55,7 @@ func (l *Link) dialPeer(ctx context.Context, peerID, service string, connect tim
 	return conn, nil
 }
 
-// DialAddress connects to a service at an address, whichever trusted peer of the
+// DialAddress connects to a service at an address, whichever full peer of the
 // cluster answers. Gossip needs it: it knows addresses before it knows peers.
 func (l *Link) DialAddress(ctx context.Context, address, service string) (*Conn, error) {
 	service = canonical(service)

@@ -42,7 +42,7 @@ func (l *Link) admitGuest(c *Conn) error {
 	return nil
 }
 
-// Pace waits until the guest at the other end may make its next request. It returns at once for a trusted peer. Serve calls it for every request.
+// Pace waits until the guest at the other end may make its next request. It returns at once for a full peer. Serve calls it for every request.
 func (c *Conn) Pace(ctx context.Context) error {
 	if c.quota == nil {
 		return nil

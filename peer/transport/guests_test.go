@@ -88,8 +88,8 @@ func TestCallers(t *testing.T) {
 		service  string
 		want     bool
 	}{
-		{"trusted peers call each other", b, a, "closed", true},
-		{"a guest calls a service for trusted peers", guest, a, "closed", false},
+		{"full peers call each other", b, a, "closed", true},
+		{"a guest calls a service for full peers", guest, a, "closed", false},
 		{"a guest calls a service for guests", guest, a, "open", true},
 		{"a pinned peer calls a guest", a, guest, "closed", true},
 		{"a peer with a valid certificate but another ID calls a guest", b, guest, "closed", false},
@@ -110,7 +110,7 @@ func TestCallers(t *testing.T) {
 	}
 	guest.EndRefused()
 	if _, err := conn.Write([]byte{1}); err == nil || served(t, guest, b, "open") == nil {
-		t.Errorf("the guest does not follow the trusted peers: %v", err)
+		t.Errorf("the guest does not follow the full peers: %v", err)
 	}
 }
 

@@ -1,6 +1,6 @@
 // Package transport is a peer's single TCP port. Every connection is TLS 1.3, and ALPN selects the service: `h2` and `http/1.1` are the Kubernetes
 // API, where a client certificate is optional; `shoal/<service>` are the services between peers, each of which declares its [Callers]. By
-// default they require the certificate of a trusted peer of the same cluster.
+// default they require the certificate of a full peer of the same cluster.
 //
 // To other packages a service is a plain net.Listener and a dial function. A peer is dialled by its ID; the transport finds its address and verifies
 // that the server holds that peer's key.
@@ -185,7 +185,7 @@ const (
 	Anyone
 )
 
-// Listen offers a service to trusted peers only.
+// Listen offers a service to full peers only.
 func (l *Link) Listen(service string) (net.Listener, error) { return l.ListenFor(service, Trusted) }
 
 // ListenFor offers a service to some callers. What it accepts are *Conn, whose PeerID is the verified ID of the caller. Closing the listener
@@ -311,7 +311,7 @@ func (l *Link) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (pki.Pe
 
 func (l *Link) refuse(peer pki.PeerCertificate) error {
 	if !l.config.Identity.Trusts(peer) {
-		return fmt.Errorf("%s (%s) is not among the trusted peers that this guest knows", peer.Name, peer.PeerID)
+		return fmt.Errorf("%s (%s) is not among the full peers that this guest knows", peer.Name, peer.PeerID)
 	}
 	if l.config.Refuse == nil {
 		return nil

@@ -12,7 +12,7 @@ type Cluster interface {
 	HidesTokens() bool
 	// Condemned reports whether keys are being replaced that have leaked. Join tokens are not made meanwhile.
 	Condemned() bool
-	// CheckGuestSupport returns an error while the version of a trusted peer knows no guests.
+	// CheckGuestSupport returns an error while the version of a full peer knows no guests.
 	CheckGuestSupport(ctx context.Context) error
 	// Revoked is called when certificates of users have been taken back.
 	Revoked()

@@ -30,7 +30,7 @@ var quiet = slog.New(slog.DiscardHandler)
 
 func init() { resumeTimeout, cloneTimeout = time.Minute, time.Minute } // no test waits for them, and the machine may be busy
 
-// cluster has a real store, and trusted peers that serve joining and returning over TLS on loopback.
+// cluster has a real store, and full peers that serve joining and returning over TLS on loopback.
 type cluster struct {
 	t       *testing.T
 	records *records.Records
@@ -186,7 +186,7 @@ func (c *cluster) guest(name string) (*Entry, config.Config) {
 	return e, cfg
 }
 
-// admitted waits until the trusted peers have the expected opinion of a guest's certificate.
+// admitted waits until the full peers have the expected opinion of a guest's certificate.
 func (c *cluster) admitted(e *Entry, want bool) {
 	c.t.Helper()
 	for deadline := time.After(30 * time.Second); ; {

@@ -66,7 +66,7 @@ func (e *Entry) resumeGuest(ctx context.Context) error {
 	case errors.Is(err, ErrTrustChanged), errors.As(err, new(Final)):
 		return err
 	case err != nil:
-		e.log.Warn("no trusted peer confirms this guest: it continues with its last known state", "error", err)
+		e.log.Warn("no full peer confirms this guest: it continues with its last known state", "error", err)
 	case told.Elsewhere != "":
 		return e.errElsewhere(told.Elsewhere)
 	}
@@ -175,7 +175,7 @@ func (e *Entry) askAsGuest(ctx context.Context) (pki.Return, error) {
 		err = e.Config.Dir().NoteUsedToken(token.ID)
 	}
 	if errors.Is(err, pki.ErrForeignCluster) {
-		err = fmt.Errorf("%w: if all trusted peers were replaced, start this guest with the address of one and a new token. "+
+		err = fmt.Errorf("%w: if all full peers were replaced, start this guest with the address of one and a new token. "+
 			"If the cluster was restored from a backup, the guest must join as a new host: first empty its data directory, except for volumes/", err)
 	}
 	return told, err
@@ -190,7 +190,7 @@ func firstResponse(ctx context.Context, addresses []string, ask func(context.Con
 		err  error
 	}
 	responses := make(chan response, len(addresses))
-	var failed error = pki.RetryableError{Err: errors.New("no trusted peer is reachable")}
+	var failed error = pki.RetryableError{Err: errors.New("no full peer is reachable")}
 	for waiting := 0; len(addresses) > 0 || waiting > 0; {
 		var slow <-chan time.Time
 		if len(addresses) > 0 && ctx.Err() == nil {
@@ -230,9 +230,9 @@ func (e *Entry) promote(told pki.Return) error {
 		return err
 	}
 	if err := e.Self.Promote(told.Time, told.Cluster, e.Address); err != nil {
-		return fmt.Errorf("this guest was made a trusted peer, and cannot store the cluster's keys: %w", err)
+		return fmt.Errorf("this guest was made a full peer, and cannot store the cluster's keys: %w", err)
 	}
-	e.log.Info("this guest was made a trusted peer")
+	e.log.Info("this guest was made a full peer")
 	return ErrTrustChanged
 }
 

@@ -74,7 +74,7 @@ func TestGuestJoin(t *testing.T) {
 	t.Run("return gives a guest no keys", func(t *testing.T) {
 		_, err := e.Self.Returned(t.Context(), nil, c.first.address.String(), pki.Token{})
 		refused(t, err, "not on the cluster's record")
-		// A certificate for the guest's key that claims to be a trusted peer's, from a CA of the guest's own making.
+		// A certificate for the guest's key that claims to be a full peer's, from a CA of the guest's own making.
 		own := must(pki.Found(time.Now(), e.Self.Cluster().ClusterCIDR, e.Self.Cluster().ServiceCIDR))
 		own.ID = e.Self.Cluster().ID
 		forged := *e.Self.Certificate()
@@ -236,7 +236,7 @@ func TestGuestReturn(t *testing.T) {
 		must(c.first.self.Cluster().VerifyPeer(time.Now(), []*x509.Certificate{self.Certificate().Leaf}, x509.ExtKeyUsageClientAuth))
 		resume(t, cfg) // the token in its configuration pins the old CA
 	})
-	t.Run("after all trusted peers were replaced", func(t *testing.T) {
+	t.Run("after all full peers were replaced", func(t *testing.T) {
 		heir := c.trusted("heir", rotated(c.first.self.Cluster()))
 		check(t, c.records.RemovePeer(t.Context(), c.first.self.ID, "alpha"))
 		c.first.link.Close()
@@ -297,7 +297,7 @@ func TestGuestPromotion(t *testing.T) {
 		if e.Self.Guest() || e.Self.ID != was.Self.ID ||
 			!bytes.Equal(e.Self.Cluster().EncryptionKey, c.first.self.Cluster().EncryptionKey) ||
 			!slices.Contains(e.Seeds, c.first.address.String()) {
-			t.Errorf("%s is not a trusted peer", cfg.Name)
+			t.Errorf("%s is not a full peer", cfg.Name)
 		}
 		if own := must(c.records.PodRange(t.Context(), e.Self.ID, e.Self.Cluster().ClusterCIDR)); own != was.Self.GuestState().PodRange {
 			t.Errorf("%s has the pod range %s", cfg.Name, own)

@@ -31,7 +31,7 @@ func (e GuestHints) Hint(ctx context.Context, addresses []string) error {
 		return fmt.Errorf("no peer that this guest trusts confirms it there: %w", err)
 	}
 	if told.Guest == nil {
-		return fmt.Errorf("this guest was made a trusted peer meanwhile: restart it with `peer join %s`", given[0])
+		return fmt.Errorf("this guest was made a full peer meanwhile: restart it with `peer join %s`", given[0])
 	}
 	defer e.Self.MarkOutdated()
 	return e.Self.AdoptGuest(told.Guest)

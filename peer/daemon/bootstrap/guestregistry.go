@@ -89,7 +89,7 @@ func checkUnusedName(ctx context.Context, client kubernetes.Interface, r *record
 	}
 	if former != nil && !guest.Is(former) {
 		return &pki.Refusal{Reason: pki.ReasonNameTaken, Message: fmt.Sprintf(
-			"the name %q belonged to a trusted peer before the cluster was restored, and a guest cannot take it: choose another with --name", name)}
+			"the name %q belonged to a full peer before the cluster was restored, and a guest cannot take it: choose another with --name", name)}
 	}
 	bound := fields.OneTermEqualSelector("spec.nodeName", name).String()
 	pods, err := client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: bound})

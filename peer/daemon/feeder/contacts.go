@@ -18,7 +18,7 @@ type Roster interface {
 	Subscribe(ctx context.Context) <-chan membership.Event
 }
 
-// Contacts finds the trusted peers for a guest. It stands for gossip: it knows their addresses, and the way to those behind NAT.
+// Contacts finds the full peers for a guest. It stands for gossip: it knows their addresses, and the way to those behind NAT.
 type Contacts struct {
 	Self   *pki.Peer
 	Roster Roster
@@ -67,7 +67,7 @@ func (c *Contacts) Resolve(peerID string) (string, error) {
 			return contact.Address.String(), nil
 		}
 	}
-	return "", fmt.Errorf("peer %s is not among the trusted peers that this guest knows", peerID)
+	return "", fmt.Errorf("peer %s is not among the full peers that this guest knows", peerID)
 }
 
 // Connect is transport.Config.Connect.

@@ -25,7 +25,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// site is trusted peers and guests on loopback, with real certificates.
+// site is full peers and guests on loopback, with real certificates.
 type site struct {
 	t        *testing.T
 	keys     *pki.Cluster

@@ -110,7 +110,7 @@ func hostsOf(peers []tunnel.Peer) []netip.Addr {
 type ways struct {
 	self   string          // peer ID
 	behind map[string]bool // peers to which nobody can send first
-	open   []string        // live trusted peers that everybody can reach, and that have a node
+	open   []string        // live full peers that everybody can reach, and that have a node
 }
 
 func waysOf(self string, members []membership.Member) ways {

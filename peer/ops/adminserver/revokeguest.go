@@ -62,7 +62,7 @@ func (k Keys) revokeGuest(ctx context.Context, guest pki.PeerRecord, progress fu
 	progress("guest " + guest.Name + " is refused by every peer; its Node and its pods are deleted, and the pods' tokens are invalid")
 	listLocalVolumes(ctx, serving.Client, guest.Name, progress)
 	if k.Self.Cluster().KeysKnownTo(guest) {
-		progress(guest.Name + " was a trusted peer, and still knows the cluster's keys")
+		progress(guest.Name + " was a full peer, and still knows the cluster's keys")
 		if err := k.rotateAll(ctx, serving.Client, progress); err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (k Keys) listServed(ctx context.Context, guest pki.PeerRecord, progress fun
 	}
 	progress("No key is rotated: a guest holds none.")
 	if guest.KnewCA > 0 {
-		progress("As a trusted peer, this host could read all Secrets until it became a guest on " + guest.Joined.UTC().Format("2006-01-02") + ".")
+		progress("As a full peer, this host could read all Secrets until it became a guest on " + guest.Joined.UTC().Format("2006-01-02") + ".")
 	}
 	if len(served) == 0 {
 		progress("The guest was served no Secret.")

@@ -160,7 +160,7 @@ func (k Keys) toShutOut(ctx context.Context, name string) (id string, removed bo
 		return "", false, err
 	}
 	if id == k.Self.ID {
-		return "", false, errors.New("a peer cannot revoke itself: run the command on another, trusted peer; nothing was changed")
+		return "", false, errors.New("a peer cannot revoke itself: run the command on another full peer; nothing was changed")
 	}
 	return id, removed, k.Keyring.CheckAble(ctx, name)
 }

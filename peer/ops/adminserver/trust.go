@@ -28,13 +28,13 @@ import (
 	"shoal/runtime/plan"
 )
 
-// demotePath is where a trusted peer is told to become a guest.
+// demotePath is where a full peer is told to become a guest.
 const demotePath = "/trust/guest"
 
 // restartTimeout is how long `peer set-trust` waits for the peer to restart.
 const restartTimeout = 2 * time.Minute
 
-// SetTrust makes a guest a trusted peer, or a trusted peer a guest. Without apply it only checks. Each step can be repeated.
+// SetTrust makes a guest a full peer, or a full peer a guest. Without apply it only checks. Each step can be repeated.
 func (k Keys) SetTrust(ctx context.Context, name, trust string, apply bool, progress func(string)) error {
 	if trust != adminapi.Trusted && trust != adminapi.Guest {
 		return fmt.Errorf("the trust is %s or %s, not %q", adminapi.Trusted, adminapi.Guest, trust)
@@ -84,7 +84,7 @@ var trustEffects = map[string]string{
 func (k Keys) canSetTrust(ctx context.Context, client kubernetes.Interface, peer pki.PeerRecord, trust string) error {
 	switch {
 	case peer.PeerID == k.Self.ID:
-		return errors.New("a peer cannot make itself a guest: run the command on another trusted peer")
+		return errors.New("a peer cannot make itself a guest: run the command on another full peer")
 	case peer.Witness:
 		return errors.New(peer.Name + " is a witness, which only holds replicas")
 	case peer.Guest && trust == adminapi.Guest:
@@ -124,10 +124,10 @@ func (k Keys) promote(ctx context.Context, peer pki.PeerRecord, progress func(st
 		k.Log.Warn("could not delete the list of Secrets that a former guest was served", "peer", peer.Name, "error", err)
 	}
 	if !await(ctx, func() bool { return k.Members.IsAlive(peer.PeerID) }) {
-		return fmt.Errorf("%s has not restarted as a trusted peer yet (see its log); it gets the keys whenever it asks, unless you run `peer revoke "+
+		return fmt.Errorf("%s has not restarted as a full peer yet (see its log); it gets the keys whenever it asks, unless you run `peer revoke "+
 			"%[1]s`", peer.Name)
 	}
-	progress(peer.Name + " runs as a trusted peer")
+	progress(peer.Name + " runs as a full peer")
 	return nil
 }
 

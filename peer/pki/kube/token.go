@@ -99,7 +99,7 @@ func ReadToken(secret *corev1.Secret) (pki.TokenRecord, error) {
 	}
 	if record.Guest = ForGuests(secret.Data); record.Guest {
 		if record.Hash != "" || record.Secret != "" {
-			return pki.TokenRecord{}, fmt.Errorf("secret %s is a token for both guests and trusted peers", secret.Name)
+			return pki.TokenRecord{}, fmt.Errorf("secret %s is a token for both guests and full peers", secret.Name)
 		}
 		record.Hash = string(secret.Data[guestHashKey])
 	}

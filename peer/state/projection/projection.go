@@ -45,7 +45,7 @@ func define[T message](name, apiVersion, kind string, trim func(T) T) Projection
 	}}
 }
 
-// The projections. Trusted peers use the first four; the others keep from guests what guests have no use for.
+// The projections. Full peers use the first four; the others keep from guests what guests have no use for.
 var (
 	Node         = define("node.1", "v1", "Node", trimNode)
 	AdmittedNode = define("admitted-node.1", "v1", "Node", trimAdmittedNode)

@@ -12,7 +12,7 @@ const (
 	WireGuardKeyAnnotation  = "shoal.io/wireguard-public-key"
 	WireGuardPortAnnotation = "shoal.io/wireguard-port"
 	GatewayPortsAnnotation  = "shoal.io/gateway-ports" // of its addresses, which lead to Ingresses and Gateways, as "80,443,80/ipv6"
-	MTUAnnotation           = "shoal.io/mtu"           // of a guest's link; trusted peers gossip theirs
+	MTUAnnotation           = "shoal.io/mtu"           // of a guest's link; full peers gossip theirs
 )
 
 // GatewayPort names a port in GatewayPortsAnnotation, of addresses of the same IP version as at.

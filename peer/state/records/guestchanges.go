@@ -17,7 +17,7 @@ import (
 // ErrNotGuest means that a peer is not on record as a guest.
 var ErrNotGuest = errors.New("the peer is not a guest of this cluster")
 
-// AllPeers reads the records of trusted peers and of guests.
+// AllPeers reads the records of full peers and of guests.
 func (r *Records) AllPeers(ctx context.Context, level consensus.ReadLevel) ([]pki.PeerRecord, error) {
 	trusted, err := r.peersAt(ctx, peerKeys, level)
 	if err != nil {
@@ -49,7 +49,7 @@ func (r *Records) HasGuests(ctx context.Context, level consensus.ReadLevel) (boo
 	return len(list.KVs) > 0, err
 }
 
-// OlderPeersError names the trusted peers whose version knows no guests. Their API would accept a guest as an ordinary node.
+// OlderPeersError names the full peers whose version knows no guests. Their API would accept a guest as an ordinary node.
 type OlderPeersError []string
 
 func (e OlderPeersError) Error() string {
@@ -57,7 +57,7 @@ func (e OlderPeersError) Error() string {
 		" (run `peer upgrade`, or `peer delete node NAME` for a host that will not come back)"
 }
 
-// CheckGuestSupport returns an OlderPeersError unless every trusted peer supports guests. Each peer rewrites its record when it starts.
+// CheckGuestSupport returns an OlderPeersError unless every full peer supports guests. Each peer rewrites its record when it starts.
 func (r *Records) CheckGuestSupport(ctx context.Context) error {
 	peers, err := r.peersAt(ctx, peerKeys, consensus.Linearizable)
 	if err != nil {
@@ -130,7 +130,7 @@ func guestWrite(record pki.PeerRecord) (store.Transaction, error) {
 	}, err
 }
 
-// ChangeGuest alters a guest's record, or returns ErrNotGuest. A record that is no longer a guest's afterwards moves to the trusted peers.
+// ChangeGuest alters a guest's record, or returns ErrNotGuest. A record that is no longer a guest's afterwards moves to the full peers.
 func (r *Records) ChangeGuest(ctx context.Context, peerID string, alter func(*pki.PeerRecord)) (pki.PeerRecord, error) {
 	for {
 		var record pki.PeerRecord
@@ -156,7 +156,7 @@ func (r *Records) ChangeGuest(ctx context.Context, peerID string, alter func(*pk
 	}
 }
 
-// Demote revokes a trusted peer, and gives its name and its pod range to a guest, in one transaction. It can be repeated.
+// Demote revokes a full peer, and gives its name and its pod range to a guest, in one transaction. It can be repeated.
 func (r *Records) Demote(ctx context.Context, trustedID string, guest pki.PeerRecord) error {
 	for {
 		owner, _, err := r.get(ctx, nameKeys+guest.Name, consensus.Linearizable)

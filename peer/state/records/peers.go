@@ -64,7 +64,7 @@ func (r *Records) Owner(ctx context.Context, name string) (peerID string, err er
 	return string(owner.Value), err
 }
 
-// Peers reads every trusted peer's record, by peer ID.
+// Peers reads every full peer's record, by peer ID.
 func (r *Records) Peers(ctx context.Context) (map[string]pki.PeerRecord, error) {
 	list, err := r.list(ctx, peerKeys, consensus.Local)
 	if err != nil {
@@ -81,7 +81,7 @@ func (r *Records) Peers(ctx context.Context) (map[string]pki.PeerRecord, error) 
 	return records, nil
 }
 
-// Contacts are the trusted peers, as guests pin them. current knows newer addresses than the records, and those of peers behind a NAT.
+// Contacts are the full peers, as guests pin them. current knows newer addresses than the records, and those of peers behind a NAT.
 func (r *Records) Contacts(ctx context.Context, current func(peerID string) (netip.AddrPort, bool)) ([]pki.Contact, error) {
 	peers, err := r.peersAt(ctx, peerKeys, consensus.Local)
 	contacts := make([]pki.Contact, len(peers))
@@ -111,7 +111,7 @@ func (r *Records) PeerName(peerID string) string {
 	return record.Name
 }
 
-// RemovePeer forgets a trusted peer or a guest: its record, its name and its pod range. Its key is refused from then on. Removing it again
+// RemovePeer forgets a full peer or a guest: its record, its name and its pod range. Its key is refused from then on. Removing it again
 // changes nothing, so it spares the next owner of the name.
 func (r *Records) RemovePeer(ctx context.Context, peerID, name string) error {
 	for {
@@ -163,7 +163,7 @@ func (r *Records) removal(ctx context.Context, peerID, name, heir string) ([]sto
 // start takes minutes, and gossip may take a peer for dead meanwhile.
 const forgetAfter = 15 * time.Minute
 
-// RemoveGone removes the trusted peers and guests that are not alive and have no Node object any more, and returns their records. One that has had
+// RemoveGone removes the full peers and guests that are not alive and have no Node object any more, and returns their records. One that has had
 // none yet is spared for a while, unless its own Node was seen to be deleted.
 func (r *Records) RemoveGone(ctx context.Context, alive func(peerID string) bool,
 	hasNode func(name string) bool, deleted func(peerID string) bool) (removed []pki.PeerRecord, err error) {

@@ -149,7 +149,7 @@ func (r *Roster) update() {
 	}
 }
 
-// guestMember describes a guest as gossip describes a trusted peer. PURE.
+// guestMember describes a guest as gossip describes a full peer. PURE.
 func guestMember(record pki.PeerRecord, node guestNode) membership.Member {
 	member := membership.Member{
 		PeerID: record.PeerID, Name: record.Name, Address: Address(record), Status: membership.Failed, Guest: true,

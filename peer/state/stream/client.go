@@ -31,9 +31,9 @@ type ClientConfig struct {
 	PeerID, Zone string
 	// Dial is transport.Link.Dial.
 	Dial func(ctx context.Context, peerID, service string) (net.Conn, error)
-	// Known returns the IDs of the trusted peers that Dial reaches without the roster.
+	// Known returns the IDs of the full peers that Dial reaches without the roster.
 	Known func() []string
-	// Outdated is called when the roster shows that a trusted peer has joined, moved or been removed. It may be nil.
+	// Outdated is called when the roster shows that a full peer has joined, moved or been removed. It may be nil.
 	Outdated func()
 	// File keeps the state across restarts; "" for none. It holds no Secret.
 	File string
@@ -173,7 +173,7 @@ func (c *Client) setCutOff(cutOff bool) {
 	}
 }
 
-// showMember copies a member from its replica into the table, and reports whether the guest's list of trusted peers may be outdated.
+// showMember copies a member from its replica into the table, and reports whether the guest's list of full peers may be outdated.
 func (c *Client) showMember(peerID string) (outdated bool) {
 	before, known := c.members.Member(peerID)
 	m, err := decodeMember(peerID, c.replica(topicID{Kind: kindMembers}).items[peerID].Value)

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-var errNoFeeder = errors.New("this guest knows no trusted peer")
+var errNoFeeder = errors.New("this guest knows no full peer")
 
 // connection is a guest's connection to one feeder.
 type connection struct {
