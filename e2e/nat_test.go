@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -70,9 +72,11 @@ func TestBehindNAT(t *testing.T) {
 		_, err := c.Peers[2].Command(ctx, "create", "configmap", "still-there-"+rand.String(5), "-n", mesh) // one that failed may have been made
 		return err
 	})
-	addressChanges(t, c, c.Peers[1])
+	addressChanges(t, c, c.Peers[1], "--public-address="+c.Peers[2].Host.RouterAddress())
 	c.answers(t, "a pod behind a NAT from the host that has moved", c.Peers[1].Host, hidden[0], "first")
 	routersAddress(t, c)
+	publicAddress(t, c, c.Peers[1], pods[0].Spec)
+	collisionIsListed(t, c.Peers[0])
 }
 
 // routersAddress has a host join that others reach at its router's address, as in a cloud. A Service is answered there.
@@ -94,12 +98,60 @@ func routersAddress(t *testing.T, c *cluster) {
 	c.answers(t, "a Service at the router's address", c.Outside, address+":81", "first")
 }
 
+// publicAddress puts a 1:1 NAT in front of a peer that advertises its private address, as hosts in one cloud network do.
+func publicAddress(t *testing.T, c *cluster, peer *lab.Peer, client corev1.PodSpec) {
+	t.Helper()
+	public := c.Peers[2].Host.RouterAddress()
+	must(t, c.Peers[2].Host.TranslateTo(peer.Address))
+	client.NodeName = peer.Name
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "client"}, Spec: client}
+	_, err := c.client.CoreV1().Pods(mesh).Create(t.Context(), pod, metav1.CreateOptions{})
+	must(t, err)
+	c.apply(t, mesh, `{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web},
+ spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}`)
+	for object, path := range map[string]string{
+		"node/" + peer.Name: `{.status.addresses[?(@.type=="ExternalIP")].address}`,
+		"service/outside":   "{.status.loadBalancer.ingress[*].ip}",
+		"ingress/web":       "{.status.loadBalancer.ingress[*].ip}",
+	} {
+		polling.Until(t, often, 2*soon, object+" shows the public address", func(ctx context.Context) error {
+			out, err := peer.Command(ctx, "get", "-n", mesh, object, "-o", "jsonpath="+path)
+			if shown := strings.Fields(out); err == nil && (!slices.Contains(shown, public) || slices.Contains(shown, peer.Address)) {
+				err = fmt.Errorf("it shows %q", shown)
+			}
+			return err
+		})
+	}
+	for _, port := range []string{":81", ":80"} {
+		c.answers(t, "the public address", c.Outside, public+port, "first")
+		c.answers(t, "the private address", c.Outside, peer.Address+port, "first")
+		// The NAT does not return the host's own packets to it, as in k3s-io/k3s#2963.
+		polling.Until(t, often, soon, "a pod reaches its node's public address", func(ctx context.Context) error {
+			_, err := peer.Command(ctx, "-n", mesh, "exec", pod.Name, "--", "e2e", "get", "http://"+public+port+"/")
+			return err
+		})
+	}
+}
+
+// collisionIsListed gives a running node a route inside the pod CIDR, as a VPN client would.
+func collisionIsListed(t *testing.T, peer *lab.Peer) {
+	t.Helper()
+	must(t, peer.Host.Do(exec.CommandContext(t.Context(), "ip", "route", "add", "10.40.7.0/24", "dev", "eth0").Run))
+	polling.Until(t, often, soon, "the collision is a problem", func(context.Context) error {
+		s, err := status(t, peer)
+		if err == nil && (!s.Ready || !strings.Contains(strings.Join(s.Problems, "; "), "route to 10.40.7.0/24 on eth0 collides")) {
+			err = fmt.Errorf("ready: %t, problems: %q", s.Ready, s.Problems)
+		}
+		return err
+	})
+}
+
 // addressChanges gives the host of a peer another address while it runs, as its provider may.
-func addressChanges(t *testing.T, c *cluster, peer *lab.Peer) {
+func addressChanges(t *testing.T, c *cluster, peer *lab.Peer, flags ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), soon)
 	defer cancel()
-	if err := errors.Join(peer.Start("--advertise="), peer.Await(ctx), c.Move(peer, 0)); err != nil {
+	if err := errors.Join(peer.Start(append(flags, "--advertise=")...), peer.Await(ctx), c.Move(peer, 0)); err != nil {
 		t.Fatal(err)
 	}
 	polling.Until(t, often, 2*soon, "the node has its host's new address", func(ctx context.Context) error {

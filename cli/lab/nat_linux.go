@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -35,6 +36,21 @@ func (l *Lab) AddPeerWithRoutersAddress() (peer *Peer, advertise string, err err
 		return nil, "", err
 	}
 	return peer, peer.Host.router.address.String(), peer.Host.router.leadHome()
+}
+
+// RouterAddress is the address of the router of a host behind NAT.
+func (h *Host) RouterAddress() string { return h.router.address.String() }
+
+// TranslateTo makes the router of a host behind NAT a 1:1 NAT for TCP to another host. It does not translate that host's own connections.
+func (h *Host) TranslateTo(private string) error {
+	rules := fmt.Sprintf("add chain ip home public { type nat hook prerouting priority dstnat; }; "+
+		"add rule ip home public ip daddr %s ip saddr != %s meta l4proto tcp dnat to %[2]s", h.router.address, private)
+	return h.router.Do(func() error {
+		if out, err := exec.Command("nft", rules).CombinedOutput(); err != nil {
+			return fmt.Errorf("nft: %w: %s", err, out)
+		}
+		return nil
+	})
 }
 
 // plugBehindNAT adds host number n behind a router, which has the host's address in the underlay.
