@@ -35,7 +35,7 @@ ExecStart=/usr/sbin/iptables-restore /etc/iptables.rules
 [Install]
 WantedBy=multi-user.target
 END
-systemctl enable iptables`,
+systemctl enable --now iptables`,
 	"nftables": `cat >/etc/nftables.conf <<END
 flush ruleset
 table inet filter {
