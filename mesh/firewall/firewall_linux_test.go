@@ -1,6 +1,7 @@
 package firewall
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"os"
@@ -316,6 +317,36 @@ func TestDropsForwardedTrustsTheAdministratorsRules(t *testing.T) {
 				wantNames(t, want)(DropsForwarded(t.Context(), pods4, netip.Prefix{}))
 				wantNames(t, "table ip6 filter")(DropsForwarded(t.Context(), pods4, pods6))
 			})
+		}
+	}
+}
+
+// The kernel lists chains in parts. When chains before a part's start are deleted meanwhile, the list misses as many others.
+func TestSnapshotIsConsistentWhileOtherTablesChange(t *testing.T) {
+	consent := load(t, `(echo add table ip other; seq -f 'add chain ip other lasting%g' 1000) | nft -f -
+nft 'add table inet filter; add chain inet filter input { type filter hook input priority 0; policy drop; }'`)
+	must(t, consent.Give())
+	wantChanges(t, consent, apiPort, true)
+	done := make(chan error)
+	go func() {
+		done <- exec.CommandContext(t.Context(), "sh", "-ec", `for round in $(seq 15); do
+    seq -f 'add chain ip other passing%g' 500 | nft -f -; seq -f 'delete chain ip other passing%g' 500 | nft -f -
+done`).Run()
+	}()
+	for {
+		select {
+		case err := <-done:
+			must(t, err)
+			return
+		default:
+		}
+		tables, err := readNftables()
+		if errors.Is(err, errChanging) {
+			continue
+		}
+		must(t, err)
+		if len(tables) != 1 || len(tables[0].chains) != 2 || len(tables[0].closed(input)) > 0 {
+			t.Errorf("the snapshot has %d tables: %+v", len(tables), tables)
 		}
 	}
 }

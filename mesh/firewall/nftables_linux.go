@@ -3,6 +3,7 @@ package firewall
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -30,9 +31,57 @@ var (
 // ctStatusDNAT is IPS_DST_NAT of the kernel's nf_conntrack_common.h.
 const ctStatusDNAT = 1 << 5
 
-// readNftables returns the tables of others that filter. It does not use GetRules of google/nftables, which fails at some expressions and omits
-// others, so that a conditional rule would look unconditional.
-func readNftables() (tables []*table, err error) {
+// maxReads bounds the attempts to read the rules between two changes.
+const maxReads = 20
+
+var errChanging = errors.New("the host's nftables rules change faster than they can be read")
+
+// readNftables returns the tables of others that filter. A listing omits or repeats entries if any table changes meanwhile, so it counts only if the
+// ruleset's generation has stayed the same.
+func readNftables() ([]*table, error) {
+	for range maxReads {
+		before, err := generation()
+		if err != nil {
+			return nil, err
+		}
+		tables, err := listNftables()
+		if after, generationErr := generation(); generationErr != nil || after == before {
+			return tables, errors.Join(err, generationErr)
+		}
+	}
+	return nil, errChanging
+}
+
+// generation returns the number that each transaction on the ruleset increments.
+func generation() (uint64, error) {
+	messages, err := request(unix.NFT_MSG_GETGEN, 0, unix.NFPROTO_UNSPEC, nil)
+	if err != nil || len(messages) == 0 {
+		return 0, errors.Join(errors.New("the generation of the nftables rules is not readable"), err)
+	}
+	return number(messages[0][unix.NFTA_GEN_ID]), nil
+}
+
+// request sends one request to nftables, and returns the attributes of each message of the response.
+func request(kind netlink.HeaderType, flags netlink.HeaderFlags, family byte, filter []byte) (response []map[uint16][]byte, err error) {
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	header := []byte{family, unix.NFNETLINK_V0, 0, 0}
+	messages, err := conn.Execute(netlink.Message{
+		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: netlink.Request | flags},
+		Data:   slices.Concat(header, filter),
+	})
+	for _, message := range messages {
+		response = append(response, attributes(message.Data[len(header):]))
+	}
+	return response, err
+}
+
+// listNftables does not use GetRules of google/nftables, which fails at some expressions and omits others, so that a conditional rule would look
+// unconditional.
+func listNftables() (tables []*table, err error) {
 	conn, err := nftables.New()
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
@@ -73,22 +122,12 @@ func readNftables() (tables []*table, err error) {
 }
 
 func (t *table) readRules() error {
-	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	header := []byte{byte(families[t.family]), unix.NFNETLINK_V0, 0, 0}
 	filter, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NFTA_RULE_TABLE, Data: []byte(t.name + "\x00")}})
 	if err != nil {
 		return err
 	}
-	messages, err := conn.Execute(netlink.Message{
-		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETRULE, Flags: netlink.Request | netlink.Dump},
-		Data:   slices.Concat(header, filter),
-	})
-	for _, message := range messages {
-		fields := attributes(message.Data[len(header):])
+	messages, err := request(unix.NFT_MSG_GETRULE, netlink.Dump, byte(families[t.family]), filter)
+	for _, fields := range messages {
 		r := decodeRule(fields[unix.NFTA_RULE_EXPRESSIONS])
 		r.handle = number(fields[unix.NFTA_RULE_HANDLE])
 		c := t.chain(text(fields[unix.NFTA_RULE_CHAIN]))
