@@ -84,7 +84,7 @@ var operations = slices.Concat(deployments, []operation{
 		l.during(func(host *lab.Peer) { l.note("# %s loses power", host.Name); must(l.t, l.Cut(host)) },
 			func(host *lab.Peer) { l.note("# %s boots", host.Name); must(l.t, l.Mend(host)); l.back(l.t, host) })
 	}},
-	{"pause a host", 2, func(l *lifecycle) {
+	{"pause a host", 1, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) { l.note("# %s is paused", host.Name); must(l.t, faults.PauseHost(host)) },
 			func(host *lab.Peer) {
 				l.note("# %s resumes", host.Name)
@@ -92,6 +92,7 @@ var operations = slices.Concat(deployments, []operation{
 				l.nodeIs(l.t, host.Name, corev1.ConditionTrue)
 			})
 	}},
+	{"load a firewall", 1, (*lifecycle).loadFirewall},
 })
 
 func editing(change func(*lifecycle, *rowService)) func(*lifecycle) {

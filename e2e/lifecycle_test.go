@@ -33,6 +33,7 @@ var fixedLifecycles = [][2]int{
 	{177515, 4}, // a changed variable, a restored namespace, Revert, a one-off command
 	{579786, 4}, // a migration, a killed host, an interrupted rename, a restart
 	{267291, 4}, // a backup and a restored volume, a backup and a lost host, a stop with an undo, a start
+	{280, 2},    // a firewall, and an edit and its undo behind it
 }
 
 // TestLifecycle does to a Compose app what its owner might, in an order that follows from a seed, and checks the app after every step.
