@@ -83,7 +83,13 @@ func exceptions(at hook, of family, apiPort uint16) []exception {
 
 // ownName names a chain by its content, so that the chain of another version or port is replaced.
 func ownName(at hook, rules []exception) string {
-	sum := sha256.Sum256(fmt.Append(nil, rules))
+	var text []byte
+	for _, x := range rules {
+		destination := x.destination
+		x.destination = netip.Addr{} // as a field, fmt would print its internal pointer, which differs between processes
+		text = fmt.Append(text, x, destination)
+	}
+	sum := sha256.Sum256(text)
 	return fmt.Sprintf("SHOAL-%s-%x", at, sum[:4])
 }
 
