@@ -165,6 +165,11 @@ func (e *evaluation) explainService(x *Explanation, s *corev1.Service, f *findin
 		return e.concludeChain(x, f)
 	}
 	line := e.endpointsLine(s, port)
+	if f := e.networkFailure(e.selected(s)); f != nil && line.Severity == Well {
+		addLink(x, refOf(kindService, s), signOf(f.Condition), refOf(kindService, s).Label()+" has ready endpoints, but requests may fail.")
+		conclude(x, f)
+		return nil
+	}
 	if line.Severity == Well {
 		concludeHealthy(x, refOf(kindService, s), Well, "is healthy: "+clause(line.Text))
 	} else {

@@ -20,6 +20,7 @@ func (p *Snapshot) Explain(ref Ref) (x *Explanation, pod *corev1.Pod) {
 	x = &Explanation{Pods: []Sibling{}, Stale: p.Stale}
 	if w, one := p.find(ref); w != nil {
 		pod = e.explainWorkload(x, w, one)
+		e.addNetworkFailure(x, w, one)
 		e.addGatewayFailure(x, w, one)
 	} else if ref, found := p.resolve(ref); found {
 		pod = e.explainObject(x, ref)
@@ -30,6 +31,19 @@ func (p *Snapshot) Explain(ref Ref) (x *Explanation, pod *corev1.Pod) {
 		return nil, nil
 	}
 	return e.finish(x), pod
+}
+
+// addNetworkFailure corrects the verdict on a workload or pod that is ready on a node whose pod network fails.
+func (e *evaluation) addNetworkFailure(x *Explanation, w *workload, only *corev1.Pod) {
+	pods := w.pods
+	if only != nil {
+		pods = []*corev1.Pod{only}
+	}
+	if f := e.networkFailure(pods); f != nil && x.Severity == Well {
+		x.Chain = nil
+		addLink(x, x.About, signOf(f.Condition), x.About.Label()+" is ready, but its connections may fail.")
+		conclude(x, f)
+	}
 }
 
 // addGatewayFailure corrects the verdict on a workload or pod that is ready, but that the gateway cannot use.

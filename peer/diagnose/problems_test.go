@@ -3,6 +3,7 @@ package diagnose
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -213,6 +214,27 @@ warning Job shop/migrate has failed`},
 		test.change(c, c.site("shop", "web", "a", "b"))
 		if got := outline(c.snapshot()); got != test.want {
 			t.Errorf("%s:\n%s\nwant:\n%s", name, got, test.want)
+		}
+	}
+}
+
+func TestAppOnANodeThatFailsTheNetworkCheckIsNotHealthy(t *testing.T) {
+	c := cluster{}
+	node := c.host("a", corev1.ConditionTrue)
+	c.site("shop", "web", "a")
+	message := netreport.Message([]netreport.Probe{{Problem: "clients cannot reach published ports", Fix: "fix the firewall"}})
+	for _, status := range []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue} {
+		node.Status.Conditions = append(node.Status.Conditions[:1], corev1.NodeCondition{Type: netreport.Condition, Status: status, Message: message})
+		fails := status == corev1.ConditionTrue
+		for _, kind := range []string{"Deployment", "Service", "Ingress"} {
+			x, _ := c.snapshot().Explain(Ref{Kind: kind, Namespace: "shop", Name: "web"})
+			if x == nil || (x.Severity != Well) != fails || (x.Step == "Fix the firewall.") != fails {
+				t.Errorf("%s, while the check fails is %t: %+v", kind, fails, x)
+			}
+		}
+		routes := c.snapshot().Routes().Items
+		if len(routes) == 0 || slices.ContainsFunc(routes, func(r Route) bool { return (r.Severity != Well) != fails }) {
+			t.Errorf("while the check fails is %t, the routes are %+v", fails, routes)
 		}
 	}
 }

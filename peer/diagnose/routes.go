@@ -88,6 +88,7 @@ func (e *evaluation) describeRoute(r Route, broken *finding, s *corev1.Service, 
 		for _, w := range e.backends(s) {
 			r.To = append(r.To, w.Ref)
 		}
+		broken = cmp.Or(broken, e.networkFailure(e.selected(s)))
 	}
 	switch {
 	case broken != nil:

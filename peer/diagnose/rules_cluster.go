@@ -80,6 +80,20 @@ func (e *evaluation) node(node *corev1.Node) *finding {
 	})
 }
 
+// networkFailure is the problem of the first node that fails the pod network check while one of the pods is ready in that network.
+func (e *evaluation) networkFailure(pods []*corev1.Pod) *finding {
+	for _, pod := range pods {
+		node := e.nodes[pod.Spec.NodeName]
+		if node == nil || pod.Spec.HostNetwork || !placement.Ready(pod) {
+			continue
+		}
+		if _, _, condition := e.stateOf(node); condition.Type == netreport.Condition {
+			return e.node(node)
+		}
+	}
+	return nil
+}
+
 func (e *evaluation) nodeProblems() (found []*finding) {
 	nodes := all[*corev1.Node](e.content)
 	for _, node := range nodes {
