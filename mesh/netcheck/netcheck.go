@@ -56,4 +56,4 @@ const (
 	fewAttempts = 5
 )
 
-const firewallFix = "allow pod traffic in the host's firewall with `sudo peer fix-firewall` on the node, or `peer setup HOST --fix-firewall`"
+const firewallFix = "allow pod traffic in the host's firewall with `sudo peer fix-firewall` on the node"
