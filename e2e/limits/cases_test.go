@@ -113,7 +113,7 @@ var exempt = map[string][]string{
 		"peer/daemon/nodeclient records.PeerAnnotation", "peer/leader/meta records.PeerAnnotation", "peer/ops/adminserver records.PeerAnnotation",
 		"peer/volume/controller records.PeerAnnotation", "peer/network/dataplane records.WireGuardKeyAnnotation",
 		"peer/network/gateway records.GatewayPortsAnnotation", "peer/network/gateway/crds versionAnnotation", "peer/volume/migrate marker",
-		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation",
+		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation", "peer/network/netmonitor records.PeerAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {

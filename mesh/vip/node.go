@@ -109,7 +109,10 @@ func (n Node) versions() []Node {
 func (n Node) speaks(a netip.Addr) bool { return a.BitLen() == n.PodCIDR.Addr().BitLen() }
 
 // The ports at which the gateway listens, at the node's own addresses in the pod network. They lie below ephemeral ports and node ports.
-const FirstGatewayPort, LastGatewayPort = 20000, 29999
+const (
+	FirstGatewayPort = 20000
+	LastGatewayPort  = 29999
+)
 
 // Gateway is the node's own address in the pod network, of the first IP version.
 func (n Node) Gateway() netip.Addr { return n.PodCIDR.Masked().Addr().Next() }
