@@ -64,11 +64,11 @@ set -m # a process group of their own, which ends with this script
     if $all; then phase planted-bugs go_test planted-bugs -tags deliberatebugs shoal/sim/fleet -run TestDeliberateBugs; fi
 ) &
 set +m
-# The other tests depend on real time. Whole clusters take all cores, and go prints the results of a single package as they come.
-phase e2e go_test e2e shoal/e2e "${skip[@]}"
-# The other packages wait more than they compute. The longest come first.
+# The other tests depend on real time. Most packages wait more than they compute, and report within minutes. The longest come first.
 longest="shoal/consensus shoal/runtime/containerd shoal/peer/api shoal/e2e/robustness shoal/cli"
 phase others go_test main -p "$(($(nproc) + 1))" $longest $(grep -vE '^shoal/(sim|placement|e2e$)' <<<"$packages")
+# Whole clusters take all cores, and go prints the results of a single package as they come.
+phase e2e go_test e2e shoal/e2e "${skip[@]}"
 wait $!
 if ! $all; then echo "test: ran turn $turn of $turns in hack/rotation.txt:" $(awk -v turn="$turn" '$1 == turn { print $2 }' hack/rotation.txt); fi
 verdict || { warn_of_disk; exit 1; }

@@ -11,7 +11,7 @@ import (
 	"shoal/internal/writers"
 )
 
-// The labels of a Compose project's pods.
+// The labels, annotations and reasons of a Compose project's pods.
 const (
 	// ProjectLabel is on every object of a project, with the name of the release.
 	ProjectLabel = "compose.shoal.io/project"
