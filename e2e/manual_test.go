@@ -24,6 +24,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer join|^peer restore --key-file`, "a peer runs on this host already; other tests begin peers in every way"},
 	{`^peer (leave|uninstall|recover --yes|revoke NAME|set-trust NAME)`, "it would end the cluster, or is refused to its only peer"},
 	{`^peer setup`, "there are no such hosts; TestFromLaptopToApp types it"},
+	{`^peer fix-firewall`, "it asks for consent; TestRentedHosts and TestLifecycle run it"},
 	{`^peer (up|down|compose|ps|stop|start|restart)\b`, "there is no project; TestCompose types them"},
 	{`shop-ci|^peer create namespace shop$`, "TestCompose types them, with the pipelines"},
 	{`^peer undo( namespace/shop)?$`, "there is no such project; TestFromLaptopToApp types them"},

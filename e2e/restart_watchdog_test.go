@@ -17,8 +17,8 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// TestOnlyThePeerDies kills one peer's process and nothing else: its containers live on. The others wait for it; when they do not, nobody is left in
-// it who could stop the pods that must not run twice. Its hosts have IPv6 alone.
+// TestOnlyThePeerDies kills one peer's process, and leaves its containers running. The other peers wait for its restart. When they do not wait, the
+// watchdog must freeze the singleton pods before they are replaced. The hosts have only IPv6.
 func TestOnlyThePeerDies(t *testing.T) {
 	t.Parallel()
 	c := openClusterOf(t, lab.Config{Peers: 3, Underlay: netip.MustParsePrefix("fd77::/64")}, faults.Config{})
@@ -52,21 +52,17 @@ func TestOnlyThePeerDies(t *testing.T) {
 		t.Fatal(err)
 	}
 	killed := time.Now()
-	polling.Until(t, often, soon, "the pod's processes end", func(context.Context) error {
-		if left := processesOfPod(t, uid); len(left) > 0 {
-			return fmt.Errorf("processes %v", left)
+	polling.Until(t, often, soon, "the watchdog freezes the pod", func(ctx context.Context) error {
+		now, err := c.client.CoreV1().Pods(ns).Get(ctx, pod, metav1.GetOptions{})
+		if isFrozen(victim, uid) {
+			return nil
 		}
-		return nil
+		if err == nil && string(now.UID) != uid {
+			t.Errorf("%s was replaced before it was frozen, %s after the kill", pod, time.Since(killed))
+		}
+		return errors.Join(errNotYet, err)
 	})
-	ended := time.Since(killed)
-	// It was replaced only after that: nothing of it exists yet anywhere else.
-	now, err := c.client.CoreV1().Pods(ns).Get(t.Context(), pod, metav1.GetOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if string(now.UID) != uid {
-		t.Errorf("%s was replaced before its processes had ended, %s after the kill", pod, ended)
-	}
+	frozen := time.Since(killed)
 	for process := range free {
 		if _, err := os.Stat(filepath.Join("/proc", process)); err != nil {
 			t.Errorf("process %s of a pod that may run twice was ended", process)
@@ -82,13 +78,22 @@ func TestOnlyThePeerDies(t *testing.T) {
 		}
 		return nil
 	})
-	t.Logf("processes ended %s after the kill, replaced after %s", ended.Round(100*time.Millisecond), time.Since(killed).Round(100*time.Millisecond))
+	if !isFrozen(victim, uid) {
+		t.Errorf("%s runs beside its successor", pod)
+	}
+	t.Logf("frozen %s after the kill, replaced after %s", frozen.Round(100*time.Millisecond), time.Since(killed).Round(100*time.Millisecond))
 
 	ctx, cancel := context.WithTimeout(t.Context(), soon)
 	defer cancel()
 	if err := errors.Join(victim.Start(), victim.Await(ctx)); err != nil {
 		t.Fatal(err)
 	}
+	polling.Until(t, often, soon, "the replaced pod's processes end", func(context.Context) error {
+		if left := processesOfPod(t, uid); len(left) > 0 {
+			return fmt.Errorf("processes %v", left)
+		}
+		return nil
+	})
 	c.readyPods(t, soon, ns, "app=db", 3)
 }
 
