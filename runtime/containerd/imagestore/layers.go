@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
@@ -24,14 +25,10 @@ import (
 	"shoal/internal/sleep"
 )
 
-const (
-	// beginWait is how long a layer is waited for that this node was said to fetch.
-	beginWait = time.Second
-	// arrivalPause is the pause between two looks at a layer that is still on its way.
-	arrivalPause = 10 * time.Millisecond
-)
+// arrivalPause is the pause between two looks at a layer that is still on its way.
+const arrivalPause = 10 * time.Millisecond
 
-// arrivals are the layers that are being fetched.
+// arrivals are the layers that this node is fetching, or is looking for on other nodes.
 type arrivals struct {
 	mu sync.Mutex
 	on map[string]*arrival // by origin.key
@@ -39,11 +36,14 @@ type arrivals struct {
 
 type arrival struct {
 	blob  ocispec.Descriptor
-	ended chan struct{} // it is in the store, or will not be
+	ended chan struct{} // closed when the layer is in the store, or will not be
+	end   func()
+	// sourced is set once the layer has a source. Before that, nodes that all look for the layer must not take each other for a source.
+	sourced atomic.Bool
 }
 
-// begin notes that a layer is being fetched, until the returned function is called.
-func (a *arrivals) begin(key string, blob ocispec.Descriptor) (ended func()) {
+// begin records an arrival, until its end is called.
+func (a *arrivals) begin(key string, blob ocispec.Descriptor) *arrival {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.on == nil {
@@ -51,7 +51,7 @@ func (a *arrivals) begin(key string, blob ocispec.Descriptor) (ended func()) {
 	}
 	one := &arrival{blob: blob, ended: make(chan struct{})}
 	a.on[key] = one
-	return sync.OnceFunc(func() {
+	one.end = sync.OnceFunc(func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if a.on[key] == one {
@@ -59,6 +59,7 @@ func (a *arrivals) begin(key string, blob ocispec.Descriptor) (ended func()) {
 		}
 		close(one.ended)
 	})
+	return one
 }
 
 func (a *arrivals) find(key string) *arrival {
@@ -69,7 +70,7 @@ func (a *arrivals) find(key string) *arrival {
 
 // HasLayer reports whether a layer is here or on its way. key is DIGEST@ORIGIN: a layer from another origin does not count.
 func (s *Store) HasLayer(ctx context.Context, key string) bool {
-	if s.arrivals.find(key) != nil {
+	if arriving := s.arrivals.find(key); arriving != nil && arriving.sourced.Load() {
 		return true
 	}
 	_, err := s.storedLayer(s.in(ctx), key)
@@ -101,7 +102,9 @@ func (s *Store) openLayer(ctx context.Context, key string) (content.ReaderAt, er
 // ServeLayer sends the layer with a key as for HasLayer, also one that is still on its way. It authenticates nobody: the listener must.
 func (s *Store) ServeLayer(w http.ResponseWriter, r *http.Request, key string) {
 	ctx := s.in(r.Context())
-	for deadline := time.Now().Add(beginWait); ; {
+	for {
+		// An arrival ends after its layer is stored. In the other order, a layer that is stored between the two lookups would be missed by both.
+		arriving := s.arrivals.find(key)
 		if blob, err := s.openLayer(ctx, key); err == nil {
 			defer blob.Close()
 			w.Header().Set("Content-Length", strconv.FormatInt(blob.Size(), 10))
@@ -109,15 +112,14 @@ func (s *Store) ServeLayer(w http.ResponseWriter, r *http.Request, key string) {
 			_, _ = io.Copy(w, content.NewReader(blob))
 			return
 		}
-		if arriving := s.arrivals.find(key); arriving != nil {
-			if file, err := s.openIngest(ctx, key); err == nil {
-				defer file.Close()
-				w.Header().Set("Content-Length", strconv.FormatInt(arriving.blob.Size, 10))
-				_ = arriving.follow(ctx, w, file)
-				return
-			}
-		} else if time.Now().After(deadline) {
+		if arriving == nil {
 			http.Error(w, "this node does not have the layer", http.StatusGone)
+			return
+		}
+		if file, err := s.openIngest(ctx, key); err == nil {
+			defer file.Close()
+			w.Header().Set("Content-Length", strconv.FormatInt(arriving.blob.Size, 10))
+			_ = arriving.follow(ctx, w, file)
 			return
 		}
 		if sleep.For(ctx, arrivalPause) != nil {

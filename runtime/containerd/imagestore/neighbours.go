@@ -24,24 +24,26 @@ func (p *pull) open(ctx context.Context, blob ocispec.Descriptor, askNeighbours 
 		return body, false, err
 	}
 	key := p.from.key(blob)
+	// Asking makes this node the source of later nodes, whose requests may come before the answer does.
+	arriving := p.store.arrivals.begin(key, blob)
 	if askNeighbours {
 		if body, err = config.Neighbours(ctx, key); err != nil {
 			config.Logger.Debug("a layer comes from the registry", "digest", blob.Digest, "error", err)
 		}
 	}
-	ended := p.store.arrivals.begin(key, blob)
+	arriving.sourced.Store(true)
 	if err == nil && body != nil {
 		if p.from.offers(ctx, blob) {
 			registry := func() (io.ReadCloser, error) { return p.from.fetch(ctx, blob) }
-			return &borrowed{source: body, blob: blob, ended: ended, registry: registry}, true, nil
+			return &borrowed{source: body, blob: blob, ended: arriving.end, registry: registry}, true, nil
 		}
 		body.Close()
 	}
 	if body, err = p.from.fetch(ctx, blob); err != nil {
-		ended()
+		arriving.end()
 		return nil, false, err
 	}
-	return &fetched{body, ended}, false, nil
+	return &fetched{body, arriving.end}, false, nil
 }
 
 // fetched is a layer on its way from the registry.
