@@ -108,3 +108,24 @@ func (p *planner) imageWaiting(c *corev1.Container) *corev1.ContainerStateWaitin
 		fmt.Sprintf("Back-off pulling image %q", c.Image))
 	return &corev1.ContainerStateWaiting{Reason: reasonImageBackOff, Message: message}
 }
+
+// imageChangeGap bounds how long the gap between a container and its successor with a new image goes unreported.
+const imageChangeGap = time.Second
+
+// noteImageChange marks the status as transient during that gap. The kubelet stops the container, pulls the image and starts the successor in
+// one sync, and reports nothing in between. Upstream's conformance spec "the lifecycle of Pods and PodStatus" depends on that.
+func (p *planner) noteImageChange() {
+	for i := range p.state.Containers {
+		old := &p.state.Containers[i]
+		c := FindContainer(p.pod, old.Name)
+		if c == nil || old.Status != engine.StatusExited || old.Image == c.Image || p.waiting[c.Name] != nil {
+			continue
+		}
+		latest := p.latest[c.Name]
+		started := latest.ID != old.ID && latest.Status != engine.StatusCreated
+		if until := old.FinishedAt.Add(imageChangeGap); !started && p.now.Before(until) {
+			p.out.Transient = true
+			p.wake(until)
+		}
+	}
+}

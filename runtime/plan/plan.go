@@ -42,6 +42,7 @@ func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
 		p.end()
 	default:
 		p.prepare()
+		p.noteImageChange()
 	}
 	if !p.ending {
 		p.removeOld()

@@ -176,6 +176,8 @@ type Decision struct {
 	Probes  []ProbeTarget
 	Notices []Notice
 	Status  corev1.PodStatus
+	// Transient says not to report Status: a container is between two images.
+	Transient bool
 	// Wake is when to plan again though nothing happened; zero means never.
 	Wake time.Time
 	// Done says that nothing is left and nobody waits: the worker may end.

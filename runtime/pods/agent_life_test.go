@@ -488,6 +488,48 @@ func TestChangedImageReplacesTheContainer(t *testing.T) {
 	})
 }
 
+// TestChangedImageIsReportedAsByTheKubelet: a quick change of image never shows the pod as unready. A slow or failed one does.
+func TestChangedImageIsReportedAsByTheKubelet(t *testing.T) {
+	for name, test := range map[string]struct {
+		latency time.Duration // of each call of the runtime
+		pull    error
+		unready bool
+	}{
+		"quick":  {latency: 50 * time.Millisecond},
+		"slow":   {latency: 2 * time.Second, unready: true},
+		"failed": {latency: 50 * time.Millisecond, pull: engine.ErrImagePull, unready: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, r *rig) {
+				r.engine.Latency = test.latency
+				r.engine.PullErr = func(string) error { return test.pull }
+				var unready atomic.Bool
+				r.cluster.answer = func(_ *corev1.Pod, s corev1.PodStatus) {
+					if s.ObservedGeneration == 2 && condition(s, corev1.PodReady).Status != corev1.ConditionTrue {
+						unready.Store(true)
+					}
+				}
+				r.start()
+				pod := newPod("web")
+				r.agent.Set([]*corev1.Pod{pod})
+				after(time.Minute)
+				pod = pod.DeepCopy()
+				pod.Generation = 2
+				pod.Spec.Containers[0].Image = "other:2"
+				r.agent.Upsert(pod)
+				after(test.latency + 1200*time.Millisecond)
+				if unready.Load() != test.unready {
+					t.Errorf("reported as unready: %t, want %t", unready.Load(), test.unready)
+				}
+				after(time.Minute)
+				if c := containerStatus(t, r.cluster.status(pod), "main"); c.Ready != (test.pull == nil) || c.Ready && c.Image != "other:2" {
+					t.Errorf("status %+v", c)
+				}
+			})
+		})
+	}
+}
+
 func TestReadinessGates(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.start()

@@ -84,7 +84,7 @@ func (w *worker) step(ctx context.Context, predecessor, rival *corev1.Pod) (wake
 	}
 	w.reconcileProbes(ctx, d.Probes)
 	// Of a pod that is being deleted the first word of its end is the last.
-	if w.state.Bound && !w.state.Removed && (w.pod.DeletionTimestamp == nil || !over(w.report.want)) {
+	if w.state.Bound && !w.state.Removed && !d.Transient && (w.pod.DeletionTimestamp == nil || !over(w.report.want)) {
 		w.report.offer(ctx, w, d.Status)
 	}
 	return plan.Earliest(d.Wake, w.refreshAt, w.expiry()), d.Done
