@@ -28,7 +28,7 @@ type host struct {
 	rejections rejections
 	starts     *slots // for making sandboxes and containers
 	stuck      stuckStarts
-	servers    sync.Map // a *sync.Mutex for each Compose service with a volume; see lockServer
+	servers    [64]sync.Mutex // by the hash of a Compose service's name; see lockServer
 }
 
 func newHost(cfg Config) *host {

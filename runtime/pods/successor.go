@@ -2,9 +2,9 @@ package pods
 
 import (
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -88,8 +88,8 @@ func (w *worker) lockServer() (unlock func()) {
 	if service == "" || len(writers.Of(&pod.Spec)) == 0 {
 		return func() {}
 	}
-	stored, _ := w.host.servers.LoadOrStore(types.NamespacedName{Namespace: pod.Namespace, Name: service}, &sync.Mutex{})
-	lock := stored.(*sync.Mutex)
+	hash := crc32.ChecksumIEEE([]byte(pod.Namespace + "/" + service))
+	lock := &w.host.servers[hash%uint32(len(w.host.servers))]
 	lock.Lock()
 	return lock.Unlock
 }
