@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
+	"shoal/internal/failover"
 	"shoal/internal/httpproxy"
 )
 
@@ -149,33 +150,11 @@ func firstLive(hosts []string, config *rest.Config) string {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
-	answered := make(chan string, len(hosts))
-	failed := make(chan struct{}, len(hosts))
-	for i, next := 0, 0; i < len(hosts); {
-		if next < len(hosts) {
-			host := hosts[next]
-			next++
-			go func() {
-				if probe(ctx, host, tlsConfig) == nil {
-					answered <- host
-				} else {
-					failed <- struct{}{}
-				}
-			}()
-		}
-		var headStart <-chan time.Time
-		if next < len(hosts) {
-			headStart = time.After(probeStagger)
-		}
-		select {
-		case host := <-answered:
-			return host
-		case <-failed:
-			i++
-		case <-headStart:
-		case <-ctx.Done():
-			return hosts[0]
-		}
+	headStart := func(int) time.Duration { return probeStagger }
+	if host, found := failover.First(ctx, hosts, headStart, func(ctx context.Context, host string) bool {
+		return probe(ctx, host, tlsConfig) == nil
+	}); found {
+		return host
 	}
 	return hosts[0]
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"shoal/internal/failover"
 )
 
 const (
@@ -132,40 +134,29 @@ func (p *Peers) look(unlessWithin time.Duration) <-chan struct{} {
 func (p *Peers) firstReady(current, others int) (first int, heard bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookTimeout)
 	defer cancel()
-	const none = -1
+	candidates := []int{current}
+	for n := range min(len(p.all), maxAsked) {
+		if i := (others + n) % len(p.all); i != current {
+			candidates = append(candidates, i)
+		}
+	}
+	onlyCurrent := func(i int) time.Duration {
+		if i == 0 {
+			return headStart
+		}
+		return 0
+	}
 	speaks := make([]atomic.Bool, len(p.all))
-	answers := make(chan int, maxAsked+1)
-	ask := func(i int) {
+	if first, found := failover.First(ctx, candidates, onlyCurrent, func(ctx context.Context, i int) bool {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.all[i].URL.JoinPath("readyz").String(), nil)
 		var response *http.Response
 		if err == nil {
 			response, err = p.all[i].Transport.RoundTrip(request)
 		}
 		speaks[i].Store(err == nil)
-		if err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusOK {
-			i = none
-		}
-		answers <- i
-	}
-	go ask(current)
-	awaited := 1
-	select {
-	case first := <-answers:
-		if awaited--; first != none {
-			return first, true
-		}
-	case <-time.After(headStart):
-	}
-	for n := range min(len(p.all), maxAsked) {
-		if i := (others + n) % len(p.all); i != current {
-			awaited++
-			go ask(i)
-		}
-	}
-	for range awaited {
-		if first := <-answers; first != none {
-			return first, true
-		}
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+	}); found {
+		return first, true
 	}
 	for n := range speaks {
 		if i := (current + n) % len(speaks); speaks[i].Load() {
