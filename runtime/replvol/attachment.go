@@ -157,9 +157,9 @@ func (g *attachment) Size() int64 { return g.v.size.Load() }
 
 // Read implements fuse.Device.
 func (g *attachment) Read(p []byte, at int64) error {
-	ended := g.v.watchDisk()
+	watch := g.v.watchDisk()
 	err := g.v.disk.Read(p, at)
-	ended()
+	watch.stop()
 	if g.gone.Load() { // the image may be another replica's by now
 		return errGone
 	}

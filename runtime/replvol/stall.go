@@ -59,13 +59,26 @@ func (v *volume) markStalled(stalled bool) {
 	}
 }
 
-// watchDisk times one disk operation, until the caller calls ended without the volume's lock.
-func (v *volume) watchDisk() (ended func()) {
-	timer := time.AfterFunc(hungTimeout, func() { v.with(func() { v.stall.hung++ }) })
-	return func() {
-		if !timer.Stop() {
-			v.with(func() { v.stall.hung-- })
-		}
+// diskWatch times disk operations that follow each other. Its methods are called without the volume's lock.
+type diskWatch struct {
+	v     *volume
+	timer *time.Timer
+}
+
+// watchDisk begins to time an operation.
+func (v *volume) watchDisk() diskWatch {
+	return diskWatch{v, time.AfterFunc(hungTimeout, func() { v.with(func() { v.stall.hung++ }) })}
+}
+
+// next ends an operation and begins the next.
+func (w diskWatch) next() { w.ended(w.timer.Reset(hungTimeout)) }
+
+// stop ends the last operation.
+func (w diskWatch) stop() { w.ended(w.timer.Stop()) }
+
+func (w diskWatch) ended(inTime bool) {
+	if !inTime {
+		w.v.with(func() { w.v.stall.hung-- })
 	}
 }
 

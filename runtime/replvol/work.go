@@ -54,10 +54,9 @@ func (v *volume) workOn(count func([]protocol.Op) int) bool {
 }
 
 func (v *volume) do(ops []protocol.Op) {
-	ended := v.watchDisk()
+	watch := v.watchDisk()
 	err := v.disk.Do(ops, func(n int, data []byte) {
-		ended()
-		ended = v.watchDisk()
+		watch.next()
 		v.with(func() {
 			t := now()
 			for i := range ops[:n] {
@@ -72,7 +71,8 @@ func (v *volume) do(ops []protocol.Op) {
 		})
 		ops = ops[n:]
 	})
-	if ended(); err != nil {
+	watch.stop()
+	if err != nil {
 		v.fail(err)
 	}
 }
