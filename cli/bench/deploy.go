@@ -218,7 +218,7 @@ func (s *session) measureCompose(ctx context.Context, l *lab.Lab, api kubernetes
 	return []Row{
 		{What: "peer up of an unchanged Compose project", Unit: "ms", Measured: milliseconds(again), Aim: Aim{Most: 1000}},
 		{What: "objects that it writes (aim: 0)", Unit: "objects", Measured: sampleOf(written)},
-		{What: "commit of a crashing container → rollback committed", Unit: "s", Measured: seconds(rollbacks), Aim: Aim{Most: 15}},
+		{What: "commit of a crashing container → rollback committed", Unit: "s", Measured: seconds(rollbacks), Aim: Aim{Most: 10}},
 		{What: "the same → peer up has seen the old pods stay ready, and exits", Unit: "s", Measured: seconds(confirmed)},
 		{What: "failed requests meanwhile (aim: 0)", Unit: "requests", Measured: sampleOf(failed)},
 	}, nil

@@ -207,7 +207,7 @@ func metaLeader(ctx context.Context, l *lab.Lab) (string, error) {
 	return metaLeaderOf(status)
 }
 
-// metaLeaderOf reads it from what a peer says; shards name peers by their IDs. PURE.
+// metaLeaderOf reads it from what a peer says; shards name peers by their IDs.
 func metaLeaderOf(status adminapi.Status) (string, error) {
 	for _, shard := range status.Shards {
 		for _, p := range status.Peers {
