@@ -71,7 +71,7 @@ func (n namespace) dial(ctx context.Context, network string, to netip.AddrPort) 
 	return dialer.DialContext(ctx, network, to.String())
 }
 
-// listen opens a TCP port. The kernel completes handshakes by itself, so nothing has to accept the connections.
+// listen opens a TCP port. The kernel completes the handshakes, so nothing has to accept the connections.
 func (n namespace) listen(at netip.AddrPort) (net.Listener, error) {
 	leave, err := n.enter()
 	if err != nil {

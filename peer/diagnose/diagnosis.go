@@ -215,7 +215,7 @@ func (p *Snapshot) blocked(pod *corev1.Pod) (diagnosis, bool) {
 			d.sign = Waits
 			d.stage = volumes
 			d.reason = "waits for another pod to leave its volume"
-			d.step = "Stop the other pod, or let it finish. This pod then starts by itself."
+			d.step = "Stop the other pod, or let it finish. This pod then starts automatically."
 		case "InvalidImageName":
 			d.stage, d.reason, d.step = image, "has the invalid image name "+s.Image, "Correct the image of container "+s.Name+"."
 		case "ErrImageNeverPull":

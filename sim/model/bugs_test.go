@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// deliberateBugs are all of them, each with the checker that must find it, and the seed and the story in which it does. docs/testing.md has
-// the same table for people.
+// deliberateBugs are all of them, each with the checker that must find it, and the seed and the story in which it does.
 var deliberateBugs = []struct {
 	bug, checker string
 	seed         uint64

@@ -40,7 +40,7 @@ func (h heap) worthCollecting(start heap) bool {
 	return garbage > max(pageGarbage, h.live/pageGarbagePart)
 }
 
-// collectPages collects what the pages of long lists have left since a list's start, once that is worth it. The collector would do so by itself, but
+// collectPages collects what the pages of long lists have left since a list's start, once that is worth it. The collector would do so too, but
 // beside the lists: while it goes through a large store on a busy machine, they go on and leave as much again.
 func collectPages(start heap) {
 	collecting.Lock()

@@ -43,7 +43,7 @@ type Entry struct {
 	guestProblem atomic.Pointer[string]
 }
 
-// Enter creates or loads this peer's identity and finds its address. It logs and retries errors that can clear by themselves, such as a
+// Enter creates or loads this peer's identity and finds its address. It logs and retries transient errors, such as a
 // cluster whose first host is not up yet. An error that would recur at every start is [Final].
 func Enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, error) {
 	e, err := enter(ctx, cfg, retrier)

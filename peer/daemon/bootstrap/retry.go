@@ -43,7 +43,7 @@ const (
 // ErrStopped means that the peer was told to stop while its startup was waiting.
 var ErrStopped = errors.New("the peer was stopped while it waited")
 
-// Retrier retries the steps of startup whose errors can clear by themselves.
+// Retrier retries the steps of startup whose errors are transient.
 type Retrier struct {
 	Log    *slog.Logger
 	reason atomic.Pointer[string]
