@@ -1,4 +1,4 @@
-# Everything a developer or CI does, by name. `just` alone lists it; where just is missing: npx -y rust-just <recipe>.
+# Everything a developer or CI does, by name. `just` alone lists it; where just is missing: npx -y rust-just@1.40 <recipe>.
 
 export GOFLAGS := `bash -c '. hack/flags.sh && echo "$GOFLAGS"'`
 export CGO_ENABLED := "0"

@@ -78,7 +78,7 @@ func TestNamedThingsExist(t *testing.T) {
 			if i := slices.Index(command, "just"); i == 0 && len(command) > 1 && !recipes[command[1]] {
 				t.Errorf("%s: there is no recipe %s", m.At, command[1])
 			}
-			if i := slices.Index(command, "rust-just"); i > 0 && len(command) > i+1 && !recipes[command[i+1]] {
+			if i := slices.Index(command, "rust-just@1.40"); i > 0 && len(command) > i+1 && !recipes[command[i+1]] {
 				t.Errorf("%s: there is no recipe %s", m.At, command[i+1])
 			}
 			if err := goTest(command, functions); err != nil {

@@ -123,7 +123,7 @@ func TestInstall(t *testing.T) {
 	}
 	// What is built already need not be built again, if it is the same: go build and hack/embedded.sh look.
 	script := `cd "$1"; mkdir -p bin; cp "$2" bin/; cp "$3"/bin/peer-* bin/; cp "$3"/runtime/containerd/embedded/binary/*.zst runtime/containerd/embedded/binary/
-just=just; command -v just >/dev/null || just="npx -y rust-just"
+just=just; command -v just >/dev/null || just="npx -y rust-just@1.40"
 $just ldflags="-s -w -X shoal/cli.version=` + testedVersion + `" install`
 	command := exec.CommandContext(t.Context(), "bash", "-ec", script, "install", clone, tools.peer, root)
 	command.Env = append(os.Environ(), "DESTDIR="+m.root)
