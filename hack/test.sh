@@ -33,6 +33,7 @@ needs=(
     skopeo                              # the registry
     dnsmasq-base tinyproxy-bin          # stub domains, HTTP proxy
     openssh-client buildah redis-tools sqlite3  # peer setup and peer up
+    curl                                # the manual's CI job
 )
 if [ "$(uname -m)" = x86_64 ]; then needs+=(user-mode-linux secilc); fi # cgroup v2 and SELinux; Debian has this kernel only for x86
 echo "test: needs these Debian packages, and installs those that are missing: ${needs[*]}"
