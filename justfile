@@ -108,6 +108,7 @@ bench *ARGS: build
     bash hack/kubernetes.sh || echo "bench: the benchmark kubernetes cannot run"
     go build -ldflags "-s -w" -o bin/ ./cli/bench/etcdref ./cli/bench/storeref ./cli/bench/hollow github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
     go test -c -ldflags "-s -w" -o bin/peerbench ./peer/leader/datashard
+    go test -c -ldflags "-s -w" -o bin/serverbench ./peer
     go test -c -ldflags "-s -w" -o bin/policybench ./mesh/policy
     go test -c -ldflags "-s -w" -o bin/meshbench ./mesh
     bin/peer bench {{ARGS}}

@@ -1,6 +1,9 @@
 package bench
 
-import "context"
+import (
+	"context"
+	"fmt"
+)
 
 // measureCustom takes the memory that custom resources cost which nobody uses.
 func measureCustom(ctx context.Context, s *session) (rows []Row, err error) {
@@ -13,11 +16,14 @@ func measureCustom(ctx context.Context, s *session) (rows []Row, err error) {
 	}
 	var heaps []goBenchmark
 	err = s.step("define "+kinds+" custom resources", func() (err error) {
-		heaps, err = s.runBenchmarks(ctx, "^BenchmarkCustomResources$", "-custom.kinds="+kinds)
+		heaps, err = s.runBenchmarksOf(ctx, serverBenchmarks, "^BenchmarkCustomResources$", "-custom.kinds="+kinds)
 		return err
 	})
-	if err != nil || len(heaps) < 2 {
+	if err != nil {
 		return nil, err
+	}
+	if len(heaps) < 2 {
+		return nil, fmt.Errorf("%s has %d results instead of two", serverBenchmarks, len(heaps))
 	}
 	without, with := heaps[0], heaps[1]
 	return []Row{

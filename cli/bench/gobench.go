@@ -14,6 +14,7 @@ import (
 // Programs that hold the benchmarks of a package, whose parts are wired in its tests and nowhere else.
 const (
 	leadBenchmarks   = "peerbench"   // of peer/leader/datashard: leaders over simulated nodes
+	serverBenchmarks = "serverbench" // of peer: one whole peer
 	policyBenchmarks = "policybench" // of mesh/policy, in network namespaces of their own
 	meshBenchmarks   = "meshbench"   // of mesh, in the same way
 )
