@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/keymutex"
 )
 
 // host is what the workers of an agent share.
@@ -28,16 +28,17 @@ type host struct {
 	rejections rejections
 	starts     *slots // for making sandboxes and containers
 	stuck      stuckStarts
-	servers    [64]sync.Mutex // by the hash of a Compose service's name; see lockServer
+	servers    keymutex.KeyMutex // by Compose service; see lockServer
 }
 
 func newHost(cfg Config) *host {
 	return &host{
 		cfg: cfg, log: cfg.Logger,
-		paths:  paths{root: cfg.DataDir, logDir: orText(cfg.LogDir, filepath.Join(cfg.DataDir, "logs")), linkDir: cfg.LinkDir},
-		prober: prober{dial: cfg.Dial, exec: cfg.Engine.Exec},
-		starts: newSlots(orCount(cfg.StartConcurrency, 8)),
-		stuck:  stuckStarts{pods: map[*time.Timer]string{}},
+		paths:   paths{root: cfg.DataDir, logDir: orText(cfg.LogDir, filepath.Join(cfg.DataDir, "logs")), linkDir: cfg.LinkDir},
+		prober:  prober{dial: cfg.Dial, exec: cfg.Engine.Exec},
+		starts:  newSlots(orCount(cfg.StartConcurrency, 8)),
+		stuck:   stuckStarts{pods: map[*time.Timer]string{}},
+		servers: keymutex.NewHashed(64),
 	}
 }
 

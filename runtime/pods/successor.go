@@ -2,7 +2,6 @@ package pods
 
 import (
 	"fmt"
-	"hash/crc32"
 	"slices"
 	"strings"
 	"time"
@@ -88,10 +87,9 @@ func (w *worker) lockServer() (unlock func()) {
 	if service == "" || len(writers.Of(&pod.Spec)) == 0 {
 		return func() {}
 	}
-	hash := crc32.ChecksumIEEE([]byte(pod.Namespace + "/" + service))
-	lock := &w.host.servers[hash%uint32(len(w.host.servers))]
-	lock.Lock()
-	return lock.Unlock
+	key := pod.Namespace + "/" + service
+	w.host.servers.LockKey(key)
+	return func() { _ = w.host.servers.UnlockKey(key) } // the hashed implementation returns no error
 }
 
 // rival returns a running pod on this node that excludes this one, or nil: a one-off pod that runs in place of this pod's service, or the
