@@ -22,6 +22,7 @@ func TestReplicatedVolumes(t *testing.T) {
 		{"one host has one copy, and a second gets the other", r.oneHost},
 		{"what cannot be is said", r.refusals},
 		{"sizes hold, and space is given back", r.sizes},
+		{"a host that shuts down keeps no volume attached", r.shutdown},
 		{"volumes grow", r.growth},
 		{"a clone has the moment at which it was asked for", r.clones},
 		{"a snapshot outlives its volume", r.snapshots},

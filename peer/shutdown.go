@@ -42,8 +42,7 @@ func awaitStop(ctx context.Context, what string, wait func() error) error {
 func (s *server) handOver() {
 	s.host.DeclineLeadership()
 	s.endPods(func(ctx context.Context) {
-		// Sync now: later in the host's shutdown the network is down, and the other replicas are unreachable.
-		if err := s.volumeAgent.Sync(ctx); err != nil {
+		if err := s.volumeAgent.DetachAll(ctx); err != nil {
 			s.log.Warn("data that pods have not synced may be missing from their replicated volumes", "error", err)
 		}
 	})

@@ -353,9 +353,6 @@ func (h *Host) syncFiles(ctx context.Context, volume string) {
 	}
 }
 
-// Sync has what pods have written reach all copies, for a host that shuts down.
-func (h *Host) Sync(ctx context.Context) error { return driver.Sync(ctx, h.StateDir, "") }
-
 // evict deletes the pods that have lost a volume. Their mounts are of no use, so they cannot start again; their owners make new ones.
 func (h *Host) evict(ctx context.Context, name string) error {
 	h.mu.Lock()
