@@ -9,14 +9,36 @@ import (
 	"shoal/internal/sleep"
 )
 
-// pingTimeout is how long a peer has to respond before it counts as stalled.
-const pingTimeout = 100 * time.Millisecond
+// A peer that does not respond to a ping in time counts as stalled. On an overloaded host it is only slow, and stalls over and over. Vouching
+// costs handshakes on this host and others, which would sustain the overload. So each stall that ends doubles the timeout, until no ping was
+// needed for calmAfter.
+const (
+	firstPingTimeout = 100 * time.Millisecond
+	maxPingTimeout   = 16 * firstPingTimeout
+	calmAfter        = time.Minute
+)
 
 // probe is what the stand-in knows of the connected peer's responsiveness.
 type probe struct {
 	supported bool // peers up to 0.3 do not respond to pings
 	pinged    bool // a response is outstanding
 	stalled   bool // the stand-in vouches and serves DNS because of it
+	timeout   time.Duration
+	lastLook  time.Time
+}
+
+// nextTimeout returns the timeout of a ping that is sent now.
+func (p *probe) nextTimeout(now time.Time) time.Duration {
+	if now.Sub(p.lastLook) > calmAfter {
+		p.timeout = firstPingTimeout
+	}
+	p.lastLook = now
+	return p.timeout
+}
+
+func (p *probe) endStall() {
+	p.stalled = false
+	p.timeout = min(2*p.timeout, maxPingTimeout)
 }
 
 // watchStalls treats a stalled peer like one that has exited, until ctx ends.
@@ -31,14 +53,13 @@ func (s *StandIn) watchStalls(ctx context.Context) {
 		case !known:
 			wait = deadlines.Stall
 		case wait <= 0:
-			wait = pingTimeout
-			s.ping()
+			wait = s.ping()
 		}
 	}
 }
 
-// ping sends a ping, or takes the peer for stalled if the previous ping has no response.
-func (s *StandIn) ping() {
+// ping sends a ping, or takes the peer for stalled if the previous ping has no response. It returns when to call it again.
+func (s *StandIn) ping() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -51,6 +72,7 @@ func (s *StandIn) ping() {
 		s.vouch()
 		s.beginNames()
 	}
+	return s.probe.nextTimeout(time.Now())
 }
 
 // resumed handles the response to a ping. s.mu is held.
@@ -59,7 +81,7 @@ func (s *StandIn) resumed(conn *net.UnixConn) {
 	if !s.probe.stalled {
 		return
 	}
-	s.probe.stalled = false
+	s.probe.endStall()
 	s.endVouching()
 	if s.names {
 		s.endNames()

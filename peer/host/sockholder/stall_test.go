@@ -56,4 +56,33 @@ func TestStalledPeerIsVouchedFor(t *testing.T) {
 	go func() { _ = client.Run(t.Context(), func(net.Conn) {}) }()
 	until("the peer learns that it was vouched for", client.Vouched)
 	until("the stand-in has stopped", func() bool { return !vouching.Load() })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.probe.timeout <= firstPingTimeout {
+		t.Errorf("after a stall, a ping's timeout is %s", s.probe.timeout)
+	}
+}
+
+// TestSlowPeerStallsRarely: the peer of an overloaded host takes a second for each response, for ten minutes.
+func TestSlowPeerStallsRarely(t *testing.T) {
+	var p probe
+	now := time.Unix(0, 0)
+	stalls := 0
+	for range 600 {
+		if p.nextTimeout(now) < time.Second {
+			stalls++
+			p.endStall()
+		}
+		now = now.Add(time.Second)
+	}
+	if stalls != 4 {
+		t.Errorf("the peer has stalled %d times", stalls)
+	}
+	p.endStall()
+	if got := p.nextTimeout(now); got != maxPingTimeout {
+		t.Errorf("the timeout has grown to %s", got)
+	}
+	if got := p.nextTimeout(now.Add(calmAfter + time.Second)); got != firstPingTimeout {
+		t.Errorf("after the overload, the timeout is %s", got)
+	}
 }
