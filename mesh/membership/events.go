@@ -140,7 +140,7 @@ func (m *Membership) apply(change serf.MemberEvent) {
 // giveUp notes that a member has failed: at once, or when the verdict has stood for a while, if round trips are long or gossip is doubted.
 func (m *Membership) giveUp(member Member) {
 	stand := min(standRoundTrips*m.transport.roundTrips.longest(time.Now()), errsWithin)
-	if stand > 0 {
+	if stand > 0 && m.verifications.Allow() {
 		go m.verify(member.Address)
 	}
 	if !m.doubt.gaveUp(member.PeerID, time.Now()) {

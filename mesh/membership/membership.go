@@ -22,6 +22,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
+	"golang.org/x/time/rate"
 	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/mesh/relay"
@@ -79,6 +80,8 @@ type Membership struct {
 	keyring   *memberlist.Keyring
 	transport *transport
 	digest    *digest
+	// verifications limits the calls of verify.
+	verifications *rate.Limiter
 
 	table                 // its lock also guards what follows
 	warned   atomic.Int64 // when noteLate last warned, in Unix seconds
@@ -101,6 +104,8 @@ func Open(c Config) (*Membership, error) {
 		digest:    newDigest(),
 		doubt:     newDoubt(),
 		withheld:  map[string]*time.Timer{},
+
+		verifications: rate.NewLimiter(rate.Every(verifyEvery), verifyBurst),
 	}
 	m.put(EventJoined, Member{PeerID: c.PeerID, Name: c.Name, Address: c.Advertise, Tags: c.Tags, Status: Alive})
 

@@ -21,6 +21,10 @@ const (
 	maxRoundTrip, samplesLast = time.Second, time.Minute
 	// warnRoundTrip is where elections and evictions begin to suffer.
 	warnRoundTrip = 200 * time.Millisecond
+	// After verifyBurst verdicts, one is verified per verifyEvery. Overloaded hosts have long round trips too, and a handshake from every member
+	// for every verdict would keep them overloaded.
+	verifyBurst = 3
+	verifyEvery = 10 * time.Second
 )
 
 // roundTrips measures the round trips that exceed probeTimeout, for which memberlist reports none. A sample is the time from a late probe until the

@@ -1,9 +1,14 @@
 package membership
 
 import (
+	"context"
+	"net"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/serf/serf"
 )
 
 func TestRoundTripEstimate(t *testing.T) {
@@ -84,4 +89,29 @@ func TestRoundTripOverAWAN(t *testing.T) {
 			t.Logf("at %s: measured %s, and noticed a dead member after %s", roundTrip, measured, took)
 		})
 	}
+}
+
+// TestFewVerdictsAreVerified: among overloaded hosts, every round trip is long and gossip gives up ten members each second.
+func TestFewVerdictsAreVerified(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		var dials atomic.Int64
+		m := virtual(t, newNetwork(7, 0, 0), 1, func(c *Config) {
+			c.DialStream = func(context.Context, netip.AddrPort) (net.Conn, error) {
+				dials.Add(1)
+				return nil, net.ErrClosed
+			}
+		})
+		address := netip.MustParseAddrPort("10.0.0.2:7443")
+		const span = time.Minute
+		for i, end := 0, time.Now().Add(span); time.Now().Before(end); i++ {
+			m.transport.roundTrips.late(address, time.Now())
+			time.Sleep(100 * time.Millisecond)
+			m.transport.roundTrips.heard(address, time.Now())
+			member := serf.Member{Name: ids(2 + i%20)[0], Addr: address.Addr().AsSlice(), Port: address.Port()}
+			m.apply(serf.MemberEvent{Type: serf.EventMemberFailed, Members: []serf.Member{member}})
+		}
+		if got, most := dials.Load(), int64(verifyBurst+span/verifyEvery); got < verifyBurst || got > most {
+			t.Errorf("%d verdicts were verified, and should be %d to %d", got, verifyBurst, most)
+		}
+	})
 }
