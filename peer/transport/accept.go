@@ -106,7 +106,7 @@ func (l *Link) dispatch(ctx context.Context, raw net.Conn) {
 			return
 		}
 	}
-	turn := &admission{link: l, source: sourceOf(raw)}
+	turn := &admission{link: l, conn: raw, source: sourceOf(raw)}
 	defer turn.end()
 	conn := tls.Server(wholeConn{Conn: raw, admission: turn}, &tls.Config{
 		MinVersion:         tls.VersionTLS13,

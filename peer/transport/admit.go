@@ -2,7 +2,9 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -47,13 +49,28 @@ func (s *slots) release(source netip.Addr) {
 // covers the key exchange and the signature, and never waits for the client.
 type admission struct {
 	link   *Link
+	conn   net.Conn
 	source netip.Addr
 	since  time.Time
 	held   atomic.Bool
 }
 
-// await waits for the turn, before any of the handshake's cryptography is computed. A full peer does not wait.
+var errHungUp = errors.New("the client has closed the connection")
+
+// await precedes all of the handshake's cryptography. It fails for a client that has given up: an overloaded peer would otherwise spend its
+// CPU on the abandoned attempts, and be too late for their repetitions.
 func (a *admission) await(ctx context.Context, protocol string) error {
+	if err := a.take(ctx, protocol); err != nil {
+		return err
+	}
+	if hungUp(a.conn) {
+		return errHungUp
+	}
+	return nil
+}
+
+// take waits for the turn. A full peer does not wait.
+func (a *admission) take(ctx context.Context, protocol string) error {
 	l := a.link
 	if !l.turns.tryTake() {
 		if l.config.Reserved(a.source) || bugs.On(bugs.UnboundedHandshakes) {

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"net"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -36,9 +37,20 @@ func (c *Conn) Stalled() (stalled bool) {
 	return stalled
 }
 
+// hungUp reports whether the other end has closed a connection, also if some of its data is still unread. It is false where no kernel can be asked.
+func hungUp(conn net.Conn) (closed bool) {
+	withSocket(conn, func(fd int) {
+		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+		closed = err == nil && (info.State == unix.BPF_TCP_CLOSE_WAIT || info.State == unix.BPF_TCP_CLOSE)
+	})
+	return closed
+}
+
+func (c *Conn) withSocket(use func(fd int)) { withSocket(c.NetConn().(wholeConn).Conn, use) }
+
 // withSocket calls use with the connection's descriptor, unless it has none or is closed.
-func (c *Conn) withSocket(use func(fd int)) {
-	socket, ok := c.NetConn().(wholeConn).Conn.(syscall.Conn)
+func withSocket(conn net.Conn, use func(fd int)) {
+	socket, ok := conn.(syscall.Conn)
 	if !ok {
 		return
 	}

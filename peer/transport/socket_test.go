@@ -68,3 +68,31 @@ func TestSlowReceiverIsNotStalled(t *testing.T) {
 		t.Error("a receiver that acknowledges counts as stalled")
 	}
 }
+
+// TestAbandonedHandshakeIsRefused: the client's first message is still unread when the client closes the connection.
+func TestAbandonedHandshakeIsRefused(t *testing.T) {
+	t.Parallel()
+	client, server := socketPair(t)
+	link := &Link{}
+	link.turns.free = 1
+	admit := func() error {
+		turn := &admission{link: link, conn: server.NetConn().(wholeConn).Conn}
+		defer turn.end()
+		return turn.await(t.Context(), "h2")
+	}
+	if _, err := client.NetConn().Write([]byte("hello")); err != nil {
+		t.Fatal(err)
+	}
+	if err := admit(); err != nil {
+		t.Fatalf("a client that waits is refused: %v", err)
+	}
+	if err := client.NetConn().Close(); err != nil {
+		t.Fatal(err)
+	}
+	polling.Until(t, time.Millisecond, time.Minute, "the client is refused", func(context.Context) error {
+		if err := admit(); !errors.Is(err, errHungUp) {
+			return errors.Join(errors.New("not yet"), err)
+		}
+		return nil
+	})
+}
