@@ -42,9 +42,7 @@ CGO_ENABLED=0 with_memory go build -ldflags "-s -w" -o "$bin/" ./cli/peer-charts
 CGO_ENABLED=0 with_memory go build -ldflags "-s -w" -o "$bin/peer-demo" ./examples/web
 for program in peer-shim peer-runc peer-containerd peer-charts peer-gateway peer-volumes peer-demo; do
     # Compressing takes longer than building: only what changed.
-    sum=$(sha256sum <"$bin/$program")
-    if [ ! -f "$out/$program.zst" ] || [ "$(cat "$bin/$program.sum" 2>/dev/null)" != "$sum" ]; then
+    if ! zstd -dcq "$out/$program.zst" 2>/dev/null | cmp -s - "$bin/$program"; then
         zstd -q -f -12 -T0 "$bin/$program" -o "$out/$program.zst"
-        printf '%s\n' "$sum" >"$bin/$program.sum"
     fi
 done
