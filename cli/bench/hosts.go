@@ -22,6 +22,8 @@ const (
 	crowdOfHosts = 24
 	// joinTogether is how many hosts are added at a time while a cluster grows.
 	joinTogether = 4
+	// joinTimeout ends a benchmark whose cluster has collapsed.
+	joinTimeout = 10 * time.Minute
 	// joinSettles is how long after the last join its work is counted.
 	joinSettles = 10 * time.Second
 	// startSettles is how long after that the last of them still gives back what its start needed, which is more work than a minute of rest.
@@ -143,6 +145,8 @@ func addHosts(ctx context.Context, l *lab.Lab, n int) error {
 			return err
 		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
 	for _, p := range joiners {
 		group.Go(func() error {

@@ -26,6 +26,7 @@ const (
 	starvedFor = 45 * time.Second
 	// calmShare is less than what peers take of the processor that still wait for it.
 	calmShare = 0.8
+	restSpan  = 10 * time.Second
 )
 
 // measureOverload starves a whole cluster, and takes the time that it needs to get over that with little processor time to spare.
@@ -46,27 +47,44 @@ func measureOverload(ctx context.Context, s *session) ([]Row, error) {
 	}); err != nil {
 		return nil, err
 	}
-	if err := s.step(fmt.Sprintf("starve them for %s", starvedFor), func() error { return starve(ctx, l) }); err != nil {
+	var atRest float64
+	if err := s.step("put them on one processor, and watch them for "+restSpan.String(), func() (err error) {
+		for _, p := range l.Peers {
+			err = errors.Join(err, pin(p.Pid()))
+		}
+		if err == nil {
+			atRest, err = shareOfProcessor(ctx, l, restSpan)
+		}
+		return err
+	}); err != nil {
 		return nil, err
+	}
+	rows := []Row{{What: fmt.Sprintf("%d hosts at rest on one processor", size), Unit: "% of a core", Measured: sampleOf([]float64{100 * atRest})}}
+	if err := s.step(fmt.Sprintf("starve them for %s", starvedFor), func() error { return starve(ctx) }); err != nil {
+		return rows, err
 	}
 	begun := time.Now()
 	if err := s.step("wait until they are calm and ready", func() error { return awaitCalm(ctx, l) }); err != nil {
-		return nil, err
+		return rows, err
 	}
 	row := Row{
 		What: fmt.Sprintf("%d starved hosts get one processor back → all are calm and ready", size), Unit: "s",
 		Measured: seconds([]time.Duration{time.Since(begun)}), Aim: Aim{Most: 60},
 	}
-	return []Row{row}, s.closeLab()
+	return append(rows, row), s.closeLab()
 }
 
-// starve puts all peers on one processor for good, and keeps that from them for a while.
-func starve(ctx context.Context, l *lab.Lab) error {
-	for _, p := range l.Peers {
-		if err := pin(p.Pid()); err != nil {
-			return err
-		}
+// shareOfProcessor returns how much of one processor all peers use during a span.
+func shareOfProcessor(ctx context.Context, l *lab.Lab, span time.Duration) (share float64, err error) {
+	used, err := usedDuring(l.Peers, func() error { return sleep.For(ctx, span) })
+	for _, one := range used {
+		share += one.Seconds() / span.Seconds()
 	}
+	return share, err
+}
+
+// starve keeps the peers' processor from them for a while.
+func starve(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, starvedFor)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
@@ -108,11 +126,7 @@ func pin(pid int) error {
 func awaitCalm(ctx context.Context, l *lab.Lab) error {
 	const span = 2 * time.Second
 	return wait.PollUntilContextTimeout(ctx, span, 5*time.Minute, true, func(ctx context.Context) (bool, error) {
-		used, err := usedDuring(l.Peers, func() error { return sleep.For(ctx, span) })
-		var share float64
-		for _, one := range used {
-			share += one.Seconds() / span.Seconds()
-		}
+		share, err := shareOfProcessor(ctx, l, span)
 		if err != nil || share > calmShare {
 			return false, err
 		}
