@@ -68,8 +68,12 @@ func (s *session) addHollow(ctx context.Context, l *lab.Lab, n int, guests bool)
 	if err != nil {
 		return err
 	}
-	for size := len(nodes.Items); n > 0 && err == nil; n -= lab.HollowPerHost {
-		more := min(n, lab.HollowPerHost)
+	perProcess := lab.HollowPerHost
+	if !guests { // a process has one thread, and a starting API server would keep it from the raft voters beside it
+		perProcess = joinTogether
+	}
+	for size := len(nodes.Items); n > 0 && err == nil; n -= perProcess {
+		more := min(n, perProcess)
 		size += more
 		err = s.step(fmt.Sprintf("%d hollow peers join: %d nodes", more, size), func() error {
 			if err := l.AddHollow(ctx, binary, token, more); err != nil {
