@@ -136,7 +136,7 @@ func (p *Snapshot) Candidates() []alerts.Condition {
 	found := slices.Concat(e.nodeProblems(), e.claimProblems(), e.workloadProblems(), e.serviceProblems(), e.routeProblems(), e.otherProblems())
 	found = slices.DeleteFunc(found, func(f *finding) bool { return f == nil })
 	found = slices.Concat(found, e.releaseProblems(), e.unknownWarnings())
-	var list []alerts.Condition
+	list := slices.Grow(e.reported(), len(found))
 	sameFix := map[alerts.Object]*finding{} // several workloads miss the same Secret
 	for _, f := range found {
 		c, root := f.Condition, f.root()
@@ -147,12 +147,12 @@ func (p *Snapshot) Candidates() []alerts.Condition {
 				sameFix[root.Fix] = root
 			}
 		}
-		if root.Key() != f.Key() {
+		if root != f && root.Key() != f.Key() {
 			c.CausedBy = root.Key()
 		}
 		list = append(list, c)
 	}
-	return alerts.Silenced(alerts.Rank(alerts.Merge(e.reported(), list)), p.Silences)
+	return alerts.Silenced(alerts.Rank(list), p.Silences)
 }
 
 // reported are the peers' conditions. A node knows only the exit code of a crash loop, so the diagnosis of the pod replaces its text.

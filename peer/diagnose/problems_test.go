@@ -371,3 +371,18 @@ func BenchmarkProblems(b *testing.B) {
 	}
 	b.ReportMetric(100*(cputime.Used()-before).Seconds()/float64(b.N)/10, "%core")
 }
+
+// BenchmarkProblemsOfEveryPod is `peer status` in a cluster with 100,000 unschedulable pods without owners, each of which is a problem.
+func BenchmarkProblemsOfEveryPod(b *testing.B) {
+	const pods = 100_000
+	c := cluster{}
+	for i := range pods {
+		c.pod(fmt.Sprint("team-", i%16), fmt.Sprint("pod-", i), "", "1Gi")
+	}
+	b.ReportAllocs()
+	for b.Loop() {
+		if n := len(c.snapshot().Problems()); n != pods {
+			b.Fatalf("%d problems", n)
+		}
+	}
+}

@@ -3,14 +3,12 @@ package alerts
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/order"
 	"shoal/internal/rules/annotations"
 )
 
@@ -235,19 +233,6 @@ func Judge(f Metrics, now time.Time) []Condition {
 		all = append(all, OfPeer(f.Host, topic, line))
 	}
 	return Merge(all, judgeStalls(f))
-}
-
-// Merge has each condition once, the most severe first. Of two with the same key, the later one is kept.
-func Merge(lists ...[]Condition) []Condition {
-	byKey := map[string]Condition{}
-	for _, c := range slices.Concat(lists...) {
-		byKey[c.Key()] = c
-	}
-	all := slices.Collect(maps.Values(byKey))
-	order.Distinct(all, func(a, b *Condition) int {
-		return cmp.Or(urgency[b.Severity]-urgency[a.Severity], cmp.Compare(a.Key(), b.Key()))
-	})
-	return all
 }
 
 func crashLoop(host string, pod *corev1.Pod, ending string) Condition {

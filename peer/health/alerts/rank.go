@@ -11,6 +11,41 @@ import (
 
 var urgency = map[string]int{Info: 1, Warning: 2, Critical: 3}
 
+// entry is a condition with its sort keys. Every pod of a cluster can have a condition, so sorting must neither build keys nor move conditions.
+type entry struct {
+	*Condition
+	key     string
+	urgency int
+}
+
+// distinct returns the entries in the order of [Merge], and by key.
+func distinct(conditions []Condition) (sorted []*entry, byKey map[string]*entry) {
+	byKey = make(map[string]*entry, len(conditions))
+	for i := range conditions {
+		key := conditions[i].Key()
+		e := byKey[key]
+		if e == nil {
+			e = &entry{key: key}
+			byKey[key] = e
+			sorted = append(sorted, e)
+		}
+		e.Condition = &conditions[i]
+		e.urgency = urgency[e.Severity]
+	}
+	slices.SortFunc(sorted, func(a, b *entry) int { return cmp.Or(b.urgency-a.urgency, cmp.Compare(a.key, b.key)) })
+	return sorted, byKey
+}
+
+// Merge has each condition once, the most severe first. Of two with the same key, the later one is kept.
+func Merge(lists ...[]Condition) (merged []Condition) {
+	sorted, _ := distinct(slices.Concat(lists...))
+	merged = slices.Grow(merged, len(sorted))
+	for _, e := range sorted {
+		merged = append(merged, *e.Condition)
+	}
+	return merged
+}
+
 // Lasting leaves out the transient conditions.
 func Lasting(conditions []Condition) []Condition {
 	return Rank(slices.DeleteFunc(slices.Clone(conditions), func(c Condition) bool { return c.Transient }))
@@ -50,38 +85,38 @@ func (g *Group) Worst() string {
 
 // groups collects the effects under their root causes, in ranked order. A condition whose cause is not in the list is a root.
 func groups(conditions []Condition) []Group {
-	conditions = Merge(conditions)
-	byKey, lostPeer := map[string]Condition{}, ""
-	for _, c := range conditions {
-		if byKey[c.Key()] = c; c.Alert == PeerLost && lostPeer == "" {
-			lostPeer = c.Key()
-		}
+	sorted, byKey := distinct(conditions)
+	lostPeer := ""
+	if i := slices.IndexFunc(sorted, func(e *entry) bool { return e.Alert == PeerLost }); i >= 0 {
+		lostPeer = sorted[i].key
 	}
-	rootOf := func(c Condition) string {
-		if c.Alert == LastMajority {
-			c.CausedBy = lostPeer
+	rootOf := func(e *entry) *entry {
+		cause := byKey[e.CausedBy]
+		if e.Alert == LastMajority {
+			cause = byKey[lostPeer]
 		}
-		for range len(conditions) { // bounded: other peers supply conditions too
-			cause, listed := byKey[c.CausedBy]
-			if !listed {
-				break
-			}
-			c = cause
+		for steps := 0; cause != nil && steps < len(sorted); steps++ { // bounded: other peers supply conditions too
+			e = cause
+			cause = byKey[e.CausedBy]
 		}
-		return c.Key()
+		return e
 	}
-	var all []Group
-	effects := map[string][]Condition{}
-	for _, c := range conditions {
-		if c.CausedBy = rootOf(c); c.CausedBy != c.Key() {
-			effects[c.CausedBy] = append(effects[c.CausedBy], c)
+	var roots []*entry
+	effects := map[*entry][]Condition{}
+	for _, e := range sorted {
+		root := rootOf(e)
+		if root == e {
+			roots = append(roots, e)
 			continue
 		}
-		c.CausedBy = ""
-		all = append(all, Group{Condition: c})
+		effect := *e.Condition
+		effect.CausedBy = root.key
+		effects[root] = append(effects[root], effect)
 	}
-	for i := range all {
-		all[i].Effects = effects[all[i].Key()]
+	all := make([]Group, len(roots))
+	for i, root := range roots {
+		all[i] = Group{Condition: *root.Condition, Effects: effects[root]}
+		all[i].CausedBy = ""
 	}
 	order.By(all, func(a, b *Group) int { return cmp.Or(a.tier()-b.tier(), urgency[b.Worst()]-urgency[a.Worst()]) })
 	return all
@@ -89,7 +124,7 @@ func groups(conditions []Condition) []Group {
 
 // Rank orders conditions: cluster failures before applications, and each root cause directly before its effects.
 func Rank(conditions []Condition) []Condition {
-	ranked := []Condition{}
+	ranked := make([]Condition, 0, len(conditions))
 	for _, g := range groups(conditions) {
 		ranked = append(append(ranked, g.Condition), g.Effects...)
 	}

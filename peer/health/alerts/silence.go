@@ -56,7 +56,9 @@ func Silenced(conditions []Condition, silences []Silence) []Condition {
 				c.SilencedUntil = s.Until
 			}
 		}
-		until[c.Key()] = c.SilencedUntil
+		if !c.SilencedUntil.IsZero() {
+			until[c.Key()] = c.SilencedUntil
+		}
 	}
 	return conditions
 }
