@@ -71,22 +71,34 @@ func (c *alertsListCommand) Run(ctx context.Context, source *connect.Source, std
 	if err != nil {
 		return err
 	}
-	var list struct {
-		Items []alerts.Condition `json:"items"`
-		Stale *answer.Stale      `json:"stale,omitempty"`
-	}
+	var list conditionList
 	if err := Ask(ctx, a, http.MethodGet, "conditions", nil, &list); err != nil {
 		return err
 	}
 	if c.Output == "json" {
 		return stdio.PrintJSON(std.Out, list)
 	}
-	printStale(std.Out, list.Stale)
-	if len(list.Items) == 0 {
-		fmt.Fprintln(std.Out, "No problems found.")
-	}
-	printProblems(std.Out, list.Items, "peer alerts")
+	list.print(std.Out)
 	return nil
+}
+
+// conditionList is the response to a request for the conditions.
+type conditionList struct {
+	Items   []alerts.Condition `json:"items"`
+	Stale   *answer.Stale      `json:"stale,omitempty"`
+	Partial bool               `json:"partial,omitempty"`
+}
+
+const incompleteList = "The list may be incomplete: this peer cannot read all workloads."
+
+func (l conditionList) print(out io.Writer) {
+	printStale(out, l.Stale)
+	printProblems(out, l.Items, "peer alerts")
+	if l.Partial {
+		fmt.Fprintln(out, incompleteList)
+	} else if len(l.Items) == 0 {
+		fmt.Fprintln(out, "No problems found.")
+	}
 }
 
 func printStale(out io.Writer, stale *answer.Stale) {

@@ -16,3 +16,13 @@ func TestProblemsDoNotReferToTheRunningCommand(t *testing.T) {
 		}
 	}
 }
+
+func TestProblemsOfAPartialReadAreNotCalledNone(t *testing.T) {
+	for partial, want := range map[bool]string{false: "No problems found.\n", true: incompleteList + "\n"} {
+		var out strings.Builder
+		conditionList{Partial: partial}.print(&out)
+		if out.String() != want {
+			t.Errorf("partial %t: got %q, want %q", partial, &out, want)
+		}
+	}
+}

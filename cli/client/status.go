@@ -17,6 +17,9 @@ import (
 	"shoal/peer/ops/adminapi"
 )
 
+// diagnosisTimeout exceeds the 12 s that a peer may spend waiting for other peers, shards and gateways before it evaluates the objects.
+const diagnosisTimeout = 30 * time.Second
+
 type statusCommand struct {
 	Output string `short:"o" help:"text or json." enum:"text,json" default:"text"`
 	connect.Flags
@@ -28,7 +31,7 @@ func (s *statusCommand) Run(ctx context.Context, source *connect.Source, std std
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, diagnosisTimeout)
 	defer cancel()
 	status, err := peer.Diagnose(ctx)
 	if errors.Is(err, adminapi.ErrNotRunning) && source.Down != nil {
@@ -117,7 +120,7 @@ func printConditions(out io.Writer, status *adminapi.Status) {
 		fmt.Fprintf(out, "\n%s\n", stdio.Plain(status.Stale))
 	}
 	if status.Partial {
-		fmt.Fprintln(out, "\nThe list may be incomplete: this peer cannot read all workloads.")
+		fmt.Fprintln(out, "\n"+incompleteList)
 	}
 	if len(status.Unheard) > 0 {
 		fmt.Fprintf(out, "\n%s\n", stdio.Plain(adminapi.Unheard(status.Unheard)))

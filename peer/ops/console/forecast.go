@@ -37,7 +37,7 @@ func (q *question) state() (any, error) {
 	if !q.mayOperate() {
 		return nil, q.forbidden("state", `get path "/metrics", which a simulation needs for the shard layout`)
 	}
-	if q.live.partial() {
+	if seen.Partial {
 		return nil, errors.New("some shards are unreachable from this peer, and a simulation needs all of them")
 	}
 	layout, err := q.layout()

@@ -21,7 +21,7 @@ func (c *Console) liveSnapshot(ctx context.Context, at time.Time) (*diagnose.Sna
 		return nil, err
 	}
 	observed := c.Cluster.Observe()
-	observed.Partial = c.live.partial()
+	observed.Partial = snapshot.Partial
 	observed.Backends = c.observeBackends(snapshot.With(observed))
 	return snapshot.With(observed), nil
 }
@@ -52,6 +52,8 @@ func (q *question) withConditions(seen *diagnose.Snapshot) (*diagnose.Snapshot, 
 type Conditions struct {
 	Items []alerts.Condition `json:"items"`
 	Stale *diagnose.Stale    `json:"stale,omitempty"`
+	// Partial says that not all objects could be read, so that problems may be missing.
+	Partial bool `json:"partial,omitempty"`
 }
 
 func (q *question) conditions() (any, error) {
@@ -71,5 +73,5 @@ func (q *question) conditions() (any, error) {
 		observed.Conditions, observed.Silences = status.Conditions, q.Cluster.Silences(q.ctx)
 		seen = seen.With(observed)
 	}
-	return Conditions{Items: seen.Problems(), Stale: seen.Stale}, nil
+	return Conditions{Items: seen.Problems(), Stale: seen.Stale, Partial: seen.Partial}, nil
 }

@@ -47,6 +47,7 @@ type session struct {
 	changed  bool
 	drawn    time.Time
 	snapshot *diagnose.Snapshot
+	shards   int // that had been listed when the snapshot was built
 }
 
 // join keeps the session going, and has it follow all shards that there are by now.
@@ -95,36 +96,40 @@ func (s *session) apply(changes []feed.Change, _ store.Revision) {
 	}
 }
 
-// partial reports whether some shard has not been read.
-func (l *live) partial() bool {
-	_, listed := l.join()
-	return slices.ContainsFunc(listed, func(done chan struct{}) bool {
-		select {
-		case <-done:
-			return false
-		default:
-			return true
-		}
-	})
-}
-
-// snapshot is the cluster now, as this peer's copies have it.
+// snapshot is the cluster now, as this peer's replicas have it.
 func (l *live) snapshot(ctx context.Context, now time.Time) (*diagnose.Snapshot, error) {
 	s, listed := l.join()
-	patient, cancel := context.WithDeadline(ctx, s.begun.Add(listTimeout))
+	waiting, cancel := context.WithDeadline(ctx, s.begun.Add(listTimeout))
 	defer cancel()
 	for _, done := range listed {
 		select {
 		case <-done:
-		case <-patient.Done():
+		case <-waiting.Done():
 		}
 	}
+	return s.current(listed, now), ctx.Err()
+}
+
+// current returns a snapshot with the objects of all shards that have been listed. Whether the snapshot is partial is decided under the same
+// lock: otherwise a shard could count as read although its objects, and so their problems, are missing.
+func (s *session) current(listed []chan struct{}, now time.Time) *diagnose.Snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.snapshot == nil || s.changed && time.Since(s.drawn) >= redraw {
-		s.snapshot, s.changed, s.drawn = diagnose.NewSnapshot(s.objects, now, false), false, time.Now()
+	shards := 0
+	for _, done := range listed {
+		select {
+		case <-done:
+			shards++
+		default:
+		}
 	}
-	return s.snapshot.Later(now), ctx.Err()
+	if s.snapshot == nil || shards > s.shards || s.changed && time.Since(s.drawn) >= redraw {
+		s.snapshot = diagnose.NewSnapshot(s.objects, now, false)
+		s.shards = shards
+		s.changed = false
+		s.drawn = time.Now()
+	}
+	return s.snapshot.Later(now).With(diagnose.Observed{Partial: shards < len(listed)})
 }
 
 // pastSnapshots makes one at a time, and keeps the last for a while: a page asks several things about a moment.
