@@ -11,7 +11,7 @@ import (
 type benchCommand struct {
 	Only   []string `help:"Run only these benchmarks: ${figures}." placeholder:"NAME"`
 	Quick  bool     `help:"Use fewer repetitions: checks that the benchmarks work, but the results are not reliable."`
-	Hosts  int      `help:"Size of hosts-fanout (default 47), hosts-guests (1000) and hosts-real (50)." placeholder:"N"`
+	Hosts  int      `help:"Size of hosts-fanout (default 47), hosts-guests (200 per core, up to 1000) and hosts-real (50)." placeholder:"N"`
 	JSON   string   `name:"json" help:"Also write the results to this file." placeholder:"FILE"`
 	Folder string   `name:"work-dir" aliases:"folder" placeholder:"DIR" help:"Directory for the data of peers and references; its disk is the one measured. Default: the system's temporary directory."`
 }

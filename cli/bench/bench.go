@@ -39,8 +39,14 @@ type figure struct {
 	measure func(ctx context.Context, s *session) ([]Row, error)
 }
 
-// results are in an order that lets neighbours share a lab.
+// results are in an order that lets neighbours share a lab. The largest clusters come first, so that a machine that is too small fails early.
 var results = []figure{
+	{"hosts-guests", "a guest beside a full peer; the same guest, and the loss of a full peer, among hollow guests", measureGuests},
+	{"hosts", "what hosts that join cost the others; idle peers among 3 to 50", measureHosts},
+	{"hosts-fanout", "bytes to a full peer for each change, and the loss of a peer, among hollow full peers", measureFanOut},
+	{"overload", "recovery time of a cluster whose hosts were all starved of CPU", measureOverload},
+	{"crowd", "100,000 pods of 3 KB in three peers: memory, a list of all, start of a peer", measureCrowd},
+	{"hosts-real", "many real guests on one machine", measureRealGuests},
 	{"consensus", "durable writes and linearizable reads of the store alone, beside etcd", measureConsensus},
 	{"failover", "kill of a leader → next write, over all shards of the store alone", measureFailover},
 	{"shards", "what idle shards cost", measureShards},
@@ -60,11 +66,7 @@ var results = []figure{
 	{"kubernetes", "one peer beside one node of upstream Kubernetes: idle pods, pod start, creates, lists and gets", measureKubernetes},
 	{"fairness", "one client's small requests beside another that lists or creates without pause", measureFairness},
 	{"idle", "memory and CPU of idle peers", measureIdle},
-	{"hosts", "what hosts that join cost the others; idle peers among 3 to 50", measureHosts},
-	{"hosts-fanout", "bytes to a full peer for each change, and the loss of a peer, among hollow full peers", measureFanOut},
-	{"hosts-guests", "a guest beside a full peer; the same guest, and the loss of a full peer, among hollow guests", measureGuests},
-	{"hosts-real", "many real guests on one machine", measureRealGuests},
-	{"overload", "recovery time of a cluster whose hosts were all starved of CPU", measureOverload},
+	{"restart", "DNS and API of a host whose peer restarts or crashes", measureRestart},
 	{"service3", "Service create → its virtual IP responds on every peer of three", measureServiceEverywhere},
 	{"outside", "Service of type LoadBalancer create → a client outside is answered", measureServiceOutside},
 	{"images", "a new image, pulled by three peers at once", measureImages},
@@ -72,14 +74,12 @@ var results = []figure{
 	{"creates", "API creates per second, three peers", measureCreates},
 	{"history", "the write cost of keeping the history, three peers", measureHistory},
 	{"watches", "events to 1,000 watchers, three peers", measureWatches},
-	{"crowd", "100,000 pods of 3 KB in three peers: memory, a list of all, start of a peer", measureCrowd},
 	{"volumes", "writes to a replicated volume and pgbench on it, beside ext4 on a plain loop file", measureVolumes},
 	{"claims", "claim → pod Ready, beside a local volume; 50 idle replicated volumes", measureClaims},
 	{"backup-speed", "backup and restore of a local volume, beside tar, zstd and age", withBackupRig((*backupRig).measureSpeed)},
 	{"backup-memory", "the memory of a backup with ten times the bytes", withBackupRig((*backupRig).measureMemory)},
 	{"backup-pause", "the pause of PostgreSQL under pgbench during a backup", withBackupRig((*backupRig).measureStalls)},
 	{"logs", "a search of archived logs, beside zstd and grep", measureLogs},
-	{"restart", "DNS and API of a host whose peer restarts or crashes", measureRestart},
 	{"outage", "a network outage of 15 s ends → writes resume", measureOutage},
 	{"loss", "kill of a peer → everything works again", measureLoss},
 	{"endpoint", "kill of the host with the API address → a new client is answered, an informer resumes", measureEndpoint},
@@ -140,6 +140,10 @@ func Run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 			fmt.Fprintf(out, "  %v\n", err)
 			// Whatever state the lab is in, the next figure gets a new one.
 			failed = append(failed, s.closeLab())
+		}
+		fmt.Fprintf(out, "  %s took %s\n", f.name, time.Since(begun).Round(time.Second))
+		if cfg.JSON != "" {
+			_ = writeJSON(cfg.JSON, rows) // a run that is killed keeps its results; the last write reports errors
 		}
 		if ctx.Err() != nil {
 			break

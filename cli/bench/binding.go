@@ -7,18 +7,18 @@ import (
 	"strings"
 )
 
-// measureBinding binds pods end to end on simulated nodes, with more and more shards, and then rolls a Deployment over and counts the writes.
+// measureBinding binds pods end to end on simulated nodes, with one shard and with eight, and then rolls a Deployment over and counts the writes.
 func measureBinding(ctx context.Context, s *session) (rows []Row, err error) {
 	if err := s.closeLab(); err != nil {
 		return nil, err
 	}
-	pods, sizes := s.times(30_000, 2000), "nodes=(1000|5000)/shards=(1|2|4|8)$"
+	pods, sizes := s.times(30_000, 2000), "nodes=(1000|5000)/shards=(1|8)$"
 	if s.cfg.Quick {
 		sizes = "nodes=1000/shards=(1|4)$"
 	}
 	argument := "-bind.pods=" + strconv.Itoa(pods)
 	var bound, rollover []goBenchmark
-	err = s.step(fmt.Sprintf("bind %d pods on 1,000 and 5,000 nodes with 1 to 8 shards", pods), func() (err error) {
+	err = s.step(fmt.Sprintf("bind %d pods on 1,000 and 5,000 nodes with 1 and 8 shards", pods), func() (err error) {
 		bound, err = s.runBenchmarks(ctx, "^BenchmarkBind$/"+strings.ReplaceAll(sizes, "/", "$/"), argument)
 		return err
 	})

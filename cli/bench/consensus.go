@@ -126,7 +126,7 @@ func (s *session) compareStores(ctx context.Context, members int) (rows []Row, e
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, ours.close()) }()
-	span, rounds := time.Duration(s.times(2500, 700))*time.Millisecond, s.times(3, 1)
+	span, rounds := time.Duration(s.times(1000, 700))*time.Millisecond, s.times(3, 1)
 	for _, c := range storeCases(span) {
 		what := fmt.Sprintf("%s, %d members", describe(c), members)
 		err := s.step(what, func() error {
@@ -238,7 +238,7 @@ func measureFailover(ctx context.Context, s *session) (rows []Row, err error) {
 	defer func() { err = errors.Join(err, p.close()) }()
 	var outages []float64
 	err = s.step("kill the leader of all shards and write to each", func() error {
-		for range s.times(20, 4) {
+		for range s.times(10, 4) {
 			answer, err := p.do(load.Case{Op: "kill"})
 			if err != nil {
 				return err

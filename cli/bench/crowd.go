@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -20,6 +21,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/internal/sleep"
+	"shoal/peer/ops/adminapi"
 )
 
 // Size of the crowd figure: pods of about 3 KB as they are stored, in a few namespaces, which lie in different shards.
@@ -54,8 +56,9 @@ func measureCrowd(ctx context.Context, s *session) ([]Row, error) {
 		{"let them come to rest", func() (err error) { c.empty, err = atRest(ctx, l); return err }},
 		{fmt.Sprintf("create %d pods of 3 KB, %d in flight", pods, crowdInFlight), func() error { return fill(ctx, l, pods) }},
 		{"let them come to rest", func() (err error) { c.full, err = atRest(ctx, l); return err }},
-		{"list all pods, protobuf", func() (err error) { return c.list(ctx, l, runtime.ContentTypeProtobuf, s.times(3, 1)) }},
-		{"list all pods, JSON", func() (err error) { return c.list(ctx, l, runtime.ContentTypeJSON, s.times(3, 1)) }},
+		{"list all pods, protobuf", func() (err error) { return c.list(ctx, l, runtime.ContentTypeProtobuf, s.times(2, 1)) }},
+		{"list all pods, JSON", func() (err error) { return c.list(ctx, l, runtime.ContentTypeJSON, 1) }},
+		{"peer status, until it lists a problem for each pod", func() error { return c.diagnose(ctx, l, pods) }},
 		{"start a peer again, full", func() (err error) { c.fullStart, err = restarts(ctx, l, s.times(3, 1)); return err }},
 	}
 	for _, step := range steps {
@@ -73,6 +76,7 @@ type crowd struct {
 	data                  float64              // all pods in protobuf, MiB
 	peaks                 map[string][]float64 // of RSS during a list, in RSS before it, by the list's form
 	times                 map[string][]float64 // of a list, seconds
+	statuses              []time.Duration      // of each `peer status`
 }
 
 func (c *crowd) rows(pods int) []Row {
@@ -90,6 +94,10 @@ func (c *crowd) rows(pods int) []Row {
 			What: what("start → ready with %d pods"), Unit: "s", Measured: seconds(c.fullStart),
 			Against: "without", Reference: seconds(c.emptyStart), Aim: Aim{Most: 5},
 		},
+		{
+			What: what("peer status with %d problems"), Unit: "s", Measured: seconds(c.statuses),
+			Against: "a list of the pods in JSON", Reference: sampleOf(c.times[runtime.ContentTypeJSON]),
+		},
 	}
 	for _, form := range []string{runtime.ContentTypeProtobuf, runtime.ContentTypeJSON} {
 		name := strings.TrimPrefix(strings.TrimPrefix(form, "application/"), "vnd.kubernetes.")
@@ -98,6 +106,27 @@ func (c *crowd) rows(pods int) []Row {
 			Row{What: "  time of the list, " + name, Unit: "s", Measured: sampleOf(c.times[form])})
 	}
 	return rows
+}
+
+// diagnose runs `peer status` until its list is complete: the first call may return before the peer has read all shards. By now, every pod has
+// been pending for longer than its grace period.
+func (c *crowd) diagnose(ctx context.Context, l *lab.Lab, pods int) error {
+	return wait.PollUntilContextTimeout(ctx, time.Second, 2*time.Minute, true, func(ctx context.Context) (bool, error) {
+		begun := time.Now()
+		text, err := l.Peers[0].Command(ctx, "status", "-o", "json")
+		if err != nil {
+			return false, err
+		}
+		c.statuses = append(c.statuses, time.Since(begun))
+		var status adminapi.Status
+		if err := json.Unmarshal([]byte(text), &status); err != nil || status.Partial {
+			return false, err
+		}
+		if len(status.Conditions) < pods {
+			return false, fmt.Errorf("peer status lists %d problems for %d pending pods, and calls the list complete", len(status.Conditions), pods)
+		}
+		return true, nil
+	})
 }
 
 // atRest is the anonymous memory of the peers once nothing happens any more.

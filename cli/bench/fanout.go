@@ -54,7 +54,7 @@ func (s *session) fanOut(ctx context.Context, l *lab.Lab, host *lab.Peer, who st
 			return err
 		}},
 	} {
-		changes := s.times(120, 20)
+		changes := s.times(60, 20)
 		var used cost
 		if err := s.step(fmt.Sprintf("change %s %d times", kind.what, changes), func() (err error) {
 			used, err = costOf(ctx, l, host, changes, kind.change)

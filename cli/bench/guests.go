@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"time"
 
@@ -16,6 +17,9 @@ import (
 
 // fewHollow is the size of the cluster that a large one is compared with.
 const fewHollow = 10
+
+// hollowPerCore leaves the machine idle time. With 500 per core it is saturated, and the results show the wait for a CPU.
+const hollowPerCore = 200
 
 // measureGuests compares one real guest with a full peer, and then with itself in a much larger cluster.
 func measureGuests(ctx context.Context, s *session) (rows []Row, err error) {
@@ -31,7 +35,7 @@ func measureGuests(ctx context.Context, s *session) (rows []Row, err error) {
 		return nil, err
 	}
 	rows = usageRows("idle guest", few.guests, "full peer", few.followers, Aim{Ratio: 0.5}, Aim{Ratio: 0.5})
-	size := max(fewHollow, s.hosts(1000, 40))
+	size := max(fewHollow, s.hosts(min(1000, hollowPerCore*runtime.NumCPU()), 40))
 	if err := s.addHollow(ctx, l, size-fewHollow, true); err != nil {
 		return rows, err
 	}
@@ -118,7 +122,7 @@ func (s *session) idleHosts(ctx context.Context, l *lab.Lab) (idle idleUsage, er
 	for _, host := range hosts {
 		processes = append(processes, &usage{pids: host.Processes()})
 	}
-	span := time.Duration(s.times(120, 15)) * time.Second // see idleAmong
+	span := s.idleSpan()
 	if err := s.step(fmt.Sprintf("watch them for %s", span), func() error { return measureUsage(ctx, span, processes...) }); err != nil {
 		return idle, err
 	}

@@ -58,7 +58,7 @@ func measureHistory(ctx context.Context, s *session) ([]Row, error) {
 	}
 	// A machine's speed drifts by more than is to be measured, so each turn is held against the two beside it.
 	var with, without []float64
-	for turn, before := 0, rateWith("off"); turn < s.times(30, 2) && err == nil; turn++ {
+	for turn, before := 0, rateWith("off"); turn < s.times(9, 2) && err == nil; turn++ {
 		kept, after := rateWith("7d"), rateWith("off")
 		with, without, before = append(with, kept), append(without, (before+after)/2), after
 	}

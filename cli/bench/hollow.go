@@ -69,14 +69,16 @@ func (s *session) addHollow(ctx context.Context, l *lab.Lab, n int, guests bool)
 		return err
 	}
 	perProcess := lab.HollowPerHost
-	if !guests { // a process has one thread, and a starting API server would keep it from the raft voters beside it
+	var flags []string
+	if !guests { // full peers vote in raft groups and answer gossip's probes, so they cannot wait for a CPU as guests can
 		perProcess = joinTogether
+		flags = []string{"--no-yield"}
 	}
 	for size := len(nodes.Items); n > 0 && err == nil; n -= perProcess {
 		more := min(n, perProcess)
 		size += more
 		err = s.step(fmt.Sprintf("%d hollow peers join: %d nodes", more, size), func() error {
-			if err := l.AddHollow(ctx, binary, token, more); err != nil {
+			if err := l.AddHollow(ctx, binary, token, more, flags...); err != nil {
 				return err
 			}
 			return awaitNodes(ctx, api, size)
@@ -114,15 +116,55 @@ func lostSince(nodes []corev1.Node, since time.Time) []string {
 	return lost
 }
 
-// killAmongHollow cuts the power of the meta leader, or of the first peer if the leader is hollow. Then a sample of the hollow nodes must each
-// start a pod, which shows that their feeds have resumed.
+// killAmongHollow kills the meta leader. Then a sample of the hollow nodes must each start a pod, which shows that their feeds have resumed.
 func (s *session) killAmongHollow(ctx context.Context, l *lab.Lab, among string) ([]Row, error) {
+	first, err := client(l, 0)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := first.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	hollow := slices.DeleteFunc(nodes.Items, func(node corev1.Node) bool { return !strings.HasPrefix(node.Name, hollowProgram) })
+	sampled := min(sampledNodes, len(hollow))
+	return s.killMetaLeader(ctx, l, among+" → a new pod is Ready on the slowest sampled node", func(api kubernetes.Interface, _ string) error {
+		var group errgroup.Group
+		for i := range sampled {
+			group.Go(func() error { return runOn(ctx, api, fmt.Sprintf("after-%d", i), hollow[i*len(hollow)/sampled].Name) })
+		}
+		return group.Wait()
+	})
+}
+
+// recovery waits until a cluster has recovered from the loss of a node.
+type recovery func(api kubernetes.Interface, victim string) error
+
+// killMetaLeader cuts the power of the meta leader, or of the first peer if the leader is hollow. It measures the recovery, and counts the live
+// nodes that were marked unreachable.
+func (s *session) killMetaLeader(ctx context.Context, l *lab.Lab, what string, await recovery) ([]Row, error) {
 	leader, err := metaLeader(ctx, l)
 	if err != nil {
 		return nil, err
 	}
-	victim := max(0, slices.IndexFunc(l.Peers, func(p *lab.Peer) bool { return p.Name == leader }))
-	api, err := client(l, (victim+1)%len(l.Peers))
+	index := max(0, slices.IndexFunc(l.Peers, func(p *lab.Peer) bool { return p.Name == leader }))
+	victim := l.Peers[index]
+	api, err := client(l, (index+1)%len(l.Peers))
+	if err != nil {
+		return nil, err
+	}
+	var took time.Duration
+	begun := time.Now()
+	err = s.step("kill "+victim.Name+"; the meta leader is "+leader, func() error {
+		if err := l.Cut(victim); err != nil {
+			return err
+		}
+		if err := await(api, victim.Name); err != nil {
+			return err
+		}
+		took = time.Since(begun)
+		return sleep.For(ctx, 20*time.Second)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -130,32 +172,9 @@ func (s *session) killAmongHollow(ctx context.Context, l *lab.Lab, among string)
 	if err != nil {
 		return nil, err
 	}
-	hollow := slices.DeleteFunc(nodes.Items, func(node corev1.Node) bool { return !strings.HasPrefix(node.Name, hollowProgram) })
-	took := make([]time.Duration, min(sampledNodes, len(hollow)))
-	begun := time.Now()
-	err = s.step("kill "+l.Peers[victim].Name+"; the meta leader is "+leader, func() error {
-		if err := l.Cut(l.Peers[victim]); err != nil {
-			return err
-		}
-		var group errgroup.Group
-		for i := range took {
-			group.Go(func() error {
-				defer func() { took[i] = time.Since(begun) }()
-				return runOn(ctx, api, fmt.Sprintf("after-%d", i), hollow[i*len(hollow)/len(took)].Name)
-			})
-		}
-		return errors.Join(group.Wait(), sleep.For(ctx, 20*time.Second))
-	})
-	if err != nil {
-		return nil, err
-	}
-	if nodes, err = api.CoreV1().Nodes().List(ctx, metav1.ListOptions{}); err != nil {
-		return nil, err
-	}
-	lost := slices.DeleteFunc(lostSince(nodes.Items, begun), func(name string) bool { return name == l.Peers[victim].Name })
+	lost := slices.DeleteFunc(lostSince(nodes.Items, begun), func(name string) bool { return name == victim.Name })
 	return []Row{
-		{What: "a full peer is killed " + among + " → a new pod is Ready on the slowest sampled node", Unit: "s",
-			Measured: seconds([]time.Duration{slices.Max(took)}), Aim: Aim{Most: 30}},
+		{What: "a full peer is killed " + what, Unit: "s", Measured: seconds([]time.Duration{took}), Aim: Aim{Most: 30}},
 		countRow("  live nodes lost", len(lost)),
 	}, nil
 }

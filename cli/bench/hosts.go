@@ -2,21 +2,25 @@ package bench
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/kubernetes"
 
 	"shoal/cli/lab"
 	"shoal/internal/cputime"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/adminapi"
+	"shoal/placement"
 )
 
 // clusterSizes are those at which idle peers are looked at, crowdOfHosts is how many join a single one at once.
-var clusterSizes = []int{3, 12, 24, 50}
+var clusterSizes = []int{3, 12, 50}
 
 const (
 	crowdOfHosts = 24
@@ -72,11 +76,27 @@ func measureHosts(ctx context.Context, s *session) (rows []Row, err error) {
 		return rows, err
 	}
 	rows = append(rows, written)
+	lost, err := s.killAmongReal(ctx, l)
+	if err != nil {
+		return rows, err
+	}
+	rows = append(rows, lost...)
 	together, err := s.joinAtOnce(ctx, crowd)
 	if err != nil {
 		return rows, err
 	}
 	return append(rows, together), s.closeLab()
+}
+
+// killAmongReal kills the meta leader among real peers, each of which has a process of its own.
+func (s *session) killAmongReal(ctx context.Context, l *lab.Lab) ([]Row, error) {
+	among := fmt.Sprintf("among %d hosts", len(l.Peers))
+	return s.killMetaLeader(ctx, l, among+" → its node is marked unreachable", func(api kubernetes.Interface, victim string) error {
+		return wait.PollUntilContextTimeout(ctx, 200*time.Millisecond, 2*time.Minute, true, func(ctx context.Context) (bool, error) {
+			node, err := api.CoreV1().Nodes().Get(ctx, victim, metav1.GetOptions{})
+			return err == nil && placement.NodeCondition(node, corev1.NodeReady).Status == corev1.ConditionUnknown, nil
+		})
+	})
 }
 
 // growTo adds hosts, and counts what the others do meanwhile beyond what they do at rest, in % of a core.
@@ -159,8 +179,7 @@ func addHosts(ctx context.Context, l *lab.Lab, n int) error {
 // idleAmong looks at all peers of a lab that have nothing to do, each with its containerd, and meanwhile at three processes with nothing but the
 // store and the gossip. alone is what each peer takes without its containerd, in % of a core.
 func (s *session) idleAmong(ctx context.Context, l *lab.Lab, least *program) (rows []Row, alone []float64, err error) {
-	// Go collects garbage at least every two minutes. In a shorter span chance says whether that is counted, and how much it weighs.
-	span := time.Duration(s.times(120, 15)) * time.Second
+	span := s.idleSpan()
 	if err := s.step("let them come to rest", func() error { return sleep.For(ctx, startSettles) }); err != nil {
 		return nil, nil, err
 	}
@@ -200,15 +219,11 @@ func (s *session) idleAmong(ctx context.Context, l *lab.Lab, least *program) (ro
 
 // metaLeader is the name of the peer that leads the meta shard.
 func metaLeader(ctx context.Context, l *lab.Lab) (string, error) {
-	text, err := l.Peers[0].Command(ctx, "status", "-o", "json")
+	status, err := clusterStatus(ctx, l)
 	if err != nil {
 		return "", err
 	}
-	var status adminapi.Status
-	if err := json.Unmarshal([]byte(text), &status); err != nil {
-		return "", err
-	}
-	return metaLeaderOf(status)
+	return metaLeaderOf(*status)
 }
 
 // metaLeaderOf reads it from what a peer says; shards name peers by their IDs.

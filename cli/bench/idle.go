@@ -20,17 +20,12 @@ import (
 // measureIdle looks at three peers that have nothing to do, each with its containerd. The percentiles are over the peers. Where the kernel has
 // no WireGuard, the tunnel is part of them.
 func measureIdle(ctx context.Context, s *session) ([]Row, error) {
-	if err := s.closeLab(); err != nil { // an idle peer is one that has done nothing yet
-		return nil, err
-	}
-	l, err := s.open(ctx, 3)
+	l, err := s.openRested(ctx)
 	if err != nil {
 		return nil, err
 	}
-	span := time.Duration(s.times(30, 10)) * time.Second
-	if err := s.rest(ctx); err != nil {
-		return nil, err
-	}
+	s.rested = true // this benchmark only watches
+	span := s.idleSpan()
 	var peers, daemons usage
 	err = s.step(fmt.Sprintf("watch them for %s", span), func() error {
 		for _, p := range l.Peers {
@@ -50,10 +45,14 @@ func measureIdle(ctx context.Context, s *session) ([]Row, error) {
 	return append(rows, daemons.rows("its containerd alone", Aim{}, Aim{}, Aim{})...), nil
 }
 
-// rest waits until peers that have just started need no more than others.
+// rest waits until peers that have just started need no more than others: gctune returns memory for the second time after 55 idle seconds.
 func (s *session) rest(ctx context.Context) error {
-	return s.step("let them come to rest", func() error { return sleep.For(ctx, 90*time.Second) })
+	return s.step("let them come to rest", func() error { return sleep.For(ctx, 70*time.Second) })
 }
+
+// idleSpan is how long the CPU time of idle peers is measured. An idle peer collects garbage at least every two minutes, for about 50 ms, so a
+// span with a collection shows up to 0.2 % of a core more than one without.
+func (s *session) idleSpan() time.Duration { return time.Duration(s.times(30, 10)) * time.Second }
 
 // daemonOf is the process ID of a peer's containerd, as the peer itself wrote it down.
 func daemonOf(p *lab.Peer) (int, error) {

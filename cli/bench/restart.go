@@ -25,14 +25,11 @@ import (
 // long the slowest of them waited. None of them asks twice. Meanwhile packets go to this host through the tunnel, and back. Before that, it weighs
 // what a host needs for all that at rest.
 func measureRestart(ctx context.Context, s *session) ([]Row, error) {
-	if err := s.closeLab(); err != nil { // an idle host is one that has done nothing yet
-		return nil, err
-	}
-	l, err := s.open(ctx, 3)
+	l, err := s.openRested(ctx)
 	if err != nil {
 		return nil, err
 	}
-	rows, err := s.weighHosts(ctx, l)
+	rows, err := weighHosts(l)
 	if err != nil {
 		return nil, err
 	}

@@ -52,7 +52,7 @@ func (s *session) measureGrowth(ctx context.Context) (rows []Row, err error) {
 			next := c.Case()
 			var costs []float64
 			err := s.step(next.Name+": "+kind, func() error {
-				rates, err := decisionRates(ctx, next, s.times(3, 1))
+				rates, err := decisionRates(ctx, next, 1) // building the cluster takes longer than the decisions
 				for _, rate := range rates {
 					costs = append(costs, 1e6/rate)
 				}

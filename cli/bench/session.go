@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -30,6 +29,7 @@ type session struct {
 
 	lab    *lab.Lab
 	loaded string // the web image's tarball, once it is on every peer of the lab
+	rested bool   // the lab has done nothing but rest
 }
 
 func checkRoot() error {
@@ -57,6 +57,7 @@ func (s *session) step(name string, work func() error) error {
 // open returns a running lab of that many peers, the present one if it fits.
 func (s *session) open(ctx context.Context, peers int) (*lab.Lab, error) {
 	if s.lab != nil && len(s.lab.Peers) == peers {
+		s.rested = false
 		return s.lab, nil
 	}
 	return s.openNew(ctx, lab.Config{Peers: peers})
@@ -79,6 +80,18 @@ func (s *session) openNew(ctx context.Context, config lab.Config) (*lab.Lab, err
 	return opened, s.step("wait until every shard has its voters", func() error { return awaitVoters(ctx, opened) })
 }
 
+// openRested returns three peers that have done nothing but rest since they started.
+func (s *session) openRested(ctx context.Context) (*lab.Lab, error) {
+	if s.rested {
+		return s.open(ctx, 3)
+	}
+	opened, err := s.openNew(ctx, lab.Config{Peers: 3})
+	if err != nil {
+		return nil, err
+	}
+	return opened, s.rest(ctx)
+}
+
 // openWithImage is open with the demo's image on every peer.
 func (s *session) openWithImage(ctx context.Context, peers int) (*lab.Lab, error) {
 	opened, err := s.open(ctx, peers)
@@ -96,7 +109,9 @@ func (s *session) closeLab() error {
 		return nil
 	}
 	closing := s.lab
-	s.lab, s.loaded = nil, ""
+	s.lab = nil
+	s.loaded = ""
+	s.rested = false
 	return s.step("take the lab down", closing.Close)
 }
 
@@ -129,6 +144,13 @@ func client(l *lab.Lab, n int) (*kubernetes.Clientset, error) {
 	return kubernetes.NewForConfig(config)
 }
 
+// clusterStatus asks the first peer. `peer status` would also make that peer load all objects, which changes its memory and CPU.
+func clusterStatus(ctx context.Context, l *lab.Lab) (*adminapi.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return l.Peers[0].Status(ctx)
+}
+
 // awaitVoters waits until all shards have as many voters as they will get, and a leader.
 func awaitVoters(ctx context.Context, l *lab.Lab) error {
 	want := min(3, len(l.Peers))
@@ -137,12 +159,8 @@ func awaitVoters(ctx context.Context, l *lab.Lab) error {
 	}
 	last := ""
 	err := wait.PollUntilContextTimeout(ctx, 200*time.Millisecond, 60*time.Second, true, func(ctx context.Context) (bool, error) {
-		text, err := l.Peers[0].Command(ctx, "status", "-o", "json")
+		status, err := clusterStatus(ctx, l)
 		if err != nil {
-			return false, err
-		}
-		var status adminapi.Status
-		if err := json.Unmarshal([]byte(text), &status); err != nil {
 			return false, err
 		}
 		for _, shard := range status.Shards {

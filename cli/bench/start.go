@@ -11,7 +11,7 @@ import (
 // ready when /readyz of its API says so.
 func measureStart(ctx context.Context, s *session) ([]Row, error) {
 	var founding, resuming, bare []time.Duration
-	for n := range s.times(5, 1) {
+	for n := range s.times(3, 1) {
 		if err := s.closeLab(); err != nil {
 			return nil, err
 		}

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,10 +14,7 @@ import (
 )
 
 // weighHosts tells how much memory idle hosts need for all processes of Shoal. The percentiles are over the hosts.
-func (s *session) weighHosts(ctx context.Context, l *lab.Lab) ([]Row, error) {
-	if err := s.rest(ctx); err != nil {
-		return nil, err
-	}
+func weighHosts(l *lab.Lab) ([]Row, error) {
 	var whole, anonymous []float64
 	for _, p := range l.Peers {
 		memory, err := memoryOf(p.Processes())

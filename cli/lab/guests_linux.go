@@ -83,7 +83,7 @@ func (l *Lab) JoinGuests(ctx context.Context, n int) error {
 
 // AddHollow adds a host on which binary, built from cli/bench/hollow, runs n hollow peers, and returns when the last is ready. They are named
 // after the host (hollow-1-1, hollow-1-2, …) and each has an address of its own. The token decides whether they are guests.
-func (l *Lab) AddHollow(ctx context.Context, binary, token string, n int) error {
+func (l *Lab) AddHollow(ctx context.Context, binary, token string, n int, flags ...string) error {
 	first := firstHollow + len(l.Hollow)*HollowPerHost
 	if n < 1 || n > HollowPerHost || !l.cfg.Underlay.Contains(l.underlay.address(first+n)) {
 		return fmt.Errorf("%d hollow peers do not fit on a host, or into the underlay %s", n, l.cfg.Underlay)
@@ -97,7 +97,8 @@ func (l *Lab) AddHollow(ctx context.Context, binary, token string, n int) error 
 	}
 	host.Binary, host.Address = binary, l.underlay.address(first).String()
 	pause := time.Duration(first-firstHollow) * pausePerHollow
-	if err := host.Start(l.Peers[0].Address, "--token", token, "--count", strconv.Itoa(n), "--pause", pause.String()); err != nil {
+	args := []string{l.Peers[0].Address, "--token", token, "--count", strconv.Itoa(n), "--pause", pause.String()}
+	if err := host.Start(append(args, flags...)...); err != nil {
 		return err
 	}
 	host.Address = l.underlay.address(first + n - 1).String() // they start in order

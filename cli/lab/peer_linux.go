@@ -193,13 +193,18 @@ func (p *Peer) ready(ctx context.Context) (bool, error) {
 		return status == 200, err
 	}
 	// That was the response of its feeder.
-	own, err := adminapi.NewClientOver(&http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("unix", datadir.Dir(p.Dir).Socket())
-	}}).Status(ctx)
+	own, err := p.Status(ctx)
 	if err == nil && !own.Ready {
 		err = fmt.Errorf("its problems: %q", own.Problems)
 	}
 	return err == nil, err
+}
+
+// Status asks the peer for its view of the cluster, over its admin socket.
+func (p *Peer) Status(ctx context.Context) (*adminapi.Status, error) {
+	return adminapi.NewClientOver(&http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("unix", datadir.Dir(p.Dir).Socket())
+	}}).Status(ctx)
 }
 
 // Command runs another command of the same binary inside the peer's namespace and returns what it printed.

@@ -38,6 +38,7 @@ type join struct {
 	Name         string        `required:"" help:"They are named NAME-1, NAME-2 and so on."`
 	Advertise    netip.Addr    `required:"" help:"Address of the first. The others take the following ones, which this host must have."`
 	Pause        time.Duration `help:"Time between two groups of joining peers."`
+	Yield        bool          `default:"true" negatable:"" help:"Run on one thread, at low priority and with a small heap."`
 	LogLevel     slog.Level    `default:"warn" help:"Lowest level that is logged."`
 	CgroupParent string        `help:"Ignored: hollow peers have no containers."`
 }
@@ -47,7 +48,9 @@ func main() {
 		Join join `cmd:"" help:"Join a cluster."`
 	}
 	command := kong.Parse(&grammar)
-	command.FatalIfErrorf(shareMachine())
+	if grammar.Join.Yield {
+		command.FatalIfErrorf(shareMachine())
+	}
 	command.FatalIfErrorf(command.Run())
 }
 
