@@ -15,7 +15,7 @@ import (
 // member's verdict on a near one spreads to everybody. Leases and fencing never depend on this.
 const (
 	standRoundTrips = 10
-	// Of a member's last probeSamples probes, lateSamples must be late. So lost packets on a LAN do not count.
+	// Of a member's last probeSamples probes, most must be late, and at least lateSamples. So lost packets on a LAN do not count.
 	probeSamples, lateSamples = 8, 3
 	// maxRoundTrip bounds a sample, and a member's samples expire after samplesLast.
 	maxRoundTrip, samplesLast = time.Second, time.Minute
@@ -38,11 +38,14 @@ type probes struct {
 	sent    time.Time // of a late probe that has no response yet
 	sampled time.Time
 	samples [probeSamples]time.Duration // zero for a probe that was on time
-	next    int
+	count   int
 }
 
 func (p *probes) add(sample time.Duration, now time.Time) {
-	p.samples[p.next], p.next, p.sent, p.sampled = sample, (p.next+1)%probeSamples, time.Time{}, now
+	p.samples[p.count%probeSamples] = sample
+	p.count++
+	p.sent = time.Time{}
+	p.sampled = now
 }
 
 // late notes that a probe has had no response for probeTimeout.
@@ -84,7 +87,8 @@ func (r *roundTrips) longest(now time.Time) (longest time.Duration) {
 	for _, p := range r.members {
 		samples := p.samples
 		slices.Sort(samples[:])
-		longest = max(longest, samples[probeSamples-lateSamples])
+		late := max(lateSamples, min(p.count, probeSamples)/2+1)
+		longest = max(longest, samples[probeSamples-late])
 	}
 	return longest
 }

@@ -23,8 +23,8 @@ func TestRoundTripEstimate(t *testing.T) {
 		r.heard(member, now.Add(took))
 	}
 	for i := range 100 {
-		if probe([]time.Duration{time.Millisecond, time.Millisecond, time.Millisecond, 900 * time.Millisecond}[i%4]); r.longest(now) != 0 {
-			t.Fatalf("a LAN that loses every fourth probe has a round trip of %s", r.longest(now))
+		if probe([]time.Duration{time.Millisecond, time.Millisecond, 900 * time.Millisecond}[i%3]); r.longest(now) != 0 {
+			t.Fatalf("a LAN that loses every third probe has a round trip of %s", r.longest(now))
 		}
 	}
 	for range probeSamples {
