@@ -19,7 +19,12 @@ import (
 // routes are a full peer's two routes to the meta leader: direct, and through another voter. The second route helps when only the path to
 // the leader is down, and when this peer's replica is stalled and still reports a deposed leader.
 type routes struct {
-	direct, viaVoter leaderConn
+	link  Link
+	calls *noderpc.Client
+	// conns are by peer. They stay open until direct renewals have succeeded for keepRoutesFor: while there is no leader, every node asks the
+	// voters in turn, and a TLS handshake for each request would keep the voters from electing one.
+	conns  map[string]*leaderConn
+	failed time.Time // when a direct renewal last failed
 	// leader is the peer that last granted a renewal, or that a voter named. It overrides the store's leader for as long as the store still
 	// reports the peer in outdated.
 	leader, outdated string
@@ -27,17 +32,33 @@ type routes struct {
 	search           search
 }
 
+const keepRoutesFor = 30 * time.Second
+
 func (r *routes) open(link Link, calls *noderpc.Client) {
-	if calls != nil {
-		r.direct = leaderConn{link: link, older: calls.Conn()}
-		r.viaVoter = leaderConn{link: link, older: calls.Conn()}
+	r.link = link
+	r.calls = calls
+	r.conns = map[string]*leaderConn{}
+}
+
+// conn returns the connection to a peer, which dials at its first renewal.
+func (r *routes) conn(peer string) *leaderConn {
+	if r.conns[peer] == nil {
+		r.conns[peer] = &leaderConn{link: r.link, older: r.calls.Conn()}
+	}
+	return r.conns[peer]
+}
+
+// keepOnly closes the connections to all other peers.
+func (r *routes) keepOnly(leader string) {
+	for peer, conn := range r.conns {
+		if peer != leader {
+			conn.close()
+			delete(r.conns, peer)
+		}
 	}
 }
 
-func (r *routes) close() {
-	r.direct.close()
-	r.viaVoter.close()
-}
+func (r *routes) close() { r.keepOnly("") }
 
 // search asks one voter at a time for the leader, with backoff. It moves to the next voter only after a failure.
 type search struct {
@@ -86,10 +107,13 @@ func (r *Renewer) renewAsPeer(ctx context.Context) (requested time.Time, err err
 	tried, err := r.renewDirectly(ctx)
 	if reached(err) {
 		routes.leader = tried
-		routes.viaVoter.close()
+		if time.Since(routes.failed) > keepRoutesFor {
+			routes.keepOnly(tried)
+		}
 		routes.search.succeeded()
 		return requested, err
 	}
+	routes.failed = time.Now()
 	routes.outdated = ""
 	age := time.Since(r.renewed)
 	voter := routes.search.next(r.Store.Voters(consensus.MetaShard), hashOf(r.Name), r.PeerID, tried)
@@ -123,15 +147,12 @@ func (r *Renewer) renewDirectly(ctx context.Context) (string, error) {
 	if believed == routes.outdated {
 		leader = routes.leader
 	}
-	if routes.viaVoter.peer == leader && routes.direct.peer != leader { // the voter was elected
-		routes.direct, routes.viaVoter = routes.viaVoter, routes.direct
-	}
-	if err = r.renewWith(ctx, &routes.direct, leader, ""); reached(err) {
+	if err = r.renewWith(ctx, leader, ""); reached(err) {
 		return leader, err
 	}
 	r.Store.ForgetLeader(consensus.MetaShard, leader)
 	if next, unknown := r.Store.Leader(ctx, consensus.MetaShard); unknown == nil && next != leader && next != believed && ctx.Err() == nil {
-		return next, r.renewWith(ctx, &routes.direct, next, "")
+		return next, r.renewWith(ctx, next, "")
 	}
 	return leader, err
 }
@@ -141,14 +162,14 @@ func (r *Renewer) renewViaVoter(ctx context.Context, voter, tried, relayTo strin
 	ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
 	defer cancel()
 	routes := &r.routes
-	err := r.renewWith(ctx, &routes.viaVoter, voter, relayTo)
+	err := r.renewWith(ctx, voter, relayTo)
 	var refused refusal
 	switch {
 	case reached(err):
-		routes.leader = cmp.Or(routes.viaVoter.relayedTo, voter)
+		routes.leader = cmp.Or(routes.conn(voter).relayedTo, voter)
 	case errors.As(err, &refused) && refused.leader != "" && refused.leader != tried:
 		routes.leader = refused.leader
-		err = r.renewWith(ctx, &routes.direct, refused.leader, "")
+		err = r.renewWith(ctx, refused.leader, "")
 	default:
 		return err
 	}
@@ -157,7 +178,7 @@ func (r *Renewer) renewViaVoter(ctx context.Context, voter, tried, relayTo strin
 }
 
 // renewWith sends one renewal to a peer, which may be this one.
-func (r *Renewer) renewWith(ctx context.Context, conn *leaderConn, peer, relayTo string) error {
+func (r *Renewer) renewWith(ctx context.Context, peer, relayTo string) error {
 	begun, quarantined := r.Clock.Moment(), slices.Sorted(maps.Keys(r.Store.Quarantined()))
 	switch peer {
 	case "":
@@ -174,7 +195,7 @@ func (r *Renewer) renewWith(ctx context.Context, conn *leaderConn, peer, relayTo
 		}
 		return nil
 	}
-	response, err := conn.renew(ctx, peer, request{
+	response, err := r.routes.conn(peer).renew(ctx, peer, request{
 		Node: r.Name, Now: begun.Wall, Seen: r.Store.Exchange(0), Quarantined: quarantined, RelayTo: relayTo,
 	})
 	if err != nil {

@@ -27,6 +27,7 @@ func (always) Within(time.Duration) bool { return true }
 type trio struct {
 	servers map[string]*Server
 	relays  atomic.Int64
+	dials   atomic.Int64
 
 	mu       sync.Mutex
 	leader   string // the one that a quorum confirms
@@ -67,6 +68,7 @@ func (c *trio) DialWithin(ctx context.Context, peer, _ string, connect time.Dura
 		}
 		return nil, errors.New("timeout")
 	}
+	c.dials.Add(1)
 	near, far := net.Pipe()
 	go c.servers[peer].converse(context.WithoutCancel(ctx), proven{far})
 	return near, nil
@@ -146,6 +148,16 @@ func TestRenewalRoutes(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRenewalsWithoutALeaderDialEachVoterOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := &trio{believed: map[string]string{"a": "", "b": "", "c": ""}}
+		cluster.renewFor(t)
+		if dials := cluster.dials.Load(); dials != 2 {
+			t.Errorf("%d dials in a minute, want one for each of the two other voters", dials)
+		}
+	})
 }
 
 func TestRenewalsAreSpreadInLargeClusters(t *testing.T) {
