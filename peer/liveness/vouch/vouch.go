@@ -17,8 +17,10 @@ import (
 	"io"
 	"log/slog"
 	"math"
+	"math/rand/v2"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"shoal/internal/sleep"
@@ -40,6 +42,9 @@ const (
 	pause, retry = 4 * time.Second, 250 * time.Millisecond
 	// headStart is how long a peer has to respond before the next one is asked, too.
 	headStart = 200 * time.Millisecond
+	// maxReached is how many peers may accept a connection before no further peer is asked. If none of them responds, the cluster is probably
+	// overloaded or has no quorum, and more TLS handshakes would prolong that.
+	maxReached = 3
 	// afterwards is the pause once the grace period is over. From then on the requests only report why the peer does not start.
 	afterwards = 15 * time.Second
 	// limit is the timeout of one request.
@@ -68,6 +73,8 @@ type Voucher struct {
 
 	link  *transport.Link
 	guest *pki.GuestState // nil on a full peer
+	// reached counts the peers that have accepted a connection in the current call of ask.
+	reached atomic.Int32
 }
 
 // Run vouches until ctx ends.
@@ -126,11 +133,19 @@ func (v *Voucher) open() error {
 	}
 	v.guest = self.GuestState()
 	v.link, err = transport.Open(transport.Config{
-		Identity: self, Logger: v.Log, DialTimeout: limit, HandshakeTimeout: limit,
+		Identity: self, Logger: v.Log, DialTimeout: limit, HandshakeTimeout: limit, Connect: v.connect,
 		Resolve:  func(string) (string, error) { return "", errors.ErrUnsupported }, // peers are asked by address
 		OpenPort: func(context.Context, string) (net.Listener, error) { return noPort{}, nil },
 	})
 	return err
+}
+
+func (v *Voucher) connect(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := transport.Connect(ctx, address)
+	if err == nil {
+		v.reached.Add(1)
+	}
+	return conn, err
 }
 
 // noPort is the listener of a process that only dials.
@@ -153,7 +168,7 @@ func (v *Voucher) peers() (addresses []string) {
 	return addresses
 }
 
-// ask asks all known peers, each with a head start on the next, and returns the first response.
+// ask asks the known peers, each with a head start on the next, and returns the first response.
 func (v *Voucher) ask(ctx context.Context, request Request) (Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -165,6 +180,10 @@ func (v *Voucher) ask(ctx context.Context, request Request) (Answer, error) {
 	if len(peers) == 0 {
 		return Answer{}, errors.New("no other peer is known")
 	}
+	if len(peers) > maxReached { // so that neither all hosts nor all retries ask the same few
+		rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
+	}
+	v.reached.Store(0)
 	outcomes := make(chan outcome, len(peers))
 	for i, address := range peers {
 		go func() {
@@ -172,6 +191,10 @@ func (v *Voucher) ask(ctx context.Context, request Request) (Answer, error) {
 			case <-ctx.Done():
 				return
 			case <-time.After(time.Duration(i) * headStart):
+			}
+			if v.reached.Load() >= maxReached {
+				outcomes <- outcome{err: fmt.Errorf("%s was not asked", address)}
+				return
 			}
 			answer, err := v.askOne(ctx, address, request)
 			outcomes <- outcome{answer, err}
