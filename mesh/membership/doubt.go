@@ -19,7 +19,8 @@ const (
 // doubt keeps book of gossip's verdicts. PURE.
 type doubt struct {
 	givenUp, back map[string]time.Time // by peer ID, of the last errsWithin
-	until         time.Time
+	// Gossip is doubted from since until until. erred is when it was last wrong about many members.
+	since, until, erred time.Time
 }
 
 func newDoubt() *doubt {
@@ -34,7 +35,11 @@ func (d *doubt) gaveUp(peerID string, now time.Time) bool {
 
 // returned notes that a member is there, and reports whether doubt begins with that.
 func (d *doubt) returned(peerID string, now time.Time) (begins bool) {
-	old := func(_ string, at time.Time) bool { return now.Sub(at) > errsWithin }
+	within := errsWithin
+	if d.overloaded(now) { // refutations are slow too
+		within = doubtLasts
+	}
+	old := func(_ string, at time.Time) bool { return now.Sub(at) > within }
 	maps.DeleteFunc(d.givenUp, old)
 	maps.DeleteFunc(d.back, old)
 	if _, wrong := d.givenUp[peerID]; !wrong {
@@ -44,6 +49,15 @@ func (d *doubt) returned(peerID string, now time.Time) (begins bool) {
 	if d.back[peerID] = now; len(d.back) < errsOften {
 		return false
 	}
-	begins, d.until = !now.Before(d.until), now.Add(doubtLasts)
+	if begins = !now.Before(d.until); begins {
+		d.since = now
+	}
+	d.erred = now
+	d.until = now.Add(doubtLasts)
 	return begins
+}
+
+// overloaded reports whether gossip has kept being wrong. The end of a short partition refutes many verdicts too, but all at once.
+func (d *doubt) overloaded(now time.Time) bool {
+	return now.Before(d.until) && d.erred.Sub(d.since) >= errsWithin
 }

@@ -105,10 +105,7 @@ func (m *Membership) apply(change serf.MemberEvent) {
 	for _, changed := range change.Members {
 		member := decodeMember(changed)
 		m.digest.note(changed, member.Status == Alive && change.Type != serf.EventMemberReap)
-		if verdict := m.withheld[member.PeerID]; verdict != nil {
-			verdict.Stop()
-			delete(m.withheld, member.PeerID)
-		}
+		m.dropVerdict(member.PeerID)
 		switch change.Type {
 		case serf.EventMemberJoin:
 			if m.doubt.returned(member.PeerID, time.Now()) {
@@ -135,31 +132,6 @@ func (m *Membership) apply(change serf.MemberEvent) {
 		default: // not about members
 		}
 	}
-}
-
-// giveUp notes that a member has failed: at once, or when the verdict has stood for a while, if round trips are long or gossip is doubted.
-func (m *Membership) giveUp(member Member) {
-	stand := min(standRoundTrips*m.transport.roundTrips.longest(time.Now()), errsWithin)
-	if stand > 0 && m.verifications.Allow() {
-		go m.verify(member.Address)
-	}
-	if !m.doubt.gaveUp(member.PeerID, time.Now()) {
-		stand = errsWithin
-	}
-	if stand == 0 {
-		m.note(EventFailed, member)
-		return
-	}
-	var verdict *time.Timer
-	verdict = time.AfterFunc(stand, func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		if m.withheld[member.PeerID] == verdict {
-			delete(m.withheld, member.PeerID)
-			m.note(EventFailed, member)
-		}
-	})
-	m.withheld[member.PeerID] = verdict
 }
 
 // SetRemoved says which peers were removed from the cluster, by their IDs. A dead one says no goodbye, and is a failed member for a day.

@@ -87,7 +87,7 @@ type Membership struct {
 	warned   atomic.Int64 // when noteLate last warned, in Unix seconds
 	removed  sets.Set[string]
 	doubt    *doubt
-	withheld map[string]*time.Timer // verdicts on members, until they have stood for long enough
+	withheld map[string]*verdict // verdicts on members, until they have stood for long enough
 }
 
 // Open starts gossiping. The peer is alone until Join reaches another one or another one joins it.
@@ -103,10 +103,11 @@ func Open(c Config) (*Membership, error) {
 		transport: newTransport(c),
 		digest:    newDigest(),
 		doubt:     newDoubt(),
-		withheld:  map[string]*time.Timer{},
+		withheld:  map[string]*verdict{},
 
 		verifications: rate.NewLimiter(rate.Every(verifyEvery), verifyBurst),
 	}
+	m.transport.dial = m.rationed(c.DialStream)
 	m.put(EventJoined, Member{PeerID: c.PeerID, Name: c.Name, Address: c.Advertise, Tags: c.Tags, Status: Alive})
 
 	var err error
@@ -167,7 +168,7 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 		address, _ := m.Address(peerID)
 		m.digest.mayDiffer(address.String()) // this is asked when an answer is late
 		m.noteLate(address)
-		return !m.transport.fallback.worthTrying(address)
+		return m.Overloaded() || !m.transport.fallback.worthTrying(address)
 	}
 	l.DeadNodeReclaimTime = 1 // whoever has the ID is that peer, wherever it is: gossip is sealed
 	l.LogOutput, l.Logger = nil, logger

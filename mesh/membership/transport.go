@@ -29,6 +29,7 @@ type transport struct {
 	logger     *slog.Logger
 	fallback   *fallback
 	roundTrips roundTrips
+	senders    senders
 
 	packets chan *memberlist.Packet
 	streams chan net.Conn
@@ -126,6 +127,7 @@ func (t *transport) receivePackets(conn net.PacketConn) {
 		t.fallback.heard(from)
 		if udp, ok := from.(*net.UDPAddr); ok {
 			t.roundTrips.heard(unmapped(udp.AddrPort()), time.Now())
+			t.senders.heard(unmapped(udp.AddrPort()))
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
 		select {
