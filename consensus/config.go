@@ -48,6 +48,8 @@ type Config struct {
 	Peers func() []string
 	// Bare reports whether a peer advertises that it holds no replica: see [IsBare] and [Host.Holds]. Nil means that no peer does.
 	Bare func(peerID string) bool
+	// Overloaded reports whether the peers have been slow to respond for a while, rather than dead. Retries are then slower. Nil means never.
+	Overloaded func() bool
 	// PeerName returns a peer's name for error messages. If it is nil or returns "", the ID is used.
 	PeerName func(peerID string) string
 	// Offset returns how far this peer's clock is ahead of the peers' median. While ok is false, the host samples other peers' clocks

@@ -35,6 +35,8 @@ type peers struct {
 type peerConn struct {
 	*grpc.ClientConn
 	woken atomic.Pointer[time.Time] // when the connection last left the idle state
+	// lenient is set if the connection has overloadedKeepaliveTimeout.
+	lenient bool
 }
 
 // A request waits connectTimeout for a new connection, but the handshake may continue for connectLimit: an overloaded peer would stay
@@ -65,13 +67,17 @@ func (p *peers) hangUp(peer string, conn *peerConn) {
 }
 
 // DropPeer closes the connection to a peer that is believed dead, so that its pending requests and watches fail over at once. A machine
-// that loses power sends no reset, and its connections would stay open for about twenty seconds.
+// that loses power sends no reset, and its connections would stay open for about twenty seconds. During an overload the peer is probably
+// only slow, so the keepalive decides.
 func (p *peers) DropPeer(peer string) {
+	p.routes.unhintPeer(peer)
+	if p.cfg.overloaded() {
+		return
+	}
 	p.mu.Lock()
 	conn, ok := p.conns[peer]
 	delete(p.conns, peer)
 	p.mu.Unlock()
-	p.routes.unhintPeer(peer)
 	if ok {
 		p.hangUp(peer, conn)
 	}
@@ -81,15 +87,28 @@ func (p *peers) DropPeer(peer string) {
 // for keepalives.
 const hangUpAfter = 2 * time.Minute
 
+// keepaliveTimeout is how long a peer has to respond to a ping.
+const keepaliveTimeout = 3 * time.Second
+
 // conn returns the connection to a peer, and creates it on first use. Config.Dial authenticates and encrypts it, so gRPC does not.
 func (p *peers) conn(peer string) (*peerConn, error) {
+	lenient := p.cfg.overloaded()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
 		return nil, ErrClosed
 	}
 	if conn, ok := p.conns[peer]; ok {
-		return conn, nil
+		// gRPC cannot change the keepalive of a client, so a client that has to reconnect anyway is replaced.
+		if conn.lenient == lenient || conn.GetState() == connectivity.Ready || conn.GetState() == connectivity.Connecting {
+			return conn, nil
+		}
+		delete(p.conns, peer)
+		p.hangUp(peer, conn)
+	}
+	timeout := keepaliveTimeout
+	if lenient {
+		timeout = overloadedKeepaliveTimeout
 	}
 	codec, err := newWireCodec()
 	if err != nil {
@@ -106,7 +125,7 @@ func (p *peers) conn(peer string) (*peerConn, error) {
 			Backoff:           grpcbackoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second},
 			MinConnectTimeout: connectLimit,
 		}),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: timeout}),
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connectionWindow),
 		grpc.WithReadBufferSize(0), // TLS already buffers
 		grpc.WithIdleTimeout(hangUpAfter),
@@ -115,7 +134,7 @@ func (p *peers) conn(peer string) (*peerConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("peer %s: %w", peer, err)
 	}
-	made := &peerConn{ClientConn: conn}
+	made := &peerConn{ClientConn: conn, lenient: lenient}
 	made.woken.Store(new(time.Now()))
 	p.conns[peer] = made
 	return made, nil

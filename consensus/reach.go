@@ -164,7 +164,7 @@ func (a *attempts) again() bool {
 		defer a.client.crowds.leave(a.question, crowd)
 		return a.takeTurn(crowd)
 	}
-	if !a.wait(backoff(a.made-1), nil) {
+	if !a.wait(a.backoff(), nil) {
 		return false
 	}
 	a.prepare()
@@ -173,7 +173,7 @@ func (a *attempts) again() bool {
 
 // takeTurn waits for the request's turn or for a success in its crowd, and prepares the next attempt. It returns false if the request ends first.
 func (a *attempts) takeTurn(c *crowd) bool {
-	if !a.wait(backoff(a.made-1), nil) { // back off in any case: other requests may keep succeeding while this one fails
+	if !a.wait(a.backoff(), nil) { // back off in any case: other requests may keep succeeding while this one fails
 		return false
 	}
 	select {
@@ -185,7 +185,7 @@ func (a *attempts) takeTurn(c *crowd) bool {
 		a.err = a.gaveUp()
 		return false
 	}
-	if !a.wait(turnOf(time.Since(a.failed)), c.answered) {
+	if !a.wait(a.turn(), c.answered) {
 		return false
 	}
 	a.prepare()
@@ -194,13 +194,17 @@ func (a *attempts) takeTurn(c *crowd) bool {
 		if c.by != "" && a.replica == nil {
 			a.peer = c.by
 		}
+		return a.spread()
 	default:
+		return true
 	}
-	return true
 }
 
 // wait pauses until the time has passed, a.changed fires or the channel or is closed. It returns false if the request has ended meanwhile.
 func (a *attempts) wait(pause time.Duration, or <-chan struct{}) bool {
+	if a.client.cfg.overloaded() {
+		a.changed = nil // every failed election would end the pause
+	}
 	select {
 	case <-a.ctx.Done():
 		a.err = a.gaveUp()

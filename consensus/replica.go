@@ -99,15 +99,19 @@ func (r *replica) leaveCutOff(ctx context.Context) {
 			}
 			continue
 		}
+		timeout := cutOffAfter
+		if r.raft.cfg.overloaded() {
+			timeout = overloadedCutOffAfter
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-time.After(cutOffAfter):
+		case <-time.After(timeout):
 			if now, _ := r.raft.leaders.get(r.shard); now.LeaderID == 0 {
 				r.cutOff.Store(true)
 				if m := r.machine.Load(); m != nil {
-					m.Detach() // repeated every cutOffAfter, so that watches with Stay look for a better source each time
+					m.Detach() // repeated after each timeout, so that watches with Stay look for a better source each time
 				}
 			}
 		}

@@ -153,8 +153,12 @@ func (r *routes) candidates(shard uint64) []string {
 			add(replica.Peer)
 		}
 	}
-	first := slices.Index(alive, r.cfg.PeerID) + 1 + strangersAsked*int(time.Since(r.begun)/strangersFor) // differs between peers
-	most := len(list) + strangersAsked
+	first := slices.Index(alive, r.cfg.PeerID) + 1 // differs between peers
+	most := len(list) + 1
+	if !r.cfg.overloaded() { // each further peer costs a TLS handshake
+		first += strangersAsked * int(time.Since(r.begun)/strangersFor)
+		most = len(list) + strangersAsked
+	}
 	if len(holders) == 0 { // ask all peers, until one returns an assignment
 		most = len(list) + len(alive)
 	}

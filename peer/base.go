@@ -136,6 +136,7 @@ func (b *base) openStore(ctx context.Context) error {
 		History: store.Limits{Bytes: b.Config.HistoryBytes, Age: b.Config.HistoryAge},
 		FS:      b.Config.Machine.StoreFS, Frugal: b.Config.Machine.Frugal, Logger: b.log,
 		Recovered: b.recovered, Withheld: records.VolumeKeys, Bare: b.gossip.IsBare, Projections: projection.ForStore(),
+		Overloaded: b.gossip.Overloaded,
 	})
 	if errors.Is(err, consensus.ErrDamaged) {
 		return fmt.Errorf("%w: nothing was changed; if other peers hold replicas of its shards, move %s away and start the peer again to resync "+

@@ -268,6 +268,12 @@ func (g *Gossip) IsBare(peerID string) bool {
 	return member.Tags.Bare
 }
 
+// Overloaded is [membership.Membership.Overloaded], and false before gossip has started.
+func (g *Gossip) Overloaded() bool {
+	members := g.members.Load()
+	return members != nil && members.Overloaded()
+}
+
 // TellHolding tells the others that this peer is bare no more, once holds is closed.
 func (g *Gossip) TellHolding(ctx context.Context, holds <-chan struct{}) {
 	select {
