@@ -100,7 +100,7 @@ func (p *peers) conn(peer string) (*peerConn, error) {
 	}
 	if conn, ok := p.conns[peer]; ok {
 		// gRPC cannot change the keepalive of a client, so a client that has to reconnect anyway is replaced.
-		if conn.lenient == lenient || conn.GetState() == connectivity.Ready || conn.GetState() == connectivity.Connecting {
+		if state := conn.GetState(); conn.lenient == lenient || state == connectivity.Ready || state == connectivity.Connecting {
 			return conn, nil
 		}
 		delete(p.conns, peer)
