@@ -19,8 +19,7 @@ const (
 // doubt keeps book of gossip's verdicts. PURE.
 type doubt struct {
 	givenUp, back map[string]time.Time // by peer ID, of the last errsWithin
-	// Gossip is doubted from since until until. erred is when it was last wrong about many members.
-	since, until, erred time.Time
+	since, until  time.Time            // the period in which gossip is doubted
 }
 
 func newDoubt() *doubt {
@@ -52,12 +51,11 @@ func (d *doubt) returned(peerID string, now time.Time) (begins bool) {
 	if begins = !now.Before(d.until); begins {
 		d.since = now
 	}
-	d.erred = now
 	d.until = now.Add(doubtLasts)
 	return begins
 }
 
 // overloaded reports whether gossip has kept being wrong. The end of a short partition refutes many verdicts too, but all at once.
 func (d *doubt) overloaded(now time.Time) bool {
-	return now.Before(d.until) && d.erred.Sub(d.since) >= errsWithin
+	return now.Before(d.until) && d.until.Sub(d.since) >= errsWithin+doubtLasts
 }

@@ -25,7 +25,7 @@ func (m *Membership) Overloaded() bool {
 
 type dialFunc = func(context.Context, netip.AddrPort) (net.Conn, error)
 
-// rationed limits the streams of an overloaded peer, including those that serf opens by itself.
+// rationed limits the streams of an overloaded peer, including those that serf opens to reconnect.
 func (m *Membership) rationed(dial dialFunc) dialFunc {
 	streams := rate.NewLimiter(rate.Every(overloadedStreamEvery), 1)
 	return func(ctx context.Context, address netip.AddrPort) (net.Conn, error) {

@@ -83,7 +83,7 @@ func TestOverloadRationsStreams(t *testing.T) {
 		if dials != want {
 			t.Errorf("overloaded %t: %d of 10 streams are dialed, want %d", m.Overloaded(), dials, want)
 		}
-		m.doubt.erred = time.Now()
+		m.doubt.since = time.Now()
 		m.doubt.until = time.Now().Add(time.Hour)
 	}
 }
