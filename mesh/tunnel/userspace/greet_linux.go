@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -59,6 +60,7 @@ func (g *greeter) greet() {
 
 // insist greets those again who do not answer, until WireGuard does so by itself.
 func (g *greeter) insist(keys []device.NoisePublicKey) {
+	var before map[device.NoisePublicKey]session
 	for wait, waited := greetAgain, time.Duration(0); len(keys) > 0 && waited+2*wait < device.RekeyTimeout; wait *= 2 {
 		pause := wait + rand.N(wait/2) // by chance, or both sides would cross again
 		if !g.pause(pause) {
@@ -71,14 +73,23 @@ func (g *greeter) insist(keys []device.NoisePublicKey) {
 		waited += pause
 		keys = slices.DeleteFunc(keys, func(key device.NoisePublicKey) bool {
 			peer := g.device.LookupPeer(key)
-			if peer == nil || sessions[key].open {
+			if peer == nil || sessions[key].open && !crossed(sessions[key].received-before[key].received) {
 				return true
 			}
 			peer.ExpireCurrentKeypairs() // this forgets the handshake, so that the next need not wait
 			peer.SendKeepalive()
 			return false
 		})
+		before = sessions
 	}
+}
+
+// crossed reports whether the bytes received from a peer are one handshake response, initiations, and no data. wireguard-go handles an
+// initiation and a response concurrently, and may then derive a key that it cannot look up. Both sides report a session, but this side drops
+// every packet for 15 s. Data of the same size costs one needless handshake.
+func crossed(received int) bool {
+	rest := received - device.MessageResponseSize
+	return rest > 0 && rest%device.MessageInitiationSize == 0
 }
 
 // try sends through the sessions that seem open, and corrects those through which nothing goes out. A handshake that is about to end when it is
@@ -98,7 +109,7 @@ func (g *greeter) try(keys []device.NoisePublicKey, sessions map[device.NoisePub
 	maps.Copy(sessions, g.sessions())
 	for _, key := range tried {
 		if sessions[key].sent == before[key].sent {
-			delete(sessions, key)
+			sessions[key] = session{received: sessions[key].received}
 		}
 	}
 }
@@ -115,8 +126,8 @@ func (g *greeter) pause(d time.Duration) bool {
 
 // session is what a device tells about a peer.
 type session struct {
-	open bool   // a handshake has succeeded
-	sent string // the count of bytes
+	open           bool // a handshake has succeeded
+	sent, received int  // bytes, with handshake messages
 }
 
 // sessions has the peers with an endpoint. Those without one speak first.
@@ -139,7 +150,9 @@ func (g *greeter) sessions() map[device.NoisePublicKey]session {
 		case "last_handshake_time_sec":
 			s.open = value != "0"
 		case "tx_bytes":
-			s.sent = value
+			s.sent, _ = strconv.Atoi(value)
+		case "rx_bytes":
+			s.received, _ = strconv.Atoi(value)
 		}
 		if known {
 			sessions[key] = s

@@ -1,10 +1,12 @@
 package userspace
 
 import (
+	"context"
 	"crypto/ecdh"
 	"crypto/rand"
 	"fmt"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +14,8 @@ import (
 	"golang.zx2c4.com/wireguard/conn/bindtest"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/tun/tuntest"
+
+	"shoal/internal/testkit/polling"
 )
 
 // filteredBind sends the messages that pass lets through, when it has returned.
@@ -100,6 +104,44 @@ func TestAGreetingThatSpoilsAKeyIsRepeated(t *testing.T) {
 	case <-other.packets.Inbound:
 	case <-timeout:
 		t.Fatal("a packet waits for a key that nobody asks for")
+	}
+}
+
+// Crossed handshakes sometimes leave a session in which no packet is received. The race cannot be forced, so the other side's packets are dropped.
+func TestACrossedHandshakeIsRepeated(t *testing.T) {
+	var initiations atomic.Int32
+	ends := pair(t, [2]func(byte) bool{
+		func(kind byte) bool {
+			if kind == device.MessageInitiationType {
+				initiations.Add(1)
+			}
+			return true
+		},
+		func(kind byte) bool { return kind != device.MessageTransportType },
+	})
+	g := &greeter{device: ends[0].Device}
+	key := ends[0].other
+	handshake := func(from end, received int) {
+		peer := from.LookupPeer(from.other)
+		peer.ExpireCurrentKeypairs()
+		peer.SendKeepalive()
+		polling.Until(t, time.Millisecond, time.Minute, "the handshake ends", func(context.Context) error {
+			if s := g.sessions()[key]; !s.open || s.received < received {
+				return fmt.Errorf("%+v", s)
+			}
+			return nil
+		})
+	}
+
+	handshake(ends[0], device.MessageResponseSize)
+	g.insist([]device.NoisePublicKey{key})
+	if n := initiations.Load(); n != 1 {
+		t.Fatalf("%d initiations after an undisturbed handshake, want 1", n)
+	}
+	handshake(ends[1], device.MessageResponseSize+device.MessageInitiationSize)
+	g.insist([]device.NoisePublicKey{key})
+	if initiations.Load() == 1 {
+		t.Error("the handshake was not repeated")
 	}
 }
 
