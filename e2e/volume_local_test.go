@@ -128,6 +128,11 @@ const ownerListing = `cd /data; find . | sort | while read f; do stat -c '%N %u:
 func (o volumeOwner) podSees(t *testing.T, claim string) {
 	t.Helper()
 	o.apply(t, ownerNamespace, holder(claim, ownerPlacement(claim)))
+	o.existingPodSees(t, claim)
+}
+
+func (o volumeOwner) existingPodSees(t *testing.T, claim string) {
+	t.Helper()
 	if got, want := o.in(t, ownerNamespace, claim, ownerListing), read(t, filepath.Join(o.home, "listing")); got != want {
 		t.Errorf("the pod of %s finds\n%s\ninstead of\n%s", claim, got, want)
 	}
@@ -183,24 +188,30 @@ func (o volumeOwner) failedImports(t *testing.T) {
 	client, err := rest.HTTPClientFor(config)
 	must(t, err)
 	peer := adminapi.NewRemoteClient(client, config.Host).VolumeData()
-	for _, claim := range []string{"second", "mirrored"} {
+	// The imports run on peer-2. A pod with a replicated volume may be scheduled to either node.
+	for _, test := range []struct{ claim, node, cause string }{
+		{"second", "peer-2", "is being imported"},
+		{"mirrored", "peer-2", "is being imported"},
+		{"mirrored", "peer-1", "is in use on node peer-2"},
+	} {
+		o.volumeIs(t, "files/mirrored", "Healthy")
 		from, to := io.Pipe()
 		defer from.Close()
 		ended := make(chan error, 1)
 		go func() {
-			ended <- peer.Import(t.Context(), adminapi.VolumeImport{Claim: "files/" + claim, Replace: true}, from, func(string) {})
+			ended <- peer.Import(t.Context(), adminapi.VolumeImport{Claim: "files/" + test.claim, Node: "peer-2", Replace: true}, from, func(string) {})
 		}()
 		// More than any buffer takes, so the import has begun. Zeros need no space.
 		w := tar.NewWriter(to)
 		must(t, w.WriteHeader(&tar.Header{Name: "large", Size: 1 << 30}))
 		_, err := w.Write(make([]byte, 32<<20))
 		must(t, err)
-		o.apply(t, ownerNamespace, holder(claim, ""))
-		o.awaits(t, "peer get events -n files --field-selector involvedObject.name="+claim, "is being imported")
+		o.apply(t, ownerNamespace, holder(test.claim, "nodeName: "+test.node))
+		o.awaits(t, "peer describe -n files pod/"+test.claim, "Status: Pending", test.cause)
 		if _ = to.CloseWithError(errors.New("interrupted")); <-ended == nil {
 			t.Error("an interrupted import succeeds")
 		}
-		o.podSees(t, claim)
+		o.existingPodSees(t, test.claim)
 	}
 }
 

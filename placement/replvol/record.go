@@ -187,7 +187,7 @@ func (r *Record) Use(host string, lost func(*Member) bool) error {
 		return fmt.Errorf("this node has no replica in sync: %s", r.Health(func(m *Member) bool { return !lost(m) }).Message)
 	}
 	if user := r.Member(r.UsedBy); user != nil && user != own && !lost(user) {
-		return fmt.Errorf("Multi-Attach error: the volume is used by pods on node %s", user.Node) //nolint:staticcheck // upstream's words
+		return fmt.Errorf("Multi-Attach error: the volume is in use on node %s", user.Node) //nolint:staticcheck // upstream's words
 	}
 	if n := r.countInSync(); n < r.MinCopies && r.UsedBy != own.ID {
 		return errors.New(r.belowMinCopies(n))
