@@ -48,7 +48,6 @@ func withBackupRig(measure func(*backupRig, context.Context, *session) ([]Row, e
 		if err != nil {
 			return nil, err
 		}
-		defer func() { err = errors.Join(err, s.closeLab()) }()
 		r := &backupRig{
 			lab: l, peer: l.Peers[0], target: filepath.Join(l.Dir, "backups"), key: filepath.Join(l.Dir, "key"), scratch: filepath.Join(l.Dir, "tar"),
 		}

@@ -1,7 +1,7 @@
 // Package bench runs the project's benchmarks on labs of real peers. Each is compared with a reference measured in the same run, so the result is a
 // ratio that depends little on the machine.
 //
-// There is one file per benchmark. One lab is open at a time; benchmarks that need the same size share it.
+// There is one file per benchmark. Each gets a new lab, so that it measures the same alone and in a full run.
 package bench
 
 import (
@@ -39,7 +39,7 @@ type figure struct {
 	measure func(ctx context.Context, s *session) ([]Row, error)
 }
 
-// results are in an order that lets neighbours share a lab. The largest clusters come first, so that a machine that is too small fails early.
+// results begin with the largest clusters, so that a machine that is too small fails early.
 var results = []figure{
 	{"hosts-guests", "a guest beside a full peer; the same guest, and the loss of a full peer, among hollow guests", measureGuests},
 	{"hosts", "what hosts that join cost the others; idle peers among 3 to 50", measureHosts},
@@ -138,9 +138,8 @@ func Run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 		if err != nil {
 			failed = append(failed, fmt.Errorf("figure %s: %w", f.name, err))
 			fmt.Fprintf(out, "  %v\n", err)
-			// Whatever state the lab is in, the next figure gets a new one.
-			failed = append(failed, s.closeLab())
 		}
+		failed = append(failed, s.closeLab())
 		fmt.Fprintf(out, "  %s took %s\n", f.name, time.Since(begun).Round(time.Second))
 		if cfg.JSON != "" {
 			_ = writeJSON(cfg.JSON, rows) // a run that is killed keeps its results; the last write reports errors

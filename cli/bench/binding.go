@@ -9,9 +9,6 @@ import (
 
 // measureBinding binds pods end to end on simulated nodes, with one shard and with eight, and then rolls a Deployment over and counts the writes.
 func measureBinding(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	pods, sizes := s.times(30_000, 2000), "nodes=(1000|5000)/shards=(1|8)$"
 	if s.cfg.Quick {
 		sizes = "nodes=1000/shards=(1|4)$"
@@ -64,9 +61,6 @@ func bindingRows(pods int, bound []goBenchmark) (rows []Row) {
 
 // measureLeader measures a leader by itself, in three sizes.
 func measureLeader(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	pattern := "^BenchmarkLeader$"
 	if s.cfg.Quick {
 		pattern += "/./pods=20000$"

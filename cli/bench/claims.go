@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -27,7 +26,6 @@ func measureClaims(ctx context.Context, s *session) (rows []Row, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.closeLab()) }()
 	api, err := client(l, 0)
 	if err != nil {
 		return nil, err

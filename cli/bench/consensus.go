@@ -101,9 +101,6 @@ func (p *program) close() error {
 // measureConsensus puts the same load on the store and on etcd, both without any API: with one member and with three, each a process of its
 // own, the leader's being the one that makes the load. Three talk over TLS on loopback. Both run all the time and are loaded in turns.
 func measureConsensus(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	for _, members := range []int{1, 3} {
 		taken, err := s.compareStores(ctx, members)
 		rows = append(rows, taken...)
@@ -228,9 +225,6 @@ func middle(rounds []load.Result) load.Result {
 
 // measureFailover kills the process that leads all shards of three members, again and again.
 func measureFailover(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	p, err := s.startProgram(ctx, storeProgram, "--members", "3")
 	if err != nil {
 		return nil, err
@@ -260,9 +254,6 @@ func measureFailover(ctx context.Context, s *session) (rows []Row, err error) {
 
 // measureShards looks at what shards cost that nobody uses: three members with 9, 33 and 129 shards each.
 func measureShards(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	var before usage
 	for i, data := range []int{8, 32, 128} {
 		now, err := s.idleShards(ctx, data)

@@ -38,14 +38,10 @@ const (
 // measureCrowd fills a cluster of three with pods that nobody schedules and tells what they cost each peer: in memory at rest, at the most
 // during a list of all of them, and in time to start again. The references are the same cluster before it was filled, and the data.
 func measureCrowd(ctx context.Context, s *session) ([]Row, error) {
-	if err := s.closeLab(); err != nil { // the memory of a peer that has done nothing yet
-		return nil, err
-	}
 	l, err := s.open(ctx, 3)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = s.closeLab() }() // nobody wants to share such a lab
 	pods := s.times(crowdPods, crowdPodsQuick)
 	var c crowd
 	steps := []struct {

@@ -7,9 +7,6 @@ import (
 
 // measureCustom takes the memory that custom resources cost which nobody uses.
 func measureCustom(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	kinds := "300"
 	if s.cfg.Quick {
 		kinds = "60"

@@ -44,14 +44,10 @@ func measureDensity(ctx context.Context, s *session) (rows []Row, err error) {
 	if s.cfg.Quick {
 		sizes = sizes[:3]
 	}
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	flags := []string{"--max-pods", strconv.Itoa(slices.Max(sizes))}
 	if s.lab, err = lab.Open(ctx, lab.Config{Peers: 1, Dir: s.dir, FounderArgs: flags, Progress: s.progress}); err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.closeLab()) }()
 	l, err := s.openWithImage(ctx, 1)
 	if err != nil {
 		return nil, err

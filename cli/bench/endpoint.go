@@ -53,7 +53,7 @@ func measureEndpoint(ctx context.Context, s *session) ([]Row, error) {
 		{What: "the same → an idle informer gets the next change", Unit: "s", Measured: seconds(resumed)},
 		// A zero would mean no aim.
 		{What: "the same → lists by that informer", Unit: "lists", Measured: sampleOf(relists), Aim: Aim{Most: 0.5}},
-	}, s.closeLab()
+	}, nil
 }
 
 // setAPIAddress returns a client outside the cluster that uses the API address, and the peer that announces the address.

@@ -4,9 +4,6 @@ import "context"
 
 // measureFlush takes how long a host is without rules after its administrator has flushed them.
 func measureFlush(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	var taken []goBenchmark
 	err = s.step("nft flush ruleset, nine times, with 1,000 Services", func() (err error) {
 		taken, err = s.runBenchmarksOf(ctx, meshBenchmarks, "^BenchmarkFlush$")

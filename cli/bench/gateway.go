@@ -31,9 +31,6 @@ type proxy struct {
 
 // measureGateway lets the gateway's program, nginx and Caddy lead the same requests to the same backend, in turn.
 func measureGateway(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	dir := filepath.Join(s.dir, "gateway")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err

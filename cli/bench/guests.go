@@ -59,7 +59,7 @@ func measureGuests(ctx context.Context, s *session) (rows []Row, err error) {
 			return rows, err
 		}
 	}
-	return rows, s.closeLab()
+	return rows, nil
 }
 
 // measureRealGuests joins many guests, each with its own containerd and network namespace.
@@ -93,7 +93,7 @@ func measureRealGuests(ctx context.Context, s *session) ([]Row, error) {
 	if err != nil {
 		return rows, err
 	}
-	return append(rows, countRow("  live nodes lost since the last join", len(lostSince(nodes.Items, joined.Add(time.Second))))), s.closeLab()
+	return append(rows, countRow("  live nodes lost since the last join", len(lostSince(nodes.Items, joined.Add(time.Second))))), nil
 }
 
 // openForGuests opens three full peers and some guests, and lets the default namespace run on guests.

@@ -47,7 +47,7 @@ func measureFanOut(ctx context.Context, s *session) ([]Row, error) {
 		return rows, err
 	}
 	lost, err := s.killAmongHollow(ctx, l, among)
-	return append(rows, lost...), errors.Join(err, s.closeLab())
+	return append(rows, lost...), err
 }
 
 // addHollow adds n hollow peers and waits until all nodes are Ready.

@@ -41,9 +41,6 @@ func measureHosts(ctx context.Context, s *session) (rows []Row, err error) {
 	if s.cfg.Quick {
 		sizes, crowd = sizes[:2], crowd/3
 	}
-	if err := s.closeLab(); err != nil { // an idle peer is one that has done nothing yet
-		return nil, err
-	}
 	least, err := s.startProgram(ctx, storeProgram, "--members", "3", "--idle")
 	if err != nil {
 		return nil, err
@@ -85,7 +82,7 @@ func measureHosts(ctx context.Context, s *session) (rows []Row, err error) {
 	if err != nil {
 		return rows, err
 	}
-	return append(rows, together), s.closeLab()
+	return append(rows, together), nil
 }
 
 // killAmongReal kills the meta leader among real peers, each of which has a process of its own.

@@ -24,7 +24,6 @@ func measureIdle(ctx context.Context, s *session) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.rested = true // this benchmark only watches
 	span := s.idleSpan()
 	var peers, daemons usage
 	err = s.step(fmt.Sprintf("watch them for %s", span), func() error {

@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -40,10 +39,6 @@ type comparison struct {
 
 // measureKubernetes compares one peer with one node of upstream Kubernetes. Both run throughout, and get their load in turns from the same client.
 func measureKubernetes(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil { // the peer must have done nothing yet
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, s.closeLab()) }()
 	l, err := s.openWithImage(ctx, 1)
 	if err != nil {
 		return nil, err

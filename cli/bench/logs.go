@@ -34,7 +34,6 @@ func measureLogs(ctx context.Context, s *session) (rows []Row, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.closeLab()) }()
 	peer, scratch := l.Peers[0], filepath.Join(l.Dir, "logs")
 	if err := s.step("archive 256 MiB of logs, and ten links to them", func() error { return archiveLogs(ctx, l, scratch) }); err != nil {
 		return nil, err

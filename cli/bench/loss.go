@@ -31,7 +31,7 @@ func measureLoss(ctx context.Context, s *session) ([]Row, error) {
 	return []Row{
 		{What: "kill of a peer → VIP without an error again", Unit: "s", Measured: seconds(service), Aim: Aim{Most: 3}},
 		{What: "kill of a peer → replacement pods Running", Unit: "s", Measured: seconds(replaced), Aim: Aim{Most: 5}},
-	}, s.closeLab()
+	}, nil
 }
 
 func (s *session) lose(ctx context.Context, l *lab.Lab, n int) (loss lab.Loss, err error) {

@@ -17,7 +17,6 @@ func measureMoves(ctx context.Context, s *session) (rows []Row, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, s.closeLab()) }()
 	m := &mover{Lab: l}
 	if err := s.step("PostgreSQL on a replicated volume", func() (err error) { m.db, err = startDatabase(ctx, l); return err }); err != nil {
 		return nil, err

@@ -4,9 +4,6 @@ import "context"
 
 // measureNetwork takes what a node's network costs: many Services in the kernel, and the way between pods of two hosts.
 func measureNetwork(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	var taken []goBenchmark
 	err = s.step("10,000 Services; throughput between two hosts", func() (err error) {
 		taken, err = s.runBenchmarksOf(ctx, meshBenchmarks, "^(BenchmarkServices|BenchmarkBetweenHosts)$")

@@ -31,9 +31,6 @@ const (
 
 // measureOverload starves a whole cluster, and takes the time that it needs to get over that with little processor time to spare.
 func measureOverload(ctx context.Context, s *session) ([]Row, error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	l, err := s.open(ctx, 1)
 	if err != nil {
 		return nil, err
@@ -71,7 +68,7 @@ func measureOverload(ctx context.Context, s *session) ([]Row, error) {
 		What: fmt.Sprintf("%d starved hosts get one processor back → all are calm and ready", size), Unit: "s",
 		Measured: seconds([]time.Duration{time.Since(begun)}), Aim: Aim{Most: 60},
 	}
-	return append(rows, row), s.closeLab()
+	return append(rows, row), nil
 }
 
 // shareOfProcessor returns how much of one processor all peers use during a span.

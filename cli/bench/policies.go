@@ -4,9 +4,6 @@ import "context"
 
 // measurePolicies takes what 1,000 network policies over 10,000 pods cost a node: to install, to follow one pod, and in throughput.
 func measurePolicies(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	var taken []goBenchmark
 	err = s.step("judge 10,000 pods by 1,000 policies", func() (err error) {
 		taken, err = s.runBenchmarksOf(ctx, policyBenchmarks, "^(BenchmarkCrowd|BenchmarkThroughput)$")

@@ -80,7 +80,7 @@ func measureRestart(ctx context.Context, s *session) ([]Row, error) {
 		)
 	}
 	touched, err := s.stayAway(ctx, l)
-	return append(rows, touched), errors.Join(err, s.closeLab()) // the demo's pods would stay for the next benchmark
+	return append(rows, touched), err
 }
 
 // stayAway leaves a host with pods without its peer for a minute, and counts those that are not the same containers afterwards.

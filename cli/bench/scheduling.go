@@ -11,9 +11,6 @@ import (
 // measureScheduling decides scheduler_perf's cases, and then pods in clusters of different sizes. Rates are per second of CPU time, the
 // collector's included: what one core decides in a second that is its own.
 func measureScheduling(ctx context.Context, s *session) (rows []Row, err error) {
-	if err := s.closeLab(); err != nil {
-		return nil, err
-	}
 	for _, c := range perf.Cases() {
 		var rates []float64
 		err := s.step(fmt.Sprintf("%s: %d pods on %d nodes", c.Name, c.Pods, c.Nodes), func() (err error) {

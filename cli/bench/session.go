@@ -29,7 +29,6 @@ type session struct {
 
 	lab    *lab.Lab
 	loaded string // the web image's tarball, once it is on every peer of the lab
-	rested bool   // the lab has done nothing but rest
 }
 
 func checkRoot() error {
@@ -57,7 +56,6 @@ func (s *session) step(name string, work func() error) error {
 // open returns a running lab of that many peers, the present one if it fits.
 func (s *session) open(ctx context.Context, peers int) (*lab.Lab, error) {
 	if s.lab != nil && len(s.lab.Peers) == peers {
-		s.rested = false
 		return s.lab, nil
 	}
 	return s.openNew(ctx, lab.Config{Peers: peers})
@@ -82,9 +80,6 @@ func (s *session) openNew(ctx context.Context, config lab.Config) (*lab.Lab, err
 
 // openRested returns three peers that have done nothing but rest since they started.
 func (s *session) openRested(ctx context.Context) (*lab.Lab, error) {
-	if s.rested {
-		return s.open(ctx, 3)
-	}
 	opened, err := s.openNew(ctx, lab.Config{Peers: 3})
 	if err != nil {
 		return nil, err
@@ -111,7 +106,6 @@ func (s *session) closeLab() error {
 	closing := s.lab
 	s.lab = nil
 	s.loaded = ""
-	s.rested = false
 	return s.step("take the lab down", closing.Close)
 }
 

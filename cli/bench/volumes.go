@@ -52,7 +52,7 @@ func measureVolumes(ctx context.Context, s *session) (rows []Row, err error) {
 		return nil, err
 	}
 	d, plain := &disks{}, filepath.Join(l.Dir, "plain")
-	defer func() { err = errors.Join(err, lab.UnmountBelow(plain), s.closeLab()) }()
+	defer func() { err = errors.Join(err, lab.UnmountBelow(plain)) }()
 	if err := s.step("PostgreSQL on a replicated volume, and on a plain loop file", func() error { return d.open(ctx, l, plain) }); err != nil {
 		return nil, err
 	}
