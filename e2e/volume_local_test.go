@@ -199,7 +199,8 @@ func (o volumeOwner) failedImports(t *testing.T) {
 		defer from.Close()
 		ended := make(chan error, 1)
 		go func() {
-			ended <- peer.Import(t.Context(), adminapi.VolumeImport{Claim: "files/" + test.claim, Node: "peer-2", Replace: true}, from, func(string) {})
+			request := adminapi.VolumeImport{Claim: "files/" + test.claim, Node: "peer-2", Replace: true}
+			ended <- peer.Import(t.Context(), request, from, func(string) {})
 		}()
 		// More than any buffer takes, so the import has begun. Zeros need no space.
 		w := tar.NewWriter(to)
