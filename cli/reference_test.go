@@ -5,7 +5,9 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -39,13 +41,15 @@ func TestReferenceIsCurrent(t *testing.T) {
 const generatedNotice = "<!-- Generated from the code by `just reference`. Do not edit. -->\n\n"
 
 func cliReference(program *kong.Application) string {
-	var index, commands strings.Builder
+	shared := sharedFlagsOf(program.Node)
+	var index []string
+	var commands strings.Builder
 	for _, top := range program.Children {
 		if top.Hidden || top.Passthrough {
 			continue
 		}
-		fmt.Fprintf(&index, "| [`peer %s`](#peer-%[1]s) | %s |\n", top.Name, cell(top.Help))
-		describeCommand(&commands, top, "##")
+		index = append(index, fmt.Sprintf("[`%s`](#peer-%[1]s)", top.Name))
+		describeCommand(&commands, top, "##", shared)
 	}
 	var verbs []string
 	for _, verb := range client.KubectlVerbs {
@@ -53,27 +57,54 @@ func cliReference(program *kong.Application) string {
 			verbs = append(verbs, "`"+verb.Name+"`")
 		}
 	}
-	return "# CLI reference\n\n" + generatedNotice + "| command | description |\n|---|---|\n" + index.String() +
+	return "# CLI reference\n\n" + generatedNotice + "The commands of `peer`: " + strings.Join(index, ", ") + ".\n" +
 		"\n## kubectl commands\n\nThese commands take kubectl's arguments: " + strings.Join(verbs, ", ") + ".\n" +
-		"\n## Global flags\n" + optionTable(program.Node) +
-		"\n## Cluster flags\n\nA table that names the cluster flags stands for these:\n" + tableHead + clusterFlagRows + commands.String()
+		"\n## Global flags\n" + optionTable(program.Node, nil) +
+		"\n## Shared flags\n" + tableHead + shared.rows() + commands.String()
 }
 
-const (
-	tableHead = "\n| argument or flag | description |\n|---|---|\n"
-	// clusterFlagRows are in the tables of many commands, so the page has them once.
-	clusterFlagRows = "| `--kubeconfig FILE` | The kubeconfig to use. Default: this host's, or kubectl's. |\n" +
-		"| `--context NAME` | The kubeconfig's context to use. |\n"
-)
+const tableHead = "\n| option | description |\n|---|---|\n"
+
+// sharedFlags has the table rows that the page prints once for many commands, by flag name.
+type sharedFlags map[string]string
+
+func sharedFlagsOf(program *kong.Node) sharedFlags {
+	const minCommands = 4
+	shared := sharedFlags{}
+	uses := map[string]int{}
+	_ = kong.Visit(program, func(node kong.Visitable, next kong.Next) error { // the visitor returns no error
+		if option, isFlag := node.(*kong.Flag); isFlag && !option.Hidden {
+			row := flagRow(option)
+			uses[row]++
+			if uses[row] >= minCommands && uses[row] > uses[shared[option.Name]] {
+				shared[option.Name] = row
+			}
+		}
+		return next(nil)
+	})
+	return shared
+}
+
+func (s sharedFlags) rows() string {
+	var rows strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(s)) {
+		rows.WriteString(s[name])
+	}
+	return rows.String()
+}
 
 // describeCommand writes a command and its subcommands. Examples are indented, not fenced: e2e runs the manual's fenced commands, and
 // TestHelpShows already parses these.
-func describeCommand(page *strings.Builder, command *kong.Node, level string) {
+func describeCommand(page *strings.Builder, command *kong.Node, level string, shared sharedFlags) {
 	fmt.Fprintf(page, "\n%s %s\n\n%s\n", level, command.FullPath(), escapeMarkdown(command.Help))
-	if command.Detail != "" {
+	if strings.Contains(command.Help, "Short for '") { // the long form has the examples and options
+		return
+	}
+	detail := strings.Trim(strings.TrimPrefix(command.Detail, "For example:"), "\n")
+	if detail != "" {
 		page.WriteString("\n")
 	}
-	for line := range strings.Lines(strings.TrimRight(command.Detail, "\n")) {
+	for line := range strings.Lines(detail) {
 		line = strings.TrimSuffix(line, "\n")
 		if example, isExample := strings.CutPrefix(line, "\t"); isExample {
 			page.WriteString("    " + example + "\n")
@@ -81,16 +112,16 @@ func describeCommand(page *strings.Builder, command *kong.Node, level string) {
 			page.WriteString(escapeMarkdown(line) + "\n")
 		}
 	}
-	page.WriteString(optionTable(command))
+	page.WriteString(optionTable(command, shared))
 	for _, child := range command.Children {
 		if !child.Hidden {
-			describeCommand(page, child, "###")
+			describeCommand(page, child, "###", shared)
 		}
 	}
 }
 
 // optionTable lists a command's arguments and flags. It is empty if there are none.
-func optionTable(command *kong.Node) string {
+func optionTable(command *kong.Node, shared sharedFlags) string {
 	var rows strings.Builder
 	for _, argument := range command.Positional {
 		name := strings.ToUpper(argument.Name)
@@ -102,15 +133,28 @@ func optionTable(command *kong.Node) string {
 		}
 		fmt.Fprintf(&rows, "| `%s` | %s |\n", name, cell(argument.Help))
 	}
+	var names []string
 	for _, option := range command.Flags {
-		if !option.Hidden && option.Name != "help" {
-			fmt.Fprintf(&rows, "| %s | %s |\n", flagSyntax(option), cell(flagText(option)))
+		switch row := flagRow(option); {
+		case option.Hidden || option.Name == "help":
+		case row == shared[option.Name]:
+			names = append(names, "`--"+option.Name+"`")
+		default:
+			rows.WriteString(row)
 		}
 	}
-	if rows.Len() == 0 {
-		return ""
+	var text string
+	if rows.Len() > 0 {
+		text = tableHead + rows.String()
 	}
-	return tableHead + strings.Replace(rows.String(), clusterFlagRows, "| [cluster flags](#cluster-flags) | |\n", 1)
+	if len(names) > 0 {
+		text += "\n[Shared flags](#shared-flags): " + strings.Join(names, ", ") + ".\n"
+	}
+	return text
+}
+
+func flagRow(option *kong.Flag) string {
+	return fmt.Sprintf("| %s | %s |\n", flagSyntax(option), cell(flagText(option)))
 }
 
 func flagSyntax(option *kong.Flag) string {
