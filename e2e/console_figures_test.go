@@ -23,7 +23,7 @@ import (
 	"shoal/peer/host/datadir"
 )
 
-// TestFiguresOfThePage logs those of docs/benchmarks.md.
+// TestFiguresOfThePage logs the size, speed and memory use of the web UI.
 func TestFiguresOfThePage(t *testing.T) {
 	profiled := lab.Config{Peers: 3, FounderArgs: []string{"--profiling"}} // the page is served by the founder
 	c := &console{cluster: openClusterOf(t, profiled, faults.Config{}), page: openBrowser(t)}
