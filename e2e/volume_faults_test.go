@@ -136,6 +136,10 @@ func (s sickDisks) allFull(t *testing.T) {
 	})
 	must(t, errors.Join(s.disks[primary].Free(), s.disks[other].Free()))
 	s.in(t, "default", "data", "until [ -e /dev/shm/written ]; do sleep 0.1; done; rm /dev/shm/written")
+	s.volumeIs(t, sickClaim, "Healthy")
+	if s.podIs(t, "default", "data", "ready", ready).UID != before {
+		t.Error("the pod was replaced after its disk had recovered")
+	}
 }
 
 func (s sickDisks) rebuild(t *testing.T) {

@@ -18,6 +18,9 @@ const (
 	hungTimeout = 30 * time.Second
 	// spaceRetry is how often a write is retried on a full disk.
 	spaceRetry = 500 * time.Millisecond
+	// fullLinger is how long a disk counts as full after a blocked write has ended. It exceeds spaceRetry: if two disks recover together, the
+	// primary resumes before the other replica counts as a standby.
+	fullLinger = 2 * spaceRetry
 	// minFreeSpace is what a disk needs before a replica that failed for lack of space is used again.
 	minFreeSpace = 64 << 20
 )
@@ -25,14 +28,17 @@ const (
 // stall is what a volume knows about its disk's health. It is guarded by the volume's lock.
 type stall struct {
 	fullSince, fullAt time.Duration // when writes first and last found no space
+	blocked           int           // writes that wait for space
+	resumedAt         time.Duration // when the last such write ended
 	hung              int           // operations that have exceeded hungTimeout
 	marked            bool          // in control.Place.StalledDir
 }
 
-// stalled is the value of [control.Status.Stalled].
+// stalled is the value of [control.Status.Stalled]. A stall ends with the blocked operation: another replica can be in sync again right after
+// that, and an outdated report would then fail over a volume that works.
 func (v *volume) stalled() string {
 	switch {
-	case v.status.Full && v.stall.fullAt-v.stall.fullSince >= fullTimeout:
+	case v.stall.blocked > 0 && v.stall.fullAt-v.stall.fullSince >= fullTimeout:
 		return control.DiskFull
 	case v.stall.hung > 0:
 		return control.DiskHung
@@ -82,18 +88,30 @@ func (w diskWatch) ended(inTime bool) {
 	}
 }
 
-// awaitSpace is called while the disk is full, and reports whether to retry.
-func (v *volume) awaitSpace() bool {
+// awaitSpace retries a write until the disk has space, or the replica is closed.
+func (v *volume) awaitSpace(retry func() (full bool)) {
 	v.with(func() {
-		if v.stall.fullAt = now(); !v.status.Full {
-			v.status.Full, v.stall.fullSince = true, v.stall.fullAt
+		v.stall.blocked++
+		v.stall.fullAt = now()
+		if !v.status.Full {
+			v.status.Full = true
+			v.stall.fullSince = v.stall.fullAt
 		}
 	})
-	time.Sleep(spaceRetry)
-	time.AfterFunc(2*spaceRetry, func() {
-		v.with(func() { v.status.Full = now()-v.stall.fullAt < 2*spaceRetry })
+	for {
+		time.Sleep(spaceRetry)
+		if v.isClosed() || !retry() {
+			break
+		}
+		v.with(func() { v.stall.fullAt = now() })
+	}
+	v.with(func() {
+		v.stall.blocked--
+		v.stall.resumedAt = now()
 	})
-	return !v.isClosed()
+	time.AfterFunc(fullLinger, func() {
+		v.with(func() { v.status.Full = v.stall.blocked > 0 || now()-v.stall.resumedAt < fullLinger })
+	})
 }
 
 // stalledWhileClosed is the value of [control.Status.Stalled] for a closed replica. A hung disk needs no check: closing has waited for it.

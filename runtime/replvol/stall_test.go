@@ -1,10 +1,15 @@
 package replvol
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"testing"
+	"time"
 
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/replvol/control"
+	"shoal/runtime/replvol/disk"
 	"shoal/runtime/replvol/protocol"
 )
 
@@ -25,4 +30,41 @@ func TestStalledVolumeAsksForFailoverOnlyWithAStandby(t *testing.T) {
 			t.Errorf("%+v: it is %v", c, !c.want)
 		}
 	}
+}
+
+func TestAStallEndsWithTheBlockedWrite(t *testing.T) {
+	d, err := disk.Create(t.TempDir(), disk.Label{Cluster: "cluster", Volume: "data", Copy: 1}, protocol.ExtentSize)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &Server{Config: Config{Log: slog.New(slog.DiscardHandler)}}
+	v, err := newVolume(server, d, protocol.Stored{ID: 1, Versions: make([]protocol.Version, 1)}, time.Time{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer v.close()
+	reported := func() control.Status {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		return v.told
+	}
+	d.AwaitSpace(func() bool {
+		if status := reported(); !status.Full || status.Stalled != "" {
+			t.Errorf("before the timeout: %+v", status)
+		}
+		v.with(func() { v.stall.fullSince -= fullTimeout })
+		if status := reported(); status.Stalled != control.DiskFull {
+			t.Errorf("after the timeout: %+v", status)
+		}
+		return false
+	})
+	if status := reported(); status.Stalled != "" {
+		t.Errorf("after the write: %+v", status)
+	}
+	polling.Until(t, 50*time.Millisecond, time.Minute, "the disk no longer counts as full", func(context.Context) error {
+		if reported().Full {
+			return errors.New("it is reported as full")
+		}
+		return nil
+	})
 }

@@ -85,7 +85,8 @@ func newVolume(s *Server, d *disk.Disk, stored protocol.Stored, marked time.Time
 		v.hold = frozen
 	}
 	v.timer = time.AfterFunc(protocol.Never, func() { v.with(func() { v.wake = protocol.Never }) })
-	d.Fetch, d.Full = v.fetch, v.awaitSpace
+	d.Fetch = v.fetch
+	d.AwaitSpace = v.awaitSpace
 	return v, nil
 }
 

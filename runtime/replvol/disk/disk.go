@@ -39,8 +39,8 @@ const (
 type Disk struct {
 	// Fetch returns an extent as other replicas have it, to mend this one from. It may be nil.
 	Fetch func(protocol.Extent) []Witness
-	// Full is asked when the host's disk has no room. It returns when the write is to be tried again, or false to give up. It may be nil.
-	Full func() bool
+	// AwaitSpace is called when a write finds the host's disk full. It calls retry until the disk is no longer full, or gives up. It may be nil.
+	AwaitSpace func(retry func() (full bool))
 
 	dir           string
 	image, direct *os.File // direct bypasses the page cache, where the file system lets it

@@ -191,13 +191,17 @@ func (d *Disk) nextData(at int64) (next int64) {
 
 // patiently writes, and waits for free space if there is none. The caller must not hold d.mu: reads and closing go on meanwhile.
 func (d *Disk) patiently(write func() error) error {
-	for {
-		err := write()
-		if full := errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT); !full || d.Full == nil || !d.Full() {
-			return err
-		}
+	err := write()
+	if isFull(err) && d.AwaitSpace != nil {
+		d.AwaitSpace(func() bool {
+			err = write()
+			return isFull(err)
+		})
 	}
+	return err
 }
+
+func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
 // load opens an extent for writing. The caller has the lock.
 func (d *Disk) load(x protocol.Extent) (*extent, error) {
