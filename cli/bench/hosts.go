@@ -237,10 +237,7 @@ func metaLeaderOf(status adminapi.Status) (string, error) {
 
 // joinAtOnce has many hosts join a cluster of one, and takes the time until the last is ready.
 func (s *session) joinAtOnce(ctx context.Context, n int) (Row, error) {
-	if err := s.closeLab(); err != nil {
-		return Row{}, err
-	}
-	l, err := s.open(ctx, 1)
+	l, err := s.openNew(ctx, lab.Config{Peers: 1})
 	if err != nil {
 		return Row{}, err
 	}

@@ -15,10 +15,7 @@ import (
 func measureLoss(ctx context.Context, s *session) ([]Row, error) {
 	var service, replaced []time.Duration
 	for n := range s.times(3, 1) {
-		if err := s.closeLab(); err != nil {
-			return nil, err
-		}
-		l, err := s.open(ctx, 3)
+		l, err := s.openNew(ctx, lab.Config{Peers: 3})
 		if err != nil {
 			return nil, err
 		}

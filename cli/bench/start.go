@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"shoal/cli/lab"
 )
 
 // measureStart founds clusters of one peer, each in a new lab, beside a bare start of the containerd that every peer starts too. A peer is
@@ -12,10 +14,7 @@ import (
 func measureStart(ctx context.Context, s *session) ([]Row, error) {
 	var founding, resuming, bare []time.Duration
 	for n := range s.times(3, 1) {
-		if err := s.closeLab(); err != nil {
-			return nil, err
-		}
-		l, err := s.open(ctx, 1)
+		l, err := s.openNew(ctx, lab.Config{Peers: 1})
 		if err != nil {
 			return nil, err
 		}
