@@ -106,7 +106,7 @@ func (b *backupCreateCommand) write(ctx context.Context, peer *adminapi.Client, 
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("backup: %w", err)
 	}
-	file, err := atomicfile.Create(name)
+	file, err := atomicfile.CreateShared(name)
 	if err != nil {
 		return fmt.Errorf("backup: %w", err)
 	}

@@ -50,6 +50,16 @@ func Create(path string) (*File, error) {
 	return &File{file, path}, nil
 }
 
+// CreateShared is Create for a path that several writers may replace at once. Each writes to its own PATH.NUMBER.partial, and the last commit wins.
+// No later writer reuses the file that a crash leaves.
+func CreateShared(path string) (*File, error) {
+	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*"+Partial)
+	if err != nil {
+		return nil, err
+	}
+	return &File{file, path}, nil
+}
+
 // Commit puts the file in its place. With an error the old content is still there, unless only the sync of the new name has failed.
 func (f *File) Commit(durability Durability) error {
 	err := f.Chmod(0o600) // one that was left behind may have had another mode

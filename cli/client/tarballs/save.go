@@ -43,7 +43,7 @@ func saveFile(name, extension string, force bool, write func(io.Writer) error) e
 	if _, err := os.Lstat(name); err == nil && !force {
 		return fmt.Errorf("%s exists: choose another name, or replace it with --force", name)
 	}
-	file, err := atomicfile.Create(name)
+	file, err := atomicfile.CreateShared(name)
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func (f dir) Put(_ context.Context, name string, _ int64, write func(io.Writer) 
 	if err := f.check(); err != nil {
 		return 0, err
 	}
-	file, err := atomicfile.Create(filepath.Join(string(f), name))
+	file, err := atomicfile.CreateShared(filepath.Join(string(f), name))
 	if err != nil {
 		return 0, fmt.Errorf("backup directory: %w", err)
 	}
@@ -120,7 +120,7 @@ func (f dir) Tidy(_ context.Context, before time.Time) error {
 	var failed error
 	for _, entry := range entries {
 		name, partial := strings.CutSuffix(entry.Name(), atomicfile.Partial)
-		_, ours := ParseName(name)
+		_, ours := ParseName(strings.TrimRight(name, ".0123456789")) // the writer's number; version 0.3 adds none
 		ours = ours || isData(name) || strings.HasPrefix(name, ManifestPrefix)
 		if info, err := entry.Info(); partial && ours && err == nil && info.ModTime().Before(before) {
 			failed = errors.Join(failed, os.Remove(filepath.Join(string(f), entry.Name())))

@@ -23,6 +23,7 @@ import (
 // Depot is a backup location. Every error names it.
 type Depot interface {
 	// Put stores what write writes under a name, completely or not at all. maxSize bounds a file that may be larger than 80 GB; otherwise it is 0.
+	// If two calls store one name at once, the file has the content of one of them.
 	Put(ctx context.Context, name string, maxSize int64, write func(io.Writer) error) (size int64, err error)
 	// List returns the scheduled cluster backups, the oldest first.
 	List(ctx context.Context) ([]backupplan.File, error)
