@@ -58,6 +58,8 @@ func (s Settings) WithDefaults() Settings {
 // State is what became of the cluster's own backups.
 type State struct {
 	Last Made `json:"last,omitzero"` // the last whole one
+	// Begun is when the latest attempt began. It reserves that second, which is part of the backup's name.
+	Begun time.Time `json:"begun,omitzero"`
 	// Failed says why the last attempt made none; empty after one that did. Attempts counts those that failed since the last whole one.
 	Failed   string    `json:"failed,omitempty"`
 	FailedAt time.Time `json:"failedAt,omitzero"`
@@ -70,6 +72,25 @@ type State struct {
 // FailedWith reports whether the last attempt has failed, and the settings have not been changed since.
 func (s State) FailedWith(settings Settings) bool {
 	return s.Failed != "" && !s.FailedAt.Before(settings.Changed)
+}
+
+// maxClockSkew is how far a peer's clock may be behind State.Begun before it counts as set back.
+const maxClockSkew = 5 * time.Second
+
+// Begin reserves the current second for a backup. It returns false if the caller must wait for a later second.
+func (s *State) Begin(now time.Time) bool {
+	if now.Unix() <= s.Begun.Unix() && s.Begun.Sub(now) < maxClockSkew {
+		return false
+	}
+	s.Begun = now
+	return true
+}
+
+// Finish records a backup, unless one that began later has finished first. Last is after Begun if the clock was set back.
+func (s *State) Finish(made Made, untidy string) {
+	if overtaken := s.Last.Time.After(made.Time) && !s.Last.Time.After(s.Begun); !overtaken {
+		*s = State{Last: made, Begun: s.Begun, Untidy: untidy}
+	}
 }
 
 // Made is one backup.

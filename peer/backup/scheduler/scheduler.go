@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal/internal/sleep"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/target"
 	"shoal/peer/state/backupfile"
@@ -49,6 +50,8 @@ type Source interface {
 const (
 	// interval is how often the settings, which any peer may change, are looked at.
 	interval = 10 * time.Second
+	// reserveRetry is the pause while another backup has the current second.
+	reserveRetry = 250 * time.Millisecond
 	// unfinished is how old must be what was begun and not finished, before it is removed: nobody writes at it any more.
 	unfinished = 24 * time.Hour
 )
@@ -94,7 +97,7 @@ func (k *Scheduler) Make(ctx context.Context) (backupplan.Made, error) {
 		k.Log.Warn("old backups could not be removed", "error", untidy)
 	}
 	k.Log.Info("created a backup", "name", made.Name, "to", made.To, "size", made.Size)
-	return made, k.Source.NoteBackup(ctx, func(s *backupplan.State) { *s = backupplan.State{Last: made, Untidy: untidy} })
+	return made, k.Source.NoteBackup(ctx, func(s *backupplan.State) { s.Finish(made, untidy) })
 }
 
 func (k *Scheduler) fail(ctx context.Context, err error) {
@@ -109,8 +112,28 @@ func (k *Scheduler) fail(ctx context.Context, err error) {
 	}
 }
 
+// begin returns the time of a new backup, in a second that no other peer's backup has. If the meta shard accepts no write, the backup proceeds
+// without a reservation: at worst it replaces another one of the same second.
+func (k *Scheduler) begin(ctx context.Context) time.Time {
+	for {
+		var now time.Time
+		var reserved bool
+		err := k.Source.NoteBackup(ctx, func(s *backupplan.State) {
+			now = k.Now()
+			reserved = s.Begin(now)
+		})
+		if err != nil {
+			k.Log.Warn("cannot reserve the backup's name", "error", err)
+			return k.Now()
+		}
+		if reserved || sleep.For(ctx, reserveRetry) != nil {
+			return now
+		}
+	}
+}
+
 func (k *Scheduler) write(ctx context.Context, settings backupplan.Settings) (backupplan.Made, target.Depot, error) {
-	made := backupplan.Made{To: settings.To, Time: k.Now(), By: k.Peer}
+	made := backupplan.Made{To: settings.To, Time: k.begin(ctx), By: k.Peer}
 	made.Name = target.NameFor(k.Cluster, made.Time)
 	lock, err := backupfile.PublicLock(settings.For)
 	if err != nil {

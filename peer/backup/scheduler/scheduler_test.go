@@ -31,7 +31,6 @@ type cluster struct {
 	key      backupfile.Key
 	now      time.Time
 	secret   string // for the bucket
-	noted    func() // called with each change of the state
 	// size is how much there is to save; halfway is called in the middle of it.
 	size    int
 	halfway func()
@@ -45,7 +44,7 @@ func newCluster(t *testing.T, to string) *cluster {
 		t.Fatal(err)
 	}
 	c := &cluster{
-		now: time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC), secret: s3server.SecretKey, size: 1000, noted: func() {}, halfway: func() {},
+		now: time.Date(2026, 3, 1, 3, 0, 0, 0, time.UTC), secret: s3server.SecretKey, size: 1000, halfway: func() {},
 	}
 	if c.key, err = backupfile.SecretKey(secret); err != nil {
 		t.Fatal(err)
@@ -62,7 +61,6 @@ func (c *cluster) Backups(context.Context) (backupplan.Settings, backupplan.Stat
 }
 
 func (c *cluster) NoteBackup(_ context.Context, change func(*backupplan.State)) error {
-	c.noted()
 	change(&c.state)
 	return nil
 }
@@ -239,7 +237,7 @@ func TestRunMakesWhatIsDue(t *testing.T) {
 	c := newCluster(t, t.TempDir())
 	ctx, cancel := context.WithCancel(t.Context())
 	made := 0
-	c.noted = func() {
+	c.halfway = func() {
 		made++
 		cancel()
 	}

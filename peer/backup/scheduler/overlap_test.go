@@ -1,0 +1,48 @@
+package scheduler
+
+import (
+	"testing"
+	"time"
+
+	"shoal/peer/backup/backupplan"
+)
+
+// `peer backup create` runs on any peer, so it can begin in the same second as the leader's scheduled backup, and end first.
+func TestOverlappingBackupsAreBothKept(t *testing.T) {
+	for name, skew := range map[string]time.Duration{"equal clocks": 0, "the second clock is behind": -time.Second} {
+		t.Run(name, func(t *testing.T) {
+			c := newCluster(t, t.TempDir())
+			clock := c.now.Add(skew)
+			other := &Scheduler{Cluster: c.Cluster, Peer: "peer-2", Source: c, Log: c.Log, Now: func() time.Time {
+				clock = clock.Add(400 * time.Millisecond)
+				return clock
+			}}
+			var second backupplan.Made
+			c.halfway = func() {
+				c.halfway = func() {}
+				var err error
+				if second, err = other.Make(t.Context()); err != nil {
+					t.Error(err)
+				}
+			}
+			first, err := c.Make(t.Context())
+			if err != nil {
+				t.Error(err)
+			}
+			if days := c.days(t); days != "1 1" || first.Name >= second.Name || c.state.Last != second {
+				t.Errorf("made %s and %s; the location has backups of the days %s, and the state is %+v", first.Name, second.Name, days, c.state)
+			}
+		})
+	}
+}
+
+func TestBackupsContinueAfterTheClockWasSetBack(t *testing.T) {
+	c := newCluster(t, t.TempDir())
+	if err := c.make(t); err != nil {
+		t.Fatal(err)
+	}
+	c.now = c.now.Add(-time.Hour)
+	if made, err := c.Make(t.Context()); err != nil || c.state.Last != made {
+		t.Errorf("made %+v, recorded %+v: %v", made, c.state.Last, err)
+	}
+}
