@@ -143,6 +143,7 @@ func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Dut
 		Backups: s.backups, Releases: s.releases, Edge: &s.edge, Volumes: s.volumes, Clock: s.clock, Events: s.events, Log: s.log,
 		Guests: &s.guests, BackupRunner: s.backupRunner(),
 	}
+	s.nodeFeed.Follow(meta.DeletedNodes.Follower())
 	data := &leadership.Data{
 		Host: s.host, API: s.api, Nodes: s.nodes, Edge: &s.edge, Events: s.events, Leading: s.adminServices.placements.Leading, Log: s.log,
 	}

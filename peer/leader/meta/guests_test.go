@@ -14,6 +14,7 @@ import (
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/liveness/lease"
 	"shoal/peer/pki"
+	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/placement"
 )
@@ -29,8 +30,9 @@ func TestGuestWithoutNodeStaysWhileItRenews(t *testing.T) {
 	<-known
 	l := &Leader{
 		Records: book, Guests: guests, Members: gossip(nil), Leases: heartbeat.NewTable(clock.New(nil)), Log: slog.New(slog.DiscardHandler),
-		view: placement.NewView(), judge: lease.Judge{Since: since}, deleted: map[string]bool{"1": true},
+		view: placement.NewView(), judge: lease.Judge{Since: since}, Deleted: new(DeletedNodes),
 	}
+	l.Deleted.note("1", true)
 	want := func(after time.Duration, stays bool) {
 		t.Helper()
 		l.sweep(t.Context(), since.Add(after))
@@ -55,7 +57,7 @@ func TestDeletedNodeSparesTheNextPeerOfItsName(t *testing.T) {
 	<-known
 	l := &Leader{
 		Records: book, Guests: guests, Members: gossip(nil), Leases: heartbeat.NewTable(clock.New(nil)), Log: slog.New(slog.DiscardHandler),
-		view: placement.NewView(), deleted: map[string]bool{},
+		view: placement.NewView(), Deleted: new(DeletedNodes),
 	}
 	for _, owner := range []string{"revoked", "new"} {
 		node := &corev1.Node{}
@@ -66,6 +68,37 @@ func TestDeletedNodeSparesTheNextPeerOfItsName(t *testing.T) {
 		if _, found, err := book.Guest(t.Context(), "new", consensus.Linearizable); err != nil || found != (owner != "new") {
 			t.Fatalf("after the Node of peer %s was deleted, the new guest is on record: %t, %v", owner, found, err)
 		}
+	}
+}
+
+func TestANodeDeletionCountsAfterAnElection(t *testing.T) {
+	book := records.New(consensustest.NewHost(t, 1), time.Now)
+	deleted := new(DeletedNodes)
+	follow := deleted.Follower()
+	// The history of each Node says whether it was gone. All peers have just joined, and gossip knows none.
+	for name, history := range map[string][]bool{"starting": nil, "deleted": {false, true}, "recreated": {false, true, false}} {
+		if err := book.Register(t.Context(), nil, pki.PeerRecord{PeerID: name, Name: name, Joined: time.Now()}); err != nil {
+			t.Fatal(err)
+		}
+		for _, gone := range history {
+			node := &corev1.Node{}
+			if !gone {
+				node.Annotations = map[string]string{records.PeerAnnotation: name}
+			}
+			follow([]feed.Change{{Key: feed.Nodes + name, Object: node, Gone: gone}}, 0)
+		}
+	}
+	guests := new(records.Guests)
+	known := guests.Changed()
+	go func() { _ = guests.Run(t.Context(), book) }()
+	<-known
+	successor := &Leader{
+		Records: book, Guests: guests, Members: gossip(nil), Leases: heartbeat.NewTable(clock.New(nil)), Log: slog.New(slog.DiscardHandler),
+		view: placement.NewView(), Deleted: deleted,
+	}
+	successor.sweep(t.Context(), time.Now())
+	if peers, err := book.Peers(t.Context()); err != nil || len(peers) != 2 || peers["deleted"].PeerID != "" {
+		t.Errorf("on record: %v, %v", peers, err)
 	}
 }
 

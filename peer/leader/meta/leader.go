@@ -54,19 +54,18 @@ type Leader struct {
 	Authority heartbeat.Authority
 	// AfterOutage says that this peer had no leader for longer than an election takes. Gossip's verdicts from that time are ignored.
 	AfterOutage bool
+	// Deleted outlives this term. The leader adds what its own feed reports, which may be ahead of the peer's.
+	Deleted *DeletedNodes
 
 	queue *feed.Queue
 	view  *placement.View
 	judge lease.Judge
-	swept time.Time // when it last looked for peers that are gone
-	// deleted are the IDs of peers whose Nodes were deleted while this peer led. A later peer of the same name is not among them.
-	deleted map[string]bool
-	held    map[string]bool // zones whose evictions are held back
+	swept time.Time       // when it last looked for peers that are gone
+	held  map[string]bool // zones whose evictions are held back
 }
 
 // Run leads until ctx ends.
 func (l *Leader) Run(ctx context.Context) error {
-	l.deleted = map[string]bool{}
 	l.queue = feed.NewQueue()
 	l.view = placement.NewView()
 	l.judge = lease.NewJudge(time.Now(), l.Repair)
@@ -123,14 +122,14 @@ func (l *Leader) noteNode(node feed.Object, gone bool) {
 	peerID := node.GetAnnotations()[records.PeerAnnotation]
 	if !gone {
 		l.view.Upsert(node)
-		delete(l.deleted, peerID)
+		l.Deleted.note(peerID, false)
 		return
 	}
 	if last, known := l.view.Node(node.GetName()); peerID == "" && known && last.Object != nil {
 		peerID = last.Object.Annotations[records.PeerAnnotation]
 	}
 	l.view.Delete(node)
-	l.deleted[peerID] = true
+	l.Deleted.note(peerID, true)
 	l.swept = time.Time{} // the next sweep is due at once
 }
 
@@ -169,9 +168,8 @@ func (l *Leader) sweep(ctx context.Context, now time.Time) {
 	removed, err := l.Records.RemoveGone(ctx, lives, func(name string) bool {
 		node, known := l.view.Node(name)
 		return known && node.Object != nil || restarting[name] // then it makes its Node anew in a moment
-	}, func(peerID string) bool { return l.deleted[peerID] })
+	}, l.Deleted.has)
 	for _, peer := range removed {
-		delete(l.deleted, peer.PeerID)
 		l.Log.Info("a peer without Node is removed from the cluster", "peer", peer.PeerID, "name", peer.Name)
 	}
 	if err != nil && ctx.Err() == nil {
