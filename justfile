@@ -1,6 +1,7 @@
 # Everything a developer or CI does, by name. `just` alone lists it; where just is missing: npx -y rust-just@1.40 <recipe>.
 
 export GOFLAGS := `bash -c '. hack/flags.sh && echo "$GOFLAGS"'`
+export SHOAL_UNPACKED := `bash -c '. hack/flags.sh && echo "${SHOAL_UNPACKED:-}"'`
 export CGO_ENABLED := "0"
 
 version := `git describe --tags --always --dirty 2>/dev/null || echo dev`

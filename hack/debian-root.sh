@@ -5,6 +5,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . hack/flags.sh
+. hack/apt.sh
 packages=(
     base-files base-passwd bash coreutils dash diffutils findutils grep gzip hostname libc-bin mawk sed tar util-linux usr-is-merged
     systemd-sysv dbus openssh-server iproute2 procps e2fsprogs ufw firewalld iptables nftables docker.io
@@ -24,24 +25,9 @@ lock_cache debian
 if [ -e "$root/.built" ]; then
     exit 0
 fi
-scratch=$(mktemp -d)
-trap 'rm -rf "$scratch"' EXIT
-download() {
-    apt-get install -qq --yes --download-only --no-install-recommends -o APT::Sandbox::User=root -o Debug::NoLocking=true \
-        -o Dir::State::status=/dev/null -o Dir::Cache="$scratch" -o Dir::Cache::archives="$scratch" "${packages[@]}"
-}
-download 2>/dev/null || { apt-get update -qq && download; }
-
-rm -rf --one-file-system "$root"
-mkdir -p "$root"/{media,mnt,usr/local/bin,var/log/journal}
+unpack_system "$root" "${packages[@]}"
 cd "$root"
-for dir in bin sbin lib lib64; do
-    mkdir usr/$dir
-    ln -s usr/$dir $dir
-done
-unpack='dpkg-deb --fsys-tarfile "$0" | tar -x --keep-directory-symlink --exclude=./etc/init.d --exclude=./usr/share/{doc,info,locale,man}'
-printf '%s\0' "$scratch"/*.deb | xargs -0 -n 1 -P "$(nproc)" bash -eo pipefail -c "$unpack"
-
+mkdir -p media mnt usr/local/bin var/log/journal
 rm -r var/run
 ln -s ../run var/run
 ln -s mawk usr/bin/awk

@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . hack/flags.sh
+. hack/apt.sh
 compose_version=5.5.1
 into=$cache/docker-$(cat hack/docker.sh /etc/os-release | sha256sum | cut -c 1-12)
 echo "$into"
@@ -19,12 +20,7 @@ fi
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 packages=(docker.io containerd runc iptables libip4tc2 libip6tc2 libxtables12 libnfnetlink0 libnetfilter-conntrack3 libdevmapper1.02.1)
-download() { (cd "$scratch" && apt-get download -qq -o APT::Sandbox::User=root "${packages[@]}"); }
-download 2>/dev/null || { apt-get update -qq && download; }
-mkdir -p "$into/root"
-for package in "$scratch"/*.deb; do
-    dpkg-deb -x "$package" "$into/root"
-done
+unpack_packages "$into/root" "${packages[@]}"
 ln -sf xtables-nft-multi "$into/root/usr/sbin/iptables"
 micromamba create --quiet --yes --no-deps --prefix "$scratch/conda" --override-channels -c conda-forge docker-compose=$compose_version >/dev/null
 # Last, because it marks the directory as complete.

@@ -12,6 +12,11 @@ cgo_tags="seccomp static_build no_systemd osusergo netgo"
 
 # Tools and released peers are shared by all checkouts. Each entry's name has its version, so none is ever stale.
 cache=${SHOAL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/shoal}
+# hack/setup.sh unpacks servers here instead of installing them. Labs and tests look for them below this directory.
+if command -v apt-get >/dev/null; then
+    SHOAL_UNPACKED=$cache/unpacked-$(. /etc/os-release && echo "$ID${VERSION_ID:-}")
+    export SHOAL_UNPACKED
+fi
 
 # compiling COMMAND... runs Go's compilers and linkers with an eighth less CPU: they collect garbage only above 4 GiB, and up to four cores
 # each takes one. Neither setting is part of the build cache's key. Tests run with Go's defaults.

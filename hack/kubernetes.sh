@@ -3,6 +3,7 @@
 # and etcd, and Debian's containerd, runc and CNI plugins. Installing the packages would start a daemon on this machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. hack/apt.sh
 into=.tools/kubernetes
 kubernetes_version=1.34.3
 etcd_version=3.4.16
@@ -17,11 +18,7 @@ bash hack/setup.sh libseccomp2 nftables iproute2 # what runc links, and what kub
 echo "bench: fetching Kubernetes $kubernetes_version, etcd, containerd, runc and the CNI plugins"
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-download() { (cd "$scratch" && apt-get download -qq -o APT::Sandbox::User=root containerd runc containernetworking-plugins); }
-download 2>/dev/null || { apt-get update -qq && download; }
-for package in "$scratch"/*.deb; do
-    dpkg-deb -x "$package" "$scratch/debian"
-done
+unpack_packages "$scratch/debian" containerd runc containernetworking-plugins
 micromamba create --quiet --yes --no-deps --prefix "$scratch/conda" --override-channels -c conda-forge \
     kubernetes-server=$kubernetes_version kubernetes-node=$kubernetes_version etcd=$etcd_version >/dev/null
 mkdir -p $into/bin

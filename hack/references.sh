@@ -3,6 +3,7 @@
 # docker-registry, and conda-forge's Caddy and Traefik. They are not installed: none of them starts automatically, or takes a port.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. hack/apt.sh
 into=.tools/references
 mkdir -p $into/usr/bin
 
@@ -23,10 +24,5 @@ if [ -x $into/usr/sbin/nginx ] && [ -x $into/usr/sbin/runc ] && [ -x $into/usr/b
     exit 0
 fi
 bash hack/setup.sh libpcre2-8-0 libssl3 libcrypt1 zlib1g libseccomp2 # what nginx and runc link
-packages=$(mktemp -d)
-trap 'rm -rf "$packages"' EXIT
 echo "bench: fetching nginx, runc and docker-registry"
-(cd "$packages" && apt-get download -qq -o APT::Sandbox::User=root nginx runc docker-registry)
-for package in "$packages"/*.deb; do
-    dpkg-deb -x "$package" $into
-done
+unpack_packages $into nginx runc docker-registry

@@ -144,8 +144,8 @@ func (l *Lab) AwaitCopies(ctx context.Context, namespace, claim string) error {
 
 // Command is one of PostgreSQL's clients, not yet started, with the database in its environment.
 func (db *Database) Command(ctx context.Context, program string, args ...string) *exec.Cmd {
-	bin, _ := postgresPrograms() // the image was made of them
-	command := exec.CommandContext(ctx, filepath.Join(bin, program), args...)
+	root, bin, _ := findPostgres() // the image was made of them
+	command := exec.CommandContext(ctx, filepath.Join(root, bin, program), args...)
 	command.Env = []string{"PGHOST=" + db.Address, "PGUSER=postgres", "PGPASSWORD=choose-one", "PGSSLMODE=disable", "PGCONNECT_TIMEOUT=2"}
 	return command
 }

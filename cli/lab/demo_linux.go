@@ -141,7 +141,7 @@ func (d *Demo) loadImages(ctx context.Context) error {
 	if err := d.Lab.step("import "+examples.WebImage+" on every peer", func() error { return d.loadImage(ctx) }); err != nil {
 		return err
 	}
-	if _, err := postgresPrograms(); err != nil {
+	if _, _, err := findPostgres(); err != nil {
 		fmt.Fprintf(d.Out, "\nThe lab has no %s: %v\n", PostgresImage, err)
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 
 // startDatabase runs PostgreSQL on a replicated volume. On a machine without PostgreSQL it says so, and returns nil.
 func (d *Demo) startDatabase(ctx context.Context) (db *Database, err error) {
-	if _, err := postgresPrograms(); err != nil {
+	if _, _, err := findPostgres(); err != nil {
 		_, err = fmt.Fprintf(d.Out, "\nSkipping the database demo: %v\n", err)
 		return nil, err
 	}

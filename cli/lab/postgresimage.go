@@ -41,34 +41,43 @@ chmod 700 "$PGDATA"
 exec postgres -c 'listen_addresses=*' -c unix_socket_directories=/tmp -c jit=off -c max_wal_size=256MB -c recovery_init_sync_method=syncfs
 `
 
-// postgresPrograms is the directory of this machine's. Error: ErrNoPostgres.
-func postgresPrograms() (string, error) {
-	servers, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres") // the pattern is right
-	if _, err := exec.LookPath("busybox"); err != nil || len(servers) == 0 {
-		return "", ErrNoPostgres
+// findPostgres returns the directory of PostgreSQL's binaries, as a path below root. root is $SHOAL_UNPACKED, where hack/setup.sh unpacks the
+// packages, or empty for an installed PostgreSQL. Error: ErrNoPostgres.
+func findPostgres() (root, bin string, err error) {
+	if _, err := exec.LookPath("busybox"); err != nil {
+		return "", "", ErrNoPostgres
 	}
-	return filepath.Dir(servers[len(servers)-1]), nil
+	for _, root := range []string{os.Getenv("SHOAL_UNPACKED"), ""} {
+		servers, _ := fs.Glob(os.DirFS(root+"/"), "usr/lib/postgresql/*/bin/postgres") // the pattern is valid
+		if len(servers) > 0 {
+			return root, "/" + filepath.Dir(servers[len(servers)-1]), nil
+		}
+	}
+	return "", "", ErrNoPostgres
 }
 
 // PostgresFiles are those that an image needs of this machine's PostgreSQL, with a shell, by their paths in the image. Error: ErrNoPostgres.
 func PostgresFiles(ctx context.Context) (bin string, files map[string]string, err error) {
-	if bin, err = postgresPrograms(); err != nil {
+	root, bin, err := findPostgres()
+	if err != nil {
 		return "", nil, err
 	}
 	busybox, _ := exec.LookPath("busybox") // it was found
 	files = map[string]string{"/bin/sh": busybox}
-	for _, root := range []string{filepath.Dir(bin), "/usr/share/postgresql/" + filepath.Base(filepath.Dir(bin)), "/usr/share/zoneinfo/Etc"} {
-		err := filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
-			if info, _ := os.Stat(path); info != nil && info.Mode().IsRegular() && !strings.Contains(path, "/bitcode/") && !strings.Contains(path, "/man/") {
-				files[path] = path
+	for _, dir := range []string{filepath.Dir(bin), "/usr/share/postgresql/" + filepath.Base(filepath.Dir(bin)), "/usr/share/zoneinfo/Etc"} {
+		err := fs.WalkDir(os.DirFS(root+dir), ".", func(name string, _ fs.DirEntry, err error) error {
+			path := filepath.Join(dir, name)
+			unused := strings.Contains(path, "/bitcode/") || strings.Contains(path, "/man/")
+			if info, _ := os.Stat(root + path); info != nil && info.Mode().IsRegular() && !unused {
+				files[path] = root + path
 			}
 			return err
 		})
 		if err != nil {
-			return "", nil, err
+			return "", nil, fmt.Errorf("%s: %w", root+dir, err)
 		}
 	}
-	needed, err := exec.CommandContext(ctx, "ldd", bin+"/postgres", bin+"/psql", bin+"/pg_basebackup").Output()
+	needed, err := exec.CommandContext(ctx, "ldd", root+bin+"/postgres", root+bin+"/psql", root+bin+"/pg_basebackup").Output()
 	if err != nil {
 		return "", nil, fmt.Errorf("the libraries of PostgreSQL: %w", err)
 	}

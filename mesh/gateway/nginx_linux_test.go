@@ -169,12 +169,12 @@ func startNginx(t *testing.T, backend string) (http1, http2 *http.Client) {
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	command := exec.Command("/usr/sbin/nginx", "-e", "stderr", "-p", dir, "-c", "nginx.conf")
+	command := exec.Command(os.Getenv("SHOAL_UNPACKED")+"/usr/sbin/nginx", "-e", "stderr", "-p", dir, "-c", "nginx.conf")
 	command.Dir = dir
 	command.Stderr = os.Stderr
 	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
-		t.Fatalf("%v: the Debian package nginx-light is needed", err)
+		t.Fatalf("%v: run `bash hack/setup.sh nginx`, and source hack/flags.sh", err)
 	}
 	t.Cleanup(func() { _, _ = command.Process.Kill(), command.Wait() })
 	client := func(socket, protocol string) *http.Client {

@@ -13,8 +13,9 @@ import (
 // compile runs the real parser without loading the profile, and returns the regular expressions that it makes of the globs.
 func compile(t *testing.T, text string) map[string]*regexp.Regexp {
 	t.Helper()
-	parser := exec.Command("/sbin/apparmor_parser", "--skip-kernel-load", "--skip-cache", "--dump=rule-exprs",
-		"--kernel-features=/etc/apparmor.d/"+abi)
+	root := os.Getenv("SHOAL_UNPACKED") // see hack/setup.sh
+	parser := exec.Command(root+"/sbin/apparmor_parser", "--skip-kernel-load", "--skip-cache", "--dump=rule-exprs",
+		"--config-file="+os.DevNull, "--base="+root+"/etc/apparmor.d", "--kernel-features="+root+"/etc/apparmor.d/"+abi)
 	parser.Stdin = strings.NewReader(text)
 	output, err := parser.CombinedOutput()
 	if err != nil {

@@ -165,10 +165,10 @@ func startNginx(t *testing.T, servers map[string]string) *http.Client {
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(config+"}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	command := exec.Command("/usr/sbin/nginx", "-e", "stderr", "-p", dir, "-c", "nginx.conf")
+	command := exec.Command(os.Getenv("SHOAL_UNPACKED")+"/usr/sbin/nginx", "-e", "stderr", "-p", dir, "-c", "nginx.conf")
 	command.Dir, command.Stderr, command.SysProcAttr = dir, os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
-		t.Fatalf("%v: the Debian package nginx-light is needed", err)
+		t.Fatalf("%v: run `bash hack/setup.sh nginx`, and source hack/flags.sh", err)
 	}
 	t.Cleanup(func() { _, _ = command.Process.Kill(), command.Wait() })
 	socket := filepath.Join(dir, "nginx.sock")
