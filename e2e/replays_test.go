@@ -106,6 +106,8 @@ func TestReplays(t *testing.T) {
 
 func TestSingletonsBesideTheLastRelease(t *testing.T) { singletonsBeside(t, lastRelease) }
 
+func TestSingletonsBesideRelease04(t *testing.T) { singletonsBeside(t, release04) }
+
 func TestSingletonsBesideRelease03(t *testing.T) { singletonsBeside(t, release03) }
 
 // singletonsBeside holds invariant 15 during a rolling upgrade, with either version as the meta leader. The peers of 0.3 still kill what this

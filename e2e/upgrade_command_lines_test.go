@@ -23,7 +23,7 @@ func TestReleasedCommandLines(t *testing.T) {
 	for _, hidden := range []string{"backups", "backups list", "backups make", "backups key"} {
 		learn(t, tools.peer, today, strings.Fields(hidden)...)
 	}
-	for _, commit := range []string{release, release02, release03, lastRelease} {
+	for _, commit := range []string{release, release02, release03, release04, lastRelease} {
 		t.Run(commit[:8], func(t *testing.T) { checkCommandLines(t, peerOf(t, commit), today) })
 	}
 }
@@ -42,7 +42,7 @@ func TestReleasedFormats(t *testing.T) {
 		return version.Formats
 	}
 	today := formats(t, tools.peer)
-	for _, commit := range []string{interimRelease, release02, release03, lastRelease} {
+	for _, commit := range []string{interimRelease, release02, release03, release04, lastRelease} {
 		t.Run(commit[:8], func(t *testing.T) {
 			released := formats(t, peerOf(t, commit))
 			for name := range released {

@@ -47,6 +47,8 @@ func TestUpgrade(t *testing.T) {
 
 func TestUpgradeOfTheLastRelease(t *testing.T) { upgradeWithOneCommand(t, lastRelease) }
 
+func TestUpgradeOfRelease04(t *testing.T) { upgradeWithOneCommand(t, release04) }
+
 func TestUpgradeOfRelease03(t *testing.T) { upgradeWithOneCommand(t, release03) }
 
 // upgradeWithOneCommand upgrades the whole cluster with one command of the release, as the changelog prescribes: first to a build that does

@@ -51,6 +51,11 @@ func TestVolumesOfTheLastRelease(t *testing.T) {
 	must(t, rig.Drill(ctx, released, current))
 }
 
+func TestVolumesOfRelease04(t *testing.T) {
+	t.Parallel()
+	openVolumesOf(t, release04)
+}
+
 func TestVolumesOfRelease03(t *testing.T) {
 	t.Parallel()
 	openVolumesOf(t, release03)

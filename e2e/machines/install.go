@@ -15,7 +15,7 @@ import (
 )
 
 // release is the commit whose package people have installed: the last released one.
-const release = "2f87306bf06b20a28c62874881a741bd2e3bba45"
+const release = "2eadd9707088ea48c3c42d1d99458536de23069e"
 
 // traces lists everything on a host that a peer may have left.
 const traces = `for place in /etc /usr /opt /root /run /var/lib /var/log; do

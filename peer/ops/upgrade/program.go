@@ -112,7 +112,7 @@ type about struct {
 }
 
 // Release is the version that this source belongs to. docs/formats.md says which commits are releases.
-const Release = "0.5"
+const Release = "0.6"
 
 // About is the answer of a program of this version, see Ask.
 func About(version string) any { return about{Version: version, Release: Release, Formats: Own()} }
