@@ -11,8 +11,7 @@ default:
     @just --list --unsorted
 
 # three peers on this machine: real containers, raft, tunnel and VIPs; Ctrl-C ends it and leaves nothing behind (root)
-lab *ARGS: preflight build
-    bash hack/setup.sh postgresql e2fsprogs
+lab *ARGS: (preflight "lab" ARGS) (setup "postgresql e2fsprogs") build
     bin/peer lab {{ARGS}}
 
 # lint and every package that needs no privileges; any user, installs nothing
@@ -161,16 +160,16 @@ arm64: setup
 
 # the binaries that run beside the peer (shim and OCI runtime; container daemon; Helm; gateway), compressed for embedding
 shim: setup
-    go list -deps ./cli/peer >/dev/null # downloads the modules in parallel, which the build would not
+    go list -e -deps ./cli/peer ./cli/peer-* >/dev/null # downloads the modules in parallel, which the build would not
     bash -c '. hack/flags.sh && phase binaries bash hack/embedded.sh'
 
 # whether this machine can run labs
-preflight:
-    @bash hack/preflight.sh
+preflight *ARGS:
+    @bash hack/preflight.sh {{ARGS}}
 
 # the Debian packages that building and testing need, only if missing
-setup:
-    bash hack/setup.sh
+setup *PACKAGES:
+    bash hack/setup.sh {{PACKAGES}}
 
 # remove what was built
 clean:

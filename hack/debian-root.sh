@@ -40,6 +40,7 @@ cp usr/share/libc-bin/nsswitch.conf usr/share/base-files/profile etc/
 cp usr/share/ufw/{ufw.conf,*.init} usr/share/ufw/iptables/*.rules etc/ufw/
 sed 's/^UsePAM yes/UsePAM no/' usr/share/openssh/sshd_config >etc/ssh/sshd_config
 printf 'u sshd - - /run/sshd\ng docker -\n' >usr/lib/sysusers.d/lab.conf
+printf '[Manager]\nDefaultEnvironment=SHOAL_SHARED_DISK=true\n' >etc/systemd/system.conf # see diskspace.Basis
 chroot . ldconfig
 chroot . systemd-sysusers --root=/ 2>/dev/null
 chroot . systemctl --root=/ --quiet enable ssh.service

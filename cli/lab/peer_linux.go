@@ -18,6 +18,7 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
+	"shoal/internal/diskspace"
 	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
 	"shoal/runtime/containerd"
@@ -74,7 +75,7 @@ func environment(more ...string) []string {
 		name, _, _ := strings.Cut(variable, "=")
 		return name == clientcmd.RecommendedConfigPathEnvVar || name == "SHOAL_DATA_DIR" || name == "SHOAL_TOKEN"
 	}
-	return append(slices.DeleteFunc(os.Environ(), foreign), more...)
+	return slices.Concat(slices.DeleteFunc(os.Environ(), foreign), []string{diskspace.SharedDiskVariable + "=true"}, more)
 }
 
 // Start runs `peer join` with the given further arguments and returns when the process runs. A peer that was stopped or killed can be

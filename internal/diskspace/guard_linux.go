@@ -46,7 +46,7 @@ func (r Reserves) Of(disk Usage) int64 {
 	if reserve, monitored := r[disk.Device]; monitored {
 		return reserve
 	}
-	return min(disk.Size/10, maxStep)
+	return min(Basis(disk.Size)/10, maxStep)
 }
 
 // reservesVariable passes Reserves to a child process, as JSON.

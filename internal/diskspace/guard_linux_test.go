@@ -25,14 +25,15 @@ func (o *countingOwner) Reserve(context.Context, uint64, int64) error {
 }
 
 func TestGuard(t *testing.T) {
+	t.Setenv(SharedDiskVariable, "")
 	dir := filepath.Join(t.TempDir(), "not", "created")
 	disk, err := Measure(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, guard := range []*Guard{nil, {}} {
-		if err := guard.Reserve(t.Context(), dir, disk.Size/10*9+1<<20); !errors.Is(err, ErrFull) || guard.Monitors(dir) {
-			t.Errorf("without an owner, a write into the last tenth: %v", err)
+		if err := guard.Reserve(t.Context(), dir, disk.Size-min(disk.Size/10, 10<<30)+1<<20); !errors.Is(err, ErrFull) || guard.Monitors(dir) {
+			t.Errorf("without an owner, a write into the last tenth or the last 10 GiB: %v", err)
 		}
 	}
 	guard, owner := new(Guard), &countingOwner{reserves: Reserves{disk.Device: 12345}}

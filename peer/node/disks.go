@@ -49,7 +49,8 @@ func (d *disks) measure() ([]space.Disk, error) {
 	}
 	for i := range all {
 		disk := &all[i]
-		disk.Marks = diskspace.MarksFor(disk.Size, d.thresholds.DiskBytes(disk.Size, disk.Data, disk.Images))
+		basis := diskspace.Basis(disk.Size)
+		disk.Marks = diskspace.MarksFor(basis, d.thresholds.DiskBytes(basis, disk.Data, disk.Images))
 		disk.FewInodes = disk.Data && d.thresholds.FewInodes(disk.InodesFree, disk.Inodes)
 	}
 	return all, nil

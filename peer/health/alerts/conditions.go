@@ -199,9 +199,9 @@ func Judge(f Metrics, now time.Time) []Condition {
 			all = append(all, peerLost(name, f.Vouched[name]))
 		}
 	}
-	switch free := float64(f.DiskFree) / float64(f.DiskSize); {
+	switch free := float64(f.DiskFree) / float64(cmp.Or(f.DiskBasis, f.DiskSize)); {
 	case free < 0.05 || f.DiskFree < f.DiskAlert:
-		add(own(DiskFull), "The disk of %s has %.1f %% free", f.Host, 100*free)
+		add(own(DiskFull), "The disk of %s has %.1f %% free", f.Host, 100*float64(f.DiskFree)/float64(f.DiskSize))
 	case free < 0.4 && f.DiskFills*(24*time.Hour).Seconds() > float64(f.DiskFree):
 		add(own(DiskFills), "The disk of %s will be full in %.0f hours at this rate", f.Host, float64(f.DiskFree)/f.DiskFills/3600)
 	}

@@ -35,6 +35,8 @@ type Metrics struct {
 	ClockAhead *time.Duration
 	// DiskFree and DiskSize are bytes of the disk with the data directory.
 	DiskFree, DiskSize uint64
+	// DiskBasis replaces DiskSize in thresholds, unless it is 0. See diskspace.Basis.
+	DiskBasis uint64
 	// DiskAlert is the Alert mark of that disk; 0 on a witness.
 	DiskAlert uint64
 	// DiskFills is by how many bytes a second it does, see Trend.

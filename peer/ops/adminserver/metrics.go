@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/internal/diskspace"
 	"shoal/mesh/membership"
 	"shoal/peer/health/alerts"
 	"shoal/peer/host/datadir"
@@ -93,6 +94,7 @@ func (s State) Metrics(ctx context.Context) alerts.Metrics {
 	}
 	if free, size, err := datadir.Dir(s.DataDir).Room(); err == nil {
 		f.DiskFree, f.DiskSize = free, size
+		f.DiskBasis = uint64(diskspace.Basis(int64(size)))
 	}
 	Backups{s.Peer}.measure(ctx, &f)
 	if serving, err := s.serving(); err == nil {
