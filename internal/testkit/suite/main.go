@@ -1,16 +1,17 @@
-// Command suite runs the end-to-end tests of hack/tiers.txt, each in a process of its own, and measures the CPU time of tests.
-// hack/test.sh calls it.
+// Command suite runs the end-to-end tests of hack/tiers.txt, each in a process of its own, repeats tests under load, and measures
+// their CPU time. hack/test.sh and hack/stress.sh call it.
 //
 //	suite run [FLAGS] TEST-BINARY
+//	suite stress [FLAGS] [PACKAGE[:TEST]...]
 //	suite measure COMMAND...
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -18,18 +19,32 @@ import (
 
 func main() {
 	status := 0
-	err := errors.New("usage: suite run [FLAGS] TEST-BINARY | suite measure COMMAND")
+	err := errors.New("usage: suite run [FLAGS] TEST-BINARY | suite stress [FLAGS] [PACKAGE[:TEST]...] | suite measure COMMAND")
 	switch {
 	case len(os.Args) > 2 && os.Args[1] == "measure":
 		status, err = measure(os.Args[2:])
 	case len(os.Args) > 2 && os.Args[1] == "run":
 		err = runTiers(os.Args[2:])
+	case len(os.Args) > 1 && os.Args[1] == "stress":
+		err = runStress(os.Args[2:])
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "suite:", err)
 		status = 1
 	}
 	os.Exit(status)
+}
+
+func readTiers() ([]test, error) {
+	text, err := os.ReadFile("hack/tiers.txt")
+	if err != nil {
+		return nil, err
+	}
+	all, err := parseTiers(string(text))
+	if err != nil {
+		return nil, fmt.Errorf("hack/tiers.txt: %w", err)
+	}
+	return all, nil
 }
 
 // runTiers must be called in the root of the checkout.
@@ -40,15 +55,12 @@ func runTiers(args []string) error {
 	until := flags.Int64("until", 0, "start only tests that should end before this Unix time")
 	except := flags.String("except", os.DevNull, "a file that lists results of tests to leave out")
 	passes := flags.String("history", os.DevNull, "the file that records when each test last passed")
+	width := flags.Int("width", 1, "how many tests run at once")
 	_ = flags.Parse(args) // it exits on an error
 
-	text, err := os.ReadFile("hack/tiers.txt")
+	all, err := readTiers()
 	if err != nil {
 		return err
-	}
-	all, err := parseTiers(string(text))
-	if err != nil {
-		return fmt.Errorf("hack/tiers.txt: %w", err)
 	}
 	done, err := os.ReadFile(*except)
 	if err != nil {
@@ -58,10 +70,10 @@ func runTiers(args []string) error {
 		return slices.Contains(strings.Fields(string(done)), t.result())
 	})
 	record := historyFile(*passes)
-	// Three clusters saturate two cores; more only slow each other down.
-	s := scheduler{width: max(3, 3*runtime.NumCPU()/2), out: os.Stdout}
+	s := scheduler{width: *width, out: os.Stdout}
 	s.run = func(t test) (string, error) {
-		output, err := runProcess(flags.Arg(0), t)
+		lab := target{dir: labs, tests: []string{t.name}, except: t.except}
+		output, err := lab.run(context.Background(), flags.Arg(0), 2*t.expected+15*time.Minute, nil)
 		if err == nil {
 			err = record.add(t.name)
 		}

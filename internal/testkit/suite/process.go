@@ -1,12 +1,14 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
@@ -14,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runProcess runs one test of the e2e binary, whose tools must have been built.
-func runProcess(binary string, t test) (output string, err error) {
+// run runs the target once. The tools of labs must have been built.
+func (t target) run(ctx context.Context, binary string, timeout time.Duration, env []string, flags ...string) (output string, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", err
@@ -23,25 +25,36 @@ func runProcess(binary string, t test) (output string, err error) {
 	if binary, err = filepath.Abs(binary); err != nil {
 		return "", err
 	}
-	timeout := 2*t.expected + 15*time.Minute
-	command := exec.Command(self, "measure", binary, "-built", "-test.v", "-test.timeout="+timeout.String(),
-		"-test.run="+pattern(t.name), "-test.skip="+pattern(t.except...))
-	command.Dir = "e2e"
+	args := []string{
+		"measure", binary, "-test.v", "-test.paniconexit0", "-test.timeout=" + timeout.String(),
+		"-test.run=" + pattern(t.tests...), "-test.skip=" + pattern(t.except...),
+	}
+	if t.dir == labs {
+		args = append(args, "-built")
+	}
+	command := exec.CommandContext(ctx, self, append(args, flags...)...)
+	command.Dir = t.dir
+	command.Env = append(command.Environ(), env...)
+	command.Cancel = func() error { return command.Process.Signal(syscall.SIGTERM) }
 	command.WaitDelay = time.Minute // for a process that a failed test has left behind with the pipe
 	out, err := command.CombinedOutput()
 	if err == nil {
-		err = checkOutput(t, string(out))
+		err = checkOutput(string(out), t.tests...)
 	}
 	return string(out), err
 }
 
+var skippedTest = regexp.MustCompile(`(?m)^\s*--- SKIP`)
+
 // checkOutput finds the runs that exit with 0 and still prove nothing.
-func checkOutput(t test, output string) error {
-	switch {
-	case strings.Contains(output, "--- SKIP"):
+func checkOutput(output string, tests ...string) error {
+	if skippedTest.MatchString(output) {
 		return errors.New("a test was skipped")
-	case !strings.Contains(output, "--- PASS: "+t.name+" "):
-		return errors.New("there is no such test")
+	}
+	for _, name := range tests {
+		if !strings.Contains(output, "--- PASS: "+name+" ") {
+			return fmt.Errorf("there is no test %s", name)
+		}
 	}
 	return nil
 }

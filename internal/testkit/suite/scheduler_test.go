@@ -55,7 +55,7 @@ func TestCheckOutput(t *testing.T) {
 		"--- PASS: TestA (0s)\ntesting: warning: no tests to run":                       false,
 		"--- PASS: TestA (1s)\n    --- PASS: TestA/b (1s)\n--- SKIP: TestA/b/c (0.00s)": false,
 	} {
-		if err := checkOutput(test{name: "TestA/b"}, output); (err == nil) != passes {
+		if err := checkOutput(output, "TestA/b"); (err == nil) != passes {
 			t.Errorf("%q: %v", output, err)
 		}
 	}
