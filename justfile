@@ -39,6 +39,15 @@ test-slow *ARGS: preflight setup
 test-all: preflight shim lint
     bash hack/test.sh --all
 
+# repeats the tests that changed, or PACKAGE[:TEST]...: shuffled, with 1 and 16 threads, beside a CPU hog; after `just test` (root)
+[positional-arguments]
+stress *ARGS:
+    bash hack/stress.sh "$@"
+
+# the tests that draw their inputs, with a fresh seed: --rounds N, --seed N, PACKAGE...; each failure becomes a case of `just test` (root)
+search *ARGS:
+    bash hack/search.sh {{ARGS}}
+
 # one end-to-end test, never from Go's cache: `just e2e TestThreePeers` (root)
 e2e NAME: setup
     go test -vet=off -count=1 -timeout 1h -v -run '{{NAME}}' ./e2e

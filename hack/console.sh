@@ -17,6 +17,7 @@ if [ "${1:-}" = --check ]; then
 fi
 
 esbuild=$(bash hack/tool.sh github.com/evanw/esbuild/cmd/esbuild v0.28.2)
+[ "${SHOAL_DOWNLOAD_ONLY:-}" != true ] || exit 0
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
 cd "$page"

@@ -18,14 +18,33 @@ if command -v apt-get >/dev/null; then
     export SHOAL_UNPACKED
 fi
 
-# compiling COMMAND... runs Go's compilers and linkers with an eighth less CPU: they collect garbage only above 4 GiB, and up to four cores
-# each takes one. Neither setting is part of the build cache's key. Tests run with Go's defaults.
+# free_memory prints the MiB that new processes can use, within the limit of a container. $SHOAL_MEMORY_MIB replaces the measurement.
+free_memory() {
+    if [ -n "${SHOAL_MEMORY_MIB:-}" ]; then
+        echo "$SHOAL_MEMORY_MIB"
+    elif [ -r /proc/meminfo ]; then
+        { cat /proc/meminfo /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes 2>/dev/null || true; } |
+            awk '$1 == "MemAvailable:" { mib = $2 / 1024 } /^[0-9]+$/ && $1 / 1048576 < mib { mib = $1 / 1048576 } END { printf "%d\n", mib }'
+    else
+        echo $(($(sysctl -n hw.memsize) >> 21)) # half of a Mac's memory
+    fi
+}
+
+# fitting WANTED MIB prints how many of so many processes of that size fit into the free memory; at least one.
+fitting() {
+    local fit=$(($(free_memory) / $2))
+    echo $((fit < 1 ? 1 : fit < $1 ? fit : $1))
+}
+
+# compiling COMMAND... runs as many of Go's compilers and linkers as the cores and the memory allow; the largest linker takes 3 GiB. They
+# need an eighth less CPU, because they collect garbage only above that size, and up to four cores each takes one. No such setting is part of
+# the build cache's key. Tests run with Go's defaults.
 compiling() {
     local cores threads
     cores=$(getconf _NPROCESSORS_ONLN)
     if command -v nproc >/dev/null; then cores=$(nproc); fi # it knows the CPU affinity, but macOS lacks it
     threads=$((cores <= 4 ? 1 : cores))
-    GOGC=off GOMEMLIMIT=4GiB GOMAXPROCS=$threads GOFLAGS="$GOFLAGS -p=$cores" "$@"
+    GOGC=off GOMEMLIMIT=3500MiB GOMAXPROCS=$threads GOFLAGS="$GOFLAGS -p=$(fitting "$((cores + ${extra_jobs:-0}))" 3072)" "$@"
 }
 
 # lock_cache NAME waits until no other process fills that entry of the cache. The lock is descriptor 9.

@@ -4,6 +4,16 @@
 
 . hack/flags.sh
 
+# Every run draws the same inputs; hack/search.sh draws others. Rapid's own files of failures would make the next run differ.
+export RAPID_SEED=1 RAPID_NOFAILFILE=true
+export SHOAL_SHARED_DISK=true # see diskspace.Basis
+
+# with_seed SEED COMMAND... gives the tests of a command another seed.
+with_seed() { RAPID_SEED=$1 SHOAL_SIM_FRESH=2 SHOAL_SIM_SEEDS=$1-$1 SHOAL_FLEET_SEEDS=$1-$1 "${@:2}"; }
+
+# lab_width prints how many labs may run at once. Three saturate two cores; more only slow each other down.
+lab_width() { fitting "$(($(nproc) < 2 ? 3 : 3 * $(nproc) / 2))" 3072; }
+
 # begin NAME creates the directory for the logs, which `verdict` removes only after a pass.
 begin() {
     name=$1
@@ -31,7 +41,7 @@ remember_passes() {
     local log
     [ -f "$passed_before" ] || return 0
     for log in "$logs"/*.log; do
-        [ -e "$log" ] && [[ $log != */planted-bugs.log ]] || continue
+        [ -e "$log" ] && [[ $log != */planted-bugs.log && $log != */seed-*.log ]] || continue
         awk '$1 == "---" && $2 == "SKIP:" { skipped = 1 }
              /^(ok  |\?   )\t/ && !skipped { print $2 }
              /^(ok  |FAIL)\t/ { skipped = 0 }' "$log" >>"$passed_before"
@@ -98,6 +108,29 @@ failed_output() {
          test in failed && lines[test]++ < max { print test ": " $0 }' "$logs/all" "$logs/all"
 }
 
+# failed_tests LOG... prints "PACKAGE TEST" for each test that has failed.
+failed_tests() {
+    awk '/^--- FAIL: / { tests[++count] = $3 }
+         /^FAIL\tshoal\/e2e\/Test/ { print "shoal/e2e", substr($2, 11); count = 0 }
+         /^FAIL\t/ { for (i = 1; i <= count; i++) print $2, tests[i] }
+         /^(ok  |FAIL)\t/ { count = 0 }' "$@"
+}
+
+# repeat_failures runs up to five failed tests again, so that `verdict` can print how often they fail. The run has failed in any case.
+repeat_failures() {
+    local log specs=()
+    for log in "$logs"/*.log; do
+        [[ $log != */planted-bugs.log && $log != */seed-*.log ]] || continue # another build, or another seed
+        specs+=($(failed_tests "$log" | tr ' ' :))
+    done
+    [ ${#specs[@]} -gt 0 ] || return 0
+    echo "$name: FAILED; repeating for at most ten minutes, to measure the rate: ${specs[*]:0:5}"
+    {
+        echo "load averages before the repetitions: $(cut -d ' ' -f 1-3 /proc/loadavg), on $(nproc) cores"
+        timeout --foreground 10m "$suite" stress -plain -hogs 0 -count 10 -width "$(lab_width)" "${specs[@]:0:5}" 2>&1 || true
+    } | sed -E "s/^(ok  |FAIL)\t/repeated /; s/^/$name: /" >"$logs/rates"
+}
+
 # timings prints the wall and CPU time of each package and end-to-end test, the costliest first.
 timings() {
     awk '$1 == "CPU" { cpu = $2 } /^(ok  |FAIL)\t/ { printf "%8s CPU %9s wall  %s\n", cpu, $3, $2; cpu = "?" }' "$logs/all" | sort -rn
@@ -122,6 +155,7 @@ verdict() {
         failed_output 3 | cut -c 1-400 | tail -n 40
         grep -aE -A5 '^panic:|^fatal error:' "$log" | tail -n 12 || true
         sed -n 1,40p <<<"$problems"
+        [ ! -e "$logs/rates" ] || cat "$logs/rates"
         echo "$name: FAILED; the full log is $log"
     else
         echo "$name: the costliest packages and tests; .tools/timings-$name.txt has all:"

@@ -5,6 +5,7 @@ set -euo pipefail
 hack=$(dirname "$0")
 database=${SHOAL_VULNDB:-https://vuln.go.dev}
 govulncheck=$(bash "$hack/tool.sh" golang.org/x/vuln/cmd/govulncheck v1.11.0)
+[ "${SHOAL_DOWNLOAD_ONLY:-}" != true ] || exit 0
 
 # govulncheck takes an empty directory for a database without entries. Every real database has entries for Go 1.18.
 if ! known=$("$govulncheck" -db "$database" -mode query -format json stdlib@v1.18.0) || [[ $known != *'"osv":'* ]]; then

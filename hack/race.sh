@@ -33,7 +33,7 @@ lab() {
 }
 
 begin race
-bash hack/test-packages.sh fast
+bash hack/test-downloads.sh fast
 phase binaries bash hack/embedded.sh
 if [[ $parts == *packages* ]]; then packages; fi
 if [[ $parts == *lab* ]]; then record lab lab; fi

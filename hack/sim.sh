@@ -5,6 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . hack/gotest.sh
 
+export RAPID_SEED=$((1 + RANDOM * 32768 + RANDOM))
+echo "sim: RAPID_SEED=$RAPID_SEED"
 export SHOAL_SIM_FRESH=${SHOAL_SIM_FRESH:-6}
 packages=$(go list ./sim/...)
 begin sim

@@ -25,12 +25,14 @@ case "$*" in
 esac
 has() { [[ $tiers == *$1* ]]; }
 
-phase packages bash hack/test-packages.sh "$tiers"
+phase downloads bash hack/test-downloads.sh "$tiers"
+if has full; then export SHOAL_FLEET_MEMBERSHIP=all SHOAL_FLEET_SICK=all; fi
+width=$(lab_width)
 
 warn_of_disk() {
     read -r free size < <(df --output=avail,size "${TMPDIR:-/tmp}" | tail -n 1)
-    if [ $((100 * free / size)) -lt 21 ]; then
-        echo "test: only $((100 * free / size)) % of the disk is free: below 20 %, peers free space and raise alerts, and cluster tests fail" >&2
+    if has slow && [ $((100 * free / size)) -lt 21 ]; then
+        echo "test: only $((100 * free / size)) % of the disk is free: below 20 %, the labs with peers of 0.5 or earlier fail" >&2
     fi
 }
 warn_of_disk
@@ -65,6 +67,13 @@ simulate() {
     if has full; then passed_before=/dev/null phase planted-bugs go_test planted-bugs -tags deliberatebugs shoal/sim/fleet -run TestDeliberateBugs; fi
 }
 
+replay_seeds() {
+    local package test seed line=0
+    while read -r -u 3 package test seed; do
+        passed_before=/dev/null with_seed "$seed" go_test "seed-$((++line))" "$package" -run "^$test\$"
+    done 3< <(grep '^shoal/' hack/seeds.txt)
+}
+
 begin "test-${tiers##*,}"
 if has full; then resume; fi
 trap finish EXIT
@@ -80,13 +89,17 @@ if has fast; then
     echo "test: the packages that compile quickly run first, while the others compile"
     in_background build
     building=$!
-    phase quick go_test quick -p "$(($(nproc) + 1))" $quick
+    extra_jobs=1 phase quick go_test quick $quick
     wait "$building"
+    export SHOAL_MEMORY_MIB=$(($(free_memory) / 2)) # two go commands now run large linkers
     in_background simulate
-    phase others go_test others -p "$(($(nproc) + 1))" $(grep -vxF "$quick" <<<"$timed")
+    extra_jobs=1 phase others go_test others $(grep -vxF "$quick" <<<"$timed")
+    replay_seeds
 else
     build
 fi
-phase e2e record e2e "$suite" run -tiers "$tiers" "${selection[@]}" -except "$passed_before" -history "$cache/e2e-passes" .tools/e2e/e2e.test
+phase e2e record e2e "$suite" run -tiers "$tiers" "${selection[@]}" -except "$passed_before" -history "$cache/e2e-passes" \
+    -width "$width" .tools/e2e/e2e.test
 wait
+if has fast; then repeat_failures; fi
 verdict || { warn_of_disk; exit 1; }

@@ -33,8 +33,8 @@ func checkout(t *testing.T) string {
 	if err := os.CopyFS(filepath.Join(dir, "hack"), os.DirFS("../../../hack")); err != nil {
 		t.Fatal(err)
 	}
-	stubs := map[string]string{"go": stubGo, "git": "#!/bin/sh\n[ $1 != diff ] || echo $EDIT\n"}
-	for _, script := range []string{"setup.sh", "test-tools.sh", "console.sh", "embedded.sh"} {
+	stubs := map[string]string{"go": stubGo, "hack/seeds.txt": "", "git": "#!/bin/sh\n[ $1 != diff ] || echo $EDIT\n"}
+	for _, script := range []string{"setup.sh", "test-downloads.sh", "test-tools.sh", "console.sh", "embedded.sh"} {
 		stubs["hack/"+script] = ""
 	}
 	for name, text := range stubs {

@@ -18,9 +18,6 @@ import (
 )
 
 const (
-	module  = "github.com/versity/versitygw"
-	version = "v1.8.0"
-
 	// AccessKey opens every bucket, with SecretKey.
 	AccessKey = "shoal-test"
 	// SecretKey belongs to AccessKey.
@@ -89,9 +86,9 @@ var build = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the repository: %w", err)
 	}
-	script := filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "hack", "tool.sh")
+	script := filepath.Join(filepath.Dir(strings.TrimSpace(string(mod))), "hack", "s3server.sh")
 	var complaint bytes.Buffer
-	tool := exec.Command("bash", script, module+"/cmd/versitygw", version)
+	tool := exec.Command("bash", script)
 	tool.Stderr = &complaint
 	program, err := tool.Output()
 	if err != nil {

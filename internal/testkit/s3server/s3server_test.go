@@ -6,7 +6,6 @@ import (
 	"testing"
 )
 
-// TestBuild is also how hack/test-tools.sh builds the server before the suite starts.
 func TestBuild(t *testing.T) {
 	server, err := build()
 	if err != nil {
