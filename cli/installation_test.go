@@ -10,7 +10,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 )
@@ -36,7 +35,7 @@ func TestAPeerHasEndedWithItsLastThread(t *testing.T) {
 		_ = peer.Wait() // it was killed
 	})
 	pid := peer.Process.Pid
-	polling.Until(t, 10*time.Millisecond, time.Minute, "its first thread ends", func(context.Context) error {
+	polling.Soon(t, "its first thread ends", func(context.Context) error {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err == nil && !strings.Contains(string(stat), ") Z") {
 			err = fmt.Errorf("it is %s", stat)
@@ -49,7 +48,7 @@ func TestAPeerHasEndedWithItsLastThread(t *testing.T) {
 	if err := peer.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, 10*time.Millisecond, time.Minute, "it counts as ended before it is waited for", func(context.Context) error {
+	polling.Soon(t, "it counts as ended before it is waited for", func(context.Context) error {
 		if !ended(pid) {
 			return errors.New("it does not")
 		}

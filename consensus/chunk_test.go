@@ -11,6 +11,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
+	"shoal/internal/testkit/polling"
 )
 
 // chunkFrame is one piece of a snapshot as it comes over the peers' port (transport.go).
@@ -49,14 +50,14 @@ func FuzzSnapshotChunks(f *testing.F) {
 		f.Add(append(chunkFrame(f, whole), chunkFrame(f, c)...))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 		defer cancel()
 		conn, err := network.Dial(ctx, "b", "a", consensus.ServiceRaft)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if err := conn.SetDeadline(time.Now().Add(5 * time.Second)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(polling.Timeout())); err != nil {
 			t.Fatal(err)
 		}
 		_, _ = conn.Write(b) //nolint:errcheck // the host may hang up at any time

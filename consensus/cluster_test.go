@@ -15,7 +15,7 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-const timeout = 30 * time.Second
+var timeout = polling.Timeout()
 
 func within(t testing.TB, d time.Duration) context.Context {
 	t.Helper()
@@ -27,7 +27,7 @@ func within(t testing.TB, d time.Duration) context.Context {
 // eventually polls until cond gives no error.
 func eventually(t *testing.T, what string, cond func() error) {
 	t.Helper()
-	polling.Until(t, 10*time.Millisecond, timeout, what, func(context.Context) error { return cond() })
+	polling.Soon(t, what, func(context.Context) error { return cond() })
 }
 
 // place assigns the shard to the wanted peers, one of which is h's.
@@ -142,7 +142,7 @@ func TestAWatchOverLeaderChangesHasNoGapAndNoDouble(t *testing.T) {
 	network, hosts, _ := trio(t, nil)
 	outside := network.Open(t, "d", t.TempDir(), nil)
 	first := mustPut(t, hosts["a"], 1, "/w/0", "0")
-	ctx := within(t, 60*time.Second)
+	ctx := within(t, timeout)
 
 	const writes = 300
 	var watches sync.WaitGroup

@@ -24,7 +24,7 @@ func TestIdleShardsForgetOldHistory(t *testing.T) {
 	if _, err := host.Propose(t.Context(), 1, store.Transaction{Ops: []store.Op{{Key: "k", Value: []byte("v")}}}); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, 20*time.Millisecond, 20*time.Second, "the history is gone", func(context.Context) error {
+	polling.Soon(t, "the history is gone", func(context.Context) error {
 		if view, _ := host.Local(1); view.Oldest() != 0 {
 			return fmt.Errorf("it reaches back to %v", view.Oldest().Time())
 		}
@@ -51,7 +51,7 @@ func TestExportOfACompactedRevisionFails(t *testing.T) {
 	consensustest.Found(t, host)
 	old := mustPut(t, host, 1, "k", "old")
 	mustPut(t, host, 1, "k", "new")
-	polling.Until(t, 20*time.Millisecond, time.Minute, "the export fails with ErrCompacted", func(ctx context.Context) error {
+	polling.Soon(t, "the export fails with ErrCompacted", func(ctx context.Context) error {
 		if err := host.Export(ctx, 1, old, func([]store.KV) error { return nil }); !errors.Is(err, consensus.ErrCompacted) {
 			return errors.Join(errors.New("not compacted"), err)
 		}

@@ -11,6 +11,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 )
 
 func put(key, value string) store.Transaction {
@@ -19,7 +20,7 @@ func put(key, value string) store.Transaction {
 
 func mustPut(t *testing.T, h *consensus.Host, shard uint64, key, value string) store.Revision {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 	defer cancel()
 	res, err := h.Propose(ctx, shard, put(key, value))
 	if err != nil || !res.OK {
@@ -30,7 +31,7 @@ func mustPut(t *testing.T, h *consensus.Host, shard uint64, key, value string) s
 
 func mustGet(t *testing.T, h *consensus.Host, shard uint64, key, want string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 	defer cancel()
 	kv, found, _, err := h.Get(ctx, shard, key, consensus.Linearizable)
 	if err != nil || !found || string(kv.Value) != want {

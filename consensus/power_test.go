@@ -15,6 +15,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 )
 
 // powered is a host whose disk forgets what was not synced when the power fails.
@@ -248,7 +249,7 @@ func (w *writes) during(t *testing.T, peers []*powered, span time.Duration, fail
 
 func (w *writes) check(t *testing.T, h *consensus.Host) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 	defer cancel()
 	list, err := h.List(ctx, 1, consensus.ListOptions{Prefix: "/w/"}, consensus.Linearizable)
 	if err != nil {

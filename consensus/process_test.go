@@ -18,6 +18,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/fault"
+	"shoal/internal/testkit/polling"
 	"shoal/internal/testkit/transcript"
 )
 
@@ -101,7 +102,7 @@ func (p *hostProcess) obey(ctx context.Context, h *consensus.Host, in io.Reader,
 		if orders.Decode(&o) != nil {
 			return
 		}
-		bounded, cancel := context.WithTimeout(ctx, 20*time.Second)
+		bounded, cancel := context.WithTimeout(ctx, polling.Timeout())
 		var r reply
 		if err := p.do(bounded, h, o, &r); err != nil {
 			r.Error = err.Error()

@@ -10,6 +10,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 )
 
 // TestGarbageFromAPeerHurtsNobody writes bytes of all kinds to both services of a host, as a peer that is in its right to dial but not in
@@ -23,14 +24,14 @@ func TestGarbageFromAPeerHurtsNobody(t *testing.T) {
 	preface := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	rapid.Check(t, func(t *rapid.T) {
 		service := rapid.SampledFrom([]string{consensus.ServiceRaft, consensus.ServiceStore}).Draw(t, "service")
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 		defer cancel()
 		conn, err := network.Dial(ctx, "b", "a", service)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if err := conn.SetDeadline(time.Now().Add(5 * time.Second)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(polling.Timeout())); err != nil {
 			t.Fatal(err)
 		}
 		var bytes []byte

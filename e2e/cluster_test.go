@@ -23,7 +23,7 @@ import (
 )
 
 // soon bounds what takes a second or two on an idle machine. It is a bound on liveness for a machine that is anything but idle.
-const soon = 60 * time.Second
+var soon = polling.Timeout()
 
 // often is how soon what is waited for is looked at again.
 const often = 100 * time.Millisecond

@@ -15,6 +15,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/nstest"
 	"shoal/mesh/podnet"
 	"shoal/mesh/services"
@@ -32,8 +33,9 @@ var (
 
 const (
 	wireGuardPort = 51820
-	timeout       = 5 * time.Second
 )
+
+var timeout = polling.Timeout()
 
 func underlay(number int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(number)}) }
 

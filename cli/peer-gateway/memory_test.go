@@ -11,7 +11,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway"
@@ -49,7 +48,7 @@ func TestAvailableMemory(t *testing.T) {
 
 func TestGCPercentFollowsTheHeap(t *testing.T) {
 	await := func(want int64) {
-		polling.Until(t, 10*time.Millisecond, time.Minute, "the percentage changes", func(context.Context) error {
+		polling.Soon(t, "the percentage changes", func(context.Context) error {
 			runtime.GC()
 			if got := readMetric("/gc/gogc:percent"); got != want {
 				return fmt.Errorf("%d, want %d", got, want)

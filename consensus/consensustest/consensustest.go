@@ -303,7 +303,7 @@ func NewHost(t testing.TB, dataShards ...int) *consensus.Host {
 // Found initializes a cluster on the host.
 func Found(t testing.TB, h *consensus.Host) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 	defer cancel()
 	if err := h.Found(ctx); err != nil {
 		t.Fatalf("found: %v", err)
@@ -313,11 +313,10 @@ func Found(t testing.TB, h *consensus.Host) {
 // Place assigns a shard to exactly the wanted peers, and waits until its raft group matches. h must be one of those peers.
 func Place(t testing.TB, h *consensus.Host, shard uint64, want ...shardmap.Want) {
 	t.Helper()
-	const timeout = 30 * time.Second
-	polling.Until(t, 5*time.Millisecond, timeout, fmt.Sprintf("shard %d is assigned", shard), func(ctx context.Context) error {
+	polling.Soon(t, fmt.Sprintf("shard %d is assigned", shard), func(ctx context.Context) error {
 		return Assign(ctx, h, shard, want)
 	})
-	polling.Until(t, 5*time.Millisecond, timeout, fmt.Sprintf("shard %d settles at %v", shard, want), func(context.Context) error {
+	polling.Soon(t, fmt.Sprintf("shard %d settles at %v", shard, want), func(context.Context) error {
 		if !Settled(h, shard, want) {
 			return fmt.Errorf("%+v", h.Status())
 		}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/logger"
 	"github.com/lni/dragonboat/v4/raftio"
+
+	"shoal/internal/testkit/polling"
 )
 
 // TestABrokenInvariantInACallOfOursIsAnError: Guard is recognized by its name in the stack. An unguarded goroutine would block forever.
@@ -59,7 +61,7 @@ func TestAFaultFindsItsReplica(t *testing.T) {
 				if r.Fault != c.want || c.hosts == 1 && r.host != "b" {
 					t.Errorf("%s: host %s was told %+v, want %+v", name, r.host, r.Fault, c.want)
 				}
-			case <-time.After(10 * time.Second):
+			case <-time.After(polling.Timeout()):
 				t.Fatalf("%s: only some hosts were told", name)
 			}
 		}

@@ -14,14 +14,16 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 )
 
 const (
 	// dirVariable makes the test binary a host that fills the named directory.
 	dirVariable = "SHOAL_TEST_FILL"
 	hostFailed  = 3
-	timeout     = time.Minute
 )
+
+var timeout = polling.Timeout()
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(dirVariable); dir != "" {

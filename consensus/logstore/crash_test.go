@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
 	"github.com/lni/dragonboat/v4/raftpb"
@@ -295,7 +294,7 @@ func TestOldFilesGo(t *testing.T) {
 		}
 	}
 	// Hundreds of files were written, and they are deleted in the background.
-	polling.Until(t, time.Millisecond, 10*time.Second, "few files are left", func(context.Context) error {
+	polling.Soon(t, "few files are left", func(context.Context) error {
 		if n := len(segmentFiles(t, fs)); n > 8 {
 			return fmt.Errorf("%d are", n)
 		}

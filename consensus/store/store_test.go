@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"shoal/internal/testkit/polling"
 )
 
 // model is a naive state machine that keeps every past state in full.
@@ -346,7 +348,7 @@ func TestForgottenVersionsAreFreed(t *testing.T) {
 		s.View()
 	}
 	const kept = (limit + limit/8) / size
-	deadline := time.Now().Add(10 * time.Second)
+	deadline := time.Now().Add(polling.Timeout())
 	for freed.Load() < writes-kept-2 {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d of %d versions were freed; the history holds %d", freed.Load(), writes, kept)

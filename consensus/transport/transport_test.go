@@ -13,6 +13,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftpb"
+
+	"shoal/internal/testkit/polling"
 )
 
 type named struct {
@@ -72,7 +74,7 @@ func TestRaftMessagesArriveAsSent(t *testing.T) {
 		if b.SourceAddress != "b" || !bytes.Equal(b.Requests[0].Entries[0].Cmd, sent.Requests[0].Entries[0].Cmd) {
 			t.Error("the batch changed on its way")
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Fatal("nothing arrived")
 	}
 }

@@ -26,6 +26,7 @@ import (
 
 	releaseclient "shoal/cli/client/releases"
 	"shoal/internal/rules/rollout"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/api"
 	"shoal/peer/api/apitest"
 	"shoal/peer/ops/release"
@@ -189,7 +190,7 @@ func (a *app) up(manifests ...string) *releaseapi.Release {
 // finish plays the leader until a revision is final. A Deployment or a Job fails if its image is "bad", and stays unready if it is "slow".
 func (a *app) finish(r *releaseapi.Release, want releaseapi.State) *releaseapi.Release {
 	a.Helper()
-	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(a.Context(), polling.Timeout())
 	played := make(chan struct{})
 	go func() {
 		for ctx.Err() == nil {

@@ -199,7 +199,7 @@ func (w *world) wantError(err error, text string) {
 
 func (w *world) eventually(what string, check func() error) {
 	w.Helper()
-	polling.Until(w.T, 10*time.Millisecond, 2*time.Minute, what, func(context.Context) error { return check() })
+	polling.Until(w.T, 10*time.Millisecond, 2*polling.Timeout(), what, func(context.Context) error { return check() })
 }
 
 // join registers a peer, and creates its ready Node.

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/polling"
 )
 
 // TestProbes: who is about to take an address finds it taken, and who has one already is found.
@@ -29,7 +31,7 @@ func TestProbes(t *testing.T) {
 		if found.Address != printer.at[0] || found.Other.String() != printer.mac {
 			t.Errorf("%+v", found)
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(polling.Timeout()):
 		t.Error("the printer is not found")
 	}
 	taken := func(within string) (is bool) {

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 )
@@ -29,7 +28,7 @@ func TestSegmentCheckAndNeighbours(t *testing.T) {
 		}
 	}
 	// The kernel sends no neighbour solicitation until the new interface's link-local address has passed duplicate address detection.
-	polling.Until(t, 100*time.Millisecond, time.Minute, "IPv6 works on the segment", func(ctx context.Context) error {
+	polling.Soon(t, "IPv6 works on the segment", func(ctx context.Context) error {
 		found, err := host.Neighbour(ctx, printer.at[1])
 		if err == nil && found == nil {
 			err = errors.New("no response")

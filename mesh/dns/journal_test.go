@@ -172,7 +172,7 @@ func TestNamesAreKnownAfterARestart(t *testing.T) {
 	if reply := ask(t, "udp", at, "gone.default.svc.cluster.local.", dns.TypeA); reply.Rcode != dns.RcodeNameError {
 		t.Errorf("a Service that went meanwhile: %v", reply)
 	}
-	polling.Until(t, 10*time.Millisecond, timeout, "the file knows", func(context.Context) error {
+	polling.Soon(t, "the file knows", func(context.Context) error {
 		if found, err := readNames(path); err != nil || len(found) != 1 {
 			return fmt.Errorf("%v, %w", found, err)
 		}
@@ -192,7 +192,7 @@ func TestAFileThatCannotBeWritten(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, 10*time.Millisecond, timeout, "the file is written", func(context.Context) error {
+	polling.Soon(t, "the file is written", func(context.Context) error {
 		_, err := os.Stat(filepath.Join(dir, "names"))
 		return err
 	})

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/dns/record"
 	"shoal/mesh/nstest"
 	"shoal/mesh/podnet"
@@ -43,7 +44,7 @@ func startServer(t testing.TB, c Config) *Server {
 	return s
 }
 
-const timeout = 5 * time.Second
+var timeout = polling.Timeout()
 
 func ask(t testing.TB, network, server, name string, qtype uint16) *dns.Msg {
 	t.Helper()

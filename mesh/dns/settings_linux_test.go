@@ -36,7 +36,7 @@ func dnsmasq(t *testing.T, at netip.AddrPort, options ...string) netip.AddrPort 
 		_ = command.Process.Kill()
 		_ = command.Wait()
 	})
-	polling.Until(t, 10*time.Millisecond, time.Minute, "dnsmasq listens", func(context.Context) error {
+	polling.Soon(t, "dnsmasq listens", func(context.Context) error {
 		conn, err := net.Dial("tcp", at.String())
 		if err == nil {
 			conn.Close()

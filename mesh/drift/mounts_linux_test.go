@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/internal/testkit/polling"
 )
 
 // What is unmounted is noticed within a second.
@@ -33,7 +35,7 @@ func TestMountsAreWatched(t *testing.T) {
 		if took := at.Sub(begun); took > time.Second {
 			t.Errorf("it was told after %v", took)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Error("nothing was told")
 	}
 	cancel()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/nftables"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/nft"
 	"shoal/mesh/nstest"
 )
@@ -110,7 +111,7 @@ func next(t *testing.T, changes <-chan Change) Change {
 	select {
 	case c := <-changes:
 		return c
-	case <-time.After(5 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Fatal("nothing was told")
 		return Change{}
 	}

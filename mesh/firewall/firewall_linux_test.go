@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/nstest"
 )
 
@@ -166,7 +167,7 @@ func send(t *testing.T, probes []probe, want func(probe) bool) {
 	for _, p := range probes {
 		all.Go(func() {
 			_, _, err := nstest.Ask(p.from, p.network, p.address, 200*time.Millisecond)
-			for deadline := time.Now().Add(20 * time.Second); err != nil && want(p) && time.Now().Before(deadline); {
+			for deadline := time.Now().Add(polling.Timeout()); err != nil && want(p) && time.Now().Before(deadline); {
 				time.Sleep(50 * time.Millisecond)
 				_, _, err = nstest.Ask(p.from, p.network, p.address, 2*time.Second)
 			}

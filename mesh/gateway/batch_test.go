@@ -6,6 +6,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/polling"
 )
 
 // socketPair returns both ends of a TCP connection.
@@ -30,7 +32,7 @@ func dial(t *testing.T, address string) *net.TCPConn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 	return conn.(*net.TCPConn)
 }
 

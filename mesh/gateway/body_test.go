@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
 )
 
@@ -220,7 +221,7 @@ func TestClientsThatStopReadingAreCut(t *testing.T) {
 		}
 		select {
 		case <-ended:
-		case <-time.After(30 * time.Second):
+		case <-time.After(polling.Timeout()):
 			t.Error("the backend still waits")
 		}
 	})

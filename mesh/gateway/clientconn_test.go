@@ -5,6 +5,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/polling"
 )
 
 // TestEarlyDisconnectsAreNoticed: the client leaves before net/http begins its background read.
@@ -20,7 +22,7 @@ func TestEarlyDisconnectsAreNoticed(t *testing.T) {
 			_ = far.SetLinger(linger)
 			far.Close()
 			time.Sleep(50 * time.Millisecond) // usually the poller has consumed the event by then
-			_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
+			_ = c.SetReadDeadline(time.Now().Add(polling.Timeout()))
 			if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("the error is %v", err)
 			}

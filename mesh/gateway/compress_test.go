@@ -14,6 +14,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
 )
 
@@ -50,7 +51,7 @@ func fetch(t *testing.T, method, url string, pairs ...string) *http.Response {
 	for pair := range slices.Chunk(pairs, 2) {
 		r.Header.Add(pair[0], pair[1])
 	}
-	client := &http.Client{Transport: &http.Transport{DisableCompression: true, DisableKeepAlives: true}, Timeout: time.Minute}
+	client := &http.Client{Transport: &http.Transport{DisableCompression: true, DisableKeepAlives: true}, Timeout: polling.Timeout()}
 	response, err := client.Do(r)
 	if err != nil {
 		t.Fatal(err)

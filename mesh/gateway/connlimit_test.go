@@ -30,7 +30,7 @@ func limitAtOnce(g *Gateway, limit int) {
 
 func awaitIdle(t *testing.T, l *connLimit, want int) {
 	t.Helper()
-	polling.Until(t, time.Millisecond, time.Minute, "connections are idle", func(context.Context) error {
+	polling.Soon(t, "connections are idle", func(context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		idle := 0
@@ -165,7 +165,7 @@ func TestConnectionsBeyondTheLimitAreRefused(t *testing.T) {
 	for _, address := range []string{f.plain, f.secure, streams} {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
-			_ = conn.SetDeadline(time.Now().Add(time.Minute))
+			_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 			_, err = conn.Read(make([]byte, 1))
 			conn.Close()
 		}
@@ -198,7 +198,7 @@ func TestUDPSessionsHaveTheirOwnLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer backend.Close()
-	_ = backend.SetDeadline(time.Now().Add(time.Minute))
+	_ = backend.SetDeadline(time.Now().Add(polling.Timeout()))
 	f := newFronts(t, table.Backend{Endpoints: []string{backend.LocalAddr().String()}}, table.Rule{})
 	f.Listeners[1] = table.Listener{Name: "udp", Bind: []string{f.secure}, Protocol: table.UDP, Routes: f.Listeners[0].Routes}
 	g := start(t, f.Table)
@@ -234,7 +234,7 @@ func TestSlowHTTP2ClientsAreNotEvicted(t *testing.T) {
 	c.out.useBackground()
 	const size = 4 << 20 // more than the socket buffers take
 	go func() { _, _ = c.Write(make([]byte, size)) }()
-	polling.Until(t, time.Millisecond, time.Minute, "the client's window is closed", func(context.Context) error {
+	polling.Soon(t, "the client's window is closed", func(context.Context) error {
 		var info *unix.TCPInfo
 		var err error
 		_ = c.raw.Control(func(fd uintptr) { info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })

@@ -42,7 +42,7 @@ func holdEjections(g *Gateway, until time.Time) (ejected int) {
 
 func awaitEjection(t *testing.T, g *Gateway, attempt func()) {
 	t.Helper()
-	polling.Until(t, time.Millisecond, 20*time.Second, "an endpoint is ejected", func(context.Context) error {
+	polling.Soon(t, "an endpoint is ejected", func(context.Context) error {
 		attempt()
 		if ejected := holdEjections(g, time.Now().Add(time.Hour)); ejected != 1 {
 			return fmt.Errorf("%d are ejected", ejected)
@@ -79,7 +79,7 @@ func TestEjectedEndpointsReturn(t *testing.T) {
 	awaitEjection(t, g, func() { get(t, client, "http://"+address) })
 	broken.Store(false)
 	holdEjections(g, time.Now())
-	polling.Until(t, time.Millisecond, time.Minute, "the endpoint gets requests", func(context.Context) error {
+	polling.Soon(t, "the endpoint gets requests", func(context.Context) error {
 		if _, body := get(t, client, "http://"+address); body != "back" {
 			return fmt.Errorf("the body is %q", body)
 		}

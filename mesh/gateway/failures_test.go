@@ -129,7 +129,7 @@ func TestFailureClearsWithoutARequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
-	polling.Until(t, 50*time.Millisecond, time.Minute, "the failure clears", func(context.Context) error {
+	polling.Soon(t, "the failure clears", func(context.Context) error {
 		if failures := g.Failures(); len(failures) > 0 {
 			return fmt.Errorf("%+v", failures)
 		}

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/quic-go/quic-go/http3"
 
@@ -55,7 +54,7 @@ func isFreeForUDP(address string) bool {
 
 // client returns a client without connections, and the gateway's URL.
 func (f *fronts) client(t testing.TB, protocol string) (*http.Client, string) {
-	client := &http.Client{Timeout: time.Minute, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := &http.Client{Timeout: polling.Timeout(), CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	if protocol == overHTTP3 {
 		transport := &http3.Transport{TLSClientConfig: f.tls.Clone(), DisableCompression: true}
 		t.Cleanup(func() { transport.Close() })
@@ -98,7 +97,7 @@ func begin(t testing.TB, client *http.Client, url string) *http.Response {
 // awaitMetric waits for a line of the gateway's metrics.
 func awaitMetric(t testing.TB, g *Gateway, line string) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, time.Minute, line, func(context.Context) error {
+	polling.Soon(t, line, func(context.Context) error {
 		var text strings.Builder
 		if err := g.WriteMetrics(&text); err != nil || !strings.Contains(text.String(), "\n"+line+"\n") {
 			return fmt.Errorf("%v: %s", err, &text)

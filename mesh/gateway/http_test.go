@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
 )
 
@@ -401,7 +402,7 @@ func TestTakenAddressesAreReported(t *testing.T) {
 	}
 	get(t, plain(t), "http://"+address)
 	busy.Close()
-	for deadline := time.Now().Add(10 * time.Second); g.Report().Listeners[1].Binds[0].Error != ""; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(polling.Timeout()); g.Report().Listeners[1].Binds[0].Error != ""; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the free address was not taken")
 		}
@@ -423,7 +424,7 @@ func TestUploadsAnsweredEarly(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+	_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 	fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000000\r\n\r\n%s", strings.Repeat("x", 20000))
 	answer := make([]byte, 100)
 	if n, err := conn.Read(answer); err != nil || !strings.HasPrefix(string(answer[:n]), "HTTP/1.1 413 ") {
@@ -457,7 +458,7 @@ func TestWhatIsLeftOfABodyIsNoRequest(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 		fmt.Fprint(conn, sends[0])
 		answers := bufio.NewReader(conn)
 		response, err := http.ReadResponse(answers, nil)
@@ -509,7 +510,7 @@ func TestClientsThatLeave(t *testing.T) {
 		conn.Close()
 		select {
 		case <-ended:
-		case <-time.After(5 * time.Second):
+		case <-time.After(polling.Timeout()):
 			t.Errorf("%s: the backend still works for a client that is gone", path)
 		}
 	}
@@ -529,7 +530,7 @@ func TestRequestsInPieces(t *testing.T) {
 				return
 			}
 			defer conn.Close()
-			_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+			_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 			answers := bufio.NewReader(conn)
 			for range 2 {
 				fmt.Fprint(conn, request[:cut])

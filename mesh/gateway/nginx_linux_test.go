@@ -18,7 +18,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
@@ -181,7 +180,7 @@ func startNginx(t *testing.T, backend string) (http1, http2 *http.Client) {
 		dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(dir, socket))
 		}
-		polling.Until(t, 10*time.Millisecond, time.Minute, "nginx listens", func(ctx context.Context) error {
+		polling.Soon(t, "nginx listens", func(ctx context.Context) error {
 			conn, err := dial(ctx, "", "")
 			if err != nil {
 				return err

@@ -24,6 +24,7 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
 )
 
@@ -104,7 +105,7 @@ func TestGRPC(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { conn.Close() })
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 		t.Cleanup(cancel)
 
 		var trailer metadata.MD
@@ -173,7 +174,7 @@ func TestWebsockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetReadDeadline(time.Now().Add(5 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(polling.Timeout()))
 	for i := range 3 {
 		text := strings.Repeat("x", i*50000)
 		if err := conn.WriteMessage(websocket.TextMessage, []byte(text)); err != nil {
@@ -194,7 +195,7 @@ func TestWebsockets(t *testing.T) {
 	select {
 	case err := <-ended:
 		t.Logf("the backend saw: %v", err)
-	case <-time.After(5 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Error("the backend's side stays open")
 	}
 }
@@ -256,7 +257,7 @@ func TestNamesOfTLS(t *testing.T) {
 			return err.Error()
 		}
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 		fmt.Fprint(conn, "this")
 		if err := closeWrite(conn); err != nil {
 			return err.Error()
@@ -375,7 +376,7 @@ func TestDatagrams(t *testing.T) {
 	g := start(t, tb)
 	ask := func(conn net.Conn) string {
 		t.Helper()
-		_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 		buffer := make([]byte, 100)
 		if _, err := conn.Write([]byte("this")); err != nil {
 			t.Fatal(err)

@@ -28,7 +28,7 @@ func drainInBackground(t *testing.T, g *Gateway) (wait func()) {
 		defer close(drained)
 		g.Drain(t.Context())
 	}()
-	polling.Until(t, time.Millisecond, time.Minute, "the drain begins", func(context.Context) error {
+	polling.Soon(t, "the drain begins", func(context.Context) error {
 		if !g.Report().Draining {
 			return errors.New("not yet")
 		}
@@ -37,7 +37,7 @@ func drainInBackground(t *testing.T, g *Gateway) (wait func()) {
 	return func() {
 		select {
 		case <-drained:
-		case <-time.After(time.Minute):
+		case <-time.After(polling.Timeout()):
 			t.Fatalf("the drain still waits for %d connections", g.Report().Connections)
 		}
 	}
@@ -73,7 +73,7 @@ func TestReplacementCutsNoRequest(t *testing.T) {
 		}
 	}
 	wait()
-	polling.Until(t, 10*time.Millisecond, time.Minute, "the successor has the UDP port", func(context.Context) error {
+	polling.Soon(t, "the successor has the UDP port", func(context.Context) error {
 		apply(t, successor, f.Table)
 		successor.mu.Lock()
 		defer successor.mu.Unlock()

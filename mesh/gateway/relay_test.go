@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"runtime"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
@@ -139,7 +138,7 @@ func TestIdleTunnelsHoldNoBuffers(t *testing.T) {
 	for range tunnels {
 		wantEchoes(t, openTunnel(t, dial(t, address)), smallBuffer)
 	}
-	polling.Until(t, 100*time.Millisecond, 10*time.Second, "the tunnels are idle", func(context.Context) error {
+	polling.Soon(t, "the tunnels are idle", func(context.Context) error {
 		if each := (heap() - before) / tunnels; each > most {
 			return fmt.Errorf("%d bytes for each", each)
 		}

@@ -24,6 +24,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway/table"
 )
 
@@ -138,7 +139,7 @@ func do(t testing.TB, client *http.Client, r *http.Request) (*http.Response, str
 func plain(t testing.TB) *http.Client {
 	transport := &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: 10 * time.Second}
+	return &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: polling.Timeout()}
 }
 
 // certificateFor creates a self-signed certificate and a pool that trusts it.
@@ -176,7 +177,7 @@ func to(t testing.TB, address string, pool *x509.CertPool, name string) *http.Cl
 		TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: name}, ForceAttemptHTTP2: true,
 	}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport, Timeout: 10 * time.Second}
+	return &http.Client{Transport: transport, Timeout: polling.Timeout()}
 }
 
 // raw sends a request verbatim and returns the response.
@@ -187,7 +188,7 @@ func raw(t testing.TB, address, request string) *http.Response {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 	if _, err := io.Copy(conn, strings.NewReader(request)); err != nil {
 		t.Fatal(err)
 	}

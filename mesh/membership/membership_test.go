@@ -122,7 +122,7 @@ func join(t *testing.T, m *Membership, others ...*Membership) {
 	for _, o := range others {
 		addrs = append(addrs, o.advertise)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	if err := m.Join(ctx, addrs); err != nil {
 		t.Fatal(err)

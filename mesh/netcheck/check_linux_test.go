@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	policyv1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/nstest"
 	"shoal/mesh/podnet"
 	"shoal/mesh/policy"
@@ -148,7 +149,7 @@ func TestCheck(t *testing.T) {
 		client, err := new(sandbox).attach(c.host.Pods, podnet.Temporary{Link: clientLink, IP: clientIPv4})
 		must(t, err)
 		must(t, client.handle.Close())
-		nstest.Eventually(t, time.Minute, func() error {
+		nstest.Eventually(t, polling.Timeout(), func() error {
 			if _, err := net.InterfaceByName(clientLink); err == nil {
 				return errors.New("the link is still there")
 			}

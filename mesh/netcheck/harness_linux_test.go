@@ -13,13 +13,13 @@ import (
 	"slices"
 	"strconv"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/netreport"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/dns"
 	"shoal/mesh/dns/compile"
 	"shoal/mesh/dualstack"
@@ -174,7 +174,7 @@ func (c *cluster) run(t *testing.T, script string) string {
 // await repeats the check until exactly these probes have not passed: with the short intervals of tests, a busy machine can fail others too.
 func (c *cluster) await(t *testing.T, wanted ...string) (result netreport.Node) {
 	t.Helper()
-	nstest.Eventually(t, 2*time.Minute, func() error {
+	nstest.Eventually(t, 2*polling.Timeout(), func() error {
 		probes, err := c.host.Check(t.Context(), c.targets)
 		must(t, err)
 		result = netreport.Of("own", probes)

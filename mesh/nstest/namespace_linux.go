@@ -14,6 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"shoal/internal/testkit/polling"
 )
 
 // Namespace is a network namespace: a pod's, a client's, or another node's.
@@ -151,17 +153,5 @@ func Start(t testing.TB, role string, stdin *os.File, stdout *os.File) *os.Proce
 // Eventually polls f until it returns nil, and fails the test with its last error after timeout.
 func Eventually(t testing.TB, timeout time.Duration, f func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("not within %s: %v", timeout, err)
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
+	polling.Until(t, 10*time.Millisecond, timeout, "the check passes", func(context.Context) error { return f() })
 }

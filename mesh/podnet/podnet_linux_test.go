@@ -13,6 +13,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/linkstate"
 	"shoal/mesh/nstest"
 )
@@ -81,7 +82,7 @@ func expect(t *testing.T, from *nstest.Namespace, address, name, saw string) {
 	}
 }
 
-const dialTimeout = 5 * time.Second
+var dialTimeout = polling.Timeout()
 
 func TestPodsReachEachOtherAndTheNode(t *testing.T) {
 	n := openNetwork(t)

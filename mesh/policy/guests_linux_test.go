@@ -8,6 +8,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/linkstate"
 	"shoal/mesh/nstest"
 )
@@ -40,7 +41,7 @@ func TestPacketsOfAGuestsHostObeyPolicies(t *testing.T) {
 	for _, guest := range []bool{false, true, false} {
 		w.enforcer.SetGuest(pods, guest)
 		w.sync()
-		timeout := map[bool]time.Duration{false: 5 * time.Second, true: 250 * time.Millisecond}[guest]
+		timeout := map[bool]time.Duration{false: polling.Timeout(), true: 250 * time.Millisecond}[guest]
 		if _, _, err := nstest.Ask(other, "tcp4", netip.AddrPortFrom(w.ips["c"], 8080).String(), timeout); (err != nil) != guest {
 			t.Errorf("from a host that is a guest (%t): %v", guest, err)
 		}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	policyv1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/dualstack"
 	"shoal/mesh/nstest"
 	"shoal/mesh/podnet"
@@ -91,7 +92,7 @@ func (w *world) pod(name string) {
 // expect dials in both IP versions, and wants answers or silence. The node itself is "".
 func (w *world) expect(from, to string, port int, admitted bool) {
 	w.t.Helper()
-	timeout := 5 * time.Second
+	timeout := polling.Timeout()
 	if !admitted {
 		timeout = 250 * time.Millisecond
 	}

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/yamux"
+
+	"shoal/internal/testkit/polling"
 )
 
 func TestAddresses(t *testing.T) {
@@ -202,13 +204,7 @@ func (w *world) away(id string) *Away {
 
 func (w *world) eventually(what string, f func() error) {
 	w.t.Helper()
-	var err error
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if err = f(); err == nil {
-			return
-		}
-	}
-	w.t.Fatalf("%s: %v", what, err)
+	polling.Soon(w.t, what, func(context.Context) error { return f() })
 }
 
 func ask(t *testing.T, a *Away) error {
@@ -248,7 +244,7 @@ func TestConnectionsFindTheirWay(t *testing.T) {
 	if err := ask(t, here); err != nil {
 		t.Errorf("from the very peer at which it is at home: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	led, err := visitor.Connect(ctx, hidden)
 	if err != nil {

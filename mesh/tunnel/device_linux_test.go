@@ -15,6 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"pgregory.net/rapid"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/nstest"
 )
 
@@ -104,7 +105,7 @@ func TestCloseRemovesTheInterface(t *testing.T) {
 	if err := tunnel.Close(); err != nil {
 		t.Error(err)
 	}
-	nstest.Eventually(t, 5*time.Second, func() error {
+	nstest.Eventually(t, polling.Timeout(), func() error {
 		if _, err := netlink.LinkByName("wgtest2"); err == nil {
 			return errors.New("still there")
 		}
@@ -196,7 +197,7 @@ func TestAPeerIsGreetedWhenRoutesComeBack(t *testing.T) {
 		heard = status.Peers[0].Received
 		return nil
 	}
-	nstest.Eventually(t, 10*time.Second, hearsMore)
+	nstest.Eventually(t, polling.Timeout(), hearsMore)
 	for range 3 { // once might be the end of the first handshake
 		if err := one.device.Configure(Plan{DelRoutes: want.routes()}); err != nil {
 			t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/linkstate"
 	"shoal/mesh/nstest"
 	"shoal/mesh/podnet"
@@ -32,7 +33,7 @@ type world struct {
 	outside *nstest.Namespace // 192.0.2.9 and 2001:db8::9; the node is 192.0.2.1 and 2001:db8::1
 }
 
-const timeout = 5 * time.Second
+var timeout = polling.Timeout()
 
 func newWorld(t testing.TB) *world {
 	t.Helper()

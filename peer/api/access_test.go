@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -80,7 +79,7 @@ func TestBoundTokens(t *testing.T) {
 				t.Errorf("I am %s", who.Status.UserInfo.Username)
 			}
 			kubectl(t, "", "delete", resource, "holder", "-n", "bound-tokens", "--now")
-			polling.Until(t, 100*time.Millisecond, 30*time.Second, "the token ends with its object", func(ctx context.Context) error {
+			polling.Soon(t, "the token ends with its object", func(ctx context.Context) error {
 				if _, err := client.Discovery().ServerVersion(); !apierrors.IsUnauthorized(err) {
 					return fmt.Errorf("got %v, want Unauthorized", err)
 				}

@@ -73,7 +73,7 @@ func TestAggregatedServer(t *testing.T) {
 		if event.Type != watch.Added || event.Object.(*unstructured.Unstructured).GetName() != "one" {
 			t.Errorf("watched %v", event)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Error("nothing is watched")
 	}
 	wantTexts(t, kubectl(t, "", "get", "flunders", "-n", "aggregated", "-l", "a=b", "-o", "name"), "flunder.wardle.example.com/one")
@@ -107,7 +107,7 @@ func aggregatedUsers(t *testing.T, server *apitest.Aggregated) {
 	kubectl(t, "", "create", "role", "reader", "-n", "aggregated", "--verb=list", "--resource=flunders."+wardle)
 	kubectl(t, "", "create", "rolebinding", "reader", "-n", "aggregated", "--role=reader", "--group=devs", "--serviceaccount=aggregated:default")
 	// The server caches a denial for ten seconds.
-	polling.Until(t, 20*time.Millisecond, time.Minute, "the role counts", func(context.Context) error {
+	polling.Soon(t, "the role counts", func(context.Context) error {
 		if _, err := alice.List(t.Context(), metav1.ListOptions{}); err != nil {
 			return err
 		}

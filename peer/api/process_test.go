@@ -18,6 +18,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
+
+	"shoal/internal/testkit/polling"
 )
 
 // TestUpstreamsErrorsAreLogged: they are logged at info level, or at debug level if the peer itself closed the connection in question.
@@ -85,7 +87,7 @@ func TestFailedHookEndsOnlyItsGoroutine(t *testing.T) {
 	server.RunPostStartHooks(t.Context())
 	select {
 	case <-ended:
-	case <-time.After(time.Minute):
+	case <-time.After(polling.Timeout()):
 		t.Error("the failed hook did not reach klog.OsExit")
 	}
 }

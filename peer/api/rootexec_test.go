@@ -4,7 +4,6 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -37,7 +36,7 @@ func TestExecAloneGivesNoRoot(t *testing.T) {
 		}
 		return request.Do(t.Context()).Error()
 	}
-	polling.Until(t, 10*time.Millisecond, time.Minute, "the role applies", func(context.Context) error {
+	polling.Soon(t, "the role applies", func(context.Context) error {
 		if err := exec(user, []string{"id"}); !apierrors.IsNotFound(err) {
 			return err
 		}

@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
+
+	"shoal/internal/testkit/polling"
 )
 
 // fakeKubelet answers each request with its node and path, and echoes what comes over an upgraded connection.
@@ -47,7 +49,7 @@ func TestExecStreamsThroughToTheNode(t *testing.T) {
 	address := strings.TrimPrefix(shared.URL, "https://")
 	conn := must(tls.Dial("tcp", address, &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: pool, NextProtos: []string{"http/1.1"}}))(t)
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(polling.Timeout())); err != nil {
 		t.Fatal(err)
 	}
 	fmt.Fprintf(conn, "POST /api/v1/namespaces/streams/pods/target/exec?command=sh&stdin=true HTTP/1.1\r\nHost: %s\r\n"+

@@ -16,6 +16,8 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
+
+	"shoal/internal/testkit/polling"
 )
 
 func configMap(namespace, name string) *corev1.ConfigMap {
@@ -53,7 +55,7 @@ func nextEvent(t *testing.T, w watch.Interface) watch.Event {
 			t.Fatal("the watch ended")
 		}
 		return event
-	case <-time.After(5 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Fatal("no event")
 	}
 	return watch.Event{}

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/loopback"
 	"shoal/mesh/vip"
 )
@@ -46,7 +47,7 @@ func TestLoopbackHostPorts(t *testing.T) {
 			return false
 		}
 		defer conn.Close()
-		_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 		_, _ = io.WriteString(conn, "ping")
 		echo := make([]byte, 4)
 		_, _ = io.ReadFull(conn, echo)

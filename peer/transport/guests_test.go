@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/testkit/polling"
 	"shoal/peer/pki"
 )
 
@@ -128,7 +129,7 @@ func TestGuestQuota(t *testing.T) {
 		t.Error("the quota does not apply to the greedy guest alone")
 	}
 	_ = last.Close()
-	for deadline := time.Now().Add(30 * time.Second); served(t, greedy, a, "open") == nil; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(polling.Timeout()); served(t, greedy, a, "open") == nil; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("a closed connection still counts")
 		}
@@ -141,7 +142,7 @@ func TestGuestQuota(t *testing.T) {
 	}
 	first.quota.requests.ReserveN(time.Now().Add(time.Hour), guestBurst)
 	first.quota.requests.SetLimit(0)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	if second.Pace(ctx) == nil {
 		t.Error("another connection has another budget")

@@ -46,7 +46,7 @@ func TestStalledWithoutAcknowledgements(t *testing.T) {
 	if _, err := sender.NetConn().Write([]byte("heartbeat")); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, 50*time.Millisecond, time.Minute, "the connection is stalled", func(context.Context) error {
+	polling.Soon(t, "the connection is stalled", func(context.Context) error {
 		if !sender.Stalled() || sender.Delivered() {
 			return errors.New("not yet")
 		}
@@ -89,7 +89,7 @@ func TestAbandonedHandshakeIsRefused(t *testing.T) {
 	if err := client.NetConn().Close(); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, time.Millisecond, time.Minute, "the client is refused", func(context.Context) error {
+	polling.Soon(t, "the client is refused", func(context.Context) error {
 		if err := admit(); !errors.Is(err, errHungUp) {
 			return errors.Join(errors.New("not yet"), err)
 		}

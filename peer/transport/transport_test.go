@@ -128,7 +128,7 @@ func echo(t *testing.T, l *Link, service string) net.Listener {
 }
 
 func ask(conn net.Conn, line string) (string, error) {
-	_ = conn.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 	if _, err := fmt.Fprintln(conn, line); err != nil {
 		return "", err
 	}
@@ -150,7 +150,7 @@ func TestDeliveredIsWhatTheOtherHostHas(t *testing.T) {
 	if _, err := conn.Write([]byte("nobody reads this")); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, time.Millisecond, 10*time.Second, "a line is delivered", func(context.Context) error {
+	polling.Soon(t, "a line is delivered", func(context.Context) error {
 		if !conn.Delivered() {
 			return errors.New("it is not")
 		}
@@ -374,7 +374,7 @@ func TestTheAPISharesThePort(t *testing.T) {
 			transport.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certificates[0], nil }
 		}
 		defer transport.CloseIdleConnections()
-		response, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Get("https://" + a.Addr().String())
+		response, err := (&http.Client{Transport: transport, Timeout: polling.Timeout()}).Get("https://" + a.Addr().String())
 		if err != nil {
 			return "", err
 		}

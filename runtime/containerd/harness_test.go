@@ -333,7 +333,7 @@ func (h *host) finished(spec engine.ContainerSpec) (engine.ContainerState, strin
 // eventually retries for up to a minute.
 func eventually(t testing.TB, what string, check func() error) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, time.Minute, what, func(context.Context) error { return check() })
+	polling.Soon(t, what, func(context.Context) error { return check() })
 }
 
 // probeImage is built from the probe program and an /etc/passwd.

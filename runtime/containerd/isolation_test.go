@@ -122,7 +122,7 @@ func TestIsolationOfPodsOnOneShim(t *testing.T) {
 	pods := h.runNumbered(2)
 	m := h.misbehave()
 	h.delays(pods[0]) // while the probes are being launched
-	polling.Until(t, 50*time.Millisecond, 3*time.Minute, "all probes hang, and a container was killed for its memory", func(context.Context) error {
+	polling.Until(t, 50*time.Millisecond, 3*polling.Timeout(), "all probes hang, and a container is OOM-killed", func(context.Context) error {
 		if m.hanging.Load() < hangingProbes || m.oomKills.Load() == 0 {
 			return errors.New("not yet")
 		}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/cputime"
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/engine"
 )
 
@@ -150,7 +151,7 @@ func noBusyLoop(t *testing.T, h *host) {
 // https://github.com/containerd/containerd/pull/7832, https://github.com/containerd/containerd/issues/10094
 func execLeavesADaemon(t *testing.T, h *host) {
 	state := h.run(h.spec(h.sandbox(nil), "sleep"))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	var out safeBuffer
 	if code, err := h.engine.Exec(ctx, state.ID, []string{"/probe", "daemon"}, engine.Stdio{Out: &out}); err != nil || code != 0 {

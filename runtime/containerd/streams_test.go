@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/testkit/polling"
 	"shoal/internal/testkit/transcript"
 	"shoal/runtime/engine"
 )
@@ -122,7 +123,7 @@ func TestAttach(t *testing.T) {
 				if err != nil {
 					t.Errorf("attach: %v", err)
 				}
-			case <-time.After(10 * time.Second):
+			case <-time.After(polling.Timeout()):
 				t.Error("attach does not end with the container")
 			}
 			if state := h.waitExit(state.ID); state.ExitCode != 0 {
@@ -155,7 +156,7 @@ func TestAttach(t *testing.T) {
 		spec := h.spec(h.sandbox(nil), "echo")
 		spec.Stdin = true
 		state := h.run(spec)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 		defer cancel()
 		if err := h.engine.Attach(ctx, state.ID, engine.Stdio{In: strings.NewReader("piped\n"), Out: io.Discard}); err != nil {
 			t.Errorf("attach: %v", err)

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -61,7 +60,7 @@ func serve(t *testing.T) *grpc.ClientConn {
 		ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "shop", UID: "u-1", Labels: map[string]string{"app": "web"}},
 		Spec:       corev1.PodSpec{NodeName: "node-a", Containers: []corev1.Container{{Name: "main", Image: "img:1"}}},
 	}})
-	polling.Until(t, 5*time.Millisecond, 5*time.Second, "the container runs", func(context.Context) error {
+	polling.Soon(t, "the container runs", func(context.Context) error {
 		_, err := agent.Container("u-1", "main")
 		return err
 	})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/utils/ptr"
@@ -32,7 +31,7 @@ func TestLimitOfVolumesChanges(t *testing.T) {
 		t.Errorf("%v, and the limit is %d", err, limit())
 	}
 	n.driver.MaxVolumes = 8
-	polling.Until(t, 100*time.Millisecond, time.Minute, "the limit is asked for again", func(context.Context) error {
+	polling.Soon(t, "the limit is asked for again", func(context.Context) error {
 		if now := limit(); now != 8 {
 			return fmt.Errorf("it is %d", now)
 		}

@@ -116,7 +116,7 @@ func (n *node) start(t *testing.T) {
 
 func (n *node) awaitDriver(t *testing.T, there bool) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, 10*time.Second, fmt.Sprintf("a driver is there: %t", there), func(context.Context) error {
+	polling.Soon(t, fmt.Sprintf("a driver is there: %t", there), func(context.Context) error {
 		if all, known := n.Drivers(); !known || (len(all) == 1) != there {
 			return fmt.Errorf("there are %v, known %t", all, known)
 		}
@@ -173,7 +173,7 @@ func (n *node) unpublishes(t *testing.T, pod *corev1.Pod, calls string) {
 		t.Error(err)
 	}
 	got := ""
-	polling.Until(t, 5*time.Millisecond, 10*time.Second, "the driver is called for "+calls, func(context.Context) error {
+	polling.Soon(t, "the driver is called for "+calls, func(context.Context) error {
 		if more := n.driver.Calls(); more != "" {
 			got = strings.TrimPrefix(got+", "+more, ", ")
 		}
@@ -236,7 +236,7 @@ func TestDriversMountVolumes(t *testing.T) {
 		t.Errorf("the volume's file is %q, %v", kept, err)
 	}
 	for _, dir := range []string{"pods", "plugins/kubernetes.io/csi/" + disks} {
-		polling.Until(t, 5*time.Millisecond, 10*time.Second, dir+" is there, and empty", func(context.Context) error {
+		polling.Soon(t, dir+" is there, and empty", func(context.Context) error {
 			left, err := os.ReadDir(filepath.Join(n.driver.Kubelet, dir))
 			if len(left) > 0 {
 				err = fmt.Errorf("it has %v", left)
@@ -249,7 +249,7 @@ func TestDriversMountVolumes(t *testing.T) {
 // isFree expects that nothing is in use any more.
 func (n *node) isFree(t *testing.T) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, 10*time.Second, "no volume is in use", func(context.Context) error {
+	polling.Soon(t, "no volume is in use", func(context.Context) error {
 		if left := fmt.Sprint(n.Pods(), n.InUse()); left != "[] []" {
 			return errors.New(left)
 		}

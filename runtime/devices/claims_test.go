@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
@@ -72,7 +71,7 @@ func TestClaimsArePreparedOnce(t *testing.T) {
 	}
 	refused := func(pod *corev1.Pod, want string) {
 		t.Helper()
-		polling.Until(t, 10*time.Millisecond, 10*time.Second, "it is refused: "+want, func(ctx context.Context) error {
+		polling.Soon(t, "it is refused: "+want, func(ctx context.Context) error {
 			if _, err := claims.Equip(ctx, pod, &pod.Spec.Containers[0]); err == nil || !strings.Contains(err.Error(), want) {
 				return fmt.Errorf("it says %w", err)
 			}
@@ -118,7 +117,7 @@ func TestClaimsArePreparedOnce(t *testing.T) {
 	claims.Free(t.Context(), first.UID)
 	refused(late, "has not been given back")
 	claims.Free(t.Context(), second.UID)
-	polling.Until(t, 10*time.Millisecond, 10*time.Second, "the devices are given back", func(ctx context.Context) error {
+	polling.Soon(t, "the devices are given back", func(ctx context.Context) error {
 		_, err := claims.Equip(ctx, late, &late.Spec.Containers[0])
 		return err
 	})

@@ -49,7 +49,7 @@ func TestPodsTellOfTheirDevicesHealth(t *testing.T) {
 	if err := driver.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, 10*time.Millisecond, 10*time.Second, "the claim is prepared", func(ctx context.Context) error {
+	polling.Soon(t, "the claim is prepared", func(ctx context.Context) error {
 		_, err := claims.Equip(ctx, user, &user.Spec.Containers[2])
 		return err
 	})
@@ -71,7 +71,7 @@ func TestPodsTellOfTheirDevicesHealth(t *testing.T) {
 	case driver.Health <- kubeletplugin.DeviceHealthReport{Devices: []kubeletplugin.DeviceHealth{
 		{PoolName: "here", DeviceName: "b", Health: kubeletplugin.HealthStatusUnhealthy, LastUpdated: time.Now(), Message: "too hot"},
 	}}:
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Fatal("nobody listens to the driver")
 	}
 	<-changed

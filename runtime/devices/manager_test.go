@@ -62,7 +62,7 @@ func (r *rig) start(t *testing.T, pods ...*corev1.Pod) {
 			t.Error(err)
 		}
 	}
-	polling.Until(t, time.Millisecond, 10*time.Second, "plugins can register", func(context.Context) error {
+	polling.Soon(t, "plugins can register", func(context.Context) error {
 		_, err := os.Stat(filepath.Join(r.dir, "device-plugins", socketName))
 		return err
 	})
@@ -71,7 +71,7 @@ func (r *rig) start(t *testing.T, pods ...*corev1.Pod) {
 // has waits until the node has so many devices, and gives so many to pods.
 func (r *rig) has(t *testing.T, at time.Duration, capacity, allocatable int64) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, 10*time.Second, fmt.Sprintf("there are %d devices and %d for pods", capacity, allocatable),
+	polling.Soon(t, fmt.Sprintf("there are %d devices and %d for pods", capacity, allocatable),
 		func(context.Context) error {
 			all, well := r.Resources(time.Now().Add(at))
 			if a, w := all[gadget], well[gadget]; a.Value() != capacity || w.Value() != allocatable {
@@ -173,7 +173,7 @@ func TestPluginsThatWatchTheirOwnSocketComeBack(t *testing.T) {
 	}
 	r.stop()
 	r.start(t)
-	polling.Until(t, 5*time.Millisecond, 10*time.Second, "the plugin's socket is taken away", func(context.Context) error {
+	polling.Soon(t, "the plugin's socket is taken away", func(context.Context) error {
 		sockets, err := filepath.Glob(filepath.Join(dir, "example.org_*.sock"))
 		if err == nil && len(sockets) > 0 {
 			err = fmt.Errorf("%s is there", sockets)

@@ -109,7 +109,7 @@ func newNode(t *testing.T) *node {
 
 func waitFor(t *testing.T, ok func() bool) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, 5*time.Second, "it happens", func(context.Context) error {
+	polling.Soon(t, "it happens", func(context.Context) error {
 		if !ok() {
 			return errors.New("it did not")
 		}
@@ -159,7 +159,7 @@ func (n *node) exec(t *testing.T, path string, query url.Values, options remotec
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	return executor.StreamWithContext(ctx, options)
 }

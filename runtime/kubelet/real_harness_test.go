@@ -219,7 +219,7 @@ func (n *realNode) start() {
 }
 
 func (n *realNode) destroy() {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 	defer cancel()
 	var errs []error
 	if n.stop != nil {
@@ -289,7 +289,7 @@ func (n *realNode) status(pod *corev1.Pod) corev1.PodStatus {
 func (n *realNode) wait(pod *corev1.Pod, what string, ok func(s corev1.PodStatus) bool) corev1.PodStatus {
 	n.t.Helper()
 	var s corev1.PodStatus
-	polling.Until(n.t, 2*time.Millisecond, 15*time.Second, pod.Name+" is "+what, func(context.Context) error {
+	polling.Soon(n.t, pod.Name+" is "+what, func(context.Context) error {
 		if s = n.status(pod); ok(s) {
 			return nil
 		}

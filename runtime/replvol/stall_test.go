@@ -61,7 +61,7 @@ func TestAStallEndsWithTheBlockedWrite(t *testing.T) {
 	if status := reported(); status.Stalled != "" {
 		t.Errorf("after the write: %+v", status)
 	}
-	polling.Until(t, 50*time.Millisecond, time.Minute, "the disk no longer counts as full", func(context.Context) error {
+	polling.Soon(t, "the disk no longer counts as full", func(context.Context) error {
 		if reported().Full {
 			return errors.New("it is reported as full")
 		}

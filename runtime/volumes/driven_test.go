@@ -9,11 +9,9 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
-
-	storagev1 "k8s.io/api/storage/v1"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"shoal/internal/testkit/polling"
 	"shoal/runtime/csi"
@@ -50,7 +48,7 @@ func TestVolumesOfDrivers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer driver.Stop()
-	polling.Until(t, 5*time.Millisecond, 10*time.Second, "the driver is known", func(context.Context) error {
+	polling.Soon(t, "the driver is known", func(context.Context) error {
 		if all, _ := drivers.Drivers(); len(all) != 1 {
 			return fmt.Errorf("there are %v", all)
 		}

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 )
@@ -33,7 +32,7 @@ func TestLinkIsPassedInAFileThatTheBrowserCanRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		var path string
-		polling.Until(t, 5*time.Millisecond, time.Minute, "xdg-open runs", func(context.Context) error {
+		polling.Soon(t, "xdg-open runs", func(context.Context) error {
 			text, err := os.ReadFile(arguments)
 			path = string(text)
 			return err

@@ -7,7 +7,6 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 )
@@ -21,7 +20,7 @@ func gcPercent() int {
 func TestCollectorIsRestored(t *testing.T) {
 	await := func(want int) {
 		t.Helper()
-		polling.Until(t, time.Millisecond, time.Minute, "the collector's setting is restored", func(context.Context) error {
+		polling.Soon(t, "the collector's setting is restored", func(context.Context) error {
 			runtime.GC()
 			if got := gcPercent(); got != want {
 				return fmt.Errorf("it is %d, want %d", got, want)

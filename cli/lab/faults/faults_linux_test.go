@@ -13,10 +13,11 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/labtest"
+	"shoal/internal/testkit/polling"
 )
 
 // soon bounds what takes a second on an idle machine.
-const soon = 60 * time.Second
+var soon = polling.Timeout()
 
 // idleHosts are a lab's hosts with nothing on them.
 func idleHosts(t *testing.T, n int, config Config) (*Injector, []*lab.Peer) {

@@ -33,7 +33,7 @@ func TestAPauseStopsOnlyItsHost(t *testing.T) {
 		if err := step.do(peers[0]); err != nil {
 			t.Fatal(err)
 		}
-		polling.Until(t, 10*time.Millisecond, soon, fmt.Sprint("the victim runs: ", step.runs), func(context.Context) error {
+		polling.Soon(t, fmt.Sprint("the victim runs: ", step.runs), func(context.Context) error {
 			if Runs(victim) != step.runs || !Runs(other) {
 				return fmt.Errorf("the victim runs: %t; the other: %t", Runs(victim), Runs(other))
 			}
@@ -79,7 +79,7 @@ func TestAHungStoreResumesWhenItsTestDies(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(soon / 6):
+	case <-time.After(soon):
 		t.Errorf("the store still hangs; thawing it: %v", tool("fsfreeze", "--unfreeze", store))
 	}
 }

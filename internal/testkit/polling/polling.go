@@ -2,44 +2,70 @@
 package polling
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"testing"
 	"time"
-
-	"k8s.io/apimachinery/pkg/util/wait"
 )
 
-// longestRest is the most that a costly look is followed by.
+// scaleVariable multiplies Timeout, for slow machines and the race detector.
+const scaleVariable = "SHOAL_TIMEOUT_SCALE"
+
+// longestRest limits the pause after a costly check.
 const longestRest = time.Second
 
-// Until calls check every so often until it has no complaint, and rests twice as long as it took: looking must not take the processor from
-// what is waited for. After the limit, with which the context of check ends, the test fails at once, with what was waited for and the last
-// complaint. If the limit has cut the last look short, the one before is told too: the last may know nothing but that time is over.
+// Timeout is how long a test waits for something that must happen: a minute, times $SHOAL_TIMEOUT_SCALE. Only a failing test waits that
+// long. Timeout panics if the variable is set and is not a positive number.
+func Timeout() time.Duration {
+	text := cmp.Or(os.Getenv(scaleVariable), "1")
+	timeout, err := time.ParseDuration(text + "m")
+	if err != nil || timeout <= 0 {
+		panic(fmt.Sprintf("%s=%s is not a positive number", scaleVariable, text))
+	}
+	return timeout
+}
+
+// Soon calls check until it returns nil, at intervals that grow from 1 to 100 ms. After [Timeout], the context of check expires and the
+// test fails with the last error.
+func Soon(t testing.TB, what string, check func(ctx context.Context) error) {
+	t.Helper()
+	begun := time.Now()
+	poll(t, func() time.Duration { return min(time.Millisecond+time.Since(begun)/8, 100*time.Millisecond) }, Timeout(), what, check)
+}
+
+// Until is [Soon] with the caller's interval and limit. It is for limits that are promises, on virtual time or in a lab.
 func Until(t testing.TB, every, limit time.Duration, what string, check func(ctx context.Context) error) {
 	t.Helper()
-	var complaint, before error
-	ctx := context.WithoutCancel(t.Context()) // cleanups wait as well
-	err := wait.PollUntilContextTimeout(ctx, every, limit, true, func(ctx context.Context) (bool, error) {
+	poll(t, func() time.Duration { return every }, limit, what, check)
+}
+
+// poll rests twice as long as a costly check took, which leaves the CPU to the code under test. If the limit interrupts the last check,
+// the error before it is reported too, because the last one may only say that the time is over.
+func poll(t testing.TB, interval func() time.Duration, limit time.Duration, what string, check func(ctx context.Context) error) {
+	t.Helper()
+	end := time.Now().Add(limit)
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(t.Context()), end) // cleanups wait as well
+	defer cancel()
+	var before error
+	for {
 		begun := time.Now()
-		if complaint = check(ctx); complaint == nil {
-			return true, nil
+		err := check(ctx)
+		if err == nil {
+			return
 		}
-		if end, _ := ctx.Deadline(); time.Now().Before(end) {
-			before = complaint
-		} else if before != nil && before.Error() != complaint.Error() {
-			complaint = fmt.Errorf("%w; at the limit: %w", before, complaint)
+		took := time.Since(begun)
+		if time.Now().Before(end) {
+			before = err
+		} else if before != nil && before.Error() != err.Error() {
+			err = fmt.Errorf("%w; at the limit: %w", before, err)
 		}
-		if rest := min(2*time.Since(begun), longestRest); rest > every {
-			select {
-			case <-ctx.Done():
-			case <-time.After(rest):
-			}
+		select {
+		case <-ctx.Done():
+			t.Fatalf("%s: not within %s: %v", what, limit, err)
+		case <-time.After(max(interval()-took, min(2*took, longestRest))):
 		}
-		return false, nil
-	})
-	if err != nil {
-		t.Fatalf("%s: not within %s: %v", what, limit, complaint)
 	}
 }
 
@@ -47,8 +73,14 @@ func Until(t testing.TB, every, limit time.Duration, what string, check func(ctx
 // happen: there is nothing to wait for then but time.
 func Throughout(t testing.TB, every, span time.Duration, what string, check func() error) {
 	t.Helper()
-	err := wait.PollUntilContextTimeout(t.Context(), every, span, true, func(context.Context) (bool, error) { return false, check() })
-	if !wait.Interrupted(err) {
-		t.Fatalf("%s: %v", what, err)
+	for end := time.Now().Add(span); ; {
+		next := time.Now().Add(every)
+		if err := check(); err != nil {
+			t.Fatalf("%s: %v", what, err)
+		}
+		time.Sleep(min(time.Until(next), time.Until(end)))
+		if !time.Now().Before(end) {
+			return
+		}
 	}
 }

@@ -117,3 +117,35 @@ func TestThroughout(t *testing.T) {
 		}
 	})
 }
+
+func TestThroughoutFailsAtATimeoutOfItsCheck(t *testing.T) {
+	failed := failure(t, func(t testing.TB) {
+		Throughout(t, time.Second, time.Minute, "it responds", func() error { return context.DeadlineExceeded })
+	})
+	if failed == "" {
+		t.Error("the test passes")
+	}
+}
+
+func TestSoonScalesItsTimeout(t *testing.T) {
+	for scale, want := range map[string]time.Duration{"": time.Minute, "5": 5 * time.Minute, "0.5": 30 * time.Second} {
+		t.Setenv(scaleVariable, scale)
+		synctest.Test(t, func(t *testing.T) {
+			begun := time.Now()
+			failed := failure(t, func(t testing.TB) { Soon(t, "never", func(context.Context) error { return errors.New("not yet") }) })
+			if failed != "not yet" || time.Since(begun) != want {
+				t.Errorf("scale %q: %q after %s, want %s", scale, failed, time.Since(begun), want)
+			}
+		})
+	}
+}
+
+func TestTimeoutRefusesABadScale(t *testing.T) {
+	for _, scale := range []string{"slow", "0", "-1", "5s"} {
+		t.Run(scale, func(t *testing.T) {
+			t.Setenv(scaleVariable, scale)
+			defer func() { _ = recover() }()
+			t.Errorf("the timeout is %s", Timeout())
+		})
+	}
+}

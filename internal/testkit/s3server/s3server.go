@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 )
@@ -65,7 +64,7 @@ func (s *Server) Boot(t testing.TB) {
 	if err := s.process.Start(); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, 10*time.Millisecond, time.Minute, "the S3 server answers", func(ctx context.Context) error {
+	polling.Soon(t, "the S3 server answers", func(ctx context.Context) error {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", s.Address)
 		if err != nil {
 			return err

@@ -93,7 +93,7 @@ func TestAGreetingThatSpoilsAKeyIsRepeated(t *testing.T) {
 	(&greeter{device: greeting.Device}).greet()
 	other.LookupPeer(other.other).SendKeepalive()
 
-	timeout := time.After(time.Minute)
+	timeout := time.After(polling.Timeout())
 	select {
 	case <-spoiled:
 	case <-timeout:
@@ -125,7 +125,7 @@ func TestACrossedHandshakeIsRepeated(t *testing.T) {
 		peer := from.LookupPeer(from.other)
 		peer.ExpireCurrentKeypairs()
 		peer.SendKeepalive()
-		polling.Until(t, time.Millisecond, time.Minute, "the handshake ends", func(context.Context) error {
+		polling.Soon(t, "the handshake ends", func(context.Context) error {
 			if s := g.sessions()[key]; !s.open || s.received < received {
 				return fmt.Errorf("%+v", s)
 			}

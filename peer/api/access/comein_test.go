@@ -272,7 +272,7 @@ func TestTokensOfIssuers(t *testing.T) {
 	}
 
 	missing.setAway(false)
-	polling.Until(t, 200*time.Millisecond, 30*time.Second, "a provider that was away at first is believed", func(context.Context) error {
+	polling.Soon(t, "a provider that was away at first is believed", func(context.Context) error {
 		_, err := whoAmI(t, withToken(t, missing.token(t, "olga", nil)))
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/api"
 	"shoal/peer/api/keys"
 	"shoal/peer/pki"
@@ -99,7 +100,7 @@ func StartSharded(dir string, dataShards int, change func(*api.Config)) (_ *Clus
 
 // openHost initializes a store of one peer.
 func (c *Cluster) openHost(dataShards int) (*consensus.Host, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), polling.Timeout())
 	defer cancel()
 	config := consensustest.NewNetwork().Config("peer-a", filepath.Join(c.dir, "store"))
 	config.DataShards = dataShards
@@ -139,7 +140,7 @@ func (c *Cluster) startServer() (_ *api.Server, built, ready time.Duration, _ er
 	go func() { done <- server.Run(ctx) }()
 	c.onStop(func() error { cancel(); return <-done })
 
-	limit, stopWaiting := context.WithTimeout(ctx, 30*time.Second)
+	limit, stopWaiting := context.WithTimeout(ctx, polling.Timeout())
 	defer stopWaiting()
 	if err := server.WaitReady(limit); err != nil {
 		return nil, 0, 0, err

@@ -7,7 +7,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -95,7 +94,7 @@ func WantTexts(t testing.TB, out string, texts ...string) {
 // Eventually polls until check returns nil.
 func Eventually(t testing.TB, check func() error) {
 	t.Helper()
-	polling.Until(t, 20*time.Millisecond, 10*time.Second, "it becomes so", func(context.Context) error { return check() })
+	polling.Soon(t, "it becomes so", func(context.Context) error { return check() })
 }
 
 // Must passes a value on and fails the test on an error.

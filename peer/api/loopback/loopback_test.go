@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"k8s.io/apiserver/pkg/authentication/user"
+
+	"shoal/internal/testkit/polling"
 )
 
 func transportOf(handler http.HandlerFunc) http.RoundTripper {
@@ -147,7 +149,7 @@ func waitFor(t *testing.T, ended <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-ended:
-	case <-time.After(5 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Fatal("the handler did not end")
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
-	"time"
 
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/informers"
@@ -40,7 +39,7 @@ func TestNodeInformer(t *testing.T) {
 		factory.Start(t.Context().Done())
 		t.Cleanup(factory.Shutdown)
 		has := func(want string) {
-			polling.Until(t, time.Millisecond, 30*time.Second, want, func(context.Context) error {
+			polling.Soon(t, want, func(context.Context) error {
 				got := ""
 				for _, n := range must(lister.List(labels.Everything()))(t) {
 					got += fmt.Sprint(n.Name, " ", n.UID, " ", n.Labels, " ", n.Status.Allocatable.Cpu(), " ", n.Status.Images)

@@ -49,7 +49,7 @@ func newCluster(t *testing.T, history store.Limits) cluster {
 // settle waits until each peer has the role that its field name says.
 func (c cluster) settle(t *testing.T) {
 	t.Helper()
-	polling.Until(t, 10*time.Millisecond, 20*time.Second, "one leads and one follows in every shard", func(ctx context.Context) error {
+	polling.Soon(t, "one leads and one follows in every shard", func(ctx context.Context) error {
 		c.giveBack(ctx)
 		leads := true
 		for _, status := range c.leader.Status() {

@@ -74,7 +74,7 @@ func twoVoters(t *testing.T, network *consensustest.Network) (a, b *consensus.Ho
 		assignment.Next = 3
 		propose(t.Context(), t, a, consensus.MetaShard, store.Op{Key: shardmap.Key(shard), Value: assignment.Encode()})
 	}
-	polling.Until(t, 20*time.Millisecond, 20*time.Second, "the second peer votes in every shard", func(context.Context) error {
+	polling.Soon(t, "the second peer votes in every shard", func(context.Context) error {
 		votes := 0
 		for _, status := range b.Status() {
 			if status.Local && status.Voter {
@@ -92,7 +92,7 @@ func twoVoters(t *testing.T, network *consensustest.Network) (a, b *consensus.Ho
 // createEventually creates a pod as soon as the cluster accepts writes again.
 func createEventually(t *testing.T, p *pods, namespace, name string) *example.Pod {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	for {
 		out := &example.Pod{}

@@ -53,7 +53,7 @@ func (p *pods) compact(ctx context.Context, t *testing.T, resourceVersion string
 		t.Fatalf("compacted up to %d, not %d", view.Floor(), upTo)
 	}
 	for _, follower := range p.followers { // a watch may be read from any of them
-		polling.Until(t, time.Millisecond, 20*time.Second, "a follower has compacted too", func(context.Context) error {
+		polling.Soon(t, "a follower has compacted too", func(context.Context) error {
 			if view, here := follower.Local(shard); !here || view.Revision() < rev {
 				return errors.New("it is behind")
 			}

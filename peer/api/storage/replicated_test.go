@@ -10,6 +10,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 )
 
 // Upstream's suite was written for one etcd member, so it expects even Stats and reads at resourceVersion 0 to show the last write. Here a
@@ -49,7 +50,7 @@ func (p *pods) replicated(ctx context.Context, written error) error {
 		}
 		for _, host := range hosts {
 			reached := func(context.Context) (bool, error) { return applied(host) >= newest, nil }
-			if err := wait.PollUntilContextTimeout(context.WithoutCancel(ctx), time.Millisecond, time.Minute, true, reached); err != nil {
+			if err := wait.PollUntilContextTimeout(context.WithoutCancel(ctx), time.Millisecond, polling.Timeout(), true, reached); err != nil {
 				return err
 			}
 		}

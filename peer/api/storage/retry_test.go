@@ -15,6 +15,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/internal/sleep"
+	"shoal/internal/testkit/polling"
 )
 
 // Responses are lost at random while a peer without replicas commits transactions of three objects. Each transaction is retried until its
@@ -31,7 +32,7 @@ func TestCommitsAreSafeToRepeat(t *testing.T) {
 	there := newPods(t, without, severalShards, withPrefix("/repeat"), func(c *Config) { c.Timeout = 150 * time.Millisecond })
 	watching := watchAll(t, here, listRevision(t, here))
 
-	ctx, stop := context.WithTimeout(t.Context(), 40*time.Second)
+	ctx, stop := context.WithTimeout(t.Context(), polling.Timeout())
 	defer stop()
 	go loseAnswers(ctx, network)
 	first, second := twoNamespaces(t, severalShards)

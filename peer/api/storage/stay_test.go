@@ -9,6 +9,7 @@ import (
 	kstorage "k8s.io/apiserver/pkg/storage"
 
 	"shoal/consensus/consensustest"
+	"shoal/internal/testkit/polling"
 )
 
 // A client learns that its peer is cut off, although an informer there follows the same keys and waits.
@@ -30,7 +31,7 @@ func TestOnlyWatchesThatStayOutlastTheQuorum(t *testing.T) {
 		if event.Type != watch.Error || !apierrors.IsServiceUnavailable(apierrors.FromObject(event.Object)) {
 			t.Errorf("the client is told %v", event)
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(polling.Timeout()):
 		t.Error("the client is told nothing")
 	}
 	network.Heal()

@@ -22,6 +22,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 )
 
 // seen is an event as a watch's reader sees it.
@@ -55,7 +56,7 @@ func see(t failer, event watch.Event) seen {
 func read(t failer, w watch.Interface, n int) []seen {
 	t.Helper()
 	events := make([]seen, 0, n)
-	timeout := time.After(20 * time.Second)
+	timeout := time.After(polling.Timeout())
 	for len(events) < n {
 		select {
 		case event, open := <-w.ResultChan():
@@ -416,7 +417,7 @@ func TestSlowWatchesAreCut(t *testing.T) { // not parallel, because it measures 
 func requireCut(t *testing.T, name string, w watch.Interface) {
 	t.Helper()
 	var last watch.Event
-	timeout := time.After(20 * time.Second)
+	timeout := time.After(polling.Timeout())
 	for n := 0; ; n++ {
 		select {
 		case <-timeout:

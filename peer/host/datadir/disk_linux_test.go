@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/polling"
 )
 
 func TestANearlyFullDiskEndsThePeerInOrder(t *testing.T) {
@@ -38,7 +40,7 @@ func TestANearlyFullDiskEndsThePeerInOrder(t *testing.T) {
 		if !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("the watch ended with %v", err)
 		}
-	case <-time.After(5 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Fatal("the watch does not see that 8 MiB are left")
 	}
 	if _, err := os.Stat(filepath.Join(dir, reserveName)); !errors.Is(err, os.ErrNotExist) {

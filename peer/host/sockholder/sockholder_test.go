@@ -26,7 +26,7 @@ import (
 	"shoal/mesh/dns/record"
 )
 
-const timeout = 10 * time.Second
+var timeout = polling.Timeout()
 
 var quiet = slog.New(slog.DiscardHandler)
 
@@ -37,7 +37,7 @@ func standIn(t *testing.T, dir string, limit time.Duration) (end func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
-	polling.Until(t, time.Millisecond, timeout, "there is a stand-in", func(context.Context) error {
+	polling.Soon(t, "there is a stand-in", func(context.Context) error {
 		conn, err := net.Dial("unixpacket", s.Socket)
 		if err == nil {
 			conn.Close()
@@ -190,7 +190,7 @@ func TestNobodyNoticesWhoIsAway(t *testing.T) {
 		t.Errorf("without a stand-in: %s", got)
 	}
 	standIn(t, dir, time.Minute)
-	polling.Until(t, time.Millisecond, timeout, "the new stand-in has everything", func(context.Context) error {
+	polling.Soon(t, "the new stand-in has everything", func(context.Context) error {
 		first.client.mu.Lock()
 		defer first.client.mu.Unlock()
 		if first.client.conn == nil {
@@ -247,7 +247,7 @@ func TestThePortOfAPeerThatStaysAwayCloses(t *testing.T) {
 	if said, err := call(port, "h2"); err == nil {
 		t.Errorf("told %q", said)
 	}
-	polling.Until(t, time.Millisecond, timeout, "the port is closed", func(context.Context) error {
+	polling.Soon(t, "the port is closed", func(context.Context) error {
 		conn, err := net.Dial("tcp", port)
 		if err != nil {
 			return nil

@@ -31,7 +31,7 @@ func TestStalledPeerIsVouchedFor(t *testing.T) {
 	go func() { _ = s.Run(t.Context()) }()
 	until := func(what string, holds func() bool) {
 		t.Helper()
-		polling.Until(t, 5*time.Millisecond, timeout, what, func(context.Context) error {
+		polling.Soon(t, what, func(context.Context) error {
 			if !holds() {
 				return errors.New("not yet")
 			}

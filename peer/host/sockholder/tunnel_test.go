@@ -71,7 +71,7 @@ func ends(t *testing.T) (one, other tunnel.Want) {
 // traffic is what an end knows of the other one, as soon as they have a session that is newer than since.
 func (h *host) traffic(t *testing.T, home tunnel.Home, since time.Time) (found tunnel.PeerStatus) {
 	t.Helper()
-	polling.Until(t, time.Millisecond, timeout, "the ends have a session, and packets are carried by "+string(home), func(context.Context) error {
+	polling.Soon(t, "the ends have a session, and packets are carried by "+string(home), func(context.Context) error {
 		s, err := h.Status()
 		switch {
 		case err != nil:
@@ -184,7 +184,7 @@ func TestATunnelGoesWithItsPeer(t *testing.T) {
 		if err := part(client, opened); err != nil {
 			t.Error(err)
 		}
-		polling.Until(t, time.Millisecond, timeout, what+": nobody carries packets", func(context.Context) error {
+		polling.Soon(t, what+": nobody carries packets", func(context.Context) error {
 			if _, err := os.Stat("/var/run/wireguard/shltest-gone.sock"); err == nil {
 				return errors.New("there is a control socket")
 			}

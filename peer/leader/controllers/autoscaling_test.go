@@ -146,7 +146,7 @@ func (c autoscaled) scale(t *testing.T, ns string) (judge func(t *testing.T)) {
 		MinReplicas:    c.least, MaxReplicas: 10, Metrics: []autoscalingv2.MetricSpec{metric}, Behavior: c.behavior,
 	}}, metav1.CreateOptions{}))(t)
 	// There are no figures before the autoscaler has looked in vain: it may not have heard yet that the pods run, and would decide on part of them.
-	polling.Until(t, 100*time.Millisecond, 50*time.Second, "the autoscaler looks for figures", func(context.Context) error {
+	polling.Soon(t, "the autoscaler looks for figures", func(context.Context) error {
 		hpa := must(hpas.Get(t.Context(), "web", metav1.GetOptions{}))(t)
 		if reason := reasonOf(hpa, autoscalingv2.ScalingActive); !strings.HasPrefix(reason, "FailedGet") {
 			return fmt.Errorf("it says %q", reason)
@@ -162,7 +162,7 @@ func (c autoscaled) scale(t *testing.T, ns string) (judge func(t *testing.T)) {
 func (c autoscaled) judge(t *testing.T, ns string, kind autoscalingv2.MetricSourceType) {
 	hpas := client.AutoscalingV2().HorizontalPodAutoscalers(ns)
 	var hpa *autoscalingv2.HorizontalPodAutoscaler
-	polling.Until(t, 100*time.Millisecond, 50*time.Second, "something is decided", func(context.Context) error {
+	polling.Soon(t, "something is decided", func(context.Context) error {
 		hpa = must(hpas.Get(t.Context(), "web", metav1.GetOptions{}))(t)
 		if reasonOf(hpa, autoscalingv2.ScalingLimited) == "" {
 			return fmt.Errorf("status %+v", hpa.Status)

@@ -104,7 +104,7 @@ func newCA() (*x509.Certificate, crypto.Signer, error) {
 
 func eventually(t *testing.T, check func() error) {
 	t.Helper()
-	polling.Until(t, 20*time.Millisecond, 15*time.Second, "it becomes so", func(context.Context) error { return check() })
+	polling.Soon(t, "it becomes so", func(context.Context) error { return check() })
 }
 
 func must[T any](value T, err error) func(*testing.T) T {
@@ -278,7 +278,7 @@ func TestRunEnds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Fatal("Run does not end")
 	}
 	eventually(t, func() error {

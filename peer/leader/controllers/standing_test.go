@@ -11,6 +11,8 @@ import (
 	kubeoptions "k8s.io/kubernetes/pkg/kubeapiserver/options"
 	"k8s.io/kubernetes/pkg/registry/core/rangeallocation"
 	portallocation "k8s.io/kubernetes/pkg/registry/core/service/portallocator/controller"
+
+	"shoal/internal/testkit/polling"
 )
 
 // brokenRegistry is a record of ports that cannot be read.
@@ -33,7 +35,7 @@ func TestARepairThatCannotReadEndsWithItsContext(t *testing.T) {
 	cancel()
 	select {
 	case <-ended:
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Error("it goes on")
 	}
 }

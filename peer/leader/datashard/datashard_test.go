@@ -206,7 +206,7 @@ func (f *field) deploy(t *testing.T, namespace string, replicas int32, cpu strin
 // await polls until done says "", and fails with what it said last.
 func await(t *testing.T, done func() string) {
 	t.Helper()
-	polling.Until(t, 10*time.Millisecond, 20*time.Second, "it is done", func(context.Context) error {
+	polling.Soon(t, "it is done", func(context.Context) error {
 		if missing := done(); missing != "" {
 			return errors.New(missing)
 		}

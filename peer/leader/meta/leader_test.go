@@ -17,6 +17,7 @@ import (
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
 	"shoal/internal/rules/guest"
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/heartbeat"
@@ -107,7 +108,7 @@ func TestJudgingWaitsForNoEndpoints(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	timeout := time.After(20 * time.Second)
+	timeout := time.After(polling.Timeout())
 	select {
 	case <-advertising:
 	case <-timeout:

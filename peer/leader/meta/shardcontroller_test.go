@@ -130,7 +130,7 @@ func (c *kept) crash(name string) {
 // them then: another host may answer from a replica that does not know yet that it was removed.
 func (c *kept) keep(what string, floor int, done func(shards map[uint64]consensus.ShardStatus) error) (shards map[uint64]consensus.ShardStatus) {
 	c.t.Helper()
-	polling.Until(c.t, 20*time.Millisecond, 40*time.Second, what, func(ctx context.Context) error {
+	polling.Soon(c.t, what, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		c.keeper.host, c.keeper.records = c.any(), c.records()

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
@@ -127,7 +128,7 @@ func (l *leader) Dial(ctx context.Context, _, service string) (net.Conn, error) 
 
 func (l *leader) ask(t *testing.T, to *leaderConn, node string) (answer, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	return to.renew(ctx, "leader", request{Node: node, Now: time.Now(), Seen: 41, Quarantined: []uint64{3}})
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/pki"
 	"shoal/peer/transport"
@@ -125,7 +126,7 @@ func (s *site) open(self *pki.Peer) *transport.Link {
 
 // ask is one round of a guest, with all the time that a busy machine needs. It returns when the guest has no request under way.
 func (s *site) ask(r *Renewer, asked request) (answer, error) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(s.t.Context(), polling.Timeout())
 	defer cancel()
 	r.guest.search.notBefore = time.Time{} // rounds follow each other without a pause
 	got, err := r.guest.renew(ctx, asked)

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -117,7 +116,7 @@ func TestAnIngressOpensAndClosesPorts(t *testing.T) {
 	}
 	opens := func(proxy *vip.Proxy, want ...uint16) {
 		t.Helper()
-		polling.Until(t, time.Millisecond, 20*time.Second, fmt.Sprint("ports ", want, " are open"), func(context.Context) error {
+		polling.Soon(t, fmt.Sprint("ports ", want, " are open"), func(context.Context) error {
 			if got := slices.Sorted(maps.Keys(ports(proxy))); !slices.Equal(got, want) {
 				return fmt.Errorf("%v are", got)
 			}
@@ -167,7 +166,7 @@ func TestAnIngressOpensAndClosesPorts(t *testing.T) {
 		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}}},
 	}
 	balancers.Set([]*corev1.Service{taken})
-	polling.Until(t, time.Millisecond, 20*time.Second, "the Service is seen", func(context.Context) error {
+	polling.Soon(t, "the Service is seen", func(context.Context) error {
 		outcomes, _ := again.Outcomes.Get()
 		if outcomes.Cluster.Taken[8080] != "it is taken by Service shop/front" {
 			return fmt.Errorf("taken are %v", outcomes.Cluster.Taken)
@@ -180,7 +179,7 @@ func TestAnIngressOpensAndClosesPorts(t *testing.T) {
 		t.Fatal(err)
 	}
 	again.SettingsChanged()
-	polling.Until(t, time.Millisecond, 20*time.Second, "HTTP/3 gives way", func(context.Context) error { return http3(false) })
+	polling.Soon(t, "HTTP/3 gives way", func(context.Context) error { return http3(false) })
 	if err := proxy.SetHostPorts(t.Context(), "game", nil); err != nil {
 		t.Fatal(err)
 	}

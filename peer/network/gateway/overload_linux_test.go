@@ -36,7 +36,7 @@ func controlling(t *testing.T, api http.Handler) *Gateway {
 
 // listenOnFreePort gives a gateway an HTTP listener. It tries another port if another process was faster.
 func listenOnFreePort(t *testing.T, g *proxy.Gateway) (address string) {
-	polling.Until(t, time.Millisecond, time.Minute, "the gateway listens", func(context.Context) error {
+	polling.Soon(t, "the gateway listens", func(context.Context) error {
 		free, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return err
@@ -67,7 +67,7 @@ func TestRefusalsCauseAnEvent(t *testing.T) {
 		defer close(ended)
 		g.ReportOverload(ctx, events, &corev1.ObjectReference{Kind: "Node", Name: "a"})
 	}()
-	polling.Until(t, 50*time.Millisecond, time.Minute, "a refusal causes an event", func(context.Context) error {
+	polling.Soon(t, "a refusal causes an event", func(context.Context) error {
 		if len(events.Events) > 0 {
 			return nil
 		}

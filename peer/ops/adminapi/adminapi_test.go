@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/polling"
 )
 
 type (
@@ -223,7 +225,7 @@ func TestCancelledCall(t *testing.T) {
 	}
 	select {
 	case <-ended:
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Error("the call goes on")
 	}
 }

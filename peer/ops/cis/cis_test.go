@@ -19,6 +19,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
+
+	"shoal/internal/testkit/polling"
 )
 
 // facts are those of a peer whose API holds the objects, and whose port answers everybody with 403.
@@ -130,7 +132,7 @@ func TestPortsOfThisProcess(t *testing.T) {
 	if err := listener.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(10 * time.Second); has(tcp); {
+	for deadline := time.Now().Add(polling.Timeout()); has(tcp); {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s is closed and still found", tcp)
 		}

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -63,15 +62,10 @@ func fill(t *testing.T, config *rest.Config, text string) (objects []*unstructur
 		}
 		resource, _ := meta.UnsafeGuessKindToResource(o.GroupVersionKind())
 		resource.Resource = strings.Replace(resource.Resource, "gatewaies", "gateways", 1)
-		for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(50 * time.Millisecond) { // a new CRD is not served at once
-			_, err := client.Resource(resource).Namespace(o.GetNamespace()).Create(t.Context(), o, metav1.CreateOptions{})
-			if err == nil {
-				break
-			}
-			if time.Now().After(deadline) {
-				t.Fatalf("%s: %v", document, err)
-			}
-		}
+		polling.Soon(t, "create "+o.GetName(), func(ctx context.Context) error { // a new CRD is not served at once
+			_, err := client.Resource(resource).Namespace(o.GetNamespace()).Create(ctx, o, metav1.CreateOptions{})
+			return err
+		})
 		objects = append(objects, o)
 	}
 	return objects
@@ -198,7 +192,7 @@ func checkAsUser(t *testing.T, admin *rest.Config) {
 	user := rest.CopyConfig(admin)
 	user.Impersonate.UserName = "anna"
 	deployments := dynamic.NewForConfigOrDie(user).Resource(appsv1.SchemeGroupVersion.WithResource("deployments")).Namespace("shop")
-	polling.Until(t, 20*time.Millisecond, 30*time.Second, "the role is in force", func(ctx context.Context) error {
+	polling.Soon(t, "the role is in force", func(ctx context.Context) error {
 		_, err := deployments.List(ctx, metav1.ListOptions{})
 		return err
 	})

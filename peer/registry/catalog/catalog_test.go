@@ -274,7 +274,7 @@ func (f fixture) access(t *testing.T) {
 			Subjects: []rbacv1.Subject{{Kind: "User", Name: "alice"}},
 		}, metav1.CreateOptions{}))
 	}
-	polling.Until(t, 20*time.Millisecond, time.Minute, "the bindings apply", func(ctx context.Context) error {
+	polling.Soon(t, "the bindings apply", func(ctx context.Context) error {
 		_, err := asAlice.Delete().AbsPath("/apis/registry.shoal.io/v1/namespaces/shop/imagetags").DoRaw(ctx)
 		return err
 	})
@@ -299,7 +299,7 @@ func (f fixture) access(t *testing.T) {
 	if err := patch(`{"metadata":{"annotations":{"shoal.io/keep":"true"}}}`); err != nil {
 		t.Errorf("annotating: %v", err)
 	}
-	polling.Until(t, 20*time.Millisecond, time.Minute, "the push is audited", func(context.Context) error {
+	polling.Soon(t, "the push is audited", func(context.Context) error {
 		log, err := os.ReadFile(f.AuditLog)
 		if err == nil && !bytes.Contains(log, []byte(`"requestURI":"/v2/shop/web/manifests/1","verb":"create","user":{"username":"alice"`)) {
 			return errors.New("the audit log lacks the request")

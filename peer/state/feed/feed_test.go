@@ -71,7 +71,7 @@ func TestAFeedLeavesOutWhatCannotBeWanted(t *testing.T) {
 			if got != want {
 				t.Errorf("told %q, want %q", got, want)
 			}
-		case <-time.After(10 * time.Second):
+		case <-time.After(polling.Timeout()):
 			t.Fatalf("never told %q", want)
 		}
 	}
@@ -107,7 +107,7 @@ func TestAFeedDoesNotGoBack(t *testing.T) {
 	for shard := range uint64(2) {
 		consensustest.Place(t, hosts["a"], shard, want...)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	put := func(name string) store.Revision {
 		res, err := hosts["a"].Propose(ctx, 1, store.Transaction{Ops: []store.Op{{Key: Pods + "ns/" + name, Value: []byte("{}")}}})
@@ -118,7 +118,7 @@ func TestAFeedDoesNotGoBack(t *testing.T) {
 	}
 	first := put("first")
 	f := &Feed{Host: hosts["c"], Shard: 1, Prefix: Pods}
-	polling.Until(t, 10*time.Millisecond, 30*time.Second, "c has the first", func(ctx context.Context) error {
+	polling.Soon(t, "c has the first", func(ctx context.Context) error {
 		list, err := f.list(ctx, consensus.Filter{})
 		if err == nil && list.Revision < first {
 			err = fmt.Errorf("it is at %v", list.Revision)
@@ -162,7 +162,7 @@ func TestAFeedTellsHowFarItIsWhenAsked(t *testing.T) {
 			return nil
 		}
 		reaches := func(what string, want store.Revision) {
-			polling.Until(t, time.Millisecond, 30*time.Second, what, func(context.Context) error { return isAt(want) })
+			polling.Soon(t, what, func(context.Context) error { return isAt(want) })
 		}
 		listed := other()
 		f.Mark(listed + 1)

@@ -254,7 +254,7 @@ func TestChangeReturnsWithTheKeys(t *testing.T) {
 	if (one == nil) == (other == nil) || !errors.Is(errors.Join(one, other), pki.ErrTurning) {
 		t.Errorf("%v; %v", one, other)
 	}
-	polling.Until(t, 10*time.Millisecond, time.Minute, "both have it", func(context.Context) error {
+	polling.Soon(t, "both have it", func(context.Context) error {
 		if c.peers[0].Self.Cluster().Generation != 1 || c.peers[1].Self.Cluster().Generation != 1 {
 			return errors.New("one has not")
 		}

@@ -55,7 +55,7 @@ func TestRecordsOfFormerGuestsExpire(t *testing.T) {
 		revokedKeys:     {"full", "old", "recent"},
 		servedKeys:      {"recent/shop/of-recent", "reused/shop/of-reused", "reused/shop/of-successor"},
 	}
-	polling.Until(t, 100*time.Millisecond, time.Minute, "the expired records are deleted", func(ctx context.Context) error {
+	polling.Soon(t, "the expired records are deleted", func(ctx context.Context) error {
 		check(now.expireFormerGuests(ctx), now.forgetOrphanedSecrets(ctx))
 		for prefix, names := range want {
 			stored, err := ago(5000).list(ctx, prefix, consensus.Linearizable) // by that clock nothing has expired

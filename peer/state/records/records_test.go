@@ -19,6 +19,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/lease"
 	"shoal/peer/pki"
@@ -103,7 +104,7 @@ func TestALateWithdrawalKeepsANewerAnnouncement(t *testing.T) {
 // TestAClusterWithoutFreePodRangeRefusesANode: waiting would not help, so the trying ends with the reason.
 func TestAClusterWithoutFreePodRangeRefusesANode(t *testing.T) {
 	records, cluster := New(consensustest.NewHost(t, 1), time.Now), netip.MustParsePrefix("10.32.0.0/23")
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	take := func(peer string) error {
 		return Retry(ctx, slog.New(slog.DiscardHandler), "take a pod range", func(ctx context.Context) error {

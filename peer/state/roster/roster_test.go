@@ -51,7 +51,7 @@ func TestRoster(t *testing.T) {
 	})
 	shows := func(want string) {
 		t.Helper()
-		polling.Until(t, time.Millisecond, 30*time.Second, want, func(context.Context) error {
+		polling.Soon(t, want, func(context.Context) error {
 			got := ""
 			for _, m := range r.Members() {
 				got += fmt.Sprintf("[%s %s guest=%t %d]", m.PeerID, m.Status, m.Guest, m.Tags.MTU)

@@ -52,7 +52,7 @@ func background(t testing.TB, run func(context.Context) error) (stop func()) {
 
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	polling.Until(t, 2*time.Millisecond, time.Minute, what, func(context.Context) error {
+	polling.Soon(t, what, func(context.Context) error {
 		if !holds() {
 			return errors.New("not yet")
 		}
@@ -217,7 +217,7 @@ func (c *cluster) putPod(namespace, name, node string, change func(*corev1.Pod))
 func read(t *testing.T, c *Client, shard uint64, opts consensus.ListOptions) map[string]store.KV {
 	t.Helper()
 	found := map[string]store.KV{}
-	polling.Until(t, 10*time.Millisecond, time.Minute, "a barrier passes", func(ctx context.Context) error {
+	polling.Soon(t, "a barrier passes", func(ctx context.Context) error {
 		list, err := c.List(ctx, shard, opts, consensus.Linearizable)
 		for _, kv := range list.KVs {
 			found[kv.Key[len(opts.Prefix):]] = kv

@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus/consensustest"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/state/feed"
 )
 
@@ -42,7 +43,7 @@ func TestStreamOfAGreedyGuest(t *testing.T) {
 		conn, err := h.Dial(t.Context(), one.id, Service)
 		check(t, err)
 		t.Cleanup(func() { abort(conn) })
-		check(t, conn.SetDeadline(time.Now().Add(time.Minute)))
+		check(t, conn.SetDeadline(time.Now().Add(polling.Timeout())))
 		for _, req := range requests {
 			check(t, writeFrame(conn, req))
 		}

@@ -252,7 +252,7 @@ func TestStreamNeverGoesBack(t *testing.T) {
 	read(t, neighbour, 1, allPods) // the stale feeder has a table
 	network.Cut("c", "a")
 	network.Cut("c", "b")
-	polling.Until(t, 10*time.Millisecond, time.Minute, "the majority has a leader", func(ctx context.Context) error {
+	polling.Soon(t, "the majority has a leader", func(ctx context.Context) error {
 		_, _, _, err := hosts["a"].Get(ctx, 1, "/", consensus.Linearizable)
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"shoal/internal/cputime"
+	"shoal/internal/testkit/polling"
 )
 
 // serve serves a handler as peers do.
@@ -150,7 +151,7 @@ func TestASlowReaderHoldsUpNobodyElse(t *testing.T) {
 		if !errors.Is(err, errReset) {
 			t.Error(err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Error("the handler goes on without its client")
 	}
 }
@@ -224,7 +225,7 @@ func TestABrokenConnectionEndsItsStreams(t *testing.T) {
 			if err == nil {
 				t.Error("no error")
 			}
-		case <-time.After(10 * time.Second):
+		case <-time.After(polling.Timeout()):
 			t.Fatal("a handler goes on without its connection")
 		}
 	}

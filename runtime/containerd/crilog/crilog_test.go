@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
@@ -170,7 +169,7 @@ func TestDrainFlushesAPrompt(t *testing.T) {
 	if _, err := writer.WriteString("a line\npassword: "); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, 5*time.Millisecond, 5*time.Second, "the prompt is in the log", func(context.Context) error {
+	polling.Soon(t, "the prompt is in the log", func(context.Context) error {
 		data, err := os.ReadFile(path)
 		if err == nil && !bytes.HasSuffix(data, []byte("stdout P password: \n")) {
 			err = fmt.Errorf("it has %q", data)

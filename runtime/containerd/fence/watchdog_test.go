@@ -91,7 +91,7 @@ func over(gone <-chan struct{}) bool {
 
 func poll(t *testing.T, what string, check func() bool) {
 	t.Helper()
-	polling.Until(t, 5*time.Millisecond, time.Minute, what, func(context.Context) error {
+	polling.Soon(t, what, func(context.Context) error {
 		if !check() {
 			return errors.New("it did not happen")
 		}

@@ -77,7 +77,7 @@ func TestStalledVolumeReportsItsStatus(t *testing.T) {
 		})
 	}
 	before := int32(0)
-	polling.Until(t, 200*time.Millisecond, time.Minute, "the kernel sends no more writes", func(context.Context) error {
+	polling.Until(t, 200*time.Millisecond, polling.Timeout(), "the kernel sends no more writes", func(context.Context) error {
 		if now := disk.writes.Load(); now == 0 || now != before {
 			before = now
 			return errors.New("writes are arriving")
@@ -92,7 +92,7 @@ func TestStalledVolumeReportsItsStatus(t *testing.T) {
 	select {
 	case err := <-status:
 		check(err)
-	case <-time.After(10 * time.Second):
+	case <-time.After(polling.Timeout()):
 		t.Errorf("with %d writes pending, the device does not report its status", before)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 	"shoal/runtime/replvol/device"
@@ -126,7 +125,7 @@ func TestSyncNeedsNoSyncCommand(t *testing.T) {
 	defer cancel()
 	stalled := make(chan error, 1)
 	go func() { stalled <- Sync(ctx, os.Executable, stateDir, "block") }()
-	polling.Until(t, 10*time.Millisecond, time.Minute, "the flush arrives", func(context.Context) error {
+	polling.Soon(t, "the flush arrives", func(context.Context) error {
 		if block.flushes.Load() == before {
 			return errors.New("not yet")
 		}

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/polling"
 )
 
 func TestUnreachableNamesOnlyClosedPorts(t *testing.T) {
@@ -30,7 +32,7 @@ func TestUnreachableNamesOnlyClosedPorts(t *testing.T) {
 	}
 	tcp, tcpListener := listen("tcp")
 	udp, udpListener := listen("udp")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
 	if closed := Unreachable(ctx, []Port{tcp, udp}); len(closed) > 0 {
 		t.Errorf("closed although they respond: %v", closed)

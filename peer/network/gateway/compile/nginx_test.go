@@ -25,6 +25,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"shoal/internal/testkit/polling"
 	program "shoal/mesh/gateway"
 	"shoal/mesh/gateway/table"
 	"shoal/mesh/services"
@@ -214,7 +215,7 @@ func serveForNginx(t *testing.T) *nginxServed {
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	}
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	s.client = &http.Client{Transport: transport, Timeout: 10 * time.Second, CheckRedirect: stay}
+	s.client = &http.Client{Transport: transport, Timeout: polling.Timeout(), CheckRedirect: stay}
 	t.Cleanup(func() {
 		transport.CloseIdleConnections()
 		ended, end := context.WithCancel(context.Background())

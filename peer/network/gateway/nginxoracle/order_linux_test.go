@@ -16,7 +16,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -24,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/gateway"
 	"shoal/mesh/gateway/table"
 	"shoal/mesh/services"
@@ -150,7 +150,7 @@ func clientOf(t *testing.T, network, address string) *http.Client {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport, Timeout: time.Minute}
+	return &http.Client{Transport: transport, Timeout: polling.Timeout()}
 }
 
 func startNginx(t *testing.T, servers map[string]string) *http.Client {
@@ -172,16 +172,14 @@ func startNginx(t *testing.T, servers map[string]string) *http.Client {
 	}
 	t.Cleanup(func() { _, _ = command.Process.Kill(), command.Wait() })
 	socket := filepath.Join(dir, "nginx.sock")
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	polling.Soon(t, "nginx listens", func(context.Context) error {
 		conn, err := net.Dial("unix", socket)
-		if err == nil {
-			conn.Close()
-			return clientOf(t, "unix", socket)
+		if err != nil {
+			return err
 		}
-		if time.Now().After(end) {
-			t.Fatalf("nginx does not listen: %v", err)
-		}
-	}
+		return conn.Close()
+	})
+	return clientOf(t, "unix", socket)
 }
 
 // startGateway serves a table whose rules respond with the name of their Ingress.

@@ -16,7 +16,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	ociregistry "github.com/google/go-containerregistry/pkg/registry"
 	"helm.sh/helm/v4/pkg/chart/common"
@@ -121,7 +120,7 @@ func helmChartsInstall(t *testing.T, cluster *apitest.Cluster, kubeconfig string
 	}
 	becomes := func(name, want string, problems ...string) {
 		t.Helper()
-		polling.Until(t, 20*time.Millisecond, time.Minute, name+" is "+want, func(ctx context.Context) error {
+		polling.Soon(t, name+" is "+want, func(ctx context.Context) error {
 			found, _ := client.CoreV1().ConfigMaps("charts").Get(ctx, name, metav1.GetOptions{})
 			said := strings.Join(folders.Problems(), "\n")
 			for _, problem := range problems {

@@ -119,7 +119,7 @@ func TestSwap(t *testing.T) {
 	})
 	runs := func(want string) {
 		t.Helper()
-		polling.Until(t, 10*time.Millisecond, time.Minute, want+" runs", func(ctx context.Context) error {
+		polling.Soon(t, want+" runs", func(ctx context.Context) error {
 			status, err := client.Status(ctx)
 			if err == nil && status.Version != want {
 				err = errors.New("it is " + status.Version)
