@@ -19,6 +19,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/fault"
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testport"
 	"shoal/internal/testkit/transcript"
 )
 
@@ -246,12 +247,7 @@ func freeAddresses(t *testing.T, peers ...string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	for _, peer := range peers {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		all[peer] = l.Addr().String()
+		all[peer] = testport.Reserve(t)
 	}
 	return all
 }

@@ -31,6 +31,7 @@ type node struct {
 	number int
 	client *rpc.Client
 	keys   map[int]string // public ones of all nodes' tunnels
+	cable  string         // the bridge's end of the node's veth pair
 }
 
 // cluster starts nodes 1 to count, joined by a bridge in this test program's namespace and by their tunnels.
@@ -51,6 +52,7 @@ func cluster(t testing.TB, count int) []*node {
 		n := startNode(t, number, bridge)
 		var key string
 		n.call("Open", number, &key)
+		nstest.WaitUp(t, nil, n.cable)
 		keys[number] = key
 		nodes = append(nodes, n)
 	}
@@ -77,7 +79,7 @@ func startNode(t testing.TB, number int, bridge *netlink.Bridge) *node {
 	if err := errors.Join(netlink.LinkAdd(veth), netlink.LinkSetUp(veth)); err != nil {
 		t.Fatal(err)
 	}
-	return &node{t: t, number: number, client: rpc.NewClientWithCodec(jsonrpc.NewClientCodec(duplex{ourIn, ourOut}))}
+	return &node{t: t, number: number, cable: attrs.Name, client: rpc.NewClientWithCodec(jsonrpc.NewClientCodec(duplex{ourIn, ourOut}))}
 }
 
 func pipe(t testing.TB) (r, w *os.File) {

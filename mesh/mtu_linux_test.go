@@ -71,6 +71,7 @@ func startNarrowNode(t *testing.T, number int, router *nstest.Namespace, mtu int
 		$router ip address add %[5]s dev $link; $router ip link set $link up
 		$node ip address add %[6]s dev uplink; $node ip link set uplink up; $node ip route add default via %[7]s`,
 		router.Path(), process.Pid, number, mtu, gateway, own, gateway.Addr()))
+	nstest.WaitUp(t, router, fmt.Sprint("node", number))
 	return &node{t: t, number: number, client: rpc.NewClientWithCodec(jsonrpc.NewClientCodec(duplex{ourIn, ourOut}))}
 }
 

@@ -33,6 +33,7 @@ func TestWhatOthersChangeIsTold(t *testing.T) {
 		}
 	}
 	run(t, "ip link add shltest type veth peer name other; ip link set other up; ip link set shltest up; ip address add 10.1.1.1/24 dev shltest; ip route add 10.2.0.0/16 dev shltest; sysctl -qw net.ipv4.ip_forward=1")
+	nstest.WaitUp(t, nil, "other", "shltest")
 	t.Cleanup(func() { run(t, "nft flush ruleset; sysctl -qw net.ipv6.conf.all.forwarding=0") }) // all tests share the namespace
 	changes := watch(t)
 	if first := next(t, changes); !first.All {

@@ -121,6 +121,7 @@ END`)
 	t.Cleanup(func() { shell(t, "ip link del eth1") })
 	shell(t, `ip link add eth1 type veth peer name eth0 netns `+forger.Path()+`; ip address add 10.32.9.1/24 dev eth1; ip link set eth1 up
 nsenter --net=`+forger.Path()+` sh -ec "ip address add 10.32.9.2/24 dev eth0; ip link set eth0 up; ip route add default via 10.32.9.1"`)
+	nstest.WaitUp(t, nil, "shla", "shlb", "eth0", "eth1")
 	for _, address := range []string{"169.254.20.10:53", "10.32.1.1:20443", "[fd32::1:1]:20443", ":6443", ":7443", ":10250", ":5432"} {
 		serve(t, address)
 	}

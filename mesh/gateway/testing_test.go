@@ -10,7 +10,6 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -22,9 +21,8 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testport"
 	"shoal/mesh/gateway/table"
 )
 
@@ -63,22 +61,8 @@ func apply(t testing.TB, g *Gateway, tb *table.Table) {
 	}
 }
 
-// freeAddress returns a loopback address that nothing listens on. A socket stays bound to it until the test ends, so that the kernel gives the TCP
-// port to nobody else. That socket refuses connections, and lets a listener bind the address.
-func freeAddress(t testing.TB) string {
-	t.Helper()
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { unix.Close(fd) })
-	bindErr := unix.Bind(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}})
-	bound, nameErr := unix.Getsockname(fd)
-	if err := errors.Join(bindErr, nameErr, unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)); err != nil {
-		t.Fatal(err)
-	}
-	return fmt.Sprint("127.0.0.1:", bound.(*unix.SockaddrInet4).Port)
-}
+// freeAddress returns a reserved address that nothing listens on.
+func freeAddress(t testing.TB) string { return testport.Reserve(t) }
 
 // backendOf starts an HTTP server and returns the backend that names it.
 func backendOf(t testing.TB, handler http.HandlerFunc) table.Backend {

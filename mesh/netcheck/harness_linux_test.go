@@ -104,6 +104,7 @@ func openCluster(t *testing.T) *cluster {
 	c := &cluster{other: startOtherNode(t)}
 	c.run(t, fmt.Sprintf(`ip link add uplink type veth peer name uplink netns %d; ip address add 192.0.2.1/24 dev uplink; ip link set uplink up
 		other ip address add 192.0.2.2/24 dev uplink; other ip link set uplink up; other ip link set lo up`, c.other.Pid))
+	nstest.WaitUp(t, nil, "uplink")
 	pods, wireGuard, err := openNode(t.Context(), 1, 2)
 	must(t, err)
 	proxy, err := vip.Open(t.Context(), vip.Config{Node: vip.Node{

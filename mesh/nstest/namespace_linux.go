@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/testkit/polling"
+	"shoal/mesh/linkstate"
 )
 
 // Namespace is a network namespace: a pod's, a client's, or another node's.
@@ -148,6 +149,19 @@ func Start(t testing.TB, role string, stdin *os.File, stdout *os.File) *os.Proce
 		<-ended
 	})
 	return cmd.Process
+}
+
+// WaitUp waits until interfaces of ns transmit, or of the caller's namespace if ns is nil. The end of a veth pair that was set up first
+// drops packets until then.
+func WaitUp(t testing.TB, ns *Namespace, names ...string) {
+	t.Helper()
+	links := &netlink.Handle{}
+	if ns != nil {
+		links = ns.Links()
+	}
+	for _, name := range names {
+		polling.Soon(t, name+" is up", func(context.Context) error { return linkstate.WaitUp(links, name) })
+	}
 }
 
 // Eventually polls f until it returns nil, and fails the test with its last error after timeout.

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"shoal/internal/cidrs"
+	"shoal/internal/testkit/testport"
 )
 
 // joinFixture is a peer that admits hosts, on a real TLS port on loopback.
@@ -287,12 +288,7 @@ func TestJoinRefusesImpostorServers(t *testing.T) {
 
 func TestJoinAtDeadAddresses(t *testing.T) {
 	d := newJoinFixture(t, noon)
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	dead := closed.Addr().String()
-	_ = closed.Close()
+	dead := testport.Reserve(t)
 	web := httptest.NewServer(http.NotFoundHandler())
 	t.Cleanup(web.Close)
 	secure := httptest.NewUnstartedServer(http.NotFoundHandler())

@@ -24,6 +24,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"shoal/internal/testkit/testport"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 )
@@ -206,12 +207,7 @@ func TestProbeHandlers(t *testing.T) {
 	healthpb.RegisterHealthServer(server, checks)
 	go func() { _ = server.Serve(listener) }() // ends with Stop
 	defer server.Stop()
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	free := closed.Addr().(*net.TCPAddr).Port
-	closed.Close()
+	free := int(netip.MustParseAddrPort(testport.Reserve(t)).Port())
 
 	pr := prober{dial: new(net.Dialer).DialContext, exec: func(_ context.Context, _ string, command []string, stdio engine.Stdio) (int, error) {
 		fmt.Fprint(stdio.Out, "says "+command[0])

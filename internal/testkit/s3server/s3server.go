@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testport"
 )
 
 const (
@@ -39,14 +40,7 @@ func Start(t testing.TB, bucket string) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &Server{Dir: t.TempDir(), Address: free.Addr().String(), program: program, metadata: t.TempDir()}
-	if err := free.Close(); err != nil {
-		t.Fatal(err)
-	}
+	s := &Server{Dir: t.TempDir(), Address: testport.Reserve(t), program: program, metadata: t.TempDir()}
 	if err := os.Mkdir(filepath.Join(s.Dir, bucket), 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/internal/sleep"
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testseed"
 )
 
 // Responses are lost at random while a peer without replicas commits transactions of three objects. Each transaction is retried until its
@@ -34,7 +35,7 @@ func TestCommitsAreSafeToRepeat(t *testing.T) {
 
 	ctx, stop := context.WithTimeout(t.Context(), polling.Timeout())
 	defer stop()
-	go loseAnswers(ctx, network)
+	go loseAnswers(ctx, network, testseed.Rand(t))
 	first, second := twoNamespaces(t, severalShards)
 	objects := map[string][]*example.Pod{}
 	unknown := 0
@@ -93,12 +94,12 @@ func collectThree(ctx context.Context, t *testing.T, p *pods, tx *Transaction, n
 }
 
 // loseAnswers intermittently drops the messages to the peer without replicas.
-func loseAnswers(ctx context.Context, network *consensustest.Network) {
+func loseAnswers(ctx context.Context, network *consensustest.Network, random *rand.Rand) {
 	for ctx.Err() == nil {
 		network.Heal()
-		if sleep.For(ctx, time.Duration(rand.IntN(300))*time.Millisecond) == nil {
+		if sleep.For(ctx, time.Duration(random.IntN(300))*time.Millisecond) == nil {
 			network.Deafen("peer-b", "peer-a")
 		}
-		sleep.For(ctx, time.Duration(rand.IntN(150))*time.Millisecond) //nolint:errcheck // the loop asks
+		sleep.For(ctx, time.Duration(random.IntN(150))*time.Millisecond) //nolint:errcheck // the loop asks
 	}
 }

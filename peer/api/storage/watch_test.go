@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	gort "runtime"
 	"strconv"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/store"
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testseed"
 )
 
 // seen is an event as a watch's reader sees it.
@@ -146,10 +146,11 @@ func TestWatchHasOneOrderEverywhere(t *testing.T) {
 	for i, w := range watches[1:] {
 		requireSame(t, fmt.Sprintf("watch %d", i+1), read(t, w, total), order)
 	}
+	random := testseed.Rand(t)
 	for range 25 {
-		i := rand.IntN(total - 1)
+		i := random.IntN(total - 1)
 		p, peer := here, "the peer with replicas"
-		if rand.IntN(2) == 0 {
+		if random.IntN(2) == 0 {
 			p, peer = there, "the peer without"
 		}
 		w := watchAll(t, p, order[i].rev)

@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testport"
 	proxy "shoal/mesh/gateway"
 	"shoal/mesh/gateway/table"
 )
@@ -34,22 +35,17 @@ func controlling(t *testing.T, api http.Handler) *Gateway {
 	return &Gateway{Config: Config{Program: process, Log: slog.New(slog.DiscardHandler)}}
 }
 
-// listenOnFreePort gives a gateway an HTTP listener. It tries another port if another process was faster.
-func listenOnFreePort(t *testing.T, g *proxy.Gateway) (address string) {
-	polling.Soon(t, "the gateway listens", func(context.Context) error {
-		free, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return err
-		}
-		address = free.Addr().String()
-		free.Close()
-		listener := table.Listener{Name: "http", Bind: []string{address}, Protocol: table.HTTP}
-		report, err := g.Apply(&table.Table{Version: table.Version, Listeners: []table.Listener{listener}})
-		if err != nil {
-			return err
-		}
-		return bindErrors(report)
-	})
+// listenOnFreePort gives a gateway an HTTP listener.
+func listenOnFreePort(t *testing.T, g *proxy.Gateway) string {
+	address := testport.Reserve(t)
+	listener := table.Listener{Name: "http", Bind: []string{address}, Protocol: table.HTTP}
+	report, err := g.Apply(&table.Table{Version: table.Version, Listeners: []table.Listener{listener}})
+	if err == nil {
+		err = bindErrors(report)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	return address
 }
 

@@ -26,6 +26,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testport"
 	program "shoal/mesh/gateway"
 	"shoal/mesh/gateway/table"
 	"shoal/mesh/services"
@@ -186,12 +187,7 @@ type nginxServed struct {
 func serveForNginx(t *testing.T) *nginxServed {
 	s := &nginxServed{gateway: program.New(slog.New(slog.DiscardHandler)), ports: map[int]string{}, backends: map[string]string{}}
 	for _, port := range []int{httpPort, httpsPort} {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.ports[port] = l.Addr().String()
-		l.Close()
+		s.ports[port] = testport.Reserve(t)
 	}
 	for _, name := range []string{"web", "api", "judge", "safe"} {
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { answerAs(name, w, r) }))

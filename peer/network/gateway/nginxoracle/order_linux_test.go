@@ -24,6 +24,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testport"
 	"shoal/mesh/gateway"
 	"shoal/mesh/gateway/table"
 	"shoal/mesh/services"
@@ -188,18 +189,14 @@ func startGateway(t *testing.T, tb table.Table) *http.Client {
 		tb.Backends[name] = table.Backend{Status: http.StatusOK, Body: strings.Split(name, "/")[2]}
 		tb.Rules[name].Backends[0].Backend = name
 	}
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	free.Close()
-	tb.Listeners[0].Bind = []string{free.Addr().String()}
+	address := testport.Reserve(t)
+	tb.Listeners[0].Bind = []string{address}
 	g := gateway.New(slog.New(slog.DiscardHandler))
 	t.Cleanup(func() { g.Drain(t.Context()) }) // which has ended by then
 	if report, err := g.Apply(&tb); err != nil || len(report.Problems) > 0 {
 		t.Fatal(report, err)
 	}
-	return clientOf(t, "tcp", free.Addr().String())
+	return clientOf(t, "tcp", address)
 }
 
 // nothing is a cluster without Services, Secrets and ConfigMaps.
