@@ -11,8 +11,8 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -128,13 +128,20 @@ func TestKubectlFailsOverFromAMutePeer(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = mute.Close() })
-	begin := time.Now()
+	var connections atomic.Int32
+	go func() {
+		for conn, err := mute.Accept(); err == nil; conn, err = mute.Accept() {
+			connections.Add(1)
+			context.AfterFunc(t.Context(), func() { conn.Close() })
+		}
+	}()
 	out, err := invoke(t, Parts{}, "get", "--raw", "/readyz")
 	if err != nil || !strings.Contains(out, "ok") {
 		t.Fatalf("%v: %q", err, out)
 	}
-	if took := time.Since(begin); took > 2*time.Second {
-		t.Errorf("the mute peer cost %s", took)
+	// The probe costs only its head start. A request would wait for the TLS handshake's timeout.
+	if n := connections.Load(); n > 1 {
+		t.Errorf("the mute peer got %d connections, want only the probe", n)
 	}
 }
 

@@ -81,8 +81,9 @@ func TestAClockThatIsWrongFromTheStart(t *testing.T) {
 			if peer == wrong {
 				continue
 			}
+			begun := time.Now()
 			rev := mustPut(t, h, 1, "k", peer)
-			if ahead := time.Until(rev.Time()); ahead.Abs() > 10*time.Second {
+			if ahead := time.Until(rev.Time()); ahead > 10*time.Second || rev.Time().Before(begun.Add(-10*time.Second)) {
 				t.Errorf("%s wrote at a revision %v in the future while %s was %v off", peer, ahead, wrong, by)
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lni/vfs"
+
 	"shoal/consensus"
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
@@ -77,6 +79,9 @@ func crash(t *testing.T, network *consensustest.Network, h *consensus.Host, self
 	}
 	network.Heal()
 }
+
+// inMemory keeps a host off the disk, for tests on virtual time.
+func inMemory(c *consensus.Config) { c.FS = vfs.NewMem() }
 
 // trio is a cluster of three voters for shards 0 and 1.
 func trio(t *testing.T, change func(*consensus.Config)) (*consensustest.Network, map[string]*consensus.Host, map[string]string) {

@@ -23,6 +23,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/dns"
 	"shoal/mesh/drift"
 	"shoal/mesh/dualstack"
@@ -245,14 +246,34 @@ func (h *host) parts() []drift.Part {
 
 // begin does so until ctx ends.
 func (h *host) begin(ctx context.Context) (keeper *drift.Reconciler, ended <-chan struct{}) {
-	keeper = drift.New(drift.Config{Parts: h.parts(), Lost: func(drift.Loss) {}, Log: slog.Default()})
+	// The reconciler checks all parts in order once it has subscribed to the kernel's events, and this one comes last.
+	watching := make(chan struct{})
+	signal := sync.OnceFunc(func() { close(watching) })
+	last := drift.Part{Network: true, Restore: func(context.Context, drift.Change) ([]string, error) {
+		signal()
+		return nil, nil
+	}}
+	keeper = drift.New(drift.Config{Parts: append(withoutSweeps(h.parts()), last), Lost: func(drift.Loss) {}, Log: slog.Default()})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		_ = keeper.Run(ctx) // it has no error
 	}()
-	time.Sleep(50 * time.Millisecond) // until it is told of what happens
+	<-watching
 	return keeper, done
+}
+
+// withoutSweeps makes the parts ignore the periodic check, so that only an event of the kernel leads to a repair.
+func withoutSweeps(parts []drift.Part) []drift.Part {
+	for i, part := range parts {
+		parts[i].Restore = func(ctx context.Context, change drift.Change) ([]string, error) {
+			if change.Unannounced {
+				return nil, nil
+			}
+			return part.Restore(ctx, change)
+		}
+	}
+	return parts
 }
 
 // works says what does not, by packets.
@@ -299,8 +320,8 @@ func sh(t testing.TB, command string) {
 	}
 }
 
-// TestWhatAPeerMadeStays types what administrators type, and their tools do. Policies hold 0.2 s later, everything else a second later, and a
-// connection through a Service goes on.
+// TestWhatAPeerMadeStays types what administrators type, and their tools do. The kernel's event starts the repair, policies hold from
+// its first step, and a connection through a Service goes on. TestRepairDeadlines in package drift has the times.
 func TestWhatAPeerMadeStays(t *testing.T) {
 	h := openHost(t)
 	// Docker and others track connections, too. Without them the kernel forgets to do so while our rules are gone.
@@ -342,16 +363,18 @@ func TestWhatAPeerMadeStays(t *testing.T) {
 		t.Run(command, func(t *testing.T) {
 			h.t = t
 			keeper := h.keep(t)
+			begun := time.Now()
 			sh(t, command)
-			time.Sleep(200 * time.Millisecond)
-			h.locked("0.2 s later")
-			time.Sleep(300 * time.Millisecond) // a second is enough for each; half of it for this one
-			nstest.Eventually(t, 500*time.Millisecond, h.works)
-			if losses := keeper.Losses(); len(losses) == 0 {
-				t.Error("it is not known that anything was lost")
-			} else {
-				t.Log(losses)
-			}
+			polling.Soon(t, "a loss is repaired", func(context.Context) error {
+				if !slices.ContainsFunc(keeper.Losses(), func(loss drift.Loss) bool { return loss.Back.After(begun) }) {
+					return errors.New("none is reported")
+				}
+				return nil
+			})
+			h.locked("after the first repair")
+			nstest.Eventually(t, timeout, h.works)
+			h.locked("after the last repair")
+			t.Log(keeper.Losses())
 			if _, err := standing.Write([]byte("still here\n")); err != nil {
 				t.Fatal(err)
 			}

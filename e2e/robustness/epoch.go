@@ -30,7 +30,8 @@ type epoch struct {
 	chance  *rand.Rand
 	say     func(format string, args ...any)
 
-	crowd *clients.Crowd
+	crowd      *clients.Crowd
+	operations int // known once the epoch is judged
 }
 
 // run lets clients work while the faults happen, lets the cluster recover, reads everything, and returns what was recorded together with

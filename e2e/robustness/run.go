@@ -29,6 +29,8 @@ type Config struct {
 	// MinAnswered which share of them must be answered while a minority of the peers is hurt.
 	Rate, MinRate, MinAnswered float64
 	Faults                     []string
+	// MinOperations prolongs the run by whole epochs until the clients have done that many operations.
+	MinOperations int
 	// Binary is the peer, Out the directory where the history of a failure is left.
 	Binary, Out string
 }
@@ -80,7 +82,8 @@ func run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 		watching.Go(func() { singles = n.watchSingles(watched) })
 	}
 	began := time.Now()
-	for number := 1; number == 1 || time.Since(began) < cfg.For; number++ {
+	operations := 0
+	for number := 1; number == 1 || time.Since(began) < cfg.For || operations < cfg.MinOperations; number++ {
 		e := &epoch{cfg: cfg, number: number, lab: l, nemesis: n, say: say}
 		e.chance = rand.New(rand.NewPCG(uint64(cfg.Seed), uint64(number)))
 		if err := e.runAndJudge(ctx); err != nil {
@@ -89,6 +92,10 @@ func run(ctx context.Context, cfg Config, out io.Writer) (err error) {
 		if ctx.Err() != nil {
 			return nil
 		}
+		if e.operations == 0 {
+			return errors.New("the run is not valid: the clients did nothing")
+		}
+		operations += e.operations
 		e.removeNamespaces(ctx)
 	}
 	return nil
@@ -105,6 +112,7 @@ func (e *epoch) runAndJudge(ctx context.Context) error {
 	begun := time.Now()
 	violations = append(violations, history.Check(h, history.Options{})...)
 	m := clients.Measure(h)
+	e.operations = m.Operations()
 	e.say("epoch %d: %s; judged in %.1f s", e.number, m, time.Since(begun).Seconds())
 	invalid := m.Invalid(e.cfg.MinRate, e.cfg.MinAnswered)
 	if err == nil && invalid == nil && len(violations) == 0 {

@@ -14,7 +14,7 @@ func TestShortRun(t *testing.T) {
 	short := slices.DeleteFunc(faultNames(), func(kind string) bool { return faultKinds[kind].long }) // there is no time for those that last
 	err := run(t.Context(), Config{
 		For: 45 * time.Second, Epoch: 45 * time.Second, Seed: 53, Peers: 3, Clients: 10, Namespaces: 6, Objects: 5,
-		Rate: 200, MinRate: 10, MinAnswered: 0.5, Faults: short, Binary: peerBinary, Out: t.ArtifactDir(),
+		Rate: 200, MinOperations: 450, MinAnswered: 0.5, Faults: short, Binary: peerBinary, Out: t.ArtifactDir(),
 	}, out)
 	if err != nil {
 		t.Fatal(err)

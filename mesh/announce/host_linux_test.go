@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/testkit/polling"
 	"shoal/mesh/linkstate"
 	"shoal/mesh/nstest"
 )
@@ -120,9 +121,9 @@ func clientsFind(t *testing.T, network string, address netip.Addr, client, one, 
 		defer conn.Close()
 		_, _ = conn.Write([]byte("anybody?")) // unanswered, but for the hardware address
 	}
-	finds := func(mac string, within time.Duration) {
+	finds := func(mac string) {
 		t.Helper()
-		nstest.Eventually(t, within, func() error {
+		nstest.Eventually(t, polling.Timeout(), func() error {
 			known, err := links.NeighList(0, familyOf(address))
 			for _, entry := range known {
 				if entry.IP.Equal(address.AsSlice()) && entry.HardwareAddr.String() == mac {
@@ -135,13 +136,19 @@ func clientsFind(t *testing.T, network string, address netip.Addr, client, one, 
 	answer, tell := one.announcer(t)
 	answer(address)
 	ask()
-	finds(one.mac, 500*time.Millisecond) // not after the kernel's usual delay
+	finds(one.mac)
+	one.Do(func() {
+		delay, err := os.ReadFile("/proc/sys/net/" + map[bool]string{true: "ipv4", false: "ipv6"}[address.Is4()] + "/neigh/eth0/proxy_delay")
+		if string(delay) != "0\n" {
+			t.Errorf("the kernel delays its responses by %q: %v", delay, err)
+		}
+	})
 	tell(address)
 
 	answerTwo, tellTwo := two.announcer(t)
 	answerTwo(address)
 	tellTwo(address)
-	finds(two.mac, time.Second)
+	finds(two.mac)
 
 	answer, _ = one.announcer(t) // started anew, it finds that the address is another's
 	answer()
@@ -158,7 +165,7 @@ func clientsFind(t *testing.T, network string, address netip.Addr, client, one, 
 			}
 		}
 		ask()
-		finds(two.mac, time.Second)
+		finds(two.mac)
 	}
 	if left, err := find(one.Links()); err != nil || len(left) > 0 {
 		t.Errorf("the first host still answers for %v, %v", left, err)

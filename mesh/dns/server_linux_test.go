@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/miekg/dns"
 	corev1 "k8s.io/api/core/v1"
@@ -175,12 +174,11 @@ func TestWithoutUpstreamFailsFast(t *testing.T) {
 	}
 	s := startServer(t, Config{Listen: listen, ResolvConf: resolvConf})
 	s.upstreams.avoid = append(s.upstreams.avoid, netip.AddrPortFrom(listen[0].Addr(), 53))
-	started := time.Now()
 	if reply := ask(t, "udp", s.Addresses()[0].String(), "example.com.", dns.TypeA); reply.Rcode != dns.RcodeServerFailure {
 		t.Errorf("got %v", reply)
 	}
-	if took := time.Since(started); took > time.Second {
-		t.Errorf("failed after %s", took)
+	if servers := s.upstreams.list(); len(servers) != 0 {
+		t.Errorf("a query waits for %v", servers)
 	}
 	missing := newUpstreams(Config{ResolvConf: "/nonexistent"})
 	if got := missing.list(); len(got) != 0 {

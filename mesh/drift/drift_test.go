@@ -204,3 +204,28 @@ func TestOnlyWhatIsUnannouncedIsLookedAtOften(t *testing.T) {
 		after((wholeSweep-1)*sweepEvery, "tunnel", "routes")
 	})
 }
+
+// Rules are restored at the kernel's event. Routes, links and mounts wait for further events, but leave half of their second to the repair.
+func TestRepairDeadlines(t *testing.T) {
+	for _, c := range []struct {
+		change Change
+		limit  time.Duration
+	}{
+		{Change{Tables: map[Table]struct{}{{Name: "part"}: {}}}, 0},
+		{Change{Network: true}, time.Second / 2},
+		{Change{Mounts: true}, time.Second/2 - mountsSettle},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &host{}
+			part := h.part("part", false)
+			part.Network = true
+			part.Mounts = true
+			h.begin(t, part)
+			h.removeAll()
+			h.tell(c.change)
+			if got := h.after(c.limit); len(got.restored) != 1 {
+				t.Errorf("%+v: %d repairs within %s", c.change, len(got.restored), c.limit)
+			}
+		})
+	}
+}

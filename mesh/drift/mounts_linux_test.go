@@ -2,6 +2,7 @@ package drift
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -10,15 +11,21 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// What is unmounted is noticed within a second.
 func TestMountsAreWatched(t *testing.T) {
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, ""); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	told, done := make(chan time.Time, 100), make(chan error)
-	go func() { done <- watchMounts(ctx, func(Change) { told <- time.Now() }) }()
+	told, done := make(chan Change, 100), make(chan error)
+	go func() { done <- watchMounts(ctx, func(c Change) { told <- c }) }()
+	other := t.TempDir()
+	polling.Soon(t, "the watch has begun", func(context.Context) error {
+		if len(told) > 0 {
+			return nil
+		}
+		return errors.Join(errors.New("no mount was reported"), unix.Mount("tmpfs", other, "tmpfs", 0, ""), unix.Unmount(other, 0))
+	})
 	for quiet := false; !quiet; { // others use this machine, too
 		select {
 		case <-told:
@@ -26,14 +33,13 @@ func TestMountsAreWatched(t *testing.T) {
 			quiet = true
 		}
 	}
-	begun := time.Now()
 	if err := unix.Unmount(dir, 0); err != nil {
 		t.Fatal(err)
 	}
 	select {
-	case at := <-told:
-		if took := at.Sub(begun); took > time.Second {
-			t.Errorf("it was told after %v", took)
+	case change := <-told:
+		if !change.Mounts {
+			t.Errorf("the change is %+v", change)
 		}
 	case <-time.After(polling.Timeout()):
 		t.Error("nothing was told")

@@ -101,16 +101,22 @@ func TestWhatIsGuardedStaysSo(t *testing.T) {
 
 // TestPauses: the idle timeout limits a backend's pauses, not the duration of its response.
 func TestPauses(t *testing.T) {
+	const idle = 2 * time.Second
+	const pieces = 25
 	slow := backendOf(t, func(w http.ResponseWriter, r *http.Request) {
-		for range 4 {
+		for range pieces {
 			fmt.Fprint(w, "a")
 			w.(http.Flusher).Flush()
-			time.Sleep(map[string]time.Duration{"/steady": 100 * time.Millisecond, "/stuck": 600 * time.Millisecond}[r.URL.Path])
+			select {
+			case <-time.After(map[string]time.Duration{"/steady": idle / 20, "/stuck": 2 * idle}[r.URL.Path]):
+			case <-r.Context().Done():
+				return
+			}
 		}
 	})
-	tb, address := single(t, slow, table.Rule{Timeouts: table.Timeouts{Read: 300 * time.Millisecond}})
+	tb, address := single(t, slow, table.Rule{Timeouts: table.Timeouts{Read: idle}})
 	start(t, tb)
-	if _, body := get(t, plain(t), "http://"+address+"/steady"); body != "aaaa" {
+	if _, body := get(t, plain(t), "http://"+address+"/steady"); body != strings.Repeat("a", pieces) {
 		t.Errorf("a steady answer: %q", body)
 	}
 	response, err := plain(t).Get("http://" + address + "/stuck")
@@ -118,7 +124,7 @@ func TestPauses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
-	var all [10]byte
+	var all [2 * pieces]byte
 	n := 0
 	for err == nil {
 		var more int

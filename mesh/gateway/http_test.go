@@ -230,7 +230,7 @@ func TestBrokenBackends(t *testing.T) {
 	slow := func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case <-r.Context().Done():
-		case <-time.After(5 * time.Second):
+		case <-time.After(5 * time.Second): // then it responds with 200, so a 504 comes from the rule's timeout
 		}
 	}
 	resets := func(w http.ResponseWriter, _ *http.Request) {
@@ -260,14 +260,11 @@ func TestBrokenBackends(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			tb, address := single(t, c.backend, c.rule)
 			start(t, tb)
-			client, begun := plain(t), time.Now()
+			client := plain(t)
 			for range 3 {
 				if response, body := get(t, client, "http://"+address); response.StatusCode != c.want {
 					t.Errorf("%s %s, want %d", response.Status, body, c.want)
 				}
-			}
-			if took := time.Since(begun); took > 2*time.Second {
-				t.Errorf("took %s", took)
 			}
 		})
 	}

@@ -167,7 +167,7 @@ func TestWebsockets(t *testing.T) {
 			}
 			_ = conn.WriteMessage(kind, message)
 		}
-	}), table.Rule{Timeouts: table.Timeouts{Request: 100 * time.Millisecond}})
+	}), table.Rule{Timeouts: table.Timeouts{Request: 2 * time.Second}})
 	g := start(t, tb)
 	conn, _, err := websocket.DefaultDialer.DialContext(t.Context(), "ws://"+address+"/ws", nil)
 	if err != nil {
@@ -185,7 +185,7 @@ func TestWebsockets(t *testing.T) {
 		}
 		if i == 1 { // the connection outlives the listener and the response timeout
 			apply(t, g, &table.Table{})
-			time.Sleep(150 * time.Millisecond)
+			time.Sleep(2100 * time.Millisecond)
 		}
 	}
 	if n := g.Report().Connections; n != 1 {

@@ -123,7 +123,8 @@ func do(t testing.TB, client *http.Client, r *http.Request) (*http.Response, str
 func plain(t testing.TB) *http.Client {
 	transport := &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: polling.Timeout()}
+	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &http.Client{Transport: transport, CheckRedirect: stay, Timeout: polling.Timeout()}
 }
 
 // certificateFor creates a self-signed certificate and a pool that trusts it.

@@ -134,38 +134,43 @@ func sees(m *Membership, want []string) func() bool {
 }
 
 func TestKilledPeerIsNoticed(t *testing.T) {
-	a, b, c := real(t, 1, nil), real(t, 2, nil), real(t, 3, nil)
-	join(t, b, a)
-	join(t, c, a)
-	for _, m := range []*Membership{a, b, c} {
-		within(t, 3*time.Second, "everybody sees everybody", sees(m, ids(1, 2, 3)))
-	}
-	if got := a.Members()[2]; got.Name != "node-3" || got.Tags.Zone != "east" || got.Tags.WireGuardPort != 51820 || got.Address != c.advertise {
-		t.Errorf("member: %+v", got)
-	}
-	events := a.Subscribe(t.Context())
-	if err := c.Shutdown(); err != nil {
-		t.Fatal(err)
-	}
-	took := within(t, 3*time.Second, "the dead is noticed", sees(a, ids(1, 2)))
-	within(t, time.Second, "everybody notices", sees(b, ids(1, 2)))
-	t.Logf("noticed after %s", took)
-	if addr, ok := a.Address(ids(3)[0]); !ok || addr != c.advertise {
-		t.Errorf("last known address: %s, %v", addr, ok)
-	}
-	var kinds []string
-	for len(kinds) < 4 {
-		select {
-		case e := <-events:
-			kinds = append(kinds, e.Kind.String()+" "+e.Member.Name)
-		case <-time.After(time.Second):
-			t.Fatalf("events: %v", kinds)
+	bubble(t, func(t *testing.T) {
+		n := newNetwork(1, 0, time.Millisecond)
+		a := virtual(t, n, 1, nil)
+		b := virtual(t, n, 2, nil)
+		c := virtual(t, n, 3, nil)
+		join(t, b, a)
+		join(t, c, a)
+		for _, m := range []*Membership{a, b, c} {
+			within(t, 3*time.Second, "everybody sees everybody", sees(m, ids(1, 2, 3)))
 		}
-	}
-	slices.Sort(kinds[:3])
-	if want := []string{"joined node-1", "joined node-2", "joined node-3", "failed node-3"}; !slices.Equal(kinds, want) {
-		t.Errorf("events %v, want %v", kinds, want)
-	}
+		if got := a.Members()[2]; got.Name != "node-3" || got.Tags.Zone != "east" || got.Tags.WireGuardPort != 51820 || got.Address != c.advertise {
+			t.Errorf("member: %+v", got)
+		}
+		events := a.Subscribe(t.Context())
+		if err := c.Shutdown(); err != nil {
+			t.Fatal(err)
+		}
+		took := within(t, 3*time.Second, "the dead is noticed", sees(a, ids(1, 2)))
+		within(t, time.Second, "everybody notices", sees(b, ids(1, 2)))
+		t.Logf("noticed after %s", took)
+		if addr, ok := a.Address(ids(3)[0]); !ok || addr != c.advertise {
+			t.Errorf("last known address: %s, %v", addr, ok)
+		}
+		var kinds []string
+		for len(kinds) < 4 {
+			select {
+			case e := <-events:
+				kinds = append(kinds, e.Kind.String()+" "+e.Member.Name)
+			case <-time.After(time.Second):
+				t.Fatalf("events: %v", kinds)
+			}
+		}
+		slices.Sort(kinds[:3])
+		if want := []string{"joined node-1", "joined node-2", "joined node-3", "failed node-3"}; !slices.Equal(kinds, want) {
+			t.Errorf("events %v, want %v", kinds, want)
+		}
+	})
 }
 
 // TestBackAtAnotherAddress: a host lost its power, or its address, and has another one now.
@@ -198,11 +203,11 @@ func TestBackAtAnotherAddress(t *testing.T) {
 func TestLeaveIsNotAFailure(t *testing.T) {
 	a, b := real(t, 1, nil), real(t, 2, nil)
 	join(t, b, a)
-	within(t, 3*time.Second, "both there", sees(a, ids(1, 2)))
+	within(t, polling.Timeout(), "both there", sees(a, ids(1, 2)))
 	if err := b.Leave(t.Context()); err != nil {
 		t.Error(err)
 	}
-	within(t, 3*time.Second, "b has left", func() bool {
+	within(t, polling.Timeout(), "b has left", func() bool {
 		members := a.Members()
 		return len(members) == 2 && members[1].Status == Left
 	})

@@ -6,6 +6,8 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -195,16 +197,35 @@ func (w *world) expect(from client, network, address, saw string, names ...strin
 
 func (w *world) expectRefused(from client, network, address string) {
 	w.t.Helper()
-	started := time.Now()
+	before := w.repeatedSYNs(from)
 	_, _, err := nstest.Ask(from, network, address, timeout)
 	// The node's own UDP packet is stopped before it is sent, which its sender learns as "not permitted".
 	stopped := from == nil && network == "udp4" && errors.Is(err, syscall.EPERM)
 	if !stopped && !errors.Is(err, syscall.ECONNREFUSED) {
 		w.t.Errorf("%s %s: %v, want refusal", network, address, err)
 	}
-	if took := time.Since(started); took > time.Second {
-		w.t.Errorf("%s %s: refused after %s", network, address, took)
+	if w.repeatedSYNs(from) != before {
+		w.t.Errorf("%s %s: the first SYN was not refused", network, address)
 	}
+}
+
+// repeatedSYNs returns the kernel's counter of retransmitted SYNs in the client's namespace.
+func (w *world) repeatedSYNs(from client) string {
+	w.t.Helper()
+	var text []byte
+	var err error
+	read := func() { text, err = os.ReadFile("/proc/thread-self/net/netstat") }
+	if from == nil {
+		read()
+	} else {
+		from.Do(read)
+	}
+	names, values, _ := strings.Cut(string(text), "\n")
+	column := slices.Index(strings.Fields(names), "TCPSynRetrans")
+	if column < 0 {
+		w.t.Fatalf("no counter TCPSynRetrans: %v", err)
+	}
+	return strings.Fields(values)[column]
 }
 
 func (w *world) expectSilence(from client, network, address string) {

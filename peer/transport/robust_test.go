@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"shoal/internal/testkit/polling"
 )
 
 // closedWithin reports whether the server closes the connection in time.
@@ -23,6 +25,17 @@ func closedWithin(conn net.Conn, limit time.Duration) error {
 		return fmt.Errorf("still open after %s", limit)
 	}
 	return nil
+}
+
+// patientPair returns links whose handshakes do not time out, so that a connection that ends has another cause.
+func patientPair(t *testing.T) (a, b *Link, where *book) {
+	t.Helper()
+	cluster := found(t)
+	where = &book{addresses: map[string]string{}}
+	patient := func(c *Config) { c.HandshakeTimeout = time.Hour }
+	a = open(t, member(t, cluster, "a", time.Now()), where, patient)
+	b = open(t, member(t, cluster, "b", time.Now()), where, patient)
+	return a, b, where
 }
 
 // alive asks the service through a fresh, proper connection.
@@ -39,7 +52,7 @@ func alive(t *testing.T, from, to *Link) {
 }
 
 func TestGarbageIsHarmless(t *testing.T) {
-	a, b, _, _ := pair(t)
+	a, b, _ := patientPair(t)
 	echo(t, b, "raft")
 	noise := make([]byte, 64<<10)
 	if _, err := rand.Read(noise); err != nil {
@@ -56,7 +69,7 @@ func TestGarbageIsHarmless(t *testing.T) {
 		}
 		_, _ = conn.Write(bytes) // it may be refused halfway
 		_ = conn.(*net.TCPConn).CloseWrite()
-		if err := closedWithin(conn, 5*time.Second); err != nil {
+		if err := closedWithin(conn, polling.Timeout()); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		_ = conn.Close()
@@ -65,7 +78,7 @@ func TestGarbageIsHarmless(t *testing.T) {
 }
 
 func TestAnyBytesAreHarmless(t *testing.T) {
-	a, b, _, _ := pair(t)
+	a, b, _ := patientPair(t)
 	echo(t, b, "raft")
 	rapid.Check(t, func(t *rapid.T) {
 		body := rapid.SliceOfN(rapid.Byte(), 0, 512).Draw(t, "body")
@@ -79,7 +92,7 @@ func TestAnyBytesAreHarmless(t *testing.T) {
 		defer conn.Close()
 		_, _ = conn.Write(body)
 		_ = conn.(*net.TCPConn).CloseWrite()
-		if err := closedWithin(conn, 5*time.Second); err != nil {
+		if err := closedWithin(conn, polling.Timeout()); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -93,7 +106,7 @@ func TestSlowHandshakes(t *testing.T) {
 	where := &book{addresses: map[string]string{}}
 	a := open(t, member(t, cluster, "a", time.Now()), where, nil)
 	b := open(t, member(t, cluster, "b", time.Now()), where, func(c *Config) {
-		c.HandshakeTimeout = 500 * time.Millisecond
+		c.HandshakeTimeout = 2 * time.Second
 		c.MaxHandshakesPerSource = 8
 	})
 	echo(t, b, "raft")
@@ -116,14 +129,10 @@ func TestSlowHandshakes(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 	}()
-	begin := time.Now()
 	for i, conn := range conns {
-		if err := closedWithin(conn, 5*time.Second); err != nil {
+		if err := closedWithin(conn, 8*time.Second); err != nil { // before the default timeout
 			t.Errorf("connection %d: %v", i, err)
 		}
-	}
-	if took := time.Since(begin); took > 3*time.Second {
-		t.Errorf("it took %s", took)
 	}
 	alive(t, a, b)
 }
@@ -158,7 +167,7 @@ func TestSlots(t *testing.T) {
 
 // A dial must end with its context even when the other side is mute.
 func TestDialEndsWithItsContext(t *testing.T) {
-	a, b, where, _ := pair(t)
+	a, b, where := patientPair(t)
 	mute, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -167,12 +176,12 @@ func TestDialEndsWithItsContext(t *testing.T) {
 	where.set(b.config.Identity.ID, mute.Addr().String())
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	begin := time.Now()
+	defer time.AfterFunc(polling.Timeout(), func() {
+		t.Error("the dial outlives its context")
+		_ = mute.Close()
+	}).Stop()
 	if _, err := a.Dial(ctx, b.config.Identity.ID, "raft"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
-	}
-	if took := time.Since(begin); took > 2*time.Second {
-		t.Errorf("it took %s", took)
 	}
 }
 

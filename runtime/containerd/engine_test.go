@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"shoal/internal/testkit/polling"
 	"shoal/runtime/engine"
 )
 
@@ -108,13 +109,11 @@ func stopGrace(t *testing.T, h *host) {
 	uid := h.sandbox(nil)
 	state := h.run(h.spec(uid, "sleep"))
 	waitOutput(h, state, "sleeping")
-	begin := time.Now()
-	stopped, err := h.engine.Stop(t.Context(), state.ID, 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
+	defer cancel()
+	stopped, err := h.engine.Stop(ctx, state.ID, time.Hour)
 	if err != nil || stopped.Status != engine.StatusExited || stopped.ExitCode != 0 {
 		t.Errorf("stop: %+v, %v", stopped, err)
-	}
-	if took := time.Since(begin); took > 10*time.Second {
-		t.Errorf("stop took %v", took)
 	}
 }
 

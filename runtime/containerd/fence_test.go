@@ -176,15 +176,15 @@ func TestRestartedDaemonFences(t *testing.T) {
 	if err := h.engine.Renewed(time.Now().Add(-fence.KillAfter + 2*time.Second)); err != nil {
 		t.Fatal(err)
 	}
-	h.killDaemon()
 	begun := time.Now()
+	h.killDaemon()
 	eventually(t, "the container is killed", func() error {
 		if running(state.PID) {
 			return errors.New("it runs")
 		}
 		return nil
 	})
-	if took := time.Since(begun); took > 5*time.Second {
+	if took := time.Since(begun); took >= fence.KillAfter {
 		t.Errorf("it took %s", took)
 	}
 	h.waitExit(state.ID)

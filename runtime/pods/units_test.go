@@ -24,6 +24,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"shoal/internal/testkit/polling"
 	"shoal/internal/testkit/testport"
 	"shoal/runtime/engine"
 	"shoal/runtime/plan"
@@ -190,7 +191,10 @@ func TestProbeHandlers(t *testing.T) {
 		case "/away":
 			http.Redirect(w, r, "http://elsewhere.invalid/", http.StatusFound)
 		case "/slow":
-			time.Sleep(1500 * time.Millisecond)
+			select {
+			case <-r.Context().Done():
+			case <-time.After(5 * time.Second):
+			}
 		}
 	})
 	plain, secure := httptest.NewServer(handler), httptest.NewTLSServer(handler)
@@ -242,7 +246,11 @@ func TestProbeHandlers(t *testing.T) {
 		{"exec with static variables", corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"$(OUTCOME)"}}}, ""},
 		{"exec fails", corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{"false"}}}, "says false"},
 	} {
-		err := pr.probe(t.Context(), pod, "id", c, &corev1.Probe{ProbeHandler: test.handler, TimeoutSeconds: 1})
+		probe := &corev1.Probe{ProbeHandler: test.handler, TimeoutSeconds: int32(polling.Timeout().Seconds())}
+		if test.name == "slow" {
+			probe.TimeoutSeconds = 1
+		}
+		err := pr.probe(t.Context(), pod, "id", c, probe)
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v, want %q", test.name, err, test.want)
 		}

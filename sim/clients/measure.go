@@ -68,6 +68,9 @@ func minorityHurt(faults []history.Fault, at time.Duration) bool {
 	return hurt
 }
 
+// Operations counts the operations of all clients, without the final reads.
+func (m Measured) Operations() int { return m.operations }
+
 // Rate is how many operations a second all clients together did.
 func (m Measured) Rate() float64 { return float64(m.operations) / max(m.during.Seconds(), 1) }
 

@@ -53,16 +53,21 @@ func answering(t *testing.T, peer *lab.Peer) string {
 	return address
 }
 
-func reaches(t *testing.T, from *lab.Peer, address string) bool {
+// reaches waits long only for a response that is expected.
+func reaches(t *testing.T, from *lab.Peer, address string, expected bool) bool {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
+	limit := 700 * time.Millisecond
+	if expected {
+		limit = soon
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	conn, err := from.Dial(ctx, "tcp", address)
 	if err != nil {
 		return false
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(700 * time.Millisecond))
+	_ = conn.SetDeadline(time.Now().Add(limit))
 	_, err = io.ReadFull(conn, make([]byte, 1))
 	return err == nil
 }
@@ -77,7 +82,7 @@ func TestLossIsOnlyOnThePathsThatAreNamed(t *testing.T) {
 			peer *lab.Peer
 			ok   bool
 		}{{a, fromA}, {b, fromB}, {c, fromC}} {
-			if reaches(t, want.peer, address) != want.ok {
+			if reaches(t, want.peer, address, want.ok) != want.ok {
 				t.Errorf("%s: %s reaches %s: %v", what, want.peer.Name, b.Name, !want.ok)
 			}
 		}
@@ -161,7 +166,7 @@ func TestLimitedLines(t *testing.T) {
 		if err := SetRate(peers[1], rate); err != nil {
 			t.Fatal(err)
 		}
-		if !reaches(t, peers[0], address) {
+		if !reaches(t, peers[0], address, true) {
 			t.Errorf("nothing comes through at %d", rate)
 		}
 	}

@@ -219,16 +219,17 @@ func TestWithoutAnybodyWhoCarries(t *testing.T) {
 			if m, with, err := receive(conn); err == nil && (m.Yields != 0 || m.Returns) {
 				with.close()
 				_ = send(conn, message{End: true}, none) // who has asked may have gone
+			} else if err == nil && m.Tunnel != nil {
+				t.Errorf("an earlier release ignores %+v, so the peer waits for its timeout", m)
 			}
 		}
 	}()
-	begun := time.Now()
 	opened, err := tunnel.Open(t.Context(), tunnel.Config{Interface: "shltest-alone", StandIn: Connect(Socket(earlier), quiet), Logger: quiet})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if home := opened.Home(); home == tunnel.StandsIn || time.Since(begun) >= answerLimit {
-		t.Errorf("after %s the packets are carried by %s", time.Since(begun), home)
+	if home := opened.Home(); home == tunnel.StandsIn {
+		t.Errorf("the packets are carried by %s", home)
 	}
 	if err := opened.Close(); err != nil {
 		t.Error(err)

@@ -3,6 +3,7 @@ package clock
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"shoal/peer/liveness/lease"
@@ -47,20 +48,22 @@ func TestAWrongClockIsToldInOneSentence(t *testing.T) {
 
 // TestTheClusterClockIsTheMedian: it stays right when this machine's clock is wrong, jumps, and is set right again.
 func TestTheClusterClockIsTheMedian(t *testing.T) {
-	jumped := -30 * time.Second
-	c := New(func() time.Time { return time.Now().Add(jumped) })
-	if off := time.Until(c.Now()); (off + 30*time.Second).Abs() > time.Second {
-		t.Errorf("as long as nothing is known it is the machine's own, not %s off", off)
-	}
-	c.Note(lease.Verdict{Ahead: jumped, Clocks: 3, Nodes: 3}, c.Moment())
-	before := c.Now()
-	for _, jumped = range []time.Duration{-30 * time.Second, 3 * time.Hour, 0} {
-		now := c.Now()
-		if off := time.Until(now); off.Abs() > time.Second {
-			t.Errorf("%s ahead, the machine takes the cluster's clock for %s off", jumped, off)
+	synctest.Test(t, func(t *testing.T) {
+		jumped := -30 * time.Second
+		c := New(func() time.Time { return time.Now().Add(jumped) })
+		if off := time.Until(c.Now()); (off + 30*time.Second).Abs() > time.Second {
+			t.Errorf("as long as nothing is known it is the machine's own, not %s off", off)
 		}
-		if passed := now.Sub(before); passed.Abs() > time.Second {
-			t.Errorf("%s ahead, %s have passed", jumped, passed)
+		c.Note(lease.Verdict{Ahead: jumped, Clocks: 3, Nodes: 3}, c.Moment())
+		before := c.Now()
+		for _, jumped = range []time.Duration{-30 * time.Second, 3 * time.Hour, 0} {
+			now := c.Now()
+			if off := time.Until(now); off.Abs() > time.Second {
+				t.Errorf("%s ahead, the machine takes the cluster's clock for %s off", jumped, off)
+			}
+			if passed := now.Sub(before); passed.Abs() > time.Second {
+				t.Errorf("%s ahead, %s have passed", jumped, passed)
+			}
 		}
-	}
+	})
 }

@@ -26,7 +26,9 @@ type Watchdog struct {
 }
 
 // Run checks the heartbeat until ctx ends. It fails only when there is no clock.
-func (w *Watchdog) Run(ctx context.Context) error {
+func (w *Watchdog) Run(ctx context.Context) error { return w.run(ctx, boottime.Now) }
+
+func (w *Watchdog) run(ctx context.Context, clock func() (time.Duration, error)) error {
 	if w.KillAfter == 0 {
 		w.KillAfter = KillAfter
 	}
@@ -37,7 +39,7 @@ func (w *Watchdog) Run(ctx context.Context) error {
 		w.Logger = slog.Default()
 	}
 	for {
-		now, err := boottime.Now()
+		now, err := clock()
 		if err != nil {
 			return err
 		}

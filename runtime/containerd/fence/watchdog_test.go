@@ -12,13 +12,16 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/boottime"
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/transcript"
 )
 
 // newCgroup makes a cgroup of its own, in a hierarchy of v1 or in v2.
@@ -170,33 +173,36 @@ func TestRunFollowsTheHeartbeat(t *testing.T) {
 	if err := dir.Add(Pod{UID: "one", Cgroups: []string{cgroup}}); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	const limit = 800 * time.Millisecond
-	go func() {
-		done <- (&Watchdog{Dir: dir, KillAfter: limit, Logger: slog.New(slog.DiscardHandler)}).Run(ctx)
-	}()
-	gone := process(t, cgroup, "exec sleep 100")
-	var renewed time.Time
-	for range 20 {
-		renewed = time.Now()
-		if err := dir.Renewed(renewed); err != nil {
-			t.Fatal(err)
+	gone := process(t, cgroup, "exec sleep 1000")
+	synctest.Test(t, func(t *testing.T) {
+		boot := time.Now().Add(-time.Hour)
+		var log transcript.Buffer
+		go func() {
+			watchdog := &Watchdog{Dir: dir, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			if err := watchdog.run(t.Context(), func() (time.Duration, error) { return time.Since(boot), nil }); err != nil {
+				t.Error(err)
+			}
+		}()
+		fencesAfter := func(d time.Duration) bool {
+			time.Sleep(d)
+			synctest.Wait()
+			return strings.Contains(log.String(), "the node lease has expired")
 		}
-		time.Sleep(100 * time.Millisecond) // the pace of renewals is what is tested
-	}
-	if over(gone) {
-		t.Error("killed while the lease was renewed")
-	}
+		for range 40 {
+			time.Sleep(KillAfter / 16)
+			if err := dir.beat(time.Since(boot)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if fencesAfter(KillAfter-1) || over(gone) {
+			t.Error("fenced before the limit")
+		}
+		// Leaders replace a pod 2 s after the watchdog's limit, so a later kill would let the pod run twice.
+		if !fencesAfter(pollEvery) {
+			t.Error("not fenced at the limit")
+		}
+	})
 	poll(t, "the process ends", func() bool { return over(gone) })
-	// Leaders replace a pod 2 s after the watchdog's limit, so a later kill would let the pod run twice.
-	if took := time.Since(renewed); took < limit || took > limit+pollEvery+time.Second {
-		t.Errorf("killed %s after the last renewal, with a limit of %s", took, limit)
-	}
-	cancel()
-	if err := <-done; err != nil {
-		t.Error(err)
-	}
 }
 
 func TestFiles(t *testing.T) {
