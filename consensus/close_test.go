@@ -51,7 +51,7 @@ func TestPassingWritesOneEntry(t *testing.T) {
 	if now := consensus.Applied(with, 1); now != written {
 		t.Errorf("%d entries were written", now-written)
 	}
-	time.Sleep(20 * time.Millisecond)
+	time.Sleep(20 * time.Millisecond) // wall time: the clock must pass the last revision
 	later := store.At(time.Now())
 	for _, h := range []*consensus.Host{with, without} {
 		if err := h.Pass(within(t, timeout), 1, later); err != nil {

@@ -273,7 +273,7 @@ func TestAFailedSyncEndsTheHostInOrder(t *testing.T) {
 	if err := h.Shutdown(context.Background()); err != nil {
 		t.Error(err)
 	}
-	if took := time.Since(begun); took > 10*time.Second {
+	if took := time.Since(begun); took > 10*time.Second { // wall time: a failed disk blocks dragonboat's goroutines forever, which synctest refuses
 		t.Errorf("the end took %v", took)
 	}
 	disk.broken.Store(false)

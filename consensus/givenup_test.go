@@ -103,7 +103,7 @@ func TestARecoveredReplicaFollowsNoFormerLeader(t *testing.T) {
 		}
 		return nil
 	})
-	time.Sleep(time.Second) // thirty heartbeats
+	time.Sleep(time.Second) // wall time: thirty heartbeats must change nothing
 	if now := status(g.hosts["a"], 1); !now.Leading || now.Term != was.Term {
 		t.Fatalf("it was %+v and is %+v", was, now)
 	}

@@ -174,7 +174,7 @@ func TestACopyThatHasDivergedIsMadeAnew(t *testing.T) {
 			network.Heal()
 			voter.start(t, network)
 			for range lost {
-				time.Sleep(200 * time.Millisecond) // the copy's answers come while the voter's log is the shorter one
+				time.Sleep(200 * time.Millisecond) // wall time: the learner responds while the voter's log is the shorter one
 				mustPut(t, voter.host, 1, "k", "after")
 			}
 			eventually(t, "the copy follows again", other.has("after"))
@@ -240,7 +240,7 @@ func (w *writes) during(t *testing.T, peers []*powered, span time.Duration, fail
 			}
 		})
 	}
-	time.Sleep(span)
+	time.Sleep(span) // wall time: how long the load runs
 	off.Store(true)
 	fail()
 	cancel()

@@ -200,7 +200,7 @@ func (w *writes) deathWhileAhead(t *testing.T) {
 	if err := dies.KillProcess(); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(8 * time.Second) // every connection is used, and lost, and tried again
+	time.Sleep(8 * time.Second) // wall time: every connection is used, and lost, and tried again
 	if err := errors.Join(w.c.SetClock(ahead, 0), dies.Start()); err != nil {
 		t.Fatal(err)
 	}

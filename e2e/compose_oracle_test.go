@@ -395,12 +395,12 @@ func (s *side) play(t *testing.T) (map[string]string, string) {
 	seen := map[string]string{}
 	s.deploy(t, 1, ".", "../neighbour")
 	s.exec("oracle", "frail", 0, "touch /tmp/sick")
-	time.Sleep(oracleSettle)
+	time.Sleep(oracleSettle) // wall time: the services run for as long under both engines
 	s.observe(firstObservations, seen)
 	s.exec("oracle", "frail", 0, "rm /tmp/sick")
 	editOracleProject(t, s.dir)
 	out := s.deploy(t, 2, ".")
-	time.Sleep(time.Second) // Docker returns when the containers are started
+	time.Sleep(time.Second) // wall time: Docker returns when the containers are started
 	s.observe(secondObservations, seen)
 	return seen, out
 }

@@ -350,9 +350,9 @@ func compareSequences(t *testing.T, a *arena) {
 		go func() {
 			defer close(seeds)
 			end := time.Now().Add(*composeFor)
-			seeds <- sequencePlan{seed: cmp.Or(*composeSeed, 1+rand.Uint64N(1e9))}
+			seeds <- sequencePlan{seed: cmp.Or(*composeSeed, 1+rand.Uint64N(1e9))} // unseeded: a search, on request
 			for time.Now().Before(end) {
-				seeds <- sequencePlan{seed: 1 + rand.Uint64N(1e9)}
+				seeds <- sequencePlan{seed: 1 + rand.Uint64N(1e9)} // unseeded: a search, on request
 			}
 		}()
 	}

@@ -174,7 +174,7 @@ func (b *branchLab) restartWhileCutOff(t *testing.T) {
 	}
 	exit := func(name string) { must(t, os.WriteFile(filepath.Join(dir, name+".exit"), nil, 0o600)) }
 	start("with a feeder", "plain", "token", "secret")
-	time.Sleep(stateSaved)
+	time.Sleep(stateSaved) // wall time: the guest must save its state within that time
 
 	must(t, b.SetLoss(apart(b.guest, b.Peers...)...))
 	defer func() { must(t, b.SetLoss()) }()

@@ -188,7 +188,7 @@ func (g *guestLab) outliveAllFullPeers(t *testing.T) {
 		})
 	}
 	serves("with a feeder")
-	time.Sleep(stateSaved)
+	time.Sleep(stateSaved) // wall time: the guest must save its state within that time
 	must(t, g.SetLoss(apart(g.stolen, g.Peers...)...))
 	defer func() { must(t, g.SetLoss()) }()
 	g.nodeIs(t, g.stolen.Name, corev1.ConditionUnknown)
@@ -207,7 +207,7 @@ func (g *guestLab) outliveAllFullPeers(t *testing.T) {
 		t.Errorf("containers before:\n%s\nafter:\n%s", before, after)
 	}
 
-	time.Sleep(stateSaved)
+	time.Sleep(stateSaved) // wall time: the guest must save its state within that time
 	must(t, errors.Join(g.SetLoss(apart(g.stolen, g.Peers...)...), g.stolen.Kill(), g.stolen.Start()))
 	serves("after a power cut without a feeder")
 	must(t, g.SetLoss())

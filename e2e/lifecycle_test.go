@@ -43,7 +43,7 @@ func TestLifecycle(t *testing.T) {
 		run(*lifecycleSeed, *lifecycleSteps)
 	case *lifecycleFor > 0:
 		for end := time.Now().Add(*lifecycleFor); time.Now().Before(end) && !t.Failed(); {
-			run(1+rand.Uint64N(1e9), *lifecycleSteps)
+			run(1+rand.Uint64N(1e9), *lifecycleSteps) // unseeded: a search, on request
 		}
 	default:
 		for _, s := range scripts {

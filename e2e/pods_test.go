@@ -267,7 +267,7 @@ spec:
 	if took < 2*time.Second {
 		t.Errorf("the stubborn container had %s of its 2 s of grace", took)
 	}
-	if took > 28*time.Second {
+	if took > 28*time.Second { // wall time: the deletion must not wait for the grace period of 30 s
 		t.Errorf("deleting took %s: the polite container's end was not noticed", took)
 	}
 	if text := read(t, host+"/polite"); text != "hook\nbye\n" {

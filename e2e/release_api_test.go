@@ -300,7 +300,7 @@ func killedPeerLeavesAllOrNone(t *testing.T, c *cluster) {
 			took = time.Since(begun)
 			continue
 		}
-		time.Sleep(took * time.Duration(round) / 5)
+		time.Sleep(took * time.Duration(round) / 5) // wall time: varies the instant of the kill
 		must(t, c.Peers[victim].KillProcess())
 		if err = <-sent; err != nil && !errors.Is(err, releaseclient.ErrUnknownOutcome) {
 			t.Errorf("the commit failed with: %v", err)

@@ -151,7 +151,7 @@ func (r *replaying) play(t *testing.T, fault replayFault, victims []*lab.Peer, l
 	ended := time.Now()
 	r.awaitCalm(t)
 	t.Logf("calm after %.1f s", time.Since(ended).Seconds())
-	time.Sleep(3 * time.Second) // a deadline that the fault started may still be running
+	time.Sleep(3 * time.Second) // wall time: a deadline that the fault started may still be running
 	r.awaitCalm(t)
 	return seen
 }

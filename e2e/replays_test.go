@@ -171,7 +171,7 @@ func stallStores(t *testing.T, _ *replaying, victims []*lab.Peer, lasts time.Dur
 		must(t, err)
 		defer func() { must(t, resume()) }()
 	}
-	time.Sleep(lasts)
+	time.Sleep(lasts) // wall time: the length of the fault
 }
 
 func pauseHosts(t *testing.T, r *replaying, victims []*lab.Peer, lasts time.Duration) {
@@ -186,7 +186,7 @@ func pauseHosts(t *testing.T, r *replaying, victims []*lab.Peer, lasts time.Dura
 		losePackets(1)(t, r, victims, lasts)
 		return
 	}
-	time.Sleep(lasts)
+	time.Sleep(lasts) // wall time: the length of the fault
 }
 
 func stallProcesses(t *testing.T, _ *replaying, victims []*lab.Peer, lasts time.Duration) {
@@ -194,12 +194,12 @@ func stallProcesses(t *testing.T, _ *replaying, victims []*lab.Peer, lasts time.
 		must(t, faults.Pause(peer))
 		defer func() { must(t, faults.Resume(peer)) }()
 	}
-	time.Sleep(lasts)
+	time.Sleep(lasts) // wall time: the length of the fault
 }
 
 func killProcess(t *testing.T, _ *replaying, victims []*lab.Peer, lasts time.Duration) {
 	must(t, victims[0].KillProcess())
-	time.Sleep(lasts)
+	time.Sleep(lasts) // wall time: the length of the fault
 	must(t, victims[0].Start())
 }
 
@@ -230,7 +230,7 @@ func isolateUntilReplaced(t *testing.T, r *replaying, victims []*lab.Peer, lasts
 	isolated := sightContainers(victims[0])
 	defer func() { must(t, r.SetLoss()) }()
 	must(t, r.SetLoss(apart(victims[0], r.Peers...)...))
-	time.Sleep(lasts)
+	time.Sleep(lasts) // wall time: the length of the fault
 	polling.Until(t, often, deadlines.Restart, "a workload of "+victims[0].Name+" runs on another host", func(context.Context) error {
 		seen := sightings{now: sightContainers(r.Peers...)}
 		if !slices.ContainsFunc(isolated, seen.replaced) {
@@ -258,6 +258,6 @@ func flapLink(t *testing.T, r *replaying, victims []*lab.Peer, lasts time.Durati
 
 func (r *replaying) lose(t *testing.T, paths []faults.Path, lasts time.Duration) {
 	err := r.SetLoss(paths...)
-	time.Sleep(lasts)
+	time.Sleep(lasts) // wall time: the length of the fault
 	must(t, errors.Join(err, r.SetLoss()))
 }

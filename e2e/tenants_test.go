@@ -23,14 +23,14 @@ func recreatedNamespaceHidesHistory(t *testing.T, c *cluster) {
 	c.kubectl(t, "create", "namespace", ns)
 	c.kubectl(t, "-n", ns, "create", "configmap", "former-config", "--from-literal=a=b")
 	c.kubectl(t, "-n", ns, "create", "deployment", "former-app", "--replicas=0", "--image="+testImage)
-	time.Sleep(50 * time.Millisecond) // times have millisecond precision
+	time.Sleep(50 * time.Millisecond) // wall time: times have millisecond precision
 	before := now()
 	c.kubectl(t, "delete", "namespace", ns)
 	c.namespace(t, ns)
 	c.kubectl(t, "-n", ns, "create", "rolebinding", "view", "--clusterrole=view", "--user=successor")
 	c.kubectl(t, "-n", ns, "create", "configmap", "current-config", "--from-literal=a=b")
 	c.kubectl(t, "-n", ns, "create", "deployment", "current-app", "--replicas=0", "--image="+testImage)
-	time.Sleep(50 * time.Millisecond)
+	time.Sleep(50 * time.Millisecond) // wall time: times have millisecond precision
 	configMaps := "/api/v1/namespaces/" + ns + "/configmaps?at="
 	for _, q := range []struct{ path, successorSees string }{
 		{configMaps + now(), "current-config"},

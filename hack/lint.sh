@@ -9,6 +9,7 @@ bash hack/lines.sh
 bash hack/console.sh --check
 export CGO_ENABLED=0
 packages=$(go list -f './{{slice .ImportPath 6}}' ./... | grep -vE '^./cli/peer-(shim|runc)')
+go run ./internal/testkit/flakelint $(go list -f '{{.Dir}}' ./...)
 echo "lint: compiling all packages"
 phase dependencies compiling go list -export -test $packages >/dev/null
 echo "lint: analysing"

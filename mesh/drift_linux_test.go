@@ -392,7 +392,7 @@ func TestWhoLeavesPutsNothingBack(t *testing.T) {
 	if err := errors.Join(h.judge.Close(t.Context()), h.proxy.Close(t.Context()), h.network.Close(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(200 * time.Millisecond)
+	time.Sleep(200 * time.Millisecond) // wall time: nothing may be restored meanwhile
 	out, err := exec.Command("sh", "-c", "nft list tables; ip route show table all | grep -e 10.96 -e unreachable; true").CombinedOutput()
 	if err != nil || len(out) > 0 {
 		t.Errorf("back again: %s, %v", out, err)

@@ -19,7 +19,7 @@ func TestDrawnSeeds(t *testing.T) {
 		if err != nil || seeds < 1 {
 			t.Fatalf("SHOAL_SIM_FRESH is %q; expected: how many seeds", text)
 		}
-		drawn(t, "fresh", rand.Uint64N(1_000_000_000), seeds)
+		drawn(t, "fresh", rand.Uint64N(1_000_000_000), seeds) // unseeded: a search, on request
 	}
 }
 

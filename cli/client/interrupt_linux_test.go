@@ -22,7 +22,7 @@ func TestSecondInterruptEndsAnyCommand(t *testing.T) {
 		fmt.Println("started")
 		<-ctx.Done()
 		fmt.Println("interrupted")
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour) // wall time: the child process hangs until a signal ends it
 	}
 	// A script's background job ignores SIGINT, and its children inherit that. With a handler here, the command gets the default action.
 	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt)
@@ -43,7 +43,7 @@ func TestSecondInterruptEndsAnyCommand(t *testing.T) {
 		if !lines.Scan() || lines.Text() != want {
 			t.Fatalf("the command printed %q, want %q", lines.Text(), want)
 		}
-		time.Sleep(10 * echoWindow)
+		time.Sleep(10 * echoWindow) // wall time: a signal within the window counts as an echo of the last
 		if err := command.Process.Signal(os.Interrupt); err != nil {
 			t.Fatal(err)
 		}

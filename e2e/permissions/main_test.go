@@ -243,8 +243,8 @@ func createApp(t *testing.T, namespace, node, text string) {
 
 // pointInTime returns a value of the parameter at that lies after all writes so far, and before all later ones.
 func pointInTime() string {
-	time.Sleep(20 * time.Millisecond)
-	defer time.Sleep(20 * time.Millisecond)
+	time.Sleep(20 * time.Millisecond)       // wall time: revisions follow the clock
+	defer time.Sleep(20 * time.Millisecond) // wall time: likewise
 	return time.Now().UTC().Format(time.RFC3339Nano)
 }
 

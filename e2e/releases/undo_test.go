@@ -76,7 +76,7 @@ func (a *app) undo(request releaseapi.UndoRequest, planTexts ...string) *release
 }
 
 // pause separates two commands.
-func pause() { time.Sleep(2100 * time.Millisecond) }
+func pause() { time.Sleep(2100 * time.Millisecond) } // wall time: the history groups changes by their times
 
 // bind gives a claim a volume, as the provisioner and the binder would.
 func (a *app) bind(claim string) (volume string) {
@@ -98,7 +98,7 @@ func (a *app) deleteNamespace() {
 	}
 	_, err := a.PlanUndo(a.Context(), releaseapi.UndoRequest{Namespace: true})
 	a.wantError(err, "is being deleted")
-	time.Sleep(5 * time.Millisecond)
+	time.Sleep(5 * time.Millisecond) // wall time: revisions follow the clock
 	for _, resource := range []string{
 		"deployments", "jobs", "secrets", "configmaps", "services", "serviceaccounts", "persistentvolumeclaims", "roles", "rolebindings", "ingresses",
 	} {

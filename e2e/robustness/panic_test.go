@@ -62,7 +62,7 @@ func TestRaftPanicsStayInTheirShard(t *testing.T) {
 	victim, away, other := n.hosts[0], n.hosts[1], n.hosts[2]
 	victim.excuse(true)
 	namespaces := namespaceInEach(t, l)
-	polling.Until(t, often, startLimit, "three voters of each shard", func(context.Context) error { return noProblem(t, other.peer) })
+	polling.Until(t, often, 2*polling.Timeout(), "three voters of each shard", func(context.Context) error { return noProblem(t, other.peer) })
 
 	const broken = 3 // any data shard
 	for round := range 3 {
@@ -87,7 +87,7 @@ func TestRaftPanicsStayInTheirShard(t *testing.T) {
 	if err := victim.awaitUp(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, often, startLimit, "every peer's status names the replica", func(context.Context) error {
+	polling.Until(t, often, 2*polling.Timeout(), "every peer's status names the replica", func(context.Context) error {
 		return errors.Join(
 			hasProblem(t, victim.peer, fmt.Sprintf("shard %d: ", broken), "quarantined", "invalid commitTo index"),
 			hasProblem(t, other.peer, fmt.Sprintf("shard %d: the replica on %s is quarantined: 3 faults within", broken, victim.peer.Name)))
@@ -97,12 +97,12 @@ func TestRaftPanicsStayInTheirShard(t *testing.T) {
 		if shard == broken {
 			continue
 		}
-		polling.Until(t, often, startLimit, fmt.Sprintf("shard %d takes writes", shard), func(context.Context) error {
+		polling.Until(t, often, 2*polling.Timeout(), fmt.Sprintf("shard %d takes writes", shard), func(context.Context) error {
 			return write(t.Context(), client, namespace, "meanwhile")
 		})
 	}
 	// If the other peer is slow to say that it has no leader, the outcome of that write is unknown, and rightly called so.
-	polling.Until(t, often, startLimit, "a write is refused for want of a quorum", func(context.Context) error {
+	polling.Until(t, often, 2*polling.Timeout(), "a write is refused for want of a quorum", func(context.Context) error {
 		err := write(t.Context(), client, namespaces[broken], "impossible")
 		if err == nil {
 			t.Error("the shard with one voter of three has taken a write")
@@ -114,7 +114,7 @@ func TestRaftPanicsStayInTheirShard(t *testing.T) {
 	if err := away.up(); err != nil {
 		t.Fatal(err)
 	}
-	polling.Until(t, often, startLimit, "the replica is replaced", func(context.Context) error {
+	polling.Until(t, often, 2*polling.Timeout(), "the replica is replaced", func(context.Context) error {
 		return errors.Join(noProblem(t, victim.peer), noProblem(t, other.peer), write(t.Context(), client, namespaces[broken], "after"))
 	})
 	text, err := os.ReadFile(filepath.Join(victim.peer.Dir, "consensus", "faults.json"))

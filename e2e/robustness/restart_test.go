@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/cli/lab"
+	"shoal/internal/testkit/polling"
 	"shoal/sim/clients"
 )
 
@@ -44,13 +45,16 @@ func TestPlannedRestartsCostNoRequest(t *testing.T) {
 			t.Error(err)
 		}
 		t.Logf("%s was back after %s", h.peer.Name, time.Since(begun).Round(time.Millisecond))
+		polling.Soon(t, "the users do enough for each restart", func(context.Context) error {
+			if restarts := int64(i + 1); u.commands.Load() < 2*restarts || u.requests.Load() < 70*restarts {
+				return fmt.Errorf("%d commands and %d requests", u.commands.Load(), u.requests.Load())
+			}
+			return nil
+		})
 	}
 	stop()
 	running.Wait()
 	t.Logf("%d commands; %d plain requests, the longest of which took %s", u.commands.Load(), u.requests.Load(), time.Duration(u.longest.Load()))
-	if u.commands.Load() < 5 || u.requests.Load() < 200 {
-		t.Error("that is too little to prove anything")
-	}
 }
 
 // users are those who must notice nothing.

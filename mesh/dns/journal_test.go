@@ -144,7 +144,7 @@ func TestNamesAreKnownAfterARestart(t *testing.T) {
 	s, stop := run()
 	// Who asks before it is known what there is waits, and is not told that there is no such name.
 	go func() {
-		time.Sleep(50 * time.Millisecond)
+		time.Sleep(50 * time.Millisecond) // wall time: the query usually comes first, and either order must work
 		s.Sync(services.Batch{Full: true, Services: []*corev1.Service{service("web", nil), service("gone", nil)}})
 	}()
 	at := s.Addresses()[0].String()

@@ -192,7 +192,7 @@ func TestEventsArriveAtOnceAndMayPause(t *testing.T) {
 			events := bufio.NewReader(begin(t, client, url).Body)
 			for i, size := range sizes {
 				if i == len(sizes)-1 {
-					time.Sleep(silence + silence/4)
+					time.Sleep(silence + silence/4) // wall time: the pause must exceed the timeout
 				}
 				next <- size
 				if event, err := events.ReadString('\n'); err != nil || len(event) != size+1 {

@@ -21,7 +21,7 @@ func TestEarlyDisconnectsAreNoticed(t *testing.T) {
 			c.seen = len(preface)
 			_ = far.SetLinger(linger)
 			far.Close()
-			time.Sleep(50 * time.Millisecond) // usually the poller has consumed the event by then
+			time.Sleep(50 * time.Millisecond) // wall time: usually the poller has consumed the event by then
 			_ = c.SetReadDeadline(time.Now().Add(polling.Timeout()))
 			if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("the error is %v", err)

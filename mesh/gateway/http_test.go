@@ -325,7 +325,13 @@ func TestSwapsUnderLoad(t *testing.T) {
 			next.Listeners = append(next.Listeners, table.Listener{Name: "other", Bind: []string{freeAddress(t)}, Protocol: table.HTTP})
 		}
 		apply(t, g, &next)
-		time.Sleep(3 * time.Millisecond)
+		before := sent.Load()
+		polling.Soon(t, "requests use the new table", func(context.Context) error {
+			if n := sent.Load() - before; n < 4 && !t.Failed() {
+				return fmt.Errorf("only %d were sent", n)
+			}
+			return nil
+		})
 	}
 	stop()
 	clients.Wait()
@@ -531,7 +537,7 @@ func TestRequestsInPieces(t *testing.T) {
 			answers := bufio.NewReader(conn)
 			for range 2 {
 				fmt.Fprint(conn, request[:cut])
-				time.Sleep(2 * time.Millisecond)
+				time.Sleep(2 * time.Millisecond) // wall time: the pieces usually arrive apart
 				fmt.Fprint(conn, request[cut:])
 				response, err := http.ReadResponse(answers, nil)
 				if err != nil {

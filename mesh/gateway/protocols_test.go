@@ -185,7 +185,7 @@ func TestWebsockets(t *testing.T) {
 		}
 		if i == 1 { // the connection outlives the listener and the response timeout
 			apply(t, g, &table.Table{})
-			time.Sleep(2100 * time.Millisecond)
+			time.Sleep(2100 * time.Millisecond) // wall time: the pause must exceed the timeout
 		}
 	}
 	if n := g.Report().Connections; n != 1 {

@@ -30,7 +30,7 @@ func forwardedFor(w http.ResponseWriter, r *http.Request) {
 func sendPieces(conn net.Conn, pieces ...string) string {
 	for i, piece := range pieces {
 		if i > 0 {
-			time.Sleep(5 * time.Millisecond) // so that the pieces usually arrive apart
+			time.Sleep(5 * time.Millisecond) // wall time: the pieces usually arrive apart
 		}
 		fmt.Fprint(conn, piece)
 	}
@@ -125,7 +125,7 @@ func (p *prefixed) Write(data []byte) (int, error) {
 	}
 	_, _ = p.Conn.Write(append([]byte(p.header), data[0]))
 	p.header = ""
-	time.Sleep(5 * time.Millisecond)
+	time.Sleep(5 * time.Millisecond) // wall time: the pieces usually arrive apart
 	_, err := p.Conn.Write(data[1:])
 	return len(data), err
 }

@@ -99,7 +99,7 @@ func open(
 func within(t *testing.T, d time.Duration, what string, ok func() bool) time.Duration {
 	t.Helper()
 	started := time.Now()
-	polling.Until(t, 5*time.Millisecond, d, what, func(context.Context) error {
+	polling.Until(t, 5*time.Millisecond, d, what, func(context.Context) error { // wall time: tests on real sockets pass polling.Timeout
 		if !ok() {
 			return errors.New("it is not so")
 		}

@@ -205,7 +205,7 @@ func TestAPeerIsGreetedWhenRoutesComeBack(t *testing.T) {
 		if _, err := one.Restore(); err != nil {
 			t.Fatal(err)
 		}
-		nstest.Eventually(t, 5*time.Second, hearsMore)
+		nstest.Eventually(t, 5*time.Second, hearsMore) // wall time: sooner than WireGuard's own timers
 	}
 	if have, err := one.device.Have(); err != nil || have.Peers[0].KeepAlive != 0 {
 		t.Errorf("keepalives stay on: %+v, %v", have.Peers, err)

@@ -46,7 +46,7 @@ func TestDefinedKindsAreLikeOthers(t *testing.T) {
 		}
 		return nil
 	})
-	time.Sleep(100 * time.Millisecond) // time for a controller to rewrite the first
+	time.Sleep(100 * time.Millisecond) // wall time: no controller may rewrite the first meanwhile
 	theirs, _ := settled(made.Name)
 	ours, version := settled(defined.Name)
 	if len(ours.Conditions) != len(theirs.Conditions) || version != before.ResourceVersion {

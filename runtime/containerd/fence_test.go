@@ -82,6 +82,7 @@ func TestSilentPeerIsFenced(t *testing.T) {
 	if err := h.engine.Close(); err != nil { // the peer is dead
 		t.Fatal(err)
 	}
+	// wall time: only the time shows that the real daemon's watchdog has this limit
 	polling.Until(t, 5*time.Millisecond, fence.KillAfter+3*time.Second, "containers that must not run twice end with the peer's lease",
 		func(context.Context) error {
 			if running(one.PID) || running(two.PID) {
@@ -184,7 +185,7 @@ func TestRestartedDaemonFences(t *testing.T) {
 		}
 		return nil
 	})
-	if took := time.Since(begun); took >= fence.KillAfter {
+	if took := time.Since(begun); took >= fence.KillAfter { // wall time: a watchdog that counted from its start would need that long
 		t.Errorf("it took %s", took)
 	}
 	h.waitExit(state.ID)

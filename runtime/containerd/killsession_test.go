@@ -70,7 +70,7 @@ func TestTimedOutProbeLeavesNoProcess(t *testing.T) {
 				t.Fatal(err)
 			}
 			processes(c.left)
-			time.Sleep(100 * time.Millisecond) // until a process that was wrongly killed has exited
+			time.Sleep(100 * time.Millisecond) // wall time: a process that was wrongly killed would exit meanwhile
 			if running := othersInNamespace(state.PID, "mnt"); running != c.left {
 				t.Errorf("%d processes run, want %d", running, c.left)
 			}
@@ -89,7 +89,7 @@ func TestSurvivedOOMKillIsNotReported(t *testing.T) {
 	if code, err := h.engine.Exec(t.Context(), state.ID, []string{"/probe", "eat", "200"}, engine.Stdio{}); err != nil || code != 137 {
 		t.Fatalf("the second process exited with %d, %v", code, err)
 	}
-	time.Sleep(16 * time.Second) // three of the shim's samples
+	time.Sleep(16 * time.Second) // wall time: three of the shim's samples
 	h.signal(state.PID, unix.SIGKILL)
 	if state = h.waitExit(state.ID); state.ExitCode != 137 || reportedReason(t, state) != "Error" {
 		t.Errorf("the container exited as %+v", state)

@@ -90,7 +90,7 @@ func TestPipedOutputOfSystemShim(t *testing.T) {
 	checkPipedOutput(t, h)
 
 	// The command has long exited when the client begins to read.
-	out := &lateWriter{wait: func() { time.Sleep(3 * time.Second) }}
+	out := &lateWriter{wait: func() { time.Sleep(3 * time.Second) }} // wall time: a slow client
 	state := h.run(h.spec(h.sandbox(nil), "sleep"))
 	code, err := h.engine.Exec(t.Context(), state.ID, []string{"/probe", "burst", "6000"}, engine.Stdio{Out: out})
 	if code != 0 || err != nil || out.taken.String() != burstOutput(6000) {
@@ -104,7 +104,7 @@ func checkPipedOutput(t *testing.T, h *host) {
 	}
 	state := h.runPiped(nil, "burst", "500000")
 	slow := &lateWriter{wait: func() {
-		time.Sleep(200 * time.Millisecond)
+		time.Sleep(200 * time.Millisecond) // wall time: the container must not exit meanwhile
 		if h.state(state.ID).Status != engine.StatusRunning {
 			t.Error("the container has not waited for its client")
 		}

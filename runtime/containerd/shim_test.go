@@ -288,8 +288,8 @@ func TestShimDeathsDuringStarts(t *testing.T) {
 		server := h.shim(shimServer)
 		var killing sync.WaitGroup
 		killing.Go(func() {
-			time.Sleep(time.Duration(delay) * time.Millisecond)
-			_ = unix.Kill(server, unix.SIGKILL) // the next round shows that it has died
+			time.Sleep(time.Duration(delay) * time.Millisecond) // wall time: varies the instant of the fault
+			_ = unix.Kill(server, unix.SIGKILL)                 // the next round shows that it has died
 		})
 		_, err = h.engine.Start(t.Context(), created.ID)
 		if killing.Wait(); err != nil {

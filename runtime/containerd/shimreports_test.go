@@ -142,7 +142,7 @@ func noBusyLoop(t *testing.T, h *host) {
 		return sum
 	}
 	before := used()
-	time.Sleep(time.Second)
+	time.Sleep(time.Second) // wall time: the span over which CPU time is counted
 	if spent := used() - before; spent > 150*time.Millisecond {
 		t.Errorf("an idle shim used %v of CPU in a second", spent)
 	}
@@ -165,7 +165,7 @@ type stallingWriter struct{ size int }
 
 func (w *stallingWriter) Write(p []byte) (int, error) {
 	if w.size == 0 {
-		time.Sleep(3 * time.Second)
+		time.Sleep(3 * time.Second) // wall time: a slow client
 	}
 	w.size += len(p)
 	return len(p), nil
@@ -274,7 +274,7 @@ func exitWithStalledLog(t *testing.T, h *host) {
 	log := h.stallLog(spec)
 	state := h.run(spec)
 	h.waitDeath(state.PID)
-	time.Sleep(2 * time.Second)
+	time.Sleep(2 * time.Second) // wall time: how long the log stalls
 	if content, err := io.ReadAll(log); err != nil || bytes.Count(content, []byte("\n")) != 5000 {
 		t.Errorf("%d lines, %v", bytes.Count(content, []byte("\n")), err)
 	}

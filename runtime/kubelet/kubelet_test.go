@@ -468,7 +468,7 @@ func TestFollowedLogSurvivesRotationAndEnds(t *testing.T) {
 			if _, err := f.WriteString(part); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(time.Millisecond)
+			time.Sleep(time.Millisecond) // wall time: the halves are usually read apart
 		}
 	}
 	for i := range 60 {

@@ -32,7 +32,7 @@ func TestExportGroupMarksOneInstant(t *testing.T) {
 		for i := range volumes {
 			members.Go(func() {
 				err := group.mark(ctx, len(volumes), &gates[i], func() {
-					time.Sleep(time.Duration(i) * time.Millisecond)
+					time.Sleep(time.Duration(i) * time.Millisecond) // wall time: a write that passed a gate would show meanwhile
 					marked[i] = volumes[i].Load()
 				})
 				if err != nil {

@@ -37,7 +37,7 @@ func TestYear(t *testing.T) {
 		run(*onlySeed)
 	case *soak > 0:
 		for end := time.Now().Add(*soak); time.Now().Before(end); {
-			run(1 + rand.Uint64N(1e9))
+			run(1 + rand.Uint64N(1e9)) // unseeded: a search, on request
 		}
 	default:
 		run(1)

@@ -72,7 +72,7 @@ func until(t *testing.T, limit time.Duration, what string, check func() error) {
 		if err == nil {
 			return
 		}
-		if time.Since(begun) > limit {
+		if time.Since(begun) > limit { // wall time: none, all callers run in a fleet
 			t.Fatalf("%s: not within %s: %v", what, limit, err)
 		}
 	}

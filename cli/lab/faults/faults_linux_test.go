@@ -144,7 +144,7 @@ func TestLossIsAShare(t *testing.T) {
 			t.Fatal(err)
 		}
 		if n%100 == 0 {
-			time.Sleep(time.Millisecond) // or the socket's buffer overflows
+			time.Sleep(time.Millisecond) // wall time: paces the packets, or the socket's buffer overflows
 		}
 	}
 	if err := errors.Join(injector.SetLoss(), socket.SetReadDeadline(time.Now().Add(soon))); err != nil {

@@ -82,7 +82,7 @@ func datagrams(t *testing.T, from, to *lab.Peer, n uint32) (got []uint32) {
 			t.Fatal(err)
 		}
 		if number%20 == 0 {
-			time.Sleep(time.Millisecond)
+			time.Sleep(time.Millisecond) // wall time: paces the packets
 		}
 	}
 	_ = socket.SetReadDeadline(time.Now().Add(2 * time.Second))

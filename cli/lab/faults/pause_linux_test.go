@@ -62,7 +62,7 @@ func TestAHungStoreResumesWhenItsTestDies(t *testing.T) {
 		t.Fatal(err)
 	}
 	go write()
-	time.Sleep(100 * time.Millisecond)
+	time.Sleep(100 * time.Millisecond) // wall time: the write must not complete meanwhile
 	early := len(written) > 0
 	if err := errors.Join(resume(), <-written); err != nil || early {
 		t.Fatalf("written before the store resumed: %t, %v", early, err)

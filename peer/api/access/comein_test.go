@@ -112,13 +112,13 @@ func TestRevokedUsers(t *testing.T) {
 	wantRefused(t, lost, `user "rita"`, "revoked")
 	select {
 	case <-began.ResultChan():
-	case <-time.After(5 * time.Second):
+	case <-time.After(10 * time.Second): // wall time: well below the interval of the periodic check
 		t.Error("a watch goes on")
 	}
 	if _, err := whoAmI(t, other); err != nil {
 		t.Errorf("another user: %v", err)
 	}
-	time.Sleep(time.Until(since))
+	time.Sleep(time.Until(since)) // wall time: a new certificate must be younger than the revocation
 	if _, err := whoAmI(t, must(shared.Remote("rita"))(t)); err != nil {
 		t.Errorf("a new certificate: %v", err)
 	}

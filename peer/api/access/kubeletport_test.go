@@ -56,7 +56,7 @@ func TestSessionsAtTheKubeletsPortEndWithTheirUser(t *testing.T) {
 	}
 	select {
 	case <-lost:
-	case <-time.After(5 * time.Second):
+	case <-time.After(10 * time.Second): // wall time: well below the interval of the periodic check
 		t.Error("a followed log goes on")
 	}
 	select {

@@ -169,7 +169,7 @@ func (n tenant) wantClosed(s streams, kinds string) {
 		}
 	}
 	if len(want) < len(s) {
-		time.Sleep(100 * time.Millisecond)
+		time.Sleep(100 * time.Millisecond) // wall time: the other requests must stay open meanwhile
 	}
 	for kind, closed := range s {
 		select {

@@ -39,7 +39,7 @@ func TestRemovedPeerIsRefused(t *testing.T) {
 	wantRefused(t, gone, "it has left")
 	select {
 	case <-watch.ResultChan():
-	case <-time.After(10 * time.Second):
+	case <-time.After(10 * time.Second): // wall time: well below the interval of the periodic check
 		t.Error("its watch is still open")
 	}
 	if who, err := whoAmI(t, successor); err != nil || who.Username != "system:node:node-7" {

@@ -220,7 +220,7 @@ func TestIdleReadsWriteNothing(t *testing.T) {
 			watchAll(t, p, first).Stop()
 		}
 	}
-	time.Sleep(2 * bookmarkPeriodInTests)
+	time.Sleep(2 * bookmarkPeriodInTests) // wall time: nothing may be written meanwhile
 	for i, w := range watches {
 		select {
 		case event := <-w.ResultChan():

@@ -31,11 +31,11 @@ func TestResultIsDatedByTheLastPass(t *testing.T) {
 		case err != nil:
 			t.Fatal(err)
 		case kind == Begin && strings.HasSuffix(string(payload), DataSuffix):
-			time.Sleep(20 * time.Millisecond) // the process waits for its reader
+			time.Sleep(20 * time.Millisecond) // wall time: the process waits for its reader, which separates the passes
 			firstPassBegan = time.Now()
 		case kind == Begin:
 			treeBegan = time.Now()
-			time.Sleep(20 * time.Millisecond)
+			time.Sleep(20 * time.Millisecond) // wall time: the process waits for its reader, which separates the passes
 			treeWaited = time.Now()
 		case kind == Results && json.Unmarshal(payload, &results) == nil:
 			if age := results[0].Age; age < treeWaited.Sub(treeBegan) || age > time.Since(firstPassBegan) {

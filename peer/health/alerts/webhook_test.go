@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 	"unicode/utf8"
+
+	"shoal/internal/testkit/polling"
 )
 
 var sampleNews = News{
@@ -83,7 +85,7 @@ func TestWebhookAlertmanagerPayload(t *testing.T) {
 			t.Errorf("%s is %q, want %q", c.key, value, c.value)
 		}
 	}
-	if ends, err := time.Parse(time.RFC3339, resolved["endsAt"].(string)); err != nil || time.Since(ends) > time.Minute {
+	if ends, err := time.Parse(time.RFC3339, resolved["endsAt"].(string)); err != nil || time.Since(ends) > polling.Timeout() {
 		t.Errorf("the resolved alert ends at %s: %v", ends, err)
 	}
 	if status := postJSON[map[string]any](t, "", News{Resolved: sampleNews.Resolved})["status"]; status != "resolved" {

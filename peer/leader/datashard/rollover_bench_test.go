@@ -210,7 +210,7 @@ func (r *rollover) update(b *testing.B) {
 // await waits until the Deployment's status says that all is as its given revision wants it.
 func (r *rollover) await(b *testing.B, revision string, replicas int32) {
 	b.Helper()
-	polling.Until(b, 20*time.Millisecond, 10*time.Minute, "the rollover is complete", func(ctx context.Context) error {
+	polling.Until(b, 20*time.Millisecond, 10*polling.Timeout(), "the rollover is complete", func(ctx context.Context) error {
 		d, err := r.client.AppsV1().Deployments(r.namespace).Get(ctx, "web", metav1.GetOptions{})
 		if err != nil {
 			return err

@@ -38,7 +38,7 @@ func TestOutagesSurviveAnElection(t *testing.T) {
 	first.leases.Renew("p2", time.Now(), 0, []uint64{1})
 	ages(first)
 	const waited = 100 * time.Millisecond
-	time.Sleep(waited)
+	time.Sleep(waited) // wall time: the records must reach that age
 	if absent, quarantined := ages(elect(false)); absent < waited || quarantined < waited {
 		t.Errorf("the next leader counts %s of absence and %s of quarantine", absent, quarantined)
 	}

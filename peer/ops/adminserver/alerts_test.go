@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"time"
 
 	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
@@ -48,7 +47,7 @@ func TestARemovedHostIsNotWaitedFor(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := State{Peer: &Peer{Self: &pki.Peer{}, Members: living}}
-	polling.Until(t, 50*time.Millisecond, 30*time.Second, "it is missed", func(ctx context.Context) error {
+	polling.Soon(t, "it is missed", func(ctx context.Context) error {
 		if _, silent := s.conditions(ctx); !silent["dead"] {
 			return fmt.Errorf("silent are %v", silent)
 		}

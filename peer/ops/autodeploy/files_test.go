@@ -155,7 +155,7 @@ func TestChartsAreFound(t *testing.T) {
 	if found, _, problems := read(); len(found) != 2 || !strings.Contains(fmt.Sprint(problems), "charts/web: is still being written") {
 		t.Errorf("a directory that has just changed: %v, %v", found, problems)
 	}
-	time.Sleep(settled)
+	time.Sleep(settled) // wall time: the files must reach that age
 	before, jobs, problems := read()
 	for name, want := range map[string]ChartJob{
 		"redis":     {Release: "redis", Namespace: "default", Chart: root + "/charts/redis-20.1.0.tgz", Values: "a: 1\n"},
@@ -176,7 +176,7 @@ func TestChartsAreFound(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	time.Sleep(settled)
+	time.Sleep(settled) // wall time: the files must reach that age
 	after, _, _ := read()
 	for i, entry := range after {
 		if same := before[i].Hash == entry.Hash; same != (entry.Name == "grafana-8") {

@@ -26,6 +26,7 @@ func TestMarksAreReadOnlyAfterAChange(t *testing.T) {
 		restartingKeys: func(u Unfit) map[string]bool { return u.Restarting },
 	} {
 		reader.Rest()
+		// wall time: the reader's cache must not expire meanwhile
 		polling.Until(t, 10*time.Millisecond, unmarkedFor/2, "it is known without asking that nobody is marked", func(ctx context.Context) error {
 			if _, err := reader.Read(ctx); err != nil {
 				return err
@@ -43,6 +44,7 @@ func TestMarksAreReadOnlyAfterAChange(t *testing.T) {
 			}
 			return err
 		}
+		// wall time: the reader's cache must not expire meanwhile
 		polling.Until(t, 10*time.Millisecond, unmarkedFor/2, "a mark in "+prefix+" is seen", seen)
 		if err := seen(t.Context()); err != nil {
 			t.Errorf("the next time: %v", err)

@@ -274,7 +274,7 @@ func TestCloseDoesNotWaitForAStuckClient(t *testing.T) {
 	}
 	begun := time.Now()
 	_ = c.Close()
-	if took := time.Since(begun); took > 5*closeTimeout {
+	if took := time.Since(begun); took > 5*closeTimeout { // wall time: only the time tells this deadline from that of crypto/tls
 		t.Errorf("Close took %v", took)
 	}
 	if err := <-stuck; err == nil {

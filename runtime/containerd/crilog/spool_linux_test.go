@@ -177,7 +177,7 @@ func TestSpoolSurvivesKills(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = ready.Read(make([]byte, 1))
-		time.Sleep(time.Duration(kill) * 100 * time.Microsecond)
+		time.Sleep(time.Duration(kill) * 100 * time.Microsecond) // wall time: varies the instant of the kill
 		if err = errors.Join(err, copier.Process.Kill()); err != nil || copier.Wait() == nil {
 			t.Fatalf("kill %d: %v", kill, err)
 		}

@@ -225,7 +225,7 @@ func serveForNginx(t *testing.T) *nginxServed {
 func answerAs(name string, w http.ResponseWriter, r *http.Request) {
 	if pause, slow := strings.CutPrefix(r.URL.Path, "/slow/"); slow {
 		n, _ := strconv.Atoi(pause)
-		time.Sleep(time.Duration(n) * time.Millisecond)
+		time.Sleep(time.Duration(n) * time.Millisecond) // wall time: a slow backend
 	}
 	if name == "judge" {
 		status, coded := strings.CutPrefix(r.URL.Path, "/status/")
