@@ -9,8 +9,8 @@ import (
 )
 
 // A UDP client that keeps sending from one port is one endless connection to the kernel: its first packet decided the
-// target, and only deleting the conntrack entry makes the next packet choose again. TCP connections end by themselves.
-
+// target, and only deleting the conntrack entry makes the next packet choose again. TCP connections stay, unless
+// their pod is lost: see Connection.
 //
 // While the rules were gone, it was different for all protocols. The kernel translates a connection by what its rules say of the first packet, and
 // never again: once an entry is confirmed, nf_nat_setup_info leaves it as it is, and a client that repeats its SYN gets nowhere until it gives up.

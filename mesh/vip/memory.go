@@ -14,6 +14,7 @@ type Memory struct {
 	node  Node
 	state State
 	set   bool
+	open  []Connection
 }
 
 // Replace makes s the state.
@@ -48,6 +49,28 @@ func (m *Memory) ShowMoreHosts(context.Context, map[netip.Addr]netip.Addr) error
 
 // Look finds everything: nobody else has this memory.
 func (m *Memory) Look(context.Context, Node, bool) ([]string, error) { return nil, nil }
+
+// Connect adds a connection, which stays open until it is reset.
+func (m *Memory) Connect(client, server netip.AddrPort) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.open = append(m.open, Connection{Original: Flow{client, server}, Reply: Flow{server, client}})
+}
+
+// Connections lists the open connections to the selected servers.
+func (m *Memory) Connections(remote func(netip.Addr) bool) ([]Connection, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(m.open), func(c Connection) bool { return !remote(c.Remote()) }), nil
+}
+
+// Treat closes the connections that are reset.
+func (m *Memory) Treat(actions map[Connection]Action) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.open = slices.DeleteFunc(m.open, func(c Connection) bool { return actions[c] == Reset })
+	return nil
+}
 
 // Dump returns the state as text.
 func (m *Memory) Dump(context.Context) (string, error) {

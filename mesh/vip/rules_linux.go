@@ -17,7 +17,7 @@ import (
 )
 
 // layoutVersion changes with the rules below, so that a successor with other rules replaces the table.
-const layoutVersion = 6
+const layoutVersion = 7
 
 // layoutName is the name of an empty chain that tells which rules the table has, for which node.
 func (k *kernelRuleset) layoutName(node Node) string {
@@ -51,6 +51,7 @@ func (k *kernelRuleset) layoutName(node Node) string {
 //	    ip saddr != <cluster> ip daddr <cluster> ip daddr != <pods> snat to <stranger>
 //	    ip saddr != <cluster> ip daddr != <cluster> oif != lo ct status dnat masquerade }
 //	chain refuse-*    { filter prerouting after dstnat, output
+//	    ct mark <lost> tcp sequence != 0 tcp flags ! rst reject
 //	    ip daddr <services> reject
 //	    ct state new ip daddr . l4proto . dport @refused reject }
 //	chain stray       { filter forward: oif lo reject }
@@ -265,6 +266,9 @@ func (k *kernelRuleset) addRefusal(name string, hook *nftables.ChainHook, node N
 	services := k.family.InPrefix(k.family.Destination, node.ServiceCIDR, expr.CmpOpEq)
 	isNew := nft.CtBits(expr.CtKeySTATE, expr.CtStateBitNEW)
 
+	if k.marks {
+		k.addRule(chain, isTCP(), isMarkedLost(), reset)
+	}
 	k.addRule(chain, services, isTCP(), reset)
 	k.addRule(chain, services, unreachable)
 	k.addRule(chain, isNew, isTCP(), k.loadFront(), refused, reset)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -31,6 +32,8 @@ type kernelRuleset struct {
 	idle   []Chain // to which nothing leads any more; deleted with the next batch
 	// sockets says that the kernel can ask whether a program of the host has a port. Without that, shared fronts are the host's alone.
 	sockets bool
+	// marks says that the kernel has conntrack marks. Without them, Reset only probes.
+	marks bool
 	// installed says that the table is this process' own, and shown that this is so of that of hosts.
 	installed, shown bool
 
@@ -49,12 +52,13 @@ func hostRuleset(of netip.Addr) (Ruleset, error) {
 	}
 	family := nft.FamilyOf(of)
 	k := &kernelRuleset{conn: conn, links: links, family: family, reg: registersOf(family), maps: newMaps(family)}
-	k.sockets = k.findsSockets()
+	k.sockets = k.supports(k.hasSocket())
+	k.marks = k.supports(isMarkedLost())
 	return k, nil
 }
 
-// findsSockets reports whether the kernel has nftables' socket expression, by a rule that is gone when the transaction ends.
-func (k *kernelRuleset) findsSockets() bool {
+// supports reports whether the kernel has the expressions, by a rule that is gone when the transaction ends.
+func (k *kernelRuleset) supports(exprs []expr.Any) bool {
 	conn, err := nftables.New()
 	if err != nil {
 		return false
@@ -63,7 +67,7 @@ func (k *kernelRuleset) findsSockets() bool {
 	chain := conn.AddChain(&nftables.Chain{
 		Table: table, Name: "probe", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityNATDest,
 	})
-	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: k.hasSocket()})
+	conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: exprs})
 	conn.DelTable(table)
 	return conn.Flush() == nil
 }
@@ -95,7 +99,7 @@ func (k *kernelRuleset) Replace(_ context.Context, node Node, s State) error {
 // rulesOf counts the rules of each chain in a table that is as it should be: some may have been taken away while no peer ran.
 func (k *kernelRuleset) rulesOf(node Node, shapes map[Chain]struct{}) map[string]int {
 	dry := &kernelRuleset{
-		conn: new(nftables.Conn), family: k.family, reg: k.reg, maps: newMaps(k.family), sockets: k.sockets,
+		conn: new(nftables.Conn), family: k.family, reg: k.reg, maps: newMaps(k.family), sockets: k.sockets, marks: k.marks,
 		rules: map[string]int{k.layoutName(node): 0},
 	}
 	dry.addBaseChains(node)

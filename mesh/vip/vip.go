@@ -33,6 +33,9 @@ type Ruleset interface {
 	// Look puts the way to node's Services back if it is missing, and names that. If it is to look at the rules, too, it names the tables that are
 	// not whole.
 	Look(ctx context.Context, node Node, rules bool) (gone []string, err error)
+	// Connections and Treat are those of Proxy, for one IP family.
+	Connections(remote func(netip.Addr) bool) ([]Connection, error)
+	Treat(actions map[Connection]Action) error
 	// Dump returns what is installed as text, for people and for tests.
 	Dump(ctx context.Context) (string, error)
 	// Remove takes everything away.

@@ -1,0 +1,59 @@
+package vip
+
+import (
+	"errors"
+	"net/netip"
+)
+
+// Flow is one direction of a connection, as its packets arrive at this node.
+type Flow struct{ From, To netip.AddrPort }
+
+// Connection is a TCP connection in this node's conntrack table, with a remote end that may be gone. The other end, the survivor, is a pod
+// of this node, a process of this host such as the gateway, or a client outside the cluster.
+type Connection struct {
+	Original, Reply Flow
+	// Inbound says that the remote end is the client.
+	Inbound bool
+	// HalfOpen says that the server has not responded to the client's SYN.
+	HalfOpen bool
+}
+
+// Remote is the address of the remote end, after the translation of a Service's address.
+func (c Connection) Remote() netip.Addr {
+	if c.Inbound {
+		return c.Original.From.Addr()
+	}
+	return c.Reply.From.Addr()
+}
+
+// Action is what a node does to a Connection.
+type Action int
+
+const (
+	// Probe makes the survivor send a segment. That harms no live connection, and a remote end that does not know the connection resets it.
+	Probe Action = iota
+	// Reset makes this node respond to every segment with a reset, and probes.
+	Reset
+	// Forget deletes the conntrack entry, so that the ports can be used again.
+	Forget
+)
+
+// Connections lists the open connections with the addresses that remote selects. It reads the whole conntrack table.
+func (p *Proxy) Connections(remote func(netip.Addr) bool) (all []Connection, err error) {
+	for _, v := range p.versions {
+		found, err := v.ruleset.Connections(remote)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, found...)
+	}
+	return all, nil
+}
+
+// Treat applies an action to each connection that still exists.
+func (p *Proxy) Treat(actions map[Connection]Action) (err error) {
+	for _, v := range p.versions {
+		err = errors.Join(err, v.ruleset.Treat(actions))
+	}
+	return err
+}
