@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -183,6 +184,10 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 	g.runNode(ctx, group, nodeParts{
 		nodes: own, plane: g.dataPlane(edge), edge: edge.Run, contentChanged: func(_, _, _ string) {},
 		kubeletPort: g.relay, publishMTU: g.node.SetLinkMTU,
+		unassigned: func(ctx context.Context, addresses []netip.Addr) (unassigned []netip.Addr, err error) {
+			err = g.feeder.Post(ctx, noderpc.GuestUnassignedPath, addresses, &unassigned)
+			return unassigned, err
+		},
 	})
 	if !g.Config.Machine.Simulated() {
 		group.Go(func() error { return g.localFiles().Run(ctx) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/netip"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
@@ -20,6 +21,9 @@ import (
 func (s *server) guestCalls() *http.ServeMux {
 	calls := http.NewServeMux()
 	(&guestcalls.Server{Client: s.client, Records: s.records, Pods: s.api.Guests(), Events: s.guestEvents, Now: s.clock.Now}).Handle(calls)
+	calls.Handle("POST "+noderpc.GuestUnassignedPath, noderpc.Handler(func(r *http.Request, addresses []netip.Addr) ([]netip.Addr, error) {
+		return s.podAddresses.Unassigned(r.Context(), addresses)
+	}))
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
 	departure := adminserver.Departure{Peer: s.adminServices.self}
 	calls.Handle("POST "+noderpc.GuestDeparturePath, noderpc.Handler(departure.CheckGuestLeave))

@@ -19,6 +19,7 @@ import (
 	"shoal/peer/daemon/kubeletports"
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/network/dataplane"
+	"shoal/peer/network/lostpods"
 	"shoal/peer/network/netmonitor"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
@@ -56,12 +57,17 @@ type nodeParts struct {
 	contentChanged func(kind, namespace, name string)
 	kubeletPort    func(context.Context, net.Listener) error
 	publishMTU     func(mtu int) error
+	unassigned     func(context.Context, []netip.Addr) ([]netip.Addr, error)
 }
 
 // runNode starts the loops that every node has, on a full peer and on a guest. They run until ctx ends.
 func (s *nodeHost) runNode(ctx context.Context, group *errgroup.Group, parts nodeParts) {
+	resetter := &lostpods.Resetter{
+		Nodes: &s.nodeFeed, Roster: s.peers, Node: s.Self.Name, Second: s.second.Pods,
+		Conntrack: s.node.Network().Proxy, Unassigned: parts.unassigned, Log: s.log,
+	}
 	loops := []func(context.Context) error{
-		parts.nodes.ServeKubelet, parts.plane.Run, parts.edge, s.policies().Run,
+		parts.nodes.ServeKubelet, parts.plane.Run, parts.edge, s.policies().Run, resetter.Run,
 		func(ctx context.Context) error { return s.Confirm(ctx, s.records) },
 		func(ctx context.Context) error { return s.node.Run(ctx, parts.contentChanged) },
 		func(ctx context.Context) error {

@@ -21,6 +21,7 @@ import (
 	"shoal/peer/daemon/leadership"
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/host/datadir"
+	"shoal/peer/network/lostpods"
 	"shoal/peer/node"
 	"shoal/peer/node/events"
 	"shoal/peer/ops/adminserver"
@@ -52,6 +53,7 @@ type server struct {
 	keysInUse     keyring.InUse
 	client        *kubernetes.Clientset // of this peer's own API
 	guestEvents   record.EventRecorder
+	podAddresses  *lostpods.Directory
 	backups       *scheduler.Scheduler
 	edge          external.Edge
 	volumeAgent   *agent.Host        // nil on a simulated machine
@@ -64,6 +66,7 @@ type server struct {
 // openServer opens the node and then the API.
 func openServer(ctx context.Context, group *errgroup.Group, base *base, end *ending, adminServices *adminServices) (*server, error) {
 	s := &server{nodeHost: nodeHost{base: base, end: end, source: base.host, peers: base.roster}, adminServices: adminServices}
+	s.podAddresses = lostpods.NewDirectory(base.host)
 	err := s.readSecond(ctx, adminServices.firewall)
 	if err != nil {
 		return nil, err
@@ -203,7 +206,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	plane.Balancers = &s.edge.Balancers
 	plane.Excluded = &s.edge.Excluded
 	s.runNode(ctx, group, nodeParts{
-		nodes: s.nodes, plane: plane, edge: s.edge.Run, contentChanged: s.edge.ContentChanged,
+		nodes: s.nodes, plane: plane, edge: s.edge.Run, contentChanged: s.edge.ContentChanged, unassigned: s.podAddresses.Unassigned,
 		kubeletPort: s.serveKubeletPort, publishMTU: s.gossip.SetMTU,
 	})
 	group.Go(func() error { return s.feedGuests(ctx) })

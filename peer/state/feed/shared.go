@@ -33,6 +33,13 @@ func (s *Shared) Follow(apply func([]Change, store.Revision)) {
 	}
 }
 
+// Object returns the current object of a key, or nil. The caller must not change it.
+func (s *Shared) Object(key string) Object {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.objects[key].Object
+}
+
 // Objects returns the current objects, in no order. The caller must not change them.
 func (s *Shared) Objects() []Object {
 	s.mu.Lock()

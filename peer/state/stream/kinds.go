@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus/shardmap"
+	guestrules "shoal/internal/rules/guest"
 	"shoal/mesh/membership"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"
@@ -98,7 +99,11 @@ func projected(p projection.Projection) func([]byte) (visible, error) {
 		}
 		switch o := object.(type) {
 		case *corev1.Node:
-			v.owner, o.Spec.Taints, o.Status.Conditions = o.Name, nil, nil // the roster says who is lost
+			v.owner = o.Name
+			if guestrules.Is(o) { // the roster says which guests are lost
+				o.Spec.Taints = nil
+				o.Status.Conditions = nil
+			}
 		case *corev1.Pod:
 			v.owner, v.uses = o.Spec.NodeName, mounted(o)
 		}

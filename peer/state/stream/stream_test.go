@@ -19,6 +19,7 @@ import (
 	"shoal/consensus/consensustest"
 	"shoal/consensus/shardmap"
 	"shoal/consensus/store"
+	guestrules "shoal/internal/rules/guest"
 	"shoal/internal/testkit/polling"
 	"shoal/mesh/membership"
 	"shoal/peer/state/feed"
@@ -112,9 +113,10 @@ func TestStreamContent(t *testing.T) {
 	})
 
 	t.Run("Nodes", func(t *testing.T) {
+		labels := map[string]map[string]string{"pi-10": {guestrules.Label: "true"}}
 		node := func(name, image string, taints ...corev1.Taint) {
 			c.put(0, feed.Nodes+name, &corev1.Node{
-				TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name},
+				TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Node"}, ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels[name]},
 				Spec:   corev1.NodeSpec{Taints: taints},
 				Status: corev1.NodeStatus{Images: []corev1.ContainerImage{{Names: []string{image}}}},
 			})
@@ -132,7 +134,11 @@ func TestStreamContent(t *testing.T) {
 		}
 		lost := corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}
 		if n := cost(0, nodes, func() { node("pi-10", "another-image", lost) }); n != 0 {
-			t.Errorf("another node's loss costs %d bytes beside the roster's", n)
+			t.Errorf("another guest's loss costs %d bytes beside the roster's", n)
+		}
+		node("full", "image", lost)
+		if !bytes.Contains(read(t, guest, 0, nodes)["full"].Value, []byte(lost.Key)) {
+			t.Error("the guest does not learn that a full peer is lost")
 		}
 	})
 

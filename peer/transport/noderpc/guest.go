@@ -21,6 +21,8 @@ const (
 	GuestReclaimPath = "/guest/reclaim"
 	// GuestLossPath takes GuestLoss and returns an empty object.
 	GuestLossPath = "/guest/loss"
+	// GuestUnassignedPath takes a list of IPv4 addresses, and returns those that no pod has. Peers before 0.6 do not serve it.
+	GuestUnassignedPath = "/guest/unassigned"
 	// GuestDeparturePath takes an empty object and returns a departure.Verdict on the guest's local volumes.
 	GuestDeparturePath = "/guest/departure"
 	// GuestLeavePath takes and returns an empty object. The full peer deletes the guest's Node and its record.

@@ -1,0 +1,129 @@
+package lostpods
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/consensus"
+	"shoal/internal/rules/guest"
+	"shoal/mesh/membership"
+	"shoal/mesh/vip"
+	"shoal/peer/state/feed"
+	"shoal/placement"
+)
+
+// Conntrack is *vip.Proxy.
+type Conntrack interface {
+	Connections(remote func(netip.Addr) bool) ([]vip.Connection, error)
+	Treat(actions map[vip.Connection]vip.Action) error
+}
+
+// Roster lists the full peers and the guests.
+type Roster interface {
+	Members() []membership.Member
+	Subscribe(ctx context.Context) <-chan membership.Event
+}
+
+// Resetter is the loop of one node. It does nothing while all nodes are reachable.
+type Resetter struct {
+	Nodes  *feed.Shared
+	Roster Roster
+	Node   string // this host's
+	// Second is the IPv6 CIDR of all pods, if there is one.
+	Second    netip.Prefix
+	Conntrack Conntrack
+	// Unassigned is Directory.Unassigned, which a guest calls on its feeder.
+	Unassigned func(ctx context.Context, addresses []netip.Addr) ([]netip.Addr, error)
+	Log        *slog.Logger
+
+	tracker tracker
+	due     <-chan time.Time // the next sweep
+	rested  time.Time        // the earliest time for it
+}
+
+const (
+	lookupTimeout = 5 * time.Second
+	// restFactor limits the share of a CPU that reading a large conntrack table takes.
+	restFactor = 10
+)
+
+// Run serves until ctx is done.
+func (r *Resetter) Run(ctx context.Context) error {
+	queue := feed.NewQueue()
+	r.Nodes.Follow(queue.From(consensus.MetaShard, feed.Nodes))
+	r.tracker = newTracker(r.Second)
+	var members <-chan membership.Event
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-queue.Woken():
+			for _, change := range queue.Take() {
+				if node, ok := change.Object.(*corev1.Node); ok && (change.Gone || !guest.Is(node)) {
+					r.observe(node, (&placement.Node{Object: node}).Lost(), change.Gone)
+				}
+			}
+			if members == nil { // the Nodes are known now
+				members = r.Roster.Subscribe(ctx)
+				for _, member := range r.Roster.Members() {
+					r.observeMember(member)
+				}
+			}
+		case event := <-members:
+			r.observeMember(event.Member)
+		case <-r.due:
+			rest := max(minInterval, restFactor*r.sweep(ctx))
+			r.rested = time.Now().Add(rest)
+			if interval, again := r.tracker.next(time.Now()); again {
+				r.due = time.After(max(interval, rest))
+			}
+		}
+	}
+}
+
+// observeMember is for guests, whose taints other guests do not receive. Of a full peer the roster has only gossip's opinion.
+func (r *Resetter) observeMember(member membership.Member) {
+	if node, ok := r.Nodes.Object(feed.Nodes + member.Name).(*corev1.Node); ok && member.Guest {
+		r.observe(node, member.Status == membership.Failed, false)
+	}
+}
+
+func (r *Resetter) observe(node *corev1.Node, lost, gone bool) {
+	if node.Name != r.Node && r.tracker.observe(node, lost, gone, time.Now()) {
+		r.due = time.After(time.Until(r.rested))
+	}
+}
+
+// sweep returns how long it took to read the conntrack table.
+func (r *Resetter) sweep(ctx context.Context) time.Duration {
+	begun := time.Now()
+	connections, err := r.Conntrack.Connections(r.tracker.covers)
+	reading := time.Since(begun)
+	if err != nil {
+		r.Log.Warn("cannot list the connections with unreachable nodes", "error", err)
+		return reading
+	}
+	var unassigned []netip.Addr
+	if addresses := r.tracker.track(connections); len(addresses) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		defer cancel()
+		if unassigned, err = r.Unassigned(ctx, addresses); err != nil {
+			r.Log.Debug("cannot look up the pods of unreachable nodes", "error", err) // as during an election
+			return reading
+		}
+	}
+	actions, condemned := r.tracker.plan(unassigned, time.Now())
+	if condemned > 0 {
+		r.Log.Info("resetting the connections of lost pods", "connections", condemned, "addresses", unassigned)
+	}
+	if len(actions) > 0 {
+		if err := r.Conntrack.Treat(actions); err != nil {
+			r.Log.Warn("cannot reset the connections of lost pods", "error", err)
+		}
+	}
+	return reading
+}
