@@ -9,6 +9,7 @@ export SHOAL_DOWNLOAD_ONLY=true # see hack/tool.sh
 bash hack/test-packages.sh "$1"
 exec >/dev/null
 bash hack/debian-root.sh
+bash hack/visitor.sh
 bash hack/npm.sh oidc
 go list -e -deps -test ./... k8s.io/kubernetes/cmd/kubectl github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
 for system in darwin windows; do GOOS=$system go list -deps ./cli/peer-client; done

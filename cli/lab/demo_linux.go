@@ -157,6 +157,11 @@ func (l *Lab) LoadWebImage(ctx context.Context) (archive string, err error) {
 	if archive, err = BuildWebImage(ctx, l.Dir, runtime.GOARCH); err != nil {
 		return "", err
 	}
+	return archive, l.ImportImage(ctx, archive)
+}
+
+// ImportImage imports an image archive on every peer and guest.
+func (l *Lab) ImportImage(ctx context.Context, archive string) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, peer := range slices.Concat(l.Peers, l.Guests) {
 		group.Go(func() error {
@@ -164,7 +169,7 @@ func (l *Lab) LoadWebImage(ctx context.Context) (archive string, err error) {
 			return err
 		})
 	}
-	return archive, group.Wait()
+	return group.Wait()
 }
 
 func (d *Demo) apply(ctx context.Context) error {

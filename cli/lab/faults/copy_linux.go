@@ -53,3 +53,16 @@ func Discard(peer *lab.Peer) error {
 	}
 	return err
 }
+
+// Snapshot saves the store and the volume replicas of a running host, which pauses meanwhile. Nothing of the peer may run during restore.
+func Snapshot(peer *lab.Peer) (restore func() error, err error) {
+	saved := peer.Dir + ".snapshot"
+	replace := func(from, to string) (err error) {
+		for _, part := range []string{"consensus", "copies", "incarnation"} {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(to, part)), tool("cp", "-a", filepath.Join(from, part), to))
+		}
+		return err
+	}
+	err = errors.Join(os.MkdirAll(saved, 0o700), PauseHost(peer), replace(peer.Dir, saved), ResumeHost(peer))
+	return func() error { return replace(saved, peer.Dir) }, err
+}

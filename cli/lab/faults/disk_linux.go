@@ -33,7 +33,7 @@ const freezeRequest, thawRequest = 0xc0045877, 0xc0045878
 func diskOf(peer *lab.Peer) string { return peer.Dir + ".disk" }
 
 // giveDisk mounts a disk of so many bytes as the peer's data directory, which must not exist yet: an ext4 in a sparse file.
-func giveDisk(peer *lab.Peer, size int64) error {
+func giveDisk(peer *lab.Peer, size int64, mount func(*lab.Peer) error) error {
 	if err := os.Mkdir(peer.Dir, 0o700); err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func giveDisk(peer *lab.Peer, size int64) error {
 	if err := tool("mkfs.ext4", "-q", "-F", "-m", "0", diskOf(peer)); err != nil {
 		return err
 	}
-	return mountDisk(peer)
+	return mount(peer)
 }
 
 // mountDisk takes a loop device of its own. mount would use one that the file still has, and with it the broken file system that a mount

@@ -14,6 +14,8 @@ import (
 type Config struct {
 	// Disk gives every peer's data directory a disk of its own, of so many bytes, that can be filled and broken; 0 means a directory.
 	Disk int64
+	// SlowDisks prepares those disks for SlowDisk. Their I/O then passes through this process.
+	SlowDisks bool
 	// StoreDisk gives the store in every peer's data directory a disk of its own, of so many bytes, for HangStore.
 	StoreDisk int64
 	// Memory is how many bytes of memory the pods of a peer may have together; 0 means the machine's.
@@ -36,6 +38,8 @@ type host struct {
 	clock *clock // nil for the machine's
 	relay *relay // nil for a line that is as it should be
 	disk  bool   // it has one of its own
+
+	slowDisk *slowDisk // nil without Config.SlowDisks
 }
 
 // New makes an injector. Its Equip belongs into the lab's Config.
@@ -59,7 +63,12 @@ func (i *Injector) Equip(peer *lab.Peer) error {
 	}
 	if i.cfg.Disk > 0 {
 		h.disk = true
-		if err := giveDisk(peer, i.cfg.Disk); err != nil {
+		mount := mountDisk
+		if i.cfg.SlowDisks {
+			h.slowDisk = &slowDisk{size: i.cfg.Disk}
+			mount = h.slowDisk.mount
+		}
+		if err := giveDisk(peer, i.cfg.Disk, mount); err != nil {
 			return err
 		}
 	}

@@ -110,3 +110,14 @@ func limit(name string, rate uint64) error {
 	}
 	return nil
 }
+
+// BlockTunnel drops WireGuard's packets from and to a host at its switch port, as a provider's firewall would. The host's own rules do not change.
+func BlockTunnel(peer *lab.Peer) (unblock func() error, err error) {
+	nft := func(script string) error {
+		return peer.Host.AtCable(func(cable, _ string) error { return tool("nft", fmt.Sprintf(script, cable)) })
+	}
+	return func() error { return nft("delete table netdev %s") }, nft(`table netdev %[1]s {
+		chain sent { type filter hook ingress device %[1]q priority 0; udp dport 51820 drop; }
+		chain received { type filter hook egress device %[1]q priority 0; udp dport 51820 drop; }
+	}`)
+}
