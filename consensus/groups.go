@@ -158,7 +158,7 @@ func (g *groups) take(ctx context.Context, r *replica, step shardmap.Step, m mem
 	case shardmap.TransferAway:
 		// shardmap.Next chose the target without knowing which peers are alive.
 		to := step.Replica
-		if status, err := g.peers.status(ctx, step.Peer, r.shard); err != nil || status.ReplicaID != to {
+		if status, err := g.peers.status(ctx, step.Peer, r.shard); err != nil || status.ReplicaID != to || !g.keepsUp(ctx, r, to) {
 			other, found := g.successor(ctx, r)
 			if !found {
 				return fmt.Errorf("%v replica %d on peer %s: it is unreachable, and no other replica can lead", step.Kind, to, step.Peer)

@@ -1,11 +1,15 @@
 package consensus
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"shoal/consensus/readlease"
+	"shoal/internal/sleep"
 )
 
 const (
@@ -15,10 +19,12 @@ const (
 	// headStart is how long a voter has to confirm that it can lead before the next voter is asked too: a host without power never
 	// responds. Asking all voters at once would give every shard to the nearest one.
 	headStart = 50 * time.Millisecond
+	// keepsUpEvery is how often a transfer checks its target's progress.
+	keepsUpEvery = 2 * time.Millisecond
 )
 
 // TransferLeadership transfers the shard's leadership from the local replica to the peer's voting replica, and waits until this host no
-// longer leads. Raft may drop a transfer, so the request is repeated until ctx is done.
+// longer leads. Raft may drop a transfer, so the request is repeated until ctx is done. No request is made while the target lags.
 func (g *groups) TransferLeadership(ctx context.Context, shard uint64, peer string) error {
 	for {
 		r, here := g.replicas.get(shard)
@@ -38,7 +44,9 @@ func (g *groups) TransferLeadership(ctx context.Context, shard uint64, peer stri
 		if to == 0 {
 			return fmt.Errorf("shard %d: peer %s holds no vote", shard, peer)
 		}
-		if err := r.raft.nh.RequestLeaderTransfer(r.shard, to); err != nil {
+		if !g.keepsUp(ctx, r, to) {
+			g.cfg.Logger.Debug("leadership transfer waits for its target to catch up", "shard", shard, "peer", peer)
+		} else if err := r.raft.nh.RequestLeaderTransfer(r.shard, to); err != nil {
 			g.cfg.Logger.Debug("leadership transfer", "shard", shard, "error", err)
 		}
 		select {
@@ -46,6 +54,25 @@ func (g *groups) TransferLeadership(ctx context.Context, shard uint64, peer stri
 			return fmt.Errorf("shard %d: leadership was not taken over: %w", shard, ctx.Err())
 		case <-changed:
 		case <-time.After(5 * g.cfg.RTT):
+		}
+	}
+}
+
+// keepsUp reports whether a follower responds within an election timeout, and by then has the leader's present log. Raft drops all proposals while
+// it waits for the target of a transfer. A complete log alone proves too little: a host whose disk hangs has the whole log of an idle shard.
+func (g *groups) keepsUp(ctx context.Context, r *replica, follower uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, readlease.ElectionTicks*g.cfg.RTT)
+	defer cancel()
+	before := r.progress.all()[follower].confirmations
+	own := g.replicas.logs.Position(r.shard, r.id)
+	own.Voted = false
+	_, _ = r.readMembers(ctx) // asks every voter for a confirmation
+	for {
+		if remote := r.progress.all()[follower]; remote.confirmations > before && remote.durable.Covers(own) {
+			return true
+		}
+		if sleep.For(ctx, keepsUpEvery) != nil {
+			return false
 		}
 	}
 }
@@ -83,12 +110,13 @@ func (g *groups) offerAll(ctx context.Context) bool {
 	return offered.Load()
 }
 
-// successor picks a voter on another peer that is running and does not decline leadership.
+// successor picks a voter on another peer that is running and does not decline leadership. It picks a voter that lags only if all do,
+// because this replica must stop leading in any case.
 func (g *groups) successor(ctx context.Context, r *replica) (uint64, bool) {
 	ctx, cancel := context.WithTimeout(ctx, readAttempt)
 	defer cancel()
 	var asking sync.WaitGroup
-	var chosen atomic.Uint64
+	var chosen, lagging atomic.Uint64
 	for id, peer := range r.voters() {
 		if id == r.id || ctx.Err() != nil {
 			continue
@@ -96,7 +124,10 @@ func (g *groups) successor(ctx context.Context, r *replica) (uint64, bool) {
 		answered := make(chan struct{})
 		asking.Go(func() {
 			defer close(answered)
-			if status, err := g.peers.status(ctx, peer, r.shard); err == nil && status.ReplicaID == id && !status.Declines {
+			if status, err := g.peers.status(ctx, peer, r.shard); err != nil || status.ReplicaID != id || status.Declines {
+				return
+			}
+			if lagging.Store(id); g.keepsUp(ctx, r, id) {
 				chosen.CompareAndSwap(0, id)
 				cancel()
 			}
@@ -108,5 +139,6 @@ func (g *groups) successor(ctx context.Context, r *replica) (uint64, bool) {
 		}
 	}
 	asking.Wait()
-	return chosen.Load(), chosen.Load() != 0
+	to := cmp.Or(chosen.Load(), lagging.Load())
+	return to, to != 0
 }

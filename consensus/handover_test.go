@@ -2,6 +2,7 @@ package consensus_test
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -55,6 +56,43 @@ func TestASilentVoterKeepsNobodyFromHandingOver(t *testing.T) {
 			if !hosts["b"].Leads(shard) {
 				t.Errorf("shard %d is led by %q", shard, status(a, shard).Leader)
 			}
+		}
+	})
+}
+
+// TestTransferWaitsForTheTargetToCatchUp: raft drops all proposals while it waits for a transfer's target.
+func TestTransferWaitsForTheTargetToCatchUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, hosts, disks := consensustest.NewNetwork(), map[string]*consensus.Host{}, map[string]*consensustest.Disk{}
+		for _, peer := range []string{"a", "b", "c"} {
+			disks[peer] = consensustest.NewDisk()
+			hosts[peer] = network.Open(t, peer, "/shoal", func(c *consensus.Config) { c.FS = disks[peer].FS() })
+		}
+		a := hosts["a"]
+		consensustest.Found(t, a)
+		place(t, a, 1, voters("a", "b", "c")...)
+		place(t, a, 2, voters("a", "b", "c")...)
+		synctest.Wait()
+		disks["c"].Stall()
+		mustPut(t, a, 2, "k", "v") // blocks c, whose log of shard 1 is still complete
+		synctest.Wait()
+
+		transferred := make(chan error, 1)
+		go func() { transferred <- a.TransferLeadership(within(t, timeout), 1, "c") }()
+		for range 20 {
+			time.Sleep(20 * time.Millisecond)
+			begun := time.Now()
+			if mustPut(t, a, 1, "k", "v"); time.Since(begun) > 0 {
+				t.Errorf("a write waited for %s of simulated time", time.Since(begun))
+			}
+		}
+		a.HandOver(t.Context())
+		if !hosts["b"].Leads(1) || !hosts["b"].Leads(2) {
+			t.Errorf("after the handover: %+v", a.Status())
+		}
+		disks["c"].Resume()
+		if err := errors.Join(<-transferred, hosts["b"].TransferLeadership(within(t, timeout), 1, "c")); err != nil {
+			t.Fatal(err)
 		}
 	})
 }

@@ -148,7 +148,7 @@ func (h *Host) start() error {
 	return nil
 }
 
-// DiskID returns the random ID that the data directory got when it was created.
+// DiskID returns the random ID that the data directory got when it was created, or last rolled back.
 func (h *Host) DiskID() string { return h.dir.DiskID() }
 
 // SyncStats says how long the disk takes to make the raft log durable.

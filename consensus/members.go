@@ -63,6 +63,7 @@ func (r *replica) readMembers(ctx context.Context) (membership, error) {
 	}
 	slices.Sort(out.Removed)
 	r.members.Store(&out)
+	r.progress.prune(out)
 	return out, nil
 }
 

@@ -76,10 +76,12 @@ func transportOf(cfg Config) *transport.Factory {
 	}
 }
 
-// senders tells the transport which peer may send messages as which replica: see transport.Factory.
+// senders tells the transport which peer may send messages as which replica, and what it has acknowledged: see transport.Factory.
 type senders interface {
 	owner(shard, replica uint64) string
 	removed(shard, replica uint64) bool
+	receipts(peer string) []raftpb.Message
+	incoming(raftpb.MessageBatch) raftpb.MessageBatch
 }
 
 // open imports the planned recoveries and starts dragonboat. events receives dragonboat's system events.
@@ -98,7 +100,12 @@ func (r *raft) open(f *manifest.Dir, logs *logstore.Factory, leases *readlease.L
 	}
 	t := transportOf(r.cfg)
 	t.Owner, t.Removed = of.owner, of.removed
-	t.Incoming = func(b raftpb.MessageBatch) raftpb.MessageBatch { logs.Incoming(b); return leases.Incoming(b) }
+	t.Preface = of.receipts
+	t.Incoming = func(b raftpb.MessageBatch) raftpb.MessageBatch {
+		b = of.incoming(b)
+		logs.Incoming(b)
+		return leases.Incoming(b)
+	}
 	t.Outgoing = func(b raftpb.MessageBatch) raftpb.MessageBatch { return leases.Outgoing(logs.Outgoing(b)) }
 	t.Timeout = r.cfg.RTT // heartbeat responses wait up to a tick, to share a batch with this host's own heartbeats
 	c := nodeHostConfig(r.cfg, f.RaftDir(), logs, t)

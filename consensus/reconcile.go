@@ -37,6 +37,7 @@ func (c *reconciler) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := c.changed.wait()
 		c.stopGivenUp()
+		c.replicas.quarantineRolledBack()
 		for _, a := range c.routes.all() {
 			if c.dir.Recovering(a.Shard) {
 				continue
@@ -44,6 +45,7 @@ func (c *reconciler) run(ctx context.Context) {
 			bounded, cancel := context.WithTimeout(ctx, stepTimeout)
 			err := c.reconcile(bounded, a)
 			cancel()
+			c.replicas.quarantineRolledBack() // each step may have waited for a muted replica
 			if ctx.Err() == nil {
 				c.catalog.setTrouble(a.Shard, err)
 			}

@@ -40,6 +40,7 @@ type replica struct {
 	batches       batches
 	lease         *readlease.Lease
 	detour        detour
+	progress      progress
 	snapshots     snapshots
 	// withholds is set if the replica was started during a recovery: see Config.Withheld.
 	withholds func(ctx context.Context, cmd []byte) bool

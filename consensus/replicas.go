@@ -42,6 +42,7 @@ type replicas struct {
 	failed *ending
 	// contained are replicas that are being stopped for a fault of their own.
 	contained map[raftio.NodeInfo]bool
+	rollback  rollback
 }
 
 func newReplicas(r *raft, f *manifest.Dir, c *clock) *replicas {

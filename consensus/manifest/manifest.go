@@ -42,6 +42,8 @@ type state struct {
 	// Disk is a random ID from the directory's creation. A replica ID is bound to it, so that a wiped disk cannot return under an ID that
 	// has voted, which would let raft diverge.
 	Disk string `json:"disk"`
+	// RolledBack is set from the discovery that the disk has lost acknowledged writes until the host has dealt with that.
+	RolledBack bool `json:"rolledBack,omitempty"`
 	// Founding is set while a new cluster is being initialized.
 	Founding bool      `json:"founding,omitempty"`
 	Replicas []Replica `json:"replicas"`
@@ -86,11 +88,7 @@ func Open(fs config.IFS, dir, cluster, peer string) (*Dir, error) {
 	}
 	b, err := f.read(stateFile)
 	if errors.Is(err, os.ErrNotExist) {
-		var id [8]byte
-		if _, err := rand.Read(id[:]); err != nil {
-			return nil, err
-		}
-		f.state = state{Format: stateFormat, Cluster: cluster, Peer: peer, Disk: hex.EncodeToString(id[:])}
+		f.state = state{Format: stateFormat, Cluster: cluster, Peer: peer, Disk: newDiskID()}
 		return f, f.replace(stateFile, f.state)
 	}
 	if err != nil {
@@ -110,6 +108,12 @@ func Open(fs config.IFS, dir, cluster, peer string) (*Dir, error) {
 	}
 	f.noteHolding()
 	return f, nil
+}
+
+func newDiskID() string {
+	var id [8]byte
+	_, _ = rand.Read(id[:]) // never fails
+	return hex.EncodeToString(id[:])
 }
 
 func (f *Dir) read(name string) ([]byte, error) {
@@ -164,7 +168,7 @@ func (f *Dir) writeSynced(path string, b []byte) error {
 	return errors.Join(err, file.Sync(), file.Close())
 }
 
-// DiskID returns the random ID that the directory got at its creation.
+// DiskID returns the random ID that the directory got at its creation, or at its last rollback.
 func (f *Dir) DiskID() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

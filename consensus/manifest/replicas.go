@@ -47,6 +47,30 @@ func (f *Dir) Quarantine(shard, replica uint64, why string) (done bool, err erro
 	return done, err
 }
 
+// QuarantineAll quarantines every replica of a disk that was rolled back. The disk gets a new ID, so that it also restarts no replica that was
+// created after the snapshot.
+func (f *Dir) QuarantineAll(why string) error {
+	return f.change(func(s *state) {
+		s.Disk = newDiskID()
+		s.RolledBack = true
+		for i := range s.Replicas {
+			s.Replicas[i].Quarantine = why
+		}
+	})
+}
+
+// SetRolledBack records the discovery of a rollback, or that the host has dealt with it.
+func (f *Dir) SetRolledBack(on bool) error {
+	return f.change(func(s *state) { s.RolledBack = on })
+}
+
+// RolledBack returns what SetRolledBack or QuarantineAll has recorded.
+func (f *Dir) RolledBack() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.state.RolledBack
+}
+
 // amend changes a replica's record unless it was dropped, so that a caller with an older list of records cannot bring one back.
 func (f *Dir) amend(shard, replica uint64, alter func(*Replica)) (found bool, err error) {
 	err = f.change(func(s *state) {

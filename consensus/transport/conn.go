@@ -24,6 +24,9 @@ type messageConn struct {
 	log    *slog.Logger
 	// outgoing filters the messages to send. Nil lets all pass.
 	outgoing func(raftpb.MessageBatch) raftpb.MessageBatch
+	// preface is Factory.Preface for this peer, or nil. prefaced is the stream that has got it.
+	preface  func() []raftpb.Message
+	prefaced *stream
 	// timeout is how long non-urgent messages may be delayed.
 	timeout time.Duration
 }
@@ -65,6 +68,10 @@ func (c *messageConn) SendMessageBatch(b raftpb.MessageBatch) error {
 	if len(b.Requests) == 0 || !c.usable() {
 		return nil
 	}
+	if c.preface != nil && c.prefaced != c.stream {
+		c.prefaced = c.stream
+		b.Requests = append(c.preface(), b.Requests...)
+	}
 	timeout := time.Duration(0)
 	if noHurry(b.Requests) {
 		timeout = c.timeout
@@ -95,7 +102,11 @@ func noHurry(messages []raftpb.Message) bool {
 // GetConnection returns a connection for the messages of many shards.
 func (t *transport) GetConnection(ctx context.Context, target string) (raftio.IConnection, error) {
 	find := func() (*stream, error) { return t.shared(ctx, target) }
-	return &messageConn{find: find, log: t.Logger, outgoing: t.Outgoing, timeout: t.Timeout}, nil
+	c := &messageConn{find: find, log: t.Logger, outgoing: t.Outgoing, timeout: t.Timeout}
+	if t.Preface != nil {
+		c.preface = func() []raftpb.Message { return t.Preface(target) }
+	}
+	return c, nil
 }
 
 // shared returns the stream to a peer, and dials it if there is none.

@@ -67,6 +67,8 @@ type Factory struct {
 	Removed func(shard, replica uint64) bool
 	// Outgoing and Incoming filter the messages that raft sends and receives. Nil lets all pass.
 	Outgoing, Incoming func(raftpb.MessageBatch) raftpb.MessageBatch
+	// Preface returns messages that precede all others on a new connection to a peer. It may be nil.
+	Preface func(peer string) []raftpb.Message
 	// Timeout is how long heartbeat responses may wait for other messages to the same peer, so that the responses of many shards wake it only once.
 	Timeout time.Duration
 }
