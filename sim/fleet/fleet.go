@@ -189,9 +189,9 @@ func (f *Fleet) Stop(m *Machine) error {
 // Containers run on.
 func (f *Fleet) Kill(m *Machine) {
 	l := f.life(m)
-	m.disk.Fail()
 	close(l.killed)
 	f.Network.Reset(m.Address)
+	m.disk.Fail() // after the network, or the peer could acknowledge a write that its disk forgets
 	l.stop()
 	<-l.done // what is left of it runs to its end behind closed doors
 	f.Network.Reset(m.Address)
