@@ -23,6 +23,6 @@ link traefik bash hack/traefik.sh
 if [ -x $into/usr/sbin/nginx ] && [ -x $into/usr/sbin/runc ] && [ -x $into/usr/bin/docker-registry ]; then
     exit 0
 fi
-bash hack/setup.sh libpcre2-8-0 libssl3 libcrypt1 zlib1g libseccomp2 # what nginx and runc link
+bash hack/setup.sh nginx libseccomp2 # also installs what nginx and runc link
 echo "bench: fetching nginx, runc and docker-registry"
 unpack_packages $into nginx runc docker-registry
