@@ -6,6 +6,7 @@ export CGO_ENABLED=0
 mode=check flags=()
 if [ "${1:-}" = --race ]; then
     CGO_ENABLED=1 mode=race flags=(-race)
+    export SHOAL_TIMEOUT_SCALE=5
 fi
 . hack/gotest.sh
 

@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0
+export SHOAL_TIMEOUT_SCALE=5 # the race detector slows tests down
 . hack/gotest.sh
 
 case "$*" in

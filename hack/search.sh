@@ -16,7 +16,7 @@ if [ $# -gt 0 ]; then
     packages=$(go list "$@")
 else
     packages=$(go list -f '{{.ImportPath}} {{join .TestImports " "}} {{join .XTestImports " "}} ' ./... |
-        awk '$1 != "shoal/e2e" && /^shoal\/sim\/(fleet|model) | (pgregory.net\/rapid|shoal\/internal\/testkit\/[a-z]*seed[a-z]*) / { print $1 }')
+        awk '$1 != "shoal/e2e" && /^shoal\/sim\/(fleet|model) | (pgregory.net\/rapid|shoal\/internal\/testkit\/testseed) / { print $1 }')
     bash hack/test-downloads.sh fast
 fi
 
