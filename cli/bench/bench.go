@@ -87,6 +87,8 @@ var results = []figure{
 	{"logs", "a search of archived logs, beside zstd and grep", measureLogs},
 	{"outage", "a network outage of 15 s ends → writes resume", measureOutage},
 	{"loss", "kill of a peer → everything works again", measureLoss},
+	{"visitor", "a site with PHP, MariaDB and Redis: kill of the database's host → the site works again", measureDeadHost},
+	{"visitor-sick", "the same for a failed or hung disk, a blocked tunnel, and hung helper processes", measureSickHosts},
 	{"endpoint", "kill of the host with the API address → a new client is answered, an informer resumes", measureEndpoint},
 	{"moves", "PostgreSQL under pgbench: the volume server killed, its host drained, its host killed", measureMoves},
 	{"maintenance", "failed requests during a rolling reboot; the pause while a local volume moves, beside tar", measureMaintenance},

@@ -34,6 +34,11 @@ func (s *session) runBenchmarks(ctx context.Context, pattern string, more ...str
 }
 
 func (s *session) runBenchmarksOf(ctx context.Context, name, pattern string, more ...string) ([]goBenchmark, error) {
+	arguments := []string{"-test.run", "^$", "-test.bench", pattern, "-test.benchtime", "1x", "-test.timeout", benchmarkLimit.String()}
+	return s.runBenchmarkBinary(ctx, name, append(arguments, more...))
+}
+
+func (s *session) runBenchmarkBinary(ctx context.Context, name string, arguments []string) ([]goBenchmark, error) {
 	program, err := findProgram(name)
 	if err != nil {
 		return nil, err
@@ -43,7 +48,6 @@ func (s *session) runBenchmarksOf(ctx context.Context, name, pattern string, mor
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	arguments := append([]string{"-test.run", "^$", "-test.bench", pattern, "-test.benchtime", "1x", "-test.timeout", benchmarkLimit.String()}, more...)
 	command := exec.CommandContext(ctx, program, arguments...)
 	command.Env = append(os.Environ(), "TMPDIR="+dir) // its stores are on the disk that is measured
 	command.Cancel = func() error { return command.Process.Signal(os.Interrupt) }
