@@ -148,6 +148,21 @@ func (c Cgroup) Adopt(matches func(args []string) bool) error {
 	return nil
 }
 
+// Find returns a process in the cgroup whose arguments begin with args, or 0. It needs no response from that process.
+func (c Cgroup) Find(args ...string) int {
+	for _, dir := range c.Dirs() {
+		procs, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs")) // an empty cgroup may have been removed
+		for word := range strings.FieldsSeq(string(procs)) {
+			line, _ := os.ReadFile("/proc/" + word + "/cmdline") // the process may have exited
+			if _, rest, _ := strings.Cut(string(line), "\x00"); strings.HasPrefix(rest, strings.Join(args, "\x00")+"\x00") {
+				pid, _ := strconv.Atoi(word)
+				return pid
+			}
+		}
+	}
+	return 0
+}
+
 // siblings returns the other processes in the caller's cgroup.
 func (h hierarchy) siblings() (pids []int, err error) {
 	groups, err := os.ReadFile("/proc/self/cgroup")

@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/hang"
 	"shoal/internal/pidfd"
 	"shoal/internal/rules/deadlines"
 	"shoal/runtime/containerd/failure"
@@ -68,11 +69,13 @@ type DaemonConfig struct {
 	Logger     *slog.Logger
 }
 
-// Daemon is a running containerd of our own, restarted when it dies.
+// Daemon is a running containerd of our own, restarted when it dies or hangs.
 type Daemon struct {
 	config DaemonConfig
 	cancel context.CancelFunc
 	done   chan struct{}
+
+	watchdog hang.Watchdog
 
 	// inTurn is when the daemon may stand in for the peer, if it has replaced one that did not: see watched.
 	inTurn time.Time
@@ -121,6 +124,7 @@ func StartDaemon(ctx context.Context, config DaemonConfig) (*Daemon, error) {
 		return nil, err
 	}
 	go d.supervise(run, process)
+	go d.killIfHung(run)
 	return d, nil
 }
 

@@ -8,19 +8,15 @@ import (
 	"log/slog"
 	"os"
 	"strconv"
-	"sync/atomic"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"shoal/cli/peer-shim/reaper"
+	"shoal/internal/hang"
 	"shoal/runtime/containerd/shimapi"
 )
 
 const (
-	pingInterval = 2 * time.Second
 	// hangLimit is how long either process waits for the other before it kills that process.
-	hangLimit = 10 * time.Second
+	hangLimit = hang.Limit
 
 	// oomScore is below that of every container, so that the kernel kills all pods before a shim.
 	oomScore = -999
@@ -28,32 +24,17 @@ const (
 	maxLog = 4 << 20
 )
 
-// killIfHung pings the server until it exits. It counts ticks instead of reading the clock, so time in which the whole host was paused does not
-// count.
+// killIfHung pings the server until it exits.
 func (s *supervisor) killIfHung(server *reaper.Child) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	ticker := time.NewTicker(pingInterval)
-	defer ticker.Stop()
-	var pending atomic.Bool
-	var waited time.Duration
-	for {
-		select {
-		case <-server.Exited:
-			return
-		case <-ticker.C:
-		}
-		switch waited += pingInterval; {
-		case !pending.Swap(true):
-			waited = 0
-			go func() { pending.Store(shimapi.Hangs(ctx, s.dir)) }()
-		case waited == hangLimit:
-			slog.Error("the shim's server does not respond, killing it", "after", waited)
-			_ = server.Signal(unix.SIGQUIT) // logs the goroutines' stacks, if the server can still run
-		case waited > hangLimit:
-			_ = server.Signal(unix.SIGKILL) // it may have exited
-		}
-	}
+	go new(hang.Watchdog).Run(ctx, hang.Target{
+		Name:  "the shim's server",
+		Hangs: func(ctx context.Context) bool { return shimapi.Hangs(ctx, s.dir) },
+		PID:   func() int { return server.PID },
+		Log:   slog.Default(),
+	})
+	<-server.Exited
 }
 
 // avoidOOMKiller matters for a peer that was not started by Shoal's systemd unit. The server inherits the score, and containers set their own.

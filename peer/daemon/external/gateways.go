@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"path/filepath"
+	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	corev1 "k8s.io/api/core/v1"
@@ -50,6 +51,14 @@ func (e *Edge) Gather() ([]*dto.MetricFamily, error) {
 		return open.gateway.Gather()
 	}
 	return nil, nil
+}
+
+// Unresponsive returns for how long this host's gateway process has not responded, or 0.
+func (e *Edge) Unresponsive() time.Duration {
+	if open := e.open.Load(); open != nil {
+		return open.gateway.Program.Unresponsive()
+	}
+	return 0
 }
 
 // Failures are the endpoints that this host's gateway cannot use.

@@ -78,6 +78,9 @@ type Program interface {
 	Idle() error
 	// Ended receives when the program has ended by itself.
 	Ended() <-chan struct{}
+	// KillIfHung kills the process whenever it stops responding, until ctx ends. Unresponsive is how long it has not responded.
+	KillIfHung(ctx context.Context)
+	Unresponsive() time.Duration
 }
 
 // Gateway is the loop of one host.
@@ -190,6 +193,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		return feed.NewDataShards(ctx, g.Host, shards, func(shard uint64) { follow(shard, dataKinds) })
 	})
 	group.Go(func() error { return g.contents.run(ctx) })
+	group.Go(func() error { g.Program.KillIfHung(ctx); return nil })
 	group.Go(func() error { return g.loop(ctx, len(metaKinds)+len(shards)*len(dataKinds)) })
 	err = group.Wait()
 	if g.Peer.Leaves() {

@@ -43,6 +43,10 @@ func (p *program) Apply(_ context.Context, t table.Table) ([]string, error) {
 func (p *program) Idle() error            { p.tables <- table.Table{}; return nil }
 func (p *program) Ended() <-chan struct{} { return p.ended }
 
+func (*program) KillIfHung(context.Context) {}
+
+func (*program) Unresponsive() time.Duration { return 0 }
+
 func put(t *testing.T, host *consensus.Host, shard uint64, key string, object runtime.Object) {
 	t.Helper()
 	op := store.Op{Key: key, Delete: object == nil}

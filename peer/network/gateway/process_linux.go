@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"shoal/internal/detached"
+	"shoal/internal/hang"
 	"shoal/internal/pidfd"
 	"shoal/mesh/gateway/control"
 	"shoal/mesh/gateway/table"
@@ -49,6 +50,7 @@ type Process struct {
 	ended   chan struct{}
 	// collecting has the IDs of the processes whose access logs are read.
 	collecting sync.Map
+	watchdog   hang.Watchdog
 }
 
 // NewProcess starts nothing yet.
@@ -148,10 +150,15 @@ func (p *Process) socketOf(program string) string {
 	return filepath.Join(p.StateDir, socketPrefix+version+socketSuffix)
 }
 
+// sockets lists the control sockets of all versions.
+func (p *Process) sockets() []string {
+	sockets, _ := filepath.Glob(filepath.Join(p.StateDir, socketPrefix+"*"+socketSuffix)) // the pattern is right
+	return sockets
+}
+
 // retire ends every gateway program of this peer but one, when its connections have ended.
 func (p *Process) retire(ctx context.Context, but string, within time.Duration) {
-	sockets, _ := filepath.Glob(filepath.Join(p.StateDir, socketPrefix+"*"+socketSuffix)) // the pattern is right
-	for _, socket := range sockets {
+	for _, socket := range p.sockets() {
 		if socket == but {
 			continue
 		}
