@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 
 	"github.com/containerd/containerd/v2/client"
@@ -101,7 +102,7 @@ func (s *Store) Unpack(ctx context.Context, i *Image) error {
 	return fmt.Errorf("%w: %s", engine.ErrImageNotFound, i.ID)
 }
 
-// Import implements engine.Images.
+// Import implements engine.Images. It repairs the files of an image that is already here.
 func (s *Store) Import(ctx context.Context, tarball io.Reader) ([]engine.Image, error) {
 	ctx = s.in(ctx)
 	plain, err := compression.DecompressStream(tarball)
@@ -132,6 +133,13 @@ func (s *Store) Import(ctx context.Context, tarball io.Reader) ([]engine.Image, 
 			// Half an image must not look like one.
 			deleteErr := failure.IgnoreNotFound(s.config.Client.ImageService().Delete(ctx, image.Name))
 			return nil, errors.Join(fmt.Errorf("unpack %s: %w", image.Name, failure.Disk(err)), deleteErr)
+		}
+		if _, err := s.index.lookup(info.ID); err == nil && !slices.ContainsFunc(list, func(i engine.Image) bool { return i.ID == info.ID }) {
+			if err := s.repair(ctx, image); failure.DiskFull(err) {
+				s.config.Logger.Warn("no space to verify the files of an image that was already here", "image", image.Name, "error", err)
+			} else if err != nil {
+				return nil, fmt.Errorf("unpack %s again: %w", image.Name, err)
+			}
 		}
 		list = append(list, s.index.add(info).public())
 	}
