@@ -18,6 +18,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/record"
 
+	"shoal/consensus"
+	"shoal/consensus/consensustest"
 	"shoal/mesh/membership"
 	"shoal/peer/api/apitest"
 	"shoal/peer/pki"
@@ -278,4 +280,42 @@ func TestAgentKeepsAReplicaThatAcceptSupersedes(t *testing.T) {
 	if strays := b.agent.Strays(); !slices.Equal(strays, []string{kept[0].Path}) {
 		t.Errorf("the orphans are %q, want the kept replica", strays)
 	}
+}
+
+func TestAgentFailsADeletedReplicaOnlyOnceAnotherIsInSync(t *testing.T) {
+	w := newWorld(t)
+	a := w.startHost("a")
+	v := w.provision(newClaim("replicated", "a"))
+	a.awaitOpen(v)
+	v.must(os.RemoveAll(a.replicas(v)[0].Path))
+	v.awaitCondition(controller.Replicated, "the replica on a was deleted from its disk")
+	v.stays("a:sync")
+	w.startHost("b", a)
+	v.await("a:failed b:sync")
+	v.awaitCondition(controller.Replicated, control.FilesDeleted)
+}
+
+// TestAgentNeverServesARolledBackReplica: the record still has the replica in sync, and the only newer one is unreachable.
+func TestAgentNeverServesARolledBackReplica(t *testing.T) {
+	v, a, b := resynced(t)
+	for a.crash(); v.state() != "a:sync b:sync"; a.crash() { // on a busy machine, the primary may have given b up once more
+		a.start()
+		v.await("a:sync b:sync")
+	}
+	b.crash()
+	network, dir := consensustest.NewNetwork(), t.TempDir()
+	v.must(consensus.MarkRolledBack(network.Config("a", dir), "restored"))
+	a.config.Store = network.Open(t, "a", dir, nil)
+	a.start()
+	v.eventually("the agent has dealt with the rollback", func() error {
+		if a.config.Store.RolledBack() {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	if r := v.record(); r.On(a.config.PeerID).InSync || !r.On(b.config.PeerID).InSync || a.attracts(v) {
+		t.Fatalf("the volume is %q, and a attracts its pods: %t", v.state(), a.attracts(v))
+	}
+	b.start()
+	v.await("a:sync b:sync")
 }

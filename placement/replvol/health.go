@@ -43,7 +43,7 @@ func (r *Record) Health(alive func(*Member) bool) Health {
 		if trouble := m.trouble(alive(m)); trouble != "" {
 			troubles = append(troubles, "the replica on "+m.Node+" "+trouble)
 		}
-		damaged = damaged || m.InSync && (m.Full || m.Hung || m.Lost > 0)
+		damaged = damaged || m.InSync && (m.Full || m.Hung || m.Unlinked || m.Lost > 0)
 	}
 	h := Health{State: Healthy, InSync: len(good), Message: fmt.Sprintf("%d of %d replicas in sync", len(good), r.Want)}
 	switch {
@@ -86,6 +86,8 @@ func (m *Member) trouble(alive bool) string {
 		return "is incomplete, and its node is unreachable"
 	case !alive:
 		return lacks + ", and its node is unreachable"
+	case m.Unlinked:
+		return "was deleted from its disk, and is lost when peer-volumes restarts: back the volume up now"
 	case m.Hung:
 		return "is on a disk that does not respond"
 	case m.Full:

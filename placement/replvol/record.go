@@ -85,9 +85,11 @@ type Member struct {
 	FailedAt time.Time `json:"failedAt,omitzero"`
 	Full     bool      `json:"full,omitempty"`
 	Hung     bool      `json:"hung,omitempty"`
-	Mended   int       `json:"mended,omitempty"` // repaired blocks
-	Lost     int       `json:"lost,omitempty"`
-	Scrubbed int64     `json:"scrubbed,omitempty"`
+	// Unlinked says that the replica's files were deleted, and exist only while the volume server has them open.
+	Unlinked bool  `json:"unlinked,omitempty"`
+	Mended   int   `json:"mended,omitempty"` // repaired blocks
+	Lost     int   `json:"lost,omitempty"`
+	Scrubbed int64 `json:"scrubbed,omitempty"`
 	// Has and Knows are the replica's report to an unsure record. Has is its version, as epoch and bytes, and Knows lists
 	// the replicas that it last knew of.
 	Has   []uint64 `json:"has,omitempty"`
@@ -137,6 +139,9 @@ func (r *Record) Drop(m *Member, now time.Time) bool {
 	m.Dropped = m.Dropped || r.leave(m, now)
 	return m.Dropped
 }
+
+// Outdate takes a replica that has lost writes out of sync, so that it is resynced. It reports false for the last one in sync.
+func (r *Record) Outdate(m *Member, now time.Time) bool { return r.leave(m, now) }
 
 // leave takes a replica out of sync. It refuses, and reports false, for the last one in sync.
 func (r *Record) leave(m *Member, now time.Time) bool {

@@ -8,7 +8,7 @@ import (
 // HasStandby reports whether the volume can do without a replica: another one is in sync, on a live node with a working disk.
 func (r *Record) HasStandby(m *Member, alive func(*Member) bool) bool {
 	return r.find(func(other *Member) bool {
-		return other.ID != m.ID && other.InSync && other.Usable() && !other.Full && !other.Hung && alive(other)
+		return other.ID != m.ID && other.InSync && other.Usable() && !other.Full && !other.Hung && !other.Unlinked && alive(other)
 	}) != nil
 }
 

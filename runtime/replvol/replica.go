@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/internal/sleep"
+	"shoal/internal/sysmon"
 	"shoal/runtime/replvol/control"
 	"shoal/runtime/replvol/disk"
 	"shoal/runtime/replvol/protocol"
@@ -93,6 +94,9 @@ func (e *entry) apply(ctx context.Context, w control.Want, v *volume, shut bool)
 		status.Killed = v.close()
 		v = e.set(nil)
 	}
+	if v == nil && (e.failed != w.Copy || w.Closed || w.Delete) { // the peer has recorded any failure
+		e.s.markFailover(e.name, false)
+	}
 	switch {
 	case w.Delete:
 		if err := disk.Delete(e.s.Root, e.label(w)); err != nil {
@@ -143,6 +147,7 @@ func (e *entry) resume(g *held) {
 	}
 	e.s.hold(held{Volume: g.Volume})
 	control.CloseAll(g.files)
+	e.s.markFailover(e.name, true)
 	e.s.pods.kill(g.Pods)
 	e.fail(e.want, err, g.Pods...)
 }
@@ -205,15 +210,7 @@ func (s *Server) scrub(ctx context.Context) {
 		case <-s.scrubs:
 		case <-time.After(time.Hour):
 		}
-		var open []*volume
-		s.mu.Lock()
-		for _, e := range s.copies {
-			if e.open != nil {
-				open = append(open, e.open)
-			}
-		}
-		s.mu.Unlock()
-		for _, v := range open {
+		for _, v := range s.opened() {
 			begun, due := v.scrubIsDue()
 			if !due {
 				continue
@@ -222,6 +219,31 @@ func (s *Server) scrub(ctx context.Context) {
 				s.Log.Error("scrub failed", "volume", v.name, "error", err)
 			}
 			v.refresh()
+		}
+	}
+}
+
+// opened lists the open replicas.
+func (s *Server) opened() (open []*volume) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.copies {
+		if e.open != nil {
+			open = append(open, e.open)
+		}
+	}
+	return open
+}
+
+// filesEvery is how often the open replicas are checked for deleted files.
+const filesEvery = 5 * time.Second
+
+// watchFiles finds replicas that were deleted while they are open. Reads and scrubs use the open descriptors, and notice nothing.
+func (s *Server) watchFiles(ctx context.Context) {
+	for sleep.For(ctx, sysmon.Together(filesEvery)) == nil {
+		for _, v := range s.opened() {
+			deleted := v.disk.Deleted()
+			v.with(func() { v.stall.deleted = deleted })
 		}
 	}
 }

@@ -85,6 +85,7 @@ func Serve(ctx context.Context, c Config, listener, supervisor *os.File) error {
 	go s.outliveSupervisor()
 	go s.accept(peers)
 	go s.scrub(ctx)
+	go s.watchFiles(ctx)
 	select {
 	case <-ctx.Done():
 		return nil

@@ -31,6 +31,8 @@ type stall struct {
 	blocked           int           // writes that wait for space
 	resumedAt         time.Duration // when the last such write ended
 	hung              int           // operations that have exceeded hungTimeout
+	killedPods        bool          // the replica failed under its pods
+	deleted           bool          // the replica's files exist only while they are open
 	marked            bool          // in control.Place.StalledDir
 }
 
@@ -42,6 +44,8 @@ func (v *volume) stalled() string {
 		return control.DiskFull
 	case v.stall.hung > 0:
 		return control.DiskHung
+	case v.stall.deleted:
+		return control.FilesDeleted
 	default:
 		return ""
 	}
@@ -49,19 +53,24 @@ func (v *volume) stalled() string {
 
 // markStalled asks for a failover in a way that does not need the peer: other peers stop waiting for its restart (package vouch).
 func (v *volume) markStalled(stalled bool) {
-	wanted := stalled && v.attachment != nil && len(v.want.Record.InSync) > 1
+	wanted := (stalled && v.attachment != nil || v.stall.killedPods) && len(v.want.Record.InSync) > 1
 	if wanted == v.stall.marked {
 		return
 	}
 	v.stall.marked = wanted
+	v.s.markFailover(v.name, wanted)
+}
+
+// markFailover creates or removes a volume's file in control.Place.StalledDir.
+func (s *Server) markFailover(volume string, wanted bool) {
 	var err error
-	if path := filepath.Join(v.s.StalledDir(), v.name); wanted {
-		err = errors.Join(os.MkdirAll(v.s.StalledDir(), 0o700), os.WriteFile(path, nil, 0o600))
+	if path := filepath.Join(s.StalledDir(), volume); wanted {
+		err = errors.Join(os.MkdirAll(s.StalledDir(), 0o700), os.WriteFile(path, nil, 0o600))
 	} else {
-		err = os.Remove(path)
+		err = os.RemoveAll(path)
 	}
 	if err != nil {
-		v.s.Log.Warn("cannot record the state of a stalled volume", "volume", v.name, "error", err)
+		s.Log.Warn("cannot record the state of a stalled volume", "volume", volume, "error", err)
 	}
 }
 

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"shoal/internal/testkit/polling"
 	"shoal/runtime/replvol/control"
@@ -67,4 +70,39 @@ func TestAStallEndsWithTheBlockedWrite(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestFailedVolumeAsksForFailoverUntilThePeerClosesIt(t *testing.T) {
+	socket := func() *os.File {
+		own, other, err := control.Pair(unix.SOCK_SEQPACKET)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { control.CloseAll([]*os.File{own, other}) })
+		return own
+	}
+	for _, c := range []struct {
+		attached, want bool
+		inSync         []protocol.CopyID
+	}{{true, true, []protocol.CopyID{1, 2}}, {true, false, []protocol.CopyID{1}}, {false, false, []protocol.CopyID{1, 2}}} {
+		supervisor, err := control.FileConn(socket())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer supervisor.Close()
+		config := Config{Place: control.Place{Root: t.TempDir(), StateDir: t.TempDir(), Cluster: "cluster"}, Log: slog.New(slog.DiscardHandler)}
+		e := &entry{name: "data", s: &Server{Config: config, supervisor: supervisor, pods: newFreezer(config), attachments: map[string]*held{}}}
+		record := protocol.Record{Revision: 1, InSync: c.inSync, Copies: c.inSync}
+		want := control.Want{Copy: 1, Size: protocol.ExtentSize, Blank: true, Used: true, Record: record}
+		if e.apply(t.Context(), want, nil, false); c.attached {
+			e.open.attach(&control.Attach{Device: "device"}, socket())
+		}
+		e.open.fail(unix.EIO)
+		if e.apply(t.Context(), want, e.open, false); config.WantsFailover() != c.want {
+			t.Errorf("%+v: it is %v", c, !c.want)
+		}
+		if e.apply(t.Context(), control.Want{Copy: 1, Closed: true}, e.open, true); config.WantsFailover() {
+			t.Errorf("%+v: the request outlasts the replica", c)
+		}
+	}
 }

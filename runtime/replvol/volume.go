@@ -306,7 +306,7 @@ func (v *volume) tell() {
 	if status.Stalled = v.stalled(); status.Stalled != v.told.Stalled && status.Stalled != "" {
 		v.s.Log.Error("replica is stalled", "volume", v.name, "replica", v.id, "reason", status.Stalled)
 	}
-	v.markStalled(status.Stalled != "")
+	v.markStalled(status.Stalled != "" && status.Stalled != control.FilesDeleted)
 	if g := v.attachment; g != nil {
 		status.Device, status.Running, status.Pods = g.Device, v.hold == running, g.Pods
 	}
@@ -335,6 +335,7 @@ func (v *volume) fail(err error) {
 	v.with(func() {
 		v.s.Log.Error("replica failed with a disk error", "volume", v.name, "replica", v.id, "error", err)
 		v.status.Failed = err.Error()
+		v.stall.killedPods = v.attachment != nil
 		v.shut()
 	})
 }

@@ -32,6 +32,7 @@ import (
 	"shoal/consensus"
 	"shoal/internal/detached"
 	"shoal/internal/diskspace"
+	"shoal/internal/hang"
 	"shoal/mesh/membership"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/state/records"
@@ -100,6 +101,9 @@ type Host struct {
 	countsIO    bool
 	ioQueries   map[uint64]*ioQuery
 	lastIOQuery uint64
+
+	watchdog  hang.Watchdog
+	responded chan struct{} // nil unless a ping is pending
 }
 
 // local is what is known here of a volume.
@@ -160,6 +164,8 @@ func (h *Host) Run(ctx context.Context, api API) error {
 	defer h.Volumes.Listen(h.recordChanged)()
 	h.recordChanged("")
 	group.Go(func() error { h.keepProgram(ctx); return nil })
+	group.Go(func() error { h.killIfHung(ctx); return nil })
+	group.Go(func() error { h.followRollbacks(ctx); return nil })
 	group.Go(func() error { h.runBackups(ctx); return nil })
 	group.Go(func() error { h.monitorChains(ctx); return nil })
 	group.Go(func() error { h.monitorVolumes(ctx); return nil })

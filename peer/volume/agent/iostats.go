@@ -52,6 +52,7 @@ func (h *Host) IOStats(ctx context.Context) (map[string]*control.IOStats, error)
 func (h *Host) noteIO(r *control.Report) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.endPing()
 	if r.IO != nil {
 		for _, query := range h.ioQueries {
 			query.stats[r.Volume] = r.IO

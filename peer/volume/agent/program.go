@@ -129,6 +129,7 @@ func (h *Host) adopt(conn *control.Conn, all map[string]control.Status, countsIO
 	defer h.mu.Unlock()
 	h.program, h.absent = conn, conn == nil
 	h.countsIO = countsIO
+	h.endPing()
 	select {
 	case <-h.needed:
 	default:

@@ -21,6 +21,9 @@ import (
 
 // answer tries a copy's request once. Without an answer the copy asks again.
 func (h *Host) answer(ctx context.Context, to *control.Conn, name string, ask *control.Ask) {
+	if h.Store.RolledBack() { // see followRollbacks
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var r *replvol.Record

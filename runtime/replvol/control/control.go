@@ -176,7 +176,7 @@ type Status struct {
 	Failed string `json:"failed,omitempty"`
 	// Full says that writes wait for room on the host's disk.
 	Full bool `json:"full,omitempty"`
-	// Stalled is [DiskFull] or [DiskHung] once that has lasted long enough to fail over. A closed replica reports it until it can be used again.
+	// Stalled is why another replica should take over: one of the constants below. A closed replica reports it until it can be used again.
 	Stalled string `json:"stalled,omitempty"`
 	// These are those of disk.Saved.
 	Mended   int   `json:"mended,omitempty"`
@@ -188,6 +188,8 @@ type Status struct {
 const (
 	DiskFull = "the disk is full"
 	DiskHung = "the disk does not respond"
+	// FilesDeleted does not block the replica, which serves until it is closed.
+	FilesDeleted = "its files were deleted"
 )
 
 // Equal reports whether two say the same.

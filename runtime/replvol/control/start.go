@@ -34,7 +34,7 @@ func (p Place) socket() string { return filepath.Join(p.StateDir, "volumes.sock"
 // CacheDir holds the state caches of the open replicas, see disk.OpenCached.
 func (p Place) CacheDir() string { return filepath.Join(p.StateDir, "volumes.cache") }
 
-// StalledDir has a file for each attached volume whose disk is stalled while another replica is in sync.
+// StalledDir has a file for each attached volume whose disk is stalled or has failed while another replica is in sync.
 func (p Place) StalledDir() string { return filepath.Join(p.StateDir, "volumes.stalled") }
 
 // WantsFailover reports whether [Place.StalledDir] has one. It works while the peer is down, as it is on a full disk.

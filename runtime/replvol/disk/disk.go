@@ -161,6 +161,18 @@ func (d *Disk) Saved() Saved {
 	return d.saved
 }
 
+// Deleted reports whether a file of the replica was deleted, moved or replaced since it was opened.
+func (d *Disk) Deleted() bool {
+	for _, file := range []*os.File{d.image, d.index.File, d.slots[0], d.slots[1]} {
+		open, closed := file.Stat()
+		named, err := os.Stat(file.Name())
+		if closed == nil && (errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(open, named)) {
+			return true
+		}
+	}
+	return false
+}
+
 // Grow makes the replica as large, if it is smaller.
 func (d *Disk) Grow(size int64) error {
 	if size <= d.Saved().Size {

@@ -103,6 +103,7 @@ func (s Situation) Amend(retry bool, now time.Time) {
 		r.Fail(own, status.Stalled, now)
 	case status.Open:
 		own.Full, own.Hung, own.Mended, own.Lost = status.Full, status.Stalled == control.DiskHung, status.Mended, status.Lost
+		own.Unlinked = status.Stalled == control.FilesDeleted
 		if r.Scrub != 0 { // otherwise nobody asks, and a new volume is spared a change while it is being taken
 			own.Scrubbed = status.Scrubbed
 		}
