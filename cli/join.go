@@ -43,6 +43,7 @@ type Join struct {
 	ServiceCIDR    string            `name:"service-cidr" help:"Service CIDR; add an IPv6 CIDR after a comma for dual-stack. Set when the cluster is created. Default: 10.96.0.0/16." placeholder:"CIDR"`
 	ClusterDomain  string            `help:"DNS domain of Services. Set when the cluster is created. Default: cluster.local." placeholder:"NAME"`
 	Voters         int               `help:"Voting replicas per shard, given enough peers: 3 or 5. Set when the cluster is created; change it with 'peer set voters'. Default: 3." placeholder:"N"`
+	NewCluster     bool              `help:"With an empty data directory, create a cluster even if this host's former cluster still runs."`
 	BehindNAT      bool              `name:"behind-nat" help:"This host accepts no inbound connections (NAT or firewall). Other peers reach it through the peers that it connects to."`
 	Witness        bool              `help:"Join only to vote: a witness on a small machine lets a two-host cluster tolerate one failure. It runs no pods and serves no API."`
 	Containerd     string            `help:"Socket of an existing containerd to use instead of the embedded one." placeholder:"SOCKET"`

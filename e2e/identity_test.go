@@ -139,10 +139,10 @@ func oldSnapshot(t *testing.T, c *cluster, peer, spare *lab.Peer) {
 		run(peer.Dir, "cp", "-a", filepath.Join(spare.Dir, "consensus"), filepath.Join(spare.Dir, "incarnation"), peer.Dir)); err != nil {
 		t.Fatal(err)
 	}
-	fails(t, peer, []string{"an older copy of the data directory of peer peer-2", "move " + filepath.Join(peer.Dir, "consensus") + " away"})
-	if err := errors.Join(faults.DropStore(peer), peer.Boot(ctx), faults.Discard(spare)); err != nil {
+	if err := errors.Join(peer.Boot(ctx), said(peer, "outdated replicas are quarantined"), faults.Discard(spare)); err != nil {
 		t.Fatal(err)
 	}
+	awaitStatus(t, peer, "its replicas are rebuilt", settledOn(9, 3))
 	awaitStatus(t, c.Peers[0], "all copies are there again", settledOn(9, 3))
 }
 

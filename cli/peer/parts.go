@@ -79,7 +79,7 @@ func join(ctx context.Context, flags cli.Join) error {
 		ProviderConfig: flags.ProviderConfig, ProviderDir: flags.ProviderDir, CRISocket: flags.CRISocket, KubeletDir: flags.KubeletDir,
 		CNIConfDir: flags.CNIConfDir, CNIBinDir: flags.CNIBinDir, Taints: flags.Taint, ProviderID: flags.ProviderID, PodMaxPids: flags.PodMaxPids,
 		Shutdown: pods.Shutdown{Total: flags.Shutdown, Critical: flags.Critical}, MaxPods: flags.MaxPods,
-		SystemReserved: flags.SystemReserved, EvictionHard: flags.EvictionHard,
+		SystemReserved: flags.SystemReserved, EvictionHard: flags.EvictionHard, NewCluster: flags.NewCluster, ConfigFile: string(flags.Config),
 		Logger: logger, Manual: docs.Pages,
 	}
 	c.ReplaceProgram = func(dataDir string) error { return cli.StartReplacing(dataDir, c.Detached()) }

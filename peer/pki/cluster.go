@@ -121,8 +121,8 @@ func peerIDOf(spki []byte) string {
 // Pin identifies, in join tokens, the CA that signs the peers' certificates: 160 bits of the SHA-256 of its public key, as 32 base32 characters.
 func (c *Cluster) Pin() string { return PinOf(c.CAs()[0]) }
 
-// pins returns the pins of all accepted CAs.
-func (c *Cluster) pins() []string {
+// Pins returns the pins of all accepted CAs.
+func (c *Cluster) Pins() []string {
 	var pins []string
 	for _, ca := range c.CAs() {
 		pins = append(pins, PinOf(ca))

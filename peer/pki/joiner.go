@@ -131,7 +131,7 @@ func (j Joiner) joinThrough(ctx context.Context, address string) (*Joined, error
 		}
 		return &Joined{Peer: peer, Advertise: request.Addresses[0]}, nil
 	}
-	if response.Cluster == nil || !slices.Contains(response.Cluster.pins(), PinOf(conn.ca)) {
+	if response.Cluster == nil || !slices.Contains(response.Cluster.Pins(), PinOf(conn.ca)) {
 		return nil, fmt.Errorf("the peer at %s responded with the secrets of another cluster", address)
 	}
 	leaf, err := x509.ParseCertificate(response.Certificate)
@@ -186,7 +186,7 @@ func (j Joiner) request(conn *tls.Conn) (JoinRequest, error) {
 // CheckAddress refuses an address whose peer belongs to a different cluster than this data directory. An unreachable address is not an
 // error, because all peers of a cluster may start at once. A nil dial uses TCP.
 func (p *Peer) CheckAddress(ctx context.Context, dial Dial, address string) error {
-	conn, err := dialPinned(ctx, caller{dial: dial, service: JoinService, pins: p.Cluster().pins()}, address)
+	conn, err := dialPinned(ctx, caller{dial: dial, service: JoinService, pins: p.Cluster().Pins()}, address)
 	if errors.Is(err, ErrForeignCluster) {
 		return fmt.Errorf("the peer at %s %w than this data directory (%s): choose another --data-dir, or start without addresses to resume; if "+
 			"the cluster rotated its keys after revoking a peer, also give a new token", address, ErrForeignCluster, p.Cluster().ID)
@@ -197,9 +197,18 @@ func (p *Peer) CheckAddress(ctx context.Context, dial Dial, address string) erro
 	return nil
 }
 
+// ServesCluster reports whether a peer responds at an address whose CA has one of the pins, or has succeeded such a CA. A nil dial uses TCP.
+func ServesCluster(ctx context.Context, dial Dial, address string, pins []string) bool {
+	conn, err := dialPinned(ctx, caller{dial: dial, service: JoinService, pins: pins}, address)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
+}
+
 // WhoIsAt returns the ID of this cluster's peer at an address. A nil dial uses TCP.
 func (p *Peer) WhoIsAt(ctx context.Context, dial Dial, address string) (peerID string, err error) {
-	conn, err := dialPinned(ctx, caller{dial: dial, service: ReturnService, pins: p.Cluster().pins(), own: p.Certificate()}, address)
+	conn, err := dialPinned(ctx, caller{dial: dial, service: ReturnService, pins: p.Cluster().Pins(), own: p.Certificate()}, address)
 	if err != nil {
 		return "", err
 	}

@@ -285,7 +285,7 @@ func Forget(dataDir string) error {
 // CheckToken refuses a token for another cluster than the one this data directory
 // belongs to.
 func (p *Peer) CheckToken(t Token) error {
-	if !slices.Contains(p.Cluster().pins(), t.Pin) {
+	if !slices.Contains(p.Cluster().Pins(), t.Pin) {
 		return fmt.Errorf("%s belongs to cluster %s, but the token is for another one: choose another --data-dir, or start without token and addresses to resume",
 			filepath.Dir(p.dir), p.Cluster().ID)
 	}

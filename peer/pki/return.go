@@ -116,7 +116,7 @@ func Removed(err error) bool {
 // Returned asks the peer at an address (host:port) for the cluster's current keys and for this peer's Standing. The token is optional. It
 // verifies a cluster whose CA is not linked to a CA known here, which is the case after a rotation of compromised keys.
 func (p *Peer) Returned(ctx context.Context, dial Dial, address string, token Token) (*Return, error) {
-	pins := p.Cluster().pins()
+	pins := p.Cluster().Pins()
 	if token.Pin != "" {
 		pins = []string{token.Pin}
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,6 +39,8 @@ type Entry struct {
 	log         *slog.Logger
 	retrier     *Retrier
 	alone       bool // no quorum responded, so this host started from its stored state
+
+	noting sync.Mutex // held while the cluster file is written
 
 	confirmed    bool // a full peer recorded this guest at its start
 	guestProblem atomic.Pointer[string]
@@ -110,6 +113,9 @@ func (e *Entry) found(ctx context.Context) error {
 		if err := e.retrier.until(ctx, clockSettled); err != nil {
 			return err
 		}
+	}
+	if err := e.checkFormerCluster(ctx); err != nil {
+		return err
 	}
 	now := time.Now()
 	clusterCIDR, serviceCIDR, err := e.chooseCIDRs()
@@ -247,7 +253,7 @@ func (e *Entry) NoteHost(second records.Second) error {
 		CgroupParent: e.Config.CgroupParent, Containerd: e.Config.Containerd, Pods: e.Self.Cluster().ClusterCIDR,
 		Services:   e.Self.Cluster().ServiceCIDR,
 		SecondPods: second.Pods, SecondServices: second.Services, Range: before.Range, Port: e.Config.Port,
-		KubeletDir: e.Config.KubeletDir, CNIConfDir: e.Config.CNIConfDir, CNIBinDir: e.Config.CNIBinDir,
+		KubeletDir: e.Config.KubeletDir, CNIConfDir: e.Config.CNIConfDir, CNIBinDir: e.Config.CNIBinDir, ClusterFile: e.Config.ClusterFile(),
 	})
 }
 

@@ -2,10 +2,12 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strconv"
 	"time"
 
@@ -54,7 +56,7 @@ func thisMachine(c config.Config) datadir.Machine {
 }
 
 // settleIn records the machine and the next incarnation in the data directory, before any component runs. known is the highest incarnation
-// that other peers have recorded; a directory with a store and a lower incarnation is refused as outdated.
+// that other peers have recorded; a directory with a store and a lower incarnation is outdated.
 func (e *Entry) settleIn(known uint64) error {
 	dir := e.Config.Dir()
 	own, err := dir.Incarnation()
@@ -62,7 +64,9 @@ func (e *Entry) settleIn(known uint64) error {
 		return err
 	}
 	if known > own && dir.HoldsStore() {
-		return e.errOlder()
+		if err := e.quarantineStore(); err != nil {
+			return err
+		}
 	}
 	if err := e.grow(max(known, own) + 1); err != nil {
 		return err
@@ -86,6 +90,28 @@ func (e *Entry) grow(next uint64) error {
 	e.incarnation.Store(next)
 	return nil
 }
+
+// mayRebuild reports whether an outdated directory's replicas are rebuilt without an operator. At another address the directory may be a clone
+// whose original is only down, and with fewer than three peers it may hold a shard's only voter.
+func (e *Entry) mayRebuild() bool {
+	others := slices.DeleteFunc(e.Config.Dir().Seeds(), func(seed string) bool {
+		_, hostname := netip.ParseAddrPort(seed) // a second name of a peer
+		return hostname != nil
+	})
+	return len(others) >= 2 && slices.Contains(e.Self.Addresses(), e.Address)
+}
+
+// quarantineStore has the store rebuild the replicas of an outdated directory, or refuses the directory.
+func (e *Entry) quarantineStore() error {
+	if !e.mayRebuild() {
+		return e.errOlder()
+	}
+	e.log.Warn("outdated replicas are quarantined, and rebuilt from the other peers", "why", errRolledBack)
+	store := consensus.Config{FS: e.Config.Machine.StoreFS, Dir: e.Config.Dir().Store(), ClusterID: e.Self.Cluster().ID, PeerID: e.Self.ID}
+	return consensus.MarkRolledBack(store, errRolledBack.Error())
+}
+
+var errRolledBack = errors.New("the data directory was rolled back to a snapshot, and its peer has run since")
 
 func (e *Entry) errOlder() error {
 	return Final{fmt.Errorf("%s is an older copy of the data directory of peer %s, which has run since: its replicas would lose acknowledged "+
@@ -123,6 +149,9 @@ func (e *Entry) askAgain(ctx context.Context, addresses []string) error {
 		return e.errElsewhere(told.Elsewhere)
 	}
 	if told.Incarnation > e.incarnation.Load() {
+		if e.mayRebuild() {
+			return fmt.Errorf("%w: the next start rebuilds its replicas", errRolledBack)
+		}
 		return e.errOlder()
 	}
 	return nil
@@ -146,7 +175,8 @@ func (e *Entry) askFormer(ctx context.Context) (address string) {
 	return ""
 }
 
-// incarnationGrows is how often a running peer increments the incarnation. A copy of the directory that is older than this is detected.
+// incarnationGrows is how often a running peer increments the incarnation. A copy of the directory that is older than this is detected
+// before the store opens. The store itself detects a more recent one.
 const incarnationGrows = 10 * time.Minute
 
 // KeepIncarnation publishes the data directory's incarnation in the store and increments it periodically, until ctx is done.
@@ -162,6 +192,9 @@ func (e *Entry) KeepIncarnation(ctx context.Context, r *records.Records) error {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(incarnationGrows):
+		}
+		if seeds := e.Config.Dir().Seeds(); len(seeds) > 0 {
+			e.NoteCluster(seeds) // the CA may have been rotated
 		}
 		if err := e.grow(e.incarnation.Load() + 1); err != nil {
 			e.log.Error("could not save the data directory's incarnation", "error", err)

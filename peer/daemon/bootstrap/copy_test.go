@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"shoal/consensus/consensustest"
+	"shoal/consensus/manifest"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
@@ -72,6 +73,37 @@ func TestOlderCopies(t *testing.T) {
 	}
 	if err := e.settleIn(4); err != nil || e.incarnation.Load() != 5 {
 		t.Errorf("without copies of the state: %v, and it is %d", err, e.incarnation.Load())
+	}
+}
+
+func TestOlderCopyIsRebuiltAtItsAddressAmongThreePeers(t *testing.T) {
+	for name, c := range map[string]struct {
+		seeds          []string
+		moved, rebuilt bool
+	}{
+		"three peers":     {seeds: []string{"192.0.2.2:7443", "192.0.2.3:7443"}, rebuilt: true},
+		"another address": {seeds: []string{"192.0.2.2:7443", "192.0.2.3:7443"}, moved: true},
+		"two peers":       {seeds: []string{"192.0.2.2:7443", "beta.example:7443"}},
+	} {
+		dir, self := founded(t, "alpha")
+		e := &Entry{Config: config.Config{DataDir: dir}, Self: self, Address: self.Addresses()[0], log: slog.New(slog.DiscardHandler)}
+		if c.moved {
+			e.Address = netip.MustParseAddr("192.0.2.99")
+		}
+		store := func() *manifest.Dir {
+			opened, err := manifest.Open(nil, e.Config.Dir().Store(), self.Cluster().ID, self.ID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return opened
+		}
+		if err := errors.Join(store().Put(manifest.Replica{Replica: 1}), e.Config.Dir().SaveSeeds(c.seeds)); err != nil {
+			t.Fatal(err)
+		}
+		err := e.settleIn(4)
+		if replica := store().Replicas()[0]; (err == nil) != c.rebuilt || (replica.Quarantine != "") != c.rebuilt || store().RolledBack() != c.rebuilt {
+			t.Errorf("%s: %v, with the replica %+v", name, err, replica)
+		}
 	}
 }
 

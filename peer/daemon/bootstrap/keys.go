@@ -56,6 +56,7 @@ func (e *Entry) NoteRemoved() error {
 	if !e.Self.Guest() && pki.StagedGuest(e.Config.DataDir) != nil {
 		return errors.Join(ErrTrustChanged, e.Config.Dir().Set(datadir.Demoted))
 	}
+	e.ForgetCluster()
 	return errors.Join(errRemoved(e.Config), e.Config.Dir().Set(datadir.Removed))
 }
 

@@ -45,6 +45,10 @@ type Config struct {
 	// Addresses are host:port of any peers of the cluster to join; the port is optional. Without addresses, a peer with an empty data
 	// directory creates a cluster.
 	Addresses []string
+	// NewCluster lets an empty data directory create a cluster although the host's former cluster still responds.
+	NewCluster bool
+	// ConfigFile is the file that the flags were read from, if any.
+	ConfigFile string
 	// Token is the join token `id.secret.pin`; needed only to join.
 	Token string
 	// Advertise is the IP address under which the other peers reach this one.
@@ -145,6 +149,19 @@ func (c Config) Detached() detached.Cgroup {
 
 // Dir is the data directory.
 func (c Config) Dir() datadir.Dir { return datadir.Dir(c.DataDir) }
+
+// ClusterFile returns the path of the file that names the peer's cluster when the data directory is missing. The file is beside the configuration
+// file, which is unlikely to share the data's disk, or else beside the data directory. A simulated machine has none.
+func (c Config) ClusterFile() string {
+	if c.Machine.Simulated() {
+		return ""
+	}
+	beside := c.DataDir
+	if info, err := os.Stat(c.ConfigFile); err == nil && info.Mode().IsRegular() {
+		beside, _ = filepath.Abs(c.ConfigFile) // Stat has found the working directory
+	}
+	return beside + ".cluster"
+}
 
 // AuditLog returns the path of the audit log. A simulated machine has none, because log rotation never stops its goroutine.
 func (c Config) AuditLog() string {

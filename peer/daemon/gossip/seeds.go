@@ -35,6 +35,7 @@ func (g *Gossip) saveSeeds() int {
 		g.log.Error("could not save the peer addresses", "error", err)
 		return 0
 	}
+	g.entry.NoteCluster(seeds)
 	return len(seeds)
 }
 

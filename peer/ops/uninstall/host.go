@@ -36,6 +36,8 @@ type Host struct {
 	KubeletDir string `json:"kubeletDir,omitempty"`
 	CNIConfDir string `json:"cniConfDir,omitempty"`
 	CNIBinDir  string `json:"cniBinDir,omitempty"`
+	// ClusterFile names the cluster outside the data directory.
+	ClusterFile string `json:"clusterFile,omitempty"`
 	// Port is the peer port, which `peer fix-firewall` opens to pods.
 	Port int `json:"port,omitempty"`
 	// ForwardingWasOff says that the host did not forward packets before a peer made it.

@@ -263,6 +263,9 @@ func (r *Remains) Delete(progress func(string)) error {
 			return err
 		}
 	}
+	if err := os.Remove(r.host.ClusterFile); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.EROFS) {
+		return err
+	}
 	entries, err := os.ReadDir(r.dataDir)
 	if err != nil {
 		return err
