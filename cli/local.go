@@ -14,11 +14,11 @@ func (g *grammar) local() *adminapi.Client {
 	return adminapi.NewClient(filepath.Join(g.DataDir, client.SocketName))
 }
 
-// crashes says why the peer on this host crashes at each start, or returns "".
+// crashes says why the peer on this host is down, or returns "".
 func (g *grammar) crashes() string {
 	starts := uninstall.Crashes(g.DataDir)
-	if !starts.AtEachStart() {
+	if !starts.Explains() {
 		return ""
 	}
-	return problems.Crashes.Say("the peer", starts.Starts, starts.Words())
+	return problems.WhyDown("the peer", starts)
 }

@@ -29,11 +29,19 @@ func crashesExplained(t *testing.T, c *cluster) {
 	if err := os.WriteFile(file, []byte(bad), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for range crashlog.Several {
+	for start := range crashlog.Several {
 		if err := victim.Start(); err != nil {
 			t.Fatal(err)
 		}
-		<-victim.Exited()
+		if <-victim.Exited(); start > 0 {
+			continue
+		}
+		polling.Until(t, often, soon, "another host has the reason of the first exit", func(ctx context.Context) error {
+			if _, err := c.Peers[0].Command(ctx, "status"); err == nil || !strings.Contains(err.Error(), "data directory has a newer format") {
+				return errors.Join(err, errNotYet)
+			}
+			return nil
+		})
 	}
 	said := []string{victim.Name + " crashes at each start", "data directory has a newer format", "start a newer version", "journalctl -u peer"}
 	polling.Until(t, often, soon, "another host says why", func(ctx context.Context) error {

@@ -20,6 +20,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -69,12 +70,12 @@ func Run(ctx context.Context, cfg config.Config) error {
 		return err
 	}
 	if err := bootstrap.Check(cfg); err != nil {
-		return err
+		return noteEarlyExit(ctx, cfg, err)
 	}
 	// The admin socket comes first: it ensures one process per data directory, before anything in the directory is changed.
 	socket, err := cfg.OpenAdmin()
 	if err != nil {
-		return err
+		return noteEarlyExit(ctx, cfg, err)
 	}
 	defer socket.Close()
 	if cfg.Machine.Simulated() {
@@ -92,6 +93,22 @@ func Run(ctx context.Context, cfg config.Config) error {
 		start.End(err)
 	}
 	return err
+}
+
+// noteEarlyExit records and returns the error of a start that did not get the data directory's lock. It records nothing if no peer has run since
+// the host booted, or if one runs now.
+func noteEarlyExit(ctx context.Context, cfg config.Config, reason error) error {
+	stateDir := containerd.StateDir(cfg.DataDir)
+	if _, err := os.Stat(stateDir); err != nil || cfg.Machine.Simulated() || errors.Is(reason, adminapi.ErrRunning) {
+		return reason
+	}
+	if conn, err := new(net.Dialer).DialContext(ctx, "unix", cfg.Dir().Socket()); err == nil {
+		conn.Close()
+		return reason
+	}
+	start, _ := crashlog.Begin(stateDir) // a user without privileges records nothing
+	start.End(reason)
+	return reason
 }
 
 // live bootstraps and runs the peer. The caller has exclusive use of the data directory.
@@ -186,6 +203,7 @@ func (b *base) forget() (err error) {
 	if !b.Config.Machine.Simulated() && !b.Config.Witness {
 		err = volumes.RemoveAll(filepath.Join(b.Config.DataDir, "node"))
 	}
+	b.ForgetCluster()
 	return errors.Join(err, b.Config.Dir().Forget())
 }
 

@@ -29,6 +29,7 @@ func main() {
 func standIn(ctx context.Context, stateDir, dataDir string) error {
 	data := datadir.Dir(dataDir)
 	voucher := vouch.Voucher{Data: data, Fence: fence.Dir(stateDir), Log: slog.Default()}
+	go voucher.Preload(ctx)
 	s := sockholder.StandIn{
 		Socket: sockholder.Socket(stateDir), Names: data.Names(), Vouch: voucher.Run, LeaseAge: voucher.Fence.LeaseAge, Log: slog.Default(),
 	}

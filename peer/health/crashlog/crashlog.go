@@ -37,7 +37,12 @@ const (
 type Report struct {
 	Starts int    `json:"starts"`
 	Said   string `json:"said,omitempty"` // its last words; "" if it was killed
+	// Disk is the error of the data directory's disk, if that has failed. Package vouch sets it.
+	Disk string `json:"disk,omitempty"`
 }
+
+// Explains reports whether there is a reason to show for a peer that is down.
+func (r Report) Explains() bool { return r.AtEachStart() || r.Said != "" || r.Disk != "" }
 
 // AtEachStart reports whether the peer does not come up.
 func (r Report) AtEachStart() bool { return r.Starts >= Several }
@@ -85,18 +90,18 @@ func (s *Start) End(reason error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if file, err := s.open(); err == nil { // there is none if the peer was well until now: this is its first end
+	if file, err := s.open(); err == nil {
 		_, _ = file.WriteString(ended + strings.ReplaceAll(reason.Error(), "\n", " ") + "\n") // the log has it, too
 		_ = file.Close()
 	}
 }
 
-// Well forgets all ends.
+// Well forgets all ends. The file stays, because the runtime has it open for the next panic.
 func (s *Start) Well() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.path != "" {
-		_ = os.Remove(s.path) // it is in memory, and may have been removed before
+		_ = os.WriteFile(s.path, []byte("{}\n"), 0o600) // an uninstall may have removed the directory
 	}
 }
 
@@ -125,11 +130,16 @@ func Read(stateDir string) (r Report) {
 
 // Printable bounds a report from an untrusted host, and removes the control characters that a terminal would act on.
 func (r Report) Printable() Report {
-	r.Said = strings.Map(func(c rune) rune {
+	r.Said = printable(r.Said)
+	r.Disk = printable(r.Disk)
+	return r
+}
+
+func printable(text string) string {
+	return strings.Map(func(c rune) rune {
 		if !unicode.IsPrint(c) {
 			return -1
 		}
 		return c
-	}, strings.ToValidUTF8(r.Said[:min(len(r.Said), longestWords)], ""))
-	return r
+	}, strings.ToValidUTF8(text[:min(len(text), longestWords)], ""))
 }

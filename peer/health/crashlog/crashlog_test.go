@@ -58,7 +58,9 @@ func TestLastWords(t *testing.T) {
 	well := begin()
 	well.Well()
 	well.End(errors.New("its first"))
-	want(0, "")
+	want(0, "its first")
+	begin()
+	want(1, "its first")
 	(&Start{}).End(errors.New("nowhere"))
 	if err := os.WriteFile(path(dir), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"shoal/peer/health/crashlog"
 )
 
 // Problem is one kind of problem.
@@ -37,9 +39,23 @@ var (
 	PeersDown   = problem("host alive, peer down", "%s unreachable%s (host alive, peer down: start the peer on %s; log: journalctl -u peer -n 50)")
 	Crashes     = problem("crashes at each start",
 		"%s crashes at each start, %d times so far, and says: %s (fix that on its host; full log: journalctl -u peer -n 50)")
+	Exited     = problem("has exited with an error", "%s has exited with an error: %s (full log on its host: journalctl -u peer -n 50)")
+	DiskFailed = problem("is down because its disk has failed",
+		"%s is down because its disk has failed: %s (see dmesg on its host; repair or replace the disk, then start the peer)")
 	Rebooting = problem("is rebooting", "%s is rebooting, and keeps its replicas until %s")
 	Evictions = problem("evictions from them wait", "%s")
 )
+
+// WhyDown describes a report that explains why a peer is down.
+func WhyDown(peer string, report crashlog.Report) string {
+	switch {
+	case report.Disk != "":
+		return DiskFailed.Say(peer, report.Disk)
+	case report.AtEachStart():
+		return Crashes.Say(peer, report.Starts, report.Words())
+	}
+	return Exited.Say(peer, report.Words())
+}
 
 // Problems of a host.
 var (

@@ -89,6 +89,14 @@ func (d Dir) Make() error {
 	if err := os.MkdirAll(string(d), 0o700); err != nil {
 		return fmt.Errorf("cannot create the data directory: %w", err)
 	}
+	if err := d.Probe(); err != nil {
+		return err
+	}
+	return d.reserve()
+}
+
+// Probe writes and syncs a temporary file.
+func (d Dir) Probe() error {
 	probe, err := os.CreateTemp(string(d), ".probe-*")
 	if err != nil {
 		return fmt.Errorf("the data directory cannot be written to: %w", err)
@@ -98,7 +106,7 @@ func (d Dir) Make() error {
 	if err = errors.Join(err, probe.Sync(), probe.Close()); err != nil {
 		return fmt.Errorf("the data directory cannot be written to: %w", err)
 	}
-	return d.reserve()
+	return nil
 }
 
 // HoldsStore reports whether there is a store, be it without an identity.

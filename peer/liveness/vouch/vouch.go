@@ -76,11 +76,18 @@ type Voucher struct {
 	guest *pki.GuestState // nil on a full peer
 	// reached counts the peers that have accepted a connection in the current call of ask.
 	reached atomic.Int32
+
+	// See disk.go.
+	probing      atomic.Bool
+	diskFailure  atomic.Value // string
+	lastIdentity atomic.Pointer[pki.Peer]
+	lastSeeds    atomic.Value // []string
 }
 
 // Run vouches until ctx ends.
 func (v *Voucher) Run(ctx context.Context) {
 	begun := time.Now()
+	v.diskFailure.Store("") // the disk may have been repaired since the last run
 	if err := v.open(); err != nil {
 		v.Log.Error("no process can report to the other peers that this host is alive", "error", err)
 		return
@@ -90,7 +97,7 @@ func (v *Voucher) Run(ctx context.Context) {
 		wait := afterwards
 		if waited {
 			waited, wait = v.vouch(ctx, time.Since(begun))
-		} else if _, err := v.ask(ctx, Request{Away: forGood, Report: crashlog.Read(string(v.Fence))}); err != nil {
+		} else if _, err := v.ask(ctx, Request{Away: forGood, Report: v.report()}); err != nil {
 			v.Log.Debug("could not report to any peer that this host is alive", "error", err)
 		}
 		select {
@@ -103,17 +110,22 @@ func (v *Voucher) Run(ctx context.Context) {
 
 // vouch asks the cluster to wait. It reports whether the cluster does, and when to ask again.
 func (v *Voucher) vouch(ctx context.Context, away time.Duration) (waited bool, next time.Duration) {
-	if (control.Place{StateDir: string(v.Fence)}).WantsFailover() { // the grace period lapses, as for an isolated host
-		return true, pause
+	report := v.report()
+	// The grace period is for a host whose pods still work. Otherwise it lapses, as for an isolated host, and the request only gives the reason.
+	failOver := report.Disk != "" || (control.Place{StateDir: string(v.Fence)}).WantsFailover()
+	if failOver {
+		away = forGood
 	}
 	asked := time.Now()
-	answer, err := v.ask(ctx, Request{Away: away, Report: crashlog.Read(string(v.Fence))})
+	answer, err := v.ask(ctx, Request{Away: away, Report: report})
 	switch {
 	case ctx.Err() != nil:
 		return true, pause
 	case err != nil:
 		v.Log.Debug("could not report to any peer that this host is alive", "error", err)
 		return true, sleep.Jitter(retry)
+	case failOver:
+		return true, pause
 	case answer.Lasts == 0:
 		v.Log.Warn("the peer has been down longer than the grace period, or its Node was deleted; its pods will be replaced")
 		return false, afterwards
@@ -124,9 +136,17 @@ func (v *Voucher) vouch(ctx context.Context, away time.Duration) (waited bool, n
 	return true, pause
 }
 
+// report says why the peer is down.
+func (v *Voucher) report() crashlog.Report {
+	disk := v.diskError()
+	report := crashlog.Read(string(v.Fence))
+	report.Disk = disk
+	return report
+}
+
 // open creates a link that only dials.
 func (v *Voucher) open() error {
-	self, err := pki.Load(string(v.Data), time.Now())
+	self, err := v.identity()
 	if err != nil {
 		return err
 	}
@@ -157,7 +177,7 @@ func (noPort) Addr() net.Addr            { return &net.TCPAddr{} }
 // peers are the addresses to ask.
 func (v *Voucher) peers() (addresses []string) {
 	if v.guest == nil {
-		return v.Data.Seeds()
+		return v.seeds()
 	}
 	for _, contact := range v.guest.Trusted {
 		if !contact.Witness {

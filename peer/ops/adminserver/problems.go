@@ -83,7 +83,7 @@ func peerProblems(status *adminapi.Status) []string {
 	var lost, hostAlive, found []string
 	for _, peer := range status.Peers {
 		if peer.Crashes != nil {
-			found = append(found, problems.Crashes.Say(peer.Name, peer.Crashes.Starts, peer.Crashes.Words()))
+			found = append(found, problems.WhyDown(peer.Name, *peer.Crashes))
 		}
 		if peer.State != "alive" && !peer.Gone() && !peer.Restarting && !said[peer.PeerID] {
 			if peer.Rebooting() {

@@ -33,7 +33,7 @@ func (v Vouched) wait(r *http.Request, asked vouch.Request) (vouch.Answer, error
 		}
 		node, asked.Report = record.Name, asked.Printable()
 	}
-	if asked.AtEachStart() {
+	if asked.Explains() {
 		if err := v.Records.MarkCrashing(r.Context(), node, asked.Report); err != nil {
 			return vouch.Answer{}, err
 		}
