@@ -41,15 +41,10 @@ func narrowLinks(t *testing.T, c *cluster) {
 			t.Errorf("%s has %v", to.Name, to.Status.PodIPs)
 		}
 		for _, ip := range to.Status.PodIPs {
-			get := "e2e get 'http://" + net.JoinHostPort(ip.IP, "8080") + "/bytes?n=3000000' | wc -c"
-			// `e2e get` gives up after 5 s, which a busy machine can exceed.
-			polling.Until(t, often, soon, "3000000 bytes come from "+ip.IP+" on "+to.Spec.NodeName, func(ctx context.Context) error {
-				out, err := c.try(ctx, "", tools.kubectl, "-n", mesh, "exec", running[0].Name, "--", "sh", "-c", get)
-				if err == nil && strings.TrimSpace(out) != "3000000" {
-					err = fmt.Errorf("only %s bytes came", strings.TrimSpace(out))
-				}
-				return err
-			})
+			get := "e2e get 'http://" + net.JoinHostPort(ip.IP, "8080") + "/bytes?n=3000000' " + soon.String() + " | wc -c"
+			if out := c.kubectl(t, "-n", mesh, "exec", running[0].Name, "--", "sh", "-c", get); strings.TrimSpace(out) != "3000000" {
+				t.Errorf("%s bytes of 3000000 came from %s on %s", strings.TrimSpace(out), ip.IP, to.Spec.NodeName)
+			}
 		}
 	}
 	c.kubectl(t, "-n", mesh, "delete", "deployment", "narrow", "--cascade=foreground") // no pod is terminating when the next step kills a peer

@@ -144,8 +144,11 @@ func TestChangesBeforeARestoreOfferNoRevert(t *testing.T) {
 			continue
 		}
 		offered++
-		if _, err := a.PlanUndo(t.Context(), request); err != nil && strings.Contains(err.Error(), "has no change") {
-			t.Errorf("%q offers a button that the API does not know: %v", row.Title, err)
+		_, err := a.PlanUndo(t.Context(), request)
+		if strings.Contains(row.Title, "created ConfigMap") {
+			a.wantError(err, "admin has changed it since")
+		} else if err != nil {
+			t.Errorf("%q offers a button that the API refuses: %v", row.Title, err)
 		}
 	}
 	if offered == 0 || withheld < 3 {

@@ -43,7 +43,9 @@ func TestSetupFailsUntilEveryHostRunsPods(t *testing.T) {
 
 	s.must(os.Remove(filepath.Join(s.dir, "b/pods.json")))
 	s.write("a/old", "")
-	s.wants(s.setup("a b"), "b: a test pod works", "a: no test pod was started: the node runs an older version", "is ready. Nodes")
+	s.write("guest/old", "")
+	const older = ": no test pod was started: the node runs an older version"
+	s.wants(s.setup("a b --guest guest"), "b: a test pod works", "a"+older, "guest"+older, "is ready. Nodes")
 }
 
 func TestReplaceMovesNothingToAHostThatRunsNoPods(t *testing.T) {

@@ -2,7 +2,7 @@
 //
 //	e2e serve PORT   HTTP on PORT (the answer is the host's name and $ANSWER), gRPC health on PORT+1; SIGTERM ends it at once
 //	                 GET /bytes?n=N answers with N bytes
-//	e2e get URL      fetch URL over a new connection and print the body
+//	e2e get URL      fetch URL over a new connection and print the body; a further argument replaces the timeout of 5s
 //	e2e resolve NAME print the IPv4 addresses that a name has
 //	e2e ask NAME N   serve 8080, and once NAME has N addresses, resolve it and get http://ADDRESS:8080/ from each of them again and again. Each
 //	                 answer is a line: its number, what was asked, the milliseconds that it took, and what went wrong if anything did
@@ -60,7 +60,13 @@ func run(args []string) error {
 		}
 		return serve(ctx, port)
 	case len(args) == 2 && args[0] == "get":
-		return get(ctx, args[1])
+		return get(ctx, args[1], 5*time.Second)
+	case len(args) == 3 && args[0] == "get":
+		timeout, err := time.ParseDuration(args[2])
+		if err != nil {
+			return err
+		}
+		return get(ctx, args[1], timeout)
 	case len(args) == 3 && args[0] == "ask":
 		n, err := strconv.Atoi(args[2])
 		if err != nil {
@@ -78,7 +84,7 @@ func run(args []string) error {
 		}
 		return err
 	}
-	return errors.New("usage: e2e serve PORT | get URL | resolve NAME | ask NAME N | record DIR | pause")
+	return errors.New("usage: e2e serve PORT | get URL [TIMEOUT] | resolve NAME | ask NAME N | record DIR | pause")
 }
 
 // ask is a pod's everyday life: it looks names up and talks to its neighbours.
@@ -164,8 +170,8 @@ func monotonic() (int64, error) {
 	return now.Nano(), err
 }
 
-func get(ctx context.Context, url string) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+func get(ctx context.Context, url string, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
