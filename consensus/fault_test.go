@@ -87,6 +87,7 @@ func TestAPanicOfTheStateMachineStopsOneReplica(t *testing.T) {
 // TestAnUnreadableEntryStopsItsShardOnly puts garbage into the log of one shard, which no replica can take.
 func TestAnUnreadableEntryStopsItsShardOnly(t *testing.T) {
 	network, hosts, dirs := trio(t, nil)
+	network.SetLag(0) // a leader stops at the entry, so no later heartbeat would tell the last replica of the commit
 	mustPut(t, hosts["a"], 1, "k", "v")
 	garbage := store.AppendTransaction(nil, put("k", "w"))
 	go consensus.ProposeRaw(hosts["a"], 1, garbage[:len(garbage)-3]) //nolint:errcheck // whatever it says, nobody can take it

@@ -64,6 +64,7 @@ func TestAShardMovesAfterAShrinkUnderReads(t *testing.T) {
 func readUnderWay(t *testing.T) (a, b *consensus.Host) {
 	t.Helper()
 	network := consensustest.NewNetwork()
+	network.SetLag(0) // the lag relies on heartbeats, which these learners miss
 	a = network.Open(t, "a", t.TempDir(), nil)
 	consensustest.Found(t, a)
 	b = network.Open(t, "b", t.TempDir(), nil)

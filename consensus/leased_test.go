@@ -16,6 +16,7 @@ import (
 // read on every host, the leader's lease or none. No read may show less than was acknowledged before it began.
 func TestOldLeadersAnswerNothingOld(t *testing.T) {
 	network, hosts, _ := trio(t, nil)
+	network.SetLag(0) // the race needs many reads and writes through followers
 	names := []string{"a", "b", "c"}
 	mustPut(t, hosts["a"], 1, "n", "0")
 	ctx, stop := context.WithCancel(t.Context())

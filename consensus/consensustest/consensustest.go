@@ -31,6 +31,7 @@ type Network struct {
 	conns     map[net.Conn]line
 	silenced  map[line]bool
 	stalled   map[net.Conn]bool
+	commits   commits
 }
 
 // NewNetwork returns a network without peers.
@@ -43,6 +44,7 @@ func NewNetwork() *Network {
 		conns:     map[net.Conn]line{},
 		silenced:  map[line]bool{},
 		stalled:   map[net.Conn]bool{},
+		commits:   commits{lag: Lag, sent: map[follower][]commit{}},
 	}
 }
 
@@ -249,13 +251,17 @@ func (n *Network) Heal() {
 const ClusterID = "consensustest"
 
 // Config is a configuration for quick tests: a short tick, few workers, two data
-// shards, silent log.
+// shards, silent log. The host's followers lag by [Lag].
 func (n *Network) Config(peer, dir string) consensus.Config {
 	return consensus.Config{
 		PeerID: peer, ClusterID: ClusterID, Dir: dir,
 		Listen: func(service string) (net.Listener, error) { return n.Listen(peer, service) },
 		Dial: func(ctx context.Context, to, service string) (net.Conn, error) {
-			return n.Dial(ctx, peer, to, service)
+			conn, err := n.Dial(ctx, peer, to, service)
+			if err == nil && service == consensus.ServiceRaft {
+				conn = lagging{conn, &n.commits}
+			}
+			return conn, err
 		},
 		Peers:      n.Peers,
 		DataShards: 2,

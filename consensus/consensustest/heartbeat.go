@@ -1,7 +1,6 @@
 package consensustest
 
 import (
-	"encoding/binary"
 	"hash/fnv"
 
 	"github.com/lni/dragonboat/v4/raftio"
@@ -18,10 +17,5 @@ func BrokenHeartbeat(cluster, peer string, shard, from, to uint64) ([]byte, erro
 		DeploymentId: deployment.Sum64() | 1, BinVer: raftio.TransportBinVersion, SourceAddress: peer,
 		Requests: []raftpb.Message{{Type: raftpb.Replicate, ShardID: shard, From: from, To: to, Term: 1 << 40, LogIndex: 1 << 40, Commit: 1 << 40}},
 	}
-	body, err := batch.Marshal()
-	if err != nil {
-		return nil, err
-	}
-	frame := binary.BigEndian.AppendUint32([]byte{1}, uint32(len(body))) // frame type (a message batch) and length
-	return append(frame, body...), nil
+	return appendBatch(nil, &batch)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"time"
 
@@ -89,6 +90,9 @@ type Config struct {
 
 	// Profiling serves the process's Go profiles at /debug/pprof, to users whom RBAC allows that path.
 	Profiling bool
+
+	// WrapLoopback, if set, wraps the transport of [Server.Loopback]. Tests delay the informers with it.
+	WrapLoopback func(http.RoundTripper) http.RoundTripper
 
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger

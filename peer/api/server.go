@@ -89,7 +89,9 @@ func (s *Server) Loopback() *rest.Config {
 	staying := func(w http.ResponseWriter, r *http.Request) {
 		whenBuilt{s}.ServeHTTP(w, r.WithContext(storage.Staying(r.Context())))
 	}
-	return loopback.Config(http.HandlerFunc(staying), loopback.Privileged())
+	config := loopback.Config(http.HandlerFunc(staying), loopback.Privileged())
+	config.Wrap(s.config.WrapLoopback)
+	return config
 }
 
 // LoopbackAs configures an in-process client for a user, such as system:node:<name> in system:nodes. Authorization and

@@ -71,6 +71,7 @@ func StartSharded(dir string, dataShards int, change func(*api.Config)) (_ *Clus
 		ServiceCIDR:      ServiceCIDR,
 		Keys:             keys.Of(c.Identity),
 		AuditLog:         c.AuditLog,
+		WrapLoopback:     lagWatches,
 		Logger:           slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}
 	api.LogTo(config.Logger) // before the store's gRPC server reads the logger

@@ -22,6 +22,7 @@ type cluster struct{ leader, follower, third, without *consensus.Host }
 func newCluster(t *testing.T, history store.Limits) cluster {
 	t.Helper()
 	network := consensustest.NewNetwork()
+	network.SetLag(0) // upstream's suite writes thousands of objects, and each write waits for all replicas
 	open := func(peer string) *consensus.Host {
 		return network.Open(t, peer, t.TempDir(), func(c *consensus.Config) {
 			c.DataShards = severalShards.shards
