@@ -135,7 +135,9 @@ contexts: [{name: c, context: {cluster: c, user: u}}]`, hook.URL),
 func TestRollbackAndUndoGrantNothing(t *testing.T) {
 	a := newApp(t)
 	a.up(deployment("web", "v1"), binding("grant", "ClusterRole", "cluster-admin", "erin"))
+	a.awaitAccess("erin", true)
 	a.delete("rolebindings/grant") // the administrator has changed their mind
+	a.awaitAccess("erin", false)
 	erin := a.user("erin", "deployments", "rolebindings")
 	r := erin.finish(erin.commit(deployment("web", "bad")), releaseapi.RollbackFailed)
 	apitest.WantTexts(t, r.Message, "rolebinding/grant", "not currently held")
