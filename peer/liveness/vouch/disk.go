@@ -3,6 +3,7 @@ package vouch
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"slices"
 	"syscall"
 	"time"
@@ -16,8 +17,9 @@ const (
 	// probeWait is how long a request waits for the probe of the disk. The first request must arrive while the lease lasts, so the result of a
 	// slower probe goes into a later one.
 	probeWait = 100 * time.Millisecond
-	// preloadEvery is how often the identity and the addresses are read in advance.
-	preloadEvery = time.Minute
+	// preloadEvery is how often the addresses are read in advance. The identity, which costs more, is read every identityRounds times.
+	preloadEvery   = 4 * time.Second
+	identityRounds = 15
 )
 
 // diskError returns the error of a synced write to the data directory if the disk has failed, and otherwise "". Pods work on beside a full or slow
@@ -45,8 +47,10 @@ func (v *Voucher) diskError() string {
 
 // Preload keeps what Run needs from the data directory in memory until ctx ends, so that Run can report the loss of that directory.
 func (v *Voucher) Preload(ctx context.Context) {
-	for {
-		_, _ = v.identity() // Run reports the error
+	for round := 0; ; round++ {
+		if round%identityRounds == 0 {
+			_, _ = v.identity() // Run reports the error
+		}
 		v.seeds()
 		if sleep.For(ctx, sysmon.Together(preloadEvery)) != nil {
 			return
@@ -59,7 +63,7 @@ func (v *Voucher) identity() (*pki.Peer, error) {
 	self, err := pki.Load(string(v.Data), time.Now())
 	if err == nil {
 		v.lastIdentity.Store(self)
-	} else if last := v.lastIdentity.Load(); last != nil && v.diskError() != "" {
+	} else if last := v.lastIdentity.Load(); last != nil && !errors.Is(err, fs.ErrNotExist) { // a peer that has left has no identity
 		return last, nil
 	}
 	return self, err
