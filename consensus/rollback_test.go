@@ -16,6 +16,7 @@ import (
 // poweredTrio returns three voters of two shards, which the first one leads.
 func poweredTrio(t *testing.T) (*consensustest.Network, []*powered) {
 	network := consensustest.NewNetwork()
+	network.SetLag(0) // the commit index that a follower has seen proves its leader's rollback
 	peers := []*powered{newPowered(t, "a"), newPowered(t, "b"), newPowered(t, "c")}
 	for _, p := range peers {
 		p.start(t, network)
