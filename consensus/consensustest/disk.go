@@ -1,6 +1,7 @@
 package consensustest
 
 import (
+	"bytes"
 	"errors"
 	"path/filepath"
 	"sync"
@@ -17,10 +18,11 @@ type Disk struct {
 	mu      sync.Mutex
 	stalls  int           // calls of Stall that were not resumed
 	resumed chan struct{} // closed by the last Resume; nil without a stall
+	open    map[*segment]bool
 }
 
 // NewDisk returns an empty disk.
-func NewDisk() *Disk { return &Disk{fs: vfs.NewStrictMem()} }
+func NewDisk() *Disk { return &Disk{fs: vfs.NewStrictMem(), open: map[*segment]bool{}} }
 
 // FS returns the file system for a host's store.
 func (d *Disk) FS() consensus.FS { return stallingFS{d.fs, d} }
@@ -42,9 +44,16 @@ func (d *Disk) Make(dir string) error {
 }
 
 // Fail simulates a power failure: everything that is written from now on is lost at Restore, even if it was synced.
-func (d *Disk) Fail() { d.fs.SetIgnoreSyncs(true) }
+func (d *Disk) Fail() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for s := range d.open {
+		_ = s.File.Sync() // it cannot fail in memory
+	}
+	d.fs.SetIgnoreSyncs(true)
+}
 
-// Restore resets the disk to its synced state, as after the power has returned.
+// Restore follows Fail. It resets the disk to its synced state, as after the power has returned.
 func (d *Disk) Restore() {
 	d.fs.ResetToSyncedState()
 	d.fs.SetIgnoreSyncs(false)
@@ -70,7 +79,7 @@ func (d *Disk) Resume() {
 	}
 }
 
-// stallingFS creates the log's segments as stallingFiles. The log store never appends to a segment of an earlier process.
+// stallingFS wraps the log's new segments. The log store never appends to a segment of an earlier process.
 type stallingFS struct {
 	vfs.FS
 	disk *Disk
@@ -81,20 +90,59 @@ func (s stallingFS) Create(name string) (vfs.File, error) {
 	if err != nil || filepath.Ext(name) != ".segment" {
 		return file, err
 	}
-	return stallingFile{file, s.disk}, nil
+	created := &segment{File: file, disk: s.disk}
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	s.disk.open[created] = true
+	return created, nil
 }
 
-type stallingFile struct {
+// segment avoids the sync of vfs.MemFS, which copies the whole file. Writes reach the file only with Sync, so its content is what a power failure
+// leaves, and only Fail and Close need that copy. The log store reads nothing that it has not synced.
+type segment struct {
 	vfs.File
-	disk *Disk
+	disk     *Disk
+	unsynced []write // guarded by disk.mu
 }
 
-func (f stallingFile) Sync() error {
-	f.disk.mu.Lock()
-	resumed := f.disk.resumed
-	f.disk.mu.Unlock()
-	if resumed != nil {
+type write struct {
+	data   []byte
+	offset int64
+}
+
+func (*segment) Write([]byte) (int, error) { return 0, errors.ErrUnsupported }
+
+func (s *segment) WriteAt(data []byte, offset int64) (int, error) {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	s.unsynced = append(s.unsynced, write{bytes.Clone(data), offset})
+	return len(data), nil
+}
+
+func (s *segment) Sync() error {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	if resumed := s.disk.resumed; resumed != nil {
+		s.disk.mu.Unlock()
 		<-resumed
+		s.disk.mu.Lock()
 	}
-	return f.File.Sync()
+	return s.flush()
+}
+
+func (s *segment) Close() error {
+	s.disk.mu.Lock()
+	defer s.disk.mu.Unlock()
+	delete(s.disk.open, s)
+	return errors.Join(s.File.Sync(), s.flush(), s.File.Close()) // in this order, unsynced writes stay unsynced
+}
+
+func (s *segment) flush() error {
+	for _, w := range s.unsynced {
+		if _, err := s.File.WriteAt(w.data, w.offset); err != nil {
+			return err
+		}
+	}
+	s.unsynced = nil
+	return nil
 }

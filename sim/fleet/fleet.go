@@ -346,6 +346,10 @@ func (f *Fleet) ready(ctx context.Context, m *Machine) error {
 		return err
 	}
 	defer closeIdle(client)
+	return readyz(ctx, client)
+}
+
+func readyz(ctx context.Context, client *kubernetes.Clientset) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	return client.RESTClient().Get().AbsPath("/readyz").Do(ctx).Error()

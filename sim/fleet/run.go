@@ -15,6 +15,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -290,10 +291,15 @@ func (r *run) excused(m *Machine) bool {
 // anyClient is a client of some peer that answers.
 func (r *run) anyClient(ctx context.Context) (*kubernetes.Clientset, error) {
 	for _, m := range r.fleet.Machines() {
-		if r.troubled(m) || !r.fleet.Running(m) || r.fleet.ready(ctx, m) != nil {
+		if r.troubled(m) || !r.fleet.Running(m) {
 			continue
 		}
-		return r.fleet.Client(m)
+		if client, err := r.fleet.Client(m); err == nil {
+			if readyz(ctx, client) == nil {
+				return client, nil
+			}
+			closeIdle(client)
+		}
 	}
 	return nil, errors.New("no peer answers")
 }
@@ -301,7 +307,7 @@ func (r *run) anyClient(ctx context.Context) (*kubernetes.Clientset, error) {
 // closeIdle ends a client's connections.
 func closeIdle(client *kubernetes.Clientset) {
 	if c, ok := client.RESTClient().(*rest.RESTClient); ok && c.Client != nil {
-		c.Client.CloseIdleConnections()
+		utilnet.CloseIdleConnectionsFor(c.Client.Transport) // http.Client does not see through client-go's wrappers
 	}
 }
 
