@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 	"testing"
@@ -354,6 +355,28 @@ func TestRetentionKeepsTheNewestDataOfEveryPod(t *testing.T) {
 		r, b := c.newest()
 		if got := r.verifyBackup(b)[db.volumes[0]]; got.err != nil || !got.Time.Equal(want) {
 			c.t.Errorf("the database is restored from %s, want %s: %v", got.Time, want, got.err)
+		}
+	})
+}
+
+// The retention has no key, and reads only a manifest's index.
+func TestRetentionDistrustsADamagedIndex(t *testing.T) {
+	withDatabase(t, bucket, func(c *cluster, _ *pod) {
+		c.push()
+		c.nextBackup(day)
+		_, b := c.newest()
+		blob := c.images[1].Blobs[1].Digest.Encoded() // no other backup has it
+		c.damage(b.ManifestName(), func(content []byte) []byte {
+			content[bytes.Index(content, []byte(blob))] ^= 1
+			return content
+		})
+		c.push()
+		pass(time.Second)
+		c.push()
+		c.nextBackup(day)
+		r := c.restorer()
+		if err := r.check(must(r.Named(c.t.Context(), b.File))); err != nil {
+			c.t.Error(err)
 		}
 	})
 }

@@ -6,10 +6,12 @@ package manifest
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"maps"
 	"slices"
@@ -29,6 +31,16 @@ type index struct {
 	Files   map[string]int64 `json:"files"`
 	Volumes []catalog.Volume `json:"volumes,omitempty"`
 	Sets    bool             `json:"sets,omitempty"`
+	// CRC is the last field, and covers the line up to crcField. Versions up to 0.5 wrote none.
+	CRC *uint32 `json:"crc,omitempty"`
+}
+
+const crcField = `,"crc":`
+
+// isIntact reports whether the line from which the index was decoded matches its checksum.
+func (i index) isIntact(line []byte) bool {
+	end := bytes.LastIndex(line, []byte(crcField))
+	return i.CRC == nil || end >= 0 && crc32.ChecksumIEEE(line[:end]) == *i.CRC
 }
 
 func indexOf(m *catalog.Manifest) index {
@@ -71,7 +83,12 @@ func Put(ctx context.Context, place target.Depot, m *catalog.Manifest, keys stri
 }
 
 func encode(to io.Writer, m *catalog.Manifest, keys, name string) error {
-	if err := json.NewEncoder(to).Encode(indexOf(m)); err != nil {
+	line, err := json.Marshal(indexOf(m))
+	if err != nil {
+		return err
+	}
+	line = bytes.TrimSuffix(line, []byte("}"))
+	if _, err := fmt.Fprintf(to, "%s%s%d}\n", line, crcField, crc32.ChecksumIEEE(line)); err != nil {
 		return err
 	}
 	contents, err := sealed.NewWriter(to, keys, name)
@@ -108,6 +125,8 @@ func decode(file io.Reader, key []age.Identity, name string) (*catalog.Manifest,
 		return nil, fmt.Errorf("backup file %s is truncated or damaged: %w", name, err)
 	case readable.Format < 1 || readable.Files == nil:
 		return nil, fmt.Errorf("backup file %s is damaged, or not a manifest", name)
+	case len(key) == 0 && !readable.isIntact(line): // the retention would delete a file whose name is damaged; a restore needs no such name
+		return nil, fmt.Errorf("backup file %s is damaged: its index does not match its checksum", name)
 	}
 	m := &catalog.Manifest{Volumes: readable.Volumes, Sets: readable.Sets}
 	if len(key) > 0 {

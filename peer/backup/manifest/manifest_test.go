@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -65,6 +66,26 @@ func TestEveryTruncationIsNamed(t *testing.T) {
 		_, err := decode(bytes.NewReader(file.Bytes()[:size]), []age.Identity{key}, manifestName)
 		if whole := size == file.Len(); whole != (err == nil) || !whole && !strings.Contains(err.Error(), manifestName) {
 			t.Errorf("%d of %d bytes: %v", size, file.Len(), err)
+		}
+	}
+}
+
+func TestIndexWithAFlippedBitIsRefusedOrUnchanged(t *testing.T) {
+	var file bytes.Buffer
+	m := sample()
+	if err := encode(&file, m, newKey(t).Recipient().String(), manifestName); err != nil {
+		t.Fatal(err)
+	}
+	released, _, _ := strings.Cut(file.String(), crcField) // 0.5 wrote no checksum
+	want, err := decode(strings.NewReader(released+"}\n"), nil, manifestName)
+	if _, current := decode(bytes.NewReader(file.Bytes()), nil, manifestName); err != nil || current != nil {
+		t.Fatal(err, current)
+	}
+	for bit := range 8 * bytes.IndexByte(file.Bytes(), '\n') {
+		damaged := bytes.Clone(file.Bytes())
+		damaged[bit/8] ^= 1 << (bit % 8)
+		if got, err := decode(bytes.NewReader(damaged), nil, manifestName); err == nil && !reflect.DeepEqual(got, want) {
+			t.Fatalf("with bit %d flipped, the index reads as %+v", bit, got)
 		}
 	}
 }
