@@ -11,7 +11,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus/bugs"
-	"shoal/peer/state/records"
 	"shoal/peer/transport/noderpc"
 	"shoal/runtime/capacity"
 	"shoal/runtime/engine"
@@ -149,40 +148,6 @@ func (n *Node) Renewed(at time.Time) error {
 	n.cfg.SocketHolder.RenewsLease()
 	defer n.follower.renewed.give()
 	return n.watchdog.renewed(at)
-}
-
-// Returned implements heartbeat.Node.
-func (n *Node) Returned(ctx context.Context) error {
-	n.standing.announcing.Lock()
-	defer n.standing.announcing.Unlock()
-	if n.standing.announced { // the watchdog relies on that announcement
-		return nil
-	}
-	return n.markRestarting(ctx, false)
-}
-
-func (n *Node) markRestarting(ctx context.Context, restarting bool) error {
-	switch {
-	case n.cfg.Feeder != nil:
-		return n.cfg.Feeder.Post(ctx, noderpc.GuestRestartingPath, noderpc.GuestRestarting{Restarting: restarting}, &struct{}{})
-	case restarting:
-		return n.cfg.Records.MarkRestarting(ctx, n.cfg.Self.Name)
-	}
-	return n.cfg.Records.ClearRestarting(ctx, n.cfg.Self.Name)
-}
-
-// AnnounceRestart tells the cluster that this peer is restarting, so that its pods are not replaced. Without a quorum it fails, but then no
-// leader can mark the node lost either.
-func (n *Node) AnnounceRestart(ctx context.Context) error {
-	n.standing.announcing.Lock()
-	n.standing.announced = true
-	n.standing.announcing.Unlock()
-	begun := time.Now()
-	if err := n.markRestarting(ctx, true); err != nil {
-		return err
-	}
-	// Singleton pods may keep running for as long as the cluster waits for this peer.
-	return n.watchdog.restart(begun.Add(records.RestartTimeout))
 }
 
 // Refuse rejects all new reservations with the given reason. An empty reason accepts them again.

@@ -1,9 +1,6 @@
 package node
 
-import (
-	"sync"
-	"sync/atomic"
-)
+import "sync/atomic"
 
 // signal wakes one loop. Signals that the loop has not received yet are coalesced.
 type signal chan struct{}
@@ -25,7 +22,6 @@ type standing struct {
 	retired, closing atomic.Bool
 	// tokensSince is when the key that signs tokens changed, in Unix nanoseconds.
 	tokensSince atomic.Int64
-	// announced is set when this process begins to announce its restart. announcing guards it, and is held while an announcement is withdrawn.
-	announcing sync.Mutex
-	announced  bool
+	// announced is set when this process begins to announce its restart.
+	announced atomic.Bool
 }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -27,6 +28,7 @@ type Network struct {
 	paused    map[netip.Addr]chan struct{} // closed when the machine resumes
 	resumed   map[netip.Addr]time.Time     // when a machine's last pause ended
 	held      map[netip.Addr]time.Time     // see HoldRequests
+	late      atomic.Pointer[LateCall]
 	cpus      map[netip.Addr]*cpu
 	slow      map[netip.Addr]time.Duration // how much later arrives what a machine sends or is sent
 	listeners map[netip.AddrPort]*listener

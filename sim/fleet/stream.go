@@ -32,13 +32,14 @@ type stream struct {
 	held     int       // bytes in segments
 	last     time.Time // when the last segment arrives: none overtakes another
 	blocked  blockage
-	changes  int       // of blocked so far
-	lostAt   time.Time // when the first segment was lost to the blockage; zero if none was
-	unacked  time.Time // when the first segment was written whose acknowledgement is blocked; zero if none was
-	retry    time.Time // the retransmission that follows the last blockage
-	mute     bool      // the reverse direction is blocked
-	ended    bool      // the writer has closed
-	requests bool      // it carries a client's requests other than lease renewals
+	changes  int         // of blocked so far
+	lostAt   time.Time   // when the first segment was lost to the blockage; zero if none was
+	unacked  time.Time   // when the first segment was written whose acknowledgement is blocked; zero if none was
+	retry    time.Time   // the retransmission that follows the last blockage
+	mute     bool        // the reverse direction is blocked
+	ended    bool        // the writer has closed
+	requests bool        // it carries a client's requests other than lease renewals
+	calls    *callStream // nil unless a LateCall counts its requests
 	err      error
 	readBy   time.Time
 	writeBy  time.Time
@@ -84,6 +85,7 @@ func (s *stream) greet(record []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests = isClientHello(record) && !bytes.Contains(record, []byte(heartbeat.Service))
+	s.calls = s.network.late.Load().follow(s.from.Addr(), record)
 }
 
 func isClientHello(record []byte) bool {
@@ -136,7 +138,7 @@ func (s *stream) write(b []byte) (int, error) {
 			s.mu.Unlock()
 			return written, os.ErrDeadlineExceeded
 		case s.held < streamBuffer:
-			at := time.Now().Add(s.network.arrival(s.from.Addr(), s.to.Addr(), s.requests))
+			at := time.Now().Add(s.network.arrival(s.from.Addr(), s.to.Addr(), s.requests) + s.calls.delay(b))
 			if at.Before(s.last) {
 				at = s.last
 			}

@@ -39,6 +39,8 @@ type Server struct {
 func (s *Server) Handle(mux *http.ServeMux) {
 	mux.Handle("POST "+noderpc.GuestNodePath, Call(s.Records, s.writeNode))
 	mux.Handle("POST "+noderpc.GuestRestartingPath, Call(s.Records, s.restarting))
+	mux.Handle("POST "+noderpc.GuestAnnouncementPath, Call(s.Records, s.announcement))
+	mux.Handle("POST "+noderpc.GuestWithdrawalPath, Call(s.Records, s.withdraw))
 	mux.Handle("POST "+noderpc.GuestClaimPath, Call(s.Records, s.claim))
 	mux.Handle("POST "+noderpc.GuestVolumePath, Call(s.Records, s.createVolume))
 	mux.Handle("POST "+noderpc.GuestReclaimPath, Call(s.Records, s.reclaim))
@@ -68,5 +70,14 @@ func (s *Server) restarting(ctx context.Context, caller pki.PeerRecord, in noder
 	if in.Restarting {
 		return struct{}{}, s.Records.MarkRestarting(ctx, caller.Name)
 	}
-	return struct{}{}, s.Records.ClearRestarting(ctx, caller.Name)
+	return struct{}{}, nil
+}
+
+func (s *Server) announcement(ctx context.Context, caller pki.PeerRecord, _ struct{}) (noderpc.GuestAnnouncement, error) {
+	revision, err := s.Records.RestartRevision(ctx, caller.Name)
+	return noderpc.GuestAnnouncement{Revision: revision}, err
+}
+
+func (s *Server) withdraw(ctx context.Context, caller pki.PeerRecord, in noderpc.GuestAnnouncement) (struct{}, error) {
+	return struct{}{}, s.Records.ClearRestarting(ctx, caller.Name, in.Revision)
 }

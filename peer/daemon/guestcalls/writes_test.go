@@ -220,3 +220,27 @@ func TestGuestEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestGuestWithdrawalNeedsTheRevision(t *testing.T) {
+	g := newGuest(t, "restarter")
+	read := func() noderpc.GuestAnnouncement {
+		return must(call[noderpc.GuestAnnouncement](t, g, noderpc.GuestAnnouncementPath, struct{}{}))(t)
+	}
+	announce := func() noderpc.GuestAnnouncement {
+		must(call[struct{}](t, g, noderpc.GuestRestartingPath, noderpc.GuestRestarting{Restarting: true}))(t)
+		return read()
+	}
+	first := announce()
+	for range 2 {
+		must(call[struct{}](t, g, noderpc.GuestWithdrawalPath, first))(t)
+	}
+	if left := read(); first.Revision == 0 || left.Revision != 0 {
+		t.Fatalf("the withdrawal of %v leaves %v", first, left)
+	}
+	second := announce()
+	wantError(t, errOf(call[struct{}](t, g, noderpc.GuestWithdrawalPath, first)), "another restart")
+	must(call[struct{}](t, g, noderpc.GuestRestartingPath, noderpc.GuestRestarting{}))(t) // the withdrawal of 0.5
+	if left := read(); left != second {
+		t.Errorf("late withdrawals have changed %v to %v", second, left)
+	}
+}

@@ -23,4 +23,4 @@ func (NoNode) Revoked() {}
 func (NoNode) Renewed(time.Time) error { return nil }
 
 // Returned implements Node.
-func (NoNode) Returned(context.Context) error { return nil }
+func (NoNode) Returned(context.Context, time.Time) error { return nil }

@@ -30,8 +30,8 @@ type Node interface {
 	// Renewed is called after each renewal with the time of its request, for the watchdog that fences if this process dies.
 	Renewed(at time.Time) error
 	// Returned withdraws the node's restart announcement. It is called after the first renewal, and after the first that follows a stall of the
-	// process, until it succeeds.
-	Returned(ctx context.Context) error
+	// process, until it succeeds. renewed is the time that Renewed has just got.
+	Returned(ctx context.Context, renewed time.Time) error
 }
 
 // Store is what a renewer needs of consensus.Host.
@@ -190,7 +190,7 @@ func (r *Renewer) round(ctx context.Context) {
 	if !r.returned && time.Since(requested) <= lease.RenewTimeout {
 		ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
 		defer cancel()
-		r.returned = r.Node.Returned(ctx) == nil
+		r.returned = r.Node.Returned(ctx, requested) == nil
 	}
 }
 

@@ -54,7 +54,7 @@ func (n *recorded) Renewed(time.Time) error {
 	}
 	return nil
 }
-func (n *recorded) Returned(context.Context) error {
+func (n *recorded) Returned(context.Context, time.Time) error {
 	n.note("returned")
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"shoal/consensus"
@@ -17,23 +18,46 @@ import (
 // a restart or an upgrade is over well within it.
 const RestartTimeout = deadlines.Restart
 
-// MarkRestarting asks the meta leader for patience with a node.
+// MarkRestarting announces a restart: the meta leader waits RestartTimeout for the node.
 func (r *Records) MarkRestarting(ctx context.Context, node string) error {
-	return r.write(ctx, store.Op{Key: restartingKeys + node, Value: []byte(node), Expires: r.after(RestartTimeout)})
+	_, err := r.announce(ctx, node, store.Transaction{})
+	return err
 }
 
-// ClearRestarting withdraws the restart announcement of a node that is back, so that the node's next failure is detected without delay.
+// announce commits a transaction together with a restart announcement. If the transaction's own conditions fail, they come first in Result.Failed.
 //
-// It deletes only the announcement that it has read. A proposal that the network has delayed could otherwise delete a newer one, on which the
-// node's watchdog relies.
-func (r *Records) ClearRestarting(ctx context.Context, node string) error {
-	read, found, err := r.get(ctx, restartingKeys+node, consensus.Local)
-	if err != nil || !found {
-		return err
+// The node's watchdog relies on the newest announcement, so each write names the revision that it replaces. A proposal that the network has delayed
+// could otherwise restore an earlier expiry.
+func (r *Records) announce(ctx context.Context, node string, tx store.Transaction) (store.Result, error) {
+	key := restartingKeys + node
+	replaced, err := r.RestartRevision(ctx, node)
+	if err != nil {
+		return store.Result{}, err
 	}
+	for {
+		result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
+			Conditions: append(slices.Clip(tx.Conditions), store.Condition{Key: key, Revision: replaced}),
+			Ops:        append(slices.Clip(tx.Ops), store.Op{Key: key, Value: []byte(node), Expires: r.after(RestartTimeout)}),
+		})
+		if err != nil || result.OK || result.Failed[0].Key != key {
+			return result, err
+		}
+		replaced = result.Failed[0].Mod
+	}
+}
+
+// RestartRevision returns the revision of a node's restart announcement, or 0 if there is none.
+func (r *Records) RestartRevision(ctx context.Context, node string) (store.Revision, error) {
+	announcement, _, err := r.get(ctx, restartingKeys+node, consensus.Local)
+	return announcement.Mod, err
+}
+
+// ClearRestarting withdraws one revision of a node's restart announcement, so that the node's next failure is detected without delay. It fails if
+// the node has announced another restart since.
+func (r *Records) ClearRestarting(ctx context.Context, node string, revision store.Revision) error {
 	result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
-		Conditions: []store.Condition{{Key: read.Key, Revision: read.Mod}},
-		Ops:        []store.Op{{Key: read.Key, Delete: true}},
+		Conditions: []store.Condition{{Key: restartingKeys + node, Revision: revision}},
+		Ops:        []store.Op{{Key: restartingKeys + node, Delete: true}},
 	})
 	if err == nil && !result.OK && result.Failed[0].Mod != 0 {
 		return errAnnouncedAgain

@@ -57,47 +57,11 @@ func TestMarksAreJudgedByTheClustersClock(t *testing.T) {
 		}
 	}
 	passed = 0
-	if err := peers["late"].ClearRestarting(t.Context(), "right"); err != nil {
+	if err := peers["late"].ClearRestarting(t.Context(), "right", restartRevision(t, peers["late"], "right")); err != nil {
 		t.Fatal(err)
 	}
 	if nodes, err := peers["early"].Restarting(t.Context()); err != nil || nodes["right"] || len(nodes) != 2 {
 		t.Errorf("one is back, waited for are %v, %v", nodes, err)
-	}
-}
-
-// overtaken is a store in which another write commits before each proposal.
-type overtaken struct {
-	Store
-	by func() error
-}
-
-func (s overtaken) Propose(ctx context.Context, shard uint64, tx store.Transaction) (store.Result, error) {
-	if err := s.by(); err != nil {
-		return store.Result{}, err
-	}
-	return s.Store.Propose(ctx, shard, tx)
-}
-
-func TestALateWithdrawalKeepsANewerAnnouncement(t *testing.T) {
-	host := consensustest.NewHost(t, 1)
-	now := time.Now()
-	records := New(host, func() time.Time { return now })
-	announce := func() error {
-		now = now.Add(time.Second) // the store ignores a write with the same value and expiry
-		return records.MarkRestarting(t.Context(), "a")
-	}
-	withdraw := func() error { return records.ClearRestarting(t.Context(), "a") }
-	if err := announce(); err != nil {
-		t.Fatal(err)
-	}
-	if err := New(overtaken{host, announce}, time.Now).ClearRestarting(t.Context(), "a"); !errors.Is(err, errAnnouncedAgain) {
-		t.Errorf("a withdrawal that a new announcement has overtaken ends with %v", err)
-	}
-	if nodes, err := records.Restarting(t.Context()); err != nil || !nodes["a"] {
-		t.Errorf("the restarting nodes are %v, %v", nodes, err)
-	}
-	if err := New(overtaken{host, withdraw}, time.Now).ClearRestarting(t.Context(), "a"); err != nil {
-		t.Errorf("a withdrawal that another has overtaken ends with %v", err)
 	}
 }
 

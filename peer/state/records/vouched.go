@@ -32,9 +32,9 @@ func (r *Records) MarkVouched(ctx context.Context, node string, extend bool) (ex
 		return false, err
 	}
 	for object.Mod != 0 {
-		result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
+		result, err := r.announce(ctx, node, store.Transaction{
 			Conditions: []store.Condition{{Key: feed.Nodes + node, Revision: object.Mod}},
-			Ops:        []store.Op{alive, {Key: restartingKeys + node, Value: []byte(node), Expires: r.after(RestartTimeout)}},
+			Ops:        []store.Op{alive},
 		})
 		if err != nil || result.OK {
 			return err == nil, err

@@ -3,6 +3,8 @@ package noderpc
 import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/consensus/store"
 )
 
 // The narrow calls: what a guest needs and upstream's role of a node does not allow. A full peer serves them, and takes the guest's name from its
@@ -13,6 +15,10 @@ const (
 	GuestNodePath = "/guest/node"
 	// GuestRestartingPath takes GuestRestarting and returns an empty object.
 	GuestRestartingPath = "/guest/restarting"
+	// GuestAnnouncementPath takes an empty object and returns the guest's GuestAnnouncement.
+	GuestAnnouncementPath = "/guest/announcement"
+	// GuestWithdrawalPath takes the GuestAnnouncement to withdraw, and returns an empty object.
+	GuestWithdrawalPath = "/guest/withdrawal"
 	// GuestClaimPath takes a GuestClaim without a path and returns GuestProvisioning. It changes nothing.
 	GuestClaimPath = "/guest/claim"
 	// GuestVolumePath takes a GuestClaim and returns an empty object. The full peer creates the local PersistentVolume, unless it exists.
@@ -29,9 +35,16 @@ const (
 	GuestLeavePath = "/guest/leave"
 )
 
-// GuestRestarting announces a restart of the guest's peer, or withdraws the announcement.
+// GuestRestarting announces a restart of the guest's peer.
 type GuestRestarting struct {
+	// Restarting is false in the withdrawals of guests up to 0.5. They name no revision, and are ignored: the announcement expires.
 	Restarting bool `json:"restarting"`
+}
+
+// GuestAnnouncement identifies a restart announcement.
+type GuestAnnouncement struct {
+	// Revision is 0 if there is no announcement.
+	Revision store.Revision `json:"revision"`
 }
 
 // GuestClaim names an unbound claim of a pod that is bound to the guest.
