@@ -95,7 +95,7 @@ type objects struct {
 
 // cluster has two nodes, and a leader on a third.
 type cluster struct {
-	t *testing.T
+	t testing.TB
 	*book
 	place  *location
 	chance *chance
@@ -109,12 +109,15 @@ type cluster struct {
 	key, newestKey backupfile.Key
 	story          []string
 	restores       map[string]time.Time
+	deletions      []deletion
 
 	mu      sync.Mutex
 	volumes map[string]*volume
 	// contents and exported are numbered from 1. The files of backups have the numbers.
 	contents []content
 	exported []objects
+	// overlooked is a planted bug: the runner does not see the volume or image of that name.
+	overlooked string
 	objects
 }
 
@@ -248,6 +251,7 @@ func (c *cluster) addPod(node, kinds string) (p *pod) {
 
 func (c *cluster) deletePod(p *pod) {
 	c.tell("%s is deleted with its volumes", p.name)
+	defer c.noteDeletions(c.liveNames())
 	c.locked(func() {
 		c.pods = slices.DeleteFunc(slices.Clone(c.pods), func(other *pod) bool { return other == p })
 		for _, v := range p.volumes {
@@ -269,6 +273,7 @@ func (c *cluster) volume(name string) (v *volume) {
 // push adds an image, and deletes the oldest of three. All images share a blob.
 func (c *cluster) push() {
 	c.tell("an image is pushed")
+	defer c.noteDeletions(c.liveNames())
 	image := imageapi.Listed{Repository: "apps/web", Tags: []string{backupplan.Stamp(c.now())}}
 	for _, text := range []string{"base", image.Tags[0]} {
 		image.Blobs = append(image.Blobs, imageapi.Blob{Digest: digest.FromString(text), Size: int64(len(text))})
@@ -280,7 +285,9 @@ func (c *cluster) push() {
 type registry struct{ *cluster }
 
 func (r registry) Contents(context.Context) (images []imageapi.Listed, err error) {
-	r.locked(func() { images = r.images })
+	r.locked(func() {
+		images = slices.DeleteFunc(slices.Clone(r.images), func(i imageapi.Listed) bool { return i.Names()[0] == r.overlooked })
+	})
 	return images, nil
 }
 
@@ -390,7 +397,9 @@ func (c *cluster) restoreFrom(name string, saved objects) {
 	for key, value := range saved.records {
 		c.values[key] = records.SuspendBackups(key, value, name)
 	}
+	before := c.liveNames()
 	c.objects = objects{pods: saved.pods, images: saved.images, replicated: map[string]replvol.Backup{}}
+	c.noteDeletions(before)
 	for name, backup := range saved.replicated {
 		c.replicated[name] = replvol.Backup{Time: backup.Time}
 	}
@@ -405,7 +414,11 @@ func (c *cluster) restoreFrom(name string, saved objects) {
 }
 
 func (c *cluster) listObjects(context.Context) (o *manifest.Objects, err error) {
-	c.locked(func() { o = apiObjects(c.pods, c.now()) })
+	c.locked(func() {
+		o = apiObjects(c.pods, c.now())
+		o.Claims = slices.DeleteFunc(o.Claims, func(claim corev1.PersistentVolumeClaim) bool { return claim.Name == c.overlooked })
+		o.Volumes = slices.DeleteFunc(o.Volumes, func(pv corev1.PersistentVolume) bool { return pv.Name == c.overlooked })
+	})
 	for _, n := range c.nodes {
 		meta := metav1.ObjectMeta{Name: n.name, Annotations: map[string]string{records.PeerAnnotation: n.name}}
 		o.Nodes = append(o.Nodes, corev1.Node{ObjectMeta: meta})

@@ -35,7 +35,8 @@ var faults = []fault{drops, drops, throttles, hangs, full, vanished, writeOnly}
 
 type file struct {
 	content []byte
-	version int
+	// version changes with each upload and each damage. uploaded is the version of the last upload.
+	version, uploaded int
 }
 
 // storage is the contents of a location.
@@ -99,7 +100,7 @@ func (c *cluster) damage(name string, change func([]byte) []byte) {
 	s.damaged[name] = c.now()
 	s.versions++
 	if content := change(bytes.Clone(s.files[name].content)); content != nil {
-		s.files[name] = file{content, s.versions}
+		s.files[name] = file{content, s.versions, s.files[name].uploaded}
 	} else {
 		delete(s.files, name)
 	}
@@ -148,7 +149,7 @@ func (l *location) Put(ctx context.Context, name string, _ int64, write func(io.
 		return 0, target.Transport(errors.New("no space left on device"))
 	}
 	l.versions++
-	l.files[name] = file{content.Bytes(), l.versions}
+	l.files[name] = file{content.Bytes(), l.versions, l.versions}
 	delete(l.damaged, name)
 	if unanswered {
 		return 0, errReset

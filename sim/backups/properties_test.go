@@ -19,7 +19,7 @@ import (
 func (r restorer) blamesDamage(err error) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Keys(r.storage.damaged)), func(name string) bool {
 		_, exists := r.storage.files[name]
-		lostBlob := !exists && strings.HasPrefix(name, target.BlobPrefix) && strings.Contains(err.Error(), "blob")
+		lostBlob := !exists && strings.HasPrefix(name, target.BlobPrefix) && strings.Contains(err.Error(), target.BlobDigest(name))
 		return strings.Contains(err.Error(), name) || lostBlob
 	})
 }
@@ -30,9 +30,6 @@ func blamesOnly(checked error, claims []string) bool {
 	named := slices.DeleteFunc(slices.Clone(claims), func(claim string) bool { return !strings.Contains(checked.Error(), claim+": ") })
 	return strings.HasPrefix(checked.Error(), fmt.Sprintf("%d of ", len(named)))
 }
-
-// hasDamage reports whether a kept backup may need a file that the test has damaged.
-func (r restorer) hasDamage() bool { return len(r.storage.damaged) > 0 }
 
 // verifyBackup restores a backup, and checks the first two properties. If the backup is listed as complete, it restores exactly its moment, or
 // its damage is reported. The check passes only if the restore is exact.
@@ -53,7 +50,7 @@ func (r restorer) verifyBackup(b *recovery.Backup) map[*volume]restored {
 				r.t.Fatalf("%s restores data of %s from %s, and says only %q", b.Name, v.name, got.written, got.Reason)
 			}
 		}
-		deletedMeanwhile := b.Manifest != nil && !slices.ContainsFunc(b.Manifest.Items(), func(i backupplan.Item) bool { return i.Volume == v.name })
+		deletedMeanwhile := r.deletedDuring(b, v.name)
 		if got.err != nil && b.State == backupplan.Complete && !r.blamesDamage(got.err) && !deletedMeanwhile {
 			r.t.Fatalf("%s is listed as complete, and does not restore %s: %v", b.Name, v.name, got.err)
 		}
@@ -64,7 +61,7 @@ func (r restorer) verifyBackup(b *recovery.Backup) map[*volume]restored {
 	}
 	for _, image := range contents.Images {
 		name := image.Names()[0]
-		deletedMeanwhile := b.Manifest != nil && !slices.ContainsFunc(b.Manifest.Images, func(i backupplan.Item) bool { return i.Name == name })
+		deletedMeanwhile := r.deletedDuring(b, name)
 		for _, blob := range image.Blobs {
 			err := b.ReadBlob(r.t.Context(), blob, func(content io.Reader) error { _, err := io.Copy(io.Discard, content); return err })
 			if err != nil && b.State == backupplan.Complete && !r.blamesDamage(err) && !deletedMeanwhile {
@@ -149,7 +146,7 @@ func (r restorer) verifyAt(at time.Time, versions []catalog.Version) {
 			}
 		}
 		for _, written := range instants {
-			if !at.IsZero() && catalog.IsAfter(written, at) || !written.Equal(instants[0]) && !r.hasDamage() {
+			if !at.IsZero() && catalog.IsAfter(written, at) || !written.Equal(instants[0]) && !r.hasDamage(p, time.Time{}) {
 				r.t.Fatalf("one by one and with --at %s, the volumes of %s are restored from %v\n%s", at, p.name, instants, r.manifests())
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -25,7 +26,7 @@ func TestYear(t *testing.T) {
 	run := func(seed uint64) bool {
 		return t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			simulate(t, seed, []string{bucket, directory}[seed%2], func(c *cluster) {
-				(&year{cluster: c, saved: map[*volume]time.Time{}}).run()
+				(&year{cluster: c, saved: map[*volume]savedData{}}).run()
 				if *onlySeed != 0 && !t.Failed() {
 					t.Log(strings.Join(c.story, "\n"))
 				}
@@ -49,9 +50,12 @@ type year struct {
 	*cluster
 	// Rand is the generator of the current part of the year.
 	*rand.Rand
-	// saved has the time of each volume's newest data that the cluster has reported as saved, and that the test has not damaged since.
-	saved map[*volume]time.Time
+	// saved has each volume's newest data that the cluster has reported as saved, and that the test has not damaged since.
+	saved map[*volume]savedData
 }
+
+// savedData has the times of a cluster backup, and of the capture of one of its volumes.
+type savedData struct{ backup, captured time.Time }
 
 func pick[T any](y *year, all ...T) T { return all[y.IntN(len(all))] }
 
@@ -166,12 +170,14 @@ func (y *year) damageFile() {
 		if how == "is removed" || len(content) == 0 {
 			return nil
 		}
-		if content[len(content)-1] ^= 1; how == "is truncated" {
-			return content[:y.IntN(len(content))]
+		offset := y.IntN(len(content))
+		if how == "is truncated" {
+			return content[:offset]
 		}
+		content[offset] ^= 1 << y.IntN(8)
 		return content
 	})
-	clear(y.saved)
+	maps.DeleteFunc(y.saved, func(v *volume, data savedData) bool { return v.pod.mayNeed(name, data.backup) })
 }
 
 func (y *year) restoreCluster() {
@@ -200,8 +206,8 @@ func (y *year) verify() {
 	last := y.runs().Last
 	y.tell("the last report is of %s: it lacks %q %s", last.Backup.Name, backupplan.Names(last.With(backupplan.Failed)), last.Failed)
 	for _, item := range last.With(backupplan.Saved) {
-		if v := y.volume(item.Volume); v != nil && slices.Contains(y.livePods(), v.pod) && !r.hasDamage() {
-			y.saved[v] = item.Time
+		if v := y.volume(item.Volume); v != nil && slices.Contains(y.livePods(), v.pod) && !r.hasDamage(v.pod, last.Backup.Time) {
+			y.saved[v] = savedData{last.Backup.Time, item.Time}
 		}
 	}
 	newest := listed[len(listed)-1]
@@ -220,8 +226,9 @@ func (y *year) verify() {
 			r.verifyTimes(b, all, versions)
 		}
 		for v, got := range all {
-			if file == newest && got.Time.Before(y.saved[v]) && got.written.Before(v.pod.lastWrite(y.saved[v]).Add(-time.Minute)) {
-				y.t.Fatalf("%s was saved at %s, and %s restores it from %s: %s", v.name, y.saved[v], b.Name, got.Time, got.Reason+"\n"+r.manifests())
+			saved := y.saved[v].captured
+			if file == newest && got.Time.Before(saved) && got.written.Before(v.pod.lastWrite(saved).Add(-time.Minute)) {
+				y.t.Fatalf("%s was saved at %s, and %s restores it from %s: %s", v.name, saved, b.Name, got.Time, got.Reason+"\n"+r.manifests())
 			}
 		}
 		if y.IntN(8) == 0 {
