@@ -132,8 +132,8 @@ func (f *Fleet) oneWay(m *Machine, sends, cut bool) {
 	}
 }
 
-// moveLeaders has every shard led by another voter, whom it likes, four times in four seconds.
-func (f *Fleet) moveLeaders() {
+// moveLeaders transfers the leadership of every shard four times in four seconds, but not to the excepted peer IDs. It counts the transfers.
+func (f *Fleet) moveLeaders(except ...string) (moved int) {
 	for range 4 {
 		for shard, group := range f.groups() {
 			for _, m := range f.trusted() {
@@ -141,16 +141,21 @@ func (f *Fleet) moveLeaders() {
 				if !there || inside.PeerID != group.Leader {
 					continue
 				}
-				to := slices.IndexFunc(group.Members, func(member consensus.Member) bool { return member.Voter && member.Peer != group.Leader })
+				to := slices.IndexFunc(group.Members, func(member consensus.Member) bool {
+					return member.Voter && member.Peer != group.Leader && !slices.Contains(except, member.Peer)
+				})
 				if to >= 0 {
 					ctx, cancel := context.WithTimeout(f.ctx, time.Second)
-					_ = inside.Store.TransferLeadership(ctx, shard, group.Members[to].Peer) // one that cannot take over does not
+					if inside.Store.TransferLeadership(ctx, shard, group.Members[to].Peer) == nil {
+						moved++
+					}
 					cancel()
 				}
 			}
 		}
 		time.Sleep(time.Second)
 	}
+	return moved
 }
 
 // flap cuts a machine off and joins it again, six times in six seconds.

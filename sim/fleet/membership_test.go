@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http/httptrace"
 	"net/netip"
 	"os"
 	"slices"
@@ -30,35 +31,38 @@ type operation struct {
 	prepare, finish func(*trial)
 	// run calls step at each step. It can be repeated.
 	run func(ctx context.Context, t *trial, step func(string)) error
+	// midway is a part of the first step after the operation's checks.
+	midway string
 	// host is the machine whose peer does the work.
 	host func(*trial) *Machine
 	// change is by how many the full peers change.
 	change int
 	// rotatesKeys says that a peer that was down meanwhile needs a token to return.
 	rotatesKeys bool
+	// withoutQuorum says that c must be down too.
+	withoutQuorum bool
 }
 
 func hostA(t *trial) *Machine { return t.a }
 func hostB(t *trial) *Machine { return t.b }
+func crashB(t *trial)         { t.Crash(t.b) }
 
 var operations = []operation{
-	{name: "join", change: +1, prepare: func(t *trial) { t.Add("") }, host: newcomer, run: joinNewcomer},
-	{name: "leave", change: -1, host: hostB, run: func(ctx context.Context, t *trial, step func(string)) error {
+	{name: "join", midway: "20ms", change: +1, prepare: func(t *trial) { t.Add("") }, host: newcomer, run: joinNewcomer},
+	{name: "leave", midway: "replicas", change: -1, host: hostB, run: func(ctx context.Context, t *trial, step func(string)) error {
 		return t.admin(t.b).Leave(ctx, step)
 	}},
-	{name: "delete", change: -1, host: hostA, prepare: func(t *trial) { t.Crash(t.b) }, run: deleteNodeB},
-	{name: "revoke", change: -1, rotatesKeys: true, host: hostA, run: func(ctx context.Context, t *trial, step func(string)) error {
-		return t.admin(t.a).ShutOut(ctx, t.b.Name, step)
-	}},
-	{name: "set-trust", change: -1, rotatesKeys: true, host: hostB, run: func(ctx context.Context, t *trial, step func(string)) error {
-		return t.admin(t.a).SetTrust(ctx, t.b.Name, adminapi.Guest, true, step)
-	}},
-	{name: "recover", host: hostA, run: recoverOnA, prepare: func(t *trial) {
-		t.Crash(t.b)
-		t.Crash(t.c)
-		polling.Until(t.T, time.Second, 30*time.Second, "status reports the lost quorum", t.statusIsTrue)
-	}, finish: func(t *trial) {
-		polling.Until(t.T, time.Second, time.Minute, "a has quorum alone", t.hasQuorum)
+	{name: "delete", midway: "is deleted", change: -1, host: hostA, prepare: crashB, run: deleteNodeB},
+	{name: "revoke", midway: "replicas", change: -1, rotatesKeys: true, host: hostA,
+		run: func(ctx context.Context, t *trial, step func(string)) error {
+			return t.admin(t.a).ShutOut(ctx, t.b.Name, step)
+		}},
+	{name: "set-trust", midway: "replicas", change: -1, rotatesKeys: true, host: hostB,
+		run: func(ctx context.Context, t *trial, step func(string)) error {
+			return t.admin(t.a).SetTrust(ctx, t.b.Name, adminapi.Guest, true, step)
+		}},
+	{name: "recover", midway: "exporting", host: hostA, withoutQuorum: true, prepare: crashB, run: recoverOnA, finish: func(t *trial) {
+		polling.Until(t.T, time.Second, time.Minute, "a has quorum", t.hasQuorum)
 		t.boot(t.b)
 		t.boot(t.c)
 	}},
@@ -75,22 +79,40 @@ func joinNewcomer(ctx context.Context, t *trial, step func(string)) error {
 	for _, pause := range []time.Duration{5 * time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond} {
 		time.Sleep(pause)
 		step(fmt.Sprint("after another ", pause))
+		if ctx.Err() != nil { // the command is the peer
+			return errors.Join(ctx.Err(), t.Stop(m))
+		}
 	}
 	return t.AwaitReady(ctx, m)
 }
 
 func deleteNodeB(ctx context.Context, t *trial, step func(string)) error {
-	err := t.api(func(client kubernetes.Interface) error {
-		return client.CoreV1().Nodes().Delete(ctx, t.b.Name, metav1.DeleteOptions{})
-	})
+	sent := make(chan struct{})
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: sync.OnceFunc(func() { close(sent) })})
+	result := make(chan error, 1)
+	go func() {
+		result <- t.api(func(client kubernetes.Interface) error {
+			return client.CoreV1().Nodes().Delete(ctx, t.b.Name, metav1.DeleteOptions{})
+		})
+	}()
+	select {
+	case err := <-result:
+		return err
+	case <-sent:
+		step("the request is sent")
+	}
+	err := <-result
 	step("the Node is deleted")
 	return err
 }
 
 func recoverOnA(ctx context.Context, t *trial, step func(string)) error {
 	losses, err := t.admin(t.a).Losses(ctx)
-	if err != nil || len(losses) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(losses) == 0 {
+		return t.hasQuorum(ctx)
 	}
 	var shards []uint64
 	for _, loss := range losses {
@@ -103,20 +125,22 @@ func recoverOnA(ctx context.Context, t *trial, step func(string)) error {
 type disturbance struct {
 	name  string
 	peers int
-	run   func(*trial, operation) error
+	// crashesC says that the fault is a crash of c before the operation.
+	crashesC bool
+	run      func(*trial, operation) error
 }
 
 var disturbances = []disturbance{
-	{"host down", 3, func(t *trial, op operation) error { return withHostDown(t, op, 5*time.Second) }},
-	{"host just down", 3, func(t *trial, op operation) error { return withHostDown(t, op, 0) }},
-	{"host down of four", 4, func(t *trial, op operation) error { return withHostDown(t, op, 5*time.Second) }},
-	{"host fails midway", 3, withHostFailing},
-	{"election", 3, withElections},
-	{"interrupted", 3, func(t *trial, op operation) error { return atEachStep(t, op, false) }},
-	{"killed", 3, func(t *trial, op operation) error { return atEachStep(t, op, true) }},
+	{name: "host down", peers: 3, crashesC: true, run: func(t *trial, op operation) error { return withHostDown(t, op, 5*time.Second) }},
+	{name: "host just down", peers: 3, crashesC: true, run: func(t *trial, op operation) error { return withHostDown(t, op, 0) }},
+	{name: "host down of four", peers: 4, crashesC: true, run: func(t *trial, op operation) error { return withHostDown(t, op, 5*time.Second) }},
+	{name: "host fails midway", peers: 3, run: withHostFailing},
+	{name: "election", peers: 3, run: withElections},
+	{name: "interrupted", peers: 3, run: func(t *trial, op operation) error { return atEachStep(t, op, false) }},
+	{name: "killed", peers: 3, run: func(t *trial, op operation) error { return atEachStep(t, op, true) }},
 }
 
-// byDefault are the cases that run without SHOAL_FLEET_MEMBERSHIP=all: one or two for each operation and each disturbance.
+// byDefault are the cases of the fast tier: each operation, and each disturbance of three peers. The full tier sets SHOAL_FLEET_MEMBERSHIP=all.
 var byDefault = []string{
 	"join/host down", "leave/host down", "leave/host fails midway", "leave/interrupted",
 	"delete/election", "revoke/host just down", "set-trust/election", "recover/killed",
@@ -128,7 +152,7 @@ func TestMembershipOperations(t *testing.T) {
 	for _, op := range operations {
 		for _, d := range disturbances {
 			name := op.name + "/" + d.name
-			if os.Getenv("SHOAL_FLEET_MEMBERSHIP") != "all" && !slices.Contains(byDefault, name) || op.name == "recover" && d.peers > 3 {
+			if os.Getenv("SHOAL_FLEET_MEMBERSHIP") != "all" && !slices.Contains(byDefault, name) || op.withoutQuorum && d.peers > 3 {
 				continue
 			}
 			t.Run(name, func(t *testing.T) { inTrial(t, d.peers, func(t *trial) { operate(t, op, d) }) })
@@ -140,7 +164,15 @@ func operate(t *trial, op operation, d disturbance) {
 	if op.prepare != nil {
 		op.prepare(t)
 	}
-	if err := d.run(t, op); err != nil {
+	if op.withoutQuorum && !d.crashesC {
+		t.Crash(t.c)
+		polling.Until(t.T, time.Second, 30*time.Second, "status reports the lost quorum", t.statusIsTrue)
+	}
+	err := d.run(t, op)
+	if t.faults == 0 {
+		t.Errorf("no fault was injected; the operation returned %v", err)
+	}
+	if err != nil {
 		t.Logf("the operation failed: %v", err)
 		// A peer that has left all the same cannot be asked again.
 		if op.prepare != nil || undoesItself(t, "the failure") || op.name != "leave" {
@@ -177,17 +209,21 @@ func undoesItself(t *trial, after string) (member bool) {
 
 // withHostDown gives up on the operation after a while, as an operator would.
 func withHostDown(t *trial, op operation, since time.Duration) error {
-	if !t.Running(t.c) {
-		return op.run(t.Context(), t, func(string) {})
-	}
 	hadQuorum := t.Running(t.b)
 	t.Crash(t.c)
+	t.faults++
 	time.Sleep(since)
 	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)
 	defer cancel()
 	err := op.run(ctx, t, func(string) {})
 	time.Sleep(3 * time.Second)
 	polling.Until(t.T, time.Second, 15*time.Second, "status is true while the host is down", t.statusIsTrue)
+	endOutage(t, op, t.c, hadQuorum, err)
+	return err
+}
+
+// endOutage boots the host that was down while an operation returned err.
+func endOutage(t *trial, op operation, m *Machine, hadQuorum bool, err error) {
 	if hadQuorum {
 		polling.Until(t.T, time.Second, 10*time.Second, "quorum holds while the host is down", t.hasQuorum)
 	}
@@ -195,36 +231,47 @@ func withHostDown(t *trial, op operation, since time.Duration) error {
 		t.must(t.makeToken(t.Context(), t.a, false))
 		t.SeedsFromDisk = false
 	}
-	t.boot(t.c)
-	return err
+	t.boot(m)
 }
 
-// withHostFailing cuts the bystander's power after the operation's checks, when it announces that the votes move.
+// withHostFailing cuts the bystander's power after the operation's checks. If only one host is left, it cuts that host's power.
 func withHostFailing(t *trial, op operation) error {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	failed := false
+	victim := t.c
+	if op.withoutQuorum {
+		victim = t.a
+	}
+	hadQuorum := t.Running(t.b)
 	err := op.run(ctx, t, func(line string) {
-		if strings.Contains(line, "replicas") && t.Running(t.c) {
-			failed = true
-			t.Crash(t.c)
+		if strings.Contains(line, op.midway) && t.faults == 0 {
+			t.faults++
+			t.Crash(victim)
 		}
 	})
-	if failed {
-		polling.Until(t.T, time.Second, 10*time.Second, "quorum holds while the host is down", t.hasQuorum)
-		t.boot(t.c)
-	}
+	time.Sleep(3 * time.Second)
+	endOutage(t, op, victim, hadQuorum, err)
 	return err
 }
 
+// withElections moves the leaderships among the live peers. A recovered shard has a second voter only after the operation's finish.
 func withElections(t *trial, op operation) error {
 	var electing sync.WaitGroup
 	defer electing.Wait()
 	electing.Go(func() {
-		t.moveLeaders()
-		t.moveLeaders()
+		for round := 0; round < 2 || op.withoutQuorum && t.faults == 0 && round < 20; round++ {
+			var down []string
+			for _, m := range slices.DeleteFunc(t.Machines(), t.Running) {
+				down = append(down, m.ID())
+			}
+			t.faults += t.moveLeaders(down...)
+		}
 	})
-	return op.run(t.Context(), t, func(string) {})
+	err := op.run(t.Context(), t, func(string) {})
+	if err == nil && op.finish != nil {
+		op.finish(t)
+	}
+	return err
 }
 
 // atEachStep cancels the operation at its first step, then runs it again and cancels it at its second step, and so on. With kill it kills the peer
@@ -239,7 +286,10 @@ func atEachStep(t *trial, op operation, kill bool) error {
 				return
 			}
 			where = line
-			if m := op.host(t); kill && t.Running(m) {
+			if m := op.host(t); !kill {
+				t.faults++
+			} else if t.Running(m) {
+				t.faults++
 				t.Kill(m)
 				t.boot(m)
 			}

@@ -27,6 +27,8 @@ type trial struct {
 	*Fleet
 	run     *run
 	a, b, c *Machine
+	// faults counts those that a disturbance has injected.
+	faults int
 }
 
 // inTrial fails if a singleton pod runs twice at any time.
@@ -95,10 +97,10 @@ func (t *trial) admin(m *Machine) *adminapi.Client {
 	return adminapi.NewClientOver(transport)
 }
 
-// boot powers a machine on, unless its peer has left the cluster.
+// boot powers a machine on, unless its peer runs or has left the cluster.
 func (t *trial) boot(m *Machine) {
 	t.Isolate(m, false)
-	if _, err := pki.Load(m.dir, time.Now()); !errors.Is(err, fs.ErrNotExist) || m.ID() == "" {
+	if _, err := pki.Load(m.dir, time.Now()); !t.Running(m) && (!errors.Is(err, fs.ErrNotExist) || m.ID() == "") {
 		t.Start(m)
 	}
 }
