@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -47,13 +48,12 @@ func TestNodeCensus(t *testing.T) {
 		for i := range censusEach {
 			must(t, os.MkdirAll(filepath.Join(leak, fmt.Sprint(round, i)), 0o700))
 		}
-		if round < 2 {
-			rounds = append(rounds, nodeCensus(t, peer))
-		}
+		rounds = append(rounds, settledCensus(t, peer))
 	}
-	// The node cleans up after the API has forgotten a pod, so the last census is repeated.
+	// Some cleanups take longer. Half of the churn counts as growth, so that a leftover in an earlier census hides no leak.
 	polling.Until(t, time.Second, soon, "only the planted leak grows", func(context.Context) error {
-		growing := census.Unbounded(census.Growing(censusEach, append(rounds, nodeCensus(t, peer))...), nodeBounds)
+		rounds[len(rounds)-1].Lower(nodeCensus(t, peer))
+		growing := census.Unbounded(census.Growing((censusEach+1)/2, rounds...), nodeBounds)
 		if len(growing) != 1 || growing[0].Name != planted {
 			return fmt.Errorf("these grow in every round: %v", growing)
 		}
@@ -131,6 +131,22 @@ func churnNode(t *testing.T, c *cluster, round int) {
 }
 
 var censusDigits = regexp.MustCompile(`\d+`)
+
+// settledCensus repeats a census until no count has fallen three times in a row: the node cleans up after the API has forgotten a pod.
+func settledCensus(t *testing.T, peer *lab.Peer) census.Counts {
+	counts := nodeCensus(t, peer)
+	steady := 0
+	polling.Until(t, 500*time.Millisecond, soon, "the census settles", func(context.Context) error {
+		if steady++; counts.Lower(nodeCensus(t, peer)) {
+			steady = 0
+		}
+		if steady < 3 {
+			return errors.New("counts still fall")
+		}
+		return nil
+	})
+	return counts
+}
 
 func nodeCensus(t *testing.T, peer *lab.Peer) census.Counts {
 	counts := census.Counts{}

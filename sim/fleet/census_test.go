@@ -16,21 +16,28 @@ import (
 	"shoal/internal/testkit/census"
 )
 
-// censusBounds is what grows in the first minutes of churn, and why it stops.
+// censusBounds is what grows in the first minutes of churn, and why it stops. Most is for one peer.
 var censusBounds = []census.Bound{
 	{Names: `consensus/logstore\.group\.runs$`, Limit: "a snapshot truncates the raft log at 16 MiB"},
-	{Names: `consensus/store\.(fifo|requestIndex)\.|tidwall/btree\.`, Limit: "10 minutes of history and 32,768 requests; keys are counted apart"},
+	{Names: `consensus/store\.(fifo|requestIndex|tree)\.`, Limit: "10 minutes of history and 32,768 requests; keys are counted apart"},
 	{Names: `api/storage\.journal\.events$`, Limit: "256 events for each reader"},
 	{Names: `keys /shoal/served/`, Limit: "1,000 deleted Secrets for each guest; 90 days after the guest's removal"},
 	{Names: `records\.Revoked\.peers$|membership\.Membership\.removed$`, Limit: "a guest's removal expires after 400 days"},
 	{Names: `lease\.Table\.at$`, Limit: "a deleted node is dropped after an hour"},
-	{Names: `podnet\.Pool\.released$`, Limit: "the node's pod CIDR"},
-	{Names: `access\.certificates\.known$`, Limit: "1,024 certificates"},
+	{Names: `podnet\.Pool\.released$`, Limit: "the node's pod CIDR", Most: 256},
+	{Names: `access\.certificates\.known$`, Limit: "1,024 certificates", Most: 1024},
 	{Names: `datashard\.Events\.made$`, Limit: "one recorder for each shard and controller"},
-	{Names: `util/cache\.(Expiring|LRUExpireCache)\.|golang-lru\.Cache\.|container/list\.|user\.DefaultInfo\.`, Limit: "caches with a size or a TTL"},
+	{Names: `user\.DefaultInfo\.(Extra|Groups)$`, Limit: "the users of those certificates"},
+	{Names: `guestlimit\.Limiter\.budgets$`, Limit: "8,192 budgets", Most: 8192 * lruEntry},
+	{Names: `lifecycle\.Lifecycle\.forceLiveLookupCache$`, Limit: "100 namespaces", Most: 100 * lruEntry},
+	{Names: `limitranger\.LimitRanger\.liveLookupCache$`, Limit: "10,000 namespaces", Most: 10000 * lruEntry},
+	{Names: `encrypt/aes\.simpleCache\.cache$`, Limit: "a derived key expires after 10 minutes"},
 	{Names: `goroutines in shoal/sim/fleet\.`, Limit: "the watchdogs of the simulated machines"},
-	{Names: `resourcequota\.quotaEvaluator\.work$`, Limit: "an evaluator is replaced after 16,384 requests"},
+	{Names: `resourcequota\.quotaEvaluator\.work$`, Limit: "an evaluator is replaced after 16,384 requests", Most: 16384},
 }
+
+// lruEntry is what an entry of an LRU cache counts: once in its map, and once in its list.
+const lruEntry = 2
 
 // plantedLeak keeps the name of every namespace that it has seen.
 type plantedLeak struct{ namespaces map[string]bool }
@@ -46,6 +53,10 @@ func TestCensus(t *testing.T) {
 	dir := t.TempDir()
 	rest := virtualWanted(t, 45*time.Second)
 	leak := &plantedLeak{namespaces: map[string]bool{}}
+	bounds := slices.Clone(censusBounds)
+	for i := range bounds {
+		bounds[i].Most *= peersWanted(t, 3)
+	}
 	var taken []census.Counts
 	var unbounded []census.Growth
 	synctest.Test(t, func(t *testing.T) {
@@ -68,13 +79,13 @@ func TestCensus(t *testing.T) {
 				t.Fatal(err)
 			}
 			taken = append(taken, counts)
-			unbounded = census.Unbounded(census.Growing(churnEach, taken...), censusBounds)
+			unbounded = census.Unbounded(census.Growing(churnEach/2, taken...), bounds)
 		}
 	})
 	if t.Failed() {
 		return
 	}
-	for _, growth := range census.Growing(churnEach, taken...) {
+	for _, growth := range census.Growing(churnEach/2, taken...) {
 		t.Log(growth)
 	}
 	if !slices.ContainsFunc(unbounded, func(g census.Growth) bool { return g.Name == plantedName }) {

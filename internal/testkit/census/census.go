@@ -15,6 +15,15 @@ import (
 // Counts are the numbers of things, by a name that is the same in every census.
 type Counts map[string]int
 
+// Lower takes the lower counts of a repeated census, which removes what was transient. It reports whether a count has fallen.
+func (c Counts) Lower(repeated Counts) (fallen bool) {
+	for name, count := range c {
+		c[name] = min(count, repeated[name])
+		fallen = fallen || c[name] < count
+	}
+	return fallen
+}
+
 // Growth is something that has grown in every round.
 type Growth struct {
 	Name   string
@@ -45,12 +54,16 @@ func Growing(step int, rounds ...Counts) (growing []Growth) {
 type Bound struct {
 	// Names is a regular expression. Limit says what ends the growth.
 	Names, Limit string
+	// Most is the highest count that the limit allows in the test. It is 0 for a limit in time or in bytes.
+	Most int
 }
 
 // Unbounded returns the growth that no bound excuses.
 func Unbounded(growing []Growth, bounds []Bound) []Growth {
 	return slices.DeleteFunc(slices.Clone(growing), func(g Growth) bool {
-		return slices.ContainsFunc(bounds, func(b Bound) bool { return regexp.MustCompile(b.Names).MatchString(g.Name) })
+		return slices.ContainsFunc(bounds, func(b Bound) bool {
+			return regexp.MustCompile(b.Names).MatchString(g.Name) && (b.Most == 0 || slices.Max(g.Counts) <= b.Most)
+		})
 	})
 }
 

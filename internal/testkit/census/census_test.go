@@ -58,15 +58,26 @@ func namesWhatGrows(t *testing.T) {
 		rounds = append(rounds, counts)
 	}
 	var got []string
-	for _, growth := range Unbounded(Growing(1, rounds...), []Bound{{Names: `\.pending$`, Limit: "its capacity"}}) {
+	bounds := []Bound{{Names: `\.pending$`, Limit: "its capacity", Most: 10}, {Names: `\.history$`, Limit: "a limit that does not hold", Most: 3}}
+	for _, growth := range Unbounded(Growing(1, rounds...), bounds) {
 		got = append(got, growth.String())
 	}
 	const own = "shoal/internal/testkit/census."
 	want := []string{
-		"files dir/*: [1 2 3 4]", "goroutines in " + own + "namesWhatGrows.func1: [1 2 3 4]", "nodes of container/list.Element: [2 3 4 5]",
-		own + "leaky.byName: [1 2 3 4]", own + "leaky.history: [1 2 3 4]", own + "leaky.shared: [1 2 3 4]",
+		"files dir/*: [1 2 3 4]", "goroutines in " + own + "namesWhatGrows.func1: [1 2 3 4]",
+		own + "leaky.byName: [1 2 3 4]", own + "leaky.history: [1 2 3 4]", own + "leaky.queue: [2 3 4 5]", own + "leaky.shared: [1 2 3 4]",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestLowerUncoversALeak(t *testing.T) {
+	first := Counts{"descriptors": 5}
+	if !first.Lower(Counts{"descriptors": 3}) || first.Lower(Counts{"descriptors": 4}) {
+		t.Errorf("the census has settled at %v", first)
+	}
+	if growing := Growing(3, first, Counts{"descriptors": 6}); len(growing) != 1 {
+		t.Errorf("transient descriptors hide the leak: %v", first)
 	}
 }

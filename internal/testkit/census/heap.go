@@ -10,6 +10,8 @@ import (
 // Heap counts what is reachable from some pointers: the entries of maps, slices and channels by the field that holds them, and the nodes of
 // linked lists and trees by their type. It does not enter the types that skip accepts, and cannot see into closures or onto stacks.
 //
+// What is inside a general-purpose container counts for the field that holds the container, so that a Bound excuses only that owner.
+//
 // Nothing may write to what it reads. In a synctest bubble, call it after synctest.Wait.
 func (c Counts) Heap(skip func(reflect.Type) bool, roots ...any) {
 	w := &walker{counts: c, skip: skip, seen: map[visit]bool{}, names: map[reflect.Type][]string{}, nodes: map[reflect.Type]bool{}}
@@ -74,7 +76,9 @@ func (w *walker) walk(v reflect.Value, field string) {
 		if !w.first(v) {
 			return
 		}
-		if target := v.Type().Elem(); w.linked(target) {
+		if target := v.Type().Elem(); w.linked(target) && isContainer(target) {
+			w.counts[field]++
+		} else if w.linked(target) {
 			w.counts["nodes of "+typeName(target)]++
 		}
 		w.queue = append(w.queue, located{v.Elem(), field})
@@ -124,6 +128,10 @@ func (w *walker) walkStruct(v reflect.Value, field string) {
 		// Its first field is a [0]*T, and its last the pointer.
 		w.walk(reflect.NewAt(t.Field(0).Type.Elem().Elem(), v.Field(t.NumField()-1).UnsafePointer()), field)
 	case t.PkgPath() == "sync", t.PkgPath() == "reflect", t.PkgPath() == "internal/abi", t.PkgPath() == "time", w.skip(t):
+	case isContainer(t):
+		for i := range t.NumField() {
+			w.walk(v.Field(i), field)
+		}
 	default:
 		if w.names[t] == nil {
 			for i := range t.NumField() {
@@ -134,6 +142,15 @@ func (w *walker) walkStruct(v reflect.Value, field string) {
 			w.walk(v.Field(i), name)
 		}
 	}
+}
+
+func isContainer(t reflect.Type) bool {
+	switch t.PkgPath() {
+	case "container/list", "github.com/tidwall/btree", "k8s.io/apimachinery/pkg/util/cache", "k8s.io/utils/lru",
+		"k8s.io/utils/internal/third_party/forked/golang/golang-lru":
+		return true
+	}
+	return false
 }
 
 // typeName is a type's name with its import path, and without type arguments.
