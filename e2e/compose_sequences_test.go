@@ -328,13 +328,13 @@ func (a *arena) playAll(t *testing.T, plans <-chan sequencePlan, report func(p s
 	group.Wait()
 }
 
-// fixedPlans are the written sequences and the fixed seeds.
-func fixedPlans() <-chan sequencePlan {
-	plans := make(chan sequencePlan, len(writtenSequences)+len(fixedSeeds))
+// fixedPlans are the written sequences, the fixed seeds, and more.
+func fixedPlans(more ...sequencePlan) <-chan sequencePlan {
+	plans := make(chan sequencePlan, len(writtenSequences)+len(fixedSeeds)+len(more))
 	for _, seed := range fixedSeeds {
 		plans <- sequencePlan{seed: seed}
 	}
-	for _, p := range writtenSequences {
+	for _, p := range slices.Concat(more, writtenSequences) {
 		plans <- p
 	}
 	close(plans)
@@ -343,7 +343,7 @@ func fixedPlans() <-chan sequencePlan {
 
 // compareSequences runs the plans that the flags ask for.
 func compareSequences(t *testing.T, a *arena) {
-	plans := fixedPlans()
+	plans := fixedPlans(remainingKinds)
 	if *composeSeed != 0 || *composeFor > 0 {
 		seeds := make(chan sequencePlan)
 		plans = seeds

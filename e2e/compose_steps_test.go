@@ -3,8 +3,10 @@ package e2e
 import (
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"slices"
 	"strings"
+	"testing"
 )
 
 // sequenceCompose has a service of each kind. Each start appends the image's version and the edits to a file in the service's volume, so equal
@@ -65,6 +67,42 @@ var writtenSequences = []sequencePlan{
 	{name: "logs", steps: []string{"compose up -d db", "compose down -v", "compose up -d db", "compose logs db | grep -c started"}},
 }
 
+// remainingKinds has the kinds of steps that writtenSequences lack. What a seed draws depends on Docker's state, so no seed guarantees a kind.
+var remainingKinds = sequencePlan{name: "remaining-kinds", steps: []string{
+	"compose create db worker",
+	"compose start db worker",
+	"echo 3 >note; compose cp note db:/data/note",
+	"compose exec -T db sh -c 'echo $VERSION $EDIT; exit 3'",
+	"sed -i '/^  worker:/d' compose.yaml",
+	"compose up -d --remove-orphans db",
+	"compose ps --all --services | sort",
+	"compose rm -sf db >&2",
+}}
+
+func TestComposeSequencesCoverEveryKind(t *testing.T) {
+	t.Parallel()
+	var fixed []string
+	for p := range fixedPlans(remainingKinds) {
+		fixed = append(fixed, p.steps...)
+	}
+	d := newDrawer(1, &sequence{docker: projectState{deployed: []string{"db", "migrate", "web"}}})
+	for _, kind := range sequenceSteps {
+		matches := regexp.MustCompile(kind.pattern).MatchString
+		if !slices.ContainsFunc(fixed, matches) {
+			t.Errorf("no fixed sequence has a step of the kind %q", kind.pattern)
+		}
+		var drawn []string
+		for range 20 {
+			if step := kind.draw(d); step != "" {
+				drawn = append(drawn, step)
+			}
+		}
+		if len(drawn) == 0 || slices.ContainsFunc(drawn, func(step string) bool { return !matches(step) }) {
+			t.Errorf("the kind %q draws %q", kind.pattern, drawn)
+		}
+	}
+}
+
 // drawer draws the steps of a seed. Which steps are possible depends on Docker's state, so a seed always draws the same.
 type drawer struct {
 	*rand.Rand
@@ -79,30 +117,32 @@ func newDrawer(seed uint64, s *sequence) *drawer {
 // sequenceSteps return "" if they are not possible now.
 var sequenceSteps = []struct {
 	weight int
-	draw   func(*drawer) string
+	// pattern is a regular expression that matches the steps of this kind.
+	pattern string
+	draw    func(*drawer) string
 }{
-	{8, (*drawer).up},
-	{1, func(*drawer) string { return "compose up renew >&2" }},
-	{2, func(d *drawer) string { return d.compose("create", d.oneOf("", "", "--no-recreate"), d.names()) }},
-	{4, func(d *drawer) string {
+	{8, `up -d`, (*drawer).up},
+	{1, `up renew`, func(*drawer) string { return "compose up renew >&2" }},
+	{2, ` create`, func(d *drawer) string { return d.compose("create", d.oneOf("", "", "--no-recreate"), d.names()) }},
+	{4, ` down`, func(d *drawer) string {
 		return d.compose("down", d.oneOf("", "-v"), d.oneOf("", "", "--remove-orphans"), d.names())
 	}},
-	{3, func(d *drawer) string { return d.compose(d.oneOf("stop", "stop", "kill"), d.names()) }},
-	{4, (*drawer).start},
-	{2, func(d *drawer) string { return d.compose("rm", d.oneOf("-f", "-sf", "-fv"), d.names(), ">&2") }},
-	{2, func(d *drawer) string { return d.compose("pull", d.names()) }},
-	{3, func(d *drawer) string { return "publish " + d.oneOf("app", "app", "tool") }},
-	{2, func(d *drawer) string { return fmt.Sprintf("echo EDIT=%d >.env", d.number()) }},
-	{1, (*drawer).toggleWorker},
-	{2, (*drawer).editConfiguration},
-	{4, (*drawer).run},
-	{2, (*drawer).copy},
-	{1, func(d *drawer) string {
+	{3, ` (stop|kill)`, func(d *drawer) string { return d.compose(d.oneOf("stop", "stop", "kill"), d.names()) }},
+	{4, ` (re)?start\b`, (*drawer).start},
+	{2, ` rm -`, func(d *drawer) string { return d.compose("rm", d.oneOf("-f", "-sf", "-fv"), d.names(), ">&2") }},
+	{2, ` pull`, func(d *drawer) string { return d.compose("pull", d.names()) }},
+	{3, `^publish`, func(d *drawer) string { return "publish " + d.oneOf("app", "app", "tool") }},
+	{2, `>.env`, func(d *drawer) string { return fmt.Sprintf("echo EDIT=%d >.env", d.number()) }},
+	{1, `compose.yaml`, (*drawer).toggleWorker},
+	{2, `>conf/site`, (*drawer).editConfiguration},
+	{4, `run --rm`, (*drawer).run},
+	{2, `compose cp`, (*drawer).copy},
+	{1, `exec -T`, func(d *drawer) string {
 		return "compose exec -T " + d.oneOf("db", "web", "backup") + " sh -c 'echo $VERSION $EDIT; exit 3'"
 	}},
-	{1, func(d *drawer) string { return "compose ps " + d.oneOf("", "--all") + " --services | sort" }},
+	{1, `compose ps`, func(d *drawer) string { return "compose ps " + d.oneOf("", "--all") + " --services | sort" }},
 	// Only db is never re-created: see presentLogs.
-	{1, func(*drawer) string { return "compose logs db | grep -c started" }},
+	{1, `compose logs`, func(*drawer) string { return "compose logs db | grep -c started" }},
 }
 
 func (d *drawer) next() string {
