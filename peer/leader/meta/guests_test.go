@@ -79,7 +79,7 @@ func TestANodeDeletionCountsAfterAnElection(t *testing.T) {
 	elect := func(nodes ...string) {
 		l := &Leader{
 			Records: book, Guests: guests, Members: gossip(nil), Leases: heartbeat.NewTable(clock.New(nil)), Log: slog.New(slog.DiscardHandler),
-			view: placement.NewView(),
+			view: placement.NewView(), swept: time.Now(), // only a new Node makes the sweep due
 		}
 		for _, name := range nodes {
 			node := &corev1.Node{}

@@ -14,6 +14,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/store"
 	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/guest"
 	"shoal/mesh/membership"
 	"shoal/mesh/relay"
 	"shoal/peer/liveness/heartbeat"
@@ -124,6 +125,10 @@ func (l *Leader) noteNode(node feed.Object, gone bool) {
 	}
 	l.sawNode.Insert(node.GetAnnotations()[records.PeerAnnotation])
 	if !gone {
+		// A sweep records that the peer has had a Node, which a later leader must know to remove the peer. Guests have no votes, and can wait.
+		if _, known := l.view.Node(node.GetName()); !known && node.GetLabels()[guest.Label] == "" {
+			l.swept = time.Time{}
+		}
 		l.view.Upsert(node)
 		return
 	}
