@@ -37,7 +37,7 @@ func TestFlagAliasesOnCommandLineAndInConfigFile(t *testing.T) {
 func TestSettingAliases(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("SHOAL_DATA_DIR", dir)
-	cluster := &settings{all: adminapi.Settings}
+	cluster := &settings{all: adminapi.Settings()}
 	startSocket(t, dir, adminapi.Calls{Settings: cluster})
 	for former, current := range map[string]string{
 		"past-age": "history-retention", "past-size": "history-max-size", "away-limit": "restart-grace-period", "backup-keep": "backup-retention",

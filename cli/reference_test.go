@@ -17,7 +17,7 @@ import (
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
 	"shoal/internal/manual"
-	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 var rewrite = flag.Bool("rewrite", false, "regenerate docs/cli.md and docs/settings.md")
@@ -211,24 +211,14 @@ func flagSyntax(option *kong.Flag) string {
 	return syntax
 }
 
-// settingDefaults are the values that `peer set` prints on a new cluster, if not "off". The e2e test TestMembership compares them with one.
-var settingDefaults = map[string]string{
-	adminapi.SettingVoters: "3", adminapi.SettingReplaceAfter: "1m0s", adminapi.SettingAwayLimit: "2m0s", adminapi.SettingDataShards: "8",
-	adminapi.SettingBackupSchedule: "0 3 * * *", adminapi.SettingBackupKeep: "last=3,daily=7,weekly=4", adminapi.SettingBackupMaxPause: "5s",
-	adminapi.SettingDirectory: "https://acme-v02.api.letsencrypt.org/directory", adminapi.SettingAuthority: "the host's list",
-	adminapi.SettingPastAge: "7d", adminapi.SettingPastSize: "1Gi", adminapi.SettingHSTS: "max-age=31536000; includeSubDomains",
-	adminapi.SettingReload: "on", adminapi.SettingGuestNamespaces: "shoal.io/guests=true", adminapi.SettingEvictAfter: "3s",
-	adminapi.SettingLogAge: "7d", adminapi.SettingLogSize: "1Gi",
-}
-
 func settingsReference() string {
 	var rows strings.Builder
-	for _, setting := range adminapi.Settings {
-		help := cell(setting.Help)
-		if former := adminapi.WireName(setting.Name); former != setting.Name {
-			help += " Alias: `" + former + "`."
+	for _, entry := range setting.All() {
+		help := cell(entry.Help)
+		if entry.Alias != "" {
+			help += " Alias: `" + entry.Alias + "`."
 		}
-		fmt.Fprintf(&rows, "| `%s` | `%s` | %s |\n", setting.Name, cmp.Or(settingDefaults[setting.Name], "off"), help)
+		fmt.Fprintf(&rows, "| `%s` | `%s` | %s |\n", entry.Name, entry.Default, help)
 	}
 	return "# Settings reference\n\n" + generatedNotice +
 		"Settings apply to the whole cluster. Options of one node are [flags of `peer join`](cli.md#peer-join).\n\n" +

@@ -170,7 +170,7 @@ func TestPlainWords(t *testing.T) {
 func TestSet(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("SHOAL_DATA_DIR", dir)
-	cluster := &settings{all: adminapi.Settings}
+	cluster := &settings{all: adminapi.Settings()}
 	startSocket(t, dir, adminapi.Calls{Settings: cluster})
 	const certificate = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----"
 	for _, test := range []struct {
@@ -190,7 +190,7 @@ func TestSet(t *testing.T) {
 			t.Errorf("peer set %q: %v, %s is %q", test.args, err, cluster.name, cluster.value)
 		}
 	}
-	for _, setting := range adminapi.Settings {
+	for _, setting := range adminapi.Settings() {
 		if out, err := invoke(t, Parts{}, "set", setting.Name); err != nil || !strings.Contains(out, setting.Help) || strings.Count(out, "\n") != 2 {
 			t.Errorf("peer set %s: %v\n%s", setting.Name, err, out)
 		}

@@ -7,6 +7,7 @@ import (
 	"shoal/peer/leader/controllers"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/adminserver"
+	"shoal/peer/ops/configure"
 )
 
 // adminServices handle an operator's requests, whether local or forwarded by another peer.
@@ -14,7 +15,7 @@ type adminServices struct {
 	self       *adminserver.Peer
 	firewall   *adminserver.Firewall
 	state      adminserver.State
-	settings   adminserver.Settings
+	settings   configure.Service
 	backups    adminserver.Backups
 	keys       adminserver.Keys
 	recovery   adminserver.Recovery
@@ -32,7 +33,7 @@ func (p *Peer) newAdminServices() adminServices {
 	backups, firewall := adminserver.Backups{Peer: self}, p.newFirewall()
 	return adminServices{
 		self: self, firewall: firewall, state: adminserver.State{Peer: self, Firewall: firewall}, backups: backups,
-		settings: adminserver.Settings{Peer: self, Backups: backups}, keys: adminserver.Keys{Peer: self, Keyring: p.keys},
+		settings: self.Settings(), keys: adminserver.Keys{Peer: self, Keyring: p.keys},
 		recovery: adminserver.Recovery{Peer: self, Belongs: func(ctx context.Context) error {
 			return p.AskAgain(ctx, p.members.Addresses())
 		}},

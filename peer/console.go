@@ -16,6 +16,7 @@ import (
 	"shoal/peer/ops/adminserver"
 	"shoal/peer/ops/console"
 	"shoal/peer/state/history"
+	"shoal/peer/state/setting"
 	"shoal/peer/transport/noderpc"
 )
 
@@ -84,8 +85,8 @@ func (s *server) remember(ctx context.Context, group *errgroup.Group) {
 }
 
 func (s *server) followHistoryLimits(ctx context.Context) {
-	s.records.FollowPast(ctx, func() {
-		if past, err := s.records.Past(ctx); err == nil { // otherwise the old limits stay until the next call
+	setting.History.Follow(ctx, s.records, func() {
+		if past, err := setting.History.Get(ctx, s.records); err == nil { // otherwise the old limits stay until the next call
 			disk, _ := diskspace.Measure(s.Config.DataDir) // without a size, the setting applies as it is
 			s.history.Archive.SetLimits(history.Limits{Age: past.Age, Bytes: diskspace.Budget(past.Bytes, disk.Size)})
 		}

@@ -121,7 +121,7 @@ func (c *completer) arguments(path string) cobra.CompletionFunc {
 	return func(command *cobra.Command, before []string, typed string) ([]string, cobra.ShellCompDirective) {
 		values, files := c.root.Complete(path, command, before, typed)
 		if path == "set" && len(before) == 0 {
-			for _, setting := range adminapi.Settings {
+			for _, setting := range adminapi.Settings() {
 				values = append(values, setting.Name+"\t"+setting.Help)
 			}
 		}

@@ -15,7 +15,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
-	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 // Root is the kong grammar of a binary. It embeds Commands.
@@ -84,7 +84,7 @@ func (p *Program) Parser(root Root, std stdio.Streams, exit func(int)) (*kong.Ko
 	options := []kong.Option{
 		kong.Name("peer"),
 		kong.Description(p.Description),
-		expandVars(kong.Vars{"settings": strings.Join(adminapi.SettingNames(), ", "), "moments": moment.Forms}.CloneWith(p.Vars)),
+		expandVars(kong.Vars{"settings": strings.Join(setting.Names(), ", "), "moments": moment.Forms}.CloneWith(p.Vars)),
 		kong.Writers(std.Out, std.Err),
 		kong.Exit(exit),
 		kong.ShortUsageOnError(),

@@ -10,6 +10,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 // setCommand shows and changes settings of the whole cluster.
@@ -51,12 +52,12 @@ func (s *setCommand) Run(ctx context.Context, source *connect.Source, std stdio.
 
 // oneSetting finds a setting by its name.
 func oneSetting(settings []adminapi.Setting, name string) ([]adminapi.Setting, error) {
-	i := slices.IndexFunc(settings, func(s adminapi.Setting) bool { return strings.EqualFold(s.Name, adminapi.CurrentName(name)) })
+	i := slices.IndexFunc(settings, func(s adminapi.Setting) bool { return strings.EqualFold(s.Name, setting.CurrentName(name)) })
 	if i >= 0 {
 		settings[i].Name = strings.ToLower(name) // scripts look for the name that they asked for
 		return settings[i : i+1], nil
 	}
-	return nil, adminapi.UnknownSetting(name)
+	return nil, setting.Unknown(name)
 }
 
 // widestValue shortens the DNS settings in the list of all settings. `peer set dns` prints them whole.
@@ -64,11 +65,11 @@ const widestValue = 45
 
 func printSettings(out io.Writer, settings []adminapi.Setting) error {
 	table := stdio.NewTable(out, "SETTING", "VALUE", "MEANING")
-	for _, setting := range settings {
-		if setting.Name == adminapi.SettingDNS && len(settings) > 1 && len(setting.Value) > widestValue {
-			setting.Value = setting.Value[:widestValue] + "…"
+	for _, s := range settings {
+		if s.Name == setting.DNS.Name && len(settings) > 1 && len(s.Value) > widestValue {
+			s.Value = s.Value[:widestValue] + "…"
 		}
-		table.Row(setting.Name, setting.Value, setting.Help)
+		table.Row(s.Name, s.Value, s.Help)
 	}
 	return table.Print(out)
 }

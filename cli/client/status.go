@@ -15,6 +15,7 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 // diagnosisTimeout exceeds the 12 s that a peer may spend waiting for other peers, shards and gateways before it evaluates the objects.
@@ -84,7 +85,7 @@ func printStatus(out io.Writer, status *adminapi.Status) error {
 	if len(status.Settings) > 0 {
 		fmt.Fprintf(out, "\nSettings (peer set):")
 		for _, name := range slices.Sorted(maps.Keys(status.Settings)) {
-			fmt.Fprintf(out, " %s=%s", adminapi.CurrentName(name), status.Settings[name])
+			fmt.Fprintf(out, " %s=%s", setting.CurrentName(name), status.Settings[name])
 		}
 		fmt.Fprintln(out)
 	}

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/peer/api/apitest"
+	"shoal/peer/state/setting"
 	"shoal/peer/volume/controller"
 	"shoal/placement/replvol"
 )
@@ -170,12 +171,12 @@ func TestControllerRetainsAVolume(t *testing.T) {
 
 func TestControllerKeepsADeletedVolumeForUndo(t *testing.T) {
 	v := written(t)
-	v.must(book.SetKeepDeleted(t.Context(), time.Hour))
-	t.Cleanup(func() { v.must(book.SetKeepDeleted(context.WithoutCancel(t.Context()), 0)) })
+	v.must(setting.KeepDeleted.Set(t.Context(), book, time.Hour))
+	t.Cleanup(func() { v.must(setting.KeepDeleted.Set(context.WithoutCancel(t.Context()), book, 0)) })
 	v.deleteClaim()
 	v.awaitPhase(corev1.VolumeReleased)
 	v.stays("a:sync b:sync")
-	v.must(book.SetKeepDeleted(t.Context(), time.Nanosecond))
+	v.must(setting.KeepDeleted.Set(t.Context(), book, time.Nanosecond))
 	v.settle()
 	v.await("deleted a:sync b:sync")
 	v.awaitPhase("")

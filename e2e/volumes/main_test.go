@@ -34,6 +34,7 @@ import (
 	"shoal/peer/node"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/peer/volume/controller"
 	"shoal/placement/replvol"
 )
@@ -90,7 +91,7 @@ func run(m *testing.M) (code int, err error) {
 			return 0, err
 		}
 	}
-	if err := book.ChangeSettings(ctx, func(s *records.Settings) { s.ReplaceAfter = replaceAfter }); err != nil {
+	if err := setting.ReplaceAfter.Set(ctx, book, replaceAfter); err != nil {
 		return 0, err
 	}
 	failed := make(chan error, 2)

@@ -6,15 +6,16 @@ import (
 	"time"
 
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/peer/volume/controller"
 	"shoal/placement/departure"
 	"shoal/placement/replvol"
 )
 
 func (w *world) setReplaceAfter(duration time.Duration) {
-	w.must(book.ChangeSettings(w.Context(), func(s *records.Settings) { s.ReplaceAfter = duration }))
+	w.must(setting.ReplaceAfter.Set(w.Context(), book, duration))
 	w.Cleanup(func() {
-		w.must(book.ChangeSettings(context.WithoutCancel(w.Context()), func(s *records.Settings) { s.ReplaceAfter = replaceAfter }))
+		w.must(setting.ReplaceAfter.Set(context.WithoutCancel(w.Context()), book, replaceAfter))
 	})
 }
 

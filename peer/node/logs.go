@@ -9,6 +9,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/peer/state/feed"
+	"shoal/peer/state/setting"
 	"shoal/runtime/logarchive"
 	"shoal/runtime/pods"
 )
@@ -66,7 +67,7 @@ func (n *Node) maintainLogs(ctx context.Context) error {
 	defer ticker.Stop()
 	for {
 		reading, cancel := context.WithTimeout(ctx, time.Second)
-		if limits, err := n.cfg.Records.LogLimits(reading); err == nil { // otherwise the archive keeps the last ones
+		if limits, err := setting.Logs.Get(reading, n.cfg.Records); err == nil { // otherwise the archive keeps the last ones
 			n.logs.SetLimits(n.logBudget(logarchive.Limits(limits)))
 		}
 		cancel()

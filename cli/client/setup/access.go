@@ -22,6 +22,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 // handshakeTimeout bounds the test of an address from this machine.
@@ -68,7 +69,7 @@ func (r *run) connect(ctx context.Context, k *kubeconfig) error {
 			"(`peer help setup the-kubeconfig`)", server, port)
 	}
 	if r.restoring == nil && !r.ReplicatedVolumes && first.clusterID == "" && len(nodes) > 1 {
-		r.print(r.std.Out, "Compose volumes are stored on one host. To replicate new ones: peer set "+adminapi.SettingComposeClass+" replicated")
+		r.print(r.std.Out, "Compose volumes are stored on one host. To replicate new ones: peer set "+setting.ComposeClass.Name+" replicated")
 	}
 	if r.restoring == nil {
 		r.print(r.std.Out, "Next, run `peer up` in a directory with a Compose file.")

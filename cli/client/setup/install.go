@@ -13,6 +13,7 @@ import (
 	"shoal/cli/client/setup/remote"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 const (
@@ -54,7 +55,7 @@ func (r *run) install(ctx context.Context) error {
 		return err
 	}
 	if r.ReplicatedVolumes {
-		if _, err := first.shell.Run(ctx, first.peer("set", adminapi.SettingComposeClass, "replicated")); err != nil {
+		if _, err := first.shell.Run(ctx, first.peer("set", setting.ComposeClass.Name, "replicated")); err != nil {
 			return first.failure(err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/guest"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 // survey reads what the conversion needs of the cluster, and runs more beside it. What the user may not read stays unknown, except for the
@@ -165,7 +166,7 @@ func (t *target) hasAddressPool(ctx context.Context) bool {
 	defer cancel()
 	settings, err := adminapi.NewRemoteClient(t.cluster.HTTP, t.cluster.Host).Settings(ctx)
 	return err == nil && slices.ContainsFunc(settings, func(s adminapi.Setting) bool {
-		return s.Name == adminapi.SettingAddressPool && s.Value != "" && s.Value != "off"
+		return s.Name == setting.AddressPool.Name && s.Value != "" && s.Value != "off"
 	})
 }
 

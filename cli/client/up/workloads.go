@@ -11,6 +11,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/internal/rules/guest"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 // workloads returns what is deployed of the project. A user who may not list a kind has deployed none of it.
@@ -53,7 +54,7 @@ func (t *target) whyNoGuests(ctx context.Context) string {
 		return ""
 	}
 	settings, err := adminapi.NewRemoteClient(t.cluster.HTTP, t.cluster.Host).Settings(ctx)
-	i := slices.IndexFunc(settings, func(s adminapi.Setting) bool { return s.Name == adminapi.SettingGuestNamespaces })
+	i := slices.IndexFunc(settings, func(s adminapi.Setting) bool { return s.Name == setting.GuestNamespaces.Name })
 	if err != nil || i < 0 {
 		return ""
 	}

@@ -8,6 +8,7 @@ import (
 	"shoal/consensus"
 	"shoal/peer/host/datadir"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // FoundStore initializes the store if this peer creates the cluster. It does so only once: a founder that later loses its store is an
@@ -49,7 +50,7 @@ func (e *Entry) chooseVoters(ctx context.Context, r *records.Records) error {
 		return nil
 	}
 	return records.Retry(ctx, e.log, "record the number of voters", func(ctx context.Context) error {
-		return r.ChangeSettings(ctx, func(s *records.Settings) { s.Voters = e.Config.Voters })
+		return setting.Voters.Set(ctx, r, e.Config.Voters)
 	})
 }
 
@@ -70,7 +71,7 @@ func (e *Entry) chooseSecond(ctx context.Context, r *records.Records) error {
 
 // compareVoters warns if a founder is restarted with a --voters that differs from the cluster's current setting.
 func (e *Entry) compareVoters(ctx context.Context, r *records.Records) {
-	s, err := r.Settings(ctx)
+	s, err := setting.Replication.Get(ctx, r)
 	if err == nil && e.Config.Voters != 0 && e.Config.Voters != s.Voters {
 		e.log.Warn("--voters applies only when the cluster is created: change the number with `peer set "+
 			"voters`", "given", e.Config.Voters, "voters", s.Voters)

@@ -23,6 +23,7 @@ import (
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/runtime/pods"
 )
 
@@ -272,7 +273,7 @@ func (c Config) ValidateFlags() error {
 	if err := errors.Join(c.checkDomain(), c.checkNode(), c.checkPublic()); err != nil {
 		return err
 	}
-	if c.Voters != 0 && !records.ValidVoters(c.Voters) {
+	if c.Voters != 0 && !setting.ValidVoters(c.Voters) {
 		return fmt.Errorf("--voters must be 3 or 5, not %d", c.Voters)
 	}
 	if c.Containerd != "" && !filepath.IsAbs(strings.TrimPrefix(c.Containerd, "unix://")) {

@@ -26,6 +26,7 @@ import (
 	"shoal/peer/pki"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/pool"
 )
 
@@ -138,15 +139,15 @@ func (e *Edge) Run(ctx context.Context) error {
 		}
 		group.Go(func() error { return open.gateway.Run(ctx) })
 		group.Go(func() error {
-			e.Records.FollowCertifying(ctx, open.gateway.SettingsChanged)
+			setting.ACME.Follow(ctx, e.Records, open.gateway.SettingsChanged)
 			return nil
 		})
 		group.Go(func() error {
-			e.Records.FollowAdopted(ctx, open.gateway.SettingsChanged)
+			setting.Ingresses.Follow(ctx, e.Records, open.gateway.SettingsChanged)
 			return nil
 		})
 		group.Go(func() error {
-			e.Records.FollowGatewaySettings(ctx, open.gateway.SettingsChanged)
+			setting.Gateway.Follow(ctx, e.Records, open.gateway.SettingsChanged)
 			return nil
 		})
 		group.Go(func() error { return e.orderCertificates(ctx, open.gateway) })

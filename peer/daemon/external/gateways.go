@@ -22,6 +22,7 @@ import (
 	"shoal/peer/network/gateway"
 	"shoal/peer/network/gateway/acme"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement"
 	"shoal/runtime/containerd"
 	"shoal/runtime/logarchive"
@@ -156,13 +157,13 @@ type gatewayPeer struct {
 }
 
 // Certifying implements gateway.Peer and acme.Cluster.
-func (p gatewayPeer) Certifying(ctx context.Context) (records.Certifying, error) {
-	return p.edge.Records.Certifying(ctx)
+func (p gatewayPeer) Certifying(ctx context.Context) (setting.ACMEConfig, error) {
+	return setting.ACME.Get(ctx, p.edge.Records)
 }
 
 // GatewaySettings implements gateway.Peer.
-func (p gatewayPeer) GatewaySettings(ctx context.Context) (records.GatewaySettings, error) {
-	return p.edge.Records.GatewaySettings(ctx)
+func (p gatewayPeer) GatewaySettings(ctx context.Context) (setting.GatewayConfig, error) {
+	return setting.Gateway.Get(ctx, p.edge.Records)
 }
 
 // HostSeniority implements gateway.Peer.
@@ -171,8 +172,8 @@ func (p gatewayPeer) HostSeniority(ctx context.Context) (map[string]map[string]i
 }
 
 // Adopted implements gateway.Peer.
-func (p gatewayPeer) Adopted(ctx context.Context) (records.Adopted, error) {
-	return p.edge.Records.Adopted(ctx)
+func (p gatewayPeer) Adopted(ctx context.Context) (setting.IngressConfig, error) {
+	return setting.Ingresses.Get(ctx, p.edge.Records)
 }
 
 // PortsChanged implements gateway.Peer.

@@ -12,6 +12,7 @@ import (
 
 	"shoal/internal/rules/localvolume"
 	"shoal/peer/node"
+	"shoal/peer/state/setting"
 	"shoal/peer/transport/noderpc"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
@@ -109,7 +110,7 @@ func checkReclaim(t *testing.T, g, other testGuest, pv *corev1.PersistentVolume)
 		{due: true, held: true, going: true},
 		{removed: true, done: true, going: true},
 	} {
-		if err := book.SetKeepDeleted(ctx, step.keep); err != nil {
+		if err := setting.KeepDeleted.Set(ctx, book, step.keep); err != nil {
 			t.Fatal(err)
 		}
 		got := must(ask(g, step.removed))(t)

@@ -20,6 +20,7 @@ import (
 	"shoal/internal/rules/guest"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement"
 	"shoal/placement/endpoints"
 	"shoal/placement/turn"
@@ -131,9 +132,9 @@ func (l *Leader) followGuestNamespaces(ctx context.Context) error {
 // followEvictAfter keeps the setting up to date until ctx ends.
 func (l *Leader) followEvictAfter(ctx context.Context) error {
 	defer l.evictAfter.Follow(l.queue)()
-	l.records.FollowEvictAfter(ctx, func() {
+	setting.EvictAfter.Follow(ctx, l.records, func() {
 		l.persist(ctx, "cannot read the setting evict-after", func() error {
-			after, err := l.records.EvictAfter(ctx)
+			after, err := setting.EvictAfter.Get(ctx, l.records)
 			if err == nil {
 				l.evictAfter.Set(after)
 			}

@@ -15,6 +15,7 @@ import (
 	"shoal/peer/leader/shardplan"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/departure"
 	"shoal/placement/shards"
 )
@@ -126,7 +127,7 @@ func (k *shardController) keep(ctx context.Context, now time.Time) error {
 		return err
 	}
 	failed := []error{k.recordOutages(ctx, now)}
-	wanted, err := k.records.Settings(ctx)
+	wanted, err := setting.Replication.Get(ctx, k.records)
 	if err != nil {
 		return err
 	}

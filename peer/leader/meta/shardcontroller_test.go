@@ -24,6 +24,7 @@ import (
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/shards"
 )
 
@@ -100,7 +101,7 @@ func (c *kept) record(name string) {
 
 func (c *kept) vote(voters int) {
 	c.t.Helper()
-	if err := c.records().ChangeSettings(c.t.Context(), func(s *records.Settings) { s.Voters = voters }); err != nil {
+	if err := setting.Voters.Set(c.t.Context(), c.records(), voters); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -429,7 +430,8 @@ func TestTheKeeperRestsUntilSomethingHappens(t *testing.T) {
 	}
 	for what, happen := range map[string]func(){
 		"a setting": func() {
-			if err := c.keeper.records.ChangeSettings(t.Context(), func(s *records.Settings) { s.ReplaceAfter += time.Hour }); err != nil {
+			extend := func(s *setting.ReplicationConfig) { s.ReplaceAfter += time.Hour }
+			if err := setting.Replication.Change(t.Context(), c.keeper.records, extend); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := c.keeper.host.List(t.Context(), consensus.MetaShard, consensus.ListOptions{}, consensus.Linearizable); err != nil {

@@ -28,6 +28,7 @@ import (
 	"shoal/peer/network/gateway/compile"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/pool"
 )
 
@@ -57,11 +58,11 @@ type Config struct {
 // Peer is the peer that a gateway belongs to.
 type Peer interface {
 	// Certifying says whether certificates that are missing are ordered.
-	Certifying(ctx context.Context) (records.Certifying, error)
+	Certifying(ctx context.Context) (setting.ACMEConfig, error)
 	// Adopted says which classes of Ingresses are served that another controller had.
-	Adopted(ctx context.Context) (records.Adopted, error)
+	Adopted(ctx context.Context) (setting.IngressConfig, error)
 	// GatewaySettings are the trusted proxies, the default certificate and the like.
-	GatewaySettings(ctx context.Context) (records.GatewaySettings, error)
+	GatewaySettings(ctx context.Context) (setting.GatewayConfig, error)
 	// HostSeniority is the order in which namespaces claimed hostnames.
 	HostSeniority(ctx context.Context) (compile.Seniority, error)
 	// PortsChanged is called when the ports that the node serves are others.

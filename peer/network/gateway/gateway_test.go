@@ -28,6 +28,7 @@ import (
 	"shoal/peer/network/gateway/compile"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // program notes what it is to serve.
@@ -66,13 +67,15 @@ func put(t *testing.T, host *consensus.Host, shard uint64, key string, object ru
 type quietPeer struct{}
 
 func (quietPeer) HostSeniority(context.Context) (compile.Seniority, error) { return nil, nil }
-func (quietPeer) Adopted(context.Context) (records.Adopted, error)         { return records.Adopted{}, nil }
-
-func (quietPeer) GatewaySettings(context.Context) (records.GatewaySettings, error) {
-	return records.GatewaySettings{}, nil
+func (quietPeer) Adopted(context.Context) (setting.IngressConfig, error) {
+	return setting.IngressConfig{}, nil
 }
-func (quietPeer) Certifying(context.Context) (records.Certifying, error) {
-	return records.Certifying{}, nil
+
+func (quietPeer) GatewaySettings(context.Context) (setting.GatewayConfig, error) {
+	return setting.GatewayConfig{}, nil
+}
+func (quietPeer) Certifying(context.Context) (setting.ACMEConfig, error) {
+	return setting.ACMEConfig{}, nil
 }
 func (quietPeer) PortsChanged() {}
 func (quietPeer) Leaves() bool  { return false }

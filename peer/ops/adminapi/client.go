@@ -17,6 +17,7 @@ import (
 	"syscall"
 
 	"shoal/peer/ops/cis/finding"
+	"shoal/peer/state/setting"
 )
 
 // ErrNotRunning means that no peer serves the socket.
@@ -102,12 +103,12 @@ func (c *Client) Leave(ctx context.Context, progress func(string)) error {
 func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 	var settings []Setting
 	err := c.get(ctx, settingsPath, &settings)
-	return renamed(settings, CurrentName), err
+	return renamed(settings, setting.CurrentName), err
 }
 
 // Set changes a setting.
 func (c *Client) Set(ctx context.Context, name, value string, progress func(string)) error {
-	return c.change(ctx, settingsPath, change{Name: WireName(name), Value: value}, progress)
+	return c.change(ctx, settingsPath, change{Name: setting.WireName(name), Value: value}, progress)
 }
 
 // Keys lists the keys that all peers share.

@@ -12,6 +12,8 @@ import (
 	"net/http/pprof"
 	"strings"
 	"time"
+
+	"shoal/peer/state/setting"
 )
 
 // ErrRunning means that another peer process serves this data directory.
@@ -97,10 +99,10 @@ func handleStatusAndSettings(mux *http.ServeMux, calls Calls) {
 	if settings := calls.Settings; offered(mux, settings != nil, settingsPath) {
 		ask(mux, settingsPath, func(ctx context.Context) ([]Setting, error) {
 			list, err := settings.List(ctx)
-			return renamed(list, WireName), err
+			return renamed(list, setting.WireName), err
 		})
 		handleChange(mux, settingsPath, func(ctx context.Context, c change, progress func(string)) error {
-			return settings.Set(ctx, CurrentName(c.Name), c.Value, progress)
+			return settings.Set(ctx, setting.CurrentName(c.Name), c.Value, progress)
 		})
 	}
 }

@@ -1,12 +1,16 @@
 package adminapi
 
-import "testing"
+import (
+	"testing"
+
+	"shoal/peer/state/setting"
+)
 
 // TestSettingsKeepReleasedNamesOnTheWire pins the names that commands and peers of version 0.2 send and expect.
 func TestSettingsKeepReleasedNamesOnTheWire(t *testing.T) {
 	onWire := map[string]string{}
-	for _, setting := range renamed(Settings, WireName) {
-		onWire[setting.Name] = CurrentName(setting.Name)
+	for _, s := range renamed(Settings(), setting.WireName) {
+		onWire[s.Name] = setting.CurrentName(s.Name)
 	}
 	for released, current := range map[string]string{
 		"away-limit": "restart-grace-period", "backup-keep": "backup-retention", "past-age": "history-retention", "past-size": "history-max-size",

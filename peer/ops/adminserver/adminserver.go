@@ -1,7 +1,6 @@
 // Package adminserver implements the local admin API (peer/ops/adminapi). Each subject is a separate type over the same Peer:
 //
 //	State        cluster status, also without quorum; recovery; problems and notifications
-//	Settings     cluster settings
 //	Keys         key rotation and peer revocation
 //	Backups      scheduled and manual backups
 //	Volumes      status and administration of replicated volumes

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -16,13 +15,13 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"shoal/consensus"
-	"shoal/internal/moment"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/backup/target"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/state/backupfile"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/replvol"
 )
 
@@ -105,58 +104,20 @@ func (b Backups) List(ctx context.Context) (*adminapi.BackupStatus, error) {
 	return status, err
 }
 
-func (b Backups) settings(ctx context.Context) (map[string]string, error) {
-	s, _, err := b.Records.BackupBook().Backups(ctx)
-	s = s.WithDefaults()
-	return map[string]string{
-		adminapi.SettingBackupTo: s.To, adminapi.SettingBackupKey: s.For, adminapi.SettingBackupSchedule: s.Schedule, adminapi.SettingBackupKeep: s.Keep,
-		adminapi.SettingBackupMaxPause: s.PauseLimit().String(),
-	}, err
-}
-
-// set changes one of them.
-func (b Backups) set(ctx context.Context, name, value string, progress func(string)) error {
-	switch name {
-	case adminapi.SettingBackupTo:
-		return b.setTo(ctx, value, progress)
-	case adminapi.SettingBackupKey:
-		return b.setKey(ctx, value, progress)
-	case adminapi.SettingBackupSchedule:
-		if every, err := moment.Duration(value); err == nil && strings.ContainsAny(value, "dD") {
-			value = every.String() // peers of version 0.2 read this value, and know no days
-		}
-		if _, err := backupplan.ParseSchedule(value); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.Schedule = value })
-	case adminapi.SettingBackupMaxPause:
-		limit, err := time.ParseDuration(value)
-		if err != nil || limit < time.Millisecond || limit > backupplan.LongestPause {
-			return fmt.Errorf("%s is a duration from 1ms to %s, not %q", name, backupplan.LongestPause, value)
-		}
-		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.MaxPause = limit })
-	default:
-		if _, err := backupplan.ParseKeep(value); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		return b.Records.BackupBook().Change(ctx, func(s *backupplan.Settings) { s.Keep = value })
-	}
-}
-
-// setKey changes the key that backups are encrypted for. There is always one while they are made.
-func (b Backups) setKey(ctx context.Context, key string, progress func(string)) error {
+// SetKey changes the key that backups are encrypted for. There is always one while they are made.
+func (b Backups) SetKey(ctx context.Context, key string, progress func(string)) error {
 	before, _, err := b.Records.BackupBook().Backups(ctx)
 	switch {
 	case err != nil:
 		return err
-	case key == off && before.To != "":
+	case key == setting.Off && before.To != "":
 		return fmt.Errorf("backups to %s need a key: disable them first with `peer set %s %s`, or set another key", before.To,
-			adminapi.SettingBackupTo, off)
-	case key == off:
+			setting.BackupTo.Name, setting.Off)
+	case key == setting.Off:
 		key = ""
 	default:
 		if _, err := backupfile.PublicLock(key); err != nil {
-			return fmt.Errorf("%s: %w", adminapi.SettingBackupKey, err)
+			return fmt.Errorf("%s: %w", setting.BackupKey.Name, err)
 		}
 	}
 	if before.To != "" && before.For != key { // a leader of version 0.4 has not recorded the keys of the last backup
@@ -174,8 +135,8 @@ func (b Backups) setKey(ctx context.Context, key string, progress func(string)) 
 // placeTimeout bounds how long a place for backups may take to show what it holds.
 const placeTimeout = 20 * time.Second
 
-// setTo looks at the place first: what cannot work is refused while somebody is there to read why.
-func (b Backups) setTo(ctx context.Context, to string, progress func(string)) error {
+// SetTarget looks at the place first: what cannot work is refused while somebody is there to read why.
+func (b Backups) SetTarget(ctx context.Context, to string, progress func(string)) error {
 	if _, err := b.serving(); err != nil {
 		return err
 	}
@@ -186,7 +147,7 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 			s.RestoredFrom = ""
 		})
 	}
-	if to == off {
+	if to == setting.Off {
 		return change("")
 	}
 	settings, _, err := b.Records.BackupBook().Backups(ctx)
@@ -195,7 +156,7 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 	}
 	if settings.For == "" {
 		return fmt.Errorf("backups contain all Secrets and must be encrypted: create a key with `peer backup key FILE`, "+
-			"and pass its public key to `peer set %s`", adminapi.SettingBackupKey)
+			"and pass its public key to `peer set %s`", setting.BackupKey.Name)
 	}
 	serving, err := b.serving()
 	if err != nil {
@@ -211,7 +172,7 @@ func (b Backups) setTo(ctx context.Context, to string, progress func(string)) er
 		err = serving.Backups.Mark(looking, to)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w; nothing was changed", adminapi.SettingBackupTo, err)
+		return fmt.Errorf("%s: %w; nothing was changed", setting.BackupTo.Name, err)
 	}
 	if err := change(to); err != nil {
 		return err

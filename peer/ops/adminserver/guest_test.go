@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"shoal/internal/rules/guest"
 	"shoal/peer/node"
 	"shoal/peer/ops/adminapi"
 )
@@ -29,27 +28,6 @@ func TestGuestProblemsStayShort(t *testing.T) {
 	}
 	if got := guestProblems(guests); len(got) != 2 || len(got[0]) > 300 || !strings.HasPrefix(got[1], "490 more guests are unreachable") {
 		t.Errorf("with 500: %q", got)
-	}
-}
-
-func TestGuestNamespacesRefusesMistakes(t *testing.T) {
-	edge := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "edge", Labels: map[string]string{"site": "a"}}}
-	host := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "g", Labels: map[string]string{guest.Label: "true"}}}
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "edge", Name: "web"}, Spec: corev1.PodSpec{NodeName: "g"}}
-	idle, busy := fake.NewClientset(edge, host), fake.NewClientset(edge, host, pod)
-	for _, test := range []struct {
-		client      *fake.Clientset
-		value, want string
-	}{
-		{idle, "edge", "'kubernetes.io/metadata.name in (edge)'"},
-		{idle, "site=b", "<nil>"},
-		{busy, "site=b", "all pods would be evicted"},
-		{busy, "site", "<nil>"},
-	} {
-		next, _ := guest.ParseNamespaces(test.value)
-		if got := fmt.Sprint(checkGuestNamespaces(t.Context(), test.client, next)); !strings.Contains(got, test.want) {
-			t.Errorf("%s: %s, want %s", test.value, got, test.want)
-		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"shoal/mesh/membership"
 	"shoal/peer/health/alerts"
 	"shoal/peer/host/datadir"
+	"shoal/peer/ops/configure"
 )
 
 const (
@@ -33,7 +34,7 @@ func (s State) RunNotifier(ctx context.Context) {
 	n := &notifier{State: s}
 	for {
 		interval := idleInterval
-		if len(n.config.receivers) > 0 {
+		if len(n.config.Receivers) > 0 {
 			interval = notifyInterval
 		}
 		select {
@@ -56,7 +57,7 @@ func (s State) RunNotifier(ctx context.Context) {
 // notifier is the state of the notifying peer.
 type notifier struct {
 	State
-	config notifyConfig
+	config configure.Notifications
 	watch  alerts.Watch
 	told   alerts.Told   // nil until the record has been read
 	dirty  bool          // the record is behind
@@ -67,7 +68,7 @@ type notifier struct {
 func (n *notifier) round(ctx context.Context) {
 	reading, cancel := context.WithTimeout(ctx, wholeTimeout)
 	defer cancel()
-	if config, err := n.notifyConfig(reading); err == nil { // otherwise the previous one applies
+	if config, err := n.Settings().Notifications(reading); err == nil { // otherwise the previous one applies
 		n.config = config
 	}
 	failed := n.notify(ctx)
@@ -83,11 +84,11 @@ func (n *notifier) round(ctx context.Context) {
 
 // heartbeat is skipped without quorum and, by round, while a receiver fails: the outside service then raises the alarm that this peer cannot.
 func (n *notifier) heartbeat(ctx context.Context) error {
-	if n.config.heartbeat == nil || n.Stale() != nil || time.Since(n.beat) < alerts.HeartbeatInterval-notifyInterval/2 {
+	if n.config.Heartbeat == nil || n.Stale() != nil || time.Since(n.beat) < alerts.HeartbeatInterval-notifyInterval/2 {
 		return nil
 	}
 	begun := time.Now()
-	err := n.config.heartbeat.Send(ctx)
+	err := n.config.Heartbeat.Send(ctx)
 	if err == nil {
 		n.beat = begun
 	}
@@ -95,7 +96,7 @@ func (n *notifier) heartbeat(ctx context.Context) error {
 }
 
 func (n *notifier) notify(ctx context.Context) (failed error) {
-	if len(n.config.receivers) == 0 {
+	if len(n.config.Receivers) == 0 {
 		n.watch = alerts.Watch{}
 		return nil
 	}
@@ -111,12 +112,12 @@ func (n *notifier) notify(ctx context.Context) (failed error) {
 	reported, silent := n.conditions(ctx)
 	conditions, partial := n.candidates(ctx, reported)
 	n.watch.See(alerts.Observation{Conditions: conditions, Silent: silent, Partial: partial}, n.Clock.Now())
-	for name, receiver := range n.config.receivers {
+	for name, receiver := range n.config.Receivers {
 		news, then := n.watch.News(n.told[name], n.Clock.Now())
 		if news.Empty() {
 			continue
 		}
-		if err := receiver.Tell(ctx, n.addressed(ctx, news, n.config)); err != nil {
+		if err := receiver.Tell(ctx, n.Settings().WithSender(ctx, news, n.config)); err != nil {
 			failed = errors.Join(failed, err)
 			continue
 		}

@@ -3,7 +3,6 @@ package adminserver
 import (
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement"
 	"shoal/placement/repair"
 )
@@ -164,9 +164,12 @@ func firstLine(err error) string {
 func (s State) settings(ctx context.Context) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	settings, err := s.Records.Settings(ctx)
-	return map[string]string{adminapi.SettingVoters: strconv.Itoa(settings.Voters), adminapi.SettingReplaceAfter: settings.ReplaceAfter.String(),
-		adminapi.WireName(adminapi.SettingAwayLimit): awayLimit(settings)}, err
+	settings, err := setting.Replication.Get(ctx, s.Records)
+	return map[string]string{
+		setting.Voters.Name:              setting.Voters.Format(settings.Voters),
+		setting.ReplaceAfter.Name:        setting.ReplaceAfter.Format(settings.ReplaceAfter),
+		setting.RestartGracePeriod.Alias: setting.RestartGracePeriod.Format(settings.GracePeriod),
+	}, err
 }
 
 // describePeers lists the members, and peers on record that gossip has not seen. Gossip remembers former members for a day; they are

@@ -8,6 +8,7 @@ import (
 	"shoal/consensus"
 	"shoal/peer/liveness/vouch"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
 )
@@ -21,7 +22,7 @@ func (v Vouched) Handle(calls *http.ServeMux) {
 }
 
 func (v Vouched) wait(r *http.Request, asked vouch.Request) (vouch.Answer, error) {
-	settings, err := v.Records.Settings(r.Context())
+	settings, err := setting.Replication.Get(r.Context(), v.Records)
 	if err != nil {
 		return vouch.Answer{}, err
 	}
@@ -38,11 +39,11 @@ func (v Vouched) wait(r *http.Request, asked vouch.Request) (vouch.Answer, error
 			return vouch.Answer{}, err
 		}
 	}
-	if extended, err := v.Records.MarkVouched(r.Context(), node, asked.Away <= settings.AwayLimit); !extended {
+	if extended, err := v.Records.MarkVouched(r.Context(), node, asked.Away <= settings.GracePeriod); !extended {
 		return vouch.Answer{}, err
 	}
 	if asked.Away < time.Second { // it asks again and again
-		v.Log.Info("a peer's process is down, but its host is alive: waiting for the restart", "peer", node, "at most", settings.AwayLimit)
+		v.Log.Info("a peer's process is down, but its host is alive: waiting for the restart", "peer", node, "at most", settings.GracePeriod)
 	}
 	return vouch.Answer{Lasts: records.RestartTimeout}, nil
 }

@@ -20,6 +20,7 @@ import (
 	"shoal/consensus/shardmap"
 	"shoal/internal/moment"
 	"shoal/peer/diagnose"
+	"shoal/peer/state/setting"
 )
 
 func (q *question) state() (any, error) {
@@ -52,7 +53,7 @@ func (q *question) layout() (layout diagnose.Layout, err error) {
 	if err != nil {
 		return layout, err
 	}
-	settings, err := q.Records.Settings(q.ctx)
+	settings, err := setting.Replication.Get(q.ctx, q.Records)
 	if err != nil {
 		return layout, err
 	}
@@ -60,7 +61,7 @@ func (q *question) layout() (layout diagnose.Layout, err error) {
 		Shards: shardsOf(status), Namespaces: map[string]uint64{}, Witnesses: map[string]string{},
 		Voters: settings.Voters, ReplaceAfter: settings.ReplaceAfter,
 	}
-	if layout.EvictAfter, err = q.Records.EvictAfter(q.ctx); err != nil {
+	if layout.EvictAfter, err = setting.EvictAfter.Get(q.ctx, q.Records); err != nil {
 		return layout, err
 	}
 	for _, peer := range status.Peers {

@@ -11,6 +11,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/store"
 	"shoal/peer/backup/backupplan"
+	"shoal/peer/state/setting"
 )
 
 // Runs reads the state of the backups' volumes and images, from this host's replica.
@@ -104,7 +105,7 @@ func SuspendBackups(key string, value []byte, from string) []byte {
 		return value
 	case key == backupRunsKey:
 		return []byte("{}")
-	case key != backupSettingsKey || json.Unmarshal(value, &settings) != nil || settings.To == "":
+	case key != setting.Backups.Key || json.Unmarshal(value, &settings) != nil || settings.To == "":
 		return value
 	}
 	settings.Suspended = settings.To

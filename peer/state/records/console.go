@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"time"
 
 	"shoal/consensus"
 	"shoal/consensus/store"
@@ -16,40 +15,10 @@ import (
 
 // Records of what people see of their cluster.
 const (
-	pastKey   = "/shoal/past"
 	toldKey   = "/shoal/alerts"
 	startsKey = "/shoal/alert-starts"
 	linkKeys  = "/shoal/links/"
 )
-
-// Past says how much of it each peer keeps.
-type Past struct {
-	Age   time.Duration `json:"age"`
-	Bytes int64         `json:"bytes"`
-}
-
-// defaultPast holds until somebody says otherwise.
-var defaultPast = Past{Age: 7 * 24 * time.Hour, Bytes: 1 << 30}
-
-// Past reads the record from this host's copy.
-func (r *Records) Past(ctx context.Context) (Past, error) {
-	past := defaultPast
-	_, err := r.read(ctx, pastKey, consensus.Local, &past)
-	return past, err
-}
-
-// ChangePast alters it.
-func (r *Records) ChangePast(ctx context.Context, alter func(*Past)) error {
-	return change(ctx, r, pastKey, func(past *Past) {
-		if past.Bytes == 0 {
-			*past = defaultPast
-		}
-		alter(past)
-	})
-}
-
-// FollowPast calls changed at the beginning and whenever the record may be another, until ctx ends.
-func (r *Records) FollowPast(ctx context.Context, changed func()) { r.follow(ctx, pastKey, changed) }
 
 // Told reads from this host's copy which alerts people were told of.
 func (r *Records) Told(ctx context.Context) (told alerts.Told, err error) {

@@ -8,7 +8,7 @@ import (
 	"shoal/consensus"
 )
 
-// rebalanceKey is apart from the Settings, which older peers write back without the fields that they do not know.
+// rebalanceKey is apart from setting.Replication, which older peers write back without the fields that they do not know.
 const rebalanceKey = "/shoal/rebalance"
 
 // When pods are rebalanced; with any other Mode they are not.

@@ -17,24 +17,14 @@
 //	/shoal/vouched/<node name>     a node whose host is alive while its peer is down; expires  vouched.go
 //	/shoal/crashing/<node name>    [crashlog.Report], as JSON: why a peer does not come up; expires  marks.go
 //	/shoal/pressed/<peer ID>       why a peer should lead nothing for a while; expires   marks.go
-//	/shoal/settings                [Settings], as JSON                                   settings.go
-//	/shoal/reload                  the setting reload, and the key for its digests       reload.go
 //	/shoal/guest-namespaces        the setting of that name                              guestnamespaces.go
-//	/shoal/evict-after             the setting of that name                              evictafter.go
 //	/shoal/served/<node>/<secret>  the ID of a guest that was served the Secret          served.go
-//	/shoal/backup/settings         backupplan.Settings, as JSON                              backups.go
 //	/shoal/backup/state            backupplan.State, as JSON                                 backups.go
 //	/shoal/backup/runs             backupplan.Runs, as JSON                              backupruns.go
 //	/shoal/backup/volumes/<name>   backupplan.LocalVolume, as JSON                       backupruns.go
-//	/shoal/keep-deleted            how long deleted volumes and Secrets are kept         keepdeleted.go
-//	/shoal/certificates            [Certifying], as JSON                                 certifying.go
-//	/shoal/ingresses               [Adopted], as JSON: whose Ingresses are served, too     adopted.go
-//	/shoal/gateway                 [GatewaySettings], as JSON                            gateway.go
 //	/shoal/endpoint                apiendpoint.Endpoint, as JSON: API address and names  network.go
 //	/shoal/dns                     record.Settings, as JSON: the DNS settings            network.go
 //	/shoal/gateway/hosts/<host>    by namespace, as JSON: when it claimed the hostname   gateway.go
-//	/shoal/past                    [Past], as JSON: how much history peers keep          console.go
-//	/shoal/logs                    [LogLimits], as JSON: how much log nodes archive      logs.go
 //	/shoal/alerts                  alerts.Told, as JSON                                  console.go
 //	/shoal/alert-starts            alerts.Starts, as JSON; expires                       console.go
 //	/shoal/links/<hash>            pki.Session, for a link to the web UI; expires     console.go
@@ -47,6 +37,7 @@
 //	/shoal/keys                    [SealedKeys], once a key was rotated                 keys.go
 //	/shoal/keyholders/<peer ID>    [KeyHolder]: which keys a peer has                    keys.go
 //
+// The records of the other settings are declared in peer/state/setting.
 // (/shoal/shards, /shoal/namespaces and /shoal/founding are consensus' own.) What a peer writes on its Node object for the others to read
 // stands in annotations.go, and what a restore makes of records in restore.go.
 //
@@ -82,7 +73,6 @@ const (
 	keyHolderKeys   = "/shoal/keyholders/"
 	keysKey         = "/shoal/keys"
 	incarnationKeys = "/shoal/incarnations/"
-	settingsKey     = "/shoal/settings"
 	defaultKeys     = "/shoal/defaults/"
 
 	maintenanceKeys    = "/shoal/maintenance/"
@@ -90,17 +80,13 @@ const (
 	hadNodeKeys        = "/shoal/hadnode/"
 	outagesKey         = "/shoal/outages"
 
-	backupSettingsKey = "/shoal/backup/settings"
-	backupStateKey    = "/shoal/backup/state"
-	backupRunsKey     = "/shoal/backup/runs"
-	backupVolumeKeys  = "/shoal/backup/volumes/"
-	backupBlobKeys    = "/shoal/backup/blobs/"
-	certifyKey        = "/shoal/certificates"
-	secondKey         = "/shoal/ipv6"
-	adoptedKey        = "/shoal/ingresses"
-	gatewayKey        = "/shoal/gateway"
-	endpointKey       = "/shoal/endpoint"
-	dnsKey            = "/shoal/dns"
+	backupStateKey   = "/shoal/backup/state"
+	backupRunsKey    = "/shoal/backup/runs"
+	backupVolumeKeys = "/shoal/backup/volumes/"
+	backupBlobKeys   = "/shoal/backup/blobs/"
+	secondKey        = "/shoal/ipv6"
+	endpointKey      = "/shoal/endpoint"
+	dnsKey           = "/shoal/dns"
 )
 
 // The records that guests receive. None of them holds a secret.
@@ -109,7 +95,6 @@ const (
 	DNSKey         = dnsKey
 	SecondKey      = secondKey
 	EndpointKey    = endpointKey
-	KeepDeletedKey = keepDeletedKey
 )
 
 // Store holds the records: *consensus.Host, or on a guest *stream.Client, which has a few records to read and refuses the rest.

@@ -215,7 +215,8 @@ func TestWhatARestoreMakesOfRecords(t *testing.T) {
 		t.Errorf("written is %v, want %v", got, want)
 	}
 	for key, want := range map[string]string{
-		peerKeys + "a": "", restartingKeys + "alpha": "", "/shoal/shards/3": "", settingsKey: settingsKey, revokedKeys + "x": revokedKeys + "x",
+		peerKeys + "a": "", restartingKeys + "alpha": "", "/shoal/shards/3": "", revokedKeys + "x": revokedKeys + "x",
+		"/shoal/settings":    "/shoal/settings",
 		feed.Nodes + "alpha": formerNodeKeys + "alpha", feed.Nodes + "beta": feed.Nodes + "beta", feed.Pods + "ns/p": feed.Pods + "ns/p",
 	} {
 		if got, ok := RestoredKey(key, "beta"); got != want || ok != (want != "") {

@@ -2,62 +2,89 @@ package records
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
 	"time"
 
 	"shoal/consensus"
+	"shoal/consensus/store"
+	"shoal/peer/state/setting"
 )
 
-// Settings are the cluster's, changeable while it runs (`peer set`). What was never set is not in the record and has its default.
-type Settings struct {
-	// Voters is how many replicas of each shard vote where there are peers enough: 3 or 5.
-	Voters int `json:"voters,omitempty"`
-	// ReplaceAfter is how long a peer must be dead before its replicas are made anew elsewhere.
-	ReplaceAfter time.Duration `json:"replaceAfter,omitempty"`
-	// AwayLimit is how long a peer's process may be away while its host lives, before its pods are replaced; NotAway is not at all.
-	AwayLimit time.Duration `json:"awayLimit,omitempty"`
+// read decodes a record into value, if there is one, and returns its revision.
+func (r *Records) read(ctx context.Context, key string, level consensus.ReadLevel, value any) (store.Revision, error) {
+	kv, found, err := r.get(ctx, key, level)
+	if err != nil || !found {
+		return 0, err
+	}
+	if err := json.Unmarshal(kv.Value, value); err != nil {
+		return 0, fmt.Errorf("record %s: %w", key, err)
+	}
+	return kv.Mod, nil
 }
 
-// NotAway is an AwayLimit of none: 0 is the default.
-const NotAway time.Duration = -1
-
-const (
-	defaultVoters       = 3
-	defaultReplaceAfter = time.Minute
-	defaultAwayLimit    = 2 * time.Minute
-	// LeastReplaceAfter is the least that makes sense: below a few seconds a restart would move replicas.
-	LeastReplaceAfter = 5 * time.Second
-)
-
-// ValidVoters reports whether a cluster may have so many voters per shard: two votes more than three bear a second failure, an even number
-// bears no more than the odd one below it.
-func ValidVoters(n int) bool { return n == 3 || n == 5 }
-
-func (s Settings) withDefaults() Settings {
-	if s.Voters == 0 {
-		s.Voters = defaultVoters
-	}
-	if s.ReplaceAfter == 0 {
-		s.ReplaceAfter = defaultReplaceAfter
-	}
-	if s.AwayLimit == 0 {
-		s.AwayLimit = defaultAwayLimit
-	}
-	return s
+// change updates a record atomically, or creates it.
+func change[T any](ctx context.Context, r *Records, key string, alter func(*T)) error {
+	return setting.Record[T]{Key: key}.Change(ctx, r, alter)
 }
 
-// Settings reads the settings from this host's copy. With an error they are the defaults.
-func (r *Records) Settings(ctx context.Context) (Settings, error) {
-	var s Settings
-	if _, err := r.read(ctx, settingsKey, consensus.Local, &s); err != nil {
-		return Settings{}.withDefaults(), err
-	}
-	return s.withDefaults(), nil
+// ReadRecord implements setting.Store.
+func (r *Records) ReadRecord(ctx context.Context, key string, value any) error {
+	_, err := r.read(ctx, key, consensus.Local, value)
+	return err
 }
 
-// ChangeSettings alters the settings as they are now.
-func (r *Records) ChangeSettings(ctx context.Context, alter func(*Settings)) error {
-	return change(ctx, r, settingsKey, func(s *Settings) {
-		*s = s.withDefaults()
-		alter(s)
+// TryChangeRecord implements setting.Store.
+func (r *Records) TryChangeRecord(ctx context.Context, key string, record any, alter func()) (bool, error) {
+	at, err := r.read(ctx, key, consensus.Linearizable, record)
+	if err != nil {
+		return false, err
+	}
+	alter()
+	value, err := json.Marshal(record)
+	if err != nil {
+		return false, err
+	}
+	result, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{
+		Conditions: []store.Condition{{Key: key, Revision: at}},
+		Ops:        []store.Op{{Key: key, Value: value}},
 	})
+	return result.OK, err
+}
+
+// FollowRecord implements setting.Store.
+func (r *Records) FollowRecord(ctx context.Context, prefix string, changed func()) {
+	r.follow(ctx, prefix, changed)
+}
+
+// Now implements setting.Store.
+func (r *Records) Now() time.Time { return r.now() }
+
+// KeepDeleted reads the setting keep-deleted, for the packages that take it as a function. 0 is off.
+func (r *Records) KeepDeleted(ctx context.Context) (time.Duration, error) {
+	return setting.KeepDeleted.Get(ctx, r)
+}
+
+// ReloadEnabled implements reloader.Settings.
+func (r *Records) ReloadEnabled(ctx context.Context) (bool, error) { return setting.Reload.Get(ctx, r) }
+
+// FollowReload implements reloader.Settings.
+func (r *Records) FollowReload(ctx context.Context, changed func()) {
+	setting.Reload.Follow(ctx, r, changed)
+}
+
+// ReloadKey returns the cluster's secret for digests, which never changes.
+func (r *Records) ReloadKey(ctx context.Context) ([]byte, error) {
+	config, err := setting.Reloader.Get(ctx, r)
+	if err != nil || config.Key != "" {
+		return []byte(config.Key), err
+	}
+	err = setting.Reloader.Change(ctx, r, func(stored *setting.ReloaderConfig) {
+		if stored.Key == "" {
+			stored.Key = rand.Text()
+		}
+		config = *stored
+	})
+	return []byte(config.Key), err
 }

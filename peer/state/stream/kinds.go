@@ -14,6 +14,7 @@ import (
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // kindID is a kind's number on the wire. New kinds are appended.
@@ -73,14 +74,14 @@ var kinds = [...]kind{
 	kindDNS:             {prefix: records.DNSKey, meta: true, read: public},
 	kindSecond:          {prefix: records.SecondKey, meta: true, read: public},
 	kindEndpoint:        {prefix: records.EndpointKey, meta: true, read: public},
-	kindKeepDeleted:     {prefix: records.KeepDeletedKey, meta: true, read: public},
+	kindKeepDeleted:     {prefix: setting.KeepDeleted.Key(), meta: true, read: public},
 	kindServices:        {prefix: feed.Services, read: projected(projection.Service)},
 	kindSlices:          {prefix: feed.EndpointSlices, read: projected(projection.Slice)},
 	kindPolicies:        {prefix: feed.Policies, read: projected(projection.Policy)},
 	kindPods:            {prefix: feed.Pods, read: projected(projection.Pod)},
 	kindConfigMaps:      {prefix: feed.ConfigMaps, names: true},
 	kindSecrets:         {prefix: feed.Secrets, names: true},
-	kindLogLimits:       {prefix: records.LogLimitsKey, meta: true, read: public},
+	kindLogLimits:       {prefix: setting.Logs.Key, meta: true, read: public},
 }
 
 func (k *kind) covers(key string) bool {

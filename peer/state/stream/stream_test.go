@@ -24,6 +24,7 @@ import (
 	"shoal/mesh/membership"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 func keysOf(found map[string]store.KV) string { return fmt.Sprint(slices.Sorted(maps.Keys(found))) }
@@ -143,9 +144,9 @@ func TestStreamContent(t *testing.T) {
 	})
 
 	t.Run("records", func(t *testing.T) {
-		check(t, records.New(host, time.Now).SetKeepDeleted(t.Context(), time.Hour))
-		c.put(0, records.KeepDeletedKey+"-more", "hidden")
-		if found := read(t, guest, 0, consensus.ListOptions{Prefix: records.KeepDeletedKey}); len(found) != 1 {
+		check(t, setting.KeepDeleted.Set(t.Context(), records.New(host, time.Now), time.Hour))
+		c.put(0, setting.KeepDeleted.Key()+"-more", "hidden")
+		if found := read(t, guest, 0, consensus.ListOptions{Prefix: setting.KeepDeleted.Key()}); len(found) != 1 {
 			t.Errorf("the guest has %v", found)
 		}
 		book := records.New(guest, time.Now)

@@ -12,12 +12,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/replvol"
 )
 
 // keepCopies gives each volume the copies that it should have, one step at a time.
 func (p *pass) keepCopies(ctx context.Context) error {
-	settings, err := p.Records.Settings(ctx)
+	settings, err := setting.Replication.Get(ctx, p.Records)
 	if err != nil {
 		return err
 	}

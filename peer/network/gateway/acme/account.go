@@ -17,7 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/retry"
 
-	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // Secrets in kube-system.
@@ -34,13 +34,13 @@ type storedAccount struct {
 }
 
 // accountName is its key in the Secret.
-func accountName(settings records.Certifying) string {
+func accountName(settings setting.ACMEConfig) string {
 	sum := sha256.Sum256([]byte(settings.Directory + " " + settings.Email))
 	return hex.EncodeToString(sum[:8])
 }
 
 // account returns the cluster's ACME account, and creates it on first use.
-func (i *Issuer) account(ctx context.Context, client *acme.Client, settings records.Certifying) (acme.Account, error) {
+func (i *Issuer) account(ctx context.Context, client *acme.Client, settings setting.ACMEConfig) (acme.Account, error) {
 	name := accountName(settings)
 	stored, err := i.Client.CoreV1().Secrets(metav1.NamespaceSystem).Get(ctx, accountsSecret, metav1.GetOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {

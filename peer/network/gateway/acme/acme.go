@@ -22,13 +22,13 @@ import (
 	"shoal/mesh/gateway/table"
 	"shoal/peer/network/gateway/compile"
 	"shoal/peer/state/feed"
-	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // Cluster is what the cluster says about certificates.
 type Cluster interface {
 	// Certifying says which authority is asked.
-	Certifying(ctx context.Context) (records.Certifying, error)
+	Certifying(ctx context.Context) (setting.ACMEConfig, error)
 	// GatewayNodes are the nodes that serve gateways and are alive.
 	GatewayNodes(ctx context.Context) ([]string, error)
 }
@@ -151,7 +151,7 @@ func (i *Issuer) look(ctx context.Context) time.Duration {
 }
 
 // load reads the ledger, and returns a digest of the cluster's configuration.
-func (i *Issuer) load(ctx context.Context, settings records.Certifying) (string, error) {
+func (i *Issuer) load(ctx context.Context, settings setting.ACMEConfig) (string, error) {
 	saved, err := i.systemSecret(ctx, ledgerSecret)
 	zones, zonesErr := i.systemSecret(ctx, DNSSecret.Name)
 	binding, bindingErr := i.systemSecret(ctx, bindingSecret)
@@ -188,7 +188,7 @@ func (i *Issuer) assign(wanted []compile.Wanted, version int, peers []string) (o
 }
 
 // keep orders a certificate if it is due and its backoff allows that. It reports whether the certificate still waits for an order.
-func (i *Issuer) keep(ctx context.Context, settings records.Certifying, c *certificate, inputs string) (waits bool) {
+func (i *Issuer) keep(ctx context.Context, settings setting.ACMEConfig, c *certificate, inputs string) (waits bool) {
 	r, err := i.inspect(ctx, settings, c)
 	if err != nil {
 		i.Log.Info("cannot read a certificate's Secret", "secret", c.Secret, "error", err)
@@ -237,7 +237,7 @@ func (i *Issuer) settle(c *certificate, until time.Time) {
 	i.ledger.set(backoffKey(c.Wanted), nil)
 }
 
-func (i *Issuer) fail(settings records.Certifying, c *certificate, err error) {
+func (i *Issuer) fail(settings setting.ACMEConfig, c *certificate, err error) {
 	failed, _ := errors.AsType[validationError](err)
 	for _, name := range failed {
 		key := budgetKey(settings, name.host)
@@ -259,7 +259,7 @@ func (i *Issuer) noteBackoff(c *certificate) {
 	}
 }
 
-func (i *Issuer) nextOrder(settings records.Certifying, c *certificate) (at time.Time, limited bool) {
+func (i *Issuer) nextOrder(settings setting.ACMEConfig, c *certificate) (at time.Time, limited bool) {
 	var budgets []budget
 	for _, host := range c.Hosts {
 		budgets = append(budgets, i.ledger.get(budgetKey(settings, host)).Budget)

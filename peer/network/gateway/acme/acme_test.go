@@ -36,7 +36,7 @@ import (
 	"shoal/mesh/gateway/table"
 	"shoal/peer/network/gateway/compile"
 	"shoal/peer/state/feed"
-	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // authority is Pebble, Let's Encrypt's test authority, on loopback. It asks a gateway that answers from the Secret, as all do.
@@ -91,7 +91,7 @@ func authorityWith(t *testing.T, client kubernetes.Interface, requireBinding boo
 	t.Cleanup(server.Close)
 	p.store = store
 	p.root = string(issuer.GetRootCert(0).PEM())
-	p.Certifying = records.Certifying{
+	p.ACMEConfig = setting.ACMEConfig{
 		Email: "admin@example.test", Directory: server.URL + wfe.DirectoryPath,
 		CA: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})),
 	}
@@ -103,7 +103,7 @@ const updateKey = "c2VjcmV0IG9mIHRoZSB0ZXN0"
 
 // pebble is the authority, with the name server that it asks.
 type pebble struct {
-	records.Certifying
+	setting.ACMEConfig
 	store *db.MemoryStore
 	names string
 	root  string // in PEM
@@ -170,16 +170,16 @@ func (p *pebble) serveTexts(w dns.ResponseWriter, question, answer *dns.Msg) {
 }
 
 // single is a cluster of one node, with these settings.
-type single records.Certifying
+type single setting.ACMEConfig
 
-func (s single) Certifying(context.Context) (records.Certifying, error) {
-	return records.Certifying(s), nil
+func (s single) Certifying(context.Context) (setting.ACMEConfig, error) {
+	return setting.ACMEConfig(s), nil
 }
 func (single) GatewayNodes(context.Context) ([]string, error) { return []string{"n1"}, nil }
 
 func TestCertificatesAreOrderedAndRenewed(t *testing.T) {
 	client := fake.NewSimpleClientset()
-	settings := authority(t, client).Certifying
+	settings := authority(t, client).ACMEConfig
 	events := record.NewFakeRecorder(100)
 	var wanted feed.Latest[[]compile.Wanted]
 	issuer := &Issuer{

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"shoal/peer/network/gateway/compile"
-	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // ledgerSecret in kube-system has the backoffs and budgets, so that they outlast a restart and move with a certificate to another peer.
@@ -27,10 +27,10 @@ type entry struct {
 
 func backoffKey(w compile.Wanted) string { return "certificate." + digest(w.Secret) }
 
-func retriesKey(settings records.Certifying) string { return "account." + accountName(settings) }
+func retriesKey(settings setting.ACMEConfig) string { return "account." + accountName(settings) }
 
 // budgetKey is the same for a wildcard and its parent, since the CA validates both as the parent.
-func budgetKey(settings records.Certifying, host string) string {
+func budgetKey(settings setting.ACMEConfig, host string) string {
 	return "host." + digest(accountName(settings), strings.TrimPrefix(host, "*."))
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"shoal/peer/network/gateway/compile"
-	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // connection is an ACME client.
@@ -31,7 +31,7 @@ type connection struct {
 	retryAfter string
 }
 
-func connect(settings records.Certifying) (*connection, error) {
+func connect(settings setting.ACMEConfig) (*connection, error) {
 	c := &connection{transport: http.DefaultTransport.(*http.Transport).Clone()}
 	if settings.CA != "" {
 		pool := x509.NewCertPool()
@@ -57,7 +57,7 @@ func (c *connection) close() { c.transport.CloseIdleConnections() }
 
 // request is what one order asks for.
 type request struct {
-	settings records.Certifying
+	settings setting.ACMEConfig
 	wanted   compile.Wanted
 	replaces *x509.Certificate // the certificate that the CA has asked to renew, or nil
 	useHTTP  []string          // see backoff.UseHTTP

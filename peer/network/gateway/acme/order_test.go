@@ -47,9 +47,9 @@ func (s shop) try(hosts ...string) error {
 
 func (s shop) renewIfDue(wanted compile.Wanted) error {
 	c := &certificate{Wanted: wanted}
-	r, err := s.inspect(s.t.Context(), s.Certifying, c)
+	r, err := s.inspect(s.t.Context(), s.ACMEConfig, c)
 	if err == nil && !r.at.After(s.now()) {
-		_, err = s.renew(s.t.Context(), s.Certifying, c, r)
+		_, err = s.renew(s.t.Context(), s.ACMEConfig, c, r)
 	}
 	return err
 }
@@ -71,11 +71,11 @@ func TestAnAuthorityThatHasForgottenTheAccount(t *testing.T) {
 	s.certificate("a.example.test")
 	err := s.change(t.Context(), accountsSecret, func(data map[string][]byte) {
 		var stored storedAccount
-		if err := json.Unmarshal(data[accountName(s.Certifying)], &stored); err != nil {
+		if err := json.Unmarshal(data[accountName(s.ACMEConfig)], &stored); err != nil {
 			t.Fatal(err)
 		}
 		stored.Account.Location += "0"
-		data[accountName(s.Certifying)], _ = json.Marshal(stored)
+		data[accountName(s.ACMEConfig)], _ = json.Marshal(stored)
 	})
 	if leaf := s.certificate("b.example.test"); err != nil || leaf.VerifyHostname("b.example.test") != nil {
 		t.Errorf("%v, %v", leaf.DNSNames, err)

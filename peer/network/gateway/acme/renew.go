@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/peer/network/gateway/compile"
-	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 )
 
 // adviceEvery is how often the authority is asked when it wants a certificate renewed, as RFC 9773, 4.3.3 suggests.
@@ -25,7 +25,7 @@ type advice struct {
 	at, asked time.Time
 }
 
-func (i *Issuer) advice(ctx context.Context, settings records.Certifying, c *certificate, leaf *x509.Certificate) time.Time {
+func (i *Issuer) advice(ctx context.Context, settings setting.ACMEConfig, c *certificate, leaf *x509.Certificate) time.Time {
 	if serial := leaf.SerialNumber.String(); c.advice.serial != serial {
 		c.advice = advice{serial: serial}
 	}
@@ -53,7 +53,7 @@ type renewal struct {
 	replaces *x509.Certificate // see request
 }
 
-func (i *Issuer) inspect(ctx context.Context, settings records.Certifying, c *certificate) (renewal, error) {
+func (i *Issuer) inspect(ctx context.Context, settings setting.ACMEConfig, c *certificate) (renewal, error) {
 	stored, err := i.Client.CoreV1().Secrets(c.Secret.Namespace).Get(ctx, c.Secret.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return renewal{}, nil
@@ -87,7 +87,7 @@ type issued struct {
 
 // renew orders a certificate and writes it into its Secret. If only the write failed the last time, it repeats just that: CAs issue few
 // certificates for the same names.
-func (i *Issuer) renew(ctx context.Context, settings records.Certifying, c *certificate, r renewal) (*x509.Certificate, error) {
+func (i *Issuer) renew(ctx context.Context, settings setting.ACMEConfig, c *certificate, r renewal) (*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderLimit)
 	defer cancel()
 	if host := unproven(settings, r.stored, c.Contested); host != "" {
@@ -128,7 +128,7 @@ func (i *Issuer) writeSecret(ctx context.Context, c *certificate, stored *corev1
 
 // unproven returns a contested name for which a Secret has no genuine certificate and key, or "". A tenant can write any certificate and
 // annotation into its Secret, so only a CA's signature shows that the namespace had the name.
-func unproven(settings records.Certifying, stored *corev1.Secret, contested []string) string {
+func unproven(settings setting.ACMEConfig, stored *corev1.Secret, contested []string) string {
 	if len(contested) == 0 {
 		return ""
 	}

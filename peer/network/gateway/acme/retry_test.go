@@ -59,7 +59,7 @@ func seenAt(addresses ...string) (s sighting) {
 // restart replaces the issuer by one that remembers nothing, like that of a restarted peer or of another peer.
 func (s *site) restart() {
 	s.issuer = &Issuer{
-		Self: "n1", Cluster: single(s.Certifying), Wanted: &feed.Latest[[]compile.Wanted]{}, Client: s.client, Events: s.events,
+		Self: "n1", Cluster: single(s.ACMEConfig), Wanted: &feed.Latest[[]compile.Wanted]{}, Client: s.client, Events: s.events,
 		Log: slog.New(slog.NewTextHandler(s.t.Output(), nil)), spread: time.Millisecond, now: func() time.Time { return s.clock },
 		probe: func(_ context.Context, host string, _ table.Challenge) sighting {
 			seen := s.seen

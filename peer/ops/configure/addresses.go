@@ -1,4 +1,4 @@
-package adminserver
+package configure
 
 import (
 	"context"
@@ -6,20 +6,19 @@ import (
 	"net/netip"
 
 	"shoal/consensus"
-	"shoal/peer/ops/adminapi"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/pool"
 )
 
-// addressPool is the setting as `peer set` shows it.
-func (s Settings) addressPool(ctx context.Context) (map[string]string, error) {
+func (s Service) addressPool(ctx context.Context) (string, error) {
 	addresses, err := s.Records.AddressBook().Read(ctx, consensus.Local)
-	return map[string]string{adminapi.SettingAddressPool: addresses.Pool.String()}, err
+	return addresses.Pool.String(), err
 }
 
-// setAddressPool changes it. Services get or lose their addresses at once, so the user is told.
-func (s Settings) setAddressPool(ctx context.Context, value string, progress func(string)) error {
-	if value == off {
+// setAddressPool reports the effect, because Services get or lose their addresses at once.
+func (s Service) setAddressPool(ctx context.Context, value string, progress func(string)) error {
+	if value == setting.Off {
 		if err := s.Records.AddressBook().SetPool(ctx, nil); err != nil {
 			return err
 		}
@@ -28,21 +27,21 @@ func (s Settings) setAddressPool(ctx context.Context, value string, progress fun
 	}
 	addresses, err := pool.Parse(value)
 	if err != nil {
-		return fmt.Errorf("%s: %w", adminapi.SettingAddressPool, err)
+		return fmt.Errorf("%s: %w", setting.AddressPool.Name, err)
 	}
 	second, err := s.Records.Second(ctx)
 	if err != nil {
 		return err
 	}
 	if err := s.poolFits(addresses, second); err != nil {
-		return fmt.Errorf("%s: %w", adminapi.SettingAddressPool, err)
+		return fmt.Errorf("%s: %w", setting.AddressPool.Name, err)
 	}
 	api, err := s.Records.APIEndpoint(ctx, consensus.Linearizable)
 	if err != nil {
 		return err
 	}
 	if at := api.Address.Addr(); at.IsValid() && addresses.Contains(at) {
-		return fmt.Errorf("%s: %s is the %s: exclude it", adminapi.SettingAddressPool, at, adminapi.SettingAPIAddress)
+		return fmt.Errorf("%s: %s is the %s: exclude it", setting.AddressPool.Name, at, setting.APIAddress.Name)
 	}
 	if err := s.Records.AddressBook().SetPool(ctx, addresses); err != nil {
 		return err
@@ -51,8 +50,8 @@ func (s Settings) setAddressPool(ctx context.Context, value string, progress fun
 	return nil
 }
 
-// poolFits refuses addresses that somebody has already.
-func (s Settings) poolFits(addresses pool.Pool, second records.Second) error {
+// poolFits refuses addresses that are in use or reserved.
+func (s Service) poolFits(addresses pool.Pool, second records.Second) error {
 	cluster := s.Self.Cluster()
 	for _, taken := range []struct {
 		by     string
@@ -71,7 +70,7 @@ func (s Settings) poolFits(addresses pool.Pool, second records.Second) error {
 	}
 	for _, r := range addresses {
 		if !r.First.Is4() && !second.IsValid() {
-			return fmt.Errorf("%s: Services have IPv4 addresses only: `peer set %s auto` gives them IPv6, too", r, adminapi.SettingIPv6)
+			return fmt.Errorf("%s: Services have IPv4 addresses only: `peer set %s auto` gives them IPv6, too", r, setting.IPv6.Name)
 		}
 	}
 	for _, member := range s.Members.Members() {
@@ -79,5 +78,30 @@ func (s Settings) poolFits(addresses pool.Pool, second records.Second) error {
 			return fmt.Errorf("%s is the address of %s: exclude it", at, member.Name)
 		}
 	}
+	return nil
+}
+
+func (s Service) ipv6(ctx context.Context) (string, error) {
+	second, err := s.Records.Second(ctx)
+	if err != nil || !second.IsValid() {
+		return "", err
+	}
+	return second.String(), nil
+}
+
+// setIPv6 enables dual-stack.
+func (s Service) setIPv6(ctx context.Context, value string, progress func(string)) error {
+	second := records.LocalSecond()
+	if value != setting.Auto {
+		var err error
+		if second, err = records.ParseSecond(value); err != nil {
+			return fmt.Errorf("%s must be %s, or your own CIDRs: %w", setting.IPv6.Name, setting.Auto, err)
+		}
+	}
+	if err := s.Records.SetSecond(ctx, second); err != nil {
+		return err
+	}
+	progress("pods and Services get addresses in " + second.String() + "; this cannot be changed or reverted")
+	progress("each peer uses the CIDRs after its next start: restart the peers one at a time; running pods keep their single address")
 	return nil
 }

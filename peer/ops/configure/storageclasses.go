@@ -1,4 +1,4 @@
-package adminserver
+package configure
 
 import (
 	"context"
@@ -12,36 +12,36 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
 
-	"shoal/peer/node"
-	"shoal/peer/ops/adminapi"
+	"shoal/internal/rules/localvolume"
+	"shoal/peer/state/setting"
 )
 
 // adoptedLabel marks the StorageClasses of the setting storage-classes. These objects are the setting's only state, so peers of older versions
 // provision their volumes too.
 const adoptedLabel = "shoal.io/adopted"
 
-func (s Settings) storageClasses(ctx context.Context) (map[string]string, error) {
-	serving, err := s.serving()
+func (s Service) storageClasses(ctx context.Context) (string, error) {
+	serving, err := s.Serving()
 	if err != nil {
-		return map[string]string{adminapi.SettingStorageClasses: "(not known here)"}, nil
+		return notKnown, nil
 	}
 	list, err := serving.Client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{LabelSelector: adoptedLabel})
 	if err != nil {
-		return nil, err
+		return "", err
 	}
 	var names []string
 	for _, class := range list.Items {
 		names = append(names, class.Name)
 	}
-	return map[string]string{adminapi.SettingStorageClasses: strings.Join(names, ",")}, nil
+	return strings.Join(names, ","), nil
 }
 
-func (s Settings) setStorageClasses(ctx context.Context, value string, progress func(string)) error {
-	names, err := classesOf(value)
-	if err != nil {
-		return fmt.Errorf("%s must be names of classes such as local-path, or off, not %q", adminapi.SettingStorageClasses, value)
+func (s Service) setStorageClasses(ctx context.Context, value string, progress func(string)) error {
+	names, valid := setting.ParseClasses(value)
+	if !valid {
+		return fmt.Errorf("%s must be names of classes such as local-path, or off, not %q", setting.StorageClasses.Name, value)
 	}
-	serving, err := s.serving()
+	serving, err := s.Serving()
 	if err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func adoptStorageClasses(ctx context.Context, classes storageclient.StorageClass
 			missing = slices.DeleteFunc(missing, func(name string) bool { return name == class.Name })
 		case adopted:
 			released = append(released, class.Name)
-		case wanted && class.Provisioner == node.Provisioner:
+		case wanted && class.Provisioner == localvolume.Provisioner:
 			return fmt.Errorf("the StorageClass %s provisions local volumes already: leave it out of the list", class.Name)
 		case wanted:
 			return fmt.Errorf("the StorageClass %s exists with the provisioner %s, which cannot be changed: delete the class first, also from "+
@@ -74,7 +74,7 @@ func adoptStorageClasses(ctx context.Context, classes storageclient.StorageClass
 	for _, name := range missing {
 		_, err := classes.Create(ctx, &storagev1.StorageClass{
 			ObjectMeta:  metav1.ObjectMeta{Name: name, Labels: map[string]string{adoptedLabel: "true"}},
-			Provisioner: node.Provisioner, ReclaimPolicy: new(corev1.PersistentVolumeReclaimDelete),
+			Provisioner: localvolume.Provisioner, ReclaimPolicy: new(corev1.PersistentVolumeReclaimDelete),
 			VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer),
 		}, metav1.CreateOptions{})
 		if err != nil {

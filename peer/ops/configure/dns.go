@@ -1,4 +1,4 @@
-package adminserver
+package configure
 
 import (
 	"cmp"
@@ -12,24 +12,24 @@ import (
 	"shoal/consensus"
 	"shoal/mesh/dns"
 	"shoal/mesh/dns/record"
-	"shoal/mesh/dns/setting"
-	"shoal/peer/ops/adminapi"
+	dnssetting "shoal/mesh/dns/setting"
+	"shoal/peer/state/setting"
 )
 
-func (s Settings) dns(ctx context.Context) (map[string]string, error) {
+func (s Service) dns(ctx context.Context) (string, error) {
 	settings, err := s.Records.DNS(ctx, consensus.Local)
-	return map[string]string{adminapi.SettingDNS: setting.Format(settings)}, err
+	return dnssetting.Format(settings), err
 }
 
-func (s Settings) setDNS(ctx context.Context, value string, progress func(string)) error {
+func (s Service) setDNS(ctx context.Context, value string, progress func(string)) error {
 	var settings record.Settings
-	if value != off {
+	if value != setting.Off {
 		var err error
-		if settings, err = setting.Parse(value, s.Self.Cluster().Domain()); err == nil {
+		if settings, err = dnssetting.Parse(value, s.Self.Cluster().Domain()); err == nil {
 			err = s.probeForwarders(ctx, settings, progress)
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", adminapi.SettingDNS, err)
+			return fmt.Errorf("%s: %w", setting.DNS.Name, err)
 		}
 	}
 	if err := s.Records.SetDNS(ctx, settings); err != nil {
@@ -41,12 +41,12 @@ func (s Settings) setDNS(ctx context.Context, value string, progress func(string
 
 // probeForwarders refuses a loop, and a new server that does not respond. An outage of a server that is configured already must not block other
 // changes.
-func (s Settings) probeForwarders(ctx context.Context, settings record.Settings, progress func(string)) error {
-	forwarders := setting.Forwarders(settings)
+func (s Service) probeForwarders(ctx context.Context, settings record.Settings, progress func(string)) error {
+	forwarders := dnssetting.Forwarders(settings)
 	if len(forwarders) == 0 {
 		return nil
 	}
-	serving, err := s.serving()
+	serving, err := s.Serving()
 	if err != nil {
 		return err
 	}
@@ -59,12 +59,12 @@ func (s Settings) probeForwarders(ctx context.Context, settings record.Settings,
 	probes.SetLimit(32)
 	for i, f := range forwarders {
 		probes.Go(func() error {
-			results[i] = serving.Node.Network().Names.Probe(ctx, f.Domain, f.Server)
+			results[i] = serving.ProbeDNS(ctx, f.Domain, f.Server)
 			return nil
 		})
 	}
 	_ = probes.Wait() // the errors are in results
-	known := setting.Forwarders(before)
+	known := dnssetting.Forwarders(before)
 	for i, f := range forwarders {
 		if results[i] == nil {
 			continue

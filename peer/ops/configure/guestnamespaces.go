@@ -1,4 +1,4 @@
-package adminserver
+package configure
 
 import (
 	"context"
@@ -12,38 +12,38 @@ import (
 
 	"shoal/consensus"
 	"shoal/internal/rules/guest"
-	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 	"shoal/placement"
 )
 
-func (s Settings) guestNamespaces(ctx context.Context) (map[string]string, error) {
-	setting, err := s.Records.GuestNamespaces(ctx, consensus.Local)
-	return map[string]string{adminapi.SettingGuestNamespaces: setting.String()}, err
+func (s Service) guestNamespaces(ctx context.Context) (string, error) {
+	selector, err := s.Records.GuestNamespaces(ctx, consensus.Local)
+	return selector.String(), err
 }
 
 // setGuestNamespaces also says which namespaces lose their guests, because a mistyped selector is a valid one.
-func (s Settings) setGuestNamespaces(ctx context.Context, value string, progress func(string)) error {
-	if value == auto {
+func (s Service) setGuestNamespaces(ctx context.Context, value string, progress func(string)) error {
+	if value == setting.Auto {
 		value = guest.DefaultNamespaces
 	}
 	next, err := guest.ParseNamespaces(value)
 	if err != nil {
-		return fmt.Errorf("%s: %w", adminapi.SettingGuestNamespaces, err)
+		return fmt.Errorf("%s: %w", setting.GuestNamespaces.Name, err)
 	}
 	before, _ := s.Records.GuestNamespaces(ctx, consensus.Local) // an unreadable value must stay replaceable
 	if text := next.String(); text != guest.NoNamespaces && text != guest.AllNamespaces && text != before.String() {
-		serving, err := s.serving()
+		serving, err := s.Serving()
 		if err != nil {
 			return fmt.Errorf("the selector cannot be checked against the namespaces: %w", err)
 		}
 		if err := checkGuestNamespaces(ctx, serving.Client, next); err != nil {
-			return fmt.Errorf("%s: %w; nothing was changed", adminapi.SettingGuestNamespaces, err)
+			return fmt.Errorf("%s: %w; nothing was changed", setting.GuestNamespaces.Name, err)
 		}
 	}
 	if err := s.Records.SetGuestNamespaces(ctx, next); err != nil {
 		return err
 	}
-	serving, err := s.serving()
+	serving, err := s.Serving()
 	if err != nil {
 		return nil //nolint:nilerr // a witness has no API to tell more
 	}

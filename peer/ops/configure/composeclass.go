@@ -1,4 +1,4 @@
-package adminserver
+package configure
 
 import (
 	"context"
@@ -9,25 +9,25 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	storageclient "k8s.io/client-go/kubernetes/typed/storage/v1"
 
-	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/release/releaseapi"
+	"shoal/peer/state/setting"
 )
 
 // composeClass reads the setting compose-storage-class. Its only state is a label on the class, so it ends with the class.
-func (s Settings) composeClass(ctx context.Context) (map[string]string, error) {
-	serving, err := s.serving()
+func (s Service) composeClass(ctx context.Context) (string, error) {
+	serving, err := s.Serving()
 	if err != nil {
-		return map[string]string{adminapi.SettingComposeClass: "(not known here)"}, nil
+		return notKnown, nil
 	}
 	list, err := serving.Client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{LabelSelector: releaseapi.ComposeDefaultLabel})
 	if err != nil || len(list.Items) == 0 {
-		return nil, err
+		return "", err
 	}
-	return map[string]string{adminapi.SettingComposeClass: list.Items[len(list.Items)-1].Name}, nil
+	return list.Items[len(list.Items)-1].Name, nil
 }
 
-func (s Settings) setComposeClass(ctx context.Context, value string, progress func(string)) error {
-	serving, err := s.serving()
+func (s Service) setComposeClass(ctx context.Context, value string, progress func(string)) error {
+	serving, err := s.Serving()
 	if err != nil {
 		return err
 	}
@@ -45,9 +45,9 @@ func labelComposeClass(ctx context.Context, classes storageclient.StorageClassIn
 		_, err := classes.Patch(ctx, class, types.MergePatchType, patch, metav1.PatchOptions{})
 		return err
 	}
-	if name != off {
+	if name != setting.Off {
 		if err := label(name, `"true"`); apierrors.IsNotFound(err) || name == "" {
-			return fmt.Errorf("%s must be a StorageClass such as replicated, or off, not %q", adminapi.SettingComposeClass, name)
+			return fmt.Errorf("%s must be a StorageClass such as replicated, or off, not %q", setting.ComposeClass.Name, name)
 		} else if err != nil {
 			return err
 		}
