@@ -65,8 +65,8 @@ func (p *Peer) calls() adminapi.Calls {
 	calls.Images, calls.Placements, calls.Audits = adminserver.Images{Peer: o.self}, o.placements, adminserver.Audits{
 		Peer: o.self, Firewall: o.firewall, Link: p.link, Cgroup: "/" + p.Config.CgroupParent + "/pods", Controllers: controllers.Flags(),
 	}
-	calls.Volumes = adminserver.Volumes{Peer: o.self}
-	calls.VolumeData = adminserver.Volumes{Peer: o.self}
+	calls.Volumes = o.self.Volumes()
+	calls.VolumeData = o.self.Volumes()
 	calls.Restores = adminserver.Restores{Peer: o.self}
 	calls.Keys = o.keys
 	return calls

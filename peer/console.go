@@ -49,7 +49,7 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 	s.api.ServeAnswers(s.console)
 	admin := s.adminServices
 	remote := adminapi.Calls{State: admin.state, Diagnosis: admin.state, Settings: admin.settings, Backups: admin.backups}
-	remote.VolumeData = adminserver.Volumes{Peer: admin.self}
+	remote.VolumeData = admin.self.Volumes()
 	remote.BackupJobs = adminserver.BackupJobs{Peer: admin.self}
 	remote.Checks = adminserver.Checks{Peer: admin.self}
 	remote.Disks = adminserver.Disks{Peer: admin.self}
@@ -60,7 +60,7 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 // consoleAdmin gives the web UI the read-only calls of the admin API.
 func (s *server) consoleAdmin() console.Admin {
 	admin := s.adminServices
-	volumes := adminserver.Volumes{Peer: admin.self}
+	volumes := admin.self.Volumes()
 	return console.Admin{
 		Volumes: volumes.List, LocalVolumes: volumes.ListLocal, Disks: adminserver.Disks{Peer: admin.self}.Report,
 		Settings: admin.settings.List, Keys: admin.keys.States, Certificates: admin.self.Certificates,

@@ -3,7 +3,6 @@
 //	State        cluster status, also without quorum; recovery; problems and notifications
 //	Keys         key rotation and peer revocation
 //	Backups      scheduled and manual backups
-//	Volumes      status and administration of replicated volumes
 //	Restores     restores of local volumes and images
 //	Programs     the peer's binary and its replacement
 //	Placements   explanations of scheduling decisions

@@ -42,8 +42,8 @@ func (b Backups) status(ctx context.Context) (status *adminapi.BackupStatus, pro
 	return status, append(backupplan.Problems(settings, state, b.Clock.Now()), runs.Problems(b.Clock.Now())...), nil
 }
 
-// lastItems returns what the last backup has of each volume, by the volume's name.
-func (b Backups) lastItems(ctx context.Context) map[string]backupplan.Item {
+// LastItems returns what the last backup has of each volume, by the volume's name.
+func (b Backups) LastItems(ctx context.Context) map[string]backupplan.Item {
 	settings, _, _ := b.Records.BackupBook().Backups(ctx) // an unreadable meta shard is a problem of its own
 	runs, _ := b.Records.BackupBook().Runs(ctx)
 	items := map[string]backupplan.Item{}

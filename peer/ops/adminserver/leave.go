@@ -2,6 +2,7 @@ package adminserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
+	"shoal/peer/volume/agent"
 	"shoal/placement/departure"
 	"shoal/placement/replvol"
 	"shoal/runtime/volumes"
@@ -222,4 +224,39 @@ func (d Departure) remove(ctx context.Context, progress func(string)) error {
 		}
 	}
 	return nil
+}
+
+func (p *Peer) copies() (*agent.Host, error) {
+	serving, err := p.serving()
+	switch {
+	case err != nil:
+		return nil, err
+	case serving.Copies == nil:
+		return nil, errors.New("this peer has no replicated volumes")
+	case !serving.Copies.Volumes.Known():
+		return nil, errors.New("the volumes cannot be read while the meta shard has no quorum (see `peer status`)")
+	default:
+		return serving.Copies, nil
+	}
+}
+
+// volumeRecords are none where they are not known.
+func (p *Peer) volumeRecords() []*replvol.Record {
+	if host, err := p.copies(); err == nil {
+		return host.Volumes.All()
+	}
+	return nil
+}
+
+func (p *Peer) copyLives(m *replvol.Member) bool {
+	return m.Host == p.Self.ID || p.Members.IsAlive(m.Host)
+}
+
+func pause(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(200 * time.Millisecond):
+		return true
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/consensus"
 	"shoal/internal/diskspace"
 	"shoal/mesh/membership"
 	"shoal/peer/health/alerts"
@@ -35,7 +36,7 @@ func (s State) votes(alive map[string]bool) (shards []alerts.Shard) {
 // Scraped is Metrics and, on the notifying peer, the problems of the cluster's objects: the other peers need not hold all objects.
 func (s State) Scraped(ctx context.Context) alerts.Metrics {
 	f := s.Metrics(ctx)
-	if err := s.addVolumeIO(ctx, f.Volumes); err != nil {
+	if err := s.Volumes().AddIO(ctx, f.Volumes); err != nil {
 		f.Partial = true
 	}
 	if s.notifies() {
@@ -105,7 +106,7 @@ func (s State) Metrics(ctx context.Context) alerts.Metrics {
 	if why := s.undelivered.Load(); why != nil {
 		f.Undelivered = *why
 	}
-	f.Volumes = s.volumeMetrics()
+	f.Volumes = s.Volumes().Metrics(s.Host.Leads(consensus.MetaShard))
 	f.Folders = len(s.dirProblems())
 	return f
 }

@@ -24,6 +24,7 @@ import (
 	"shoal/peer/node"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/reclaim"
+	"shoal/peer/volume/volumeadmin"
 )
 
 // filesTarget is where the backup of a local volume goes.
@@ -65,7 +66,7 @@ func (r Restores) Files(ctx context.Context, to adminapi.FilesRestore, from io.R
 	defer cancel()
 	switch {
 	case t.before == nil:
-		err = bindRestored(ctx, serving.Copies, t.after, t.claim, t.pending)
+		err = volumeadmin.BindRestored(ctx, serving.Client, t.after, t.claim, t.pending)
 	case reclaim.NodeOf(t.before) != t.node.Name || t.before.Spec.Local.Path != dir:
 		err = r.Records.MoveVolume(ctx, t.before, t.after)
 	}
@@ -148,7 +149,7 @@ func findClaim(ctx context.Context, serving *Serving, to adminapi.FilesRestore) 
 		return &filesTarget{claim: claim, before: pv}, nil
 	}
 	t := &filesTarget{}
-	if t.pending, err = pendingClaim(ctx, serving.Copies, to.Claim); err != nil {
+	if t.pending, err = volumeadmin.PendingClaim(ctx, serving.Client, to.Claim); err != nil {
 		return nil, err
 	}
 	if t.claim = t.pending; t.pending != nil {

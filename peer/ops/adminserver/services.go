@@ -5,6 +5,8 @@ import (
 	"net/netip"
 
 	"shoal/peer/ops/configure"
+	"shoal/peer/state/records"
+	"shoal/peer/volume/volumeadmin"
 )
 
 // Settings returns the service behind `peer set`.
@@ -21,6 +23,16 @@ func (p *Peer) Settings() configure.Service {
 	}
 }
 
+// Volumes returns the service behind `peer volume`.
+func (p *Peer) Volumes() volumeadmin.Service {
+	return volumeadmin.Service{
+		Self: p.Self, Members: p.Members, Backups: Backups{p}, InvitedNamespaces: p.invitedNamespaces,
+		Serving: whenServing(p, func(s *Serving) *volumeadmin.Host {
+			return &volumeadmin.Host{Agent: s.Copies, Client: s.Client, Volumes: s.volumes(), Files: s.VolumeFiles.Do}
+		}),
+	}
+}
+
 // whenServing returns a function that selects a service's part of Serving. Services exist before the peer has a node and an API server.
 func whenServing[T any](p *Peer, part func(*Serving) T) func() (T, error) {
 	return func() (none T, _ error) {
@@ -30,4 +42,12 @@ func whenServing[T any](p *Peer, part func(*Serving) T) func() (T, error) {
 		}
 		return part(serving), nil
 	}
+}
+
+// volumes returns nil on a peer without a volume agent.
+func (s *Serving) volumes() *records.Volumes {
+	if s.Copies == nil {
+		return nil
+	}
+	return s.Copies.Volumes
 }

@@ -86,7 +86,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 		out.Tunnel = string(serving.Node.Network().Tunnel.Home())
 		out.Restored = serving.restored()
 		out.Notes = append(out.Notes, endingSites(serving.Edge.Sites(), s.Clock.Now())...)
-		out.Volumes, _ = Volumes{s.Peer}.List(ctx) // that they are not known is said already
+		out.Volumes, _ = s.Volumes().List(ctx) // that they are not known is said already
 		if serving.Copies != nil && len(serving.Copies.Strays()) > 0 {
 			out.Notes = append(out.Notes, problems.Strays.Say(strings.Join(serving.Copies.Strays(), ", ")))
 		}

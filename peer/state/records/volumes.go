@@ -153,6 +153,17 @@ func (v *Volumes) Known() bool {
 	return v.all != nil
 }
 
+// CheckKnown returns the reason why a command cannot use the records. v is nil on a peer without a volume agent.
+func (v *Volumes) CheckKnown() error {
+	switch {
+	case v == nil:
+		return errors.New("this peer has no replicated volumes")
+	case !v.Known():
+		return errors.New("the volumes cannot be read while the meta shard has no quorum (see `peer status`)")
+	}
+	return nil
+}
+
 // Get is nil for a volume that is not known. What it returns is shared, and must not be changed.
 func (v *Volumes) Get(name string) *replvol.Record {
 	v.mu.Lock()

@@ -1,4 +1,4 @@
-package adminserver
+package volumeadmin
 
 import (
 	"context"
@@ -26,8 +26,8 @@ const localListTimeout = 10 * time.Second
 var anyReplica = metav1.ListOptions{ResourceVersion: "0"}
 
 // ListLocal implements adminapi.VolumeDataCalls.
-func (v Volumes) ListLocal(ctx context.Context) ([]adminapi.Volume, error) {
-	serving, err := v.serving()
+func (s Service) ListLocal(ctx context.Context) ([]adminapi.Volume, error) {
+	serving, err := s.Serving()
 	if err != nil {
 		return nil, err
 	}
@@ -41,8 +41,9 @@ func (v Volumes) ListLocal(ctx context.Context) ([]adminapi.Volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, users := []adminapi.Volume{}, map[string]*volumeUsers{}
-	backups := Backups(v).lastItems(ctx)
+	all := []adminapi.Volume{}
+	users := map[string]*volumeUsers{}
+	backups := s.Backups.LastItems(ctx)
 	for i := range pvs.Items {
 		pv := &pvs.Items[i]
 		if !localvolume.Is(pv) {

@@ -1,4 +1,4 @@
-package adminserver
+package volumeadmin
 
 import (
 	"bufio"
@@ -18,7 +18,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/sleep"
 	"shoal/peer/backup/volumefile"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/agent"
@@ -28,53 +27,33 @@ import (
 )
 
 // Resolve implements adminapi.VolumeCalls.
-func (v Volumes) Resolve(ctx context.Context, volume string) (string, error) {
-	_, r, err := v.find(ctx, volume)
+func (s Service) Resolve(ctx context.Context, volume string) (string, error) {
+	_, r, err := s.find(ctx, volume)
 	switch {
 	case err == nil:
 		return r.Name, nil
 	case !errors.Is(err, errNotBound):
 		return "", err
 	}
-	host, err := v.copies()
+	host, err := s.replicaHost()
 	if err == nil {
-		_, err = pendingClaim(ctx, host, volume)
+		_, err = PendingClaim(ctx, host.Client, volume)
 	}
 	return "", err
 }
 
-// pendingClaim returns a claim that has no volume yet, or nil if it does not exist.
-func pendingClaim(ctx context.Context, host *agent.Host, name string) (*corev1.PersistentVolumeClaim, error) {
-	namespace, claimName, _ := strings.Cut(name, "/")
-	if _, err := host.Client.CoreV1().Namespaces().Get(ctx, namespace, metav1.GetOptions{}); err != nil {
-		return nil, fmt.Errorf("claim %s: %w", name, err)
-	}
-	switch claim, err := host.Client.CoreV1().PersistentVolumeClaims(namespace).Get(ctx, claimName, metav1.GetOptions{}); {
-	case apierrors.IsNotFound(err):
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case claim.DeletionTimestamp != nil:
-		return nil, fmt.Errorf("claim %s is being deleted: wait until it is gone", name)
-	case claim.Spec.VolumeName != "":
-		return nil, fmt.Errorf("claim %s already has the volume %s, which is not a bound replicated volume", name, claim.Spec.VolumeName)
-	default:
-		return claim, nil
-	}
-}
-
 // Restore implements adminapi.VolumeCalls.
-func (v Volumes) Restore(ctx context.Context, to adminapi.VolumeRestore, from io.Reader, progress func(string)) error {
+func (s Service) Restore(ctx context.Context, to adminapi.VolumeRestore, from io.Reader, progress func(string)) error {
 	stream, head := bufio.NewReaderSize(from, 64<<10), &volumefile.Head{}
 	if err := disk.ReadHead(stream, head); err != nil {
 		return err
 	}
 	if to.Create {
-		return v.restoreClaim(ctx, to, head, stream, progress)
+		return s.restoreClaim(ctx, to, head, stream, progress)
 	}
-	host, r, err := v.find(ctx, to.Volume)
+	host, r, err := s.find(ctx, to.Volume)
 	if err == nil {
-		err = v.checkOverwrite(ctx, host, r, head)
+		err = s.checkOverwrite(ctx, host, r, head)
 	}
 	switch {
 	case err == nil && to.DryRun:
@@ -88,11 +67,11 @@ func (v Volumes) Restore(ctx context.Context, to adminapi.VolumeRestore, from io
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	progress(fmt.Sprintf("Volume %s is restored on %s. Its other replicas are being rebuilt.", r.Name, v.Self.Name))
+	progress(fmt.Sprintf("Volume %s is restored on %s. Its other replicas are being rebuilt.", r.Name, s.Self.Name))
 	return nil
 }
 
-func (v Volumes) checkOverwrite(ctx context.Context, host *agent.Host, r *replvol.Record, head *volumefile.Head) error {
+func (s Service) checkOverwrite(ctx context.Context, host *Host, r *replvol.Record, head *volumefile.Head) error {
 	pv, err := host.PersistentVolume(ctx, r.Name)
 	if err != nil {
 		return err
@@ -105,7 +84,7 @@ func (v Volumes) checkOverwrite(ctx context.Context, host *agent.Host, r *replvo
 		if err != nil && !apierrors.IsNotFound(err) {
 			return err
 		}
-		node, failed := host.Client.CoreV1().Nodes().Get(ctx, v.Self.Name, metav1.GetOptions{})
+		node, failed := host.Client.CoreV1().Nodes().Get(ctx, s.Self.Name, metav1.GetOptions{})
 		if failed == nil && err == nil {
 			failed = controller.CheckTopology(class, node)
 		}
@@ -138,7 +117,7 @@ func podsOfClaim(ctx context.Context, client kubernetes.Interface, claim *corev1
 }
 
 // checkBackupFits returns the reason why pods could not use a volume with the contents of a backup. pv is nil if the volume has none.
-func checkBackupFits(ctx context.Context, host *agent.Host, head *volumefile.Head, r *replvol.Record, pv *corev1.PersistentVolume) error {
+func checkBackupFits(ctx context.Context, host *Host, head *volumefile.Head, r *replvol.Record, pv *corev1.PersistentVolume) error {
 	encrypted := r.Seal != nil || pv != nil && pv.Spec.CSI.NodeStageSecretRef != nil
 	switch {
 	case head.Size > r.Size:
@@ -173,12 +152,12 @@ func checkBackupFits(ctx context.Context, host *agent.Host, head *volumefile.Hea
 }
 
 // restoreClaim restores a backup into a new volume, and only then binds it to a pending or re-created claim.
-func (v Volumes) restoreClaim(ctx context.Context, to adminapi.VolumeRestore, head *volumefile.Head, extents io.Reader, progress func(string)) error {
-	host, err := v.copies()
+func (s Service) restoreClaim(ctx context.Context, to adminapi.VolumeRestore, head *volumefile.Head, extents io.Reader, progress func(string)) error {
+	host, err := s.replicaHost()
 	if err != nil {
 		return err
 	}
-	claim, plan, err := v.planClaim(ctx, host, to, head)
+	claim, plan, err := s.planClaim(ctx, host, to, head)
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
@@ -190,22 +169,22 @@ func (v Volumes) restoreClaim(ctx context.Context, to adminapi.VolumeRestore, he
 	// From here on only the end of the stream cancels, so that an interruption leaves no volume without a claim.
 	ctx = context.WithoutCancel(ctx)
 	var pending *corev1.PersistentVolumeClaim
-	err = host.Import(ctx, plan.Record, extents, func() (err error) { pending, err = pendingClaim(ctx, host, to.Volume); return err })
+	err = host.Import(ctx, plan.Record, extents, func() (err error) { pending, err = PendingClaim(ctx, host.Client, to.Volume); return err })
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := bindRestored(ctx, host, plan.Volume, claim, pending); err != nil {
+	if err := BindRestored(ctx, host.Client, plan.Volume, claim, pending); err != nil {
 		return fmt.Errorf("the backup is restored into volume %s, but claim %s is not bound to it: %w", plan.Record.Name, to.Volume, err)
 	}
-	progress(fmt.Sprintf("Claim %s is restored on %s, as volume %s. Its other replicas are being built.", to.Volume, v.Self.Name, plan.Record.Name))
+	progress(fmt.Sprintf("Claim %s is restored on %s, as volume %s. Its other replicas are being built.", to.Volume, s.Self.Name, plan.Record.Name))
 	return nil
 }
 
-func (v Volumes) planClaim(ctx context.Context, host *agent.Host, to adminapi.VolumeRestore,
+func (s Service) planClaim(ctx context.Context, host *Host, to adminapi.VolumeRestore,
 	head *volumefile.Head) (*corev1.PersistentVolumeClaim, *controller.Blueprint, error) {
-	claim, err := pendingClaim(ctx, host, to.Volume)
+	claim, err := PendingClaim(ctx, host.Client, to.Volume)
 	switch {
 	case err != nil:
 	case claim == nil:
@@ -218,7 +197,7 @@ func (v Volumes) planClaim(ctx context.Context, host *agent.Host, to adminapi.Vo
 	if err != nil {
 		return nil, nil, err
 	}
-	node, err := host.Client.CoreV1().Nodes().Get(ctx, v.Self.Name, metav1.GetOptions{})
+	node, err := host.Client.CoreV1().Nodes().Get(ctx, s.Self.Name, metav1.GetOptions{})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -248,40 +227,4 @@ func claimOfBackup(to adminapi.VolumeRestore, head *volumefile.Head) *corev1.Per
 		spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	}
 	return claim
-}
-
-// bindRestored binds a volume to the pending claim, or if that is nil creates the claim. It returns when pods can use the claim.
-func bindRestored(ctx context.Context, host *agent.Host, pv *corev1.PersistentVolume, claim, pending *corev1.PersistentVolumeClaim) error {
-	core := host.Client.CoreV1()
-	claims := core.PersistentVolumeClaims(claim.Namespace)
-	pv.Spec.ClaimRef.UID = ""
-	pv, err := core.PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
-	// A claim that names a volume which the binder has not seen yet is only bound at the next resync.
-	for err == nil && pv.Status.Phase != corev1.VolumeAvailable && pv.Status.Phase != corev1.VolumeBound {
-		if err = sleep.For(ctx, 20*time.Millisecond); err == nil {
-			pv, err = core.PersistentVolumes().Get(ctx, pv.Name, metav1.GetOptions{})
-		}
-	}
-	if err != nil {
-		return err
-	}
-	if pending == nil {
-		claim.Spec.VolumeName, claim.ResourceVersion = pv.Name, ""
-		_, err = claims.Create(ctx, claim, metav1.CreateOptions{})
-	}
-	for err == nil || apierrors.IsAlreadyExists(err) || apierrors.IsConflict(err) {
-		switch claim, err = claims.Get(ctx, pv.Spec.ClaimRef.Name, metav1.GetOptions{}); {
-		case err != nil:
-		case claim.Spec.VolumeName == "":
-			claim.Spec.VolumeName = pv.Name
-			_, err = claims.Update(ctx, claim, metav1.UpdateOptions{})
-		case claim.Spec.VolumeName != pv.Name:
-			return fmt.Errorf("it was given the volume %s meanwhile", claim.Spec.VolumeName)
-		case claim.Status.Phase == corev1.ClaimBound:
-			return nil
-		default:
-			err = sleep.For(ctx, 100*time.Millisecond)
-		}
-	}
-	return err
 }

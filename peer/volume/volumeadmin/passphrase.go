@@ -1,4 +1,4 @@
-package adminserver
+package volumeadmin
 
 import (
 	"bytes"
@@ -10,13 +10,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/peer/state/records"
-	"shoal/peer/volume/agent"
 	"shoal/placement/replvol"
 )
 
 // SetPassphrase implements adminapi.VolumeCalls. At every step the Secret unlocks all of its volumes, so the change may be interrupted.
-func (v Volumes) SetPassphrase(ctx context.Context, volume string, passphrase []byte, progress func(string)) error {
-	host, r, err := v.find(ctx, volume)
+func (s Service) SetPassphrase(ctx context.Context, volume string, passphrase []byte, progress func(string)) error {
+	host, r, err := s.find(ctx, volume)
 	if err != nil {
 		return err
 	}
@@ -36,16 +35,17 @@ func (v Volumes) SetPassphrase(ctx context.Context, volume string, passphrase []
 		err = host.CanRewrap(ctx)
 	}
 	if err == nil { // completes an earlier change, and proves that the Secret unlocks all its volumes
-		_, err = v.rewrapAll(ctx, host, secret)
+		_, err = rewrapAll(ctx, host, secret)
 	}
 	if err == nil {
-		secret.Data[replvol.PreviousPassphraseKey], secret.Data[replvol.PassphraseKey] = secret.Data[replvol.PassphraseKey], passphrase
+		secret.Data[replvol.PreviousPassphraseKey] = secret.Data[replvol.PassphraseKey]
+		secret.Data[replvol.PassphraseKey] = passphrase
 		secret, err = secrets.Update(ctx, secret, metav1.UpdateOptions{})
 	}
 	if err != nil {
 		return fmt.Errorf("%w; the passphrase was not changed", err)
 	}
-	claims, err := v.rewrapAll(ctx, host, secret)
+	claims, err := rewrapAll(ctx, host, secret)
 	if err == nil {
 		delete(secret.Data, replvol.PreviousPassphraseKey)
 		_, err = secrets.Update(ctx, secret, metav1.UpdateOptions{})
@@ -61,8 +61,8 @@ func (v Volumes) SetPassphrase(ctx context.Context, volume string, passphrase []
 }
 
 // rewrapAll gives all volumes of a Secret its current passphrase, and returns their claims.
-func (v Volumes) rewrapAll(ctx context.Context, host *agent.Host, secret *corev1.Secret) (claims []string, err error) {
-	pvs, err := v.objects(ctx)
+func rewrapAll(ctx context.Context, host *Host, secret *corev1.Secret) (claims []string, err error) {
+	pvs, err := host.persistentVolumes(ctx)
 	if err != nil {
 		return nil, err
 	}
