@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"shoal/mesh/firewall"
+	"shoal/peer/backup/backupadmin"
 	"shoal/peer/leader/controllers"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/adminserver"
@@ -16,7 +17,7 @@ type adminServices struct {
 	firewall   *adminserver.Firewall
 	state      adminserver.State
 	settings   configure.Service
-	backups    adminserver.Backups
+	backups    backupadmin.Service
 	keys       adminserver.Keys
 	recovery   adminserver.Recovery
 	placements adminserver.Placements
@@ -30,9 +31,9 @@ func (p *Peer) newAdminServices() adminServices {
 		Host: p.host, Members: p.members, Records: p.records, Clock: p.clock, Calls: p.nodecalls, Log: p.log,
 		NameOf: p.names.Of, Directory: p.directory, Process: &p.end, Guests: &p.guests, Roster: p.roster, Outages: p.roster.Outages,
 	}
-	backups, firewall := adminserver.Backups{Peer: self}, p.newFirewall()
+	firewall := p.newFirewall()
 	return adminServices{
-		self: self, firewall: firewall, state: adminserver.State{Peer: self, Firewall: firewall}, backups: backups,
+		self: self, firewall: firewall, state: adminserver.State{Peer: self, Firewall: firewall}, backups: self.Backups(),
 		settings: self.Settings(), keys: adminserver.Keys{Peer: self, Keyring: p.keys},
 		recovery: adminserver.Recovery{Peer: self, Belongs: func(ctx context.Context) error {
 			return p.AskAgain(ctx, p.members.Addresses())
@@ -57,7 +58,7 @@ func (p *Peer) calls() adminapi.Calls {
 		Departure: adminserver.Departure{Peer: o.self}, Settings: o.settings, Recovery: o.recovery, Backups: o.backups, Gossip: p.gossip,
 		Programs: o.programs, Checks: adminserver.Checks{Peer: o.self}, Disks: adminserver.Disks{Peer: o.self},
 		ForcedDeparture: adminserver.Departure{Peer: o.self, LoseData: true}, Maintenance: o.self,
-		BackupJobs: adminserver.BackupJobs{Peer: o.self},
+		BackupJobs: backupadmin.Jobs{Service: o.backups},
 	}
 	if p.Config.Witness {
 		return calls // the remaining calls need a node and an API
@@ -67,7 +68,7 @@ func (p *Peer) calls() adminapi.Calls {
 	}
 	calls.Volumes = o.self.Volumes()
 	calls.VolumeData = o.self.Volumes()
-	calls.Restores = adminserver.Restores{Peer: o.self}
+	calls.Restores = backupadmin.Restores{Service: o.backups}
 	calls.Keys = o.keys
 	return calls
 }

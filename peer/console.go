@@ -9,6 +9,7 @@ import (
 
 	"shoal/internal/diskspace"
 	"shoal/peer/api"
+	"shoal/peer/backup/backupadmin"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/node/space"
@@ -50,7 +51,7 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 	admin := s.adminServices
 	remote := adminapi.Calls{State: admin.state, Diagnosis: admin.state, Settings: admin.settings, Backups: admin.backups}
 	remote.VolumeData = admin.self.Volumes()
-	remote.BackupJobs = adminserver.BackupJobs{Peer: admin.self}
+	remote.BackupJobs = backupadmin.Jobs{Service: admin.backups}
 	remote.Checks = adminserver.Checks{Peer: admin.self}
 	remote.Disks = adminserver.Disks{Peer: admin.self}
 	s.api.ServeAdmin(adminapi.RemotePath, adminapi.Remote(remote, api.IsAdministrator), adminapi.LongRunning)

@@ -141,7 +141,7 @@ var exempt = map[string][]string{
 		"peer/network/gateway records.GatewayPortsAnnotation", "peer/network/gateway/crds versionAnnotation", "peer/volume/migrate marker",
 		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation", "peer/network/netmonitor records.PeerAnnotation",
 		"peer/ops/evacuate localvolume.MigrationLabel", "internal/rules/localvolume MigratedFrom",
-		"peer/volume/volumeadmin records.PeerAnnotation",
+		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {

@@ -2,8 +2,6 @@
 //
 //	State        cluster status, also without quorum; recovery; problems and notifications
 //	Keys         key rotation and peer revocation
-//	Backups      scheduled and manual backups
-//	Restores     restores of local volumes and images
 //	Programs     the peer's binary and its replacement
 //	Placements   explanations of scheduling decisions
 //	Images       this host's images

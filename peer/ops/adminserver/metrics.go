@@ -97,7 +97,7 @@ func (s State) Metrics(ctx context.Context) alerts.Metrics {
 		f.DiskFree, f.DiskSize = free, size
 		f.DiskBasis = uint64(diskspace.Basis(int64(size)))
 	}
-	Backups{s.Peer}.measure(ctx, &f)
+	s.Backups().Measure(ctx, &f)
 	if serving, err := s.serving(); err == nil {
 		f.Sites = serving.Edge.Sites()
 		f.Pods, _ = serving.Node.Pods()

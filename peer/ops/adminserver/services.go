@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 
+	"shoal/peer/backup/backupadmin"
 	"shoal/peer/ops/configure"
 	"shoal/peer/state/records"
 	"shoal/peer/volume/volumeadmin"
@@ -13,7 +14,7 @@ import (
 func (p *Peer) Settings() configure.Service {
 	return configure.Service{
 		Self: p.Self, Version: p.Version, DataDir: p.DataDir, Witness: p.Witness, Port: p.Endpoint.Port(),
-		Host: p.Host, Records: p.Records, Members: p.Members, Backups: Backups{p},
+		Host: p.Host, Records: p.Records, Members: p.Members, Backups: p.Backups(),
 		Serving: whenServing(p, func(s *Serving) *configure.Serving {
 			probe := func(ctx context.Context, domain string, server netip.AddrPort) error {
 				return s.Node.Network().Names.Probe(ctx, domain, server)
@@ -26,9 +27,29 @@ func (p *Peer) Settings() configure.Service {
 // Volumes returns the service behind `peer volume`.
 func (p *Peer) Volumes() volumeadmin.Service {
 	return volumeadmin.Service{
-		Self: p.Self, Members: p.Members, Backups: Backups{p}, InvitedNamespaces: p.invitedNamespaces,
+		Self: p.Self, Members: p.Members, Backups: p.Backups(), InvitedNamespaces: p.invitedNamespaces,
 		Serving: whenServing(p, func(s *Serving) *volumeadmin.Host {
 			return &volumeadmin.Host{Agent: s.Copies, Client: s.Client, Volumes: s.volumes(), Files: s.VolumeFiles.Do}
+		}),
+	}
+}
+
+// Backups returns the service behind `peer backup`.
+func (p *Peer) Backups() backupadmin.Service {
+	return backupadmin.Service{
+		Self: p.Self, Version: p.Version, DataDir: p.DataDir, Store: p.Host, Records: p.Records, Now: p.Clock.Now, Log: p.Log,
+		Serving: whenServing(p, func(s *Serving) *backupadmin.Serving {
+			part := &backupadmin.Serving{Client: s.Client, Scheduler: s.Backups, Volumes: s.volumes()}
+			if s.Node != nil {
+				part.Space = s.Node.Guard()
+			}
+			if s.Nodes != nil { // a nil pointer must not become a non-nil interface
+				part.Nodes = s.Nodes
+			}
+			if s.Registry != nil {
+				part.Registry = s.Registry
+			}
+			return part
 		}),
 	}
 }

@@ -118,7 +118,7 @@ func (freeAddresses) Served() *diagnose.Served                                { 
 func (freeAddresses) CheckAPIAddress(context.Context, netip.Addr, bool) error { return nil }
 
 func (s *settingsSession) serve() {
-	s.peer.Serve(&Serving{Client: s.client, Edge: freeAddresses{}, Backups: Backups{s.peer}.NewScheduler(s.client, nil, nil)})
+	s.peer.Serve(&Serving{Client: s.client, Edge: freeAddresses{}, Backups: s.peer.Backups().NewScheduler(s.client, nil, nil)})
 }
 
 func (s *settingsSession) call(method, body string) string {

@@ -53,9 +53,9 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 			}
 		},
 		func(ctx context.Context) {
-			if status, found, err := (Backups{Peer: s.Peer}).status(ctx); err == nil {
+			if status, found, err := s.Backups().Status(ctx); err == nil {
 				out.Backups, backups = status, found
-				backupNotes = Backups{Peer: s.Peer}.notes(ctx, status)
+				backupNotes = s.Backups().Notes(ctx, status)
 			}
 		},
 		func(ctx context.Context) { ready, serving = s.serves(ctx) },

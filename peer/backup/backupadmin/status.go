@@ -1,33 +1,25 @@
-package adminserver
+package backupadmin
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/diskspace"
-	"shoal/internal/rules/guest"
 	"shoal/peer/backup/backupplan"
-	"shoal/peer/backup/localvol"
 	"shoal/peer/backup/manifest"
 	"shoal/peer/backup/scheduler"
-	"shoal/peer/backup/target"
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/problems"
-	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
 )
 
-// status is nil if the cluster makes no backups.
-func (b Backups) status(ctx context.Context) (status *adminapi.BackupStatus, problems []string, err error) {
+// Status returns the state of the scheduled backups and their problems. The status is nil if backups are off.
+func (b Service) Status(ctx context.Context) (status *adminapi.BackupStatus, problems []string, err error) {
 	settings, state, err := b.Records.BackupBook().Backups(ctx)
 	if err != nil || settings.To == "" {
 		return nil, nil, err
@@ -39,11 +31,11 @@ func (b Backups) status(ctx context.Context) (status *adminapi.BackupStatus, pro
 	runs = runs.In(settings)
 	status = &adminapi.BackupStatus{Settings: settings.WithDefaults(), State: state, Next: backupplan.Next(settings, state), Runs: &runs}
 	status.Waiting = b.unlisted(ctx, runs.Last)
-	return status, append(backupplan.Problems(settings, state, b.Clock.Now()), runs.Problems(b.Clock.Now())...), nil
+	return status, append(backupplan.Problems(settings, state, b.Now()), runs.Problems(b.Now())...), nil
 }
 
 // LastItems returns what the last backup has of each volume, by the volume's name.
-func (b Backups) LastItems(ctx context.Context) map[string]backupplan.Item {
+func (b Service) LastItems(ctx context.Context) map[string]backupplan.Item {
 	settings, _, _ := b.Records.BackupBook().Backups(ctx) // an unreadable meta shard is a problem of its own
 	runs, _ := b.Records.BackupBook().Runs(ctx)
 	items := map[string]backupplan.Item{}
@@ -54,7 +46,7 @@ func (b Backups) LastItems(ctx context.Context) map[string]backupplan.Item {
 }
 
 // unlisted returns the bound claims that a report does not account for.
-func (b Backups) unlisted(ctx context.Context, report backupplan.Report) (items []backupplan.Item) {
+func (b Service) unlisted(ctx context.Context, report backupplan.Report) (items []backupplan.Item) {
 	listed := map[string]bool{}
 	for _, item := range report.Items {
 		listed[item.Volume] = true
@@ -73,8 +65,8 @@ func (b Backups) unlisted(ctx context.Context, report backupplan.Report) (items 
 	return items
 }
 
-// notes name the claims that have no backup although nothing has failed. status is nil if backups are off.
-func (b Backups) notes(ctx context.Context, status *adminapi.BackupStatus) (notes []string) {
+// Notes name the claims that have no backup although nothing has failed. status is nil if backups are off.
+func (b Service) Notes(ctx context.Context, status *adminapi.BackupStatus) (notes []string) {
 	note := func(items []backupplan.Item, reason string) {
 		if len(items) > 0 {
 			notes = append(notes, problems.NoBackup.Say(backupplan.Names(items), reason))
@@ -92,7 +84,7 @@ func (b Backups) notes(ctx context.Context, status *adminapi.BackupStatus) (note
 }
 
 // explainOff replaces scheduler.ErrOff if a restore has turned the backups off.
-func (b Backups) explainOff(ctx context.Context, err error) error {
+func (b Service) explainOff(ctx context.Context, err error) error {
 	if !errors.Is(err, scheduler.ErrOff) {
 		return err
 	}
@@ -102,8 +94,8 @@ func (b Backups) explainOff(ctx context.Context, err error) error {
 	return err
 }
 
-// measure adds the state of the backups to the metrics.
-func (b Backups) measure(ctx context.Context, f *alerts.Metrics) {
+// Measure adds the state of the backups to the metrics.
+func (b Service) Measure(ctx context.Context, f *alerts.Metrics) {
 	settings, state, err := b.Records.BackupBook().Backups(ctx)
 	if err == nil && settings.Suspended != "" {
 		// Conditions reach users who may not read the settings.
@@ -140,71 +132,13 @@ func (b Backups) measure(ctx context.Context, f *alerts.Metrics) {
 }
 
 // checkSpace is scheduler.Scheduler.CheckSpace.
-func (b Backups) checkSpace(ctx context.Context, dir string) error {
-	serving := b.serves.Load()
-	if serving == nil || serving.Node == nil || !serving.Node.Guard().Monitors(dir) {
+func (b Service) checkSpace(ctx context.Context, dir string) error {
+	serving, err := b.Serving()
+	if err != nil || serving.Space == nil || !serving.Space.Monitors(dir) {
 		return nil
 	}
-	if err := serving.Node.Guard().Reserve(ctx, dir, 8*scheduler.SpaceStep); errors.Is(err, diskspace.ErrFull) {
+	if err := serving.Space.Reserve(ctx, dir, 8*scheduler.SpaceStep); errors.Is(err, diskspace.ErrFull) {
 		return fmt.Errorf("%s is on the disk of node %s, which has no space left for backups: %w", dir, b.Self.Name, err)
-	}
-	return nil
-}
-
-// volumeDirs returns the directories of the local volumes, and the default one for new volumes.
-func (b Backups) volumeDirs(pvs []*corev1.PersistentVolume) []string {
-	dirs := []string{datadir.Dir(b.DataDir).LocalVolumes()}
-	for _, pv := range pvs {
-		if pv.Spec.ClaimRef != nil && manifest.Describe(pv).Kind == backupplan.Local {
-			dirs = append(dirs, pv.Spec.Local.Path)
-		}
-	}
-	return dirs
-}
-
-// sameDisk returns a warning if the loss of one disk of this host would take both data and a backup directory, and otherwise "".
-func (b Backups) sameDisk(pvs []*corev1.PersistentVolume, dir string) string {
-	if !slices.ContainsFunc(append(b.volumeDirs(pvs), b.DataDir), func(data string) bool { return diskspace.SameDisk(data, dir) }) {
-		return ""
-	}
-	return fmt.Sprintf("%s is on the same disk as the data of node %s, so both would be lost together. Is the storage mounted?", dir, b.Self.Name)
-}
-
-// checkDirectory refuses a backup directory inside a volume. It warns of one on the data's disk, and of one that other peers do not share.
-func (b Backups) checkDirectory(ctx context.Context, dir string, progress func(string)) error {
-	serving, err := b.serving()
-	if err != nil || serving.Nodes == nil {
-		return err
-	}
-	if err := target.CheckDirectory(dir); err != nil {
-		return err
-	}
-	resolved, err := filepath.EvalSymlinks(dir)
-	if err != nil {
-		return err
-	}
-	pvs, err := b.Records.PersistentVolumes(ctx)
-	if err != nil {
-		return err
-	}
-	for _, volume := range b.volumeDirs(pvs) {
-		if strings.HasPrefix(resolved+"/", volume+"/") || strings.HasPrefix(filepath.Clean(dir)+"/", volume+"/") {
-			return fmt.Errorf("%s is inside a local volume, so each backup would contain the earlier ones", dir)
-		}
-	}
-	if warning := b.sameDisk(pvs, dir); warning != "" {
-		progress("warning: " + warning)
-	}
-	marker := filepath.Join(dir, ".shoal-shared-"+rand.Text())
-	if err := os.WriteFile(marker, nil, 0o600); err != nil {
-		return err
-	}
-	defer os.Remove(marker)
-	hosts, _ := Restores(b).probe(ctx, func(*corev1.Node) localvol.Probe { return localvol.Probe{Paths: []string{marker}} }) // it only warns
-	for _, name := range slices.Sorted(maps.Keys(hosts)) {
-		if h := hosts[name]; h.err == nil && !guest.Is(h.node) && len(h.Existing) == 0 {
-			progress(fmt.Sprintf("warning: node %s does not see the files in %s: mount the same storage there, or backups will fail", name, dir))
-		}
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package adminserver
+package backupadmin
 
 import (
 	"fmt"
@@ -38,7 +38,7 @@ printf 'Warning: old\npeer: a file is damaged\n' >&2; exit 1`
 }
 
 func TestLocationOnTheDiskOfTheDataIsNamed(t *testing.T) {
-	b := Backups{&Peer{Self: &pki.Peer{Name: "a"}, DataDir: t.TempDir()}}
+	b := Service{Self: &pki.Peer{Name: "a"}, DataDir: t.TempDir()}
 	if warning := b.sameDisk(nil, t.TempDir()); !strings.Contains(warning, "same disk as the data of node a") {
 		t.Errorf("on the same disk: %q", warning)
 	}

@@ -1,4 +1,4 @@
-package adminserver
+package backupadmin
 
 import (
 	"bufio"
@@ -20,11 +20,11 @@ import (
 	"shoal/peer/ops/adminapi"
 )
 
-// BackupJobs implements adminapi.BackupJobCalls. A job is a child process, so the key and the memory that a backup costs end with it.
-type BackupJobs struct{ *Peer }
+// Jobs implements adminapi.BackupJobCalls. A job is a child process, so the key and the memory that a backup costs end with it.
+type Jobs struct{ Service }
 
 // Run implements adminapi.BackupJobCalls.
-func (b BackupJobs) Run(ctx context.Context, job adminapi.BackupJob, progress func(string)) error {
+func (b Jobs) Run(ctx context.Context, job adminapi.BackupJob, progress func(string)) error {
 	if job.Location == "" {
 		settings, _, err := b.Records.BackupBook().Backups(ctx)
 		if err != nil {
@@ -39,11 +39,11 @@ func (b BackupJobs) Run(ctx context.Context, job adminapi.BackupJob, progress fu
 	}
 	credentials := target.FromSecret(job.Bucket)
 	if target.IsBucket(job.Location) && credentials.AccessKey == "" {
-		serving, err := b.serving()
+		serving, err := b.Serving()
 		if err != nil {
 			return err
 		}
-		if credentials, err = serving.Backups.Source.Credentials(ctx); err != nil {
+		if credentials, err = serving.Scheduler.Source.Credentials(ctx); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package adminserver
+package backupadmin
 
 import (
 	"cmp"
@@ -38,7 +38,7 @@ type filesTarget struct {
 
 // Files implements adminapi.RestoreCalls. The objects change only after the files are complete.
 func (r Restores) Files(ctx context.Context, to adminapi.FilesRestore, from io.Reader, progress func(string)) error {
-	serving, err := r.parts()
+	serving, err := r.withVolumes()
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package adminserver
+package backupadmin
 
 import (
 	"context"
@@ -11,10 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/utils/ptr"
 
-	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/localvolume"
 	"shoal/peer/backup/backupplan"
@@ -28,16 +25,9 @@ import (
 )
 
 // Restores bring local volumes and images back into the running cluster.
-type Restores struct{ *Peer }
+type Restores struct{ Service }
 
 var _ adminapi.RestoreCalls = Restores{}
-
-func (r Restores) parts() (*Serving, error) {
-	if _, err := r.copies(); err != nil {
-		return nil, err
-	}
-	return r.serving()
-}
 
 // probed is a node with what it has on its disk, or with the reason why that is unknown.
 type probed struct {
@@ -56,7 +46,7 @@ func (r Restores) peerOf(node *corev1.Node) string {
 
 const probeTimeout = 10 * time.Second
 
-func (r Restores) probeNode(ctx context.Context, nodes *localvol.Nodes, node *corev1.Node, p localvol.Probe) probed {
+func (r Restores) probeNode(ctx context.Context, nodes Nodes, node *corev1.Node, p localvol.Probe) probed {
 	found := probed{node: node, err: errors.New("it is unreachable")}
 	if !(&placement.Node{Object: node}).Lost() {
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -71,7 +61,7 @@ func (r Restores) probeNode(ctx context.Context, nodes *localvol.Nodes, node *co
 
 // probe asks all nodes, and returns them by name.
 func (r Restores) probe(ctx context.Context, request func(*corev1.Node) localvol.Probe) (map[string]probed, error) {
-	serving, err := r.parts()
+	serving, err := r.withVolumes()
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +84,7 @@ func (r Restores) probe(ctx context.Context, request func(*corev1.Node) localvol
 
 // Claims implements adminapi.RestoreCalls.
 func (r Restores) Claims(ctx context.Context) (*adminapi.ClusterData, error) {
-	serving, err := r.parts()
+	serving, err := r.withVolumes()
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +93,7 @@ func (r Restores) Claims(ctx context.Context) (*adminapi.ClusterData, error) {
 	if err := errors.Join(noObjects, noSettings); err != nil {
 		return nil, err
 	}
-	bound := objects.Inventory(serving.Copies.Volumes.Get, nil)
+	bound := objects.Inventory(serving.Volumes.Get, nil)
 	hosts, err := r.probe(ctx, func(node *corev1.Node) (p localvol.Probe) {
 		for _, b := range bound {
 			if b.Node == node.Name {
@@ -123,7 +113,7 @@ func (r Restores) Claims(ctx context.Context) (*adminapi.ClusterData, error) {
 		}
 		switch host, exists := hosts[b.Node]; {
 		case b.Kind == backupplan.Replicated:
-			findReplicas(&claim, serving.Copies.Volumes.Get(b.Volume), hosts)
+			findReplicas(&claim, serving.Volumes.Get(b.Volume), hosts)
 		case b.Kind != backupplan.Local:
 		case !exists:
 			claim.State = adminapi.DataNodeGone
@@ -166,7 +156,7 @@ func findReplicas(claim *adminapi.ClaimData, record *replvol.Record, hosts map[s
 
 // MissingImages implements adminapi.RestoreCalls.
 func (r Restores) MissingImages(ctx context.Context) (all []adminapi.MissingImage, err error) {
-	serving, err := r.parts()
+	serving, err := r.withVolumes()
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +179,7 @@ func (r Restores) MissingImages(ctx context.Context) (all []adminapi.MissingImag
 
 // Blob implements adminapi.RestoreCalls.
 func (r Restores) Blob(ctx context.Context, blob imageapi.Blob, from io.Reader) error {
-	serving, err := r.parts()
+	serving, err := r.withVolumes()
 	if err != nil {
 		return err
 	}
@@ -200,79 +190,4 @@ func (r Restores) Blob(ctx context.Context, blob imageapi.Blob, from io.Reader) 
 func (r Restores) RetryPods(ctx context.Context) error {
 	_, err := r.probe(ctx, func(*corev1.Node) localvol.Probe { return localvol.Probe{RetryPods: true} })
 	return err
-}
-
-// Unready implements adminapi.RestoreCalls. It counts pods, because the statuses of restored workloads are from before the loss.
-func (r Restores) Unready(ctx context.Context) (lines []string, err error) {
-	serving, err := r.parts()
-	if err != nil {
-		return nil, err
-	}
-	all := metav1.ListOptions{}
-	apps := serving.Client.AppsV1()
-	deployments, noDeployments := apps.Deployments("").List(ctx, all)
-	statefulSets, noStatefulSets := apps.StatefulSets("").List(ctx, all)
-	daemonSets, noDaemonSets := apps.DaemonSets("").List(ctx, all)
-	pods, noPods := serving.Client.CoreV1().Pods("").List(ctx, all)
-	nodes, noNodes := serving.Client.CoreV1().Nodes().List(ctx, all)
-	if err := errors.Join(noDeployments, noStatefulSets, noDaemonSets, noPods, noNodes); err != nil {
-		return nil, err
-	}
-	ready := readyPods(pods.Items, nodes.Items)
-	count := func(kind string, meta metav1.ObjectMeta, selector *metav1.LabelSelector, want, available int32) {
-		selects, _ := metav1.LabelSelectorAsSelector(selector) // the API has validated it
-		have := countAvailable(ready[meta.Namespace], selects, available)
-		if have < want {
-			lines = append(lines, fmt.Sprintf("%s %s/%s has %d of %d pods ready: see `peer why -n %[2]s %[1]s/%[3]s`",
-				kind, meta.Namespace, meta.Name, have, want))
-		}
-	}
-	for _, w := range deployments.Items {
-		count("deployment", w.ObjectMeta, w.Spec.Selector, ptr.Deref(w.Spec.Replicas, 1), w.Status.AvailableReplicas)
-	}
-	for _, w := range statefulSets.Items {
-		count("statefulset", w.ObjectMeta, w.Spec.Selector, ptr.Deref(w.Spec.Replicas, 1), w.Status.AvailableReplicas)
-	}
-	for _, w := range daemonSets.Items {
-		count("daemonset", w.ObjectMeta, w.Spec.Selector, w.Status.DesiredNumberScheduled, w.Status.NumberAvailable)
-	}
-	return lines, nil
-}
-
-// countAvailable counts the ready pods of a workload, but no more running ones than its status calls available. That status follows
-// minReadySeconds, and `peer up` fails until it has caught up.
-func countAvailable(ready []*corev1.Pod, selects labels.Selector, available int32) int32 {
-	var running, exited int32
-	for _, pod := range ready {
-		switch {
-		case !selects.Matches(labels.Set(pod.Labels)):
-		case hasExited(pod):
-			exited++
-		default:
-			running++
-		}
-	}
-	return min(running, available) + exited
-}
-
-func hasExited(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return annotations.Exited(pod, &s) })
-}
-
-// readyPods returns, by namespace, the pods that are ready on a live node. A Compose service that has exited with 0 for good counts too.
-func readyPods(pods []corev1.Pod, nodes []corev1.Node) map[string][]*corev1.Pod {
-	live := map[string]bool{}
-	for i, node := range nodes {
-		live[node.Name] = !(&placement.Node{Object: &nodes[i]}).Lost()
-	}
-	ready := map[string][]*corev1.Pod{}
-	for i := range pods {
-		pod := &pods[i]
-		condition := placement.PodCondition(pod, corev1.PodReady)
-		isReady := condition != nil && condition.Status == corev1.ConditionTrue
-		if live[pod.Spec.NodeName] && pod.DeletionTimestamp == nil && (isReady || hasExited(pod)) {
-			ready[pod.Namespace] = append(ready[pod.Namespace], pod)
-		}
-	}
-	return ready
 }
