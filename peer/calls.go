@@ -9,19 +9,22 @@ import (
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/adminserver"
 	"shoal/peer/ops/configure"
+	"shoal/peer/ops/maintenance"
+	"shoal/peer/ops/trust"
 )
 
 // adminServices handle an operator's requests, whether local or forwarded by another peer.
 type adminServices struct {
-	self       *adminserver.Peer
-	firewall   *adminserver.Firewall
-	state      adminserver.State
-	settings   configure.Service
-	backups    backupadmin.Service
-	keys       adminserver.Keys
-	recovery   adminserver.Recovery
-	placements adminserver.Placements
-	programs   *adminserver.Programs
+	self        *adminserver.Peer
+	firewall    *adminserver.Firewall
+	state       adminserver.State
+	settings    configure.Service
+	backups     backupadmin.Service
+	keys        trust.Service
+	maintenance maintenance.Service
+	recovery    adminserver.Recovery
+	placements  adminserver.Placements
+	programs    *adminserver.Programs
 }
 
 // newAdminServices needs only the store and gossip. The node and the API are added later, with adminserver.Peer.Serve.
@@ -34,7 +37,7 @@ func (p *Peer) newAdminServices() adminServices {
 	firewall := p.newFirewall()
 	return adminServices{
 		self: self, firewall: firewall, state: adminserver.State{Peer: self, Firewall: firewall}, backups: self.Backups(),
-		settings: self.Settings(), keys: adminserver.Keys{Peer: self, Keyring: p.keys},
+		settings: self.Settings(), keys: self.Trust(p.keys), maintenance: self.Maintenance(),
 		recovery: adminserver.Recovery{Peer: self, Belongs: func(ctx context.Context) error {
 			return p.AskAgain(ctx, p.members.Addresses())
 		}},
@@ -55,9 +58,9 @@ func (p *Peer) calls() adminapi.Calls {
 	o := &p.adminServices
 	calls := adminapi.Calls{
 		State: o.state, Diagnosis: o.state,
-		Departure: adminserver.Departure{Peer: o.self}, Settings: o.settings, Recovery: o.recovery, Backups: o.backups, Gossip: p.gossip,
+		Departure: maintenance.Departure{Service: o.maintenance}, Settings: o.settings, Recovery: o.recovery, Backups: o.backups, Gossip: p.gossip,
 		Programs: o.programs, Checks: adminserver.Checks{Peer: o.self}, Disks: adminserver.Disks{Peer: o.self},
-		ForcedDeparture: adminserver.Departure{Peer: o.self, LoseData: true}, Maintenance: o.self,
+		ForcedDeparture: maintenance.Departure{Service: o.maintenance, LoseData: true}, Maintenance: o.maintenance,
 		BackupJobs: backupadmin.Jobs{Service: o.backups},
 	}
 	if p.Config.Witness {

@@ -27,6 +27,7 @@ import (
 	"shoal/peer/node/events"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/adminserver"
+	"shoal/peer/ops/maintenance"
 	"shoal/peer/registry"
 	"shoal/peer/state/records"
 	"shoal/peer/state/stream"
@@ -107,11 +108,12 @@ func (g *guest) serve(ctx context.Context, group *errgroup.Group, socket net.Lis
 		id, _ := g.stream.Feeder()
 		return id
 	}}
-	forced := self
+	leave := maintenance.GuestDeparture{Service: g.admin.Maintenance()}
+	forced := leave
 	forced.LoseData = true
 	programs := adminserver.NewPrograms(g.admin, g.Config.ReplaceProgram)
 	calls := adminapi.Calls{
-		State: self, Departure: self, Images: adminserver.Images{Peer: g.admin}, Programs: programs, Gossip: bootstrap.GuestHints{Entry: g.Entry},
+		State: self, Departure: leave, Images: adminserver.Images{Peer: g.admin}, Programs: programs, Gossip: bootstrap.GuestHints{Entry: g.Entry},
 		Checks: adminserver.Checks{Peer: g.admin}, Unavailable: adminserver.ErrGuest, ForcedDeparture: forced,
 		Disks: adminserver.Disks{Peer: g.admin},
 	}

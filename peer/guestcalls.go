@@ -11,6 +11,7 @@ import (
 
 	"shoal/peer/daemon/guestcalls"
 	"shoal/peer/ops/adminserver"
+	"shoal/peer/ops/maintenance"
 	"shoal/peer/registry"
 	"shoal/peer/transport"
 	"shoal/peer/transport/apirelay"
@@ -25,7 +26,7 @@ func (s *server) guestCalls() *http.ServeMux {
 		return s.podAddresses.Unassigned(r.Context(), addresses)
 	}))
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
-	departure := adminserver.Departure{Peer: s.adminServices.self}
+	departure := maintenance.Departure{Service: s.adminServices.maintenance}
 	calls.Handle("POST "+noderpc.GuestDeparturePath, noderpc.Handler(departure.CheckGuestLeave))
 	calls.HandleFunc("POST "+noderpc.GuestLeavePath, departure.LetGuestLeave)
 	if s.blobs != nil {

@@ -34,6 +34,7 @@ import (
 	"shoal/peer/leader/meta"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/adminserver"
+	"shoal/peer/ops/maintenance"
 	"shoal/peer/state/keyring"
 	"shoal/peer/state/records"
 	"shoal/runtime/containerd"
@@ -215,18 +216,18 @@ type ending struct {
 	again   atomic.Bool // the peer must restart
 }
 
-var _ adminserver.Process = (*ending)(nil)
+var _ maintenance.Process = (*ending)(nil)
 
-// Restart implements adminserver.Process.
+// Restart implements maintenance.Process.
 func (e *ending) Restart() {
 	e.again.Store(true)
 	e.inOrder()
 }
 
-// Leave implements adminserver.Process.
+// Leave implements maintenance.Process.
 func (e *ending) Leave() { e.left.Store(true) }
 
-// End implements adminserver.Process.
+// End implements maintenance.Process.
 func (e *ending) End() { e.atOnce() }
 
 // serve implements role. It starts the inner layer, which runs until ctx is done.

@@ -27,6 +27,7 @@ import (
 	"shoal/peer/ops/adminserver"
 	"shoal/peer/ops/autodeploy/charts"
 	"shoal/peer/ops/console"
+	"shoal/peer/ops/maintenance"
 	"shoal/peer/ops/release"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kubeconfig"
@@ -184,7 +185,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 		s.uploader.Handle(calls)
 		s.uploader.Nodes.Own.Handle(calls)
 	}
-	adminserver.Departure{Peer: s.adminServices.self}.Handle(calls, s.Config.NodeLabels())
+	maintenance.Departure{Service: s.adminServices.maintenance}.Handle(calls, s.Config.NodeLabels())
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
 	if err := s.serveGuests(ctx, group); err != nil {
 		return err

@@ -81,7 +81,7 @@ func (s *server) apiConfig(cluster *pki.Cluster, nodes reachedNodes) api.Config 
 		Nodes:    nodes, Past: s.history, KeepDeleted: s.keepDeleted(),
 		AuditLog: s.Config.AuditLog(), Logger: s.log,
 		Access: clusterAccess{s}, Metrics: alerts.Collector(s.adminServices.state.Scraped), More: &s.edge, Profiling: s.Config.Profiling,
-		BuiltinCRDs: s.builtinCRDs(), NodeDeletionWarnings: s.adminServices.self.NodeDeletionWarnings,
+		BuiltinCRDs: s.builtinCRDs(), NodeDeletionWarnings: s.adminServices.maintenance.NodeDeletionWarnings,
 		WithoutPodGroups: func() []string { return bootstrap.WithoutPodGroups(s.members.Members()) },
 	}
 }

@@ -136,12 +136,13 @@ var nginxComposed = []string{"permanent-redirect-code", "temporal-redirect-code"
 // exempt are the places that need no case, by the reason.
 var exempt = map[string][]string{
 	"only peers and administrators write the object, which has no namespace": {
-		"peer/daemon/nodeclient records.PeerAnnotation", "peer/leader/meta records.PeerAnnotation", "peer/ops/adminserver records.PeerAnnotation",
+		"peer/daemon/nodeclient records.PeerAnnotation", "peer/leader/meta records.PeerAnnotation", "peer/ops/maintenance records.PeerAnnotation",
 		"peer/volume/controller records.PeerAnnotation", "peer/network/dataplane records.WireGuardKeyAnnotation",
 		"peer/network/gateway records.GatewayPortsAnnotation", "peer/network/gateway/crds versionAnnotation", "peer/volume/migrate marker",
 		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation", "peer/network/netmonitor records.PeerAnnotation",
 		"peer/ops/evacuate localvolume.MigrationLabel", "internal/rules/localvolume MigratedFrom",
 		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
+		"peer/ops/trust records.PeerAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {

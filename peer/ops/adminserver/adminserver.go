@@ -1,14 +1,14 @@
-// Package adminserver implements the local admin API (peer/ops/adminapi). Each subject is a separate type over the same Peer:
+// Package adminserver serves the local admin API (peer/ops/adminapi). Each of its own subjects is a separate type over the same Peer:
 //
 //	State        cluster status, also without quorum; recovery; problems and notifications
-//	Keys         key rotation and peer revocation
 //	Programs     the peer's binary and its replacement
 //	Placements   explanations of scheduling decisions
 //	Images       this host's images
 //	Network      the pod network check
 //	Audits       the CIS Kubernetes Benchmark
-//	Departure    leaving the cluster
-//	Guest        status and departure of a guest, which has no store
+//	Guest        status of a guest, which has no store
+//
+// Settings, backups, volumes, departures and keys have packages of their own, which services.go connects to the Peer.
 package adminserver
 
 import (
@@ -35,6 +35,7 @@ import (
 	"shoal/peer/liveness/clock"
 	"shoal/peer/node"
 	"shoal/peer/ops/autodeploy"
+	"shoal/peer/ops/maintenance"
 	"shoal/peer/pki"
 	"shoal/peer/registry"
 	"shoal/peer/state/records"
@@ -45,7 +46,7 @@ import (
 	"shoal/runtime/pods"
 )
 
-// Peer is the peer that is asked, with what it has from the moment on in which it can be.
+// Peer has the parts of a peer that exist as soon as its admin socket opens.
 type Peer struct {
 	Self     *pki.Peer
 	Version  string
@@ -65,7 +66,7 @@ type Peer struct {
 	NameOf func(peerID string) string
 	// Directory finds the shard of a namespace.
 	Directory *storage.Directory
-	Process   Process
+	Process   maintenance.Process
 	// Roster lists the guests beside the members of gossip.
 	Roster interface{ Members() []membership.Member }
 	// Outages are those of the nodes. It is nil on a guest.
@@ -79,17 +80,7 @@ type Peer struct {
 	undelivered atomic.Pointer[string]            // why alerts are not, by this peer
 }
 
-// Process is that of the peer.
-type Process interface {
-	// Restart ends it in order, to be started anew with the same arguments.
-	Restart()
-	// Leave notes that the peer has left its cluster: its data go with the process.
-	Leave()
-	// End ends it at once.
-	End()
-}
-
-// Serve says that the peer serves from now on, and what with.
+// Serve adds the node and the API server, once they exist.
 func (p *Peer) Serve(with *Serving) { p.serves.Store(with) }
 
 // Serving is what only a peer with a node and an API has.

@@ -4,8 +4,12 @@ import (
 	"context"
 	"net/netip"
 
+	"k8s.io/client-go/kubernetes"
+
 	"shoal/peer/backup/backupadmin"
 	"shoal/peer/ops/configure"
+	"shoal/peer/ops/maintenance"
+	"shoal/peer/ops/trust"
 	"shoal/peer/state/records"
 	"shoal/peer/volume/volumeadmin"
 )
@@ -27,7 +31,7 @@ func (p *Peer) Settings() configure.Service {
 // Volumes returns the service behind `peer volume`.
 func (p *Peer) Volumes() volumeadmin.Service {
 	return volumeadmin.Service{
-		Self: p.Self, Members: p.Members, Backups: p.Backups(), InvitedNamespaces: p.invitedNamespaces,
+		Self: p.Self, Members: p.Members, Backups: p.Backups(), InvitedNamespaces: p.Maintenance().InvitedNamespaces,
 		Serving: whenServing(p, func(s *Serving) *volumeadmin.Host {
 			return &volumeadmin.Host{Agent: s.Copies, Client: s.Client, Volumes: s.volumes(), Files: s.VolumeFiles.Do}
 		}),
@@ -51,6 +55,30 @@ func (p *Peer) Backups() backupadmin.Service {
 			}
 			return part
 		}),
+	}
+}
+
+// Maintenance returns the service behind `peer leave` and `peer reboot`.
+func (p *Peer) Maintenance() maintenance.Service {
+	return maintenance.Service{
+		Self: p.Self, Version: p.Version, DataDir: p.DataDir, Witness: p.Witness, Endpoint: p.Endpoint,
+		Host: p.Host, Shards: p.shards, Members: p.Members, Roster: p.Roster, Records: p.Records, Guests: p.Guests, Feeder: p.Feeder,
+		Process: p.Process, Now: p.Clock.Now, Log: p.Log,
+		Serving: whenServing(p, func(s *Serving) *maintenance.Serving {
+			part := &maintenance.Serving{Client: s.Client, Node: s.Node, Volumes: s.volumes()}
+			if s.Registry != nil {
+				part.Registry = s.Registry
+			}
+			return part
+		}),
+	}
+}
+
+// Trust returns the service behind `peer rotate`, `peer revoke` and `peer set-trust`.
+func (p *Peer) Trust(keys trust.Keyring) trust.Service {
+	return trust.Service{
+		Self: p.Self, Records: p.Records, Keyring: keys, Departures: p.Maintenance(), Members: p.Members, Calls: p.Calls,
+		Now: p.Clock.Now, Log: p.Log, Client: whenServing(p, func(s *Serving) kubernetes.Interface { return s.Client }),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/trust"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/peer/state/setting"
@@ -42,7 +43,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	}
 	var ready bool
 	var silent map[string]bool
-	var backups, backupNotes, serving, brakes, api, trust []string
+	var backups, backupNotes, serving, brakes, api, isolation []string
 	var all sync.WaitGroup
 	for _, ask := range []func(context.Context){
 		func(ctx context.Context) { s.describePeers(ctx, out) },
@@ -62,7 +63,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 		func(ctx context.Context) { api = s.describeAPIAddress(ctx, out) },
 		func(ctx context.Context) {
 			peers, _ := s.Records.AllPeers(ctx, consensus.Local) // an unreadable meta shard is a problem of its own
-			trust = trustProblems(s.Self.Cluster(), peers)
+			isolation = trust.Problems(s.Self.Cluster(), peers)
 		},
 		func(ctx context.Context) { brakes = s.brakes(ctx) },
 		func(ctx context.Context) { out.Conditions, silent = s.conditions(ctx) },
@@ -76,7 +77,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	all.Wait()
 	out.Ready = ready && !slices.ContainsFunc(out.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost })
 	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), guestProblems(out.Guests), s.hostProblems(), backups,
-		serving, brakes, api, trust)
+		serving, brakes, api, isolation)
 	out.Unheard = unheard(out.Peers, silent)
 	if note := oneVote(out); note != "" {
 		out.Notes = append(out.Notes, note)

@@ -1,4 +1,4 @@
-package adminserver
+package maintenance
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"shoal/runtime/plan"
 )
 
-// drainPause is how long a drain waits before it asks again for an eviction that a disruption budget has put off.
+// drainPause is how long a drain waits before it retries an eviction that a disruption budget has refused.
 const drainPause = time.Second
 
 // drain evicts the pods of this cordoned node, as kubectl drain does: disruption budgets are honoured, pods of DaemonSets stay until the
@@ -24,7 +24,7 @@ func (d Departure) drain(ctx context.Context, serving *Serving, progress func(st
 	}
 	last := -1
 	for {
-		bound, left := serving.Node.Pods() // beside the bound ones, those that leaders send who have not heard of the cordon yet
+		bound, left := serving.Node.Pods() // left starts with the reservations of leaders that have not seen the cordon yet
 		for _, pod := range bound {
 			if d.staysOnDrain(pod) {
 				continue

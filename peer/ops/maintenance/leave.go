@@ -1,8 +1,7 @@
-package adminserver
+package maintenance
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,11 +9,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/sleep"
 	"shoal/peer/health/problems"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
-	"shoal/peer/volume/agent"
 	"shoal/placement/departure"
 	"shoal/placement/replvol"
 	"shoal/runtime/volumes"
@@ -22,10 +21,10 @@ import (
 
 // Departure is how this peer leaves its cluster for good.
 type Departure struct {
-	*Peer
+	Service
 	// LoseData lets the peer leave although claims have their data only on its host.
 	LoseData bool
-	// stays tells further pods that a drain leaves alone; may be nil.
+	// stays selects further pods that a drain does not evict. It may be nil.
 	stays func(*corev1.Pod) bool
 }
 
@@ -36,7 +35,7 @@ const (
 	removeTimeout = time.Minute
 )
 
-// Leave ends the membership: pods elsewhere, replicas elsewhere, and then its Node, its record and its identity gone.
+// Leave moves the peer's pods and replicas to other peers, and then deletes its Node, its record and its identity.
 func (d Departure) Leave(ctx context.Context, progress func(string)) error {
 	var accept []departure.Reason
 	if d.LoseData {
@@ -52,8 +51,8 @@ func (d Departure) Leave(ctx context.Context, progress func(string)) error {
 }
 
 // noteLocalVolumes says where the files stay that the cluster no longer reaches.
-func (p *Peer) noteLocalVolumes(progress func(string)) {
-	if dir := datadir.Dir(p.DataDir); dir.HasLocalVolumes() {
+func (s Service) noteLocalVolumes(progress func(string)) {
+	if dir := datadir.Dir(s.DataDir); dir.HasLocalVolumes() {
 		places := append([]string{dir.LocalVolumes()}, volumes.LocalAt(dir.LocalVolumes()).Disks()...)
 		progress("the files of local volumes stay on this host, in " + strings.Join(places, " and "))
 	}
@@ -61,7 +60,8 @@ func (p *Peer) noteLocalVolumes(progress func(string)) {
 
 // handOver gives up blobs, pods, volume replicas and, last of all, votes. Then it calls finish.
 func (d Departure) handOver(ctx context.Context, accept []departure.Reason, progress func(string), finish func(context.Context) error) error {
-	r := &removal{Peer: d.Peer, peer: pki.PeerRecord{PeerID: d.Self.ID, Name: d.Self.Name, Witness: d.Witness}, accept: accept, cordon: true}
+	self := pki.PeerRecord{PeerID: d.Self.ID, Name: d.Self.Name, Witness: d.Witness}
+	r := &removal{Service: d.Service, peer: self, accept: accept, cordon: true}
 	votesAndFinish := func(ctx context.Context) error {
 		if err := d.handOverVotes(ctx, r, progress); err != nil {
 			return err
@@ -74,7 +74,7 @@ func (d Departure) handOver(ctx context.Context, accept []departure.Reason, prog
 		return r.run(ctx, progress, votesAndFinish)
 	}
 	return r.run(ctx, progress, func(ctx context.Context) (err error) {
-		serving, err := d.serving()
+		serving, err := d.Serving()
 		if err != nil {
 			return err
 		}
@@ -107,7 +107,8 @@ func (d Departure) handOverData(ctx context.Context, serving *Serving, r *remova
 	if err := d.drain(draining, serving, progress); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(d.volumeRecords(), func(v *replvol.Record) bool { return v.On(d.Self.ID) != nil }) {
+	hosted := func(v *replvol.Record) bool { return v.On(d.Self.ID) != nil }
+	if serving.Volumes.CheckKnown() != nil || !slices.ContainsFunc(serving.Volumes.All(), hosted) {
 		return nil
 	}
 	// A meta leader of 0.4 moves volume replicas only for the mark that also moves the votes.
@@ -118,41 +119,41 @@ func (d Departure) handOverData(ctx context.Context, serving *Serving, r *remova
 	if err != nil {
 		return err
 	}
-	return d.handOverCopies(ctx, progress)
+	return d.handOverVolumes(ctx, serving, progress)
 }
 
-// handOverCopies waits until the volume replicas here have been rebuilt elsewhere. One for which there is no other host is given up, unless it is
-// the last.
-func (d Departure) handOverCopies(ctx context.Context, progress func(string)) error {
-	host, err := d.copies()
-	if err != nil {
+// handOverVolumes waits until this peer's volume replicas have been rebuilt elsewhere. It drops a replica that no other host can take,
+// unless that is the volume's last one.
+func (d Departure) handOverVolumes(ctx context.Context, serving *Serving, progress func(string)) error {
+	if err := serving.Volumes.CheckKnown(); err != nil {
 		return err
 	}
-	said := ""
+	reported := ""
 	for since := time.Now(); ; {
 		var left, lacking int
-		for _, r := range host.Volumes.All() {
+		for _, r := range serving.Volumes.All() {
 			own := r.On(d.Self.ID)
 			if own == nil {
 				continue
 			}
 			left++
 			lacking += r.Lacking
-			if !own.Dropped && !hasLastReplica(r, d.Self.ID, d.copyLives) && (!own.InSync || r.Short != "" && !r.RebuildQueued()) {
+			if !own.Dropped && !hasLastReplica(r, d.Self.ID, d.isAlive) && (!own.InSync || r.Short != "" && !r.RebuildQueued()) {
 				next := r.Clone()
-				next.Drop(next.On(d.Self.ID), d.Clock.Now())
-				_, _ = host.Volumes.Write(ctx, next) // or the next time round
+				next.Drop(next.On(d.Self.ID), d.Now())
+				_, _ = serving.Volumes.Write(ctx, next) // the next round retries
 			}
 		}
 		if left == 0 {
 			return nil
 		}
-		if now := fmt.Sprintf("%d volume replicas are still being moved, with %s to send", left, replvol.Bytes(int64(lacking)<<20)); now != said {
-			said = now
+		now := fmt.Sprintf("%d volume replicas are still being moved, with %s to send", left, replvol.Bytes(int64(lacking)<<20))
+		if now != reported {
+			reported = now
 			since = time.Now()
 			progress(now)
 		}
-		if time.Since(since) > leaveTimeout || !pause(ctx) {
+		if time.Since(since) > leaveTimeout || sleep.For(ctx, pollInterval) != nil {
 			return fmt.Errorf("%d volume replicas could not be moved (peer volume list)", left)
 		}
 	}
@@ -162,7 +163,7 @@ func (d Departure) handOverCopies(ctx context.Context, progress func(string)) er
 func (d Departure) handOverVotes(ctx context.Context, r *removal, progress func(string)) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
-	if _, err := d.checkLeave(ctx, d.Self.Name, progress, r.accept...); err != nil {
+	if _, err := d.CheckLeave(ctx, d.Self.Name, progress, r.accept...); err != nil {
 		return fmt.Errorf("%w; the peer stays in the cluster", err)
 	}
 	if peers, _ := d.Records.Peers(ctx); len(peers) == 3 { // only a note depends on them
@@ -175,7 +176,7 @@ func (d Departure) handOverVotes(ctx context.Context, r *removal, progress func(
 	return d.awaitNoReplicas(ctx, progress)
 }
 
-// awaitNoReplicas waits until no shard counts on this peer any more.
+// awaitNoReplicas waits until this peer has no shard replica.
 func (d Departure) awaitNoReplicas(ctx context.Context, progress func(string)) error {
 	last := -1
 	for {
@@ -187,7 +188,7 @@ func (d Departure) awaitNoReplicas(ctx context.Context, progress func(string)) e
 			progress(fmt.Sprintf("%d shard replicas are still being handed over", held))
 			last = held
 		}
-		if !pause(ctx) {
+		if sleep.For(ctx, pollInterval) != nil {
 			return fmt.Errorf("%d shard replicas could not be handed over (see `peer status`): %w; the peer stays in the cluster", held, ctx.Err())
 		}
 	}
@@ -197,12 +198,12 @@ func (d Departure) awaitNoReplicas(ctx context.Context, progress func(string)) e
 func (d Departure) remove(ctx context.Context, progress func(string)) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
-	serving := d.serves.Load() // nil on a witness
+	serving, _ := d.Serving() // nil on a witness
 	if serving != nil {
 		progress("removing the node")
 		serving.Node.Retire()
 		err := records.Retry(ctx, d.Log, "delete this peer's Node", func(ctx context.Context) error {
-			return deleteNode(ctx, serving.Client, d.Self.Name)
+			return DeleteNode(ctx, serving.Client, d.Self.Name)
 		})
 		if err != nil {
 			d.Process.Restart()
@@ -224,39 +225,4 @@ func (d Departure) remove(ctx context.Context, progress func(string)) error {
 		}
 	}
 	return nil
-}
-
-func (p *Peer) copies() (*agent.Host, error) {
-	serving, err := p.serving()
-	switch {
-	case err != nil:
-		return nil, err
-	case serving.Copies == nil:
-		return nil, errors.New("this peer has no replicated volumes")
-	case !serving.Copies.Volumes.Known():
-		return nil, errors.New("the volumes cannot be read while the meta shard has no quorum (see `peer status`)")
-	default:
-		return serving.Copies, nil
-	}
-}
-
-// volumeRecords are none where they are not known.
-func (p *Peer) volumeRecords() []*replvol.Record {
-	if host, err := p.copies(); err == nil {
-		return host.Volumes.All()
-	}
-	return nil
-}
-
-func (p *Peer) copyLives(m *replvol.Member) bool {
-	return m.Host == p.Self.ID || p.Members.IsAlive(m.Host)
-}
-
-func pause(ctx context.Context) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(200 * time.Millisecond):
-		return true
-	}
 }

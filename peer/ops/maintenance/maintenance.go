@@ -1,4 +1,4 @@
-package adminserver
+package maintenance
 
 import (
 	"context"
@@ -20,35 +20,35 @@ import (
 	"shoal/placement/departure"
 )
 
-var _ adminapi.MaintenanceCalls = (*Peer)(nil)
+var _ adminapi.MaintenanceCalls = Service{}
 
 // StartMaintenance implements adminapi.MaintenanceCalls.
-func (p *Peer) StartMaintenance(ctx context.Context, request adminapi.MaintenanceRequest) error {
+func (s Service) StartMaintenance(ctx context.Context, request adminapi.MaintenanceRequest) error {
 	if request.Kind != departure.Reboot && request.Kind != departure.Leave {
 		return fmt.Errorf("the kind of a maintenance is reboot or leave, not %q", request.Kind)
 	}
 	if request.For <= 0 || request.For > adminapi.LongestMaintenance {
 		return fmt.Errorf("a maintenance lasts longer than 0s and at most %s, not %s", adminapi.LongestMaintenance, request.For)
 	}
-	peer, err := p.peerNamed(ctx, request.Node)
+	peer, err := s.peerNamed(ctx, request.Node)
 	if err != nil {
 		return err
 	}
-	return p.startMaintenance(ctx, peer, request)
+	return s.startMaintenance(ctx, peer, request)
 }
 
-func (p *Peer) startMaintenance(ctx context.Context, peer pki.PeerRecord, request adminapi.MaintenanceRequest) error {
+func (s Service) startMaintenance(ctx context.Context, peer pki.PeerRecord, request adminapi.MaintenanceRequest) error {
 	record := records.Maintenance{Node: peer.Name, Kind: request.Kind}
 	if request.Kind == departure.Reboot {
-		if err := p.changeNode(ctx, peer, func(node *corev1.Node) bool {
+		if err := s.changeNode(ctx, peer, func(node *corev1.Node) bool {
 			record.BootID = node.Status.NodeInfo.BootID
 			return false
 		}); err != nil {
 			return err
 		}
 	}
-	err := p.Records.HoldMaintenance(ctx, peer.PeerID, record, request.For, func(all map[string]records.Maintenance) error {
-		verdict, err := p.judgeDeparture(ctx, peer, request.Kind, all)
+	err := s.Records.HoldMaintenance(ctx, peer.PeerID, record, request.For, func(all map[string]records.Maintenance) error {
+		verdict, err := s.judgeDeparture(ctx, peer, request.Kind, all)
 		if err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func (p *Peer) startMaintenance(ctx context.Context, peer pki.PeerRecord, reques
 	if err != nil || !request.Cordon {
 		return err
 	}
-	return p.changeNode(ctx, peer, func(node *corev1.Node) bool {
+	return s.changeNode(ctx, peer, func(node *corev1.Node) bool {
 		if node.Spec.Unschedulable {
 			return false
 		}
@@ -68,25 +68,25 @@ func (p *Peer) startMaintenance(ctx context.Context, peer pki.PeerRecord, reques
 }
 
 // EndMaintenance implements adminapi.MaintenanceCalls.
-func (p *Peer) EndMaintenance(ctx context.Context, node string) error {
-	peer, err := p.peerNamed(ctx, node)
+func (s Service) EndMaintenance(ctx context.Context, node string) error {
+	peer, err := s.peerNamed(ctx, node)
 	if errors.Is(err, errNoSuchPeer) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return p.endMaintenance(ctx, peer)
+	return s.endMaintenance(ctx, peer)
 }
 
-func (p *Peer) endMaintenance(ctx context.Context, peer pki.PeerRecord) error {
-	if err := p.Records.EndMaintenance(ctx, peer.PeerID); err != nil {
+func (s Service) endMaintenance(ctx context.Context, peer pki.PeerRecord) error {
+	if err := s.Records.EndMaintenance(ctx, peer.PeerID); err != nil {
 		return err
 	}
-	if owner, err := p.Records.Owner(ctx, peer.Name); err != nil || owner != peer.PeerID {
+	if owner, err := s.Records.Owner(ctx, peer.Name); err != nil || owner != peer.PeerID {
 		return err // the Node of a removed peer stays cordoned
 	}
-	return p.changeNode(ctx, peer, func(node *corev1.Node) bool {
+	return s.changeNode(ctx, peer, func(node *corev1.Node) bool {
 		if !metav1.HasAnnotation(node.ObjectMeta, records.CordonAnnotation) {
 			return false
 		}
@@ -97,11 +97,11 @@ func (p *Peer) endMaintenance(ctx context.Context, peer pki.PeerRecord) error {
 }
 
 // changeNode updates a peer's Node if change returns true. It does nothing if the peer has no Node.
-func (p *Peer) changeNode(ctx context.Context, peer pki.PeerRecord, change func(*corev1.Node) bool) error {
+func (s Service) changeNode(ctx context.Context, peer pki.PeerRecord, change func(*corev1.Node) bool) error {
 	if peer.Witness {
 		return nil
 	}
-	serving, err := p.serving()
+	serving, err := s.Serving()
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ const (
 
 // removal is a peer's maintenance of kind Leave, while a command works on it.
 type removal struct {
-	*Peer
+	Service
 	peer pki.PeerRecord
 	// accept lists the obstacles that the command deals with.
 	accept []departure.Reason
@@ -140,7 +140,7 @@ type removal struct {
 // run checks that the peer may go, and calls work while it holds the maintenance. If work fails or is interrupted, the peer stays in the cluster:
 // it is uncordoned, and gets replicas again. If this process dies instead, the same happens when the records expire.
 func (r *removal) run(ctx context.Context, progress func(string), work func(context.Context) error) (err error) {
-	verdict, err := r.checkLeave(ctx, r.peer.Name, progress, r.accept...)
+	verdict, err := r.CheckLeave(ctx, r.peer.Name, progress, r.accept...)
 	if err != nil {
 		return refusal(verdict, err)
 	}
@@ -169,7 +169,7 @@ func (r *removal) run(ctx context.Context, progress func(string), work func(cont
 	return work(ctx)
 }
 
-// refusal completes the error of checkLeave with the way to override it.
+// refusal completes the error of CheckLeave with the way to override it.
 func refusal(verdict departure.Verdict, err error) error {
 	switch {
 	case len(verdict.About(departure.LastReplica).With(departure.Refuse)) > 0:

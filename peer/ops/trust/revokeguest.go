@@ -1,4 +1,4 @@
-package adminserver
+package trust
 
 import (
 	"context"
@@ -9,20 +9,21 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
+	"shoal/peer/ops/maintenance"
 	"shoal/peer/pki"
 	"shoal/peer/pki/kube"
 	"shoal/peer/volume/reclaim"
 )
 
 // guestToRevoke finds the guest that has a name, or that was the last peer with that name.
-func (k Keys) guestToRevoke(ctx context.Context, name string) (guest pki.PeerRecord, found bool, err error) {
-	owner, err := k.Records.Owner(ctx, name)
+func (s Service) guestToRevoke(ctx context.Context, name string) (guest pki.PeerRecord, found bool, err error) {
+	owner, err := s.Records.Owner(ctx, name)
 	switch {
 	case err != nil:
 	case owner != "":
-		guest, found, err = k.Records.Guest(ctx, owner, consensus.Linearizable)
+		guest, found, err = s.Records.Guest(ctx, owner, consensus.Linearizable)
 	default:
-		guest, found, err = k.Records.FormerGuest(ctx, name)
+		guest, found, err = s.Records.FormerGuest(ctx, name)
 	}
 	if err != nil {
 		return guest, false, fmt.Errorf("the cluster's records cannot be read: %w", err)
@@ -31,44 +32,44 @@ func (k Keys) guestToRevoke(ctx context.Context, name string) (guest pki.PeerRec
 }
 
 // revokeGuest removes a guest, and lists the Secrets that it was served. Each step can be repeated.
-func (k Keys) revokeGuest(ctx context.Context, guest pki.PeerRecord, progress func(string)) error {
-	serving, err := k.serving()
+func (s Service) revokeGuest(ctx context.Context, guest pki.PeerRecord, progress func(string)) error {
+	client, err := s.Client()
 	if err != nil {
 		return err
 	}
 	// The token goes first: it may still be on the guest's disk.
-	if err := deleteTokenOf(ctx, serving.Client, guest, progress); err != nil {
+	if err := deleteTokenOf(ctx, client, guest, progress); err != nil {
 		return err
 	}
-	if err := k.Records.RemovePeer(ctx, guest.PeerID, guest.Name); err != nil {
+	if err := s.Records.RemovePeer(ctx, guest.PeerID, guest.Name); err != nil {
 		return fmt.Errorf("remove guest %s: %w; run the command again", guest.Name, err)
 	}
-	if err := deleteNode(ctx, serving.Client, guest.Name); err != nil {
+	if err := maintenance.DeleteNode(ctx, client, guest.Name); err != nil {
 		return err
 	}
 	// The tokens of its pods are valid as long as the pods exist. Garbage collection would take a minute.
-	pods, err := serving.Client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + guest.Name})
+	pods, err := client.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + guest.Name})
 	if err != nil {
 		return fmt.Errorf("list the guest's pods: %w; run the command again", err)
 	}
 	for i := range pods.Items {
 		pod := &pods.Items[i]
 		now := metav1.DeleteOptions{GracePeriodSeconds: new(int64), Preconditions: &metav1.Preconditions{UID: &pod.UID}}
-		if err := serving.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, now); err != nil && !apierrors.IsNotFound(err) &&
+		if err := client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, now); err != nil && !apierrors.IsNotFound(err) &&
 			!apierrors.IsConflict(err) {
 			return fmt.Errorf("delete pod %s/%s: %w; run the command again", pod.Namespace, pod.Name, err)
 		}
 	}
 	progress("guest " + guest.Name + " is refused by every peer; its Node and its pods are deleted, and the pods' tokens are invalid")
-	listLocalVolumes(ctx, serving.Client, guest.Name, progress)
-	if k.Self.Cluster().KeysKnownTo(guest) {
+	listLocalVolumes(ctx, client, guest.Name, progress)
+	if s.Self.Cluster().KeysKnownTo(guest) {
 		progress(guest.Name + " was a full peer, and still knows the cluster's keys")
-		if err := k.rotateAll(ctx, serving.Client, progress); err != nil {
+		if err := s.rotateAll(ctx, client, progress); err != nil {
 			return err
 		}
-		return remains(ctx, serving.Client, progress)
+		return listManualSteps(ctx, client, progress)
 	}
-	return k.listServed(ctx, guest, progress)
+	return s.listServed(ctx, guest, progress)
 }
 
 // listLocalVolumes says which volumes stay behind on a removed node. A failure must not hold up the revocation.
@@ -106,8 +107,8 @@ func deleteTokenOf(ctx context.Context, client kubernetes.Interface, guest pki.P
 	return nil
 }
 
-func (k Keys) listServed(ctx context.Context, guest pki.PeerRecord, progress func(string)) error {
-	served, err := k.Records.ServedSecrets(ctx, guest.Name)
+func (s Service) listServed(ctx context.Context, guest pki.PeerRecord, progress func(string)) error {
+	served, err := s.Records.ServedSecrets(ctx, guest.Name)
 	if err != nil {
 		return fmt.Errorf("list the Secrets that the guest was served: %w; run the command again", err)
 	}

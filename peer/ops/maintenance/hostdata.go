@@ -1,4 +1,4 @@
-package adminserver
+package maintenance
 
 import (
 	"context"
@@ -29,7 +29,7 @@ const hostDataTimeout = 10 * time.Second
 
 // hostData reads what a host has that no other host has.
 type hostData struct {
-	*Peer
+	Service
 	serving *Serving
 	host    pki.PeerRecord
 	kind    departure.Kind
@@ -69,15 +69,14 @@ func (h hostData) stays(peerID string) bool {
 }
 
 func (h hostData) readReplicas(ctx context.Context) error {
-	if h.serving.Copies == nil {
+	if h.serving.Volumes == nil {
 		return nil
 	}
-	agent, err := h.copies()
-	if err != nil {
+	if err := h.serving.Volumes.CheckKnown(); err != nil {
 		return err
 	}
 	stays := func(m *replvol.Member) bool { return h.stays(m.Host) }
-	last := slices.DeleteFunc(agent.Volumes.All(), func(r *replvol.Record) bool {
+	last := slices.DeleteFunc(h.serving.Volumes.All(), func(r *replvol.Record) bool {
 		return !hasLastReplica(r, h.host.PeerID, stays) || h.kind == departure.Reboot && (r.Snapshot || r.Released)
 	})
 	if len(last) == 0 {
@@ -94,7 +93,7 @@ func (h hostData) readReplicas(ctx context.Context) error {
 			return h.stays(id) && (r.On(id) != nil || replvol.OfferOf(&node).Room >= r.Size)
 		})
 		h.cluster.Replicas = append(h.cluster.Replicas, departure.Replica{
-			Claim: r.Claim, Expected: expected, Movable: movable, Health: r.Health(h.copyLives).Message,
+			Claim: r.Claim, Expected: expected, Movable: movable, Health: r.Health(h.isAlive).Message,
 		})
 	}
 	return nil

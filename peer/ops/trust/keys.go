@@ -1,4 +1,4 @@
-package adminserver
+package trust
 
 import (
 	"context"
@@ -10,19 +10,12 @@ import (
 
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
-	"shoal/peer/state/keyring"
 )
 
-// Keys are those that all peers share.
-type Keys struct {
-	*Peer
-	Keyring *keyring.Keyring
-}
-
-// States says how old the shared keys are and where their replacement stands.
-func (k Keys) States(ctx context.Context) ([]adminapi.Key, error) {
-	cluster := k.Self.Cluster()
-	standing, err := k.Keyring.Standing(ctx)
+// States returns the age of each shared key, and the progress of its rotation.
+func (s Service) States(ctx context.Context) ([]adminapi.Key, error) {
+	cluster := s.Self.Cluster()
+	standing, err := s.Keyring.Standing(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +32,7 @@ func (k Keys) States(ctx context.Context) ([]adminapi.Key, error) {
 			key.State = fmt.Sprintf("in use; number %d is valid until %s", turn.Other.Number, key.OldUntil.Format(time.DateOnly+" 15:04 MST"))
 		case turn.Phase != pki.Settled || turn.Number <= turn.Condemned:
 			key.Awaited = standing.Awaited
-			key.State = stepWords(turn)
+			key.State = describePhase(turn)
 			if len(standing.Awaited) > 0 {
 				key.State += "; waiting for " + strings.Join(standing.Awaited, ", ")
 			}
@@ -49,8 +42,8 @@ func (k Keys) States(ctx context.Context) ([]adminapi.Key, error) {
 	return keys, nil
 }
 
-// stepWords say what happens in a phase.
-func stepWords(turn pki.Turn) string {
+// describePhase says what happens in the current phase of a rotation.
+func describePhase(turn pki.Turn) string {
 	switch turn.Phase {
 	case pki.Accepted:
 		return fmt.Sprintf("number %d is being distributed to all peers, which accept both keys", turn.Other.Number)
@@ -65,32 +58,31 @@ func stepWords(turn pki.Turn) string {
 	}
 }
 
-// endsWith says what stops working with an old key, if it is known outside of the cluster. What is inside was made anew before.
-var endsWith = map[pki.Kind]string{
+// invalidatedBy says which credentials outside the cluster stop working with an old key. Those inside are renewed before that.
+var invalidatedBy = map[pki.Kind]string{
 	pki.KeyCA:     "kubeconfigs from before the new CA stop working: create new ones with `peer kubeconfig`",
 	pki.KeyTokens: "service account tokens from before the new key stop working: pods already have new ones; create others with `peer create token`",
 }
 
-// Rotate replaces a shared key, or takes up a replacement that is under way. With finish, the old key does not count any longer than the peers
-// need it.
-func (k Keys) Rotate(ctx context.Context, name string, finish bool, progress func(string)) error {
+// Rotate rotates a shared key, or resumes a rotation in progress. With finish, the old key is valid only as long as the peers need it.
+func (s Service) Rotate(ctx context.Context, name string, finish bool, progress func(string)) error {
 	kind := pki.Kind(name)
 	if !slices.Contains(pki.Kinds, kind) {
 		return fmt.Errorf("there is no key %q: ca, gossip, encryption and tokens can be rotated", name)
 	}
-	if _, err := k.serving(); err != nil {
+	if _, err := s.Client(); err != nil {
 		return err
 	}
-	if err := k.Keyring.CheckAble(ctx, ""); err != nil {
+	if err := s.Keyring.CheckAble(ctx, ""); err != nil {
 		return err
 	}
-	err := k.Keyring.Change(ctx, func(c *pki.Cluster) (*pki.Cluster, error) {
+	err := s.Keyring.Change(ctx, func(c *pki.Cluster) (*pki.Cluster, error) {
 		turn := c.Turn(kind)
 		switch {
 		case turn.Phase == pki.Settled && finish:
 			return nil, fmt.Errorf("there is no old key %q: number %d is the only valid one", name, turn.Number)
 		case turn.Phase == pki.Settled:
-			return c.Begin(kind, k.Clock.Now())
+			return c.Begin(kind, s.Now())
 		case finish && !turn.Hurry:
 			return c.Hurry(kind), nil
 		case turn.Phase == pki.Kept && !turn.Hurry:
@@ -105,14 +97,14 @@ func (k Keys) Rotate(ctx context.Context, name string, finish bool, progress fun
 	if err != nil {
 		return err
 	}
-	if finish && endsWith[kind] != "" {
-		progress("now " + endsWith[kind])
+	if finish && invalidatedBy[kind] != "" {
+		progress("now " + invalidatedBy[kind])
 	}
-	return k.watchTurn(ctx, []pki.Kind{kind}, progress)
+	return s.watchRotation(ctx, []pki.Kind{kind}, progress)
 }
 
-// watchTurn tells of each step until the old keys count no more, or only for what they made for others.
-func (k Keys) watchTurn(ctx context.Context, kinds []pki.Kind, progress func(string)) error {
+// watchRotation reports each phase until the old keys are invalid, or only valid for credentials that they signed for clients.
+func (s Service) watchRotation(ctx context.Context, kinds []pki.Kind, progress func(string)) error {
 	said := map[string]bool{}
 	say := func(line string) {
 		if !said[line] {
@@ -121,7 +113,7 @@ func (k Keys) watchTurn(ctx context.Context, kinds []pki.Kind, progress func(str
 		}
 	}
 	for {
-		cluster, left := k.Self.Cluster(), 0
+		cluster, left := s.Self.Cluster(), 0
 		for _, kind := range kinds {
 			turn := cluster.Turn(kind)
 			switch {
@@ -129,19 +121,19 @@ func (k Keys) watchTurn(ctx context.Context, kinds []pki.Kind, progress func(str
 				say(fmt.Sprintf("%s: number %d is in use everywhere. What number %d signed is valid until %s; `peer rotate %s --finish` "+
 					"invalidates it now",
 					kind, turn.Number, turn.Other.Number, cluster.Due(kind).Format(time.DateOnly+" 15:04 MST"), kind))
-				if endsWith[kind] != "" {
-					say("then " + endsWith[kind])
+				if invalidatedBy[kind] != "" {
+					say("then " + invalidatedBy[kind])
 				}
 			case turn.Phase == pki.Settled && turn.Number > turn.Condemned:
 				say(fmt.Sprintf("%s: number %d is in use, and is the only valid key", kind, turn.Number))
 			default:
 				left++
 				if turn.Phase != pki.Settled {
-					say(fmt.Sprintf("%s: %s", kind, stepWords(turn)))
+					say(fmt.Sprintf("%s: %s", kind, describePhase(turn)))
 				}
 			}
 		}
-		if standing, err := k.Keyring.Standing(ctx); err == nil {
+		if standing, err := s.Keyring.Standing(ctx); err == nil {
 			for _, name := range standing.Off {
 				say(name + " is down: it gets the keys when it comes back")
 			}
@@ -157,7 +149,7 @@ func (k Keys) watchTurn(ctx context.Context, kinds []pki.Kind, progress func(str
 		select {
 		case <-ctx.Done():
 			return errors.New("the rotation continues in the background (`peer rotate` shows its progress)")
-		case <-time.After(200 * time.Millisecond):
+		case <-time.After(pollInterval):
 		}
 	}
 }

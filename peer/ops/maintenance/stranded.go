@@ -1,4 +1,4 @@
-package adminserver
+package maintenance
 
 import (
 	"context"
@@ -20,9 +20,9 @@ import (
 	"shoal/runtime/volumes"
 )
 
-// invitedNamespaces are those whose pods may run on guests.
-func (p *Peer) invitedNamespaces(ctx context.Context, client kubernetes.Interface) (map[string]bool, error) {
-	selector, err := p.Records.GuestNamespaces(ctx, consensus.Linearizable)
+// InvitedNamespaces are those whose pods may run on guests.
+func (s Service) InvitedNamespaces(ctx context.Context, client kubernetes.Interface) (map[string]bool, error) {
+	selector, err := s.Records.GuestNamespaces(ctx, consensus.Linearizable)
 	if err != nil {
 		return nil, err
 	}
@@ -37,9 +37,9 @@ func (p *Peer) invitedNamespaces(ctx context.Context, client kubernetes.Interfac
 	return invited, nil
 }
 
-// checkNoStrandedVolumes refuses to make a node a guest while that would cut pods off from their data, or leave the data to the guest.
-func (p *Peer) checkNoStrandedVolumes(ctx context.Context, client kubernetes.Interface, name string) error {
-	invited, err := p.invitedNamespaces(ctx, client)
+// CheckNoStrandedVolumes refuses to make a node a guest while that would cut pods off from their data, or leave the data to the guest.
+func (s Service) CheckNoStrandedVolumes(ctx context.Context, client kubernetes.Interface, name string) error {
+	invited, err := s.InvitedNamespaces(ctx, client)
 	if err != nil {
 		return err
 	}
@@ -48,8 +48,8 @@ func (p *Peer) checkNoStrandedVolumes(ctx context.Context, client kubernetes.Int
 		return err
 	}
 	var dirs []os.DirEntry
-	dir := datadir.Dir(p.DataDir).LocalVolumes()
-	if name == p.Self.Name {
+	dir := datadir.Dir(s.DataDir).LocalVolumes()
+	if name == s.Self.Name {
 		dirs, _ = os.ReadDir(dir) // it does not exist before the first volume
 	}
 	all, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
