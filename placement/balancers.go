@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/nodehealth"
 )
 
 // HostPortsAnnotation lists the ports of a node's addresses that host processes and pods' host ports use, as "tcp/22,udp/53". The addresses
@@ -139,7 +140,7 @@ func (n *Node) Outside() Outside { return outside(n.Object) }
 func OutsideOf(o *corev1.Node) Outside { return outside(o) }
 
 func outside(o *corev1.Node) Outside {
-	if o == nil || guest.Is(o) || lost(o) || readyStatus(o) != corev1.ConditionTrue {
+	if o == nil || guest.Is(o) || lost(o) || readyStatus(o) != corev1.ConditionTrue || nodehealth.Of(o).ShedsClients() {
 		return Outside{}
 	}
 	taken, tells := o.Annotations[HostPortsAnnotation]

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement/replvol"
 )
 
@@ -280,7 +281,7 @@ func (v *View) markAdopters(pod *corev1.Pod) {
 func (v *View) touchNode(n *Node, old, o *corev1.Node) {
 	v.touchBalancers(old, o)
 	v.countGuest(old, o)
-	sameFace := old != nil && o != nil && n.Lost() == lost(old) &&
+	sameFace := old != nil && o != nil && n.Lost() == lost(old) && nodehealth.Of(old) == nodehealth.Of(o) &&
 		apiequality.Semantic.DeepEqual(old.Labels, o.Labels) &&
 		apiequality.Semantic.DeepEqual(old.Spec, o.Spec) && readyStatus(old) == readyStatus(o)
 	if sameFace && apiequality.Semantic.DeepEqual(old.Status.Allocatable, o.Status.Allocatable) &&

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/rules/nodehealth"
 )
 
 // HostPort is a port that a pod occupies on its node.
@@ -312,13 +314,15 @@ func (v *View) countNode(n *Node) {
 	}
 }
 
-func evicts(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute }
+func evicts(t corev1.Taint) bool {
+	return t.Effect == corev1.TaintEffectNoExecute || t.Key == nodehealth.Taint
+}
 
 // Zones returns the number of nodes in each zone. Do not modify the map.
 func (v *View) Zones() map[string]int { return v.zones }
 
-// Troubled lists the nodes whose pods may have to leave: those that are not ready or have a NoExecute taint, sorted by name. Lost nodes
-// are among them.
+// Troubled lists the nodes whose pods may have to leave: those that are not ready, are unhealthy or have a NoExecute taint, sorted by
+// name. Lost nodes are among them.
 func (v *View) Troubled() []*Node {
 	return slices.SortedFunc(maps.Values(v.troubled), func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
 }

@@ -21,6 +21,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/pool"
 )
@@ -86,7 +87,7 @@ type backend struct {
 	ready       bool // the pod and its node are ready
 	terminating bool
 	// lastResort publishes a pod as ready, though not as serving. It is set if the pod's only problem is an unreachable
-	// node, and no other pod serves.
+	// or unhealthy node, and no other pod serves.
 	lastResort bool
 	// at caches the pod's addresses of type family, because both slices and Endpoints need them.
 	family discoveryv1.AddressType
@@ -109,7 +110,7 @@ func (p *planner) findBackends() {
 			return
 		}
 		b := backend{pod: o, node: node.Object, terminating: o.DeletionTimestamp != nil}
-		if !node.Lost() {
+		if !node.Lost() && !p.avoids(node.Object) {
 			b.ready = placement.Ready(o) && node.Ready() != corev1.ConditionFalse
 			p.backends = append(p.backends, b)
 		} else if b.lastResort = !b.terminating && wasReady(o); b.lastResort {
@@ -124,6 +125,16 @@ func (p *planner) findBackends() {
 		p.backends = append(p.backends, unreachable...)
 	}
 	slices.SortFunc(p.backends, func(a, b backend) int { return cmp.Compare(a.pod.Name, b.pod.Name) })
+}
+
+// avoids reports whether the Service does without the pods of an unhealthy node. A Service whose clients need one particular pod does not.
+func (p *planner) avoids(node *corev1.Node) bool {
+	if nodehealth.StateOf(node) == "" {
+		return false
+	}
+	spec := &p.service.Spec
+	local := spec.InternalTrafficPolicy != nil && *spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal
+	return nodehealth.Of(node).ShedsEndpoints() && spec.ClusterIP != corev1.ClusterIPNone && !spec.PublishNotReadyAddresses && !local
 }
 
 // wasReady reports whether a pod was ready when its node last reported on it.

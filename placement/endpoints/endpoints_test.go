@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 	"pgregory.net/rapid"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 )
@@ -347,5 +348,27 @@ func TestMissingPortIsTold(t *testing.T) {
 	w.Put(makePod(2, "n1", true, func(p *corev1.Pod) { p.Spec.Containers[0].Ports[0].Name = "admin" }))
 	if got := plan(t, w).Events; len(got) > 0 {
 		t.Errorf("each has one: %v", got)
+	}
+}
+
+func TestLossyNodeServesOnlyAsALastResort(t *testing.T) {
+	for _, c := range []struct {
+		otherReady, headless bool
+		endpoints            int
+	}{{true, false, 1}, {false, false, 2}, {true, true, 2}} {
+		w := world.New()
+		lossy, service := makeNode("a", corev1.ConditionTrue), makeService()
+		nodehealth.Verdict{State: nodehealth.Degraded, Cause: nodehealth.PacketLoss}.Apply(lossy, w.Now)
+		if c.headless {
+			service.Spec.ClusterIP = corev1.ClusterIPNone
+		}
+		w.Put(lossy)
+		w.Put(makeNode("b", corev1.ConditionTrue))
+		w.Put(service)
+		w.Put(makePod(1, "a", true))
+		w.Put(makePod(2, "b", c.otherReady))
+		if plan(t, w); len(shown(w)) != c.endpoints {
+			t.Errorf("%+v: %q", c, shown(w))
+		}
 	}
 }

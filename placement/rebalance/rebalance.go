@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/schedule"
 )
@@ -48,7 +49,7 @@ type Options struct {
 func Next(v *placement.View, o Options, now time.Time) (move *Move, after types.UID) {
 	s, spent := newSearch(v, now), 0
 	open := func(n *placement.Node) bool {
-		return n.Ready() == corev1.ConditionTrue && !n.Lost() &&
+		return n.Ready() == corev1.ConditionTrue && !n.Lost() && nodehealth.StateOf(n.Object) == "" &&
 			(o.Steady == 0 || now.Sub(placement.NodeCondition(n.Object, corev1.NodeReady).LastTransitionTime.Time) >= o.Steady)
 	}
 	for _, w := range workloads(v, o.After) {

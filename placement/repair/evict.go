@@ -10,6 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/fencing"
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/replvol"
 )
@@ -70,7 +71,11 @@ type evictor struct {
 // visit plans for the pods of one node.
 func (e *evictor) visit(n *placement.Node) {
 	taints := noExecute(n.Object)
-	if len(taints) == 0 && (n.Ready() == corev1.ConditionTrue || placement.ShutsDown(n.Object)) {
+	if len(taints) == 0 && n.Ready() == corev1.ConditionTrue {
+		e.shed(n)
+		return
+	}
+	if len(taints) == 0 && placement.ShutsDown(n.Object) {
 		return
 	}
 	lost := n.Lost()
@@ -147,7 +152,11 @@ func noExecute(node *corev1.Node) []corev1.Taint {
 // evictionAt is when a pod is evicted, if ever. movable means that the pod would be evicted now if Losses.AllowEviction allowed it.
 func (e *evictor) evictionAt(n *placement.Node, pod *corev1.Pod, taints []corev1.Taint, lost bool) (at time.Time, leaves, movable bool) {
 	o := &e.options
-	late, leaves := e.leavesAt(n, pod, max(o.LongToleration, o.EvictAfter), taints, lost)
+	long := max(o.LongToleration, o.EvictAfter)
+	if nodehealth.StateOf(n.Object) != "" {
+		long = unlimited
+	}
+	late, leaves := e.leavesAt(n, pod, long, taints, lost)
 	if !leaves {
 		return late, false, false
 	}
@@ -187,6 +196,9 @@ func (e *evictor) leavesAt(n *placement.Node, pod *corev1.Pod, byDefault time.Du
 	if pod.DeletionTimestamp != nil {
 		// Tolerations no longer apply to a deleted pod.
 		at, leaves = later(pod.DeletionTimestamp.Time, noted.since), true
+		if nodehealth.Of(n.Object).HasFailed() { // shed may have begun the deletion, which the node cannot complete
+			at = noted.since
+		}
 	}
 	if policy == fencing.Fenced {
 		at = later(at, noted.seen.Add(e.options.Fencing))
@@ -265,7 +277,7 @@ func (e *evictor) delete(pod *corev1.Pod, force bool, reason, message string) {
 		Verb: placement.Delete, Object: pod, UID: pod.UID, Disruption: placement.Disrupted(reason, message, e.now),
 	}
 	switch reason { // upstream's pod garbage collector records no event
-	case deletionFromGuest:
+	case deletionFromGuest, deletionByHealth:
 		change.Events = []placement.Event{{
 			Regarding: pod, Type: corev1.EventTypeWarning, Reason: reason, Component: "node-controller", Message: message,
 		}}

@@ -39,9 +39,12 @@ func (p *planner) shortfall(v *Volume, h *host) int {
 	return 0
 }
 
-// rank is the volume's own rank of a host, raised for a host that has a sibling.
+// rank is the volume's own rank of a host, raised for a host that has a sibling, and lowered for a degraded one.
 func (p *planner) rank(v *Volume, host string) Rank {
 	rank := v.rank(host)
+	if p.byID[host].Degraded {
+		return Forbidden // only for the order: a replica there is better than none
+	}
 	if rank == Suitable && p.siblingBytes(v, host) > 0 {
 		return Beside
 	}

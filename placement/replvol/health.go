@@ -75,8 +75,15 @@ func (r *Record) Health(alive func(*Member) bool) Health {
 	return h
 }
 
+const lacksWrites = "lacks what was written since "
+
+// OnlyLags reports whether a [Health.Message] is about a replica that is out of sync, while the nodes of all replicas are reachable.
+func OnlyLags(message string) bool {
+	return strings.Contains(message, lacksWrites) && !strings.Contains(message, "its node is unreachable")
+}
+
 func (m *Member) trouble(alive bool) string {
-	lacks := "lacks what was written since " + m.Behind.UTC().Format(time.DateTime+" UTC")
+	lacks := lacksWrites + m.Behind.UTC().Format(time.DateTime+" UTC")
 	switch {
 	case m.Failed != "":
 		return "has failed: " + m.Failed

@@ -22,6 +22,8 @@ type Host struct {
 	Down   time.Time // since when it is down; zero if it is up
 	Leaves bool      // it wants to give up its replicas
 	Unable bool      // it accepts no new replicas
+	// Degraded hosts give up their replicas if other hosts can take them, and are the last choice for new ones.
+	Degraded bool
 	// ReturnsBy is the end of a planned reboot. Until then its replicas are not replaced, however long it has been down.
 	ReturnsBy time.Time
 }
@@ -202,6 +204,8 @@ func (p *planner) lost(c Copy) string {
 		return "it has failed"
 	case h.Leaves:
 		return "its host is leaving the cluster"
+	case h.Degraded:
+		return "its host is degraded"
 	case !h.Down.IsZero() && p.now.Sub(h.Down) >= p.ReplaceAfter && !p.now.Before(h.ReturnsBy):
 		return "its host is dead"
 	default:
@@ -286,6 +290,7 @@ func (p *planner) choose(v *Volume) (best *host, why string) {
 	for i := range p.hosts {
 		switch h := &p.hosts[i]; {
 		case !h.takesCopies() || v.isOn(h.ID) || v.rank(h.ID) == Forbidden:
+		case h.Degraded && p.sources(v) >= max(v.Want, 1):
 		case h.Free < v.Size:
 			why = "no other host has room"
 		case best == nil || cmp.Or(int(p.rank(v, h.ID)-p.rank(v, best.ID)), cmp.Compare(p.siblingBytes(v, best.ID), p.siblingBytes(v, h.ID)),

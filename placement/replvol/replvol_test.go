@@ -231,3 +231,27 @@ func TestOrderDoesNotMatter(t *testing.T) {
 		}
 	})
 }
+
+func TestDegradedHostGivesUpItsReplicaOnlyForABetterOne(t *testing.T) {
+	hosts := []Host{{ID: "a", Degraded: true, Free: 99}, {ID: "b", Free: 2}, {ID: "c", Free: 1}}
+	for want, chosen := range map[int]string{2: "[b c] <nil>", 3: "[b c a] <nil>"} {
+		if got := fmt.Sprint(Place(hosts, Volume{Size: 1, Want: want})); got != chosen {
+			t.Errorf("%d replicas go to %s", want, got)
+		}
+	}
+	a, b, c := Copy{Host: "a", InSync: true}, Copy{Host: "b", InSync: true}, Copy{Host: "c", InSync: true}
+	for _, test := range []struct {
+		copies              []Copy
+		usedOn, add, remove string
+	}{
+		{copies: []Copy{a, b}, usedOn: "b", add: "c"},
+		{copies: []Copy{a, b, {Host: "c"}}, usedOn: "b"},
+		{copies: []Copy{a, b, c}, usedOn: "a"},
+		{copies: []Copy{a, b, c}, usedOn: "b", remove: "a"},
+	} {
+		step := append(Plan(hosts, []Volume{{Size: 1, Want: 2, Copies: test.copies, UsedOn: test.usedOn}}, Options{}, now), Step{})[0]
+		if step.Add != test.add || step.Remove != test.remove {
+			t.Errorf("%+v: %+v", test, step)
+		}
+	}
+}

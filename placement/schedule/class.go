@@ -3,6 +3,7 @@ package schedule
 import (
 	"k8s.io/apimachinery/pkg/types"
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
+	"math"
 
 	"shoal/placement"
 )
@@ -192,7 +193,7 @@ func (c *class) pick(podHash uint64) int {
 		return -1
 	}
 	limits := c.rawScores()
-	best, bestScore, bestTie := -1, int64(-1), uint64(0)
+	best, bestScore, bestTie := -1, int64(math.MinInt64), uint64(0)
 	for i, slot := range c.feasible {
 		score := c.total(int(slot), &c.raw[i], &limits)
 		if score < bestScore {

@@ -266,7 +266,7 @@ func (g *groups) best(c *class, podHash uint64) int {
 	for _, i := range g.fitting {
 		c.raw = append(c.raw, c.rawScore(g.speaker(i), &limits))
 	}
-	best, bestScore, bestTie := -1, int64(-1), uint64(0)
+	best, bestScore, bestTie := -1, int64(math.MinInt64), uint64(0)
 	rank := c.batch.rankFrom(podHash)
 	for k, i := range g.fitting {
 		first, _ := g.list[i].members.Min()

@@ -9,6 +9,7 @@ import (
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 )
 
@@ -91,7 +92,15 @@ func (c *class) flatScore(slot int) int64 {
 	if c.volumes != nil {
 		score += c.batch.volumeScore(c.volumes, n.Object) * weightVolumes
 	}
-	return score
+	return score + healthScore(n.Object)
+}
+
+// healthScore outweighs all other scores: an unhealthy node gets only the pods that fit nowhere else, whatever they prefer or tolerate.
+func healthScore(n *corev1.Node) int64 {
+	if nodehealth.StateOf(n) != "" {
+		return -100 * maxScore
+	}
+	return 0
 }
 
 func softTaints(pod *corev1.Pod, n *corev1.Node) (bad int64) {

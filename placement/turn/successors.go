@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/internal/rules/fencing"
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/repair"
 	"shoal/placement/schedule"
@@ -80,6 +81,12 @@ func unpredictable(pod *corev1.Pod) bool {
 // findSuccessors asks the controllers and the scheduler about the successors of the replicas that may be evicted.
 func (l *Leader) findSuccessors(t *Turn, evictions repair.Evictions, now time.Time) {
 	t.departures = l.planDepartures(evictions, now)
+	for _, d := range t.departures.all {
+		if node, _ := l.view.Node(d.pod.Spec.NodeName); unpredictable(d.pod) && nodehealth.StateOf(node.Object) != "" && !node.Lost() {
+			d.stay(fitsNowhere + "it might be scheduled to the same node.")
+		}
+	}
+	t.departures.settle()
 	var deleted, standIns []*corev1.Pod
 	for _, d := range t.departures.going() {
 		deleted = append(deleted, d.pod)
@@ -101,7 +108,7 @@ func (l *Leader) findSuccessors(t *Turn, evictions repair.Evictions, now time.Ti
 			why, _, _ := strings.Cut(decision.Unschedulable.Message, " preemption:")
 			d.stay(fitsNowhere + why)
 			t.departures.unschedulable = true
-		case decision.Node == d.pod.Spec.NodeName || node.Lost():
+		case decision.Node == d.pod.Spec.NodeName || node.Lost() || l.isNoBetter(node, d.pod):
 			d.stay(fitsNowhere + "it would be scheduled to an unavailable node.")
 			t.departures.unschedulable = true
 		default:
@@ -113,6 +120,13 @@ func (l *Leader) findSuccessors(t *Turn, evictions repair.Evictions, now time.Ti
 	if t.departures.unschedulable {
 		t.refresh = append(t.refresh, l.oldReports(now)...)
 	}
+}
+
+// isNoBetter reports whether a pod would only trade one unhealthy node for another.
+func (l *Leader) isNoBetter(to *placement.Node, pod *corev1.Pod) bool {
+	from, _ := l.view.Node(pod.Spec.NodeName)
+	works := from.Ready() == corev1.ConditionTrue && nodehealth.StateOf(from.Object) == nodehealth.Degraded
+	return nodehealth.Of(to.Object).HasFailed() || works && nodehealth.StateOf(to.Object) != ""
 }
 
 // allowEviction lets the next turn evict a pod.
