@@ -177,6 +177,7 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 	renewer := heartbeat.ForGuest(g.Self, g.link)
 	renewer.Clock = g.clock
 	renewer.Node = g.node
+	renewer.Health = g.node.Health().Report
 	renewer.Voucher = g.voucher()
 	renewer.Log = g.log
 	edge := external.NewGuestEdge(g.node, g.records, g.Config.Machine.Simulated(), g.log)

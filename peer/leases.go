@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/host/sockholder"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/transport"
@@ -16,8 +18,25 @@ import (
 	"shoal/runtime/containerd/fence"
 )
 
+// leased is what a lease is renewed for. The functions are those of heartbeat.Renewer, and nil on a witness.
+type leased struct {
+	node    heartbeat.Node
+	report  func() *nodehealth.Report
+	healthy func() error
+}
+
+// checkDisk withholds the lease, whatever the verdict on this node is, if the disk of a hung primary also holds the data directory. This peer can
+// then neither record the failure nor stop the pods, so only the other peers can fail the volume over.
+func (s *server) checkDisk() error {
+	const timeout = 5 * time.Second
+	if s.volumeAgent != nil && s.node.Health().DataDiskStalled() >= timeout && s.volumeAgent.WantsFailover() {
+		return errors.New("the disk of the data directory does not respond")
+	}
+	return nil
+}
+
 // renew renews the lease of a full peer or a witness, receives the renewals of others, and serves calls.
-func (b *base) renew(ctx context.Context, group *errgroup.Group, node heartbeat.Node, healthy func() error, calls *http.ServeMux) error {
+func (b *base) renew(ctx context.Context, group *errgroup.Group, own leased, calls *http.ServeMux) error {
 	renewals, err := b.link.ListenFor(heartbeat.Service, transport.TrustedAndGuests)
 	if err != nil {
 		return err
@@ -31,7 +50,7 @@ func (b *base) renew(ctx context.Context, group *errgroup.Group, node heartbeat.
 	calls.Handle("POST "+noderpc.QuarantinedPath, noderpc.QuarantinedHandler(b.host.Quarantined))
 	renewer := &heartbeat.Renewer{
 		Store: b.host, Link: b.link, Calls: b.nodecalls, PeerID: b.Self.ID, Name: b.Self.Name, Table: b.leases, Clock: b.clock,
-		Node: node, Healthy: healthy, Voucher: b.voucher(), Log: b.log,
+		Node: own.node, Health: own.report, Healthy: own.healthy, Voucher: b.voucher(), Log: b.log,
 	}
 	group.Go(func() error { return server.Serve(ctx, renewals) })
 	group.Go(func() error { return transport.Serve(ctx, listener, calls, b.log) })

@@ -18,6 +18,7 @@ import (
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/daemon/kubeletports"
 	"shoal/peer/daemon/nodeclient"
+	"shoal/peer/health/probes"
 	"shoal/peer/network/dataplane"
 	"shoal/peer/network/lostpods"
 	"shoal/peer/network/netmonitor"
@@ -116,19 +117,27 @@ func (s *nodeHost) nodeConfig() node.Config {
 		CRISocket: c.CRISocket, KubeletDir: c.KubeletDir, CNIConfDir: c.CNIConfDir, CNIBinDir: c.CNIBinDir, PodMaxPids: c.PodMaxPids,
 		SocketHolder: s.socketHolder, Mounts: &s.mounts, MaxPods: c.MaxPods, Reserved: c.Reserved(), Thresholds: c.Thresholds(),
 		PodRange: func(ctx context.Context) (netip.Prefix, error) { return s.PodRange(ctx, s.records) },
-		Host:     s.source, Records: s.records, Clock: s.clock, Neighbors: s.neighbors, Space: &s.space, Log: s.log,
+		Host:     s.source, Records: s.records, Clock: s.clock, Neighbors: s.neighbors, EchoTargets: s.echoTargets, Space: &s.space, Log: s.log,
 	}
 }
 
 // neighbors are the nodes to which the pod network check sends packets.
 func (s *nodeHost) neighbors(own netip.Prefix) []netcheck.Node {
-	var nodes []*corev1.Node
+	return netmonitor.Neighbors(own, s.knownNodes(), s.peers.Members())
+}
+
+// echoTargets are the same for the health probe of the tunnel.
+func (s *nodeHost) echoTargets(own netip.Prefix) []probes.Neighbor {
+	return netmonitor.EchoTargets(own, s.knownNodes(), s.peers.Members())
+}
+
+func (s *nodeHost) knownNodes() (nodes []*corev1.Node) {
 	for _, object := range s.nodeFeed.Objects() {
 		if node, ok := object.(*corev1.Node); ok {
 			nodes = append(nodes, node)
 		}
 	}
-	return netmonitor.Neighbors(own, nodes, s.peers.Members())
+	return nodes
 }
 
 // dataPlane creates the loop that programs this host's kernel from Services and Nodes.

@@ -190,11 +190,7 @@ func (s *server) start(ctx context.Context, group *errgroup.Group, keys *keyring
 	if err := s.serveGuests(ctx, group); err != nil {
 		return err
 	}
-	var healthy func() error
-	if s.volumeAgent != nil {
-		healthy = s.volumeAgent.CheckDisk
-	}
-	if err := s.renew(ctx, group, s.node, healthy, calls); err != nil {
+	if err := s.renew(ctx, group, leased{node: s.node, report: s.node.Health().Report, healthy: s.checkDisk}, calls); err != nil {
 		return err
 	}
 	joins := s.joinServer()

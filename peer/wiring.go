@@ -10,6 +10,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 
 	"shoal/consensus"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/api"
 	"shoal/peer/api/keys"
 	"shoal/peer/daemon/bootstrap"
@@ -17,6 +18,7 @@ import (
 	"shoal/peer/daemon/leadership"
 	"shoal/peer/daemon/nodeclient"
 	"shoal/peer/health/alerts"
+	"shoal/peer/health/probes"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/node"
 	"shoal/peer/pki"
@@ -38,6 +40,7 @@ func (s *server) fullNodeConfig() node.Config {
 	config.Members, config.Calls, config.Link, config.Directory = s.members, s.nodecalls, s.link, s.directory
 	if s.volumeAgent != nil {
 		config.VolumeAgent = s.volumeAgent
+		config.Helpers = map[nodehealth.Cause]probes.Helper{nodehealth.VolumesUnresponsive: s.volumeAgent, nodehealth.GatewayUnresponsive: &s.edge}
 	}
 	if s.blobs != nil {
 		config.Registry = s.registryPuller()

@@ -31,7 +31,7 @@ func (p *Peer) serveWitness(ctx context.Context, group *errgroup.Group) error {
 	calls := http.NewServeMux()
 	p.adminServices.programs.Handle(calls)
 	adminserver.Vouched{Peer: p.adminServices.self}.Handle(calls)
-	if err := p.renew(ctx, group, heartbeat.NoNode{}, nil, calls); err != nil {
+	if err := p.renew(ctx, group, leased{node: heartbeat.NoNode{}}, calls); err != nil {
 		return err
 	}
 	group.Go(func() error { return leadership.HandOn(ctx, p.host) })

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/lni/vfs"
 
@@ -16,6 +17,7 @@ type Disk struct {
 	fs *vfs.MemFS
 
 	mu      sync.Mutex
+	latency time.Duration
 	stalls  int           // calls of Stall that were not resumed
 	resumed chan struct{} // closed by the last Resume; nil without a stall
 	open    map[*segment]bool
@@ -79,6 +81,25 @@ func (d *Disk) Resume() {
 	}
 }
 
+// Slow makes every sync of raft's log take so long; 0 ends that.
+func (d *Disk) Slow(latency time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.latency = latency
+}
+
+// AwaitSync takes as long as a sync of raft's log.
+func (d *Disk) AwaitSync() {
+	d.mu.Lock()
+	resumed := d.resumed
+	latency := d.latency
+	d.mu.Unlock()
+	if resumed != nil {
+		<-resumed
+	}
+	time.Sleep(latency)
+}
+
 // stallingFS wraps the log's new segments. The log store never appends to a segment of an earlier process.
 type stallingFS struct {
 	vfs.FS
@@ -120,13 +141,9 @@ func (s *segment) WriteAt(data []byte, offset int64) (int, error) {
 }
 
 func (s *segment) Sync() error {
+	s.disk.AwaitSync()
 	s.disk.mu.Lock()
 	defer s.disk.mu.Unlock()
-	if resumed := s.disk.resumed; resumed != nil {
-		s.disk.mu.Unlock()
-		<-resumed
-		s.disk.mu.Lock()
-	}
 	return s.flush()
 }
 

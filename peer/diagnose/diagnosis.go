@@ -73,6 +73,12 @@ func (p *Snapshot) diagnose(pod *corev1.Pod) diagnosis {
 	case pod.Status.Phase == corev1.PodFailed:
 		return failure(pod)
 	case p.unreachable(node):
+		if verdict, shown := p.healthOf(node); shown {
+			return diagnosis{
+				stage: ready, sign: Away, reason: "is on the failed node " + node, word: "Unknown", code: "NodeUnreachable",
+				detail: "The node " + verdict.Predicate() + ".", step: verdict.Cause.Fix(), fix: Ref{Kind: kindNode, Name: node},
+			}
+		}
 		return diagnosis{
 			stage: ready, sign: Away, reason: "is on the unreachable node " + node, word: "Unknown", code: "NodeUnreachable",
 			detail: "The state of the pod is unknown.", step: alerts.Unreachable(node).Step, fix: Ref{Kind: kindNode, Name: node},

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/health/alerts"
 )
 
@@ -62,6 +63,8 @@ func sectionOf(c alerts.Condition) string {
 	switch {
 	case c.Reason == localvolume.DataLost:
 		return lostData
+	case nodehealth.Cause(c.Reason).Symptom() != "":
+		return "node-health"
 	case strings.HasPrefix(c.Reason, "Backend"): // the reasons of backendFaults
 		return badGateway
 	}

@@ -19,9 +19,11 @@ import (
 
 	"shoal/internal/cputime"
 	"shoal/internal/netreport"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/diagnose/answer"
 	"shoal/peer/health/alerts"
 	"shoal/peer/state/feed"
+	"shoal/runtime/stats"
 )
 
 // add names an object that was created an hour ago.
@@ -384,5 +386,38 @@ func BenchmarkProblemsOfEveryPod(b *testing.B) {
 		if n := len(c.snapshot().Problems()); n != pods {
 			b.Fatalf("%d problems", n)
 		}
+	}
+}
+
+func TestUnhealthyNodeIsNamedWithItsCause(t *testing.T) {
+	for _, want := range []struct {
+		ready   corev1.ConditionStatus
+		state   nodehealth.State
+		summary string
+	}{
+		{corev1.ConditionTrue, "", "Node a is unhealthy: its disk does not respond"},
+		{corev1.ConditionTrue, nodehealth.Degraded, "Node a is degraded: its disk does not respond"},
+		{corev1.ConditionUnknown, nodehealth.Fenced, "Node a has failed: its disk does not respond"},
+		{corev1.ConditionUnknown, nodehealth.Degraded, "Node a is unreachable"},
+	} {
+		c := cluster{}
+		nodehealth.Verdict{State: want.state, Cause: nodehealth.DiskStalled}.Apply(c.host("a", want.ready), c.snapshot().At)
+		c.site("shop", "web", "a")
+		if roots := alerts.Fold(c.snapshot().Problems()); len(roots) != 1 || roots[0].Summary != want.summary {
+			t.Errorf("%+v: the problems are %+v", want, roots)
+		}
+		for _, kind := range []string{"Deployment", "Service", "Ingress"} {
+			if x, _ := c.snapshot().Explain(Ref{Kind: kind, Namespace: "shop", Name: "web"}); x.Headline != want.summary {
+				t.Errorf("%+v: the %s is explained with %q", want, kind, x.Headline)
+			}
+		}
+	}
+}
+
+func TestLackOfInodesIsNoLackOfSpace(t *testing.T) {
+	c := cluster{}
+	c.host("a", corev1.ConditionTrue).Status.Conditions = stats.Conditions(stats.Pressure{Disk: true, Inodes: true}, nil, c.snapshot().At)
+	if found := c.snapshot().Problems(); len(found) != 1 || found[0].Summary != "Node a is low on inodes" {
+		t.Errorf("%+v", found)
 	}
 }

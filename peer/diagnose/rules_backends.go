@@ -127,6 +127,10 @@ func (e *evaluation) addFailure(failure *BackendFailure) {
 			return
 		}
 		f.explained("", "").because(cause)
+	} else if pod != nil && failure.Cause != traffic.Refused && failure.Cause != traffic.TLS { // either end's host may be at fault
+		if cause := e.unhealthyNode(failure.Node, pod.Spec.NodeName); cause != nil {
+			f.because(cause)
+		}
 	}
 	e.failing[ref] = append(e.failing[ref], failingEndpoint{failure, port, pod, f})
 }

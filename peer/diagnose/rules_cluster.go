@@ -13,6 +13,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 
 	"shoal/internal/netreport"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
 	"shoal/placement/repair"
@@ -35,6 +36,9 @@ var pressures = map[corev1.NodeConditionType]string{
 
 // stateOf describes a node with a predicate, "" if it is healthy, and returns the condition that says so.
 func (p *Snapshot) stateOf(node *corev1.Node) (Severity, string, corev1.NodeCondition) {
+	if verdict, shown := p.healthOf(node.Name); shown {
+		return Fails, verdict.Predicate(), *placement.NodeCondition(node, nodehealth.Condition)
+	}
 	if p.unreachable(node.Name) {
 		return Away, "is unreachable", corev1.NodeCondition{}
 	}
@@ -46,11 +50,17 @@ func (p *Snapshot) stateOf(node *corev1.Node) (Severity, string, corev1.NodeCond
 	}
 	for _, c := range node.Status.Conditions {
 		if short := pressures[c.Type]; short != "" && c.Status == corev1.ConditionTrue {
+			if strings.HasSuffix(c.Message, "inodes") {
+				short = "inodes"
+			}
 			return Waits, "is low on " + short, c
 		}
 	}
 	if node.Spec.Unschedulable {
 		return Well, "is cordoned", corev1.NodeCondition{}
+	}
+	if nodehealth.StateOf(node) == nodehealth.Recovering {
+		return Well, nodehealth.Of(node).Predicate(), corev1.NodeCondition{}
 	}
 	return Well, "", corev1.NodeCondition{}
 }
@@ -68,10 +78,16 @@ func (e *evaluation) node(node *corev1.Node) *finding {
 				f.Since = placement.NodeCondition(node, corev1.NodeReady).LastTransitionTime.Time
 			}
 			f.Detail = e.localData(node.Name)
+			if cause := nodehealth.Of(node).Cause; cause.Symptom() != "" {
+				f.explained(sentences("The node last reported that "+cause.Symptom()+".", f.Detail), sentences(cause.Fix(), f.Step))
+			}
 			return f
 		}
 		f := newFinding(alerts.NodeUnhealthy, ref, strings.Replace(string(condition.Type), "Ready", "NodeNotReady", 1), state)
 		f.Since, f.Host = condition.LastTransitionTime.Time, node.Name
+		if condition.Type == nodehealth.Condition {
+			return explainHealth(f, nodehealth.Of(node))
+		}
 		if condition.Type == netreport.Condition { // the node has waited out its own start
 			failures, fixes := netreport.Split(condition.Message)
 			return f.explained(sentence(capitalized(failures)), sentence(capitalized(fixes)))
@@ -80,14 +96,15 @@ func (e *evaluation) node(node *corev1.Node) *finding {
 	})
 }
 
-// networkFailure is the problem of the first node that fails the pod network check while one of the pods is ready in that network.
+// networkFailure is the problem of the first node that fails the pod network check, or is unhealthy, while one of the pods is ready on it.
 func (e *evaluation) networkFailure(pods []*corev1.Pod) *finding {
 	for _, pod := range pods {
 		node := e.nodes[pod.Spec.NodeName]
 		if node == nil || pod.Spec.HostNetwork || !placement.Ready(pod) {
 			continue
 		}
-		if _, _, condition := e.stateOf(node); condition.Type == netreport.Condition {
+		_, _, condition := e.stateOf(node)
+		if condition.Type == netreport.Condition || condition.Type == nodehealth.Condition && harmsRequests(node) {
 			return e.node(node)
 		}
 	}

@@ -170,6 +170,9 @@ func (e *evaluation) causeOf(p diagnosedPod) *finding {
 			return f
 		}
 	}
+	if f := e.unhealthyNode(p.Spec.NodeName); f != nil && p.sign != Fails {
+		return f
+	}
 	if f := e.lostClaimOf(p.Pod); f != nil {
 		return f
 	}

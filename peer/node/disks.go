@@ -82,7 +82,7 @@ func (n *Node) ownDisks() {
 		Disks: n.disks.measure, Thresholds: n.cfg.Images, Now: time.Now, Log: n.cfg.Log,
 		Event: func(eventType, reason, message string) { n.client.event(n.cfg.reference(), eventType, reason, message) },
 	}, stores)
-	n.status.diskPressure = n.owner.Pressure
+	n.status.disks = n.owner
 	if n.cfg.Space != nil {
 		n.cfg.Space.SetOwner(n.owner)
 	}

@@ -18,8 +18,10 @@ import (
 
 	"shoal/internal/diskspace"
 	"shoal/internal/mounts"
+	"shoal/internal/rules/nodehealth"
 	"shoal/mesh/netcheck"
 	"shoal/peer/api/storage"
+	"shoal/peer/health/probes"
 	"shoal/peer/host/datadir"
 	"shoal/peer/host/sockholder"
 	"shoal/peer/liveness/clock"
@@ -87,6 +89,10 @@ type Config struct {
 	Link    *transport.Link
 	// Neighbors are the nodes to which the pod network check of the node with this pod CIDR sends packets.
 	Neighbors func(own netip.Prefix) []netcheck.Node
+	// EchoTargets are the same for the health probe of the tunnel.
+	EchoTargets func(own netip.Prefix) []probes.Neighbor
+	// Helpers are the supervisors of the peer's other helper processes, for the health record.
+	Helpers map[nodehealth.Cause]probes.Helper
 	// SocketHolder serves DNS while the peer is down; nil on a simulated machine.
 	SocketHolder *sockholder.Client
 	// Mounts keeps the pods' mounts in place. A simulated machine does not use it.
@@ -191,6 +197,7 @@ func (n *Node) Run(ctx context.Context, changed func(kind, namespace, name strin
 	if n.cfg.Feeder != nil {
 		group.Go(func() error { return n.keepLastRead(ctx) })
 	}
+	group.Go(func() error { return n.monitorHealth(ctx) })
 	group.Go(func() error { return n.status.Run(ctx) })
 	group.Go(func() error { return n.provisioner.Run(ctx) })
 	group.Go(func() error { return n.measure(ctx) })

@@ -245,6 +245,8 @@ func build(g *base, s *podResources) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	status.gauge = &gauge{host: g.host, ports: status.ports.taken, log: c.Log}
+	status.health = g.newHealthMonitor(agent, status.gauge)
 	s.ledger.OnGrant = func(reservation capacity.Reservation) {
 		if reservation.Pod != nil && !c.needsBinding(reservation.Pod) {
 			agent.Prepare(reservation.Pod)

@@ -14,6 +14,7 @@ import (
 	"shoal/mesh/policy"
 	"shoal/mesh/tunnel"
 	"shoal/mesh/vip"
+	"shoal/peer/health/probes"
 	"shoal/peer/host/datadir"
 	"shoal/peer/pki"
 	"shoal/runtime/containerd"
@@ -35,6 +36,8 @@ type Platform struct {
 	Volumes  Volumes
 	// DialPod reaches pods for probes.
 	DialPod pods.DialFunc
+	// Probed is what the health probes measure.
+	Probed probes.Host
 	// Proc replaces /proc, from which the node reads memory and process statistics; "" is the host's.
 	Proc string
 }

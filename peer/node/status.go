@@ -25,13 +25,14 @@ import (
 	"shoal/internal/rules/guest"
 	"shoal/internal/sleep"
 	"shoal/mesh/dualstack"
+	"shoal/peer/health/probes"
 	"shoal/peer/network/netmonitor"
+	"shoal/peer/node/space"
 	"shoal/peer/state/records"
 	"shoal/placement"
 	"shoal/runtime/capacity"
 	"shoal/runtime/csi"
 	"shoal/runtime/devices"
-	"shoal/runtime/engine"
 	"shoal/runtime/plan"
 	"shoal/runtime/stats"
 )
@@ -56,14 +57,15 @@ type status struct {
 	cidr     netip.Prefix
 	standing *standing
 	ports    *hostPorts
+	gauge    *gauge
+	health   *probes.Monitor
 	monitor  *netmonitor.Monitor // nil on a simulated machine
 
 	kubelet atomic.Int32 // port of the kubelet API for users; 0 if there is none
 	pressed stats.Lasting
 	// otherProvider limits the warning that the Node's providerID differs from the flag to one message.
 	otherProvider sync.Once
-	// diskPressure is the verdict of the owner of disk space.
-	diskPressure func() bool
+	disks         *space.Owner
 	// stored caches the Node from the last sync, and is nil if the Node may have changed. Every change is signaled, so a sync need not read it.
 	stored *corev1.Node
 	// driversWritten are the drivers in the stored CSINode, or nil if unknown.
@@ -129,8 +131,6 @@ func (s *status) isLoading(stored, want *corev1.Node) bool {
 }
 
 func (s *status) sync(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
 	if s.standing.retired.Load() {
 		return nil // a node that is leaving must not register again
 	}
@@ -138,7 +138,13 @@ func (s *status) sync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	want, err := s.describe(ctx)
+	measured, err := s.gauge.measure(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	want, err := s.describe(measured)
 	if err != nil {
 		return err
 	}
@@ -166,6 +172,9 @@ func (s *status) sync(ctx context.Context) error {
 	}
 	if ready := placement.NodeCondition(stored, corev1.NodeReady); ready != nil && ready.Status == corev1.ConditionUnknown && !s.Clock.Heard() {
 		return errUnheard
+	}
+	if s.staysFenced(stored) {
+		return nil // each refused renewal triggers another sync
 	}
 	next := stored.DeepCopy()
 	mergeNodeStatus(&next.Status, want.Status)
@@ -238,27 +247,19 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 }
 
 // describe builds the Node from the host's current state.
-func (s *status) describe(ctx context.Context) (*corev1.Node, error) {
+func (s *status) describe(measured measurement) (*corev1.Node, error) {
 	now, endpoint, groupsPolicy := time.Now(), netip.AddrPortFrom(s.apiAddress(s.cidr), uint16(s.Port)), true
-	pressure, err := s.host.Pressure(ctx)
-	if err != nil {
-		return nil, err
+	pressure := measured.pressure
+	if s.disks != nil {
+		pressure.Disk = s.disks.Pressure()
+		pressure.Inodes = s.disks.FewInodes()
 	}
-	pressure.Disk = s.diskPressure != nil && s.diskPressure()
 	pressure.ShuttingDown = s.standing.closing.Load()
-	images, err := s.host.Images(ctx, maxNodeImages)
-	if err != nil && !errors.Is(err, engine.ErrUnavailable) {
-		return nil, err
-	}
-	taken, err := s.ports.taken(now)
-	if err != nil {
-		return nil, err
-	}
 	capacity, allocatable := s.host.Capacity(), s.host.Allocatable()
 	ofPlugins, forPods := s.devices.Resources(now)
 	maps.Copy(capacity, ofPlugins)
 	maps.Copy(allocatable, forPods)
-	system := s.host.SystemInfo(ctx)
+	system := measured.system
 	system.KubeletVersion = s.KubernetesVersion
 	node := &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{
@@ -266,12 +267,12 @@ func (s *status) describe(ctx context.Context) (*corev1.Node, error) {
 			Annotations: map[string]string{
 				records.PeerAnnotation: s.Self.ID, records.APIAnnotation: endpoint.String(),
 				records.WireGuardKeyAnnotation: s.Self.WireGuard.Public().String(), records.WireGuardPortAnnotation: strconv.Itoa(s.WireGuardPort),
-				placement.HostPortsAnnotation: taken, records.GatewayPortsAnnotation: s.ports.gateway(),
+				placement.HostPortsAnnotation: measured.ports, records.GatewayPortsAnnotation: s.ports.gateway(),
 			},
 		},
 		Spec: corev1.NodeSpec{PodCIDR: s.cidr.String(), PodCIDRs: s.podRanges(), ProviderID: s.Spec.ProviderID, Taints: s.Spec.Taints},
 		Status: corev1.NodeStatus{
-			Capacity: capacity, Allocatable: allocatable, NodeInfo: system, Images: images,
+			Capacity: capacity, Allocatable: allocatable, NodeInfo: system, Images: measured.images,
 			DeclaredFeatures: declaredFeatures, Features: &corev1.NodeFeatures{SupplementalGroupsPolicy: &groupsPolicy},
 			Conditions:      stats.Conditions(s.pressed.Note(pressure, now), nil, now),
 			Addresses:       nodeAddresses(s.addresses(), s.Public, s.Self.Name),
@@ -323,9 +324,6 @@ func nodeAddresses(own []netip.Addr, public netip.Addr, name string) []corev1.No
 	}
 	return append(all, corev1.NodeAddress{Type: corev1.NodeHostName, Address: name})
 }
-
-// maxNodeImages bounds the list in the Node object, as the kubelet does.
-const maxNodeImages = 50
 
 // mergeNodeStatus applies this peer's view to the stored status. It keeps conditions that other controllers have set. It also keeps
 // extended resources, which other clients add to the capacity, and makes them fully allocatable. See

@@ -45,6 +45,7 @@ func (w *worker) createSandbox(ctx context.Context, pod *corev1.Pod) (effect, er
 	}
 	sandbox, err := w.host.makeSandbox(ctx, pod)
 	w.host.life.pod(pod, err)
+	w.host.failed.note(err)
 	if err != nil {
 		if ctx.Err() == nil {
 			w.warn(pod, "", "FailedCreatePodSandBox", "Failed to create pod sandbox: "+err.Error())

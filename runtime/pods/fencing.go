@@ -55,6 +55,7 @@ func (w *worker) applyFence(predecessor *corev1.Pod) {
 	if !w.state.Held && w.state.Record.Fencing == fencing.Unknown {
 		w.state.Record.Fencing = w.classified
 	}
+	w.noteFenceable()
 	if w.state.Sandbox != nil && fencing.MayBeSingleton(w.pod) {
 		w.tellWatchdog()
 	}

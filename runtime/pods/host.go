@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,6 +29,8 @@ type host struct {
 	rejections rejections
 	starts     *slots // for making sandboxes and containers
 	stuck      stuckStarts
+	failed     failedStarts
+	fenceable  sync.Map          // pods by UID
 	servers    keymutex.KeyMutex // by Compose service; see lockServer
 }
 

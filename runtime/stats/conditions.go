@@ -21,6 +21,7 @@ import (
 // Pressure is what the node is short of, and whether its runtime answers.
 type Pressure struct {
 	Memory, Disk, PIDs bool
+	Inodes             bool  // Disk is for lack of inodes
 	Runtime            error // nil: ready
 	ShuttingDown       bool  // the host is
 }
@@ -110,11 +111,14 @@ func Conditions(p Pressure, old []corev1.NodeCondition, now time.Time) []corev1.
 	} else if p.Runtime != nil {
 		ready.Status, ready.Reason, ready.Message = corev1.ConditionFalse, "KubeletNotReady", fmt.Sprintf("container runtime is down: %v", p.Runtime)
 	}
+	disk := "kubelet has disk pressure"
+	if p.Inodes {
+		disk += ": too few free inodes"
+	}
 	out := []corev1.NodeCondition{
 		pressure(corev1.NodeMemoryPressure, p.Memory, "KubeletHasInsufficientMemory", "KubeletHasSufficientMemory",
 			"kubelet has insufficient memory available", "kubelet has sufficient memory available"),
-		pressure(corev1.NodeDiskPressure, p.Disk, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure", "kubelet has disk pressure",
-			"kubelet has no disk pressure"),
+		pressure(corev1.NodeDiskPressure, p.Disk, "KubeletHasDiskPressure", "KubeletHasNoDiskPressure", disk, "kubelet has no disk pressure"),
 		pressure(corev1.NodePIDPressure, p.PIDs, "KubeletHasInsufficientPID", "KubeletHasSufficientPID", "kubelet has insufficient PID available",
 			"kubelet has sufficient PID available"),
 		ready,

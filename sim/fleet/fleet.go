@@ -117,6 +117,7 @@ func (f *Fleet) Add(zone string) *Machine {
 		panic(err) // a file system in memory, and a directory of the test's
 	}
 	m.Zone = zone
+	m.fleet = f
 	f.machines = append(f.machines, m)
 	f.watchers.Go(func() { m.watch(f.ctx) })
 	return m

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -47,6 +48,8 @@ type Machine struct {
 	// Guest makes its peer join with a guest token.
 	Guest bool
 
+	fleet   *Fleet // nil for a hollow peer
+	sick    sickness
 	network *Network
 	dir     string
 	proc    string
@@ -135,6 +138,9 @@ func (p process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	if !p.alive() {
 		return nil, net.ErrClosed
 	}
+	if p.machine.sick.noDescriptors.Load() {
+		return nil, syscall.EMFILE
+	}
 	return p.machine.network.dial(ctx, p.machine.Address, address)
 }
 
@@ -150,6 +156,7 @@ func (p process) parts() config.Machine {
 		Platform: peernode.Platform{
 			Runtime: runtime{Engine: m.engine, process: p},
 			Links:   m.links, Device: m.device, Ruleset: m.rules, Policies: m.judge, Volumes: usage{m.volumes}, Proc: m.proc,
+			Probed:  &probed{machine: m, replies: map[netip.Addr]int{}},
 			DialPod: func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed },
 		},
 	}
@@ -176,6 +183,9 @@ func (r runtime) CreateSandbox(ctx context.Context, spec engine.SandboxSpec) (en
 		return engine.Sandbox{}, engine.ErrUnavailable
 	}
 	m := r.process.machine
+	if err := m.sick.startError(ctx); err != nil {
+		return engine.Sandbox{}, err
+	}
 	m.mu.Lock()
 	m.known[spec.PodUID] = spec
 	m.mu.Unlock()
@@ -201,7 +211,7 @@ func (r runtime) Start(ctx context.Context, id string) (engine.ContainerState, e
 // Stop implements engine.Containers.
 func (r runtime) Stop(ctx context.Context, id string, grace time.Duration) (engine.ContainerState, error) {
 	ctx = r.process.machine.afterPause(ctx)
-	if !r.process.alive() {
+	if !r.process.alive() || r.process.machine.sick.awaitRuntime(ctx) != nil {
 		return engine.ContainerState{}, engine.ErrUnavailable
 	}
 	return r.Engine.Stop(ctx, id, grace)
@@ -227,6 +237,9 @@ func (r runtime) RemoveSandbox(ctx context.Context, podUID string) error {
 
 // Info has no directory of images: the disk of whoever runs the simulation is not this machine's.
 func (r runtime) Info(ctx context.Context) (engine.Info, error) {
+	if err := r.process.machine.sick.awaitRuntime(ctx); err != nil {
+		return engine.Info{}, err
+	}
 	info, err := r.Engine.Info(ctx)
 	info.ImageRoot = ""
 	return info, err

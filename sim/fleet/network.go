@@ -29,6 +29,7 @@ type Network struct {
 	resumed   map[netip.Addr]time.Time     // when a machine's last pause ended
 	held      map[netip.Addr]time.Time     // see HoldRequests
 	late      atomic.Pointer[LateCall]
+	lossy     map[netip.Addr]float64 // see SetLoss
 	cpus      map[netip.Addr]*cpu
 	slow      map[netip.Addr]time.Duration // how much later arrives what a machine sends or is sent
 	listeners map[netip.AddrPort]*listener
@@ -55,6 +56,7 @@ func NewNetwork(seed uint64) *Network {
 		chance: rand.New(rand.NewPCG(seed, 0x6e6574)), weather: Calm, cut: map[[2]netip.Addr]blockage{}, slow: map[netip.Addr]time.Duration{},
 		paused: map[netip.Addr]chan struct{}{}, resumed: map[netip.Addr]time.Time{}, cpus: map[netip.Addr]*cpu{},
 		held:      map[netip.Addr]time.Time{},
+		lossy:     map[netip.Addr]float64{},
 		listeners: map[netip.AddrPort]*listener{}, sockets: map[netip.AddrPort]*socket{}, streams: map[*stream]struct{}{},
 	}
 }
@@ -292,7 +294,7 @@ func (n *Network) fates(from, to netip.Addr) []time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	w := n.weather
-	if n.blockage(from, to) != unblocked || n.chance.Float64() < w.Loss {
+	if n.blockage(from, to) != unblocked || n.chance.Float64() < n.loss(from, to) {
 		return nil
 	}
 	copies := 1

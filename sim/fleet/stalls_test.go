@@ -19,9 +19,9 @@ func scripted(steps ...Step) Plan {
 // expected is a step with what the cluster promises for it.
 func expected(fault Fault, target Target, length time.Duration) Step {
 	step := Step{Fault: fault, Target: target, For: length, WritesWithin: 5 * time.Second}
-	// A node whose disk stalls still renews its lease. When all hosts fail together, none has a better place for a pod. A host
-	// that is silent for even a second may be marked: the pause between renewals and TCP's backoff add to its silence.
-	step.Unnoticed = target == All || fault.Name == DiskStall.Name
+	// A node whose disk stalls keeps its lease until it has failed. When all hosts fail together, none has a better place for a pod. A
+	// host that is silent for even a second may be marked: the pause between renewals and TCP's backoff add to its silence.
+	step.Unnoticed = target == All || fault.Name == DiskStall.Name && length < 25*time.Second
 	step.Harmless = step.Unnoticed || length <= 3*time.Second
 	return step
 }

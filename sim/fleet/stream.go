@@ -71,7 +71,7 @@ func (n *Network) arrival(from, to netip.Addr, request bool) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delay := n.delay(from, to)
-	if n.weather.Loss > 0 && n.chance.Float64() < n.weather.Loss {
+	if loss := n.loss(from, to); loss > 0 && n.chance.Float64() < loss {
 		delay += n.weather.Retransmit
 	}
 	if request {

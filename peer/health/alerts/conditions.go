@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/placement/replvol"
 )
 
 // Condition is one problem of the cluster. `peer status`, the web UI, the metrics and notifications all show the same list of them.
@@ -227,6 +228,9 @@ func Judge(f Metrics, now time.Time) []Condition {
 	for _, v := range f.Volumes {
 		for alert, summary := range v.problems(now) {
 			add(Condition{Alert: alert, Namespace: v.Namespace, Subject: v.Claim}, "Volume %s/%s%s", v.Namespace, v.Claim, summary)
+			if alert == VolumeDegraded && replvol.OnlyLags(v.Message) {
+				all[len(all)-1].Step = "The replica catches up by itself. If it keeps falling behind, check the disk and the network of its node."
+			}
 		}
 	}
 	if f.Undelivered != "" {

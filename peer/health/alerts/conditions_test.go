@@ -113,3 +113,17 @@ func TestEachConditionIsToldOnce(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestLaggingReplicaIsNoMissingNode(t *testing.T) {
+	at := time.Unix(1e9, 0)
+	record := replvol.Record{Want: 2, Members: []replvol.Member{{Node: "a", InSync: true}, {Node: "b", Behind: at}}}
+	for alive, want := range map[bool]string{true: "check the disk", false: "Start the missing node"} {
+		health := record.Health(func(m *replvol.Member) bool { return alive || m.InSync })
+		var volume Volume
+		volume.State = health.State
+		volume.Message = health.Message
+		if found := Judge(Metrics{Volumes: []Volume{volume}}, at); len(found) != 1 || !strings.Contains(found[0].Step, want) {
+			t.Errorf("node alive %t: %+v", alive, found)
+		}
+	}
+}

@@ -64,6 +64,8 @@ var (
 	NotReady = problem("the API is not ready", "the API is not ready: %s")
 	Folder   = problem("not applied", "not applied: %s")
 	Stuck    = problem("pod starts are stuck", "pod starts are stuck for over %s on this node: %s (delete the pods; if that fails, restart the peer)")
+
+	Unhealthy = problem("this node is unhealthy", "this node is unhealthy: %s (see `peer help node-health`)")
 )
 
 // Problems of a host's network.

@@ -33,6 +33,8 @@ const (
 	// offFor is the same for a clock that is off. It is measured all the time, and when it is right its peer may be needed: a second one
 	// that goes wrong hands over to nobody who should lead nothing.
 	offFor = 15 * time.Second
+	// unhealthyFor is the same for a verdict on a node's health, which has its own quiet time.
+	unhealthyFor = 30 * time.Second
 )
 
 // Balancer looks after one peer's share of leaderships.
@@ -108,19 +110,25 @@ func (b *Balancer) noteUnfit(ctx context.Context) {
 }
 
 // unfitMembers are the peers of which this one has to say that they should lead nothing: itself, when its host is short of something,
-// and from the meta leader those whose clocks are off, because they cannot write it down themselves.
+// and from the meta leader those that are unhealthy or whose clocks are off, because they cannot write it down themselves.
 func (b *Balancer) unfitMembers(ctx context.Context) map[named]reason {
 	unfit := map[named]reason{}
 	node := b.node.Load()
 	if b.Clock.Problem() != "" || node == nil {
 		return unfit
 	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout) // the container runtime may hang
+	defer cancel()
 	short, off := (*node).Short(ctx), map[string]error{}
+	unhealthy := b.Leases.Unfit()
 	if b.Leases.Leads() {
 		off = b.Leases.ClocksOff()
 	}
 	for _, member := range b.Members.Members() {
 		who := named{member.PeerID, member.Name}
+		if why := unhealthy[member.Name]; why != "" && member.Status == membership.Alive {
+			unfit[who] = reason{why, unhealthyFor}
+		}
 		if short != "" && member.PeerID == b.PeerID {
 			unfit[who] = reason{short, shortFor}
 		}

@@ -22,6 +22,7 @@ import (
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
 	"shoal/placement"
+	"shoal/placement/outlier"
 	"shoal/placement/repair"
 )
 
@@ -63,6 +64,9 @@ type Leader struct {
 	held  map[string]bool // zones whose evictions are held back
 	// sawNode has the IDs of the peers whose Nodes the view has had since the last sweep.
 	sawNode sets.Set[string]
+
+	health       outlier.Judge
+	healthJudged time.Time
 }
 
 // Run leads until ctx ends.
@@ -110,6 +114,7 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 			continue
 		}
 		l.judgeNodes(ctx, time.Now())
+		l.judgeHealth(ctx, time.Now())
 		if servers == nil {
 			servers = l.whoServes()
 		}

@@ -72,11 +72,8 @@ func (l *Leader) commit(ctx context.Context, changes []placement.Change) (store.
 	if err != nil {
 		return 0, err
 	}
-	for _, change := range changes {
-		if node, ok := change.Object.(*corev1.Node); ok && change.Verb == placement.UpdateStatus {
-			ready := placement.NodeCondition(node, corev1.NodeReady).Status
-			l.Log.Info("a node's readiness changed because of its lease", "node", node.Name, "ready", ready)
-		}
+	for _, ofNode := range byNode(changes) {
+		l.announce(ofNode[0].Object.(*corev1.Node))
 	}
 	return revision, nil
 }

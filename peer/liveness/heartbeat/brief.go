@@ -18,6 +18,7 @@ import (
 //	<renewed> <seen> <ahead> <clocks> <nodes>
 //
 // Times are nanoseconds. A peer sends brief requests once the leader has offered them on that connection, and only those get a brief response.
+// A brief request repeats the health record of the connection's last JSON request, so a record costs nothing while it does not change.
 
 // told is a response on the wire: the leader's answer, or the reason for a refusal.
 type told struct {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
 )
@@ -46,6 +47,8 @@ type leaderConn struct {
 	owed     int       // responses that are outstanding
 	brief    bool      // the leader has offered brief lines
 	briefing *Briefing // from a late response; kept because the leader does not repeat it
+	// health is the record of the last request on this connection.
+	health *nodehealth.Report
 	// relayedTo is the leader to which the peer relayed the last successful renewal, "" if the peer granted it.
 	relayedTo string
 }
@@ -159,10 +162,11 @@ func (l *leaderConn) ask(ctx context.Context, asked request) (got told, err erro
 	if ctx.Err() != nil { // a write after the deadline would break the connection
 		return got, ctx.Err()
 	}
-	text, err := asked.appendLine(nil, l.brief)
+	text, err := asked.appendLine(nil, l.brief && asked.Health == l.health)
 	if err != nil {
 		return got, err
 	}
+	l.health = asked.Health
 	deadline, _ := ctx.Deadline()
 	if err = l.conn.SetDeadline(deadline); err == nil {
 		_, err = l.conn.Write(text)
@@ -219,6 +223,7 @@ func (s *Server) converse(ctx context.Context, conn net.Conn) {
 	isGuest = isGuest && guest.Guest()
 	var reply []byte
 	var briefed Briefing
+	var health *nodehealth.Report
 	for {
 		text, err := lines.ReadSlice('\n')
 		if err != nil {
@@ -228,6 +233,10 @@ func (s *Server) converse(ctx context.Context, conn net.Conn) {
 		if err != nil {
 			return
 		}
+		if isBrief(text) {
+			asked.Health = health
+		}
+		health = asked.Health
 		var out told
 		if isGuest {
 			if guest.Pace(ctx) != nil {

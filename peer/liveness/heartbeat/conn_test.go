@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
+	"shoal/internal/rules/nodehealth"
 	"shoal/internal/testkit/polling"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/transport"
@@ -269,5 +270,34 @@ func TestNonsenseEndsTheConnection(t *testing.T) {
 	}
 	if times := l.server.Table.Times(); len(times) != 0 {
 		t.Errorf("renewed are %v", times)
+	}
+}
+
+func TestHealthRecordIsSentOnlyWhenItChanges(t *testing.T) {
+	l := newLeader(t, Service)
+	to := l.leaderConn()
+	defer to.close()
+	renew := func(record *nodehealth.Report) (nodehealth.Report, bool) {
+		l.server.Table.Reports(time.Now().Add(reportLasts)) // drops the last record
+		ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
+		defer cancel()
+		must(to.renew(ctx, "leader", request{Node: "one", Now: time.Now(), Health: record}))
+		got, known := l.server.Table.Reports(time.Time{})["one"]
+		return got, known
+	}
+	slow := &nodehealth.Report{Symptoms: map[nodehealth.Cause]nodehealth.Level{nodehealth.DiskSlow: nodehealth.Serious}}
+	healthy := &nodehealth.Report{}
+	for i, record := range []*nodehealth.Report{nil, nil, slow, slow, healthy, healthy} { // a node of 0.5 sends none
+		if got, known := renew(record); known != (record != nil) || known && !got.Equal(*record) {
+			t.Errorf("renewal %d: the leader has %+v, %t; want %+v", i, got, known, record)
+		}
+	}
+	healthy.Singletons = true // shows whether the record is sent again
+	if got, _ := renew(healthy); got.Singletons {
+		t.Error("an unchanged record was sent again")
+	}
+	to.hangUp()
+	if got, _ := renew(healthy); !got.Singletons {
+		t.Error("a new connection got no record")
 	}
 }

@@ -37,7 +37,7 @@ func (s *Server) redirect(ctx context.Context, in request, guest bool) told {
 	ctx, cancel := context.WithTimeout(ctx, lease.RenewTimeout)
 	defer cancel()
 	if guest {
-		in = request{Node: in.Node}
+		in = request{Node: in.Node, Health: in.Health}
 	}
 	out := told{Brief: true, Leader: leader}
 	if err := s.Calls.Post(ctx, leader, relayedPath, relayed{request: in, Guest: guest}, &out.answer); err != nil {

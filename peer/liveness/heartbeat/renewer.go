@@ -11,6 +11,7 @@ import (
 
 	"shoal/consensus/store"
 	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/nodehealth"
 	"shoal/internal/sysmon"
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/lease"
@@ -70,6 +71,8 @@ type Renewer struct {
 	Log    *slog.Logger
 	// Healthy, if set, withholds the renewal by returning an error, so that the node's pods move to other nodes.
 	Healthy func() error
+	// Health, if set, returns the health record that each renewal carries. The pointer must change only when the record does.
+	Health func() *nodehealth.Report
 	// Voucher is nil on a host without that process.
 	Voucher Voucher
 
@@ -209,7 +212,7 @@ func (r *Renewer) renew(ctx context.Context) (requested time.Time, err error) {
 	defer cancel()
 	requested = time.Now()
 	begun := r.Clock.Moment()
-	response, err := r.guest.renew(ctx, request{Node: r.Name, Now: begun.Wall})
+	response, err := r.guest.renew(ctx, request{Node: r.Name, Now: begun.Wall, Health: r.report()})
 	if err != nil {
 		return requested, err
 	}

@@ -185,6 +185,7 @@ func (r *Renewer) renewWith(ctx context.Context, peer, relayTo string) error {
 		return errors.New("the meta shard has no leader")
 	case r.PeerID:
 		r.Table.Renew(r.Name, time.Now(), 0, quarantined)
+		r.Table.noteReport(r.Name, r.report())
 		revoked, err := r.Table.grant(r.Name)
 		if err != nil {
 			return err
@@ -196,7 +197,7 @@ func (r *Renewer) renewWith(ctx context.Context, peer, relayTo string) error {
 		return nil
 	}
 	response, err := r.routes.conn(peer).renew(ctx, peer, request{
-		Node: r.Name, Now: begun.Wall, Seen: r.Store.Exchange(0), Quarantined: quarantined, RelayTo: relayTo,
+		Node: r.Name, Now: begun.Wall, Seen: r.Store.Exchange(0), Quarantined: quarantined, RelayTo: relayTo, Health: r.report(),
 	})
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"shoal/consensus/store"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/liveness/lease"
 	"shoal/peer/transport"
 	"shoal/peer/transport/noderpc"
@@ -31,6 +32,8 @@ type request struct {
 	Quarantined []uint64 `json:"quarantined,omitempty"`
 	// RelayTo is a peer that the caller cannot reach. If that peer leads, the receiver relays the renewal to it.
 	RelayTo string `json:"relayTo,omitempty"`
+	// Health is the node's health record; nil from a witness, and from a node of 0.5.
+	Health *nodehealth.Report `json:"health,omitempty"`
 }
 
 // answer is the leader's response to a renewal.
@@ -118,7 +121,7 @@ func (s *Server) take(ctx context.Context, peerID string, in request) told {
 }
 
 // grant records a renewal, and grants it if a quorum has recently confirmed this peer as the leader. From a guest's request only the node
-// name is used: the clock, the revision and the quarantined replicas are ignored.
+// name and the health record are used: the clock, the revision and the quarantined replicas are ignored.
 func (s *Server) grant(in request, guest bool) (out answer, err error) {
 	now := s.Table.clock.Moment()
 	switch {
@@ -130,6 +133,7 @@ func (s *Server) grant(in request, guest bool) (out answer, err error) {
 		s.Table.Renew(in.Node, time.Now(), in.Now.Sub(now.Wall), in.Quarantined)
 		out.Seen = s.Peer.Exchange(in.Seen)
 	}
+	s.Table.noteReport(in.Node, in.Health)
 	out.Renewed = now.Wall
 	out.Clock = s.Table.verdictAt(now)
 	out.Revoked, err = s.Table.grant(in.Node)

@@ -20,6 +20,8 @@ type Table struct {
 	authority Authority // nil unless this peer is the meta leader
 	// quarantined are the shards with a quarantined replica, by node.
 	quarantined map[string][]uint64
+	reports     map[string]datedReport
+	unfit       map[string]string
 }
 
 // Authority is *consensus.Authority.
@@ -29,7 +31,7 @@ type Authority interface {
 
 // NewTable returns an empty table of a peer with the given clock.
 func NewTable(c *clock.Clock) *Table {
-	return &Table{clock: c, quarantined: map[string][]uint64{}}
+	return &Table{clock: c, quarantined: map[string][]uint64{}, reports: map[string]datedReport{}}
 }
 
 // Renew records a renewal, how far the node's clock was ahead of this peer's, and which replicas are quarantined on the node.
@@ -58,6 +60,10 @@ func (t *Table) Judge(authority Authority, lost map[string]bool, nodes int) {
 	defer t.mu.Unlock()
 	t.authority = authority
 	t.renewed.Judged(lost, nodes)
+	if authority == nil {
+		clear(t.reports)
+		t.unfit = nil
+	}
 }
 
 // Leads reports whether this peer is the meta leader, and a quorum has just confirmed that.

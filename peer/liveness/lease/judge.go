@@ -1,10 +1,12 @@
 package lease
 
 import (
+	"cmp"
 	"time"
 
 	"shoal/consensus/bugs"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/repair"
 )
@@ -23,6 +25,8 @@ type Judge struct {
 	pauses pauses
 	// Full peers and guests are postponed separately, so that guests cannot delay the verdict on a full peer.
 	peers, guests patience
+	// withheld is since when the renewals of each node that has failed its health probes are refused.
+	withheld map[string]time.Time
 }
 
 // NewJudge returns the judge of a term that begins now.
@@ -45,6 +49,7 @@ type Judgement struct {
 // renewed is a copy of the table's times, which Look modifies. restarting holds the nodes that have announced a restart, and failed the
 // nodes that gossip has declared failed. now is on the table's clock. wall is the same instant on the clock that timestamps Nodes.
 func (j *Judge) Look(view *placement.View, renewed map[string]time.Time, restarting, failed map[string]bool, now, wall time.Time) Judgement {
+	j.withhold(view, renewed, now)
 	since := j.discountPauses(renewed, now)
 	names, peers := make([]string, 0, len(view.Slots())), 0
 	quiet, heard := map[string]bool{}, map[string]bool{}
@@ -57,7 +62,8 @@ func (j *Judge) Look(view *placement.View, renewed map[string]time.Time, restart
 		if min(now.Sub(last), now.Sub(since)) > HeardWithin {
 			quiet[node.Name] = true
 		}
-		if node.Lost() && last.After(since) && now.Sub(last) < j.Repair.LeaseTimeout && !bugs.On(bugs.EvictHeard) {
+		_, withheld := j.withheld[node.Name]
+		if node.Lost() && !withheld && last.After(since) && now.Sub(last) < j.Repair.LeaseTimeout && !bugs.On(bugs.EvictHeard) {
 			heard[node.Name] = true
 		}
 	}
@@ -74,7 +80,28 @@ func (j *Judge) Look(view *placement.View, renewed map[string]time.Time, restart
 	}
 	j.nodes.Heard = heard
 	plan := j.nodes.PlanNodes(view, renewed, j.Repair, wall)
-	return Judgement{Changes: plan.Changes, Lost: repair.Broken(view, plan), Nodes: peers}
+	lost := repair.Broken(view, plan)
+	for name := range j.withheld {
+		lost[name] = true
+	}
+	return Judgement{Changes: plan.Changes, Lost: lost, Nodes: peers}
+}
+
+// withhold ignores the renewals of the nodes that are nodehealth.Fenced, from the look on that begins to refuse them. Their leases then expire like
+// that of an isolated node, so all fencing deadlines hold.
+func (j *Judge) withhold(view *placement.View, renewed map[string]time.Time, now time.Time) {
+	before := j.withheld
+	j.withheld = map[string]time.Time{}
+	for _, node := range view.Troubled() {
+		if nodehealth.StateOf(node.Object) != nodehealth.Fenced {
+			continue
+		}
+		since := cmp.Or(before[node.Name], now)
+		j.withheld[node.Name] = since
+		if renewed[node.Name].After(since) {
+			renewed[node.Name] = since
+		}
+	}
 }
 
 // discountPauses moves the times of renewals forward by the judge's own pauses. It returns the beginning of the term, moved in the same way.

@@ -13,6 +13,7 @@ import (
 
 	"shoal/internal/rules/deadlines"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/repair"
 )
@@ -199,4 +200,23 @@ func TestHeardNodeIsSparedEvictionsForABoundedTime(t *testing.T) {
 	want("heard by the new leader", false)
 	c.run(repair.Reprieve)
 	want("heard, but never ready", true)
+}
+
+// A failed node has just been granted a lease. It must get the whole lease to fence its pods, and no reprieve for its renewals.
+func TestFailedNodeLosesItsLeaseLikeAnIsolatedOne(t *testing.T) {
+	c := newCourt(3, 0)
+	c.run(5 * time.Second)
+	node, _ := c.view.Node("p01")
+	failed := node.Object.DeepCopy()
+	nodehealth.Verdict{State: nodehealth.Fenced}.Apply(failed, c.now)
+	c.view.Upsert(failed)
+	begun := c.now
+	if lost := c.judge.Look(c.view, maps.Clone(c.renewed), nil, nil, c.now, c.now).Lost; len(lost) != 1 || !lost["p01"] {
+		t.Errorf("refused are the renewals of %v", lost)
+	}
+	c.run(10 * time.Second)
+	c.wantMarked(t, begun, deadlines.Lost, "p01")
+	if !placement.HasTaint(node.Object, corev1.TaintNodeUnreachable, corev1.TaintEffectNoExecute) {
+		t.Errorf("the taints are %v", node.Object.Spec.Taints)
+	}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/rules/nodehealth"
 )
 
 // Ports at which tools and load balancers look for a kube-proxy: whether it is well, and on the host itself how it works.
@@ -46,7 +48,7 @@ func (h *ProxyHealth) setBehind(behind bool) {
 func (h *ProxyHealth) setNode(node *corev1.Node, gone bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.leaving = gone || node.DeletionTimestamp != nil ||
+	h.leaving = gone || node.DeletionTimestamp != nil || nodehealth.Of(node).ShedsClients() ||
 		slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == leavingTaint })
 }
 

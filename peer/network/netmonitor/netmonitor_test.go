@@ -154,3 +154,22 @@ func TestNeighborsAreFewAndCoverAllLiveNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestEchoTargetsIncludeFullPeersAndNoLostNode(t *testing.T) {
+	var nodes []*corev1.Node
+	var members []membership.Member
+	for i := range 20 {
+		id := fmt.Sprint(i)
+		address := netip.MustParseAddrPort("192.0.2.1:7443")
+		members = append(members, membership.Member{PeerID: id, Status: membership.Alive, Address: address, Guest: i%5 != 0})
+		nodes = append(nodes, &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: id, Annotations: map[string]string{records.PeerAnnotation: id}},
+			Spec:       corev1.NodeSpec{PodCIDR: "10.32." + id + ".0/24"},
+		})
+	}
+	nodes[1].Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
+	got := fmt.Sprint(EchoTargets(netip.MustParsePrefix("10.32.0.0/24"), nodes, members))
+	if want := "[{2 10.32.2.1} {3 10.32.3.1} {5 10.32.5.1} {10 10.32.10.1}]"; got != want {
+		t.Errorf("the targets are %s, want %s", got, want)
+	}
+}

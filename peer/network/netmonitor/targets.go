@@ -12,7 +12,9 @@ import (
 	"shoal/mesh/netcheck"
 	"shoal/mesh/relay"
 	"shoal/mesh/services"
+	"shoal/peer/health/probes"
 	"shoal/peer/state/records"
+	"shoal/placement"
 )
 
 // A check costs the same in a cluster of any size.
@@ -23,6 +25,33 @@ const (
 
 // Neighbors are the live nodes whose pod CIDRs follow own, in a ring. So every node is the target of some other nodes. PURE.
 func Neighbors(own netip.Prefix, nodes []*corev1.Node, members []membership.Member) []netcheck.Node {
+	ring := ringAfter(own, nodes, members)
+	return ring[:min(len(ring), maxNodes)]
+}
+
+// EchoTargets are the next two nodes of the ring, and the next two full peers: guests alone cannot make a tunnel seem dead. Nodes behind NAT are left
+// out, because their packets depend on a relay. PURE.
+func EchoTargets(own netip.Prefix, nodes []*corev1.Node, members []membership.Member) (targets []probes.Neighbor) {
+	const wanted = 2
+	full := map[string]bool{}
+	for _, member := range members {
+		full[member.PeerID] = !member.Guest
+	}
+	peers := 0
+	for _, node := range ringAfter(own, nodes, members) {
+		if !node.PeerPort.IsValid() || len(targets) >= wanted && (!full[node.PeerID] || peers >= wanted) {
+			continue
+		}
+		targets = append(targets, probes.Neighbor{PeerID: node.PeerID, Address: node.Address})
+		if full[node.PeerID] {
+			peers++
+		}
+	}
+	return targets
+}
+
+// ringAfter leaves out lost nodes. One that was fenced for its tunnel is alive in gossip, and would make the checks of healthy nodes fail.
+func ringAfter(own netip.Prefix, nodes []*corev1.Node, members []membership.Member) []netcheck.Node {
 	alive := map[string]netip.AddrPort{}
 	for _, member := range members {
 		if member.Status == membership.Alive && member.Belongs() {
@@ -34,7 +63,7 @@ func Neighbors(own netip.Prefix, nodes []*corev1.Node, members []membership.Memb
 		peerID := node.Annotations[records.PeerAnnotation]
 		address, isAlive := alive[peerID]
 		pods, err := netip.ParsePrefix(node.Spec.PodCIDR)
-		if !isAlive || err != nil || pods == own {
+		if !isAlive || err != nil || pods == own || (&placement.Node{Object: node}).Lost() {
 			continue
 		}
 		if relay.Leads(address) {
@@ -44,7 +73,7 @@ func Neighbors(own netip.Prefix, nodes []*corev1.Node, members []membership.Memb
 	}
 	order.By(ring, func(a, b *netcheck.Node) int { return a.Address.Compare(b.Address) })
 	next, _ := slices.BinarySearchFunc(ring, own.Addr(), func(n netcheck.Node, own netip.Addr) int { return n.Address.Compare(own) })
-	return slices.Concat(ring[next:], ring[:next])[:min(len(ring), maxNodes)]
+	return slices.Concat(ring[next:], ring[:next])
 }
 
 // APITargets are the targets that the kubernetes Service determines. own is the endpoint that this node would have. PURE.

@@ -93,6 +93,7 @@ type Config struct {
 type Owner struct {
 	cfg      Config
 	pressure atomic.Bool
+	inodes   atomic.Bool  // see FewInodes
 	cached   atomic.Int64 // bytes of unused, pulled images at the last listing
 
 	// mu is held while anything is deleted, so that concurrent writers do not each free space for the same shortage.
@@ -137,6 +138,9 @@ func (o *Owner) Attach(registry Registry, history Trimmer) {
 // Pressure reports whether the last round has left a disk below its eviction threshold.
 func (o *Owner) Pressure() bool { return o.pressure.Load() }
 
+// FewInodes reports whether the latest pressure was for lack of inodes, and not of space.
+func (o *Owner) FewInodes() bool { return o.inodes.Load() }
+
 // Round takes the steps that the disks need now, and reports whether the node must evict a pod. Calls must not overlap.
 func (o *Owner) Round(ctx context.Context) (evict bool, err error) {
 	o.mu.Lock()
@@ -151,6 +155,7 @@ func (o *Owner) Round(ctx context.Context) (evict bool, err error) {
 		p.tend(ctx)
 		if p.pressed() {
 			pressure = true
+			o.inodes.Store(p.free() >= p.Marks.Evict)
 			urgent = urgent || p.free() < p.Marks.Evict/2
 		}
 	}

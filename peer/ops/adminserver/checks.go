@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"shoal/internal/netreport"
+	"shoal/internal/rules/nodehealth"
 	"shoal/mesh/membership"
 	"shoal/peer/health/problems"
 	"shoal/peer/node"
@@ -74,6 +75,16 @@ func (p *Peer) networkProblems() []string {
 	if serving := p.serves.Load(); serving != nil && serving.Node != nil {
 		if problem := serving.Node.NetworkProblem(); problem != "" {
 			return []string{problems.PodNetwork.Say(problem)}
+		}
+	}
+	return nil
+}
+
+// healthProblems has the worst symptom of this node's health record, which needs no quorum.
+func (p *Peer) healthProblems() []string {
+	if serving := p.serves.Load(); serving != nil && serving.Node != nil {
+		if cause, level := serving.Node.Health().Report().Worst(); level >= nodehealth.Warning {
+			return []string{problems.Unhealthy.Say(cause.Symptom())}
 		}
 	}
 	return nil

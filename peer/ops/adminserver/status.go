@@ -134,7 +134,7 @@ func (s State) hostProblems() (found []string) {
 	if ends := s.Self.Cluster().CA.NotAfter; ends.Sub(s.Clock.Now()) < expiry.CANotice {
 		found = append(found, problems.CAEnds.Say(ends.Format(time.DateOnly)))
 	}
-	return slices.Concat(found, s.networkProblems(), s.stuckStarts())
+	return slices.Concat(found, s.healthProblems(), s.networkProblems(), s.stuckStarts())
 }
 
 // serves reports whether this peer does what it is there for, and else why not.

@@ -25,6 +25,9 @@ var (
 	EvictAfter = stored(Setting{Name: "evict-after",
 		Help: "How long replicas stay on an unreachable node by default. Other pods stay this long, and at least 5m."},
 		toleration, ownRecord("/shoal/evict-after", "after", deadlines.Toleration))
+	AvoidUnhealthyNodes = stored(Setting{Name: "avoid-unhealthy-nodes",
+		Help: "Moves leadership, pods and volumes away from a node that fails its health probes. Off: only reports it."},
+		onOff, ownRecord("/shoal/avoid-unhealthy-nodes", "on", true))
 	Rebalance = custom(Setting{Name: "rebalance",
 		Help: "Moves poorly placed pods to better nodes, within their disruption budgets: off, once or always."})
 	Reload = stored(Setting{Name: "reload",

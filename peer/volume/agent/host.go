@@ -16,7 +16,6 @@ import (
 	"reflect"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	rpc "github.com/container-storage-interface/spec/lib/go/csi"
@@ -84,9 +83,9 @@ type Host struct {
 	chores     workqueue.TypedRateLimitingInterface[string] // volumes with something to write down or to wait for
 	backupsDue chan struct{}
 	straysDue  chan struct{}
-	backingUp  sync.Mutex                // held for the backup of a group
-	needed     chan struct{}             // the program is
-	probeBegan atomic.Pointer[time.Time] // nil unless a probe of the data directory is running
+	backingUp  sync.Mutex    // held for the backup of a group
+	needed     chan struct{} // the program is
+	hung       sync.Map      // see noteHung
 
 	mu      sync.Mutex
 	api     API

@@ -175,7 +175,7 @@ func (h *Host) listen(ctx context.Context, conn *control.Conn) {
 		}
 		switch {
 		case r.Status != nil:
-			h.probeIfHung(r.Volume, r.Status)
+			h.noteHung(r.Volume, r.Status)
 			h.mu.Lock()
 			l := h.entry(r.Volume)
 			grown := l.status.Device != "" && r.Status.Size > l.status.Size

@@ -11,6 +11,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/state/records"
 	"shoal/peer/state/setting"
 	"shoal/placement/replvol"
@@ -104,7 +105,8 @@ func (p *pass) take(ctx context.Context, r *replvol.Record, step replvol.Step) e
 // tidy does for hosts what they cannot do any more, and keeps a volume that is being filled beside its source.
 func (p *pass) tidy(r *replvol.Record, replaceAfter time.Duration) {
 	r.ForgetRemoved(func(m *replvol.Member) bool { return !p.members[m.Host] }, p.alive, p.now)
-	if user := r.Member(r.UsedBy); user != nil && !p.alive(user) {
+	// A host that was fenced for its health is alive, and a release would take the volume from a pod that could not move.
+	if user := r.Member(r.UsedBy); user != nil && !p.alive(user) && nodehealth.StateOf(p.nodeOf[user.Host]) == "" {
 		if h := p.hostByID(user.Host); h == nil || p.now.Sub(h.Down) >= replaceAfter {
 			r.Release()
 		}

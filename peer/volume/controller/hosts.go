@@ -14,6 +14,7 @@ import (
 	helpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/state/records"
 	"shoal/placement"
 	"shoal/placement/departure"
@@ -57,6 +58,7 @@ func (p *pass) findHosts(ctx context.Context) error {
 		if node, err := p.nodes.Get(peer.Name); err == nil && node.Annotations[records.PeerAnnotation] == id {
 			offer := replvol.OfferOf(node)
 			p.nodeOf[id], h.Zone, h.Free, h.Unable, h.Down = node, node.Labels[corev1.LabelTopologyZone], offer.Room, offer.Lacks != "", downSince(node)
+			h.Degraded = nodehealth.Of(node).ShedsVolumes()
 			if offer.ShuttingDown {
 				h.ReturnsBy = h.Down.Add(rebootAllowance)
 			}

@@ -1,0 +1,97 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"shoal/internal/rules/nodehealth"
+	"shoal/peer/health/probes"
+	"shoal/peer/host/datadir"
+	"shoal/runtime/pods"
+)
+
+// The times between two echo requests keep the probe below a tenth of a node's idle traffic. A guest has no raft and no gossip.
+const (
+	peerEchoEvery  = 2 * time.Second
+	guestEchoEvery = 5 * time.Second
+)
+
+// connectedWithin is the silence of the meta leader from which a node counts as isolated. It outlasts an election.
+const connectedWithin = 4 * time.Second
+
+// newHealthMonitor creates the monitor that keeps the node's health record.
+func (g *base) newHealthMonitor(agent *pods.Agent, gauge *gauge) *probes.Monitor {
+	c := g.cfg
+	config := probes.Config{
+		Host: c.Platform.Probed, Pods: probedPods{agent, g.client}, EchoEvery: peerEchoEvery, Log: c.Log,
+		Helpers:   map[nodehealth.Cause]probes.Helper{nodehealth.RuntimeUnresponsive: gauge},
+		Neighbors: func() []probes.Neighbor { return c.EchoTargets(g.network.CIDR) },
+		Connected: func() bool { return c.Clock.HeardWithin(connectedWithin) },
+	}
+	if config.Host == nil {
+		config.Host = &probes.Linux{DataDir: g.dir(), VolumeDir: datadir.Dir(c.DataDir).Copies(), Tunnel: g.network.Tunnel}
+	}
+	if host, isReal := g.engine.(hostRuntime); isReal && host.daemon != nil {
+		config.Helpers[nodehealth.RuntimeUnresponsive] = host.daemon
+	}
+	maps.Copy(config.Helpers, c.Helpers)
+	if c.Feeder != nil {
+		config.EchoEvery = guestEchoEvery
+	}
+	return probes.New(config)
+}
+
+// probedPods is probes.Pods.
+type probedPods struct {
+	*pods.Agent
+	client *client
+}
+
+// HasFencedPods implements probes.Pods. It asks the API, because an agent that waits for a hung disk learns of no deletion.
+func (p probedPods) HasFencedPods(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*askTimeout)
+	defer cancel()
+	return slices.ContainsFunc(p.Fenceable(), func(pod *corev1.Pod) bool {
+		stored, err := read(ctx, p.client, func(ctx context.Context, api *kubernetes.Clientset, at string) (*corev1.Pod, error) {
+			return api.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{ResourceVersion: at})
+		})
+		if err != nil {
+			return !apierrors.IsNotFound(err) && pod.DeletionTimestamp == nil
+		}
+		return stored.UID == pod.UID && stored.DeletionTimestamp == nil
+	})
+}
+
+// monitorHealth keeps the health record until ctx ends.
+func (n *Node) monitorHealth(ctx context.Context) error {
+	monitor := n.status.health
+	if host, isReal := monitor.Host.(*probes.Linux); isReal {
+		if err := host.Open(); err != nil {
+			n.cfg.Log.Warn("the tunnel's health is not measured", "error", err)
+			monitor.Neighbors = func() []probes.Neighbor { return nil }
+		} else {
+			defer host.Close()
+		}
+	}
+	return monitor.Run(ctx)
+}
+
+// Health returns the monitor of the node's health record.
+func (n *Node) Health() *probes.Monitor { return n.status.health }
+
+// staysFenced reports whether a lost node must not report itself ready, because it has failed. The taint alone does not decide: a meta leader of
+// 0.5 would never remove it.
+func (s *status) staysFenced(stored *corev1.Node) bool {
+	if nodehealth.StateOf(stored) != nodehealth.Fenced {
+		return false
+	}
+	_, level := s.health.Report().Worst()
+	return level >= nodehealth.Critical
+}

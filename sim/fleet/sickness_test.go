@@ -1,0 +1,249 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	health "shoal/internal/rules/nodehealth"
+	"shoal/internal/testkit/polling"
+	"shoal/peer/health/alerts"
+)
+
+// illness is a lasting fault with the verdict on a host that has it alone.
+type illness struct {
+	fault Fault
+	cause health.Cause
+	state health.State
+}
+
+var illnesses = []illness{
+	{BlockedTunnel, health.TunnelDown, health.Fenced},
+	{SlowDisk, health.DiskSlow, health.Degraded},
+	{DiskStall, health.DiskStalled, health.Fenced},
+	{FailingDisk, health.DiskFailed, health.Fenced},
+	{PacketLoss, health.PacketLoss, health.Degraded},
+	{HungRuntime, health.RuntimeUnresponsive, health.Fenced},
+	{NoDescriptors, health.NoFileDescriptors, health.Fenced},
+	{FailingStarts, health.PodStartsFail, health.Degraded},
+}
+
+// TestOneSickHost requires service while a fault lasts. SHOAL_FLEET_SICK=all crosses every fault with the meta leader, a leader of data shards,
+// a guest, which leads nothing, and all hosts.
+func TestOneSickHost(t *testing.T) {
+	all := os.Getenv("SHOAL_FLEET_SICK") == "all"
+	run := func(name string, fast bool, test func(*trial)) {
+		if all || fast {
+			t.Run(name, func(t *testing.T) { inTrial(t, 3, test) })
+		}
+	}
+	for _, ill := range illnesses {
+		run(ill.fault.Name+"/leader", ill.cause == health.TunnelDown, func(t *trial) { t.fallsIll(ill, Leader) })
+		run(ill.fault.Name+"/follower", false, func(t *trial) { t.fallsIll(ill, Follower) })
+		run(ill.fault.Name+"/guest", false, func(t *trial) { t.fallsIll(ill, Guests) })
+		if ill.cause != health.PacketLoss { // which makes leases expire too; TestOnlyOutliersAreActedOn has the rule
+			run(ill.fault.Name+"/all", false, func(t *trial) { t.harmless(ill.fault, t.Machines()) })
+		}
+	}
+	run("busy disk", false, func(t *trial) { t.harmless(BusyDisk, t.choose(Follower)) })
+	run("setting off", false, func(t *trial) {
+		t.must(t.Set(t.Context(), t.a, "avoid-unhealthy-nodes", "off"))
+		t.harmless(BlockedTunnel, t.choose(Follower))
+	})
+	run("pinned singleton", false, (*trial).keepsPinnedSingleton)
+}
+
+// warmUp waits until every tunnel probe has had a reply, and data shards are led by every peer.
+func warmUp() { time.Sleep(30 * time.Second) } // wall time: none, the caller is in a bubble
+
+func (t *trial) fallsIll(ill illness, target Target) {
+	ctx := t.Context()
+	if target == Guests {
+		t.must(t.AddGuests(ctx, 1))
+		t.must(t.Set(ctx, t.a, "guest-namespaces", "*"))
+	}
+	warmUp()
+	victims := t.choose(target)
+	sick := victims[0]
+	t.must(t.run.stock(ctx, sick))
+	if ill.cause == health.NoFileDescriptors && target == Leader { // it cannot dial its successor, and so becomes unreachable
+		ill.state = health.Recovering
+	}
+	if sick == t.a {
+		t.a = t.b
+	}
+	stay := slices.DeleteFunc(sick.instances(), func(i instance) bool {
+		return !slices.ContainsFunc([]string{kindPinned, kindJob, kindBare}, func(kind string) bool { return strings.Contains(i.pod, "/"+kind) })
+	})
+	func() {
+		begun := time.Now()
+		ill.fault.begin(t.Fleet, victims)
+		defer ill.fault.end(t.Fleet, victims)
+		t.deploy("early") // some of its pods are bound to the sick host
+		polling.Until(t.T, time.Second, 100*time.Second, "the cluster avoids "+sick.Name, func(ctx context.Context) error {
+			return t.avoids(ctx, sick, ill)
+		})
+		t.Logf("avoided after %s", time.Since(begun).Round(time.Second))
+		t.deploy("late")
+		polling.Until(t.T, time.Second, time.Minute, "all replicas are ready", func(ctx context.Context) error { return t.serves(ctx, sick) })
+		t.staysCalm(sick, ill)
+	}()
+	polling.Until(t.T, time.Second, 4*time.Minute, sick.Name+" is readmitted", func(ctx context.Context) error {
+		return t.verdicts(ctx, func(_ string, v health.Verdict) bool { return v == health.Verdict{} })
+	})
+	t.converges("the fault")
+	t.stillRun(stay)
+}
+
+// deploy creates a Deployment of four replicas. It retries, because the fault may cause an election.
+func (t *trial) deploy(name string) {
+	// wall time: none, the caller is in a bubble
+	polling.Until(t.T, time.Second, time.Minute, "creating "+name, func(ctx context.Context) error {
+		return t.api(func(client kubernetes.Interface) error {
+			_ = create(ctx, client, kindReplica, name, nil) // the patch fails unless it exists
+			_, err := client.AppsV1().Deployments(stockNamespace).Patch(ctx, name, "application/merge-patch+json", []byte(`{"spec":{"replicas":4}}`),
+				metav1.PatchOptions{})
+			return err
+		})
+	})
+}
+
+func (t *trial) verdicts(ctx context.Context, expected func(node string, v health.Verdict) bool) error {
+	return t.api(func(client kubernetes.Interface) error {
+		nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		for _, node := range nodes.Items {
+			if v := health.Of(&node); !expected(node.Name, v) {
+				return fmt.Errorf("the verdict on %s is %+v", node.Name, v)
+			}
+		}
+		return nil
+	})
+}
+
+// avoids requires the verdict, no leadership, and a status that names the sick host with its cause, and no other host.
+func (t *trial) avoids(ctx context.Context, sick *Machine, ill illness) error {
+	want := map[string]health.Verdict{sick.Name: {State: ill.state, Cause: ill.cause}}
+	if err := t.verdicts(ctx, func(node string, v health.Verdict) bool { return v == want[node] }); err != nil {
+		return err
+	}
+	for shard, group := range t.groups() {
+		if group.Leader == sick.ID() {
+			return fmt.Errorf("%s leads shard %d", sick.Name, shard)
+		}
+	}
+	status, err := t.admin(t.a).Diagnose(ctx)
+	if err != nil {
+		return err
+	}
+	names := func(c alerts.Condition) bool {
+		return c.About.Name == sick.Name && strings.Contains(c.Summary+c.Detail, ill.cause.Symptom())
+	}
+	if !slices.ContainsFunc(status.Conditions, names) ||
+		slices.ContainsFunc(status.Conditions, func(c alerts.Condition) bool { return c.About.Kind == "Node" && c.About.Name != sick.Name }) {
+		return fmt.Errorf("status says %+v", status.Conditions)
+	}
+	return nil
+}
+
+// serves requires that every pod that can move is ready, and that the sick host got none after its verdict.
+func (t *trial) serves(ctx context.Context, sick *Machine) error {
+	return t.api(func(client kubernetes.Interface) error {
+		pods, err := client.CoreV1().Pods(stockNamespace).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		ready := map[string]int{}
+		for _, pod := range pods.Items {
+			kind, _, _ := strings.Cut(pod.Name, "-")
+			if podReady(&pod) && pod.DeletionTimestamp == nil && (kind != "late" || pod.Spec.NodeName != sick.Name) {
+				ready[kind]++
+			}
+		}
+		if ready["early"] != 4 || ready["late"] != 4 || ready[kindReplica] != 1 || ready[kindSingleton] != 1 {
+			return fmt.Errorf("ready are %v:%s", ready, t.run.plan.Workload.waiting(ctx, client))
+		}
+		return t.run.plan.Workload.settled(ctx, client)
+	})
+}
+
+// staysCalm requires, for three rounds of the balancer, that the sick host gets no leadership back, and delays no write.
+func (t *trial) staysCalm(sick *Machine, ill illness) {
+	for range 15 {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // wall time: none, the caller is in a bubble
+		if err := t.hasQuorum(ctx); err != nil {
+			t.Errorf("writes to all shards take over a second: %v", err)
+		}
+		<-ctx.Done()
+		cancel()
+		for shard, group := range t.groups() {
+			if group.Leader == sick.ID() {
+				t.Errorf("under %s, %s leads shard %d again", ill.fault.Name, sick.Name, shard)
+			}
+		}
+	}
+}
+
+func (t *trial) stillRun(containers []instance) {
+	if len(containers) == 0 {
+		t.Error("no container was watched")
+	}
+	for _, i := range containers {
+		if !slices.Contains(i.machine.instances(), i) || !slices.Contains(i.machine.engine.RunningPods(), i.uid) {
+			t.Errorf("%s was stopped on %s", i.pod, i.machine.Name)
+		}
+	}
+}
+
+// harmless requires that a fault stops no container and taints no node, also while the hosts recover.
+func (t *trial) harmless(fault Fault, victims []*Machine) {
+	warmUp()
+	before := slices.Concat(t.a.instances(), t.b.instances(), t.c.instances())
+	fault.begin(t.Fleet, victims)
+	<-time.After(80 * time.Second) // wall time: none, the caller is in a bubble
+	fault.end(t.Fleet, victims)
+	polling.Until(t.T, time.Second, time.Minute, "no symptom is left", func(ctx context.Context) error {
+		return t.verdicts(ctx, func(node string, v health.Verdict) bool {
+			if v.State != "" {
+				t.Errorf("%s is %s", node, v.State)
+			}
+			return v.Cause == ""
+		})
+	})
+	t.converges("the fault")
+	polling.Until(t.T, time.Second, time.Minute, "no pod is frozen", func(context.Context) error {
+		if frozen := slices.Concat(t.a.engine.FrozenPods(), t.b.engine.FrozenPods(), t.c.engine.FrozenPods()); len(frozen) > 0 {
+			return fmt.Errorf("frozen are %v", frozen)
+		}
+		return nil
+	})
+	t.stillRun(before)
+}
+
+// keepsPinnedSingleton requires that a failed host is not fenced while that would freeze a pod that fits nowhere else. The others leave.
+func (t *trial) keepsPinnedSingleton() {
+	t.must(t.run.stock(t.Context(), t.b))
+	t.must(t.api(func(client kubernetes.Interface) error {
+		return create(t.Context(), client, kindSingleton, "anchored", map[string]string{corev1.LabelHostname: t.b.Name})
+	}))
+	warmUp()
+	stay := slices.DeleteFunc(t.b.instances(), func(i instance) bool { return !strings.Contains(i.pod, "anchored") })
+	ill := illness{BlockedTunnel, health.TunnelDown, health.Failed}
+	ill.fault.begin(t.Fleet, []*Machine{t.b})
+	polling.Until(t.T, time.Second, time.Minute, "the host has failed", func(ctx context.Context) error { return t.avoids(ctx, t.b, ill) })
+	t.staysCalm(t.b, ill)
+	t.stillRun(stay)
+	if left := t.b.missingKinds(); !slices.Equal(left, []string{kindReplica, kindSingleton}) {
+		t.Errorf("these kinds of pods have left: %v", left)
+	}
+}
