@@ -142,7 +142,6 @@ var exempt = map[string][]string{
 		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation", "peer/network/netmonitor records.PeerAnnotation",
 		"peer/ops/evacuate localvolume.MigrationLabel", "internal/rules/localvolume MigratedFrom",
 		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
-		"peer/ops/trust records.PeerAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {
