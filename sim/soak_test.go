@@ -2,12 +2,13 @@ package sim
 
 import (
 	"context"
-	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"shoal/internal/testkit/testseed"
 )
 
 // TestDrawnSeeds simulates clusters that are drawn from a few fixed seeds, and from as many fresh seeds as SHOAL_SIM_FRESH says; `just sim` asks
@@ -19,7 +20,7 @@ func TestDrawnSeeds(t *testing.T) {
 		if err != nil || seeds < 1 {
 			t.Fatalf("SHOAL_SIM_FRESH is %q; expected: how many seeds", text)
 		}
-		drawn(t, "fresh", rand.Uint64N(1_000_000_000), seeds) // unseeded: a search, on request
+		drawn(t, "fresh", testseed.Rand(t).Uint64N(1_000_000_000), seeds)
 	}
 }
 
