@@ -77,6 +77,7 @@ func TestTallyCountsBlocksOnce(t *testing.T) {
 }
 
 func TestReserveOfALargeDiskIsBounded(t *testing.T) {
+	t.Setenv(SharedDiskVariable, "")
 	for size, want := range map[int64]int64{1000 << 20: 100 << 20, 4 << 40: 10 << 30} {
 		if got := Reserves(nil).Of(Usage{Size: size}); got != want {
 			t.Errorf("a disk of %s keeps %s free, want %s", Bytes(size), Bytes(got), Bytes(want))
