@@ -17,24 +17,35 @@ func gcPercent() int {
 	return int(sample[0].Value.Uint64())
 }
 
+// collect runs the collector, and waits for the cleanups that it has queued.
+func collect(t *testing.T) {
+	t.Helper()
+	runtime.GC()
+	polling.Soon(t, "the cleanups have run", func(context.Context) error {
+		samples := []metrics.Sample{{Name: "/gc/cleanups/queued:cleanups"}, {Name: "/gc/cleanups/executed:cleanups"}}
+		metrics.Read(samples)
+		if left := samples[0].Value.Uint64() - samples[1].Value.Uint64(); left != 0 {
+			return fmt.Errorf("%d are left", left)
+		}
+		return nil
+	})
+}
+
 func TestCollectorIsRestored(t *testing.T) {
-	await := func(want int) {
-		t.Helper()
-		polling.Soon(t, "the collector's setting is restored", func(context.Context) error {
-			runtime.GC()
-			if got := gcPercent(); got != want {
-				return fmt.Errorf("it is %d, want %d", got, want)
-			}
-			return nil
-		})
-	}
+	collect(t) // for the cleanup of this package's init
 	defer debug.SetGCPercent(debug.SetGCPercent(70))
-	await(70) // the cleanup of this package's init leaves a chosen setting alone
 	deferCollection()
 	if got := gcPercent(); got != deferredPercent {
 		t.Fatalf("the setting is %d before the first collection", got)
 	}
-	await(70)
+	if collect(t); gcPercent() != 70 {
+		t.Errorf("the setting is %d after the first collection, want 70", gcPercent())
+	}
+	deferCollection()
+	debug.SetGCPercent(50)
+	if collect(t); gcPercent() != 50 {
+		t.Errorf("the command has chosen 50, but the setting is %d", gcPercent())
+	}
 }
 
 func TestIsEnglish(t *testing.T) {
