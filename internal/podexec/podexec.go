@@ -36,6 +36,11 @@ const (
 	Extract Op = "extract"
 	// Kill sends Signal to the container's main process. Nodes of version 0.4 refuse it.
 	Kill Op = "kill"
+	// ListDisplaced writes the files at or below Path that deliveries have displaced, as a JSON list of delivery.Displaced. RestoreDisplaced also
+	// puts them back, and needs ID. Yield lets the next delivery overwrite the file Path. Nodes of version 0.5 refuse all three.
+	ListDisplaced    Op = "list-displaced"
+	RestoreDisplaced Op = "restore-displaced"
+	Yield            Op = "yield"
 )
 
 // Completed is the exit code with which all operations but Exec succeed. A client cannot tell the exit code 0 from a lost connection.
@@ -62,6 +67,8 @@ type Request struct {
 	Follow bool `json:"follow,omitempty"`
 	// Chown gives written files to the container's user.
 	Chown bool `json:"chown,omitempty"`
+	// ID selects displaced files.
+	ID string `json:"id,omitempty"`
 
 	// Signal is a name, with or without SIG, or a number.
 	Signal string `json:"signal,omitempty"`

@@ -233,6 +233,9 @@ func (p *Snapshot) blocked(pod *corev1.Pod) (diagnosis, bool) {
 			if strings.Contains(waiting.Message, "runAsNonRoot") {
 				d.step = "Set securityContext.runAsUser to a numeric ID other than 0, or use an image that runs as such a user."
 			}
+			if strings.Contains(waiting.Message, "copy files to ") && strings.Contains(waiting.Message, "no space left on device") {
+				d.step = "Raise the size of the full volume, or delete files in it. The pod retries automatically."
+			}
 			if missing, found := missingReference(pod, waiting.Message); found {
 				d.fix, d.step = missing.object, missing.step
 			}

@@ -253,8 +253,9 @@ func build(g *base, s *podResources) (*Node, error) {
 		}
 	}
 	measured := stats.New(g.host, stats.Config{Pods: agent.Pods, VolumeUsage: s.volumes.Usage, Placed: s.volumes.Placed, LogDir: agent.LogDir})
+	deliveries, _ := s.volumes.(kubelet.Deliveries) // a simulated machine has no files
 	served, err := kubelet.New(kubelet.Config{
-		Agent: agent, Streams: g.engine, Stats: measured, Archive: g.logs, HostLogs: "/var/log", Logger: c.Log,
+		Agent: agent, Streams: g.engine, Stats: measured, Archive: g.logs, Deliveries: deliveries, HostLogs: "/var/log", Logger: c.Log,
 		OwnLogs: map[string]string{"containerd": containerd.LogFile(c.DataDir)},
 		// The peer port has authenticated the caller as a peer, and that peer's API server has authorized the user.
 		Authorize: func(r *http.Request) error {

@@ -38,7 +38,7 @@ import (
 )
 
 // declaredFeatures are those of the runtime and of the volume manager. The API wants them sorted.
-var declaredFeatures = slices.Sorted(slices.Values(append([]string{delivery.NodeFeature}, plan.DeclaredFeatures...)))
+var declaredFeatures = slices.Sorted(slices.Values(append([]string{delivery.NodeFeature, delivery.KeepFeature}, plan.DeclaredFeatures...)))
 
 // statusInterval is how often the node's state is checked. The Node is written only if it differs from the stored object.
 const statusInterval = 10 * time.Second

@@ -9,23 +9,15 @@ import (
 	"maps"
 	"os"
 	"path"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/delivery"
 	"shoal/internal/unprivileged"
-)
-
-const (
-	// stateDir is in the root of the volume, which containers do not mount.
-	stateDir = ".shoal-sync"
-	stageDir = stateDir + "/stage"
 )
 
 // Options extend a rule. The zero value delivers in any order, and keeps the source's modes.
@@ -35,6 +27,8 @@ type Options struct {
 	Writers []uint32
 	// MountPoints are where containers see the rule's path. A file's name there tells which program reads it.
 	MountPoints []string
+	// MayPostpone lets a pod start without the files that do not fit. A one-off pod may be there to free space.
+	MayPostpone bool
 }
 
 // Result names files relative to the rule's path, which itself is ".".
@@ -45,6 +39,11 @@ type Result struct {
 	Removed []string
 	// Kept left the source, and stay although the release's plan could not promise that.
 	Kept []string
+	// Postponed are left to the next pod, because the volume is full.
+	Postponed []string
+	// Displaced says that [List] has new files. Discarded are those for which there is no space, by their paths in the volume.
+	Displaced bool
+	Discarded []string
 }
 
 // Apply applies a rule to the directory volumeDir. sourceDir is the directory of the rule's source, if it has one.
@@ -60,7 +59,7 @@ func Apply(ctx context.Context, volumeDir, sourceDir string, rule annotations.Sy
 	if rule.From == "" && rule.Owner == nil {
 		return Result{}, makeParents(volume, rule.Path)
 	}
-	d := &application{volume: volume, rule: rule, step: options.Step}
+	d := &application{state: state{volume: volume}, rule: rule, step: options.Step, options: options}
 	want := tree{rule.Path: {content: content{Kind: directory}}}
 	if rule.From != "" {
 		if d.source, err = os.OpenRoot(sourceDir); err != nil {
@@ -78,30 +77,42 @@ func Apply(ctx context.Context, volumeDir, sourceDir string, rule annotations.Sy
 		return Result{}, err
 	}
 	defer d.lock.Close()
-	if d.record, err = readRecord(volume); err != nil {
+	if err := d.loadRecord(ctx); err != nil {
 		return Result{}, err
 	}
-	var result Result
-	if d.source == nil || d.record.admits(rule.Path, d.step) {
-		result, err = d.run(ctx, want)
+	if d.step.Order == 0 { // not a claim of a Compose project, and perhaps in memory
+		err = d.apply(ctx, want)
+	} else {
+		err = d.withReserve(func() error { return d.apply(ctx, want) })
 	}
-	if err == nil && options.Writers != nil {
-		err = d.restrictWriters(ctx, options.Writers, options.MountPoints)
+	if err == nil {
+		_, err = d.trim()
 	}
-	return result, errors.Join(err, volume.RemoveAll(stageDir))
+	d.result.Discarded = d.discarded
+	return d.result, err
 }
 
 // application is one application of a rule.
 type application struct {
-	volume, source *os.Root
-	rule           annotations.SyncRule
-	step           delivery.Step
-	// lock is the open stateDir.
-	lock   *os.File
-	record record
+	state
+	source  *os.Root
+	rule    annotations.SyncRule
+	step    delivery.Step
+	options Options
+	result  Result
 }
 
-func (d *application) run(ctx context.Context, want tree) (result Result, err error) {
+func (d *application) apply(ctx context.Context, want tree) (err error) {
+	if d.source == nil || d.record.admits(d.rule.Path, d.step) {
+		err = d.run(ctx, want)
+	}
+	if err = errors.Join(err, d.volume.RemoveAll(stageDir)); err != nil || d.options.Writers == nil {
+		return err
+	}
+	return d.restrictWriters(ctx, d.options.Writers, d.options.MountPoints)
+}
+
+func (d *application) run(ctx context.Context, want tree) (err error) {
 	// A rule without a source says nothing about the files in its directory. A path below the rule's may have had a newer delivery.
 	covers := func(name string, _ entry) bool {
 		return name == d.rule.Path || d.source != nil && within(name, d.rule.Path) && d.record.orderAt(name) <= d.step.Order
@@ -110,41 +121,74 @@ func (d *application) run(ctx context.Context, want tree) (result Result, err er
 	for _, t := range []tree{base, want} {
 		maps.DeleteFunc(t, func(name string, e entry) bool { return !covers(name, e) })
 	}
-	recorded := maps.Clone(base)
-	if result.Kept, err = d.spare(ctx, base, want); err != nil {
-		return result, err
+	next := d.record.clone()
+	if d.step.Revert {
+		next.marks.exempt(base, want)
+	}
+	if d.result.Kept, err = d.spare(ctx, base, want, next.marks); err != nil {
+		return err
 	}
 	have, err := scanVolume(ctx, d.volume, base, want)
 	if err != nil {
-		return result, err
+		return err
 	}
 	// A pod that mounts a path below this one has created the directory, without knowing its owner.
 	if top := have[d.rule.Path]; base[d.rule.Path].Kind == "" && top.Kind == directory && top.owner == (owner{}) && top.Mode == fs.ModePerm {
 		base[d.rule.Path] = top
 	}
-	p := merge(base, want, have)
-	for _, name := range p.conflicts {
-		result.Conflicts = append(result.Conflicts, d.relative(name))
+	p := merge(base, want, have, next.marks)
+	d.result.Conflicts = d.allRelative(p.conflicts)
+	next.marks = p.marks
+	maps.DeleteFunc(next.base, covers)
+	maps.Copy(next.base, p.base)
+	for name := range p.write {
+		if have[name].Kind == "" {
+			next.created[name] = d.step.Order
+		}
 	}
-	if len(p.remove)+len(p.write)+len(p.adjust) == 0 && maps.Equal(p.base, recorded) && !d.isNew() {
-		return result, nil
+	if d.isNew() {
+		next.orders[d.rule.Path] = d.step.Order
+	}
+	if len(p.changes()) == 0 && reflect.DeepEqual(next, d.record) {
+		return nil
+	}
+	// A release whose files do not fit must fail. Its rollback must not, and neither must a pod for which only the record does not fit.
+	if err = d.execute(ctx, p, have, next); isFull(err) && (len(p.write) == 0 || d.step.Revert || d.options.MayPostpone) {
+		d.result.Postponed = d.allRelative(p.changes())
+		return nil
+	}
+	return err
+}
+
+// execute changes the tree only when the new files and the next record are on the disk.
+func (d *application) execute(ctx context.Context, p plan, have tree, next record) error {
+	if err := d.makeSpace(p.write); err != nil {
+		return err
 	}
 	staged, err := d.stage(ctx, p.write)
-	if err == nil {
-		result.Removed, err = d.remove(p.remove, have)
-	}
-	if err == nil {
-		err = d.publish(p, staged, have)
-	}
 	if err != nil {
-		return result, err
+		return err
 	}
-	maps.DeleteFunc(d.record.base, covers)
-	maps.Copy(d.record.base, p.base)
-	if d.isNew() {
-		d.record.orders[d.rule.Path] = d.step.Order
+	return d.commit(next, func() error {
+		displaced := p.displaces(have)
+		lost, err := d.keep(displaced)
+		if err != nil && !isFull(err) {
+			return err
+		}
+		d.discarded = append(d.discarded, lost...)
+		d.result.Displaced = len(displaced) > len(lost)
+		if d.result.Removed, err = d.remove(p.remove, have); err != nil {
+			return err
+		}
+		return d.publish(p, staged, have)
+	})
+}
+
+func (d *application) allRelative(names []string) (relative []string) {
+	for _, name := range names {
+		relative = append(relative, d.relative(name))
 	}
-	return result, d.writeRecord()
+	return relative
 }
 
 // isNew reports whether this is the first application of an ordered delivery.
@@ -168,33 +212,9 @@ func makeParents(volume *os.Root, dir string) error {
 	return volume.Chmod(dir, fs.ModePerm)
 }
 
-// lock serialises the pods that share a volume.
-func lock(ctx context.Context, volume *os.Root) (*os.File, error) {
-	if err := volume.Mkdir(stateDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, err
-	}
-	dir, err := volume.OpenFile(stateDir, os.O_RDONLY|unix.O_DIRECTORY, 0)
-	if err != nil {
-		return nil, err
-	}
-	for {
-		switch err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
-		case err == nil:
-			return dir, nil
-		case !errors.Is(err, unix.EWOULDBLOCK):
-			return nil, errors.Join(os.NewSyscallError("flock", err), dir.Close())
-		}
-		select {
-		case <-ctx.Done():
-			return nil, errors.Join(ctx.Err(), dir.Close())
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
-}
-
 // stage writes the new files and links beside the tree, so that a full disk changes nothing. It returns their temporary names.
 func (d *application) stage(ctx context.Context, entries tree) (map[string]string, error) {
-	if err := errors.Join(d.volume.RemoveAll(stageDir), d.volume.Mkdir(stageDir, 0o700)); err != nil {
+	if err := errors.Join(d.volume.RemoveAll(stageDir), d.volume.MkdirAll(stageDir, 0o700)); err != nil {
 		return nil, err
 	}
 	staged := map[string]string{}
@@ -217,10 +237,7 @@ func (d *application) stage(ctx context.Context, entries tree) (map[string]strin
 		}
 		staged[name] = temporary
 	}
-	if len(staged) == 0 {
-		return nil, nil
-	}
-	return staged, unix.Syncfs(int(d.lock.Fd()))
+	return staged, nil
 }
 
 func (d *application) copyFile(from, to string) error {
@@ -241,18 +258,18 @@ func (d *application) copyFile(from, to string) error {
 	return errors.Join(err, out.Close(), d.volume.Chtimes(to, info.ModTime(), info.ModTime()))
 }
 
-func (d *application) setOwner(name string, e entry) error {
-	if err := d.volume.Lchown(name, int(e.UID), int(e.GID)); err != nil || e.Kind == link {
+func (s *state) setOwner(name string, e entry) error {
+	if err := s.volume.Lchown(name, int(e.UID), int(e.GID)); err != nil || e.Kind == link {
 		return unprivileged.ExplainChown(err)
 	}
-	return d.volume.Chmod(name, e.Mode)
+	return s.volume.Chmod(name, e.Mode)
 }
 
 func (d *application) remove(names []string, have tree) (removed []string, err error) {
 	for _, name := range names {
 		switch err := d.volume.Remove(name); {
-		case errors.Is(err, syscall.ENOTEMPTY), errors.Is(err, fs.ErrNotExist):
-		case err != nil:
+		case errors.Is(err, syscall.ENOTEMPTY):
+		case err != nil && !errors.Is(err, fs.ErrNotExist): // keep may have moved the file
 			return removed, err
 		case have[name].Kind != directory:
 			removed = append(removed, d.relative(name))
@@ -267,7 +284,9 @@ func (d *application) publish(p plan, staged map[string]string, have tree) error
 	for _, name := range slices.Sorted(maps.Keys(staged)) {
 		err := makeParents(d.volume, path.Dir(name))
 		if err == nil && p.write[name].Kind == directory && have[name].Kind != "" {
-			err = d.volume.Remove(name)
+			if err = d.volume.Remove(name); errors.Is(err, fs.ErrNotExist) {
+				err = nil
+			}
 		}
 		if err == nil {
 			err = d.volume.Rename(staged[name], name)

@@ -4,6 +4,9 @@
 // It is a three-way merge by file. The base is the source as it was last delivered, and is recorded in the volume. A file that only the source
 // changed is delivered; one that both changed stays as it is, and is reported. Every step can be repeated after a crash.
 //
+// Only what a delivery wrote is ever overwritten or deleted. A file that the volume had before the source is marked as the containers'. What a
+// delivery displaces stays in the volume for a while, outside the containers' mounts.
+//
 // The record also has the order of the last delivery to each path. An older pod changes nothing, and only the first pod of a delivery deletes the
 // files that its step names.
 //
@@ -58,8 +61,21 @@ type plan struct {
 	// write has the entries to create or replace, and adjust those that only get another owner or mode.
 	write, adjust tree
 	conflicts     []string
-	// base is the base of the next merge.
-	base tree
+	// base and marks are those of the next merge.
+	base  tree
+	marks marks
+}
+
+// changes returns the paths that the plan changes, sorted.
+func (p plan) changes() []string {
+	return slices.Sorted(slices.Values(slices.Concat(p.remove, slices.Collect(maps.Keys(p.write)), slices.Collect(maps.Keys(p.adjust)))))
+}
+
+// displaces returns the files and links that the plan overwrites or deletes.
+func (p plan) displaces(have tree) []string {
+	return slices.DeleteFunc(p.changes(), func(name string) bool {
+		return p.adjust[name].Kind != "" || have[name].Kind == "" || have[name].Kind == directory
+	})
 }
 
 // databaseMarkers are files by which PostgreSQL, MySQL, MariaDB, MongoDB, LevelDB, RocksDB and Redis mark their directories.
@@ -93,19 +109,22 @@ func units(names []string) map[string]string {
 }
 
 // merge decides what to do with a volume that has have, got base at the last delivery, and is now offered want. It is pure.
-func merge(base, want, have tree) plan {
+func merge(base, want, have tree, known marks) plan {
 	all := tree{}
 	for _, t := range []tree{base, want, have} {
 		maps.Copy(all, t)
 	}
 	names := slices.Sorted(maps.Keys(all))
+	p := plan{write: tree{}, adjust: tree{}, base: maps.Clone(want), marks: known.observe(base, want, have)}
 	unit, written := units(names), map[string]bool{}
 	for _, name := range names {
-		if is := have[name].content; is != base[name].content && is != want[name].content {
+		is := have[name].content
+		// Without any record, a database that matches the source as far as it goes is completed.
+		marked := p.marks[name] == markWritten && is.Kind != "" && len(base) > 0
+		if marked || is != base[name].content && is != want[name].content {
 			written[unit[name]] = true
 		}
 	}
-	p := plan{write: tree{}, adjust: tree{}, base: maps.Clone(want)}
 	for _, name := range names {
 		was, wanted, is := base[name], want[name], have[name]
 		// A file that a container deleted is no loss to deliver again, unless it is part of a database.
@@ -133,6 +152,7 @@ func merge(base, want, have tree) plan {
 			p.write[name] = wanted
 		}
 	}
+	maps.DeleteFunc(p.marks, func(name string, _ mark) bool { return p.write[name].Kind != "" })
 	slices.Reverse(p.remove)
 	slices.Sort(p.conflicts)
 	p.conflicts = slices.Compact(p.conflicts)

@@ -1,6 +1,7 @@
 package filesync
 
 import (
+	"cmp"
 	"context"
 	"io/fs"
 	"maps"
@@ -12,8 +13,8 @@ import (
 // spare keeps the merge from deleting what the step does not name: it puts those entries into want, as if the source still had them. A
 // directory is deleted only with a file, because Git has no empty directories.
 //
-// It returns the files that stay against what the plan said, or of which the plan could not know. These leave base, and are the containers' now.
-func (d *application) spare(ctx context.Context, base, want tree) (kept []string, err error) {
+// It returns the files that stay against what the plan said, or of which the plan could not know. The former get markKept.
+func (d *application) spare(ctx context.Context, base, want tree, marks marks) (kept []string, err error) {
 	if d.step.Order == 0 && !d.step.Initial {
 		return nil, nil
 	}
@@ -27,13 +28,21 @@ func (d *application) spare(ctx context.Context, base, want tree) (kept []string
 	for _, name := range slices.Backward(slices.Sorted(maps.Keys(base))) { // children first
 		relative, isFile := d.relative(name), base[name].Kind != directory
 		unlessWritten := isNew && isFile && d.step.DeleteUnlessWritten.Cover(relative)
+		named := isNew && isFile && d.step.Delete.Cover(relative)
+		predates := d.record.created[name] > 0 && d.record.created[name] <= d.step.RevertTo // the reverted releases found it there
 		switch {
 		case want[name].Kind != "":
-		case emptied[name], isNew && isFile && d.step.Delete.Cover(relative), unlessWritten && !written:
+			if marks[name] == markKept && d.source != nil {
+				delete(marks, name)
+			}
+		case marks[name] == markKept:
+			want[name] = base[name]
+		case emptied[name], (named || unlessWritten && !written) && !predates:
 			emptied[path.Dir(name)] = true
-		case unlessWritten:
+		case named, unlessWritten:
 			kept = append(kept, relative)
-			delete(base, name)
+			marks[name] = cmp.Or(marks[name], markKept)
+			want[name] = base[name]
 		default:
 			if isNew && isFile && d.record.orderAt(name) == 0 {
 				kept = append(kept, relative)
@@ -56,7 +65,7 @@ func (d *application) isWritten(ctx context.Context) (written bool, err error) {
 			if info, err = found.Info(); err == nil {
 				is, err = describe(d.volume, name, info, func(size int64) bool { return size == was.Size && was.Kind == file })
 			}
-			written = is.content != was.content && (is.Size > 0 || was.Kind != "")
+			written = (is.content != was.content || d.record.marks[name] == markWritten) && (is.Size > 0 || was.Kind != "")
 		}
 		// What cannot be read was deleted meanwhile, or has a name that no source has.
 		if written = written || err != nil && strings.HasPrefix(name, d.rule.Path+"/"); written {

@@ -48,7 +48,7 @@ func (d *application) restrictWriters(ctx context.Context, own []uint32, mountPo
 		users = slices.Compact(slices.Sorted(slices.Values(own[:min(len(own), delivery.MaxWriters)])))
 	}
 	if !slices.Equal(users, known) {
-		if err := d.writeJSON(writersFile, users); err != nil {
+		if err := d.writeJSON(writersFile, users); err != nil && !isFull(err) {
 			return err
 		}
 	}
@@ -62,7 +62,7 @@ func (d *application) restrictWriters(ctx context.Context, own []uint32, mountPo
 			return rejectsWorldWritable(path.Join(mountPoint, d.relative(name)))
 		})
 		switch err := d.restrict(name, was, users, rejected); {
-		case errors.Is(err, errors.ErrUnsupported): // without the list, some of the users could not write
+		case errors.Is(err, errors.ErrUnsupported), isFull(err): // without the list, some of the users could not write
 			return nil
 		case err != nil || ctx.Err() != nil:
 			return errors.Join(err, ctx.Err())

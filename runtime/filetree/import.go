@@ -98,7 +98,7 @@ func (v volume) stage(tarball io.Reader, options ImportOptions) (totals archive.
 	if totals, err = v.extract(tarball, options, target, model); err != nil {
 		return totals, err
 	}
-	return totals, v.copyMetadata(".", staging)
+	return totals, errors.Join(v.stageSyncState(), v.copyMetadata(".", staging))
 }
 
 // extract fills the empty directory target, which gets the metadata of model unless the archive has its own.

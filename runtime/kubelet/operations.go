@@ -34,9 +34,10 @@ const detachWait = time.Second
 // operation is one request of package podexec.
 type operation struct {
 	podexec.Request
-	engine operator
-	pod    *corev1.Pod
-	name   string // of the container
+	engine     operator
+	deliveries Deliveries
+	pod        *corev1.Pod
+	name       string // of the container
 	// firstLog is the log of the container's first attempt.
 	firstLog string
 	// container returns the container's present state, and an error unless it runs.
@@ -58,7 +59,7 @@ func (s *Server) serveOperation(w http.ResponseWriter, r *http.Request, words []
 		return
 	}
 	name := r.PathValue("container")
-	o := operation{Request: request, engine: operator, pod: pod, name: name}
+	o := operation{Request: request, engine: operator, deliveries: s.cfg.Deliveries, pod: pod, name: name}
 	if slices.ContainsFunc(pod.Spec.Containers, func(c corev1.Container) bool { return c.Name == name }) {
 		o.firstLog = s.cfg.Agent.LogPath(pod, name, 0)
 	}
@@ -96,6 +97,8 @@ func (o operation) ExecInContainer(ctx context.Context, _, _, _ string, command 
 		return o.exec(ctx, container, command, streams)
 	case o.Op == podexec.Kill:
 		return exitError(podexec.Completed, o.engine.Signal(ctx, container.ID, o.Signal))
+	case o.Op == podexec.ListDisplaced, o.Op == podexec.RestoreDisplaced, o.Op == podexec.Yield:
+		return exitError(podexec.Completed, o.serveDisplaced(ctx, streams.Out))
 	}
 	return exitError(podexec.Completed, o.copyFiles(container, streams))
 }

@@ -45,6 +45,8 @@ type Config struct {
 	Stats   *stats.Node
 	// Archive serves log queries; optional.
 	Archive *logarchive.Archive
+	// Deliveries serves the operations on displaced files; optional.
+	Deliveries Deliveries
 	// HostLogs is the host's directory of logs; empty: they are not shown.
 	HostLogs string
 	// OwnLogs are files of services that are part of the peer, by the services' names: neither the journal nor HostLogs has them.

@@ -64,6 +64,7 @@ type Manager struct {
 	pods         map[types.UID]map[string]source // by pod and volume name, once prepared
 	tokens       map[tokenKey]token
 	certificates map[certificateKey]credential
+	trims        map[trimKey]trim
 
 	formatting sync.Mutex // held while a device is looked at and mounted
 }
@@ -95,6 +96,7 @@ func New(cfg Config) (*Manager, error) {
 	m := &Manager{
 		cfg: cfg, log: cfg.Logger,
 		pods: map[types.UID]map[string]source{}, tokens: map[tokenKey]token{}, certificates: map[certificateKey]credential{},
+		trims: map[trimKey]trim{},
 	}
 	for _, dir := range []string{m.diskRoot(), m.memoryRoot()} {
 		if err := os.MkdirAll(dir, 0o750); err != nil {
@@ -154,7 +156,7 @@ func (m *Manager) Prepare(ctx context.Context, pod *corev1.Pod) (again time.Time
 	m.mu.Lock()
 	m.pods[pod.UID] = sources
 	m.mu.Unlock()
-	return again, nil
+	return earlier(again, m.trimDisplaced(ctx, pod)), nil
 }
 
 // prepare makes one volume. next is when it wants to be looked at again; zero for never.
@@ -208,6 +210,7 @@ func (m *Manager) Cleanup(ctx context.Context, uid types.UID) error {
 	}
 	m.mu.Lock()
 	delete(m.pods, uid)
+	maps.DeleteFunc(m.trims, func(key trimKey, _ trim) bool { return key.pod == uid })
 	maps.DeleteFunc(m.tokens, func(key tokenKey, _ token) bool { return key.pod == uid })
 	maps.DeleteFunc(m.certificates, func(key certificateKey, _ credential) bool { return key.pod == uid })
 	m.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/delivery"
 	"shoal/runtime/filesync"
 	"shoal/runtime/safefile"
@@ -52,22 +53,22 @@ func (m *Manager) sync(ctx context.Context, pod *corev1.Pod, sources map[string]
 			return fmt.Errorf("%s: the volume %q is not a writable file system", annotations.Sync, rule.Volume)
 		}
 		options := filesync.Options{Step: steps.Of(rule), Writers: writers, MountPoints: mountPoints(pod, rule)}
+		options.MayPostpone = pod.Labels[composepod.OneOffLabel] != "" && isClaim(pod, rule.Volume)
 		result, err := filesync.Apply(ctx, volume.path, sources[rule.From].path, rule, options)
+		dir := containerPath(pod, rule)
+		m.reportDiscarded(pod, rule.Path, dir, result.Discarded)
 		if err != nil {
-			return fmt.Errorf("copy files to %s: %w", containerPath(pod, rule), err)
+			return fmt.Errorf("copy files to %s: %w", dir, err)
 		}
-		if len(result.Conflicts) > 0 {
-			m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, containerPath(pod, rule), result.Conflicts,
-				"changed both in the volume and in its source; the volume's version was kept")
+		if result.Displaced {
+			m.forgetTrims()
 		}
-		if len(result.Removed) > 0 {
-			m.report(pod, corev1.EventTypeNormal, annotations.SyncRemoved, containerPath(pod, rule), result.Removed,
-				"deleted from the volume, as in its source")
-		}
-		if len(result.Kept) > 0 {
-			m.report(pod, corev1.EventTypeNormal, delivery.SyncKept, containerPath(pod, rule), result.Kept,
-				"not in the source any more, but kept in the volume as data")
-		}
+		m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, dir, result.Conflicts,
+			"changed both in the volume and in its source; the volume's version was kept")
+		m.report(pod, corev1.EventTypeNormal, annotations.SyncRemoved, dir, result.Removed, "deleted from the volume, as in its source")
+		m.report(pod, corev1.EventTypeNormal, delivery.SyncKept, dir, result.Kept, "not in the source any more, but kept in the volume as data")
+		m.report(pod, corev1.EventTypeWarning, delivery.SyncPostponed, dir, result.Postponed,
+			"not updated, because the volume is full; free some space, and restart the service")
 	}
 	return errors.Join(os.MkdirAll(filepath.Dir(mark), 0o750), os.WriteFile(mark, nil, 0o640))
 }
@@ -102,7 +103,7 @@ func (m *Manager) writers(ctx context.Context, pod *corev1.Pod) ([]uint32, error
 }
 
 func (m *Manager) report(pod *corev1.Pod, kind, reason, dir string, names []string, what string) {
-	if m.cfg.Event == nil {
+	if m.cfg.Event == nil || len(names) == 0 {
 		return
 	}
 	var paths []string

@@ -55,7 +55,7 @@ func TestFateOfAMissingFile(t *testing.T) {
 		same, elsewise Outcome
 	}{
 		{Tracked, Outcome{Deleted: file}, Outcome{Deleted: file}},
-		{Unversioned, Outcome{Deleted: file}, Outcome{DeletedUnlessWritten: file}},
+		{Unversioned, Outcome{DeletedUnlessWritten: file}, Outcome{DeletedUnlessWritten: file}},
 		{Untracked, Outcome{DeletedUnlessWritten: file}, Outcome{Kept: file}},
 		{Data, Outcome{Kept: file}, Outcome{Kept: file}},
 	} {
@@ -90,7 +90,8 @@ func TestReleaseAfterAnUndoToRelease04DeletesItsFiles(t *testing.T) {
 		t.Errorf("the undo is recorded as %+v, with %+v", undone, outcome)
 	}
 	next, outcome := s.release("newer", Offer{Files: inventory(Unversioned, "index"), Checkout: "laptop"})
-	if want := (Outcome{Deleted: Names{"added", "removed"}, Kept: Names{"photo"}}); !next.Complete() || !reflect.DeepEqual(outcome, want) {
+	want := Outcome{DeletedUnlessWritten: Names{"added", "removed"}, Kept: Names{"photo"}}
+	if !next.Complete() || !reflect.DeepEqual(outcome, want) {
 		t.Errorf("the next release is recorded as %+v, with %+v, want %+v", next, outcome, want)
 	}
 }

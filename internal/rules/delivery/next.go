@@ -21,6 +21,8 @@ type Delivery struct {
 	Files Inventory `json:"files"`
 	// Partial says that Files lack those of the source. They are left from the delivery before an undo to a revision of version 0.4.
 	Partial bool `json:"partial,omitempty"`
+	// Size is that of the Offer.
+	Size int64 `json:"size,omitempty"`
 }
 
 // Complete reports whether the files of the source are recorded.
@@ -35,6 +37,13 @@ type Offer struct {
 	Checkout string
 	// NoDelete leaves deletions to the next release.
 	NoDelete bool
+	// Revert and RevertTo are those of the Step.
+	Revert   bool
+	RevertTo int64
+	// Guessed says that Git has failed, so the classes that it gave earlier stay.
+	Guessed bool
+	// Size is about what the files take in a volume, in bytes; 0 if that is unknown.
+	Size int64
 }
 
 // Outcome says what becomes of the files that left the source.
@@ -50,9 +59,9 @@ const (
 )
 
 // fate returns the list for a file that the offer lacks.
-func (o *Outcome) fate(class Class, sameCheckout bool) *Names {
+func (o *Outcome) fate(class Class, sameCheckout, revert bool) *Names {
 	switch {
-	case class == Tracked, class == Unversioned && sameCheckout:
+	case class == Tracked, class == Unversioned && revert:
 		return &o.Deleted
 	case class == Unversioned, class == Untracked && sameCheckout:
 		return &o.DeletedUnlessWritten
@@ -70,7 +79,8 @@ func (d Delivery) next(source string, offer Offer, order int64) (Delivery, Outco
 		}
 		return d, Outcome{}
 	}
-	next := Delivery{Source: source, Checkout: offer.Checkout, Step: Step{Order: order}, Files: files}
+	next := Delivery{Source: source, Checkout: offer.Checkout, Files: files, Size: offer.Size}
+	next.Step = Step{Order: order, Revert: offer.Revert, RevertTo: offer.RevertTo}
 	next.Partial = offer.Files == nil && files != nil
 	if offer.Checkout == "" {
 		next.Checkout = d.Checkout
@@ -95,13 +105,13 @@ func (d Delivery) compare(offer Offer) (Inventory, Outcome) {
 		is, present := files[name]
 		switch {
 		case present && is.Names == was.Names:
-			if is.Class == Unversioned {
+			if is.Class == Unversioned || offer.Guessed {
 				files[name] = was
 			}
 		case offer.NoDelete:
 			files[name] = was
 		default:
-			list := outcome.fate(was.Class, offer.Checkout == "" || offer.Checkout == d.Checkout)
+			list := outcome.fate(was.Class, offer.Checkout == "" || offer.Checkout == d.Checkout, offer.Revert)
 			*list = append(*list, name)
 		}
 	}
@@ -186,7 +196,7 @@ func (o Outcome) Lines(dir string) (deletions []string, kept string) {
 	}
 	if len(o.DeletedUnlessWritten) > 0 {
 		deletions = append(deletions,
-			fmt.Sprintf("deletes from the volume, unless a service has written to %s: %s", dir, o.DeletedUnlessWritten.list(dir)))
+			fmt.Sprintf("deletes from the volume: %s (unless a service has written to %s)", o.DeletedUnlessWritten.list(dir), dir))
 	}
 	if len(o.Kept) == 0 {
 		return deletions, ""

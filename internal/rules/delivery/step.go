@@ -41,6 +41,10 @@ type Step struct {
 	Order int64 `json:"order,omitempty"`
 	// Initial applies the rule only to a path that has had no delivery.
 	Initial bool `json:"initial,omitempty"`
+	// Revert is set for an undo and a rollback. They leave alone what containers have written or deleted, and start even on a full volume.
+	Revert bool `json:"revert,omitempty"`
+	// RevertTo is the order of the delivery to which they return, if it had one. They delete no file that the volume had by then.
+	RevertTo int64 `json:"revertTo,omitempty"`
 	// Delete applies only to files that left the source and that no container has changed. DeleteUnlessWritten also needs a path below which no
 	// container has written any file.
 	Delete              Names `json:"delete,omitempty"`

@@ -20,7 +20,8 @@ var Events = map[string][]string{
 	},
 	"pods that run": {
 		"Evicted", "EvictionPostponed", "FailedKillPod", "FailedPostStartHook", "FailedPreStopHook", "Frozen", "ProbeWarning", "Resize",
-		"ResizeDeferred", "ResizeError", "ResizeInfeasible", "SyncConflict", "Terminated", "UlimitLowered", "Unhealthy", "VolumeResizeFailed",
+		"ResizeDeferred", "ResizeError", "ResizeInfeasible", "SyncConflict", "SyncDiscarded", "SyncPostponed", "Terminated", "UlimitLowered",
+		"Unhealthy", "VolumeResizeFailed",
 	},
 	"undo":               {"KeptVolumeOverBudget"},
 	"releases":           {"ReleaseFailed", "RollbackFailed"},
