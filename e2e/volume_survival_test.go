@@ -86,7 +86,8 @@ func (s surviving) setting(t *testing.T) {
 	wants(t, p.peer(t, 1, "set compose-storage-class replicted"), "must be a StorageClass")
 	s.says(t, "set", "compose-storage-class", "replicated")
 	wants(t, s.says(t, "set", "compose-storage-class"), "replicated")
-	wants(t, p.peer(t, 0, "up --dry-run"), "the new claim rows gets the class replicated", "its size of 1Gi")
+	p.write(t, "compose.yaml", pinnedCompose+"x-shoal: {volumes: {size: 64Mi}}") // the default may not fit this machine
+	wants(t, p.peer(t, 0, "up --dry-run"), "the new claim rows gets the class replicated", "its size of 64Mi")
 	s.says(t, "set", "compose-storage-class", "off")
 	wants(t, p.peer(t, 0, "up --dry-run"), "does not survive its host")
 }

@@ -11,11 +11,14 @@ import (
 
 // serveReleases adds the release API to this peer's API.
 func (s *server) serveReleases() (err error) {
-	s.releases, err = release.New(release.Config{
+	config := release.Config{
 		API: s.api, History: s.history, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff,
 		OlderPeers: func() []string { return bootstrap.WithoutReleases(s.members.Members()) },
-	})
-	if err == nil {
+	}
+	if s.volumes != nil {
+		config.Volume = s.volumes.Get
+	}
+	if s.releases, err = release.New(config); err == nil {
 		s.api.ServeReleases(s.releases)
 	}
 	return err

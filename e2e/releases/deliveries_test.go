@@ -52,6 +52,9 @@ func TestRevertedFilesAreANewDelivery(t *testing.T) {
 		if step.Order <= last || step.Order != recorded.Order || recorded.Source != "image "+upload || !slices.Equal(step.Delete, deleted) {
 			t.Errorf("after %s, the step is %+v, and the claim has %+v; the last order was %d", after, step, recorded, last)
 		}
+		if step.Revert != (after == "an undo" || after == "a rollback") {
+			t.Errorf("after %s, the step is %+v", after, step)
+		}
 		last = step.Order
 	}
 	deploy := func(request releaseapi.Request, want releaseapi.State) *releaseapi.Release {

@@ -1,16 +1,24 @@
 package releases
 
 import (
+	"bytes"
+	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/api/apitest"
+	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement/replvol"
 )
 
@@ -36,4 +44,53 @@ func TestStorageIsKnownToUsersOfOneNamespace(t *testing.T) {
 	if !slices.Contains(storage.Replicated, class.Name) || !slices.Equal(storage.Migrating, []string{"own"}) {
 		t.Errorf("%+v", storage)
 	}
+}
+
+// fullVolume is the record of every replicated volume. Its replica is on the node of the same name.
+func fullVolume(name string) *replvol.Record {
+	r := &replvol.Record{Size: 1 << 30, Usage: replvol.Usage{Bytes: 1e9, Capacity: 1e9}}
+	r.Add(name, name, true)
+	return r
+}
+
+func TestPlanChecksTheSpaceOfReplicatedVolumes(t *testing.T) {
+	a := newApp(t)
+	cluster.Namespace(t, a.namespace)
+	ctx, create := t.Context(), metav1.CreateOptions{}
+	meta := metav1.ObjectMeta{Name: a.namespace, Annotations: map[string]string{replvol.OfferAnnotation: `{"room": 2147483648}`}}
+	apitest.Must(admin.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: meta, Spec: corev1.NodeSpec{Unschedulable: true}}, create))(t)
+	t.Cleanup(func() {
+		apitest.Must(0, admin.CoreV1().Nodes().Delete(context.Background(), meta.Name, metav1.DeleteOptions{}))(t)
+	})
+	class := &storagev1.StorageClass{ObjectMeta: meta, Provisioner: replvol.Driver, AllowVolumeExpansion: new(true)}
+	apitest.Must(admin.StorageV1().StorageClasses().Create(ctx, class, create))(t)
+	apitest.Must(admin.CoreV1().PersistentVolumes().Create(ctx, &corev1.PersistentVolume{ObjectMeta: meta, Spec: corev1.PersistentVolumeSpec{
+		Capacity: corev1.ResourceList{"storage": resource.MustParse("1Gi")}, AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+		PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: replvol.Driver, VolumeHandle: meta.Name}},
+		StorageClassName:       class.Name,
+	}}, create))(t)
+	request := func(upload, size string) releaseapi.Request {
+		r := a.site("good", upload, delivery.Inventory{"redis.conf": {}})
+		spec := fmt.Appendf(nil, `%q}},"storageClassName":%q,"volumeName":%[2]q`, size, meta.Name)
+		r.Manifests[0].Object = bytes.Replace(r.Manifests[0].Object, []byte(`"1Gi"}}`), spec, 1)
+		return r
+	}
+	wantRefusal := func(text string) {
+		t.Helper()
+		polling.Soon(t, "the plan is refused", func(ctx context.Context) error { // it reads caches
+			if _, err := a.Plan(ctx, "app", request("one", "500Gi")); !strings.Contains(fmt.Sprint(err), text) {
+				return fmt.Errorf("the error is %v, want %q", err, text)
+			}
+			return nil
+		})
+	}
+	wantRefusal("no node has more than 2 GiB free")
+	_, result := a.send(request("one", "1Gi"))
+	a.finish(result.Release, releaseapi.Good)
+	bound := []byte(`{"status": {"phase": "Bound", "capacity": {"storage": "1Gi"}}}`)
+	claims := admin.CoreV1().PersistentVolumeClaims(a.namespace)
+	apitest.Must(claims.Patch(ctx, "site", types.MergePatchType, bound, metav1.PatchOptions{}, "status"))(t)
+	wantRefusal("the volume can grow to 3 GiB")
+	apitest.Must(a.Plan(ctx, "app", request("one", "3Gi")))(t)
+	a.wantPlan(apitest.Must(a.Plan(ctx, "app", request("two", "1Gi")))(t), "is 100% full", "may not be kept")
 }

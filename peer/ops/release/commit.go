@@ -122,6 +122,7 @@ func (s *session) attempt(ctx context.Context, d *draft, all map[string]record.H
 	if dryRun || len(cluster.writes) > 0 || len(cluster.problems)+len(d.problems) > 0 {
 		result, _, err := s.collect(ctx, d, all, cluster, true)
 		if dryRun && err == nil {
+			err = s.checkSpace(ctx, d)
 			s.describePlan(ctx, result.Changes, h, d.Objects)
 		}
 		if dryRun || err != nil {

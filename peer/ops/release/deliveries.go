@@ -30,7 +30,7 @@ func (s *session) orderDeliveries(ctx context.Context, d *draft) error {
 	applied := slices.DeleteFunc(slices.Clone(d.Objects), func(o manifest.Object) bool {
 		return slices.Contains(d.Untouched, o.Ref()) || d.reverting && o.Kind() == manifest.Job
 	})
-	planner, err := s.planDeliveries(ctx, applied)
+	planner, err := s.planDeliveries(ctx, d.reverting, applied)
 	if planner == nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (s *session) dropsLedger(ctx context.Context, objects []manifest.Object) (b
 
 // planDeliveries offers the files of the workloads among the objects again, and warns of those that this deletes or keeps. The result is nil if
 // the objects have no claim for local files.
-func (s *session) planDeliveries(ctx context.Context, objects []manifest.Object) (*delivery.Planner, error) {
+func (s *session) planDeliveries(ctx context.Context, revert bool, objects []manifest.Object) (*delivery.Planner, error) {
 	claims := map[string]manifest.Object{}
 	for _, o := range objects {
 		if isBindClaim(o) {
@@ -84,7 +84,7 @@ func (s *session) planDeliveries(ctx context.Context, objects []manifest.Object)
 			claim, own := claims[use.Claim]
 			// A service that a partial release left alone has older files than its revision delivered.
 			if then := ledgers[use.Claim][use.Path]; own && (then.Source == "" || then.Source == use.Source) {
-				s.offer(planner, use, then.Files, claim)
+				s.offer(planner, use, delivery.Offer{Files: then.Files, Size: then.Size, Revert: revert, RevertTo: then.Order}, claim)
 			}
 		}
 	}
@@ -108,23 +108,23 @@ func (s *session) newPlanner(ctx context.Context, own map[string]manifest.Object
 	return delivery.NewPlanner(claims, deployed, s.Now()), nil
 }
 
-func (s *session) offer(planner *delivery.Planner, use delivery.Use, files delivery.Inventory, claim manifest.Object) {
+func (s *session) offer(planner *delivery.Planner, use delivery.Use, offer delivery.Offer, claim manifest.Object) {
 	_, dir, _ := strings.Cut(claim.GetAnnotations()[releaseapi.ClaimSourceAnnotation], " ")
 	if _, below, nested := strings.Cut(use.Path, "/"); nested {
 		dir += "/" + path.Clean(below)
 	}
 	last := planner.Last(use)
-	deletions, kept := planner.Offer(use, delivery.Offer{Files: files}).Lines(dir)
+	deletions, kept := planner.Offer(use, offer).Lines(dir)
 	for _, line := range deletions {
 		s.warn("%s", line)
 	}
 	switch {
 	case kept != "":
 		s.warn("%s", kept)
-	case last.Source != "" && last.Source != use.Source && delivery.ImageOf(use.Source) != "" && (files == nil || last.Files == nil):
+	case last.Source != "" && last.Source != use.Source && delivery.ImageOf(use.Source) != "" && (offer.Files == nil || last.Files == nil):
 		s.warn("no file of %s is deleted from the volume, because version 0.4 does not record which files it delivers", dir)
 	}
-	if last.Partial && last.Source != use.Source && files != nil {
+	if last.Partial && last.Source != use.Source && offer.Files != nil {
 		s.warn("the files of %s that only the present revision has stay in the volume, because version 0.4 has not recorded them", dir)
 	}
 }

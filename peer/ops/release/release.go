@@ -20,6 +20,7 @@ import (
 	"shoal/consensus/store"
 	"shoal/peer/api/loopback"
 	"shoal/peer/state/history"
+	"shoal/placement/replvol"
 )
 
 // API is the API server of this peer.
@@ -53,6 +54,8 @@ type Config struct {
 	OlderPeers func() []string
 	// BackupsOff reports that the cluster makes no backups. It may be nil.
 	BackupsOff func(context.Context) bool
+	// Volume returns the record of a replicated volume, or nil. It may be nil.
+	Volume func(name string) *replvol.Record
 	// Now is the cluster's clock.
 	Now func() time.Time
 	Log *slog.Logger

@@ -28,7 +28,7 @@ func (f *follower) rollBack(ctx context.Context, r record.Record) error {
 	if err != nil {
 		return err
 	}
-	deliveries, err := s.planDeliveries(ctx, slices.DeleteFunc(slices.Clone(objects), func(o manifest.Object) bool {
+	deliveries, err := s.planDeliveries(ctx, true, slices.DeleteFunc(slices.Clone(objects), func(o manifest.Object) bool {
 		item, owned := r.Inventory.Find(manifest.KeyOf(o.Ref()))
 		stays := o.Kind() == manifest.Job || slices.Contains(r.NoRollbackFor, o.Ref()) || owned && item.Written <= good.Revision
 		return stays && o.Kind() != manifest.Claim

@@ -1,0 +1,132 @@
+package release
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
+
+	"shoal/internal/rules/delivery"
+	"shoal/peer/ops/release/manifest"
+	"shoal/peer/ops/release/releaseapi"
+	"shoal/placement/replvol"
+)
+
+// checkSpace is a part of the plan. It refuses the sizes of replicated volumes that do not fit their nodes, and warns of deliveries to full ones.
+func (s *session) checkSpace(ctx context.Context, d *draft) error {
+	var free freeSpace
+	var problems manifest.Problems
+	for _, o := range d.Objects {
+		var claim corev1.PersistentVolumeClaim
+		if s.Volume == nil || o.Kind() != manifest.Claim || runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &claim) != nil {
+			continue
+		}
+		live, err := s.claimNamed(ctx, claim.Name)
+		if err != nil {
+			return err
+		}
+		volume, size := s.replicatedVolumeOf(ctx, live), claim.Spec.Resources.Requests.Storage().Value()
+		grows := volume != nil && size > live.Spec.Resources.Requests.Storage().Value()
+		if volume != nil && !grows {
+			if warning := deliveryWarning(live, &claim, volume.Usage); warning != "" {
+				s.warn("%s %s", o.Ref(), warning)
+			}
+		}
+		if d.reverting || !grows && (live != nil || !s.isReplicatedComposeClaim(ctx, &claim)) {
+			continue
+		}
+		if free == nil {
+			free = s.freeSpace(ctx)
+		}
+		if err := free.take(volume, size); err != nil {
+			problems = append(problems, manifest.Problem{Ref: o.Ref(), Err: err})
+		}
+	}
+	if len(problems) > 0 {
+		return problems
+	}
+	return nil
+}
+
+// replicatedVolumeOf returns nil for any other claim. It reads the meta shard, without which a release must still work.
+func (s *session) replicatedVolumeOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) *replvol.Record {
+	if claim == nil || claim.Status.Phase != corev1.ClaimBound {
+		return nil
+	}
+	pv, err := s.own.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{ResourceVersion: "0"})
+	if err != nil || pv.Spec.CSI == nil || pv.Spec.CSI.Driver != replvol.Driver {
+		return nil
+	}
+	return s.Volume(pv.Spec.CSI.VolumeHandle)
+}
+
+// isReplicatedComposeClaim leaves out the claims of manifests, which may be meant for an existing volume or for a later node.
+func (s *session) isReplicatedComposeClaim(ctx context.Context, claim *corev1.PersistentVolumeClaim) bool {
+	if claim.Annotations[releaseapi.ClaimSourceAnnotation] == "" {
+		return false
+	}
+	class, err := s.own.StorageV1().StorageClasses().Get(ctx, ptr.Deref(claim.Spec.StorageClassName, ""), metav1.GetOptions{ResourceVersion: "0"})
+	return err == nil && class.Provisioner == replvol.Driver
+}
+
+// freeSpace has the bytes that nodes offer for replicas, by name. A node that has made no offer is missing.
+type freeSpace map[string]int64
+
+func (s *session) freeSpace(ctx context.Context) freeSpace {
+	free := freeSpace{}
+	nodes, err := s.own.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: "0"})
+	for i := 0; err == nil && i < len(nodes.Items); i++ {
+		if offer := replvol.OfferOf(&nodes.Items[i]); offer.Lacks == "" {
+			free[nodes.Items[i].Name] = offer.Room
+		}
+	}
+	return free
+}
+
+// take subtracts what a volume needs to reach a size. A new volume is nil, and needs one node that could hold it.
+func (f freeSpace) take(volume *replvol.Record, size int64) error {
+	if volume == nil {
+		if offers := slices.Collect(maps.Values(f)); len(offers) > 0 && slices.Max(offers) < size {
+			return fmt.Errorf("the size %s does not fit: no node has more than %s free", replvol.Bytes(size), replvol.Bytes(slices.Max(offers)))
+		}
+		return nil
+	}
+	for _, m := range volume.Members {
+		free, known := f[m.Node]
+		if !known || !m.Usable() || size <= volume.Size {
+			continue
+		}
+		if free < size-volume.Size {
+			return fmt.Errorf("the size %s does not fit: on node %s, the volume can grow to %s", replvol.Bytes(size), m.Node,
+				replvol.Bytes(volume.Size+free))
+		}
+		f[m.Node] -= size - volume.Size
+	}
+	return nil
+}
+
+// deliveryWarning returns "" if a volume has space for the next deliveries and for what they displace. Only the node knows which files differ,
+// so it assumes that all do.
+func deliveryWarning(live, next *corev1.PersistentVolumeClaim, usage replvol.Usage) string {
+	var written, displaced int64
+	last := delivery.ReadLedger(live.Annotations)
+	for path, d := range delivery.ReadLedger(next.Annotations) {
+		if d.Order > last[path].Order {
+			written += max(d.Size, 1)
+			displaced += cmp.Or(last[path].Size, d.Size)
+		}
+	}
+	// A usage is recorded again only when its percentage changes.
+	free := usage.Capacity / 100 * int64(100-usage.Percent())
+	if written == 0 || usage.Capacity == 0 || written+displaced <= free && usage.InodePercent < 100 {
+		return ""
+	}
+	return fmt.Sprintf("is %d%% full: the new files may not fit, and those that they overwrite or delete may not be kept; raise its size first",
+		max(usage.Percent(), usage.InodePercent))
+}
