@@ -120,6 +120,9 @@ func (c *converter) completeNewClaim(own *ownClaim, sibling, cluster string) {
 	own.class = cmp.Or(own.class, sibling, cluster, localClass)
 	size := c.sizeOf(own, resource.MustParse(defaultSize))
 	own.Spec = claimSpec(own.class, size)
+	if c.isReplicatedClass(own.class) && size.CmpInt64(1<<20) < 0 {
+		c.refuse(own.key, "write a number and a unit, such as 500Mi or 10Gi", "a replicated volume has at least 1Mi, not %s bytes", size.AsDec())
+	}
 	if c.isReplicatedClass(own.class) && own.settings.Class == "" {
 		c.note(own.key, "the new claim %s gets the class %s, which reserves and enforces its size of %s", own.Name, own.class, &size)
 	}
@@ -162,14 +165,25 @@ func (c *converter) keepOrChangeClass(own *ownClaim, wanted string) {
 			remedy = "keep the class, or move the data with `peer up --allow migration` or `peer volume migrate`"
 		}
 		c.refuse(own.key, remedy, "the claim %s has the class %s, which cannot change", own.Name, class)
-	case own.settings.Size != nil && own.settings.Size.Cmp(size) < 0:
-		c.refuse(own.key, "keep the size", "the claim %s cannot shrink from %s", own.Name, &size)
 	default:
-		if asked := cmp.Or(own.settings.Size, c.volumeDefaults.Size); asked != nil && asked.Cmp(size) >= 0 {
-			size = *asked
-		}
+		size = c.resize(own, size)
 	}
 	own.Spec = claimSpec(class, size)
+}
+
+// resize returns the next request of an existing claim. Kubernetes lets a request be lowered as long as it stays above the volume's capacity.
+func (c *converter) resize(own *ownClaim, requested resource.Quantity) resource.Quantity {
+	asked, capacity := cmp.Or(own.settings.Size, c.volumeDefaults.Size, &requested), own.old.Status.Capacity.Storage()
+	growing := !capacity.IsZero() && capacity.Cmp(requested) < 0
+	switch {
+	case asked.Cmp(requested) >= 0, growing && asked.Cmp(*capacity) > 0:
+		return *asked
+	case growing:
+		c.warn(own.key, "the claim %s keeps asking for %s; only a size above its present %s replaces that request", own.Name, &requested, capacity)
+	case own.settings.Size != nil:
+		c.refuse(own.key, "keep the size", "the claim %s cannot shrink from %s", own.Name, &requested)
+	}
+	return requested
 }
 
 func (c *converter) migrate(own *ownClaim, from string, size resource.Quantity) {

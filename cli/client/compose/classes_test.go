@@ -8,6 +8,9 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
 	"shoal/cli/client/compose"
 )
 
@@ -47,7 +50,23 @@ PersistentVolumeClaim/db-cache-*: {spec: {storageClassName: %[2]s}}`, named, imp
 	}
 	withGuest := withDefault(nodes("amd64", "amd64"), "replicated")
 	withGuest.Nodes[1].Guest = true
+	growing := deployedLocally(t)
+	for i := range growing.Claims {
+		growing.Claims[i].Status.Capacity = corev1.ResourceList{"storage": resource.MustParse("128Mi")}
+	}
 	examples := []example{{
+		name: "a failed growth is corrected", cluster: growing,
+		compose: strings.Replace(database, "rows: {}", "rows: {x-shoal: {size: 200Mi}}", 1) + "x-shoal: {volumes: {size: 300Mi}}",
+		want: `
+PersistentVolumeClaim/rows: {spec: {resources: {requests: {storage: 200Mi}}}}
+PersistentVolumeClaim/db-cache-*: {spec: {resources: {requests: {storage: 300Mi}}}}`,
+	}, {
+		name: "a failed growth cannot be withdrawn", compose: database + "x-shoal: {volumes: {size: 128Mi}}", cluster: growing,
+		remarks: []string{"the claim rows keeps asking for 10Gi; only a size above its present 128Mi"},
+	}, {
+		name: "a size without a unit", compose: strings.Replace(database, "rows: {}", "rows: {x-shoal: {class: replicated, size: 20}}", 1),
+		refusals: []string{"at least 1Mi, not 20 bytes"},
+	}, {
 		name: "local until someone chooses otherwise", compose: database, cluster: nodes("amd64", "amd64", "amd64"), want: classes("local", "local"),
 	}, {
 		name: "one line replicates all claims", compose: database + replicateAll, want: classes("replicated", "replicated"),

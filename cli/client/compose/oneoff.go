@@ -100,7 +100,7 @@ func NewOneOff(parts []Part, options OneOffOptions, pods []corev1.Pod, policies 
 		ownArgs = slices.Concat(ownEntry, ownArgs)
 	}
 	switch {
-	case workload.Kind == kindJob:
+	case workload.Kind == kindJob, isBareShell(args), isBareShell(slices.Concat(entry, args)):
 	case slices.Equal(args, ownArgs) && workload.Replicas <= 1:
 		o.Pod.Annotations[composepod.OwnCommandAnnotation] = "true"
 	case mayBeServer(args, ownArgs):
@@ -120,6 +120,12 @@ func commandLine(container corev1.Container, image Image) (entrypoint, command [
 	return literal(image.Entrypoint), literal(image.Cmd)
 }
 
+// isBareShell reports whether a command is a shell that has no script, and so runs only its standard input.
+func isBareShell(command []string) bool {
+	return len(command) > 0 && slices.Contains([]string{"sh", "ash", "bash", "dash", "zsh"}, path.Base(command[0])) &&
+		!slices.ContainsFunc(command[1:], func(word string) bool { return !strings.HasPrefix(word, "-") })
+}
+
 // mayBeServer reports whether a command is the service's program with other options. The entrypoints of many images add that program before
 // a leading option. Only the user knows whether the options start a server.
 func mayBeServer(command, own []string) bool {
@@ -128,7 +134,7 @@ func mayBeServer(command, own []string) bool {
 		return false
 	case strings.HasPrefix(command[0], "-"):
 		return true
-	case len(own) == 0 || path.Base(command[0]) != path.Base(own[0]) || slices.Contains([]string{"sh", "ash", "bash"}, path.Base(own[0])):
+	case len(own) == 0 || path.Base(command[0]) != path.Base(own[0]) || isBareShell(own[:1]):
 		return false
 	}
 	return len(command) == 1 || strings.HasPrefix(command[1], "-") || slices.Equal(command, own)

@@ -83,3 +83,15 @@ func TestOneOffMountsTheClaimOfAPath(t *testing.T) {
 		}
 	}
 }
+
+func TestOneOffShellIsNoSecondServer(t *testing.T) {
+	for command, refused := range map[string]bool{"sh": false, "/bin/bash -l": false, "sh -c serve": true, "sh start.sh": true} {
+		parts := partsOf(t, `{services: {tools: {image: a, command: `+command+`, volumes: ["rows:/rows"]}}, volumes: {rows: {}}}`)
+		template := parts[slices.IndexFunc(parts, func(p compose.Part) bool { return p.Pod != nil })].Pod
+		options := compose.OneOffOptions{Service: "tools", ID: "1", Command: strings.Fields(command)}
+		_, err := compose.NewOneOff(parts, options, []corev1.Pod{{ObjectMeta: template.ObjectMeta, Spec: template.Spec}}, nil)
+		if (err != nil) != refused {
+			t.Errorf("run tools %s: %v", command, err)
+		}
+	}
+}
