@@ -27,6 +27,10 @@ func (e *Engine) Archive(ctx context.Context, data Data, use func(io.Reader) err
 // archiveFromDocker creates a container of an empty image with a read-only mount, never starts it, and removes both. Docker copies only out of
 // containers.
 func (e *Engine) archiveFromDocker(ctx context.Context, data Data, use func(io.Reader) error) error {
+	ids, err := e.dockerMappings()
+	if err != nil {
+		return err
+	}
 	remove := func(args ...string) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
 		defer cancel()
@@ -47,7 +51,7 @@ func (e *Engine) archiveFromDocker(ctx context.Context, data Data, use func(io.R
 		return err
 	}
 	defer remove("rm", lastWord(container))
-	return stream(ctx, tarCommand{args: []string{e.Command, "cp", lastWord(container) + ":/" + mountPoint, "-"}, top: mountPoint}, use)
+	return stream(ctx, tarCommand{args: []string{e.Command, "cp", lastWord(container) + ":/" + mountPoint, "-"}, top: mountPoint, ids: ids}, use)
 }
 
 // tarCommand is a command that prints a tar archive of the data.

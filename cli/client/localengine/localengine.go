@@ -27,6 +27,7 @@ type Engine struct {
 
 	// podman is nil for Docker. The command docker may be Podman, too.
 	podman *podman
+	docker dockerInfo
 }
 
 // Container has the fields of `docker container inspect` that tell what it may write to, and as whom.
@@ -90,7 +91,7 @@ func Read(ctx context.Context, command string) (*Engine, error) {
 		return nil, err
 	}
 	e.Volumes = strings.Fields(volumes)
-	if e.podman, err = e.detectPodman(ctx); err != nil {
+	if err := e.identify(ctx); err != nil {
 		return nil, err
 	}
 	ids, err := e.run(ctx, nil, "ps", "--all", "--quiet")
@@ -158,6 +159,9 @@ func (e *Engine) Writers(data Data, project, projectDir string, earlier *Engine)
 		writes := slices.ContainsFunc(c.Mounts, func(m Mount) bool {
 			if data.Volume != "" || m.Name != "" || m.Source == "" {
 				return m.RW && m.Name != "" && m.Name == data.Volume
+			}
+			if strings.Contains(m.Source, "/docker-desktop-bind-mounts/") { // in WSL 2, a hash replaces the path
+				return m.RW && c.Config.Labels[projectLabel] == project
 			}
 			source := canonical(m.Source)
 			return m.RW && (within(source, dir) || within(dir, source) && (!within(projectDir, source) || c.Config.Labels[projectLabel] == project))

@@ -18,20 +18,25 @@ type podman struct {
 	Security        struct{ Rootless bool }
 }
 
-// detectPodman returns nil for Docker. Podman's own client lists no components, and its Docker API lists "Podman Engine".
-func (e *Engine) detectPodman(ctx context.Context) (*podman, error) {
+// identify tells Docker from Podman. Podman's own client reports a version of Buildah, and its Docker API lists "Podman Engine".
+func (e *Engine) identify(ctx context.Context) error {
 	version, err := e.run(ctx, nil, "version", "--format", "{{json .}}")
-	if err != nil || strings.Contains(version, `"Components"`) && !strings.Contains(version, "Podman Engine") {
-		return nil, err
+	if err != nil {
+		return err
 	}
-	var info struct{ Host podman }
+	var info struct {
+		dockerInfo
+		Host podman
+	}
 	if err := e.runJSON(ctx, &info, "info", "--format", "{{json .}}"); err != nil {
-		return nil, err
+		return err
 	}
 	if info.Host.BuildahVersion == "" && !strings.Contains(version, "Podman Engine") {
-		return nil, nil
+		e.docker = info.dockerInfo
+	} else {
+		e.podman = &info.Host
 	}
-	return &info.Host, nil
+	return nil
 }
 
 func (e *Engine) runJSON(ctx context.Context, into any, args ...string) error {
@@ -54,6 +59,8 @@ func (e *Engine) IsRemotePodman() bool {
 func (e *Engine) Check(ctx context.Context, data Data) (err error) {
 	if e.podman != nil {
 		_, err = e.podmanDir(ctx, data)
+	} else {
+		_, err = e.dockerMappings()
 	}
 	return err
 }

@@ -81,7 +81,7 @@ func TestArchiveFromPodmanHasAllFilesAndOwners(t *testing.T) {
 func TestCheckRefusesWhatPodmanCannotCopy(t *testing.T) {
 	const local = `[{"Driver":"local","Mountpoint":"/rows","Options":{"o":"uid=70"}}]`
 	for name, c := range map[string]struct{ version, info, volume, want string }{
-		"Docker":     {version: `{"Server":{"Components":[{"Name":"Engine"}]}}`},
+		"Docker":     {version: `{"Server":{"Components":[{"Name":"Engine"}]}}`, info: "{}"},
 		"local":      {podmanVersion, rootlessInfo, local, ""},
 		"a machine":  {podmanVersion, `{"host":{"buildahVersion":"1.28.2","serviceIsRemote":true}}`, local, "remote client"},
 		"its socket": {`{"Server":{"Components":[{"Name":"Podman Engine"}]}}`, `{"ID":"a"}`, local, "remote client"},
@@ -99,5 +99,28 @@ func TestPodmansErrorIsFoundAmongItsWarnings(t *testing.T) {
 	e := fakeEngine(t, map[string]string{"version": podmanVersion, "info": rootlessInfo})
 	if err := e.Check(t.Context(), Data{Volume: "rows"}); err == nil || !strings.HasSuffix(err.Error(), "docker volume: Error: volume") {
 		t.Errorf("the error is %v", err)
+	}
+}
+
+func TestArchiveFromRemappedDockerHasTheContainersOwners(t *testing.T) {
+	dir := t.TempDir()
+	script := fmt.Sprintf(`#!/bin/sh
+cd %s; mkdir -p -m 700 data
+case $1 in
+info) echo '{"SecurityOptions": ["name=userns"], "DockerRootDir": "/var/lib/docker/100000.200000"}';;
+cp) tar c --owner=:100999 --group=:200033 data;;
+esac`, dir)
+	if err := os.WriteFile(filepath.Join(dir, "docker"), []byte(script), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	e, err := Read(t.Context(), filepath.Join(dir, "docker"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := entriesOf(t, e, Data{Volume: "rows"}); err != nil || !slices.Equal(got, []string{"./ 999:33 700"}) {
+		t.Errorf("the archive has %q (%v)", got, err)
+	}
+	if e.docker.DockerRootDir = "/var/lib/docker"; e.Check(t.Context(), Data{Volume: "rows"}) == nil {
+		t.Error("an unknown mapping is accepted")
 	}
 }
