@@ -77,6 +77,7 @@ func TestMoveFromDocker(t *testing.T) {
 	m.sh(t, "peer compose exec -T web sh -c 'echo later >/srv/uploads/later'; peer stop web; peer volume export ./uploads --force; rm uploads/later")
 	m.sh(t, "peer volume import ./uploads --replace; peer start web")
 	compare("peer compose ", "after an export and an import")
+	wants(t, m.sh(t, "peer up --dry-run --copy-data=all"), "Comparing ./uploads", "Comparing volume shop_rows")
 
 	// The reader kills a second move, which must not leave services on a part of their data.
 	m.sh(t, "peer down --yes; peer up -n again --yes --copy-data=all >out & until grep -q 'Copying ./uploads' out; do sleep 0.01; done; kill -9 $!")
@@ -96,6 +97,8 @@ func TestMoveFromDocker(t *testing.T) {
 	}
 	m.sh(t, "docker compose up -d --wait")
 	compare("docker compose ", "back in Docker")
+	m.sh(t, "docker compose exec -T db psql -U postgres -c 'delete from orders'; docker compose stop")
+	wants(t, m.sh(t, "! peer up -n again --yes --copy-data=all"), "volume shop_rows in docker has changed since it was copied")
 }
 
 // imageUsersMayWrite runs the user of the database's image without supplemental groups, as an entrypoint does after gosu.

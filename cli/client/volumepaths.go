@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
@@ -21,27 +22,32 @@ import (
 type dataArgument struct {
 	Claim       string   `arg:"" help:"NAMESPACE/CLAIM, or a path that this directory's Compose project mounts, such as ./data."`
 	File        []string `short:"f" sep:"none" placeholder:"FILE" help:"With a path: a Compose file. Repeatable."`
-	ProjectName string   `short:"p" placeholder:"NAME" help:"With a path: the project's name."`
-	Namespace   string   `short:"n" placeholder:"NAME" help:"With a path: the project's namespace."`
+	ProjectName *string  `short:"p" placeholder:"NAME" help:"With a path: the project's name."`
+	Namespace   *string  `short:"n" placeholder:"NAME" help:"With a path: the project's namespace."`
 	connect.Flags
 }
 
-// resolve replaces a path in Claim by its claim. other is the command's second argument, which only a path makes optional.
-func (a *dataArgument) resolve(ctx context.Context, source *connect.Source, other string) (stored up.StoredDirectory, err error) {
+// resolve replaces a path in Claim by its claim. other is the command's second argument, which only a path makes optional. A command that
+// replaces files takes no empty argument for its default.
+func (a *dataArgument) resolve(ctx context.Context, source *connect.Source, other *string, replaces bool) (stored up.StoredDirectory, err error) {
+	isEmpty := func(value *string) bool { return value != nil && *value == "" }
+	if replaces && (isEmpty(other) || isEmpty(a.ProjectName) || isEmpty(a.Namespace)) {
+		return stored, errors.New("an argument is empty, perhaps from an unset variable: leave it out to use its default; nothing was changed")
+	}
 	if !strings.HasPrefix(a.Claim, ".") && !strings.HasPrefix(a.Claim, "~") && !filepath.IsAbs(a.Claim) {
-		if other == "" {
+		if ptr.Deref(other, "") == "" {
 			err = fmt.Errorf("name a file or directory after the claim %s, or write a mounted directory as ./%[1]s", a.Claim)
 		}
 		return stored, err
 	}
-	project := &up.Project{File: a.File, ProjectName: a.ProjectName, Namespace: a.Namespace, Flags: a.Flags}
+	project := &up.Project{File: a.File, ProjectName: ptr.Deref(a.ProjectName, ""), Namespace: ptr.Deref(a.Namespace, ""), Flags: a.Flags}
 	if stored, err = project.FindDirectory(ctx, source, a.Claim); err == nil {
 		a.Claim = stored.Claim
 	}
 	return stored, err
 }
 
-// replaceDirectory gives a mounted directory the files of its claim. The old files are deleted only when the new ones are complete.
+// replaceDirectory gives a mounted directory the files of its claim.
 func replaceDirectory(ctx context.Context, stored up.StoredDirectory, force bool, std stdio.Streams, export func(io.Writer) error) error {
 	dir := stored.Dir
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
@@ -59,22 +65,9 @@ func replaceDirectory(ctx context.Context, stored up.StoredDirectory, force bool
 			return err
 		}
 	}
-	suffix := strings.ToLower(rand.Text()[:6])
-	fresh, old := dir+".new-"+suffix, dir+".old-"+suffix
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+	if err := tarballs.Replace(dir, std, export); err != nil {
 		return err
 	}
-	if err := tarballs.Save(fresh, false, std, export); err != nil {
-		return err
-	}
-	if err := os.Rename(dir, old); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, os.RemoveAll(fresh))
-	}
-	if err := os.Rename(fresh, dir); err != nil {
-		return fmt.Errorf("%w; the former files are in %s", err, old)
-	}
-	if err := os.RemoveAll(old); err != nil {
-		fmt.Fprintf(std.Err, "Warning: some of the former files remain in %s: %v\n", old, err)
-	}
+	stored.NoteCopy(ctx, std.Err)
 	return nil
 }

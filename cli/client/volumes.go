@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/utils/ptr"
+
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/cli/client/tarballs"
@@ -143,25 +145,26 @@ type claimArgument struct {
 
 type volumeExportCommand struct {
 	dataArgument
-	Target string `arg:"" optional:"" help:"A .tar, .tar.gz, .tgz or .tar.zst file, - for standard output, or a new directory. Default: the path."`
-	Force  bool   `help:"Replace the file if it exists, or the files at the path."`
+	Target *string `arg:"" optional:"" help:"A .tar, .tar.gz, .tgz or .tar.zst file, - for standard output, or a new directory. Default: the path."`
+	Force  bool    `help:"Replace the file if it exists, or the files at the path."`
 }
 
 // Run writes the target, which appears only when it is complete.
 func (c *volumeExportCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	target := ptr.Deref(c.Target, "")
+	stored, err := c.resolve(ctx, source, c.Target, c.Force && target == "")
+	if err != nil {
+		return err
+	}
 	peer, err := admin(c.Flags, source)
 	if err != nil {
 		return err
 	}
-	stored, err := c.resolve(ctx, source, c.Target)
-	if err != nil {
-		return err
-	}
 	export := func(to io.Writer) error { return peer.VolumeData().Export(ctx, c.Claim, to) }
-	if c.Target == "" {
+	if target == "" {
 		err = replaceDirectory(ctx, stored, c.Force, std, export)
 	} else {
-		err = tarballs.Save(c.Target, c.Force, std, export)
+		err = tarballs.Save(target, c.Force, std, export)
 	}
 	if err != nil {
 		return fmt.Errorf("claim %s was not exported: %s", c.Claim, stdio.Plain(err.Error()))
@@ -172,22 +175,22 @@ func (c *volumeExportCommand) Run(ctx context.Context, source *connect.Source, s
 
 type volumeImportCommand struct {
 	dataArgument
-	Source       string `arg:"" optional:"" help:"A directory, a tar file (also compressed), or - for standard input. Default: the path."`
-	Replace      bool   `help:"Delete the files that the volume has."`
-	Node         string `help:"Node of the volume, for a claim that has none yet." placeholder:"NAME"`
-	Owner        string `help:"Give the files of a directory this numeric owner instead of their own." placeholder:"UID:GID"`
-	OutsideLinks bool   `help:"Keep symbolic links that lead outside the volume. They are never followed."`
+	Source       *string `arg:"" optional:"" help:"A directory, a tar file (also compressed), or - for standard input. Default: the path."`
+	Replace      bool    `help:"Delete the files that the volume has."`
+	Node         string  `help:"Node of the volume, for a claim that has none yet." placeholder:"NAME"`
+	Owner        string  `help:"Give the files of a directory this numeric owner instead of their own." placeholder:"UID:GID"`
+	OutsideLinks bool    `help:"Keep symbolic links that lead outside the volume. They are never followed."`
 	stdio.Consent
 }
 
 // Run asks only before --replace. Without that flag, the peer refuses a volume that has files.
 func (c *volumeImportCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
-	stored, err := c.resolve(ctx, source, c.Source)
+	stored, err := c.resolve(ctx, source, c.Source, c.Replace)
 	if err != nil {
 		return err
 	}
-	if c.Source == "" {
-		c.Source = stored.Dir
+	if ptr.Deref(c.Source, "") == "" {
+		c.Source = &stored.Dir
 		c.OutsideLinks = true // the service saw these links in Docker too
 	}
 	consent := stdio.Consent{Yes: c.Yes || !c.Replace, DryRun: c.DryRun}
@@ -197,11 +200,17 @@ func (c *volumeImportCommand) Run(ctx context.Context, source *connect.Source, s
 			if c.Replace {
 				effect = "and all files that it has now are deleted"
 			}
-			_, err := fmt.Fprintf(std.Out, "Claim %s gets the files of %s, %s.\n", c.Claim, c.Source, effect)
+			_, err := fmt.Fprintf(std.Out, "Claim %s gets the files of %s, %s.\n", c.Claim, *c.Source, effect)
 			return err
 		},
-		Question:  "Replace the files?",
-		Apply:     func() error { return c.upload(ctx, source, std) },
+		Question: "Replace the files?",
+		Apply: func() error {
+			err := c.upload(ctx, source, std)
+			if err == nil && *c.Source == stored.Dir {
+				stored.NoteCopy(ctx, std.Err)
+			}
+			return err
+		},
 		InScripts: true,
 	})
 }
@@ -213,7 +222,7 @@ func (c *volumeImportCommand) upload(ctx context.Context, source *connect.Source
 		return err
 	}
 	request := adminapi.VolumeImport{Claim: c.Claim, Node: c.Node, Replace: c.Replace, OutsideLinks: c.OutsideLinks}
-	err = tarballs.Load(ctx, c.Source, c.Owner, std, func(tarball io.Reader) error {
+	err = tarballs.Load(ctx, *c.Source, c.Owner, std, func(tarball io.Reader) error {
 		return peer.VolumeData().Import(ctx, request, tarball, stdio.Lines(std.Out))
 	})
 	switch {

@@ -138,6 +138,8 @@ type Node struct {
 	Outdated bool
 	// Unordered is set if the node lacks delivery.NodeFeature.
 	Unordered bool
+	// DiscardsDisplaced is set if the node lacks delivery.KeepFeature.
+	DiscardsDisplaced bool
 	// IgnoresUlimits is set if the node lacks annotations.ProcessFeature.
 	IgnoresUlimits bool
 }
@@ -239,7 +241,7 @@ type Result struct {
 	Migrations []Migration
 	// Moves are the new claims whose data may be on this machine.
 	Moves []Move
-	// Missed are the moves that come too late: a release has had the claim, and no data of Docker's was ever copied into it.
+	// Missed are the moves that come too late: a release has had the claim.
 	Missed []Move
 	// LocalTargets are the mount points that show paths of this machine, by the names of their services' objects.
 	LocalTargets map[string][]string

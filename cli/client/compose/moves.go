@@ -14,7 +14,10 @@ const MovingAnnotation = "compose.shoal.io/moving-in"
 // MovedAnnotation is "true" on a claim into which `peer up` has copied data of this machine. It is in no release, and so it stays.
 const MovedAnnotation = "compose.shoal.io/moved-in"
 
-// Move is a new claim, and where Docker would have its data.
+// CopyAnnotation accompanies MovedAnnotation, and identifies the data that was copied.
+const CopyAnnotation = "compose.shoal.io/copy"
+
+// Move is a claim, and where Docker would have its data.
 type Move struct {
 	Claim string
 	// Name is for messages.
@@ -25,6 +28,8 @@ type Move struct {
 	Delivered, Required bool
 	// Resumed is set if the claim has MovingAnnotation.
 	Resumed bool
+	// Annotations are those of a claim that a release has used.
+	Annotations map[string]string
 	// Pods must run on the claim's node. Home is that node, if it is decided.
 	Pods []*corev1.PodSpec
 	Home string
@@ -48,7 +53,8 @@ func (c *converter) addMove(move Move) {
 	case slices.ContainsFunc(slices.Concat(c.result.Moves, c.result.Missed), func(other Move) bool { return other.Claim == move.Claim }):
 	case c.isUnused(move.Claim):
 		c.result.Moves = append(c.result.Moves, move)
-	case move.Path == "" && c.claimNamed(move.Claim).Annotations[MovedAnnotation] == "": // explainRoot warns of directories
+	case move.Path == "", c.claimNamed(move.Claim).Annotations[CopyAnnotation] != "" && !move.Delivered: // explainRoot warns of other directories
+		move.Annotations = c.claimNamed(move.Claim).Annotations
 		c.result.Missed = append(c.result.Missed, move)
 	}
 }

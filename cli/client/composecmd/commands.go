@@ -34,6 +34,8 @@ type Commands struct {
 	Kill    killCommand    `cmd:"" help:"Send a signal to the containers of services."`
 	Config  configCommand  `cmd:"" help:"Print the Compose files, merged and with their variables replaced."`
 	Version versionCommand `cmd:"" help:"Print the version of Docker Compose whose commands these are."`
+
+	Displaced displacedCommand `cmd:"" help:"List or restore the files that deployments have overwritten or deleted in a service's claims."`
 }
 
 // Help returns the details of the help.

@@ -99,6 +99,11 @@ func (c *cpCommand) copyStopped(ctx context.Context, p *project, s *service, std
 	} else if from == "" && !isInVolume(spec, destination) && !isInVolume(spec, path.Join(destination, filepath.Base(source))) {
 		return fmt.Errorf("service %s is not running, and %s is in none of its volumes, so the files would be lost", s.name, destination)
 	}
+	return p.withIdlePod(ctx, s, func(pod *corev1.Pod) error { return c.copy(ctx, p, []*corev1.Pod{pod}, std) })
+}
+
+// withIdlePod calls use with a temporary pod that has a service's volumes. A dry run creates none.
+func (p *project) withIdlePod(ctx context.Context, s *service, use func(*corev1.Pod) error) error {
 	parts, err := p.Deployed(ctx)
 	if err != nil {
 		return err
@@ -113,7 +118,7 @@ func (c *cpCommand) copyStopped(ctx context.Context, p *project, s *service, std
 	if err != nil {
 		return err
 	}
-	return p.abort(ctx, pod, c.copy(ctx, p, []*corev1.Pod{pod}, std))
+	return p.abort(ctx, pod, use(pod))
 }
 
 // isInVolume reports whether the innermost mount around a path outlasts its pod.

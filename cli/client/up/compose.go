@@ -46,6 +46,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if in.Cluster, err = d.survey(ctx, project, d.images.readCluster); err != nil {
 		return err
 	}
+	d.deployed = len(in.Cluster.Workloads) > 0
 	in.MayMigrate = c.mayMigrate(std)
 	in.MayCopyData = c.mayCopyData(std)
 	in.Salt = []byte(d.images.next.Salt)

@@ -35,8 +35,13 @@ func (d *deployment) checkData(ctx context.Context, out io.Writer, revision int)
 	var losses []error
 	for i := range claims.Items {
 		claim := &claims.Items[i]
-		loss := localvolume.Loss(claim)
-		if loss != nil && slices.ContainsFunc(d.manifests, func(m releaseapi.Manifest) bool { return usesClaim(m, claim.Name) }) {
+		loss, growth := localvolume.Loss(claim), pendingGrowth(claim)
+		if loss == nil && growth == "" || !slices.ContainsFunc(d.manifests, func(m releaseapi.Manifest) bool { return usesClaim(m, claim.Name) }) {
+			continue
+		}
+		if loss == nil {
+			fmt.Fprintln(out, "warning:", stdio.Plain(growth))
+		} else {
 			losses = append(losses, errors.New(stdio.Plain(loss.Message)+". "+localvolume.Remedy(d.namespace+"/"+claim.Name)))
 		}
 	}
@@ -44,6 +49,21 @@ func (d *deployment) checkData(ctx context.Context, out io.Writer, revision int)
 		return nil
 	}
 	return fmt.Errorf("revision %d is deployed, but %w", revision, errors.Join(losses...))
+}
+
+// pendingGrowth says what a claim needs to get the size that it asks for, or returns "".
+func pendingGrowth(claim *corev1.PersistentVolumeClaim) string {
+	has, asked := claim.Status.Capacity.Storage(), claim.Spec.Resources.Requests.Storage()
+	if has.IsZero() || has.Cmp(*asked) >= 0 {
+		return ""
+	}
+	cause := "if `peer get pvc -n " + claim.Namespace + "` does not show the new size within two minutes, restart its service"
+	for _, c := range claim.Status.Conditions {
+		if c.Type == corev1.PersistentVolumeClaimControllerResizeError || c.Type == corev1.PersistentVolumeClaimNodeResizeError {
+			cause = c.Message
+		}
+	}
+	return fmt.Sprintf("the claim %s still has %s instead of %s: %s", claim.Name, has, asked, cause)
 }
 
 // usesClaim reports whether a manifest is a claim, or a pod or workload that mounts it.

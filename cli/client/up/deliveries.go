@@ -47,6 +47,8 @@ type deliveries struct {
 	oneOff bool
 	// unordered are the nodes that would delete every file that left the source.
 	unordered []string
+	// discarding are the nodes that keep no displaced files.
+	discarding []string
 }
 
 // planDeliveries gives the claims and the workloads of a release the order of its deliveries, and adds their deletions to the findings.
@@ -58,6 +60,9 @@ func (d *deployment) planDeliveries(ctx context.Context, std stdio.Streams, clus
 	all := &deliveries{deployment: d, planner: delivery.NewPlanner(cluster.Claims, deployed, time.Now()), std: std}
 	all.trial = delivery.NewPlanner(cluster.Claims, deployed, time.Now())
 	for _, node := range cluster.Nodes {
+		if node.DiscardsDisplaced {
+			all.discarding = append(all.discarding, node.Name)
+		}
 		if node.Unordered {
 			all.unordered = append(all.unordered, node.Name)
 		}
@@ -126,7 +131,17 @@ func (all *deliveries) stamp(manifest *releaseapi.Manifest) error {
 	return err
 }
 
+func (all *deliveries) warn(key, message string) {
+	if finding := (compose.Finding{Severity: compose.Warning, Key: key, Message: message}); !slices.Contains(all.findings, finding) {
+		all.findings = append(all.findings, finding)
+	}
+}
+
+// blockSize is about the most that a file takes in a volume beyond its length, in bytes.
+const blockSize = 4 << 10
+
 func (all *deliveries) offer(ctx context.Context, service string, use delivery.Use) error {
+	key := "services." + service + ".volumes"
 	upload, isUpload := all.images.packed[delivery.ImageOf(use.Source)]
 	offer := delivery.Offer{Files: delivery.Inventory{}, Checkout: checkoutOf(all.releases.Origin), NoDelete: all.oneOff}
 	switch {
@@ -135,9 +150,16 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 		if err != nil {
 			return err
 		}
-		offer.Files = load.Classify(ctx, all.images.project.WorkingDir, upload.source, names)
+		offer.Size = all.images.project.Paths[upload.source].Size + int64(len(names))*blockSize
+		if offer.Files, err = load.Classify(ctx, all.images.project.WorkingDir, upload.source, names); err != nil {
+			offer.Guessed = true
+			all.warn(key, fmt.Sprintf("Git cannot tell which files of %s are data, so new ones may stay in the volume when you delete them: %v",
+				upload.name, err))
+		}
 	case delivery.ImageOf(use.Source) != "": // deployed earlier, and not this machine's
 		return nil
+	default:
+		offer.Size = compose.MaxSecretSize
 	}
 	last := all.planner.Last(use)
 	differs := last.Source != "" && last.Source != use.Source
@@ -156,9 +178,11 @@ func (all *deliveries) offer(ctx context.Context, service string, use delivery.U
 		}
 	}
 	deletions, kept := all.planner.Offer(use, offer).Lines(upload.name)
-	key := "services." + service + ".volumes"
+	if differs && len(all.discarding) > 0 {
+		all.warn(key, "until they are upgraded, these nodes do not keep the files that they overwrite or delete: "+strings.Join(all.discarding, ", "))
+	}
 	for _, line := range deletions {
-		all.findings = append(all.findings, compose.Finding{Severity: compose.Warning, Key: key, Message: line})
+		all.warn(key, line)
 	}
 	if kept != "" {
 		all.findings = append(all.findings, compose.Finding{Key: key, Message: kept})
@@ -186,7 +210,7 @@ func (all *deliveries) recall(ctx context.Context, use delivery.Use, upload pack
 	var files delivery.Inventory
 	if reference := delivery.ImageOf(all.planner.Last(use).Source); reference != "" && upload.source != "" {
 		if names, err := all.images.registry.Files(ctx, reference, compose.UploadedFile); err == nil {
-			files = load.Classify(ctx, all.images.project.WorkingDir, upload.source, names)
+			files, _ = load.Classify(ctx, all.images.project.WorkingDir, upload.source, names) // offer has warned
 		}
 	}
 	for name, entry := range files {

@@ -132,9 +132,8 @@ func TestUpNamesTheVolumesThatItDoesNotCopy(t *testing.T) {
 		t.Errorf("a later release prints %q", out)
 	}
 	claim.Annotations[compose.MovedAnnotation] = "true"
-	if out, _ = offer("shop", all, claim); out != "" {
-		t.Errorf("a repeated move prints %q", out)
-	}
+	out, _ = offer("shop", all, claim) // version 0.5 has not recorded what it copied
+	wants(out, "is not copied", steps)
 }
 
 func TestUpReportsTheConflictsOfItsIngresses(t *testing.T) {

@@ -18,7 +18,6 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/localengine"
 	"shoal/cli/client/stdio"
-	"shoal/cli/client/tarballs"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -30,6 +29,8 @@ type moveIn struct {
 	// engines are as they were before the first copy.
 	engines   []*localengine.Engine
 	transfers []transfer
+	// failure has the errors of the engines that are installed and do not respond.
+	failure error
 }
 
 func (m *moveIn) volumes() adminapi.VolumeDataCalls {
@@ -78,9 +79,11 @@ func (m *moveIn) copyAll(ctx context.Context, std stdio.Streams) error {
 			return fmt.Errorf("create the claim %s: %w", t.Claim, err)
 		}
 	}
+	fingerprints := map[string]string{}
 	for _, t := range m.copied() {
 		fmt.Fprintln(std.Out, "Copying", stdio.Plain(t.String()))
-		switch err := m.copy(ctx, std, t); {
+		var err error
+		switch fingerprints[t.Claim], err = m.copy(ctx, std, t); {
 		case ctx.Err() != nil:
 			return errors.New("interrupted")
 		case err != nil && strings.Contains(err.Error(), fs.ErrPermission.Error()) && t.engine == nil:
@@ -92,16 +95,9 @@ func (m *moveIn) copyAll(ctx context.Context, std stdio.Streams) error {
 	if err := m.checkWriters(ctx); err != nil {
 		return err
 	}
-	return m.markCopied(ctx)
-}
-
-// markCopied lets a repeated --copy-data=all tell these claims from those that never got their data.
-func (m *moveIn) markCopied(ctx context.Context) error {
-	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"true"}}}`, compose.MovedAnnotation)
-	options := metav1.PatchOptions{FieldManager: "peer-copy-data"} // not the release's, whose apply would remove the annotation
 	for _, t := range m.copied() {
-		if _, err := m.api.CoreV1().PersistentVolumeClaims(m.namespace).Patch(ctx, t.Claim, types.MergePatchType, patch, options); err != nil {
-			return fmt.Errorf("record the copy in the claim %s: %w", t.Claim, err)
+		if err := m.markCopied(ctx, t, fingerprints[t.Claim]); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -128,16 +124,12 @@ func (m *moveIn) createClaim(ctx context.Context, t transfer) error {
 }
 
 // copy replaces what an interrupted command has copied: the original may have changed since.
-func (m *moveIn) copy(ctx context.Context, std stdio.Streams, t transfer) error {
+func (m *moveIn) copy(ctx context.Context, std stdio.Streams, t transfer) (fingerprint string, err error) {
 	request := adminapi.VolumeImport{Claim: m.namespace + "/" + t.Claim, Node: t.node, Replace: t.Resumed, OutsideLinks: true}
-	upload := func(archive io.Reader) error {
+	return t.read(ctx, func(archive io.Reader) error {
 		counted := &progressReader{from: archive, out: std.Out, begun: time.Now(), reported: time.Now()}
 		return m.volumes().Import(ctx, request, counted, func(line string) { fmt.Fprintln(std.Out, " ", stdio.Plain(line)) })
-	}
-	if t.engine == nil {
-		return tarballs.Load(ctx, t.data.Dir, "", std, upload)
-	}
-	return t.engine.Archive(ctx, t.data, upload)
+	})
 }
 
 const progressEvery = 5 * time.Second

@@ -61,14 +61,23 @@ func (c *Command) offerMoves(ctx context.Context, std stdio.Streams, d *deployme
 	m := &moveIn{target: d.target, files: d.images.project}
 	var failures []error
 	m.engines, failures = localengine.Find(ctx)
-	for _, failure := range failures {
-		fmt.Fprintln(std.Out, "note: this machine's volumes were not searched for the project's data:", stdio.Plain(failure.Error()))
+	m.failure = errors.Join(failures...)
+	if err := c.checkEngines(std, m, transfers); err != nil {
+		return err
 	}
 	if err := m.find(transfers); err != nil {
 		return err
 	}
+	if err := cmp.Or(m.checkOwners(std.Out, c.CopyData == copyAllData), m.checkExisting(ctx, std.Out, missed, d.deployed)); err != nil {
+		return err
+	}
 	if c.CopyData == copyAllData {
-		m.reportUncopied(std.Out, transfers, missed)
+		m.reportUncopied(std.Out, transfers)
+		if len(m.copied()) == 0 && len(m.transfers) > 0 { // the release itself copies these directories
+			if err := m.checkWriters(ctx); err != nil {
+				return fmt.Errorf("%w, or pass --copy-data=none; nothing was changed", err)
+			}
+		}
 	}
 	if len(m.copied()) == 0 || !c.mayCopyData(std) {
 		m.warnOfLeftData(std, c.Yes && !c.DryRun)
@@ -94,6 +103,19 @@ func (c *Command) offerMoves(ctx context.Context, std stdio.Streams, d *deployme
 	if err := m.checkWriters(ctx); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
+	return nil
+}
+
+// checkEngines deals with an engine that does not respond, and that may have the data of a new claim or a container that writes to it.
+func (c *Command) checkEngines(std stdio.Streams, m *moveIn, transfers []transfer) error {
+	if m.failure == nil || !slices.ContainsFunc(transfers, func(t transfer) bool { return m.locate(t).engine == nil }) {
+		return nil
+	}
+	problem := "this machine's volumes were not searched for the project's data: " + stdio.Plain(m.failure.Error())
+	if c.CopyData == copyAllData {
+		return fmt.Errorf("%s\nStart the engine, use a user who may reach it, or pass --copy-data=none; nothing was changed", problem)
+	}
+	fmt.Fprintln(std.Out, "note:", problem)
 	return nil
 }
 
@@ -138,6 +160,9 @@ func (m *moveIn) locate(t transfer) transfer {
 			t.engine = engine
 		}
 	}
+	if remapping := m.remappingEngine(); remapping != nil && (t.engine == nil || !t.engine.Remaps()) && m.subordinateOwner(t.Path) != 0 {
+		t.engine = remapping
+	}
 	if t.engine == nil && len(m.engines) > 0 && m.files.Paths[t.Path].Kind == compose.Unreadable {
 		t.engine = m.engines[0]
 	}
@@ -158,16 +183,10 @@ func (m *moveIn) find(transfers []transfer) error {
 }
 
 // reportUncopied names the volumes that --copy-data=all does not copy.
-func (m *moveIn) reportUncopied(out io.Writer, transfers, missed []transfer) {
+func (m *moveIn) reportUncopied(out io.Writer, transfers []transfer) {
 	for _, t := range transfers {
 		if t.Volume != "" && m.locate(t).engine == nil {
 			fmt.Fprintf(out, "note: the claim %s starts empty, because %s was not found on this machine\n", t.Claim, stdio.Plain(t.Name))
-		}
-	}
-	for _, t := range missed {
-		if t = m.locate(t); t.engine != nil {
-			fmt.Fprintf(out, "warning: %s is not copied, because the claim %s exists, and may have newer data\n", stdio.Plain(t.String()), t.Claim)
-			m.printLateCopy(out, t)
 		}
 	}
 }

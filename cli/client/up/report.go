@@ -47,6 +47,7 @@ func serviceFindings(pods []corev1.Pod, events []corev1.Event) (findings []compo
 			continue
 		}
 		key := "services." + pod.Labels[compose.ServiceLabel]
+		command := "peer compose displaced " + pod.Labels[compose.ServiceLabel]
 		if annotations.HasExited(pod) {
 			add(compose.Finding{Key: key, Message: "exited with 0, and is not restarted"})
 		}
@@ -56,10 +57,12 @@ func serviceFindings(pods []corev1.Pod, events []corev1.Event) (findings []compo
 			case event.Reason == annotations.SyncConflict:
 				add(compose.Finding{
 					Severity: compose.Warning, Key: key + ".volumes", Message: event.Message,
-					Remedy: "to use yours, delete the file in the container and restart the service",
+					Remedy: "to use yours, run `" + command + " PATH --overwrite`, and restart the service",
 				})
 			case event.Reason == annotations.SyncRemoved:
-				add(compose.Finding{Key: key + ".volumes", Message: event.Message + "; `peer undo` brings the files back"})
+				add(compose.Finding{Key: key + ".volumes", Message: event.Message + "; `" + command + "` lists what can be restored"})
+			case event.Reason == delivery.SyncDiscarded, event.Reason == delivery.SyncPostponed:
+				add(compose.Finding{Severity: compose.Warning, Key: key + ".volumes", Message: event.Message})
 			case event.Reason == delivery.SyncKept:
 				add(compose.Finding{Key: key + ".volumes", Message: event.Message})
 			}

@@ -58,6 +58,8 @@ type StoredDirectory struct {
 	Claim, Dir string
 	// Holds names something in Dir that the claim lacks, and that a copy must not replace. It may be empty.
 	Holds string
+
+	target *target
 }
 
 // FindDirectory returns the claim for a path on this machine.
@@ -78,6 +80,7 @@ func (p *Project) FindDirectory(ctx context.Context, source *connect.Source, pat
 	if err != nil {
 		return found, err
 	}
+	found.target = t
 	paths, err := t.storedPaths(ctx)
 	if err != nil {
 		return found, err

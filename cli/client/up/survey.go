@@ -100,9 +100,10 @@ func (t *target) nodes(ctx context.Context) ([]compose.Node, error) {
 	for _, node := range list.Items {
 		entry := compose.Node{
 			Name: node.Name, Architecture: node.Labels[corev1.LabelArchStable], Guest: guest.Is(&node),
-			Outdated:       !slices.Contains(node.Status.DeclaredFeatures, annotations.NodeFeature),
-			Unordered:      !slices.Contains(node.Status.DeclaredFeatures, delivery.NodeFeature),
-			IgnoresUlimits: !slices.Contains(node.Status.DeclaredFeatures, annotations.ProcessFeature),
+			Outdated:          !slices.Contains(node.Status.DeclaredFeatures, annotations.NodeFeature),
+			Unordered:         !slices.Contains(node.Status.DeclaredFeatures, delivery.NodeFeature),
+			DiscardsDisplaced: !slices.Contains(node.Status.DeclaredFeatures, delivery.KeepFeature),
+			IgnoresUlimits:    !slices.Contains(node.Status.DeclaredFeatures, annotations.ProcessFeature),
 		}
 		for _, address := range node.Status.Addresses {
 			entry.Addresses = append(entry.Addresses, address.Address)

@@ -62,9 +62,11 @@ type deployment struct {
 	findings, losses []compose.Finding
 	images           *imageSet
 	// moves are the new claims that may have data on this machine, and moveIn copies that of which the user has approved.
-	// missed are the claims that exist without such a copy.
+	// missed are the claims that exist already, and so get no copy.
 	moves, missed []compose.Move
 	moveIn        *moveIn
+	// deployed is set if the project has workloads in the cluster.
+	deployed bool
 	// scope is set if only some services are deployed.
 	scope *scope
 	// migrates is set if claims change their class before the release.

@@ -3,21 +3,35 @@ package load
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"shoal/internal/rules/delivery"
 )
 
-// Classify returns what Git says of files in a directory of a project. They need not exist. Without Git, outside a repository, and in one that
-// ignores the whole project, they are unversioned.
-func Classify(ctx context.Context, projectDir, dir string, names []string) delivery.Inventory {
+// Classify returns what Git says of files in a directory of a project. They need not exist. Outside a repository, and in one that ignores the
+// whole project, they are unversioned.
+//
+// The error says that there is a repository, and why Git has not answered. The result is valid all the same: the files are then data. On a
+// machine without Git, where that would stop every deletion for good, they are untracked.
+func Classify(ctx context.Context, projectDir, dir string, names []string) (delivery.Inventory, error) {
+	files := delivery.Inventory{}
+	if len(names) == 0 {
+		return files, nil
+	}
 	tracked, err := git(ctx, dir, nil, "ls-files", "-z", "--cached", "--recurse-submodules")
 	class := delivery.Untracked
-	if err != nil || len(tracked) == 0 && isIgnored(ctx, projectDir) {
+	switch {
+	case err != nil && !hasRepository(dir), err == nil && len(tracked) == 0 && isIgnored(ctx, projectDir):
 		class = delivery.Unversioned
+		err = nil
+	case err != nil && !errors.Is(err, exec.ErrNotFound):
+		class = delivery.Data
 	}
-	files := delivery.Inventory{}
 	var others []string
 	for _, name := range names {
 		if tracked[name] {
@@ -27,19 +41,33 @@ func Classify(ctx context.Context, projectDir, dir string, names []string) deliv
 			others = append(others, "./"+name) // a leading colon would be a pathspec's
 		}
 	}
-	if class == delivery.Unversioned || len(others) == 0 {
-		return files
+	if err != nil || class == delivery.Unversioned || len(others) == 0 {
+		return files, err
 	}
 	ignored, err := git(ctx, dir, others, "check-ignore", "-z", "--stdin", "--no-index")
 	if exit, exited := errors.AsType[*exec.ExitError](err); exited && exit.ExitCode() == 1 { // none is ignored
-		return files
+		return files, nil
 	}
 	for _, name := range others {
 		if ignored[name] || err != nil {
 			files[strings.TrimPrefix(name, "./")] = delivery.Entry{Class: delivery.Data}
 		}
 	}
-	return files
+	return files, err
+}
+
+// hasRepository reports whether there is a .git at or above a directory, before or after its links are resolved.
+func hasRepository(dir string) bool {
+	resolved, _ := filepath.EvalSymlinks(dir) // "" ends its loop at once
+	for _, dir := range []string{dir, resolved} {
+		for below := ""; dir != below; dir = filepath.Dir(dir) {
+			if _, err := os.Lstat(filepath.Join(dir, ".git")); err == nil {
+				return true
+			}
+			below = dir
+		}
+	}
+	return false
 }
 
 func isIgnored(ctx context.Context, dir string) bool {
@@ -51,7 +79,13 @@ func isIgnored(ctx context.Context, dir string) bool {
 func git(ctx context.Context, dir string, input []string, args ...string) (map[string]bool, error) {
 	command := exec.CommandContext(ctx, "git", append([]string{"-C", dir}, args...)...)
 	command.Stdin = strings.NewReader(strings.Join(input, "\x00"))
+	// A hook gets a GIT_DIR that is relative to another directory.
+	command.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return entry == "GIT_DIR=." || entry == "GIT_DIR=.git" })
 	out, err := command.Output()
+	if exit, exited := errors.AsType[*exec.ExitError](err); exited {
+		cause, _, _ := strings.Cut(string(exit.Stderr), "\n")
+		err = fmt.Errorf("%s (%w)", cause, err)
+	}
 	names := map[string]bool{}
 	for name := range strings.FieldsFuncSeq(string(out), func(r rune) bool { return r == 0 }) {
 		names[name] = true

@@ -12,12 +12,14 @@ import (
 func TestClassify(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("GIT_CEILING_DIRECTORIES", dir)
-	command := exec.Command("sh", "-ec", `mkdir -p archive repository/uploads repository/scratch; cd repository; git init -q
+	command := exec.Command("sh", "-ec", `mkdir -p archive repository/uploads repository/scratch broken/.git
+		cd repository; git init -q; ln -s ../archive link
 		printf '/uploads/*\n/scratch\n' >.gitignore; touch uploads/.htaccess uploads/Café.jpg page ':odd name'; git add -f page uploads/.htaccess`)
 	command.Dir = dir
 	if out, err := command.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	t.Setenv("GIT_DIR", ".") // as in a hook
 	for _, c := range []struct {
 		project, below string
 		want           map[string]delivery.Class
@@ -25,6 +27,8 @@ func TestClassify(t *testing.T) {
 		{"repository", ".", map[string]delivery.Class{"page": delivery.Tracked, ":odd name": delivery.Untracked}},
 		{"repository", "uploads", map[string]delivery.Class{".htaccess": delivery.Tracked, "Café.jpg": delivery.Data, "gone/a.jpg": delivery.Data}},
 		{"repository/scratch", ".", map[string]delivery.Class{"page": delivery.Unversioned}},
+		{"broken", ".", map[string]delivery.Class{"page": delivery.Data}},
+		{"repository", "link", map[string]delivery.Class{"page": delivery.Data}},
 		{"archive", ".", map[string]delivery.Class{"page": delivery.Unversioned}},
 	} {
 		var names []string
@@ -33,8 +37,14 @@ func TestClassify(t *testing.T) {
 			names = append(names, name)
 			want[name] = delivery.Entry{Class: class}
 		}
-		if got := Classify(t.Context(), filepath.Join(dir, c.project), filepath.Join(dir, c.project, c.below), names); !reflect.DeepEqual(got, want) {
-			t.Errorf("%s/%s: %v, want %v", c.project, c.below, got, want)
+		got, err := Classify(t.Context(), filepath.Join(dir, c.project), filepath.Join(dir, c.project, c.below), names)
+		if !reflect.DeepEqual(got, want) || (err != nil) != (c.project == "broken" || c.below == "link") {
+			t.Errorf("%s/%s: %v (%v), want %v", c.project, c.below, got, err, want)
 		}
+	}
+	t.Setenv("PATH", dir)
+	got, err := Classify(t.Context(), dir, filepath.Join(dir, "repository"), []string{"page"})
+	if err == nil || got["page"].Class != delivery.Untracked {
+		t.Errorf("without Git: %v (%v)", got, err)
 	}
 }

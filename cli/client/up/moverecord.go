@@ -1,0 +1,127 @@
+package up
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/localengine"
+	"shoal/cli/client/stdio"
+	"shoal/cli/client/tarballs"
+	"shoal/internal/ctxio"
+)
+
+// copyRecord is the value of compose.CopyAnnotation.
+type copyRecord struct {
+	Time time.Time `json:"time"`
+	// Source identifies the machine and the directory. Another machine's volume of the same name is other data.
+	Source string `json:"source"`
+	// Files is the tarballs.Fingerprint of the copy.
+	Files string `json:"files"`
+}
+
+// readCopyRecord returns the zero value for a copy by version 0.5.
+func readCopyRecord(annotations map[string]string) (r copyRecord) {
+	_ = json.Unmarshal([]byte(annotations[compose.CopyAnnotation]), &r)
+	return r
+}
+
+func (t transfer) sourceID() string {
+	host, _ := os.Hostname() // machines without a name count as one
+	sum := sha256.Sum256([]byte(host + " " + t.data.Dir))
+	return hex.EncodeToString(sum[:6])
+}
+
+// read calls use with an archive of the data, and returns the archive's fingerprint.
+func (t transfer) read(ctx context.Context, use func(io.Reader) error) (fingerprint string, err error) {
+	observe := func(archive io.Reader) (err error) {
+		fingerprint, err = tarballs.WithFingerprint(archive, use)
+		return err
+	}
+	if t.engine == nil {
+		err = tarballs.Load(ctx, t.data.Dir, "", stdio.Streams{}, observe)
+	} else {
+		err = t.engine.Archive(ctx, t.data, observe)
+	}
+	return fingerprint, err
+}
+
+func (t transfer) fingerprint(ctx context.Context) (string, error) {
+	return t.read(ctx, func(archive io.Reader) error {
+		_, err := io.Copy(io.Discard, ctxio.Reader(ctx, archive))
+		return err
+	})
+}
+
+// markCopied lets a repeated --copy-data=all tell whether a claim has got the present data.
+func (t *target) markCopied(ctx context.Context, copied transfer, fingerprint string) error {
+	record, _ := json.Marshal(copyRecord{Time: time.Now().UTC().Truncate(time.Second), Source: copied.sourceID(), Files: fingerprint}) // plain values
+	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"true",%q:%q}}}`, compose.MovedAnnotation, compose.CopyAnnotation, record)
+	options := metav1.PatchOptions{FieldManager: "peer-copy-data"} // not the release's, whose apply would remove the annotations
+	if _, err := t.api.CoreV1().PersistentVolumeClaims(t.namespace).Patch(ctx, copied.Claim, types.MergePatchType, patch, options); err != nil {
+		return fmt.Errorf("record the copy in the claim %s: %w", copied.Claim, err)
+	}
+	return nil
+}
+
+// NoteCopy follows an export to the directory or an import from it. The claim lacks nothing of the directory then, so --copy-data=all must not
+// refuse the directory as changed.
+func (s StoredDirectory) NoteCopy(ctx context.Context, out io.Writer) {
+	t := transfer{Move: compose.Move{Claim: path.Base(s.Claim)}, data: localengine.Data{Dir: s.Dir}}
+	claim, err := s.target.api.CoreV1().PersistentVolumeClaims(s.target.namespace).Get(ctx, t.Claim, metav1.GetOptions{})
+	if err == nil && readCopyRecord(claim.Annotations).Source == t.sourceID() {
+		var fingerprint string
+		if fingerprint, err = t.fingerprint(ctx); err == nil {
+			err = s.target.markCopied(ctx, t, fingerprint)
+		}
+	}
+	if err != nil {
+		fmt.Fprintln(out, "Warning: `peer up --copy-data=all` may refuse the directory as changed:", stdio.Plain(err.Error()))
+	}
+}
+
+// checkExisting is --copy-data=all for the claims that exist, which it never overwrites. It refuses a source that has changed since its copy.
+// A source that cannot be read is refused only while the project is not deployed: after a move, the engine is often turned off.
+func (m *moveIn) checkExisting(ctx context.Context, out io.Writer, existing []transfer, deployed bool) error {
+	var refusals []error
+	for _, t := range existing {
+		t = m.locate(t)
+		name, record := stdio.Plain(t.String()), readCopyRecord(t.Annotations)
+		var fingerprint string
+		var unreadable error
+		switch found := t.data != (localengine.Data{}); {
+		case record.Source == t.sourceID() && found:
+			fmt.Fprintf(out, "Comparing %s with its copy of %s\n", name, record.Time.Format(time.RFC3339))
+			fingerprint, unreadable = t.fingerprint(ctx)
+		case record.Source == t.sourceID():
+			unreadable = m.failure
+		case found && t.Path == "": // the conversion warns of directories
+			fmt.Fprintf(out, "warning: %s is not copied, because the claim %s exists, and may have newer data\n", name, t.Claim)
+			m.printLateCopy(out, t)
+		}
+		switch {
+		case unreadable != nil && deployed:
+			fmt.Fprintf(out, "warning: %s was not compared with its copy: %s\n", name, stdio.Plain(unreadable.Error()))
+		case unreadable != nil:
+			refusals = append(refusals, fmt.Errorf("cannot compare %s with its copy: %s", name, stdio.Plain(unreadable.Error())))
+		case fingerprint != "" && fingerprint != record.Files:
+			refusals = append(refusals, fmt.Errorf("%s has changed since it was copied into the claim %s", name, t.Claim))
+			m.printLateCopy(out, t)
+		}
+	}
+	if len(refusals) == 0 {
+		return ctx.Err()
+	}
+	return fmt.Errorf("%w\n--copy-data=none deploys with the data that the claims have; nothing was changed", errors.Join(refusals...))
+}
