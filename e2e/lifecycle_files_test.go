@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -124,6 +125,49 @@ func (l *lifecycle) shareDirectory() {
 		l.write(l.t, "site/index", "3")
 		l.succeeds("start php")
 		l.wantFiles("php", "/site", "index=3")
+		l.succeeds("down --yes --all-volumes")
+	})
+	l.saidReady = false
+}
+
+const notesCompose = `
+x-shoal: {volumes: {class: replicated, size: 64Mi}}
+services:
+  app: {image: "` + testImage + `", pull_policy: never, stop_grace_period: 1s, deploy: {update_config: {monitor: 1s}}, volumes: ["./data:/data"]}
+`
+
+// restoreDisplaced deploys a second project, whose owner exports its data, undoes a release on a full volume, and takes files back.
+func (l *lifecycle) restoreDisplaced() {
+	files := map[string]string{"compose.yaml": notesCompose, "data/db": "day-1", "data/conf": "1", "data/new": "day-90"}
+	l.inDirectory(newProject(l.t, l.cluster, "notes", files).dir, func() {
+		l.succeeds("up --yes")
+		l.succeeds("compose exec -T app cp /data/new /data/db")
+		l.succeeds("stop app")
+		l.write(l.t, "data/draft", "1")
+		wants(l.t, l.succeeds("volume export ./data --force"), "lacks 1 of the former files")
+		l.write(l.t, "data/conf", "2")
+		l.succeeds("up --yes")
+		output, _ := l.command("compose exec -T app dd if=/dev/zero of=/data/junk bs=4096", "")
+		wants(l.t, output, "No space left")
+		l.succeeds("undo --yes release/notes")
+		l.wantFiles("app", "/data", "db=day-90 conf=1")
+
+		list := l.succeeds("compose displaced app /data/conf")
+		ids := regexp.MustCompile(`\d{8}-\d{6}`).FindAllString(list, -1)
+		if len(ids) != 2 {
+			l.t.Fatalf("the displaced files are\n%s", list)
+		}
+		l.succeeds("stop app")
+		wants(l.t, l.succeeds("compose displaced app --restore %s", ids[1]), "Restored /data/conf")
+		l.write(l.t, "data/db", "edited")
+		wants(l.t, l.succeeds("up --yes"), "/data/db: changed both", "--overwrite")
+		l.succeeds("compose displaced app /data/db --overwrite")
+		l.succeeds("restart app")
+		l.wantFiles("app", "/data", "db=edited conf=2")
+
+		l.write(l.t, "compose.yaml", strings.Replace(notesCompose, "64Mi", "8Ti", 1))
+		output, _ = l.command("up --dry-run", "")
+		wants(l.t, output, "does not fit")
 		l.succeeds("down --yes --all-volumes")
 	})
 	l.saidReady = false

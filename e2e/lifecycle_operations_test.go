@@ -76,6 +76,7 @@ var operations = slices.Concat(deployments, []operation{
 	{"deploy one service", 2, (*lifecycle).deployOneService},
 	{"deploy from a second checkout", 2, (*lifecycle).deployFromSecondCheckout},
 	{"share a directory", 1, (*lifecycle).shareDirectory},
+	{"export, undo and restore files", 1, (*lifecycle).restoreDisplaced},
 	{"run a command", 2, (*lifecycle).runBeside},
 	{"drain a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) {

@@ -56,6 +56,7 @@ var scripts = []script{
 		"deploy from a second checkout",
 		"deploy one service",
 		"share a directory",
+		"export, undo and restore files",
 	}},
 	{"hosts", 4, []string{
 		"migrate a volume",
