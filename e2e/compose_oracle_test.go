@@ -284,8 +284,12 @@ var firstObservations = []observation{
 var secondObservations = []observation{
 	{name: "a changed variable", service: "app", script: "echo $STEP", want: "2"},
 	{
-		name: "edits of a writable directory", service: "app", script: "cd /site; ls; cat edited own kept",
+		name: "edits of a writable directory", service: "app", script: "cd /site; ls | grep -vx deleted; cat edited own kept",
 		want: "both edited kept new own two mine mine",
+	},
+	{
+		name: "a deletion outside Git, where a service writes", service: "app", script: "cat /site/deleted 2>/dev/null || echo gone",
+		want: "gone", difference: sharesDirectory, instead: "one",
 	},
 	{name: "a file that both changed", service: "app", script: "cat /site/both", want: "two", difference: sharesDirectory, instead: "mine"},
 	{name: "data after an update", service: "app", script: "cat /app.db /db/table; ls /root", want: "rows more row a"},
@@ -440,7 +444,7 @@ func compareWithDocker(t *testing.T, c *cluster, daemon *dockerd, binary string)
 	group.Wait()
 	checkDocker(t, slices.Concat(firstObservations, secondObservations), seen[0])
 	if binary == tools.peer {
-		wants(t, outputs[1], "is ready.", "/site/both: changed both", "/site/deleted: deleted", "services.import: exited with 0")
+		wants(t, outputs[1], "is ready.", "/site/both: changed both", "/site/deleted: not in the source", "services.import: exited with 0")
 		pods, err := c.livePods(ctx, "oracle", "import")
 		must(t, err)
 		wants(t, c.says(t, "why", "-n", "oracle", "pod/"+pods[0]), "has completed")
