@@ -44,6 +44,8 @@ type batch struct {
 	labelsMatter bool
 	// moveReplicas ignores where the replicas of replicated volumes are now; see followPod.
 	moveReplicas bool
+	// detaching are pods whose volumes count as free; see Successors.
+	detaching []*corev1.Pod
 	// oneByOne disables node grouping, so that every decision examines every node. Tests compare the two modes.
 	oneByOne bool
 }

@@ -56,7 +56,8 @@ func (b *batch) nodesUsing(pod *corev1.Pod, claim string) []string {
 	note := func(other *corev1.Pod, node string) {
 		n, known := b.view.Node(node)
 		if !known || n.Object == nil || n.Lost() || other.UID == pod.UID || !placement.Active(other) || other.Namespace != pod.Namespace ||
-			!slices.ContainsFunc(other.Spec.Volumes, func(v corev1.Volume) bool { return claimName(other, &v) == claim }) {
+			!slices.ContainsFunc(other.Spec.Volumes, func(v corev1.Volume) bool { return claimName(other, &v) == claim }) ||
+			slices.Contains(b.detaching, other) {
 			return
 		}
 		if other.Status.Phase == corev1.PodRunning {

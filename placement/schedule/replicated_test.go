@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 	"shoal/placement/replvol"
 )
@@ -274,5 +275,24 @@ func TestFirstConsumerGoesToItsSelectedNode(t *testing.T) {
 	for age, want := range map[time.Duration]string{0: "c", -time.Minute: "b"} {
 		pod := makePod("db", claiming("data"), func(p *corev1.Pod) { p.CreationTimestamp = metav1.NewTime(now.Add(-age)) })
 		expectOutcome(t, fmt.Sprint("created ", age, " before its volume, while c has no label yet"), one(t, v, pod), want)
+	}
+}
+
+func TestSuccessorLeavesADegradedNodeWithItsVolume(t *testing.T) {
+	degraded := storageNode("a", 9, "data")
+	nodehealth.Verdict{State: nodehealth.Degraded}.Apply(degraded, time.Time{})
+	pod := makePod("db", claiming("data"), onNode("a"))
+	successor := makePod("next", claiming("data"))
+	successor.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}}
+	for what, c := range map[string]struct {
+		change placement.Object
+		want   string
+	}{
+		"a replica in sync":         {storageNode("b", 9, "data"), "b"},
+		"the last replica in sync":  {storageNode("b", 9), "a"},
+		"another pod on the volume": {makePod("job", claiming("data"), onNode("a")), "a"},
+	} {
+		v := withData(degraded, pod, c.change)
+		expectOutcome(t, what, Successors(v, []*corev1.Pod{pod}, []*corev1.Pod{successor}, time.Time{})[0], c.want)
 	}
 }

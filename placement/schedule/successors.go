@@ -5,6 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/nodehealth"
 	"shoal/placement"
 )
 
@@ -18,6 +19,9 @@ func Successors(v *placement.View, deleted, successors []*corev1.Pod, now time.T
 		if node, exists := v.Node(object.Spec.NodeName); known && exists && node.Slot() >= 0 {
 			b.labelsMatter = b.labelsMatter || pod.Affinity != nil
 			b.lift(pod, node.Slot())
+			if nodehealth.StateOf(node.Object) != "" { // that node detaches the pod's volumes, or is fenced
+				b.detaching = append(b.detaching, pod.Object)
+			}
 		}
 	}
 	decisions := make([]Decision, len(queue))
