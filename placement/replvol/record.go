@@ -173,6 +173,10 @@ func (r *Record) Swap(epoch uint64, primary uint32, inSync []uint32, now time.Ti
 	if r.Unsure || r.Deleted || !usable(primary) || !r.Member(primary).InSync || !slices.Contains(inSync, primary) {
 		return false
 	}
+	// A replica that seizes the volume ignores the old primary. On a fenced node that primary still reaches raft, and would remove it for that.
+	if r.Seized && !slices.Contains(inSync, r.UsedBy) {
+		return false
+	}
 	r.Epoch, r.Primary, r.Blank, r.Seized = epoch, primary, false, r.Seized && primary != r.UsedBy
 	for i := range r.Members {
 		switch m := &r.Members[i]; {

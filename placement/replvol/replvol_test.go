@@ -255,3 +255,15 @@ func TestDegradedHostGivesUpItsReplicaOnlyForABetterOne(t *testing.T) {
 		}
 	}
 }
+
+func TestPrimaryOfALostNodeCannotRemoveItsSuccessor(t *testing.T) {
+	r := Record{Epoch: 1, Primary: 1, UsedBy: 1}
+	r.Add("a", "a", true)
+	r.Add("b", "b", true)
+	if err := r.Use("b", func(m *Member) bool { return m.Host == "a" }); err != nil {
+		t.Fatal(err)
+	}
+	if r.Swap(1, 1, []uint32{1}, now) || !r.Swap(2, 2, []uint32{2}, now) || r.UsedBy != 2 {
+		t.Errorf("%+v", r)
+	}
+}
