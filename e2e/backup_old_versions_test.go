@@ -91,18 +91,19 @@ func (b releasedBackup) write(t *testing.T) {
 	}
 	location := enableBackups(t, c)
 	c.says(t, "set", "backup-keep", "1")
+	backUp := location.backUp
+	if b.local { // no further backup for the local volume: it would start a new chain, and the retention would delete this one
+		backUp = func(t *testing.T) { c.says(t, "backup", "create", "--wait") }
+	}
 	if b.replicated {
 		c.apply(t, "old", replicatedClaim("plain", "replicated", "64Mi", "")+holder("plain", onFirstPeer))
 		c.in(t, "old", "plain", "seq 20000 >/data/large; md5sum /data/large >/data/sum; echo full >/data/state")
-		location.backUp(t)
+		backUp(t)
 		c.in(t, "old", "plain", "echo incremental >/data/state")
-		location.backUp(t)
+		backUp(t)
 		if files := location.files(t, "*", "changes"); len(files) == 0 {
 			t.Fatal("the release wrote no incremental backup")
 		}
-	}
-	if b.local {
-		c.says(t, "backup", "create", "--wait")
 	}
 	must(t, errors.Join(os.CopyFS(b.path("location"), os.DirFS(location.dir)), os.WriteFile(b.path("key"), []byte(read(t, location.key)), 0o600)))
 }
