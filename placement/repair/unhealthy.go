@@ -57,6 +57,8 @@ func (e *evictor) gainsFromLeaving(n *placement.Node, pod *corev1.Pod, verdict n
 		}
 		at, leaves := toleratedUntil(withDefaultToleration(e.view, pod, e.options.EvictAfter), []corev1.Taint{taint})
 		return leaves && !at.After(e.now)
+	case verdict.Cause == nodehealth.PacketLoss: // it harms every pod
+		return pod.Status.Phase == corev1.PodRunning
 	case verdict.ShedsPendingPods():
 		return pod.Status.Phase == corev1.PodPending && pod.Status.PodIP == ""
 	}

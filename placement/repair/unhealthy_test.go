@@ -27,6 +27,7 @@ func TestUnhealthyNodeShedsWhatItsCauseHarms(t *testing.T) {
 		{State: health.Recovering}:                            nil,
 		{State: health.Degraded, Cause: health.DiskSlow}:      {"db"},
 		{State: health.Degraded, Cause: health.PodStartsFail}: {"pending"},
+		{State: health.Degraded, Cause: health.PacketLoss}:    {"db", "patient", "web"},
 		{State: health.Failed, Cause: health.TunnelDown}:      {"db", "pending", "protected", "web"},
 	} {
 		f := unhealthyFixture(t, verdict)
