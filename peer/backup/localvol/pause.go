@@ -50,13 +50,27 @@ func (p *pause) begin(ctx context.Context) {
 	defer cancel()
 	p.freeze()
 	p.limit = time.AfterFunc(p.job.MaxPause, p.thaw)
-	for _, pod := range p.pods {
-		for p.failed == nil && !pod.IsFrozen() && sleep.For(ctx, time.Millisecond) == nil {
-			continue
-		}
-	}
+	p.awaitFrozen(ctx)
 	if p.instant != nil {
 		p.instant()
+	}
+}
+
+func (p *pause) awaitFrozen(ctx context.Context) {
+	for _, pod := range p.pods {
+		for p.failed == nil && !pod.IsFrozen() && sleep.For(ctx, time.Millisecond) == nil {
+			p.refreeze(pod)
+		}
+	}
+}
+
+// refreeze repeats a freeze, unless the pause is over. The freezer of cgroup v1 misses a process that is entering vfork's wait for its
+// frozen child, and the cgroup then stays FREEZING until the next request.
+func (p *pause) refreeze(pod fence.Pod) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.began.IsZero() {
+		p.failed = p.node.Fence.Freeze(pod, fence.Backup)
 	}
 }
 

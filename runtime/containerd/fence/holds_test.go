@@ -69,6 +69,9 @@ func (w *writer) expectFrozen(when string) int {
 	poll(w.t, when+": the pod is frozen", func() bool {
 		v1, _ := os.ReadFile(filepath.Join(w.pod.Cgroups[0], "freezer.state")) // one of the two exists
 		v2, _ := os.ReadFile(filepath.Join(w.pod.Cgroups[0], "cgroup.events"))
+		if string(v1) == "FREEZING\n" { // a shell that waits in vfork for its frozen child counts only at the next request
+			w.must(w.pod.SetFrozen(true))
+		}
 		return string(v1) == "FROZEN\n" || strings.Contains(string(v2), "frozen 1")
 	})
 	if over(w.gone) {
