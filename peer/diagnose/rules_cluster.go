@@ -78,7 +78,9 @@ func (e *evaluation) node(node *corev1.Node) *finding {
 				f.Since = placement.NodeCondition(node, corev1.NodeReady).LastTransitionTime.Time
 			}
 			f.Detail = e.localData(node.Name)
-			if cause := nodehealth.Of(node).Cause; cause.Symptom() != "" {
+			if exit := e.reportedAbout("", node.Name, alerts.PeerLost); exit != nil && exit.Detail != "" {
+				f.explained(sentences(exit.Detail, f.Detail), exit.Step)
+			} else if cause := nodehealth.Of(node).Cause; cause.Symptom() != "" {
 				f.explained(sentences("The node last reported that "+cause.Symptom()+".", f.Detail), sentences(cause.Fix(), f.Step))
 			}
 			return f

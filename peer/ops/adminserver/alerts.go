@@ -22,7 +22,25 @@ const (
 func (s State) own(ctx context.Context) []alerts.Condition {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout/2)
 	defer cancel()
-	return alerts.Judge(s.Metrics(ctx), s.Clock.Now())
+	conditions := alerts.Judge(s.Metrics(ctx), s.Clock.Now())
+	for i := range conditions {
+		if conditions[i].Alert == alerts.PeerLost {
+			s.explainExit(ctx, &conditions[i])
+		}
+	}
+	return conditions
+}
+
+// explainExit adds the reason that a lost peer's host has reported, if any.
+func (s State) explainExit(ctx context.Context, lost *alerts.Condition) {
+	reports, _ := s.Records.Crashing(ctx) // without them, only the advice differs
+	switch report, known := reports[lost.Subject]; {
+	case report.Disk != "":
+		lost.Detail = "Its disk has failed: " + report.Disk + "."
+		lost.Step = "Read dmesg on that host, repair or replace the disk, and start the peer."
+	case known:
+		lost.Detail = "Its peer has exited, and said: " + report.Words() + "."
+	}
 }
 
 // Handle serves them to other peers.
