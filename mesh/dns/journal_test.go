@@ -125,7 +125,7 @@ func TestDamagedFiles(t *testing.T) {
 // there.
 func TestNamesAreKnownAfterARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "names")
-	config := Config{Listen: local(t), ResolvConf: noUpstream(t), File: path, Logger: slog.New(slog.DiscardHandler)}
+	config := Config{Listen: local(), ResolvConf: noUpstream(t), File: path, Logger: slog.New(slog.DiscardHandler)}
 	run := func() (s *Server, stop func()) {
 		s, err := Open(t.Context(), config)
 		if err != nil {
@@ -184,7 +184,7 @@ func TestNamesAreKnownAfterARestart(t *testing.T) {
 // TestAFileThatCannotBeWritten costs no client an answer, and is written as soon as it can be.
 func TestAFileThatCannotBeWritten(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "missing")
-	s := startServer(t, Config{Listen: local(t), ResolvConf: noUpstream(t), File: filepath.Join(dir, "names"), Logger: slog.New(slog.DiscardHandler)})
+	s := startServer(t, Config{Listen: local(), ResolvConf: noUpstream(t), File: filepath.Join(dir, "names"), Logger: slog.New(slog.DiscardHandler)})
 	s.Sync(services.Batch{Full: true, Services: []*corev1.Service{service("web", nil)}})
 	if got := text(ask(t, "udp", s.Addresses()[0].String(), "web.default.svc.cluster.local.", dns.TypeA)); got != "10.96.0.10" {
 		t.Errorf("%q", got)

@@ -133,21 +133,18 @@ func upstream(t testing.TB, rcode int) (netip.AddrPort, *atomic.Int64) {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort(), asked
 }
 
-func local(t testing.TB) []netip.AddrPort {
-	t.Helper()
-	conn, err := net.ListenPacket("udp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	return []netip.AddrPort{conn.LocalAddr().(*net.UDPAddr).AddrPort()}
+var portsUsed atomic.Uint32
+
+// local returns an address that is free for UDP and TCP: the tests have their own network namespace, and the port is below the ephemeral range.
+func local() []netip.AddrPort {
+	return []netip.AddrPort{netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(10000+portsUsed.Add(1)%20000))}
 }
 
 func TestForwarding(t *testing.T) {
 	good, asked := upstream(t, dns.RcodeSuccess)
 	broken, _ := upstream(t, dns.RcodeServerFailure)
-	dead := local(t)[0]
-	s := startServer(t, Config{Listen: local(t), Upstreams: []netip.AddrPort{broken, dead, good}})
+	dead := local()[0]
+	s := startServer(t, Config{Listen: local(), Upstreams: []netip.AddrPort{broken, dead, good}})
 	at := s.Addresses()[0].String()
 	s.Sync(services.Batch{Services: []*corev1.Service{service("alias", func(s *corev1.ServiceSpec) {
 		s.Type, s.ClusterIP, s.ExternalName = corev1.ServiceTypeExternalName, "", "example.org"
@@ -166,7 +163,7 @@ func TestForwarding(t *testing.T) {
 }
 
 func TestWithoutUpstreamFailsFast(t *testing.T) {
-	listen := local(t)
+	listen := local()
 	resolvConf := filepath.Join(t.TempDir(), "resolv.conf")
 	// Only ourselves: following that would never end.
 	if err := os.WriteFile(resolvConf, fmt.Appendf(nil, "nameserver %s\n", listen[0].Addr()), 0o600); err != nil {
@@ -187,7 +184,7 @@ func TestWithoutUpstreamFailsFast(t *testing.T) {
 }
 
 func TestTruncationAndOddQueries(t *testing.T) {
-	s := startServer(t, Config{Listen: local(t), ResolvConf: noUpstream(t)})
+	s := startServer(t, Config{Listen: local(), ResolvConf: noUpstream(t)})
 	at := s.Addresses()[0].String()
 	var endpoints []discoveryv1.Endpoint
 	for i := range 200 {
@@ -237,7 +234,7 @@ func packed(t testing.TB, m *dns.Msg) int {
 }
 
 func TestAddressInUse(t *testing.T) {
-	s := startServer(t, Config{Listen: local(t), ResolvConf: noUpstream(t)})
+	s := startServer(t, Config{Listen: local(), ResolvConf: noUpstream(t)})
 	at := netip.MustParseAddrPort(s.Addresses()[0].String())
 	if _, err := Open(t.Context(), Config{Listen: []netip.AddrPort{at}}); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("got %v", err)
@@ -246,7 +243,7 @@ func TestAddressInUse(t *testing.T) {
 
 // The address is free as soon as Close returns, also if Run was never called.
 func TestCloseWithoutRun(t *testing.T) {
-	listen := local(t)
+	listen := local()
 	for range 500 {
 		s, err := Open(t.Context(), Config{Listen: listen})
 		if err != nil {
@@ -259,7 +256,7 @@ func TestCloseWithoutRun(t *testing.T) {
 }
 
 func BenchmarkQuery(b *testing.B) {
-	s := startServer(b, Config{Listen: local(b), ResolvConf: noUpstream(b)})
+	s := startServer(b, Config{Listen: local(), ResolvConf: noUpstream(b)})
 	var all []*corev1.Service
 	for i := range 10000 {
 		all = append(all, service(fmt.Sprint("web-", i), nil))

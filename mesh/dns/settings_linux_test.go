@@ -80,11 +80,11 @@ func expectAnswers(t *testing.T, s *Server, want map[string]string) {
 }
 
 func TestSettingsWithRealServers(t *testing.T) {
-	public := dnsmasq(t, local(t)[0], "--address=/#/203.0.113.1", "--local=/home.arpa/", "--txt-record=_acme-challenge.apps.home.arpa,token")
-	corp := dnsmasq(t, local(t)[0], "--local=/corp.example/", "--host-record=db.corp.example,10.1.0.1", "--host-record=corp.example,10.1.0.2",
+	public := dnsmasq(t, local()[0], "--address=/#/203.0.113.1", "--local=/home.arpa/", "--txt-record=_acme-challenge.apps.home.arpa,token")
+	corp := dnsmasq(t, local()[0], "--local=/corp.example/", "--host-record=db.corp.example,10.1.0.1", "--host-record=corp.example,10.1.0.2",
 		"--srv-host=_ldap._tcp.corp.example,db.corp.example,389")
-	lab := dnsmasq(t, local(t)[0], "--address=/#/10.2.0.1")
-	s := startServer(t, Config{Listen: local(t), ResolvConf: noUpstream(t)})
+	lab := dnsmasq(t, local()[0], "--address=/#/10.2.0.1")
+	s := startServer(t, Config{Listen: local(), ResolvConf: noUpstream(t)})
 	s.Sync(services.Batch{Services: []*corev1.Service{service("web", nil), service("alias", func(s *corev1.ServiceSpec) {
 		s.Type, s.ClusterIP, s.ExternalName = corev1.ServiceTypeExternalName, "", "nas.home.arpa"
 	})}})
@@ -100,7 +100,7 @@ rewrites:
   storage: nas.home.arpa
   ping.example: pong.example
   pong.example: ping.example
-`, public, corp, lab, local(t)[0]))
+`, public, corp, lab, local()[0]))
 	expectAnswers(t, s, map[string]string{
 		"A example.org":                     "203.0.113.1",
 		"A DB.Corp.Example":                 "10.1.0.1",
@@ -147,29 +147,29 @@ func TestForwardingToTheHostsStubResolver(t *testing.T) {
 	if err := os.WriteFile(resolvConf, []byte("nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch .\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	expectAnswers(t, startServer(t, Config{Listen: local(t), ResolvConf: resolvConf}), map[string]string{"A example.org": "203.0.113.53"})
+	expectAnswers(t, startServer(t, Config{Listen: local(), ResolvConf: resolvConf}), map[string]string{"A example.org": "203.0.113.53"})
 }
 
 func TestSettingsOutliveTheProcess(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "names")
 	first := New(Config{Domain: "k8s.example", File: file, ResolvConf: noUpstream(t)})
 	configure(t, first, "hosts: {nas: 192.168.1.20}")
-	next := startServer(t, Config{Listen: local(t), File: file, ResolvConf: noUpstream(t)})
+	next := startServer(t, Config{Listen: local(), File: file, ResolvConf: noUpstream(t)})
 	next.Change(nil, true)
 	expectAnswers(t, next, map[string]string{"A nas": "192.168.1.20", "TXT dns-version.k8s.example": `"1.1.0"`})
 }
 
 func TestProbeFindsLoopsAndDeadServers(t *testing.T) {
-	own := local(t)
+	own := local()
 	s := startServer(t, Config{Listen: own, ResolvConf: noUpstream(t)})
-	back := dnsmasq(t, local(t)[0], fmt.Sprintf("--server=%s#%d", own[0].Addr(), own[0].Port()), "--local=/corp.example/")
+	back := dnsmasq(t, local()[0], fmt.Sprintf("--server=%s#%d", own[0].Addr(), own[0].Port()), "--local=/corp.example/")
 	if err := s.Probe(t.Context(), "", back); !errors.Is(err, ErrLoop) {
 		t.Errorf("a server that forwards back: %v", err)
 	}
 	if err := s.Probe(t.Context(), "corp.example", back); err != nil {
 		t.Errorf("the same server for a domain of its own: %v", err)
 	}
-	if err := s.Probe(t.Context(), "", local(t)[0]); err == nil || !strings.Contains(err.Error(), "does not respond") {
+	if err := s.Probe(t.Context(), "", local()[0]); err == nil || !strings.Contains(err.Error(), "does not respond") {
 		t.Errorf("a closed port: %v", err)
 	}
 }

@@ -106,12 +106,15 @@ func isUnseeded(f *function, node ast.Node) bool {
 // freesPort finds a listener that is closed at once: at most the check of its error and the use of its address come first.
 func freesPort(f *function, node ast.Node) bool {
 	listen, ok := node.(*ast.AssignStmt)
-	if !ok || callee(listen.Rhs[0]) != "net.Listen" || !strings.HasSuffix(types.ExprString(listen.Rhs[0]), `:0")`) {
+	if !ok || !strings.HasPrefix(callee(listen.Rhs[0]), "net.Listen") || !strings.HasSuffix(types.ExprString(listen.Rhs[0]), `:0")`) {
 		return false
 	}
+	last, returns := f.Body.List[len(f.Body.List)-1].(*ast.ReturnStmt)
+	returnsAddress := returns && !f.mentions["Accept"] &&
+		contains(last, func(node ast.Node) bool { return strings.HasSuffix(callee(node), "Addr") })
 	closes := func(s ast.Stmt) bool {
 		_, deferred := s.(*ast.DeferStmt)
-		later := deferred || contains(s, func(node ast.Node) bool { _, ok := node.(*ast.FuncLit); return ok })
+		later := deferred && !returnsAddress || contains(s, func(node ast.Node) bool { _, ok := node.(*ast.FuncLit); return ok })
 		return !later && contains(s, func(node ast.Node) bool { return callee(node) == types.ExprString(listen.Lhs[0])+".Close" })
 	}
 	return contains(f.Body, func(node ast.Node) bool {

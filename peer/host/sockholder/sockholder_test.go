@@ -22,6 +22,7 @@ import (
 	"github.com/miekg/dns"
 
 	"shoal/internal/testkit/polling"
+	"shoal/internal/testkit/testport"
 	names "shoal/mesh/dns"
 	"shoal/mesh/dns/record"
 )
@@ -165,12 +166,7 @@ func web(ip string) (changes map[string][]names.Name, all bool) {
 // free is an address without a listener.
 func free(t *testing.T) netip.AddrPort {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer listener.Close()
-	return netip.MustParseAddrPort(listener.Addr().String())
+	return netip.MustParseAddrPort(testport.Reserve(t))
 }
 
 // TestNobodyNoticesWhoIsAway has peer and stand-in end in turn. Names are answered throughout, and a client that comes while there is no peer is

@@ -68,3 +68,9 @@ func TestPorts(t *testing.T) {
 	defer kept.Close()
 	t.Cleanup(func() { kept.Close() })
 }
+
+func freeAddress() net.Addr {
+	conn, _ := net.ListenPacket("udp", "127.0.0.1:0") // want port
+	defer conn.Close()
+	return conn.LocalAddr()
+}
