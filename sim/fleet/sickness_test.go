@@ -211,7 +211,14 @@ func (t *trial) harmless(fault Fault, victims []*Machine) {
 	before := slices.Concat(t.a.instances(), t.b.instances(), t.c.instances())
 	fault.begin(t.Fleet, victims)
 	<-time.After(80 * time.Second) // wall time: none, the caller is in a bubble
+	status, err := t.admin(t.a).Diagnose(t.Context())
 	fault.end(t.Fleet, victims)
+	t.must(err)
+	unhealthy := func(c alerts.Condition) bool { return c.Alert == alerts.NodeUnhealthy }
+	hasSymptom := fault.Name != BusyDisk.Name && fault.Name != FailingStarts.Name // no pod starts here
+	if slices.ContainsFunc(status.Conditions, unhealthy) != hasSymptom {
+		t.Errorf("during the fault, status says %+v", status.Conditions)
+	}
 	polling.Until(t.T, time.Second, time.Minute, "no symptom is left", func(ctx context.Context) error {
 		return t.verdicts(ctx, func(node string, v health.Verdict) bool {
 			if v.State != "" {

@@ -28,7 +28,7 @@ func (s State) own(ctx context.Context) []alerts.Condition {
 			s.explainExit(ctx, &conditions[i])
 		}
 	}
-	return conditions
+	return append(conditions, s.healthConditions()...)
 }
 
 // explainExit adds the reason that a lost peer's host has reported, if any.

@@ -8,6 +8,7 @@ import (
 	"shoal/internal/netreport"
 	"shoal/internal/rules/nodehealth"
 	"shoal/mesh/membership"
+	"shoal/peer/health/alerts"
 	"shoal/peer/health/problems"
 	"shoal/peer/node"
 	"shoal/peer/transport/noderpc"
@@ -80,12 +81,34 @@ func (p *Peer) networkProblems() []string {
 	return nil
 }
 
-// healthProblems has the worst symptom of this node's health record, which needs no quorum.
+// symptom is the worst one of this node's health record, which needs no quorum.
+func (p *Peer) symptom() (cause nodehealth.Cause, shown bool) {
+	serving := p.serves.Load()
+	if serving == nil || serving.Node == nil {
+		return "", false
+	}
+	cause, level := serving.Node.Health().Report().Worst()
+	return cause, level >= nodehealth.Warning
+}
+
 func (p *Peer) healthProblems() []string {
-	if serving := p.serves.Load(); serving != nil && serving.Node != nil {
-		if cause, level := serving.Node.Health().Report().Worst(); level >= nodehealth.Warning {
-			return []string{problems.Unhealthy.Say(cause.Symptom())}
-		}
+	if cause, shown := p.symptom(); shown {
+		return []string{problems.Unhealthy.Say(cause.Symptom())}
 	}
 	return nil
+}
+
+// healthConditions reports the symptom while the meta leader cannot write the Node, as when all disks are slow. The Node's problem has the same
+// key, and replaces this one.
+func (p *Peer) healthConditions() []alerts.Condition {
+	cause, shown := p.symptom()
+	if !shown {
+		return nil
+	}
+	c := alerts.New(alerts.NodeUnhealthy, alerts.Object{Kind: "Node", Name: p.Self.Name})
+	c.Host = p.Self.Name
+	c.Reason = string(cause)
+	c.Summary = "Node " + p.Self.Name + " " + nodehealth.Verdict{Cause: cause}.Predicate()
+	c.Step = cause.Fix()
+	return []alerts.Condition{c}
 }
