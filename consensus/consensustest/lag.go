@@ -3,6 +3,7 @@ package consensustest
 import (
 	"encoding/binary"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -41,7 +42,8 @@ func (c *commits) delay(m *raftpb.Message) {
 	defer c.mu.Unlock()
 	to := follower{m.ShardID, m.To, m.Term}
 	sent := c.sent[to]
-	if sent == nil {
+	// Raft relies on a membership change arriving with the commit of the previous one: a new leader with two uncommitted changes panics.
+	if sent == nil || slices.ContainsFunc(m.Entries, func(e raftpb.Entry) bool { return e.IsConfigChange() }) {
 		sent = []commit{{index: m.Commit}}
 	}
 	if m.Commit > sent[len(sent)-1].index {
