@@ -38,7 +38,7 @@ fitting() {
 
 # compiling COMMAND... runs as many of Go's compilers and linkers as the cores and the memory allow; the largest linker takes 3 GiB. They
 # need an eighth less CPU, because they collect garbage only above that size, and up to four cores each takes one. No such setting is part of
-# the build cache's key. Tests run with Go's defaults.
+# the build cache's key. Tests run with Go's defaults. $extra_jobs adds jobs for tests that mostly wait.
 compiling() {
     local cores threads
     cores=$(getconf _NPROCESSORS_ONLN)

@@ -86,7 +86,7 @@ go_test() {
     mv "$logs/packages-$label" "$logs/$label.packages"
     if [ -z "$(nice -n -1 true 2>&1)" ]; then lower=5; fi
     record "$label" compiling nice -n "$lower" go test -vet=off -count=1 -timeout 85m -v \
-        -exec "env -u GOGC -u GOMEMLIMIT -u GOMAXPROCS CGO_ENABLED=0 nice -n -$lower '$suite' measure" "${args[@]}"
+        -exec "env -u extra_jobs -u GOGC -u GOMEMLIMIT -u GOMAXPROCS CGO_ENABLED=0 nice -n -$lower '$suite' measure" "${args[@]}"
 }
 
 # incomplete prints why a run cannot count as a pass although no test in its log may have failed.
