@@ -61,7 +61,7 @@ func TestLostNodesAreWrittenInBatches(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			api := &test.api
 			api.lost = map[string]bool{}
-			(&Leader{API: api, Log: slog.New(slog.DiscardHandler)}).write(t.Context(), changes, time.Now())
+			(&Leader{API: api, view: view, Log: slog.New(slog.DiscardHandler)}).write(t.Context(), changes, time.Now())
 			if len(api.lost) != test.lost || api.commits != test.commits {
 				t.Errorf("%s: %d nodes in %d commits, want %d in %d", name, len(api.lost), api.commits, test.lost, test.commits)
 			}
