@@ -2,12 +2,14 @@ package releases
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -17,7 +19,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/consensus"
+	"shoal/consensus/consensustest"
 	"shoal/internal/rules/annotations"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/api/apitest"
 	"shoal/peer/api/keys"
 	"shoal/peer/ops/release/releaseapi"
@@ -98,7 +102,9 @@ func (a *app) deleteNamespace() {
 	}
 	_, err := a.PlanUndo(a.Context(), releaseapi.UndoRequest{Namespace: true})
 	a.wantError(err, "is being deleted")
-	time.Sleep(5 * time.Millisecond) // wall time: revisions follow the clock
+	// wall time: revisions follow the clock. And admission's cache should have the deletion before the wait below, which cannot be observed:
+	// until then admission reads the store.
+	time.Sleep(2 * consensustest.Lag)
 	for _, resource := range []string{
 		"deployments", "jobs", "secrets", "configmaps", "services", "serviceaccounts", "persistentvolumeclaims", "roles", "rolebindings", "ingresses",
 	} {
@@ -115,6 +121,14 @@ func (a *app) deleteNamespace() {
 	namespace := apitest.Must(namespaces.Get(a.Context(), a.namespace, metav1.GetOptions{}))(a.T)
 	namespace.Spec.Finalizers = nil
 	apitest.Must(namespaces.Finalize(a.Context(), namespace, metav1.UpdateOptions{}))(a.T)
+	polling.Soon(a.T, "admission has seen the namespace go", func(ctx context.Context) error {
+		probe := &rbacv1.Role{ObjectMeta: metav1.ObjectMeta{Name: "probe"}}
+		_, err := admin.RbacV1().Roles(a.namespace).Create(ctx, probe, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		if !apierrors.IsNotFound(err) {
+			return fmt.Errorf("a dry run returns %v", err)
+		}
+		return nil
+	})
 }
 
 func TestUndoRevertsTheLastCommand(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/testkit/polling"
 	"shoal/placement"
 )
 
@@ -28,16 +29,17 @@ func TestAPodOfHigherPriorityGetsRoom(t *testing.T) {
 	})
 	create := func(name, priority string) {
 		t.Helper()
-		_, err := f.client.CoreV1().Pods(namespace).Create(t.Context(), &corev1.Pod{
+		pod := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name},
 			Spec: corev1.PodSpec{PriorityClassName: priority, Containers: []corev1.Container{{
 				// Room that pods left over from other tests do not take.
 				Name: "main", Image: "x", Ports: []corev1.ContainerPort{{ContainerPort: 7007, HostPort: 7007}},
 			}}},
-		}, metav1.CreateOptions{})
-		if err != nil {
-			t.Fatal(err)
 		}
+		polling.Soon(t, "admission knows the pod's class", func(ctx context.Context) error {
+			_, err := f.client.CoreV1().Pods(namespace).Create(ctx, pod, metav1.CreateOptions{})
+			return err
+		})
 	}
 	get := func(name string) *corev1.Pod {
 		t.Helper()
