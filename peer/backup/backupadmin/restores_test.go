@@ -71,7 +71,7 @@ func (f *fixture) Receive(_ context.Context, _ string, d localvol.Delivery, _ io
 	if f.full {
 		return diskspace.ErrFull
 	}
-	f.disk.Existing = append(f.disk.Existing, d.Volume.Dir)
+	f.disk.Existing = append(f.disk.Existing, d.Dir)
 	return nil
 }
 
