@@ -27,7 +27,7 @@ if [ -e "$root/.built" ]; then
 fi
 unpack_system "$root" "${packages[@]}"
 cd "$root"
-mkdir -p media mnt usr/local/bin var/log/journal
+mkdir -p media mnt usr/lib/systemd/system.conf.d usr/local/bin var/log/journal
 rm -r var/run
 ln -s ../run var/run
 ln -s mawk usr/bin/awk
@@ -40,7 +40,7 @@ cp usr/share/libc-bin/nsswitch.conf usr/share/base-files/profile etc/
 cp usr/share/ufw/{ufw.conf,*.init} usr/share/ufw/iptables/*.rules etc/ufw/
 sed 's/^UsePAM yes/UsePAM no/' usr/share/openssh/sshd_config >etc/ssh/sshd_config
 printf 'u sshd - - /run/sshd\ng docker -\n' >usr/lib/sysusers.d/lab.conf
-printf '[Manager]\nDefaultEnvironment=SHOAL_SHARED_DISK=true\n' >etc/systemd/system.conf # see diskspace.Basis
+printf '[Manager]\nDefaultEnvironment=SHOAL_SHARED_DISK=true\n' >usr/lib/systemd/system.conf.d/lab.conf # see diskspace.Basis
 chroot . ldconfig
 chroot . systemd-sysusers --root=/ 2>/dev/null
 chroot . systemctl --root=/ --quiet enable ssh.service
