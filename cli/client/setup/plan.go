@@ -59,7 +59,8 @@ func membership(h, first *host) []string {
 	var problem string
 	switch {
 	case h.removed:
-		problem = "it was removed from its cluster: first run `peer uninstall` there"
+		problem = "it was removed from its cluster, and its volumes/ and copies/ may hold the only copy of some data. To keep them, follow " +
+			"`peer help replicated-volumes rejoin-a-removed-host`; to start empty, first run `peer uninstall` there"
 	case h.clusterID != "" && first.clusterID == "":
 		problem = fmt.Sprintf("it belongs to cluster %s, and %s would create a new one: to add hosts to that cluster, name this host first; "+
 			"to reuse the host, first run `peer uninstall` there", h.clusterID, first.target)

@@ -124,3 +124,10 @@ func TestTrustOfAMemberMustMatchItsFlag(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovedHostIsAdvisedToKeepItsVolumes(t *testing.T) {
+	h := &host{facts: facts{removed: true}}
+	if advice := strings.Join(membership(h, h), ""); !strings.Contains(advice, "volumes/ and copies/") {
+		t.Error(advice)
+	}
+}

@@ -23,6 +23,8 @@ type RebootCommand struct {
 	DryRun  bool          `help:"Show the plan, and change nothing."`
 	Yes     bool          `short:"y" help:"Do not ask for confirmation."`
 	Timeout time.Duration `help:"How long to wait for a host's turn, for its return, and for each service." default:"15m" placeholder:"DURATION"`
+
+	IgnoreInhibitors bool `help:"Reboot a host even if a process, such as a package upgrade, holds an inhibitor lock."`
 	SSHFlags
 }
 
@@ -39,8 +41,7 @@ const (
 	// rebootFile is in the data directory of each host that a run has begun to reboot, until the run has finished with all hosts.
 	rebootFile = "reboot.json"
 	// resumeWindow is how long a run counts as interrupted. A later run reboots all hosts again.
-	resumeWindow      = 12 * time.Hour
-	reconnectInterval = 2 * time.Second
+	resumeWindow = 12 * time.Hour
 )
 
 // rebootRecord is the content of rebootFile.
@@ -62,6 +63,8 @@ type reboot struct {
 	bootID string
 	record rebootRecord
 	done   bool
+
+	ignoreInhibitors bool
 }
 
 // Run reboots the hosts.
@@ -76,6 +79,7 @@ func (c *RebootCommand) Run(ctx context.Context, std stdio.Streams) error {
 		return r.unchanged(err)
 	}
 	for _, b := range reboots {
+		b.ignoreInhibitors = c.IgnoreInhibitors
 		if !b.done {
 			err = r.reboot(ctx, b)
 		}
@@ -190,6 +194,9 @@ func (b *reboot) save(ctx context.Context) error {
 // reboot returns when the host is back and its node is ready.
 func (r *run) reboot(ctx context.Context, b *reboot) error {
 	h := b.host
+	if err := r.awaitInhibitors(ctx, b, r.Timeout); err != nil {
+		return err
+	}
 	plan, err := b.plan(ctx) // pods have moved here since the plan was shown
 	if err != nil {
 		return err
@@ -200,8 +207,7 @@ func (r *run) reboot(ctx context.Context, b *reboot) error {
 	}
 	b.record = rebootRecord{BootID: b.bootID, Time: time.Now(), Before: plan.Before}
 	if err = b.save(ctx); err == nil {
-		r.say(h, "rebooting")
-		err = h.startReboot(ctx)
+		err = r.startReboot(ctx, b)
 	}
 	if err != nil {
 		_, _ = b.controller.shell.Run(ctx, b.script("finish")) // otherwise the cordon expires
@@ -215,9 +221,17 @@ func (r *run) reboot(ctx context.Context, b *reboot) error {
 	return r.await(ctx, h)
 }
 
-// startReboot fails only if the host refuses, as it does for an inhibitor lock. The shutdown may kill the command or the connection.
-func (h *host) startReboot(ctx context.Context) error {
-	_, err := h.shell.Run(ctx, `systemctl reboot || [ "$(systemctl is-system-running)" = stopping ]`)
+// startReboot fails only for an inhibitor lock, or if the host refuses. The shutdown may kill the command or the connection.
+func (r *run) startReboot(ctx context.Context, b *reboot) error {
+	if err := r.awaitInhibitors(ctx, b, min(r.Timeout, lateInhibitorTimeout)); err != nil {
+		return err
+	}
+	command := "systemctl reboot"
+	if b.ignoreInhibitors {
+		command += " -i"
+	}
+	r.say(b.host, "rebooting")
+	_, err := b.host.shell.Run(ctx, command+` || [ "$(systemctl is-system-running)" = stopping ]`)
 	if refusal, refused := errors.AsType[*remote.ScriptError](err); refused && refusal.Status == "1" {
 		return fmt.Errorf("systemctl reboot: %w", err)
 	}
@@ -230,9 +244,10 @@ func (r *run) awaitBoot(ctx context.Context, b *reboot) error {
 	ssh := r.ssh(ctx)
 	ssh.Notices = nil // each failed attempt would print one
 	began := time.Now()
-	for told := began; ; {
+	told := began
+	for attempt := 1; ; attempt++ {
 		h.shell.Close()
-		if err := sleep.For(ctx, reconnectInterval); err != nil {
+		if err := sleep.For(ctx, reconnectPause(attempt)); err != nil {
 			return err
 		}
 		shell, err := ssh.Open(ctx, h.target)

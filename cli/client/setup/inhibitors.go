@@ -1,0 +1,57 @@
+package setup
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"shoal/internal/sleep"
+)
+
+const (
+	// listInhibitors asks logind itself, because the columns of `systemd-inhibit --list` contain spaces. A host without logind has no locks.
+	listInhibitors    = "busctl call org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager ListInhibitors || true"
+	inhibitorInterval = time.Second
+	// lateInhibitorTimeout is for a lock that was taken while the pods moved. It is short, because the node is cordoned by then.
+	lateInhibitorTimeout = 30 * time.Second
+)
+
+// inhibitorPattern matches a lock in busctl's output: what, who, why, mode, UID and PID.
+var inhibitorPattern = regexp.MustCompile(strings.Repeat(`"((?:[^"\\]|\\.)*)" `, 4) + `\d+ (\d+)`)
+
+// shutdownLocks describes the locks that block a shutdown. The mode delay blocks none, and block-weak is the block of systemd before 257.
+func shutdownLocks(listing string) (locks []string) {
+	for _, lock := range inhibitorPattern.FindAllStringSubmatch(listing, -1) {
+		if slices.Contains(strings.Split(lock[1], ":"), "shutdown") && strings.HasPrefix(lock[4], "block") {
+			locks = append(locks, fmt.Sprintf("%s (PID %s): %s", lock[2], lock[5], lock[3]))
+		}
+	}
+	return locks
+}
+
+// awaitInhibitors waits until no inhibitor lock blocks the host's shutdown. Before systemd 257, `systemctl reboot` does not check that for root.
+func (r *run) awaitInhibitors(ctx context.Context, b *reboot, timeout time.Duration) error {
+	if b.ignoreInhibitors {
+		return nil
+	}
+	deadline := time.Now().Add(timeout)
+	for reported := ""; ; {
+		listing, err := b.host.shell.Run(ctx, listInhibitors)
+		locks := strings.Join(shutdownLocks(listing), "; ")
+		switch {
+		case err != nil || locks == "":
+			return err
+		case time.Now().After(deadline):
+			return fmt.Errorf("an inhibitor lock blocks its shutdown: %s. To reboot anyway, use --ignore-inhibitors", locks)
+		case locks != reported:
+			reported = locks
+			r.say(b.host, "waiting for an inhibitor lock: %s", locks)
+		}
+		if err := sleep.For(ctx, inhibitorInterval); err != nil {
+			return err
+		}
+	}
+}
