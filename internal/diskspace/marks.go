@@ -11,6 +11,9 @@ import (
 // ErrFull is the refusal of a write that would leave too little of a disk free.
 var ErrFull = errors.New("not enough disk space")
 
+// ReserveHint tells the user of a refused write how to get it admitted.
+const ReserveHint = "see peer df; --eviction-hard sets the reserve of a node's own disks"
+
 // Marks are amounts of free space in bytes, from the largest to the smallest. Each names what happens below it.
 type Marks struct {
 	// Collect: images that can be pulled again are removed, until Target is free.
@@ -29,6 +32,8 @@ type Marks struct {
 const (
 	// maxStep bounds the distance between two marks, which is otherwise 1 % of the disk.
 	maxStep = 10 << 30
+	// maxWriteMargin bounds the distance from Trim to Refuse. It has to cover only what concurrent writers add between two checks.
+	maxWriteMargin = 128 << 20
 	// minTrim, or a tenth of a smaller disk, stays free even if eviction is disabled: the store and the live logs need it.
 	minTrim = 256 << 20
 )
@@ -37,7 +42,8 @@ const (
 func MarksFor(size, evict int64) Marks {
 	step := min(size/100, maxStep)
 	trim := max(evict, min(minTrim, size/10))
-	return Marks{Target: trim + 10*step, Collect: trim + 5*step, Alert: trim + 3*step, Refuse: trim + step, Trim: trim, Evict: evict}
+	refuse := trim + min(step, maxWriteMargin)
+	return Marks{Target: trim + 10*step, Collect: trim + 5*step, Alert: trim + 3*step, Refuse: refuse, Trim: trim, Evict: evict}
 }
 
 // TrimTarget is where trimming stops. It is below Refuse, so that no log is deleted to admit a write.
@@ -65,7 +71,7 @@ func (u Usage) Admit(bytes, reserve int64) error {
 	if bytes > 0 {
 		write = ", the write needs " + Bytes(bytes)
 	}
-	return fmt.Errorf("%w: %s are free%s, and %s must stay free for pods (see peer df)", ErrFull, Bytes(u.Free), write, Bytes(reserve))
+	return fmt.Errorf("%w: %s are free%s, and %s must stay free for pods (%s)", ErrFull, Bytes(u.Free), write, Bytes(reserve), ReserveHint)
 }
 
 // DefaultBudget is the default of the settings log-max-size and history-max-size.

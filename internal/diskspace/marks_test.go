@@ -1,7 +1,9 @@
 package diskspace
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -17,6 +19,17 @@ func TestMarksKeepTheirOrder(t *testing.T) {
 				t.Errorf("%d bytes: the marks span %d", size, m.Target-m.Trim)
 			}
 		}
+	}
+}
+
+func TestWriteThatCausesNoDiskPressureIsAdmitted(t *testing.T) {
+	disk := Usage{Size: 100 << 30, Free: 20 << 30}
+	reserve := MarksFor(disk.Size, 15<<30).Refuse
+	if err := disk.Admit(4900<<20, reserve); err != nil {
+		t.Errorf("a write that leaves 15.2 %%: %v", err)
+	}
+	if err := disk.Admit(5<<30, reserve); !strings.Contains(fmt.Sprint(err), "--eviction-hard") {
+		t.Errorf("a write that leaves 15 %%: %v", err)
 	}
 }
 

@@ -158,7 +158,7 @@ func TestBadPushesSetNoTag(t *testing.T) {
 }
 
 func TestFullDisks(t *testing.T) {
-	const reserve = registrytest.DiskSize / 100 * 16
+	const reserve = registrytest.DiskSize/100*15 + 128<<20
 	c := registrytest.Start(t, 3)
 	receiver, a := c.Peers[0], admin(t, c.Peers[0])
 

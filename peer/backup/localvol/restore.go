@@ -14,6 +14,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/diskspace"
 	"shoal/internal/rules/localvolume"
 	"shoal/peer/backup/filejob"
 	"shoal/peer/volume/agent"
@@ -108,7 +109,8 @@ func (n *Node) Receive(ctx context.Context, d Delivery, stream io.Reader) error 
 	case len(users) > 0:
 		return fmt.Errorf("pod %s/%s uses the volume: %w%s", d.Namespace, users[0].Name, agent.ErrInUse, agent.HowToStop(users))
 	case free < d.Bytes:
-		return fmt.Errorf("%s has %s of free space, and the volume needs %s", place, replvol.Bytes(free), replvol.Bytes(d.Bytes))
+		return fmt.Errorf("%s has %s of free space, and the volume needs %s (%s)",
+			place, replvol.Bytes(free), replvol.Bytes(d.Bytes), diskspace.ReserveHint)
 	case d.DryRun:
 		return nil
 	}

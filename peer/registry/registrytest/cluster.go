@@ -31,7 +31,7 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// DiskSize is the size of each peer's disk. With the default eviction threshold, 16 % of it must stay free.
+// DiskSize is the size of each peer's disk. With the default eviction threshold, 15 % of it and 128 MiB must stay free.
 const DiskSize = 100 << 30
 
 // Admin is the token that may do everything. Any other token lists its rights, such as "get:shop,create:shop".
