@@ -151,10 +151,7 @@ func (c *Chain) Add(ctx context.Context, uid string, link Link) error {
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("no response within %s", c.cfg.Timeout))
 	defer cancel()
-	if _, err = c.plugins.AddNetworkList(limited, configured.list, h.runtime(c.namespace(uid))); err == nil {
-		err = checkMTU(link)
-	}
-	if err != nil {
+	if _, err = c.plugins.AddNetworkList(limited, configured.list, h.runtime(c.namespace(uid))); err != nil {
 		c.undo(context.WithoutCancel(ctx), h)
 		h.List = nil
 		return errors.Join(fmt.Errorf("%s: %w", configured.file, err), c.note(h))

@@ -93,16 +93,18 @@ func TestWithoutPluginsNothingIsDone(t *testing.T) {
 	}
 }
 
-func TestMTUThatBreaksIPv6IsRefused(t *testing.T) {
+func TestMTUThatBreaksIPv6IsOnlyReported(t *testing.T) {
 	n := newNode(t)
 	n.link.Addresses = append(n.link.Addresses, netip.MustParseAddr("fd32::a20:7"))
 	n.must(os.Symlink(filepath.Join(referencePlugins, "tuning"), filepath.Join(n.cfg.BinDir, "tuning")))
 	n.chain(`{"type":"tuning","mtu":1279,"dataDir":"` + t.TempDir() + `"}`)
-	if err := n.connect(); err == nil || !strings.Contains(err.Error(), "MTU to 1279, but IPv6 needs at least 1280") {
+	n.must(CheckMTU(n.link), n.connect())
+	if err := CheckMTU(n.link); err == nil || !strings.Contains(err.Error(), "MTU to 1279, but IPv6 needs at least 1280") {
 		t.Errorf("with MTU 1279: %v", err)
 	}
-	n.chain(`{"type":"tuning","mtu":1280,"dataDir":"` + t.TempDir() + `"}`)
-	n.must(n.Add(t.Context(), pod.UID, n.link))
+	link, err := n.ns.Links().LinkByName(podLink)
+	n.must(err)
+	n.must(n.ns.Links().LinkSetMTU(link, 1280), CheckMTU(n.link))
 }
 
 func TestReferencePlugins(t *testing.T) {

@@ -47,8 +47,8 @@ func linksAt(path string) (*netlink.Handle, error) {
 	return netlink.NewHandleAt(namespace, unix.NETLINK_ROUTE)
 }
 
-// checkMTU refuses an MTU with which a plugin has removed the pod's IPv6 address.
-func checkMTU(link Link) error {
+// CheckMTU returns an error for an MTU with which a plugin has removed the pod's IPv6 address.
+func CheckMTU(link Link) error {
 	if !slices.ContainsFunc(link.Addresses, netip.Addr.Is6) {
 		return nil
 	}

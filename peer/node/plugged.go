@@ -42,7 +42,7 @@ func (g *base) openPlugged(bindings *bindings) *plugged {
 
 // add calls the plugins, if there are any. It first waits for the pod's binding, because plugins look the pod up in the API, and a node
 // starts preparing a pod before the pod is stored.
-func (p *plugged) add(ctx context.Context, pod *corev1.Pod, netns string, addresses []netip.Addr) error {
+func (p *plugged) add(ctx context.Context, pod *corev1.Pod, netns string, addresses []netip.Addr, restoreMTU func()) error {
 	uid := string(pod.UID)
 	if !p.Unfinished(uid) {
 		return nil
@@ -52,7 +52,15 @@ func (p *plugged) add(ctx context.Context, pod *corev1.Pod, netns string, addres
 		defer cancel()
 		p.bindings.await(waiting, pod.UID)
 	}
-	return p.Add(ctx, uid, cni.Link{Namespace: netns, Host: podnet.HostLink(uid), Addresses: addresses})
+	link := cni.Link{Namespace: netns, Host: podnet.HostLink(uid), Addresses: addresses}
+	if err := p.Add(ctx, uid, link); err != nil {
+		return err
+	}
+	if err := cni.CheckMTU(link); err != nil {
+		p.client.event(pod, corev1.EventTypeWarning, "MTURestored", "The pod gets the node's MTU: "+err.Error())
+		restoreMTU()
+	}
+	return nil
 }
 
 // tellForeign records an event, once per change, if another network plugin is installed on this host.

@@ -57,7 +57,7 @@ func (w podNetwork) Attach(ctx context.Context, pod *corev1.Pod, netns string) (
 	if err := w.publishHostPorts(ctx, pod); err != nil {
 		return nil, err
 	}
-	if err := w.plugins.add(ctx, pod, netns, addresses); err != nil {
+	if err := w.plugins.add(ctx, pod, netns, addresses, func() { w.pods.Adopt(ctx, string(pod.UID), netns) }); err != nil {
 		return nil, err
 	}
 	return addresses, nil

@@ -102,7 +102,9 @@ func (m *maker) Create(ctx context.Context, spec engine.ContainerSpec) (engine.C
 		return engine.ContainerState{}, errors.Join(failure.Engine(err), m.discard(context.WithoutCancel(ctx), c))
 	}
 	m.table.addContainer(c)
-	return c.state(), nil
+	state := c.state()
+	state.IgnoredDevices = ignoredDevices(input)
+	return state, nil
 }
 
 // pidTarget finds the process whose pid namespace is to be joined, 0 for none.

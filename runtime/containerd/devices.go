@@ -35,26 +35,39 @@ func specDevices(ctx context.Context, s *oci.Spec, in specInput) error {
 		if err := oci.WithDevices(d.HostPath, d.ContainerPath, d.Permissions)(ctx, nil, nil, s); err != nil {
 			return fmt.Errorf("device %s: %w", d.HostPath, err)
 		}
-		if d.ContainerPath != "" && d.ContainerPath != d.HostPath && (unprivileged.Host() || in.sandbox.FirstID != 0) {
-			if err := bindDevices(s, before, d); err != nil {
-				return fmt.Errorf("device %s: %w", d.HostPath, err)
-			}
+		if needsBind(in, d) {
+			bindDevices(s, before, d)
 		}
 	}
 	return nil
 }
 
+// needsBind reports whether a device gets another name in a user namespace.
+func needsBind(in specInput, d engine.Device) bool {
+	return d.ContainerPath != "" && d.ContainerPath != d.HostPath && (unprivileged.Host() || in.sandbox.FirstID != 0)
+}
+
+// ignoredDevices lists the paths at which runc would cover a bind mount with a standard device.
+func ignoredDevices(in specInput) string {
+	var paths []string
+	for _, d := range in.spec.Devices {
+		if needsBind(in, d) && slices.Contains(standardDevices, filepath.Clean(d.ContainerPath)) {
+			paths = append(paths, d.ContainerPath)
+		}
+	}
+	return strings.Join(paths, ", ")
+}
+
 // bindDevices replaces the device nodes from the index first on by bind mounts of d. A user namespace cannot create nodes, so runc would bind the
 // host's node at the container's path, which is missing or another device.
-func bindDevices(s *oci.Spec, first int, d engine.Device) error {
+func bindDevices(s *oci.Spec, first int, d engine.Device) {
 	for _, node := range s.Linux.Devices[first:] {
 		if slices.Contains(standardDevices, filepath.Clean(node.Path)) {
-			return fmt.Errorf("it cannot replace %s in a user namespace", node.Path)
+			continue
 		}
 		below := strings.TrimPrefix(filepath.Clean(node.Path), filepath.Clean(d.ContainerPath)) // d may be a directory of devices
 		s.Mounts = append(s.Mounts,
 			specs.Mount{Destination: node.Path, Type: "bind", Source: filepath.Join(d.HostPath, below), Options: []string{"bind"}})
 	}
 	s.Linux.Devices = s.Linux.Devices[:first]
-	return nil
 }

@@ -80,8 +80,12 @@ func renamedDeviceIn(t *testing.T, h *host, podUID string) {
 	}
 	spec.Attempt++
 	spec.Devices[0].ContainerPath = "/dev/null"
-	if _, err := h.engine.Create(t.Context(), spec); !errors.Is(err, engine.ErrConfig) || !strings.Contains(err.Error(), "cannot replace /dev/null") {
-		t.Errorf("in place of a standard device: %v", err)
+	state, err := h.engine.Create(t.Context(), spec)
+	if err != nil || state.IgnoredDevices != "/dev/null" {
+		t.Fatalf("in place of a standard device: %q are ignored, %v", state.IgnoredDevices, err)
+	}
+	if _, err := h.engine.Start(t.Context(), state.ID); err != nil {
+		t.Errorf("with an ignored device: %v", err)
 	}
 }
 

@@ -278,6 +278,7 @@ type ContainerState struct {
 	ExitCode              int       // 128 + n for signal n; 255 when nobody knows (the host was restarted)
 	OOMKilled             bool
 	Message               string // why the start failed
+	IgnoredDevices        string // the paths at which the container has the standard device in place of its own; only Create sets it
 	LogPath               string
 	User                  *ProcessUser // whom it was started as; nil when nobody knows
 }

@@ -45,6 +45,9 @@ func (w *worker) startContainer(ctx context.Context, pod *corev1.Pod, action pla
 		return nil, w.startFailed(ctx, pod, c.Name, plan.ReasonCreateError, err)
 	}
 	w.event(pod, path, "Created", "Container created")
+	if state.IgnoredDevices != "" {
+		w.warn(pod, path, "DeviceIgnored", "The container has the standard "+state.IgnoredDevices+", which a user namespace cannot replace")
+	}
 	if err := a.paths.link(pod, c.Name, action.Attempt, state.ID); err != nil {
 		a.log.Warn("log collectors will not find a container's log", "pod", plan.PodText(pod), "container", c.Name, "error", err)
 	}
