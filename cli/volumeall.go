@@ -15,7 +15,6 @@ import (
 	"shoal/cli/client/stdio"
 	"shoal/internal/sleep"
 	"shoal/peer/backup/backupplan"
-	"shoal/peer/backup/catalog"
 	"shoal/peer/backup/recovery"
 	"shoal/peer/backup/target"
 	"shoal/peer/backup/volumefile"
@@ -172,7 +171,7 @@ func (r *bulkRestore) restoreClaim(ctx context.Context, claim adminapi.ClaimData
 	case r.backup == nil:
 		return errNotScheduled
 	}
-	source, err := r.findSource(claim)
+	source, err := r.backup.Catalog.SourceFor(r.backup.Backup, restoreTarget(claim, r.Volume), r.claims, r.AllowInconsistent)
 	switch {
 	case err != nil:
 		return err
@@ -199,34 +198,6 @@ func sentence(reason string) string {
 		return ""
 	}
 	return strings.ToUpper(reason[:1]) + reason[1:]
-}
-
-func (r *bulkRestore) source(claim adminapi.ClaimData) catalog.Source {
-	return r.backup.Catalog.Source(r.backup.Backup, claim.Item, r.claims, r.AllowInconsistent)
-}
-
-// findSource follows a migration if the claim's volume is in no backup yet. The error names a backup that only the user can choose: the claim may
-// have been re-created for other data, or its kind of volume has changed.
-func (r *bulkRestore) findSource(claim adminapi.ClaimData) (catalog.Source, error) {
-	source := r.source(claim)
-	if source.Chain != nil || source.Listed || source.Outcome == backupplan.LeftOut {
-		return source, nil
-	}
-	earlier, found := r.backup.Catalog.Earlier(r.backup.Backup, claim.Item)
-	switch {
-	case !found:
-		return source, nil
-	case earlier.Kind != claim.Kind:
-		return source, fmt.Errorf("its volume is in no backup, but its earlier volume of another kind is. Restore that into a new claim with "+
-			"`peer volume restore %s-old LOCATION --of %s`, and copy the files with `peer volume export` and `import`", claim.Name, earlier.Volume)
-	case claim.Kind != backupplan.Local || !slices.Contains(claim.MigratedFrom, earlier.Volume):
-		return source, fmt.Errorf("its volume is in no backup, but its earlier volume is. To restore that: peer volume restore %s LOCATION --of %s",
-			claim.Name, earlier.Volume)
-	}
-	claim.Volume = earlier.Volume
-	source = r.source(claim)
-	source.Reason = strings.TrimSpace("The backup is from before the claim was migrated. " + sentence(source.Reason))
-	return source, nil
 }
 
 func (r *bulkRestore) restoreVolume(ctx context.Context, claim adminapi.ClaimData, chain *backupplan.Chain) error {

@@ -229,6 +229,9 @@ func (c *volumeRestoreCommand) findClaim(ctx context.Context, peer *adminapi.Cli
 		return data.Claims[i], nil
 	}
 	claim.Name = c.Volume
+	if i >= 0 {
+		claim = data.Claims[i]
+	}
 	if i >= 0 || err != nil || !strings.Contains(c.Volume, "/") {
 		// The name is resolved once, so that the source and the target are the same volume.
 		claim.Kind = backupplan.Replicated
@@ -257,45 +260,22 @@ func missingNamespace(name string, claims []adminapi.ClaimData, backups []catalo
 	return fmt.Errorf("name the claim %s as NAMESPACE/CLAIM: %s", name, strings.Join(slices.Compact(matches), " or "))
 }
 
-// choose follows a migration if the claim's volume is in no backup yet.
 func (c *volumeRestoreCommand) choose(listed *catalog.Catalog, all []catalog.Version, claim adminapi.ClaimData) (catalog.Version, []string, error) {
 	at, err := parseAt(c.At)
 	if err != nil {
 		return catalog.Version{}, nil, err
 	}
-	query := catalog.Query{Of: cmp.Or(c.Of, claim.Volume, c.Volume), Kind: claim.Kind, At: at, Inconsistent: c.AllowInconsistent}
+	query := catalog.Query{Of: c.Of, Into: restoreTarget(claim, c.Place), At: at, Inconsistent: c.AllowInconsistent}
 	version, notes, err := listed.Find(all, query)
-	if !errors.Is(err, catalog.ErrNoBackup) {
-		return version, notes, err
+	if errors.Is(err, catalog.ErrNoBackup) {
+		err = fmt.Errorf("%s: %w. `peer backup list-volumes` lists the backups, and --of NAMESPACE/CLAIM takes those of another volume or claim",
+			c.Place, err)
 	}
-	for _, query.Of = range claim.MigratedFrom {
-		if version, notes, failed := listed.Find(all, query); failed == nil && c.Of == "" {
-			return version, notes, nil
-		}
-	}
-	hint := "`peer backup list-volumes` lists the backups, and --of NAMESPACE/CLAIM takes those of another volume or claim"
-	if earlier, of := earlierVolume(listed, all, claim); of != "" && c.Of == "" {
-		hint = fmt.Sprintf("The claim %s was re-created with that new volume. Its earlier volume has a backup from %s, which this command "+
-			"restores: `peer backup restore-volume %[1]s %[3]s --of %[4]s --key-file FILE`",
-			claim.Name, backupplan.Stamp(earlier.Time), connect.Quote(c.Place), of)
-	}
-	return version, nil, fmt.Errorf("%s: %w. %s", c.Place, err, hint)
+	return version, notes, err
 }
 
-// earlierVolume returns the last backup of a volume that a bound claim had before, and the value of --of that selects it, or "".
-func earlierVolume(listed *catalog.Catalog, all []catalog.Version, claim adminapi.ClaimData) (_ catalog.Version, of string) {
-	if claim.Volume == "" {
-		return catalog.Version{}, ""
-	}
-	if version, _, err := listed.Find(all, catalog.Query{Of: claim.Name, Kind: claim.Kind}); err == nil {
-		return version, claim.Name
-	}
-	for _, v := range slices.Backward(all) { // the claim has had several volumes, or has released its volume
-		if v.Name == claim.Name && v.Kind == claim.Kind && !v.Partial {
-			return v, v.Volume.Volume
-		}
-	}
-	return catalog.Version{}, ""
+func restoreTarget(claim adminapi.ClaimData, location string) catalog.Target {
+	return catalog.Target{Item: claim.Item, MigratedFrom: claim.MigratedFrom, Location: connect.Quote(location)}
 }
 
 // restoreReplicated restores into a volume, or into a new volume for a claim.

@@ -13,6 +13,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup"
 	"shoal/cli/client/stdio"
+	"shoal/cli/client/up"
 	"shoal/internal/moment"
 	"shoal/internal/textfile"
 	"shoal/peer/backup/target"
@@ -136,7 +137,7 @@ func (c *backupVolumesCommand) Run(ctx context.Context, program *Program, source
 }
 
 type restoreVolumeCommand struct {
-	Claim string `arg:"" optional:"" help:"NAMESPACE/CLAIM, or the name of the volume. Left out with --all and --node."`
+	Claim string `arg:"" optional:"" help:"NAMESPACE/CLAIM, a volume, or a path that the Compose project mounts. Left out with --all and --node."`
 	backupReading
 	All   bool   `help:"Restore all volumes and images whose data the cluster lacks. Existing data is never replaced."`
 	Node  string `help:"Restore the volumes whose data was lost with this node." placeholder:"NAME"`
@@ -160,6 +161,12 @@ func (c *restoreVolumeCommand) Run(ctx context.Context, program *Program, source
 		c.Claim = ""
 	case c.Claim == "":
 		return errors.New("the claim is missing: peer backup restore-volume NAMESPACE/CLAIM. `peer backup list-volumes` lists the claims")
+	case isPath(c.Claim):
+		stored, err := (&up.Project{Flags: c.Flags}).FindDirectory(ctx, source, c.Claim)
+		if err != nil {
+			return fmt.Errorf("find the claim of the path %s: %w", c.Claim, err)
+		}
+		c.Claim = stored.Claim
 	}
 	return ApproveRestore(ctx, std, c.Consent, func(apply bool) error {
 		flags := map[string]string{

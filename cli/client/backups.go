@@ -81,6 +81,9 @@ func backupHead(s *adminapi.BackupStatus) string {
 	if s.State.FailedWith(s.Settings) {
 		head += problems.BackupFailed.Say(s.State.FailedOn, s.State.Failed) + "\n"
 	}
+	if s.State.Untidy != "" {
+		head += problems.BackupUntidy.Say(stdio.Plain(s.State.Untidy)) + "\n"
+	}
 	if s.Warning != "" {
 		head += "Warning: " + stdio.Plain(s.Warning) + "\n"
 	}

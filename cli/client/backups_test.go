@@ -32,6 +32,13 @@ func TestTheListOfBackupsSaysWhyOneIsMissing(t *testing.T) {
 	}
 }
 
+func TestListOfBackupsShowsAFailingRetention(t *testing.T) {
+	status := &adminapi.BackupStatus{State: backupplan.State{Untidy: "access denied"}}
+	if head := backupHead(status); !strings.Contains(head, "old backups could not be removed: access denied") {
+		t.Error(head)
+	}
+}
+
 func TestBackupCreateNamesWhatTheRetentionRemoves(t *testing.T) {
 	listing := func(names ...string) *adminapi.BackupStatus {
 		status := &adminapi.BackupStatus{Settings: backupplan.Settings{Keep: "1"}}
@@ -93,6 +100,7 @@ func TestBackupCommandsUseTheAPI(t *testing.T) {
 		{"backup list", "first.backup", ""},
 		{"backups list -o json", "first.backup", ""},
 		{"backup create whole.backup", "whole.backup: ", ""},
+		{"backup restore-volume ./data", "", "find the claim of the path ./data"},
 		{"backup create half.backup --passphrase-file fail.txt", "", "no backup was made: a shard has no quorum"},
 	} {
 		out, err := runClient(t, strings.Fields(test.line)...)

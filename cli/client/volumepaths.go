@@ -27,6 +27,11 @@ type dataArgument struct {
 	connect.Flags
 }
 
+// isPath tells a mounted directory from the name of a claim.
+func isPath(name string) bool {
+	return strings.HasPrefix(name, ".") || strings.HasPrefix(name, "~") || filepath.IsAbs(name)
+}
+
 // resolve replaces a path in Claim by its claim. other is the command's second argument, which only a path makes optional. A command that
 // replaces files takes no empty argument for its default.
 func (a *dataArgument) resolve(ctx context.Context, source *connect.Source, other *string, replaces bool) (stored up.StoredDirectory, err error) {
@@ -34,7 +39,7 @@ func (a *dataArgument) resolve(ctx context.Context, source *connect.Source, othe
 	if replaces && (isEmpty(other) || isEmpty(a.ProjectName) || isEmpty(a.Namespace)) {
 		return stored, errors.New("an argument is empty, perhaps from an unset variable: leave it out to use its default; nothing was changed")
 	}
-	if !strings.HasPrefix(a.Claim, ".") && !strings.HasPrefix(a.Claim, "~") && !filepath.IsAbs(a.Claim) {
+	if !isPath(a.Claim) {
 		if ptr.Deref(other, "") == "" {
 			err = fmt.Errorf("name a file or directory after the claim %s, or write a mounted directory as ./%[1]s", a.Claim)
 		}

@@ -88,6 +88,24 @@ func TestFailedVolumeTakesItsPodToTheEarlierBackup(t *testing.T) {
 	}
 }
 
+func TestDisksThatTakeTurnsEachHaveWholeBackups(t *testing.T) {
+	withDatabase(t, directory, func(c *cluster, _ *pod) {
+		c.set(func(s *backupplan.Settings) { s.NoMarker = true })
+		shelved := map[string]file{}
+		for range 3 {
+			c.place.mu.Lock()
+			c.place.files, shelved = shelved, c.place.files
+			c.place.mu.Unlock()
+			c.nextBackup(day)
+			r, b := c.newest()
+			if err := r.check(b); err != nil {
+				c.t.Errorf("the check says: %v", err)
+			}
+			c.wantProblem("")
+		}
+	})
+}
+
 func TestOverlappingBackupsEachHaveOneInstant(t *testing.T) {
 	withDatabase(t, directory, func(c *cluster, _ *pod) {
 		c.set(func(s *backupplan.Settings) { s.Keep = "2" })

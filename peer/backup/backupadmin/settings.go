@@ -87,6 +87,11 @@ func (b Service) SetTarget(ctx context.Context, to string, progress func(string)
 		err = b.checkDirectory(checking, to, progress)
 	}
 	if err == nil {
+		inspecting, cancel := context.WithTimeout(checking, targetTimeout/2)
+		defer cancel()
+		for _, warning := range serving.Scheduler.Inspect(inspecting, to) {
+			progress("warning: " + warning)
+		}
 		err = serving.Scheduler.Mark(checking, to)
 	}
 	if err != nil {

@@ -23,6 +23,8 @@ type Settings struct {
 	Keep     string `json:"keep,omitempty"`     // see ParseKeep
 	// MaxPause is how long the pods of a local volume may be frozen; see PauseLimit.
 	MaxPause time.Duration `json:"maxPause,omitempty"`
+	// NoMarker accepts a location without the cluster's marker.
+	NoMarker bool `json:"noMarker,omitempty"`
 	// Suspended is what To was before the cluster was restored from the backup RestoredFrom. Setting To clears both.
 	Suspended    string `json:"suspended,omitempty"`
 	RestoredFrom string `json:"restoredFrom,omitempty"`

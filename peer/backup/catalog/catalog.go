@@ -68,6 +68,8 @@ type Volume struct {
 	Backup *backupplan.Chain `json:"backup,omitempty"`
 	// Inconsistent is a copy of a failed volume. Its files, or the volumes of its set, may be from different instants.
 	Inconsistent *backupplan.Chain `json:"inconsistent,omitempty"`
+	// MigratedFrom are the volumes that had the claim's files before. Versions up to 0.5 did not record them.
+	MigratedFrom []string `json:"migratedFrom,omitempty"`
 	// Claim re-creates the claim of a local volume.
 	Claim *corev1.PersistentVolumeClaim `json:"claim,omitempty"`
 }

@@ -220,15 +220,3 @@ func isCloser(t, other, backup time.Time) bool {
 	}
 	return t.Before(other)
 }
-
-// Earlier finds the newest backup that a claim has under another volume, as before a migration. It reports false if there is none.
-func (c *Catalog) Earlier(b *Backup, claim backupplan.Item) (backupplan.Item, bool) {
-	for earlier := range c.history(b) {
-		for i := 0; earlier.Manifest != nil && i < len(earlier.Manifest.Volumes); i++ {
-			if v := earlier.Manifest.Volumes[i]; v.Name == claim.Name && v.Volume != claim.Volume && v.Backup != nil {
-				return v.Item, true
-			}
-		}
-	}
-	return backupplan.Item{}, false
-}

@@ -3,9 +3,7 @@ package catalog
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"shoal/peer/backup/backupplan"
@@ -170,9 +168,9 @@ func (c *Catalog) isOwnFile(b *Backup, file target.VolumeFile, members []backupp
 
 // Query asks for the backup of one volume.
 type Query struct {
-	// Of is a volume, or a claim as NAMESPACE/NAME. Kind is empty for any kind.
+	// Of is a volume, or a claim as NAMESPACE/NAME. Without it, the backups are those of Into.
 	Of   string
-	Kind backupplan.Kind
+	Into Target
 	// At is zero for the newest backup.
 	At time.Time
 	// Inconsistent allows a partial version.
@@ -184,17 +182,27 @@ type Query struct {
 //
 // A claim that was deleted and created again has had several volumes, and the newest may be empty. Without a time that is an error, not a guess.
 func (c *Catalog) Find(all []Version, q Query) (found Version, notes []string, err error) {
-	versions := slices.DeleteFunc(slices.Clone(all), func(v Version) bool {
-		return v.Volume.Volume != q.Of && (v.Name != q.Of || v.Released) || q.Kind != "" && v.Kind != q.Kind
-	})
+	versions := versionsOf(all, q.Of)
+	if q.Of == "" {
+		q.Of = q.Into.Name
+		if versions = q.Into.history(all); len(versions) == 0 {
+			return found, nil, cmp.Or(q.Into.recreated(all), c.noVersion(all, q.Of))
+		}
+	}
 	if len(versions) == 0 {
 		return found, nil, c.noVersion(all, q.Of)
 	}
-	if err := oneVolume(q.Of, versions); err != nil && q.At.IsZero() {
+	if err := q.Into.oneHistory(q.Of, versions); err != nil && q.At.IsZero() {
 		return found, nil, err
 	}
-	if found, err = c.choose(versions, q); err != nil {
+	if found, err = c.choose(versions, q); err == nil {
+		err = q.Into.checkKind(found.Item, found.Time)
+	}
+	if err != nil {
 		return found, nil, err
+	}
+	if q.Into.migratedFrom(found.Item) {
+		notes = append(notes, migratedNote)
 	}
 	if !q.At.IsZero() && IsAfter(found.Time, q.At) {
 		notes = append(notes, "--at is the time of this backup. The volume was captured later, at "+backupplan.Stamp(found.Time)+".")
@@ -271,19 +279,4 @@ func (c *Catalog) noVersion(all []Version, of string) error {
 		return fmt.Errorf("%w of %s among the readable files; %s", ErrNoBackup, of, all[i].Problem)
 	}
 	return fmt.Errorf("%w of %s", ErrNoBackup, of)
-}
-
-// oneVolume ignores the volumes of another kind than the newest: the claim was migrated from those.
-func oneVolume(claim string, versions []Version) error {
-	last := map[string]string{}
-	for _, v := range versions {
-		if v.Kind == versions[len(versions)-1].Kind {
-			last[v.Volume.Volume] = backupplan.Stamp(v.Time) + " of volume " + v.Volume.Volume
-		}
-	}
-	if len(last) == 1 {
-		return nil
-	}
-	return fmt.Errorf("claim %s has had %d volumes, with last backups from %s: choose one with --of VOLUME or --at TIME",
-		claim, len(last), strings.Join(slices.Sorted(maps.Values(last)), " and "))
 }

@@ -112,15 +112,33 @@ func (o *Objects) Retained() (all []Bound) {
 	for i := range o.Volumes {
 		pv := &o.Volumes[i]
 		retained := pv.Status.Phase == corev1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
-		if retained && pv.Spec.ClaimRef != nil && localvolume.Is(pv) {
+		if retained && pv.Spec.ClaimRef != nil && localvolume.Is(pv) && !o.IsMigrationCopy(pv.Name) {
 			b := Bound{Item: Describe(pv), PV: pv}
 			b.Name += " (released)"
 			b.Released = true
 			b.leaveOut("its claim was deleted: bind the volume " + pv.Name + " to a claim to have it backed up")
+			if slices.ContainsFunc(o.Volumes, func(next corev1.PersistentVolume) bool { return isMigrationTarget(&next) && succeeds(&next, pv.Name) }) {
+				b.leaveOut("a migration was switching its claim to another volume: create another backup")
+			}
 			all = append(all, b)
 		}
 	}
 	return all
+}
+
+// IsMigrationCopy reports whether a volume without a claim is the target of a migration, or a source whose files a claim has in another volume.
+func (o *Objects) IsMigrationCopy(volume string) bool {
+	return slices.ContainsFunc(o.Volumes, func(pv corev1.PersistentVolume) bool {
+		return pv.Name == volume && isMigrationTarget(&pv) || pv.Status.Phase == corev1.VolumeBound && succeeds(&pv, volume)
+	})
+}
+
+func isMigrationTarget(pv *corev1.PersistentVolume) bool {
+	return pv.Labels[localvolume.MigrationLabel] != ""
+}
+
+func succeeds(pv *corev1.PersistentVolume, source string) bool {
+	return slices.Contains(localvolume.Predecessors(pv), source)
 }
 
 func (b *Bound) leaveOut(reason string) {

@@ -60,3 +60,27 @@ func TestRetainedVolumeIsListedAsLeftOut(t *testing.T) {
 		t.Errorf("%+v", all)
 	}
 }
+
+func TestVolumesOfAMigrationAreNoDeletedClaims(t *testing.T) {
+	volume := func(name string, phase corev1.PersistentVolumePhase) (pv corev1.PersistentVolume) {
+		pv.Name = name
+		pv.Annotations = map[string]string{"pv.kubernetes.io/provisioned-by": localvolume.Provisioner}
+		pv.Spec.Local = &corev1.LocalVolumeSource{}
+		pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "ns", Name: "rows"}
+		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+		pv.Status.Phase = phase
+		return pv
+	}
+	for _, test := range []struct {
+		source, target corev1.PersistentVolumePhase
+		listed         int
+	}{{corev1.VolumeBound, corev1.VolumeReleased, 0}, {corev1.VolumeReleased, corev1.VolumeReleased, 1}, {corev1.VolumeReleased, corev1.VolumeBound, 0}} {
+		target := volume("target", test.target)
+		target.Labels = map[string]string{localvolume.MigrationLabel: "true"}
+		target.Annotations[localvolume.MigratedFrom] = "source"
+		o := Objects{Volumes: []corev1.PersistentVolume{volume("source", test.source), target}}
+		if all := o.Retained(); len(all) != test.listed || len(all) > 0 && !strings.Contains(all[0].Reason, "a migration") {
+			t.Errorf("%+v: %+v", test, all)
+		}
+	}
+}

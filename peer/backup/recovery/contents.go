@@ -139,7 +139,7 @@ func (o *objects) volumes() (items []backupplan.Item) {
 		delete(byName, b.Volume)
 	}
 	for _, r := range o.replicated {
-		if byName[r.Name] != nil && !r.Deleted && !r.Snapshot && !r.Backup.Off && r.Backup.File != "" {
+		if byName[r.Name] != nil && !r.Deleted && !r.Snapshot && !r.Backup.Off && r.Backup.File != "" && !o.IsMigrationCopy(r.Name) {
 			items = append(items, backupplan.Item{Name: r.Claim + " (released)", Kind: backupplan.Replicated, Volume: r.Name, Released: true})
 		}
 	}

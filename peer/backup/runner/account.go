@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/localvolume"
 	"shoal/internal/sleep"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/catalog"
@@ -183,7 +184,7 @@ func (r *run) judge(copies []copied) (instant time.Time, cause string) {
 }
 
 func (r *run) describe(b manifest.Bound) catalog.Volume {
-	v := catalog.Volume{Item: b.Item}
+	v := catalog.Volume{Item: b.Item, MigratedFrom: localvolume.Predecessors(b.PV)}
 	if b.Kind != backupplan.Local {
 		return v
 	}

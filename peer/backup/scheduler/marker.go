@@ -20,11 +20,33 @@ func (k *Scheduler) Mark(ctx context.Context, to string) error {
 	return k.Source.NoteBackup(ctx, func(s *backupplan.State) { s.Marked = to })
 }
 
+// Inspect returns warnings about a location that a user has chosen. It leaves the errors, and the test write to a new location, to Mark.
+// A marked location that accepts no write gets only a warning: a full one must be set, so that the retention can free space.
+func (k *Scheduler) Inspect(ctx context.Context, to string) (warnings []string) {
+	place, _, err := k.openDepot(ctx, to)
+	if err != nil {
+		return nil
+	}
+	marked, err := target.IsMarked(ctx, place, k.Cluster)
+	if err != nil {
+		return nil
+	}
+	if marked {
+		if err := target.WriteMarker(ctx, place, k.Cluster); err != nil {
+			warnings = append(warnings, "a test write failed, so backups will probably fail too: "+err.Error())
+		}
+	}
+	return append(warnings, target.CheckVersioning(ctx, place)...)
+}
+
 // Open opens the cluster's location. Errors: target.ErrReplaced for a share that is not mounted, and others.
 func (k *Scheduler) Open(ctx context.Context, to string) (target.Depot, error) {
 	place, err := k.openUnverified(ctx, to)
 	if err != nil {
 		return nil, err
+	}
+	if settings, _, err := k.Source.Backups(ctx); err == nil && settings.NoMarker { // a marked location needs no readable settings
+		return place, nil
 	}
 	marked, err := target.IsMarked(ctx, place, k.Cluster)
 	if err == nil && !marked {

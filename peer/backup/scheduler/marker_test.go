@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"shoal/internal/testkit/s3server"
@@ -69,6 +70,23 @@ func TestShareThatIsNotMountedIsRefused(t *testing.T) {
 	wantRefusal(t, c, "with a backup that version 0.4 has left below the mount point")
 	if err := errors.Join(c.Mark(t.Context(), c.settings.To), c.make(t)); err != nil {
 		t.Errorf("storage that was replaced on purpose: %v", err)
+	}
+}
+
+func TestRotatedLocationNeedsNoMarker(t *testing.T) {
+	c := newCluster(t, t.TempDir())
+	if err := errors.Join(c.Mark(t.Context(), c.settings.To), c.make(t)); err != nil {
+		t.Fatal(err)
+	}
+	unmount(t, c.settings.To)
+	if wantRefusal(t, c, "by default"); !strings.Contains(c.state.Failed, "peer set backup-marker off") {
+		t.Errorf("the refusal names no override: %s", c.state.Failed)
+	}
+	c.settings.NoMarker = true
+	for night := range 2 {
+		if err := errors.Join(c.make(t), os.RemoveAll(c.settings.To), os.Mkdir(c.settings.To, 0o700)); err != nil {
+			t.Errorf("night %d: %v", night, err)
+		}
 	}
 }
 

@@ -157,19 +157,23 @@ func (k *Scheduler) write(ctx context.Context, settings backupplan.Settings, pro
 	return made, err
 }
 
-// openUnverified opens any location, with the cluster's credentials if it is a bucket.
-func (k *Scheduler) openUnverified(ctx context.Context, to string) (target.Depot, error) {
+// openDepot opens any location, with the cluster's credentials if it is a bucket.
+func (k *Scheduler) openDepot(ctx context.Context, to string) (target.Depot, target.Address, error) {
 	address, err := target.ParseAddress(to)
-	if err != nil {
-		return nil, err
-	}
 	var credentials target.Credentials
-	if address.Bucket != "" {
-		if credentials, err = k.Source.Credentials(ctx); err != nil {
-			return nil, err
-		}
+	if err == nil && address.Bucket != "" {
+		credentials, err = k.Source.Credentials(ctx)
+	}
+	if err != nil {
+		return nil, address, err
 	}
 	place, err := k.OpenDepot(address, credentials)
+	return place, address, err
+}
+
+// openUnverified is Open without the check of the marker.
+func (k *Scheduler) openUnverified(ctx context.Context, to string) (target.Depot, error) {
+	place, address, err := k.openDepot(ctx, to)
 	if err != nil {
 		return nil, err
 	}

@@ -199,19 +199,20 @@ func (b *bucket) explain(err error) error {
 // describe says in one sentence what users can do something about.
 func (b *bucket) describe(err error) error {
 	refused, responded := errors.AsType[minio.ErrorResponse](err)
+	cause := strings.Trim(fmt.Sprintf("%s: %.300s", refused.Code, refused.Message), ": .") // B2 and Garage name a quota only in the message
 	switch {
 	case errors.Is(err, errChanged):
 		return fmt.Errorf("%s: %w", b, err)
 	case !responded:
 		return fmt.Errorf("%s cannot be reached: %w", b, err)
 	case isFull(refused):
-		return fmt.Errorf("%s is full (%s)", b, refused.Code)
+		return fmt.Errorf("%s is full (%s)", b, cause)
 	}
 	switch refused.Code {
 	case "NoSuchBucket":
 		return fmt.Errorf("there is no bucket %s at %s", b.Bucket, b.Host)
 	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "ExpiredToken":
-		return fmt.Errorf("%s refuses access (%s): check the access keys and their permissions", b, refused.Code)
+		return fmt.Errorf("%s refuses access (%s): check the access keys, their permissions and the bucket's quota", b, cause)
 	}
 	return fmt.Errorf("%s responded: %w", b, err)
 }

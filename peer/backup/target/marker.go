@@ -21,7 +21,8 @@ var ErrReplaced = errors.New("is not the location that was set")
 // Replaced returns the transport error for a location without the cluster's marker.
 func Replaced(address, cluster string) error {
 	return Transport(fmt.Errorf("%s %w: its file %s is missing. Mount the backup storage there. "+
-		"If you have replaced the storage on purpose, run `peer set backup-to` again", address, ErrReplaced, MarkerPrefix+cluster))
+		"If you have replaced the storage on purpose, run `peer set backup-to` again; "+
+		"if you rotate or empty it regularly, run `peer set backup-marker off`", address, ErrReplaced, MarkerPrefix+cluster))
 }
 
 // IsMarked reports whether a location has a cluster's marker.
@@ -35,6 +36,11 @@ func Mark(ctx context.Context, place Depot, cluster string) error {
 	if marked, err := IsMarked(ctx, place, cluster); marked || err != nil {
 		return err
 	}
+	return WriteMarker(ctx, place, cluster)
+}
+
+// WriteMarker writes a cluster's marker, also over an existing one.
+func WriteMarker(ctx context.Context, place Depot, cluster string) error {
 	_, err := place.Put(ctx, MarkerPrefix+cluster, 0, func(to io.Writer) error {
 		_, err := fmt.Fprintf(to, "Shoal cluster %s stores its backups here. Keep this file: it shows that the storage is mounted.\n", cluster)
 		return err

@@ -60,6 +60,9 @@ var (
 	BackupMaxPause = stored(Setting{Name: "backup-max-pause",
 		Help: "How long a backup may freeze the pods of a local volume."},
 		pauseLimit, field(Backups, func(r *backupplan.Settings) *time.Duration { return &r.MaxPause }))
+	BackupMarker = stored(Setting{Name: "backup-marker",
+		Help: "Refuses a backup location without the cluster's marker file, such as an unmounted share. Off if you rotate or empty it."},
+		onOff, negated(field(Backups, func(r *backupplan.Settings) *bool { return &r.NoMarker })))
 	ACMEEmail = stored(Setting{Name: "acme-email",
 		Help: "Contact address of the ACME account. Enables automatic certificates for TLS Secrets that Ingresses and Gateways name."},
 		emailAddress, field(ACME, func(r *ACMEConfig) *string { return &r.Email }))

@@ -23,6 +23,7 @@ import (
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/controller"
 	"shoal/placement/replvol"
+	"shoal/runtime/plan"
 	"shoal/runtime/replvol/disk"
 )
 
@@ -105,10 +106,11 @@ func podsOfClaim(ctx context.Context, client kubernetes.Interface, claim *corev1
 	if err != nil {
 		return nil
 	}
-	mounts := func(v corev1.Volume) bool {
-		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
-	}
 	for i := range pods.Items {
+		used := plan.UsedVolumes(&pods.Items[i]) // a Compose service also lists the claims that only decide its node
+		mounts := func(v corev1.Volume) bool {
+			return used[v.Name] && v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name
+		}
 		if slices.ContainsFunc(pods.Items[i].Spec.Volumes, mounts) {
 			users = append(users, &pods.Items[i])
 		}

@@ -1,0 +1,51 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/lifecycle"
+)
+
+const versioningManual = " (peer help backup-restore versioning)"
+
+// CheckVersioning returns warnings about a bucket's versioning and lifecycle rules, as far as the keys may read them. A directory has none.
+func CheckVersioning(ctx context.Context, place Depot) (warnings []string) {
+	b, isBucket := place.(*bucket)
+	if !isBucket {
+		return nil
+	}
+	versioning, err := b.client.GetBucketVersioning(ctx, b.Bucket)
+	if err == nil && !versioning.Enabled() {
+		warnings = append(warnings, "the bucket has no versioning, so the cluster's keys can overwrite every backup"+versioningManual)
+	}
+	config, err := b.client.GetBucketLifecycle(ctx, b.Bucket)
+	if err != nil && minio.ToErrorResponse(err).Code != "NoSuchLifecycleConfiguration" {
+		return warnings
+	}
+	return append(warnings, lifecycleWarnings(cmp.Or(config, &lifecycle.Configuration{}).Rules, b.Prefix, versioning.Enabled())...)
+}
+
+// lifecycleWarnings judges the rules that apply to the files below a prefix.
+func lifecycleWarnings(rules []lifecycle.Rule, prefix string, versioned bool) (warnings []string) {
+	var freesVersions, expiresBlobs bool
+	for _, rule := range rules {
+		filter := rule.RuleFilter
+		if rule.Status != "Enabled" || !filter.Tag.IsEmpty() || len(filter.And.Tags) > 0 { // backups have no tags
+			continue
+		}
+		selected := cmp.Or(filter.Prefix, filter.And.Prefix, rule.Prefix)
+		covers := func(name string) bool { return strings.HasPrefix(prefix+name, selected) }
+		freesVersions = freesVersions || (covers(FilesPrefix) || covers(VolumePrefix)) && !rule.NoncurrentVersionExpiration.IsDaysNull()
+		expiresBlobs = expiresBlobs || covers(BlobPrefix) && !rule.Expiration.IsDaysNull()
+	}
+	if versioned && !freesVersions {
+		warnings = append(warnings, "no lifecycle rule of the bucket expires noncurrent versions, so the retention frees no space"+versioningManual)
+	}
+	if expiresBlobs {
+		warnings = append(warnings, "a lifecycle rule of the bucket expires the image blobs that newer backups still need"+versioningManual)
+	}
+	return warnings
+}
