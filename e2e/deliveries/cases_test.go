@@ -46,6 +46,16 @@ func TestRollbackAfterAnExportKeepsTheData(t *testing.T) {
 	}
 }
 
+func TestRollbackTurnsADirectoryBackIntoAFile(t *testing.T) {
+	p := newProject(t)
+	good := p.up(files{"conf": "1"})
+	p.must(os.Remove(filepath.Join(p.local(), "conf")))
+	p.up(files{"conf/sites/main": "2"})
+	p.wantServed(files{"conf/sites/main": "2"})
+	p.revert(good)
+	p.wantServed(files{"conf": "1"})
+}
+
 func TestDeletionWithoutGitArrivesUntilTheServiceWrites(t *testing.T) {
 	p := newProject(t)
 	p.up(files{"page": "1", "document": "1", "app.ini": "1"})

@@ -283,7 +283,7 @@ func (d *application) remove(names []string, have tree) (removed []string, err e
 func (d *application) publish(p plan, staged map[string]string, have tree) error {
 	for _, name := range slices.Sorted(maps.Keys(staged)) {
 		err := makeParents(d.volume, path.Dir(name))
-		if err == nil && p.write[name].Kind == directory && have[name].Kind != "" {
+		if err == nil && have[name].Kind != "" && (p.write[name].Kind == directory || have[name].Kind == directory) {
 			if err = d.volume.Remove(name); errors.Is(err, fs.ErrNotExist) {
 				err = nil
 			}

@@ -184,6 +184,11 @@ func Restore(ctx context.Context, volumeDir string, files []delivery.Displaced) 
 func (s *state) checkRestore(files []delivery.Displaced) (present []string, err error) {
 	var bytes int64
 	for _, f := range files {
+		for dir := path.Dir(f.Path); dir != "."; dir = path.Dir(dir) {
+			if info, err := s.volume.Lstat(dir); err == nil && !info.IsDir() { // a link would lead to another file of the same name
+				return nil, fmt.Errorf("%s is not a directory now: rename it first", path.Base(dir))
+			}
+		}
 		switch info, err := s.volume.Lstat(f.Path); {
 		case errors.Is(err, fs.ErrNotExist):
 		case err != nil:

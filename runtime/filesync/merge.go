@@ -125,6 +125,13 @@ func merge(base, want, have tree, known marks) plan {
 			written[unit[name]] = true
 		}
 	}
+	occupied := map[string]bool{} // the directories in which something stays
+	for name := range have {
+		stays := want[name].Kind != "" || written[unit[name]]
+		for dir := path.Dir(name); stays && !occupied[dir]; dir = path.Dir(dir) {
+			occupied[dir] = true
+		}
+	}
 	for _, name := range names {
 		was, wanted, is := base[name], want[name], have[name]
 		// A file that a container deleted is no loss to deliver again, unless it is part of a database.
@@ -134,7 +141,7 @@ func merge(base, want, have tree, known marks) plan {
 			if next := adjusted(was, wanted, is); is.Kind == wanted.Kind && next != is {
 				p.adjust[name] = next
 			}
-		case written[unit[name]] && !mayRestore, is.Kind == directory && wanted.Kind != "":
+		case written[unit[name]] && !mayRestore, is.Kind == directory && wanted.Kind != "" && occupied[name]:
 			if wanted.Kind == "" && unit[name] == name { // the file is now the container's alone
 				continue
 			}

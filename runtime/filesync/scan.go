@@ -127,6 +127,24 @@ func scanVolume(ctx context.Context, volume *os.Root, base, want tree) (tree, er
 			return nil, err
 		}
 		have[name] = unrestricted(have[name])
+		if wanted := want[name].Kind; have[name].Kind == directory && wanted != "" && wanted != directory {
+			if stray := firstStray(volume, name, base); stray != "" {
+				have[stray] = entry{content: content{Kind: special}}
+			}
+		}
 	}
 	return have, nil
+}
+
+// firstStray returns an entry below a directory that no delivery has put there, or "". Such an entry keeps a file from replacing the directory.
+func firstStray(volume *os.Root, dir string, base tree) (stray string) {
+	// What cannot be read is safe too: only an empty directory can be replaced.
+	_ = fs.WalkDir(volume.FS(), dir, func(name string, _ fs.DirEntry, err error) error {
+		if name != dir && base[name].Kind == "" {
+			stray = name
+			return fs.SkipAll
+		}
+		return err
+	})
+	return stray
 }
