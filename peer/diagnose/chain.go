@@ -96,7 +96,7 @@ func (e *evaluation) explainObject(x *Explanation, ref Ref) *corev1.Pod {
 	case *gatewayv1.Gateway:
 		f, state = e.gateway(o), "is ready"
 	case *corev1.PersistentVolumeClaim:
-		if f, state = e.claim(o), "is bound to PersistentVolume "+o.Spec.VolumeName; o.Status.Phase != corev1.ClaimBound {
+		if f, state = cmp.Or(e.claim(o), e.failedGrowth(o)), "is bound to PersistentVolume "+o.Spec.VolumeName; o.Status.Phase != corev1.ClaimBound {
 			sign, state = Waits, "is Pending until a pod that uses it is scheduled"
 		}
 	case *corev1.Node:

@@ -60,7 +60,7 @@ var covered = map[string][]string{
 	kindService: {"SyncLoadBalancerFailed", "TargetPortNotFound"},
 	kindClaim: {
 		"BackupFailed", "ClaimLost", "FailedBinding", "ProvisioningFailed", "VolumeDamaged", "VolumeDataLost", "VolumeDegraded",
-		"VolumeMismatch", "VolumeUnavailable",
+		"VolumeMismatch", "VolumeResizeFailed", "VolumeUnavailable",
 	},
 	kindNode: {"BackupFailed", "EvictionsHeldBack", "FolderFailed"},
 	kindAutoscaler: {
@@ -133,8 +133,6 @@ func (e *evaluation) cleared(event *corev1.Event, o feed.Object) bool {
 			return placement.PodCondition(o, corev1.PodResizePending) == nil && placement.PodCondition(o, corev1.PodResizeInProgress) == nil
 		}
 		return is("EvictionPostponed", "Frozen", "StartStuck") && e.diagnose(o).sign.Weight() <= Well.Weight()
-	case *corev1.PersistentVolumeClaim:
-		return is("VolumeResizeFailed") && o.Status.Capacity.Storage().Cmp(*o.Spec.Resources.Requests.Storage()) >= 0
 	case *appsv1.DaemonSet:
 		return is("FailedDaemonPod") && o.Status.NumberReady >= o.Status.DesiredNumberScheduled
 	case *batchv1.CronJob:

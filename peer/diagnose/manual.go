@@ -43,6 +43,7 @@ var sections = map[string]string{
 	alerts.JobFailed:           "troubleshooting#pod-status",
 	alerts.ServiceUnavailable:  "troubleshooting#services-and-ingresses",
 	alerts.RouteBroken:         "troubleshooting#services-and-ingresses",
+	alerts.VolumeResizeFailed:  "replicated-volumes",
 	alerts.ClaimUnbound:        "storage",
 	alerts.ObjectStuck:         "monitoring#applications",
 	alerts.Notice:              "troubleshooting#events",

@@ -137,7 +137,7 @@ func (e *evaluation) nodeProblems() (found []*finding) {
 
 func (e *evaluation) claimProblems() (found []*finding) {
 	for _, claim := range all[*corev1.PersistentVolumeClaim](e.content) {
-		found = append(found, e.claim(claim))
+		found = append(found, e.claim(claim), e.failedGrowth(claim))
 	}
 	return found
 }

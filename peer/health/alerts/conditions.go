@@ -111,6 +111,7 @@ const (
 	JobFailed           = "ShoalJobFailed"
 	ServiceUnavailable  = "ShoalServiceUnavailable"
 	RouteBroken         = "ShoalRouteBroken"
+	VolumeResizeFailed  = "ShoalVolumeResizeFailed"
 	ClaimUnbound        = "ShoalClaimUnbound"
 	ObjectStuck         = "ShoalObjectStuck"
 	// Notice is listed but never sent, and has no rule.
@@ -165,6 +166,7 @@ var kinds = map[string]kind{
 	JobFailed:           {Warning, 0, ""},
 	ServiceUnavailable:  {Warning, time.Minute, ""},
 	RouteBroken:         {Critical, time.Minute, ""},
+	VolumeResizeFailed:  {Warning, 5 * time.Minute, ""},
 	ClaimUnbound:        {Warning, 5 * time.Minute, ""},
 	ObjectStuck:         {Warning, 15 * time.Minute, ""},
 	Notice:              {Info, 0, ""},

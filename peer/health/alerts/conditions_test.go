@@ -57,6 +57,7 @@ func TestConditionsAreThoseOfTheRules(t *testing.T) {
 	found[PeerProblem] = OfPeer("a", "firewall", "it drops")
 	for _, alert := range []string{
 		NodeUnhealthy, WorkloadUnavailable, WorkloadDegraded, RolloutFailed, JobFailed, ServiceUnavailable, RouteBroken, ClaimUnbound, ObjectStuck,
+		VolumeResizeFailed,
 		ReleaseFailed,
 	} {
 		found[alert] = Condition{Severity: New(alert, Object{}).Severity, Step: "Package diagnose finds these, each with its own step."}

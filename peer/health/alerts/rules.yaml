@@ -183,6 +183,13 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} in {{ $labels.namespace }} has no volume"
           description: "Run: peer why -n {{ $labels.namespace }} {{ $labels.subject }}"
+      - alert: ShoalVolumeResizeFailed
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalVolumeResizeFailed"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} in {{ $labels.namespace }} cannot grow to its requested size"
+          description: "Run: peer why -n {{ $labels.namespace }} {{ $labels.subject }}"
       - alert: ShoalObjectStuck
         expr: max by (namespace, subject) (shoal_condition{name="ShoalObjectStuck"})
         for: 15m
