@@ -159,20 +159,22 @@ func awaitBound(ctx context.Context, client *kubernetes.Clientset, claim *corev1
 	}
 }
 
-// Run deletes released volumes and reports lost ones until ctx ends. It decodes only the volumes that may be this node's.
+// Run deletes released volumes and reports lost ones until ctx ends. It decodes only the volumes that may be this node's, or their successors.
 func (p *provisioner) Run(ctx context.Context) error {
 	released := feed.NewQueue()
 	f := &feed.Feed{
 		Host: p.host, Shard: consensus.MetaShard, Prefix: feed.Volumes, Log: p.log,
 		Filter: feed.Filter{Value: func(key string, value []byte) bool {
 			return bytes.Contains(value, []byte(reclaim.Finalizer)) || p.local.Has(strings.TrimPrefix(key, feed.Volumes)) ||
-				bytes.Contains(value, []byte(Provisioner)) && bytes.Contains(value, []byte(p.node))
+				bytes.Contains(value, []byte(Provisioner)) && bytes.Contains(value, []byte(p.node)) ||
+				bytes.Contains(value, []byte(localvolume.MigratedFrom))
 		}},
 		Apply: released.From(consensus.MetaShard, feed.Volumes),
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- f.Run(ctx) }()
 	doomed, bound := map[string]*corev1.PersistentVolume{}, boundVolumes{}
+	migrated := migrations{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -184,6 +186,7 @@ func (p *provisioner) Run(ctx context.Context) error {
 			volume, ok := c.Object.(*corev1.PersistentVolume)
 			if ok {
 				bound.follow(volume, !c.Gone && reclaim.NodeOf(volume) == p.node)
+				migrated.follow(volume, c.Gone)
 			}
 			if ok && !c.Gone && p.reclaims(volume) {
 				doomed[volume.Name] = volume
@@ -198,6 +201,9 @@ func (p *provisioner) Run(ctx context.Context) error {
 			} else if err != nil && ctx.Err() == nil && !errors.Is(err, errNoFeeder) && !apierrors.IsConflict(err) {
 				p.log.Warn("a released volume could not be deleted, trying again", "volume", name, "error", err)
 			}
+		}
+		if err := p.local.SetMigrated(migrated.leftovers(p.local.Has, bound)); err != nil {
+			p.log.Warn("cannot record which volumes were migrated away, trying again", "error", err)
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"shoal/runtime/volumes"
 )
 
 // TestNote starts a peer again and again: what its host was like before the first start stays known, and a damaged file is replaced.
@@ -54,7 +56,7 @@ func TestFind(t *testing.T) {
 	if _, err := Find(dir); !errors.Is(err, ErrNoData) {
 		t.Errorf("an empty directory: %v", err)
 	}
-	for _, file := range []string{lockFile, "volumes/pvc-1/data", "manifests/web.yaml"} {
+	for _, file := range []string{lockFile, "volumes/pvc-1/data", "volumes/pvc-migrated/data", "manifests/web.yaml"} {
 		path := filepath.Join(dir, file)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)); err != nil {
 			t.Fatal(err)
@@ -64,6 +66,9 @@ func TestFind(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(dir, empty), 0o700); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if err := volumes.LocalAt(filepath.Join(dir, "volumes")).SetMigrated([]string{"pvc-migrated"}); err != nil {
+		t.Fatal(err)
 	}
 	found, err := Find(dir)
 	if err != nil {

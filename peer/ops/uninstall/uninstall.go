@@ -91,11 +91,12 @@ func Find(dataDir string) (*Remains, error) {
 		return nil, err
 	}
 	r.findPods()
+	local := volumes.LocalAt(datadir.Dir(dataDir).LocalVolumes())
 	r.Volumes = slices.DeleteFunc(filled(filepath.Join(r.dataDir, "volumes", "*")), func(dir string) bool {
 		target, _ := os.Readlink(dir) // it fails for a directory
-		return localvolume.NodePathAt(target, filepath.Base(dir)) != ""
+		return localvolume.NodePathAt(target, filepath.Base(dir)) != "" || slices.Contains(local.Migrated(), filepath.Base(dir))
 	})
-	r.OtherDisks = volumes.LocalAt(datadir.Dir(dataDir).LocalVolumes()).Disks()
+	r.OtherDisks = local.Disks()
 	found, err := disk.List(datadir.Dir(dataDir).Copies())
 	if err != nil {
 		return nil, err
