@@ -12,7 +12,7 @@ import (
 // serveReleases adds the release API to this peer's API.
 func (s *server) serveReleases() (err error) {
 	config := release.Config{
-		API: s.api, History: s.history, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff,
+		API: s.api, History: s.history, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff, VolumeDisk: s.nodes.VolumeDisk,
 		OlderPeers: func() []string { return bootstrap.WithoutReleases(s.members.Members()) },
 	}
 	if s.volumes != nil {

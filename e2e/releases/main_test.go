@@ -82,8 +82,8 @@ func TestMain(m *testing.M) {
 		var err error
 		service, err = release.New(release.Config{
 			API: hookedAPI{c.Server}, History: past, OlderPeers: func() []string { return *olderPeers.Load() }, Log: slog.Default(),
-			Volume: fullVolume,
-			Now:    func() time.Time { return time.Now().Add(time.Duration(skew.Load())) },
+			Volume: fullVolume, VolumeDisk: volumeDisk,
+			Now: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) },
 		})
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)

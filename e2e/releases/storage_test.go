@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"shoal/internal/diskspace"
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/testkit/polling"
@@ -93,4 +94,44 @@ func TestPlanChecksTheSpaceOfReplicatedVolumes(t *testing.T) {
 	wantRefusal("the volume can grow to 3 GiB")
 	apitest.Must(a.Plan(ctx, "app", request("one", "3Gi")))(t)
 	a.wantPlan(apitest.Must(a.Plan(ctx, "app", request("two", "1Gi")))(t), "is 100% full", "may not be kept")
+}
+
+// volumeDisk has no free space on the node "full".
+func volumeDisk(_ context.Context, node, _ string) (diskspace.Usage, error) {
+	if node == "full" {
+		return diskspace.Usage{Size: 1 << 30}, nil
+	}
+	return diskspace.Usage{Size: 1 << 30, Free: 1 << 30}, nil
+}
+
+func TestPlanChecksTheSpaceOfLocalVolumes(t *testing.T) {
+	a := newApp(t)
+	cluster.Namespace(t, a.namespace)
+	meta := metav1.ObjectMeta{Name: a.namespace, Annotations: map[string]string{"pv.kubernetes.io/provisioned-by": localvolume.Provisioner}}
+	node := []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{"full"}}}
+	apitest.Must(admin.CoreV1().PersistentVolumes().Create(t.Context(), &corev1.PersistentVolume{ObjectMeta: meta, Spec: corev1.PersistentVolumeSpec{
+		Capacity: corev1.ResourceList{"storage": resource.MustParse("1Gi")}, AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
+		PersistentVolumeSource: corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: "/site"}},
+		NodeAffinity: &corev1.VolumeNodeAffinity{
+			Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{MatchExpressions: node}}},
+		},
+		StorageClassName: meta.Name,
+	}}, metav1.CreateOptions{}))(t)
+	request := func(upload string) releaseapi.Request {
+		r := a.site("good", upload, delivery.Inventory{"index.html": {}})
+		spec := fmt.Appendf(nil, `"1Gi"}},"storageClassName":%q,"volumeName":%[1]q`, meta.Name)
+		r.Manifests[0].Object = bytes.Replace(r.Manifests[0].Object, []byte(`"1Gi"}}`), spec, 1)
+		return r
+	}
+	_, result := a.send(request("one"))
+	a.finish(result.Release, releaseapi.Good)
+	claims := admin.CoreV1().PersistentVolumeClaims(a.namespace)
+	apitest.Must(claims.Patch(t.Context(), "site", types.MergePatchType, []byte(`{"status": {"phase": "Bound"}}`), metav1.PatchOptions{}, "status"))(t)
+	polling.Soon(t, "the plan warns", func(ctx context.Context) error { // it reads caches
+		plan, err := a.Plan(ctx, "app", request("two"))
+		if err == nil && !strings.Contains(fmt.Sprint(plan.Warnings), "has 0 KiB free on node full") {
+			err = fmt.Errorf("the warnings are %q", plan.Warnings)
+		}
+		return err
+	})
 }

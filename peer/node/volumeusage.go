@@ -48,6 +48,15 @@ func (n *Node) VolumeUsage(ctx context.Context, names []string) (map[string]int6
 	return used, nil
 }
 
+// VolumeDisk measures the disk of a local volume, by the name of its PersistentVolume.
+func (n *Node) VolumeDisk(_ context.Context, name string) (diskspace.Usage, error) {
+	dir, err := volumes.LocalAt(datadir.Dir(n.cfg.DataDir).LocalVolumes()).Path(name)
+	if err != nil {
+		return diskspace.Usage{}, err
+	}
+	return diskspace.Measure(dir)
+}
+
 func (m *volumeMeter) measure(ctx context.Context, dir string) (bytes int64) {
 	if known, found := m.recent.Load(dir); found {
 		return known.(int64)

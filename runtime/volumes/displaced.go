@@ -67,8 +67,8 @@ func (m *Manager) Displaced(ctx context.Context, pod *corev1.Pod, below, id stri
 			}
 		}
 		if restore && len(selected) > 0 {
-			m.forgetTrims()
-			if err := filesync.Restore(ctx, mount.dir, selected); err != nil {
+			err := filesync.Restore(ctx, mount.dir, selected)
+			if m.forgetTrims(pod); err != nil {
 				return nil, fmt.Errorf("restore files in %s: %w", mount.MountPath, err)
 			}
 		}
@@ -103,12 +103,29 @@ type trim struct {
 }
 
 // forgetTrims follows a displacement. Other pods may share the volume.
-func (m *Manager) forgetTrims() {
+func (m *Manager) forgetTrims(pod *corev1.Pod) {
+	defer m.watchSpace(pod)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for key, last := range m.trims {
 		m.trims[key] = trim{held: last.held}
 	}
+}
+
+// spaceCheckEvery is how often the free space is measured while a volume has displaced files that might have to give way.
+const spaceCheckEvery = time.Second
+
+// watchSpace calls trimDisplaced soon, which is much cheaper than preparing all volumes again. After Cleanup, that call finds no volume.
+func (m *Manager) watchSpace(pod *corev1.Pod) {
+	if _, pending := m.spaceChecks.LoadOrStore(pod.UID, true); pending {
+		return
+	}
+	time.AfterFunc(spaceCheckEvery, func() {
+		ctx, cancel := context.WithTimeout(context.Background(), refreshEvery)
+		defer cancel()
+		m.spaceChecks.Delete(pod.UID)
+		m.trimDisplaced(ctx, pod)
+	})
 }
 
 // trimDisplaced keeps displaced files from filling the volumes of a running Compose service, and returns when to call it again. I/O on a
@@ -118,6 +135,7 @@ func (m *Manager) trimDisplaced(ctx context.Context, pod *corev1.Pod) (again tim
 		return again
 	}
 	now := time.Now()
+	var most int64
 	for _, mount := range m.claimMounts(pod) {
 		again = now.Add(refreshEvery)
 		key := trimKey{pod.UID, mount.Name}
@@ -128,18 +146,26 @@ func (m *Manager) trimDisplaced(ctx context.Context, pod *corev1.Pod) (again tim
 		if known {
 			usage, err := diskspace.Measure(mount.dir)
 			if err != nil || now.Before(last.due) && last.held <= delivery.Budget(filesync.Free(usage)) {
+				most = max(most, last.held)
 				continue
 			}
 			held, discarded, err := filesync.Trim(ctx, mount.dir)
 			if err != nil {
 				m.log.Warn("cannot delete old displaced files", "pod", plan.PodText(pod), "volume", mount.Name, "error", err)
+			} else {
+				most = max(most, held)
 			}
 			m.reportDiscarded(pod, mount.SubPath, mount.MountPath, discarded)
 			next = trim{held: held, due: now.Add(trimEvery)}
 		}
 		m.mu.Lock()
-		m.trims[key] = next
+		if m.pods[pod.UID] != nil {
+			m.trims[key] = next
+		}
 		m.mu.Unlock()
+	}
+	if most > delivery.Budget(0) {
+		m.watchSpace(pod)
 	}
 	return again
 }

@@ -65,6 +65,7 @@ type Manager struct {
 	tokens       map[tokenKey]token
 	certificates map[certificateKey]credential
 	trims        map[trimKey]trim
+	spaceChecks  sync.Map // the UIDs of the pods for which watchSpace has a timer
 
 	formatting sync.Mutex // held while a device is looked at and mounted
 }

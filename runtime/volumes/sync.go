@@ -61,7 +61,7 @@ func (m *Manager) sync(ctx context.Context, pod *corev1.Pod, sources map[string]
 			return fmt.Errorf("copy files to %s: %w", dir, err)
 		}
 		if result.Displaced {
-			m.forgetTrims()
+			m.forgetTrims(pod)
 		}
 		m.report(pod, corev1.EventTypeWarning, annotations.SyncConflict, dir, result.Conflicts,
 			"changed both in the volume and in its source; the volume's version was kept")

@@ -3,6 +3,7 @@ package compose
 import (
 	"path/filepath"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -28,8 +29,9 @@ type Move struct {
 	Delivered, Required bool
 	// Resumed is set if the claim has MovingAnnotation.
 	Resumed bool
-	// Annotations are those of a claim that a release has used.
+	// Annotations and Created are those of a claim that a release has used.
 	Annotations map[string]string
+	Created     time.Time
 	// Pods must run on the claim's node. Home is that node, if it is decided.
 	Pods []*corev1.PodSpec
 	Home string
@@ -53,7 +55,8 @@ func (c *converter) addMove(move Move) {
 	case slices.ContainsFunc(slices.Concat(c.result.Moves, c.result.Missed), func(other Move) bool { return other.Claim == move.Claim }):
 	case c.isUnused(move.Claim):
 		c.result.Moves = append(c.result.Moves, move)
-	case move.Path == "", c.claimNamed(move.Claim).Annotations[CopyAnnotation] != "" && !move.Delivered: // explainRoot warns of other directories
+	default:
+		move.Created = c.claimNamed(move.Claim).CreationTimestamp.Time
 		move.Annotations = c.claimNamed(move.Claim).Annotations
 		c.result.Missed = append(c.result.Missed, move)
 	}

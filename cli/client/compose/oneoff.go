@@ -323,10 +323,22 @@ func (o *OneOff) placeBeside(pods []corev1.Pod) error {
 			s.requireNodes(corev1.LabelHostname, corev1.NodeSelectorOpIn, pod.Spec.NodeName)
 			o.Pod.Spec.Affinity = s.affinity()
 			o.Pod.Spec.Affinity.PodAffinity = nil
+			o.noteRemoteUsers(pods, pod.Spec.NodeName)
 			break
 		}
 	}
 	return nil
+}
+
+// noteRemoteUsers names the services that have a claim of the pod on another node. That is no error: some volumes can be on several nodes.
+func (o *OneOff) noteRemoteUsers(pods []corev1.Pod, node string) {
+	for i := range pods {
+		pod, service := &pods[i], pods[i].Labels[ServiceLabel]
+		if service != "" && placement.Active(pod) && pod.Spec.NodeName != "" && pod.Spec.NodeName != node && sharesClaim(&pod.Spec, &o.Pod.Spec) {
+			o.Notes = append(o.Notes, fmt.Sprintf("the command runs on node %s, and %s uses one of its volumes on node %s: "+
+				"if the command does not start, run `peer stop %[2]s`", node, service, pod.Spec.NodeName))
+		}
+	}
 }
 
 func sharesClaim(a, b *corev1.PodSpec) bool {

@@ -95,3 +95,18 @@ func TestOneOffShellIsNoSecondServer(t *testing.T) {
 		}
 	}
 }
+
+func TestOneOffNamesTheServiceThatHasItsVolumeElsewhere(t *testing.T) {
+	parts := partsOf(t, `{services: {tools: {image: a, volumes: ["web:/a", "db:/b"]}}, volumes: {web: {}, db: {}}}`)
+	var pods []corev1.Pod
+	for _, name := range []string{"web", "db"} {
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+		pod := corev1.Pod{Spec: corev1.PodSpec{NodeName: "node-" + name, Volumes: []corev1.Volume{{VolumeSource: source}}}}
+		pod.Labels = map[string]string{compose.ServiceLabel: name}
+		pods = append(pods, pod)
+	}
+	run, err := compose.NewOneOff(parts, compose.OneOffOptions{Service: "tools", ID: "1", Command: []string{"sh"}}, pods, nil)
+	if err != nil || len(run.Notes) != 1 || !strings.Contains(run.Notes[0], "`peer stop db`") {
+		t.Errorf("%+v, %v", run, err)
+	}
+}

@@ -126,8 +126,9 @@ func TestUpNamesTheVolumesThatItDoesNotCopy(t *testing.T) {
 			claim = *found
 		}
 	}
+	claim.Annotations[compose.CopyAnnotation] = `{"source": "another machine"}`
 	out, _ = offer("shop", all, claim)
-	wants(out, "warning: volume shop_rows in docker is not copied, because the claim rows exists", steps)
+	wants(out, "warning: volume shop_rows in docker is not copied, because the claim rows has a copy from another place", steps)
 	if out, _ = offer("shop", yes, claim); out != "" {
 		t.Errorf("a later release prints %q", out)
 	}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -78,6 +79,32 @@ func TestCopyAllDataCopiesOrRefuses(t *testing.T) {
 	h.write("engine/data/rows", "friday")
 	h.copyAll("volume shop_rows in docker has changed since", false, claim)
 	h.docker("volume) ;;")
+	h.copyAll("", false, claim)
+}
+
+func TestCopyAllDataWithoutARecord(t *testing.T) {
+	h := newDockerHost(t, "rows")
+	claim := h.copyAll("", false)
+	claim.CreationTimestamp.Time = time.Now().Add(time.Hour)
+	h.docker("")
+	h.write("engine/data/rows", "monday")
+	h.copyAll("was never copied into the claim rows", true, claim)
+	claim.Annotations[compose.MovedAnnotation] = "true" // by version 0.5
+	h.copyAll("", false, claim)
+	claim.CreationTimestamp.Time = time.Now().Add(-time.Hour)
+	h.copyAll("has changed since", false, claim)
+}
+
+func TestSecondMoveOfASmallDirectory(t *testing.T) {
+	h := newDockerHost(t, "./data")
+	h.write("data/app.db", "friday")
+	claim := h.copyAll("", false)
+	claim.CreationTimestamp.Time = time.Now().Add(-time.Hour)
+	h.copyAll("", false, claim) // no engine is installed
+	h.docker("")
+	h.copyAll("./data has changed since", false, claim)
+	h.copyAll("", true, claim) // an edit of a deployed project
+	claim.CreationTimestamp.Time = time.Now()
 	h.copyAll("", false, claim)
 }
 

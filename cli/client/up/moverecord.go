@@ -1,6 +1,7 @@
 package up
 
 import (
+	"archive/tar"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -91,32 +92,74 @@ func (s StoredDirectory) NoteCopy(ctx context.Context, out io.Writer) {
 	}
 }
 
-// checkExisting is --copy-data=all for the claims that exist, which it never overwrites. It refuses a source that has changed since its copy.
+// lastChange returns the newest modification time among the data's files, or the zero time if there is no file.
+func (t transfer) lastChange(ctx context.Context) (last time.Time, err error) {
+	_, err = t.read(ctx, func(archive io.Reader) error {
+		for reader := tar.NewReader(ctxio.Reader(ctx, archive)); ; {
+			switch header, err := reader.Next(); {
+			case errors.Is(err, io.EOF):
+				_, err = io.Copy(io.Discard, archive)
+				return err
+			case err != nil:
+				return err
+			case header.Typeflag == tar.TypeReg && header.ModTime.After(last):
+				last = header.ModTime
+			}
+		}
+	})
+	return last, err
+}
+
+// clockTolerance allows for the difference between this machine's clock and the cluster's.
+const clockTolerance = time.Minute
+
+// compare says why the existing claim lacks the present data, or returns "". The error is that of a source that cannot be read.
+func (m *moveIn) compare(ctx context.Context, out io.Writer, t transfer, deployed bool) (lack string, err error) {
+	name, record := stdio.Plain(t.String()), readCopyRecord(t.Annotations)
+	found, moved := t.data != (localengine.Data{}), t.Annotations[compose.MovedAnnotation] != ""
+	switch recorded := record.Source == t.sourceID() && !t.Delivered; {
+	case recorded && found:
+		fmt.Fprintf(out, "Comparing %s with its copy of %s\n", name, record.Time.Format(time.RFC3339))
+		if fingerprint, err := t.fingerprint(ctx); fingerprint == "" || fingerprint == record.Files || err != nil {
+			return "", err
+		}
+		return "has changed since it was copied into", nil
+	case recorded:
+		return "", m.failure
+	case !found, t.Path != "" && (deployed || t.engine == nil): // not a move: edits, clones and exports change a directory too
+		return "", nil
+	case record.Source != "" && !t.Delivered:
+		fmt.Fprintf(out, "warning: %s is not copied, because the claim %s has a copy from another place\n", name, t.Claim)
+		m.printLateCopy(out, t)
+		return "", nil
+	case t.Delivered:
+		t.engine = nil // this process can read it
+	}
+	switch last, err := t.lastChange(ctx); { // version 0.5 and deliveries record no fingerprint
+	case err != nil || last.IsZero():
+		return "", err
+	case !moved && t.Path == "":
+		return "was never copied into", nil
+	case last.After(t.Created.Add(clockTolerance)):
+		return "has changed since the creation of", nil
+	}
+	return "", nil
+}
+
+// checkExisting is --copy-data=all for the claims that exist, which it never overwrites. It refuses a source whose data its claim lacks.
 // A source that cannot be read is refused only while the project is not deployed: after a move, the engine is often turned off.
 func (m *moveIn) checkExisting(ctx context.Context, out io.Writer, existing []transfer, deployed bool) error {
 	var refusals []error
 	for _, t := range existing {
 		t = m.locate(t)
-		name, record := stdio.Plain(t.String()), readCopyRecord(t.Annotations)
-		var fingerprint string
-		var unreadable error
-		switch found := t.data != (localengine.Data{}); {
-		case record.Source == t.sourceID() && found:
-			fmt.Fprintf(out, "Comparing %s with its copy of %s\n", name, record.Time.Format(time.RFC3339))
-			fingerprint, unreadable = t.fingerprint(ctx)
-		case record.Source == t.sourceID():
-			unreadable = m.failure
-		case found && t.Path == "": // the conversion warns of directories
-			fmt.Fprintf(out, "warning: %s is not copied, because the claim %s exists, and may have newer data\n", name, t.Claim)
-			m.printLateCopy(out, t)
-		}
-		switch {
+		name := stdio.Plain(t.String())
+		switch lack, unreadable := m.compare(ctx, out, t, deployed); {
 		case unreadable != nil && deployed:
 			fmt.Fprintf(out, "warning: %s was not compared with its copy: %s\n", name, stdio.Plain(unreadable.Error()))
 		case unreadable != nil:
 			refusals = append(refusals, fmt.Errorf("cannot compare %s with its copy: %s", name, stdio.Plain(unreadable.Error())))
-		case fingerprint != "" && fingerprint != record.Files:
-			refusals = append(refusals, fmt.Errorf("%s has changed since it was copied into the claim %s", name, t.Claim))
+		case lack != "":
+			refusals = append(refusals, fmt.Errorf("%s %s the claim %s", name, lack, t.Claim))
 			m.printLateCopy(out, t)
 		}
 	}

@@ -90,6 +90,13 @@ func (n *Nodes) VolumeUsage(ctx context.Context, name string, volumes []string) 
 	return call(ctx, n, name, volumeUsagePath, volumes, n.Own.VolumeUsage)
 }
 
+const volumeDiskPath = "/volume-disk"
+
+// VolumeDisk asks a node for the state of the disk that has a local volume.
+func (n *Nodes) VolumeDisk(ctx context.Context, name, volume string) (diskspace.Usage, error) {
+	return call(ctx, n, name, volumeDiskPath, volume, n.Own.VolumeDisk)
+}
+
 // Reserver asks nodes for room for pods of one shard.
 func (n *Nodes) Reserver(shard uint64) datashard.Reserver {
 	return func(ctx context.Context, node *corev1.Node, reservations []capacity.Reservation) ([]capacity.Answer, placement.NodeUsage, error) {
@@ -132,6 +139,7 @@ func (n *Nodes) Handle(ctx context.Context, mux *http.ServeMux) {
 	}))
 	handle(mux, noderpc.UsagePath, n.ownUse)
 	handle(mux, dayPath, n.ownDay)
+	handle(mux, volumeDiskPath, n.Own.VolumeDisk)
 	handle(mux, volumeUsagePath, n.Own.VolumeUsage)
 	handle(mux, noderpc.CheckNetworkPath, func(ctx context.Context, _ struct{}) (netreport.Node, error) { return n.Own.CheckNetwork(ctx) })
 	handle(mux, noderpc.CheckPodsPath, func(ctx context.Context, _ struct{}) (netreport.Node, error) { return n.Own.CheckPods(ctx) })

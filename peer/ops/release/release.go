@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"shoal/consensus/store"
+	"shoal/internal/diskspace"
 	"shoal/peer/api/loopback"
 	"shoal/peer/state/history"
 	"shoal/placement/replvol"
@@ -56,6 +57,8 @@ type Config struct {
 	BackupsOff func(context.Context) bool
 	// Volume returns the record of a replicated volume, or nil. It may be nil.
 	Volume func(name string) *replvol.Record
+	// VolumeDisk measures the disk of a local volume. It may be nil.
+	VolumeDisk func(ctx context.Context, node, volume string) (diskspace.Usage, error)
 	// Now is the cluster's clock.
 	Now func() time.Time
 	Log *slog.Logger

@@ -6,19 +6,25 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/diskspace"
 	"shoal/internal/rules/delivery"
+	"shoal/internal/rules/localvolume"
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/releaseapi"
+	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
+	"shoal/runtime/filesync"
 )
 
-// checkSpace is a part of the plan. It refuses the sizes of replicated volumes that do not fit their nodes, and warns of deliveries to full ones.
+// checkSpace is a part of the plan. It refuses the sizes of replicated volumes that do not fit their nodes, and warns of deliveries to any
+// full volume.
 func (s *session) checkSpace(ctx context.Context, d *draft) error {
 	var free freeSpace
 	var problems manifest.Problems
@@ -31,10 +37,11 @@ func (s *session) checkSpace(ctx context.Context, d *draft) error {
 		if err != nil {
 			return err
 		}
-		volume, size := s.replicatedVolumeOf(ctx, live), claim.Spec.Resources.Requests.Storage().Value()
+		pv := s.boundVolume(ctx, live)
+		volume, size := s.replicatedVolumeOf(pv), claim.Spec.Resources.Requests.Storage().Value()
 		grows := volume != nil && size > live.Spec.Resources.Requests.Storage().Value()
-		if volume != nil && !grows {
-			if warning := deliveryWarning(live, &claim, volume.Usage); warning != "" {
+		if pv != nil && !grows {
+			if warning := s.deliveryWarning(ctx, pv, deliverySize(live, &claim)); warning != "" {
 				s.warn("%s %s", o.Ref(), warning)
 			}
 		}
@@ -54,13 +61,21 @@ func (s *session) checkSpace(ctx context.Context, d *draft) error {
 	return nil
 }
 
-// replicatedVolumeOf returns nil for any other claim. It reads the meta shard, without which a release must still work.
-func (s *session) replicatedVolumeOf(ctx context.Context, claim *corev1.PersistentVolumeClaim) *replvol.Record {
+// boundVolume returns nil for a claim without a volume. It reads the meta shard, without which a release must still work.
+func (s *session) boundVolume(ctx context.Context, claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
 	if claim == nil || claim.Status.Phase != corev1.ClaimBound {
 		return nil
 	}
 	pv, err := s.own.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{ResourceVersion: "0"})
-	if err != nil || pv.Spec.CSI == nil || pv.Spec.CSI.Driver != replvol.Driver {
+	if err != nil {
+		return nil
+	}
+	return pv
+}
+
+// replicatedVolumeOf returns nil for any other volume.
+func (s *session) replicatedVolumeOf(pv *corev1.PersistentVolume) *replvol.Record {
+	if pv == nil || pv.Spec.CSI == nil || pv.Spec.CSI.Driver != replvol.Driver {
 		return nil
 	}
 	return s.Volume(pv.Spec.CSI.VolumeHandle)
@@ -111,22 +126,39 @@ func (f freeSpace) take(volume *replvol.Record, size int64) error {
 	return nil
 }
 
-// deliveryWarning returns "" if a volume has space for the next deliveries and for what they displace. Only the node knows which files differ,
-// so it assumes that all do.
-func deliveryWarning(live, next *corev1.PersistentVolumeClaim, usage replvol.Usage) string {
-	var written, displaced int64
+// deliverySize returns the bytes of a claim's next deliveries and of what they displace. Only the node knows which files differ, so it assumes
+// that all do.
+func deliverySize(live, next *corev1.PersistentVolumeClaim) (bytes int64) {
 	last := delivery.ReadLedger(live.Annotations)
 	for path, d := range delivery.ReadLedger(next.Annotations) {
 		if d.Order > last[path].Order {
-			written += max(d.Size, 1)
-			displaced += cmp.Or(last[path].Size, d.Size)
+			bytes += max(d.Size, 1) + cmp.Or(last[path].Size, d.Size)
 		}
 	}
-	// A usage is recorded again only when its percentage changes.
-	free := usage.Capacity / 100 * int64(100-usage.Percent())
-	if written == 0 || usage.Capacity == 0 || written+displaced <= free && usage.InodePercent < 100 {
-		return ""
+	return bytes
+}
+
+// measureTimeout bounds how long an unreachable node delays a plan.
+const measureTimeout = time.Second
+
+// deliveryWarning returns "" if a volume has so many bytes free, or cannot be measured.
+func (s *session) deliveryWarning(ctx context.Context, pv *corev1.PersistentVolume, bytes int64) string {
+	const risk = "the new files may not fit, and those that they overwrite or delete may not be kept"
+	switch volume := s.replicatedVolumeOf(pv); {
+	case bytes == 0:
+	case volume != nil:
+		usage := volume.Usage
+		free := usage.Capacity / 100 * int64(100-usage.Percent()) // a usage is recorded again only when its percentage changes
+		if usage.Capacity > 0 && (bytes > free || usage.InodePercent >= 100) {
+			return fmt.Sprintf("is %d%% full: %s; raise its size first", max(usage.Percent(), usage.InodePercent), risk)
+		}
+	case localvolume.Is(pv) && s.VolumeDisk != nil:
+		ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+		defer cancel()
+		node := reclaim.NodeOf(pv)
+		if disk, err := s.VolumeDisk(ctx, node, pv.Name); err == nil && bytes > filesync.Free(disk) {
+			return fmt.Sprintf("has %s free on node %s: %s; free space there first", diskspace.Bytes(filesync.Free(disk)), node, risk)
+		}
 	}
-	return fmt.Sprintf("is %d%% full: the new files may not fit, and those that they overwrite or delete may not be kept; raise its size first",
-		max(usage.Percent(), usage.InodePercent))
+	return ""
 }
