@@ -1,4 +1,5 @@
-// Package advice suggests how to make an unschedulable pod fit. Each suggestion is one change to the pod or the cluster, verified with the scheduler.
+// Package advice asks the scheduler what would happen. [For] suggests how to make an unschedulable pod fit, with one change to the pod or the
+// cluster. [Relocation] says where pods would run after a planned move.
 package advice
 
 import (

@@ -3,9 +3,7 @@ package advice
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -13,11 +11,7 @@ import (
 
 	"shoal/internal/rules/guest"
 	"shoal/placement"
-	"shoal/placement/replvol"
 )
-
-// ownTaints is the key prefix of the taints that reflect a node's condition.
-const ownTaints = "node.kubernetes.io/"
 
 func (t trial) uncordon() (Help, bool) {
 	return t.withWell(Uncordon, func(n *placement.Node) bool { return n.Object.Spec.Unschedulable && !n.Lost() })
@@ -42,7 +36,7 @@ func (t trial) withWell(kind Kind, among func(*placement.Node) bool) (Help, bool
 	nodes := slices.DeleteFunc(slices.Clone(t.view.Nodes()), func(n *placement.Node) bool { return !among(n) })
 	for _, n := range nodes[:min(len(nodes), maxTried)] {
 		was := n.Object
-		t.view.Upsert(well(was))
+		t.view.Upsert(Healthy(was))
 		node := t.place(t.pod)
 		t.view.Upsert(was)
 		if node != "" {
@@ -50,15 +44,6 @@ func (t trial) withWell(kind Kind, among func(*placement.Node) bool) (Help, bool
 		}
 	}
 	return Help{}, false
-}
-
-// well returns a copy of a node that is ready and schedulable.
-func well(node *corev1.Node) *corev1.Node {
-	node = node.DeepCopy()
-	node.Spec.Unschedulable = false
-	node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, func(t corev1.Taint) bool { return strings.HasPrefix(t.Key, ownTaints) })
-	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
-	return node
 }
 
 // move looks for a pod that its controller would re-create elsewhere, and whose capacity would suffice. The smallest pod is tried first.
@@ -115,15 +100,8 @@ func (t trial) addNode() (Help, bool) {
 	}
 	nodes := slices.Clone(t.view.Nodes())
 	for _, like := range nodes[:min(len(nodes), maxTried)] {
-		node := well(like.Object)
-		node.Name, node.UID, node.Spec.Taints, node.Labels = name, "", nil, map[string]string{}
-		maps.Copy(node.Labels, like.Object.Labels)
-		maps.DeleteFunc(node.Labels, func(key, _ string) bool { return strings.HasPrefix(key, replvol.LabelPrefix) })
-		offer := replvol.OfferOf(node)
-		offer.Room, offer.Rebuilding = math.MaxInt64, nil // an empty disk that is large enough
-		node.Annotations = map[string]string{replvol.OfferAnnotation: offer.String()}
+		node := NewNodeLike(like.Object, name)
 		maps.Copy(node.Labels, t.pod.Spec.NodeSelector)
-		node.Labels[corev1.LabelHostname] = name
 		node.Status.Allocatable = corev1.ResourceList{}
 		maps.Copy(node.Status.Allocatable, like.Object.Status.Allocatable)
 		maps.Copy(node.Status.Allocatable, room)

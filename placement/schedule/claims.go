@@ -10,6 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/component-helpers/storage/ephemeral"
 	"k8s.io/component-helpers/storage/volume"
+
+	"shoal/internal/rules/moves"
 )
 
 type claimKey = types.NamespacedName
@@ -114,6 +116,8 @@ func unusable(pod *corev1.Pod, source *corev1.Volume, name string, claim *corev1
 		return fmt.Sprintf("waiting for ephemeral volume controller to create the persistentvolumeclaim %q", name)
 	case claim.Status.Phase == corev1.ClaimLost:
 		return fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", name, claim.Spec.VolumeName)
+	case moves.IsHeld(claim):
+		return fmt.Sprintf("persistentvolumeclaim %q is being migrated", name)
 	case claim.DeletionTimestamp != nil:
 		return fmt.Sprintf("persistentvolumeclaim %q is being deleted", name)
 	case source.Ephemeral != nil:

@@ -111,10 +111,20 @@ type nodeRules struct {
 	demanding  bool
 }
 
+// Eligible returns the filters that depend only on a pod and a node: guests, cordons, taints, selectors, node affinity and node features. It is
+// for questions about a later time, when capacity and other pods will differ.
+func Eligible(pod *corev1.Pod, useGuests bool) func(*corev1.Node) bool {
+	rules := rulesOf(pod, useGuests)
+	return func(n *corev1.Node) bool { return rules.early(pod, n) == fitsSoFar && rules.late(n) == fitsSoFar }
+}
+
 func (c *class) rules() nodeRules {
-	pod := c.pod.Object
+	return rulesOf(c.pod.Object, c.batch.view.MayUseGuests(c.pod.Object.Namespace))
+}
+
+func rulesOf(pod *corev1.Pod, useGuests bool) nodeRules {
 	r := nodeRules{
-		useGuests:  c.batch.view.MayUseGuests(pod.Namespace),
+		useGuests:  useGuests,
 		uncordoned: toleratesCordon(pod),
 		selects:    len(pod.Spec.NodeSelector) > 0 || pod.Spec.Affinity != nil && pod.Spec.Affinity.NodeAffinity != nil,
 		required:   nodeaffinity.GetRequiredNodeAffinity(pod),

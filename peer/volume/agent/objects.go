@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/moves"
 	"shoal/peer/backup/volumefile"
 	"shoal/placement/replvol"
 )
@@ -98,7 +99,7 @@ func UserAnnotations(claim *corev1.PersistentVolumeClaim) map[string]string {
 	annotations := maps.Clone(claim.Annotations)
 	maps.DeleteFunc(annotations, func(key, _ string) bool {
 		domain, _, _ := strings.Cut(key, "/")
-		return domain == "pv.kubernetes.io" || domain == "volume.kubernetes.io" || domain == "volume.beta.kubernetes.io"
+		return key == moves.Hold || domain == "pv.kubernetes.io" || domain == "volume.kubernetes.io" || domain == "volume.beta.kubernetes.io"
 	})
 	return annotations
 }

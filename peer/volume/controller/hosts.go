@@ -6,19 +6,17 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	helpers "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"shoal/internal/rules/nodehealth"
 	"shoal/peer/state/records"
 	"shoal/placement"
 	"shoal/placement/departure"
 	"shoal/placement/replvol"
+	"shoal/placement/schedule"
 )
 
 // promise is room that was given away a moment ago, and that its host's offer may still have.
@@ -170,14 +168,9 @@ func (p *pass) recordsOf(pod *corev1.Pod) (all []*replvol.Record) {
 	return all
 }
 
-// suits reports whether a pod could fail over to a node, judged by labels and taints. It ranks the hosts of standby replicas; where the pod runs
-// is the scheduler's decision.
+// suits reports whether a pod could fail over to a node. A cordoned node gets no replica, also if the pod tolerates that.
 func suits(pod *corev1.Pod, node *corev1.Node) bool {
-	matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node) // the API has validated it
-	_, repelled := helpers.FindMatchingUntoleratedTaint(logr.Discard(), node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
-		return t.Effect != corev1.TaintEffectPreferNoSchedule
-	}, false)
-	return matches && !repelled && !node.Spec.Unschedulable
+	return !node.Spec.Unschedulable && schedule.Eligible(pod, false)(node)
 }
 
 // whole is a pod with its tolerations, which the informers leave out.
