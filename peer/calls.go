@@ -59,7 +59,7 @@ func (p *Peer) calls() adminapi.Calls {
 	calls := adminapi.Calls{
 		State: o.state, Diagnosis: o.state,
 		Departure: maintenance.Departure{Service: o.maintenance}, Settings: o.settings, Recovery: o.recovery, Backups: o.backups, Gossip: p.gossip,
-		Programs: o.programs, Checks: adminserver.Checks{Peer: o.self}, Disks: adminserver.Disks{Peer: o.self},
+		Programs: o.programs, Checks: adminserver.Checks{Peer: o.self}, Disks: adminserver.Disks{Peer: o.self}, Pulls: o.self,
 		ForcedDeparture: maintenance.Departure{Service: o.maintenance, LoseData: true}, Maintenance: o.maintenance,
 		BackupJobs: backupadmin.Jobs{Service: o.backups},
 	}

@@ -101,6 +101,12 @@ func (n *Node) Short(ctx context.Context) string {
 // Images lists the images on this host.
 func (n *Node) Images(ctx context.Context) ([]engine.Image, error) { return n.engine.ListImages(ctx) }
 
+// Pull gets the images of a pod that is about to move to this node.
+func (n *Node) Pull(ctx context.Context, request noderpc.PullRequest) error {
+	defer n.standing.changed.give() // the scheduler prefers a node that lists the images
+	return n.pulls.Prefetch(ctx, &request.Pod, request.DryRun)
+}
+
 // KeepImages replaces the set of image names and IDs that are exempt from garbage collection.
 func (n *Node) KeepImages(images map[string]bool) { n.images.keep.Store(&images) }
 

@@ -57,30 +57,58 @@ func (i *Images) Volume(ctx context.Context, pod *corev1.Pod, volume *corev1.Vol
 	if dir, err := i.cfg.Engine.MountImage(ctx, string(pod.UID), volume.Name, ""); err == nil {
 		return dir, nil // what runs keeps the files that it began with
 	}
-	here := false
-	if volume.Image.PullPolicy != corev1.PullAlways {
-		image, err := i.cfg.Engine.Image(ctx, ref)
-		if err != nil && !errors.Is(err, engine.ErrImageNotFound) {
-			return "", err
-		}
-		here = err == nil && i.allows(ctx, pod, image, ref)
-	}
-	switch {
-	case here:
-	case volume.Image.PullPolicy == corev1.PullNever:
-		return "", fmt.Errorf("Container image %q is not present with pull policy of Never", ref) //nolint:staticcheck // the kubelet's words
-	default:
-		release, err := i.pulls.acquire(ctx, pod)
-		if err != nil {
-			return "", err
-		}
-		defer release()
-		i.cfg.Event(pod, "", corev1.EventTypeNormal, "Pulling", fmt.Sprintf("Pulling image %q", ref))
-		if _, err := i.pull(ctx, pod, ref, nil); err != nil {
-			return "", fmt.Errorf("failed to pull image %q: %w", ref, err)
-		}
+	if err := i.ensure(ctx, pod, ref, volume.Image.PullPolicy); err != nil {
+		return "", err
 	}
 	return i.cfg.Engine.MountImage(ctx, string(pod.UID), volume.Name, ref)
+}
+
+// Prefetch gets the images of a pod as its start would. A dry run pulls nothing, and only looks for the images whose policy is Never.
+func (i *Images) Prefetch(ctx context.Context, pod *corev1.Pod, dryRun bool) error {
+	var needed []corev1.ImageVolumeSource
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		needed = append(needed, corev1.ImageVolumeSource{Reference: c.Image, PullPolicy: c.ImagePullPolicy})
+	}
+	for _, v := range pod.Spec.Volumes {
+		if v.Image != nil {
+			needed = append(needed, *v.Image)
+		}
+	}
+	for _, image := range needed {
+		if dryRun && image.PullPolicy != corev1.PullNever {
+			continue
+		}
+		if err := i.ensure(ctx, pod, image.Reference, image.PullPolicy); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ensure makes an image available to a pod, and pulls it if the policy says so.
+func (i *Images) ensure(ctx context.Context, pod *corev1.Pod, ref string, policy corev1.PullPolicy) error {
+	if policy != corev1.PullAlways {
+		image, err := i.cfg.Engine.Image(ctx, ref)
+		if err != nil && !errors.Is(err, engine.ErrImageNotFound) {
+			return err
+		}
+		if err == nil && i.allows(ctx, pod, image, ref) {
+			return nil
+		}
+	}
+	if policy == corev1.PullNever {
+		return fmt.Errorf("Container image %q is not present with pull policy of Never", ref) //nolint:staticcheck // the kubelet's words
+	}
+	release, err := i.pulls.acquire(ctx, pod)
+	if err != nil {
+		return err
+	}
+	defer release()
+	i.cfg.Event(pod, "", corev1.EventTypeNormal, "Pulling", fmt.Sprintf("Pulling image %q", ref))
+	if _, err := i.pull(ctx, pod, ref, nil); err != nil {
+		return fmt.Errorf("failed to pull image %q: %w", ref, err)
+	}
+	return nil
 }
 
 // pull fetches an image with the credentials that are for the pod. One that was fetched just now for another pod, with that pod's, is asked

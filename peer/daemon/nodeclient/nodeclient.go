@@ -145,6 +145,9 @@ func (n *Nodes) Handle(ctx context.Context, mux *http.ServeMux) {
 	handle(mux, noderpc.CheckPodsPath, func(ctx context.Context, _ struct{}) (netreport.Node, error) { return n.Own.CheckPods(ctx) })
 	handle(mux, noderpc.DiskReportPath, func(ctx context.Context, _ struct{}) (diskspace.Report, error) { return n.Own.DiskReport(ctx) })
 	handle(mux, noderpc.PruneImagesPath, n.Own.PruneUnused)
+	handle(mux, noderpc.PullPath, func(ctx context.Context, in noderpc.PullRequest) (struct{}, error) {
+		return struct{}{}, n.Own.Pull(ctx, in)
+	})
 	n.handleTraffic(mux)
 	n.Own.Handle(mux)
 }

@@ -299,6 +299,7 @@ type Calls struct {
 	VolumeData VolumeDataCalls
 	Disks      DiskCalls
 	Checks     CheckCalls
+	Pulls      PullCalls
 	Audits     interface {
 		// Audit goes through the CIS Kubernetes Benchmark.
 		Audit(ctx context.Context) ([]finding.Result, error)

@@ -50,6 +50,7 @@ func handler(calls Calls) http.Handler {
 	handleMaintenance(mux, calls.Maintenance)
 	handleNode(mux, calls)
 	handleChecks(mux, calls.Checks)
+	handlePulls(mux, calls.Pulls)
 	handleDisks(mux, calls.Disks)
 	handlePrograms(mux, calls)
 	handleVolumes(mux, calls.Volumes)
