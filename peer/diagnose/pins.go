@@ -3,20 +3,24 @@ package diagnose
 import (
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/guest"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement"
+	"shoal/placement/advice"
+	"shoal/placement/schedule"
 )
 
 // Pin is a workload that would stay down while one node does, because all of its pods can run only there.
 type Pin struct {
 	Ref
 	Node string
-	// Claims are the workload's local claims. Without any, its Compose file ties it to the node.
+	// Claims are the workload's local claims. Without any, its pod template ties it to the node.
 	Claims []string
 	// Compose says that the workload is a Compose service. Its Claims have the names that the Compose file uses, such as "./uploads".
 	Compose bool
@@ -42,6 +46,10 @@ func (p *Snapshot) Pins() (pins []Pin) {
 	if len(slices.DeleteFunc(all[*corev1.Node](p.content), guest.Is)) < 2 {
 		return nil
 	}
+	var nodes []*corev1.Node // a node that is cordoned or down now will take pods again
+	for _, node := range all[*corev1.Node](p.content) {
+		nodes = append(nodes, advice.Healthy(node))
+	}
 	for _, w := range p.indexed().workloads {
 		if w.batch() || w.Kind == placement.KindDaemonSet || w.wanted == 0 {
 			continue
@@ -50,7 +58,7 @@ func (p *Snapshot) Pins() (pins []Pin) {
 		var homes []string
 		for _, pod := range w.pods {
 			if placement.Active(pod) {
-				node, claims := p.homeOf(pod)
+				node, claims := p.homeOf(pod, nodes)
 				homes = append(homes, node)
 				pin.Claims = append(pin.Claims, claims...)
 				pin.Compose = pod.Labels[composepod.ServiceLabel] != ""
@@ -67,7 +75,7 @@ func (p *Snapshot) Pins() (pins []Pin) {
 }
 
 // homeOf returns the only node that can run a pod's successor, or "", and the local claims that are the reason.
-func (p *Snapshot) homeOf(pod *corev1.Pod) (node string, claims []string) {
+func (p *Snapshot) homeOf(pod *corev1.Pod, nodes []*corev1.Node) (node string, claims []string) {
 	for _, v := range pod.Spec.Volumes {
 		if v.PersistentVolumeClaim == nil { // an ephemeral volume goes with its pod
 			continue
@@ -83,25 +91,32 @@ func (p *Snapshot) homeOf(pod *corev1.Pod) (node string, claims []string) {
 			claims = append(claims, releaseapi.VolumeName(claim.Name, claim.Annotations[releaseapi.ClaimSourceAnnotation]))
 		}
 	}
-	if node == "" && pod.Labels[composepod.ServiceLabel] != "" {
-		node = requiredHost(pod.Spec.Affinity)
+	if owner := metav1.GetControllerOfNoCopy(pod); node == "" && owner != nil && owner.Kind != kindNode {
+		node = p.onlyNode(pod, owner, nodes)
 	}
 	return node, claims
 }
 
-// requiredHost reads the node affinity with which `peer up` keeps a service at its x-shoal.host or at its paths on a node.
-func requiredHost(affinity *corev1.Affinity) string {
-	if affinity == nil || affinity.NodeAffinity == nil {
+// onlyNode returns the node to which a pod's template ties it, or "".
+func (p *Snapshot) onlyNode(pod *corev1.Pod, owner *metav1.OwnerReference, nodes []*corev1.Node) string {
+	if advice.WrittenHostPath(pod) != "" || p.namesNode(Ref{Kind: owner.Kind, Namespace: pod.Namespace, Name: owner.Name}) {
+		return pod.Spec.NodeName
+	}
+	namespace := lookup[*corev1.Namespace](p.content, Ref{Kind: "Namespace", Name: pod.Namespace})
+	onGuest := p.nodes[pod.Spec.NodeName] != nil && guest.Is(p.nodes[pod.Spec.NodeName])
+	eligible := schedule.Eligible(pod, onGuest || namespace != nil && p.GuestNamespaces.Selects(namespace.Labels))
+	first := slices.IndexFunc(nodes, eligible)
+	if first < 0 || slices.ContainsFunc(nodes[first+1:], eligible) {
 		return ""
 	}
-	required := affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution
-	if required == nil || len(required.NodeSelectorTerms) != 1 {
-		return ""
+	return nodes[first].Name
+}
+
+// namesNode reports whether a controller's template has a nodeName, which bypasses the scheduler.
+func (p *Snapshot) namesNode(controller Ref) bool {
+	if set := lookup[*appsv1.ReplicaSet](p.content, controller); set != nil {
+		return set.Spec.Template.Spec.NodeName != ""
 	}
-	for _, e := range required.NodeSelectorTerms[0].MatchExpressions {
-		if e.Key == corev1.LabelHostname && e.Operator == corev1.NodeSelectorOpIn && len(e.Values) == 1 {
-			return e.Values[0]
-		}
-	}
-	return ""
+	set := lookup[*appsv1.StatefulSet](p.content, controller)
+	return set != nil && set.Spec.Template.Spec.NodeName != ""
 }

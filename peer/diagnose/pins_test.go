@@ -35,9 +35,12 @@ func (c cluster) mount(pod *corev1.Pod, claim string, local bool) *corev1.Persis
 
 func TestPins(t *testing.T) {
 	c := cluster{}
-	c.host("a", corev1.ConditionTrue)
+	c.host("a", corev1.ConditionTrue).Labels = map[string]string{corev1.LabelHostname: "a", "gpu": "yes"}
 	second := c.host("b", corev1.ConditionTrue)
+	second.Labels = map[string]string{corev1.LabelHostname: "b"}
+	second.Spec.Unschedulable = true
 	c.site("shop", "web", "a")
+	c.site("shop", "render", "a").pods[0].Spec.NodeSelector = map[string]string{"gpu": "yes"}
 	c.mount(c.site("shop", "safe", "a").pods[0], "rows", false)
 	db := c.site("shop", "db", "a").pods[0]
 	c.mount(db, "tables", false)
@@ -58,7 +61,7 @@ func TestPins(t *testing.T) {
 	}
 	want := []string{
 		"Deployment shop/camera: it must run on b", "Deployment shop/db: the claim init-sql is local to a",
-		"Deployment shop/wiki: the volume ./uploads is local to a",
+		"Deployment shop/render: it must run on a", "Deployment shop/wiki: the volume ./uploads is local to a",
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)

@@ -134,7 +134,7 @@ func (p *Snapshot) Problems() []alerts.Condition { return alerts.Lasting(p.Candi
 func (p *Snapshot) Candidates() []alerts.Condition {
 	e := p.evaluate()
 	found := slices.Concat(e.nodeProblems(), e.claimProblems(), e.workloadProblems(), e.serviceProblems(), e.routeProblems(), e.otherProblems())
-	found = slices.DeleteFunc(found, func(f *finding) bool { return f == nil })
+	found = slices.DeleteFunc(append(found, e.moveProblems()...), func(f *finding) bool { return f == nil })
 	found = slices.Concat(found, e.releaseProblems(), e.unknownWarnings())
 	list := slices.Grow(e.reported(), len(found))
 	sameFix := map[alerts.Object]*finding{} // several workloads miss the same Secret

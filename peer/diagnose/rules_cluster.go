@@ -13,6 +13,8 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 
 	"shoal/internal/netreport"
+	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/moves"
 	"shoal/internal/rules/nodehealth"
 	"shoal/peer/health/alerts"
 	"shoal/placement"
@@ -146,6 +148,8 @@ func (e *evaluation) claim(claim *corev1.PersistentVolumeClaim) *finding {
 	ref := refOf(kindClaim, claim)
 	return e.once(ref, func() *finding {
 		switch {
+		case moves.IsHeld(claim) || slices.Contains(claim.Finalizers, localvolume.MigrationLabel):
+			return nil // see moveProblems
 		case claim.DeletionTimestamp != nil:
 			return e.terminatingClaim(claim)
 		case claim.Status.Phase == corev1.ClaimLost:
