@@ -86,7 +86,8 @@ No pod may use a volume whose data is replaced. Before you restore the volumes o
 Scale the claim's workload to zero first. The source is kept until the copy is verified. After an interruption, run the same command again.
 
 	peer volume migrate default/data-postgres-0 --class replicated --yes
-	peer volume migrate default/data-postgres-0 --class local --node peer-2 --yes`,
+	peer volume migrate default/data-postgres-0 --class local --node peer-2 --yes
+	peer volume migrate shop/rows shop/wal --node peer-2 --restart --yes`,
 	"volume passphrase": `
 	peer volume passphrase default/data-postgres-0 --passphrase-file new-passphrase.txt`,
 	"volume delete": `

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -17,18 +18,22 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/rules/guest"
+	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/evacuate"
 )
 
 // evacuateCommand is what `peer reboot` and `peer setup` run on a full peer over SSH. It runs there and not on the laptop, so that a lost
 // connection does not interrupt a migration while a service is stopped.
 type evacuateCommand struct {
-	Stage     string        `arg:"" help:"plan prints JSON, run empties the node, finish awaits the workloads on stdin."`
-	Node      string        `arg:"" help:"The node."`
-	Leave     bool          `help:"The node goes for good."`
-	Successor string        `help:"The node that gets its labels, taints and local volumes." placeholder:"NODE"`
-	Timeout   time.Duration `help:"How long each wait may take." default:"15m" placeholder:"DURATION"`
+	Stage       string        `arg:"" help:"plan prints JSON, run empties the node, finish awaits the workloads on stdin."`
+	Node        string        `arg:"" help:"The node."`
+	Leave       bool          `help:"The node goes for good."`
+	Successor   string        `help:"The node that gets its labels, taints and local volumes." placeholder:"NODE"`
+	AllowOutage bool          `help:"Go on although a service stays down."`
+	Timeout     time.Duration `help:"How long each wait may take." default:"15m" placeholder:"DURATION"`
 }
 
 // Run takes one stage.
@@ -48,8 +53,8 @@ func (c *evacuateCommand) Run(ctx context.Context, root *grammar, std stdio.Stre
 	}
 	peer := root.local()
 	e := evacuate.Evacuator{
-		Request: evacuate.Request{Node: c.Node, Leave: c.Leave, Successor: c.Successor},
-		Client:  client, Maintenance: peer, Migrate: peer.VolumeData().Migrate, Timeout: c.Timeout,
+		Request: evacuate.Request{Node: c.Node, Leave: c.Leave, Successor: c.Successor, AllowOutage: c.AllowOutage},
+		Client:  client, Maintenance: peer, Migrate: peer.VolumeData().Migrate, Pulls: peer, Timeout: c.Timeout, Guests: guestNamespaces(ctx, peer),
 	}
 	if c.Stage == "plan" {
 		plan, err := e.Plan(ctx)
@@ -69,11 +74,20 @@ func (c *evacuateCommand) Run(ctx context.Context, root *grammar, std stdio.Stre
 	if c.Stage == "run" {
 		return e.Run(ctx)
 	}
-	var before []evacuate.Readiness
+	var before []moves.Readiness
 	if err := json.NewDecoder(std.In).Decode(&before); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read the workloads: %w", err)
 	}
 	return e.Finish(ctx, before)
+}
+
+// guestNamespaces reads that setting. If it cannot, the plan does not count on guests.
+func guestNamespaces(ctx context.Context, peer *adminapi.Client) (selected guest.Namespaces) {
+	settings, _ := peer.Settings(ctx)
+	if i := slices.IndexFunc(settings, func(s adminapi.Setting) bool { return s.Name == "guest-namespaces" }); i >= 0 {
+		selected, _ = guest.ParseNamespaces(settings[i].Value) // the peer has checked it
+	}
+	return selected
 }
 
 // untilHangUp returns a function that prints a line, and cancels ctx when nobody reads any more. Without a terminal sshd sends no signal, so

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
@@ -111,24 +112,24 @@ func (c *volumeDeleteCommand) plan(ctx context.Context, peer *adminapi.Client, o
 }
 
 type volumeMigrateCommand struct {
-	Claim      string `arg:"" help:"NAMESPACE/CLAIM. No pod may use the claim."`
-	Class      string `help:"Storage class of the new volume. Default: the claim's." placeholder:"NAME"`
-	Node       string `help:"Node of the new volume, or of its first replica. Default: the node that has the data." placeholder:"NAME"`
-	Size       string `help:"Storage request of the new claim, such as 20Gi. Default: the claim's." placeholder:"SIZE"`
-	KeepSource bool   `help:"Retain the old volume. By default its reclaim policy applies once the copy is verified and bound."`
-	Abort      bool   `help:"Roll an interrupted migration back."`
+	Claims     []string `arg:"" name:"claim" help:"NAMESPACE/CLAIM. Several claims move together."`
+	Class      string   `help:"Storage class of the new volume. Default: the claim's." placeholder:"NAME"`
+	Node       string   `help:"Node of the new volume, or of its first replica. Default: the node that has the data." placeholder:"NAME"`
+	Size       string   `help:"Storage request of the new claim, such as 20Gi. Default: the claim's." placeholder:"SIZE"`
+	KeepSource bool     `help:"Retain the old volume. By default its reclaim policy applies once the copy is verified and bound."`
+	Abort      bool     `help:"Roll an interrupted migration back."`
+
+	Restart bool          `help:"Stop the pods that use the claims, and wait for their successors. Without it, no pod may use the claims."`
+	Timeout time.Duration `help:"With --restart: how long each wait for pods may take." default:"15m" placeholder:"DURATION"`
 	stdio.Consent
 }
 
-// Run has the peer on this host migrate the claim. Interrupting the command interrupts the migration.
+// Run has the peer on this host migrate the claims.
 func (c *volumeMigrateCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	migrate := func(dryRun bool) error {
-		request := adminapi.VolumeMigration{
-			Claim: c.Claim, Class: c.Class, Node: c.Node, Size: c.Size, KeepSource: c.KeepSource, Abort: c.Abort, DryRun: dryRun,
-		}
-		err := root.local().VolumeData().Migrate(ctx, request, stdio.Lines(std.Out))
+		err := root.local().VolumeData().Migrate(ctx, c.request(dryRun), stdio.Lines(std.Out))
 		if err != nil && !dryRun && (ctx.Err() != nil || errors.Is(err, io.ErrUnexpectedEOF)) {
-			return fmt.Errorf("the migration was interrupted (%w); no data is lost: run the command again, or with --abort to roll it back", err)
+			return fmt.Errorf("the command was interrupted (%w); no data is lost: the cluster completes the migration or rolls it back", err)
 		}
 		return err
 	}
@@ -138,6 +139,19 @@ func (c *volumeMigrateCommand) Run(ctx context.Context, root *grammar, std stdio
 		change.InScripts = true
 	}
 	return c.Approve(ctx, std, change)
+}
+
+func (c *volumeMigrateCommand) request(dryRun bool) adminapi.VolumeMigration {
+	request := adminapi.VolumeMigration{KeepSource: c.KeepSource, Abort: c.Abort, DryRun: dryRun}
+	for _, claim := range c.Claims {
+		request.Claims = append(request.Claims, adminapi.ClaimTarget{Claim: claim, Class: c.Class, Node: c.Node, Size: c.Size})
+	}
+	if c.Restart {
+		request.Restart = &adminapi.PodRestart{Timeout: c.Timeout}
+	} else if len(c.Claims) == 1 { // a peer of version 0.5 can do that
+		request.ClaimTarget = request.Claims[0]
+	}
+	return request
 }
 
 type volumePassphraseCommand struct {

@@ -17,7 +17,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/rules/localvolume"
 	"shoal/internal/testkit/polling"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/migrate"
 	"shoal/runtime/containerd"
 	"shoal/runtime/filetree"
@@ -124,6 +126,9 @@ type failingAfter struct {
 }
 
 func (f failingAfter) RoundTrip(r *http.Request) (*http.Response, error) {
+	if strings.Contains(r.URL.Path, "/leases") { // so that the next command need not wait for the Lease to expire
+		return f.next.RoundTrip(r)
+	}
 	if r.Method != http.MethodGet {
 		*f.writes--
 	}
@@ -140,7 +145,7 @@ func (m migrating) migrator(t *testing.T, writes int, progress func(string)) (mi
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return failingAfter{next, &writes} })
 	client, err := kubernetes.NewForConfig(config)
 	must(t, err)
-	request := migrate.Request{Claim: movedClaim, Node: "peer-1"}
+	request := migrate.Request{ClaimTarget: adminapi.ClaimTarget{Claim: movedClaim, Node: "peer-1"}}
 	if strings.HasPrefix(m.settled(t).Spec.Local.Path, m.Peers[0].Dir) {
 		request.Node = "peer-2"
 	}
@@ -173,7 +178,9 @@ func (m migrating) interruptions(t *testing.T) {
 			rolledBack := false
 			if abort {
 				_, err := m.Peers[1].Command(t.Context(), m.migrate("--abort")...)
-				if rolledBack = err == nil; !rolledBack && !strings.Contains(err.Error(), "already has its new volume") {
+				if rolledBack = err == nil; !rolledBack && strings.Contains(err.Error(), "no unfinished migration") { // the meta leader came first
+					rolledBack = m.settled(t).Name == before
+				} else if !rolledBack && !strings.Contains(err.Error(), "already has its new volume") {
 					t.Fatalf("rolling back after %d writes: %v", writes, err)
 				}
 			}
@@ -228,15 +235,21 @@ func (m migrating) toReplicated(t *testing.T) {
 	interrupted := <-ended
 	m.back(t, victim)
 	if t.Logf("the first attempt: %v", interrupted); interrupted != nil {
-		wants(t, m.says(t, args...), "interrupted migration", "is migrated", "Set storageClassName: encrypted")
+		polling.Until(t, time.Second, 3*soon, "the cluster has ended the migration", func(context.Context) error {
+			if left := m.kubectl(t, "get", "pv", "-l", localvolume.MigrationLabel, "-o", "name"); left != "" {
+				return errors.New(left)
+			}
+			return nil
+		})
+		wants(t, m.says(t, args...), "is migrated")
 	}
-	m.settled(t)
+	wants(t, m.settled(t).Spec.StorageClassName, "encrypted")
 	m.podSees(t)
 	m.unused(t, movedClaim)
 }
 
 func (m migrating) toLocal(t *testing.T) {
-	wants(t, m.says(t, m.migrate("--class", "local", "--node", "peer-2", "--yes")...), "is migrated")
+	wants(t, m.says(t, m.migrate("--class", "local", "--node", "peer-2", "--yes")...), "is migrated", "Set storageClassName: local")
 	if m.settled(t); m.podSees(t) != "peer-2" {
 		t.Error("the pod does not follow its claim")
 	}

@@ -146,7 +146,7 @@ func (s *server) dutyOf(keys *keyring.Keyring) func(shard uint64) leadership.Dut
 	meta := &leadership.Meta{
 		Self: s.Self, Host: s.host, Members: s.members, Records: s.records, Leases: s.leases, API: s.api, Keys: keys, InUse: &s.keysInUse,
 		Backups: s.backups, Releases: s.releases, Edge: &s.edge, Volumes: s.volumes, Clock: s.clock, Events: s.events, Log: s.log,
-		Guests: &s.guests, BackupRunner: s.backupRunner(),
+		Guests: &s.guests, BackupRunner: s.backupRunner(), ResumeMigrations: s.adminServices.self.Volumes().ResumeMigrations,
 	}
 	data := &leadership.Data{
 		Host: s.host, API: s.api, Nodes: s.nodes, Edge: &s.edge, Events: s.events, Leading: s.adminServices.placements.Leading, Log: s.log,

@@ -140,7 +140,7 @@ var exempt = map[string][]string{
 		"peer/volume/controller records.PeerAnnotation", "peer/network/dataplane records.WireGuardKeyAnnotation",
 		"peer/network/gateway records.GatewayPortsAnnotation", "peer/network/gateway/crds versionAnnotation", "peer/volume/migrate marker",
 		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation", "peer/network/netmonitor records.PeerAnnotation",
-		"peer/ops/evacuate localvolume.MigrationLabel", "internal/rules/localvolume MigratedFrom",
+		"internal/rules/moves localvolume.MigrationLabel", "internal/rules/moves Disrupted", "internal/rules/localvolume MigratedFrom",
 		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},

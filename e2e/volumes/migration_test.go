@@ -2,9 +2,11 @@ package volumes
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,10 +20,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/transport"
 
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/moves"
 	"shoal/peer/api/apitest"
 	"shoal/peer/node"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/controller"
 	"shoal/peer/volume/migrate"
 	"shoal/peer/volume/reclaim"
@@ -45,7 +50,7 @@ func (w *world) newMigration(class string) *migration {
 	w.Cleanup(func() { w.must(os.RemoveAll(dir)) })
 	m := &migration{
 		world: w, name: claim.Name, source: "pvc-" + string(claim.UID), dir: dir,
-		request: migrate.Request{Claim: w.namespace + "/" + claim.Name, Class: class, Node: "b"},
+		request: migrate.Request{ClaimTarget: adminapi.ClaimTarget{Claim: w.namespace + "/" + claim.Name, Class: class, Node: "b"}},
 	}
 	path := apitest.Must(nodevolumes.LocalAt(m.dir).Make(m.source))(w)
 	w.must(os.Mkdir(filepath.Join(path, "db"), 0o700))
@@ -114,7 +119,7 @@ type faultyTransport struct {
 }
 
 func (f faultyTransport) RoundTrip(r *http.Request) (response *http.Response, err error) {
-	if r.Method == http.MethodGet {
+	if r.Method == http.MethodGet || strings.Contains(r.URL.Path, "/leases") { // so that the next run need not wait for the Lease to expire
 		return f.next.RoundTrip(r)
 	}
 	err = f.fault(r.Method+" "+r.URL.Path, func() (err error) {
@@ -134,9 +139,14 @@ func (f faultyTransport) RoundTrip(r *http.Request) (response *http.Response, er
 	}
 }
 
-func (m *migration) run(request migrate.Request, f fault) error {
+func (f fault) client(wrappers ...transport.WrapperFunc) kubernetes.Interface {
 	config := rest.CopyConfig(cluster.Server.Loopback())
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return faultyTransport{next, f} })
+	config.Wrap(transport.Wrappers(wrappers...))
+	return kubernetes.NewForConfigOrDie(config)
+}
+
+func (m *migration) run(request migrate.Request, f fault) error {
 	files := func(_ context.Context, at migrate.Location, op filetree.Operation, in io.Reader, out io.Writer) error {
 		return f(string(op), func() error {
 			if op == "space" || op == "create" {
@@ -151,7 +161,7 @@ func (m *migration) run(request migrate.Request, f fault) error {
 		})
 	}
 	return migrate.Migrator{
-		Client: kubernetes.NewForConfigOrDie(config), Volumes: volumes, Alive: func(*replvol.Member) bool { return true }, Files: files,
+		Client: f.client(), Volumes: volumes, Alive: func(*replvol.Member) bool { return true }, Files: files,
 		Progress: func(string) {},
 	}.Run(m.Context(), request)
 }
@@ -162,7 +172,7 @@ func (m *migration) claimCreation() string {
 }
 
 func (m *migration) abort(f fault) error {
-	return m.run(migrate.Request{Claim: m.request.Claim, Abort: true}, f)
+	return m.run(migrate.Request{ClaimTarget: m.request.ClaimTarget, Abort: true}, f)
 }
 
 func (m *migration) wantData(volume string) {
@@ -191,7 +201,7 @@ func (m *migration) wantResult(moved bool) {
 	m.Helper()
 	claim := m.claim(m.name)
 	if claim.Status.Phase != corev1.ClaimBound || claim.DeletionTimestamp != nil || claim.Labels["app"] != "db" || len(claim.Finalizers) != 1 ||
-		moved == (claim.Spec.VolumeName == m.source) {
+		moves.IsHeld(claim) || moved == (claim.Spec.VolumeName == m.source) {
 		m.Fatalf("the claim should have moved: %t, and is %+v", moved, claim)
 	}
 	m.eventually("the other volumes are deleted", func() (left error) {
@@ -247,9 +257,7 @@ func (m *migration) finish(abort bool) (moved bool) {
 			m.wantError(err, "already has its new volume")
 		}
 	}
-	if err := m.run(m.request, noFault); err != nil {
-		m.wantError(err, "is already in storage class") // only the response to the last step was lost
-	}
+	m.must(m.run(m.request, noFault))
 	return true
 }
 
@@ -329,10 +337,10 @@ func TestMigrationWithAFailedCopyLeavesTheClaim(t *testing.T) {
 	}
 }
 
-// interruptedBeforeTheSwitch returns a migration with a verified copy, whose claim pods can still use.
+// interruptedBeforeTheSwitch returns a migration with a verified copy, whose claim a pod with a nodeName can still use.
 func interruptedBeforeTheSwitch(t *testing.T) *migration {
 	m := newWorld(t, "a", "b").newMigration("local")
-	m.wantError(m.run(m.request, killedBefore("/persistentvolumeclaims/")), "no data is lost")
+	m.wantError(m.run(m.request, killedBefore("PUT /api/v1/namespaces/"+m.namespace+"/persistentvolumeclaims/")), "no data is lost")
 	return m
 }
 
@@ -393,7 +401,6 @@ func TestMigrationDoesNotSwitchUnderARunningPod(t *testing.T) {
 	before := m.claim(m.name).UID
 	m.setPod("db", corev1.PodRunning)
 	m.wantError(m.run(m.request, noFault), "pod db uses the claim")
-	m.must(m.abort(noFault))
 	if m.claim(m.name).UID != before {
 		t.Error("the claim was re-created")
 	}
@@ -420,12 +427,48 @@ func TestMigrationFromACordonedNodeIgnoresWaitingPods(t *testing.T) {
 	apitest.Must(admin.CoreV1().Nodes().Patch(t.Context(), "a", types.MergePatchType, cordon, metav1.PatchOptions{}))(t)
 
 	m.wantError(m.run(m.request, killedBefore(m.claimCreation())), "no data is lost")
-	if unfinished := apitest.Must(migrate.Migrator{Client: admin}.Unfinished(t.Context()))(t); !slices.Contains(unfinished, m.request.Claim) {
-		t.Errorf("the unfinished migrations are %q", unfinished)
-	}
 	m.must(m.run(m.request, noFault))
 	if got := localvolume.Predecessors(m.volume(m.claim(m.name).Spec.VolumeName)); !slices.Equal(got, []string{m.source}) {
 		t.Errorf("the volume was migrated from %q, want %s", got, m.source)
 	}
 	m.wantResult(true)
+}
+
+// Version 0.5 wrote no set and held no claim, and its peer may still be at work.
+func TestMigrationOfTheLastReleaseIsLeftToItsUser(t *testing.T) {
+	m := newWorld(t, "a", "b").newMigration("local")
+	m.wantError(m.run(m.request, killedBefore(m.claimCreation())), "no data is lost")
+	target := m.unfinished()[0]
+	var journal map[string]any
+	m.must(json.Unmarshal([]byte(target.Annotations[localvolume.MigrationLabel]), &journal))
+	maps.DeleteFunc(journal, func(key string, _ any) bool { return key == "set" || key == "setSize" || key == "since" })
+	target.Annotations[localvolume.MigrationLabel] = string(apitest.Must(json.Marshal(journal))(t))
+	target.ResourceVersion = ""
+	apitest.Must(admin.CoreV1().PersistentVolumes().Update(t.Context(), &target, metav1.UpdateOptions{}))(t)
+
+	m.must(migrate.Migrator{Client: killedAt(1).client(), Progress: func(string) {}}.Resume(t.Context(), m.namespace))
+	m.must(m.run(m.request, noFault))
+	m.wantResult(true)
+}
+
+func TestRestoredMigrationKeepsItsTarget(t *testing.T) {
+	m := newWorld(t, "a", "b").newMigration("local")
+	m.wantError(m.run(m.request, killedBefore(string(filetree.OpDigest))), "no data is lost")
+	var restored corev1.PersistentVolume
+	m.must(restored.Unmarshal(moves.Restored(apitest.Must(m.unfinished()[0].Marshal())(t))))
+	restored.ResourceVersion = ""
+	apitest.Must(admin.CoreV1().PersistentVolumes().Update(t.Context(), &restored, metav1.UpdateOptions{}))(t)
+
+	m.must(migrate.Migrator{Client: admin, Progress: func(string) {}}.Resume(t.Context(), m.namespace))
+	if len(m.unfinished()) != 1 || moves.IsHeld(m.claim(m.name)) {
+		t.Error("the target was discarded, or the claim is still held")
+	}
+	m.must(m.abort(noFault))
+	m.wantResult(false)
+}
+
+// unfinished returns the targets of the namespace's migrations.
+func (w *world) unfinished() []corev1.PersistentVolume {
+	list := apitest.Must(admin.CoreV1().PersistentVolumes().List(w.Context(), metav1.ListOptions{LabelSelector: localvolume.MigrationLabel}))(w)
+	return slices.DeleteFunc(list.Items, func(pv corev1.PersistentVolume) bool { return pv.Spec.ClaimRef.Namespace != w.namespace })
 }

@@ -33,7 +33,7 @@ type Move struct {
 	Annotations map[string]string
 	Created     time.Time
 	// Pods must run on the claim's node. Home is that node, if it is decided.
-	Pods []*corev1.PodSpec
+	Pods []*corev1.PodTemplateSpec
 	Home string
 }
 
@@ -74,7 +74,7 @@ func (c *converter) findMoves() {
 				continue
 			}
 			for _, s := range group {
-				move.Pods = append(move.Pods, &s.pod.Spec)
+				move.Pods = append(move.Pods, &s.pod)
 			}
 			if len(homes) == 1 {
 				move.Home = homes[0]

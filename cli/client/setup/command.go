@@ -48,6 +48,8 @@ type Command struct {
 	Replace bool          `help:"Replace the first host with the second, which gets its labels, taints and local volumes."`
 	Remove  bool          `help:"Remove the host from its cluster. Its pods and local volumes move to other nodes."`
 	Timeout time.Duration `help:"With --replace or --remove: how long each wait may take." default:"15m" placeholder:"DURATION"`
+
+	AllowOutage bool `help:"With --replace or --remove: go on although a service stays down, or a disruption budget objects."`
 	restoreFlags
 }
 

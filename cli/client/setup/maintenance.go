@@ -111,6 +111,13 @@ type evacuation struct {
 
 func (r *run) evacuation(ctx context.Context, h *host, flags ...string) (evacuation, error) {
 	controller, err := r.controller(ctx, h)
+	if err == nil && r.AllowOutage {
+		var help string
+		// Version 0.5 lacks the flag, and the refusals that it overrides.
+		if help, err = controller.shell.Run(ctx, controller.peer("evacuate", "--help")); strings.Contains(help, evacuate.AllowOutageFlag) {
+			flags = append(flags, evacuate.AllowOutageFlag)
+		}
+	}
 	return evacuation{host: h, controller: controller, flags: append(flags, "--timeout", r.Timeout.String())}, err
 }
 

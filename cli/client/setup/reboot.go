@@ -13,8 +13,8 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup/remote"
 	"shoal/cli/client/stdio"
+	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
-	"shoal/peer/ops/evacuate"
 )
 
 // RebootCommand is `peer reboot`.
@@ -25,6 +25,8 @@ type RebootCommand struct {
 	Timeout time.Duration `help:"How long to wait for a host's turn, for its return, and for each service." default:"15m" placeholder:"DURATION"`
 
 	IgnoreInhibitors bool `help:"Reboot a host even if a process, such as a package upgrade, holds an inhibitor lock."`
+
+	AllowOutage bool `help:"Go on although a service stays down, or a disruption budget objects."`
 	SSHFlags
 }
 
@@ -47,9 +49,9 @@ const (
 // rebootRecord is the content of rebootFile.
 type rebootRecord struct {
 	// BootID is the one that the host had before.
-	BootID string               `json:"bootID"`
-	Time   time.Time            `json:"time"`
-	Before []evacuate.Readiness `json:"before"`
+	BootID string            `json:"bootID"`
+	Time   time.Time         `json:"time"`
+	Before []moves.Readiness `json:"before"`
 }
 
 // isDone reports whether an interrupted run has rebooted the host, which now has bootID.
@@ -70,6 +72,7 @@ type reboot struct {
 // Run reboots the hosts.
 func (c *RebootCommand) Run(ctx context.Context, std stdio.Streams) error {
 	r := &run{Command: &Command{Hosts: c.Hosts, DryRun: c.DryRun, Yes: c.Yes, Timeout: c.Timeout, SSHFlags: c.SSHFlags}, std: std}
+	r.AllowOutage = c.AllowOutage
 	defer r.close()
 	reboots, err := r.planReboots(ctx)
 	if err == nil {
@@ -270,18 +273,20 @@ func (r *run) awaitBoot(ctx context.Context, b *reboot) error {
 	}
 }
 
-// awaitServices waits for the workloads that ran on the host. It does so once: a service that stays broken must not block every later run.
+// awaitServices waits for the workloads that ran on the host. After a failure the record keeps them, so a repeated run waits again.
 func (r *run) awaitServices(ctx context.Context, b *reboot) error {
+	if r.AllowOutage && b.done {
+		b.record.Before = nil
+	}
 	before, err := json.Marshal(b.record.Before)
 	if err != nil {
 		return err
 	}
-	failure := r.relay(ctx, b.controller, b.host, "printf %s "+connect.Quote(string(before))+" | "+b.script("finish"))
-	if failure != nil && !errors.As(failure, new(*remote.ScriptError)) {
-		return failure
+	if err := r.relay(ctx, b.controller, b.host, "printf %s "+connect.Quote(string(before))+" | "+b.script("finish")); err != nil {
+		return err
 	}
 	b.record.Before = nil
-	if err := errors.Join(failure, b.save(ctx)); err != nil {
+	if err := b.save(ctx); err != nil || r.AllowOutage {
 		return err
 	}
 	r.say(b.host, "its services are ready")

@@ -24,6 +24,8 @@ func (c *Command) checkUsage() error {
 		return errors.New("--remove takes one host: peer setup --remove HOST")
 	case c.Replace || c.Remove:
 		return checkTimeout(c.Timeout)
+	case c.AllowOutage:
+		return errors.New("--allow-outage needs --replace or --remove")
 	}
 	return nil
 }

@@ -22,8 +22,10 @@ import (
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/composepod"
 	"shoal/internal/rules/delivery"
 	"shoal/peer/ops/release/releaseapi"
+	"shoal/placement"
 )
 
 // Version 0.4 recorded no file names, so the first deletion after an upgrade depends on its image.
@@ -121,18 +123,32 @@ func TestDeliveryIsRefusedWhileANodeWouldDeleteData(t *testing.T) {
 }
 
 func TestMovedDataGoesToANodeThatCanRunItsPods(t *testing.T) {
-	var nodes []corev1.Node
-	for i, kind := range []string{"small", "large", "arm", "cordoned", "down"} {
+	view := placement.NewView()
+	for i, kind := range []string{"small", "large", "full", "arm", "cordoned", "down"} {
 		node := corev1.Node{Spec: corev1.NodeSpec{Unschedulable: kind == "cordoned"}}
 		node.Name = kind
-		node.Labels = map[string]string{"amd64": fmt.Sprint(kind != "arm")}
+		node.Labels = map[string]string{"amd64": fmt.Sprint(kind != "arm"), corev1.LabelHostname: kind}
+		if kind != "full" {
+			node.Status.Allocatable = corev1.ResourceList{corev1.ResourcePods: resource.MustParse("2")}
+		}
 		node.Status.Capacity = corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse("1" + strings.Repeat("0", i))}
 		if kind != "down" {
 			node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 		}
-		nodes = append(nodes, node)
+		view.Upsert(&node)
 	}
-	if got := largestNode(nodes, []*corev1.PodSpec{{}, {NodeSelector: map[string]string{"amd64": "true"}}}); got != "large" {
-		t.Errorf("the node is %q", got)
+	project := func(claim string) (services []*corev1.PodTemplateSpec) {
+		for i, selector := range []map[string]string{nil, {"amd64": "true"}} {
+			source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+			template := &corev1.PodTemplateSpec{Spec: corev1.PodSpec{NodeSelector: selector, Volumes: []corev1.Volume{{VolumeSource: source}}}}
+			template.Labels = map[string]string{composepod.ServiceLabel: fmt.Sprint(claim, i)}
+			services = append(services, template)
+		}
+		return services
+	}
+	for _, c := range []struct{ claim, want string }{{"one", "large"}, {"two", "small"}, {"two", "small"}, {"three", ""}} {
+		if got, err := largestNode(view, "shop", project(c.claim)); got != c.want || (err != nil) != (c.want == "") {
+			t.Errorf("%+v: the node is %q, %v", c, got, err)
+		}
 	}
 }

@@ -13,13 +13,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/stdio"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/moves"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -29,19 +28,20 @@ func (c *Command) mayMigrate(std stdio.Streams) bool {
 	return len(c.Services) == 0 && (slices.Contains(c.Allow, riskMigration) || !c.Yes && stdio.IsTerminal(std.In))
 }
 
-// migration moves claims of a project to other storage classes. The services that use them are stopped meanwhile.
+// migration moves claims of a project to other storage classes. The cluster restarts the services that use them.
 type migration struct {
 	*target
 	claims []compose.Migration
 	// users are the project's running Deployments that have one of the claims.
-	users []appsv1.Deployment
-	out   io.Writer
+	users   []appsv1.Deployment
+	timeout time.Duration
+	out     io.Writer
 }
 
 // migrate shows the migrations that the Compose file asks for, and runs them if the user consents. They precede the release, so a release that
 // fails or is declined leaves the deployed services running on the new volumes.
 func (c *Command) migrate(ctx context.Context, std stdio.Streams, t *target, claims []compose.Migration) error {
-	m := &migration{target: t, claims: claims, out: std.Out}
+	m := &migration{target: t, claims: claims, timeout: c.Timeout, out: std.Out}
 	if err := m.check(ctx); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
@@ -61,19 +61,24 @@ func (c *Command) migrate(ctx context.Context, std stdio.Streams, t *target, cla
 			return err
 		}
 	}
-	err := m.run(ctx)
-	starting, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
-	defer cancel()
-	if err = errors.Join(err, m.start(starting)); err != nil {
+	err := m.call(ctx, false, func(line string) {
+		if !strings.HasPrefix(line, "Set storageClassName") { // the release does that
+			fmt.Fprintln(m.out, " ", stdio.Plain(line))
+		}
+	})
+	if err != nil {
 		return fmt.Errorf("%w\nNo data is lost, and the release was not deployed: run this command again", err)
 	}
-	return m.awaitAvailable(ctx, c.Timeout)
+	return nil
 }
 
-func (m *migration) call(ctx context.Context, claim compose.Migration, dryRun bool, progress func(string)) error {
-	request := adminapi.VolumeMigration{
-		Claim: m.namespace + "/" + claim.Claim, Class: claim.To, Size: claim.Size.String(), DryRun: dryRun, InUse: dryRun,
+func (m *migration) call(ctx context.Context, dryRun bool, progress func(string)) error {
+	// Like `peer stop`, this ignores disruption budgets.
+	request := adminapi.VolumeMigration{DryRun: dryRun, Restart: &adminapi.PodRestart{Timeout: m.timeout, IgnoreBudgets: true}}
+	for _, claim := range m.claims {
+		request.Claims = append(request.Claims, adminapi.ClaimTarget{Claim: m.namespace + "/" + claim.Claim, Class: claim.To, Size: claim.Size.String()})
 	}
+	m.orderStops(request.Restart)
 	err := adminapi.NewRemoteClient(m.cluster.HTTP, m.cluster.Host).VolumeData().Migrate(ctx, request, progress)
 	switch {
 	case err == nil:
@@ -83,7 +88,7 @@ func (m *migration) call(ctx context.Context, claim compose.Migration, dryRun bo
 	}
 	// The Compose file has the size here.
 	text := strings.ReplaceAll(stdio.Plain(err.Error()), "with --size", "with x-shoal.size on the volume, or x-shoal.volumes.size")
-	return fmt.Errorf("cannot migrate the claim %s: %s", claim.Claim, strings.TrimSuffix(text, "; nothing was changed"))
+	return fmt.Errorf("cannot migrate: %s", strings.TrimSuffix(text, "; nothing was changed"))
 }
 
 // check finds what would fail after the services have stopped, and prints the plan.
@@ -106,10 +111,8 @@ func (m *migration) check(ctx context.Context) error {
 				pod.Name)
 		}
 	}
-	for _, claim := range m.claims {
-		if err := m.call(ctx, claim, true, func(string) {}); err != nil {
-			return err
-		}
+	if err := m.call(ctx, true, func(string) {}); err != nil {
+		return err
 	}
 	fmt.Fprintf(m.out, "Migrations before %s:\n", m.target)
 	for _, claim := range m.claims {
@@ -142,101 +145,21 @@ func (m *migration) activePods(ctx context.Context) ([]corev1.Pod, error) {
 	}), nil
 }
 
-func (m *migration) run(ctx context.Context) error {
-	if err := m.stop(ctx); err != nil {
-		return err
-	}
-	for _, claim := range m.claims {
-		err := m.call(ctx, claim, false, func(line string) {
-			if !strings.HasPrefix(line, "Set storageClassName") { // the release does that
-				fmt.Fprintln(m.out, " ", stdio.Plain(line))
-			}
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// stop stops the users as `peer stop` does, those that depend on others first. If this process is killed, the next `peer up` starts them.
-func (m *migration) stop(ctx context.Context) error {
+// orderStops lets the users stop as in `peer stop`: those that depend on others first, and each with its whole grace period.
+func (m *migration) orderStops(restart *adminapi.PodRestart) {
 	var all []stoppable
-	byName := map[string]*appsv1.Deployment{}
 	for i := range m.users {
 		d := &m.users[i]
 		w := newStoppable(releaseapi.Ref{Kind: "Deployment", Name: d.Name}, d, d.Spec.Selector, &d.Spec.Template.Spec, nil)
-		byName[w.name] = d
+		restart.Timeout = max(restart.Timeout, w.grace+releaseapi.StopMargin)
 		all = append(all, w)
 	}
-	for _, stage := range append(stopStages(all), all) {
-		var stopping []*appsv1.Deployment
-		var grace time.Duration
+	for _, stage := range stopStages(all) {
+		var names []string
 		for _, w := range stage {
-			if err := m.scale(ctx, byName[w.name], `"true"`, 0); err != nil {
-				return err
-			}
-			stopping = append(stopping, byName[w.name])
-			grace = max(grace, w.grace)
+			kind, name, _ := strings.Cut(w.name, "/")
+			names = append(names, moves.WorkloadName(kind, m.namespace, name))
 		}
-		last := len(stage) == len(all) // then the pods of services that were stopped just before count too
-		if err := m.awaitExit(ctx, grace+releaseapi.StopMargin, func(pod corev1.Pod) bool {
-			return last || slices.ContainsFunc(stopping, func(d *appsv1.Deployment) bool { return selects(d, &pod) })
-		}); err != nil {
-			return err
-		}
+		restart.StopFirst = append(restart.StopFirst, names)
 	}
-	return nil
-}
-
-func (m *migration) awaitExit(ctx context.Context, limit time.Duration, awaited func(corev1.Pod) bool) error {
-	waitingFor := "the pods"
-	err := wait.PollUntilContextTimeout(ctx, stopPause, limit, true, func(ctx context.Context) (bool, error) {
-		pods, err := m.activePods(ctx)
-		i := slices.IndexFunc(pods, awaited)
-		if i >= 0 {
-			waitingFor = "pod " + pods[i].Name
-		}
-		return err == nil && i < 0, nil
-	})
-	if err != nil {
-		return fmt.Errorf("waiting for %s to stop: %w", waitingFor, err)
-	}
-	return nil
-}
-
-func (m *migration) start(ctx context.Context) (err error) {
-	for i := range m.users {
-		err = errors.Join(err, m.scale(ctx, &m.users[i], "null", ptr.Deref(m.users[i].Spec.Replicas, 1)))
-	}
-	return err
-}
-
-// awaitAvailable waits for the services that were available before. The release would excuse them as already down, and not wait itself.
-func (m *migration) awaitAvailable(ctx context.Context, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	for _, before := range m.users {
-		fmt.Fprintf(m.out, "  waiting for deployment/%s on its new volumes\n", before.Name)
-		err := wait.PollUntilContextCancel(ctx, stopPause, true, func(ctx context.Context) (bool, error) {
-			now, err := m.api.AppsV1().Deployments(m.namespace).Get(ctx, before.Name, metav1.GetOptions{})
-			return err == nil && now.Status.ObservedGeneration == now.Generation &&
-				now.Status.AvailableReplicas >= before.Status.AvailableReplicas, nil
-		})
-		if err != nil {
-			return fmt.Errorf("the claims are migrated, but service %s is not ready yet (%w), so the release was not deployed: "+
-				"`peer why -n %s %[1]s` finds the cause", before.Name, err, m.namespace)
-		}
-	}
-	return nil
-}
-
-// scale sets the replicas of a service, and its releaseapi.StoppedAnnotation to a JSON value.
-func (m *migration) scale(ctx context.Context, d *appsv1.Deployment, stopped string, replicas int32) error {
-	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%s}},"spec":{"replicas":%d}}`, releaseapi.StoppedAnnotation, stopped, replicas)
-	_, err := m.api.AppsV1().Deployments(m.namespace).Patch(ctx, d.Name, types.MergePatchType, patch, metav1.PatchOptions{})
-	if err != nil {
-		return fmt.Errorf("scale deployment/%s to %d: %w", d.Name, replicas, err)
-	}
-	return nil
 }

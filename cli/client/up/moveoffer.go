@@ -9,14 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
-
 	"shoal/cli/client/compose"
 	"shoal/cli/client/localengine"
 	"shoal/cli/client/stdio"
-	"shoal/internal/rules/guest"
 	"shoal/peer/ops/release/releaseapi"
 )
 
@@ -234,43 +229,4 @@ func (m *moveIn) checkSources(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// chooseNodes does what the scheduler would do for the first pod of each claim. Claims that must share a node have the same pods, and so get the
-// same one.
-func (m *moveIn) chooseNodes(ctx context.Context) error {
-	if _, err := m.volumes().List(ctx); err != nil { // this needs the permissions of an import
-		return err
-	}
-	list, err := m.api.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return err
-	}
-	for i := range m.transfers {
-		t := &m.transfers[i]
-		if t.node = cmp.Or(t.Home, largestNode(list.Items, t.Pods)); t.node == "" {
-			return errors.New("no node is ready for the services of the claim " + t.Claim)
-		}
-	}
-	return nil
-}
-
-// largestNode returns the node with the largest disk among those that can run the pods, or "".
-func largestNode(nodes []corev1.Node, pods []*corev1.PodSpec) string {
-	nodes = slices.DeleteFunc(slices.Clone(nodes), func(node corev1.Node) bool {
-		ready := slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-		})
-		tainted := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
-		return !ready || tainted || node.Spec.Unschedulable || guest.Is(&node) || slices.ContainsFunc(pods, func(spec *corev1.PodSpec) bool {
-			matches, _ := nodeaffinity.GetRequiredNodeAffinity(&corev1.Pod{Spec: *spec}).Match(&node) // an invalid term matches no node
-			return !matches
-		})
-	})
-	if len(nodes) == 0 {
-		return ""
-	}
-	return slices.MinFunc(nodes, func(a, b corev1.Node) int {
-		return cmp.Or(b.Status.Capacity.StorageEphemeral().Cmp(*a.Status.Capacity.StorageEphemeral()), cmp.Compare(a.Name, b.Name))
-	}).Name
 }

@@ -36,6 +36,7 @@ import (
 	"shoal/peer/state/keyring"
 	"shoal/peer/state/records"
 	"shoal/peer/volume/controller"
+	"shoal/peer/volume/migrate"
 	"shoal/placement/repair"
 	"shoal/placement/replvol"
 )
@@ -61,6 +62,8 @@ type Meta struct {
 	Log      *slog.Logger
 	// BackupRunner is nil on a simulated machine.
 	BackupRunner *runner.Runner
+	// ResumeMigrations is [migrate.Migrator.Resume].
+	ResumeMigrations func(ctx context.Context, namespace string) error
 }
 
 // outageAfter is the age of this peer's lease, at its election, above which the cluster has had an outage and not just lost its leader.
@@ -206,7 +209,7 @@ func (m *Meta) controllersConfig() controllers.Config {
 	return config
 }
 
-// keepClaims creates the controller of replicated volumes.
+// keepClaims creates the controller of replicated volumes, and the supervisor of migrations.
 func (m *Meta) keepClaims(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (func(context.Context), error) {
 	custom, err := dynamic.NewForConfig(m.API.Loopback())
 	if err != nil {
@@ -216,7 +219,11 @@ func (m *Meta) keepClaims(shared informers.SharedInformerFactory, definitions ca
 		Client: m.Events.Client, Dynamic: custom, Informers: shared, Definitions: definitions, Records: m.Records, Volumes: m.Volumes,
 		Now: m.Clock.Now, Log: m.Log,
 	})
+	supervisor := migrate.NewSupervisor(m.Events.Client, shared, m.ResumeMigrations, m.Log)
 	return func(ctx context.Context) {
+		var beside sync.WaitGroup
+		defer beside.Wait()
+		beside.Go(func() { supervisor.Run(ctx) })
 		recorders, end := m.Events.Recorders(ctx)
 		defer end()
 		keeper.Run(ctx, recorders(replvol.Driver))

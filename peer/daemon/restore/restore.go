@@ -19,6 +19,7 @@ import (
 	"shoal/consensus"
 	"shoal/consensus/store"
 	"shoal/internal/cidrs"
+	"shoal/internal/rules/moves"
 	"shoal/peer/daemon/config"
 	"shoal/peer/host/datadir"
 	"shoal/peer/host/hostnet"
@@ -263,7 +264,7 @@ func (p *restorePlan) ops(shard uint64, kvs []store.KV) []store.Op {
 		key, means := kv.Key, true
 		if shard == consensus.MetaShard {
 			key, means = records.RestoredKey(key, p.name)
-			kv.Value = records.SuspendBackups(key, records.RestoredValue(key, kv.Value), p.backup)
+			kv.Value = records.SuspendBackups(key, records.RestoredValue(key, moves.Restored(kv.Value)), p.backup)
 		}
 		if means && (kv.Expires == 0 || kv.Expires > p.now.UnixMilli()) {
 			ops = append(ops, store.Op{Key: key, Value: kv.Value, Expires: kv.Expires})

@@ -2,10 +2,13 @@ package adminapi
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
+	"time"
 )
 
 // VolumeDataCalls list local and replicated volumes, and move their files. The Kubernetes API offers them too. A claim is NAMESPACE/CLAIM.
@@ -19,20 +22,45 @@ type VolumeDataCalls interface {
 	Import(ctx context.Context, request VolumeImport, tarball io.Reader, progress func(string)) error
 	// Reset gives a local volume whose directory is lost an empty one. It changes the volume only if sure.
 	Reset(ctx context.Context, claim string, sure bool, progress func(string)) error
-	// Migrate moves the files of a claim to another storage class or node. Version 0.4 serves it only on the admin socket.
+	// Migrate moves the files of claims to another storage class or node. Version 0.4 serves it only on the admin socket.
 	Migrate(ctx context.Context, request VolumeMigration, progress func(string)) error
 }
 
-// VolumeMigration is migrate.Request.
+// VolumeMigration moves claims together: either all get their new volumes, or none does.
 type VolumeMigration struct {
-	Claim      string `json:"claim"`
-	Class      string `json:"class,omitempty"`
-	Node       string `json:"node,omitempty"`
-	Size       string `json:"size,omitempty"`
-	KeepSource bool   `json:"keepSource,omitempty"`
-	Abort      bool   `json:"abort,omitempty"`
-	DryRun     bool   `json:"dryRun,omitempty"`
-	InUse      bool   `json:"inUse,omitempty"`
+	// ClaimTarget is the only claim, unless there are Claims. Version 0.5 refuses a request without it.
+	ClaimTarget
+	Claims []ClaimTarget `json:"claims,omitempty"`
+	// Restart stops the pods that use the claims, and waits for their successors. Without it, no pod may use the claims.
+	Restart *PodRestart `json:"restart,omitempty"`
+	// KeepSource retains the source volumes afterwards, whatever their reclaim policies were.
+	KeepSource bool `json:"keepSource,omitempty"`
+	// Abort rolls an unfinished migration back.
+	Abort bool `json:"abort,omitempty"`
+	// DryRun only reports what would happen.
+	DryRun bool `json:"dryRun,omitempty"`
+	// InUse limits a dry run to the volumes, and lets it pass although pods use the claims.
+	InUse bool `json:"inUse,omitempty"`
+}
+
+// ClaimTarget describes the new volume of a claim. By default Class, Node and Size are those of its present one.
+type ClaimTarget struct {
+	// Claim is NAMESPACE/NAME.
+	Claim string `json:"claim"`
+	Class string `json:"class,omitempty"`
+	Node  string `json:"node,omitempty"`
+	Size  string `json:"size,omitempty"`
+}
+
+// PodRestart says how a migration treats the pods of its claims.
+type PodRestart struct {
+	// Timeout bounds each wait for pods.
+	Timeout time.Duration `json:"timeout"`
+	// StopFirst are workloads, as "KIND NAMESPACE/NAME", that stop stage by stage before the others.
+	StopFirst     [][]string `json:"stopFirst,omitempty"`
+	IgnoreBudgets bool       `json:"ignoreBudgets,omitempty"`
+	// AllowOutage migrates although the pods cannot start afterwards, and does not wait for them.
+	AllowOutage bool `json:"allowOutage,omitempty"`
 }
 
 // VolumeImport has the arguments of `peer volume import`.
@@ -116,5 +144,9 @@ func (c volumeDataClient) Reset(ctx context.Context, claim string, sure bool, pr
 }
 
 func (c volumeDataClient) Migrate(ctx context.Context, request VolumeMigration, progress func(string)) error {
-	return c.change(ctx, migratePath, request, progress)
+	err := c.change(ctx, migratePath, request, progress)
+	if len(request.Claims) > 0 && err != nil && strings.HasPrefix(err.Error(), `"" is not a claim`) && request.Claims[0].Claim != "" {
+		return errors.New("the peer is too old to move claims together with their pods: run `peer upgrade` first")
+	}
+	return err
 }

@@ -31,7 +31,7 @@ func (p *Peer) Settings() configure.Service {
 // Volumes returns the service behind `peer volume`.
 func (p *Peer) Volumes() volumeadmin.Service {
 	return volumeadmin.Service{
-		Self: p.Self, Members: p.Members, Backups: p.Backups(), InvitedNamespaces: p.Maintenance().InvitedNamespaces,
+		Self: p.Self, Members: p.Members, Backups: p.Backups(), Pulls: p, InvitedNamespaces: p.Maintenance().InvitedNamespaces,
 		Serving: whenServing(p, func(s *Serving) *volumeadmin.Host {
 			return &volumeadmin.Host{Agent: s.Copies, Client: s.Client, Volumes: s.volumes(), Files: s.VolumeFiles.Do}
 		}),

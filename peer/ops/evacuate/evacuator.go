@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/rules/guest"
+	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/adminapi"
 	"shoal/placement/departure"
@@ -24,6 +27,11 @@ type Evacuator struct {
 	Client      kubernetes.Interface
 	Maintenance adminapi.MaintenanceCalls
 	Migrate     func(ctx context.Context, request adminapi.VolumeMigration, progress func(string)) error
+	Pulls       adminapi.PullCalls
+	// Guests is the setting guest-namespaces.
+	Guests guest.Namespaces
+	// Grace is that of [Pods].
+	Grace time.Duration
 	// Timeout bounds each wait, and is how long a rebooting host is expected back. It does not bound the copying of a volume.
 	Timeout  time.Duration
 	Progress func(string)
@@ -33,12 +41,16 @@ const (
 	// recordLife is how long the maintenance record, and so the cordon, outlives an evacuation that was killed.
 	recordLife    = 2 * time.Minute
 	renewInterval = 20 * time.Second
+	// uncordonDelay lets the leaders hear that the node takes pods again.
+	uncordonDelay = time.Second
 	// maxRounds bounds how often a node is emptied again.
 	maxRounds = 5
+	// maxTargets bounds how many nodes without room a plan tries.
+	maxTargets = 5
 )
 
 func (e Evacuator) pods() Pods {
-	return Pods{Client: e.Client, Node: e.Node, Timeout: e.Timeout, Progress: e.Progress}
+	return Pods{Client: e.Client, Timeout: e.Timeout, Grace: e.Grace, IgnoreBudgets: e.AllowOutage, Progress: e.Progress}
 }
 
 func (e Evacuator) kind() departure.Kind {
@@ -46,72 +58,6 @@ func (e Evacuator) kind() departure.Kind {
 		return departure.Leave
 	}
 	return departure.Reboot
-}
-
-// check returns the verdict without the local claims, which the plan describes.
-func (e Evacuator) check(ctx context.Context) (departure.Verdict, error) {
-	verdict, err := e.Maintenance.CheckDeparture(ctx, e.Node, e.kind())
-	verdict.Findings = slices.DeleteFunc(verdict.Findings, func(f departure.Finding) bool {
-		return f.Reason == departure.LocalClaim && f.Severity != departure.Wait
-	})
-	return verdict, err
-}
-
-// Plan says what Run would do. It changes nothing.
-func (e Evacuator) Plan(ctx context.Context) (Plan, error) {
-	verdict, err := e.check(ctx)
-	if err != nil {
-		return Plan{}, err
-	}
-	s, err := readCluster(ctx, e.Client)
-	if err != nil {
-		return Plan{}, errors.Join(verdict.Err(), err)
-	}
-	var unreplicated []string
-	for _, f := range verdict.With(departure.Warn) {
-		if f.Reason == departure.LastReplica {
-			unreplicated = append(unreplicated, f.Subject)
-		}
-	}
-	plan := NewPlan(s, e.Request, unreplicated)
-	awaitsSuccessor := e.Successor != "" && s.node(e.Successor) == nil
-	for _, f := range verdict.Findings {
-		switch {
-		case f.Severity == departure.Warn:
-			plan.Notes = append(plan.Notes, f.Message)
-		case f.Severity == departure.Wait:
-			plan.Notes = append(plan.Notes, "would wait now: "+f.Message)
-		case !awaitsSuccessor: // which may remove the obstacle
-			plan.Refusals = append(plan.Refusals, f.Message)
-		}
-	}
-	if e.Leave && !awaitsSuccessor {
-		e.checkMigrations(ctx, &plan)
-	}
-	return plan, nil
-}
-
-func (e Evacuator) checkMigrations(ctx context.Context, plan *Plan) {
-	for _, step := range plan.Steps {
-		for _, claim := range step.Claims {
-			request := adminapi.VolumeMigration{Claim: claim, Node: step.Target, DryRun: true, InUse: true}
-			if err := e.Migrate(ctx, request, func(string) {}); err != nil {
-				plan.Refusals = append(plan.Refusals, fmt.Sprintf("claim %s cannot move to %s: %v", claim, step.Target, err))
-			}
-		}
-	}
-}
-
-func (e Evacuator) feasiblePlan(ctx context.Context) (plan Plan, err error) {
-	err = e.pods().await(ctx, func() (string, error) {
-		var err error
-		plan, err = e.Plan(ctx)
-		return retry(err)
-	})
-	for _, refusal := range plan.Refusals {
-		err = errors.Join(err, errors.New(refusal))
-	}
-	return plan, err
 }
 
 // Run waits until the cluster can do without the node, cordons it, and moves what can move. It then leaves a maintenance record for the reboot
@@ -122,21 +68,31 @@ func (e Evacuator) Run(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if _, err := e.feasiblePlan(ctx); err != nil {
+	plan, err := e.feasiblePlan(ctx)
+	if err != nil {
 		return err
+	}
+	if len(plan.awaited) > 0 {
+		// Another host's reboot may still be the reason.
+		if err := e.pods().await(ctx, func() (string, error) { return e.obstacle(ctx) }); err != nil {
+			return err
+		}
+		if err := e.awaitReady(ctx, plan.awaited); err != nil {
+			return fmt.Errorf("an earlier reboot or removal has left a workload down: %w", err)
+		}
 	}
 	if err := e.awaitTurn(ctx, recordLife); err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
-			defer cancel()
-			_ = e.Maintenance.EndMaintenance(cleanup, e.Node) // otherwise the record expires
+			e.revert(ctx, err)
 		}
 	}()
 	stopRenewing := e.renew(ctx)
-	err = e.empty(ctx)
+	if err = e.empty(ctx); err == nil && e.Leave {
+		err = e.awaitRecovery(ctx, nil)
+	}
 	stopRenewing()
 	switch {
 	case err != nil:
@@ -146,6 +102,18 @@ func (e Evacuator) Run(ctx context.Context) (err error) {
 	}
 	// Another host may have failed meanwhile.
 	return e.awaitTurn(ctx, min(e.Timeout+recordLife, adminapi.LongestMaintenance))
+}
+
+// revert ends the maintenance after a failure, and lets a workload return that could not start elsewhere.
+func (e Evacuator) revert(ctx context.Context, failure error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+	defer cancel()
+	if e.Maintenance.EndMaintenance(ctx, e.Node) != nil {
+		return // the record expires
+	}
+	if down, isDown := errors.AsType[*NotReady](failure); isDown {
+		_ = e.sendBack(ctx, down.before) // the node remembers the workload in any case
+	}
 }
 
 // bequeath gives the successor the node's labels and taints.
@@ -177,17 +145,24 @@ func (e Evacuator) record(ctx context.Context, life time.Duration) error {
 	})
 }
 
+// obstacle returns why the node has to wait, or an error if it may not go at all.
+func (e Evacuator) obstacle(ctx context.Context) (reason string, err error) {
+	switch verdict, err := e.check(ctx); {
+	case err != nil:
+		return retry(err)
+	case len(verdict.With(departure.Refuse)) > 0:
+		return "", verdict.Err()
+	case verdict.Err() != nil:
+		return verdict.With(departure.Wait)[0].Message, nil
+	}
+	return "", nil
+}
+
 // awaitTurn waits until the node may go, and writes the record.
 func (e Evacuator) awaitTurn(ctx context.Context, life time.Duration) error {
 	return e.pods().await(ctx, func() (string, error) {
-		verdict, err := e.check(ctx)
-		switch {
-		case err != nil:
-			return retry(err)
-		case len(verdict.With(departure.Refuse)) > 0:
-			return "", verdict.Err()
-		case verdict.Err() != nil:
-			return verdict.With(departure.Wait)[0].Message, nil
+		if reason, err := e.obstacle(ctx); reason != "" || err != nil {
+			return reason, err
 		}
 		return retry(e.record(ctx, life))
 	})
@@ -230,6 +205,12 @@ func (e Evacuator) empty(ctx context.Context) error {
 		if err := e.awaitBudgets(ctx, plan.podsOf(Stay)); err != nil {
 			return err
 		}
+		if err := e.pullImages(ctx, plan, false); err != nil {
+			return err
+		}
+		if _, err := e.remember(ctx, plan.Before); err != nil {
+			return err
+		}
 		if err := e.replaceStateless(ctx, plan.podsOf(Surge)); err != nil {
 			return err
 		}
@@ -266,45 +247,60 @@ func (e Evacuator) replaceStateless(ctx context.Context, pods []*corev1.Pod) err
 			return err
 		}
 	}
-	return e.pods().stop(ctx, evicted)
+	return e.pods().Stop(ctx, evicted)
 }
 
 // unschedulable decides about a workload whose successor cannot start, and that has so many other ready pods.
 func (e Evacuator) unschedulable(workload string, ready int, why string) error {
-	if e.Leave && ready <= 0 {
+	if e.Leave && ready <= 0 && !e.AllowOutage {
 		return fmt.Errorf("%s cannot run without %s: %s", workload, e.Node, why)
 	}
 	e.pods().say("%s lacks a pod while %s is gone: %s", workload, e.Node, why)
 	return nil
 }
 
-// move stops a step's pods, migrates its claims, and waits until its workloads are ready again.
-func (e Evacuator) move(ctx context.Context, step Step, before []Readiness) error {
+// move restarts a step's pods on other nodes, and waits until its workloads are ready again.
+func (e Evacuator) move(ctx context.Context, step Step, before []moves.Readiness) error {
 	e.Progress(step.String())
 	began := time.Now()
-	if err := e.pods().stop(ctx, step.pods); err != nil {
-		return err
-	}
-	for _, claim := range step.Claims {
-		// The pods cannot start anywhere while their claims are on two nodes.
-		if err := e.Migrate(context.WithoutCancel(ctx), adminapi.VolumeMigration{Claim: claim, Node: step.Target}, e.Progress); err != nil {
-			return fmt.Errorf("claim %s was not moved to %s: %w", claim, step.Target, err)
+	before = slices.DeleteFunc(slices.Clone(before), func(r moves.Readiness) bool { return !slices.Contains(step.Workloads, r.Workload) })
+	for _, pods := range step.groups {
+		if err := e.pods().awaitBudgets(ctx, pods); err != nil {
+			return err
+		}
+		if err := e.stopOrMigrate(ctx, step, pods); err != nil {
+			return err
+		}
+		if err := e.awaitReady(ctx, before); err != nil {
+			return err
 		}
 	}
-	before = slices.DeleteFunc(slices.Clone(before), func(r Readiness) bool { return !slices.Contains(step.Workloads, r.Workload) })
-	err := e.pods().awaitReady(ctx, before, e.unschedulable)
-	if err == nil && len(before) > 0 {
+	if len(before) > 0 {
 		e.Progress(Step{Workloads: step.Workloads, Effect: "done after " + time.Since(began).Round(100*time.Millisecond).String()}.String())
 	}
-	return err
+	return nil
+}
+
+func (e Evacuator) stopOrMigrate(ctx context.Context, step Step, pods []*corev1.Pod) error {
+	if step.Action != Migrate {
+		return e.pods().Stop(ctx, pods)
+	}
+	if err := e.pods().Stop(ctx, step.bystanders()); err != nil {
+		return err
+	}
+	request := migrationTo(step.Target, step.Claims)
+	request.Restart = &adminapi.PodRestart{Timeout: e.Timeout, IgnoreBudgets: e.AllowOutage, AllowOutage: e.AllowOutage}
+	// A lost connection is no reason to throw a long copy away.
+	if err := e.Migrate(context.WithoutCancel(ctx), request, e.Progress); err != nil {
+		return fmt.Errorf("moving claim %s to %s: %w", strings.Join(step.Claims, ", "), step.Target, err)
+	}
+	return nil
 }
 
 // Finish ends the maintenance of a host that is back, and waits until the workloads are as ready as they were before.
-func (e Evacuator) Finish(ctx context.Context, before []Readiness) error {
+func (e Evacuator) Finish(ctx context.Context, before []moves.Readiness) error {
 	if err := e.pods().await(ctx, func() (string, error) { return retry(e.Maintenance.EndMaintenance(ctx, e.Node)) }); err != nil {
 		return err
 	}
-	return e.pods().awaitReady(ctx, before, func(workload string, _ int, why string) error {
-		return fmt.Errorf("%s does not start again: %s", workload, why)
-	})
+	return e.awaitRecovery(ctx, before)
 }

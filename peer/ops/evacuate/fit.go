@@ -2,7 +2,6 @@ package evacuate
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -11,13 +10,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	storagehelpers "k8s.io/component-helpers/storage/volume"
-	"k8s.io/utils/ptr"
 
-	"shoal/internal/rules/guest"
 	"shoal/internal/rules/localvolume"
-	"shoal/placement"
+	"shoal/internal/rules/moves"
+	"shoal/placement/advice"
 	"shoal/placement/replvol"
 )
 
@@ -51,24 +48,16 @@ func describesHost(key string) bool {
 		domain == "kubernetes.io" || domain == "beta.kubernetes.io")
 }
 
-// findOthers lists the nodes that take pods. The successor counts as it will be, also before it has joined.
-func (p *planner) findOthers(going *corev1.Node) {
-	for i := range p.Nodes {
-		node := &p.Nodes[i]
-		ready := placement.NodeCondition(node, corev1.NodeReady)
-		if node == going || node.Spec.Unschedulable || ready == nil || ready.Status != corev1.ConditionTrue {
-			continue
-		}
-		if node.Name == p.Successor {
-			node = Inherit(node, going)
-		}
-		p.others = append(p.others, node)
+// withdraw changes the view so that the node takes no pods, and the successor is as it will be. A successor that has not joined is assumed to be
+// like the node.
+func (p *planner) withdraw(going *corev1.Node) {
+	if p.Successor != "" {
+		p.view.Upsert(Inherit(cmp.Or(p.node(p.Successor), advice.NewNodeLike(going, p.Successor)), going))
 	}
-	if p.Successor != "" && p.node(p.Successor) == nil {
-		future := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: p.Successor, Labels: maps.Clone(going.Labels)}}
-		metav1.SetMetaDataLabel(&future.ObjectMeta, corev1.LabelHostname, p.Successor)
-		p.others = append(p.others, Inherit(future, going))
-	}
+	cordoned := going.DeepCopy()
+	cordoned.Spec.Unschedulable = true
+	p.view.Upsert(cordoned)
+	p.view.Avoid(going.Name, "node(s) are being emptied", false) // for pods that tolerate a cordon
 }
 
 // findVolumes notes the volumes of bound claims, and which of them only the node can reach. Replicated volumes follow their pods.
@@ -79,12 +68,17 @@ func (p *planner) findVolumes(going *corev1.Node) {
 	}
 	p.volumes = map[string]*corev1.PersistentVolume{}
 	p.tied = map[string]bool{}
+	p.unfinished = map[string]string{}
 	for i := range p.Claims {
 		claim := &p.Claims[i]
 		volume := byName[claim.Spec.VolumeName]
 		owner := metav1.GetControllerOfNoCopy(claim)
 		ephemeral := owner != nil && owner.Kind == "Pod"
-		if volume == nil || ephemeral || volume.Spec.CSI != nil && volume.Spec.CSI.Driver == replvol.Driver {
+		if volume == nil || ephemeral {
+			continue
+		}
+		if volume.Spec.CSI != nil && volume.Spec.CSI.Driver == replvol.Driver {
+			p.replicated = append(p.replicated, keyOf(claim))
 			continue
 		}
 		p.volumes[keyOf(claim)] = volume
@@ -94,38 +88,19 @@ func (p *planner) findVolumes(going *corev1.Node) {
 		}
 	}
 	for i := range p.Volumes {
-		if target := &p.Volumes[i]; p.Leave && target.Spec.ClaimRef != nil && migratesFrom(target) == going.Name {
+		// The claim of an unfinished migration may be missing, or have the new volume.
+		target := &p.Volumes[i]
+		if migration := moves.MigrationTo(target); p.Leave && migration != nil && localvolume.Is(target) && migration.Source.Node == going.Name {
 			claim := target.Spec.ClaimRef.Namespace + "/" + target.Spec.ClaimRef.Name
 			p.tied[claim] = true
 			p.volumes[claim] = cmp.Or(p.volumes[claim], target)
+			p.unfinished[claim] = migration.Target.Node
 		}
 	}
-}
-
-// migratesFrom returns the source node of an unfinished migration to a local volume, or "". Its claim may be missing, or have the new volume.
-func migratesFrom(target *corev1.PersistentVolume) string {
-	var journal struct{ Source struct{ Node string } }
-	if !localvolume.Is(target) || json.Unmarshal([]byte(target.Annotations[localvolume.MigrationLabel]), &journal) != nil {
-		return ""
-	}
-	return journal.Source.Node
 }
 
 func reaches(node *corev1.Node, volume *corev1.PersistentVolume) bool {
 	return storagehelpers.CheckNodeAffinity(volume, node.Labels) == nil
-}
-
-// fits reports whether a pod could run on a node, once the node has the pod's tied claims. Capacity and other pods are the scheduler's matter.
-func (p *planner) fits(pod *corev1.Pod, node *corev1.Node) bool {
-	for _, claim := range claimsOf(pod) {
-		if volume := p.volumes[claim]; volume != nil && !p.tied[claim] && !reaches(node, volume) {
-			return false
-		}
-	}
-	repels := func(taint *corev1.Taint) bool { return taint.Effect != corev1.TaintEffectPreferNoSchedule }
-	_, repelled := corev1helpers.FindMatchingUntoleratedTaint(logr.Discard(), node.Spec.Taints, pod.Spec.Tolerations, repels, false)
-	matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(node) // an invalid term matches nothing
-	return matches && !repelled
 }
 
 func toleratesCordon(pod *corev1.Pod) bool {
@@ -133,67 +108,102 @@ func toleratesCordon(pod *corev1.Pod) bool {
 	return corev1helpers.TolerationsTolerateTaint(logr.Discard(), pod.Spec.Tolerations, cordon, false)
 }
 
-// pinned says why a group's pods cannot move even with their claims, and what to do about it. It returns "" if they can.
+// Pin says why a pod must not leave its node although the scheduler might find it another, and what to do about it. Otherwise it returns "".
+func (s *Snapshot) Pin(pod *corev1.Pod) (why, remedy string) {
+	switch path := advice.WrittenHostPath(pod); {
+	case BelongsToNode(pod):
+		return "it belongs to the node", "remove it from the node, or take its claims away"
+	case s.controllerOf(pod).NodeName != "":
+		return "its nodeName names this node", "remove nodeName"
+	case path != "":
+		return "it writes to the host's " + path, "move those files to a claim, or scale the workload to 0 and copy them yourself"
+	}
+	return "", ""
+}
+
+// pinned is Pin for the pods of a group.
 func (p *planner) pinned(group []*corev1.Pod, claims []string) (why, remedy string) {
 	for _, pod := range group {
-		switch path := writtenHostPath(pod); {
-		case BelongsToNode(pod):
-			return "it belongs to the node", "remove it from the node, or take its claims away"
-		case p.controllerOf(pod).NodeName != "":
-			return "its nodeName names this node", "remove nodeName"
-		case path != "":
-			return "it writes to the host's " + path, "move those files to a claim, or scale the workload to 0 and copy them yourself"
-		case len(p.others) == 0:
-			return "no other node is ready and schedulable", "add or uncordon a node"
-		case !slices.ContainsFunc(p.others, func(node *corev1.Node) bool { return p.fits(pod, node) }):
-			return "no other node fits its node selector, affinity and tolerations", "change them (in a Compose file, x-shoal.host or placement)"
-		case toleratesCordon(pod) && (!p.Leave || len(claims) > 0):
+		if why, remedy = p.Pin(pod); why != "" {
+			return why, remedy
+		}
+		if toleratesCordon(pod) && (!p.Leave || len(claims) > 0) {
 			return "it tolerates a cordon, so it would start here again", "scale it to 0 meanwhile"
 		}
 	}
 	return "", ""
 }
 
-// writtenHostPath returns a hostPath in which a pod may keep data, or "".
-func writtenHostPath(pod *corev1.Pod) string {
-	noData := []corev1.HostPathType{corev1.HostPathSocket, corev1.HostPathCharDev}
-	for _, v := range pod.Spec.Volumes {
-		if v.HostPath == nil || slices.Contains(noData, ptr.Deref(v.HostPath.Type, "")) {
+// targets returns the nodes that could take a group's claims, the best first. Local volumes of the same namespace attract, because a Job may need
+// them together. Those of the other replicas of a StatefulSet repel, and so does a large number of volumes.
+func (p *planner) targets(claims []string) (names []string) {
+	namespace, _, _ := strings.Cut(claims[0], "/")
+	type rank struct{ siblings, related, total int }
+	ranks := map[string]rank{}
+	for _, node := range advice.DataNodes(p.view) {
+		if p.Successor != "" && node.Name != p.Successor || slices.Contains(p.Full, node.Name) {
 			continue
 		}
-		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) {
-				return v.HostPath.Path
+		if p.unfinished[claims[0]] == node.Name {
+			return []string{node.Name}
+		}
+		var r rank
+		for claim, volume := range p.volumes {
+			if p.moved[claim] != node.Name && (!localvolume.Is(volume) || !reaches(node, volume)) {
+				continue
+			}
+			r.total++
+			if slices.ContainsFunc(claims, func(own string) bool { return withoutOrdinal(own) == withoutOrdinal(claim) }) {
+				r.siblings++
+			} else if strings.HasPrefix(claim, namespace+"/") {
+				r.related++
 			}
 		}
+		ranks[node.Name] = r
+		names = append(names, node.Name)
 	}
-	return ""
+	slices.SortStableFunc(names, func(a, b string) int {
+		return cmp.Or(ranks[a].siblings-ranks[b].siblings, ranks[b].related-ranks[a].related, ranks[a].total-ranks[b].total)
+	})
+	return names
 }
 
-// chooseTarget returns the node for a group's claims, or "". Without a successor it prefers the node with the most local volumes of the same
-// namespace, because a stopped workload may need them together, and then the node with the fewest.
-func (p *planner) chooseTarget(group []*corev1.Pod, claims []string) (target string) {
-	namespace, _, _ := strings.Cut(claims[0], "/")
-	var bestRelated, bestTotal int
-	for _, node := range p.others {
-		misfit := func(pod *corev1.Pod) bool { return !p.fits(pod, node) }
-		if guest.Is(node) || p.Successor != "" && node.Name != p.Successor || slices.ContainsFunc(group, misfit) {
-			continue
-		}
-		var related, total int
-		for claim, volume := range p.volumes {
-			if localvolume.Is(volume) && reaches(node, volume) {
-				total++
-				if strings.HasPrefix(claim, namespace+"/") {
-					related++
-				}
-			}
-		}
-		if target == "" || related > bestRelated || related == bestRelated && total < bestTotal {
-			target = node.Name
-			bestRelated = related
-			bestTotal = total
+func withoutOrdinal(claim string) string { return strings.TrimRight(claim, "0123456789") }
+
+// place asks the scheduler for the nodes of a step's pods, once claims are on a target. Later steps see the result.
+func (p *planner) place(step *Step, claims []string, target string) *advice.Unschedulable {
+	move := advice.Relocation{Pods: Replaced(step.pods), Idle: step.idle, Claims: map[string]string{}}
+	for _, claim := range claims {
+		move.Claims[claim] = target
+	}
+	for _, pod := range step.idle {
+		if pod.Spec.NodeName == p.Node {
+			return &advice.Unschedulable{Pod: pod, Message: "its nodeName names this node"}
 		}
 	}
-	return target
+	nodes, obstacle := move.Apply(p.view, p.Now)
+	if obstacle == nil {
+		maps.Copy(p.successors, nodes)
+		maps.Copy(p.moved, move.Claims)
+	}
+	return obstacle
+}
+
+// runaway returns a pod that shares a replicated claim with a step's other pods, but has none of their local claims, or nil. Nothing ties its
+// successor to the target, and on another node it would keep the volume from the others. Compose gives such a pod all claims.
+func (p *planner) runaway(step *Step) *corev1.Pod {
+	if len(advice.DataNodes(p.view)) == 1 {
+		return nil
+	}
+	for _, pod := range Replaced(step.bystanders()) {
+		for _, claim := range claimsOf(pod) {
+			shares := func(other *corev1.Pod) bool {
+				return step.migratesClaimOf(other) && slices.Contains(claimsOf(other), claim)
+			}
+			if slices.Contains(p.replicated, claim) && slices.ContainsFunc(step.members(), shares) {
+				return pod
+			}
+		}
+	}
+	return nil
 }

@@ -9,13 +9,18 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	storagehelpers "k8s.io/component-helpers/storage/volume"
 
 	"shoal/internal/rules/evacuation"
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/moves"
 	"shoal/placement/replvol"
 )
 
@@ -24,7 +29,10 @@ func cluster(nodes ...string) *Snapshot {
 	for _, name := range nodes {
 		s.Nodes = append(s.Nodes, corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelHostname: name}},
-			Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+			Status: corev1.NodeStatus{
+				Conditions:  []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+				Allocatable: corev1.ResourceList{corev1.ResourcePods: resource.MustParse("110"), corev1.ResourceCPU: resource.MustParse("4")},
+			},
 		})
 	}
 	return s
@@ -37,10 +45,10 @@ func (s *Snapshot) run(name, node string, claims ...string) *corev1.Pod {
 	id := fmt.Sprint(name, len(s.Pods))
 	pod := corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "ns", Name: id, UID: types.UID(id),
+			Namespace: "ns", Name: id, UID: types.UID(id), Labels: map[string]string{"app": name},
 			OwnerReferences: []metav1.OwnerReference{{Kind: "ReplicaSet", UID: set, Controller: new(true)}},
 		},
-		Spec:   corev1.PodSpec{NodeName: node},
+		Spec:   corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{}}},
 		Status: corev1.PodStatus{Phase: corev1.PodPending},
 	}
 	if node != "" {
@@ -68,7 +76,8 @@ func (s *Snapshot) store(claim, node string) *corev1.PersistentVolume {
 		}}}}
 	}
 	s.Claims = append(s.Claims, corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: claim}, Spec: corev1.PersistentVolumeClaimSpec{VolumeName: volume.Name},
+		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: claim, Annotations: map[string]string{storagehelpers.AnnBindCompleted: "yes"}},
+		Spec:       corev1.PersistentVolumeClaimSpec{VolumeName: volume.Name},
 	})
 	s.Volumes = append(s.Volumes, volume)
 	return &s.Volumes[len(s.Volumes)-1]
@@ -89,6 +98,21 @@ func summary(plan Plan) string {
 func writesHostPath(pod *corev1.Pod, readOnly bool) {
 	pod.Spec.Volumes = []corev1.Volume{{Name: "v", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}}}}
 	pod.Spec.Containers = []corev1.Container{{VolumeMounts: []corev1.VolumeMount{{Name: "v", ReadOnly: readOnly}}}}
+}
+
+func requestsCores(pod *corev1.Pod, cores int64) {
+	pod.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: *resource.NewQuantity(cores, resource.DecimalSI)}
+}
+
+func avoidsSiblings(pod *corev1.Pod) {
+	term := corev1.PodAffinityTerm{TopologyKey: corev1.LabelHostname, LabelSelector: &metav1.LabelSelector{MatchLabels: pod.Labels}}
+	pod.Spec.Affinity = &corev1.Affinity{
+		PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{term}},
+	}
+}
+
+func templateOn(node string) corev1.PodTemplateSpec {
+	return corev1.PodTemplateSpec{Spec: corev1.PodSpec{NodeSelector: map[string]string{corev1.LabelHostname: node}}}
 }
 
 func TestPlan(t *testing.T) {
@@ -113,10 +137,17 @@ func TestPlan(t *testing.T) {
 		{"a local claim pins all that share a replicated one", func(s *Snapshot) {
 			s.store("files", "")
 			s.store("init", "a")
-			s.run("worker", "a", "files")
+			s.run("worker", "a", "files", "init")
 			s.run("db", "a", "init")
 			s.run("app", "a", "files", "init")
 		}, "stay app db worker", "migrate app db worker ns/init b", "migrate app db worker ns/init x"},
+		{"a pod could take a shared volume away from a local one", func(s *Snapshot) {
+			s.store("files", "")
+			s.store("init", "a")
+			s.run("worker", "a", "files")
+			s.run("app", "a", "files", "init")
+			s.Nodes[2].Spec.Unschedulable = true
+		}, "stay app worker", "migrate app worker ns/init b", "refused app, worker"},
 		{"an unused claim goes to its namespace's other volumes", func(s *Snapshot) {
 			s.store("old", "a")
 			s.store("other", "c")
@@ -145,6 +176,60 @@ func TestPlan(t *testing.T) {
 			s.run("done", "a").Status.Phase = corev1.PodSucceeded
 			s.run("bare", "a").OwnerReferences = nil
 		}, "stay pod ns/bare2", "stay pod ns/bare2", "stay pod ns/bare2"},
+		{"replicas do not share a disk", func(s *Snapshot) {
+			s.store("data-0", "a")
+			s.store("data-1", "b")
+		}, "", "migrate ns/data-0 c", "migrate ns/data-0 x"},
+		{"anti-affinity outranks the namespace's volumes", func(s *Snapshot) {
+			for _, node := range []string{"a", "b"} {
+				s.store(node, node)
+				avoidsSiblings(s.run("db", node, node))
+			}
+		}, "stay db", "migrate db ns/a c", "migrate db ns/a x"},
+		{"a replica on each node", func(s *Snapshot) {
+			for _, node := range []string{"a", "b", "c"} {
+				s.store(node, node)
+				avoidsSiblings(s.run("db", node, node))
+				avoidsSiblings(s.run("web", node))
+			}
+		}, "stay web; stay db", "stay web; refused db", "surge web; migrate db ns/a x"},
+		{"two databases do not count on the same cores", func(s *Snapshot) {
+			for _, name := range []string{"one", "two"} {
+				s.store(name, "a")
+				requestsCores(s.run(name, "a", name), 2)
+			}
+			requestsCores(s.run("other", "b"), 1)
+		}, "stay one; stay two", "migrate one ns/one b; migrate two ns/two c", "migrate one ns/one x; migrate two ns/two x"},
+		{"a stopped service and a CronJob select the node", func(s *Snapshot) {
+			name := metav1.ObjectMeta{Namespace: "ns", Name: "dump"}
+			s.deployments = []appsv1.Deployment{
+				{ObjectMeta: name, Spec: appsv1.DeploymentSpec{Template: templateOn("a")}},
+				{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "hopeless"}, Spec: appsv1.DeploymentSpec{Template: templateOn("gone")}},
+			}
+			job := batchv1.CronJob{ObjectMeta: name}
+			job.Spec.JobTemplate.Spec.Template = templateOn("a")
+			s.findIdle([]batchv1.CronJob{job})
+			s.Nodes[0].Spec.Unschedulable = true
+		}, "", "refused cronjob ns/dump; refused deployment ns/dump", "refused cronjob ns/dump; refused deployment ns/dump"},
+		{"the claims of a stopped replica go together to a node that fits it", func(s *Snapshot) {
+			s.Nodes[0].Labels["disk"] = "ssd"
+			s.Nodes[2].Labels["disk"] = "ssd"
+			set := appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "db"}}
+			set.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "ssd"}
+			for _, name := range []string{"r", "w"} {
+				s.store(name+"-db-0", "a")
+				set.Spec.VolumeClaimTemplates = append(set.Spec.VolumeClaimTemplates, corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name}})
+			}
+			s.statefulSets = []appsv1.StatefulSet{set}
+			s.findIdle(nil)
+		}, "", "migrate statefulset ns/db ns/r-db-0 ns/w-db-0 c", "migrate statefulset ns/db ns/r-db-0 ns/w-db-0 x"},
+		{"another node's reboot has left a workload down", func(s *Snapshot) {
+			s.run("db", "b").Status.Conditions = nil
+			s.run("web", "b")
+			s.Nodes[1].Annotations = map[string]string{
+				moves.Disrupted: `[{"workload":"db","ready":1},{"workload":"web","ready":1},{"workload":"deleted","ready":1}]`,
+			}
+		}, "await db", "await db", "await db"},
 		{"a volume that a user made", func(s *Snapshot) {
 			s.store("data", "a").Annotations = nil
 			s.run("db", "a", "data")
@@ -157,7 +242,7 @@ func TestPlan(t *testing.T) {
 		{"a migration was interrupted without a claim", func(s *Snapshot) {
 			target := s.store("data", "b")
 			target.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "ns", Name: "data"}
-			target.Annotations[localvolume.MigrationLabel] = `{"phase":"Switching","source":{"node":"a"}}`
+			target.Annotations[localvolume.MigrationLabel] = `{"phase":"Switching","source":{"node":"a"},"target":{"node":"b"}}`
 			s.Claims = nil
 			s.run("db", "", "data")
 		}, "", "migrate db ns/data b", "migrate db ns/data x"},
@@ -167,7 +252,7 @@ func TestPlan(t *testing.T) {
 		for request, want := range map[Request]string{
 			{Node: "a"}: test.reboot, {Node: "a", Leave: true}: test.remove, {Node: "a", Leave: true, Successor: "x"}: test.replace,
 		} {
-			if plan := NewPlan(s, request, nil); summary(plan) != want {
+			if plan := NewPlan(s, request, Limits{}); summary(plan) != want {
 				t.Errorf("%s, %+v: %q, want %q\n%v %v", test.name, request, summary(plan), want, plan.Steps, plan.Refusals)
 			}
 		}
@@ -182,14 +267,48 @@ func TestPlanNamesOnlyRealPauses(t *testing.T) {
 	s.run("pair", "a", "one")
 	s.run("pair", "b", "two")
 	s.run("db", "a", "single")
-	plan := NewPlan(s, Request{Node: "a"}, []string{"ns/single"})
+	plan := NewPlan(s, Request{Node: "a"}, Limits{Unreplicated: []string{"ns/single"}})
 	want := "[pair: has fewer ready pods while it restarts on another node " +
 		"db: PAUSES until the host is back: the data of ns/single is only on this node]"
 	if got := fmt.Sprint(plan.Steps); got != want {
 		t.Errorf("the steps are %s", got)
 	}
-	if want := []Readiness{{"ns", "pair", 2}, {"ns", "db", 1}}; !slices.Equal(plan.Before, want) {
+	if fmt.Sprint(plan.Before) != "[{ns pair 2} {ns db 1}]" {
 		t.Errorf("it expects %v", plan.Before)
+	}
+}
+
+func TestPlanAllowsAnOutageOnlyWhenAsked(t *testing.T) {
+	s := cluster("a", "b")
+	s.store("data", "a")
+	s.run("db", "a", "data").Spec.NodeSelector = map[string]string{corev1.LabelHostname: "a"}
+	request := Request{Node: "a", Leave: true}
+	if refusals := NewPlan(s, request, Limits{}).Refusals; !strings.Contains(fmt.Sprint(refusals), AllowOutageFlag) {
+		t.Errorf("the refusals are %q", refusals)
+	}
+	request.AllowOutage = true
+	if plan := NewPlan(s, request, Limits{}); summary(plan) != "migrate db ns/data b" || !strings.HasPrefix(plan.Steps[0].Effect, "STAYS DOWN") {
+		t.Errorf("the plan is %v %q", plan.Steps, plan.Refusals)
+	}
+}
+
+// Pods with local volumes stop together in a reboot, and one after the other in a removal.
+func TestPlanCountsBudgetsAsAWhole(t *testing.T) {
+	s := cluster("a", "b")
+	for _, claim := range []string{"one", "two"} {
+		s.store(claim, "a")
+		s.run("db", "a", claim)
+	}
+	s.Budgets = []policyv1.PodDisruptionBudget{{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "db"},
+		Spec:       policyv1.PodDisruptionBudgetSpec{Selector: &metav1.LabelSelector{MatchLabels: s.Pods[0].Labels}},
+		Status:     policyv1.PodDisruptionBudgetStatus{DisruptionsAllowed: 1},
+	}}
+	for _, leave := range []bool{false, true} {
+		notes := NewPlan(s, Request{Node: "a", Leave: leave}, Limits{}).Notes
+		if strings.Contains(fmt.Sprint(notes), "ns/db lets 1 of its pods stop, not 2") == leave {
+			t.Errorf("leave %t: %q", leave, notes)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package evacuate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,26 +13,32 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
 	"shoal/placement"
 	"shoal/placement/replvol"
 )
 
-// Pods moves pods off a cordoned node.
+// Pods stops pods, and waits for their successors.
 type Pods struct {
 	Client kubernetes.Interface
-	Node   string
 	// Timeout bounds each wait.
-	Timeout  time.Duration
-	Progress func(string)
+	Timeout time.Duration
+	// Grace is how long a pod may be unschedulable, or without its containers, before it counts as stuck. Zero means defaultGrace.
+	Grace time.Duration
+	// IgnoreBudgets deletes pods instead of evicting them.
+	IgnoreBudgets bool
+	Progress      func(string)
 }
 
 const (
-	pollInterval = 300 * time.Millisecond
+	// A wait polls often at first, because a service may be down meanwhile.
+	firstPoll = 50 * time.Millisecond
+	lastPoll  = 300 * time.Millisecond
 	// quietWait is how long a wait lasts before it is reported, and the least time between two reports.
 	quietWait = 5 * time.Second
-	// unschedulableGrace outlasts the scheduler's verdict on a pod whose volume has just moved.
-	unschedulableGrace = 30 * time.Second
+	// defaultGrace outlasts the scheduler's verdict on a pod whose volume has just moved.
+	defaultGrace = 30 * time.Second
 )
 
 var errTimeout = errors.New("timed out")
@@ -56,7 +63,7 @@ func (m Pods) await(ctx context.Context, check func() (reason string, err error)
 			told = reason
 			toldAt = time.Now()
 		}
-		_ = sleep.For(ctx, pollInterval) // the next turn returns the cause
+		_ = sleep.For(ctx, min(firstPoll+time.Since(began)/2, lastPoll)) // the next turn returns the cause
 	}
 }
 
@@ -87,29 +94,84 @@ func Evict(ctx context.Context, client kubernetes.Interface, pod *corev1.Pod, dr
 	return "", err
 }
 
-// awaitBudgets waits until the disruption budgets allow each of the pods to stop.
+// awaitBudgets waits until the disruption budgets allow all of the pods to stop together.
 func (m Pods) awaitBudgets(ctx context.Context, pods []*corev1.Pod) error {
+	if m.IgnoreBudgets || len(pods) == 0 {
+		return nil
+	}
 	return m.await(ctx, func() (string, error) {
+		var running []*corev1.Pod
 		for _, pod := range pods {
+			if now, err := m.running(ctx, pod); err != nil {
+				return retry(err)
+			} else if now != nil {
+				running = append(running, now)
+			}
 			if held, err := Evict(ctx, m.Client, pod, metav1.DryRunAll); err != nil {
 				return retry(err)
 			} else if held != "" {
 				return held, nil
 			}
 		}
-		return "", nil
+		budgets, err := m.Client.PolicyV1().PodDisruptionBudgets(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return retry(err)
+		}
+		return exceededBudget(budgets.Items, running), nil
 	})
 }
 
-// stop evicts the pods that are on the node, and waits until they have stopped. It evicts none while a budget protects one of them.
-func (m Pods) stop(ctx context.Context, pods []*corev1.Pod) error {
+// exceededBudget describes a disruption budget that does not let some pods stop together, or returns "".
+func exceededBudget(budgets []policyv1.PodDisruptionBudget, pods []*corev1.Pod) string {
+	for i := range budgets {
+		budget := &budgets[i]
+		var stopping int32
+		for _, pod := range pods {
+			if pod.Namespace == budget.Namespace && placement.Active(pod) && placement.Ready(pod) && placement.Protects(budget, pod.Labels) {
+				stopping++
+			}
+		}
+		if allowed := budget.Status.DisruptionsAllowed; stopping > allowed {
+			return fmt.Sprintf("disruption budget %s lets %d of its pods stop, not %d; %s ignores it", keyOf(budget), allowed, stopping, AllowOutageFlag)
+		}
+	}
+	return ""
+}
+
+// running returns the present state of a pod, or nil unless the pod is unfinished on a node.
+func (m Pods) running(ctx context.Context, pod *corev1.Pod) (*corev1.Pod, error) {
+	now, err := m.Client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) || err == nil && (now.UID != pod.UID || now.Spec.NodeName == "" || placement.Finished(now)) {
+		return nil, nil
+	}
+	return now, err
+}
+
+// Delete deletes pods with their grace periods, and does not wait. A later pod of the same name is spared.
+func (m Pods) Delete(ctx context.Context, pods []*corev1.Pod) error {
+	for _, pod := range pods {
+		err := m.Client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, *metav1.NewPreconditionDeleteOptions(string(pod.UID)))
+		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Stop evicts pods, and waits until they have stopped. It evicts none while a budget protects one of them.
+func (m Pods) Stop(ctx context.Context, pods []*corev1.Pod) error {
+	if m.IgnoreBudgets {
+		if err := m.Delete(ctx, pods); err != nil {
+			return err
+		}
+	}
 	if err := m.awaitBudgets(ctx, pods); err != nil {
 		return err
 	}
 	return m.await(ctx, func() (reason string, _ error) {
 		for _, pod := range pods {
-			now, err := m.Client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
-			if apierrors.IsNotFound(err) || err == nil && (now.UID != pod.UID || now.Spec.NodeName != m.Node || placement.Finished(now)) {
+			now, err := m.running(ctx, pod)
+			if err == nil && now == nil {
 				continue
 			}
 			held := ""
@@ -129,28 +191,42 @@ func (m Pods) stop(ctx context.Context, pods []*corev1.Pod) error {
 	})
 }
 
-// awaitReady waits until workloads have as many ready pods as before. A workload with a pod that fits no node is passed to unschedulable, which
-// returns an error, or nil to go on without it.
-func (m Pods) awaitReady(ctx context.Context, before []Readiness, unschedulable func(workload string, ready int, why string) error) error {
+// NotReady is the error of a workload that is stuck, or has not become ready in time.
+type NotReady struct {
+	before moves.Readiness
+	progress
+}
+
+func (n *NotReady) Error() string { return n.before.Workload + " " + n.lacks(n.before) }
+
+// AwaitReady waits until workloads have as many ready pods as before. observe, unless nil, sees each list of a namespace's pods; if it returns
+// false, a workload that is not ready fails at once. Errors: [NotReady], and others if the workloads cannot be read.
+func (m Pods) AwaitReady(ctx context.Context, before []moves.Readiness, observe func([]corev1.Pod) (wait bool)) error {
 	for _, want := range before {
-		scheduled := time.Now()
+		hopeful := time.Now()
+		var last *NotReady
 		err := m.await(ctx, func() (string, error) {
-			s, err := readWorkloads(ctx, m.Client, want.Namespace)
+			last = nil
+			s, err := ReadWorkloads(ctx, m.Client, want.Namespace)
 			if err != nil {
 				return retry(err)
 			}
-			ready, most, why := s.progressOf(want.Workload)
-			switch {
-			case ready >= min(want.Ready, most):
-				return "", nil
-			case why == "":
-				scheduled = time.Now()
-			case time.Since(scheduled) > unschedulableGrace:
-				return "", unschedulable(want.Workload, ready, why)
+			last = &NotReady{before: want, progress: s.progressOf(want.Workload)}
+			if last.failing == "" && last.unschedulable == "" {
+				hopeful = time.Now()
 			}
-			return fmt.Sprintf("%s has %d of %d ready pods", want.Workload, ready, want.Ready), nil
+			wait := observe == nil || observe(s.Pods)
+			switch {
+			case last.lacks(want) == "":
+				return "", nil
+			case !wait || time.Since(hopeful) > cmp.Or(m.Grace, defaultGrace):
+				return "", last
+			}
+			return last.Error(), nil
 		})
-		if err != nil {
+		if errors.Is(err, errTimeout) && last != nil {
+			return fmt.Errorf("%w after %s: %w", errTimeout, m.Timeout, last)
+		} else if err != nil {
 			return err
 		}
 	}

@@ -1,16 +1,21 @@
 package evacuate
 
 import (
-	"context"
+	"cmp"
+	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/guest"
+	"shoal/internal/rules/moves"
 	"shoal/placement"
 )
 
@@ -22,6 +27,17 @@ type Snapshot struct {
 	Pods    []corev1.Pod
 	// Controllers are ReplicaSets and StatefulSets, by UID.
 	Controllers map[types.UID]Controller
+	// Idle are the pods that stopped workloads and CronJobs would create.
+	Idle    []*corev1.Pod
+	Budgets []policyv1.PodDisruptionBudget
+	// Others are further objects that the scheduler reads.
+	Others []placement.Object
+	// Guests is the setting guest-namespaces, which [ReadCluster] leaves off.
+	Guests guest.Namespaces
+	Now    time.Time
+
+	deployments  []appsv1.Deployment
+	statefulSets []appsv1.StatefulSet
 }
 
 // Controller is what matters about a pod's controller.
@@ -36,53 +52,24 @@ type Controller struct {
 	MaySurge bool
 }
 
-func workloadName(kind, namespace, name string) string {
-	return strings.ToLower(kind) + " " + namespace + "/" + name
+// View returns the snapshot as the scheduler sees it.
+func (s *Snapshot) View() *placement.View {
+	view := placement.NewView()
+	view.LearnGuestNamespaces(s.Guests)
+	for _, object := range slices.Concat(objects(s.Nodes), s.Others, objects(s.Volumes), objects(s.Claims), objects(s.Pods)) {
+		view.Upsert(object)
+	}
+	return view
 }
 
-// readCluster reads a whole snapshot.
-func readCluster(ctx context.Context, client kubernetes.Interface) (*Snapshot, error) {
-	s, err := readWorkloads(ctx, client, metav1.NamespaceAll)
-	if err != nil {
-		return nil, err
+func objects[T any, P interface {
+	*T
+	placement.Object
+}](items []T) (all []placement.Object) {
+	for i := range items {
+		all = append(all, P(&items[i]))
 	}
-	nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	volumes, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	claims, err := client.CoreV1().PersistentVolumeClaims(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	s.Nodes = nodes.Items
-	s.Volumes = volumes.Items
-	s.Claims = claims.Items
-	return s, nil
-}
-
-// readWorkloads reads only the pods and controllers of a namespace.
-func readWorkloads(ctx context.Context, client kubernetes.Interface, namespace string) (*Snapshot, error) {
-	pods, err := client.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	deployments, err := client.AppsV1().Deployments(namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	replicaSets, err := client.AppsV1().ReplicaSets(namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	statefulSets, err := client.AppsV1().StatefulSets(namespace).List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	return &Snapshot{Pods: pods.Items, Controllers: controllersOf(deployments.Items, replicaSets.Items, statefulSets.Items)}, nil
+	return all
 }
 
 func controllersOf(deployments []appsv1.Deployment, replicaSets []appsv1.ReplicaSet, statefulSets []appsv1.StatefulSet) map[types.UID]Controller {
@@ -94,11 +81,11 @@ func controllersOf(deployments []appsv1.Deployment, replicaSets []appsv1.Replica
 	for i := range replicaSets {
 		set := &replicaSets[i]
 		c := Controller{
-			Workload: workloadName("replicaset", set.Namespace, set.Name), Replicas: int(ptr.Deref(set.Spec.Replicas, 1)),
+			Workload: moves.WorkloadName("replicaset", set.Namespace, set.Name), Replicas: int(ptr.Deref(set.Spec.Replicas, 1)),
 			MinReadySeconds: set.Spec.MinReadySeconds, NodeName: set.Spec.Template.Spec.NodeName, MaySurge: true,
 		}
 		if owner := metav1.GetControllerOfNoCopy(set); owner != nil {
-			c.Workload = workloadName(owner.Kind, set.Namespace, owner.Name)
+			c.Workload = moves.WorkloadName(owner.Kind, set.Namespace, owner.Name)
 			c.MaySurge = surges[owner.UID]
 		}
 		all[set.UID] = c
@@ -106,7 +93,7 @@ func controllersOf(deployments []appsv1.Deployment, replicaSets []appsv1.Replica
 	for i := range statefulSets {
 		set := &statefulSets[i]
 		all[set.UID] = Controller{
-			Workload: workloadName("statefulset", set.Namespace, set.Name), Replicas: int(ptr.Deref(set.Spec.Replicas, 1)),
+			Workload: moves.WorkloadName("statefulset", set.Namespace, set.Name), Replicas: int(ptr.Deref(set.Spec.Replicas, 1)),
 			NodeName: set.Spec.Template.Spec.NodeName,
 		}
 	}
@@ -125,54 +112,115 @@ func allowsSurge(strategy appsv1.DeploymentStrategy) bool {
 func (s *Snapshot) controllerOf(pod *corev1.Pod) Controller {
 	owner := metav1.GetControllerOfNoCopy(pod)
 	if owner == nil {
-		return Controller{Workload: workloadName("pod", pod.Namespace, pod.Name)}
+		return Controller{Workload: moves.WorkloadName("pod", pod.Namespace, pod.Name)}
 	}
 	if c, known := s.Controllers[owner.UID]; known {
 		return c
 	}
-	return Controller{Workload: workloadName(owner.Kind, pod.Namespace, owner.Name)}
+	return Controller{Workload: moves.WorkloadName(owner.Kind, pod.Namespace, owner.Name)}
 }
 
-// Readiness is how many pods of a workload are ready.
-type Readiness struct {
-	Namespace string `json:"namespace"`
-	Workload  string `json:"workload"`
-	Ready     int    `json:"ready"`
+// WorkloadOf names a pod's workload: "KIND NAMESPACE/NAME".
+func (s *Snapshot) WorkloadOf(pod *corev1.Pod) string { return s.controllerOf(pod).Workload }
+
+// ReadinessOf returns how ready the workloads of some pods are. It leaves out those without a ready pod, and those that replace no pod.
+func (s *Snapshot) ReadinessOf(pods []*corev1.Pod) (all []moves.Readiness) {
+	for _, pod := range pods {
+		name := s.WorkloadOf(pod)
+		if ready := s.progressOf(name).ready; ready > 0 && isReplaced(pod) {
+			all = merge(all, moves.Readiness{Namespace: pod.Namespace, Workload: name, Ready: ready})
+		}
+	}
+	return all
 }
 
-// progressOf returns how many pods of a workload are ready, not counting a surge, and the most that it can have. unschedulable is the
-// scheduler's message about one of its pods, or empty.
-func (s *Snapshot) progressOf(workload string) (ready, most int, unschedulable string) {
+// merge adds workloads to a list. Of two entries for one workload the higher one counts.
+func merge(list []moves.Readiness, more ...moves.Readiness) []moves.Readiness {
+	for _, r := range more {
+		if i := slices.IndexFunc(list, func(other moves.Readiness) bool { return other.Workload == r.Workload }); i >= 0 {
+			list[i].Ready = max(list[i].Ready, r.Ready)
+		} else {
+			list = append(list, r)
+		}
+	}
+	return list
+}
+
+// progress is the state of a workload.
+type progress struct {
+	// ready does not count a surge, and most is the number of pods that the workload wants.
+	ready, most int
+	// unschedulable is the scheduler's message about one of the pods, and failing the reason why a container of one cannot be created.
+	unschedulable, failing string
+}
+
+// lacks says how a workload falls short of its earlier readiness, or returns "".
+func (p progress) lacks(before moves.Readiness) string {
+	if p.ready >= min(before.Ready, p.most) {
+		return ""
+	}
+	text := fmt.Sprintf("has %d of %d ready pods", p.ready, before.Ready)
+	if why := cmp.Or(p.unschedulable, p.failing); why != "" {
+		text += ": " + why
+	}
+	return text
+}
+
+func (s *Snapshot) progressOf(workload string) (p progress) {
 	known := false
 	for _, c := range s.Controllers {
 		if c.Workload == workload {
 			known = true
-			most += c.Replicas
+			p.most += c.Replicas
 		}
 	}
 	for i := range s.Pods {
 		pod := &s.Pods[i]
-		if !placement.Active(pod) || s.controllerOf(pod).Workload != workload {
+		if !placement.Active(pod) || s.WorkloadOf(pod) != workload {
 			continue
 		}
 		if !known {
-			most++
+			p.most++
 		}
 		if placement.Ready(pod) {
-			ready++
+			p.ready++
 		}
-		if message := whyUnschedulable(pod); message != "" {
-			unschedulable = message
-		}
+		p.unschedulable = cmp.Or(p.unschedulable, whyUnschedulable(pod))
+		p.failing = cmp.Or(p.failing, whyNotCreated(pod))
 	}
-	return min(ready, most), most, unschedulable
+	p.ready = min(p.ready, p.most)
+	return p
 }
 
-func whyUnschedulable(pod *corev1.Pod) string {
-	if c := placement.PodCondition(pod, corev1.PodScheduled); pod.Spec.NodeName == "" && c != nil && c.Reason == corev1.PodReasonUnschedulable {
-		return c.Message
+// creationErrors are the kubelet's reasons for a container that cannot be created.
+var creationErrors = []string{
+	"ErrImageNeverPull", "ErrImagePull", "ImagePullBackOff", "InvalidImageName", "CreateContainerConfigError", "CreateContainerError",
+}
+
+func whyNotCreated(pod *corev1.Pod) string {
+	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+		if w := c.State.Waiting; w != nil && slices.Contains(creationErrors, w.Reason) {
+			return fmt.Sprintf("%s on %s: %s", w.Reason, pod.Spec.NodeName, w.Message)
+		}
 	}
 	return ""
+}
+
+// HasStarted reports whether a container of a pod is known to have run.
+func HasStarted(pod *corev1.Pod) bool {
+	return slices.ContainsFunc(slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses), func(c corev1.ContainerStatus) bool {
+		return c.State.Running != nil || c.State.Terminated != nil || c.LastTerminationState.Terminated != nil
+	})
+}
+
+// whyUnschedulable returns "" also for a pod that has a nominated node: preemption, or the copying of its volumes, is under way.
+func whyUnschedulable(pod *corev1.Pod) string {
+	c := placement.PodCondition(pod, corev1.PodScheduled)
+	if pod.Spec.NodeName != "" || pod.Status.NominatedNodeName != "" || c == nil || c.Reason != corev1.PodReasonUnschedulable {
+		return ""
+	}
+	message, _, _ := strings.Cut(c.Message, " preemption: ")
+	return strings.TrimSuffix(message, ".")
 }
 
 // BelongsToNode reports whether a pod runs on its node for that node's sake: it is static, or of a DaemonSet.

@@ -125,7 +125,7 @@ func (m Pods) replace(ctx context.Context, pods []*corev1.Pod) (surges []*surge,
 				continue
 			}
 			if snapshots[g.namespace] == nil {
-				s, err := readWorkloads(ctx, m.Client, g.namespace)
+				s, err := ReadWorkloads(ctx, m.Client, g.namespace)
 				if err != nil {
 					return retry(err)
 				}
@@ -148,7 +148,7 @@ func (m Pods) findSurges(ctx context.Context, pods []*corev1.Pod) ([]*surge, err
 		s := snapshots[pod.Namespace]
 		if s == nil {
 			var err error
-			if s, err = readWorkloads(ctx, m.Client, pod.Namespace); err != nil {
+			if s, err = ReadWorkloads(ctx, m.Client, pod.Namespace); err != nil {
 				return nil, err
 			}
 			snapshots[pod.Namespace] = s
@@ -158,7 +158,7 @@ func (m Pods) findSurges(ctx context.Context, pods []*corev1.Pod) ([]*surge, err
 		}
 		if surges[owner.UID] == nil {
 			g := &surge{set: owner.UID, namespace: pod.Namespace, workload: s.controllerOf(pod).Workload}
-			g.ready, _, _ = s.progressOf(g.workload)
+			g.ready = s.progressOf(g.workload).ready
 			surges[owner.UID] = g
 		}
 		surges[owner.UID].pods = append(surges[owner.UID].pods, pod)

@@ -60,7 +60,7 @@ func (d Departure) startSuccessors(ctx context.Context, serving *Serving, progre
 		return nil // a guest may neither read workloads nor annotate pods
 	}
 	pods, _ := serving.Node.Pods()
-	mover := evacuate.Pods{Client: serving.Client, Node: d.Self.Name, Timeout: successorTimeout, Progress: progress}
+	mover := evacuate.Pods{Client: serving.Client, Timeout: successorTimeout, Progress: progress}
 	return mover.ReplaceStateless(ctx, slices.DeleteFunc(slices.Clone(pods), d.staysOnDrain))
 }
 

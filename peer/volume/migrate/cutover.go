@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -14,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/util/retry"
 
+	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
-	"shoal/peer/volume/reclaim"
 	"shoal/placement"
 	"shoal/runtime/filetree"
 )
@@ -27,67 +26,54 @@ var conflictRetries = wait.Backoff{Steps: 20, Duration: 10 * time.Millisecond, F
 
 var errStale = errors.New("the claim or its files have changed since they were copied")
 
-// complete binds the claim to the verified copy, and releases the source.
-func (m Migrator) complete(ctx context.Context, j *journal) error {
-	name := j.Claim.Namespace + "/" + j.Claim.Name
-	var err error
-	if j.Phase == switching {
-		m.say("The copy is verified. Switching the claim.")
-		err = m.switchClaim(ctx, j)
-	}
-	if errors.Is(err, errStale) {
-		if err = m.rollBack(ctx, j); err == nil {
-			return fmt.Errorf("%w, so the migration was rolled back; the claim keeps its volume", errStale)
+var errNoSource = errors.New("the source cannot be read")
+
+// switchClaims binds all claims of a set to their verified copies. They stay held.
+func (m Migrator) switchClaims(ctx context.Context, s set) error {
+	for _, j := range s {
+		if err := m.checkUnchanged(ctx, j); err != nil {
+			return err
 		}
 	}
-	policy := j.SourcePolicy
-	if j.KeepSource {
-		policy = corev1.PersistentVolumeReclaimRetain
+	for _, j := range s {
+		if err := m.bind(ctx, j, j.NewClaim); err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		err = ignoreNotFound(m.setPolicy(ctx, j.Source.Volume, policy))
+	for _, j := range s {
+		if len(j.Workloads) > 0 { // this also finds a target that has died, while moving back is still safe
+			var target filetree.Summary
+			if err := m.ask(ctx, j.Target, filetree.OpSummarize, &target); err != nil {
+				return err
+			}
+			j.TargetFingerprint = target.Fingerprint
+		}
 	}
-	if err == nil {
-		err = m.updateTarget(ctx, j, switched, func(pv *corev1.PersistentVolume) {
-			pv.Spec.PersistentVolumeReclaimPolicy = j.TargetPolicy
-			removeJournal(pv)
-		})
-	}
-	if err != nil {
-		return fmt.Errorf("%w; no data is lost: run the command again to complete the migration, or with --abort to roll it back", err)
-	}
-	if policy == corev1.PersistentVolumeReclaimRetain {
-		m.say("The old volume %s is retained.", j.Source.Volume)
-	}
-	if class := *j.NewClaim.Spec.StorageClassName; class != *j.Claim.Spec.StorageClassName {
-		m.say("Set storageClassName: %s in the manifest or chart that defines the claim.", class)
-	}
-	m.say("Claim %s is migrated to volume %s on %s.", name, j.Target.Volume, j.Target.Node)
-	return nil
+	return m.save(ctx, s, moves.Switched)
 }
 
-func (m Migrator) switchClaim(ctx context.Context, j *journal) error {
+// checkUnchanged locks a claim that still has its source, and makes sure that the copy is current.
+func (m Migrator) checkUnchanged(ctx context.Context, j *journal) error {
 	claim, err := m.claim(ctx, j)
-	if err != nil {
+	if err != nil || claim != nil && claim.Spec.VolumeName == j.Target.Volume {
 		return err
 	}
-	if claim == nil || claim.Spec.VolumeName != j.Target.Volume {
-		if err := m.lockClaim(ctx, j); err != nil {
-			return err
-		}
-		// No new pod can use the claim now. One may have come and gone since the copy began.
-		var now filetree.Summary
-		if err := m.askSource(ctx, j, &now); err != nil {
-			return err
-		}
-		if now.Fingerprint != j.Fingerprint {
-			return errStale
-		}
-	}
-	if err := m.bind(ctx, j, j.NewClaim, switching); err != nil {
+	if err := m.lockClaim(ctx, j); err != nil {
 		return err
 	}
-	return m.advance(ctx, j, switching, switched)
+	// A pod with a nodeName, or one that a leader of version 0.5 has scheduled, may have come and gone despite the hold.
+	var now filetree.Summary
+	if err := m.askSource(ctx, j, &now); err != nil {
+		if _, missing := m.reachableNode(ctx, j.Source.Node); apierrors.IsNotFound(missing) { // the user has given that host up
+			j.KeepSource = true
+			return nil
+		}
+		return fmt.Errorf("%w: %w", errNoSource, err)
+	}
+	if now.Fingerprint != j.Fingerprint {
+		return errStale
+	}
+	return nil
 }
 
 // askSource summarizes the source on a node that has it now: the replicas of a volume may have moved since the migration began.
@@ -100,7 +86,8 @@ func (m Migrator) askSource(ctx context.Context, j *journal, summary *filetree.S
 	if err != nil {
 		return err
 	}
-	return m.ask(ctx, Location{Node: node, Volume: source.Name}, filetree.OpSummarize, summary)
+	j.Source.Node = node
+	return m.ask(ctx, j.Source, filetree.OpSummarize, summary)
 }
 
 // claim returns nil if the claim does not exist.
@@ -121,7 +108,7 @@ func (m Migrator) lockClaim(ctx context.Context, j *journal) error {
 		if err != nil || claim == nil || claim.UID != j.ClaimUID || claim.DeletionTimestamp != nil {
 			return err
 		}
-		if err := m.checkUnused(ctx, claim); err != nil {
+		if err := m.checkStopped(ctx, set{j}); err != nil {
 			return err
 		}
 		if !claim.Spec.Resources.Requests.Storage().Equal(*j.Claim.Spec.Resources.Requests.Storage()) {
@@ -137,7 +124,7 @@ func (m Migrator) lockClaim(ctx context.Context, j *journal) error {
 			return err
 		}
 		// A rollback that begins after this check removes the finalizer first, and so fails the precondition.
-		if err := m.advance(ctx, j, switching, switching); err != nil {
+		if err := m.checkPhase(ctx, j); err != nil {
 			return err
 		}
 		return claims.Delete(ctx, claim.Name, *metav1.NewRVDeletionPrecondition(claim.ResourceVersion))
@@ -145,15 +132,18 @@ func (m Migrator) lockClaim(ctx context.Context, j *journal) error {
 	if err != nil {
 		return err
 	}
-	return m.checkUnused(ctx, j.Claim)
+	return m.checkStopped(ctx, set{j})
 }
 
-// bind makes sure that the claim exists and is bound to the volume that a manifest names. It lets a terminating claim go first.
-func (m Migrator) bind(ctx context.Context, j *journal, manifest *corev1.PersistentVolumeClaim, in phase) error {
+// bind makes sure that the claim exists and is bound to the volume that a manifest names. It lets a terminating claim go first. A claim that
+// bind creates is held.
+func (m Migrator) bind(ctx context.Context, j *journal, manifest *corev1.PersistentVolumeClaim) error {
+	manifest = manifest.DeepCopy()
+	metav1.SetMetaDataAnnotation(&manifest.ObjectMeta, moves.Hold, "true")
 	ctx, cancel := context.WithTimeout(ctx, bindTimeout)
 	defer cancel()
 	for {
-		waitingFor, err := m.bindStep(ctx, j, manifest, in)
+		waitingFor, err := m.bindStep(ctx, j, manifest)
 		if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || apierrors.IsForbidden(err) { // a quota counts the old claim a little longer
 			waitingFor, err = err.Error(), nil
 		}
@@ -167,14 +157,14 @@ func (m Migrator) bind(ctx context.Context, j *journal, manifest *corev1.Persist
 }
 
 // bindStep takes the next step of bind, and returns what it waits for.
-func (m Migrator) bindStep(ctx context.Context, j *journal, manifest *corev1.PersistentVolumeClaim, in phase) (waitingFor string, err error) {
+func (m Migrator) bindStep(ctx context.Context, j *journal, manifest *corev1.PersistentVolumeClaim) (waitingFor string, err error) {
 	claims, volume := m.Client.CoreV1().PersistentVolumeClaims(manifest.Namespace), manifest.Spec.VolumeName
 	claim, err := m.claim(ctx, j)
 	switch {
 	case err != nil:
 		return "", err
 	case claim == nil:
-		if err := m.advance(ctx, j, in, in); err != nil {
+		if err := m.checkPhase(ctx, j); err != nil {
 			return "", err
 		}
 		available, err := m.reserve(ctx, volume, manifest)
@@ -188,6 +178,8 @@ func (m Migrator) bindStep(ctx context.Context, j *journal, manifest *corev1.Per
 		return "the old claim is still terminating", ignoreNotFound(err)
 	case claim.DeletionTimestamp != nil:
 		return "the old claim is still terminating, because of a pod or a finalizer", m.dropProtection(ctx, j, claim)
+	case j.Phase == moves.Aborting && claim.Spec.VolumeName == j.Target.Volume:
+		return "the claim still has the new volume", claims.Delete(ctx, claim.Name, *metav1.NewRVDeletionPrecondition(claim.ResourceVersion))
 	case claim.Spec.VolumeName != volume:
 		return "", fmt.Errorf("claim %s/%s was re-created with another volume: stop its workload and delete it", claim.Namespace, claim.Name)
 	case claim.Status.Phase != corev1.ClaimBound:
@@ -197,10 +189,10 @@ func (m Migrator) bindStep(ctx context.Context, j *journal, manifest *corev1.Per
 	}
 }
 
-// dropProtection lets the original claim go if only finished pods hold it. Kubernetes would keep it until those pods are deleted, and their exit
+// dropProtection lets the replaced claim go if only finished pods hold it. Kubernetes would keep it until those pods are deleted, and their exit
 // codes with them. As there, a pod without a node does not count: it cannot start with a terminating claim.
 func (m Migrator) dropProtection(ctx context.Context, j *journal, claim *corev1.PersistentVolumeClaim) error {
-	if claim.UID != j.ClaimUID || !slices.Contains(claim.Finalizers, claimProtection) {
+	if claim.UID != j.ClaimUID && claim.Spec.VolumeName != j.Target.Volume || !slices.Contains(claim.Finalizers, claimProtection) {
 		return nil
 	}
 	pods, err := m.Client.CoreV1().Pods(claim.Namespace).List(ctx, metav1.ListOptions{})
@@ -232,38 +224,6 @@ func (m Migrator) reserve(ctx context.Context, volume string, claim *corev1.Pers
 
 func (m Migrator) setPolicy(ctx context.Context, volume string, policy corev1.PersistentVolumeReclaimPolicy) error {
 	return m.updateVolume(ctx, volume, func(pv *corev1.PersistentVolume) error { pv.Spec.PersistentVolumeReclaimPolicy = policy; return nil })
-}
-
-// rollBack leaves the claim bound to its source, and discards the target. It refuses once pods may have written to the target.
-func (m Migrator) rollBack(ctx context.Context, j *journal) error {
-	if j.Phase != copying {
-		claim, err := m.claim(ctx, j)
-		if err != nil {
-			return err
-		}
-		if j.Phase == switched || claim != nil && claim.Spec.VolumeName == j.Target.Volume {
-			return errors.New("the claim already has its new volume, so the migration cannot be rolled back: run the command without --abort")
-		}
-		if err := m.advance(ctx, j, j.Phase, aborting); err != nil {
-			return err
-		}
-		if err := m.bind(ctx, j, j.Claim, aborting); err != nil {
-			return fmt.Errorf("%w; no data is lost: run the command again with --abort", err)
-		}
-		if err := m.setPolicy(ctx, j.Source.Volume, j.SourcePolicy); err != nil {
-			return err
-		}
-	}
-	if j.LocalTarget { // a node deletes only the volumes whose directory it has
-		brief, cancel := context.WithTimeout(ctx, 3*time.Second)
-		_ = m.Files(brief, j.Target, opCreate, nil, io.Discard) // an unreachable node must not prevent the rollback
-		cancel()
-	}
-	return ignoreNotFound(m.updateTarget(ctx, j, j.Phase, func(pv *corev1.PersistentVolume) {
-		pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: j.Claim.Namespace, Name: j.Claim.Name, UID: reclaim.Discarded}
-		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
-		removeJournal(pv)
-	}))
 }
 
 func ignoreNotFound(err error) error {

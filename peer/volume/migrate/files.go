@@ -20,6 +20,7 @@ import (
 
 	"shoal/internal/diskspace"
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/moves"
 	"shoal/peer/transport"
 	"shoal/peer/volume/agent"
 	"shoal/runtime/containerd/embedded"
@@ -88,7 +89,7 @@ func (f *Files) local(ctx context.Context, r request, in io.Reader, out io.Write
 	if err != nil {
 		return err
 	}
-	if j := journalOf(pv); r.Op == filetree.OpReceive && (j == nil || j.Phase != copying) {
+	if j := journalOf(pv); r.Op == filetree.OpReceive && (j == nil || j.Phase != moves.Copying) {
 		return errors.New("it is not the target of a migration")
 	}
 	run := func(dir string) error { return f.runTree(ctx, r.Op, dir, in, out) }

@@ -1,10 +1,13 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
@@ -13,27 +16,22 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/moves"
+	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/evacuate"
+	"shoal/placement"
 )
 
 // marker labels the target volume of an unfinished migration. It is also the annotation with the journal, and the finalizer of the old claim.
 const marker = localvolume.MigrationLabel
 
-// phase is how far a migration has come. It changes by compare-and-swap, so two commands cannot both roll back and complete one migration.
-type phase string
-
-const (
-	copying   phase = "Copying"   // the claim is untouched
-	switching phase = "Switching" // the copy is verified, and the claim is being re-created
-	switched  phase = "Switched"  // the claim is bound to the target
-	aborting  phase = "Aborting"  // the claim is getting its source back
-)
-
-// journal is all that is needed to complete a migration or to roll it back.
+// journal is all that is needed to complete the migration of a claim or to roll it back. Its phase changes by compare-and-swap, so two commands
+// cannot do both. [moves.Migration] reads a part of it.
 type journal struct {
-	Phase       phase    `json:"phase"`
-	Source      Location `json:"source"`
-	Target      Location `json:"target"`
-	LocalTarget bool     `json:"localTarget,omitempty"`
+	Phase       moves.Phase `json:"phase"`
+	Source      Location    `json:"source"`
+	Target      Location    `json:"target"`
+	LocalTarget bool        `json:"localTarget,omitempty"`
 	// Fingerprint is that of the source before the copy began.
 	Fingerprint string `json:"fingerprint"`
 	// The volumes get these reclaim policies at the end. Until then both are retained.
@@ -44,6 +42,75 @@ type journal struct {
 	Claim    *corev1.PersistentVolumeClaim `json:"claim"`
 	NewClaim *corev1.PersistentVolumeClaim `json:"newClaim"`
 	ClaimUID types.UID                     `json:"claimUID"`
+
+	// Version 0.5 wrote none of the following.
+
+	// Set identifies the claims that move together, of which there are SetSize.
+	Set     string    `json:"set,omitempty"`
+	SetSize int       `json:"setSize,omitempty"`
+	Since   time.Time `json:"since,omitzero"`
+	// Workloads must be as ready as before, and then the sources are released.
+	Workloads []moves.Readiness `json:"workloads,omitempty"`
+	// TargetFingerprint is that of the target before a pod could use it.
+	TargetFingerprint string `json:"targetFingerprint,omitempty"`
+	// Final says that a container may have run on a target of the set, which therefore does not move back.
+	Final bool `json:"final,omitempty"`
+	// KeepTarget makes a rollback retain the targets of the set, because one has changed or a source is unreachable.
+	KeepTarget bool `json:"keepTarget,omitempty"`
+}
+
+func (j *journal) claimKey() string { return j.Claim.Namespace + "/" + j.Claim.Name }
+
+// set is the journals of the claims that move together. No single write changes them all, so each decision holds as soon as one journal has it,
+// and is in all journals before one is removed.
+type set []*journal
+
+func setOf(plans []*plan) (s set) {
+	for _, p := range plans {
+		s = append(s, p.journal)
+	}
+	return s
+}
+
+func (s set) id() string { return cmp.Or(s[0].Set, s[0].Target.Volume) }
+
+func (s set) namespace() string { return s[0].Claim.Namespace }
+
+// String names the claims.
+func (s set) String() string {
+	var names []string
+	for _, j := range s {
+		names = append(names, j.claimKey())
+	}
+	return "claim " + strings.Join(names, ", ")
+}
+
+func (s set) has(c adminapi.ClaimTarget) bool {
+	return slices.ContainsFunc(s, func(j *journal) bool { return j.claimKey() == c.Claim })
+}
+
+func (s set) isUsedBy(pod *corev1.Pod) bool {
+	return pod.Namespace == s.namespace() && !placement.Finished(pod) && slices.ContainsFunc(s, func(j *journal) bool { return Uses(pod, j.Claim.Name) })
+}
+
+// hasRunOnTarget reports whether a container of a pod has run since the switch. A short Job may have finished already.
+func (s set) hasRunOnTarget(pod *corev1.Pod) bool {
+	earlier := placement.Finished(pod) && (pod.Status.StartTime == nil || pod.Status.StartTime.Time.Before(s[0].Since.Add(-clockSlack)))
+	return !earlier && evacuate.HasStarted(pod) && slices.ContainsFunc(s, func(j *journal) bool { return Uses(pod, j.Claim.Name) })
+}
+
+// clockSlack allows for another node's clock, and for the API's whole seconds.
+const clockSlack = 2 * time.Second
+
+// allIn reports whether each journal is in one of the phases.
+func (s set) allIn(phases ...moves.Phase) bool {
+	return !slices.ContainsFunc(s, func(j *journal) bool { return !slices.Contains(phases, j.Phase) })
+}
+
+func (s set) isVerified() bool { return s.allIn(moves.Switching, moves.Switched) }
+
+func (s set) isFinal() bool {
+	return slices.ContainsFunc(s, func(j *journal) bool { return j.Final || len(j.Workloads) == 0 })
 }
 
 func (j *journal) writeTo(pv *corev1.PersistentVolume) {
@@ -66,53 +133,51 @@ func journalOf(pv *corev1.PersistentVolume) *journal {
 	return j
 }
 
-// Unfinished returns the claims whose migration is running or was interrupted, as NAMESPACE/NAME.
-func (m Migrator) Unfinished(ctx context.Context) (claims []string, err error) {
-	all, err := m.journals(ctx)
-	for _, j := range all {
-		claims = append(claims, j.Claim.Namespace+"/"+j.Claim.Name)
-	}
-	slices.Sort(claims)
-	return slices.Compact(claims), err
-}
-
-// findJournals returns the unfinished migrations of a claim.
-func (m Migrator) findJournals(ctx context.Context, namespace, name string) ([]*journal, error) {
-	all, err := m.journals(ctx)
-	return slices.DeleteFunc(all, func(j *journal) bool { return j.Claim.Namespace != namespace || j.Claim.Name != name }), err
-}
-
-func (m Migrator) journals(ctx context.Context) (found []*journal, err error) {
+// sets returns all unfinished migrations.
+func (m Migrator) sets(ctx context.Context) (found []set, err error) {
 	list, err := m.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{LabelSelector: marker})
 	if err != nil {
 		return nil, err
 	}
 	for i := range list.Items {
-		if j := journalOf(&list.Items[i]); j != nil {
-			found = append(found, j)
+		j := journalOf(&list.Items[i])
+		if j == nil {
+			continue
+		}
+		if at := slices.IndexFunc(found, func(s set) bool { return s.id() == j.Set }); at >= 0 {
+			found[at] = append(found[at], j)
+		} else {
+			found = append(found, set{j})
 		}
 	}
 	return found, nil
 }
 
-// advance changes the phase, unless another command has. With from equal to to it only checks the phase.
-func (m Migrator) advance(ctx context.Context, j *journal, from, to phase) error {
-	err := m.updateTarget(ctx, j, from, func(pv *corev1.PersistentVolume) {
-		if next := *j; from != to {
-			next.Phase = to
-			next.writeTo(pv)
+// save writes the journals of a set in a phase, unless another command has changed their phase.
+func (m Migrator) save(ctx context.Context, s set, phase moves.Phase) error {
+	for _, j := range s {
+		next := *j
+		if j.Phase != phase {
+			next.Phase = phase
+			next.Since = time.Now()
 		}
-	})
-	if err == nil {
-		j.Phase = to
+		if err := m.updateTarget(ctx, j, next.writeTo); err != nil {
+			return err
+		}
+		*j = next
 	}
-	return err
+	return nil
 }
 
-// updateTarget changes the target volume if the migration is still in a phase.
-func (m Migrator) updateTarget(ctx context.Context, j *journal, in phase, change func(*corev1.PersistentVolume)) error {
+// checkPhase fails if another command has changed a journal's phase.
+func (m Migrator) checkPhase(ctx context.Context, j *journal) error {
+	return m.updateTarget(ctx, j, func(*corev1.PersistentVolume) {})
+}
+
+// updateTarget changes the target volume if the migration is still in the journal's phase.
+func (m Migrator) updateTarget(ctx context.Context, j *journal, change func(*corev1.PersistentVolume)) error {
 	return m.updateVolume(ctx, j.Target.Volume, func(pv *corev1.PersistentVolume) error {
-		if now := journalOf(pv); now == nil || now.Phase != in {
+		if now := journalOf(pv); now == nil || now.Phase != j.Phase {
 			return fmt.Errorf("another command has changed the migration to volume %s", pv.Name)
 		}
 		change(pv)

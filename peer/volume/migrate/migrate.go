@@ -1,12 +1,13 @@
-// Package migrate moves the files of a claim to a new volume: between the local and the replicated storage class, or to another node.
+// Package migrate moves the files of claims to new volumes: between the local and the replicated storage class, or to another node. It is the
+// only mover, and the claims of one request move as a set.
 //
-//	plan      check the request, the target and the free space; change nothing
-//	copy      create the target volume, copy the files, compare the checksums of both trees
-//	switch    re-create the claim, bound to the target: its class and its volume are immutable
-//	release   give the source volume its reclaim policy back
+//	check     the request, the free space for all claims, the scheduler's answer for their pods, and the images; change nothing
+//	copy      create the targets, hold the claims, stop their pods, copy the files, compare the checksums of both trees
+//	switch    re-create each claim, bound to its target: its class and its volume are immutable. Then lift all holds
+//	release   once the pods are ready, give the sources their reclaim policies back
 //
-// The source is only read, and is retained until the claim is bound to the verified copy. The state of a migration is a journal in an annotation
-// of the target's PersistentVolume, so any peer can resume or abort a migration that was interrupted.
+// The sources are only read. Until a container has run on the targets, a failure binds all claims to their sources again. The state of each
+// claim is a journal in an annotation of its target, so the meta leader continues a migration whose peer has died: see [Migrator.Resume].
 //
 // [Migrator.Export], [Migrator.Import] and [Migrator.Reset] reach the files of a claim in the same way, and keep its volume.
 package migrate
@@ -18,35 +19,22 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/kubernetes"
 
-	"shoal/internal/sleep"
+	"shoal/internal/rules/moves"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/state/records"
 	"shoal/placement/replvol"
 	"shoal/runtime/filetree"
 )
 
 // Request describes a migration.
-type Request struct {
-	// Claim is NAMESPACE/NAME.
-	Claim string
-	// Class, Node and Size describe the target. By default they are those of the source.
-	Class, Node, Size string
-	// KeepSource retains the source volume afterwards, whatever its reclaim policy was.
-	KeepSource bool
-	// Abort rolls an interrupted migration back.
-	Abort bool
-	// DryRun only reports what would happen.
-	DryRun bool
-	// InUse lets a dry run pass although pods use the claim. The size of the files is then checked only for a local source.
-	InUse bool
-}
+type Request = adminapi.VolumeMigration
 
 // Migrator runs migrations.
 type Migrator struct {
@@ -55,7 +43,10 @@ type Migrator struct {
 	Volumes *records.Volumes
 	Alive   func(*replvol.Member) bool
 	// Files runs an operation on the files of a PersistentVolume on a node. See [Files.Do].
-	Files    func(ctx context.Context, at Location, op filetree.Operation, in io.Reader, out io.Writer) error
+	Files func(ctx context.Context, at Location, op filetree.Operation, in io.Reader, out io.Writer) error
+	Pulls adminapi.PullCalls
+	// Grace is that of [evacuate.Pods].
+	Grace    time.Duration
 	Progress func(string)
 	// Self is this peer's node, and Invited returns the namespaces that may use guests. Only an import into a new claim needs them.
 	Self    string
@@ -70,140 +61,114 @@ type Location struct {
 	Path string `json:"path,omitempty"`
 }
 
-// Run migrates a claim. If an earlier migration of the claim was interrupted after its copy was verified, Run completes that one instead.
+// Run migrates claims. It first completes an unfinished migration of one of them whose copies are verified, and rolls any other back. If ctx ends
+// before the copies are verified, Run rolls back; afterwards it goes on.
 func (m Migrator) Run(ctx context.Context, request Request) error {
-	namespace, name, _ := strings.Cut(request.Claim, "/")
-	if namespace == "" || name == "" {
-		return fmt.Errorf("%q is not a claim: use NAMESPACE/CLAIM", request.Claim)
+	if len(request.Claims) == 0 {
+		request.Claims = []adminapi.ClaimTarget{request.ClaimTarget}
 	}
-	if request.InUse && !request.DryRun {
-		return errors.New("a claim that pods use cannot be migrated")
+	namespace, err := validate(request)
+	switch {
+	case err != nil:
+		return err
+	case request.DryRun:
+		return m.run(ctx, ctx, request)
 	}
-	earlier, err := m.findJournals(ctx, namespace, name)
+	return m.exclusively(ctx, namespace, func(locked context.Context) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(locked, cancel)()
+		return m.run(ctx, locked, request)
+	})
+}
+
+// validate returns the namespace of a request's claims. Only a dry run may span several.
+func validate(request Request) (namespace string, err error) {
+	seen := map[string]bool{}
+	for _, c := range request.Claims {
+		switch own, name, _ := strings.Cut(c.Claim, "/"); {
+		case own == "" || name == "" || len(validation.IsDNS1123Label(own)) > 0:
+			return "", fmt.Errorf("%q is not a claim: use NAMESPACE/CLAIM", c.Claim)
+		case seen[c.Claim]:
+			return "", fmt.Errorf("claim %s is named twice", c.Claim)
+		case namespace != "" && own != namespace && !request.InUse:
+			return "", errors.New("claims that move together must be in one namespace")
+		default:
+			namespace = own
+			seen[c.Claim] = true
+		}
+	}
+	switch {
+	case request.InUse && !request.DryRun:
+		return "", errors.New("a claim that pods use cannot be migrated")
+	case request.Restart != nil && request.Restart.Timeout <= 0:
+		return "", fmt.Errorf("the timeout %s is not a positive duration", request.Restart.Timeout)
+	}
+	return namespace, nil
+}
+
+// run takes the steps that a client may interrupt under ctx, and the others under locked.
+func (m Migrator) run(ctx, locked context.Context, request Request) error {
+	earlier, err := m.sets(ctx)
 	if err != nil {
 		return err
 	}
-	if request.Abort && len(earlier) == 0 {
-		return fmt.Errorf("claim %s has no unfinished migration", request.Claim)
+	earlier = slices.DeleteFunc(earlier, func(s set) bool { return !slices.ContainsFunc(request.Claims, s.has) })
+	if request.Claims, err = m.settle(locked, earlier, request); err != nil || request.Abort {
+		return err
 	}
-	for _, j := range earlier {
-		resume := !request.Abort && (j.Phase == switching || j.Phase == switched)
-		switch {
-		case request.DryRun && resume:
-			m.say("An interrupted migration to volume %s on %s has a verified copy. It would be completed.", j.Target.Volume, j.Target.Node)
-			return nil
-		case request.DryRun:
-			m.say("An interrupted migration to volume %s on %s is rolled back.", j.Target.Volume, j.Target.Node)
-		case resume:
-			m.say("Resuming the interrupted migration to volume %s on %s.", j.Target.Volume, j.Target.Node)
-			j.KeepSource = j.KeepSource || request.KeepSource
-			return m.complete(ctx, j)
-		default:
-			if err := m.rollBack(ctx, j); err != nil {
-				return err
-			}
-			m.say("Rolled the interrupted migration back: claim %s keeps volume %s.", request.Claim, j.Source.Volume)
-		}
+	var interrupted []moves.Readiness // their pods may not have started again yet
+	for _, s := range earlier {
+		interrupted = append(interrupted, s[0].Workloads...)
 	}
-	if request.Abort {
-		return nil
-	}
-	p, err := m.plan(ctx, namespace, name, request)
+	plans, err := m.check(ctx, request, interrupted)
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
-	m.say("Claim %s: %d files (%s) move from class %s on %s to class %s on %s.", request.Claim, p.files.Files, replvol.Bytes(p.files.Bytes),
-		p.sourceClass, p.Source.Node, p.volume.Spec.StorageClassName, p.Target.Node)
-	if request.DryRun {
+	if request.DryRun || len(plans) == 0 {
 		return nil
 	}
-	if err := m.copy(ctx, p); err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-		defer cancel()
-		_ = m.rollBack(cleanup, p.journal) // or the next run does
-		return fmt.Errorf("%w; the claim and its volume are unchanged", err)
+	if err := m.copy(ctx, plans, request.Restart); err != nil {
+		return m.fail(locked, setOf(plans), err, unobserved)
 	}
-	return m.complete(ctx, p.journal)
+	return m.complete(locked, setOf(plans), request.Restart)
+}
+
+// settle ends the unfinished migrations of a request's claims, and returns the claims that still have to move.
+func (m Migrator) settle(ctx context.Context, earlier []set, request Request) (left []adminapi.ClaimTarget, err error) {
+	left = slices.Clone(request.Claims)
+	if request.Abort && len(earlier) == 0 {
+		return nil, fmt.Errorf("claim %s has no unfinished migration", left[0].Claim)
+	}
+	for _, s := range earlier {
+		resume := !request.Abort && s.isVerified()
+		if resume {
+			left = slices.DeleteFunc(left, s.has)
+		}
+		switch {
+		case request.DryRun && resume:
+			m.say("An interrupted migration of %s to %s has a verified copy. It would be completed.", s, s[0].Target.Node)
+		case request.DryRun:
+			m.say("An interrupted migration of %s to %s is rolled back.", s, s[0].Target.Node)
+		case resume:
+			m.say("Resuming the interrupted migration of %s to %s.", s, s[0].Target.Node)
+			for _, j := range s {
+				j.KeepSource = j.KeepSource || request.KeepSource
+			}
+			err = m.complete(ctx, s, request.Restart)
+		default:
+			if err = m.rollBack(ctx, s, ordered); err == nil {
+				m.say("Rolled the interrupted migration of %s back.", s)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return left, nil
 }
 
 func (m Migrator) say(format string, values ...any) { m.Progress(fmt.Sprintf(format, values...)) }
-
-// progressInterval is how often a copy reports its progress.
-const progressInterval = 10 * time.Second
-
-// copy creates the target volume and fills it with a verified copy.
-func (m Migrator) copy(ctx context.Context, p *plan) error {
-	if err := m.createTarget(ctx, p); err != nil {
-		return err
-	}
-	m.say("Copying to volume %s.", p.Target.Volume)
-	if err := m.transfer(ctx, p); err != nil {
-		return err
-	}
-	if p.files.Files == 1 { // only the root, whose mode the driver may change while a replicated volume is empty
-		return m.advance(ctx, p.journal, copying, switching)
-	}
-	m.say("Verifying the copy.")
-	var source, target bytes.Buffer
-	both, reading := errgroup.WithContext(ctx)
-	both.Go(func() error { return m.Files(reading, p.Source, filetree.OpDigest, nil, &source) })
-	both.Go(func() error { return m.Files(reading, p.Target, filetree.OpDigest, nil, &target) })
-	if err := both.Wait(); err != nil {
-		return err
-	}
-	if source.Len() == 0 || source.String() != target.String() {
-		return errors.New("the copy differs from the source: either a pod wrote to the claim meanwhile, or the target's disk is faulty")
-	}
-	return m.advance(ctx, p.journal, copying, switching)
-}
-
-func (m Migrator) createTarget(ctx context.Context, p *plan) error {
-	p.writeTo(p.volume)
-	if _, err := m.Client.CoreV1().PersistentVolumes().Create(ctx, p.volume, metav1.CreateOptions{}); err != nil {
-		return err
-	}
-	if p.LocalTarget {
-		return m.Files(ctx, p.Target, opCreate, nil, io.Discard)
-	}
-	_, err := m.Volumes.Write(ctx, *p.record) // after its PersistentVolume, or the controller collects it
-	return err
-}
-
-func (m Migrator) transfer(ctx context.Context, p *plan) error {
-	from, to := io.Pipe()
-	counted := &countingWriter{to: to}
-	both, ctx := errgroup.WithContext(ctx)
-	// The first error ends the other side, whose own error would hide the cause.
-	defer context.AfterFunc(ctx, func() { _ = from.Close() })()
-	var reporter errgroup.Group
-	reporter.Go(func() error {
-		for sleep.For(ctx, progressInterval) == nil {
-			m.say("Copied %s of %s.", replvol.Bytes(counted.bytes.Load()), replvol.Bytes(p.files.Bytes))
-		}
-		return nil
-	})
-	both.Go(func() error {
-		err := m.Files(ctx, p.Source, filetree.OpSend, nil, counted)
-		if err == nil {
-			_ = to.Close()
-		}
-		return err
-	})
-	both.Go(func() error { return m.Files(ctx, p.Target, filetree.OpReceive, from, io.Discard) })
-	err := errors.Join(both.Wait(), reporter.Wait())
-	_ = from.Close()
-	return err
-}
-
-type countingWriter struct {
-	to    io.Writer
-	bytes atomic.Int64
-}
-
-func (w *countingWriter) Write(p []byte) (int, error) {
-	w.bytes.Add(int64(len(p)))
-	return w.to.Write(p)
-}
 
 // ask runs an operation that answers in JSON.
 func (m Migrator) ask(ctx context.Context, at Location, op filetree.Operation, answer any) error {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -19,7 +20,9 @@ import (
 
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/moves"
 	"shoal/peer/node"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/agent"
 	"shoal/peer/volume/controller"
 	"shoal/peer/volume/reclaim"
@@ -35,7 +38,11 @@ type plan struct {
 	files       filetree.Summary
 	volume      *corev1.PersistentVolume
 	record      *replvol.Record // nil for a local target
+	// free is the space on the target's disk.
+	free int64
 }
+
+var errMigrated = errors.New("an earlier migration has brought the claim to its target")
 
 // claimProtection is the finalizer with which Kubernetes keeps a claim that pods use.
 const claimProtection = "kubernetes.io/pvc-protection"
@@ -43,31 +50,35 @@ const claimProtection = "kubernetes.io/pvc-protection"
 // maxPredecessors is how many migrations in a row a restore follows to find a claim's backup.
 const maxPredecessors = 8
 
-func (m Migrator) plan(ctx context.Context, namespace, name string, request Request) (*plan, error) {
-	claim, source, err := m.readSource(ctx, namespace, name, request.InUse)
+func (m Migrator) plan(ctx context.Context, to adminapi.ClaimTarget, request Request) (*plan, error) {
+	namespace, name, _ := strings.Cut(to.Claim, "/")
+	inUse := request.InUse || request.Restart != nil
+	claim, source, err := m.readSource(ctx, namespace, name, inUse)
 	if err != nil {
 		return nil, err
 	}
 	p := &plan{sourceClass: source.Spec.StorageClassName, journal: &journal{
-		Phase: copying, Source: Location{Volume: source.Name}, SourcePolicy: source.Spec.PersistentVolumeReclaimPolicy,
-		KeepSource: request.KeepSource, Claim: manifestOf(claim), ClaimUID: claim.UID,
+		Phase: moves.Copying, Source: Location{Volume: source.Name}, SourcePolicy: source.Spec.PersistentVolumeReclaimPolicy,
+		KeepSource: request.KeepSource, Claim: manifestOf(claim), ClaimUID: claim.UID, Since: time.Now(),
 	}}
-	if p.Source.Node, err = m.sourceNode(source, request.Node); err != nil {
+	if p.Source.Node, err = m.sourceNode(source, to.Node); err != nil {
 		return nil, err
 	}
-	p.Target.Node = cmp.Or(request.Node, p.Source.Node)
-	class, err := m.Client.StorageV1().StorageClasses().Get(ctx, cmp.Or(request.Class, p.sourceClass), metav1.GetOptions{})
+	p.Target.Node = cmp.Or(to.Node, p.Source.Node)
+	class, err := m.Client.StorageV1().StorageClasses().Get(ctx, cmp.Or(to.Class, p.sourceClass), metav1.GetOptions{})
 	switch {
 	case err != nil:
 		return nil, err
 	case class.Provisioner != node.Provisioner && class.Provisioner != replvol.Driver:
 		return nil, fmt.Errorf("storage class %s provisions neither local nor replicated volumes", class.Name)
+	case class.Name == p.sourceClass && p.Target.Node == p.Source.Node && hasArrived(claim, source, to):
+		return nil, errMigrated
 	case class.Name == p.sourceClass && class.Provisioner == replvol.Driver:
 		return nil, fmt.Errorf("the claim is already in storage class %s, whose replicas follow its pod: choose another with --class", class.Name)
 	case class.Name == p.sourceClass && p.Target.Node == p.Source.Node:
 		return nil, fmt.Errorf("the claim is already in storage class %s on %s: choose a target with --class or --node", class.Name, p.Source.Node)
 	}
-	if p.NewClaim, err = retarget(p.Claim, class, request.Size); err != nil {
+	if p.NewClaim, err = retarget(p.Claim, class, to.Size); err != nil {
 		return nil, err
 	}
 	if _, err := m.readyNode(ctx, p.Source.Node); err != nil {
@@ -77,7 +88,7 @@ func (m Migrator) plan(ctx context.Context, namespace, name string, request Requ
 	if err != nil {
 		return nil, err
 	}
-	if !request.InUse {
+	if !inUse {
 		if err := m.ask(ctx, p.Source, filetree.OpSummarize, &p.files); err != nil {
 			return nil, err
 		}
@@ -99,6 +110,13 @@ func (m Migrator) plan(ctx context.Context, namespace, name string, request Requ
 	earlier := append([]string{source.Name}, localvolume.Predecessors(source)...)
 	metav1.SetMetaDataAnnotation(&p.volume.ObjectMeta, localvolume.MigratedFrom, strings.Join(earlier[:min(len(earlier), maxPredecessors)], ","))
 	return p, nil
+}
+
+// hasArrived reports whether a request for a claim's present class and node repeats a migration, which the cluster may have completed.
+func hasArrived(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, to adminapi.ClaimTarget) bool {
+	size, err := resource.ParseQuantity(to.Size)
+	sameSize := to.Size == "" || err == nil && size.Equal(*claim.Spec.Resources.Requests.Storage())
+	return to.Class+to.Node != "" && sameSize && len(localvolume.Predecessors(pv)) > 0
 }
 
 func (m Migrator) readSource(ctx context.Context, namespace, name string,
@@ -251,9 +269,7 @@ func (m Migrator) planLocal(ctx context.Context, p *plan, class *storagev1.Stora
 		return err
 	}
 	p.Target = at
-	if found.Free < p.files.Bytes {
-		return fmt.Errorf("node %s has %s of free space, and the files need %s", target.Name, replvol.Bytes(found.Free), replvol.Bytes(p.files.Bytes))
-	}
+	p.free = found.Free
 	p.volume, p.LocalTarget = node.LocalVolume(name, found.Path, target.Name, placeholder, class), true
 	return nil
 }
@@ -280,11 +296,7 @@ func (m Migrator) planReplicated(ctx context.Context, p *plan, target *corev1.No
 	}
 	p.volume, p.record = blueprint.Volume, &blueprint.Record
 	p.record.Blank, p.record.Released = true, true
-	// A local volume does not enforce its size. A new file system takes up to a tenth for itself.
-	if p.files.Bytes > p.record.Size/10*9 {
-		return fmt.Errorf("the files need %s, which does not fit a volume of %s: choose a larger one with --size", replvol.Bytes(p.files.Bytes),
-			replvol.Bytes(p.record.Size))
-	}
+	p.free = replvol.OfferOf(target).Room
 	ref := p.volume.Spec.CSI.NodeStageSecretRef
 	if ref == nil {
 		return nil

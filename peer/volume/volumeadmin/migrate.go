@@ -15,7 +15,7 @@ func (s Service) migrator(progress func(string)) (migrate.Migrator, error) {
 		return migrate.Migrator{}, err
 	}
 	return migrate.Migrator{
-		Client: host.Client, Volumes: host.Volumes, Alive: s.isAlive, Files: host.Files, Progress: progress, Self: s.Self.Name,
+		Client: host.Client, Volumes: host.Volumes, Alive: s.isAlive, Files: host.Files, Progress: progress, Self: s.Self.Name, Pulls: s.Pulls,
 		Invited: func(ctx context.Context) (map[string]bool, error) { return s.InvitedNamespaces(ctx, host.Client) },
 	}, nil
 }
@@ -26,7 +26,16 @@ func (s Service) Migrate(ctx context.Context, request adminapi.VolumeMigration, 
 	if err != nil {
 		return err
 	}
-	return m.Run(ctx, migrate.Request(request))
+	return m.Run(ctx, request)
+}
+
+// ResumeMigrations is [migrate.Migrator.Resume].
+func (s Service) ResumeMigrations(ctx context.Context, namespace string) error {
+	m, err := s.migrator(func(string) {})
+	if err != nil {
+		return err
+	}
+	return m.Resume(ctx, namespace)
 }
 
 // Export implements adminapi.VolumeDataCalls.

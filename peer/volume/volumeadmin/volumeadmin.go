@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/peer/backup/backupplan"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 	"shoal/peer/volume/migrate"
@@ -26,6 +27,7 @@ type Service struct {
 		// LastItems returns what the last backup has of each volume, by the volume's name.
 		LastItems(ctx context.Context) map[string]backupplan.Item
 	}
+	Pulls adminapi.PullCalls
 	// InvitedNamespaces returns the namespaces whose pods may run on guests.
 	InvitedNamespaces func(ctx context.Context, client kubernetes.Interface) (map[string]bool, error)
 	// Serving fails on a witness, and while the peer starts.

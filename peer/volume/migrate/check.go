@@ -1,0 +1,142 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/rules/localvolume"
+	"shoal/internal/rules/moves"
+	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/evacuate"
+	"shoal/placement"
+	"shoal/placement/advice"
+	"shoal/placement/replvol"
+)
+
+// check plans each claim, and finds what would fail after the pods have stopped. It leaves out the claims that have moved already.
+func (m Migrator) check(ctx context.Context, request Request, interrupted []moves.Readiness) (plans []*plan, err error) {
+	for _, target := range request.Claims {
+		p, err := m.plan(ctx, target, request)
+		switch {
+		case errors.Is(err, errMigrated):
+			m.say("Claim %s is migrated already.", target.Claim)
+		case err != nil && len(request.Claims) > 1:
+			return nil, fmt.Errorf("claim %s: %w", target.Claim, err)
+		case err != nil:
+			return nil, err
+		default:
+			plans = append(plans, p)
+		}
+	}
+	if err := checkRoom(plans); err != nil || len(plans) == 0 {
+		return nil, err
+	}
+	for _, p := range plans {
+		p.Set = plans[0].Target.Volume
+		p.SetSize = len(plans)
+		files := "its files" // a volume in use may not have been measured
+		if p.files.Files > 0 {
+			files = fmt.Sprintf("%d files (%s)", p.files.Files, replvol.Bytes(p.files.Bytes))
+		}
+		m.say("Claim %s: %s move from class %s on %s to class %s on %s.", p.claimKey(), files,
+			p.sourceClass, p.Source.Node, p.volume.Spec.StorageClassName, p.Target.Node)
+	}
+	if request.InUse {
+		return plans, nil
+	}
+	return plans, m.checkUsers(ctx, setOf(plans), request, interrupted)
+}
+
+// checkRoom makes sure that each target holds its files, and each disk its targets.
+func checkRoom(plans []*plan) error {
+	needed := map[Location]int64{}
+	disk := func(p *plan) Location {
+		return Location{Node: p.Target.Node, Path: localvolume.NodePathAt(p.Target.Path, p.Target.Volume)}
+	}
+	for _, p := range plans {
+		switch {
+		case p.LocalTarget: // which does not enforce its size
+			needed[disk(p)] += p.files.Bytes
+		case p.files.Bytes > p.record.Size/10*9: // a new file system takes up to a tenth for itself
+			return fmt.Errorf("the files of claim %s need %s, which does not fit a volume of %s: choose a larger one with --size", p.claimKey(),
+				replvol.Bytes(p.files.Bytes), replvol.Bytes(p.record.Size))
+		default:
+			needed[disk(p)] += p.record.Size
+		}
+	}
+	for _, p := range plans {
+		if sum := needed[disk(p)]; sum > p.free {
+			return fmt.Errorf("node %s has %s of free space, and the new volumes need %s", p.Target.Node, replvol.Bytes(p.free), replvol.Bytes(sum))
+		}
+	}
+	return nil
+}
+
+// checkUsers refuses to stop pods that could not start on the targets, and notes in the journals how ready they are. A workload that is stopped
+// already gets only a warning: its other claims may move with the next command.
+func (m Migrator) checkUsers(ctx context.Context, s set, request Request, interrupted []moves.Readiness) error {
+	cluster, err := evacuate.ReadCluster(ctx, m.Client)
+	if err != nil {
+		return err
+	}
+	view := cluster.View()
+	users := s.usersAmong(cluster.Pods)
+	idle := advice.Startable(view, slices.DeleteFunc(cluster.Idle, func(pod *corev1.Pod) bool { return !s.isUsedBy(pod) }), cluster.Now)
+	strict := request.Restart != nil && !request.Restart.AllowOutage
+	for _, pod := range users {
+		leaves := func(j *journal) bool {
+			return j.LocalTarget && j.Target.Node != pod.Spec.NodeName && Uses(pod, j.Claim.Name)
+		}
+		if why, remedy := cluster.Pin(pod); why != "" && strict && slices.ContainsFunc(s, leaves) {
+			return fmt.Errorf("pod %s cannot leave its node, because %s: %s", pod.Name, why, remedy)
+		}
+	}
+	err = m.prepare(ctx, s, view, advice.Relocation{Pods: evacuate.Replaced(users)}, request.DryRun)
+	if err != nil && strict {
+		return err
+	}
+	if err == nil {
+		err = m.prepare(ctx, s, view, advice.Relocation{Idle: idle}, request.DryRun)
+	}
+	if err != nil {
+		m.say("Warning: %v.", err)
+	}
+	if strict {
+		for _, j := range s {
+			j.Workloads = slices.Concat(cluster.ReadinessOf(users), interrupted)
+		}
+	}
+	return nil
+}
+
+// prepare asks the scheduler where pods would run with the targets of a set, and gets their images there.
+func (m Migrator) prepare(ctx context.Context, s set, view *placement.View, move advice.Relocation, dryRun bool) error {
+	move.Claims = map[string]string{}
+	for _, j := range s {
+		move.Claims[j.claimKey()] = j.Target.Node
+	}
+	nodes, obstacle := move.Apply(view, time.Now())
+	if obstacle != nil {
+		for _, j := range s {
+			if !j.LocalTarget { // replicas follow a pod that does not fit beside the first one
+				move.Claims[j.claimKey()] = ""
+			}
+		}
+		nodes, obstacle = move.Apply(view, time.Now())
+	}
+	if obstacle != nil {
+		return obstacle
+	}
+	ready := slices.DeleteFunc(move.Pods, func(pod *corev1.Pod) bool { return !placement.Ready(pod) })
+	for _, pod := range slices.Concat(ready, move.Idle) {
+		if err := m.Pulls.PullImages(ctx, adminapi.ImagePull{Node: nodes[pod], Pod: pod, DryRun: dryRun}); err != nil {
+			return fmt.Errorf("pod %s/%s could not start on %s: %w", pod.Namespace, pod.Name, nodes[pod], err)
+		}
+	}
+	return nil
+}
