@@ -292,16 +292,7 @@ func (l *lifecycle) migrateVolume() {
 	if *claim.Spec.StorageClassName == "replicated" {
 		destination = "--class local --node " + l.Peers[l.random.IntN(len(l.Peers))].Name
 	}
-	l.succeeds("scale -n %s deployment/%s --replicas 0", lifecycleApp, w.Name)
-	polling.Until(l.t, often, soon, "the service has stopped", func(ctx context.Context) error {
-		pods, err := l.api().CoreV1().Pods(lifecycleApp).List(ctx, w.selector())
-		if err == nil && len(pods.Items) > 0 {
-			err = errNotYet
-		}
-		return err
-	})
-	l.succeeds("volume migrate %s/%s %s --yes", lifecycleApp, w.claim, destination)
-	l.succeeds("scale -n %s deployment/%s --replicas 1", lifecycleApp, w.Name)
+	l.succeeds("volume migrate %s/%s %s --restart --yes", lifecycleApp, w.claim, destination)
 }
 
 // during takes the host of a service away, checks the app, and perhaps deploys before the host returns.

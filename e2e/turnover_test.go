@@ -276,6 +276,7 @@ func (o *turnover) replace(t *testing.T) {
 		o.users.awaitRows(t)
 	}
 	o.succeeds(t, "setup --replace"+overSSH+"root@a root@x", "Host a has left the cluster")
+	o.host("a").does(t, localPeer+"uninstall --yes") // the copy that keep-deleted has left there needs no --lose-data
 	for _, h := range o.hosts[:3] {
 		h.cutPower(t)
 	}
