@@ -7,9 +7,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"shoal/consensus"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/nodehealth"
 	"shoal/mesh/membership"
 	"shoal/mesh/vip"
 	"shoal/peer/state/feed"
@@ -28,7 +30,7 @@ type Roster interface {
 	Subscribe(ctx context.Context) <-chan membership.Event
 }
 
-// Resetter is the loop of one node. It does nothing while all nodes are reachable.
+// Resetter is the loop of one node. It does nothing while all nodes are reachable and none has failed.
 type Resetter struct {
 	Nodes  *feed.Shared
 	Roster Roster
@@ -40,9 +42,10 @@ type Resetter struct {
 	Unassigned func(ctx context.Context, addresses []netip.Addr) ([]netip.Addr, error)
 	Log        *slog.Logger
 
-	tracker tracker
-	due     <-chan time.Time // the next sweep
-	rested  time.Time        // the earliest time for it
+	tracker    tracker
+	lostGuests sets.Set[string]
+	due        <-chan time.Time // the next sweep
+	rested     time.Time        // the earliest time for it
 }
 
 const (
@@ -56,6 +59,7 @@ func (r *Resetter) Run(ctx context.Context) error {
 	queue := feed.NewQueue()
 	r.Nodes.Follow(queue.From(consensus.MetaShard, feed.Nodes))
 	r.tracker = newTracker(r.Second)
+	r.lostGuests = sets.New[string]()
 	var members <-chan membership.Event
 	for {
 		select {
@@ -63,8 +67,8 @@ func (r *Resetter) Run(ctx context.Context) error {
 			return nil
 		case <-queue.Woken():
 			for _, change := range queue.Take() {
-				if node, ok := change.Object.(*corev1.Node); ok && (change.Gone || !guest.Is(node)) {
-					r.observe(node, (&placement.Node{Object: node}).Lost(), change.Gone)
+				if node, ok := change.Object.(*corev1.Node); ok {
+					r.observe(node, change.Gone)
 				}
 			}
 			if members == nil { // the Nodes are known now
@@ -85,14 +89,23 @@ func (r *Resetter) Run(ctx context.Context) error {
 	}
 }
 
-// observeMember is for guests, whose taints other guests do not receive. Of a full peer the roster has only gossip's opinion.
+// observeMember is for guests, whose Nodes do not tell other guests that they are lost. Of a full peer the roster has only gossip's opinion.
 func (r *Resetter) observeMember(member membership.Member) {
 	if node, ok := r.Nodes.Object(feed.Nodes + member.Name).(*corev1.Node); ok && member.Guest {
-		r.observe(node, member.Status == membership.Failed, false)
+		r.lostGuests.Delete(node.Name)
+		if member.Status == membership.Failed {
+			r.lostGuests.Insert(node.Name)
+		}
+		r.observe(node, false)
 	}
 }
 
-func (r *Resetter) observe(node *corev1.Node, lost, gone bool) {
+// observe treats a failed node like a lost one: it stops its pods itself, but their last packets may not arrive.
+func (r *Resetter) observe(node *corev1.Node, gone bool) {
+	if gone || !guest.Is(node) {
+		r.lostGuests.Delete(node.Name)
+	}
+	lost := (&placement.Node{Object: node}).Lost() || r.lostGuests.Has(node.Name) || nodehealth.Of(node).HasFailed()
 	if node.Name != r.Node && r.tracker.observe(node, lost, gone, time.Now()) {
 		r.due = time.After(time.Until(r.rested))
 	}

@@ -8,6 +8,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/order"
+	"shoal/internal/rules/nodehealth"
 	"shoal/mesh/membership"
 	"shoal/mesh/netcheck"
 	"shoal/mesh/relay"
@@ -50,7 +51,7 @@ func EchoTargets(own netip.Prefix, nodes []*corev1.Node, members []membership.Me
 	return targets
 }
 
-// ringAfter leaves out lost nodes. One that was fenced for its tunnel is alive in gossip, and would make the checks of healthy nodes fail.
+// ringAfter leaves out lost and failed nodes. One with a dead tunnel is alive in gossip, and would make the checks of healthy nodes fail.
 func ringAfter(own netip.Prefix, nodes []*corev1.Node, members []membership.Member) []netcheck.Node {
 	alive := map[string]netip.AddrPort{}
 	for _, member := range members {
@@ -63,7 +64,7 @@ func ringAfter(own netip.Prefix, nodes []*corev1.Node, members []membership.Memb
 		peerID := node.Annotations[records.PeerAnnotation]
 		address, isAlive := alive[peerID]
 		pods, err := netip.ParsePrefix(node.Spec.PodCIDR)
-		if !isAlive || err != nil || pods == own || (&placement.Node{Object: node}).Lost() {
+		if !isAlive || err != nil || pods == own || (&placement.Node{Object: node}).Lost() || nodehealth.Of(node).HasFailed() {
 			continue
 		}
 		if relay.Leads(address) {

@@ -16,6 +16,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/nodehealth"
 	"shoal/peer/state/codec"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
@@ -47,7 +48,7 @@ func define[T message](name, apiVersion, kind string, trim func(T) T) Projection
 
 // The projections. Full peers use the first four; the others keep from guests what guests have no use for.
 var (
-	Node         = define("node.1", "v1", "Node", trimNode)
+	Node         = define("node.2", "v1", "Node", trimNode)
 	AdmittedNode = define("admitted-node.1", "v1", "Node", trimAdmittedNode)
 	Slice        = define("slice.1", "discovery.k8s.io/v1", "EndpointSlice", trimSlice)
 	Pod          = define("pod.1", "v1", "Pod", trimPod)
@@ -117,7 +118,7 @@ func pick(from map[string]string, keys ...string) (picked map[string]string) {
 	return picked
 }
 
-// trimNode keeps the route to a node, and whether the node is lost.
+// trimNode keeps the route to a node, and whether the node is lost or has failed.
 func trimNode(node *corev1.Node) *corev1.Node {
 	trimmed := &corev1.Node{ObjectMeta: identity(node), Spec: corev1.NodeSpec{PodCIDR: node.Spec.PodCIDR}}
 	trimmed.Labels = pick(node.Labels, corev1.LabelNodeExcludeBalancers, guest.Label)
@@ -126,6 +127,8 @@ func trimNode(node *corev1.Node) *corev1.Node {
 	trimmed.Status.Addresses = node.Status.Addresses
 	if (&placement.Node{Object: node}).Lost() {
 		trimmed.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
+	} else if nodehealth.Of(node).HasFailed() {
+		trimmed.Spec.Taints = []corev1.Taint{{Key: nodehealth.Taint, Value: string(nodehealth.Failed)}}
 	}
 	return trimmed
 }

@@ -4,12 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"net/netip"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/consensus/shardmap"
 	guestrules "shoal/internal/rules/guest"
+	"shoal/internal/rules/nodehealth"
 	"shoal/mesh/membership"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"
@@ -102,7 +104,7 @@ func projected(p projection.Projection) func([]byte) (visible, error) {
 		case *corev1.Node:
 			v.owner = o.Name
 			if guestrules.Is(o) { // the roster says which guests are lost
-				o.Spec.Taints = nil
+				o.Spec.Taints = slices.DeleteFunc(o.Spec.Taints, func(t corev1.Taint) bool { return t.Key != nodehealth.Taint })
 				o.Status.Conditions = nil
 			}
 		case *corev1.Pod:
