@@ -11,9 +11,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"shoal/consensus"
 	"shoal/internal/rules/nodehealth"
 	"shoal/peer/health/probes"
 	"shoal/peer/host/datadir"
+	"shoal/peer/state/feed"
+	"shoal/placement"
 	"shoal/runtime/pods"
 )
 
@@ -46,6 +49,35 @@ func (g *base) newHealthMonitor(agent *pods.Agent, gauge *gauge) *probes.Monitor
 		config.EchoEvery = guestEchoEvery
 	}
 	return probes.New(config)
+}
+
+// inheritSymptom passes the symptom on this node's Node to the monitor, before the first lease renewal carries a record.
+func (n *Node) inheritSymptom(ctx context.Context) {
+	if nodehealth.Of(n.storedNode(ctx, consensus.Local)).Cause == "" {
+		return // the start of a healthy node waits for no quorum
+	}
+	stored := n.storedNode(ctx, consensus.Linearizable)
+	switch verdict := nodehealth.Of(stored); {
+	case verdict.HasFailed():
+		n.Health().Inherit(verdict.Cause, nodehealth.Critical)
+	case verdict.State != "" || (&placement.Node{Object: stored}).Lost(): // a lost node keeps only the cause
+		n.Health().Inherit(verdict.Cause, nodehealth.Serious)
+	default:
+		n.Health().Inherit(verdict.Cause, nodehealth.Warning)
+	}
+}
+
+// storedNode returns nil if this node's Node cannot be read.
+func (n *Node) storedNode(ctx context.Context, level consensus.ReadLevel) *corev1.Node {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	kv, found, _, err := n.cfg.Host.Get(ctx, consensus.MetaShard, feed.Nodes+n.cfg.Self.Name, level)
+	if err != nil || !found {
+		return nil
+	}
+	object, _ := feed.Decode(kv.Value, kv.Mod) // the feed of Nodes logs the error
+	node, _ := object.(*corev1.Node)
+	return node
 }
 
 // probedPods is probes.Pods.

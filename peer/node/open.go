@@ -43,6 +43,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, g.close())
 	}
+	n.inheritSymptom(ctx)
 	return n, nil
 }
 

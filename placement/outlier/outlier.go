@@ -77,8 +77,8 @@ func (j *Judge) Look(view *placement.View, reports map[string]nodehealth.Report,
 			verdict = groups.of(node).judge(stored, reports[name], act)
 			verdict.State = h.holdBack(stored.State, verdict.State, act || node.Lost(), now)
 		}
-		if _, reporting := reports[name]; !reporting && (node.Lost() || now.Before(j.settled.Add(markedWithin))) {
-			verdict.Cause = stored.Cause // it may be why the node is silent
+		if _, reporting := reports[name]; !reporting && (node.Lost() || verdict.State != "" || now.Before(j.settled.Add(markedWithin))) {
+			verdict.Cause = stored.Cause // it may be why the node is silent, and a restarted peer inherits it
 		}
 		out.Changes = append(out.Changes, changes(node.Object, verdict, now)...)
 		switch {

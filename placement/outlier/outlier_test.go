@@ -131,6 +131,13 @@ func TestVerdictOutlastsItsLeaderButNotTheSetting(t *testing.T) {
 	c.expect(1, oneDead, "a::TunnelDown")
 }
 
+func TestSilentNodeKeepsItsCauseForTheQuietTime(t *testing.T) {
+	c := newCluster(t)
+	c.expect(20, oneDead, "a:fenced:TunnelDown")
+	c.expect(29, reports{"b": {}, "c": {}}, "a:recovering:TunnelDown")
+	c.expect(1, reports{"b": {}, "c": {}}, "")
+}
+
 func TestFlappingNodeLeadsNothing(t *testing.T) {
 	c := newCluster(t)
 	flap := func(name string) {

@@ -3,6 +3,7 @@ package fleet
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -58,7 +59,12 @@ func TestOneSickHost(t *testing.T) {
 		t.must(t.Set(t.Context(), t.a, "avoid-unhealthy-nodes", "off"))
 		t.harmless(BlockedTunnel, t.choose(Follower))
 	})
-	run("pinned singleton", false, (*trial).keepsPinnedSingleton)
+	run("pinned singleton", true, func(t *trial) { t.keepsPinnedSingleton(t.b) })
+	run("pinned singleton on a guest", false, func(t *trial) {
+		t.must(t.AddGuests(t.Context(), 2))
+		t.must(t.Set(t.Context(), t.a, "guest-namespaces", "*"))
+		t.keepsPinnedSingleton(guestsOf(t.Machines())[0])
+	})
 }
 
 // warmUp waits until every tunnel probe has had a reply, and data shards are led by every peer.
@@ -237,20 +243,59 @@ func (t *trial) harmless(fault Fault, victims []*Machine) {
 	t.stillRun(before)
 }
 
-// keepsPinnedSingleton requires that a failed host is not fenced while that would freeze a pod that fits nowhere else. The others leave.
-func (t *trial) keepsPinnedSingleton() {
-	t.must(t.run.stock(t.Context(), t.b))
+// keepsPinnedSingleton requires that a failed host is not fenced while that would freeze a pod that fits nowhere else. The other pods leave, and
+// their connections are reset. A restart of the host's peer changes nothing.
+func (t *trial) keepsPinnedSingleton(sick *Machine) {
+	t.must(t.run.stock(t.Context(), sick))
 	t.must(t.api(func(client kubernetes.Interface) error {
-		return create(t.Context(), client, kindSingleton, "anchored", map[string]string{corev1.LabelHostname: t.b.Name})
+		return create(t.Context(), client, kindSingleton, "anchored", map[string]string{corev1.LabelHostname: sick.Name})
 	}))
 	warmUp()
-	stay := slices.DeleteFunc(t.b.instances(), func(i instance) bool { return !strings.Contains(i.pod, "anchored") })
+	stay := slices.DeleteFunc(sick.instances(), func(i instance) bool { return !strings.Contains(i.pod, "anchored") })
+	clients := slices.DeleteFunc(slices.Clone(t.Machines()), func(m *Machine) bool { return m == sick })
+	servers := t.podAddresses(sick)
+	for _, m := range clients {
+		for _, address := range servers {
+			m.rules.Connect(netip.AddrPort{}, netip.AddrPortFrom(address, 80))
+		}
+	}
 	ill := illness{BlockedTunnel, health.TunnelDown, health.Failed}
-	ill.fault.begin(t.Fleet, []*Machine{t.b})
-	polling.Until(t.T, time.Second, time.Minute, "the host has failed", func(ctx context.Context) error { return t.avoids(ctx, t.b, ill) })
-	t.staysCalm(t.b, ill)
-	t.stillRun(stay)
-	if left := t.b.missingKinds(); !slices.Equal(left, []string{kindReplica, kindSingleton}) {
+	ill.fault.begin(t.Fleet, []*Machine{sick})
+	polling.Until(t.T, time.Second, time.Minute, "the host has failed", func(ctx context.Context) error { return t.avoids(ctx, sick, ill) })
+	t.staysCalm(sick, ill)
+	if left := sick.missingKinds(); !slices.Equal(left, []string{kindReplica, kindSingleton}) {
 		t.Errorf("these kinds of pods have left: %v", left)
+	}
+	t.keepsVerdictAcrossRestart(sick, ill)
+	t.stillRun(stay)
+	remaining := t.podAddresses(sick)
+	for _, m := range clients {
+		for _, address := range servers {
+			open, _ := m.rules.Connections(func(a netip.Addr) bool { return a == address }) // never fails
+			if exists := slices.Contains(remaining, address); exists != (len(open) > 0) {
+				t.Errorf("a pod has %s: %t, and %s has the connections %v", address, exists, m.Name, open)
+			}
+		}
+	}
+}
+
+func (t *trial) podAddresses(m *Machine) (addresses []netip.Addr) {
+	t.must(t.api(func(client kubernetes.Interface) error {
+		pods, err := client.CoreV1().Pods("").List(t.Context(), metav1.ListOptions{FieldSelector: "status.phase=Running,spec.nodeName=" + m.Name})
+		for _, pod := range pods.Items {
+			addresses = append(addresses, netip.MustParseAddr(pod.Status.PodIP))
+		}
+		return err
+	}))
+	return addresses
+}
+
+func (t *trial) keepsVerdictAcrossRestart(sick *Machine, ill illness) {
+	t.must(t.Stop(sick))
+	t.Start(sick)
+	want := map[string]health.Verdict{sick.Name: {State: ill.state, Cause: ill.cause}}
+	for range 20 {
+		time.Sleep(time.Second) // wall time: none, the caller is in a bubble
+		t.must(t.verdicts(t.Context(), func(node string, v health.Verdict) bool { return v == want[node] }))
 	}
 }

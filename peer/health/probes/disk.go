@@ -58,6 +58,8 @@ type diskProbe struct {
 	// slow grows with the rounds of slow writes. slowLevel falls only when slow is back at 0.
 	slow      int
 	slowLevel nodehealth.Level
+	// suspect is set from an inherited symptom until a write is neither slow nor fails.
+	suspect bool
 
 	operations, bytes uint64
 }
@@ -120,6 +122,7 @@ func (p *diskProbe) finish(w write, starved bool) {
 	switch {
 	case w.took < slowWrite:
 		p.slow = max(p.slow-slowCredit, 0)
+		p.suspect = p.suspect && p.failed > 0
 	case p.busy() || starved:
 		p.slow = max(p.slow-1, 1)
 	default:

@@ -93,11 +93,14 @@ type Monitor struct {
 	tunnel atomic.Pointer[symptoms]
 	// dataStalled is for how many rounds a write to the data directory has been waiting.
 	dataStalled atomic.Int64
+	// surveyDue is set from an inherited symptom of the tunnel until a survey has ended.
+	surveyDue atomic.Bool
 
 	// Only Run uses the rest.
 	data, volumes diskProbe
 	streaks       map[nodehealth.Cause]int // rounds in a row with the symptom
 	held          map[nodehealth.Cause]int // see criticalHold
+	inherited     inheritance
 }
 
 // New returns the monitor of a healthy node.
@@ -173,9 +176,11 @@ func (m *Monitor) publish(ctx context.Context, found symptoms) {
 			found[cause] = nodehealth.Critical
 		}
 	}
+	inherited := m.addInherited(found)
 	next := nodehealth.Report{Symptoms: found}
 	cause, level := next.Worst()
-	next.Singletons = level == nodehealth.Critical && m.Pods.HasFencedPods(ctx)
+	// An inherited symptom starts no fencing, because the agent may not know its pods yet.
+	next.Singletons = inherited == nodehealth.Critical || level == nodehealth.Critical && m.Pods.HasFencedPods(ctx)
 	if next.Equal(*m.Report()) {
 		return
 	}

@@ -101,6 +101,13 @@ func (m *machine) neighbors() []Neighbor {
 	return all
 }
 
+func (m *machine) monitor() *Monitor {
+	return New(Config{
+		Host: m, Pods: m, Helpers: map[health.Cause]Helper{health.RuntimeUnresponsive: m}, Neighbors: m.neighbors,
+		Connected: func() bool { return !m.get().isolated }, EchoEvery: 2 * time.Second, Log: slog.New(slog.DiscardHandler),
+	})
+}
+
 // TestSymptoms applies each fault for some seconds, and requires the worst symptom of that time, and none afterwards.
 func TestSymptoms(t *testing.T) {
 	const slow = 300 * time.Millisecond
@@ -139,10 +146,7 @@ func TestSymptoms(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := &machine{chance: rand.New(rand.NewPCG(1, 2)), replies: map[netip.Addr]int{}}
-				monitor := New(Config{
-					Host: m, Pods: m, Helpers: map[health.Cause]Helper{health.RuntimeUnresponsive: m}, Neighbors: m.neighbors,
-					Connected: func() bool { return !m.get().isolated }, EchoEvery: 2 * time.Second, Log: slog.New(slog.DiscardHandler),
-				})
+				monitor := m.monitor()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				go func() { _ = monitor.Run(ctx) }()
@@ -169,5 +173,40 @@ func TestSymptoms(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// TestInheritedSymptomLastsAsLongAsItsFault starts a monitor on a host whose fault continues, and on one that was repaired.
+func TestInheritedSymptomLastsAsLongAsItsFault(t *testing.T) {
+	for cause, c := range map[health.Cause]struct {
+		faults faults
+		level  health.Level
+	}{
+		health.TunnelDown:  {faults{loss: [2]float64{1, 1}}, health.Critical},
+		health.PacketLoss:  {faults{loss: [2]float64{0.36, 0.36}}, health.Serious},
+		health.DiskFailed:  {faults{writeErr: syscall.EIO}, health.Critical},
+		health.DiskStalled: {faults{latency: time.Hour, disk: VolumeDisk}, health.Serious},
+		health.DiskSlow:    {faults{latency: 300 * time.Millisecond}, health.Serious},
+	} {
+		for _, seconds := range []int{0, 2 * inheritedRounds} {
+			synctest.Test(t, func(t *testing.T) {
+				m := &machine{faults: c.faults, chance: rand.New(rand.NewPCG(1, 2)), replies: map[netip.Addr]int{}}
+				monitor := m.monitor()
+				monitor.Inherit(cause, c.level)
+				go func() { _ = monitor.Run(t.Context()) }()
+				for second := range seconds {
+					if record := monitor.Report(); record.Symptoms[cause] != c.level {
+						t.Errorf("%s: after %d s the record is %+v", cause, second, record)
+						break
+					}
+					time.Sleep(round)
+				}
+				m.set(faults{})
+				time.Sleep(30 * time.Second)
+				if record := monitor.Report(); !record.Equal(health.Report{}) {
+					t.Errorf("%s was repaired after %d s, and the record is %+v", cause, seconds, record)
+				}
+			})
+		}
 	}
 }

@@ -70,8 +70,9 @@ func (m *Monitor) watchTunnel(ctx context.Context) {
 			if sleep.For(ctx, m.EchoEvery) != nil {
 				return
 			}
-			if m.Host.Replies()[target.Address] == 0 {
+			if m.Host.Replies()[target.Address] == 0 || m.surveyDue.Load() {
 				target, works = m.surveyTunnel(ctx, patience)
+				m.surveyDue.Store(false)
 			}
 			if works {
 				patience = 0
