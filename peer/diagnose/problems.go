@@ -159,6 +159,9 @@ func (p *Snapshot) Candidates() []alerts.Condition {
 func (e *evaluation) reported() []alerts.Condition {
 	list := slices.Clone(e.Conditions)
 	for i, c := range list {
+		if c.Alert == alerts.DiskSlow {
+			list[i].CausedBy = e.diskProblem(c.Subject)
+		}
 		pod := e.Pod(c.Namespace, c.Subject)
 		if c.Alert != alerts.CrashLoop || pod == nil {
 			continue

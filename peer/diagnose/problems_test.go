@@ -414,6 +414,20 @@ func TestUnhealthyNodeIsNamedWithItsCause(t *testing.T) {
 	}
 }
 
+func TestSlowSyncsAreAnEffectOfAnUnhealthyDisk(t *testing.T) {
+	syncs := alerts.New(alerts.DiskSlow, alerts.Object{Kind: "Node", Name: "a"})
+	syncs.Subject = "a"
+	for cause, want := range map[nodehealth.Cause]int{"": 1, nodehealth.DiskStalled: 1, nodehealth.TunnelDown: 2} {
+		c := cluster{}
+		nodehealth.Verdict{Cause: cause}.Apply(c.host("a", corev1.ConditionTrue), c.snapshot().At)
+		snapshot := c.snapshot()
+		snapshot.Conditions = []alerts.Condition{syncs}
+		if roots := alerts.Fold(snapshot.Problems()); len(roots) != want {
+			t.Errorf("with the cause %q, the problems are %+v", cause, roots)
+		}
+	}
+}
+
 func TestLackOfInodesIsNoLackOfSpace(t *testing.T) {
 	c := cluster{}
 	c.host("a", corev1.ConditionTrue).Status.Conditions = stats.Conditions(stats.Pressure{Disk: true, Inodes: true}, nil, c.snapshot().At)

@@ -43,3 +43,12 @@ func (e *evaluation) unhealthyNode(names ...string) *finding {
 	}
 	return nil
 }
+
+// diskProblem is the key of a node's problem if the node's disk is the cause, and otherwise "".
+func (e *evaluation) diskProblem(name string) string {
+	causes := []nodehealth.Cause{nodehealth.DiskFailed, nodehealth.DiskStalled, nodehealth.DiskSlow}
+	if f := e.unhealthyNode(name); f != nil && slices.Contains(causes, nodehealth.Cause(f.Reason)) {
+		return f.Key()
+	}
+	return ""
+}
