@@ -52,7 +52,7 @@ func TestWhatWaitsForALostPeerGoesElsewhere(t *testing.T) {
 		if events := <-watch.Events(); len(events) != 1 || events[0].Key != "/w/after" {
 			t.Errorf("sees %v", events)
 		}
-		// An attempt ends by itself after 2.5 s, and a connection after 13.
+		// An attempt times out after 2.5 s, and a connection after 13.
 		if took := time.Since(begun); took > 2*time.Second {
 			t.Errorf("that took %s", took)
 		}

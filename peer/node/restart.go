@@ -42,7 +42,7 @@ var errStalled = errors.New("the peer may have stalled since its last renewal")
 // Returned implements heartbeat.Node. The withdrawal can arrive at any later time, so it names a revision on which the watchdog does not rely.
 func (n *Node) Returned(ctx context.Context, renewed time.Time) error {
 	revision, err := n.announcements().RestartRevision(ctx, n.cfg.Self.Name)
-	// The checks follow the read, so they cover whoever wrote that revision.
+	// The checks follow the read, so they cover the writer of that revision.
 	switch {
 	case err != nil || revision == 0 || n.standing.announced.Load():
 		return err

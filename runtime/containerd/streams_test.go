@@ -77,7 +77,7 @@ func TestStreams(t *testing.T) {
 		if _, err := h.engine.Exec(ctx, state.ID, []string{"/probe", "stubborn"}, engine.Stdio{}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("error %v", err)
 		}
-		if took := time.Since(begin); took > polling.Timeout() { // the process never exits by itself
+		if took := time.Since(begin); took > polling.Timeout() { // the process runs until it is killed
 			t.Errorf("took %v", took)
 		}
 	})

@@ -231,7 +231,7 @@ func Judge(f Metrics, now time.Time) []Condition {
 		for alert, summary := range v.problems(now) {
 			add(Condition{Alert: alert, Namespace: v.Namespace, Subject: v.Claim}, "Volume %s/%s%s", v.Namespace, v.Claim, summary)
 			if alert == VolumeDegraded && replvol.OnlyLags(v.Message) {
-				all[len(all)-1].Step = "The replica catches up by itself. If it keeps falling behind, check the disk and the network of its node."
+				all[len(all)-1].Step = "The replica catches up automatically. If it keeps falling behind, check the disk and the network of its node."
 			}
 		}
 	}

@@ -53,7 +53,7 @@ func TestSettingDefaultsAreDocumented(t *testing.T) {
 	s := newSettingsSession(t)
 	s.serve()
 	for _, listed := range must(s.peer.Settings().List(t.Context()))(t) {
-		// The number of shards is chosen by whoever initializes the store, which here is the test.
+		// The number of shards is chosen when the store is initialized, here by the test.
 		if entry := setting.Find(listed.Name); entry != setting.DataShards && listed.Value != entry.Default {
 			t.Errorf("%s is %q on a new cluster, but the manual says %q", listed.Name, listed.Value, entry.Default)
 		}

@@ -110,7 +110,7 @@ func (s Service) awaitKeys(ctx context.Context) {
 	}
 }
 
-// listRemaining names all peers, because whoever stole the revoked peer may have joined another host before.
+// listRemaining names all peers, because an attacker with the revoked peer's keys may have joined another host before.
 func (s Service) listRemaining(ctx context.Context, progress func(string)) error {
 	peers, err := s.Records.AllPeers(ctx, consensus.Local)
 	if err != nil {
