@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
@@ -8,6 +9,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/lab"
+	"shoal/cli/lab/faults"
+	"shoal/internal/rules/nodehealth"
+	"shoal/internal/testkit/polling"
 	"shoal/peer/volume/reclaim"
 )
 
@@ -34,4 +38,35 @@ func (l *lifecycle) leaveWithData() {
 	l.note("# %s runs peer leave", host.Name)
 	_, err = host.Command(l.t.Context(), "leave")
 	wants(l.t, fmt.Sprint(err), pvs.Items[i].Spec.ClaimRef.Name+" is only on "+host.Name, "nothing was changed")
+}
+
+// blockTunnel leaves a host running while no other host reaches its pods.
+func (l *lifecycle) blockTunnel() {
+	var unblock func() error
+	l.during(func(host *lab.Peer) {
+		l.note("# a firewall drops UDP 51820 from and to %s", host.Name)
+		var err error
+		unblock, err = faults.BlockTunnel(host)
+		must(l.t, err)
+		l.awaitVerdict(host, "is fenced", func(v nodehealth.Verdict) bool {
+			return v == nodehealth.Verdict{State: nodehealth.Fenced, Cause: nodehealth.TunnelDown}
+		})
+		l.nodeIs(l.t, host.Name, corev1.ConditionUnknown)
+	}, func(host *lab.Peer) {
+		l.note("# the firewall is repaired")
+		must(l.t, unblock())
+		l.awaitVerdict(host, "has a tunnel again", func(v nodehealth.Verdict) bool { return !v.ShedsEndpoints() })
+		l.nodeIs(l.t, host.Name, corev1.ConditionTrue)
+	})
+}
+
+// awaitVerdict allows for an earlier step: the tunnel of a host that has just booted is judged a minute later.
+func (l *lifecycle) awaitVerdict(host *lab.Peer, what string, wanted func(nodehealth.Verdict) bool) {
+	polling.Until(l.t, 5*often, 4*soon, host.Name+" "+what, func(ctx context.Context) error {
+		node, err := l.api().CoreV1().Nodes().Get(ctx, host.Name, metav1.GetOptions{})
+		if verdict := nodehealth.Of(node); err == nil && !wanted(verdict) {
+			return fmt.Errorf("the verdict is %+v", verdict)
+		}
+		return err
+	})
 }

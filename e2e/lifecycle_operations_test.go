@@ -96,6 +96,7 @@ var operations = slices.Concat(deployments, []operation{
 				l.nodeIs(l.t, host.Name, corev1.ConditionTrue)
 			})
 	}},
+	{"block a host's tunnel", 1, (*lifecycle).blockTunnel},
 	{"prune the images", 1, (*lifecycle).pruneImages},
 	{"remove a host that has data", 1, (*lifecycle).leaveWithData},
 	{"load a firewall", 1, (*lifecycle).loadFirewall},

@@ -65,6 +65,7 @@ var scripts = []script{
 		"pause a host",
 		"load a firewall",
 		"edit, deploy and undo > change a variable",
+		"block a host's tunnel",
 	}},
 }
 

@@ -85,7 +85,7 @@ type lifecycle struct {
 	pending []string
 
 	services []*rowService
-	// outage is the host that is killed, paused or drained.
+	// outage is the host that is killed, paused, drained or unhealthy.
 	outage  atomic.Pointer[lab.Peer]
 	clients []kubernetes.Interface
 	ledger  *ledger
