@@ -149,7 +149,7 @@ func (g *base) openPodResources() (*podResources, error) {
 			node: c.Self.Name, host: c.Host, client: g.client, local: local, keep: c.Records.KeepDeleted, now: c.Clock.Now, log: c.Log,
 		},
 	}
-	s.reports = reports{client: g.client, bindings: s.bindings}
+	s.reports = reports{client: g.client, bindings: s.bindings, standing: g.standing}
 	s.plugged = g.openPlugged(s.bindings)
 	s.csi = g.openCSI(s.plugins)
 	s.devices = devices.New(devices.Config{

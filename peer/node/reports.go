@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -15,13 +16,20 @@ import (
 type reports struct {
 	client   *client
 	bindings *bindings
+	standing *standing
 }
+
+// errFenced keeps a fenced node from reverting the leader, which marks its pods as not ready. The agent retries until the node has recovered.
+var errFenced = errors.New("a fenced node reports no pod as ready")
 
 func (r reports) all() pods.Reports {
 	return pods.Reports{Status: r.status, Deleted: r.deleted, Event: r.event}
 }
 
 func (r reports) status(ctx context.Context, pod *corev1.Pod, status corev1.PodStatus) error {
+	if r.standing.fenced.Load() && plan.IsReady(&status) {
+		return errFenced
+	}
 	if !plan.IsStatic(pod) {
 		// The feed's version of the pod is nearly always current, so write with it and read only after a conflict.
 		return r.write(ctx, pod, r.bindings.pod(pod.UID), status)

@@ -20,6 +20,8 @@ type standing struct {
 	changed signal
 	// retired is set once the node has left the cluster, and closing once the host is shutting down.
 	retired, closing atomic.Bool
+	// fenced is set while the node is fenced for its health.
+	fenced atomic.Bool
 	// tokensSince is when the key that signs tokens changed, in Unix nanoseconds.
 	tokensSince atomic.Int64
 	// announced is set when this process begins to announce its restart.

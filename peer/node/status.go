@@ -170,10 +170,11 @@ func (s *status) sync(ctx context.Context) error {
 	} else if stored, err = s.writeMetadata(ctx, client, stored, want); err != nil {
 		return err
 	}
+	s.standing.fenced.Store(s.staysFenced(stored))
 	if ready := placement.NodeCondition(stored, corev1.NodeReady); ready != nil && ready.Status == corev1.ConditionUnknown && !s.Clock.Heard() {
 		return errUnheard
 	}
-	if s.staysFenced(stored) {
+	if s.standing.fenced.Load() {
 		return nil // each refused renewal triggers another sync
 	}
 	next := stored.DeepCopy()

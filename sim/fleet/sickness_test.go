@@ -101,6 +101,11 @@ func (t *trial) fallsIll(ill illness, target Target) {
 		t.deploy("late")
 		polling.Until(t.T, time.Second, time.Minute, "all replicas are ready", func(ctx context.Context) error { return t.serves(ctx, sick) })
 		t.staysCalm(sick, ill)
+		for _, pod := range t.runningPods(sick) {
+			if ill.state == health.Fenced && podReady(&pod) {
+				t.Errorf("%s is ready on a fenced node", pod.Name)
+			}
+		}
 	}()
 	polling.Until(t.T, time.Second, 4*time.Minute, sick.Name+" is readmitted", func(ctx context.Context) error {
 		return t.verdicts(ctx, func(_ string, v health.Verdict) bool { return v == health.Verdict{} })
@@ -279,14 +284,19 @@ func (t *trial) keepsPinnedSingleton(sick *Machine) {
 	}
 }
 
-func (t *trial) podAddresses(m *Machine) (addresses []netip.Addr) {
+func (t *trial) runningPods(m *Machine) (running []corev1.Pod) {
 	t.must(t.api(func(client kubernetes.Interface) error {
 		pods, err := client.CoreV1().Pods("").List(t.Context(), metav1.ListOptions{FieldSelector: "status.phase=Running,spec.nodeName=" + m.Name})
-		for _, pod := range pods.Items {
-			addresses = append(addresses, netip.MustParseAddr(pod.Status.PodIP))
-		}
+		running = pods.Items
 		return err
 	}))
+	return running
+}
+
+func (t *trial) podAddresses(m *Machine) (addresses []netip.Addr) {
+	for _, pod := range t.runningPods(m) {
+		addresses = append(addresses, netip.MustParseAddr(pod.Status.PodIP))
+	}
 	return addresses
 }
 
