@@ -83,7 +83,7 @@ No pod may use a volume whose data is replaced. Before you restore the volumes o
 	"volume backups": `
 	peer volume backups /mnt/backups --key-file backup.key`,
 	"volume migrate": `
-Scale the claim's workload to zero first. The source is kept until the copy is verified. After an interruption, run the same command again.
+Without --restart, stop the claims' pods first. The source is kept until the copy is verified. After an interruption, run the same command again.
 
 	peer volume migrate default/data-postgres-0 --class replicated --yes
 	peer volume migrate default/data-postgres-0 --class local --node peer-2 --yes

@@ -65,6 +65,9 @@ func (s surviving) compose(t *testing.T) {
 	out := p.peer(t, 0, "up --yes --allow migration")
 	t.Logf("after %s:\n%s", time.Since(begun).Round(time.Millisecond), out)
 	wants(t, out, "Revision 2 of release pinned is ready.")
+	if strings.Contains(out, "not ready") {
+		t.Error("the release has not waited for the migrated service")
+	}
 	wants(t, classes(), "replicated replicated")
 	wants(t, p.shell(t, "db", "cd /rows; md5sum -c sum; cat /init.sql"), "table: OK", "schema")
 	wants(t, s.kubectl(t, "-n", p.name, "get", "pods", "-o", "name"), strings.TrimSpace(web))

@@ -150,6 +150,9 @@ func TestMoveChecksBeforeAPodStops(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			s := newService(t, "rows", "wal")
 			before := s.awaitReady().UID
+			half := s.migration("", s.nodes[1])
+			half.Claims = half.Claims[:1]
+			s.wantError(s.command().migrator().Run(t.Context(), half), "its other local claims too: "+s.namespace+"/wal-db-0")
 			spoil(s)
 			for _, m := range []move{removal, replacement, nodeChange} {
 				s.wantError(m(s.command(), s.nodes[0], ""), want)

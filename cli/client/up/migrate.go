@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/compose"
@@ -69,7 +70,7 @@ func (c *Command) migrate(ctx context.Context, std stdio.Streams, t *target, cla
 	if err != nil {
 		return fmt.Errorf("%w\nNo data is lost, and the release was not deployed: run this command again", err)
 	}
-	return nil
+	return m.awaitAvailable(ctx, c.Timeout)
 }
 
 func (m *migration) call(ctx context.Context, dryRun bool, progress func(string)) error {
@@ -162,4 +163,23 @@ func (m *migration) orderStops(restart *adminapi.PodRestart) {
 		}
 		restart.StopFirst = append(restart.StopFirst, names)
 	}
+}
+
+// awaitAvailable waits out minReadySeconds. The release would excuse the services as already down, and not wait itself.
+func (m *migration) awaitAvailable(ctx context.Context, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for _, before := range m.users {
+		fmt.Fprintf(m.out, "  waiting for deployment/%s on its new volumes\n", before.Name)
+		err := wait.PollUntilContextCancel(ctx, stopPause, true, func(ctx context.Context) (bool, error) {
+			now, err := m.api.AppsV1().Deployments(m.namespace).Get(ctx, before.Name, metav1.GetOptions{})
+			return err == nil && now.Status.ObservedGeneration == now.Generation &&
+				now.Status.AvailableReplicas >= before.Status.AvailableReplicas, nil
+		})
+		if err != nil {
+			return fmt.Errorf("the claims are migrated, but service %s is not ready yet (%w), so the release was not deployed: "+
+				"`peer why -n %s %[1]s` finds the cause", before.Name, err, m.namespace)
+		}
+	}
+	return nil
 }

@@ -75,6 +75,8 @@ type Step struct {
 
 	// pods exist, and idle are from [Snapshot.Idle].
 	pods, idle []*corev1.Pod
+	// stranded says that the workloads stay down, as the request allows.
+	stranded bool
 	// groups divides pods into those that have to stop together.
 	groups [][]*corev1.Pod
 }

@@ -287,7 +287,8 @@ func TestPlanAllowsAnOutageOnlyWhenAsked(t *testing.T) {
 		t.Errorf("the refusals are %q", refusals)
 	}
 	request.AllowOutage = true
-	if plan := NewPlan(s, request, Limits{}); summary(plan) != "migrate db ns/data b" || !strings.HasPrefix(plan.Steps[0].Effect, "STAYS DOWN") {
+	plan := NewPlan(s, request, Limits{})
+	if summary(plan) != "migrate db ns/data b" || len(plan.Before) > 0 || !strings.HasPrefix(plan.Steps[0].Effect, "STAYS DOWN") {
 		t.Errorf("the plan is %v %q", plan.Steps, plan.Refusals)
 	}
 }

@@ -146,6 +146,9 @@ func (p *planner) decide(step *Step) {
 		step.Effect = "is deleted, and nothing re-creates it"
 		if owner := metav1.GetControllerOfNoCopy(group[0]); owner != nil {
 			step.Effect = "is interrupted, which counts against its backoffLimit"
+			if _, obstacle := (advice.Relocation{Idle: group}).Apply(p.view, p.Now); obstacle != nil && p.Leave {
+				step.Effect += ", and no other node fits it now"
+			}
 		} else if !p.Leave {
 			step.Effect = "is stopped, and nothing starts it again"
 		}
@@ -196,10 +199,11 @@ func (p *planner) strand(step *Step, why string) {
 	if p.AllowOutage {
 		step.Action = cmp.Or(step.Action, Stay)
 		step.Effect = "STAYS DOWN: " + why
+		step.stranded = true
 		return
 	}
 	step.Action = ""
-	step.Effect = why + ": add a node, change its constraints (in a Compose file, x-shoal.host or placement), or accept that with " + AllowOutageFlag
+	step.Effect = why + ": add a node, change its requests or constraints (such as x-shoal.host), or accept that with " + AllowOutageFlag
 }
 
 // maySurge reports whether a pod is worth a successor in advance, and can run beside it.
@@ -297,7 +301,9 @@ func (p *planner) add(step Step) {
 		}
 	}
 	step.Workloads = p.workloadsOf(step.members())
-	p.Before = merge(p.Before, p.ReadinessOf(step.pods)...)
+	if !step.stranded {
+		p.Before = merge(p.Before, p.ReadinessOf(step.pods)...)
+	}
 	if rest, found := strings.CutPrefix(step.Effect, pauses); found && p.runElsewhere(p.workloadsOf(step.pods)) {
 		step.Effect = "has fewer ready pods" + rest
 	}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +15,7 @@ import (
 	"shoal/internal/rules/moves"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/evacuate"
+	"shoal/peer/volume/reclaim"
 	"shoal/placement"
 	"shoal/placement/advice"
 	"shoal/placement/replvol"
@@ -130,6 +133,9 @@ func (m Migrator) prepare(ctx context.Context, s set, view *placement.View, move
 		nodes, obstacle = move.Apply(view, time.Now())
 	}
 	if obstacle != nil {
+		if left := leftBehind(view, obstacle.Pod, move); len(left) > 0 {
+			return fmt.Errorf("%w. Move its other local claims too: %s", obstacle, strings.Join(left, " "))
+		}
 		return obstacle
 	}
 	ready := slices.DeleteFunc(move.Pods, func(pod *corev1.Pod) bool { return !placement.Ready(pod) })
@@ -139,4 +145,18 @@ func (m Migrator) prepare(ctx context.Context, s set, view *placement.View, move
 		}
 	}
 	return nil
+}
+
+// leftBehind returns the local claims of a pod that are neither part of a move nor on one of its targets.
+func leftBehind(view *placement.View, pod *corev1.Pod, move advice.Relocation) (names []string) {
+	targets := slices.Collect(maps.Values(move.Claims))
+	for _, claim := range view.Claims.In(pod.Namespace) {
+		name := claim.Namespace + "/" + claim.Name
+		_, moving := move.Claims[name]
+		pv, bound := view.Volumes.Get("", claim.Spec.VolumeName)
+		if !moving && bound && Uses(pod, claim.Name) && localvolume.Is(pv) && !slices.Contains(targets, reclaim.NodeOf(pv)) {
+			names = append(names, name)
+		}
+	}
+	return names
 }

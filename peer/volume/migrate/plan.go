@@ -137,7 +137,7 @@ func (m Migrator) readSource(ctx context.Context, namespace, name string,
 	}
 	if !inUse {
 		if err := m.checkUnused(ctx, claim); err != nil {
-			return nil, nil, err
+			return nil, nil, fmt.Errorf("%w, or add --restart", err)
 		}
 	}
 	source, err := m.Client.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
