@@ -34,7 +34,28 @@ var quiet = slog.New(slog.DiscardHandler)
 // standIn runs one until end is called.
 func standIn(t *testing.T, dir string, limit time.Duration) (end func()) {
 	t.Helper()
-	s := &StandIn{Socket: Socket(dir), Names: filepath.Join(dir, "names"), Limit: limit, Log: quiet}
+	return runStandIn(t, newStandIn(dir, limit))
+}
+
+func newStandIn(dir string, limit time.Duration) *StandIn {
+	return &StandIn{Socket: Socket(dir), Names: filepath.Join(dir, "names"), Limit: limit, Log: quiet}
+}
+
+// awaitHandover waits until a stand-in has heard that the peer serves DNS. Until then both read the same sockets.
+func awaitHandover(t *testing.T, s *StandIn) {
+	t.Helper()
+	polling.Soon(t, "the stand-in leaves DNS to the peer", func(context.Context) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if !s.names || s.answer != nil {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+}
+
+func runStandIn(t *testing.T, s *StandIn) (end func()) {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx) }()
@@ -185,15 +206,9 @@ func TestNobodyNoticesWhoIsAway(t *testing.T) {
 	if got := resolve(t, at, "udp"); got != "10.96.0.1" {
 		t.Errorf("without a stand-in: %s", got)
 	}
-	standIn(t, dir, time.Minute)
-	polling.Soon(t, "the new stand-in has everything", func(context.Context) error {
-		first.client.mu.Lock()
-		defer first.client.mu.Unlock()
-		if first.client.conn == nil {
-			return io.ErrUnexpectedEOF
-		}
-		return nil
-	})
+	next := newStandIn(dir, time.Minute)
+	runStandIn(t, next)
+	awaitHandover(t, next)
 
 	first.names.Change(web("10.96.0.2"))
 	first.end()
@@ -227,6 +242,7 @@ func TestNobodyNoticesWhoIsAway(t *testing.T) {
 	if got := resolve(t, at, "udp"); got != "10.96.0.2" {
 		t.Errorf("before the new peer has asked anybody: %s", got)
 	}
+	awaitHandover(t, next)
 	second.names.Change(web("10.96.0.3"))
 	if got := resolve(t, at, "udp"); got != "10.96.0.3" {
 		t.Errorf("of the new peer: %s", got)

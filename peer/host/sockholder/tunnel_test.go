@@ -103,6 +103,7 @@ func TestTheTunnelGoesOn(t *testing.T) {
 		}
 	}
 	here, there := ends(t)
+	there.Peers[0].Endpoint = netip.AddrPort{} // or its own first handshake could arrive late, and look like a new session
 	other := openEnd(t, "shltest-other", nil, there)
 	defer other.Close()
 	defer other.end()

@@ -14,7 +14,10 @@ import (
 	"math/big"
 	"net/url"
 	"os"
-	"runtime"
+	"regexp"
+	"runtime/pprof"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -259,15 +262,32 @@ func TestCertificateRequests(t *testing.T) {
 	})
 }
 
+// ownGoroutines counts the goroutines that have inherited the test's label. The total also changes while the shared controllers start.
+// The store's journals are left out: they have the label of their first watcher, and serve all others. A leaked watch still shows by its client.
+func ownGoroutines(t *testing.T) (count int, stacks string) {
+	var dump strings.Builder
+	if err := pprof.Lookup("goroutine").WriteTo(&dump, 1); err != nil {
+		t.Fatal(err)
+	}
+	for _, stack := range regexp.MustCompile(`(?m)^(\d+) @.*\n# labels: .*"`+t.Name()+`".*\n(?:#.*\n)*`).FindAllStringSubmatch(dump.String(), -1) {
+		inStore := strings.Contains(stack[0], "shoal/peer/api/storage") || strings.Contains(stack[0], "shoal/consensus")
+		if inStore && !strings.Contains(stack[0], "k8s.io/") {
+			continue
+		}
+		count += must(strconv.Atoi(stack[1]))(t)
+		stacks += stack[0]
+	}
+	return count, stacks
+}
+
 // TestRunEnds starts a second set of controllers, ends it and looks for what it left running.
 func TestRunEnds(t *testing.T) {
 	config := must(configuration())(t)
-	before := runtime.NumGoroutine()
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- controllers.Run(ctx, config) }()
+	go pprof.Do(ctx, pprof.Labels("test", t.Name()), func(ctx context.Context) { done <- controllers.Run(ctx, config) })
 	eventually(t, func() error {
-		if runtime.NumGoroutine() < before+100 {
+		if count, _ := ownGoroutines(t); count < 100 {
 			return errors.New("not started")
 		}
 		return nil
@@ -282,8 +302,8 @@ func TestRunEnds(t *testing.T) {
 		t.Fatal("Run does not end")
 	}
 	eventually(t, func() error {
-		if now := runtime.NumGoroutine(); now > before+20 {
-			return fmt.Errorf("%d goroutines before, %d after", before, now)
+		if left, stacks := ownGoroutines(t); left > 20 {
+			return fmt.Errorf("%d goroutines are left:\n%s", left, stacks)
 		}
 		return nil
 	})
