@@ -23,12 +23,19 @@ import (
 	"shoal/placement/replvol"
 )
 
+// createClass deletes the class after the test. While there is any class, the other tests' claims need theirs to exist.
+func createClass(t *testing.T, class *storagev1.StorageClass) {
+	classes := admin.StorageV1().StorageClasses()
+	apitest.Must(classes.Create(t.Context(), class, metav1.CreateOptions{}))(t)
+	t.Cleanup(func() { apitest.Must(0, classes.Delete(context.Background(), class.Name, metav1.DeleteOptions{}))(t) })
+}
+
 func TestStorageIsKnownToUsersOfOneNamespace(t *testing.T) {
 	a := newApp(t)
 	cluster.Namespace(t, a.namespace)
 	ctx := t.Context()
 	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: a.namespace}, Provisioner: replvol.Driver}
-	apitest.Must(admin.StorageV1().StorageClasses().Create(ctx, class, metav1.CreateOptions{}))(t)
+	createClass(t, class)
 	for name, namespace := range map[string]string{"own": a.namespace, "foreign": "another"} {
 		target := &corev1.PersistentVolume{
 			ObjectMeta: metav1.ObjectMeta{Name: a.namespace + "-" + name, Labels: map[string]string{localvolume.MigrationLabel: "true"}},
@@ -64,7 +71,7 @@ func TestPlanChecksTheSpaceOfReplicatedVolumes(t *testing.T) {
 		apitest.Must(0, admin.CoreV1().Nodes().Delete(context.Background(), meta.Name, metav1.DeleteOptions{}))(t)
 	})
 	class := &storagev1.StorageClass{ObjectMeta: meta, Provisioner: replvol.Driver, AllowVolumeExpansion: new(true)}
-	apitest.Must(admin.StorageV1().StorageClasses().Create(ctx, class, create))(t)
+	createClass(t, class)
 	apitest.Must(admin.CoreV1().PersistentVolumes().Create(ctx, &corev1.PersistentVolume{ObjectMeta: meta, Spec: corev1.PersistentVolumeSpec{
 		Capacity: corev1.ResourceList{"storage": resource.MustParse("1Gi")}, AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
 		PersistentVolumeSource: corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{Driver: replvol.Driver, VolumeHandle: meta.Name}},
