@@ -464,6 +464,11 @@ func TestRestoredMigrationKeepsItsTarget(t *testing.T) {
 		t.Error("the target was discarded, or the claim is still held")
 	}
 	m.must(m.abort(noFault))
+	if policy := m.volume(restored.Name).Spec.PersistentVolumeReclaimPolicy; policy != corev1.PersistentVolumeReclaimRetain {
+		t.Errorf("after the rollback the target has the policy %s", policy)
+	}
+	giveUp := []byte(`{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
+	apitest.Must(admin.CoreV1().PersistentVolumes().Patch(t.Context(), restored.Name, types.MergePatchType, giveUp, metav1.PatchOptions{}))(t)
 	m.wantResult(false)
 }
 

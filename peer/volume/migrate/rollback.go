@@ -141,6 +141,7 @@ func (m Migrator) hasAllSources(ctx context.Context, s set) bool {
 
 // discard removes a journal, and has its target deleted.
 func (m Migrator) discard(ctx context.Context, j *journal) error {
+	j.KeepTarget = j.KeepTarget || j.Set == "" // a journal from a backup may name the live volume: see moves.Restored
 	if j.KeepTarget {
 		m.say("Volume %s on %s may have data that no other volume has, and is retained.", j.Target.Volume, j.Target.Node)
 	} else if j.LocalTarget { // a node deletes only the volumes whose directory it has
