@@ -39,6 +39,7 @@ var untyped = []struct{ pattern, why string }{
 	{`s3://BUCKET`, "there is no bucket"},
 	{`^peer (volume|backup restore-volume) .*NAMESPACE/CLAIM`, "there is no such volume; TestReplicatedVolumes types them"},
 	{`^peer (scale -n shop deployment/db|volume (export|import) shop/db) `, "there is no such claim; TestLifecycle and TestVolumeFiles type them"},
+	{`^peer volume migrate shop/`, "there are no such claims, and no second node; TestVisitorPassesThroughMaintenance migrates one"},
 	{`create secret tls hello-tls`, "its files come from openssl, which is not run; the demo of peer lab serves such a Secret"},
 	{`^peer set api-address`, "the address is not on the lab's segment; TestEndpointDNSAndProxy sets one"},
 	{`longhorn`, "there is no such driver"},
