@@ -23,6 +23,7 @@ import (
 	"shoal/peer/ops/adminapi"
 	"shoal/runtime/containerd"
 	"shoal/runtime/replvol/device"
+	"shoal/runtime/stats"
 )
 
 // APIPort is the peers' one port, the default of peer join.
@@ -54,6 +55,7 @@ type Peer struct {
 	forward *forwarder
 	args    []string // of every start
 	guest   bool     // it joins as one
+	bootID  string   // empty until the host is reset
 
 	mu      sync.Mutex
 	command *exec.Cmd     // the last that was started
@@ -91,7 +93,7 @@ func (p *Peer) Start(args ...string) error {
 		own = append(own, "--zone", p.Zone)
 	}
 	command := exec.Command(p.Binary, slices.Concat(own, p.args, args)...)
-	command.Env = environment()
+	command.Env = environment(stats.BootIDVariable + "=" + p.bootID)
 	command.Stdout, command.Stderr = log, log
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	start := command.Start

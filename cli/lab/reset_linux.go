@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 
@@ -13,6 +14,7 @@ func (l *Lab) Reset(peer *Peer) error {
 	if err := errors.Join(peer.Kill(), removeCgroups(peer.Cgroup)); err != nil {
 		return err
 	}
+	peer.bootID = rand.Text()
 	if err := l.underlay.replug(peer.Host); err != nil {
 		return fmt.Errorf("resetting the network of %s: %w", peer.Name, err)
 	}

@@ -3,6 +3,7 @@
 package stats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,10 +17,9 @@ import (
 	"time"
 
 	"github.com/moby/sys/userns"
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-
-	"golang.org/x/sys/unix"
 
 	"shoal/internal/kernelfile"
 	"shoal/runtime/engine"
@@ -209,6 +209,9 @@ func (h *Host) SystemInfo(ctx context.Context) corev1.NodeSystemInfo {
 	return out
 }
 
+// BootIDVariable replaces the kernel's boot ID, for a host that is a container and reboots without its kernel.
+const BootIDVariable = "SHOAL_BOOT_ID"
+
 func (h *Host) readSystem() (corev1.NodeSystemInfo, error) {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
@@ -217,7 +220,7 @@ func (h *Host) readSystem() (corev1.NodeSystemInfo, error) {
 	out := corev1.NodeSystemInfo{
 		MachineID:       readText(filepath.Join(h.cfg.Etc, "machine-id")),
 		SystemUUID:      readText(filepath.Join(h.cfg.Sys, "class/dmi/id/product_uuid")),
-		BootID:          readText(filepath.Join(h.cfg.Proc, "sys/kernel/random/boot_id")),
+		BootID:          cmp.Or(os.Getenv(BootIDVariable), readText(filepath.Join(h.cfg.Proc, "sys/kernel/random/boot_id"))),
 		KernelVersion:   unix.ByteSliceToString(u.Release[:]),
 		OSImage:         osImage(h.cfg.Etc),
 		KubeletVersion:  KubeletVersion,

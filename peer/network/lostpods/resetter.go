@@ -44,8 +44,9 @@ type Resetter struct {
 
 	tracker    tracker
 	lostGuests sets.Set[string]
-	due        <-chan time.Time // the next sweep
-	rested     time.Time        // the earliest time for it
+	bootIDs    map[string]string // by node
+	due        <-chan time.Time  // the next sweep
+	rested     time.Time         // the earliest time for it
 }
 
 const (
@@ -60,6 +61,7 @@ func (r *Resetter) Run(ctx context.Context) error {
 	r.Nodes.Follow(queue.From(consensus.MetaShard, feed.Nodes))
 	r.tracker = newTracker(r.Second)
 	r.lostGuests = sets.New[string]()
+	r.bootIDs = map[string]string{}
 	var members <-chan membership.Event
 	for {
 		select {
@@ -106,9 +108,25 @@ func (r *Resetter) observe(node *corev1.Node, gone bool) {
 		r.lostGuests.Delete(node.Name)
 	}
 	lost := (&placement.Node{Object: node}).Lost() || r.lostGuests.Has(node.Name) || nodehealth.Of(node).HasFailed()
-	if node.Name != r.Node && r.tracker.observe(node, lost, gone, time.Now()) {
+	if node.Name == r.Node {
+		return
+	}
+	// A host can be back before it is marked lost. That is an outage which ends at once.
+	begun := r.noteBoot(node, gone) && r.tracker.observe(node, true, false, time.Now())
+	if r.tracker.observe(node, lost, gone, time.Now()) || begun {
 		r.due = time.After(time.Until(r.rested))
 	}
+}
+
+// noteBoot reports whether a node's boot ID has changed.
+func (r *Resetter) noteBoot(node *corev1.Node, gone bool) bool {
+	before := r.bootIDs[node.Name]
+	delete(r.bootIDs, node.Name)
+	if gone {
+		return false
+	}
+	r.bootIDs[node.Name] = node.Status.NodeInfo.BootID
+	return before != "" && before != node.Status.NodeInfo.BootID
 }
 
 // sweep returns how long it took to read the conntrack table.

@@ -109,3 +109,18 @@ func TestTrackerRestsDuringALongOutage(t *testing.T) {
 		t.Errorf("the next sweep: %s, %t", interval, again)
 	}
 }
+
+func TestRebootWithoutAnOutageIsNoticed(t *testing.T) {
+	s := newScenario(t, to("10.32.1.5", 1), to("10.32.1.6", 1))
+	s.pods = []string{"10.32.1.6"}
+	r := &Resetter{Node: "self", tracker: s.tracker, bootIDs: map[string]string{}}
+	node := &corev1.Node{Spec: corev1.NodeSpec{PodCIDR: "10.32.1.0/24"}}
+	for _, bootID := range []string{"first", "first", "second"} {
+		node.Status.NodeInfo.BootID = bootID
+		r.observe(node, false)
+		if due := r.due != nil; due != (bootID == "second") {
+			t.Fatalf("boot %s: a sweep is due: %t", bootID, due)
+		}
+	}
+	s.expect(actions{s.open[0]: vip.Reset, s.open[1]: vip.Probe})
+}

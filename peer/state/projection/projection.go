@@ -118,13 +118,14 @@ func pick(from map[string]string, keys ...string) (picked map[string]string) {
 	return picked
 }
 
-// trimNode keeps the route to a node, and whether the node is lost or has failed.
+// trimNode keeps the route to a node, its boot ID, and whether the node is lost or has failed.
 func trimNode(node *corev1.Node) *corev1.Node {
 	trimmed := &corev1.Node{ObjectMeta: identity(node), Spec: corev1.NodeSpec{PodCIDR: node.Spec.PodCIDR}}
 	trimmed.Labels = pick(node.Labels, corev1.LabelNodeExcludeBalancers, guest.Label)
 	trimmed.Annotations = pick(node.Annotations, records.PeerAnnotation, records.APIAnnotation, records.WireGuardKeyAnnotation,
 		records.WireGuardPortAnnotation, records.MTUAnnotation)
 	trimmed.Status.Addresses = node.Status.Addresses
+	trimmed.Status.NodeInfo.BootID = node.Status.NodeInfo.BootID
 	if (&placement.Node{Object: node}).Lost() {
 		trimmed.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
 	} else if nodehealth.Of(node).HasFailed() {

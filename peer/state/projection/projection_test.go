@@ -51,6 +51,7 @@ func TestProjectionOfNodes(t *testing.T) {
 			n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: "True"}}
 		}, false},
 		s{"lost", func(n *corev1.Node) { n.Status.Conditions[0].Status = corev1.ConditionUnknown }, true},
+		s{"a reboot", func(n *corev1.Node) { n.Status.NodeInfo.BootID = "b" }, true},
 		s{"a key", func(n *corev1.Node) { n.Annotations[records.WireGuardKeyAnnotation] = "k" }, true},
 		s{"an address", func(n *corev1.Node) { n.Status.Addresses = []corev1.NodeAddress{{Address: "192.0.2.1"}} }, true},
 		s{"excluded", func(n *corev1.Node) { n.Labels[corev1.LabelNodeExcludeBalancers] = "" }, true})
