@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shoal/consensus"
 	"shoal/peer/daemon/bootstrap"
 	"shoal/peer/ops/release"
 )
@@ -13,7 +14,7 @@ import (
 func (s *server) serveReleases() (err error) {
 	config := release.Config{
 		API: s.api, History: s.history, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff, VolumeDisk: s.nodes.VolumeDisk,
-		OlderPeers: func() []string { return bootstrap.WithoutReleases(s.members.Members()) },
+		OlderPeers: func() []string { return bootstrap.WithoutReleases(s.members.Members()) }, Settings: s.releaseSettings,
 	}
 	if s.volumes != nil {
 		config.Volume = s.volumes.Get
@@ -22,6 +23,15 @@ func (s *server) serveReleases() (err error) {
 		s.api.ServeReleases(s.releases)
 	}
 	return err
+}
+
+func (s *server) releaseSettings(ctx context.Context) (release.Settings, error) {
+	addresses, err := s.records.AddressBook().Read(ctx, consensus.Local)
+	if err != nil {
+		return release.Settings{}, err
+	}
+	guests, err := s.records.GuestNamespaces(ctx, consensus.Local)
+	return release.Settings{AddressPool: len(addresses.Pool) > 0, GuestNamespaces: guests}, err
 }
 
 // keepDeleted returns a reader of the setting keep-deleted, for writes of Secrets. Those writes must not fail when the meta shard is

@@ -147,6 +147,9 @@ func (b *batch) retire(ctx context.Context, d *draft, owners map[manifest.Key]st
 			err = b.retireClaim(ctx, d, item)
 		case inUse[item.Key()]:
 			b.keep(item, !item.Retired, "`rollout undo` needs it")
+		case !d.Remove && slices.Contains(d.abandoned, item.Ref):
+			err = b.retireObject(ctx, item, true)
+			b.changeOf(item.Ref).Reason = "it has not finished"
 		default:
 			err = b.retireObject(ctx, item, d.Remove)
 		}

@@ -34,6 +34,9 @@ type draft struct {
 	// reverting is set for an undo.
 	reverting bool
 	origin    *releaseapi.Origin
+	commit    *releaseapi.GitCommit
+	// abandoned are the unfinished Jobs that the draft drops or changes. They stop in the commit, and not beside their successors.
+	abandoned []releaseapi.Ref
 }
 
 // release plans or commits a revision.
@@ -110,6 +113,9 @@ func (s *session) attempt(ctx context.Context, d *draft, all map[string]record.H
 		return nil, fmt.Errorf("the records of release %s were deleted since the plan; %w", d.name, errOutdated)
 	default:
 		return nil, fmt.Errorf("%s committed revision %d of release %s since the plan; %w", head.Sender.Username, head.Revision, d.name, errOutdated)
+	}
+	if err := s.checkJobs(ctx, d, head, dryRun); err != nil {
+		return nil, err
 	}
 	if err := s.orderDeliveries(ctx, d); err != nil {
 		return nil, err
@@ -232,6 +238,11 @@ func (b *batch) write(ctx context.Context, d *draft, all map[string]record.Histo
 			return err
 		}
 	}
+	if !d.Remove {
+		if err := b.checkPodSecurity(ctx, d); err != nil {
+			return err
+		}
+	}
 	if len(b.problems) > 0 {
 		return b.problems
 	}
@@ -251,7 +262,7 @@ func (s *session) newRecord(d *draft, h record.History, status record.Status) (*
 	now := s.Now().UTC()
 	spec := record.Spec{
 		Namespace: s.namespace, Name: d.name, Revision: h.Last + 1, ID: d.ID, Committed: now, Timeout: releaseapi.DefaultTimeout,
-		Good: h.Good(), NoRollback: d.NoRollback, NoRollbackFor: d.NoRollbackFor, Origin: cmp.Or(d.origin, h.Origin()),
+		Good: h.Good(), NoRollback: d.NoRollback, NoRollbackFor: d.NoRollbackFor, Origin: cmp.Or(d.origin, h.Origin()), Commit: d.commit,
 		Sender: authenticationv1.UserInfo{Username: s.user.GetName(), UID: s.user.GetUID(), Groups: s.user.GetGroups()},
 	}
 	for key, values := range s.user.GetExtra() {

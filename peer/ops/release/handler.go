@@ -75,6 +75,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	session.interruptsJobs = r.URL.Query().Get(releaseapi.InterruptParameter) == "true"
 	switch named := info.Name != ""; {
 	case info.Resource == releaseapi.Releases && info.Verb == "list":
 		if name := r.URL.Query().Get("changes"); name != "" {
@@ -85,6 +86,9 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 		if r.URL.Query().Get(releaseapi.StorageParameter) == "true" {
 			return session.storage(r.Context())
 		}
+		if r.URL.Query().Get(releaseapi.ClusterParameter) == "true" {
+			return session.facts(r.Context(), info.Name, r.URL.Query()[releaseapi.HostParameter])
+		}
 		return session.get(r.Context(), info.Name, r.URL.Query())
 	case info.Resource == releaseapi.Releases && info.Verb == "create" && named:
 		return post(s, w, r, func(ctx context.Context, body releaseapi.Request, dryRun bool) (*releaseapi.Result, error) {
@@ -92,6 +96,11 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 			origin := r.URL.Query().Get(releaseapi.OriginParameter)
 			if len(origin) > maxOrigin || origin != "" && json.Unmarshal([]byte(origin), &d.origin) != nil {
 				return nil, apierrors.NewBadRequest(fmt.Sprintf("the origin must be a JSON object of at most %d bytes", maxOrigin))
+			}
+			if commit := r.URL.Query().Get(releaseapi.CommitParameter); commit != "" {
+				if json.Unmarshal([]byte(commit), &d.commit) != nil || !d.commit.IsValid() {
+					return nil, apierrors.NewBadRequest("the commit must be a JSON object with a full Git object ID")
+				}
 			}
 			return session.release(ctx, d, dryRun)
 		})

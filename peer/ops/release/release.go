@@ -2,7 +2,7 @@
 //
 // Every object is read and written by an ordinary API request on behalf of the user, so authorization, admission and audit apply to each. The
 // writes of one revision and its record share one transaction. The server's own permissions are used only for records, discovery, status
-// and the names of storage classes.
+// and the facts that a conversion needs.
 // docs/design/releases.md has the design.
 package release
 
@@ -19,6 +19,7 @@ import (
 
 	"shoal/consensus/store"
 	"shoal/internal/diskspace"
+	"shoal/internal/rules/guest"
 	"shoal/peer/api/loopback"
 	"shoal/peer/state/history"
 	"shoal/placement/replvol"
@@ -59,9 +60,17 @@ type Config struct {
 	Volume func(name string) *replvol.Record
 	// VolumeDisk measures the disk of a local volume. It may be nil.
 	VolumeDisk func(ctx context.Context, node, volume string) (diskspace.Usage, error)
+	// Settings reads the settings on which manifests depend. It may be nil.
+	Settings func(context.Context) (Settings, error)
 	// Now is the cluster's clock.
 	Now func() time.Time
 	Log *slog.Logger
+}
+
+// Settings are those on which the manifests of a Compose project depend.
+type Settings struct {
+	AddressPool     bool
+	GuestNamespaces guest.Namespaces
 }
 
 // Service is the release API of one peer. [Service.Run] is for the leader of the meta shard.

@@ -38,6 +38,8 @@ type session struct {
 	sets   *appsv1.ReplicaSetList
 	// reverted are the objects that the current attempt has given an earlier version.
 	reverted []manifest.Object
+	// interruptsJobs is releaseapi.InterruptParameter.
+	interruptsJobs bool
 	// warnings are those of the current attempt, including the API's. subject prefixes the API's.
 	warnings []string
 	subject  string

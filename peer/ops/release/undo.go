@@ -207,7 +207,7 @@ func (s *session) undoRelease(ctx context.Context, request releaseapi.UndoReques
 	for _, o := range objects {
 		manifest.WaiveJobs(o, func(job string) bool { return stays[job] })
 	}
-	d := &draft{name: name, Set: manifest.Set{Objects: objects}, reverting: true, origin: good.Origin}
+	d := &draft{name: name, Set: manifest.Set{Objects: objects}, reverting: true, origin: good.Origin, commit: good.Commit}
 	d.Request = releaseapi.Request{Base: request.Base, ID: request.ID}
 	result, err := s.attempt(ctx, d, all, dryRun)
 	if err == nil {

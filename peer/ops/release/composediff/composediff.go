@@ -105,7 +105,7 @@ func (c comparison) describe(change *releaseapi.Change, o manifest.Object) {
 	case manifest.IsWorkload(kind):
 		change.Subject = "service " + service
 		_, stays := c.after.services[service]
-		change.Generated = leaves && stays && kind == manifest.Job && !change.Downtime // each release has its own Job
+		change.Generated = leaves && stays && kind == manifest.Job && change.Reason == "" // each release has its own Job
 		if !leaves && c.after.readable(o) {
 			lines = c.workloadLines(*change, o)
 		}

@@ -56,8 +56,9 @@ type Spec struct {
 	NoRollback bool             `json:"noRollback,omitempty"`
 	Objects    []releaseapi.Ref `json:"objects,omitempty"`
 	// NoRollbackFor are the workloads that a rollback leaves in place.
-	NoRollbackFor []releaseapi.Ref   `json:"noRollbackFor,omitempty"`
-	Origin        *releaseapi.Origin `json:"origin,omitempty"`
+	NoRollbackFor []releaseapi.Ref      `json:"noRollbackFor,omitempty"`
+	Origin        *releaseapi.Origin    `json:"origin,omitempty"`
+	Commit        *releaseapi.GitCommit `json:"commit,omitempty"`
 }
 
 // Pointer names one record. The zero value names none.
@@ -216,7 +217,7 @@ func (r *Record) Manifests() ([]manifest.Object, error) {
 func (r *Record) Release() *releaseapi.Release {
 	out := &releaseapi.Release{
 		Namespace: r.Namespace, Name: r.Name, Revision: r.Revision, Sender: r.Sender.Username, Committed: r.Committed, Objects: r.Objects,
-		State: r.State, Message: r.Message, Warnings: r.Warnings,
+		State: r.State, Message: r.Message, Warnings: r.Warnings, Commit: r.Commit,
 	}
 	if !r.NoRollback {
 		out.RollbackTo = r.Good.Revision

@@ -5,6 +5,7 @@
 //	POST /apis/release.shoal.io/v1/namespaces/NS/releases/NAME[?dryRun=All]   Request → Result
 //	GET  /apis/release.shoal.io/v1/namespaces/NS/releases/NAME[?revision=N]   Release
 //	GET  /apis/release.shoal.io/v1/namespaces/NS/releases/NAME?storage=true   Storage
+//	GET  /apis/release.shoal.io/v1/namespaces/NS/releases/NAME?cluster=true   Cluster
 //	GET  /apis/release.shoal.io/v1/namespaces/NS/releases[?changes=NAME]      List
 //	POST /apis/release.shoal.io/v1/namespaces/NS/undos[?dryRun=All]           UndoRequest → Result
 //
@@ -128,6 +129,13 @@ type Request struct {
 	// ID makes a commit idempotent: a repeated request returns the revision that the first request created.
 	ID string `json:"id,omitempty"`
 }
+
+// ReasonJobRunning is the reason of the conflict for a commit that would interrupt a running Job of the release. The same request succeeds once
+// the Job has ended, or with InterruptParameter set to "true".
+const (
+	ReasonJobRunning   = "JobRunning"
+	InterruptParameter = "interruptJobs"
+)
 
 // OriginParameter is the query parameter that carries the Origin of a Request, as JSON. It is not a field, because a peer of version 0.3 refuses
 // unknown fields. Without it, a revision has the origin of the previous one.
@@ -273,6 +281,8 @@ type Release struct {
 	Sender    string    `json:"sender"`
 	Committed time.Time `json:"committed"`
 	Objects   []Ref     `json:"objects,omitempty"`
+	// Commit is set if the revision was deployed from a Git checkout, or returns to such a revision.
+	Commit *GitCommit `json:"commit,omitempty"`
 	// Origin is returned for the latest revision, unless the release has left nothing behind.
 	Origin *Origin `json:"origin,omitempty"`
 	// Manifests are returned for ?current=true, which selects the revision that is applied now. Objects that the reader may not get are omitted.
