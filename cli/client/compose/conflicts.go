@@ -7,6 +7,8 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/utils/ptr"
+
+	"shoal/peer/ops/release/releaseapi"
 )
 
 // MayHaveRoutes reports whether the conversion of a project can have Ingresses, and so needs Cluster.Ingresses.
@@ -32,9 +34,9 @@ func (c *converter) conflictAt(host string, path networkingv1.HTTPIngressPath) s
 		case ingress.Namespace == c.Namespace && ingress.Labels[ProjectLabel] == c.release:
 			deployed = true
 		case slices.ContainsFunc(paths, func(other networkingv1.HTTPIngressPath) bool { return isSamePath(path, other) }):
-			rival = fmt.Sprintf("ingress/%s in namespace %s has the same URL", ingress.Name, ingress.Namespace)
-		case rival == "" && host != "" && reservesHosts(ingress, c.Namespace):
-			rival = fmt.Sprintf("ingress/%s in namespace %s reserves the host", ingress.Name, ingress.Namespace)
+			rival = describeIngress(ingress) + " has the same URL"
+		case rival == "" && host != "" && releaseapi.ReservesHosts(ingress, c.Namespace):
+			rival = describeIngress(ingress) + " reserves the host"
 		}
 	}
 	switch {
@@ -66,11 +68,10 @@ func isSamePath(a, b networkingv1.HTTPIngressPath) bool {
 	return strings.TrimSuffix(a.Path, "/") == strings.TrimSuffix(b.Path, "/")
 }
 
-// reservesHosts reports whether an Ingress keeps a namespace off its hosts, by a list of other namespaces or by a login.
-func reservesHosts(ingress *networkingv1.Ingress, namespace string) bool {
-	list, restricts := ingress.Annotations["shoal.io/shared-with"]
-	invited := slices.ContainsFunc(strings.Split(list, ","), func(name string) bool {
-		return slices.Contains([]string{namespace, "*"}, strings.TrimSpace(name))
-	})
-	return ingress.Namespace != namespace && !invited && (restricts || ingress.Annotations["shoal.io/login"] != "")
+// describeIngress names an Ingress, unless the user may not know its name.
+func describeIngress(ingress *networkingv1.Ingress) string {
+	if ingress.Name == "" {
+		return "an Ingress of another namespace"
+	}
+	return fmt.Sprintf("ingress/%s in namespace %s", ingress.Name, ingress.Namespace)
 }

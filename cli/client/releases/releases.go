@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -37,8 +38,13 @@ type Client struct {
 	RetryFor time.Duration
 	// Interval is the time between two requests of a wait or a retry.
 	Interval time.Duration
-	// Origin, if set, is recorded with the revisions that Commit creates.
-	Origin *releaseapi.Origin
+	// Origin and GitCommit, if set, are recorded with the revisions that Commit creates.
+	Origin    *releaseapi.Origin
+	GitCommit *releaseapi.GitCommit
+	// JobTimeout is how long a commit waits for a running Job of the release, unless InterruptJobs is set. Out, if set, is told of the wait.
+	JobTimeout    time.Duration
+	InterruptJobs bool
+	Out           io.Writer
 
 	rest      rest.Interface
 	namespace string
@@ -52,7 +58,9 @@ func New(config *rest.Config, namespace string) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{RetryFor: time.Minute, Interval: 250 * time.Millisecond, rest: client, namespace: namespace}, nil
+	return &Client{
+		RetryFor: time.Minute, Interval: 250 * time.Millisecond, JobTimeout: releaseapi.DefaultTimeout, rest: client, namespace: namespace,
+	}, nil
 }
 
 // Plan returns what Commit would do, and writes nothing. The error of a refused request lists all problems, one per line.
@@ -106,6 +114,20 @@ func (c *Client) Storage(ctx context.Context, name string) (releaseapi.Storage, 
 	return *storage, nil
 }
 
+// Cluster describes the cluster for a release, which need not exist, with the routes of some hostnames. It is not Known if the peer is older than
+// version 0.6.
+func (c *Client) Cluster(ctx context.Context, name string, hosts []string) (*releaseapi.Cluster, error) {
+	request := c.request(http.MethodGet, releaseapi.Releases, name).Param(releaseapi.ClusterParameter, "true").Timeout(readTimeout)
+	for _, host := range hosts {
+		request.Param(releaseapi.HostParameter, host)
+	}
+	cluster, err := decode[releaseapi.Cluster](request.Do(ctx))
+	if apierrors.IsNotFound(err) || errors.Is(err, ErrUnsupported) {
+		return &releaseapi.Cluster{}, nil
+	}
+	return cluster, err
+}
+
 // List returns the recorded revisions of all releases in the namespace.
 func (c *Client) List(ctx context.Context) ([]releaseapi.Release, error) {
 	list, err := decode[releaseapi.List](c.request(http.MethodGet, releaseapi.Releases).Timeout(readTimeout).Do(ctx))
@@ -135,13 +157,43 @@ func (c *Client) post(ctx context.Context, body any, dryRun bool, path ...string
 		origin, _ := json.Marshal(c.Origin) // only strings
 		request.Param(releaseapi.OriginParameter, string(origin))
 	}
+	if c.GitCommit != nil {
+		commit, err := json.Marshal(c.GitCommit)
+		if err != nil {
+			return nil, fmt.Errorf("commit %s: %w", c.GitCommit, err)
+		}
+		request.Param(releaseapi.CommitParameter, string(commit))
+	}
+	if c.InterruptJobs {
+		request.Param(releaseapi.InterruptParameter, "true")
+	}
 	if dryRun {
 		request.Param("dryRun", metav1.DryRunAll)
 	}
 	return decode[releaseapi.Result](request.Do(ctx))
 }
 
-func (c *Client) commit(ctx context.Context, body any, path ...string) (result *releaseapi.Result, err error) {
+// commit waits while a Job of the release runs.
+func (c *Client) commit(ctx context.Context, body any, path ...string) (*releaseapi.Result, error) {
+	deadline := time.Now().Add(c.JobTimeout)
+	for told := false; ; told = true {
+		result, err := c.commitOnce(ctx, body, path...)
+		if apierrors.ReasonForError(err) != releaseapi.ReasonJobRunning {
+			return result, err
+		}
+		if !told && c.Out != nil {
+			fmt.Fprintln(c.Out, printable("Waiting: "+err.Error()))
+		}
+		if time.Now().After(deadline) {
+			return nil, fmt.Errorf("%w after %s, so nothing was applied: wait for it, or stop it with --allow interrupt-job", err, c.JobTimeout)
+		}
+		if sleep.For(ctx, 4*c.Interval) != nil {
+			return nil, fmt.Errorf("%w, so nothing was applied", err)
+		}
+	}
+}
+
+func (c *Client) commitOnce(ctx context.Context, body any, path ...string) (result *releaseapi.Result, err error) {
 	attempts := 0
 	err = c.retry(ctx, func() error {
 		attempts++
@@ -149,7 +201,7 @@ func (c *Client) commit(ctx context.Context, body any, path ...string) (result *
 		return err
 	})
 	// The undo of a change leaves no record with its ID, so a repeated request may conflict with its own first attempt.
-	if err != nil && (transient(err) || attempts > 1 && path[0] == releaseapi.Undos && apierrors.IsConflict(err)) {
+	if err != nil && (transient(err) || attempts > 1 && path[0] == releaseapi.Undos && apierrors.ReasonForError(err) == metav1.StatusReasonConflict) {
 		return nil, fmt.Errorf("%w (%w)", ErrUnknownOutcome, err)
 	}
 	return result, err

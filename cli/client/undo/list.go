@@ -64,10 +64,10 @@ func (c *ListCommand) Run(ctx context.Context, source *connect.Source, std stdio
 		fmt.Fprintf(std.Err, "No releases in namespace %s.\n", namespace)
 		return nil
 	}
-	table := stdio.NewTable(std.Out, "RELEASE", "REVISION", "STATE", "AGE", "SENDER", "DETAILS")
+	table := stdio.NewTable(std.Out, "RELEASE", "REVISION", "STATE", "AGE", "SENDER", "COMMIT", "DETAILS")
 	for _, r := range list {
 		age := duration.HumanDuration(time.Since(r.Committed))
-		table.Row(r.Name, strconv.Itoa(r.Revision), string(r.State), age, stdio.Plain(r.Sender), details(r))
+		table.Row(r.Name, strconv.Itoa(r.Revision), string(r.State), age, stdio.Plain(r.Sender), stdio.Dash(r.Commit.String()), details(r))
 	}
 	if err := table.Print(std.Out); err != nil {
 		return err

@@ -16,12 +16,13 @@ import (
 
 // Command is `peer undo`.
 type Command struct {
-	Target     string `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
-	Namespace  string `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
-	ToRevision int    `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
-	Merge      bool   `help:"Restore a namespace although another one has its name now, and merge the two."`
-	DryRun     bool   `help:"Show the plan and change nothing."`
-	Yes        bool   `short:"y" help:"Do not ask for confirmation."`
+	Target     string   `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
+	Namespace  string   `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
+	ToRevision int      `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
+	Merge      bool     `help:"Restore a namespace although another one has its name now, and merge the two."`
+	Allow      []string `enum:"interrupt-job" placeholder:"RISK" help:"interrupt-job: stop a running Job of the release, instead of waiting."`
+	DryRun     bool     `help:"Show the plan and change nothing."`
+	Yes        bool     `short:"y" help:"Do not ask for confirmation."`
 	connect.Flags
 }
 
@@ -72,6 +73,8 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	if err != nil {
 		return err
 	}
+	client.InterruptJobs = len(c.Allow) > 0
+	client.Out = std.Out
 	plan, err := client.PlanUndo(ctx, request)
 	if err != nil {
 		return err

@@ -75,6 +75,9 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		d.migrates = true
 		in.MayMigrate = c.DryRun // a class that still differs is refused
 	}
+	if err := d.addRoutes(ctx, &in.Cluster, result); err != nil {
+		return err
+	}
 	result = d.scope.convert(in)
 	d.images.noteSecrets(result)
 	secrets, err := d.images.next.secrets(d.release)

@@ -10,9 +10,11 @@ import (
 
 // The values of --allow.
 const (
-	riskEmptyVolume = "empty-volume"
-	riskMigration   = "migration"
-	riskOtherOrigin = "other-origin"
+	riskEmptyVolume  = "empty-volume"
+	riskInterruptJob = "interrupt-job"
+	riskOlderCommit  = "older-commit"
+	riskMigration    = "migration"
+	riskOtherOrigin  = "other-origin"
 )
 
 // consent asks about a risk to data, which --yes does not accept: scripts pass that flag on every run. remedy says how to avoid the risk.

@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,8 +13,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/releases"
@@ -50,15 +46,10 @@ func TestDeliveredFilesAreReadFromTheirImage(t *testing.T) {
 }
 
 // nodeWith returns what a survey makes of a node that declares some features.
-func nodeWith(t *testing.T, features ...string) []compose.Node {
+func nodeWith(features ...string) []compose.Node {
 	node := corev1.Node{Status: corev1.NodeStatus{DeclaredFeatures: features}}
 	node.Name = "peer-2"
-	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		must(0, json.NewEncoder(w).Encode(corev1.NodeList{Items: []corev1.Node{node}}))
-	}))
-	defer api.Close()
-	return must((&target{api: must(kubernetes.NewForConfig(&rest.Config{Host: api.URL}))}).nodes(t.Context()))
+	return nodesOf([]corev1.Node{node})
 }
 
 // deliver plans the deliveries of the project as a directory would, and returns the claims of that release. only is nil for `peer up`.
@@ -89,7 +80,7 @@ func TestDeliveryIsRefusedWhileANodeWouldDeleteData(t *testing.T) {
 	for _, args := range [][]string{{"init", "-q"}, {"add", "html/index.html", "html/tracked.html"}} {
 		must(exec.Command("git", append([]string{"-C", l.dir}, args...)...).Output())
 	}
-	old, upgraded := nodeWith(t, annotations.NodeFeature), nodeWith(t, annotations.NodeFeature, delivery.NodeFeature)
+	old, upgraded := nodeWith(annotations.NodeFeature), nodeWith(annotations.NodeFeature, delivery.NodeFeature)
 	claims := must(l.deliver("laptop", nil, compose.Cluster{Nodes: old}))
 	l.write("html/index.html", "edited")
 	for _, c := range []struct {

@@ -36,6 +36,7 @@ func (a *App) WithEdits(ctx context.Context, std stdio.Streams, services []strin
 	if err := d.addSources(ctx); err != nil {
 		return err
 	}
+	d.recordCommit(ctx, a.Files.WorkingDir)
 	request := releaseapi.Request{Manifests: d.manifests, Untouched: d.scope.untouched}
 	plan, err := d.releases.Plan(ctx, d.release, request)
 	if err == nil {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -25,6 +24,7 @@ import (
 func (p *Project) checkOrigin(ctx context.Context, std stdio.Streams, t *target, project *compose.Project) error {
 	own := originOf(ctx, project.WorkingDir)
 	t.releases.Origin = &own
+	t.recordCommit(ctx, project.WorkingDir)
 	deployed, err := t.releases.Get(ctx, t.release, 0)
 	switch {
 	case apierrors.IsNotFound(err), apierrors.IsForbidden(err): // the plan reports what is missing
@@ -112,8 +112,8 @@ func originOf(ctx context.Context, dir string) releaseapi.Origin {
 		dir = resolved
 	}
 	git := func(args ...string) string {
-		out, _ := exec.CommandContext(ctx, "git", append([]string{"-C", dir}, args...)...).Output() // a failure prints nothing
-		return strings.TrimSpace(string(out))
+		out, _ := runGit(ctx, dir, args...) // a failure prints nothing
+		return out
 	}
 	origin := releaseapi.Origin{Directory: dir, Path: strings.TrimSuffix(git("rev-parse", "--show-prefix"), "/")}
 	for line := range strings.Lines(git("config", "--local", "--get-regexp", `^remote\..*\.url$`)) {

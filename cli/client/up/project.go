@@ -37,7 +37,7 @@ type Project struct {
 	Namespace   string   `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
 	EnvFile     []string `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
 	Yes         bool     `short:"y" help:"Do not ask for confirmation."`
-	Allow       []string `enum:"empty-volume,migration,other-origin" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
+	Allow       []string `enum:"empty-volume,interrupt-job,migration,older-commit,other-origin" placeholder:"RISK" help:"Accept: ${enum}."`
 	DryRun      bool     `help:"Show the plan and change nothing."`
 	connect.Flags
 	// Directory is Docker's --project-directory.
@@ -97,6 +97,10 @@ type target struct {
 	project, release, namespace string
 	// missing is set while the namespace does not exist.
 	missing bool
+	// lacksRoutes is set if the survey has no rules of Ingresses yet; see addRoutes.
+	lacksRoutes bool
+	// checkout is the directory whose Git commit the next revision records.
+	checkout string
 }
 
 // connectTo refuses a namespace that happens to have the project's name but belongs to something else. namespace, if set, was chosen by the user.
@@ -118,6 +122,7 @@ func (p *Project) connectTo(ctx context.Context, source *connect.Source, project
 	if t.releases, err = releases.New(t.cluster.Config, t.namespace); err != nil {
 		return nil, err
 	}
+	t.releases.InterruptJobs = slices.Contains(p.Allow, riskInterruptJob)
 	existing, err := t.api.CoreV1().Namespaces().Get(ctx, t.namespace, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):

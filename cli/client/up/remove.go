@@ -98,6 +98,7 @@ func (c *DownCommand) removePart(ctx context.Context, std stdio.Streams, t *targ
 // planWithout returns a plan in which the workloads and claims are deleted.
 func (t *target) planWithout(ctx context.Context, r Removal) (releaseapi.Request, *releaseapi.Result, error) {
 	request := releaseapi.Request{NoRollback: true, TimeoutSeconds: int(partialTimeout.Seconds())}
+	t.releases.InterruptJobs = true // the user has named what stops
 	head, current, err := t.readCurrent(ctx)
 	if err != nil {
 		return request, nil, err

@@ -21,6 +21,8 @@ type summary struct {
 	Revision int              `json:"revision,omitempty"`
 	State    releaseapi.State `json:"state,omitempty"`
 	Message  string           `json:"message,omitempty"`
+	// Commit is that of the revision. It is older than the checkout's if the commits in between changed nothing.
+	Commit *releaseapi.GitCommit `json:"commit,omitempty"`
 	// Changed is false if the release was up to date.
 	Changed bool            `json:"changed"`
 	URLs    []string        `json:"urls"`
@@ -45,6 +47,7 @@ func (d *deployment) summarize(err error) summary {
 		s.Revision = r.Revision
 		s.State = r.State
 		s.Message = r.Message
+		s.Commit = r.Commit
 	}
 	if err != nil {
 		s.Error = err.Error()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
@@ -11,27 +12,38 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/compose"
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/guest"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/state/setting"
 )
 
-// survey reads what the conversion needs of the cluster, and runs more beside it. What the user may not read stays unknown, except for the
-// claims: without them, a directory that holds data could be replaced by this machine's files.
+// survey reads what the conversion needs of the cluster, and runs more beside it. What the user may not read outside the namespace comes from the
+// release API; with a peer of version 0.5 it stays unknown. The claims are required: without them, a directory that holds data could be replaced
+// by this machine's files.
 func (t *target) survey(ctx context.Context, project *compose.Project, more func(context.Context) error) (compose.Cluster, error) {
 	var cluster compose.Cluster
 	var balancers []corev1.Service
 	group, ctx := errgroup.WithContext(ctx)
-	optional := func(read func() error) {
+	served := sync.OnceValues(func() (*releaseapi.Cluster, error) { return t.releases.Cluster(ctx, t.release, nil) })
+	optional := func(read func() error, instead func(*releaseapi.Cluster)) {
 		group.Go(func() error {
-			if err := read(); !apierrors.IsForbidden(err) {
-				return err
+			err := read()
+			if apierrors.IsForbidden(err) && instead != nil {
+				var facts *releaseapi.Cluster
+				if facts, err = served(); err == nil && facts.Known {
+					instead(facts)
+				}
 			}
-			return nil
+			if apierrors.IsForbidden(err) {
+				return nil
+			}
+			return err
 		})
 	}
 	group.Go(func() error { return more(ctx) })
@@ -43,43 +55,82 @@ func (t *target) survey(ctx context.Context, project *compose.Project, more func
 		return err
 	})
 	group.Go(func() (err error) { cluster.Workloads, err = t.workloads(ctx); return err })
-	optional(func() (err error) {
-		if cluster.Nodes, err = t.nodes(ctx); slices.ContainsFunc(cluster.Nodes, func(node compose.Node) bool { return node.Guest }) {
+	optional(func() error {
+		list, err := t.api.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		if cluster.Nodes = nodesOf(list.Items); slices.ContainsFunc(cluster.Nodes, func(node compose.Node) bool { return node.Guest }) {
 			cluster.NoGuests = t.whyNoGuests(ctx)
 		}
-		return err
+		return nil
+	}, func(facts *releaseapi.Cluster) {
+		cluster.Nodes = nodesOf(facts.Nodes)
+		cluster.NoGuests = facts.NoGuests
 	})
-	optional(func() (err error) { cluster.Storage, err = t.releases.Storage(ctx, t.release); return err })
-	optional(func() (err error) { cluster.RuntimeClasses, err = t.runtimeClasses(ctx); return err })
+	optional(func() (err error) { cluster.Storage, err = t.releases.Storage(ctx, t.release); return err }, nil)
+	optional(func() (err error) { cluster.RuntimeClasses, err = t.runtimeClasses(ctx); return err },
+		func(facts *releaseapi.Cluster) { cluster.RuntimeClasses = facts.RuntimeClasses })
 	optional(func() (err error) {
 		cluster.Secrets, err = t.secretKeys(ctx, compose.ExternalSecrets(project))
 		return err
-	})
+	}, nil)
 	if publishes(project) || compose.MayHaveRoutes(project) {
-		optional(func() error {
-			list, err := t.api.NetworkingV1().Ingresses("").List(ctx, metav1.ListOptions{})
-			if err == nil {
-				cluster.Ingresses = list.Items
-			}
-			return err
+		optional(func() (err error) { cluster.Ingresses, err = t.ingresses(ctx); return err }, func(facts *releaseapi.Cluster) {
+			cluster.Ingresses = facts.Ingresses
+			t.lacksRoutes = true
 		})
 	}
 	if publishes(project) {
-		optional(func() error {
-			list, err := t.api.CoreV1().Services("").List(ctx, metav1.ListOptions{FieldSelector: "spec.type=LoadBalancer"})
-			if err == nil {
-				balancers = list.Items
-			}
-			return err
-		})
-		optional(func() (err error) { cluster.PeerPort, err = t.peerPort(ctx); return err })
-		group.Go(func() error { cluster.AddressPool = t.hasAddressPool(ctx); return nil })
+		optional(func() (err error) { balancers, err = t.balancers(ctx); return err },
+			func(facts *releaseapi.Cluster) { balancers = facts.Balancers })
+		optional(func() (err error) { cluster.PeerPort, err = t.peerPort(ctx); return err },
+			func(facts *releaseapi.Cluster) { cluster.PeerPort = commonPort(facts.APIPorts) })
+		group.Go(func() error { cluster.AddressPool = t.hasAddressPool(ctx, served); return nil })
 	}
 	if err := group.Wait(); err != nil {
 		return cluster, err
 	}
 	t.addPorts(&cluster, balancers)
 	return cluster, nil
+}
+
+// addRoutes completes the survey of a user who may not list all Ingresses. The release API reveals only the routes of hostnames that it is asked
+// for, and only a conversion knows those.
+func (t *target) addRoutes(ctx context.Context, cluster *compose.Cluster, converted *compose.Result) error {
+	var hosts []string
+	for _, o := range converted.Objects {
+		if ingress, is := o.Object.(*networkingv1.Ingress); is {
+			for _, rule := range ingress.Spec.Rules {
+				hosts = append(hosts, rule.Host)
+			}
+		}
+	}
+	if !t.lacksRoutes || len(hosts) == 0 {
+		return nil
+	}
+	slices.Sort(hosts)
+	facts, err := t.releases.Cluster(ctx, t.release, slices.Compact(hosts))
+	if err == nil {
+		cluster.Ingresses = facts.Ingresses
+	}
+	return err
+}
+
+func (t *target) ingresses(ctx context.Context) ([]networkingv1.Ingress, error) {
+	list, err := t.api.NetworkingV1().Ingresses("").List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return list.Items, nil
+}
+
+func (t *target) balancers(ctx context.Context) ([]corev1.Service, error) {
+	list, err := t.api.CoreV1().Services("").List(ctx, metav1.ListOptions{FieldSelector: "spec.type=LoadBalancer"})
+	if err != nil {
+		return nil, err
+	}
+	return list.Items, nil
 }
 
 func publishes(project *compose.Project) bool {
@@ -91,13 +142,8 @@ func publishes(project *compose.Project) bool {
 	return false
 }
 
-func (t *target) nodes(ctx context.Context) ([]compose.Node, error) {
-	list, err := t.api.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	var nodes []compose.Node
-	for _, node := range list.Items {
+func nodesOf(all []corev1.Node) (nodes []compose.Node) {
+	for _, node := range all {
 		entry := compose.Node{
 			Name: node.Name, Architecture: node.Labels[corev1.LabelArchStable], Guest: guest.Is(&node),
 			Outdated:          !slices.Contains(node.Status.DeclaredFeatures, annotations.NodeFeature),
@@ -110,7 +156,7 @@ func (t *target) nodes(ctx context.Context) ([]compose.Node, error) {
 		}
 		nodes = append(nodes, entry)
 	}
-	return nodes, nil
+	return nodes
 }
 
 func (t *target) runtimeClasses(ctx context.Context) ([]string, error) {
@@ -144,29 +190,38 @@ func (t *target) secretKeys(ctx context.Context, names []string) (map[string][]s
 }
 
 // peerPort returns the port on which all peers listen, or 0 if they differ.
-func (t *target) peerPort(ctx context.Context) (port int32, err error) {
+func (t *target) peerPort(ctx context.Context) (int32, error) {
 	options := metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=kubernetes"}
 	list, err := t.api.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).List(ctx, options)
 	if err != nil {
 		return 0, err
 	}
+	var ports []int32
 	for _, slice := range list.Items {
-		for _, p := range slice.Ports {
-			if p.Port == nil || port != 0 && port != *p.Port {
-				return 0, nil
-			}
-			port = *p.Port
+		for _, port := range slice.Ports {
+			ports = append(ports, ptr.Deref(port.Port, 0))
 		}
 	}
-	return port, nil
+	return commonPort(ports), nil
 }
 
-// hasAddressPool is false also if the user may not read the settings.
-func (t *target) hasAddressPool(ctx context.Context) bool {
+func commonPort(ports []int32) int32 {
+	if len(ports) == 0 || slices.Min(ports) != slices.Max(ports) {
+		return 0
+	}
+	return ports[0]
+}
+
+// hasAddressPool is false also if neither the settings nor the release API answer.
+func (t *target) hasAddressPool(ctx context.Context, served func() (*releaseapi.Cluster, error)) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	settings, err := adminapi.NewRemoteClient(t.cluster.HTTP, t.cluster.Host).Settings(ctx)
-	return err == nil && slices.ContainsFunc(settings, func(s adminapi.Setting) bool {
+	if err != nil {
+		facts, err := served()
+		return err == nil && facts.AddressPool
+	}
+	return slices.ContainsFunc(settings, func(s adminapi.Setting) bool {
 		return s.Name == setting.AddressPool.Name && s.Value != "" && s.Value != "off"
 	})
 }
@@ -185,8 +240,12 @@ func (t *target) addPorts(cluster *compose.Cluster, balancers []corev1.Service) 
 			!slices.ContainsFunc(service.Status.LoadBalancer.Ingress, func(in corev1.LoadBalancerIngress) bool { return onNode(in.IP) }) {
 			continue
 		}
+		holder := service.Namespace + "/" + service.Name
+		if service.Name == "" {
+			holder = "of another namespace"
+		}
 		for _, port := range service.Spec.Ports {
-			cluster.Ports[fmt.Sprintf("%d/%s", port.Port, port.Protocol)] = service.Namespace + "/" + service.Name
+			cluster.Ports[fmt.Sprintf("%d/%s", port.Port, port.Protocol)] = holder
 		}
 	}
 	cluster.Gateway = slices.ContainsFunc(cluster.Ingresses, func(ingress networkingv1.Ingress) bool {

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -71,6 +73,8 @@ type deployment struct {
 	scope *scope
 	// migrates is set if claims change their class before the release.
 	migrates bool
+	// refusesOlderCommit is x-shoal.refuse_older_commit.
+	refusesOlderCommit bool
 	// plan, revision and ports are the outcome so far.
 	plan     *releaseapi.Result
 	revision *releaseapi.Release
@@ -154,10 +158,18 @@ func (c *Command) prepareManifests(ctx context.Context, source *connect.Source, 
 	if err != nil {
 		return err
 	}
-	if d.manifests = set.Manifests; c.Output != outputYAML {
-		d.target, err = c.connectTo(ctx, source, name, set.Namespace)
+	if d.manifests = set.Manifests; c.Output == outputYAML {
+		return nil
 	}
-	return err
+	if d.target, err = c.connectTo(ctx, source, name, set.Namespace); err != nil {
+		return err
+	}
+	if info, err := os.Stat(c.File[0]); err == nil && info.IsDir() {
+		d.recordCommit(ctx, c.File[0])
+	} else if err == nil && info.Mode().IsRegular() {
+		d.recordCommit(ctx, filepath.Dir(c.File[0]))
+	}
+	return nil
 }
 
 func (c *Command) timeoutSeconds() int32 { return int32(min(c.Timeout.Seconds(), math.MaxInt32-1)) }
@@ -174,6 +186,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	if request.NoRollbackFor, err = workloadsNamed(d.manifests, c.NoRollbackFor); err != nil {
 		return err
 	}
+	d.releases.JobTimeout = c.Timeout
 	plan, err := d.releases.Plan(ctx, d.release, request)
 	if err == nil {
 		err = cmp.Or(d.images.checkState(ctx), d.checkScope(ctx), d.checkOneOffs(ctx))
@@ -197,6 +210,9 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 		releases.PrintPlan(std.Out, plan)
 		printFindings(std.Out, d.findings)
 		d.printBackupsOfCreated(ctx, std.Out, plan)
+		if err := c.checkCommit(ctx, std, d); err != nil {
+			return err
+		}
 	}
 	if err := d.checkClasses(ctx, std.Out, !c.Docker.NoWait); err != nil {
 		return err
@@ -288,6 +304,7 @@ func (c *Command) commit(ctx context.Context, std stdio.Streams, d *deployment, 
 	if err != nil {
 		return nil, err
 	}
+	d.releases.Out = std.Out
 	committed, err := d.releases.Commit(ctx, d.release, request, plan)
 	if err != nil {
 		return nil, err

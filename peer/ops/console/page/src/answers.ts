@@ -46,7 +46,7 @@ export type ReleaseChange = {
 };
 export type Release = {
   namespace: string; name: string; revision: number; sender: string; committed: string; state: string; message?: string; rollbackTo?: number;
-  failure?: { workload: Ref; message: string }; changes?: ReleaseChange[]; compared?: boolean;
+  failure?: { workload: Ref; message: string }; changes?: ReleaseChange[]; compared?: boolean; commit?: { id: string; dirty?: boolean };
 };
 export type AppVolume = Line & {
   name: string; source?: string; class?: string; volume?: string; local?: boolean; size: number; used?: number; usedBy?: string[]; mounts?: string[];

@@ -69,7 +69,10 @@ export function Revisions({ head, onlyHead }: { head: Release; onlyHead?: boolea
               <Mark sign={sign} label={state} />
               <div>
                 <h3>Revision {r.revision}: {state}{r.revision === applied && r.state !== "Removed" && !at && ", current"}</h3>
-                <p class="soft">By {r.sender}, {date(r.committed)}</p>
+                <p class="soft">
+                  By {r.sender}, {date(r.committed)}
+                  {r.commit && <>, from commit <code title={r.commit.id}>{r.commit.id.slice(0, 7)}</code>{r.commit.dirty && " with local edits"}</>}
+                </p>
                 {r.failure && <p class="fails">{r.failure.workload.kind} {r.failure.workload.name}: {r.failure.message}</p>}
                 {r.message && <p>{capital(r.message)}</p>}
                 <Changes {...r} />
