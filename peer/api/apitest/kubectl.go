@@ -54,6 +54,11 @@ func (c *Cluster) Kubeconfig() (string, error) {
 	return c.kubeconfig(filepath.Join(c.dir, "kubeconfig"), "admin", "system:masters")
 }
 
+// KubeconfigOf returns the path of a kubeconfig file for a user without groups.
+func (c *Cluster) KubeconfigOf(user string) (string, error) {
+	return c.kubeconfig(filepath.Join(c.dir, "kubeconfig-of-"+user), user)
+}
+
 // kubeconfig writes a kubeconfig file for a user, unless the file exists.
 func (c *Cluster) kubeconfig(path, name string, groups ...string) (string, error) {
 	if _, err := os.Stat(path); err == nil {
