@@ -3,6 +3,7 @@ package gateway
 import (
 	"bytes"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -31,9 +32,7 @@ var integrityHeaders = []string{"Content-Digest", "Repr-Digest", "Digest", "Cont
 func (req *request) compress(header http.Header, response *http.Response) {
 	if response.StatusCode == http.StatusNotModified { // it has no Content-Type, but must repeat the Vary and ETag of the full response
 		varyByEncoding(header)
-		if hasToken(req.r.Header["If-None-Match"], "W/"+header.Get("Etag")) {
-			weakenETag(header)
-		}
+		repeatETag(header, req.r.Header["If-None-Match"])
 		return
 	}
 	if req.subrequest || !transformable(header) {
@@ -45,7 +44,8 @@ func (req *request) compress(header http.Header, response *http.Response) {
 		response.StatusCode == http.StatusNoContent || response.StatusCode == http.StatusResetContent
 	small := response.ContentLength >= 0 && response.ContentLength < minCompressed
 	coding := negotiate(req.r.Header["Accept-Encoding"])
-	if !whole || empty || small || coding == "" || hasToken(req.r.Header["Cache-Control"], "no-transform") {
+	// HTTP/1.0 has no chunks. Without the Content-Length, a response that breaks off would look complete.
+	if !req.r.ProtoAtLeast(1, 1) || !whole || empty || small || coding == "" || hasToken(req.r.Header["Cache-Control"], "no-transform") {
 		return
 	}
 	slots := req.listener.gateway.encoders
@@ -57,7 +57,9 @@ func (req *request) compress(header http.Header, response *http.Response) {
 	header["Content-Encoding"] = []string{coding}
 	delete(header, "Content-Length")
 	delete(header, "Accept-Ranges")
-	weakenETag(header)
+	if tag := header.Get("Etag"); tag != "" {
+		header["Etag"] = []string{markETag(tag, coding)}
+	}
 	response.Body = newCompressedBody(response, coding, slots)
 	response.ContentLength = -1
 }
@@ -91,11 +93,48 @@ func varyByEncoding(header http.Header) {
 	}
 }
 
-// weakenETag keeps If-Range from joining compressed and plain bytes. The backend still recognizes the tag in If-None-Match (RFC 9110, 13.1.2).
-func weakenETag(header http.Header) {
-	if tag := header.Get("Etag"); tag != "" && !strings.HasPrefix(tag, "W/") {
-		header["Etag"] = []string{"W/" + tag}
+// etagMark precedes the coding in the tag of a compressed response. A bare "-gzip" could be the backend's own.
+const etagMark = "-shoal-"
+
+var unmarker = strings.NewReplacer(etagMark+"gzip", "", etagMark+"zstd", "")
+
+// markETag gives compressed bytes a strong tag of their own (RFC 9110, 8.8.3.3). A weak tag would never pass If-Match.
+func markETag(tag, coding string) string {
+	if strings.HasPrefix(tag, "W/") {
+		return tag
 	}
+	if opaque, quoted := strings.CutSuffix(tag, `"`); quoted {
+		return opaque + etagMark + coding + `"`
+	}
+	return tag + etagMark + coding
+}
+
+// repeatETag gives a 304 the tag that the client has stored. Version 0.5 weakened the tags of compressed responses.
+func repeatETag(header http.Header, stored []string) {
+	tag := header.Get("Etag")
+	for _, candidate := range []string{markETag(tag, "zstd"), markETag(tag, "gzip"), "W/" + tag} {
+		if tag != "" && hasToken(stored, candidate) {
+			header["Etag"] = []string{candidate}
+			return
+		}
+	}
+}
+
+// withBackendETags returns a request's header with the backend's own tags in the preconditions; If is WebDAV's. The tags of a range request
+// stay marked, so that the client does not join plain bytes to compressed ones.
+func withBackendETags(header http.Header) http.Header {
+	for _, name := range [...]string{"If-None-Match", "If-Match", "If"} {
+		lines := header[name]
+		if !slices.ContainsFunc(lines, func(line string) bool { return strings.Contains(line, etagMark) }) || header["Range"] != nil {
+			continue
+		}
+		header = maps.Clone(header) // it may be the client's own
+		header[name] = []string{unmarker.Replace(lines[0])}
+		for _, line := range lines[1:] {
+			header[name] = append(header[name], unmarker.Replace(line))
+		}
+	}
+	return header
 }
 
 // negotiate returns "zstd", "gzip" or "" for the lines of Accept-Encoding. A client must name a coding: one that sends * may not know zstd.

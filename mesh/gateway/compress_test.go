@@ -62,6 +62,7 @@ func fetch(t *testing.T, method, url string, pairs ...string) *http.Response {
 
 func TestCompression(t *testing.T) {
 	const accept, vary = "Accept-Encoding", "Accept-Encoding"
+	const marked = `"1-shoal-gzip"`
 	gzipped := []string{accept, "gzip"}
 	for name, c := range map[string]struct {
 		off            bool
@@ -72,17 +73,18 @@ func TestCompression(t *testing.T) {
 		coding, etag   string
 		vary, wantBody string
 	}{
-		"gzip":           {request: gzipped, coding: "gzip", etag: `W/"1"`, vary: vary},
-		"browser":        {request: []string{accept, "gzip, deflate, br, zstd"}, coding: "zstd", etag: `W/"1"`, vary: vary},
+		"gzip":           {request: gzipped, coding: "gzip", etag: marked, vary: vary},
+		"browser":        {request: []string{accept, "gzip, deflate, br, zstd"}, coding: "zstd", etag: `"1-shoal-zstd"`, vary: vary},
 		"not turned on":  {off: true, request: gzipped, etag: `"1"`},
 		"not accepted":   {etag: `"1"`, vary: vary},
 		"HEAD":           {method: "HEAD", request: gzipped, etag: `"1"`, vary: vary, wantBody: "-"},
 		"small":          {body: "hello", request: gzipped, etag: `"1"`, vary: vary},
-		"resumed":        {request: []string{accept, "gzip", "Range", "bytes=9-", "If-Range", `W/"1"`}, coding: "gzip", etag: `W/"1"`, vary: vary},
-		"revalidated":    {request: []string{accept, "gzip", "If-None-Match", `W/"1"`}, status: 304, etag: `W/"1"`, vary: vary, wantBody: "-"},
+		"resumed":        {request: []string{accept, "gzip", "Range", "bytes=9-", "If-Range", marked}, coding: "gzip", etag: marked, vary: vary},
+		"revalidated":    {request: []string{accept, "gzip", "If-None-Match", marked}, status: 304, etag: marked, vary: vary, wantBody: "-"},
+		"tag of 0.5":     {request: []string{accept, "gzip", "If-None-Match", `W/"1"`}, status: 304, etag: `W/"1"`, vary: vary, wantBody: "-"},
 		"plain in cache": {request: []string{"If-None-Match", `"1"`}, status: 304, etag: `"1"`, vary: vary, wantBody: "-"},
 		"weak tag":       {request: gzipped, response: http.Header{"Etag": {`W/"1"`}}, coding: "gzip", etag: `W/"1"`, vary: vary},
-		"varies":         {request: gzipped, response: http.Header{"Vary": {"Origin"}}, coding: "gzip", etag: `W/"1"`, vary: "Origin," + vary},
+		"varies":         {request: gzipped, response: http.Header{"Vary": {"Origin"}}, coding: "gzip", etag: marked, vary: "Origin," + vary},
 		"varies already": {response: http.Header{"Vary": {"origin, accept-encoding"}}, etag: `"1"`, vary: "origin, accept-encoding"},
 		"no-transform":   {request: gzipped, response: http.Header{"Cache-Control": {"max-age=5, No-Transform"}}, etag: `"1"`},
 		"client says so": {request: []string{accept, "gzip", "Cache-Control", "no-transform"}, etag: `"1"`, vary: vary},
@@ -97,7 +99,7 @@ func TestCompression(t *testing.T) {
 		},
 		"two charsets": {
 			request: gzipped, response: http.Header{"Content-Type": {"Text/JavaScript; charset=UTF-8; charset=utf-8"}},
-			coding: "gzip", etag: `W/"1"`, vary: vary,
+			coding: "gzip", etag: marked, vary: vary,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -192,18 +194,51 @@ func TestCompressedStreamsArePrompt(t *testing.T) {
 	}
 }
 
+// https://github.com/koreader/koreader/issues/15707, https://github.com/cbcoutinho/nextcloud-mcp-server/pull/1389
+func TestCompressedTagPassesPreconditions(t *testing.T) {
+	tb, address := single(t, backendOf(t, func(w http.ResponseWriter, r *http.Request) {
+		maps.Copy(w.Header(), http.Header{"Content-Type": {"text/html"}, "Etag": {`"1"`}, "Seen-If": r.Header["If"]})
+		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(longPage))
+	}), table.Rule{Compress: true})
+	start(t, tb)
+	url := "http://" + address
+	for _, coding := range []string{"gzip", "zstd"} {
+		tag := fetch(t, "GET", url, "Accept-Encoding", coding).Header.Get("Etag")
+		for _, c := range []struct {
+			method string
+			header []string
+			want   int
+		}{
+			{"PUT", []string{"If-Match", tag}, 200},
+			{"PUT", []string{"If-Match", `"0", ` + tag}, 200},
+			{"PUT", []string{"If-Match", strings.Replace(tag, "1", "0", 1)}, 412},
+			{"PUT", []string{"If-None-Match", tag}, 412},
+			{"GET", []string{"If-Match", tag, "Range", "bytes=9-"}, 412}, // plain bytes must not continue compressed ones
+		} {
+			if got := fetch(t, c.method, url, c.header...).StatusCode; got != c.want {
+				t.Errorf("%s with %q: %d, want %d", c.method, c.header, got, c.want)
+			}
+		}
+		if got := fetch(t, "PUT", url, "If", "(["+tag+"])").Header.Get("Seen-If"); got != `(["1"])` {
+			t.Errorf("the backend got If: %s", got)
+		}
+	}
+}
+
 func TestCompressionHidesNoTruncation(t *testing.T) {
 	tb, address := single(t, backendOf(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "text/html")
+		maps.Copy(w.Header(), http.Header{"Content-Type": {"text/html"}, "Content-Length": {fmt.Sprint(2 * len(longPage))}})
 		fmt.Fprint(w, longPage)
 		w.(http.Flusher).Flush()
 		panic(http.ErrAbortHandler)
 	}), table.Rule{Compress: true})
 	g := start(t, tb)
-	// The body of HTTP/1.0 ends with its connection, so only the format shows the truncation.
-	response := raw(t, address, "GET / HTTP/1.0\r\nHost: a\r\nAccept-Encoding: gzip\r\n\r\n")
-	if text, err := io.ReadAll(decoded(t, response)); err == nil {
-		t.Errorf("%d bytes pass for the whole body", len(text))
+	// A cache in front does not decode the body, so the framing has to show the truncation.
+	for _, version := range []string{"1.0", "1.1"} {
+		response := raw(t, address, "GET / HTTP/"+version+"\r\nHost: a\r\nAccept-Encoding: gzip\r\n\r\n")
+		if text, err := io.ReadAll(response.Body); err == nil {
+			t.Errorf("HTTP/%s: %d bytes pass for the whole body", version, len(text))
+		}
 	}
 	if len(g.encoders) > 0 {
 		t.Error("the encoder is not released")

@@ -198,6 +198,9 @@ func (req *request) outgoing() (*outgoing, error) {
 		header, host = edited(header, host, req.auth.edits...)
 	}
 	o.header, o.host = edited(withoutLoginCookies(header), host, req.rule.request, req.ref.request)
+	if req.rule.compress {
+		o.header = withBackendETags(o.header)
+	}
 	for _, edit := range req.auth.edits {
 		o.from.edit(edit)
 	}
