@@ -62,7 +62,7 @@ const farewell = time.Second
 
 // leaves is when a pod's containers are asked to stop.
 func (p *planner) leaves() time.Time {
-	if p.rec.End == nil && p.pod.DeletionTimestamp != nil && !evacuation.SurgesUntil(p.pod).IsZero() {
+	if p.rec.End == nil && p.pod.DeletionTimestamp != nil && (p.state.Superseded || !evacuation.SurgesUntil(p.pod).IsZero()) {
 		return p.rec.StopFrom.Add(evacuation.Linger)
 	}
 	if p.rec.End == nil || p.rec.End.By.IsZero() || p.pod.DeletionTimestamp != nil {

@@ -34,6 +34,8 @@ type PodState struct {
 	IPs        []netip.Addr            // of the pod network; nil: not attached
 	Volumes    bool                    // prepared in this life of the agent
 	Containers []engine.ContainerState // all that exist of this pod
+	// Superseded is set for a deleted pod whose successor already serves. The pod runs on until no node sends it requests.
+	Superseded bool
 	Messages   map[string]string
 	// SandboxDead says that the sandbox's pause process has exited, so the sandbox has to be re-created.
 	SandboxDead bool

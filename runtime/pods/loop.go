@@ -27,6 +27,7 @@ func (w *worker) run(ctx context.Context) (over bool) {
 		case <-timer.C:
 		}
 		predecessor := cmp.Or(w.predecessor(), w.replaced())
+		w.noteSuccessor()
 		unlock := w.lockServer()
 		rival := w.rival()
 		wake, done := w.step(ctx, predecessor, rival)

@@ -35,7 +35,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.mu.Unlock()
 	close(a.adopted)
 	a.sweep(ctx)
-	a.running.Go(func() { a.watchStorage(ctx) })
+	a.running.Go(func() { a.watchLimits(ctx) })
 	ticker := time.NewTicker(relistEvery)
 	defer ticker.Stop()
 	for {

@@ -17,8 +17,9 @@ import (
 // Engine believes its last figures.
 const storageEvery = 20 * time.Second
 
-// watchStorage evicts pods that hold more of the node's disk than they may, until ctx ends.
-func (a *Agent) watchStorage(ctx context.Context) {
+// watchLimits evicts pods that hold more of the node's disk than they may, and reports OOM kills, until ctx ends.
+func (a *Agent) watchLimits(ctx context.Context) {
+	kills := &oomWatch{since: time.Now()}
 	ticker := time.NewTicker(storageEvery)
 	defer ticker.Stop()
 	for {
@@ -27,6 +28,7 @@ func (a *Agent) watchStorage(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
+		a.reportOOMKills(kills)
 		if err := a.checkStorage(ctx); err != nil && ctx.Err() == nil {
 			a.log.Warn("cannot measure the pods' disk usage; ephemeral storage limits are not enforced meanwhile", "error", err)
 		}

@@ -67,6 +67,28 @@ func (w *worker) otherWriters(namespace string, targets []writers.Target) (delet
 	return deleted, staying
 }
 
+// noteSuccessor tells the plan of a deleted Compose replica that a rolling update has started its successor on this node, as it does for a
+// service with a volume. Compose has no preStop hook with which the replica could outlast its endpoint.
+func (w *worker) noteSuccessor() {
+	w.mu.Lock()
+	pod := w.pod
+	w.mu.Unlock()
+	service := pod.Labels[composepod.ServiceLabel]
+	if service == "" || pod.DeletionTimestamp == nil {
+		return
+	}
+	found := slices.ContainsFunc(w.host.siblings(), func(other *worker) bool {
+		other.mu.Lock()
+		defer other.mu.Unlock()
+		next := other.pod
+		return other.active() && next.DeletionTimestamp == nil && next.Namespace == pod.Namespace &&
+			next.Labels[composepod.ServiceLabel] == service && controllerOf(next) != controllerOf(pod)
+	})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.state.Superseded = w.state.Superseded || found
+}
+
 // controllerOf returns the pod's own UID if it has no controller.
 func controllerOf(pod *corev1.Pod) types.UID {
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.UID != "" {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/evacuation"
 	"shoal/runtime/engine"
 	"shoal/runtime/pods/podstest"
 )
@@ -169,5 +170,19 @@ func TestOneOffServerHoldsOnlyItsOwnService(t *testing.T) {
 		r.agent.Upsert(newPod("reader", ofService("db", "db"), readOnly))
 		r.agent.Upsert(newPod("tenant", ofService("db", "tenant"), elsewhere))
 		r.expectRunning("beside the one-off pod", "backup psql reader run tenant")
+	})
+}
+
+func TestSupersededReplicaOutlastsItsEndpoint(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		r.start(newPod("old", ofService("web", "a")), newPod("new", ofService("web", "b")), newPod("only", ofService("db", "c")))
+		r.expectRunning("at first", "new old only")
+		r.agent.Upsert(newPod("old", ofService("web", "a"), terminating))
+		r.agent.Upsert(newPod("only", ofService("db", "c"), terminating))
+		for _, want := range []int{2, 1} {
+			if after(evacuation.Linger * 3 / 4); len(r.engine.RunningPods()) != want {
+				t.Errorf("the pods %v run, want %d", r.engine.RunningPods(), want)
+			}
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shoal/runtime/engine"
@@ -47,6 +48,8 @@ type Engine struct {
 	PullErr func(ref string) error
 	// FreezeErr fails every Freeze.
 	FreezeErr error
+	// OOMKills is the counter of every container.
+	OOMKills atomic.Uint64
 
 	mu         sync.Mutex
 	events     chan engine.Event

@@ -265,5 +265,5 @@ func (v *Volumes) Existing(context.Context) ([]types.UID, error) {
 
 // Details implements engine.Engine: everything has one thread, and has written one block to one disk.
 func (e *Engine) Details(string, string) (engine.Details, error) {
-	return engine.Details{Threads: 1, Disks: []engine.DiskIO{{Major: 8, Writes: 1, WrittenBytes: 4096}}}, nil
+	return engine.Details{Threads: 1, OOMKills: e.OOMKills.Load(), Disks: []engine.DiskIO{{Major: 8, Writes: 1, WrittenBytes: 4096}}}, nil
 }
