@@ -254,7 +254,7 @@ func (a *app) get(object, jsonPath string) string {
 	kind, name, _ := strings.Cut(object, "/")
 	prefix := map[string]string{
 		"deployments": "/apis/apps/v1", "replicasets": "/apis/apps/v1", "jobs": "/apis/batch/v1", "roles": "/apis/rbac.authorization.k8s.io/v1",
-		"rolebindings": "/apis/rbac.authorization.k8s.io/v1", "widgets": "/apis/example.com/v1",
+		"rolebindings": "/apis/rbac.authorization.k8s.io/v1", "widgets": "/apis/example.com/v1", "cronjobs": "/apis/batch/v1",
 	}[kind]
 	if prefix == "" {
 		prefix = "/api/v1"

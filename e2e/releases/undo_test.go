@@ -30,7 +30,7 @@ import (
 
 var groups = map[string]string{
 	"deployments": "apps", "jobs": "batch", "roles": rbacv1.GroupName, "rolebindings": rbacv1.GroupName,
-	"ingresses": "networking.k8s.io", "replicasets": "apps",
+	"ingresses": "networking.k8s.io", "replicasets": "apps", "cronjobs": "batch",
 }
 
 func (a *app) resource(name string) dynamic.ResourceInterface {

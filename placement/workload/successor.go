@@ -52,9 +52,19 @@ func outgoing(v *placement.View, pod *corev1.Pod) (workload types.UID, leaves bo
 		return outgoingSet(v, rs)
 	case "apps/v1/" + placement.KindStatefulSet, "apps/v1/" + placement.KindDaemonSet, "batch/v1/" + placement.KindJob:
 		found := findWorkload(v, pod.Namespace, strings.ToLower(owner.Kind), owner.Name)
-		return owner.UID, found == nil || isGone(found, owner)
+		return owner.UID, found == nil || isGone(found, owner) || lostItsCronJob(v, found)
 	}
 	return owner.UID, false
+}
+
+// lostItsCronJob reports whether the garbage collector is about to delete a Job.
+func lostItsCronJob(v *placement.View, job metav1.Object) bool {
+	owner := metav1.GetControllerOfNoCopy(job)
+	if owner == nil || owner.APIVersion != "batch/v1" || owner.Kind != placement.KindCronJob {
+		return false
+	}
+	cronJob, exists := v.CronJobs.Get(job.GetNamespace(), owner.Name)
+	return !exists || isGone(cronJob, owner)
 }
 
 func outgoingSet(v *placement.View, rs *appsv1.ReplicaSet) (workload types.UID, leaves bool) {

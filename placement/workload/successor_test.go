@@ -4,7 +4,9 @@ import (
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
@@ -96,5 +98,24 @@ func TestSuccessorRuleLetsWorkloadsShareAClaim(t *testing.T) {
 	c.Put(rolling)
 	if !c.createsPod(placement.KindDeployment, "db") {
 		t.Error("a rolling update creates no pod beside the old one")
+	}
+}
+
+func TestSuccessorWaitsForTheRunOfADeletedCronJob(t *testing.T) {
+	c := cluster{world.New(), t}
+	cronJob := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "dump", UID: "dump"}}
+	run := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "dump-1", UID: "dump-1"}}
+	run.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(cronJob, cronJobKind)}
+	spec := writerOf("next", "rows").Spec.Template.Spec
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "run", UID: "run"}, Spec: spec}
+	pod.OwnerReferences = []metav1.OwnerReference{*metav1.NewControllerRef(run, jobKind)}
+	c.Put(cronJob)
+	c.Put(run)
+	c.Put(pod)
+	if awaitsDeletion(c.View, "default", &spec, "next") {
+		t.Error("a run holds back a service that shares its claim")
+	}
+	if c.Remove(cronJob); !awaitsDeletion(c.View, "default", &spec, "next") {
+		t.Error("the successor does not wait for the deletion of the run")
 	}
 }

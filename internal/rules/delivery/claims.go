@@ -98,9 +98,17 @@ func Uses(pod *corev1.PodTemplateSpec) (uses []Use) {
 	return uses
 }
 
+// TemplatePath returns the path of the pod template in the manifest of a workload, followed by some fields.
+func TemplatePath(kind string, fields ...string) []string {
+	if kind == "CronJob" {
+		return append([]string{"spec", "jobTemplate", "spec", "template"}, fields...)
+	}
+	return append([]string{"spec", "template"}, fields...)
+}
+
 // PodOf returns the pod template of a workload's manifest, or nil.
 func PodOf(object *unstructured.Unstructured) *corev1.PodTemplateSpec {
-	field, _, _ := unstructured.NestedFieldNoCopy(object.Object, "spec", "template")
+	field, _, _ := unstructured.NestedFieldNoCopy(object.Object, TemplatePath(object.GetKind())...)
 	fields, _ := field.(map[string]any)
 	pod := &corev1.PodTemplateSpec{}
 	if fields == nil || runtime.DefaultUnstructuredConverter.FromUnstructured(fields, pod) != nil {
@@ -213,5 +221,5 @@ func (p *Planner) Stamp(object *unstructured.Unstructured) error {
 		return nil
 	}
 	text, _ := json.Marshal(stamped) // strings and numbers
-	return unstructured.SetNestedField(object.Object, string(text), "spec", "template", "metadata", "annotations", StepsAnnotation)
+	return unstructured.SetNestedField(object.Object, string(text), TemplatePath(object.GetKind(), "metadata", "annotations", StepsAnnotation)...)
 }

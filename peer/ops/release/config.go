@@ -8,13 +8,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/rules/cronjobs"
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
 	"shoal/peer/ops/release/releaseapi"
 )
 
 // configInUse returns the Secrets and ConfigMaps among the leaving items that a ReplicaSet or a ControllerRevision names. They are not pruned,
-// because `kubectl rollout undo` returns to those templates. The templates of workloads that leave too do not count.
+// because `kubectl rollout undo` returns to those templates. The templates of workloads that leave too do not count. An unfinished run of a
+// CronJob counts too: it may have to start another pod.
 func (s *session) configInUse(ctx context.Context, leaving record.Inventory) (map[manifest.Key]bool, error) {
 	if !slices.ContainsFunc(leaving, isConfig) {
 		return nil, nil
@@ -24,6 +26,10 @@ func (s *session) configInUse(ctx context.Context, leaving record.Inventory) (ma
 		return nil, err
 	}
 	revisions, err := s.own.AppsV1().ControllerRevisions(s.namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	runs, err := s.runs(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -40,6 +46,11 @@ func (s *session) configInUse(ctx context.Context, leaving record.Inventory) (ma
 	}
 	for i := range sets {
 		add(&sets[i], &sets[i].Spec.Template.Spec)
+	}
+	for i := range runs {
+		if cronjobs.Result(&runs[i]) == nil {
+			add(&runs[i], &runs[i].Spec.Template.Spec)
+		}
 	}
 	for i := range revisions.Items {
 		var patch struct {

@@ -38,7 +38,7 @@ type successor struct {
 // note records the write of an object. before is nil for a new one.
 func (h *handover) note(before, after *unstructured.Unstructured) {
 	o := manifest.Object{Unstructured: after}
-	if !manifest.IsWorkload(o.Kind()) {
+	if !manifest.HasPods(o.Kind()) {
 		h.noteBalancer(o)
 		return
 	}
@@ -101,7 +101,7 @@ func (s *session) takeOver(ctx context.Context, old manifest.Object, held manife
 // replacedBy says why a workload that leaves the release has to stop at once; "" if it can wait for the pruning. A workload that was scaled to 0
 // by hand counts, so that a rollback starts it again.
 func (w writer) replacedBy(ctx context.Context, item record.Item) (string, error) {
-	if len(w.handover.successors) == 0 || !manifest.IsWorkload(item.Key().GroupKind) {
+	if len(w.handover.successors) == 0 || !manifest.HasPods(item.Key().GroupKind) {
 		return "", nil
 	}
 	live, err := lookUp(ctx, w.objects(resourceOfItem(item), item.Ref), item.Name)
@@ -131,11 +131,12 @@ func (w writer) replacedBy(ctx context.Context, item record.Item) (string, error
 func wantsPods(set *appsv1.ReplicaSet) bool { return ptr.Deref(set.Spec.Replicas, 1) > 0 }
 
 // stopFormerWriters empties the ReplicaSets of Deployments that stay in the release but pass a volume on. Their rolling update would keep the
-// old pod until the new one is ready, and the new one may depend on the successor. It returns the reason for each Deployment.
+// old pod until the new one is ready, and the new one may depend on the successor. It does the same for a service whose volumes move to another
+// node. It returns the reason for each Deployment.
 //
 // The write is the server's own. The user was authorized to change the Deployment, which can have the same effect.
 func (w writer) stopFormerWriters(ctx context.Context) (map[releaseapi.Ref]string, error) {
-	if len(w.handover.successors) == 0 {
+	if len(w.handover.applied) == 0 {
 		return nil, nil
 	}
 	sets, err := w.replicaSets(ctx)
@@ -151,6 +152,9 @@ func (w writer) stopFormerWriters(ctx context.Context) (map[releaseapi.Ref]strin
 		}
 		passed := manifest.PodHoldings(&set.Spec.Template.Spec).Without(manifest.HoldingsOf(owner))
 		reason, err := w.takeOver(ctx, owner, passed, w.handover.successors)
+		if err == nil && reason == "" {
+			reason, err = w.mustRelocate(ctx, owner, set)
+		}
 		if err == nil && reason != "" {
 			reasons[owner.Ref()] = reason
 			options := metav1.PatchOptions{FieldManager: releaseapi.FieldManager, DryRun: dryRunOption(w.dryRun)}

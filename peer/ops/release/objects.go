@@ -71,6 +71,11 @@ func (w writer) apply(ctx context.Context, o manifest.Object) (change releaseapi
 		return change, item, err
 	}
 	w.handover.note(live, after)
+	if o.Kind() == manifest.CronJob && change.Action == releaseapi.Update {
+		if err := w.dropStuckRuns(ctx, manifest.Object{Unstructured: after}); err != nil {
+			return change, item, err
+		}
+	}
 	if live == nil || !owned {
 		if item.Adopted = live != nil && !managed(live); item.Adopted {
 			w.warn("%s already exists and becomes part of the release", o.Ref())

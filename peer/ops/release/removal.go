@@ -20,7 +20,7 @@ import (
 type removal struct {
 	// deployed are the objects of the last manifests that were applied.
 	deployed []releaseapi.Ref
-	// owners are the UIDs of the release's workloads, of their ReplicaSets, and of its one-off pods.
+	// owners are the UIDs of the release's workloads, of their ReplicaSets and Jobs, and of its one-off pods.
 	owners []types.UID
 	pods   []corev1.Pod
 }
@@ -29,7 +29,7 @@ func (s *session) planRemoval(ctx context.Context, h record.History) (removal, e
 	head := h.Head()
 	r := removal{deployed: h.Deployed(), owners: slices.Clone(head.Stopping)}
 	for _, item := range head.Inventory {
-		if !manifest.IsWorkload(item.Key().GroupKind) {
+		if !manifest.HasPods(item.Key().GroupKind) {
 			continue
 		}
 		// After an undo or a restore, the workload has another UID than its item.
@@ -42,11 +42,18 @@ func (s *session) planRemoval(ctx context.Context, h record.History) (removal, e
 	if err != nil {
 		return r, err
 	}
-	pods, err := s.own.CoreV1().Pods(s.namespace).List(ctx, metav1.ListOptions{})
+	runs, err := s.runs(ctx)
 	if err != nil {
 		return r, err
 	}
-	r.pods = pods.Items
+	for i := range runs {
+		if slices.Contains(r.owners, controllerUID(&runs[i])) {
+			r.owners = append(r.owners, runs[i].UID)
+		}
+	}
+	if r.pods, err = s.listPods(ctx); err != nil {
+		return r, err
+	}
 	hasPods := map[types.UID]bool{}
 	for i := range r.pods {
 		pod := &r.pods[i]

@@ -60,7 +60,7 @@ func presentTargets(h record.History) (targets []writers.Target) {
 	}
 	objects, _ := current.Manifests() // an unreadable record has nothing to warn of
 	for _, o := range objects {
-		if o.Kind() != manifest.Job {
+		if o.Kind() != manifest.Job && o.Kind() != manifest.CronJob {
 			targets = append(targets, manifest.HoldingsOf(o).Targets...)
 		}
 	}
@@ -97,7 +97,7 @@ func (b *batch) changeOf(ref releaseapi.Ref) *releaseapi.Change {
 // dataOf names a volume that a long-running workload writes to; "" if there is none.
 func dataOf(o manifest.Object) string {
 	targets := manifest.HoldingsOf(o).Targets
-	if len(targets) == 0 || o.Kind() == manifest.Job {
+	if len(targets) == 0 || o.Kind() == manifest.Job || o.Kind() == manifest.CronJob {
 		return ""
 	}
 	return describeData(targets)

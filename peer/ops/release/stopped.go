@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 
@@ -26,9 +27,12 @@ import (
 // stopSelector is the field that keeps a stopped DaemonSet off all nodes.
 var stopSelector = []string{"spec", "template", "spec", "nodeSelector", releaseapi.StoppedAnnotation}
 
+func canStop(kind schema.GroupKind) bool {
+	return kind == manifest.Deployment || kind == manifest.DaemonSet || kind == manifest.CronJob
+}
+
 func hasStopMark(live *unstructured.Unstructured) bool {
-	kind := live.GroupVersionKind().GroupKind()
-	return (kind == manifest.Deployment || kind == manifest.DaemonSet) && live.GetAnnotations()[releaseapi.StoppedAnnotation] != ""
+	return canStop(live.GroupVersionKind().GroupKind()) && live.GetAnnotations()[releaseapi.StoppedAnnotation] != ""
 }
 
 // applyStopped writes the manifest of a workload that `peer stop` has marked. A rollback and an undo change its version, but leave it stopped:
@@ -36,20 +40,26 @@ func hasStopMark(live *unstructured.Unstructured) bool {
 func (w writer) applyStopped(ctx context.Context, client dynamic.ResourceInterface, o manifest.Object,
 	live *unstructured.Unstructured) (change releaseapi.Change, after *unstructured.Unstructured, err error) {
 	before := manifest.Object{Unstructured: live}
-	isDeployment := o.Kind() == manifest.Deployment
-	stopped := isDeployment && manifest.Replicas(before) == 0 || before.Text(stopSelector...) != ""
+	stopped := manifest.Replicas(before) == 0 || before.Text(stopSelector...) != ""
 	if stopped && w.reverting {
 		w.warn("%s stays stopped; `peer start` starts it", o.Ref())
-		if o.Unstructured = o.DeepCopy(); isDeployment {
-			if err := unstructured.SetNestedField(o.Object, int64(0), "spec", "replicas"); err != nil {
-				return change, nil, err
-			}
+		switch o.Unstructured = o.DeepCopy(); o.Kind() {
+		case manifest.Deployment:
+			err = unstructured.SetNestedField(o.Object, int64(0), "spec", "replicas")
+		case manifest.CronJob:
+			err = unstructured.SetNestedField(o.Object, true, "spec", "suspend")
+		}
+		if err != nil {
+			return change, nil, err
 		}
 		return w.applyManifest(ctx, client, o, live)
 	}
 	// The apply would keep the marks, which another field manager owns.
 	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:null}},"spec":{"template":{"spec":{"nodeSelector":{%[1]q:null}}}}}`,
 		releaseapi.StoppedAnnotation)
+	if o.Kind() == manifest.CronJob {
+		patch = fmt.Appendf(nil, `{"metadata":{"annotations":{%q:null}}}`, releaseapi.StoppedAnnotation)
+	}
 	options := metav1.PatchOptions{FieldManager: releaseapi.FieldManager, DryRun: dryRunOption(w.dryRun)}
 	if _, err := client.Patch(ctx, o.GetName(), types.MergePatchType, patch, options); err != nil {
 		return change, nil, err
@@ -76,7 +86,7 @@ func (s *Service) Replicas(ctx context.Context, namespace, release string) (map[
 	objects, err := current.Manifests()
 	replicas := map[string]int32{}
 	for _, o := range objects {
-		if o.Kind() == manifest.Deployment || o.Kind() == manifest.DaemonSet {
+		if canStop(o.Kind()) {
 			wanted, err := strconv.ParseInt(o.GetAnnotations()[releaseapi.ReplicasAnnotation], 10, 32)
 			if err != nil {
 				wanted = manifest.Replicas(o)

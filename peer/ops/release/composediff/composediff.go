@@ -31,7 +31,7 @@ func newRevision(objects []manifest.Object, readable func(manifest.Object) bool)
 	r := revision{objects: map[manifest.Key]manifest.Object{}, services: map[string]manifest.Object{}, readable: readable}
 	for _, o := range objects {
 		r.objects[manifest.KeyOf(o.Ref())] = o
-		if service := serviceOf(o); service != "" && manifest.IsWorkload(o.Kind()) {
+		if service := serviceOf(o); service != "" && manifest.HasPods(o.Kind()) {
 			r.services[service] = o
 		}
 		if IsSources(o) && readable(o) {
@@ -69,7 +69,7 @@ func Describe(changes []releaseapi.Change, before, after []manifest.Object, read
 		before: newRevision(before, readable), after: newRevision(after, readable), workloadActions: map[string]releaseapi.Action{},
 	}
 	for _, change := range changes {
-		if o, found := c.objectOf(change); found && manifest.IsWorkload(o.Kind()) && change.Action != releaseapi.Unchanged {
+		if o, found := c.objectOf(change); found && manifest.HasPods(o.Kind()) && change.Action != releaseapi.Unchanged {
 			c.workloadActions[serviceOf(o)] = change.Action
 		}
 	}
@@ -102,7 +102,7 @@ func (c comparison) describe(change *releaseapi.Change, o manifest.Object) {
 		change.Generated = true
 	case kind == manifest.Claim:
 		describeClaim(change, o, c.after.readable(o))
-	case manifest.IsWorkload(kind):
+	case manifest.HasPods(kind):
 		change.Subject = "service " + service
 		_, stays := c.after.services[service]
 		change.Generated = leaves && stays && kind == manifest.Job && change.Reason == "" // each release has its own Job

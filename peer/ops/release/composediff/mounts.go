@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/delivery"
 	"shoal/peer/ops/release/manifest"
 )
 
@@ -45,7 +46,7 @@ func (r revision) mounts(workload manifest.Object) map[string]mount {
 	for _, volume := range spec.Volumes {
 		volumes[volume.Name] = volume
 	}
-	podAnnotations, _, _ := unstructured.NestedStringMap(workload.Object, "spec", "template", "metadata", "annotations")
+	podAnnotations, _, _ := unstructured.NestedStringMap(workload.Object, delivery.TemplatePath(workload.GetKind(), "metadata", "annotations")...)
 	rules, _ := annotations.SyncRules(podAnnotations, spec) // invalid rules deliver nothing
 	all := map[string]mount{}
 	for _, m := range containerOf(workload).VolumeMounts {

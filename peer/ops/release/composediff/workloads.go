@@ -64,13 +64,14 @@ var keys = map[string]string{
 	inAnnotations + releaseapi.ReplicasAnnotation: keyStopped,
 	"spec.replicas": keyReplicas, "spec.strategy": "the update order", "spec.updateStrategy": "the update order",
 	"spec.minReadySeconds": "deploy.update_config", "spec.progressDeadlineSeconds": "the timeout",
+	"spec.schedule": "the schedule", "spec.timeZone": "the time zone", "spec.suspend": keyStopped, "spec.backoffLimit": "restart",
 }
 
 var containerName = regexp.MustCompile(`containers\[[^]]*]`)
 
 // keyOf returns the Compose key of a field. A field that has none stands for itself, so that no change is left out.
 func keyOf(field string) string {
-	general := containerName.ReplaceAllLiteralString(field, "containers[]")
+	general := containerName.ReplaceAllLiteralString(strings.TrimPrefix(field, "spec.jobTemplate."), "containers[]")
 	for end := len(general); end > 0; end-- {
 		if key, known := keys[general[:end]]; known && key != "" {
 			return key

@@ -33,6 +33,7 @@ var (
 	RoleBinding    = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "RoleBinding"}
 	Pod            = schema.GroupKind{Kind: "Pod"}
 	Job            = schema.GroupKind{Group: "batch", Kind: "Job"}
+	CronJob        = schema.GroupKind{Group: "batch", Kind: "CronJob"}
 	Deployment     = schema.GroupKind{Group: "apps", Kind: "Deployment"}
 	StatefulSet    = schema.GroupKind{Group: "apps", Kind: "StatefulSet"}
 	DaemonSet      = schema.GroupKind{Group: "apps", Kind: "DaemonSet"}
@@ -223,3 +224,6 @@ func rank(o Object) int {
 func IsWorkload(kind schema.GroupKind) bool {
 	return slices.Contains([]schema.GroupKind{Deployment, StatefulSet, DaemonSet, Job, Pod}, kind)
 }
+
+// HasPods reports whether objects of a kind are or create pods. A release waits for no CronJob.
+func HasPods(kind schema.GroupKind) bool { return IsWorkload(kind) || kind == CronJob }

@@ -9,16 +9,17 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"shoal/internal/rules/delivery"
 	"shoal/internal/writers"
 )
 
 // PodSpec returns the pod template of a workload. It is empty for other objects.
 func PodSpec(o Object) *corev1.PodSpec {
 	spec := &corev1.PodSpec{}
-	if o.Unstructured == nil || !IsWorkload(o.Kind()) {
+	if o.Unstructured == nil || !HasPods(o.Kind()) {
 		return spec
 	}
-	path := []string{"spec", "template", "spec"}
+	path := delivery.TemplatePath(o.GetKind(), "spec")
 	if o.Kind() == Pod {
 		path = path[:1]
 	}
@@ -72,8 +73,11 @@ func HoldingsOf(o Object) Holdings {
 	return h
 }
 
-// Replicas is 1 for a workload without that field.
+// Replicas is 1 for a workload without that field, and 0 for a suspended CronJob.
 func Replicas(o Object) int64 {
+	if suspended, _, _ := unstructured.NestedBool(o.Object, "spec", "suspend"); suspended && o.Kind() == CronJob {
+		return 0
+	}
 	if replicas, set, _ := unstructured.NestedInt64(o.Object, "spec", "replicas"); set {
 		return replicas
 	}

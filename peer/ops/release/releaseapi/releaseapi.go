@@ -88,6 +88,14 @@ func StopPatch(isDaemonSet, stopped bool, replicas int32) []byte {
 	return fmt.Appendf(nil, `{"metadata":{"annotations":%s},"spec":{"replicas":%d}}`, mark, replicas)
 }
 
+// SuspendPatch is StopPatch for the CronJob of a scheduled service.
+func SuspendPatch(stopped bool) []byte {
+	if stopped {
+		return fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"true"}},"spec":{"suspend":true}}`, StoppedAnnotation)
+	}
+	return fmt.Appendf(nil, `{"metadata":{"annotations":{%q:null}},"spec":{"suspend":false}}`, StoppedAnnotation)
+}
+
 // DefaultTimeout is how long workloads have to become ready, unless the request sets a timeout.
 const DefaultTimeout = 10 * time.Minute
 
