@@ -47,6 +47,8 @@ type AppService struct {
 	Images   []string `json:"images,omitempty"`
 	// Addresses are those inside the cluster.
 	Addresses []string `json:"addresses,omitempty"`
+	// Schedule has the last result and the next run of a CronJob.
+	Schedule string `json:"schedule,omitempty"`
 	// Pinned says why the workload would not survive its host. The console fills it in, because a user may be unable to see volumes and nodes.
 	Pinned string `json:"pinned,omitempty"`
 
@@ -199,6 +201,9 @@ func (x *appIndex) addServices(routes []Route) {
 		x.owners[w.Ref] = app
 		s := AppService{Ref: w.Ref, Line: x.workloadLine(w), Images: x.imagesOf(w), Addresses: addresses[w.Ref], workload: w}
 		s.Ready, s.Wanted = x.tally(w)
+		if w.runs != nil {
+			s.Schedule = capitalized(w.runs.Describe(x.At))
+		}
 		for _, pod := range w.pods {
 			s.Restarts += restartsOf(pod)
 			x.owners[refOf(placement.KindPod, pod)] = app
@@ -217,7 +222,7 @@ func (e *evaluation) workloadLine(w *workload) Line {
 	if f := e.workloadFailure(w, nil); f != nil {
 		return Line{Severity: signOf(f.Condition), Text: "Ready, but the gateway's requests fail"}
 	}
-	if w.wanted == 0 && w.labels[composepod.ProjectLabel] != "" {
+	if (w.wanted == 0 || w.runs != nil && w.runs.Suspended()) && w.labels[composepod.ProjectLabel] != "" {
 		return Line{Severity: Done, Text: "Stopped"}
 	}
 	if _, wanted := e.tally(w); wanted == 0 && e.completed(w) > 0 {

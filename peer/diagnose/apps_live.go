@@ -70,7 +70,7 @@ func (p *Snapshot) AddControls(app *App, may func(Permission) bool) {
 			offer(Start, may(patchPermission(w)))
 		default:
 			offer(Start, mayDelete && exited)
-			offer(Restart, mayDelete && listed.Wanted > 0)
+			offer(Restart, mayDelete && listed.Wanted > 0 && w.runs == nil)
 			offer(Stop, may(patchPermission(w)))
 		}
 	}

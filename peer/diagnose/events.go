@@ -49,7 +49,7 @@ func (p *Snapshot) lastWarning(uid types.UID, reasons ...string) string {
 var covered = map[string][]string{
 	placement.KindPod: {
 		"BackOff", "ErrImageNeverPull", "Failed", "FailedAttachVolume", "FailedCreatePodSandBox", "FailedMapVolume", "FailedMount",
-		"FailedPostStartHook", "FailedPrepareDynamicResources", "FailedScheduling", "InspectFailed", "NodeNotReady", "Unhealthy",
+		"FailedPostStartHook", "FailedPrepareDynamicResources", "FailedScheduling", "InspectFailed", "NodeNotReady", "Unhealthy", processOOMKilled,
 	},
 	placement.KindJob: {
 		"BackoffLimitExceeded", "DeadlineExceeded", "FailedCreate", "FailedIndexes", "MaxFailedIndexesExceeded", "PodFailurePolicy",

@@ -95,7 +95,7 @@ func (e *evaluation) explainWorkload(x *Explanation, w *workload, only *corev1.P
 	if x.About = w.Ref; only != nil {
 		x.About = refOf(placement.KindPod, only)
 		d := diagnosedPod{only, e.diagnose(only)}
-		if f := e.runsWithoutData(x.About, only); f != nil && d.sign == Well {
+		if f := cmp.Or(e.runsWithoutData(x.About, only), e.lostProcess(x.About, only)); f != nil && d.sign == Well {
 			conclude(x, f)
 		} else if d.sign.Weight() <= Well.Weight() {
 			concludeHealthy(x, x.About, d.sign, d.reason)

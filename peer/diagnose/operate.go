@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -53,7 +54,7 @@ type Write struct {
 // Permission is a verb on a resource of the app's namespace. Name is empty for all its objects.
 type Permission struct{ Verb, Group, Resource, Subresource, Name string }
 
-// composeService is a long-running service of a Compose project.
+// composeService is a long-running or scheduled service of a Compose project.
 type composeService struct {
 	*workload
 	template *corev1.PodTemplateSpec
@@ -74,6 +75,9 @@ func (p *Snapshot) composeService(w *workload) *composeService {
 	case *appsv1.DaemonSet:
 		s.template = &o.Spec.Template
 		s.stopped = o.Spec.Template.Spec.NodeSelector[releaseapi.StoppedAnnotation] != ""
+	case *batchv1.CronJob:
+		s.template = &o.Spec.JobTemplate.Spec.Template
+		s.stopped = w.runs.Suspended()
 	default:
 		return nil
 	}
@@ -171,6 +175,10 @@ func (o *operator) plan(verb string, services []*composeService) ([][]Task, erro
 			tasks = append(tasks, Task{Service: s.Ref, Text: s.Name + " is stopped already", Until: PodsGone})
 		case verb == Stop:
 			tasks = append(tasks, stopTask(s))
+		case s.runs != nil && s.stopped:
+			tasks = append(tasks, Task{Service: s.Ref, Text: "Resume the schedule of " + s.Name, Writes: setStopped(s, false, 0)})
+		case s.runs != nil:
+			tasks = append(tasks, Task{Service: s.Ref, Text: s.Name + " keeps its schedule"})
 		case s.stopped:
 			task, err := o.resume(s)
 			if err != nil {
@@ -205,16 +213,35 @@ func (o *operator) goal(s *composeService) string {
 }
 
 func patchPermission(w *workload) Permission {
-	return Permission{Verb: "patch", Group: appsv1.GroupName, Resource: strings.ToLower(w.Kind) + "s", Name: w.Name}
+	group := appsv1.GroupName
+	if w.runs != nil {
+		group = batchv1.GroupName
+	}
+	return Permission{Verb: "patch", Group: group, Resource: strings.ToLower(w.Kind) + "s", Name: w.Name}
 }
 
 func setStopped(s *composeService, stopped bool, replicas int32) []Write {
 	body := releaseapi.StopPatch(s.Kind == placement.KindDaemonSet, stopped, replicas)
+	if s.runs != nil {
+		body = releaseapi.SuspendPatch(stopped)
+	}
 	return []Write{{Method: http.MethodPatch, Path: s.path, Body: body, Needs: patchPermission(s.workload)}}
 }
 
+// stopTask also ends the run of a scheduled service.
 func stopTask(s *composeService) Task {
-	return Task{Service: s.Ref, Text: "Stop " + s.Name, Writes: setStopped(s, true, 0), Until: PodsGone}
+	task := Task{Service: s.Ref, Text: "Stop " + s.Name, Writes: setStopped(s, true, 0), Until: PodsGone}
+	if s.runs == nil {
+		return task
+	}
+	for _, job := range s.runs.Active {
+		task.Writes = append(task.Writes, Write{
+			Method: http.MethodDelete, Path: batchAPI + "/namespaces/" + job.Namespace + "/jobs/" + job.Name,
+			Body:  json.RawMessage(`{"propagationPolicy":"Background"}`), // a Job would orphan its pods
+			Needs: Permission{Verb: "delete", Group: batchv1.GroupName, Resource: "jobs", Name: job.Name},
+		})
+	}
+	return task
 }
 
 func (o *operator) startTask(s *composeService, replicas int32) Task {

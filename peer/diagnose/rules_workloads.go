@@ -109,7 +109,7 @@ func (e *evaluation) workload(w *workload) *finding {
 			f = newFinding(alert, w.Ref, "", "is waiting for its pods to be created")
 			f.Transient = true
 		default:
-			return e.runsWithoutData(w.Ref, w.pods...)
+			return cmp.Or(e.runsWithoutData(w.Ref, w.pods...), e.lostProcess(w.Ref, w.pods...), e.overrun(w))
 		}
 		if w.wanted > 0 {
 			f.Detail = sentences(f.Detail, readyText(min(serving, wanted), wanted, "pod"))

@@ -15,6 +15,7 @@ import (
 
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/composepod"
+	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/rollout"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
@@ -38,6 +39,8 @@ type workload struct {
 	// refused says why pods cannot be created, stalled why a rollout has stopped, and failed why the last finished Job has failed.
 	refused, stalled, failed *setback
 	lastJob                  metav1.Time
+	// runs is set for a CronJob.
+	runs *cronjobs.Runs
 	// judged is true for a Deployment with shoal.io/on-failure, whose stalled rollout has failed. rolledBack names the revision that runs instead.
 	judged     bool
 	rolledBack string
@@ -84,7 +87,7 @@ func (c *content) addWorkload(kind, api string, o metav1.Object, wanted int32, l
 
 // noteStop names the command that starts a service again after `peer stop`.
 func (w *workload) noteStop(o metav1.Object) {
-	if w.wanted == 0 && o.GetAnnotations()[releaseapi.StoppedAnnotation] != "" {
+	if (w.wanted == 0 || w.runs != nil && w.runs.Suspended()) && o.GetAnnotations()[releaseapi.StoppedAnnotation] != "" {
 		w.idle = "is stopped (peer compose -n " + w.Namespace + " start " + cmp.Or(w.labels[composepod.ServiceLabel], w.Name) + ")"
 	}
 }
@@ -181,6 +184,8 @@ func (c *content) findJobs() {
 		if w.idle = "waits for its schedule " + o.Spec.Schedule; ptr.Deref(o.Spec.Suspend, false) {
 			w.idle = "is suspended"
 		}
+		w.runs = cronjobs.New(o)
+		w.noteStop(o)
 		// The history limit may have removed the Job that succeeded, and left an older one that failed.
 		w.lastJob = ptr.Deref(o.Status.LastSuccessfulTime, metav1.Time{})
 	}
@@ -191,6 +196,9 @@ func (c *content) findJobs() {
 
 // ran takes in a Job. Only the Job that finished last counts: a run in progress does not clear a failure, and a success does.
 func (w *workload) ran(job *batchv1.Job) {
+	if w.runs != nil {
+		w.runs.Add(job)
+	}
 	own := w.Kind == placement.KindJob
 	if own && ptr.Deref(job.Spec.Suspend, false) {
 		w.idle = "is suspended"

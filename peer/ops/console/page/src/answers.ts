@@ -56,7 +56,7 @@ export type Verb = "restart" | "stop" | "start";
 export type AppService = Ref & Line & {
   ready: number; wanted: number; restarts: number; images?: string[]; addresses?: string[]; pinned?: string; stopped?: boolean;
   pods?: { name: string; state: "starting" | "started" | "ready" | "stopping"; shells?: string[] }[]; verbs?: (Verb | "rollout")[];
-  usage?: { cpu: number; memory: number; memoryLimit?: number };
+  usage?: { cpu: number; memory: number; memoryLimit?: number }; schedule?: string;
 };
 export type App = Line & {
   namespace: string; name: string; ready: number; wanted: number; release?: Release; alone?: boolean; urls?: Way[]; problems?: Need[];

@@ -30,6 +30,7 @@ export function Services({ app: { services = [] }, order }: { app: App; order?: 
               <p class="soft small">
                 {[s.wanted > 0 && `${s.ready}/${s.wanted} ready`, s.restarts > 0 && count(s.restarts, "restart")].filter(Boolean).join(", ")}
               </p>
+              {s.schedule && <p class="soft small">{s.schedule}.</p>}
               {s.pinned && <p class="soft small">Does not survive its host, because {s.pinned}.</p>}
             </td>
             {measured && <td data-label="CPU">{s.usage && cores(s.usage.cpu)}</td>}
