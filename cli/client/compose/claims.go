@@ -97,7 +97,7 @@ func (c *converter) mountClaim(s *service, name, subPath string, v types.Service
 		c.refuse(s.key("volumes"), "mount a path on the nodes", "a service in global mode cannot use the volume at %s on every node", v.Target)
 	}
 	s.claims, s.shared = append(s.claims, name), append(s.shared, "volume "+name)
-	s.exclusive = "it uses the volume " + name
+	s.useVolume("the volume "+name, v.ReadOnly)
 	return volume
 }
 

@@ -59,8 +59,10 @@ type service struct {
 	claims []string
 	// node is the only node that may run the pods.
 	node string
-	// exclusive says why an old and a new pod cannot run at the same time.
+	// exclusive says why an old and a new pod cannot run at the same time, apart from their volumes.
 	exclusive string
+	// volume names a claim or a writable path on the node, and written one that the service writes to.
+	volume, written string
 	// public are the ports of the LoadBalancer Service.
 	public []corev1.ServicePort
 	// open are the container's ports that clients outside the project reach.
@@ -88,6 +90,9 @@ type serviceExtension struct {
 	// AccessLog and Compress apply to the service's Ingresses. If they are set, they override a proxy's labels.
 	AccessLog *bool `json:"access_log"`
 	Compress  *bool `json:"compress"`
+
+	Schedule string `json:"schedule" help:"Run the service at these times, in cron's five fields and in the time zone of its variable TZ."`
+	Rolling  *bool  `json:"rolling" help:"Whether an update may run the old and the new pod on the service's volumes at once."`
 }
 
 const (

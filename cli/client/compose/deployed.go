@@ -23,11 +23,11 @@ const (
 	mountsAnnotation = "compose.shoal.io/mounts"
 )
 
-// Workload is a deployed Deployment, DaemonSet or Job of the project.
+// Workload is a deployed Deployment, DaemonSet, Job or CronJob of the project.
 type Workload struct {
 	corev1.PodTemplateSpec
-	// Completed is set for a Job that has succeeded.
-	Completed bool
+	// Completed is set for a Job that has succeeded, and Scheduled for a CronJob.
+	Completed, Scheduled bool
 }
 
 func (w *Workload) isOutdated() bool { return w.Annotations[conversionAnnotation] == "" }
@@ -79,7 +79,7 @@ func (c *converter) noteUpgrade() {
 		case s.deployed == nil || !s.deployed.isOutdated():
 		case s.job:
 			names = append(names, s.Name+" (runs again)")
-		case s.exclusive != "":
+		case c.whyRecreate(s) != "":
 			names = append(names, s.Name+" (with downtime)")
 		default:
 			names = append(names, s.Name)

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/delivery"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -42,7 +43,7 @@ func (p *Part) Edit(edit func(object map[string]any) error) error {
 	return err
 }
 
-// MakeDormant has a workload start no pod until `peer start`. A Deployment and a DaemonSet get the marks of `peer stop`.
+// MakeDormant has a workload start no pod until `peer start`. All but a Job get the marks of `peer stop`.
 func (p *Part) MakeDormant() error {
 	return p.Edit(func(object map[string]any) error {
 		if p.Kind == kindJob {
@@ -50,6 +51,9 @@ func (p *Part) MakeDormant() error {
 		}
 		if err := unstructured.SetNestedField(object, "true", "metadata", "annotations", releaseapi.StoppedAnnotation); err != nil {
 			return err
+		}
+		if p.Kind == cronjobs.Kind {
+			return unstructured.SetNestedField(object, true, "spec", "suspend")
 		}
 		if p.Kind == "DaemonSet" {
 			return unstructured.SetNestedField(object, "true", "spec", "template", "spec", "nodeSelector", releaseapi.StoppedAnnotation)

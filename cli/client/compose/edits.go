@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/delivery"
 )
 
 func (c *converter) markLocal(s *service, target string) {
@@ -68,7 +69,7 @@ func (p *Part) setPod(pod *corev1.PodTemplateSpec) error {
 		return err
 	}
 	return p.Edit(func(object map[string]any) error {
-		return unstructured.SetNestedMap(object, template, "spec", "template")
+		return unstructured.SetNestedMap(object, template, delivery.TemplatePath(p.Kind)...)
 	})
 }
 

@@ -144,6 +144,8 @@ func validate(object compose.Object) error {
 		if len(o.Name) > 63 {
 			found = append(found, field.TooLong(field.NewPath("name"), o.Name, 63))
 		}
+	case *batch.CronJob:
+		found = batchvalidation.ValidateCronJobCreate(o, options(&o.Spec.JobTemplate.Spec.Template))
 	case *core.Service:
 		found = corevalidation.ValidateServiceCreate(o)
 	case *core.Secret:

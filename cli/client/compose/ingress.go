@@ -22,6 +22,9 @@ import (
 
 // addIngress serves x-shoal.url.
 func (c *converter) addIngress(s *service) {
+	if s.isScheduled() {
+		return
+	}
 	key := s.key(extension + ".url")
 	if s.shoal.URL == "" {
 		if s.shoal.Port != 0 {

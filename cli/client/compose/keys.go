@@ -41,7 +41,7 @@ var ruleGroups = []struct {
 }{
 	{"", "name services services.* networks networks.* volumes volumes.* secrets secrets.* configs configs.*", rule{}},
 	{"", "include version", rule{verdict: silent}}, // compose-go consumes them
-	{"", "jobs", rule{refused, "jobs with triggers", "make the job a service with `x-shoal: {job: true}`, or deploy a CronJob from a manifest"}},
+	{"", "jobs", rule{refused, "jobs with triggers", "make the job a service with `x-shoal: {job: true}`, or with x-shoal.schedule"}},
 	{"", "models", rule{refused, "Docker Model Runner", "run the model server as a service"}},
 
 	{"services.*.", `annotations annotations.* cap_add cap_drop cgroup command configs container_name cpu_period cpu_quota cpus depends_on

@@ -172,7 +172,7 @@ func (c *converter) mountHostPath(s *service, v types.ServiceVolumeConfig) {
 	}
 	s.shared = append(s.shared, hostPathPrefix+source.Path)
 	if !v.ReadOnly {
-		s.exclusive = "it writes to " + source.Path + " on the node"
+		s.useVolume(source.Path+" on the node", false)
 	}
 }
 

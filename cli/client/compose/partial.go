@@ -36,7 +36,7 @@ type Part struct {
 	// Pod and Replicas are set for a workload.
 	Pod      *corev1.PodTemplateSpec
 	Replicas int32
-	// Suspended is set for a Job of `peer compose create`.
+	// Suspended is set for a Job or a CronJob of `peer compose create`.
 	Suspended bool
 }
 
@@ -46,13 +46,17 @@ func ReadPart(manifest releaseapi.Manifest) (Part, error) {
 		metav1.TypeMeta
 		Metadata metav1.ObjectMeta
 		Spec     struct {
-			Template *corev1.PodTemplateSpec
-			Replicas *int32
-			Suspend  bool
+			Template    *corev1.PodTemplateSpec
+			JobTemplate *batchv1.JobTemplateSpec
+			Replicas    *int32
+			Suspend     bool
 		}
 	}
 	if err := json.Unmarshal(manifest.Object, &object); err != nil {
 		return Part{}, fmt.Errorf("%s: %w", manifest.Source, err)
+	}
+	if run := object.Spec.JobTemplate; run != nil {
+		object.Spec.Template = &run.Spec.Template
 	}
 	if replicas, err := strconv.ParseInt(object.Metadata.Annotations[releaseapi.ReplicasAnnotation], 10, 32); err == nil {
 		object.Spec.Replicas = new(int32(replicas))

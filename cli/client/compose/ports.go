@@ -224,7 +224,7 @@ func (c *converter) addServices(s *service) {
 	}
 	// Docker sends traffic to unhealthy containers, and members of a cluster need that to become healthy. It harms nobody if there is no
 	// other pod that could take the traffic.
-	internal.Spec.PublishNotReadyAddresses = s.exclusive != "" && !s.global && (s.GetScale() == 1 || len(s.callsItself()) > 0)
+	internal.Spec.PublishNotReadyAddresses = s.hasOneNode() && !s.global && (s.GetScale() == 1 || len(s.callsItself()) > 0)
 	c.add(s.key(""), corev1.SchemeGroupVersion, internal)
 	if len(s.public) == 0 {
 		return

@@ -54,6 +54,9 @@ func (c *converter) isJob(s *service) bool {
 	switch mode := s.deploy.Mode; {
 	case !slices.Contains([]string{"", "replicated", "replicated-job", "global"}, mode):
 		c.refuse(s.key("deploy.mode"), "use replicated, replicated-job or global", "%s is not supported", mode)
+	case s.isScheduled():
+		c.checkSchedule(s)
+		return true
 	case awaited && (mode == "global" || s.shoal.Job != nil && !*s.shoal.Job):
 		c.refuse(s.key(""), "depend on it with service_started or service_healthy", "another service waits for it to complete, but it keeps running")
 	case mode == "global":
@@ -72,7 +75,7 @@ func (c *converter) isJob(s *service) bool {
 // wasJob reports whether a service is deployed as a Job that works. Version 0.3 also took workers for Jobs, which never completed.
 func (s *service) wasJob() bool {
 	old := s.deployed
-	return old != nil && old.Spec.RestartPolicy == corev1.RestartPolicyNever && (old.Completed || !old.isOutdated())
+	return old != nil && !old.Scheduled && old.Spec.RestartPolicy == corev1.RestartPolicyNever && (old.Completed || !old.isOutdated())
 }
 
 // isServer reports whether the file says that others use the service, so that it is down when it has exited.
@@ -105,10 +108,13 @@ func (c *converter) addWorkloads() {
 	release := []any{c.result.Objects}
 	for _, s := range c.services {
 		release = append(release, s.pod, s.GetScale(), s.DependsOn, s.deploy, s.Restart)
+		if s.isScheduled() {
+			release = append(release, s.shoal.Schedule)
+		}
 	}
 	sum := hash(c.Salt, release)
 	for _, s := range c.services {
-		if s.job {
+		if s.job && !s.isScheduled() {
 			s.workload = s.name + "-" + sum[:8]
 		}
 	}
@@ -121,6 +127,8 @@ func (c *converter) addWorkloads() {
 			s.pod.Spec.SchedulingGates = []corev1.PodSchedulingGate{{Name: annotations.After}}
 		}
 		switch {
+		case s.isScheduled():
+			c.addCronJob(s, meta)
 		case s.job:
 			c.addJob(s, meta)
 		case s.global:
@@ -141,18 +149,19 @@ func (c *converter) addWorkloads() {
 }
 
 func (c *converter) addJob(s *service, meta metav1.ObjectMeta) {
-	if s.GetScale() == 0 {
-		return
+	if s.GetScale() > 0 {
+		c.add(s.key(""), batchv1.SchemeGroupVersion, &batchv1.Job{ObjectMeta: meta, Spec: s.jobSpec()})
 	}
+}
+
+func (s *service) jobSpec() batchv1.JobSpec {
 	policy, retries := s.restartPolicy()
 	if retries == nil && policy == types.RestartPolicyOnFailure {
 		retries = new(int32(jobRetries))
 	}
 	s.pod.Spec.RestartPolicy = corev1.RestartPolicyNever // a failed pod then keeps its log
 	count := new(int32(min(s.GetScale(), math.MaxInt32)))
-	c.add(s.key(""), batchv1.SchemeGroupVersion, &batchv1.Job{ObjectMeta: meta, Spec: batchv1.JobSpec{
-		Template: s.pod, Completions: count, Parallelism: count, BackoffLimit: cmp.Or(retries, new(int32(0))),
-	}})
+	return batchv1.JobSpec{Template: s.pod, Completions: count, Parallelism: count, BackoffLimit: cmp.Or(retries, new(int32(0)))}
 }
 
 func (c *converter) dependencies(s *service) []annotations.Dependency {
@@ -205,19 +214,4 @@ func (s *service) step() *intstr.IntOrString {
 	default:
 		return new(intstr.FromInt32(int32(min(*parallelism, math.MaxInt32))))
 	}
-}
-
-func (c *converter) strategy(s *service) appsv1.DeploymentStrategy {
-	order := s.update().Order
-	if s.exclusive != "" && order == "start-first" {
-		c.warn(s.key("deploy.update_config.order"), "ignored: the old pod stops first, because %s", s.exclusive)
-	}
-	rolling := &appsv1.RollingUpdateDeployment{MaxSurge: s.step(), MaxUnavailable: new(intstr.FromInt32(0))}
-	switch {
-	case s.exclusive != "":
-		return appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
-	case order == "stop-first" || s.deploy.Placement.MaxReplicas == 1:
-		rolling.MaxSurge, rolling.MaxUnavailable = rolling.MaxUnavailable, rolling.MaxSurge
-	}
-	return appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType, RollingUpdate: rolling}
 }

@@ -18,7 +18,7 @@ import (
 	"shoal/placement"
 )
 
-// Docker's states of a container, and one for a pod whose node is unreachable.
+// Docker's states of a container, one for a pod whose node is unreachable, and one for a service between its scheduled runs.
 const (
 	stateCreated    = "created"
 	stateRunning    = "running"
@@ -26,6 +26,7 @@ const (
 	stateRemoving   = "removing"
 	stateExited     = "exited"
 	stateUnknown    = "unknown"
+	stateScheduled  = "scheduled"
 )
 
 // container is a row of `peer compose ps`. The exported names are Docker's, except for Node.

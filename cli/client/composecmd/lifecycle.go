@@ -143,6 +143,9 @@ func (p *project) restart(ctx context.Context, services []*service, timeout *int
 		if s.kind == annotations.Job {
 			return nil, p.rerun(ctx, s)
 		}
+		if s.kind == kindCronJob { // the restart of a project must neither start nor interrupt a run
+			return nil, p.resume(ctx, s)
+		}
 		old := s.live()
 		shared, err := p.writesToSharedStorage(ctx, s)
 		switch {
@@ -296,7 +299,7 @@ func (p *project) resume(ctx context.Context, s *service) error {
 	if !s.stopped {
 		return nil
 	}
-	if err := compose.CheckOneOffs(p.pods, s.label, &s.template.Spec); err != nil {
+	if err := compose.CheckOneOffs(p.pods, s.label, &s.template.Spec); err != nil && s.kind != kindCronJob { // a run waits for its turn
 		return err
 	}
 	parts, err := p.Deployed(ctx)
@@ -319,6 +322,9 @@ func (p *project) resume(ctx context.Context, s *service) error {
 func (p *project) setStopped(ctx context.Context, s *service, stopped bool, replicas int32) (err error) {
 	if p.dryRun {
 		return nil
+	}
+	if s.kind == kindCronJob {
+		return p.setSuspended(ctx, s, stopped)
 	}
 	patch := releaseapi.StopPatch(s.kind == annotations.DaemonSet, stopped, replicas)
 	apps, options := p.API.AppsV1(), metav1.PatchOptions{}

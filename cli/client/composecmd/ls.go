@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/utils/ptr"
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/connect"
@@ -98,6 +99,10 @@ func countStates(ctx context.Context, api kubernetes.Interface, namespace string
 	if err != nil {
 		return nil, err
 	}
+	schedules, err := api.BatchV1().CronJobs(namespace).List(ctx, ofServices)
+	if err != nil && !apierrors.IsForbidden(err) { // such a user has deployed none
+		return nil, err
+	}
 	counts := map[string]map[string]int{}
 	count := func(meta metav1.ObjectMeta, state string) {
 		key := meta.Labels[compose.ProjectLabel] + " " + meta.Namespace
@@ -119,6 +124,13 @@ func countStates(ctx context.Context, api kubernetes.Interface, namespace string
 	for i := range sets.Items {
 		if isStopped(&sets.Items[i]) {
 			count(sets.Items[i].ObjectMeta, stateExited)
+		}
+	}
+	for _, cronJob := range schedules.Items {
+		if ptr.Deref(cronJob.Spec.Suspend, false) {
+			count(cronJob.ObjectMeta, stateExited)
+		} else if len(cronJob.Status.Active) == 0 {
+			count(cronJob.ObjectMeta, stateScheduled)
 		}
 	}
 	return counts, nil

@@ -18,6 +18,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/up"
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/cronjobs"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
 )
@@ -40,7 +41,7 @@ type project struct {
 type service struct {
 	// name is that of the Compose file if the command has the file, and label the name of the objects.
 	name, label string
-	// kind is a kind of annotations.Dependency.
+	// kind is a kind of annotations.Dependency, or kindCronJob.
 	kind     string
 	meta     metav1.ObjectMeta
 	template corev1.PodTemplateSpec
@@ -50,6 +51,8 @@ type service struct {
 	// completed and failed are the results of a Job, which is stopped while it is suspended. rerun is set once this command has replaced it.
 	completed, failed, rerun bool
 	pods                     []*corev1.Pod
+	// runs is set for a scheduled service.
+	runs *cronjobs.Runs
 }
 
 func (p *project) ownObjects() metav1.ListOptions {
@@ -64,6 +67,10 @@ func (p *project) refresh(ctx context.Context) error {
 	}
 	// A user who may not list these kinds has deployed none.
 	sets, err := p.API.AppsV1().DaemonSets(p.Namespace).List(ctx, p.ownObjects())
+	if err != nil && !apierrors.IsForbidden(err) {
+		return err
+	}
+	schedules, err := p.API.BatchV1().CronJobs(p.Namespace).List(ctx, p.ownObjects())
 	if err != nil && !apierrors.IsForbidden(err) {
 		return err
 	}
@@ -90,6 +97,10 @@ func (p *project) refresh(ctx context.Context) error {
 			observed: set.Status.ObservedGeneration >= set.Generation, stopped: isStopped(&set),
 		})
 	}
+	for i := range schedules.Items {
+		p.add(scheduledService(&schedules.Items[i], jobs.Items))
+	}
+	jobs.Items = slices.DeleteFunc(slices.Clone(jobs.Items), func(job batchv1.Job) bool { return cronjobs.IsRun(&job) })
 	slices.SortStableFunc(jobs.Items, func(a, b batchv1.Job) int { return b.CreationTimestamp.Compare(a.CreationTimestamp.Time) })
 	for _, job := range jobs.Items {
 		p.add(&service{
@@ -213,7 +224,7 @@ func (p *project) running(name string, index int) ([]*corev1.Pod, error) {
 	switch {
 	case len(pods) > 0:
 		return newestVersionFirst(pods), nil
-	case s.isDown() || s.kind == annotations.Job:
+	case s.isDown() || s.kind == annotations.Job || s.kind == kindCronJob:
 		return nil, fmt.Errorf("service %q is not running: `peer compose run` and `peer compose cp` reach its volumes", name)
 	}
 	return nil, fmt.Errorf("service %q is not running: `peer why -n %s %s/%s` finds the cause", name, p.Namespace, s.kind, s.meta.Name)

@@ -24,7 +24,7 @@ type psCommand struct {
 	All      bool     `short:"a" help:"Also list what has stopped, and the pods of 'peer compose run'."`
 	Quiet    bool     `short:"q" help:"Print only the names of the pods."`
 	Services bool     `help:"Print only the names of the services."`
-	Status   []string `sep:"none" placeholder:"STATE" help:"Only this state: running, restarting, created, removing, exited or unknown."`
+	Status   []string `sep:"none" placeholder:"STATE" help:"Only this state: running, restarting, created, removing, exited, scheduled or unknown."`
 	Filter   string   `placeholder:"status=STATE" help:"The same as --status."`
 	Format   string   `placeholder:"FORMAT" help:"table, json, or a Go template."`
 	NoTrunc  bool     `help:"Do not shorten commands and images."`
@@ -130,7 +130,7 @@ func (p *project) containers(services []corev1.Service) (rows []container) {
 		rows = append(rows, p.describe(&p.pods[i], services))
 	}
 	for _, s := range p.services {
-		if len(s.pods) > 0 {
+		if len(s.pods) > 0 && (s.kind != kindCronJob || len(s.live()) > 0) {
 			continue
 		}
 		row := p.describe(&corev1.Pod{ObjectMeta: s.template.ObjectMeta, Spec: s.template.Spec}, nil)
@@ -140,6 +140,9 @@ func (p *project) containers(services []corev1.Service) (rows []container) {
 		if row.dormant = s.stopped; s.stopped && s.meta.Generation > 1 { // otherwise it is of `peer compose create`
 			row.State = stateExited
 			row.Status = "Stopped"
+		}
+		if s.kind == kindCronJob {
+			row.describeSchedule(s)
 		}
 		rows = append(rows, row)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -74,6 +75,7 @@ func usesClaim(manifest releaseapi.Manifest, name string) bool {
 		Spec     struct {
 			appsv1.StatefulSetSpec // has the template of any workload
 			Volumes                []corev1.Volume
+			JobTemplate            batchv1.JobTemplateSpec
 		}
 	}
 	_ = json.Unmarshal(manifest.Object, &object) // other kinds have other types in these fields
@@ -87,7 +89,8 @@ func usesClaim(manifest releaseapi.Manifest, name string) bool {
 		return regexp.MustCompile(`^` + regexp.QuoteMeta(template.Name+"-"+object.Metadata.Name) + `-\d+$`).MatchString(name)
 	}
 	spec := &object.Spec
-	return slices.ContainsFunc(slices.Concat(spec.Volumes, spec.Template.Spec.Volumes), mounts) || slices.ContainsFunc(spec.VolumeClaimTemplates, stamps)
+	volumes := slices.Concat(spec.Volumes, spec.Template.Spec.Volumes, spec.JobTemplate.Spec.Template.Spec.Volumes)
+	return slices.ContainsFunc(volumes, mounts) || slices.ContainsFunc(spec.VolumeClaimTemplates, stamps)
 }
 
 // claimsWith returns the claims that a plan does one thing to, as NAMESPACE/NAME.

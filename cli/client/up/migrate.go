@@ -105,7 +105,17 @@ func (m *migration) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	deployed, err := m.workloads(ctx)
+	if err != nil {
+		return err
+	}
 	for _, pod := range pods {
+		if slices.ContainsFunc(deployed, func(w compose.Workload) bool {
+			return w.Scheduled && labels.SelectorFromSet(w.Labels).Matches(labels.Set(pod.Labels))
+		}) {
+			fmt.Fprintf(m.out, "warning: the migration ends the scheduled run in pod %s\n", pod.Name)
+			continue
+		}
 		stops := pod.Labels[composepod.OneOffLabel] == "" && slices.ContainsFunc(m.users, func(d appsv1.Deployment) bool { return selects(&d, &pod) })
 		if !stops && pod.DeletionTimestamp == nil {
 			return fmt.Errorf("pod %s uses a claim that has to be migrated, and is not a service of the project: let it finish, or delete it",

@@ -154,6 +154,14 @@ func (t *target) stoppable(ctx context.Context, ref releaseapi.Ref) (stoppable, 
 			return stoppable{}, err
 		}
 		return newStoppable(ref, o, o.Spec.Selector, &o.Spec.Template.Spec, client.Delete), nil
+	case "batch/v1/CronJob":
+		client := t.api.BatchV1().CronJobs(t.namespace)
+		o, err := client.Get(ctx, ref.Name, metav1.GetOptions{})
+		if err != nil {
+			return stoppable{}, err
+		}
+		pod := &o.Spec.JobTemplate.Spec.Template
+		return newStoppable(ref, o, &metav1.LabelSelector{MatchLabels: pod.Labels}, &pod.Spec, client.Delete), nil
 	}
 	return stoppable{}, errNoWorkload
 }

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/rules/cronjobs"
 	"shoal/internal/rules/guest"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/state/setting"
@@ -21,7 +22,17 @@ func (t *target) workloads(ctx context.Context) (all []compose.Workload, err err
 	if err == nil {
 		slices.SortFunc(jobs.Items, func(a, b batchv1.Job) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
 		for _, job := range jobs.Items {
-			all = append(all, compose.Workload{PodTemplateSpec: job.Spec.Template, Completed: job.Status.Succeeded > 0})
+			if !cronjobs.IsRun(&job) {
+				all = append(all, compose.Workload{PodTemplateSpec: job.Spec.Template, Completed: job.Status.Succeeded > 0})
+			}
+		}
+	} else if !apierrors.IsForbidden(err) {
+		return nil, err
+	}
+	schedules, err := t.api.BatchV1().CronJobs(t.namespace).List(ctx, own)
+	if err == nil {
+		for _, cronJob := range schedules.Items {
+			all = append(all, compose.Workload{PodTemplateSpec: cronJob.Spec.JobTemplate.Spec.Template, Scheduled: true})
 		}
 	} else if !apierrors.IsForbidden(err) {
 		return nil, err

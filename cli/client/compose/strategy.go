@@ -1,0 +1,78 @@
+package compose
+
+import (
+	"cmp"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/utils/ptr"
+)
+
+// The values of deploy.update_config.order.
+const (
+	startFirst = "start-first"
+	stopFirst  = "stop-first"
+)
+
+// useVolume records a volume that the old and the new pod of a rolling update would both have.
+func (s *service) useVolume(name string, readOnly bool) {
+	s.volume = name
+	if !readOnly {
+		s.written = name
+	}
+}
+
+// whyRecreate says why the old pods of a service stop before a new one starts; "" if the service rolls.
+//
+// `order: start-first` is no consent to a second writer, because files carry it by habit, also for databases.
+func (c *converter) whyRecreate(s *service) string {
+	single := s.GetScale() <= 1
+	switch {
+	case s.exclusive != "" || s.volume == "":
+		return s.exclusive
+	case !ptr.Deref(s.shoal.Rolling, true):
+		return extension + ".rolling is false"
+	case len(c.nodesBefore06()) > 0:
+		return "it uses " + s.volume + ", and a node is older than Shoal 0.6"
+	case single && s.written != "" && s.shoal.Rolling == nil:
+		return "it writes to " + s.written + "; if two pods may do that at once, set `x-shoal: {rolling: true}`"
+	case single && (s.update().Order == stopFirst || s.deploy.Placement.MaxReplicas == 1):
+		return "its deploy section allows no second pod"
+	case single && s.avoidsSurge():
+		return "a second pod may not fit on the node of " + s.volume
+	}
+	return ""
+}
+
+// avoidsSurge reports whether a further pod needs capacity on the one node that has the volume, and the file has not asked for such a pod.
+func (s *service) avoidsSurge() bool {
+	requests := s.container.Resources.Requests
+	reserves := !requests.Cpu().IsZero() || !requests.Memory().IsZero()
+	return s.volume != "" && reserves && s.update().Order != startFirst && s.shoal.Rolling == nil
+}
+
+func (c *converter) strategy(s *service) appsv1.DeploymentStrategy {
+	order := s.update().Order
+	if reason := c.whyRecreate(s); reason != "" {
+		if ptr.Deref(s.shoal.Rolling, false) {
+			c.warn(s.key(extension+".rolling"), "ignored: the old pod stops first, because %s", reason)
+		} else if order == startFirst {
+			c.warn(s.key("deploy.update_config.order"), "ignored: the old pod stops first, because %s", reason)
+		}
+		return appsv1.DeploymentStrategy{Type: appsv1.RecreateDeploymentStrategyType}
+	}
+	// The old pod serves until the new one is ready. The Service changes only now, after the hash in the names of the Jobs: an unchanged project
+	// of version 0.5 must not run them again.
+	if service, found := c.added["Service/"+s.name].Object.(*corev1.Service); found && s.GetScale() == 1 {
+		service.Spec.PublishNotReadyAddresses = false
+	}
+	rolling := &appsv1.RollingUpdateDeployment{MaxSurge: s.step(), MaxUnavailable: new(intstr.FromInt32(0))}
+	if order == stopFirst || s.deploy.Placement.MaxReplicas == 1 || s.avoidsSurge() {
+		rolling.MaxSurge, rolling.MaxUnavailable = rolling.MaxUnavailable, rolling.MaxSurge
+	}
+	return appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType, RollingUpdate: rolling}
+}
+
+// hasOneNode reports whether something ties the old and the new pods of a service together.
+func (s *service) hasOneNode() bool { return cmp.Or(s.exclusive, s.volume) != "" }
