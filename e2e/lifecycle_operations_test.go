@@ -77,6 +77,7 @@ var operations = slices.Concat(deployments, []operation{
 	{"deploy from a second checkout", 2, (*lifecycle).deployFromSecondCheckout},
 	{"share a directory", 1, (*lifecycle).shareDirectory},
 	{"export, undo and restore files", 1, (*lifecycle).restoreDisplaced},
+	{"schedule a command", 1, (*lifecycle).scheduleCommand},
 	{"run a command", 2, (*lifecycle).runBeside},
 	{"drain a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) {

@@ -58,6 +58,7 @@ var scripts = []script{
 		"share a directory",
 		"export, undo and restore files",
 	}},
+	{"schedules", 6, []string{"schedule a command"}},
 	{"hosts", 4, []string{
 		"migrate a volume",
 		"kill a host > edit and deploy > change a variable",

@@ -24,6 +24,11 @@ const WebImage = "shoal.local/web:demo"
 //go:embed postgres.yaml
 var PostgresManifest string
 
+// Visitor has the directory visitor: the Compose project that the labs check from outside the cluster.
+//
+//go:embed visitor
+var Visitor embed.FS
+
 //go:embed start/*.yaml
 var starters embed.FS
 

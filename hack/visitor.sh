@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the path of the image layer of the visitor's app (cli/lab/visitor): Debian's nginx, php-fpm, MariaDB and Redis, with only the
+# Prints the path of the image layer of the visitor's app (examples/visitor): Debian's nginx, php-fpm, MariaDB and Redis, with only the
 # libraries that they link. The first call builds the layer in the cache. Needs root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -26,6 +26,6 @@ chroot . busybox tar -ch "${files[@]}" $libraries etc/nginx/fastcgi_params usr/s
 cd "$scratch"
 mv usr/sbin/php-fpm* usr/sbin/php-fpm
 ln -s busybox bin/sh
-install -d -m 1777 tmp run run/mysqld var/lib/{mysql,nginx}
+install -d -m 1777 tmp run run/mysqld var/lib/{mysql,nginx} srv/{uploads,dumps}
 tar -cf "$layer.new" -- *
 mv "$layer.new" "$layer"

@@ -2,7 +2,6 @@ package visitor
 
 import (
 	"context"
-	"embed"
 	"errors"
 	"fmt"
 	"net"
@@ -21,13 +20,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/cli/lab"
+	"shoal/examples"
 	"shoal/peer/health/alerts"
 	"shoal/peer/host/datadir"
 	"shoal/peer/ops/adminapi"
 )
-
-//go:embed app
-var project embed.FS
 
 // App is the site in a lab of at least two peers.
 type App struct {
@@ -36,6 +33,9 @@ type App struct {
 	Layer string
 	// Data is the host on which MariaDB and Redis start; they can leave it. Workers is the host to which php-fpm is pinned.
 	Data, Workers *lab.Peer
+	// Overrides are the paths of further Compose files, and Env has further lines of .env.
+	Overrides []string
+	Env       string
 }
 
 // Through is a visitor on the lab's outside host. It connects to entry, and reads the status of observer.
@@ -69,7 +69,7 @@ func WriteImage(path, layer string) error {
 }
 
 // Dir is the directory of the deployed Compose project.
-func (a App) Dir() string { return filepath.Join(a.Lab.Dir, "app") }
+func (a App) Dir() string { return filepath.Join(a.Lab.Dir, "visitor") }
 
 // Client is an API client of the workers' host.
 func (a App) Client() (kubernetes.Interface, error) {
@@ -78,7 +78,11 @@ func (a App) Client() (kubernetes.Interface, error) {
 
 // Up runs `peer up` for the project.
 func (a App) Up(ctx context.Context, args ...string) error {
-	out, err := a.Workers.Command(ctx, append([]string{"up", "--yes", "-f", filepath.Join(a.Dir(), "compose.yaml")}, args...)...)
+	line := []string{"up", "--yes", "-f", filepath.Join(a.Dir(), "compose.yaml")}
+	for _, file := range a.Overrides {
+		line = append(line, "-f", file)
+	}
+	out, err := a.Workers.Command(ctx, append(line, args...)...)
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
@@ -87,8 +91,8 @@ func (a App) Up(ctx context.Context, args ...string) error {
 
 // Deploy returns when the app is ready, and the cluster can lose any one host.
 func (a App) Deploy(ctx context.Context) error {
-	env := fmt.Appendf(nil, "WEB_REPLICAS=%d\nWORKER_HOST=%s\n", len(a.Lab.Peers), a.Workers.Name)
-	if err := errors.Join(os.CopyFS(a.Lab.Dir, project), os.WriteFile(filepath.Join(a.Dir(), ".env"), env, 0o600)); err != nil {
+	env := fmt.Appendf(nil, "WEB_REPLICAS=%d\nWORKER_HOST=%s\n%s", len(a.Lab.Peers), a.Workers.Name, a.Env)
+	if err := errors.Join(os.CopyFS(a.Lab.Dir, examples.Visitor), os.WriteFile(filepath.Join(a.Dir(), ".env"), env, 0o600)); err != nil {
 		return err
 	}
 	if err := a.importImage(ctx); err != nil {

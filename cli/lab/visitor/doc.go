@@ -1,7 +1,7 @@
 // Package visitor checks what a visitor of a site gets while something happens to the cluster.
 //
-// The site is the Compose project in app/: nginx, php-fpm with five workers, MariaDB on a replicated volume, and Redis with a subscriber that
-// only waits. The visitor is outside the cluster. It writes, reads, and holds a stream open. [Visitor.Await] requires that
+// The site is the Compose project examples/visitor: nginx, php-fpm with five workers, MariaDB on a replicated volume, and Redis with a subscriber
+// that only waits. The visitor is outside the cluster. It writes, reads, and holds a stream open. [Visitor.Await] requires that
 //
 //  1. the site works again, with no help;
 //  2. no acknowledged write is lost;

@@ -31,6 +31,7 @@ type Expectation struct {
 // Report is what a visitor got. Times count from Start or Mark, and are 0 for what did not happen.
 type Report struct {
 	Visits, Failed int
+	Undelivered    int           // of the failed visits, those whose requests succeeded while the stream missed the note
 	Writes         int           // acknowledged, and verified afterwards
 	Slowest        time.Duration // of the successful visits
 	Recovered      time.Duration // the first success after the last failure
@@ -154,6 +155,9 @@ func (h history) report(want Expectation) Report {
 	for _, v := range h.visits {
 		if v.err != nil {
 			r.Failed++
+			if errors.Is(v.err, errUndelivered) {
+				r.Undelivered++
+			}
 			r.Recovered = 0
 			continue
 		}

@@ -19,7 +19,7 @@ import (
 	"shoal/peer/health/alerts"
 )
 
-// The names in app/compose.yaml.
+// The names in examples/visitor/compose.yaml.
 const (
 	Image     = "shoal.local/visitor:lab"
 	Namespace = "visitor"
@@ -32,6 +32,8 @@ const (
 	statusInterval = time.Second
 	statusTimeout  = 10 * time.Second
 )
+
+var errUndelivered = errors.New("the stream did not deliver the note")
 
 // Config says how a visitor reaches the site.
 type Config struct {
@@ -173,7 +175,7 @@ func (v *Visitor) visit(ctx context.Context, note string, delivered <-chan struc
 	case <-delivered:
 		return nil
 	case <-ctx.Done():
-		return errors.New("the stream did not deliver the note")
+		return errUndelivered
 	}
 }
 

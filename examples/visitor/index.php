@@ -29,6 +29,9 @@ switch ("{$_SERVER['REQUEST_METHOD']} {$_SERVER['DOCUMENT_URI']}") {
     case 'GET /notes':
         echo implode(' ', array_column(query('SELECT id FROM notes')->fetch_all(), 0));
         break;
+    case 'POST /upload':
+        file_put_contents("/srv/uploads/$id", $id);
+        break;
     case 'GET /started':
         echo query('SELECT MAX(unix_micro) FROM starts')->fetch_column();
         break;
