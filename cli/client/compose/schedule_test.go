@@ -31,7 +31,7 @@ services:
   dump: {extends: app, command: [/backup.sh], x-shoal: {schedule: " 0  3 * * *"}}
   retried: {image: a, restart: "on-failure:2", x-shoal: {schedule: "@hourly"}}
 volumes: {uploads: {}}`,
-		remarks: []string{"dump.deploy.replicas: ignored", "dump.x-shoal.url: ignored", `runs on the schedule "0 3 * * *" in the time zone Europe/Berlin`},
+		remarks: []string{"dump.deploy.replicas: ignored", "dump.x-shoal.url: ignored", `schedule "0 3 * * *" in the time zone Europe/Berlin`},
 		want: `
 CronJob/dump:
   spec:

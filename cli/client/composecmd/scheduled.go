@@ -30,7 +30,8 @@ func scheduledService(cronJob *batchv1.CronJob, jobs []batchv1.Job) *service {
 // setSuspended suspends or resumes a schedule. A suspension also ends the run in progress, so that the service's volumes are free.
 func (p *project) setSuspended(ctx context.Context, s *service, suspended bool) error {
 	batch := p.API.BatchV1()
-	cronJob, err := batch.CronJobs(p.Namespace).Patch(ctx, s.meta.Name, types.MergePatchType, releaseapi.SuspendPatch(suspended), metav1.PatchOptions{})
+	patch := releaseapi.SuspendPatch(suspended)
+	cronJob, err := batch.CronJobs(p.Namespace).Patch(ctx, s.meta.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	if err != nil || !suspended {
 		return err
 	}

@@ -33,7 +33,8 @@ func TestRuns(t *testing.T) {
 	cronJob.UID = "own"
 	job := func(result batchv1.JobConditionType, age time.Duration) *batchv1.Job {
 		at := metav1.NewTime(now.Add(-age))
-		j := &batchv1.Job{Status: batchv1.JobStatus{Conditions: []batchv1.JobCondition{{Type: result, Status: corev1.ConditionTrue, LastTransitionTime: at}}}}
+		j := &batchv1.Job{}
+		j.Status.Conditions = []batchv1.JobCondition{{Type: result, Status: corev1.ConditionTrue, LastTransitionTime: at}}
 		j.CreationTimestamp = at
 		j.OwnerReferences = []metav1.OwnerReference{{Kind: Kind, UID: "own", Controller: new(true)}}
 		return j
@@ -55,7 +56,8 @@ func TestRuns(t *testing.T) {
 	} {
 		runs.Add(step.job)
 		// https://github.com/Dokploy/dokploy/issues/2935
-		if got, want := runs.Describe(now), step.want+", next run at 2027-07-01 09:00 PDT"; got != want || (runs.Overrun(now) != nil) != step.overrun {
+		want := step.want + ", next run at 2027-07-01 09:00 PDT"
+		if got := runs.Describe(now); got != want || (runs.Overrun(now) != nil) != step.overrun {
 			t.Errorf("got %q, want %q; the overrun is %v", got, want, runs.Overrun(now))
 		}
 	}
