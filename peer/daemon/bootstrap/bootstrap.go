@@ -36,6 +36,7 @@ type Entry struct {
 	told atomic.Bool
 	// incarnation is the data directory's current incarnation.
 	incarnation atomic.Uint64
+	chosen      hostaddr.Choice // the address for the next start
 	log         *slog.Logger
 	retrier     *Retrier
 	alone       bool // no quorum responded, so this host started from its stored state
@@ -78,12 +79,16 @@ func enter(ctx context.Context, cfg config.Config, retrier *Retrier) (*Entry, er
 	}
 	switch e.Start {
 	case Founding:
-		return e, e.found(ctx)
+		err = e.found(ctx)
 	case Joining:
-		return e, e.join(ctx)
+		err = e.join(ctx)
 	default:
-		return e, e.resume(ctx)
+		err = e.resume(ctx)
 	}
+	if err == nil {
+		e.saveChoice()
+	}
+	return e, err
 }
 
 // Endpoint is where the other peers and the host's clients reach the API.
@@ -255,37 +260,6 @@ func (e *Entry) NoteHost(second records.Second) error {
 		SecondPods: second.Pods, SecondServices: second.Services, Range: before.Range, Port: e.Config.Port,
 		KubeletDir: e.Config.KubeletDir, CNIConfDir: e.Config.CNIConfDir, CNIBinDir: e.Config.CNIBinDir, ClusterFile: e.Config.ClusterFile(),
 	})
-}
-
-// awaitAddress finds this host's address. A host that has just booted may not have one yet.
-func (e *Entry) awaitAddress(ctx context.Context) error {
-	return e.retrier.until(ctx, func() (err error) {
-		if e.Address, err = e.findAddress(); errors.Is(err, hostaddr.ErrNone) {
-			return pki.RetryableError{Err: err}
-		}
-		return err
-	})
-}
-
-// findAddress returns the --advertise address, or else the host's default address.
-func (e *Entry) findAddress() (netip.Addr, error) {
-	if e.Config.Advertise != "" {
-		return netip.MustParseAddr(e.Config.Advertise), nil
-	}
-	if e.Self != nil {
-		return hostaddr.Default(e.Self.Cluster().ClusterCIDR, e.Self.Cluster().ServiceCIDR)
-	}
-	pods, services, err := e.Config.Ranges()
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	return hostaddr.Default(pods, services)
-}
-
-// Moved returns the host's current address, and whether it differs from the address at startup. An --advertise address never counts as moved.
-func (e *Entry) Moved() (now netip.Addr, moved bool) {
-	now, err := e.findAddress()
-	return now, err == nil && now != e.Address && e.Config.Advertise == ""
 }
 
 // SecondAddress returns this host's IPv6 address in a dual-stack cluster, in addition to the advertised IPv4 address. The result is invalid

@@ -249,7 +249,7 @@ func stagedIsRecorded(ctx context.Context, c config.Config) bool {
 	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
 	defer cancel()
 	var err error
-	if e.Address, err = e.findAddress(); err == nil {
+	if e.Address, _, err = e.findAddress(); err == nil {
 		_, err = e.askAsGuest(ctx)
 	}
 	return err == nil

@@ -33,6 +33,12 @@ func (d Dir) FirewallConsent() string { return d.path("fix-firewall") }
 // PublicAddress has the address at which `peer setup` reached this host through a 1:1 NAT.
 func (d Dir) PublicAddress() string { return d.path("public-address") }
 
+// Address has the advertised address that the host has chosen itself.
+func (d Dir) Address() string { return d.path("address.json") }
+
+// DirectPaths has the peers behind NAT that this peer, also behind NAT, reaches without a relay.
+func (d Dir) DirectPaths() string { return d.path("direct-paths.json") }
+
 // AuditLog is where requests are written down.
 func (d Dir) AuditLog() string { return d.path("audit.log") }
 
@@ -118,14 +124,14 @@ func (d Dir) HoldsStore() bool {
 // Forget removes what ties the directory to a cluster, after the peer left it. Images stay: the next cluster may use them.
 func (d Dir) Forget() error {
 	return errors.Join(d.Set(Left), pki.Forget(string(d)), removeAll(d.Store(), d.History(), d.Kubeconfig(), d.node(), d.seeds(),
-		d.path(incarnationFile), d.path(string(Founded)), d.path(string(Witness)), d.Registry(), d.usedToken()))
+		d.path(incarnationFile), d.path(string(Founded)), d.path(string(Witness)), d.Registry(), d.usedToken(), d.Address(), d.DirectPaths()))
 }
 
 // ForgetTrusted removes what a guest must not have, except for the identity.
 func (d Dir) ForgetTrusted() error {
 	audit, _ := filepath.Glob(d.path("audit*.log*")) // the pattern is valid
 	return removeAll(append(audit, d.Store(), d.History(), d.Kubeconfig(), d.Registry(), d.Copies(), d.Path(Founded), d.Usage(),
-		d.path("kubectl-cache"))...)
+		d.path("kubectl-cache"), d.DirectPaths())...)
 }
 
 func removeAll(paths ...string) (err error) {
