@@ -37,6 +37,9 @@ type Host struct {
 	ID, Name string
 	Guest    bool
 	Down     bool
+	// BehindNAT says that the host accepts no inbound connections. Direct are the IDs of the other such hosts that it reaches without a relay.
+	BehindNAT bool
+	Direct    []string
 	// Maintenance is the kind of the departure that the host has begun, if any.
 	Maintenance Kind
 }
@@ -88,6 +91,7 @@ func Check(c Cluster, peerID string, kind Kind) Verdict {
 	}
 	d.self = d.host(peerID)
 	d.checkVotes()
+	d.checkRelay()
 	d.checkMaintenance()
 	d.checkReplicas()
 	d.checkLocalVolumes()

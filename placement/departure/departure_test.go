@@ -164,3 +164,37 @@ func TestNoDepartureCostsQuorum(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyRelay(t *testing.T) {
+	for _, test := range []struct {
+		hosts, behindNAT, direct string // host a departs
+		kind                     Kind
+		want                     string
+	}{
+		{"A B C", "bc", "", Reboot, "Warn ControlPlanePause"},
+		{"A B C", "bc", "", Leave, "Refuse Quorum"},
+		{"A B C", "bc", "bc", Reboot, ""},
+		{"A B C", "bc", "bc", Leave, ""},
+		{"A B C", "c", "", Reboot, ""},
+		{"A B C", "ab", "", Reboot, ""},
+		{"A B C d", "bc", "", Reboot, ""},
+		{"A B C d-", "bc", "", Reboot, "Warn ControlPlanePause"},
+		{"A B C d?", "bc", "", Reboot, "Warn ControlPlanePause"},
+		{"a B C D", "bcd", "", Reboot, "Warn ControlPlanePause"},
+		{"a B C D", "bcd", "bc", Reboot, ""},
+		{"a B C D", "bcd", "bc", Leave, "Refuse Quorum"},
+		{"A b", "b", "", Leave, ""},
+	} {
+		c := cluster(test.hosts)
+		for i, h := range c.Hosts {
+			c.Hosts[i].BehindNAT = strings.Contains(test.behindNAT, h.ID)
+			if strings.Contains(test.direct, h.ID) {
+				c.Hosts[i].Direct = strings.Split(test.direct, "")
+			}
+		}
+		v := Check(c, "a", test.kind)
+		if summary(v) != test.want || test.want != "" && !strings.Contains(v.Findings[0].Message, "a is the only relay between b, c") {
+			t.Errorf("%+v: %+v", test, v)
+		}
+	}
+}
