@@ -46,6 +46,8 @@ type Volume struct {
 	Pod string
 	// Rank says how well a host suits the volume's pods. If it is nil, all hosts are Suitable.
 	Rank func(host string) Rank
+	// Near says that Rank may return the ranks of [Rank.Far], and that such replicas should move.
+	Near bool
 }
 
 // Rank is how well a host suits a volume. It takes precedence over zones and free capacity.
@@ -53,9 +55,11 @@ type Rank int
 
 // The ranks, the best first.
 const (
-	Beside     Rank = iota // the pod's other volumes are there
-	Suitable               // the pod could run there
-	Unsuitable             // the pod could not run there, so a replica only preserves the data
+	Beside            Rank = iota // the pod's other volumes are there
+	Suitable                      // the pod could run there
+	Distant                       // the pod could run there, but the host is far from the pod, and the volume wants near replicas
+	Unsuitable                    // the pod could not run there, so a replica only preserves the data
+	DistantUnsuitable             // both
 	Forbidden
 )
 
@@ -157,7 +161,11 @@ func Plan(hosts []Host, volumes []Volume, o Options, now time.Time) []Step {
 	}
 	slices.SortStableFunc(idle, func(a, b *Volume) int { return cmp.Compare(a.Size, b.Size) }) // the smaller volume moves
 	for _, v := range idle {
-		if step := p.colocate(v); step.Reason != "" {
+		step := p.bringNear(v)
+		if step.Reason == "" {
+			step = p.colocate(v)
+		}
+		if step.Reason != "" {
 			step.Volume = v.Name
 			steps = append(steps, step)
 		}
@@ -314,7 +322,7 @@ func (p *planner) drop(v *Volume, tooMany bool) Step {
 		if why := p.lost(c); why != "" {
 			return Step{Remove: c.Host, Reason: why}
 		}
-		if joining := p.byID[c.Host].Down.IsZero() && p.closer(v, c.Host); !p.isSource(c) && !joining {
+		if joining := p.byID[c.Host].Down.IsZero() && (p.closer(v, c.Host) || p.nearer(v, c.Host)); !p.isSource(c) && !joining {
 			return Step{Remove: c.Host, Reason: "enough others are in sync"}
 		}
 	}

@@ -37,7 +37,7 @@ func (l *Leaders) Due(peers []Peer, current []Assignment, now time.Time) []Trans
 func HasToGive(leads int, unfit bool) bool { return leads > 1 || leads == 1 && unfit }
 
 // PlanLeaders spreads the leaders over the peers in proportion to their weights, as far as the shards' voters allow. If an overloaded peer
-// shares no shard with an underloaded one, the transfer is chained through other peers. A peer that is leaving or has weight 0 hands over
+// shares no shard with an underloaded one, the transfer is chained through other peers. A peer that is leaving, far or of weight 0 hands over
 // whenever another voter can lead. All other leaders stay for calmAfterLoss after a peer was lost.
 //
 // Busy shards and shards with an unknown leader are skipped. The meta shard is never moved just for balance: its leader runs the
@@ -81,7 +81,10 @@ type leaderPlanner struct {
 }
 
 // fit reports whether a peer may become a leader.
-func (p *leaderPlanner) fit(id string) bool {
+func (p *leaderPlanner) fit(id string) bool { return p.able(id) && !p.peers[id].Far }
+
+// able is fit without regard to distance.
+func (p *leaderPlanner) able(id string) bool {
 	q, known := p.peers[id]
 	return known && !q.Leaves && q.Weight > 0 && q.Down.IsZero()
 }
@@ -100,19 +103,27 @@ func (p *leaderPlanner) move(shard int, to string) {
 // vacate moves every shard away from the peers that should lead nothing.
 func (p *leaderPlanner) vacate() {
 	for i, a := range p.shards {
-		if q := p.peers[a.Leader]; !q.Leaves && q.Weight > 0 {
-			continue
-		}
 		best := ""
-		for _, r := range a.Replicas {
-			if r.Voter && r.Peer != a.Leader && p.fit(r.Peer) && (best == "" || p.less(r.Peer, best)) {
-				best = r.Peer
-			}
+		switch q := p.peers[a.Leader]; {
+		case q.Leaves || q.Weight <= 0:
+			best = cmp.Or(p.successor(a, p.fit), p.successor(a, p.able))
+		case q.Far:
+			best = p.successor(a, p.fit)
 		}
 		if best != "" {
 			p.move(i, best)
 		}
 	}
+}
+
+// successor is the least loaded of a shard's other voters that may lead, or "".
+func (p *leaderPlanner) successor(a Assignment, mayLead func(id string) bool) (best string) {
+	for _, r := range a.Replicas {
+		if r.Voter && r.Peer != a.Leader && mayLead(r.Peer) && (best == "" || p.less(r.Peer, best)) {
+			best = r.Peer
+		}
+	}
+	return best
 }
 
 // less orders peers by their weighted load with one more shard.

@@ -27,6 +27,8 @@ type Peer struct {
 	Leaves bool      // it wants to give up its replicas
 	// Reboots says that the peer is down for a planned reboot, or about to be. It keeps its replicas meanwhile, and no change relies on its votes.
 	Reboots bool
+	// Far says that the peer is far from the majority. It leads only a shard that another peer must give up, and that no near voter can take.
+	Far bool
 }
 
 // Replica is a shard's replica on one peer.
