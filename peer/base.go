@@ -21,6 +21,7 @@ import (
 	"shoal/peer/liveness/clock"
 	"shoal/peer/liveness/heartbeat"
 	"shoal/peer/liveness/lease"
+	"shoal/peer/network/dialback"
 	"shoal/peer/ops/upgrade"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/projection"
@@ -44,6 +45,7 @@ type base struct {
 	socketHolder *sockholder.Client // nil on a simulated machine
 	link         *transport.Link
 	nodecalls    *noderpc.Client
+	addressCheck *dialback.Checker // may be nil
 	members      *membership.Membership
 	host         *consensus.Host
 	directory    *storage.Directory
@@ -74,6 +76,7 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	b.nodecalls = noderpc.NewClient(b.link.Dial)
+	b.addressCheck = b.newAddressCheck(checkPeerEvery, b.gossip.Dialers, b.nodecalls.Post)
 	group.Go(func() error { return b.Self.Run(ctx, b.clock.Now, b.log) })
 	if b.members, err = b.gossip.Open(b.link); err != nil {
 		return err
@@ -89,6 +92,7 @@ func (b *base) open(ctx context.Context, group *errgroup.Group) error {
 	group.Go(func() error { return b.host.Failed(ctx) })
 	group.Go(func() error { return b.gossip.FindAll(ctx, b.records) })
 	go b.gossip.TellHolding(ctx, b.host.Holds()) // not in group: a stopping peer does not wait for this announcement
+	go b.gossip.TellDistance(ctx)
 	return nil
 }
 
@@ -124,6 +128,7 @@ func (b *base) tags() membership.Tags {
 		Witness: b.Config.Witness, Announces: !b.Config.Witness && !b.Config.BehindNAT &&
 			!b.Config.Machine.Simulated(), MTU: uint16(b.AnnouncedMTU()), Hashes: true, PodGroups: true, Releases: true,
 		Registry: !b.Config.Witness && !b.Config.Machine.Simulated(),
+		Distance: membership.Nearby,
 		Bare:     consensus.IsBare(b.Config.Machine.StoreFS, b.Config.Dir().Store()),
 	}
 }

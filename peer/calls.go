@@ -31,7 +31,7 @@ type adminServices struct {
 func (p *Peer) newAdminServices() adminServices {
 	self := &adminserver.Peer{
 		Self: p.Self, Version: p.Config.Version, DataDir: p.Config.DataDir, Witness: p.Config.Witness, Started: p.started, Endpoint: p.Endpoint(),
-		Host: p.host, Members: p.members, Records: p.records, Clock: p.clock, Calls: p.nodecalls, Log: p.log,
+		Host: p.host, Members: p.members, Records: p.records, Clock: p.clock, Calls: p.nodecalls, AddressCheck: p.addressCheck, Log: p.log,
 		NameOf: p.names.Of, Directory: p.directory, Process: &p.end, Guests: &p.guests, Roster: p.roster, Outages: p.roster.Outages,
 	}
 	firewall := p.newFirewall()

@@ -78,6 +78,10 @@ func (g *guest) open(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	g.feeder = feeder.New(g.link, g.stream.Feeder)
+	g.addressCheck = g.newAddressCheck(checkGuestEvery, func() []string { return []string{"feeder"} },
+		func(ctx context.Context, _, path string, body, answer any) error {
+			return g.feeder.Post(ctx, path, body, answer)
+		})
 	group.Go(func() error { return g.stream.Run(ctx) })
 	group.Go(func() error { return contacts.Run(ctx) })
 	group.Go(func() error {
@@ -102,7 +106,7 @@ func (g *guest) serve(ctx context.Context, group *errgroup.Group, socket net.Lis
 	firewall := g.newFirewall()
 	g.admin = &adminserver.Peer{
 		Self: g.Self, Version: g.Config.Version, DataDir: g.Config.DataDir, Started: g.started, Endpoint: g.Endpoint(),
-		Roster: g.stream, Feeder: g.feeder, Clock: g.clock, Process: g.end, Log: g.log,
+		Roster: g.stream, Feeder: g.feeder, Clock: g.clock, Process: g.end, AddressCheck: g.addressCheck, Log: g.log,
 	}
 	self := adminserver.Guest{Peer: g.admin, Firewall: firewall, Registration: g.GuestProblem, FeederID: func() string {
 		id, _ := g.stream.Feeder()
@@ -182,6 +186,7 @@ func (g *guest) start(ctx context.Context, group *errgroup.Group, programs *admi
 	renewer.Log = g.log
 	edge := external.NewGuestEdge(g.node, g.records, g.Config.Machine.Simulated(), g.log)
 	group.Go(func() error { return renewer.Run(ctx) })
+	group.Go(func() error { return g.addressCheck.Run(ctx) })
 	group.Go(func() error { return g.Config.Dir().Watch(ctx) })
 	group.Go(func() error { return transport.Serve(ctx, listener, calls, g.log) })
 	g.runNode(ctx, group, nodeParts{

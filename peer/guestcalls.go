@@ -25,6 +25,7 @@ func (s *server) guestCalls() *http.ServeMux {
 	calls.Handle("POST "+noderpc.GuestUnassignedPath, noderpc.Handler(func(r *http.Request, addresses []netip.Addr) ([]netip.Addr, error) {
 		return s.podAddresses.Unassigned(r.Context(), addresses)
 	}))
+	s.dialBack().Handle(calls)
 	adminserver.Vouched{Peer: s.adminServices.self}.Handle(calls)
 	departure := maintenance.Departure{Service: s.adminServices.maintenance}
 	calls.Handle("POST "+noderpc.GuestDeparturePath, noderpc.Handler(departure.CheckGuestLeave))

@@ -47,6 +47,7 @@ func (b *base) renew(ctx context.Context, group *errgroup.Group, own leased, cal
 	}
 	server := &heartbeat.Server{Table: b.leases, Peer: leaseholder{b}, Guests: &guestLeases{base: b}, Calls: b.nodecalls}
 	server.Handle(calls)
+	b.dialBack().Handle(calls)
 	calls.Handle("POST "+noderpc.QuarantinedPath, noderpc.QuarantinedHandler(b.host.Quarantined))
 	renewer := &heartbeat.Renewer{
 		Store: b.host, Link: b.link, Calls: b.nodecalls, PeerID: b.Self.ID, Name: b.Self.Name, Table: b.leases, Clock: b.clock,
@@ -55,6 +56,7 @@ func (b *base) renew(ctx context.Context, group *errgroup.Group, own leased, cal
 	group.Go(func() error { return server.Serve(ctx, renewals) })
 	group.Go(func() error { return transport.Serve(ctx, listener, calls, b.log) })
 	group.Go(func() error { return renewer.Run(ctx) })
+	group.Go(func() error { return b.addressCheck.Run(ctx) })
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"shoal/internal/diskspace"
 	"shoal/internal/mounts"
 	"shoal/mesh/drift"
+	"shoal/mesh/membership"
 	"shoal/mesh/netcheck"
 	"shoal/peer/api"
 	"shoal/peer/daemon/bootstrap"
@@ -147,12 +148,16 @@ func (s *nodeHost) dataPlane(edge dataplane.Edge) *dataplane.DataPlane {
 	if !s.Config.Machine.Simulated() {
 		ownAddresses = net.InterfaceAddrs
 	}
+	var sayTunnels func(membership.PeerSet)
+	if s.Config.BehindNAT && !s.Self.Guest() {
+		sayTunnels = s.gossip.SetTunnels
+	}
 	return &dataplane.DataPlane{
 		Host: s.source, Nodes: &s.nodeFeed, Node: s.Self.Name, PeerID: s.Self.ID, BehindNAT: s.Config.BehindNAT, Key: s.Self.WireGuard,
 		Port: wireGuardPort, Source: network.Pods.Gateway(), Second: s.second.Pods,
 		OwnAddresses: ownAddresses, Proxy: network.Proxy, Names: network.Names, Tunnel: network.Tunnel, SelfChanged: s.node.Changed,
 		Members: s.peers, Records: s.records, Edge: edge, Balancers: new(feed.Latest[[]*corev1.Service]),
-		Excluded: new(feed.Latest[map[string]bool]), Health: &s.proxyHealth, Log: s.log,
+		Excluded: new(feed.Latest[map[string]bool]), Health: &s.proxyHealth, SayTunnels: sayTunnels, Log: s.log,
 	}
 }
 

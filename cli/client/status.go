@@ -145,7 +145,7 @@ func withoutReplaced(status *adminapi.Status) []adminapi.PeerStatus {
 
 // printPeers prints the members as a table, and those that are none any more in a line.
 func printPeers(out io.Writer, heading string, peers []adminapi.PeerStatus) error {
-	table := stdio.NewTable(out, heading, "ID", "ADDRESS", "STATE", "ZONE", "VERSION")
+	table := stdio.NewTable(out, heading, "ID", "ADDRESS", "STATE", "ZONE", "VERSION", "RTT")
 	var gone []string
 	for _, peer := range peers {
 		if peer.Gone() {
@@ -170,7 +170,11 @@ func printPeers(out io.Writer, heading string, peers []adminapi.PeerStatus) erro
 		if peer.Witness {
 			state += ", witness"
 		}
-		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(stdio.Plain(peer.Zone)), stdio.Dash(stdio.Plain(peer.Version)))
+		if peer.Far {
+			state += ", far"
+		}
+		table.Row(peer.Name, peer.PeerID, stdio.Dash(peer.Address), state, stdio.Dash(stdio.Plain(peer.Zone)), stdio.Dash(stdio.Plain(peer.Version)),
+			roundTrip(peer.RoundTripSeconds))
 	}
 	if err := table.Print(out); err != nil {
 		return err
@@ -179,6 +183,17 @@ func printPeers(out io.Writer, heading string, peers []adminapi.PeerStatus) erro
 		fmt.Fprintf(out, "Former members: %s\n", strings.Join(gone, ", "))
 	}
 	return nil
+}
+
+func roundTrip(seconds float64) string {
+	switch milliseconds := 1000 * seconds; {
+	case seconds == 0:
+		return "-"
+	case milliseconds < 10:
+		return fmt.Sprintf("%.1fms", max(milliseconds, 0.1))
+	default:
+		return fmt.Sprintf("%.0fms", milliseconds)
+	}
 }
 
 // listedGuests is how many guests the text output lists.

@@ -112,7 +112,7 @@ func (m *Membership) isAliveAt(addr netip.AddrPort) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, member := range m.members {
-		if member.Status == Alive && member.Address == addr {
+		if member.Status == Alive && (member.Address == addr || member.Tags.Local == addr) {
 			return true
 		}
 	}

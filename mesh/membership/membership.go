@@ -154,7 +154,7 @@ func (m *Membership) serfConfig(c Config, events chan<- serf.Event) *serf.Config
 	s.ReconnectInterval = reconnectInterval
 	s.ReconnectTimeoutOverride = retention{m}
 	s.Merge = admission{protocol: serf.ProtocolVersionMap[s.ProtocolVersion], delegate: s.ProtocolVersion}
-	s.DisableCoordinates = true // nobody asks how far peers are from each other
+	s.DisableCoordinates = true // see distance.go: coordinates use only probes that are on time
 	s.LogOutput, s.Logger = nil, logger
 
 	l := s.MemberlistConfig

@@ -32,6 +32,7 @@ const (
 type roundTrips struct {
 	mu      sync.Mutex
 	members map[netip.AddrPort]*probes
+	recent  map[netip.AddrPort]*recent // also of probes that were on time; see distance.go
 }
 
 type probes struct {
@@ -62,9 +63,10 @@ func (r *roundTrips) late(member netip.AddrPort, now time.Time) {
 }
 
 // onTime notes a probe that was not late.
-func (r *roundTrips) onTime(member netip.AddrPort, now time.Time) {
+func (r *roundTrips) onTime(member netip.AddrPort, took time.Duration, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.keep(member, took)
 	if p := r.members[member]; p != nil {
 		p.add(0, now)
 	}
@@ -75,7 +77,9 @@ func (r *roundTrips) heard(member netip.AddrPort, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if p := r.members[member]; p != nil && !p.sent.IsZero() {
-		p.add(min(now.Sub(p.sent), maxRoundTrip), now)
+		sample := min(now.Sub(p.sent), maxRoundTrip)
+		p.add(sample, now)
+		r.keep(member, sample)
 	}
 }
 
@@ -102,7 +106,7 @@ type pings struct {
 // NotifyPingComplete implements memberlist.PingDelegate.
 func (p pings) NotifyPingComplete(other *memberlist.Node, took time.Duration, theirs []byte) {
 	address, _ := netip.AddrFromSlice(other.Addr)
-	p.roundTrips.onTime(netip.AddrPortFrom(address.Unmap(), other.Port), time.Now())
+	p.roundTrips.onTime(netip.AddrPortFrom(address.Unmap(), other.Port), took, time.Now())
 	p.digest.NotifyPingComplete(other, took, theirs)
 }
 

@@ -16,7 +16,7 @@ func TestRoundTripEstimate(t *testing.T) {
 	member, now := netip.MustParseAddrPort("192.0.2.1:7443"), time.Unix(0, 0)
 	probe := func(took time.Duration) {
 		if now = now.Add(time.Second); took < probeTimeout {
-			r.onTime(member, now.Add(took))
+			r.onTime(member, took, now.Add(took))
 			return
 		}
 		r.late(member, now.Add(probeTimeout))

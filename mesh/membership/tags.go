@@ -1,6 +1,9 @@
 package membership
 
-import "strconv"
+import (
+	"net/netip"
+	"strconv"
+)
 
 // Tags are what a peer says about itself. Encoded they must fit into 512 bytes, and every change goes to all peers.
 type Tags struct {
@@ -18,6 +21,15 @@ type Tags struct {
 	Registry      bool   // it stores blobs of the cluster's registry, and can pull from it
 	Bare          bool   // it has had no replica of a shard since it started
 	API           APIClaim
+
+	// Local is the peer port of a peer behind NAT, in its own network. Direct are the other such peers whose port it reaches without a relay, and
+	// Tunnels those of them whose tunnel packets arrive directly.
+	Local           netip.AddrPort
+	Direct, Tunnels PeerSet
+	// Distance is its round trip to a majority of the peers, in milliseconds; 0 from a peer before 0.6. Near are the peers that are not far from
+	// it, and is empty if Distance is Nearby.
+	Distance uint16
+	Near     PeerSet
 }
 
 // APIClaim is a peer's part in the choice of the holder of the API address. The zero value takes no part.
@@ -36,16 +48,24 @@ const (
 	tagReleases                       = "releases"
 	tagRegistry                       = "registry"
 	tagAPI, tagAPIReady, tagAPIHolds  = "api", "apiready", "apiholds"
+	tagLocal, tagDirect, tagTunnels   = "local", "direct", "tunnels"
+	tagDistance, tagNear              = "rtt", "near"
 )
 
 func (t Tags) encode(name string) map[string]string {
 	tags := map[string]string{tagName: name}
-	for key, value := range map[string]string{tagZone: t.Zone, tagVersion: t.Version, tagWireGuardKey: t.WireGuardKey, tagAPI: t.API.Address} {
+	for key, value := range map[string]string{
+		tagZone: t.Zone, tagVersion: t.Version, tagWireGuardKey: t.WireGuardKey, tagAPI: t.API.Address,
+		tagDirect: string(t.Direct), tagTunnels: string(t.Tunnels), tagNear: string(t.Near),
+	} {
 		if value != "" {
 			tags[key] = value
 		}
 	}
-	for key, number := range map[string]uint16{tagWireGuardPort: t.WireGuardPort, tagMTU: t.MTU} {
+	if t.Local.IsValid() {
+		tags[tagLocal] = t.Local.String()
+	}
+	for key, number := range map[string]uint16{tagWireGuardPort: t.WireGuardPort, tagMTU: t.MTU, tagDistance: t.Distance} {
 		if number != 0 {
 			tags[key] = strconv.Itoa(int(number))
 		}
@@ -69,7 +89,10 @@ func decodeTags(tags map[string]string) Tags {
 		}
 		return uint16(n)
 	}
+	local, _ := netip.ParseAddrPort(tags[tagLocal]) // invalid if it is absent
 	return Tags{
+		Local: local, Direct: PeerSet(tags[tagDirect]), Tunnels: PeerSet(tags[tagTunnels]),
+		Distance: number(tagDistance), Near: PeerSet(tags[tagNear]),
 		Zone: tags[tagZone], Version: tags[tagVersion],
 		WireGuardPort: number(tagWireGuardPort), MTU: number(tagMTU), WireGuardKey: tags[tagWireGuardKey],
 		Witness: tags[tagWitness] == "true", Announces: tags[tagAnnounces] == "true", Both: tags[tagBoth] == "true",

@@ -26,6 +26,8 @@ type Away struct {
 	Relays func() []string
 	// Here is who is at home at this peer.
 	Here *Relay
+	// Direct is nil unless this peer is a full peer behind NAT.
+	Direct *Direct
 
 	mu    sync.Mutex
 	conns map[*ledConn]struct{}
@@ -33,6 +35,9 @@ type Away struct {
 
 // Connect connects to the port of a peer.
 func (a *Away) Connect(ctx context.Context, peerID string) (net.Conn, error) {
+	if conn := a.Direct.connect(ctx, peerID); conn != nil {
+		return conn, nil
+	}
 	relays := Order(peerID, a.Relays())
 	relays = relays[:min(asked, len(relays))]
 	ctx, cancel := context.WithCancel(ctx)
@@ -106,7 +111,7 @@ func (a *Away) through(ctx context.Context, relay string, what kind, peerID stri
 		_ = conn.Close()
 		return nil, err
 	}
-	led := &ledConn{Conn: conn, relay: relay, from: a}
+	led := &ledConn{Conn: conn, relay: relay, call: wanted, from: a}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.conns == nil {
@@ -118,10 +123,19 @@ func (a *Away) through(ctx context.Context, relay string, what kind, peerID stri
 
 // Lost ends the connections that led through a peer which is gone.
 func (a *Away) Lost(relay string) {
+	a.end(func(conn *ledConn) bool { return conn.relay == relay })
+}
+
+// Bypassed ends the relayed connections to a peer that has a direct path now. Those of raft and of volumes would otherwise never use that path.
+func (a *Away) Bypassed(peerID string) {
+	a.end(func(conn *ledConn) bool { return conn.call.to == peerID && conn.call.kind == connection })
+}
+
+func (a *Away) end(matches func(*ledConn) bool) {
 	a.mu.Lock()
 	var lost []*ledConn
 	for conn := range a.conns {
-		if conn.relay == relay {
+		if matches(conn) {
 			lost = append(lost, conn)
 		}
 	}
@@ -135,6 +149,7 @@ func (a *Away) Lost(relay string) {
 type ledConn struct {
 	net.Conn
 	relay string
+	call  call
 	from  *Away
 }
 

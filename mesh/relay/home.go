@@ -121,13 +121,7 @@ func (h *Home) receive(conn net.Conn) {
 		h.Take(conn)
 	default:
 		defer conn.Close()
-		for {
-			b, err := readPacket(conn)
-			if err != nil {
-				return // the other end is gone, or starts anew
-			}
-			h.Packets.deliver(b, c.from)
-		}
+		h.Packets.receive(conn, c.from)
 	}
 }
 

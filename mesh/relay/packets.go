@@ -71,7 +71,11 @@ func (p *Packets) WriteTo(b []byte, to net.Addr) (int, error) {
 		return 0, net.ErrClosed
 	}
 	copied := append([]byte(nil), b...)
-	for _, relay := range p.relays(peerID) {
+	relays := p.relays(peerID)
+	if p.away.Direct.send(peerID, copied) {
+		relays = relays[:min(1, len(relays))] // the direct path takes the place of the second relay
+	}
+	for _, relay := range relays {
 		select {
 		case p.line(way{peerID, relay}) <- copied:
 		default: // as UDP does
@@ -151,6 +155,19 @@ func (p *Packets) open(w way) net.Conn {
 		_ = conn.Close()
 	}()
 	return conn
+}
+
+// receive delivers the packets of a connection until it ends.
+func (p *Packets) receive(conn net.Conn, from netip.AddrPort) {
+	for {
+		b, err := readPacket(conn)
+		if err != nil {
+			return
+		}
+		if len(b) > 0 {
+			p.deliver(b, from)
+		}
+	}
 }
 
 // deliver takes a packet in that came through another peer.

@@ -2,7 +2,7 @@
 //
 // Such a peer keeps a connection to a few relay peers (Home), which forward its traffic. Its gossip address is derived from its ID (Address). A
 // sender computes the same list of relays (Order) and connects through the first one that has the peer (Away). Relayed traffic is encrypted end to
-// end: connections use TLS, and gossip packets have their own key.
+// end: connections use TLS, and gossip packets have their own key. Such peers that share a network bypass the relays (Direct).
 package relay
 
 import (
@@ -17,8 +17,9 @@ import (
 
 // The services of the peers' port that this package stands on.
 const (
-	HomeService = "shoal/home"  // keeps a peer reachable
-	CallService = "shoal/relay" // leads to one that is
+	HomeService   = "shoal/home"   // keeps a peer reachable
+	CallService   = "shoal/relay"  // leads to one that is
+	DirectService = "shoal/direct" // proves a direct path between two such peers, and carries their gossip
 )
 
 // range64 begins the addresses: a unique local range of IPv6 (RFC 4193) that no interface has.

@@ -29,6 +29,10 @@ type Layout struct {
 	Voters       int               `json:"voters"`
 	ReplaceAfter time.Duration     `json:"replaceAfter"`
 	EvictAfter   time.Duration     `json:"evictAfter,omitempty"`
+	// BehindNAT are the peers and guests that accept no inbound connections, each with those of them that it reaches directly. The other pairs of
+	// them need one of the Relays. All are given by name.
+	BehindNAT map[string][]string `json:"behindNAT,omitempty"`
+	Relays    []string            `json:"relays,omitempty"`
 }
 
 // unsimulated are the kinds that do not affect scheduling.

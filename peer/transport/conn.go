@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 
 	"shoal/peer/pki"
@@ -39,6 +40,7 @@ func (c *Conn) Surrender(secretSize int) (net.Conn, []byte, error) {
 
 // note remembers an open connection.
 func (l *Link) note(c *Conn) {
+	c.withSocket(keepQueuesShort)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.conns[c] = struct{}{}
@@ -64,6 +66,18 @@ func (l *Link) EndRefused() {
 		}
 	}
 	l.dropRefusedQuotas()
+}
+
+// EndWith closes the TCP connections with the peer at an address that has become unreachable. TCP would keep retrying for minutes.
+func (l *Link) EndWith(address netip.Addr) {
+	l.mu.Lock()
+	conns := slices.Collect(maps.Keys(l.conns))
+	l.mu.Unlock()
+	for _, c := range conns {
+		if sourceOf(c) == address {
+			_ = c.NetConn().Close() // below TLS, whose closing alert could block
+		}
+	}
 }
 
 // PeerID is the verified ID of the peer at the other end; empty only on

@@ -1,8 +1,10 @@
 package transport
 
 import (
+	"math"
 	"net"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -35,6 +37,18 @@ func (c *Conn) Stalled() (stalled bool) {
 		stalled = err == nil && max(info.Retransmits, info.Probes) >= stalledAfter
 	})
 	return stalled
+}
+
+// wideRoundTrip is the least round trip of a connection that is taken to leave the data center.
+const wideRoundTrip = 3 * time.Millisecond
+
+// keepQueuesShort selects BBR for a connection over a wide-area link. With congestion control that waits for loss, the copy of an image or a volume
+// fills the buffer of a slow uplink, and the writes of other volumes time out behind it. Without BBR in the kernel, the default stays.
+func keepQueuesShort(fd int) {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err == nil && info.Min_rtt != math.MaxUint32 && time.Duration(info.Min_rtt)*time.Microsecond >= wideRoundTrip {
+		_ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr")
+	}
 }
 
 // hungUp reports whether the other end has closed a connection, also if some of its data is still unread. It is false where no kernel can be asked.

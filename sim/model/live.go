@@ -25,6 +25,10 @@ type Live struct {
 	ShardOf map[string]uint64
 	// EvictAfter is the setting evict-after; 0 is the default.
 	EvictAfter time.Duration
+	// BehindNAT are the nodes that accept no inbound connections, each with those of them that it reaches directly. The other pairs of them need one
+	// of the Relays.
+	BehindNAT map[string][]string
+	Relays    []string
 }
 
 // LiveBegins is when such a cluster is as it was found: faults belong after that.
@@ -87,6 +91,19 @@ func newLive(found *Live) *live {
 // down reports whether a node does not answer, or is none.
 func (l *live) down(name string) bool {
 	return l.nodes[name] == nil || readiness(l.nodes[name]) == corev1.ConditionUnknown
+}
+
+// NeedsRelay reports whether two nodes reach each other only through a relay.
+func (l *Live) NeedsRelay(a, b string) bool {
+	direct, behind := l.BehindNAT[a]
+	_, also := l.BehindNAT[b]
+	return behind && also && a != b && !slices.Contains(direct, b)
+}
+
+// lacksRelay reports whether two nodes need a relay, and none runs.
+func (m *Model) lacksRelay(a, b *node) bool {
+	return m.live != nil && m.live.NeedsRelay(a.name, b.name) &&
+		!slices.ContainsFunc(m.live.Relays, func(name string) bool { return m.byName[name] != nil && m.byName[name].active() })
 }
 
 // stays reports whether a pod will not become ready.

@@ -75,7 +75,7 @@ func (m *Model) passes(from, to *node) bool {
 			return false
 		}
 	}
-	return true
+	return !m.lacksRelay(from, to)
 }
 
 // reaches reports whether two peers can talk: both run, and messages pass both ways.

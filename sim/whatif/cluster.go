@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
@@ -34,6 +35,8 @@ func clusterOf(state *diagnose.State) (*cluster, error) {
 		moment.Shift(o, model.Epoch.Sub(state.At))
 	}
 	c := &cluster{live: model.Live{Objects: objects, ShardOf: state.Namespaces, EvictAfter: state.EvictAfter}, nodes: map[string]*corev1.Node{}}
+	c.live.BehindNAT = state.BehindNAT
+	c.live.Relays = state.Relays
 	for _, o := range objects {
 		switch o := o.(type) {
 		case *corev1.Node:
@@ -75,6 +78,23 @@ func (c *cluster) addVoter(name, zone string, ready corev1.ConditionStatus) {
 	node.Spec.Taints = []corev1.Taint{{Key: "shoal.io/witness", Effect: corev1.TaintEffectNoSchedule}}
 	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}
 	c.nodes[name], c.live.Objects = node, append(c.live.Objects, node)
+}
+
+// lostRelays is a sentence for the verdict, if a fault takes away all relays between nodes that need one.
+func (c *cluster) lostRelays(fault model.Fault, targets []string) string {
+	spared := func(name string) bool { return !slices.Contains(targets, name) }
+	if fault.Kind != model.Crash || len(c.live.Relays) == 0 || slices.ContainsFunc(c.live.Relays, spared) {
+		return ""
+	}
+	behind := slices.DeleteFunc(slices.Sorted(maps.Keys(c.live.BehindNAT)), func(name string) bool { return !spared(name) })
+	cutOff := slices.DeleteFunc(slices.Clone(behind), func(a string) bool {
+		return !slices.ContainsFunc(behind, func(b string) bool { return c.live.NeedsRelay(a, b) })
+	})
+	if len(cutOff) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" %s are behind NAT, and reach each other only through the relay %s.", strings.Join(cutOff, ", "),
+		strings.Join(c.live.Relays, " or "))
 }
 
 // leftOut names what the cluster has and the simulation does not know.

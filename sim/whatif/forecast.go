@@ -84,6 +84,10 @@ func Ask(ctx context.Context, state *diagnose.State, question string) (*Forecast
 	worst := slices.MaxFunc(all, func(a, b *Forecast) int { return slices.Compare(a.harm(), b.harm()) })
 	worst.Question, worst.Runs, worst.LeftOut = strings.Join(strings.Fields(question), " "), runs, append([]string{}, c.leftOut()...)
 	worst.judge()
+	if lost := c.lostRelays(fault, targets); lost != "" {
+		worst.Verdict += lost
+		worst.Harmless = false
+	}
 	return worst, nil
 }
 

@@ -166,6 +166,20 @@ func TestForecasts(t *testing.T) {
 	}
 }
 
+func TestForecastNamesTheRelay(t *testing.T) {
+	t.Parallel()
+	for want, behindNAT := range map[string]map[string][]string{
+		"2 shards lose quorum. n1, n2 are behind NAT, and reach each other only through the relay n0.": {"n1": {}, "n2": {}},
+		"No workload is down.": {"n1": {"n2"}, "n2": {"n1"}},
+	} {
+		state := hosts(3).state(t)
+		state.BehindNAT, state.Relays = behindNAT, []string{"n0"}
+		if forecast, err := Ask(t.Context(), state, "crash n0"); err != nil || forecast.Verdict != want {
+			t.Errorf("%v: %+v, %v", behindNAT, forecast, err)
+		}
+	}
+}
+
 // TestALeaderIsMissedAsSoonAsAnother: the next leader of the meta shard has gossip's word, and does not wait for the lost one.
 func TestALeaderIsMissedAsSoonAsAnother(t *testing.T) {
 	t.Parallel()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -26,6 +27,9 @@ func (g *Gossip) prepareDetour() error {
 		return g.link.Dial(ctx, peerID, service)
 	}
 	g.packets = relay.NewPackets(&g.away)
+	if g.entry.Config.BehindNAT {
+		g.prepareDirect()
+	}
 	return nil
 }
 
@@ -52,6 +56,13 @@ func (g *Gossip) reachable() (ids []string) {
 	return ids
 }
 
+// Dialers are a few other live peers that accept inbound connections. They verify this peer's address.
+func (g *Gossip) Dialers() []string {
+	const wanted = 3
+	others := slices.DeleteFunc(g.reachable(), func(id string) bool { return id == g.entry.Self.ID })
+	return relay.Order(g.entry.Self.ID, others)[:min(wanted, len(others))]
+}
+
 // Connect connects to a peer's port, through a relay if the peer is behind NAT.
 func (g *Gossip) Connect(ctx context.Context, address string) (net.Conn, error) {
 	if at, err := netip.ParseAddrPort(address); err == nil {
@@ -69,7 +80,7 @@ func (g *Gossip) runDetour(ctx context.Context, group *errgroup.Group) error {
 			ID: g.entry.Self.ID, Dial: g.link.Dial, Relays: g.reachable, Take: func(conn net.Conn) { g.link.Take(ctx, conn) }, Packets: g.packets, Log: g.log,
 		}
 		group.Go(func() error { return home.Run(ctx) })
-		return nil
+		return g.runDirect(ctx, group)
 	}
 	homes, err := g.link.ListenFor(relay.HomeService, transport.TrustedAndGuests)
 	if err != nil {

@@ -36,19 +36,23 @@ type Gossip struct {
 	relay   relay.Relay
 	away    relay.Away
 	packets *relay.Packets
+	// tunnels and pathsChanged are for a peer behind NAT; see direct.go.
+	tunnels      atomic.Pointer[membership.PeerSet]
+	pathsChanged chan struct{}
 
 	// complete says that gossip has known every peer on record since this start.
 	complete atomic.Bool
 	saving   sync.Mutex
 
-	mu   sync.Mutex
-	tags membership.Tags
-	log  *slog.Logger
+	// telling guards tags. It is held during a broadcast, and waiting for a mutex would stop the clock of testing/synctest.
+	telling chan struct{}
+	tags    membership.Tags
+	log     *slog.Logger
 }
 
 // New prepares a peer's gossip. tags are what the peer announces about itself.
 func New(e *bootstrap.Entry, tags membership.Tags) (*Gossip, error) {
-	g := &Gossip{entry: e, tags: tags, log: e.Config.Logger}
+	g := &Gossip{entry: e, tags: tags, telling: make(chan struct{}, 1), log: e.Config.Logger}
 	return g, g.prepareDetour()
 }
 
@@ -106,7 +110,7 @@ func (g *Gossip) reenter(ctx context.Context) {
 	members, seeds := g.members.Load(), g.entry.Seeds
 	for round := 0; ctx.Err() == nil && (round == 0 || len(members.Alive()) < 2); round++ {
 		joining, cancel := context.WithTimeout(ctx, reenterAfter)
-		err := members.Join(joining, g.otherSeeds(joining))
+		err := members.Join(joining, append(g.otherSeeds(joining), g.directSeeds()...))
 		cancel()
 		switch {
 		case err == nil && len(seeds) > 0:
@@ -241,8 +245,8 @@ func (g *Gossip) TellHolding(ctx context.Context, holds <-chan struct{}) {
 
 // tell changes the tags. The change takes effect even if the wait for its broadcast times out.
 func (g *Gossip) tell(change func(*membership.Tags)) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	g.telling <- struct{}{}
+	defer func() { <-g.telling }()
 	change(&g.tags)
 	return g.members.Load().SetTags(g.tags)
 }

@@ -217,17 +217,30 @@ func (m *Meta) keepClaims(shared informers.SharedInformerFactory, definitions ca
 	}
 	keeper, err := controller.New(controller.Config{
 		Client: m.Events.Client, Dynamic: custom, Informers: shared, Definitions: definitions, Records: m.Records, Volumes: m.Volumes,
-		Now: m.Clock.Now, Log: m.Log,
+		Apart: m.apart, Now: m.Clock.Now, Log: m.Log,
 	})
 	supervisor := migrate.NewSupervisor(m.Events.Client, shared, m.ResumeMigrations, m.Log)
 	return func(ctx context.Context) {
 		var beside sync.WaitGroup
 		defer beside.Wait()
 		beside.Go(func() { supervisor.Run(ctx) })
+		beside.Go(func() {
+			for event := range m.Members.Subscribe(ctx) {
+				if event.Kind == membership.EventUpdated {
+					keeper.DistanceChanged()
+				}
+			}
+		})
 		recorders, end := m.Events.Recorders(ctx)
 		defer end()
 		keeper.Run(ctx, recorders(replvol.Driver))
 	}, err
+}
+
+func (m *Meta) apart(a, b string) time.Duration {
+	one, _ := m.Members.Member(a) // an unknown peer has no distance
+	other, _ := m.Members.Member(b)
+	return membership.Apart(one, other)
 }
 
 // repairOptions returns the options for judging nodes and evicting pods, with any deliberate bug applied.

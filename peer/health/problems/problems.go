@@ -73,8 +73,11 @@ var (
 	Firewall = problem("the host's firewall drops forwarded packets",
 		"the host's firewall drops forwarded packets, including pod traffic: %s (on that host: sudo peer fix-firewall)")
 	FirewallFix = problem("the firewall fix cannot be applied", "the firewall fix cannot be applied: %s (retried automatically)")
-	PodNetwork  = problem("the pod network check fails", "the pod network check fails: %s")
-	Collision   = problem("collides with the cluster's CIDR",
+	Undialable  = problem("cannot be dialed at", "%s runs, but cannot be dialed at %s from %s: %s (allow TCP port %d in its firewalls; "+
+		"or restart it with --advertise IP, or with --behind-nat if it accepts no inbound connections)")
+	NoRelay    = problem("no relay is up", "no relay is up, so %s, behind NAT, may be running and only cut off (first start %s)")
+	PodNetwork = problem("the pod network check fails", "the pod network check fails: %s")
+	Collision  = problem("collides with the cluster's CIDR",
 		"this host's %s collides with the cluster's CIDR %s, so the node or its pods cannot reach it (renumber that network, or remove it)")
 )
 

@@ -170,9 +170,11 @@ func (b *Balancer) unfit(ctx context.Context) (map[string]bool, error) {
 func (b *Balancer) balance(ctx context.Context) {
 	now := time.Now()
 	var peers []shards.Peer
+	far := membership.Far(b.Members.Members())
 	for _, member := range b.Members.Members() {
 		peers = append(peers, shards.Peer{
 			ID: member.PeerID, Zone: member.Tags.Zone, Weight: 1, Down: b.absent.Note(member.PeerID, member.Status == membership.Alive, now),
+			Far: far[member.PeerID],
 		})
 	}
 	leads := len(slices.DeleteFunc(b.Host.HostedShards(), func(shard uint64) bool { return !b.Host.Leads(shard) }))
@@ -185,7 +187,7 @@ func (b *Balancer) balance(ctx context.Context) {
 	if err != nil {
 		return // without the meta shard it is not known who may lead
 	}
-	if !shards.HasToGive(leads, unfit[b.PeerID]) {
+	if !shards.HasToGive(leads, unfit[b.PeerID] || far[b.PeerID]) {
 		b.leaders = shards.Leaders{}
 		return
 	}

@@ -39,6 +39,8 @@ type DataPlane struct {
 	// PeerID is this peer's. BehindNAT says that nobody can send it anything first.
 	PeerID    string
 	BehindNAT bool
+	// SayTunnels announces the direct tunnels that work. It is nil unless this is a full peer behind NAT.
+	SayTunnels func(membership.PeerSet)
 	// Key and Port are the tunnel's, Source is this node's own address in the pod network.
 	Key    pki.WireGuardKey
 	Port   int
@@ -152,6 +154,9 @@ func (d *DataPlane) Run(ctx context.Context) error {
 	}
 	if d.BehindNAT {
 		group.Go(func() error { return d.speak(ctx) })
+	}
+	if d.SayTunnels != nil {
+		group.Go(func() error { return d.proveTunnels(ctx) })
 	}
 	group.Go(func() error { return d.loop(ctx, 1+2*len(shards)) })
 	return group.Wait()

@@ -101,7 +101,9 @@ func addressed(node *corev1.Node, ranges []netip.Prefix) []vip.Host {
 func hostsOf(peers []tunnel.Peer) []netip.Addr {
 	hosts := make([]netip.Addr, 0, len(peers))
 	for _, peer := range peers {
-		hosts = append(hosts, peer.AllowedIPs[0].Addr().Next())
+		if len(peer.AllowedIPs) > 0 {
+			hosts = append(hosts, peer.AllowedIPs[0].Addr().Next())
+		}
 	}
 	return hosts
 }
@@ -111,10 +113,15 @@ type ways struct {
 	self   string          // peer ID
 	behind map[string]bool // peers to which nobody can send first
 	open   []string        // live full peers that everybody can reach, and that have a node
+	direct map[string]bool // peers with a direct path: true once the tunnel is known to work there (direct.go)
 }
 
 func waysOf(self string, members []membership.Member) ways {
-	w := ways{self: self, behind: map[string]bool{}}
+	w := ways{self: self, behind: map[string]bool{}, direct: map[string]bool{}}
+	own, neighbors := directNeighbors(self, members)
+	for _, neighbor := range neighbors {
+		w.direct[neighbor.PeerID] = membership.DirectTunnel(own, neighbor)
+	}
 	for _, member := range members {
 		switch {
 		case relay.Leads(member.Address):
@@ -129,11 +136,11 @@ func waysOf(self string, members []membership.Member) ways {
 
 // same reports whether both lead alike. Who is alive matters only if somebody needs another's help.
 func (w ways) same(other ways) bool {
-	return maps.Equal(w.behind, other.behind) && (len(w.behind) == 0 || slices.Equal(w.open, other.open))
+	return maps.Equal(w.behind, other.behind) && maps.Equal(w.direct, other.direct) && (len(w.behind) == 0 || slices.Equal(w.open, other.open))
 }
 
 // apply changes what is wanted of the tunnel: a peer behind a NAT speaks first, and keeps on speaking. Between two of them packets go through a
-// third, whom both choose alike.
+// third, whom both choose alike, unless they have a direct tunnel.
 func (w ways) apply(peers []tunnel.Peer) []tunnel.Peer {
 	if len(w.behind) == 0 {
 		return peers
@@ -141,12 +148,16 @@ func (w ways) apply(peers []tunnel.Peer) []tunnel.Peer {
 	out := make([]tunnel.Peer, 0, len(peers))
 	through := map[string][]netip.Prefix{}
 	for _, peer := range peers {
-		switch {
-		case w.behind[w.self] && w.behind[peer.ID]:
+		switch works, direct := w.direct[peer.ID]; {
+		case w.behind[w.self] && w.behind[peer.ID] && !works:
 			if order := relay.Order(relay.Pair(w.self, peer.ID), w.open); len(order) > 0 {
 				through[order[0]] = append(through[order[0]], peer.AllowedIPs...)
 			}
-			continue
+			if !direct {
+				continue
+			}
+			peer.AllowedIPs = nil
+			peer.KeepAlive = natKeepAlive
 		case w.behind[w.self]:
 			peer.KeepAlive = natKeepAlive
 		case w.behind[peer.ID]:

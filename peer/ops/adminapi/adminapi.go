@@ -98,6 +98,14 @@ type PeerStatus struct {
 	Witness bool `json:"witness,omitempty"`
 	// Guest says that it holds no cluster key and no replica. Its state is that of its lease.
 	Guest bool `json:"guest,omitempty"`
+	// BehindNAT says that it accepts no inbound connections. Direct are the IDs of the other such peers that it reaches without a relay.
+	BehindNAT bool     `json:"behindNAT,omitempty"`
+	Direct    []string `json:"direct,omitempty"`
+	// RoundTripSeconds is measured from the responding peer; 0 if it is not known. Far says that it is far from the majority, and leads no shard.
+	RoundTripSeconds float64 `json:"roundTripSeconds,omitempty"`
+	Far              bool    `json:"far,omitempty"`
+	// Undialable is a sentence, if it runs and another peer cannot connect to its address.
+	Undialable string `json:"undialable,omitempty"`
 }
 
 // Unheard says what Status.Unheard means.

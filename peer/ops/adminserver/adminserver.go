@@ -33,6 +33,7 @@ import (
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/problems"
 	"shoal/peer/liveness/clock"
+	"shoal/peer/network/dialback"
 	"shoal/peer/node"
 	"shoal/peer/ops/autodeploy"
 	"shoal/peer/ops/maintenance"
@@ -62,6 +63,8 @@ type Peer struct {
 	Clock   *clock.Clock
 	Calls   *noderpc.Client
 	Log     *slog.Logger
+	// AddressCheck is nil if this peer's address is not verified.
+	AddressCheck *dialback.Checker
 	// NameOf is a peer's name, or its ID where the name is not known.
 	NameOf func(peerID string) string
 	// Directory finds the shard of a namespace.

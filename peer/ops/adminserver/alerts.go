@@ -28,6 +28,7 @@ func (s State) own(ctx context.Context) []alerts.Condition {
 			s.explainExit(ctx, &conditions[i])
 		}
 	}
+	conditions = append(conditions, s.pathConditions(ctx, conditions)...)
 	return append(conditions, s.healthConditions()...)
 }
 

@@ -85,7 +85,7 @@ func peerProblems(status *adminapi.Status) []string {
 		if peer.Crashes != nil {
 			found = append(found, problems.WhyDown(peer.Name, *peer.Crashes))
 		}
-		if peer.State != "alive" && !peer.Gone() && !peer.Restarting && !said[peer.PeerID] {
+		if peer.State != "alive" && !peer.Gone() && !peer.Restarting && !said[peer.PeerID] && peer.Undialable == "" {
 			if peer.Rebooting() {
 				found = append(found, problems.Rebooting.Say(peer.Name, peer.Maintenance.Until.UTC().Format("15:04 MST")))
 				continue

@@ -77,7 +77,7 @@ func (s State) Status(ctx context.Context) (*adminapi.Status, error) {
 	all.Wait()
 	out.Ready = ready && !slices.ContainsFunc(out.Shards, func(shard adminapi.ShardStatus) bool { return shard.Lost })
 	out.Problems = slices.Concat(shardProblems(out.Shards, s.NameOf), peerProblems(out), guestProblems(out.Guests), s.hostProblems(), backups,
-		serving, brakes, api, isolation)
+		serving, brakes, api, isolation, pathProblems(out))
 	out.Unheard = unheard(out.Peers, silent)
 	if note := oneVote(out); note != "" {
 		out.Notes = append(out.Notes, note)
@@ -128,6 +128,9 @@ func (s State) hostProblems() (found []string) {
 		found = append(found, problem)
 	}
 	if problem := s.Firewall.Problem(); problem != "" && !s.Witness {
+		found = append(found, problem)
+	}
+	if problem := s.AddressCheck.Problem(); problem != "" {
 		found = append(found, problem)
 	}
 	found = append(found, s.collisions()...)
@@ -185,6 +188,7 @@ func (s State) describePeers(ctx context.Context, out *adminapi.Status) {
 	crashing, _ := s.Records.Crashing(ctx)
 	maintenances, _ := s.Records.Maintenances(ctx)
 	defer noteMaintenances(out, maintenances)
+	defer s.describePaths(ctx, out)
 	vouched, _ := s.Records.Vouched(ctx)
 	seen := map[string]bool{}
 	for _, member := range s.Members.Members() {
@@ -234,7 +238,7 @@ func describeMember(member membership.Member) adminapi.PeerStatus {
 	}
 	return adminapi.PeerStatus{
 		PeerID: member.PeerID, Name: member.Name, Address: address, Zone: member.Tags.Zone, Version: member.Tags.Version,
-		State: member.Status.String(), Witness: member.Tags.Witness, Guest: member.Guest,
+		State: member.Status.String(), Witness: member.Tags.Witness, Guest: member.Guest, BehindNAT: relay.Leads(member.Address),
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"shoal/consensus/shardmap"
 	"shoal/internal/moment"
 	"shoal/peer/diagnose"
+	"shoal/peer/ops/adminapi"
 	"shoal/peer/state/setting"
 )
 
@@ -69,6 +71,7 @@ func (q *question) layout() (layout diagnose.Layout, err error) {
 			layout.Witnesses[peer.Name] = peer.Zone
 		}
 	}
+	layout.BehindNAT, layout.Relays = pathsOf(status)
 	list, err := q.Host.List(q.ctx, consensus.MetaShard, consensus.ListOptions{Prefix: shardmap.NamespacePrefix}, consensus.Local)
 	for _, kv := range list.KVs {
 		if namespace, shard, ok := shardmap.DecodeNamespace(kv.Key, kv.Value); ok {
@@ -76,6 +79,30 @@ func (q *question) layout() (layout diagnose.Layout, err error) {
 		}
 	}
 	return layout, err
+}
+
+// pathsOf returns Layout.BehindNAT and Layout.Relays, which are empty in a cluster without NAT.
+func pathsOf(status *adminapi.Status) (behindNAT map[string][]string, relays []string) {
+	behindNAT = map[string][]string{}
+	for _, peer := range slices.Concat(status.Peers, status.Guests) {
+		switch {
+		case peer.Gone():
+		case peer.BehindNAT:
+			direct := []string{}
+			for _, other := range status.Peers {
+				if slices.Contains(peer.Direct, other.PeerID) {
+					direct = append(direct, other.Name)
+				}
+			}
+			behindNAT[peer.Name] = direct
+		case !peer.Guest && peer.State == "alive":
+			relays = append(relays, peer.Name)
+		}
+	}
+	if len(behindNAT) == 0 {
+		return nil, nil
+	}
+	return behindNAT, relays
 }
 
 // What a simulation may take on a host that has other work.

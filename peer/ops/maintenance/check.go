@@ -13,6 +13,7 @@ import (
 	"shoal/consensus"
 	"shoal/internal/sleep"
 	"shoal/mesh/membership"
+	"shoal/mesh/relay"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
 	"shoal/placement/departure"
@@ -112,12 +113,27 @@ func (s Service) votes(ctx context.Context, maintenances map[string]records.Main
 		liveGuests[member.PeerID] = member.Guest && member.Status == membership.Alive
 	}
 	for _, peer := range peers {
+		member, _ := s.Members.Member(peer.PeerID)
 		up := liveGuests[peer.PeerID] || s.Members.IsAlive(peer.PeerID) && !unreachable[peer.PeerID]
 		cluster.Hosts = append(cluster.Hosts, departure.Host{
 			ID: peer.PeerID, Name: peer.Name, Guest: peer.Guest, Down: !up, Maintenance: maintenances[peer.PeerID].Kind,
+			BehindNAT: relay.Leads(member.Address), Direct: DirectPaths(member, s.Members.Members()),
 		})
 	}
 	return cluster, nil
+}
+
+// DirectPaths returns the IDs of the members with which a member behind NAT shares a direct path.
+func DirectPaths(member membership.Member, members []membership.Member) (ids []string) {
+	if member.Tags.Direct == "" {
+		return nil
+	}
+	for _, other := range members {
+		if other.PeerID != member.PeerID && membership.Direct(member, other) {
+			ids = append(ids, other.PeerID)
+		}
+	}
+	return ids
 }
 
 // unreachableVoters probes the voters that gossip reports as alive, because gossip needs seconds to notice a failure.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -99,6 +100,42 @@ func (r *Records) Crashing(ctx context.Context) (map[string]crashlog.Report, err
 		reports[node] = starts
 	}
 	return reports, nil
+}
+
+// Undialable says that a running peer could not be dialed at its advertised address.
+type Undialable struct {
+	Address netip.AddrPort `json:"address"`
+	From    string         `json:"from"` // the name of the peer that has tried
+	Error   string         `json:"error"`
+}
+
+// undialableLasts covers two further attempts.
+const undialableLasts = 30 * time.Second
+
+// MarkUndialable records a failed attempt to dial a peer.
+func (r *Records) MarkUndialable(ctx context.Context, peerID string, failure Undialable) error {
+	text, err := json.Marshal(failure)
+	if err != nil {
+		return err
+	}
+	return r.write(ctx, store.Op{Key: undialableKeys + peerID, Value: text, Expires: r.after(undialableLasts)})
+}
+
+// Undialable returns the recent failures, by peer ID.
+func (r *Records) Undialable(ctx context.Context) (map[string]Undialable, error) {
+	list, err := r.list(ctx, undialableKeys, consensus.Local)
+	if err != nil {
+		return nil, err
+	}
+	failures := map[string]Undialable{}
+	for peerID, text := range list {
+		var failure Undialable
+		if err := json.Unmarshal(text, &failure); err != nil {
+			return nil, fmt.Errorf("record %s%s: %w", undialableKeys, peerID, err)
+		}
+		failures[peerID] = failure
+	}
+	return failures, nil
 }
 
 // MarkAvoidLeading says why a peer should lead nothing for a while.

@@ -15,6 +15,7 @@
 //	/shoal/incarnations/<peer ID>  the newest incarnation of a peer's data directory        incarnations.go
 //	/shoal/restarting/<node name>  a node that will be back in a moment; expires         marks.go
 //	/shoal/vouched/<node name>     a node whose host is alive while its peer is down; expires  vouched.go
+//	/shoal/undialable/<peer ID>    [Undialable], as JSON; expires                                  marks.go
 //	/shoal/crashing/<node name>    [crashlog.Report], as JSON: why a peer does not come up; expires  marks.go
 //	/shoal/pressed/<peer ID>       why a peer should lead nothing for a while; expires   marks.go
 //	/shoal/guest-namespaces        the setting of that name                              guestnamespaces.go
@@ -67,6 +68,7 @@ const (
 	leavingKeys     = "/shoal/leaving/"
 	restartingKeys  = "/shoal/restarting/"
 	crashingKeys    = "/shoal/crashing/"
+	undialableKeys  = "/shoal/undialable/"
 	avoidKeys       = "/shoal/pressed/"
 	formerNodeKeys  = "/shoal/formernodes/"
 	formerGuestKeys = "/shoal/formerguests/"

@@ -49,6 +49,7 @@ func (f *Former) Succession(peerID, name string) []store.Op {
 
 // notRestored are records about peers that do not exist any more, and about where replicas were. The keys come from the backup's head.
 var notRestored = []string{
+	undialableKeys,
 	peerKeys, nameKeys, podRangeKeys, leavingKeys, restartingKeys, crashingKeys, avoidKeys, keyHolderKeys, keysKey, incarnationKeys, shardmap.Prefix,
 	"/shoal/founding/", linkKeys, GuestKeys, maintenanceKeys, lastMaintenanceKey, hadNodeKeys, outagesKey, vouchedKeys,
 }

@@ -4,6 +4,7 @@
 //
 //	/claims       capacity reservations for pods         reserve.go
 //	/usage        resource usage of the node and pods    usage.go
+//	/dial-back    a connection to the caller             peer/network/dialback
 //	/quarantined  quarantined replicas                   quarantine.go
 //	/lease        lease renewals                         package heartbeat
 //	/explain      a leader's scheduling decision         package peer

@@ -40,7 +40,7 @@ const (
 // parameters are those of a storage class, and of an attributes class over it.
 type parameters struct {
 	copies, minCopies           int
-	noBackup                    bool
+	noBackup, nearReplicas      bool
 	fsType                      string
 	secretName, secretNamespace string
 }
@@ -65,8 +65,15 @@ func (p *parameters) read(given map[string]string, mutable bool) error {
 				return fmt.Errorf("the parameter %s is true or false, not %q", key, given[key])
 			}
 			p.noBackup = !backup
+		case name == "nearreplicas":
+			near, err := strconv.ParseBool(strings.ToLower(value))
+			if err != nil {
+				return fmt.Errorf("the parameter %s is true or false, not %q", key, given[key])
+			}
+			p.nearReplicas = near
 		case mutable:
-			return fmt.Errorf("the parameter %s is not known, or cannot change: an attributes class has copies, minCopies and backup", key)
+			return fmt.Errorf("the parameter %s is not known, or cannot change: an attributes class has copies, minCopies, backup and nearReplicas",
+				key)
 		case name == csiPrefix+"fstype" || name == "fstype":
 			if p.fsType = strings.ToLower(value); p.fsType != "" && !slices.Contains(driver.FileSystems, p.fsType) {
 				return fmt.Errorf("the file system is %s, not %q", strings.Join(driver.FileSystems, " or "), given[key])
@@ -76,7 +83,7 @@ func (p *parameters) read(given map[string]string, mutable bool) error {
 		case name == secretNamespace:
 			p.secretNamespace = value
 		default:
-			return fmt.Errorf("the parameter %s is not known: there are copies, minCopies, backup, %sfstype, %s and %s",
+			return fmt.Errorf("the parameter %s is not known: there are copies, minCopies, backup, nearReplicas, %sfstype, %s and %s",
 				key, csiPrefix, secretName, secretNamespace)
 		}
 	}

@@ -25,6 +25,8 @@ func TestParameters(t *testing.T) {
 		{given: map[string]string{"copies": "9"}, refused: "is 1, 2 or 3"},
 		{given: map[string]string{"copies": "two"}, refused: "is 1, 2 or 3"},
 		{given: map[string]string{"backup": "daily"}, refused: "is true or false"},
+		{given: map[string]string{"nearReplicas": "True"}, mutable: true, want: parameters{nearReplicas: true}},
+		{given: map[string]string{"nearReplicas": "zone"}, refused: "is true or false"},
 		{given: map[string]string{"fstype": "ntfs"}, refused: "ext4 or xfs"},
 		{given: map[string]string{"fstype": "xfs"}, mutable: true, refused: "cannot change"},
 		{given: map[string]string{"numberOfReplicas": "3"}, refused: "there are copies"},

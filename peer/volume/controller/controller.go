@@ -41,6 +41,8 @@ type Config struct {
 	Definitions cache.SharedIndexInformer
 	Records     *records.Records
 	Volumes     *records.Volumes
+	// Apart is the round trip between two peers, by ID; 0 unless they are far apart. Call DistanceChanged when it may have changed.
+	Apart func(a, b string) time.Duration
 	// Now is the cluster's clock.
 	Now func() time.Time
 	Log *slog.Logger
@@ -112,6 +114,13 @@ func (k *Controller) notice(object any) {
 		concerns = concerns && o.DriverName == replvol.Driver
 	}
 	if concerns {
+		k.wake()
+	}
+}
+
+// DistanceChanged has the volumes looked at again.
+func (k *Controller) DistanceChanged() {
+	if k.busy.Load() {
 		k.wake()
 	}
 }

@@ -76,6 +76,9 @@ func (p *pass) describe(ctx context.Context, r *replvol.Record) replvol.Volume {
 	}
 	class, _ := p.classes.Get(pv.Spec.StorageClassName) // nil if it is gone
 	v.Rank = p.rank(ctx, r.Name, pod, class)
+	if p.wantsNear(pv, class) {
+		p.keepNear(&v)
+	}
 	return v
 }
 

@@ -116,6 +116,9 @@ func (p *pass) makeRecord(ctx context.Context, o *order) error {
 			return nodeError{err}
 		}
 	}
+	if o.nearReplicas {
+		p.keepNear(&v)
+	}
 	hosts, err := replvol.Place(p.hosts, v)
 	if err != nil && v.UsedOn != "" {
 		return nodeError{err}

@@ -43,7 +43,7 @@ func (p *pass) keepVolume(ctx context.Context, pv *corev1.PersistentVolume) erro
 		return err
 	}
 	health := r.Health(p.alive)
-	before := p.setCondition(next, Replicated, health.State == replvol.Healthy, string(health.State), health.Message)
+	before := p.setCondition(next, Replicated, health.State == replvol.Healthy, string(health.State), health.Message+p.distanceCost(r))
 	if apiequality.Semantic.DeepEqual(claim.Status, next.Status) {
 		return nil
 	}
