@@ -27,6 +27,22 @@ func (l *Lab) AddPeerBehindNAT() (*Peer, error) {
 	return l.addPeer(l.underlay.plugBehindNAT)
 }
 
+// AddPeerBeside is AddPeer for the second host in the network of a host behind NAT. They share the router, and so their cable to the underlay.
+func (l *Lab) AddPeerBeside(first *Peer) (*Peer, error) {
+	return l.addPeer(func(name string, _ int) (*Host, error) {
+		u, router := l.underlay, first.Host.router
+		ns, err := newNamespace(u.name + "-" + name)
+		if err != nil {
+			return nil, err
+		}
+		h := &Host{name: u.name + "-" + name, address: homeHost.Addr().Next(), cable: router.cable, ns: ns, at: u}
+		if err := router.plugHome(h, "second"); err != nil {
+			return nil, errors.Join(fmt.Errorf("putting %s beside %s: %w", name, first.Name, err), h.close())
+		}
+		return h, nil
+	})
+}
+
 // AddGuestBehindNAT is AddPeerBehindNAT for a host that will join with a guest token.
 func (l *Lab) AddGuestBehindNAT() (*Peer, error) { return l.addGuest(l.underlay.plugBehindNAT) }
 
@@ -66,7 +82,7 @@ func (u *underlay) plugBehindNAT(name string, n int) (*Host, error) {
 		return nil, errors.Join(err, router.close())
 	}
 	h := &Host{name: u.name + "-" + name, address: homeHost.Addr(), cable: router.cable, ns: ns, at: u, router: router}
-	if err := errors.Join(router.masquerade(), router.plugHome(h)); err != nil {
+	if err := errors.Join(router.masquerade(), router.addSwitch(), router.plugHome(h, "first")); err != nil {
 		return nil, errors.Join(fmt.Errorf("putting %s behind a router: %w", name, err), h.close())
 	}
 	return h, nil
@@ -117,18 +133,36 @@ func (h *Host) leadHome() error {
 	return rules.Flush()
 }
 
-// plugHome connects a host to its router.
-func (h *Host) plugHome(host *Host) error {
+// addSwitch gives a router its private network. A bridge without a MAC address of its own would change it when a port is added.
+func (h *Host) addSwitch() error {
 	outside, err := netlink.NewHandleAt(h.ns)
 	if err != nil {
 		return err
 	}
 	defer outside.Close()
-	cable := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "home"}, PeerName: "eth0", PeerNamespace: netlink.NsFd(int(host.ns))}
+	home := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "home", HardwareAddr: net.HardwareAddr{2, 0, 10, 77, 0, 1}}}
+	if err := outside.LinkAdd(home); err != nil {
+		return err
+	}
+	return errors.Join(h.Do(bridgeWithoutNetfilter), outside.AddrAdd(home, addressIn(homeRouter)), raise(outside, "home"))
+}
+
+// plugHome connects a host to a new port of its router.
+func (h *Host) plugHome(host *Host, port string) error {
+	outside, err := netlink.NewHandleAt(h.ns)
+	if err != nil {
+		return err
+	}
+	defer outside.Close()
+	home, err := outside.LinkByName("home")
+	if err != nil {
+		return err
+	}
+	cable := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: port}, PeerName: "eth0", PeerNamespace: netlink.NsFd(int(host.ns))}
 	if err := outside.LinkAdd(cable); err != nil {
 		return err
 	}
-	if err := outside.AddrAdd(cable, addressIn(homeRouter)); err != nil {
+	if err := outside.LinkSetMaster(cable, home); err != nil {
 		return err
 	}
 	inside, eth0, err := host.enter()
@@ -136,13 +170,13 @@ func (h *Host) plugHome(host *Host) error {
 		return err
 	}
 	defer inside.Close()
-	if err := inside.AddrAdd(eth0, addressIn(homeHost)); err != nil {
+	if err := inside.AddrAdd(eth0, addressIn(netip.PrefixFrom(host.address, homeHost.Bits()))); err != nil {
 		return err
 	}
-	if err := errors.Join(raise(outside, "home"), raise(inside, "lo"), raise(inside, "eth0")); err != nil {
+	if err := errors.Join(raise(outside, port), raise(inside, "lo"), raise(inside, "eth0")); err != nil {
 		return err
 	}
-	if err := linkstate.WaitUp(outside, "home"); err != nil {
+	if err := errors.Join(linkstate.WaitUp(outside, port), linkstate.WaitUp(outside, "home")); err != nil {
 		return err
 	}
 	return inside.RouteAdd(&netlink.Route{LinkIndex: eth0.Attrs().Index, Gw: homeRouter.Addr().AsSlice()})

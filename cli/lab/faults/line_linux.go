@@ -23,6 +23,8 @@ type Line struct {
 	Duplicate float64
 	// Loss is the share that never comes.
 	Loss float64
+	// Uplink limits what the host sends, in bytes per second. Unlike with SetRate the queue is outside the host, as in a modem.
+	Uplink uint64
 }
 
 // relay carries frames between a host's cable and the bridge.
@@ -85,6 +87,9 @@ func newRelay(cable, bridge string, line Line) (*relay, error) {
 	r := &relay{sockets: [2]int{-1, -1}, stop: make(chan struct{})}
 	if err = netlink.LinkAdd(short); err == nil {
 		err = r.open(cable, long.Attrs().Index)
+	}
+	if err == nil && line.Uplink > 0 {
+		err = limit(socketOf(cable), line.Uplink)
 	}
 	if err == nil {
 		err = netlink.LinkSetNoMaster(long)
