@@ -36,7 +36,7 @@ type Join struct {
 	TokenFile      tokenFile         `help:"File with the join token. Safer than --token, which other users of the host can see in the process list." env:"SHOAL_TOKEN_FILE" placeholder:"FILE"`
 	Peer           []string          `help:"The same as an address argument; for the configuration file." placeholder:"HOST[:PORT]"`
 	Name           string            `help:"Name of this node, unique in the cluster. Default: the hostname."`
-	Advertise      string            `help:"IP address at which other peers reach this peer. Default: the last one, while the host has it; else the source address of the default route." placeholder:"IP"`
+	Advertise      string            `help:"IP that other peers dial. Default: the last one, or else the default route's source." placeholder:"IP"`
 	PublicAddress  string            `help:"IPv4 address of a 1:1 NAT in front of this host, or none. Default: peer setup's." placeholder:"IP"`
 	Listen         listenAddress     `help:"Port, or IP:PORT, to bind (TCP and UDP)." default:"7443" placeholder:"PORT"`
 	ClusterCIDR    string            `name:"cluster-cidr" help:"Pod CIDR; add an IPv6 CIDR after a comma for dual-stack. Set when the cluster is created. Default: 10.32.0.0/12." placeholder:"CIDR"`

@@ -34,8 +34,9 @@ func (r *recent) estimate() (roundTrip time.Duration, steady bool) {
 	}
 	sorted := slices.Sorted(slices.Values(r.samples[:min(r.count, keptSamples)]))
 	least, median := sorted[0], sorted[len(sorted)/2]
-	if least >= probeTimeout { // the sample of a late probe ends with any packet of the member, so the shortest are too short
-		return median, sorted[len(sorted)*3/4] <= median+median/4
+	if least >= probeTimeout { // the sample of a late probe ends with any packet of the member, so up to half of them are too short
+		low, high := sorted[len(sorted)*11/16], sorted[len(sorted)*14/16]
+		return low, high <= low+low/8 && high < maxRoundTrip
 	}
 	return least, least < nearRoundTrip || median <= least+least/2
 }

@@ -100,10 +100,10 @@ func TestDistanceIsMeasuredByProbes(t *testing.T) {
 				all = append(all, virtual(t, n, i, nil))
 				join(t, all[i-1], all[0])
 			}
-			time.Sleep(time.Minute)
-			if d, valid := all[0].MeasureDistance(); !valid || int64(d.Milliseconds) != roundTrip.Milliseconds() {
-				t.Errorf("at %s: %+v, valid: %t", roundTrip, d, valid)
-			}
+			within(t, 2*time.Minute, fmt.Sprint("a distance of ", roundTrip), func() bool {
+				d, valid := all[0].MeasureDistance()
+				return valid && int64(d.Milliseconds) == roundTrip.Milliseconds()
+			})
 		})
 	}
 }

@@ -18,9 +18,10 @@ func TestFarPeerLeadsOnlyInNeed(t *testing.T) {
 		{leaders: "ac", leave: [2]bool{true, true}, want: "[{0 a c}]"},
 	} {
 		peers := []Peer{{ID: "a", Weight: 1, Leaves: test.leave[0]}, {ID: "b", Weight: 1, Leaves: test.leave[1]}, {ID: "c", Weight: 1, Far: true}}
+		voters := []Replica{{"a", true}, {"b", true}, {"c", true}}
 		var current []Assignment
 		for i, leader := range test.leaders {
-			current = append(current, Assignment{Shard: uint64(i), Leader: string(leader), Replicas: []Replica{{"a", true}, {"b", true}, {"c", true}}})
+			current = append(current, Assignment{Shard: uint64(i), Leader: string(leader), Replicas: voters})
 		}
 		if got := fmt.Sprint(PlanLeaders(peers, current, time.Unix(1000, 0))); got != test.want {
 			t.Errorf("%+v: %s", test, got)

@@ -38,7 +38,9 @@ func refused(t *testing.T, err error, reason string) {
 // holdsOnlyItsOwnKeys fails for any file in a data directory that a guest should not have.
 func holdsOnlyItsOwnKeys(t *testing.T, dir string) {
 	t.Helper()
-	allowed := []string{"identity.json", "guest.json", "peer.key", "wireguard.key", "machine.json", "incarnation", "peers.json", "used-token", "address.json"}
+	allowed := []string{
+		"identity.json", "guest.json", "peer.key", "wireguard.key", "machine.json", "incarnation", "peers.json", "used-token", "address.json",
+	}
 	check(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err

@@ -50,7 +50,8 @@ func Keep(last Choice, pods, services netip.Prefix) (address netip.Addr, next Ch
 
 // keep is pure. routed says that fallback is the source of a default route.
 //
-// Until DHCP responds, a host may have only the address of a VPN, of a container bridge, or of the other IP family. It uses that, but keeps its choice.
+// Until DHCP responds, a host may have only the address of a VPN, of a container bridge, or of the other IP family. It uses that, but keeps
+// its choice.
 func keep(last Choice, all []local, fallback netip.Addr, routed bool) (netip.Addr, Choice) {
 	fresh := !last.Address.IsValid()
 	succeeds := func(l local) bool { return routed && (fresh || l.Address.BitLen() == last.Address.BitLen()) }

@@ -29,7 +29,8 @@ func TestDialBack(t *testing.T) {
 		"not its own address":   {other, unreachable, ""},
 	} {
 		marks := 0
-		c := &Checker{Name: "home", Address: address, Dialers: func() []string { return []string{"beside", "vps"} }, Log: slog.New(slog.DiscardHandler)}
+		c := &Checker{Name: "home", Address: address, Log: slog.New(slog.DiscardHandler)}
+		c.Dialers = func() []string { return []string{"beside", "vps"} }
 		c.Post = func(ctx context.Context, dialer, _ string, body, answer any) (err error) {
 			*answer.(*response), err = Server{
 				Name:   dialer,
@@ -50,7 +51,8 @@ func TestDialBack(t *testing.T) {
 			t.Errorf("%s: one failure is reported", name)
 		}
 		failed, _ = c.check(t.Context(), failed)
-		if problem := c.Problem(); !strings.Contains(problem, test.want) || (problem == "") != (test.want == "") || (marks == 0) != (test.want == "") {
+		problem := c.Problem()
+		if !strings.Contains(problem, test.want) || (problem == "") != (test.want == "") || (marks == 0) != (test.want == "") {
 			t.Errorf("%s: %q, and %d records", name, problem, marks)
 		}
 		test.err = nil
