@@ -117,7 +117,7 @@ func (s Service) votes(ctx context.Context, maintenances map[string]records.Main
 		up := liveGuests[peer.PeerID] || s.Members.IsAlive(peer.PeerID) && !unreachable[peer.PeerID]
 		cluster.Hosts = append(cluster.Hosts, departure.Host{
 			ID: peer.PeerID, Name: peer.Name, Guest: peer.Guest, Down: !up, Maintenance: maintenances[peer.PeerID].Kind,
-			BehindNAT: relay.Leads(member.Address), Direct: DirectPaths(member, s.Members.Members()),
+			BehindNAT: relay.Leads(member.Address), Direct: DirectPaths(member, s.Roster.Members()),
 		})
 	}
 	return cluster, nil
