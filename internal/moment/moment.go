@@ -3,6 +3,7 @@ package moment
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -83,10 +84,14 @@ func onTheWall(shown time.Time, place *time.Location) (time.Time, error) {
 // maxDays keeps a duration from overflowing.
 const maxDays = 36500
 
-// Duration reads one that is not negative: as time.ParseDuration does, in any case, and with days in front, as in 2d12h.
+// unitWord matches a number with a unit that is spelled out, or that has spaces around it.
+var unitWord = regexp.MustCompile(`(\d) *(?:(ms)|(s)(?:ec(?:ond)?s?)?|(m)(?:in(?:ute)?s?)?|(h)(?:(?:ou)?rs?)?|(d)(?:ays?)?) *`)
+
+// Duration parses a duration that is not negative: as time.ParseDuration does, in any case, with days in front, as in 2d12h, and with units in
+// words, as in 20min and "1 hour 30 minutes".
 func Duration(text string) (time.Duration, error) {
 	var whole time.Duration
-	rest := strings.ToLower(text)
+	rest := unitWord.ReplaceAllString(strings.ToLower(text), "$1$2$3$4$5$6")
 	if days, hours, found := strings.Cut(rest, "d"); found {
 		n, err := strconv.ParseUint(days, 10, 32)
 		if err != nil || n > maxDays {

@@ -63,3 +63,14 @@ func TestShift(t *testing.T) {
 		t.Errorf("%+v", custom)
 	}
 }
+
+func TestDuration(t *testing.T) {
+	for text, want := range map[string]string{
+		"20min": "20m0s", "10 Minutes": "10m0s", "1 hour 30 mins": "1h30m0s", "2days12hrs": "60h0m0s", "90 seconds": "1m30s", "1.5h": "1h30m0s",
+		"500ms": "500ms", "1m5s": "1m5s", "0": "0s", "20": "", "1 month": "", "1 2m": "", "-1min": "", "": "",
+	} {
+		if d, err := Duration(text); (err != nil) != (want == "") || err == nil && d.String() != want {
+			t.Errorf("%q is %s, %v; want %q", text, d, err, want)
+		}
+	}
+}

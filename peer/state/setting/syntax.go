@@ -20,6 +20,7 @@ import (
 
 	"shoal/internal/moment"
 	"shoal/internal/rules/deadlines"
+	"shoal/internal/units"
 	"shoal/peer/backup/backupplan"
 )
 
@@ -146,7 +147,7 @@ func formatDays(d time.Duration) string {
 }
 
 var archiveSize = expect(fmt.Sprintf("a size of at least %dMi, such as 2Gi", minArchiveSize>>20), formatSize, func(text string) (int64, bool) {
-	size, err := resource.ParseQuantity(strings.TrimSuffix(text, "B"))
+	size, err := units.Size(text)
 	if err != nil || size.CmpInt64(minArchiveSize) < 0 || size.CmpInt64(math.MaxInt64) > 0 {
 		return 0, false
 	}
@@ -156,8 +157,9 @@ var archiveSize = expect(fmt.Sprintf("a size of at least %dMi, such as 2Gi", min
 func formatSize(size int64) string { return resource.NewQuantity(size, resource.BinarySI).String() }
 
 var backupSchedule = syntax[string]{format: verbatim, parse: func(name, text string) (string, error) {
-	if every, err := moment.Duration(text); err == nil && strings.ContainsAny(text, "dD") {
-		text = every.String() // peers of version 0.2 read this value, and know no days
+	_, notInGo := time.ParseDuration(text)
+	if every, err := moment.Duration(text); err == nil && notInGo != nil {
+		text = every.String() // peers read the stored value with time.ParseDuration
 	}
 	if _, err := backupplan.ParseSchedule(text); err != nil {
 		return "", fmt.Errorf("%s: %w", name, err)
@@ -173,7 +175,7 @@ var backupRetention = syntax[string]{format: verbatim, parse: func(name, text st
 }}
 
 var pauseLimit = syntax[time.Duration]{format: formatDuration, parse: func(name, text string) (time.Duration, error) {
-	limit, err := time.ParseDuration(text)
+	limit, err := moment.Duration(text)
 	if err != nil || limit < time.Millisecond || limit > backupplan.LongestPause {
 		return 0, fmt.Errorf("%s is a duration from 1ms to %s, not %q", name, backupplan.LongestPause, text)
 	}

@@ -21,6 +21,7 @@ import (
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/moves"
+	"shoal/internal/units"
 	"shoal/peer/node"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/agent"
@@ -114,7 +115,7 @@ func (m Migrator) plan(ctx context.Context, to adminapi.ClaimTarget, request Req
 
 // hasArrived reports whether a request for a claim's present class and node repeats a migration, which the cluster may have completed.
 func hasArrived(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, to adminapi.ClaimTarget) bool {
-	size, err := resource.ParseQuantity(to.Size)
+	size, err := units.Size(to.Size)
 	sameSize := to.Size == "" || err == nil && size.Equal(*claim.Spec.Resources.Requests.Storage())
 	return to.Class+to.Node != "" && sameSize && len(localvolume.Predecessors(pv)) > 0
 }
@@ -251,7 +252,7 @@ func retarget(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass
 		next.Spec.VolumeAttributesClassName = nil
 	}
 	if size != "" {
-		quantity, err := resource.ParseQuantity(size)
+		quantity, err := units.Size(size)
 		if err != nil || quantity.Sign() <= 0 {
 			return nil, fmt.Errorf("--size %q is not a size such as 20Gi", size)
 		}
