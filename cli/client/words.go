@@ -54,7 +54,7 @@ func PlainWords(program *kong.Node, args []string) ([]string, error) {
 			word != "-"+string(flag.Short): // nothing follows it, or kong says what is wrong
 			plain = append(plain, word)
 		case i+1 == len(args) || flagNamed(node, args[i+1]) != nil:
-			return nil, fmt.Errorf("%s needs a value: %s %s (see `%s --help`)", word, word, flag.FormatPlaceHolder(), node.FullPath())
+			return nil, fmt.Errorf("%s needs a value: %s %s (see `%s --help`)", word, word, placeholder(flag), node.FullPath())
 		default:
 			i++
 			plain = append(plain, "--"+flag.Name+"="+args[i])
@@ -67,6 +67,14 @@ func PlainWords(program *kong.Node, args []string) ([]string, error) {
 		plain = slices.Concat(plain, []string{"--"}, texts)
 	}
 	return plain, nil
+}
+
+// placeholder lists the values of a flag that has only a few. kong would show the default, which is the one value that nobody needs to type.
+func placeholder(flag *kong.Flag) string {
+	if flag.Enum == "" {
+		return flag.FormatPlaceHolder()
+	}
+	return strings.Join(slices.DeleteFunc(flag.EnumSlice(), func(value string) bool { return value == "" || value == flag.Default }), "|")
 }
 
 // flagNamed is the flag of a command that a word names, with or without a value; nil if it names none.

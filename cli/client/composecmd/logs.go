@@ -73,7 +73,7 @@ func (c *logsCommand) Run(ctx context.Context, flags *Selection, source *connect
 		query.Targets = []logapi.Target{{Kind: "Pod", Name: pods[0].Name}}
 	}
 	return logs.Print(ctx, p.Cluster, logs.Options{
-		Namespace: p.Namespace, Query: query, Timestamps: c.Timestamps, Prefix: !c.NoLogPrefix, Color: !c.NoColor && stdio.IsTerminal(std.Out),
+		Namespace: p.Namespace, Query: query, Timestamps: c.Timestamps, Prefix: !c.NoLogPrefix, Color: !c.NoColor && stdio.ShowsColor(std.Out),
 		Label: func(source logapi.Source) string { return source.Pod },
 		// A deploy script must not end because of a dead node that runs nothing of the project.
 		Matters: func(node string) bool {

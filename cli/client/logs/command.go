@@ -149,7 +149,7 @@ func (c *command) search(ctx context.Context, args []string, std stdio.Streams) 
 	}
 	options := Options{
 		Query: query, JSON: c.output == "json", Timestamps: c.unlessOff("timestamps"), LocalTime: true, Prefix: c.unlessOff("prefix"),
-		Color: stdio.IsTerminal(std.Out) && os.Getenv("NO_COLOR") == "", NoteMore: !c.flags.Changed("tail"),
+		Color: stdio.ShowsColor(std.Out), NoteMore: !c.flags.Changed("tail"),
 	}
 	config, err := c.cluster.ToRESTConfig()
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -189,12 +190,12 @@ func (m *moveIn) reportUncopied(out io.Writer, transfers []transfer) {
 // printLateCopy prints the commands that get a volume into a claim that exists. They keep the claim's files, and touch no other claim.
 // They are chained, so that a failed export deletes nothing.
 func (m *moveIn) printLateCopy(out io.Writer, t transfer) {
-	fmt.Fprintf(out, `  To save the claim's files, and to replace the claim by a copy of the volume:
-    peer down -n %[1]s &&
-    peer volume export %[1]s/%[2]s %[2]s.tar.gz &&
-    peer delete pvc %[2]s -n %[1]s &&
-    peer up -n %[1]s --copy-data=all
-`, m.namespace, t.Claim)
+	fmt.Fprintln(out, "  To save the claim's files, and to replace the claim by a copy of the volume:")
+	fmt.Fprintln(out, stdio.Chain(runtime.GOOS, "    ",
+		"peer down -n "+m.namespace,
+		fmt.Sprintf("peer volume export %s/%[2]s %[2]s.tar.gz", m.namespace, t.Claim),
+		fmt.Sprintf("peer delete pvc %s -n %s", t.Claim, m.namespace),
+		"peer up -n "+m.namespace+" --copy-data=all"))
 }
 
 // warnOfLeftData is for a release that copies nothing. The conversion has named the directories that stay behind. deploys is set if the
