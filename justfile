@@ -113,6 +113,7 @@ fuzz TIME="5s":
 # regenerate docs/cli.md and docs/settings.md from the help texts
 reference:
     go test -vet=off -count=1 ./cli -run TestReferenceIsCurrent -rewrite
+    go test -vet=off -count=1 ./cli/client/compose -run TestSchemaIsCurrent -rewrite
 
 # the linter with the import rules of ARCHITECTURE.md
 lint: setup

@@ -2,7 +2,6 @@ package compose
 
 import (
 	"cmp"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -26,10 +25,9 @@ const (
 
 // volumeExtension is x-shoal of a volume.
 type volumeExtension struct {
-	Class string             `json:"class"`
-	Size  *resource.Quantity `json:"size"`
-	// Backup is a boolean, or "live".
-	Backup any `json:"backup"`
+	Class  string             `json:"class" help:"The StorageClass, such as local or replicated."`
+	Size   *resource.Quantity `json:"size" help:"The size, such as 20Gi."`
+	Backup string             `json:"backup" enum:"true,false,live" help:"Whether a local volume is backed up; live does not freeze its pods."`
 }
 
 func (c *converter) existingClaim(match func(*corev1.PersistentVolumeClaim) bool) *corev1.PersistentVolumeClaim {
@@ -61,11 +59,8 @@ func (c *converter) addClaim(key, name, source string, settings volumeExtension,
 	if syncs {
 		claim.Annotations[syncAnnotation] = "true"
 	}
-	if settings.Backup != nil {
-		claim.Annotations[annotations.Backup] = fmt.Sprint(settings.Backup)
-	}
-	if _, err := annotations.ParseBackup(claim.Annotations); err != nil {
-		c.refuse(key+"."+extension+".backup", "use true, false or live", "the value %v is unknown", settings.Backup)
+	if settings.Backup != "" {
+		claim.Annotations[annotations.Backup] = settings.Backup
 	}
 	c.add(key, corev1.SchemeGroupVersion, claim)
 	return name
@@ -116,7 +111,7 @@ func (c *converter) mountNamedVolume(s *service, v types.ServiceVolumeConfig) {
 		id = v.Source
 	}
 	var settings volumeExtension
-	c.readExtension(key+"."+extension, volume.Extensions, &settings, "class, size and backup")
+	c.readExtension(key+"."+extension, volume.Extensions, &settings)
 	switch old := c.claimNamed(Name(id)); {
 	case bool(volume.External) && old == nil && c.Cluster.Claims != nil:
 		c.refuse(key, "create the claim in the project's namespace, or remove `external`", "the claim %s does not exist", Name(id))

@@ -22,9 +22,9 @@ const (
 
 // volumeDefaults is x-shoal.volumes at the top level. It applies to all claims of the project that say nothing else, also the implicit ones.
 type volumeDefaults struct {
-	Class string `json:"class"`
+	Class string `json:"class" help:"The StorageClass, such as local or replicated."`
 	// Size also grows the existing claims that are smaller.
-	Size *resource.Quantity `json:"size"`
+	Size *resource.Quantity `json:"size" help:"The size of each claim, such as 5Gi."`
 }
 
 // Migration moves the files of an existing claim to the class that the Compose file asks for.

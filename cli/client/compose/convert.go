@@ -80,16 +80,19 @@ type service struct {
 
 // serviceExtension is x-shoal of a service.
 type serviceExtension struct {
-	URL    string   `json:"url"`
-	Port   int32    `json:"port"`
-	Host   string   `json:"host"`
-	Job    *bool    `json:"job"`
-	Data   []string `json:"data"`
-	Sync   []string `json:"sync"`
-	Socket string   `json:"socket"`
-	// AccessLog and Compress apply to the service's Ingresses. If they are set, they override a proxy's labels.
-	AccessLog *bool `json:"access_log"`
-	Compress  *bool `json:"compress"`
+	URL       string     `json:"url" help:"Serve the service at https://HOSTNAME[/PATH] or http://HOSTNAME[/PATH]."`
+	Port      int32      `json:"port" help:"The container's HTTP port, if the file and the image declare none, or several."`
+	BasicAuth *basicAuth `json:"basic_auth" help:"Ask for a password at the URL."`
+	// AccessLog, Compress and Sticky apply to the service's Ingresses. If they are set, they override a proxy's labels.
+	AccessLog *bool `json:"access_log" help:"Log every request."`
+	Compress  *bool `json:"compress" help:"Compress responses with zstd or gzip."`
+	Sticky    *bool `json:"sticky" help:"Keep each client on one replica, with a cookie."`
+
+	Host   string   `json:"host" help:"The node that runs the service."`
+	Job    *bool    `json:"job" help:"Run once in each release."`
+	Data   []string `json:"data" help:"Mount points whose claims never get local files."`
+	Sync   []string `json:"sync" help:"Mount points whose claims get local files, where a copy is the default."`
+	Socket string   `json:"socket" enum:"drop" help:"Leave out an optional mount of the Docker socket."`
 
 	Schedule string `json:"schedule" help:"Run the service at these times, in cron's five fields and in the time zone of its variable TZ."`
 	Rolling  *bool  `json:"rolling" help:"Whether an update may run the old and the new pod on the service's volumes at once."`
@@ -130,6 +133,7 @@ func Convert(in Input) *Result {
 		c.convertMounts(s)
 		c.convertPorts(s)
 		c.convertPlacement(s)
+		c.checkPorts(s)
 		c.addIngress(s)
 		c.addProxyRoutes(s)
 		c.addServices(s)
@@ -157,10 +161,7 @@ func (c *converter) addService(config types.ServiceConfig) {
 	if config.Deploy != nil {
 		s.deploy = *config.Deploy
 	}
-	c.readExtension(s.key(extension), config.Extensions, &s.shoal, "url, port, access_log, compress, host, job, data, sync and socket")
-	if s.shoal.Socket != "" && s.shoal.Socket != dropSocket {
-		c.refuse(s.key(extension+".socket"), "the only value is "+dropSocket, "%q is unknown", s.shoal.Socket)
-	}
+	c.readExtension(s.key(extension), config.Extensions, &s.shoal)
 	s.deployed = c.deployedAs(s.name)
 	s.workload, s.job, s.global = s.name, c.isJob(s), s.deploy.Mode == "global"
 	s.pod = corev1.PodTemplateSpec{

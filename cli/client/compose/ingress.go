@@ -30,11 +30,13 @@ func (c *converter) addIngress(s *service) {
 		if s.shoal.Port != 0 {
 			c.refuse(s.key(extension+".port"), "set x-shoal.url too", "the port has no URL")
 		}
-		if len(s.routes) == 0 && ptr.Deref(s.shoal.AccessLog, false) {
-			c.refuse(s.key(extension+".access_log"), "set x-shoal.url too", "the service has no URL")
+		if s.shoal.BasicAuth != nil {
+			c.refuse(s.key(extension+".basic_auth"), "set x-shoal.url too", "the password has no URL")
 		}
-		if len(s.routes) == 0 && ptr.Deref(s.shoal.Compress, false) {
-			c.refuse(s.key(extension+".compress"), "set x-shoal.url too", "the service has no URL")
+		for name, on := range map[string]*bool{"access_log": s.shoal.AccessLog, "compress": s.shoal.Compress, "sticky": s.shoal.Sticky} {
+			if len(s.routes) == 0 && ptr.Deref(on, false) {
+				c.refuse(s.key(extension+"."+name), "set x-shoal.url too", "the service has no URL")
+			}
 		}
 		c.suggestURL(s)
 		return
@@ -55,8 +57,9 @@ func (c *converter) addIngress(s *service) {
 	}
 	r := route{
 		name: s.name, hosts: []string{strings.ToLower(u.Host)}, path: cmp.Or(strings.TrimSuffix(u.Path, "/"), "/"),
-		port: port, tls: u.Scheme == "https",
+		port: port, tls: u.Scheme == "https", options: map[string]string{},
 	}
+	c.requirePassword(s, &r)
 	c.addRoute(s, key, r)
 }
 
@@ -72,6 +75,7 @@ func (c *converter) addRoute(s *service, key string, r route) {
 	match, options := r.ingressPath()
 	match.Backend.Service = &networkingv1.IngressServiceBackend{Name: s.name, Port: networkingv1.ServiceBackendPort{Number: r.port}}
 	maps.Copy(options, r.options)
+	s.applySticky(options)
 	if r.users != "" {
 		options["auth-secret"] = c.addSecret(key, nil, s.name+"-users", map[string][]byte{"auth": []byte(r.users)})
 	}

@@ -41,6 +41,8 @@ type Project struct {
 	*types.Project
 	// Unmapped is the result of UnmappedKeys for the project's model.
 	Unmapped []tree.Path
+	// ExtensionFiles names the last file that sets each key of x-shoal, such as "services.web.x-shoal.url". The key "" stands for all others.
+	ExtensionFiles map[string]string
 	// Paths describes the local files and directories that the project names, by their absolute path. The source of a bind mount that is not
 	// listed is a path on a node.
 	Paths map[string]Path
@@ -186,6 +188,8 @@ type Input struct {
 	TimeoutSeconds int32
 	// MayMigrate turns a change to a replicated class into one of Result.Migrations. Otherwise it is refused.
 	MayMigrate bool
+	// MayDisplace accepts a new host port that takes the traffic of the gateway or of another project's Service.
+	MayDisplace bool
 	// MayCopyData turns a directory that cannot be delivered into a claim, and one of Result.Moves. Otherwise it is refused.
 	MayCopyData bool
 }

@@ -179,7 +179,7 @@ func NearestKey(parent, key string) string {
 			pattern = child(pattern, part)
 		}
 	}
-	if slices.Contains(extensionParents, pattern) && resemblesExtension(key) {
+	if extensions[pattern] != nil && resemblesExtension(key) {
 		return extension
 	}
 	var known []string

@@ -69,12 +69,12 @@ func TestConvertExplainsSizes(t *testing.T) {
 	const service = "services: {a: {image: a, volumes: ['db:/v']}}\n"
 	volume := func(size string) string { return service + "volumes: {db: {x-shoal: {size: " + size + "}}}" }
 	run(t, []example{
-		{name: "1GB", compose: volume("1GB"), refusals: []string{"volumes.db.x-shoal.size: 1GB is not a valid size: write 1Gi or 1G"}},
+		{name: "1GB", compose: volume("1GB"), want: "PersistentVolumeClaim/db: {spec: {resources: {requests: {storage: 1G}}}}"},
 		{name: "a word", compose: volume("large"), refusals: []string{"such as 500Mi"}},
 		{name: "millibytes", compose: volume("512m"), remarks: []string{"thousandths of a byte: write 512Mi or 512M"}},
 		{
-			name: "the project's", compose: volume("1Gi") + "\nx-shoal: {volumes: {size: 2.5 gib}}",
-			refusals: []string{"x-shoal.volumes.size: 2.5 gib is not a valid size: write 2.5Gi or 2.5G"},
+			name: "the project's", compose: volume("null") + "\nx-shoal: {volumes: {size: 2.5 gib}}",
+			want: "PersistentVolumeClaim/db: {spec: {resources: {requests: {storage: 2560Mi}}}}",
 		},
 	})
 }

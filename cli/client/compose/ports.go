@@ -53,7 +53,7 @@ func (c *converter) convertPorts(s *service) {
 	if len(s.public) > 0 {
 		var names []string
 		for _, port := range s.public {
-			names = append(names, fmt.Sprintf("%d/%s", port.Port, port.Protocol))
+			names = append(names, portID(port.Port, port.Protocol))
 		}
 		where := "every node"
 		if slices.ContainsFunc(c.Cluster.Nodes, func(n Node) bool { return n.Guest }) {
@@ -82,7 +82,7 @@ func (c *converter) publish(s *service, port types.ServicePortConfig) {
 	case isRange:
 		c.warn(key, "port %d is published only on %d, the first port of %s", port.Target, published, port.Published)
 	}
-	id := fmt.Sprintf("%d/%s", published, protocol)
+	id := portID(int32(published), protocol)
 	target := corev1.ContainerPort{ContainerPort: int32(port.Target), Protocol: protocol}
 	if !c.takePort(s, address, id, target) {
 		return
@@ -95,7 +95,6 @@ func (c *converter) publish(s *service, port types.ServicePortConfig) {
 		c.publishOnNode(s, address, id, target)
 		return
 	}
-	c.checkPublicPort(s, int32(published), id)
 	public := servicePort(int32(published), protocol)
 	public.TargetPort = intstr.FromInt32(target.ContainerPort)
 	if port.AppProtocol != "" {
@@ -153,26 +152,6 @@ func (c *converter) publishOnNode(s *service, address netip.Addr, id string, por
 		return
 	}
 	s.container.Ports = append(s.container.Ports, port)
-}
-
-// checkPublicPort names what may keep a LoadBalancer Service from getting a port. With an address pool, nothing of this applies.
-func (c *converter) checkPublicPort(s *service, port int32, id string) {
-	key := s.key("ports")
-	gateway := c.Cluster.Gateway || slices.ContainsFunc(c.services, func(other *service) bool { return other.shoal.URL != "" }) || c.fromLabels
-	isWeb := id == "80/TCP" || id == "443/TCP"
-	switch holder := c.Cluster.Ports[id]; {
-	case c.Cluster.AddressPool:
-	case holder != "":
-		c.refuse(key, "publish another port, or serve HTTP by hostname with x-shoal.url", "%s is taken by Service %s", id, holder)
-	case port == c.Cluster.PeerPort || id == "10250/TCP" || id == "10256/TCP":
-		c.refuse(key, "publish another port, or set address-pool", "the peers listen on %s", id)
-	case port == sshPort || port >= firstNodePort && port <= lastNodePort:
-		c.refuse(key, "publish another port, or set address-pool", "the nodes reserve %s", id)
-	case isWeb && gateway:
-		c.refuse(key, "remove the port and set x-shoal.url, or publish another port", "the built-in ingress controller serves %s", id)
-	case isWeb:
-		c.warn(key, "while this service has %s, no Ingress is served on that port; x-shoal.url shares it", id)
-	}
 }
 
 func servicePort(port int32, protocol corev1.Protocol) corev1.ServicePort {

@@ -20,8 +20,8 @@ import (
 
 // projectExtension is x-shoal at the top level.
 type projectExtension struct {
-	Ingress string         `json:"ingress"`
-	Volumes volumeDefaults `json:"volumes"`
+	Ingress string         `json:"ingress" enum:"labels" help:"Convert the routes of Traefik or nginx-proxy, and leave the proxy out."`
+	Volumes volumeDefaults `json:"volumes" help:"Defaults for all claims of the project."`
 }
 
 const (
@@ -36,11 +36,9 @@ const (
 
 func (c *converter) readProjectExtension() {
 	var settings projectExtension
-	c.readExtension(extension, c.Project.Extensions, &settings, "ingress, volumes.class and volumes.size at the top level")
+	c.readExtension(extension, c.Project.Extensions, &settings)
 	c.volumeDefaults = settings.Volumes
-	if c.fromLabels = settings.Ingress == ingressFromLabels; !c.fromLabels && settings.Ingress != "" {
-		c.refuse(IngressKey, "the only value is "+ingressFromLabels, "%q is unknown", settings.Ingress)
-	}
+	c.fromLabels = settings.Ingress == ingressFromLabels
 	for _, name := range c.Project.Proxies {
 		c.note("services."+name, "not deployed: the cluster's ingress controller replaces it")
 	}

@@ -210,7 +210,7 @@ services:
 		refusals: []string{
 			"services.proxy.post_start", "services.proxy.volumes: nodes do not run Docker", "services.vpn.devices",
 			"services.vpn.networks.default.ipv4_address", "services.vpn.sysctls", "services.web.network_mode", "services.web.user",
-			"services.web.volumes_from", `services.web.x-shoal: unknown field "hots"`,
+			"services.web.volumes_from", "services.web.x-shoal.hots: compose.yaml has this unknown key",
 		},
 	}, {
 		name: "a skipped service takes its problems with it",

@@ -305,12 +305,17 @@ func addBackend(rules []*traefikRule, s *service, name string, services map[stri
 	for _, option := range sortedKeys(backend) {
 		switch value := backend[option]; {
 		case option == "loadbalancer.server.port", option == "loadbalancer.server.scheme" && (value == "http" || value == "https"):
-		case option == "loadbalancer.passhostheader" && isTrue(value):
+		case option == "loadbalancer.passhostheader" && isTrue(value), strings.HasPrefix(option, stickyLabel):
 		default:
 			return fmt.Errorf("%s of its service has no equivalent", option)
 		}
 	}
+	sticky, err := stickyOptions(backend)
+	if err != nil {
+		return err
+	}
 	for _, r := range rules {
+		maps.Copy(r.options, sticky)
 		if r.portText = backend["loadbalancer.server.port"]; backend["loadbalancer.server.scheme"] == "https" {
 			r.options[backendProtocol] = "HTTPS"
 		}

@@ -69,7 +69,7 @@ type Selection struct {
 	EnvFile          []string `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
 	Profile          []string `placeholder:"NAME" help:"Also enable the services of a profile."`
 	ProjectDirectory string   `placeholder:"DIR" help:"The base of relative paths. Default: the first file's directory."`
-	Allow            []string `enum:"empty-volume,interrupt-job,migration,older-commit,other-origin" placeholder:"RISK" help:"Accept: ${enum}."`
+	Allow            []string `enum:"empty-volume,interrupt-job,migration,older-commit,other-origin,taken-port" placeholder:"RISK" help:"${enum}."`
 	DryRun           bool     `help:"Show what would happen, and change nothing."`
 	connect.Flags
 

@@ -48,6 +48,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	}
 	d.deployed = len(in.Cluster.Workloads) > 0
 	in.MayMigrate = c.mayMigrate(std)
+	in.MayDisplace = slices.Contains(c.Allow, compose.RiskTakenPort)
 	in.MayCopyData = c.mayCopyData(std)
 	in.Salt = []byte(d.images.next.Salt)
 	d.images.keepOwner()

@@ -37,7 +37,7 @@ type Project struct {
 	Namespace   string   `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
 	EnvFile     []string `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
 	Yes         bool     `short:"y" help:"Do not ask for confirmation."`
-	Allow       []string `enum:"empty-volume,interrupt-job,migration,older-commit,other-origin" placeholder:"RISK" help:"Accept: ${enum}."`
+	Allow       []string `enum:"empty-volume,interrupt-job,migration,older-commit,other-origin,taken-port" placeholder:"RISK" help:"Accept: ${enum}."`
 	DryRun      bool     `help:"Show the plan and change nothing."`
 	connect.Flags
 	// Directory is Docker's --project-directory.

@@ -139,7 +139,7 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 	home, _ := os.UserHomeDir() // without one, no path is below it
 	return &compose.Project{
 		Project: project, Unmapped: unmapped, Paths: inspectPaths(project, relative), Home: home, Owners: owners(project), Proxies: proxies,
-		Certificates: certificates(project, relative),
+		Certificates: certificates(project, relative), ExtensionFiles: extensionFiles(details),
 	}, nil
 }
 
