@@ -39,6 +39,7 @@ func TestComposeAgreesWithDocker(t *testing.T) {
 			checkShoal(t, scripts.observations, docker, shoal)
 		}
 	})
+	t.Run("networks", func(t *testing.T) { compareNetworks(t, &arena{cluster: c, daemon: daemon, binary: tools.peer}) })
 	t.Run("sequences", func(t *testing.T) { compareSequences(t, newArena(t, c, daemon, tools.peer)) })
 }
 

@@ -18,6 +18,7 @@ import (
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/evacuation"
 	"shoal/internal/rules/imagename"
+	"shoal/internal/rules/networks"
 	"shoal/internal/rules/reload"
 	"shoal/internal/rules/rollout"
 	"shoal/mesh/cni"
@@ -68,6 +69,14 @@ func parserCases(t *testing.T) []parserCase {
 			places: []string{"internal/rules/annotations StopSignal"},
 			keys:   []string{annotations.StopSignal, annotations.Ulimits},
 			parse:  func(all map[string]string) { report(annotations.CheckProcess(deployment(all))) },
+		},
+		{
+			places: []string{"internal/rules/networks Annotation", "internal/rules/networks SinceAnnotation"},
+			keys:   []string{networks.Annotation, networks.SinceAnnotation, annotations.HostGateway},
+			parse: func(all map[string]string) {
+				report(annotations.CheckDNS(deployment(all)))
+				networks.ResolveAmong("shop", []*corev1.Service{service(all)})
+			},
 		},
 		{
 			places: []string{"internal/rules/annotations Backup"},
@@ -141,6 +150,7 @@ var exempt = map[string][]string{
 		"peer/network/gateway records.GatewayPortsAnnotation", "peer/network/gateway/crds versionAnnotation", "peer/volume/migrate marker",
 		"placement HostPortsAnnotation", "placement/replvol OfferAnnotation", "peer/network/netmonitor records.PeerAnnotation",
 		"internal/rules/moves localvolume.MigrationLabel", "internal/rules/moves Disrupted", "internal/rules/localvolume MigratedFrom",
+		"peer/diagnose records.GatewayPortsAnnotation", "peer/diagnose placement.HostPortsAnnotation",
 		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},

@@ -38,6 +38,7 @@ var annotationChecks = []func(runtime.Object) error{
 	annotations.CheckSync,
 	annotations.CheckDockerBehavior,
 	annotations.CheckProcess,
+	annotations.CheckDNS,
 }
 
 // annotationWarnings warns about wrong values of the annotations that Shoal acts on. It refuses nothing: any annotation is valid in Kubernetes,
@@ -99,6 +100,7 @@ func (annotationWarnings) Validate(ctx context.Context, a admission.Attributes, 
 var userAnnotations = []string{
 	"access-log", "acme-retry", "after", "all-ports", "backup", "compress", "ignore-last-replica", "keep", "login", "names", "net-sysctls",
 	"on-exit", "on-failure", "oom-kill", "ready-port", "resolver", "seed", "shared-with", "stop-signal", "sync", "ulimits", "user",
+	"endpoint-mode", "host-gateway",
 }
 
 func warnOfSpelling(ctx context.Context, all map[string]string) {

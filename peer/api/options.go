@@ -84,10 +84,12 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config, guests *g
 	o.GenericAdmission.Plugins.Register(nodeIdentityName, func(io.Reader) (admission.Interface, error) { return newNodeIdentity(), nil })
 	o.GenericAdmission.Plugins.Register(guestauth.PluginName, func(io.Reader) (admission.Interface, error) { return guests.Plugin(), nil })
 	o.GenericAdmission.Plugins.Register(annotationWarningsName, func(io.Reader) (admission.Interface, error) { return newAnnotationWarnings(), nil })
+	o.GenericAdmission.Plugins.Register(networkSeniorityName, func(io.Reader) (admission.Interface, error) { return newNetworkSeniority(), nil })
 	o.GenericAdmission.Plugins.Register(rootExecName, func(io.Reader) (admission.Interface, error) { return newRootExec(), nil })
 	o.GenericAdmission.Plugins.Register(nodeDataName, func(io.Reader) (admission.Interface, error) { return newNodeData(config), nil })
 	o.GenericAdmission.RecommendedPluginOrder = append(slices.Clone(o.GenericAdmission.RecommendedPluginOrder), access.GuardName, nodeDataName,
-		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName, guestauth.PluginName, annotationWarningsName, rootExecName)
+		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName, guestauth.PluginName, annotationWarningsName, rootExecName,
+		networkSeniorityName)
 	o.GenericAdmission.Plugins.Register(replicaTolerationsName, func(io.Reader) (admission.Interface, error) { return newReplicaTolerations(), nil })
 	order := o.GenericAdmission.RecommendedPluginOrder
 	o.GenericAdmission.RecommendedPluginOrder = slices.Insert(order, slices.Index(order, defaulttolerationseconds.PluginName), replicaTolerationsName)

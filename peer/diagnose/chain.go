@@ -90,6 +90,10 @@ func (e *evaluation) explainObject(x *Explanation, ref Ref) *corev1.Pod {
 	sign, state := Well, "has no known problem"
 	switch o := e.byRef[ref].(type) {
 	case *corev1.Service:
+		if isMembership(o) {
+			e.explainMembership(x, o)
+			return nil
+		}
 		return e.explainService(x, o, e.service(o), orOne(o.Spec.Ports)[0])
 	case *networkingv1.Ingress:
 		return e.explainRoutes(x, e.ingress(o))

@@ -44,6 +44,8 @@ type Served struct {
 	Ingresses map[Ref][]Complaint
 	// Certificates are the TLS Secrets in use.
 	Certificates map[Ref]bool
+	// OnNodes are the Gateways that it serves at the nodes' own addresses.
+	OnNodes map[Ref]bool
 }
 
 // Complaint is a part of an Ingress that is not served as written.
@@ -101,11 +103,13 @@ type evaluation struct {
 	known map[Ref]*finding
 	// failing is built by the first call of failingEndpoints.
 	failing map[Ref][]failingEndpoint
+	// lost has the results of lostPorts.
+	lost map[int32][]lostPort
 }
 
 func (p *Snapshot) evaluate() *evaluation {
 	p.indexed()
-	return &evaluation{Snapshot: p, known: map[Ref]*finding{}}
+	return &evaluation{Snapshot: p, known: map[Ref]*finding{}, lost: map[int32][]lostPort{}}
 }
 
 // once remembers the result of a rule. nil means healthy.

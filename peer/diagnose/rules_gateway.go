@@ -198,7 +198,7 @@ func (e *evaluation) detached(r gatewayRoute) *finding {
 		works := slices.ContainsFunc(g.Status.Listeners, func(l gatewayv1.ListenerStatus) bool {
 			return ptr.Deref(ref.SectionName, l.Name) == l.Name && listenerFault(g, l) == nil
 		})
-		if cause := e.gateway(g); cause != nil && (!works || len(g.Status.Addresses) == 0) {
+		if cause := e.gateway(g); cause != nil && (!works || len(g.Status.Addresses) == 0 || e.displacedGateway(g) != nil) {
 			return broken("GatewayUnavailable", "is not served by "+parent.Label()).because(cause)
 		}
 	}
@@ -235,8 +235,8 @@ func (e *evaluation) gateway(g *gatewayv1.Gateway) *finding {
 			}
 		}
 		if c := falseCondition(g, g.Status.Conditions, "Accepted", "Programmed"); c != nil {
-			return rejected(c, "is not ready")
+			return cmp.Or(e.displacedGateway(g), rejected(c, "is not ready"))
 		}
-		return nil
+		return e.displacedGateway(g)
 	}))
 }

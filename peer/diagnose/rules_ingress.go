@@ -184,7 +184,7 @@ func (e *evaluation) ingress(ingress *networkingv1.Ingress) []route {
 				}
 			}
 		}
-		r.broken = e.within(settle, ingress, cmp.Or(unclaimed, r.broken, backend))
+		r.broken = e.within(settle, ingress, cmp.Or(unclaimed, r.broken, backend, e.displacedIngress(*r)))
 	}
 	return routes
 }

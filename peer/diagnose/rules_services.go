@@ -138,6 +138,9 @@ func portText(name string, number int32, protocol corev1.Protocol) string {
 
 func (e *evaluation) serviceProblems() (found []*finding) {
 	for _, s := range all[*corev1.Service](e.content) {
+		if isMembership(s) { // most ambiguous names, such as web on a proxy's network, are never used
+			continue
+		}
 		if f := e.service(s); f != nil && !e.mayBeEmpty(s, f) {
 			found = append(found, f)
 		}

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -24,6 +25,8 @@ type Snapshot struct {
 	Observed
 	*content
 	may Rights
+	// whole is the content from which Within took this part; nil for a whole snapshot.
+	whole *content
 }
 
 // Rights reports whether a user may list a kind in a namespace; "" means all namespaces.
@@ -78,7 +81,7 @@ func (p *Snapshot) Within(may Rights) *Snapshot {
 	if whole {
 		part = p.content
 	}
-	seen := &Snapshot{At: p.At, Past: p.Past, Observed: p.Observed, content: part, may: may}
+	seen := &Snapshot{At: p.At, Past: p.Past, Observed: p.Observed, content: part, may: may, whole: cmp.Or(p.whole, p.content)}
 	seen.Conditions = nil
 	return seen
 }

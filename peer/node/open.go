@@ -217,7 +217,7 @@ func (g *base) newAgent(s *podResources) (*pods.Agent, error) {
 		NodeName: c.Self.Name, HostIPs: c.addresses(), DataDir: g.dir(), LogDir: logs, LinkDir: links, Archive: g.logs, NamespaceUID: g.namespaceUID,
 		Ledger: s.ledger, Node: func(ctx context.Context) (*corev1.Node, error) { return g.client.node(ctx, c.Self.Name) },
 		Allocatable: g.host.Allocatable, Frozen: frozen, LeaseDriver: leaseDriver, Exempt: g.engine.Exempt, Freezer: freezer, Alone: s.only.get,
-		DNS: pods.DNS{Domain: c.Self.Cluster().Domain()}, Dial: c.Platform.DialPod, Logger: c.Log,
+		DNS: pods.DNS{Domain: c.Self.Cluster().Domain(), NodeIPs: c.addresses()}, Dial: c.Platform.DialPod, Logger: c.Log,
 	}
 	if !c.Platform.Simulated() {
 		config.Ulimits = ulimitRanges

@@ -17,7 +17,7 @@ const ConsentEvery = 10 * time.Second
 
 // DeclaredFeatures are what a node must say that it can, before the API accepts what needs it; sorted.
 var DeclaredFeatures = []string{"InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers",
-	"RestartAllContainersOnContainerExits", annotations.NodeFeature, annotations.ProcessFeature}
+	"RestartAllContainersOnContainerExits", annotations.NodeFeature, annotations.ProcessFeature, annotations.NamesFeature}
 
 // resize brings the resources of a running pod to what its spec asks for: first the node must agree, then the cgroups change, and containers
 // that cannot do without are started again.

@@ -20,11 +20,12 @@ import (
 
 // DNS is what pods' resolv.conf files are made from.
 type DNS struct {
-	Nameservers []string // default 169.254.20.10
-	Domain      string   // default cluster.local
-	HostFile    string   // the node's resolv.conf, for dnsPolicy Default; default /etc/resolv.conf
-	UplinkFile  string   // read instead when HostFile names only loopback addresses; default systemd-resolved's
-	Hostname    string   // the node's name for itself, which pods on its network share; default the host's
+	Nameservers []string     // default 169.254.20.10
+	Domain      string       // default cluster.local
+	HostFile    string       // the node's resolv.conf, for dnsPolicy Default; default /etc/resolv.conf
+	UplinkFile  string       // read instead when HostFile names only loopback addresses; default systemd-resolved's
+	Hostname    string       // the node's name for itself, which pods on its network share; default the host's
+	NodeIPs     []netip.Addr // the node's addresses, for annotations.HostGateway
 }
 
 // Reports is how the agent tells the cluster. All functions may block and fail; the agent retries with back-off.

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/rules/annotations"
 	"shoal/runtime/safefile"
 )
 
@@ -85,6 +86,21 @@ func hostsFile(pod *corev1.Pod, ips []netip.Addr, domain string, node []byte) st
 		}
 	}
 	return b.String()
+}
+
+// gatewayHosts are the lines of annotations.HostGateway: one address of the node for each IP family that the pod has.
+func gatewayHosts(pod *corev1.Pod, ips, node []netip.Addr) (lines string) {
+	names, _ := annotations.GatewayNames(pod.Annotations) // the API warns of the invalid ones
+	if pod.Spec.HostNetwork {
+		ips = node
+	}
+	for i, address := range node {
+		sameFamily := func(other netip.Addr) bool { return other.Is4() == address.Is4() }
+		if len(names) > 0 && slices.ContainsFunc(ips, sameFamily) && !slices.ContainsFunc(node[:i], sameFamily) {
+			lines += fmt.Sprintf("\n%s\t%s\n", address, strings.Join(names, "\t"))
+		}
+	}
+	return lines
 }
 
 // resolver is a resolv.conf.
@@ -219,7 +235,7 @@ func writeEtc(dir string, pod *corev1.Pod, ips []netip.Addr, dns DNS) error {
 		}
 	}
 	content := map[string]string{
-		"hosts":       hostsFile(pod, ips, dns.Domain, nodeHosts),
+		"hosts":       hostsFile(pod, ips, dns.Domain, nodeHosts) + gatewayHosts(pod, ips, dns.NodeIPs),
 		"resolv.conf": podResolver(pod, dns, nodeResolver).text(),
 		"hostname":    name + "\n",
 	}

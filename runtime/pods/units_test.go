@@ -132,6 +132,11 @@ func TestPodFiles(t *testing.T) {
 			t.Errorf("hosts lacks %q:\n%s", want, hosts)
 		}
 	}
+	pod.Annotations = map[string]string{"shoal.io/host-gateway": "Host.Docker.Internal,a#b"}
+	nodeIPs := []netip.Addr{netip.MustParseAddr("fd00::1"), netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
+	if got := gatewayHosts(pod, []netip.Addr{netip.MustParseAddr("10.0.0.1")}, nodeIPs); got != "\n192.0.2.1\thost.docker.internal\n" {
+		t.Errorf("host-gateway: %q", got)
+	}
 	pod.Name = strings.Repeat("x", 62) + "-yyy"
 	if got := hostname(pod); got != strings.Repeat("x", 62) {
 		t.Errorf("hostname %q", got)

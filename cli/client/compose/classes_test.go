@@ -104,7 +104,8 @@ PersistentVolumeClaim/init-sql-*: {spec: {resources: {requests: {storage: 2Gi}}}
 		name: "a changed class needs consent", compose: database + replicateAll, cluster: deployedLocally(t),
 		refusals: []string{"--allow migration", "--allow migration", "--allow migration"},
 	}, {
-		name: "a misspelt key", compose: database + "x-shoal: {volumes: {klass: replicated}}", refusals: []string{"x-shoal.volumes.klass: compose.yaml has this unknown key: did you mean class?"},
+		name: "a misspelt key", compose: database + "x-shoal: {volumes: {klass: replicated}}",
+		refusals: []string{"x-shoal.volumes.klass: compose.yaml has this unknown key: did you mean class?"},
 	}}
 	for i := range examples {
 		examples[i].files = initSQL

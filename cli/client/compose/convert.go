@@ -34,6 +34,8 @@ type converter struct {
 	roots []*dataRoot
 	// fromLabels is set if the routing labels of proxies become Ingresses.
 	fromLabels bool
+	// partners are the namespaces of x-shoal.projects, by network.
+	partners map[string][]string
 	// claims are the project's, by name.
 	claims         map[string]*ownClaim
 	volumeDefaults volumeDefaults

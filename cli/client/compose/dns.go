@@ -96,14 +96,19 @@ func (c *converter) convertHostname(s *service) {
 func (c *converter) convertExtraHosts(s *service) {
 	// The API merges hostAliases by address, so each address appears once.
 	hosts := map[string][]string{}
+	var gateway []string
 	for _, name := range sortedKeys(s.ExtraHosts) {
 		if len(validation.IsDNS1123Subdomain(strings.ToLower(name))) > 0 {
 			c.refuse(s.key("extra_hosts"), "use only letters, digits, '-' and '.'", "%q is not a valid hostname", name)
 		}
 		for _, text := range s.ExtraHosts[name] {
+			if text == "host-gateway" {
+				gateway = append(gateway, strings.ToLower(name))
+				continue
+			}
 			address, err := netip.ParseAddr(text)
 			if err != nil {
-				c.refuse(s.key("extra_hosts"), "use the host's IP address: a pod may run on any node", "%s=%s is not supported", name, text)
+				c.refuse(s.key("extra_hosts"), "write an IP address, or host-gateway", "%s=%s is not supported", name, text)
 				continue
 			}
 			hosts[address.String()] = append(hosts[address.String()], strings.ToLower(name))
@@ -111,5 +116,13 @@ func (c *converter) convertExtraHosts(s *service) {
 	}
 	for _, address := range sortedKeys(hosts) {
 		s.pod.Spec.HostAliases = append(s.pod.Spec.HostAliases, corev1.HostAlias{IP: address, Hostnames: hosts[address]})
+	}
+	if len(gateway) == 0 {
+		return
+	}
+	s.pod.Annotations[annotations.HostGateway] = strings.Join(gateway, ",")
+	c.note(s.key("extra_hosts"), "host-gateway is the pod's node, not this machine; x-shoal.host chooses the node")
+	if old := c.nodesLackingNames(); old != "" {
+		c.refuse(s.key("extra_hosts"), "upgrade the nodes, or write an IP address", "host-gateway needs Shoal 0.6, and %s", old)
 	}
 }

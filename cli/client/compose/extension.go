@@ -26,6 +26,7 @@ var extensions = map[tree.Path]reflect.Type{
 	"":           reflect.TypeFor[projectExtension](),
 	"services.*": reflect.TypeFor[serviceExtension](),
 	"volumes.*":  reflect.TypeFor[volumeExtension](),
+	"networks.*": reflect.TypeFor[networkExtension](),
 }
 
 // secretText is a string that no message shows.
@@ -144,7 +145,7 @@ func isStrayExtension(pattern tree.Path, key string) bool {
 
 func (c *converter) warnOfStrayExtension(key, name string) {
 	if name == extension {
-		c.warn(key, "ignored: %s belongs at the top level, or directly in a service or a volume", extension)
+		c.warn(key, "ignored: %s belongs at the top level, or directly in a service, a volume or a network", extension)
 	} else {
 		c.warn(key, "ignored: did you mean %s?", extension)
 	}

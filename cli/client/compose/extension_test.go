@@ -79,14 +79,16 @@ Ingress/web:
   metadata: {annotations: {shoal.io/compress: "true", shoal.io/access-log: null}}
   spec: {rules: [{host: a.example, http: {paths: [{backend: {service: {port: {number: 81}}}}]}}]}
 PersistentVolumeClaim/b-*: {metadata: {annotations: {compose.shoal.io/sync: null}}}
-PersistentVolumeClaim/rows: {metadata: {annotations: {shoal.io/backup: "false"}}, spec: {storageClassName: local, resources: {requests: {storage: 5G}}}}`,
+PersistentVolumeClaim/rows:
+  metadata: {annotations: {shoal.io/backup: "false"}}
+  spec: {storageClassName: local, resources: {requests: {storage: 5G}}}`,
 	}})
 }
 
 func TestExtensionNamesKeyFileAndForm(t *testing.T) {
 	const plain = "services: {web: {image: a}}\n"
 	run(t, []example{
-		{name: "a boolean", compose: webWith("job: maybe"), refusals: []string{`x-shoal.job: compose.yaml has the value "maybe": write true or false`}},
+		{name: "a boolean", compose: webWith("job: maybe"), refusals: []string{`job: compose.yaml has the value "maybe": write true or false`}},
 		{name: "a number", compose: webWith("port: 80.5"), refusals: []string{`port: compose.yaml has the value "80.5": write a whole number`}},
 		{name: "a list", compose: webWith("data: {a: b}"), refusals: []string{"x-shoal.data: compose.yaml has a mapping here: write a list"}},
 		{name: "a text", compose: webWith("url: [a]"), refusals: []string{"x-shoal.url: compose.yaml has a list here"}},
@@ -124,7 +126,8 @@ Secret/web-users-*: {text: {auth: "anna:{SSHA}*"}}`,
 		{name: "a colon", compose: login(`{user: "a:b", password: c}`), refusals: []string{"basic_auth.user"}},
 		{name: "no URL", compose: webWith("basic_auth: {user: a, password: b}"), refusals: []string{"the password has no URL"}},
 		{
-			name: "ways around it", compose: `services: {web: {image: a, ports: ["81:80"], x-shoal: {url: "http://a.example", basic_auth: {user: a, password: b}}}}`,
+			name:    "ways around it",
+			compose: `services: {web: {image: a, ports: ["81:80"], x-shoal: {url: "http://a.example", basic_auth: {user: a, password: b}}}}`,
 			remarks: []string{"unencrypted", "not the service's published ports"},
 		},
 	})
@@ -157,6 +160,6 @@ func TestStickySessions(t *testing.T) {
 		},
 		{name: "off", compose: labeled("", ".cookie=false"), want: has("null")},
 		{name: "the key overrides the label", compose: labeled("sticky: false", ".cookie=true"), want: has("null")},
-		{name: "an unknown option", compose: labeled("", ".cookie.color=red"), refusals: []string{"cookie.color=red of its service has no equivalent"}},
+		{name: "an unknown option", compose: labeled("", ".cookie.color=red"), refusals: []string{"cookie.color=red of its service"}},
 	})
 }

@@ -144,6 +144,8 @@ type Node struct {
 	DiscardsDisplaced bool
 	// IgnoresUlimits is set if the node lacks annotations.ProcessFeature.
 	IgnoresUlimits bool
+	// LacksNames is set if the node lacks annotations.NamesFeature.
+	LacksNames bool
 }
 
 // Cluster is the state that the conversion depends on. A nil slice or map is unknown, for lack of a connection or a permission, and the checks
@@ -166,6 +168,8 @@ type Cluster struct {
 	Gateway bool
 	// Ingresses are those of all namespaces, also the project's own.
 	Ingresses []networkingv1.Ingress
+	// Services are those of all Compose projects, also the project's own. They are needed if HasSharedNetwork holds.
+	Services []*corev1.Service
 	// AddressPool is set if LoadBalancer Services get addresses of their own.
 	AddressPool bool
 	// Storage is empty if it is unknown. Then only the built-in classes are recognized.

@@ -122,11 +122,21 @@ func (c *converter) assignAliases() {
 		}
 	}
 	for _, s := range c.services {
-		for i := range min(s.GetScale(), maxContainerNames) {
-			name := strings.ToLower(fmt.Sprintf("%s-%s-%d", c.Project.Name, s.Name, i+1))
-			if s.ContainerName == "" && owners[name] == nil && len(name) <= validation.DNS1123LabelMaxLength {
+		for _, name := range c.containerNames(s) {
+			if owners[name] == nil {
 				claim(s, s.key(""), name)
 			}
 		}
 	}
+}
+
+// containerNames returns the names that Docker would generate for the containers of a service.
+func (c *converter) containerNames(s *service) (names []string) {
+	for i := range min(s.GetScale(), maxContainerNames) {
+		name := strings.ToLower(fmt.Sprintf("%s-%s-%d", c.Project.Name, s.Name, i+1))
+		if s.ContainerName == "" && len(name) <= validation.DNS1123LabelMaxLength {
+			names = append(names, name)
+		}
+	}
+	return names
 }

@@ -3,6 +3,7 @@ package compose
 import (
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -26,16 +27,18 @@ func (c *converter) addPolicies() {
 			isolate = isolate || c.Project.Networks[name].Internal || len(used) > 1
 		}
 	}
+	c.partners = map[string][]string{}
 	for _, name := range sortedKeys(used) {
+		c.partners[name] = c.readPartners(name)
 		switch network := c.Project.Networks[name]; {
 		case bool(network.External):
-			c.warn("networks."+name, "services of other projects are reached as SERVICE.PROJECT, and any pod may connect to this network's services")
 		case network.Driver == "macvlan" || network.Driver == "ipvlan":
 			c.refuse("networks."+name+".driver", "publish ports, or use `network_mode: host`", "pods get no address on the LAN (%s)", network.Driver)
 		case !slices.Contains([]string{"", "bridge", "overlay"}, network.Driver):
 			c.warn("networks."+name+".driver", "ignored: all pods are on the cluster's pod network")
 		}
 	}
+	c.joinNetworks(sortedKeys(used), isolate)
 	for _, s := range c.services {
 		if s.NetworkMode == "none" || isolate && !s.pod.Spec.HostNetwork {
 			c.add(s.key("networks"), networkingv1.SchemeGroupVersion, c.policy(s))
@@ -52,8 +55,11 @@ func (c *converter) policy(s *service) *networkingv1.NetworkPolicy {
 		}
 	}
 	internal, external := true, false
+	var partners []string
 	for _, name := range s.networks() {
-		internal, external = internal && c.Project.Networks[name].Internal, external || bool(c.Project.Networks[name].External)
+		internal = internal && c.Project.Networks[name].Internal
+		external = external || bool(c.Project.Networks[name].External) && len(c.partners[name]) == 0
+		partners = append(partners, c.partners[name]...)
 	}
 	spec := networkingv1.NetworkPolicySpec{
 		PodSelector: metav1.LabelSelector{MatchLabels: c.selector(s)}, PolicyTypes: []networkingv1.PolicyType{networkingv1.PolicyTypeIngress},
@@ -71,6 +77,11 @@ func (c *converter) policy(s *service) *networkingv1.NetworkPolicy {
 			peers = append(peers, networkingv1.NetworkPolicyPeer{
 				NamespaceSelector: &metav1.LabelSelector{},
 				PodSelector:       &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{other}},
+			})
+		} else if len(partners) > 0 {
+			listed := metav1.LabelSelectorRequirement{Key: corev1.LabelMetadataName, Operator: metav1.LabelSelectorOpIn, Values: partners}
+			peers = append(peers, networkingv1.NetworkPolicyPeer{
+				NamespaceSelector: &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{listed}},
 			})
 		}
 		spec.Ingress = []networkingv1.NetworkPolicyIngressRule{{From: peers}}

@@ -39,7 +39,10 @@ func TestPortConflicts(t *testing.T) {
 		{name: "SSH", compose: onHost("22"), cluster: cluster, remarks: []string{"the nodes reserve 22/TCP; while the host uses the port"}},
 		{name: "the peers' port", compose: onHost("7443"), cluster: cluster, remarks: []string{"the peers listen on 7443/TCP"}},
 		{name: "no Ingress yet", compose: onHost("80"), cluster: nodes("amd64"), remarks: []string{"no Ingress is served on that port"}},
-		{name: "a guest", compose: "services: {b: {image: a, ports: [{target: 80, published: 80, mode: host}], x-shoal: {host: home}}}", cluster: guest},
+		{
+			name: "a guest", cluster: guest,
+			compose: "services: {b: {image: a, ports: [{target: 80, published: 80, mode: host}], x-shoal: {host: home}}}",
+		},
 		{name: "the node's network", compose: "services: {b: {image: a, network_mode: host, expose: [80]}}", cluster: cluster, remarks: gateway},
 	})
 	project, _, err := example{compose: onHost("80")}.load(t)

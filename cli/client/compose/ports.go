@@ -190,11 +190,14 @@ func (c *converter) addServices(s *service) {
 	if s.job {
 		return
 	}
-	if s.deploy.EndpointMode == "dnsrr" {
-		c.warn(s.key("deploy.endpoint_mode"), "ignored: the name resolves to a virtual IP")
-	}
 	internal := &corev1.Service{ObjectMeta: c.meta(s, s.name), Spec: corev1.ServiceSpec{Selector: c.selector(s), Ports: s.declaredPorts()}}
 	internal.Annotations = map[string]string{annotations.AllPorts: "true"}
+	if s.deploy.EndpointMode == annotations.DNSRoundRobin {
+		internal.Annotations[annotations.EndpointMode] = annotations.DNSRoundRobin
+		if old := c.nodesLackingNames(); old != "" {
+			c.warn(s.key("deploy.endpoint_mode"), "%s; there, the name resolves to a virtual IP", old)
+		}
+	}
 	if len(s.aliases) > 0 {
 		internal.Annotations[annotations.Names] = strings.Join(slices.Sorted(slices.Values(s.aliases)), ",")
 	}

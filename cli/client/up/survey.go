@@ -75,6 +75,9 @@ func (t *target) survey(ctx context.Context, project *compose.Project, more func
 		cluster.Secrets, err = t.secretKeys(ctx, compose.ExternalSecrets(project))
 		return err
 	}, nil)
+	if compose.HasSharedNetwork(project) {
+		optional(func() (err error) { cluster.Services, err = t.composeServices(ctx); return err }, nil)
+	}
 	if publishes(project) || compose.MayHaveRoutes(project) {
 		optional(func() (err error) { cluster.Ingresses, err = t.ingresses(ctx); return err }, func(facts *releaseapi.Cluster) {
 			cluster.Ingresses = facts.Ingresses
@@ -150,6 +153,7 @@ func nodesOf(all []corev1.Node) (nodes []compose.Node) {
 			Unordered:         !slices.Contains(node.Status.DeclaredFeatures, delivery.NodeFeature),
 			DiscardsDisplaced: !slices.Contains(node.Status.DeclaredFeatures, delivery.KeepFeature),
 			IgnoresUlimits:    !slices.Contains(node.Status.DeclaredFeatures, annotations.ProcessFeature),
+			LacksNames:        !slices.Contains(node.Status.DeclaredFeatures, annotations.NamesFeature),
 		}
 		for _, address := range node.Status.Addresses {
 			entry.Addresses = append(entry.Addresses, address.Address)

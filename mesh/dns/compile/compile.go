@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"shoal/internal/rules/annotations"
 	"shoal/mesh/dns/record"
 	"shoal/mesh/services"
 )
@@ -20,11 +21,13 @@ type Index struct {
 	domain   string
 	services *services.Index
 	named    map[string]map[string]bool // by namespace: the Services that have extra names
+	// byNetwork and byNamespace have the same memberships of shared networks.
+	byNetwork, byNamespace members
 }
 
 // NewIndex knows none. The domain is fully qualified, as "cluster.local.".
 func NewIndex(domain string) *Index {
-	return &Index{domain: domain, services: services.NewIndex(), named: map[string]map[string]bool{}}
+	return &Index{domain: domain, services: services.NewIndex(), named: map[string]map[string]bool{}, byNetwork: members{}, byNamespace: members{}}
 }
 
 // Update takes in a batch, and returns the names of each Service that it is about; one that is gone has none.
@@ -38,6 +41,7 @@ func (x *Index) Update(b services.Batch) map[string][]record.Name {
 		changes[key.String()] = names
 	}
 	x.updateExtra(b, touched, changes)
+	x.updateShared(b, touched, changes)
 	return changes
 }
 
@@ -51,12 +55,17 @@ func Names(s services.Service, domain string) []record.Name {
 		if target := dns.Fqdn(strings.ToLower(spec.ExternalName)); dns.IsFqdn(target) && validName(target) {
 			b.add(b.service, &dns.CNAME{Hdr: record.Header(b.service, dns.TypeCNAME), Target: target})
 		}
-	case spec.ClusterIP == corev1.ClusterIPNone:
+	case listsEndpoints(s.Service):
 		b.headless(s)
 	default:
 		b.clusterIP(spec)
 	}
 	return b.out
+}
+
+// listsEndpoints reports whether a Service's name resolves to its endpoints.
+func listsEndpoints(s *corev1.Service) bool {
+	return s.Spec.ClusterIP == corev1.ClusterIPNone || s.Annotations[annotations.EndpointMode] == annotations.DNSRoundRobin
 }
 
 // builder collects records by name, in the order of their appearance.

@@ -1,13 +1,16 @@
 package compile
 
 import (
+	"net/netip"
 	"strings"
 
 	"github.com/miekg/dns"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/networks"
 	"shoal/mesh/dns/record"
 	"shoal/mesh/services"
 )
@@ -15,7 +18,7 @@ import (
 // updateExtra adds to changes the extra names (shoal.io/names) that a batch bears on. touched are the Services whose objects or endpoints changed.
 func (x *Index) updateExtra(b services.Batch, touched []types.NamespacedName, changes map[string][]record.Name) {
 	for _, key := range touched {
-		if s, ok := x.services.Get(key); ok && s.Service.Annotations[annotations.Names] != "" {
+		if s, ok := x.services.Get(key); ok && (s.Service.Annotations[annotations.Names] != "" || networks.IsComposeService(s.Service)) {
 			if x.named[key.Namespace] == nil {
 				x.named[key.Namespace] = map[string]bool{}
 			}
@@ -54,22 +57,56 @@ func (x *Index) extraNames(s services.Service) (names []record.Name) {
 	namespace, own := s.Service.Namespace, Names(s, x.domain)[0].Records
 	extra, _ := annotations.ExtraNames(s.Service.Annotations) // the API and `peer why` report the invalid ones
 	for _, text := range extra {
-		if annotations.TakenBy(text, func(name string) *corev1.Service {
-			other, _ := x.services.Get(types.NamespacedName{Namespace: namespace, Name: name})
-			return other.Service
-		}) != "" {
-			continue
+		names = append(names, x.alias(namespace, text, own)...)
+	}
+	if !networks.IsComposeService(s.Service) {
+		return names
+	}
+	replicas := x.replicas(s)
+	names = append(names, x.alias(namespace, tasksPrefix+s.Service.Name, replicas)...)
+	for _, text := range extra {
+		if text != s.Service.Name && toLabel.Replace(text) == s.Service.Name { // the name in the Compose file
+			names = append(names, x.alias(namespace, tasksPrefix+text, replicas)...)
 		}
-		name := record.Name{Name: strings.ToLower(text + "." + namespace + ".svc." + x.domain)}
-		if !validName(name.Name) {
-			continue
-		}
-		for _, rr := range own {
-			rr = dns.Copy(rr)
-			rr.Header().Name = name.Name
-			name.Records = append(name.Records, rr)
-		}
-		names = append(names, name)
 	}
 	return names
+}
+
+// tasksPrefix begins Docker Swarm's name for all replicas of a service.
+const tasksPrefix = "tasks."
+
+var toLabel = strings.NewReplacer("_", "-", ".", "-")
+
+// replicas includes the pods that are not ready: the members of a cluster must find each other to become ready, and monitoring must see them.
+func (x *Index) replicas(s services.Service) []dns.RR {
+	b := &builder{names: map[string]int{}}
+	b.exists(x.domain)
+	for _, slice := range s.Slices {
+		for i := range slice.Endpoints {
+			e := &slice.Endpoints[i]
+			for _, text := range e.Addresses {
+				if addr, err := netip.ParseAddr(text); err == nil && !ptr.Deref(e.Conditions.Terminating, false) {
+					b.address(x.domain, addr)
+				}
+			}
+		}
+	}
+	return b.out[0].Records
+}
+
+// alias returns a name of a namespace with copies of some records, or nothing if a Service of the namespace has that name.
+func (x *Index) alias(namespace, text string, records []dns.RR) []record.Name {
+	name := record.Name{Name: strings.ToLower(text + "." + namespace + ".svc." + x.domain)}
+	if !validName(name.Name) || annotations.TakenBy(text, func(name string) *corev1.Service {
+		other, _ := x.services.Get(types.NamespacedName{Namespace: namespace, Name: name})
+		return other.Service
+	}) != "" {
+		return nil
+	}
+	for _, rr := range records {
+		rr = dns.Copy(rr)
+		rr.Header().Name = name.Name
+		name.Records = append(name.Records, rr)
+	}
+	return []record.Name{name}
 }

@@ -112,6 +112,10 @@ func (e *Edge) Served() *diagnose.Served {
 		}
 		served.Ingresses[diagnose.Ref{Kind: "Ingress", Namespace: name.Namespace, Name: name.Name}] = complaints
 	}
+	served.OnNodes = map[diagnose.Ref]bool{}
+	for name := range outcomes.Gateways {
+		served.OnNodes[diagnose.Ref{Kind: "Gateway", Namespace: name.Namespace, Name: name.Name}] = !outcomes.Cluster.Pooled
+	}
 	for name := range outcomes.Certificates {
 		served.Certificates[diagnose.Ref{Kind: "Secret", Namespace: name.Namespace, Name: name.Name}] = true
 	}

@@ -1,0 +1,111 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/cookiejar"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"shoal/internal/testkit/polling"
+)
+
+const namesHeader = `
+x-app: &app {image: "` + testImage + `", pull_policy: never, command: serve 8080, stop_grace_period: 1s}
+networks: {default: {external: true, name: backend}}
+services:
+`
+
+// TestComposeNames covers what projects of different users share: the names on a network, and the gateway's ports.
+func TestComposeNames(t *testing.T) {
+	t.Parallel()
+	c := openCluster(t, 1)
+	// tenant returns a project, and the environment of a user who may edit only its namespace.
+	tenant := func(name, services string) (*project, string) {
+		p := newProject(t, c, name, map[string]string{"compose.yaml": namesHeader + services})
+		kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
+		c.kubectl(t, "create", "namespace", name)
+		c.kubectl(t, "create", "rolebinding", name, "-n", name, "--clusterrole=edit", "--user="+name)
+		c.says(t, "kubeconfig", "--user", name, "-o", kubeconfig)
+		polling.Until(t, often, soon, "the role applies", func(ctx context.Context) error {
+			_, err := c.try(ctx, "", tools.kubectl, "get", "secrets", "-n", name, "--as="+name)
+			return err
+		})
+		return p, "KUBECONFIG=" + kubeconfig
+	}
+	rival, asRival := tenant("rival", `  fake: {<<: *app, container_name: "${NAME:-fake}"}`)
+	shop, asShop := tenant("shop", `
+  client: {<<: *app, extra_hosts: ["host.docker.internal:host-gateway"]}
+  web:
+    <<: *app
+    deploy: {replicas: 2, endpoint_mode: dnsrr}
+    x-shoal: {url: "http://shop.example.test", port: "${PORT:-8080}", sticky: "${STICKY:-yes}", basic_auth: {user: anna, password: "a b:c"}}`)
+	infra, asInfra := tenant("infra", `  store: {<<: *app, container_name: shared-db, ports: ["8087:8080"]}`)
+	rival.peer(t, 0, "up --yes --no-wait", asRival)
+	shop.peer(t, 0, "up --yes", asShop)
+	infra.peer(t, 0, "up --yes", asInfra)
+
+	t.Run("an older project cannot take a name", func(t *testing.T) {
+		rival.peer(t, 0, "up --yes", asRival, "NAME=shared-db")
+		wants(t, shop.shell(t, "client", "for i in 1 2 3 4 5 6; do e2e get http://shared-db:8080/; done | sort | uniq -c"), "6 store")
+		wants(t, shop.peer(t, 0, "why -n shop service/network-default", asShop), "shared-db (infra)", "fake (rival)")
+	})
+	t.Run("a name that two projects have is ambiguous for a third", func(t *testing.T) {
+		late := newProject(t, c, "late", map[string]string{"compose.yaml": namesHeader + "  a: *app"})
+		wants(t, late.peer(t, 0, "up --dry-run"), "several projects have them: shared-db (infra, rival)")
+	})
+	t.Run("replicas and the node", func(t *testing.T) {
+		const count = `for name in tasks.web web; do nslookup -type=a $name. 127.0.0.11 | grep -c ^Name:; done; `
+		wants(t, shop.shell(t, "client", count+"e2e get http://host.docker.internal:8087/"), "2\n2\nstore")
+	})
+	t.Run("a password and sticky sessions", func(t *testing.T) { namesSticky(t, c) })
+	t.Run("a host port displaces the gateway", func(t *testing.T) {
+		p := newProject(t, c, "proxy", map[string]string{
+			"compose.yaml": namesHeader + "  edge: {<<: *app, ports: [{target: 8080, published: 80, mode: host}]}",
+		})
+		wants(t, p.peer(t, 1, "up --yes"), "ingress controller serves 80/TCP", "--allow taken-port")
+		p.peer(t, 0, "up --yes --allow taken-port")
+		p.peer(t, 0, "up --yes")
+		polling.Until(t, often, soon, "the alerts name the pod", func(ctx context.Context) error {
+			out, _ := c.Peers[0].Command(ctx, "alerts", "list") // the output tells
+			if !strings.Contains(out, "Ingress shop/web is not served on port 80") || !strings.Contains(out, "Pod proxy/edge-") {
+				return fmt.Errorf("the alerts are: %s", out)
+			}
+			return nil
+		})
+		wants(t, shop.peer(t, 1, "why -n shop ingress/web", asShop), "A pod of another namespace has port 80")
+	})
+}
+
+func namesSticky(t *testing.T, c *cluster) {
+	jar, err := cookiejar.New(nil)
+	must(t, err)
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return c.Outside.Dial(ctx, network, net.JoinHostPort(c.Peers[0].Address, "80"))
+	}
+	client := &http.Client{Jar: jar, Timeout: requestTimeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	get := func(password string) (int, string) {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://shop.example.test/", nil)
+		must(t, err)
+		request.SetBasicAuth("anna", password)
+		response, err := client.Do(request)
+		must(t, err)
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		must(t, err)
+		return response.StatusCode, string(body)
+	}
+	if status, _ := get("a b"); status != http.StatusUnauthorized {
+		t.Errorf("a wrong password gets %d", status)
+	}
+	_, first := get("a b:c")
+	for range 12 {
+		if status, body := get("a b:c"); status != http.StatusOK || body != first {
+			t.Errorf("%d %q follows %q", status, body, first)
+		}
+	}
+}
