@@ -60,7 +60,8 @@ func (c *converter) joinNetworks(used []string, isolated bool) {
 		}
 		m.Own = slices.DeleteFunc(m.Own, func(own string) bool { return m.Offers[own] != "" })
 		text, _ := json.Marshal(m) // only strings
-		service := &corev1.Service{ObjectMeta: c.meta(nil, Name("network-"+name)), Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone}}
+		service := &corev1.Service{ObjectMeta: c.meta(nil, Name("network-"+name))}
+		service.Spec = corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, ClusterIPs: []string{corev1.ClusterIPNone}}
 		service.Annotations = map[string]string{networks.Annotation: string(text)}
 		c.add(key, corev1.SchemeGroupVersion, service)
 		if !shared {

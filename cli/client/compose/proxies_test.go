@@ -88,7 +88,7 @@ func TestConvertAccessLogAndCompression(t *testing.T) {
 		{name: "by default", compose: service("url: http://a.example"), want: neither},
 		{name: "x-shoal", compose: service("url: http://a.example, access_log: true, compress: true"), want: both},
 		{name: "no URL", compose: service("access_log: true, compress: true"), refusals: []string{"access_log", "compress"}},
-		{name: "no boolean", compose: service("url: http://a.example, compress: gzip"), refusals: []string{"compress of type bool"}},
+		{name: "no boolean", compose: service("url: http://a.example, compress: gzip"), refusals: []string{"write true or false"}},
 		{name: "Traefik", compose: compressed, want: both},
 		{name: "overridden", compose: edit(compressed, "expose:", "x-shoal: {compress: false}, expose:"), want: logs},
 		{name: "turned off", compose: proxied("--accesslog=false", hostRule), want: neither},
