@@ -77,7 +77,7 @@ func TestComposeNames(t *testing.T) {
 			}
 			return nil
 		})
-		wants(t, shop.peer(t, 1, "why -n shop ingress/web", asShop), "A pod of another namespace has port 80")
+		wants(t, shop.peer(t, 0, "why -n shop ingress/web", asShop), "A pod of another namespace has port 80")
 	})
 }
 
