@@ -126,7 +126,7 @@ func (b *base) tags() membership.Tags {
 	return membership.Tags{
 		Zone: b.Config.Zone, Version: b.Config.Version, WireGuardPort: wireGuardPort, WireGuardKey: b.Self.WireGuard.Public().String(),
 		Witness: b.Config.Witness, Announces: !b.Config.Witness && !b.Config.BehindNAT &&
-			!b.Config.Machine.Simulated(), MTU: uint16(b.AnnouncedMTU()), Hashes: true, PodGroups: true, Releases: true,
+			!b.Config.Machine.Simulated(), MTU: uint16(b.AnnouncedMTU()), Hashes: true, PodGroups: true, Releases: true, Previews: true,
 		Registry: !b.Config.Witness && !b.Config.Machine.Simulated(),
 		Distance: membership.Nearby,
 		Bare:     consensus.IsBare(b.Config.Machine.StoreFS, b.Config.Dir().Store()),

@@ -15,6 +15,7 @@ func (s *server) serveReleases() (err error) {
 	config := release.Config{
 		API: s.api, History: s.history, Now: s.clock.Now, Log: s.log, BackupsOff: s.backupsOff, VolumeDisk: s.nodes.VolumeDisk,
 		OlderPeers: func() []string { return bootstrap.WithoutReleases(s.members.Members()) }, Settings: s.releaseSettings,
+		Records: s.records, WithoutPreviews: func() []string { return bootstrap.WithoutPreviews(s.members.Members()) },
 	}
 	if s.volumes != nil {
 		config.Volume = s.volumes.Get

@@ -162,7 +162,10 @@ const kubeletPort = "/kubelet-port"
 // serve mounts the handlers as package peer does, and returns their URL.
 func serve(t *testing.T) string {
 	server, log := cluster.Server, slog.Default()
-	releases := must(release.New(release.Config{API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log}))(t)
+	releases := must(release.New(release.Config{
+		API: server, History: past, OlderPeers: func() []string { return nil }, Now: time.Now, Log: log,
+		Records: records.New(cluster.Host, time.Now), WithoutPreviews: func() []string { return nil },
+	}))(t)
 	ui := console.New(t.Context(), console.Config{
 		Name: "here", Host: cluster.Host, Records: records.New(cluster.Host, time.Now), Past: past, Rights: server, Access: server.Access(),
 		Cluster: hosts{}, Nodes: hosts{}, Releases: releases, Manual: os.DirFS("../../docs"), Unseal: server.Unseal, Log: log,

@@ -79,6 +79,10 @@ var rows = []row{
 	{"release Releases get", "GET " + releasesPath + "releases/app", "", "403 404 404 403 403 401 404"},
 	{"release Releases create", "POST " + releasesPath + "releases/app?dryRun=All", `{"manifests": [{"object": ` + configMap + `}]}`, writers},
 	{"release Undos create", "POST " + releasesPath + "undos?dryRun=All", "{}", "403 403 422 403 403 401 200"},
+	{"release Previews list", "GET " + releasesPath + "previews", "", readers},
+	{"release Previews get", "GET " + releasesPath + "previews/none", "", "403 404 404 403 403 401 404"},
+	{"release Previews create", "POST " + releasesPath + "previews?dryRun=All", `{"name": "pr-1"}`, admins},
+	{"release Previews delete", "DELETE " + releasesPath + "previews/none", "", "403 403 403 403 403 401 404"},
 
 	{"logs Path", "POST /apis/logs.shoal.io/v1/namespaces/shop/queries", "{}", readers},
 	{"logs Path", "POST /apis/logs.shoal.io/v1/namespaces/shop/queries", `{"targets": [{"name": "db"}]}`, readers},

@@ -32,6 +32,7 @@ import (
 	"shoal/peer/ops/release"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/state/history"
+	"shoal/peer/state/records"
 )
 
 // The tests run the real API server, store, history and client. No leader or node runs, so a test writes the status of its workloads.
@@ -42,6 +43,8 @@ var (
 
 	keepDeleted atomic.Int64
 	olderPeers  atomic.Pointer[[]string]
+	// withoutPreviews are the peers of version 0.5.
+	withoutPreviews atomic.Pointer[[]string]
 	// beforeCommit, if set, runs when a transaction has collected its writes.
 	beforeCommit atomic.Pointer[func() error]
 	// skew is added to the service's clock.
@@ -79,9 +82,11 @@ func TestMain(m *testing.M) {
 		past.Archive.Keep()
 		keepDeleted.Store(int64(time.Hour))
 		olderPeers.Store(new([]string))
+		withoutPreviews.Store(new([]string))
 		var err error
 		service, err = release.New(release.Config{
 			API: hookedAPI{c.Server}, History: past, OlderPeers: func() []string { return *olderPeers.Load() }, Log: slog.Default(),
+			Records: records.New(c.Host, time.Now), WithoutPreviews: func() []string { return *withoutPreviews.Load() },
 			Volume: fullVolume, VolumeDisk: volumeDisk,
 			Now: func() time.Time { return time.Now().Add(time.Duration(skew.Load())) },
 		})

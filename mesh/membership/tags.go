@@ -18,6 +18,7 @@ type Tags struct {
 	Hashes        bool   // it can check a join token of which only a hash is stored
 	PodGroups     bool   // it places the pods of a group together
 	Releases      bool   // it serves and guards releases, and knows the annotations that `peer up` writes
+	Previews      bool   // it confines and expires previews
 	Registry      bool   // it stores blobs of the cluster's registry, and can pull from it
 	Bare          bool   // it has had no replica of a shard since it started
 	API           APIClaim
@@ -46,6 +47,7 @@ const (
 	tagBoth, tagHashes                = "both", "hashes"
 	tagPodGroups, tagBare             = "podgroups", "bare"
 	tagReleases                       = "releases"
+	tagPreviews                       = "previews"
 	tagRegistry                       = "registry"
 	tagAPI, tagAPIReady, tagAPIHolds  = "api", "apiready", "apiholds"
 	tagLocal, tagDirect, tagTunnels   = "local", "direct", "tunnels"
@@ -72,7 +74,7 @@ func (t Tags) encode(name string) map[string]string {
 	}
 	for key, is := range map[string]bool{
 		tagWitness: t.Witness, tagAnnounces: t.Announces, tagBoth: t.Both, tagHashes: t.Hashes, tagPodGroups: t.PodGroups, tagBare: t.Bare,
-		tagAPIReady: t.API.Ready, tagAPIHolds: t.API.Holds, tagReleases: t.Releases, tagRegistry: t.Registry,
+		tagAPIReady: t.API.Ready, tagAPIHolds: t.API.Holds, tagReleases: t.Releases, tagRegistry: t.Registry, tagPreviews: t.Previews,
 	} {
 		if is {
 			tags[key] = "true"
@@ -98,6 +100,7 @@ func decodeTags(tags map[string]string) Tags {
 		Witness: tags[tagWitness] == "true", Announces: tags[tagAnnounces] == "true", Both: tags[tagBoth] == "true",
 		Hashes: tags[tagHashes] == "true", PodGroups: tags[tagPodGroups] == "true", Bare: tags[tagBare] == "true",
 		Releases: tags[tagReleases] == "true",
+		Previews: tags[tagPreviews] == "true",
 		Registry: tags[tagRegistry] == "true",
 		API:      APIClaim{Address: tags[tagAPI], Ready: tags[tagAPIReady] == "true", Holds: tags[tagAPIHolds] == "true"},
 	}

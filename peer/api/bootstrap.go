@@ -47,7 +47,7 @@ func (s *Server) createRoles(ctx context.Context) error {
 	everywhere := pointers(append(append(bootstrappolicy.ClusterRoles(), bootstrappolicy.ControllerRoles()...), metricsReader()))
 	everywhere = append(everywhere, pointers(append(bootstrappolicy.ClusterRoleBindings(), bootstrappolicy.ControllerRoleBindings()...))...)
 	everywhere = append(everywhere, pointers(imageapi.Roles())...)
-	if err := s.createMissing(ctx, slices.Concat(everywhere, answersReader(), releaseRoles(), logRoles())); err != nil {
+	if err := s.createMissing(ctx, slices.Concat(everywhere, answersReader(), releaseRoles(), previewRoles(), logRoles())); err != nil {
 		return fmt.Errorf("default cluster roles: %w", err)
 	}
 	bindings := bootstrappolicy.NamespaceRoleBindings()

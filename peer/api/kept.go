@@ -29,6 +29,11 @@ func (s *Server) Unseal(ctx context.Context, key string, sealed []byte) ([]byte,
 	return data, err
 }
 
+// DropKeptSecrets deletes the kept versions of a namespace's Secrets.
+func (s *Server) DropKeptSecrets(ctx context.Context, namespace string) error {
+	return kept.DropNamespace(ctx, s.config.Host, namespace)
+}
+
 // dropKeptSecrets deletes the kept versions that are not encrypted with the current key.
 func (s *Server) dropKeptSecrets(ctx context.Context) error {
 	return kept.Drop(ctx, s.config.Host, func(secret kept.Secret) bool {

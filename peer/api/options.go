@@ -18,6 +18,7 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 	"k8s.io/kubernetes/plugin/pkg/admission/defaulttolerationseconds"
 	"k8s.io/kubernetes/plugin/pkg/admission/noderestriction"
+	"k8s.io/kubernetes/plugin/pkg/admission/priority"
 
 	"shoal/peer/api/access"
 	"shoal/peer/api/guestauth"
@@ -91,7 +92,9 @@ func admissionPlugins(o *kubeoptions.AdmissionOptions, config *Config, guests *g
 		externalAddressesName, podGroupsName, readyNodesName, nodeIdentityName, guestauth.PluginName, annotationWarningsName, rootExecName,
 		networkSeniorityName)
 	o.GenericAdmission.Plugins.Register(replicaTolerationsName, func(io.Reader) (admission.Interface, error) { return newReplicaTolerations(), nil })
+	o.GenericAdmission.Plugins.Register(previewRulesName, func(io.Reader) (admission.Interface, error) { return newPreviewRules(), nil })
 	order := o.GenericAdmission.RecommendedPluginOrder
+	order = slices.Insert(order, slices.Index(order, priority.PluginName), previewRulesName)
 	o.GenericAdmission.RecommendedPluginOrder = slices.Insert(order, slices.Index(order, defaulttolerationseconds.PluginName), replicaTolerationsName)
 	return nil
 }

@@ -5,9 +5,11 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/preview"
 	"shoal/peer/health/alerts"
 )
 
@@ -156,7 +158,20 @@ func (p *Snapshot) Candidates() []alerts.Condition {
 		}
 		list = append(list, c)
 	}
-	return alerts.Silenced(alerts.Rank(list), p.Silences)
+	return alerts.Silenced(alerts.Rank(list), slices.Concat(p.Silences, p.previewSilences()))
+}
+
+// previewSilences keep a broken branch from notifying anybody. They end with the preview, so one that cannot be deleted does notify.
+func (p *Snapshot) previewSilences() (silences []alerts.Silence) {
+	for _, namespace := range all[*corev1.Namespace](p.content) {
+		if namespace.Labels[preview.ParentLabel] == "" {
+			continue
+		}
+		if expires, err := time.Parse(time.RFC3339, namespace.Annotations[preview.ExpiresAnnotation]); err == nil && expires.After(p.At) {
+			silences = append(silences, alerts.Silence{Namespace: namespace.Name, Until: expires})
+		}
+	}
+	return silences
 }
 
 // reported are the peers' conditions. A node knows only the exit code of a crash loop, so the diagnosis of the pod replaces its text.

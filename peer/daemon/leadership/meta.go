@@ -127,6 +127,7 @@ func (m *Meta) runDuties(ctx context.Context) {
 		if m.API.WaitReady(ctx) != nil {
 			return
 		}
+		beside.Go(func() { m.Releases.ExpirePreviews(ctx) })
 		if err := m.Releases.Run(ctx, recorders("releases")); err != nil {
 			m.Log.Error("the release controller did not start", "error", err)
 		}

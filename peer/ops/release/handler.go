@@ -76,6 +76,9 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 		return nil, err
 	}
 	session.interruptsJobs = r.URL.Query().Get(releaseapi.InterruptParameter) == "true"
+	if info.Resource == releaseapi.Previews {
+		return session.servePreviews(w, r, info)
+	}
 	switch named := info.Name != ""; {
 	case info.Resource == releaseapi.Releases && info.Verb == "list":
 		if name := r.URL.Query().Get("changes"); name != "" {
@@ -110,7 +113,7 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 	return nil, apierrors.NewMethodNotSupported(schema.GroupResource{Group: releaseapi.Group, Resource: info.Resource}, info.Verb)
 }
 
-func post[T any](s *Service, w http.ResponseWriter, r *http.Request, run func(context.Context, T, bool) (*releaseapi.Result, error)) (any, error) {
+func post[T, R any](s *Service, w http.ResponseWriter, r *http.Request, run func(context.Context, T, bool) (R, error)) (any, error) {
 	dryRun := r.URL.Query()["dryRun"]
 	if len(dryRun) > 1 || len(dryRun) == 1 && dryRun[0] != metav1.DryRunAll {
 		return nil, apierrors.NewBadRequest("the only value of dryRun is All")

@@ -2,7 +2,7 @@
 //
 // Every object is read and written by an ordinary API request on behalf of the user, so authorization, admission and audit apply to each. The
 // writes of one revision and its record share one transaction. The server's own permissions are used only for records, discovery, status
-// and the facts that a conversion needs.
+// and the facts that a conversion needs, and to create and delete previews.
 // docs/design/releases.md has the design.
 package release
 
@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
@@ -22,6 +23,7 @@ import (
 	"shoal/internal/rules/guest"
 	"shoal/peer/api/loopback"
 	"shoal/peer/state/history"
+	"shoal/peer/state/records"
 	"shoal/placement/replvol"
 )
 
@@ -38,6 +40,8 @@ type API interface {
 	Aggregated(schema.GroupVersion) bool
 	// KeptSecret returns the last replaced version of a Secret, with a nil value if none is kept.
 	KeptSecret(ctx context.Context, key string) (store.KV, error)
+	// DropKeptSecrets deletes the kept versions of a namespace's Secrets.
+	DropKeptSecrets(ctx context.Context, namespace string) error
 }
 
 // History is the history of the API's objects.
@@ -52,6 +56,9 @@ type History interface {
 type Config struct {
 	API     API
 	History History
+	// Records has the previews and the settings. WithoutPreviews names the members whose version knows no previews.
+	Records         *records.Records
+	WithoutPreviews func() []string
 	// OlderPeers names the members whose version knows no releases.
 	OlderPeers func() []string
 	// BackupsOff reports that the cluster makes no backups. It may be nil.
@@ -77,11 +84,17 @@ type Settings struct {
 type Service struct {
 	Config
 	// own has all permissions and joins transactions.
-	own kubernetes.Interface
+	own    kubernetes.Interface
+	custom dynamic.Interface
 }
 
 // New returns the service. It starts nothing.
 func New(config Config) (*Service, error) {
-	own, err := kubernetes.NewForConfig(config.API.OnBehalfOf(loopback.Privileged()))
-	return &Service{Config: config, own: own}, err
+	privileged := config.API.OnBehalfOf(loopback.Privileged())
+	own, err := kubernetes.NewForConfig(privileged)
+	if err != nil {
+		return nil, err
+	}
+	custom, err := dynamic.NewForConfig(privileged)
+	return &Service{Config: config, own: own, custom: custom}, err
 }

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"shoal/consensus/store"
+	"shoal/internal/rules/preview"
 	"shoal/peer/diagnose"
 	"shoal/peer/ops/release/manifest"
 	"shoal/peer/ops/release/record"
@@ -70,6 +71,8 @@ func (s *session) restoreNamespace(ctx context.Context, request releaseapi.UndoR
 		return nil, ctx.Err()
 	case !found:
 		return nil, refuse("the history has no deletion of namespace %s: see the setting history-retention, or restore a backup", s.namespace)
+	case diagnose.Metadata(diagnose.Ref{}, d.namespace).GetLabels()[preview.ParentLabel] != "":
+		return nil, refuse("namespace %s was a preview, and would return without its expiry and isolation: run `peer up --preview NAME`", s.namespace)
 	case !dryRun && request.Base != d.ended.String():
 		return nil, fmt.Errorf("namespace %s was deleted again since the plan; %w", s.namespace, errOutdated)
 	}

@@ -62,8 +62,17 @@ const dropBatch = 500
 
 // Drop deletes the kept versions for which unwanted reports true.
 func Drop(ctx context.Context, host *consensus.Host, unwanted func(Secret) bool) error {
+	return drop(ctx, host, prefix, unwanted)
+}
+
+// DropNamespace deletes the kept versions of a namespace.
+func DropNamespace(ctx context.Context, host *consensus.Host, namespace string) error {
+	return drop(ctx, host, prefix+namespace+"/", func(Secret) bool { return true })
+}
+
+func drop(ctx context.Context, host *consensus.Host, keys string, unwanted func(Secret) bool) error {
 	for _, shard := range feed.DataShards(host) {
-		list, err := host.List(ctx, shard, consensus.ListOptions{Prefix: prefix}, consensus.Linearizable)
+		list, err := host.List(ctx, shard, consensus.ListOptions{Prefix: keys}, consensus.Linearizable)
 		if err != nil {
 			return fmt.Errorf("list kept Secrets in shard %d: %w", shard, err)
 		}

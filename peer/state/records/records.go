@@ -26,6 +26,7 @@
 //	/shoal/endpoint                apiendpoint.Endpoint, as JSON: API address and names  network.go
 //	/shoal/dns                     record.Settings, as JSON: the DNS settings            network.go
 //	/shoal/gateway/hosts/<host>    by namespace, as JSON: when it claimed the hostname   gateway.go
+//	/shoal/previews/<namespace>    a list of [Preview], as JSON: a project's previews    previews.go
 //	/shoal/alerts                  alerts.Told, as JSON                                  console.go
 //	/shoal/alert-starts            alerts.Starts, as JSON; expires                       console.go
 //	/shoal/links/<hash>            pki.Session, for a link to the web UI; expires     console.go

@@ -20,6 +20,7 @@ import (
 
 	"shoal/internal/moment"
 	"shoal/internal/rules/deadlines"
+	"shoal/internal/rules/preview"
 	"shoal/internal/units"
 	"shoal/peer/backup/backupplan"
 )
@@ -243,6 +244,12 @@ var cidrList = syntax[[]string]{format: joinList, parse: func(name, text string)
 var secretName = expect("a Secret as NAMESPACE/NAME, or off", verbatim, func(text string) (string, bool) {
 	namespace, name, _ := strings.Cut(text, "/")
 	return text, len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Subdomain(name)) == 0
+}).orOff().nonEmpty()
+
+var previewDomain = expect("a domain such as preview.example.net, or off", verbatim, func(text string) (string, bool) {
+	domain := strings.ToLower(strings.TrimSuffix(strings.TrimPrefix(text, "*."), "."))
+	_, notAddress := netip.ParseAddr(domain)
+	return domain, len(validation.IsDNS1123Subdomain(domain)) == 0 && len(domain) <= preview.MaxDomain && notAddress != nil
 }).orOff().nonEmpty()
 
 var namespaceList = expect("comma-separated namespaces, *, or off", joinList, func(text string) ([]string, bool) {

@@ -94,6 +94,9 @@ var (
 	ExternalNames = stored(Setting{Name: "external-name-backends",
 		Help: "Namespaces, or *, whose Ingresses may use ExternalName Services, which can reach any other namespace."},
 		namespaceList, field(Gateway, func(r *GatewayConfig) *[]string { return &r.ExternalNames }))
+	PreviewDomain = stored(Setting{Name: "preview-domain",
+		Help: "Domain with a wildcard DNS record, below which previews get their hostnames. Off: previews have no URLs."},
+		previewDomain, ownRecord("/shoal/preview-domain", "domain", ""))
 	UIHost = custom(Setting{Name: "ui-host",
 		Help: "Hostname at which every node serves the web UI and the API over HTTPS. Off: use peer ui."})
 	HistoryRetention = stored(Setting{Name: "history-retention", Alias: "past-age",

@@ -27,7 +27,7 @@ func deletesWithClaim(pv *corev1.PersistentVolume) bool {
 	return pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != ""
 }
 
-// Discarded is the claim UID of a volume that no claim ever had, such as the target of an aborted migration. Such a volume is not kept.
+// Discarded is the claim UID of a volume that is not kept: the target of an aborted migration, or the volume of a deleted preview.
 const Discarded = "discarded"
 
 // Kept reports whether a released volume still waits for `peer undo`. keep is the setting keep-deleted, and nodes are those that store the volume.
