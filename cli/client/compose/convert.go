@@ -115,9 +115,10 @@ func Convert(in Input) *Result {
 	}
 	c.Namespace = cmp.Or(in.Namespace, c.release)
 	c.checkKeys()
+	c.adaptToPreview()
 	c.readProjectExtension()
-	for _, name := range in.Project.ServiceNames() {
-		c.addService(in.Project.Services[name])
+	for _, name := range c.Project.ServiceNames() {
+		c.addService(c.Project.Services[name])
 	}
 	if len(c.services) == 0 {
 		c.refuse("services", "enable a profile with --profile; `peer down` removes a project", "no service is enabled")
@@ -125,6 +126,7 @@ func Convert(in Input) *Result {
 	c.assignAliases()
 	c.findRoots()
 	c.planProxyRoutes()
+	c.assignPreviewHosts()
 	for _, s := range c.services {
 		c.convertProcess(s)
 		c.convertRestart(s)
@@ -140,6 +142,7 @@ func Convert(in Input) *Result {
 		c.addProxyRoutes(s)
 		c.addServices(s)
 	}
+	c.confineToPreview()
 	c.chooseClasses()
 	c.findLosses()
 	c.annotateClaims()

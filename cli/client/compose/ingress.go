@@ -65,6 +65,8 @@ func (c *converter) addIngress(s *service) {
 
 const nginxPrefix = "nginx.ingress.kubernetes.io/"
 
+const certificateNote = "the certificate comes from the Secret"
+
 // addRoute adds an Ingress.
 func (c *converter) addRoute(s *service, key string, r route) {
 	if target := (corev1.ContainerPort{ContainerPort: r.port, Protocol: corev1.ProtocolTCP}); !slices.Contains(s.open, target) {
@@ -108,7 +110,7 @@ func (c *converter) addRoute(s *service, key string, r route) {
 			scheme = "https"
 			secret := Name(host) + "-tls"
 			ingress.Spec.TLS = append(ingress.Spec.TLS, networkingv1.IngressTLS{Hosts: []string{host}, SecretName: secret})
-			c.note(key, "the certificate comes from the Secret %s, which the cluster orders if acme-email is set; otherwise create it after "+
+			c.note(key, certificateNote+" %s, which the cluster orders if acme-email is set; otherwise create it after "+
 				"the release: `peer create secret tls %[1]s -n %s --cert FILE --key FILE`", secret, c.Namespace)
 		}
 		address := fmt.Sprintf("%s://%s%s", scheme, cmp.Or(host, "*"), r.path)

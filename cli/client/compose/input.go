@@ -54,6 +54,8 @@ type Project struct {
 	Proxies []string
 	// Certificates lists the files in the local directories that are mounted at CertificateDir, by absolute path. It has no empty directory.
 	Certificates map[string][]string
+	// Preview is nil unless the project is deployed as one.
+	Preview *Preview
 }
 
 // PathKind is what a local path leads to.
@@ -251,6 +253,8 @@ type Result struct {
 	Moves []Move
 	// Missed are the moves that come too late: a release has had the claim.
 	Missed []Move
+	// PreviewURLs are the URLs of a preview's services, by the names of their variables.
+	PreviewURLs map[string]string
 	// LocalTargets are the mount points that show paths of this machine, by the names of their services' objects.
 	LocalTargets map[string][]string
 }

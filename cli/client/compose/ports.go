@@ -43,6 +43,8 @@ func (c *converter) convertPorts(s *service) {
 		c.warn(key, "ignored with network_mode %s", s.NetworkMode)
 	case s.job:
 		c.warn(key, "ignored: a one-shot service publishes no ports")
+	case c.Project.Preview != nil:
+		c.note(key, "not published in a preview; use `peer port-forward -n %s service/%s %d`", c.Project.Preview.Namespace, s.name, s.Ports[0].Target)
 	case len(s.Ports) > maxPublishedPorts:
 		c.refuse(key, "publish fewer ports, or use `network_mode: host`", "%d ports are more than %d", len(s.Ports), maxPublishedPorts)
 	default:
