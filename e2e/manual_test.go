@@ -27,7 +27,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer reboot`, "there are no such hosts; TestHostTurnover types it"},
 	{`^peer image prune node-1 --all`, "there is no such node, and it asks for consent; TestSmallDisk types it"},
 	{`^peer fix-firewall`, "it asks for consent; TestRentedHosts and TestLifecycle run it"},
-	{`^peer (up|down|compose|ps|stop|start|restart)\b`, "there is no project; TestCompose types them"},
+	{`^peer (up|down|compose|env|ps|stop|start|restart)\b`, "there is no project; TestCompose and TestLifecycle type them"},
 	{`shop-ci|^peer create namespace shop$`, "TestCompose types them, with the pipelines"},
 	{`^peer undo( namespace/shop)?$`, "there is no such project; TestFromLaptopToApp types them"},
 	{`^peer upgrade`, "the program is the one that runs"},

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup"
 	"shoal/cli/client/stdio"
@@ -146,14 +147,20 @@ type restoreVolumeCommand struct {
 	At    string `help:"Use the last backup at or before this time, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
 	Class string `help:"Storage class of a claim that is created. Default: the one that was backed up." placeholder:"NAME"`
 
+	Stage             load.Stage    `placeholder:"NAME" help:"With a path: a stage of the project."`
 	AllowInconsistent bool          `help:"Use the newest copy of a volume, even if its pause or another volume of its pod has failed."`
 	Wait              time.Duration `help:"With --all or --node: wait this long for all workloads to be ready." placeholder:"DURATION"`
 	stdio.Consent
 }
 
+// Destroys makes an empty flag an error.
+func (c *restoreVolumeCommand) Destroys() bool { return !c.All && !c.DryRun }
+
 // Run restores with --yes. On a terminal it checks first, and then asks.
 func (c *restoreVolumeCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
 	switch many := c.All || c.Node != ""; {
+	case c.Stage != "" && (many || !isPath(c.Claim)):
+		return errStageOfClaim
 	case many && c.Location != "":
 		return errors.New("--all and --node take only the location: peer backup restore-volume --all LOCATION")
 	case many:
@@ -162,7 +169,7 @@ func (c *restoreVolumeCommand) Run(ctx context.Context, program *Program, source
 	case c.Claim == "":
 		return errors.New("the claim is missing: peer backup restore-volume NAMESPACE/CLAIM. `peer backup list-volumes` lists the claims")
 	case isPath(c.Claim):
-		stored, err := (&up.Project{Flags: c.Flags}).FindDirectory(ctx, source, c.Claim)
+		stored, err := (&up.Project{Stage: c.Stage, Flags: c.Flags}).FindDirectory(ctx, source, c.Claim)
 		if err != nil {
 			return fmt.Errorf("find the claim of the path %s: %w", c.Claim, err)
 		}

@@ -19,6 +19,7 @@ type Commands struct {
 	Reboot   setup.RebootCommand `cmd:"" help:"Reboot hosts over SSH, one at a time, and keep their services running where possible."`
 	Up       up.Command          `cmd:"" help:"Deploy a Compose project or manifests as one release, which rolls back if it fails."`
 	Down     up.DownCommand      `cmd:"" help:"Remove what peer up deployed, and keep the volumes."`
+	Env      up.EnvCommands      `cmd:"" help:"Store the variables of a Compose project in the cluster."`
 	Compose  composecmd.Commands `cmd:"" help:"Docker Compose's commands, with Docker's behaviour: logs, exec, run, cp and more."`
 	Ps       composecmd.Ps       `cmd:"" help:"List the containers of a Compose project. Short for 'peer compose ps'."`
 	Restart  composecmd.Restart  `cmd:"" help:"Restart Compose services. Short for 'peer compose restart'."`

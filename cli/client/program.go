@@ -14,6 +14,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/cli/client/up"
 	"shoal/internal/moment"
 	"shoal/peer/state/setting"
 )
@@ -65,6 +66,9 @@ func (p *Program) Run(ctx context.Context, args []string, std stdio.Streams) err
 	if err := nameMeaningless(command, std.Err); err != nil {
 		return err
 	}
+	if err := checkEmptyFlags(command, std.Err); err != nil {
+		return err
+	}
 	// kubectl's verbs handle interrupts themselves, or rely on the default.
 	if selected := command.Selected(); selected != nil && !selected.Passthrough {
 		var stop func()
@@ -74,8 +78,12 @@ func (p *Program) Run(ctx context.Context, args []string, std stdio.Streams) err
 	command.BindTo(ctx, (*context.Context)(nil))
 	command.BindTo(root, (*Root)(nil))
 	source := root.Source(command)
-	var warned sync.Once
-	source.Warn = func(warning string) { warned.Do(func() { fmt.Fprintln(std.Err, "Warning: "+warning) }) }
+	var warned sync.Map // a command may connect several times
+	source.Warn = func(warning string) {
+		if _, repeated := warned.LoadOrStore(warning, true); !repeated {
+			fmt.Fprintln(std.Err, "Warning: "+warning)
+		}
+	}
 	return command.Run(append([]any{p, root, source, std}, p.Bindings...)...)
 }
 
@@ -84,7 +92,7 @@ func (p *Program) Parser(root Root, std stdio.Streams, exit func(int)) (*kong.Ko
 	options := []kong.Option{
 		kong.Name("peer"),
 		kong.Description(p.Description),
-		expandVars(kong.Vars{"settings": strings.Join(setting.Names(), ", "), "moments": moment.Forms}.CloneWith(p.Vars)),
+		expandVars(kong.Vars{"settings": strings.Join(setting.Names(), ", "), "moments": moment.Forms, "risks": up.Risks}.CloneWith(p.Vars)),
 		kong.Writers(std.Out, std.Err),
 		kong.Exit(exit),
 		kong.ShortUsageOnError(),
@@ -106,8 +114,8 @@ func (p *Program) Parser(root Root, std stdio.Streams, exit func(int)) (*kong.Ko
 	return parser, err
 }
 
-// expandVars replaces each ${name} in the help and the default of flags and arguments. If kong had the variables, it would parse all their values
-// again for every flag of every command, which takes 50 ms.
+// expandVars replaces each ${name} in the help, the enum and the default of flags and arguments. If kong had the variables, it would parse all
+// their values again for every flag of every command, which takes 50 ms.
 func expandVars(vars kong.Vars) kong.Option {
 	var pairs []string
 	for name, text := range vars {
@@ -118,6 +126,7 @@ func expandVars(vars kong.Vars) kong.Option {
 		return kong.Visit(parser.Model.Node, func(node kong.Visitable, next kong.Next) error {
 			if value, ok := node.(*kong.Value); ok {
 				value.Help = replacer.Replace(value.Help)
+				value.Enum = replacer.Replace(value.Enum)
 				value.Default = replacer.Replace(value.Default)
 			}
 			return next(nil)
@@ -199,7 +208,7 @@ func verbFirst(args []string) []string {
 func afterClusterFlags(args []string) (i int) {
 	for i < len(args) {
 		name, _, joined := strings.Cut(args[i], "=")
-		if !slices.Contains([]string{"-n", "--namespace", "--context", "--kubeconfig"}, name) {
+		if !slices.Contains([]string{"-n", "--namespace", "--context", "--kubeconfig", "--stage"}, name) {
 			break
 		}
 		if i++; !joined {

@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/utils/ptr"
 
+	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/cli/client/tarballs"
@@ -20,12 +21,15 @@ import (
 
 // dataArgument names a claim, or a directory that a Compose project mounts.
 type dataArgument struct {
-	Claim       string   `arg:"" help:"NAMESPACE/CLAIM, or a path that this directory's Compose project mounts, such as ./data."`
-	File        []string `short:"f" sep:"none" placeholder:"FILE" help:"With a path: a Compose file. Repeatable."`
-	ProjectName *string  `short:"p" placeholder:"NAME" help:"With a path: the project's name."`
-	Namespace   *string  `short:"n" placeholder:"NAME" help:"With a path: the project's namespace."`
+	Claim       string     `arg:"" help:"NAMESPACE/CLAIM, or a path that this directory's Compose project mounts, such as ./data."`
+	File        []string   `short:"f" sep:"none" placeholder:"FILE" help:"With a path: a Compose file. Repeatable."`
+	ProjectName *string    `short:"p" placeholder:"NAME" help:"With a path: the project's name."`
+	Namespace   *string    `short:"n" placeholder:"NAME" help:"With a path: the project's namespace."`
+	Stage       load.Stage `placeholder:"NAME" help:"With a path: a stage of the project."`
 	connect.Flags
 }
+
+var errStageOfClaim = errors.New("--stage applies only to a path, such as ./data: the name of a claim has its namespace")
 
 // isPath tells a mounted directory from the name of a claim.
 func isPath(name string) bool {
@@ -40,12 +44,17 @@ func (a *dataArgument) resolve(ctx context.Context, source *connect.Source, othe
 		return stored, errors.New("an argument is empty, perhaps from an unset variable: leave it out to use its default; nothing was changed")
 	}
 	if !isPath(a.Claim) {
+		if a.Stage != "" {
+			return stored, errStageOfClaim
+		}
 		if ptr.Deref(other, "") == "" {
 			err = fmt.Errorf("name a file or directory after the claim %s, or write a mounted directory as ./%[1]s", a.Claim)
 		}
 		return stored, err
 	}
-	project := &up.Project{File: a.File, ProjectName: ptr.Deref(a.ProjectName, ""), Namespace: ptr.Deref(a.Namespace, ""), Flags: a.Flags}
+	project := &up.Project{
+		File: a.File, ProjectName: ptr.Deref(a.ProjectName, ""), Namespace: ptr.Deref(a.Namespace, ""), Stage: a.Stage, Flags: a.Flags,
+	}
 	if stored, err = project.FindDirectory(ctx, source, a.Claim); err == nil {
 		a.Claim = stored.Claim
 	}

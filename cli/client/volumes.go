@@ -149,6 +149,9 @@ type volumeExportCommand struct {
 	Force  bool    `help:"Replace the file if it exists, or the files at the path."`
 }
 
+// Destroys makes an empty flag an error.
+func (c *volumeExportCommand) Destroys() bool { return c.Force && c.Target == nil }
+
 // Run writes the target, which appears only when it is complete.
 func (c *volumeExportCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
 	target := ptr.Deref(c.Target, "")
@@ -182,6 +185,9 @@ type volumeImportCommand struct {
 	OutsideLinks bool    `help:"Keep symbolic links that lead outside the volume. They are never followed."`
 	stdio.Consent
 }
+
+// Destroys makes an empty flag an error.
+func (c *volumeImportCommand) Destroys() bool { return c.Replace && !c.DryRun }
 
 // Run asks only before --replace. Without that flag, the peer refuses a volume that has files.
 func (c *volumeImportCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {

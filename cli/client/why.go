@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,21 +12,24 @@ import (
 	"strings"
 	"time"
 
+	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/logs"
 	"shoal/cli/client/stdio"
+	"shoal/cli/client/up"
 	"shoal/internal/logapi"
 	"shoal/internal/moment"
 	"shoal/peer/diagnose/answer"
 )
 
 type whyCommand struct {
-	Object    string `arg:"" help:"A name, NAMESPACE/NAME, KIND/NAME (deployment/web, svc/web, ingress/web, pvc/data, node/peer-1) or a URL."`
-	Name      string `arg:"" optional:"" help:"The name, if the first argument is a kind."`
-	Namespace string `short:"n" help:"The object's namespace. Default: the kubeconfig's."`
-	At        string `help:"As of a point in time: ${moments}." placeholder:"TIME"`
-	Output    string `short:"o" help:"text or json." enum:"text,json" default:"text"`
-	Placement bool   `help:"Rank the nodes for a pod instead. Alias of 'peer explain-placement'."`
+	Object    string     `arg:"" help:"A name, NAMESPACE/NAME, KIND/NAME (deployment/web, svc/web, ingress/web, pvc/data, node/peer-1) or a URL."`
+	Name      string     `arg:"" optional:"" help:"The name, if the first argument is a kind."`
+	Namespace string     `short:"n" help:"The object's namespace. Default: that of this directory's Compose project, then the kubeconfig's."`
+	Stage     load.Stage `placeholder:"NAME" help:"A stage of this directory's Compose project."`
+	At        string     `help:"As of a point in time: ${moments}." placeholder:"TIME"`
+	Output    string     `short:"o" help:"text or json." enum:"text,json" default:"text"`
+	Placement bool       `help:"Rank the nodes for a pod instead. Alias of 'peer explain-placement'."`
 	connect.Flags
 }
 
@@ -100,6 +104,9 @@ func (c *whyCommand) otherMeaning(ref answer.Ref, namespace string) (_ answer.Re
 
 // Run prints the chain from an object to its first broken link, and how to fix that.
 func (c *whyCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
+	if c.Placement && c.Stage != "" {
+		return errors.New("--placement takes no --stage: name the stage's namespace with -n")
+	}
 	if c.Placement {
 		return program.Run(ctx, c.placementLine(source), std)
 	}
@@ -115,13 +122,18 @@ func (c *whyCommand) Run(ctx context.Context, program *Program, source *connect.
 	if err != nil {
 		return err
 	}
-	ref, err := c.target(a.Namespace)
+	namespaces, err := c.namespaces(ctx, a, std)
 	if err != nil {
 		return err
 	}
-	e, err := explain(ctx, a, ref, query)
-	if other, ambiguous := c.otherMeaning(ref, a.Namespace); err != nil && ambiguous {
-		if second, failed := explain(ctx, a, other, query); failed == nil && second.Reason != answer.ReasonNoRoute {
+	ref, err := c.target(namespaces[0])
+	if err != nil {
+		return err
+	}
+	e, err := c.explainIn(ctx, a, ref, namespaces[0], query)
+	if err != nil && len(namespaces) > 1 {
+		other, _ := c.target(namespaces[1]) // the arguments are the same
+		if second, failed := c.explainIn(ctx, a, other, namespaces[1], query); failed == nil {
 			e, err = second, nil
 		}
 	}
@@ -152,6 +164,33 @@ func (c *whyCommand) Run(ctx context.Context, program *Program, source *connect.
 		return stdio.PrintJSON(std.Out, e)
 	}
 	return printExplanation(std.Out, &e)
+}
+
+// namespaces returns where to look: in the project's namespace, and then in the kubeconfig's. The command changes nothing, and works without a
+// project, so only a stage must be found.
+func (c *whyCommand) namespaces(ctx context.Context, a *connect.Cluster, std stdio.Streams) ([]string, error) {
+	location, err := (&up.Project{Namespace: c.Namespace, Stage: c.Stage}).Locate(ctx, a, nil)
+	switch {
+	case c.Stage != "" || c.Namespace != "" || err == nil && location.Namespace == a.Namespace:
+		return []string{location.Namespace}, err
+	case errors.Is(err, up.ErrAmbiguous):
+		fmt.Fprintf(std.Err, "warning: looking in namespace %s of context %s, which has a copy of the project, and not in namespace %s\n",
+			a.Namespace, a.Context, location.Namespace)
+	case err == nil:
+		return []string{location.Namespace, a.Namespace}, nil
+	}
+	return []string{a.Namespace}, nil
+}
+
+// explainIn tries both meanings of an ambiguous argument.
+func (c *whyCommand) explainIn(ctx context.Context, a *connect.Cluster, ref answer.Ref, namespace string, query url.Values) (explanation, error) {
+	e, err := explain(ctx, a, ref, query)
+	if other, ambiguous := c.otherMeaning(ref, namespace); err != nil && ambiguous {
+		if second, failed := explain(ctx, a, other, query); failed == nil && second.Reason != answer.ReasonNoRoute {
+			return second, nil
+		}
+	}
+	return e, err
 }
 
 func explain(ctx context.Context, a *connect.Cluster, ref answer.Ref, query url.Values) (e explanation, err error) {

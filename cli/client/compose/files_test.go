@@ -124,7 +124,8 @@ func TestLoadExplainsMistakes(t *testing.T) {
 		compose: "version: '3'\nservices: {web: {image: a, environment: {A: $UNSET, B: $PASSWORD}}}",
 		files:   map[string]string{".env": "PASSWORD=pa$word"},
 	}.load(t)
-	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "UNSET, word (for a literal $") {
+	if err != nil || len(warnings) != 2 || !strings.Contains(warnings[0], ".env, line 1: a $ begins the name") ||
+		!strings.Contains(warnings[1], "nothing: UNSET (for a literal $") {
 		t.Errorf("unset variables: %v, %v", warnings, err)
 	}
 	if _, _, err := load.Project(t.Context(), load.Options{Dir: t.TempDir()}); !errors.Is(err, load.ErrNoFile) {

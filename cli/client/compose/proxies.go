@@ -20,6 +20,7 @@ import (
 
 // projectExtension is x-shoal at the top level.
 type projectExtension struct {
+	Cluster string         `json:"cluster" help:"The cluster-name of the only cluster that commands may act on."`
 	Ingress string         `json:"ingress" enum:"labels" help:"Convert the routes of Traefik or nginx-proxy, and leave the proxy out."`
 	Volumes volumeDefaults `json:"volumes" help:"Defaults for all claims of the project."`
 }

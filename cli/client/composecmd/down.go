@@ -38,6 +38,9 @@ func (*downCommand) Help() string {
 		"\n\n\tpeer compose down\n\tpeer compose down web\n\tpeer compose down -v --profile '*'"
 }
 
+// Destroys makes an empty flag an error.
+func (c *downCommand) Destroys() bool { return c.Volumes }
+
 // removesOrphans also reads Docker's variable.
 func (p *project) removesOrphans(flag bool) bool {
 	const name = "COMPOSE_REMOVE_ORPHANS"
@@ -216,6 +219,9 @@ type rmCommand struct {
 	Volumes  bool     `short:"v" help:"Also delete the services' anonymous volumes with their data."`
 	All      bool     `short:"a" hidden:""`
 }
+
+// Destroys makes an empty flag an error.
+func (c *rmCommand) Destroys() bool { return c.Volumes }
 
 // Help returns the details of the help.
 func (*rmCommand) Help() string {

@@ -29,7 +29,7 @@ type Source struct {
 	Choice  Choice
 	// Down, if not nil, says why this host's peer is not running, or returns "".
 	Down func() string
-	// Warn, if not nil, is given the warning about a credential that expires soon.
+	// Warn, if not nil, is given warnings about the target, and about a credential that expires soon.
 	Warn func(warning string)
 }
 

@@ -1,6 +1,7 @@
 package logs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/cli/client/up"
 	"shoal/internal/logapi"
 	"shoal/internal/moment"
 	"shoal/peer/diagnose/answer"
@@ -61,11 +63,12 @@ type command struct {
 
 	access, all, allNamespaces, ignoreCase, literal bool
 	grep, until, output                             string
+	stage                                           load.Stage
 }
 
 // searchFlags select the search. kubectlFlags have no meaning in it.
 var (
-	searchFlags  = []string{"access", "all", "all-namespaces", "grep", "ignore-case", "fixed-strings", "until", "output"}
+	searchFlags  = []string{"access", "all", "all-namespaces", "grep", "ignore-case", "fixed-strings", "until", "output", "stage"}
 	kubectlFlags = []string{"previous", "limit-bytes"}
 )
 
@@ -105,6 +108,7 @@ func Extend(kubectl *cobra.Command, cluster *genericclioptions.ConfigFlags) {
 	c.flags.StringVar(&c.grep, "grep", "", "Search for lines that match a regular expression, in RE2 syntax.")
 	c.flags.BoolVarP(&c.ignoreCase, "ignore-case", "i", false, "Ignore the case of letters in --grep.")
 	c.flags.BoolVarP(&c.literal, "fixed-strings", "F", false, "Take --grep as plain text.")
+	c.flags.Var(&c.stage, "stage", "Search a stage of this directory's Compose project.")
 	c.flags.StringVar(&c.until, "until", "", "Search up to a point in time.")
 	c.flags.StringVarP(&c.output, "output", "o", "text", "The format of a search: text, or json with one object per line.")
 	verb.Long = help
@@ -160,7 +164,7 @@ func (c *command) search(ctx context.Context, args []string, std stdio.Streams) 
 		return err
 	}
 	if !c.allNamespaces {
-		if options.Namespace, err = c.namespace(ctx); err != nil {
+		if options.Namespace, err = c.namespace(ctx, func(text string) { fmt.Fprintln(std.Err, "warning:", text) }); err != nil {
 			return err
 		}
 	}
@@ -180,12 +184,21 @@ func nameContainers(ctx context.Context, dir string, args []string, targets []lo
 	}
 }
 
-func (c *command) namespace(ctx context.Context) (string, error) {
-	ofKubeconfig, _, err := c.cluster.ToRawKubeConfigLoader().Namespace()
-	if err != nil {
+// namespace is that of a search. warn may be nil.
+func (c *command) namespace(ctx context.Context, warn func(string)) (string, error) {
+	loader := c.cluster.ToRawKubeConfigLoader()
+	ofKubeconfig, _, noNamespace := loader.Namespace()
+	raw, noKubeconfig := loader.RawConfig()
+	config, noConfig := c.cluster.ToRESTConfig()
+	if err := cmp.Or(noNamespace, noKubeconfig, noConfig); err != nil {
 		return "", err
 	}
-	return load.Namespace(ctx, *c.cluster.Namespace, ofKubeconfig)
+	if warn != nil && c.flags.Changed("namespace") && *c.cluster.Namespace == "" {
+		warn("--namespace is empty, perhaps from an unset variable, so its default applies")
+	}
+	cluster := &connect.Cluster{Config: config, Context: cmp.Or(*c.cluster.Context, raw.CurrentContext), Namespace: ofKubeconfig}
+	location, err := (&up.Project{Namespace: *c.cluster.Namespace, Stage: c.stage}).Locate(ctx, cluster, warn)
+	return location.Namespace, err
 }
 
 // query is valid if the error is nil.
@@ -197,6 +210,8 @@ func (c *command) query(args []string, now time.Time) (q logapi.Query, err error
 		return q, fmt.Errorf("--output %q: use text or json", c.output)
 	case c.flags.Changed("since") && c.flags.Changed("since-time"):
 		return q, errors.New("use only one of --since and --since-time")
+	case c.stage != "" && c.allNamespaces:
+		return q, errors.New("use only one of --stage and --all-namespaces")
 	case c.grep == "" && (c.ignoreCase || c.literal):
 		return q, errors.New("--ignore-case and --fixed-strings need --grep")
 	}

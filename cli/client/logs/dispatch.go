@@ -49,7 +49,7 @@ func (c *command) kubectlServes(ctx context.Context, args []string) bool {
 	defer cancel()
 	podless, err := isPodless(ctx, api, namespace, target)
 	if apierrors.IsForbidden(err) { // the user may have rights only in the project's namespace
-		project, err := c.namespace(ctx)
+		project, err := c.namespace(ctx, nil)
 		return err != nil || project == namespace
 	}
 	return !apierrors.IsNotFound(err) && (err != nil || !podless)

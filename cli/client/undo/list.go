@@ -15,14 +15,16 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/cli/client/up"
 	"shoal/peer/ops/release/releaseapi"
 )
 
 // ListCommand is `peer releases`.
 type ListCommand struct {
-	Name      string `arg:"" optional:"" help:"A release. If its latest revision failed, the cause and the log are shown too."`
-	Namespace string `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
-	Output    string `short:"o" help:"text or json." enum:"text,json" default:"text"`
+	Name      string     `arg:"" optional:"" help:"A release. If its latest revision failed, the cause and the log are shown too."`
+	Namespace string     `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
+	Stage     load.Stage `placeholder:"NAME" help:"A stage of this directory's Compose project."`
+	Output    string     `short:"o" help:"text or json." enum:"text,json" default:"text"`
 	connect.Flags
 }
 
@@ -38,10 +40,11 @@ func (c *ListCommand) Run(ctx context.Context, source *connect.Source, std stdio
 	if err != nil {
 		return err
 	}
-	namespace, err := load.Namespace(ctx, c.Namespace, cluster.Namespace)
+	location, err := (&up.Project{Namespace: c.Namespace, Stage: c.Stage}).Locate(ctx, cluster, source.Warn)
 	if err != nil {
 		return err
 	}
+	namespace := location.Namespace
 	client, err := releases.New(cluster.Config, namespace)
 	if err != nil {
 		return err

@@ -11,18 +11,20 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
+	"shoal/cli/client/up"
 	"shoal/peer/ops/release/releaseapi"
 )
 
 // Command is `peer undo`.
 type Command struct {
-	Target     string   `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
-	Namespace  string   `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
-	ToRevision int      `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
-	Merge      bool     `help:"Restore a namespace although another one has its name now, and merge the two."`
-	Allow      []string `enum:"interrupt-job" placeholder:"RISK" help:"interrupt-job: stop a running Job of the release, instead of waiting."`
-	DryRun     bool     `help:"Show the plan and change nothing."`
-	Yes        bool     `short:"y" help:"Do not ask for confirmation."`
+	Target     string     `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
+	Namespace  string     `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
+	Stage      load.Stage `placeholder:"NAME" help:"A stage of this directory's Compose project."`
+	ToRevision int        `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
+	Merge      bool       `help:"Restore a namespace although another one has its name now, and merge the two."`
+	Allow      []string   `enum:"interrupt-job" placeholder:"RISK" help:"interrupt-job: stop a running Job of the release, instead of waiting."`
+	DryRun     bool       `help:"Show the plan and change nothing."`
+	Yes        bool       `short:"y" help:"Do not ask for confirmation."`
 	connect.Flags
 }
 
@@ -48,6 +50,8 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 		return releaseapi.UndoRequest{Release: name, ToRevision: c.ToRevision}, c.Namespace, nil
 	case !named || kind != "namespace" && kind != "namespaces" && kind != "ns":
 		return request, "", fmt.Errorf("cannot undo %q: write release/NAME or namespace/NAME, or nothing for your last change", c.Target)
+	case c.Stage != "":
+		return request, "", fmt.Errorf("%s names the namespace: leave out --stage", c.Target)
 	case c.ToRevision != 0:
 		return request, "", errors.New("--to-revision applies only to a release")
 	case c.Namespace != "" && c.Namespace != name:
@@ -66,9 +70,11 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	if err != nil {
 		return err
 	}
-	if namespace, err = load.Namespace(ctx, namespace, cluster.Namespace); err != nil {
+	location, err := (&up.Project{Namespace: namespace, Stage: c.Stage}).Locate(ctx, cluster, source.Warn)
+	if err != nil {
 		return err
 	}
+	namespace = location.Namespace
 	client, err := releases.New(cluster.Config, namespace)
 	if err != nil {
 		return err
@@ -79,7 +85,7 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(std.Out, "Cluster %s, namespace %s\n", cluster.Context, namespace)
+	fmt.Fprintf(std.Out, "Cluster %s, namespace %s\n", stdio.Plain(location.Describe(ctx, cluster)), namespace)
 	releases.PrintPlan(std.Out, plan)
 	switch {
 	case plan.UpToDate:
@@ -98,6 +104,9 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	result, err := client.CommitUndo(ctx, request, plan)
 	if err != nil {
 		return err
+	}
+	if result.Release != nil {
+		up.NoteStoredVariables(ctx, std.Out, cluster, result.Release)
 	}
 	return report(ctx, client, plan, result, std)
 }

@@ -1,10 +1,8 @@
 package undo
 
 import (
-	"os"
 	"testing"
 
-	"shoal/cli/client/compose/load"
 	"shoal/peer/ops/release/releaseapi"
 )
 
@@ -30,20 +28,4 @@ func TestUndoTargets(t *testing.T) {
 			t.Errorf("%q is accepted", target)
 		}
 	}
-}
-
-func TestUndoFollowsUpIntoTheProjectsNamespace(t *testing.T) {
-	t.Chdir(t.TempDir())
-	check := func(named, want string) {
-		t.Helper()
-		if got, err := load.Namespace(t.Context(), named, "default"); err != nil || got != want {
-			t.Errorf("with -n %q: %q, %v; want %q", named, got, err, want)
-		}
-	}
-	check("", "default")
-	if err := os.WriteFile("compose.yaml", []byte("name: my_shop\nservices: {web: {image: nginx}}\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	check("", "my-shop")
-	check("other", "other")
 }

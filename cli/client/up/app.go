@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/consts"
 	"k8s.io/client-go/kubernetes"
@@ -50,16 +51,21 @@ func (p *Project) LoadOptions() (load.Options, error) {
 
 // Open finds the project. It needs no files with -p, nor with -n if the namespace has one release.
 func (p *Project) Open(ctx context.Context, source *connect.Source) (*App, error) {
-	app := &App{flags: p}
-	name, err := app.readFiles(ctx)
-	if errors.Is(err, load.ErrNoFile) {
-		app.Unreadable = nil
-		name, err = p.nameWithoutFiles(ctx, source)
-	}
+	id, options, err := p.identify(ctx, source)
 	if err != nil {
 		return nil, err
 	}
-	t, err := p.connectTo(ctx, source, name, "")
+	app := &App{flags: p}
+	var t *target
+	if options == nil {
+		t, err = p.connectTo(ctx, source, id, "")
+	} else {
+		options.Profiles = []string{"*"}
+		options.ModelOnly = true
+		if t, err = p.connectWithVariables(ctx, source, id, options); err == nil {
+			err = app.readFiles(ctx, *options)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -76,12 +82,12 @@ func (c *Command) OpenFiles(ctx context.Context, source *connect.Source) (*App, 
 	options.Profiles = c.Profile
 	options.Enable = c.Services
 	options.ModelOnly = true
-	app := &App{flags: &c.Project}
-	if app.Files, _, err = load.Project(ctx, options); err != nil {
+	t, err := c.resolve(ctx, source, &options)
+	if err != nil {
 		return nil, err
 	}
-	t, err := c.connectTo(ctx, source, app.Files.Name, "")
-	if err != nil {
+	app := &App{flags: &c.Project}
+	if app.Files, _, err = load.Project(ctx, options); err != nil {
 		return nil, err
 	}
 	app.attach(t)
@@ -96,26 +102,18 @@ func (a *App) attach(t *target) {
 	a.Namespace = t.namespace
 }
 
-// readFiles returns the project's name.
-func (a *App) readFiles(ctx context.Context) (name string, err error) {
-	if a.flags.ProjectName != "" && len(a.flags.File) == 0 {
-		return a.flags.ProjectName, nil
-	}
-	options, err := a.flags.LoadOptions()
-	if err != nil {
-		return "", err
-	}
-	options.Profiles = []string{"*"}
-	options.ModelOnly = true
+// readFiles tolerates variables that are not set: a user who may only view the project has none.
+func (a *App) readFiles(ctx context.Context, options load.Options) error {
 	if a.Files, _, a.Unreadable = load.Project(ctx, options); a.Unreadable == nil {
-		return a.Files.Name, nil
+		return nil
 	}
-	if name, err = load.Name(ctx, options); err != nil {
-		return "", fmt.Errorf("%w\n%w", err, ErrUnnamed)
+	if err := load.Check(ctx, options); err != nil {
+		return fmt.Errorf("%w\n%w", err, ErrUnnamed)
 	}
-	return name, nil
+	return nil
 }
 
+// nameWithoutFiles returns the name of the project without its stage.
 func (p *Project) nameWithoutFiles(ctx context.Context, source *connect.Source) (string, error) {
 	if name := os.Getenv(consts.ComposeProjectName); name != "" {
 		return name, nil
@@ -142,16 +140,22 @@ func (p *Project) nameWithoutFiles(ctx context.Context, source *connect.Source) 
 	if names = slices.Compact(names); len(names) != 1 {
 		return "", fmt.Errorf("namespace %s has %d releases: name the project with -p", p.Namespace, len(names))
 	}
+	if base, is := strings.CutSuffix(names[0], "-"+string(p.Stage)); is && p.Stage != "" {
+		return base, nil
+	}
 	return names[0], nil
 }
 
 // CheckOrigin asks for consent if the release is evidently another project's.
 func (a *App) CheckOrigin(ctx context.Context, std stdio.Streams) error {
-	if a.Files == nil {
+	if a.target.id.Dir == "" {
 		return nil
 	}
 	std.Out = std.Err
-	return a.flags.checkOrigin(ctx, std, a.target, a.Files)
+	if a.Unreadable != nil {
+		fmt.Fprintln(std.Err, "warning: profiles and dependencies do not apply, because the files cannot be read:", stdio.Plain(a.Unreadable.Error()))
+	}
+	return a.flags.checkOrigin(ctx, std, a.target, cmp.Or(a.Files, namedProject(a.target.id)))
 }
 
 // Deployed returns the objects of the revision that is applied, or none.

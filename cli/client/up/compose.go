@@ -15,10 +15,7 @@ import (
 // prepareCompose converts three times. The first conversion finds the refusals before anything is built. The second knows the images, and so
 // the mount points that uploads need. The third knows the uploads.
 func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, std stdio.Streams, options load.Options, d *deployment) error {
-	project, warnings, err := load.Project(ctx, options)
-	for _, warning := range warnings {
-		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
-	}
+	project, err := c.loadCompose(ctx, source, std, &options, d)
 	if err != nil {
 		return err
 	}
@@ -26,9 +23,6 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if c.Output == outputYAML {
 		fmt.Fprintln(std.Err, "warning: no image was built or inspected, so the digests, volumes, ports and health checks of images are missing")
 		return d.adopt(compose.Convert(in))
-	}
-	if d.target, err = c.connectTo(ctx, source, project.Name, ""); err != nil {
-		return err
 	}
 	if err := c.checkOrigin(ctx, std, d.target, project); err != nil {
 		return err
@@ -52,9 +46,9 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	in.MayCopyData = c.mayCopyData(std)
 	in.Salt = []byte(d.images.next.Salt)
 	d.images.keepOwner()
-	if result := d.scope.convert(in); result.Err() != nil {
-		printFindings(std.Err, slices.DeleteFunc(slices.Clone(result.Findings), func(f compose.Finding) bool { return f.Severity == compose.Note }))
-		return result.Err()
+	findings, err := c.checkBeforeBuilding(ctx, std, d, in)
+	if err != nil {
+		return err
 	}
 	if in.Images, err = d.images.resolve(ctx); err != nil {
 		return err
@@ -85,7 +79,7 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 	if err != nil {
 		return err
 	}
-	result.Objects, result.Findings = append(result.Objects, secrets...), append(result.Findings, d.images.findings...)
+	result.Objects, result.Findings = append(result.Objects, secrets...), slices.Concat(result.Findings, findings, d.images.findings)
 	if err = d.adopt(result); err == nil && d.scope != nil {
 		err = d.mergeScope(ctx, in.Cluster.Claims)
 	}
@@ -93,6 +87,52 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		return err
 	}
 	return d.planDeliveries(ctx, std, in.Cluster)
+}
+
+// loadCompose finds the target first, because the files may need its stored variables. --output yaml stays offline.
+func (c *Command) loadCompose(ctx context.Context, source *connect.Source, std stdio.Streams, options *load.Options,
+	d *deployment) (project *compose.Project, err error) {
+	var t *target
+	if c.Output != outputYAML {
+		if t, err = c.resolve(ctx, source, options); err != nil {
+			return nil, err
+		}
+	}
+	var warnings []string
+	project, d.variables, warnings, err = load.WithVariables(ctx, *options)
+	for _, warning := range warnings {
+		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
+	}
+	if err == nil {
+		d.target = t
+	}
+	return project, err
+}
+
+// checkBeforeBuilding finds the refusals that need no image. It returns the findings about variables.
+func (c *Command) checkBeforeBuilding(ctx context.Context, std stdio.Streams, d *deployment, in compose.Input) ([]compose.Finding, error) {
+	findings, err := c.checkVariables(ctx, std, d)
+	if err != nil {
+		return nil, err
+	}
+	result := d.scope.convert(in)
+	if result.Err() != nil {
+		printFindings(std.Err, slices.DeleteFunc(d.redacted(result.Findings), func(f compose.Finding) bool { return f.Severity == compose.Note }))
+		return nil, result.Err()
+	}
+	if err := d.addRoutes(ctx, &in.Cluster, result); err != nil {
+		return nil, err
+	}
+	return findings, c.consentToTakeovers(ctx, std, d, compose.Takeovers(in, result))
+}
+
+// redacted returns findings that quote no secret.
+func (d *deployment) redacted(findings []compose.Finding) []compose.Finding {
+	findings = slices.Clone(findings)
+	for i := range findings {
+		findings[i].Message = d.variables.Redact(findings[i].Message)
+	}
+	return findings
 }
 
 func (d *deployment) adopt(result *compose.Result) error {
@@ -106,7 +146,7 @@ func (d *deployment) adopt(result *compose.Result) error {
 		}
 		d.manifests = append(d.manifests, releaseapi.Manifest{Source: object.Source, Object: data})
 	}
-	d.findings = result.Findings
+	d.findings = d.redacted(result.Findings)
 	d.losses = result.Losses
 	d.moves = result.Moves
 	d.missed = result.Missed

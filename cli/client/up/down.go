@@ -1,6 +1,7 @@
 package up
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,13 +41,12 @@ func (*DownCommand) Help() string {
 		"\n\n\tpeer down\n\tpeer down -p shop --volumes"
 }
 
+// Destroys makes an empty flag an error.
+func (c *DownCommand) Destroys() bool { return (c.Volumes || c.AllVolumes) && !c.DryRun }
+
 // Run removes the project's release.
 func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
-	name, namespace, err := c.name(ctx, std)
-	if err != nil {
-		return err
-	}
-	t, err := c.connectTo(ctx, source, name, namespace)
+	t, err := c.connect(ctx, source, std)
 	if err != nil {
 		return err
 	}
@@ -127,6 +127,7 @@ func (c *DownCommand) remove(ctx context.Context, std stdio.Streams, t *target, 
 	if err == nil {
 		fmt.Fprintf(std.Out, "Removed release %s.\n", t.release)
 		t.noteStalePaths(ctx, std.Out, nil)
+		t.leaveVariables(ctx, std.Out, request.RemoveClaims)
 	}
 	return err
 }
@@ -151,13 +152,13 @@ func printRemoval(out io.Writer, t *target, request releaseapi.Request, plan *re
 // deployed files, but Docker goes by the present ones, and a peer of version 0.3 would keep nothing.
 func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target) (releaseapi.Request, error) {
 	request := releaseapi.Request{Remove: true, RemoveClaims: c.Volumes || c.AllVolumes, RemoveAllClaims: c.AllVolumes}
-	project, err := c.presentProject(ctx)
-	switch {
-	case err != nil && request.RemoveClaims:
+	project, err := c.presentProject(ctx, t)
+	if err != nil && request.RemoveClaims {
 		fmt.Fprintln(std.Out, "warning: the deployed revision decides which volumes are deleted, because the files cannot be read:",
 			stdio.Plain(err.Error()))
-	case project != nil:
-		if err := c.checkOrigin(ctx, std, t, project); err != nil {
+	}
+	if t.id.Dir != "" {
+		if err := c.checkOrigin(ctx, std, t, cmp.Or(project, namedProject(t.id))); err != nil {
 			return request, err
 		}
 		t.releases.Origin = nil // the data that stays is that of the deployed project
@@ -183,7 +184,7 @@ func (c *DownCommand) request(ctx context.Context, std stdio.Streams, t *target)
 }
 
 // presentProject loads the Compose files with all profiles. It is nil if the command uses none.
-func (c *DownCommand) presentProject(ctx context.Context) (*compose.Project, error) {
+func (c *DownCommand) presentProject(ctx context.Context, t *target) (*compose.Project, error) {
 	if c.ProjectName != "" && len(c.File) == 0 {
 		return nil, nil
 	}
@@ -192,6 +193,7 @@ func (c *DownCommand) presentProject(ctx context.Context) (*compose.Project, err
 		return nil, err
 	}
 	options.Profiles = []string{"*"}
+	options.Stored = t.stored
 	project, _, err := load.Project(ctx, *options)
 	return project, err
 }
@@ -214,24 +216,33 @@ func (c *DownCommand) keeps(project *compose.Project, source string) bool {
 	return !declared && !c.AllVolumes
 }
 
-// name returns the name of the project, and the namespace that its manifests name.
-func (c *DownCommand) name(ctx context.Context, std stdio.Streams) (name, namespace string, err error) {
+// connect finds the release. With -p, it reads no files.
+func (c *DownCommand) connect(ctx context.Context, source *connect.Source, std stdio.Streams) (*target, error) {
 	if c.ProjectName != "" && len(c.File) == 0 {
-		return c.ProjectName, "", nil
+		return c.connectTo(ctx, source, load.Named(c.ProjectName, c.Stage), "")
 	}
 	options, err := c.composeOptions()
 	if err != nil {
-		return "", "", err
+		return nil, err
 	}
-	if options != nil {
-		if name, err = load.Name(ctx, *options); err != nil {
-			err = fmt.Errorf("%w\nname the project with -p to remove it without its files", err)
+	if options == nil {
+		set, name, err := c.readManifests(std)
+		if err != nil {
+			return nil, err
 		}
-		return name, "", err
+		return c.connectTo(ctx, source, load.Named(name, ""), set.Namespace)
 	}
-	set, name, err := c.readManifests(std)
+	const advice = "%w\nname the project with -p to remove it without its files"
+	id, err := load.Identify(*options)
 	if err != nil {
-		return "", "", err
+		return nil, fmt.Errorf(advice, err)
 	}
-	return name, set.Namespace, nil
+	t, err := c.connectWithVariables(ctx, source, id, options)
+	if err != nil {
+		return nil, err
+	}
+	if err := load.Check(ctx, *options); err != nil {
+		return nil, fmt.Errorf(advice, err)
+	}
+	return t, nil
 }

@@ -133,6 +133,7 @@ func (c *Command) convertFiles(ctx context.Context, std stdio.Streams, files *co
 	if err != nil {
 		return in, err
 	}
+	options.Stored = d.stored
 	d.scope = &scope{Selection: compose.Selection{Fresh: map[string]bool{}, Kept: map[string]bool{}}}
 	if d.scope.head, d.scope.current, err = d.readCurrent(ctx); err != nil {
 		return in, err

@@ -65,6 +65,10 @@ func (c *Command) chooseImages(ctx context.Context, source *connect.Source, std 
 	options.Profiles = c.Profile
 	options.Enable = c.Services
 	options.ModelOnly = true
+	t, err := c.resolve(ctx, source, &options)
+	if err != nil {
+		return err
+	}
 	project, warnings, err := load.Project(ctx, options)
 	for _, warning := range warnings {
 		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
@@ -73,10 +77,6 @@ func (c *Command) chooseImages(ctx context.Context, source *connect.Source, std 
 		return err
 	}
 	wanted, err := c.wantedServices(project)
-	if err != nil {
-		return err
-	}
-	t, err := c.connectTo(ctx, source, project.Name, "")
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package up
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"os"
@@ -15,6 +16,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
+	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -27,7 +29,7 @@ func (p *Project) checkOrigin(ctx context.Context, std stdio.Streams, t *target,
 	t.recordCommit(ctx, project.WorkingDir)
 	deployed, err := t.releases.Get(ctx, t.release, 0)
 	switch {
-	case apierrors.IsNotFound(err), apierrors.IsForbidden(err): // the plan reports what is missing
+	case apierrors.IsNotFound(err), apierrors.IsForbidden(err), errors.Is(err, releases.ErrUnsupported): // the plan reports what is missing
 		return nil
 	case err != nil:
 		return err

@@ -32,13 +32,14 @@ const projectAnnotation = "shoal.io/project"
 
 // Project has the flags that select a project and its cluster.
 type Project struct {
-	File        []string `short:"f" sep:"none" placeholder:"PATH" help:"A Compose file, or a file or directory of manifests. Repeatable."`
-	ProjectName string   `short:"p" placeholder:"NAME" help:"The name of the release. Default: from the Compose file, or the directory."`
-	Namespace   string   `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
-	EnvFile     []string `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
-	Yes         bool     `short:"y" help:"Do not ask for confirmation."`
-	Allow       []string `enum:"empty-volume,interrupt-job,migration,older-commit,other-origin,taken-port" placeholder:"RISK" help:"Accept: ${enum}."`
-	DryRun      bool     `help:"Show the plan and change nothing."`
+	File        []string   `short:"f" sep:"none" placeholder:"PATH" help:"A Compose file, or a file or directory of manifests. Repeatable."`
+	ProjectName string     `short:"p" placeholder:"NAME" help:"The name of the release. Default: from the Compose file, or the directory."`
+	Namespace   string     `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
+	Stage       load.Stage `placeholder:"NAME" help:"A copy of the project, with compose.NAME.yaml and variables of its own."`
+	EnvFile     []string   `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
+	Yes         bool       `short:"y" help:"Do not ask for confirmation."`
+	Allow       []string   `enum:"${risks}" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
+	DryRun      bool       `help:"Show the plan and change nothing."`
 	connect.Flags
 	// Directory is Docker's --project-directory.
 	Directory string `kong:"-"`
@@ -46,7 +47,7 @@ type Project struct {
 
 // composeOptions returns how to load the project, or nil if the files are manifests.
 func (p *Project) composeOptions() (*load.Options, error) {
-	options := &load.Options{Files: p.File, Name: p.ProjectName, EnvFiles: p.EnvFile, WorkingDir: p.Directory, Environ: os.Environ()}
+	options := &load.Options{Files: p.File, Name: p.ProjectName, Stage: p.Stage, EnvFiles: p.EnvFile, WorkingDir: p.Directory, Environ: os.Environ()}
 	if len(p.File) == 1 && load.HasFile(p.File[0]) {
 		options.Files, options.Dir = nil, p.File[0]
 		return options, nil
@@ -67,6 +68,9 @@ func (p *Project) composeOptions() (*load.Options, error) {
 	case 0:
 		return options, nil
 	case len(p.File):
+		if p.Stage != "" {
+			return nil, errors.New("--stage applies only to Compose files: deploy a copy of manifests with -p")
+		}
 		return nil, nil
 	}
 	return nil, errors.New("-f names both Compose files and manifests: deploy them as two projects, with -n for the same namespace")
@@ -101,12 +105,18 @@ type target struct {
 	lacksRoutes bool
 	// checkout is the directory whose Git commit the next revision records.
 	checkout string
+	// id is what selected the release, and clusterName is Location.Cluster.
+	id          load.Identity
+	clusterName string
+	// stored are the variables of `peer env`, if the command loads Compose files.
+	stored map[string]string
 }
 
 // connectTo refuses a namespace that happens to have the project's name but belongs to something else. namespace, if set, was chosen by the user.
-func (p *Project) connectTo(ctx context.Context, source *connect.Source, project, namespace string) (*target, error) {
+func (p *Project) connectTo(ctx context.Context, source *connect.Source, id load.Identity, namespace string) (*target, error) {
+	project := id.Name
 	namespace = cmp.Or(p.Namespace, namespace)
-	t := &target{project: project, release: compose.Name(project), namespace: cmp.Or(namespace, compose.Name(project))}
+	t := &target{id: id, project: project, release: compose.Name(project), namespace: cmp.Or(namespace, compose.Name(project))}
 	if problems := validation.IsDNS1123Label(t.namespace); len(problems) > 0 {
 		return nil, fmt.Errorf("namespace %q: %s", t.namespace, problems[0])
 	}
@@ -123,6 +133,11 @@ func (p *Project) connectTo(ctx context.Context, source *connect.Source, project
 		return nil, err
 	}
 	t.releases.InterruptJobs = slices.Contains(p.Allow, riskInterruptJob)
+	location, err := p.locate(ctx, t.cluster, id, namespace, source.Warn)
+	if err != nil {
+		return nil, err
+	}
+	t.clusterName = location.Cluster
 	existing, err := t.api.CoreV1().Namespaces().Get(ctx, t.namespace, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
@@ -170,7 +185,7 @@ func (t *target) createNamespace(ctx context.Context) error {
 }
 
 func (t *target) String() string {
-	return stdio.Plain(fmt.Sprintf("release %s in namespace %s of cluster %s (%s)", t.release, t.namespace, t.cluster.Context, t.cluster.Host))
+	return stdio.Plain(fmt.Sprintf("release %s in namespace %s of cluster %s (%s)", t.release, t.namespace, t.clusterName, t.cluster.Host))
 }
 
 func (p *Project) confirm(ctx context.Context, std stdio.Streams, question string) error {

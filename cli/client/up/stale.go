@@ -69,15 +69,15 @@ func (p *Project) FindDirectory(ctx context.Context, source *connect.Source, pat
 		return found, err
 	}
 	options.ModelOnly = true
-	files, _, err := load.Project(ctx, options)
+	t, err := p.resolve(ctx, source, &options)
+	var files *compose.Project
+	if err == nil {
+		files, _, err = load.Project(ctx, options)
+	}
 	if err != nil {
 		return found, fmt.Errorf("%s is a path, which needs its Compose project: %w", path, err)
 	}
-	t, err := p.connectTo(ctx, source, files.Name, "")
-	if err == nil {
-		err = p.checkOrigin(ctx, stdio.Streams{Out: io.Discard}, t, files)
-	}
-	if err != nil {
+	if err := p.checkOrigin(ctx, stdio.Streams{Out: io.Discard}, t, files); err != nil {
 		return found, err
 	}
 	found.target = t

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"shoal/cli/client/compose"
+	"shoal/cli/client/compose/load"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/releases"
 	"shoal/cli/client/stdio"
@@ -63,6 +64,9 @@ type deployment struct {
 	// findings, losses and images are set for a Compose project.
 	findings, losses []compose.Finding
 	images           *imageSet
+	// variables are those of a Compose project, and inputs, which may be nil, those of its last deployment.
+	variables *load.Variables
+	inputs    *inputs
 	// moves are the new claims that may have data on this machine, and moveIn copies that of which the user has approved.
 	// missed are the claims that exist already, and so get no copy.
 	moves, missed []compose.Move
@@ -117,7 +121,7 @@ func (c *Command) execute(ctx context.Context, source *connect.Source, std stdio
 	if err != nil {
 		return d, err
 	}
-	defer func(d *deployment) { err = errors.Join(err, d.images.close()) }(d)
+	defer func(d *deployment) { err = d.variables.RedactError(errors.Join(err, d.images.close())) }(d)
 	if options != nil {
 		options.Profiles = c.Profile
 		options.Skip = c.Skip
@@ -161,7 +165,7 @@ func (c *Command) prepareManifests(ctx context.Context, source *connect.Source, 
 	if d.manifests = set.Manifests; c.Output == outputYAML {
 		return nil
 	}
-	if d.target, err = c.connectTo(ctx, source, name, set.Namespace); err != nil {
+	if d.target, err = c.connectTo(ctx, source, load.Named(name, ""), set.Namespace); err != nil {
 		return err
 	}
 	if info, err := os.Stat(c.File[0]); err == nil && info.IsDir() {
@@ -189,7 +193,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 	d.releases.JobTimeout = c.Timeout
 	plan, err := d.releases.Plan(ctx, d.release, request)
 	if err == nil {
-		err = cmp.Or(d.images.checkState(ctx), d.checkScope(ctx), d.checkOneOffs(ctx))
+		err = cmp.Or(d.images.checkState(ctx), d.checkStored(ctx), d.checkScope(ctx), d.checkOneOffs(ctx))
 	}
 	if err != nil {
 		return err
@@ -243,6 +247,7 @@ func (c *Command) deploy(ctx context.Context, std stdio.Streams, d *deployment) 
 
 // await follows a revision to its end, and reports the result.
 func (c *Command) await(ctx context.Context, std stdio.Streams, d *deployment, release *releaseapi.Release) error {
+	d.recordInputs(ctx, std.Err, c.Docker.NoWait)
 	if c.Docker.NoWait {
 		d.revision = release
 		d.images.keepPins(ctx, true)
@@ -254,6 +259,7 @@ func (c *Command) await(ctx context.Context, std stdio.Streams, d *deployment, r
 		return withHint(err, d.images != nil)
 	}
 	d.images.keepPins(ctx, true)
+	d.recordInputs(ctx, std.Err, true)
 	if err := c.Docker.then(ctx); err != nil {
 		return err
 	}

@@ -14,11 +14,9 @@ import (
 	"k8s.io/client-go/util/retry"
 
 	"shoal/peer/health/alerts"
+	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/state/setting"
 )
-
-// receiversSecret, in kube-system, holds the notification settings, since their URLs contain passwords.
-const receiversSecret = "shoal-alerts"
 
 // linkTimeout bounds the search for the link in a notification.
 const linkTimeout = time.Second
@@ -28,7 +26,7 @@ var receivers = map[string]func(string) (alerts.Receiver, error){
 	setting.AlertWebhook.Name: alerts.ParseWebhook, setting.AlertMail.Name: alerts.ParseMail,
 }
 
-// Notifications are the settings in receiversSecret.
+// Notifications are the settings in releaseapi.SettingsSecret.
 type Notifications struct {
 	// Receivers are those that are set, by the names of their settings.
 	Receivers map[string]alerts.Receiver
@@ -43,7 +41,8 @@ func (s Service) Notifications(ctx context.Context) (Notifications, error) {
 	if err != nil {
 		return config, err
 	}
-	secret, err := serving.Client.CoreV1().Secrets(metav1.NamespaceSystem).Get(ctx, receiversSecret, metav1.GetOptions{ResourceVersion: "0"})
+	secret, err := serving.Client.CoreV1().Secrets(metav1.NamespaceSystem).
+		Get(ctx, releaseapi.SettingsSecret, metav1.GetOptions{ResourceVersion: "0"})
 	if apierrors.IsNotFound(err) {
 		return config, nil
 	}
@@ -150,9 +149,10 @@ func (s Service) storeNotifySetting(ctx context.Context, name, value string) err
 	secrets := serving.Client.CoreV1().Secrets(metav1.NamespaceSystem)
 	return retry.OnError(retry.DefaultRetry, func(err error) bool { return apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) },
 		func() error {
-			secret, err := secrets.Get(ctx, receiversSecret, metav1.GetOptions{})
+			secret, err := secrets.Get(ctx, releaseapi.SettingsSecret, metav1.GetOptions{})
 			if apierrors.IsNotFound(err) {
-				secret, err = secrets.Create(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: receiversSecret}}, metav1.CreateOptions{})
+				empty := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: releaseapi.SettingsSecret}}
+				secret, err = secrets.Create(ctx, empty, metav1.CreateOptions{})
 			}
 			if err != nil {
 				return err

@@ -86,6 +86,9 @@ func (s *Service) serve(w http.ResponseWriter, r *http.Request) (any, error) {
 		}
 		return session.list(r.Context())
 	case info.Resource == releaseapi.Releases && info.Verb == "get":
+		if r.URL.Query().Get(releaseapi.ClusterNameParameter) == "true" {
+			return s.clusterName(r.Context())
+		}
 		if r.URL.Query().Get(releaseapi.StorageParameter) == "true" {
 			return session.storage(r.Context())
 		}

@@ -105,12 +105,12 @@ func isOneOffOf(pod *corev1.Pod, inventory record.Inventory) bool {
 	})
 }
 
-// isRoutine reports whether a change is one of `peer compose run`, `pull` or `restart`, or repeats a one-shot service. Those have nothing to
-// revert, and must not hide the release that a script wants to undo after a failed check.
+// isRoutine reports whether a change is one of `peer compose run`, `pull`, `restart` or `peer env`, or repeats a one-shot service. Those
+// change no deployed service, and must not hide the release that a script wants to undo after a failed check.
 func isRoutine(c history.Change) bool {
 	resource := path.Base(path.Dir(path.Dir(c.Key)))
 	if resource != "pods" && resource != "jobs" {
-		return strings.HasPrefix(path.Base(c.Key), releaseapi.OneOffPrefix)
+		return strings.HasPrefix(path.Base(c.Key), releaseapi.OneOffPrefix) || releaseapi.IsVariablesSecret(path.Base(c.Key))
 	}
 	value := c.Value
 	if c.Deleted {

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"regexp"
@@ -9,10 +10,10 @@ import (
 	"sync"
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/template"
 	"github.com/sirupsen/logrus"
 
 	"shoal/cli/client/compose"
-	"shoal/internal/textfile"
 )
 
 // library guards compose-go's global state: its parsers of env files, and the logger that gets its warnings.
@@ -40,7 +41,7 @@ func withLibrary(call func() error) (warnings []string, err error) {
 			err = fmt.Errorf("the Compose file has a value of the wrong type (%v)", cause)
 		}
 	}()
-	return nil, call()
+	return nil, withoutValues(call())
 }
 
 // unknownKey matches the schema's two errors for an unknown key. The groups are the file, the parent and the key.
@@ -71,7 +72,15 @@ func explainUnknownKey(err error) error {
 }
 
 // collector is a logrus hook.
-type collector struct{ unset, others []string }
+type collector struct {
+	unset, hidden []string
+	others        []string
+	// replacements are the warnings that stand for hidden names. Each applies if the name is reported as unset.
+	replacements []string
+}
+
+// hiddenName is the field of a warning that replaces the one about an unset variable of that name.
+const hiddenName = "hidden"
 
 var unsetVariable = regexp.MustCompile(`^The "(.*)" variable is not set`)
 
@@ -80,7 +89,10 @@ func (*collector) Levels() []logrus.Level { return []logrus.Level{logrus.WarnLev
 
 // Fire implements logrus.Hook.
 func (c *collector) Fire(entry *logrus.Entry) error {
-	if found := unsetVariable.FindStringSubmatch(entry.Message); found != nil {
+	if name, hides := entry.Data[hiddenName].(string); hides {
+		c.hidden = append(c.hidden, name)
+		c.replacements = append(c.replacements, entry.Message)
+	} else if found := unsetVariable.FindStringSubmatch(entry.Message); found != nil {
 		c.unset = append(c.unset, found[1])
 	} else if !slices.Contains(c.others, entry.Message) && !strings.Contains(entry.Message, "`version` is obsolete") {
 		c.others = append(c.others, entry.Message)
@@ -89,53 +101,23 @@ func (c *collector) Fire(entry *logrus.Entry) error {
 }
 
 func (c *collector) warnings() []string {
+	for i, name := range c.hidden {
+		if slices.Contains(c.unset, name) && !slices.Contains(c.others, c.replacements[i]) {
+			c.others = append(c.others, c.replacements[i])
+		}
+	}
+	c.unset = slices.DeleteFunc(c.unset, func(name string) bool { return slices.Contains(c.hidden, name) })
 	if slices.Sort(c.unset); len(c.unset) == 0 {
 		return c.others
 	}
-	return append(c.others, fmt.Sprintf("these variables are not set, and are replaced by nothing: %s (for a literal $, write $$, or use "+
-		"single quotes in an env file)", strings.Join(slices.Compact(c.unset), ", ")))
+	return append(c.others, fmt.Sprintf(unsetWarning+"%s (for a literal $, write $$, or use single quotes in an env file)",
+		strings.Join(slices.Compact(c.unset), ", ")))
 }
 
-const (
-	maxEnvFile = 1 << 20
-	// savedEnv is the format of env files that parseEnv reads.
-	savedEnv = "saved"
-)
+const unsetWarning = "these variables are not set, and are replaced by nothing: "
 
-// parseEnv is compose-go's parser for files as editors save them.
-func parseEnv(r io.Reader, name string, into map[string]string, lookup func(string) (string, bool)) error {
-	text, err := textfile.ReadAll(r, maxEnvFile)
-	if err != nil {
-		return fmt.Errorf("%s %w", name, err)
-	}
-	limited := (&expansion{of: name}).limit(func(key string) (string, bool) {
-		if value, set := lookup(key); set {
-			return value, true
-		}
-		value, set := into[key] // which the parser would otherwise look up itself
-		return value, set
-	})
-	// Without the last line's end, the parser would take a name without a value for a value without a name.
-	return dotenv.ParseWithFormat(strings.NewReader(text+"\n"), name, into, limited, dotenv.DotEnv)
-}
-
-// parseRawEnv reads `format: raw`, in which quotes and $ are part of the value.
-func parseRawEnv(r io.Reader, name string, into map[string]string, lookup func(string) (string, bool)) error {
-	text, err := textfile.ReadAll(r, maxEnvFile)
-	if err != nil {
-		return fmt.Errorf("%s %w", name, err)
-	}
-	for line := range strings.SplitSeq(text, "\n") {
-		key, value, set := strings.Cut(strings.TrimLeft(line, " \t"), "=")
-		if key == "" || key[0] == '#' {
-			continue
-		}
-		if !set {
-			value, set = lookup(key)
-		}
-		if set {
-			into[key] = value
-		}
-	}
-	return nil
+// LacksVariables reports whether variables that are not set may be the cause of Project's error.
+func LacksVariables(err error, warnings []string) bool {
+	return errors.As(err, new(*template.MissingRequiredError)) ||
+		slices.ContainsFunc(warnings, func(warning string) bool { return strings.HasPrefix(warning, unsetWarning) })
 }

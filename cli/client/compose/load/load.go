@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/compose-spec/compose-go/v2/cli"
 	"github.com/compose-spec/compose-go/v2/consts"
@@ -35,6 +36,10 @@ type Options struct {
 	Dir   string
 	// Name replaces COMPOSE_PROJECT_NAME, the file's name key and the directory's name, which apply in this order.
 	Name string
+	// Stage adds its Compose file and its suffix to the name, and has an env file of its own instead of .env.
+	Stage Stage
+	// Stored are the variables from the cluster, which override all others. It is nil if the cluster has no Secret for them.
+	Stored map[string]string
 	// EnvFiles replace .env.
 	EnvFiles []string
 	Profiles []string
@@ -59,26 +64,88 @@ func HasFile(dir string) bool {
 }
 
 // Project loads a project. The warnings, for example about unset variables, are also returned with an error.
-func Project(ctx context.Context, o Options) (project *compose.Project, warnings []string, err error) {
+func Project(ctx context.Context, o Options) (*compose.Project, []string, error) {
+	l, warnings, err := o.loadAll(ctx)
+	return l.project, warnings, err
+}
+
+// WithVariables is Project, and also says which variables the services use.
+func WithVariables(ctx context.Context, o Options) (*compose.Project, *Variables, []string, error) {
+	l, warnings, err := o.loadAll(ctx)
+	if err != nil {
+		return nil, nil, warnings, err
+	}
+	l.variables.project = l.project.Project
+	l.variables.values[consts.ComposeProjectName] = l.project.Name // compose-go always sets it
+	l.variables.sources[consts.ComposeProjectName] = FromShell
+	l.variables.findUses(ctx, l.details)
+	l.variables.noteEnvFiles(l.unresolved)
+	return l.project, l.variables, warnings, nil
+}
+
+// Check returns a mistake that keeps the Compose files from being merged. Variables that are not set are no mistake.
+func Check(ctx context.Context, o Options) error {
+	o, err := o.pinned()
+	if err != nil {
+		return err
+	}
+	v := newVariables(o)
+	warnings, err := withLibrary(func() error {
+		_, _, err := o.model(ctx, v)
+		return err
+	})
+	if LacksVariables(err, warnings) {
+		return nil
+	}
+	return v.RedactError(err)
+}
+
+// pinned returns options that keep the project's name, which neither a stage's files nor the stored variables may change.
+func (o Options) pinned() (Options, error) {
+	if o.Stage == "" && len(o.Stored) == 0 {
+		return o, nil
+	}
+	id, err := Identify(o)
+	if o.Name = id.Name; o.Stage != "" {
+		o.Files = id.Files
+	}
+	return o, err
+}
+
+// loaded is a project, and what it was loaded from.
+type loaded struct {
+	project   *compose.Project
+	variables *Variables
+	details   types.ConfigDetails
+	// unresolved are all services, with their env files.
+	unresolved types.Services
+}
+
+func (o Options) loadAll(ctx context.Context) (l loaded, warnings []string, err error) {
+	for name := range o.Stored {
+		if err := CheckStoredName(name); err != nil {
+			return l, nil, fmt.Errorf("%w; `peer env unset` removes it", err)
+		}
+	}
+	if o, err = o.pinned(); err != nil {
+		return l, nil, err
+	}
+	l.variables = newVariables(o)
 	warnings, err = withLibrary(func() error {
-		project, err = o.load(ctx)
+		l.project, err = o.load(ctx, &l)
 		return err
 	})
-	return project, warnings, err
+	if err == nil && o.Stage != "" {
+		if _, mounted := l.project.Paths[filepath.Join(l.project.WorkingDir, dotEnv)]; mounted {
+			return loaded{}, warnings, fmt.Errorf("the project mounts .env, which stage %s must not get: mount another file in the stage's "+
+				"Compose file", o.Stage)
+		}
+	}
+	return l, warnings, l.variables.RedactError(err)
 }
 
-// Name returns the name of a project. It needs none of the files that the services name.
-func Name(ctx context.Context, o Options) (name string, err error) {
-	_, err = withLibrary(func() error {
-		_, model, err := o.model(ctx)
-		name, _ = model["name"].(string)
-		return err
-	})
-	return name, err
-}
-
-func (o Options) load(ctx context.Context) (*compose.Project, error) {
-	details, model, err := o.model(ctx)
+func (o Options) load(ctx context.Context, l *loaded) (*compose.Project, error) {
+	details, model, err := o.model(ctx, l.variables)
 	if err != nil {
 		return nil, err
 	}
@@ -120,11 +187,9 @@ func (o Options) load(ctx context.Context) (*compose.Project, error) {
 	if o.ModelOnly {
 		return &compose.Project{Project: project}, nil
 	}
-	for _, service := range project.Services {
-		for i, file := range service.EnvFiles {
-			service.EnvFiles[i].Format = cmp.Or(file.Format, savedEnv)
-		}
-	}
+	o.replaceEnvFiles(project, details.ConfigFiles[0].Filename)
+	l.details = details
+	l.unresolved = project.AllServices()
 	project = project.WithServicesDisabled(o.Skip...)
 	proxies := compose.ReplacedProxies(project)
 	if project, err = project.WithServicesDisabled(proxies...).WithoutUnnecessaryResources().WithServicesEnvironmentResolved(true); err != nil {
@@ -175,22 +240,17 @@ func checkProfiles(project *types.Project, profiles []string) error {
 }
 
 // model returns the merged files, with paths as they are written.
-func (o Options) model(ctx context.Context) (types.ConfigDetails, map[string]any, error) {
-	details, err := o.find()
+func (o Options) model(ctx context.Context, v *Variables) (types.ConfigDetails, map[string]any, error) {
+	details, err := o.find(v)
 	if err != nil {
 		return details, nil, err
 	}
 	for i, file := range details.ConfigFiles {
-		text, err := textfile.Read(file.Filename)
+		text, err := readCompose(file.Filename)
 		if err != nil {
 			return details, nil, err
 		}
-		if err := textfile.CheckYAML(text); err != nil {
-			return details, nil, fmt.Errorf("%s, %w", file.Filename, err)
-		}
-		if err := checkDepth(file.Filename, text); err != nil {
-			return details, nil, err
-		}
+		v.text += text
 		details.ConfigFiles[i].Content = append([]byte{}, text...)
 	}
 	model, err := loader.LoadModelWithContext(ctx, details, func(options *loader.Options) {
@@ -198,7 +258,7 @@ func (o Options) model(ctx context.Context) (types.ConfigDetails, map[string]any
 		options.Interpolate.Substitute = (&expansion{of: "the Compose files"}).substitute
 		options.Listeners = append(options.Listeners, func(event string, metadata map[string]any) {
 			if files, _ := metadata["path"].(types.StringList); event == "include" && len(files) > 0 {
-				if err := checkIncluded(details, files[0]); err != nil {
+				if err := o.checkIncluded(details, files[0], v); err != nil {
 					panic(refusal{err})
 				}
 			}
@@ -211,7 +271,7 @@ func (o Options) model(ctx context.Context) (types.ConfigDetails, map[string]any
 
 // checkIncluded applies the limits to an included file and to the .env beside it, which compose-go reads itself. It also refuses a .env that
 // compose-go would misread.
-func checkIncluded(details types.ConfigDetails, included string) error {
+func (o Options) checkIncluded(details types.ConfigDetails, included string, v *Variables) error {
 	if !filepath.IsAbs(included) {
 		included = filepath.Join(details.WorkingDir, included)
 	}
@@ -219,18 +279,34 @@ func checkIncluded(details types.ConfigDetails, included string) error {
 	if err := checkDepth(included, text); err != nil {
 		return err
 	}
-	name := filepath.Join(filepath.Dir(included), ".env")
-	data, _ := os.ReadFile(name) // it is optional
+	name := filepath.Join(filepath.Dir(included), dotEnv)
+	data, unreadable := os.ReadFile(name) // it is optional
 	if strings.ContainsAny(strings.ReplaceAll(string(data), "\r\n", "\n"), "\r\x00") {
 		return fmt.Errorf("%s belongs to an included file: save it as UTF-8, with LF or CRLF line endings", name)
 	}
-	return parseEnv(bytes.NewReader(data), name, map[string]string{}, details.Environment.Resolve)
+	own := map[string]string{}
+	if err := parseEnv(bytes.NewReader(data), name, own, details.Environment.Resolve); err != nil || unreadable != nil {
+		return err
+	}
+	ofProduction := o.Stage != "" && filepath.Dir(name) == details.WorkingDir
+	v.present[name] = v.present[name] || !ofProduction
+	words := strings.FieldsFunc(text, func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+	for _, key := range slices.Sorted(maps.Keys(own)) {
+		switch _, set := details.Environment[key]; {
+		case !ofProduction:
+			v.offer(key, own[key], name)
+		case !set && slices.Contains(words, key):
+			return fmt.Errorf("an included file always reads the .env beside it, so %s would give stage %s the value of %s from there: "+
+				"set that variable for the stage", included, o.Stage, key)
+		}
+	}
+	return nil
 }
 
 // find locates the files and reads the environment. As in Docker, .env in the current directory can name the files, and .env beside the
 // first file adds to it.
-func (o Options) find() (types.ConfigDetails, error) {
-	details := types.ConfigDetails{Environment: types.NewMapping(o.Environ)}
+func (o Options) find(v *Variables) (types.ConfigDetails, error) {
+	var details types.ConfigDetails
 	dir, err := filepath.Abs(o.Dir)
 	if len(o.Files) == 0 && o.WorkingDir != "" {
 		dir, err = filepath.Abs(o.WorkingDir)
@@ -240,10 +316,10 @@ func (o Options) find() (types.ConfigDetails, error) {
 	}
 	files := o.Files
 	if len(files) == 0 {
-		if err := o.readEnv(details.Environment, dir); err != nil {
+		if err := o.readEnv(v, dir); err != nil {
 			return details, err
 		}
-		if files, err = defaultFiles(details.Environment, dir); err != nil {
+		if files, err = defaultFiles(v.values, dir); err != nil {
 			return details, err
 		}
 	}
@@ -256,7 +332,9 @@ func (o Options) find() (types.ConfigDetails, error) {
 	if details.WorkingDir, err = filepath.Abs(cmp.Or(o.WorkingDir, filepath.Dir(details.ConfigFiles[0].Filename))); err != nil {
 		return details, err
 	}
-	return details, o.readEnv(details.Environment, details.WorkingDir)
+	err = o.readEnv(v, details.WorkingDir)
+	details.Environment = maps.Clone(v.values)
+	return details, err
 }
 
 func defaultFiles(env types.Mapping, dir string) ([]string, error) {
@@ -271,40 +349,4 @@ func defaultFiles(env types.Mapping, dir string) ([]string, error) {
 		return nil, ErrNoFile
 	}
 	return options.ConfigPaths, nil
-}
-
-// EnvFiles returns the variables of env files. A later file overrides an earlier one.
-func EnvFiles(names []string) (map[string]string, error) {
-	env := types.Mapping{}
-	if len(names) == 0 {
-		return env, nil
-	}
-	return env, Options{EnvFiles: names}.readEnv(env, "")
-}
-
-// readEnv adds the variables of the env files that env does not have yet.
-func (o Options) readEnv(env types.Mapping, dir string) error {
-	files := o.EnvFiles
-	// A directory of that name is a Python environment.
-	if info, err := os.Stat(filepath.Join(dir, ".env")); len(files) == 0 && err == nil && !info.IsDir() {
-		files = []string{filepath.Join(dir, ".env")}
-	}
-	read := types.Mapping{}
-	for _, name := range files {
-		file, err := os.Open(name)
-		if err != nil {
-			return err
-		}
-		err = parseEnv(file, name, read, func(key string) (string, bool) {
-			if value, set := env[key]; set {
-				return value, true
-			}
-			return read.Resolve(key)
-		})
-		if err = errors.Join(err, file.Close()); err != nil {
-			return err
-		}
-	}
-	env.Merge(read)
-	return nil
 }

@@ -1,0 +1,281 @@
+package load
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"shoal/cli/client/compose"
+)
+
+// The sources of variables, beside env files.
+const (
+	FromShell   = "the shell"
+	FromCluster = "the stored variables"
+)
+
+// Sources lists the names of variables by where their values came from. An env file is named relative to the project's directory.
+type Sources map[string][]string
+
+func (s Sources) add(source, name string) {
+	if i, found := slices.BinarySearch(s[source], name); !found {
+		s[source] = slices.Insert(s[source], i, name)
+	}
+}
+
+// Variables says which variables a project's services use, and where each comes from.
+type Variables struct {
+	options Options
+	values  types.Mapping
+	// sources has the source of each value, and overridden that of another value which a stored one hides. Files have absolute paths.
+	sources, overridden map[string]string
+	// present are the sources that were read.
+	present map[string]bool
+	// text is that of the Compose files.
+	text    string
+	project *types.Project
+	// uses are by service. The keys outside the services count as the service "".
+	uses map[string][]use
+	// files has what each of a service's env files has set, by service and source.
+	files map[string]map[string][]string
+}
+
+// use is a reference to a variable below a key of a service.
+type use struct{ key, name string }
+
+func newVariables(o Options) *Variables {
+	v := &Variables{
+		options: o, values: types.Mapping{}, sources: map[string]string{}, overridden: map[string]string{},
+		present: map[string]bool{FromShell: true, FromCluster: o.Stored != nil}, uses: map[string][]use{}, files: map[string]map[string][]string{},
+	}
+	for name, value := range o.Stored {
+		v.offer(name, value, FromCluster)
+	}
+	for name, value := range types.NewMapping(o.Environ) {
+		v.offer(name, value, FromShell)
+	}
+	return v
+}
+
+// offer sets a variable, unless an earlier source has.
+func (v *Variables) offer(name, value, source string) {
+	switch have, set := v.values[name]; {
+	case !set:
+		v.values[name] = value
+		v.sources[name] = source
+	case have != value && v.sources[name] == FromCluster && v.overridden[name] == "":
+		v.overridden[name] = source
+	}
+}
+
+// CheckStoredName returns why a variable cannot be stored. An invalid name is not repeated, because it may be a misplaced value.
+func CheckStoredName(name string) error {
+	switch {
+	case len(validation.IsConfigMapKey(name)) > 0:
+		return errors.New("the name of a variable must have only letters, digits, '_', '.' and '-'")
+	case strings.HasPrefix(name, "COMPOSE_"):
+		return fmt.Errorf("%s cannot be stored, because COMPOSE_ variables select the project before its variables are read: "+
+			"use the key `name`, -f or --profile instead", name)
+	}
+	return nil
+}
+
+// shortName returns the name that a source has in every checkout.
+func (v *Variables) shortName(source string) string {
+	if name, err := filepath.Rel(v.project.WorkingDir, source); err == nil && filepath.IsAbs(source) {
+		return filepath.ToSlash(name)
+	}
+	return source
+}
+
+// Scope reports whether a command deploys a service, by its Compose name.
+type Scope func(service string) bool
+
+// deployed returns the enabled services in a scope, and "".
+func (v *Variables) deployed(scope Scope) []string {
+	return append(slices.DeleteFunc(v.project.ServiceNames(), func(name string) bool { return !scope(name) }), "")
+}
+
+// Any reports whether the project uses a variable or an env file.
+func (v *Variables) Any() bool { return len(v.uses)+len(v.files) > 0 }
+
+// Unset returns the variables that are used and not set, if the project has neither an env file nor stored variables.
+func (v *Variables) Unset(scope Scope) []string {
+	for source, present := range v.present {
+		if present && source != FromShell {
+			return nil
+		}
+	}
+	unset := Sources{}
+	for _, service := range v.deployed(scope) {
+		for _, u := range v.uses[service] {
+			if v.sources[u.name] == "" {
+				unset.add("", u.name)
+			}
+		}
+	}
+	return unset[""]
+}
+
+// namesFile reports whether a service has a source among its env files.
+func (v *Variables) namesFile(service, source string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(v.files[service])), func(file string) bool { return v.shortName(file) == source })
+}
+
+func (v *Variables) refersTo(service, name string) bool {
+	return slices.ContainsFunc(v.uses[service], func(u use) bool { return u.name == name })
+}
+
+// Lost returns the variables of an earlier deployment that a service still uses, and that have no value now. Those in missing are not set at
+// all, and their source as a whole is absent, as .env is in a fresh clone. Those in dropped have only left their source, or are empty.
+func (v *Variables) Lost(last Sources, scope Scope) (missing, dropped Sources) {
+	missing, dropped = Sources{}, Sources{}
+	present := map[string]bool{}
+	for source, is := range v.present {
+		present[v.shortName(source)] = is
+	}
+	for _, service := range v.deployed(scope) {
+		for source, names := range last {
+			// --env-file replaces the file of the last time, which may have been a temporary one.
+			replaced := len(v.options.EnvFiles) > 0 && source != FromCluster
+			namesFile := v.namesFile(service, source)
+			for _, name := range names {
+				value, set := v.values[name]
+				switch used, given := v.refersTo(service, name), v.project.Services[service].Environment[name]; {
+				case !present[source] && (used && !set && !replaced || namesFile && given == nil):
+					missing.add(source, name)
+				case used && value == "", namesFile && given == nil:
+					dropped.add(source, name)
+				}
+			}
+		}
+	}
+	return missing, dropped
+}
+
+// Next returns the sources after a deployment. The services outside its scope keep the last ones.
+func (v *Variables) Next(last Sources, scope Scope) Sources {
+	next, deployed := Sources{}, v.deployed(scope)
+	for _, service := range deployed {
+		for _, u := range v.uses[service] {
+			if v.values[u.name] != "" {
+				next.add(v.shortName(v.sources[u.name]), u.name)
+			}
+		}
+		for source, names := range v.files[service] {
+			for _, name := range names {
+				next.add(v.shortName(source), name)
+			}
+		}
+	}
+	missing, dropped := v.Lost(last, scope)
+	for service := range v.project.AllServices() {
+		for source, names := range last {
+			for _, name := range names {
+				reported := slices.Contains(missing[source], name) || slices.Contains(dropped[source], name)
+				if !slices.Contains(deployed, service) && !reported && (v.refersTo(service, name) || v.namesFile(service, source)) {
+					next.add(source, name)
+				}
+			}
+		}
+	}
+	return next
+}
+
+// visibleKeys are the keys of a service whose values become part of its pods' manifests.
+var visibleKeys = []string{"command", "entrypoint", "healthcheck", "labels", "annotations"}
+
+// Findings name the local values that stored ones hide, and the values that end up outside a Secret.
+func (v *Variables) Findings(scope Scope) (findings []compose.Finding) {
+	hidden := Sources{}
+	for _, service := range v.deployed(scope) {
+		names := slices.Clone(v.files[service][FromCluster])
+		visible, confidential := Sources{}, Sources{}
+		for _, u := range v.uses[service] {
+			names = append(names, u.name)
+			switch value := v.values[u.name]; {
+			case value == "" || service == "" || !slices.Contains(visibleKeys, u.key):
+			case isConfidential(u.name, value):
+				confidential.add(u.key, u.name)
+			case v.sources[u.name] != FromShell:
+				visible.add(u.key, u.name)
+			}
+		}
+		for _, name := range names {
+			if source := v.overridden[name]; source != "" {
+				hidden.add(v.shortName(source), name)
+			}
+		}
+		for _, key := range visibleKeys {
+			const text = "the value of %s is stored outside a Secret, where everybody who may view the namespace reads it"
+			path := "services." + service + "." + key
+			if names := confidential[key]; len(names) > 0 {
+				findings = append(findings, compose.Finding{
+					Severity: compose.Warning, Key: path, Message: fmt.Sprintf(text, strings.Join(names, ", ")),
+					Remedy: "pass it in `environment`; a shell command reads it as $$" + names[0],
+				})
+			}
+			if names := visible[key]; len(names) > 0 {
+				findings = append(findings, compose.Finding{Key: path, Message: fmt.Sprintf(text, strings.Join(names, ", "))})
+			}
+		}
+	}
+	for _, source := range slices.Sorted(maps.Keys(hidden)) {
+		findings = append(findings, compose.Finding{
+			Severity: compose.Warning, Key: "variables",
+			Message: fmt.Sprintf("the stored values of %s override other values in %s", strings.Join(hidden[source], ", "), source),
+			Remedy:  "`peer env set` changes a stored value",
+		})
+	}
+	return findings
+}
+
+var (
+	confidentialName = regexp.MustCompile(`(?i)passw|passphrase|secret|token|credential|_pwd|(^|_)(pass|pw|(api)?key|auth|salt|dsn|signing)(_|$)`)
+	locationName     = regexp.MustCompile(`(?i)_(file|path|dir|host|port|url|domain|user|username|name|sock)$`)
+	urlWithPassword  = regexp.MustCompile(`://[^/@]*:[^/@]+@`)
+)
+
+// isConfidential guesses whether a variable is a secret. Env files do not say.
+func isConfidential(name, value string) bool {
+	return confidentialName.MatchString(name) && !locationName.MatchString(name) || urlWithPassword.MatchString(value)
+}
+
+// leastSecret is the length below which a value would match ordinary words of a message.
+const leastSecret = 6
+
+// Redact replaces the values of secrets in a message by their names. A value that the Compose files spell out is no secret, and is often the name
+// of a service too. v may be nil.
+func (v *Variables) Redact(text string) string {
+	if v == nil {
+		return text
+	}
+	names := slices.Collect(maps.Keys(v.values))
+	// One value may contain another.
+	slices.SortFunc(names, func(a, b string) int { return cmp.Or(len(v.values[b])-len(v.values[a]), cmp.Compare(a, b)) })
+	var pairs []string
+	for _, name := range names {
+		if value := v.values[name]; len(value) >= leastSecret && isConfidential(name, value) && !strings.Contains(v.text, value) {
+			quoted := strconv.Quote(value)
+			pairs = append(pairs, value, "${"+name+"}", quoted[1:len(quoted)-1], "${"+name+"}")
+		}
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
+}
+
+// RedactError is Redact for an error, which may be nil.
+func (v *Variables) RedactError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return reworded(err, v.Redact(err.Error()))
+}

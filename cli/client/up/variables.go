@@ -1,0 +1,202 @@
+package up
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/util/retry"
+
+	"shoal/cli/client/compose"
+	"shoal/cli/client/compose/load"
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/peer/ops/release/releaseapi"
+)
+
+// readVariables returns the stored variables. It is nil without their Secret, and for a user who may not read Secrets, and so cannot deploy.
+func (t *target) readVariables(ctx context.Context) (map[string]string, error) {
+	secret, err := t.api.CoreV1().Secrets(t.namespace).Get(ctx, releaseapi.VariablesSecret(t.release), metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err), apierrors.IsForbidden(err):
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("read the stored variables: %w", err)
+	}
+	return valuesOf(secret), nil
+}
+
+func valuesOf(secret *corev1.Secret) map[string]string {
+	values := map[string]string{}
+	for name, value := range secret.Data {
+		values[name] = string(value)
+	}
+	return values
+}
+
+// checkStored refuses a release whose stored variables were changed during its build.
+func (d *deployment) checkStored(ctx context.Context) error {
+	if d.variables == nil {
+		return nil
+	}
+	current, err := d.readVariables(ctx)
+	if err == nil && !maps.Equal(current, d.stored) {
+		return fmt.Errorf("the stored variables of release %s changed while it was prepared, so nothing was changed: run the command again",
+			d.release)
+	}
+	return err
+}
+
+// NoteStoredVariables says that an undo has left the stored variables of a release alone, if it has any.
+func NoteStoredVariables(ctx context.Context, out io.Writer, cluster *connect.Cluster, release *releaseapi.Release) {
+	api, err := kubernetes.NewForConfig(cluster.Config)
+	if err != nil {
+		return
+	}
+	if stored, _ := (&target{api: api, namespace: release.Namespace, release: release.Name}).readVariables(ctx); len(stored) > 0 { // only a note
+		fmt.Fprintln(out, "note: the stored variables are not reverted, and the next `peer up` deploys their present values")
+	}
+}
+
+// inputs says what the last deployment was made from. It is a ConfigMap outside the release, because the same values from a laptop's .env and
+// from the shell of CI must not make two revisions. It has no values.
+type inputs struct {
+	Variables load.Sources `json:"variables"`
+}
+
+const inputsKey = "inputs"
+
+func inputsName(release string) string { return releaseapi.OneOffPrefix + "inputs." + release }
+
+// readInputs returns nil if nothing is recorded.
+func (t *target) readInputs(ctx context.Context) (*inputs, error) {
+	object, err := t.api.CoreV1().ConfigMaps(t.namespace).Get(ctx, inputsName(t.release), metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err), apierrors.IsForbidden(err): // a write reports the missing permission
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	recorded := &inputs{}
+	if json.Unmarshal([]byte(object.Data[inputsKey]), recorded) != nil {
+		return nil, fmt.Errorf("the ConfigMap %s does not list the variables of this project: delete it, and it is written again", object.Name)
+	}
+	return recorded, nil
+}
+
+func (t *target) writeInputs(ctx context.Context, next inputs) error {
+	data, err := json.Marshal(next)
+	if err != nil {
+		return err
+	}
+	client := t.api.CoreV1().ConfigMaps(t.namespace)
+	object := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: inputsName(t.release)}, Data: map[string]string{inputsKey: string(data)}}
+	return retry.OnError(retry.DefaultRetry, apierrors.IsAlreadyExists, func() error {
+		_, err := client.Update(ctx, object, metav1.UpdateOptions{})
+		if apierrors.IsNotFound(err) {
+			_, err = client.Create(ctx, object, metav1.CreateOptions{})
+		}
+		return err
+	})
+}
+
+func (d *deployment) deploys(service string) bool { return d.scope == nil || d.scope.converts(service) }
+
+// checkVariables asks for consent if variables are lost together with their source, and returns the warnings about the others.
+func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *deployment) (findings []compose.Finding, err error) {
+	if d.inputs, err = d.readInputs(ctx); err != nil {
+		return nil, err
+	}
+	findings = d.variables.Findings(d.deploys)
+	warn := func(format string, args ...any) {
+		findings = append(findings, compose.Finding{Severity: compose.Warning, Key: "variables", Message: fmt.Sprintf(format, args...)})
+	}
+	if d.inputs == nil {
+		if unset := d.variables.Unset(d.deploys); d.deployed && len(unset) > 0 {
+			warn("there is no env file, and %s are not set; if the deployed release has values for them, it loses those", strings.Join(unset, ", "))
+		}
+		return findings, nil
+	}
+	missing, dropped := d.variables.Lost(d.inputs.Variables, d.deploys)
+	for _, source := range slices.Sorted(maps.Keys(dropped)) {
+		warn("the last deployment had values for %s from %s, and this one has none", strings.Join(dropped[source], ", "), source)
+	}
+	var reasons []string
+	for _, source := range slices.Sorted(maps.Keys(missing)) {
+		reasons = append(reasons, fmt.Sprintf("%s from %s", strings.Join(missing[source], ", "), source))
+	}
+	if len(reasons) == 0 {
+		return findings, nil
+	}
+	command := "peer env import"
+	if c.Stage != "" {
+		command += " --stage " + string(c.Stage)
+	}
+	return findings, c.consent(ctx, std, riskUnsetVariable,
+		"the last deployment had "+strings.Join(reasons, " and ")+"; that source is missing now, so the services would lose the values",
+		"restore it, or run `"+command+"` where the env file is")
+}
+
+// recordInputs follows a commit, so a failure is only a warning. Until the revision is good, the last variables stay listed: a rollback would
+// bring them back.
+func (d *deployment) recordInputs(ctx context.Context, warnings io.Writer, isGood bool) {
+	if d.variables == nil || d.inputs == nil && !d.variables.Any() {
+		return
+	}
+	var last inputs
+	if d.inputs != nil {
+		last = *d.inputs
+	}
+	next := inputs{Variables: d.variables.Next(last.Variables, d.deploys)}
+	for source, names := range last.Variables {
+		if !isGood {
+			next.Variables[source] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(next.Variables[source], names))))
+		}
+	}
+	if d.inputs != nil && reflect.DeepEqual(next, last) {
+		return
+	}
+	if err := d.writeInputs(ctx, next); err != nil {
+		fmt.Fprintln(warnings, "warning: a later deployment may lose variables unnoticed, because their names were not saved:",
+			stdio.Plain(err.Error()))
+		return
+	}
+	d.inputs = &next
+}
+
+// leaveVariables follows the removal of a release. Without its volumes, no data depends on the values of the last deployment.
+func (t *target) leaveVariables(ctx context.Context, out io.Writer, withVolumes bool) {
+	if withVolumes {
+		err := t.api.CoreV1().ConfigMaps(t.namespace).Delete(ctx, inputsName(t.release), metav1.DeleteOptions{})
+		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
+			fmt.Fprintln(out, "warning: the list of the release's variables was not deleted:", stdio.Plain(err.Error()))
+		}
+	}
+	if stored, _ := t.readVariables(ctx); len(stored) > 0 { // only a note
+		fmt.Fprintln(out, "note: the stored variables stay; `peer env unset` removes them")
+	}
+}
+
+// consentToTakeovers asks before a copy of a project gets the URL of the original.
+func (c *Command) consentToTakeovers(ctx context.Context, std stdio.Streams, d *deployment, takeovers []compose.Takeover) error {
+	var reasons []string
+	for _, takeover := range takeovers {
+		if d.scope == nil || d.scope.Fresh[takeover.Service] {
+			reasons = append(reasons, takeover.Reason)
+		}
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	return c.consent(ctx, std, riskSameURL, strings.Join(reasons, "; ")+"; this project would get the requests whenever that one is down",
+		"give this project a URL of its own")
+}
