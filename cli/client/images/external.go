@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"shoal/internal/rules/imagename"
 )
 
 // ErrDenied is the error of Check for a registry that refuses the login, or needs one.
@@ -104,14 +106,10 @@ func (c *Client) Check(ctx context.Context, ref string, login *authn.AuthConfig)
 	return err
 }
 
-// Copy prepares an image of another registry for Push, with only the given platforms. The push downloads the layers that the cluster lacks, so ctx
-// must last until then.
+// Copy prepares an image for Push. An image of another registry keeps only the given platforms; one of this cluster stays whole, and so keeps its
+// digest. The push downloads the layers that its target lacks, so ctx must last until then.
 func (c *Client) Copy(ctx context.Context, ref string, platforms []string) (*Source, error) {
-	e, err := c.external(ref)
-	if err != nil {
-		return nil, err
-	}
-	found, _, _, err := c.get(ctx, e)
+	found, err := c.describe(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
@@ -127,8 +125,48 @@ func (c *Client) Copy(ctx context.Context, ref string, platforms []string) (*Sou
 		if err != nil {
 			return err
 		}
+		if imagename.IsLocal(ref) {
+			return s.addWholeIndex(index)
+		}
 		return s.addRemoteIndex(index, platforms)
 	})
+}
+
+func (c *Client) describe(ctx context.Context, ref string) (*remote.Descriptor, error) {
+	if imagename.IsLocal(ref) {
+		parsed, err := name.ParseReference(ref)
+		if err != nil {
+			return nil, err
+		}
+		found, err := remote.Get(parsed, c.options(ctx)...)
+		return found, plain(err)
+	}
+	e, err := c.external(ref)
+	if err != nil {
+		return nil, err
+	}
+	found, _, _, err := c.get(ctx, e)
+	return found, err
+}
+
+func (s *Source) addWholeIndex(index v1.ImageIndex) error {
+	all, manifestErr := index.IndexManifest()
+	raw, rawErr := index.RawManifest()
+	mediaType, typeErr := index.MediaType()
+	if err := errors.Join(manifestErr, rawErr, typeErr); err != nil {
+		return err
+	}
+	for _, child := range all.Manifests {
+		image, err := index.Image(child.Digest)
+		if err == nil {
+			err = s.addRemoteImage(image)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", child.Digest, err)
+		}
+	}
+	s.addManifest(mediaType, raw)
+	return nil
 }
 
 func (s *Source) addRemoteIndex(index v1.ImageIndex, platforms []string) error {

@@ -155,6 +155,8 @@ func buildPlatforms(service types.ServiceConfig, nodes []string) []string {
 func (s *imageSet) build(ctx context.Context, service types.ServiceConfig) (entry pinned, err error) {
 	last, platforms := s.pin(buildKey(service.Name)), buildPlatforms(service, s.platforms)
 	switch {
+	case s.promotion != nil:
+		return s.promoteBuild(ctx, service, platforms)
 	case s.flags.NoBuild && last.Reference == "":
 		return entry, errors.New("the current release has no image of this service: leave out --no-build")
 	case (s.flags.Docker.oneOff && !s.flags.Build || s.isChosen(buildKey(service.Name))) && last.Reference != "" && !s.lost(ctx, last):

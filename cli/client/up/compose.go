@@ -37,6 +37,9 @@ func (c *Command) prepareCompose(ctx context.Context, source *connect.Source, st
 		return err
 	}
 	d.images.scope = d.scope
+	if d.images.promotion, err = c.openPromotion(ctx, source, std, options, d); err != nil {
+		return err
+	}
 	if in.Cluster, err = d.survey(ctx, project, d.images.readCluster); err != nil {
 		return err
 	}

@@ -44,6 +44,8 @@ type imageSet struct {
 	std      stdio.Streams
 	registry *images.Client
 	scope    *scope
+	// promotion is set by --images-from.
+	promotion *promotion
 	// platforms are those of the nodes.
 	platforms []string
 	// last is the state of the current release, and next the state of the new one.
@@ -121,9 +123,15 @@ type external struct {
 
 // resolve returns the images by the keys of compose.Input.Images. It inspects before it builds, because a wrong name is found faster.
 func (s *imageSet) resolve(ctx context.Context) (map[string]compose.Image, error) {
-	s.preferPublished(ctx)
+	inspect := s.inspectAll
+	if s.promotion == nil {
+		s.preferPublished(ctx)
+	} else {
+		s.followPromotion()
+		inspect = s.promoteExternals
+	}
 	externals, resolved := s.externals(), map[string]compose.Image{}
-	if err := s.inspectAll(ctx, externals); err != nil {
+	if err := inspect(ctx, externals); err != nil {
 		return nil, err
 	}
 	asked := map[string]bool{}

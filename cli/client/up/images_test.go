@@ -52,9 +52,11 @@ type laptop struct {
 	dir     string
 	cluster *registrytest.Cluster
 	target  *target
-	state   atomic.Pointer[corev1.Secret]
-	spare   atomic.Pointer[corev1.ConfigMap]
-	log     bytes.Buffer
+	// promotion, if set, is that of --images-from.
+	promotion *promotion
+	state     atomic.Pointer[corev1.Secret]
+	spare     atomic.Pointer[corev1.ConfigMap]
+	log       bytes.Buffer
 }
 
 func newLaptop(t *testing.T) *laptop {
@@ -93,6 +95,7 @@ func (l *laptop) prepare(flags Command) *imageSet {
 	flags.Yes = true
 	s := must(newImageSet(&flags, l.target, must(project, err), stdio.Streams{Out: &l.log, Err: &l.log}))
 	l.t.Cleanup(func() { must(0, s.close()) })
+	s.promotion = l.promotion
 	must(0, s.readCluster(l.t.Context()))
 	return s
 }

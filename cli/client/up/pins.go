@@ -54,7 +54,13 @@ func (s *imageSet) inspect(ctx context.Context, e *external, last pinned) {
 	} else if last.Private != "" || s.flags.WithRegistryAuth {
 		e.login, _ = images.FindLogin(origin) // without one, the release keeps its own
 	}
-	if e.err != nil || imagename.IsLocal(e.pinned.Reference) || s.keepCopy(ctx, e, last, platforms) {
+	if e.err != nil && imagename.IsLocal(last.Origin) && !s.flags.Pull && !s.lost(ctx, last) { // its namespace may be gone
+		e.err = nil
+		e.pinned = last
+		e.warn("the image cannot be read any more, so the release keeps its copy")
+		return
+	}
+	if e.err != nil || s.needsNoCopy(e.pinned.Reference, last) || s.keepCopy(ctx, e, last, platforms) || imagename.IsLocal(e.pinned.Reference) {
 		return
 	}
 	registry := registryOf(e.pinned.Reference)
@@ -63,6 +69,17 @@ func (s *imageSet) inspect(ctx context.Context, e *external, last pinned) {
 		e.pinned.Private = registry
 	}
 	s.checkPin(ctx, e, e.pinned.Reference == origin && !e.refresh)
+}
+
+// isOwn reports whether an image is in the release's namespace of the cluster's registry.
+func (s *imageSet) isOwn(reference string) bool {
+	return strings.HasPrefix(reference, imagename.Host+"/"+s.target.namespace+"/")
+}
+
+// needsNoCopy is false for a new image of another namespace, which may be deleted, and from which the pods may not pull. An image that is
+// deployed already stays as it is, because a copy would restart its service.
+func (s *imageSet) needsNoCopy(reference string, last pinned) bool {
+	return s.isOwn(reference) || imagename.IsLocal(reference) && reference == last.Reference && s.flags.CopyImages != copyAll
 }
 
 func (s *imageSet) resolveTag(ctx context.Context, e *external, platforms []string) {

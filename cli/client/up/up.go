@@ -37,6 +37,8 @@ type Command struct {
 	Detach           bool          `short:"d" help:"Accepted as in Compose. The command always returns when the services are ready."`
 	Build            bool          `help:"Accepted as in Compose. Images are always built, unless --no-build is set."`
 	NoBuild          bool          `help:"Use the images that the current release built."`
+	ImagesFrom       load.Stage    `placeholder:"STAGE" help:"Build nothing, and deploy the images that a stage runs."`
+	FromContext      *string       `placeholder:"NAME" help:"Take the images from the cluster of this context."`
 	Builder          string        `placeholder:"NAME" help:"Build with docker, podman or buildah. Default: the first that works."`
 	WithRegistryAuth bool          `help:"Copy this machine's logins for the images' registries into the namespace."`
 	CopyImages       string        `enum:"auto,all,none" default:"auto" help:"Images to keep in the cluster: all, none, or auto (not Docker Hub's)."`
@@ -103,6 +105,9 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	case c.Output == outputYAML && len(c.Services) > 0:
 		return errors.New("--output yaml prints the whole project: name no service")
 	}
+	if err := c.checkPromotionFlags(); err != nil {
+		return err
+	}
 	out := std.Out
 	if c.Output == outputJSON {
 		std.Out = std.Err
@@ -156,6 +161,9 @@ func (c *Command) execute(ctx context.Context, source *connect.Source, std stdio
 func (c *Command) prepareManifests(ctx context.Context, source *connect.Source, std stdio.Streams, d *deployment) error {
 	if len(c.Services)+len(c.Profile)+len(c.Skip)+len(c.EnvFile) > 0 || c.Pull || c.WithRegistryAuth || c.NoDeps {
 		return errors.New("service names, --no-deps, --profile, --skip, --env-file, --pull and --with-registry-auth apply only to Compose files")
+	}
+	if c.promotes() {
+		return errors.New("--images-from and --from-context apply only to Compose files")
 	}
 	c.DryRun = c.DryRun || c.Output == outputYAML
 	set, name, err := c.readManifests(std)

@@ -71,6 +71,9 @@ func NoteStoredVariables(ctx context.Context, out io.Writer, cluster *connect.Cl
 // from the shell of CI must not make two revisions. It has no values.
 type inputs struct {
 	Variables load.Sources `json:"variables"`
+	// Commit is a later one that has changed nothing in Revision, which so has the commit's images too.
+	Revision int                   `json:"revision,omitempty"`
+	Commit   *releaseapi.GitCommit `json:"commit,omitempty"`
 }
 
 const inputsKey = "inputs"
@@ -149,20 +152,26 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 // recordInputs follows a commit, so a failure is only a warning. Until the revision is good, the last variables stay listed: a rollback would
 // bring them back.
 func (d *deployment) recordInputs(ctx context.Context, warnings io.Writer, isGood bool) {
-	if d.variables == nil || d.inputs == nil && !d.variables.Any() {
+	if d.variables == nil {
 		return
 	}
 	var last inputs
 	if d.inputs != nil {
 		last = *d.inputs
 	}
-	next := inputs{Variables: d.variables.Next(last.Variables, d.deploys)}
+	next := last
+	next.Variables = d.variables.Next(last.Variables, d.deploys)
+	isWhole := d.scope == nil || d.scope.isWhole(d.images.project)
+	if own := d.releases.GitCommit; isGood && isWhole && d.plan.UpToDate && own != nil && own.String() != d.plan.Release.Commit.String() {
+		next.Revision = d.plan.Release.Revision
+		next.Commit = own
+	}
 	for source, names := range last.Variables {
 		if !isGood {
 			next.Variables[source] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(next.Variables[source], names))))
 		}
 	}
-	if d.inputs != nil && reflect.DeepEqual(next, last) {
+	if reflect.DeepEqual(next, last) || d.inputs == nil && next.Commit == nil && !d.variables.Any() {
 		return
 	}
 	if err := d.writeInputs(ctx, next); err != nil {
