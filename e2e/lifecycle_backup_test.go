@@ -21,6 +21,7 @@ var recoveries = []operation{
 	{"check the backup", 1, func(l *lifecycle) { l.backUp(); l.succeeds("restore --check %s", l.backups()) }},
 	{"restore a volume", 1, (*lifecycle).restoreVolume},
 	{"lose a host, and restore its volumes", 2, (*lifecycle).loseHost},
+	{"restore the cluster", 1, (*lifecycle).restoreCluster},
 }
 
 // backups are the arguments that open the backups.

@@ -78,6 +78,10 @@ var operations = slices.Concat(deployments, []operation{
 	{"share a directory", 1, (*lifecycle).shareDirectory},
 	{"export, undo and restore files", 1, (*lifecycle).restoreDisplaced},
 	{"schedule a command", 1, (*lifecycle).scheduleCommand},
+	{"store variables", 2, (*lifecycle).storeVariables},
+	{"deploy twice at once", 2, (*lifecycle).deployTwiceAtOnce},
+	{"deploy a stage", 1, (*lifecycle).deployStage},
+	{"promote images", 1, (*lifecycle).promoteImages},
 	{"run a command", 2, (*lifecycle).runBeside},
 	{"drain a host", 2, func(l *lifecycle) {
 		l.during(func(host *lab.Peer) {
@@ -145,6 +149,8 @@ func (l *lifecycle) deploy(killAt string) (output string, succeeded bool) {
 func (l *lifecycle) up() {
 	if output, succeeded := l.deploy(""); !succeeded && l.outage.Load() == nil {
 		l.t.Fatalf("peer up failed:\n%s", output)
+	} else if succeeded && l.password != "" {
+		l.checkPassword()
 	}
 }
 

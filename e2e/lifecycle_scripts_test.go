@@ -59,6 +59,14 @@ var scripts = []script{
 		"export, undo and restore files",
 	}},
 	{"schedules", 6, []string{"schedule a command"}},
+	{"team", 6, []string{
+		"store variables",
+		"deploy a stage",
+		"promote images",
+		"deploy twice at once",
+		"down and up",
+		"back up > restore the cluster",
+	}},
 	{"hosts", 4, []string{
 		"migrate a volume",
 		"kill a host > edit and deploy > change a variable",

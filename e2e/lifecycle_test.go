@@ -92,6 +92,8 @@ type lifecycle struct {
 	// saidReady is set if the step's last command has reported that the release is ready.
 	saidReady bool
 	commands  []string
+	// password is a variable that the services use, and that is stored in the cluster. It is empty until a step stores one.
+	password string
 	// path is the PATH of the owner's commands.
 	path string
 }
@@ -173,9 +175,13 @@ func (l *lifecycle) composeFile() string {
 		case crashingImage:
 			verb = crashingImage
 		}
-		services += fmt.Sprintf("  %s: {image: %q, pull_policy: never, restart: always, command: [%s, %s, %s], environment: {VARIABLE: %d},\n"+
+		variables := fmt.Sprint("VARIABLE: ", s.variable)
+		if l.password != "" {
+			variables += `, PASSWORD: "${PASSWORD:-default}"`
+		}
+		services += fmt.Sprintf("  %s: {image: %q, pull_policy: never, restart: always, command: [%s, %s, %s], environment: {%s},\n"+
 			"    volumes: [\"%s:%s\"], ports: [\"%d:8080\"], labels: {port: \"%[9]d\"}, deploy: {replicas: %d, update_config: {monitor: 1s}}}\n",
-			s.name, image, verb, s.target, s.volume, s.variable, s.volume, s.target, s.port, s.replicas)
+			s.name, image, verb, s.target, s.volume, variables, s.volume, s.target, s.port, s.replicas)
 		if !strings.HasPrefix(s.volume, "./") {
 			volumes += s.volume + ": {}, "
 		}
