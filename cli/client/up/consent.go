@@ -21,7 +21,7 @@ const (
 )
 
 // Risks lists the values of --allow, for the command line's variable ${risks}.
-const Risks = "empty-volume,interrupt-job,migration,older-commit,other-commit,other-origin,same-url,unset-variable"
+const Risks = "empty-volume,interrupt-job,migration,older-commit,other-commit,other-origin,same-url,taken-port,unset-variable"
 
 // consent asks about a risk to data, which --yes does not accept: scripts pass that flag on every run. remedy says how to avoid the risk.
 func (p *Project) consent(ctx context.Context, std stdio.Streams, risk, reason, remedy string) error {
