@@ -147,9 +147,10 @@ type restoreVolumeCommand struct {
 	At    string `help:"Use the last backup at or before this time, such as 2h or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
 	Class string `help:"Storage class of a claim that is created. Default: the one that was backed up." placeholder:"NAME"`
 
-	Stage             load.Stage    `placeholder:"NAME" help:"With a path: a stage of the project."`
-	AllowInconsistent bool          `help:"Use the newest copy of a volume, even if its pause or another volume of its pod has failed."`
-	Wait              time.Duration `help:"With --all or --node: wait this long for all workloads to be ready." placeholder:"DURATION"`
+	Stage             load.Stage     `placeholder:"NAME" help:"With a path: a stage of the project."`
+	Preview           up.PreviewFlag `placeholder:"NAME" help:"With a path: a preview of the project."`
+	AllowInconsistent bool           `help:"Use the newest copy of a volume, even if its pause or another volume of its pod has failed."`
+	Wait              time.Duration  `help:"With --all or --node: wait this long for all workloads to be ready." placeholder:"DURATION"`
 	stdio.Consent
 }
 

@@ -27,6 +27,7 @@ type Commands struct {
 	Start    composecmd.Start    `cmd:"" help:"Start Compose services. Short for 'peer compose start'."`
 	Undo     undo.Command        `cmd:"" help:"Revert your last release or change, or restore a deleted namespace."`
 	Releases undo.ListCommand    `cmd:"" help:"List the revisions of the releases in a namespace."`
+	Previews up.PreviewsCommand  `cmd:"" help:"List the preview environments of a project."`
 	Status   statusCommand       `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
 	UI       uiCommand           `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
 	Why      whyCommand          `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`

@@ -208,7 +208,7 @@ func verbFirst(args []string) []string {
 func afterClusterFlags(args []string) (i int) {
 	for i < len(args) {
 		name, _, joined := strings.Cut(args[i], "=")
-		if !slices.Contains([]string{"-n", "--namespace", "--context", "--kubeconfig", "--stage"}, name) {
+		if !slices.Contains([]string{"-n", "--namespace", "--context", "--kubeconfig", "--stage", "--preview"}, name) {
 			break
 		}
 		if i++; !joined {

@@ -14,7 +14,7 @@ var commandGroups = []struct {
 	title    string
 	commands []string
 }{
-	{"Apps:", []string{"up", "ps", "restart", "stop", "start", "compose", "env", "releases", "undo", "down", "image", "migrate"}},
+	{"Apps:", []string{"up", "ps", "restart", "stop", "start", "compose", "env", "releases", "previews", "undo", "down", "image", "migrate"}},
 	{"Troubleshooting:", []string{"status", "why", "ui", "alerts", "df", "check-network", "check-pods", "explain-placement"}},
 	{"Data:", []string{"backup", "volume", "restore"}},
 	{"Cluster:", []string{"setup", "set", "upgrade", "reboot", "recover"}},
@@ -29,7 +29,8 @@ const otherGroup = "Other:"
 // commandTopics are the pages of the manual that explain top-level commands.
 var commandTopics = map[string]string{
 	"up": "compose", "down": "compose", "compose": "compose", "ps": "compose", "restart": "compose", "stop": "compose", "start": "compose",
-	"env": "stages", "releases": "releases", "undo": "undo", "image": "cluster-registry", "migrate": "migrating-from-k3s",
+	"env": "stages", "previews": "previews",
+	"releases": "releases", "undo": "undo", "image": "cluster-registry", "migrate": "migrating-from-k3s",
 	"status": "troubleshooting", "why": "troubleshooting", "check-network": "troubleshooting", "ui": "web-ui", "alerts": "monitoring",
 	"df": "disk-space", "explain-placement": "scheduling", "backup": "backup-restore", "restore": "backup-restore", "volume": "storage",
 	"setup": "setup", "set": "settings", "upgrade": "upgrades", "reboot": "node-maintenance", "recover": "disaster-recovery",

@@ -21,15 +21,16 @@ import (
 
 // dataArgument names a claim, or a directory that a Compose project mounts.
 type dataArgument struct {
-	Claim       string     `arg:"" help:"NAMESPACE/CLAIM, or a path that this directory's Compose project mounts, such as ./data."`
-	File        []string   `short:"f" sep:"none" placeholder:"FILE" help:"With a path: a Compose file. Repeatable."`
-	ProjectName *string    `short:"p" placeholder:"NAME" help:"With a path: the project's name."`
-	Namespace   *string    `short:"n" placeholder:"NAME" help:"With a path: the project's namespace."`
-	Stage       load.Stage `placeholder:"NAME" help:"With a path: a stage of the project."`
+	Claim       string         `arg:"" help:"NAMESPACE/CLAIM, or a path that this directory's Compose project mounts, such as ./data."`
+	File        []string       `short:"f" sep:"none" placeholder:"FILE" help:"With a path: a Compose file. Repeatable."`
+	ProjectName *string        `short:"p" placeholder:"NAME" help:"With a path: the project's name."`
+	Namespace   *string        `short:"n" placeholder:"NAME" help:"With a path: the project's namespace."`
+	Stage       load.Stage     `placeholder:"NAME" help:"With a path: a stage of the project."`
+	Preview     up.PreviewFlag `placeholder:"NAME" help:"With a path: a preview of the project."`
 	connect.Flags
 }
 
-var errStageOfClaim = errors.New("--stage applies only to a path, such as ./data: the name of a claim has its namespace")
+var errStageOfClaim = errors.New("--stage and --preview apply only to a path, such as ./data: the name of a claim has its namespace")
 
 // isPath tells a mounted directory from the name of a claim.
 func isPath(name string) bool {

@@ -23,13 +23,14 @@ import (
 )
 
 type whyCommand struct {
-	Object    string     `arg:"" help:"A name, NAMESPACE/NAME, KIND/NAME (deployment/web, svc/web, ingress/web, pvc/data, node/peer-1) or a URL."`
-	Name      string     `arg:"" optional:"" help:"The name, if the first argument is a kind."`
-	Namespace string     `short:"n" help:"The object's namespace. Default: that of this directory's Compose project, then the kubeconfig's."`
-	Stage     load.Stage `placeholder:"NAME" help:"A stage of this directory's Compose project."`
-	At        string     `help:"As of a point in time: ${moments}." placeholder:"TIME"`
-	Output    string     `short:"o" help:"text or json." enum:"text,json" default:"text"`
-	Placement bool       `help:"Rank the nodes for a pod instead. Alias of 'peer explain-placement'."`
+	Object    string         `arg:"" help:"A name, NAMESPACE/NAME, KIND/NAME (deployment/web, svc/web, ingress/web, pvc/data, node/peer-1) or a URL."`
+	Name      string         `arg:"" optional:"" help:"The name, if the first argument is a kind."`
+	Namespace string         `short:"n" help:"The object's namespace. Default: that of this directory's Compose project, then the kubeconfig's."`
+	Stage     load.Stage     `placeholder:"NAME" help:"A stage of this directory's Compose project."`
+	Preview   up.PreviewFlag `placeholder:"NAME" help:"A preview of this directory's Compose project."`
+	At        string         `help:"As of a point in time: ${moments}." placeholder:"TIME"`
+	Output    string         `short:"o" help:"text or json." enum:"text,json" default:"text"`
+	Placement bool           `help:"Rank the nodes for a pod instead. Alias of 'peer explain-placement'."`
 	connect.Flags
 }
 
@@ -105,7 +106,7 @@ func (c *whyCommand) otherMeaning(ref answer.Ref, namespace string) (_ answer.Re
 // Run prints the chain from an object to its first broken link, and how to fix that.
 func (c *whyCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
 	if c.Placement && c.Stage != "" {
-		return errors.New("--placement takes no --stage: name the stage's namespace with -n")
+		return errors.New("--placement takes no --stage or --preview: name the namespace with -n")
 	}
 	if c.Placement {
 		return program.Run(ctx, c.placementLine(source), std)

@@ -22,6 +22,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/rules/annotations"
+	"shoal/internal/rules/networks"
 	"shoal/internal/rules/preview"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
@@ -131,7 +132,7 @@ func (p *previewRules) Validate(ctx context.Context, a admission.Attributes, _ a
 		if o.Spec.Type != core.ServiceTypeClusterIP || len(o.Spec.ExternalIPs) > 0 { //nolint:staticcheck // deprecated, and still served
 			problems = []string{"a Service has the type ClusterIP, and no externalIPs"}
 		}
-		if metav1.HasAnnotation(o.ObjectMeta, "shoal.io/network") {
+		if metav1.HasAnnotation(o.ObjectMeta, networks.Annotation) {
 			problems = append(problems, "a Service offers no names on a network of other projects")
 		}
 	case *core.PersistentVolumeClaim:

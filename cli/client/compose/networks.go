@@ -46,6 +46,9 @@ func (c *converter) readPartners(name string) (namespaces []string) {
 
 // joinNetworks adds a Service for each network that other projects can use. isolated is set if the services get NetworkPolicies.
 func (c *converter) joinNetworks(used []string, isolated bool) {
+	if c.Project.Preview != nil { // it reaches no other project
+		return
+	}
 	var memberships []*corev1.Service
 	for _, name := range used {
 		network, key, shared := c.Project.Networks[name], "networks."+name, isShared(c.Project, name)

@@ -64,15 +64,16 @@ var Replacements = map[string]string{
 
 // Selection has the flags that select a project and its cluster.
 type Selection struct {
-	File             []string   `short:"f" sep:"none" placeholder:"FILE" help:"A Compose file. Repeatable."`
-	ProjectName      string     `short:"p" placeholder:"NAME" help:"The project's name. Default: from the Compose file, or the directory."`
-	Namespace        string     `short:"n" placeholder:"NAME" help:"The namespace. Default: the project's name."`
-	Stage            load.Stage `placeholder:"NAME" help:"A copy of the project, with compose.NAME.yaml and variables of its own."`
-	EnvFile          []string   `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
-	Profile          []string   `placeholder:"NAME" help:"Also enable the services of a profile."`
-	ProjectDirectory string     `placeholder:"DIR" help:"The base of relative paths. Default: the first file's directory."`
-	Allow            []string   `enum:"${risks}" placeholder:"RISK" help:"Accept a risk to data: ${enum}."`
-	DryRun           bool       `help:"Show what would happen, and change nothing."`
+	File             []string       `short:"f" sep:"none" placeholder:"FILE" help:"A Compose file. Repeatable."`
+	ProjectName      string         `short:"p" placeholder:"NAME" help:"The project's name. Default: from the Compose file, or the directory."`
+	Namespace        string         `short:"n" placeholder:"NAME" help:"The namespace. Default: the project's name."`
+	Stage            load.Stage     `placeholder:"NAME" help:"A copy of the project, with compose.NAME.yaml and variables of its own."`
+	Preview          up.PreviewFlag `placeholder:"NAME" help:"A temporary copy of the project, with its own URLs and empty volumes."`
+	EnvFile          []string       `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
+	Profile          []string       `placeholder:"NAME" help:"Also enable the services of a profile."`
+	ProjectDirectory string         `placeholder:"DIR" help:"The base of relative paths. Default: the first file's directory."`
+	Allow            []string       `enum:"${risks}" placeholder:"RISK" help:"Accept a risk to data: ${enum}."`
+	DryRun           bool           `help:"Show what would happen, and change nothing."`
 	connect.Flags
 
 	Ansi          string `hidden:"" ignored:"only logs have colors, and only on a terminal"`

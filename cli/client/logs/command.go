@@ -64,11 +64,12 @@ type command struct {
 	access, all, allNamespaces, ignoreCase, literal bool
 	grep, until, output                             string
 	stage                                           load.Stage
+	preview                                         up.PreviewFlag
 }
 
 // searchFlags select the search. kubectlFlags have no meaning in it.
 var (
-	searchFlags  = []string{"access", "all", "all-namespaces", "grep", "ignore-case", "fixed-strings", "until", "output", "stage"}
+	searchFlags  = []string{"access", "all", "all-namespaces", "grep", "ignore-case", "fixed-strings", "until", "output", "stage", "preview"}
 	kubectlFlags = []string{"previous", "limit-bytes"}
 )
 
@@ -109,6 +110,7 @@ func Extend(kubectl *cobra.Command, cluster *genericclioptions.ConfigFlags) {
 	c.flags.BoolVarP(&c.ignoreCase, "ignore-case", "i", false, "Ignore the case of letters in --grep.")
 	c.flags.BoolVarP(&c.literal, "fixed-strings", "F", false, "Take --grep as plain text.")
 	c.flags.Var(&c.stage, "stage", "Search a stage of this directory's Compose project.")
+	c.flags.Var(&c.preview, "preview", "Search a preview of this directory's Compose project.")
 	c.flags.StringVar(&c.until, "until", "", "Search up to a point in time.")
 	c.flags.StringVarP(&c.output, "output", "o", "text", "The format of a search: text, or json with one object per line.")
 	verb.Long = help
@@ -197,7 +199,7 @@ func (c *command) namespace(ctx context.Context, warn func(string)) (string, err
 		warn("--namespace is empty, perhaps from an unset variable, so its default applies")
 	}
 	cluster := &connect.Cluster{Config: config, Context: cmp.Or(*c.cluster.Context, raw.CurrentContext), Namespace: ofKubeconfig}
-	location, err := (&up.Project{Namespace: *c.cluster.Namespace, Stage: c.stage}).Locate(ctx, cluster, warn)
+	location, err := (&up.Project{Namespace: *c.cluster.Namespace, Stage: cmp.Or(c.preview.Stage, c.stage)}).Locate(ctx, cluster, warn)
 	return location.Namespace, err
 }
 
@@ -210,8 +212,10 @@ func (c *command) query(args []string, now time.Time) (q logapi.Query, err error
 		return q, fmt.Errorf("--output %q: use text or json", c.output)
 	case c.flags.Changed("since") && c.flags.Changed("since-time"):
 		return q, errors.New("use only one of --since and --since-time")
-	case c.stage != "" && c.allNamespaces:
-		return q, errors.New("use only one of --stage and --all-namespaces")
+	case c.stage != "" && c.preview.Stage != "":
+		return q, up.ErrStageAndPreview
+	case cmp.Or(c.stage, c.preview.Stage) != "" && c.allNamespaces:
+		return q, errors.New("--all-namespaces takes no --stage or --preview")
 	case c.grep == "" && (c.ignoreCase || c.literal):
 		return q, errors.New("--ignore-case and --fixed-strings need --grep")
 	}

@@ -21,10 +21,11 @@ import (
 
 // ListCommand is `peer releases`.
 type ListCommand struct {
-	Name      string     `arg:"" optional:"" help:"A release. If its latest revision failed, the cause and the log are shown too."`
-	Namespace string     `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
-	Stage     load.Stage `placeholder:"NAME" help:"A stage of this directory's Compose project."`
-	Output    string     `short:"o" help:"text or json." enum:"text,json" default:"text"`
+	Name      string         `arg:"" optional:"" help:"A release. If its latest revision failed, the cause and the log are shown too."`
+	Namespace string         `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
+	Stage     load.Stage     `placeholder:"NAME" help:"A stage of this directory's Compose project."`
+	Preview   up.PreviewFlag `placeholder:"NAME" help:"A preview of this directory's Compose project."`
+	Output    string         `short:"o" help:"text or json." enum:"text,json" default:"text"`
 	connect.Flags
 }
 

@@ -17,14 +17,15 @@ import (
 
 // Command is `peer undo`.
 type Command struct {
-	Target     string     `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
-	Namespace  string     `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
-	Stage      load.Stage `placeholder:"NAME" help:"A stage of this directory's Compose project."`
-	ToRevision int        `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
-	Merge      bool       `help:"Restore a namespace although another one has its name now, and merge the two."`
-	Allow      []string   `enum:"interrupt-job" placeholder:"RISK" help:"interrupt-job: stop a running Job of the release, instead of waiting."`
-	DryRun     bool       `help:"Show the plan and change nothing."`
-	Yes        bool       `short:"y" help:"Do not ask for confirmation."`
+	Target     string         `arg:"" optional:"" help:"release/NAME or namespace/NAME. Default: your last release or change in the namespace."`
+	Namespace  string         `short:"n" help:"The namespace. Default: that of this directory's Compose project, or the kubeconfig's."`
+	Stage      load.Stage     `placeholder:"NAME" help:"A stage of this directory's Compose project."`
+	Preview    up.PreviewFlag `placeholder:"NAME" help:"A preview of this directory's Compose project."`
+	ToRevision int            `placeholder:"N" help:"Return a release to this good revision. Default: the last one with other manifests."`
+	Merge      bool           `help:"Restore a namespace although another one has its name now, and merge the two."`
+	Allow      []string       `enum:"interrupt-job" placeholder:"RISK" help:"interrupt-job: stop a running Job of the release, instead of waiting."`
+	DryRun     bool           `help:"Show the plan and change nothing."`
+	Yes        bool           `short:"y" help:"Do not ask for confirmation."`
 	connect.Flags
 }
 
@@ -51,7 +52,7 @@ func (c *Command) request() (request releaseapi.UndoRequest, namespace string, e
 	case !named || kind != "namespace" && kind != "namespaces" && kind != "ns":
 		return request, "", fmt.Errorf("cannot undo %q: write release/NAME or namespace/NAME, or nothing for your last change", c.Target)
 	case c.Stage != "":
-		return request, "", fmt.Errorf("%s names the namespace: leave out --stage", c.Target)
+		return request, "", fmt.Errorf("%s names the namespace: leave out --stage and --preview", c.Target)
 	case c.ToRevision != 0:
 		return request, "", errors.New("--to-revision applies only to a release")
 	case c.Namespace != "" && c.Namespace != name:

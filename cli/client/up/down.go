@@ -37,15 +37,20 @@ type DownCommand struct {
 // Help returns the details of the help.
 func (*DownCommand) Help() string {
 	return "Stops services before those that they depend on, deletes the release, and waits until its pods have stopped. The volumes and " +
-		"the namespace stay, so `peer up` finds the data again. With -p, needs no files." +
+		"the namespace stay, so `peer up` finds the data again. With -p, needs no files. A preview is deleted whole, with its volumes." +
 		"\n\n\tpeer down\n\tpeer down -p shop --volumes"
 }
 
 // Destroys makes an empty flag an error.
-func (c *DownCommand) Destroys() bool { return (c.Volumes || c.AllVolumes) && !c.DryRun }
+func (c *DownCommand) Destroys() bool {
+	return (c.Volumes || c.AllVolumes || c.Stage.PreviewName() != "") && !c.DryRun
+}
 
 // Run removes the project's release.
 func (c *DownCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	if c.Stage.PreviewName() != "" {
+		return c.removePreview(ctx, source, std)
+	}
 	t, err := c.connect(ctx, source, std)
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ func (t *target) recordCommit(ctx context.Context, dir string) {
 // checkCommit warns if the checkout is older than the deployed one. That is how many roll back, so only a project that asks for it is refused.
 func (c *Command) checkCommit(ctx context.Context, std stdio.Streams, d *deployment) error {
 	own := d.releases.GitCommit
-	if own == nil || d.missing {
+	if own == nil || d.missing || d.preview != nil { // a branch is often force-pushed
 		return nil
 	}
 	deployed, err := d.releases.Current(ctx, d.release)

@@ -32,14 +32,15 @@ const projectAnnotation = "shoal.io/project"
 
 // Project has the flags that select a project and its cluster.
 type Project struct {
-	File        []string   `short:"f" sep:"none" placeholder:"PATH" help:"A Compose file, or a file or directory of manifests. Repeatable."`
-	ProjectName string     `short:"p" placeholder:"NAME" help:"The name of the release. Default: from the Compose file, or the directory."`
-	Namespace   string     `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
-	Stage       load.Stage `placeholder:"NAME" help:"A copy of the project, with compose.NAME.yaml and variables of its own."`
-	EnvFile     []string   `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
-	Yes         bool       `short:"y" help:"Do not ask for confirmation."`
-	Allow       []string   `enum:"${risks}" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
-	DryRun      bool       `help:"Show the plan and change nothing."`
+	File        []string    `short:"f" sep:"none" placeholder:"PATH" help:"A Compose file, or a file or directory of manifests. Repeatable."`
+	ProjectName string      `short:"p" placeholder:"NAME" help:"The name of the release. Default: from the Compose file, or the directory."`
+	Namespace   string      `short:"n" placeholder:"NAME" help:"The namespace, which may already exist. Default: the project's name."`
+	Stage       load.Stage  `placeholder:"NAME" help:"A copy of the project, with compose.NAME.yaml and variables of its own."`
+	Preview     PreviewFlag `placeholder:"NAME" help:"A temporary copy of the project, with its own URLs and empty volumes."`
+	EnvFile     []string    `sep:"none" placeholder:"FILE" help:"Variables for the Compose file, instead of .env. Repeatable."`
+	Yes         bool        `short:"y" help:"Do not ask for confirmation."`
+	Allow       []string    `enum:"${risks}" placeholder:"RISK" help:"Accept a risk that --yes does not: ${enum}."`
+	DryRun      bool        `help:"Show the plan and change nothing."`
 	connect.Flags
 	// Directory is Docker's --project-directory.
 	Directory string `kong:"-"`
@@ -69,7 +70,7 @@ func (p *Project) composeOptions() (*load.Options, error) {
 		return options, nil
 	case len(p.File):
 		if p.Stage != "" {
-			return nil, errors.New("--stage applies only to Compose files: deploy a copy of manifests with -p")
+			return nil, errors.New("--stage and --preview apply only to Compose files: deploy a copy of manifests with -p")
 		}
 		return nil, nil
 	}
@@ -110,6 +111,8 @@ type target struct {
 	clusterName string
 	// stored are the variables of `peer env`, if the command loads Compose files.
 	stored map[string]string
+	// preview is nil unless the release is one.
+	preview *compose.Preview
 }
 
 // connectTo refuses a namespace that happens to have the project's name but belongs to something else. namespace, if set, was chosen by the user.
@@ -138,6 +141,7 @@ func (p *Project) connectTo(ctx context.Context, source *connect.Source, id load
 		return nil, err
 	}
 	t.clusterName = location.Cluster
+	t.preview = location.preview
 	existing, err := t.api.CoreV1().Namespaces().Get(ctx, t.namespace, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):

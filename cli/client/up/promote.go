@@ -38,6 +38,8 @@ func (c *Command) checkPromotionFlags() error {
 	switch {
 	case c.FromContext != nil && *c.FromContext == "":
 		return errors.New("--from-context is empty, perhaps from an unset variable; nothing was changed")
+	case c.FromContext != nil && c.ImagesFrom == "" && c.Stage.PreviewName() != "":
+		return errors.New("with --preview, --from-context needs --images-from")
 	case c.promotes() && (c.Build || c.NoBuild || c.Pull || c.Output == outputYAML):
 		return errors.New("--images-from and --from-context choose the images: leave out --build, --no-build, --pull and --output yaml")
 	}
@@ -128,6 +130,7 @@ func (c *Command) checkPromotedCommit(ctx context.Context, std stdio.Streams, ow
 // otherBuilds warns of images that were built for the other copy alone. That copy's files may need variables which this machine lacks.
 func otherBuilds(ctx context.Context, options load.Options, from *target, project *compose.Project) (findings []compose.Finding) {
 	options.Stage = from.id.Stage
+	options.Preview = nil
 	options.ModelOnly = true
 	options.EnvFiles = nil
 	options.Stored, _ = from.readVariables(ctx)

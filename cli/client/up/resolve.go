@@ -28,6 +28,7 @@ type Location struct {
 	Namespace string
 	// Cluster names the cluster for a plan: by the setting cluster-name, or else by the kubeconfig's context.
 	Cluster string
+	preview *compose.Preview
 }
 
 // Locate returns the location for a command that also works without a project, such as `peer undo`. Without a namespace or a stage among the
@@ -54,6 +55,9 @@ func (l Location) Describe(ctx context.Context, cluster *connect.Cluster) string
 
 // locate chooses the namespace for every command. named is the namespace that the user has chosen, or "".
 func (p *Project) locate(ctx context.Context, cluster *connect.Cluster, id load.Identity, named string, warn func(string)) (Location, error) {
+	if id.Stage.PreviewName() != "" {
+		return locatePreview(ctx, cluster, id, named)
+	}
 	release := compose.Name(id.Name)
 	l := Location{Namespace: cmp.Or(named, release)}
 	name, err := clusterName(ctx, cluster, l.Namespace, release)
@@ -61,13 +65,8 @@ func (p *Project) locate(ctx context.Context, cluster *connect.Cluster, id load.
 	switch {
 	case err != nil && (id.Cluster != "" || !errors.As(err, new(*apierrors.StatusError))): // a refused request is reported later, with advice
 		return l, err
-	case id.Cluster != "" && name == "":
-		return l, fmt.Errorf("project %s belongs in cluster %s (x-shoal.cluster), but the cluster of context %s has no name: choose another "+
-			"--context, or run `peer set cluster-name %[2]s` there, with version 0.6 or later; nothing was changed",
-			id.Name, id.Cluster, cluster.Context)
 	case id.Cluster != "" && name != id.Cluster:
-		return l, fmt.Errorf("project %s belongs in cluster %s (x-shoal.cluster), but context %s is cluster %s: choose another --context; "+
-			"nothing was changed", id.Name, id.Cluster, cluster.Context, stdio.Plain(name))
+		return l, checkClusterName(id, cluster, name)
 	case named != "":
 		return l, checkStageNamespace(ctx, cluster, id, named)
 	case cluster.Namespace == release || cluster.Namespace == metav1.NamespaceDefault:
@@ -82,6 +81,20 @@ func (p *Project) locate(ctx context.Context, cluster *connect.Cluster, id load.
 			cluster.Context))
 	}
 	return l, nil
+}
+
+// checkClusterName compares x-shoal.cluster with the setting cluster-name.
+func checkClusterName(id load.Identity, cluster *connect.Cluster, name string) error {
+	switch {
+	case id.Cluster != "" && name == "":
+		return fmt.Errorf("project %s belongs in cluster %s (x-shoal.cluster), but the cluster of context %s has no name: choose another "+
+			"--context, or run `peer set cluster-name %[2]s` there, with version 0.6 or later; nothing was changed",
+			id.Name, id.Cluster, cluster.Context)
+	case id.Cluster != "" && name != id.Cluster:
+		return fmt.Errorf("project %s belongs in cluster %s (x-shoal.cluster), but context %s is cluster %s: choose another --context; "+
+			"nothing was changed", id.Name, id.Cluster, cluster.Context, stdio.Plain(name))
+	}
+	return nil
 }
 
 func clusterName(ctx context.Context, cluster *connect.Cluster, namespace, release string) (string, error) {
@@ -175,6 +188,7 @@ func (p *Project) connectWithVariables(ctx context.Context, source *connect.Sour
 		return nil, err
 	}
 	options.Stored = t.stored
+	options.Preview = t.preview
 	return t, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
@@ -27,7 +28,9 @@ type summary struct {
 	Changed bool            `json:"changed"`
 	URLs    []string        `json:"urls"`
 	Ports   []publishedPort `json:"ports"`
-	Error   string          `json:"error,omitempty"`
+	// Expires is set for a preview.
+	Expires time.Time `json:"expires,omitzero"`
+	Error   string    `json:"error,omitempty"`
 }
 
 type publishedPort struct {
@@ -39,6 +42,7 @@ type publishedPort struct {
 
 func (d *deployment) summarize(err error) summary {
 	s := summary{Changed: d.plan != nil && !d.plan.UpToDate, URLs: urlsOf(d.manifests), Ports: append([]publishedPort{}, d.ports...)}
+	s.Expires = d.expires
 	if d.target != nil {
 		s.Namespace = d.namespace
 		s.Release = d.release

@@ -47,6 +47,7 @@ type Command struct {
 	NoRollback       bool          `help:"Leave a failed release in place."`
 	NoRollbackFor    []string      `placeholder:"SERVICE" help:"Leave a service or workload as it is if the rest is rolled back."`
 	Timeout          time.Duration `default:"10m" help:"How long the workloads have to become ready."`
+	TTL              *string       `name:"ttl" placeholder:"DURATION" help:"With --preview: delete the preview after this time. Default: 3d."`
 	Output           string        `short:"o" placeholder:"FORMAT" help:"json: report the result. yaml: only print the manifests, with Secrets."`
 	Docker           Docker        `kong:"-"`
 }
@@ -56,7 +57,7 @@ func (*Command) Help() string {
 	return "Builds the images, shows the plan, pushes, commits all objects in one transaction, and waits until they are ready. If a workload " +
 		"fails, the cluster rolls the whole release back, and the command exits with 1. Without -f, uses the Compose file of the current " +
 		"directory.\n\n" +
-		"\tpeer up\n\tpeer up web\n\tpeer up --yes --skip traefik -o json\n\tpeer up -f manifests/ -n shop"
+		"\tpeer up\n\tpeer up web\n\tpeer up --yes --skip traefik -o json\n\tpeer up --preview pr-42 --ttl 7d\n\tpeer up -f manifests/ -n shop"
 }
 
 // deployment is a release that is ready to be planned.
@@ -81,6 +82,8 @@ type deployment struct {
 	migrates bool
 	// refusesOlderCommit is x-shoal.refuse_older_commit.
 	refusesOlderCommit bool
+	// expires is set for a preview.
+	expires time.Time
 	// plan, revision and ports are the outcome so far.
 	plan     *releaseapi.Result
 	revision *releaseapi.Release
@@ -108,6 +111,9 @@ func (c *Command) Run(ctx context.Context, source *connect.Source, std stdio.Str
 	if err := c.checkPromotionFlags(); err != nil {
 		return err
 	}
+	if _, err := c.checkPreviewFlags(); err != nil {
+		return err
+	}
 	out := std.Out
 	if c.Output == outputJSON {
 		std.Out = std.Err
@@ -131,6 +137,9 @@ func (c *Command) execute(ctx context.Context, source *connect.Source, std stdio
 		options.Profiles = c.Profile
 		options.Skip = c.Skip
 		options.Enable = c.Services
+		if exists, err := c.openPreview(ctx, source, std, *options, d); !exists {
+			return d, err
+		}
 		err = c.prepareCompose(ctx, source, std, *options, d)
 	} else {
 		err = c.prepareManifests(ctx, source, std, d)

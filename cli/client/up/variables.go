@@ -142,7 +142,7 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 	}
 	command := "peer env import"
 	if c.Stage != "" {
-		command += " --stage " + string(c.Stage)
+		command += " --stage " + string(c.Stage.Shared())
 	}
 	return findings, c.consent(ctx, std, riskUnsetVariable,
 		"the last deployment had "+strings.Join(reasons, " and ")+"; that source is missing now, so the services would lose the values",

@@ -112,7 +112,7 @@ func (s *session) openPreview(ctx context.Context, request releaseapi.PreviewReq
 		return nil, errPreviewEnding(r.Name)
 	}
 	opened := &releaseapi.OpenedPreview{Preview: s.describePreview(r, live)}
-	if err := s.addPreviewDomain(ctx, &opened.Preview); err != nil {
+	if err := s.addPreviewSettings(ctx, &opened.Preview); err != nil {
 		return nil, err
 	}
 	if opened.Variables, err = s.previewVariables(ctx); err != nil || dryRun {
@@ -185,8 +185,13 @@ func (s *session) describePreview(r records.Preview, live *corev1.Namespace) rel
 	return p
 }
 
-// addPreviewDomain adds what a user without access to the settings needs for hostnames.
-func (s *Service) addPreviewDomain(ctx context.Context, p *releaseapi.Preview) (err error) {
+// addPreviewSettings adds what a user without access to the settings needs.
+func (s *Service) addPreviewSettings(ctx context.Context, p *releaseapi.Preview) error {
+	cluster, err := s.clusterName(ctx)
+	if err != nil {
+		return err
+	}
+	p.Cluster = cluster.Name
 	if p.Domain, err = setting.PreviewDomain.Get(ctx, s.Records); err != nil || p.Domain == "" {
 		return err
 	}
@@ -236,7 +241,7 @@ func (s *session) getPreview(ctx context.Context, namespace string) (*releaseapi
 		return nil, err
 	}
 	p := s.describePreview(r, live)
-	return &p, s.addPreviewDomain(ctx, &p)
+	return &p, s.addPreviewSettings(ctx, &p)
 }
 
 // deletePreview only decides. The meta leader does the rest, as for an expired preview.

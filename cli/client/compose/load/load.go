@@ -38,6 +38,8 @@ type Options struct {
 	Name string
 	// Stage adds its Compose file and its suffix to the name, and has an env file of its own instead of .env.
 	Stage Stage
+	// Preview has the cluster's facts for the preview that Stage selects. Without them, its hostnames are below OfflineDomain.
+	Preview *compose.Preview
 	// Stored are the variables from the cluster, which override all others. It is nil if the cluster has no Secret for them.
 	Stored map[string]string
 	// EnvFiles replace .env.
@@ -109,7 +111,7 @@ func (o Options) pinned() (Options, error) {
 	if o.Name = id.Name; o.Stage != "" {
 		o.Files = id.Files
 	}
-	return o, err
+	return o.asPreview(), err
 }
 
 // loaded is a project, and what it was loaded from.
@@ -130,12 +132,14 @@ func (o Options) loadAll(ctx context.Context) (l loaded, warnings []string, err 
 	if o, err = o.pinned(); err != nil {
 		return l, nil, err
 	}
+	o = o.withPreviewURLs(ctx)
 	l.variables = newVariables(o)
 	warnings, err = withLibrary(func() error {
 		l.project, err = o.load(ctx, &l)
 		return err
 	})
 	if err == nil && o.Stage != "" {
+		l.project.Preview = o.Preview
 		if _, mounted := l.project.Paths[filepath.Join(l.project.WorkingDir, dotEnv)]; mounted {
 			return loaded{}, warnings, fmt.Errorf("the project mounts .env, which stage %s must not get: mount another file in the stage's "+
 				"Compose file", o.Stage)

@@ -16,6 +16,8 @@ import (
 	"go.yaml.in/yaml/v3"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"shoal/cli/client/compose"
+	"shoal/internal/rules/preview"
 	"shoal/internal/textfile"
 )
 
@@ -24,7 +26,7 @@ import (
 type Stage string
 
 // Preview is the stage that previews are loaded as. Its Compose file is optional.
-const Preview Stage = "preview"
+const Preview Stage = preview.Stage
 
 // Set implements pflag.Value.
 func (s *Stage) Set(name string) error {
@@ -34,7 +36,7 @@ func (s *Stage) Set(name string) error {
 	case len(validation.IsDNS1123Label(name)) > 0:
 		return fmt.Errorf("%q is no name of a stage: use lowercase letters, digits and '-', as in staging", name)
 	case Stage(name) == Preview:
-		return errors.New("the stage preview is reserved for previews; only `peer env` takes it")
+		return errors.New("the stage preview is reserved: use --preview NAME; only `peer env` takes --stage preview")
 	}
 	*s = Stage(name)
 	return nil
@@ -51,7 +53,7 @@ func (*Stage) Type() string { return "string" }
 
 // Identity is what selects a project's release. It does not depend on the stored variables, which can be read only once the release is known.
 type Identity struct {
-	// Name is Base with the suffix of the stage.
+	// Name is Base with the suffix of the stage. For a preview it is the preview's namespace.
 	Name, Base string
 	Stage      Stage
 	// Dir is the project's directory, and Files are its Compose files, with that of the stage. Both are empty for a project without files.
@@ -64,7 +66,9 @@ type Identity struct {
 // Named returns the identity of a project without files.
 func Named(base string, stage Stage) Identity {
 	id := Identity{Name: base, Base: base, Stage: stage}
-	if stage != "" {
+	if name := stage.PreviewName(); name != "" {
+		id.Name = preview.Namespace(compose.Name(base), name)
+	} else if stage != "" {
 		id.Name += "-" + string(stage)
 	}
 	return id
@@ -92,7 +96,7 @@ func (o Options) identify() (Identity, error) {
 	for _, file := range details.ConfigFiles {
 		files = append(files, file.Filename)
 	}
-	own, err := stageFile(files[0], stage)
+	own, err := stageFile(files[0], stage.Shared())
 	if err != nil {
 		return Identity{}, err
 	}

@@ -43,6 +43,8 @@ type Preview struct {
 	// Domain is the setting preview-domain. Wildcard is set if the setting default-certificate covers the hostnames below it.
 	Domain   string `json:"domain,omitempty"`
 	Wildcard bool   `json:"wildcard,omitempty"`
+	// Cluster is the setting cluster-name, which a user of previews cannot read elsewhere.
+	Cluster string `json:"cluster,omitempty"`
 	// URLs and Release, the latest revision, are set in lists.
 	URLs    []string `json:"urls,omitempty"`
 	Release *Release `json:"release,omitempty"`
