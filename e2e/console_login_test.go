@@ -70,15 +70,21 @@ func (p *provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "invalid_grant", http.StatusBadRequest)
 			return
 		}
-		claims := fmt.Sprintf(`{"iss": %q, "aud": %q, "sub": "postmaster", "exp": %d}`, issuer, r.FormValue("client_id"),
-			time.Now().Add(time.Hour).Unix())
-		text := encode([]byte(`{"alg": "RS256"}`)) + "." + encode([]byte(claims))
-		sum := sha256.Sum256([]byte(text))
-		signature, _ := rsa.SignPKCS1v15(rand.Reader, p.key, crypto.SHA256, sum[:])
-		answer = map[string]any{"access_token": "unused", "id_token": text + "." + encode(signature)}
+		claims := fmt.Sprintf(`{"iss": %q, "aud": %q, "sub": "postmaster", "iat": %d, "exp": %d}`, issuer, r.FormValue("client_id"),
+			time.Now().Unix(), time.Now().Add(time.Hour).Unix())
+		answer = map[string]any{"access_token": "unused", "id_token": p.sign(claims)}
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(answer)
+}
+
+// sign returns a JWT.
+func (p *provider) sign(claims string) string {
+	encode := base64.RawURLEncoding.EncodeToString
+	text := encode([]byte(`{"alg": "RS256"}`)) + "." + encode([]byte(claims))
+	sum := sha256.Sum256([]byte(text))
+	signature, _ := rsa.SignPKCS1v15(rand.Reader, p.key, crypto.SHA256, sum[:])
+	return text + "." + encode(signature)
 }
 
 func pageHasAName(t *testing.T, c *console) {

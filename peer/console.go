@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal/internal/diskspace"
-	"shoal/peer/api"
 	"shoal/peer/backup/backupadmin"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/liveness/heartbeat"
@@ -54,7 +53,7 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 	remote.BackupJobs = backupadmin.Jobs{Service: admin.backups}
 	remote.Checks = adminserver.Checks{Peer: admin.self}
 	remote.Disks = adminserver.Disks{Peer: admin.self}
-	s.api.ServeAdmin(adminapi.RemotePath, adminapi.Remote(remote, api.IsAdministrator), adminapi.LongRunning)
+	s.api.ServeAdmin(adminapi.RemotePath, adminapi.Remote(remote, s.api.IsAdministrator), adminapi.LongRunning)
 	return s.console.Before(s.api.Handler())
 }
 

@@ -183,7 +183,7 @@ func serve(t *testing.T) string {
 	calls := adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}, Backups: backups{}, VolumeData: volumes{}, Disks: disks{}}
 	calls.BackupJobs = backups{}
 	calls.Checks = nodeChecks{}
-	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(calls, api.IsAdministrator), adminapi.LongRunning)
+	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(calls, server.IsAdministrator), adminapi.LongRunning)
 	server.ServeReleases(releases)
 	server.ServeLogs(logs.New(logs.Config{May: server.May, Dial: hosts{}.DialKubelet, Cluster: logs.Store{
 		Host: cluster.Host, Records: records.New(cluster.Host, time.Now), Client: admin, Peer: func(string) (guest, down bool) { return true, true },

@@ -2,12 +2,12 @@ package api
 
 import (
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 
-	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"shoal/peer/api/access"
 )
 
 // mounted is a handler for the paths under a prefix.
@@ -28,11 +28,11 @@ func (s *Server) isLongAdminRequest(r *http.Request) bool {
 	return m != nil && strings.HasPrefix(r.URL.Path, m.prefix) && m.longRunning(r)
 }
 
-// IsAdministrator reports whether a request's user, after impersonation, is in the group system:masters. RBAC would not do: monitoring roles
-// commonly allow every non-resource URL.
-func IsAdministrator(r *http.Request) bool {
+// IsAdministrator reports whether a request's user, after impersonation, may impersonate all users, as with the ClusterRole cluster-admin. The
+// permission for the request's path would not do: monitoring roles commonly allow every non-resource URL.
+func (s *Server) IsAdministrator(r *http.Request) bool {
 	who, known := request.UserFrom(r.Context())
-	return known && slices.Contains(who.GetGroups(), user.SystemPrivilegedGroup)
+	return known && s.May(r.Context(), access.Administration(who))
 }
 
 func beforeAdmin(admin *atomic.Pointer[mounted], others http.Handler) http.Handler {

@@ -76,6 +76,7 @@ func New(ctx context.Context, config Config) *Control {
 	c.revoked = newRevokedUsers(union.New(authenticator.RequestFunc(loopback.Authenticate),
 		c.certificates, byToken(&c.sessions), config.Builtin, c.accounts, c.issuers, c.webhook), config.Cluster)
 	c.sessions.revoked = c.revoked
+	c.issuers.revoked = c.revoked
 	c.sessions.setKeys(config.Keys)
 	return c
 }

@@ -20,6 +20,7 @@ import (
 	"shoal/internal/testkit/polling"
 	"shoal/peer/ops/autodeploy"
 	"shoal/peer/pki"
+	"shoal/peer/pki/issued"
 	"shoal/peer/pki/kube"
 )
 
@@ -132,7 +133,7 @@ func TestOnlyWhoCanBeAnybodyDecidesWhoComesIn(t *testing.T) {
 	t.Cleanup(func() { kubectl(t, "", "delete", "role,rolebinding", "configmaps", "-n", "kube-system") })
 	operator := must(kubernetes.NewForConfig(must(shared.Remote("operator"))(t)))(t)
 	eventually(t, func() error { return setting(t, operator, "of-the-operator", "a", "b") })
-	for name, key := range map[string]string{"authentication": "config.yaml", pki.RevocationsName: pki.RevocationsKey} {
+	for name, key := range map[string]string{"authentication": "config.yaml", pki.RevocationsName: pki.RevocationsKey, issued.Name: issued.Key} {
 		if err := setting(t, operator, name, key, "{}"); !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "impersonate all users") {
 			t.Errorf("%s: %v", name, err)
 		}

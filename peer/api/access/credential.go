@@ -29,12 +29,12 @@ type credential struct {
 
 // credentialOf returns the credential of an authenticated request, or nil if the request has none.
 func (c *Control) credentialOf(req *http.Request) *credential {
-	token := usedToken(req.Context())
+	used := usedToken(req.Context())
 	switch {
-	case strings.HasPrefix(token, sessionPrefix):
-		return c.sessionCredential(token)
-	case token != "":
-		return c.tokenCredential(token)
+	case strings.HasPrefix(used.token, sessionPrefix):
+		return c.sessionCredential(used.token)
+	case used.token != "":
+		return c.tokenCredential(used.token, used.user)
 	case req.TLS != nil && len(req.TLS.PeerCertificates) > 0:
 		return c.certificateCredential(req.TLS.PeerCertificates, personal(req) == nil)
 	}
@@ -67,14 +67,14 @@ func (c *Control) sessionCredential(token string) *credential {
 	}}
 }
 
-func (c *Control) tokenCredential(token string) *credential {
+func (c *Control) tokenCredential(token, user string) *credential {
 	var claims jwt.Claims
 	if parsed, err := jwt.ParseSigned(token); err == nil && parsed.UnsafeClaimsWithoutVerification(&claims) == nil {
 		if c.accounts.accepts(claims.Issuer, parsed) {
 			return c.accounts.credential(token, claims, parsed)
 		}
 		if c.issuers.find(claims.Issuer) != nil && claims.Expiry != nil {
-			return c.oidcCredential(token, claims.Issuer, claims.Expiry.Time())
+			return c.oidcCredential(token, user, claims.Issuer, claims.Expiry.Time())
 		}
 	}
 	// A bootstrap token, or one of the webhook: only the authenticator can tell whether it is still valid.
@@ -84,10 +84,10 @@ func (c *Control) tokenCredential(token string) *credential {
 	}
 }
 
-func (c *Control) oidcCredential(token, issuerURL string, expires time.Time) *credential {
+func (c *Control) oidcCredential(token, user, issuerURL string, expires time.Time) *credential {
 	return &credential{
 		id: token, expires: expires, renewable: true,
-		revoked: func() bool { return c.issuers.find(issuerURL) == nil },
+		revoked: func() bool { return c.issuers.find(issuerURL) == nil || c.revoked.refuseOIDC(user, token) != nil },
 		withdrawn: func(ctx context.Context) bool { // by a validation rule, or with the issuer's key
 			issuer := c.issuers.find(issuerURL)
 			valid := func() bool { return time.Now().Before(expires) }

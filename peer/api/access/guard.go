@@ -11,11 +11,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/admission"
+	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/authorization/authorizer"
 	"k8s.io/kubernetes/pkg/apis/core"
 
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/pki"
+	"shoal/peer/pki/issued"
 	"shoal/peer/pki/kube"
 )
 
@@ -58,13 +60,19 @@ var accessChecks = map[settingObject]func(data map[string]string) field.ErrorLis
 	},
 	{name: tokenWebhookSetting, secret: true}: checkTokenWebhook,
 	{name: accountIssuerSetting}:              checkAccountIssuer,
-	{name: revocationsSetting}: func(data map[string]string) field.ErrorList {
-		errs := onlyKey(data, pki.RevocationsKey)
-		if _, err := pki.ParseRevocations(data[pki.RevocationsKey]); err != nil {
-			errs = append(errs, field.Invalid(field.NewPath("data").Key(pki.RevocationsKey), field.OmitValueType{}, err.Error()))
+	{name: revocationsSetting}:                checkRecord(pki.RevocationsKey, pki.ParseRevocations),
+	{name: issued.Name}:                       checkRecord(issued.Key, issued.Parse),
+}
+
+// checkRecord returns the check of a ConfigMap with one key.
+func checkRecord[T any](key string, parse func(string) (T, error)) func(map[string]string) field.ErrorList {
+	return func(data map[string]string) field.ErrorList {
+		errs := onlyKey(data, key)
+		if _, err := parse(data[key]); err != nil {
+			errs = append(errs, field.Invalid(field.NewPath("data").Key(key), field.OmitValueType{}, err.Error()))
 		}
 		return errs
-	},
+	}
 }
 
 // dirRecordLabel marks the Secrets that record which objects the peers' auto-deploy directories have created (package autodeploy). With
@@ -103,11 +111,14 @@ func (g *Guard) Admit(_ context.Context, a admission.Attributes, _ admission.Obj
 	return nil
 }
 
+// Administration is the permission that defines an administrator: to impersonate all users.
+func Administration(who user.Info) authorizer.Attributes {
+	return authorizer.AttributesRecord{User: who, Verb: "impersonate", APIVersion: "v1", Resource: "users", ResourceRequest: true}
+}
+
 // mayComeIn refuses the change unless the user may impersonate all users.
 func (g *Guard) mayComeIn(ctx context.Context, a admission.Attributes, what string) error {
-	decision, _, err := g.authorizer.Authorize(ctx, authorizer.AttributesRecord{
-		User: a.GetUserInfo(), Verb: "impersonate", APIVersion: "v1", Resource: "users", ResourceRequest: true,
-	})
+	decision, _, err := g.authorizer.Authorize(ctx, Administration(a.GetUserInfo()))
 	if decision != authorizer.DecisionAllow {
 		return admission.NewForbidden(a, errors.Join(errors.New(what+", so changing it requires the permission to impersonate all users"), err))
 	}

@@ -35,6 +35,7 @@ type issuers struct {
 	lifetime  context.Context
 	server    string // this API server's name in metrics
 	audiences authenticator.Audiences
+	revoked   *revokedUsers
 	current   atomic.Pointer[issuerSet]
 }
 
@@ -89,7 +90,7 @@ func (i *issuers) set(data map[string]string) error {
 	}
 	if len(tokens) > 0 {
 		all := tokencache.New(authenticator.WrapAudienceAgnosticToken(i.audiences, tokenunion.NewFailOnError(tokens...)), true, tokenTrust, 0)
-		next.request = byToken(all)
+		next.request = byToken(i.revoked.refusingOIDC(all))
 	}
 	next.awaitAnswers(firstAnswer)
 	i.current.Store(next)

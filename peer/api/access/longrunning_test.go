@@ -261,6 +261,24 @@ func TestLongRunningRequestsEndOnRevocation(t *testing.T) {
 	n.wantOpenAfterRecheck(other)
 }
 
+func TestRevocationRefusesOlderOIDCTokens(t *testing.T) {
+	n, issuer := newTenant(t, "leaver"), newProvider(t)
+	n.trust(issuer.settings())
+	since := time.Now().Truncate(time.Second).Add(-time.Minute)
+	issuedAt := func(user string, at time.Time) *rest.Config {
+		return withToken(t, issuer.token(t, user, func(claims map[string]any) { claims["iat"] = at.Unix() }))
+	}
+	older := issuedAt("otto", since.Add(-time.Second))
+	ofOlder, ofNewer, ofOther := n.open(older), n.open(issuedAt("otto", since)), n.open(issuedAt("oda", since.Add(-time.Second)))
+
+	n.check(setting(t, admin, pki.RevocationsName, pki.RevocationsKey, must(pki.Revocations{}.Revoke("people:otto", since).Text())(t)))
+	n.wantClosed(ofOlder, everything)
+	wantRefused(t, older, `user "people:otto"`, "revoked") // although its verification is cached
+	wantRefused(t, withToken(t, issuer.token(t, "otto", func(claims map[string]any) { delete(claims, "iat") })), "revoked")
+	n.wantOpenAfterRecheck(ofNewer)
+	n.wantOpenAfterRecheck(ofOther)
+}
+
 // Teleport left Kubernetes sessions open after their certificate had expired: https://github.com/gravitational/teleport/issues/3525
 func TestLongRunningRequestsEndOnExpiry(t *testing.T) {
 	const life = 5 * time.Second

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"context"
 	"crypto/x509"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"gopkg.in/go-jose/go-jose.v2/jwt"
 	"k8s.io/apiserver/pkg/authentication/authenticator"
 
 	"shoal/peer/pki"
@@ -63,6 +65,40 @@ func (r *revokedUsers) refuse(leaf *x509.Certificate) error {
 		}
 	}
 	return r.list.Load().Refuse(leaf)
+}
+
+// refusingOIDC wraps the cached authenticator of OIDC tokens, so that a revocation applies at once.
+func (r *revokedUsers) refusingOIDC(next authenticator.Token) authenticator.Token {
+	return authenticator.TokenFunc(func(ctx context.Context, token string) (*authenticator.Response, bool, error) {
+		response, ok, err := next.AuthenticateToken(ctx, token)
+		if !ok {
+			return response, ok, err
+		}
+		select {
+		case <-r.first:
+		case <-ctx.Done():
+			return nil, false, ctx.Err()
+		}
+		if err := r.refuseOIDC(response.User.GetName(), token); err != nil {
+			return nil, false, err
+		}
+		return response, true, nil
+	})
+}
+
+// refuseOIDC returns an error for a verified token that was issued before its user was revoked. OIDC requires the claim iat, so a token without
+// that claim counts as older.
+func (r *revokedUsers) refuseOIDC(user, token string) error {
+	since, found := (*r.list.Load())[user]
+	if !found {
+		return nil
+	}
+	var claims jwt.Claims
+	parsed, err := jwt.ParseSigned(token)
+	if err == nil && parsed.UnsafeClaimsWithoutVerification(&claims) == nil && claims.IssuedAt != nil && !claims.IssuedAt.Time().Before(since) {
+		return nil
+	}
+	return fmt.Errorf("the tokens of user %q from before %s have been revoked", user, since.UTC().Format(time.RFC3339))
 }
 
 // EndRefused closes the long-running requests of the peers that Cluster.RefusePeer now refuses.

@@ -14,16 +14,19 @@ import (
 
 type usedTokenKey struct{}
 
+// tokenUse is the slot. user is the token's own user, whomever the request impersonates.
+type tokenUse struct{ token, user string }
+
 func withUsedToken(ctx context.Context) context.Context {
-	return context.WithValue(ctx, usedTokenKey{}, new(string))
+	return context.WithValue(ctx, usedTokenKey{}, new(tokenUse))
 }
 
-// usedToken returns the token that authenticated a request, or "".
-func usedToken(ctx context.Context) string {
-	if slot, ok := ctx.Value(usedTokenKey{}).(*string); ok {
+// usedToken returns the token that authenticated a request, or the zero value.
+func usedToken(ctx context.Context) tokenUse {
+	if slot, ok := ctx.Value(usedTokenKey{}).(*tokenUse); ok {
 		return *slot
 	}
-	return ""
+	return tokenUse{}
 }
 
 // RecordTokens wraps the API's filter chain, so that Control.Before learns which token authenticated a request.
@@ -38,7 +41,7 @@ func RecordTokens(chain http.Handler) http.Handler {
 
 // authenticateAndRecord fills the slot. A request can carry a certificate and two tokens, and the one that counts is the one that was removed.
 func authenticateAndRecord(next authenticator.Request, req *http.Request) (*authenticator.Response, bool, error) {
-	slot, records := req.Context().Value(usedTokenKey{}).(*string)
+	slot, records := req.Context().Value(usedTokenKey{}).(*tokenUse)
 	if !records {
 		return next.AuthenticateRequest(req)
 	}
@@ -46,9 +49,12 @@ func authenticateAndRecord(next authenticator.Request, req *http.Request) (*auth
 	response, ok, err := next.AuthenticateRequest(req)
 	switch after := tokensOf(req); {
 	case before.bearer != after.bearer:
-		*slot = before.bearer
+		slot.token = before.bearer
 	case before.subprotocol != after.subprotocol:
-		*slot = before.subprotocol
+		slot.token = before.subprotocol
+	}
+	if ok {
+		slot.user = response.User.GetName()
 	}
 	return response, ok, err
 }

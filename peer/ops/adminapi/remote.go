@@ -39,7 +39,7 @@ func LongRunning(r *http.Request) bool {
 const maxRemoteRequest = 3 << 20
 
 // ErrNotAdministrator is the API's response to other users. Settings name buckets and mail accounts, and a backup holds every Secret.
-var ErrNotAdministrator = errors.New("this command needs an administrator's kubeconfig (group system:masters)")
+var ErrNotAdministrator = errors.New("this command needs an administrator's kubeconfig (the role cluster-admin, or the group system:masters)")
 
 // ErrNotRemote means that the server does not serve a call below RemotePath.
 var ErrNotRemote = errors.New("the server is no peer, or too old for this command: check the kubeconfig's context, or run the command on a node")
