@@ -35,9 +35,9 @@ func (c *Console) Before(api http.Handler) http.Handler {
 // authenticator implements page.Authenticator.
 type authenticator struct{ *Console }
 
-// Logins lists the OIDC issuers. One that cannot be used is listed with the reason.
+// Logins lists the OIDC issuers that have a login. One that cannot be used is listed with the reason.
 func (a authenticator) Logins(ctx context.Context) (logins page.Logins) {
-	issuers := a.Access.OpenID()
+	issuers := a.sso.WithLogin(ctx, a.Access.OpenID())
 	if len(issuers) == 0 {
 		return logins
 	}
@@ -71,7 +71,7 @@ func (a authenticator) Enter(ctx context.Context, ticket page.Ticket) (string, e
 
 // exchange redeems an issuer's code. It tries the ID token at once, so that the user learns why the API would reject it.
 func (a authenticator) exchange(ctx context.Context, ticket page.Ticket) (string, error) {
-	issuers := a.Access.OpenID()
+	issuers := a.sso.WithLogin(ctx, a.Access.OpenID())
 	i := slices.IndexFunc(issuers, func(jwt apiserver.JWTAuthenticator) bool { return jwt.Issuer.URL == ticket.Issuer })
 	if i < 0 {
 		return "", errors.New("the cluster does not trust this issuer")

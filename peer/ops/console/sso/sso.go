@@ -53,6 +53,16 @@ type metadata struct {
 	ClaimsParameter bool     `json:"claims_parameter_supported"`
 }
 
+var errNoLogin = errors.New("the issuer has no login for people")
+
+// WithLogin drops the issuers that only sign tokens for machines, such as GitHub Actions. An unreachable issuer stays.
+func (c *Client) WithLogin(ctx context.Context, issuers []apiserver.JWTAuthenticator) []apiserver.JWTAuthenticator {
+	return slices.DeleteFunc(slices.Clone(issuers), func(jwt apiserver.JWTAuthenticator) bool {
+		_, err := c.discover(ctx, jwt.Issuer)
+		return errors.Is(err, errNoLogin)
+	})
+}
+
 // Provider returns what a browser needs to start a login, or the reason why it cannot.
 func (c *Client) Provider(ctx context.Context, jwt apiserver.JWTAuthenticator, settings Settings) page.Provider {
 	provider := page.Provider{Issuer: jwt.Issuer.URL, Client: settings.clientID(jwt)}
@@ -121,6 +131,8 @@ func fetchMetadata(ctx context.Context, issuer apiserver.Issuer) (found metadata
 		return found, errors.New("the issuer's discovery document is invalid")
 	case found.Issuer != issuer.URL:
 		return found, fmt.Errorf("the issuer URL is configured as %q, but the provider's is %.200q", issuer.URL, found.Issuer)
+	case found.Authorize == "":
+		return found, errNoLogin
 	case slices.ContainsFunc([]string{found.Authorize, found.Token}, func(url string) bool { return !strings.HasPrefix(url, "https://") }):
 		return found, errors.New("the issuer's endpoints do not use HTTPS")
 	}

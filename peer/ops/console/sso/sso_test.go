@@ -2,9 +2,11 @@ package sso
 
 import (
 	"encoding/base64"
+	"encoding/pem"
 	"fmt"
 	"net/http"
 	"net/http/cookiejar"
+	"net/http/httptest"
 	"net/url"
 	"strings"
 	"testing"
@@ -124,5 +126,21 @@ func TestClientSecretGoesToItsIssuerOnly(t *testing.T) {
 		if want := fmt.Sprintf("%q %q", c.forA, c.forB); got != want {
 			t.Errorf("%q with %d issuers: %s, want %s", c.data, c.issuers, got, want)
 		}
+	}
+}
+
+func TestIssuerForMachinesHasNoLogin(t *testing.T) {
+	serve := func(endpoints string) apiserver.JWTAuthenticator {
+		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			fmt.Fprintf(w, `{"issuer": "https://%s"%s}`, r.Host, endpoints)
+		}))
+		t.Cleanup(server.Close)
+		ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+		return apiserver.JWTAuthenticator{Issuer: apiserver.Issuer{URL: server.URL, CertificateAuthority: string(ca)}}
+	}
+	machines, broken := serve(""), serve(`, "authorization_endpoint": "http://a.test", "token_endpoint": "http://a.test"`)
+	var client Client
+	if got := client.WithLogin(t.Context(), []apiserver.JWTAuthenticator{machines, broken}); len(got) != 1 || got[0].Issuer.URL != broken.Issuer.URL {
+		t.Errorf("got %v, want only the issuer whose login is broken", got)
 	}
 }

@@ -8,6 +8,7 @@ import { Apply, mergePatch, type Plan } from "./apply";
 import { type Kind, pathOf } from "./kinds";
 import { Operate, type Order, OrderButtons } from "./operate";
 import { Dialog, nameOf } from "./parts";
+import { useRights } from "./rights";
 import { link, linkTo } from "./route";
 import { plain } from "./words";
 
@@ -59,6 +60,7 @@ export function Actions({ of, kind, owner }: { of: Ref; kind: Kind; owner?: Ref 
   const [replicas, setReplicas] = useState<number>();
   const [status, setStatus] = useState("");
   const path = pathOf(kind, of.namespace, of.name);
+  const { may } = useRights();
   const [order, setOrder] = useState<Order>();
   const rolls = kind.group === "apps" && ["Deployment", "StatefulSet", "DaemonSet"].includes(kind.kind);
   const object = useJSON<{ metadata: { labels?: Record<string, string> } }>(rolls ? path : null, 0).answer;
@@ -85,12 +87,14 @@ export function Actions({ of, kind, owner }: { of: Ref; kind: Kind; owner?: Ref 
   return (
     <div class="row actions">
       {service && <OrderButtons services={[service]} order={setOrder} />}
-      {object && !release && (
+      {object && !release && may("PATCH", path) && (
         <button onClick={() => setAction({ verb: "Restart", plan: () => restartPlan(path), done: "Rolling restart started." })}>Restart…</button>
       )}
-      {kind.scalable && <button onClick={askReplicas}>Scale…</button>}
-      {kind.group === "batch" && kind.kind === "CronJob" && <button onClick={run}>Run now…</button>}
-      {kind.verbs.includes("delete") && <button class="off" onClick={() => setAction(remove)}>Delete…</button>}
+      {kind.scalable && may("PATCH", `${path}/scale`) && <button onClick={askReplicas}>Scale…</button>}
+      {kind.group === "batch" && kind.kind === "CronJob" && may("POST", `/apis/batch/v1/namespaces/${of.namespace}/jobs`) && (
+        <button onClick={run}>Run now…</button>
+      )}
+      {kind.verbs.includes("delete") && may("DELETE", path) && <button class="off" onClick={() => setAction(remove)}>Delete…</button>}
       <span role="status">{status}</span>
       {replicas !== undefined && (
         <Dialog title={`Scale ${of.kind} ${nameOf(of)}`} close={() => setReplicas(undefined)}>

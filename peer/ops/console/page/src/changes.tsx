@@ -6,6 +6,7 @@ import { type Refusal, request, useAnswer, withQuery } from "./api";
 import { Apply, type Plan, type Write } from "./apply";
 import { Difference, matching, Missing, nameOf, Title } from "./parts";
 import { listed } from "./plans";
+import { useRights } from "./rights";
 import { amend, every, link, linkTo, route } from "./route";
 import { clock, day, when } from "./words";
 
@@ -60,6 +61,8 @@ export function Changes() {
   const resource = withQuery(scoped("changes"), { releases: "true", details: "true", limit: "20", since: "3650d", until });
   const asked = useAnswer<Answer>(resource, until ? 0 : every(3000), namespace ?? "");
   const [undoing, setUndoing] = useState<Change>();
+  const { may } = useRights();
+  const mayUndo = ({ undo, undoRequest }: Change) => (undoRequest && may("POST", undoRequest.path)) || (undo && may(undo.method, undo.path));
   if (query.since) return <Compared since={query.since} until={at} />;
   if (!asked.answer) return <Missing asked={asked} whole />;
   const { more, whole } = asked.answer;
@@ -90,7 +93,7 @@ export function Changes() {
                 : <details><summary>{c.about.kind === "Release" ? "Objects" : "Manifest"}</summary><Difference text={c.difference} /></details>)}
               <p class="row small">
                 {c.irreversible && <span class="soft">{c.irreversible}</span>}
-                {(c.undo || c.undoRequest) && !c.irreversible && !at && (
+                {mayUndo(c) && !c.irreversible && !at && (
                   <button class={labelOf(c) === "Delete" ? "off" : undefined} aria-label={titleOf(c)} onClick={() => setUndoing(c)}>
                     {labelOf(c)}…
                   </button>

@@ -7,6 +7,7 @@ import { Apply, type Plan, readYAML, type Write } from "./apply";
 import { authored, compare, merge, written } from "./lines";
 import { Examples } from "./now";
 import { Missing, Title } from "./parts";
+import { useRights } from "./rights";
 import { link, route } from "./route";
 
 type Manifest = { apiVersion: string; kind: string; metadata: { name: string; namespace?: string } };
@@ -76,7 +77,9 @@ export function Edit({ path }: { path: string }) {
   const [asked, set] = useState<Asked<string>>({});
   const read = async () => set({ answer: written(await readYAML(path)) });
   useEffect(() => poll(0, read, (error) => set({ error })), [path]);
-  if (asked.answer === undefined) return <Missing asked={asked} />;
+  const editable = useRights().may("PUT", path);
+  if (asked.answer === undefined || editable === undefined) return <Missing asked={asked} />;
+  if (!editable) return <textarea aria-label="Manifest" rows={24} spellcheck={false} wrap="off" readOnly value={asked.answer} />;
   return <Editor id={path} text={asked.answer} plan={(draft) => planEdit(path, draft)} reload={read} />;
 }
 

@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import type { Host, Overview, Room } from "./answers";
 import { Bar } from "./board";
 import { capital, Mark, Table, Title } from "./parts";
+import { useRights } from "./rights";
 import { link, linkTo, route } from "./route";
 import { cordon, WhatIf } from "./whatif";
 import { bytes, cores, count, messageOf } from "./words";
@@ -34,6 +35,8 @@ export function Nodes({ overview: { hosts, stale } }: { overview: Overview }) {
   const [problem, setProblem] = useState("");
   const unhealthy = (host: Host) => (host.sign === "well" ? 0 : 1);
   const listed = hosts.some((host) => host.cpu);
+  const { may } = useRights();
+  const simulates = listed && !at && may("GET", "/metrics");
   const zones = [...new Set(hosts.flatMap((host) => host.zone ?? []))].sort();
   const setCordon = (name: string, on: boolean) => cordon(name, on).then(() => setProblem(""), (error) => setProblem(capital(messageOf(error))));
   const lead = listed ? "In each bar, dark is usage and light is the pods' requests."
@@ -56,14 +59,16 @@ export function Nodes({ overview: { hosts, stale } }: { overview: Overview }) {
             <td>
               <span class="row">
                 <a class="button" aria-label={`Pods on ${name}`} href={link(["pods"], { find: name })}>Pods</a>
-                {listed && !at && !stale && host.sign !== "away" && (
+                {listed && !at && !stale && host.sign !== "away" && may("PATCH", `/api/v1/nodes/${name}`) && (
                   <>
                     <button aria-label={`${cordoned(host) ? "Uncordon" : "Cordon"} ${name}`} onClick={() => setCordon(name, !cordoned(host))}>
                       {cordoned(host) ? "Uncordon" : "Cordon"}
                     </button>
                     <button aria-label={`Drain ${name}`} onClick={() => setQuestion(`drain ${name}`)}>Drain…</button>
-                    <button aria-label={`Simulate failure of ${name}`} onClick={() => setQuestion(`crash ${name}`)}>Simulate failure</button>
                   </>
+                )}
+                {simulates && !stale && host.sign !== "away" && (
+                  <button aria-label={`Simulate failure of ${name}`} onClick={() => setQuestion(`crash ${name}`)}>Simulate failure</button>
                 )}
               </span>
             </td>
@@ -72,8 +77,10 @@ export function Nodes({ overview: { hosts, stale } }: { overview: Overview }) {
       </Table>
       <p class="row">
         {hosts.length > max && <button onClick={() => setMax(max + page)}>Show more</button>}
-        {listed && !at && <button onClick={() => setQuestion("upgrade")}>Simulate a rolling upgrade</button>}
-        {!at && zones.map((zone) => <button key={zone} onClick={() => setQuestion(`lose zone ${zone}`)}>Simulate the loss of zone {zone}</button>)}
+        {simulates && <button onClick={() => setQuestion("upgrade")}>Simulate a rolling upgrade</button>}
+        {simulates && zones.map((zone) => (
+          <button key={zone} onClick={() => setQuestion(`lose zone ${zone}`)}>Simulate the loss of zone {zone}</button>
+        ))}
       </p>
       {question && <WhatIf question={question} close={() => setQuestion(undefined)} />}
     </>

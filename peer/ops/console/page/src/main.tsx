@@ -17,6 +17,7 @@ import { capital, Missing, Title } from "./parts";
 import { Pods } from "./pods";
 import { Rail, typing } from "./rail";
 import { Resources } from "./resources";
+import { useRights } from "./rights";
 import { amend, every, link, route } from "./route";
 import "./style.css";
 import { setToken } from "./token";
@@ -88,12 +89,39 @@ function useChanges() {
   return all.map((change) => detailed.answer?.items.find((one) => one.revision === change.revision) ?? change);
 }
 
+/** maxReviewed bounds the requests for the permissions in namespaces. */
+const maxReviewed = 20;
+
+const namespacesOf = (overview?: Overview) => [...new Set(overview?.workloads.map((w) => w.namespace))].sort();
+
+/** Views has the links to the views that the user may use. */
+function Views({ view, overview }: { view: string; overview?: Overview }) {
+  const { at, namespace } = route.use();
+  const { may, mayApply } = useRights();
+  const own = namespacesOf(overview);
+  const offered: Record<string, boolean | undefined> = {
+    cluster: may("GET", "/metrics"), new: !at && mayApply(namespace ? [namespace] : own.slice(0, maxReviewed)),
+  };
+  // These views list through the Kubernetes API, which refuses a list of all namespaces instead of filtering it.
+  const confined = ["resources", "events"].includes(view) && may("GET", view === "events" ? "/api/v1/events" : "/api/v1/pods") === false;
+  useEffect(() => {
+    if (confined && !namespace && own[0]) amend({ ns: own[0] });
+  }, [confined, namespace, own[0]]);
+  return (
+    <nav aria-label="Views">
+      {Object.entries(views).filter(([name]) => !(name in offered) || offered[name]).map(([name, label]) => (
+        <a key={name} href={link([name])} aria-current={name === view ? "page" : undefined}>{label}</a>
+      ))}
+    </nav>
+  );
+}
+
 /** NamespaceFilter also offers the namespaces of the user's workloads, for users who may not list namespaces. */
 function NamespaceFilter({ overview }: { overview?: Overview }) {
   const { namespace } = route.use();
   const accept = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
   const listed = useJSON<{ items: { metadata: { name: string } }[] | null }>("/api/v1/namespaces", 15_000, { accept }).answer?.items ?? [];
-  const names = new Set([...listed.map((one) => one.metadata.name), ...(overview?.workloads ?? []).map((w) => w.namespace), namespace]);
+  const names = new Set([...listed.map((one) => one.metadata.name), ...namespacesOf(overview), namespace]);
   return (
     <select aria-label="Namespace filter" value={namespace ?? ""} onChange={(e) => amend({ ns: e.currentTarget.value })}>
       <option value="">All namespaces</option>
@@ -129,11 +157,7 @@ function Page() {
         <button class="skip" onClick={() => content.current!.focus()}>Skip to content</button>
         <div class="bar">
           <b>Shoal</b>
-          <nav aria-label="Views">
-            {Object.entries(views).filter(([name]) => !at || name !== "new").map(([name, label]) => (
-              <a key={name} href={link([name])} aria-current={name === view ? "page" : undefined}>{label}</a>
-            ))}
-          </nav>
+          <Views view={view} overview={overview.answer} />
           <NamespaceFilter overview={overview.answer} />
           <input ref={find} type="search" aria-label="Search pods" placeholder="Search pods  /" value={query.find ?? ""}
             onInput={(e) => search(e.currentTarget.value)} />

@@ -5,6 +5,7 @@ import type { Change, Example, List, Need, Overview } from "./answers";
 import { useAnswer } from "./api";
 import { Board } from "./board";
 import { Fix, ManualLink, Mark, Step, Title } from "./parts";
+import { useRights } from "./rights";
 import { inNamespace, link, linkTo, route } from "./route";
 import { count, when } from "./words";
 
@@ -45,6 +46,7 @@ export function Now({ overview, changes }: { overview: Overview; changes: Change
   const recent = changes.filter((c) => inNamespace(c.about.namespace) && (!at || Date.parse(c.at) <= Date.parse(at))).slice(0, 5);
   const needs = overview.needs.filter(concerns);
   const workloads = overview.workloads.filter((w) => inNamespace(w.namespace));
+  const { mayApply } = useRights();
   const hidden = overview.needs.length - needs.length;
   return (
     <>
@@ -55,7 +57,7 @@ export function Now({ overview, changes }: { overview: Overview; changes: Change
       )}
       {needs.length > maxProblems && !all && <p><button onClick={() => setAll(true)}>Show all {needs.length} problems</button></p>}
       <div class="columns">
-        {workloads.length > 0 ? <Board overview={{ ...overview, workloads }} /> : !at && <GetStarted />}
+        {workloads.length > 0 ? <Board overview={{ ...overview, workloads }} /> : !at && mayApply([namespace]) && <GetStarted />}
         <section>
           <h2>Recent changes</h2>
           <ul class="news">

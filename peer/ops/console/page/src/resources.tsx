@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { useJSON, withQuery } from "./api";
 import { type Kind, pathOf, useKind, useKinds } from "./kinds";
 import { matching, Missing, Table, Title } from "./parts";
+import { useRights } from "./rights";
 import { amend, every, link, linkTo, route } from "./route";
 import { count } from "./words";
 
@@ -19,9 +20,13 @@ type Listing = {
 };
 
 export function Resources() {
-  const { path: [, name = "Deployment", group], query } = route.use();
+  const { path: [, name = "Deployment", group], query, namespace } = route.use();
   const kind = useKind({ kind: name, group });
-  const all = useKinds().answer ?? [];
+  const { may } = useRights();
+  const kinds = useKinds().answer ?? [];
+  const denied = (one?: Kind) => one && one.kind !== name && may("GET", pathOf(one, namespace)) === false;
+  const all = kinds.filter((one) => !denied(one));
+  const tabs = common.filter((tab) => !denied(kinds.find((one) => one.kind === tab)));
   const idOf = (one: Kind) => `${one.kind}/${one.group}`;
   const [picked, setPicked] = useState<string>();
   const chosen = picked ?? (kind.answer ? idOf(kind.answer) : "");
@@ -33,7 +38,7 @@ export function Resources() {
     <>
       <Title text="Resources" />
       <nav class="tabs" aria-label="Common kinds">
-        {common.map((one) => <a key={one} href={link(["resources", one])} aria-current={one === name ? "page" : undefined}>{one}</a>)}
+        {tabs.map((one) => <a key={one} href={link(["resources", one])} aria-current={one === name ? "page" : undefined}>{one}</a>)}
       </nav>
       <form class="row" onSubmit={open}>
         <label>

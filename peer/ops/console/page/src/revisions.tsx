@@ -7,6 +7,7 @@ import { Apply } from "./apply";
 import { planOf } from "./changes";
 import { capital, ImageName, Mark, Missing } from "./parts";
 import { listed } from "./plans";
+import { useRights } from "./rights";
 import { link, route } from "./route";
 import { date } from "./words";
 
@@ -45,6 +46,7 @@ function Changes({ compared, changes: all = [] }: Release) {
 export function Revisions({ head, onlyHead }: { head: Release; onlyHead?: boolean }) {
   const { at } = route.use();
   const [undoing, setUndoing] = useState<{ title: string; toRevision?: number }>();
+  const { may } = useRights();
   const api = `/apis/release.shoal.io/v1/namespaces/${encodeURIComponent(head.namespace)}`;
   const asked = useJSON<List<Release>>(withQuery(`${api}/releases`, { changes: head.name }) + `#${head.revision}${head.state}`, 0, { same: api });
   if (!asked.answer) return <Missing asked={asked} />;
@@ -63,7 +65,7 @@ export function Revisions({ head, onlyHead }: { head: Release; onlyHead?: boolea
       <ol class="revisions">
         {all.slice(0, onlyHead ? 1 : undefined).map((r) => {
           const [sign, state] = states[r.state] ?? ["waits", r.state];
-          const undo = !at && action(r);
+          const undo = !at && may("POST", `${api}/undos`) && action(r);
           return (
             <li key={r.revision}>
               <Mark sign={sign} label={state} />

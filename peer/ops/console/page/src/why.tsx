@@ -11,6 +11,7 @@ import { pathOf, useKind } from "./kinds";
 import { LastFailure, LastLines, Logs } from "./logs";
 import { logKinds, routeKinds } from "./logsearch";
 import { Fix, ManualLink, Mark, Missing, nameOf, Scrolling, Step, Table, Title } from "./parts";
+import { useRights } from "./rights";
 import { every, link, linkTo, route } from "./route";
 import { Status } from "./status";
 import { Reached } from "./ways";
@@ -81,6 +82,8 @@ function Manifest({ path, secret }: { path: string; secret: boolean }) {
 function Diagnosis({ e, replay }: { e: Explanation; replay: () => void }) {
   const { at } = route.value;
   const namespace = (e.workload.namespace ?? e.about.namespace)!;
+  const { may, mayApply } = useRights();
+  const shells = namespace && may("POST", `/api/v1/namespaces/${namespace}/pods/${e.pods[0]?.name}/exec`);
   const failed = logKinds.includes(e.about.kind) && (e.sign === "fails" || e.pods.some((pod) => pod.restarts > 0));
   return (
     <>
@@ -122,7 +125,9 @@ function Diagnosis({ e, replay }: { e: Explanation; replay: () => void }) {
               <li key={help.title}>
                 <strong>{help.title}</strong>
                 <p class="soft">{help.text}</p>
-                {!at && help.command?.startsWith("peer edit") && <a class="button" href={linkTo(e.workload, { tab: "edit" })}>Edit</a>}
+                {!at && help.command?.startsWith("peer edit") && mayApply([namespace]) && (
+                  <a class="button" href={linkTo(e.workload, { tab: "edit" })}>Edit</a>
+                )}
                 {!at && help.command && !help.command.startsWith("peer edit") && <code>{help.command}</code>}
               </li>
             ))}
@@ -146,19 +151,23 @@ function Diagnosis({ e, replay }: { e: Explanation; replay: () => void }) {
           <h2>{e.about.kind === "Pod" ? "Pod" : "Pods"}</h2>
           <Scrolling label="Pods">
             <table class="list">
-              <thead><tr>{["Pod", "Status", "Restarts", "Node", "Shell"].map((name) => <th scope="col">{name}</th>)}</tr></thead>
+              <thead>
+                <tr>{["Pod", "Status", "Restarts", "Node", shells && "Shell"].map((name) => name && <th scope="col">{name}</th>)}</tr>
+              </thead>
               <tbody>
                 {e.pods.map((pod) => (
                   <tr key={pod.name}>
                     <th scope="row"><Mark sign={pod.sign} /><a href={linkTo({ kind: "Pod", namespace, name: pod.name })}>{pod.name}</a></th>
                     <td>{pod.status}</td><td>{pod.restarts}</td><td>{pod.node}</td>
-                    <td>
-                      {!at && pod.status === "Running" && pod.containers.map((container) => (
-                        <a key={container} class="shell" target="_blank" href={`shell.html#${namespace}/${pod.name}/${container}`}>
-                          Shell: {container}
-                        </a>
-                      ))}
-                    </td>
+                    {shells && (
+                      <td>
+                        {!at && pod.status === "Running" && pod.containers.map((container) => (
+                          <a key={container} class="shell" target="_blank" href={`shell.html#${namespace}/${pod.name}/${container}`}>
+                            Shell: {container}
+                          </a>
+                        ))}
+                      </td>
+                    )}
                   </tr>
                 ))}
               </tbody>
