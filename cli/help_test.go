@@ -67,7 +67,7 @@ func TestOverviewFitsOneScreen(t *testing.T) {
 func TestHelpHasGroups(t *testing.T) {
 	for binary, p := range programs() {
 		out, err := output(t, p, "--help")
-		inOrder := regexp.MustCompile(`(?s)\nApps:\n  up .*\nData:\n  backup .*\nAccess and keys:\n  kubeconfig .*\nKubernetes .*peer help topics`)
+		inOrder := regexp.MustCompile(`(?s)\nApps:\n  up .*\nData:\n  backup .*\nAccess and keys:\n  access .*\nKubernetes .*peer help topics`)
 		if err != nil || !inOrder.MatchString(out) || strings.Contains(out, "Commands:") {
 			t.Errorf("%s: %v\n%s", binary, err, out)
 		}

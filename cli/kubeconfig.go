@@ -11,9 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"shoal/cli/client"
+	"shoal/cli/client/access"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/internal/order"
@@ -21,6 +23,7 @@ import (
 	"shoal/peer/network/apiendpoint"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
+	"shoal/peer/pki/issued"
 	"shoal/peer/pki/kube"
 )
 
@@ -30,6 +33,7 @@ type kubeconfigCommand struct {
 	User   *string        `help:"Issue the certificate for this user, whose permissions come from RBAC, instead of for an administrator." placeholder:"NAME"`
 	Group  []string       `help:"A group of the user; may be repeated." placeholder:"GROUP" sep:"none"`
 	For    *time.Duration `help:"How long the certificate is valid, at most a year. Default: 8h for a user, a year for an administrator." placeholder:"DURATION"`
+	Name   *string        `help:"Put NAME/ before the name of each entry, to merge the files of several clusters." placeholder:"NAME"`
 	Revoke *string        `help:"Revoke every certificate issued to this user so far, as peer revoke user/NAME does." placeholder:"NAME"`
 	stdio.Consent
 }
@@ -38,7 +42,7 @@ type kubeconfigCommand struct {
 // and prints it with the peers' addresses.
 func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
 	if k.Revoke != nil {
-		if k.Output != "" || k.User != nil || len(k.Group) > 0 || k.For != nil {
+		if k.Output != "" || k.User != nil || len(k.Group) > 0 || k.For != nil || k.Name != nil {
 			return errors.New("--revoke cannot be combined with flags that issue a certificate")
 		}
 		change := userRevocation(ctx, root, std, *k.Revoke)
@@ -46,7 +50,10 @@ func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std stdio.St
 		return k.Approve(ctx, std, change)
 	}
 	if k.DryRun {
-		return errors.New("--dry-run needs --revoke: issuing a kubeconfig changes nothing in the cluster")
+		return errors.New("--dry-run needs --revoke")
+	}
+	if k.Name != nil && *k.Name == "" {
+		return errors.New("--name is empty")
 	}
 	user, err := k.user()
 	if err != nil {
@@ -74,10 +81,37 @@ func (k *kubeconfigCommand) Run(ctx context.Context, root *grammar, std stdio.St
 		return err
 	}
 	text, err := kube.Config(self.Cluster(), now, user, endpoints)
+	if err == nil && k.Name != nil {
+		text, err = access.Qualify(text, *k.Name)
+	}
+	if err == nil {
+		err = client.WriteKubeconfig(std, k.Output, text)
+	}
+	if err != nil || user.Name == pki.Administrator().Name { // `peer access list` always has that user
+		return err
+	}
+	if err := record(ctx, root, user, now); err != nil {
+		fmt.Fprintf(std.Err, "Warning: the certificate is valid, but `peer access list` will not show it: %v\n", err)
+	}
+	return nil
+}
+
+// recordTimeout is short, because administrators issue kubeconfigs to repair a cluster without quorum.
+const recordTimeout = 5 * time.Second
+
+func record(ctx context.Context, root *grammar, user pki.User, now time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	api, err := connect.OwnCluster(root.DataDir)
 	if err != nil {
 		return err
 	}
-	return client.WriteKubeconfig(std, k.Output, text)
+	client, err := kubernetes.NewForConfig(api)
+	if err != nil {
+		return err
+	}
+	signed := now.UTC().Truncate(time.Second)
+	return access.Record(ctx, client, issued.Certificate{User: user.Name, Groups: user.Groups, Signed: signed, Expires: signed.Add(user.Life)})
 }
 
 // user is whom the flags name. An empty name, as of a variable that is not set, is a mistake and no administrator.

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"net/http"
+	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +18,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"shoal/peer/pki"
+	"shoal/peer/pki/issued"
 )
 
 // certificateIn is the client certificate of a kubeconfig that a command printed.
@@ -35,7 +38,8 @@ func certificateIn(t *testing.T, kubeconfig string) *x509.Certificate {
 }
 
 func TestKubeconfigsOfPeople(t *testing.T) {
-	startPeers(t, 1, http.HandlerFunc(readyz))
+	api := &configMaps{objects: map[string]*corev1.ConfigMap{}}
+	startPeers(t, 1, api)
 	for _, c := range []struct {
 		args, user string
 		groups     []string
@@ -59,7 +63,11 @@ func TestKubeconfigsOfPeople(t *testing.T) {
 			t.Errorf("%s: it is for %s", c.args, leaf.Subject)
 		}
 	}
+	if list, err := issued.Parse(api.text(issued.Name, issued.Key)); err != nil || len(list) != 2 || len(list[1].Groups) != 2 {
+		t.Errorf("the record has %v, want both certificates of anna: %v", list, err)
+	}
 	for args, want := range map[string]string{
+		"--name=":                  "--name is empty",
 		"--user system:node:a":     "cluster components",
 		"--user anna --for 8761h":  "at most a year",
 		"--user anna --for 0s":     "at least 1m0s",
@@ -77,16 +85,41 @@ func TestKubeconfigsOfPeople(t *testing.T) {
 	}
 }
 
-// oneConfigMap is as much of the API as revocations need. Its first write of a version that exists already comes too late.
-type oneConfigMap struct {
-	mu     sync.Mutex
-	object *corev1.ConfigMap
-	late   bool
+func TestKubeconfigIsIssuedWithoutQuorum(t *testing.T) {
+	startPeers(t, 1, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "no quorum", http.StatusServiceUnavailable)
+	}))
+	file := filepath.Join(t.TempDir(), "anna.conf")
+	out, err := invoke(t, Parts{}, "kubeconfig", "--user", "anna", "--name", "prod", "-o", file)
+	if err != nil || !strings.Contains(out, "will not show") {
+		t.Fatalf("%v: %s", err, out)
+	}
+	config, err := clientcmd.LoadFromFile(file)
+	if err != nil || clientcmd.Validate(*config) != nil || config.CurrentContext != "prod/p0" || config.AuthInfos["prod/anna"] == nil {
+		t.Errorf("%v: %+v", err, config)
+	}
 }
 
-func (o *oneConfigMap) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// configMaps is as much of the API as the records of users need. With late, the first update has a conflict.
+type configMaps struct {
+	mu      sync.Mutex
+	objects map[string]*corev1.ConfigMap
+	late    bool
+}
+
+func (o *configMaps) text(name, key string) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if o.objects[name] == nil {
+		return ""
+	}
+	return o.objects[name].Data[key]
+}
+
+func (o *configMaps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	name := path.Base(r.URL.Path)
 	w.Header().Set("Content-Type", "application/json")
 	fail := func(code int32, reason metav1.StatusReason) {
 		w.WriteHeader(int(code))
@@ -98,7 +131,7 @@ func (o *oneConfigMap) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !strings.HasPrefix(r.URL.Path, "/api/v1/namespaces/kube-system/configmaps"):
 		readyz(w, r)
 		return
-	case r.Method == http.MethodGet && o.object == nil:
+	case r.Method == http.MethodGet && o.objects[name] == nil:
 		fail(http.StatusNotFound, metav1.StatusReasonNotFound)
 		return
 	case r.Method == http.MethodPut && o.late:
@@ -111,15 +144,16 @@ func (o *oneConfigMap) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		o.object = &object
+		name = object.Name
+		o.objects[name] = &object
 	}
-	object := *o.object
+	object := *o.objects[name]
 	object.TypeMeta = metav1.TypeMeta{Kind: "ConfigMap", APIVersion: "v1"}
 	_ = json.NewEncoder(w).Encode(&object)
 }
 
 func TestRevoke(t *testing.T) {
-	api := &oneConfigMap{late: true}
+	api := &configMaps{objects: map[string]*corev1.ConfigMap{}, late: true}
 	startPeers(t, 1, api)
 	lost, err := invoke(t, Parts{}, "kubeconfig", "--user", "anna")
 	if err != nil {
@@ -134,9 +168,9 @@ func TestRevoke(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	revocations, err := pki.ParseRevocations(api.object.Data[pki.RevocationsKey])
-	if err != nil || len(revocations) != 2 || api.object.Name != pki.RevocationsName {
-		t.Fatalf("%v, %v", err, api.object)
+	revocations, err := pki.ParseRevocations(api.text(pki.RevocationsName, pki.RevocationsKey))
+	if err != nil || len(revocations) != 2 {
+		t.Fatalf("%v, %v", err, revocations)
 	}
 	if revocations.Refuse(certificateIn(t, lost)) == nil {
 		t.Error("the lost certificate still counts")

@@ -30,6 +30,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer (up|down|compose|env|ps|stop|start|restart)\b`, "there is no project; TestCompose and TestLifecycle type them"},
 	{`shop-ci|^peer create namespace shop$`, "TestCompose types them, with the pipelines"},
 	{`^peer logs --preview`, "there is no such preview; TestTeam types it"},
+	{`^peer access `, "there is no such project; TestTeam types them"},
 	{`^peer undo( namespace/shop)?$`, "there is no such project; TestFromLaptopToApp types them"},
 	{`^peer upgrade`, "the program is the one that runs"},
 	{`^peer migrate check`, "there is no other cluster; TestK3sNames runs it"},

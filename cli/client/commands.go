@@ -6,6 +6,7 @@
 package client
 
 import (
+	"shoal/cli/client/access"
 	"shoal/cli/client/composecmd"
 	"shoal/cli/client/images"
 	"shoal/cli/client/setup"
@@ -36,6 +37,7 @@ type Commands struct {
 	Df       dfCommand           `cmd:"" name:"df" help:"Show what uses the disks of the nodes, and what can be freed."`
 	Since    sinceCommand        `cmd:"" name:"diff-in-time" help:"Compare the cluster at two points in time: peer diff --since TIME." hidden:""`
 	Set      setCommand          `cmd:"" help:"Show or change cluster settings. With image, env, resources and the like, runs kubectl set."`
+	Access   access.Commands     `cmd:"" help:"Give people and pipelines access to projects, list it, and remove it."`
 	Alerts   alertsCommand       `cmd:"" help:"List and silence alerts, or print them as rules for Prometheus."`
 	Backup   backupCommand       `cmd:"" help:"Create, list, check and restore backups of the cluster and its volumes."`
 	Backups  backupsCommand      `cmd:"" hidden:"" help:"Alias of 'peer backup'."`

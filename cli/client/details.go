@@ -10,7 +10,8 @@ import (
 // details are the long help texts of this package's commands, by path. Lines that begin with a tab are examples.
 var details = map[string]string{
 	"status": `
-On a node it asks that node's peer; elsewhere it needs an administrator's kubeconfig. Also works without quorum. Problems are listed at the end,
+On a node it asks that node's peer; elsewhere it uses the API, and shows other users than administrators their own workloads.
+Also works without quorum. Problems are listed at the end,
 each with its fix, and make the exit status 1. With -o json the exit status is 0 whenever the peer responds: read the field "problems".
 
 	peer status

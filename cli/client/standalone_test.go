@@ -82,7 +82,6 @@ func TestStatusAndSetUseTheAPI(t *testing.T) {
 		{"set voters 5", "changed", ""},
 		{"set voters 4", "", "voters must be 3 or 5"},
 		{"set voters 3 --context anna", "", "system:masters"},
-		{"status --context anna", "", "system:masters"},
 		{"set voters", "voters    5", ""},
 	} {
 		out, err := runClient(t, strings.Fields(test.line)...)

@@ -35,6 +35,9 @@ func (s *statusCommand) Run(ctx context.Context, source *connect.Source, std std
 	ctx, cancel := context.WithTimeout(ctx, diagnosisTimeout)
 	defer cancel()
 	status, err := peer.Diagnose(ctx)
+	if errors.Is(err, adminapi.ErrNotAdministrator) {
+		return s.printProjects(ctx, source, std.Out)
+	}
 	if errors.Is(err, adminapi.ErrNotRunning) && source.Down != nil {
 		if why := source.Down(); why != "" {
 			return fmt.Errorf("%w: %s", err, why)

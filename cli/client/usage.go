@@ -18,7 +18,7 @@ var commandGroups = []struct {
 	{"Troubleshooting:", []string{"status", "why", "ui", "alerts", "df", "check-network", "check-pods", "explain-placement"}},
 	{"Data:", []string{"backup", "volume", "restore"}},
 	{"Cluster:", []string{"setup", "set", "upgrade", "reboot", "recover"}},
-	{"Access and keys:", []string{"kubeconfig", "token", "rotate", "revoke", "set-trust"}},
+	{"Access and keys:", []string{"access", "kubeconfig", "token", "rotate", "revoke", "set-trust"}},
 	{"One node:", []string{"join", "leave", "uninstall", "fix-firewall", "audit"}},
 	{"Labs and simulation:", []string{"lab", "sim", "bench"}},
 }
@@ -34,6 +34,7 @@ var commandTopics = map[string]string{
 	"status": "troubleshooting", "why": "troubleshooting", "check-network": "troubleshooting", "ui": "web-ui", "alerts": "monitoring",
 	"df": "disk-space", "explain-placement": "scheduling", "backup": "backup-restore", "restore": "backup-restore", "volume": "storage",
 	"setup": "setup", "set": "settings", "upgrade": "upgrades", "reboot": "node-maintenance", "recover": "disaster-recovery",
+	"access":     "team",
 	"kubeconfig": "cluster-access", "token": "install", "rotate": "key-rotation", "revoke": "key-rotation", "set-trust": "guests",
 	"join": "install", "leave": "node-maintenance", "uninstall": "uninstall", "fix-firewall": "firewall", "audit": "security",
 	"lab": "lab", "sim": "simulation", "bench": "benchmarks", "help": "command-line", "licenses": "licenses", "check-pods": "troubleshooting",

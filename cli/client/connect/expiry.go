@@ -38,6 +38,11 @@ func (s *Source) CheckExpiry(raw clientcmdapi.Config, contextName string, config
 	if c == nil {
 		return nil
 	}
+	if c.foreign && s.Warn != nil {
+		s.Warn(stdio.Plain(fmt.Sprintf("the user entry %q in %s has a certificate of another CA than the context's cluster. "+
+			"If kubeconfigs with equal entry names were merged, issue them with `peer access add` or `peer kubeconfig --name CLUSTER`",
+			c.entry, c.file)))
+	}
 	now := time.Now()
 	if now.After(c.leaf.NotAfter) {
 		if accepted(config) { // this machine's clock is ahead
@@ -68,9 +73,12 @@ func accepted(config *rest.Config) bool {
 // credential is the client certificate of a kubeconfig.
 type credential struct {
 	file  string
-	leaf  *x509.Certificate
-	ca    *x509.Certificate // the issuer; nil if the kubeconfig lacks it
-	login Login             // zero unless `peer setup` wrote the context
+	entry string // the name of the user entry
+	// foreign says that the context's cluster has a CA of Shoal, but not the issuer.
+	foreign bool
+	leaf    *x509.Certificate
+	ca      *x509.Certificate // the issuer; nil if the kubeconfig lacks it
+	login   Login             // zero unless `peer setup` wrote the context
 }
 
 // credentialOf returns nil unless a context has a client certificate that a Shoal cluster has issued.
@@ -87,12 +95,14 @@ func credentialOf(raw clientcmdapi.Config, contextName string, config *rest.Conf
 	if len(chain) == 0 || !slices.Contains(chain[0].Issuer.Organization, issuerOrganization) {
 		return nil
 	}
-	c := &credential{file: user.LocationOfOrigin, leaf: chain[0]}
+	c := &credential{file: user.LocationOfOrigin, entry: selected.AuthInfo, leaf: chain[0]}
 	for _, ca := range certificates(config.CAData, config.CAFile) {
+		c.foreign = c.foreign || slices.Contains(ca.Subject.Organization, issuerOrganization)
 		if bytes.Equal(ca.SubjectKeyId, c.leaf.AuthorityKeyId) {
 			c.ca = ca
 		}
 	}
+	c.foreign = c.foreign && c.ca == nil
 	if cluster := raw.Clusters[selected.Cluster]; cluster != nil {
 		c.login = RecordedOrigin(cluster).Login
 	}
@@ -144,6 +154,9 @@ func (c *credential) remedy() string {
 			command += " --kubeconfig " + Quote(c.file)
 		}
 		return "renew it with `" + command + "`"
+	}
+	if c.leaf.BasicConstraintsValid && strings.HasSuffix(c.entry, "/"+user) { // see expiry.SignedAt
+		return "have an administrator repeat `peer access add " + Quote(user) + "`, and replace the file"
 	}
 	command := "sudo peer kubeconfig"
 	if user != administrator {

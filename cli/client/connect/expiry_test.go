@@ -98,3 +98,22 @@ func TestCredentialExpiry(t *testing.T) {
 		})
 	}
 }
+
+// TestMergedKubeconfigsAreExplained: the first file's user entry wins, and the second cluster only closes the connection.
+func TestMergedKubeconfigsAreExplained(t *testing.T) {
+	var files []string
+	for _, peer := range []string{"a", "b"} {
+		keys := must(pki.Found(time.Now(), netip.MustParsePrefix("10.32.0.0/12"), netip.MustParsePrefix("10.96.0.0/16")))
+		files = append(files, filepath.Join(t.TempDir(), peer))
+		text := must(kube.AdminConfig(keys, time.Now(), []pki.Endpoint{{Name: peer, Address: "127.0.0.1:1"}}))
+		must(0, os.WriteFile(files[len(files)-1], text, 0o600))
+	}
+	t.Setenv("KUBECONFIG", strings.Join(files, string(filepath.ListSeparator)))
+	for context, warns := range map[string]bool{"a": false, "b": true} {
+		var warning string
+		must((Flags{Context: context}).Connect(&Source{Warn: func(text string) { warning = text }}))
+		if strings.Contains(warning, "--name CLUSTER") != warns {
+			t.Errorf("context %s: the warning is %q", context, warning)
+		}
+	}
+}

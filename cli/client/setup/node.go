@@ -149,7 +149,7 @@ func (c NodeCommand) WithKnownServers(issued []byte) ([]byte, error) {
 	}
 	_, known := entriesByNode(config)
 	for name, entry := range result.Clusters {
-		if own := known[name]; own != nil {
+		if own := known[path.Base(name)]; own != nil {
 			entry.Server = own.Server
 			entry.TLSServerName = own.TLSServerName
 		}

@@ -1,0 +1,281 @@
+package access
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	authorizationv1 "k8s.io/api/authorization/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+
+	"shoal/cli/client/connect"
+	"shoal/cli/client/stdio"
+	"shoal/internal/spelling"
+	"shoal/peer/ops/release/releaseapi"
+	"shoal/peer/pki"
+)
+
+const previewRole = "preview"
+
+// roles are the values of --role.
+var roles = map[string]struct {
+	clusterRole string
+	// runsPods is set if the role creates pods in its namespaces.
+	runsPods bool
+	// proof is a permission by which the command sees that the role applies.
+	proof authorizationv1.ResourceAttributes
+}{
+	"view":       {"view", false, authorizationv1.ResourceAttributes{Verb: "list", Resource: "pods"}},
+	"edit":       {"edit", true, authorizationv1.ResourceAttributes{Verb: "create", Resource: "pods"}},
+	"admin":      {"admin", true, authorizationv1.ResourceAttributes{Verb: "create", Group: rbacv1.GroupName, Resource: "rolebindings"}},
+	previewRole:  {"shoal:previewer", false, authorizationv1.ResourceAttributes{Verb: "create", Group: releaseapi.Group, Resource: "previews"}},
+	clusterAdmin: {clusterAdmin, false, authorizationv1.ResourceAttributes{Verb: "impersonate", Resource: "users"}},
+}
+
+// The values of --auth.
+const (
+	byCertificate = "certificate"
+	byGitHub      = "github"
+)
+
+const (
+	defaultLifetime = 90 * 24 * time.Hour
+	// leastLifetime is the minimum of a CertificateSigningRequest.
+	leastLifetime = 10 * time.Minute
+	// effectTimeout bounds the wait for the signer, and for the authorizer's cache.
+	effectTimeout = time.Minute
+	pollInterval  = 100 * time.Millisecond
+)
+
+type addCommand struct {
+	Name       string         `arg:"" help:"The user. For OIDC, the name with the issuer's prefix."`
+	Namespaces []string       `short:"n" name:"namespace" help:"A namespace; may be repeated. The first is the kubeconfig's default." sep:"none"`
+	Role       string         `help:"view, edit, admin, preview or cluster-admin."`
+	Output     string         `short:"o" help:"The kubeconfig to write, with mode 0600; not a format." placeholder:"FILE"`
+	For        *time.Duration `help:"How long the certificate is valid, at most a year. Default: 90d." placeholder:"DURATION"`
+	Auth       string         `help:"How the user logs in: certificate, oidc or github." enum:"certificate,oidc,github" default:"certificate"`
+	Allow      string         `help:"With host-access, do not enforce Pod Security. The user can then control the nodes." placeholder:"host-access"`
+	connect.Flags
+}
+
+// Help implements kong.HelpProvider.
+func (*addCommand) Help() string {
+	return "The roles edit and admin make the namespace enforce the Pod Security level baseline, for all users. " +
+		"Repeat the command to renew the kubeconfig, or to change the role.\n\n" +
+		"\tpeer access add anna -n shop -n shop-staging --role edit -o anna.conf\n" +
+		"\tpeer access add ben --role cluster-admin -o ben.conf\n" +
+		"\tpeer access add people:cleo@example.com -n shop --role view --auth oidc"
+}
+
+// checkName accepts the names of OIDC users too, which may be longer than a certificate allows.
+func checkName(name string) error {
+	switch {
+	case name == "":
+		return errors.New("the user's name is empty")
+	case strings.TrimSpace(name) != name || strings.ContainsFunc(name, unicode.IsControl):
+		return fmt.Errorf("the name %q has a space at one end, or a control character", name)
+	case strings.HasPrefix(name, systemPrefix):
+		return fmt.Errorf("%s is a service account or a cluster component, not a user", name)
+	case name == pki.Administrator().Name:
+		return fmt.Errorf("%s is the user of all kubeconfigs from `peer setup` and from the nodes: `peer revoke user/%[1]s` revokes them", name)
+	}
+	return nil
+}
+
+func (c *addCommand) lifetime() time.Duration {
+	if c.For != nil {
+		return *c.For
+	}
+	return defaultLifetime
+}
+
+// check needs no cluster.
+func (c *addCommand) check() error {
+	if err := checkName(c.Name); err != nil {
+		return err
+	}
+	role, known := roles[c.Role]
+	switch {
+	case !known:
+		hint := ""
+		if meant := spelling.Nearest(c.Role, slices.Sorted(maps.Keys(roles))); meant != "" {
+			hint = fmt.Sprintf(" (did you mean %s?)", meant)
+		}
+		return fmt.Errorf("--role must be view, edit, admin, preview or cluster-admin, not %q%s", c.Role, hint)
+	case slices.Contains(c.Namespaces, ""):
+		return errEmptyNamespace
+	case c.Role == clusterAdmin && len(c.Namespaces) > 0:
+		return errors.New("the role cluster-admin applies to all namespaces: omit -n, or use --role admin")
+	case c.Role != clusterAdmin && len(c.Namespaces) == 0:
+		return errors.New("name the project's namespace with -n")
+	case role.runsPods && slices.Contains(c.Namespaces, metav1.NamespaceSystem):
+		return fmt.Errorf("the role %s in %s controls the cluster: use --role cluster-admin", c.Role, metav1.NamespaceSystem)
+	case c.Allow != "" && c.Allow != allowHostAccess:
+		return fmt.Errorf("the only value of --allow is %s, not %q", allowHostAccess, c.Allow)
+	case c.Output == "" && (c.Auth == byCertificate || c.Auth == byGitHub):
+		return errors.New("name the kubeconfig to write with -o FILE")
+	case slices.Contains([]string{"json", "yaml", "-"}, strings.ToLower(c.Output)):
+		return fmt.Errorf("-o names the kubeconfig to write, not a format or a stream: for a file of that name, write -o ./%s", c.Output)
+	case c.Auth != byCertificate && c.For != nil:
+		return errors.New("--for is for certificates: the issuer decides how long a token is valid")
+	case c.Auth != byCertificate:
+		return nil
+	case c.lifetime() < leastLifetime || c.lifetime() > pki.AdminCertificateLife:
+		return fmt.Errorf("--for %s is not between 10m and 365d", c.lifetime())
+	}
+	return pki.User{Name: c.Name, Life: c.lifetime()}.Check()
+}
+
+// Run checks everything before the first change. Each later step can be repeated, and the role is bound after Pod Security is enforced.
+func (c *addCommand) Run(ctx context.Context, source *connect.Source, std stdio.Streams) error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	s, err := open(ctx, c.Flags, source)
+	if err != nil {
+		return err
+	}
+	if _, err := s.client.RbacV1().ClusterRoles().Get(ctx, roles[c.Role].clusterRole, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+		return fmt.Errorf("the cluster has no ClusterRole %s: upgrade all peers", roles[c.Role].clusterRole)
+	} else if err != nil {
+		return err
+	}
+	unconfined, err := c.checkNamespaces(ctx, s)
+	if err != nil {
+		return err
+	}
+	d, err := ReadDirectory(ctx, s.client)
+	if err != nil {
+		return err
+	}
+	file, err := c.prepareKubeconfig(ctx, s, source)
+	if err != nil {
+		return err
+	}
+	defer file.discard()
+	if err := file.authenticate(ctx, s, c); err != nil {
+		return err
+	}
+	for _, namespace := range unconfined {
+		if err := s.enforceBaseline(ctx, namespace); err != nil {
+			return err
+		}
+		fmt.Fprintf(std.Out, "Namespace %s now enforces the Pod Security level baseline: no host paths, host ports or privileged containers.\n",
+			namespace)
+	}
+	for _, namespace := range c.scopes() {
+		if err := c.bind(ctx, s, d, namespace, std.Out); err != nil {
+			return err
+		}
+	}
+	if err := file.save(std.Out); err != nil {
+		return err
+	}
+	for _, warning := range c.warnings(d) {
+		fmt.Fprintln(std.Err, "Warning: "+stdio.Plain(warning))
+	}
+	return nil
+}
+
+// scopes are the namespaces of the bindings. That of a ClusterRoleBinding is empty.
+func (c *addCommand) scopes() []string {
+	if c.Role == clusterAdmin {
+		return []string{""}
+	}
+	return distinct(c.Namespaces)
+}
+
+// bindingPrefix begins the names of the bindings that `peer access add` creates.
+const bindingPrefix = "access."
+
+var unsafeInName = regexp.MustCompile(`[^a-z0-9]+`)
+
+// bindingName has the role, because a binding's role is immutable. The hash separates users whose names differ only in other characters.
+func bindingName(user, role string) string {
+	readable := strings.Trim(unsafeInName.ReplaceAllString(strings.ToLower(user), "-"), "-")
+	sum := sha256.Sum256([]byte(user))
+	return fmt.Sprintf("%s%s.%.40s-%x", bindingPrefix, role, readable, sum[:4])
+}
+
+// replaces reports whether a binding is that of an earlier `peer access add` with another role. The role preview adds to the others.
+func (c *addCommand) replaces(b binding) bool {
+	return slices.Contains(c.Namespaces, b.Namespace) && b.Name == bindingName(c.Name, b.role()) &&
+		b.role() != c.Role && b.role() != previewRole && c.Role != previewRole
+}
+
+// bind returns when the role applies.
+func (c *addCommand) bind(ctx context.Context, s *session, d *Directory, namespace string, out io.Writer) error {
+	role := roles[c.Role]
+	b := rbacv1.RoleBinding{
+		ObjectMeta: metav1.ObjectMeta{Name: bindingName(c.Name, c.Role), Namespace: namespace},
+		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: role.clusterRole},
+		Subjects:   []rbacv1.Subject{userSubject(c.Name)},
+	}
+	var err error
+	text := fmt.Sprintf("%s has the role %s in %s", c.Name, c.Role, namespace)
+	if namespace == "" {
+		text = c.Name + " is an administrator of the cluster"
+		_, err = s.client.RbacV1().ClusterRoleBindings().Create(ctx, (*rbacv1.ClusterRoleBinding)(&b), metav1.CreateOptions{})
+	} else {
+		_, err = s.client.RbacV1().RoleBindings(namespace).Create(ctx, &b, metav1.CreateOptions{})
+	}
+	if apierrors.IsAlreadyExists(err) {
+		err = s.setSubject(ctx, binding(b), c.Name, true)
+	}
+	if err != nil {
+		return fmt.Errorf("create %s: %w", binding(b), err)
+	}
+	for _, old := range d.bindingsOf(rbacv1.UserKind, c.Name) {
+		if old.Namespace == namespace && c.replaces(old) {
+			if err := s.unbind(ctx, old, c.Name); err != nil {
+				return fmt.Errorf("remove the previous role, %s: %w", old, err)
+			}
+			text += ", instead of " + old.role()
+		}
+	}
+	role.proof.Namespace = namespace
+	err = wait.PollUntilContextTimeout(ctx, pollInterval, effectTimeout, true, func(ctx context.Context) (bool, error) {
+		return s.userMay(ctx, c.Name, nil, role.proof)
+	})
+	if err != nil {
+		return fmt.Errorf("%s exists, but does not give %s the role: %w", binding(b), c.Name, err)
+	}
+	_, err = fmt.Fprintln(out, text+".")
+	return err
+}
+
+// warnings name the ways in which the user gets more than the command says. d is from before the change.
+func (c *addCommand) warnings(d *Directory) (warnings []string) {
+	if until := d.validUntil(c.Name, ""); !until.IsZero() {
+		warnings = append(warnings, fmt.Sprintf("earlier kubeconfigs of %s have this role too, until %s. If one was lost, "+
+			"run `peer access remove %s` and add the user again", c.Name, until.UTC().Format(time.DateOnly), connect.Quote(c.Name)))
+	}
+	for _, b := range d.bindingsOf(rbacv1.UserKind, c.Name) {
+		applies := b.Namespace == "" || slices.Contains(c.Namespaces, b.Namespace)
+		if applies && !c.replaces(b) && b.role() != c.Role && b.role() != previewRole {
+			warnings = append(warnings, fmt.Sprintf("%s keeps the role %s, by %s", c.Name, b.role(), b))
+		}
+	}
+	if !roles[c.Role].runsPods {
+		return warnings
+	}
+	elsewhere := func(b binding) bool { return !slices.Contains(c.Namespaces, b.Namespace) }
+	for _, namespace := range c.scopes() {
+		if accounts := d.accountsIn(namespace, elsewhere); len(accounts) > 0 {
+			warnings = append(warnings, fmt.Sprintf("%s can act as the service accounts %s, which have roles outside %s", c.Name, abridged(accounts),
+				namespace))
+		}
+	}
+	return warnings
+}
