@@ -108,8 +108,8 @@ func (c *cluster) forward(t *testing.T, to string) string {
 	return listener.Addr().String()
 }
 
-func (c *console) serveUI(t *testing.T) {
-	ui := c.command(t.Context(), tools.peer, "ui", "--port", "0", "--no-browser")
+func (c *console) serveUI(t *testing.T, flags ...string) {
+	ui := c.command(t.Context(), tools.peer, append([]string{"ui", "--port", "0", "--no-browser"}, flags...)...)
 	in, err := ui.StdinPipe()
 	out, second := ui.StdoutPipe()
 	if err = errors.Join(err, second, ui.Start()); err != nil {
