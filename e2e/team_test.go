@@ -52,6 +52,7 @@ func TestTeam(t *testing.T) {
 		{"a developer deploys from a fresh clone", developerDeploys},
 		{"a reader changes nothing", readerReads},
 		{"CI goes from a pull request to production", pipelineRuns},
+		{"a preview is confined and expires", previewIsConfined},
 		{"CI logs in with GitHub's tokens", pipelineUsesOIDC},
 		{"an OIDC user administers until removed", oidcUserAdministers},
 		{"bad input changes nothing", accessRefusesBadInput},
