@@ -152,6 +152,7 @@ var exempt = map[string][]string{
 		"internal/rules/moves localvolume.MigrationLabel", "internal/rules/moves Disrupted", "internal/rules/localvolume MigratedFrom",
 		"peer/diagnose records.GatewayPortsAnnotation", "peer/diagnose placement.HostPortsAnnotation",
 		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
+		"internal/rules/visitors WithdrawnAnnotation", "internal/rules/visitors PublicAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {
