@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/retry"
 
+	"shoal/peer/network/dnsprovider"
 	"shoal/peer/state/setting"
 )
 
@@ -93,7 +94,7 @@ func (i *Issuer) bind(ctx context.Context, client *acme.Client, account *acme.Ac
 	if err != nil {
 		return err
 	}
-	value := func(key string) string { return strings.Join(words(secret.Data[key]), "") }
+	value := func(key string) string { return strings.Join(dnsprovider.Words(secret.Data[key]), "") }
 	if value("key-id") == "" || value("hmac-key") == "" {
 		return fmt.Errorf("the Secret kube-system/%s needs the keys key-id and hmac-key", bindingSecret)
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
+
+	"shoal/peer/network/dnsprovider"
 )
 
 // solver publishes the responses to one type of challenge.
@@ -52,7 +54,7 @@ func (i *Issuer) newValidation(ctx context.Context, client *acme.Client, account
 	v := &validation{
 		client: client, account: account, log: i.Log, useHTTP: r.useHTTP,
 		http:      &answers{Issuer: i, spreading: spreading{takes: cmp.Or(i.spread, propagation)}},
-		mayUseDNS: slices.Contains(words(data["namespaces"]), r.wanted.Secret.Namespace),
+		mayUseDNS: slices.Contains(dnsprovider.Words(data["namespaces"]), r.wanted.Secret.Namespace),
 		noDNS:     fmt.Errorf("the Secret %s does not list the namespace", DNSSecret),
 	}
 	if v.mayUseDNS {
