@@ -219,7 +219,7 @@ func (e *evaluation) explainRoutes(x *Explanation, routes []route) *corev1.Pod {
 			}
 		}
 	}
-	if f := e.noticeAbout(owner); f != nil {
+	if f := cmp.Or(e.staleRecordOf(routes), e.noticeAbout(owner)); f != nil {
 		conclude(x, f)
 		return nil
 	}

@@ -46,6 +46,8 @@ var sections = map[string]string{
 	alerts.VolumeResizeFailed:  "replicated-volumes",
 	alerts.ClaimUnbound:        "storage",
 	alerts.ObjectStuck:         "monitoring#applications",
+	alerts.DNSRecordStale:      "rented-servers#dns",
+	alerts.DNSUpdateFailed:     "rented-servers#dns",
 	alerts.Notice:              "troubleshooting#events",
 
 	alerts.VolumeDegraded:     "replicated-volumes#failures-and-failover",

@@ -11,6 +11,7 @@ import (
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/preview"
 	"shoal/peer/health/alerts"
+	"shoal/peer/network/dnsstate"
 )
 
 // Observed is what the answering peer knows beyond the stored objects. The zero value, used for history, knows nothing.
@@ -29,6 +30,8 @@ type Observed struct {
 	Backends Backends
 	// GuestNamespaces is the setting guest-namespaces.
 	GuestNamespaces guest.Namespaces
+	// DNS says which public names point at which nodes.
+	DNS dnsstate.Status
 }
 
 // NewStale describes the loss of quorum.
@@ -141,7 +144,7 @@ func (p *Snapshot) Candidates() []alerts.Condition {
 	e := p.evaluate()
 	found := slices.Concat(e.nodeProblems(), e.claimProblems(), e.workloadProblems(), e.serviceProblems(), e.routeProblems(), e.otherProblems())
 	found = slices.DeleteFunc(append(found, e.moveProblems()...), func(f *finding) bool { return f == nil })
-	found = slices.Concat(found, e.releaseProblems(), e.unknownWarnings())
+	found = slices.Concat(found, e.dnsProblems(), e.releaseProblems(), e.unknownWarnings())
 	list := slices.Grow(e.reported(), len(found))
 	sameFix := map[alerts.Object]*finding{} // several workloads miss the same Secret
 	for _, f := range found {

@@ -20,6 +20,7 @@ const (
 	KeptVolume        Reason = "KeptVolume"        // the data of a deleted claim is only on the host
 	ImageBlobs        Reason = "ImageBlobs"        // blobs of the registry are only on the host
 	Budget            Reason = "Budget"            // a PodDisruptionBudget allows no disruption
+	DNSRecord         Reason = "DNSRecord"         // a DNS record will keep pointing at the host
 )
 
 // Severity is what a command does about a finding.

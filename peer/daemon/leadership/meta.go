@@ -106,6 +106,7 @@ func (m *Meta) runDuties(ctx context.Context) {
 		}
 	})
 	beside.Go(func() { m.Edge.LeadGateways(ctx, objects) })
+	beside.Go(func() { m.Edge.LeadPublicDNS(ctx) })
 	beside.Go(func() {
 		if m.API.WaitReady(ctx) == nil {
 			_ = m.Keys.Lead(ctx) // returns only when ctx ends

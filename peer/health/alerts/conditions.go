@@ -114,6 +114,8 @@ const (
 	VolumeResizeFailed  = "ShoalVolumeResizeFailed"
 	ClaimUnbound        = "ShoalClaimUnbound"
 	ObjectStuck         = "ShoalObjectStuck"
+	DNSRecordStale      = "ShoalDNSRecordStale"
+	DNSUpdateFailed     = "ShoalDNSUpdateFailed"
 	// Notice is listed but never sent, and has no rule.
 	Notice = "ShoalNotice"
 
@@ -169,6 +171,8 @@ var kinds = map[string]kind{
 	VolumeResizeFailed:  {Warning, 5 * time.Minute, ""},
 	ClaimUnbound:        {Warning, 5 * time.Minute, ""},
 	ObjectStuck:         {Warning, 15 * time.Minute, ""},
+	DNSRecordStale:      {Warning, 5 * time.Minute, ""},
+	DNSUpdateFailed:     {Warning, 5 * time.Minute, ""},
 	Notice:              {Info, 0, ""},
 
 	VolumeDegraded:     {Warning, 15 * time.Minute, "Start the missing node, or add a node with free disk space."},

@@ -130,6 +130,20 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} is not ready, or is under resource pressure"
           description: "Run: peer why {{ $labels.subject }}"
+      - alert: ShoalDNSRecordStale
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalDNSRecordStale"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "DNS points at {{ $labels.subject }}, whose node is down or has left"
+          description: "`peer status` names the records."
+      - alert: ShoalDNSUpdateFailed
+        expr: max by (namespace, subject) (shoal_condition{name="ShoalDNSUpdateFailed"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The DNS records of {{ $labels.subject }} are not kept at the live nodes"
+          description: "`peer status` says why."
       - alert: ShoalWorkloadUnavailable
         expr: max by (namespace, subject) (shoal_condition{name="ShoalWorkloadUnavailable"})
         for: 1m

@@ -15,6 +15,7 @@ import (
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/adminapi"
+	"shoal/peer/state/setting"
 )
 
 // Diagnose is Status with the whole list of problems in its conditions. Status itself is polled by upgrades and other tools, and does not
@@ -75,6 +76,7 @@ func (s State) Observe() diagnose.Observed {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout/5) // for a peer without a replica of the meta shard
 	defer cancel()
 	observed.GuestNamespaces, _ = s.Records.GuestNamespaces(ctx, consensus.Local) // the default will do for an explanation
+	observed.DNS, _ = setting.DNSStatus.Get(ctx, s.Records)                       // an unreadable meta shard is a problem of its own
 	return observed
 }
 

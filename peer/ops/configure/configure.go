@@ -67,6 +67,7 @@ func (s Service) handlers() map[*setting.Setting]handler {
 		setting.AddressPool:     {s.addressPool, s.setAddressPool},
 		setting.APIAddress:      {s.apiAddress, s.setAPIAddress},
 		setting.APINames:        {s.apiNames, s.setAPINames},
+		setting.DNSNames:        {s.dnsNames, s.setDNSNames},
 		setting.DNS:             {s.dns, s.setDNS},
 		setting.IPv6:            {s.ipv6, s.setIPv6},
 		setting.BackupTo:        {s.backupTarget, s.Backups.SetTarget},

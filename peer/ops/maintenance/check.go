@@ -16,6 +16,7 @@ import (
 	"shoal/mesh/relay"
 	"shoal/peer/pki"
 	"shoal/peer/state/records"
+	"shoal/peer/state/setting"
 	"shoal/placement/departure"
 )
 
@@ -83,7 +84,11 @@ func (s Service) judgeDeparture(ctx context.Context, peer pki.PeerRecord, kind d
 		return departure.Verdict{}, err
 	}
 	hostData{Service: s, serving: serving, host: peer, kind: kind, cluster: &cluster}.read(ctx)
-	return departure.Check(cluster, peer.PeerID, kind), ctx.Err()
+	verdict := departure.Check(cluster, peer.PeerID, kind)
+	for _, warning := range s.dnsWarnings(ctx, peer.Name, kind) {
+		verdict.Findings = append(verdict.Findings, departure.Finding{Reason: departure.DNSRecord, Severity: departure.Warn, Message: warning})
+	}
+	return verdict, ctx.Err()
 }
 
 // votes returns the hosts and the shards.
@@ -195,7 +200,8 @@ func settledVerdict(ctx context.Context, progress func(string), accept []departu
 // deletionTimeout bounds the delay that warnings add to the deletion of a Node.
 const deletionTimeout = 3 * time.Second
 
-// NodeDeletionWarnings name the data that is only on a node. The deletion of a Node is never refused, because autoscalers rely on it.
+// NodeDeletionWarnings name the data that is only on a node, and its DNS records.
+// The deletion of a Node is never refused, because autoscalers rely on it.
 func (s Service) NodeDeletionWarnings(ctx context.Context, node string) (warnings []string) {
 	ctx, cancel := context.WithTimeout(ctx, deletionTimeout)
 	defer cancel()
@@ -220,5 +226,14 @@ func (s Service) NodeDeletionWarnings(ctx context.Context, node string) (warning
 	for _, f := range departure.Check(cluster, self.ID, departure.Leave).About(departure.LocalClaim, departure.LastReplica).With(departure.Refuse) {
 		warnings = append(warnings, f.Message)
 	}
-	return warnings
+	return append(warnings, s.dnsWarnings(ctx, node, departure.Leave)...)
+}
+
+// dnsWarnings name the DNS records that will keep pointing at a node. A restart of the peer does not stop the gateway.
+func (s Service) dnsWarnings(ctx context.Context, node string, kind departure.Kind) []string {
+	if kind == departure.Restart {
+		return nil
+	}
+	status, _ := setting.DNSStatus.Get(ctx, s.Records) // an unreadable meta shard is a finding of its own
+	return status.Warnings(node, kind == departure.Leave)
 }

@@ -1,6 +1,7 @@
 package records
 
 import (
+	"encoding/json"
 	"strings"
 
 	"shoal/consensus/shardmap"
@@ -66,4 +67,12 @@ func RestoredKey(key, name string) (string, bool) {
 		return formerNodeKeys + node, true
 	}
 	return key, true
+}
+
+// restored converts a record that knows its own form in a restored cluster.
+func restored[T interface{ Restored() T }](value []byte) []byte {
+	var record T
+	_ = json.Unmarshal(value, &record)         // an unreadable record becomes an empty one
+	value, _ = json.Marshal(record.Restored()) // it was JSON
+	return value
 }

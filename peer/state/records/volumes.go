@@ -15,6 +15,8 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/peer/network/dnsstate"
+	"shoal/peer/state/setting"
 	"shoal/placement/replvol"
 )
 
@@ -253,7 +255,12 @@ func (r *Records) DoubtVolumes(ctx context.Context) error {
 
 // RestoredValue is what a key of a backup's meta shard holds in the cluster that begins anew. The copies of volumes have gone on since.
 func RestoredValue(key string, value []byte) []byte {
-	if !strings.HasPrefix(key, VolumeKeys) {
+	switch {
+	case key == setting.DNSConfig.Key:
+		return restored[dnsstate.Config](value)
+	case key == setting.DNSStatus.Key:
+		return restored[dnsstate.Status](value)
+	case !strings.HasPrefix(key, VolumeKeys):
 		return value
 	}
 	r, err := decodeVolume(key, value, 0)

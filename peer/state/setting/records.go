@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"shoal/peer/backup/backupplan"
+	"shoal/peer/network/dnsstate"
 )
 
 // The shared records.
@@ -28,6 +29,9 @@ var (
 	Reloader  = Record[ReloaderConfig]{Key: "/shoal/reload"}
 	History   = storingDefaults("/shoal/past", defaultRetention)
 	Logs      = storingDefaults("/shoal/logs", defaultRetention)
+	// These keys do not begin with /shoal/dns, which guests receive.
+	DNSConfig = Record[dnsstate.Config]{Key: "/shoal/public-dns/config"}
+	DNSStatus = Record[dnsstate.Status]{Key: "/shoal/public-dns/status"}
 )
 
 // storingDefaults returns a record whose first change also stores the defaults of the other fields.

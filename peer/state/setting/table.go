@@ -43,6 +43,8 @@ var (
 		Help: "Floating IP[:PORT] of the API on the nodes' network segment, which one live node announces."})
 	APINames = custom(Setting{Name: "api-names",
 		Help: "Comma-separated DNS names and IP addresses to add to every peer's serving certificate."})
+	DNSNames = custom(Setting{Name: "dns-names",
+		Help: "Comma-separated public DNS names whose A and AAAA records the cluster keeps at its live nodes. Off: leaves the records."})
 	DNS = custom(Setting{Name: "dns",
 		Help: "Cluster DNS, as YAML with upstreams, stubDomains, hosts and rewrites. Off: each node's resolv.conf."})
 	IPv6 = custom(Setting{Name: "ipv6",
