@@ -44,6 +44,7 @@ var untyped = []struct{ pattern, why string }{
 	{`^peer volume migrate shop/`, "there are no such claims, and no second node; TestVisitorPassesThroughMaintenance migrates one"},
 	{`create secret tls hello-tls`, "its files come from openssl, which is not run; the demo of peer lab serves such a Secret"},
 	{`^peer set api-address`, "the address is not on the lab's segment; TestEndpointDNSAndProxy sets one"},
+	{`shoal-acme-dns|^peer set dns-names`, "there is no DNS provider; TestVisitorFollowsDNS has one"},
 	{`longhorn`, "there is no such driver"},
 	{`^peer (get pods -o wide|scale deployment/web)$|deployment/web --replicas=6`, "it is about the demo of peer lab"},
 	{`delete node peer-3`, "there is no such host"},
