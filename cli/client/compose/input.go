@@ -253,6 +253,8 @@ type Result struct {
 	Moves []Move
 	// Missed are the moves that come too late: a release has had the claim.
 	Missed []Move
+	// RefusesOlderCommit is x-shoal.refuse_older_commit.
+	RefusesOlderCommit bool
 	// PreviewURLs are the URLs of a preview's services, by the names of their variables.
 	PreviewURLs map[string]string
 	// LocalTargets are the mount points that show paths of this machine, by the names of their services' objects.

@@ -23,6 +23,8 @@ type projectExtension struct {
 	Cluster string         `json:"cluster" help:"The cluster-name of the only cluster that commands may act on."`
 	Ingress string         `json:"ingress" enum:"labels" help:"Convert the routes of Traefik or nginx-proxy, and leave the proxy out."`
 	Volumes volumeDefaults `json:"volumes" help:"Defaults for all claims of the project."`
+
+	RefuseOlderCommit bool `json:"refuse_older_commit" help:"Deploying an older Git commit than the deployed one needs --allow older-commit."`
 }
 
 const (
@@ -39,6 +41,7 @@ func (c *converter) readProjectExtension() {
 	var settings projectExtension
 	c.readExtension(extension, c.Project.Extensions, &settings)
 	c.volumeDefaults = settings.Volumes
+	c.result.RefusesOlderCommit = settings.RefuseOlderCommit
 	c.fromLabels = settings.Ingress == ingressFromLabels
 	for _, name := range c.Project.Proxies {
 		c.note("services."+name, "not deployed: the cluster's ingress controller replaces it")

@@ -153,5 +153,6 @@ func (d *deployment) adopt(result *compose.Result) error {
 	d.losses = result.Losses
 	d.moves = result.Moves
 	d.missed = result.Missed
+	d.refusesOlderCommit = result.RefusesOlderCommit
 	return nil
 }
