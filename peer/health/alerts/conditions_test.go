@@ -58,7 +58,7 @@ func TestConditionsAreThoseOfTheRules(t *testing.T) {
 	for _, alert := range []string{
 		NodeUnhealthy, WorkloadUnavailable, WorkloadDegraded, RolloutFailed, JobFailed, ServiceUnavailable, RouteBroken, ClaimUnbound, ObjectStuck,
 		VolumeResizeFailed,
-		ReleaseFailed,
+		ReleaseFailed, DNSRecordStale, DNSUpdateFailed,
 	} {
 		found[alert] = Condition{Severity: New(alert, Object{}).Severity, Step: "Package diagnose finds these, each with its own step."}
 	}

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -59,7 +60,7 @@ func (a *auditor) retain(names []string) {
 }
 
 // start resolves the names that are due in the background, so that a slow resolver delays no withdrawal. It returns when the next name is due.
-func (a *auditor) start(ctx context.Context, group *errgroup.Group, names []string) time.Time {
+func (a *auditor) start(ctx context.Context, group *sync.WaitGroup, names []string) time.Time {
 	now := time.Now()
 	next := now.Add(auditInterval)
 	var due []string
@@ -72,10 +73,7 @@ func (a *auditor) start(ctx context.Context, group *errgroup.Group, names []stri
 	}
 	if len(due) > 0 && !a.running {
 		a.running = true
-		group.Go(func() error {
-			a.results <- a.resolve(ctx, due)
-			return nil
-		})
+		group.Go(func() { a.results <- a.resolve(ctx, due) })
 	}
 	return next
 }

@@ -14,9 +14,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"shoal/peer/network/dnsstate"
 	"shoal/peer/state/setting"
@@ -52,7 +51,7 @@ type term struct {
 	*Controller
 	publisher publisher
 	auditor   auditor
-	lookups   errgroup.Group
+	lookups   sync.WaitGroup
 
 	status dnsstate.Status
 	stored []byte // status as last written
@@ -76,7 +75,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		auditor: auditor{Controller: c, answers: map[string]answer{}, results: make(chan map[string]answer, 1)},
 		status:  dnsstate.Status{Hosts: map[netip.Addr]dnsstate.Host{}, Names: map[string]dnsstate.Name{}},
 	}
-	defer t.lookups.Wait() //nolint:errcheck // lookups return no error
+	defer t.lookups.Wait()
 	maps.Copy(t.status.Hosts, status.Hosts)
 	maps.Copy(t.status.Names, status.Names)
 	t.stored, _ = json.Marshal(status) // it was JSON

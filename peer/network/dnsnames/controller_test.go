@@ -240,6 +240,9 @@ func TestAuditFindsStaticRecords(t *testing.T) {
 			r.resolved["app.example.test."] = all[:2]
 			r.resolved["alias.test."] = all[:2]
 		})
+		if got := r.status().Warnings("n3", true); len(got) > 0 {
+			r.t.Errorf("the plan for a later node of that name warns of %q", got)
+		}
 		r.skew.Store(int64(2 * forgetAfter))
 		r.after(suspectInterval)
 		expect("weeks later", "*.apps.test", "own.example.test", "static.test")

@@ -112,8 +112,8 @@ func (s Status) Drain(node string, now time.Time) (longest time.Duration) {
 // Warnings names the records that will keep pointing at a node while its host reboots or, with leaves, for good.
 func (s Status) Warnings(node string, leaves bool) (warnings []string) {
 	for _, address := range s.Addresses() {
-		if s.Hosts[address].Node != node {
-			continue
+		if host := s.Hosts[address]; host.Node != node || !host.Left.IsZero() {
+			continue // in a drill, a former address is the original cluster's
 		}
 		_, names := s.NamesAt(address)
 		if len(names) == 0 {
