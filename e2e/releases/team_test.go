@@ -179,7 +179,7 @@ func TestRevisionsRecordTheirGitCommit(t *testing.T) {
 		}
 	}
 	project := write("one", "")
-	git("", "init", "-q")
+	git("2026-01-01", "init", "-q")
 	first := commit("2026-01-02")
 	a.run(deploying(project), true)
 	wantCommit(first)
@@ -190,7 +190,7 @@ func TestRevisionsRecordTheirGitCommit(t *testing.T) {
 	}
 	a.run(&undo.ListCommand{Namespace: a.namespace, Flags: project.Flags}, true, first, second)
 
-	git("", "checkout", "-q", first)
+	git("2026-01-01", "checkout", "-q", first)
 	a.run(deploying(project), true, "warning: this checkout has commit "+first+", which is older than "+second+" of revision 2")
 	a.run(&undo.Command{Namespace: a.namespace, Target: "release/shop", Yes: true, Flags: project.Flags}, true)
 	wantCommit(second)

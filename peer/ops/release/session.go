@@ -157,7 +157,7 @@ func (s *session) repeat(ctx context.Context, attempt func() (*releaseapi.Result
 			return result, nil
 		case errors.Is(err, errOutdated):
 			return nil, refusal(http.StatusConflict, metav1.StatusReasonConflict, "%v", err)
-		case !raced(err):
+		case !raced(err), apierrors.ReasonForError(err) == releaseapi.ReasonJobRunning:
 			return nil, err
 		case n == maxAttempts:
 			return nil, refusal(http.StatusConflict, metav1.StatusReasonConflict, "nothing was applied after %d attempts: %v", n, err)
