@@ -25,6 +25,9 @@ type clientConn struct {
 	unread   []byte   // read from the socket, but not yet by Read
 	out      batchWriter
 
+	// unlisted is set while the first bytes of a connection that must have no PROXY header are outstanding.
+	unlisted *Gateway
+
 	plainHTTP bool
 	seen      int  // bytes read, up to the length of preface
 	http1     bool // those bytes differ from preface
@@ -88,6 +91,10 @@ func (c *clientConn) Read(p []byte) (n int, err error) {
 			}
 		}
 		n, err = c.socket.Read(p)
+	}
+	if c.unlisted != nil && n > 0 {
+		c.unlisted.noteStrayHeader(c, p[:n])
+		c.unlisted = nil
 	}
 	for i := 0; i < n && c.seen < len(preface); i++ {
 		c.http1 = c.http1 || p[i] != preface[c.seen]

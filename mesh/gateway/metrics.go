@@ -127,7 +127,7 @@ func (g *Gateway) WriteMetrics(to io.Writer) error {
 	single("shoal_gateway_connection_limit_used", "gauge", "Connections and requests that count against the limit.", connections.used())
 	single("shoal_gateway_connections_evicted_total", "counter", "Idle connections closed at the limit.", connections.evicted+sessions.evicted)
 	single("shoal_gateway_connections_refused_total", "counter", "New connections refused at the limit.", connections.refused+sessions.refused)
-	single("shoal_gateway_proxy_protocol_errors_total", "counter", "Connections without a valid PROXY header.", g.proxyErrors.Load())
+	single("shoal_gateway_proxy_protocol_errors_total", "counter", "Connections with a missing, bad or stray PROXY header.", g.proxyErrors.Load())
 	single("shoal_gateway_endpoint_ejections_total", "counter", "Ejections of endpoints that reset connections.", g.ejections.Load())
 	return w.Flush()
 }

@@ -67,3 +67,15 @@ func (g *Gateway) noteProxyError(c *clientConn, err error) {
 		g.log.Warn("closing a connection without a valid PROXY header", "from", c.RemoteAddr(), "to", c.LocalAddr(), "error", err)
 	}
 }
+
+// noteStrayHeader records a header from an address that is not listed. A load balancer that keeps its clients' addresses sends those, and its
+// health checks pass.
+func (g *Gateway) noteStrayHeader(c *clientConn, first []byte) {
+	if !bytes.HasPrefix(first, []byte("PROXY ")) && !bytes.HasPrefix(first, proxyproto.SIGV2) {
+		return
+	}
+	g.proxyErrors.Add(1)
+	if g.proxyWarning.due() {
+		g.log.Warn("refusing a PROXY header from an address that proxy-protocol does not list", "from", c.RemoteAddr(), "to", c.LocalAddr())
+	}
+}

@@ -83,11 +83,14 @@ func TestProxyHeadersOfOthersAreNotTrusted(t *testing.T) {
 	for _, listed := range [][]string{nil, {"192.0.2.0/24"}} {
 		routes, address := single(t, backendOf(t, forwardedFor), table.Rule{})
 		routes.ProxyProtocol = listed
-		start(t, routes)
+		g := start(t, routes)
 		for header, want := range map[string]string{proxyV1: "400", proxyV2: "400", "": "200 127.0.0.1"} {
 			if got := sendPieces(dial(t, address), header+shortRequest); !strings.HasPrefix(got, want) {
 				t.Errorf("with %v and %q: %s", listed, header, got)
 			}
+		}
+		if count := g.proxyErrors.Load(); count != 2 {
+			t.Errorf("with %v, %d headers were counted", listed, count)
 		}
 	}
 }

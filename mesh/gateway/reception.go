@@ -42,7 +42,11 @@ func (r *reception) run() error {
 		conn.plainHTTP = r.bind.kind == plainHTTP
 		slot.evictWith(func() { conn.Close() })
 		s := r.bind.site.Load()
-		if proxied := s.plane.expectsProxyHeader(conn); proxied || s.streams || s.kind == stream {
+		proxied := s.plane.expectsProxyHeader(conn)
+		if !proxied && s.kind != stream { // on a TCP port, the header may be for the backend
+			conn.unlisted = r.bind.gateway
+		}
+		if proxied || s.streams || s.kind == stream {
 			go r.dispatch(conn, proxied)
 		} else {
 			r.hand(conn)
