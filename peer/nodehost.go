@@ -157,7 +157,7 @@ func (s *nodeHost) dataPlane(edge dataplane.Edge) *dataplane.DataPlane {
 		Port: wireGuardPort, Source: network.Pods.Gateway(), Second: s.second.Pods,
 		OwnAddresses: ownAddresses, Proxy: network.Proxy, Names: network.Names, Tunnel: network.Tunnel, SelfChanged: s.node.Changed,
 		Members: s.peers, Records: s.records, Edge: edge, Balancers: new(feed.Latest[[]*corev1.Service]),
-		Excluded: new(feed.Latest[map[string]bool]), Health: &s.proxyHealth, SayTunnels: sayTunnels, Log: s.log,
+		Excluded: new(feed.Latest[map[string]bool]), Health: &s.proxyHealth, SayTunnels: sayTunnels, Guest: s.Self.Guest(), Log: s.log,
 	}
 }
 

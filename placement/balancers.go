@@ -8,8 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"shoal/internal/rules/guest"
-	"shoal/internal/rules/nodehealth"
+	"shoal/internal/rules/visitors"
 )
 
 // HostPortsAnnotation lists the ports of a node's addresses that host processes and pods' host ports use, as "tcp/22,udp/53". The addresses
@@ -129,25 +128,28 @@ func (v *View) touchBalancers(old, o *corev1.Node) {
 }
 
 // Outside holds the addresses at which external clients reach Services on a node, and the ports that the host itself uses.
-type Outside struct{ addresses, taken string }
+type Outside struct {
+	addresses, taken string
+	// Withdrawn says that the addresses are for clients only if no other node serves them.
+	Withdrawn bool
+}
 
-// Outside returns where external clients reach Services on this node: at its addresses, while it is ready. A guest has no such addresses,
-// because it would receive the traffic of all namespaces.
-// https://kubernetes.io/docs/reference/labels-annotations-taints/#node-kubernetes-io-exclude-from-external-load-balancers
+// Outside returns where external clients reach Services on this node. It has no addresses unless [visitors.Of] allows some.
 func (n *Node) Outside() Outside { return outside(n.Object) }
 
 // OutsideOf is Node.Outside for callers without a View.
 func OutsideOf(o *corev1.Node) Outside { return outside(o) }
 
 func outside(o *corev1.Node) Outside {
-	if o == nil || guest.Is(o) || lost(o) || readyStatus(o) != corev1.ConditionTrue || nodehealth.Of(o).ShedsClients() {
+	reason := visitors.Of(o)
+	if reason != "" && reason != visitors.Withdrawn || lost(o) {
 		return Outside{}
 	}
 	taken, tells := o.Annotations[HostPortsAnnotation]
-	if _, excluded := o.Labels[corev1.LabelNodeExcludeBalancers]; excluded || !tells {
+	if !tells {
 		return Outside{}
 	}
-	return Outside{strings.Join(ClientAddresses(o), ","), taken}
+	return Outside{strings.Join(ClientAddresses(o), ","), taken, reason == visitors.Withdrawn}
 }
 
 // NodeAddresses returns a node's internal IP addresses: one, or one per IP family.
@@ -171,11 +173,10 @@ func PublicAddress(o *corev1.Node) string {
 	return ""
 }
 
-// ClientAddresses are NodeAddresses, with the public address in place of the private IPv4 address.
-func ClientAddresses(o *corev1.Node) []string {
-	all := NodeAddresses(o)
-	if public := PublicAddress(o); public != "" && len(all) > 0 {
-		all[0] = public
+// ClientAddresses are [visitors.Addresses] as text.
+func ClientAddresses(o *corev1.Node) (all []string) {
+	for _, address := range visitors.Addresses(o) {
+		all = append(all, address.String())
 	}
 	return all
 }

@@ -141,7 +141,11 @@ func compilePort(s services.Service, port *corev1.ServicePort, node Node) []Fron
 	outer(external, Named, parseAddrs(spec.ExternalIPs))
 	guarded := external
 	guarded.Sources = sourceRanges(spec, node)
-	outer(guarded, Given, balancerIPs(s.Service, node))
+	listed := balancerIPs(s.Service, node)
+	outer(guarded, Given, listed)
+	outer(guarded, Given, slices.DeleteFunc(entryIPs(s.Service, node, len(local) > 0), func(addr netip.Addr) bool {
+		return slices.ContainsFunc(listed, func(other netip.Addr) bool { return node.private(other) == addr })
+	}))
 	if port.NodePort != 0 {
 		for _, addr := range node.IPs {
 			add(external, Assigned, addr, port.NodePort)
@@ -159,7 +163,8 @@ func CompileHostPorts(ports []HostPort, node Node) []Front {
 		if !ok || !node.speaks(p.PodIP) {
 			continue
 		}
-		addrs := node.IPs
+		extra := node.Extra()
+		addrs := slices.Concat(node.IPs, extra)
 		if p.HostIP.IsValid() && !p.HostIP.IsUnspecified() {
 			addrs = []netip.Addr{node.private(p.HostIP)}
 		}
@@ -168,7 +173,8 @@ func CompileHostPorts(ports []HostPort, node Node) []Front {
 				fronts = append(fronts, Front{
 					Key:     FrontKey{Addr: addr, Protocol: protocol, Port: p.Port},
 					Targets: []netip.AddrPort{netip.AddrPortFrom(p.PodIP, p.PodPort)},
-					Shared:  p.Shared || !p.Pooled && slices.Contains(node.Reserved, p.Port), // the host needs its ports only on its own addresses
+					// The host needs its ports only on its own addresses. A setting takes no port from a process at another address.
+					Shared: p.Shared || !p.Pooled && slices.Contains(node.Reserved, p.Port) || addr != p.HostIP && slices.Contains(extra, addr),
 				})
 			}
 		}

@@ -25,6 +25,7 @@ type Node struct {
 	// Further are other addresses on the host's interfaces, and Others are those of other nodes: see Proxy.SetAddresses.
 	Further []netip.Addr
 	Others  map[netip.Addr]bool
+	Entry   Entry
 
 	PodCIDR     netip.Prefix // this node's pods; its first host address is the node's own in the pod network
 	ClusterCIDR netip.Prefix // all pods: clients from there, and the nodes, are inside the cluster

@@ -196,6 +196,9 @@ func (p *Proxy) SetAddresses(ctx context.Context, further []netip.Addr, others m
 			}
 		}
 	}
+	if !slices.Equal(before.Extra(), p.node.Extra()) {
+		p.compileEntries()
+	}
 	return p.flush(ctx)
 }
 

@@ -223,7 +223,15 @@ func (e *evaluation) explainRoutes(x *Explanation, routes []route) *corev1.Pod {
 		conclude(x, f)
 		return nil
 	}
+	ingress := lookup[*networkingv1.Ingress](e.content, owner)
+	if ingress != nil && len(ingress.Status.LoadBalancer.Ingress) == 0 && e.lacksEntry() {
+		concludeHealthy(x, owner, Fails, "has no address")
+		x.Detail = "No node offers its gateway to visitors: each is down, unhealthy, excluded from load balancers, or has only an IPv6 address " +
+			"in an IPv4 cluster. For the last case, run `peer set ipv6 auto`." + e.unservedText()
+		return nil
+	}
 	x.Severity, x.Headline = answer.Severity, answer.Text
-	x.Detail = e.gatewaysText() + " No request was sent. If clients still fail, check DNS, the firewall and the application's own responses."
+	x.Detail = e.gatewaysText() + " No request was sent. If clients still fail, check DNS, the firewall and the application's own responses." +
+		e.unservedText()
 	return nil
 }

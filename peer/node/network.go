@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"time"
 
 	"shoal/mesh/dns"
 	"shoal/mesh/dualstack"
@@ -13,6 +14,7 @@ import (
 	"shoal/mesh/policy"
 	"shoal/mesh/tunnel"
 	"shoal/mesh/vip"
+	"shoal/peer/state/setting"
 	"shoal/runtime/kubelet"
 )
 
@@ -61,6 +63,11 @@ func (c Config) openNetwork(ctx context.Context) (n Network, err error) {
 		}
 		vips.Further = vips.FurtherOf(own)
 		n.loopback = &loopbackPorts{open: map[loopback.Port]openPort{}}
+	}
+	if !c.Self.Guest() { // before the Node is written, so that a restart does not change its addresses
+		reading, cancel := context.WithTimeout(ctx, time.Second)
+		vips.Entry.AllAddresses, _ = setting.ServeAddresses.Get(reading, c.Records) // the data plane reads it again
+		cancel()
 	}
 	n.Proxy, err = vip.Open(ctx, vip.Config{Ruleset: c.Platform.Ruleset, Logger: c.Log, Node: vips})
 	if err != nil {

@@ -231,7 +231,7 @@ func (g *base) newStatus(s *podResources) *status {
 	c := g.cfg
 	return &status{
 		Config: c, client: g.client, host: g.host, devices: s.devices, csi: s.csi, ledger: s.ledger, cidr: g.network.CIDR, standing: g.standing,
-		monitor: g.newNetworkMonitor(),
+		monitor: g.newNetworkMonitor(), vips: g.network.Proxy.Node,
 		ports: &hostPorts{
 			proc: c.Platform.Proc, addresses: c.addresses(), pods: g.network.Proxy.HostPorts,
 			own: []string{portName("tcp", c.Port), portName("tcp", sshPort), portName("tcp", kubelet.Port), portName("udp", c.WireGuardPort)},

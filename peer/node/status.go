@@ -23,8 +23,10 @@ import (
 
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/visitors"
 	"shoal/internal/sleep"
 	"shoal/mesh/dualstack"
+	"shoal/mesh/vip"
 	"shoal/peer/health/probes"
 	"shoal/peer/network/netmonitor"
 	"shoal/peer/node/space"
@@ -57,6 +59,7 @@ type status struct {
 	cidr     netip.Prefix
 	standing *standing
 	ports    *hostPorts
+	vips     func() vip.Node
 	gauge    *gauge
 	health   *probes.Monitor
 	monitor  *netmonitor.Monitor // nil on a simulated machine
@@ -220,6 +223,8 @@ func (s *status) writeMetadata(ctx context.Context, client kubernetes.Interface,
 	maps.Copy(next.Labels, want.Labels)
 	delete(next.Labels, guest.Label) // after `peer set-trust`
 	delete(next.Annotations, records.MTUAnnotation)
+	delete(next.Annotations, visitors.PublicAnnotation)
+	delete(next.Annotations, visitors.UnservedAnnotation)
 	if _, has := want.Annotations[driverIDs]; !has {
 		delete(next.Annotations, driverIDs)
 	}
@@ -281,8 +286,22 @@ func (s *status) describe(measured measurement) (*corev1.Node, error) {
 			VolumesInUse:    s.csi.InUse(),
 		},
 	}
+	if !s.Self.Guest() {
+		describeOtherAddresses(node, s.vips())
+	}
 	drivers, _ := s.csi.Drivers()
 	return node, describeDrivers(node, drivers)
+}
+
+// describeOtherAddresses names the public addresses that the host has beside the node's.
+func describeOtherAddresses(node *corev1.Node, vips vip.Node) {
+	key, value := visitors.PublicAnnotation, visitors.Publish(append(slices.Clone(vips.IPs), vips.Public), vips.Extra())
+	if !vips.Entry.AllAddresses {
+		key, value = visitors.UnservedAnnotation, visitors.Publish(nil, vips.Unserved())
+	}
+	if value != "" {
+		node.Annotations[key] = value
+	}
 }
 
 func (s *status) labels() map[string]string {

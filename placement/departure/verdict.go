@@ -21,6 +21,7 @@ const (
 	ImageBlobs        Reason = "ImageBlobs"        // blobs of the registry are only on the host
 	Budget            Reason = "Budget"            // a PodDisruptionBudget allows no disruption
 	DNSRecord         Reason = "DNSRecord"         // a DNS record will keep pointing at the host
+	Visitors          Reason = "Visitors"          // the node is withdrawn first
 )
 
 // Severity is what a command does about a finding.

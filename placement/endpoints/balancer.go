@@ -12,14 +12,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/visitors"
 	"shoal/placement"
 	"shoal/placement/pool"
 )
 
 const (
-	// addressesAnnotation repeats the addresses that this planner gave a Service, from the nodes or from the pool. Other load balancer
-	// controllers do not write it, so addresses that it does not list are theirs.
-	addressesAnnotation = "shoal.io/node-addresses"
+	addressesAnnotation = visitors.ServiceAnnotation
 	// maxNodeAddresses limits a Service's node addresses per IP family. Clients need only a few, and each change of the list is a write.
 	maxNodeAddresses = 100
 
@@ -137,6 +136,7 @@ func nodeAddresses(v *placement.View, svc *corev1.Service, all []*corev1.Service
 		serves = servingNodes(v, svc)
 	}
 	found := map[corev1.IPFamily][]netip.Addr{}
+	withdrawn := map[corev1.IPFamily][]netip.Addr{}
 	inUse := ""
 	for _, node := range v.Slots() {
 		at := node.Outside()
@@ -148,8 +148,15 @@ func nodeAddresses(v *placement.View, svc *corev1.Service, all []*corev1.Service
 				inUse = ports[i]
 				continue
 			}
-			found[pool.FamilyOf(address)] = append(found[pool.FamilyOf(address)], address)
+			into := found
+			if at.Withdrawn {
+				into = withdrawn
+			}
+			into[pool.FamilyOf(address)] = append(into[pool.FamilyOf(address)], address)
 		}
+	}
+	if len(found) == 0 {
+		found = withdrawn
 	}
 	families := familiesOf(svc)
 	for _, family := range []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol} {

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/rules/visitors"
 	"shoal/placement"
 	"shoal/placement/internal/world"
 	"shoal/placement/pool"
@@ -416,5 +417,22 @@ func TestBalancerGetsAPortThatBecameFree(t *testing.T) {
 				t.Errorf("the successor has %q", got)
 			}
 		})
+	}
+}
+
+func TestBalancerOmitsWithdrawnNodesUnlessThereAreNoOthers(t *testing.T) {
+	l := &leader{World: world.New()}
+	l.Put(balancer("web", 80))
+	for number, want := range []string{"192.0.2.0", "192.0.2.1", "192.0.2.0 192.0.2.1"} {
+		node := outerNode(min(number, 1), "")
+		node.Spec.Unschedulable = true
+		if number != 1 {
+			node.Annotations[visitors.WithdrawnAnnotation] = ""
+		}
+		l.Put(node)
+		l.settle(t)
+		if got := l.has(t, "web"); got != want {
+			t.Errorf("step %d: got %q, want %q", number, got, want)
+		}
 	}
 }

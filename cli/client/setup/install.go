@@ -59,7 +59,10 @@ func (r *run) install(ctx context.Context) error {
 			return first.failure(err)
 		}
 	}
-	return r.each(r.hosts, func(h *host) error { return h.finish(ctx) })
+	if err := r.each(r.hosts, func(h *host) error { return h.finish(ctx) }); err != nil {
+		return err
+	}
+	return r.offerAllAddresses(ctx)
 }
 
 func (r *run) installFiles(ctx context.Context, h *host) error {

@@ -44,3 +44,12 @@ func TestPublicAddressIsSavedOutsideTheConfiguration(t *testing.T) {
 		t.Errorf("version 0.3 would not start with:\n%s", config)
 	}
 }
+
+func TestSetupNamesAnUnservedAddressAndOpensNoPort(t *testing.T) {
+	s := newSite(t, "a")
+	s.write("a/login", `export SSH_CONNECTION="127.0.0.1 50000 203.0.113.7 22"`)
+	s.wants(s.setup("a"), "are not served at 203.0.113.7", "`peer set serve-addresses all`")
+	if settings := s.read("a/settings"); strings.Contains(settings, "serve-addresses") {
+		t.Errorf("the settings are %q", settings)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -18,6 +19,7 @@ import (
 	"shoal/internal/rules/annotations"
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/visitors"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/state/setting"
@@ -157,6 +159,9 @@ func nodesOf(all []corev1.Node) (nodes []compose.Node) {
 		}
 		for _, address := range node.Status.Addresses {
 			entry.Addresses = append(entry.Addresses, address.Address)
+		}
+		if public := node.Annotations[visitors.PublicAnnotation]; public != "" {
+			entry.Addresses = append(entry.Addresses, strings.Split(public, ",")...)
 		}
 		nodes = append(nodes, entry)
 	}

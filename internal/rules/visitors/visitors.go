@@ -3,6 +3,7 @@
 package visitors
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -93,6 +94,12 @@ func DrainsUntil(node *corev1.Node) time.Time {
 	return until
 }
 
+// Remaining returns how long visitors may still come to a withdrawn node, and the line that tells a user of the wait.
+func Remaining(node *corev1.Node, now time.Time) (time.Duration, string) {
+	wait := max(0, DrainsUntil(node).Sub(now))
+	return wait, fmt.Sprintf("%s gets no new visitors; waiting %s for load balancers and DNS caches", node.Name, wait.Round(time.Second))
+}
+
 // Select returns the nodes that should get new visitors, in the given order. If there are none, it returns the withdrawn nodes, which still serve.
 func Select(nodes []*corev1.Node) []*corev1.Node {
 	by := map[Reason][]*corev1.Node{}
@@ -133,6 +140,23 @@ func IsOnNodes(svc *corev1.Service) bool {
 		addresses = append(addresses, in.IP)
 	}
 	return len(addresses) > 0 && svc.Annotations[ServiceAnnotation] == strings.Join(addresses, ",")
+}
+
+// Publish chooses the value of [PublicAnnotation] among a host's other addresses, which are in the kernel's order. It takes the address that the
+// host has had longest, because a later one may be floating or temporary: Linux lists that one first in IPv4, and last in IPv6.
+func Publish(own, others []netip.Addr) string {
+	var texts []string
+	for _, is4 := range []bool{true, false} {
+		fits := func(a netip.Addr) bool { return a.Is4() == is4 && IsPublic(a) }
+		candidates := slices.DeleteFunc(slices.Clone(others), func(a netip.Addr) bool { return !fits(a) })
+		if !is4 {
+			slices.Reverse(candidates)
+		}
+		if len(candidates) > 0 && !slices.ContainsFunc(own, fits) {
+			texts = append(texts, candidates[0].String())
+		}
+	}
+	return strings.Join(texts, ",")
 }
 
 // sharedRange is that of carrier-grade NAT (RFC 6598), which mesh VPNs use too.

@@ -3,6 +3,7 @@ package visitors
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -91,6 +92,23 @@ func TestAddresses(t *testing.T) {
 	for text, want := range map[string]bool{"203.0.113.1": true, "2001:db8::1": true, "100.100.1.1": false, "fd00::1": false, "fe80::1": false} {
 		if IsPublic(netip.MustParseAddr(text)) != want {
 			t.Errorf("%s is public: %t", text, !want)
+		}
+	}
+}
+
+func TestPublish(t *testing.T) {
+	parse := func(list string) (all []netip.Addr) {
+		for text := range strings.FieldsSeq(list) {
+			all = append(all, netip.MustParseAddr(text))
+		}
+		return all
+	}
+	others := parse("172.17.0.1 203.0.113.9 203.0.113.1 2001:db8::9 2001:db8::1 fd00::1")
+	for own, want := range map[string]string{
+		"10.0.0.1": "203.0.113.9,2001:db8::1", "198.51.100.1": "2001:db8::1", "198.51.100.1 2001:db8:1::1": "",
+	} {
+		if got := Publish(parse(own), others); got != want {
+			t.Errorf("beside %s: got %q, want %q", own, got, want)
 		}
 	}
 }

@@ -193,8 +193,14 @@ func (e *Edge) ContentChanged(kind, namespace, name string) {
 	}
 }
 
-// SilentChanged is called when the set of unreachable nodes changes, which may change the usable endpoints.
-func (e *Edge) SilentChanged() {
+// RoutesTo implements dataplane.Edge.
+func (e *Edge) RoutesTo(namespace string) bool {
+	open := e.open.Load()
+	return open != nil && open.gateway.RoutesTo(namespace)
+}
+
+// RoutingChanged is called when the usable endpoints or the node's addresses may have changed.
+func (e *Edge) RoutingChanged() {
 	if open := e.open.Load(); open != nil {
 		open.gateway.SettingsChanged()
 	}

@@ -48,5 +48,8 @@ func (e *GuestEdge) ServicesChanged(batch services.Batch) {
 	}
 }
 
-// SilentChanged implements dataplane.Edge.
-func (*GuestEdge) SilentChanged() {}
+// RoutingChanged implements dataplane.Edge.
+func (*GuestEdge) RoutingChanged() {}
+
+// RoutesTo implements dataplane.Edge. A guest has no gateway.
+func (*GuestEdge) RoutesTo(string) bool { return false }

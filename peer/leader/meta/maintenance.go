@@ -30,7 +30,7 @@ func (l *Leader) endMaintenances(ctx context.Context) {
 			failed = errors.Join(failed, l.Records.EndReboot(ctx, peerID, m.BootID))
 		}
 		// The Node of a removed peer stays cordoned until its successor takes it over.
-		if _, cordoned := node.Object.Annotations[records.CordonAnnotation]; cordoned && !held && l.Records.PeerName(peerID) != "" {
+		if records.IsMarkedForMaintenance(node.Object) && !held && l.Records.PeerName(peerID) != "" {
 			changes = append(changes, uncordon(node.Object))
 		}
 	}
@@ -48,7 +48,6 @@ func hasRebooted(node *corev1.Node, m records.Maintenance) bool {
 
 func uncordon(node *corev1.Node) placement.Change {
 	want := node.DeepCopy()
-	want.Spec.Unschedulable = false
-	delete(want.Annotations, records.CordonAnnotation)
+	records.RevertMaintenance(want)
 	return placement.Updating(placement.Update, node, want)
 }

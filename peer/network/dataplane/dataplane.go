@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"shoal/consensus"
+	"shoal/internal/rules/visitors"
 	"shoal/mesh/dns"
 	"shoal/mesh/dns/compile"
 	"shoal/mesh/membership"
@@ -39,6 +40,7 @@ type DataPlane struct {
 	// PeerID is this peer's. BehindNAT says that nobody can send it anything first.
 	PeerID    string
 	BehindNAT bool
+	Guest     bool
 	// SayTunnels announces the direct tunnels that work. It is nil unless this is a full peer behind NAT.
 	SayTunnels func(membership.PeerSet)
 	// Key and Port are the tunnel's, Source is this node's own address in the pod network.
@@ -76,8 +78,12 @@ type DataPlane struct {
 	silent    map[string]bool // what Proxy was told last
 	ways      ways            // that Tunnel was given last
 	spokenTo  atomic.Pointer[[]netip.Addr]
-	// addressesAt is when the hosts' addresses were looked at last.
-	addressesAt time.Time
+	// mayServe is visitors.MayServe of this node. entryDue says that the setting serve-addresses may have changed.
+	mayServe bool
+	entryDue atomic.Bool
+	// addressesAt is when the hosts' addresses were read last, and addressesDue wakes the loop for the next time.
+	addressesAt  time.Time
+	addressesDue *time.Timer
 
 	// members are the changes of the roster that the loop has not taken yet, by peer ID.
 	membersMu sync.Mutex
@@ -98,8 +104,10 @@ type DataPlane struct {
 type Edge interface {
 	// ServicesChanged is told what Proxy has taken in.
 	ServicesChanged(batch services.Batch)
-	// SilentChanged is told that other nodes answer than before.
-	SilentChanged()
+	// RoutingChanged is told that other nodes answer than before, or that this node serves at other addresses.
+	RoutingChanged()
+	// RoutesTo reports whether a route has a backend in a namespace.
+	RoutesTo(namespace string) bool
 }
 
 // NodeFeed is the feed behind DataPlane.Nodes and Policies.Nodes. It delivers this host's Node whole, and of the others the projection.
@@ -149,8 +157,8 @@ func (d *DataPlane) Run(ctx context.Context) error {
 		}
 		return nil
 	})
-	if d.OwnAddresses != nil {
-		group.Go(func() error { return d.lookAtAddresses(ctx) })
+	if !d.Guest {
+		group.Go(func() error { return d.followEntry(ctx) })
 	}
 	if d.BehindNAT {
 		group.Go(func() error { return d.speak(ctx) })
@@ -168,6 +176,8 @@ func (d *DataPlane) loop(ctx context.Context, feeds int) error {
 	changed, full := map[string]feed.Change{}, true // Services and slices, by key
 	d.nodesChanged, d.silentDue, d.rested = true, true, time.AfterFunc(0, d.queue.Wake)
 	defer d.rested.Stop()
+	d.addressesDue = time.AfterFunc(0, d.queue.Wake)
+	defer d.addressesDue.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -178,6 +188,7 @@ func (d *DataPlane) loop(ctx context.Context, feeds int) error {
 			d.collect(c, changed)
 		}
 		d.collectMembers()
+		d.syncEntry(ctx)
 		behind := d.queue.Told(consensus.MetaShard, feed.Nodes) && d.syncNodes(ctx) != nil
 		if d.queue.ToldLists() >= feeds {
 			if d.untold {
@@ -205,6 +216,7 @@ func (d *DataPlane) collect(c feed.Change, changed map[string]feed.Change) {
 		if o.Name == d.Node {
 			d.SelfChanged()
 			d.Health.setNode(o, c.Gone)
+			d.mayServe = visitors.MayServe(o)
 		}
 		d.collectNode(o, c.Gone)
 	case *corev1.Service:

@@ -4,26 +4,18 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"shoal/mesh/vip"
 )
 
-// hostsAddressesEvery is how often this host's addresses are looked at, if no Node changes meanwhile.
-const hostsAddressesEvery = time.Minute
-
-// lookAtAddresses has the loop look at them now and then, until ctx ends.
-func (d *DataPlane) lookAtAddresses(ctx context.Context) error {
-	look := time.NewTicker(hostsAddressesEvery)
-	defer look.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-look.C:
-			d.queue.Wake()
-		}
+// addressInterval is how often this host's addresses are read, if no Node changes meanwhile. A floating IP has to be served soon after it arrives.
+func (d *DataPlane) addressInterval() time.Duration {
+	if d.Proxy.Node().Entry.AllAddresses {
+		return 2 * time.Second
 	}
+	return time.Minute
 }
 
 // syncAddresses tells the proxy which addresses are hosts' own, so that no Service leads them away.
@@ -31,6 +23,7 @@ func (d *DataPlane) syncAddresses(ctx context.Context) {
 	d.addressesAt = time.Now()
 	var own []net.Addr
 	if d.OwnAddresses != nil {
+		d.addressesDue.Reset(d.addressInterval())
 		var err error
 		if own, err = d.OwnAddresses(); err != nil {
 			d.Log.Warn("cannot read this host's addresses: Services that name them may take ports from host processes", "error", err)
@@ -40,6 +33,9 @@ func (d *DataPlane) syncAddresses(ctx context.Context) {
 	if err := d.Proxy.SetAddresses(ctx, node.FurtherOf(own), addressesOfOthers(d.nodes, node)); err != nil {
 		d.Log.Error("the virtual IPs could not be brought up to date, trying again", "error", err)
 		time.AfterFunc(retryAfter, d.queue.Wake) // the next batch installs them anew
+	}
+	if !slices.Equal(node.Unserved(), d.Proxy.Node().Unserved()) {
+		d.addressesChanged()
 	}
 }
 

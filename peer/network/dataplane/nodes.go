@@ -99,7 +99,7 @@ func (d *DataPlane) syncNodes(ctx context.Context) error {
 		d.nodesChanged = d.nodesChanged || !d.addJoined(ctx)
 		d.joined = nil
 	}
-	if time.Since(d.addressesAt) >= hostsAddressesEvery && !d.nodesChanged {
+	if time.Since(d.addressesAt) >= d.addressInterval() && !d.nodesChanged {
 		d.syncAddresses(ctx)
 	}
 	if !d.nodesChanged && !d.waysDue {

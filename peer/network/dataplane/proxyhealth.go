@@ -3,13 +3,12 @@ package dataplane
 import (
 	"encoding/json"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/rules/nodehealth"
+	"shoal/internal/rules/visitors"
 )
 
 // Ports at which tools and load balancers look for a kube-proxy: whether it is well, and on the host itself how it works.
@@ -18,18 +17,22 @@ const (
 	ProxyModePort   = 10249
 )
 
-const (
-	// maxBehind is how long Services may wait for the kernel before clients are better sent elsewhere, as with kube-proxy.
-	maxBehind = time.Minute
-	// leavingTaint is what the cluster autoscaler marks nodes with that it is about to remove.
-	leavingTaint = "ToBeDeletedByClusterAutoscaler"
-)
+// maxBehind is how long Services may wait for the kernel before clients are better sent elsewhere, as with kube-proxy.
+const maxBehind = time.Minute
 
 // ProxyHealth tells load balancers whether this node leads clients to Services, in the words of kube-proxy.
 type ProxyHealth struct {
 	mu      sync.Mutex
 	behind  time.Time // since when changes have waited for the kernel; zero when none do
 	leaving bool
+	cutOff  bool
+}
+
+// setCutOff is told what the Node cannot say: nobody can write it on this side of a partition.
+func (h *ProxyHealth) setCutOff(cutOff bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.cutOff = cutOff
 }
 
 // setBehind is told after every attempt whether there is something left that the kernel has not taken.
@@ -48,8 +51,7 @@ func (h *ProxyHealth) setBehind(behind bool) {
 func (h *ProxyHealth) setNode(node *corev1.Node, gone bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.leaving = gone || node.DeletionTimestamp != nil || nodehealth.Of(node).ShedsClients() ||
-		slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == leavingTaint })
+	h.leaving = gone || visitors.StateOf(node) != ""
 }
 
 // Handler answers at /healthz whether new clients may come, and at /livez whether the rules are up to date, on a node that is about to go, too.
@@ -62,7 +64,7 @@ func (h *ProxyHealth) Handler() http.Handler {
 
 func (h *ProxyHealth) answer(w http.ResponseWriter, clients bool) {
 	h.mu.Lock()
-	behind, eligible := h.behind, !h.leaving
+	behind, eligible := h.behind, !h.leaving && !h.cutOff
 	h.mu.Unlock()
 	now := time.Now()
 	health := struct {

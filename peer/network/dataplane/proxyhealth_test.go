@@ -7,6 +7,9 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"shoal/internal/rules/visitors"
+	"shoal/mesh/membership"
 )
 
 // TestProxyHealth asks as a load balancer does: clients are sent elsewhere from a node whose rules are old, and from one that is about to go.
@@ -32,13 +35,44 @@ func TestProxyHealth(t *testing.T) {
 		check("when it still does", 503, 503)
 		h.setBehind(false)
 		check("when it has taken everything", 200, 200)
-		node := &corev1.Node{Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: leavingTaint}}}}
+		node := &corev1.Node{Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: "ToBeDeletedByClusterAutoscaler"}}}}
+		node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 		h.setNode(node, false)
 		check("when the autoscaler is about to remove the node", 503, 200)
 		node.Spec.Taints = nil
 		h.setNode(node, false)
 		check("when it has thought better of it", 200, 200)
+		h.setCutOff(true)
+		check("when it is cut off", 503, 200)
+		h.setCutOff(false)
+		node.Spec.Unschedulable = true
+		h.setNode(node, false)
+		check("under a plain cordon", 200, 200)
+		node.Annotations = map[string]string{visitors.WithdrawnAnnotation: ""}
+		h.setNode(node, false)
+		check("before a reboot", 503, 200)
+		node.Annotations = nil
 		h.setNode(node, true)
 		check("when the node is gone", 503, 200)
 	})
+}
+
+func TestOnlyAMinorityIsCutOff(t *testing.T) {
+	self := membership.Member{Status: membership.Alive}
+	failed := membership.Member{Name: "failed", Status: membership.Failed}
+	restarting := membership.Member{Name: "restarting", Status: membership.Failed}
+	guest := membership.Member{Name: "failed", Status: membership.Failed, Guest: true}
+	for name, c := range map[string]struct {
+		members []membership.Member
+		want    bool
+	}{
+		"one of three":        {[]membership.Member{self, failed, failed}, true},
+		"one of two":          {[]membership.Member{self, failed}, false},
+		"a restart":           {[]membership.Member{self, failed, restarting}, false},
+		"guests do not count": {[]membership.Member{self, guest, guest}, false},
+	} {
+		if isMinority(c.members, map[string]bool{"failed": true}) != c.want {
+			t.Errorf("%s: want %t", name, c.want)
+		}
+	}
 }

@@ -21,6 +21,7 @@ func (d *DataPlane) recheckSilent(ctx context.Context) {
 // It reports whether it has to run again even if no member changes.
 func (d *DataPlane) syncSilent(ctx context.Context) (again bool) {
 	members := d.notableMembers()
+	defer func() { d.Health.setCutOff(d.isCutOff(members)) }()
 	silent, waited := silentNodes(members, restartingOf(ctx, members, d.Records.Restarting))
 	for _, m := range members {
 		if _, known := d.nodes[m.Name]; m.Guest && !known {
@@ -42,7 +43,7 @@ func (d *DataPlane) syncSilent(ctx context.Context) (again bool) {
 		d.Log.Info("removed unreachable nodes from Services", "silent", len(silent))
 	}
 	d.silent = silent
-	d.Edge.SilentChanged()
+	d.Edge.RoutingChanged()
 	return waited
 }
 

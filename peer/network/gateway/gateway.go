@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/consensus"
+	"shoal/internal/rules/visitors"
 	"shoal/mesh/gateway/table"
 	"shoal/mesh/services"
 	"shoal/mesh/vip"
@@ -125,6 +126,7 @@ func Open(ctx context.Context, config Config) *Gateway {
 		ports: ports{inner: config.Node.Gateways(), file: config.StateFile, led: map[front]int{}, datagrams: map[front]bool{}},
 	}
 	g.ports.unused = g.unused
+	g.ports.direct = g.directAddresses(config.Node)
 	g.contents = newContents(config.Client, g.wake, config.Log)
 	g.asked.Store(&map[types.NamespacedName]bool{})
 	if err := g.ports.load(); err != nil {
@@ -148,6 +150,20 @@ func (g *Gateway) ServicesChanged(batch services.Batch) {
 	if asked == nil || len(*asked) > 0 && (batch.Full || slices.ContainsFunc(batch.Touched(), needed)) {
 		g.wake()
 	}
+}
+
+// RoutesTo reports whether the table needs a Service of a namespace.
+func (g *Gateway) RoutesTo(namespace string) bool {
+	asked := g.asked.Load()
+	if asked == nil {
+		return true // a table is being compiled
+	}
+	for key := range *asked {
+		if key.Namespace == namespace {
+			return true
+		}
+	}
+	return false
 }
 
 // SettingsChanged reports that a record that Peer reads may have changed, or the set of live nodes.
@@ -305,6 +321,7 @@ func (g *Gateway) sync(ctx context.Context) error {
 	if ask.end() {
 		return nil // until everything has been read, it stays as it is
 	}
+	g.ports.direct = g.directAddresses(cluster.Node)
 	g.ports.choose(result.Table.Listeners)
 	bound := g.ports.bind(result.Table)
 	bound.ProxyProtocol = settings.ProxyProtocol
@@ -352,8 +369,18 @@ func (g *Gateway) apply(ctx context.Context, t table.Table) (faults []string, er
 		g.ports.avoid(failed)
 	} else if err != nil {
 		return faults, err
+	} else {
+		g.ports.unbound = nil
 	}
 	return faults, errors.Join(err, g.lead(ctx))
+}
+
+// directAddresses are the IPv6 addresses at which the gateway listens itself, because an IPv4 cluster has no rules for them.
+func (g *Gateway) directAddresses(node vip.Node) []netip.Addr {
+	if slices.ContainsFunc(g.ports.inner, netip.Addr.Is6) {
+		return nil
+	}
+	return slices.DeleteFunc(node.Extra(), netip.Addr.Is4)
 }
 
 // owner is whose ports they are among the pods' host ports.
@@ -361,10 +388,13 @@ const owner = "gateway"
 
 // lead leads the ports of the node's addresses to those of the program.
 func (g *Gateway) lead(ctx context.Context) error {
-	if err := g.Proxy.SetHostPorts(ctx, owner, g.ports.fronts()); err != nil {
+	fronts := g.ports.fronts()
+	if err := g.Proxy.SetHostPorts(ctx, owner, fronts); err != nil {
 		return err
 	}
-	if g.ports.save() {
+	before := g.ports.reported
+	g.ports.reported = fronts
+	if g.ports.save() || !slices.Equal(before, fronts) {
 		g.Peer.PortsChanged()
 	}
 	return nil
@@ -400,6 +430,9 @@ func (g *Gateway) taken() map[int]string {
 			address, err := netip.ParseAddr(in.IP)
 			return err == nil && (slices.Contains(g.Node.IPs, address) || address == g.Node.Public)
 		})
+		// A node that is withdrawn or unhealthy still serves the Service.
+		here = here || visitors.IsOnNodes(service) && service.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal &&
+			g.Proxy.Node().Entry.Open
 		for _, port := range service.Spec.Ports {
 			// What the gateway has it keeps: should both have taken a port at the same moment, the Service's leader gives way.
 			if here && port.Protocol != corev1.ProtocolUDP && g.ports.led[front{Port: int(port.Port)}] == 0 {

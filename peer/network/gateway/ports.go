@@ -66,7 +66,10 @@ func (f front) compare(o front) int {
 // on the others a program of the host could not start any more.
 type ports struct {
 	inner []netip.Addr // one for each IP version
-	file  string
+	// direct are addresses of the host at which the program listens on the clients' own ports. unbound are the ports where that has failed.
+	direct  []netip.Addr
+	unbound map[int]bool
+	file    string
 	// led has the program's port for each that clients use.
 	led map[front]int
 	// datagrams are those that lead to the same port by UDP, too, for HTTP/3.
@@ -76,6 +79,8 @@ type ports struct {
 	// saved is what the file says, savedDatagrams the one beside it, which peers of older versions do not know.
 	saved          map[front]int
 	savedDatagrams map[front]bool
+	// reported are the fronts of which the peer was told last.
+	reported []vip.HostPort
 	// The versions of the Services, and of the addresses of Gateways, that were looked at last.
 	balancersAt, addressesAt int
 }
@@ -171,6 +176,11 @@ func (p *ports) bind(t table.Table) table.Table {
 		for _, way := range p.ways(frontOf(l)) {
 			l.Bind = append(l.Bind, netip.AddrPortFrom(way.inner, uint16(p.led[frontOf(l)])).String())
 		}
+		for _, address := range p.direct {
+			if l.At == "" {
+				l.Bind = append(l.Bind, netip.AddrPortFrom(address, uint16(l.Port)).String())
+			}
+		}
 		if len(l.Bind) > 0 && p.led[frontOf(l)] != 0 {
 			l.HTTP3 = l.Protocol == table.HTTPS && p.datagrams[frontOf(l)]
 			bound = append(bound, l)
@@ -193,6 +203,12 @@ func (e BindError) Error() string {
 
 // avoid gives ports up at which the program cannot listen; they get others the next time.
 func (p *ports) avoid(failed BindError) {
+	p.unbound = map[int]bool{}
+	for text := range failed {
+		if address, err := netip.ParseAddrPort(text); err == nil && slices.Contains(p.direct, address.Addr()) {
+			p.unbound[int(address.Port())] = true
+		}
+	}
 	maps.DeleteFunc(p.led, func(f front, own int) bool {
 		return slices.ContainsFunc(p.ways(f), func(w way) bool { return failed[netip.AddrPortFrom(w.inner, uint16(own)).String()] != "" })
 	})
@@ -214,6 +230,9 @@ func (p *ports) fronts() []vip.HostPort {
 				led.Protocol = corev1.ProtocolUDP
 				fronts = append(fronts, led)
 			}
+		}
+		if len(p.direct) > 0 && f.At == "" && !p.unbound[f.Port] { // this becomes no rule, but the Node reports the port
+			fronts = append(fronts, vip.HostPort{Port: uint16(f.Port), Protocol: protocol, PodIP: p.direct[0], PodPort: uint16(f.Port), Shared: true})
 		}
 	}
 	return fronts

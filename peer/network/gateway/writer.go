@@ -23,6 +23,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"shoal/consensus"
+	"shoal/internal/rules/visitors"
 	"shoal/peer/network/gateway/compile"
 	"shoal/peer/state/feed"
 	"shoal/peer/state/records"
@@ -137,7 +138,7 @@ func (w *Writer) report(ctx context.Context, what string, err error) {
 // addresses are those of the nodes where clients reach one of the ports, sorted.
 func (w *Writer) addresses(ports []int) []string {
 	found := map[corev1.IPFamily][]netip.Addr{}
-	for _, node := range w.nodes {
+	for _, node := range visitors.Select(slices.Collect(maps.Values(w.nodes))) {
 		served := strings.Split(node.Annotations[records.GatewayPortsAnnotation], ",")
 		for _, at := range placement.OutsideOf(node).Addresses() {
 			if slices.ContainsFunc(ports, func(port int) bool { return slices.Contains(served, records.GatewayPort(port, at)) }) {

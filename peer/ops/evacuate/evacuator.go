@@ -10,12 +10,14 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"shoal/internal/rules/guest"
 	"shoal/internal/rules/moves"
+	"shoal/internal/rules/visitors"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/adminapi"
 	"shoal/placement/departure"
@@ -60,8 +62,8 @@ func (e Evacuator) kind() departure.Kind {
 	return departure.Reboot
 }
 
-// Run waits until the cluster can do without the node, cordons it, and moves what can move. It then leaves a maintenance record for the reboot
-// or for `peer leave`. If Run fails or ctx ends, it reverts the cordon; a migration that has begun is completed first.
+// Run waits until the cluster can do without the node, cordons and withdraws it, and moves what can move. It then leaves a maintenance record for
+// the reboot or for `peer leave`. If Run fails or ctx ends, it reverts the cordon; a migration that has begun is completed first.
 func (e Evacuator) Run(ctx context.Context) (err error) {
 	if e.Successor != "" {
 		if err := e.pods().await(ctx, func() (string, error) { return retry(e.bequeath(ctx)) }); err != nil {
@@ -90,7 +92,10 @@ func (e Evacuator) Run(ctx context.Context) (err error) {
 		}
 	}()
 	stopRenewing := e.renew(ctx)
-	if err = e.empty(ctx); err == nil && e.Leave {
+	if err = e.awaitWithdrawal(ctx); err == nil {
+		err = e.empty(ctx)
+	}
+	if err == nil && e.Leave {
 		err = e.awaitRecovery(ctx, nil)
 	}
 	stopRenewing()
@@ -102,6 +107,27 @@ func (e Evacuator) Run(ctx context.Context) (err error) {
 	}
 	// Another host may have failed meanwhile.
 	return e.awaitTurn(ctx, min(e.Timeout+recordLife, adminapi.LongestMaintenance))
+}
+
+// awaitWithdrawal waits before any pod moves, because a host port and the traffic policy Local serve only while their pod is on the node.
+func (e Evacuator) awaitWithdrawal(ctx context.Context) error {
+	var wait time.Duration
+	err := e.pods().await(ctx, func() (string, error) {
+		node, err := e.Client.CoreV1().Nodes().Get(ctx, e.Node, metav1.GetOptions{})
+		if err == nil {
+			var text string
+			if wait, text = visitors.Remaining(node, time.Now()); wait > 0 {
+				e.Progress(text)
+			}
+		} else if apierrors.IsNotFound(err) { // a witness
+			err = nil
+		}
+		return retry(err)
+	})
+	if err != nil {
+		return err
+	}
+	return sleep.For(ctx, wait)
 }
 
 // revert ends the maintenance after a failure, and lets a workload return that could not start elsewhere.

@@ -88,6 +88,7 @@ func (s Service) judgeDeparture(ctx context.Context, peer pki.PeerRecord, kind d
 	for _, warning := range s.dnsWarnings(ctx, peer.Name, kind) {
 		verdict.Findings = append(verdict.Findings, departure.Finding{Reason: departure.DNSRecord, Severity: departure.Warn, Message: warning})
 	}
+	verdict.Findings = append(verdict.Findings, s.withdrawalNote(ctx, serving, peer.Name, kind)...)
 	return verdict, ctx.Err()
 }
 

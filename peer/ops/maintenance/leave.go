@@ -78,6 +78,9 @@ func (d Departure) handOver(ctx context.Context, accept []departure.Reason, prog
 		if err != nil {
 			return err
 		}
+		if err := d.awaitWithdrawal(ctx, serving, progress); err != nil {
+			return fmt.Errorf("%w; the peer stays in the cluster", err)
+		}
 		serving.Node.Refuse("node is leaving the cluster")
 		defer func() {
 			if err == nil {

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/retry"
 
+	"shoal/internal/rules/visitors"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/pki"
@@ -57,13 +58,22 @@ func (s Service) startMaintenance(ctx context.Context, peer pki.PeerRecord, requ
 	if err != nil || !request.Cordon {
 		return err
 	}
-	return s.changeNode(ctx, peer, func(node *corev1.Node) bool {
-		if node.Spec.Unschedulable {
-			return false
+	var wait time.Duration
+	if serving, err := s.Serving(); err == nil && !peer.Witness {
+		if wait, err = s.withdrawal(ctx, serving.Client, peer.Name); err != nil {
+			return fmt.Errorf("withdraw node %s: %w", peer.Name, err)
 		}
-		node.Spec.Unschedulable = true
-		metav1.SetMetaDataAnnotation(&node.ObjectMeta, records.CordonAnnotation, "true")
-		return true
+	}
+	return s.changeNode(ctx, peer, func(node *corev1.Node) bool {
+		cordons := !node.Spec.Unschedulable
+		if cordons {
+			node.Spec.Unschedulable = true
+			metav1.SetMetaDataAnnotation(&node.ObjectMeta, records.CordonAnnotation, "true")
+		}
+		if wait > 0 {
+			metav1.SetMetaDataAnnotation(&node.ObjectMeta, visitors.WithdrawnAnnotation, s.Now().Add(wait).UTC().Format(time.RFC3339Nano))
+		}
+		return cordons || wait > 0
 	})
 }
 
@@ -86,14 +96,7 @@ func (s Service) endMaintenance(ctx context.Context, peer pki.PeerRecord) error 
 	if owner, err := s.Records.Owner(ctx, peer.Name); err != nil || owner != peer.PeerID {
 		return err // the Node of a removed peer stays cordoned
 	}
-	return s.changeNode(ctx, peer, func(node *corev1.Node) bool {
-		if !metav1.HasAnnotation(node.ObjectMeta, records.CordonAnnotation) {
-			return false
-		}
-		node.Spec.Unschedulable = false
-		delete(node.Annotations, records.CordonAnnotation)
-		return true
-	})
+	return s.changeNode(ctx, peer, records.RevertMaintenance)
 }
 
 // changeNode updates a peer's Node if change returns true. It does nothing if the peer has no Node.

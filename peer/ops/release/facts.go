@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"shoal/internal/rules/guest"
+	"shoal/internal/rules/visitors"
 	"shoal/peer/ops/release/releaseapi"
 )
 
@@ -84,6 +85,9 @@ func visibleNode(node corev1.Node) corev1.Node {
 		if value, set := node.Labels[key]; set {
 			metav1.SetMetaDataLabel(&visible.ObjectMeta, key, value)
 		}
+	}
+	if public, set := node.Annotations[visitors.PublicAnnotation]; set {
+		visible.Annotations = map[string]string{visitors.PublicAnnotation: public}
 	}
 	return visible
 }

@@ -10,13 +10,34 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/internal/rules/visitors"
 	"shoal/placement/departure"
 )
 
 // CordonAnnotation is on a Node that was cordoned for its maintenance. The meta leader uncordons such a Node once it has no maintenance record.
 const CordonAnnotation = "shoal.io/cordoned-for-maintenance"
+
+// IsMarkedForMaintenance reports whether a maintenance has cordoned or withdrawn a Node.
+func IsMarkedForMaintenance(node *corev1.Node) bool {
+	_, cordoned := node.Annotations[CordonAnnotation]
+	_, withdrawn := node.Annotations[visitors.WithdrawnAnnotation]
+	return cordoned || withdrawn
+}
+
+// RevertMaintenance removes those marks, and reports whether there were any. A cordon from before the maintenance stays.
+func RevertMaintenance(node *corev1.Node) bool {
+	marked := IsMarkedForMaintenance(node)
+	if _, cordoned := node.Annotations[CordonAnnotation]; cordoned {
+		node.Spec.Unschedulable = false
+	}
+	delete(node.Annotations, CordonAnnotation)
+	delete(node.Annotations, visitors.WithdrawnAnnotation)
+	return marked
+}
 
 // Maintenance says that a host reboots or leaves on purpose. The record expires, so an operation that is abandoned undoes itself.
 type Maintenance struct {

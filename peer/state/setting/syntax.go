@@ -83,6 +83,21 @@ func formatOn(on bool) string {
 	return Off
 }
 
+var nodeOrAll = expect("node or all", func(all bool) string {
+	if all {
+		return "all"
+	}
+	return "node"
+}, func(text string) (bool, bool) {
+	all := strings.EqualFold(text, "all")
+	return all, all || strings.EqualFold(text, "node")
+}).orOff()
+
+var withdrawalDelay = expect("a duration from 1s to 1h, such as 1m", formatDuration, func(text string) (time.Duration, bool) {
+	d, valid := atLeast(time.Second)(text)
+	return d, valid && d <= time.Hour
+})
+
 var voterCount = expect("3 or 5", strconv.Itoa, func(text string) (int, bool) {
 	n, err := strconv.Atoi(text)
 	return n, err == nil && ValidVoters(n)

@@ -39,6 +39,12 @@ var (
 		Help: "Number of shards that namespaces are spread over. It can only grow; existing namespaces do not move."})
 	AddressPool = custom(Setting{Name: "address-pool",
 		Help: "IP pool for Services of type LoadBalancer. Off: they use the nodes' addresses."})
+	ServeAddresses = stored(Setting{Name: "serve-addresses",
+		Help: "Addresses of a host at which sites and published ports are served: node, for the node's own, or all."},
+		nodeOrAll, ownRecord("/shoal/serve-addresses", "all", false))
+	WithdrawalDelay = stored(Setting{Name: "withdrawal-delay",
+		Help: "How long a node keeps serving after it fails the load balancers' health check, before it reboots or leaves."},
+		withdrawalDelay, ownRecord("/shoal/withdrawal-delay", "for", 15*time.Second))
 	APIAddress = custom(Setting{Name: "api-address",
 		Help: "Floating IP[:PORT] of the API on the nodes' network segment, which one live node announces."})
 	APINames = custom(Setting{Name: "api-names",

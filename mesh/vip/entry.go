@@ -1,0 +1,100 @@
+package vip
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"shoal/internal/rules/visitors"
+	"shoal/mesh/services"
+)
+
+// Entry says how a node serves clients from outside the cluster.
+type Entry struct {
+	// Open serves published ports also while a Service's status omits the node: clients keep coming to a node that was withdrawn.
+	Open bool
+	// AllAddresses is `peer set serve-addresses all`.
+	AllAddresses bool
+}
+
+// Unserved are the host's other addresses that [Entry.AllAddresses] adds, in the kernel's order.
+func (n Node) Unserved() []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(n.Further), func(a netip.Addr) bool { return !a.IsGlobalUnicast() || a == n.Behind || !n.lends(a) })
+}
+
+// Extra are the addresses beside IPs at which sites and published ports are served.
+func (n Node) Extra() []netip.Addr {
+	if !n.Entry.AllAddresses {
+		return nil
+	}
+	return n.Unserved()
+}
+
+// entryIPs are the host's addresses at which a LoadBalancer Service is served, whatever its status lists. With the policy Local, that takes an
+// endpoint on this node.
+func entryIPs(s *corev1.Service, node Node, hasLocal bool) []netip.Addr {
+	if !node.Entry.Open || s.Spec.Type != corev1.ServiceTypeLoadBalancer || !visitors.IsOnNodes(s) ||
+		s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !hasLocal ||
+		!slices.ContainsFunc(clusterIPs(&s.Spec), node.speaks) {
+		return nil
+	}
+	return slices.Concat(node.IPs, node.Extra())
+}
+
+// SetEntry changes how this node serves clients from outside.
+func (p *Proxy) SetEntry(ctx context.Context, entry Entry) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.node.Entry != entry {
+		p.node.Entry = entry
+		for _, v := range p.versions {
+			v.node.Entry = entry
+		}
+		p.compileEntries()
+	}
+	return p.flush(ctx)
+}
+
+// compileEntries compiles what depends on the Entry and on the extra addresses.
+func (p *Proxy) compileEntries() {
+	for _, v := range p.versions {
+		for _, key := range p.index.Keys() {
+			if s, ok := p.index.Get(key); ok && s.Service.Spec.Type == corev1.ServiceTypeLoadBalancer {
+				v.table.Set(serviceOwner+key.String(), Compile(s, v.node))
+			}
+		}
+		for podUID, ports := range p.hostPorts {
+			v.table.Set(hostPortOwner+podUID, CompileHostPorts(ports, v.node))
+		}
+	}
+}
+
+// Stranded lists the Services whose ready endpoints are all on silent nodes.
+func (p *Proxy) Stranded() (keys []types.NamespacedName) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, key := range p.index.Keys() {
+		if s, ok := p.index.Get(key); ok && isStranded(s, p.node.Silent) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func isStranded(s services.Service, silent map[string]bool) (stranded bool) {
+	for _, slice := range s.Slices {
+		for _, e := range slice.Endpoints {
+			if !isTrue(e.Conditions.Ready, true) {
+				continue
+			}
+			if e.NodeName == nil || !silent[*e.NodeName] {
+				return false
+			}
+			stranded = true
+		}
+	}
+	return stranded
+}
