@@ -15,6 +15,6 @@ go list -e -deps -test ./... k8s.io/kubernetes/cmd/kubectl github.com/containerd
 for system in darwin windows; do GOOS=$system go list -deps ./cli/peer-client; done
 for script in classifier.sh console.sh govulncheck.sh s3server.sh; do bash "hack/$script"; done
 if [[ $1 == *slow* ]]; then
-    for script in npm.sh docker.sh traefik.sh nfpm.sh nameservers.sh; do bash "hack/$script"; done
+    for script in npm.sh docker.sh traefik.sh nfpm.sh nameservers.sh haproxy.sh; do bash "hack/$script"; done
     bash hack/registry-tools.sh crane conformance
 fi
