@@ -264,7 +264,9 @@ func (v *Variables) Redact(text string) string {
 	slices.SortFunc(names, func(a, b string) int { return cmp.Or(len(v.values[b])-len(v.values[a]), cmp.Compare(a, b)) })
 	var pairs []string
 	for _, name := range names {
-		if value := v.values[name]; len(value) >= leastSecret && isConfidential(name, value) && !strings.Contains(v.text, value) {
+		value := v.values[name]
+		isWord := len(value) < leastSecret || value == "password" || value == "secret"
+		if !isWord && isConfidential(name, value) && !strings.Contains(v.text, value) {
 			quoted := strconv.Quote(value)
 			pairs = append(pairs, value, "${"+name+"}", quoted[1:len(quoted)-1], "${"+name+"}")
 		}
