@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/alecthomas/kong"
+
+	"shoal/cli/client/compose/load"
 )
 
 // targetFlags select the cluster or the project that a command acts on.
@@ -39,4 +41,14 @@ func checkEmptyFlags(command *kong.Context, warnings io.Writer) error {
 		fmt.Fprintf(warnings, "warning: --%s is empty, perhaps from an unset variable, so its default applies\n", step.Flag.Name)
 	}
 	return nil
+}
+
+// stageOf returns the stage or the preview that a command line selects, or "".
+func stageOf(command *kong.Context) load.Stage {
+	for _, flag := range command.Flags() {
+		if stage, is := flag.Target.Interface().(load.Stage); is && flag.Name == "stage" {
+			return stage
+		}
+	}
+	return ""
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 )
@@ -18,6 +19,7 @@ func TestEmptyFlags(t *testing.T) {
 		"up --stage ''": noStage, "down --stage=": noStage, "compose --stage '' ps": noStage, "--stage '' restart": noStage,
 		"why web --stage ''": noStage, "undo --stage ''": noStage, "releases --stage ''": noStage, "env --stage ''": noStage,
 		"env import --stage ''": noStage, "volume export ./data --stage ''": noStage, "up --stage --yes": "--stage needs a value",
+		"up --images-from ''": noStage, "up --from-context ''": "is empty", "up --images-from a --pull": "leave out --build",
 		"up --stage preview": "reserved", "up --allow everything": "unset-variable",
 	} {
 		words := strings.Fields(typed)
@@ -27,5 +29,21 @@ func TestEmptyFlags(t *testing.T) {
 		if out, err := runClient(t, words...); err == nil || !strings.Contains(out+fmt.Sprint(err), want) {
 			t.Errorf("%s: want %q in %v\n%s", typed, want, err, out)
 		}
+	}
+}
+
+func TestSuggestedCommandsKeepTheStage(t *testing.T) {
+	t.Chdir(t.TempDir())
+	useCluster(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !r.URL.Query().Has("labelSelector") {
+			http.NotFound(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		fmt.Fprint(w, "{}")
+	}))
+	_, err := runClient(t, "compose", "-p", "shop", "-n", "test", "--stage", "staging", "exec", "web", "true")
+	if !strings.Contains(fmt.Sprint(err), "`peer compose --stage staging up` deploys the project") {
+		t.Errorf("the error is %v", err)
 	}
 }

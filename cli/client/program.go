@@ -84,7 +84,7 @@ func (p *Program) Run(ctx context.Context, args []string, std stdio.Streams) err
 			fmt.Fprintln(std.Err, "Warning: "+warning)
 		}
 	}
-	return command.Run(append([]any{p, root, source, std}, p.Bindings...)...)
+	return stageOf(command).InError(command.Run(append([]any{p, root, source, std}, p.Bindings...)...))
 }
 
 // Parser builds the parser that fills root. It calls exit after it has printed help.

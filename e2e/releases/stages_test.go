@@ -184,3 +184,25 @@ func TestStage(t *testing.T) {
 	stage.ProjectName = "stage"
 	staging.run(&up.DownCommand{Project: stage}, true, "Removed release stage-staging")
 }
+
+func TestPromotion(t *testing.T) {
+	a := newApp(t)
+	staging := (&app{T: t, namespace: "promotion-staging"}).as("admin", "system:masters")
+	production := a.checkout(map[string]string{
+		"compose.yaml": `services: {web: {image: "${WEB:-good}", pull_policy: never}}`, "compose.staging.yaml": "services: {web: {}}",
+	})
+	stage := production
+	stage.Stage = "staging"
+	promoting := func(project up.Project) *up.Command {
+		command := deploying(project)
+		command.ImagesFrom = "staging"
+		return command
+	}
+	t.Setenv("WEB", "bad")
+	staging.run(deploying(stage), false, "it crashes")
+	t.Setenv("WEB", "good")
+	a.run(promoting(production), false, "is Failed, and only the images of a good revision are promoted")
+	staging.run(promoting(stage), false, "which this command deploys")
+	staging.run(deploying(stage), true)
+	a.run(promoting(production), true, "The images are those of revision 2 of release promotion-staging", "without both Git commits")
+}

@@ -32,7 +32,12 @@ func (d *deployment) reportServices(ctx context.Context, out io.Writer) {
 			return
 		}
 	}
-	printFindings(out, serviceFindings(pods.Items, events.Items))
+	findings := serviceFindings(pods.Items, events.Items)
+	for i := range findings {
+		findings[i].Message = d.id.Stage.InSuggestions(findings[i].Message)
+		findings[i].Remedy = d.id.Stage.InSuggestions(findings[i].Remedy)
+	}
+	printFindings(out, findings)
 }
 
 func serviceFindings(pods []corev1.Pod, events []corev1.Event) (findings []compose.Finding) {

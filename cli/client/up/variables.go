@@ -71,7 +71,7 @@ func NoteStoredVariables(ctx context.Context, out io.Writer, cluster *connect.Cl
 // from the shell of CI must not make two revisions. It has no values.
 type inputs struct {
 	Variables load.Sources `json:"variables"`
-	// Commit is a later one that has changed nothing in Revision, which so has the commit's images too.
+	// Commit was deployed after Revision and changed nothing, so the revision has the images of that commit too.
 	Revision int                   `json:"revision,omitempty"`
 	Commit   *releaseapi.GitCommit `json:"commit,omitempty"`
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -50,6 +51,32 @@ func (s *Stage) String() string { return string(*s) }
 
 // Type implements pflag.Value.
 func (*Stage) Type() string { return "string" }
+
+// suggestion matches the start of a command in a message, unless flags follow that may select a project themselves.
+var suggestion = regexp.MustCompile("`peer (?:compose|up)(?:`| [^-])")
+
+// InSuggestions adds the stage's flag to the commands that a message suggests. Without it, they would act on production.
+func (s Stage) InSuggestions(message string) string {
+	if s == "" {
+		return message
+	}
+	flag := " --stage " + string(s)
+	if name := s.PreviewName(); name != "" {
+		flag = " --preview " + name
+	}
+	return suggestion.ReplaceAllStringFunc(message, func(start string) string {
+		end := strings.LastIndexAny(start, "` ")
+		return start[:end] + flag + start[end:]
+	})
+}
+
+// InError is InSuggestions for an error, which may be nil.
+func (s Stage) InError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return reworded(err, s.InSuggestions(err.Error()))
+}
 
 // Identity is what selects a project's release. It does not depend on the stored variables, which can be read only once the release is known.
 type Identity struct {

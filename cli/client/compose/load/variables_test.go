@@ -283,3 +283,11 @@ func TestEnvFileFromAPipeLoadsTwice(t *testing.T) {
 		}
 	}
 }
+
+func TestInSuggestions(t *testing.T) {
+	const message = "`peer up`, `peer compose up web`, `peer compose -p shop-test down`, `peer upgrade`"
+	const want = "`peer up --stage test`, `peer compose --stage test up web`, `peer compose -p shop-test down`, `peer upgrade`"
+	if got := Stage("test").InSuggestions(message); got != want || Stage("").InSuggestions(message) != message {
+		t.Errorf("the message is %s", got)
+	}
+}
