@@ -2,8 +2,11 @@ package compose_test
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
+
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/compose/load"
@@ -75,12 +78,6 @@ PersistentVolumeClaim/rows: {metadata: {annotations: {shoal.io/backup: "false"}}
 		name: "a wildcard certificate", compose: productionShop, options: asPreview("example.net", true),
 		want: `Ingress/web: {spec: {tls: [{hosts: [web-ns.example.net], secretName: null}]}}`,
 	}, {
-		name: "the routes of proxies", compose: labeledShop, options: asPreview("example.net", false),
-		want: `
-Ingress/web*: {spec: {rules: [{host: web-ns.example.net}, {host: web-2-ns.example.net}]}}
-Ingress/blog*: {spec: {rules: [{host: blog-ns.example.net}]}}
-`,
-	}, {
 		name: "no domain", compose: "services: {web: {image: web, x-shoal: {url: shop.example.com}}}", options: asPreview("", false),
 		refusals: []string{"peer set preview-domain DOMAIN"},
 	}, {
@@ -104,13 +101,30 @@ volumes:
 }
 
 func TestPreviewsKeepNothingOfProduction(t *testing.T) {
-	for _, text := range []string{productionShop, labeledShop} {
+	for text, want := range map[string]string{
+		productionShop: "the-very-long-name-of-ns.example.net web-ns.example.net",
+		labeledShop:    "blog-ns.example.net web-2-ns.example.net web-ns.example.net",
+	} {
 		result := example{compose: text, options: asPreview("example.net", false), files: map[string]string{".env": "KEY=production"}}.convert(t)
 		if err := result.Err(); err != nil || len(result.Moves) > 0 {
 			t.Fatalf("the moves are %v: %v", result.Moves, err)
 		}
+		var hosts []string
+		for _, object := range result.Objects {
+			if ingress, is := object.Object.(*networkingv1.Ingress); is {
+				for _, rule := range ingress.Spec.Rules {
+					hosts = append(hosts, rule.Host)
+				}
+				for _, tls := range ingress.Spec.TLS {
+					hosts = append(hosts, tls.Hosts...)
+				}
+			}
+		}
+		if got := strings.Join(slices.Compact(slices.Sorted(slices.Values(hosts))), " "); got != want {
+			t.Errorf("the hostnames are %s, want %s", got, want)
+		}
 		all, _ := json.Marshal(view(t, result))
-		for _, word := range []string{"example.com", "hostPort", "hostPath", "LoadBalancer", "DaemonSet", "production", "replicated"} {
+		for _, word := range []string{"hostPort", "hostPath", "LoadBalancer", "DaemonSet", "production", "replicated"} {
 			if strings.Contains(strings.ToLower(string(all)), strings.ToLower(word)) {
 				t.Errorf("the preview has %s: %s", word, all)
 			}
