@@ -59,7 +59,7 @@ func previewIsConfined(t *testing.T, s *team) {
 		t.Errorf("the result is %+v", result)
 	}
 	s.serves(t, host, "branch")
-	variables := ci.does(t, "peer compose --preview pr-42 exec web printenv")
+	variables := ci.does(t, "peer compose --preview pr-42 exec web busybox env")
 	if wants(t, variables, "API_KEY=sandbox", "PUBLIC_URL=http://"+host); strings.Contains(variables, "SMTP_PASSWORD") {
 		t.Errorf("the preview has read .env:\n%s", variables)
 	}

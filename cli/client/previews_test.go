@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -41,7 +42,10 @@ func withFlags(command string, flags ...string) []string {
 
 func TestPreviewBadInput(t *testing.T) {
 	inShop(t)
-	useCluster(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("the cluster got %s %s", r.Method, r.URL) }))
+	useCluster(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		t.Errorf("the cluster got %s %s", r.Method, r.URL)
+		w.WriteHeader(http.StatusForbidden) // which no command retries
+	}))
 	refused := func(want string, words ...string) {
 		t.Helper()
 		if out, err := runClient(t, words...); err == nil || !strings.Contains(out+err.Error(), want) {
@@ -67,7 +71,7 @@ func TestPreviewBadInput(t *testing.T) {
 		"up --preview a --copy-data=all": "starts empty",
 		"up --preview a -f pod.yaml":     "only to Compose files",
 		"down --preview a -f pod.yaml":   "only to Compose files",
-		"down --preview a -p= --yes":     "is empty",
+		"down --preview a --context=":    "is empty",
 		"up --stage preview/a":           "no name of a stage",
 	} {
 		refused(want, strings.Fields(typed)...)
@@ -87,11 +91,11 @@ func TestPreviewCommandsStayOutOfProduction(t *testing.T) {
 		fmt.Fprint(w, `{"apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "Forbidden", "code": 403, "message": "forbidden"}`)
 	}))
 	const previews = "/apis/release.shoal.io/v1/namespaces/shop/previews"
+	isOther := func(path string) bool { return path != previews && path != previews+"/"+preview.Namespace("shop", "pr-1") }
 	for _, command := range previewCommands {
 		out, err := runClient(t, withFlags(command, "--preview", "pr-1")...)
 		mu.Lock()
-		if len(paths) != 1 || paths[0] != previews && paths[0] != previews+"/"+preview.Namespace("shop", "pr-1") ||
-			!strings.Contains(fmt.Sprint(err), "--role preview") {
+		if slices.ContainsFunc(paths, isOther) || !strings.Contains(fmt.Sprint(err), "--role preview") {
 			t.Errorf("%s requests %q, and returns %v\n%s", command, paths, err, out)
 		}
 		paths = nil

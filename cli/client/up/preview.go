@@ -49,7 +49,7 @@ func (*PreviewFlag) Type() string { return "string" }
 // AfterApply is a hook of kong.
 func (f *PreviewFlag) AfterApply(command *kong.Context) error {
 	for _, flag := range command.Flags() {
-		if stage, is := flag.Target.Interface().(load.Stage); is && (stage == "" || stage == f.Stage) {
+		if stage, is := flag.Target.Interface().(load.Stage); is && flag.Name == "stage" && (stage == "" || stage == f.Stage) {
 			flag.Target.Set(reflect.ValueOf(f.Stage))
 			return nil
 		}
