@@ -71,7 +71,7 @@ func previewIsConfined(t *testing.T, s *team) {
 
 func previewReachesNoProduction(t *testing.T, s *team, ci *person, namespace string) {
 	for _, command := range []string{"get secrets -n shop", "get pods -n shop", "env list", "logs -n shop --since 1h", "down --yes"} {
-		ci.fails(t, "peer "+command)
+		ci.fails(t, "peer "+command, "forbidden")
 	}
 	ci.fails(t, "peer create ingress other -n "+namespace+" --rule 'shop.example.test/other=web:8080'", "in a preview, a hostname has the form")
 	address := func(namespace, kind, service, field string) string {

@@ -91,7 +91,9 @@ func TestPreviewCommandsStayOutOfProduction(t *testing.T) {
 		fmt.Fprint(w, `{"apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "Forbidden", "code": 403, "message": "forbidden"}`)
 	}))
 	const previews = "/apis/release.shoal.io/v1/namespaces/shop/previews"
-	isOther := func(path string) bool { return path != previews && path != previews+"/"+preview.Namespace("shop", "pr-1") }
+	isOther := func(path string) bool {
+		return path != previews && path != previews+"/"+preview.Namespace("shop", "pr-1")
+	}
 	for _, command := range previewCommands {
 		out, err := runClient(t, withFlags(command, "--preview", "pr-1")...)
 		mu.Lock()
