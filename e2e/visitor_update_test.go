@@ -97,7 +97,7 @@ func TestVisitorIsUpdatedUnderLoad(t *testing.T) {
 	says("compose start dump", "Starting dump")
 	says("compose ls", "running(")
 
-	// The run starts again where the volume goes, with the Secret of a revision that was undone since.
+	// The run starts again where the volume goes.
 	must(t, l.Cut(app.Data))
 	polling.Until(t, time.Second, 2*soon, "the run has moved", func(ctx context.Context) error {
 		pods, err := app.Pods(ctx)

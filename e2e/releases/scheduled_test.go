@@ -34,18 +34,22 @@ func (a *app) podOf(owner *metav1.OwnerReference, template corev1.PodTemplateSpe
 	return apitest.Must(admin.CoreV1().Pods(a.namespace).Create(a.Context(), pod, metav1.CreateOptions{}))(a.T)
 }
 
+// https://github.com/kubernetes/kubernetes/issues/58748
 func TestScheduledServiceInReleases(t *testing.T) {
 	a := newApp(t)
 	rows := claim("rows", "1Gi")
-	a.up(rows, scheduled("dump", "typo"))
+	a.up(rows, secret("env", "A: b"), withContainer(scheduled("dump", "typo"), "envFrom: [{secretRef: {name: env}}]"))
 	cronJob := apitest.Must(admin.BatchV1().CronJobs(a.namespace).Get(t.Context(), "dump", metav1.GetOptions{}))(t)
 	owners := []metav1.OwnerReference{*metav1.NewControllerRef(cronJob, batchv1.SchemeGroupVersion.WithKind("CronJob"))}
 	run := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "dump-1", OwnerReferences: owners}, Spec: cronJob.Spec.JobTemplate.Spec}
 	run = apitest.Must(admin.BatchV1().Jobs(a.namespace).Create(t.Context(), run, metav1.CreateOptions{}))(t)
+	run.Status.StartTime = new(metav1.Now()) // or writeStatus completes the Job
+	apitest.Must(admin.BatchV1().Jobs(a.namespace).UpdateStatus(t.Context(), run, metav1.UpdateOptions{}))(t)
 	pod := a.podOf(metav1.NewControllerRef(run, batchv1.SchemeGroupVersion.WithKind("Job")), run.Spec.Template, "node")
 
 	a.up(rows, scheduled("dump", "another-typo"))
 	a.want("jobs/dump-1", namePath, "dump-1")
+	a.want("secrets/env", namePath, "env") // the run may have to start another pod
 	pod.Status.ContainerStatuses = []corev1.ContainerStatus{
 		{Name: "main", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}},
 	}
@@ -85,7 +89,7 @@ func TestRollingServiceStopsFirstIfItsVolumesMove(t *testing.T) {
 
 	joined := strings.Replace(web, "volumes: [", "volumes: [{name: other, persistentVolumeClaim: {claimName: other}}, ", 1)
 	a.wantPlan(apitest.Must(a.Plan(t.Context(), "app", a.request(bound("rows"), bound("other"), joined)))(t), "it joins the claim other")
-	a.up(bound("rows"), on("home"))
+	a.commit(bound("rows"), on("home"))
 	a.want("replicasets/web-1", "spec:replicas", "1")
 	plan, _ := a.send(a.request(bound("rows"), on("away")))
 	a.wantPlan(plan, "deployment/web (stops first, with downtime: its volumes leave the node home)")
