@@ -45,7 +45,7 @@ func TestComposeNames(t *testing.T) {
     deploy: {replicas: 2, endpoint_mode: dnsrr}
     x-shoal: {url: "http://shop.example.test", port: "${PORT:-8080}", sticky: "${STICKY:-yes}", basic_auth: {user: anna, password: "a b:c"}}`)
 	infra, asInfra := tenant("infra", `  store: {<<: *app, container_name: shared-db, ports: ["8087:8080"]}`)
-	rival.peer(t, 0, "up --yes --no-wait", asRival)
+	rival.peer(t, 0, "up --yes", asRival)
 	shop.peer(t, 0, "up --yes", asShop)
 	infra.peer(t, 0, "up --yes", asInfra)
 

@@ -130,6 +130,7 @@ func TestHostCommandsThatTheClientDoesNotRun(t *testing.T) {
 		"peer backup check":                      {"restore", "--check", "/mnt/backups"},
 		"peer setup":                             {"join", "10.0.0.1"},
 		"acts on one node: name it with --host":  {"leave", "--yes"},
+		"--copy-data all|none":                   {"up", "--copy-data"},
 		"--host needs a value":                   {"uninstall", "--host"},
 		"--context needs a value":                {"revoke", "a", "--yes", "--context", ""},
 		`the kubeconfig has no context "absent"`: {"--context", "absent", "token", "list"},

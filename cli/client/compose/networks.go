@@ -52,7 +52,8 @@ func (c *converter) joinNetworks(used []string, isolated bool) {
 	var memberships []*corev1.Service
 	for _, name := range used {
 		network, key, shared := c.Project.Networks[name], "networks."+name, isShared(c.Project, name)
-		if !shared && (isolated || name == "default") { // nobody could connect, or package networks implies the membership
+		// Nobody could connect to an isolated project or to a preview, and package networks implies the membership of the default network.
+		if !shared && (isolated || c.Project.Preview != nil || name == "default") {
 			continue
 		}
 		m := networks.Membership{Network: network.Name, Offers: c.namesOn(name), OffersOnly: !shared, From: c.partners[name]}

@@ -76,3 +76,17 @@ func TestDockerNames(t *testing.T) {
 		want: `Service/web: {metadata: {annotations: {shoal.io/endpoint-mode: dnsrr}}, spec: {clusterIP: null}}`,
 	}})
 }
+
+// The API refuses a membership in a preview.
+func TestPreviewJoinsNoNetwork(t *testing.T) {
+	project, _, err := example{
+		compose: "services: {web: {image: a, networks: [proxy]}}\nnetworks: {proxy: {external: true, x-shoal: {projects: [infra]}}}",
+	}.load(t)
+	if err != nil {
+		t.Fatal(err)
+	}
+	project.Preview = &compose.Preview{}
+	if joined := view(t, compose.Convert(compose.Input{Project: project}))["Service/network-proxy"]; joined != nil {
+		t.Errorf("the preview has %v", joined)
+	}
+}

@@ -58,6 +58,7 @@ func (c *converter) adaptToPreview() {
 			c.note("networks."+name, "a preview reaches no other project, so the network is its own")
 		}
 		network.External = false
+		network.Extensions = nil
 		network.Name = model.Name + "_" + name
 		model.Networks[name] = network
 	}
