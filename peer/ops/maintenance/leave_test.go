@@ -59,6 +59,8 @@ type healthy struct {
 	Consensus
 }
 
+func (healthy) Member(string) (membership.Member, bool) { return membership.Member{}, false }
+
 func (healthy) IsAlive(string) bool         { return true }
 func (healthy) Leave(context.Context) error { return nil }
 func (healthy) Shards() []uint64            { return nil }
