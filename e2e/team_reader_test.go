@@ -32,7 +32,7 @@ services:
 			{"app/shop/shop", "Revision 2", "Undo…|Restart…|Shell|Create"},
 			{"of/shop/Deployment/web", "Running", "Scale…|Delete…|Shell: web"},
 			{"of/shop/ConfigMap/notes?tab=edit", "Manifest", "Preview changes|Delete…"},
-			{"changes", "notes", "Undo…|Delete…"},
+			{"changes", "notes", "Revert…|Delete…"},
 			{"resources", "Deployment: 1 object in shop", "Secret"},
 			{"events", "in namespace shop", "Create"},
 			{"hosts", "You may not list nodes", "Create"},

@@ -78,7 +78,8 @@ func openTeam(t *testing.T) *team {
 	} {
 		files.write(t, name, text)
 	}
-	s.owner.does(t, `mkdir bin; cp "$(command -v busybox)" bin; for tool in httpd printenv; do ln -s busybox bin/$tool; done
+	s.owner.does(t, `mkdir bin; cp "$(command -v busybox)" bin; ln -s busybox bin/httpd
+		printf '#!/bin/busybox sh\nexec busybox env\n' >bin/printenv; chmod +x bin/printenv
 		git init -q -b main; git config receive.denyCurrentBranch updateInstead; git add .; git commit -qm first`)
 	s.owner.does(t, manualBlock(t, "ci", "peer env import .env"))
 	s.owner.does(t, "peer up --yes")
@@ -235,7 +236,8 @@ func accessRefusesBadInput(t *testing.T, s *team) {
 	s.kubectl(t, "create", "namespace", "legacy")
 	s.apply(t, "legacy", `{apiVersion: apps/v1, kind: Deployment, metadata: {name: agent}, spec: {replicas: 0, selector: {matchLabels: {a: b}},
   template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: none}], volumes: [{name: v, hostPath: {path: /srv}}]}}}}`)
-	const state = "peer access list; peer get namespace legacy --show-labels -o jsonpath={.metadata.labels}; ls -A; cat compose.yaml"
+	const state = "peer access list -n shop; peer access list -n legacy; ls -A; cat compose.yaml\n" +
+		"peer get namespace legacy -o jsonpath={.metadata.labels}"
 	before := s.owner.does(t, state)
 	for flags, reason := range map[string]string{
 		"-n shop --role veiw -o x.conf":           "did you mean view",

@@ -21,6 +21,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/rules/preview"
 	"shoal/internal/spelling"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/peer/pki"
@@ -39,7 +40,7 @@ var roles = map[string]struct {
 	"view":       {"view", false, authorizationv1.ResourceAttributes{Verb: "list", Resource: "pods"}},
 	"edit":       {"edit", true, authorizationv1.ResourceAttributes{Verb: "create", Resource: "pods"}},
 	"admin":      {"admin", true, authorizationv1.ResourceAttributes{Verb: "create", Group: rbacv1.GroupName, Resource: "rolebindings"}},
-	previewRole:  {"shoal:previewer", false, authorizationv1.ResourceAttributes{Verb: "create", Group: releaseapi.Group, Resource: "previews"}},
+	previewRole:  {preview.Role, false, authorizationv1.ResourceAttributes{Verb: "create", Group: releaseapi.Group, Resource: releaseapi.Previews}},
 	clusterAdmin: {clusterAdmin, false, authorizationv1.ResourceAttributes{Verb: "impersonate", Resource: "users"}},
 }
 

@@ -40,6 +40,8 @@ type removal struct {
 	// unfinished are the user's revisions in progress. Peers roll back as the sender, which fails after a revocation.
 	unfinished []string
 	remains    []string
+	// unknown is the warning for a name that the cluster has never seen.
+	unknown string
 }
 
 // Run revokes first, because that alone locks the user out if the command is interrupted.
@@ -58,21 +60,14 @@ func (c *removeCommand) Run(ctx context.Context, source *connect.Source, std std
 	if self.Status.UserInfo.Username == c.Name {
 		return fmt.Errorf("%s is the user of this kubeconfig: run the command as another administrator, or on a node", c.Name)
 	}
-	d, err := ReadDirectory(ctx, s.client)
-	if err != nil {
-		return err
-	}
-	r, err := s.planRemoval(ctx, d, c.Name)
-	if err != nil {
-		return err
-	}
+	r := s.planRemoval(ctx, c.Name)
 	plan := func() error {
 		fmt.Fprintf(std.Out, "Plan:\n- the certificates, sessions and OIDC tokens that %s has so far are refused\n", c.Name)
 		for _, b := range r.bindings {
 			fmt.Fprintln(std.Out, stdio.Plain(fmt.Sprintf("- %s is removed from %s (%s)", c.Name, b, b.role())))
 		}
-		if warning := d.unknown(c.Name); warning != "" {
-			fmt.Fprintln(std.Out, "Warning: "+stdio.Plain(warning))
+		if r.unknown != "" {
+			fmt.Fprintln(std.Out, "Warning: "+stdio.Plain(r.unknown))
 		}
 		r.printRest(std.Out)
 		return nil
@@ -81,11 +76,11 @@ func (c *removeCommand) Run(ctx context.Context, source *connect.Source, std std
 		return errors.Join(plan(), errors.New("nothing was changed: there is no terminal to confirm on, use --yes"))
 	}
 	return c.Approve(ctx, std, stdio.Change{
-		Plan: plan, Question: "Remove " + c.Name + "?", Apply: func() error { return c.apply(ctx, s, d, r, std.Out) },
+		Plan: plan, Question: "Remove " + c.Name + "?", Apply: func() error { return c.apply(ctx, s, r, std.Out) },
 	})
 }
 
-func (c *removeCommand) apply(ctx context.Context, s *session, before *Directory, r removal, out io.Writer) error {
+func (c *removeCommand) apply(ctx context.Context, s *session, r removal, out io.Writer) error {
 	since, err := Revoke(ctx, s.client, c.Name)
 	if err != nil {
 		return err
@@ -104,8 +99,8 @@ func (c *removeCommand) apply(ctx context.Context, s *session, before *Directory
 		fmt.Fprintln(out, stdio.Plain(fmt.Sprintf("Removed from %s (%s).", b, b.role())))
 	}
 	r.printRest(out)
-	if warning := before.unknown(c.Name); warning != "" {
-		failures = append(failures, errors.New(stdio.Plain(warning)))
+	if r.unknown != "" {
+		failures = append(failures, errors.New(stdio.Plain(r.unknown)))
 	}
 	return errors.Join(failures...)
 }
@@ -167,9 +162,19 @@ func (s *session) getBinding(ctx context.Context, b binding) (*rbacv1.RoleBindin
 	return (*rbacv1.RoleBinding)(current), err
 }
 
-// planRemoval must run while the user still has the roles.
-func (s *session) planRemoval(ctx context.Context, d *Directory, user string) (removal, error) {
-	r := removal{bindings: d.bindingsOf(rbacv1.UserKind, user)}
+// planTimeout keeps a shard without quorum from delaying a revocation.
+const planTimeout = 20 * time.Second
+
+// planRemoval must run while the user still has the roles. What it cannot read is a line of the result, and does not prevent the revocation.
+func (s *session) planRemoval(ctx context.Context, user string) removal {
+	ctx, cancel := context.WithTimeout(ctx, planTimeout)
+	defer cancel()
+	const unread = "Possibly more, because of an error: "
+	d, err := ReadDirectory(ctx, s.client)
+	if err != nil {
+		return removal{remains: []string{unread + err.Error()}}
+	}
+	r := removal{bindings: d.bindingsOf(rbacv1.UserKind, user), unknown: d.unknown(user)}
 	groups := d.groupsOf(user)
 	held := slices.Clone(r.bindings)
 	for _, group := range groups {
@@ -185,7 +190,7 @@ func (s *session) planRemoval(ctx context.Context, d *Directory, user string) (r
 	for _, namespace := range distinct(namespaces) {
 		remains, err := s.remainsIn(ctx, d, namespace, user, groups)
 		if err != nil {
-			return r, err
+			remains = append(remains, unread+err.Error())
 		}
 		r.remains = append(r.remains, remains...)
 	}
@@ -204,7 +209,7 @@ func (s *session) planRemoval(ctx context.Context, d *Directory, user string) (r
 		r.remains = append(r.remains, "The roles of the groups "+abridged(bound)+". A new OIDC login gets those of its groups.")
 	}
 	r.remains = append(r.remains, "An account at an OIDC issuer, and SSH access to the nodes, if the user has them.")
-	return r, nil
+	return r
 }
 
 // remainsIn lists the credentials that a user may have copied or created in a namespace, or with "" in the whole cluster.

@@ -2,6 +2,8 @@ package connect
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"net"
 	"net/http"
@@ -115,5 +117,12 @@ func TestMergedKubeconfigsAreExplained(t *testing.T) {
 		if strings.Contains(warning, "--name CLUSTER") != warns {
 			t.Errorf("context %s: the warning is %q", context, warning)
 		}
+	}
+}
+
+func TestRenewalOfAMembersKubeconfig(t *testing.T) {
+	c := credential{entry: "prod/anna", leaf: &x509.Certificate{Subject: pkix.Name{CommonName: "anna"}, BasicConstraintsValid: true}}
+	if got := c.remedy(); !strings.Contains(got, "`peer access add anna`") {
+		t.Errorf("the remedy is %q", got)
 	}
 }
