@@ -198,4 +198,6 @@ func (c dnsLab) losesHost(t *testing.T) {
 	stale := fmt.Sprintf("DNS points static.test at %s, the address of node %s, which is unreachable", dead.Address, dead.Name)
 	c.awaitAlerts(t, "ShoalDNSRecordStale: "+stale)
 	wants(t, fmt.Sprint(c.home.Command(t.Context(), "why", "http://static.test")), "DNS points static.test at "+dead.Address)
+	c.run(t, "delete", "node", dead.Name)
+	c.awaitAlerts(t, "ShoalDNSRecordStale: "+strings.Replace(stale, "is unreachable", "has left the cluster", 1))
 }
