@@ -105,6 +105,13 @@ func parserCases(t *testing.T) []parserCase {
 			parse: compileIngress,
 		},
 		{
+			places: []string{"peer/ops/release/releaseapi SharedWithAnnotation"},
+			keys:   []string{releaseapi.SharedWithAnnotation},
+			parse: func(all map[string]string) {
+				releaseapi.ReservesHosts(&networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Annotations: all}}, "shop")
+			},
+		},
+		{
 			keys: prefixed(nginx.Prefix, wordsOf(t, "peer/network/gateway/nginx", `"([a-z]+(?:-[a-z]+)+|affinity|canary|satisfy)"`),
 				nginxComposed...),
 			parse: compileIngress,
@@ -153,6 +160,8 @@ var exempt = map[string][]string{
 		"peer/diagnose records.GatewayPortsAnnotation", "peer/diagnose placement.HostPortsAnnotation",
 		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
 		"internal/rules/visitors WithdrawnAnnotation", "internal/rules/visitors PublicAnnotation",
+		"peer/daemon/external records.GatewayPortsAnnotation", "peer/api preview.DomainAnnotation", "peer/ops/release preview.DomainAnnotation",
+		"peer/diagnose preview.ExpiresAnnotation", "peer/diagnose visitors.UnservedAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {
