@@ -56,6 +56,9 @@ func (s *statusCommand) printProjects(ctx context.Context, source *connect.Sourc
 	table := stdio.NewTable(out, "NAMESPACE", "WORKLOAD", "READY", "ADDRESSES")
 	for _, w := range o.Workloads {
 		ready := cmp.Or(w.Idle, fmt.Sprintf("%d/%d", w.Ready, w.Wanted))
+		if w.Kind == "CronJob" && w.Idle == "" {
+			ready = "scheduled"
+		}
 		table.Row(w.Namespace, stdio.Plain(strings.ToLower(w.Kind)+"/"+w.Name), ready, stdio.Dash(stdio.Plain(strings.Join(w.At, " "))))
 	}
 	if table.Len() > 0 {

@@ -205,3 +205,16 @@ func TestRevisionsRecordTheirGitCommit(t *testing.T) {
 	a.run(deploying(write("four", "")), true)
 	wantCommit("")
 }
+
+func TestRefusalsNameTheirCause(t *testing.T) {
+	a := newApp(t)
+	a.up(configMap("config", "1"))
+	dir := filepath.Join(t.TempDir(), "shop")
+	a.run(deploying(a.composeProject(dir, `services: {web: {image: good, x-shoal: {url: a.test, port: 99999}}}`)),
+		false, "99999 is not a port")
+	project := a.composeProject(dir, `services: {web: {image: good, env_file: .env}}`)
+	a.run(deploying(project), false, "`peer env import` stores variables")
+	a.user("reader", "configmaps")
+	project.Kubeconfig = apitest.Must(cluster.KubeconfigOf("reader"))(t)
+	a.run(deploying(project), false, "you may not read the stored variables", "the role edit")
+}

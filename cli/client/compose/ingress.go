@@ -51,7 +51,11 @@ func (c *converter) addIngress(s *service) {
 		return
 	}
 	port := s.httpPort()
-	if port < 1 || port > maxPort {
+	if port < 0 || port > maxPort {
+		c.refuse(s.key(extension+".port"), "write a number from 1 to 65535", "%d is not a port", port)
+		return
+	}
+	if port == 0 {
 		c.refuse(key, "set x-shoal.port", "the container's HTTP port is not known")
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"os"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -63,6 +64,7 @@ func (f Flags) Connect(source *Source) (*Cluster, error) {
 		return nil, err
 	}
 	config = FailOver(func() clientcmd.ClientConfig { return loader })(config)
+	config.WarningHandler = rest.NewWarningWriter(os.Stderr, rest.WarningWriterOptions{Deduplicate: true}) // the default prints log lines
 	c := &Cluster{Config: config, Host: strings.TrimSuffix(config.Host, "/"), Context: cmp.Or(f.Context, raw.CurrentContext)}
 	if err := source.CheckExpiry(raw, c.Context, config); err != nil {
 		return nil, err

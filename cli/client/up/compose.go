@@ -2,7 +2,9 @@ package up
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"shoal/cli/client/compose"
@@ -106,8 +108,15 @@ func (c *Command) loadCompose(ctx context.Context, source *connect.Source, std s
 	for _, warning := range warnings {
 		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
 	}
-	if err == nil {
+	switch lacks := err != nil && (load.LacksVariables(err, warnings) || errors.Is(err, fs.ErrNotExist)); {
+	case err == nil:
 		d.target = t
+	case lacks && t != nil && t.variablesHidden:
+		err = fmt.Errorf("%w\nyou may not read the stored variables in namespace %s: deploying needs the role edit", err, t.namespace)
+	case lacks && t != nil && len(t.stored) == 0:
+		err = fmt.Errorf("%w\nhint: `%s` stores variables in the cluster, for checkouts that lack them", err, c.importCommand())
+	case lacks && t == nil:
+		err = fmt.Errorf("%w\nhint: --output yaml does not read the variables that are stored in the cluster", err)
 	}
 	return project, err
 }

@@ -102,6 +102,8 @@ type target struct {
 	project, release, namespace string
 	// missing is set while the namespace does not exist.
 	missing bool
+	// variablesHidden is set if the user may not read the stored variables.
+	variablesHidden bool
 	// lacksRoutes is set if the survey has no rules of Ingresses yet; see addRoutes.
 	lacksRoutes bool
 	// checkout is the directory whose Git commit the next revision records.
@@ -146,8 +148,10 @@ func (p *Project) connectTo(ctx context.Context, source *connect.Source, id load
 	switch {
 	case apierrors.IsNotFound(err):
 		t.missing = true
+	case apierrors.IsForbidden(err) && namespace == "" && id.Stage != "":
+		return nil, fmt.Errorf("%w; an administrator grants access to the stage with `peer access add NAME -n %s`", err, t.namespace)
 	case apierrors.IsForbidden(err) && namespace == "":
-		return nil, fmt.Errorf("%w; name a namespace that you may use with -n", err)
+		return nil, fmt.Errorf("%w; name a namespace that you may use with -n, or ask an administrator for `peer access add`", err)
 	case apierrors.IsForbidden(err):
 	case err != nil:
 		return nil, err

@@ -28,6 +28,7 @@ func (t *target) readVariables(ctx context.Context) (map[string]string, error) {
 	secret, err := t.api.CoreV1().Secrets(t.namespace).Get(ctx, releaseapi.VariablesSecret(t.release), metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err), apierrors.IsForbidden(err):
+		t.variablesHidden = apierrors.IsForbidden(err)
 		return nil, nil
 	case err != nil:
 		return nil, fmt.Errorf("read the stored variables: %w", err)
@@ -140,13 +141,16 @@ func (c *Command) checkVariables(ctx context.Context, std stdio.Streams, d *depl
 	if len(reasons) == 0 {
 		return findings, nil
 	}
-	command := "peer env import"
-	if c.Stage != "" {
-		command += " --stage " + string(c.Stage.Shared())
-	}
 	return findings, c.consent(ctx, std, riskUnsetVariable,
 		"the last deployment had "+strings.Join(reasons, " and ")+"; that source is missing now, so the services would lose the values",
-		"restore it, or run `"+command+"` where the env file is")
+		"restore it, or run `"+c.importCommand()+"` where the env file is")
+}
+
+func (c *Command) importCommand() string {
+	if c.Stage != "" {
+		return "peer env import --stage " + string(c.Stage.Shared())
+	}
+	return "peer env import"
 }
 
 // recordInputs follows a commit, so a failure is only a warning. Until the revision is good, the last variables stay listed: a rollback would
