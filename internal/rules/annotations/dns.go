@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
+// Annotations for Docker's names. HostGateway lists hostnames that a pod's /etc/hosts maps to the pod's node, separated by commas.
 const (
-	// HostGateway lists hostnames that a pod's /etc/hosts maps to the pod's node, separated by commas.
 	HostGateway = "shoal.io/host-gateway"
 	// EndpointMode is DNSRoundRobin on a Service whose names resolve to its ready endpoints. Unlike clusterIP, it can change.
 	EndpointMode  = "shoal.io/endpoint-mode"

@@ -27,5 +27,5 @@ type ClusterName struct {
 	Name string `json:"clusterName,omitempty"`
 }
 
-// SettingsSecret, in kube-system, holds cluster-name and the notification settings, whose URLs contain passwords.
+// SettingsSecret is in kube-system. It holds cluster-name and the notification settings, whose URLs contain passwords.
 const SettingsSecret = "shoal-alerts"
