@@ -11,6 +11,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"shoal/cli/client"
+	"shoal/cli/client/compose/load"
 	"shoal/cli/client/stdio"
 	"shoal/internal/testkit/doctest"
 	"shoal/peer/ops/adminapi"
@@ -92,6 +93,10 @@ func TestFlagsTakeTheirValues(t *testing.T) {
 			case kind.Kind() == reflect.Int || kind.Kind() == reflect.Uint64:
 				if err == nil || !strings.Contains(err.Error(), "is no number") {
 					t.Errorf("peer %s %s with no number: %v", strings.Join(path, " "), name, err)
+				}
+			case kind == reflect.TypeFor[load.Stage]():
+				if err == nil || !strings.Contains(err.Error(), `MIIB" is no name of a stage`) {
+					t.Errorf("peer %s %s with no stage: %v", strings.Join(path, " "), name, err)
 				}
 			case kind.Kind() == reflect.String && flag.Enum == "":
 				if err != nil {

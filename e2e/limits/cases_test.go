@@ -161,7 +161,7 @@ var exempt = map[string][]string{
 		"peer/volume/volumeadmin records.PeerAnnotation", "peer/backup/backupadmin records.PeerAnnotation",
 		"internal/rules/visitors WithdrawnAnnotation", "internal/rules/visitors PublicAnnotation",
 		"peer/daemon/external records.GatewayPortsAnnotation", "peer/api preview.DomainAnnotation", "peer/ops/release preview.DomainAnnotation",
-		"peer/diagnose preview.ExpiresAnnotation", "peer/diagnose visitors.UnservedAnnotation",
+		"peer/diagnose preview.ExpiresAnnotation", "peer/diagnose visitors.UnservedAnnotation", "peer/ops/release visitors.PublicAnnotation",
 	},
 	"only peers and administrators may write the record of a release": {"peer/diagnose releaseapi.ImagesAnnotation"},
 	"the value is only compared, copied, or used as a name or a number": {

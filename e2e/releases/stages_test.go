@@ -84,6 +84,7 @@ func TestFreshClone(t *testing.T) {
 
 	a.checkout(owner)
 	a.run(deploying(project), true, "No changes")
+	a.run(&up.EnvImportCommand{EnvFlags: env, DryRun: true}, true, "added   API_KEY", "Nothing was changed")
 	a.run(&up.EnvImportCommand{EnvFlags: env}, true, "added   API_KEY")
 	a.checkout(clone)
 	a.run(deploying(project), true, "No changes")

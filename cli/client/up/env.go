@@ -91,8 +91,9 @@ func (c *EnvListCommand) Run(ctx context.Context, source *connect.Source, std st
 // EnvImportCommand is `peer env import`.
 type EnvImportCommand struct {
 	EnvFlags
-	Path *string `arg:"" optional:"" name:"env-file" help:"The file, or - for the standard input. Default: .env, or .env.STAGE."`
-	Yes  bool    `short:"y" help:"Replace stored values without asking."`
+	Path   *string `arg:"" optional:"" name:"env-file" help:"The file, or - for the standard input. Default: .env, or .env.STAGE."`
+	Yes    bool    `short:"y" help:"Replace stored values without asking."`
+	DryRun bool    `help:"Show the plan and change nothing."`
 }
 
 // Help returns the details of the help.
@@ -119,6 +120,7 @@ func (c *EnvImportCommand) Run(ctx context.Context, source *connect.Source, std 
 		return err
 	}
 	s.flags.Yes = c.Yes
+	s.flags.DryRun = c.DryRun
 	return s.change(ctx, std, func(values map[string]string) error {
 		var replaced []string
 		for _, key := range slices.Sorted(maps.Keys(imported)) {
@@ -130,7 +132,7 @@ func (c *EnvImportCommand) Run(ctx context.Context, source *connect.Source, std 
 		// A checkout's .env often has the values for development.
 		reason := fmt.Sprintf("%s has other values for %s than %s", name, strings.Join(replaced, ", "), s)
 		switch {
-		case len(replaced) == 0 || c.Yes:
+		case len(replaced) == 0 || c.Yes || c.DryRun:
 			return nil
 		case !stdio.IsTerminal(std.In):
 			return fmt.Errorf("%s: replace those with --yes; nothing was changed", reason)

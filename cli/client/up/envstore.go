@@ -87,7 +87,7 @@ func (s *variableStore) change(ctx context.Context, std stdio.Streams, edit func
 		}
 		before = valuesOf(secret)
 		after = maps.Clone(before)
-		if err := edit(after); err != nil || maps.Equal(before, after) {
+		if err := edit(after); err != nil || maps.Equal(before, after) || s.flags.DryRun {
 			return err
 		}
 		return s.write(ctx, secret, after)
@@ -101,10 +101,12 @@ func (s *variableStore) change(ctx context.Context, std stdio.Streams, edit func
 	}
 	fmt.Fprintf(std.Out, "Variables of %s:\n", s)
 	printVariableChanges(std.Out, before, after)
-	switch s.stage {
-	case "":
+	switch {
+	case s.flags.DryRun:
+		fmt.Fprintln(std.Out, "Nothing was changed.")
+	case s.stage == "":
 		fmt.Fprintln(std.Out, "The next `peer up` deploys them.")
-	case load.Preview:
+	case s.stage == load.Preview:
 		fmt.Fprintln(std.Out, "Each preview gets them with its next deployment.")
 	default:
 		fmt.Fprintf(std.Out, "The next `peer up --stage %s` deploys them.\n", s.stage)

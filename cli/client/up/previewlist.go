@@ -21,8 +21,8 @@ import (
 
 // PreviewsCommand is `peer previews`.
 type PreviewsCommand struct {
-	ProjectName string `short:"p" xor:"parent" placeholder:"NAME" help:"The project. Default: that of this directory's Compose file."`
-	Namespace   string `short:"n" xor:"parent" placeholder:"NAME" help:"The project's namespace. Default without a project: the kubeconfig's."`
+	ProjectName string `short:"p" placeholder:"NAME" help:"The project. Default: that of this directory's Compose file."`
+	Namespace   string `short:"n" placeholder:"NAME" help:"The project's namespace. Default without a project: the kubeconfig's."`
 	Output      string `short:"o" help:"text or json." enum:"text,json" default:"text"`
 	connect.Flags
 }
