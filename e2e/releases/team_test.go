@@ -210,7 +210,7 @@ func TestRefusalsNameTheirCause(t *testing.T) {
 	a := newApp(t)
 	a.up(configMap("config", "1"))
 	dir := filepath.Join(t.TempDir(), "shop")
-	a.run(deploying(a.composeProject(dir, `services: {web: {image: good, x-shoal: {url: a.test, port: 99999}}}`)),
+	a.run(deploying(a.composeProject(dir, `services: {web: {image: good, pull_policy: never, x-shoal: {url: a.test, port: 99999}}}`)),
 		false, "99999 is not a port")
 	project := a.composeProject(dir, `services: {web: {image: good, env_file: .env}}`)
 	a.run(deploying(project), false, "`peer env import` stores variables")

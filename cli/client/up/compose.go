@@ -2,9 +2,7 @@ package up
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 
 	"shoal/cli/client/compose"
@@ -108,7 +106,7 @@ func (c *Command) loadCompose(ctx context.Context, source *connect.Source, std s
 	for _, warning := range warnings {
 		fmt.Fprintln(std.Err, "warning:", stdio.Plain(warning))
 	}
-	switch lacks := err != nil && (load.LacksVariables(err, warnings) || errors.Is(err, fs.ErrNotExist)); {
+	switch lacks := err != nil && (load.LacksVariables(err, warnings) || load.LacksEnvFile(err)); {
 	case err == nil:
 		d.target = t
 	case lacks && t != nil && t.variablesHidden:

@@ -116,6 +116,11 @@ func (c *collector) warnings() []string {
 
 const unsetWarning = "these variables are not set, and are replaced by nothing: "
 
+// LacksEnvFile reports whether Project's error is about a missing env_file. compose-go has no type for that.
+func LacksEnvFile(err error) bool {
+	return strings.Contains(err.Error(), "env file ") && strings.Contains(err.Error(), " not found")
+}
+
 // LacksVariables reports whether variables that are not set may be the cause of Project's error.
 func LacksVariables(err error, warnings []string) bool {
 	return errors.As(err, new(*template.MissingRequiredError)) ||
