@@ -119,7 +119,7 @@ func runControllers(ctx context.Context) error {
 		Guest: func(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (func(context.Context), error) {
 			c, err := controller.New(controller.Config{
 				Client: admin, Dynamic: dynamic.NewForConfigOrDie(cluster.Server.Loopback()), Informers: shared, Definitions: definitions,
-				Records: book, Volumes: volumes, Log: quiet,
+				Records: book, Volumes: volumes, Log: quiet, Apart: func(string, string) time.Duration { return 0 },
 				Now: func() time.Time { passes.Add(1); return time.Now() },
 			})
 			return func(ctx context.Context) {

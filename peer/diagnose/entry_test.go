@@ -20,7 +20,7 @@ func TestExplanationOfTheNodesAddresses(t *testing.T) {
 		node := c.host("a", corev1.ConditionTrue)
 		node.Annotations = map[string]string{records.GatewayPortsAnnotation: "80", visitors.UnservedAnnotation: test.unserved}
 		node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: test.address}}
-		c.site("shop", "web", "a")
+		c.site("shop", "web", "a").ingress.Status.LoadBalancer.Ingress = nil
 		served := &Served{Ingresses: map[Ref][]Complaint{{Kind: kindIngress, Namespace: "shop", Name: "web"}: nil}}
 		if got := explanationOf(c.snapshot().With(Observed{Gateway: served}), kindIngress, "web"); !strings.Contains(got, test.want) {
 			t.Errorf("no %q in %q", test.want, got)
