@@ -43,7 +43,7 @@ const (
 	Unhealthy Reason = "is unhealthy"
 	// Excluded nodes have the label node.kubernetes.io/exclude-from-external-load-balancers.
 	Excluded Reason = "is excluded from load balancers"
-	// Withdrawn nodes still serve whoever comes.
+	// Withdrawn nodes still serve the visitors who come.
 	Withdrawn Reason = "is about to reboot or leave"
 )
 

@@ -169,7 +169,7 @@ func (s survey) ttl() (longest time.Duration) {
 	return longest
 }
 
-// Claim writes the missing owner records. The controller never does, so a cluster that has lost a name does not take it back.
+// Claim writes the missing owner records. The controller never does, so a cluster that has lost a name does not reclaim it.
 func (z Zones) Claim(ctx context.Context, names []string, owner string) error {
 	return z.changeOwnership(ctx, names, owner, false, z.AppendRecords)
 }
