@@ -78,7 +78,7 @@ func (f *File) Commit(durability Durability) error {
 	if durability == Volatile {
 		return nil
 	}
-	return syncName(f.path)
+	return SyncDir(filepath.Dir(f.path))
 }
 
 // Abort leaves the old file as it is.
@@ -86,12 +86,12 @@ func (f *File) Abort() error {
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
-// syncName makes a file's name in its directory durable.
-func syncName(path string) error {
+// SyncDir makes the creations, renames and removals in a directory durable. It succeeds on file systems that cannot sync a directory.
+func SyncDir(path string) error {
 	if runtime.GOOS == "windows" { // where a directory cannot be synced; the client runs there
 		return nil
 	}
-	dir, err := os.Open(filepath.Dir(path))
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}

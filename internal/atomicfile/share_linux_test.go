@@ -54,7 +54,7 @@ func TestShareThatRefusesChmod(t *testing.T) {
 func TestShareThatCannotSyncADirectory(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	for errno, want := range map[unix.Errno]error{unix.EINVAL: nil, unix.ENOTSUP: nil, unix.EIO: unix.EIO} {
-		if err := refusing(unix.SYS_FSYNC, errno, func() error { return syncName(path) }); !errors.Is(err, want) {
+		if err := refusing(unix.SYS_FSYNC, errno, func() error { return SyncDir(filepath.Dir(path)) }); !errors.Is(err, want) {
 			t.Errorf("%v: %v", errno, err)
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"shoal/internal/atomicfile"
 )
 
 // DefaultDataDir is the data directory of a host's one peer.
@@ -99,16 +101,7 @@ func writeFile(dir, name string, content []byte) (err error) {
 	if err = os.Rename(temporary.Name(), filepath.Join(dir, name)); err != nil {
 		return err
 	}
-	return syncDir(dir)
-}
-
-// syncDir makes renames inside dir durable.
-func syncDir(dir string) error {
-	folder, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(folder.Sync(), folder.Close())
+	return atomicfile.SyncDir(dir)
 }
 
 // folder reads the files of one identity directory, and refuses files that other users can access.

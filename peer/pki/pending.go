@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"shoal/internal/atomicfile"
 )
 
 // Pending is a peer that has its own keys but no cluster yet. The keys are stored, so that a join that is retried after a crash has the
@@ -126,7 +128,7 @@ func (p *Pending) finish(now time.Time, m manifest) (*Peer, error) {
 	if err := os.Rename(p.dir(), filepath.Join(p.dataDir, dirName)); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
-	if err := syncDir(p.dataDir); err != nil {
+	if err := atomicfile.SyncDir(p.dataDir); err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}
 	return Load(p.dataDir, now)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"shoal/internal/atomicfile"
 )
 
 // Promote turns the identity on disk into that of a full peer with the same key. The peer must be loaded again. The manifest is written last, so a
@@ -70,7 +72,7 @@ func (p *Peer) StageGuest(now time.Time, podRange netip.Prefix, trusted []Contac
 	if err != nil {
 		return "", err
 	}
-	return pending.ID, errors.Join(pending.writeManifest(m), syncDir(dataDir))
+	return pending.ID, errors.Join(pending.writeManifest(m), atomicfile.SyncDir(dataDir))
 }
 
 // StagedGuest is the identity that StageGuest has completed in a data directory, nil if there is none.
@@ -93,7 +95,7 @@ func UseStagedGuest(dataDir string) error {
 	if err := os.RemoveAll(used); err != nil {
 		return err
 	}
-	return errors.Join(os.Rename(staged, used), syncDir(dataDir))
+	return errors.Join(os.Rename(staged, used), atomicfile.SyncDir(dataDir))
 }
 
 // NewestCA is the number of the newest CA, also if it is not in use yet.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/zstd"
+
+	"shoal/internal/atomicfile"
 )
 
 const (
@@ -98,7 +100,7 @@ func (a *Archive) compressAll(ctx context.Context) (failure error) {
 	}
 	// An original goes only when the name of its successor is durable. The first sync commits the file system's journal for all directories.
 	for r := range originals {
-		if err := syncDir(filepath.Join(a.Dir, r.pod.dir)); err != nil {
+		if err := atomicfile.SyncDir(filepath.Join(a.Dir, r.pod.dir)); err != nil {
 			delete(originals, r)
 			if !errors.Is(err, fs.ErrNotExist) { // by Shrink or Drop
 				failure = err
@@ -162,14 +164,6 @@ func compressFile(encoder *zstd.Encoder, to, from string, raw segment, open int6
 	}
 	s, err := compress(encoder, out, in, raw, open)
 	return s, errors.Join(err, out.Sync(), out.Close())
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 // trim applies the retention, and returns how many bytes it has deleted before their age. allowed returns the size limit.

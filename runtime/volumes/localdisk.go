@@ -12,6 +12,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/atomicfile"
 	"shoal/internal/rules/localvolume"
 )
 
@@ -52,7 +53,7 @@ func (l *Local) MakeIn(nodePath, name string) (string, error) {
 	if err := makeDir(path, 0o777); err != nil {
 		return "", err
 	}
-	return path, errors.Join(l.Adopt(name, path), syncDir(nodePath), syncDir(filepath.Dir(path)))
+	return path, errors.Join(l.Adopt(name, path), atomicfile.SyncDir(nodePath), atomicfile.SyncDir(filepath.Dir(path)))
 }
 
 // checkDisk keeps volumes off the root disk while their own disk is not mounted. For the same reason the node never creates a nodePath.
@@ -85,7 +86,7 @@ func (l *Local) Adopt(name, path string) error {
 	if err := os.Symlink(path, link); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDir(l.dir)
+	return atomicfile.SyncDir(l.dir)
 }
 
 // linked returns the directory of a volume on another disk, or "".
@@ -141,7 +142,7 @@ func (l *Local) Recreate(name, path string, fill func(dir string) error) error {
 	if err != nil {
 		return errors.Join(err, removeTree(next))
 	}
-	return errors.Join(l.Adopt(name, path), syncDir(filepath.Dir(path)))
+	return errors.Join(l.Adopt(name, path), atomicfile.SyncDir(filepath.Dir(path)))
 }
 
 // Replace is [Local.Recreate] for a volume that has a directory, and that no pod uses. The old contents stay until fill has succeeded.
@@ -161,7 +162,7 @@ func (l *Local) Replace(name, path string, fill func(dir string) error) error {
 		err = os.NewSyscallError("renameat2", unix.Renameat2(unix.AT_FDCWD, next, unix.AT_FDCWD, path, unix.RENAME_EXCHANGE))
 	}
 	if err == nil {
-		err = errors.Join(l.Adopt(name, path), syncDir(filepath.Dir(path)))
+		err = errors.Join(l.Adopt(name, path), atomicfile.SyncDir(filepath.Dir(path)))
 	}
 	_ = removeTree(next) // or the next start does
 	return err
@@ -171,12 +172,4 @@ func (l *Local) Replace(name, path string, fill func(dir string) error) error {
 func IsLost(path string) bool {
 	info, err := os.Stat(path)
 	return err != nil || !info.IsDir()
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"shoal/internal/atomicfile"
 	"shoal/peer/registry/imageapi"
 )
 
@@ -235,18 +236,10 @@ func (s *Store) install(from string, d digest.Digest) error {
 		return err
 	}
 	if !s.parentsSynced.Load() { // the directories may be new
-		if err := errors.Join(syncDir(s.dir), syncDir(filepath.Dir(s.dir))); err != nil {
+		if err := errors.Join(atomicfile.SyncDir(s.dir), atomicfile.SyncDir(filepath.Dir(s.dir))); err != nil {
 			return err
 		}
 		s.parentsSynced.Store(true)
 	}
-	return syncDir(filepath.Dir(to))
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return atomicfile.SyncDir(filepath.Dir(to))
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"shoal/internal/atomicfile"
 	"shoal/internal/diskspace"
 	"shoal/placement/replvol"
 	"shoal/runtime/replvol/device"
@@ -119,12 +120,7 @@ func (h *Host) importReplica(ctx context.Context, label disk.Label, size int64, 
 	if err != nil || len(imported) != 1 {
 		return errors.Join(errors.New("the restored replica has disappeared"), err)
 	}
-	root, err := os.Open(h.Root)
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	return errors.Join(os.Rename(imported[0].Path, filepath.Join(h.Root, filepath.Base(imported[0].Path))), root.Sync())
+	return errors.Join(os.Rename(imported[0].Path, filepath.Join(h.Root, filepath.Base(imported[0].Path))), atomicfile.SyncDir(h.Root))
 }
 
 // importPrefix begins the directories of running imports. They are not among the unfinished replicas, which peer-volumes removes when it starts.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"shoal/internal/atomicfile"
 	"shoal/runtime/replvol/protocol"
 )
 
@@ -57,7 +58,7 @@ func Delete(root string, label Label) error {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, ErrForeign), err == nil && saved.Label != label:
 		return nil
 	}
-	if err := errors.Join(os.RemoveAll(grave), os.Rename(dir, grave), syncDir(root)); err != nil {
+	if err := errors.Join(os.RemoveAll(grave), os.Rename(dir, grave), atomicfile.SyncDir(root)); err != nil {
 		return err
 	}
 	return os.RemoveAll(grave)

@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/atomicfile"
 	"shoal/runtime/replvol/protocol"
 )
 
@@ -92,14 +93,14 @@ func Create(root string, label Label, size int64) (*Disk, error) {
 // Commit makes a new replica durable, gives it its name and closes it.
 func (d *Disk) Commit() error {
 	root, same := filepath.Dir(d.dir), func(*Saved) {}
-	err := errors.Join(d.image.Sync(), d.index.sync(), d.save(same), d.save(same), syncDir(d.dir), d.Close())
+	err := errors.Join(d.image.Sync(), d.index.sync(), d.save(same), d.save(same), atomicfile.SyncDir(d.dir), d.Close())
 	if err == nil {
 		err = os.Rename(d.dir, filepath.Join(root, d.saved.dir()))
 	}
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(d.dir))
 	}
-	return errors.Join(syncDir(root), syncDir(filepath.Dir(root)))
+	return errors.Join(atomicfile.SyncDir(root), atomicfile.SyncDir(filepath.Dir(root)))
 }
 
 // Open opens a replica, and returns what the protocol begins with. Errors: fs.ErrNotExist if there is no such directory; ErrForeign; ErrDamaged.
@@ -229,11 +230,3 @@ func control(file *os.File, name string, call func(fd int) error) error {
 }
 
 func fdatasync(file *os.File) error { return control(file, "fdatasync", unix.Fdatasync) }
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
-}
