@@ -7,6 +7,7 @@ import (
 
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
+	"shoal/internal/bytesize"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -57,7 +58,7 @@ func (imageListCommand) Run(ctx context.Context, root *grammar, std stdio.Stream
 	}
 	table := stdio.NewTable(std.Out, "IMAGE", "DIGEST", "SIZE")
 	for _, image := range images {
-		table.Row(image.Name, image.Digest, fmt.Sprintf("%.1f MB", float64(image.Size)/1e6))
+		table.Row(image.Name, image.Digest, bytesize.Format(image.Size))
 	}
 	return table.Print(std.Out)
 }

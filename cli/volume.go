@@ -12,8 +12,8 @@ import (
 
 	"shoal/cli/client"
 	"shoal/cli/client/stdio"
+	"shoal/internal/bytesize"
 	"shoal/peer/ops/adminapi"
-	"shoal/placement/replvol"
 )
 
 // volumeCommand is `peer volume`.
@@ -106,7 +106,7 @@ func (c *volumeDeleteCommand) plan(ctx context.Context, peer *adminapi.Client, o
 		backup = client.Minute(volume.BackedUp)
 	}
 	fmt.Fprintf(out, "Volume %s (%s) is deleted with its replicas on %s, unless a PersistentVolume still refers to it.\n",
-		volume.Name, replvol.Bytes(volume.Size), strings.Join(nodes, ", "))
+		volume.Name, bytesize.Format(volume.Size), strings.Join(nodes, ", "))
 	_, err = fmt.Fprintf(out, "Last claim: %s. Last backup: %s.\n", cmp.Or(volume.Claim, "none"), backup)
 	return err
 }

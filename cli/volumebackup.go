@@ -17,13 +17,13 @@ import (
 	"shoal/cli/client/backupview"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/bytesize"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/backup/catalog"
 	"shoal/peer/backup/recovery"
 	"shoal/peer/backup/target"
 	"shoal/peer/backup/volumefile"
 	"shoal/peer/ops/adminapi"
-	"shoal/placement/replvol"
 )
 
 // volumeBackupLocation says where volume backups are, and how they are decrypted.
@@ -159,7 +159,7 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 			remarks = append(remarks, remark)
 		}
 		table.Row(client.ClaimCell(b.Claim, b.Released), backupplan.Stamp(b.Time), b.Type,
-			backupview.Size(b.restored), replvol.Bytes(b.Size), chain, b.Volume)
+			backupview.Size(b.restored), bytesize.Format(b.Size), chain, b.Volume)
 	}
 	return client.PrintWithRemarks(std.Out, table, remarks)
 }

@@ -218,7 +218,7 @@ spec:
   template:
     metadata: {labels: {app: billing}}
     spec:
-      containers: [{name: main, image: IMAGE, resources: {requests: {memory: 4Ti}}}]
+      containers: [{name: main, image: IMAGE, resources: {requests: {memory: 4.5Ti}}}]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -306,7 +306,7 @@ func troubleIsNamed(t *testing.T, c *console) {
 	c.page.shows(t, "2 problems need attention.", "crashes: exit code 3", "is unschedulable", "shop.example", "shard leader")
 	for workload, says := range map[string][]string{
 		"search":  {"crashes: exit code 3", `<img src=x onerror=alert(1)>\x1b]0;owned\a`, "--previous"},
-		"billing": {"is unschedulable", "requests 4096 GiB of memory", "3 Insufficient memory", "peer-3   lacks 4", "1. Request ", "2. Add a node"},
+		"billing": {"is unschedulable", "requests 4.5 TiB of memory", "3 Insufficient memory", "peer-3   lacks 4", "1. Request ", "2. Add a node"},
 	} {
 		e := decoded[diagnose.Explanation](t, c.peer(t, "why", "-n", "shop", "deploy/"+workload, "-o", "json"))
 		c.page.shows(t, e.Headline)

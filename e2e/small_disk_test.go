@@ -24,6 +24,7 @@ import (
 
 	"shoal/cli/lab"
 	"shoal/cli/lab/faults"
+	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
 	"shoal/internal/testkit/polling"
 	"shoal/peer/host/datadir"
@@ -157,7 +158,7 @@ func (s *smallDisk) dfAndPrune(t *testing.T) {
 	before, uses := s.df(t)
 	cached := uses[diskspace.CachedImages]
 	s.fails(t, []string{"image", "prune", "--all"}, "use --yes", "nothing was changed")
-	wants(t, s.remote(t, "image", "prune"), diskspace.Bytes(cached))
+	wants(t, s.remote(t, "image", "prune"), bytesize.Format(cached))
 	after, uses := s.df(t)
 	// The store and the registry write and delete a little meanwhile.
 	if freed := after.Free - before.Free; cached < buildSize || freed < cached-4<<20 || uses[diskspace.CachedImages] > 0 {

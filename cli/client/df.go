@@ -7,6 +7,7 @@ import (
 
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
 )
 
@@ -56,11 +57,11 @@ func printDisks(out io.Writer, reports []diskspace.Report) error {
 	for _, report := range reports {
 		for _, disk := range report.Disks {
 			fmt.Fprintf(out, "%s%s, disk of %s: %s free of %s\n%s\n", separator, stdio.Plain(report.Node), stdio.Plain(disk.Path),
-				diskspace.Bytes(disk.Free), diskspace.Bytes(disk.Size), diskState(disk))
+				bytesize.Format(disk.Free), bytesize.Format(disk.Size), diskState(disk))
 			separator = "\n"
 			table := stdio.NewTable(out, "USED BY", "SIZE", "FREED BY")
 			for _, use := range disk.Uses {
-				table.Row(stdio.Plain(string(use.Kind)), diskspace.Bytes(use.Bytes), stdio.Plain(use.FreedBy))
+				table.Row(stdio.Plain(string(use.Kind)), bytesize.Format(use.Bytes), stdio.Plain(use.FreedBy))
 			}
 			if err := table.Print(out); err != nil {
 				return err
@@ -76,13 +77,13 @@ func diskState(disk diskspace.DiskReport) string {
 	case marks == nil:
 		return "The node does not monitor this disk."
 	case disk.Free < marks.Evict:
-		return fmt.Sprintf("Disk pressure: below %s, kept volumes are deleted and pods are evicted.", diskspace.Bytes(marks.Evict))
+		return fmt.Sprintf("Disk pressure: below %s, kept volumes are deleted and pods are evicted.", bytesize.Format(marks.Evict))
 	case disk.Free < marks.Refuse:
-		return fmt.Sprintf("Pushes and backups are refused. Below %s, logs and history are deleted.", diskspace.Bytes(marks.Trim))
+		return fmt.Sprintf("Pushes and backups are refused. Below %s, logs and history are deleted.", bytesize.Format(marks.Trim))
 	case disk.Free < marks.Alert:
-		return fmt.Sprintf("Nearly full: below %s, pushes and backups are refused.", diskspace.Bytes(marks.Refuse))
+		return fmt.Sprintf("Nearly full: below %s, pushes and backups are refused.", bytesize.Format(marks.Refuse))
 	default:
-		return fmt.Sprintf("Below %s, pushes and backups would be refused.", diskspace.Bytes(marks.Refuse))
+		return fmt.Sprintf("Below %s, pushes and backups would be refused.", bytesize.Format(marks.Refuse))
 	}
 }
 
@@ -130,7 +131,7 @@ func (c *imagePruneCommand) Run(ctx context.Context, source *connect.Source, std
 	table := stdio.NewTable(std.Out, "NODE", "IMAGES", "FREED")
 	for _, result := range results {
 		if result.Error == "" || len(result.Images) > 0 {
-			table.Row(stdio.Plain(result.Node), fmt.Sprint(len(result.Images)), diskspace.Bytes(result.Bytes))
+			table.Row(stdio.Plain(result.Node), fmt.Sprint(len(result.Images)), bytesize.Format(result.Bytes))
 		}
 		if result.Error != "" {
 			failures = append(failures, stdio.Plain(result.Node+": "+result.Error))

@@ -15,6 +15,7 @@ import (
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/cli/client/tarballs"
+	"shoal/internal/bytesize"
 	"shoal/peer/backup/backupplan"
 	"shoal/peer/ops/adminapi"
 	"shoal/placement/replvol"
@@ -67,7 +68,7 @@ func (c *volumeListCommand) Run(ctx context.Context, source *connect.Source, std
 		if v.Local {
 			replicas = "local"
 		}
-		table.Row(claim, replvol.Bytes(v.Size), usage, v.State, replicas, cmp.Or(strings.Join(nodes, ","), "-"),
+		table.Row(claim, bytesize.Format(v.Size), usage, v.State, replicas, cmp.Or(strings.Join(nodes, ","), "-"),
 			cmp.Or(v.UsedOn, "-"), backedUp, v.Name)
 		for _, problem := range volumeProblems(v) {
 			remarks = append(remarks, claim+": "+problem)

@@ -136,7 +136,7 @@ func TestPlanChecksTheSpaceOfLocalVolumes(t *testing.T) {
 	apitest.Must(claims.Patch(t.Context(), "site", types.MergePatchType, []byte(`{"status": {"phase": "Bound"}}`), metav1.PatchOptions{}, "status"))(t)
 	polling.Soon(t, "the plan warns", func(ctx context.Context) error { // it reads caches
 		plan, err := a.Plan(ctx, "app", request("two"))
-		if err == nil && !strings.Contains(fmt.Sprint(plan.Warnings), "has 0 KiB free on node full") {
+		if err == nil && !strings.Contains(fmt.Sprint(plan.Warnings), "has 0 bytes free on node full") {
 			err = fmt.Errorf("the warnings are %q", plan.Warnings)
 		}
 		return err

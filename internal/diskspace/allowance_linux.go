@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/internal/bytesize"
 )
 
 // Allowance keeps a child process that writes many files from using the reserve of a disk. See [InheritedReserves].
@@ -32,7 +34,7 @@ func (a *Allowance) Take(bytes int) error {
 	}
 	reserve := InheritedReserves().Of(disk)
 	if disk.Admit(charge, reserve) != nil {
-		return fmt.Errorf("%w without using the last %s of the node's disk", unix.ENOSPC, Bytes(reserve))
+		return fmt.Errorf("%w without using the last %s of the node's disk", unix.ENOSPC, bytesize.Format(reserve))
 	}
 	a.credit = min(maxCredit, (disk.Free-reserve-charge)/2) // others write too
 	return nil

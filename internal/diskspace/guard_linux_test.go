@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"shoal/internal/bytesize"
 )
 
 type countingOwner struct {
@@ -80,7 +82,7 @@ func TestReserveOfALargeDiskIsBounded(t *testing.T) {
 	t.Setenv(SharedDiskVariable, "")
 	for size, want := range map[int64]int64{1000 << 20: 100 << 20, 4 << 40: 10 << 30} {
 		if got := Reserves(nil).Of(Usage{Size: size}); got != want {
-			t.Errorf("a disk of %s keeps %s free, want %s", Bytes(size), Bytes(got), Bytes(want))
+			t.Errorf("a disk of %s keeps %s free, want %s", bytesize.Format(size), bytesize.Format(got), bytesize.Format(want))
 		}
 	}
 }

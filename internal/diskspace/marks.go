@@ -6,6 +6,8 @@ package diskspace
 import (
 	"errors"
 	"fmt"
+
+	"shoal/internal/bytesize"
 )
 
 // ErrFull is the refusal of a write that would leave too little of a disk free.
@@ -69,9 +71,10 @@ func (u Usage) Admit(bytes, reserve int64) error {
 	}
 	write := ""
 	if bytes > 0 {
-		write = ", the write needs " + Bytes(bytes)
+		write = ", the write needs " + bytesize.Format(bytes)
 	}
-	return fmt.Errorf("%w: %s are free%s, and %s must stay free for pods (%s)", ErrFull, Bytes(u.Free), write, Bytes(reserve), ReserveHint)
+	return fmt.Errorf("%w: %s are free%s, and %s must stay free for pods (%s)",
+		ErrFull, bytesize.Format(u.Free), write, bytesize.Format(reserve), ReserveHint)
 }
 
 // DefaultBudget is the default of the settings log-max-size and history-max-size.
@@ -123,17 +126,4 @@ func (t ImageThresholds) Goal(u Usage) int64 {
 type Layer struct {
 	Key   string
 	Bytes int64
-}
-
-// Bytes formats a size in binary units.
-func Bytes(n int64) string {
-	switch {
-	case n >= 1<<40:
-		return fmt.Sprintf("%.1f TiB", float64(n)/(1<<40))
-	case n >= 1<<30:
-		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
-	case n >= 1<<20:
-		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
-	}
-	return fmt.Sprintf("%d KiB", (n+1023)>>10)
 }

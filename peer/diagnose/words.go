@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"shoal/internal/bytesize"
 )
 
 // count is a number with its noun: "1 pod", "3 pods".
@@ -52,18 +54,11 @@ func span(d time.Duration) string {
 
 func short(v float64) string { return strconv.FormatFloat(math.Round(v*10)/10, 'f', -1, 64) }
 
-func size(bytes int64) string {
-	if bytes >= 1<<30 {
-		return short(float64(bytes)/(1<<30)) + " GiB"
-	}
-	return short(float64(bytes)/(1<<20)) + " MiB"
-}
-
 // amount is a quantity with the name of its resource.
 func amount(name corev1.ResourceName, q resource.Quantity) string {
 	switch name {
 	case corev1.ResourceMemory:
-		return size(q.Value()) + " of memory"
+		return bytesize.Format(q.Value()) + " of memory"
 	case corev1.ResourceCPU:
 		return strconv.FormatFloat(float64(q.MilliValue())/1000, 'f', -1, 64) + " CPU"
 	}

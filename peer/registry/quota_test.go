@@ -117,7 +117,7 @@ func TestImageObjectsAreLimitedWithoutAQuota(t *testing.T) {
 	}
 	next := newImage()
 	a.upload("shop/web", next.blobs[0]).want(201)
-	a.putManifest("shop/web", "2", next).want(403, "DENIED", "would exceed 64.0 MiB")
+	a.putManifest("shop/web", "2", next).want(403, "DENIED", "would exceed 64 MiB")
 	a.push("shop/web", "again", first)
 	a.pull("shop/web", "1", first)
 	a.push("bank/web", "1", next)

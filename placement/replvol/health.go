@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"shoal/internal/bytesize"
 )
 
 // State summarizes a volume's health in one word.
@@ -66,7 +68,7 @@ func (r *Record) Health(alive func(*Member) bool) Health {
 		h.Message += ", on " + strings.Join(good, ", ")
 	}
 	if r.Lacking > 0 && len(good) > 0 && r.NeedsRepair(alive) { // Lacking outlasts a resync while another replica is down
-		troubles = append(troubles, Bytes(int64(r.Lacking)<<20)+" are still to be sent")
+		troubles = append(troubles, bytesize.Format(int64(r.Lacking)<<20)+" are still to be sent")
 	}
 	if r.Short != "" && len(good) > 0 {
 		troubles = append(troubles, r.Short)
@@ -123,13 +125,4 @@ func nodes(members []Member) string {
 		names[i] = m.Node
 	}
 	return strings.Join(names, ", ")
-}
-
-// Bytes formats a size for display.
-func Bytes(n int64) string {
-	value, units := float64(max(n, 0)), []string{"bytes", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
-	for ; value >= 1024; units = units[1:] {
-		value /= 1024
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", value), ".0") + " " + units[0]
 }

@@ -11,6 +11,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"shoal/internal/bytesize"
 )
 
 // Host is a machine that can hold replicas.
@@ -109,7 +111,7 @@ func Place(hosts []Host, v Volume) (chosen []string, err error) {
 		v.Copies, chosen = append(v.Copies, Copy{Host: h.ID}), append(chosen, h.ID)
 	}
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("no host has %s free", Bytes(v.Size))
+		return nil, fmt.Errorf("no host has %s free", bytesize.Format(v.Size))
 	}
 	return chosen, nil
 }
@@ -122,7 +124,7 @@ func (p *planner) refuses(id string, v *Volume) string {
 	case !h.takesCopies() || v.rank(id) == Forbidden:
 		return fmt.Sprintf("host %s accepts no replicas", h.name())
 	case h.Free < v.Size:
-		return fmt.Sprintf("host %s has %s free, and the volume needs %s", h.name(), Bytes(h.Free), Bytes(v.Size))
+		return fmt.Sprintf("host %s has %s free, and the volume needs %s", h.name(), bytesize.Format(h.Free), bytesize.Format(v.Size))
 	default:
 		return ""
 	}

@@ -162,7 +162,7 @@ func TestImportKeepsSpaceFree(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := importArchive(dir, ImportOptions{}, bytes.NewReader(tarball.Bytes()))
-	if !strings.Contains(fmt.Sprint(err), "the last 4.0 MiB") || contents(t, dir) != "" {
+	if !strings.Contains(fmt.Sprint(err), "the last 4 MiB") || contents(t, dir) != "" {
 		t.Errorf("into a directory of a disk: %v", err)
 	}
 	if err := errors.Join(os.Remove(dir), importArchive(disk, ImportOptions{}, &tarball)); err != nil {

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"shoal/cli/client/stdio"
+	"shoal/internal/bytesize"
 	"shoal/peer/backup/backupplan"
-	"shoal/placement/replvol"
 )
 
 // Print writes a table of claims and images. An item without an outcome has not been in a backup yet.
@@ -44,7 +44,7 @@ func Size(bytes int64) string {
 	if bytes == 0 {
 		return "-"
 	}
-	return replvol.Bytes(bytes)
+	return bytesize.Format(bytes)
 }
 
 // LaterData begins the note that a backup has data from after the time that has selected it. The time of its newest data follows.

@@ -15,6 +15,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/bytesize"
 	"shoal/internal/podexec"
 	"shoal/internal/rules/delivery"
 )
@@ -97,7 +98,7 @@ func (c *displacedCommand) runIn(ctx context.Context, p *project, pod *corev1.Po
 	}
 	table := stdio.NewTable(std.Out, "ID", "SIZE", "EXPIRES IN", "PATH")
 	for _, f := range files {
-		table.Row(stdio.Plain(f.ID), units.BytesSize(float64(f.Size)), units.HumanDuration(time.Until(f.Expires)), stdio.Plain(f.Path))
+		table.Row(stdio.Plain(f.ID), bytesize.Format(f.Size), units.HumanDuration(time.Until(f.Expires)), stdio.Plain(f.Path))
 	}
 	return table.Print(std.Out)
 }

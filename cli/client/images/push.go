@@ -18,6 +18,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sync/errgroup"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/rules/imagename"
 )
 
@@ -149,7 +150,7 @@ func (c *Client) uploadBlobs(ctx context.Context, pusher *remote.Pusher, reposit
 		group.Go(func() error {
 			layer, err := partial.CompressedToLayer(blob{b.descriptor, func() (io.ReadCloser, error) {
 				if b.descriptor.MediaType.IsLayer() {
-					c.say("uploading layer %.12s (%.1f MB)", b.descriptor.Digest.Hex, float64(b.descriptor.Size)/1e6)
+					c.say("uploading layer %.12s (%s)", b.descriptor.Digest.Hex, bytesize.Format(b.descriptor.Size))
 				}
 				return b.open()
 			}})

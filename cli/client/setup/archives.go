@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"shoal/cli/client/connect"
+	"shoal/internal/bytesize"
 	"shoal/internal/textfile"
 )
 
@@ -141,7 +142,7 @@ func (r *run) stage(ctx context.Context, h *host) error {
 
 // uploading announces an upload, and returns a reader that reports its progress.
 func (r *run) uploading(h *host, a *archive, file io.Reader) io.Reader {
-	r.say(h, "uploading %s (%d MB)", filepath.Base(a.path), a.size/1e6)
+	r.say(h, "uploading %s (%s)", filepath.Base(a.path), bytesize.Format(a.size))
 	return &progress{Reader: file, last: time.Now(), report: func(sent int64) { r.say(h, "uploaded %d%%", 100*sent/a.size) }}
 }
 

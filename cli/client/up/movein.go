@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	units "github.com/docker/go-units"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
@@ -18,6 +17,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/localengine"
 	"shoal/cli/client/stdio"
+	"shoal/internal/bytesize"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/ops/release/releaseapi"
 )
@@ -146,7 +146,7 @@ func (r *progressReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
 	if r.bytes += float64(n); time.Since(r.reported) >= progressEvery {
 		r.reported = time.Now()
-		fmt.Fprintf(r.out, "  %s so far, %s/s\n", units.BytesSize(r.bytes), units.BytesSize(r.bytes/time.Since(r.begun).Seconds()))
+		fmt.Fprintf(r.out, "  %s so far, %s/s\n", bytesize.Format(int64(r.bytes)), bytesize.Format(int64(r.bytes/time.Since(r.begun).Seconds())))
 	}
 	return n, err
 }

@@ -13,12 +13,12 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"shoal/consensus"
+	"shoal/internal/bytesize"
 	"shoal/peer/backup/scheduler"
 	"shoal/peer/backup/target"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/state/backupfile"
 	"shoal/peer/state/records"
-	"shoal/placement/replvol"
 )
 
 // backupSecret, in kube-system, has the keys of the bucket for backups.
@@ -72,7 +72,7 @@ func (b Service) Make(ctx context.Context, progress func(string)) error {
 	}
 	made, err := serving.Scheduler.Make(ctx)
 	if err == nil {
-		progress(fmt.Sprintf("%s, %s", made.Name, replvol.Bytes(made.Size)))
+		progress(fmt.Sprintf("%s, %s", made.Name, bytesize.Format(made.Size)))
 	}
 	return b.explainOff(ctx, err)
 }

@@ -14,11 +14,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
 	"shoal/internal/rules/localvolume"
 	"shoal/peer/backup/filejob"
 	"shoal/peer/volume/agent"
-	"shoal/placement/replvol"
 	"shoal/runtime/replvol/disk"
 	"shoal/runtime/volumes"
 )
@@ -110,7 +110,7 @@ func (n *Node) Receive(ctx context.Context, d Delivery, stream io.Reader) error 
 		return fmt.Errorf("pod %s/%s uses the volume: %w%s", d.Namespace, users[0].Name, agent.ErrInUse, agent.HowToStop(users))
 	case free < d.Bytes:
 		return fmt.Errorf("%s has %s of free space, and the volume needs %s (%s)",
-			place, replvol.Bytes(free), replvol.Bytes(d.Bytes), diskspace.ReserveHint)
+			place, bytesize.Format(free), bytesize.Format(d.Bytes), diskspace.ReserveHint)
 	case d.DryRun:
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/rules/guest"
 	"shoal/internal/sleep"
 	"shoal/peer/backup/backupplan"
@@ -20,7 +21,6 @@ import (
 	"shoal/peer/backup/target"
 	"shoal/peer/state/records"
 	"shoal/placement"
-	"shoal/placement/replvol"
 )
 
 // group is local volumes that are captured at one instant.
@@ -159,7 +159,7 @@ func (r *run) storeGroup(ctx context.Context, volumes []manifest.Bound) error {
 			return r.record(ctx, volumes, status.After)
 		default:
 			reached = r.Now()
-			r.note(volumes[0].Volume, fmt.Sprintf("%s (%s)", volumes[0].Name, replvol.Bytes(status.Uploaded)))
+			r.note(volumes[0].Volume, fmt.Sprintf("%s (%s)", volumes[0].Name, bytesize.Format(status.Uploaded)))
 		}
 	}
 	return ctx.Err()

@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
 )
 
@@ -185,7 +186,7 @@ func (p *pass) removeCached(ctx context.Context, goal int64, idle, recheck time.
 	removed, freed := p.removeWhile(ctx, all, cached, missing)
 	if len(removed) > 0 {
 		o.event(corev1.EventTypeNormal, ReasonImagesRemoved, "Removed unused images that can be pulled again, which freed %s: %s",
-			diskspace.Bytes(freed), names(removed))
+			bytesize.Format(freed), names(removed))
 	}
 }
 
@@ -199,7 +200,7 @@ func (p *pass) removeKept(ctx context.Context, goal int64, idle time.Duration) {
 	removed, freed := p.removeWhile(ctx, all, o.idle(unused, idle), func() int64 { return p.missing(goal) })
 	if len(removed) > 0 {
 		o.event(corev1.EventTypeWarning, ReasonKeptRemoved, "Removed unused images that may not be in any registry, which freed %s of the disk of "+
-			"%s: %s", diskspace.Bytes(freed), p.Path, names(removed))
+			"%s: %s", bytesize.Format(freed), p.Path, names(removed))
 	}
 }
 
@@ -258,7 +259,7 @@ func (o *Owner) Prune(ctx context.Context, all bool) (pruned diskspace.Pruned, e
 		pruned.Images = append(pruned.Images, image.Name)
 	}
 	if len(removed) > 0 {
-		o.event(corev1.EventTypeNormal, ReasonImagesRemoved, "peer image prune has freed %s: %s", diskspace.Bytes(freed), names(removed))
+		o.event(corev1.EventTypeNormal, ReasonImagesRemoved, "peer image prune has freed %s: %s", bytesize.Format(freed), names(removed))
 	}
 	return pruned, err
 }

@@ -20,6 +20,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
 )
 
@@ -242,7 +243,7 @@ func (o *Owner) OverBudget(reason string, bytes int64) {
 	if reason == ReasonHistoryTrimmed {
 		what = "history early, because it exceeds history-max-size"
 	}
-	o.event(corev1.EventTypeNormal, reason, "Deleted %s of %s", diskspace.Bytes(e.bytes), what)
+	o.event(corev1.EventTypeNormal, reason, "Deleted %s of %s", bytesize.Format(e.bytes), what)
 	*e = excess{reported: now}
 }
 

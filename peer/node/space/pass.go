@@ -5,7 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"shoal/internal/diskspace"
+	"shoal/internal/bytesize"
 )
 
 // pass is the work on one disk while the owner's lock is held.
@@ -57,8 +57,8 @@ func (p *pass) tend(ctx context.Context) {
 	low := p.free() < p.Marks.Alert
 	if low && !o.low[p.Device] {
 		o.event(corev1.EventTypeWarning, ReasonLow, "The disk of %s has %s free. Below %s it refuses pushes and backups, and below %s it loses "+
-			"logs, history and kept volumes. See peer df", p.Path, diskspace.Bytes(p.free()), diskspace.Bytes(p.Marks.Refuse),
-			diskspace.Bytes(p.Marks.Trim))
+			"logs, history and kept volumes. See peer df", p.Path, bytesize.Format(p.free()), bytesize.Format(p.Marks.Refuse),
+			bytesize.Format(p.Marks.Trim))
 	}
 	o.low[p.Device] = low
 	if p.Images && p.pressed() {
@@ -107,7 +107,7 @@ func (p *pass) collectRegistry(ctx context.Context) {
 		p.freed(bytes)
 		// The recorder limits the events of each type, and routine image collection can use up those of the type Normal.
 		o.event(corev1.EventTypeWarning, ReasonRegistry, "Deleted %d old images of the registry and %s of unreferenced layers early, because the "+
-			"disk of %s is nearly full", images, diskspace.Bytes(bytes), p.Path)
+			"disk of %s is nearly full", images, bytesize.Format(bytes), p.Path)
 	}
 }
 
@@ -123,6 +123,6 @@ func (p *pass) trim(data Trimmer, reason, what string) {
 	}
 	if total > 0 {
 		p.owner.event(corev1.EventTypeWarning, reason, "Deleted %s of %s early, because the disk of %s is nearly full",
-			diskspace.Bytes(total), what, p.Path)
+			bytesize.Format(total), what, p.Path)
 	}
 }

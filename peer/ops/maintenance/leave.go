@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/sleep"
 	"shoal/peer/health/problems"
 	"shoal/peer/host/datadir"
@@ -150,7 +151,7 @@ func (d Departure) handOverVolumes(ctx context.Context, serving *Serving, progre
 		if left == 0 {
 			return nil
 		}
-		now := fmt.Sprintf("%d volume replicas are still being moved, with %s to send", left, replvol.Bytes(int64(lacking)<<20))
+		now := fmt.Sprintf("%d volume replicas are still being moved, with %s to send", left, bytesize.Format(int64(lacking)<<20))
 		if now != reported {
 			reported = now
 			since = time.Now()

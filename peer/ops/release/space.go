@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
-	"shoal/internal/diskspace"
+	"shoal/internal/bytesize"
 	"shoal/internal/rules/delivery"
 	"shoal/internal/rules/localvolume"
 	"shoal/peer/ops/release/manifest"
@@ -108,7 +108,7 @@ func (s *session) freeSpace(ctx context.Context) freeSpace {
 func (f freeSpace) take(volume *replvol.Record, size int64) error {
 	if volume == nil {
 		if offers := slices.Collect(maps.Values(f)); len(offers) > 0 && slices.Max(offers) < size {
-			return fmt.Errorf("the size %s does not fit: no node has more than %s free", replvol.Bytes(size), replvol.Bytes(slices.Max(offers)))
+			return fmt.Errorf("the size %s does not fit: no node has more than %s free", bytesize.Format(size), bytesize.Format(slices.Max(offers)))
 		}
 		return nil
 	}
@@ -118,8 +118,8 @@ func (f freeSpace) take(volume *replvol.Record, size int64) error {
 			continue
 		}
 		if free < size-volume.Size {
-			return fmt.Errorf("the size %s does not fit: on node %s, the volume can grow to %s", replvol.Bytes(size), m.Node,
-				replvol.Bytes(volume.Size+free))
+			return fmt.Errorf("the size %s does not fit: on node %s, the volume can grow to %s", bytesize.Format(size), m.Node,
+				bytesize.Format(volume.Size+free))
 		}
 		f[m.Node] -= size - volume.Size
 	}
@@ -157,7 +157,7 @@ func (s *session) deliveryWarning(ctx context.Context, pv *corev1.PersistentVolu
 		defer cancel()
 		node := reclaim.NodeOf(pv)
 		if disk, err := s.VolumeDisk(ctx, node, pv.Name); err == nil && bytes > filesync.Free(disk) {
-			return fmt.Sprintf("has %s free on node %s: %s; free space there first", diskspace.Bytes(filesync.Free(disk)), node, risk)
+			return fmt.Sprintf("has %s free on node %s: %s; free space there first", bytesize.Format(filesync.Free(disk)), node, risk)
 		}
 	}
 	return ""

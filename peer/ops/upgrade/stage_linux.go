@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"shoal/internal/atomicfile"
+	"shoal/internal/bytesize"
 )
 
 // Names of the programs that lie beside a peer's, by what is added to its own.
@@ -76,7 +77,8 @@ func room(dir string, size int64) error {
 		return fmt.Errorf("the directory %s: %w", dir, err)
 	}
 	if free := int64(disk.Bavail) * int64(disk.Bsize); free < size+slack {
-		return fmt.Errorf("the disk of %s is too full: %d MiB are free, and the new binary needs %d", dir, free>>20, (size+slack)>>20)
+		return fmt.Errorf("the disk of %s is too full: %s are free, and the new binary needs %s",
+			dir, bytesize.Format(free), bytesize.Format(size+slack))
 	}
 	return nil
 }

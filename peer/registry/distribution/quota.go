@@ -9,6 +9,7 @@ import (
 	"cuelabs.dev/go/oci/ociregistry"
 	"github.com/opencontainers/go-digest"
 
+	"shoal/internal/bytesize"
 	"shoal/peer/registry/imageapi"
 )
 
@@ -17,8 +18,6 @@ const quotaInterval = 4 << 20
 
 // unlistedFactor times the quota may be uploaded without a manifest. With 1, the layers of a refused push would block the next for a day.
 const unlistedFactor = 2
-
-func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
 
 // maxRecords bounds the Image objects of a namespace, in bytes, with or without a quota. They are in the memory of each replica of its shard.
 const maxRecords = 64 << 20
@@ -65,10 +64,11 @@ func (c *call) checkImageQuota(ctx context.Context, images []imageapi.Image) err
 	total.add(spec)
 	switch {
 	case total.records > maxRecords:
-		return refuse(ociregistry.ErrDenied, "the Image objects of namespace %s would exceed %s; delete images", c.namespace, mebibytes(maxRecords))
+		return refuse(ociregistry.ErrDenied, "the Image objects of namespace %s would exceed %s; delete images",
+			c.namespace, bytesize.Format(maxRecords))
 	case total.stored > quota:
 		return c.overQuota("requested %s, used %s, limited to %s; delete images, or raise the quota",
-			mebibytes(total.stored-used), mebibytes(used), mebibytes(quota))
+			bytesize.Format(total.stored-used), bytesize.Format(used), bytesize.Format(quota))
 	case quota == imageapi.NoQuota:
 		return nil
 	}
@@ -86,7 +86,8 @@ func (c *call) checkUnlisted(quota int64, listed map[digest.Digest]int64, incomi
 	if err != nil || (unlisted+incoming)/unlistedFactor <= quota {
 		return c.onThisHost(err)
 	}
-	return c.overQuota("the uploads of the last day that belong to no image have %s; wait until they expire, or raise the quota", mebibytes(unlisted))
+	return c.overQuota("the uploads of the last day that belong to no image have %s; wait until they expire, or raise the quota",
+		bytesize.Format(unlisted))
 }
 
 func (c *call) overQuota(format string, args ...any) error {
@@ -125,7 +126,7 @@ func (w *writer) checkQuota(incoming int) (err error) {
 		}
 	}()
 	if w.Size()+int64(incoming) > q.limit {
-		return c.overQuota("the layer alone has more than %s; push a smaller image, or raise the quota", mebibytes(q.limit))
+		return c.overQuota("the layer alone has more than %s; push a smaller image, or raise the quota", bytesize.Format(q.limit))
 	}
 	return c.checkUnlisted(q.limit, q.listed, int64(incoming))
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"shoal/internal/atomicfile"
+	"shoal/internal/bytesize"
 	"shoal/internal/diskspace"
 	"shoal/placement/replvol"
 	"shoal/runtime/replvol/device"
@@ -28,7 +29,7 @@ func (h *Host) CanRestore(ctx context.Context, r *replvol.Record) error {
 	room, err := h.room(h.Volumes.All())
 	if err == nil && r.On(h.PeerID) == nil && room < r.Size {
 		return fmt.Errorf("node %s has %s of free space for volumes, and the volume needs %s: run the restore on another node",
-			h.Node, replvol.Bytes(room), replvol.Bytes(r.Size))
+			h.Node, bytesize.Format(room), bytesize.Format(r.Size))
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/bytesize"
 	"shoal/peer/state/records"
 	"shoal/placement/replvol"
 )
@@ -71,8 +72,8 @@ func NewBlueprint(ctx context.Context, client kubernetes.Interface, claim *corev
 	case offer.Lacks != "":
 		return nil, fmt.Errorf("node %s cannot have replicated volumes: %s", node.Name, offer.Lacks)
 	case offer.Room < o.size:
-		return nil, fmt.Errorf("node %s has %s of free space for volumes, and the volume needs %s", node.Name, replvol.Bytes(offer.Room),
-			replvol.Bytes(o.size))
+		return nil, fmt.Errorf("node %s has %s of free space for volumes, and the volume needs %s", node.Name, bytesize.Format(offer.Room),
+			bytesize.Format(o.size))
 	}
 	b := &Blueprint{Record: o.record(), Volume: o.object()}
 	b.Record.Add(node.Annotations[records.PeerAnnotation], node.Name, true)

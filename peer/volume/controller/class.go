@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/placement/replvol"
 	"shoal/runtime/replvol/disk"
 	"shoal/runtime/replvol/driver"
@@ -140,7 +141,7 @@ func sizeOf(claim *corev1.PersistentVolumeClaim, fileSystem string) (int64, erro
 		size = max(size, driver.MinExt4)
 	}
 	if limit, has := claim.Spec.Resources.Limits[corev1.ResourceStorage]; has && limit.CmpInt64(size) < 0 {
-		return 0, fmt.Errorf("the size is rounded up to %s, which is above the claim's limit", replvol.Bytes(size))
+		return 0, fmt.Errorf("the size is rounded up to %s, which is above the claim's limit", bytesize.Format(size))
 	}
 	return size, nil
 }

@@ -15,6 +15,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/bytesize"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
 )
@@ -224,7 +225,7 @@ func (p *pass) sourceOf(ctx context.Context, o *order) (source *replvol.Record, 
 	case source == nil || source.Deleted:
 		return nil, fmt.Errorf("data source %s was deleted", handle)
 	case source.Size > o.size:
-		return nil, fmt.Errorf("the claim requests %s, but its data source has %s", replvol.Bytes(o.size), replvol.Bytes(source.Size))
+		return nil, fmt.Errorf("the claim requests %s, but its data source has %s", bytesize.Format(o.size), bytesize.Format(source.Size))
 	default:
 		return source, nil
 	}

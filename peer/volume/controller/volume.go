@@ -14,6 +14,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/bytesize"
 	"shoal/peer/volume/reclaim"
 	"shoal/placement/replvol"
 )
@@ -206,7 +207,7 @@ func (p *pass) grow(ctx context.Context, r *replvol.Record, pv *corev1.Persisten
 	size, err := sizeOf(claim, "")
 	for _, m := range r.Members {
 		if h := p.hostByID(m.Host); err == nil && size > r.Size && m.Usable() && h != nil && h.Free < size-r.Size {
-			err = fmt.Errorf("host %s has %s free, and the volume needs %s", m.Node, replvol.Bytes(h.Free), replvol.Bytes(size-r.Size))
+			err = fmt.Errorf("host %s has %s free, and the volume needs %s", m.Node, bytesize.Format(h.Free), bytesize.Format(size-r.Size))
 		}
 	}
 	if err != nil {

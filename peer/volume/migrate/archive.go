@@ -17,12 +17,12 @@ import (
 	"k8s.io/utils/ptr"
 
 	"shoal/internal/archive"
+	"shoal/internal/bytesize"
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/sleep"
 	"shoal/peer/node"
 	"shoal/peer/ops/release/releaseapi"
 	"shoal/placement"
-	"shoal/placement/replvol"
 	"shoal/runtime/filetree"
 )
 
@@ -79,7 +79,7 @@ func (m Migrator) Import(ctx context.Context, name, on string, options filetree.
 	if totals.Warning != "" {
 		m.say("Warning: %s.", totals.Warning)
 	}
-	m.say("Imported %d files (%s) into claim %s on %s.", totals.Files, replvol.Bytes(totals.Bytes), name, at.Node)
+	m.say("Imported %d files (%s) into claim %s on %s.", totals.Files, bytesize.Format(totals.Bytes), name, at.Node)
 	return nil
 }
 

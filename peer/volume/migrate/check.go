@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/rules/localvolume"
 	"shoal/internal/rules/moves"
 	"shoal/peer/ops/adminapi"
@@ -18,7 +19,6 @@ import (
 	"shoal/peer/volume/reclaim"
 	"shoal/placement"
 	"shoal/placement/advice"
-	"shoal/placement/replvol"
 )
 
 // check plans each claim, and finds what would fail after the pods have stopped. It leaves out the claims that have moved already.
@@ -44,7 +44,7 @@ func (m Migrator) check(ctx context.Context, request Request, interrupted []move
 		p.SetSize = len(plans)
 		files := "its files" // a volume in use may not have been measured
 		if p.files.Files > 0 {
-			files = fmt.Sprintf("%d files (%s)", p.files.Files, replvol.Bytes(p.files.Bytes))
+			files = fmt.Sprintf("%d files (%s)", p.files.Files, bytesize.Format(p.files.Bytes))
 		}
 		m.say("Claim %s: %s move from class %s on %s to class %s on %s.", p.claimKey(), files,
 			p.sourceClass, p.Source.Node, p.volume.Spec.StorageClassName, p.Target.Node)
@@ -67,14 +67,15 @@ func checkRoom(plans []*plan) error {
 			needed[disk(p)] += p.files.Bytes
 		case p.files.Bytes > p.record.Size/10*9: // a new file system takes up to a tenth for itself
 			return fmt.Errorf("the files of claim %s need %s, which does not fit a volume of %s: choose a larger one with --size", p.claimKey(),
-				replvol.Bytes(p.files.Bytes), replvol.Bytes(p.record.Size))
+				bytesize.Format(p.files.Bytes), bytesize.Format(p.record.Size))
 		default:
 			needed[disk(p)] += p.record.Size
 		}
 	}
 	for _, p := range plans {
 		if sum := needed[disk(p)]; sum > p.free {
-			return fmt.Errorf("node %s has %s of free space, and the new volumes need %s", p.Target.Node, replvol.Bytes(p.free), replvol.Bytes(sum))
+			return fmt.Errorf("node %s has %s of free space, and the new volumes need %s",
+				p.Target.Node, bytesize.Format(p.free), bytesize.Format(sum))
 		}
 	}
 	return nil

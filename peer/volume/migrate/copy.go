@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/bytesize"
 	"shoal/internal/rules/moves"
 	"shoal/internal/sleep"
 	"shoal/peer/ops/adminapi"
-	"shoal/placement/replvol"
 	"shoal/runtime/filetree"
 )
 
@@ -103,7 +103,7 @@ func (m Migrator) transfer(ctx context.Context, p *plan) error {
 	var reporter errgroup.Group
 	reporter.Go(func() error {
 		for sleep.For(ctx, progressInterval) == nil {
-			m.say("Copied %s of %s.", replvol.Bytes(counted.bytes.Load()), replvol.Bytes(p.files.Bytes))
+			m.say("Copied %s of %s.", bytesize.Format(counted.bytes.Load()), bytesize.Format(p.files.Bytes))
 		}
 		return nil
 	})

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
+	"shoal/internal/bytesize"
 	"shoal/peer/backup/volumefile"
 	"shoal/peer/ops/adminapi"
 	"shoal/peer/volume/agent"
@@ -124,7 +125,7 @@ func checkBackupFits(ctx context.Context, host *Host, head *volumefile.Head, r *
 	switch {
 	case head.Size > r.Size:
 		return fmt.Errorf("the backup is of a volume of %s, and the target has only %s: raise the claim's storage request first",
-			replvol.Bytes(head.Size), replvol.Bytes(r.Size))
+			bytesize.Format(head.Size), bytesize.Format(r.Size))
 	case head.Seal != nil && !encrypted:
 		return errors.New("the backup is of an encrypted volume, and the target's storage class is not encrypted")
 	case head.Seal == nil && encrypted:
@@ -164,7 +165,7 @@ func (s Service) restoreClaim(ctx context.Context, to adminapi.VolumeRestore, he
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
 	if to.DryRun {
-		progress(fmt.Sprintf("Claim %s gets a new volume of %s in storage class %s.", to.Volume, replvol.Bytes(plan.Record.Size),
+		progress(fmt.Sprintf("Claim %s gets a new volume of %s in storage class %s.", to.Volume, bytesize.Format(plan.Record.Size),
 			plan.Volume.Spec.StorageClassName))
 		return nil
 	}
