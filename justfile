@@ -151,14 +151,16 @@ package *ARCH: build
     bash hack/setup.sh zip
     bash hack/package.sh "{{ldflags}}" {{ARCH}}
 
-# the same from a clean commit, plus an SBOM, the third-party notices and the LGPL libraries' source for each archive; on Debian (root)
+# the same from a clean commit, scanned for vulnerabilities, with SBOMs, third-party notices and the LGPL libraries' source; on Debian (root)
 release *ARCH: releasable build
     bash hack/setup.sh zip unzip
+    bash hack/scan.sh binaries {{ARCH}}
     bash hack/package.sh --release "{{ldflags}}" {{ARCH}}
 
 [private]
 releasable:
     @bash hack/releasable.sh
+    @bash hack/scan.sh go
 
 # govulncheck on every binary of `just package`, embedded ones included; fails without its database
 vuln *ARCH: setup

@@ -55,19 +55,27 @@ func TestReleaseNeedsACleanCommit(t *testing.T) {
 	}
 }
 
-// advisory is a database entry about a function of the standard library, in all versions of Go.
-func advisory(id, function string) string {
+// advisory is a database entry.
+func advisory(id string, affects ...string) string {
 	return fmt.Sprintf(`{"id": %q, "modified": "2026-01-01T00:00:00Z", "summary": "A test", "database_specific": {"url": "https://example.test"},
-"affected": [{"package": {"name": "stdlib", "ecosystem": "Go"}, "ranges": [{"type": "SEMVER", "events": [{"introduced": "0"}]}],
-"ecosystem_specific": {"imports": [{"path": "strings", "symbols": [%q]}]}}]}`, id, function)
+"affected": [%s]}`, id, strings.Join(affects, ","))
 }
+
+// affected is the part of an advisory that names a function, in all versions of a module before fixed.
+func affected(module, fixed, pkg, function string) string {
+	return fmt.Sprintf(`{"package": {"name": %q, "ecosystem": "Go"}, "ranges": [{"type": "SEMVER", "events": [{"introduced": "0"}, {"fixed": %q}]}],
+"ecosystem_specific": {"imports": [{"path": %q, "symbols": [%q]}]}}`, module, fixed, pkg, function)
+}
+
+// unfixed is later than any version.
+const unfixed = "99.0.0"
 
 func TestVulnerabilityScan(t *testing.T) {
 	dir := tree(t, map[string]string{
 		"go.mod":                     "module app\n\ngo 1.26\n",
 		"main.go":                    "package main\nimport \"strings\"\nfunc main() { println(strings.ToUpper(\"a\")) }\n",
-		"linked/GO-2026-0001.json":   advisory("GO-2026-0001", "ToUpper"),
-		"unlinked/GO-2026-0002.json": advisory("GO-2026-0002", "ToTitleSpecial"),
+		"linked/GO-2026-0001.json":   advisory("GO-2026-0001", affected("stdlib", unfixed, "strings", "ToUpper")),
+		"unlinked/GO-2026-0002.json": advisory("GO-2026-0002", affected("stdlib", unfixed, "strings", "ToTitleSpecial")),
 		"hack/vuln-accepted.txt":     "GO-2026-0001 accepted It converts only constants.\nGO-2026-0001 unexplained\n",
 	})
 	down := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }))
@@ -83,5 +91,38 @@ func TestVulnerabilityScan(t *testing.T) {
 		{down.URL, "vuln.sh", "cannot get the vulnerability database from " + down.URL},
 	} {
 		shell(t, dir, "SHOAL_VULNDB="+c.database+" bash hack/"+c.line, c.failure)
+	}
+}
+
+func TestReleaseRefusesKnownVulnerabilities(t *testing.T) {
+	fixed := advisory("GO-2026-0001", affected("stdlib", "1.19.0", "strings", "ToUpper"))
+	library := affected("stdlib", unfixed, "strings", "ToUpper")
+	dir := tree(t, map[string]string{
+		"go.mod":  "module app\n\ngo 1.26\n\nrequire example.test/dep v1.0.0\n",
+		"main.go": "package main\nimport \"strings\"\nimport \"example.test/dep\"\nfunc main() { println(strings.ToUpper(dep.Name())) }\n",
+
+		"vendor/modules.txt":             "# example.test/dep v1.0.0\n## explicit\nexample.test/dep\n",
+		"vendor/example.test/dep/dep.go": "package dep\n//go:noinline\nfunc Name() string { return \"a\" }\n",
+
+		"fixed/GO-2026-0001.json":    fixed,
+		"library/GO-2026-0002.json":  advisory("GO-2026-0002", library),
+		"compiler/GO-2026-0001.json": fixed,
+		"compiler/GO-2026-0003.json": advisory("GO-2026-0003", affected("toolchain", unfixed, "cmd/compile", "main")),
+		"both/GO-2026-0004.json":     advisory("GO-2026-0004", library, affected("example.test/dep", unfixed, "example.test/dep", "Name")),
+	})
+	shell(t, dir, ". hack/flags.sh; go build -ldflags -w -o bin/app .; mkdir empty", "")
+	const allow = "SHOAL_ALLOW_VULNERABLE_GO=true "
+	for _, c := range []struct{ database, line, failure string }{
+		{"fixed", "bash hack/scan.sh go", ""},
+		{"library", "bash hack/scan.sh go", "has GO-2026-0002; install a newer Go, or set SHOAL_ALLOW_VULNERABLE_GO=true"},
+		{"compiler", "bash hack/scan.sh go", "has GO-2026-0003;"},
+		{"library", allow + "bash hack/scan.sh go", ""},
+		{"library", allow + "bash hack/govulncheck.sh bin/app", ""},
+		{"both", allow + "bash hack/govulncheck.sh bin/app", "bin/app has GO-2026-0004"},
+		{"empty", allow + "bash hack/scan.sh go", "cannot get the vulnerability database"},
+		{"empty", "bash hack/scan.sh binaries", "cannot get the vulnerability database"},
+		{"empty", "SHOAL_SKIP_SCAN=true bash hack/scan.sh binaries", ""},
+	} {
+		shell(t, dir, "SHOAL_VULNDB=file://$PWD/"+c.database+" "+c.line, c.failure)
 	}
 }
