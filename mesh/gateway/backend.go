@@ -73,7 +73,7 @@ func (b *backend) ask(ctx context.Context, e *endpoint, o *outgoing) (*http.Resp
 
 func (b *backend) roundTrip(ctx context.Context, e *endpoint, o *outgoing) (*http.Response, error) {
 	if b.plain && !o.grpc {
-		return e.exchange(ctx, o)
+		return e.pool.Do(ctx, o)
 	}
 	transport, scheme := b.h2c, "http"
 	if b.encrypted != nil {

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"shoal/mesh/gateway/sockio"
 )
 
 // The modes of a batchWriter.
@@ -56,7 +58,7 @@ func (b *batchWriter) Write(p []byte) (int, error) {
 			return written, net.ErrClosed
 		}
 		if b.buffer == nil {
-			b.buffer = getBuffer(true)
+			b.buffer = sockio.GetBuffer(true)
 		}
 		n := copy((*b.buffer)[b.filled:], p[written:])
 		b.filled += n
@@ -95,7 +97,7 @@ func (b *batchWriter) uncork() error {
 func (b *batchWriter) send() {
 	if buffer, filled := b.take(); buffer != nil {
 		_, b.err = b.socket.Write((*buffer)[:filled])
-		putBuffer(buffer)
+		sockio.PutBuffer(buffer)
 	}
 }
 
@@ -124,7 +126,7 @@ func (b *batchWriter) flush() {
 			b.mu.Lock()
 			b.err = err
 		}
-		putBuffer(buffer)
+		sockio.PutBuffer(buffer)
 	}
 	b.flushing = false
 	if b.closing || b.err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal/internal/testkit/polling"
+	"shoal/mesh/gateway/sockio"
 )
 
 // socketPair returns both ends of a TCP connection.
@@ -57,7 +58,7 @@ func TestCorkedWritesLeaveTogether(t *testing.T) {
 // TestBackgroundWritesSurviveClose ends as crypto/tls does: with an expired deadline, and Close.
 func TestBackgroundWritesSurviveClose(t *testing.T) {
 	near, far := socketPair(t)
-	_ = near.SetWriteBuffer(smallBuffer)
+	_ = near.SetWriteBuffer(sockio.SmallBuffer)
 	data := randomBytes(1 << 20)
 	var b batchWriter
 	b.init(near, near.Close)
@@ -79,7 +80,7 @@ func TestBackgroundWritesFailAfterAReset(t *testing.T) {
 	b.useBackground()
 	_ = far.SetLinger(0)
 	far.Close()
-	if _, err := b.Write(make([]byte, 16<<20)); !isReset(err) {
+	if _, err := b.Write(make([]byte, 16<<20)); !sockio.IsReset(err) {
 		t.Errorf("the error is %v", err)
 	}
 }

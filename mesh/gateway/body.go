@@ -7,6 +7,9 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"shoal/mesh/gateway/http1"
+	"shoal/mesh/gateway/sockio"
 )
 
 const (
@@ -18,13 +21,13 @@ const (
 	// minClientRate is the bytes per minute that a client must accept while data wait for it.
 	minClientRate = 32 << 10
 	// writeSilence bounds one write. Over HTTP/2, even a short write may wait until a whole large buffer has left.
-	writeSilence = time.Minute * largeBuffer / minClientRate
+	writeSilence = time.Minute * sockio.LargeBuffer / minClientRate
 )
 
 // copy relays the response body. A body of unknown length is flushed as it arrives, unless more of it is already buffered.
 func (req *request) copy(answer *http.Response) error {
-	body, _ := answer.Body.(*answerBody)
-	waits := func() bool { return body == nil || !body.more() }
+	body, _ := answer.Body.(*http1.Body)
+	waits := func() bool { return body == nil || !body.Buffered() }
 	_, flushes := req.w.(http.Flusher)
 	live := flushes && answer.ContentLength < 0
 	var guard *writeGuard
@@ -36,12 +39,12 @@ func (req *request) copy(answer *http.Response) error {
 		req.w.(http.Flusher).Flush()
 	}
 	socket := req.spliceTarget(answer)
-	buffer := getBuffer(socket == nil && answer.ContentLength > smallBuffer)
-	defer putBuffer(buffer)
-	for space := readSpace(buffer); ; {
+	buffer := sockio.GetBuffer(socket == nil && answer.ContentLength > sockio.SmallBuffer)
+	defer sockio.PutBuffer(buffer)
+	for space := sockio.ReadSpace(buffer); ; {
 		req.pace.reads()
 		n, err := answer.Body.Read(space)
-		if req.sent == 0 && err == nil && n < len(space) && body != nil && answer.ContentLength > 0 && queuedBytes(body.conn.raw) > 0 {
+		if req.sent == 0 && err == nil && n < len(space) && body != nil && answer.ContentLength > 0 && body.Queued() > 0 {
 			var more int // the first read ends with the buffer that the headers were read into
 			more, err = body.Read(space[n:])
 			n += more
@@ -60,7 +63,7 @@ func (req *request) copy(answer *http.Response) error {
 			return nil
 		case err != nil:
 			return err
-		case socket != nil && !body.more():
+		case socket != nil && !body.Buffered():
 			return req.splice(socket, body, answer.ContentLength, guard)
 		}
 	}
@@ -84,7 +87,7 @@ func (req *request) write(p []byte, flush bool) (err error) {
 
 // spliceTarget returns the client's connection if the body can go there from the backend's socket unchanged, and otherwise nil.
 func (req *request) spliceTarget(answer *http.Response) io.ReaderFrom {
-	if _, own := answer.Body.(*answerBody); !own || answer.ContentLength < minSplice || req.r.ProtoMajor != 1 || req.r.TLS != nil {
+	if _, own := answer.Body.(*http1.Body); !own || answer.ContentLength < minSplice || req.r.ProtoMajor != 1 || req.r.TLS != nil {
 		return nil
 	}
 	if !slices.Equal(req.w.Header()["Content-Length"], answer.Header["Content-Length"]) {
@@ -96,11 +99,11 @@ func (req *request) spliceTarget(answer *http.Response) io.ReaderFrom {
 
 // splice lets the kernel move the rest of a body. Each step moves only bytes that have already arrived, so that the backend's and the client's
 // time-outs stay apart, and no pipe is held while the backend is silent.
-func (req *request) splice(socket io.ReaderFrom, body *answerBody, length int64, guard *writeGuard) (err error) {
+func (req *request) splice(socket io.ReaderFrom, body *http1.Body, length int64, guard *writeGuard) (err error) {
 	for queued := 0; req.sent < length; {
 		if queued == 0 {
 			req.pace.reads()
-			queued, err = awaitBytes(body.conn.raw)
+			queued, err = body.Await()
 			req.pace.rests()
 			if err == io.EOF {
 				return io.ErrUnexpectedEOF
@@ -108,9 +111,9 @@ func (req *request) splice(socket io.ReaderFrom, body *answerBody, length int64,
 				return err
 			}
 		}
-		step := min(int64(queued), length-req.sent, largeRead)
+		step := min(int64(queued), length-req.sent, sockio.LargeRead)
 		guard.arm()
-		n, err := socket.ReadFrom(io.LimitReader(body.conn.conn, step))
+		n, err := socket.ReadFrom(io.LimitReader(body.Socket(), step))
 		guard.disarm()
 		req.sent += n
 		queued -= int(n)
@@ -118,8 +121,7 @@ func (req *request) splice(socket io.ReaderFrom, body *answerBody, length int64,
 			return cmp.Or(err, io.ErrUnexpectedEOF)
 		}
 	}
-	body.conn.drained = false
-	body.release(true)
+	body.FinishSplice()
 	return nil
 }
 
@@ -157,7 +159,7 @@ func (g *writeGuard) expire() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.w != nil {
-		_ = http.NewResponseController(g.w).SetWriteDeadline(longAgo) // fails if the connection is closed, and then so does the write
+		_ = http.NewResponseController(g.w).SetWriteDeadline(sockio.LongAgo) // fails if the connection is closed, and then so does the write
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"shoal/internal/testkit/polling"
+	"shoal/mesh/gateway/sockio"
 	"shoal/mesh/gateway/table"
 )
 
@@ -76,7 +77,7 @@ func TestBodiesArriveWhole(t *testing.T) {
 		var both sync.WaitGroup
 		for _, known := range []bool{true, false} {
 			both.Go(func() {
-				for _, size := range []int{len(data), 1, minCork + 1, smallBuffer + 1, minSplice, largeBuffer + 1, 0} {
+				for _, size := range []int{len(data), 1, minCork + 1, sockio.SmallBuffer + 1, minSplice, sockio.LargeBuffer + 1, 0} {
 					response, err := client.Get(fmt.Sprintf("%s/?size=%d&known=%t", url, size, known))
 					if err != nil {
 						t.Error(err)
@@ -119,7 +120,7 @@ func TestLargeBodiesAreSplicedAndKeepTheirConnection(t *testing.T) {
 	for range 2 {
 		w := &spliceCounter{ResponseRecorder: httptest.NewRecorder()}
 		g.currentPlane().sites[address].serve(w, httptest.NewRequest(http.MethodGet, "/", nil))
-		if !bytes.Equal(w.Body.Bytes(), data) || w.spliced < int64(len(data)-smallBuffer) {
+		if !bytes.Equal(w.Body.Bytes(), data) || w.spliced < int64(len(data)-sockio.SmallBuffer) {
 			t.Errorf("%d bytes, of which %d were spliced", w.Body.Len(), w.spliced)
 		}
 		connections[w.Header().Get("X-Connection")] = true

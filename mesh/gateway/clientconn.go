@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal/mesh/gateway/sockio"
 )
 
 // lateCheckAfter is longer than most requests take, so that they do not pay for the check.
@@ -51,7 +53,7 @@ func newClientConn(socket *net.TCPConn, s *slot) *clientConn {
 // isSending reports whether a slow HTTP/2 client has yet to get the end of a response. A close would lose it, because the kernel answers the
 // client's next WINDOW_UPDATE with a reset.
 func (c *clientConn) isSending() bool {
-	return c.out.mode.Load() == writeBackground && unsentBytes(c.raw) > 0
+	return c.out.mode.Load() == writeBackground && sockio.Unsent(c.raw) > 0
 }
 
 // clientConnOf returns the clientConn below a connection, or nil if the connection is not a client's.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal/internal/testkit/polling"
+	"shoal/mesh/gateway/sockio"
 	"shoal/mesh/gateway/table"
 )
 
@@ -169,7 +170,7 @@ func TestConnectionsBeyondTheLimitAreRefused(t *testing.T) {
 			_, err = conn.Read(make([]byte, 1))
 			conn.Close()
 		}
-		if !isReset(err) {
+		if !sockio.IsReset(err) {
 			t.Errorf("a further connection: %v", err)
 		}
 	}
@@ -227,8 +228,8 @@ func TestSlowHTTP2ClientsAreNotEvicted(t *testing.T) {
 	l.setLimit(1)
 	l.minIdle = 0
 	near, far := socketPair(t)
-	_ = near.SetWriteBuffer(largeBuffer)
-	_ = far.SetReadBuffer(largeBuffer)
+	_ = near.SetWriteBuffer(sockio.LargeBuffer)
+	_ = far.SetReadBuffer(sockio.LargeBuffer)
 	c := newClientConn(near, l.acquire())
 	c.slot.evictWith(func() { c.Close() })
 	c.out.useBackground()

@@ -11,8 +11,7 @@
 //   - Redirects, rewrites, header filters and CORS: http.go, edit.go, cors.go. Forwarding headers and trusted proxies: forwarded.go.
 //   - Load balancing: weighted between backends, round robin between the endpoints of a backend with a preference for the less busy of two
 //     (backend.go), and sticky sessions (session.go). Ejection of endpoints: ejection.go. Retries and mirroring: proxy.go, mirror.go.
-//   - The request to the backend. Plain HTTP/1.1 uses the client in http1.go, which runs in the goroutine of the request, because the two goroutines
-//     per connection of http.Transport cost a third of all CPU time. All other protocols use http.Transport.
+//   - The request to the backend: outgoing.go, head.go. Plain HTTP/1.1 uses package http1, and all other protocols use http.Transport.
 //   - The response body, which is spliced where possible: body.go. Writes to the client are joined in batch.go.
 //
 // Prometheus metrics are in metrics.go, the request rates of the last hour in rates.go, and the record of failing endpoints in failures.go.

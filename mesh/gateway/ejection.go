@@ -4,6 +4,9 @@ import (
 	"errors"
 	"io"
 	"time"
+
+	"shoal/mesh/gateway/http1"
+	"shoal/mesh/gateway/sockio"
 )
 
 // ejectFor is how long an endpoint is avoided after it has dropped minFailedRequests requests in a row. One more failure then ejects it again.
@@ -15,7 +18,7 @@ func (b *backend) isDropped(err error, o *outgoing) bool {
 	if o != nil && o.grpc && b.plain {
 		return false
 	}
-	return isReset(err) || errors.Is(err, errUnanswered) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return sockio.IsReset(err) || errors.Is(err, http1.ErrNoResponse) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // isEjected costs one atomic load for a healthy endpoint.

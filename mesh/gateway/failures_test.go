@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"shoal/internal/testkit/polling"
+	"shoal/mesh/gateway/sockio"
 	"shoal/mesh/gateway/table"
 	"shoal/mesh/gateway/traffic"
 )
@@ -94,7 +95,7 @@ func TestFailuresNameTheCause(t *testing.T) {
 func TestClassify(t *testing.T) {
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	expired, cancel := context.WithDeadline(t.Context(), longAgo)
+	expired, cancel := context.WithDeadline(t.Context(), sockio.LongAgo)
 	defer cancel()
 	for name, test := range map[string]struct {
 		ctx         context.Context

@@ -157,7 +157,7 @@ func after(d time.Duration) context.Context {
 func (p *plane) sweep(last *plane) {
 	for address, e := range last.endpoints {
 		if p.endpoints[address] == nil {
-			e.sweep(time.Time{}, true)
+			e.pool.Close()
 		}
 	}
 	for key, transport := range last.encrypted {
@@ -198,7 +198,7 @@ func (g *Gateway) Run(ctx context.Context) {
 			}
 			g.mu.Unlock()
 			for _, e := range endpoints {
-				e.sweep(now.Add(-idleFor), false)
+				e.pool.CloseIdle(now.Add(-idleFor))
 			}
 		}
 	}

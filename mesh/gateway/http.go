@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/mesh/gateway/sockio"
 	"shoal/mesh/gateway/table"
 )
 
@@ -285,7 +286,7 @@ func (req *request) body(o *outgoing) error {
 		limit = mirrorBody
 	}
 	// If the deadline cannot be set, the read ends with the request.
-	o.body = (&kept{from: from, limit: limit, unblock: func() { _ = control.SetReadDeadline(longAgo) }}).reader()
+	o.body = (&kept{from: from, limit: limit, unblock: func() { _ = control.SetReadDeadline(sockio.LongAgo) }}).reader()
 	return nil
 }
 

@@ -106,8 +106,8 @@ func (o *outgoing) uri() string {
 	return uri
 }
 
-// idempotent reports whether the request is safe to repeat (RFC 9110, 9.2.2).
-func (o *outgoing) idempotent() bool {
+// Idempotent reports whether the request is safe to repeat (RFC 9110, 9.2.2).
+func (o *outgoing) Idempotent() bool {
 	switch o.method {
 	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
 		return true
@@ -115,8 +115,8 @@ func (o *outgoing) idempotent() bool {
 	return o.header["Idempotency-Key"] != nil || o.header["X-Idempotency-Key"] != nil
 }
 
-// rewind restarts the body for a retry. It reports false if the body is no longer buffered.
-func (o *outgoing) rewind() bool {
+// Rewind restarts the body for a retry. It reports false if the body is no longer buffered.
+func (o *outgoing) Rewind() bool {
 	if o.body == nil {
 		return true
 	}

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"shoal/mesh/gateway/http1"
 	"shoal/mesh/gateway/table"
 )
 
@@ -377,7 +378,7 @@ func newTransport() *http.Transport {
 			}
 			return (&net.Dialer{Timeout: dialLimit(ctx)}).DialContext(ctx, network, address)
 		},
-		MaxIdleConnsPerHost: idleMax, IdleConnTimeout: idleFor, DisableCompression: true, TLSHandshakeTimeout: 10 * time.Second,
-		MaxResponseHeaderBytes: maxAnswerHeaders,
+		MaxIdleConnsPerHost: http1.MaxIdle, IdleConnTimeout: idleFor, DisableCompression: true, TLSHandshakeTimeout: 10 * time.Second,
+		MaxResponseHeaderBytes: http1.MaxResponseHeaders,
 	}
 }

@@ -97,7 +97,7 @@ func (req *request) ask(ctx context.Context, o *outgoing) (asked, error) {
 			tried = append(tried, e)
 			continue
 		}
-		if !req.again(a.response, err, failures) || ctx.Err() != nil || !o.rewind() {
+		if !req.again(a.response, err, failures) || ctx.Err() != nil || !o.Rewind() {
 			return a, err
 		}
 		if err == nil {
@@ -217,8 +217,8 @@ func take(header http.Header, answer *http.Response) {
 	}
 }
 
-// early relays an informational response, such as 103 Early Hints (RFC 8297).
-func (o *outgoing) early(response *http.Response) {
+// Informational relays an informational response, such as 103 Early Hints (RFC 8297).
+func (o *outgoing) Informational(response *http.Response) {
 	if o.w == nil {
 		return
 	}
@@ -240,7 +240,7 @@ func (o *outgoing) traceEarly(ctx context.Context) (_ context.Context, stop func
 		mu.Lock()
 		defer mu.Unlock()
 		if !stopped && code > http.StatusSwitchingProtocols {
-			o.early(&http.Response{StatusCode: code, Header: http.Header(header)})
+			o.Informational(&http.Response{StatusCode: code, Header: http.Header(header)})
 		}
 		return nil
 	}}

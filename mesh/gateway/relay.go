@@ -7,8 +7,9 @@ import (
 	"net"
 	"os"
 	"sync/atomic"
-	"syscall"
 	"time"
+
+	"shoal/mesh/gateway/sockio"
 )
 
 // idleRead is the size of the buffer with which a relay waits for data from a TLS connection.
@@ -44,7 +45,7 @@ func (r *relay) noteResponse() {
 func (r *relay) run(p *pump, done func()) {
 	err := p.run()
 	byServer := p.writeFailed == (p.to == r.server)
-	if byServer && isReset(err) && !r.responded.Load() && r.running.Load() == 2 {
+	if byServer && sockio.IsReset(err) && !r.responded.Load() && r.running.Load() == 2 {
 		r.reset.Store(true)
 	}
 	last := r.running.Add(-1) == 0
@@ -55,10 +56,6 @@ func (r *relay) run(p *pump, done func()) {
 	if last {
 		done()
 	}
-}
-
-func isReset(err error) bool {
-	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 func closeWrite(conn io.Closer) error {
@@ -131,20 +128,20 @@ func (p *pump) fromSocket(from *net.TCPConn) error {
 	if err != nil {
 		return err
 	}
-	reader := newSocketReader(raw)
+	reader := sockio.NewReader(raw)
 	socket, splices := p.to.(io.ReaderFrom)
 	for bulk := false; ; {
-		buffer, n, err := reader.read(bulk && !splices)
+		buffer, n, err := reader.Read(bulk && !splices)
 		if err != nil {
 			return err
 		}
 		err = p.write((*buffer)[:n])
-		putBuffer(buffer)
+		sockio.PutBuffer(buffer)
 		if err != nil {
 			return err
 		}
-		for bulk = n >= smallBuffer; bulk && splices; {
-			queued := queuedBytes(raw) // a splice that waited for data would hold a pipe meanwhile
+		for bulk = n >= sockio.SmallBuffer; bulk && splices; {
+			queued := sockio.Queued(raw) // a splice that waited for data would hold a pipe meanwhile
 			if queued == 0 {
 				break
 			}
@@ -174,10 +171,10 @@ func (p *pump) fromTLS(from *tls.Conn) error {
 // writeWithRest writes the beginning of a record together with all that crypto/tls has already received. An expired deadline keeps those reads
 // from waiting for the socket, and does not break the connection.
 func (p *pump) writeWithRest(beginning []byte, from *tls.Conn) error {
-	buffer := getBuffer(false)
-	defer putBuffer(buffer)
+	buffer := sockio.GetBuffer(false)
+	defer sockio.PutBuffer(buffer)
 	filled := copy(*buffer, beginning)
-	err := from.SetReadDeadline(longAgo)
+	err := from.SetReadDeadline(sockio.LongAgo)
 	for err == nil && filled < len(*buffer) {
 		var n int
 		n, err = from.Read((*buffer)[filled:])

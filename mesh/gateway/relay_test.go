@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"shoal/internal/testkit/polling"
+	"shoal/mesh/gateway/sockio"
 	"shoal/mesh/gateway/table"
 )
 
@@ -96,7 +97,7 @@ func TestRelaysDeliverEveryMessage(t *testing.T) {
 				if name == "tunnel" {
 					openTunnel(t, conn)
 				}
-				wantEchoes(t, conn, 1, idleRead, idleRead+1, smallBuffer, largeRead, 1<<20, 1)
+				wantEchoes(t, conn, 1, idleRead, idleRead+1, sockio.SmallBuffer, sockio.LargeRead, 1<<20, 1)
 				conn.Close()
 			}
 			awaitMetric(t, g, "shoal_gateway_connections 0")
@@ -136,7 +137,7 @@ func TestIdleTunnelsHoldNoBuffers(t *testing.T) {
 	}
 	before := heap()
 	for range tunnels {
-		wantEchoes(t, openTunnel(t, dial(t, address)), smallBuffer)
+		wantEchoes(t, openTunnel(t, dial(t, address)), sockio.SmallBuffer)
 	}
 	polling.Soon(t, "the tunnels are idle", func(context.Context) error {
 		if each := (heap() - before) / tunnels; each > most {

@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"syscall"
 	"time"
+
+	"shoal/mesh/gateway/http1"
 )
 
 const helloTime = 10 * time.Second // timeout for the TLS ClientHello
@@ -108,9 +110,8 @@ func (req *request) upgrade(a asked, o *outgoing) {
 		return
 	}
 	req.tunnel = &relay{client: client, server: server, fromClient: bufferedBytes(buffered.Reader)}
-	if own, ok := server.(*tunnel); ok {
-		req.tunnel.server = own.conn
-		req.tunnel.fromServer = bufferedBytes(own.r)
+	if own, ok := server.(*http1.Tunnel); ok {
+		req.tunnel.server, req.tunnel.fromServer = own.Detach()
 	}
 	answer.Body = http.NoBody // the tunnel closes the connection
 	req.tunnelTo = a.endpoint
