@@ -13,7 +13,7 @@ import (
 type accessPolicy struct {
 	closed      bool
 	deny, allow []netip.Prefix
-	login       *login
+	login       *oidcLogin
 	basic       *basic
 	external    *external
 	any         bool

@@ -135,3 +135,42 @@ func TestPauses(t *testing.T) {
 		t.Errorf("an answer that got stuck: %q, %v", all[:n], err)
 	}
 }
+
+func TestGatewayAPIExternalAuth(t *testing.T) {
+	tb, address := single(t, backendOf(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header["X-User"], r.Header["X-Asked"]) }),
+		table.Rule{Access: &table.AccessPolicy{External: &table.External{Forward: true, URL: "http://judge/check", Backend: "judge",
+			Ask: []string{"x-team"}}}})
+	tb.Backends["judge"] = backendOf(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "Bearer ann" {
+			w.Header().Set("Location", "https://login.test/")
+			http.Error(w, "log in", http.StatusSeeOther)
+			return
+		}
+		w.Header().Set("X-User", "ann")
+		w.Header().Set("X-Asked", strings.Join([]string{r.Method, r.Host, r.RequestURI, r.Header.Get("X-Team") + r.Header.Get("Cookie")}, " "))
+	})
+	start(t, tb)
+	if response, body := get(t, plain(t), "http://"+address); response.StatusCode != http.StatusSeeOther || body != "log in\n" ||
+		response.Header.Get("Location") != "https://login.test/" {
+		t.Errorf("%s %q", response.Status, body)
+	}
+	_, body := get(t, plain(t), "http://"+address+"/a%2Fb?c", func(r *http.Request) {
+		r.Method, r.Host = http.MethodDelete, "shop.test"
+		r.Header = http.Header{"Authorization": {"Bearer ann"}, "X-Team": {"red"}, "Cookie": {"private=1"}, "X-User": {"root"}}
+	})
+	if want := "[ann] [DELETE shop.test /check/a%2Fb?c red]"; body != want {
+		t.Errorf("the backend got %s, want %s", body, want)
+	}
+}
+
+func TestACMEChallengeOverHTTPS(t *testing.T) {
+	certificate, pool := certificateFor(t, "shop.test")
+	tb, address := single(t, backendOf(t, said("the application")), table.Rule{})
+	tb.Listeners[0].Protocol, tb.Listeners[0].TLS = table.HTTPS, &table.ListenerTLS{Certificates: []string{"c"}}
+	tb.Certificates, tb.Challenges = map[string]table.Certificate{"c": certificate},
+		[]table.Challenge{{Host: "shop.test", Token: "t", Answer: "t.key"}}
+	start(t, tb)
+	if _, body := get(t, to(t, address, pool, "shop.test"), "https://shop.test"+challengePath+"t"); body != "t.key" {
+		t.Errorf("it gets %q", body)
+	}
+}

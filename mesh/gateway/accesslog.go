@@ -201,11 +201,3 @@ func (l *listener) logOwn(r *http.Request, of *rule, code int, cause string) {
 	req := request{r: r, listener: l, rule: of, code: code, cause: cause, subrequest: asking(r) != nil}
 	req.log(time.Now())
 }
-
-// loggedCause is the text of a failed login, unless that text may quote the callback's query.
-func (f *failedLogin) loggedCause() string {
-	if f.code == http.StatusForbidden {
-		return "the login was refused"
-	}
-	return f.text
-}

@@ -7,7 +7,7 @@
 //     connlimit.go. The PROXY protocol: proxyprotocol.go. TCP, TLS and UDP proxying, and WebSockets: stream.go, relay.go, datagram.go.
 //   - Routing by host, path, method, headers and query: names.go, match.go, routes.go. Path normalization: paths.go.
 //   - The access policy (access.go): IP allow and deny lists, the rate limit (ratelimit.go), basic authentication (basic.go), external
-//     authentication (external.go, forwardauth.go) and OIDC login (oidc.go).
+//     authentication (external.go, forwardauth.go) and OIDC login (login.go, package login).
 //   - Redirects, rewrites, header filters and CORS: http.go, edit.go, cors.go. Forwarding headers and trusted proxies: forwarded.go.
 //   - Load balancing: weighted between backends, round robin between the endpoints of a backend with a preference for the less busy of two
 //     (backend.go), and sticky sessions (session.go). Ejection of endpoints: ejection.go. Retries and mirroring: proxy.go, mirror.go.

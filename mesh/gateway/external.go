@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/table"
 )
 
@@ -102,7 +103,7 @@ func (x *external) ask(ctx context.Context, req *request) (int, http.Header, err
 	if x.backend == nil && hostname(target.Host) == hostname(req.r.Host) && port == "" {
 		return req.askHere(ctx, o)
 	}
-	o.header = withoutLoginCookies(o.header)
+	o.header = login.WithoutCookies(o.header)
 	var response *http.Response
 	if x.backend != nil {
 		response, err = x.backend.askAny(ctx, o)

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 
+	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/table"
 )
 
@@ -26,7 +27,7 @@ func (x *external) forward(ctx context.Context, req *request) *refusal {
 	from.host = req.r.Host // the host that was routed, whatever a proxy reports
 	o := &outgoing{method: req.r.Method, host: req.r.Host, header: http.Header{}, from: from}
 	o.url = &url.URL{Path: at.Path + req.r.URL.Path, RawPath: at.EscapedPath() + req.r.URL.EscapedPath(), RawQuery: req.r.URL.RawQuery}
-	has := withoutLoginCookies(withoutClaims(withoutNamed(req.r.Header), false, nil))
+	has := login.WithoutCookies(withoutClaims(withoutNamed(req.r.Header), false, nil))
 	for _, name := range append([]string{"Authorization"}, x.Ask...) {
 		if name = textproto.CanonicalMIMEHeaderKey(name); has[name] != nil && name != "Content-Length" {
 			o.header[name] = has[name]

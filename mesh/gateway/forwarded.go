@@ -183,22 +183,6 @@ func identityHeaders(p *table.AccessPolicy) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return sameHeader(name, "Authorization") || sameHeader(name, "Cookie") })
 }
 
-// withoutLoginCookies removes the gateway's OIDC session cookies. Browsers send them to every path of a host, and no backend may see them.
-func withoutLoginCookies(header http.Header) http.Header {
-	if !slices.ContainsFunc(header["Cookie"], func(line string) bool { return strings.Contains(line, cookiePrefix) }) {
-		return header
-	}
-	rest := othersCookies(&http.Request{Header: header})
-	header = maps.Clone(header)
-	if header["Cookie"] = []string{rest}; rest == "" {
-		delete(header, "Cookie")
-	}
-	return header
-}
-
-// setsLoginCookie reports whether a backend's Set-Cookie would replace an OIDC session cookie.
-func setsLoginCookie(line string) bool { return strings.HasPrefix(line, cookiePrefix) }
-
 // withoutNamed removes the hop-by-hop headers that Connection names.
 func withoutNamed(header http.Header) http.Header {
 	copied := false

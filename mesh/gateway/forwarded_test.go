@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/table"
 )
 
@@ -39,13 +40,13 @@ func TestIdentityHeadersNeverComeFromClient(t *testing.T) {
 	} {
 		code, body := exchange(t, address, path, "Remote-User: forged", "remote-user: forged", "Remote_User: forged", "REMOTE.USER: forged",
 			"Remote-Groups: forged", "Remote_Groups: forged", "Proxy: forged", "X.Forwarded.For: forged", "X-Forwarded-User: forged",
-			"X_Own: kept", "Authorization: Bearer own", "Cookie: a=1; "+cookiePrefix+"1=forged", "Cookie: "+cookiePrefix+"2=forged; b=2")
+			"X_Own: kept", "Authorization: Bearer own", "Cookie: a=1; "+login.CookiePrefix+"1=forged", "Cookie: "+login.CookiePrefix+"2=forged; b=2")
 		if code != 200 || strings.Contains(body, "forged") || !strings.Contains(body, want) || !strings.Contains(body, "Cookie: a=1; b=2\r\n") ||
 			!strings.Contains(body, "X_own: kept") {
 			t.Errorf("%s: %d, the backend got\n%s", path, code, body)
 		}
 		seen, _ := seenByAuth.Swap("").(string)
-		if strings.Contains(seen, cookiePrefix) || strings.Contains(want, "anna") && !strings.Contains(seen, "X-Forwarded-Host:[a.test]") {
+		if strings.Contains(seen, login.CookiePrefix) || strings.Contains(want, "anna") && !strings.Contains(seen, "X-Forwarded-Host:[a.test]") {
 			t.Errorf("%s: the authentication service got %s", path, seen)
 		}
 	}
@@ -53,7 +54,7 @@ func TestIdentityHeadersNeverComeFromClient(t *testing.T) {
 
 func TestBackendsCannotSetLoginCookies(t *testing.T) {
 	tb, address := single(t, backendOf(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header()["Set-Cookie"] = []string{cookiePrefix + "1=x; Secure", "own=1"}
+		w.Header()["Set-Cookie"] = []string{login.CookiePrefix + "1=x; Secure", "own=1"}
 	}), table.Rule{})
 	start(t, tb)
 	if response, _ := get(t, plain(t), "http://"+address); fmt.Sprint(response.Header["Set-Cookie"]) != "[own=1]" {
@@ -133,13 +134,13 @@ func TestFallbackCertificateServesFirstACMEChallenge(t *testing.T) {
 
 // TestLoginBehindTrustedProxy: neither the login nor its callback loops where a proxy terminates TLS, also for another spelling of the path.
 func TestLoginBehindTrustedProxy(t *testing.T) {
-	login := &table.Login{Issuer: "https://127.0.0.1:1", Client: "c", ClientSecret: "s", Salt: "salt", Allow: []string{"*"}}
+	config := &table.Login{Issuer: "https://127.0.0.1:1", Client: "c", ClientSecret: "s", Salt: "salt", Allow: []string{"*"}}
 	tb, address := single(t, backendOf(t, dumpHeaders), table.Rule{})
-	tb.Rules["app"] = table.Rule{Access: &table.AccessPolicy{Login: login}, Backends: tb.Rules["r"].Backends}
+	tb.Rules["app"] = table.Rule{Access: &table.AccessPolicy{Login: config}, Backends: tb.Rules["r"].Backends}
 	tb.Listeners[0].TrustedProxies = []string{"127.0.0.0/8"}
 	tb.Listeners[0].Routes = []table.Route{{Match: table.Match{Path: table.Path{Kind: table.Prefix, Value: "/app"}}, Rule: "app"}, {Rule: "r"}}
 	start(t, tb)
-	for target, want := range map[string]int{"/app": 401, "/APP": 401, backPath + "?state=n/APP": 400, "/open": 200} {
+	for target, want := range map[string]int{"/app": 401, "/APP": 401, login.CallbackPath + "?state=n/APP": 400, "/open": 200} {
 		code, body := exchange(t, address, target, "X-Forwarded-Proto: https", "X-Forwarded-User: forged")
 		if code != want || strings.Contains(body, "forged") {
 			t.Errorf("%s: %d, want %d\n%s", target, code, want, body)

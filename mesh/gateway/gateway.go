@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/table"
 )
 
@@ -46,7 +47,7 @@ type Gateway struct {
 
 	logs          *logQueue
 	encoders      chan struct{} // has an element for each response that is being compressed
-	loginFailures loginFailures
+	loginFailures login.Failures
 	failed        chan struct{} // an endpoint has failed
 	ejections     atomic.Uint64
 

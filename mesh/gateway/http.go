@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/sockio"
 	"shoal/mesh/gateway/table"
 )
@@ -198,7 +199,7 @@ func (req *request) outgoing() (*outgoing, error) {
 	if len(req.auth.edits) > 0 {
 		header, host = edited(header, host, req.auth.edits...)
 	}
-	o.header, o.host = edited(withoutLoginCookies(header), host, req.rule.request, req.ref.request)
+	o.header, o.host = edited(login.WithoutCookies(header), host, req.rule.request, req.ref.request)
 	if req.rule.compress {
 		o.header = withBackendETags(o.header)
 	}

@@ -32,8 +32,8 @@ type plane struct {
 	challenges map[string][]table.Challenge // by token
 	secure     names[*listener]             // the first HTTPS listener of each hostname
 	basics     map[table.Basic]*basic
-	logins     map[string]*login   // by session cookie name
-	clients    map[string]*clients // by table.Limits.Name
+	logins     map[string]*oidcLogin // by session cookie name
+	clients    map[string]*clients   // by table.Limits.Name
 
 	proxyProtocol []netip.Prefix
 	// failureRates limit the logged failures.
@@ -127,7 +127,7 @@ func (g *Gateway) ready(t *table.Table, last *plane) *plane {
 	m.made = &plane{
 		revision: t.Revision, backends: m.backends, sites: map[string]*site{}, endpoints: map[string]*endpoint{},
 		encrypted: map[[32]byte]*http.Transport{}, challenges: map[string][]table.Challenge{},
-		basics: map[table.Basic]*basic{}, clients: map[string]*clients{}, logins: map[string]*login{},
+		basics: map[table.Basic]*basic{}, clients: map[string]*clients{}, logins: map[string]*oidcLogin{},
 		failureRates: map[table.LogSource]*rate.Limiter{},
 	}
 	for _, text := range t.ProxyProtocol {

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"shoal/mesh/gateway/login"
 )
 
 var errNoEndpoint = errors.New("no endpoint is ready")
@@ -208,7 +210,7 @@ func take(header http.Header, answer *http.Response) {
 		case "Connection", "Proxy-Connection", "Keep-Alive", "Proxy-Authenticate", "Te", "Trailer", "Transfer-Encoding", "Upgrade", "Alt-Svc":
 			continue
 		case "Set-Cookie":
-			values = slices.DeleteFunc(values, setsLoginCookie)
+			values = slices.DeleteFunc(values, login.SetsCookie)
 		}
 		if named != nil && hasToken(named, name) {
 			continue

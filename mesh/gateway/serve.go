@@ -37,7 +37,7 @@ func (g *Gateway) Handler(drain func(within time.Duration)) http.Handler {
 		}
 	})
 	mux.HandleFunc("POST /login-failures", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(g.loginFailures.take()) // the failures are also logged
+		_ = json.NewEncoder(w).Encode(g.loginFailures.Take()) // the failures are also logged
 	})
 	mux.HandleFunc("POST /overload", func(w http.ResponseWriter, r *http.Request) { answer(w, g.AwaitOverload(r.Context())) })
 	mux.Handle("POST /access-logs", g.logs)

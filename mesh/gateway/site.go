@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
+	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/table"
 )
 
@@ -98,7 +99,7 @@ func (s *site) serve(w http.ResponseWriter, r *http.Request) {
 
 // serve routes a request for a host of this listener. For an authentication subrequest, asking is the route of the client's request.
 func (l *listener) serve(w http.ResponseWriter, r *http.Request, host string, asking *route) {
-	if strings.HasPrefix(r.URL.Path, ownPaths) && asking == nil && l.serveLogin(w, r, host) {
+	if strings.HasPrefix(r.URL.Path, login.PathPrefix) && asking == nil && l.serveLogin(w, r, host) {
 		return
 	}
 	routes := l.routes.find(host)

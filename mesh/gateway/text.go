@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 
+	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/table"
 )
 
@@ -42,7 +43,7 @@ func variable(name string, r *http.Request, route *route, l *listener) string {
 		return r.Method
 	}
 	if header, ok := strings.CutPrefix(name, "http_"); ok {
-		return strings.Join(withoutLoginCookies(r.Header)[textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(header, "_", "-"))], ", ")
+		return strings.Join(login.WithoutCookies(r.Header)[textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(header, "_", "-"))], ", ")
 	}
 	if route == nil || route.pattern == nil {
 		return ""

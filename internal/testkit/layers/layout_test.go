@@ -38,7 +38,7 @@ func TestLayoutOfPeer(t *testing.T) {
 // TestSearchTerms checks that an engineer who searches for a standard term finds its package, by the path or the package comment.
 func TestSearchTerms(t *testing.T) {
 	for term, dir := range map[string]string{
-		"OIDC": "mesh/gateway", "reverse proxy": "mesh/gateway", "rate limit": "mesh/gateway",
+		"OIDC": "mesh/gateway/login", "reverse proxy": "mesh/gateway", "rate limit": "mesh/gateway",
 		"FUSE": "runtime/replvol/fuse", "dirty": "runtime/replvol/protocol", "WAL": "consensus/logstore",
 		"heartbeat": "peer/liveness/heartbeat", "dual-stack": "mesh/dualstack", "ACME": "peer/network/gateway/acme",
 		"bootstrap": "peer/daemon/bootstrap",

@@ -1,51 +1,105 @@
-package gateway
+package login
 
 import (
 	"context"
 	"crypto/tls"
-	"encoding/pem"
+	"crypto/x509"
 	"fmt"
+	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/cookiejar"
 	"net/http/httptest"
-	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"shoal/internal/testkit/oidcserver"
+	"shoal/mesh/gateway/login/logintest"
 	"shoal/mesh/gateway/table"
 )
 
-// visitWithLogin opens a site behind a login in a new browser. It returns the response, then the failures that would become events.
-func visitWithLogin(t *testing.T, issuer *httptest.Server, login table.Login) string {
-	t.Helper()
-	certificate, pool := certificateFor(t, "shop.test")
-	pool.AddCert(issuer.Certificate())
-	login.Salt, login.CA = "salt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issuer.Certificate().Raw}))
-	tb, address := single(t, backendOf(t, func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprint(w, r.Header["X-Forwarded-User"], r.Header["X-Forwarded-Groups"])
-	}), table.Rule{Access: &table.AccessPolicy{Login: &login}})
-	tb.Listeners[0].Protocol, tb.Listeners[0].TLS = table.HTTPS, &table.ListenerTLS{Certificates: []string{"c"}}
-	tb.Certificates = map[string]table.Certificate{"c": certificate}
-	g := start(t, &table.Table{})
-	g.outside = outside(netip.Addr.IsLoopback)
-	apply(t, g, tb)
-	jar, _ := cookiejar.New(nil)
-	response, body := get(t, &http.Client{Jar: jar, Transport: &http.Transport{
-		DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: pool},
-		DialContext: func(ctx context.Context, network, to string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, strings.Replace(to, "shop.test:443", address, 1))
-		},
-	}}, "https://shop.test/", asPage)
-	text := fmt.Sprint(response.StatusCode, " ", body)
-	for _, failure := range g.loginFailures.take() {
-		if _, known := tb.Rules[failure.Rule]; !known {
-			t.Errorf("a failure of the unknown rule %q", failure.Rule)
+// site serves a page behind a login as the gateway does. The page shows the user's name and groups.
+func site(l *Login, failures *Failures) http.HandlerFunc {
+	sessions := NewSessions(l, func(edit *table.Headers) *table.Headers { return edit })
+	return func(w http.ResponseWriter, r *http.Request) {
+		if target := ReturnURL(r); target != nil {
+			refused := l.Finish(w, r, r.Host)
+			if refused == nil {
+				http.Redirect(w, r, target.RequestURI(), http.StatusFound)
+				return
+			}
+			if refused.Cause != nil {
+				failures.Add("rule", refused.Cause)
+			}
+			http.Error(w, refused.Text, refused.Code)
+		} else if edit := sessions.Find(r, r.Host, time.Now()); edit != nil {
+			fmt.Fprint(w, setBy(edit)["X-Forwarded-User"], setBy(edit)["X-Forwarded-Groups"])
+		} else if redirect, err := l.Begin(r, r.Host, r.RequestURI); err != nil {
+			failures.Add("rule", err)
+			w.WriteHeader(http.StatusServiceUnavailable)
+		} else {
+			maps.Copy(w.Header(), redirect)
+			w.WriteHeader(http.StatusFound)
 		}
+	}
+}
+
+// visitWithLogin opens a site in a new browser. It returns the response, then the failures that would become events.
+func visitWithLogin(t *testing.T, issuer *httptest.Server, config table.Login) string {
+	t.Helper()
+	var failures Failures
+	server := httptest.NewTLSServer(site(New(&config, issuer.Client().Transport), &failures))
+	defer server.Close()
+	jar, _ := cookiejar.New(nil)
+	pool := x509.NewCertPool()
+	pool.AddCert(server.Certificate())
+	pool.AddCert(issuer.Certificate())
+	browser := &http.Client{Jar: jar, Transport: &http.Transport{
+		DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: "127.0.0.1"},
+		DialContext: func(ctx context.Context, network, to string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, strings.Replace(to, "shop.test:443", server.Listener.Addr().String(), 1))
+		},
+	}}
+	response, err := browser.Get("https://shop.test/")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := fmt.Sprint(response.StatusCode, " ", string(body))
+	for _, failure := range failures.Take() {
 		text += " event: " + failure.Message
 	}
 	return text
+}
+
+func TestAllowListAndIDTokenChecks(t *testing.T) {
+	at := logintest.NewIssuer(t)
+	config := table.Login{Issuer: at.URL, Client: "shop", ClientSecret: "s3cret", Allow: []string{"ann@a.test", "@staff.test", "group:ops"}}
+	for name, test := range map[string]struct {
+		user map[string]any
+		want string
+	}{
+		"by address":            {map[string]any{"email": "Ann@a.test", "email_verified": true}, "200 [Ann@a.test] []"},
+		"by domain":             {map[string]any{"email": "bob@staff.test"}, "200 [bob@staff.test] []"},
+		"by group":              {map[string]any{"groups": []string{"dev", "ops"}}, "200 [17] [ops]"},
+		"another user":          {map[string]any{"email": "eve@notstaff.test", "groups": "dev"}, `403 "eve@notstaff.test" is not allowed`},
+		"an unverified address": {map[string]any{"email": "ann@a.test", "email_verified": "false"}, `403 "17" is not allowed`},
+		"a name of two lines":   {map[string]any{"email": "x\r\nA: b@staff.test"}, "403"},
+		"another audience":      {map[string]any{"email": "ann@a.test", "aud": "bank"}, "502"},
+		"another nonce":         {map[string]any{"email": "ann@a.test", "nonce": "old"}, "502"},
+		"an expired token":      {map[string]any{"email": "ann@a.test", "exp": 1}, "502"},
+	} {
+		at.User.Store(&test.user)
+		if got := visitWithLogin(t, at.Server, config); !strings.HasPrefix(got, test.want) {
+			t.Errorf("%s: %s, want %s", name, got, test.want)
+		}
+	}
 }
 
 // TestOIDCLoginAtRealProvider has a provider that serves claims from UserInfo only, as Authelia does, under an issuer URL that ends with a slash,
@@ -56,7 +110,7 @@ func TestOIDCLoginAtRealProvider(t *testing.T) {
 		{"client_id": "shop"}, {"client_id": "signed", "userinfo_signed_response_alg": "RS256"}, {"client_id": "narrow", "scope": "openid email"},
 		{"client_id": "post", "token_endpoint_auth_method": "client_secret_post"},
 	} {
-		client["client_secret"], client["redirect_uris"] = "s3cret/+=", []string{"https://shop.test" + backPath}
+		client["client_secret"], client["redirect_uris"] = "s3cret/+=", []string{"https://shop.test" + CallbackPath}
 		clients = append(clients, client)
 	}
 	provider := oidcserver.Start(t, oidcserver.Options{Clients: clients, TrailingSlash: true})
@@ -83,11 +137,11 @@ func TestOIDCLoginAtRealProvider(t *testing.T) {
 			[]string{"403", "event:", "invalid_scope"}},
 	} {
 		provider.SetUser(map[string]any{"sub": "17", "email": "ann@a.test", "email_verified": !c.unverified, "groups": []string{"/ops"}})
-		login := table.Login{
+		config := table.Login{
 			Issuer: provider.Issuer, Client: "shop", ClientSecret: "s3cret/+=", Scopes: []string{"email"}, Allow: []string{"ann@a.test"},
 		}
-		c.change(&login)
-		got := visitWithLogin(t, provider.Server, login)
+		c.change(&config)
+		got := visitWithLogin(t, provider.Server, config)
 		rest := got
 		for _, want := range c.want {
 			var found bool
@@ -101,7 +155,7 @@ func TestOIDCLoginAtRealProvider(t *testing.T) {
 
 // TestOIDCFaultyIssuer: UserInfo of another subject is ignored, and no event quotes the response of a URL that the issuer names.
 func TestOIDCFaultyIssuer(t *testing.T) {
-	at := newIssuer(t)
+	at := logintest.NewIssuer(t)
 	var path string
 	var respond http.HandlerFunc
 	sound := at.Config.Handler
@@ -118,7 +172,7 @@ func TestOIDCFaultyIssuer(t *testing.T) {
 		}
 	}))
 	defer front.Close()
-	at.user.Store(&map[string]any{"iss": front.URL})
+	at.User.Store(&map[string]any{"iss": front.URL})
 	for _, c := range []struct {
 		path       string
 		status     int

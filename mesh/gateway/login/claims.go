@@ -1,4 +1,4 @@
-package gateway
+package login
 
 import (
 	"context"
@@ -41,18 +41,18 @@ func withoutBody(err error) string {
 }
 
 // redeem exchanges the authorization code for the user's verified claims.
-func (l *login) redeem(r *http.Request, begun attempt) (claims, error) {
+func (l *Login) redeem(r *http.Request, begun attempt) (claims, error) {
 	var c claims
 	issuer, err := l.issuer()
 	if err != nil {
 		return c, err
 	}
-	ctx := oidc.ClientContext(r.Context(), l.web)
+	ctx := oidc.ClientContext(r.Context(), l.http)
 	tokens, signed, err := oidcclient.Exchange(ctx, *l.client(issuer, r), r.URL.Query().Get("code"), begun.Verifier)
 	if err != nil {
 		return c, errors.New(withoutBody(err))
 	}
-	token, err := issuer.Verifier(&oidc.Config{ClientID: l.Client}).Verify(ctx, signed)
+	token, err := issuer.Verifier(&oidc.Config{ClientID: l.config.Client}).Verify(ctx, signed)
 	if err != nil {
 		return c, errors.New("the ID token is invalid: " + withoutBody(err))
 	}
@@ -62,7 +62,7 @@ func (l *login) redeem(r *http.Request, begun attempt) (claims, error) {
 	if err := token.Claims(&c); err != nil {
 		return c, fmt.Errorf("the ID token's claims are invalid: %w", err)
 	}
-	if c.Email == "" || c.Groups == nil && allowsGroups(l.Allow) {
+	if c.Email == "" || c.Groups == nil && allowsGroups(l.config.Allow) {
 		c.userInfoErr = c.complete(ctx, issuer, tokens)
 	}
 	return c, nil
@@ -127,7 +127,7 @@ func (c claims) admit(l *table.Login) (u user, admitted bool) {
 }
 
 // denial explains why a user is not admitted: briefly to the user, and with the possible fixes to the operator.
-func (c claims) denial(l *table.Login, u user) *failedLogin {
+func (c claims) denial(l *table.Login, u user) *Refusal {
 	text := fmt.Sprintf("%.100q is not allowed to access this site", u.Name)
 	var hints []string
 	switch {
@@ -145,5 +145,5 @@ func (c claims) denial(l *table.Login, u user) *failedLogin {
 	if c.userInfoErr != nil {
 		hints = append(hints, fmt.Sprintf("UserInfo failed: %.200v", c.userInfoErr))
 	}
-	return &failedLogin{http.StatusForbidden, text, errors.New(strings.Join(append([]string{text}, hints...), "; "))}
+	return &Refusal{http.StatusForbidden, text, errors.New(strings.Join(append([]string{text}, hints...), "; "))}
 }
