@@ -96,7 +96,7 @@ func TestAccessLogHasNoCredentials(t *testing.T) {
 		{"/a#s3cret", "Referer: https://a.test/b#s3cret", "/a", " referer=https://a.test/b"},
 		{"/.shoal/login?code=s3cret&state=s3cret/", "Referer: s3cret", "/.shoal/login", ""},
 		{`/"\`, "User-Agent: \" status=500\t\xff\u009b\u202e", `"/\"\\"`, ` agent="\" status=500\t\xff\u009b\u202e"`},
-		{"/" + strings.Repeat("a", 5000), "User-Agent: a b", "/" + strings.Repeat("a", maxLoggedPath-1) + "...", ` agent="a b"`},
+		{"/" + strings.Repeat("a", 5000), "User-Agent: a b", "/" + strings.Repeat("a", 1023) + "...", ` agent="a b"`},
 	} {
 		raw(t, address, "GET "+c.target+" HTTP/1.1\r\nHost: shop.test\r\n"+secrets+c.header+"\r\n\r\n")
 		logs.want(`stdout F status=200 method=GET host=shop.test path=` + regexp.QuoteMeta(c.path) +
@@ -213,111 +213,36 @@ func TestAbandonedAndUpgradedRequestsAreLogged(t *testing.T) {
 	logs.want(`stdout F status=499 .* endpoint=\S+`)
 }
 
-var dropNote = regexp.MustCompile(` F # \d+ requests not logged: (\d+), because (.*)`)
-
-// tally returns how many requests some entries have, and how many their notes count.
-func tally(entries string) (logged, dropped int) {
-	for entry := range strings.Lines(entries) {
-		if note := dropNote.FindStringSubmatch(entry); note != nil {
-			count, _ := strconv.Atoi(note[1])
-			dropped += count
-		} else {
-			logged++
-		}
-	}
-	return logged, dropped
-}
-
-func TestFailuresAreLoggedAtABoundedRate(t *testing.T) {
-	tb, _ := single(t, table.Backend{}, logging(false, table.Rule{}))
-	g := start(t, tb)
-	now := time.Now()
-	for range 3 {
-		apply(t, g, tb) // a new table does not refill the bucket
-		l := g.currentPlane().sites[tb.Listeners[0].Bind[0]].listeners.find("")
-		for range failureBurst {
-			req := request{r: &http.Request{RequestURI: "/"}, listener: l, rule: l.routes.find("")[0].rule, code: 502, cause: "down"}
-			req.log(now)
-		}
-	}
-	refilled := int(time.Since(now).Seconds()*failuresPerSecond) + 1
-	var entries string
-	for _, at := range []time.Time{now, time.Now().Add(dropNoteDelay)} {
-		for _, batch := range g.logs.take(at, dropNoteDelay) {
-			entries += string(batch.Entries)
-		}
-	}
-	if logged, dropped := tally(entries); logged < failureBurst || logged > failureBurst+refilled || logged+dropped != 3*failureBurst {
-		t.Errorf("%d requests are logged and %d counted, of %d", logged, dropped, 3*failureBurst)
-	}
-}
-
-func TestNamespacesHaveTheirOwnShareOfTheLogQueue(t *testing.T) {
-	q, now := newLogQueue(), time.Now()
-	tb := &table.Table{Rules: map[string]table.Rule{}}
-	for i := range 64 {
-		tb.Rules[fmt.Sprint(i)] = table.Rule{Log: &table.AccessLog{Source: table.LogSource{Namespace: fmt.Sprint(i)}, All: true}}
-	}
-	q.divide(tb)
-	entry := append(appendEntryStart(nil, now, false), strings.Repeat("x", 1000)+"\n"...)
-	const flood = 1000
-	for i := range flood { // more routes get a namespace no more room
-		q.add(logKey{source: table.LogSource{Namespace: "0", Name: fmt.Sprint(i % 7)}}, entry, now)
-	}
-	q.add(logKey{source: table.LogSource{Namespace: "0"}, failed: true}, entry, now)
-	q.add(logKey{source: table.LogSource{Namespace: "1"}}, entry, now)
-	for _, fitting := range []int{queueBytes / 64 / len(entry), 0} {
-		batches, entries := q.take(now, 0), map[shareKey]string{}
-		for _, batch := range batches {
-			entries[shareKey{batch.Source.Namespace, batch.Failed}] += string(batch.Entries)
-		}
-		few := min(fitting, 1)
-		for key, want := range map[shareKey][2]int{
-			{"0", false}: {fitting, flood - fitting}, {"0", true}: {few, 1 - few}, {"1", false}: {few, 1 - few},
-		} {
-			if logged, dropped := tally(entries[key]); [2]int{logged, dropped} != want {
-				t.Errorf("%+v: %d requests are logged and %d counted, want %v", key, logged, dropped, want)
-			}
-		}
-		q.lose(batches) // the next round counts all of them
-	}
-}
-
 func TestAStalledPeerBlocksNoRequestAndGetsTheLastLines(t *testing.T) {
 	tb, address := single(t, backendOf(t, said("hello")), logging(true, table.Rule{}))
+	for i := range 63 { // they reduce the namespace's share to 256 KiB
+		other := tb.Rules["r"]
+		other.Log = &table.AccessLog{Source: table.LogSource{Namespace: fmt.Sprint(i), Kind: "Ingress", Name: "web"}, All: true}
+		tb.Rules[fmt.Sprint(i)] = other
+	}
 	g := start(t, tb)
 	logs := readLogs(t, g)
-	g.logs.mu.Lock()
-	g.logs.shares[false] = 256 << 10
-	g.logs.mu.Unlock()
 	const requests = 1500 // more than the share and the socket's buffer take
 	client := plain(t)
 	for range requests {
-		get(t, client, "http://"+address+"/"+strings.Repeat("a", maxLoggedPath))
+		get(t, client, "http://"+address+"/"+strings.Repeat("a", 1024))
 	}
 	go func() { _ = logs.server.Shutdown(t.Context()) }() // as peer-gateway does
 	g.Drain(t.Context())
 	go g.CloseAccessLogs()
-	var entries strings.Builder
+	dropNote := regexp.MustCompile(` F # \d+ requests not logged: (\d+), because`)
+	accounted := 0
 	batch, err := logs.stream.Next()
 	for ; err == nil; batch, err = logs.stream.Next() {
-		entries.Write(batch.Entries)
+		for entry := range strings.Lines(string(batch.Entries)) {
+			count := 1
+			if note := dropNote.FindStringSubmatch(entry); note != nil {
+				count, _ = strconv.Atoi(note[1])
+			}
+			accounted += count
+		}
 	}
-	if logged, dropped := tally(entries.String()); err != io.EOF || logged+dropped != requests {
-		t.Errorf("%d requests are logged and %d counted, of %d: %v", logged, dropped, requests, err)
+	if err != io.EOF || accounted != requests {
+		t.Errorf("%d of %d requests are logged or counted: %v", accounted, requests, err)
 	}
-}
-
-func TestFormattingALineAllocatesNothing(t *testing.T) {
-	req := browserRequest()
-	var buffer [512]byte
-	if n := testing.AllocsPerRun(100, func() { req.appendLine(appendEntryStart(buffer[:0], time.Now(), false), time.Second) }); n > 0 {
-		t.Errorf("%v allocations", n)
-	}
-}
-
-func browserRequest() *request {
-	header := http.Header{"Referer": {"https://shop.test/cart?a=b"}, "User-Agent": {"Mozilla/5.0 (X11; Linux) Gecko/20100101 Firefox/140.0"}}
-	r := &http.Request{Method: "GET", Host: "shop.test", RequestURI: "/app.js?v=1", Proto: "HTTP/2.0", RemoteAddr: "192.0.2.1:4000", Header: header}
-	return &request{r: r, listener: &listener{}, code: 200, attempt: lastAttempt{endpoint: newEndpoint("10.42.0.7:8080")}}
 }

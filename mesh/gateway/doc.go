@@ -15,7 +15,7 @@
 //   - The response body, which is spliced where possible: body.go. Writes to the client are joined in batch.go.
 //
 // Prometheus metrics are in metrics.go, the request rates of the last hour in rates.go, and the record of failing endpoints in failures.go.
-// Access logs are in accesslog.go and logqueue.go, and the compression of responses in compress.go.
+// Package accesslog has the access logs, and compress.go the compression of responses.
 //
 // A new table is prepared beside the old one and then replaces it (plane.go). Requests in flight finish under the old table, and connections to
 // backends are kept.

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shoal/mesh/gateway/accesslog"
 	"shoal/mesh/gateway/login"
 	"shoal/mesh/gateway/table"
 )
@@ -45,7 +46,7 @@ type Gateway struct {
 	proxyErrors        atomic.Uint64 // connections without a valid PROXY header
 	proxyWarning       oncePerMinute
 
-	logs          *logQueue
+	logs          *accesslog.Queue
 	encoders      chan struct{} // has an element for each response that is being compressed
 	loginFailures login.Failures
 	failed        chan struct{} // an endpoint has failed
@@ -67,7 +68,7 @@ type Gateway struct {
 func New(log *slog.Logger) *Gateway {
 	g := &Gateway{log: log, h2c: newTransport(), outside: outside(others), binds: map[string]*bind{}, counts: map[place]*counts{},
 		mirroring: make(chan struct{}, mirrorMax), failed: make(chan struct{}, 1), sampled: time.Now()}
-	g.logs = newLogQueue()
+	g.logs = accesslog.NewQueue()
 	g.encoders = make(chan struct{}, maxEncoders)
 	g.external = outsideDialer(others)
 	g.writeSilence = writeSilence
@@ -102,7 +103,7 @@ func (g *Gateway) Apply(t *table.Table) (*table.Report, error) {
 	}
 	g.pairs = pairs
 	g.setProxy(t.Proxy)
-	g.logs.divide(sound)
+	g.logs.Configure(sound)
 	g.counted = map[place]*counts{}
 	last := g.plane
 	g.plane = g.ready(sound, last)

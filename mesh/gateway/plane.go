@@ -16,8 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/time/rate"
-
+	"shoal/mesh/gateway/accesslog"
 	"shoal/mesh/gateway/http1"
 	"shoal/mesh/gateway/table"
 )
@@ -36,8 +35,6 @@ type plane struct {
 	clients    map[string]*clients   // by table.Limits.Name
 
 	proxyProtocol []netip.Prefix
-	// failureRates limit the logged failures.
-	failureRates map[table.LogSource]*rate.Limiter
 }
 
 // listener is a compiled table.Listener.
@@ -73,7 +70,7 @@ type rule struct {
 	session           *table.Session
 	nginxHeaders      bool
 	compress          bool
-	log               *accessLog
+	log               *accesslog.Logger
 	counts            *counts
 }
 
@@ -128,7 +125,6 @@ func (g *Gateway) ready(t *table.Table, last *plane) *plane {
 		revision: t.Revision, backends: m.backends, sites: map[string]*site{}, endpoints: map[string]*endpoint{},
 		encrypted: map[[32]byte]*http.Transport{}, challenges: map[string][]table.Challenge{},
 		basics: map[table.Basic]*basic{}, clients: map[string]*clients{}, logins: map[string]*oidcLogin{},
-		failureRates: map[table.LogSource]*rate.Limiter{},
 	}
 	for _, text := range t.ProxyProtocol {
 		m.made.proxyProtocol = append(m.made.proxyProtocol, netip.MustParsePrefix(text))
@@ -244,7 +240,7 @@ func (m *maker) rule(listener, name string) *rule {
 		request: newHeaders(r.Filters.Request), response: newHeaders(r.Filters.Response),
 		redirect: r.Filters.Redirect, rewrite: r.Filters.Rewrite, cors: r.Filters.CORS, mirrors: m.mirrors(r.Filters.Mirrors),
 		timeouts: r.Timeouts, retry: r.Retry, session: r.Session, nginxHeaders: r.NginxHeaders, counts: m.gateway.countsOf(listener, name),
-		compress: r.Compress, log: m.accessLog(r.Log),
+		compress: r.Compress, log: m.gateway.logs.Logger(r.Log),
 	}
 	for _, s := range r.Backends {
 		if s.Weight > 0 {

@@ -1,4 +1,4 @@
-package gateway
+package accesslog
 
 import (
 	"bufio"
@@ -6,10 +6,13 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"shoal/mesh/gateway/table"
 )
@@ -55,8 +58,8 @@ type dropCount struct {
 	since time.Time
 }
 
-// logQueue holds access log lines in memory until the peer reads them. A line that does not fit is counted and dropped.
-type logQueue struct {
+// Queue holds access log lines in memory until the peer reads them. A line that does not fit is counted and dropped.
+type Queue struct {
 	// filled is signalled when the queue is no longer empty, and urgent when a share is half full.
 	filled, urgent chan struct{}
 	closing        chan struct{}
@@ -69,6 +72,8 @@ type logQueue struct {
 	used    map[shareKey]*int
 	pending map[logKey]*pendingLines
 	drops   map[dropKey]*dropCount
+
+	failureRates map[table.LogSource]*rate.Limiter
 }
 
 type pendingLines struct {
@@ -76,10 +81,12 @@ type pendingLines struct {
 	used    *int // of the namespace's share
 }
 
-func newLogQueue() *logQueue {
-	return &logQueue{
+// NewQueue returns a Queue that drops all lines until Configure is called.
+func NewQueue() *Queue {
+	return &Queue{
 		filled: make(chan struct{}, 1), urgent: make(chan struct{}, 1), closing: make(chan struct{}), reading: make(chan struct{}, 1),
 		used: map[shareKey]*int{}, pending: map[logKey]*pendingLines{}, drops: map[dropKey]*dropCount{},
+		failureRates: map[table.LogSource]*rate.Limiter{},
 	}
 }
 
@@ -90,13 +97,15 @@ func notify(signal chan<- struct{}) {
 	}
 }
 
-// divide sets the shares for the namespaces of a table.
-func (q *logQueue) divide(t *table.Table) {
+// Configure sets the shares for the namespaces of a table, and forgets the rate limits of other sources.
+func (q *Queue) Configure(t *table.Table) {
 	all, full := map[string]bool{}, map[string]bool{}
+	sources := map[table.LogSource]bool{}
 	for _, rule := range t.Rules {
 		if rule.Log == nil {
 			continue
 		}
+		sources[rule.Log.Source] = true
 		all[rule.Log.Source.Namespace] = true
 		if rule.Log.All {
 			full[rule.Log.Source.Namespace] = true
@@ -106,10 +115,11 @@ func (q *logQueue) divide(t *table.Table) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.shares = map[bool]int{true: share(len(all)), false: share(len(full))}
+	maps.DeleteFunc(q.failureRates, func(source table.LogSource, _ *rate.Limiter) bool { return !sources[source] })
 }
 
 // add copies an entry.
-func (q *logQueue) add(key logKey, entry []byte, now time.Time) {
+func (q *Queue) add(key logKey, entry []byte, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	lines, share := q.linesOf(key), q.shares[key.failed]
@@ -127,7 +137,7 @@ func (q *logQueue) add(key logKey, entry []byte, now time.Time) {
 }
 
 // linesOf needs the lock.
-func (q *logQueue) linesOf(key logKey) *pendingLines {
+func (q *Queue) linesOf(key logKey) *pendingLines {
 	if lines := q.pending[key]; lines != nil {
 		return lines
 	}
@@ -140,14 +150,14 @@ func (q *logQueue) linesOf(key logKey) *pendingLines {
 	return q.pending[key]
 }
 
-func (q *logQueue) drop(key logKey, reason string, now time.Time) {
+func (q *Queue) drop(key logKey, reason string, now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.countDrops(dropKey{key, reason}, 1, now)
 }
 
 // countDrops needs the lock.
-func (q *logQueue) countDrops(key dropKey, count int, since time.Time) {
+func (q *Queue) countDrops(key dropKey, count int, since time.Time) {
 	drops := q.drops[key]
 	if drops == nil {
 		drops = &dropCount{since: since}
@@ -167,7 +177,7 @@ type logBatch struct {
 }
 
 // take empties the queue. It adds a note for the drops that began at least delay ago, and keeps counting the others.
-func (q *logQueue) take(now time.Time, delay time.Duration) (batches []logBatch) {
+func (q *Queue) take(now time.Time, delay time.Duration) (batches []logBatch) {
 	q.mu.Lock()
 	pending := q.pending
 	q.pending = map[logKey]*pendingLines{}
@@ -202,7 +212,7 @@ func (q *logQueue) take(now time.Time, delay time.Duration) (batches []logBatch)
 }
 
 // ServeHTTP sends batches until the peer disconnects or the gateway exits.
-func (q *logQueue) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (q *Queue) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	select {
 	case q.reading <- struct{}{}:
 		defer func() { <-q.reading }()
@@ -234,7 +244,7 @@ func (q *logQueue) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // await returns when a batch is due or ctx has ended. It reports whether the gateway exits.
-func (q *logQueue) await(ctx context.Context) (last bool) {
+func (q *Queue) await(ctx context.Context) (last bool) {
 	select {
 	case <-q.filled:
 	case <-q.closing:
@@ -253,7 +263,7 @@ func (q *logQueue) await(ctx context.Context) (last bool) {
 }
 
 // lose counts batches that may not have reached the peer.
-func (q *logQueue) lose(batches []logBatch) {
+func (q *Queue) lose(batches []logBatch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, batch := range batches {
@@ -261,12 +271,12 @@ func (q *logQueue) lose(batches []logBatch) {
 	}
 }
 
-// CloseAccessLogs gives the peer a moment to read the last lines. Call it after Drain.
-func (g *Gateway) CloseAccessLogs() {
-	g.logs.closeOnce.Do(func() { close(g.logs.closing) })
+// Close makes ServeHTTP send the last lines, and waits a moment for the peer to read them.
+func (q *Queue) Close() {
+	q.closeOnce.Do(func() { close(q.closing) })
 	select {
-	case g.logs.reading <- struct{}{}:
-		<-g.logs.reading
+	case q.reading <- struct{}{}:
+		<-q.reading
 	case <-time.After(lastBatchTime):
 	}
 }
