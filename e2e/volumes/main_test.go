@@ -116,7 +116,7 @@ func runControllers(ctx context.Context) error {
 	return controllers.Run(ctx, controllers.Config{
 		API: cluster.Server, RootCA: identity.CAPEM(), ServiceAccountKey: identity.ServiceAccountKey,
 		SigningCA: &signer, SigningKey: identity.ServiceAccountKey, Logger: quiet,
-		Guest: func(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (func(context.Context), error) {
+		Extra: func(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (func(context.Context), error) {
 			c, err := controller.New(controller.Config{
 				Client: admin, Dynamic: dynamic.NewForConfigOrDie(cluster.Server.Loopback()), Informers: shared, Definitions: definitions,
 				Records: book, Volumes: volumes, Log: quiet, Apart: func(string, string) time.Duration { return 0 },

@@ -206,7 +206,7 @@ func (m *Meta) controllersConfig() controllers.Config {
 		SigningCA: cluster.CA, SigningKey: cluster.CAKey(), Reload: m.Records, Logger: m.Log,
 	}
 	if m.Volumes != nil {
-		config.Guest = m.keepClaims
+		config.Extra = m.keepClaims
 	}
 	return config
 }

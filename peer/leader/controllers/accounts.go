@@ -10,7 +10,7 @@ import (
 	tokens "k8s.io/kubernetes/pkg/serviceaccount"
 )
 
-// accounts gives each namespace its default service account.
+// accounts creates the default service account in each namespace.
 func accounts(ctx context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -24,8 +24,8 @@ func accounts(ctx context.Context, e *environment, name string) (runner, error) 
 	return func(ctx context.Context) { c.Run(ctx, 1) }, nil
 }
 
-// accountTokens fills Secrets of type kubernetes.io/service-account-token. It has no bootstrap role: upstream runs it with
-// all rights, since it is what gives the other controllers theirs.
+// accountTokens fills Secrets of type kubernetes.io/service-account-token. It has no bootstrap role: upstream runs it with all permissions, because
+// it issues the other controllers' credentials.
 func accountTokens(ctx context.Context, e *environment, _ string) (runner, error) {
 	generator, err := tokens.JWTTokenGenerator(tokens.LegacyIssuer, e.ServiceAccountKey)
 	if err != nil {
@@ -40,7 +40,7 @@ func accountTokens(ctx context.Context, e *environment, _ string) (runner, error
 	return func(ctx context.Context) { c.Run(ctx, workers) }, nil
 }
 
-// rootCA puts the CA of the API into each namespace.
+// rootCA publishes the API's CA in each namespace.
 func rootCA(_ context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {

@@ -21,8 +21,8 @@ import (
 	"k8s.io/kubernetes/pkg/controlplane/controller/crdregistration"
 )
 
-// apiServices writes the APIServices of what the peers serve themselves, and finds out which of the others are available. Upstream does both in
-// every API server; here the peers need neither for what they serve, and one that asks is enough.
+// apiServices registers the APIServices of the built-in groups, and checks the availability of aggregated API servers. Upstream does both in every
+// API server. One instance is enough here, because peers serve their own groups without either.
 func apiServices(_ context.Context, e *environment, _ string) (runner, error) {
 	client, err := clientset.NewForConfig(e.API.Loopback())
 	if err != nil {
@@ -42,26 +42,26 @@ func apiServices(_ context.Context, e *environment, _ string) (runner, error) {
 		registration.AddAPIServiceToSyncOnStart(service)
 	}
 	custom := crdregistration.NewCRDRegistrationController(definitions.Apiextensions().V1().CustomResourceDefinitions(), registration)
-	elsewhere, err := firstElsewhere(services.Informer())
+	aggregated, err := firstAggregated(services.Informer())
 	if err != nil {
 		return nil, err
 	}
-	e.informers.Core().V1().Services().Informer() // starts with the others
+	e.informers.Core().V1().Services().Informer() // registers the informer, so that the factory starts it
 	return func(ctx context.Context) {
 		all.Start(ctx.Done())
 		definitions.Start(ctx.Done())
 		concurrently(
 			func(ctx context.Context) {
 				if !cache.WaitForCacheSync(ctx.Done(), definitions.Apiextensions().V1().CustomResourceDefinitions().Informer().HasSynced) {
-					custom.Run(1, ctx.Done()) // both end at once, and their queues with them
+					custom.Run(1, ctx.Done()) // both return at once, and shut down their queues
 					registration.Run(workers, ctx.Done())
 					return
 				}
-				// With all definitions there, the first pass over them ends by itself; one that is stopped keeps its waiters for ever.
+				// The initial sync must not be canceled, or WaitForInitialSync would block for ever. With a synced cache it always completes.
 				passes, stop := context.WithCancel(context.WithoutCancel(ctx))
 				var running sync.WaitGroup
 				running.Go(func() { custom.Run(1, passes.Done()) })
-				// until the custom resources are known, the APIServices of their groups look like those of groups that are gone
+				// Before the initial sync, the APIServices of custom resources would look obsolete.
 				custom.WaitForInitialSync()
 				registration.Run(workers, ctx.Done())
 				stop()
@@ -69,7 +69,7 @@ func apiServices(_ context.Context, e *environment, _ string) (runner, error) {
 			},
 			func(ctx context.Context) {
 				select {
-				case <-elsewhere:
+				case <-aggregated:
 					e.probe(ctx, all, writer)
 				case <-ctx.Done():
 				}
@@ -80,7 +80,7 @@ func apiServices(_ context.Context, e *environment, _ string) (runner, error) {
 	}, nil
 }
 
-// withoutSchemas drops what is by far the most of a CustomResourceDefinition.
+// withoutSchemas drops the schemas, which are most of a CustomResourceDefinition.
 func withoutSchemas(object any) (any, error) {
 	if d, ok := object.(*apiextensionsv1.CustomResourceDefinition); ok {
 		d.ManagedFields, d.Annotations = nil, nil
@@ -91,9 +91,9 @@ func withoutSchemas(object any) (any, error) {
 	return object, nil
 }
 
-// firstElsewhere is closed when there is an APIService that names a server. Until then there is nobody to ask, and no need to follow the
-// endpoints of the whole cluster.
-func firstElsewhere(informer cache.SharedIndexInformer) (<-chan struct{}, error) {
+// firstAggregated returns a channel that is closed when an APIService refers to a Service. Until then there is nothing to probe, and no need to watch
+// all EndpointSlices.
+func firstAggregated(informer cache.SharedIndexInformer) (<-chan struct{}, error) {
 	found := make(chan struct{})
 	var once sync.Once
 	look := func(object any) {
@@ -105,14 +105,14 @@ func firstElsewhere(informer cache.SharedIndexInformer) (<-chan struct{}, error)
 	return found, err
 }
 
-// availability is registered once in the process, as upstream's metrics are.
+// availability registers upstream's metrics once per process.
 var availability = sync.OnceValue(func() *availabilitymetrics.Metrics {
 	metrics := availabilitymetrics.New()
-	_ = metrics.Register(legacyregistry.Register, legacyregistry.CustomRegister) // fails for a name that is taken, which this is not
+	_ = metrics.Register(legacyregistry.Register, legacyregistry.CustomRegister) // fails only for a duplicate name
 	return metrics
 })
 
-// probe asks the servers that APIServices name, and writes down whether they answer.
+// probe checks the aggregated API servers, and updates the Available condition of their APIServices.
 func (e *environment) probe(ctx context.Context, all aggregatorinformers.SharedInformerFactory, writer *apiServiceWriter) {
 	endpoints := informers.NewSharedInformerFactoryWithOptions(e.client, 0, informers.WithTransform(withoutAddresses))
 	services := all.Apiregistration().V1().APIServices()
@@ -126,11 +126,11 @@ func (e *environment) probe(ctx context.Context, all aggregatorinformers.SharedI
 	c.Run(workers, ctx.Done())
 	endpoints.Shutdown()
 	for _, object := range services.Informer().GetStore().List() {
-		availability().ForgetAPIService(object.(*apiregistrationv1.APIService).Name) // whoever comes next says more
+		availability().ForgetAPIService(object.(*apiregistrationv1.APIService).Name) // the next leader exports the metric
 	}
 }
 
-// withoutAddresses leaves of an EndpointSlice whether there is an endpoint that is ready.
+// withoutAddresses reduces an EndpointSlice to whether it has a ready endpoint.
 func withoutAddresses(object any) (any, error) {
 	if slice, ok := object.(*discoveryv1.EndpointSlice); ok {
 		slice.ManagedFields, slice.Annotations = nil, nil
@@ -146,7 +146,7 @@ func withoutAddresses(object any) (any, error) {
 	return object, nil
 }
 
-// serviceResolver finds where a Service is.
+// serviceResolver returns the URL of a Service's port.
 type serviceResolver func(namespace, name string, port int32) (*url.URL, error)
 
 // ResolveEndpoint implements remote.ServiceResolver.

@@ -35,7 +35,7 @@ spec:
   - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}
 `
 
-func TestAPIServicesOfWhatIsServedHere(t *testing.T) {
+func TestBuiltInAPIServices(t *testing.T) {
 	client := apiServiceClient(t).ApiregistrationV1().APIServices()
 	eventually(t, func() error {
 		for _, name := range []string{"v1.", "v1.apps", "v2.autoscaling", "v1.apiextensions.k8s.io"} {
@@ -67,8 +67,8 @@ func TestAPIServicesOfWhatIsServedHere(t *testing.T) {
 	})
 }
 
-// TestAvailabilityIsWrittenOnce: a server that answers is available; one that resets every connection, which reads differently each time, or
-// comes and goes, is written down a few times and not as often as it is asked.
+// TestAvailabilityIsWrittenOnce: a server that responds is available. A server that flaps, or resets every connection with a different error message,
+// causes a few writes and not one per probe.
 func TestAvailabilityIsWrittenOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		handler http.HandlerFunc
@@ -77,7 +77,7 @@ func TestAvailabilityIsWrittenOnce(t *testing.T) {
 	}{
 		"good":    {func(http.ResponseWriter, *http.Request) {}, "Passed", 2},
 		"reset":   {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, "FailedDiscoveryCheck", 5},
-		"fickle":  {fickle(), "", 15},
+		"fickle":  {flapping(), "", 15},
 		"nowhere": {nil, "ServiceNotFound", 2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -130,8 +130,8 @@ func TestAvailabilityIsWrittenOnce(t *testing.T) {
 	}
 }
 
-// fickle fails six times, as often as it is asked at once and once more, and then answers as often.
-func fickle() http.HandlerFunc {
+// flapping alternates between six failures and six successes. Six is one more than the controller's parallel probes.
+func flapping() http.HandlerFunc {
 	var asked atomic.Int64
 	return func(http.ResponseWriter, *http.Request) {
 		if asked.Add(1)/6%2 == 0 {

@@ -18,13 +18,13 @@ import (
 	"k8s.io/kube-aggregator/pkg/controllers/autoregister"
 )
 
-// How often the status of one APIService may be written: at once at first, then every so many seconds.
+// The rate limits for the status of one APIService: a burst, and then one write per so many seconds.
 const (
-	stateBurst, statePause = 10, 30  // it is available, or is no longer
-	textBurst, textPause   = 3, 1800 // it still is not, for another reason
+	stateBurst, statePause = 10, 30  // the availability changes
+	textBurst, textPause   = 3, 1800 // only the reason or the message changes
 )
 
-// apiServiceWriter stands between upstream's controllers and the API and keeps back writes that would do harm.
+// apiServiceWriter is the client of upstream's controllers. It suppresses harmful writes.
 type apiServiceWriter struct {
 	apiregistrationclient.APIServiceInterface
 	known apiregistrationlisters.APIServiceLister
@@ -41,7 +41,7 @@ func newAPIServiceWriter(client apiregistrationclient.APIServicesGetter, known a
 // APIServices implements apiregistrationclient.APIServicesGetter.
 func (w *apiServiceWriter) APIServices() apiregistrationclient.APIServiceInterface { return w }
 
-// Delete keeps built-in groups that this peer does not know while there are peers of another version, which may serve them.
+// Delete keeps an unknown built-in group while peers of another version exist, because they may serve it.
 func (w *apiServiceWriter) Delete(ctx context.Context, name string, options metav1.DeleteOptions) error {
 	service, err := w.known.Get(name)
 	if err == nil && service.Labels[autoregister.AutoRegisterManagedLabel] == "onstart" && w.versions() > 1 {
@@ -50,7 +50,7 @@ func (w *apiServiceWriter) Delete(ctx context.Context, name string, options meta
 	return w.APIServiceInterface.Delete(ctx, name, options)
 }
 
-// versions counts the Kubernetes versions that the peers' APIs have.
+// versions counts the different Kubernetes versions of the nodes.
 func (w *apiServiceWriter) versions() int {
 	nodes, _ := w.nodes.List(labels.Everything()) // a cache cannot fail
 	different := map[string]bool{}
@@ -60,17 +60,17 @@ func (w *apiServiceWriter) versions() int {
 	return len(different)
 }
 
-// ownAddress is the client's side of a connection in an error, which is another one each time.
-var ownAddress = regexp.MustCompile(`\S+:\d+->`)
+// localAddress matches the client's address in a network error. Its port differs for each connection.
+var localAddress = regexp.MustCompile(`\S+:\d+->`)
 
-// UpdateStatus writes what is new, and not too often. Upstream's controller asks again as soon as an APIService has changed, its status
-// included: a server whose failures read differently each time, or that comes and goes, would have it write as fast as it can.
+// UpdateStatus writes only changes, at a limited rate. Upstream's controller probes again after every change of an APIService, also of its status. A
+// server that flaps, or whose error message varies, would otherwise cause a hot loop of writes.
 func (w *apiServiceWriter) UpdateStatus(ctx context.Context, service *apiregistrationv1.APIService, options metav1.UpdateOptions) (*apiregistrationv1.APIService, error) {
 	next := helper.GetAPIServiceConditionByType(service, apiregistrationv1.Available)
 	if next == nil {
 		return w.APIServiceInterface.UpdateStatus(ctx, service, options)
 	}
-	next.Message = ownAddress.ReplaceAllString(next.Message, "")
+	next.Message = localAddress.ReplaceAllString(next.Message, "")
 	last := apiregistrationv1.APIServiceCondition{}
 	if known, err := w.known.Get(service.Name); err == nil {
 		if c := helper.GetAPIServiceConditionByType(known, apiregistrationv1.Available); c != nil {
@@ -80,16 +80,16 @@ func (w *apiServiceWriter) UpdateStatus(ctx context.Context, service *apiregistr
 	switch {
 	case last.Status == next.Status && last.Reason == next.Reason && last.Message == next.Message:
 		return service, nil
-	case last.Status == next.Status && !w.may(service.Name+" text", textBurst, textPause):
+	case last.Status == next.Status && !w.allow(service.Name+" text", textBurst, textPause):
 		return service, nil
-	case last.Status != next.Status && !w.may(service.Name, stateBurst, statePause):
-		// the controller takes it up again
+	case last.Status != next.Status && !w.allow(service.Name, stateBurst, statePause):
+		// The error makes the controller retry.
 		return nil, fmt.Errorf("%s is flapping: delaying the update of its status to %q", service.Name, next.Reason)
 	}
 	return w.APIServiceInterface.UpdateStatus(ctx, service, options)
 }
 
-func (w *apiServiceWriter) may(what string, burst int, pause float32) bool {
+func (w *apiServiceWriter) allow(what string, burst int, pause float32) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.limits[what] == nil {

@@ -14,11 +14,11 @@ import (
 	"k8s.io/kubernetes/pkg/volume/csi"
 )
 
-// attachmentSync is how often attachments are compared with what nodes say of them, as kube-controller-manager's default.
+// attachmentSync is how often attachments are compared with the nodes' status. It is kube-controller-manager's default.
 const attachmentSync = time.Minute
 
-// attachments has CSI drivers attach volumes to the nodes of their pods, and detach them when the nodes have let go. It looks for work ten times a
-// second, so it begins only when a node has a driver.
+// attachments runs upstream's attach/detach controller for CSI volumes. That controller polls ten times a second, so it starts only when a node has a
+// CSI driver.
 func attachments(_ context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -52,18 +52,18 @@ func attachments(_ context.Context, e *environment, name string) (runner, error)
 			klog.FromContext(ctx).Error(err, "volumes of CSI drivers are not attached")
 			return
 		}
-		e.informers.StartWithContext(ctx) // those that nobody needed before
+		e.informers.StartWithContext(ctx) // starts the informers that this controller has added
 		var needless sync.WaitGroup
 		defer needless.Wait()
 		needless.Go(func() {
 			e.informers.WaitForCacheSync(ctx.Done())
-			wait.UntilWithContext(ctx, func(ctx context.Context) { e.dropNeedless(ctx, client) }, attachmentSync)
+			wait.UntilWithContext(ctx, func(ctx context.Context) { e.deleteObsolete(ctx, client) }, attachmentSync)
 		})
 		c.Run(ctx)
 	}, nil
 }
 
-// noPlugins is the flexVolume plugins of a host: none.
+// noPlugins is a prober that finds no flexVolume plugins.
 type noPlugins struct{}
 
 // Init implements volume.DynamicPluginProber.

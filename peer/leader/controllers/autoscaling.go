@@ -13,7 +13,7 @@ import (
 	"k8s.io/metrics/pkg/client/external_metrics"
 )
 
-// The times of autoscaling are kube-controller-manager's defaults; a HorizontalPodAutoscaler's behavior overrides the windows.
+// These are kube-controller-manager's defaults. A HorizontalPodAutoscaler's behavior overrides the stabilization windows.
 const (
 	autoscalePeriod           = 15 * time.Second
 	downscaleStabilisation    = 5 * time.Minute
@@ -22,7 +22,7 @@ const (
 	initialReadinessAllowance = 30 * time.Second
 )
 
-// autoscaler scales by the metrics API, which the peers serve themselves; custom and external metrics need somebody who serves those.
+// autoscaler runs the HorizontalPodAutoscaler controller. Peers serve the resource metrics API; custom and external metrics need an adapter.
 func autoscaler(ctx context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {

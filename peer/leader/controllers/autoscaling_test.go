@@ -22,7 +22,7 @@ import (
 	"shoal/runtime/stats"
 )
 
-// used is what the metrics API hears from the nodes of these tests.
+// used is the resource usage that the test nodes report to the metrics API.
 var used = &usage{}
 
 type usage struct {
@@ -38,7 +38,7 @@ func (u *usage) DialKubelet(context.Context, string) (net.Conn, error) {
 // Leases implements api.Nodes.
 func (u *usage) Leases() []coordinationv1.Lease { return nil }
 
-// Usage answers for any node with all pods: whoever asks looks for those that he knows to be there.
+// Usage returns all pods for any node. The caller picks those that it expects there.
 func (u *usage) Usage(_ context.Context, nodes []string) map[string]stats.Use {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -63,7 +63,7 @@ type autoscaled struct {
 	replicas    int32
 	cpu, memory string // what each pod uses
 	metric      autoscalingv2.ResourceMetricSource
-	container   string // whose use alone counts; "" is the pod's
+	container   string // the container that the metric selects; "" is the whole pod
 	least       *int32 // minReplicas
 	behavior    *autoscalingv2.HorizontalPodAutoscalerBehavior
 	want        int32
@@ -89,8 +89,8 @@ func policy(kind autoscalingv2.HPAScalingPolicyType, value int32) *autoscalingv2
 	}
 }
 
-// TestAutoscaling takes the metrics API's figures of processor time and memory to the replicas of Deployments, by behavior policies and
-// stabilisation windows. All cases wait together, since an autoscaler looks only every 15 seconds.
+// TestAutoscaling scales Deployments on CPU and memory metrics, with behavior policies and stabilization windows. All cases wait together, because
+// the autoscaler runs only every 15 seconds.
 func TestAutoscaling(t *testing.T) {
 	down := func(rules *autoscalingv2.HPAScalingRules) *autoscalingv2.HorizontalPodAutoscalerBehavior {
 		return &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleDown: rules}
@@ -130,7 +130,7 @@ func TestAutoscaling(t *testing.T) {
 	}
 }
 
-// scale makes the case, and returns what judges the autoscaler's decision.
+// scale sets up the case, and returns a function that checks the autoscaler's decision.
 func (c autoscaled) scale(t *testing.T, ns string) (judge func(t *testing.T)) {
 	namespace(t, ns)
 	pods := c.run(t, ns)
@@ -145,7 +145,7 @@ func (c autoscaled) scale(t *testing.T, ns string) (judge func(t *testing.T)) {
 		ScaleTargetRef: autoscalingv2.CrossVersionObjectReference{APIVersion: "apps/v1", Kind: "Deployment", Name: "web"},
 		MinReplicas:    c.least, MaxReplicas: 10, Metrics: []autoscalingv2.MetricSpec{metric}, Behavior: c.behavior,
 	}}, metav1.CreateOptions{}))(t)
-	// There are no figures before the autoscaler has looked in vain: it may not have heard yet that the pods run, and would decide on part of them.
+	// The metrics appear only after one attempt without them. Otherwise the autoscaler could decide before it has seen all pods running.
 	polling.Soon(t, "the autoscaler looks for figures", func(context.Context) error {
 		hpa := must(hpas.Get(t.Context(), "web", metav1.GetOptions{}))(t)
 		if reason := reasonOf(hpa, autoscalingv2.ScalingActive); !strings.HasPrefix(reason, "FailedGet") {
@@ -195,7 +195,7 @@ func (c autoscaled) judge(t *testing.T, ns string, kind autoscalingv2.MetricSour
 	}
 }
 
-// run makes a Deployment as if its pods had run for a while.
+// run creates a Deployment whose pods appear to have run for a while.
 func (c autoscaled) run(t *testing.T, ns string) (pods []*corev1.Pod) {
 	labels := map[string]string{"app": "web"}
 	requests := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("100m"), corev1.ResourceMemory: resource.MustParse("100Mi")}

@@ -22,7 +22,7 @@ import (
 	"shoal/peer/pki"
 )
 
-// certificateLife is that of signed certificates when the request names none, kube-controller-manager's default.
+// certificateLife is the default and the longest lifetime of a signed certificate, as in kube-controller-manager.
 const certificateLife = 365 * 24 * time.Hour
 
 // certificates approves, signs and cleans up certificate requests.
@@ -43,8 +43,7 @@ func certificates(ctx context.Context, e *environment, name string) (runner, err
 	), nil
 }
 
-// signer signs approved requests with the cluster's CA. Upstream's signer reads the CA from files; the CA of a cluster of
-// peers is in memory.
+// signer signs approved requests with the cluster's CA. Upstream's signer reads the CA from files, but a peer has it in memory.
 type signer struct {
 	client      kubernetes.Interface
 	environment *environment
@@ -103,7 +102,7 @@ func usages(csr *certificatesv1.CertificateSigningRequest) sets.Set[string] {
 	return set
 }
 
-// signers are the signers that the cluster's CA stands for, with what they demand of a request. See
+// signers maps each signer name that the cluster's CA serves to its validation. See
 // https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers
 var signers = map[string]func(*x509.CertificateRequest, sets.Set[string]) error{
 	certificatesv1.KubeAPIServerClientSignerName: checkClient,
@@ -115,8 +114,8 @@ var signers = map[string]func(*x509.CertificateRequest, sets.Set[string]) error{
 	},
 }
 
-// checkClient demands what upstream's signer of client certificates does. In addition it refuses URIs: the same CA signs
-// the certificates by which peers know each other, and those name the peer in a URI.
+// checkClient validates as upstream's signer of client certificates does. It also refuses URIs, because the same CA signs the peers' certificates,
+// whose identity is a URI.
 func checkClient(request *x509.CertificateRequest, usages sets.Set[string]) error {
 	if len(request.URIs) > 0 {
 		return fmt.Errorf("a client certificate must not name URIs")

@@ -19,14 +19,14 @@ import (
 	meshpolicy "shoal/mesh/policy"
 )
 
-// Conditions of a ClusterNetworkPolicy. The API leaves their names to who enforces it.
+// Conditions of a ClusterNetworkPolicy. The API leaves their names to the implementation.
 const (
 	policyAccepted        = "Accepted"
 	reasonAccepted        = "Accepted"
 	reasonPartlyForbidden = "UnsupportedValue"
 )
 
-// clusterPolicies writes into the status of each ClusterNetworkPolicy whether it holds as it is written.
+// clusterPolicies reports in the status of each ClusterNetworkPolicy whether it is enforced as written.
 func clusterPolicies(_ context.Context, e *environment, _ string) (runner, error) {
 	client, err := dynamic.NewForConfig(e.API.Loopback())
 	if err != nil {
@@ -40,7 +40,7 @@ func clusterPolicies(_ context.Context, e *environment, _ string) (runner, error
 			if !ok {
 				return
 			}
-			next, err := judged(stored, time.Now())
+			next, err := withStatus(stored, time.Now())
 			if err == nil && next != nil {
 				_, err = client.Resource(resource).UpdateStatus(ctx, next, metav1.UpdateOptions{})
 			}
@@ -49,12 +49,12 @@ func clusterPolicies(_ context.Context, e *environment, _ string) (runner, error
 			}
 		}
 		_, err := factory.ForResource(resource).Informer().AddEventHandlerWithResyncPeriod(
-			cache.ResourceEventHandlerFuncs{AddFunc: write, UpdateFunc: func(_, now any) { write(now) }}, clusterPoliciesAgain)
+			cache.ResourceEventHandlerFuncs{AddFunc: write, UpdateFunc: func(_, now any) { write(now) }}, clusterPoliciesResync)
 		if err != nil {
 			e.Logger.Error("the status of cluster network policies is not written", "error", err)
 			return
 		}
-		if !served(ctx, client.Resource(resource)) {
+		if !awaitServed(ctx, client.Resource(resource)) {
 			return
 		}
 		factory.Start(ctx.Done())
@@ -63,15 +63,15 @@ func clusterPolicies(_ context.Context, e *environment, _ string) (runner, error
 	}, nil
 }
 
-// clusterPoliciesAgain is when what could not be written is tried again.
-const clusterPoliciesAgain = time.Minute
+// clusterPoliciesResync is how often failed status updates are retried.
+const clusterPoliciesResync = time.Minute
 
-// kindPause lies between two looks whether a kind is there.
-const kindPause = time.Second
+// kindPoll is how often awaitServed checks.
+const kindPoll = time.Second
 
-// served waits until a kind is served: a new cluster gets its definition a moment after the controllers, and what watches before that logs
-// errors. It reports false when ctx has ended first.
-func served(ctx context.Context, kind dynamic.ResourceInterface) bool {
+// awaitServed waits until a kind is served, and returns false if ctx is canceled first. A new cluster gets the CustomResourceDefinition shortly after
+// the controllers start, and an earlier watch would log errors.
+func awaitServed(ctx context.Context, kind dynamic.ResourceInterface) bool {
 	for {
 		if _, err := kind.List(ctx, metav1.ListOptions{Limit: 1}); !apierrors.IsNotFound(err) {
 			return ctx.Err() == nil
@@ -79,13 +79,13 @@ func served(ctx context.Context, kind dynamic.ResourceInterface) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(kindPause):
+		case <-time.After(kindPoll):
 		}
 	}
 }
 
-// judged is a policy with the status that it should have; nil if it has that. PURE.
-func judged(stored *unstructured.Unstructured, now time.Time) (*unstructured.Unstructured, error) {
+// withStatus returns a copy of a policy with its correct status, or nil if the status is correct already.
+func withStatus(stored *unstructured.Unstructured, now time.Time) (*unstructured.Unstructured, error) {
 	p := &policyv1.ClusterNetworkPolicy{}
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(stored.Object, p); err != nil {
 		return nil, err

@@ -34,7 +34,7 @@ import (
 	"shoal/peer/network/policycrd"
 )
 
-// shared is the one cluster of these tests, with its controllers running.
+// shared is the cluster of all tests, with running controllers.
 var (
 	shared *apitest.Cluster
 	client kubernetes.Interface
@@ -67,7 +67,7 @@ func run(m *testing.M) (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := shared.Server.Define(context.Background(), policies); err != nil { // there from founding
+	if err := shared.Server.Define(context.Background(), policies); err != nil { // a real cluster has it from the start
 		return 0, err
 	}
 	config, err := configuration()
@@ -120,7 +120,7 @@ func must[T any](value T, err error) func(*testing.T) T {
 	}
 }
 
-// namespace makes a namespace and waits until pods may be created in it.
+// namespace creates a namespace, and waits until it admits pods.
 func namespace(t *testing.T, name string) {
 	t.Helper()
 	object := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
@@ -180,7 +180,7 @@ func TestDeletedNamespaceIsEmptied(t *testing.T) {
 	}
 }
 
-func TestOwnedObjectsGoWithTheirOwner(t *testing.T) {
+func TestDependentsAreDeletedWithTheirOwner(t *testing.T) {
 	namespace(t, "owned")
 	owner := must(client.CoreV1().ConfigMaps("owned").Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "owner"}}, metav1.CreateOptions{}))(t)
 	reference := metav1.OwnerReference{APIVersion: "v1", Kind: "ConfigMap", Name: "owner", UID: owner.UID}
@@ -280,7 +280,7 @@ func ownGoroutines(t *testing.T) (count int, stacks string) {
 	return count, stacks
 }
 
-// TestRunEnds starts a second set of controllers, ends it and looks for what it left running.
+// TestRunEnds starts and stops a second set of controllers, and checks for leaked goroutines.
 func TestRunEnds(t *testing.T) {
 	config := must(configuration())(t)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -8,7 +8,7 @@ import (
 	"k8s.io/kubernetes/pkg/controller/resourceclaim"
 )
 
-// deviceClaims makes resource claims of their templates, and takes the devices back from those whose pods are over.
+// deviceClaims creates ResourceClaims from their templates, and deallocates those whose pods have terminated.
 func deviceClaims(ctx context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -23,7 +23,7 @@ func deviceClaims(ctx context.Context, e *environment, name string) (runner, err
 	return func(ctx context.Context) { c.Run(ctx, workers) }, nil
 }
 
-// deviceTaints evicts pods whose devices have got a taint that says so.
+// deviceTaints evicts pods whose devices have a NoExecute taint.
 func deviceTaints(_ context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Flags are what kube-controller-manager would have to be started with.
+// Flags returns the flags with which kube-controller-manager would behave like these controllers.
 func Flags() map[string]string {
-	return map[string]string{"terminated-pod-gc-threshold": strconv.Itoa(EndedPods), "controllers": strings.Join(Accounts(), ",")}
+	return map[string]string{"terminated-pod-gc-threshold": strconv.Itoa(TerminatedPods), "controllers": strings.Join(Accounts(), ",")}
 }

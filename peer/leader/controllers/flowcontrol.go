@@ -18,11 +18,11 @@ import (
 	"k8s.io/kubernetes/pkg/registry/flowcontrol/ensurer"
 )
 
-// retryFlows is when what could not be written of priority and fairness is tried again.
+// retryFlows is the delay before a failed write is retried.
 const retryFlows = time.Second
 
-// flows are the objects of priority and fairness: Kubernetes' own, as upstream ships them unless somebody has changed them, and whether the
-// priority level of each FlowSchema exists. Upstream has every API server write both, and look once a minute whether it must.
+// flows maintains the objects of API Priority and Fairness: upstream's defaults, unless a user has changed them, and each FlowSchema's Dangling
+// condition. Upstream does this in every API server, once a minute.
 type flows struct {
 	client  flowcontrolclient.FlowcontrolV1Interface
 	levels  flowcontrollisters.PriorityLevelConfigurationLister
@@ -69,7 +69,7 @@ func flowControl(_ context.Context, e *environment, _ string) (runner, error) {
 	}, nil
 }
 
-// ensure writes what is missing. The order is upstream's.
+// ensure creates and updates the objects, in upstream's order.
 func (f *flows) ensure(ctx context.Context) error {
 	levels := ensurer.NewPriorityLevelConfigurationOps(f.client.PriorityLevelConfigurations(), f.levels)
 	schemas := ensurer.NewFlowSchemaOps(f.client.FlowSchemas(), f.schemas)
@@ -99,7 +99,7 @@ func (f *flows) ensure(ctx context.Context) error {
 	return nil
 }
 
-// writeStatuses says in each FlowSchema whether its priority level exists, in upstream's words.
+// writeStatuses sets the Dangling condition of each FlowSchema, with upstream's messages.
 func (f *flows) writeStatuses(ctx context.Context) error {
 	schemas, err := f.schemas.List(labels.Everything())
 	if err != nil {
@@ -115,7 +115,7 @@ func (f *flows) writeStatuses(ctx context.Context) error {
 		changed := schema.DeepCopy()
 		apihelpers.SetFlowSchemaCondition(changed, want)
 		_, err = f.client.FlowSchemas().UpdateStatus(ctx, changed, metav1.UpdateOptions{})
-		if err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) { // what has changed comes again
+		if err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) { // the change triggers another pass
 			return err
 		}
 	}

@@ -10,9 +10,8 @@ import (
 	"k8s.io/apiserver/pkg/util/apihelpers"
 )
 
-// TestKubernetesOwnFlows: the FlowSchemas and priority levels that Kubernetes has are there, come back when they are deleted, and say whether
-// they are whole.
-func TestKubernetesOwnFlows(t *testing.T) {
+// TestDefaultFlowSchemas: upstream's FlowSchemas and priority levels exist, are re-created after a deletion, and have a Dangling condition.
+func TestDefaultFlowSchemas(t *testing.T) {
 	flows := client.FlowcontrolV1().FlowSchemas()
 	known := func(name string, status flowcontrolv1.ConditionStatus) error {
 		flow, err := flows.Get(t.Context(), name, metav1.GetOptions{})

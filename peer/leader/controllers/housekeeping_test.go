@@ -14,7 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// TestLimitRange: what is not said gets its defaults, what is too much or too little is refused with a reason.
+// TestLimitRange: missing values get their defaults, and values out of range are refused with a reason.
 func TestLimitRange(t *testing.T) {
 	namespace(t, "ranged")
 	list := func(cpu string) corev1.ResourceList {
@@ -43,7 +43,7 @@ func TestLimitRange(t *testing.T) {
 	}
 }
 
-// TestTokens: a token says who its bearer is for as long as its account lives.
+// TestTokens: a token authenticates its bearer as long as its service account exists.
 func TestTokens(t *testing.T) {
 	namespace(t, "tokens")
 	must(client.CoreV1().ServiceAccounts("tokens").Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "robot"}}, metav1.CreateOptions{}))(t)
@@ -73,8 +73,8 @@ func TestTokens(t *testing.T) {
 	})
 }
 
-// TestDefaultAccountComesBack: a namespace is never without it.
-func TestDefaultAccountComesBack(t *testing.T) {
+// TestDefaultAccountIsRecreated deletes a namespace's default service account.
+func TestDefaultAccountIsRecreated(t *testing.T) {
 	namespace(t, "account")
 	before := must(client.CoreV1().ServiceAccounts("account").Get(t.Context(), "default", metav1.GetOptions{}))(t).UID
 	if err := client.CoreV1().ServiceAccounts("account").Delete(t.Context(), "default", metav1.DeleteOptions{}); err != nil {
@@ -89,9 +89,8 @@ func TestDefaultAccountComesBack(t *testing.T) {
 	})
 }
 
-// TestOwnersInACircle: objects that own each other go together when one of them is deleted, and hold nobody up; an owner that never was
-// takes what names it with it.
-func TestOwnersInACircle(t *testing.T) {
+// TestOwnerCycle: deleting one object of an ownership cycle deletes all of them. An object whose owner never existed is deleted too.
+func TestOwnerCycle(t *testing.T) {
 	namespace(t, "circle")
 	maps := client.CoreV1().ConfigMaps("circle")
 	owned := func(name string, by *corev1.ConfigMap) *corev1.ConfigMap {

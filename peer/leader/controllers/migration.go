@@ -10,7 +10,7 @@ import (
 	"k8s.io/kubernetes/pkg/controller/storageversionmigrator"
 )
 
-// storageMigration writes objects again that are stored in an older version, when a StorageVersionMigration asks for it.
+// storageMigration rewrites objects in the current storage version when a StorageVersionMigration requests it.
 func storageMigration(ctx context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -36,8 +36,8 @@ func storageMigration(ctx context.Context, e *environment, name string) (runner,
 	), nil
 }
 
-// allNamespaces lists all namespaces when it is asked for one. Upstream takes the newest revision from a list of a namespace that does not exist.
-// Here that is the revision of the namespace's shard, and objects of busier ones would look as if they had been written since.
+// allNamespaces lists all namespaces, whichever is requested. Upstream gets the newest revision by listing a namespace that does not exist. Here that
+// yields the revision of one shard, so objects in busier shards would seem newer, and be skipped.
 type allNamespaces struct{ metadata.Interface }
 
 // Resource implements metadata.Interface.

@@ -23,18 +23,18 @@ import (
 )
 
 const (
-	// podClientSigner signs certificates by which the API knows pods.
+	// podClientSigner signs the certificates with which pods authenticate to the API.
 	podClientSigner = "kubernetes.io/kube-apiserver-client-pod"
-	// podCertificateLife is the shortest that the API allows. A certificate outlives its pod, other than a token that is bound to it.
+	// podCertificateLife is the shortest that the API allows, because a certificate, unlike a bound token, stays valid after its pod is deleted.
 	podCertificateLife = time.Hour
-	// podCertificateBackdate is for clocks that are behind; the API allows five minutes.
+	// podCertificateBackdate allows for clock skew. The API permits five minutes.
 	podCertificateBackdate = 2 * time.Minute
 
-	// What upstream's kube-controller-manager gives its cleaner: by then a request has been answered and read.
+	// These are kube-controller-manager's values for the cleaner. By then the node has read the certificate.
 	podRequestAge, podRequestPeriod = 15 * time.Minute, 5 * time.Minute
 )
 
-// podCertificates signs the certificates that pods ask for to use the API, and cleans up the requests.
+// podCertificates signs the PodCertificateRequests for API clients, and deletes old requests.
 func podCertificates(_ context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -54,7 +54,7 @@ func podCertificates(_ context.Context, e *environment, name string) (runner, er
 	cleaning := cleaner.NewPCRCleanerController(client, requests, clock.RealClock{}, podRequestAge, podRequestPeriod)
 	signing := func(ctx context.Context) {
 		defer queue.ShutDown()
-		defer context.AfterFunc(ctx, queue.ShutDown)() // ends Get
+		defer context.AfterFunc(ctx, queue.ShutDown)() // unblocks Get
 		if !cache.WaitForCacheSync(ctx.Done(), handler.HasSynced) {
 			return
 		}
@@ -75,8 +75,8 @@ func podCertificates(_ context.Context, e *environment, name string) (runner, er
 	return concurrently(signing, func(ctx context.Context) { cleaning.Run(ctx, 1) }), nil
 }
 
-// signForPod answers a request. Whether the node may make it for that pod was the API's to check. Its own client writes: upstream has no role
-// for this signer, nor the signer.
+// signForPod issues or denies a request. Admission has checked that the node may request it for that pod. The privileged client writes the status,
+// because upstream has neither this signer nor a role for it.
 func (e *environment) signForPod(ctx context.Context, request *certificatesv1.PodCertificateRequest) error {
 	if request.Status.CertificateChain != "" || len(request.Status.Conditions) > 0 {
 		return nil
@@ -100,7 +100,7 @@ func (e *environment) signForPod(ctx context.Context, request *certificatesv1.Po
 	return err
 }
 
-// podCertificate is for a pod's service account, as its token is.
+// podCertificate returns a certificate for the pod's service account, the same identity as its token has.
 func (e *environment) podCertificate(request *certificatesv1.PodCertificateRequest, now time.Time) (*x509.Certificate, error) {
 	asked, err := x509.ParseCertificateRequest(request.Spec.StubPKCS10Request)
 	if err != nil {
@@ -121,7 +121,7 @@ func (e *environment) podCertificate(request *certificatesv1.PodCertificateReque
 	return x509.ParseCertificate(der)
 }
 
-// trustBundle publishes the CA by which pods verify the API as a ClusterTrustBundle.
+// trustBundle publishes the API's CA as a ClusterTrustBundle.
 func trustBundle(_ context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	policyv1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// TestAPolicySaysThatNobodyHasItsPort, as an event.
-func TestAPolicySaysThatNobodyHasItsPort(t *testing.T) {
+// TestPolicyWithAMissingPortGetsAnEvent runs the controller against the API.
+func TestPolicyWithAMissingPortGetsAnEvent(t *testing.T) {
 	namespace(t, "ports")
 	must(client.CoreV1().Pods("ports").Create(t.Context(), pod("web"), metav1.CreateOptions{}))(t)
 	p := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "web"}, Spec: networkingv1.NetworkPolicySpec{
@@ -38,8 +38,8 @@ func TestAPolicySaysThatNobodyHasItsPort(t *testing.T) {
 	})
 }
 
-// TestAClusterPolicySaysWhetherItHolds, in its status.
-func TestAClusterPolicySaysWhetherItHolds(t *testing.T) {
+// TestClusterPolicyStatus: the status says whether the policy is enforced as written.
+func TestClusterPolicyStatus(t *testing.T) {
 	policies := must(dynamic.NewForConfig(shared.Server.Loopback()))(t).Resource(
 		schema.GroupVersionResource{Group: policyv1.GroupName, Version: policyv1.GroupVersion.Version, Resource: "clusternetworkpolicies"})
 	p := &unstructured.Unstructured{Object: map[string]any{

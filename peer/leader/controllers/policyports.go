@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	// complainAfter is how long a port must be missing before somebody is told: a file may bring a policy before its pods.
-	complainAfter = 5 * time.Second
-	// lookForPorts is how often pods are looked at where nothing was missing.
-	lookForPorts = 30 * time.Second
+	// warnAfter is how long a port must be missing before the warning, because a manifest may create a policy before its pods.
+	warnAfter = 5 * time.Second
+	// portsResync is how often the pods are checked while no warning is pending.
+	portsResync = 30 * time.Second
 )
 
-// policyPorts tells of NetworkPolicies that name a port which no pod has: such a rule admits nothing, and nothing else says so.
+// policyPorts warns of NetworkPolicies with a named port that no pod has. Such a rule silently allows nothing.
 func policyPorts(_ context.Context, e *environment, _ string) (runner, error) {
 	policies, pods, namespaces := e.informers.Networking().V1().NetworkPolicies(), e.informers.Core().V1().Pods(), e.informers.Core().V1().Namespaces()
 	changed := make(chan struct{}, 1)
@@ -50,7 +50,7 @@ func policyPorts(_ context.Context, e *environment, _ string) (runner, error) {
 		broadcaster := record.NewBroadcaster(record.WithContext(ctx))
 		defer broadcaster.Shutdown()
 		broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: e.client.CoreV1().Events("")})
-		events, complaints := broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "network-policies"}), portComplaints{}
+		events, warnings := broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: "network-policies"}), portWarnings{}
 		for {
 			all, _ := policies.Lister().List(labels.Everything()) // caches cannot fail
 			within, _ := namespaces.Lister().List(labels.Everything())
@@ -58,7 +58,7 @@ func policyPorts(_ context.Context, e *environment, _ string) (runner, error) {
 				list, _ := pods.Lister().Pods(namespace).List(labels.Everything())
 				return list
 			}
-			wait := complaints.look(all, within, podsIn, time.Now(), func(p *networkingv1.NetworkPolicy, problem string) {
+			wait := warnings.check(all, within, podsIn, time.Now(), func(p *networkingv1.NetworkPolicy, problem string) {
 				events.Event(p, corev1.EventTypeWarning, "PortNotFound", problem)
 			})
 			var again <-chan time.Time
@@ -75,20 +75,20 @@ func policyPorts(_ context.Context, e *environment, _ string) (runner, error) {
 	}, nil
 }
 
-// portComplaints are what is wrong with policies, by UID, and since when. The zero time says that it was told.
-type portComplaints map[types.UID]map[string]time.Time
+// portWarnings has each policy's problems, and when each was first seen. The zero time means that the problem was reported.
+type portWarnings map[types.UID]map[string]time.Time
 
-// look tells what has been wrong for long enough, once, and returns when to look again; 0 is not before a policy changes.
-func (c portComplaints) look(
+// check reports each problem once, after it has lasted for warnAfter. It returns the delay until the next check; 0 means until a policy changes.
+func (c portWarnings) check(
 	policies []*networkingv1.NetworkPolicy, namespaces []*corev1.Namespace, podsIn func(namespace string) []*corev1.Pod, now time.Time,
-	tell func(*networkingv1.NetworkPolicy, string),
+	warn func(*networkingv1.NetworkPolicy, string),
 ) (wait time.Duration) {
 	exists := map[types.UID]bool{}
 	for _, p := range policies {
 		exists[p.UID] = true
 		problems, names := missingPorts(p, namespaces, podsIn)
 		if names && wait == 0 {
-			wait = lookForPorts
+			wait = portsResync
 		}
 		before := c[p.UID]
 		c[p.UID] = map[string]time.Time{}
@@ -97,13 +97,13 @@ func (c portComplaints) look(
 			switch {
 			case !known:
 				since = now
-			case !since.IsZero() && now.Sub(since) >= complainAfter:
-				tell(p, problem)
+			case !since.IsZero() && now.Sub(since) >= warnAfter:
+				warn(p, problem)
 				since = time.Time{}
 			}
 			c[p.UID][problem] = since
 			if !since.IsZero() {
-				wait = min(wait, since.Add(complainAfter).Sub(now))
+				wait = min(wait, since.Add(warnAfter).Sub(now))
 			}
 		}
 	}
@@ -111,8 +111,8 @@ func (c portComplaints) look(
 	return wait
 }
 
-// missingPorts says which ports a policy names that no pod has of those which the rule is about, if there are any pods. names reports whether it names
-// ports at all. PURE.
+// missingPorts describes each named port that none of its rule's pods has. A rule without pods is no problem. names reports whether the policy has
+// any named port.
 func missingPorts(p *networkingv1.NetworkPolicy, namespaces []*corev1.Namespace, podsIn func(namespace string) []*corev1.Pod) (problems []string, names bool) {
 	look := func(rule string, ports []networkingv1.NetworkPolicyPort, about func() []*corev1.Pod) {
 		for _, port := range ports {
@@ -136,7 +136,7 @@ func missingPorts(p *networkingv1.NetworkPolicy, namespaces []*corev1.Namespace,
 	return problems, names
 }
 
-// peersOf are the pods that an egress rule leads to. A range of addresses may have any.
+// peersOf returns the destination pods of an egress rule. An IP block can contain any pod.
 func peersOf(own string, peers []networkingv1.NetworkPolicyPeer, namespaces []*corev1.Namespace, podsIn func(namespace string) []*corev1.Pod) []*corev1.Pod {
 	if len(peers) == 0 || slices.ContainsFunc(peers, func(peer networkingv1.NetworkPolicyPeer) bool { return peer.IPBlock != nil }) {
 		peers = []networkingv1.NetworkPolicyPeer{{NamespaceSelector: &metav1.LabelSelector{}}}
@@ -157,7 +157,7 @@ func peersOf(own string, peers []networkingv1.NetworkPolicyPeer, namespaces []*c
 	return all
 }
 
-// selected are the pods that a selector means and that have not ended; nil means all.
+// selected returns the matching pods that have not terminated. A nil selector matches all.
 func selected(pods []*corev1.Pod, by *metav1.LabelSelector) []*corev1.Pod {
 	selector, err := metav1.LabelSelectorAsSelector(cmp.Or(by, &metav1.LabelSelector{}))
 	if err != nil {

@@ -54,33 +54,33 @@ func TestMissingPorts(t *testing.T) {
 	}
 }
 
-// TestMissingPortsAreToldOnce: not before it has lasted, and again only if it was right in between.
-func TestMissingPortsAreToldOnce(t *testing.T) {
+// TestMissingPortsAreReportedOnce: only after warnAfter, and again only if the problem was fixed in between.
+func TestMissingPortsAreReportedOnce(t *testing.T) {
 	p := portsPolicy(t, `{"podSelector": {}, "ingress": [{"ports": [{"port": "http"}]}]}`)
 	bare, right := &corev1.Pod{}, &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{Name: "http"}}}}}}
-	complaints, now, told := portComplaints{}, time.Now(), 0
+	warnings, now, told := portWarnings{}, time.Now(), 0
 	for i, step := range []struct {
 		after time.Duration
 		pod   *corev1.Pod
 		told  int
 		wait  time.Duration
 	}{
-		{0, bare, 0, complainAfter},
-		{complainAfter / 2, bare, 0, complainAfter / 2},
-		{complainAfter / 2, bare, 1, lookForPorts},
-		{lookForPorts, bare, 1, lookForPorts},
-		{lookForPorts, right, 1, lookForPorts},
-		{lookForPorts, bare, 1, complainAfter},
-		{complainAfter, bare, 2, lookForPorts},
+		{0, bare, 0, warnAfter},
+		{warnAfter / 2, bare, 0, warnAfter / 2},
+		{warnAfter / 2, bare, 1, portsResync},
+		{portsResync, bare, 1, portsResync},
+		{portsResync, right, 1, portsResync},
+		{portsResync, bare, 1, warnAfter},
+		{warnAfter, bare, 2, portsResync},
 	} {
 		now = now.Add(step.after)
-		wait := complaints.look([]*networkingv1.NetworkPolicy{p}, nil, func(string) []*corev1.Pod { return []*corev1.Pod{step.pod} }, now,
+		wait := warnings.check([]*networkingv1.NetworkPolicy{p}, nil, func(string) []*corev1.Pod { return []*corev1.Pod{step.pod} }, now,
 			func(*networkingv1.NetworkPolicy, string) { told++ })
 		if told != step.told || wait != step.wait {
 			t.Errorf("step %d: told %d times, looks again in %s; want %d, %s", i, told, wait, step.told, step.wait)
 		}
 	}
-	if wait := complaints.look(nil, nil, nil, now, nil); wait != 0 || len(complaints) > 0 {
-		t.Errorf("without policies it looks again in %s, and remembers %s", wait, fmt.Sprint(complaints))
+	if wait := warnings.check(nil, nil, nil, now, nil); wait != 0 || len(warnings) > 0 {
+		t.Errorf("without policies it looks again in %s, and remembers %s", wait, fmt.Sprint(warnings))
 	}
 }

@@ -19,15 +19,14 @@ import (
 )
 
 const (
-	// quotaPeriod is how often all quota is counted anew. A decision is charged before it is committed, and the charge of one that is refused
-	// stays until then. Counting reads the informers' caches and writes only what differs.
+	// quotaPeriod is how often all quotas are recounted. A leader's transaction is charged before it commits, so the charge of a failed one stays
+	// until then. A recount reads the informers' caches, and writes only differences.
 	quotaPeriod = 15 * time.Second
-	// quotaSettle is how long after its charge an object may take to be created and seen here. Who takes longer is not counted until the next
-	// time.
+	// quotaSettle is how long a charged object may take to appear in the caches. A slower object is missed until the next recount.
 	quotaSettle = 500 * time.Millisecond
-	// quotaRounds is how often in a row a quota is counted that is charged meanwhile.
+	// quotaRounds limits the consecutive recounts of a quota that keeps being charged.
 	quotaRounds = 10
-	// quotaWorkers is how many quotas are counted at once: most of that is waiting.
+	// quotaWorkers is high because a recount mostly waits.
 	quotaWorkers = 32
 )
 
@@ -43,7 +42,7 @@ func quota(ctx context.Context, e *environment, name string) (runner, error) {
 	discover, registry := client.Discovery().ServerPreferredNamespacedResources, generic.NewRegistry(configuration.Evaluators())
 	quotas := e.informers.Core().V1().ResourceQuotas()
 	c, err := resourcequota.NewController(ctx, &resourcequota.ControllerOptions{
-		QuotaClient:               patientQuotas{client.CoreV1(), quotas.Lister(), registry},
+		QuotaClient:               settlingQuotas{client.CoreV1(), quotas.Lister(), registry},
 		ResourceQuotaInformer:     quotas,
 		ResyncPeriod:              controller.StaticResyncPeriodFunc(quotaPeriod),
 		InformerFactory:           e.any,
@@ -63,28 +62,28 @@ func quota(ctx context.Context, e *environment, name string) (runner, error) {
 	), nil
 }
 
-// patientQuotas is the client of upstream's quota controller. That one takes an object which is charged and not yet created, or not yet
-// seen here, for absent, and by writing what it counted it takes the charge back: then a namespace gets more than its quota. So usage is
-// lowered only by what is still too much once everything that was charged before can be seen.
-type patientQuotas struct {
+// settlingQuotas is the client of upstream's quota controller. That controller does not see an object that is charged but not yet in its cache, so
+// its update would revert the charge, and the namespace could exceed its quota. This client lowers the usage only after earlier charges have had time
+// to appear.
+type settlingQuotas struct {
 	typedcorev1.ResourceQuotasGetter
 	lister   corelisters.ResourceQuotaLister
 	registry quotav1.Registry
 }
 
-func (p patientQuotas) ResourceQuotas(namespace string) typedcorev1.ResourceQuotaInterface {
-	return patientQuota{p.ResourceQuotasGetter.ResourceQuotas(namespace), p.lister.ResourceQuotas(namespace), p.registry}
+func (p settlingQuotas) ResourceQuotas(namespace string) typedcorev1.ResourceQuotaInterface {
+	return settlingQuota{p.ResourceQuotasGetter.ResourceQuotas(namespace), p.lister.ResourceQuotas(namespace), p.registry}
 }
 
-type patientQuota struct {
+type settlingQuota struct {
 	typedcorev1.ResourceQuotaInterface
 	lister   corelisters.ResourceQuotaNamespaceLister
 	registry quotav1.Registry
 }
 
-// UpdateStatus writes what was counted. Where that is less than what was charged, it waits and counts again; charges that come in
-// meanwhile stay. While they come in it goes on, for quotaRounds at the most: a deleted object's charge may then stay until the next count.
-func (p patientQuota) UpdateStatus(ctx context.Context, counted *corev1.ResourceQuota, options metav1.UpdateOptions) (*corev1.ResourceQuota, error) {
+// UpdateStatus writes a recount. If the recount is below the charged usage, it waits and counts again, and keeps the charges that arrive meanwhile.
+// It gives up after quotaRounds; a deleted object's charge may then stay until the next recount.
+func (p settlingQuota) UpdateStatus(ctx context.Context, counted *corev1.ResourceQuota, options metav1.UpdateOptions) (*corev1.ResourceQuota, error) {
 	before, err := p.lister.Get(counted.Name)
 	if err != nil || !lowers(before.Status.Used, counted.Status.Used) {
 		return p.ResourceQuotaInterface.UpdateStatus(ctx, counted, options)
@@ -105,13 +104,13 @@ func (p patientQuota) UpdateStatus(ctx context.Context, counted *corev1.Resource
 		}
 		exact := now.ResourceVersion == before.ResourceVersion
 		if exact && quotav1.Equals(status.Used, now.Status.Used) {
-			return now, nil // what was missing has appeared
+			return now, nil // the missing objects have appeared
 		}
 		before, counted = now, now.DeepCopy()
 		counted.Status = status
 		written, err := p.ResourceQuotaInterface.UpdateStatus(ctx, counted, options)
 		switch {
-		case errors.IsConflict(err): // it was charged again, so what has been seen of it is older than that
+		case errors.IsConflict(err): // charged again, so the count is stale
 		case err != nil || exact:
 			return written, err
 		default:
@@ -121,8 +120,8 @@ func (p patientQuota) UpdateStatus(ctx context.Context, counted *corev1.Resource
 	return counted, nil
 }
 
-// count is the status of a quota by what the caches show, and what was charged since an earlier version of it.
-func (p patientQuota) count(before, now *corev1.ResourceQuota) (corev1.ResourceQuotaStatus, error) {
+// count returns a quota's status from the caches, plus the charges between the two versions of the quota.
+func (p settlingQuota) count(before, now *corev1.ResourceQuota) (corev1.ResourceQuotaStatus, error) {
 	usage, err := quotav1.CalculateUsage(now.Namespace, now.Spec.Scopes, now.Spec.Hard, p.registry, now.Spec.ScopeSelector)
 	if err != nil {
 		return corev1.ResourceQuotaStatus{}, fmt.Errorf("counting quota %s of namespace %s: %w", now.Name, now.Namespace, err)
@@ -151,7 +150,7 @@ func recount(seen, charged, used resource.Quantity) resource.Quantity {
 	return used
 }
 
-// lowers reports whether a count is below what was charged in any resource.
+// lowers reports whether any resource's count is below its charged usage.
 func lowers(charged, counted corev1.ResourceList) bool {
 	for name, amount := range counted {
 		if was, ok := charged[name]; ok && amount.Cmp(was) < 0 {

@@ -11,8 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// limit gives a namespace a quota of so many pods, and returns when it holds: as with kube-apiserver, admission hears of a quota by a
-// watch, so what is created in the moment after it may go uncharged. That it is known is seen by the Secrets, of which there may be none.
+// limit gives a namespace a quota for pods, and waits until admission enforces it. As in kube-apiserver, admission learns of a quota through a watch,
+// so an object created right after it may go uncharged. The quota also forbids Secrets, which lets limit probe it.
 func limit(t *testing.T, namespace string, pods int64) {
 	t.Helper()
 	quota := &corev1.ResourceQuota{
@@ -35,7 +35,7 @@ func exceeded(err error) bool {
 	return apierrors.IsForbidden(err) && strings.Contains(err.Error(), "exceeded quota")
 }
 
-// counts fails until the quota says that so many pods are used.
+// counts returns a check that the quota's usage is so many pods.
 func counts(t *testing.T, namespace string, want int) func() error {
 	return func() error {
 		q, err := client.CoreV1().ResourceQuotas(namespace).Get(t.Context(), "q", metav1.GetOptions{})
@@ -65,8 +65,8 @@ func TestQuota(t *testing.T) {
 	eventually(t, counts(t, "limited", 1))
 }
 
-// TestQuotaHoldsWhileItIsCounted makes the controller count by deleting a pod, while others are being created: what is charged and not yet
-// to be seen must not be taken for absent. In the end the count is exact.
+// TestQuotaHoldsWhileItIsCounted triggers a recount by deleting a pod while others are created. The recount must keep the charges of pods that it
+// does not see yet, and must finally be exact.
 func TestQuotaHoldsWhileItIsCounted(t *testing.T) {
 	const most = 6
 	var namespaces []string
@@ -88,7 +88,7 @@ func TestQuotaHoldsWhileItIsCounted(t *testing.T) {
 	}
 	for _, name := range namespaces {
 		pods := len(must(client.CoreV1().Pods(name).List(t.Context(), metav1.ListOptions{}))(t).Items)
-		if pods > most || pods < most-1 { // the deleted one's charge may stay for a moment
+		if pods > most || pods < most-1 { // the deleted pod's charge may stay briefly
 			t.Errorf("namespace %s has %d pods with a quota of %d", name, pods, most)
 		}
 		eventually(t, counts(t, name, pods))

@@ -36,64 +36,65 @@ import (
 )
 
 const (
-	// discoveryPeriod is how often new kinds are looked for.
+	// discoveryPeriod is how often discovery is checked for new kinds.
 	discoveryPeriod = 30 * time.Second
-	// workers is how many objects of one kind a controller works on at once, as kube-controller-manager's default.
+	// workers is the concurrency of one controller, kube-controller-manager's default.
 	workers = 5
 )
 
-// EndedPods is how many ended pods are kept if nobody says, kube-controller-manager's default.
-const EndedPods = 12500
+// TerminatedPods is the default number of terminated pods to keep, as in kube-controller-manager.
+const TerminatedPods = 12500
 
-// Accounts are the service accounts in kube-system as which the controllers act, each with the rights that it needs.
+// Accounts returns the controllers' service accounts in kube-system. Each has only the permissions that its controller needs.
 func Accounts() []string {
-	names := make([]string, 0, len(standing))
-	for _, c := range standing {
+	names := make([]string, 0, len(builtin))
+	for _, c := range builtin {
 		names = append(names, c.name)
 	}
 	return names
 }
 
-// API is the server that the controllers run beside.
+// API is the peer's own API server.
 type API interface {
-	// Loopback configures a client with all rights; informers use it.
+	// Loopback returns the configuration of a client with all permissions. Informers use it.
 	Loopback() *rest.Config
-	// LoopbackAs configures a client for a user; each controller is a service account with only its own rights.
+	// LoopbackAs returns the configuration of a client that acts as a user, such as a controller's service account.
 	LoopbackAs(name string, groups ...string) *rest.Config
-	// ProvidePods gives a factory its informer of pods.
+	// ProvidePods installs the pod informer in a factory.
 	ProvidePods(factory informers.SharedInformerFactory)
-	// SourceMetadata makes of a client one that reads the metadata of custom resources at less expense.
+	// SourceMetadata wraps a client so that it reads the metadata of custom resources more cheaply.
 	SourceMetadata(client metadata.Interface) metadata.Interface
-	// NodePorts is the record of node ports in use, for its repair.
+	// NodePorts returns the record of allocated node ports, for the repair loop.
 	NodePorts() rangeallocation.RangeRegistry
-	// APIServices are those of the groups that the peers serve themselves.
+	// APIServices returns those of the built-in groups.
 	APIServices() []*apiregistrationv1.APIService
-	// ResolveService finds the URL of a Service's port.
+	// ResolveService returns the URL of a Service's port.
 	ResolveService(namespace, name string, port int32) (*url.URL, error)
-	// ProxyCertificate is the client certificate, with its key, in PEM, by which the servers behind APIServices know the API.
+	// ProxyCertificate returns the PEM certificate and key with which the API authenticates to aggregated API servers.
 	ProxyCertificate() (certificate, key []byte)
 }
 
-// Config is what the controllers need of their peer.
+// Config has the controllers' dependencies.
 type Config struct {
 	API API
 
 	// RootCA is the PEM bundle that pods verify the API with.
 	RootCA []byte
-	// ServiceAccountKey signs tokens that are kept in Secrets.
+	// ServiceAccountKey signs the tokens in Secrets.
 	ServiceAccountKey crypto.Signer
 	// SigningCA signs approved certificate requests, with SigningKey.
 	SigningCA  *x509.Certificate
 	SigningKey crypto.Signer
 
-	// Guest makes a controller of the peer's own that shares the informers, before they are started. definitions is that of the custom resources'.
-	Guest func(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (run func(context.Context), err error)
+	// Extra builds a further controller that shares the informers. It is called before they start. definitions is the informer of
+	// CustomResourceDefinitions.
+	Extra func(shared informers.SharedInformerFactory, definitions cache.SharedIndexInformer) (run func(context.Context), err error)
 
-	// Reload are the settings of the controller that rolls pods for changed ConfigMaps and Secrets. Without them it does not run.
+	// Reload configures the controller that rolls pods when their ConfigMaps or Secrets change. If it is nil, that controller does not run.
 	Reload reloader.Settings
 
-	// EndedPods is how many ended pods are kept; the oldest of more are deleted. 0 is the constant of that name.
-	EndedPods int
+	// TerminatedPods is how many terminated pods are kept. 0 selects the constant of that name.
+	TerminatedPods int
 
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
@@ -110,8 +111,8 @@ func (c *Config) complete() error {
 	case c.SigningCA == nil || c.SigningKey == nil:
 		return errors.New("controllers: no CA for certificate requests")
 	}
-	if c.EndedPods == 0 {
-		c.EndedPods = EndedPods
+	if c.TerminatedPods == 0 {
+		c.TerminatedPods = TerminatedPods
 	}
 	if c.Logger == nil {
 		c.Logger = slog.Default()
@@ -124,21 +125,21 @@ type environment struct {
 	Config
 	client    kubernetes.Interface
 	informers informers.SharedInformerFactory
-	any       informerfactory.InformerFactory // any kind, by its metadata
+	any       informerfactory.InformerFactory // any kind, metadata only
 	metadata  metadata.Interface
-	tokens    informers.SharedInformerFactory // Secrets that hold tokens, and nothing else
+	tokens    informers.SharedInformerFactory // only Secrets with service account tokens
 	mapper    *restmapper.DeferredDiscoveryRESTMapper
-	graph     *garbagecollector.GraphBuilder // of the garbage collector
-	started   chan struct{}                  // closed when the informers run
+	graph     *garbagecollector.GraphBuilder // the garbage collector's
+	started   chan struct{}                  // closed when the informers have started
 }
 
-// runner does a controller's work until its context ends, and returns only when nothing of it runs any more.
+// runner runs a controller until its context is canceled, and returns after all its goroutines have stopped.
 type runner func(context.Context)
 
-// build makes a controller. name is that of its service account in kube-system.
+// build creates a controller. name is that of its service account in kube-system.
 type build func(ctx context.Context, e *environment, name string) (runner, error)
 
-// Run runs the controllers until ctx ends, and returns when all have stopped.
+// Run runs the controllers until ctx is canceled, and returns when all have stopped.
 func Run(ctx context.Context, config Config) error {
 	if err := config.complete(); err != nil {
 		return err
@@ -150,16 +151,17 @@ func Run(ctx context.Context, config Config) error {
 		return fmt.Errorf("controllers: %w", err)
 	}
 	var running sync.WaitGroup
-	runners := make([]runner, 0, len(standing))
-	for _, c := range standing {
+	runners := make([]runner, 0, len(builtin))
+	for _, c := range builtin {
 		r, err := c.build(ctx, e, c.name)
 		if err != nil {
 			return fmt.Errorf("controllers: %s: %w", c.name, err)
 		}
 		runners = append(runners, r)
 	}
-	if config.Guest != nil {
-		run, err := config.Guest(e.informers, anyKind.ForResource(apiextensionsv1.SchemeGroupVersion.WithResource("customresourcedefinitions")).Informer())
+	if config.Extra != nil {
+		definitions := anyKind.ForResource(apiextensionsv1.SchemeGroupVersion.WithResource("customresourcedefinitions"))
+		run, err := config.Extra(e.informers, definitions.Informer())
 		if err != nil {
 			return fmt.Errorf("controllers: %w", err)
 		}
@@ -208,7 +210,7 @@ func newEnvironment(config Config) (*environment, informing.Metadata, error) {
 	return e, anyKind, nil
 }
 
-// trim drops what no controller looks at.
+// trim drops the fields that no controller reads.
 func trim(object any) (any, error) {
 	if accessor, err := meta.Accessor(object); err == nil {
 		accessor.SetManagedFields(nil)
@@ -219,8 +221,8 @@ func trim(object any) (any, error) {
 	return object, nil
 }
 
-// trimPod drops of pods, which are most of a cluster's objects, what only those read who place or run them. Affinity stays: quotas have a
-// scope for it. No controller here writes a pod that it has from an informer.
+// trimPod drops the fields that only the scheduler and the node read, because pods are most of a cluster's objects. Affinity stays, because quotas
+// have a scope for it. No controller here writes back a pod from an informer.
 func trimPod(pod *corev1.Pod) {
 	pod.Annotations = nil
 	for _, containers := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -233,7 +235,7 @@ func trimPod(pod *corev1.Pod) {
 	pod.Spec.Tolerations, pod.Spec.TopologySpreadConstraints = nil, nil
 }
 
-// config is a controller's own client configuration. Upstream's bootstrap roles name its rights.
+// config returns a controller's client configuration. Upstream's bootstrap roles grant its permissions.
 func (e *environment) config(name string) *rest.Config {
 	groups := append(serviceaccount.MakeGroupNames(metav1.NamespaceSystem), "system:authenticated")
 	return e.API.LoopbackAs(serviceaccount.MakeUsername(metav1.NamespaceSystem, name), groups...)
@@ -251,7 +253,7 @@ func (e *environment) clientOf(name string) (kubernetes.Interface, error) {
 	return kubernetes.NewForConfig(e.config(name))
 }
 
-// concurrently makes one runner of several.
+// concurrently combines several runners into one.
 func concurrently(all ...runner) runner {
 	return func(ctx context.Context) {
 		var running sync.WaitGroup

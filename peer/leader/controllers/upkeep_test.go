@@ -65,8 +65,8 @@ func TestVolumeAttributesClassesInUseAreKept(t *testing.T) {
 	})
 }
 
-// TestStorageVersionMigration asks for it where nothing has to be written, and where the objects lie in other shards than a namespace that
-// does not exist, whose revision upstream would go by.
+// TestStorageVersionMigration covers a kind without objects, and objects in other shards than that of the missing namespace, whose revision upstream
+// would use.
 func TestStorageVersionMigration(t *testing.T) {
 	for _, name := range []string{"migrated-a", "migrated-b", "migrated-c"} {
 		namespace(t, name)
@@ -79,7 +79,8 @@ func TestStorageVersionMigration(t *testing.T) {
 		Spec:       storagemigrationv1.StorageVersionMigrationSpec{Resource: metav1.GroupResource{Resource: "configmaps"}},
 	}, metav1.CreateOptions{}))(t)
 	eventually(t, func() error {
-		// upstream waits until the garbage collector's list of the kind is as new; in a quiet cluster that is when it gets its next bookmark
+		// Upstream waits until the garbage collector's cache of the kind has reached that revision. In a quiet cluster, that takes until the next
+		// bookmark.
 		must(client.CoreV1().ConfigMaps("migrated-a").Patch(t.Context(), "old", types.MergePatchType,
 			fmt.Appendf(nil, `{"data":{"now":"%d"}}`, time.Now().UnixNano()), metav1.PatchOptions{}))(t)
 		migration, err := migrations.Get(t.Context(), "configmaps", metav1.GetOptions{})
@@ -96,8 +97,8 @@ func TestStorageVersionMigration(t *testing.T) {
 	})
 }
 
-// TestEndedPodsAreCollected runs a second set of controllers, which keeps two.
-func TestEndedPodsAreCollected(t *testing.T) {
+// TestTerminatedPodsAreCollected runs a second set of controllers, which keeps two pods.
+func TestTerminatedPodsAreCollected(t *testing.T) {
 	namespace(t, "ended")
 	for i := range 4 {
 		made := must(client.CoreV1().Pods("ended").Create(t.Context(), pod(fmt.Sprintf("p%d", i)), metav1.CreateOptions{}))(t)
@@ -105,7 +106,7 @@ func TestEndedPodsAreCollected(t *testing.T) {
 		must(client.CoreV1().Pods("ended").UpdateStatus(t.Context(), made, metav1.UpdateOptions{}))(t)
 	}
 	config := must(configuration())(t)
-	config.EndedPods = 2
+	config.TerminatedPods = 2
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- controllers.Run(ctx, config) }()

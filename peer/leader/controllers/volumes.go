@@ -10,11 +10,10 @@ import (
 	"k8s.io/kubernetes/pkg/controller/volume/vacprotection"
 )
 
-// volumeResync is how often all claims and volumes are looked at again, as kube-controller-manager's default.
+// volumeResync is the binder's resync period, kube-controller-manager's default.
 const volumeResync = 15 * time.Second
 
-// volumeBinder binds claims to volumes and keeps the phases of both. It makes and deletes no volume itself: provisioners do, the peers' own
-// among them.
+// volumeBinder binds claims to volumes, and maintains the phases of both. Provisioners, including the peers' own, create and delete the volumes.
 func volumeBinder(ctx context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -32,7 +31,7 @@ func volumeBinder(ctx context.Context, e *environment, name string) (runner, err
 	return c.Run, nil
 }
 
-// ephemeralClaims makes the claims of generic ephemeral volumes.
+// ephemeralClaims creates the claims of generic ephemeral volumes.
 func ephemeralClaims(ctx context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -45,7 +44,7 @@ func ephemeralClaims(ctx context.Context, e *environment, name string) (runner, 
 	return func(ctx context.Context) { c.Run(ctx, workers) }, nil
 }
 
-// attributesClassProtection keeps VolumeAttributesClasses that a claim or volume uses.
+// attributesClassProtection blocks the deletion of a VolumeAttributesClass that a claim or a volume uses.
 func attributesClassProtection(ctx context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {

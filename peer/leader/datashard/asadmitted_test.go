@@ -14,21 +14,21 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestPodsArePlacedAsTheAPIMakesThem: a template is not yet the pod that comes of it. Defaulting, admission and the pods' strategy add what
-// scheduling reads, and a pod that is planned and placed at once must not go where the pod that is stored would not fit.
-func TestPodsArePlacedAsTheAPIMakesThem(t *testing.T) {
+// TestPodsArePlacedAsAdmitted: defaulting, admission and the pod strategy add fields that scheduling reads. A pod that is created and placed in one
+// transaction must fit its node as it is stored, and not only as its template describes it.
+func TestPodsArePlacedAsAdmitted(t *testing.T) {
 	cpu := func(amount string) corev1.ResourceList {
 		return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(amount)}
 	}
 	for name, c := range map[string]struct {
-		prepare func(t *testing.T, f *field, namespace string)
+		prepare func(t *testing.T, f *fixture, namespace string)
 		spec    func(*corev1.PodSpec)
 	}{
 		"requests come from limits": {nil, func(s *corev1.PodSpec) { s.Containers[0].Resources.Limits = cpu("600m") }},
 		"ports come from the host network": {nil, func(s *corev1.PodSpec) {
 			s.HostNetwork, s.Containers[0].Ports = true, []corev1.ContainerPort{{ContainerPort: 8080}}
 		}},
-		"requests come from a limit range": {func(t *testing.T, f *field, namespace string) {
+		"requests come from a limit range": {func(t *testing.T, f *fixture, namespace string) {
 			_, err := f.client.CoreV1().LimitRanges(namespace).Create(t.Context(), &corev1.LimitRange{ObjectMeta: metav1.ObjectMeta{Name: "usual"}, Spec: corev1.LimitRangeSpec{
 				Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, DefaultRequest: cpu("600m")}},
 			}}, metav1.CreateOptions{})
@@ -36,7 +36,7 @@ func TestPodsArePlacedAsTheAPIMakesThem(t *testing.T) {
 				t.Fatal(err)
 			}
 		}, func(*corev1.PodSpec) {}},
-		"overhead comes from a runtime class": {func(t *testing.T, f *field, _ string) {
+		"overhead comes from a runtime class": {func(t *testing.T, f *fixture, _ string) {
 			class := &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: "heavy"}, Handler: "runc", Overhead: &nodev1.Overhead{PodFixed: cpu("600m")}}
 			if _, err := f.client.NodeV1().RuntimeClasses().Create(t.Context(), class, metav1.CreateOptions{}); err != nil {
 				t.Fatal(err)
@@ -45,13 +45,13 @@ func TestPodsArePlacedAsTheAPIMakesThem(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			node := "small-" + strings.ReplaceAll(name, " ", "-")
-			f := newField(t, map[string]string{node: "1"})
+			f := newFixture(t, map[string]string{node: "1"})
 			namespace := f.namespace(t)
 			if c.prepare != nil {
 				c.prepare(t, f, namespace)
 			}
 			template := appTemplate()
-			template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node} // what other tests have left goes elsewhere
+			template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node} // keeps the pods of other tests off this node
 			c.spec(&template.Spec)
 			_, err := f.client.AppsV1().Deployments(namespace).Create(t.Context(), &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web"}, Spec: appsv1.DeploymentSpec{
 				Replicas: new(int32(3)), Selector: &metav1.LabelSelector{MatchLabels: template.Labels}, Template: template,
@@ -81,9 +81,9 @@ func TestPodsArePlacedAsTheAPIMakesThem(t *testing.T) {
 	}
 }
 
-// TestTemplatesMayNameANode: whatever admission adds, pods stay on the node that their user has named.
+// TestTemplatesMayNameANode: whatever admission adds, pods stay on the node that their template names.
 func TestTemplatesMayNameANode(t *testing.T) {
-	f := newField(t, map[string]string{"node-other": "4"})
+	f := newFixture(t, map[string]string{"node-other": "4"})
 	namespace := f.namespace(t)
 	limits := []corev1.LimitRangeItem{{Type: corev1.LimitTypeContainer, DefaultRequest: corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1m")}}}
 	_, err := f.client.CoreV1().LimitRanges(namespace).Create(t.Context(), &corev1.LimitRange{ObjectMeta: metav1.ObjectMeta{Name: "usual"}, Spec: corev1.LimitRangeSpec{Limits: limits}}, metav1.CreateOptions{})
@@ -110,10 +110,9 @@ func TestTemplatesMayNameANode(t *testing.T) {
 	})
 }
 
-// TestPoliciesSeePodsWithoutNodes: a policy against pods that name their own node does not keep workloads from having theirs placed as they are
-// created.
+// TestPoliciesSeePodsWithoutNodes: a policy that forbids spec.nodeName must not refuse the pods that a leader creates already bound.
 func TestPoliciesSeePodsWithoutNodes(t *testing.T) {
-	f := newField(t, map[string]string{"node-policy": "4"})
+	f := newFixture(t, map[string]string{"node-policy": "4"})
 	namespace := f.namespace(t)
 	policies := f.client.AdmissionregistrationV1()
 	policy := &admissionv1.ValidatingAdmissionPolicy{ObjectMeta: metav1.ObjectMeta{Name: "no-node"}, Spec: admissionv1.ValidatingAdmissionPolicySpec{
@@ -139,7 +138,7 @@ func TestPoliciesSeePodsWithoutNodes(t *testing.T) {
 	t.Cleanup(func() {
 		_ = policies.ValidatingAdmissionPolicyBindings().Delete(context.Background(), "no-node", metav1.DeleteOptions{})
 	})
-	await(t, func() string { // until the policy is in force
+	await(t, func() string { // until the policy is enforced
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{GenerateName: "own-"}, Spec: appTemplate().Spec}
 		pod.Spec.NodeName = "node-policy"
 		_, err := f.client.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})

@@ -10,9 +10,9 @@ import (
 	"shoal/placement"
 )
 
-// TestABalancerHasItsAddressesFromTheLeader: the API takes the decision as it is, and gives the addresses back when the Service needs none.
-func TestABalancerHasItsAddressesFromTheLeader(t *testing.T) {
-	f := newField(t, map[string]string{"outer": "1"})
+// TestLoadBalancerAddresses: the API accepts the leader's status, and clears the addresses when the Service no longer needs them.
+func TestLoadBalancerAddresses(t *testing.T) {
+	f := newFixture(t, map[string]string{"outer": "1"})
 	nodes := f.client.CoreV1().Nodes()
 	node, err := nodes.Get(t.Context(), "outer", metav1.GetOptions{})
 	if err != nil {

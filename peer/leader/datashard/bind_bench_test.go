@@ -28,9 +28,9 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// BenchmarkBind measures the whole way from pods that wait to pods that are bound: the leaders' turns, reservations answered by one ledger per
-// simulated node, and bindings through the API's code into raft groups of one voter on this machine's disk. The pods exist when the leaders
-// start, so it is the time to take over a backlog, view included. Events are not written.
+// BenchmarkBind measures the path from pending to bound pods: the leaders' turns, reservations against one ledger per simulated node, and bindings
+// through the API's code into single-voter raft groups on this machine's disk. The pods exist before the leaders start, so the time includes building
+// the view. Events are not written.
 //
 //	go test ./peer/leader/datashard -run '^$' -bench Bind -benchtime 1x -bind.pods 30000
 func BenchmarkBind(b *testing.B) {
@@ -53,8 +53,8 @@ var (
 	bindProfile = flag.String("bind.profile", "", "file for a CPU profile of the binding alone, without what prepares it")
 )
 
-// measure binds everything. The process's CPU time per pod counts all that has a part in it, the simulated nodes, raft and the collector
-// included, and says on a busy machine what pods per second say on a calm one.
+// measure binds all pods. The CPU time per pod covers the whole process, including the simulated nodes, raft and garbage collection. Unlike pods per
+// second, it is meaningful on a busy machine.
 func (s *backlog) measure(b *testing.B) {
 	b.Helper()
 	if *bindProfile != "" {
@@ -75,7 +75,7 @@ func (s *backlog) measure(b *testing.B) {
 	b.ReportMetric(float64(s.refused.Load()), "refused")
 }
 
-// backlog is a cluster with simulated nodes and pods that wait.
+// backlog is a cluster with simulated nodes and pending pods.
 type backlog struct {
 	cluster *apitest.Cluster
 	shards  map[string]uint64 // by namespace
@@ -116,7 +116,7 @@ func newBacklog(b *testing.B, nodes, shards, count int) *backlog {
 		s.ledgers[name].SetRunning(nil)
 	}
 	s.write(b, changes)
-	// The taint that admission gives to new nodes would be taken away by the meta leader.
+	// Admission taints new nodes, and no meta leader runs here to remove the taint.
 	for _, verb := range []placement.Verb{placement.Update, placement.UpdateStatus} {
 		for i := range changes {
 			changes[i].Verb = verb
@@ -127,7 +127,7 @@ func newBacklog(b *testing.B, nodes, shards, count int) *backlog {
 	return s
 }
 
-// waiting are the pods, spread over as many namespaces as there are shards, each in its own.
+// waiting returns the pending pods, spread over one namespace per shard.
 func (s *backlog) waiting(b *testing.B, shards, count int) []placement.Change {
 	b.Helper()
 	taken := map[uint64]bool{}
@@ -160,7 +160,7 @@ func (s *backlog) waiting(b *testing.B, shards, count int) []placement.Change {
 	return changes
 }
 
-// write commits changes in large transactions, one after the other.
+// write commits changes in a sequence of large transactions.
 func (s *backlog) write(b *testing.B, changes []placement.Change) {
 	b.Helper()
 	for len(changes) > 0 {
@@ -172,8 +172,8 @@ func (s *backlog) write(b *testing.B, changes []placement.Change) {
 	}
 }
 
-// room is one node's answer, as node.reserve gives it.
-func (s *backlog) room(shard uint64) Reserver {
+// reserver responds as node.reserve does.
+func (s *backlog) reserver(shard uint64) Reserver {
 	return func(_ context.Context, node *corev1.Node, reservations []capacity.Reservation) ([]capacity.Answer, placement.NodeUsage, error) {
 		ledger := s.ledgers[node.Name]
 		answers := ledger.Reserve(reservations, time.Now())
@@ -192,7 +192,7 @@ func (s *backlog) room(shard uint64) Reserver {
 	}
 }
 
-// bind runs the leaders until every pod is bound and every node knows it.
+// bind runs the leaders until every pod is bound, and its node has seen the binding.
 func (s *backlog) bind(b *testing.B) {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), 10*time.Minute)
@@ -202,7 +202,7 @@ func (s *backlog) bind(b *testing.B) {
 		follows := &feed.Feed{Host: s.cluster.Host, Shard: shard, Prefix: feed.Pods, Log: slog.New(slog.DiscardHandler), Apply: s.follow()}
 		all.Go(func() { _ = follows.Run(ctx) })
 		l := New(Config{
-			Shard: shard, Host: s.cluster.Host, Commit: s.cluster.Server, Reserve: s.room(shard), Options: options,
+			Shard: shard, Host: s.cluster.Host, Commit: s.cluster.Server, Reserve: s.reserver(shard), Options: options,
 			Events: NewEvents(func(string) record.EventRecorder { return &record.FakeRecorder{} }), Log: slog.New(slog.DiscardHandler),
 		})
 		all.Go(func() {
@@ -229,7 +229,7 @@ func (s *backlog) bind(b *testing.B) {
 	}
 }
 
-// follow is what every node learns of its pods.
+// follow returns a feed handler that tells each node of its pods.
 func (s *backlog) follow() func([]feed.Change, store.Revision) {
 	known := map[string]bool{}
 	return func(changes []feed.Change, _ store.Revision) {

@@ -14,14 +14,13 @@ import (
 	"shoal/placement/turn"
 )
 
-// budgetsTimeout bounds the reading of disruption budgets. A pod that wants others to go waits for them as long as for a node that does not
-// answer.
+// budgetsTimeout bounds the read of the disruption budgets. A preempting pod waits for it as long as for an unreachable node.
 const budgetsTimeout = 2 * time.Second
 
 // BudgetReader lists the disruption budgets of the whole cluster.
 type BudgetReader func(ctx context.Context) ([]*policyv1.PodDisruptionBudget, error)
 
-// NewBudgetReader reads through an API. Of each budget it keeps what preemption looks at.
+// NewBudgetReader returns a reader that uses the API, and keeps only the fields that preemption needs.
 func NewBudgetReader(config *rest.Config) (BudgetReader, error) {
 	client, err := policyclient.NewForConfig(config)
 	if err != nil {
@@ -43,18 +42,18 @@ func NewBudgetReader(config *rest.Config) (BudgetReader, error) {
 	}, nil
 }
 
-// budgets are read when a pod wants those of other shards to go, beside the leader's turns.
+// budgets reads the disruption budgets in the background when a pod would preempt pods of other shards.
 type budgets struct {
 	read BudgetReader // nil reads nothing
 
 	reads   sync.WaitGroup
 	mu      sync.Mutex
 	reading bool
-	news    func(*turn.Leader) // what was read and not told yet
+	news    func(*turn.Leader) // delivers the last result; nil once delivered
 }
 
-// ask reads unless somebody is at it already, and calls ready then.
-func (b *budgets) ask(ctx context.Context, log *slog.Logger, ready func()) {
+// request starts a read unless one is running, and calls ready after it.
+func (b *budgets) request(ctx context.Context, log *slog.Logger, ready func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.reading {
@@ -80,8 +79,8 @@ func (b *budgets) ask(ctx context.Context, log *slog.Logger, ready func()) {
 	})
 }
 
-// tell gives a leader what was read since the last call.
-func (b *budgets) tell(l *turn.Leader) {
+// deliver gives the leader the result of the last read, if it is new.
+func (b *budgets) deliver(l *turn.Leader) {
 	b.mu.Lock()
 	news := b.news
 	b.news = nil

@@ -27,7 +27,7 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// Config is what a leader stands on.
+// Config has a leader's dependencies.
 type Config struct {
 	Shard   uint64
 	Host    *consensus.Host
@@ -35,26 +35,25 @@ type Config struct {
 	Reserve Reserver
 	Events  Events
 	Options turn.Options
-	// ReadScale reads the sizes of custom resources; nil reads none.
+	// ReadScale reads the scale subresource of custom resources. It may be nil.
 	ReadScale ScaleReader
-	// ReadBudgets reads the disruption budgets of the cluster; nil reads none.
+	// ReadBudgets reads the cluster's disruption budgets. It may be nil.
 	ReadBudgets BudgetReader
 	// DryRun returns why admission would refuse a pod that replaces another; nil admits all.
 	DryRun func(ctx context.Context, successor *corev1.Pod) error
-	// Balancers are the Services of type LoadBalancer of all shards; nil, and before they are known, none gets an address.
+	// Balancers are the LoadBalancer Services of all shards. While they are nil or unknown, no Service gets an address.
 	Balancers *feed.Latest[[]*corev1.Service]
-	// Addresses are those that were given to Services out of a pool; nil gives none.
+	// Addresses are the allocations from the LoadBalancer IP pool. It may be nil.
 	Addresses *feed.Latest[records.Addresses]
 	Log       *slog.Logger
 }
 
-// Committer writes the changes of a transaction and returns the revision at which all of them are visible. Errors: those of turn.Committed.
+// Committer commits a transaction, and returns the revision at which all its changes are visible. Its errors are those that turn.Committed expects.
 type Committer interface {
 	Commit(ctx context.Context, changes []placement.Change) (store.Revision, error)
 }
 
-// Reserver asks a node for room, and tells what else the node has granted to pods of other shards. The answers come in the order of the
-// reservations.
+// Reserver requests reservations from a node. It returns the responses in the same order, and the node's usage by pods of other shards.
 type Reserver func(ctx context.Context, node *corev1.Node, reservations []capacity.Reservation) ([]capacity.Answer, placement.NodeUsage, error)
 
 // Leader is the loop of one shard's leader.
@@ -65,18 +64,18 @@ type Leader struct {
 	budgets     budgets
 	devices     devices
 	rebalancing rebalancing
-	// guestNamespaces is the setting. Until it is known the default would evict pods that may stay.
+	// guestNamespaces is the setting of that name. No turn runs before it is known, because the default could evict pods that may stay.
 	guestNamespaces feed.Latest[guest.Namespaces]
 	// evictAfter is the setting of that name.
 	evictAfter feed.Latest[time.Duration]
-	// balancersAt and addressesAt are the versions of Balancers and Addresses that the view knows.
+	// balancersAt and addressesAt are the versions of Balancers and Addresses that the view has.
 	balancersAt, addressesAt int
 	queue                    *feed.Queue
 	state                    *turn.Leader
-	asks                     chan func() // done between two turns, see Ask
+	asks                     chan func() // run between two turns; see Ask
 }
 
-// New returns a leader that knows nothing yet.
+// New returns a leader with an empty view.
 func New(c Config) *Leader {
 	kept := records.New(c.Host, time.Now)
 	c.Options.DryRuns = c.DryRun != nil
@@ -86,7 +85,7 @@ func New(c Config) *Leader {
 	}
 }
 
-// Run leads until ctx ends. It is called once.
+// Run leads until ctx is canceled. Call it once.
 func (l *Leader) Run(ctx context.Context) error {
 	defer l.scales.reads.Wait()
 	defer l.budgets.reads.Wait()
@@ -100,7 +99,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, shard := range []uint64{l.Shard, consensus.MetaShard} {
 		f := &feed.Feed{
-			Host: l.Host, Shard: shard, Prefix: feed.Registry, Filter: feed.Filter{Key: decided}, Log: l.Log,
+			Host: l.Host, Shard: shard, Prefix: feed.Registry, Filter: feed.Filter{Key: relevant}, Log: l.Log,
 			Apply:    l.queue.From(shard, feed.Registry),
 			Progress: true,
 		}
@@ -114,11 +113,11 @@ func (l *Leader) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// followGuestNamespaces keeps the setting up to date until ctx ends.
+// followGuestNamespaces keeps the setting current until ctx is canceled.
 func (l *Leader) followGuestNamespaces(ctx context.Context) error {
 	defer l.guestNamespaces.Follow(l.queue)()
 	l.records.FollowGuestNamespaces(ctx, func() {
-		l.persist(ctx, "cannot read the setting guest-namespaces", func() error {
+		l.retry(ctx, "cannot read the setting guest-namespaces", func() error {
 			setting, err := l.records.GuestNamespaces(ctx, consensus.Local)
 			if err == nil {
 				l.guestNamespaces.Set(setting)
@@ -129,11 +128,11 @@ func (l *Leader) followGuestNamespaces(ctx context.Context) error {
 	return nil
 }
 
-// followEvictAfter keeps the setting up to date until ctx ends.
+// followEvictAfter keeps the setting current until ctx is canceled.
 func (l *Leader) followEvictAfter(ctx context.Context) error {
 	defer l.evictAfter.Follow(l.queue)()
 	setting.EvictAfter.Follow(ctx, l.records, func() {
-		l.persist(ctx, "cannot read the setting evict-after", func() error {
+		l.retry(ctx, "cannot read the setting evict-after", func() error {
 			after, err := setting.EvictAfter.Get(ctx, l.records)
 			if err == nil {
 				l.evictAfter.Set(after)
@@ -144,8 +143,8 @@ func (l *Leader) followEvictAfter(ctx context.Context) error {
 	return nil
 }
 
-// decided reports whether a key holds a kind that decisions read.
-func decided(key string) bool {
+// relevant reports whether a key belongs to a kind that decisions read.
+func relevant(key string) bool {
 	kind, rest, _ := strings.Cut(strings.TrimPrefix(key, feed.Registry), "/")
 	switch kind {
 	case "pods", "minions", "namespaces", "deployments", "replicasets", "controllers", "statefulsets", "daemonsets", "jobs", "cronjobs",
@@ -161,7 +160,7 @@ func decided(key string) bool {
 
 func (l *Leader) loop(ctx context.Context) error {
 	for {
-		// Before all lists are there nothing is due: only they can wake the loop.
+		// No turn is due before the initial lists are complete, so only they can wake the loop.
 		_, devices := l.devices.latest.Get()
 		_, setting := l.guestNamespaces.Get()
 		_, evictAfter := l.evictAfter.Get()
@@ -194,28 +193,28 @@ func (l *Leader) untilNext(now time.Time) time.Duration {
 	return max(0, next.Sub(now))
 }
 
-// turn takes every decision that is due, once, and waits until the view will have what was committed.
+// turn makes all decisions that are due, and waits until the queue has what it committed.
 func (l *Leader) turn(ctx context.Context) {
-	reached := l.queue.Reached(l.Shard, feed.Registry) // before what it has is taken
+	reached := l.queue.Reached(l.Shard, feed.Registry) // read first: Take may return later changes, but never fewer
 	for _, c := range l.queue.Take() {
 		l.state.Learn(c.Object, c.Gone)
 	}
 	l.state.View().LearnShard(l.Shard, int64(reached))
-	l.devices.tell(l.state.View())
-	l.scales.tell(l.state.View())
-	l.budgets.tell(l.state)
-	l.rebalancing.tell(l.state)
+	l.devices.deliver(l.state.View())
+	l.scales.deliver(l.state.View())
+	l.budgets.deliver(l.state)
+	l.rebalancing.deliver(l.state)
 	setting, _ := l.guestNamespaces.Get()
 	l.state.View().LearnGuestNamespaces(setting)
 	evictAfter, _ := l.evictAfter.Get()
 	l.state.SetEvictAfter(evictAfter)
-	l.tellBalancers()
+	l.deliverBalancers()
 	if last := l.work(ctx, l.state.Begin(time.Now())); last > 0 {
 		l.await(ctx, l.Shard, last)
 	}
 }
 
-func (l *Leader) tellBalancers() {
+func (l *Leader) deliverBalancers() {
 	if l.Balancers == nil {
 		return
 	}
@@ -235,7 +234,7 @@ func (l *Leader) tellBalancers() {
 	}
 }
 
-// given are the addresses of Services among those of a pool.
+// given returns the pool's addresses that are allocated to Services.
 func given(addresses records.Addresses) placement.Given {
 	given := placement.Given{Pooled: len(addresses.Pool) > 0, Of: map[types.NamespacedName][]string{}}
 	for _, address := range slices.SortedFunc(maps.Keys(addresses.Given), netip.Addr.Compare) {
@@ -247,12 +246,12 @@ func given(addresses records.Addresses) placement.Given {
 	return given
 }
 
-// await waits until the queue has everything of a shard up to a revision, for at most a second, and reports whether it has. If the own replica
-// lags that far behind what this leader has committed, decisions taken meanwhile fail on their preconditions instead of being wrong.
+// await waits at most a second until the queue has reached a shard's revision, and reports whether it has. If the local replica lags further behind
+// this leader's commits, the next decisions fail on their preconditions, so they cannot be wrong.
 func (l *Leader) await(ctx context.Context, shard uint64, revision store.Revision) bool {
 	deadline := time.NewTimer(time.Second)
 	defer deadline.Stop()
-	// Whatever ends the waiting: what woke it is still to be taken.
+	// The wait consumes wake-ups whose changes are still in the queue.
 	defer l.queue.Wake()
 	for l.queue.Reached(shard, feed.Registry) < revision {
 		select {
@@ -266,7 +265,7 @@ func (l *Leader) await(ctx context.Context, shard uint64, revision store.Revisio
 	return true
 }
 
-// Ask has the loop do something between two turns, with the view that it owns. Error: ctx's.
+// Ask runs a function on the loop's goroutine, between two turns, with the leader's view. It fails only if ctx is canceled.
 func (l *Leader) Ask(ctx context.Context, do func(*placement.View)) error {
 	done := make(chan struct{})
 	select {

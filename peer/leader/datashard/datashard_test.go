@@ -29,22 +29,22 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// options are those of production.
+// options are the production defaults.
 var options = turn.Options{Repair: repair.Defaults(), NodeProvisioner: "shoal.io/local"}
 
-// field is a leader of every data shard over the test's API, with nodes whose rooms are ledgers as on real nodes.
-type field struct {
+// fixture runs a leader for every data shard against the test API. Its nodes use real capacity ledgers.
+type fixture struct {
 	client    kubernetes.Interface
 	ledgers   map[string]*capacity.Ledger
 	directory *storage.Directory
-	// balancers are those of other shards than the leader's: none.
+	// balancers stays empty: no other shard has LoadBalancer Services.
 	balancers feed.Latest[[]*corev1.Service]
 	mu        sync.Mutex
 	sizes     []int // changes per committed transaction
 }
 
 // Commit counts what the leaders write.
-func (f *field) Commit(ctx context.Context, changes []placement.Change) (store.Revision, error) {
+func (f *fixture) Commit(ctx context.Context, changes []placement.Change) (store.Revision, error) {
 	at, err := testCluster.Server.Commit(ctx, changes)
 	if err == nil {
 		f.mu.Lock()
@@ -54,8 +54,8 @@ func (f *field) Commit(ctx context.Context, changes []placement.Change) (store.R
 	return at, err
 }
 
-// rooms answers a shard's leader as node.Reserve does.
-func (f *field) rooms(shard uint64) Reserver {
+// reserver responds to a shard's leader as node.Reserve does.
+func (f *fixture) reserver(shard uint64) Reserver {
 	return func(ctx context.Context, node *corev1.Node, reservations []capacity.Reservation) ([]capacity.Answer, placement.NodeUsage, error) {
 		ledger := f.ledgers[node.Name]
 		answers := ledger.Reserve(reservations, time.Now())
@@ -69,13 +69,13 @@ func (f *field) rooms(shard uint64) Reserver {
 	}
 }
 
-func newField(t *testing.T, nodes map[string]string) *field {
+func newFixture(t *testing.T, nodes map[string]string) *fixture {
 	t.Helper()
 	client, err := kubernetes.NewForConfig(testCluster.Server.Loopback())
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &field{client: client, ledgers: map[string]*capacity.Ledger{}, directory: storage.NewDirectory(testCluster.Host)}
+	f := &fixture{client: client, ledgers: map[string]*capacity.Ledger{}, directory: storage.NewDirectory(testCluster.Host)}
 	for name, cpu := range nodes {
 		has := corev1.ResourceList{
 			corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse("8Gi"),
@@ -111,7 +111,7 @@ func newField(t *testing.T, nodes map[string]string) *field {
 }
 
 // lead runs the leaders of all data shards until the test ends.
-func (f *field) lead(t *testing.T) {
+func (f *fixture) lead(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	for _, shard := range testCluster.Host.Shards() {
@@ -127,8 +127,9 @@ func (f *field) lead(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := New(Config{
-			Shard: shard, Host: testCluster.Host, Commit: f, Reserve: f.rooms(shard), ReadScale: read, ReadBudgets: budgets, Balancers: &f.balancers,
-			Events: NewEvents(func(string) record.EventRecorder { return record.NewFakeRecorder(10_000) }), Options: options,
+			Shard: shard, Host: testCluster.Host, Commit: f, Reserve: f.reserver(shard), ReadScale: read, ReadBudgets: budgets,
+			Balancers: &f.balancers,
+			Events:    NewEvents(func(string) record.EventRecorder { return record.NewFakeRecorder(10_000) }), Options: options,
 			Log: slog.New(slog.DiscardHandler),
 		})
 		all.Go(func() {
@@ -143,7 +144,7 @@ func (f *field) lead(t *testing.T) {
 	})
 }
 
-func (f *field) namespace(t *testing.T) string {
+func (f *fixture) namespace(t *testing.T) string {
 	t.Helper()
 	ns, err := f.client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "leader-"},
@@ -160,8 +161,8 @@ func (f *field) namespace(t *testing.T) string {
 	return ns.Name
 }
 
-// clear ends what a test has left in its namespace: pods that have no node take one of the next test's.
-func (f *field) clear(t *testing.T, namespace string) {
+// clear deletes the test's objects. Pending pods would otherwise be scheduled onto the next test's nodes.
+func (f *fixture) clear(t *testing.T, namespace string) {
 	ctx, now, all := context.Background(), metav1.DeleteOptions{GracePeriodSeconds: new(int64)}, metav1.ListOptions{}
 	apps, batch := f.client.AppsV1(), f.client.BatchV1()
 	err := errors.Join(
@@ -172,7 +173,7 @@ func (f *field) clear(t *testing.T, namespace string) {
 	if err != nil {
 		t.Error(err)
 	}
-	await(t, func() string { // a leader may still make some, of what it has read
+	await(t, func() string { // a leader with a stale view may still create pods
 		err := f.client.CoreV1().Pods(namespace).DeleteCollection(ctx, now, all)
 		left, listErr := f.client.CoreV1().Pods(namespace).List(ctx, all)
 		if err := errors.Join(err, listErr); err != nil || len(left.Items) > 0 {
@@ -182,7 +183,7 @@ func (f *field) clear(t *testing.T, namespace string) {
 	})
 }
 
-func (f *field) deploy(t *testing.T, namespace string, replicas int32, cpu string) {
+func (f *fixture) deploy(t *testing.T, namespace string, replicas int32, cpu string) {
 	t.Helper()
 	labels := map[string]string{"app": "web"}
 	_, err := f.client.AppsV1().Deployments(namespace).Create(t.Context(), &appsv1.Deployment{
@@ -203,7 +204,7 @@ func (f *field) deploy(t *testing.T, namespace string, replicas int32, cpu strin
 	}
 }
 
-// await polls until done says "", and fails with what it said last.
+// await polls until done returns "", and fails with its last result.
 func await(t *testing.T, done func() string) {
 	t.Helper()
 	polling.Soon(t, "it is done", func(context.Context) error {
@@ -214,7 +215,7 @@ func await(t *testing.T, done func() string) {
 	})
 }
 
-func (f *field) pods(t *testing.T, namespace string) []corev1.Pod {
+func (f *fixture) pods(t *testing.T, namespace string) []corev1.Pod {
 	t.Helper()
 	list, err := f.client.CoreV1().Pods(namespace).List(t.Context(), metav1.ListOptions{})
 	if err != nil {
@@ -223,8 +224,8 @@ func (f *field) pods(t *testing.T, namespace string) []corev1.Pod {
 	return list.Items
 }
 
-func TestALeaderTurnsADeploymentIntoBoundPodsInOneTransaction(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4", "node-b": "4"})
+func TestDeploymentIsBoundInOneTransaction(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4", "node-b": "4"})
 	namespace := f.namespace(t)
 	f.deploy(t, namespace, 10, "100m")
 	await(t, func() string {
@@ -251,8 +252,8 @@ func TestALeaderTurnsADeploymentIntoBoundPodsInOneTransaction(t *testing.T) {
 	})
 }
 
-func TestPodsThatFitNowhereSayWhyAndAreBoundWhenRoomComes(t *testing.T) {
-	f := newField(t, map[string]string{"small": "1"})
+func TestUnschedulablePodsAreBoundWhenCapacityIsFreed(t *testing.T) {
+	f := newFixture(t, map[string]string{"small": "1"})
 	namespace := f.namespace(t)
 	f.deploy(t, namespace, 3, "600m")
 	await(t, func() string {
@@ -291,13 +292,13 @@ func TestPodsThatFitNowhereSayWhyAndAreBoundWhenRoomComes(t *testing.T) {
 	})
 }
 
-func TestARefusedReservationIsPlacedElsewhere(t *testing.T) {
-	f := newField(t, map[string]string{"full": "4", "free": "4"})
-	// The node knows better than the view: it has given its room to pods of other shards.
+func TestRefusedReservationIsPlacedElsewhere(t *testing.T) {
+	f := newFixture(t, map[string]string{"full": "4", "free": "4"})
+	// The view does not know that pods of other shards have filled this node.
 	f.ledgers["full"].SetCapacity(capacity.Capacity{Closed: "no room left"})
 	namespace := f.namespace(t)
 	f.deploy(t, namespace, 4, "500m")
-	// Nothing that the view can see speaks against the full node, so some are decided for it first.
+	// The full node looks free in the view, so the leader tries it first for some pods.
 	await(t, func() string {
 		bound := 0
 		for _, pod := range f.pods(t, namespace) {

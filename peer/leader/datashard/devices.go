@@ -10,14 +10,14 @@ import (
 	"shoal/placement"
 )
 
-// devices are the records of shared pools of devices, which all leaders write.
+// devices follows the allocation records of shared device pools, which all leaders write.
 type devices struct {
 	records *records.Records
 	latest  feed.Latest[[]placement.DeviceRecord]
-	at      int // the version that the view knows
+	at      int // the version that the view has
 }
 
-// follow keeps latest up to date until ctx ends.
+// follow keeps latest current until ctx is canceled.
 func (d *devices) follow(ctx context.Context, l *Leader) error {
 	defer d.latest.Follow(l.queue)()
 	d.records.FollowDevices(ctx, func() {
@@ -36,23 +36,23 @@ func (d *devices) follow(ctx context.Context, l *Leader) error {
 	return nil
 }
 
-func (d *devices) tell(view *placement.View) {
+func (d *devices) deliver(view *placement.View) {
 	if all, version := d.latest.Get(); version != d.at {
 		d.at = version
 		view.LearnDevices(all)
 	}
 }
 
-// recordTimeout bounds the writing of records: all decisions of the turn wait for it.
+// recordTimeout bounds the write of the records, for which all decisions of the turn wait.
 const recordTimeout = 2 * time.Second
 
-// record writes who is about to get devices of shared pools.
-func (l *Leader) record(ctx context.Context, next []placement.DeviceRecord) answer {
+// record writes the intended allocations from shared device pools.
+func (l *Leader) record(ctx context.Context, next []placement.DeviceRecord) result {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	written, err := l.devices.records.WriteDevices(ctx, next)
 	if err != nil {
 		l.Log.Info("could not record the allocations of shared device pools; pods wait", "error", err)
 	}
-	return answer{recording: true, written: written}
+	return result{recording: true, written: written}
 }

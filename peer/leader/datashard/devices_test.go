@@ -13,9 +13,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// TestAClaimGetsItsDevicesWithThePodsNode: on the way through the API and the store, both are one transaction.
-func TestAClaimGetsItsDevicesWithThePodsNode(t *testing.T) {
-	f := newField(t, map[string]string{"without-gadget": "4", "with-gadget": "4"})
+// TestDevicesAreAllocatedWithTheBinding: both are one transaction, through the API and the store.
+func TestDevicesAreAllocatedWithTheBinding(t *testing.T) {
+	f := newFixture(t, map[string]string{"without-gadget": "4", "with-gadget": "4"})
 	namespace, driver := f.namespace(t), "gadget.example.org"
 	create := func(_ any, err error) {
 		t.Helper()
@@ -63,10 +63,10 @@ func TestAClaimGetsItsDevicesWithThePodsNode(t *testing.T) {
 	}
 }
 
-// TestOneClaimGetsADeviceOfAllNodes: two pods want it, and the records of shared pools say whose it is. What a device class stands for is claimed with
-// the binding.
-func TestOneClaimGetsADeviceOfAllNodes(t *testing.T) {
-	f := newField(t, map[string]string{"n1": "4", "n2": "4"})
+// TestSharedDeviceIsAllocatedOnce: two pods request a device that all nodes can use, and the pool's record decides between them. The claim for a
+// device class's extended resource is created with the binding.
+func TestSharedDeviceIsAllocatedOnce(t *testing.T) {
+	f := newFixture(t, map[string]string{"n1": "4", "n2": "4"})
 	driver, resources := "fabric.example.org", f.client.ResourceV1()
 	must := func(_ any, err error) {
 		t.Helper()

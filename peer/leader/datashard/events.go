@@ -6,18 +6,18 @@ import (
 	"shoal/placement"
 )
 
-// Events records what decisions have to say, each under the component that users know as its source.
+// Events records the events of decisions, each with the source component that users know from Kubernetes.
 type Events struct {
 	from func(component string) record.EventRecorder
 	made map[string]record.EventRecorder
 }
 
-// NewEvents records with what from gives for a component.
+// NewEvents returns a recorder. from creates the recorder of one component.
 func NewEvents(from func(component string) record.EventRecorder) Events {
 	return Events{from: from, made: map[string]record.EventRecorder{}}
 }
 
-// Record records an event. It is for one goroutine.
+// Record records an event. It is not safe for concurrent use.
 func (e Events) Record(event placement.Event) {
 	recorder := e.made[event.Component]
 	if recorder == nil {

@@ -17,8 +17,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// place makes a pod that runs on a node already, ready or not.
-func (f *field) place(t *testing.T, namespace, name, node string, ready bool) *corev1.Pod {
+// place creates a pod that is already running on a node.
+func (f *fixture) place(t *testing.T, namespace, name, node string, ready bool) *corev1.Pod {
 	t.Helper()
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": "x"}}, Spec: appTemplate().Spec}
 	pod.Spec.NodeName = node
@@ -40,13 +40,13 @@ func (f *field) place(t *testing.T, namespace, name, node string, ready bool) *c
 	return pod
 }
 
-// TestUnhealthyPodEvictionPolicies: of pods that are not ready, AlwaysAllow lets any be evicted, and otherwise a budget must be met without
-// them. Pods that are ready count always.
+// TestUnhealthyPodEvictionPolicies: AlwaysAllow permits evicting any unready pod; otherwise the budget must be met without that pod. Ready pods
+// always count against the budget.
 func TestUnhealthyPodEvictionPolicies(t *testing.T) {
 	for name, c := range map[string]struct {
 		policy    *policyv1.UnhealthyPodEvictionPolicyType
 		available int32 // of one ready pod and one that is not
-		sick      bool  // may be evicted
+		sick      bool  // the unready pod may be evicted
 	}{
 		"the default with an unmet budget":       {nil, 2, false},
 		"the default with a met budget":          {nil, 1, true},
@@ -56,7 +56,7 @@ func TestUnhealthyPodEvictionPolicies(t *testing.T) {
 		"AlwaysAllow with a budget that is met ": {ptr.To(policyv1.AlwaysAllow), 1, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newField(t, map[string]string{"node-a": "4"})
+			f := newFixture(t, map[string]string{"node-a": "4"})
 			namespace := f.namespace(t)
 			f.place(t, namespace, "well", "node-a", true)
 			f.place(t, namespace, "sick", "node-a", false)
@@ -88,9 +88,9 @@ func TestUnhealthyPodEvictionPolicies(t *testing.T) {
 	}
 }
 
-// TestADeploymentCountsItsTerminatingPods: status.terminatingReplicas has the pods that are on their way out, which replicas does not.
-func TestADeploymentCountsItsTerminatingPods(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4"})
+// TestDeploymentCountsTerminatingPods: terminating pods count in status.terminatingReplicas, and not in status.replicas.
+func TestDeploymentCountsTerminatingPods(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4"})
 	namespace := f.namespace(t)
 	f.deploy(t, namespace, 2, "100m")
 	counts := func(want string) {
@@ -124,10 +124,9 @@ func TestADeploymentCountsItsTerminatingPods(t *testing.T) {
 	counts("2 2 2 2 0 0")
 }
 
-// TestAJobWithASelectorOfItsOwn takes its selector as it is, labels no pod beyond its template, and takes a matching pod that nobody owns for
-// one of the two that it needs.
-func TestAJobWithASelectorOfItsOwn(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4"})
+// TestJobWithManualSelector: the Job keeps its selector, adds no labels to its pods, and adopts a matching orphan as one of its two pods.
+func TestJobWithManualSelector(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4"})
 	namespace := f.namespace(t)
 	f.place(t, namespace, "orphan", "node-a", true)
 	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "work"}, Spec: batchv1.JobSpec{
@@ -164,10 +163,9 @@ func TestAJobWithASelectorOfItsOwn(t *testing.T) {
 	})
 }
 
-// TestEverythingAnEndpointSays follows the fields of an EndpointSlice through the API, for a pod that is ready, one that is not and one that
-// leaves while it still serves.
-func TestEverythingAnEndpointSays(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4", "node-bb": "4"})
+// TestEndpointSliceFields checks every field through the API, for a ready pod, an unready pod, and a terminating pod that still serves.
+func TestEndpointSliceFields(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4", "node-bb": "4"})
 	for node, zone := range map[string]string{"node-a": "east", "node-bb": "west"} {
 		patch := fmt.Appendf(nil, `{"metadata":{"labels":{"topology.kubernetes.io/zone":%q}}}`, zone)
 		if _, err := f.client.CoreV1().Nodes().Patch(t.Context(), node, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
@@ -233,9 +231,9 @@ func asJSON(t *testing.T, value any) string {
 	return string(text)
 }
 
-// TestEndpointsAreMirrored: what somebody writes by hand for a Service without a selector becomes EndpointSlices, follows changes and goes.
+// TestEndpointsAreMirrored: the Endpoints of a Service without a selector are mirrored to EndpointSlices, including updates and the deletion.
 func TestEndpointsAreMirrored(t *testing.T) {
-	f := newField(t, nil)
+	f := newFixture(t, nil)
 	namespace := f.namespace(t)
 	_, err := f.client.CoreV1().Services(namespace).Create(t.Context(), &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "far"}, Spec: corev1.ServiceSpec{
 		Ports: []corev1.ServicePort{{Name: "db", Port: 5432}},

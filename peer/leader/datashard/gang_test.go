@@ -14,10 +14,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestAGangComesAndGoesTogether over the whole path: its pods share a resource claim. When a pod of another
-// namespace displaces one of them, the other follows.
-func TestAGangComesAndGoesTogether(t *testing.T) {
-	f := newField(t, map[string]string{"g1": "1", "g2": "1"})
+// TestGangIsBoundAndPreemptedTogether: the gang's pods share a ResourceClaim. When a pod of another namespace preempts one of them, the other is
+// preempted too.
+func TestGangIsBoundAndPreemptedTogether(t *testing.T) {
+	f := newFixture(t, map[string]string{"g1": "1", "g2": "1"})
 	ns, other, ctx, create := f.namespace(t), f.namespace(t), t.Context(), metav1.CreateOptions{}
 	must := func(_ any, err error) {
 		t.Helper()
@@ -64,7 +64,7 @@ func TestAGangComesAndGoesTogether(t *testing.T) {
 	}
 	high := pod("high")
 	high.Spec.PriorityClassName = other
-	await(t, func() string { // admission hears of the class a moment later
+	await(t, func() string { // admission sees the PriorityClass slightly later
 		if _, err := f.client.CoreV1().Pods(other).Create(ctx, high, create); err != nil {
 			return err.Error()
 		}

@@ -27,8 +27,8 @@ import (
 	"shoal/placement/turn"
 )
 
-// BenchmarkLeader is what a leader costs by itself: the time to take over a shard, from values as they are stored to a complete view; its
-// memory then, beside the store's; and the CPU time of one change, a pod's new status decoded, taken in, and answered by a whole turn.
+// BenchmarkLeader measures a leader alone: the time to build a complete view from stored values, its memory in addition to the store's, and the CPU
+// time to decode one pod status change, apply it and run a turn.
 //
 //	go test ./peer/leader/datashard -run '^$' -bench Leader -benchtime 1x
 func BenchmarkLeader(b *testing.B) {
@@ -63,7 +63,7 @@ func measureLeader(b *testing.B, nodes, pods []store.KV) {
 	b.ReportMetric((cputime.Used() - used).Seconds(), "cpu-s/takeover")
 
 	b.StopTimer()
-	settle(l, now(0)) // the first turn plans everything; it is no part of one change
+	settle(l, now(0)) // the first turn plans everything, so it is not measured
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/(1<<20), "MiB")
@@ -93,7 +93,7 @@ func now(i int) time.Time {
 
 var overtaken = apierrors.NewConflict(schema.GroupResource{}, "", nil)
 
-// settle takes a turn whose commits are all refused for being old, so that the view stays as it is.
+// settle runs a turn whose commits all conflict, so that the view does not change.
 func settle(l *turn.Leader, at time.Time) {
 	t := l.Begin(at)
 	for {
@@ -140,7 +140,7 @@ func storedNodes(b *testing.B, count int) []store.KV {
 	return list
 }
 
-// storedPods are running pods of ReplicaSets of podsPerSet, with what the API gives every pod, and those ReplicaSets.
+// storedPods returns ReplicaSets with podsPerSet running pods each. The pods have the API's defaults.
 func storedPods(b *testing.B, count, nodes int) []store.KV {
 	b.Helper()
 	var list []store.KV

@@ -15,9 +15,9 @@ import (
 	"shoal/placement"
 )
 
-// TestAPodOfHigherPriorityGetsRoom preempts over the whole path: the victim is told why, the room is kept, and taken when it is free.
-func TestAPodOfHigherPriorityGetsRoom(t *testing.T) {
-	f := newField(t, map[string]string{"only": "64"})
+// TestPreemption: the victim gets the reason, and the capacity is held for the preemptor until it is free.
+func TestPreemption(t *testing.T) {
+	f := newFixture(t, map[string]string{"only": "64"})
 	namespace := f.namespace(t)
 	class := &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{GenerateName: "high-"}, Value: 1000}
 	class, err := f.client.SchedulingV1().PriorityClasses().Create(t.Context(), class, metav1.CreateOptions{})
@@ -32,7 +32,7 @@ func TestAPodOfHigherPriorityGetsRoom(t *testing.T) {
 		pod := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name},
 			Spec: corev1.PodSpec{PriorityClassName: priority, Containers: []corev1.Container{{
-				// Room that pods left over from other tests do not take.
+				// Pods left from other tests do not use this port.
 				Name: "main", Image: "x", Ports: []corev1.ContainerPort{{ContainerPort: 7007, HostPort: 7007}},
 			}}},
 		}
@@ -68,7 +68,7 @@ func TestAPodOfHigherPriorityGetsRoom(t *testing.T) {
 		}
 		return ""
 	})
-	// Its node has ended the victim.
+	// The node has stopped the victim.
 	zero := int64(0)
 	f.ledgers["only"].Remove(get("low").UID)
 	if err := f.client.CoreV1().Pods(namespace).Delete(t.Context(), "low", metav1.DeleteOptions{GracePeriodSeconds: &zero}); err != nil {
@@ -82,10 +82,10 @@ func TestAPodOfHigherPriorityGetsRoom(t *testing.T) {
 	})
 }
 
-// TestPreemptionAcrossNamespaces: a critical pod displaces the least important one of the cluster, which belongs to another shard and runs on a
-// node that its leader has never asked.
+// TestPreemptionAcrossNamespaces: a critical pod preempts the cluster's lowest-priority pod. That pod is in another shard, on a node from which the
+// preemptor's leader has never requested a reservation.
 func TestPreemptionAcrossNamespaces(t *testing.T) {
-	f := newField(t, map[string]string{"n1": "1", "n2": "1", "n3": "1"})
+	f := newFixture(t, map[string]string{"n1": "1", "n2": "1", "n3": "1"})
 	others, own := f.namespace(t), f.namespace(t)
 	shardOf := func(namespace string) uint64 {
 		shard, err := f.directory.Locate(t.Context(), namespace)
@@ -120,7 +120,7 @@ func TestPreemptionAcrossNamespaces(t *testing.T) {
 		if node != "" {
 			pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node}
 		}
-		await(t, func() string { // admission hears of the class a moment later, as upstream's does
+		await(t, func() string { // admission sees the PriorityClass slightly later, as upstream
 			_, err := f.client.CoreV1().Pods(namespace).Create(t.Context(), pod, metav1.CreateOptions{})
 			if err != nil && strings.Contains(err.Error(), "no PriorityClass") {
 				return err.Error()

@@ -11,18 +11,18 @@ import (
 	"shoal/placement/turn"
 )
 
-// rebalancing is what `peer set rebalance` asks of this shard.
+// rebalancing follows what `peer set rebalance` requests of this shard.
 type rebalancing struct {
-	latest feed.Latest[turn.Rebalancing]
-	told   turn.Rebalancing
-	writes sync.WaitGroup
+	latest    feed.Latest[turn.Rebalancing]
+	delivered turn.Rebalancing
+	writes    sync.WaitGroup
 }
 
-// follow keeps latest up to date until ctx ends.
+// follow keeps latest current until ctx is canceled.
 func (r *rebalancing) follow(ctx context.Context, l *Leader) error {
 	defer r.latest.Follow(l.queue)()
 	l.records.FollowRebalancing(ctx, func() {
-		l.persist(ctx, "cannot read the rebalance setting", func() error {
+		l.retry(ctx, "cannot read the rebalance setting", func() error {
 			is, err := l.records.Rebalancing(ctx)
 			if err != nil {
 				return err
@@ -38,22 +38,22 @@ func (r *rebalancing) follow(ctx context.Context, l *Leader) error {
 	return nil
 }
 
-func (r *rebalancing) tell(l *turn.Leader) {
-	if want, _ := r.latest.Get(); want != r.told {
-		r.told = want
+func (r *rebalancing) deliver(l *turn.Leader) {
+	if want, _ := r.latest.Get(); want != r.delivered {
+		r.delivered = want
 		l.Rebalance(want)
 	}
 }
 
-// done writes down, beside the turns, that the shard has done what was asked: the next leader is not to begin again.
+// done records in the background that the shard has completed the request, so that the next leader does not repeat it.
 func (r *rebalancing) done(ctx context.Context, l *Leader, asked string) {
 	r.writes.Go(func() {
-		l.persist(ctx, "cannot record that rebalancing is complete", func() error { return l.records.Rebalanced(ctx, asked, l.Shard) })
+		l.retry(ctx, "cannot record that rebalancing is complete", func() error { return l.records.Rebalanced(ctx, asked, l.Shard) })
 	})
 }
 
-// persist tries something until it succeeds or ctx ends.
-func (l *Leader) persist(ctx context.Context, failure string, try func() error) {
+// retry calls try until it succeeds or ctx is canceled.
+func (l *Leader) retry(ctx context.Context, failure string, try func() error) {
 	for err := try(); err != nil && ctx.Err() == nil; err = try() {
 		l.Log.Info(failure+", trying again", "error", err)
 		select {

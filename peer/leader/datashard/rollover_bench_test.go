@@ -24,10 +24,9 @@ import (
 	"shoal/placement"
 )
 
-// BenchmarkRollover rolls a Deployment of 1,000 replicas over, with simulated nodes that report pods ready and gone at once, and counts what
-// the leader writes: changes of objects, transactions (each an entry of the log), and the objects' bytes. "k8s-writes" is what Kubernetes'
-// own controllers and one binding per pod write for the same, counted before on the same API and the same nodes; what the nodes write is
-// counted in neither.
+// BenchmarkRollover updates a Deployment of 1,000 replicas, with simulated nodes that start and stop pods instantly. It counts the leader's object
+// changes, transactions (one raft entry each) and bytes. "k8s-writes" is what Kubernetes' controllers and one binding per pod write for the same
+// update, on the same API and nodes. Neither count includes the nodes' writes.
 //
 //	go test ./peer/leader/datashard -run '^$' -bench Rollover -benchtime 1x
 func BenchmarkRollover(b *testing.B) {
@@ -49,7 +48,7 @@ func BenchmarkRollover(b *testing.B) {
 	}
 }
 
-// roll makes a Deployment and rolls it over; only the writes of the second count.
+// roll creates a Deployment and updates it. Only the update's writes are counted.
 func (r *rollover) roll(b *testing.B) {
 	b.Helper()
 	const replicas = 1000
@@ -64,8 +63,7 @@ func (r *rollover) roll(b *testing.B) {
 	r.await(b, "2", replicas)
 }
 
-// rollover is a backlog's cluster without a backlog, somebody who decides and whose writes are counted, and nodes that run everything at
-// once.
+// rollover is a cluster with instant nodes, and a decider whose writes are counted.
 type rollover struct {
 	*backlog
 	client                       kubernetes.Interface
@@ -100,12 +98,12 @@ func newRollover(b *testing.B, decide func(r *rollover, ctx context.Context, b *
 	return r
 }
 
-// leaderDecides runs this product's leader of the one shard.
+// leaderDecides runs Shoal's leader for the only shard.
 func (r *rollover) leaderDecides(ctx context.Context, b *testing.B, all *sync.WaitGroup) {
 	b.Helper()
 	shard := r.shards[r.namespace]
 	l := New(Config{
-		Shard: shard, Host: r.cluster.Host, Commit: r, Reserve: r.room(shard), Options: options,
+		Shard: shard, Host: r.cluster.Host, Commit: r, Reserve: r.reserver(shard), Options: options,
 		Events: NewEvents(func(string) record.EventRecorder { return &record.FakeRecorder{} }), Log: slog.New(slog.DiscardHandler),
 	})
 	all.Go(func() {
@@ -130,7 +128,7 @@ func (r *rollover) Commit(ctx context.Context, changes []placement.Change) (stor
 	return at, err
 }
 
-// run is what the nodes do: bound pods are ready at once, and terminating ones gone.
+// run simulates the nodes: bound pods become ready at once, and terminating pods are deleted.
 func (r *rollover) run(ctx context.Context, q *feed.Queue) {
 	for {
 		select {
@@ -162,7 +160,7 @@ func (r *rollover) run(ctx context.Context, q *feed.Queue) {
 			n := min(len(work), 50)
 			if _, err := r.cluster.Server.Commit(ctx, work[:n]); err != nil {
 				for _, change := range work[:n] {
-					_, _ = r.cluster.Server.Commit(ctx, []placement.Change{change}) // one that was overtaken comes again in its newer version
+					_, _ = r.cluster.Server.Commit(ctx, []placement.Change{change}) // after a conflict, the feed delivers the newer version
 				}
 			}
 			work = work[n:]
@@ -207,7 +205,7 @@ func (r *rollover) update(b *testing.B) {
 	}
 }
 
-// await waits until the Deployment's status says that all is as its given revision wants it.
+// await waits until the Deployment's status shows that the given revision has rolled out.
 func (r *rollover) await(b *testing.B, revision string, replicas int32) {
 	b.Helper()
 	polling.Until(b, 20*time.Millisecond, 10*polling.Timeout(), "the rollover is complete", func(ctx context.Context) error {

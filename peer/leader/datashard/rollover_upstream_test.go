@@ -20,13 +20,12 @@ import (
 	"shoal/placement"
 )
 
-// upstreamDecides runs in the leader's place what decides in Kubernetes: its controllers of Deployments and ReplicaSets, as
-// kube-controller-manager starts them, and a scheduler that binds every pod to the next node. Their writes are counted, those of events
-// aside; each is a request, and in Kubernetes a transaction of etcd.
+// upstreamDecides runs Kubernetes' Deployment and ReplicaSet controllers instead of the leader, configured as in kube-controller-manager, and a
+// round-robin scheduler. It counts their writes except events. In Kubernetes, each write is an etcd transaction.
 func (r *rollover) upstreamDecides(ctx context.Context, b *testing.B, all *sync.WaitGroup) {
 	b.Helper()
 	config := rest.CopyConfig(r.cluster.Server.Loopback())
-	config.QPS = -1 // no limit but the machine
+	config.QPS = -1 // no client-side rate limit
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return countingTransport{next, &r.transactions} })
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
@@ -55,7 +54,7 @@ func (r *rollover) upstreamDecides(ctx context.Context, b *testing.B, all *sync.
 	all.Go(func() { r.bindInTurn(ctx, b, client, unbound) })
 }
 
-// bindInTurn binds pods to one node after the other.
+// bindInTurn binds pods to the nodes round-robin.
 func (r *rollover) bindInTurn(ctx context.Context, b *testing.B, client kubernetes.Interface, unbound <-chan *corev1.Pod) {
 	b.Helper()
 	for {
@@ -67,7 +66,7 @@ func (r *rollover) bindInTurn(ctx context.Context, b *testing.B, client kubernet
 				err := client.CoreV1().Pods(pod.Namespace).Bind(ctx, &corev1.Binding{
 					ObjectMeta: metav1.ObjectMeta{Name: pod.Name, UID: pod.UID}, Target: corev1.ObjectReference{Kind: "Node", Name: node},
 				}, metav1.CreateOptions{})
-				if err != nil && ctx.Err() == nil && !placement.Overtaken(err) { // one that is deleted meanwhile needs no node
+				if err != nil && ctx.Err() == nil && !placement.Overtaken(err) { // the pod may have been deleted meanwhile
 					b.Error(err)
 				}
 			}

@@ -18,13 +18,13 @@ import (
 	"shoal/placement"
 )
 
-// scaleTimeout bounds the reading of one custom resource's size.
+// scaleTimeout bounds one read of a scale subresource.
 const scaleTimeout = 5 * time.Second
 
-// ScaleReader reads how many pods a custom resource wants.
+// ScaleReader returns the desired replicas of a custom resource.
 type ScaleReader func(ctx context.Context, of placement.Scaled) (int32, error)
 
-// NewScaleReader reads through an API.
+// NewScaleReader returns a reader that uses the API.
 func NewScaleReader(config *rest.Config) (ScaleReader, error) {
 	kinds, err := discovery.NewDiscoveryClientForConfig(config)
 	if err != nil {
@@ -67,7 +67,7 @@ func NewScaleReader(config *rest.Config) (ScaleReader, error) {
 	}, nil
 }
 
-// scales are the sizes that a leader's plans have asked for. They are read beside its turns, which must not wait for them.
+// scales reads the scale subresources that plans need. It reads in the background, because turns must not wait.
 type scales struct {
 	read ScaleReader // nil reads nothing
 
@@ -77,8 +77,8 @@ type scales struct {
 	news    map[placement.Scaled]placement.Scale
 }
 
-// ask reads what is not being read already, and calls ready after each.
-func (s *scales) ask(ctx context.Context, wanted []placement.Scaled, ready func()) {
+// request starts each read that is not running yet, and calls ready after each.
+func (s *scales) request(ctx context.Context, wanted []placement.Scaled, ready func()) {
 	if len(wanted) == 0 {
 		return
 	}
@@ -109,8 +109,8 @@ func (s *scales) ask(ctx context.Context, wanted []placement.Scaled, ready func(
 	}
 }
 
-// tell gives a view what was read since the last call.
-func (s *scales) tell(view *placement.View) {
+// deliver gives the view the results since the last call.
+func (s *scales) deliver(view *placement.View) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for of, scale := range s.news {

@@ -15,9 +15,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// TestABudgetReadsTheScaleOfACustomResource: between an eviction and the operator's new pod, the budget knows that one is missing.
-func TestABudgetReadsTheScaleOfACustomResource(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4"})
+// TestBudgetReadsTheScaleOfACustomResource: between an eviction and the operator's replacement, the budget knows that a pod is missing.
+func TestBudgetReadsTheScaleOfACustomResource(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4"})
 	namespace := f.namespace(t)
 	owner := makeScalable(t, namespace, 3)
 	for i := range 3 {
@@ -55,7 +55,7 @@ func TestABudgetReadsTheScaleOfACustomResource(t *testing.T) {
 	}
 }
 
-// makeScalable makes a kind with a scale subresource, and a resource of it that wants so many pods.
+// makeScalable creates a kind with a scale subresource, and an object of it with so many replicas.
 func makeScalable(t *testing.T, namespace string, replicas int64) *unstructured.Unstructured {
 	t.Helper()
 	client, err := dynamic.NewForConfig(testCluster.Server.Loopback())

@@ -7,7 +7,7 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// UsageOf is what a node has given to pods of other shards, as a leader's view takes it in.
+// UsageOf converts a node's reservations for pods of other shards into the form of a leader's view.
 func UsageOf(node string, foreign []capacity.Reservation) placement.NodeUsage {
 	usage := placement.NodeUsage{Node: node}
 	for _, reservation := range foreign {
@@ -17,7 +17,7 @@ func UsageOf(node string, foreign []capacity.Reservation) placement.NodeUsage {
 			usage.Ports = append(usage.Ports, placement.HostPort{IP: port.IP, Protocol: port.Protocol, Port: port.Port})
 		}
 		for _, device := range reservation.Devices {
-			if !device.Shared { // who has parts of one is in the record of its pool
+			if !device.Shared { // the pool's record has the allocations of a shared device
 				usage.Devices = append(usage.Devices, device.Device)
 			}
 		}
@@ -28,7 +28,7 @@ func UsageOf(node string, foreign []capacity.Reservation) placement.NodeUsage {
 	return usage
 }
 
-// foreignPod is a pod of another shard as its reservation tells of it.
+// foreignPod reconstructs a pod of another shard from its reservation.
 func foreignPod(node string, reservation capacity.Reservation) *corev1.Pod {
 	pod := *reservation.Pod
 	pod.Namespace, pod.Name, pod.UID, pod.Spec.NodeName = reservation.Namespace, reservation.Name, reservation.PodUID, node

@@ -14,7 +14,7 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// TestForeignPodsAreReported: a leader learns of another shard's pod what it takes, and what affinity and preemption read of it.
+// TestForeignPodsAreReported: a leader learns the requests of another shard's pod, and the fields that affinity and preemption read.
 func TestForeignPodsAreReported(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "elsewhere", Name: "p", UID: "u", Labels: map[string]string{"app": "db"}}}
 	pod.Spec.NodeName, pod.Spec.Priority = "n1", ptr.To[int32](7)

@@ -12,10 +12,10 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// TestAPodGetsTheVolumeThatItsNodeHas: on the way through the API and the store, a claim that waits for its first pod gets the volume that
-// exists on one node, and the pod that node, once claim and volume are joined. Joining them is upstream's binder's part, which is played here.
-func TestAPodGetsTheVolumeThatItsNodeHas(t *testing.T) {
-	f := newField(t, map[string]string{"without-disk": "4", "with-disk": "4"})
+// TestVolumeIsBoundWithItsPod: a WaitForFirstConsumer claim gets the volume that exists on one node, and the pod gets that node once the claim is
+// bound. The test plays the part of upstream's binder.
+func TestVolumeIsBoundWithItsPod(t *testing.T) {
+	f := newFixture(t, map[string]string{"without-disk": "4", "with-disk": "4"})
 	namespace, quantity := f.namespace(t), corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	create := func(_ any, err error) {

@@ -20,12 +20,12 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// parallelCommits bounds the transactions of one turn that are under way at once, parallelReads the nodes that are read again.
+// parallelCommits bounds the concurrent transactions of a turn, and parallelReads the concurrent reads of Nodes.
 const parallelCommits, parallelReads = 32, 32
 
-// answer is what one part of a turn's work has come to: a request to a node, a transaction, a dry run, records of devices, or else the nodes
-// that were read again.
-type answer struct {
+// result is the outcome of one item of a turn's work: a reservation request, a transaction, a dry run, a write of device records, or otherwise a
+// reread of Nodes.
+type result struct {
 	request turn.Request
 	usage   placement.NodeUsage
 	refused []types.UID
@@ -44,8 +44,8 @@ type answer struct {
 	err error
 }
 
-// to gives the answer to the turn.
-func (a *answer) to(t *turn.Turn, now time.Time) {
+// deliver passes the result to the turn.
+func (a *result) deliver(t *turn.Turn, now time.Time) {
 	switch {
 	case a.tx != nil:
 		t.Committed(a.tx, a.err, now)
@@ -62,25 +62,25 @@ func (a *answer) to(t *turn.Turn, now time.Time) {
 	}
 }
 
-// answers are those that the turn has not been given yet. Nobody waits to add one: hundreds of nodes answer at once.
-type answers struct {
-	some chan struct{} // holds something if there are any
+// resultQueue holds the results that the turn has not received yet. It is unbounded, because hundreds of nodes can respond at once.
+type resultQueue struct {
+	ready chan struct{} // signals that all is not empty
 
 	mu  sync.Mutex
-	all []answer
+	all []result
 }
 
-func (a *answers) add(one answer) {
+func (a *resultQueue) add(one result) {
 	a.mu.Lock()
 	a.all = append(a.all, one)
 	a.mu.Unlock()
 	select {
-	case a.some <- struct{}{}:
+	case a.ready <- struct{}{}:
 	default:
 	}
 }
 
-func (a *answers) take() []answer {
+func (a *resultQueue) take() []result {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all := a.all
@@ -88,12 +88,12 @@ func (a *answers) take() []answer {
 	return all
 }
 
-// work does what a turn hands out, all at once, and gives it the answers as they come, until it is over or ctx ends. It returns the highest
-// revision that was committed.
+// work executes a turn's work concurrently, and delivers the results as they arrive, until the turn is over or ctx is canceled. It returns the
+// highest committed revision.
 func (l *Leader) work(ctx context.Context, t *turn.Turn) (last store.Revision) {
 	var jobs sync.WaitGroup
 	defer jobs.Wait()
-	answers, slots := answers{some: make(chan struct{}, 1)}, make(chan struct{}, parallelCommits)
+	answers, slots := resultQueue{ready: make(chan struct{}, 1)}, make(chan struct{}, parallelCommits)
 	for {
 		work, over := t.Ready(time.Now())
 		l.report(ctx, work)
@@ -111,34 +111,34 @@ func (l *Leader) work(ctx context.Context, t *turn.Turn) (last store.Revision) {
 				slots <- struct{}{}
 				at, err := l.Commit.Commit(ctx, tx.Changes())
 				<-slots
-				answers.add(answer{tx: tx, at: at, err: err})
+				answers.add(result{tx: tx, at: at, err: err})
 			})
 		}
 		for _, pod := range work.DryRun {
-			jobs.Go(func() { answers.add(answer{successor: pod, err: l.DryRun(ctx, pod)}) })
+			jobs.Go(func() { answers.add(result{successor: pod, err: l.DryRun(ctx, pod)}) })
 		}
 		for _, request := range work.Reserve {
 			jobs.Go(func() { answers.add(l.reserve(ctx, request)) })
 		}
 		select {
-		case <-answers.some:
+		case <-answers.ready:
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil {
-			return last // what is answered now may say no more than that
+			return last // later results may only reflect the cancellation
 		}
 		for _, a := range answers.take() {
 			last = max(last, a.at)
-			a.to(t, time.Now())
+			a.deliver(t, time.Now())
 		}
 	}
 }
 
-// report does what wants no answer.
+// report executes the work that has no result.
 func (l *Leader) report(ctx context.Context, work turn.Work) {
-	l.scales.ask(ctx, work.Scales, l.queue.Wake)
+	l.scales.request(ctx, work.Scales, l.queue.Wake)
 	if work.Budgets {
-		l.budgets.ask(ctx, l.Log, l.queue.Wake)
+		l.budgets.request(ctx, l.Log, l.queue.Wake)
 	}
 	if work.Rebalanced != "" {
 		l.rebalancing.done(ctx, l, work.Rebalanced)
@@ -157,7 +157,7 @@ func (l *Leader) report(ctx context.Context, work turn.Work) {
 		switch {
 		case placement.Overtaken(failed.Err):
 			l.Log.Debug("a decision conflicted with a newer write; deciding again", "for", what, "error", failed.Err)
-		case apierrors.HasStatusCause(failed.Err, corev1.NamespaceTerminatingCause): // what it was for is about to go, too
+		case apierrors.HasStatusCause(failed.Err, corev1.NamespaceTerminatingCause): // its object is about to be deleted too
 			l.Log.Debug("a decision is for a namespace that is being deleted", "for", what, "error", failed.Err)
 		default:
 			l.Log.Warn("a decision could not be committed", "for", what, "error", failed.Err)
@@ -165,11 +165,11 @@ func (l *Leader) report(ctx context.Context, work turn.Work) {
 	}
 }
 
-// preparedAtOnce bounds the pods that a node is sent whole: it makes a few at a time, and can begin with the others when it sees them bound.
+// preparedAtOnce bounds the complete pods in one request. A node prepares only a few pods at a time, and starts the others when it sees them bound.
 const preparedAtOnce = 8
 
-// reservationsOf is what a node is asked for. Of pods that exist it is sent all, so that it can prepare them while their binding commits;
-// what admission will make of the others is not known yet.
+// reservationsOf returns the reservations of a request. A pod that exists is sent complete, so that the node can prepare it while its binding
+// commits. The other pods have not passed admission yet, which may change them.
 func reservationsOf(request turn.Request) []capacity.Reservation {
 	reservations, whole := capacity.Reservations(request.Pods, request.Keep), 0
 	for i, pod := range request.Pods {
@@ -187,10 +187,10 @@ func reservationsOf(request turn.Request) []capacity.Reservation {
 	return append(reservations, capacity.Releases(request.Release)...)
 }
 
-// reserve asks a node that a turn has chosen for room.
-func (l *Leader) reserve(ctx context.Context, request turn.Request) answer {
+// reserve requests reservations from a node that the turn has chosen.
+func (l *Leader) reserve(ctx context.Context, request turn.Request) result {
 	reservations := reservationsOf(request)
-	a := answer{request: request}
+	a := result{request: request}
 	var granted []capacity.Answer
 	if granted, a.usage, a.err = l.Reserve(ctx, request.Node, reservations); a.err != nil {
 		l.Log.Info("a node does not respond to a reservation; its pods wait", "node", request.Node.Name, "error", a.err)
@@ -205,13 +205,13 @@ func (l *Leader) reserve(ctx context.Context, request turn.Request) answer {
 	return a
 }
 
-// confirmTimeout bounds the reading of nodes that evictions take for lost. It is part of lease.StandFor: a node that is back waits that long for
-// evictions that were decided before.
+// confirmTimeout bounds the reread of the Nodes that evictions consider lost. It is part of lease.StandFor: a node that returns waits that long for
+// evictions that were decided earlier.
 const confirmTimeout = 500 * time.Millisecond
 
-// reread reads which of some nodes the store's leader holds for lost, and what of the nodes has come since the turn began. One that cannot be
-// read is none of them.
-func (l *Leader) reread(ctx context.Context, names []string) answer {
+// reread checks with linearizable reads which of the nodes are lost, and collects the Node changes since the turn began. A node that cannot be read
+// does not count as lost.
+func (l *Leader) reread(ctx context.Context, names []string) result {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	lost, seen := make([]bool, len(names)), make([]store.Revision, len(names))
@@ -226,8 +226,8 @@ func (l *Leader) reread(ctx context.Context, names []string) answer {
 			return nil
 		})
 	}
-	_ = group.Wait() // every error was told
-	a := answer{lost: map[string]bool{}}
+	_ = group.Wait() // each error was logged
+	a := result{lost: map[string]bool{}}
 	if l.await(ctx, consensus.MetaShard, slices.Max(seen)) {
 		for i, name := range names {
 			a.lost[name] = lost[i]
@@ -241,7 +241,7 @@ func (l *Leader) reread(ctx context.Context, names []string) answer {
 	return a
 }
 
-// lost reads whether a node is lost, or gone, and at which revision.
+// lost reads whether a node is lost or deleted, and returns the revision of the read.
 func (l *Leader) lost(ctx context.Context, name string) (bool, store.Revision, error) {
 	kv, found, at, err := l.Host.Get(ctx, consensus.MetaShard, feed.Nodes+name, consensus.Linearizable)
 	if err != nil || !found {

@@ -14,7 +14,7 @@ import (
 	"shoal/placement/turn"
 )
 
-// A node prepares a pod while its binding commits. It needs the whole pod for that, as admission has left it.
+// A node prepares a pod while its binding commits, and needs the complete, admitted pod for that.
 func TestOnlyPodsThatExistAreSentWhole(t *testing.T) {
 	planned := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "planned"}}
 	request := turn.Request{Node: &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node"}}, Pods: []*corev1.Pod{planned}}
@@ -39,8 +39,8 @@ func TestOnlyPodsThatExistAreSentWhole(t *testing.T) {
 	}
 }
 
-// Deleting a namespace takes its Endpoints before its Services, for which they would be made anew. That this is refused is no trouble.
-func TestANamespaceThatEndsIsNoCauseForAWarning(t *testing.T) {
+// A namespace's Endpoints are deleted before its Services, so the leader tries to re-create them. The refusal is harmless.
+func TestTerminatingNamespaceLogsNoWarning(t *testing.T) {
 	var log strings.Builder
 	l := &Leader{Config: Config{Log: slog.New(slog.NewTextHandler(&log, nil))}}
 	quota := apierrors.NewForbidden(corev1.Resource("pods"), "web", errors.New("exceeded quota"))

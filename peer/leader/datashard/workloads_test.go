@@ -21,8 +21,8 @@ func appTemplate() corev1.PodTemplateSpec {
 	}
 }
 
-// end reports a pod as its node does when its containers have ended.
-func (f *field) end(t *testing.T, pod *corev1.Pod, code int32) {
+// end sets the status of a pod whose containers have exited.
+func (f *fixture) end(t *testing.T, pod *corev1.Pod, code int32) {
 	t.Helper()
 	pod = pod.DeepCopy()
 	pod.Status.Phase = corev1.PodSucceeded
@@ -37,8 +37,8 @@ func (f *field) end(t *testing.T, pod *corev1.Pod, code int32) {
 	}
 }
 
-// ready reports a pod as its node does when it runs.
-func (f *field) ready(t *testing.T, pod *corev1.Pod) {
+// ready sets the status of a running, ready pod.
+func (f *fixture) ready(t *testing.T, pod *corev1.Pod) {
 	t.Helper()
 	pod = pod.DeepCopy()
 	pod.Status.Phase = corev1.PodRunning
@@ -48,9 +48,9 @@ func (f *field) ready(t *testing.T, pod *corev1.Pod) {
 	}
 }
 
-// TestAJobPassesTheAPI runs an indexed Job to its end through admission, validation and finalizers.
-func TestAJobPassesTheAPI(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4"})
+// TestJobThroughTheAPI completes an indexed Job, with admission, validation and finalizers.
+func TestJobThroughTheAPI(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4"})
 	namespace := f.namespace(t)
 	jobs := f.client.BatchV1().Jobs(namespace)
 	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "work"}, Spec: batchv1.JobSpec{
@@ -61,7 +61,7 @@ func TestAJobPassesTheAPI(t *testing.T) {
 	if _, err := jobs.Create(t.Context(), job, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	doomed := true // the first pod to end fails
+	doomed := true // the first pod fails
 	await(t, func() string {
 		got, err := jobs.Get(t.Context(), "work", metav1.GetOptions{})
 		if err != nil {
@@ -89,7 +89,7 @@ func TestAJobPassesTheAPI(t *testing.T) {
 			t.Errorf("pod %s keeps %v", pod.Name, pod.Finalizers)
 		}
 	}
-	await(t, func() string { // its time to live
+	await(t, func() string { // ttlSecondsAfterFinished
 		got, err := jobs.Get(t.Context(), "work", metav1.GetOptions{})
 		if err == nil && got.DeletionTimestamp == nil {
 			return "the Job is still there"
@@ -98,9 +98,9 @@ func TestAJobPassesTheAPI(t *testing.T) {
 	})
 }
 
-// TestASuspendedJobGivesItsPodsUp deletes pods with finalizers, on nodes and without, in one transaction each.
-func TestASuspendedJobGivesItsPodsUp(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "1"})
+// TestSuspendedJobDeletesItsPods: bound and pending pods with finalizers are deleted in one transaction each.
+func TestSuspendedJobDeletesItsPods(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "1"})
 	namespace := f.namespace(t)
 	jobs := f.client.BatchV1().Jobs(namespace)
 	job := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "work"}, Spec: batchv1.JobSpec{Parallelism: ptr.To[int32](3), Template: appTemplate()}}
@@ -134,9 +134,9 @@ func TestASuspendedJobGivesItsPodsUp(t *testing.T) {
 	})
 }
 
-// TestAStatefulSetPassesTheAPI starts pods with claims in order and rolls them over.
-func TestAStatefulSetPassesTheAPI(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4"})
+// TestStatefulSetThroughTheAPI starts pods with claims in order, and updates them.
+func TestStatefulSetThroughTheAPI(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4"})
 	namespace := f.namespace(t)
 	sets := f.client.AppsV1().StatefulSets(namespace)
 	set := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Name: "db"}, Spec: appsv1.StatefulSetSpec{
@@ -178,9 +178,9 @@ func TestAStatefulSetPassesTheAPI(t *testing.T) {
 	}
 }
 
-// TestADaemonSetAndItsBudgetPassTheAPI: one pod per node, counted by a budget.
-func TestADaemonSetAndItsBudgetPassTheAPI(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4", "node-b": "4"})
+// TestDaemonSetThroughTheAPI: each node gets one pod, and a disruption budget counts them.
+func TestDaemonSetThroughTheAPI(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4", "node-b": "4"})
 	namespace := f.namespace(t)
 	selector := &metav1.LabelSelector{MatchLabels: map[string]string{"app": "x"}}
 	set := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Name: "agent"}, Spec: appsv1.DaemonSetSpec{Selector: selector, Template: appTemplate()}}
@@ -223,9 +223,9 @@ func TestADaemonSetAndItsBudgetPassTheAPI(t *testing.T) {
 	})
 }
 
-// TestACronJobPassesTheAPI starts the Job of a minute that has just passed.
-func TestACronJobPassesTheAPI(t *testing.T) {
-	f := newField(t, map[string]string{"node-a": "4"})
+// TestCronJobThroughTheAPI starts the Job of the minute that has just passed.
+func TestCronJobThroughTheAPI(t *testing.T) {
+	f := newFixture(t, map[string]string{"node-a": "4"})
 	namespace := f.namespace(t)
 	cron := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{Name: "tick"}, Spec: batchv1.CronJobSpec{
 		Schedule: "@every 1s", JobTemplate: batchv1.JobTemplateSpec{Spec: batchv1.JobSpec{Template: appTemplate()}},

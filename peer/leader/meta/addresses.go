@@ -20,25 +20,25 @@ import (
 	"shoal/placement/pool"
 )
 
-// Addresses gives the addresses of the cluster's pool to who asks for one. It runs where the meta shard is led, since the records are there; that
-// nobody has an address of another is up to the records themselves.
+// Addresses allocates from the LoadBalancer IP pool. It runs on the meta leader, because the allocation records are in the meta shard. The records
+// themselves prevent a double allocation.
 type Addresses struct {
 	Host    *consensus.Host
 	Records *records.Records
-	// Given are pool and records as this host knows them, Balancers the Services of type LoadBalancer of all shards.
+	// Given is this peer's view of the pool and its allocations. Balancers are the LoadBalancer Services of all shards.
 	Given     *feed.Latest[records.Addresses]
 	Balancers *feed.Latest[[]*corev1.Service]
-	// Others claim addresses, too; nil if nobody does. Refused tells them why they get none.
+	// Others are further claims for addresses, or nil. Refused publishes why a claim got no address.
 	Others  *feed.Latest[[]pool.Claim]
 	Refused *feed.Latest[map[pool.Owner]string]
-	// Event says why somebody has no address.
+	// Event records why a Service has no address.
 	Event func(placement.Event)
 	Log   *slog.Logger
 
-	queue *feed.Queue
-	hosts map[string]host // by node
-	idle  map[netip.Addr]time.Time
-	told  map[pool.Owner]string
+	queue    *feed.Queue
+	hosts    map[string]host // by node
+	idle     map[netip.Addr]time.Time
+	reported map[pool.Owner]string
 }
 
 type host struct {
@@ -47,14 +47,14 @@ type host struct {
 }
 
 const (
-	// idleFor is how long nobody must have claimed an address before it is taken back: what this host knows of other shards may lag behind.
+	// idleFor is how long an address must be unclaimed before it is released, because this peer's view of other shards can lag.
 	idleFor    = 3 * time.Second
 	retryAfter = time.Second
 )
 
-// Run gives until ctx ends.
+// Run allocates until ctx is canceled.
 func (a *Addresses) Run(ctx context.Context) error {
-	a.queue, a.hosts, a.idle, a.told = feed.NewQueue(), map[string]host{}, map[netip.Addr]time.Time{}, map[pool.Owner]string{}
+	a.queue, a.hosts, a.idle, a.reported = feed.NewQueue(), map[string]host{}, map[netip.Addr]time.Time{}, map[pool.Owner]string{}
 	defer a.Given.Follow(a.queue)()
 	defer a.Balancers.Follow(a.queue)()
 	if a.Others != nil {
@@ -78,7 +78,7 @@ func (a *Addresses) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// turn writes what is to be written, and returns when to look again; 0 is not before something changes.
+// turn allocates and releases addresses. It returns the delay until the next turn; 0 means until something changes.
 func (a *Addresses) turn(ctx context.Context, now time.Time) time.Duration {
 	for _, c := range a.queue.Take() {
 		node, is := c.Object.(*corev1.Node)
@@ -111,8 +111,8 @@ func (a *Addresses) turn(ctx context.Context, now time.Time) time.Duration {
 			failed = true
 		}
 	}
-	wait := a.takeBack(ctx, plan.LetGo, given, now)
-	a.tell(services, plan.Refused)
+	wait := a.release(ctx, plan.LetGo, given, now)
+	a.report(services, plan.Refused)
 	if failed {
 		return retryAfter
 	}
@@ -124,7 +124,7 @@ func (a *Addresses) state(services []*corev1.Service, others []pool.Claim, given
 	for node, host := range a.hosts {
 		for _, text := range host.addresses {
 			address, err := netip.ParseAddr(text)
-			// A guest can claim any address, and must not take one from a Service.
+			// A guest can report any address, and must not take one from a Service.
 			if _, taken := given.Given[address]; err == nil && (!taken || !host.guest) {
 				s.Hosts[address] = node
 			}
@@ -141,8 +141,8 @@ func (a *Addresses) state(services []*corev1.Service, others []pool.Claim, given
 	return s
 }
 
-// takeBack frees the addresses that have been idle for long enough, and returns when the next one may have been.
-func (a *Addresses) takeBack(ctx context.Context, idle []netip.Addr, given records.Addresses, now time.Time) (wait time.Duration) {
+// release frees the addresses that have been idle for idleFor, and returns the delay until the next one may be due.
+func (a *Addresses) release(ctx context.Context, idle []netip.Addr, given records.Addresses, now time.Time) (wait time.Duration) {
 	for address := range a.idle {
 		if !slices.Contains(idle, address) {
 			delete(a.idle, address)
@@ -168,20 +168,20 @@ func (a *Addresses) takeBack(ctx context.Context, idle []netip.Addr, given recor
 	return wait
 }
 
-// tell says once of each Service why it has no address.
-func (a *Addresses) tell(services []*corev1.Service, refused map[pool.Owner]string) {
+// report records one event for each Service that gets no address.
+func (a *Addresses) report(services []*corev1.Service, refused map[pool.Owner]string) {
 	if before, _ := a.Refused.Get(); !maps.Equal(before, refused) {
 		a.Refused.Set(refused)
 	}
-	for owner := range a.told {
+	for owner := range a.reported {
 		if refused[owner] == "" {
-			delete(a.told, owner)
+			delete(a.reported, owner)
 		}
 	}
 	for _, svc := range services {
 		owner := pool.Owner{Kind: balancing.ServiceKind, Namespace: svc.Namespace, Name: svc.Name}
-		if reason := refused[owner]; reason != "" && a.told[owner] != reason {
-			a.told[owner] = reason
+		if reason := refused[owner]; reason != "" && a.reported[owner] != reason {
+			a.reported[owner] = reason
 			a.Event(balancing.Unbalanced(svc, reason))
 		}
 	}

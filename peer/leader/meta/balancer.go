@@ -18,33 +18,33 @@ import (
 )
 
 const (
-	// balanceInterval is how often a peer looks whether it leads more shards than its share.
+	// balanceInterval is how often a peer checks whether it leads more than its share of shards.
 	balanceInterval = 5 * time.Second
-	// startTimeout is how long a peer that is being started may lead shards without doing what a leader does. The others' leases run out
-	// meanwhile if it leads the meta shard (fence.After).
+	// startTimeout is how long a starting peer may lead shards before it runs their control loops. If it leads the meta shard, the other nodes'
+	// leases age meanwhile (fence.After).
 	startTimeout = 3 * time.Second
-	// transferTimeout bounds one handing over.
+	// transferTimeout bounds one leadership transfer.
 	transferTimeout = 5 * time.Second
-	// askTimeout bounds reading what is known of shards and peers.
-	askTimeout = time.Second
-	// shortFor is how long a peer should lead nothing whose host is short of something: longer than until it is looked at again, so that
-	// leaders do not go back and forth with it.
-	shortFor = time.Minute
-	// offFor is the same for a clock that is off. It is measured all the time, and when it is right its peer may be needed: a second one
-	// that goes wrong hands over to nobody who should lead nothing.
-	offFor = 15 * time.Second
-	// unhealthyFor is the same for a verdict on a node's health, which has its own quiet time.
+	// readTimeout bounds a read of the state of shards and peers.
+	readTimeout = time.Second
+	// pressureFor is how long a peer under resource pressure should lead nothing. It is longer than the interval of the checks, so that leaderships
+	// do not flap.
+	pressureFor = time.Minute
+	// skewFor is the same for clock skew. It is short because clocks are measured continuously, and the peer may soon be needed: a second peer with
+	// skew cannot transfer its leaderships to an excluded peer.
+	skewFor = 15 * time.Second
+	// unhealthyFor is the same for an unhealthy node. The health verdict has its own hysteresis.
 	unhealthyFor = 30 * time.Second
 )
 
-// Balancer looks after one peer's share of leaderships.
+// Balancer transfers the leaderships that this peer should not hold.
 type Balancer struct {
 	Host    *consensus.Host
 	Records *records.Records
 	Members Members
 	Clock   *clock.Clock
 	PeerID  string
-	// Leases know the nodes whose clocks keep their peers from writing. The meta leader says so for them.
+	// Leases knows the nodes whose clock skew keeps them from writing. The meta leader excludes those peers on their behalf.
 	Leases *heartbeat.Table
 	Log    *slog.Logger
 
@@ -52,22 +52,22 @@ type Balancer struct {
 	marks   *records.UnfitReader
 	leaders shards.Leaders
 	absent  shards.Absences
-	noted   map[string]time.Time // until when it need not be written again that a peer should lead nothing
+	noted   map[string]time.Time // by peer ID: when its exclusion must be renewed
 }
 
-// Node is this peer's.
+// Node is this peer's node.
 type Node interface {
-	// Short is what its host is short of, "" if of nothing.
+	// Short describes the node's resource pressure, or returns "".
 	Short(ctx context.Context) string
 }
 
-// Serve says that this peer does from now on what a leader has to do, and on which node.
+// Serve declares that this peer now runs a leader's control loops.
 func (b *Balancer) Serve(node Node) { b.node.Store(&node) }
 
 func (b *Balancer) serves() bool { return b.node.Load() != nil }
 
-// Run hands leaderships over until ctx ends. It stands apart from what leaders do, because handing over takes its time and a duty that was
-// lost must end at once: two meta leaders would contradict each other about which nodes are alive.
+// Run transfers leaderships until ctx is canceled. It is separate from the leaders' loops, because a transfer takes time, while a deposed leader must
+// stop at once: two meta leaders would disagree about which nodes are alive.
 func (b *Balancer) Run(ctx context.Context) error {
 	b.absent, b.noted, b.marks = shards.Absences{}, map[string]time.Time{}, b.Records.UnfitReader()
 	defer b.marks.Rest()
@@ -87,21 +87,21 @@ func (b *Balancer) Run(ctx context.Context) error {
 	}
 }
 
-// reason is why a peer should lead nothing, and for how long when it is not said again.
+// reason is why a peer should lead nothing, and how long that applies unless it is renewed.
 type reason struct {
-	words string
-	lasts time.Duration
+	message string
+	lasts   time.Duration
 }
 
-// noteUnfit writes down which peers should lead nothing.
+// noteUnfit records which peers should lead nothing.
 func (b *Balancer) noteUnfit(ctx context.Context) {
 	for member, why := range b.unfitMembers(ctx) {
 		if time.Now().Before(b.noted[member.PeerID]) {
 			continue
 		}
-		b.Log.Warn("a peer is temporarily excluded from leadership", "peer", member.Name, "reason", why.words, "for", why.lasts)
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
-		err := b.Records.MarkAvoidLeading(ctx, member.PeerID, why.words, why.lasts)
+		b.Log.Warn("a peer is temporarily excluded from leadership", "peer", member.Name, "reason", why.message, "for", why.lasts)
+		ctx, cancel := context.WithTimeout(ctx, readTimeout)
+		err := b.Records.MarkAvoidLeading(ctx, member.PeerID, why.message, why.lasts)
 		cancel()
 		if err == nil {
 			b.noted[member.PeerID] = time.Now().Add(why.lasts / 2)
@@ -109,15 +109,15 @@ func (b *Balancer) noteUnfit(ctx context.Context) {
 	}
 }
 
-// unfitMembers are the peers of which this one has to say that they should lead nothing: itself, when its host is short of something,
-// and from the meta leader those that are unhealthy or whose clocks are off, because they cannot write it down themselves.
+// unfitMembers returns the peers that this peer must exclude from leadership: itself under resource pressure, and on the meta leader also the peers
+// that are unhealthy or have clock skew, because those cannot write their own exclusion.
 func (b *Balancer) unfitMembers(ctx context.Context) map[named]reason {
 	unfit := map[named]reason{}
 	node := b.node.Load()
 	if b.Clock.Problem() != "" || node == nil {
 		return unfit
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout) // the container runtime may hang
+	ctx, cancel := context.WithTimeout(ctx, readTimeout) // the container runtime may hang
 	defer cancel()
 	short, off := (*node).Short(ctx), map[string]error{}
 	unhealthy := b.Leases.Unfit()
@@ -130,21 +130,21 @@ func (b *Balancer) unfitMembers(ctx context.Context) map[named]reason {
 			unfit[who] = reason{why, unhealthyFor}
 		}
 		if short != "" && member.PeerID == b.PeerID {
-			unfit[who] = reason{short, shortFor}
+			unfit[who] = reason{short, pressureFor}
 		}
 		if err := off[member.Name]; err != nil {
-			unfit[who] = reason{"its clock is " + err.Error(), offFor}
+			unfit[who] = reason{"its clock is " + err.Error(), skewFor}
 		}
 	}
 	return unfit
 }
 
-// named is a peer as people and as programs know it.
+// named is a peer's ID and name.
 type named struct{ PeerID, Name string }
 
-// unfit are the peers that should lead nothing: those that leave, that restart in a moment, and that are marked so. By peer ID.
+// unfit returns the IDs of the peers that should lead nothing: those that are leaving, about to restart, or excluded.
 func (b *Balancer) unfit(ctx context.Context) (map[string]bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	marks, err := b.marks.Read(ctx)
 	if err != nil {
@@ -154,7 +154,7 @@ func (b *Balancer) unfit(ctx context.Context) (map[string]bool, error) {
 	maps.Copy(unfit, marks.Leaving)
 	maps.Copy(unfit, marks.Avoided)
 	if b.Clock.Problem() != "" || !b.serves() {
-		unfit[b.PeerID] = true // as a leader it would do nothing
+		unfit[b.PeerID] = true // it could not act as a leader
 	}
 	for _, member := range b.Members.Members() {
 		if marks.Restarting[member.Name] {
@@ -164,9 +164,9 @@ func (b *Balancer) unfit(ctx context.Context) (map[string]bool, error) {
 	return unfit, nil
 }
 
-// balance hands over what other peers should lead. A peer that leads nothing does not ask: most peers of a large cluster have no copy of the meta
-// shard, and those that have one would answer all others for ever. One that leads a single shard asks only whether it may: else the leaders of all
-// shards would ask each other, and keep a connection between every two.
+// balance transfers the leaderships that other peers should hold. A peer that leads nothing reads nothing: most peers of a large cluster have no
+// replica of the meta shard, so the replicas would serve them all for ever. A peer that leads one shard only checks that it is fit; otherwise all
+// leaders would query each other, and keep a connection between every pair.
 func (b *Balancer) balance(ctx context.Context) {
 	now := time.Now()
 	var peers []shards.Peer
@@ -185,7 +185,7 @@ func (b *Balancer) balance(ctx context.Context) {
 	}
 	unfit, err := b.unfit(ctx)
 	if err != nil {
-		return // without the meta shard it is not known who may lead
+		return // the exclusions are unknown while the meta shard is unavailable
 	}
 	if !shards.HasToGive(leads, unfit[b.PeerID] || far[b.PeerID]) {
 		b.leaders = shards.Leaders{}
@@ -207,9 +207,9 @@ func (b *Balancer) balance(ctx context.Context) {
 	}
 }
 
-// assignments are all shards with who leads them and who could. Of shards without a replica here, others are asked.
+// assignments returns each shard's leader and replicas. It queries other peers for the shards without a local replica.
 func (b *Balancer) assignments(ctx context.Context) []shards.Assignment {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	var current []shards.Assignment
 	for _, status := range b.Host.WhereAll(ctx) {

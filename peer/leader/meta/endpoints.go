@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-// Every peer reads the endpoints when they change, and hosts often join many at a time. So after a write, further peers wait restEach for each that
-// serves meanwhile, and restMax at most. One that serves no more is taken out at once.
+// Every peer reads the endpoints when they change, and nodes often join in groups. So after a write, additions wait for restEach per endpoint, and at
+// most for restMax. A removal is written at once.
 const (
 	restEach = 300 * time.Millisecond
 	restMax  = 30 * time.Second
@@ -21,24 +21,24 @@ const (
 // condition, so a deposed leader may have written them last.
 const verifyEvery = time.Minute
 
-// endpoints keeps those of the kubernetes Service. It stands beside the loop that judges: they lie in a data shard, which may be without a
-// majority and let every write wait for long, and who is alive must be said meanwhile.
+// endpoints maintains the endpoints of the kubernetes Service. It has its own goroutine, because they are in a data shard. Writes block while that
+// shard has no quorum, and the decisions on node liveness must continue.
 type endpoints struct {
 	api    API
-	latest chan []netip.AddrPort // holds one; the last is what counts
+	latest chan []netip.AddrPort // buffers only the latest offer
 	log    *slog.Logger
 }
 
-// offer brings who serves now. Only one goroutine may call it, again and again: what was not written is not kept.
+// offer passes the serving peers. One goroutine must call it repeatedly, because a failed or delayed write is not remembered.
 func (e endpoints) offer(peers []netip.AddrPort) {
 	select {
 	case <-e.latest:
 	default:
 	}
-	e.latest <- peers // there is room: nobody else offers
+	e.latest <- peers // cannot block: there is only one sender
 }
 
-// Run writes what is offered, if it differs, until ctx ends.
+// Run writes each offer that differs from the stored endpoints, until ctx is canceled.
 func (e endpoints) Run(ctx context.Context) error {
 	var advertised []netip.AddrPort
 	var rested, verified time.Time

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// endpointsAPI tells what is written.
+// endpointsAPI reports each write of the endpoints.
 type endpointsAPI struct {
 	API
 	written chan []netip.AddrPort

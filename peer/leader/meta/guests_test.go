@@ -39,7 +39,7 @@ func TestGuestWithoutNodeStaysWhileItRenews(t *testing.T) {
 			t.Fatalf("after %s the guest is on record: %t, %v", after, found, err)
 		}
 	}
-	want(time.Second, true) // a new leader has heard nobody yet
+	want(time.Second, true) // a new leader has received no renewal yet
 	l.Leases.Renew("g", since.Add(time.Minute), 0, nil)
 	want(time.Minute+time.Second, true)
 	want(time.Minute+guestSilence, false)

@@ -26,22 +26,22 @@ import (
 	"shoal/placement/repair"
 )
 
-// Members is gossip. Its verdicts are hints: the lease decides.
+// Members is the gossip membership. Its verdicts are hints; the lease decides.
 type Members interface {
 	Members() []membership.Member
 	Subscribe(ctx context.Context) <-chan membership.Event
 }
 
-// API is this peer's.
+// API is this peer's API server.
 type API interface {
-	// Commit writes changes as one transaction through the API's code, and returns the revision at which all of them are visible. Its error is
-	// that of the first change that was refused; then nothing was written.
+	// Commit writes changes as one transaction through the API's code, and returns the revision at which all of them are visible. If a change is
+	// refused, it writes nothing and returns that change's error.
 	Commit(ctx context.Context, changes []placement.Change) (store.Revision, error)
-	// SetKubernetesEndpoints writes down who serves the API.
+	// SetKubernetesEndpoints publishes the peers that serve the API.
 	SetKubernetesEndpoints(ctx context.Context, peers []netip.AddrPort) error
 }
 
-// Leader does what only the leader of the meta shard does.
+// Leader runs the control loops of the meta shard's leader.
 type Leader struct {
 	Host    *consensus.Host
 	Records *records.Records
@@ -52,7 +52,7 @@ type Leader struct {
 	Event   func(placement.Event)
 	Repair  repair.Options
 	Log     *slog.Logger
-	// Authority is that of this term. The caller keeps it confirmed.
+	// Authority is that of this raft term. The caller keeps it confirmed.
 	Authority heartbeat.Authority
 	// AfterOutage says that this peer had no leader for longer than an election takes. Gossip's verdicts from that time are ignored.
 	AfterOutage bool
@@ -60,7 +60,7 @@ type Leader struct {
 	queue *feed.Queue
 	view  *placement.View
 	judge lease.Judge
-	swept time.Time       // when it last looked for peers that are gone
+	swept time.Time       // time of the last sweep
 	held  map[string]bool // zones whose evictions are held back
 	// sawNode has the IDs of the peers whose Nodes the view has had since the last sweep.
 	sawNode sets.Set[string]
@@ -69,7 +69,7 @@ type Leader struct {
 	healthJudged time.Time
 }
 
-// Run leads until ctx ends.
+// Run leads until ctx is canceled.
 func (l *Leader) Run(ctx context.Context) error {
 	l.queue = feed.NewQueue()
 	l.view = placement.NewView()
@@ -80,10 +80,10 @@ func (l *Leader) Run(ctx context.Context) error {
 		Progress: true,
 	}
 	serving := endpoints{api: l.API, log: l.Log, latest: make(chan []netip.AddrPort, 1)}
-	keeper := &shardController{host: l.Host, records: l.Records, members: l.Members, leases: l.Leases, log: l.Log, afterOutage: l.AfterOutage}
+	controller := &shardController{host: l.Host, records: l.Records, members: l.Members, leases: l.Leases, log: l.Log, afterOutage: l.AfterOutage}
 	group.Go(func() error { return nodes.Run(ctx) })
 	group.Go(func() error { return serving.Run(ctx) })
-	group.Go(func() error { return keeper.Run(ctx) })
+	group.Go(func() error { return controller.Run(ctx) })
 	group.Go(func() error { return l.loop(ctx, serving) })
 	defer l.Leases.Judge(nil, nil, 0)
 	return group.Wait()
@@ -93,7 +93,7 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 	ticker := time.NewTicker(lease.JudgeInterval)
 	defer ticker.Stop()
 	members := l.Members.Subscribe(ctx)
-	var servers []netip.AddrPort // nil when nodes or members have changed
+	var servers []netip.AddrPort // nil after a change of nodes or members
 	for {
 		select {
 		case <-ctx.Done():
@@ -104,7 +104,7 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 			if servers = nil; !open {
 				members = nil
 			}
-			continue // there may be thousands in a row
+			continue // thousands of events can arrive in a row
 		}
 		for _, c := range l.queue.Take() {
 			servers = nil
@@ -116,7 +116,7 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 		l.judgeNodes(ctx, time.Now())
 		l.judgeHealth(ctx, time.Now())
 		if servers == nil {
-			servers = l.whoServes()
+			servers = l.servers()
 		}
 		serving.offer(servers)
 		l.sweep(ctx, time.Now())
@@ -141,14 +141,14 @@ func (l *Leader) noteNode(node feed.Object, gone bool) {
 	l.swept = time.Time{} // the next sweep is due at once
 }
 
-// sweepInterval is how often the meta leader looks for peers to forget.
+// sweepInterval is how often the meta leader checks for peers to remove.
 const sweepInterval = 5 * time.Second
 
-// guestSilence is how long a guest without a Node must not have renewed its lease with this leader to count as gone. Guests do not gossip.
+// guestSilence is how long a guest without a Node must have missed its lease renewals to count as gone. Guests do not gossip.
 const guestSilence = 15 * time.Second
 
-// sweep removes peers that are gone and whose Node object was deleted: this is how a machine that will not come back is given up. It counts at
-// once, and for a peer that gossip still believes alive as soon as that has changed.
+// sweep removes the peers that are down and whose Node was deleted. That is how users remove a host that will not return. A peer that is still alive
+// in gossip is removed as soon as it fails.
 func (l *Leader) sweep(ctx context.Context, now time.Time) {
 	if now.Sub(l.swept) < sweepInterval {
 		return
@@ -176,7 +176,7 @@ func (l *Leader) sweep(ctx context.Context, now time.Time) {
 	}
 	removed, err := l.Records.RemoveGone(ctx, lives, func(name string) bool {
 		node, known := l.view.Node(name)
-		return known && node.Object != nil || restarting[name] // then it makes its Node anew in a moment
+		return known && node.Object != nil || restarting[name] // a restarting peer is about to re-create its Node
 	}, l.sawNode.Has)
 	if err == nil {
 		clear(l.sawNode)
@@ -189,7 +189,7 @@ func (l *Leader) sweep(ctx context.Context, now time.Time) {
 	}
 }
 
-// reportBrakes says once, at every lost node of a zone, that nobody is evicted there.
+// reportBrakes records one event on each lost node of a zone whose evictions are held back.
 func (l *Leader) reportBrakes() {
 	held := map[string]bool{}
 	for _, brake := range repair.Brakes(l.view, l.Repair) {
@@ -210,8 +210,8 @@ func (l *Leader) reportBrakes() {
 	l.held = held
 }
 
-// whoServes are the addresses of the API of every peer whose node is ready, and to which one can connect.
-func (l *Leader) whoServes() []netip.AddrPort {
+// servers returns the API addresses of the ready peers that accept direct connections.
+func (l *Leader) servers() []netip.AddrPort {
 	behind := map[string]bool{}
 	for _, member := range l.Members.Members() {
 		if relay.Leads(member.Address) {
@@ -228,10 +228,10 @@ func (l *Leader) whoServes() []netip.AddrPort {
 	return fewServers(peers)
 }
 
-// maxServers caps the endpoints of the kubernetes Service, of which every host receives every change.
+// maxServers caps the endpoints of the kubernetes Service, because every node receives every change.
 const maxServers = 100
 
-// fewServers chooses by rendezvous hash, so that a peer that comes or goes changes the choice by one endpoint at most. PURE.
+// fewServers chooses by rendezvous hashing, so that a peer that joins or leaves changes at most one endpoint.
 func fewServers(peers []netip.AddrPort) []netip.AddrPort {
 	if len(peers) <= maxServers {
 		return peers

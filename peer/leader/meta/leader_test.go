@@ -28,7 +28,7 @@ import (
 	"shoal/placement/repair"
 )
 
-func TestANewMetaLeaderGivesNodesTimeUnlessGossipHasGivenThemUp(t *testing.T) {
+func TestNewLeaderGrantsGraceUnlessGossipSaysFailed(t *testing.T) {
 	now := time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
 	view := placement.NewView()
 	for _, name := range []string{"heard", "silent", "failed", "early", "restarting"} {
@@ -37,11 +37,11 @@ func TestANewMetaLeaderGivesNodesTimeUnlessGossipHasGivenThemUp(t *testing.T) {
 	table := heartbeat.NewTable(clock.New(nil))
 	table.Renew("heard", now.Add(-100*time.Millisecond), 0, nil)
 	table.Renew("early", now.Add(-10*time.Second), 0, nil) // in an earlier term of this peer
-	for _, name := range []string{"a", "b", "c", "d"} {    // so the three silent nodes are not many
+	for _, name := range []string{"a", "b", "c", "d"} {    // so that the three unreachable nodes are no mass failure
 		view.Upsert(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}})
 		table.Renew(name, now, 0, nil)
 	}
-	const leads = lease.HeardWithin + time.Millisecond // whoever lives would have been heard by now, so gossip is believed
+	const leads = lease.HeardWithin + time.Millisecond // every live node would have renewed by now, so gossip is trusted
 	l := &Leader{
 		Leases: table, view: view, judge: lease.Judge{Since: now.Add(-leads), Repair: repair.Defaults()},
 		Members: gossip{{Name: "heard", Status: membership.Alive}, {Name: "failed", Status: membership.Failed}, {Name: "restarting", Status: membership.Failed}},
@@ -78,8 +78,8 @@ func TestANewMetaLeaderGivesNodesTimeUnlessGossipHasGivenThemUp(t *testing.T) {
 	}
 }
 
-// TestJudgingWaitsForNoEndpoints: while the shard of the kubernetes Service has no majority, whoever writes its endpoints waits for long. A
-// node that falls silent is found all the same.
+// TestJudgingWaitsForNoEndpoints: a write of the kubernetes Service's endpoints blocks while its shard has no quorum. An unreachable node must still
+// be detected.
 func TestJudgingWaitsForNoEndpoints(t *testing.T) {
 	host := consensustest.NewHost(t, 1)
 	stored := &corev1.Node{
@@ -129,7 +129,7 @@ type always struct{}
 
 func (always) Within(time.Duration) bool { return true }
 
-// gossip is a membership that does not change.
+// gossip is a fixed membership.
 type gossip []membership.Member
 
 func (g gossip) Members() []membership.Member { return g }
@@ -140,10 +140,10 @@ func (g gossip) Subscribe(context.Context) <-chan membership.Event {
 	return changes
 }
 
-// halfAPI commits everything, and never comes to an end with the endpoints.
+// halfAPI commits every change, but never completes a write of the endpoints.
 type halfAPI struct {
 	advertising chan<- struct{}
-	judged      chan<- string // nodes, and how ready they are
+	judged      chan<- string // each node with its readiness
 }
 
 func (a halfAPI) Commit(_ context.Context, changes []placement.Change) (store.Revision, error) {
@@ -180,8 +180,8 @@ func TestOnlyTheAssignedMembersAreSettled(t *testing.T) {
 	}
 }
 
-// TestAFormerSelfCostsNoGrace: a host that was emptied and has joined anew under its name is in the gossip twice for a day.
-func TestAFormerSelfCostsNoGrace(t *testing.T) {
+// TestFormerMemberDoesNotShortenTheGrace: a host that was wiped and has joined again under its name appears twice in gossip, for a day.
+func TestFormerMemberDoesNotShortenTheGrace(t *testing.T) {
 	former, living := membership.Member{Name: "anew", Status: membership.Failed}, membership.Member{Name: "anew", Status: membership.Alive}
 	gone := membership.Member{Name: "gone", Status: membership.Failed}
 	demoted, view := membership.Member{Name: "demoted", Status: membership.Failed}, placement.NewView()

@@ -12,7 +12,7 @@ import (
 	"shoal/placement/departure"
 )
 
-// endMaintenances ends the reboots of hosts that are back, and reverts the cordons of maintenances that are over or were abandoned.
+// endMaintenances completes the reboots of nodes that have returned, and uncordons the nodes whose maintenance is complete or abandoned.
 func (l *Leader) endMaintenances(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()

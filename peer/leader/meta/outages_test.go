@@ -12,10 +12,10 @@ import (
 
 // TestOutagesSurviveAnElection: the next leader continues the waits for replace-after, unless the cluster had no leader in between.
 func TestOutagesSurviveAnElection(t *testing.T) {
-	c := newKept(t)
+	c := newControlled(t)
 	c.join("p2")
 	c.join("p3")
-	c.keep("three", 1, have(3, 3))
+	c.reconcile("three", 1, have(3, 3))
 	c.crash("p3")
 	elect := func(afterOutage bool) *shardController {
 		return &shardController{
@@ -26,7 +26,7 @@ func TestOutagesSurviveAnElection(t *testing.T) {
 	now := time.Now().Add(time.Hour)
 	ages := func(k *shardController) (absent, quarantined time.Duration) {
 		t.Helper()
-		if err := k.keep(t.Context(), now); err != nil {
+		if err := k.reconcile(t.Context(), now); err != nil {
 			t.Fatal(err)
 		}
 		if since, found := k.stopped[shardOn{1, "p2"}]; found {

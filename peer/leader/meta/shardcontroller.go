@@ -20,13 +20,13 @@ import (
 	"shoal/placement/shards"
 )
 
-// shardController keeps the assignment of shards to peers as placement/shards wants it. It runs on the meta leader and only writes the
-// wanted assignment down; each shard's own leader carries it out (consensus).
+// shardController reconciles the assignment of shards to peers with the plan of placement/shards. It runs on the meta leader, and only records the
+// desired assignment. Each shard's own leader changes the raft membership (package consensus).
 type shardController struct {
 	host    *consensus.Host
 	records *records.Records
 	members Members
-	leases  *heartbeat.Table // knows which replicas are left stopped
+	leases  *heartbeat.Table // knows the quarantined replicas
 	log     *slog.Logger
 	// afterOutage is Leader.AfterOutage.
 	afterOutage bool
@@ -34,20 +34,20 @@ type shardController struct {
 	// begun is when this term read its predecessor's outages; zero before that.
 	begun  time.Time
 	absent shards.Absences
-	// known are the peers of the last look, nil before the first, and grown is when one of them was new.
+	// known are the peers of the last pass, or nil before the first. grown is when a new peer last appeared.
 	known map[string]bool
 	grown time.Time
-	// stopped is since when replicas have been quarantined.
+	// stopped is when each replica was quarantined.
 	stopped map[shardOn]time.Time
-	rest    rest
+	idle    idle
 	// recordedAbsent and recordedStopped are absent and stopped as last written to the meta shard.
 	recordedAbsent  shards.Absences
 	recordedStopped map[shardOn]time.Time
 }
 
-// rest follows a look that has left nothing to do and nothing to wait for. The zero value is none.
-type rest struct {
-	revision store.Revision // of the meta shard before that look
+// idle describes the pause after a pass that left nothing to do or wait for. The zero value is no pause.
+type idle struct {
+	revision store.Revision // of the meta shard before that pass
 	until    time.Time
 }
 
@@ -58,16 +58,16 @@ type shardOn struct {
 }
 
 const (
-	// keepInterval is how often assignments are looked at, unless the keeper rests.
-	keepInterval = time.Second
-	// longestRest bounds how long it goes unnoticed what only the shards' own peers know, such as who leads them.
-	longestRest = 10 * time.Second
+	// reconcileInterval is the time between two passes, unless the controller is idle.
+	reconcileInterval = time.Second
+	// maxIdle bounds how long a change can go unnoticed that only a shard's own peers know of, such as a new leader.
+	maxIdle = 10 * time.Second
 )
 
-// Run keeps assignments until ctx ends.
+// Run reconciles until ctx is canceled.
 func (k *shardController) Run(ctx context.Context) error {
 	k.absent = shards.Absences{}
-	changed := make(chan struct{}, 1) // any number of changes is one reason to look at once
+	changed := make(chan struct{}, 1) // coalesces membership events
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() {
@@ -78,11 +78,11 @@ func (k *shardController) Run(ctx context.Context) error {
 			}
 		}
 	})
-	ticker := time.NewTicker(keepInterval)
+	ticker := time.NewTicker(reconcileInterval)
 	defer ticker.Stop()
 	for {
-		if now := time.Now(); !k.rests(now) {
-			if err := k.keep(ctx, now); err != nil && ctx.Err() == nil {
+		if now := time.Now(); !k.isIdle(now) {
+			if err := k.reconcile(ctx, now); err != nil && ctx.Err() == nil {
 				k.log.Warn("could not reconcile shard assignments", "error", err)
 			}
 		}
@@ -95,11 +95,11 @@ func (k *shardController) Run(ctx context.Context) error {
 	}
 }
 
-// rests reports whether a look can be spared: it reads the record of every peer, and asks others about each shard that has no replica here.
-// Whatever is written in the meta shard ends a rest, and so does a peer that is missed or a replica that is stopped.
-func (k *shardController) rests(now time.Time) bool {
+// isIdle reports whether a pass can be skipped. A pass reads every peer's record, and queries other peers for each shard without a local replica. The
+// pause ends with any write to the meta shard, a peer that is down, or a quarantined replica.
+func (k *shardController) isIdle(now time.Time) bool {
 	view, here := k.host.Local(consensus.MetaShard)
-	if !here || !now.Before(k.rest.until) || view.Revision() != k.rest.revision {
+	if !here || !now.Before(k.idle.until) || view.Revision() != k.idle.revision {
 		return false
 	}
 	well := 0
@@ -111,8 +111,8 @@ func (k *shardController) rests(now time.Time) bool {
 	return well == len(k.known)
 }
 
-func (k *shardController) keep(ctx context.Context, now time.Time) error {
-	k.rest = rest{}
+func (k *shardController) reconcile(ctx context.Context, now time.Time) error {
+	k.idle = idle{}
 	before, here := k.host.Local(consensus.MetaShard)
 	if err := k.inheritOutages(ctx, now); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (k *shardController) keep(ctx context.Context, now time.Time) error {
 	options := shards.Options{Voters: wanted.Voters, Hysteresis: wanted.ReplaceAfter, Growing: k.growing(peers, now)}
 	steps := shards.Plan(peers, current, options, now)
 	if here && failed[0] == nil && len(steps) == 0 && shards.Settled(peers, current, options) {
-		k.rest = rest{revision: before.Revision(), until: now.Add(longestRest)}
+		k.idle = idle{revision: before.Revision(), until: now.Add(maxIdle)}
 	}
 	for _, step := range steps {
 		if err := k.write(ctx, assigned[step.Shard], step); err != nil {
@@ -144,7 +144,7 @@ func (k *shardController) keep(ctx context.Context, now time.Time) error {
 	return errors.Join(failed...)
 }
 
-// peers joins what is written down about peers with what gossip says of them.
+// peers combines the peers' records with their state in gossip.
 func (k *shardController) peers(ctx context.Context, now time.Time) ([]shards.Peer, error) {
 	peers, err := k.records.Peers(ctx)
 	if err != nil {
@@ -177,12 +177,11 @@ func (k *shardController) peers(ctx context.Context, now time.Time) ([]shards.Pe
 	return known, nil
 }
 
-// evenAfter is how long after a peer has joined the replicas are evened out. Where many join one after the other, each would be given some that the
-// next ones take again; and with each that moves, clients that followed the shard there begin anew elsewhere, in the very moment when newcomers need
-// the processors.
+// evenAfter is the delay between the last join and the rebalancing of replicas. Without it, each peer in a series of joins would get replicas that
+// the next ones take away. Each move also restarts the watches on that replica, just when the new peers need the CPU.
 const evenAfter = 10 * time.Second
 
-// growing reports whether a peer has joined a moment ago.
+// growing reports whether a peer has joined within evenAfter.
 func (k *shardController) growing(peers []shards.Peer, now time.Time) bool {
 	before := k.known
 	k.known = make(map[string]bool, len(peers))
@@ -195,11 +194,10 @@ func (k *shardController) growing(peers []shards.Peer, now time.Time) bool {
 	return now.Sub(k.grown) < evenAfter
 }
 
-// witnessWeight makes a witness hold what no other peer of its zone can.
+// witnessWeight is so low that a witness gets only the replicas that no other peer of its zone can hold.
 const witnessWeight = 1e-3
 
-// lookForQuarantined notes since when replicas have been quarantined. Usually such a replica is replaced on its own peer before anybody else
-// has to do something about it.
+// lookForQuarantined tracks since when replicas have been quarantined. Usually the replica's own peer replaces it before this controller has to.
 func (k *shardController) lookForQuarantined(now time.Time) {
 	stopped := map[shardOn]time.Time{}
 	renewed := map[string]time.Time{}
@@ -208,7 +206,7 @@ func (k *shardController) lookForQuarantined(now time.Time) {
 	}
 	for _, member := range k.members.Members() {
 		if member.Status != membership.Alive {
-			continue // replaced for being dead
+			continue // a dead peer's replicas are replaced anyway
 		}
 		for on, since := range k.stopped {
 			if on.peer == member.PeerID && renewed[member.Name].Before(k.begun) { // it has not reported to this leader yet
@@ -229,10 +227,10 @@ func (k *shardController) lookForQuarantined(now time.Time) {
 type assignmentRecord struct {
 	assignment shardmap.Assignment
 	revision   store.Revision
-	group      shardmap.Members // as far as known
+	group      shardmap.Members // empty if unknown
 }
 
-// assignments reads what is assigned and compares it with what each raft group is.
+// assignments reads the desired assignments, and compares each with its raft group's membership.
 func (k *shardController) assignments(ctx context.Context) ([]shards.Assignment, map[uint64]assignmentRecord, error) {
 	list, err := k.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: shardmap.Prefix}, consensus.Local)
 	if err != nil {
@@ -264,7 +262,7 @@ func (k *shardController) assignments(ctx context.Context) ([]shards.Assignment,
 	return current, assigned, nil
 }
 
-// groupOf sorts a raft group's members by what they may do.
+// groupOf separates a raft group's voters from its other members.
 func groupOf(members []consensus.Member) shardmap.Members {
 	group := shardmap.Members{Voters: map[uint64]string{}, NonVoters: map[uint64]string{}}
 	for _, member := range members {
@@ -283,6 +281,6 @@ func (k *shardController) write(ctx context.Context, record assignmentRecord, st
 	if err == nil && result.OK {
 		k.log.Info("shard reassigned", "shard", step.Shard, "reason", step.Reason, "replicas", len(step.Want))
 	}
-	// A failed condition means that somebody else changed it: the next look sees that.
+	// A failed condition means a concurrent change, which the next pass sees.
 	return err
 }

@@ -28,24 +28,26 @@ import (
 	"shoal/placement/shards"
 )
 
-// kept is a cluster of real consensus hosts whose shards a keeper looks after, as the meta leader's would.
-type kept struct {
+// controlled is a cluster of real consensus hosts with a shard controller, as on the meta leader.
+type controlled struct {
 	t       *testing.T
 	network *consensustest.Network
 	hosts   map[string]*consensus.Host
 	dirs    map[string]string
 	dead    map[string]bool
-	// unnoticed says that nobody has found out about the dead yet.
-	unnoticed bool
-	keeper    shardController
-	// ahead is how far the keeper's clock runs ahead, so that nobody has to wait for a hysteresis.
+	// unnoticed makes gossip report dead peers as alive.
+	unnoticed  bool
+	controller shardController
+	// ahead is the offset of the controller's clock, so that the test need not wait for the hysteresis.
 	ahead time.Duration
 }
 
-func newKept(t *testing.T) *kept {
+func newControlled(t *testing.T) *controlled {
 	t.Helper()
-	c := &kept{t: t, network: consensustest.NewNetwork(), hosts: map[string]*consensus.Host{}, dirs: map[string]string{}, dead: map[string]bool{}}
-	c.keeper = shardController{
+	c := &controlled{
+		t: t, network: consensustest.NewNetwork(), hosts: map[string]*consensus.Host{}, dirs: map[string]string{}, dead: map[string]bool{},
+	}
+	c.controller = shardController{
 		members: c, log: slog.New(slog.DiscardHandler), absent: shards.Absences{},
 		leases: heartbeat.NewTable(clock.New(nil)),
 	}
@@ -55,7 +57,7 @@ func newKept(t *testing.T) *kept {
 	return c
 }
 
-func (c *kept) open(name string) {
+func (c *controlled) open(name string) {
 	c.t.Helper()
 	if c.dirs[name] == "" {
 		c.dirs[name] = c.t.TempDir()
@@ -65,7 +67,7 @@ func (c *kept) open(name string) {
 }
 
 // Members implements Members.
-func (c *kept) Members() []membership.Member {
+func (c *controlled) Members() []membership.Member {
 	var all []membership.Member
 	for name := range c.hosts {
 		status := membership.Alive
@@ -77,10 +79,10 @@ func (c *kept) Members() []membership.Member {
 	return all
 }
 
-// Subscribe implements Members: here the keeper is told when to look.
-func (c *kept) Subscribe(context.Context) <-chan membership.Event { return nil }
+// Subscribe implements Members. The tests call the controller directly.
+func (c *controlled) Subscribe(context.Context) <-chan membership.Event { return nil }
 
-func (c *kept) any() *consensus.Host {
+func (c *controlled) any() *consensus.Host {
 	for name, host := range c.hosts {
 		if !c.dead[name] {
 			return host
@@ -89,9 +91,9 @@ func (c *kept) any() *consensus.Host {
 	return nil
 }
 
-func (c *kept) records() *records.Records { return records.New(c.any(), time.Now) }
+func (c *controlled) records() *records.Records { return records.New(c.any(), time.Now) }
 
-func (c *kept) record(name string) {
+func (c *controlled) record(name string) {
 	c.t.Helper()
 	alive := func(string) bool { return true }
 	if err := c.records().Register(c.t.Context(), alive, pki.PeerRecord{PeerID: name, Name: name}); err != nil {
@@ -99,25 +101,25 @@ func (c *kept) record(name string) {
 	}
 }
 
-func (c *kept) vote(voters int) {
+func (c *controlled) vote(voters int) {
 	c.t.Helper()
 	if err := setting.Voters.Set(c.t.Context(), c.records(), voters); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-// join adds a peer, as of a while ago: its share is due.
-func (c *kept) join(name string) {
+// join adds a peer and backdates the join, so that its share of replicas is due.
+func (c *controlled) join(name string) {
 	c.t.Helper()
 	c.open(name)
 	c.record(name)
-	if c.keeper.known != nil {
-		c.keeper.known[name] = true
+	if c.controller.known != nil {
+		c.controller.known[name] = true
 	}
 }
 
-// crash ends a host; its directory stays.
-func (c *kept) crash(name string) {
+// crash stops a host, and keeps its directory.
+func (c *controlled) crash(name string) {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -127,18 +129,18 @@ func (c *kept) crash(name string) {
 	c.dead[name] = true
 }
 
-// keep lets the keeper look until every shard is as wanted, and never with fewer voters than floor. It returns the shards as their leaders have
-// them then: another host may answer from a replica that does not know yet that it was removed.
-func (c *kept) keep(what string, floor int, done func(shards map[uint64]consensus.ShardStatus) error) (shards map[uint64]consensus.ShardStatus) {
+// reconcile runs the controller until done accepts the shards, and checks that none ever has fewer voters than floor. It returns the shards as their
+// leaders report them, because another host may respond from a replica that has not yet learned of its removal.
+func (c *controlled) reconcile(what string, floor int, done func(map[uint64]consensus.ShardStatus) error) (shards map[uint64]consensus.ShardStatus) {
 	c.t.Helper()
 	polling.Soon(c.t, what, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		c.keeper.host, c.keeper.records = c.any(), c.records()
+		c.controller.host, c.controller.records = c.any(), c.records()
 		for name, host := range c.hosts {
-			c.keeper.leases.Renew(name, time.Now(), 0, slices.Sorted(maps.Keys(host.Quarantined())))
+			c.controller.leases.Renew(name, time.Now(), 0, slices.Sorted(maps.Keys(host.Quarantined())))
 		}
-		err := c.keeper.keep(ctx, time.Now().Add(c.ahead))
+		err := c.controller.reconcile(ctx, time.Now().Add(c.ahead))
 		shards = map[uint64]consensus.ShardStatus{}
 		for shard := range uint64(3) {
 			if where, led := c.led(shard); led {
@@ -162,8 +164,8 @@ func (c *kept) keep(what string, floor int, done func(shards map[uint64]consensu
 	return shards
 }
 
-// describe is what every host says of its shards.
-func (c *kept) describe() string {
+// describe returns every host's view of its shards.
+func (c *controlled) describe() string {
 	var text strings.Builder
 	for name, host := range c.hosts {
 		for _, s := range host.Status() {
@@ -173,8 +175,8 @@ func (c *kept) describe() string {
 	return text.String()
 }
 
-// led is a shard as its leader has it; a follower's copy may be older than what another host has shown before.
-func (c *kept) led(shard uint64) (latest consensus.ShardStatus, found bool) {
+// led returns a shard as its leader reports it. A follower's view can be older than one that was already seen.
+func (c *controlled) led(shard uint64) (latest consensus.ShardStatus, found bool) {
 	for name, host := range c.hosts {
 		if c.dead[name] {
 			continue
@@ -197,7 +199,7 @@ func voters(s consensus.ShardStatus) (n int) {
 	return n
 }
 
-// have wants so many voters and copies of every shard, none of them on the peers named.
+// have requires so many voters and replicas of every shard, and none on the named peers.
 func have(voting, copies int, without ...string) func(map[uint64]consensus.ShardStatus) error {
 	return func(shards map[uint64]consensus.ShardStatus) error {
 		for shard, s := range shards {
@@ -210,12 +212,12 @@ func have(voting, copies int, without ...string) func(map[uint64]consensus.Shard
 	}
 }
 
-func (c *kept) leave(name string, floor int, done func(map[uint64]consensus.ShardStatus) error) {
+func (c *controlled) leave(name string, floor int, done func(map[uint64]consensus.ShardStatus) error) {
 	c.t.Helper()
 	if err := c.records().MarkLeaving(c.t.Context(), name, name); err != nil {
 		c.t.Fatal(err)
 	}
-	c.keep(name+" leaves", floor, done)
+	c.reconcile(name+" leaves", floor, done)
 	host := c.hosts[name]
 	c.dead[name] = true
 	if err := c.records().RemovePeer(c.t.Context(), name, name); err != nil {
@@ -227,7 +229,7 @@ func (c *kept) leave(name string, floor int, done func(map[uint64]consensus.Shar
 	}
 }
 
-func (c *kept) put(value string) {
+func (c *controlled) put(value string) {
 	c.t.Helper()
 	for shard := range uint64(3) {
 		if _, err := c.any().Propose(c.t.Context(), shard, store.Transaction{Ops: []store.Op{{Key: "k", Value: []byte(value)}}}); err != nil {
@@ -236,7 +238,7 @@ func (c *kept) put(value string) {
 	}
 }
 
-func (c *kept) get(want string) {
+func (c *controlled) get(want string) {
 	c.t.Helper()
 	for name, host := range c.hosts {
 		for shard := range uint64(3) {
@@ -251,8 +253,8 @@ func (c *kept) get(want string) {
 	}
 }
 
-// even asks, too, that all peers have their share: then no replica moves that need not.
-func (c *kept) even(done func(map[uint64]consensus.ShardStatus) error) func(map[uint64]consensus.ShardStatus) error {
+// even also requires that every peer has its share, after which no replica moves without cause.
+func (c *controlled) even(done func(map[uint64]consensus.ShardStatus) error) func(map[uint64]consensus.ShardStatus) error {
 	return func(shards map[uint64]consensus.ShardStatus) error {
 		load := map[string]int{}
 		for name := range c.hosts {
@@ -271,23 +273,23 @@ func (c *kept) even(done func(map[uint64]consensus.ShardStatus) error) func(map[
 	}
 }
 
-// TestOneToNineAndBack grows a cluster of real hosts to nine peers and shrinks it to one again, by joining and leaving alone.
+// TestOneToNineAndBack grows a cluster of real hosts to nine peers and shrinks it to one, only by joins and leaves.
 func TestOneToNineAndBack(t *testing.T) {
-	c := newKept(t)
+	c := newControlled(t)
 	c.put("from one")
 	c.join("p2")
-	c.keep("two", 1, have(1, 2))
+	c.reconcile("two", 1, have(1, 2))
 	c.join("p3")
-	c.keep("three", 1, have(3, 3))
+	c.reconcile("three", 1, have(3, 3))
 	for i := 4; i <= 9; i++ {
 		c.join(fmt.Sprintf("p%d", i))
 		if i == 5 {
 			c.vote(5)
-			c.keep("five voters on request", 3, have(5, 5))
+			c.reconcile("five voters on request", 3, have(5, 5))
 		}
 	}
 	c.put("from nine")
-	c.keep("nine peers carry their share", 5, func(shards map[uint64]consensus.ShardStatus) error {
+	c.reconcile("nine peers carry their share", 5, func(shards map[uint64]consensus.ShardStatus) error {
 		load := map[string]int{}
 		for _, s := range shards {
 			for _, m := range s.Members {
@@ -301,12 +303,12 @@ func TestOneToNineAndBack(t *testing.T) {
 		}
 		return nil
 	})
-	for i := 1; i <= 4; i++ { // the founder first
+	for i := 1; i <= 4; i++ { // the first peer leaves first
 		name := fmt.Sprintf("p%d", i)
 		c.leave(name, 5, have(5, 5, name))
 	}
 	c.vote(3)
-	c.keep("three voters again", 3, have(3, 3))
+	c.reconcile("three voters again", 3, have(3, 3))
 	c.leave("p5", 3, have(3, 3, "p5"))
 	c.leave("p6", 3, have(3, 3, "p6"))
 	c.leave("p7", 1, have(1, 2, "p7"))
@@ -314,14 +316,14 @@ func TestOneToNineAndBack(t *testing.T) {
 	c.get("from nine")
 }
 
-// TestWhoWasRemovedHasNoVote: a dead peer that was removed from the cluster is replaced at once, and if nobody can take its place, it is not counted
-// any more: the loss of another one would else stop every shard.
-func TestWhoWasRemovedHasNoVote(t *testing.T) {
-	c := newKept(t)
+// TestRemovedPeerLosesItsVotes: a dead peer that was removed from the cluster is replaced at once. Without a replacement it still loses its votes, or
+// the next failure would stop every shard.
+func TestRemovedPeerLosesItsVotes(t *testing.T) {
+	c := newControlled(t)
 	for _, name := range []string{"p2", "p3", "p4"} {
 		c.join(name)
 	}
-	c.keep("four", 1, have(3, 3))
+	c.reconcile("four", 1, have(3, 3))
 	remove := func(name string) {
 		t.Helper()
 		c.crash(name)
@@ -330,22 +332,22 @@ func TestWhoWasRemovedHasNoVote(t *testing.T) {
 		}
 	}
 	remove("p4")
-	c.keep("others have taken its replicas", 3, have(3, 3, "p4"))
+	c.reconcile("others have taken its replicas", 3, have(3, 3, "p4"))
 	remove("p3")
-	c.keep("its votes are given up", 1, have(1, 2, "p3", "p4"))
+	c.reconcile("its votes are given up", 1, have(1, 2, "p3", "p4"))
 	c.put("on two")
 	c.get("on two")
 }
 
-// TestDeathsAreReplacedAfterTheHysteresis: a peer that is back in time only catches up; one that is not is replaced by itself, is cleaned
-// up when it returns, and may then hold replicas again.
+// TestDeathsAreReplacedAfterTheHysteresis: a peer that returns in time only catches up. A later one is replaced automatically, deletes its old
+// replicas when it returns, and can then get new ones.
 func TestDeathsAreReplacedAfterTheHysteresis(t *testing.T) {
-	c := newKept(t)
+	c := newControlled(t)
 	for _, name := range []string{"p2", "p3", "p4"} {
 		c.join(name)
 	}
 	onThree := func(shards map[uint64]consensus.ShardStatus) error { return have(3, 3)(shards) }
-	where := c.keep("four", 1, c.even(onThree))[1]
+	where := c.reconcile("four", 1, c.even(onThree))[1]
 	victim := ""
 	for _, m := range where.Members {
 		if m.Peer != where.Leader {
@@ -355,32 +357,32 @@ func TestDeathsAreReplacedAfterTheHysteresis(t *testing.T) {
 	before := replicaOn(where, victim)
 	c.crash(victim)
 	c.put("while it is away")
-	c.keep("the keeper has noticed", 3, onThree)
+	c.reconcile("the keeper has noticed", 3, onThree)
 	c.ahead += 50 * time.Second
-	if where = c.keep("nothing moves before the hysteresis is over", 3, onThree)[1]; replicaOn(where, victim) != before {
+	if where = c.reconcile("nothing moves before the hysteresis is over", 3, onThree)[1]; replicaOn(where, victim) != before {
 		t.Fatalf("its replica was moved: %+v", where.Members)
 	}
 	c.open(victim)
 	c.get("while it is away")
-	if where = c.keep("it is back", 3, onThree)[1]; replicaOn(where, victim) != before {
+	if where = c.reconcile("it is back", 3, onThree)[1]; replicaOn(where, victim) != before {
 		t.Fatalf("it did not just catch up: %+v", where.Members)
 	}
 
 	c.crash(victim)
-	c.keep("the keeper has noticed again", 3, onThree)
+	c.reconcile("the keeper has noticed again", 3, onThree)
 	c.ahead += 61 * time.Second
-	c.keep("its replicas are elsewhere", 3, have(3, 3, victim))
+	c.reconcile("its replicas are elsewhere", 3, have(3, 3, victim))
 	c.put("without it")
 	c.open(victim)
-	c.keep("it is a peer like any", 3, onThree)
+	c.reconcile("it is a peer like any", 3, onThree)
 	c.get("without it")
-	if where = c.keep("it still is", 3, onThree)[1]; replicaOn(where, victim) == before {
+	if where = c.reconcile("it still is", 3, onThree)[1]; replicaOn(where, victim) == before {
 		t.Errorf("its replica %d of shard 1 is in use again", before)
 	}
 }
 
-// TestNewcomersGetTheirShareTogether: replicas are evened out when the last of those that come one after the other has been there for a while, and
-// never for those that were there when this peer began to lead.
+// TestNewcomersGetTheirShareTogether: replicas are rebalanced evenAfter after the last of a series of joins. The peers that existed when the term
+// began are not new.
 func TestNewcomersGetTheirShareTogether(t *testing.T) {
 	begun := time.Date(2026, 6, 1, 12, 0, 0, 0, time.UTC)
 	k, peers := &shardController{}, []shards.Peer{{ID: "a"}, {ID: "b"}}
@@ -405,15 +407,15 @@ func TestNewcomersGetTheirShareTogether(t *testing.T) {
 	}
 }
 
-// TestTheKeeperRestsUntilSomethingHappens, or for longestRest.
-func TestTheKeeperRestsUntilSomethingHappens(t *testing.T) {
-	c := newKept(t)
+// TestShardControllerIdles until something changes, or for maxIdle.
+func TestShardControllerIdles(t *testing.T) {
+	c := newControlled(t)
 	c.join("p2")
 	c.join("p3")
 	settle := func() {
 		t.Helper()
-		c.keep("rest", 1, func(shards map[uint64]consensus.ShardStatus) error {
-			if !c.keeper.rests(time.Now()) {
+		c.reconcile("rest", 1, func(shards map[uint64]consensus.ShardStatus) error {
+			if !c.controller.isIdle(time.Now()) {
 				return errors.New("the keeper does not rest")
 			}
 			for shard, s := range shards {
@@ -425,25 +427,25 @@ func TestTheKeeperRestsUntilSomethingHappens(t *testing.T) {
 		})
 	}
 	settle()
-	if c.keeper.rests(time.Now().Add(longestRest)) {
+	if c.controller.isIdle(time.Now().Add(maxIdle)) {
 		t.Error("it rests for ever")
 	}
 	for what, happen := range map[string]func(){
 		"a setting": func() {
 			extend := func(s *setting.ReplicationConfig) { s.ReplaceAfter += time.Hour }
-			if err := setting.Replication.Change(t.Context(), c.keeper.records, extend); err != nil {
+			if err := setting.Replication.Change(t.Context(), c.controller.records, extend); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := c.keeper.host.List(t.Context(), consensus.MetaShard, consensus.ListOptions{}, consensus.Linearizable); err != nil {
+			if _, err := c.controller.host.List(t.Context(), consensus.MetaShard, consensus.ListOptions{}, consensus.Linearizable); err != nil {
 				t.Fatal(err)
 			}
 		},
 		"a missed peer":     func() { c.dead["p3"] = true },
-		"a stopped replica": func() { c.keeper.leases.Renew("p2", time.Now(), 0, []uint64{1}) },
+		"a stopped replica": func() { c.controller.leases.Renew("p2", time.Now(), 0, []uint64{1}) },
 	} {
 		settle()
 		happen()
-		if c.keeper.rests(time.Now()) {
+		if c.controller.isIdle(time.Now()) {
 			t.Errorf("it rests after %s", what)
 		}
 		clear(c.dead)
@@ -459,10 +461,10 @@ func replicaOn(s consensus.ShardStatus, peer string) uint64 {
 	return 0
 }
 
-// TestWhoNeverCatchesUpIsReplaced: two peers die before it is noticed that they do not take their replicas. Most of the assigned voters are
-// dead then, and the only one that votes lives: after the hysteresis others hold the two's replicas.
-func TestWhoNeverCatchesUpIsReplaced(t *testing.T) {
-	c := newKept(t)
+// TestPeerThatNeverCatchesUpIsReplaced: two peers die before they have taken their replicas. Most assigned voters are then dead, but the only actual
+// voter is alive. After the hysteresis, other peers get those replicas.
+func TestPeerThatNeverCatchesUpIsReplaced(t *testing.T) {
+	c := newControlled(t)
 	c.put("from one")
 	c.join("p2")
 	c.join("p3")
@@ -477,32 +479,32 @@ func TestWhoNeverCatchesUpIsReplaced(t *testing.T) {
 		}
 		return nil
 	}
-	c.keep("the dead are to vote", 1, waiting)
+	c.reconcile("the dead are to vote", 1, waiting)
 	c.unnoticed = false
 	c.join("p4")
 	c.join("p5")
-	c.keep("they are found dead", 1, waiting)
+	c.reconcile("they are found dead", 1, waiting)
 	c.ahead += 50 * time.Second
 	for range 5 {
-		c.keep("nothing moves before the hysteresis is over", 1, waiting)
+		c.reconcile("nothing moves before the hysteresis is over", 1, waiting)
 	}
 	c.ahead += 11 * time.Second
-	c.keep("others vote", 1, have(3, 3, "p2", "p3"))
+	c.reconcile("others vote", 1, have(3, 3, "p2", "p3"))
 	c.put("without them")
 	c.open("p2")
 	c.open("p3")
-	c.keep("they are peers like any", 3, have(3, 3))
+	c.reconcile("they are peers like any", 3, have(3, 3))
 	c.get("without them")
 }
 
-// TestAQuarantinedReplicaIsMoved: a replica that failed too often, after it had replaced another, is left stopped on its peer. After the
-// hysteresis it is somewhere else, and the peer's other replicas stay where they are.
-func TestAQuarantinedReplicaIsMoved(t *testing.T) {
-	c := newKept(t)
+// TestQuarantinedReplicaIsMoved: a replacement replica that fails too often stays stopped. After the hysteresis it moves to another peer, and the
+// peer's other replicas stay.
+func TestQuarantinedReplicaIsMoved(t *testing.T) {
+	c := newControlled(t)
 	for _, name := range []string{"p2", "p3", "p4"} {
 		c.join(name)
 	}
-	where := c.keep("four", 1, c.even(have(3, 3)))[1]
+	where := c.reconcile("four", 1, c.even(have(3, 3)))[1]
 	victim := ""
 	for _, m := range where.Members {
 		if m.Peer != where.Leader {
@@ -526,7 +528,7 @@ func TestAQuarantinedReplicaIsMoved(t *testing.T) {
 	c.open(victim)
 	c.get("before")
 	others := map[uint64]uint64{}
-	c.keep("it is left alone, and says so", 1, func(shards map[uint64]consensus.ShardStatus) error {
+	c.reconcile("it is left alone, and says so", 1, func(shards map[uint64]consensus.ShardStatus) error {
 		for _, s := range c.hosts[victim].Status() {
 			others[s.Shard] = s.ReplicaID
 			if s.Shard == 1 && (s.Local || !strings.Contains(s.Quarantine, "it broke") ||
@@ -537,7 +539,7 @@ func TestAQuarantinedReplicaIsMoved(t *testing.T) {
 		return have(3, 3)(shards)
 	})
 	c.ahead += 50 * time.Second
-	c.keep("nothing moves before the hysteresis is over", 3, func(shards map[uint64]consensus.ShardStatus) error {
+	c.reconcile("nothing moves before the hysteresis is over", 3, func(shards map[uint64]consensus.ShardStatus) error {
 		if replicaOn(shards[1], victim) == 0 {
 			t.Fatalf("its replica was moved: %+v", shards[1].Members)
 		}
@@ -547,8 +549,8 @@ func TestAQuarantinedReplicaIsMoved(t *testing.T) {
 		return slices.ContainsFunc(now.Members, func(m consensus.Member) bool { return replicaOn(where, m.Peer) == 0 })
 	}
 	c.ahead += 11 * time.Second
-	c.keep("it is moved", 3, func(shards map[uint64]consensus.ShardStatus) error {
-		// The peer may have been given another one meanwhile, of this shard too: replicas are evened out.
+	c.reconcile("it is moved", 3, func(shards map[uint64]consensus.ShardStatus) error {
+		// Rebalancing may have given the peer a new replica meanwhile, even of this shard.
 		if replicaOn(shards[1], victim) == replicaOn(where, victim) || !elsewhere(shards[1]) || voters(shards[1]) != 3 {
 			return fmt.Errorf("shard 1 has %+v", shards[1].Members)
 		}

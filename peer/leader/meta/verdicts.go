@@ -20,7 +20,7 @@ import (
 func (l *Leader) judgeNodes(ctx context.Context, now time.Time) {
 	restarting, err := l.Records.Restarting(ctx)
 	if err != nil {
-		return // the meta shard has just lost its leader, which is why this loop is about to end
+		return // the meta shard has just lost its leader, so this loop is about to stop
 	}
 	judged := l.judge.Look(l.view, l.Leases.Times(), restarting, l.failed(), now, now)
 	l.Leases.Judge(l.Authority, judged.Lost, judged.Nodes)
@@ -34,8 +34,9 @@ const (
 	commitTimeout = 3 * time.Second
 )
 
-// write commits the changes that were decided at a point in time, and returns the last revision. A batch that fails is written node by node, so that
-// one node cannot hold up the others. What is left after deadlines.Authority is dropped, and decided again: those nodes may be back.
+// write commits the changes that were decided at a point in time, and returns the last revision. A batch that fails is retried node by node, so that
+// one node cannot hold up the others. Changes that remain after deadlines.Authority are dropped and decided again, because those nodes may have
+// returned.
 func (l *Leader) write(ctx context.Context, changes []placement.Change, decided time.Time) (last store.Revision) {
 	batches := slices.Collect(slices.Chunk(byNode(changes), nodeBatch))
 	for len(batches) > 0 && time.Since(decided) < deadlines.Authority {
@@ -54,7 +55,7 @@ func (l *Leader) write(ctx context.Context, changes []placement.Change, decided 
 	return last
 }
 
-// byNode groups consecutive changes of one node. They must commit together, because only the first is conditional on the node's version. PURE.
+// byNode groups consecutive changes of one node. They must commit together, because only the first is conditional on the node's version.
 func byNode(changes []placement.Change) (nodes [][]placement.Change) {
 	for i, change := range changes {
 		if i == 0 || changes[i-1].Object.GetName() != change.Object.GetName() {
@@ -91,8 +92,8 @@ func (l *Leader) await(ctx context.Context, revision store.Revision) {
 	}
 }
 
-// failed are the nodes whose peers gossip has declared failed. A host that has joined again leaves its former member behind, and the live member
-// counts. Guests do not gossip, but a guest that was a full peer has left a member of its name behind.
+// failed returns the nodes whose peers have failed in gossip. A host that has joined again leaves its former member behind, so a live member of the
+// same name overrides it. Guests do not gossip, but a guest that was a full peer has left such a member too.
 func (l *Leader) failed() map[string]bool {
 	if l.AfterOutage {
 		return nil

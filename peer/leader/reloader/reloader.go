@@ -32,11 +32,11 @@ const (
 	workers = 4
 )
 
-// Settings are the cluster's.
+// Settings reads the cluster's settings.
 type Settings interface {
 	// ReloadEnabled reads the setting `reload`.
 	ReloadEnabled(ctx context.Context) (bool, error)
-	// FollowReload calls changed whenever the setting may have changed, until ctx ends.
+	// FollowReload calls changed whenever the setting may have changed, until ctx is canceled.
 	FollowReload(ctx context.Context, changed func())
 	// ReloadKey returns the secret for digests, which never changes.
 	ReloadKey(ctx context.Context) ([]byte, error)
@@ -54,7 +54,7 @@ type workload interface {
 type memory struct {
 	// replaced is reload.Input.Replaced.
 	replaced uint64
-	// note is the last one that the workload had. `kubectl replace` and `kubectl rollout undo` remove the annotation.
+	// note is the workload's last note. `kubectl replace` and `kubectl rollout undo` remove the annotation.
 	note string
 	// pending is the note that waits to be written with a roll. first and last are when the first and the latest change were seen.
 	pending     string
@@ -63,7 +63,7 @@ type memory struct {
 	warned string
 }
 
-// Controller is made by [New].
+// Controller is created by [New].
 type Controller struct {
 	client    kubernetes.Interface
 	settings  Settings
@@ -77,7 +77,7 @@ type Controller struct {
 	memory map[key]*memory
 }
 
-// Run works until ctx ends.
+// Run works until ctx is canceled.
 func (c *Controller) Run(ctx context.Context, events record.EventRecorder) {
 	c.events = events
 	var running sync.WaitGroup
@@ -131,7 +131,7 @@ func (c *Controller) sync(ctx context.Context, k key, w workload) error {
 		c.warn(k, w, invalid)
 	}
 	note, noted := w.GetAnnotations()[reload.NoteAnnotation]
-	if !enabled || !rules.Enabled() { // digests that are not kept up to date would roll the pods when reloading is turned on again
+	if !enabled || !rules.Enabled() { // stale digests would roll the pods when reloading is turned on again
 		c.remember(k, func(m *memory) { *m = memory{warned: m.warned} })
 		if !noted {
 			return nil

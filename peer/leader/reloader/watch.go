@@ -55,7 +55,7 @@ func New(client kubernetes.Interface, shared informers.SharedInformerFactory, se
 	return c, nil
 }
 
-// concerned reports whether the controller has anything to do with a workload.
+// concerned reports whether a workload needs the controller.
 func concerned(w metav1.Object) bool {
 	rules, invalid := reload.RulesOf(w)
 	_, noted := w.GetAnnotations()[reload.NoteAnnotation]
@@ -73,7 +73,7 @@ func (c *Controller) workloadChanged(kind string, before, after any) {
 		c.forget(k)
 		updated = false
 	}
-	if updated && old.GetGeneration() == w.GetGeneration() && maps.Equal(old.GetAnnotations(), w.GetAnnotations()) { // only its status
+	if updated && old.GetGeneration() == w.GetGeneration() && maps.Equal(old.GetAnnotations(), w.GetAnnotations()) { // only its status has changed
 		return
 	}
 	if !concerned(w) {

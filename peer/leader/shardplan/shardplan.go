@@ -11,8 +11,8 @@ import (
 	"shoal/placement/shards"
 )
 
-// Seen is a shard for placement/shards. group is its raft group as somebody has told, who leads it or knows who does; nil if nobody could, and
-// then the shard is busy.
+// Seen converts a shard's record for the planner. group is the raft membership as reported by a peer that knows the leader. If it is nil, the shard
+// counts as busy.
 func Seen(a shardmap.Assignment, leader string, group *shardmap.Members) shards.Assignment {
 	seen := shards.Assignment{Shard: a.Shard, Leader: leader, Busy: true}
 	for _, replica := range a.Replicas {
@@ -25,7 +25,7 @@ func Seen(a shardmap.Assignment, leader string, group *shardmap.Members) shards.
 	return seen
 }
 
-// Next is the assignment after a step. A group of which nothing is known is the zero Members.
+// Next returns the assignment after a step. Pass the zero Members for an unknown group.
 func Next(a shardmap.Assignment, step shards.Step, group shardmap.Members) shardmap.Assignment {
 	want := make([]shardmap.Want, 0, len(step.Want))
 	for _, replica := range step.Want {
@@ -34,7 +34,7 @@ func Next(a shardmap.Assignment, step shards.Step, group shardmap.Members) shard
 	return a.Place(want, group)
 }
 
-// Write records an assignment in the meta shard, if the one that was read at a revision is still there.
+// Write returns a transaction that stores an assignment, on the condition that its record still has the revision that was read.
 func Write(next shardmap.Assignment, read store.Revision) store.Transaction {
 	key := shardmap.Key(next.Shard)
 	return store.Transaction{Conditions: []store.Condition{{Key: key, Revision: read}}, Ops: []store.Op{{Key: key, Value: next.Encode()}}}

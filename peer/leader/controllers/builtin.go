@@ -29,20 +29,20 @@ import (
 	apimeta "k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// repairPeriod is how often allocated addresses and ports are compared with the Services that hold them.
+// repairPeriod is how often allocated IP addresses and node ports are compared with the Services.
 const repairPeriod = 3 * time.Minute
 
-// namespacePeriod is how often namespaces that are being deleted are looked at without a reason.
+// namespacePeriod is the resync period of the namespace controller.
 const namespacePeriod = 5 * time.Minute
 
-// named is a controller and its service account.
+// named is a controller with the name of its service account.
 type named struct {
 	name  string
 	build build
 }
 
-// standing run in every cluster.
-var standing = []named{
+// builtin lists the controllers that run in every cluster.
+var builtin = []named{
 	{"generic-garbage-collector", garbage},
 	{"namespace-controller", namespaces},
 	{"service-account-controller", accounts},
@@ -64,7 +64,7 @@ var standing = []named{
 	{"service-repair", serviceRepair},
 	{"apiservices", apiServices},
 	{"storage-version-migrator-controller", storageMigration}, // after the garbage collector, whose graph it uses
-	{"pod-garbage-collector", endedPods},
+	{"pod-garbage-collector", terminatedPods},
 	{"podcertificaterequestcleaner", podCertificates},
 	{"kube-apiserver-serving-clustertrustbundle-publisher", trustBundle},
 	{"volumeattributesclass-protection-controller", attributesClassProtection},
@@ -113,7 +113,7 @@ func namespaces(ctx context.Context, e *environment, name string) (runner, error
 	return func(ctx context.Context) { c.Run(ctx, workers) }, nil
 }
 
-// policyStatus checks the types in the expressions of ValidatingAdmissionPolicies.
+// policyStatus type-checks the expressions of ValidatingAdmissionPolicies.
 func policyStatus(_ context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
@@ -189,26 +189,27 @@ func serviceRanges(ctx context.Context, e *environment, name string) (runner, er
 	return func(ctx context.Context) { c.Run(ctx, workers) }, nil
 }
 
-// serviceRepair gives back addresses and ports that a request took and a crash left without a Service. Upstream runs it
-// in every API server; it has no role of its own and uses the privileged client.
+// serviceRepair releases the IP addresses and node ports that a crash left allocated without a Service. Upstream runs it in every API server, so it
+// has no role, and uses the privileged client.
 func serviceRepair(ctx context.Context, e *environment, _ string) (runner, error) {
 	addresses := ipallocation.NewRepairIPAddress(repairPeriod, e.client, e.informers.Core().V1().Services(),
 		e.informers.Networking().V1().ServiceCIDRs(), e.informers.Networking().V1().IPAddresses())
 	ports := portallocation.NewRepair(repairPeriod, e.client.CoreV1(), e.client.EventsV1(), kubeoptions.DefaultServiceNodePortRange,
-		endingRegistry{e.API.NodePorts(), ctx})
+		cancelableRegistry{e.API.NodePorts(), ctx})
 	return concurrently(untilDone(addresses.RunUntil), untilDone(ports.RunUntil)), nil
 }
 
-// endingRegistry ends with its context whoever reads it: upstream's repair tries for half a minute, whatever becomes of its stop channel.
-type endingRegistry struct {
+// cancelableRegistry stops the calling goroutine when a read fails after ctx is canceled. Upstream's repair loop would retry for half a minute, and
+// ignore its stop channel.
+type cancelableRegistry struct {
 	rangeallocation.RangeRegistry
 	ctx context.Context
 }
 
-func (r endingRegistry) Get() (*core.RangeAllocation, error) {
+func (r cancelableRegistry) Get() (*core.RangeAllocation, error) {
 	allocated, err := r.RangeRegistry.Get()
 	if err != nil && r.ctx.Err() != nil {
-		runtime.Goexit() // the repair's goroutine is ours, and its stack has nothing else to do
+		runtime.Goexit() // this package started the goroutine, and it does nothing else
 	}
 	return allocated, err
 }

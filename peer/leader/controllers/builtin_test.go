@@ -15,18 +15,17 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// brokenRegistry is a record of ports that cannot be read.
+// brokenRegistry is a record of node ports that cannot be read.
 type brokenRegistry struct{ rangeallocation.RangeRegistry }
 
 func (brokenRegistry) Get() (*core.RangeAllocation, error) { return nil, errors.New("no quorum") }
 
-// TestARepairThatCannotReadEndsWithItsContext: upstream's tries for half a minute more, for which the end of a leadership, and of a peer,
-// would wait.
-func TestARepairThatCannotReadEndsWithItsContext(t *testing.T) {
+// TestRepairStopsWithItsContext: upstream's loop retries for half a minute, which would delay a leader change and a peer's shutdown.
+func TestRepairStopsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	client := fake.NewClientset()
 	ports := portallocation.NewRepair(repairPeriod, client.CoreV1(), client.EventsV1(), kubeoptions.DefaultServiceNodePortRange,
-		endingRegistry{brokenRegistry{}, ctx})
+		cancelableRegistry{brokenRegistry{}, ctx})
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)

@@ -17,12 +17,12 @@ import (
 	"shoal/runtime/csi"
 )
 
-// dropNeedless deletes attachments that upstream's controller passes over when it begins: their driver does without since. While there is one,
-// provisioners do not delete its volume.
-func (e *environment) dropNeedless(ctx context.Context, client kubernetes.Interface) {
+// deleteObsolete deletes the attachments whose driver no longer requires them. Upstream's controller ignores those at startup, and provisioners do
+// not delete a volume that has an attachment.
+func (e *environment) deleteObsolete(ctx context.Context, client kubernetes.Interface) {
 	all, failed := e.informers.Storage().V1().VolumeAttachments().Lister().List(labels.Everything())
 	for _, a := range all {
-		if !e.needless(a) {
+		if !e.obsolete(a) {
 			continue
 		}
 		err := client.StorageV1().VolumeAttachments().Delete(ctx, a.Name, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(a.UID))})
@@ -35,8 +35,8 @@ func (e *environment) dropNeedless(ctx context.Context, client kubernetes.Interf
 	}
 }
 
-// needless reports whether an attachment's driver does without, and its node has let go of the volume.
-func (e *environment) needless(a *storagev1.VolumeAttachment) bool {
+// obsolete reports whether an attachment's driver requires no attachments, and its node no longer uses the volume.
+func (e *environment) obsolete(a *storagev1.VolumeAttachment) bool {
 	driver, err := e.informers.Storage().V1().CSIDrivers().Lister().Get(a.Spec.Attacher)
 	if err != nil || ptr.Deref(driver.Spec.AttachRequired, true) || a.DeletionTimestamp != nil || a.Spec.Source.PersistentVolumeName == nil {
 		return false

@@ -13,8 +13,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// TestNeedlessAttachmentsGo: those of drivers that do without since, once their nodes have let go.
-func TestNeedlessAttachmentsGo(t *testing.T) {
+// TestObsoleteAttachmentsAreDeleted: their driver no longer requires attachments, and their node no longer uses the volume.
+func TestObsoleteAttachmentsAreDeleted(t *testing.T) {
 	meta := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Name: name} }
 	volume := func(name, driver string) *corev1.PersistentVolume {
 		return &corev1.PersistentVolume{ObjectMeta: meta(name), Spec: corev1.PersistentVolumeSpec{
@@ -36,14 +36,14 @@ func TestNeedlessAttachmentsGo(t *testing.T) {
 	client := fake.NewClientset(objects...)
 	e := &environment{informers: informers.NewSharedInformerFactory(client, 0)}
 	storage, core := e.informers.Storage().V1(), e.informers.Core().V1()
-	// Who is asked for an informer starts it with the others.
+	// Requesting an informer registers it, so that the factory starts it.
 	storage.VolumeAttachments().Informer()
 	storage.CSIDrivers().Informer()
 	core.PersistentVolumes().Informer()
 	core.Nodes().Informer()
 	e.informers.StartWithContext(t.Context())
 	e.informers.WaitForCacheSync(t.Context().Done())
-	e.dropNeedless(t.Context(), client)
+	e.deleteObsolete(t.Context(), client)
 	left, err := client.StorageV1().VolumeAttachments().List(t.Context(), metav1.ListOptions{})
 	if err != nil {
 		t.Fatal(err)

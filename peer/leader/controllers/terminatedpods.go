@@ -14,11 +14,12 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// endedPodsPeriod is how often ended pods are counted, as upstream's controller does. That one is not used: it brings the kubelet's eviction along.
-const endedPodsPeriod = 20 * time.Second
+// terminatedPodsPeriod is the period of upstream's pod garbage collector. That controller is not used, because it imports the kubelet's eviction
+// package.
+const terminatedPodsPeriod = 20 * time.Second
 
-// endedPods deletes the oldest ended pods where there are too many in the cluster.
-func endedPods(_ context.Context, e *environment, name string) (runner, error) {
+// terminatedPods deletes terminated pods while the cluster has more than the limit.
+func terminatedPods(_ context.Context, e *environment, name string) (runner, error) {
 	client, err := e.clientOf(name)
 	if err != nil {
 		return nil, err
@@ -27,7 +28,7 @@ func endedPods(_ context.Context, e *environment, name string) (runner, error) {
 	synced := pods.Informer().HasSynced
 	collect := func(ctx context.Context) {
 		all, _ := pods.Lister().List(labels.Everything()) // a cache cannot fail
-		for _, pod := range surplus(all, e.EndedPods) {
+		for _, pod := range surplus(all, e.TerminatedPods) {
 			err := client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, *metav1.NewPreconditionDeleteOptions(string(pod.UID)))
 			if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 				e.Logger.Debug("could not delete a terminated pod yet", "namespace", pod.Namespace, "pod", pod.Name, "error", err)
@@ -36,12 +37,12 @@ func endedPods(_ context.Context, e *environment, name string) (runner, error) {
 	}
 	return func(ctx context.Context) {
 		if cache.WaitForCacheSync(ctx.Done(), synced) {
-			wait.UntilWithContext(ctx, collect, endedPodsPeriod)
+			wait.UntilWithContext(ctx, collect, terminatedPodsPeriod)
 		}
 	}, nil
 }
 
-// surplus are the ended pods beyond a number: evicted ones first, then the oldest.
+// surplus returns the terminated pods to delete so that keep remain: evicted pods first, then the oldest.
 func surplus(pods []*corev1.Pod, keep int) []*corev1.Pod {
 	var ended []*corev1.Pod
 	for _, pod := range pods {
