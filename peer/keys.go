@@ -45,7 +45,7 @@ func (k keyed) ForgetCAs(ctx context.Context) error { return k.peer.server.Load(
 // followKeys starts watching the cluster's keys, revocations and guests, and serving the keys to peers that rejoin. It needs neither the
 // API nor a quorum.
 func (p *Peer) followKeys(ctx context.Context, group *errgroup.Group) error {
-	p.revoked.Told = func(peerIDs []string) {
+	p.revoked.Changed = func(peerIDs []string) {
 		p.link.EndRefused()
 		p.members.SetRemoved(peerIDs)
 		if server := p.server.Load(); server != nil {

@@ -106,7 +106,7 @@ func (c *dnsCluster) View(ctx context.Context) (_ []dnsnames.Node, hostnames []s
 	}
 	outcomes, _ := c.gateway.Outcomes.Get() // a withdrawal does not wait for the first compilation
 	nodes := dnsnames.NodesOf(slices.Collect(maps.Values(c.nodes)), servesSites)
-	return nodes, append(hostnames, siteNames(outcomes)...), c.queue.Told(consensus.MetaShard, feed.Nodes)
+	return nodes, append(hostnames, siteNames(outcomes)...), c.queue.ListTaken(consensus.MetaShard, feed.Nodes)
 }
 
 func servesSites(node *corev1.Node, at netip.Addr) bool {

@@ -100,7 +100,7 @@ func (a *Addresses) turn(ctx context.Context, now time.Time) time.Duration {
 			return 0
 		}
 	}
-	if version == 0 || known == 0 || !a.queue.Told(consensus.MetaShard, feed.Nodes) {
+	if version == 0 || known == 0 || !a.queue.ListTaken(consensus.MetaShard, feed.Nodes) {
 		return 0
 	}
 	plan := pool.Assign(a.state(services, others, given))
@@ -157,7 +157,7 @@ func (a *Addresses) release(ctx context.Context, idle []netip.Addr, given record
 		left := idleFor - now.Sub(since)
 		if left <= 0 {
 			left = retryAfter
-			if err := a.Records.AddressBook().TakeBack(ctx, address, given.Given[address].Owner); err != nil {
+			if err := a.Records.AddressBook().Release(ctx, address, given.Given[address].Owner); err != nil {
 				a.Log.Info("could not release an address, trying again", "address", address, "error", err)
 			}
 		}

@@ -70,7 +70,7 @@ func (b *Balancer) serves() bool { return b.node.Load() != nil }
 // stop at once: two meta leaders would disagree about which nodes are alive.
 func (b *Balancer) Run(ctx context.Context) error {
 	b.absent, b.noted, b.marks = shards.Absences{}, map[string]time.Time{}, b.Records.UnfitReader()
-	defer b.marks.Rest()
+	defer b.marks.Stop()
 	for {
 		interval := balanceInterval
 		if !b.serves() {
@@ -179,7 +179,7 @@ func (b *Balancer) balance(ctx context.Context) {
 	}
 	leads := len(slices.DeleteFunc(b.Host.HostedShards(), func(shard uint64) bool { return !b.Host.Leads(shard) }))
 	if leads == 0 {
-		b.marks.Rest()
+		b.marks.Stop()
 		b.leaders = shards.Leaders{}
 		return
 	}

@@ -110,7 +110,7 @@ func (l *Leader) loop(ctx context.Context, serving endpoints) error {
 			servers = nil
 			l.noteNode(c.Object, c.Gone)
 		}
-		if !l.queue.Told(consensus.MetaShard, feed.Nodes) || !l.Authority.Within(deadlines.Authority) {
+		if !l.queue.ListTaken(consensus.MetaShard, feed.Nodes) || !l.Authority.Within(deadlines.Authority) {
 			continue
 		}
 		l.judgeNodes(ctx, time.Now())

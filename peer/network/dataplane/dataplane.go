@@ -189,8 +189,8 @@ func (d *DataPlane) loop(ctx context.Context, feeds int) error {
 		}
 		d.collectMembers()
 		d.syncEntry(ctx)
-		behind := d.queue.Told(consensus.MetaShard, feed.Nodes) && d.syncNodes(ctx) != nil
-		if d.queue.ToldLists() >= feeds {
+		behind := d.queue.ListTaken(consensus.MetaShard, feed.Nodes) && d.syncNodes(ctx) != nil
+		if d.queue.ListsTaken() >= feeds {
 			if d.untold {
 				d.Balancers.Set(slices.Collect(maps.Values(d.balancers)))
 				d.untold = false
@@ -202,7 +202,7 @@ func (d *DataPlane) loop(ctx context.Context, feeds int) error {
 				d.recheckSilent(ctx)
 			}
 		}
-		d.Health.setBehind(behind || d.nodesChanged && !d.queue.Told(consensus.MetaShard, feed.Nodes))
+		d.Health.setBehind(behind || d.nodesChanged && !d.queue.ListTaken(consensus.MetaShard, feed.Nodes))
 		if behind {
 			time.AfterFunc(retryAfter, d.queue.Wake)
 		}

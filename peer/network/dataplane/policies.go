@@ -184,11 +184,11 @@ func (p *Policies) takeGuest(node *corev1.Node, gone bool) {
 // listed reports whether namespaces, nodes and policies are known.
 func (p *Policies) listed() bool {
 	for _, shard := range p.first {
-		if !p.queue.Told(shard, feed.Policies) {
+		if !p.queue.ListTaken(shard, feed.Policies) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(meta, func(prefix string) bool { return !p.queue.Told(consensus.MetaShard, prefix) })
+	return !slices.ContainsFunc(meta, func(prefix string) bool { return !p.queue.ListTaken(consensus.MetaShard, prefix) })
 }
 
 // followPods begins to follow the pods of shards that are new, once there is a policy, and reports whether it did.

@@ -261,7 +261,7 @@ func (g *Gateway) loop(ctx context.Context, feeds int) error {
 		}
 		_, balancers := g.Balancers.Get()
 		_, addresses := g.Addresses.Get()
-		if g.queue.ToldLists() < feeds || balancers == 0 || addresses == 0 {
+		if g.queue.ListsTaken() < feeds || balancers == 0 || addresses == 0 {
 			continue
 		}
 		if changed = g.again.Swap(false) || changed || balancers != g.ports.balancersAt || addresses != g.ports.addressesAt; !changed {

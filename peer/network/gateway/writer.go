@@ -80,7 +80,7 @@ func (w *Writer) loop(ctx context.Context) error {
 			}
 		}
 		outcomes, version := w.Gateway.Outcomes.Get()
-		if version == 0 || !w.queue.Told(consensus.MetaShard, feed.Nodes) {
+		if version == 0 || !w.queue.ListTaken(consensus.MetaShard, feed.Nodes) {
 			continue
 		}
 		if wait := w.write(ctx, outcomes); wait > 0 {

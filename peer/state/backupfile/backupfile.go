@@ -19,13 +19,13 @@ import (
 
 const (
 	magic = "SHOALBAK"
-	// Format is the newest format that this version reads. It differs from FirstFormat in the cluster's keys: some were replaced.
+	// Format is the newest format that this version reads. It differs from FirstFormat in that the cluster's keys have been rotated.
 	Format = 2
-	// FirstFormat is what clusters write whose keys are those of their founding.
+	// FirstFormat is the format of a cluster that still has its original keys.
 	FirstFormat = 1
-	// frameBytes is when a frame of keys is full. One key may need more.
+	// frameBytes is the size at which a frame of keys is full. A single key can exceed it.
 	frameBytes = 1 << 20
-	// maxFrame bounds what a reader believes.
+	// maxFrame is the largest frame length that a reader accepts.
 	maxFrame = store.MaxValue + store.MaxKey + frameBytes
 )
 
@@ -39,7 +39,7 @@ const (
 )
 
 var (
-	// ErrDamaged reports a file that is corrupt, cut short or no backup.
+	// ErrDamaged reports a file that is corrupt, truncated or not a backup.
 	ErrDamaged = errors.New("the backup is damaged")
 	// ErrNewer reports a file that a newer version wrote.
 	ErrNewer = errors.New("the backup was written by a newer version")
@@ -49,12 +49,12 @@ var (
 	ErrKey = errors.New("the backup is encrypted for a key")
 )
 
-// Head says what a file holds.
+// Head is the header of a backup.
 type Head struct {
-	Format  int    `json:"format"`  // 0 for a writer: FirstFormat
+	Format  int    `json:"format"`  // a writer treats 0 as FirstFormat
 	Cluster string `json:"cluster"` // cluster ID
-	Version string `json:"version"` // of the program that wrote it
-	// At is the revision that every shard is saved at, Time the moment it stands for.
+	Version string `json:"version"` // of the binary that wrote the file
+	// At is the revision at which every shard is saved, and Time is its point in time.
 	At   store.Revision `json:"at"`
 	Time time.Time      `json:"time"`
 	// Shards are the shards in the file, in their order.
@@ -63,7 +63,7 @@ type Head struct {
 	WithData bool `json:"withData,omitempty"`
 }
 
-// Totals are what a whole file held.
+// Totals is the trailer of a backup.
 type Totals struct {
 	Shards int    `json:"shards"`
 	Keys   int64  `json:"keys"`

@@ -106,7 +106,7 @@ func TestPassphrases(t *testing.T) {
 	}
 }
 
-// TestKeys: whoever has the public key can write a backup and not read it.
+// TestKeys: the public key can write a backup, but cannot read it.
 func TestKeys(t *testing.T) {
 	text, public, err := backupkey.New()
 	if err != nil {
@@ -143,7 +143,7 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// TestEveryDamageIsFound: whatever byte is changed, wherever the file is cut, and whatever is added to it.
+// TestEveryDamageIsFound changes each byte, truncates at each length, and appends data.
 func TestEveryDamageIsFound(t *testing.T) {
 	file := write(t, "", map[uint64][]store.KV{0: some(5, 20), 1: some(5, 300)}, []uint64{0, 1})
 	rapid.Check(t, func(t *rapid.T) {

@@ -8,13 +8,13 @@ import (
 	"filippo.io/age"
 )
 
-// Lock is what a backup is encrypted for. An empty one leaves it in the clear.
+// Lock lists the recipients of an encrypted backup. An empty Lock means no encryption.
 type Lock []age.Recipient
 
-// Key opens encrypted backups. An empty one opens none.
+// Key lists the identities that may decrypt a backup.
 type Key []age.Identity
 
-// PassphraseLock encrypts with a passphrase; "" is the empty lock.
+// PassphraseLock encrypts with a passphrase. "" returns the empty Lock.
 func PassphraseLock(passphrase string) (Lock, error) {
 	if passphrase == "" {
 		return nil, nil
@@ -26,7 +26,7 @@ func PassphraseLock(passphrase string) (Lock, error) {
 	return Lock{recipient}, nil
 }
 
-// PassphraseKey opens what any of the passphrases opens.
+// PassphraseKey decrypts with any of the passphrases.
 func PassphraseKey(passphrases ...string) (Key, error) {
 	var key Key
 	for _, passphrase := range passphrases {
@@ -42,7 +42,7 @@ func PassphraseKey(passphrases ...string) (Key, error) {
 	return key, nil
 }
 
-// PublicLock encrypts for public keys, `age1…` with commas or spaces between them. Whoever encrypts so cannot read what he wrote.
+// PublicLock encrypts for public keys (`age1…`), separated by commas or spaces. The writer cannot decrypt such a backup.
 func PublicLock(keys string) (Lock, error) {
 	var lock Lock
 	for _, key := range strings.FieldsFunc(keys, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' }) {
@@ -61,11 +61,11 @@ func PublicLock(keys string) (Lock, error) {
 	return lock, nil
 }
 
-// SecretKey reads the text of a key file, as backupkey.New and age-keygen make them.
+// SecretKey parses a key file of backupkey.New or age-keygen.
 func SecretKey(text string) (Key, error) {
 	identities, err := age.ParseIdentities(strings.NewReader(text))
 	if err != nil {
-		return nil, errors.New("it holds no secret key, a line that begins with AGE-SECRET-KEY-1") // the library's words may quote the content
+		return nil, errors.New("it holds no secret key, a line that begins with AGE-SECRET-KEY-1") // age's error may quote the content
 	}
 	return identities, nil
 }

@@ -18,14 +18,13 @@ import (
 	"shoal/consensus/store"
 )
 
-// ageMagic is how every age file begins.
+// ageMagic begins every age file.
 const ageMagic = "age-encryption.org/v1"
 
-// passphraseMark follows it in files that a passphrase opens.
+// passphraseMark follows ageMagic in a file that is encrypted with a passphrase.
 const passphraseMark = "\n-> scrypt "
 
-// Reader reads a backup. What it returns before Next has returned io.EOF is not proven
-// to be whole: read a file once to the end before anything is done with it.
+// Reader reads a backup. The file is verified only when Next returns io.EOF, so read a file to its end once before you use it.
 type Reader struct {
 	r      *bufio.Reader
 	sum    hash.Hash
@@ -37,8 +36,7 @@ type Reader struct {
 	ended  bool
 }
 
-// NewReader reads the beginning. Errors: ErrDamaged, ErrNewer, ErrPassphrase, ErrKey, and what
-// reading gives.
+// NewReader reads the header and the secrets. Errors: ErrDamaged, ErrNewer, ErrPassphrase, ErrKey, and those of r.
 func NewReader(r io.Reader, key Key) (*Reader, error) {
 	br := &Reader{r: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	if err := br.unseal(key); err != nil {
@@ -72,13 +70,13 @@ func NewReader(r io.Reader, key Key) (*Reader, error) {
 	return br, nil
 }
 
-// unseal puts the decryption in front where the file is encrypted.
+// unseal adds decryption to the stream if the file is encrypted.
 func (r *Reader) unseal(key Key) error {
 	begin, err := r.r.Peek(len(ageMagic))
 	if err != nil || string(begin) != ageMagic {
-		return nil // in the clear, or too short for either: the next read tells
+		return nil // not encrypted, or too short, which the next read reports
 	}
-	// The first line after the mark says what for: a passphrase, or public keys.
+	// The line after the magic shows whether the file needs a passphrase or a secret key.
 	kind, with := ErrPassphrase, "its passphrase with --passphrase-file"
 	if begin, err = r.r.Peek(len(ageMagic + passphraseMark)); err == nil && !strings.HasSuffix(string(begin), passphraseMark) {
 		kind, with = ErrKey, "the file of its secret key with --key-file"
@@ -98,17 +96,16 @@ func (r *Reader) unseal(key Key) error {
 	return nil
 }
 
-// Head is what the file says about itself.
+// Head returns the file's header.
 func (r *Reader) Head() Head { return r.head }
 
-// Secrets are the cluster's, as NewWriter got them.
+// Secrets returns the cluster's secrets, as they were passed to NewWriter.
 func (r *Reader) Secrets() []byte { return r.secret }
 
 // Totals are complete once Next has returned io.EOF.
 func (r *Reader) Totals() Totals { return r.totals }
 
-// Next returns further keys of a shard; io.EOF says that the file is whole. Errors:
-// ErrDamaged, and what reading gives.
+// Next returns the next keys of a shard. io.EOF means that the whole file is intact. Errors: ErrDamaged, and those of the stream.
 func (r *Reader) Next() (shard uint64, kvs []store.KV, err error) {
 	for !r.ended {
 		kind, body, err := r.frame()
@@ -139,7 +136,7 @@ func (r *Reader) Next() (shard uint64, kvs []store.KV, err error) {
 	return 0, nil, io.EOF
 }
 
-// end compares what the file says that it holds with what was read.
+// end compares the trailer with what was read.
 func (r *Reader) end(body []byte) error {
 	var said Totals
 	if err := json.Unmarshal(body, &said); err != nil {
@@ -198,7 +195,7 @@ func (r *Reader) raw(b []byte) error {
 	return nil
 }
 
-// Verify reads a whole backup and returns what it holds. Errors: those of NewReader and Next.
+// Verify reads a whole backup, and returns its header and trailer. Errors: those of NewReader and Next.
 func Verify(r io.Reader, key Key) (Head, Totals, error) {
 	br, err := NewReader(r, key)
 	if err != nil {

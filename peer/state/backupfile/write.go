@@ -15,17 +15,17 @@ import (
 	"shoal/consensus/store"
 )
 
-// Writer writes a backup. Every method's error is that of the stream below it.
+// Writer writes a backup. Its methods fail only if the underlying stream does.
 type Writer struct {
 	w    *bufio.Writer
 	sum  hash.Hash
-	done func() error // ends the encryption
+	done func() error // finishes the encryption
 	buf  []byte
-	// totals grow with what is written.
+	// totals counts what has been written.
 	totals Totals
 }
 
-// NewWriter begins a backup. secrets is the cluster's JSON.
+// NewWriter starts a backup. secrets is the JSON of the cluster's secrets.
 func NewWriter(w io.Writer, lock Lock, head Head, secrets []byte) (*Writer, error) {
 	bw := &Writer{sum: sha256.New(), done: func() error { return nil }}
 	if len(lock) > 0 {
@@ -40,13 +40,13 @@ func NewWriter(w io.Writer, lock Lock, head Head, secrets []byte) (*Writer, erro
 	return bw, errors.Join(bw.raw([]byte(magic)), bw.frame(kindHead, mustJSON(head)), bw.frame(kindSecrets, secrets))
 }
 
-// Shard begins a shard's keys.
+// Shard starts the keys of a shard.
 func (w *Writer) Shard(shard uint64) error {
 	w.totals.Shards++
 	return w.frame(kindShard, binary.AppendUvarint(nil, shard))
 }
 
-// Keys adds keys to the shard that was begun last.
+// Keys adds keys to the current shard.
 func (w *Writer) Keys(kvs []store.KV) error {
 	for len(kvs) > 0 {
 		n, size := 0, 0
@@ -64,7 +64,7 @@ func (w *Writer) Keys(kvs []store.KV) error {
 	return nil
 }
 
-// Close writes the end, without which the file is worth nothing, and returns what was written.
+// Close writes the trailer, without which the file is invalid, and returns it.
 func (w *Writer) Close() (Totals, error) {
 	w.totals.Sum = w.sum.Sum(nil)
 	err := w.frame(kindEnd, mustJSON(w.totals))

@@ -5,14 +5,16 @@ import (
 	"strings"
 )
 
-// AuthorKey is written in front of a change that a user asks for, in the same transaction. So every copy of a shard knows who did what,
-// and it outlives the peer that was asked.
+// AuthorKey is written before each change that a user requests, in the same transaction. So every replica of the shard knows the author, also after
+// the peer that served the request is gone.
 const AuthorKey = "/shoal/author"
 
-// Author is the value of AuthorKey. A write that changes nothing is no event: once is a number that the value before does not have.
-func Author(user string, once int64) []byte { return []byte(strconv.FormatInt(once, 36) + " " + user) }
+// Author returns the value of AuthorKey. A write that changes nothing causes no event, so nonce must differ from that of the previous value.
+func Author(user string, nonce int64) []byte {
+	return []byte(strconv.FormatInt(nonce, 36) + " " + user)
+}
 
-// AuthorIn is the user in such a value.
+// AuthorIn returns the user in a value of AuthorKey.
 func AuthorIn(value []byte) string {
 	_, user, _ := strings.Cut(string(value), " ")
 	return user

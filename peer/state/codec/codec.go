@@ -14,8 +14,7 @@ import (
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 )
 
-// Builtin decodes objects of built-in kinds into their versioned types. What an earlier version stored gets the defaults of this one, as for
-// whoever reads it through the API.
+// Builtin decodes objects of built-in kinds into their versioned types. It applies this version's defaults, as a read through the API does.
 var Builtin runtime.Decoder = defaulting{NewDecoder(scheme.Codecs.UniversalDeserializer(), scheme.Scheme)}
 
 // Decode decodes an object of a built-in kind.
@@ -35,7 +34,7 @@ func (d defaulting) Decode(data []byte, defaults *schema.GroupVersionKind, into 
 	return object, kind, err
 }
 
-// NewDecoder is upstream's decoder for all but protobuf, which is decoded in place. The objects share no memory with the data.
+// NewDecoder returns a decoder that decodes protobuf in place, and passes all else to upstream. Its objects share no memory with the data.
 func NewDecoder(upstream runtime.Decoder, scheme *runtime.Scheme) runtime.Decoder {
 	return inPlace{Decoder: upstream, creater: scheme, raw: protobuf.NewRawSerializer(scheme, scheme)}
 }
@@ -73,11 +72,11 @@ func (d inPlace) RecognizesData(peek []byte) (ok, unknown bool, err error) {
 	return false, true, nil
 }
 
-// Magic begins upstream's protobuf form, which goes on with an envelope, runtime.Unknown:
+// Magic begins upstream's protobuf form. An envelope, runtime.Unknown, follows:
 // https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding
 const Magic = "k8s\x00"
 
-// Open finds the kind and the object in upstream's protobuf form. It is false for any other, and for one that says more about itself.
+// Open returns the kind and the object in upstream's protobuf form. ok is false for another form, or an envelope with further fields.
 func Open(data []byte) (kind runtime.TypeMeta, object []byte, ok bool) {
 	data, ok = bytes.CutPrefix(data, []byte(Magic))
 	for ok && len(data) > 0 {
@@ -97,7 +96,7 @@ func Open(data []byte) (kind runtime.TypeMeta, object []byte, ok bool) {
 	return kind, object, ok && len(object) > 0
 }
 
-// Field takes the first field from an encoded protobuf message. It is false for one that is cut short or is not made of bytes.
+// Field splits off the first field of a protobuf message. ok is false if the field is truncated or not length-delimited.
 func Field(message []byte) (number uint64, value, rest []byte, ok bool) {
 	tag, n := binary.Uvarint(message)
 	if n <= 0 || tag&7 != 2 {

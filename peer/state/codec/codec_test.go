@@ -23,8 +23,8 @@ func encoded(t *testing.T, object runtime.Object) []byte {
 	return b.Bytes()
 }
 
-// What is decoded in place is what upstream's decoder makes of it, whatever it is decoded into, and shares no memory with the source.
-func TestInPlaceIsAsUpstream(t *testing.T) {
+// Decoding in place gives the same object as upstream's decoder, for any target, and shares no memory with the source.
+func TestInPlaceAgreesWithUpstream(t *testing.T) {
 	upstream := scheme.Codecs.UniversalDeserializer()
 	ours := NewDecoder(upstream, scheme.Scheme)
 	data := encoded(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "s"}, Data: map[string][]byte{"k": []byte("value")}})
@@ -45,7 +45,7 @@ func TestInPlaceIsAsUpstream(t *testing.T) {
 	}
 }
 
-// FuzzInPlace compares with upstream's decoder, over whatever bytes a damaged disk may bring.
+// FuzzInPlace compares the result with that of upstream's decoder, for arbitrary bytes.
 func FuzzInPlace(f *testing.F) {
 	upstream := scheme.Codecs.UniversalDeserializer()
 	ours := NewDecoder(upstream, scheme.Scheme)
@@ -61,7 +61,7 @@ func FuzzInPlace(f *testing.F) {
 	})
 }
 
-// TestDefaults: an object that an earlier version has stored is decoded with the defaults of this one, with an API server beside it or not.
+// TestDefaults: an object that an earlier version stored gets this version's defaults, also in a binary without the API server.
 func TestDefaults(t *testing.T) {
 	object, err := Decode(encoded(t, &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "s"}}))
 	if err != nil {

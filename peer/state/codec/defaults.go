@@ -1,8 +1,8 @@
 package codec
 
 import (
-	// The defaults of every built-in kind that the store has. They come along with the API server; here they are asked for, so that an object is
-	// the same for a room that is tested alone.
+	// These imports register the defaults of every stored built-in kind. The API server imports them too; importing them here gives a package the
+	// same objects when it is tested alone.
 	_ "k8s.io/kubernetes/pkg/apis/admissionregistration/install"
 	_ "k8s.io/kubernetes/pkg/apis/apps/install"
 	_ "k8s.io/kubernetes/pkg/apis/autoscaling/install"

@@ -12,7 +12,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// Retry is how long a feed waits before it reads anew after an error.
+// Retry is the delay before a feed lists again after an error.
 const Retry = 200 * time.Millisecond
 
 // Feed follows the objects below a prefix of one shard.
@@ -22,27 +22,27 @@ type Feed struct {
 	Prefix string
 	Filter Filter
 	Log    *slog.Logger
-	// Settled, if set, is called when all that the filter wants has been told once, and again after each Reread.
+	// Settled, if set, is called when all objects that the filter selects have been delivered, and again after each Reread.
 	Settled func()
-	// Progress is for those who wait until a feed has reached a revision: Apply is then called for every change of the shard, also of what the
-	// feed is not about. Who seldom waits calls Mark instead.
+	// Progress makes the feed call Apply for every change of the shard, also outside the prefix. It is for callers that wait for a revision; one that
+	// waits rarely should call Mark instead.
 	Progress bool
-	// Apply takes what changed, and up to which revision of the shard everything is told. Its first call brings the whole list, even
-	// an empty one. It is called from one goroutine.
+	// Apply receives the changes, and the shard's revision up to which all changes are delivered. The first call has the whole list, even an empty
+	// one. All calls come from one goroutine.
 	Apply func(changes []Change, upTo store.Revision)
 
-	known Mirror
-	told  store.Revision
+	known     Mirror
+	delivered store.Revision
 
 	mu    sync.Mutex
 	watch *consensus.Watch
-	again bool // the list does not have what the filter wants by now
-	whole bool // a list has been told, and nothing more is wanted
-	// marked is the highest revision that Mark was given.
+	stale bool // the filter has changed since the list
+	whole bool // a list was delivered, and the filter has not changed since
+	// marked is the highest revision that was passed to Mark.
 	marked store.Revision
 }
 
-// Mark has Apply told when the feed has reached a revision, also if nothing has changed that it is about. It may be called before Run.
+// Mark requests a call of Apply when the feed has reached a revision, even without a change below its prefix. It may be called before Run.
 func (f *Feed) Mark(rev store.Revision) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -52,42 +52,42 @@ func (f *Feed) Mark(rev store.Revision) {
 	}
 }
 
-// Reread brings what a filter that wants more than before has missed.
+// Reread lists again. Call it after the filter has widened.
 func (f *Feed) Reread() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.again, f.whole = true, false
+	f.stale, f.whole = true, false
 	if f.watch != nil {
 		f.watch.Stop()
 	}
 }
 
-// reading notes the watch that follows a list, nil for none. One that Reread came before is stopped at once.
+// reading sets the current watch, or nil. It stops the watch at once if Reread was called since the list.
 func (f *Feed) reading(watch *consensus.Watch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.watch = watch
 	switch {
 	case watch == nil:
-	case f.again:
+	case f.stale:
 		watch.Stop()
-	case f.marked > f.told:
+	case f.marked > f.delivered:
 		watch.Mark(f.marked)
 	}
 }
 
-// Whole reports whether all that the filter wants has been told.
+// Whole reports whether all objects that the filter selects have been delivered.
 func (f *Feed) Whole() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.whole
 }
 
-// begin says that a list is about to be read, and returns what other peers may leave out of it.
+// begin marks the start of a list, and returns the filter for other peers to apply.
 func (f *Feed) begin() consensus.Filter {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.again = false
+	f.stale = false
 	remote := f.Filter.Remote
 	remote.Containing, remote.NoPrev = f.Filter.Containing, true
 	if f.Filter.Either != nil {
@@ -96,10 +96,10 @@ func (f *Feed) begin() consensus.Filter {
 	return remote
 }
 
-// settle says that a list has been told.
+// settle marks a list as delivered.
 func (f *Feed) settle() {
 	f.mu.Lock()
-	f.whole = !f.again
+	f.whole = !f.stale
 	whole := f.whole
 	f.mu.Unlock()
 	if whole && f.Settled != nil {
@@ -107,7 +107,7 @@ func (f *Feed) settle() {
 	}
 }
 
-// Run follows until ctx ends. Errors are retried for ever: a shard without quorum today has one tomorrow.
+// Run follows the shard until ctx is canceled. It retries for ever, because a shard can regain its quorum at any time.
 func (f *Feed) Run(ctx context.Context) error {
 	f.known = Mirror{Filter: f.Filter, Log: f.Log}
 	for {
@@ -132,7 +132,7 @@ func (f *Feed) follow(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("listing: %w", err)
 	}
-	f.tell(f.known.Replace(list.KVs), list.Revision)
+	f.deliver(f.known.Replace(list.KVs), list.Revision)
 	f.settle()
 
 	watch, err := f.Host.Watch(ctx, f.Shard, consensus.WatchOptions{
@@ -153,23 +153,23 @@ func (f *Feed) follow(ctx context.Context) error {
 				changes = f.known.appendEvent(changes, event)
 			}
 		}
-		f.tell(changes, upTo)
+		f.deliver(changes, upTo)
 	}
 	return watch.Err()
 }
 
-// list reads what there is. A copy may be older than what was told before, as that of a replica that has just started: by it, what was made
-// since would be gone.
+// list reads the current objects. The local replica can be behind what the feed has delivered, for example right after its start. Newer objects would
+// then look deleted, so list falls back to a linearizable read.
 func (f *Feed) list(ctx context.Context, remote consensus.Filter) (consensus.ListResult, error) {
 	wanted := consensus.ListOptions{Prefix: f.Prefix, Filter: remote}
 	list, err := f.Host.List(ctx, f.Shard, wanted, consensus.Local)
-	if err == nil && list.Revision < f.told {
+	if err == nil && list.Revision < f.delivered {
 		list, err = f.Host.List(ctx, f.Shard, wanted, consensus.Linearizable)
 	}
 	return list, err
 }
 
-func (f *Feed) tell(changes []Change, upTo store.Revision) {
-	f.told = max(f.told, upTo)
+func (f *Feed) deliver(changes []Change, upTo store.Revision) {
+	f.delivered = max(f.delivered, upTo)
 	f.Apply(changes, upTo)
 }

@@ -21,7 +21,7 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// BenchmarkReadPod is what a leader that takes a shard over does for each of its pods, besides indexing it.
+// BenchmarkReadPod measures the decoding that a new leader does for each pod.
 func BenchmarkReadPod(b *testing.B) {
 	stored := []byte(`{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "namespace": "ns"}, "spec": {"containers": [{"name": "c", "image": "i"}]}}`)
 	b.ReportAllocs()
@@ -32,9 +32,8 @@ func BenchmarkReadPod(b *testing.B) {
 	}
 }
 
-// TestAFeedLeavesOutWhatCannotBeWanted follows the pods that have a node's name in them: in the list and later, and until they have not any
-// more.
-func TestAFeedLeavesOutWhatCannotBeWanted(t *testing.T) {
+// TestFeedFiltersByContent follows the pods that contain a node's name: in the list, in the watch, and until they no longer do.
+func TestFeedFiltersByContent(t *testing.T) {
 	host := consensustest.NewHost(t, 1)
 	put := func(name, node string) {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{NodeName: node}}
@@ -94,8 +93,8 @@ func write(t *testing.T, host *consensus.Host, op store.Op) {
 	}
 }
 
-// TestAFeedDoesNotGoBack reads a list anew through a replica that is cut off and behind what the feed has told already.
-func TestAFeedDoesNotGoBack(t *testing.T) {
+// TestFeedNeverGoesBack lists again through a partitioned replica that is behind what the feed has delivered.
+func TestFeedNeverGoesBack(t *testing.T) {
 	network := consensustest.NewNetwork()
 	var want []shardmap.Want
 	hosts := map[string]*consensus.Host{}
@@ -127,20 +126,20 @@ func TestAFeedDoesNotGoBack(t *testing.T) {
 	})
 	network.Cut("c", "a")
 	network.Cut("c", "b")
-	f.told = put("second") // by a peer that it had read from before
+	f.delivered = put("second") // as if from the peer that the feed read before
 	short, stop := context.WithTimeout(ctx, time.Second)
 	defer stop()
 	if list, err := f.list(short, consensus.Filter{}); err == nil {
-		t.Errorf("told up to %v, it goes back to %v", f.told, list.Revision)
+		t.Errorf("told up to %v, it goes back to %v", f.delivered, list.Revision)
 	}
 	network.Heal()
-	if list, err := f.list(ctx, consensus.Filter{}); err != nil || list.Revision < f.told || len(list.KVs) != 2 {
-		t.Errorf("told up to %v, it reads %d objects at %v: %v", f.told, len(list.KVs), list.Revision, err)
+	if list, err := f.list(ctx, consensus.Filter{}); err != nil || list.Revision < f.delivered || len(list.KVs) != 2 {
+		t.Errorf("told up to %v, it reads %d objects at %v: %v", f.delivered, len(list.KVs), list.Revision, err)
 	}
 }
 
-// TestAFeedTellsHowFarItIsWhenAsked, before it runs and while it does, with a replica and without, and is not woken by other keys otherwise.
-func TestAFeedTellsHowFarItIsWhenAsked(t *testing.T) {
+// TestFeedReportsMarkedRevisions: before and during Run, with and without a local replica. Other keys do not otherwise wake the feed.
+func TestFeedReportsMarkedRevisions(t *testing.T) {
 	network := consensustest.NewNetwork()
 	oneShard := func(c *consensus.Config) { c.DataShards = 1 }
 	holder := network.Open(t, "a", t.TempDir(), oneShard)

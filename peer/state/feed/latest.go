@@ -2,7 +2,7 @@ package feed
 
 import "sync"
 
-// Latest is a value that one loop keeps and others follow. The zero value has none yet.
+// Latest is a value that one loop sets and others follow. The zero value is unset.
 type Latest[T any] struct {
 	mu      sync.Mutex
 	value   T
@@ -10,7 +10,7 @@ type Latest[T any] struct {
 	queues  map[*Queue]struct{}
 }
 
-// Set replaces the value and wakes all who follow it. The value is shared and must not be changed any more.
+// Set replaces the value and wakes all followers. The value is shared, and must not be changed afterwards.
 func (l *Latest[T]) Set(value T) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -28,7 +28,7 @@ func (l *Latest[T]) Get() (value T, version int) {
 	return l.value, l.version
 }
 
-// Follow has a queue woken by every Set, until the returned function is called.
+// Follow makes every Set wake the queue, until the returned function is called.
 func (l *Latest[T]) Follow(queue *Queue) (end func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,31 +11,31 @@ import (
 	"shoal/consensus/store"
 )
 
-// Change is one object as the store has it now. With Gone, the object is the last one known under that key.
+// Change is the current state of one object. With Gone, Object is the last known state under that key.
 type Change struct {
-	Shard  uint64 // as the queue says, which knows whose feed it is
+	Shard  uint64 // set by the Queue
 	Key    string
 	Object Object
 	Gone   bool
 }
 
-// Filter chooses among objects before they are decoded, which most of a large cluster's need not be. The zero Filter takes all.
+// Filter selects objects before they are decoded, which spares most of the decoding in a large cluster. The zero Filter selects all.
 type Filter struct {
-	// Key reports, by its key, whether an object is wanted.
+	// Key selects objects by their key.
 	Key func(key string) bool
-	// Value reports, by its key and stored form, whether an object can be one that is wanted. One that cannot be any more is gone.
+	// Value selects objects by their key and stored form. An object that no longer matches is reported as gone.
 	Value func(key string, value []byte) bool
-	// Containing is a Value that other peers can judge before they send: the stored form has these bytes.
+	// Containing selects the objects whose stored form contains these bytes. Other peers apply it before they send.
 	Containing []byte
-	// Either is a Value that other peers can judge, too, and that may change: see Feed.Reread.
+	// Either is another condition that other peers apply. It may change; see Feed.Reread.
 	Either func() *consensus.Either
-	// Remote is what else other peers may leave out. A local replica and an older peer do not, so Trim must do the same.
+	// Remote says what else other peers may omit. A local replica and an older peer ignore it, so Trim must omit the same.
 	Remote consensus.Filter
-	// Trim leaves of an object what is wanted of it; nil keeps all.
+	// Trim reduces an object to the fields that are needed. nil keeps all.
 	Trim func(o Object) Object
-	// Unseal decrypts a value before it is decoded; nil takes values as they are stored.
+	// Unseal decrypts a value before it is decoded. nil uses the stored value.
 	Unseal func(key string, value []byte) ([]byte, error)
-	// Decode reads custom resources; nil reads built-in kinds, as the function of that name.
+	// Decode decodes custom resources. nil selects the function Decode, for built-in kinds.
 	Decode func(value []byte, at store.Revision) (Object, error)
 	// Read replaces Decode for a reader that needs the key.
 	Read func(kv store.KV) (Object, error)
@@ -47,15 +47,15 @@ func (f Filter) value(key string, value []byte) bool {
 	return bytes.Contains(value, f.Containing) && (f.Value == nil || f.Value(key, value)) && (f.Either == nil || f.Either().Selects(key, value))
 }
 
-// Mirror is what is known of a part of the store. It has one owner.
+// Mirror caches a part of the store. It is not safe for concurrent use.
 type Mirror struct {
 	Filter Filter
-	Log    *slog.Logger // takes what cannot be read
+	Log    *slog.Logger // for objects that cannot be decoded
 
 	objects map[string]Object
 }
 
-// Replace makes a list what is known, and returns the difference.
+// Replace replaces the cache with a list, and returns the difference.
 func (m *Mirror) Replace(list []store.KV) []Change {
 	before := m.objects
 	m.objects = make(map[string]Object, len(list))
@@ -94,7 +94,7 @@ func appendChange(changes []Change, old Object, c Change) []Change {
 	return append(changes, c)
 }
 
-// appendEvent is Update for a feed.
+// appendEvent calls Update, and appends the resulting changes.
 func (m *Mirror) appendEvent(changes []Change, event store.Event) []Change {
 	old := m.objects[event.Key]
 	if c, ok := m.Update(event); ok {
@@ -103,7 +103,7 @@ func (m *Mirror) appendEvent(changes []Change, event store.Event) []Change {
 	return changes
 }
 
-// Update brings one event into what is known. It is false for an event that is not wanted, or that says nothing new.
+// Update applies one event to the cache. It returns false if the filter rejects the event, or nothing changes.
 func (m *Mirror) Update(event store.Event) (Change, bool) {
 	if !m.Filter.key(event.Key) {
 		return Change{}, false
@@ -124,15 +124,15 @@ func (m *Mirror) Update(event store.Event) (Change, bool) {
 	return Change{Key: event.Key, Object: decoded}, true
 }
 
-// readAlone is how many values are decoded without help.
-const readAlone = 500
+// valuesPerWorker is the number of values that justifies another decoding goroutine.
+const valuesPerWorker = 500
 
-// readAll decodes values on all cores, since a leader that takes over waits for it; nil for those that cannot be read.
+// readAll decodes values on all cores, because a new leader waits for it. An undecodable value yields nil.
 func (m *Mirror) readAll(list []store.KV) []Object {
 	decoded := make([]Object, len(list))
 	var next atomic.Int64
 	var workers sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), 1+len(list)/readAlone) {
+	for range min(runtime.GOMAXPROCS(0), 1+len(list)/valuesPerWorker) {
 		workers.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(list); i = int(next.Add(1)) - 1 {
 				if o, ok := m.read(list[i]); ok {
@@ -145,7 +145,7 @@ func (m *Mirror) readAll(list []store.KV) []Object {
 	return decoded
 }
 
-// read decodes a value. One that cannot be read is reported and left out: a newer version's object must not hold up all others.
+// read decodes a value. It logs and skips an undecodable one, because an object of a newer version must not block all others.
 func (m *Mirror) read(kv store.KV) (decoded Object, ok bool) {
 	var err error
 	if m.Filter.Unseal != nil {

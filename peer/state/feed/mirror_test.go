@@ -12,9 +12,9 @@ import (
 	"shoal/consensus/store"
 )
 
-// TestAMirrorTellsEveryDifferenceOnce: whoever applies the changes has what is stored and wanted, whether it came by lists or by events, and
-// nothing is told that was known.
-func TestAMirrorTellsEveryDifferenceOnce(t *testing.T) {
+// TestMirrorReportsEveryDifferenceOnce: applying the changes yields the stored objects that the filter selects, after any mix of lists and events,
+// and no change repeats a known state.
+func TestMirrorReportsEveryDifferenceOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := Mirror{Log: slog.New(slog.DiscardHandler), Filter: Filter{
 			Key:   func(key string) bool { return !strings.HasSuffix(key, "secret") },

@@ -11,10 +11,10 @@ import (
 	"shoal/peer/state/codec"
 )
 
-// Registry is where the API keeps its objects in the store.
+// Registry is the prefix of the API's objects in the store.
 const Registry = "/registry/"
 
-// Prefixes of the kinds that a peer follows by itself, as the API's storage writes them.
+// Prefixes of the kinds that a peer follows directly, as the API's storage writes them.
 const (
 	Pods            = Registry + "pods/"
 	Nodes           = Registry + "minions/"
@@ -31,7 +31,7 @@ const (
 	ClusterPolicies = Registry + "policy.networking.k8s.io/clusternetworkpolicies/"
 )
 
-// NameOf takes namespace and name from a key below a kind's prefix. The namespace is empty for a kind without.
+// NameOf returns the namespace and name in a key below a kind's prefix. The namespace is empty for a cluster-scoped kind.
 func NameOf(key, prefix string) (namespace, name string) {
 	namespace, name, found := strings.Cut(strings.TrimPrefix(key, prefix), "/")
 	if !found {
@@ -46,8 +46,8 @@ type Object interface {
 	runtime.Object
 }
 
-// Decode reads an object as stored, with the revision it has. What an earlier version stored gets today's defaults in a process that links
-// the API. Its error is for what nobody here can read, such as a kind of a newer version.
+// Decode decodes a stored object, applies this version's defaults, and sets its resourceVersion. It fails for a value that this version cannot read,
+// such as a newer kind.
 func Decode(value []byte, at store.Revision) (Object, error) {
 	raw, err := codec.Decode(value)
 	if err != nil {

@@ -12,19 +12,19 @@ import (
 	"shoal/consensus/store"
 )
 
-// Queue carries changes from feeds to the one loop that owns what they are applied to. It never blocks a feed: a loop that is busy
-// finds more at once, in the order of each feed.
+// Queue carries changes from feeds to the one loop that applies them. It is unbounded, so it never blocks a feed: a busy loop gets a larger batch.
+// Each feed's order is kept.
 type Queue struct {
 	wake chan struct{}
 
-	mu      sync.Mutex
-	changes []Change
-	taken   bool // handed out, and not applied as far as the queue was told
-	upTo    map[source]store.Revision
-	told    map[source]struct{} // whose lists have been handed out
+	mu         sync.Mutex
+	changes    []Change
+	taken      bool // Take was called, but Applied not yet
+	upTo       map[source]store.Revision
+	listsTaken map[source]struct{} // the feeds whose lists Take has returned
 }
 
-// source is what one feed reads.
+// source identifies a feed.
 type source struct {
 	shard  uint64
 	prefix string
@@ -32,10 +32,10 @@ type source struct {
 
 // NewQueue returns a queue without feeds.
 func NewQueue() *Queue {
-	return &Queue{wake: make(chan struct{}, 1), upTo: map[source]store.Revision{}, told: map[source]struct{}{}}
+	return &Queue{wake: make(chan struct{}, 1), upTo: map[source]store.Revision{}, listsTaken: map[source]struct{}{}}
 }
 
-// From is the Apply function for the feed of a shard and prefix.
+// From returns the Apply function for the feed of a shard and prefix.
 func (q *Queue) From(shard uint64, prefix string) func([]Change, store.Revision) {
 	of := source{shard, prefix}
 	return func(changes []Change, upTo store.Revision) {
@@ -53,7 +53,7 @@ func (q *Queue) From(shard uint64, prefix string) func([]Change, store.Revision)
 	}
 }
 
-// Woken receives when there is something to take, or a feed has got further.
+// Woken receives when there are changes, or a feed has reached a later revision.
 func (q *Queue) Woken() <-chan struct{} { return q.wake }
 
 // Wake wakes the loop without a change.
@@ -64,35 +64,35 @@ func (q *Queue) Wake() {
 	}
 }
 
-// Take empties the queue.
+// Take returns the queued changes, and empties the queue.
 func (q *Queue) Take() []Change {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	changes := q.changes
 	q.changes, q.taken = nil, true
-	if len(q.told) < len(q.upTo) {
+	if len(q.listsTaken) < len(q.upTo) {
 		for of := range q.upTo {
-			q.told[of] = struct{}{}
+			q.listsTaken[of] = struct{}{}
 		}
 	}
 	return changes
 }
 
-// Peek is what the next Take will bring, as far as it has arrived.
+// Peek returns the queued changes without removing them.
 func (q *Queue) Peek() []Change {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return slices.Clone(q.changes)
 }
 
-// Applied says that what was taken last has had its effect. Only a reader whose progress others wait for (see AwaitApplied) says so.
+// Applied declares that the changes of the last Take have taken effect. Only a consumer for which others call AwaitApplied needs to call it.
 func (q *Queue) Applied() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.taken = false
 }
 
-// AwaitApplied waits until everything up to a revision of a shard and prefix has arrived, and all that has arrived is applied. Error: ctx's.
+// AwaitApplied waits until a feed has reached a revision, and all queued changes are applied. It fails only if ctx is canceled.
 func (q *Queue) AwaitApplied(ctx context.Context, shard uint64, prefix string, upTo store.Revision) error {
 	if err := poll(ctx, func() bool { return q.Reached(shard, prefix) >= upTo }); err != nil {
 		return fmt.Errorf("shard %d: %w", shard, err)
@@ -100,30 +100,30 @@ func (q *Queue) AwaitApplied(ctx context.Context, shard uint64, prefix string, u
 	return poll(ctx, q.settled)
 }
 
-// settled reports whether everything that has arrived has been taken and applied.
+// settled reports whether all queued changes have been taken and applied.
 func (q *Queue) settled() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.changes) == 0 && !q.taken
 }
 
-// Told reports whether the list of a shard and prefix was in what has been taken. One that arrives after Take is not: who judges by what it has
-// taken would take all of it for gone.
-func (q *Queue) Told(shard uint64, prefix string) bool {
+// ListTaken reports whether Take has returned a feed's list. A list that arrives after Take does not count, because the consumer has not seen its
+// objects, and would consider them all deleted.
+func (q *Queue) ListTaken(shard uint64, prefix string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	_, ok := q.told[source{shard, prefix}]
+	_, ok := q.listsTaken[source{shard, prefix}]
 	return ok
 }
 
-// ToldLists is the number of feeds whose lists were in what has been taken.
-func (q *Queue) ToldLists() int {
+// ListsTaken returns the number of feeds whose lists Take has returned.
+func (q *Queue) ListsTaken() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.told)
+	return len(q.listsTaken)
 }
 
-// Listed reports whether the feed of a shard and prefix has brought its list, which the next Take hands out at the latest.
+// Listed reports whether a feed has delivered its list to the queue. The next Take returns the list, unless an earlier one has.
 func (q *Queue) Listed(shard uint64, prefix string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -131,14 +131,14 @@ func (q *Queue) Listed(shard uint64, prefix string) bool {
 	return ok
 }
 
-// Reached is the revision up to which everything of a shard and prefix has been put into the queue; zero before its list.
+// Reached returns the revision up to which a feed's changes have been queued, or 0 before its list.
 func (q *Queue) Reached(shard uint64, prefix string) store.Revision {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.upTo[source{shard, prefix}]
 }
 
-// poll waits until something that nobody announces is so. Error: ctx's.
-func poll(ctx context.Context, so func() bool) error {
-	return wait.PollUntilContextCancel(ctx, 10*time.Millisecond, true, func(context.Context) (bool, error) { return so(), nil })
+// poll waits for a condition that has no notification. It fails only if ctx is canceled.
+func poll(ctx context.Context, condition func() bool) error {
+	return wait.PollUntilContextCancel(ctx, 10*time.Millisecond, true, func(context.Context) (bool, error) { return condition(), nil })
 }

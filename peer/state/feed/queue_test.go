@@ -8,7 +8,7 @@ import (
 	"shoal/consensus/store"
 )
 
-func TestQueueTellsWhatEachFeedHasReached(t *testing.T) {
+func TestQueueTracksEachFeedsRevision(t *testing.T) {
 	q := NewQueue()
 	if q.Listed(1, Pods) {
 		t.Fatal("a feed that has brought nothing counts as read")
@@ -35,28 +35,28 @@ func TestQueueTellsWhatEachFeedHasReached(t *testing.T) {
 	}
 }
 
-// TestAListCountsOnceItIsTaken: a list that arrives while the reader looks at what it has taken is not there yet. To that reader it would be one
-// without objects, and a Service without endpoints refuses its clients.
-func TestAListCountsOnceItIsTaken(t *testing.T) {
+// TestListCountsOnceItIsTaken: a list that arrives after Take must not count yet. The consumer would take it for empty, and a Service without
+// endpoints refuses its clients.
+func TestListCountsOnceItIsTaken(t *testing.T) {
 	q := NewQueue()
 	q.From(1, Services)([]Change{{Key: "a"}}, 7)
 	q.Take()
 	q.From(1, EndpointSlices)([]Change{{Key: "a-1"}}, 7)
-	if !q.Told(1, Services) || q.Told(1, EndpointSlices) || q.ToldLists() != 1 {
-		t.Fatalf("%d lists were taken, of endpoints: %t", q.ToldLists(), q.Told(1, EndpointSlices))
+	if !q.ListTaken(1, Services) || q.ListTaken(1, EndpointSlices) || q.ListsTaken() != 1 {
+		t.Fatalf("%d lists were taken, of endpoints: %t", q.ListsTaken(), q.ListTaken(1, EndpointSlices))
 	}
 	select {
 	case <-q.Woken():
 	default:
 		t.Fatal("nobody wakes the reader for the list that it lacks")
 	}
-	if got := q.Take(); len(got) != 1 || !q.Told(1, EndpointSlices) || q.ToldLists() != 2 {
-		t.Fatalf("took %v, with %d lists", got, q.ToldLists())
+	if got := q.Take(); len(got) != 1 || !q.ListTaken(1, EndpointSlices) || q.ListsTaken() != 2 {
+		t.Fatalf("took %v, with %d lists", got, q.ListsTaken())
 	}
 }
 
-// TestAppliedIsWhatTheReaderSays: whoever waits for a revision waits for its effect, not for its arrival.
-func TestAppliedIsWhatTheReaderSays(t *testing.T) {
+// TestAwaitApplied waits for the effect of a revision, and not only for its arrival.
+func TestAwaitApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := NewQueue()
 		if err := q.AwaitApplied(t.Context(), 1, Pods, 0); err != nil {

@@ -7,7 +7,7 @@ import (
 	"shoal/consensus"
 )
 
-// DataShards are the numbers of the data shards that this peer knows of.
+// DataShards returns the data shards that this peer knows of.
 func DataShards(host Source) []uint64 {
 	var data []uint64
 	for _, shard := range host.Shards() {
@@ -18,14 +18,14 @@ func DataShards(host Source) []uint64 {
 	return data
 }
 
-// AwaitDataShards waits until this peer has read which data shards there are: those that it has replicas of are not all of them, and the
-// objects of the others must not look as if they were gone. Error: ctx's.
+// AwaitDataShards waits until this peer has read the list of data shards. Its local replicas are only some of them, and the objects of the others
+// must not look deleted. It fails only if ctx is canceled.
 func AwaitDataShards(ctx context.Context, host Source) ([]uint64, error) {
 	err := poll(ctx, func() bool { return host.ShardsRead() && len(DataShards(host)) > 0 })
 	return DataShards(host), err
 }
 
-// NewDataShards calls start for every data shard that this peer learns of and that is not among the known, until ctx ends.
+// NewDataShards calls start once for each data shard that is not in known, now or later, until ctx is canceled.
 func NewDataShards(ctx context.Context, host Source, known []uint64, start func(shard uint64)) error {
 	known = slices.Clone(known)
 	for {

@@ -17,7 +17,7 @@ type Shared struct {
 	followers []func([]Change, store.Revision)
 }
 
-// Run runs f, whose Apply it sets, until ctx ends.
+// Run runs f, whose Apply it sets, until ctx is canceled.
 func (s *Shared) Run(ctx context.Context, f *Feed) error {
 	f.Apply = s.apply
 	return f.Run(ctx)

@@ -18,40 +18,40 @@ import (
 	"shoal/internal/sysmon"
 )
 
-// Limits bound an archive. The oldest segments go first.
+// Limits bound an archive. The oldest segments are deleted first.
 type Limits struct {
-	// Age is how far back it reaches at least, if Bytes allow that. With none nothing is kept.
+	// Age is the least retention, as far as Bytes allows. 0 keeps nothing.
 	Age   time.Duration
 	Bytes int64
 }
 
-// copyEvery is how often replicas are looked at. Nothing waits for that: who reads has it done at once.
+// copyEvery is how often the replicas' changes are copied. A read does not wait for it, but copies at once.
 const copyEvery = 2 * time.Second
 
-// Replicas are this peer's copies of shards.
+// Replicas gives access to this peer's shard replicas.
 type Replicas interface {
 	Shards() []uint64
 	Local(shard uint64) (store.View, bool)
 	Now() store.Revision
 }
 
-// Archive is the past that this peer has on its disk.
+// Archive is the history on this peer's disk.
 type Archive struct {
 	Dir      string
 	Replicas Replicas
-	// OverBudget is told how many bytes were deleted before their age, to keep the size limit; optional.
+	// OverBudget, if set, receives the number of bytes that the size limit has deleted before their age.
 	OverBudget func(bytes int64)
 	Log        *slog.Logger
 
 	off atomic.Bool // the limits keep nothing
 
-	mu      sync.Mutex
-	shelves map[uint64]*shelf // nil until the directory was read
-	limits  *Limits           // nil until they are known
-	resting error             // why nothing is written
+	mu     sync.Mutex
+	shards map[uint64]*shardArchive // nil until the directory was read
+	limits *Limits                  // nil until they are known
+	paused error                    // why writing is paused
 }
 
-// SetLimits says how much is kept. Before the first call nothing is written, and nothing removed.
+// SetLimits sets the retention. Before the first call, nothing is written or deleted.
 func (a *Archive) SetLimits(limits Limits) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -59,7 +59,7 @@ func (a *Archive) SetLimits(limits Limits) {
 	a.off.Store(limits.Age == 0)
 }
 
-// Run keeps the archive until ctx ends.
+// Run maintains the archive until ctx is canceled.
 func (a *Archive) Run(ctx context.Context) {
 	for {
 		a.Keep()
@@ -73,7 +73,7 @@ func (a *Archive) Run(ctx context.Context) {
 	}
 }
 
-// Keep copies what has happened, and removes what is too much.
+// Keep copies the new changes, and deletes what exceeds the limits.
 func (a *Archive) Keep() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -92,14 +92,13 @@ func (a *Archive) Keep() {
 		a.OverBudget(early)
 	}
 	failed = errors.Join(failed, err)
-	if failed != nil && a.resting == nil {
+	if failed != nil && a.paused == nil {
 		a.Log.Warn("this peer has paused its history", "error", failed)
 	}
-	a.resting = failed
+	a.paused = failed
 }
 
-// Shrink deletes the oldest segments, at least so many bytes if it can, and returns how many it has deleted. The segments that are still
-// written stay.
+// Shrink deletes the oldest segments to free at least so many bytes, and returns how many it has freed. Active segments stay.
 func (a *Archive) Shrink(bytes int64) int64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -112,22 +111,22 @@ func (a *Archive) Shrink(bytes int64) int64 {
 }
 
 func (a *Archive) size() (total int64) {
-	for _, s := range a.shelves {
-		size, _, _ := s.stock()
+	for _, s := range a.shards {
+		size, _, _ := s.usage()
 		total += size
 	}
 	return total
 }
 
 func (a *Archive) open() {
-	if a.shelves != nil {
+	if a.shards != nil {
 		return
 	}
-	a.shelves = map[uint64]*shelf{}
-	entries, _ := os.ReadDir(a.Dir) // there is none at first
+	a.shards = map[uint64]*shardArchive{}
+	entries, _ := os.ReadDir(a.Dir) // the directory may not exist yet
 	for _, entry := range entries {
 		if shard, err := strconv.ParseUint(entry.Name(), 10, 64); err == nil {
-			a.shelves[shard] = openShelf(filepath.Join(a.Dir, entry.Name()))
+			a.shards[shard] = openShardArchive(filepath.Join(a.Dir, entry.Name()))
 		}
 	}
 }
@@ -137,24 +136,24 @@ func (a *Archive) follow(shard uint64) error {
 	if !here {
 		return nil
 	}
-	if a.shelves[shard] == nil {
-		a.shelves[shard] = &shelf{dir: filepath.Join(a.Dir, strconv.FormatUint(shard, 10))}
+	if a.shards[shard] == nil {
+		a.shards[shard] = &shardArchive{dir: filepath.Join(a.Dir, strconv.FormatUint(shard, 10))}
 	}
-	if err := a.shelves[shard].follow(view); err != nil {
+	if err := a.shards[shard].follow(view); err != nil {
 		return err
 	}
-	return a.shelves[shard].follow(view) // a segment that was just begun
+	return a.shards[shard].follow(view) // fills a segment that the first call has started
 }
 
-// trim removes segments, the one that ends first before all others. That of a replica which is still written stays, unless nothing may.
-// It returns how many bytes it has deleted before their age.
+// trim deletes segments in the order of their ends. The active segment of a local replica stays, unless the history is off. It returns how many bytes
+// it has deleted before their age.
 func (a *Archive) trim(limits Limits) (early int64, err error) {
 	for {
-		var first *shelf
+		var first *shardArchive
 		var ends time.Time
 		var total int64
-		for shard, s := range a.shelves {
-			size, oldest, segments := s.stock()
+		for shard, s := range a.shards {
+			size, oldest, segments := s.usage()
 			total += size
 			if _, here := a.Replicas.Local(shard); segments == 0 || segments == 1 && here && limits.Age > 0 {
 				continue
@@ -167,7 +166,7 @@ func (a *Archive) trim(limits Limits) (early int64, err error) {
 		if first == nil || total <= limits.Bytes && !aged {
 			return early, nil
 		}
-		if err := first.forget(); err != nil {
+		if err := first.deleteOldest(); err != nil {
 			return early, err
 		}
 		if !aged {
@@ -176,26 +175,26 @@ func (a *Archive) trim(limits Limits) (early int64, err error) {
 	}
 }
 
-// shelf is that of a shard, with all that its replica here has done; nil if there is none.
-func (a *Archive) shelf(shard uint64) *shelf {
+// current returns a shard's archive after copying the local replica's latest changes, or nil if there is none.
+func (a *Archive) current(shard uint64) *shardArchive {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.open()
-	if a.limits != nil && a.limits.Age > 0 && a.resting == nil {
-		_ = a.follow(shard) // Keep says what is wrong
+	if a.limits != nil && a.limits.Age > 0 && a.paused == nil {
+		_ = a.follow(shard) // Keep reports the error
 	}
-	return a.shelves[shard]
+	return a.shards[shard]
 }
 
-// Problems say why nothing is written, and which segments are damaged.
+// Problems returns why writing is paused, and which segments are damaged.
 func (a *Archive) Problems() (problems []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.resting != nil {
-		problems = append(problems, "nothing is kept: "+a.resting.Error())
+	if a.paused != nil {
+		problems = append(problems, "nothing is kept: "+a.paused.Error())
 	}
-	for _, shard := range slices.Sorted(maps.Keys(a.shelves)) {
-		problems = append(problems, a.shelves[shard].faults()...)
+	for _, shard := range slices.Sorted(maps.Keys(a.shards)) {
+		problems = append(problems, a.shards[shard].faults()...)
 	}
 	return problems
 }

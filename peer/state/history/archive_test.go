@@ -18,7 +18,7 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// replica is one shard with a clock of the test's.
+// replica is one shard with a fake clock.
 type replica struct {
 	*store.Store
 	now time.Time
@@ -49,7 +49,7 @@ var ample = Limits{Age: 1000 * time.Hour, Bytes: 1 << 40}
 func put(key, value string) store.Op { return store.Op{Key: feed.Pods + key, Value: []byte(value)} }
 
 func stateAt(a *Archive, at store.Revision) (map[string]string, error) {
-	out, err := a.answer(Question{About: aboutState, Shard: 1, Prefixes: []string{feed.Registry}, At: at})
+	out, err := a.respond(Query{About: aboutState, Shard: 1, Prefixes: []string{feed.Registry}, At: at})
 	state := map[string]string{}
 	for _, c := range out.changes {
 		state[strings.TrimPrefix(c.Key, feed.Pods)] = string(c.Value)
@@ -57,8 +57,8 @@ func stateAt(a *Archive, at store.Revision) (map[string]string, error) {
 	return state, err
 }
 
-// TestEveryMomentIsAsItWas writes over days, with restarts, and reads each moment back.
-func TestEveryMomentIsAsItWas(t *testing.T) {
+// TestEveryRevisionReadsBack writes for days, with restarts, and reads the state at each revision.
+func TestEveryRevisionReadsBack(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		dir, shard := t.TempDir(), newReplica()
 		a, state, moments := shard.archive(dir, ample), map[string]string{}, map[store.Revision]map[string]string{}
@@ -81,7 +81,7 @@ func TestEveryMomentIsAsItWas(t *testing.T) {
 				r.Fatalf("at %d: %.20q, %v; want %.20q", at, got, err, want)
 			}
 		}
-		if spans := a.shelf(1).spans(); len(spans) != 1 || len(a.Problems()) > 0 {
+		if spans := a.current(1).spans(); len(spans) != 1 || len(a.Problems()) > 0 {
 			r.Fatalf("spans %v, problems %v", spans, a.Problems())
 		}
 	})
@@ -95,7 +95,7 @@ func TestWhatIsKept(t *testing.T) {
 	shard.write(0, put("a", "status"))
 	last := shard.write(0, store.Op{Key: codec.AuthorKey, Value: codec.Author("bo", 2)},
 		store.Op{Key: feed.Secrets + "n/s", Value: []byte("sealed")})
-	out, err := a.answer(Question{About: aboutChanges, Shard: 1, Prefixes: []string{"/"}, At: last})
+	out, err := a.respond(Query{About: aboutChanges, Shard: 1, Prefixes: []string{"/"}, At: last})
 	var got []string
 	for _, c := range out.changes {
 		got = append(got, fmt.Sprintf("%s %s>%s %s", filepath.Base(c.Key), c.Before, c.Value, c.By))
@@ -114,7 +114,7 @@ func days(shard *replica, a *Archive, n int) (moments []store.Revision) {
 	return moments
 }
 
-func TestTheOldestGoesFirst(t *testing.T) {
+func TestOldestSegmentIsDeletedFirst(t *testing.T) {
 	dir, shard := t.TempDir(), newReplica()
 	a := shard.archive(dir, Limits{Age: 48 * time.Hour, Bytes: 1 << 20})
 	moments := days(shard, a, 12)
@@ -160,8 +160,9 @@ func TestShrinkDeletesOnlyWhatIsMissing(t *testing.T) {
 	}
 }
 
-// TestDamageIsPassedOver flips every byte of a segment, and cuts it at every length: each moment is as it was or unknown, and the archive goes on.
-func TestDamageIsPassedOver(t *testing.T) {
+// TestDamageIsSkipped flips every byte of a segment, and truncates it at every length. Each revision is then correct or unknown, and the archive
+// continues.
+func TestDamageIsSkipped(t *testing.T) {
 	dir, shard := t.TempDir(), newReplica()
 	a := shard.archive(dir, ample)
 	moments := days(shard, a, 3)
@@ -204,8 +205,8 @@ func TestDamageIsPassedOver(t *testing.T) {
 	}
 }
 
-// TestALossOfPowerIsNoDamage: it leaves zeros where a file's size has reached the disk and its content has not.
-func TestALossOfPowerIsNoDamage(t *testing.T) {
+// TestPowerLossIsNoDamage: a power failure leaves zeros where a file's size has reached the disk and its content has not.
+func TestPowerLossIsNoDamage(t *testing.T) {
 	dir, shard := t.TempDir(), newReplica()
 	a := shard.archive(dir, ample)
 	first := shard.write(time.Second, put("a", "0"))

@@ -12,23 +12,23 @@ import (
 	"shoal/consensus/store"
 )
 
-// A block is changes that are compressed together: versions of one object, and objects of one workload, differ in little.
+// A block holds changes that are compressed together, because versions of one object, and objects of one workload, differ little.
 //
 //	flags (1) | after (8) | upTo (8) | raw size (4) | size (4) | CRC-32C of the content (4) | CRC-32C of all before (4) | content, as zstd
 const (
 	headSize = 33
-	// fullBlock is the raw size at which a block is closed, and maxRaw what one more change can make of that.
+	// fullBlock is the raw size at which a block is closed. maxRaw allows for one more change of the largest size.
 	fullBlock = 1 << 20
 	maxRaw    = fullBlock + 2*store.MaxValue + 1<<16
 )
 
 // Flags of a block.
 const (
-	ofState  = 1 << iota // it holds part of the state that its segment begins with
-	hasNoted             // some change in it is noted
+	ofState  = 1 << iota // the block holds part of its segment's initial state
+	hasNoted             // the block has a change for which Noted is true
 )
 
-// head describes a block: it has all changes above one revision and up to another.
+// head is the header of a block, which has all changes in the revision range (after, upTo].
 type head struct {
 	flags       byte
 	after, upTo store.Revision
@@ -41,7 +41,7 @@ var (
 	errSum     = errors.New("a checksum is wrong")
 )
 
-// Coders and the room for a block take a megabyte and more: they go when nothing has happened for a while.
+// The coders and the block buffer take over a megabyte each, so they are pooled, and collected when the archive is idle.
 var (
 	raws     = sync.Pool{New: func() any { return new([]byte) }}
 	encoders = sync.Pool{New: func() any {
@@ -60,7 +60,7 @@ func must[T any](coder T, err error) T {
 	return coder
 }
 
-// appendBlock compresses raw behind a head, of which it fills in sizes and sum.
+// appendBlock appends a header and the compressed raw. It fills in the header's sizes and checksums.
 func appendBlock(b []byte, h head, raw []byte) []byte {
 	at := len(b)
 	b = append(b, make([]byte, headSize)...)
@@ -94,7 +94,7 @@ func readHead(b []byte) (head, error) {
 	return h, nil
 }
 
-// open appends what a block's content holds to raw.
+// open verifies a block's content, and appends it to raw, decompressed.
 func (h head) open(raw, content []byte) ([]byte, error) {
 	if crc32.Checksum(content, castagnoli) != h.sum {
 		return nil, errSum
@@ -107,9 +107,9 @@ func (h head) open(raw, content []byte) ([]byte, error) {
 	return decoder.DecodeAll(content, raw)
 }
 
-// packer makes blocks of changes.
+// packer packs changes into blocks.
 type packer struct {
-	head   head // of the block that is open
+	head   head // of the open block
 	raw    []byte
 	blocks []byte
 }
@@ -127,14 +127,14 @@ func (p *packer) add(c *Change) {
 	}
 }
 
-// close ends the open block, empty or not.
+// close finishes the open block, even an empty one.
 func (p *packer) close(upTo store.Revision) {
 	p.head.upTo = upTo
 	p.blocks = appendBlock(p.blocks, p.head, p.raw)
 	p.head, p.raw = head{flags: p.head.flags & ofState, after: upTo, upTo: upTo}, p.raw[:0]
 }
 
-// unpack reads all that a packer has made.
+// unpack decodes the output of a packer.
 func unpack(blocks []byte) (changes []Change, err error) {
 	for len(blocks) > 0 {
 		h, err := readHead(blocks)

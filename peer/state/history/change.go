@@ -10,37 +10,37 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// Leases are renewed every few seconds, and say nothing about the past.
+// Leases is the prefix of the Leases. The history omits them, because they are renewed every few seconds.
 const Leases = feed.Registry + "leases/"
 
 // Change is one version of an object.
 type Change struct {
 	Revision store.Revision
 	Key      string
-	// Value is as stored; empty for a Secret, and for what was deleted.
+	// Value is the stored form. It is empty for a Secret and for a deletion.
 	Value            []byte
 	Created, Deleted bool
-	// By is the user who asked for it; "" for what the cluster did by itself, and for statuses.
+	// By is the user who requested the change. It is empty for the cluster's own changes and for status updates.
 	By string
-	// Before is the version before, of changes that are noted.
+	// Before is the previous version, if Noted is true.
 	Before []byte
 }
 
-// Noted reports whether people may look for this change among all: one that somebody asked for, or one of a node.
+// Noted reports whether a change belongs on the timeline: a user has requested it, or it changes a Node.
 func (c *Change) Noted() bool { return c.By != "" || strings.HasPrefix(c.Key, feed.Nodes) }
 
-// kept is what of a stored value belongs into the past; ok is false if nothing does.
-func kept(key string, value []byte) (_ []byte, ok bool) {
+// archivable returns the part of a stored value that the history keeps. ok is false if it omits the key.
+func archivable(key string, value []byte) (_ []byte, ok bool) {
 	switch {
 	case !strings.HasPrefix(key, feed.Registry), strings.HasPrefix(key, Leases):
 		return nil, false
-	case strings.HasPrefix(key, feed.Secrets): // one that is deleted has to be gone
+	case strings.HasPrefix(key, feed.Secrets): // a deleted Secret's value must not survive
 		return nil, true
 	}
 	return value, true
 }
 
-// authors turns the events of one shard into changes, in their order. It remembers the author whose change is still to come.
+// authors converts one shard's events into changes, in order. It remembers the author of the next change.
 type authors struct {
 	user string
 	at   store.Revision
@@ -53,23 +53,23 @@ func (a *authors) changes(events []store.Event) []Change {
 			a.user, a.at = codec.AuthorIn(e.Value), e.Revision
 			continue
 		}
-		value, ok := kept(e.Key, e.Value)
+		value, ok := archivable(e.Key, e.Value)
 		if !ok {
 			continue
 		}
 		c := Change{Revision: e.Revision, Key: e.Key, Value: value, Created: e.PrevMod == 0, Deleted: e.Delete}
-		if e.Revision == a.at+store.Tick { // only changes of one transaction are neighbours
+		if e.Revision == a.at+store.Tick { // only the changes of one transaction have consecutive revisions
 			c.By = a.user
 		}
 		if c.Noted() {
-			c.Before, _ = kept(e.Key, e.Prev)
+			c.Before, _ = archivable(e.Key, e.Prev)
 		}
 		changes = append(changes, c)
 	}
 	return changes
 }
 
-// The first byte of an encoded change.
+// Flags in the first byte of an encoded change.
 const (
 	isCreated = 1 << iota
 	isDeleted
@@ -92,7 +92,7 @@ func appendChange(b []byte, c *Change) []byte {
 
 var errCutShort = errors.New("a change is cut short")
 
-// eachChange decodes those whose key is wanted. Their values lie in raw.
+// eachChange decodes the changes whose key is wanted. Their values share memory with raw.
 func eachChange(raw []byte, wanted func(key []byte) bool, take func(Change)) error {
 	for len(raw) > 0 {
 		if len(raw) < 9 {
@@ -121,7 +121,7 @@ func eachChange(raw []byte, wanted func(key []byte) bool, take func(Change)) err
 	return nil
 }
 
-// below wants the keys that have one of the prefixes.
+// below selects the keys that have one of the prefixes.
 func below(prefixes []string) func(key []byte) bool {
 	return func(key []byte) bool {
 		for _, prefix := range prefixes {

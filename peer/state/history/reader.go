@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	// storeTimeout is how long a shard has to confirm how far it is. Without a majority, a copy's word will do.
+	// storeTimeout bounds the linearizable read of a shard's revision. Without quorum, a replica's revision is used.
 	storeTimeout = 500 * time.Millisecond
 	spansTimeout = time.Second
 	readTimeout  = 10 * time.Second
-	// maxAsked bounds the peers that are asked for a past which no voter has. They may have been voters then.
+	// maxAsked bounds the other peers that are queried when no voter has the history. They may have been voters at that time.
 	maxAsked = 64
-	// maxChanges bounds those of one shard in an answer; the newest stay.
+	// maxChanges bounds the changes of one shard in a result. The newest are kept.
 	maxChanges = 100_000
 )
 
-// Reader reads the past of the whole cluster, wherever it lies.
+// Reader reads the history of the whole cluster, from whichever peer has it.
 type Reader struct {
 	Host    *consensus.Host
 	Archive *Archive
@@ -41,10 +41,10 @@ type Reader struct {
 	}
 }
 
-// Unknown says that no peer within reach knows of a moment.
+// Unknown is the error for a point in time of which no reachable peer has the history.
 type Unknown struct {
 	At time.Time
-	// Next is the first moment after it that is known.
+	// Next is the first later point in time that is available.
 	Next time.Time
 }
 
@@ -54,18 +54,18 @@ func (u Unknown) Error() string {
 		u.At.UTC().Format(time.RFC3339), u.Next.Add(time.Second-1).UTC().Format(time.RFC3339))
 }
 
-// End is the last revision of a moment.
+// End returns the last revision of a point in time.
 func End(at time.Time) store.Revision { return store.At(at.Add(time.Millisecond)) - 1 }
 
-// Scope is a part of the API's objects.
+// Scope selects API objects.
 type Scope struct {
 	Prefixes []string
-	// Namespace is the one that all of them are in, if there is one: it spares the other shards. Meta says that they are in none.
+	// Namespace, if set, contains all the objects, so other shards are not read. Meta means that the objects are cluster-scoped.
 	Namespace string
 	Meta      bool
 }
 
-// shards are those that can have had something of a scope since a revision.
+// shards returns the shards that may have held objects of a scope since a revision.
 func (r *Reader) shards(ctx context.Context, scope Scope, since store.Revision) []uint64 {
 	if scope.Meta {
 		return []uint64{consensus.MetaShard}
@@ -79,13 +79,13 @@ func (r *Reader) shards(ctx context.Context, scope Scope, since store.Revision) 
 	return r.Host.Shards()
 }
 
-// Founded is when the cluster was; nothing is known of the time before.
+// Founded returns when the cluster was created. There is no earlier history.
 func (r *Reader) Founded(ctx context.Context) (time.Time, error) {
 	kv, _, _, err := r.Host.Get(ctx, consensus.MetaShard, shardmap.Key(consensus.MetaShard), consensus.Local)
 	return kv.Create.Time(), err
 }
 
-// State is what there was in a scope after every change at or below a revision, in the order of the keys. Errors: Unknown; the store's.
+// State returns the objects of a scope as they were at a revision, sorted by key. Errors: Unknown, and those of the store.
 func (r *Reader) State(ctx context.Context, scope Scope, at store.Revision) ([]store.KV, error) {
 	founded, err := r.Founded(ctx)
 	if err != nil {
@@ -99,7 +99,7 @@ func (r *Reader) State(ctx context.Context, scope Scope, at store.Revision) ([]s
 	group, ctx := errgroup.WithContext(ctx)
 	for i, shard := range shards {
 		group.Go(func() (err error) {
-			lists[i], err = r.state(ctx, Question{About: aboutState, Shard: shard, Prefixes: scope.Prefixes, At: at})
+			lists[i], err = r.state(ctx, Query{About: aboutState, Shard: shard, Prefixes: scope.Prefixes, At: at})
 			return err
 		})
 	}
@@ -109,7 +109,7 @@ func (r *Reader) State(ctx context.Context, scope Scope, at store.Revision) ([]s
 	return all, err
 }
 
-// reached is how far a shard is, and at which level that can be read.
+// reached returns a shard's current revision, and the read level at which that revision is visible.
 func (r *Reader) reached(ctx context.Context, shard uint64, wanted store.Revision) (store.Revision, consensus.ReadLevel, error) {
 	if view, here := r.Host.Local(shard); here && view.Revision() >= wanted {
 		return view.Revision(), consensus.Local, nil
@@ -125,13 +125,13 @@ func (r *Reader) reached(ctx context.Context, shard uint64, wanted store.Revisio
 	return at, consensus.Local, err
 }
 
-func (r *Reader) state(ctx context.Context, q Question) ([]store.KV, error) {
+func (r *Reader) state(ctx context.Context, q Query) ([]store.KV, error) {
 	moment := q.At.Time()
 	reached, level, err := r.reached(ctx, q.Shard, q.At)
 	if err == nil {
 		var list []store.KV
 		q.At = min(merge.OnShard(q.Shard, q.At), reached)
-		if list, err = r.remembered(ctx, q, level); err == nil {
+		if list, err = r.fromStore(ctx, q, level); err == nil {
 			return list, nil
 		}
 	}
@@ -156,9 +156,9 @@ func (r *Reader) state(ctx context.Context, q Question) ([]store.KV, error) {
 	return nil, Unknown{At: moment, Next: next.Time()}
 }
 
-// remembered reads the store's own memory.
-func (r *Reader) remembered(ctx context.Context, q Question, level consensus.ReadLevel) (list []store.KV, err error) {
-	if q.At == 0 { // which would ask for the newest
+// fromStore reads the recent history that the store keeps in memory.
+func (r *Reader) fromStore(ctx context.Context, q Query, level consensus.ReadLevel) (list []store.KV, err error) {
+	if q.At == 0 { // the store would take 0 for the newest revision
 		return nil, nil
 	}
 	for _, prefix := range q.Prefixes {
@@ -167,7 +167,7 @@ func (r *Reader) remembered(ctx context.Context, q Question, level consensus.Rea
 			return nil, err
 		}
 		for _, kv := range result.KVs {
-			if value, ok := kept(kv.Key, kv.Value); ok {
+			if value, ok := archivable(kv.Key, kv.Value); ok {
 				list = append(list, store.KV{Key: kv.Key, Value: value, Mod: kv.Mod})
 			}
 		}
@@ -175,9 +175,9 @@ func (r *Reader) remembered(ctx context.Context, q Question, level consensus.Rea
 	return list, nil
 }
 
-func (r *Reader) archived(ctx context.Context, peerID string, q Question) (list []store.KV, err error) {
+func (r *Reader) archived(ctx context.Context, peerID string, q Query) (list []store.KV, err error) {
 	for {
-		out, err := r.ask(ctx, peerID, q)
+		out, err := r.query(ctx, peerID, q)
 		if err != nil {
 			return nil, err
 		}
@@ -190,23 +190,24 @@ func (r *Reader) archived(ctx context.Context, peerID string, q Question) (list 
 	}
 }
 
-// holding is a span that a peer has.
+// holding is a span in a peer's archive.
 type holding struct {
 	Span
-	peerID string // "" is this one
+	peerID string // "" is this peer
 }
 
-// holders tells who has what of a shard: this peer, then the shard's voters, then others. Nobody is asked before the caller wants more.
+// holders yields the spans of a shard's history: this peer's, then the voters', then those of other peers. Each group is queried only when the caller
+// continues.
 func (r *Reader) holders(ctx context.Context, shard uint64) func(yield func(holding) bool) {
 	return func(yield func(holding) bool) {
 		round := func(peers []string) bool {
-			answers := make([]answer, len(peers))
+			responses := make([]response, len(peers))
 			var all sync.WaitGroup
 			for i, peerID := range peers {
-				all.Go(func() { answers[i], _ = r.ask(ctx, peerID, Question{About: aboutSpans, Shard: shard}) }) // who is silent has none
+				all.Go(func() { responses[i], _ = r.query(ctx, peerID, Query{About: aboutSpans, Shard: shard}) }) // an unreachable peer has none
 			}
 			all.Wait()
-			for i, out := range answers {
+			for i, out := range responses {
 				for _, span := range out.Spans {
 					if !yield(holding{span, peers[i]}) {
 						return false
@@ -222,7 +223,7 @@ func (r *Reader) holders(ctx context.Context, shard uint64) func(yield func(hold
 	}
 }
 
-// peers are the others that live: those with a copy of a shard, and the rest.
+// peers returns the other live peers: those with a replica of the shard, and the rest.
 func (r *Reader) peers(shard uint64) (voters, others []string) {
 	copies := map[string]bool{}
 	for _, status := range r.Host.Status() {
@@ -242,7 +243,7 @@ func (r *Reader) peers(shard uint64) (voters, others []string) {
 	return voters, others
 }
 
-// Begins is the first moment of which the meta shard's past is known.
+// Begins returns the earliest point in time in the meta shard's history.
 func (r *Reader) Begins(ctx context.Context) time.Time {
 	first := r.Host.Now()
 	if view, here := r.Host.Local(consensus.MetaShard); here {
@@ -259,15 +260,15 @@ func (r *Reader) Begins(ctx context.Context) time.Time {
 	return first.Time()
 }
 
-// Changes are those in a scope above one revision and up to another, the oldest first, as far as they are known. With noted they are only those.
-// whole is the revision from which on none is missing.
+// Changes returns the available changes of a scope in the range (after, upTo], oldest first. noted selects those for which Change.Noted is true. No
+// change after the revision whole is missing.
 func (r *Reader) Changes(ctx context.Context, scope Scope, after, upTo store.Revision, noted bool) (changes []Change, whole store.Revision) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	whole = after
 	for _, shard := range r.shards(ctx, scope, after) {
 		all.Go(func() {
-			found, from := r.changes(ctx, Question{About: aboutChanges, Shard: shard, Prefixes: scope.Prefixes, After: after, At: upTo, Noted: noted})
+			found, from := r.changes(ctx, Query{About: aboutChanges, Shard: shard, Prefixes: scope.Prefixes, After: after, At: upTo, Noted: noted})
 			mu.Lock()
 			defer mu.Unlock()
 			changes, whole = append(changes, found...), max(whole, from)
@@ -278,8 +279,8 @@ func (r *Reader) Changes(ctx context.Context, scope Scope, after, upTo store.Rev
 	return changes, whole
 }
 
-// changes go from one holder to the next where the first has a gap.
-func (r *Reader) changes(ctx context.Context, q Question) (found []Change, whole store.Revision) {
+// changes reads one shard's changes, and continues with another peer where one has a gap.
+func (r *Reader) changes(ctx context.Context, q Query) (found []Change, whole store.Revision) {
 	if reached, _, err := r.reached(ctx, q.Shard, q.At); err == nil {
 		q.At = min(q.At, reached)
 	}
@@ -290,7 +291,7 @@ func (r *Reader) changes(ctx context.Context, q Question) (found []Change, whole
 			if i < 0 {
 				return
 			}
-			out, err := r.ask(ctx, known[i].peerID, q)
+			out, err := r.query(ctx, known[i].peerID, q)
 			if err != nil || out.UpTo <= q.After {
 				known = slices.Delete(known, i, i+1)
 				continue
@@ -307,7 +308,7 @@ func (r *Reader) changes(ctx context.Context, q Question) (found []Change, whole
 			break
 		}
 	}
-	for q.After < q.At { // nobody has what comes next
+	for q.After < q.At { // no peer has the next revision
 		next := q.At
 		for _, held := range known {
 			if held.From > q.After {
@@ -320,5 +321,5 @@ func (r *Reader) changes(ctx context.Context, q Question) (found []Change, whole
 	return found, whole
 }
 
-// Kept reports whether the cluster keeps a past, or may: its settings are not known at first.
+// Kept reports whether the history is on. It is also true while the setting is not known yet.
 func (r *Reader) Kept() bool { return !r.Archive.off.Load() }

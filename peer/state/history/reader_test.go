@@ -19,7 +19,7 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// others are archives of further peers.
+// others are the archives of other peers.
 type others map[string]*Archive
 
 func (o others) Alive() (ids []string) {
@@ -39,8 +39,8 @@ func (o others) Post(_ context.Context, peerID, path string, body, answer any) e
 	return json.Unmarshal(said.Body.Bytes(), answer)
 }
 
-// TestThePastIsFoundWhereItLies has one peer keep the beginning, nobody the middle, and another the end, of what a real store soon forgets.
-func TestThePastIsFoundWhereItLies(t *testing.T) {
+// TestHistoryIsReadAcrossPeers: the store has compacted the history. One peer has its beginning, another its end, and none its middle.
+func TestHistoryIsReadAcrossPeers(t *testing.T) {
 	host := consensustest.NewNetwork().Open(t, "a", t.TempDir(), func(c *consensus.Config) { c.History.Bytes = 1 << 20 })
 	consensustest.Found(t, host)
 	archive := func() *Archive {
@@ -52,7 +52,7 @@ func TestThePastIsFoundWhereItLies(t *testing.T) {
 	var moments []store.Revision
 	var values [][]byte
 	for i := range 60 {
-		value := make([]byte, 300_000) // which does not compress, so that answers come in parts
+		value := make([]byte, 300_000) // incompressible, so that responses are split
 		_, _ = rand.Read(value)
 		result, err := host.Propose(t.Context(), 1, store.Transaction{Ops: []store.Op{{Key: fmt.Sprint(feed.Pods, "n/", i%10), Value: value}}})
 		if err != nil {
@@ -65,7 +65,7 @@ func TestThePastIsFoundWhereItLies(t *testing.T) {
 			own.Keep()
 		}
 	}
-	early.SetLimits(Limits{}) // as a peer that has given its replica up: it follows no more, and is not trimmed until it keeps again
+	early.SetLimits(Limits{}) // like a peer that has lost its replica: the archive stops growing, and is not trimmed
 	r := &Reader{Host: host, Archive: own, Members: others{"early": early}, Calls: others{"early": early}}
 	scope := Scope{Prefixes: []string{feed.Pods}}
 	for _, i := range []int{9, 19, 45, 59} {

@@ -15,23 +15,23 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// A segment's file is named by the revision that it begins with. It holds magic, whose last byte is the format, the blocks of the state at that
-// revision, and blocks of changes, each of which goes on where the one before ends.
+// A segment's file is named after its first revision. It holds magic, whose last byte is the format version, then the blocks of the state at that
+// revision, and then consecutive blocks of changes.
 const (
-	magic  = "SHOALPAST\x01"
-	unmade = ".new" // ends the name of a file whose state is not whole yet
+	magic      = "SHOALPAST\x01"
+	incomplete = ".new" // suffix of a file whose initial state is incomplete
 )
 
-// segment is what is known of such a file.
+// segment is the index of a segment's file.
 type segment struct {
 	path string
 	Span
 	blocks []block
-	// fault says why it ends early; nothing is added to it then.
+	// fault is why the segment ends early. Such a segment is not appended to.
 	fault error
 }
 
-// Span is from which revision to which one all is known of a shard, both included.
+// Span is an inclusive range of revisions for which a shard's history is complete.
 type Span struct {
 	From store.Revision `json:"from"`
 	To   store.Revision `json:"to"`
@@ -39,7 +39,7 @@ type Span struct {
 
 func (s Span) has(at store.Revision) bool { return s.From <= at && at <= s.To }
 
-// block is one in a file.
+// block is a block's header with its offset in the file.
 type block struct {
 	head
 	at int64
@@ -54,7 +54,7 @@ func (s *segment) size() int64 {
 	return s.blocks[len(s.blocks)-1].end()
 }
 
-// raw is how much the state and the changes come to, uncompressed.
+// raw returns the uncompressed sizes of the initial state and of the changes.
 func (s *segment) raw() (state, changes int64) {
 	for _, b := range s.blocks {
 		if b.flags&ofState != 0 {
@@ -66,9 +66,9 @@ func (s *segment) raw() (state, changes int64) {
 	return state, changes
 }
 
-// beginSegment writes the state of a shard into a directory.
+// beginSegment creates a segment in a directory, and writes a shard's state to it.
 func beginSegment(dir string, state store.View, at store.Revision) (_ *segment, err error) {
-	s := &segment{path: filepath.Join(dir, fmt.Sprintf("%019d", at)) + unmade, Span: Span{at, at}}
+	s := &segment{path: filepath.Join(dir, fmt.Sprintf("%019d", at)) + incomplete, Span: Span{at, at}}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func beginSegment(dir string, state store.View, at store.Revision) (_ *segment, 
 	p := packer{head: head{flags: ofState, after: at, upTo: at}}
 	if state.Valid() {
 		state.Ascend(feed.Registry, func(kv store.KV) bool {
-			if value, ok := kept(kv.Key, kv.Value); ok {
+			if value, ok := archivable(kv.Key, kv.Value); ok {
 				p.add(&Change{Revision: kv.Mod, Key: kv.Key, Value: value})
 			}
 			if len(p.blocks) > 0 {
@@ -88,9 +88,9 @@ func beginSegment(dir string, state store.View, at store.Revision) (_ *segment, 
 			return err == nil
 		})
 	}
-	p.head.flags = 0 // an empty block of changes says that the state is whole
+	p.head.flags = 0 // an empty block of changes marks the state as complete
 	whole := appendBlock(appendBlock(nil, head{flags: ofState, after: at, upTo: at}, p.raw), p.head, nil)
-	made := strings.TrimSuffix(s.path, unmade)
+	made := strings.TrimSuffix(s.path, incomplete)
 	if err = errors.Join(err, s.write(whole)); err == nil {
 		err = os.Rename(s.path, made)
 	}
@@ -98,10 +98,10 @@ func beginSegment(dir string, state store.View, at store.Revision) (_ *segment, 
 	return s, err
 }
 
-// errNeverWritten is the fault of a segment whose state had not reached the disk when that lost its power.
+// errNeverWritten is the fault of a segment whose initial state was lost in a power failure.
 var errNeverWritten = errors.New("it was never written")
 
-// openSegment reads the heads of a file's blocks. Nothing is synced, so a loss of power leaves an end that is cut short, or zeros: that is no fault.
+// openSegment reads the block headers of a file. Nothing is synced, so a power failure can leave a truncated or zeroed tail, which is no fault.
 func openSegment(path string, from store.Revision) *segment {
 	s := &segment{path: path, Span: Span{from, from - 1}}
 	file, err := os.Open(path)
@@ -144,7 +144,7 @@ func openSegment(path string, from store.Revision) *segment {
 	return s
 }
 
-// zerosFrom reports whether a file has nothing else from a place on.
+// zerosFrom reports whether a file has only zeros from an offset on.
 func zerosFrom(file *os.File, at int64) bool {
 	for b := make([]byte, 32<<10); ; at += int64(len(b)) {
 		n, err := file.ReadAt(b, at)
@@ -173,7 +173,7 @@ func (s *segment) note(b block) {
 	}
 }
 
-// write adds blocks behind those that are known, and cuts off whatever else lies there.
+// write appends blocks after the indexed ones, and truncates the file there.
 func (s *segment) write(blocks []byte) error {
 	file, err := os.OpenFile(s.path, os.O_WRONLY, 0)
 	if err != nil {
@@ -194,29 +194,29 @@ func (s *segment) write(blocks []byte) error {
 	return nil
 }
 
-// add writes changes, which are all above the segment's end and up to a revision.
+// add appends the changes from the segment's end up to a revision.
 func (s *segment) add(changes []Change, upTo store.Revision) error {
-	room := raws.Get().(*[]byte)
-	p := packer{head: head{after: s.blocks[len(s.blocks)-1].upTo}, raw: *room}
+	buffer := raws.Get().(*[]byte)
+	p := packer{head: head{after: s.blocks[len(s.blocks)-1].upTo}, raw: *buffer}
 	for i := range changes {
 		p.add(&changes[i])
 	}
 	p.close(upTo)
-	*room = p.raw
-	raws.Put(room)
+	*buffer = p.raw
+	raws.Put(buffer)
 	if err := s.write(p.blocks); err != nil {
 		return err
 	}
-	return s.gather()
+	return s.merge()
 }
 
-// Changes are written as they come, a few at a time, which compresses badly. Small blocks at the end are made one once they are worth it.
+// Changes are written a few at a time, which compresses badly. So small blocks at the end are merged once there are enough of them.
 const (
 	smallBlock = fullBlock / 4
 	manyBlocks = 256
 )
 
-func (s *segment) gather() error {
+func (s *segment) merge() error {
 	first, size := len(s.blocks), uint32(0)
 	for first > 0 && s.blocks[first-1].flags&ofState == 0 && s.blocks[first-1].raw < smallBlock && size < 3*smallBlock {
 		first--
@@ -234,11 +234,11 @@ func (s *segment) gather() error {
 	if err != nil {
 		return err
 	}
-	s.blocks, s.To = s.blocks[:first], one.after // should the write fail
+	s.blocks, s.To = s.blocks[:first], one.after // in case the write fails
 	return s.write(appendBlock(nil, one, all))
 }
 
-// read decompresses blocks, one after the other and into the same memory. The segment ends before one that cannot be read.
+// read decompresses blocks in order, into one reused buffer. An unreadable block becomes the end of the segment.
 func (s *segment) read(blocks []block, take func(b block, raw []byte) error) error {
 	file, failed := os.Open(s.path)
 	if failed == nil {
@@ -267,7 +267,7 @@ func (s *segment) read(blocks []block, take func(b block, raw []byte) error) err
 	return nil
 }
 
-// state is the newest version at a revision of each key that is wanted, in the order of the keys.
+// state returns the version of each wanted key at a revision, sorted by key.
 func (s *segment) state(wanted func(key []byte) bool, at store.Revision) ([]Change, error) {
 	last := slices.IndexFunc(s.blocks, func(b block) bool { return b.flags&ofState == 0 && b.after >= at })
 	if last < 0 {
@@ -293,8 +293,8 @@ func (s *segment) state(wanted func(key []byte) bool, at store.Revision) ([]Chan
 	return state, err
 }
 
-// changes are those that a question is about, as far as the segment has them.
-func (s *segment) changes(q Question) (found []Change, err error) {
+// changes returns the segment's changes that match a query.
+func (s *segment) changes(q Query) (found []Change, err error) {
 	blocks := slices.DeleteFunc(slices.Clone(s.blocks), func(b block) bool {
 		return b.flags&ofState != 0 || b.upTo <= q.After || b.after >= min(q.At, s.To) || q.Noted && b.flags&hasNoted == 0
 	})

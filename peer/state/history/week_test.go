@@ -18,8 +18,8 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// BenchmarkWeek keeps a week of 1,000 pods in one shard, each replaced five times a day, and then reads moments of it. A pod is written four
-// times and has five events, with names, UIDs and container IDs of its own.
+// BenchmarkWeek archives a week of 1,000 pods in one shard, each replaced five times a day, and then reads points in time. Each pod is written four
+// times and has five events, with unique names, UIDs and container IDs.
 func BenchmarkWeek(b *testing.B) {
 	const pods, apart = 1000, 24 * time.Hour / 5000
 	var pod corev1.Pod
@@ -32,7 +32,7 @@ func BenchmarkWeek(b *testing.B) {
 		value, _ := o.Marshal()
 		shard.write(100*time.Millisecond, store.Op{Key: key, Value: value})
 	}
-	var keys [pods][]store.Op // what ends the pod in each place
+	var keys [pods][]store.Op // the ops that delete each slot's current pod
 	var moments []store.Revision
 	for i := range 7*5*pods + pods {
 		if keys[i%pods] != nil {
@@ -59,8 +59,8 @@ func BenchmarkWeek(b *testing.B) {
 	}
 	var slowest time.Duration
 	for turn := 1; b.Loop(); turn++ {
-		begun, question := time.Now(), Question{About: aboutState, Shard: 1, Prefixes: []string{feed.Pods}, At: moments[turn*7919%len(moments)]}
-		if out, err := a.answer(question); err != nil || len(out.changes) != pods-1 {
+		begun, question := time.Now(), Query{About: aboutState, Shard: 1, Prefixes: []string{feed.Pods}, At: moments[turn*7919%len(moments)]}
+		if out, err := a.respond(question); err != nil || len(out.changes) != pods-1 {
 			b.Fatal(len(out.changes), err)
 		}
 		slowest = max(slowest, time.Since(begun))

@@ -11,20 +11,20 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// InUse are the keys that this peer's API works with, and what takes its keys at its start.
+// InUse tracks the keys that this peer's API uses, and restarts the components that read their keys only at startup.
 type InUse struct {
 	keys atomic.Pointer[pki.Cluster]
 	news feed.Latest[*pki.Cluster]
 }
 
-// Begin notes the keys that the API was opened with.
+// Begin sets the keys with which the API has started.
 func (u *InUse) Begin(keys *pki.Cluster) { u.keys.Store(keys) }
 
 // Are reports whether these keys are in use already.
 func (u *InUse) Are(keys *pki.Cluster) bool { return u.keys.Load() == keys }
 
-// Change notes that the API has taken other keys, and ends what runs [InUse.While] they are the same. It reports whether service accounts' tokens are
-// signed with another key now, and whether others than that have changed, of those that the API and the controllers work with.
+// Change records that the API has switched keys, and cancels the functions that run under [InUse.While]. tokens reports a new signing key for service
+// account tokens. others reports a change of any other key that the API and the controllers use.
 func (u *InUse) Change(keys *pki.Cluster) (tokens, others bool) {
 	before := u.keys.Swap(keys)
 	tokens = !before.ServiceAccountKey.Equal(keys.ServiceAccountKey)
@@ -35,10 +35,10 @@ func (u *InUse) Change(keys *pki.Cluster) (tokens, others bool) {
 	return tokens, others
 }
 
-// ErrChanged ends what has to begin anew with other keys.
+// ErrChanged means that a component must restart with the new keys.
 var ErrChanged = errors.New("the cluster's keys have changed")
 
-// While runs what takes its keys at its start, until they change: then it returns ErrChanged.
+// While calls run, which reads its keys at startup. When the keys change, it cancels run and returns ErrChanged.
 func (u *InUse) While(ctx context.Context, run func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	queue := feed.NewQueue()

@@ -11,8 +11,8 @@ import (
 	"shoal/peer/pki"
 )
 
-// Controllers take their keys when they begin. They must begin anew with others, and not for a change that is none to them.
-func TestWhatHasOldKeysEnds(t *testing.T) {
+// Controllers read their keys at startup. They must restart when those keys change, and only then.
+func TestWhileEndsWhenKeysChange(t *testing.T) {
 	found := func() *pki.Cluster {
 		cluster, err := pki.Found(time.Now(), netip.MustParsePrefix("10.32.0.0/12"), netip.MustParsePrefix("10.96.0.0/16"))
 		if err != nil {

@@ -23,49 +23,49 @@ import (
 )
 
 const (
-	// restInterval is how often the keys in use are looked at, and turnInterval how often those on record are while some are being replaced.
-	restInterval = 5 * time.Second
-	turnInterval = 500 * time.Millisecond
-	// timeout bounds one look.
+	// idleInterval is how often the keys in use are checked. rotationInterval is how often the record is read during a rotation.
+	idleInterval     = 5 * time.Second
+	rotationInterval = 500 * time.Millisecond
+	// timeout bounds one poll.
 	timeout = 10 * time.Second
 )
 
-// Members is the gossip.
+// Members is the gossip membership.
 type Members interface {
 	Alive() []string
 	SetKeys(keys [][]byte) error
 }
 
-// Peer is what the rest of a peer does with the keys.
+// Peer applies the keys to the other components of a peer.
 type Peer interface {
-	// FetchKeys asks other peers for the keys, where the record cannot be read with those that are here.
+	// FetchKeys gets the keys from other peers, if this peer's keys cannot decrypt the record.
 	FetchKeys(ctx context.Context) (*pki.Cluster, error)
-	// UseKeys takes keys into use that the peer has just got. It is called again with the same.
+	// UseKeys applies the keys. It is called repeatedly with the same keys.
 	UseKeys(keys *pki.Cluster) error
-	// RenewSecrets makes anew what the cluster keeps of what old keys made.
+	// RenewSecrets re-creates the stored data that the old keys have encrypted or signed.
 	RenewSecrets(ctx context.Context) error
-	// ForgetCAs takes old keys from where they are published.
+	// ForgetCAs removes the old keys from the places where they are published.
 	ForgetCAs(ctx context.Context) error
 }
 
-// Keyring is one peer's part in it. All fields are needed.
+// Keyring is one peer's part in key rotation. All exported fields are required.
 type Keyring struct {
 	Self    *pki.Peer
 	Records *records.Records
 	Members Members
 	Peer    Peer
-	Version string    // of this program
-	Clock   pki.Clock // the cluster's
+	Version string    // of this binary
+	Clock   pki.Clock // the cluster's clock
 	Log     *slog.Logger
 
 	woken     chan struct{}
 	noted     records.KeyHolder
-	unread    bool // the record could not be read at the last look
-	complaint string
-	published uint64 // the last generation whose old keys were taken from where they are published
+	unread    bool // the last read of the record failed
+	problem   string
+	published uint64 // the last generation whose old keys were unpublished
 }
 
-// New completes a keyring.
+// New initializes a keyring.
 func New(k Keyring) *Keyring {
 	k.woken = make(chan struct{}, 1)
 	return &k
@@ -78,8 +78,8 @@ func (k *Keyring) wake() {
 	}
 }
 
-// moving reports whether steps follow each other closely now: an old key that is only kept for a year is none.
-func moving(c *pki.Cluster) bool {
+// rotating reports whether a rotation's steps are following each other closely. The year for which an old key is only kept does not count.
+func rotating(c *pki.Cluster) bool {
 	return slices.ContainsFunc(pki.Kinds, func(kind pki.Kind) bool {
 		turn := c.Turn(kind)
 		return turn.Number <= turn.Condemned || turn.Phase != pki.Settled && (turn.Phase != pki.Kept || turn.Hurry)
@@ -87,21 +87,21 @@ func moving(c *pki.Cluster) bool {
 }
 
 func interval(c *pki.Cluster) time.Duration {
-	if moving(c) {
-		return turnInterval
+	if rotating(c) {
+		return rotationInterval
 	}
-	return restInterval
+	return idleInterval
 }
 
-// Follow keeps this peer's keys those of the cluster until ctx ends. The record is read when it changes, and again and again only while there is
-// something to wait for: most peers of a large cluster would ask others for it.
+// Follow keeps this peer's keys current until ctx is canceled. It reads the record when it changes, and polls only while it waits for something,
+// because most peers of a large cluster have no local replica of it.
 func (k *Keyring) Follow(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	following.Go(func() { k.Records.FollowKeys(ctx, k.wake) })
 	for changed := true; ; {
-		if changed || k.unread || k.complaint != "" || moving(k.Self.Cluster()) || len(k.Members.Alive()) < 2 {
-			k.look(ctx)
+		if changed || k.unread || k.problem != "" || rotating(k.Self.Cluster()) || len(k.Members.Alive()) < 2 {
+			k.poll(ctx)
 		} else {
 			k.use(ctx, nil)
 		}
@@ -116,25 +116,25 @@ func (k *Keyring) Follow(ctx context.Context) error {
 	}
 }
 
-// look takes the keys on record, and uses them.
-func (k *Keyring) look(ctx context.Context) {
+// poll adopts the recorded keys, and applies them.
+func (k *Keyring) poll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	k.use(ctx, k.take(ctx))
+	k.use(ctx, k.adopt(ctx))
 }
 
-// use has this peer work with the keys that it has, and writes down how far it is. err is why it could not take newer ones.
+// use applies this peer's keys, and records its generation. err is why newer keys could not be adopted.
 func (k *Keyring) use(ctx context.Context, err error) {
 	cluster := k.Self.Cluster()
-	// Also without a change: whoever has the gossip's key can put others into the keyrings of peers.
+	// This runs even without a change, because anyone with the gossip key can add keys to the peers' gossip keyrings.
 	err = errors.Join(err, k.Members.SetKeys(cluster.GossipKeys()), k.Peer.UseKeys(cluster))
 	holder := records.KeyHolder{Generation: cluster.Generation, Version: k.Version}
 	if err != nil {
-		holder.Generation = min(holder.Generation, k.noted.Generation) // it has the keys, but does not work with them
+		holder.Generation = min(holder.Generation, k.noted.Generation) // the peer has the keys, but has not applied them
 		holder.Problem = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
-	if holder.Problem != k.complaint {
-		if k.complaint = holder.Problem; k.complaint != "" {
+	if holder.Problem != k.problem {
+		if k.problem = holder.Problem; k.problem != "" {
 			k.Log.Error("this peer has not applied the cluster's new keys yet", "error", holder.Problem)
 		}
 	}
@@ -143,8 +143,8 @@ func (k *Keyring) use(ctx context.Context, err error) {
 	}
 }
 
-// take gets newer keys if there are any. That the meta shard cannot be read is no error: others say so.
-func (k *Keyring) take(ctx context.Context) error {
+// adopt switches to newer keys, if there are any. An unreadable meta shard is no error here, because other components report it.
+func (k *Keyring) adopt(ctx context.Context) error {
 	sealed, _, err := k.Records.Keys(ctx, consensus.Local)
 	k.unread = err != nil
 	own := k.Self.Cluster()
@@ -155,7 +155,7 @@ func (k *Keyring) take(ctx context.Context) error {
 			next, err = k.Peer.FetchKeys(ctx)
 		}
 	case len(k.Members.Alive()) < 2:
-		next, err = k.Peer.FetchKeys(ctx) // it may be alone because it cannot speak to the others any more
+		next, err = k.Peer.FetchKeys(ctx) // the peer may be alone because its keys are outdated
 		if err != nil {
 			return nil
 		}
@@ -172,13 +172,13 @@ func (k *Keyring) take(ctx context.Context) error {
 	return err
 }
 
-// Lead takes the steps of replacements until ctx ends. It is for the leader of the meta shard.
+// Lead advances rotations until ctx is canceled. It runs on the meta leader.
 func (k *Keyring) Lead(ctx context.Context) error {
-	complaint := ""
+	problem := ""
 	for {
 		err := k.step(ctx)
-		if err != nil && ctx.Err() == nil && err.Error() != complaint {
-			complaint = err.Error()
+		if err != nil && ctx.Err() == nil && err.Error() != problem {
+			problem = err.Error()
 			k.Log.Warn("the next step of a key rotation must wait", "error", err)
 		}
 		select {
@@ -248,7 +248,7 @@ func (k *Keyring) write(ctx context.Context, next *pki.Cluster, at store.Revisio
 	return written, err
 }
 
-// Change writes what alter makes of the cluster's keys, and returns when this peer has taken it. If alter returns nil, nothing is written.
+// Change writes the result of alter as the cluster's keys, and returns when this peer has adopted them. If alter returns nil, nothing is written.
 func (k *Keyring) Change(ctx context.Context, alter func(*pki.Cluster) (*pki.Cluster, error)) error {
 	written := uint64(0)
 	for {
@@ -258,7 +258,7 @@ func (k *Keyring) Change(ctx context.Context, alter func(*pki.Cluster) (*pki.Clu
 		}
 		switch c := k.Self.Cluster(); {
 		case sealed.Generation > c.Generation:
-			k.wake() // this peer has yet to take what stands there
+			k.wake() // this peer must adopt the recorded keys first
 		case written > 0 && c.Generation >= written:
 			return nil
 		default:
@@ -277,7 +277,7 @@ func (k *Keyring) Change(ctx context.Context, alter func(*pki.Cluster) (*pki.Clu
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(turnInterval / 5):
+		case <-time.After(rotationInterval / 5):
 		}
 	}
 }

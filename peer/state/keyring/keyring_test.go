@@ -19,33 +19,33 @@ import (
 	"shoal/peer/state/records"
 )
 
-// gossip is who is alive, for all peers of a test.
+// gossip is the set of live peers, shared by all peers of a test.
 type gossip struct {
 	mu    sync.Mutex
 	alive []string
 	keys  map[string][][]byte
 }
 
-// heard is the gossip of one peer.
-type heard struct {
+// gossipView is one peer's view of gossip.
+type gossipView struct {
 	*gossip
 	id string
 }
 
-func (h heard) Alive() []string {
+func (h gossipView) Alive() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.Clone(h.alive)
 }
 
-func (h heard) SetKeys(keys [][]byte) error {
+func (h gossipView) SetKeys(keys [][]byte) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.keys[h.id] = keys
 	return nil
 }
 
-// cluster is some peers over one store, and a clock that a test moves.
+// cluster is several peers on one store, with a fake clock.
 type cluster struct {
 	host   *consensus.Host
 	gossip *gossip
@@ -55,7 +55,7 @@ type cluster struct {
 	renew  error
 }
 
-// FetchKeys implements Peer, as the others do.
+// FetchKeys implements Peer, and returns the first peer's keys.
 func (c *cluster) FetchKeys(context.Context) (*pki.Cluster, error) {
 	return c.peers[0].Self.Cluster(), nil
 }
@@ -95,7 +95,8 @@ func newCluster(t *testing.T, names ...string) *cluster {
 		}
 		c.gossip.alive = append(c.gossip.alive, self.ID)
 		c.peers = append(c.peers, New(Keyring{
-			Self: self, Records: written, Members: heard{c.gossip, self.ID}, Version: "v2", Clock: c, Peer: c, Log: slog.New(slog.DiscardHandler),
+			Self: self, Records: written, Members: gossipView{c.gossip, self.ID}, Version: "v2", Clock: c, Peer: c,
+			Log: slog.New(slog.DiscardHandler),
 		}))
 		record := pki.PeerRecord{PeerID: self.ID, Name: name, Version: "v2", Joined: c.now}
 		if err := written.Register(t.Context(), func(string) bool { return true }, record); err != nil {
@@ -105,11 +106,11 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	return c
 }
 
-// look has the peers follow the record, and then the leader take what steps are due.
-func (c *cluster) look(t *testing.T, peers ...*Keyring) {
+// poll lets the peers read the record, and then lets the leader take the steps that are due.
+func (c *cluster) poll(t *testing.T, peers ...*Keyring) {
 	t.Helper()
 	for _, peer := range peers {
-		peer.look(t.Context())
+		peer.poll(t.Context())
 	}
 	if err := peers[len(peers)-1].step(t.Context()); err != nil && !errors.Is(err, c.renew) {
 		t.Fatal(err)
@@ -120,7 +121,7 @@ func begin(kind pki.Kind, now time.Time) func(*pki.Cluster) (*pki.Cluster, error
 	return func(c *pki.Cluster) (*pki.Cluster, error) { return c.Begin(kind, now) }
 }
 
-// write begins a replacement as Change does, without a loop that follows.
+// write starts a rotation as Change does, without waiting for a Follow loop.
 func (c *cluster) write(t *testing.T, by *Keyring, kind pki.Kind) {
 	t.Helper()
 	_, at, err := by.Records.Keys(t.Context(), consensus.Linearizable)
@@ -136,23 +137,23 @@ func (c *cluster) write(t *testing.T, by *Keyring, kind pki.Kind) {
 	}
 }
 
-// TestAReplacementGoesOnWithoutWhoBeganIt: it ends right after its first step, and the others lead it to its end. When it comes back it knows none
-// of the keys in use and asks the others.
-func TestAReplacementGoesOnWithoutWhoBeganIt(t *testing.T) {
+// TestRotationSurvivesItsInitiator: the peer stops right after the first step, and the others complete the rotation. When it returns, it has none of
+// the current keys, and fetches them.
+func TestRotationSurvivesItsInitiator(t *testing.T) {
 	c := newCluster(t, "alpha", "beta", "gamma")
 	gamma := c.peers[2]
-	c.look(t, c.peers...)
+	c.poll(t, c.peers...)
 	if at, _, err := gamma.Records.Keys(t.Context(), consensus.Local); err != nil || at.Generation != 0 {
 		t.Errorf("an idle cluster has written keys: %+v, %v", at, err)
 	}
 	c.write(t, gamma, pki.KeyGossip)
-	gamma.look(t.Context())
+	gamma.poll(t.Context())
 	c.write(t, gamma, pki.KeyEncryption)
 	c.gossip.alive = c.gossip.alive[:2]
 	here := c.peers[:2]
 	c.renew = errors.New("a Secret cannot be written")
 	for range 8 {
-		c.look(t, here...)
+		c.poll(t, here...)
 		c.pass(5 * time.Second)
 	}
 	turn := here[0].Self.Cluster().Turn(pki.KeyEncryption)
@@ -161,7 +162,7 @@ func TestAReplacementGoesOnWithoutWhoBeganIt(t *testing.T) {
 	}
 	c.renew = nil
 	for range 6 {
-		c.look(t, here...)
+		c.poll(t, here...)
 		c.pass(10 * time.Minute)
 	}
 	now := here[0].Self.Cluster()
@@ -173,13 +174,13 @@ func TestAReplacementGoesOnWithoutWhoBeganIt(t *testing.T) {
 		t.Errorf("%+v, %v", standing, err)
 	}
 	c.gossip.alive = append(c.gossip.alive, gamma.Self.ID)
-	gamma.look(t.Context())
+	gamma.poll(t.Context())
 	if !bytes.Equal(gamma.Self.Cluster().EncryptionKey, now.EncryptionKey) || !bytes.Equal(c.gossip.keys[gamma.Self.ID][0], now.GossipKey) {
 		t.Error("who comes back does not have the keys")
 	}
 }
 
-// unable is a peer that cannot work with new keys.
+// unable is a peer that fails to apply new keys.
 type unable struct {
 	Peer
 	why error
@@ -187,16 +188,16 @@ type unable struct {
 
 func (u unable) UseKeys(*pki.Cluster) error { return u.why }
 
-// TestStepsWaitForEveryPeerThatIsThere: one whose disk is full is named with the reason, and nothing goes on without it.
-func TestStepsWaitForEveryPeerThatIsThere(t *testing.T) {
+// TestRotationWaitsForEveryLivePeer: a peer with a full disk is named with the reason, and blocks the next step.
+func TestRotationWaitsForEveryLivePeer(t *testing.T) {
 	c := newCluster(t, "alpha", "beta")
-	c.look(t, c.peers...)
+	c.poll(t, c.peers...)
 	c.write(t, c.peers[0], pki.KeyGossip)
 	full := errors.New("no space left on device")
 	c.peers[1].Peer = unable{c, full}
 	for range 3 {
-		c.peers[1].look(t.Context())
-		c.peers[0].look(t.Context())
+		c.peers[1].poll(t.Context())
+		c.peers[0].poll(t.Context())
 		if err := c.peers[0].step(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -211,7 +212,7 @@ func TestStepsWaitForEveryPeerThatIsThere(t *testing.T) {
 	}
 	c.peers[1].Peer = c
 	for range 6 {
-		c.look(t, c.peers...)
+		c.poll(t, c.peers...)
 		c.pass(time.Minute)
 	}
 	if c.peers[0].Self.Cluster().Turning() {
@@ -219,10 +220,10 @@ func TestStepsWaitForEveryPeerThatIsThere(t *testing.T) {
 	}
 }
 
-// TestOldVersionsAreNotCutOff: while one is in the cluster nothing is replaced, but for one that is to go.
+// TestOldVersionsAreNotCutOff: a peer of an old version blocks a rotation, unless it is the peer that is being removed.
 func TestOldVersionsAreNotCutOff(t *testing.T) {
 	c := newCluster(t, "alpha", "beta")
-	c.peers[0].look(t.Context())
+	c.peers[0].poll(t.Context())
 	old := c.peers[1].Self
 	record := pki.PeerRecord{PeerID: old.ID, Name: old.Name, Version: "v1", Joined: c.now}
 	if err := c.peers[0].Records.Register(t.Context(), func(string) bool { return true }, record); err != nil {
@@ -236,7 +237,7 @@ func TestOldVersionsAreNotCutOff(t *testing.T) {
 	}
 }
 
-// TestChangeReturnsWithTheKeys: the loops run, two peers begin at once, and one of them is told that the other was first.
+// TestChangeReturnsWithTheKeys: two peers start a rotation at once, and one of them learns that the other was first.
 func TestChangeReturnsWithTheKeys(t *testing.T) {
 	c := newCluster(t, "alpha", "beta")
 	ctx, cancel := context.WithCancel(t.Context())

@@ -7,17 +7,17 @@ import (
 	"strings"
 )
 
-// Standing says how far the peers are with the keys. Peers are named by their names.
+// Standing is the peers' progress in a rotation. Its lists have node names.
 type Standing struct {
-	// Awaited are peers that are there and have not taken the newest keys yet, with the reason where they name one.
+	// Awaited are the live peers that have not applied the newest keys, each with its reported reason, if any.
 	Awaited []string
-	// Off are peers that are not there. They get the keys when they come back.
+	// Off are the peers that are down. They get the keys when they return.
 	Off []string
-	// Unable are peers whose version cannot take other keys, with that version.
+	// Unable are the peers whose version cannot rotate keys, each with its version.
 	Unable []string
 }
 
-// Standing compares the peers on record with what they say of their keys.
+// Standing compares the registered peers with their reported key generations.
 func (k *Keyring) Standing(ctx context.Context) (Standing, error) {
 	var s Standing
 	peers, err := k.Records.Peers(ctx)
@@ -54,7 +54,7 @@ func (k *Keyring) Standing(ctx context.Context) (Standing, error) {
 	return s, nil
 }
 
-// CheckAble refuses to replace keys while a peer is in the cluster that could not follow, but for one by its name.
+// CheckAble refuses a rotation while the cluster has a peer that cannot rotate keys, other than the peer named except.
 func (k *Keyring) CheckAble(ctx context.Context, except string) error {
 	s, err := k.Standing(ctx)
 	if err != nil {

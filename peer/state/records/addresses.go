@@ -12,20 +12,20 @@ import (
 	"shoal/placement/pool"
 )
 
-// Addresses are those that the cluster answers at for Services of type LoadBalancer and for Gateways.
+// Addresses is the LoadBalancer IP pool with its allocations, for Services and Gateways.
 type Addresses struct {
-	Pool  pool.Pool // empty: they have the nodes' own
+	Pool  pool.Pool // if empty, the nodes' addresses are used
 	Given map[netip.Addr]Given
 }
 
-// Given is the record of one address.
+// Given is the allocation of one address.
 type Given struct {
 	pool.Owner
-	// Holder is the ID of the peer that began to answer for it last. It keeps the address as long as it is alive.
+	// Holder is the ID of the peer that last began to announce the address. That peer keeps it as long as it is alive.
 	Holder string `json:"holder,omitempty"`
 }
 
-// poolRecord is the pool as it is written down.
+// poolRecord is the stored form of the pool.
 type poolRecord struct {
 	Ranges []string `json:"ranges"`
 }
@@ -35,13 +35,13 @@ const (
 	poolKey     = addressKeys + "pool"
 )
 
-// AddressBook is where they are written down.
+// AddressBook reads and writes the pool and its allocations.
 type AddressBook struct{ records *Records }
 
-// AddressBook is that of the cluster.
+// AddressBook returns the cluster's AddressBook.
 func (r *Records) AddressBook() AddressBook { return AddressBook{r} }
 
-// Read returns pool and owners. The host's own copy may lag behind the others'.
+// Read returns the pool and its allocations. A local read can be stale.
 func (b AddressBook) Read(ctx context.Context, level consensus.ReadLevel) (Addresses, error) {
 	found := Addresses{Given: map[netip.Addr]Given{}}
 	list, err := b.records.list(ctx, addressKeys, level)
@@ -57,7 +57,7 @@ func (b AddressBook) Read(ctx context.Context, level consensus.ReadLevel) (Addre
 		}
 		address, err := netip.ParseAddr(name)
 		if err != nil {
-			continue // of a newer version
+			continue // a record of a newer version
 		}
 		var given Given
 		if err := json.Unmarshal(value, &given); err != nil {
@@ -84,7 +84,7 @@ func decodePool(value []byte) (pool.Pool, error) {
 	return all, nil
 }
 
-// SetPool replaces the pool; an empty one takes it away.
+// SetPool replaces the pool. An empty pool turns it off.
 func (b AddressBook) SetPool(ctx context.Context, p pool.Pool) error {
 	return change(ctx, b.records, poolKey, func(record *poolRecord) {
 		record.Ranges = []string{}
@@ -94,8 +94,7 @@ func (b AddressBook) SetPool(ctx context.Context, p pool.Pool) error {
 	})
 }
 
-// Give writes down who has an address. It reports false if somebody has it by now: two leaders, one of whom does not know that it is none
-// any more, cannot give it away twice.
+// Give allocates an address, and returns false if it is taken. So a deposed leader and its successor cannot allocate it twice.
 func (b AddressBook) Give(ctx context.Context, address netip.Addr, owner pool.Owner) (bool, error) {
 	value, err := json.Marshal(Given{Owner: owner})
 	if err != nil {
@@ -108,12 +107,12 @@ func (b AddressBook) Give(ctx context.Context, address netip.Addr, owner pool.Ow
 	return result.OK, err
 }
 
-// TakeBack frees an address, if it is still this owner's.
-func (b AddressBook) TakeBack(ctx context.Context, address netip.Addr, owner pool.Owner) error {
+// Release frees an address, if it still has this owner.
+func (b AddressBook) Release(ctx context.Context, address netip.Addr, owner pool.Owner) error {
 	return b.change(ctx, address, func(given Given) (Given, bool) { return Given{}, given.Owner == owner })
 }
 
-// Hold writes down which peer answers for an address that somebody has.
+// Hold records which peer announces an allocated address.
 func (b AddressBook) Hold(ctx context.Context, address netip.Addr, peerID string) error {
 	return b.change(ctx, address, func(given Given) (Given, bool) {
 		changed := given.Holder != peerID
@@ -122,7 +121,7 @@ func (b AddressBook) Hold(ctx context.Context, address netip.Addr, peerID string
 	})
 }
 
-// change alters the record of an address, if there is one and alter wants to; nobody as its owner deletes it.
+// change updates an existing allocation if alter returns true. An empty owner deletes it.
 func (b AddressBook) change(ctx context.Context, address netip.Addr, alter func(Given) (Given, bool)) error {
 	key := addressKeys + address.String()
 	for {
@@ -150,12 +149,12 @@ func (b AddressBook) change(ctx context.Context, address netip.Addr, alter func(
 	}
 }
 
-// Follow calls changed at the beginning and whenever Read may answer something else, until ctx ends.
+// Follow calls changed at the start and whenever the pool or an allocation may have changed, until ctx is canceled.
 func (b AddressBook) Follow(ctx context.Context, changed func()) {
 	b.records.follow(ctx, addressKeys, changed)
 }
 
-// Of finds the address of an owner; invalid if it has none.
+// Of returns an owner's address, or the zero Addr.
 func (a Addresses) Of(owner pool.Owner) netip.Addr {
 	var found []netip.Addr
 	for address, given := range a.Given {

@@ -14,13 +14,13 @@ import (
 	"shoal/peer/state/setting"
 )
 
-// Runs reads the state of the backups' volumes and images, from this host's replica.
+// Runs reads the state of the backups' volumes and images, from the local replica.
 func (b BackupBook) Runs(ctx context.Context) (runs backupplan.Runs, err error) {
 	_, err = b.records.read(ctx, backupRunsKey, consensus.Local, &runs)
 	return runs, err
 }
 
-// NoteRuns alters that state.
+// NoteRuns updates the state that Runs reads.
 func (b BackupBook) NoteRuns(ctx context.Context, alter func(*backupplan.Runs)) error {
 	return change(ctx, b.records, backupRunsKey, alter)
 }
@@ -75,7 +75,7 @@ func (b BackupBook) SetBlobs(ctx context.Context, all map[string]backupplan.Stor
 		wanted[key] = append(wanted[key], all[name])
 	}
 	for key, files := range wanted {
-		if value, _ := json.Marshal(files); err == nil && !bytes.Equal(value, stored[key]) { // they have only strings and numbers
+		if value, _ := json.Marshal(files); err == nil && !bytes.Equal(value, stored[key]) { // cannot fail: only strings and numbers
 			err = b.records.write(ctx, store.Op{Key: backupBlobKeys + key, Value: value})
 		}
 	}
@@ -87,13 +87,13 @@ func (b BackupBook) SetBlobs(ctx context.Context, all map[string]backupplan.Stor
 	return err
 }
 
-// Follow calls changed at the beginning and whenever a cluster backup may have been made, until ctx ends.
+// Follow calls changed at the start and whenever a cluster backup may have been made, until ctx is canceled.
 func (b BackupBook) Follow(ctx context.Context, changed func()) {
 	b.records.FollowBackups(ctx, changed)
 }
 
-// SuspendBackups is what a key of a backup's meta shard holds in a restored cluster: backups are off, as peers of every version understand it.
-// The cluster may be a drill, whose original still writes to the location. from is the name of the backup.
+// SuspendBackups converts a record of a backup's meta shard for a restored cluster: it turns backups off, in a way that every version understands.
+// The restore may be a drill, while the original cluster still writes to the location. from is the name of the backup.
 func SuspendBackups(key string, value []byte, from string) []byte {
 	var settings backupplan.Settings
 	var state backupplan.State
@@ -101,7 +101,7 @@ func SuspendBackups(key string, value []byte, from string) []byte {
 	case key == backupStateKey && json.Unmarshal(value, &state) == nil:
 		// The last backup is the one before from. It must not be completed again, with the data of the restored cluster.
 		state.Last.To = ""
-		value, _ = json.Marshal(state) // it was JSON
+		value, _ = json.Marshal(state) // cannot fail
 		return value
 	case key == backupRunsKey:
 		return []byte("{}")
@@ -111,6 +111,6 @@ func SuspendBackups(key string, value []byte, from string) []byte {
 	settings.Suspended = settings.To
 	settings.To = ""
 	settings.RestoredFrom = from
-	value, _ = json.Marshal(settings) // it was JSON
+	value, _ = json.Marshal(settings) // cannot fail
 	return value
 }

@@ -11,10 +11,10 @@ import (
 // BackupBook has the records of the cluster's own backups.
 type BackupBook struct{ records *Records }
 
-// BackupBook is that of the cluster.
+// BackupBook returns the cluster's BackupBook.
 func (r *Records) BackupBook() BackupBook { return BackupBook{r} }
 
-// Backups reads what backups the cluster makes by itself, and what became of them, from this host's copy.
+// Backups reads the settings and the state of the scheduled backups from the local replica.
 func (b BackupBook) Backups(ctx context.Context) (backupplan.Settings, backupplan.State, error) {
 	var settings backupplan.Settings
 	var state backupplan.State
@@ -25,18 +25,17 @@ func (b BackupBook) Backups(ctx context.Context) (backupplan.Settings, backuppla
 	return settings, state, err
 }
 
-// Change alters which backups are made. They have a record of their own, since peers of the first release would drop what they do not
-// know from the other settings.
+// Change updates the backup settings. They have their own record, because peers of the first release drop unknown fields from other settings.
 func (b BackupBook) Change(ctx context.Context, alter func(*backupplan.Settings)) error {
 	return setting.Backups.Change(ctx, b.records, alter)
 }
 
-// NoteBackup alters what is known about the cluster's backups.
+// NoteBackup updates the state of the scheduled backups.
 func (b BackupBook) NoteBackup(ctx context.Context, alter func(*backupplan.State)) error {
 	return change(ctx, b.records, backupStateKey, alter)
 }
 
-// FollowBackups calls changed at the beginning and whenever a backup may have been made, until ctx ends.
+// FollowBackups calls changed at the start and whenever a backup may have been made, until ctx is canceled.
 func (r *Records) FollowBackups(ctx context.Context, changed func()) {
 	r.follow(ctx, backupStateKey, changed)
 }

@@ -13,25 +13,25 @@ import (
 	"shoal/peer/pki"
 )
 
-// Records of what people see of their cluster.
+// The records of alerts and of the web UI.
 const (
 	toldKey   = "/shoal/alerts"
 	startsKey = "/shoal/alert-starts"
 	linkKeys  = "/shoal/links/"
 )
 
-// Told reads from this host's copy which alerts people were told of.
+// Told reads from the local replica which alerts have been notified.
 func (r *Records) Told(ctx context.Context) (told alerts.Told, err error) {
 	_, err = r.read(ctx, toldKey, consensus.Local, &told)
 	return told, err
 }
 
-// NoteTold replaces that.
+// NoteTold replaces the record that Told reads.
 func (r *Records) NoteTold(ctx context.Context, told alerts.Told) error {
 	return change(ctx, r, toldKey, func(record *alerts.Told) { *record = told })
 }
 
-// AlertStarts reads when the current conditions began, from this host's replica.
+// AlertStarts reads when the current conditions began, from the local replica.
 func (r *Records) AlertStarts(ctx context.Context) (starts alerts.Starts, err error) {
 	_, err = r.read(ctx, startsKey, consensus.Local, &starts)
 	return starts, err
@@ -46,13 +46,13 @@ func (r *Records) NoteAlertStarts(ctx context.Context, starts alerts.Starts) err
 	return r.write(ctx, store.Op{Key: startsKey, Value: value, Delete: len(starts) == 0, Expires: r.after(alerts.StartsLifetime)})
 }
 
-// linkKey does not tell the code to who reads the store.
+// linkKey hashes the code, so that read access to the store does not reveal it.
 func linkKey(code string) string {
 	sum := sha256.Sum256([]byte(code))
 	return linkKeys + hex.EncodeToString(sum[:])
 }
 
-// AddLink lets a code be exchanged for a session, once.
+// AddLink stores a single-use code that can be exchanged for a session.
 func (r *Records) AddLink(ctx context.Context, code string, session pki.Session) error {
 	value, err := json.Marshal(session)
 	if err != nil {
@@ -61,7 +61,7 @@ func (r *Records) AddLink(ctx context.Context, code string, session pki.Session)
 	return r.write(ctx, store.Op{Key: linkKey(code), Value: value, Expires: r.now().Add(page.LinkLife).UnixMilli()})
 }
 
-// UseLink is that exchange. Errors: page.ErrLinkUsed; the store's.
+// UseLink exchanges a code for its session. Errors: page.ErrLinkUsed, and those of the store.
 func (r *Records) UseLink(ctx context.Context, code string) (session pki.Session, err error) {
 	kv, found, err := r.get(ctx, linkKey(code), consensus.Linearizable)
 	if err != nil {

@@ -13,12 +13,12 @@ import (
 
 const deviceKeys = "/shoal/devices/"
 
-// deviceRecord is who has devices of one pool, as it is written down.
+// deviceRecord is the stored form of one pool's allocations.
 type deviceRecord struct {
 	Shares []placement.DeviceShare `json:"shares"`
 }
 
-// Devices reads who has devices of shared pools.
+// Devices reads the allocations from shared device pools.
 func (r *Records) Devices(ctx context.Context, level consensus.ReadLevel) ([]placement.DeviceRecord, error) {
 	list, err := r.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: deviceKeys}, level)
 	if err != nil {
@@ -38,8 +38,8 @@ func (r *Records) Devices(ctx context.Context, level consensus.ReadLevel) ([]pla
 	return found, nil
 }
 
-// WriteDevices replaces records, each on condition that it still is of its revision, and returns them with their new ones. It returns nil if one
-// is not: then somebody else has written it first, and none is replaced.
+// WriteDevices replaces the records atomically, and returns them with their new revisions. If any record no longer has its revision, it replaces none
+// and returns nil.
 func (r *Records) WriteDevices(ctx context.Context, next []placement.DeviceRecord) ([]placement.DeviceRecord, error) {
 	var tx store.Transaction
 	for _, record := range next {
@@ -67,7 +67,7 @@ func (r *Records) WriteDevices(ctx context.Context, next []placement.DeviceRecor
 	return written, nil
 }
 
-// FollowDevices calls changed at the beginning and whenever Devices may answer something else, until ctx ends.
+// FollowDevices calls changed at the start and whenever an allocation may have changed, until ctx is canceled.
 func (r *Records) FollowDevices(ctx context.Context, changed func()) {
 	r.follow(ctx, deviceKeys, changed)
 }

@@ -30,7 +30,7 @@ func (r *Records) FormerGuest(ctx context.Context, name string) (record pki.Peer
 	return record, at != 0, err
 }
 
-// SweepGuests removes the records of guests that have no expiry and are no longer needed, until ctx ends. It is for the meta leader.
+// SweepGuests removes the records of guests that have no expiry and are no longer needed, until ctx is canceled. It is for the meta leader.
 func (r *Records) SweepGuests(ctx context.Context, exists SecretExists, log *slog.Logger) {
 	for pause := time.Minute; sleep.For(ctx, pause) == nil; pause = formerGuestSweep {
 		err := r.expireFormerGuests(ctx)

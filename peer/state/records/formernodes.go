@@ -10,8 +10,8 @@ import (
 	"shoal/consensus"
 )
 
-// FormerNode is the node that had the name before the cluster was restored from a backup, nil if there is none. The nodes themselves
-// are gone, and their pods with them; but what users wrote on them is given to the host that comes back under the name.
+// FormerNode returns the Node that had the name before the cluster was restored from a backup, or nil. A restore drops the Nodes and their pods, but
+// a host that joins under the same name inherits what users had set on its Node.
 func (r *Records) FormerNode(ctx context.Context, name string) (*corev1.Node, error) {
 	kv, found, err := r.get(ctx, formerNodeKeys+name, consensus.Linearizable)
 	if err != nil || !found {
@@ -28,7 +28,7 @@ func (r *Records) FormerNode(ctx context.Context, name string) (*corev1.Node, er
 	return node, nil
 }
 
-// RemoveFormerNode forgets a former node, once there is a new one of its name.
+// RemoveFormerNode deletes that record, once a new Node has the name.
 func (r *Records) RemoveFormerNode(ctx context.Context, name string) error {
 	return r.remove(ctx, formerNodeKeys+name)
 }

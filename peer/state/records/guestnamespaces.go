@@ -24,7 +24,7 @@ func (r *Records) SetGuestNamespaces(ctx context.Context, namespaces guest.Names
 	return r.write(ctx, store.Op{Key: guestNamespacesKey, Value: []byte(namespaces.String())})
 }
 
-// FollowGuestNamespaces calls changed at the start and whenever the setting may have changed, until ctx ends.
+// FollowGuestNamespaces calls changed at the start and whenever the setting may have changed, until ctx is canceled.
 func (r *Records) FollowGuestNamespaces(ctx context.Context, changed func()) {
 	r.follow(ctx, guestNamespacesKey, changed)
 }

@@ -28,7 +28,7 @@ func (r *Records) GuestNamed(ctx context.Context, name string, level consensus.R
 	return r.Guest(ctx, string(owner.Value), level)
 }
 
-// Guests holds the guests' records in memory, as the meta shard had them a moment ago. The zero value is empty.
+// Guests caches the guests' records. It can lag slightly behind the meta shard. The zero value is empty.
 type Guests struct {
 	mu      sync.RWMutex
 	byID    map[string]pki.PeerRecord // nil until the records were read
@@ -52,7 +52,7 @@ func (g *Guests) ByName(name string) (pki.PeerRecord, bool) {
 	return record, found
 }
 
-// refuse lets a guest in only while it is on record: its certificate outlasts a revocation, and a restore from an older backup.
+// refuse admits a guest only while it has a record, because its certificate outlasts a revocation, and a restore from an older backup.
 func (g *Guests) refuse(peer pki.PeerCertificate) error {
 	if g != nil {
 		if record, found := g.ByID(peer.PeerID); found && record.Name == peer.Name {
@@ -86,7 +86,7 @@ func (g *Guests) Changed() <-chan struct{} {
 	return g.changed
 }
 
-// Run follows the records until ctx ends.
+// Run follows the records until ctx is canceled.
 func (g *Guests) Run(ctx context.Context, r *Records) error {
 	for ctx.Err() == nil {
 		g.follow(ctx, r)
@@ -98,7 +98,7 @@ func (g *Guests) Run(ctx context.Context, r *Records) error {
 	return nil
 }
 
-// follow returns when the store fails. What is known is kept until the next attempt.
+// follow returns when the store fails. The cache is kept until the next attempt.
 func (g *Guests) follow(ctx context.Context, r *Records) {
 	list, err := r.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: GuestKeys}, consensus.Local)
 	if err != nil {

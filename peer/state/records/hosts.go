@@ -12,5 +12,5 @@ func (r *Records) SeveralHosts(ctx context.Context, level consensus.ReadLevel) (
 	return len(list.KVs) > 1, err
 }
 
-// FollowHosts calls changed at the start and whenever a host may have joined or left, until ctx ends.
+// FollowHosts calls changed at the start and whenever a host may have joined or left, until ctx is canceled.
 func (r *Records) FollowHosts(ctx context.Context, changed func()) { r.follow(ctx, nameKeys, changed) }

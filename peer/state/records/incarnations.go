@@ -9,7 +9,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// NoteIncarnation writes down how far the incarnation of a peer's data directory has grown, and never takes a newer one back.
+// NoteIncarnation records the incarnation of a peer's data directory, unless a higher one is recorded.
 func (r *Records) NoteIncarnation(ctx context.Context, peerID string, number uint64) error {
 	known, err := r.Incarnation(ctx, peerID, consensus.Linearizable)
 	if err != nil || known >= number {
@@ -18,7 +18,7 @@ func (r *Records) NoteIncarnation(ctx context.Context, peerID string, number uin
 	return r.write(ctx, store.Op{Key: incarnationKeys + peerID, Value: strconv.AppendUint(nil, number, 10)})
 }
 
-// Incarnation is the newest of a peer's data directory that anybody was told of, 0 if there is none.
+// Incarnation returns the recorded incarnation of a peer's data directory, or 0.
 func (r *Records) Incarnation(ctx context.Context, peerID string, level consensus.ReadLevel) (uint64, error) {
 	kv, found, err := r.get(ctx, incarnationKeys+peerID, level)
 	if err != nil || !found {

@@ -9,13 +9,13 @@ import (
 	"shoal/consensus/store"
 )
 
-// SealedKeys are the cluster's keys as every peer should have them. Only who has the ones before can read them.
+// SealedKeys are the cluster's desired keys. Only a peer with the previous keys can decrypt them.
 type SealedKeys struct {
 	Generation uint64 `json:"generation"`
 	Sealed     []byte `json:"sealed"`
 }
 
-// Keys reads the cluster's keys and the record's revision. Both are zero while no key was ever replaced.
+// Keys reads the cluster's keys and the record's revision. Both are zero before the first rotation.
 func (r *Records) Keys(ctx context.Context, level consensus.ReadLevel) (SealedKeys, store.Revision, error) {
 	var keys SealedKeys
 	kv, found, err := r.get(ctx, keysKey, level)
@@ -28,10 +28,10 @@ func (r *Records) Keys(ctx context.Context, level consensus.ReadLevel) (SealedKe
 	return keys, kv.Mod, nil
 }
 
-// FollowKeys calls changed at the beginning and whenever Keys may answer something else, until ctx ends.
+// FollowKeys calls changed at the start and whenever the keys may have changed, until ctx is canceled.
 func (r *Records) FollowKeys(ctx context.Context, changed func()) { r.follow(ctx, keysKey, changed) }
 
-// WriteKeys writes the next keys if the record still is what it was at a revision, and reports whether it was.
+// WriteKeys writes the next keys if the record still has the revision, and reports whether it did.
 func (r *Records) WriteKeys(ctx context.Context, keys SealedKeys, at store.Revision) (bool, error) {
 	value, err := json.Marshal(keys)
 	if err != nil {
@@ -44,15 +44,15 @@ func (r *Records) WriteKeys(ctx context.Context, keys SealedKeys, at store.Revis
 	return err == nil && result.OK, err
 }
 
-// KeyHolder is what a peer says of the keys that it has. Peers of versions that cannot take other keys say nothing.
+// KeyHolder is a peer's report on its keys. Versions that cannot rotate keys write none.
 type KeyHolder struct {
 	Generation uint64 `json:"generation"`
-	Version    string `json:"version"` // of the program that says so
-	// Problem is why it does not take newer keys.
+	Version    string `json:"version"` // of the reporting binary
+	// Problem is why the peer has not applied newer keys.
 	Problem string `json:"problem,omitempty"`
 }
 
-// NoteKeyHolder writes down which keys a peer has, unless that is what stands there.
+// NoteKeyHolder records a peer's report, unless it is unchanged.
 func (r *Records) NoteKeyHolder(ctx context.Context, peerID string, holder KeyHolder) error {
 	value, err := json.Marshal(holder)
 	if err != nil {
@@ -65,7 +65,7 @@ func (r *Records) NoteKeyHolder(ctx context.Context, peerID string, holder KeyHo
 	return r.write(ctx, store.Op{Key: keyHolderKeys + peerID, Value: value})
 }
 
-// KeyHolders reads what the peers say, by peer ID.
+// KeyHolders reads the reports, by peer ID.
 func (r *Records) KeyHolders(ctx context.Context) (map[string]KeyHolder, error) {
 	list, err := r.list(ctx, keyHolderKeys, consensus.Local)
 	if err != nil {
@@ -82,7 +82,7 @@ func (r *Records) KeyHolders(ctx context.Context) (map[string]KeyHolder, error) 
 	return holders, nil
 }
 
-// OnRecord reports whether a peer is written down as a trusted one, or as one that has left or was removed. This host's copy is enough for a yes.
+// OnRecord reports whether a peer is registered as a full peer, or has left or was removed. Only a negative result needs a linearizable read.
 func (r *Records) OnRecord(ctx context.Context, peerID string) (member, left bool, err error) {
 	for _, level := range []consensus.ReadLevel{consensus.Local, consensus.Linearizable} {
 		if _, left, err = r.get(ctx, revokedKeys+peerID, level); err != nil {

@@ -14,11 +14,11 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// PersistentVolumes reads them from this host's replica, also without quorum.
+// PersistentVolumes reads all of them from the local replica, also without quorum.
 func (r *Records) PersistentVolumes(ctx context.Context) (all []*corev1.PersistentVolume, err error) {
 	values, err := r.list(ctx, feed.Volumes, consensus.Local)
 	for _, value := range values {
-		object, _ := feed.Decode(value, 0) // then it is no volume
+		object, _ := feed.Decode(value, 0) // an undecodable value is skipped
 		if pv, ok := object.(*corev1.PersistentVolume); ok {
 			all = append(all, pv)
 		}
@@ -26,8 +26,8 @@ func (r *Records) PersistentVolumes(ctx context.Context) (all []*corev1.Persiste
 	return all, err
 }
 
-// MoveVolume gives a PersistentVolume the node affinity and the source of another, after its data was restored elsewhere. The API treats both as
-// immutable, and replacing the object would unbind its claim meanwhile. It fails if the volume's spec is not that of before any more.
+// MoveVolume sets a PersistentVolume's node affinity and source to those of moved, after its data was restored elsewhere. The API treats both as
+// immutable, and replacing the object would unbind its claim meanwhile. It fails if the spec no longer equals that of before.
 func (r *Records) MoveVolume(ctx context.Context, before, moved *corev1.PersistentVolume) error {
 	key := feed.Volumes + before.Name
 	for {
@@ -35,7 +35,7 @@ func (r *Records) MoveVolume(ctx context.Context, before, moved *corev1.Persiste
 		if err != nil {
 			return err
 		}
-		object, _ := feed.Decode(kv.Value, kv.Mod) // then it is no volume
+		object, _ := feed.Decode(kv.Value, kv.Mod) // an undecodable value fails below
 		pv, ok := object.(*corev1.PersistentVolume)
 		if !ok || pv.UID != before.UID || pv.Spec.String() != before.Spec.String() {
 			return fmt.Errorf("persistentvolume %s has changed meanwhile", before.Name)

@@ -39,13 +39,13 @@ func RevertMaintenance(node *corev1.Node) bool {
 	return marked
 }
 
-// Maintenance says that a host reboots or leaves on purpose. The record expires, so an operation that is abandoned undoes itself.
+// Maintenance records a planned reboot or departure. It expires, so an abandoned operation is reverted automatically.
 type Maintenance struct {
 	Node  string         `json:"node"`
 	Kind  departure.Kind `json:"kind"`
 	Since time.Time      `json:"since"`
 	Until time.Time      `json:"until"`
-	// BootID is the Node's before a reboot. The reboot is over when the Node is ready with another one.
+	// BootID is the Node's boot ID before a reboot. The reboot is complete when the Node is ready with another one.
 	BootID string `json:"bootID,omitempty"`
 }
 
@@ -151,7 +151,7 @@ func decodeMaintenance(peerID string, value []byte) (m Maintenance, err error) {
 	return m, nil
 }
 
-// LeavingLasts is how long a leaving mark is valid unless it is renewed.
+// LeavingLasts is how long a leaving mark is valid without renewal.
 const LeavingLasts = time.Minute
 
 // MarkLeaving makes a peer give up its shard replicas and leaderships for LeavingLasts. It is the last stage of a maintenance of kind Leave, and a
@@ -179,7 +179,7 @@ func (r *Records) Leaving(ctx context.Context) (map[string]bool, error) {
 	return marked, err
 }
 
-// FollowLeaving calls changed at the beginning and whenever Leaving or Maintenances may return something else, until ctx ends. The calls may be
+// FollowLeaving calls changed at the start and whenever Leaving or Maintenances may return something else, until ctx is canceled. The calls may be
 // concurrent.
 func (r *Records) FollowLeaving(ctx context.Context, changed func()) {
 	var following sync.WaitGroup

@@ -15,8 +15,8 @@ import (
 	"shoal/peer/health/crashlog"
 )
 
-// RestartTimeout is how long a peer that was asked to stop is waited for before its node counts as lost: its pods run on meanwhile, and
-// a restart or an upgrade is over well within it.
+// RestartTimeout is how long the cluster waits for a peer that was stopped on purpose, before its node counts as lost. Its pods keep running
+// meanwhile, and a restart or an upgrade takes much less.
 const RestartTimeout = deadlines.Restart
 
 // MarkRestarting announces a restart: the meta leader waits RestartTimeout for the node.
@@ -68,15 +68,15 @@ func (r *Records) ClearRestarting(ctx context.Context, node string, revision sto
 
 var errAnnouncedAgain = errors.New("the node has announced another restart")
 
-// Restarting are the nodes that are to be waited for, by name.
+// Restarting returns the names of the nodes that have announced a restart.
 func (r *Records) Restarting(ctx context.Context) (map[string]bool, error) {
 	return r.marked(ctx, restartingKeys)
 }
 
-// crashLasts is how long a report of crashes counts: a little longer than until the next one.
+// crashLasts is how long a crash report is valid: slightly longer than the interval between reports.
 const crashLasts = 20 * time.Second
 
-// MarkCrashing says that the peer of a node does not come up, and why.
+// MarkCrashing records that a node's peer fails to start, and why.
 func (r *Records) MarkCrashing(ctx context.Context, node string, starts crashlog.Report) error {
 	text, err := json.Marshal(starts)
 	if err != nil {
@@ -85,7 +85,7 @@ func (r *Records) MarkCrashing(ctx context.Context, node string, starts crashlog
 	return r.write(ctx, store.Op{Key: crashingKeys + node, Value: text, Expires: r.after(crashLasts)})
 }
 
-// Crashing are the reports of peers that do not come up, by node name.
+// Crashing returns the reports of the peers that fail to start, by node name.
 func (r *Records) Crashing(ctx context.Context) (map[string]crashlog.Report, error) {
 	list, err := r.list(ctx, crashingKeys, consensus.Local)
 	if err != nil {
@@ -138,12 +138,12 @@ func (r *Records) Undialable(ctx context.Context) (map[string]Undialable, error)
 	return failures, nil
 }
 
-// MarkAvoidLeading says why a peer should lead nothing for a while.
+// MarkAvoidLeading excludes a peer from leadership for a while, with the reason.
 func (r *Records) MarkAvoidLeading(ctx context.Context, peerID, reason string, lasts time.Duration) error {
 	return r.write(ctx, store.Op{Key: avoidKeys + peerID, Value: []byte(reason), Expires: r.after(lasts)})
 }
 
-// AvoidLeading are the peers that should lead nothing now, by peer ID.
+// AvoidLeading returns the IDs of the peers that are excluded from leadership.
 func (r *Records) AvoidLeading(ctx context.Context) (map[string]bool, error) {
 	return r.marked(ctx, avoidKeys)
 }

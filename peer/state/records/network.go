@@ -20,7 +20,7 @@ func (r *Records) ChangeAPIEndpoint(ctx context.Context, alter func(*apiendpoint
 	return change(ctx, r, endpointKey, alter)
 }
 
-// FollowAPIEndpoint calls changed at the start and whenever the record may have changed, until ctx ends.
+// FollowAPIEndpoint calls changed at the start and whenever the record may have changed, until ctx is canceled.
 func (r *Records) FollowAPIEndpoint(ctx context.Context, changed func()) {
 	r.follow(ctx, endpointKey, changed)
 }
@@ -37,5 +37,5 @@ func (r *Records) SetDNS(ctx context.Context, s record.Settings) error {
 	return change(ctx, r, dnsKey, func(stored *record.Settings) { *stored = s })
 }
 
-// FollowDNS calls changed at the start and whenever the record may have changed, until ctx ends.
+// FollowDNS calls changed at the start and whenever the record may have changed, until ctx is canceled.
 func (r *Records) FollowDNS(ctx context.Context, changed func()) { r.follow(ctx, dnsKey, changed) }

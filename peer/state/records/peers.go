@@ -16,10 +16,11 @@ import (
 // ErrNameTaken says that another peer has the name.
 var ErrNameTaken = errors.New("the name is taken")
 
-// Register writes a peer down, and its name as taken, in one transaction. The same peer may do so again with new data. The name of a
-// peer that does not live any more may be taken over, by a machine that was set up anew for instance: the old one is removed for good.
-// A guest's name is never taken over: gossip does not know whether a guest lives. Nor is that of a peer in maintenance, or with a volume's last
-// in-sync replica (NameHeldError). With ErrNameTaken nothing was written.
+// Register stores a peer's record and claims its name, in one transaction. The same peer may repeat it with new data.
+//
+// A new peer, such as a reinstalled host, can take over the name of a dead peer, which is then removed permanently. It cannot take a guest's name,
+// because gossip does not know whether a guest is alive. Nor can it take the name of a peer in maintenance, or with a volume's last in-sync replica
+// (NameHeldError). With ErrNameTaken, nothing was written.
 func (r *Records) Register(ctx context.Context, alive func(peerID string) bool, record pki.PeerRecord) error {
 	value, err := json.Marshal(record)
 	if err != nil {
@@ -33,7 +34,7 @@ func (r *Records) Register(ctx context.Context, alive func(peerID string) bool, 
 		ops := []store.Op{
 			{Key: nameKeys + record.Name, Value: []byte(record.PeerID)},
 			{Key: peerKeys + record.PeerID, Value: value},
-			{Key: GuestKeys + record.PeerID, Delete: true}, // of an interrupted join with a guest token
+			{Key: GuestKeys + record.PeerID, Delete: true}, // left by an interrupted join with a guest token
 		}
 		if old := string(owner.Value); found && old != record.PeerID {
 			if alive(old) {
@@ -62,7 +63,7 @@ func (r *Records) Register(ctx context.Context, alive func(peerID string) bool, 
 	}
 }
 
-// Owner is the ID of the peer that has a node name, "" if nobody has.
+// Owner returns the ID of the peer that has a node name, or "".
 func (r *Records) Owner(ctx context.Context, name string) (peerID string, err error) {
 	owner, _, err := r.get(ctx, nameKeys+name, consensus.Linearizable)
 	return string(owner.Value), err
@@ -85,7 +86,7 @@ func (r *Records) Peers(ctx context.Context) (map[string]pki.PeerRecord, error) 
 	return records, nil
 }
 
-// Contacts are the full peers, as guests pin them. current knows newer addresses than the records, and those of peers behind a NAT.
+// Contacts returns the full peers, as guests pin them. current supplies addresses that are newer than the records, or behind a NAT.
 func (r *Records) Contacts(ctx context.Context, current func(peerID string) (netip.AddrPort, bool)) ([]pki.Contact, error) {
 	peers, err := r.peersAt(ctx, peerKeys, consensus.Local)
 	contacts := make([]pki.Contact, len(peers))
@@ -98,7 +99,7 @@ func (r *Records) Contacts(ctx context.Context, current func(peerID string) (net
 	return contacts, err
 }
 
-// PeerName is the name that a peer has by this host's own copy of the records, "" if it has none.
+// PeerName returns a peer's name from the local replica, or "".
 func (r *Records) PeerName(peerID string) string {
 	view, here := r.host.Local(consensus.MetaShard)
 	if !here {
@@ -115,8 +116,8 @@ func (r *Records) PeerName(peerID string) string {
 	return record.Name
 }
 
-// RemovePeer forgets a full peer or a guest: its record, its name and its pod range. Its key is refused from then on. Removing it again
-// changes nothing, so it spares the next owner of the name.
+// RemovePeer deletes the record, the name and the pod range of a full peer or a guest, and revokes its key. A second call changes nothing, so it
+// cannot harm the next owner of the name.
 func (r *Records) RemovePeer(ctx context.Context, peerID, name string) error {
 	for {
 		if _, removed, err := r.get(ctx, revokedKeys+peerID, consensus.Linearizable); err != nil || removed {
@@ -135,7 +136,8 @@ func (r *Records) RemovePeer(ctx context.Context, peerID, name string) error {
 	}
 }
 
-// removal is what removes a peer. Its pod range goes to the heir of its name, whose Node object has that range written in it, or is free.
+// removal returns the ops that remove a peer. If heir takes over the name, it also gets the pod range, which is in the Node's spec. Otherwise the
+// range is freed.
 func (r *Records) removal(ctx context.Context, peerID, name, heir string) ([]store.Op, error) {
 	guest, isGuest, err := r.get(ctx, GuestKeys+peerID, consensus.Linearizable)
 	if err != nil {
@@ -169,12 +171,12 @@ func (r *Records) removal(ctx context.Context, peerID, name, heir string) ([]sto
 	return ops, nil
 }
 
-// forgetAfter is how long a peer has to make its Node object before the lack of one means anything. On a machine that is busy with many of them a
-// start takes minutes, and gossip may take a peer for dead meanwhile.
+// forgetAfter is how long a new peer may take to create its Node. On a machine with many peers a start takes minutes, and gossip may declare the peer
+// dead meanwhile.
 const forgetAfter = 15 * time.Minute
 
-// RemoveGone removes the full peers and guests that are not alive and have no Node object any more, and returns their records. One that has had
-// none yet is spared for a while. sawNode reports the peers whose own Node the caller has seen; that is recorded, so it counts after an election.
+// RemoveGone removes the full peers and guests that are down and have no Node, and returns their records. A peer that has never had a Node is spared
+// for forgetAfter. sawNode reports whether the caller has seen a peer's own Node; that is recorded, so that it survives an election.
 func (r *Records) RemoveGone(ctx context.Context, alive func(peerID string) bool,
 	hasNode func(name string) bool, sawNode func(peerID string) bool) (removed []pki.PeerRecord, err error) {
 	peers, err := r.AllPeers(ctx, consensus.Local)

@@ -10,14 +10,14 @@ import (
 	"shoal/consensus/store"
 )
 
-// NodePrefixBits is the length of the pod range each node gets out of the cluster CIDR: a /24 holds 254 pods.
+// NodePrefixBits is the prefix length of each node's pod range within the cluster CIDR. A /24 holds 254 pods.
 const NodePrefixBits = 24
 
-// ErrNoPodRange says that the cluster has as many nodes as its CIDR has room for.
+// ErrNoPodRange means that every range of the cluster CIDR is allocated.
 var ErrNoPodRange = errors.New("no pod range is left")
 
-// PodRange returns a peer's range of pod addresses, and takes the first free one for it if it has none yet. Two peers cannot take the
-// same: the record's key is the range, and it is written on the condition that it does not exist.
+// PodRange returns a peer's pod range, and allocates the first free one if it has none. Two peers cannot get the same range, because the range is the
+// record's key, and the write requires that the key does not exist.
 func (r *Records) PodRange(ctx context.Context, peerID string, cluster netip.Prefix) (netip.Prefix, error) {
 	for {
 		taken, err := r.list(ctx, podRangeKeys, consensus.Linearizable)
@@ -39,7 +39,7 @@ func (r *Records) PodRange(ctx context.Context, peerID string, cluster netip.Pre
 	}
 }
 
-// choosePodRange finds the range that a peer has, or the lowest free one. taken maps a range's first address to its peer.
+// choosePodRange returns the peer's range, or the lowest free one. taken maps a range's first address to its peer.
 func choosePodRange(cluster netip.Prefix, peerID string, taken map[string][]byte) (choice netip.Prefix, mine bool, err error) {
 	for address := cluster.Masked().Addr(); cluster.Contains(address); address = nextRange(address) {
 		candidate := netip.PrefixFrom(address, NodePrefixBits)

@@ -59,7 +59,7 @@ func (r *Records) ChangePreviews(ctx context.Context, parent string, alter func(
 		if err != nil {
 			return err
 		}
-		before, _ := json.Marshal(previews) // it was JSON
+		before, _ := json.Marshal(previews) // cannot fail
 		if previews, err = alter(previews); err != nil || at == 0 && len(previews) == 0 {
 			return err
 		}
@@ -79,7 +79,7 @@ func (r *Records) ChangePreviews(ctx context.Context, parent string, alter func(
 	}
 }
 
-// FollowPreviews calls changed at the start and whenever a preview may have changed, until ctx ends.
+// FollowPreviews calls changed at the start and whenever a preview may have changed, until ctx is canceled.
 func (r *Records) FollowPreviews(ctx context.Context, changed func()) {
 	r.follow(ctx, previewKeys, changed)
 }

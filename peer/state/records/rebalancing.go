@@ -8,31 +8,31 @@ import (
 	"shoal/consensus"
 )
 
-// rebalanceKey is apart from setting.Replication, which older peers write back without the fields that they do not know.
+// rebalanceKey is separate from setting.Replication, which older peers write back without the fields that they do not know.
 const rebalanceKey = "/shoal/rebalance"
 
-// When pods are rebalanced; with any other Mode they are not.
+// The modes of rebalancing. Any other mode is off.
 const (
 	RebalanceOnce   = "once"
 	RebalanceAlways = "always"
 )
 
-// Rebalancing says whether leaders move pods that sit badly.
+// Rebalancing says whether leaders move poorly placed pods.
 type Rebalancing struct {
 	Mode string `json:"mode,omitempty"`
-	// Asked tells one wish for RebalanceOnce from the next, and Shards are those that have yet to do it.
+	// Asked identifies one request for RebalanceOnce. Shards are those that have not completed it yet.
 	Asked  string   `json:"asked,omitempty"`
 	Shards []uint64 `json:"shards,omitempty"`
 }
 
-// Rebalancing reads the record from this host's copy.
+// Rebalancing reads the record from the local replica.
 func (r *Records) Rebalancing(ctx context.Context) (Rebalancing, error) {
 	var is Rebalancing
 	_, err := r.read(ctx, rebalanceKey, consensus.Local, &is)
 	return is, err
 }
 
-// Rebalance sets the mode, "" for none, of a cluster with these data shards.
+// Rebalance sets the mode; "" is off. shards are the cluster's data shards.
 func (r *Records) Rebalance(ctx context.Context, mode string, shards []uint64) error {
 	want := Rebalancing{Mode: mode}
 	if mode == RebalanceOnce {
@@ -41,7 +41,7 @@ func (r *Records) Rebalance(ctx context.Context, mode string, shards []uint64) e
 	return change(ctx, r, rebalanceKey, func(is *Rebalancing) { *is = want })
 }
 
-// Rebalanced notes that a shard has done what was asked once. With the last one the mode is none again.
+// Rebalanced records that a shard has completed a request for RebalanceOnce. After the last shard, the mode is off again.
 func (r *Records) Rebalanced(ctx context.Context, asked string, shard uint64) error {
 	return change(ctx, r, rebalanceKey, func(is *Rebalancing) {
 		if is.Asked != asked {
@@ -53,7 +53,7 @@ func (r *Records) Rebalanced(ctx context.Context, asked string, shard uint64) er
 	})
 }
 
-// FollowRebalancing calls changed at the beginning and whenever the record may be another, until ctx ends.
+// FollowRebalancing calls changed at the start and whenever the record may have changed, until ctx is canceled.
 func (r *Records) FollowRebalancing(ctx context.Context, changed func()) {
 	r.follow(ctx, rebalanceKey, changed)
 }

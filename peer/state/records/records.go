@@ -1,50 +1,49 @@
 // Package records stores the cluster's internal records about peers and settings. They live in the meta shard, beside the API's objects,
 // but are not API objects:
 //
-//	/shoal/peers/<peer ID>         pki.PeerRecord, as JSON                          peers.go
-//	/shoal/guests/<peer ID>        the same for a guest, which older versions must not see  guests.go
-//	/shoal/formerguests/<name>     the last record of a guest that was removed; expires  formerguests.go
-//	/shoal/names/<node name>       the ID of the peer that has the name                  peers.go
-//	/shoal/podranges/<address>     the ID of the peer that has the range                 podranges.go
-//	/shoal/left/<peer ID>          the node name of a peer whose key is revoked      revoked.go
-//	/shoal/leaving/<peer ID>       the node name of a peer that gives up its votes; expires  maintenance.go
-//	/shoal/maintenance/<peer ID>   [Maintenance], as JSON; expires                       maintenance.go
-//	/shoal/last-maintenance        changes with each new maintenance, to serialize them  maintenance.go
-//	/shoal/hadnode/<peer ID>       the peer has had a Node                               peers.go
-//	/shoal/outages                 since when peers are down and replicas quarantined    outages.go
-//	/shoal/incarnations/<peer ID>  the newest incarnation of a peer's data directory        incarnations.go
-//	/shoal/restarting/<node name>  a node that will be back in a moment; expires         marks.go
-//	/shoal/vouched/<node name>     a node whose host is alive while its peer is down; expires  vouched.go
-//	/shoal/undialable/<peer ID>    [Undialable], as JSON; expires                                  marks.go
-//	/shoal/crashing/<node name>    [crashlog.Report], as JSON: why a peer does not come up; expires  marks.go
-//	/shoal/pressed/<peer ID>       why a peer should lead nothing for a while; expires   marks.go
-//	/shoal/guest-namespaces        the setting of that name                              guestnamespaces.go
-//	/shoal/served/<node>/<secret>  the ID of a guest that was served the Secret          served.go
-//	/shoal/backup/state            backupplan.State, as JSON                                 backups.go
-//	/shoal/backup/runs             backupplan.Runs, as JSON                              backupruns.go
-//	/shoal/backup/volumes/<name>   backupplan.LocalVolume, as JSON                       backupruns.go
-//	/shoal/endpoint                apiendpoint.Endpoint, as JSON: API address and names  network.go
-//	/shoal/dns                     record.Settings, as JSON: the DNS settings            network.go
-//	/shoal/gateway/hosts/<host>    by namespace, as JSON: when it claimed the hostname   gateway.go
-//	/shoal/previews/<namespace>    a list of [Preview], as JSON: a project's previews    previews.go
-//	/shoal/alerts                  alerts.Told, as JSON                                  console.go
-//	/shoal/alert-starts            alerts.Starts, as JSON; expires                       console.go
-//	/shoal/links/<hash>            pki.Session, for a link to the web UI; expires     console.go
-//	/shoal/addresses/pool          the addresses that `peer set address-pool` sets aside  addresses.go
-//	/shoal/addresses/<address>     [Given], as JSON: who has one of them                 addresses.go
-//	/shoal/devices/<driver>/<pool> who has devices of a shared pool, as JSON             devices.go
-//	/shoal/volumes/<name>          replvol.Record, as JSON: who has a replicated volume   volumes.go
-//	/shoal/defaults/<what>         something was made that a cluster has from founding   defaults.go
-//	/shoal/formernodes/<name>      a Node of the cluster that was restored               formernodes.go
-//	/shoal/keys                    [SealedKeys], once a key was rotated                 keys.go
-//	/shoal/keyholders/<peer ID>    [KeyHolder]: which keys a peer has                    keys.go
+//	/shoal/peers/<peer ID>         peers.go             pki.PeerRecord, as JSON
+//	/shoal/guests/<peer ID>        guests.go            the same for a guest, which older versions must not see
+//	/shoal/formerguests/<name>     formerguests.go      the last record of a guest that was removed; expires
+//	/shoal/names/<node name>       peers.go             the ID of the peer that has the name
+//	/shoal/podranges/<address>     podranges.go         the ID of the peer that has the range
+//	/shoal/left/<peer ID>          revoked.go           the node name of a peer whose key is revoked
+//	/shoal/leaving/<peer ID>       maintenance.go       the node name of a peer that gives up its votes; expires
+//	/shoal/maintenance/<peer ID>   maintenance.go       [Maintenance], as JSON; expires
+//	/shoal/last-maintenance        maintenance.go       changes with each new maintenance, to serialize them
+//	/shoal/hadnode/<peer ID>       peers.go             the peer has had a Node
+//	/shoal/outages                 outages.go           when peers went down and replicas were quarantined
+//	/shoal/incarnations/<peer ID>  incarnations.go      the newest incarnation of a peer's data directory
+//	/shoal/restarting/<node name>  marks.go             a node that has announced a restart; expires
+//	/shoal/vouched/<node name>     vouched.go           a node whose host is alive while its peer is down; expires
+//	/shoal/undialable/<peer ID>    marks.go             [Undialable], as JSON; expires
+//	/shoal/crashing/<node name>    marks.go             [crashlog.Report]: why a peer fails to start; expires
+//	/shoal/pressed/<peer ID>       marks.go             why a peer is excluded from leadership; expires
+//	/shoal/guest-namespaces        guestnamespaces.go   the setting of that name
+//	/shoal/served/<node>/<secret>  served.go            the ID of a guest that was served the Secret
+//	/shoal/backup/state            backups.go           backupplan.State, as JSON
+//	/shoal/backup/runs             backupruns.go        backupplan.Runs, as JSON
+//	/shoal/backup/volumes/<name>   backupruns.go        backupplan.LocalVolume, as JSON
+//	/shoal/endpoint                network.go           apiendpoint.Endpoint, as JSON: API address and names
+//	/shoal/dns                     network.go           record.Settings, as JSON: the DNS settings
+//	/shoal/gateway/hosts/<host>    gateway.go           by namespace, as JSON: when it claimed the hostname
+//	/shoal/previews/<namespace>    previews.go          a list of [Preview], as JSON: a project's previews
+//	/shoal/alerts                  console.go           alerts.Told, as JSON
+//	/shoal/alert-starts            console.go           alerts.Starts, as JSON; expires
+//	/shoal/links/<hash>            console.go           pki.Session, for a link to the web UI; expires
+//	/shoal/addresses/pool          addresses.go         the setting address-pool
+//	/shoal/addresses/<address>     addresses.go         [Given]: the owner of a pool address
+//	/shoal/devices/<driver>/<pool> devices.go           the allocations from a shared device pool
+//	/shoal/volumes/<name>          volumes.go           replvol.Record: the replicas of a volume
+//	/shoal/defaults/<what>         defaults.go          a default object was created once
+//	/shoal/formernodes/<name>      formernodes.go       a Node from before a restore
+//	/shoal/keys                    keys.go              [SealedKeys], once a key was rotated
+//	/shoal/keyholders/<peer ID>    keys.go              [KeyHolder]: which keys a peer has
 //
-// The records of the other settings are declared in peer/state/setting.
-// (/shoal/shards, /shoal/namespaces and /shoal/founding are consensus' own.) What a peer writes on its Node object for the others to read
-// stands in annotations.go, and what a restore makes of records in restore.go.
+// Package setting declares the records of the other settings, and package consensus owns /shoal/shards, /shoal/namespaces and /shoal/founding.
+// annotations.go has a peer's annotations on its Node, and restore.go converts the records for a restored cluster.
 //
-// Records that expire are written by one peer and judged by another, so there is one clock for both: the cluster's, which [New] takes. Nothing
-// here takes a time from its caller.
+// One peer writes an expiring record and another reads it, so both use the cluster's clock, which [New] takes. No method takes the current time
+// from its caller.
 package records
 
 import (
@@ -60,7 +59,7 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// Prefixes, and whole keys where there is but one.
+// Key prefixes, and the keys of single records.
 const (
 	peerKeys        = "/shoal/peers/"
 	nameKeys        = "/shoal/names/"
@@ -114,16 +113,16 @@ const GuestKeys = "/shoal/guests/"
 type Records struct {
 	host Store
 	now  func() time.Time
-	// registering is held while a guest gets its pod range. Guests that join together would all choose the same one, and all but one choose again.
+	// registering serializes the allocation of guests' pod ranges. Guests that join together would all choose the same range, and conflict.
 	registering chan struct{}
 }
 
-// New returns the records that a host reaches. now is the time by the cluster's clock (clock.Clock.Now).
+// New returns the records in a store. now is the cluster's clock (clock.Clock.Now).
 func New(host Store, now func() time.Time) *Records {
 	return &Records{host: host, now: now, registering: make(chan struct{}, 1)}
 }
 
-// Retry writes something down that a shard without quorum may delay, until it works, ctx ends, or trying again is of no use.
+// Retry repeats a write, for example while a shard has no quorum, until it succeeds, fails permanently, or ctx is canceled.
 func Retry(ctx context.Context, log *slog.Logger, what string, try func(context.Context) error) error {
 	retry := sleep.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
 	for {
@@ -138,13 +137,13 @@ func Retry(ctx context.Context, log *slog.Logger, what string, try func(context.
 	}
 }
 
-// write changes records in one transaction, whatever they were.
+// write applies ops unconditionally, in one transaction.
 func (r *Records) write(ctx context.Context, ops ...store.Op) error {
 	_, err := r.host.Propose(ctx, consensus.MetaShard, store.Transaction{Ops: ops})
 	return err
 }
 
-// remove deletes a record, without writing anything where there is none.
+// remove deletes a record. It proposes nothing if the record does not exist.
 func (r *Records) remove(ctx context.Context, key string) error {
 	if _, found, _, err := r.host.Get(ctx, consensus.MetaShard, key, consensus.Local); err != nil || !found {
 		return err
@@ -157,7 +156,7 @@ func (r *Records) get(ctx context.Context, key string, level consensus.ReadLevel
 	return kv, found, err
 }
 
-// list reads the records below a prefix that have not expired, by what their keys have after it.
+// list returns the unexpired records below a prefix, by the rest of their keys.
 func (r *Records) list(ctx context.Context, prefix string, level consensus.ReadLevel) (map[string][]byte, error) {
 	list, err := r.host.List(ctx, consensus.MetaShard, consensus.ListOptions{Prefix: prefix}, level)
 	if err != nil {
@@ -172,11 +171,11 @@ func (r *Records) list(ctx context.Context, prefix string, level consensus.ReadL
 	return found, nil
 }
 
-// follow calls changed at the beginning and whenever a record below prefix may be another, until ctx ends.
+// follow calls changed at the start and whenever a record below prefix may have changed, until ctx is canceled.
 func (r *Records) follow(ctx context.Context, prefix string, changed func()) {
 	for ctx.Err() == nil {
 		watch, err := r.host.Watch(ctx, consensus.MetaShard, consensus.WatchOptions{Prefix: prefix, Stay: true})
-		changed() // after the watch has begun, so that nothing is missed
+		changed() // after the watch has started, so that no change is missed
 		if err == nil {
 			for range watch.Events() {
 				changed()

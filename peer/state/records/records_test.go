@@ -26,9 +26,9 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// TestMarksAreJudgedByTheClustersClock: peers whose clocks are right, 30 s behind the others' or a second ahead of them all write marks and
-// judge them. What one has written lasts for all of them as long as it should, and no longer.
-func TestMarksAreJudgedByTheClustersClock(t *testing.T) {
+// TestMarksUseTheClustersClock: peers whose clocks are correct, 30 s behind or a second ahead all write and read marks. Each mark must last exactly
+// its duration for all of them.
+func TestMarksUseTheClustersClock(t *testing.T) {
 	host := consensustest.NewHost(t, 1)
 	var passed time.Duration // since the marks were written
 	peers := map[string]*Records{}
@@ -65,8 +65,8 @@ func TestMarksAreJudgedByTheClustersClock(t *testing.T) {
 	}
 }
 
-// TestAClusterWithoutFreePodRangeRefusesANode: waiting would not help, so the trying ends with the reason.
-func TestAClusterWithoutFreePodRangeRefusesANode(t *testing.T) {
+// TestNodeIsRefusedWithoutAFreePodRange: waiting would not help, so Retry returns the reason.
+func TestNodeIsRefusedWithoutAFreePodRange(t *testing.T) {
 	records, cluster := New(consensustest.NewHost(t, 1), time.Now), netip.MustParsePrefix("10.32.0.0/23")
 	ctx, cancel := context.WithTimeout(t.Context(), polling.Timeout())
 	defer cancel()
@@ -84,8 +84,8 @@ func TestAClusterWithoutFreePodRangeRefusesANode(t *testing.T) {
 	}
 }
 
-// TestANameIsTakenOverFromTheDead: with everything that belonged to it, and the former peer is refused from then on.
-func TestANameIsTakenOverFromTheDead(t *testing.T) {
+// TestNameOfADeadPeerIsTakenOver, with its pod range. The former peer is refused from then on.
+func TestNameOfADeadPeerIsTakenOver(t *testing.T) {
 	host := consensustest.NewHost(t, 1)
 	now := time.Now()
 	records := New(host, func() time.Time { return now })
@@ -119,7 +119,7 @@ func TestANameIsTakenOverFromTheDead(t *testing.T) {
 		t.Error("refused is not the former peer alone")
 	}
 
-	// A peer has a minute to make its Node before the lack of one means that somebody has given it up.
+	// A new peer has time to create its Node before a missing Node counts as deleted.
 	alive["new"] = false
 	noNode := func(string) bool { return false }
 	if removed, err := records.RemoveGone(t.Context(), isAlive, noNode, noNode); err != nil || len(removed) > 0 {
@@ -136,7 +136,7 @@ func TestANameIsTakenOverFromTheDead(t *testing.T) {
 		t.Errorf("%v are left, %v", peers, err)
 	}
 
-	// One whose Node was deleted is given up at once.
+	// A peer whose Node was deleted is removed at once.
 	if err := register("late", "beta"); err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +151,6 @@ func TestANameIsTakenOverFromTheDead(t *testing.T) {
 	}
 }
 
-// TestIncarnationsOnlyGrow, until their peer is removed.
 func TestHostSeniorityRoundTrip(t *testing.T) {
 	r := New(consensustest.NewHost(t, 1), time.Now)
 	var before map[string]map[string]int64
@@ -171,6 +170,7 @@ func TestHostSeniorityRoundTrip(t *testing.T) {
 	}
 }
 
+// TestIncarnationsOnlyGrow, until their peer is removed.
 func TestIncarnationsOnlyGrow(t *testing.T) {
 	records := New(consensustest.NewHost(t, 1), time.Now)
 	for _, step := range []struct{ told, want uint64 }{{0, 0}, {3, 3}, {2, 3}, {7, 7}} {
@@ -189,8 +189,8 @@ func TestIncarnationsOnlyGrow(t *testing.T) {
 	}
 }
 
-// TestWhatARestoreMakesOfRecords: the former peers are refused, the new one takes up the node of its name, and other nodes are remembered.
-func TestWhatARestoreMakesOfRecords(t *testing.T) {
+// TestRestoredRecords: the former peers are revoked, the new peer adopts the Node with its name, and other Nodes become former nodes.
+func TestRestoredRecords(t *testing.T) {
 	host := consensustest.NewHost(t, 1)
 	records := New(host, time.Now)
 	var former Former

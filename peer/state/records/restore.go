@@ -9,13 +9,13 @@ import (
 	"shoal/peer/state/feed"
 )
 
-// Former are the peers that a cluster had when it was backed up. They do not come back: a restore begins the cluster anew with one peer.
+// Former collects the peers that a cluster had at its backup. They do not return, because a restore starts the cluster with one new peer.
 type Former struct {
 	names  map[string]string // peer ID → node name
 	ranges map[string]string // peer ID → first address of its pod range
 }
 
-// Note takes in a key of the backup's meta shard. Its error is for a record that cannot be read.
+// Note reads one key of the backup's meta shard. It fails for an undecodable record.
 func (f *Former) Note(kv store.KV) error {
 	if f.names == nil {
 		f.names, f.ranges = map[string]string{}, map[string]string{}
@@ -35,8 +35,8 @@ func (f *Former) Note(kv store.KV) error {
 	return nil
 }
 
-// Succession refuses the former peers' keys for ever, and gives the pod range of the one that had the name of the new peer to that one: the
-// pods on its node are taken up again there.
+// Succession returns the ops that revoke the former peers' keys for ever. The new peer inherits the pod range of the former peer with its name,
+// because it adopts that node's pods.
 func (f *Former) Succession(peerID, name string) []store.Op {
 	var ops []store.Op
 	for id, former := range f.names {
@@ -48,15 +48,15 @@ func (f *Former) Succession(peerID, name string) []store.Op {
 	return ops
 }
 
-// notRestored are records about peers that do not exist any more, and about where replicas were. The keys come from the backup's head.
+// notRestored are the records about former peers and the placement of replicas. The cluster's keys come from the backup's header instead.
 var notRestored = []string{
 	undialableKeys,
 	peerKeys, nameKeys, podRangeKeys, leavingKeys, restartingKeys, crashingKeys, avoidKeys, keyHolderKeys, keysKey, incarnationKeys, shardmap.Prefix,
 	"/shoal/founding/", linkKeys, GuestKeys, maintenanceKeys, lastMaintenanceKey, hadNodeKeys, outagesKey, vouchedKeys,
 }
 
-// RestoredKey is the key that a key of a backup's meta shard has in the cluster that begins anew with one peer; false if it means nothing
-// there. Nodes become records of former nodes, but for the one whose name the new peer has.
+// RestoredKey maps a key of a backup's meta shard to its key in the restored cluster, or returns false if it is dropped. Nodes become records of
+// former nodes, except the Node with the new peer's name.
 func RestoredKey(key, name string) (string, bool) {
 	for _, prefix := range notRestored {
 		if strings.HasPrefix(key, prefix) {
@@ -69,10 +69,10 @@ func RestoredKey(key, name string) (string, bool) {
 	return key, true
 }
 
-// restored converts a record that knows its own form in a restored cluster.
+// restored converts a record that defines its own restored form.
 func restored[T interface{ Restored() T }](value []byte) []byte {
 	var record T
 	_ = json.Unmarshal(value, &record)         // an unreadable record becomes an empty one
-	value, _ = json.Marshal(record.Restored()) // it was JSON
+	value, _ = json.Marshal(record.Restored()) // cannot fail
 	return value
 }

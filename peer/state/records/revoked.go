@@ -13,28 +13,28 @@ import (
 	"shoal/peer/pki"
 )
 
-// Revoked knows the peers whose keys count no more, although their certificates have not run out. The zero value refuses nobody.
+// Revoked caches the peers whose keys are revoked, although their certificates have not expired. The zero value refuses no full peer.
 type Revoked struct {
-	// Told is called when the list has changed, with the IDs on it; may be nil.
-	Told func(peerIDs []string)
-	// Self says which keys are condemned. Meanwhile peers are refused that are not on record: who has stolen the CA's key can make
-	// peers. Nil: none are.
+	// Changed, if set, is called with all revoked IDs when the list has changed.
+	Changed func(peerIDs []string)
+	// Self, if set, says whether the cluster's keys are compromised. While they are, unregistered peers are refused, because the CA's key can issue
+	// peer certificates.
 	Self *pki.Peer
-	// Guests are the only guests that are let in. Nil: none are.
+	// Guests are the only guests that are admitted. nil admits none.
 	Guests *Guests
 
 	mu    sync.RWMutex
 	peers map[string][]byte
-	known map[string][]byte // nil: the list is not strict
+	known map[string][]byte // the registered peers; nil unless the list is strict
 }
 
-// revokedInterval is how often the list is read while peers are refused that are not on record.
+// revokedInterval is how often the list is read while unregistered peers are refused.
 const revokedInterval = 5 * time.Second
 
-// goodbye is how long others still speak with a peer that has left: it waits for the answer to the request that took it off the records.
-const goodbye = 2 * time.Second
+// revokeDelay is how long a peer that has left can still connect, so that it receives the response to its own removal.
+const revokeDelay = 2 * time.Second
 
-// Run reads the list a moment after each change, until ctx ends.
+// Run reads the list shortly after each change, until ctx is canceled.
 func (l *Revoked) Run(ctx context.Context, records *Records) error {
 	changed := make(chan struct{}, 1)
 	var following sync.WaitGroup
@@ -43,7 +43,7 @@ func (l *Revoked) Run(ctx context.Context, records *Records) error {
 		records.follow(ctx, revokedKeys, func() {
 			select {
 			case changed <- struct{}{}:
-			default: // it will be read anyway
+			default: // a read is pending
 			}
 		})
 	})
@@ -59,7 +59,7 @@ func (l *Revoked) Run(ctx context.Context, records *Records) error {
 			return nil
 		case <-changed:
 			if due == nil {
-				due = time.After(goodbye)
+				due = time.After(revokeDelay)
 			}
 		case <-due:
 			due, read = nil, true
@@ -71,7 +71,7 @@ func (l *Revoked) Run(ctx context.Context, records *Records) error {
 
 func (l *Revoked) strict() bool { return l.Self != nil && l.Self.Cluster().Condemned() }
 
-// read reports whether the list could be read. What was known is kept if it could not.
+// read reads the list, and reports whether it could. After a failure, the cache is unchanged.
 func (l *Revoked) read(ctx context.Context, records *Records) bool {
 	peers, err := records.list(ctx, revokedKeys, consensus.Local)
 	if err != nil {
@@ -87,8 +87,8 @@ func (l *Revoked) read(ctx context.Context, records *Records) bool {
 	changed := !maps.EqualFunc(peers, l.peers, bytes.Equal) || (known == nil) != (l.known == nil)
 	l.peers, l.known = peers, known
 	l.mu.Unlock()
-	if changed && l.Told != nil {
-		l.Told(slices.Collect(maps.Keys(peers)))
+	if changed && l.Changed != nil {
+		l.Changed(slices.Collect(maps.Keys(peers)))
 	}
 	return true
 }
@@ -110,7 +110,7 @@ func (l *Revoked) Refuse(peer pki.PeerCertificate) error {
 	return nil
 }
 
-// Left are the peers that left the cluster or were removed from it, with their names, by peer ID.
+// Left returns the names of the peers that have left or were removed, by peer ID.
 func (r *Records) Left(ctx context.Context) (map[string]string, error) {
 	list, err := r.list(ctx, revokedKeys, consensus.Local)
 	if err != nil {

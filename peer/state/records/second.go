@@ -11,26 +11,25 @@ import (
 	"shoal/mesh/dualstack"
 )
 
-// Second are the IPv6 ranges of a cluster that has both IP versions. They have a record of their own, as backups have: peers of versions that do
-// not know it leave it alone.
+// Second has the IPv6 CIDRs of a dual-stack cluster. They have their own record, so that older versions leave them alone.
 type Second struct {
 	Pods     netip.Prefix `json:"pods,omitzero"`
 	Services netip.Prefix `json:"services,omitzero"`
 }
 
-// IsValid reports whether there are any.
+// IsValid reports whether the CIDRs are set.
 func (s Second) IsValid() bool { return s.Pods.IsValid() }
 
-// String is what ParseSecond reads.
+// String returns the form that ParseSecond reads.
 func (s Second) String() string { return s.Pods.String() + "," + s.Services.String() }
 
-// The sizes that a range of Services may have.
+// The allowed prefix lengths of the Service CIDR.
 const (
 	maxServiceBits   = 120
 	leastServiceBits = 64
 )
 
-// ParseSecond reads the ranges of pods and of Services, with a comma between them.
+// ParseSecond parses the pod CIDR and the Service CIDR, separated by a comma.
 func ParseSecond(text string) (Second, error) {
 	pods, services, both := strings.Cut(strings.ReplaceAll(text, " ", ""), ",")
 	if !both {
@@ -61,7 +60,7 @@ func (s Second) check() error {
 	return nil
 }
 
-// LocalSecond draws ranges that no other network has (RFC 4193).
+// LocalSecond generates random unique local CIDRs (RFC 4193).
 func LocalSecond() Second {
 	site := [16]byte{0xfd}
 	_, _ = rand.Read(site[1:6]) // it never fails
@@ -70,14 +69,14 @@ func LocalSecond() Second {
 	return Second{netip.PrefixFrom(netip.AddrFrom16(pods), 64), netip.PrefixFrom(netip.AddrFrom16(services), 112)}
 }
 
-// Second reads the record. It is the same for all peers from the moment that somebody has written it.
+// Second reads the record. The read is linearizable, so all peers agree as soon as it is written.
 func (r *Records) Second(ctx context.Context) (Second, error) {
 	var s Second
 	_, err := r.read(ctx, secondKey, consensus.Linearizable, &s)
 	return s, err
 }
 
-// SetSecond writes the record, once: pods and Services have addresses in the ranges.
+// SetSecond writes the record once. It cannot change later, because pods and Services have addresses in the CIDRs.
 func (r *Records) SetSecond(ctx context.Context, s Second) error {
 	var before Second
 	err := change(ctx, r, secondKey, func(stored *Second) {

@@ -11,7 +11,7 @@ import (
 func TestParseSecond(t *testing.T) {
 	for text, want := range map[string]string{
 		"fd32::/64,fd96::/112":   "",
-		"fd32::/64, fd96::1/112": "", // as people type it; the range is what counts
+		"fd32::/64, fd96::1/112": "", // as users type it; the host bits are ignored
 		"fd32::/64":              "names one CIDR",
 		"fd32::/64,pods":         `"pods" is not a CIDR`,
 		"fd32::/97,fd96::/112":   "not an IPv6 CIDR of /96 or larger",
@@ -42,7 +42,7 @@ func FuzzParseSecond(f *testing.F) {
 	})
 }
 
-// Pods and Services have addresses in the ranges, so the first word is the last.
+// Pods and Services have addresses in the CIDRs, so the CIDRs cannot change.
 func TestSecondRangesStay(t *testing.T) {
 	records := New(consensustest.NewHost(t, 1), time.Now)
 	if second, err := records.Second(t.Context()); err != nil || second.IsValid() {

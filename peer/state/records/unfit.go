@@ -7,30 +7,30 @@ import (
 	"time"
 )
 
-// unmarkedFor is how long it is believed that nobody is marked, without a word from the watches: the copy that was read may have been behind theirs.
+// unmarkedFor is how long an empty result is trusted without an event, because the replica that was read may have been behind the watches.
 const unmarkedFor = time.Minute
 
-// Unfit are the marks for which a peer should lead nothing.
+// Unfit has the marks that exclude peers from leadership.
 type Unfit struct {
 	Leaving, Avoided map[string]bool // by peer ID
 	Restarting       map[string]bool // by node name
 }
 
-// UnfitReader is for the leaders of shards, which all look every few seconds and mostly have no copy of the meta shard: while nobody is marked, it
-// waits to be told of a change instead of asking. It is for one goroutine.
+// UnfitReader reads the marks for shard leaders, which check every few seconds and mostly have no replica of the meta shard. While no peer is marked,
+// it relies on watches instead of reads. It is not safe for concurrent use.
 type UnfitReader struct {
 	records  *Records
 	changed  atomic.Bool
-	unmarked time.Time // when nobody was found marked; zero if somebody was
+	unmarked time.Time // when the last read found no marks; zero if it found some
 
-	cancel    context.CancelFunc // nil while nothing is followed
+	cancel    context.CancelFunc // nil while not watching
 	following sync.WaitGroup
 }
 
-// UnfitReader returns one that has not begun.
+// UnfitReader returns a reader that is not watching yet.
 func (r *Records) UnfitReader() *UnfitReader { return &UnfitReader{records: r} }
 
-// Read returns the marks, and follows them from then on until Rest.
+// Read returns the marks, and watches them until Stop.
 func (u *UnfitReader) Read(ctx context.Context) (marks Unfit, err error) {
 	if u.cancel == nil {
 		var beyond context.Context
@@ -58,8 +58,8 @@ func (u *UnfitReader) Read(ctx context.Context) (marks Unfit, err error) {
 	return marks, nil
 }
 
-// Rest follows nothing until the next Read.
-func (u *UnfitReader) Rest() {
+// Stop stops the watches until the next Read.
+func (u *UnfitReader) Stop() {
 	if u.cancel != nil {
 		u.cancel()
 		u.following.Wait()

@@ -11,21 +11,21 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// TestMarksAreReadOnlyAfterAChange, by a peer without a copy of the meta shard.
+// TestMarksAreReadOnlyAfterAChange, by a peer without a replica of the meta shard.
 func TestMarksAreReadOnlyAfterAChange(t *testing.T) {
 	network := consensustest.NewNetwork()
 	holder := network.Open(t, "a", t.TempDir(), nil)
 	consensustest.Found(t, holder)
 	writer, reader := New(holder, time.Now), New(network.Open(t, "b", t.TempDir(), nil), time.Now).UnfitReader()
-	defer reader.Rest()
-	over, cancel := context.WithCancel(t.Context()) // nobody can be asked with it
+	defer reader.Stop()
+	over, cancel := context.WithCancel(t.Context()) // any read with this context fails
 	cancel()
 	for prefix, of := range map[string]func(Unfit) map[string]bool{
 		leavingKeys:    func(u Unfit) map[string]bool { return u.Leaving },
 		avoidKeys:      func(u Unfit) map[string]bool { return u.Avoided },
 		restartingKeys: func(u Unfit) map[string]bool { return u.Restarting },
 	} {
-		reader.Rest()
+		reader.Stop()
 		// wall time: the reader's cache must not expire meanwhile
 		polling.Until(t, 10*time.Millisecond, unmarkedFor/2, "it is known without asking that nobody is marked", func(ctx context.Context) error {
 			if _, err := reader.Read(ctx); err != nil {

@@ -23,25 +23,25 @@ import (
 // VolumeKeys is the prefix of the records of replicated volumes.
 const VolumeKeys = "/shoal/volumes/"
 
-// ErrNoVolume says that a replicated volume is not on record.
+// ErrNoVolume means that a replicated volume has no record.
 var ErrNoVolume = errors.New("there is no such replicated volume")
 
-// Volumes are the records of replicated volumes as this peer knows them: never older than its start, and never older than before.
+// Volumes caches the records of replicated volumes. A cached record is never older than the peer's start, and never goes back.
 type Volumes struct {
 	records *Records
 
 	mu        sync.Mutex
-	all       map[string]*replvol.Record // nil until they were read
-	upTo      store.Revision             // that the watch has reached
+	all       map[string]*replvol.Record // nil before the first list
+	upTo      store.Revision             // the watch's revision
 	listeners map[*func(string)]bool
 }
 
-// NewVolumes knows none before [Volumes.Run].
+// NewVolumes returns a cache that is empty until [Volumes.Run].
 func NewVolumes(r *Records) *Volumes {
 	return &Volumes{records: r, listeners: map[*func(string)]bool{}}
 }
 
-// decodeVolume refuses a record that this version would change for the worse.
+// decodeVolume refuses a record of a newer format, which this version would damage by writing it back.
 func decodeVolume(key string, value []byte, at store.Revision) (*replvol.Record, error) {
 	r := &replvol.Record{Name: strings.TrimPrefix(key, VolumeKeys), Revision: int64(at)}
 	if err := json.Unmarshal(value, r); err != nil {
@@ -53,7 +53,7 @@ func decodeVolume(key string, value []byte, at store.Revision) (*replvol.Record,
 	return r, nil
 }
 
-// Run follows the records until ctx ends.
+// Run follows the records until ctx is canceled.
 func (v *Volumes) Run(ctx context.Context, log *slog.Logger) error {
 	for {
 		if err := v.follow(ctx, log); err != nil && ctx.Err() == nil {
@@ -104,7 +104,7 @@ func (v *Volumes) follow(ctx context.Context, log *slog.Logger) error {
 	return watch.Err()
 }
 
-// learn takes in records as they were at a revision of the watch, nil for those that were gone. At 0, one was read ahead of the watch.
+// learn caches records as of the watch's revision at; nil is a deletion. at is 0 for a record that was read ahead of the watch.
 func (v *Volumes) learn(found map[string]*replvol.Record, at store.Revision) {
 	v.mu.Lock()
 	if at == 0 && v.all == nil {
@@ -136,7 +136,7 @@ func (v *Volumes) learn(found map[string]*replvol.Record, at store.Revision) {
 	}
 }
 
-// Listen has changed called with the name of each record that has, and with none when all have been read, until end is.
+// Listen calls changed with the name of each changed record, and with "" after the first list, until end is called.
 func (v *Volumes) Listen(changed func(name string)) (end func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -148,7 +148,7 @@ func (v *Volumes) Listen(changed func(name string)) (end func()) {
 	}
 }
 
-// Known reports whether the records have been read, which takes a majority.
+// Known reports whether the records have been listed, which needs quorum.
 func (v *Volumes) Known() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -166,14 +166,14 @@ func (v *Volumes) CheckKnown() error {
 	return nil
 }
 
-// Get is nil for a volume that is not known. What it returns is shared, and must not be changed.
+// Get returns a cached record, or nil. The record is shared, and must not be changed.
 func (v *Volumes) Get(name string) *replvol.Record {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.all[name]
 }
 
-// All are in the order of their names.
+// All returns the cached records, sorted by name.
 func (v *Volumes) All() []*replvol.Record {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -184,7 +184,7 @@ func (v *Volumes) All() []*replvol.Record {
 	return all
 }
 
-// Read asks a majority. Error: ErrNoVolume.
+// Read reads a record linearizably. Error: ErrNoVolume.
 func (v *Volumes) Read(ctx context.Context, name string) (*replvol.Record, error) {
 	kv, found, err := v.records.get(ctx, VolumeKeys+name, consensus.Linearizable)
 	if err != nil {
@@ -200,8 +200,8 @@ func (v *Volumes) Read(ctx context.Context, name string) (*replvol.Record, error
 	return r, err
 }
 
-// Write replaces a record if it still has its revision, or with 0 makes it if there is none, and returns it with its new one; nil if somebody was
-// faster. A deleted volume without copies is taken off the record.
+// Write replaces a record if it still has its revision; revision 0 creates it. It returns the record with its new revision, or nil after a conflict.
+// The record of a deleted volume without replicas is removed.
 func (v *Volumes) Write(ctx context.Context, r replvol.Record) (*replvol.Record, error) {
 	r.Format = replvol.Format
 	r.Serial++
@@ -224,8 +224,8 @@ func (v *Volumes) Write(ctx context.Context, r replvol.Record) (*replvol.Record,
 	return &r, nil
 }
 
-// Change alters a record as it is known, again and again until nobody was faster. It writes nothing if nothing was altered. Errors: ErrNoVolume;
-// that of alter, and then nothing is written.
+// Change applies alter to a record, and retries after conflicts. It writes nothing if alter changes nothing or fails. Errors: ErrNoVolume, and that
+// of alter.
 func (v *Volumes) Change(ctx context.Context, name string, alter func(*replvol.Record) error) (r *replvol.Record, err error) {
 	for r = v.Get(name); ; {
 		if r == nil {
@@ -243,7 +243,7 @@ func (v *Volumes) Change(ctx context.Context, name string, alter func(*replvol.R
 	}
 }
 
-// DoubtVolumes is for a meta shard that was recovered: its records may be older than the copies.
+// DoubtVolumes marks all records as possibly older than their replicas, after the meta shard was recovered.
 func (r *Records) DoubtVolumes(ctx context.Context) error {
 	all, err := r.list(ctx, VolumeKeys, consensus.Linearizable)
 	for name := range all {
@@ -253,7 +253,7 @@ func (r *Records) DoubtVolumes(ctx context.Context) error {
 	return err
 }
 
-// RestoredValue is what a key of a backup's meta shard holds in the cluster that begins anew. The copies of volumes have gone on since.
+// RestoredValue converts a record of a backup's meta shard for the restored cluster. Volume replicas may have changed since the backup.
 func RestoredValue(key string, value []byte) []byte {
 	switch {
 	case key == setting.DNSConfig.Key:
@@ -265,9 +265,9 @@ func RestoredValue(key string, value []byte) []byte {
 	}
 	r, err := decodeVolume(key, value, 0)
 	if err != nil {
-		return value // nobody uses it
+		return value // this version does not use the record
 	}
 	r.Doubt()
-	value, _ = json.Marshal(r) // it was
+	value, _ = json.Marshal(r) // cannot fail
 	return value
 }

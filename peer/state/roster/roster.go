@@ -65,7 +65,7 @@ func New(gossip Gossip, guests Guests, nodes *feed.Shared) *Roster {
 // Known is closed once the roster has read the guests and their Nodes.
 func (r *Roster) Known() <-chan struct{} { return r.known }
 
-// Run keeps the roster current until ctx ends.
+// Run keeps the roster current until ctx is canceled.
 func (r *Roster) Run(ctx context.Context) error {
 	gossip, guests := r.gossip.Subscribe(ctx), r.guests.Changed()
 	for {
@@ -89,7 +89,7 @@ func (r *Roster) Run(ctx context.Context) error {
 
 // takeNodes reports whether the roster may have changed.
 func (r *Roster) takeNodes() bool {
-	changed := !r.queue.Told(consensus.MetaShard, feed.Nodes)
+	changed := !r.queue.ListTaken(consensus.MetaShard, feed.Nodes)
 	for _, c := range r.queue.Take() {
 		node, ok := c.Object.(*corev1.Node)
 		if !ok {
@@ -108,7 +108,7 @@ func (r *Roster) takeNodes() bool {
 	return changed
 }
 
-// mtuOf is 0, for unknown, if the annotation is missing or invalid. PURE.
+// mtuOf is 0, for unknown, if the annotation is missing or invalid.
 func mtuOf(node *corev1.Node) uint16 {
 	mtu, err := strconv.ParseUint(node.Annotations[records.MTUAnnotation], 10, 16)
 	if err != nil || mtu == 0 {
@@ -118,7 +118,7 @@ func mtuOf(node *corev1.Node) uint16 {
 }
 
 func (r *Roster) update() {
-	listed, recorded := r.queue.Told(consensus.MetaShard, feed.Nodes), r.guests.Known()
+	listed, recorded := r.queue.ListTaken(consensus.MetaShard, feed.Nodes), r.guests.Known()
 	want, guests := map[string]membership.Member{}, map[string]bool{}
 	for id, record := range r.guests.All() {
 		node := r.nodes[record.Name]
@@ -149,7 +149,7 @@ func (r *Roster) update() {
 	}
 }
 
-// guestMember describes a guest as gossip describes a full peer. PURE.
+// guestMember describes a guest as gossip describes a full peer.
 func guestMember(record pki.PeerRecord, node guestNode) membership.Member {
 	member := membership.Member{
 		PeerID: record.PeerID, Name: record.Name, Address: Address(record), Status: membership.Failed, Guest: true,
@@ -161,7 +161,7 @@ func guestMember(record pki.PeerRecord, node guestNode) membership.Member {
 	return member
 }
 
-// Address is where other peers dial a guest. PURE.
+// Address is where other peers dial a guest.
 func Address(record pki.PeerRecord) netip.AddrPort {
 	if relayed, err := relay.Address(record.PeerID); err == nil && record.BehindNAT {
 		return netip.AddrPortFrom(relayed, record.Endpoint().Port())

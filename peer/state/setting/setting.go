@@ -87,7 +87,7 @@ func (v *Value[T]) Set(ctx context.Context, store Store, value T) error {
 	return v.location.set(ctx, store, value)
 }
 
-// Follow calls changed at the start and whenever the setting may have changed, until ctx ends.
+// Follow calls changed at the start and whenever the setting may have changed, until ctx is canceled.
 func (v *Value[T]) Follow(ctx context.Context, store Store, changed func()) {
 	store.FollowRecord(ctx, v.Key(), changed)
 }

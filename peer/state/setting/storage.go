@@ -15,7 +15,7 @@ type Store interface {
 	TryChangeRecord(ctx context.Context, key string, record any, alter func()) (bool, error)
 	// Now reads the cluster clock.
 	Now() time.Time
-	// FollowRecord calls changed at the start and whenever a record with the prefix may have changed, until ctx ends.
+	// FollowRecord calls changed at the start and whenever a record with the prefix may have changed, until ctx is canceled.
 	FollowRecord(ctx context.Context, prefix string, changed func())
 }
 
@@ -60,7 +60,7 @@ func (r Record[R]) Change(ctx context.Context, store Store, alter func(*R)) erro
 	}
 }
 
-// Follow calls changed at the start and whenever the record, or one below its key, may have changed, until ctx ends.
+// Follow calls changed at the start and whenever the record, or one below its key, may have changed, until ctx is canceled.
 func (r Record[R]) Follow(ctx context.Context, store Store, changed func()) {
 	store.FollowRecord(ctx, r.Key, changed)
 }

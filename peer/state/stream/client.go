@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// A guest leaves a feeder that sends nothing for minSilence. Among overloaded hosts that would never end, so the timeout doubles each time, up to
-	// maxSilence, and is reset by a connection that lasts for stableAfter.
+	// A guest leaves a feeder that sends nothing for minSilence. Overloaded hosts would then reconnect endlessly, so the timeout doubles each time,
+	// up to maxSilence. A connection that lasts for stableAfter resets it.
 	minSilence, maxSilence, stableAfter = 3 * time.Second, 12 * time.Second, 30 * time.Second
 	// A guest backs off from minPause to maxPause while no feeder accepts it.
 	minPause, maxPause = 250 * time.Millisecond, 4 * time.Second
-	// cutOffAfter is how long a guest has no feeder before it takes the nodes of other zones for unreachable.
+	// cutOffAfter is how long a guest has no feeder before it considers the nodes of other zones unreachable.
 	cutOffAfter = 5 * time.Second
 )
 
@@ -68,7 +68,7 @@ func NewClient(config ClientConfig) *Client {
 	return c
 }
 
-// Run follows one feeder after another until ctx ends.
+// Run follows one feeder after another until ctx is canceled.
 func (c *Client) Run(ctx context.Context) error {
 	var saving sync.WaitGroup
 	defer saving.Wait()
@@ -116,8 +116,8 @@ func (c *Client) choose(failed map[string]time.Time) string {
 	return ""
 }
 
-// rank sorts feeders: first those whose last failure is oldest, and of these the live ones, those in the guest's zone, and those that are not
-// behind a NAT. Ties go by rendezvous hash, which spreads guests evenly and moves only those of a feeder that fails. PURE.
+// rank sorts feeders: first those whose last failure is oldest, and of these the live ones, those in the guest's zone, and those that are not behind
+// a NAT. Rendezvous hashing breaks ties, which spreads guests evenly and moves only those of a feeder that fails.
 func rank(self, zone string, candidates []string, roster func(string) (membership.Member, bool), failed map[string]time.Time) []string {
 	penalty := func(id string) (sum int) {
 		m, _ := roster(id)

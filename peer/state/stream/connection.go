@@ -52,7 +52,7 @@ func (c *Client) follow(ctx context.Context, feeder string, silence time.Duratio
 		feeder: feeder, ended: ctx.Done(), calls: make(chan request), wake: make(chan struct{}, 1), isolated: make(chan struct{}),
 		waiting: map[uint64]chan<- string{},
 	}
-	r := bufio.NewReader(patientReader{socket, silence})
+	r := bufio.NewReader(progressReader{socket, silence})
 	if _, err = r.Peek(1); err == nil {
 		accepted = true
 		c.setConnection(conn)
@@ -118,7 +118,7 @@ func (c *Client) receive(conn *connection, next response) error {
 
 // write subscribes to each topic once, and sends the calls.
 func (c *Client) write(conn *connection, socket net.Conn) error {
-	w, subscribed := bufio.NewWriterSize(patientWriter{socket}, 1024), map[topicID]bool{}
+	w, subscribed := bufio.NewWriterSize(progressWriter{socket}, 1024), map[topicID]bool{}
 	for requests := []request{}; ; {
 		c.mu.Lock()
 		for id, r := range c.replicas {
@@ -192,13 +192,13 @@ func (c *Client) exchange(ctx context.Context, conn *connection, req request, re
 	}
 }
 
-// patientReader fails when nothing at all arrives for a while, however slowly a frame does.
-type patientReader struct {
+// progressReader fails only when no byte arrives for a while, however long a whole frame takes.
+type progressReader struct {
 	conn    net.Conn
 	silence time.Duration
 }
 
-func (r patientReader) Read(p []byte) (n int, err error) {
+func (r progressReader) Read(p []byte) (n int, err error) {
 	// The second attempt is for a process that was itself stalled: its deadline passes although data is waiting.
 	for _, timeout := range []time.Duration{r.silence, 100 * time.Millisecond} {
 		if err := r.conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {

@@ -11,7 +11,7 @@ import (
 // A delta is a sequence of operations, each beginning with an unsigned varint n. If n is even, n/2 literal bytes follow. If n is odd, an offset
 // follows, from which n/2 bytes of the previous value are copied.
 
-// diff returns the delta between two stored objects. It copies whole top-level protobuf fields, such as the endpoints of a slice. PURE.
+// diff returns the delta between two stored objects. It copies whole top-level protobuf fields, such as the endpoints of a slice.
 func diff(old, now []byte) []byte {
 	offsets, at := map[string]int{}, 0
 	for _, field := range fields(old) {
@@ -60,7 +60,7 @@ func fields(value []byte) [][]byte {
 	return append(parts, value[at:])
 }
 
-// patch applies a delta. PURE.
+// patch applies a delta.
 func patch(old, delta []byte) ([]byte, error) {
 	value := make([]byte, 0, len(old)+len(delta))
 	for len(delta) > 0 {

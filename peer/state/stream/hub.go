@@ -50,7 +50,7 @@ func (s *signal) fire() {
 	}
 }
 
-// await returns when holds is true, which is called with mu held. Error: ctx's.
+// await calls holds with mu locked after each change, until it returns true. It fails only if ctx is canceled.
 func await(ctx context.Context, mu *sync.Mutex, changed *signal, holds func() bool) error {
 	for {
 		mu.Lock()
@@ -75,7 +75,7 @@ func newHub(ctx context.Context, s *Server) *hub {
 	return h
 }
 
-// follow returns a topic once it is listed, and starts it if need be. Error: ctx's.
+// follow starts a topic if necessary, and returns it once it is listed. It fails only if ctx is canceled.
 func (h *hub) follow(ctx context.Context, id topicID) (*followed, error) {
 	for changed := h.Host.ShardsChanged(); !slices.Contains(h.Host.Shards(), uint64(id.Shard)); changed = h.Host.ShardsChanged() {
 		select {
@@ -175,8 +175,8 @@ func (h *hub) followNames(t *followed) {
 	}
 }
 
-// catchUp returns when the table has all that a read of its shard shows. With the level Local it does so only if that read is at least at a revision.
-// The revision is a guest's claim, so it is never passed to the store.
+// catchUp waits until the table has caught up with a read of its shard. A local read that is below atLeast is replaced by a linearizable one. atLeast
+// comes from a guest, so it is never passed to the store.
 func (h *hub) catchUp(ctx context.Context, t *followed, level consensus.ReadLevel, atLeast store.Revision) error {
 	if t.feed == nil {
 		return nil

@@ -49,7 +49,7 @@ func (h *hub) confirmedRevision(ctx context.Context, shard uint64) (store.Revisi
 	}
 }
 
-// checkQuorum lets guests leave a feeder on the minority's side of a partition, which would serve them an old state for ever.
+// checkQuorum detects a feeder on the minority side of a partition, which would otherwise serve its guests a stale state for ever.
 func (h *hub) checkQuorum() {
 	for failures := 0; h.ctx.Err() == nil; {
 		ctx, cancel := context.WithTimeout(h.ctx, quorumTimeout)
@@ -73,7 +73,7 @@ type scouts struct {
 // scoutRound is the number of heartbeats in which each guest is told about once, also if none can leave.
 const scoutRound = 60
 
-// next returns the number for one heartbeat. PURE.
+// next returns the number for one heartbeat.
 func (s *scouts) next(isolated bool, guests int) int {
 	if !isolated {
 		s.before = 0

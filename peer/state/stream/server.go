@@ -58,7 +58,7 @@ type guest struct {
 	session *session // nil if it has none
 }
 
-// Serve feeds the guests that connect, until ctx ends. It closes the listener.
+// Serve feeds the guests that connect, until ctx is canceled. It closes the listener.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	s.guests = map[string]*guest{}
 	ctx, cancel := context.WithCancel(ctx)

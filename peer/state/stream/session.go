@@ -25,8 +25,8 @@ const (
 	writeChunk, writeTimeout = 16 << 10, 30 * time.Second
 	// maxOpenRequests bounds the barriers whose responses are not written yet.
 	maxOpenRequests = 1024
-	// Every guest receives every node that joins. Such changes wait for each other, by gatherPerGuest for each guest of the feeder, so that writing
-	// them takes no larger share of its CPU in a larger cluster.
+	// Every guest receives every node that joins. Such changes are batched for gatherPerGuest times the feeder's guests, so that their share of the
+	// feeder's CPU does not grow with the cluster.
 	gatherPerGuest, maxGather = time.Millisecond, 500 * time.Millisecond
 )
 
@@ -57,7 +57,7 @@ type session struct {
 	responses     []response
 	gathering     bool // a timer will wake the writer
 
-	pods map[topicID]map[string]ownPod // as Server.Own knows them; the writer's
+	pods map[topicID]map[string]ownPod // as last reported to Server.Own; only the writer uses it
 }
 
 type ownPod struct {
@@ -224,7 +224,7 @@ func (s *session) noteDue(sub *subscription) {
 }
 
 func (s *session) write() error {
-	for w := bufio.NewWriter(patientWriter{s.conn}); ; {
+	for w := bufio.NewWriter(progressWriter{s.conn}); ; {
 		select {
 		case <-s.ctx.Done():
 			return nil
@@ -295,10 +295,10 @@ func (s *session) announce(id topicID, now map[string]*entry) {
 	}
 }
 
-// patientWriter fails only when the other end takes nothing, however slow the link is.
-type patientWriter struct{ conn net.Conn }
+// progressWriter fails only when the other end accepts nothing for a while, however slow the link is.
+type progressWriter struct{ conn net.Conn }
 
-func (w patientWriter) Write(p []byte) (written int, err error) {
+func (w progressWriter) Write(p []byte) (written int, err error) {
 	for chunk := range slices.Chunk(p, writeChunk) {
 		if err := w.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
 			return written, err

@@ -62,7 +62,7 @@ type subscription struct {
 	due func(*subscription)
 }
 
-// sees returns the item without a hash for an entry that is nil or hidden from the guest.
+// sees returns what the guest may see of an entry: an item without a hash if the entry is nil or hidden.
 func (s *subscription) sees(key string, e *entry) item {
 	if e == nil {
 		return item{Key: key}

@@ -15,16 +15,17 @@ import (
 )
 
 const (
-	// A segment ends when its changes come to so much, or to twice its state if that is more: reading a moment costs three states at most.
+	// leastChanges is the size of changes at which a segment ends, or twice its state if that is more. So a read of a point in time costs at most
+	// three times the state.
 	leastChanges = 32 << 20
-	// longestSegment is when one ends in any case, since only whole ones are forgotten.
+	// longestSegment bounds a segment's duration, because only whole segments are deleted.
 	longestSegment = 12 * time.Hour
-	// quietMark is how often it is written down that nothing has changed which is kept.
+	// quietMark is how often an empty block records that nothing has changed.
 	quietMark = time.Minute
 )
 
-// shelf holds the segments of one shard, the oldest first.
-type shelf struct {
+// shardArchive holds the segments of one shard, oldest first.
+type shardArchive struct {
 	dir string
 
 	mu       sync.Mutex
@@ -32,25 +33,25 @@ type shelf struct {
 	authors  authors
 }
 
-// openShelf finds what earlier peers have left.
-func openShelf(dir string) *shelf {
-	s := &shelf{dir: dir}
-	entries, _ := os.ReadDir(dir) // who cannot read it cannot write either, and says that
+// openShardArchive indexes the existing segments.
+func openShardArchive(dir string) *shardArchive {
+	s := &shardArchive{dir: dir}
+	entries, _ := os.ReadDir(dir) // if it is unreadable, the first write reports the error
 	for _, entry := range entries {
 		path := filepath.Join(dir, entry.Name())
 		if from, err := strconv.ParseInt(entry.Name(), 10, 64); err == nil {
 			if one := openSegment(path, store.Revision(from)); !errors.Is(one.fault, errNeverWritten) || os.Remove(path) != nil {
 				s.segments = append(s.segments, one)
 			}
-		} else if strings.HasSuffix(path, unmade) {
+		} else if strings.HasSuffix(path, incomplete) {
 			_ = os.Remove(path)
 		}
 	}
 	return s
 }
 
-// follow copies what a replica has done since the last time.
-func (s *shelf) follow(view store.View) error {
+// follow copies the replica's changes since the last call.
+func (s *shardArchive) follow(view store.View) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var last *segment
@@ -58,7 +59,7 @@ func (s *shelf) follow(view store.View) error {
 		last = s.segments[n-1]
 	}
 	if last == nil || last.fault != nil || last.To < view.Floor() {
-		from := view.Floor() // as early as the store remembers
+		from := view.Floor() // the oldest revision that the store has
 		if last != nil {
 			from = max(from, last.To, last.From+1)
 		}
@@ -88,14 +89,14 @@ func (s *shelf) follow(view store.View) error {
 	return nil
 }
 
-// span is the time from a segment's first block of changes to its end: the first one of a shard begins at revision 0.
+// span returns the time from a segment's first block with a revision to its end. From is not usable, because it is 0 in a shard's first segment.
 func (s *segment) span() time.Duration {
 	first := slices.IndexFunc(s.blocks, func(b block) bool { return b.upTo > 0 })
 	return s.To.Time().Sub(s.blocks[max(first, 0)].upTo.Time())
 }
 
-func (s *shelf) begin(view store.View, at store.Revision) (err error) {
-	var state store.View // nothing was there at revision 0
+func (s *shardArchive) begin(view store.View, at store.Revision) (err error) {
+	var state store.View // empty at revision 0
 	if at > 0 {
 		if state, err = view.At(at, store.Range{}); err != nil {
 			return err
@@ -108,8 +109,8 @@ func (s *shelf) begin(view store.View, at store.Revision) (err error) {
 	return err
 }
 
-// spans are what is known, joined where one segment goes on from another.
-func (s *shelf) spans() (spans []Span) {
+// spans returns the available ranges, with adjacent segments merged.
+func (s *shardArchive) spans() (spans []Span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range s.segments {
@@ -126,8 +127,8 @@ func (s *shelf) spans() (spans []Span) {
 
 var errNotHere = errors.New("this peer has no history for that time")
 
-// state is what there was at a question's revision.
-func (s *shelf) state(q Question) ([]Change, error) {
+// state returns the state at a query's revision.
+func (s *shardArchive) state(q Query) ([]Change, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range slices.Backward(s.segments) {
@@ -138,8 +139,8 @@ func (s *shelf) state(q Question) ([]Change, error) {
 	return nil, errNotHere
 }
 
-// changes are those that a question is about, as far as one segment has them without a gap; upTo says how far that is.
-func (s *shelf) changes(q Question) (found []Change, upTo store.Revision, err error) {
+// changes returns the changes that match a query, up to the end of one segment. upTo is the last revision that they cover.
+func (s *shardArchive) changes(q Query) (found []Change, upTo store.Revision, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range slices.Backward(s.segments) {
@@ -151,8 +152,8 @@ func (s *shelf) changes(q Question) (found []Change, upTo store.Revision, err er
 	return nil, 0, errNotHere
 }
 
-// stock is how large the shelf is, and when its oldest segment ends.
-func (s *shelf) stock() (size int64, oldest time.Time, segments int) {
+// usage returns the archive's size, the end of its oldest segment, and the number of segments.
+func (s *shardArchive) usage() (size int64, oldest time.Time, segments int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range s.segments {
@@ -164,8 +165,8 @@ func (s *shelf) stock() (size int64, oldest time.Time, segments int) {
 	return size, oldest, len(s.segments)
 }
 
-// forget removes the oldest segment.
-func (s *shelf) forget() error {
+// deleteOldest deletes the oldest segment.
+func (s *shardArchive) deleteOldest() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	path := s.segments[0].path
@@ -176,8 +177,8 @@ func (s *shelf) forget() error {
 	return nil
 }
 
-// faults name the segments that end early.
-func (s *shelf) faults() (faults []string) {
+// faults describes the segments that end early.
+func (s *shardArchive) faults() (faults []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, one := range s.segments {

@@ -10,24 +10,24 @@ import (
 	"shoal/peer/transport/noderpc"
 )
 
-// path is where peers ask each other's archives.
+// path is the route on which peers query each other's archives.
 const path = "/history"
 
-// Question is one to an archive, about a shard.
-type Question struct {
+// Query requests data about one shard from an archive.
+type Query struct {
 	About    Subject  `json:"about"`
 	Shard    uint64   `json:"shard"`
 	Prefixes []string `json:"prefixes,omitempty"`
-	// At is the revision of the state, or the last one of the changes. These lie above After.
+	// At is the revision of the state. For changes, the range is (After, At].
 	At    store.Revision `json:"at,omitempty"`
 	After store.Revision `json:"after,omitempty"`
-	// Noted leaves out changes that are not.
+	// Noted selects only the changes for which Change.Noted is true.
 	Noted bool `json:"noted,omitempty"`
-	// AfterKey is where an answer about the state was cut.
+	// AfterKey continues a truncated response about the state.
 	AfterKey string `json:"afterKey,omitempty"`
 }
 
-// Subject is what a question is about.
+// Subject is the kind of a query.
 type Subject string
 
 // The subjects.
@@ -37,20 +37,20 @@ const (
 	aboutChanges Subject = "changes"
 )
 
-type answer struct {
+type response struct {
 	Spans []Span `json:"spans,omitempty"`
-	// UpTo is how far the changes are complete, More says that the state is not.
+	// UpTo is the revision up to which the changes are complete. More means that the state is truncated.
 	UpTo store.Revision `json:"upTo,omitempty"`
 	More bool           `json:"more,omitempty"`
-	// Blocks are the changes between peers.
+	// Blocks is the encoding of changes between peers.
 	Blocks  []byte `json:"blocks,omitempty"`
 	changes []Change
 }
 
-func (a *Archive) answer(q Question) (out answer, err error) {
-	s := a.shelf(q.Shard)
+func (a *Archive) respond(q Query) (out response, err error) {
+	s := a.current(q.Shard)
 	if s == nil {
-		s = &shelf{}
+		s = &shardArchive{}
 	}
 	switch q.About {
 	case aboutSpans:
@@ -66,13 +66,13 @@ func (a *Archive) answer(q Question) (out answer, err error) {
 	return out, err
 }
 
-// maxBlocks is where an answer to another peer is cut: with one more block, and as text, it fits a call.
+// maxBlocks is the size at which a response to another peer is truncated. With one more block and in base64, it still fits into a call.
 const maxBlocks = 1 << 20
 
-// Handle serves what other peers ask.
+// Handle serves the queries of other peers.
 func (a *Archive) Handle(mux *http.ServeMux) {
-	mux.Handle("POST "+path, noderpc.Handler(func(_ *http.Request, q Question) (answer, error) {
-		out, err := a.answer(q)
+	mux.Handle("POST "+path, noderpc.Handler(func(_ *http.Request, q Query) (response, error) {
+		out, err := a.respond(q)
 		var p packer
 		for i := range out.changes {
 			if len(p.blocks) >= maxBlocks {
@@ -87,10 +87,10 @@ func (a *Archive) Handle(mux *http.ServeMux) {
 	}))
 }
 
-// ask asks the archive of a peer, this one's if the ID is empty.
-func (r *Reader) ask(ctx context.Context, peerID string, q Question) (out answer, err error) {
+// query queries a peer's archive. An empty ID selects this peer.
+func (r *Reader) query(ctx context.Context, peerID string, q Query) (out response, err error) {
 	if peerID == "" {
-		return r.Archive.answer(q)
+		return r.Archive.respond(q)
 	}
 	timeout := readTimeout
 	if q.About == aboutSpans {
