@@ -109,3 +109,34 @@ func TestSaveLeavesNothingAfterAFailure(t *testing.T) {
 		t.Errorf("the failures left %v", left)
 	}
 }
+
+// The archive of a directory goes to peers of any version, and its fingerprint is stored in claims.
+func TestLoadKeepsWhatADirectoryHas(t *testing.T) {
+	t.Chdir(t.TempDir())
+	shell(t, `umask 022; mkdir -p data/empty; cd data; seq 2000 >table; ln table hard; chmod 6710 table; ln -s /etc link; mkfifo pipe
+truncate -s 20000 zeros; echo odd >"$(printf 'caf\351')"; find . -exec touch -h -d @1700000000.75 {} +; ln -s data ../alias`)
+	tarball, err := load(t, "alias", "", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got string
+	reader := tar.NewReader(bytes.NewReader(tarball))
+	for h, err := reader.Next(); err == nil; h, err = reader.Next() {
+		got += fmt.Sprintf("%c %q %o %d %d %q%s\n", h.Typeflag, filepath.Clean(h.Name), h.Mode, h.ModTime.UnixMilli(), h.Size, h.Linkname, h.Uname)
+	}
+	const want = `5 "." 755 1700000000750 0 ""
+0 "caf\xe9" 644 1700000000750 4 ""
+5 "empty" 755 1700000000750 0 ""
+0 "hard" 6710 1700000000750 8893 ""
+2 "link" 777 1700000000750 0 "/etc"
+6 "pipe" 644 1700000000750 0 ""
+1 "table" 0 0 0 "hard"
+0 "zeros" 644 1700000000750 20000 ""
+`
+	if got != want {
+		t.Errorf("the archive has\n%sinstead of\n%s", got, want)
+	}
+	if got, err := Fingerprint(bytes.NewReader(tarball)); got != "a6db87250679868ce8d69cdc6d2153e1865dcaaaa727aa258d0691bd0342d47e" || err != nil {
+		t.Errorf("the fingerprint is %s (%v)", got, err)
+	}
+}
