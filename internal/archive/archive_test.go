@@ -50,8 +50,16 @@ func pack(t testing.TB, entries ...string) []byte {
 	return out.Bytes()
 }
 
-// extract fails the test if the extraction has touched the neighbour of the volume, or has left a device or a link to the neighbour.
 func extract(t *testing.T, data []byte, options Options) (volume string, err error) {
+	t.Helper()
+	return confined(t, options.OutsideLinks, func(root *os.Root) error {
+		_, err := Extract(root, bytes.NewReader(data), smallDisk{new(int)}, options)
+		return err
+	})
+}
+
+// confined fails the test if write has touched the neighbour of the volume, or has left a device or a link to the neighbour.
+func confined(t *testing.T, outsideLinks bool, write func(*os.Root) error) (volume string, err error) {
 	t.Helper()
 	parent, _ := filepath.EvalSymlinks(t.TempDir())
 	volume, secret := filepath.Join(parent, "volume"), filepath.Join(parent, "secret")
@@ -63,7 +71,7 @@ func extract(t *testing.T, data []byte, options Options) (volume string, err err
 		t.Fatal(err)
 	}
 	defer root.Close()
-	_, err = Extract(root, bytes.NewReader(data), smallDisk{new(int)}, options)
+	err = write(root)
 	neighbours, _ := os.ReadDir(parent)
 	if content, _ := os.ReadFile(secret); len(neighbours) != 2 || string(content) != "secret" {
 		t.Fatalf("outside the volume are %v, and the secret is %q", neighbours, content)
@@ -73,7 +81,7 @@ func extract(t *testing.T, data []byte, options Options) (volume string, err err
 		if info, err := os.Lstat(name); err == nil && (info.Mode()&fs.ModeDevice != 0 || os.SameFile(info, outside)) {
 			t.Fatalf("%s is a device or the secret", name)
 		}
-		if resolved, err := filepath.EvalSymlinks(name); err == nil && !options.OutsideLinks && !strings.HasPrefix(resolved, volume) {
+		if resolved, err := filepath.EvalSymlinks(name); err == nil && !outsideLinks && !strings.HasPrefix(resolved, volume) {
 			t.Fatalf("%s leads to %s", name, resolved)
 		}
 		return nil
@@ -171,6 +179,9 @@ func FuzzExtract(f *testing.F) {
 		f.Add(data, random.IntN(2) == 0)
 	}
 	f.Fuzz(func(t *testing.T, data []byte, outsideLinks bool) {
-		_, _ = extract(t, data, Options{OutsideLinks: outsideLinks}) // extract checks what must hold for every outcome
+		_, _ = extract(t, data, Options{OutsideLinks: outsideLinks}) // confined checks what must hold for every outcome
+		_, _ = confined(t, true, func(root *os.Root) error {
+			return errors.Join(root.Symlink("..", "b"), Merge(root, tar.NewReader(bytes.NewReader(data)), smallDisk{new(int)}))
+		})
 	})
 }

@@ -1,7 +1,3 @@
-// Package archive extracts the tar archives of `peer volume import` and `peer volume export`. It is portable: a node extracts into a volume,
-// and the client into a directory.
-//
-// An archive is not trusted. Every access goes through an [os.Root], and no entry is created below a symbolic link.
 package archive
 
 import (
@@ -45,25 +41,36 @@ type Totals struct {
 	Warning string `json:"warning,omitempty"`
 }
 
+// Entries is a tar.Reader, or a filter of one.
+type Entries interface {
+	Next() (*tar.Header, error)
+	io.Reader
+}
+
 type extractor struct {
 	Options
-	root   *os.Root
-	system System
-	// directories are all that exist. They get their metadata last, because a directory may be read-only, and new entries change its time.
+	root    *os.Root
+	system  System
+	merging bool
+	// directories are those known to exist, with a nil header if they keep their metadata. The others get it last, because a directory may be
+	// read-only, and new entries change its time.
 	directories map[string]*tar.Header
 	skipped     map[string]bool
 	buffer      []byte
 }
 
 // Extract writes an uncompressed tar archive into an empty root, and reads from to its end. After an error the caller deletes what was written.
-func Extract(root *os.Root, from io.Reader, system System, options Options) (totals Totals, err error) {
-	x := &extractor{
-		Options: options, root: root, system: system, directories: map[string]*tar.Header{".": nil}, skipped: map[string]bool{},
-		buffer: make([]byte, 256<<10),
-	}
-	entries := newReader(from)
+func Extract(root *os.Root, from io.Reader, system System, options Options) (Totals, error) {
+	x := &extractor{Options: options, root: root, system: system}
+	return x.extract(newReader(from))
+}
+
+func (x *extractor) extract(entries Entries) (totals Totals, err error) {
+	x.directories = map[string]*tar.Header{".": nil}
+	x.skipped = map[string]bool{}
+	x.buffer = make([]byte, 256<<10)
 	for {
-		header, err := entries.next()
+		header, err := nextEntry(entries)
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -74,7 +81,7 @@ func Extract(root *os.Root, from io.Reader, system System, options Options) (tot
 		case errors.Is(err, errSkipped):
 			x.skipped[header.Name] = true
 		case err != nil:
-			return totals, fmt.Errorf("%.200q: %w", header.Name, err)
+			return totals, &EntryError{header.Name, err}
 		case header.Name != ".":
 			delete(x.skipped, header.Name)
 			totals.Files++
@@ -87,8 +94,8 @@ func Extract(root *os.Root, from io.Reader, system System, options Options) (tot
 	deepestFirst := func(a, b string) int { return cmp.Compare(depth(b), depth(a)) }
 	for _, name := range slices.SortedFunc(maps.Keys(x.directories), deepestFirst) {
 		if header := x.directories[name]; header != nil {
-			if err := system.SetMetadata(name, header); err != nil {
-				return totals, fmt.Errorf("%.200q: %w", name, err)
+			if err := x.system.SetMetadata(name, header); err != nil {
+				return totals, &EntryError{name, err}
 			}
 		}
 	}
@@ -96,6 +103,9 @@ func Extract(root *os.Root, from io.Reader, system System, options Options) (tot
 }
 
 func (x *extractor) create(header *tar.Header, content io.Reader) error {
+	if x.merging {
+		return x.merge(header, content)
+	}
 	name := header.Name
 	if _, isDirectory := x.directories[name]; isDirectory {
 		if header.Typeflag != tar.TypeDir {
@@ -116,10 +126,17 @@ func (x *extractor) create(header *tar.Header, content io.Reader) error {
 			err = x.createEntry(header, content)
 		}
 	}
-	if err != nil || header.Typeflag == tar.TypeDir || header.Typeflag == tar.TypeLink {
+	if err != nil || header.Typeflag == tar.TypeDir {
 		return err
 	}
-	return x.system.SetMetadata(name, header)
+	return x.setFileMetadata(header)
+}
+
+func (x *extractor) setFileMetadata(header *tar.Header) error {
+	if header.Typeflag == tar.TypeLink { // it has that of its target
+		return nil
+	}
+	return x.system.SetMetadata(header.Name, header)
 }
 
 // createParents creates the directories that an archive leaves out. They belong to the owner of their first entry.
@@ -131,11 +148,18 @@ func (x *extractor) createParents(name string, child *tar.Header) error {
 	if err := x.createParents(parent, child); err != nil {
 		return err
 	}
+	if x.merging {
+		return x.mergeParent(parent)
+	}
 	err := x.createEntry(&tar.Header{Typeflag: tar.TypeDir, Name: parent, Mode: 0o755, Uid: child.Uid, Gid: child.Gid, ModTime: child.ModTime}, nil)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("its parent %.200q is a symbolic link or a file, not a directory", parent)
+		return notDirectory(parent)
 	}
 	return err
+}
+
+func notDirectory(parent string) error {
+	return fmt.Errorf("its parent %.200q is a symbolic link or a file, not a directory", parent)
 }
 
 func (x *extractor) createEntry(header *tar.Header, content io.Reader) error {
@@ -202,8 +226,15 @@ func (x *extractor) createHardLink(name, target string) error {
 	return x.root.Link(target, name)
 }
 
-// write leaves holes for blocks of zeros, so a sparse file stays sparse.
+// write leaves holes for blocks of zeros, so a sparse file stays sparse. `docker cp` does not.
 func (x *extractor) write(file *os.File, content io.Reader, size int64) error {
+	if x.merging {
+		if err := x.system.Reserve(int(size)); err != nil {
+			return err
+		}
+		_, err := io.Copy(file, content)
+		return err
+	}
 	for at := int64(0); at < size; at += int64(len(x.buffer)) {
 		chunk := x.buffer[:min(int64(len(x.buffer)), size-at)]
 		if _, err := io.ReadFull(content, chunk); err != nil {

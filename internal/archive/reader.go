@@ -22,7 +22,9 @@ const (
 // ErrIncomplete means that the input has ended before tar's end marker.
 var ErrIncomplete = errors.New("the archive is incomplete: it ends before tar's end marker")
 
-// reader is a tar.Reader that returns only entries that a volume can have, with clean names.
+var errTooDeep = fmt.Errorf("directories are nested more than %d deep", MaxDepth)
+
+// reader is a tar.Reader that accepts only a complete archive.
 type reader struct {
 	*tar.Reader
 	rest *bufio.Reader
@@ -44,15 +46,23 @@ func (e endless) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// next returns io.EOF only at the end of a complete archive.
-func (r reader) next() (*tar.Header, error) {
+// Next returns io.EOF only at the end of a complete archive.
+func (r reader) Next() (*tar.Header, error) {
+	header, err := r.Reader.Next()
+	switch {
+	case errors.Is(err, io.EOF):
+		return nil, r.checkPadding()
+	case errors.Is(err, tar.ErrHeader):
+		return nil, errors.New("this is not a tar archive, or it is damaged")
+	}
+	return header, err
+}
+
+// nextEntry returns only entries that a directory can have, with clean names.
+func nextEntry(entries Entries) (*tar.Header, error) {
 	for {
-		header, err := r.Next()
+		header, err := entries.Next()
 		switch {
-		case errors.Is(err, io.EOF):
-			return nil, r.checkPadding()
-		case errors.Is(err, tar.ErrHeader):
-			return nil, errors.New("this is not a tar archive, or it is damaged")
 		case err != nil && !errors.Is(err, tar.ErrInsecurePath):
 			return nil, err
 		case header.Typeflag == tar.TypeXGlobalHeader: // as `git archive` writes
@@ -60,7 +70,7 @@ func (r reader) next() (*tar.Header, error) {
 		}
 		name := header.Name
 		if err := normalize(header); err != nil {
-			return nil, fmt.Errorf("%.200q: %w", name, err)
+			return nil, &EntryError{name, err}
 		}
 		return header, nil
 	}
@@ -111,7 +121,7 @@ func cleanName(name string) (string, error) {
 	case name == "":
 		return "", errors.New("the name is empty")
 	case depth(path.Clean(name)) > MaxDepth:
-		return "", fmt.Errorf("directories are nested more than %d deep", MaxDepth)
+		return "", errTooDeep
 	case path.IsAbs(name):
 		return "", errors.New("the name is absolute: create the archive with `tar -C DIRECTORY .`")
 	case slices.Contains(strings.Split(name, "/"), ".."):

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"shoal/internal/archive"
 )
 
 func shell(t *testing.T, script string) string {
@@ -30,17 +32,17 @@ find . -exec touch -h -d @1700000000.75 {} +`
 
 func packed(t *testing.T, system FileSystem, source string) *bytes.Buffer {
 	t.Helper()
-	var archive bytes.Buffer
-	if err := Pack(&archive, system, source, false); err != nil {
+	var tarball bytes.Buffer
+	if err := Pack(&tarball, system, source, false); err != nil {
 		t.Fatal(err)
 	}
-	return &archive
+	return &tarball
 }
 
 // describe returns a line for each entry of an archive.
-func describe(t *testing.T, archive io.Reader) (lines string) {
+func describe(t *testing.T, tarball io.Reader) (lines string) {
 	t.Helper()
-	for reader := tar.NewReader(archive); ; {
+	for reader := tar.NewReader(tarball); ; {
 		h, err := reader.Next()
 		if errors.Is(err, io.EOF) {
 			return lines
@@ -48,7 +50,8 @@ func describe(t *testing.T, archive io.Reader) (lines string) {
 			t.Fatal(err)
 		}
 		content, _ := io.ReadAll(reader)
-		lines += fmt.Sprintf("%c %.16q %o %d %q %.2x%s\n", h.Typeflag, h.Name, h.Mode, h.ModTime.UnixMilli(), h.Linkname, sha256.Sum256(content), h.Uname)
+		sum := sha256.Sum256(content)
+		lines += fmt.Sprintf("%c %.16q %o %d %q %.2x%s\n", h.Typeflag, h.Name, h.Mode, h.ModTime.UnixMilli(), h.Linkname, sum, h.Uname)
 	}
 }
 
@@ -78,7 +81,7 @@ func TestUnpackKeepsMetadata(t *testing.T) {
 	if os.Geteuid() == 0 {
 		shell(t, "chown -h 7:8 tree/link tree/locked tree/zeros")
 	}
-	for name, owner := range map[string]Owner{"copy": KeepOwner, "mine": nil} {
+	for name, owner := range map[string]archive.Owner{"copy": archive.KeepOwner, "mine": nil} {
 		if err := Unpack(packed(t, Local{}, "tree"), Local{}, name, owner); err != nil {
 			t.Fatal(err)
 		}
@@ -118,9 +121,9 @@ func TestPackToleratesARunningContainer(t *testing.T) {
 		t.Errorf("the copy has %q", got)
 	}
 	for _, source := range []string{"top/proc", "top/kcore"} {
-		var archive bytes.Buffer
-		if err := Pack(&archive, busyFiles{}, source, false); fmt.Sprint(err) != filepath.Base(source)+": "+ErrVirtual.Error() || archive.Len() > 0 {
-			t.Errorf("%s: %d bytes, %v", source, archive.Len(), err)
+		var tarball bytes.Buffer
+		if err := Pack(&tarball, busyFiles{}, source, false); fmt.Sprint(err) != filepath.Base(source)+": "+ErrVirtual.Error() || tarball.Len() > 0 {
+			t.Errorf("%s: %d bytes, %v", source, tarball.Len(), err)
 		}
 	}
 }
@@ -146,14 +149,14 @@ func TestExtractMerges(t *testing.T) {
 	} {
 		t.Chdir(t.TempDir())
 		shell(t, "umask 022; mkdir -m 700 dir; touch dir/old; ln -s dir link")
-		var archive bytes.Buffer // without an end marker, which Docker does not need either
-		w := tar.NewWriter(&archive)
+		var tarball bytes.Buffer // without an end marker, which Docker does not need either
+		w := tar.NewWriter(&tarball)
 		for _, header := range c.entries {
 			if err := errors.Join(w.WriteHeader(&header), w.Flush()); err != nil {
 				t.Fatal(err)
 			}
 		}
-		err := Extract(&archive, Local{}, ".", nil)
+		err := Extract(&tarball, Local{}, ".", nil)
 		got := shell(t, `find . -mindepth 1 -printf '%y %m %P\n' | LC_ALL=C sort -k 3 | tr '\n' ';'`)
 		if got != c.want || (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
 			t.Errorf("%s gives %q, %v", c.entries[0].Name, got, err)

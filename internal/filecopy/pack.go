@@ -5,17 +5,15 @@
 package filecopy
 
 import (
-	"archive/tar"
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
-	"slices"
 	"strings"
+
+	"shoal/internal/archive"
 )
 
 // FileSystem gives access to the paths that the user names.
@@ -49,9 +47,6 @@ func (Local) OpenRoot(dir string) (*os.Root, error) { return os.OpenRoot(dir) }
 // Open implements FileSystem.
 func (Local) Open(root *os.Root, name string, _ bool) (*os.File, error) { return root.Open(name) }
 
-// maxDepth bounds the nesting of directories, which a container controls.
-const maxDepth = 256
-
 func endsInSlash(name string) bool { return strings.HasSuffix(filepath.ToSlash(name), "/") }
 
 // Pack writes the archive of source, and leaves out sockets, pipes and devices. A source that ends in "/." stands for its content.
@@ -83,15 +78,21 @@ func Pack(to io.Writer, system FileSystem, source string, follow bool) error {
 	if err != nil {
 		return plain(source, err)
 	}
-	if !isCopied(info) {
+	if !info.IsDir() && !info.Mode().IsRegular() && info.Mode()&fs.ModeSymlink == 0 {
 		return fmt.Errorf("%s is not a file, a directory or a link", source)
 	}
-	buffered := bufio.NewWriterSize(to, 64<<10)
-	p := &packer{system: system, root: root, archive: tar.NewWriter(buffered)}
-	if err := p.add(name, top, info, 0); err != nil {
-		return err
+	open := func(file string, isDir bool) (*os.File, error) {
+		opened, err := system.Open(root, file, isDir)
+		if errors.Is(err, ErrVirtual) && file != name {
+			return nil, fs.ErrNotExist // the packer leaves the file or the directory's content out
+		}
+		return opened, err
 	}
-	return errors.Join(p.archive.Close(), buffered.Flush())
+	packer := archive.NewPacker(to, archive.PackOptions{Live: true})
+	if err := packer.Add(archive.Tree{Root: root, OpenFile: open}, name, top); err != nil {
+		return plainEntry(err)
+	}
+	return packer.Close()
 }
 
 // plain names a file as the user knows it. The paths in errors are those of the node.
@@ -105,88 +106,9 @@ func plain(name string, err error) error {
 	}
 }
 
-func isCopied(info fs.FileInfo) bool {
-	return info.IsDir() || info.Mode().IsRegular() || info.Mode()&fs.ModeSymlink != 0
+func plainEntry(err error) error {
+	if entry, ok := errors.AsType[*archive.EntryError](err); ok {
+		return plain(entry.Name, entry.Err)
+	}
+	return err
 }
-
-type packer struct {
-	system  FileSystem
-	root    *os.Root
-	archive *tar.Writer
-}
-
-// add writes the file name of the root as entry.
-func (p *packer) add(name, entry string, info fs.FileInfo, depth int) error {
-	if info.Mode()&fs.ModeSymlink != 0 {
-		target, err := p.root.Readlink(name)
-		if err != nil {
-			return plain(entry, err)
-		}
-		return p.writeHeader(entry, info, target)
-	}
-	file, err := p.system.Open(p.root, name, info.IsDir())
-	if errors.Is(err, ErrVirtual) && depth > 0 {
-		if !info.IsDir() {
-			return nil
-		}
-		return p.writeHeader(entry, info, "")
-	} else if err != nil {
-		return plain(entry, err)
-	}
-	defer file.Close()
-	if info, err = file.Stat(); err == nil {
-		err = p.writeHeader(entry, info, "")
-	}
-	switch {
-	case err != nil:
-		return err
-	case info.IsDir():
-		return p.addEntries(file, name, entry, depth+1)
-	}
-	if _, err := io.CopyN(p.archive, file, info.Size()); errors.Is(err, io.EOF) { // a log that grows is copied up to its former end
-		return fmt.Errorf("%s: the file shrank while it was read", entry)
-	} else if err != nil {
-		return plain(entry, err)
-	}
-	return nil
-}
-
-func (p *packer) addEntries(dir *os.File, name, entry string, depth int) error {
-	if depth > maxDepth {
-		return fmt.Errorf("directories are nested more than %d deep", maxDepth)
-	}
-	names, err := dir.Readdirnames(-1)
-	if err != nil {
-		return plain(entry, err)
-	}
-	slices.Sort(names)
-	for _, child := range names {
-		info, err := p.root.Lstat(filepath.Join(name, child))
-		if err != nil {
-			err = plain(path.Join(entry, child), err)
-		} else if isCopied(info) {
-			err = p.add(filepath.Join(name, child), path.Join(entry, child), info, depth)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // the service may delete files meanwhile
-			return err
-		}
-	}
-	return nil
-}
-
-func (p *packer) writeHeader(entry string, info fs.FileInfo, target string) error {
-	header, err := tar.FileInfoHeader(nameless{info}, filepath.ToSlash(target))
-	if err != nil {
-		return err
-	}
-	if header.Name = entry; info.IsDir() {
-		header.Name += "/"
-	}
-	return p.archive.WriteHeader(header)
-}
-
-// nameless keeps package tar from looking up the names of owners, which differ between the two sides.
-type nameless struct{ fs.FileInfo }
-
-func (nameless) Uname() (string, error) { return "", nil }
-func (nameless) Gname() (string, error) { return "", nil }

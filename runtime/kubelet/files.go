@@ -16,6 +16,7 @@ import (
 	"github.com/moby/sys/user"
 	"golang.org/x/sys/unix"
 
+	"shoal/internal/archive"
 	"shoal/internal/filecopy"
 	"shoal/internal/podexec"
 	"shoal/runtime/engine"
@@ -111,7 +112,7 @@ func (o operation) copyFiles(container engine.ContainerState, streams engine.Std
 		return err
 	}
 	defer files.root.Close()
-	owner := filecopy.KeepOwner
+	owner := archive.KeepOwner
 	if u := container.User; o.Chown && u != nil {
 		owner = func(*tar.Header) (uid, gid int) { return int(u.UID), int(u.GID) }
 	}

@@ -17,6 +17,7 @@ import (
 	"shoal/cli/client/compose"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
+	"shoal/internal/archive"
 	"shoal/internal/filecopy"
 	"shoal/internal/podexec"
 	"shoal/internal/rules/composepod"
@@ -158,14 +159,14 @@ func (c *cpCommand) download(ctx context.Context, p *project, pod *corev1.Pod, p
 	case c.Destination == "-":
 		return p.operate(ctx, pod, request, session{out: std.Out})
 	}
-	var owner filecopy.Owner
+	var owner archive.Owner
 	if c.Archive && os.Geteuid() == 0 {
-		owner = filecopy.KeepOwner
+		owner = archive.KeepOwner
 	} else if c.Archive {
 		fmt.Fprintln(std.Err, "warning: --archive is ignored, because only root can keep the owners; copy to - for an archive that has them")
 	}
-	return p.download(ctx, pod, "", request, func(archive io.Reader) error {
-		return filecopy.Unpack(archive, filecopy.Local{}, c.Destination, owner)
+	return p.download(ctx, pod, "", request, func(tarball io.Reader) error {
+		return filecopy.Unpack(tarball, filecopy.Local{}, c.Destination, owner)
 	})
 }
 

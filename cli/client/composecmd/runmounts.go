@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/cli/client/compose"
+	"shoal/internal/archive"
 	"shoal/internal/filecopy"
 	"shoal/internal/podexec"
 	"shoal/placement"
@@ -113,13 +114,13 @@ func (c *localCopy) isUnchanged(header *tar.Header) bool {
 }
 
 // unpackChanges writes the files that the pod has created or changed. Others may have changed on this machine meanwhile.
-func (c *localCopy) unpackChanges(archive io.Reader) error {
+func (c *localCopy) unpackChanges(tarball io.Reader) error {
 	reader, writer := io.Pipe()
 	defer reader.Close()
-	go func() { _ = writer.CloseWithError(c.filter(tar.NewWriter(writer), tar.NewReader(archive))) }()
-	var owner filecopy.Owner
+	go func() { _ = writer.CloseWithError(c.filter(tar.NewWriter(writer), tar.NewReader(tarball))) }()
+	var owner archive.Owner
 	if os.Geteuid() == 0 {
-		owner = filecopy.KeepOwner
+		owner = archive.KeepOwner
 	}
 	err := filecopy.Unpack(reader, filecopy.Local{}, c.Local, owner)
 	if !c.isDir && errors.Is(err, io.EOF) { // the only file is unchanged

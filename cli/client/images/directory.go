@@ -2,20 +2,19 @@ package images
 
 import (
 	"archive/tar"
-	"bufio"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"runtime"
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"shoal/internal/archive"
 )
 
 // directoryArchitectures are all that Shoal runs on, so that the digest of a directory does not depend on the cluster's nodes.
@@ -74,63 +73,21 @@ func (s *Source) addLayerImage(layer v1.Descriptor, diffID v1.Hash, platform v1.
 }
 
 func writeTree(to io.Writer, tree fs.FS) error {
-	buffered := bufio.NewWriter(to)
-	archive := tar.NewWriter(buffered)
-	err := Walk(tree, func(name string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if name == "." && !entry.IsDir() {
-			return errors.New("not a directory")
-		}
-		return writeEntry(archive, tree, name, entry, func(*tar.Header, fs.FileInfo) {})
-	})
-	if err != nil {
+	packer := archive.NewPacker(to, archive.PackOptions{Edit: makeReproducible})
+	if err := packer.Add(tree, ".", ""); err != nil {
 		return err
 	}
-	return errors.Join(archive.Close(), buffered.Flush())
+	return packer.Close()
 }
 
-// writeEntry lets edit change the header before it is written.
-func writeEntry(archive *tar.Writer, tree fs.FS, name string, entry fs.DirEntry, edit func(*tar.Header, fs.FileInfo)) error {
-	info, err := entry.Info()
-	if err != nil || name == "." {
-		return err
-	}
-	// Not the epoch itself: some web servers take a time of zero for "unknown".
-	header := &tar.Header{Name: name, Mode: 0o755, ModTime: time.Unix(1, 0)}
-	writeHeader := func() error {
-		edit(header, info)
-		return archive.WriteHeader(header)
-	}
-	switch {
-	case info.IsDir():
-		header.Typeflag, header.Name = tar.TypeDir, name+"/"
-		return writeHeader()
-	case info.Mode()&fs.ModeSymlink != 0:
-		target, err := fs.ReadLink(tree, name)
-		if err != nil {
-			return err
-		}
-		header.Typeflag, header.Linkname = tar.TypeSymlink, filepath.ToSlash(target)
-		return writeHeader()
-	case !info.Mode().IsRegular():
-		return nil
-	}
-	header.Typeflag, header.Size = tar.TypeReg, info.Size()
-	if info.Mode()&0o111 == 0 && runtime.GOOS != "windows" { // Windows has no execute bit; Docker sets it there, too
+// fixedTime is not the epoch itself: some web servers take a time of zero for "unknown".
+var fixedTime = time.Unix(1, 0)
+
+// makeReproducible removes from a header what differs between two checkouts of the same files.
+func makeReproducible(header *tar.Header, info fs.FileInfo) {
+	*header = tar.Header{Typeflag: header.Typeflag, Name: header.Name, Linkname: header.Linkname, Size: header.Size, Mode: 0o755, ModTime: fixedTime}
+	// Windows has no execute bit; Docker sets it there, too.
+	if header.Typeflag == tar.TypeReg && info.Mode()&0o111 == 0 && runtime.GOOS != "windows" {
 		header.Mode = 0o644
 	}
-	file, err := tree.Open(name)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	if err := writeHeader(); err != nil {
-		return err
-	}
-	if n, err := io.Copy(archive, file); err != nil || n != header.Size {
-		return errors.Join(fmt.Errorf("%s changed or failed while it was read", name), err)
-	}
-	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
-	"io/fs"
 	"log"
 	"net"
 	"net/http"
@@ -15,7 +14,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/fstest"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
@@ -159,37 +157,4 @@ func TestFindLoginSearchesAllFiles(t *testing.T) {
 		http.Error(w, `{"errors":[{"code":"UNAUTHORIZED","message":"authentication required"}]}`, http.StatusForbidden)
 	})
 	wantInspect(t, &Client{}, host, "docker-credential-absent")
-}
-
-// junctions lists the directory "junction" as Go does on Windows.
-type junctions struct{ fstest.MapFS }
-
-type irregular struct{ fs.DirEntry }
-
-func (irregular) IsDir() bool       { return false }
-func (irregular) Type() fs.FileMode { return fs.ModeIrregular }
-
-func (j junctions) ReadDir(name string) ([]fs.DirEntry, error) {
-	entries, err := j.MapFS.ReadDir(name)
-	for i, entry := range entries {
-		if entry.Name() == "junction" {
-			entries[i] = irregular{entry}
-		}
-	}
-	return entries, err
-}
-
-func TestWalkEntersJunctions(t *testing.T) {
-	var names []string
-	err := Walk(junctions{fstest.MapFS{"junction/a": {}, "z": {}}}, func(name string, entry fs.DirEntry, err error) error {
-		names = append(names, fmt.Sprint(name, ":", entry.IsDir()))
-		return err
-	})
-	if got := strings.Join(names, " "); err != nil || got != ".:true junction:true junction/a:false z:false" {
-		t.Errorf("%s (%v)", got, err)
-	}
-	loop := junctions{fstest.MapFS{strings.Repeat("junction/", 20) + "a": {}}}
-	if err := Walk(loop, func(_ string, _ fs.DirEntry, err error) error { return err }); err == nil {
-		t.Error("a loop has no limit")
-	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"shoal/internal/archive"
 )
 
 // Files returns the relative paths of the files and links that FromSelection would pack of a directory. It returns none for a file.
@@ -19,7 +21,7 @@ func (s Selection) Files(source string) (names []string, err error) {
 	if info, err := os.Stat(source); err != nil || !info.IsDir() {
 		return nil, err
 	}
-	err = Walk(os.DirFS(source), func(name string, entry fs.DirEntry, err error) error {
+	err = archive.Walk(os.DirFS(source), func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil || name == ".":
 			return err
@@ -45,8 +47,8 @@ func (c *Client) Files(ctx context.Context, ref, dir string) (names []string, er
 	}
 	content := mutate.Extract(image)
 	defer content.Close()
-	for archive := tar.NewReader(content); ; {
-		header, err := archive.Next()
+	for reader := tar.NewReader(content); ; {
+		header, err := reader.Next()
 		if errors.Is(err, io.EOF) {
 			return names, nil
 		} else if err != nil {

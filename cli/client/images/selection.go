@@ -2,7 +2,6 @@ package images
 
 import (
 	"archive/tar"
-	"bufio"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -17,6 +16,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
+	"shoal/internal/archive"
 	"shoal/internal/rules/annotations"
 )
 
@@ -50,7 +50,8 @@ func Fingerprint(source string, selection Selection) (string, error) {
 // oneFile opens the same file under any name.
 type oneFile string
 
-func (f oneFile) Open(string) (fs.File, error) { return os.Open(string(f)) }
+func (f oneFile) Open(string) (fs.File, error)     { return os.Open(string(f)) }
+func (f oneFile) Stat(string) (fs.FileInfo, error) { return os.Stat(string(f)) }
 
 func (s Selection) write(to io.Writer, source string, withTimes bool) error {
 	info, err := os.Stat(source)
@@ -61,8 +62,15 @@ func (s Selection) write(to io.Writer, source string, withTimes bool) error {
 	if s.Owner != nil && info.IsDir() {
 		top = s.FileName + "/"
 	}
+	written := map[string]bool{".": true, s.FileName: top != ""}
+	omit := func(name string) bool {
+		omitted := s.Omit(name)
+		written[top+name] = !omitted
+		return omitted
+	}
 	edit := func(header *tar.Header, info fs.FileInfo) {
-		if header.Name = top + header.Name; withTimes {
+		makeReproducible(header, info)
+		if withTimes {
 			header.ModTime = info.ModTime().Truncate(time.Second)
 		}
 		if s.Owner != nil {
@@ -72,52 +80,37 @@ func (s Selection) write(to io.Writer, source string, withTimes bool) error {
 			header.Mode = int64(owner.Mode)
 		}
 	}
-	buffered := bufio.NewWriter(to)
-	archive, written := tar.NewWriter(buffered), map[string]bool{".": true, s.FileName: top != ""}
-	if tree := os.DirFS(source); info.IsDir() {
-		err = Walk(tree, func(name string, entry fs.DirEntry, err error) error {
-			switch {
-			case err != nil:
-				return err
-			case name == "." && top != "":
-				header := &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755, ModTime: time.Unix(1, 0)}
-				edit(header, info)
-				return archive.WriteHeader(header)
-			case name == "." || !s.Omit(name):
-				written[top+name] = true
-				return writeEntry(archive, tree, name, entry, edit)
-			case entry.IsDir():
-				return fs.SkipDir
-			}
-			return nil
-		})
+	packer := archive.NewPacker(to, archive.PackOptions{Omit: omit, Edit: edit})
+	if info.IsDir() {
+		err = packer.Add(os.DirFS(source), ".", strings.TrimSuffix(top, "/"))
 	} else {
-		err = writeEntry(archive, oneFile(source), s.FileName, fs.FileInfoToDirEntry(info), edit)
+		err = packer.Add(oneFile(source), ".", s.FileName)
 	}
 	for _, name := range s.Create {
-		err = errors.Join(err, writeEmpty(archive, top+name, written))
+		err = errors.Join(err, writeEmpty(packer, top+name, written))
 	}
 	if err != nil {
 		return err
 	}
-	return errors.Join(archive.Close(), buffered.Flush())
+	return packer.Close()
 }
 
 // writeEmpty adds an entry and its parents, unless they are written.
-func writeEmpty(archive *tar.Writer, name string, written map[string]bool) error {
+func writeEmpty(packer *archive.Packer, name string, written map[string]bool) error {
 	clean := path.Clean(name)
 	if written[clean] {
 		return nil
 	}
 	written[clean] = true
-	if err := writeEmpty(archive, path.Dir(clean)+"/", written); err != nil {
+	if err := writeEmpty(packer, path.Dir(clean)+"/", written); err != nil {
 		return err
 	}
-	header := &tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o644, ModTime: time.Unix(1, 0)}
+	header := &tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o644, ModTime: fixedTime}
 	if strings.HasSuffix(name, "/") {
-		header.Typeflag, header.Mode = tar.TypeDir, 0o755
+		header.Typeflag = tar.TypeDir
+		header.Mode = 0o755
 	}
-	return archive.WriteHeader(header)
+	return packer.AddEmpty(header)
 }
 
 // OpenArchives is OpenArchive for the images of several platforms, which it joins in one index.

@@ -64,8 +64,8 @@ func open(ctx context.Context, source, owner string, std stdio.Streams) (func(io
 	if info, err := os.Stat(source); source != "-" && err != nil {
 		return nil, err
 	} else if source != "-" && info.IsDir() {
-		p, err := newPacker(owner)
-		return func(to io.Writer) error { return p.pack(source, to) }, err
+		newOwner, err := parseOwner(owner)
+		return func(to io.Writer) error { return pack(to, source, newOwner) }, err
 	}
 	switch {
 	case owner != "":

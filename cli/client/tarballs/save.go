@@ -94,18 +94,21 @@ func saveDirectory(dir string, std stdio.Streams, write func(io.Writer) error) e
 	return nil
 }
 
-// userSystem implements archive.System with what every operating system and user can do.
+// userSystem keeps owners if this process is root, and otherwise notes that they are lost.
 type userSystem struct {
-	root       *os.Root
+	archive.Portable
 	lostOwners bool
 	warning    string
 }
 
 func (s *userSystem) extract(dir string, write func(io.Writer) error) (err error) {
-	if s.root, err = os.OpenRoot(dir); err != nil {
+	if s.Root, err = os.OpenRoot(dir); err != nil {
 		return err
 	}
-	defer s.root.Close()
+	defer s.Root.Close()
+	if os.Geteuid() == 0 {
+		s.Owner = archive.KeepOwner
+	}
 	from, to := io.Pipe()
 	written := make(chan error, 1)
 	go func() {
@@ -113,7 +116,7 @@ func (s *userSystem) extract(dir string, write func(io.Writer) error) (err error
 		_ = to.CloseWithError(err)
 		written <- err
 	}()
-	totals, err := archive.Extract(s.root, from, s, archive.Options{OutsideLinks: true, Unique: true})
+	totals, err := archive.Extract(s.Root, from, s, archive.Options{OutsideLinks: true, Unique: true})
 	s.warning = totals.Warning
 	_ = from.Close()
 	if failed := <-written; !errors.Is(failed, io.ErrClosedPipe) {
@@ -123,19 +126,6 @@ func (s *userSystem) extract(dir string, write func(io.Writer) error) (err error
 }
 
 func (s *userSystem) SetMetadata(name string, header *tar.Header) error {
-	mode := header.FileInfo().Mode()
-	if os.Geteuid() != 0 {
-		s.lostOwners = s.lostOwners || header.Uid != os.Geteuid()
-		mode &^= fs.ModeSetuid | fs.ModeSetgid // they would act as this user
-	} else if err := s.root.Lchown(name, header.Uid, header.Gid); err != nil {
-		return err
-	}
-	if header.Typeflag == tar.TypeSymlink {
-		return nil
-	}
-	return errors.Join(s.root.Chtimes(name, header.ModTime, header.ModTime), s.root.Chmod(name, mode))
+	s.lostOwners = s.lostOwners || s.Owner == nil && header.Uid != os.Geteuid()
+	return s.Portable.SetMetadata(name, header)
 }
-
-func (*userSystem) CreateSpecial(*tar.Header) error { return errors.ErrUnsupported }
-
-func (*userSystem) Reserve(int) error { return nil }

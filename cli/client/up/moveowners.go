@@ -10,6 +10,7 @@ import (
 	"shoal/cli/client/images"
 	"shoal/cli/client/localengine"
 	"shoal/cli/client/stdio"
+	"shoal/internal/archive"
 )
 
 // firstSubordinateID is the default of SUB_UID_MIN in login.defs(5).
@@ -21,7 +22,7 @@ func (m *moveIn) subordinateOwner(dir string) (id uint32) {
 		return 0
 	}
 	own := m.files.Owners.Checkout // a directory service gives its users high IDs too
-	_ = images.Walk(os.DirFS(dir), func(_ string, entry fs.DirEntry, err error) error {
+	_ = archive.Walk(os.DirFS(dir), func(_ string, entry fs.DirEntry, err error) error {
 		var info fs.FileInfo
 		if err == nil {
 			info, err = entry.Info()

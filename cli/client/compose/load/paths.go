@@ -16,6 +16,7 @@ import (
 
 	"shoal/cli/client/compose"
 	"shoal/cli/client/images"
+	"shoal/internal/archive"
 )
 
 // relativeSources returns the absolute paths of the bind mounts that the model writes as relative paths.
@@ -154,7 +155,7 @@ var placeholders = []string{".DS_Store", ".gitignore", ".gitkeep", ".keep", "Thu
 
 func measure(dir string, p *compose.Path) error {
 	p.Kind = compose.EmptyDirectory
-	return images.Walk(os.DirFS(dir), func(name string, entry fs.DirEntry, err error) error {
+	return archive.Walk(os.DirFS(dir), func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case entry != nil && p.Omits(name) && entry.IsDir():
 			return fs.SkipDir

@@ -1,4 +1,4 @@
-package tarballs
+package archive
 
 import "io/fs"
 

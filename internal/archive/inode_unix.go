@@ -1,6 +1,6 @@
 //go:build unix
 
-package tarballs
+package archive
 
 import (
 	"io/fs"
