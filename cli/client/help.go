@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/alecthomas/kong"
+	kubectl "k8s.io/kubectl/pkg/cmd"
 
 	"shoal/cli/client/stdio"
 	"shoal/internal/manual"
@@ -52,8 +53,19 @@ func (h *helpCommand) Run(ctx context.Context, program *Program, parsed *kong.Co
 	}
 	command := subcommand(parsed.Model.Node, words[0])
 	switch {
-	case command == nil && excerpt == nil:
-		return search(std.Out, program.pages(), ref, words)
+	case excerpt == nil && !isCommandPath(program.pages(), command, words):
+		found, err := search(std.Out, program.pages(), words)
+		switch {
+		case err != nil:
+			return err
+		case !found && command == nil:
+			return notInManual(program.pages(), ref, words)
+		case !found:
+			return commandHelp()
+		case command != nil:
+			fmt.Fprintf(std.Out, "For the command, run `peer %s --help`.\n", command.Name)
+		}
+		return nil
 	case excerpt == nil:
 		return commandHelp()
 	case command != nil && (len(words) == 1 || subcommand(command, words[1]) != nil):
@@ -63,6 +75,22 @@ func (h *helpCommand) Run(ctx context.Context, program *Program, parsed *kong.Co
 		fmt.Fprintln(std.Out)
 	}
 	return printExcerpt(std.Out, excerpt)
+}
+
+// isCommandPath reports whether the words name a command or a subcommand. A question may also begin with a command's name, as "restore database" does.
+func isCommandPath(pages fs.FS, command *kong.Node, words []string) bool {
+	switch {
+	case command == nil:
+		return false
+	case len(words) == 1 || subcommand(command, words[1]) != nil:
+		return true
+	case slices.ContainsFunc(KubectlVerbs, func(verb KubectlVerb) bool { return verb.Name == command.Name }):
+		_, rest, err := kubectl.NewKubectlCommand(kubectl.KubectlOptions{}).Find(words[:2])
+		return command.Name == anyKubectl || err == nil && len(rest) == 0
+	}
+	// The client's grammar lacks the subcommands that run on a node, but the reference has them.
+	_, err := manual.Open(pages, manual.Ref{Topic: "cli", Section: manual.Anchor("peer "+words[0]+" "+words[1], nil)})
+	return err == nil
 }
 
 // pages returns the manual, which is empty if the binary has none.
@@ -78,7 +106,7 @@ func printExcerpt(out io.Writer, excerpt *manual.Excerpt) error {
 	return err
 }
 
-// printTopics lists the pages: first those that a newcomer reads, and last those on the design.
+// printTopics lists the pages: first those that a newcomer reads, and last those for developers.
 func printTopics(out io.Writer, pages fs.FS) error {
 	topics, err := manual.Topics(pages)
 	if err != nil {
@@ -88,7 +116,7 @@ func printTopics(out io.Writer, pages fs.FS) error {
 		if topic == "quick-start" || strings.HasPrefix(topic, "tutorial-") {
 			return -1
 		}
-		return depth(topic)
+		return manual.Audience(topic)
 	}
 	slices.SortStableFunc(topics, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
 	table := stdio.NewTable(out, "TOPIC", "TITLE")
@@ -106,29 +134,28 @@ func printTopics(out io.Writer, pages fs.FS) error {
 	return err
 }
 
-// depth is 0 for the pages for users, and 1 for those on the design.
-func depth(topic string) int { return strings.Count(topic, "/") }
-
-// search prints the sections that contain the words. Without a match, its error names what may have been meant.
-func search(out io.Writer, pages fs.FS, ref manual.Ref, words []string) error {
-	found, err := manual.Search(pages, words)
+// search prints the sections that match the words best, and reports whether there are any.
+func search(out io.Writer, pages fs.FS, words []string) (bool, error) {
+	index, err := manual.NewIndex(pages)
 	if err != nil {
-		return err
+		return false, err
 	}
+	query := strings.Join(words, " ")
+	found := index.Search(query)
 	if len(found) == 0 {
-		return notInManual(pages, ref, words)
+		return false, nil
 	}
-	slices.SortStableFunc(found, func(a, b manual.Heading) int { return cmp.Compare(depth(a.Ref.Topic), depth(b.Ref.Topic)) })
-	fmt.Fprintf(out, "Sections of the manual that mention %q:\n", strings.Join(words, " "))
+	fmt.Fprintf(out, "Sections of the manual about %q, the best match first:\n", query)
 	for _, heading := range found[:min(len(found), mostMatches)] {
 		fmt.Fprintln(out, "  "+heading.Ref.Command())
 	}
 	if len(found) > mostMatches {
-		fmt.Fprintf(out, "There are %d more: add a word to narrow the search.\n", len(found)-mostMatches)
+		fmt.Fprintf(out, "There are %d more: add a word to refine the search.\n", len(found)-mostMatches)
 	}
-	return nil
+	return true, nil
 }
 
+// notInManual returns an error that names what may have been meant.
 func notInManual(pages fs.FS, ref manual.Ref, words []string) error {
 	if page, err := manual.Open(pages, manual.Ref{Topic: ref.Topic}); err == nil {
 		var sections []string

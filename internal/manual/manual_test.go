@@ -135,17 +135,35 @@ func TestHTML(t *testing.T) {
 	}
 }
 
-func TestSearchRanksHeadingsFirst(t *testing.T) {
-	for words, want := range map[string][]string{
-		"QUORUM": {"design/store#quorum", "dns#keys", "windows#keys"}, "quorum zone": {"dns#keys", "windows#keys"}, "quorum leader": nil,
+func TestSearch(t *testing.T) {
+	index, err := NewIndex(fstest.MapFS{
+		"design/nodes.md": {Data: []byte("# Nodes\n\n## Add a node\n\nAdding nodes adds a node.\n")},
+		"network.md":      {Data: []byte("# Network\n\n## Addresses\n\nA node has an address.\n\n| key | use |\n|---|---|\n| evict-after | quorum |\n")},
+		"ops.md": {Data: []byte("# Operations\n\n## Removal\n\nRemove what you added to a host that is down.\n\n## Adding hosts\n\nRun it again.\n\n" +
+			"## Migration\n\nCrashLoopBackOff.\n\n## Volumes\n\nYou can evict, or [move](#migration) one.\n")},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for query, want := range map[string]string{
+		"ADD node":               "ops#adding-hosts ops#removal design/nodes#add-a-node", // headings first, developers last, and no "address"
+		"how do I add a server?": "ops#adding-hosts ops#removal design/nodes#add-a-node",
+		"move":                   "ops#migration ops#volumes", // by a link's text, and no "remove"
+		"node down":              "ops#removal",
+		"evict-after":            "network#addresses",
+		"quorum":                 "network#addresses", // a table's cells are separate words
+		"CrashLoop":              "ops#migration",
+		"again":                  "ops#adding-hosts", // only a stop word
+		"quorum xyzzy":           "",
+		"quorum address xyzzy":   "network#addresses",
+		"?":                      "",
 	} {
-		found, err := Search(pages, strings.Fields(words))
 		var got []string
-		for _, heading := range found {
+		for _, heading := range index.Search(query) {
 			got = append(got, heading.Ref.String())
 		}
-		if err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: %q, %v", words, got, err)
+		if !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%s: got %q, want %s", query, got, want)
 		}
 	}
 }
