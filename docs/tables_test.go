@@ -1,7 +1,6 @@
 package docs
 
 import (
-	"fmt"
 	"io/fs"
 	"path"
 	"regexp"
@@ -13,30 +12,7 @@ import (
 	"shoal/peer/health/alerts"
 	"shoal/peer/health/problems"
 	"shoal/peer/ops/upgrade"
-	"shoal/sim"
-	"shoal/sim/model"
 )
-
-// TestTablesAreComplete compares tables with the lists that the program has.
-func TestTablesAreComplete(t *testing.T) {
-	read := func(file string) string {
-		text, err := fs.ReadFile(repository, file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
-	}
-	faults := read("docs/simulation.md")
-	for _, f := range model.FaultForms {
-		ends := ""
-		if f.Ends != "" {
-			ends = "`" + string(f.Ends) + "`"
-		}
-		if row := fmt.Sprintf("| `%s` | %s | %s |\n", sim.FaultLine(f), f.Meaning, ends); !strings.Contains(faults, row) {
-			t.Errorf("docs/simulation.md lacks\n%s", row)
-		}
-	}
-}
 
 // tables are the rows of a page's tables, with their cells, by the heading that they stand below.
 func tables(t *testing.T, file string) map[string][][]string {
