@@ -14,7 +14,7 @@ var questions = map[string]string{
 	"add node":                              "setup#add-hosts-or-continue-after-an-interruption install#join-more-nodes",
 	"move volume":                           "replicated-volumes#migrate-a-claim",
 	"remove host":                           "node-maintenance#remove-a-node",
-	"restore database":                      "backup-restore#restore-a-volume tutorial-restore#undo-a-wrong-delete",
+	"restore database":                      "backup-restore#restore-a-volume",
 	"disk full":                             "disk-space#what-happens-as-a-disk-fills disk-space#free-space-now",
 	"rollback":                              "undo#which-rollback-to-use releases releases#what-a-rollback-does",
 	"502":                                   "troubleshooting#502-bad-gateway",
