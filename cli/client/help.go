@@ -77,7 +77,7 @@ func (h *helpCommand) Run(ctx context.Context, program *Program, parsed *kong.Co
 	return printExcerpt(std.Out, excerpt)
 }
 
-// isCommandPath reports whether the words name a command or a subcommand. A question may also begin with a command's name, as "restore database" does.
+// isCommandPath reports whether the words name a command or a subcommand. A question may also begin with a command: "restore database".
 func isCommandPath(pages fs.FS, command *kong.Node, words []string) bool {
 	switch {
 	case command == nil:

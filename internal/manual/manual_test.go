@@ -138,8 +138,10 @@ func TestHTML(t *testing.T) {
 func TestSearch(t *testing.T) {
 	index, err := NewIndex(fstest.MapFS{
 		"design/nodes.md": {Data: []byte("# Nodes\n\n## Add a node\n\nAdding nodes adds a node.\n")},
-		"network.md":      {Data: []byte("# Network\n\n## Addresses\n\nA node has an address.\n\n| key | use |\n|---|---|\n| evict-after | quorum |\n")},
-		"ops.md": {Data: []byte("# Operations\n\n## Removal\n\nRemove what you added to a host that is down.\n\n## Adding hosts\n\nRun it again.\n\n" +
+		"network.md": {Data: []byte("# Network\n\n## Addresses\n\nA node has an address.\n\n" +
+			"| key | use |\n|---|---|\n| evict-after | quorum |\n")},
+		"ops.md": {Data: []byte("# Operations\n\n## Removal\n\nRemove what you added to a host that is down.\n\n" +
+			"## Adding hosts\n\nRun it again.\n\n" +
 			"## Migration\n\nCrashLoopBackOff.\n\n## Volumes\n\nYou can evict, or [move](#migration) one.\n")},
 	})
 	if err != nil {
