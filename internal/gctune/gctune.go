@@ -186,6 +186,37 @@ func ExpectBurst() {
 	}
 }
 
+// reading is what the process has done up to now.
+type reading struct {
+	allocated, streamed uint64
+	// Seconds: for which goroutines have helped to collect, for which Go's processors have collected, and of the process's CPU time.
+	assists, collecting, used float64
+}
+
+// tuner decides from a reading per second.
+type tuner struct {
+	load
+	budget  budget
+	streams streams
+}
+
+// step returns the garbage to allow, at most limit, whether the load has changed from busy to idle or back, and whether to release free memory.
+func (t *tuner) step(r reading, limit uint64) (garbage uint64, changed, release bool) {
+	if t.streams.next(r.allocated, r.streamed); t.streams.heavy {
+		t.assists = r.assists // a stream that begins on an idle peer helps to collect because it allocates much, not because it lacks a processor
+	}
+	t.starves(r.assists)
+	if t.pace() == starting {
+		t.starvesAtStart(r.collecting, r.used)
+	}
+	changed = t.next(r.allocated)
+	garbage, release = t.budget.next(r.allocated-t.streams.garbage, limit, t.starved > 0)
+	if t.streams.heavy {
+		garbage = max(garbage, min(streamGarbage, limit))
+	}
+	return garbage, changed, release
+}
+
 // FollowLoad sets the collector for as long as ctx lasts, unless GOGC in the environment has set it.
 func FollowLoad(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
@@ -195,8 +226,7 @@ func FollowLoad(ctx context.Context) {
 		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}, {Name: "/cpu/classes/gc/mark/assist:cpu-seconds"},
 		{Name: "/cpu/classes/gc/total:cpu-seconds"},
 	}
-	var l load
-	var b budget
+	var t tuner
 	set, limit := startPercent, allowedGarbage(memtrim.Available())
 	debug.SetGCPercent(set)
 	for {
@@ -204,25 +234,23 @@ func FollowLoad(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-bursts:
-			l.starved = starvedFor
+			t.starved = starvedFor
 		case <-time.After(sysmon.Together(time.Second)):
 		}
 		metrics.Read(sample)
-		l.starves(sample[2].Value.Float64())
-		if l.pace() == starting {
-			l.starvesAtStart(sample[3].Value.Float64(), cputime.Used().Seconds())
-		}
-		changed := l.next(sample[0].Value.Uint64())
-		garbage, release := b.next(l.allocated, limit, l.starved > 0)
+		garbage, changed, release := t.step(reading{
+			allocated: sample[0].Value.Uint64(), streamed: streamed.Load(),
+			assists: sample[2].Value.Float64(), collecting: sample[3].Value.Float64(), used: cputime.Used().Seconds(),
+		}, limit)
 		// The setting stops the world for a moment: not for every small step.
-		if want := percent(l.pace(), sample[1].Value.Uint64(), garbage); changed || want < set*9/10 || want > set*11/10 {
+		if want := percent(t.pace(), sample[1].Value.Uint64(), garbage); changed || want < set*9/10 || want > set*11/10 {
 			debug.SetGCPercent(want)
 			set = want
 		}
-		if l.rests() {
-			rest(l.collections())
+		if t.rests() {
+			rest(t.collections())
 			limit = allowedGarbage(memtrim.Available()) // the cgroup's limit may have changed
-		} else if release && !l.idle { // an idle peer has rested already
+		} else if release && !t.idle { // an idle peer has rested already
 			debug.FreeOSMemory()
 		}
 	}

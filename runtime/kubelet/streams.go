@@ -14,6 +14,7 @@ import (
 	"k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	utilexec "k8s.io/utils/exec"
 
+	"shoal/internal/gctune"
 	"shoal/internal/podexec"
 	"shoal/runtime/engine"
 )
@@ -101,12 +102,15 @@ func (s streams) AttachContainer(ctx context.Context, id, _, _ string, in io.Rea
 
 // stdio turns the library's streams into the Engine's. Sizes are passed on until ctx ends.
 func stdio(ctx context.Context, in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan remotecommand.TerminalSize) engine.Stdio {
-	io := engine.Stdio{In: in, TTY: tty}
+	io := engine.Stdio{TTY: tty}
+	if in != nil {
+		io.In = gctune.StreamReader{Reader: in}
+	}
 	if out != nil {
-		io.Out = out
+		io.Out = gctune.StreamWriter{Writer: out}
 	}
 	if errOut != nil && !tty {
-		io.Err = errOut
+		io.Err = gctune.StreamWriter{Writer: errOut}
 	}
 	if resize != nil {
 		sizes := make(chan engine.Size)
@@ -155,18 +159,19 @@ func (s streams) PortForward(ctx context.Context, name, uid string, port int32, 
 // it give up the whole session.
 func pipe(ctx context.Context, conn net.Conn, stream io.ReadWriter) error {
 	go func() {
-		_, err := io.Copy(conn, stream)
+		input := gctune.StreamReader{Reader: stream}
+		_, err := io.Copy(conn, input)
 		if half, ok := conn.(interface{ CloseWrite() error }); ok && err == nil {
 			_ = half.CloseWrite() // of one that has ended there is nothing to close
 			return
 		}
 		// What the pod no longer takes would stand in the way of the session's other connections.
-		_, _ = io.Copy(io.Discard, stream)
+		_, _ = io.Copy(io.Discard, input)
 	}()
 	down := make(chan struct{})
 	go func() {
 		defer close(down)
-		_, _ = io.Copy(stream, conn)
+		_, _ = io.Copy(gctune.StreamWriter{Writer: stream}, conn)
 	}()
 	select {
 	case <-down:

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"shoal/internal/diskspace"
+	"shoal/internal/gctune"
 	"shoal/internal/netreport"
 	"shoal/internal/rules/guest"
 	"shoal/mesh/membership"
@@ -60,7 +61,20 @@ func (n *Nodes) DialKubelet(ctx context.Context, name string) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
-	return n.Link.Dial(ctx, peerID, serviceKubelet)
+	conn, err := n.Link.Dial(ctx, peerID, serviceKubelet)
+	if err != nil {
+		return nil, err
+	}
+	return kubeletConn{conn.(*transport.Conn)}, nil
+}
+
+// kubeletConn tells the garbage collector's tuning what the API server relays to and from containers.
+type kubeletConn struct{ *transport.Conn }
+
+func (c kubeletConn) Read(p []byte) (int, error) { return gctune.StreamReader{Reader: c.Conn}.Read(p) }
+
+func (c kubeletConn) Write(p []byte) (int, error) {
+	return gctune.StreamWriter{Writer: c.Conn}.Write(p)
 }
 
 // Use fetches a node's resource usage.
