@@ -53,7 +53,10 @@ func (l logReader) copy(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	c := &logCopy{options: l.options, out: bufio.NewWriterSize(out, copyBuffer)}
+	c := &logCopy{
+		options: l.options, in: bufio.NewReaderSize(nil, copyBuffer), out: bufio.NewWriterSize(out, copyBuffer),
+		rest: map[*os.File][]byte{}, partial: map[string]bool{},
+	}
 	for i, f := range files {
 		if _, err := f.Seek(starts[i], io.SeekStart); err != nil {
 			return c.end(err)
@@ -226,9 +229,10 @@ func (l logReader) successors(last *os.File) ([]*os.File, error) {
 	return out, nil
 }
 
-// logCopy turns CRI lines into what users see.
+// logCopy turns CRI lines into what users see. It allocates nothing per line: a long log would make the peer keep the garbage of a busy one.
 type logCopy struct {
 	options logOptions
+	in      *bufio.Reader
 	out     *bufio.Writer
 	sent    int64
 	rest    map[*os.File][]byte // an unfinished line at the end of a file
@@ -253,24 +257,22 @@ func (c *logCopy) drain(f *os.File) error {
 
 // read copies what a part of f has.
 func (c *logCopy) read(f *os.File, part io.Reader) error {
-	if c.rest == nil {
-		c.rest, c.partial = map[*os.File][]byte{}, map[string]bool{}
-	}
-	reader := bufio.NewReaderSize(part, copyBuffer)
+	c.in.Reset(part)
 	for {
-		line, err := reader.ReadBytes('\n')
-		if len(c.rest[f]) > 0 {
+		line, err := c.in.ReadSlice('\n')
+		if err != nil && len(line) > 0 {
+			c.rest[f] = append(c.rest[f], line...)
+		}
+		switch {
+		case errors.Is(err, bufio.ErrBufferFull):
+			continue
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case len(c.rest[f]) > 0:
 			line = append(c.rest[f], line...)
 			delete(c.rest, f)
-		}
-		if errors.Is(err, io.EOF) {
-			if len(line) > 0 {
-				c.rest[f] = line
-			}
-			return nil
-		}
-		if err != nil {
-			return err
 		}
 		if err := c.line(line); err != nil {
 			return err
@@ -280,27 +282,30 @@ func (c *logCopy) read(f *os.File, part io.Reader) error {
 
 // line writes one CRI line. Those that are not CRI lines are left out.
 func (c *logCopy) line(raw []byte) error {
-	fields := bytes.SplitN(raw, []byte{' '}, 4)
-	if len(fields) != 4 {
-		return nil
-	}
-	stream, text := string(fields[1]), fields[3]
-	if c.options.stream != "" && c.options.stream != stream {
+	space := []byte{' '}
+	stamp, rest, _ := bytes.Cut(raw, space)
+	stream, rest, _ := bytes.Cut(rest, space)
+	tag, text, complete := bytes.Cut(rest, space)
+	if !complete || c.options.stream != "" && c.options.stream != string(stream) {
 		return nil
 	}
 	if !c.options.since.IsZero() {
-		at, err := time.Parse(time.RFC3339Nano, string(fields[0]))
-		if err != nil || at.Before(c.options.since) {
+		var at time.Time
+		if err := at.UnmarshalText(stamp); err != nil || at.Before(c.options.since) {
 			return nil //nolint:nilerr // a line without a time is not since anything
 		}
 	}
-	if c.options.timestamps && !c.partial[stream] {
-		if err := c.write(append(fields[0], ' ')); err != nil {
+	continued := c.partial[string(stream)]
+	if c.options.timestamps && !continued {
+		if err := c.write(raw[:len(stamp)+1]); err != nil {
 			return err
 		}
 	}
-	c.partial[stream] = string(fields[2]) == "P"
-	if c.partial[stream] {
+	partial := string(tag) == "P"
+	if partial != continued { // an assignment allocates the key
+		c.partial[string(stream)] = partial
+	}
+	if partial {
 		text = bytes.TrimSuffix(text, []byte{'\n'})
 	}
 	return c.write(text)
