@@ -52,10 +52,15 @@ func measurePipes(ctx context.Context, s *session) (rows []Row, err error) {
 	const head = "/usr/bin/head"
 	large := int64(s.times(2048, 256)) << 20
 	compose := []string{"compose", "-n", deployNamespace, "-f", dir}
+	before := largestHost(l, 0)
 	reference, err := runPipe(ctx, l, large, "kubectl", "exec", "-n", deployNamespace, "deployment/pipe", "--", head)
 	if err != nil {
 		return nil, err
 	}
+	rows = append(rows, Row{
+		What: fmt.Sprintf("%d MiB through kubectl exec: peak anonymous memory of a host", large>>20), Unit: "MiB",
+		Measured: sampleOf([]float64{reference.peer}), Against: "before the transfer", Reference: sampleOf([]float64{before}), Aim: Aim{Ratio: 1.5},
+	})
 	for _, words := range [][]string{{"exec", "-T", "pipe", head}, {"run", "--rm", "-T", "--entrypoint", head, "pipe"}} {
 		small, smallErr := runPipe(ctx, l, large*200/2048, append(compose, words...)...)
 		run, err := runPipe(ctx, l, large, append(compose, words...)...)
@@ -102,20 +107,25 @@ func runPipe(ctx context.Context, l *lab.Lab, size int64, words ...string) (run 
 		run.took = time.Since(begun)
 		arrived <- first + n
 	}()
-	isClient := func(pid int) bool { return pid == command.Process.Pid } // it is in the first host's namespace
 	for more := true; more; more = sleep.For(reading, 200*time.Millisecond) == nil {
 		if used, err := memoryOf([]int{command.Process.Pid}); err == nil { // it may have exited
 			run.client = max(run.client, used.anonymous)
 		}
-		for _, peer := range l.Peers {
-			if used, err := memoryOf(slices.DeleteFunc(peer.Processes(), isClient)); err == nil {
-				run.peer = max(run.peer, used.anonymous)
-			}
-		}
+		run.peer = max(run.peer, largestHost(l, command.Process.Pid))
 	}
 	n := <-arrived
 	if err := command.Wait(); err != nil || n != size {
 		return run, errors.Join(fmt.Errorf("peer %s: %d of %d bytes arrived: %s", strings.Join(words, " "), n, size, &messages), err)
 	}
 	return run, nil
+}
+
+// largestHost is the anonymous memory in MiB of the host that has most. It leaves out the client, which is in the first host's namespace.
+func largestHost(l *lab.Lab, client int) (most float64) {
+	for _, peer := range l.Peers {
+		if used, err := memoryOf(slices.DeleteFunc(peer.Processes(), func(pid int) bool { return pid == client })); err == nil {
+			most = max(most, used.anonymous)
+		}
+	}
+	return most
 }

@@ -11,7 +11,7 @@ const (
 	// streamFactor is the most that a streamed byte allocates. The worst case is input over a WebSocket, with 3.7.
 	streamFactor = 4
 	// streamGarbage is the garbage that all streams together may keep.
-	streamGarbage = 48 << 20
+	streamGarbage = 32 << 20
 )
 
 // streamed counts the bytes of all streams. There is one count, as there is one collector.

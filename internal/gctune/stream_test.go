@@ -11,7 +11,7 @@ func TestStreamsKeepLittleGarbage(t *testing.T) {
 	for name, c := range map[string]struct{ allocated, streamed, limit, want uint64 }{
 		"input over a WebSocket":       {rate * 37 / 10, rate, busyGarbage, streamGarbage},
 		"input over SPDY":              {rate, rate, busyGarbage, streamGarbage},
-		"a stream on a small host":     {rate, rate, allowedGarbage(2 << 30), 32 << 20},
+		"a stream on a small host":     {rate, rate, allowedGarbage(1 << 30), 16 << 20},
 		"a stream that allocates none": {1 << 20, rate, busyGarbage, stirGarbage},
 		"requests beside a stream":     {7 * rate, rate, busyGarbage, busyGarbage},
 		"requests beside a shell":      {rate, 1 << 10, busyGarbage, busyGarbage},
