@@ -36,7 +36,7 @@ func Encrypted(ctx context.Context, c Config) (results []Result, err error) {
 		transfer func(*os.File, []byte, int64) (int, error)
 	}{
 		{Result{What: "encrypted 1 MiB sequential writes", Unit: "MiB/s", Against: "unencrypted", Aim: 0.6}, (*os.File).WriteAt},
-		{Result{What: "encrypted 1 MiB sequential reads", Unit: "MiB/s", Against: "unencrypted"}, (*os.File).ReadAt},
+		{Result{What: "encrypted 1 MiB sequential reads", Unit: "MiB/s", Against: "unencrypted", Aim: 0.6}, (*os.File).ReadAt},
 	} {
 		result, err := c.compare(ctx, row.Result, sequential(devices[0], row.transfer), sequential(devices[1], row.transfer), rigs...)
 		if err != nil {

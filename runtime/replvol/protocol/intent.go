@@ -67,10 +67,14 @@ func (s *IntentSet) touch(now time.Duration, extents []Extent) {
 	}
 }
 
+func (s *IntentSet) growsByGroups(now time.Duration, regions int) bool {
+	return regions > s.config.Few && now >= s.backoffUntil
+}
+
 // predict adds a region, or its whole group.
 func (s *IntentSet) predict(now time.Duration, region Extent) {
 	s.regions[region] = now
-	if len(s.regions) <= s.config.Few || now < s.backoffUntil {
+	if !s.growsByGroups(now, len(s.regions)) {
 		return
 	}
 	for i := range s.config.Group {
@@ -85,8 +89,19 @@ func (s *IntentSet) sweep(now time.Duration, dirty []Extent) bool {
 	}
 	s.sweepAt = now + s.config.Idle
 	s.touch(now, dirty)
+	active, activeGroups := 0, map[Extent]bool{}
+	for region, written := range s.regions {
+		if now-written < s.config.Idle {
+			active++
+			activeGroups[region/s.config.Group] = true
+		}
+	}
+	// A set that grows by groups also shrinks by groups. Random writes leave some region of every group idle, and each would soon cost a save.
+	byGroups := s.growsByGroups(now, active)
 	before := len(s.regions)
-	maps.DeleteFunc(s.regions, func(_ Extent, written time.Duration) bool { return now-written >= s.config.Idle })
+	maps.DeleteFunc(s.regions, func(region Extent, written time.Duration) bool {
+		return now-written >= s.config.Idle && (!byGroups || !activeGroups[region/s.config.Group])
+	})
 	return len(s.regions) < before
 }
 
@@ -109,15 +124,16 @@ func (s *IntentSet) bound(now time.Duration) {
 // Next returns the dirty list for a durable save of a volume with so many extents. drops says that the list lacks an extent which the durable
 // state has: the version and the checksums of that extent must be durable first.
 func (s *IntentSet) Next(dirty []Extent, extents int) (list []Extent, drops bool) {
+	regions := s.regions
 	if len(dirty) == 0 {
-		clear(s.regions)
+		regions = nil // they stay in memory: if this is only a pause, one save lists them all again
 	}
 	for _, x := range dirty {
-		if _, listed := s.regions[x/s.config.Region]; !listed {
+		if _, listed := regions[x/s.config.Region]; !listed {
 			list = append(list, x)
 		}
 	}
-	for _, region := range slices.Sorted(maps.Keys(s.regions)) {
+	for _, region := range slices.Sorted(maps.Keys(regions)) {
 		for x := region * s.config.Region; x < (region+1)*s.config.Region && int(x) < extents; x++ {
 			list = append(list, x)
 		}

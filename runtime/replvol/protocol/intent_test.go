@@ -71,6 +71,42 @@ func TestIntentSetCoversScatteredWrites(t *testing.T) {
 	}
 }
 
+// The primary cleans a long dirty list within a second of the last write.
+func TestIntentSetIsRefilledAtOnceAfterAPause(t *testing.T) {
+	const extents = 16 << 10
+	d := newIntentDisk(t, extents)
+	d.write(3000, extents)
+	for range 5 {
+		d.now += time.Second
+		if d.save(nil); len(d.listed) > 0 {
+			t.Fatalf("%d extents are listed during a pause", len(d.listed))
+		}
+		d.now += time.Second
+		if saves := d.write(1000, extents); saves > 3 {
+			t.Errorf("%d saves for 1,000 writes after a pause", saves)
+		}
+	}
+	d.save(nil)
+	d.now += 2 * testIntents.Idle
+	if d.write(1, extents); len(d.listed) != int(testIntents.Region) {
+		t.Errorf("%d extents are listed for the first write after a rest", len(d.listed))
+	}
+}
+
+func TestIntentSetCoversSlowScatteredWrites(t *testing.T) {
+	const extents = 16 << 10
+	d := newIntentDisk(t, extents)
+	d.write(3000, extents)
+	saves := 0
+	for range 6000 { // 200 a second: a third of the regions are idle at any time
+		d.now += 4 * ms
+		saves += d.write(1, extents)
+	}
+	if saves > 10 {
+		t.Errorf("%d saves for 6,000 writes", saves)
+	}
+}
+
 func TestIntentSetListsOnlyTheRegionsOfFewWrites(t *testing.T) {
 	d := newIntentDisk(t, 1<<20)
 	if d.write(100, 1<<20); len(d.listed) > 100*16 {
