@@ -22,7 +22,8 @@ func TestCiphertextIsThatOfReleasedVersions(t *testing.T) {
 		}
 		return data
 	}
-	for _, at := range []int64{0, 255 * disk.Block, 1<<32 - disk.Block, disk.MaxSize - 2*cipherChunk, rng.Int64N(disk.MaxSize/disk.Block) * disk.Block} {
+	anywhere := rng.Int64N(disk.MaxSize/disk.Block) * disk.Block
+	for _, at := range []int64{0, 255 * disk.Block, 1<<32 - disk.Block, disk.MaxSize - 2*cipherChunk, anywhere} {
 		key := random(64)
 		ours, err := newBlockCipher(key)
 		if err != nil {
