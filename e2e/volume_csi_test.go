@@ -21,7 +21,7 @@ func volumesOfDriver(t *testing.T, c *cluster) {
 	ns, peer := c.namespace(t, "driver"), c.Peers[0]
 	driver := &csitest.Driver{
 		Kubelet: filepath.Join(peer.Dir, "node", "kubelet"), Volumes: t.TempDir(), Name: "disks.example.org",
-		Can: []rpc.NodeServiceCapability_RPC_Type{rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME},
+		Capabilities: []rpc.NodeServiceCapability_RPC_Type{rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME},
 	}
 	if answer, err := driver.Start(t.Context()); err != nil || !answer.PluginRegistered {
 		t.Fatalf("%v, %v", answer, err)

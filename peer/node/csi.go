@@ -93,7 +93,7 @@ func (a attachments) await(ctx context.Context, driver, handle string) (map[stri
 		select {
 		case <-ctx.Done():
 			if full {
-				return nil, fmt.Errorf("%w: %s", csi.ErrNoRoom, reason)
+				return nil, fmt.Errorf("%w: %s", csi.ErrAttachLimit, reason)
 			}
 			return nil, fmt.Errorf("timed out waiting for external-attacher of %s CSI driver to attach volume %s: %s", driver, handle, reason)
 		case <-time.After(pause):

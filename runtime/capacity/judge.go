@@ -19,12 +19,12 @@ import (
 
 // Resize answers a running pod that asks for other resources than has. While it has to wait, its neighbours may use what it does not have; of those
 // that wait, the most important gets what becomes free.
-func (l *Ledger) Resize(pod, has *corev1.Pod) plan.Consent {
+func (l *Ledger) Resize(pod, has *corev1.Pod) plan.ResizeVerdict {
 	wants, have := specRequests(pod), specRequests(has)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.told {
-		return plan.Consent{Reason: corev1.PodReasonDeferred, Message: notReady}
+		return plan.ResizeVerdict{Reason: corev1.PodReasonDeferred, Message: notReady}
 	}
 	now := time.Now()
 	used := l.allocated(pod.UID, now)
@@ -43,14 +43,14 @@ func (l *Ledger) Resize(pod, has *corev1.Pod) plan.Consent {
 				l.load.Running[pod.UID] = held
 			}
 			l.waits(pod, have, nil, now)
-			return plan.Consent{Reason: corev1.PodReasonInfeasible, Message: fmt.Sprintf(
+			return plan.ResizeVerdict{Reason: corev1.PodReasonInfeasible, Message: fmt.Sprintf(
 				"Node didn't have enough capacity: %s, requested: %d, capacity: %d", name, amount(name, want), amount(name, capacity))}
 		case want.Cmp(free) > 0:
-			return plan.Consent{Reason: corev1.PodReasonDeferred, Message: insufficient(name, want, taken, capacity)}
+			return plan.ResizeVerdict{Reason: corev1.PodReasonDeferred, Message: insufficient(name, want, taken, capacity)}
 		}
 	}
 	delete(l.waiting, pod.UID)
-	return plan.Consent{}
+	return plan.ResizeVerdict{}
 }
 
 // allocated sums what all others have or were granted, without what they only wait for. The caller holds the mutex.

@@ -47,7 +47,7 @@ func (l *Ledger) waits(pod *corev1.Pod, has, wants corev1.ResourceList, now time
 // promise adds to what is used the room that others wait for whose turn is before w's, where there is enough of it. The caller holds the mutex.
 func (l *Ledger) promise(w waiter, used corev1.ResourceList, now time.Time) {
 	for _, o := range slices.SortedFunc(maps.Values(l.waiting), waiter.compare) {
-		if o.wants == nil || w.compare(o) <= 0 || now.Sub(o.asked) > 2*plan.ConsentEvery || !l.canGrow(o, w, used) {
+		if o.wants == nil || w.compare(o) <= 0 || now.Sub(o.asked) > 2*plan.ResizeRetryInterval || !l.canGrow(o, w, used) {
 			continue
 		}
 		for name, want := range o.wants {

@@ -19,88 +19,91 @@ import (
 	"shoal/runtime/plugins"
 )
 
-// drivers are those that have registered.
+// drivers tracks the CSI drivers that are registered on this node.
 type drivers struct {
 	registry *plugins.Registry
 	builtIn  *BuiltIn
 
-	mu        sync.Mutex
-	described map[string]driver
-	changed   bool // since compare was called last
-	looked    bool
+	mu         sync.Mutex
+	registered map[string]driver
+	changed    bool // a driver has registered since the last prune
+	scanned    bool
 }
 
-// driver is one as it described itself when it registered.
+// driver is what a CSI driver reported when it registered.
 type driver struct {
-	endpoint string
-	server   rpc.NodeServer // of one that is built in
-	info     *rpc.NodeGetInfoResponse
-	can      map[rpc.NodeServiceCapability_RPC_Type]bool
+	endpoint     string
+	server       rpc.NodeServer // set only for the built-in driver
+	info         *rpc.NodeGetInfoResponse
+	capabilities map[rpc.NodeServiceCapability_RPC_Type]bool
 }
 
-// use has drivers register. changed is called when others run.
-func (d *drivers) use(changed func()) {
+// watch subscribes to the plugin registry. It calls changed after the first scan, and whenever a driver registers or disappears.
+func (d *drivers) watch(changed func()) {
 	d.registry.Use(plugins.Kind{Type: registration.CSIPlugin, Accept: d.accept, Changed: func() {
-		if d.compare(d.registry.Names(registration.CSIPlugin)) {
+		if d.prune(d.registry.Names(registration.CSIPlugin)) {
 			changed()
 		}
 	}})
 }
 
-// compare forgets those who have gone, and reports whether there are others than when it was called last.
-func (d *drivers) compare(names []string) (changed bool) {
+// prune drops the drivers that are not in names, and reports whether the set of drivers has changed since the last call.
+func (d *drivers) prune(names []string) (changed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	before := len(d.described)
-	maps.DeleteFunc(d.described, func(name string, _ driver) bool { return !slices.Contains(names, name) })
-	changed = d.changed || !d.looked || len(d.described) < before
-	d.changed, d.looked = false, true
+	before := len(d.registered)
+	maps.DeleteFunc(d.registered, func(name string, _ driver) bool { return !slices.Contains(names, name) })
+	changed = d.changed || !d.scanned || len(d.registered) < before
+	d.changed = false
+	d.scanned = true
 	return changed
 }
 
-// accept asks a driver what the cluster has to know of it.
+// accept validates a plugin that registers, and records its node info and capabilities.
 func (d *drivers) accept(ctx context.Context, plugin plugins.Plugin, versions []string) error {
 	if !slices.ContainsFunc(versions, func(v string) bool { return strings.HasPrefix(strings.TrimPrefix(v, "v"), "1.") }) {
-		return fmt.Errorf("it serves the versions %s of the Container Storage Interface, and this node speaks 1.x", strings.Join(versions, ", "))
+		return fmt.Errorf("the driver supports the CSI versions %s, but this node needs 1.x", strings.Join(versions, ", "))
 	}
-	own := driver{endpoint: plugin.Endpoint}
-	if err := own.describe(ctx); err != nil {
+	entry := driver{endpoint: plugin.Endpoint}
+	if err := entry.describe(ctx); err != nil {
 		return err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.described[plugin.Name], d.changed = own, true
+	d.registered[plugin.Name] = entry
+	d.changed = true
 	return nil
 }
 
-// describe asks the driver who it is and what it can do.
+// describe calls NodeGetInfo and NodeGetCapabilities.
 func (d *driver) describe(ctx context.Context) error {
-	d.can = map[rpc.NodeServiceCapability_RPC_Type]bool{}
+	d.capabilities = map[rpc.NodeServiceCapability_RPC_Type]bool{}
 	err := d.call(ctx, func(ctx context.Context, client rpc.NodeClient) (err error) {
 		if d.info, err = client.NodeGetInfo(ctx, &rpc.NodeGetInfoRequest{}, grpc.WaitForReady(true)); err != nil {
 			return err
 		}
-		answer, err := client.NodeGetCapabilities(ctx, &rpc.NodeGetCapabilitiesRequest{})
-		for _, capability := range answer.GetCapabilities() {
-			d.can[capability.GetRpc().GetType()] = true
+		response, err := client.NodeGetCapabilities(ctx, &rpc.NodeGetCapabilitiesRequest{})
+		for _, capability := range response.GetCapabilities() {
+			d.capabilities[capability.GetRpc().GetType()] = true
 		}
 		return err
 	})
 	if err == nil && d.info.NodeId == "" {
-		err = errors.New("it has no name for this node")
+		err = errors.New("NodeGetInfo returned no node ID")
 	}
 	return err
 }
 
-// renew takes up what a driver says now, unless another has registered meanwhile, and reports whether that is news.
-func (d *drivers) renew(name string, now driver) bool {
+// refresh stores a driver's new node info, and reports whether it has changed. It does nothing if the driver has disappeared meanwhile, or has
+// registered with another endpoint.
+func (d *drivers) refresh(name string, latest driver) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	before, there := d.described[name]
-	if !there || before.endpoint != now.endpoint || proto.Equal(before.info, now.info) {
+	before, exists := d.registered[name]
+	if !exists || before.endpoint != latest.endpoint || proto.Equal(before.info, latest.info) {
 		return false
 	}
-	d.described[name] = now
+	d.registered[name] = latest
 	return true
 }
 
@@ -110,13 +113,13 @@ func (d *drivers) isBuiltIn(name string) bool {
 
 func (d *drivers) find(name string) (driver, error) {
 	if d.isBuiltIn(name) {
-		own := driver{server: d.builtIn.Node}
-		err := own.describe(context.Background()) // it waits for nothing
-		return own, err
+		entry := driver{server: d.builtIn.Node}
+		err := entry.describe(context.Background()) // an in-process call that does not block
+		return entry, err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	found, ok := d.described[name]
+	found, ok := d.registered[name]
 	if !ok {
 		return driver{}, fmt.Errorf("driver name %s not found in the list of registered CSI drivers", name)
 	}
@@ -126,44 +129,49 @@ func (d *drivers) find(name string) (driver, error) {
 func (d *drivers) all() (all []Description, known bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for name, own := range d.described {
+	for name, entry := range d.registered {
 		all = append(all, Description{
-			Driver: name, NodeID: own.info.NodeId, Topology: own.info.GetAccessibleTopology().GetSegments(), MaxVolumes: own.info.MaxVolumesPerNode,
+			Driver: name, NodeID: entry.info.NodeId, Topology: entry.info.GetAccessibleTopology().GetSegments(),
+			MaxVolumes: entry.info.MaxVolumesPerNode,
 		})
 	}
 	slices.SortFunc(all, byName)
-	return all, d.looked
+	return all, d.scanned
 }
 
-func (d driver) stages() bool  { return d.can[rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME] }
-func (d driver) expands() bool { return d.can[rpc.NodeServiceCapability_RPC_EXPAND_VOLUME] }
+func (d driver) stages() bool {
+	return d.capabilities[rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME]
+}
+func (d driver) expands() bool { return d.capabilities[rpc.NodeServiceCapability_RPC_EXPAND_VOLUME] }
 
-// groups says that the driver itself gives volumes to a pod's fsGroup.
-func (d driver) groups() bool { return d.can[rpc.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP] }
-
-// singles says that the driver tells one pod on a node from several.
-func (d driver) singles() bool {
-	return d.can[rpc.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER]
+// appliesFSGroup reports whether the driver itself applies a pod's fsGroup.
+func (d driver) appliesFSGroup() bool {
+	return d.capabilities[rpc.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP]
 }
 
-// call connects for one call: there are few, and a driver may be replaced at any time.
-func (d driver) call(ctx context.Context, ask func(ctx context.Context, client rpc.NodeClient) error) error {
+// hasPodModes reports whether the driver supports the access modes SINGLE_NODE_SINGLE_WRITER and SINGLE_NODE_MULTI_WRITER.
+func (d driver) hasPodModes() bool {
+	return d.capabilities[rpc.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER]
+}
+
+// call opens a connection for each call, because calls are rare and a driver may restart at any time.
+func (d driver) call(ctx context.Context, send func(ctx context.Context, client rpc.NodeClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if d.server != nil {
-		return ask(ctx, rpc.NewNodeClient(direct{d.server}))
+		return send(ctx, rpc.NewNodeClient(inProcessConn{d.server}))
 	}
 	conn, err := plugins.Dial(d.endpoint)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	return ask(ctx, rpc.NewNodeClient(conn))
+	return send(ctx, rpc.NewNodeClient(conn))
 }
 
-// do sends a driver one request whose answer says no more than that it is done.
-func do[Request, Answer any](
-	ctx context.Context, d driver, method func(rpc.NodeClient, context.Context, Request, ...grpc.CallOption) (Answer, error), request Request,
+// do calls a method whose response is not needed.
+func do[Request, Response any](
+	ctx context.Context, d driver, method func(rpc.NodeClient, context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
 ) error {
 	return d.call(ctx, func(ctx context.Context, client rpc.NodeClient) error {
 		_, err := method(client, ctx, request)
@@ -171,13 +179,14 @@ func do[Request, Answer any](
 	})
 }
 
-// final reports whether a call that failed has done nothing that has to be undone: the driver has refused it, and is not still at it.
-func final(err error) bool {
-	answer, ok := status.FromError(err)
+// isFinal reports whether an error means that the driver has rejected the call, so that nothing needs to be undone. After any other error the
+// operation may still be in progress.
+func isFinal(err error) bool {
+	response, ok := status.FromError(err)
 	if !ok {
 		return false
 	}
-	switch answer.Code() {
+	switch response.Code() {
 	case codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.ResourceExhausted, codes.Aborted:
 		return false
 	default:

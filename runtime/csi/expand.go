@@ -12,65 +12,67 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// Resize is how the growing of a file system gets on. https://kubernetes.io/docs/concepts/storage/persistent-volumes/#recovering-from-failure-when-expanding-volumes
+// Resize is the progress of a file system expansion. The zero value means that it is in progress.
+// https://kubernetes.io/docs/concepts/storage/persistent-volumes/#recovering-from-failure-when-expanding-volumes
 type Resize struct {
-	// Done is its size now, nil as long as it has not grown.
+	// Done is the new size, or nil until the expansion has succeeded.
 	Done *resource.Quantity
-	// Failed is why it could not; Infeasible says that it never will, and that nobody tries again before the claim asks for something else.
+	// Failed is the error of the last attempt. Infeasible means that it is not retried until the claim requests another size.
 	Failed     error
 	Infeasible bool
 }
 
-// Due reports whether a node has to make the file system of a claim's volume larger, and how soon to look again. Whoever made the volume larger says
-// so in the claim's status.
-func Due(claim *corev1.PersistentVolumeClaim) (now bool, again time.Duration) {
+// ExpansionDue reports whether the node must expand the file system of a claim's volume, and when to check again. The resizer requests that in the
+// claim's status, after it has expanded the volume.
+func ExpansionDue(claim *corev1.PersistentVolumeClaim) (due bool, recheck time.Duration) {
 	switch claim.Status.AllocatedResourceStatuses[corev1.ResourceStorage] {
 	case corev1.PersistentVolumeClaimNodeResizePending, corev1.PersistentVolumeClaimNodeResizeInProgress:
-		return true, growAgain
+		return true, resizeInterval
 	}
-	asked, has := claim.Spec.Resources.Requests[corev1.ResourceStorage], claim.Status.Capacity[corev1.ResourceStorage]
-	if asked.Cmp(has) > 0 {
-		return false, growAgain
+	requested, capacity := claim.Spec.Resources.Requests[corev1.ResourceStorage], claim.Status.Capacity[corev1.ResourceStorage]
+	if requested.Cmp(capacity) > 0 {
+		return false, resizeInterval
 	}
-	return false, lookAgain
+	return false, resyncInterval
 }
 
-// expand makes a volume's file system as large as the volume has become, and returns how soon to look again.
-func (m *Manager) expand(ctx context.Context, d driver, w *wanted, own *volume, v Volume) time.Duration {
-	due, again := Due(v.Claim)
+// expand calls NodeExpandVolume if an expansion is due, and returns when to check again.
+func (m *Manager) expand(ctx context.Context, d driver, spec *volumeSpec, vol *volume, v Volume) time.Duration {
+	due, recheck := ExpansionDue(v.Claim)
 	if !due {
-		return again
+		return recheck
 	}
-	size, asked := v.Persistent.Spec.Capacity[corev1.ResourceStorage], v.Claim.Spec.Resources.Requests[corev1.ResourceStorage]
-	if !d.expands() || w.readOnly {
-		return lookAgain
+	size, requested := v.Persistent.Spec.Capacity[corev1.ResourceStorage], v.Claim.Spec.Resources.Requests[corev1.ResourceStorage]
+	if !d.expands() || spec.readOnly {
+		return resyncInterval
 	}
 	err := m.cfg.Resized(ctx, v.Claim, Resize{})
 	if err != nil {
-		return growAgain
+		return resizeInterval
 	}
-	secrets, err := m.secrets(ctx, w.expandSecret)
+	secrets, err := m.secrets(ctx, spec.expandSecret)
 	if err == nil {
-		err = do(ctx, d, rpc.NodeClient.NodeExpandVolume, w.expandRequest(d, v.Pod, own.Staging, w.target(m.cfg.Dir, v.Pod.UID), size.Value(), secrets))
+		request := spec.expandRequest(d, v.Pod, vol.Staging, spec.target(m.cfg.Dir, v.Pod.UID), size.Value(), secrets)
+		err = do(ctx, d, rpc.NodeClient.NodeExpandVolume, request)
 	}
 	if err == nil {
-		own.refusedToGrow = false
+		vol.expandFailed = false
 		if err = m.cfg.Resized(ctx, v.Claim, Resize{Done: &size}); err == nil {
 			m.cfg.Event(v.Claim, corev1.EventTypeNormal, "FileSystemResizeSuccessful", "MountVolume.NodeExpandVolume succeeded for volume "+v.Persistent.Name)
 		}
-		return lookAgain
+		return resyncInterval
 	}
-	m.cfg.Event(v.Claim, corev1.EventTypeWarning, "VolumeResizeFailed", fmt.Sprintf("NodeExpandVolume of driver %s: %v", w.driver, err))
-	if final(err) {
-		// Who asks for another size after a refusal wants to be rid of this one.
-		_ = m.cfg.Resized(ctx, v.Claim, Resize{Failed: err, Infeasible: infeasible(err) || own.refusedToGrow && asked.Cmp(size) != 0}) // it is tried again
-		own.refusedToGrow = true
+	m.cfg.Event(v.Claim, corev1.EventTypeWarning, "VolumeResizeFailed", fmt.Sprintf("NodeExpandVolume of driver %s: %v", spec.driver, err))
+	if isFinal(err) {
+		// A user who requests another size after a failure wants to abandon this one. A failed report is repeated by the next attempt.
+		_ = m.cfg.Resized(ctx, v.Claim, Resize{Failed: err, Infeasible: isInfeasible(err) || vol.expandFailed && requested.Cmp(size) != 0})
+		vol.expandFailed = true
 	}
-	return growAgain
+	return resizeInterval
 }
 
-// infeasible reports whether a driver says that it will never do what it was asked for.
-func infeasible(err error) bool {
+// isInfeasible reports whether an error means that a retry cannot succeed.
+func isInfeasible(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound:
 		return true

@@ -8,18 +8,18 @@ import (
 	rpc "github.com/container-storage-interface/spec/lib/go/csi"
 )
 
-// ErrNoRoom says that the node can have no more volumes of a driver. Config.Attached returns it once it has waited, and Publish where the driver's
-// CSIDriver lets the number of volumes change: then the pod was sent here by an old number.
-var ErrNoRoom = errors.New("Node has reached its volume attachment limit") //nolint:staticcheck // the kubelet's words
+// ErrAttachLimit means that the node has reached a driver's limit of attached volumes. Config.Attached returns it after it has waited. Publish
+// returns it only if the CSIDriver declares a mutable limit: the pod was then scheduled with an outdated limit.
+var ErrAttachLimit = errors.New("Node has reached its volume attachment limit") //nolint:staticcheck // the kubelet's words
 
-// limitsEvery is the shortest period in which a driver may want to be asked how many volumes the node can have.
-const limitsEvery = 10 * time.Second
+// minLimitInterval is the smallest valid nodeAllocatableUpdatePeriodSeconds.
+const minLimitInterval = 10 * time.Second
 
-// followLimits asks drivers how many volumes the node can have, as often as their CSIDriver says, until ctx ends.
-func (m *Manager) followLimits(ctx context.Context) {
-	ticker := time.NewTicker(limitsEvery)
+// pollLimits refreshes each driver's volume limit at the interval in its CSIDriver, until ctx is canceled.
+func (m *Manager) pollLimits(ctx context.Context) {
+	ticker := time.NewTicker(minLimitInterval)
 	defer ticker.Stop()
-	asked := map[string]time.Time{}
+	lastPoll := map[string]time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -33,16 +33,16 @@ func (m *Manager) followLimits(ctx context.Context) {
 				continue
 			}
 			period := time.Duration(*object.Spec.NodeAllocatableUpdatePeriodSeconds) * time.Second
-			if time.Since(asked[d.Driver]) > period-limitsEvery/2 { // a tick may be a little early
-				asked[d.Driver] = time.Now()
-				m.askLimit(ctx, d.Driver)
+			if time.Since(lastPoll[d.Driver]) > period-minLimitInterval/2 { // a tick may be a little early
+				lastPoll[d.Driver] = time.Now()
+				m.refreshLimit(ctx, d.Driver)
 			}
 		}
 	}
 }
 
-// askLimit has a driver describe the node anew.
-func (m *Manager) askLimit(ctx context.Context, name string) {
+// refreshLimit calls NodeGetInfo again.
+func (m *Manager) refreshLimit(ctx context.Context, name string) {
 	d, err := m.drivers.find(name)
 	if err == nil {
 		err = d.call(ctx, func(ctx context.Context, client rpc.NodeClient) (err error) {
@@ -56,7 +56,7 @@ func (m *Manager) askLimit(ctx context.Context, name string) {
 		}
 		return
 	}
-	if m.drivers.renew(name, d) {
+	if m.drivers.refresh(name, d) {
 		m.cfg.Changed()
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"shoal/runtime/csi"
 )
 
-// TestLimitOfVolumesChanges: a driver that says so is asked again how many volumes the node can have, at once when there were too many.
-func TestLimitOfVolumesChanges(t *testing.T) {
+// With nodeAllocatableUpdatePeriodSeconds, the limit is polled, and refreshed at once when an attachment exceeds it.
+func TestVolumeLimitIsRefreshed(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	limit := func() int64 {
@@ -22,18 +22,18 @@ func TestLimitOfVolumesChanges(t *testing.T) {
 		return all[0].MaxVolumes
 	}
 	n.full = true
-	if _, err := n.Publish(t.Context(), persistent("one", podNamed("fixed"))); err == nil || errors.Is(err, csi.ErrNoRoom) || limit() != 3 {
-		t.Errorf("a limit that stays is no reason to give up: %v", err)
+	if _, err := n.Publish(t.Context(), persistent("one", podNamed("fixed"))); err == nil || errors.Is(err, csi.ErrAttachLimit) || limit() != 3 {
+		t.Errorf("with a fixed limit, want an error other than ErrAttachLimit: %v", err)
 	}
 	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{NodeAllocatableUpdatePeriodSeconds: ptr.To[int64](10)}}
 	n.driver.MaxVolumes = 2
-	if _, err := n.Publish(t.Context(), persistent("one", podNamed("moving"))); !errors.Is(err, csi.ErrNoRoom) || limit() != 2 {
+	if _, err := n.Publish(t.Context(), persistent("one", podNamed("moving"))); !errors.Is(err, csi.ErrAttachLimit) || limit() != 2 {
 		t.Errorf("%v, and the limit is %d", err, limit())
 	}
 	n.driver.MaxVolumes = 8
-	polling.Soon(t, "the limit is asked for again", func(context.Context) error {
+	polling.Soon(t, "the limit is polled", func(context.Context) error {
 		if now := limit(); now != 8 {
-			return fmt.Errorf("it is %d", now)
+			return fmt.Errorf("the limit is %d", now)
 		}
 		return nil
 	})

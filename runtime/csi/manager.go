@@ -25,146 +25,146 @@ import (
 )
 
 const (
-	// timeout is how long a driver may take for a call, as with a kubelet.
+	// timeout bounds each call to a driver, as in the kubelet.
 	timeout = 2 * time.Minute
-	// republishEvery is how often drivers that ask for it are told again to publish.
-	republishEvery = time.Minute
-	// lookAgain is how often a volume is compared with its claim, which may have been given more room; growAgain while that is under way.
-	lookAgain = time.Minute
-	growAgain = 5 * time.Second
+	// republishInterval is how often NodePublishVolume is repeated for drivers with requiresRepublish.
+	republishInterval = time.Minute
+	// resyncInterval is how often a claim is checked for an expansion. resizeInterval applies while an expansion is in progress.
+	resyncInterval = time.Minute
+	resizeInterval = 5 * time.Second
 )
 
-// Config of a Manager.
+// Config configures a Manager.
 type Config struct {
-	// Dir is the kubelet's directory.
+	// Dir is the kubelet directory.
 	Dir string
-	// File remembers what drivers were told to mount.
+	// File is the checkpoint of the staged and published volumes.
 	File string
-	// Plugins are where drivers register.
+	// Plugins is the registry with which drivers register.
 	Plugins *plugins.Registry
-	// BuiltIn is the driver that needs no plugin; nil is none.
+	// BuiltIn is the driver that runs in this process, or nil.
 	BuiltIn *BuiltIn
-	// Driver reads what the cluster knows of a driver.
+	// Driver returns a CSIDriver object.
 	Driver func(ctx context.Context, name string) (*storagev1.CSIDriver, error)
 	Secret func(ctx context.Context, namespace, name string) (*corev1.Secret, error)
-	// Attached waits until a volume is attached to this node, and returns what its driver has to know about that. ErrNoRoom.
+	// Attached waits until a volume is attached to this node, and returns the publish context. It may return ErrAttachLimit.
 	Attached func(ctx context.Context, driver, handle string) (map[string]string, error)
-	// Resized is told how the growing of a claim's file system gets on.
+	// Resized reports the progress of a claim's file system expansion.
 	Resized func(ctx context.Context, claim *corev1.PersistentVolumeClaim, progress Resize) error
-	// Event tells users about an object.
+	// Event records an event for a claim.
 	Event func(claim *corev1.PersistentVolumeClaim, kind, reason, message string)
-	// Changed is called when the node has other drivers or volumes.
+	// Changed is called when the node's drivers or its volumes in use have changed.
 	Changed func()
 	Log     *slog.Logger
 }
 
-// Manager mounts volumes by drivers.
+// Manager stages and publishes the CSI volumes of a node.
 type Manager struct {
 	cfg     Config
 	drivers drivers
 	volumes volumes
-	poked   chan struct{}
+	wakeups chan struct{}
 }
 
-// New reads what a predecessor has mounted.
+// New returns a Manager with the volumes in the checkpoint of an earlier process.
 func New(cfg Config) *Manager {
 	m := &Manager{
-		cfg: cfg, drivers: drivers{registry: cfg.Plugins, builtIn: cfg.BuiltIn, described: map[string]driver{}},
-		volumes: openVolumes(cfg.File, cfg.Log), poked: make(chan struct{}, 1),
+		cfg: cfg, drivers: drivers{registry: cfg.Plugins, builtIn: cfg.BuiltIn, registered: map[string]driver{}},
+		volumes: openVolumes(cfg.File, cfg.Log), wakeups: make(chan struct{}, 1),
 	}
-	m.drivers.use(func() {
-		m.poke()
+	m.drivers.watch(func() {
+		m.wake()
 		cfg.Changed()
 	})
 	return m
 }
 
-// Volume is one of a pod: a persistent one with its claim, or one that the pod describes.
+// Volume is a pod's CSI volume: either Persistent and Claim are set, or Inline.
 type Volume struct {
 	Pod        *corev1.Pod
-	Name       string // in the pod
+	Name       string // in the pod's spec
 	Persistent *corev1.PersistentVolume
 	Claim      *corev1.PersistentVolumeClaim
 	Inline     *corev1.CSIVolumeSource
 	ReadOnly   bool
-	// Tokens returns the pod's token for an audience, with its end.
+	// Tokens returns a token of the pod's service account for an audience.
 	Tokens func(ctx context.Context, request storagev1.TokenRequest) (Token, error)
 }
 
-// Published is where a volume is.
+// Published describes a volume that is mounted for a pod.
 type Published struct {
 	Path            string
 	Block, ReadOnly bool
-	// Own says that the volume is to be given to the pod's fsGroup, and OwnAgain that its files may have changed since that was done.
-	Own, OwnAgain bool
-	// Again is when Publish is to be called next.
-	Again time.Time
+	// ApplyFSGroup means that the caller must apply the pod's fsGroup. ReapplyFSGroup means that the files may have changed since it last did.
+	ApplyFSGroup, ReapplyFSGroup bool
+	// Resync is when to call Publish again, or zero.
+	Resync time.Time
 }
 
-// Publish mounts a volume for a pod, or brings it up to date. It waits until the volume is attached, and for the driver, until ctx ends. A volume
-// that is mounted needs neither any more.
+// Publish mounts a volume for a pod, or republishes or expands a mounted one. It waits for the attachment and for the driver until ctx is canceled. A
+// volume that is already mounted needs neither.
 func (m *Manager) Publish(ctx context.Context, v Volume) (Published, error) {
-	w, err := m.want(ctx, v)
+	spec, err := m.specOf(ctx, v)
 	if err != nil {
 		return Published{}, err
 	}
-	own, err := m.volumes.take(ctx, w.key(), w.record)
+	vol, err := m.volumes.lock(ctx, spec.key(), spec.record)
 	if err != nil {
 		return Published{}, err
 	}
-	defer own.release()
-	if w.single() && !own.isMounted(v.Pod.UID) && own.isElsewhere(v.Pod.UID) {
+	defer vol.unlock()
+	if spec.isSinglePod() && !vol.isMounted(v.Pod.UID) && vol.isUsedByOtherPod(v.Pod.UID) {
 		return Published{}, errors.New("volume uses the ReadWriteOncePod access mode and is already in use by another pod")
 	}
-	target := w.target(m.cfg.Dir, v.Pod.UID)
-	if own.enter(v.Pod.UID, target, w.attach) {
+	target := spec.target(m.cfg.Dir, v.Pod.UID)
+	if vol.addPod(v.Pod.UID, target, spec.attach) {
 		m.cfg.Changed()
 	}
-	d, err := m.drivers.find(w.driver)
-	if !own.isMounted(v.Pod.UID) || w.republish {
+	d, err := m.drivers.find(spec.driver)
+	if !vol.isMounted(v.Pod.UID) || spec.republish {
 		if err == nil {
-			err = m.mount(ctx, d, w, own, v)
+			err = m.mount(ctx, d, spec, vol, v)
 		}
 		if err != nil {
 			return Published{}, err
 		}
 	}
-	out := Published{Path: target, Block: w.block, ReadOnly: w.readOnly, Own: w.ownedByNode(d)}
-	out.OwnAgain = out.Own && w.republish
+	out := Published{Path: target, Block: spec.block, ReadOnly: spec.readOnly, ApplyFSGroup: spec.needsFSGroup(d)}
+	out.ReapplyFSGroup = out.ApplyFSGroup && spec.republish
 	switch {
-	case w.republish:
-		out.Again = time.Now().Add(republishEvery)
+	case spec.republish:
+		out.Resync = time.Now().Add(republishInterval)
 	case v.Claim != nil && err == nil:
-		out.Again = time.Now().Add(m.expand(ctx, d, w, own, v))
+		out.Resync = time.Now().Add(m.expand(ctx, d, spec, vol, v))
 	case v.Claim != nil:
-		out.Again = time.Now().Add(lookAgain)
+		out.Resync = time.Now().Add(resyncInterval)
 	}
 	return out, nil
 }
 
-// mount has the driver do its part, once the volume is attached.
-func (m *Manager) mount(ctx context.Context, d driver, w *wanted, own *volume, v Volume) (err error) {
-	if w.attach {
-		w.context, err = m.cfg.Attached(ctx, w.driver, w.handle)
-		if errors.Is(err, ErrNoRoom) {
-			if !w.limitChanges {
-				return errors.New(err.Error()) // it may have room later
+// mount waits for the attachment, and then stages and publishes the volume.
+func (m *Manager) mount(ctx context.Context, d driver, spec *volumeSpec, vol *volume, v Volume) (err error) {
+	if spec.attach {
+		spec.context, err = m.cfg.Attached(ctx, spec.driver, spec.handle)
+		if errors.Is(err, ErrAttachLimit) {
+			if !spec.mutableLimit {
+				return errors.New(err.Error()) // not ErrAttachLimit: the pod waits until another volume is detached
 			}
-			m.askLimit(ctx, w.driver)
+			m.refreshLimit(ctx, spec.driver)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	staging, err := m.stage(ctx, d, w, own, v.Pod)
+	staging, err := m.stage(ctx, d, spec, vol, v.Pod)
 	if err != nil {
 		return err
 	}
-	return m.publish(ctx, d, w, own, v, staging)
+	return m.publish(ctx, d, spec, vol, v, staging)
 }
 
-// want is a volume as its driver has to know it.
-func (m *Manager) want(ctx context.Context, v Volume) (*wanted, error) {
+// specOf combines a volume with its CSIDriver object.
+func (m *Manager) specOf(ctx context.Context, v Volume) (*volumeSpec, error) {
 	name := ""
 	if v.Inline != nil {
 		name = v.Inline.Driver
@@ -172,7 +172,7 @@ func (m *Manager) want(ctx context.Context, v Volume) (*wanted, error) {
 		name = v.Persistent.Spec.CSI.Driver
 	}
 	if m.drivers.isBuiltIn(name) {
-		return newWanted(v, m.cfg.BuiltIn.Object)
+		return newVolumeSpec(v, m.cfg.BuiltIn.Object)
 	}
 	object, err := m.cfg.Driver(ctx, name)
 	if apierrors.IsNotFound(err) {
@@ -181,73 +181,73 @@ func (m *Manager) want(ctx context.Context, v Volume) (*wanted, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newWanted(v, object)
+	return newVolumeSpec(v, object)
 }
 
-// stage makes a volume ready on the node, for all its pods. staging is where, "" if the driver does without.
-func (m *Manager) stage(ctx context.Context, d driver, w *wanted, own *volume, pod *corev1.Pod) (staging string, err error) {
-	if w.ephemeral || !d.stages() {
+// stage calls NodeStageVolume once for all pods of the node. It returns the staging path, or "" if the volume needs no staging.
+func (m *Manager) stage(ctx context.Context, d driver, spec *volumeSpec, vol *volume, pod *corev1.Pod) (staging string, err error) {
+	if spec.ephemeral || !d.stages() {
 		return "", nil
 	}
-	staging = w.staging(m.cfg.Dir)
-	if own.isStaged(staging) {
+	staging = spec.staging(m.cfg.Dir)
+	if vol.isStaged(staging) {
 		return staging, nil
 	}
-	secrets, err := m.secrets(ctx, w.stageSecret)
+	secrets, err := m.secrets(ctx, spec.stageSecret)
 	if err != nil {
 		return "", err
 	}
 	if err := os.MkdirAll(staging, 0o750); err != nil {
 		return "", err
 	}
-	own.setStaged(staging, true, true)
-	if err := do(ctx, d, rpc.NodeClient.NodeStageVolume, w.stageRequest(d, pod, staging, secrets)); err != nil {
-		if final(err) {
-			own.setStaged(staging, false, false)
-			_ = os.Remove(staging) // it was made for this, and stays if something is in it
+	vol.setStaged(staging, true, true)
+	if err := do(ctx, d, rpc.NodeClient.NodeStageVolume, spec.stageRequest(d, pod, staging, secrets)); err != nil {
+		if isFinal(err) {
+			vol.setStaged(staging, false, false)
+			_ = os.Remove(staging) // created above; it stays if it is not empty
 		}
-		return "", fmt.Errorf("NodeStageVolume of driver %s: %w", w.driver, err)
+		return "", fmt.Errorf("NodeStageVolume of driver %s: %w", spec.driver, err)
 	}
-	own.setStaged(staging, true, false)
-	own.done = true
+	vol.setStaged(staging, true, false)
+	vol.stagedOK = true
 	return staging, nil
 }
 
-// publish mounts a volume where one pod sees it.
-func (m *Manager) publish(ctx context.Context, d driver, w *wanted, own *volume, v Volume, staging string) error {
-	target := w.target(m.cfg.Dir, v.Pod.UID)
-	there := own.isMounted(v.Pod.UID)
-	if there && !w.republish {
+// publish calls NodePublishVolume for one pod.
+func (m *Manager) publish(ctx context.Context, d driver, spec *volumeSpec, vol *volume, v Volume, staging string) error {
+	target := spec.target(m.cfg.Dir, v.Pod.UID)
+	wasMounted := vol.isMounted(v.Pod.UID)
+	if wasMounted && !spec.republish {
 		return nil
 	}
-	secrets, err := m.secrets(ctx, w.publishSecret)
+	secrets, err := m.secrets(ctx, spec.publishSecret)
 	if err != nil {
 		return err
 	}
-	request, err := w.publishRequest(ctx, d, v, staging, target, secrets)
+	request, err := spec.publishRequest(ctx, d, v, staging, target, secrets)
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(target), 0o750); err != nil {
 		return err
 	}
-	if !there {
-		own.setMounted(v.Pod.UID, true)
+	if !wasMounted {
+		vol.setMounted(v.Pod.UID, true)
 	}
 	if err := do(ctx, d, rpc.NodeClient.NodePublishVolume, request); err != nil {
-		if final(err) && !there {
-			own.setMounted(v.Pod.UID, false)
+		if isFinal(err) && !wasMounted {
+			vol.setMounted(v.Pod.UID, false)
 		}
 		if d.server != nil && status.Code(err) == Unstaged {
-			own.setStaged(staging, true, true)
+			vol.setStaged(staging, true, true)
 		}
-		return fmt.Errorf("NodePublishVolume of driver %s: %w", w.driver, err)
+		return fmt.Errorf("NodePublishVolume of driver %s: %w", spec.driver, err)
 	}
-	own.doneFor[v.Pod.UID] = true
+	vol.publishedOK[v.Pod.UID] = true
 	return nil
 }
 
-// secrets are those that a driver gets with a call.
+// secrets returns the data of a referenced Secret, for a call to a driver.
 func (m *Manager) secrets(ctx context.Context, ref *corev1.SecretReference) (map[string]string, error) {
 	if ref == nil {
 		return nil, nil
@@ -263,10 +263,10 @@ func (m *Manager) secrets(ctx context.Context, ref *corev1.SecretReference) (map
 	return out, nil
 }
 
-// Unpublish takes all volumes away from a pod that is over. Nothing may be mounted from them.
+// Unpublish unmounts all volumes of a terminated pod. The caller must first remove the bind mounts into them.
 func (m *Manager) Unpublish(ctx context.Context, pod types.UID) error {
 	var failed []error
-	for _, key := range m.volumes.of(pod) {
+	for _, key := range m.volumes.ofPod(pod) {
 		if err := m.unpublish(ctx, key, pod); err != nil {
 			failed = append(failed, err)
 		}
@@ -275,138 +275,138 @@ func (m *Manager) Unpublish(ctx context.Context, pod types.UID) error {
 }
 
 func (m *Manager) unpublish(ctx context.Context, key string, pod types.UID) error {
-	own, err := m.volumes.take(ctx, key, nil)
-	if own == nil || err != nil {
+	vol, err := m.volumes.lock(ctx, key, nil)
+	if vol == nil || err != nil {
 		return err
 	}
-	defer own.release()
-	use, used := own.Pods[pod]
+	defer vol.unlock()
+	mount, used := vol.Pods[pod]
 	if !used {
 		return nil
 	}
-	if use.Mounted {
-		d, err := m.drivers.find(own.Driver)
+	if mount.Mounted {
+		d, err := m.drivers.find(vol.Driver)
 		if err == nil {
-			err = do(ctx, d, rpc.NodeClient.NodeUnpublishVolume, &rpc.NodeUnpublishVolumeRequest{VolumeId: own.Handle, TargetPath: use.Target})
+			err = do(ctx, d, rpc.NodeClient.NodeUnpublishVolume, &rpc.NodeUnpublishVolumeRequest{VolumeId: vol.Handle, TargetPath: mount.Target})
 		}
 		if err != nil {
-			return fmt.Errorf("UnmountVolume.TearDown failed for volume %q : %w", own.Name, err)
+			return fmt.Errorf("UnmountVolume.TearDown failed for volume %q : %w", vol.Name, err)
 		}
-		own.setMounted(pod, false)
+		vol.setMounted(pod, false)
 	}
-	if err := tidy(m.cfg.Dir, own.Driver, use.Target); err != nil {
+	if err := removeMountPoint(m.cfg.Dir, vol.Driver, mount.Target); err != nil {
 		return err
 	}
-	own.leave(pod)
-	m.poke()
+	vol.removePod(pod)
+	m.wake()
 	return nil
 }
 
-func (m *Manager) poke() {
+func (m *Manager) wake() {
 	select {
-	case m.poked <- struct{}{}:
+	case m.wakeups <- struct{}{}:
 	default:
 	}
 }
 
-// Taking a volume off the node is tried again soon, and later less often.
+// The bounds of the exponential back-off after a volume could not be unstaged.
 const (
-	firstRetry = time.Second
-	lastRetry  = 2 * time.Minute
+	minRetryDelay = time.Second
+	maxRetryDelay = 2 * time.Minute
 )
 
-// Run takes volumes off the node that no pod uses any more, until ctx ends. Nobody waits for that but whoever detaches them. It also follows how
-// many the node can have.
+// Run unstages the volumes that no pod uses, until ctx is canceled. It works in the background, because only the detach waits for it. It also polls
+// the drivers' volume limits.
 func (m *Manager) Run(ctx context.Context) error {
 	var limits sync.WaitGroup
 	defer limits.Wait()
-	limits.Go(func() { m.followLimits(ctx) })
-	for pause := firstRetry; ; {
-		var again <-chan time.Time
-		if m.letGo(ctx) {
-			pause = firstRetry
+	limits.Go(func() { m.pollLimits(ctx) })
+	for delay := minRetryDelay; ; {
+		var retry <-chan time.Time
+		if m.unstageUnused(ctx) {
+			delay = minRetryDelay
 		} else {
-			again = time.After(pause)
-			pause = min(2*pause, lastRetry)
+			retry = time.After(delay)
+			delay = min(2*delay, maxRetryDelay)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.poked:
-		case <-again:
+		case <-m.wakeups:
+		case <-retry:
 		}
 	}
 }
 
-// letGo is false if some could not be taken off.
-func (m *Manager) letGo(ctx context.Context) (well bool) {
-	well = true
+// unstageUnused reports whether it has unstaged all unused volumes.
+func (m *Manager) unstageUnused(ctx context.Context) (ok bool) {
+	ok = true
 	for _, key := range m.volumes.unused() {
 		if err := m.unstage(ctx, key); err != nil && ctx.Err() == nil {
-			well = false
+			ok = false
 			m.cfg.Log.Warn("could not unmount a volume from this node, trying again", "volume", key, "error", err)
 		}
 	}
-	return well
+	return ok
 }
 
 func (m *Manager) unstage(ctx context.Context, key string) error {
-	own, err := m.volumes.take(ctx, key, nil)
-	if own == nil || err != nil {
+	vol, err := m.volumes.lock(ctx, key, nil)
+	if vol == nil || err != nil {
 		return err
 	}
-	defer own.release()
-	if len(own.Pods) > 0 {
-		return nil // of a pod that has come meanwhile
+	defer vol.unlock()
+	if len(vol.Pods) > 0 {
+		return nil // a new pod uses it
 	}
-	if own.Staged {
-		own.setStaged(own.Staging, true, true)
-		d, err := m.drivers.find(own.Driver)
+	if vol.Staged {
+		vol.setStaged(vol.Staging, true, true)
+		d, err := m.drivers.find(vol.Driver)
 		if err == nil {
-			err = do(ctx, d, rpc.NodeClient.NodeUnstageVolume, &rpc.NodeUnstageVolumeRequest{VolumeId: own.Handle, StagingTargetPath: own.Staging})
+			err = do(ctx, d, rpc.NodeClient.NodeUnstageVolume, &rpc.NodeUnstageVolumeRequest{VolumeId: vol.Handle, StagingTargetPath: vol.Staging})
 		}
 		if err != nil {
 			return err
 		}
-		own.setStaged(own.Staging, false, false)
+		vol.setStaged(vol.Staging, false, false)
 	}
-	if own.Staging != "" {
-		if err := tidy(m.cfg.Dir, own.Driver, own.Staging); err != nil {
+	if vol.Staging != "" {
+		if err := removeMountPoint(m.cfg.Dir, vol.Driver, vol.Staging); err != nil {
 			return err
 		}
 	}
-	own.forget()
+	vol.remove()
 	m.cfg.Changed()
 	return nil
 }
 
-// Pods are the UIDs of those that have volumes of drivers here.
+// Pods returns the UIDs of the pods that have CSI volumes on this node.
 func (m *Manager) Pods() []types.UID { return m.volumes.pods() }
 
-// InUse names the volumes that must not be detached from this node, as its status does.
+// InUse returns the volumes that must not be detached from this node, for the Node's status.volumesInUse.
 func (m *Manager) InUse() []corev1.UniqueVolumeName { return m.volumes.attachable() }
 
-// UniqueName is what a node's status calls a volume.
+// UniqueName returns the name of a volume in a Node's status.
 func UniqueName(driver, handle string) corev1.UniqueVolumeName {
 	return corev1.UniqueVolumeName("kubernetes.io/csi/" + driver + "^" + handle)
 }
 
-// Description is what the cluster has to know of a driver on this node.
+// Description is what the Node and CSINode objects publish about a driver.
 type Description struct {
 	Driver, NodeID string
-	// Topology says, by labels, where the node can reach volumes.
+	// Topology has the node's topology labels, which determine the volumes that it can reach.
 	Topology map[string]string
-	// MaxVolumes is how many can be attached, 0 if the driver does not say.
+	// MaxVolumes is the limit of attached volumes, or 0 if the driver reports none.
 	MaxVolumes int64
 }
 
-// Drivers are those that run here, in order. known is false until the node has looked for them.
+// Drivers returns the registered drivers, sorted by name. known is false until the plugin registry has been scanned once.
 func (m *Manager) Drivers() (all []Description, known bool) { return m.drivers.all() }
 
-// Token is a service account's, for a driver.
+// Token is a service account token, in the JSON form that drivers expect.
 type Token struct {
-	Text string    `json:"token"`
-	Ends time.Time `json:"expirationTimestamp"`
+	Text    string    `json:"token"`
+	Expires time.Time `json:"expirationTimestamp"`
 }
 
 func byName(a, b Description) int { return cmp.Compare(a.Driver, b.Driver) }

@@ -30,33 +30,35 @@ import (
 
 const disks = "disks.example.org"
 
-// node is a Manager with one driver and what the cluster knows of it.
+// node is a Manager with one driver and its CSIDriver object.
 type node struct {
 	*csi.Manager
 	driver  *csitest.Driver
 	dir     string
 	object  *storagev1.CSIDriver
-	full    bool // there is no room for more volumes
+	full    bool // the attach limit is reached
 	resized []string
 	events  []string
 	stop    func()
 }
 
-func newNode(t *testing.T, can ...rpc.NodeServiceCapability_RPC_Type) *node {
+// newNode puts sockets into t.TempDir, whose path has the name of the test. A long name exceeds the limit of a socket path.
+func newNode(t *testing.T, capabilities ...rpc.NodeServiceCapability_RPC_Type) *node {
 	dir := t.TempDir()
 	n := &node{dir: dir, driver: &csitest.Driver{
-		Kubelet: filepath.Join(dir, "kubelet"), Volumes: filepath.Join(dir, "volumes"), Name: disks, Can: can, Topology: map[string]string{"rack": "1"}, MaxVolumes: 3,
+		Kubelet: filepath.Join(dir, "kubelet"), Volumes: filepath.Join(dir, "volumes"), Name: disks, Capabilities: capabilities,
+		Topology: map[string]string{"rack": "1"}, MaxVolumes: 3,
 	}}
 	n.start(t)
-	if answer, err := n.driver.Start(t.Context()); err != nil || !answer.PluginRegistered {
-		t.Fatalf("the driver is told %v, %v", answer, err)
+	if response, err := n.driver.Start(t.Context()); err != nil || !response.PluginRegistered {
+		t.Fatalf("registration status: %v, %v", response, err)
 	}
 	t.Cleanup(n.driver.Stop)
 	n.awaitDriver(t, true)
 	return n
 }
 
-// start begins a life of the process, after another if there was one.
+// start starts a new Manager, as a restart of the peer does.
 func (n *node) start(t *testing.T) {
 	if n.stop != nil {
 		n.stop()
@@ -76,19 +78,19 @@ func (n *node) start(t *testing.T) {
 		},
 		Attached: func(_ context.Context, driver, handle string) (map[string]string, error) {
 			if n.full {
-				return nil, csi.ErrNoRoom
+				return nil, csi.ErrAttachLimit
 			}
 			return map[string]string{"device": driver + " " + handle}, nil
 		},
 		Resized: func(_ context.Context, claim *corev1.PersistentVolumeClaim, progress csi.Resize) error {
-			said := "under way"
+			state := "in progress"
 			if progress.Failed != nil {
-				said = fmt.Sprintf("%s, infeasible %t", status.Convert(progress.Failed).Message(), progress.Infeasible)
+				state = fmt.Sprintf("%s, infeasible %t", status.Convert(progress.Failed).Message(), progress.Infeasible)
 			} else if progress.Done != nil {
-				said = progress.Done.String()
+				state = progress.Done.String()
 				claim.Status.Capacity, claim.Status.AllocatedResourceStatuses = corev1.ResourceList{corev1.ResourceStorage: *progress.Done}, nil
 			}
-			n.resized = append(n.resized, said)
+			n.resized = append(n.resized, state)
 			return nil
 		},
 		Event: func(_ *corev1.PersistentVolumeClaim, _, reason, message string) {
@@ -114,11 +116,11 @@ func (n *node) start(t *testing.T) {
 	})
 }
 
-func (n *node) awaitDriver(t *testing.T, there bool) {
+func (n *node) awaitDriver(t *testing.T, registered bool) {
 	t.Helper()
-	polling.Soon(t, fmt.Sprintf("a driver is there: %t", there), func(context.Context) error {
-		if all, known := n.Drivers(); !known || (len(all) == 1) != there {
-			return fmt.Errorf("there are %v, known %t", all, known)
+	polling.Soon(t, fmt.Sprintf("a driver is registered: %t", registered), func(context.Context) error {
+		if all, known := n.Drivers(); !known || (len(all) == 1) != registered {
+			return fmt.Errorf("drivers %v, known %t", all, known)
 		}
 		return nil
 	})
@@ -148,7 +150,7 @@ func persistent(name string, pod *corev1.Pod) csi.Volume {
 	}
 }
 
-// publishes expects a volume to be there, after these calls.
+// publishes publishes a volume, and checks the calls to the driver.
 func (n *node) publishes(t *testing.T, v csi.Volume, calls string) csi.Published {
 	t.Helper()
 	got, err := n.Publish(t.Context(), v)
@@ -166,7 +168,7 @@ func (n *node) called(t *testing.T, want string) {
 	}
 }
 
-// unpublishes expects these calls, the last of which may come when the pod is over.
+// unpublishes unpublishes a pod's volumes, and waits for the calls to the driver: Unstage follows in the background.
 func (n *node) unpublishes(t *testing.T, pod *corev1.Pod, calls string) {
 	t.Helper()
 	if err := n.Unpublish(t.Context(), pod.UID); err != nil {
@@ -184,15 +186,15 @@ func (n *node) unpublishes(t *testing.T, pod *corev1.Pod, calls string) {
 	})
 }
 
-// TestDriversMountVolumes: once for the node, once for each pod, and away again when the last pod is over; also over restarts.
-func TestDriversMountVolumes(t *testing.T) {
+// A volume is staged once, published for each pod, and unstaged after its last pod, also across restarts of the peer and of the driver.
+func TestVolumeLifecycle(t *testing.T) {
 	n := newNode(t, rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME)
 	if all, _ := n.Drivers(); fmt.Sprint(all) != "[{"+disks+" here map[rack:1] 3}]" {
-		t.Errorf("the cluster is told %v", all)
+		t.Errorf("Drivers returned %v", all)
 	}
 	first, second := podNamed("first"), podNamed("second")
 	got := n.publishes(t, persistent("one", first), "Stage one, Publish one")
-	if !got.Own || got.Block || got.ReadOnly || !strings.HasSuffix(got.Path, "/pods/uid-first/volumes/kubernetes.io~csi/pv-one/mount") {
+	if !got.ApplyFSGroup || got.Block || got.ReadOnly || !strings.HasSuffix(got.Path, "/pods/uid-first/volumes/kubernetes.io~csi/pv-one/mount") {
 		t.Errorf("the volume is %+v", got)
 	}
 	if err := os.WriteFile(filepath.Join(got.Path, "file"), []byte("kept"), 0o600); err != nil {
@@ -202,26 +204,26 @@ func TestDriversMountVolumes(t *testing.T) {
 	if c := request.VolumeCapability; c.GetMount().GetFsType() != "ext4" || c.GetMount().GetMountFlags()[0] != "noatime" ||
 		c.AccessMode.Mode != rpc.VolumeCapability_AccessMode_SINGLE_NODE_WRITER || request.Secrets["from"] != "c/d" ||
 		request.PublishContext["device"] != disks+" one" || fmt.Sprint(request.VolumeContext) != "map[tier:fast]" {
-		t.Errorf("the driver was asked for %v", request)
+		t.Errorf("the request is %v", request)
 	}
 	n.publishes(t, persistent("one", first), "")
 	n.publishes(t, persistent("one", second), "Publish one")
 
 	n.start(t)
 	n.awaitDriver(t, true)
-	n.publishes(t, persistent("one", first), "") // it is mounted
+	n.publishes(t, persistent("one", first), "") // still mounted
 	if pods := fmt.Sprint(n.Pods(), n.InUse()); pods != "[uid-first uid-second] [kubernetes.io/csi/"+disks+"^one]" {
 		t.Errorf("in use: %s", pods)
 	}
-	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{AttachRequired: ptr.To(false)}} // from now on
+	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{AttachRequired: ptr.To(false)}}
 	n.publishes(t, persistent("one", first), "")
 	if used := n.InUse(); len(used) != 0 {
-		t.Errorf("%v cannot be detached, though the driver wants no attachments any more", used)
+		t.Errorf("%v cannot be detached, although attachRequired is now false", used)
 	}
 	n.unpublishes(t, first, "Unpublish one")
 	n.driver.Stop()
 	n.awaitDriver(t, false)
-	n.publishes(t, persistent("one", second), "") // its pod runs on without the driver
+	n.publishes(t, persistent("one", second), "") // the pod keeps running without the driver
 	if err := n.Unpublish(t.Context(), second.UID); err == nil || !strings.Contains(err.Error(), "driver name "+disks+" not found in the list of registered CSI drivers") {
 		t.Errorf("without its driver: %v", err)
 	}
@@ -231,12 +233,12 @@ func TestDriversMountVolumes(t *testing.T) {
 	n.awaitDriver(t, true)
 	n.unpublishes(t, second, "Unpublish one, Unstage one")
 	n.unpublishes(t, second, "")
-	n.isFree(t)
+	n.awaitUnused(t)
 	if kept, err := os.ReadFile(filepath.Join(n.dir, "volumes", "one", "file")); string(kept) != "kept" {
 		t.Errorf("the volume's file is %q, %v", kept, err)
 	}
 	for _, dir := range []string{"pods", "plugins/kubernetes.io/csi/" + disks} {
-		polling.Soon(t, dir+" is there, and empty", func(context.Context) error {
+		polling.Soon(t, dir+" exists and is empty", func(context.Context) error {
 			left, err := os.ReadDir(filepath.Join(n.driver.Kubelet, dir))
 			if len(left) > 0 {
 				err = fmt.Errorf("it has %v", left)
@@ -246,8 +248,8 @@ func TestDriversMountVolumes(t *testing.T) {
 	}
 }
 
-// isFree expects that nothing is in use any more.
-func (n *node) isFree(t *testing.T) {
+// awaitUnused waits until no volume is in use.
+func (n *node) awaitUnused(t *testing.T) {
 	t.Helper()
 	polling.Soon(t, "no volume is in use", func(context.Context) error {
 		if left := fmt.Sprint(n.Pods(), n.InUse()); left != "[] []" {
@@ -257,28 +259,28 @@ func (n *node) isFree(t *testing.T) {
 	})
 }
 
-// TestVolumesForOnePod: another pod waits until the first is over.
-func TestVolumesForOnePod(t *testing.T) {
+// A second pod waits until the first has terminated.
+func TestReadWriteOncePod(t *testing.T) {
 	n := newNode(t)
-	alone := func(pod *corev1.Pod) csi.Volume {
+	exclusive := func(pod *corev1.Pod) csi.Volume {
 		v := persistent("one", pod)
 		v.Persistent.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
 		return v
 	}
 	first, second := podNamed("first"), podNamed("second")
-	n.publishes(t, alone(first), "Publish one")
-	if _, err := n.Publish(t.Context(), alone(second)); err == nil || !strings.Contains(err.Error(), "already in use by another pod") {
+	n.publishes(t, exclusive(first), "Publish one")
+	if _, err := n.Publish(t.Context(), exclusive(second)); err == nil || !strings.Contains(err.Error(), "already in use by another pod") {
 		t.Errorf("the second pod: %v", err)
 	}
-	n.publishes(t, alone(first), "")
+	n.publishes(t, exclusive(first), "")
 	n.unpublishes(t, second, "")
 	n.unpublishes(t, first, "Unpublish one")
-	n.publishes(t, alone(second), "Publish one")
+	n.publishes(t, exclusive(second), "Publish one")
 	n.unpublishes(t, second, "Unpublish one")
 }
 
-// TestDriversFail: what a driver has refused needs no undoing, and what it may be at still does.
-func TestDriversFail(t *testing.T) {
+// A call with a final error is not undone. A call that may still be in progress is.
+func TestUncertainCallsAreUndone(t *testing.T) {
 	n := newNode(t, rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME)
 	for call, undone := range map[string]map[codes.Code]string{
 		"Stage":   {codes.InvalidArgument: "", codes.DeadlineExceeded: "Unstage one"},
@@ -287,42 +289,42 @@ func TestDriversFail(t *testing.T) {
 		for code, want := range undone {
 			t.Run(call+" "+code.String(), func(t *testing.T) {
 				pod := podNamed("p")
-				n.driver.Refuse(call, status.Error(code, "no disk today"))
+				n.driver.Fail(call, status.Error(code, "no disk today"))
 				if _, err := n.Publish(t.Context(), persistent("one", pod)); err == nil || !strings.Contains(err.Error(), "no disk today") {
 					t.Errorf("%v", err)
 				}
-				n.driver.Refuse(call, nil)
+				n.driver.Fail(call, nil)
 				n.driver.Calls()
 				n.unpublishes(t, pod, want)
 			})
 		}
 	}
-	n.isFree(t)
+	n.awaitUnused(t)
 
-	// A pod is over before its volume is off the node, and the next one begins anew there.
-	n.driver.Refuse("Unstage", errors.New("busy"))
+	// A pod terminates although its volume cannot be unstaged. The next pod stages the volume again.
+	n.driver.Fail("Unstage", errors.New("busy"))
 	pod := podNamed("p")
 	n.publishes(t, persistent("one", pod), "Stage one, Publish one")
 	n.unpublishes(t, pod, "Unpublish one, Unstage one")
 	if len(n.InUse()) != 1 {
-		t.Errorf("in use are %v", n.InUse())
+		t.Errorf("in use: %v", n.InUse())
 	}
 	n.publishes(t, persistent("one", pod), "Stage one, Publish one")
-	n.driver.Refuse("Unstage", nil)
+	n.driver.Fail("Unstage", nil)
 	n.unpublishes(t, pod, "Unpublish one, Unstage one")
-	n.isFree(t)
+	n.awaitUnused(t)
 }
 
-// TestDriversAskForMore: a driver's object says what it wants to know, and how its volumes are used.
-func TestDriversAskForMore(t *testing.T) {
+// A driver's CSIDriver and capabilities determine the pod information, tokens, fsGroup and access mode in its requests.
+func TestCSIDriverShapesRequests(t *testing.T) {
 	n := newNode(t, rpc.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP, rpc.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER)
 	pod := podNamed("p")
 	inline := csi.Volume{Pod: pod, Name: "scratch", Inline: &corev1.CSIVolumeSource{Driver: disks, ReadOnly: ptr.To(true), NodePublishSecretRef: &corev1.LocalObjectReference{Name: "key"}},
 		Tokens: func(_ context.Context, request storagev1.TokenRequest) (csi.Token, error) {
-			return csi.Token{Text: "for " + request.Audience, Ends: time.Unix(0, 0).UTC()}, nil
+			return csi.Token{Text: "for " + request.Audience, Expires: time.Unix(0, 0).UTC()}, nil
 		}}
 	if _, err := n.Publish(t.Context(), inline); err == nil || !strings.Contains(err.Error(), `volume mode "Ephemeral" not supported by driver `+disks) {
-		t.Errorf("a driver that does not say it can: %v", err)
+		t.Errorf("a driver without the Ephemeral lifecycle mode: %v", err)
 	}
 	n.object = &storagev1.CSIDriver{Spec: storagev1.CSIDriverSpec{
 		PodInfoOnMount: ptr.To(true), RequiresRepublish: ptr.To(true), VolumeLifecycleModes: []storagev1.VolumeLifecycleMode{storagev1.VolumeLifecycleEphemeral},
@@ -332,37 +334,39 @@ func TestDriversAskForMore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Own || !got.ReadOnly || time.Until(got.Again) > time.Minute || len(n.InUse()) != 0 {
+	if got.ApplyFSGroup || !got.ReadOnly || time.Until(got.Resync) > time.Minute || len(n.InUse()) != 0 {
 		t.Errorf("the volume is %+v, in use %v", got, n.InUse())
 	}
 	request := n.driver.Published()
-	told := request.VolumeContext
-	if told["csi.storage.k8s.io/pod.name"] != "p" || told["csi.storage.k8s.io/serviceAccount.name"] != "robot" || told["csi.storage.k8s.io/ephemeral"] != "true" ||
-		told["csi.storage.k8s.io/serviceAccount.tokens"] != `{"vault":{"token":"for vault","expirationTimestamp":"1970-01-01T00:00:00Z"}}` ||
+	attributes := request.VolumeContext
+	if attributes["csi.storage.k8s.io/pod.name"] != "p" || attributes["csi.storage.k8s.io/serviceAccount.name"] != "robot" ||
+		attributes["csi.storage.k8s.io/ephemeral"] != "true" ||
+		attributes["csi.storage.k8s.io/serviceAccount.tokens"] != `{"vault":{"token":"for vault","expirationTimestamp":"1970-01-01T00:00:00Z"}}` ||
 		request.Secrets["from"] != "ns/key" || request.VolumeCapability.GetMount().GetVolumeMountGroup() != "7" ||
 		request.VolumeCapability.AccessMode.Mode != rpc.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER {
-		t.Errorf("the driver was asked for %v", request)
+		t.Errorf("the request is %v", request)
 	}
 	n.driver.Calls()
-	n.publishes(t, inline, "Publish "+request.VolumeId) // as it asks for
+	n.publishes(t, inline, "Publish "+request.VolumeId) // requiresRepublish
 	n.unpublishes(t, pod, "Unpublish "+request.VolumeId)
 }
 
-// TestVolumesGrow: a file system follows its volume, and the claim says so.
-func TestVolumesGrow(t *testing.T) {
+// The file system is expanded after its volume, and the claim gets the progress.
+func TestNodeExpansion(t *testing.T) {
 	n := newNode(t, rpc.NodeServiceCapability_RPC_EXPAND_VOLUME)
 	v := persistent("one", podNamed("p"))
 	n.publishes(t, v, "Publish one")
 	v.Persistent.Spec.Capacity[corev1.ResourceStorage] = resource.MustParse("2Gi")
-	n.publishes(t, v, "") // nobody has asked the node for its part
+	n.publishes(t, v, "") // the resizer has not yet requested the node's expansion
 	v.Claim.Status.AllocatedResourceStatuses = map[corev1.ResourceName]corev1.ClaimResourceStatus{corev1.ResourceStorage: corev1.PersistentVolumeClaimNodeResizePending}
 	for _, code := range []codes.Code{codes.Unavailable, codes.Internal, codes.Internal, codes.OK} {
-		n.driver.Refuse("Expand", status.Error(code, code.String()))
+		n.driver.Fail("Expand", status.Error(code, code.String()))
 		n.publishes(t, v, "Expand one to 2147483648")
 	}
 	n.publishes(t, v, "")
-	if got := strings.Join(n.resized, "; "); got != "under way; under way; Internal, infeasible false; under way; Internal, infeasible true; under way; 2Gi" {
-		t.Errorf("the claim is told: %s", got)
+	const want = "in progress; in progress; Internal, infeasible false; in progress; Internal, infeasible true; in progress; 2Gi"
+	if got := strings.Join(n.resized, "; "); got != want {
+		t.Errorf("the reported progress is: %s", got)
 	}
 	if len(n.events) != 4 || !strings.HasPrefix(n.events[0], "VolumeResizeFailed: ") || !strings.HasPrefix(n.events[3], "FileSystemResizeSuccessful: ") {
 		t.Errorf("events %q", n.events)
@@ -370,18 +374,18 @@ func TestVolumesGrow(t *testing.T) {
 	n.unpublishes(t, v.Pod, "Unpublish one")
 }
 
-// TestDriversOfAnotherVersion are told why they are not used.
-func TestDriversOfAnotherVersion(t *testing.T) {
+// A driver without a supported CSI version gets the reason in its registration status.
+func TestUnsupportedCSIVersion(t *testing.T) {
 	n := newNode(t)
 	other := &csitest.Driver{Kubelet: n.driver.Kubelet, Name: "old.example.org", Versions: []string{"0.3.0", "2.0.0"}}
 	defer other.Stop()
-	answer, err := other.Start(t.Context())
-	if err != nil || answer.PluginRegistered || !strings.Contains(answer.Error, "0.3.0, 2.0.0") {
-		t.Errorf("it is told %v, %v", answer, err)
+	response, err := other.Start(t.Context())
+	if err != nil || response.PluginRegistered || !strings.Contains(response.Error, "0.3.0, 2.0.0") {
+		t.Errorf("registration status: %v, %v", response, err)
 	}
 }
 
-// FuzzRecords: a damaged file of mounted volumes costs no more than what it said.
+// A damaged checkpoint loses only its own records.
 func FuzzRecords(f *testing.F) {
 	f.Add([]byte(`{"kubernetes.io/csi/d^h":{"driver":"d","handle":"h","name":"pv","attached":true,"staging":"/s","staged":true,"pods":{"u":{"target":"/t","mounted":true}}}}`))
 	f.Add([]byte(`{"a":null,"b":{}}`))
@@ -396,7 +400,7 @@ func FuzzRecords(f *testing.F) {
 		m := csi.New(csi.Config{Dir: dir, File: file, Plugins: plugins.New(dir, log), Changed: func() {}, Log: log})
 		m.InUse()
 		for _, pod := range m.Pods() {
-			_ = m.Unpublish(t.Context(), pod) // without a driver: it must not touch the directories in the file
+			_ = m.Unpublish(t.Context(), pod) // without a driver, it must not touch the paths in the checkpoint
 		}
 	})
 }

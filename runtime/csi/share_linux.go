@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Share makes the kubelet's directory as drivers expect it: with the directories that their pods mount, and so that what they mount there appears on
-// the host. systemd shares all mounts; where nobody does, the directory is mounted on itself for it.
+// Share prepares the kubelet directory for CSI drivers. It creates the subdirectories that their pods mount, and makes the directory a shared mount,
+// so that a driver's mounts propagate to the host. systemd shares all mounts; on other hosts the directory is first bind-mounted on itself.
 func Share(dir string) error {
 	for _, name := range []string{"pods", "plugins", "plugins_registry"} {
 		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
@@ -25,11 +25,11 @@ func Share(dir string) error {
 	if err != nil {
 		return err
 	}
-	above, err := mountinfo.GetMounts(mountinfo.ParentsFilter(dir))
+	parents, err := mountinfo.GetMounts(mountinfo.ParentsFilter(dir))
 	if err != nil {
 		return err
 	}
-	nearest := nearestOf(above)
+	nearest := innermost(parents)
 	if strings.Contains(nearest.Optional, "shared:") {
 		return nil
 	}
@@ -42,7 +42,7 @@ func Share(dir string) error {
 	return nil
 }
 
-// Unshare unmounts a kubelet's directory that is mounted on itself. A disk, or another directory, that the host has mounted there stays.
+// Unshare unmounts a kubelet directory that is bind-mounted on itself. A disk or another directory that the host has mounted there stays mounted.
 func Unshare(dir string) error {
 	dir, err := filepath.EvalSymlinks(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -51,12 +51,12 @@ func Unshare(dir string) error {
 	if err != nil {
 		return err
 	}
-	above, err := mountinfo.GetMounts(mountinfo.ParentsFilter(dir))
+	parents, err := mountinfo.GetMounts(mountinfo.ParentsFilter(dir))
 	if err != nil {
 		return err
 	}
-	top := nearestOf(above)
-	under := nearestOf(slices.DeleteFunc(above, func(mount *mountinfo.Info) bool { return mount.ID != top.Parent }))
+	top := innermost(parents)
+	under := innermost(slices.DeleteFunc(parents, func(mount *mountinfo.Info) bool { return mount.ID != top.Parent }))
 	itself := filepath.Join(under.Root, strings.TrimPrefix(dir, under.Mountpoint))
 	if top.Mountpoint != dir || top.Major != under.Major || top.Minor != under.Minor || top.Root != itself {
 		return nil
@@ -67,9 +67,9 @@ func Unshare(dir string) error {
 	return nil
 }
 
-// nearestOf is the one of the mounts above a directory that it is in.
-func nearestOf(above []*mountinfo.Info) (nearest mountinfo.Info) {
-	for _, mount := range above { // of several at one place the last is on top
+// innermost returns the mount that contains a directory, given the mounts of the directory and its parents.
+func innermost(parents []*mountinfo.Info) (nearest mountinfo.Info) {
+	for _, mount := range parents { // of several mounts at one path, the last is on top
 		if len(mount.Mountpoint) >= len(nearest.Mountpoint) {
 			nearest = *mount
 		}

@@ -12,22 +12,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sweep unmounts what the drivers of a Manager with this Dir and File have mounted, as a reboot would. Neither it nor they run any more, so
-// nobody is asked. The records stay: a Manager that is started again has the volumes mounted anew.
+// Sweep unmounts the volumes of a Manager with this Dir and File, as a reboot would. The Manager and the drivers have stopped, so no driver is
+// called. The records stay, and a new Manager mounts the volumes again.
 func Sweep(dir, file string) error {
 	var failed []error
-	for _, own := range openVolumes(file, slog.New(slog.DiscardHandler)).all {
-		for _, use := range own.Pods {
-			failed = append(failed, takeAway(dir, own.Driver, use.Target))
+	for _, vol := range openVolumes(file, slog.New(slog.DiscardHandler)).all {
+		for _, mount := range vol.Pods {
+			failed = append(failed, forceUnmount(dir, vol.Driver, mount.Target))
 		}
-		failed = append(failed, takeAway(dir, own.Driver, own.Staging))
+		failed = append(failed, forceUnmount(dir, vol.Driver, vol.Staging))
 	}
 	return errors.Join(failed...)
 }
 
-// takeAway unmounts what is at a mount point or below it, and removes the directories that are empty then. It does not look into the volume, whose
-// server may have ended with the driver.
-func takeAway(dir, driver, target string) error {
+// forceUnmount unmounts everything at or below a mount point, and removes the empty directories. It does not access the volume, whose server may have
+// exited with the driver.
+func forceUnmount(dir, driver, target string) error {
 	if !within(dir, target) {
 		return nil // never staged, or a damaged record
 	}
@@ -44,15 +44,15 @@ func takeAway(dir, driver, target string) error {
 	}
 	for _, mount := range slices.Backward(mounts) {
 		err := unix.Unmount(mount.Mountpoint, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
-		if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // or it has gone with another
+		if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // already unmounted with another mount
 			return fmt.Errorf("unmount %s: %w", mount.Mountpoint, err)
 		}
 	}
-	_ = tidy(dir, driver, target) // files that a driver keeps there are its own
+	_ = removeMountPoint(dir, driver, target) // files that the driver has put there stay
 	return nil
 }
 
-// Dirs are those in a kubelet's that are made for drivers and outlast their volumes, each before the one that it is in.
+// Dirs returns the subdirectories of a kubelet directory that are created for drivers and outlast their volumes, children before parents.
 func Dirs(dir string) []string {
 	devices, _ := filepath.Glob(filepath.Join(dir, devicesDir, "*"))
 	drivers, _ := filepath.Glob(filepath.Join(dir, pluginDir, "*"))

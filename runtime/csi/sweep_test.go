@@ -24,7 +24,7 @@ func mountsAt(t *testing.T, dir string) (points []string) {
 	return points
 }
 
-// mountAt makes a directory and mounts another there, or a tmpfs for "", until the test ends.
+// mountAt creates dir and bind-mounts source there, or a tmpfs if source is "", for the duration of the test.
 func mountAt(t *testing.T, source, dir string) {
 	t.Helper()
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -40,8 +40,8 @@ func mountAt(t *testing.T, source, dir string) {
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 }
 
-// TestSweepIsAsAReboot: nothing of this node's volumes stays mounted, no file of them is lost, and a further start has them mounted anew.
-func TestSweepIsAsAReboot(t *testing.T) {
+// As after a reboot, no volume stays mounted, no file is lost, and the next start mounts the volumes again.
+func TestSweepUnmountsAllVolumes(t *testing.T) {
 	n := newNode(t, rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME)
 	first, second := podNamed("first"), podNamed("second")
 	file := filepath.Join(n.publishes(t, persistent("one", first), "Stage one, Publish one").Path, "file")
@@ -61,7 +61,7 @@ func TestSweepIsAsAReboot(t *testing.T) {
 	}
 	n.called(t, "")
 	if left := mountsAt(t, n.driver.Kubelet); len(left) != 1 || left[0] != others {
-		t.Errorf("mounted are %q, want only %q", left, others)
+		t.Errorf("the mounts are %q, want only %q", left, others)
 	}
 	for _, dir := range csi.Dirs(n.driver.Kubelet) {
 		_ = unix.Rmdir(dir)
@@ -82,8 +82,8 @@ func TestSweepIsAsAReboot(t *testing.T) {
 	n.unpublishes(t, first, "Unpublish one, Unstage one")
 }
 
-// TestSweepKeepsToTheKubeletsFolder: a damaged record unmounts nothing else.
-func TestSweepKeepsToTheKubeletsFolder(t *testing.T) {
+// A damaged record cannot unmount anything outside the kubelet directory.
+func TestSweepStaysInKubeletDirectory(t *testing.T) {
 	dir := t.TempDir()
 	kubelet, file := filepath.Join(dir, "kubelet"), filepath.Join(dir, "csi.json")
 	mountAt(t, "", kubelet)
@@ -93,12 +93,12 @@ func TestSweepKeepsToTheKubeletsFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := csi.Sweep(kubelet, file); err != nil || len(mountsAt(t, dir)) != 2 {
-		t.Errorf("mounted are %q, %v", mountsAt(t, dir), err)
+		t.Errorf("the mounts are %q, %v", mountsAt(t, dir), err)
 	}
 }
 
-// TestUnshareLeavesWhatTheHostHasMounted: only a directory that is mounted on itself can be the work of Share.
-func TestUnshareLeavesWhatTheHostHasMounted(t *testing.T) {
+// Only a directory that is bind-mounted on itself can have been mounted by Share.
+func TestUnshareKeepsHostMounts(t *testing.T) {
 	dir := t.TempDir()
 	mountAt(t, "", dir)
 	if err := unix.Mount("", dir, "", unix.MS_PRIVATE, ""); err != nil {
@@ -109,10 +109,10 @@ func TestUnshareLeavesWhatTheHostHasMounted(t *testing.T) {
 	for name, stays := range map[string]int{"plain": 0, "disk": 1, "bound": 1} {
 		kubelet := filepath.Join(dir, name)
 		if err := csi.Share(kubelet); err != nil || len(mountsAt(t, kubelet)) != 1 {
-			t.Fatalf("%s: mounted are %q, %v", name, mountsAt(t, kubelet), err)
+			t.Fatalf("%s: the mounts are %q, %v", name, mountsAt(t, kubelet), err)
 		}
 		if err := csi.Unshare(kubelet); err != nil || len(mountsAt(t, kubelet)) != stays {
-			t.Errorf("%s: mounted are %q, %v", name, mountsAt(t, kubelet), err)
+			t.Errorf("%s: the mounts are %q, %v", name, mountsAt(t, kubelet), err)
 		}
 	}
 }

@@ -21,28 +21,28 @@ import (
 	"shoal/internal/atomicfile"
 )
 
-// record is what has to be known of a volume to take it away again, also after a restart.
+// record is a volume's entry in the checkpoint. It has everything that is needed to unmount the volume after a restart.
 type record struct {
 	Driver string `json:"driver"`
 	Handle string `json:"handle"`
 	Name   string `json:"name"`
-	// Attached says that somebody attaches the volume to this node, and may not detach it before it is taken away.
+	// Attached means that the driver requires an attachment, so the volume must not be detached while this record exists.
 	Attached bool `json:"attached,omitempty"`
-	// Staging is where the driver was told to make it ready, and Staged that it may have done so.
+	// Staging is the staging path. Staged means that the driver may have staged the volume there.
 	Staging string `json:"staging,omitempty"`
 	Staged  bool   `json:"staged,omitempty"`
-	// Unsure says that the driver was asked to do so, or to undo it, and that it is not known what came of it.
-	Unsure bool              `json:"unsure,omitempty"`
-	Pods   map[types.UID]use `json:"pods"`
+	// Uncertain means that the outcome of the last NodeStageVolume or NodeUnstageVolume is unknown.
+	Uncertain bool                   `json:"unsure,omitempty"`
+	Pods      map[types.UID]podMount `json:"pods"`
 }
 
-// use is a pod's. Mounted says that the driver was told to mount the volume there, and may have done so.
-type use struct {
+// podMount is a pod's mount of a volume. Mounted means that NodePublishVolume was called, and may have succeeded.
+type podMount struct {
 	Target  string `json:"target"`
 	Mounted bool   `json:"mounted,omitempty"`
 }
 
-// volumes are the records, which a file outlives the process with. It is written before a driver is asked for something.
+// volumes holds the records and their checkpoint file. The file is written before each call to a driver, so a crash cannot lose a mount.
 type volumes struct {
 	file string
 	log  *slog.Logger
@@ -51,17 +51,17 @@ type volumes struct {
 	all map[string]*volume // by unique name
 }
 
-// volume is one record. Only who has its turn changes it or asks the driver about it.
+// volume is a record with its lock. Only the holder of the lock changes the record or calls the driver for the volume.
 type volume struct {
 	record
-	key  string
-	turn *semaphore.Weighted
-	in   *volumes
-	// done says that the driver has succeeded in this life of the process: for the node, and for pods.
-	done    bool
-	doneFor map[types.UID]bool
-	// refusedToGrow says that the driver has refused to make its file system larger.
-	refusedToGrow bool
+	key   string
+	sem   *semaphore.Weighted
+	store *volumes
+	// stagedOK and publishedOK mean that NodeStageVolume, or NodePublishVolume for a pod, has succeeded since this process started.
+	stagedOK    bool
+	publishedOK map[types.UID]bool
+	// expandFailed means that NodeExpandVolume has returned a final error, and has not succeeded since.
+	expandFailed bool
 }
 
 func openVolumes(file string, log *slog.Logger) volumes {
@@ -84,52 +84,52 @@ func openVolumes(file string, log *slog.Logger) volumes {
 
 func (v *volumes) add(key string, r record) *volume {
 	if r.Pods == nil {
-		r.Pods = map[types.UID]use{}
+		r.Pods = map[types.UID]podMount{}
 	}
-	own := &volume{record: r, key: key, turn: semaphore.NewWeighted(1), in: v, doneFor: map[types.UID]bool{}}
-	v.all[key] = own
-	return own
+	vol := &volume{record: r, key: key, sem: semaphore.NewWeighted(1), store: v, publishedOK: map[types.UID]bool{}}
+	v.all[key] = vol
+	return vol
 }
 
-// take waits for a volume's turn. It makes a volume that is not there, unless fresh is nil: then it returns none.
-func (v *volumes) take(ctx context.Context, key string, fresh func() record) (*volume, error) {
+// lock waits for a volume's lock. If the volume has no record, lock adds the result of create, or returns nil if create is nil.
+func (v *volumes) lock(ctx context.Context, key string, create func() record) (*volume, error) {
 	for {
 		v.mu.Lock()
-		own := v.all[key]
-		if own == nil && fresh != nil {
-			own = v.add(key, fresh())
+		vol := v.all[key]
+		if vol == nil && create != nil {
+			vol = v.add(key, create())
 		}
 		v.mu.Unlock()
-		if own == nil {
+		if vol == nil {
 			return nil, nil
 		}
-		if err := own.turn.Acquire(ctx, 1); err != nil {
+		if err := vol.sem.Acquire(ctx, 1); err != nil {
 			return nil, err
 		}
 		v.mu.Lock()
-		current := v.all[key] == own
+		current := v.all[key] == vol
 		v.mu.Unlock()
 		if current {
-			return own, nil
+			return vol, nil
 		}
-		own.release()
+		vol.unlock()
 	}
 }
 
-func (v *volume) release() { v.turn.Release(1) }
+func (v *volume) unlock() { v.sem.Release(1) }
 
-// change alters the record and writes all down.
-func (v *volume) change(how func(r *record)) {
-	v.in.mu.Lock()
-	defer v.in.mu.Unlock()
-	how(&v.record)
-	v.in.save()
+// update changes the record and writes the checkpoint.
+func (v *volume) update(edit func(r *record)) {
+	v.store.mu.Lock()
+	defer v.store.mu.Unlock()
+	edit(&v.record)
+	v.store.save()
 }
 
 func (v *volumes) save() {
 	records := make(map[string]record, len(v.all))
-	for key, own := range v.all {
-		records[key] = own.record
+	for key, vol := range v.all {
+		records[key] = vol.record
 	}
 	text, err := json.Marshal(records)
 	if err == nil {
@@ -140,47 +140,47 @@ func (v *volumes) save() {
 	}
 }
 
-// enter notes that a pod uses the volume, whatever comes, and whether its driver has volumes attached, which may change. It reports whether
-// anything is news.
-func (v *volume) enter(pod types.UID, target string, attached bool) bool {
+// addPod records that a pod uses the volume, even if the mount later fails. It also records attachRequired, which may change. It reports whether the
+// record has changed.
+func (v *volume) addPod(pod types.UID, target string, attached bool) bool {
 	_, known := v.Pods[pod]
 	if known && v.Attached == attached {
 		return false
 	}
-	v.change(func(r *record) {
+	v.update(func(r *record) {
 		r.Attached = attached
 		if !known {
-			r.Pods[pod] = use{Target: target}
+			r.Pods[pod] = podMount{Target: target}
 		}
 	})
 	return true
 }
 
-func (v *volume) leave(pod types.UID) {
-	delete(v.doneFor, pod)
-	v.change(func(r *record) { delete(r.Pods, pod) })
+func (v *volume) removePod(pod types.UID) {
+	delete(v.publishedOK, pod)
+	v.update(func(r *record) { delete(r.Pods, pod) })
 }
 
-// isStaged reports whether the volume is ready for the node: by this process's word or, after a restart, by that of the kernel.
-func (v *volume) isStaged(at string) bool {
-	return v.Staged && !v.Unsure && v.Staging == at && (v.done || mounted(at))
+// isStaged reports whether the volume is staged at a path. After a restart, the kernel's mount table must confirm the record.
+func (v *volume) isStaged(path string) bool {
+	return v.Staged && !v.Uncertain && v.Staging == path && (v.stagedOK || mounted(path))
 }
 
-// setStaged notes whether the driver may have made the volume ready.
-func (v *volume) setStaged(at string, staged, unsure bool) {
-	v.change(func(r *record) { r.Staging, r.Staged, r.Unsure = at, staged, unsure })
+// setStaged records whether the driver may have staged the volume.
+func (v *volume) setStaged(path string, staged, uncertain bool) {
+	v.update(func(r *record) { r.Staging, r.Staged, r.Uncertain = path, staged, uncertain })
 }
 
-// isMounted reports the same as isStaged for a pod.
+// isMounted reports whether the volume is published for a pod. After a restart, the kernel's mount table must confirm the record.
 func (v *volume) isMounted(pod types.UID) bool {
 	u := v.Pods[pod]
-	return u.Mounted && (v.doneFor[pod] || mounted(u.Target))
+	return u.Mounted && (v.publishedOK[pod] || mounted(u.Target))
 }
 
-// isElsewhere reports whether another pod may have the volume.
-func (v *volume) isElsewhere(pod types.UID) bool {
-	for uid, use := range v.Pods {
-		if uid != pod && use.Mounted {
+// isUsedByOtherPod reports whether the volume may be published for another pod.
+func (v *volume) isUsedByOtherPod(pod types.UID) bool {
+	for uid, mount := range v.Pods {
+		if uid != pod && mount.Mounted {
 			return true
 		}
 	}
@@ -188,15 +188,15 @@ func (v *volume) isElsewhere(pod types.UID) bool {
 }
 
 func (v *volume) setMounted(pod types.UID, isMounted bool) {
-	v.change(func(r *record) { r.Pods[pod] = use{Target: r.Pods[pod].Target, Mounted: isMounted} })
+	v.update(func(r *record) { r.Pods[pod] = podMount{Target: r.Pods[pod].Target, Mounted: isMounted} })
 }
 
-// forget is for a volume that is off the node.
-func (v *volume) forget() {
-	v.in.mu.Lock()
-	defer v.in.mu.Unlock()
-	delete(v.in.all, v.key)
-	v.in.save()
+// remove deletes the record of a volume that is unstaged.
+func (v *volume) remove() {
+	v.store.mu.Lock()
+	defer v.store.mu.Unlock()
+	delete(v.store.all, v.key)
+	v.store.save()
 }
 
 func mounted(path string) bool {
@@ -204,13 +204,13 @@ func mounted(path string) bool {
 	return err == nil && is
 }
 
-// of names the volumes of a pod.
-func (v *volumes) of(pod types.UID) []string {
+// ofPod returns the keys of a pod's volumes.
+func (v *volumes) ofPod(pod types.UID) []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var keys []string
-	for key, own := range v.all {
-		if _, uses := own.Pods[pod]; uses {
+	for key, vol := range v.all {
+		if _, uses := vol.Pods[pod]; uses {
 			keys = append(keys, key)
 		}
 	}
@@ -218,13 +218,13 @@ func (v *volumes) of(pod types.UID) []string {
 	return keys
 }
 
-// unused names the volumes of no pod.
+// unused returns the keys of the volumes that no pod uses.
 func (v *volumes) unused() []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var keys []string
-	for key, own := range v.all {
-		if len(own.Pods) == 0 {
+	for key, vol := range v.all {
+		if len(vol.Pods) == 0 {
 			keys = append(keys, key)
 		}
 	}
@@ -236,8 +236,8 @@ func (v *volumes) pods() []types.UID {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	seen := map[types.UID]bool{}
-	for _, own := range v.all {
-		for pod := range own.Pods {
+	for _, vol := range v.all {
+		for pod := range vol.Pods {
 			seen[pod] = true
 		}
 	}
@@ -248,8 +248,8 @@ func (v *volumes) attachable() []corev1.UniqueVolumeName {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var names []corev1.UniqueVolumeName
-	for key, own := range v.all {
-		if own.Attached {
+	for key, vol := range v.all {
+		if vol.Attached {
 			names = append(names, corev1.UniqueVolumeName(key))
 		}
 	}
@@ -257,25 +257,25 @@ func (v *volumes) attachable() []corev1.UniqueVolumeName {
 	return names
 }
 
-// within reports whether a record's path lies in the kubelet's directory.
+// within reports whether a path from a record is below the kubelet directory.
 func within(dir, path string) bool {
 	below, err := filepath.Rel(dir, path)
 	return err == nil && filepath.IsLocal(below) && below != "." && filepath.Clean(path) == path
 }
 
-// tidy removes what a driver has left of a mount point, and the directories above it that are empty then. It deletes no file of a volume: what is
-// still mounted, or has something in it, is an error. Dirs stay that drivers mount into their own pods.
-func tidy(dir, driver, target string) error {
+// removeMountPoint removes an unmounted mount point and its empty parents. It never deletes a volume's files: a path that is still mounted or not
+// empty is an error. The directories that drivers mount into their own pods stay.
+func removeMountPoint(dir, driver, target string) error {
 	if !within(dir, target) {
-		return fmt.Errorf("%q is no mount point of a driver's volume", target) // a damaged record
+		return fmt.Errorf("%q is not the mount point of a CSI volume", target) // a damaged record
 	}
 	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	stay := []string{
+	keep := []string{
 		filepath.Join(dir, "pods"), filepath.Join(dir, pluginDir, driver), filepath.Join(dir, devicesDir, "publish"), filepath.Join(dir, devicesDir, "staging"),
 	}
-	for parent := filepath.Dir(target); len(parent) > len(dir) && !slices.Contains(stay, parent); parent = filepath.Dir(parent) {
+	for parent := filepath.Dir(target); len(parent) > len(dir) && !slices.Contains(keep, parent); parent = filepath.Dir(parent) {
 		if os.Remove(parent) != nil {
 			break
 		}

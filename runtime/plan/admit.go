@@ -12,7 +12,7 @@ import (
 	"shoal/internal/safesysctl"
 )
 
-// Forbidden says why a pod may run on no node like this one, in the kubelet's words; nil if it may.
+// Forbidden returns why no node of this kind can run a pod, with the kubelet's reason and message, or nil.
 func Forbidden(pod *corev1.Pod) *End {
 	if os := pod.Spec.OS; os != nil && os.Name != corev1.Linux {
 		return &End{Reason: "PodOSNotSupported", Message: RejectedText + "Failed to admit pod as the OS field doesn't match node OS"}
@@ -37,7 +37,7 @@ func Forbidden(pod *corev1.Pod) *End {
 	return nil
 }
 
-// rejected ends a pod that must not begin here. One that has begun, under an earlier build, goes on.
+// rejected reports whether admission forbids the pod, and fails it if it is bound. A pod that an earlier version has started keeps running.
 func (p *planner) rejected() bool {
 	if len(p.state.Containers) > 0 || p.rec.End != nil || slices.ContainsFunc(allContainers(p.pod), func(c *corev1.Container) bool {
 		old := p.oldStatus(c.Name)
@@ -47,16 +47,16 @@ func (p *planner) rejected() bool {
 	}
 	end := Forbidden(p.pod)
 	if end != nil && p.state.Bound {
-		p.endWith(end, corev1.EventTypeWarning)
+		p.fail(end, corev1.EventTypeWarning)
 	}
 	return end != nil
 }
 
-// endWith decides that the pod is over, whatever its containers say.
-func (p *planner) endWith(end *End, kind string) {
+// fail marks the pod as failed, regardless of its containers' states.
+func (p *planner) fail(end *End, kind string) {
 	p.rec.End = end
-	p.notice("", kind, end.Reason, strings.TrimPrefix(end.Message, RejectedText))
+	p.event("", kind, end.Reason, strings.TrimPrefix(end.Message, RejectedText))
 }
 
-// RejectedText stands before the message of a pod that the node does not take, as with the kubelet.
+// RejectedText is the kubelet's prefix for the message of a pod that fails admission.
 const RejectedText = "Pod was rejected: "

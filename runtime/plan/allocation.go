@@ -8,10 +8,10 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 )
 
-// Allocation is what of a pod's spec may change while it runs: resources by container name, and under "" those of the pod as a whole.
+// Allocation has the resources that an in-place resize can change, by container name. The key "" has the pod-level resources.
 type Allocation map[string]corev1.ResourceRequirements
 
-// AllocationOf is what a pod's spec asks for.
+// AllocationOf returns the resources in a pod's spec.
 func AllocationOf(pod *corev1.Pod) Allocation {
 	a := Allocation{}
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -25,26 +25,26 @@ func AllocationOf(pod *corev1.Pod) Allocation {
 	return a
 }
 
-// Equal reports whether both give the same.
+// Equal reports whether two allocations are semantically equal.
 func (a Allocation) Equal(b Allocation) bool {
 	return maps.EqualFunc(a, b, func(x, y corev1.ResourceRequirements) bool { return equality.Semantic.DeepEqual(x, y) })
 }
 
-// With is the allocation with what a container's cgroup has of another.
+// With returns a copy of a in which one container has the cgroup resources that from gives it.
 func (a Allocation) With(name string, from Allocation) Allocation {
 	out := cloneMap(a)
 	out[name] = from.cgroup(name)
 	return out
 }
 
-// cgroup is what a container's cgroup has: its own resources, and the pod's limits where it has none.
+// cgroup returns the resources of a container's cgroup: its own, and the pod's limits where it has none.
 func (a Allocation) cgroup(name string) corev1.ResourceRequirements {
 	own := a[name]
 	own.Limits = limitsWithin(a[""].Limits, own.Limits)
 	return own
 }
 
-// cgroups is what the cgroups of all containers have.
+// cgroups returns the cgroup resources of all containers.
 func (a Allocation) cgroups() Allocation {
 	out := Allocation{}
 	for name := range a {
@@ -53,8 +53,8 @@ func (a Allocation) cgroups() Allocation {
 	return out
 }
 
-// Lay writes the allocation into a pod, which the caller owns, as if its spec said so.
-func (a Allocation) Lay(pod *corev1.Pod) {
+// Overwrite replaces the resources in a pod's spec. The caller must own the pod.
+func (a Allocation) Overwrite(pod *corev1.Pod) {
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
 			if r, have := a[list[i].Name]; have {
@@ -67,16 +67,16 @@ func (a Allocation) Lay(pod *corev1.Pod) {
 	}
 }
 
-// Of is a copy of the pod with the allocation in place of what its spec asks for.
+// Of returns a shallow copy of a pod with the allocation in place of its spec's resources.
 func (a Allocation) Of(pod *corev1.Pod) *corev1.Pod {
 	out := *pod
 	out.Spec.InitContainers = append([]corev1.Container(nil), pod.Spec.InitContainers...)
 	out.Spec.Containers = append([]corev1.Container(nil), pod.Spec.Containers...)
-	a.Lay(&out)
+	a.Overwrite(&out)
 	return &out
 }
 
-// ResizeSummary is the text that the kubelet's events about resizes carry.
+// ResizeSummary returns the JSON text that the kubelet puts into its resize events.
 func ResizeSummary(pod *corev1.Pod, message string) string {
 	type entry struct {
 		Name      string                      `json:"name"`
@@ -101,7 +101,7 @@ func ResizeSummary(pod *corev1.Pod, message string) string {
 	return string(data)
 }
 
-// limitsWithin are a container's limits with those of its pod where it has none of its own.
+// limitsWithin returns a container's limits, with the pod-level limits in place of missing ones.
 func limitsWithin(pod, own corev1.ResourceList) corev1.ResourceList {
 	if len(pod) == 0 {
 		return own

@@ -2,7 +2,7 @@ package plan
 
 import "time"
 
-// Restart and pull back-off as documented for pods: 10 s doubling to 5 min, forgotten after 10 min.
+// The back-off of restarts and image pulls, as in the kubelet: it doubles from 10 s to 5 min, and resets after 10 min.
 // https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy
 const (
 	backoffFirst = 10 * time.Second
@@ -10,19 +10,19 @@ const (
 	backoffReset = 2 * backoffMax
 )
 
-// retryFirst and retryMax bound the wait after a step that failed without user code being involved (sandbox, volumes, config).
+// RetryFirst and RetryMax bound the back-off after a failed step that runs no user code (sandbox, volumes, configuration).
 const (
 	RetryFirst = 500 * time.Millisecond
 	RetryMax   = 10 * time.Second
 )
 
-// Backoff of one container's restarts.
+// Backoff is the restart back-off of one container.
 type Backoff struct {
-	Delay time.Duration // to wait after the next exit; zero for none yet
-	Since time.Time     // when Delay was set: the start of the attempt it will delay
+	Delay time.Duration // applies after the next exit; zero before the first restart
+	Since time.Time     // the start of the attempt whose exit Delay applies to
 }
 
-// wait returns until when a container that ended at exit must not be started again; zero when it may be now.
+// wait returns when a container that exited at exit may restart, or zero if it may restart at once.
 func (b Backoff) wait(exit time.Time) time.Time {
 	if b.Delay == 0 || b.expired(exit) {
 		return time.Time{}
@@ -30,7 +30,7 @@ func (b Backoff) wait(exit time.Time) time.Time {
 	return exit.Add(b.Delay)
 }
 
-// next is the back-off after restarting, at now, a container that ended at exit.
+// next returns the back-off after a container that exited at exit is restarted at now.
 func (b Backoff) next(exit, now time.Time) Backoff {
 	if b.Delay == 0 || b.expired(exit) {
 		return Backoff{Delay: backoffFirst, Since: now}

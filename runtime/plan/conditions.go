@@ -7,14 +7,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// owned are the condition types that the node writes; all others belong to somebody else and are passed on.
+// owned are the condition types that the node writes. All others belong to other controllers, and are preserved.
 var owned = map[corev1.PodConditionType]bool{
 	corev1.PodScheduled: true, corev1.PodReady: true, corev1.PodInitialized: true,
 	corev1.ContainersReady: true, corev1.PodReadyToStartContainers: true,
 	corev1.PodResizePending: true, corev1.PodResizeInProgress: true, corev1.AllContainersRestarting: true,
 }
 
-// conditions returns foreign conditions of the pod followed by the node's own. lastTransitionTime moves only when the status does.
+// conditions returns the pod's foreign conditions, followed by the node's own. lastTransitionTime changes only with the status.
 func (p *planner) conditions(s, old *corev1.PodStatus) []corev1.PodCondition {
 	var out []corev1.PodCondition
 	end := p.rec.End
@@ -35,7 +35,7 @@ func (p *planner) conditions(s, old *corev1.PodStatus) []corev1.PodCondition {
 	}
 	own := []corev1.PodCondition{p.readyToStart(), p.initialized(s), ready, containersReady,
 		{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}}
-	own = append(own, p.anewCondition()...)
+	own = append(own, p.restartAllCondition()...)
 	if disrupted {
 		own = append(own, corev1.PodCondition{
 			Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: corev1.PodReasonTerminationByKubelet, Message: end.Message,
@@ -82,10 +82,10 @@ func (p *planner) initialized(s *corev1.PodStatus) corev1.PodCondition {
 	return c
 }
 
-// regularStarted reports whether a regular container has run in the pod's life.
+// regularStarted reports whether a regular container of the pod has ever run.
 func regularStarted(s *corev1.PodStatus) bool {
 	for i := range s.ContainerStatuses {
-		if st := &s.ContainerStatuses[i]; st.State.Running != nil || lastEnd(st) != nil {
+		if st := &s.ContainerStatuses[i]; st.State.Running != nil || lastTermination(st) != nil {
 			return true
 		}
 	}
@@ -122,7 +122,7 @@ func (p *planner) containersReady(s *corev1.PodStatus) corev1.PodCondition {
 	return c
 }
 
-// gatesReady is the Ready condition of a pod whose containers are ready: its readiness gates decide.
+// gatesReady returns the Ready condition of a pod whose containers are ready, which depends only on its readiness gates.
 func gatesReady(pod *corev1.Pod, foreign []corev1.PodCondition) corev1.PodCondition {
 	c := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue}
 	var missing []string
@@ -140,8 +140,8 @@ func gatesReady(pod *corev1.Pod, foreign []corev1.PodCondition) corev1.PodCondit
 	return c
 }
 
-// MergeStatus is what to store when the node reports a status and the stored pod has changed meanwhile: the node's report, with the
-// stored conditions of other owners, and never out of a terminal phase.
+// MergeStatus returns the status to store if the Pod object has changed since the node computed its report. It keeps the stored conditions of other
+// controllers, and never leaves a terminal phase.
 func MergeStatus(stored, reported corev1.PodStatus) corev1.PodStatus {
 	out := *reported.DeepCopy()
 	out.Conditions = nil

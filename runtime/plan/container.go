@@ -10,7 +10,7 @@ import (
 	"shoal/internal/rules/annotations"
 )
 
-// Labels on containers and sandboxes. The io.kubernetes ones are what other tools look for.
+// Labels on containers and sandboxes. Other tools depend on those that begin with io.kubernetes.
 const (
 	LabelPodUID        = "io.kubernetes.pod.uid"
 	LabelPodName       = "io.kubernetes.pod.name"
@@ -26,10 +26,10 @@ func Restartable(c *corev1.Container) bool {
 	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
 }
 
-// shouldRestart applies the container's restart rules, its restart policy, and the pod's, in this order of strength.
+// shouldRestart applies the container's restart rules, its restart policy and the pod's policy, in this order of precedence.
 func shouldRestart(pod *corev1.Pod, c *corev1.Container, exitCode int) bool {
 	if restartRule(c, exitCode) != nil {
-		return true // alone, or all containers with it
+		return true // the action is Restart or RestartAllContainers
 	}
 	policy := string(pod.Spec.RestartPolicy)
 	if c.RestartPolicy != nil {
@@ -52,12 +52,12 @@ func matchesExit(on *corev1.ContainerRestartRuleOnExitCodes, code int) bool {
 	return in == (on.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn)
 }
 
-// initShouldRestart is shouldRestart for an init container that runs to completion: under Always it is tried again after a failure only.
+// initShouldRestart is shouldRestart for an init container that runs to completion: with the policy Always, it restarts only after a failure.
 func initShouldRestart(pod *corev1.Pod, c *corev1.Container, exitCode int) bool {
 	return exitCode != 0 && shouldRestart(pod, c, exitCode) || restartsAll(c, exitCode)
 }
 
-// graceOf is how long a container may take to stop when it alone is stopped.
+// graceOf returns the grace period for stopping a single container. A failed probe may have its own.
 func graceOf(pod *corev1.Pod, probe *corev1.Probe) time.Duration {
 	if probe != nil && probe.TerminationGracePeriodSeconds != nil {
 		return seconds(*probe.TerminationGracePeriodSeconds)
@@ -68,10 +68,10 @@ func graceOf(pod *corev1.Pod, probe *corev1.Probe) time.Duration {
 	return corev1.DefaultTerminationGracePeriodSeconds * time.Second
 }
 
-// seconds are at most 68 years: the API takes numbers that no duration holds, by which people mean for ever.
+// seconds caps a duration at 68 years. The API accepts values that overflow a time.Duration, and users mean "forever" by them.
 func seconds(n int64) time.Duration { return time.Duration(min(n, 1<<31)) * time.Second }
 
-// podGrace is how long the whole pod may take to stop: the deletion's, else its own; at least a second.
+// podGrace returns the grace period of the whole pod: that of its deletion, or else that of its spec. It is at least a second.
 func podGrace(pod *corev1.Pod) time.Duration {
 	grace := graceOf(pod, nil)
 	if pod.DeletionTimestamp != nil && pod.DeletionGracePeriodSeconds != nil {
@@ -96,7 +96,7 @@ func allContainers(pod *corev1.Pod) []*corev1.Container {
 	return out
 }
 
-// UsedVolumes names the volumes that a pod's containers ask for. The others are not made, as by a kubelet.
+// UsedVolumes returns the names of the volumes that a pod's containers use. As in the kubelet, the others are not set up.
 func UsedVolumes(pod *corev1.Pod) map[string]bool {
 	used := map[string]bool{}
 	rules, _ := annotations.SyncRules(pod.Annotations, &pod.Spec) // the start of a container reports the error
@@ -120,7 +120,7 @@ func UsedVolumes(pod *corev1.Pod) map[string]bool {
 	return used
 }
 
-// FieldPath is the event field path of a container.
+// FieldPath returns a container's field path for events.
 func FieldPath(pod *corev1.Pod, name string) string {
 	for i := range pod.Spec.InitContainers {
 		if pod.Spec.InitContainers[i].Name == name {
@@ -151,7 +151,7 @@ func IsReady(s *corev1.PodStatus) bool {
 	return c != nil && c.Status == corev1.ConditionTrue
 }
 
-// restartRule is the first of a container's rules that is about how it ended, else nil.
+// restartRule returns the first of a container's restart rules that matches an exit code, or nil.
 func restartRule(c *corev1.Container, exitCode int) *corev1.ContainerRestartRule {
 	for i := range c.RestartPolicyRules {
 		if matchesExit(c.RestartPolicyRules[i].ExitCodes, exitCode) {
@@ -161,7 +161,7 @@ func restartRule(c *corev1.Container, exitCode int) *corev1.ContainerRestartRule
 	return nil
 }
 
-// restartsAll reports whether all containers of a pod begin again after this one ended so.
+// restartsAll reports whether an exit code triggers RestartAllContainers.
 func restartsAll(c *corev1.Container, exitCode int) bool {
 	rule := restartRule(c, exitCode)
 	return rule != nil && rule.Action == corev1.ContainerRestartRuleActionRestartAllContainers
@@ -176,10 +176,10 @@ func isInit(pod *corev1.Pod, name string) bool {
 	return false
 }
 
-// HasPreStop reports whether a hook runs before the container is stopped.
+// HasPreStop reports whether a container has a preStop hook.
 func HasPreStop(c *corev1.Container) bool {
 	return c != nil && c.Lifecycle != nil && c.Lifecycle.PreStop != nil
 }
 
-// reasonAnew is how containers end that are stopped because all of their pod begin again.
-const reasonAnew = "RestartingAllContainers"
+// reasonRestartAll is the termination reason of the containers that RestartAllContainers stops.
+const reasonRestartAll = "RestartingAllContainers"

@@ -10,13 +10,13 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// TestHugeGracePeriodsAreLong: who may take for ever to stop is not killed at once.
-func TestHugeGracePeriodsAreLong(t *testing.T) {
+// A grace period that overflows a time.Duration must not kill the container at once.
+func TestGracePeriodDoesNotOverflow(t *testing.T) {
 	for _, n := range []int64{1e10, math.MaxInt64} {
 		pod := &corev1.Pod{Spec: corev1.PodSpec{TerminationGracePeriodSeconds: ptr.To(n)}}
 		probe := &corev1.Probe{TerminationGracePeriodSeconds: ptr.To(n)}
-		going := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{DeletionTimestamp: ptr.To(metav1.Now()), DeletionGracePeriodSeconds: ptr.To(n)}}
-		for _, grace := range []time.Duration{podGrace(pod), graceOf(pod, probe), podGrace(going)} {
+		deleted := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{DeletionTimestamp: ptr.To(metav1.Now()), DeletionGracePeriodSeconds: ptr.To(n)}}
+		for _, grace := range []time.Duration{podGrace(pod), graceOf(pod, probe), podGrace(deleted)} {
 			if grace < 365*24*time.Hour {
 				t.Errorf("%d seconds are %s", n, grace)
 			}

@@ -19,8 +19,8 @@ func (p *planner) completed(c *corev1.Container, cur *engine.ContainerState) boo
 	return p.pod.Annotations[annotations.OnExit] == annotations.ExitCompletes && p.staysExited(c, cur) && cur.ExitCode == 0
 }
 
-// noteStops records the containers that this decision stops.
-func (p *planner) noteStops() {
+// recordStops records the containers that this decision stops.
+func (p *planner) recordStops() {
 	for _, action := range p.out.Actions {
 		if action.Verb == StopContainer && annotations.StaysExited(p.pod, action.Container) {
 			p.rec.Stopped = cloneMap(p.rec.Stopped)

@@ -57,7 +57,7 @@ func subscript(path string) (base, key string, ok bool) {
 	return base, key, found && closed
 }
 
-// mapText writes a map as sorted key="escaped value" lines.
+// mapText formats a map as sorted key="escaped value" lines.
 func mapText(m map[string]string) string {
 	keys := make([]string, 0, len(m))
 	for k := range m {
@@ -79,8 +79,8 @@ func joinIPs[T any](list []T, text func(T) string) string {
 	return strings.Join(out, ",")
 }
 
-// ResourceFieldValue resolves "limits.cpu", "requests.memory" and so on of a container, divided by the divisor (default 1) and rounded
-// up. A limit that is not set is the pod's, or else the node's allocatable.
+// ResourceFieldValue resolves a container's "limits.cpu", "requests.memory" and so on, divided by the divisor (default 1) and rounded up. A missing
+// limit defaults to the pod-level limit, and then to the node's allocatable.
 func ResourceFieldValue(pod *corev1.Pod, c *corev1.Container, ref *corev1.ResourceFieldSelector, allocatable corev1.ResourceList) (string, error) {
 	kind, name, ok := strings.Cut(ref.Resource, ".")
 	if !ok {
@@ -115,7 +115,7 @@ func ceilDiv(a, b int64) string {
 	return strconv.FormatInt(int64(math.Ceil(float64(a)/float64(b))), 10)
 }
 
-// Expand replaces $(NAME) by values; unknown names stay as they are and $$ is a plain $.
+// Expand replaces each $(NAME) with its value. Unknown names stay unchanged, and $$ is a literal $.
 // https://kubernetes.io/docs/tasks/inject-data-application/define-interdependent-environment-variables/
 func Expand(s string, values map[string]string) string {
 	var b strings.Builder

@@ -11,8 +11,8 @@ import (
 // ReasonFrozen is the reason of a frozen pod's conditions Ready and ContainersReady, and of the event that reports the freeze.
 const ReasonFrozen = "Frozen"
 
-// planFreeze freezes, thaws or kills a pod for the node lease. It returns true if nothing else may happen to the pod now: a frozen process
-// answers no probe, hook or stop signal.
+// planFreeze freezes, thaws or kills a pod for the node lease. It returns true if no other action is possible now: a frozen process responds to no
+// probe, hook or stop signal.
 func (p *planner) planFreeze() bool {
 	s := p.state
 	if s.InFlight[Key{Verb: FreezePod}] || s.InFlight[Key{Verb: ThawPod}] || s.InFlight[Key{Verb: KillPod}] {
@@ -25,7 +25,7 @@ func (p *planner) planFreeze() bool {
 	}
 	kill := func(reason string) { p.try(Action{Key: Key{Verb: KillPod}, Reason: reason}) }
 	switch limit := s.FrozenSince.Add(deadlines.FreezeLimit); {
-	case p.over():
+	case p.shouldTerminate():
 		kill("Killing the frozen pod, which was deleted or has ended")
 	case s.Fenced && !s.Freezable:
 		kill("Killing the frozen pod, which must not stay on this node")
@@ -39,7 +39,7 @@ func (p *planner) planFreeze() bool {
 	return true
 }
 
-// frozenBy says why the pod is frozen, or returns "".
+// frozenBy returns why the pod is frozen, or "".
 func (s *PodState) frozenBy() string {
 	switch {
 	case !s.FrozenSince.IsZero():
@@ -50,7 +50,7 @@ func (s *PodState) frozenBy() string {
 	return ""
 }
 
-// explainFrozen gives a frozen pod's unready condition its reason.
+// explainFrozen sets the reason and message of a frozen pod's readiness condition.
 func (p *planner) explainFrozen(c *corev1.PodCondition) {
 	if why := p.state.frozenBy(); why != "" && p.anyRunning() {
 		c.Reason = ReasonFrozen

@@ -9,31 +9,32 @@ import (
 	"shoal/runtime/engine"
 )
 
-// Reasons of waiting containers, as users know them from the kubelet.
+// The kubelet's reasons for container and pod states.
 const (
 	ReasonImagePull       = "ErrImagePull"
 	reasonImageBackOff    = "ImagePullBackOff"
 	reasonImageNeverPull  = "ErrImageNeverPull"
 	ReasonImageInvalid    = "InvalidImageName"
 	ReasonImageInspect    = "ImageInspectError"
-	ReasonImageMissing    = "ErrImageNotFound" // ours: looked and not there; never shown
+	ReasonImageMissing    = "ErrImageNotFound" // internal, never reported: an inspection found no image
 	ReasonConfigError     = "CreateContainerConfigError"
 	ReasonCreateError     = "CreateContainerError"
 	ReasonRunError        = "RunContainerError"
 	reasonStartError      = "StartError"
 	ReasonPostStartFailed = "PostStartHookError"
 	ReasonEvicted         = "Evicted"    // of a pod
-	ReasonShutdown        = "Terminated" // of a pod, with its host
+	ReasonShutdown        = "Terminated" // of a pod, in a node shutdown
 )
 
-// pullShown is how long a failed pull is shown as ErrImagePull before it is shown as back-off.
-const pullShown = time.Second
+// pullErrorShown is how long a failed pull is reported as ErrImagePull before it becomes ImagePullBackOff.
+const pullErrorShown = time.Second
 
-// pullUnderWay is how long a repeated pull must have run to be shown as a first pull is. Registries refuse sooner. Were a long download shown as
-// back-off, it would fail a rollout under shoal.io/on-failure.
+// pullUnderWay is how long a retried pull must run before it is reported like a first pull. A registry that refuses does so sooner. A long download
+// that is reported as a back-off would fail a rollout under shoal.io/on-failure.
 const pullUnderWay = 10 * time.Second
 
-// image returns the image to run c from, or asks for what is needed to have it. lastExit is when the attempt before ended, for Always.
+// image returns the image for c, or emits the actions that get it. lastExit is when the previous attempt exited: the pull policy Always requires a
+// pull after that.
 func (p *planner) image(c *corev1.Container, lastExit time.Time) (engine.Image, bool) {
 	fact, known := p.state.Images[c.Image]
 	inspect, pull := Key{Verb: InspectImage, Subject: c.Image}, Key{Verb: PullImage, Subject: c.Image}
@@ -58,11 +59,11 @@ func (p *planner) image(c *corev1.Container, lastExit time.Time) (engine.Image, 
 	return engine.Image{}, false
 }
 
-// fetch looks for an image and pulls it when it is not there. After a failed pull it keeps looking while it waits for the next one:
-// somebody may have imported the image, or another pod's pull brought it.
+// fetch inspects an image, and pulls it if it is missing. During the back-off after a failed pull it keeps inspecting, because a user may import the
+// image, or another pod may pull it.
 func (p *planner) fetch(inspect, pull Action) {
-	looked, ok := p.state.Failures[inspect.Key]
-	if !ok || looked.Reason != ReasonImageMissing {
+	inspected, ok := p.state.Failures[inspect.Key]
+	if !ok || inspected.Reason != ReasonImageMissing {
 		p.try(inspect)
 		return
 	}
@@ -74,12 +75,12 @@ func (p *planner) fetch(inspect, pull Action) {
 	}
 }
 
-// imageWaiting explains why the image of c is not there; nil when it is merely on its way.
+// imageWaiting returns the waiting state of a container whose image is missing, or nil if the image is just being fetched.
 func (p *planner) imageWaiting(c *corev1.Container) *corev1.ContainerStateWaiting {
 	inspect, inspected := p.state.Failures[Key{Verb: InspectImage, Subject: c.Image}]
 	if inspected && inspect.Reason == ReasonImageMissing && c.ImagePullPolicy == corev1.PullNever {
 		message := fmt.Sprintf("Container image %q is not present with pull policy of Never", c.Image)
-		p.noticeOnce("never:"+c.Name, 1, FieldPath(p.pod, c.Name), corev1.EventTypeWarning, reasonImageNeverPull, message)
+		p.eventOnce("never:"+c.Name, 1, FieldPath(p.pod, c.Name), corev1.EventTypeWarning, reasonImageNeverPull, message)
 		return &corev1.ContainerStateWaiting{Reason: reasonImageNeverPull, Message: message}
 	}
 	if inspected && inspect.Reason != ReasonImageMissing && c.ImagePullPolicy != corev1.PullAlways {
@@ -99,12 +100,12 @@ func (p *planner) imageWaiting(c *corev1.Container) *corev1.ContainerStateWaitin
 		}
 		p.wake(underWay)
 	}
-	if shown := f.At.Add(pullShown); p.now.Before(shown) {
+	if shown := f.At.Add(pullErrorShown); p.now.Before(shown) {
 		p.wake(shown)
 		return &corev1.ContainerStateWaiting{Reason: f.Reason, Message: f.Message}
 	}
 	message := fmt.Sprintf("Back-off pulling image %q: %s: %s", c.Image, f.Reason, f.Message)
-	p.noticeOnce("pull:"+c.Image, f.Count, FieldPath(p.pod, c.Name), corev1.EventTypeNormal, "BackOff",
+	p.eventOnce("pull:"+c.Image, f.Count, FieldPath(p.pod, c.Name), corev1.EventTypeNormal, "BackOff",
 		fmt.Sprintf("Back-off pulling image %q", c.Image))
 	return &corev1.ContainerStateWaiting{Reason: reasonImageBackOff, Message: message}
 }
@@ -112,9 +113,9 @@ func (p *planner) imageWaiting(c *corev1.Container) *corev1.ContainerStateWaitin
 // imageChangeGap bounds how long the gap between a container and its successor with a new image goes unreported.
 const imageChangeGap = time.Second
 
-// noteImageChange marks the status as transient during that gap. The kubelet stops the container, pulls the image and starts the successor in
-// one sync, and reports nothing in between. Upstream's conformance spec "the lifecycle of Pods and PodStatus" depends on that.
-func (p *planner) noteImageChange() {
+// markImageChange marks the status as transient during that gap. The kubelet stops the container, pulls the image and starts the successor in one
+// sync, and reports nothing in between. Upstream's conformance spec "the lifecycle of Pods and PodStatus" depends on that.
+func (p *planner) markImageChange() {
 	for i := range p.state.Containers {
 		old := &p.state.Containers[i]
 		c := FindContainer(p.pod, old.Name)

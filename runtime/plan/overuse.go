@@ -7,20 +7,20 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 )
 
-// DiskUse is what a pod holds of the node's disk, in bytes.
+// DiskUse is a pod's usage of ephemeral storage, in bytes.
 type DiskUse struct {
 	Containers map[string]int64 // writable layer and logs
-	Volumes    map[string]int64 // emptyDirs, those in memory too
+	Volumes    map[string]int64 // emptyDirs, including those in memory
 }
 
-// Overuse says why a pod has to go for what it holds of the node's disk, in the kubelet's words; "" when it keeps to its limits.
+// Overuse returns the kubelet's eviction message for a pod that exceeds an ephemeral storage limit, or "".
 // https://kubernetes.io/docs/concepts/storage/ephemeral-storage/#resource-emphemeralstorage-consumption
 func Overuse(pod *corev1.Pod, use DiskUse) string {
 	var total int64
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		if v.EmptyDir == nil || v.EmptyDir.Medium != corev1.StorageMediumDefault {
-			continue // what is in memory is bounded by the kernel
+			continue // the kernel enforces the size of a volume in memory
 		}
 		used, limit := use.Volumes[v.Name], v.EmptyDir.SizeLimit
 		if limit != nil && limit.Sign() > 0 && used > limit.Value() {
@@ -43,7 +43,7 @@ func Overuse(pod *corev1.Pod, use DiskUse) string {
 	return ""
 }
 
-// HasDiskLimit reports whether there is anything to measure a pod for.
+// HasDiskLimit reports whether a pod has an ephemeral storage limit, so that its usage must be measured.
 func HasDiskLimit(pod *corev1.Pod) bool {
 	for i := range pod.Spec.Volumes {
 		if e := pod.Spec.Volumes[i].EmptyDir; e != nil && e.Medium == corev1.StorageMediumDefault && e.SizeLimit != nil && e.SizeLimit.Sign() > 0 {

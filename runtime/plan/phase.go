@@ -5,12 +5,12 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 )
 
-// tally counts containers by what they are in a status.
+// tally counts containers by their state.
 type tally struct{ waiting, running, stopped, succeeded, restartable int }
 
-// phaseOf derives the pod phase from the container statuses. stopped says that nothing will be started again whatever the policies say;
-// initialised that regular containers have run, so that restarting sidecars do not put the pod back to Pending.
-func phaseOf(pod *corev1.Pod, s *corev1.PodStatus, stopped, initialised bool) corev1.PodPhase {
+// phaseOf derives the pod phase from the container statuses. stopped means that nothing restarts, regardless of the restart policies. initialized
+// means that regular containers have run, so a restarting sidecar does not return the pod to Pending.
+func phaseOf(pod *corev1.Pod, s *corev1.PodStatus, stopped, initialized bool) corev1.PodPhase {
 	pendingInit, pendingSidecars, failedInit := initTally(pod, s)
 	if failedInit {
 		return corev1.PodFailed
@@ -23,7 +23,7 @@ func phaseOf(pod *corev1.Pod, s *corev1.PodStatus, stopped, initialised bool) co
 		}
 	}
 	switch {
-	case pendingInit > 0, pendingSidecars > 0 && !initialised, t.waiting > 0:
+	case pendingInit > 0, pendingSidecars > 0 && !initialized, t.waiting > 0:
 		return corev1.PodPending
 	case t.running+sidecarsRun > 0:
 		return corev1.PodRunning
@@ -37,11 +37,12 @@ func phaseOf(pod *corev1.Pod, s *corev1.PodStatus, stopped, initialised bool) co
 	return corev1.PodFailed
 }
 
-// initTally counts init containers that have yet to do their work. failed: one ended badly and will not be tried again.
+// initTally counts the init containers that have not completed and the sidecars that have not started. failed means that an init container has failed
+// and is not retried.
 func initTally(pod *corev1.Pod, s *corev1.PodStatus) (pending, sidecars int, failed bool) {
 	for i := range pod.Spec.InitContainers {
 		c, st := &pod.Spec.InitContainers[i], &s.InitContainerStatuses[i]
-		end := lastEnd(st)
+		end := lastTermination(st)
 		switch {
 		case Restartable(c):
 			if st.State.Running != nil && (st.Started == nil || !*st.Started) || st.State.Waiting != nil && end == nil {
@@ -50,7 +51,7 @@ func initTally(pod *corev1.Pod, s *corev1.PodStatus) (pending, sidecars int, fai
 		case end == nil:
 			pending++
 		case end.ExitCode != 0:
-			failed = failed || end.Reason != reasonAnew && !initShouldRestart(pod, c, int(end.ExitCode))
+			failed = failed || end.Reason != reasonRestartAll && !initShouldRestart(pod, c, int(end.ExitCode))
 			pending++
 		case st.State.Terminated == nil:
 			pending++
@@ -63,7 +64,7 @@ func regularTally(pod *corev1.Pod, s *corev1.PodStatus) tally {
 	var t tally
 	for i := range pod.Spec.Containers {
 		st := &s.ContainerStatuses[i]
-		end := lastEnd(st)
+		end := lastTermination(st)
 		switch {
 		case st.State.Running != nil:
 			t.running++
@@ -74,7 +75,7 @@ func regularTally(pod *corev1.Pod, s *corev1.PodStatus) tally {
 			if end.ExitCode == 0 {
 				t.succeeded++
 			}
-			if end.Reason == reasonAnew || shouldRestart(pod, &pod.Spec.Containers[i], int(end.ExitCode)) {
+			if end.Reason == reasonRestartAll || shouldRestart(pod, &pod.Spec.Containers[i], int(end.ExitCode)) {
 				t.restartable++
 			}
 		}
@@ -82,8 +83,8 @@ func regularTally(pod *corev1.Pod, s *corev1.PodStatus) tally {
 	return t
 }
 
-// lastEnd is how a container that does not run ended: its state, or the last one when it waits to be started again.
-func lastEnd(s *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
+// lastTermination returns the termination state of a container that is not running. For a waiting container, it is that of the previous attempt.
+func lastTermination(s *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
 	if s.State.Terminated != nil {
 		return s.State.Terminated
 	}
@@ -93,7 +94,7 @@ func lastEnd(s *corev1.ContainerStatus) *corev1.ContainerStateTerminated {
 	return s.LastTerminationState.Terminated
 }
 
-// QOSClass is the class the API server recorded, or the one that the requests and limits make.
+// QOSClass returns the class that the API server recorded, or else derives it from the requests and limits.
 // https://kubernetes.io/docs/concepts/workloads/pods/pod-qos/
 func QOSClass(pod *corev1.Pod) corev1.PodQOSClass {
 	if pod.Status.QOSClass != "" {

@@ -11,9 +11,9 @@ import (
 	"shoal/runtime/engine"
 )
 
-// Plan is the pure core of the node agent: from a pod and what is there of it to what should be done now, the status to report, the
-// probes that should run, and when to look again. It is total (any state, also one left by a crashed predecessor, has an answer) and
-// stable: with its actions carried out and the Record handed back, it converges to no actions.
+// Plan is the pure core of the node agent. From a pod and its observed state it returns the actions to execute, the status to report, the probes to
+// run, and the time of the next sync. It handles every state, including one left by a crashed agent. It also converges: if the caller executes the
+// actions and passes the Record back, Plan eventually returns no actions.
 //
 // The rules are those of https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/ and .../init-containers, .../sidecar-containers.
 func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
@@ -27,10 +27,10 @@ func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
 	p.checkDeadline()
 	switch {
 	case p.planFreeze():
-	case p.over():
-		p.end()
-	case refused: // and not bound yet: nothing is prepared
-	case state.Unasked:
+	case p.shouldTerminate():
+		p.terminate()
+	case refused: // and not yet bound, so nothing is prepared
+	case state.NeedsAdmission:
 		p.try(Action{Key: Key{Verb: AdmitPod}})
 	case !state.Bound:
 		p.prepare()
@@ -38,27 +38,29 @@ func Plan(pod *corev1.Pod, state PodState, now time.Time) Decision {
 		p.stopAll(now.Add(state.FenceGrace), "fenced: this node lost its lease")
 	case state.SandboxDead:
 		p.removeDeadSandbox()
-	case p.containers():
-		p.out.Actions, p.out.Probes, p.waiting = nil, nil, nil // a pod that is over starts nothing any more
+	case p.syncContainers():
+		p.out.Actions = nil // a finished pod starts nothing
+		p.out.Probes = nil
+		p.waiting = nil
 		p.rec.Backoffs = cloneMap(state.Record.Backoffs)
-		p.end()
+		p.terminate()
 	default:
 		p.prepare()
-		p.noteImageChange()
+		p.markImageChange()
 	}
-	if !p.ending {
+	if !p.terminating {
 		p.removeOld()
 	}
-	p.noteStops()
+	p.recordStops()
 	p.rec.Status = p.status()
 	p.out.Status = p.rec.Status
 	return p.out
 }
 
-// checkDeadline ends a pod that is to be evicted or was active for longer than it may be.
+// checkDeadline fails a pod that is evicted or has exceeded its activeDeadlineSeconds.
 func (p *planner) checkDeadline() {
 	if p.state.Evicted != nil && p.rec.End == nil {
-		p.endWith(p.state.Evicted, corev1.EventTypeWarning)
+		p.fail(p.state.Evicted, corev1.EventTypeWarning)
 	}
 	limit := p.pod.Spec.ActiveDeadlineSeconds
 	start := p.startTime()
@@ -69,15 +71,15 @@ func (p *planner) checkDeadline() {
 		p.wake(at)
 		return
 	}
-	p.endWith(&End{Reason: "DeadlineExceeded", Message: "Pod was active on the node longer than the specified deadline"}, corev1.EventTypeNormal)
+	p.fail(&End{Reason: "DeadlineExceeded", Message: "Pod was active on the node longer than the specified deadline"}, corev1.EventTypeNormal)
 }
 
-// over reports whether the pod's containers should not run (any more), for good.
-func (p *planner) over() bool {
+// shouldTerminate reports whether the pod's containers must stop for good.
+func (p *planner) shouldTerminate() bool {
 	return p.pod.DeletionTimestamp != nil || p.state.Removed || p.rec.End != nil || Terminal(p.rec.Status.Phase) || Terminal(p.pod.Status.Phase)
 }
 
-// prepare makes what all containers need: sandbox then network, volumes, images; side by side.
+// prepare creates what all containers need. The sandbox and then its network, the volumes, and the images are prepared concurrently.
 func (p *planner) prepare() {
 	if p.state.Sandbox == nil && !p.anyRunning() {
 		p.try(Action{Key: Key{Verb: CreateSandbox}})
@@ -95,7 +97,7 @@ func (p *planner) prepare() {
 	}
 }
 
-// removeDeadSandbox stops what still runs in the sandbox, and removes it. The pod then starts again with its init containers, as after a reboot.
+// removeDeadSandbox stops the remaining containers, and removes the sandbox. The pod then restarts with its init containers, as after a reboot.
 func (p *planner) removeDeadSandbox() {
 	if p.anyRunning() {
 		p.stopAll(p.now.Add(graceOf(p.pod, nil)), "the pod's sandbox has exited")
@@ -104,25 +106,25 @@ func (p *planner) removeDeadSandbox() {
 	}
 }
 
-// hasImageVolume reports whether a volume of the pod is an image, which is mounted in the pod's sandbox.
+// hasImageVolume reports whether the pod has an image volume, which is mounted in the pod's sandbox.
 func hasImageVolume(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.Image != nil })
 }
 
-// containers drives init, regular and ephemeral containers. It reports true once the pod has nothing more to run.
-func (p *planner) containers() (finished bool) {
+// syncContainers plans the init, regular and ephemeral containers. It returns true once the pod has nothing more to run.
+func (p *planner) syncContainers() (finished bool) {
 	if p.state.Sandbox == nil && p.anyRunning() {
-		// Somebody took the sandbox from under running containers: they cannot be helped. Stop them; all begin again in a new one.
+		// The sandbox was removed while containers run, which cannot be repaired. They are stopped, and restart in a new sandbox.
 		p.stopAll(p.now.Add(graceOf(p.pod, nil)), "the pod's sandbox is gone")
 		return false
 	}
 	p.resize()
-	// Whoever debugs a pod may want to see why it does not initialise.
+	// Ephemeral containers do not wait for init containers: a user may be debugging why the pod does not initialize.
 	for i := range p.pod.Spec.EphemeralContainers {
 		c := corev1.Container(p.pod.Spec.EphemeralContainers[i].EphemeralContainerCommon)
-		p.container(&c, func(*corev1.Pod, *corev1.Container, int) bool { return false })
+		p.syncContainer(&c, func(*corev1.Pod, *corev1.Container, int) bool { return false })
 	}
-	if p.beginAnew() {
+	if p.restartAll() {
 		return false
 	}
 	switch p.initContainers() {
@@ -134,41 +136,41 @@ func (p *planner) containers() (finished bool) {
 	finished = true
 	for i := range p.pod.Spec.Containers {
 		c := &p.pod.Spec.Containers[i]
-		finished = p.container(c, shouldRestart) && finished
+		finished = p.syncContainer(c, shouldRestart) && finished
 	}
 	return finished
 }
 
-// initProgress says how far initialisation is.
+// initProgress is the state of a pod's initialization.
 type initProgress int
 
 const (
 	initPending initProgress = iota
 	initDone
-	initFailed // and will not be tried again
+	initFailed // and is not retried
 )
 
-// initContainers runs init containers one after another; sidecars stay up and the next one follows when they have started.
+// initContainers runs the init containers in order. A sidecar keeps running, and the next container follows once the sidecar has started.
 func (p *planner) initContainers() initProgress {
-	initialised := p.regularRan()
+	initialized := p.regularRan()
 	for i := range p.pod.Spec.InitContainers {
 		c := &p.pod.Spec.InitContainers[i]
 		cur := p.latest[c.Name]
 		if Restartable(c) {
-			p.container(c, shouldRestart)
-			if !initialised && !p.state.started(c, cur) {
+			p.syncContainer(c, shouldRestart)
+			if !initialized && !p.state.started(c, cur) {
 				return initPending
 			}
 			continue
 		}
-		if initialised {
+		if initialized {
 			continue
 		}
 		if cur != nil && cur.Status == engine.StatusExited && p.stale(cur) {
 			p.start(c, cur.Attempt+1, cur.FinishedAt)
 			return initPending
 		}
-		if !p.container(c, initShouldRestart) {
+		if !p.syncContainer(c, initShouldRestart) {
 			return initPending
 		}
 		if code, gone := p.goneExit(c.Name); cur != nil && cur.ExitCode != 0 || cur == nil && gone && code != 0 {
@@ -178,7 +180,7 @@ func (p *planner) initContainers() initProgress {
 	return initDone
 }
 
-// regularRan reports whether a regular container was made in the present sandbox, which means that initialisation is over.
+// regularRan reports whether a regular container has started in the current sandbox, which means that initialization is complete.
 func (p *planner) regularRan() bool {
 	for i := range p.pod.Spec.Containers {
 		name := p.pod.Spec.Containers[i].Name
@@ -189,8 +191,8 @@ func (p *planner) regularRan() bool {
 	return false
 }
 
-// container drives one container and reports whether it is over for good.
-func (p *planner) container(c *corev1.Container, restart func(*corev1.Pod, *corev1.Container, int) bool) (over bool) {
+// syncContainer plans one container, and reports whether it has exited for good.
+func (p *planner) syncContainer(c *corev1.Container, restart func(*corev1.Pod, *corev1.Container, int) bool) (finished bool) {
 	cur := p.latest[c.Name]
 	if cur == nil {
 		if code, lost := p.goneExit(c.Name); lost && !restart(p.pod, c, code) {
@@ -203,9 +205,9 @@ func (p *planner) container(c *corev1.Container, restart func(*corev1.Pod, *core
 	case cur.Status == engine.StatusCreated:
 		p.start(c, cur.Attempt, time.Time{})
 	case cur.Status == engine.StatusRunning:
-		p.tend(c, cur)
-	case p.staysExited(c, cur): // and the pod is not over, or its workload would replace it
-	case !restart(p.pod, c, cur.ExitCode) && !p.mustRestart(c) && !p.earlier(cur):
+		p.syncRunning(c, cur)
+	case p.staysExited(c, cur): // the pod does not finish, or its workload would replace it
+	case !restart(p.pod, c, cur.ExitCode) && !p.mustRestart(c) && !p.predatesRestartAll(cur):
 		return true
 	default:
 		p.restart(c, cur)
@@ -213,7 +215,7 @@ func (p *planner) container(c *corev1.Container, restart func(*corev1.Pod, *core
 	return false
 }
 
-// goneExit is the exit code of a container that ran and of which nothing is left; one that was last seen running counts as killed.
+// goneExit returns the exit code of a container that ran and no longer exists. One that was last seen running counts as killed.
 func (p *planner) goneExit(name string) (code int, gone bool) {
 	old := p.oldStatus(name)
 	switch {
@@ -225,12 +227,12 @@ func (p *planner) goneExit(name string) (code int, gone bool) {
 		return 0, false
 	case p.state.Sandbox != nil && old.State.Terminated.FinishedAt.Time.Before(p.state.Sandbox.CreatedAt.Truncate(time.Second)) &&
 		isInit(p.pod, name):
-		return 0, false // of an earlier sandbox: initialisation begins again
+		return 0, false // it ran in an earlier sandbox, and initialization starts over
 	}
 	return int(old.State.Terminated.ExitCode), true
 }
 
-// firstAttempt is 0, or one more than the last known when the container itself is gone.
+// firstAttempt returns the next attempt of a container that does not exist: 0, or what follows from its last reported status.
 func (p *planner) firstAttempt(name string) int {
 	if old := p.oldStatus(name); old != nil && (old.State.Terminated != nil || old.State.Running != nil) {
 		return int(old.RestartCount) + 1
@@ -240,11 +242,11 @@ func (p *planner) firstAttempt(name string) int {
 	return 0
 }
 
-// restart starts the next attempt of a container that ended, after its back-off.
+// restart starts the next attempt of an exited container, after its back-off.
 func (p *planner) restart(c *corev1.Container, cur *engine.ContainerState) {
 	b := p.rec.Backoffs[c.Name]
 	if cur.Image != c.Image {
-		b = Backoff{} // it was another program that failed
+		b = Backoff{} // the failures were those of another image
 	}
 	if at := b.wait(cur.FinishedAt); p.now.Before(at) && !p.stale(cur) {
 		p.wake(at)
@@ -252,16 +254,16 @@ func (p *planner) restart(c *corev1.Container, cur *engine.ContainerState) {
 			Reason:  "CrashLoopBackOff",
 			Message: fmt.Sprintf("back-off %s restarting failed container=%s pod=%s", b.Delay, c.Name, PodText(p.pod)),
 		}
-		p.noticeOnce(c.Name, cur.Attempt, FieldPath(p.pod, c.Name), corev1.EventTypeWarning, "BackOff",
+		p.eventOnce(c.Name, cur.Attempt, FieldPath(p.pod, c.Name), corev1.EventTypeWarning, "BackOff",
 			fmt.Sprintf("Back-off restarting failed container %s in pod %s", c.Name, PodText(p.pod)))
 		return
 	}
-	if p.start(c, cur.Attempt+1, cur.FinishedAt) && !b.Since.After(cur.FinishedAt) && !p.earlier(cur) {
+	if p.start(c, cur.Attempt+1, cur.FinishedAt) && !b.Since.After(cur.FinishedAt) && !p.predatesRestartAll(cur) {
 		p.rec.Backoffs[c.Name] = b.next(cur.FinishedAt, p.now)
 	}
 }
 
-// start starts an attempt once everything it needs is there, and explains what it waits for. lastExit is when the one before ended.
+// start starts an attempt once its prerequisites are met, and otherwise sets the waiting reason. lastExit is when the previous attempt exited.
 func (p *planner) start(c *corev1.Container, attempt int, lastExit time.Time) bool {
 	image, have := p.image(c, lastExit)
 	if why := p.imageWaiting(c); !have && why != nil {
@@ -281,8 +283,8 @@ func (p *planner) start(c *corev1.Container, attempt int, lastExit time.Time) bo
 	return p.try(Action{Key: key, Container: c.Name, Attempt: attempt, Image: image, Allocation: p.rec.Allocated})
 }
 
-// tend looks after a running container: hook, probes, and whether it must be replaced.
-func (p *planner) tend(c *corev1.Container, cur *engine.ContainerState) {
+// syncRunning plans a running container's postStart hook and probes, and stops the container if it must be restarted.
+func (p *planner) syncRunning(c *corev1.Container, cur *engine.ContainerState) {
 	if p.state.InFlight[Key{Verb: StopContainer, Subject: cur.ID}] {
 		return
 	}
@@ -305,7 +307,7 @@ func (p *planner) tend(c *corev1.Container, cur *engine.ContainerState) {
 	}
 }
 
-// probe asks for the probes that a running container should have: startup alone first, then liveness and readiness.
+// probe lists the probes of a running container: first only the startup probe, then liveness and readiness.
 func (p *planner) probe(c *corev1.Container, cur *engine.ContainerState) {
 	add := func(kind ProbeKind) {
 		p.out.Probes = append(p.out.Probes, ProbeTarget{Container: c.Name, ContainerID: cur.ID, Kind: kind, StartedAt: cur.StartedAt})
@@ -314,7 +316,7 @@ func (p *planner) probe(c *corev1.Container, cur *engine.ContainerState) {
 		add(StartupProbe)
 		return
 	}
-	if c.LivenessProbe != nil && !p.ending {
+	if c.LivenessProbe != nil && !p.terminating {
 		add(LivenessProbe)
 	}
 	if c.ReadinessProbe != nil {
@@ -322,7 +324,7 @@ func (p *planner) probe(c *corev1.Container, cur *engine.ContainerState) {
 	}
 }
 
-// removeOld removes containers that a newer attempt has replaced; their end is in the status.
+// removeOld removes the containers that a later attempt has replaced. Their termination state is already in the status.
 func (p *planner) removeOld() {
 	for i := range p.state.Containers {
 		c := &p.state.Containers[i]

@@ -17,22 +17,22 @@ import (
 	"shoal/runtime/engine"
 )
 
-// model is a node on which Plan's actions take effect when and how a property test decides: in any order, with failures, exits and
-// restarts of the agent in between.
+// model simulates a node. The property test decides when and how Plan's actions finish: in any order, and with failures, container exits and agent
+// restarts in between.
 type model struct {
-	t      *rapid.T
-	pod    *corev1.Pod
-	state  PodState
-	now    time.Time
-	flying map[Key]Action
-	starts map[string][]time.Time
-	done   bool
-	kind   map[string]bool // init containers that run to completion
+	t        *rapid.T
+	pod      *corev1.Pod
+	state    PodState
+	now      time.Time
+	inFlight map[Key]Action
+	starts   map[string][]time.Time
+	done     bool
+	runsOnce map[string]bool // init containers that run to completion
 }
 
 func newModel(t *rapid.T) *model {
-	m := &model{t: t, now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), flying: map[Key]Action{}, starts: map[string][]time.Time{},
-		kind: map[string]bool{}}
+	m := &model{t: t, now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), inFlight: map[Key]Action{}, starts: map[string][]time.Time{},
+		runsOnce: map[string]bool{}}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: types.UID("u"), Generation: 1}}
 	pod.Spec.RestartPolicy = rapid.SampledFrom([]corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure,
 		corev1.RestartPolicyNever}).Draw(t, "policy")
@@ -42,7 +42,7 @@ func newModel(t *rapid.T) *model {
 		if rapid.Bool().Draw(t, "sidecar") {
 			c.RestartPolicy = &always
 		} else {
-			m.kind[c.Name] = true
+			m.runsOnce[c.Name] = true
 		}
 		pod.Spec.InitContainers = append(pod.Spec.InitContainers, c)
 	}
@@ -55,7 +55,7 @@ func newModel(t *rapid.T) *model {
 		if rapid.Bool().Draw(t, "hooked") {
 			c.Lifecycle = &corev1.Lifecycle{PostStart: &corev1.LifecycleHandler{}, PreStop: &corev1.LifecycleHandler{}}
 		}
-		if rapid.IntRange(0, 3).Draw(t, "anew") == 0 {
+		if rapid.IntRange(0, 3).Draw(t, "restart all") == 0 {
 			on := &corev1.ContainerRestartRuleOnExitCodes{Operator: corev1.ContainerRestartRuleOnExitCodesOpIn, Values: []int32{1}}
 			c.RestartPolicyRules = []corev1.ContainerRestartRule{{Action: corev1.ContainerRestartRuleActionRestartAllContainers, ExitCodes: on}}
 		}
@@ -67,11 +67,11 @@ func newModel(t *rapid.T) *model {
 	return m
 }
 
-// clearVolatile is what a restart of the agent loses.
+// clearVolatile drops the state that a restart of the agent loses.
 func (m *model) clearVolatile() {
 	m.state.Images, m.state.Messages, m.state.InFlight = map[string]ImageFact{}, map[string]string{}, map[Key]bool{}
 	m.state.Failures, m.state.Volumes = map[Key]Failure{}, false
-	m.flying = map[Key]Action{}
+	m.inFlight = map[Key]Action{}
 	m.state.PreStopped = map[string]bool{}
 	probes, hooked := map[string]ProbeResults{}, map[string]bool{}
 	for _, c := range m.state.Containers {
@@ -81,7 +81,7 @@ func (m *model) clearVolatile() {
 	m.state.Probes, m.state.Hooked = probes, hooked
 }
 
-// plan plans, checks what must always hold, and puts the actions in flight.
+// plan calls Plan, checks the invariants, and puts the actions in flight.
 func (m *model) plan() Decision {
 	before := m.state.Record.Status
 	d := Plan(m.pod, m.state, m.now)
@@ -96,14 +96,14 @@ func (m *model) plan() Decision {
 		seen[a.Key] = true
 		m.checkAction(a)
 		m.state.InFlight[a.Key] = true
-		m.flying[a.Key] = a
+		m.inFlight[a.Key] = a
 	}
 	m.checkStatus(before, d.Status)
 	if !m.state.FrozenSince.IsZero() && (len(d.Probes) > 0 || IsReady(&d.Status)) {
 		m.t.Fatalf("a frozen pod is probed or ready: %+v", d)
 	}
 	for _, key := range d.Cancel {
-		delete(m.flying, key)
+		delete(m.inFlight, key)
 		delete(m.state.InFlight, key)
 	}
 	m.state.Record = d.Record
@@ -116,7 +116,7 @@ func (m *model) checkAction(a Action) {
 	switch a.Verb {
 	case StartContainer:
 		if m.pod.DeletionTimestamp != nil || m.state.Removed || Terminal(m.state.Record.Status.Phase) || m.state.Fenced || m.state.Held {
-			m.t.Fatalf("%s is started in a pod that is over, fenced or held", a.Container)
+			m.t.Fatalf("%s is started in a pod that is terminating, fenced or held", a.Container)
 		}
 		if m.state.Sandbox == nil || len(m.state.IPs) == 0 || !m.state.Volumes {
 			m.t.Fatalf("%s is started before the pod is prepared", a.Container)
@@ -131,7 +131,7 @@ func (m *model) checkAction(a Action) {
 		}
 		m.checkOrder(a.Container)
 	case Teardown, DeletePod:
-		for key := range m.flying {
+		for key := range m.inFlight {
 			if key.Verb != PullImage && key.Verb != InspectImage && key.Verb != RunPostStart && key != a.Key {
 				m.t.Fatalf("%s while %s is in flight", a.Verb, key.Verb)
 			}
@@ -142,7 +142,7 @@ func (m *model) checkAction(a Action) {
 			}
 		}
 		if a.Verb == DeletePod && (!m.state.TornDown || m.pod.DeletionTimestamp == nil) {
-			m.t.Fatalf("deleted while something is left, or nobody asked")
+			m.t.Fatalf("deleted before the teardown, or without a deletion request")
 		}
 	case ThawPod:
 		if m.state.Fenced || m.state.Held || m.state.Removed || m.pod.DeletionTimestamp != nil {
@@ -155,12 +155,12 @@ func (m *model) checkAction(a Action) {
 	}
 }
 
-// checkOrder: before a container first starts, every init container before it is done, or started if it is a sidecar.
+// checkOrder checks that before a container's first start, every earlier init container has completed, or has started if it is a sidecar.
 func (m *model) checkOrder(name string) {
 	byName := Latest(m.state.Containers)
 	for _, c := range m.pod.Spec.Containers {
 		if cur := byName[c.Name]; cur != nil && cur.Status != engine.StatusCreated {
-			return // initialised before
+			return // already initialized
 		}
 	}
 	for i := range m.pod.Spec.InitContainers {
@@ -198,7 +198,7 @@ func (m *model) checkStatus(before, s corev1.PodStatus) {
 		if states != 1 || c.State.Waiting != nil && c.State.Waiting.Reason == "" || c.RestartCount < old[c.Name] || c.Started == nil {
 			m.t.Fatalf("status of %s: %+v (restarts before: %d)", c.Name, c, old[c.Name])
 		}
-		if c.Ready && c.State.Running == nil && !m.kind[c.Name] {
+		if c.Ready && c.State.Running == nil && !m.runsOnce[c.Name] {
 			m.t.Fatalf("%s is ready and does not run", c.Name)
 		}
 		ready = ready && c.Ready
@@ -208,9 +208,9 @@ func (m *model) checkStatus(before, s corev1.PodStatus) {
 	}
 }
 
-// finish lets one action in flight end, well or badly.
+// finish completes an in-flight action with success or failure.
 func (m *model) finish(a Action, ok bool) {
-	delete(m.flying, a.Key)
+	delete(m.inFlight, a.Key)
 	delete(m.state.InFlight, a.Key)
 	if !ok {
 		f := m.state.Failures[a.Key]
@@ -269,7 +269,7 @@ func (m *model) exit(id string, code int) {
 	}
 }
 
-// chaos does one thing of all that can happen.
+// chaos applies one random event.
 func (m *model) chaos() {
 	t := m.t
 	switch rapid.IntRange(0, 10).Draw(t, "what") {
@@ -283,13 +283,13 @@ func (m *model) chaos() {
 		if rapid.Bool().Draw(t, "restarts") {
 			c.ResizePolicy = []corev1.ContainerResizePolicy{{ResourceName: corev1.ResourceCPU, RestartPolicy: corev1.RestartContainer}}
 		}
-		m.state.Consent = Consent{}
+		m.state.ResizeVerdict = ResizeVerdict{}
 		if rapid.Bool().Draw(t, "refused") {
-			m.state.Consent = Consent{Reason: corev1.PodReasonDeferred}
+			m.state.ResizeVerdict = ResizeVerdict{Reason: corev1.PodReasonDeferred}
 		}
 	case 0, 1, 2, 3:
-		if keys := sortedKeys(m.flying); len(keys) > 0 {
-			m.finish(m.flying[rapid.SampledFrom(keys).Draw(t, "action")], rapid.IntRange(0, 4).Draw(t, "luck") > 0)
+		if keys := sortedKeys(m.inFlight); len(keys) > 0 {
+			m.finish(m.inFlight[rapid.SampledFrom(keys).Draw(t, "action")], rapid.IntRange(0, 4).Draw(t, "success") > 0)
 		}
 	case 4, 5:
 		m.now = m.now.Add(time.Duration(rapid.IntRange(1, 20_000).Draw(t, "ms")) * time.Millisecond)
@@ -338,25 +338,25 @@ func sortedKeys(m map[Key]Action) []Key {
 	})
 }
 
-// settle lets everything succeed until nothing is left to do, and fails when that takes too long.
+// settle lets every action succeed until none is left, and fails the test if the plan does not converge.
 func (m *model) settle() Decision {
-	m.state.Fenced, m.state.Held, m.state.Consent = false, false, Consent{}
+	m.state.Fenced, m.state.Held, m.state.ResizeVerdict = false, false, ResizeVerdict{}
 	for range 400 {
 		for _, c := range m.state.Containers {
 			if c.Status == engine.StatusRunning {
 				m.state.Probes[c.ID] = ProbeResults{Startup: ProbeSuccess, Liveness: ProbeSuccess, Readiness: ProbeSuccess}
-				if m.kind[c.Name] {
+				if m.runsOnce[c.Name] {
 					m.exit(c.ID, 0)
 				}
 			}
 		}
 		d := m.plan()
-		keys := sortedKeys(m.flying)
+		keys := sortedKeys(m.inFlight)
 		if len(keys) == 0 && d.Wake.IsZero() {
 			return d
 		}
 		for _, key := range keys {
-			if a, still := m.flying[key]; still {
+			if a, still := m.inFlight[key]; still {
 				m.finish(a, true)
 			}
 		}
@@ -365,12 +365,12 @@ func (m *model) settle() Decision {
 		}
 	}
 	d := Plan(m.pod, m.state, m.now)
-	m.t.Fatalf("no rest after 400 rounds at %s: in flight %v, then %+v wake %s, failures %v, waiting %+v", m.now, sortedKeys(m.flying), d.Actions,
-		d.Wake, m.state.Failures, d.Status.ContainerStatuses)
+	m.t.Fatalf("no convergence after 400 rounds at %s: in flight %v, then %+v wake %s, failures %v, waiting %+v", m.now,
+		sortedKeys(m.inFlight), d.Actions, d.Wake, m.state.Failures, d.Status.ContainerStatuses)
 	return Decision{}
 }
 
-// Whatever happens, what must always hold holds; and when it stops happening, the pod gets where it should be.
+// The invariants hold under any sequence of events. Once the events stop, the pod reaches its desired state.
 func TestPlanConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newModel(t)
@@ -416,8 +416,8 @@ func TestNoRestartStorms(t *testing.T) {
 		life := time.Duration(rapid.IntRange(0, 5000).Draw(t, "life")) * time.Millisecond
 		for range rapid.IntRange(20, 300).Draw(t, "steps") {
 			d := m.plan()
-			for _, key := range sortedKeys(m.flying) {
-				m.finish(m.flying[key], true)
+			for _, key := range sortedKeys(m.inFlight) {
+				m.finish(m.inFlight[key], true)
 			}
 			for _, c := range m.state.Containers {
 				if c.Status == engine.StatusRunning && !m.now.Before(c.StartedAt.Add(life)) {

@@ -12,17 +12,17 @@ import (
 	"shoal/runtime/engine"
 )
 
-// planner is one run of Plan.
+// planner holds the state of one call of Plan.
 type planner struct {
-	pod     *corev1.Pod
-	state   *PodState
-	now     time.Time
-	latest  map[string]*engine.ContainerState
-	waiting map[string]*corev1.ContainerStateWaiting // why containers that should run do not, by name
-	rec     *Record
-	ending  bool // the pod as a whole is being ended
-	stopped bool // …and no container runs any more
-	anew    bool // containers are being stopped because all begin again
+	pod           *corev1.Pod
+	state         *PodState
+	now           time.Time
+	latest        map[string]*engine.ContainerState
+	waiting       map[string]*corev1.ContainerStateWaiting // the waiting reasons, by container name
+	rec           *Record
+	terminating   bool // the whole pod is terminating
+	stopped       bool // terminating, and no container runs
+	restartingAll bool // containers are being stopped for RestartAllContainers
 	resizing
 	out Decision
 }
@@ -44,12 +44,12 @@ func (p *planner) startTime() time.Time {
 	return p.now
 }
 
-// Terminal reports whether a pod in this phase is over for good.
+// Terminal reports whether a phase is final.
 func Terminal(phase corev1.PodPhase) bool {
 	return phase == corev1.PodSucceeded || phase == corev1.PodFailed
 }
 
-// try emits an action unless it is in flight, was emitted already, or failed so lately that it has to wait. It reports whether it was emitted.
+// try emits an action unless it is in flight, was already emitted, or is backing off after a failure. It reports whether it emitted the action.
 func (p *planner) try(a Action) bool {
 	if p.pending(a.Key) {
 		return false
@@ -64,7 +64,7 @@ func (p *planner) try(a Action) bool {
 	return true
 }
 
-// pending reports whether an action runs or is about to.
+// pending reports whether an action is in flight or was emitted by this call.
 func (p *planner) pending(key Key) bool {
 	return p.state.InFlight[key] || slices.ContainsFunc(p.out.Actions, func(a Action) bool { return a.Key == key })
 }
@@ -75,17 +75,17 @@ func (p *planner) wake(at time.Time) {
 	}
 }
 
-func (p *planner) notice(path, kind, reason, message string) {
-	p.out.Notices = append(p.out.Notices, Notice{FieldPath: path, Type: kind, Reason: reason, Message: message})
+func (p *planner) event(path, kind, reason, message string) {
+	p.out.Events = append(p.out.Events, Event{FieldPath: path, Type: kind, Reason: reason, Message: message})
 }
 
-// noticeOnce emits a notice unless it was emitted for this number before.
-func (p *planner) noticeOnce(key string, number int, path, kind, reason, message string) {
+// eventOnce emits an event once for each key and number.
+func (p *planner) eventOnce(key string, number int, path, kind, reason, message string) {
 	if n, noted := p.rec.BackoffNoted[key]; noted && n == number {
 		return
 	}
 	p.rec.BackoffNoted[key] = number
-	p.notice(path, kind, reason, message)
+	p.event(path, kind, reason, message)
 }
 
 func (p *planner) networked() bool { return p.pod.Spec.HostNetwork || len(p.state.IPs) > 0 }
@@ -104,7 +104,7 @@ func PodText(pod *corev1.Pod) string {
 	return fmt.Sprintf("%s_%s(%s)", pod.Name, pod.Namespace, pod.UID)
 }
 
-// Earliest returns the first of the times that are set; zero if none is.
+// Earliest returns the earliest non-zero time, or zero if there is none.
 func Earliest(times ...time.Time) time.Time {
 	var out time.Time
 	for _, t := range times {
@@ -115,17 +115,17 @@ func Earliest(times ...time.Time) time.Time {
 	return out
 }
 
-// retryAt is when a failed action may be tried again.
+// retryAt returns when a failed action may be retried.
 func retryAt(verb Verb, f Failure) time.Time {
 	first, limit := RetryFirst, RetryMax
 	if verb == PullImage {
 		first, limit = backoffFirst, backoffMax
 	}
-	return f.At.Add(double(first, limit, f.Count-1))
+	return f.At.Add(exponential(first, limit, f.Count-1))
 }
 
-// double returns first doubled times times, at most limit.
-func double(first, limit time.Duration, times int) time.Duration {
+// exponential returns first * 2^times, capped at limit.
+func exponential(first, limit time.Duration, times int) time.Duration {
 	d := first
 	for range times {
 		if d *= 2; d >= limit {
@@ -135,7 +135,7 @@ func double(first, limit time.Duration, times int) time.Duration {
 	return d
 }
 
-// oldStatus is the status last reported of a container: by this node, else as the API has it.
+// oldStatus returns a container's last status: the one that this node computed, or else the one in the Pod object.
 func (p *planner) oldStatus(name string) *corev1.ContainerStatus {
 	for _, s := range []*corev1.PodStatus{&p.rec.Status, &p.pod.Status} {
 		for _, list := range [][]corev1.ContainerStatus{s.ContainerStatuses, s.InitContainerStatuses, s.EphemeralContainerStatuses} {
@@ -149,7 +149,7 @@ func (p *planner) oldStatus(name string) *corev1.ContainerStatus {
 	return nil
 }
 
-// stamp is a time as the API keeps it: whole seconds, UTC.
+// stamp converts a time to the API's precision: whole seconds, in UTC.
 func stamp(t time.Time) *metav1.Time {
 	s := metav1.NewTime(t.UTC().Truncate(time.Second))
 	if t.IsZero() {
@@ -158,19 +158,18 @@ func stamp(t time.Time) *metav1.Time {
 	return &s
 }
 
-// stale reports whether a container belongs to an earlier sandbox than the present one (the host was restarted), or to the time before all
-// containers began again.
+// stale reports whether a container predates the current sandbox, as after a reboot, or the last RestartAllContainers.
 func (p *planner) stale(c *engine.ContainerState) bool {
-	return p.state.Sandbox == nil || c.CreatedAt.Before(p.state.Sandbox.CreatedAt) || p.earlier(c)
+	return p.state.Sandbox == nil || c.CreatedAt.Before(p.state.Sandbox.CreatedAt) || p.predatesRestartAll(c)
 }
 
 func (p *planner) stop(c *corev1.Container, cur *engine.ContainerState, grace time.Duration, reason string) {
 	p.try(Action{Key: Key{Verb: StopContainer, Subject: cur.ID}, Container: c.Name, ID: cur.ID, Grace: grace, PreStop: HasPreStop(c), Reason: reason})
 }
 
-// resizing is how far a pod is with other resources than it had.
+// resizing is the progress of an in-place resize.
 type resizing struct {
-	pending  *Consent // the node has not agreed
-	applying bool     // it has, and not everything has them yet
-	failure  *Failure // why not
+	pending  *ResizeVerdict // set while the node has not granted it
+	applying bool           // it is granted, and not yet applied to all cgroups
+	failure  *Failure       // why it could not be applied
 }

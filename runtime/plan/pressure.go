@@ -12,7 +12,7 @@ import (
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 )
 
-// Consumer is what a pod's containers use, in bytes, of a resource that a node is short of.
+// Consumer is a pod's usage of the resource under pressure, in bytes by container name.
 type Consumer struct {
 	Pod        *corev1.Pod
 	Containers map[string]int64
@@ -26,8 +26,8 @@ func (c Consumer) used() int64 {
 	return sum
 }
 
-// RankForEviction orders the pods that may be evicted from a node under pressure, those first that have to go first: pods that use more than
-// they requested, then those of lower priority, then those that exceed their request most.
+// RankForEviction returns the evictable pods in eviction order: first those that exceed their requests, then by ascending priority, then by how far
+// the usage exceeds the request.
 // https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#pod-selection-for-kubelet-eviction
 func RankForEviction(consumers []Consumer, name corev1.ResourceName) []Consumer {
 	var ranked []Consumer
@@ -57,7 +57,7 @@ func requestOf(pod *corev1.Pod, name corev1.ResourceName) int64 {
 	return amount.Value()
 }
 
-// EvictionMessage is what the kubelet says to a pod that it evicts.
+// EvictionMessage returns the kubelet's message for a node-pressure eviction.
 func EvictionMessage(c Consumer, name corev1.ResourceName) string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "The node was low on resource: %s. ", name)

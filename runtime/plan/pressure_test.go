@@ -25,7 +25,7 @@ func consumer(name string, priority int32, request string, used int64) Consumer 
 	}
 }
 
-func TestThoseBeyondTheirRequestsAreEvictedFirst(t *testing.T) {
+func TestEvictionOrder(t *testing.T) {
 	deleted := consumer("deleted", 0, "1Mi", 1<<30)
 	deleted.Pod.DeletionTimestamp = &metav1.Time{}
 	ranked := RankForEviction([]Consumer{
@@ -41,7 +41,7 @@ func TestThoseBeyondTheirRequestsAreEvictedFirst(t *testing.T) {
 	}
 	want := "The node was low on resource: memory. Container main was using 2Mi, request is 1Mi, has larger consumption of memory. "
 	if got := EvictionMessage(ranked[0], corev1.ResourceMemory); got != want {
-		t.Errorf("it says %q", got)
+		t.Errorf("the message is %q", got)
 	}
 }
 

@@ -2,7 +2,7 @@ package plan
 
 import corev1 "k8s.io/api/core/v1"
 
-// ProbeKind is what a probe decides.
+// ProbeKind is the type of a container probe.
 type ProbeKind string
 
 // The kinds of probes.
@@ -15,20 +15,20 @@ const (
 // LoopbackOnly is in the event of a failed probe if the probed port is open only on a loopback address.
 const LoopbackOnly = "the process listens only on loopback"
 
-// ProbeResult is a probe's verdict after thresholds.
+// ProbeResult is a probe's result after its success and failure thresholds are applied.
 type ProbeResult int
 
-// Verdicts. Unknown means that no threshold was reached yet: alive, not started, not ready.
+// ProbeUnknown means that no threshold has been reached yet. The container then counts as alive, but not as started or ready.
 const (
 	ProbeUnknown ProbeResult = iota
 	ProbeSuccess
 	ProbeFailure
 )
 
-// ProbeResults are the verdicts on one container.
+// ProbeResults has the probe results of one container.
 type ProbeResults struct{ Startup, Liveness, Readiness ProbeResult }
 
-// Set records a verdict.
+// Set records a result.
 func (r *ProbeResults) Set(kind ProbeKind, result ProbeResult) {
 	switch kind {
 	case StartupProbe:
@@ -40,7 +40,7 @@ func (r *ProbeResults) Set(kind ProbeKind, result ProbeResult) {
 	}
 }
 
-// ProbeOf is a container's probe of a kind, or nil.
+// ProbeOf returns a container's probe of a kind, or nil.
 func ProbeOf(c *corev1.Container, kind ProbeKind) *corev1.Probe {
 	switch kind {
 	case StartupProbe:
@@ -51,7 +51,7 @@ func ProbeOf(c *corev1.Container, kind ProbeKind) *corev1.Probe {
 	return c.ReadinessProbe
 }
 
-// Of is the verdict of one kind.
+// Of returns the result of one kind of probe.
 func (r ProbeResults) Of(kind ProbeKind) ProbeResult {
 	switch kind {
 	case StartupProbe:

@@ -12,25 +12,26 @@ import (
 	"shoal/runtime/engine"
 )
 
-// ConsentEvery is how often a node is asked again for room that it did not have.
-const ConsentEvery = 10 * time.Second
+// ResizeRetryInterval is how often a resize that the node has not granted is retried.
+const ResizeRetryInterval = 10 * time.Second
 
-// DeclaredFeatures are what a node must say that it can, before the API accepts what needs it; sorted.
+// DeclaredFeatures are the features in the Node's status, sorted. The API accepts a request that needs one only if the node declares it.
 var DeclaredFeatures = []string{"InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers",
 	"RestartAllContainersOnContainerExits", annotations.NodeFeature, annotations.ProcessFeature, annotations.NamesFeature}
 
-// resize brings the resources of a running pod to what its spec asks for: first the node must agree, then the cgroups change, and containers
-// that cannot do without are started again.
+// resize plans an in-place resize: the node grants the new resources, then the cgroups change, and containers restart if their resizePolicy requires
+// it.
 // https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/
 func (p *planner) resize() {
 	p.allocate()
 	if p.state.Sandbox == nil {
-		return // a new one is made as it was allocated
+		return // a new sandbox is created with the allocated resources
 	}
 	ids := map[string]string{}
 	for _, c := range allContainers(p.pod) {
 		cur := p.latest[c.Name]
-		if !p.changed(c.Name) || cur == nil || cur.Status != engine.StatusRunning || p.state.InFlight[Key{Verb: StartContainer, Subject: c.Name}] {
+		if !p.needsResize(c.Name) || cur == nil || cur.Status != engine.StatusRunning ||
+			p.state.InFlight[Key{Verb: StartContainer, Subject: c.Name}] {
 			continue
 		}
 		_, known := p.rec.Applied[c.Name]
@@ -41,25 +42,26 @@ func (p *planner) resize() {
 			p.stop(c, cur, graceOf(p.pod, nil), fmt.Sprintf("Container %s resize requires restart", c.Name))
 		}
 	}
-	around := !p.rec.Around.Equal(p.rec.Allocated)
-	p.applying = p.applying || around && p.rec.Around != nil
+	podCgroupDiffers := !p.rec.Around.Equal(p.rec.Allocated)
+	p.applying = p.applying || podCgroupDiffers && p.rec.Around != nil
 	key := Key{Verb: ResizePod}
-	if len(ids) > 0 || around {
+	if len(ids) > 0 || podCgroupDiffers {
 		if f, failed := p.state.Failures[key]; failed {
 			p.applying, p.failure = true, &f
 		}
 		p.try(Action{Key: key, Containers: ids, Allocation: p.rec.Allocated})
 	}
 	if !p.applying && FindCondition(p.rec.Status.Conditions, corev1.PodResizeInProgress) != nil {
-		p.notice("", corev1.EventTypeNormal, "ResizeCompleted", "Pod resize completed: "+ResizeSummary(p.rec.Allocated.Of(p.pod), ""))
+		p.event("", corev1.EventTypeNormal, "ResizeCompleted", "Pod resize completed: "+ResizeSummary(p.rec.Allocated.Of(p.pod), ""))
 	}
 }
 
-// allocate takes over what the spec asks for, if the node agrees.
+// allocate adopts the resources in the spec if the node grants them.
 func (p *planner) allocate() {
 	want := AllocationOf(p.pod)
 	if p.rec.Allocated == nil {
-		// New here, or of a build that kept no account: then what the cgroups have is only known of pods that were never changed.
+		// The pod is new, or was started by a version that recorded no allocation. In the latter case the cgroups' values are known only if the spec
+		// has never changed.
 		p.rec.Allocated = want
 		if p.state.Sandbox == nil || p.pod.Generation <= 1 {
 			p.rec.Applied, p.rec.Around = want.cgroups(), want
@@ -68,32 +70,32 @@ func (p *planner) allocate() {
 	if want.Equal(p.rec.Allocated) {
 		return
 	}
-	if why := p.state.Consent; why.Reason != "" {
+	if why := p.state.ResizeVerdict; why.Reason != "" {
 		p.resizing.pending = &why
-		p.wake(p.now.Add(ConsentEvery))
+		p.wake(p.now.Add(ResizeRetryInterval))
 		if before := FindCondition(p.rec.Status.Conditions, corev1.PodResizePending); before == nil || before.Reason != why.Reason ||
 			before.ObservedGeneration != p.pod.Generation {
-			p.notice("", corev1.EventTypeWarning, "Resize"+why.Reason, "Pod resize "+why.Reason+": "+ResizeSummary(p.pod, why.Message))
+			p.event("", corev1.EventTypeWarning, "Resize"+why.Reason, "Pod resize "+why.Reason+": "+ResizeSummary(p.pod, why.Message))
 		}
 		return
 	}
 	p.rec.Allocated = want
 	for _, c := range allContainers(p.pod) {
 		if cur := p.latest[c.Name]; cur == nil || cur.Status != engine.StatusRunning {
-			p.rec.Applied = p.rec.Applied.With(c.Name, want) // what starts next has them
+			p.rec.Applied = p.rec.Applied.With(c.Name, want) // its next attempt starts with them
 		}
 	}
-	p.notice("", corev1.EventTypeNormal, "ResizeStarted", "Pod resize started: "+ResizeSummary(p.pod, ""))
+	p.event("", corev1.EventTypeNormal, "ResizeStarted", "Pod resize started: "+ResizeSummary(p.pod, ""))
 }
 
-// changed reports whether a container does not have, as far as is known, what it was allocated. Ephemeral ones have no resources.
-func (p *planner) changed(name string) bool {
+// needsResize reports whether a container's applied resources are unknown, or differ from its allocation. Ephemeral containers have no resources.
+func (p *planner) needsResize(name string) bool {
 	_, resizable := p.rec.Allocated[name]
 	have, known := p.rec.Applied[name]
 	return resizable && (!known || !equality.Semantic.DeepEqual(have, p.rec.Allocated.cgroup(name)))
 }
 
-// mustRestart reports whether a container takes what changed of its resources only at its start.
+// mustRestart reports whether a changed resource has the resize policy RestartContainer.
 func (p *planner) mustRestart(c *corev1.Container) bool {
 	have, known := p.rec.Applied[c.Name]
 	if _, resizable := p.rec.Allocated[c.Name]; !known || !resizable {
@@ -108,7 +110,7 @@ func (p *planner) mustRestart(c *corev1.Container) bool {
 	})
 }
 
-// resizeConditions are there only while a resize is under way.
+// resizeConditions returns PodResizePending and PodResizeInProgress, which exist only during a resize.
 func (p *planner) resizeConditions() []corev1.PodCondition {
 	var out []corev1.PodCondition
 	if why := p.resizing.pending; why != nil {
@@ -124,7 +126,7 @@ func (p *planner) resizeConditions() []corev1.PodCondition {
 	return out
 }
 
-// Resized records what an action has brought about.
+// Resized records that a ResizePod action has succeeded.
 func (r *Record) Resized(a Action) {
 	r.Around = a.Allocation
 	for name := range a.Containers {

@@ -11,7 +11,7 @@ import (
 	"shoal/runtime/engine"
 )
 
-// Figures of cgroups and of the OOM killer as Kubernetes uses them.
+// The kubelet's constants for cgroups and the OOM killer.
 // https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#node-out-of-memory-behavior
 const (
 	cpuPeriod        = 100_000 // µs
@@ -21,17 +21,17 @@ const (
 	oomGuaranteed    = -997
 	oomBestEffort    = 1000
 	CriticalPriority = 2_000_000_000
-	// systemNodeCritical is the class of pods without which a node is none.
+	// systemNodeCritical is the priority class of the pods that a node cannot work without.
 	systemNodeCritical = "system-node-critical"
 )
 
-// ContainerResources are the cgroup figures of one container.
+// ContainerResources returns the cgroup settings of one container.
 func ContainerResources(pod *corev1.Pod, c *corev1.Container, allocatable corev1.ResourceList) engine.Resources {
 	limits := c.Resources.Limits
 	if pod.Spec.Resources != nil {
 		limits = limitsWithin(pod.Spec.Resources.Limits, limits)
 	}
-	r := cgroupMetrics(c.Resources.Requests, limits)
+	r := cgroupSettings(c.Resources.Requests, limits)
 	r.OOMGroup = pod.Annotations[annotations.OOMKill] != annotations.OOMKillProcess
 	r.OOMScoreAdj = oomScore(pod, c, allocatable)
 	for name, q := range limits {
@@ -45,7 +45,7 @@ func ContainerResources(pod *corev1.Pod, c *corev1.Container, allocatable corev1
 	return r
 }
 
-// PodResources are the figures of the pod's own cgroup. A limit applies only when every container has one.
+// PodResources returns the settings of the pod's cgroup. A limit applies only if it is pod-level, or every container has one.
 func PodResources(pod *corev1.Pod) engine.Resources {
 	requests := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{ExcludeOverhead: false})
 	limits := resourcehelper.PodLimits(pod, resourcehelper.PodResourcesOptions{})
@@ -55,13 +55,13 @@ func PodResources(pod *corev1.Pod) engine.Resources {
 			effective[name] = q
 		}
 	}
-	return cgroupMetrics(requests, effective)
+	return cgroupSettings(requests, effective)
 }
 
-func cgroupMetrics(requests, limits corev1.ResourceList) engine.Resources {
+func cgroupSettings(requests, limits corev1.ResourceList) engine.Resources {
 	r := engine.Resources{CPUShares: minShares, Memory: limits.Memory().Value()}
 	cpu := requests.Cpu()
-	if _, asked := requests[corev1.ResourceCPU]; !asked {
+	if _, requested := requests[corev1.ResourceCPU]; !requested {
 		cpu = limits.Cpu()
 	}
 	if shares := cpu.MilliValue() * sharesPerCPU / 1000; shares > minShares {
@@ -73,7 +73,7 @@ func cgroupMetrics(requests, limits corev1.ResourceList) engine.Resources {
 	return r
 }
 
-// oomScore makes containers that use more than they asked for die first.
+// oomScore returns an oom_score_adj with which the kernel first kills the containers that exceed their memory request.
 func oomScore(pod *corev1.Pod, c *corev1.Container, allocatable corev1.ResourceList) int {
 	if pod.Spec.PriorityClassName == systemNodeCritical {
 		return oomGuaranteed
@@ -90,7 +90,7 @@ func oomScore(pod *corev1.Pod, c *corev1.Container, allocatable corev1.ResourceL
 	}
 	spare := spareMemory(pod)
 	request := c.Resources.Requests.Memory().Value() + spare
-	if Restartable(c) { // a sidecar does not go before those that it serves
+	if Restartable(c) { // a sidecar must not be killed before the containers that it serves
 		least := pod.Spec.Containers[0].Resources.Requests.Memory().Value()
 		for i := range pod.Spec.Containers {
 			least = min(least, pod.Spec.Containers[i].Resources.Requests.Memory().Value())
@@ -100,17 +100,17 @@ func oomScore(pod *corev1.Pod, c *corev1.Container, allocatable corev1.ResourceL
 	return min(max(1000-int(1000*request/capacity), 1000+oomGuaranteed), oomBestEffort-1)
 }
 
-// spareMemory is each container's share of what the pod asks for as a whole beyond what they ask for themselves.
+// spareMemory returns each container's share of the pod-level memory request that exceeds the sum of the containers' requests.
 func spareMemory(pod *corev1.Pod) int64 {
 	if pod.Spec.Resources == nil || pod.Spec.Resources.Requests.Memory().IsZero() {
 		return 0
 	}
-	asked := resourcehelper.AggregateContainerRequests(pod, resourcehelper.PodResourcesOptions{})
-	rest := pod.Spec.Resources.Requests.Memory().Value() - asked.Memory().Value()
+	requested := resourcehelper.AggregateContainerRequests(pod, resourcehelper.PodResourcesOptions{})
+	rest := pod.Spec.Resources.Requests.Memory().Value() - requested.Memory().Value()
 	return max(rest, 0) / int64(len(pod.Spec.Containers)+len(pod.Spec.InitContainers))
 }
 
-// CgroupParent is the pod's cgroup below the Engine's root.
+// CgroupParent returns the pod's cgroup, relative to the Engine's root.
 func CgroupParent(pod *corev1.Pod) string {
 	switch QOSClass(pod) {
 	case corev1.PodQOSGuaranteed:

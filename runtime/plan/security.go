@@ -13,8 +13,8 @@ import (
 	"shoal/runtime/engine"
 )
 
-// SecurityOf merges the pod's and the container's security contexts; the container's win. Without a seccomp profile the runtime's default
-// applies. It returns an error when runAsNonRoot cannot be kept, or the annotation shoal.io/user cannot be read.
+// SecurityOf merges the pod's and the container's security contexts; the container's takes precedence. Without a seccomp profile, the runtime's
+// default applies. It returns an error if the container violates runAsNonRoot, or the annotation shoal.io/user is invalid.
 func SecurityOf(pod *corev1.Pod, c *corev1.Container, image engine.Image, seccompDir string) (engine.Security, error) {
 	ps, cs := pod.Spec.SecurityContext, c.SecurityContext
 	if ps == nil {
@@ -41,7 +41,7 @@ func SecurityOf(pod *corev1.Pod, c *corev1.Container, image engine.Image, seccom
 	}
 	s.Seccomp = seccomp(first(cs.SeccompProfile, ps.SeccompProfile), s.Privileged, seccompDir)
 	s.AppArmor = appArmor(first(cs.AppArmorProfile, ps.AppArmorProfile), s.Privileged)
-	if se := first(cs.SELinuxOptions, ps.SELinuxOptions); se != nil && confines(se) {
+	if se := first(cs.SELinuxOptions, ps.SELinuxOptions); se != nil && wantsLabel(se) {
 		s.SELinuxUser = se.User
 		s.SELinux = strings.Join([]string{cmp.Or(se.Role, "system_r"), se.Type, cmp.Or(se.Level, "s0")}, ":")
 	}
@@ -62,9 +62,9 @@ func SecurityOf(pod *corev1.Pod, c *corev1.Container, image engine.Image, seccom
 	return s, nil
 }
 
-// confines reports whether the options ask for a label. Containers have none by default, so there is no type to which a level could apply.
+// wantsLabel reports whether the options request an SELinux label. Containers have none by default, so there is no type to which a level could apply.
 // spc_t means "unconfined", and not every policy has that type.
-func confines(options *corev1.SELinuxOptions) bool {
+func wantsLabel(options *corev1.SELinuxOptions) bool {
 	return options.Type != "" && options.Type != "spc_t"
 }
 

@@ -11,11 +11,11 @@ import (
 	"shoal/runtime/engine"
 )
 
-// PodState is what is actually there for one pod: the input of Plan beside the pod itself. Plan does not change it.
+// PodState is the observed state of a pod. It is the input of Plan besides the pod itself, and Plan does not modify it.
 type PodState struct {
-	// Bound is false while the node has only granted a reservation: everything but volumes and containers is then prepared.
+	// Bound is false while the node has only granted a reservation. Everything except volumes and containers is then prepared.
 	Bound bool
-	// Removed says that the object no longer exists or belongs to another node: end it without a final delete.
+	// Removed means that the Pod object was deleted or belongs to another node. The pod is terminated without a final delete.
 	Removed bool
 	// Fenced freezes the pod if it is Freezable, and otherwise stops its containers with FenceGrace. No container starts until it is false again.
 	Fenced     bool
@@ -23,103 +23,105 @@ type PodState struct {
 	FenceGrace time.Duration
 	// Held neither starts a container nor thaws the pod until it is false again; running containers continue.
 	Held bool
-	// VolumeInUse, unless it is empty, says which other pod writes to a volume. No container starts meanwhile.
+	// VolumeInUse, if set, names another pod that writes to one of the volumes. No container starts meanwhile.
 	VolumeInUse string
-	// FrozenSince is when the pod was frozen for the node lease, or zero. FrozenByOther names another reason for which it has been frozen for long.
+	// FrozenSince is when the pod was frozen for the node lease, or zero. FrozenByOther is the reason for any other long freeze.
 	FrozenSince   time.Time
 	FrozenByOther string
 
 	HostIPs    []netip.Addr
-	Sandbox    *engine.Sandbox         // nil: none
-	IPs        []netip.Addr            // of the pod network; nil: not attached
-	Volumes    bool                    // prepared in this life of the agent
-	Containers []engine.ContainerState // all that exist of this pod
-	// Superseded is set for a deleted pod whose successor already serves. The pod runs on until no node sends it requests.
+	Sandbox    *engine.Sandbox         // nil if there is none
+	IPs        []netip.Addr            // on the pod network; nil until it is attached
+	Volumes    bool                    // prepared since the agent started
+	Containers []engine.ContainerState // all existing containers of the pod
+	// Superseded is set for a deleted pod whose replacement already serves. The pod keeps running until no node sends it requests.
 	Superseded bool
 	Messages   map[string]string
-	// SandboxDead says that the sandbox's pause process has exited, so the sandbox has to be re-created.
+	// SandboxDead means that the sandbox's pause process has exited, so the sandbox must be re-created.
 	SandboxDead bool
-	// Health is what is known of containers' devices, by container.
+	// Health is the health of the containers' devices, by container name.
 	Health map[string][]corev1.ResourceStatus
-	// Images holds what is known to be on the node, by the reference in the spec.
+	// Images has the images that are known to be on the node, by their reference in the spec.
 	Images map[string]ImageFact
-	// Probes holds results by container ID.
+	// Probes has the probe results by container ID.
 	Probes map[string]ProbeResults
-	// Hooked holds the IDs of containers whose postStart hook is over (or that have none).
+	// Hooked has the IDs of the containers whose postStart hook has finished, or that have none.
 	Hooked map[string]bool
-	// InFlight holds actions that were started and have not ended.
+	// InFlight has the actions that have started and not finished.
 	InFlight map[Key]bool
-	// Failures holds the last failure of actions that did not succeed since.
+	// Failures has the last failure of each action that has not succeeded since.
 	Failures map[Key]Failure
-	// Evicted is why the pod must end though nobody deleted it.
+	// Evicted is why the node terminates the pod although it was not deleted.
 	Evicted *End
-	// Unasked says that the pod was bound here without asking the node, which has yet to say whether it can run.
-	Unasked bool
-	// Consent is the node's answer to a pod that asks for other resources than Record.Allocated.
-	Consent Consent
-	// PreStopped holds the IDs of containers whose preStop hook is over.
+	// NeedsAdmission means that the pod was bound without a reservation, and the node has not yet admitted it.
+	NeedsAdmission bool
+	// ResizeVerdict is the node's decision if the spec's resources differ from Record.Allocated.
+	ResizeVerdict ResizeVerdict
+	// PreStopped has the IDs of the containers whose preStop hook has finished.
 	PreStopped map[string]bool
-	// TornDown says that sandbox, network and volumes are gone and nothing will come back.
+	// TornDown means that the sandbox, the network and the volumes are removed for good.
 	TornDown bool
-	// Deleted says that the final delete was written.
+	// Deleted means that the final delete of the Pod object has succeeded.
 	Deleted bool
 
 	Record Record
 }
 
-// ImageFact is an image seen on the node at a moment.
+// ImageFact records that an image was on the node at a time.
 type ImageFact struct {
 	Image engine.Image
 	At    time.Time
-	// Pulled tells a pull from a look at what is there: pull policy Always asks for one before each start.
+	// Pulled distinguishes a pull from an inspection: the pull policy Always requires a pull before each start.
 	Pulled bool
 }
 
-// Failure of an action.
+// Failure is the latest failure of an action.
 type Failure struct {
-	Reason, Message string // as a waiting container shows it
+	Reason, Message string // for the container's waiting state
 	At              time.Time
-	Count           int // in a row, from 1
+	Count           int // consecutive failures, from 1
 }
 
-// Record is what Plan remembers from one call to the next. It is part of the checkpoint on disk, so that a restarted peer goes on.
+// Record is the state that Plan carries from one call to the next. It is part of the pod's checkpoint, so that a restarted peer can continue. Its
+// field names are therefore a stored format.
 type Record struct {
-	// Status is the status computed last.
+	// Status is the last computed status.
 	Status corev1.PodStatus
-	// Backoffs by container name.
+	// Backoffs has the restart back-offs by container name.
 	Backoffs map[string]Backoff
-	// StopFrom is when the pod as a whole began to stop; its grace period counts from here.
+	// StopFrom is when the pod began to terminate. Its grace period counts from then.
 	StopFrom time.Time
-	// End is set when the pod was decided to be over whatever its containers say (deadline).
+	// End is set if the pod fails regardless of its containers' states, as after its active deadline.
 	End *End
-	// BackoffNoted holds, by container name, the attempt whose back-off was reported in an event.
+	// BackoffNoted has, by container name, the attempt whose back-off was reported in an event.
 	BackoffNoted map[string]int
-	// From is, by container name, the first attempt since all containers of the pod began again.
+	// From has, by container name, the first attempt since the last RestartAllContainers.
 	From map[string]int `json:",omitempty"`
 	// Stopped is, by container name, the ID of the last container that this node stopped. Only pods with annotations.OnExit have it.
 	Stopped map[string]string `json:",omitempty"`
-	// Fencing is the pod's classification. It is set once the pod's volumes are prepared and nothing holds the pod back.
+	// Fencing is the pod's classification. It is set once the pod's volumes are prepared and nothing blocks its start.
 	Fencing fencing.Policy `json:",omitempty"`
 	// Freezable is true once the pod is known to have no external volume; see fencing.Freezable.
 	Freezable bool `json:",omitempty"`
-	// Allocated is what the node has agreed to give the pod; Applied what its containers have of it, and Around what its own cgroup has.
+	// Allocated has the resources that the node has granted. Applied has those that are set in the containers' cgroups, and Around those that are set
+	// in the pod's cgroup.
 	Allocated, Applied, Around Allocation `json:",omitempty"`
 }
 
-// End is a reason for which a pod fails as a whole.
+// End is a reason for which the whole pod fails.
 type End struct {
 	Reason, Message string
-	// By is when the pod must have ended. It has time until then: others first learn that it is not ready, and it has failed when its containers
-	// have ended. Without it, it has failed at once.
+	// By is the deadline of a graceful termination: the pod first becomes unready, and fails once its containers have exited. If By is zero, the pod
+	// fails at once.
 	By time.Time `json:",omitzero"`
-	// Disruption says that the pod is not to blame, in its condition DisruptionTarget.
+	// Disruption adds the condition DisruptionTarget, which says that the pod did not cause its failure.
 	Disruption bool `json:",omitempty"`
 }
 
 // Verb is what an Action does.
 type Verb string
 
-// The verbs of a plan. All are idempotent, and at most one of a Key is in flight.
+// The verbs of a plan. All are idempotent, and at most one action per Key is in flight.
 const (
 	AdmitPod        Verb = "admit-pod"
 	CreateSandbox   Verb = "create-sandbox"
@@ -148,7 +150,7 @@ type Key struct {
 	Subject string
 }
 
-// Action is one thing to do now. The actions of one Decision are independent of each other and may run at the same time.
+// Action is one step to execute now. The actions of one Decision are independent of each other and may run concurrently.
 type Action struct {
 	Key
 	Container string        // name
@@ -158,7 +160,7 @@ type Action struct {
 	PreStop   bool          // stop: run the preStop hook first, within Grace
 	Reason    string        // stop, kill-pod: for the Killing event
 	Image     engine.Image  // start
-	// Allocation is what a container is started with, or a pod gets; Containers whose cgroups change with it, IDs by name.
+	// Allocation has the resources of a start or a resize. Containers has the IDs, by name, of the containers that a resize changes.
 	Allocation Allocation
 	Containers map[string]string
 }
@@ -171,21 +173,21 @@ type ProbeTarget struct {
 	StartedAt   time.Time
 }
 
-// Notice is an event to record.
-type Notice struct{ FieldPath, Type, Reason, Message string }
+// Event is a Kubernetes event to record for the pod.
+type Event struct{ FieldPath, Type, Reason, Message string }
 
-// Decision is what Plan answers.
+// Decision is the result of Plan.
 type Decision struct {
 	Actions []Action
-	Cancel  []Key // actions in flight that are of no use any more
+	Cancel  []Key // in-flight actions that are no longer needed
 	Probes  []ProbeTarget
-	Notices []Notice
+	Events  []Event
 	Status  corev1.PodStatus
-	// Transient says not to report Status: a container is between two images.
+	// Transient means that Status must not be reported: a container is being replaced by one with a new image.
 	Transient bool
-	// Wake is when to plan again though nothing happened; zero means never.
+	// Wake is when to plan again even if nothing happens. Zero means never.
 	Wake time.Time
-	// Done says that nothing is left and nobody waits: the worker may end.
+	// Done means that the pod is cleaned up and needs no further write, so its worker may exit.
 	Done   bool
 	Record Record
 }
@@ -217,7 +219,7 @@ func (s *PodState) hooked(c *corev1.Container, cur *engine.ContainerState) bool 
 	return c.Lifecycle == nil || c.Lifecycle.PostStart == nil || s.Hooked[cur.ID]
 }
 
-// Latest returns the newest attempt of each container name.
+// Latest returns the latest attempt of each container, by name.
 func Latest(containers []engine.ContainerState) map[string]*engine.ContainerState {
 	out := map[string]*engine.ContainerState{}
 	for i := range containers {
@@ -229,7 +231,7 @@ func Latest(containers []engine.ContainerState) map[string]*engine.ContainerStat
 	return out
 }
 
-// DropContainer forgets a container that is not there any more.
+// DropContainer deletes all state of a container that no longer exists.
 func DropContainer(s *PodState, id string) {
 	out := make([]engine.ContainerState, 0, len(s.Containers))
 	for _, c := range s.Containers {
@@ -245,12 +247,12 @@ func DropContainer(s *PodState, id string) {
 	delete(s.Failures, Key{Verb: RunPostStart, Subject: id})
 }
 
-// rank orders what a container can be: it never goes back.
+// rank orders the statuses of a container, which only advance.
 func rank(s engine.Status) int {
 	return map[engine.Status]int{engine.StatusCreated: 1, engine.StatusRunning: 2, engine.StatusExited: 3}[s]
 }
 
-// UpsertContainer returns list with c in it, unless what is known of it is newer.
+// UpsertContainer returns a copy of list with c added or updated, unless the list has a later status of c.
 func UpsertContainer(list []engine.ContainerState, c engine.ContainerState) []engine.ContainerState {
 	out := slices.Clone(list)
 	i := slices.IndexFunc(out, func(have engine.ContainerState) bool { return have.ID == c.ID })
@@ -263,8 +265,8 @@ func UpsertContainer(list []engine.ContainerState, c engine.ContainerState) []en
 	return out
 }
 
-// Consent is a node's answer to a running pod that asks for other resources than it has: nothing, or why it has to wait.
-type Consent struct {
+// ResizeVerdict is a node's decision on an in-place resize. The zero value grants it.
+type ResizeVerdict struct {
 	Reason  string // "", corev1.PodReasonDeferred or corev1.PodReasonInfeasible
 	Message string
 }

@@ -12,21 +12,21 @@ import (
 	"shoal/runtime/engine"
 )
 
-// ContainerIDPrefix stands before container IDs in statuses.
+// ContainerIDPrefix is the prefix of container IDs in a pod's status.
 const ContainerIDPrefix = "containerd://"
 
-// lostMessage and exitUnknown describe a container that was running and is not there any more.
+// The termination state of a container that was running and has disappeared.
 const (
 	lostReason  = "ContainerStatusUnknown"
 	lostMessage = "The container could not be located when the pod was terminated"
 	exitUnknown = 137
 )
 
-// messagesMaxBytes is what the termination messages of all containers of a pod may take together.
+// messagesMaxBytes bounds the total size of a pod's termination messages.
 // https://kubernetes.io/docs/tasks/debug/debug-application/determine-reason-pod-failure/
 const messagesMaxBytes = 12 << 10
 
-// status computes the pod's status from what is there, what was reported before and why containers wait.
+// status computes the pod's status from the observed state, the previous status and the waiting reasons.
 func (p *planner) status() corev1.PodStatus {
 	old := &p.rec.Status
 	if old.Phase == "" {
@@ -62,12 +62,15 @@ func (p *planner) status() corev1.PodStatus {
 	}
 	s.Conditions = p.conditions(&s, old)
 	if p.rec.End != nil && strings.HasPrefix(p.rec.End.Message, RejectedText) {
-		s.InitContainerStatuses, s.ContainerStatuses, s.EphemeralContainerStatuses = nil, nil, nil // there was nothing, and nothing is waited for
+		// A rejected pod has no containers, not even waiting ones.
+		s.InitContainerStatuses = nil
+		s.ContainerStatuses = nil
+		s.EphemeralContainerStatuses = nil
 	}
 	return s
 }
 
-// setPhase sets phase, reason and message. A terminal phase is never left.
+// setPhase sets the phase, reason and message. A terminal phase never changes.
 func (p *planner) setPhase(s, old *corev1.PodStatus) {
 	s.Phase = phaseOf(p.pod, s, p.stopped, p.regularRan())
 	for _, before := range []corev1.PodPhase{p.pod.Status.Phase, old.Phase} {
@@ -76,7 +79,7 @@ func (p *planner) setPhase(s, old *corev1.PodStatus) {
 		}
 	}
 	if p.stopped && !Terminal(s.Phase) && (p.pod.DeletionTimestamp != nil || p.state.Removed) {
-		s.Phase = corev1.PodFailed // ended before it ran
+		s.Phase = corev1.PodFailed // deleted before it ran
 	}
 	if s.Phase == old.Phase {
 		s.Reason, s.Message = old.Reason, old.Message
@@ -86,7 +89,7 @@ func (p *planner) setPhase(s, old *corev1.PodStatus) {
 	case end.By.IsZero() || p.stopped:
 		s.Phase, s.Reason, s.Message = corev1.PodFailed, end.Reason, end.Message
 	case Terminal(s.Phase) && !Terminal(old.Phase):
-		s.Phase = old.Phase // its containers have ended, not yet the pod
+		s.Phase = old.Phase // the containers have exited, but the pod is still terminating
 	}
 }
 
@@ -102,7 +105,7 @@ func (p *planner) addresses(s, old *corev1.PodStatus) {
 	if p.pod.Spec.HostNetwork {
 		ips = p.state.HostIPs
 	}
-	if len(ips) == 0 && (p.ending || len(p.latest) > 0) {
+	if len(ips) == 0 && (p.terminating || len(p.latest) > 0) {
 		s.PodIP, s.PodIPs = old.PodIP, old.PodIPs
 		return
 	}
@@ -119,8 +122,8 @@ func podIPs(ips []netip.Addr) (first string, all []corev1.PodIP) {
 	return first, all
 }
 
-// containerStatus is one container's status as the kubelet words it.
-func (p *planner) containerStatus(c *corev1.Container, podInitialises bool) corev1.ContainerStatus {
+// containerStatus returns one container's status, as the kubelet reports it.
+func (p *planner) containerStatus(c *corev1.Container, hasInit bool) corev1.ContainerStatus {
 	old, cur := p.oldStatus(c.Name), p.latest[c.Name]
 	s := corev1.ContainerStatus{Name: c.Name, Image: c.Image, VolumeMounts: mountStatuses(c), AllocatedResourcesStatus: p.state.Health[c.Name]}
 	if old != nil {
@@ -128,7 +131,7 @@ func (p *planner) containerStatus(c *corev1.Container, podInitialises bool) core
 	}
 	switch {
 	case cur == nil || cur.Status == engine.StatusCreated:
-		p.absentStatus(&s, old, podInitialises)
+		p.absentStatus(&s, old, hasInit)
 	default:
 		p.presentStatus(&s, old, c, cur)
 	}
@@ -147,7 +150,7 @@ func (p *planner) containerStatus(c *corev1.Container, podInitialises bool) core
 	return s
 }
 
-// podLevel says what the pod has as a whole: what it asks for as such, or else its containers together.
+// podLevel sets the pod's resources in the status: the pod-level resources if the spec has them, and otherwise the sums over its containers.
 func (p *planner) podLevel(s *corev1.PodStatus) {
 	if p.pod.Spec.Resources != nil {
 		allocated, have := p.rec.Allocated[""], p.rec.Around[""]
@@ -160,8 +163,8 @@ func (p *planner) podLevel(s *corev1.PodStatus) {
 	s.Resources = &corev1.ResourceRequirements{Requests: resourcehelper.PodRequests(have, sums), Limits: resourcehelper.PodLimits(have, sums)}
 }
 
-// absentStatus fills the status of a container of which nothing exists: it waits, it is over and was removed, or it was lost.
-func (p *planner) absentStatus(s, old *corev1.ContainerStatus, podInitialises bool) {
+// absentStatus fills the status of a container that does not exist: it is waiting, has exited and was removed, or was lost.
+func (p *planner) absentStatus(s, old *corev1.ContainerStatus, hasInit bool) {
 	switch {
 	case old != nil && old.State.Terminated != nil:
 		s.State, s.Image, s.ImageID, s.ContainerID = old.State, old.Image, old.ImageID, old.ContainerID
@@ -176,7 +179,7 @@ func (p *planner) absentStatus(s, old *corev1.ContainerStatus, podInitialises bo
 		}
 	}
 	s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
-	if podInitialises {
+	if hasInit {
 		s.State.Waiting.Reason = "PodInitializing"
 	}
 }
@@ -197,7 +200,7 @@ func (p *planner) presentStatus(s, old *corev1.ContainerStatus, c *corev1.Contai
 	}
 	allocated, have := p.rec.Allocated[c.Name], p.rec.Applied[c.Name]
 	s.AllocatedResources, s.Resources = allocated.Requests, have.DeepCopy()
-	maps.DeleteFunc(s.Resources.Limits, func(name corev1.ResourceName, _ resource.Quantity) bool { // the pod's, not its own
+	maps.DeleteFunc(s.Resources.Limits, func(name corev1.ResourceName, _ resource.Quantity) bool { // inherited from the pod
 		_, own := allocated.Limits[name]
 		return !own
 	})
@@ -213,7 +216,7 @@ func (p *planner) presentStatus(s, old *corev1.ContainerStatus, c *corev1.Contai
 	s.State.Terminated = p.termination(cur)
 }
 
-// previous is the attempt before cur, when it still exists and has ended.
+// previous returns the attempt before cur if it still exists and has exited.
 func (p *planner) previous(cur *engine.ContainerState) *engine.ContainerState {
 	for i := range p.state.Containers {
 		if c := &p.state.Containers[i]; c.Name == cur.Name && c.Attempt == cur.Attempt-1 && c.Status == engine.StatusExited {
@@ -227,7 +230,7 @@ func (p *planner) termination(c *engine.ContainerState) *corev1.ContainerStateTe
 	share := messagesMaxBytes / max(1, len(p.pod.Spec.InitContainers)+len(p.pod.Spec.Containers)+len(p.pod.Spec.EphemeralContainers))
 	started := c.StartedAt
 	if started.IsZero() {
-		started = c.FinishedAt // it was ended before it ran
+		started = c.FinishedAt // it was stopped before it ran
 	}
 	if !c.FinishedAt.IsZero() && started.After(c.FinishedAt) {
 		started = c.FinishedAt // the start is recorded after the runtime has responded, which a short command does not wait for
@@ -246,14 +249,14 @@ func (p *planner) termination(c *engine.ContainerState) *corev1.ContainerStateTe
 		t.Reason, t.Message = reasonStartError, c.Message
 	case c.ExitCode == 0:
 		t.Reason = "Completed"
-	case p.earlier(c) && !restartsAll(FindContainer(p.pod, c.Name), c.ExitCode):
-		t.Reason = reasonAnew
+	case p.predatesRestartAll(c) && !restartsAll(FindContainer(p.pod, c.Name), c.ExitCode):
+		t.Reason = reasonRestartAll
 	}
 	t.Message = t.Message[:min(len(t.Message), share)]
 	return t
 }
 
-// settleStopped gives containers of a pod that ended while they waited their last state: what they last were, or unknown.
+// settleStopped finalizes the waiting containers of a terminated pod. Each gets its last termination state, or ContainerStatusUnknown.
 func settleStopped(s *corev1.PodStatus) {
 	var ran bool
 	for _, c := range s.ContainerStatuses {
@@ -272,7 +275,7 @@ func settleStopped(s *corev1.PodStatus) {
 	}
 }
 
-// dropReady clears ready and started of containers that will not run again; completed init containers stay ready.
+// dropReady clears Ready and Started of containers that will not run again. Completed init containers stay ready.
 func dropReady(list []corev1.ContainerStatus, init []corev1.Container) {
 	no := false
 	for i := range list {
@@ -299,7 +302,7 @@ func mountStatuses(c *corev1.Container) []corev1.VolumeMountStatus {
 	return out
 }
 
-// recursiveReadOnly reports whether a mount is read-only all the way down; every supported runtime can do it.
+// recursiveReadOnly reports whether a mount's submounts are read-only too. Every supported runtime implements that.
 func recursiveReadOnly(m corev1.VolumeMount) bool {
 	return m.ReadOnly && m.RecursiveReadOnly != nil && *m.RecursiveReadOnly != corev1.RecursiveReadOnlyDisabled
 }

@@ -11,7 +11,7 @@ import (
 	"shoal/runtime/engine"
 )
 
-func TestWhatNeverRanEndedWhenItBegan(t *testing.T) {
+func TestTerminationTimesOfUnstartedContainer(t *testing.T) {
 	end := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	p := &planner{pod: &corev1.Pod{}, state: &PodState{}, rec: &Record{}}
 	if got := p.termination(&engine.ContainerState{ExitCode: 137, FinishedAt: end}); !got.StartedAt.Time.Equal(end) {
@@ -19,7 +19,7 @@ func TestWhatNeverRanEndedWhenItBegan(t *testing.T) {
 	}
 }
 
-func TestMergeStatusKeepsWhatIsOthers(t *testing.T) {
+func TestMergeStatusKeepsForeignConditions(t *testing.T) {
 	cond := func(kind corev1.PodConditionType, s corev1.ConditionStatus) corev1.PodCondition {
 		return corev1.PodCondition{Type: kind, Status: s}
 	}
@@ -46,8 +46,8 @@ func TestRestartRules(t *testing.T) {
 	}
 }
 
-// TestMessagesShareTheirRoom: a pod of many containers must not fill its status with their last words.
-func TestMessagesShareTheirRoom(t *testing.T) {
+// The termination messages of a pod with many containers must not bloat its status.
+func TestTerminationMessagesShareTheLimit(t *testing.T) {
 	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: make([]corev1.Container, 6)}}
 	state := &PodState{Messages: map[string]string{"id": strings.Repeat("x", 4096)}}
 	p := &planner{pod: pod, state: state}

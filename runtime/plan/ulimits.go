@@ -10,22 +10,21 @@ import (
 	"shoal/runtime/engine"
 )
 
-// UlimitRange is what a node can give for one resource.
+// UlimitRange has a node's bounds for one ulimit.
 type UlimitRange struct {
 	// Inherited is the hard limit that containers inherit from the peer. Highest is the most that the kernel lets the peer set.
 	Inherited, Highest uint64
 }
 
-// UlimitsOf returns the limits that a pod asks for, lowered to what a container with this security context may have, and a message for each
-// limit that was lowered. node is by the name of the resource; a resource that it lacks is not bounded.
+// UlimitsOf returns the ulimits that a pod requests, lowered to what a container with this security context may have, and a message for each lowered
+// limit. node has the bounds by resource name; a resource that it lacks is not bounded.
 //
 // The annotation is open to every tenant, so it must give no power over the node: real-time priorities starve other pods, and the kernel counts
-// signals and message queues per user ID across all pods. So a hard limit rises above the inherited one only for a container that could raise
-// it without help, with CAP_SYS_RESOURCE. Pod Security restricts that capability.
+// signals and message queues per user ID across all pods. So a hard limit rises above the inherited one only for a container that could raise it
+// itself, with CAP_SYS_RESOURCE. Pod Security restricts that capability.
 //
-// memlock is the exception, because search engines need it to be unlimited. Locked memory is charged to the container's cgroup, and pods do
-// not swap, so locking takes nothing from others. The buffers of perf_event_open are not charged, but the default seccomp profile blocks
-// that call.
+// memlock is the exception, because search engines need it to be unlimited. Locked memory is charged to the container's cgroup, and pods do not swap,
+// so locking takes nothing from others. The buffers of perf_event_open are not charged, but the default seccomp profile blocks that call.
 func UlimitsOf(pod *corev1.Pod, security engine.Security, node map[string]UlimitRange) (limits []engine.Ulimit, lowered []string) {
 	wanted, _ := annotations.UlimitsOf(pod.Annotations) // the API has warned about the invalid entries
 	hasCapability := security.Privileged || slices.Contains(security.AddCaps, "SYS_RESOURCE") || slices.Contains(security.AddCaps, "ALL")

@@ -19,7 +19,7 @@ func TestUlimitsGiveNoPowerOverTheNode(t *testing.T) {
 	tenant := engine.Security{Seccomp: defaultSeccomp}
 	capable := engine.Security{Seccomp: defaultSeccomp, AddCaps: []string{"SYS_RESOURCE"}}
 	for name, test := range map[string]struct {
-		asks         string
+		requested    string
 		security     engine.Security
 		ownUsers     bool
 		node         map[string]UlimitRange
@@ -35,15 +35,15 @@ func TestUlimitsGiveNoPowerOverTheNode(t *testing.T) {
 		"on a nested node":           {"memlock=-1", capable, false, nested, "[memlock=8:8]", "allows no more"},
 	} {
 		pod := &corev1.Pod{Spec: corev1.PodSpec{HostUsers: new(!test.ownUsers)}}
-		pod.Annotations = map[string]string{annotations.Ulimits: test.asks}
+		pod.Annotations = map[string]string{annotations.Ulimits: test.requested}
 		limits, lowered := UlimitsOf(pod, test.security, test.node)
 		var got []annotations.Ulimit
 		for _, limit := range limits {
 			got = append(got, annotations.Ulimit(limit))
 		}
-		said := strings.Join(lowered, "\n")
-		if fmt.Sprint(got) != test.want || !strings.Contains(said, test.reason) || (said == "") != (test.reason == "") {
-			t.Errorf("%s: got %v and %q, want %s and %q", name, got, said, test.want, test.reason)
+		messages := strings.Join(lowered, "\n")
+		if fmt.Sprint(got) != test.want || !strings.Contains(messages, test.reason) || (messages == "") != (test.reason == "") {
+			t.Errorf("%s: got %v and %q, want %s and %q", name, got, messages, test.want, test.reason)
 		}
 	}
 }

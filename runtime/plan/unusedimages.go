@@ -10,7 +10,7 @@ import (
 	"shoal/runtime/engine"
 )
 
-// UnusedImages are those that no pod names or runs, the largest first.
+// UnusedImages returns the images that no pod references or runs, the largest first.
 func UnusedImages(images []engine.Image, pods []*corev1.Pod) []engine.Image {
 	used := map[string]bool{}
 	for _, pod := range pods {
@@ -37,7 +37,7 @@ func UnusedImages(images []engine.Image, pods []*corev1.Pod) []engine.Image {
 	var unused []engine.Image
 	for _, image := range images {
 		names := append(slices.Concat(image.Names, image.Digests), image.ID)
-		if !slices.ContainsFunc(names, func(name string) bool { return named(used, name) }) {
+		if !slices.ContainsFunc(names, func(name string) bool { return isReferenced(used, name) }) {
 			unused = append(unused, image)
 		}
 	}
@@ -45,8 +45,8 @@ func UnusedImages(images []engine.Image, pods []*corev1.Pod) []engine.Image {
 	return unused
 }
 
-// named reports whether a full name stands among names that users may have written short: nginx for docker.io/library/nginx:latest.
-func named(used map[string]bool, name string) bool {
+// isReferenced reports whether used has a full image name or one of its short forms, such as nginx for docker.io/library/nginx:latest.
+func isReferenced(used map[string]bool, name string) bool {
 	short := strings.TrimPrefix(name, "docker.io/")
 	for _, form := range []string{name, short, strings.TrimPrefix(short, "library/")} {
 		if used[form] || used[strings.TrimSuffix(form, ":latest")] {

@@ -28,7 +28,7 @@ func (w *worker) admit(ctx context.Context, pod *corev1.Pod) (effect, error) {
 	}
 	end := w.host.cfg.Ledger.Judge(pod, node)
 	w.host.rejections.note(pod, end != nil, time.Now())
-	return func(s *plan.PodState) { s.Evicted, s.Unasked = end, false }, nil
+	return func(s *plan.PodState) { s.Evicted, s.NeedsAdmission = end, false }, nil
 }
 
 // consult brings what the node's ledger says of the pod into the state; w.mu is held.
@@ -37,11 +37,11 @@ func (w *worker) consult() {
 	if ledger == nil || !w.state.Bound || w.state.Removed || w.pod.DeletionTimestamp != nil {
 		return
 	}
-	if w.state.Unasked = ledger.Unasked(w.uid); w.state.Unasked && len(w.state.Containers) > 0 {
-		w.state.Unasked = false // it runs, since before this process
+	if w.state.NeedsAdmission = ledger.Unasked(w.uid); w.state.NeedsAdmission && len(w.state.Containers) > 0 {
+		w.state.NeedsAdmission = false // it runs, since before this process
 		ledger.Accept(w.uid)
 	}
 	if has := w.state.Record.Allocated; has != nil && !has.Equal(plan.AllocationOf(w.pod)) {
-		w.state.Consent = ledger.Resize(w.pod, has.Of(w.pod))
+		w.state.ResizeVerdict = ledger.Resize(w.pod, has.Of(w.pod))
 	}
 }

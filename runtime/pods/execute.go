@@ -21,7 +21,7 @@ func (w *worker) start(ctx context.Context, action plan.Action) {
 	w.state.InFlight[action.Key] = true
 	w.cancels[action.Key] = cancel
 	pod := w.withStatus()
-	w.state.Record.Allocated.Lay(pod) // what it asks for beyond that it does not have yet
+	w.state.Record.Allocated.Overwrite(pod) // what it asks for beyond that it does not have yet
 	sandbox := w.state.Sandbox
 	w.tasks.Go(func() {
 		defer cancel()

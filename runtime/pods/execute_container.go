@@ -142,7 +142,7 @@ func (w *worker) preStop(ctx context.Context, pod *corev1.Pod, action plan.Actio
 
 // resizePod gives running containers, and the pod around them, the resources that they were allocated. pod has them in its spec.
 func (w *worker) resizePod(ctx context.Context, pod *corev1.Pod, action plan.Action) (effect, error) {
-	action.Allocation.Lay(pod)
+	action.Allocation.Overwrite(pod)
 	containers := map[string]engine.Resources{}
 	for name, id := range action.Containers {
 		containers[id] = plan.ContainerResources(pod, plan.FindContainer(pod, name), w.host.cfg.Allocatable())

@@ -77,7 +77,7 @@ func (w *worker) step(ctx context.Context, predecessor, rival *corev1.Pod) (wake
 			cancel()
 		}
 	}
-	for _, n := range d.Notices {
+	for _, n := range d.Events {
 		w.host.cfg.Reports.Event(w.pod, n.FieldPath, n.Type, n.Reason, n.Message)
 	}
 	for _, action := range d.Actions {

@@ -97,7 +97,7 @@ func (w *worker) remove() {
 func (w *worker) roomIsFree() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.state.Consent.Reason == corev1.PodReasonDeferred {
+	if w.state.ResizeVerdict.Reason == corev1.PodReasonDeferred {
 		w.poke()
 	}
 }

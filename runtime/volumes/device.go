@@ -71,7 +71,7 @@ func deviceMounted(device string) (bool, error) {
 
 // growLocal makes the file system of a local volume as large as its device, once the claim says that the node has to. It returns when to look again.
 func (m *Manager) growLocal(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, s source) time.Time {
-	due, again := csi.Due(claim)
+	due, again := csi.ExpansionDue(claim)
 	if !due || s.readOnly {
 		return time.Now().Add(again)
 	}

@@ -20,29 +20,29 @@ import (
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 )
 
-// Driver keeps each volume in a directory with its handle as the name.
+// Driver keeps each volume in a directory that is named after the volume's handle.
 type Driver struct {
 	rpc.UnimplementedNodeServer
 	registration.UnimplementedRegistrationServer
-	// Kubelet is the kubelet's directory, and Volumes the driver's own.
+	// Kubelet is the kubelet directory. Volumes contains the volumes' directories.
 	Kubelet, Volumes string
 	Name             string
 	Versions         []string // 1.0.0 if empty
 	Topology         map[string]string
 	MaxVolumes       int64
-	Can              []rpc.NodeServiceCapability_RPC_Type
+	Capabilities     []rpc.NodeServiceCapability_RPC_Type
 
-	mu       sync.Mutex
-	refuse   map[string]error
-	calls    []string
-	last     *rpc.NodePublishVolumeRequest
-	serving  []*grpc.Server
-	answered chan *registration.RegistrationStatus
+	mu         sync.Mutex
+	failures   map[string]error
+	calls      []string
+	last       *rpc.NodePublishVolumeRequest
+	servers    []*grpc.Server
+	registered chan *registration.RegistrationStatus
 }
 
-// Start serves and registers, and returns what the node has answered.
+// Start serves the node service and the registration service, and returns the registration status that the node sends.
 func (d *Driver) Start(ctx context.Context) (*registration.RegistrationStatus, error) {
-	d.answered = make(chan *registration.RegistrationStatus, 1)
+	d.registered = make(chan *registration.RegistrationStatus, 1)
 	serve := func(socket string, register func(*grpc.Server)) error {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(socket), 0o755), removeStale(socket)); err != nil {
 			return err
@@ -53,7 +53,7 @@ func (d *Driver) Start(ctx context.Context) (*registration.RegistrationStatus, e
 		}
 		server := grpc.NewServer()
 		register(server)
-		d.serving = append(d.serving, server)
+		d.servers = append(d.servers, server)
 		go func() { _ = server.Serve(listener) }()
 		return nil
 	}
@@ -65,8 +65,8 @@ func (d *Driver) Start(ctx context.Context) (*registration.RegistrationStatus, e
 		return nil, err
 	}
 	select {
-	case answer := <-d.answered:
-		return answer, nil
+	case response := <-d.registered:
+		return response, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -81,25 +81,25 @@ func removeStale(socket string) error {
 
 func (d *Driver) endpoint() string { return filepath.Join(d.Kubelet, "plugins", d.Name, "csi.sock") }
 
-// Stop ends the driver and takes its sockets away.
+// Stop stops the servers, which removes their sockets.
 func (d *Driver) Stop() {
-	for _, server := range d.serving {
+	for _, server := range d.servers {
 		server.Stop()
 	}
-	d.serving = nil
+	d.servers = nil
 }
 
-// Refuse has a call such as "NodeStageVolume" fail, until it is called with nil.
-func (d *Driver) Refuse(call string, err error) {
+// Fail makes a call such as "Stage" return err. A nil err makes it succeed again.
+func (d *Driver) Fail(call string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.refuse == nil {
-		d.refuse = map[string]error{}
+	if d.failures == nil {
+		d.failures = map[string]error{}
 	}
-	d.refuse[call] = err
+	d.failures[call] = err
 }
 
-// Calls are those since it was called last, as "Stage one".
+// Calls returns and clears the calls so far, such as "Stage one, Publish one".
 func (d *Driver) Calls() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -108,18 +108,18 @@ func (d *Driver) Calls() string {
 	return all
 }
 
-// Published is the newest request to publish.
+// Published returns the latest NodePublishVolume request.
 func (d *Driver) Published() *rpc.NodePublishVolumeRequest {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.last
 }
 
-func (d *Driver) note(call, handle string) error {
+func (d *Driver) record(call, handle string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.calls = append(d.calls, call+" "+handle)
-	return d.refuse[call]
+	return d.failures[call]
 }
 
 // GetInfo implements registration.RegistrationServer.
@@ -132,9 +132,11 @@ func (d *Driver) GetInfo(context.Context, *registration.InfoRequest) (*registrat
 }
 
 // NotifyRegistrationStatus implements registration.RegistrationServer.
-func (d *Driver) NotifyRegistrationStatus(_ context.Context, answer *registration.RegistrationStatus) (*registration.RegistrationStatusResponse, error) {
+func (d *Driver) NotifyRegistrationStatus(
+	_ context.Context, response *registration.RegistrationStatus,
+) (*registration.RegistrationStatusResponse, error) {
 	select {
-	case d.answered <- answer:
+	case d.registered <- response:
 	default:
 	}
 	return &registration.RegistrationStatusResponse{}, nil
@@ -147,16 +149,17 @@ func (d *Driver) NodeGetInfo(context.Context, *rpc.NodeGetInfoRequest) (*rpc.Nod
 
 // NodeGetCapabilities implements rpc.NodeServer.
 func (d *Driver) NodeGetCapabilities(context.Context, *rpc.NodeGetCapabilitiesRequest) (*rpc.NodeGetCapabilitiesResponse, error) {
-	answer := &rpc.NodeGetCapabilitiesResponse{}
-	for _, can := range d.Can {
-		answer.Capabilities = append(answer.Capabilities, &rpc.NodeServiceCapability{Type: &rpc.NodeServiceCapability_Rpc{Rpc: &rpc.NodeServiceCapability_RPC{Type: can}}})
+	response := &rpc.NodeGetCapabilitiesResponse{}
+	for _, capability := range d.Capabilities {
+		kind := &rpc.NodeServiceCapability_Rpc{Rpc: &rpc.NodeServiceCapability_RPC{Type: capability}}
+		response.Capabilities = append(response.Capabilities, &rpc.NodeServiceCapability{Type: kind})
 	}
-	return answer, nil
+	return response, nil
 }
 
 // NodeStageVolume implements rpc.NodeServer.
 func (d *Driver) NodeStageVolume(_ context.Context, r *rpc.NodeStageVolumeRequest) (*rpc.NodeStageVolumeResponse, error) {
-	if err := d.note("Stage", r.VolumeId); err != nil {
+	if err := d.record("Stage", r.VolumeId); err != nil {
 		return nil, err
 	}
 	return &rpc.NodeStageVolumeResponse{}, d.bind(r.VolumeId, r.StagingTargetPath)
@@ -164,7 +167,7 @@ func (d *Driver) NodeStageVolume(_ context.Context, r *rpc.NodeStageVolumeReques
 
 // NodeUnstageVolume implements rpc.NodeServer.
 func (d *Driver) NodeUnstageVolume(_ context.Context, r *rpc.NodeUnstageVolumeRequest) (*rpc.NodeUnstageVolumeResponse, error) {
-	if err := d.note("Unstage", r.VolumeId); err != nil {
+	if err := d.record("Unstage", r.VolumeId); err != nil {
 		return nil, err
 	}
 	return &rpc.NodeUnstageVolumeResponse{}, unmount(r.StagingTargetPath)
@@ -172,13 +175,14 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, r *rpc.NodeUnstageVolumeRe
 
 // NodePublishVolume implements rpc.NodeServer.
 func (d *Driver) NodePublishVolume(_ context.Context, r *rpc.NodePublishVolumeRequest) (*rpc.NodePublishVolumeResponse, error) {
-	if err := d.note("Publish", r.VolumeId); err != nil {
+	if err := d.record("Publish", r.VolumeId); err != nil {
 		return nil, err
 	}
 	d.mu.Lock()
 	d.last = r
 	d.mu.Unlock()
-	if slices.Contains(d.Can, rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) && r.StagingTargetPath == "" && r.VolumeContext["csi.storage.k8s.io/ephemeral"] != "true" {
+	if slices.Contains(d.Capabilities, rpc.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) && r.StagingTargetPath == "" &&
+		r.VolumeContext["csi.storage.k8s.io/ephemeral"] != "true" {
 		return nil, status.Error(codes.FailedPrecondition, "the volume is not staged")
 	}
 	return &rpc.NodePublishVolumeResponse{}, d.bind(r.VolumeId, r.TargetPath)
@@ -186,7 +190,7 @@ func (d *Driver) NodePublishVolume(_ context.Context, r *rpc.NodePublishVolumeRe
 
 // NodeUnpublishVolume implements rpc.NodeServer.
 func (d *Driver) NodeUnpublishVolume(_ context.Context, r *rpc.NodeUnpublishVolumeRequest) (*rpc.NodeUnpublishVolumeResponse, error) {
-	if err := d.note("Unpublish", r.VolumeId); err != nil {
+	if err := d.record("Unpublish", r.VolumeId); err != nil {
 		return nil, err
 	}
 	return &rpc.NodeUnpublishVolumeResponse{}, errors.Join(unmount(r.TargetPath), removeStale(r.TargetPath))
@@ -194,13 +198,13 @@ func (d *Driver) NodeUnpublishVolume(_ context.Context, r *rpc.NodeUnpublishVolu
 
 // NodeExpandVolume implements rpc.NodeServer.
 func (d *Driver) NodeExpandVolume(_ context.Context, r *rpc.NodeExpandVolumeRequest) (*rpc.NodeExpandVolumeResponse, error) {
-	if err := d.note("Expand", fmt.Sprintf("%s to %d", r.VolumeId, r.CapacityRange.GetRequiredBytes())); err != nil {
+	if err := d.record("Expand", fmt.Sprintf("%s to %d", r.VolumeId, r.CapacityRange.GetRequiredBytes())); err != nil {
 		return nil, err
 	}
 	return &rpc.NodeExpandVolumeResponse{CapacityBytes: r.CapacityRange.GetRequiredBytes()}, nil
 }
 
-// bind mounts a volume's directory, unless it is there.
+// bind mounts a volume's directory at target, unless it is mounted there already.
 func (d *Driver) bind(handle, target string) error {
 	dir := filepath.Join(d.Volumes, handle)
 	if err := errors.Join(os.MkdirAll(dir, 0o755), os.MkdirAll(target, 0o755)); err != nil {

@@ -42,7 +42,7 @@ func TestSecurityContexts(t *testing.T) {
 	}
 }
 
-func TestResourceFigures(t *testing.T) {
+func TestCgroupSettings(t *testing.T) {
 	list := func(cpu, mem string) corev1.ResourceList {
 		out := corev1.ResourceList{}
 		if cpu != "" {
@@ -82,7 +82,7 @@ func TestResourceFigures(t *testing.T) {
 	}
 }
 
-// TestPodLevelResources: what a pod has as a whole is in its own cgroup, and shared by containers that ask for less.
+// Pod-level resources are set on the pod's cgroup, and are shared by containers that request less.
 func TestPodLevelResources(t *testing.T) {
 	list := func(memory string) corev1.ResourceList {
 		return corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse(memory)}
@@ -102,7 +102,7 @@ func TestPodLevelResources(t *testing.T) {
 		}
 	}
 	node := corev1.ResourceList{corev1.ResourceMemory: resource.MustParse("4Gi")}
-	for i, want := range []string{"1024", "2048"} { // what a program is told that it may use
+	for i, want := range []string{"1024", "2048"} { // the limits that the downward API reports
 		field := &corev1.ResourceFieldSelector{Resource: "limits.memory", Divisor: resource.MustParse("1Mi")}
 		if got, err := ResourceFieldValue(pod, &pod.Spec.Containers[i], field, node); err != nil || got != want {
 			t.Errorf("limits.memory of container %d: %s %v", i, got, err)

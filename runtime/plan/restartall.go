@@ -8,8 +8,8 @@ import (
 	"shoal/runtime/engine"
 )
 
-// mayBeginAnew reports whether the pod has such a rule.
-func mayBeginAnew(pod *corev1.Pod) bool {
+// hasRestartAllRule reports whether a container of the pod has a rule with the action RestartAllContainers.
+func hasRestartAllRule(pod *corev1.Pod) bool {
 	for _, c := range allContainers(pod) {
 		for _, rule := range c.RestartPolicyRules {
 			if rule.Action == corev1.ContainerRestartRuleActionRestartAllContainers {
@@ -20,14 +20,16 @@ func mayBeginAnew(pod *corev1.Pod) bool {
 	return false
 }
 
-// earlier reports whether a container is of the time before all began again.
-func (p *planner) earlier(c *engine.ContainerState) bool { return c.Attempt < p.rec.From[c.Name] }
+// predatesRestartAll reports whether a container was started before the last RestartAllContainers.
+func (p *planner) predatesRestartAll(c *engine.ContainerState) bool {
+	return c.Attempt < p.rec.From[c.Name]
+}
 
-// beginAnew does what a RestartAllContainers rule asks for: all containers are stopped without grace, then the pod goes through its init
-// containers again, in the same sandbox and with the same volumes. It reports whether containers are still being stopped. A container that ends
-// so again and again is backed off from, while the others run on.
-func (p *planner) beginAnew() (stopping bool) {
-	if !mayBeginAnew(p.pod) {
+// restartAll implements RestartAllContainers: all containers are stopped without a grace period, and the pod runs its init containers again, in the
+// same sandbox and with the same volumes. It reports whether containers are still being stopped. A container that triggers the rule repeatedly backs
+// off, while the others keep running.
+func (p *planner) restartAll() (stopping bool) {
+	if !hasRestartAllRule(p.pod) {
 		return false
 	}
 	regular := allContainers(p.pod)[:len(p.pod.Spec.InitContainers)+len(p.pod.Spec.Containers)]
@@ -41,19 +43,19 @@ func (p *planner) beginAnew() (stopping bool) {
 			continue
 		}
 		if p.starting() {
-			return true // what is being started must be there to be counted
+			return true // wait, or markRestartAll would miss the container that is starting
 		}
 		p.rec.Backoffs[c.Name] = b.next(cur.FinishedAt, p.now)
-		p.countFromHere(regular)
+		p.markRestartAll(regular)
 		break
 	}
 	for _, c := range regular {
-		if cur := p.latest[c.Name]; cur != nil && cur.Status == engine.StatusRunning && p.earlier(cur) {
-			p.anew = true
+		if cur := p.latest[c.Name]; cur != nil && cur.Status == engine.StatusRunning && p.predatesRestartAll(cur) {
+			p.restartingAll = true
 			p.stopOne(cur, p.now, "All containers of the pod are restarted")
 		}
 	}
-	return p.anew
+	return p.restartingAll
 }
 
 func (p *planner) starting() bool {
@@ -65,8 +67,8 @@ func (p *planner) starting() bool {
 	return false
 }
 
-// countFromHere makes every container that ran one of an earlier time.
-func (p *planner) countFromHere(containers []*corev1.Container) {
+// markRestartAll marks every attempt that has started as predating this restart.
+func (p *planner) markRestartAll(containers []*corev1.Container) {
 	p.rec.From = maps.Clone(p.rec.From)
 	if p.rec.From == nil {
 		p.rec.From = map[string]int{}
@@ -78,12 +80,12 @@ func (p *planner) countFromHere(containers []*corev1.Container) {
 	}
 }
 
-// anewCondition reports whether the containers of a pod with such a rule are being stopped to begin again.
-func (p *planner) anewCondition() []corev1.PodCondition {
+// restartAllCondition returns the condition AllContainersRestarting, for a pod that has such a rule.
+func (p *planner) restartAllCondition() []corev1.PodCondition {
 	switch {
-	case !mayBeginAnew(p.pod):
+	case !hasRestartAllRule(p.pod):
 		return nil
-	case p.anew:
+	case p.restartingAll:
 		return []corev1.PodCondition{{
 			Type: corev1.AllContainersRestarting, Status: corev1.ConditionTrue, Reason: "RestartAllContainersStarted",
 			Message: "container exited with restart policy rule",

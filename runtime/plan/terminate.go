@@ -9,15 +9,15 @@ import (
 	"shoal/runtime/engine"
 )
 
-// sidecarGrace is what a sidecar gets to stop when the pod's grace period is used up by the time its turn comes.
+// sidecarGrace is a sidecar's grace period if the pod's has expired before the sidecar is signaled.
 const sidecarGrace = 2 * time.Second
 
-// killAfter is how long after a stop should have ended it is enforced (or when a shorter grace period was asked for since).
+// killAfter is how long after its deadline a container is killed if its stop is still in flight, as when the grace period was shortened meanwhile.
 const killAfter = 2 * time.Second
 
-// end brings the pod as a whole to an end: containers in order, then all else, then the object if it is being deleted.
-func (p *planner) end() {
-	p.ending = true
+// terminate stops the pod's containers in order, tears down the rest, and finally deletes the Pod object if its deletion was requested.
+func (p *planner) terminate() {
+	p.terminating = true
 	if p.rec.StopFrom.IsZero() {
 		p.rec.StopFrom = p.now
 	}
@@ -29,9 +29,9 @@ func (p *planner) end() {
 		}
 	}
 	if !p.state.TornDown {
-		deadline, leaves := p.deadline(), p.leaves()
-		if p.now.Before(leaves) && p.anyRunning() {
-			p.wake(leaves)
+		deadline, stopAt := p.deadline(), p.stopTime()
+		if p.now.Before(stopAt) && p.anyRunning() {
+			p.wake(stopAt)
 			return
 		}
 		if !p.stopAll(deadline, "") || p.busy() {
@@ -43,7 +43,7 @@ func (p *planner) end() {
 	}
 	p.stopped = true
 	switch {
-	case p.state.InFlight[Key{Verb: DeletePod}]: // that the pod is gone is often heard before the answer, which is not to be broken off
+	case p.state.InFlight[Key{Verb: DeletePod}]: // the watch often reports the deletion before the response arrives; do not cancel the request
 	case p.state.Removed:
 		p.out.Done = true
 	case p.pod.DeletionTimestamp == nil:
@@ -54,36 +54,36 @@ func (p *planner) end() {
 	}
 }
 
-// evictionGrace is what an evicted pod gets to stop: it holds what others need.
+// evictionGrace is the grace period of an evicted pod. It is short because other pods need the resources.
 const evictionGrace = time.Second
 
-// farewell is how long a pod runs on that is to end by a given time and has said that it is not ready: until nobody sends it requests any more.
-const farewell = time.Second
+// drainDelay is how long a pod with an End.By keeps running after it became unready, so that all nodes stop sending it requests.
+const drainDelay = time.Second
 
-// leaves is when a pod's containers are asked to stop.
-func (p *planner) leaves() time.Time {
+// stopTime returns when the pod's containers are signaled.
+func (p *planner) stopTime() time.Time {
 	if p.rec.End == nil && p.pod.DeletionTimestamp != nil && (p.state.Superseded || !evacuation.SurgesUntil(p.pod).IsZero()) {
 		return p.rec.StopFrom.Add(evacuation.Linger)
 	}
 	if p.rec.End == nil || p.rec.End.By.IsZero() || p.pod.DeletionTimestamp != nil {
 		return p.rec.StopFrom
 	}
-	return Earliest(p.rec.StopFrom.Add(farewell), p.rec.End.By)
+	return Earliest(p.rec.StopFrom.Add(drainDelay), p.rec.End.By)
 }
 
-// deadline is when the whole pod must have stopped.
+// deadline returns when the whole pod must have stopped.
 func (p *planner) deadline() time.Time {
 	end := p.rec.End
 	switch {
 	case end == nil:
-		return p.leaves().Add(podGrace(p.pod))
+		return p.stopTime().Add(podGrace(p.pod))
 	case end.Reason == ReasonEvicted:
 		return p.rec.StopFrom.Add(evictionGrace)
 	}
-	return Earliest(p.leaves().Add(podGrace(p.pod)), end.By)
+	return Earliest(p.stopTime().Add(podGrace(p.pod)), end.By)
 }
 
-// busy reports whether something is in flight that makes what a teardown would remove.
+// busy reports whether an in-flight action may create something that a teardown would have to remove.
 func (p *planner) busy() bool {
 	for key := range p.state.InFlight {
 		switch key.Verb {
@@ -95,8 +95,8 @@ func (p *planner) busy() bool {
 	return false
 }
 
-// stopAll stops every container by the deadline: first all but sidecars, then sidecars from the last to the first. It reports whether
-// none is left. Readiness goes on being probed meanwhile.
+// stopAll stops every container by the deadline: first all but the sidecars, then the sidecars in reverse order. It reports whether all have stopped.
+// Readiness probes continue meanwhile.
 func (p *planner) stopAll(deadline time.Time, reason string) (done bool) {
 	sidecars := map[string]bool{}
 	for i := range p.pod.Spec.InitContainers {
@@ -127,7 +127,7 @@ func (p *planner) stopAll(deadline time.Time, reason string) (done bool) {
 	return true
 }
 
-// hookSidecars runs the preStop hooks of sidecars at once, with those of all others: only their signals wait for their turn.
+// hookSidecars runs the sidecars' preStop hooks together with those of the other containers. Only the sidecars' signals are ordered.
 func (p *planner) hookSidecars(sidecars map[string]bool, deadline time.Time) {
 	for i := range p.state.Containers {
 		cur := &p.state.Containers[i]
@@ -137,7 +137,7 @@ func (p *planner) hookSidecars(sidecars map[string]bool, deadline time.Time) {
 	}
 }
 
-// stopOne asks a container to stop by the deadline, and kills it when it is still there well after.
+// stopOne stops a container by the deadline, and kills it if it still runs killAfter later.
 func (p *planner) stopOne(cur *engine.ContainerState, deadline time.Time, reason string) {
 	c := FindContainer(p.pod, cur.Name)
 	if reason == "" {
@@ -159,7 +159,7 @@ func (p *planner) stopOne(cur *engine.ContainerState, deadline time.Time, reason
 	}
 }
 
-// FindContainer finds a container of any sort by its name; nil if the pod has none.
+// FindContainer returns the init, regular or ephemeral container with a name, or nil.
 func FindContainer(pod *corev1.Pod, name string) *corev1.Container {
 	for _, c := range allContainers(pod) {
 		if c.Name == name {

@@ -19,9 +19,9 @@ func TestReplacedPodLingers(t *testing.T) {
 		after  time.Duration
 		stops  bool
 	}{
-		"any pod stops at once":  {stops: true},
-		"a replaced pod runs on": {surged: true, after: evacuation.Linger - time.Millisecond},
-		"and then stops":         {surged: true, after: evacuation.Linger, stops: true},
+		"any pod stops at once":        {stops: true},
+		"a replaced pod keeps running": {surged: true, after: evacuation.Linger - time.Millisecond},
+		"and then stops":               {surged: true, after: evacuation.Linger, stops: true},
 	} {
 		pod := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{UID: "uid", DeletionTimestamp: new(metav1.NewTime(deleted)), DeletionGracePeriodSeconds: new(int64(5))},
