@@ -16,23 +16,22 @@ import (
 )
 
 const (
-	// queueLength is how many accepted connections wait for a service's Accept, apiQueueLength how many for the API's: while a peer starts, clients
-	// come before it serves.
+	// queueLength is how many connections may wait for a service's Accept. The API's queue is longer, because clients connect while the peer is still
+	// starting.
 	queueLength, apiQueueLength = 128, 1024
-	// queueWait is how long one waits for room in that queue before it is dropped.
+	// queueWait is how long a connection waits for space in a full queue before it is dropped.
 	queueWait = 2 * time.Second
 )
 
-// Run accepts until ctx ends, then closes the port, every listener and every
-// connection still in its handshake. It returns an error only when the port
-// itself fails.
+// Run accepts connections until ctx is canceled. It then closes the port, every listener, and every connection that is still in its handshake. It
+// returns an error only if the port itself fails.
 func (l *Link) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, l.Close)
 	defer stop()
 	defer l.Close()
 	var pending sync.WaitGroup
 	defer pending.Wait()
-	// Cancelled before the wait, so that open handshakes do not hold it up.
+	// Deferred last, so that open handshakes are canceled before the wait.
 	handshakes, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for {
@@ -41,7 +40,7 @@ func (l *Link) Run(ctx context.Context) error {
 			if errors.Is(err, net.ErrClosed) {
 				return nil
 			}
-			// Out of file descriptors, or a connection that died in the queue.
+			// The process is out of file descriptors, or a connection was aborted in the backlog.
 			l.config.Logger.Warn("accept", "address", l.tcp.Addr(), "error", err)
 			select {
 			case <-ctx.Done():
@@ -51,7 +50,7 @@ func (l *Link) Run(ctx context.Context) error {
 			continue
 		}
 		if tcp, ok := conn.(*net.TCPConn); ok {
-			_ = tcp.SetKeepAliveConfig(keepAlive()) // a connection that has just ended has none
+			_ = tcp.SetKeepAliveConfig(keepAlive()) // fails only on a closed connection
 		}
 		source := sourceOf(conn)
 		if !l.slots.take(source) {
@@ -65,13 +64,12 @@ func (l *Link) Run(ctx context.Context) error {
 	}
 }
 
-// Take serves a connection that reached this peer in another way than through the port. It returns when the handshake is over.
+// Take serves a connection that did not arrive through the port. It returns when the handshake has finished.
 func (l *Link) Take(ctx context.Context, conn net.Conn) { l.dispatch(ctx, conn) }
 
-// Close closes the port and every listener. Connections already handed over
-// belong to those who accepted them.
+// Close closes the port and every listener. Connections that a service has already accepted stay open.
 func (l *Link) Close() {
-	l.closeOne.Do(func() {
+	l.closeOnce.Do(func() {
 		close(l.closed)
 		_ = l.tcp.Close()
 		_ = l.api.Close()
@@ -92,25 +90,23 @@ func sourceOf(conn net.Conn) netip.Addr {
 	return netip.Addr{}
 }
 
-// dispatch finishes the handshake and hands the connection to its service.
-// Whatever goes wrong here is the caller's doing: the connection is closed and
-// nothing else happens.
+// dispatch completes the handshake and passes the connection to its service. Any failure is the client's fault, and only closes the connection.
 func (l *Link) dispatch(ctx context.Context, raw net.Conn) {
 	ctx, cancel := context.WithTimeout(ctx, l.config.HandshakeTimeout)
 	defer cancel()
-	if l.leave(ctx, raw) {
+	if l.park(ctx, raw) {
 		return
 	}
 	if l.config.Identity.Guest() {
-		if raw = l.setAside(ctx, raw); raw == nil {
+		if raw = l.divertToRelay(ctx, raw); raw == nil {
 			return
 		}
 	}
-	turn := &admission{link: l, conn: raw, source: sourceOf(raw)}
-	defer turn.end()
-	conn := tls.Server(wholeConn{Conn: raw, admission: turn}, &tls.Config{
+	permit := &admission{link: l, conn: raw, source: sourceOf(raw)}
+	defer permit.end()
+	conn := tls.Server(failFastConn{Conn: raw, admission: permit}, &tls.Config{
 		MinVersion:         tls.VersionTLS13,
-		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, raw, turn) },
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return l.configFor(hello, raw, permit) },
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
@@ -123,29 +119,27 @@ func (l *Link) dispatch(ctx context.Context, raw net.Conn) {
 	}
 }
 
-// configFor chooses the rules by the protocol the client asks for first. A
-// client that names none is a plain HTTPS client.
-func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn, turn *admission) (*tls.Config, error) {
+// configFor selects the TLS configuration by the first peer service in the client's ALPN list. A client that names none is an API client.
+func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn, permit *admission) (*tls.Config, error) {
 	for _, protocol := range hello.SupportedProtos {
 		if !strings.HasPrefix(protocol, servicePrefix) {
 			continue
 		}
 		q := l.service(protocol)
 		if q == nil {
-			// Answered with the alert no_application_protocol, which Dial
-			// on the other side turns into ErrNoService.
+			// This causes the alert no_application_protocol, which the client's Dial returns as ErrNoService.
 			return &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{"-"}, GetCertificate: l.config.Identity.GetCertificate}, nil
 		}
-		if err := turn.await(hello.Context(), protocol); err != nil {
+		if err := permit.await(hello.Context(), protocol); err != nil {
 			return nil, err
 		}
 		return l.serviceConfig(protocol, q.callers), nil
 	}
-	if l.api.refusing.Load() || l.api.leaving.Load() && !canWait(from) {
-		// A client whose handshake fails has sent nothing yet, so it can ask another peer without harm.
+	if l.api.refusing.Load() || l.api.leaving.Load() && !canPark(from) {
+		// A client whose handshake fails has sent no request, so it can safely retry with another peer.
 		return nil, errNoAPI
 	}
-	if err := turn.await(hello.Context(), "h2"); err != nil {
+	if err := permit.await(hello.Context(), "h2"); err != nil {
 		return nil, err
 	}
 	return l.apiConfig(), nil
@@ -153,7 +147,7 @@ func (l *Link) configFor(hello *tls.ClientHelloInfo, from net.Conn, turn *admiss
 
 var errNoAPI = errors.New("this peer does not serve the API")
 
-// deliver hands the connection to its service.
+// deliver puts a connection into the queue of its service.
 func (l *Link) deliver(conn *tls.Conn) error {
 	state := conn.ConnectionState()
 	service := state.NegotiatedProtocol
@@ -177,7 +171,7 @@ func (l *Link) deliver(conn *tls.Conn) error {
 			return err
 		}
 	}
-	l.note(accepted)
+	l.track(accepted)
 	if err := q.put(accepted); err != nil {
 		_ = accepted.Close()
 		return err
@@ -212,7 +206,7 @@ func (q *queue) put(conn net.Conn) error {
 	select {
 	case q.conns <- conn:
 		select {
-		case <-q.closed: // closed meanwhile: its Close may have looked before we put
+		case <-q.closed: // Close may have drained the queue before the send
 			q.drain()
 		default:
 		}
@@ -238,14 +232,14 @@ func (q *queue) Accept() (net.Conn, error) {
 	}
 }
 
-// Refuse lets no further connection in: this peer has no API. Only the API's listener heeds it.
+// Refuse fails all further handshakes, on a peer that serves no API. It affects only the API's listener.
 func (q *queue) Refuse() { q.refusing.Store(true) }
 
-// Leave leaves all further connections to the next peer on this host, while those that are in already are still accepted. Only the API's listener
-// heeds it.
+// Leave parks all further connections for the next peer process on this host. Connections that are already queued are still accepted. It affects only
+// the API's listener.
 func (q *queue) Leave() { q.leaving.Store(true) }
 
-// Close withdraws the listener and drops the connections nobody accepted.
+// Close withdraws the service and closes the queued connections.
 func (q *queue) Close() error {
 	q.Leave()
 	q.once.Do(func() {

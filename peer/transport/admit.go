@@ -13,8 +13,8 @@ import (
 	"shoal/consensus/bugs"
 )
 
-// slots bounds the handshakes in flight, in all and per source address. Full peers have as many again for themselves: a thousand guests that
-// reconnect must not keep the voters from electing a leader.
+// slots bounds the handshakes in flight, in total and per source address. Full peers have a second allowance of the same size, so that a thousand
+// reconnecting guests cannot keep the voters from electing a leader.
 type slots struct {
 	max          int
 	maxPerSource int
@@ -45,8 +45,8 @@ func (s *slots) release(source netip.Addr) {
 	}
 }
 
-// admission is the turn of one accepted connection. It lasts from the ClientHello to the first write, which is the server's whole response. So it
-// covers the key exchange and the signature, and never waits for the client.
+// admission holds an accepted connection's permit from the cpuLimiter. The permit lasts from the ClientHello to the first write, which is the
+// server's whole flight. So it covers the key exchange and the signature, and is never held while waiting for the client.
 type admission struct {
 	link   *Link
 	conn   net.Conn
@@ -57,10 +57,10 @@ type admission struct {
 
 var errHungUp = errors.New("the client has closed the connection")
 
-// await precedes all of the handshake's cryptography. It fails for a client that has given up: an overloaded peer would otherwise spend its
-// CPU on the abandoned attempts, and be too late for their repetitions.
+// await runs before any of the handshake's cryptography. It fails for a client that has given up: an overloaded peer would otherwise spend its CPU on
+// abandoned attempts, and be too late for their retries.
 func (a *admission) await(ctx context.Context, protocol string) error {
-	if err := a.take(ctx, protocol); err != nil {
+	if err := a.acquire(ctx, protocol); err != nil {
 		return err
 	}
 	if hungUp(a.conn) {
@@ -69,14 +69,14 @@ func (a *admission) await(ctx context.Context, protocol string) error {
 	return nil
 }
 
-// take waits for the turn. A full peer does not wait.
-func (a *admission) take(ctx context.Context, protocol string) error {
+// acquire waits for a permit. A full peer does not wait.
+func (a *admission) acquire(ctx context.Context, protocol string) error {
 	l := a.link
-	if !l.turns.tryTake() {
+	if !l.limiter.tryAcquire() {
 		if l.config.Reserved(a.source) || bugs.On(bugs.UnboundedHandshakes) {
 			return nil
 		}
-		if err := l.turns.take(ctx, protocol); err != nil {
+		if err := l.limiter.acquire(ctx, protocol); err != nil {
 			return fmt.Errorf("too many handshakes: %w", err)
 		}
 	}
@@ -85,9 +85,9 @@ func (a *admission) take(ctx context.Context, protocol string) error {
 	return nil
 }
 
-// end releases the turn, if the connection has one.
+// end releases the permit, if the connection has one.
 func (a *admission) end() {
 	if a.held.CompareAndSwap(true, false) {
-		a.link.turns.finish(time.Since(a.since))
+		a.link.limiter.finish(time.Since(a.since))
 	}
 }

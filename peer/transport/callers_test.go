@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// TestServiceCallers walks the source for every service that admits more than full peers. TestCallers shows that the handshake enforces the
+// TestServiceCallers searches the source for every service that admits more than full peers. TestCallers shows that the handshake enforces the
 // declaration. Before you add a line here, decide what a stolen guest can do with the service.
 func TestServiceCallers(t *testing.T) {
 	want := map[string]string{

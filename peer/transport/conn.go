@@ -17,36 +17,36 @@ type Conn struct {
 	peer    pki.PeerCertificate
 	service string
 	link    *Link
-	quota   *quota // nil unless a guest has called
+	quota   *quota // nil unless the caller is a guest
 }
 
 // Close implements net.Conn.
 func (c *Conn) Close() error {
-	c.link.forget(c)
+	c.link.untrack(c)
 	return c.Conn.Close()
 }
 
-// Surrender gives up TLS, and returns the connection below it with a secret that only its two ends have (RFC 8446, 7.5), for other processes
-// to go on with. Both ends must have read all that the other has written.
+// Surrender abandons TLS, so that other processes can take the connection over. It returns the underlying connection and a secret that only its two
+// ends know (RFC 8446, 7.5). Each end must have read everything that the other has written.
 func (c *Conn) Surrender(secretSize int) (net.Conn, []byte, error) {
 	state := c.ConnectionState()
 	secret, err := state.ExportKeyingMaterial("EXPERIMENTAL "+c.service, nil, secretSize)
 	if err != nil {
 		return nil, nil, errors.Join(err, c.Close())
 	}
-	c.link.forget(c)
-	return c.NetConn().(wholeConn).Conn, secret, nil
+	c.link.untrack(c)
+	return c.NetConn().(failFastConn).Conn, secret, nil
 }
 
-// note remembers an open connection.
-func (l *Link) note(c *Conn) {
-	c.withSocket(keepQueuesShort)
+// track registers an open connection.
+func (l *Link) track(c *Conn) {
+	c.withSocket(useBBROnWAN)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.conns[c] = struct{}{}
 }
 
-func (l *Link) forget(c *Conn) {
+func (l *Link) untrack(c *Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, open := l.conns[c]; open && c.quota != nil {
@@ -55,37 +55,36 @@ func (l *Link) forget(c *Conn) {
 	delete(l.conns, c)
 }
 
-// EndRefused closes the connections of peers that would not be let in now.
+// EndRefused closes the connections of peers that would now be refused.
 func (l *Link) EndRefused() {
 	l.mu.Lock()
 	conns := slices.Collect(maps.Keys(l.conns))
 	l.mu.Unlock()
 	for _, c := range conns {
 		if c.peer.PeerID != "" && l.refuse(c.peer) != nil {
-			_ = c.Close() // whatever it says: it is of no use any more
+			_ = c.Close() // the error is irrelevant for a refused peer
 		}
 	}
 	l.dropRefusedQuotas()
 }
 
-// EndWith closes the TCP connections with the peer at an address that has become unreachable. TCP would keep retrying for minutes.
+// EndWith closes the TCP connections to an address that has become unreachable. TCP would keep retransmitting for minutes.
 func (l *Link) EndWith(address netip.Addr) {
 	l.mu.Lock()
 	conns := slices.Collect(maps.Keys(l.conns))
 	l.mu.Unlock()
 	for _, c := range conns {
 		if sourceOf(c) == address {
-			_ = c.NetConn().Close() // below TLS, whose closing alert could block
+			_ = c.NetConn().Close() // below TLS, whose close_notify could block
 		}
 	}
 }
 
-// PeerID is the verified ID of the peer at the other end; empty only on
-// accepted connections of shoal/join.
+// PeerID returns the verified ID of the peer at the other end. It is empty only on accepted connections of shoal/join.
 func (c *Conn) PeerID() string { return c.peer.PeerID }
 
-// Guest reports whether the peer at the other end is a guest. Of AnyKey callers it is only their claim.
+// Guest reports whether the peer at the other end is a guest. For AnyKey callers this is unverified.
 func (c *Conn) Guest() bool { return c.peer.Guest }
 
-// Service is the name of the service, `shoal/raft` for example.
+// Service returns the name of the service, such as `shoal/raft`.
 func (c *Conn) Service() string { return c.service }

@@ -12,28 +12,25 @@ import (
 )
 
 var (
-	// ErrNoService means that the peer is there but does not offer the
-	// service, or not yet.
+	// ErrNoService means that the peer is reachable but does not offer the service, or not yet.
 	ErrNoService = errors.New("the peer does not offer the service")
-	// ErrWrongPeer means that another peer answers at the address: the one
-	// dialled moved, and gossip has not told us yet.
+	// ErrWrongPeer means that another peer has the address: the dialed peer has moved, and gossip has not reported that yet.
 	ErrWrongPeer = errors.New("another peer is at that address")
 )
 
-// Dial connects to a service of a peer, found through Config.Resolve. The
-// server is proved to be that very peer; the caller proves itself with its own
-// certificate. In TLS 1.3 the server judges that certificate after the client's
-// handshake is over, so a refusal shows at the first read.
+// Dial connects to a service of a peer, whose address comes from Config.Resolve. It verifies that the server is that peer, and authenticates with
+// this peer's certificate. In TLS 1.3 the server checks that certificate after the client's handshake has finished, so a refusal appears at the first
+// read.
 func (l *Link) Dial(ctx context.Context, peerID, service string) (net.Conn, error) {
 	return l.dialPeer(ctx, peerID, canonical(service), l.config.DialTimeout)
 }
 
-// DialWithin is Dial with another time for the peer's host to take the connection. The handshake has its usual one.
+// DialWithin is Dial with another timeout for the TCP connection. The handshake keeps its usual timeout.
 func (l *Link) DialWithin(ctx context.Context, peerID, service string, connect time.Duration) (net.Conn, error) {
 	return l.dialPeer(ctx, peerID, canonical(service), connect)
 }
 
-// DialAPI connects to the Kubernetes API of a peer, for HTTP/1.1. It takes the caller for this peer's node.
+// DialAPI connects to a peer's Kubernetes API for HTTP/1.1. The API authenticates the caller as this peer's node.
 func (l *Link) DialAPI(ctx context.Context, peerID string) (net.Conn, error) {
 	return l.dialPeer(ctx, peerID, "http/1.1", l.config.DialTimeout)
 }
@@ -55,8 +52,7 @@ func (l *Link) dialPeer(ctx context.Context, peerID, service string, connect tim
 	return conn, nil
 }
 
-// DialAddress connects to a service at an address, whichever full peer of the
-// cluster answers. Gossip needs it: it knows addresses before it knows peers.
+// DialAddress connects to a service of any full peer of the cluster at an address. Gossip needs this, because it knows addresses before peer IDs.
 func (l *Link) DialAddress(ctx context.Context, address, service string) (*Conn, error) {
 	service = canonical(service)
 	conn, err := l.dial(ctx, address, service, "", l.config.DialTimeout)
@@ -66,7 +62,7 @@ func (l *Link) DialAddress(ctx context.Context, address, service string) (*Conn,
 	return conn, nil
 }
 
-// dial connects and proves the server; want is the peer it must be, or empty.
+// dial connects and verifies the server. want is the required peer ID, or "" for any full peer.
 func (l *Link) dial(ctx context.Context, address, service, want string, connect time.Duration) (*Conn, error) {
 	connecting, cancel := context.WithTimeout(ctx, connect)
 	defer cancel()
@@ -76,14 +72,13 @@ func (l *Link) dial(ctx context.Context, address, service, want string, connect 
 	}
 	ctx, end := context.WithTimeout(ctx, l.config.HandshakeTimeout)
 	defer end()
-	raw = wholeConn{Conn: raw}
+	raw = failFastConn{Conn: raw}
 	conn := &Conn{service: service, link: l}
 	conn.Conn = tls.Client(raw, &tls.Config{
 		MinVersion:           tls.VersionTLS13,
 		NextProtos:           []string{service},
 		GetClientCertificate: l.config.Identity.GetClientCertificate,
-		// A peer is its key, not its address: the chain is verified below
-		// against the cluster's CA and the peer's ID instead of a host name.
+		// A peer is identified by its key, not by a hostname. VerifyConnection checks the chain against the cluster's CA and the peer's ID.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
 			peer, err := l.verify(state.PeerCertificates, x509.ExtKeyUsageServerAuth)
@@ -107,12 +102,11 @@ func (l *Link) dial(ctx context.Context, address, service, want string, connect 
 		}
 		return nil, err
 	}
-	l.note(conn)
+	l.track(conn)
 	return conn, raw.SetDeadline(time.Time{})
 }
 
-// isNoProtocol recognises the alert no_application_protocol (RFC 7301), which
-// crypto/tls exposes only by its text.
+// isNoProtocol recognizes the alert no_application_protocol (RFC 7301), which crypto/tls exposes only by its text.
 func isNoProtocol(err error) bool {
 	return strings.HasSuffix(err.Error(), "tls: no application protocol")
 }

@@ -11,24 +11,25 @@ import (
 	"shoal/peer/pki"
 )
 
-// What one guest gets of one service of one peer.
+// The limits for one guest, per service of one peer.
 const (
 	guestConns = 64
-	// guestRate requests a second, after a burst of guestBurst. Further requests wait.
+	// A guest may send guestRate requests per second, after a burst of guestBurst. Further requests wait.
 	guestRate, guestBurst = 10, 100
 	guestBody             = 512 << 10
 )
 
 type quotaKey struct{ peerID, service string }
 
-// quota outlasts its connections, so that reconnecting gains nothing. It lasts until its guest is removed.
+// quota is a guest's usage of one service. It outlasts the connections, so that reconnecting does not reset it, and is deleted when the guest is
+// removed.
 type quota struct {
 	guest    pki.PeerCertificate
 	conns    int
 	requests *rate.Limiter
 }
 
-// admitGuest counts an accepted connection of a guest, until forget.
+// admitGuest charges an accepted connection to the guest's quota, until untrack.
 func (l *Link) admitGuest(c *Conn) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +47,7 @@ func (l *Link) admitGuest(c *Conn) error {
 	return nil
 }
 
-// dropRefusedQuotas forgets the quotas of guests that would not be let in now.
+// dropRefusedQuotas deletes the quotas of guests that would now be refused.
 func (l *Link) dropRefusedQuotas() {
 	l.mu.Lock()
 	refused := maps.Clone(l.quotas)
@@ -67,13 +68,13 @@ func (c *Conn) Pace(ctx context.Context) error {
 	return c.quota.requests.Wait(ctx)
 }
 
-// guestCaller is the key of a guest's *Conn in a request's context.
+// guestCaller is the context key of a guest's *Conn.
 type guestCaller struct{}
 
-// CallerIsGuest reports whether a guest makes a request.
+// CallerIsGuest reports whether a request comes from a guest.
 func CallerIsGuest(r *http.Request) bool { return r.Context().Value(guestCaller{}) != nil }
 
-// limitGuests paces the requests of guests, and bounds their size.
+// limitGuests limits the rate and the size of guests' requests.
 func limitGuests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if conn, is := r.Context().Value(guestCaller{}).(*Conn); is {

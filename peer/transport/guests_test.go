@@ -62,7 +62,7 @@ func offer(t *testing.T, l *Link, service string, callers Callers) {
 	}()
 }
 
-// served is the connection if the service has accepted it, and otherwise nil.
+// served returns the connection if the service has accepted it, and otherwise nil.
 func served(t *testing.T, from, to *Link, service string) net.Conn {
 	t.Helper()
 	conn, err := from.Dial(t.Context(), to.config.Identity.ID, service)
@@ -77,8 +77,8 @@ func served(t *testing.T, from, to *Link, service string) net.Conn {
 }
 
 func TestCallers(t *testing.T) {
-	a, b, where, cluster := pair(t)
-	guest, other := open(t, guestOf(t, cluster, "guest", a), where, nil), open(t, guestOf(t, cluster, "other", a), where, nil)
+	a, b, book, cluster := pair(t)
+	guest, other := open(t, guestOf(t, cluster, "guest", a), book, nil), open(t, guestOf(t, cluster, "other", a), book, nil)
 	for _, l := range []*Link{a, b, guest} {
 		offer(t, l, "closed", Trusted)
 		offer(t, l, "open", TrustedAndGuests)
@@ -102,7 +102,7 @@ func TestCallers(t *testing.T) {
 		}
 	}
 	if _, err := a.DialAddress(t.Context(), guest.Addr().String(), "closed"); !errors.Is(err, ErrWrongPeer) {
-		t.Errorf("a guest passes for any peer, as gossip dials it: %v", err)
+		t.Errorf("DialAddress accepts a guest: %v", err)
 	}
 
 	conn := served(t, guest, a, "open")
@@ -116,8 +116,8 @@ func TestCallers(t *testing.T) {
 }
 
 func TestGuestQuota(t *testing.T) {
-	a, b, where, cluster := pair(t)
-	greedy, modest := open(t, guestOf(t, cluster, "greedy", a), where, nil), open(t, guestOf(t, cluster, "modest", a), where, nil)
+	a, b, book, cluster := pair(t)
+	greedy, modest := open(t, guestOf(t, cluster, "greedy", a), book, nil), open(t, guestOf(t, cluster, "modest", a), book, nil)
 	offer(t, a, "open", TrustedAndGuests)
 	var last net.Conn
 	for range guestConns {
@@ -135,7 +135,7 @@ func TestGuestQuota(t *testing.T) {
 		}
 	}
 
-	// The requests of all its connections share one budget.
+	// All connections of a guest share one rate limit.
 	first, second := &Conn{peer: pki.PeerCertificate{PeerID: "x"}}, &Conn{peer: pki.PeerCertificate{PeerID: "x"}}
 	if err := errors.Join(a.admitGuest(first), a.admitGuest(second)); err != nil {
 		t.Fatal(err)

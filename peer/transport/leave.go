@@ -12,23 +12,23 @@ import (
 	"shoal/peer/transport/hello"
 )
 
-// canWait reports whether leave decides about a connection: not about simulated ones.
-func canWait(raw net.Conn) bool {
+// canPark reports whether a connection can be passed to another process. A simulated one cannot.
+func canPark(raw net.Conn) bool {
 	_, ok := raw.(*net.TCPConn)
 	return ok
 }
 
-// leave reports whether a connection is not served here: it is from a client of the API, which this peer has ended to serve. The client must not be
-// told so. Many take an alert for a lasting fault, while one that waits, or whose connection merely ends, asks again.
-func (l *Link) leave(ctx context.Context, raw net.Conn) bool {
-	if !canWait(raw) {
+// park disposes of an API client's connection once this process has stopped serving the API, and reports whether it did. The client must not get a
+// TLS alert: many clients treat one as a permanent error, but retry after a delay or a closed connection.
+func (l *Link) park(ctx context.Context, raw net.Conn) bool {
+	if !canPark(raw) {
 		return false
 	}
 	client := raw.(*net.TCPConn)
-	// An expired deadline would also hide a ClientHello that has already arrived.
-	stop := context.AfterFunc(ctx, func() { _ = client.SetReadDeadline(time.Now().Add(lastCall)) }) // it has one
+	// The deadline is in the future, because an expired one would also hide a ClientHello that has already arrived.
+	stop := context.AfterFunc(ctx, func() { _ = client.SetReadDeadline(time.Now().Add(firstRequestGrace)) }) // fails only on a closed connection
 	defer stop()
-	// What counts is the moment at which the client speaks.
+	// Decide when the first byte arrives, not when the connection is accepted.
 	if err := hello.Await(client); err != nil {
 		if errors.Is(err, os.ErrDeadlineExceeded) && errors.Is(ctx.Err(), context.Canceled) && l.config.Keep != nil {
 			l.config.Keep(client) // the port is closing before the client's handshake has timed out
@@ -44,7 +44,7 @@ func (l *Link) leave(ctx context.Context, raw net.Conn) bool {
 		return false
 	}
 	if err == nil && (l.config.Keep == nil || !l.config.Keep(client)) {
-		<-ctx.Done() // if it asked again now, it would be here again
+		<-ctx.Done() // an immediate retry would reach this process again
 	}
 	_ = client.Close()
 	return true
@@ -52,9 +52,9 @@ func (l *Link) leave(ctx context.Context, raw net.Conn) bool {
 
 func isService(protocol string) bool { return strings.HasPrefix(protocol, servicePrefix) }
 
-// setAside hands a client of the API to the API's listener before any handshake, because a guest only relays it. It returns the connection of
-// any other caller, and else nil.
-func (l *Link) setAside(ctx context.Context, raw net.Conn) net.Conn {
+// divertToRelay passes an API client to the API's listener before any handshake, because a guest only relays such clients. It returns the connection
+// if it is for a peer service, and otherwise nil.
+func (l *Link) divertToRelay(ctx context.Context, raw net.Conn) net.Conn {
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	protocols, conn, err := hello.Read(raw)
 	if stop() && err == nil {

@@ -37,10 +37,10 @@ func accepted(t *testing.T, protocol string) *net.TCPConn {
 	return server
 }
 
-// TestClientsAcceptedAsThePortClosesAreKept: a client does not repeat a write whose connection ends, so it must wait for the next process.
-func TestClientsAcceptedAsThePortClosesAreKept(t *testing.T) {
+// A client does not retry a write whose connection is closed, so its connection must be parked for the next process.
+func TestClientsAreParkedWhenThePortCloses(t *testing.T) {
 	var kept bool
-	l := open(t, member(t, found(t), "a", time.Now()), &book{addresses: map[string]string{}}, func(c *Config) {
+	l := open(t, member(t, newCluster(t), "a", time.Now()), &addressBook{addresses: map[string]string{}}, func(c *Config) {
 		c.Keep = func(*net.TCPConn) bool {
 			kept = true
 			return true

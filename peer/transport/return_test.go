@@ -12,7 +12,7 @@ import (
 	"shoal/peer/pki"
 )
 
-// replaceCA takes a cluster through the replacement of its CA, as far as no old one counts.
+// replaceCA rotates a cluster's CA until the old one is no longer trusted.
 func replaceCA(t *testing.T, cluster *pki.Cluster, now time.Time) *pki.Cluster {
 	t.Helper()
 	next, err := cluster.Begin(pki.KeyCA, now)
@@ -26,7 +26,7 @@ func replaceCA(t *testing.T, cluster *pki.Cluster, now time.Time) *pki.Cluster {
 	return next
 }
 
-// knownPeer is the only one on record.
+// knownPeer is the only peer in the cluster's records.
 type knownPeer string
 
 func (p knownPeer) OnRecord(_ context.Context, id string) error {
@@ -41,17 +41,17 @@ func (knownPeer) Standing(context.Context, string, netip.Addr) pki.Standing {
 }
 func (knownPeer) Now() time.Time { return time.Now() }
 
-// TestAHostThatWasOffForAYear: its certificate has ended and its CA is no more. It may do one thing, get the cluster's keys, and that only if it is
-// on record. Then it is a peer like the others.
-func TestAHostThatWasOffForAYear(t *testing.T) {
-	cluster, where := found(t), &book{addresses: map[string]string{}}
+// A host returns after its CA was replaced, so its certificate is no longer valid. It may only fetch the cluster's keys, and only if it is in the
+// cluster's records. After that it is a normal peer.
+func TestReturnAfterCARotation(t *testing.T) {
+	cluster, book := newCluster(t), &addressBook{addresses: map[string]string{}}
 	sleeper, stranger := member(t, cluster, "sleeper", time.Now().AddDate(0, -11, 0)), member(t, cluster, "stranger", time.Now())
 	awake := member(t, cluster, "awake", time.Now())
 	if _, err := awake.Adopt(time.Now(), replaceCA(t, cluster, time.Now())); err != nil {
 		t.Fatal(err)
 	}
-	home := open(t, awake, where, func(c *Config) {
-		c.Refuse = func(peer pki.PeerCertificate) error { // who was removed is told so, and has nothing else
+	home := open(t, awake, book, func(c *Config) {
+		c.Refuse = func(peer pki.PeerCertificate) error { // a removed peer only learns that it was removed
 			if peer.PeerID == stranger.ID {
 				return errors.New("it was removed")
 			}
@@ -74,26 +74,26 @@ func TestAHostThatWasOffForAYear(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	back := open(t, sleeper, where, nil)
+	back := open(t, sleeper, book, nil)
 	if conn, err := back.Dial(t.Context(), awake.ID, "raft"); err == nil {
-		if said, err := ask(conn, "hello"); err == nil {
-			t.Errorf("with an ended certificate it is answered: %s", said)
+		if line, err := roundTrip(conn, "hello"); err == nil {
+			t.Errorf("a peer with an outdated certificate got a response: %s", line)
 		}
 		_ = conn.Close()
 	}
 	address := home.Addr().String()
 	if _, err := stranger.Returned(t.Context(), nil, address, pki.Token{}); !pki.Removed(err) ||
 		!strings.Contains(err.Error(), "join again") {
-		t.Errorf("who is not on record: %v", err)
+		t.Errorf("a peer without a record: %v", err)
 	}
-	told, err := sleeper.Returned(t.Context(), nil, address, pki.Token{})
+	state, err := sleeper.Returned(t.Context(), nil, address, pki.Token{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told.Incarnation != 7 || told.Time.IsZero() {
-		t.Errorf("it is told %+v", told.Standing)
+	if state.Incarnation != 7 || state.Time.IsZero() {
+		t.Errorf("the standing is %+v", state.Standing)
 	}
-	if _, err := sleeper.Adopt(time.Now(), told.Cluster); err != nil {
+	if _, err := sleeper.Adopt(time.Now(), state.Cluster); err != nil {
 		t.Fatal(err)
 	}
 	conn, err := back.Dial(t.Context(), awake.ID, "raft")
@@ -101,28 +101,28 @@ func TestAHostThatWasOffForAYear(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if said, err := ask(conn, "hello"); err != nil || said != sleeper.ID+" hello" {
-		t.Errorf("%q, %v", said, err)
+	if line, err := roundTrip(conn, "hello"); err != nil || line != sleeper.ID+" hello" {
+		t.Errorf("%q, %v", line, err)
 	}
 
-	// After a theft nothing leads from the old CA to the new one but a token.
+	// After a CA is compromised, only a token establishes trust in the new one.
 	if _, err := awake.Adopt(time.Now(), replaceCA(t, awake.Cluster().Condemn(), time.Now())); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := sleeper.Returned(t.Context(), nil, address, pki.Token{}); !errors.Is(err, pki.ErrForeignCluster) {
-		t.Errorf("a CA that nobody vouches for: %v", err)
+		t.Errorf("an untrusted CA: %v", err)
 	}
-	if told, err = sleeper.Returned(t.Context(), nil, address, pki.Token{Pin: awake.Cluster().Pin()}); err != nil ||
-		told.Cluster.Generation != awake.Cluster().Generation {
+	if state, err = sleeper.Returned(t.Context(), nil, address, pki.Token{Pin: awake.Cluster().Pin()}); err != nil ||
+		state.Cluster.Generation != awake.Cluster().Generation {
 		t.Errorf("with a token: %v", err)
 	}
 }
 
-// TestConnectionsOfTheRefusedEnd: those that are open when a peer is shut out, and no others.
-func TestConnectionsOfTheRefusedEnd(t *testing.T) {
-	cluster, where := found(t), &book{addresses: map[string]string{}}
+// EndRefused closes the open connections of a revoked peer, and no others.
+func TestEndRefused(t *testing.T) {
+	cluster, book := newCluster(t), &addressBook{addresses: map[string]string{}}
 	refused := ""
-	home := open(t, member(t, cluster, "home", time.Now()), where, func(c *Config) {
+	home := open(t, member(t, cluster, "home", time.Now()), book, func(c *Config) {
 		c.Refuse = func(peer pki.PeerCertificate) error {
 			if peer.PeerID == refused {
 				return errors.New("it was removed")
@@ -131,19 +131,19 @@ func TestConnectionsOfTheRefusedEnd(t *testing.T) {
 		}
 	})
 	echo(t, home, "raft")
-	good, bad := open(t, member(t, cluster, "good", time.Now()), where, nil), open(t, member(t, cluster, "bad", time.Now()), where, nil)
+	good, bad := open(t, member(t, cluster, "good", time.Now()), book, nil), open(t, member(t, cluster, "bad", time.Now()), book, nil)
 	for _, l := range []*Link{good, bad} {
 		conn, err := l.Dial(t.Context(), home.config.Identity.ID, "raft")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if _, err := ask(conn, "before"); err != nil {
+		if _, err := roundTrip(conn, "before"); err != nil {
 			t.Fatal(err)
 		}
 		refused = bad.config.Identity.ID
 		home.EndRefused()
-		if _, err := ask(conn, "after"); (err == nil) != (l == good) {
+		if _, err := roundTrip(conn, "after"); (err == nil) != (l == good) {
 			t.Errorf("%s: %v", l.config.Identity.Name, err)
 		}
 		refused = ""

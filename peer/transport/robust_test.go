@@ -27,32 +27,32 @@ func closedWithin(conn net.Conn, limit time.Duration) error {
 	return nil
 }
 
-// patientPair returns links whose handshakes do not time out, so that a connection that ends has another cause.
-func patientPair(t *testing.T) (a, b *Link, where *book) {
+// pairWithoutTimeout returns links whose handshakes do not time out, so a closed connection must have another cause.
+func pairWithoutTimeout(t *testing.T) (a, b *Link, book *addressBook) {
 	t.Helper()
-	cluster := found(t)
-	where = &book{addresses: map[string]string{}}
-	patient := func(c *Config) { c.HandshakeTimeout = time.Hour }
-	a = open(t, member(t, cluster, "a", time.Now()), where, patient)
-	b = open(t, member(t, cluster, "b", time.Now()), where, patient)
-	return a, b, where
+	cluster := newCluster(t)
+	book = &addressBook{addresses: map[string]string{}}
+	noTimeout := func(c *Config) { c.HandshakeTimeout = time.Hour }
+	a = open(t, member(t, cluster, "a", time.Now()), book, noTimeout)
+	b = open(t, member(t, cluster, "b", time.Now()), book, noTimeout)
+	return a, b, book
 }
 
-// alive asks the service through a fresh, proper connection.
-func alive(t *testing.T, from, to *Link) {
+// checkServing calls the service over a new, valid connection.
+func checkServing(t *testing.T, from, to *Link) {
 	t.Helper()
 	conn, err := from.Dial(t.Context(), to.config.Identity.ID, "raft")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if _, err := ask(conn, "alive?"); err != nil {
+	if _, err := roundTrip(conn, "alive?"); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestGarbageIsHarmless(t *testing.T) {
-	a, b, _ := patientPair(t)
+	a, b, _ := pairWithoutTimeout(t)
 	echo(t, b, "raft")
 	noise := make([]byte, 64<<10)
 	if _, err := rand.Read(noise); err != nil {
@@ -67,18 +67,18 @@ func TestGarbageIsHarmless(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _ = conn.Write(bytes) // it may be refused halfway
+		_, _ = conn.Write(bytes) // the server may close the connection first
 		_ = conn.(*net.TCPConn).CloseWrite()
 		if err := closedWithin(conn, polling.Timeout()); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		_ = conn.Close()
 	}
-	alive(t, a, b)
+	checkServing(t, a, b)
 }
 
 func TestAnyBytesAreHarmless(t *testing.T) {
-	a, b, _ := patientPair(t)
+	a, b, _ := pairWithoutTimeout(t)
 	echo(t, b, "raft")
 	rapid.Check(t, func(t *rapid.T) {
 		body := rapid.SliceOfN(rapid.Byte(), 0, 512).Draw(t, "body")
@@ -96,16 +96,15 @@ func TestAnyBytesAreHarmless(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	alive(t, a, b)
+	checkServing(t, a, b)
 }
 
-// Those who connect and say nothing, or one byte at a time, cost a bounded
-// number of goroutines for a bounded time, and never the peers' own room.
+// Clients that send nothing, or one byte at a time, hold a bounded number of goroutines for a bounded time, and do not lock peers out.
 func TestSlowHandshakes(t *testing.T) {
-	cluster := found(t)
-	where := &book{addresses: map[string]string{}}
-	a := open(t, member(t, cluster, "a", time.Now()), where, nil)
-	b := open(t, member(t, cluster, "b", time.Now()), where, func(c *Config) {
+	cluster := newCluster(t)
+	book := &addressBook{addresses: map[string]string{}}
+	a := open(t, member(t, cluster, "a", time.Now()), book, nil)
+	b := open(t, member(t, cluster, "b", time.Now()), book, func(c *Config) {
 		c.HandshakeTimeout = 2 * time.Second
 		c.MaxHandshakesPerSource = 8
 	})
@@ -134,7 +133,7 @@ func TestSlowHandshakes(t *testing.T) {
 			t.Errorf("connection %d: %v", i, err)
 		}
 	}
-	alive(t, a, b)
+	checkServing(t, a, b)
 }
 
 func TestSlots(t *testing.T) {
@@ -147,7 +146,7 @@ func TestSlots(t *testing.T) {
 		}
 	}
 	if !s.take(two) || s.take(three) {
-		t.Error("there is not room for three in all")
+		t.Error("the total limit is not three")
 	}
 	if !s.take(voter) {
 		t.Error("other hosts have taken the slot of a full peer")
@@ -165,27 +164,27 @@ func TestSlots(t *testing.T) {
 	}
 }
 
-// A dial must end with its context even when the other side is mute.
-func TestDialEndsWithItsContext(t *testing.T) {
-	a, b, where := patientPair(t)
-	mute, err := net.Listen("tcp", "127.0.0.1:0")
+// A dial must stop with its context even if the server never responds.
+func TestDialStopsWithItsContext(t *testing.T) {
+	a, b, book := pairWithoutTimeout(t)
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = mute.Close() })
-	where.set(b.config.Identity.ID, mute.Addr().String())
+	t.Cleanup(func() { _ = silent.Close() })
+	book.set(b.config.Identity.ID, silent.Addr().String())
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	defer time.AfterFunc(polling.Timeout(), func() {
 		t.Error("the dial outlives its context")
-		_ = mute.Close()
+		_ = silent.Close()
 	}).Stop()
 	if _, err := a.Dial(ctx, b.config.Identity.ID, "raft"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("%v", err)
 	}
 }
 
-func TestCloseEndsEverything(t *testing.T) {
+func TestCloseStopsAllListeners(t *testing.T) {
 	a, b, _, _ := pair(t)
 	listener := echo(t, b, "raft")
 	conn, err := a.Dial(t.Context(), b.config.Identity.ID, "raft")
@@ -193,7 +192,7 @@ func TestCloseEndsEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if _, err := ask(conn, "accepted?"); err != nil {
+	if _, err := roundTrip(conn, "accepted?"); err != nil {
 		t.Fatal(err)
 	}
 	b.Close()
@@ -206,7 +205,7 @@ func TestCloseEndsEverything(t *testing.T) {
 	if _, err := b.Listen("store"); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("listen after close: %v", err)
 	}
-	if _, err := ask(conn, "still there?"); err != nil {
+	if _, err := roundTrip(conn, "still there?"); err != nil {
 		t.Errorf("a connection handed over before the close: %v", err)
 	}
 }

@@ -11,21 +11,21 @@ import (
 	"shoal/peer/transport/h2"
 )
 
-// Serve serves HTTP on one of the port's services, or any other listener, until ctx ends, and returns when the requests that were under way
-// then have been answered. Where the listener proves who calls, Caller tells handlers.
+// Serve serves HTTP on a listener, usually a service of the port, until ctx is canceled. It returns once the requests in flight have been answered.
+// If the listener authenticates its callers, handlers get their ID from Caller.
 func Serve(ctx context.Context, listener net.Listener, handler http.Handler, log *slog.Logger) error {
 	server := &http.Server{
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
-			if proven, ok := conn.(*Conn); ok && proven.Guest() {
-				ctx = context.WithValue(ctx, guestCaller{}, proven)
+			if peer, ok := conn.(*Conn); ok && peer.Guest() {
+				ctx = context.WithValue(ctx, guestCaller{}, peer)
 			}
-			if proven, ok := conn.(interface{ PeerID() string }); ok {
-				return WithCaller(ctx, proven.PeerID())
+			if peer, ok := conn.(interface{ PeerID() string }); ok {
+				return WithCaller(ctx, peer.PeerID())
 			}
 			return ctx
 		},
 		Handler: endStreams(ctx, limitGuests(handler)), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
-		// Not ctx: a write must not be cut off because the peer that took it in is being stopped.
+		// Not canceled with ctx: a shutdown must not abort a write that the peer has already accepted.
 		BaseContext: func(net.Listener) context.Context { return context.WithoutCancel(ctx) },
 		ErrorLog:    slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		Protocols:   new(http.Protocols),
@@ -35,24 +35,24 @@ func Serve(ctx context.Context, listener net.Listener, handler http.Handler, log
 	if err := h2.Configure(server); err != nil {
 		return err
 	}
-	answered := make(chan struct{})
+	drained := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
-		defer close(answered)
-		grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
+		defer close(drained)
+		grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 		defer cancel()
-		if door, ok := listener.(interface{ Leave() }); ok {
-			// Who is inside already gets the time to ask; everybody else waits for the next peer without having asked in vain.
-			door.Leave()
-			time.Sleep(lastCall)
+		if parker, ok := listener.(interface{ Leave() }); ok {
+			// Connected clients get time to send their request. New ones are parked for the next process before they send one.
+			parker.Leave()
+			time.Sleep(firstRequestGrace)
 		}
-		// What is still open after the grace is cut: its client asks another peer.
+		// Requests that outlast the grace period are aborted, and their clients retry with another peer.
 		if server.Shutdown(grace) != nil {
 			_ = server.Close()
 		}
 	})
 	err := server.Serve(listener)
 	if !stop() {
-		<-answered // Serve returns as soon as Shutdown has been called
+		<-drained // Serve returns as soon as Shutdown has been called
 		return nil
 	}
 	if errors.Is(err, http.ErrServerClosed) {
@@ -61,28 +61,28 @@ func Serve(ctx context.Context, listener net.Listener, handler http.Handler, log
 	return err
 }
 
-// caller is the key under which a connection's proven peer ID stands in a request's context.
+// caller is the context key of a connection's verified peer ID.
 type caller struct{}
 
-// WithCaller returns a context in which Caller finds a peer.
+// WithCaller returns a context for which Caller returns peerID.
 func WithCaller(ctx context.Context, peerID string) context.Context {
 	return context.WithValue(ctx, caller{}, peerID)
 }
 
-// Caller is the ID of the peer that makes a request, "" if no peer's certificate has proved one.
+// Caller returns the ID of the peer that sent a request, or "" if no peer certificate has proved one.
 func Caller(r *http.Request) string {
 	id, _ := r.Context().Value(caller{}).(string)
 	return id
 }
 
-// answerTimeout is how long a peer that is being stopped goes on answering what it was asked before.
-const answerTimeout = 5 * time.Second
+// shutdownTimeout is how long a stopping peer keeps serving the requests in flight.
+const shutdownTimeout = 5 * time.Second
 
-// lastCall is the time between the end of a handshake and its first request.
-const lastCall = 150 * time.Millisecond
+// firstRequestGrace is how long a client may take from the end of its handshake to its first request.
+const firstRequestGrace = 150 * time.Millisecond
 
-// endStreams ends, with ctx, the requests that would not end by themselves: watches, followed logs, sessions. Clients begin them again at once, some
-// over the connection that they have: they are asked to come back in a moment, and find the next peer.
+// endStreams cancels long-running requests (watches, followed logs, exec sessions) when ctx is canceled. Clients restart them at once, some on the
+// same connection. Those get a Retry-After, and so reach the next peer.
 func endStreams(ctx context.Context, handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if isStream(r) {

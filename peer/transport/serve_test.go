@@ -11,9 +11,8 @@ import (
 	"time"
 )
 
-// TestServeAnswersWhatWasAsked ends a server while a write and a watch are under way: the write is answered, the watch ends, and only
-// then does the server return.
-func TestServeAnswersWhatWasAsked(t *testing.T) {
+// The server stops during a write and a watch. The write completes and the watch is canceled, and only then does Serve return.
+func TestServeDrainsRequests(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -36,34 +35,34 @@ func TestServeAnswersWhatWasAsked(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- Serve(ctx, listener, handler, slog.New(slog.DiscardHandler)) }()
 
-	answers := map[string]chan string{"/write": make(chan string, 1), "/watch?watch=true": make(chan string, 1)}
-	for path, answer := range answers {
+	responses := map[string]chan string{"/write": make(chan string, 1), "/watch?watch=true": make(chan string, 1)}
+	for path, result := range responses {
 		go func() {
 			response, err := http.Post("http://"+listener.Addr().String()+path, "text/plain", nil)
 			if err != nil {
-				answer <- err.Error()
+				result <- err.Error()
 				return
 			}
 			defer response.Body.Close()
 			body, _ := io.ReadAll(response.Body)
-			answer <- string(body)
+			result <- string(body)
 		}()
 	}
 	<-begun
 	<-begun
 	end()
-	if got := <-answers["/watch?watch=true"]; got != "" {
-		t.Errorf("the watch brought %q", got)
+	if got := <-responses["/watch?watch=true"]; got != "" {
+		t.Errorf("the watch returned %q", got)
 	}
 	select {
 	case err := <-ended:
-		t.Errorf("the server has ended with a request under way: %v", err)
-	case got := <-answers["/write"]:
+		t.Errorf("the server has stopped with a request in flight: %v", err)
+	case got := <-responses["/write"]:
 		t.Errorf("the write was answered with %q", got)
 	case <-time.After(50 * time.Millisecond):
 	}
 	close(finish)
-	if got := <-answers["/write"]; got != "written" {
+	if got := <-responses["/write"]; got != "written" {
 		t.Errorf("the write was answered with %q", got)
 	}
 	if err := <-ended; err != nil {
@@ -71,29 +70,29 @@ func TestServeAnswersWhatWasAsked(t *testing.T) {
 	}
 }
 
-// TestStreamsThatComeTooLate are asked to come back: who has just lost one begins it again, perhaps over a connection that still stands.
-func TestStreamsThatComeTooLate(t *testing.T) {
+// A client restarts a canceled stream, perhaps on the same connection. It must get a Retry-After.
+func TestStreamsAreRefusedDuringShutdown(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	handler := endStreams(ctx, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	ask := func(target string) *http.Response {
-		answer := httptest.NewRecorder()
-		handler.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, target, nil))
-		return answer.Result()
+	roundTrip := func(target string) *http.Response {
+		response := httptest.NewRecorder()
+		handler.ServeHTTP(response, httptest.NewRequest(http.MethodGet, target, nil))
+		return response.Result()
 	}
 	const log = "/api/v1/namespaces/a/pods/b/log"
-	if got := ask(log + "?follow=true"); got.StatusCode != http.StatusOK {
+	if got := roundTrip(log + "?follow=true"); got.StatusCode != http.StatusOK {
 		t.Errorf("in time: %s", got.Status)
 	}
 	stop()
-	if got := ask(log + "?follow=true"); got.StatusCode != http.StatusServiceUnavailable || got.Header.Get("Retry-After") != "1" {
+	if got := roundTrip(log + "?follow=true"); got.StatusCode != http.StatusServiceUnavailable || got.Header.Get("Retry-After") != "1" {
 		t.Errorf("too late: %s, %v", got.Status, got.Header)
 	}
-	if got := ask(log); got.StatusCode != http.StatusOK {
-		t.Errorf("what ends by itself is answered: %s", got.Status)
+	if got := roundTrip(log); got.StatusCode != http.StatusOK {
+		t.Errorf("a short request during the shutdown: %s", got.Status)
 	}
 }
 
-func TestStreamsAreTold(t *testing.T) {
+func TestIsStream(t *testing.T) {
 	for target, want := range map[string]bool{
 		"/api/v1/pods": false, "/api/v1/pods?watch=1": true, "/api/v1/pods?watch=true": true, "/api/v1/pods?watch=false": false,
 		"/api/v1/namespaces/a/pods/b/log?follow=true": true, "/api/v1/namespaces/a/pods/b/log": false, "/api/v1/pods?watch": true,

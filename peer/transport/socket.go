@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Delivered reports whether the other host has acknowledged all that was written, whether its peer has read that or not. It is false where no
-// kernel can be asked.
+// Delivered reports whether the other host's kernel has acknowledged everything that was written, whether or not its peer has read it. It is false
+// for a connection without a socket.
 func (c *Conn) Delivered() (all bool) {
-	if simulated, ok := c.NetConn().(wholeConn).Conn.(interface{ Delivered() bool }); ok {
+	if simulated, ok := c.NetConn().(failFastConn).Conn.(interface{ Delivered() bool }); ok {
 		return simulated.Delivered()
 	}
 	c.withSocket(func(fd int) {
@@ -22,13 +22,13 @@ func (c *Conn) Delivered() (all bool) {
 	return all
 }
 
-// stalledAfter is how many retransmissions in a row make a connection stalled. On a LAN the third is sent after 1.4 s.
+// stalledAfter is how many consecutive retransmissions make a connection stalled. On a LAN the third is sent after 1.4 s.
 const stalledAfter = 3
 
-// Stalled reports whether the other host has stopped acknowledging. A host whose peer merely does not read still answers the probes of its closed
-// window, and is not stalled. It is false where no kernel can be asked.
+// Stalled reports whether the other host has stopped acknowledging. A host whose peer merely does not read still answers zero-window probes, and is
+// not stalled. It is false for a connection without a socket.
 func (c *Conn) Stalled() (stalled bool) {
-	if simulated, ok := c.NetConn().(wholeConn).Conn.(interface{ Stalled() bool }); ok {
+	if simulated, ok := c.NetConn().(failFastConn).Conn.(interface{ Stalled() bool }); ok {
 		return simulated.Stalled()
 	}
 	c.withSocket(func(fd int) {
@@ -39,19 +39,20 @@ func (c *Conn) Stalled() (stalled bool) {
 	return stalled
 }
 
-// wideRoundTrip is the least round trip of a connection that is taken to leave the data center.
-const wideRoundTrip = 3 * time.Millisecond
+// wanRoundTrip is the round-trip time from which a connection is assumed to leave the data center.
+const wanRoundTrip = 3 * time.Millisecond
 
-// keepQueuesShort selects BBR for a connection over a wide-area link. With congestion control that waits for loss, the copy of an image or a volume
-// fills the buffer of a slow uplink, and the writes of other volumes time out behind it. Without BBR in the kernel, the default stays.
-func keepQueuesShort(fd int) {
+// useBBROnWAN selects BBR for a connection over a wide-area link. With loss-based congestion control, the transfer of an image or a volume fills the
+// buffer of a slow uplink, and the writes of other volumes time out behind it. If the kernel lacks BBR, the default stays.
+func useBBROnWAN(fd int) {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err == nil && info.Min_rtt != math.MaxUint32 && time.Duration(info.Min_rtt)*time.Microsecond >= wideRoundTrip {
+	if err == nil && info.Min_rtt != math.MaxUint32 && time.Duration(info.Min_rtt)*time.Microsecond >= wanRoundTrip {
 		_ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr")
 	}
 }
 
-// hungUp reports whether the other end has closed a connection, also if some of its data is still unread. It is false where no kernel can be asked.
+// hungUp reports whether the other end has closed a connection, even if some of its data is still unread. It is false for a connection without a
+// socket.
 func hungUp(conn net.Conn) (closed bool) {
 	withSocket(conn, func(fd int) {
 		info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
@@ -60,7 +61,7 @@ func hungUp(conn net.Conn) (closed bool) {
 	return closed
 }
 
-func (c *Conn) withSocket(use func(fd int)) { withSocket(c.NetConn().(wholeConn).Conn, use) }
+func (c *Conn) withSocket(use func(fd int)) { withSocket(c.NetConn().(failFastConn).Conn, use) }
 
 // withSocket calls use with the connection's descriptor, unless it has none or is closed.
 func withSocket(conn net.Conn, use func(fd int)) {

@@ -26,7 +26,7 @@ func socketPair(t *testing.T) (sender, receiver *Conn) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = raw.Close() })
-		return &Conn{Conn: tls.Client(wholeConn{Conn: raw}, new(tls.Config))}
+		return &Conn{Conn: tls.Client(failFastConn{Conn: raw}, new(tls.Config))}
 	}
 	return wrap(net.Dial("tcp", listener.Addr().String())), wrap(listener.Accept())
 }
@@ -57,8 +57,8 @@ func TestStalledWithoutAcknowledgements(t *testing.T) {
 func TestSlowReceiverIsNotStalled(t *testing.T) {
 	t.Parallel()
 	sender, _ := socketPair(t)
-	raw := sender.NetConn().(wholeConn).Conn
-	if err := raw.SetWriteDeadline(time.Now().Add(4 * time.Second)); err != nil { // time for four probes of the closed window
+	raw := sender.NetConn().(failFastConn).Conn
+	if err := raw.SetWriteDeadline(time.Now().Add(4 * time.Second)); err != nil { // long enough for four zero-window probes
 		t.Fatal(err)
 	}
 	if _, err := raw.Write(make([]byte, 128<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -69,16 +69,16 @@ func TestSlowReceiverIsNotStalled(t *testing.T) {
 	}
 }
 
-// TestAbandonedHandshakeIsRefused: the client's first message is still unread when the client closes the connection.
+// The client closes the connection while its ClientHello is still unread.
 func TestAbandonedHandshakeIsRefused(t *testing.T) {
 	t.Parallel()
 	client, server := socketPair(t)
 	link := &Link{}
-	link.turns.free = 1
+	link.limiter.free = 1
 	admit := func() error {
-		turn := &admission{link: link, conn: server.NetConn().(wholeConn).Conn}
-		defer turn.end()
-		return turn.await(t.Context(), "h2")
+		permit := &admission{link: link, conn: server.NetConn().(failFastConn).Conn}
+		defer permit.end()
+		return permit.await(t.Context(), "h2")
 	}
 	if _, err := client.NetConn().Write([]byte("hello")); err != nil {
 		t.Fatal(err)

@@ -1,9 +1,9 @@
-// Package transport is a peer's single TCP port. Every connection is TLS 1.3, and ALPN selects the service: `h2` and `http/1.1` are the Kubernetes
-// API, where a client certificate is optional; `shoal/<service>` are the services between peers, each of which declares its [Callers]. By
-// default they require the certificate of a full peer of the same cluster.
+// Package transport is a peer's single TCP port. Every connection is TLS 1.3, and ALPN selects the service. `h2` and `http/1.1` are the Kubernetes
+// API, where a client certificate is optional. `shoal/<service>` are the services between peers, each of which declares its [Callers]. By default
+// they require the certificate of a full peer of the same cluster.
 //
-// To other packages a service is a plain net.Listener and a dial function. A peer is dialled by its ID; the transport finds its address and verifies
-// that the server holds that peer's key.
+// Other packages see a service as a plain net.Listener and a dial function. They dial a peer by its ID; the transport resolves its address and
+// verifies that the server holds that peer's key.
 package transport
 
 import (
@@ -31,41 +31,39 @@ import (
 const (
 	servicePrefix = "shoal/"
 
-	// Ends of a dead host are noticed after about 20 s even when nobody writes.
+	// TCP keepalive detects a dead host after about 20 s, even on an idle connection.
 	keepAliveIdle     = 10 * time.Second
 	keepAliveInterval = 3 * time.Second
 	keepAliveCount    = 3
 )
 
-// Config says how the port is served.
+// Config configures a Link.
 type Config struct {
-	// Identity is the peer's own; its certificate may change at any time.
+	// Identity is this peer's key and certificate. The certificate may be renewed at any time.
 	Identity *pki.Peer
 	// Listen is the IP address to bind, empty for all.
 	Listen string
-	// Port to bind; 0 takes a free one (tests).
+	// Port is the port to bind. 0 picks a free one, for tests.
 	Port int
 	// OpenPort and Connect replace TCP in simulations; nil is TCP. Addresses are host:port.
 	OpenPort func(ctx context.Context, address string) (net.Listener, error)
 	Connect  func(ctx context.Context, address string) (net.Conn, error)
-	// Keep keeps a client of the API, of whom nothing was read yet, for the next peer on this host, when this one does not serve the API any more.
-	// nil, or false: there is none, and the client is told to ask again by the end of its connection.
+	// Keep parks an API client's connection, from which nothing was read, for the next peer process on this host. It is called once this process has
+	// stopped serving the API. If Keep is nil or returns false, the connection is closed, which makes the client retry.
 	Keep func(client *net.TCPConn) bool
-	// Resolve finds the address (host:port) at which a peer is believed to
-	// be. Dial fails with its error.
+	// Resolve returns a peer's last known address (host:port). Dial returns its error.
 	Resolve func(peerID string) (string, error)
-	// Refuse, when set, may turn away a peer whose certificate is valid, for
-	// example because it was removed from the cluster.
+	// Refuse, if set, may reject a peer whose certificate is valid, for example because it was removed from the cluster.
 	Refuse func(peer pki.PeerCertificate) error
 
-	HandshakeTimeout time.Duration // 0: 10 s
-	DialTimeout      time.Duration // 0: 5 s, until the handshake begins
-	MaxHandshakes    int           // in flight at once; 0: 512
-	// MaxHandshakesPerSource bounds one address's share of them; 0: 128.
+	HandshakeTimeout time.Duration // default 10 s
+	DialTimeout      time.Duration // for the TCP connection; default 5 s
+	MaxHandshakes    int           // in flight at once; default 512
+	// MaxHandshakesPerSource bounds those from one address. The default is 128.
 	MaxHandshakesPerSource int
-	// ComputingHandshakes bounds those that use the CPU at once; 0: one per core.
+	// ComputingHandshakes bounds the handshakes that use the CPU at once. The default is one per core.
 	ComputingHandshakes int
-	// Reserved, when set, reports whether a full peer has that address. Its handshakes pass when those of others must wait or are dropped.
+	// Reserved, if set, reports whether an address is a full peer's. Its handshakes proceed when others are queued or dropped.
 	Reserved func(source netip.Addr) bool
 	Logger   *slog.Logger
 }
@@ -101,25 +99,24 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Link is an open port. Run serves it; until then connections wait in the
-// kernel's queue.
+// Link is the open peer port. Connections wait in the kernel's backlog until Run serves them.
 type Link struct {
-	config   Config
-	tcp      net.Listener
-	api      *queue
-	apiTLS   atomic.Pointer[apiTLS]
-	slots    slots
-	turns    turns
-	closed   chan struct{}
-	closeOne sync.Once
+	config    Config
+	tcp       net.Listener
+	api       *queue
+	apiTLS    atomic.Pointer[apiTLS]
+	slots     slots
+	limiter   cpuLimiter
+	closed    chan struct{}
+	closeOnce sync.Once
 
 	mu       sync.Mutex
 	services map[string]*queue
-	conns    map[*Conn]struct{} // between peers, as long as they are open
+	conns    map[*Conn]struct{} // the open connections between peers
 	quotas   map[quotaKey]*quota
 }
 
-// Open binds the port. A port in use is said so, with the flag to change it.
+// Open binds the port. Its errors name the flag that changes the address.
 func Open(config Config) (*Link, error) {
 	config = config.withDefaults()
 	address := net.JoinHostPort(config.Listen, strconv.Itoa(config.Port))
@@ -135,19 +132,19 @@ func Open(config Config) (*Link, error) {
 		slots: slots{
 			max: config.MaxHandshakes, maxPerSource: config.MaxHandshakesPerSource, reserved: config.Reserved, taken: map[netip.Addr]int{},
 		},
-		turns:    turns{free: config.ComputingHandshakes},
+		limiter:  cpuLimiter{free: config.ComputingHandshakes},
 		services: map[string]*queue{}, conns: map[*Conn]struct{}{}, quotas: map[quotaKey]*quota{},
 	}
 	l.api = newQueue(listener.Addr(), apiQueueLength, func() {})
 	return l, nil
 }
 
-// OpenPort is Config.OpenPort where nothing else is said: TCP.
+// OpenPort is the default of Config.OpenPort: it listens on TCP.
 func OpenPort(ctx context.Context, address string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, "tcp", address)
 }
 
-// Connect is Config.Connect where nothing else is said: TCP.
+// Connect is the default of Config.Connect: it dials TCP.
 func Connect(ctx context.Context, address string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAliveConfig: keepAlive()}
 	return dialer.DialContext(ctx, "tcp", address)
@@ -157,16 +154,15 @@ func keepAlive() net.KeepAliveConfig {
 	return net.KeepAliveConfig{Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount}
 }
 
-// Addr is the bound address.
+// Addr returns the bound address.
 func (l *Link) Addr() net.Addr { return l.tcp.Addr() }
 
-// API is the listener of the Kubernetes API. What it accepts are *tls.Conn
-// whose handshake is done, so that http.Server sees the protocol and the
-// client's certificate (signed by the cluster's CA if one was given, but possibly expired).
-// On a guest it accepts the clients' connections before the handshake, to be relayed.
+// API returns the listener of the Kubernetes API. It yields *tls.Conn with a completed handshake, so that http.Server sees the protocol and the
+// client certificate. That certificate, if present, is signed by the cluster's CA but may have expired. On a guest, the listener yields the
+// connections before their handshake, for relaying.
 func (l *Link) API() net.Listener { return l.api }
 
-// canonical lets callers say "raft" for "shoal/raft".
+// canonical lets callers abbreviate "shoal/raft" as "raft".
 func canonical(service string) string {
 	return servicePrefix + strings.TrimPrefix(service, servicePrefix)
 }
@@ -175,11 +171,11 @@ func canonical(service string) string {
 type Callers int
 
 const (
-	// Trusted are the peers that hold the cluster's keys.
+	// Trusted callers are the full peers, which hold the cluster's keys.
 	Trusted Callers = iota
-	// TrustedAndGuests are all peers. The service must limit what a guest gets: see Conn.Guest and CallerIsGuest.
+	// TrustedAndGuests are all peers. The service must limit what a guest may do: see Conn.Guest and CallerIsGuest.
 	TrustedAndGuests
-	// AnyKey callers prove a key and nothing else. The service looks the caller's ID up in the cluster's records.
+	// AnyKey callers prove only that they hold a key. The service must look up the caller's ID in the cluster's records.
 	AnyKey
 	// Anyone needs no certificate, and has no peer ID.
 	Anyone
@@ -188,7 +184,7 @@ const (
 // Listen offers a service to full peers only.
 func (l *Link) Listen(service string) (net.Listener, error) { return l.ListenFor(service, Trusted) }
 
-// ListenFor offers a service to some callers. What it accepts are *Conn, whose PeerID is the verified ID of the caller. Closing the listener
+// ListenFor offers a service to the given callers. The listener yields *Conn, whose PeerID is the caller's verified ID. Closing the listener
 // withdraws the service.
 func (l *Link) ListenFor(service string, callers Callers) (net.Listener, error) {
 	service = canonical(service)
@@ -214,7 +210,7 @@ func (l *Link) withdraw(service string) {
 	delete(l.services, service)
 }
 
-// Services are those that are offered to other peers now, by name.
+// Services returns the sorted names of the services that are currently offered.
 func (l *Link) Services() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -227,20 +223,21 @@ func (l *Link) service(name string) *queue {
 	return l.services[name]
 }
 
-// apiTLS is how users of the API are served while the cluster has certain keys.
+// apiTLS caches the API's TLS configuration for one generation of the cluster's keys.
 type apiTLS struct {
 	generation uint64
 	config     *tls.Config
 }
 
-// apiConfig serves users of the API. It is made anew only with the cluster's keys, since session tickets live in it.
+// apiConfig returns the TLS configuration for API clients. It is re-created only when the cluster's keys change, because it holds the session ticket
+// keys.
 func (l *Link) apiConfig() *tls.Config {
 	cluster := l.config.Identity.Cluster()
-	if made := l.apiTLS.Load(); made != nil && made.generation == cluster.Generation {
-		return made.config
+	if cached := l.apiTLS.Load(); cached != nil && cached.generation == cluster.Generation {
+		return cached.config
 	}
 	authorities := cluster.CAPool()
-	made := &apiTLS{generation: cluster.Generation, config: &tls.Config{
+	cached := &apiTLS{generation: cluster.Generation, config: &tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		NextProtos:     []string{"h2", "http/1.1"},
 		GetCertificate: l.config.Identity.GetAPICertificate,
@@ -250,13 +247,13 @@ func (l *Link) apiConfig() *tls.Config {
 			return verifyAPIClient(state.PeerCertificates, authorities, time.Now())
 		},
 	}}
-	l.apiTLS.Store(made)
-	return made.config
+	l.apiTLS.Store(cached)
+	return cached.config
 }
 
-// verifyAPIClient accepts no certificate, or one from the cluster's CA. It also accepts a user's certificate that has expired, which the API
-// then refuses with a 401 and the reason. In TLS 1.3 a client learns of a refused handshake only after it has begun to write, so most
-// clients would report a broken connection.
+// verifyAPIClient accepts no certificate, or one from the cluster's CA. It also accepts a user's expired certificate, which the API then refuses with
+// a 401 and the reason. In TLS 1.3 a client learns of a refused handshake only after it has begun to write, so most clients would report a broken
+// connection.
 func verifyAPIClient(chain []*x509.Certificate, authorities *x509.CertPool, now time.Time) error {
 	if len(chain) == 0 {
 		return nil
@@ -275,7 +272,7 @@ func verifyAPIClient(chain []*x509.Certificate, authorities *x509.CertPool, now 
 	return err
 }
 
-// ForUsers serves users of the API on another port than this one.
+// ForUsers returns the TLS configuration for serving the API on another port.
 func (l *Link) ForUsers() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, GetCertificate: l.config.Identity.GetCertificate,
@@ -283,7 +280,7 @@ func (l *Link) ForUsers() *tls.Config {
 	}
 }
 
-// ForRelayedUsers serves users of the API who have connected to a guest, under the guest's DNS names and addresses.
+// ForRelayedUsers returns the TLS configuration for API clients that a guest relays, with a certificate for the guest's DNS names and addresses.
 func (l *Link) ForRelayedUsers(hosts []string) *tls.Config {
 	config := l.apiConfig().Clone()
 	config.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return l.config.Identity.RelayCertificate(hosts) }
@@ -291,20 +288,20 @@ func (l *Link) ForRelayedUsers(hosts []string) *tls.Config {
 	return config
 }
 
-// serviceConfig serves one caller of a service among peers.
+// serviceConfig returns the TLS configuration for one connection to a service between peers.
 func (l *Link) serviceConfig(service string, callers Callers) *tls.Config {
 	config := &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{service},
 		GetCertificate:         l.config.Identity.GetCertificate,
-		SessionTicketsDisabled: true, // every caller proves its key anew
+		SessionTicketsDisabled: true, // every connection must prove the caller's key
 	}
 	if callers == Anyone {
 		return config
 	}
-	config.ClientAuth = tls.RequireAnyClientCert // verified, by our own rules, below
+	config.ClientAuth = tls.RequireAnyClientCert // VerifyConnection does the verification
 	if callers == AnyKey {
-		config.VerifyConnection = func(state tls.ConnectionState) error { return l.known(state.PeerCertificates) }
+		config.VerifyConnection = func(state tls.ConnectionState) error { return l.verifyClusterID(state.PeerCertificates) }
 		return config
 	}
 	config.VerifyConnection = func(state tls.ConnectionState) error {
@@ -317,11 +314,11 @@ func (l *Link) serviceConfig(service string, callers Callers) *tls.Config {
 	return config
 }
 
-// verify is the one rule for both directions: a valid certificate of a peer of
-// this cluster, and one that was not removed.
+// verify checks the other end's certificate, for both accepted and dialed connections. It must be a valid certificate of a peer of this cluster that
+// was not removed.
 //
-// One that is not valid yet is valid: nobody signs in advance, so it is this host's
-// clock that is behind, which only the others can tell it.
+// A certificate that is not yet valid is accepted. None is issued in advance, so this host's clock must be behind, and it can learn that only from
+// other peers.
 func (l *Link) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (pki.PeerCertificate, error) {
 	now := time.Now()
 	if len(chain) > 0 && now.Before(chain[0].NotBefore) {
@@ -347,9 +344,9 @@ func (l *Link) refuse(peer pki.PeerCertificate) error {
 	return nil
 }
 
-// known lets a peer in that comes back, whatever has become of its certificate. TLS has proved its key, and its ID is that key's. One that was
-// removed gets in too: the service tells it so, and nothing else.
-func (l *Link) known(chain []*x509.Certificate) error {
+// verifyClusterID admits a returning peer even if its certificate has expired or its CA was replaced. TLS has proved the peer's key, from which its
+// ID is derived. A removed peer is admitted too: the service only tells it that it was removed.
+func (l *Link) verifyClusterID(chain []*x509.Certificate) error {
 	peer, err := pki.ParsePeer(chain[0])
 	if err != nil {
 		return err

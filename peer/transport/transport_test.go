@@ -23,7 +23,7 @@ import (
 
 var loopback = netip.MustParseAddr("127.0.0.1")
 
-func found(t *testing.T) *pki.Cluster {
+func newCluster(t *testing.T) *pki.Cluster {
 	t.Helper()
 	cluster, err := pki.Found(time.Now().AddDate(-1, 0, 0), netip.MustParsePrefix("10.32.0.0/12"), netip.MustParsePrefix("10.96.0.0/16"))
 	if err != nil {
@@ -45,13 +45,13 @@ func member(t *testing.T, cluster *pki.Cluster, name string, now time.Time) *pki
 	return self
 }
 
-// book is the gossip of these tests: where each peer is.
-type book struct {
+// addressBook stands in for gossip: it maps peer IDs to addresses.
+type addressBook struct {
 	mu        sync.Mutex
 	addresses map[string]string
 }
 
-func (b *book) resolve(id string) (string, error) {
+func (b *addressBook) resolve(id string) (string, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if address, ok := b.addresses[id]; ok {
@@ -60,15 +60,15 @@ func (b *book) resolve(id string) (string, error) {
 	return "", fmt.Errorf("peer %s is not known", id)
 }
 
-func (b *book) set(id, address string) {
+func (b *addressBook) set(id, address string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.addresses[id] = address
 }
 
-func open(t *testing.T, self *pki.Peer, where *book, change func(*Config)) *Link {
+func open(t *testing.T, self *pki.Peer, book *addressBook, change func(*Config)) *Link {
 	t.Helper()
-	config := Config{Identity: self, Listen: "127.0.0.1", Resolve: where.resolve, Logger: slog.New(slog.DiscardHandler)}
+	config := Config{Identity: self, Listen: "127.0.0.1", Resolve: book.resolve, Logger: slog.New(slog.DiscardHandler)}
 	if change != nil {
 		change(&config)
 	}
@@ -85,21 +85,21 @@ func open(t *testing.T, self *pki.Peer, where *book, change func(*Config)) *Link
 			t.Error(err)
 		}
 	})
-	where.set(self.ID, l.Addr().String())
+	book.set(self.ID, l.Addr().String())
 	return l
 }
 
-// pair is two peers of one cluster.
-func pair(t *testing.T) (a, b *Link, where *book, cluster *pki.Cluster) {
+// pair returns two peers of one cluster.
+func pair(t *testing.T) (a, b *Link, book *addressBook, cluster *pki.Cluster) {
 	t.Helper()
-	cluster = found(t)
-	where = &book{addresses: map[string]string{}}
-	a = open(t, member(t, cluster, "a", time.Now()), where, nil)
-	b = open(t, member(t, cluster, "b", time.Now()), where, nil)
-	return a, b, where, cluster
+	cluster = newCluster(t)
+	book = &addressBook{addresses: map[string]string{}}
+	a = open(t, member(t, cluster, "a", time.Now()), book, nil)
+	b = open(t, member(t, cluster, "b", time.Now()), book, nil)
+	return a, b, book, cluster
 }
 
-// echo answers every line with the caller's peer ID before it.
+// echo serves a service that returns each line, prefixed with the caller's peer ID.
 func echo(t *testing.T, l *Link, service string) net.Listener {
 	t.Helper()
 	listener, err := l.ListenFor(service, map[string]Callers{pki.JoinService: Anyone}[service])
@@ -127,16 +127,16 @@ func echo(t *testing.T, l *Link, service string) net.Listener {
 	return listener
 }
 
-func ask(conn net.Conn, line string) (string, error) {
+func roundTrip(conn net.Conn, line string) (string, error) {
 	_ = conn.SetDeadline(time.Now().Add(polling.Timeout()))
 	if _, err := fmt.Fprintln(conn, line); err != nil {
 		return "", err
 	}
-	answer, err := bufio.NewReader(conn).ReadString('\n')
-	return strings.TrimSpace(answer), err
+	response, err := bufio.NewReader(conn).ReadString('\n')
+	return strings.TrimSpace(response), err
 }
 
-func TestDeliveredIsWhatTheOtherHostHas(t *testing.T) {
+func TestDeliveredFollowsAcknowledgements(t *testing.T) {
 	a, b, _, _ := pair(t)
 	if _, err := b.Listen("deaf"); err != nil {
 		t.Fatal(err)
@@ -152,22 +152,22 @@ func TestDeliveredIsWhatTheOtherHostHas(t *testing.T) {
 	}
 	polling.Soon(t, "a line is delivered", func(context.Context) error {
 		if !conn.Delivered() {
-			return errors.New("it is not")
+			return errors.New("not delivered")
 		}
 		return nil
 	})
-	socket := conn.NetConn().(wholeConn).Conn // which a write that fails leaves open
+	socket := conn.NetConn().(failFastConn).Conn // stays open after a failed write
 	err = socket.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
 	for chunk := make([]byte, 1<<20); err == nil; {
 		_, err = socket.Write(chunk)
 	}
 	if conn.Delivered() {
-		t.Errorf("more than the other host has room for is delivered: %v", err)
+		t.Errorf("data beyond the receive buffer counts as delivered: %v", err)
 	}
 	_ = socket.Close()
 }
 
-func TestServicesAreKeptApartAndKnowTheCaller(t *testing.T) {
+func TestServicesAreSeparateAndAuthenticated(t *testing.T) {
 	a, b, _, _ := pair(t)
 	raft := echo(t, b, "raft")
 	echo(t, b, "shoal/store")
@@ -177,7 +177,7 @@ func TestServicesAreKeptApartAndKnowTheCaller(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		if got, err := ask(conn, service); err != nil || got != a.config.Identity.ID+" "+service {
+		if got, err := roundTrip(conn, service); err != nil || got != a.config.Identity.ID+" "+service {
 			t.Errorf("%v: %q", err, got)
 		}
 		if id := conn.(*Conn).PeerID(); id != b.config.Identity.ID {
@@ -198,17 +198,17 @@ func TestServicesAreKeptApartAndKnowTheCaller(t *testing.T) {
 	}
 	echo(t, b, "raft")
 	if conn, err := a.DialAddress(t.Context(), b.Addr().String(), "raft"); err != nil {
-		t.Errorf("an offered again service: %v", err)
+		t.Errorf("a service that is offered again: %v", err)
 	} else {
 		_ = conn.Close()
 	}
 }
 
-func TestDialProvesThePeer(t *testing.T) {
-	a, b, where, cluster := pair(t)
-	c := open(t, member(t, cluster, "c", time.Now()), where, nil)
+func TestDialVerifiesThePeer(t *testing.T) {
+	a, b, book, cluster := pair(t)
+	c := open(t, member(t, cluster, "c", time.Now()), book, nil)
 	echo(t, c, "raft")
-	where.set(b.config.Identity.ID, c.Addr().String()) // gossip is behind: c took b's address
+	book.set(b.config.Identity.ID, c.Addr().String()) // gossip is stale: c has taken b's address
 	if _, err := a.Dial(t.Context(), b.config.Identity.ID, "raft"); !errors.Is(err, ErrWrongPeer) || !strings.Contains(err.Error(), c.config.Identity.ID) {
 		t.Errorf("%v", err)
 	}
@@ -217,12 +217,11 @@ func TestDialProvesThePeer(t *testing.T) {
 	}
 }
 
-// Every certificate but a valid one of a peer of this cluster is turned away,
-// in both directions.
+// Only a valid certificate of a peer of this cluster is accepted, in both directions.
 func TestForeignCertificatesAreRefused(t *testing.T) {
-	a, b, where, cluster := pair(t)
+	a, b, book, cluster := pair(t)
 	echo(t, b, "raft")
-	other := found(t)
+	other := newCluster(t)
 	stranger := member(t, other, "a", time.Now())
 	old := member(t, cluster, "old", time.Now().Add(-pki.PeerCertificateLife-time.Hour))
 	adminCert, adminKey, err := cluster.Admin(time.Now())
@@ -237,45 +236,45 @@ func TestForeignCertificatesAreRefused(t *testing.T) {
 		"none": nil, "another cluster's": stranger.Certificate(), "expired": old.Certificate(), "an administrator's": &admin,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got, err := rawAsk(b.Addr().String(), "shoal/raft", certificate); err == nil {
+			if got, err := rawRoundTrip(b.Addr().String(), "shoal/raft", certificate); err == nil {
 				t.Errorf("answered %q", got)
 			}
 		})
 	}
-	if got, err := rawAsk(b.Addr().String(), "shoal/raft", a.config.Identity.Certificate()); err != nil || !strings.HasPrefix(got, a.config.Identity.ID) {
+	if got, err := rawRoundTrip(b.Addr().String(), "shoal/raft", a.config.Identity.Certificate()); err != nil ||
+		!strings.HasPrefix(got, a.config.Identity.ID) {
 		t.Errorf("the control with a good certificate: %v, %q", err, got)
 	}
 	// The other direction: a peer of another cluster listens at a's address.
-	foreign := open(t, stranger, where, nil)
+	foreign := open(t, stranger, book, nil)
 	echo(t, foreign, "raft")
-	where.set(a.config.Identity.ID, foreign.Addr().String())
+	book.set(a.config.Identity.ID, foreign.Addr().String())
 	if _, err := b.Dial(t.Context(), a.config.Identity.ID, "raft"); err == nil || !strings.Contains(err.Error(), "unknown authority") {
 		t.Errorf("dialled a peer of another cluster: %v", err)
 	}
 }
 
-// TestAClockThatIsBehind: a peer whose clock lags finds the others' certificates not valid yet. It must speak to them all the same, or
-// nobody could tell it so.
-func TestAClockThatIsBehind(t *testing.T) {
-	cluster, where := found(t), &book{addresses: map[string]string{}}
-	late := open(t, member(t, cluster, "late", time.Now()), where, nil)
-	others := open(t, member(t, cluster, "others", time.Now().Add(20*time.Hour)), where, nil)
+// To a peer whose clock is behind, the others' certificates are not yet valid. It must connect anyway, or it could never learn of the skew.
+func TestCertificatesFromTheFutureAreAccepted(t *testing.T) {
+	cluster, book := newCluster(t), &addressBook{addresses: map[string]string{}}
+	late := open(t, member(t, cluster, "late", time.Now()), book, nil)
+	others := open(t, member(t, cluster, "others", time.Now().Add(20*time.Hour)), book, nil)
 	echo(t, late, "raft")
 	echo(t, others, "raft")
-	for _, way := range [][2]*Link{{late, others}, {others, late}} {
-		conn, err := way[0].Dial(t.Context(), way[1].config.Identity.ID, "raft")
+	for _, direction := range [][2]*Link{{late, others}, {others, late}} {
+		conn, err := direction[0].Dial(t.Context(), direction[1].config.Identity.ID, "raft")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := ask(conn, "hello"); err != nil || !strings.HasPrefix(got, way[0].config.Identity.ID) {
+		if got, err := roundTrip(conn, "hello"); err != nil || !strings.HasPrefix(got, direction[0].config.Identity.ID) {
 			t.Errorf("%q, %v", got, err)
 		}
 		conn.Close()
 	}
 }
 
-// rawAsk speaks to a port without checking the server.
-func rawAsk(address, service string, certificate *tls.Certificate) (string, error) {
+// rawRoundTrip sends a line to a port without verifying the server.
+func rawRoundTrip(address, service string, certificate *tls.Certificate) (string, error) {
 	config := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{service}}
 	if certificate != nil {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return certificate, nil }
@@ -285,15 +284,15 @@ func rawAsk(address, service string, certificate *tls.Certificate) (string, erro
 		return "", err
 	}
 	defer conn.Close()
-	return ask(conn, "hello")
+	return roundTrip(conn, "hello")
 }
 
 func TestRemovedPeersAreRefused(t *testing.T) {
-	cluster := found(t)
-	where := &book{addresses: map[string]string{}}
-	a := open(t, member(t, cluster, "a", time.Now()), where, nil)
+	cluster := newCluster(t)
+	book := &addressBook{addresses: map[string]string{}}
+	a := open(t, member(t, cluster, "a", time.Now()), book, nil)
 	removed := a.config.Identity.ID
-	b := open(t, member(t, cluster, "b", time.Now()), where, func(c *Config) {
+	b := open(t, member(t, cluster, "b", time.Now()), book, func(c *Config) {
 		c.Refuse = func(peer pki.PeerCertificate) error {
 			if peer.PeerID == removed {
 				return errors.New("it was removed from the cluster")
@@ -303,8 +302,8 @@ func TestRemovedPeersAreRefused(t *testing.T) {
 	})
 	echo(t, a, "raft")
 	echo(t, b, "raft")
-	if _, err := rawAsk(b.Addr().String(), "shoal/raft", a.config.Identity.Certificate()); err == nil {
-		t.Error("a removed peer got in")
+	if _, err := rawRoundTrip(b.Addr().String(), "shoal/raft", a.config.Identity.Certificate()); err == nil {
+		t.Error("a removed peer was admitted")
 	}
 	if _, err := b.Dial(t.Context(), removed, "raft"); err == nil || !strings.Contains(err.Error(), "was removed") {
 		t.Errorf("dialled a removed peer: %v", err)
@@ -322,7 +321,7 @@ func TestTLS12IsRefused(t *testing.T) {
 func TestJoinNeedsNoCertificate(t *testing.T) {
 	a, _, _, _ := pair(t)
 	echo(t, a, pki.JoinService)
-	if got, err := rawAsk(a.Addr().String(), pki.JoinService, nil); err != nil || got != "hello" {
+	if got, err := rawRoundTrip(a.Addr().String(), pki.JoinService, nil); err != nil || got != "hello" {
 		t.Errorf("%v: %q", err, got)
 	}
 }
@@ -347,7 +346,7 @@ func serveAPI(t *testing.T, l *Link) {
 	})
 }
 
-func TestTheAPISharesThePort(t *testing.T) {
+func TestAPISharesThePort(t *testing.T) {
 	a, b, _, cluster := pair(t)
 	serveAPI(t, a)
 	echo(t, a, "raft")
@@ -359,7 +358,7 @@ func TestTheAPISharesThePort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stranger := *member(t, found(t), "x", time.Now()).Certificate()
+	stranger := *member(t, newCluster(t), "x", time.Now()).Certificate()
 	expired := func(of *pki.Cluster) tls.Certificate {
 		certPEM, keyPEM, err := of.Client(time.Now().Add(-2*time.Hour), time.Hour, "anna")
 		certificate, pairErr := tls.X509KeyPair(certPEM, keyPEM)
@@ -400,14 +399,14 @@ func TestTheAPISharesThePort(t *testing.T) {
 	if got, err := get(true, stranger); err == nil {
 		t.Errorf("another cluster's certificate got %q", got)
 	}
-	if got, err := get(true, expired(found(t))); err == nil {
+	if got, err := get(true, expired(newCluster(t))); err == nil {
 		t.Errorf("another cluster's expired certificate got %q", got)
 	}
 	ofPeer := b.config.Identity.Certificate().Leaf
 	if verifyAPIClient([]*x509.Certificate{ofPeer}, cluster.CAPool(), ofPeer.NotAfter.Add(time.Second)) == nil {
 		t.Error("a peer's expired certificate is accepted")
 	}
-	if got, err := rawAsk(a.Addr().String(), "shoal/raft", b.config.Identity.Certificate()); err != nil || got == "" {
+	if got, err := rawRoundTrip(a.Addr().String(), "shoal/raft", b.config.Identity.Certificate()); err != nil || got == "" {
 		t.Errorf("the service beside the API: %v", err)
 	}
 }

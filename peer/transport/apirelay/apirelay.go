@@ -94,7 +94,7 @@ func (s *Server) handshake(ctx context.Context, conn net.Conn, clients *handshak
 	_ = client.Close()
 }
 
-// admit finds the guest of a connection. The port has limited how many each guest may have.
+// admit looks up the guest that has opened a connection. The transport has already limited each guest's connections.
 func (s *Server) admit(conn net.Conn) (*tls.Conn, error) {
 	var id string
 	if proven, ok := conn.(interface{ PeerID() string }); ok {
@@ -138,7 +138,7 @@ func (s *Server) kubelet(node string) http.Handler {
 	}
 }
 
-// forwarded are the request headers that the kubelet API reads. A list of what to remove would miss the next way to send a credential.
+// forwarded are the request headers that the kubelet API reads. A denylist would miss the next header that carries a credential.
 var forwarded = []string{
 	"Accept", "Accept-Encoding", "Content-Type", "Range", "Connection", "Upgrade", "X-Stream-Protocol-Version",
 	"Sec-Websocket-Key", "Sec-Websocket-Version", "Origin",
@@ -165,8 +165,8 @@ func withoutCredentials(header http.Header) http.Header {
 	return kept
 }
 
-// relayed is a client's connection. Its local address is the guest that the client has dialled, and its remote address is the guest's own: what a
-// guest says about its client is hearsay.
+// relayed is a client's connection. Its local address names the guest that the client has dialed. Its remote address is the guest's, because a client
+// address that the guest reports could not be trusted.
 type relayed struct {
 	net.Conn
 	node guestAddress
@@ -180,7 +180,7 @@ type guestAddress string
 func (guestAddress) Network() string  { return Service }
 func (a guestAddress) String() string { return string(a) }
 
-// handshaken accepts the clients whose handshake is complete.
+// handshaken is a listener of the clients whose handshake is complete.
 type handshaken struct {
 	net.Listener
 	conns  chan net.Conn

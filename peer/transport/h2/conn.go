@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// heldBytes is how much of the server's is held back before the server has to wait.
-	heldBytes = 256 << 10
-	// burstBytes is how much is written at once, about.
+	// maxBuffered is how many bytes of the server's output are buffered before its writes block.
+	maxBuffered = 256 << 10
+	// burstBytes is the approximate size of one write to the connection.
 	burstBytes = 64 << 10
-	// closeTimeout is how long the end of a connection may take to write what was held back.
+	// closeTimeout is how long Close may take to flush the buffer.
 	closeTimeout = time.Second
-	// maxStreams bounds how many streams are remembered. The server allows fewer.
+	// maxStreams bounds the tracked streams. The server allows fewer.
 	maxStreams = 1000
 )
 
@@ -27,31 +27,31 @@ var (
 	errEnded = errors.New("the server has ended the stream")
 )
 
-// conn is a connection to a client, as the server sees it. It writes behind: what comes while the process has other work leaves in one
-// write. An error of that is returned by a later Write, or by none, and ends the reader too.
+// conn is a client's connection as the HTTP/2 server sees it. Writes are asynchronous, so everything that accumulates while the process is busy
+// leaves in one write. A write error is returned by a later Write, if there is one, and also fails the reader.
 type conn struct {
 	*tls.Conn
 	in inbound
 
 	mu sync.Mutex
-	// changed tells of room for the server, of marks that have passed, and of the writer's end.
-	changed *sync.Cond
-	out     outbound
-	credit  credit
-	first   int64              // window of a stream that begins
-	newest  uint32             // the last stream that began
-	streams map[uint32]*Stream // those that the server may still send on
-	queue   []*Stream          // taken ones that have something to send
-	claims  map[mark]*claim    // of handlers that want their streams
-	// writing says that a goroutine writes.
+	// changed is signaled when the buffer has space, when a marker has passed, and when the writer goroutine exits.
+	changed       *sync.Cond
+	out           outbound
+	credit        credit
+	initialWindow int64                // the window of a new stream
+	newest        uint32               // the highest stream ID so far
+	streams       map[uint32]*Stream   // those on which the server may still send
+	queue         []*Stream            // taken streams that have data to send
+	takeovers     map[marker]*takeover // the pending calls of Take
+	// writing means that the writer goroutine is running.
 	writing, closing bool
-	err              error // why nothing can be written any more
+	err              error // set once nothing more can be written
 }
 
-func newConn(under *tls.Conn) *conn {
+func newConn(underlying *tls.Conn) *conn {
 	c := &conn{
-		Conn: under, in: inbound{from: under, rest: len(http2.ClientPreface)},
-		credit: credit{server: firstWindow, whole: firstWindow}, first: firstWindow, streams: map[uint32]*Stream{},
+		Conn: underlying, in: inbound{from: underlying, rest: len(http2.ClientPreface)},
+		credit: credit{server: defaultWindow, whole: defaultWindow}, initialWindow: defaultWindow, streams: map[uint32]*Stream{},
 	}
 	c.changed = sync.NewCond(&c.mu)
 	return c
@@ -61,22 +61,22 @@ func newConn(under *tls.Conn) *conn {
 func (c *conn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for len(c.out.held) >= heldBytes && c.err == nil {
+	for len(c.out.buffered) >= maxBuffered && c.err == nil {
 		c.changed.Wait()
 	}
 	if c.err != nil {
 		return 0, c.err
 	}
-	if c.out.held == nil {
-		c.out.held = getBuffer()
+	if c.out.buffered == nil {
+		c.out.buffered = getBuffer()
 	}
-	c.out.take(b, c.sent)
+	c.out.add(b, c.sent)
 	c.wake()
 	return len(b), nil
 }
 
-// sent notes a frame of the server.
-func (c *conn) sent(h head) {
+// sent accounts for a frame that the server has written.
+func (c *conn) sent(h frameHeader) {
 	if h.kind == http2.FrameData {
 		c.credit.server -= int64(h.length)
 		if s := c.streams[h.stream]; s != nil {
@@ -88,7 +88,7 @@ func (c *conn) sent(h head) {
 	}
 }
 
-// end forgets a stream. Its handler, if it has taken it, gets the error.
+// end stops tracking a stream. If the stream was taken, its handler gets the error.
 func (c *conn) end(id uint32, err error) {
 	if s := c.streams[id]; s != nil {
 		delete(c.streams, id)
@@ -96,7 +96,7 @@ func (c *conn) end(id uint32, err error) {
 	}
 }
 
-// wake has everything written that can be.
+// wake starts the writer goroutine, unless it is running.
 func (c *conn) wake() {
 	if !c.writing && c.err == nil {
 		c.writing = true
@@ -104,19 +104,19 @@ func (c *conn) wake() {
 	}
 }
 
-// write writes until there is nothing more to write.
+// write is the writer goroutine. It exits when nothing is left to write.
 func (c *conn) write() {
 	spare := getBuffer()
 	for {
-		// Whoever is ready to run may have something to write too.
+		// Yield, so that runnable goroutines can add their data to this write.
 		runtime.Gosched()
 		c.mu.Lock()
 		out := c.next(spare)
 		if len(out) == 0 || c.err != nil {
 			c.writing = false
 			putBuffer(out)
-			putBuffer(c.out.held)
-			c.out.held = nil // a connection at rest keeps no buffer
+			putBuffer(c.out.buffered)
+			c.out.buffered = nil // an idle connection keeps no buffer
 			c.changed.Broadcast()
 			c.mu.Unlock()
 			return
@@ -130,13 +130,13 @@ func (c *conn) write() {
 	}
 }
 
-// next is what to write now: what the server has written, and behind it, unless that ends within a frame, what the taken streams have.
+// next returns the bytes to write now: the server's output, followed by frames of the taken streams unless that output ends inside a frame.
 func (c *conn) next(spare []byte) []byte {
 	out := spare
-	if len(c.out.held) > 0 {
-		out, c.out.held = c.out.held, spare
+	if len(c.out.buffered) > 0 {
+		out, c.out.buffered = c.out.buffered, spare
 	}
-	if c.out.within() {
+	if c.out.midFrame() {
 		return out
 	}
 	done := 0
@@ -145,7 +145,7 @@ func (c *conn) next(spare []byte) []byte {
 		s.queued = false
 		before := len(out)
 		out = s.send(out, c.credit.taken)
-		c.credit.taken -= int64(max(len(out)-before-headLength, 0))
+		c.credit.taken -= int64(max(len(out)-before-headerLength, 0))
 		c.enqueue(s)
 	}
 	left := copy(c.queue, c.queue[done:])
@@ -154,7 +154,7 @@ func (c *conn) next(spare []byte) []byte {
 	return out
 }
 
-// enqueue lets a stream send what it has, if the client takes it.
+// enqueue schedules a stream that has data and an open window.
 func (c *conn) enqueue(s *Stream) {
 	if s.chunk != nil && s.window > 0 && !s.queued {
 		s.queued = true
@@ -162,7 +162,7 @@ func (c *conn) enqueue(s *Stream) {
 	}
 }
 
-// fail ends everything on the connection. Its reader ends too, which tells the server.
+// fail aborts all streams and closes the connection. The server learns of that when its read fails.
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	if c.err == nil {
@@ -170,7 +170,7 @@ func (c *conn) fail(err error) {
 	}
 	c.endAll(err)
 	c.mu.Unlock()
-	_ = c.NetConn().Close() // TLS cannot go on after an error
+	_ = c.NetConn().Close() // TLS cannot continue after a write error
 }
 
 func (c *conn) endAll(err error) {
@@ -179,14 +179,14 @@ func (c *conn) endAll(err error) {
 	}
 }
 
-// Close writes what the server has written, within a second, and closes the connection.
+// Close flushes the server's output for at most closeTimeout, and closes the connection.
 func (c *conn) Close() error {
 	c.mu.Lock()
 	if !c.closing {
 		c.closing = true
 		c.endAll(net.ErrClosed)
 		if c.writing {
-			_ = c.SetWriteDeadline(time.Now().Add(closeTimeout)) // fails on a closed connection, where nothing waits
+			_ = c.SetWriteDeadline(time.Now().Add(closeTimeout)) // fails only on a closed connection
 		}
 		for c.writing {
 			c.changed.Wait()
@@ -200,7 +200,7 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// buffers are for what is held back; most bursts fit.
+// buffers is the pool of write buffers. Most bursts fit into one.
 var buffers = sync.Pool{New: func() any { b := make([]byte, 0, burstBytes+frameLength); return &b }}
 
 func getBuffer() []byte { return (*buffers.Get().(*[]byte))[:0] }

@@ -1,27 +1,27 @@
 package h2
 
 const (
-	// firstWindow is how much a client takes that has said nothing about it, on a connection and on a stream.
-	firstWindow = 65535
-	// dividedFrom is the least window of a connection that is divided. Half of less would make long answers slow for distant clients.
-	dividedFrom = 4 << 20
+	// defaultWindow is HTTP/2's initial flow-control window, for a connection and for a stream.
+	defaultWindow = 65535
+	// minDividedWindow is the smallest connection window that is divided. Half of a smaller one would slow down large responses to distant clients.
+	minDividedWindow = 4 << 20
 )
 
-// credit is how much of the connection's window the server has left, which keeps the same account, and how much the taken streams.
+// credit divides the connection's flow-control window between the server, which keeps its own matching count, and the taken streams.
 //
-// No side ever has more than half of the whole window. So whoever has used up its share knows that the client has got half of the window at
-// least, and no client waits for more than that before it opens the window again.
+// Neither side ever has more than half of the window. So a side that has used up its share knows that the client has received at least half of the
+// window, and no client waits for more than that before it sends a WINDOW_UPDATE.
 type credit struct {
 	server, taken int64
-	whole         int64 // the window when nothing is under way
+	whole         int64 // the window when no data is in flight
 }
 
-// grant adds what the client is ready to take in addition, and returns the server's part of it.
+// grant adds the increment of a WINDOW_UPDATE, and returns the server's share of it.
 func (c *credit) grant(n int64) int64 {
 	left := c.server + c.taken + n
 	c.whole = max(c.whole, left)
 	part := n
-	if c.whole >= dividedFrom {
+	if c.whole >= minDividedWindow {
 		part = min(max(left/2-c.server, 0), n)
 	}
 	c.server += part
@@ -29,5 +29,5 @@ func (c *credit) grant(n int64) int64 {
 	return part
 }
 
-// divided says whether streams can be taken.
-func (c *credit) divided() bool { return c.whole >= dividedFrom && c.server <= (c.whole+1)/2 }
+// divided reports whether the window is divided, so that streams can be taken.
+func (c *credit) divided() bool { return c.whole >= minDividedWindow && c.server <= (c.whole+1)/2 }

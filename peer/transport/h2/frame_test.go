@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// frames are what a client or a server may send.
+// frames returns the bytes of the frames that write produces.
 func frames(write func(*http2.Framer)) []byte {
 	var b bytes.Buffer
 	write(http2.NewFramer(&b, nil))
@@ -39,7 +39,7 @@ func fromServer(w *http2.Framer) {
 	_ = w.WriteGoAway(3, http2.ErrCodeNo, []byte("bye"))
 }
 
-// FuzzFromClient: whatever a client sends reaches the server as it is, but for the parts of the connection's window that are not for it.
+// The client's bytes reach the server unchanged, except for the share of the connection window that goes to the taken streams.
 func FuzzFromClient(f *testing.F) {
 	f.Add(frames(fromClient))
 	f.Add(frames(fromServer))
@@ -62,18 +62,18 @@ func FuzzFromClient(f *testing.F) {
 			t.Errorf("%x became %x", sent, got)
 		}
 		if afterGranted > beforeGranted {
-			t.Errorf("the server may send %d, the client takes %d", afterGranted, beforeGranted)
+			t.Errorf("the server may send %d, the client has granted %d", afterGranted, beforeGranted)
 		}
 	})
 }
 
-// withoutGrants takes out the frames that open the connection's window, and tells by how much.
+// withoutGrants removes the connection's WINDOW_UPDATE frames, and returns the sum of their increments.
 func withoutGrants(b []byte) (rest []byte, granted int64) {
-	for len(b) >= headLength {
-		h := parseHead(b)
-		end := min(headLength+h.length, len(b))
-		if h.kind == http2.FrameWindowUpdate && h.stream == 0 && h.length == 4 && end == headLength+4 {
-			granted += int64(binary.BigEndian.Uint32(b[headLength:]) & streamBits)
+	for len(b) >= headerLength {
+		h := parseHeader(b)
+		end := min(headerLength+h.length, len(b))
+		if h.kind == http2.FrameWindowUpdate && h.stream == 0 && h.length == 4 && end == headerLength+4 {
+			granted += int64(binary.BigEndian.Uint32(b[headerLength:]) & streamBits)
 		} else {
 			rest = append(rest, b[:end]...)
 		}
@@ -82,41 +82,40 @@ func withoutGrants(b []byte) (rest []byte, granted int64) {
 	return append(rest, b...), granted
 }
 
-// FuzzFromServer: whatever a server writes leaves as it is, also in pieces and where somebody waits for a mark; and it is known where frames
-// of others may follow.
+// The server's bytes leave unchanged, also in pieces and while a marker is expected. outbound always knows where other frames may be inserted.
 func FuzzFromServer(f *testing.F) {
 	f.Add(frames(fromServer), uint8(3))
 	f.Add(frames(fromClient), uint8(1))
 	f.Fuzz(func(t *testing.T, written []byte, size uint8) {
-		o := outbound{marked: func(uint32, mark) bool { return false }}
-		whole, open, heads := 0, false, 0 // the length of all whole frames so far
+		o := outbound{onMarker: func(uint32, marker) bool { return false }}
+		whole, open, headers := 0, false, 0 // whole is the total length of the frames begun so far
 		for piece := range slices.Chunk(written, int(size)+1) {
-			o.take(piece, func(h head) {
-				heads++
-				whole += headLength + h.length
+			o.add(piece, func(h frameHeader) {
+				headers++
+				whole += headerLength + h.length
 				if h.kind == http2.FrameHeaders || h.kind == http2.FrameContinuation || h.kind == http2.FramePushPromise {
 					open = !h.flags.Has(http2.FlagHeadersEndHeaders)
 				}
 			})
-			if !bytes.HasPrefix(written, o.held) {
-				t.Fatalf("%x became %x", written, o.held)
+			if !bytes.HasPrefix(written, o.buffered) {
+				t.Fatalf("%x became %x", written, o.buffered)
 			}
-			if within := len(o.held) < whole && o.aside == nil || open; o.within() != within {
-				t.Fatalf("within a frame: %v after %d bytes of %d in %d frames", o.within(), len(o.held), whole, heads)
+			if midFrame := len(o.buffered) < whole && o.candidate == nil || open; o.midFrame() != midFrame {
+				t.Fatalf("within a frame: %v after %d bytes of %d in %d frames", o.midFrame(), len(o.buffered), whole, headers)
 			}
 		}
-		if missing := len(written) - len(o.held); missing >= headLength+len(mark{}) {
+		if missing := len(written) - len(o.buffered); missing >= headerLength+len(marker{}) {
 			t.Errorf("%d bytes are missing", missing)
 		}
 	})
 }
 
-// A mark becomes as much padding, without content.
-func TestAMarkIsPaddingForTheClient(t *testing.T) {
-	m := mark([]byte("sixteen letters!"))
-	o := outbound{marked: func(stream uint32, found mark) bool { return stream == 1 && found == m }}
-	o.take(frames(fromServer), func(head) {})
-	reader := http2.NewFramer(io.Discard, bytes.NewReader(o.held))
+// A marker becomes padding of the same length, so the client sees no data.
+func TestMarkerBecomesPadding(t *testing.T) {
+	m := marker([]byte("sixteen letters!"))
+	o := outbound{onMarker: func(stream uint32, found marker) bool { return stream == 1 && found == m }}
+	o.add(frames(fromServer), func(frameHeader) {})
+	reader := http2.NewFramer(io.Discard, bytes.NewReader(o.buffered))
 	var content, length int
 	for {
 		frame, err := reader.ReadFrame()

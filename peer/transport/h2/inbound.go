@@ -8,18 +8,18 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// maxSettings is how many settings the server takes in one frame.
+// maxSettings is how many settings the server accepts in one frame.
 const maxSettings = 100
 
-// inbound is what the client sends.
+// inbound is the state of the parser for the client's frames.
 type inbound struct {
-	from io.Reader
-	head [headLength + 4]byte
-	next []byte // read already
-	rest int    // bytes of the present frame that are still to come; at first of the connection's preface
+	from   io.Reader
+	header [headerLength + 4]byte
+	next   []byte // read from the client, and not yet passed to the server
+	rest   int    // the unread bytes of the current frame, or at first of the connection preface
 }
 
-// Read implements net.Conn for the server. It is not told of windows that are not for it.
+// Read implements net.Conn for the server. It hides the window increments that belong to taken streams.
 func (c *conn) Read(p []byte) (int, error) {
 	in := &c.in
 	for len(in.next) == 0 && in.rest == 0 {
@@ -37,21 +37,21 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// receive reads the head of a frame, and those frames whole that are about windows.
+// receive reads a frame header, and also the payload of the frames that affect flow control.
 func (c *conn) receive() error {
 	in := &c.in
-	b := in.head[:headLength]
+	b := in.header[:headerLength]
 	if _, err := io.ReadFull(in.from, b); err != nil {
 		return err
 	}
-	h := parseHead(b)
+	h := parseHeader(b)
 	switch {
 	case h.kind == http2.FrameWindowUpdate && h.length == 4:
-		b = in.head[:]
+		b = in.header[:]
 	case h.kind == http2.FrameSettings && h.length <= 6*maxSettings:
-		b = append(make([]byte, 0, headLength+h.length), b...)[:headLength+h.length]
+		b = append(make([]byte, 0, headerLength+h.length), b...)[:headerLength+h.length]
 	}
-	content := b[headLength:]
+	content := b[headerLength:]
 	if _, err := io.ReadFull(in.from, content); errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	} else if err != nil {
@@ -71,7 +71,7 @@ func (c *conn) receive() error {
 		if len(content) == 4 {
 			n := binary.BigEndian.Uint32(content) & streamBits
 			switch part := c.granted(h.stream, n); part {
-			case n: // also 0, an error that the server has to answer
+			case n: // includes 0, a protocol error that the server must handle
 			case 0:
 				in.next = nil
 			default:
@@ -82,15 +82,15 @@ func (c *conn) receive() error {
 	return nil
 }
 
-// begin notes a new stream. Frames with trailers come on one that is known.
+// begin tracks a new stream. A HEADERS frame with trailers has a known ID.
 func (c *conn) begin(id uint32) {
 	if id > c.newest && len(c.streams) < maxStreams {
 		c.newest = id
-		c.streams[id] = &Stream{conn: c, id: id, window: c.first}
+		c.streams[id] = &Stream{conn: c, id: id, window: c.initialWindow}
 	}
 }
 
-// granted opens a window, the connection's where stream is 0, and returns the server's part.
+// granted applies a WINDOW_UPDATE, to the connection if stream is 0, and returns the server's share of the increment.
 func (c *conn) granted(stream, n uint32) uint32 {
 	if stream == 0 {
 		part := c.credit.grant(int64(n))
@@ -111,14 +111,14 @@ func (c *conn) granted(stream, n uint32) uint32 {
 	return 0
 }
 
-// settings follows the window that the client's streams begin with: a change holds for those that are open too.
+// settings applies SETTINGS_INITIAL_WINDOW_SIZE, which also adjusts the windows of open streams.
 func (c *conn) settings(content []byte) {
 	for ; len(content) >= 6; content = content[6:] {
 		if http2.SettingID(binary.BigEndian.Uint16(content)) != http2.SettingInitialWindowSize {
 			continue
 		}
-		more := int64(binary.BigEndian.Uint32(content[2:])) - c.first
-		c.first += more
+		more := int64(binary.BigEndian.Uint32(content[2:])) - c.initialWindow
+		c.initialWindow += more
 		for _, s := range c.streams {
 			s.window += more
 			c.resume(s)
@@ -126,7 +126,7 @@ func (c *conn) settings(content []byte) {
 	}
 }
 
-// resume lets a taken stream go on whose window may have opened.
+// resume schedules a taken stream whose window may have opened.
 func (c *conn) resume(s *Stream) {
 	if c.enqueue(s); s.queued {
 		c.wake()

@@ -4,70 +4,71 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// outbound is what the server writes, frame by frame.
+// outbound buffers the server's output, and tracks its frame boundaries.
 type outbound struct {
-	held []byte // to be written
-	head [headLength]byte
-	had  int // bytes of head, of a frame whose head is not complete
-	rest int // bytes of the present frame that are still to come
-	// open says that the next frame goes on with the same header block.
-	open bool
-	// marked is called with the content of each frame that may be a mark, and says whether it is one. nil without anybody who waits for one.
-	marked func(stream uint32, m mark) bool
-	// aside is such a frame, as far as it has come; nil at all others.
-	aside []byte
+	buffered    []byte // not yet written to the connection
+	header      [headerLength]byte
+	headerBytes int // how many bytes of an incomplete header have arrived
+	rest        int // the missing bytes of the current frame
+	// inHeaderBlock means that the next frame must be a CONTINUATION.
+	inHeaderBlock bool
+	// onMarker is called with the payload of each frame that may be a marker, and reports whether it is one. It is nil while no marker is expected.
+	onMarker func(stream uint32, m marker) bool
+	// candidate is the received part of such a frame, and nil during other frames.
+	candidate []byte
 }
 
-// take adds what the server has written, and tells of each frame.
-func (o *outbound) take(b []byte, begun func(head)) {
+// add buffers bytes that the server has written, and calls begun with each frame header.
+func (o *outbound) add(b []byte, begun func(frameHeader)) {
 	for len(b) > 0 {
 		if o.rest == 0 {
-			n := copy(o.head[o.had:], b)
-			o.had, b = o.had+n, b[n:]
-			if o.had == headLength {
-				o.had = 0
-				o.begin(parseHead(o.head[:]), begun)
+			n := copy(o.header[o.headerBytes:], b)
+			o.headerBytes, b = o.headerBytes+n, b[n:]
+			if o.headerBytes == headerLength {
+				o.headerBytes = 0
+				o.begin(parseHeader(o.header[:]), begun)
 			}
 			continue
 		}
 		n := min(o.rest, len(b))
-		if o.aside != nil {
-			o.aside = append(o.aside, b[:n]...)
+		if o.candidate != nil {
+			o.candidate = append(o.candidate, b[:n]...)
 		} else {
-			o.held = append(o.held, b[:n]...)
+			o.buffered = append(o.buffered, b[:n]...)
 		}
 		o.rest, b = o.rest-n, b[n:]
-		if o.rest == 0 && o.aside != nil {
-			o.judge()
+		if o.rest == 0 && o.candidate != nil {
+			o.flushCandidate()
 		}
 	}
 }
 
-func (o *outbound) begin(h head, begun func(head)) {
+func (o *outbound) begin(h frameHeader, begun func(frameHeader)) {
 	o.rest = h.length
 	switch h.kind {
 	case http2.FrameHeaders, http2.FrameContinuation, http2.FramePushPromise:
-		o.open = !h.flags.Has(http2.FlagHeadersEndHeaders)
+		o.inHeaderBlock = !h.flags.Has(http2.FlagHeadersEndHeaders)
 	}
-	if h.kind == http2.FrameData && h.flags == 0 && h.length == len(mark{}) && o.marked != nil {
-		o.aside = append(make([]byte, 0, headLength+len(mark{})), o.head[:]...)
+	if h.kind == http2.FrameData && h.flags == 0 && h.length == len(marker{}) && o.onMarker != nil {
+		o.candidate = append(make([]byte, 0, headerLength+len(marker{})), o.header[:]...)
 	} else {
-		o.held = append(o.held, o.head[:]...)
+		o.buffered = append(o.buffered, o.header[:]...)
 	}
 	begun(h)
 }
 
-// judge sends the frame that was put aside. A mark becomes as much padding, so that client and server go on counting the same.
-func (o *outbound) judge() {
-	h, content := parseHead(o.aside), o.aside[headLength:]
-	if o.marked != nil && o.marked(h.stream, mark(content)) {
-		o.aside[flagsAt] = byte(http2.FlagDataPadded)
+// flushCandidate buffers the complete candidate frame. A marker becomes padding of the same length, so that the flow-control counts of the client and
+// the server still agree.
+func (o *outbound) flushCandidate() {
+	h, content := parseHeader(o.candidate), o.candidate[headerLength:]
+	if o.onMarker != nil && o.onMarker(h.stream, marker(content)) {
+		o.candidate[flagsAt] = byte(http2.FlagDataPadded)
 		clear(content)
 		content[0] = byte(len(content) - 1)
 	}
-	o.held = append(o.held, o.aside...)
-	o.aside = nil
+	o.buffered = append(o.buffered, o.candidate...)
+	o.candidate = nil
 }
 
-// within says that what was held back ends within a frame, or where only the server can go on.
-func (o *outbound) within() bool { return o.rest > 0 && o.aside == nil || o.open }
+// midFrame reports whether the buffer ends inside a frame or a header block, where no other frame may be inserted.
+func (o *outbound) midFrame() bool { return o.rest > 0 && o.candidate == nil || o.inHeaderBlock }

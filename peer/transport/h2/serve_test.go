@@ -21,7 +21,7 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// serve serves a handler as peers do.
+// serve starts a server that is configured like a peer's.
 func serve(t testing.TB, handler http.HandlerFunc) *httptest.Server {
 	t.Helper()
 	server := httptest.NewUnstartedServer(handler)
@@ -34,13 +34,13 @@ func serve(t testing.TB, handler http.HandlerFunc) *httptest.Server {
 	return server
 }
 
-// client of a connection of its own.
+// client returns a client with its own connection.
 func client(server *httptest.Server) *http.Client {
 	transport := server.Client().Transport.(*http.Transport).Clone()
 	return &http.Client{Transport: transport}
 }
 
-// pattern is n bytes that are at no two places the same way.
+// pattern returns n bytes without repetition, so that reordered data is detected.
 func pattern(n int) []byte {
 	b := make([]byte, 0, n+8)
 	for i := uint64(0); len(b) < n; i++ {
@@ -49,7 +49,7 @@ func pattern(n int) []byte {
 	return b[:n]
 }
 
-// What is written past the server arrives whole and in order on every stream, beside answers of the server on the same connection.
+// The data of every taken stream arrives complete and in order, interleaved with ordinary responses on the same connection.
 func TestTakenStreamsArriveWhole(t *testing.T) {
 	want := pattern(3 << 20)
 	var taken atomic.Int64
@@ -94,7 +94,7 @@ func TestTakenStreamsArriveWhole(t *testing.T) {
 			defer response.Body.Close()
 			got, err := io.ReadAll(response.Body)
 			if err != nil || !bytes.Equal(got, want) {
-				t.Errorf("%s brought %d bytes of %d, the same: %v, %v", path, len(got), len(want), bytes.Equal(got, want), err)
+				t.Errorf("%s returned %d bytes of %d, the same: %v, %v", path, len(got), len(want), bytes.Equal(got, want), err)
 			}
 		})
 	}
@@ -104,9 +104,8 @@ func TestTakenStreamsArriveWhole(t *testing.T) {
 	}
 }
 
-// A client that does not read one of its streams holds up that one alone, whose handler waits. When the client ends the stream, the handler
-// is told.
-func TestASlowReaderHoldsUpNobodyElse(t *testing.T) {
+// A stream that the client does not read blocks only its own handler. That handler gets an error when the client resets the stream.
+func TestSlowReaderBlocksOnlyItsStream(t *testing.T) {
 	var written atomic.Int64
 	ended := make(chan error, 1)
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -134,7 +133,7 @@ func TestASlowReaderHoldsUpNobodyElse(t *testing.T) {
 		before = written.Load()
 	}
 	if n := written.Load(); n < 1<<20 || n > 8<<20 {
-		t.Errorf("the handler has written %d bytes to a client that takes 4 MiB", n)
+		t.Errorf("the handler has written %d bytes to a client with a window of 4 MiB", n)
 	}
 	for range 100 {
 		response, err := web.Get(server.URL + "/quick")
@@ -152,11 +151,11 @@ func TestASlowReaderHoldsUpNobodyElse(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(polling.Timeout()):
-		t.Error("the handler goes on without its client")
+		t.Error("the handler keeps running without its client")
 	}
 }
 
-// A client whose windows are small is served by the server alone.
+// Take fails for a client with a small window, which the server then serves as usual.
 func TestSmallWindowsAreNotDivided(t *testing.T) {
 	want := pattern(1 << 20)
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -177,28 +176,28 @@ func TestSmallWindowsAreNotDivided(t *testing.T) {
 	}
 }
 
-// A handler whose stream has ended before its mark came gets none, and goes on as without asking.
+// Take returns nil if the stream closes before its marker is seen.
 func TestEndedStreamsAreNotTaken(t *testing.T) {
 	c := newConn(nil)
-	c.credit.grant(dividedFrom)
+	c.credit.grant(minDividedWindow)
 	for _, open := range []bool{true, false} {
 		if open {
 			c.begin(1)
 		} else {
 			c.end(1, errReset)
 		}
-		if !c.expect(mark{1}) {
+		if !c.expect(marker{1}) {
 			t.Fatal("nothing can be taken")
 		}
-		c.out.take(frames(func(w *http2.Framer) { _ = w.WriteData(1, false, append([]byte{1}, make([]byte, 15)...)) }), c.sent)
-		if s := c.await(mark{1}, true); (s != nil) != open {
+		c.out.add(frames(func(w *http2.Framer) { _ = w.WriteData(1, false, append([]byte{1}, make([]byte, 15)...)) }), c.sent)
+		if s := c.await(marker{1}, true); (s != nil) != open {
 			t.Errorf("open %v: %v", open, s)
 		}
 	}
 }
 
-// When a connection breaks, the handlers of all of its streams are told.
-func TestABrokenConnectionEndsItsStreams(t *testing.T) {
+// When a connection breaks, the handlers of all its streams get an error.
+func TestBrokenConnectionFailsItsStreams(t *testing.T) {
 	begun, ended := make(chan struct{}, 10), make(chan error, 10)
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		s := Take(w, r)
@@ -226,13 +225,13 @@ func TestABrokenConnectionEndsItsStreams(t *testing.T) {
 				t.Error("no error")
 			}
 		case <-time.After(polling.Timeout()):
-			t.Fatal("a handler goes on without its connection")
+			t.Fatal("a handler keeps running without its connection")
 		}
 	}
 }
 
-// What was written before the connection is closed arrives.
-func TestCloseWritesWhatWasHeldBack(t *testing.T) {
+// Data that was written before Close arrives.
+func TestCloseFlushes(t *testing.T) {
 	c, other := pair(t)
 	sent := frames(func(w *http2.Framer) {
 		for range 200 {
@@ -248,7 +247,7 @@ func TestCloseWritesWhatWasHeldBack(t *testing.T) {
 	}
 }
 
-// A client that reads nothing holds up the server, in bounded memory, until the connection is closed, which does not wait for it.
+// A client that reads nothing blocks the server's writes, with bounded memory. Close does not wait for that client.
 func TestCloseDoesNotWaitForAStuckClient(t *testing.T) {
 	c, _ := pair(t)
 	stuck := make(chan error, 1)
@@ -263,13 +262,13 @@ func TestCloseDoesNotWaitForAStuckClient(t *testing.T) {
 	}()
 	for before := -1; ; time.Sleep(100 * time.Millisecond) {
 		c.mu.Lock()
-		held := len(c.out.held)
+		buffered := len(c.out.buffered)
 		c.mu.Unlock()
-		if held == before && held >= heldBytes {
+		if buffered == before && buffered >= maxBuffered {
 			break
 		}
-		if before = held; held > heldBytes+frameLength {
-			t.Fatalf("%d bytes are held back", held)
+		if before = buffered; buffered > maxBuffered+frameLength {
+			t.Fatalf("%d bytes are buffered", buffered)
 		}
 	}
 	begun := time.Now()
@@ -282,7 +281,7 @@ func TestCloseDoesNotWaitForAStuckClient(t *testing.T) {
 	}
 }
 
-// pair is a connection as the server sees it, and the client's end.
+// pair returns the server's and the client's end of a connection.
 func pair(t *testing.T) (*conn, *tls.Conn) {
 	t.Helper()
 	certificates := httptest.NewUnstartedServer(nil)
@@ -301,18 +300,18 @@ func pair(t *testing.T) (*conn, *tls.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	under := tls.Server(accepted, certificates.TLS)
+	underlying := tls.Server(accepted, certificates.TLS)
 	other := tls.Client(raw, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // it is this test's
 	shaken := make(chan error, 1)
 	go func() { shaken <- other.Handshake() }()
-	if err := errors.Join(under.Handshake(), <-shaken); err != nil {
+	if err := errors.Join(underlying.Handshake(), <-shaken); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = other.Close() })
-	return newConn(under), other
+	return newConn(underlying), other
 }
 
-// BenchmarkEvents writes events of 1.3 KiB to 300 streams of three connections. The clients, which are in the figure, only count.
+// BenchmarkEvents writes events of 1.3 KiB to 300 streams of three connections. The result includes the clients, which only count the events.
 func BenchmarkEvents(b *testing.B) {
 	event := make([]byte, 1300)
 	binary.BigEndian.PutUint32(event, uint32(len(event)-4))

@@ -6,23 +6,23 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// Stream is an answer that its handler writes past the server, after Take. It holds back up to 16 KiB; whoever writes more waits for the
-// client, and for nobody else's.
+// Stream is a response body that bypasses the server, after Take. It buffers up to 16 KiB. A larger write blocks on this stream's client, and does
+// not delay other streams.
 type Stream struct {
 	conn *conn
 	id   uint32
 
-	// All of the following is under the connection's lock.
+	// The connection's mutex guards the following fields.
 
-	window int64 // how much the client takes
-	// changed tells the handler of room and of the end. nil until the stream is taken.
+	window int64 // the stream's flow-control window
+	// changed is signaled when the buffer has space or the stream closes. It is nil until the stream is taken.
 	changed *sync.Cond
-	chunk   *chunk // what was written and not sent; nil for nothing
+	chunk   *chunk // the unsent data, or nil
 	queued  bool
-	err     error // why nothing can be sent any more
+	err     error // set once nothing more can be sent
 }
 
-// chunk is what a stream holds back: data[from:to].
+// chunk is a stream's buffer. The unsent data is data[from:to].
 type chunk struct {
 	data     [frameLength]byte
 	from, to int
@@ -30,7 +30,7 @@ type chunk struct {
 
 var chunks = sync.Pool{New: func() any { return new(chunk) }}
 
-// add takes as much of b as there is room for.
+// add copies as much of b as fits.
 func (k *chunk) add(b []byte) int {
 	if k.to == len(k.data) {
 		k.from, k.to = 0, copy(k.data[:], k.data[k.from:])
@@ -40,7 +40,7 @@ func (k *chunk) add(b []byte) int {
 	return n
 }
 
-// Write implements io.Writer. What it has taken leaves with Flush, or when there is much of it. Error: the stream or the connection has ended.
+// Write implements io.Writer. The data is sent after Flush, or when the buffer is full. It fails if the stream or the connection has closed.
 func (s *Stream) Write(b []byte) (int, error) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -58,7 +58,7 @@ func (s *Stream) Write(b []byte) (int, error) {
 	return written, s.err
 }
 
-// Flush sends what was written as soon as the client takes it. Error: the stream or the connection has ended.
+// Flush schedules the buffered data, which is sent as the client's window allows. It fails if the stream or the connection has closed.
 func (s *Stream) Flush() error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -66,7 +66,7 @@ func (s *Stream) Flush() error {
 	return s.err
 }
 
-// Close returns when everything has been sent, or the stream has ended. The handler may return then, and not before.
+// Close waits until all data is sent or the stream has closed. The handler must not return before that.
 func (s *Stream) Close() error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -77,7 +77,7 @@ func (s *Stream) Close() error {
 	return s.err
 }
 
-// send adds a frame to out with what the client takes.
+// send appends a DATA frame to out, with as much data as the windows allow.
 func (s *Stream) send(out []byte, credit int64) []byte {
 	if s.chunk == nil {
 		return out
@@ -86,7 +86,7 @@ func (s *Stream) send(out []byte, credit int64) []byte {
 	if n <= 0 {
 		return out
 	}
-	out = head{length: n, kind: http2.FrameData, stream: s.id}.append(out)
+	out = frameHeader{length: n, kind: http2.FrameData, stream: s.id}.append(out)
 	out = append(out, s.chunk.data[s.chunk.from:s.chunk.from+n]...)
 	s.chunk.from += n
 	s.window -= int64(n)
@@ -97,7 +97,7 @@ func (s *Stream) send(out []byte, credit int64) []byte {
 	return out
 }
 
-// drop gives the chunk back.
+// drop returns the chunk to the pool.
 func (s *Stream) drop() {
 	if s.chunk != nil {
 		s.chunk.from, s.chunk.to = 0, 0

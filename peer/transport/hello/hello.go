@@ -12,58 +12,58 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// most is more than clients say in one go.
-const most = 16 << 10
+// maxHello is larger than any client's first flight.
+const maxHello = 16 << 10
 
-// Protocols returns the application protocols (ALPN) that the client offers, none if it offers none or speaks no TLS. It waits until the client has
-// said all of it, up to the connection's read deadline.
+// Protocols returns the application protocols (ALPN) that the client offers, or none if it offers none or does not speak TLS. It waits for the
+// complete ClientHello, until the connection's read deadline.
 func Protocols(conn *net.TCPConn) ([]string, error) {
-	said := make([]byte, most)
+	data := make([]byte, maxHello)
 	var protocols []string
-	err := peek(conn, said, func(said []byte) (whole bool) {
-		protocols, whole = parse(said)
-		return whole || len(said) == most
+	err := peek(conn, data, func(data []byte) (complete bool) {
+		protocols, complete = parse(data)
+		return complete || len(data) == maxHello
 	})
 	return protocols, err
 }
 
-// Read is Protocols for any connection. It consumes the ClientHello, and returns a connection that begins with the ClientHello again.
-func Read(conn net.Conn) (protocols []string, again net.Conn, err error) {
-	var said bytes.Buffer
-	protocols, whole := parseFrom(io.TeeReader(io.LimitReader(conn, most), &said))
-	if !whole {
+// Read is Protocols for any connection. It consumes the ClientHello, and returns a connection that replays it.
+func Read(conn net.Conn) (protocols []string, replay net.Conn, err error) {
+	var data bytes.Buffer
+	protocols, complete := parseFrom(io.TeeReader(io.LimitReader(conn, maxHello), &data))
+	if !complete {
 		return nil, nil, io.ErrUnexpectedEOF
 	}
-	return protocols, &replayed{Conn: conn, said: said}, nil
+	return protocols, &replayed{Conn: conn, data: data}, nil
 }
 
-// replayed is a connection whose first bytes were read before.
+// replayed is a connection that first returns the bytes that were already read from it.
 type replayed struct {
 	net.Conn
-	said bytes.Buffer
+	data bytes.Buffer
 }
 
 func (r *replayed) Read(b []byte) (int, error) {
-	if r.said.Len() > 0 {
-		return r.said.Read(b)
+	if r.data.Len() > 0 {
+		return r.data.Read(b)
 	}
 	return r.Conn.Read(b)
 }
 
-// Await returns when the client has said something.
+// Await returns when the client has sent its first byte.
 func Await(conn *net.TCPConn) error {
 	return peek(conn, make([]byte, 1), func([]byte) bool { return true })
 }
 
-// peek looks at what can be read until it is enough.
-func peek(conn *net.TCPConn, said []byte, enough func([]byte) bool) error {
+// peek reads with MSG_PEEK until enough accepts the data.
+func peek(conn *net.TCPConn, data []byte, enough func([]byte) bool) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
 		return err
 	}
 	var failed error
 	err = raw.Read(func(fd uintptr) bool {
-		n, _, err := unix.Recvfrom(int(fd), said, unix.MSG_PEEK)
+		n, _, err := unix.Recvfrom(int(fd), data, unix.MSG_PEEK)
 		switch {
 		case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR):
 			return false
@@ -72,7 +72,7 @@ func peek(conn *net.TCPConn, said []byte, enough func([]byte) bool) error {
 		case n == 0:
 			failed = io.EOF
 		default:
-			return enough(said[:n])
+			return enough(data[:n])
 		}
 		return true
 	})
@@ -81,12 +81,12 @@ func peek(conn *net.TCPConn, said []byte, enough func([]byte) bool) error {
 
 var errSeen = errors.New("seen")
 
-// parse reads a ClientHello as far as it goes. What is none is whole, too.
-func parse(said []byte) (protocols []string, whole bool) { return parseFrom(bytes.NewReader(said)) }
+// parse parses a possibly partial ClientHello. Input that is not a ClientHello counts as complete.
+func parse(data []byte) (protocols []string, complete bool) { return parseFrom(bytes.NewReader(data)) }
 
-func parseFrom(said io.Reader) (protocols []string, whole bool) {
+func parseFrom(data io.Reader) (protocols []string, complete bool) {
 	seen := false
-	err := tls.Server(&transcript{said: said},
+	err := tls.Server(&transcript{data: data},
 		&tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			protocols, seen = hello.SupportedProtos, true
 			return nil, errSeen
@@ -94,10 +94,10 @@ func parseFrom(said io.Reader) (protocols []string, whole bool) {
 	return protocols, seen || !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// transcript is a connection on which something was said and nothing listens.
-type transcript struct{ said io.Reader }
+// transcript is a connection that replays recorded input and discards writes.
+type transcript struct{ data io.Reader }
 
-func (t *transcript) Read(b []byte) (int, error)     { return t.said.Read(b) }
+func (t *transcript) Read(b []byte) (int, error)     { return t.data.Read(b) }
 func (*transcript) Write(b []byte) (int, error)      { return len(b), nil }
 func (*transcript) Close() error                     { return nil }
 func (*transcript) LocalAddr() net.Addr              { return nil }

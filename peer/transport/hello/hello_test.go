@@ -30,14 +30,14 @@ func connect(t *testing.T) (client, server *net.TCPConn) {
 	return out.(*net.TCPConn), in.(*net.TCPConn)
 }
 
-// said is what a client says first.
-func said(t *testing.T, protocols ...string) []byte {
+// clientHello returns a TLS client's first record.
+func clientHello(t *testing.T, protocols ...string) []byte {
 	t.Helper()
 	client, server := net.Pipe()
 	defer server.Close()
 	go func() {
 		defer client.Close()
-		_ = tls.Client(client, &tls.Config{InsecureSkipVerify: true, NextProtos: protocols}).Handshake() // nobody answers
+		_ = tls.Client(client, &tls.Config{InsecureSkipVerify: true, NextProtos: protocols}).Handshake() // there is no server
 	}()
 	record := make([]byte, 5)
 	if _, err := io.ReadFull(server, record); err != nil {
@@ -50,40 +50,40 @@ func said(t *testing.T, protocols ...string) []byte {
 	return append(record, rest...)
 }
 
-// TestNothingIsTaken sends a hello in pieces: its protocols are told when the last one is there, and all of it can still be read.
-func TestNothingIsTaken(t *testing.T) {
+// A ClientHello arrives in pieces. Protocols returns after the last piece, and all of the bytes can still be read.
+func TestProtocolsConsumesNothing(t *testing.T) {
 	for _, protocols := range [][]string{{"h2", "http/1.1"}, {"shoal/raft"}, nil} {
 		client, server := connect(t)
-		hello := said(t, protocols...)
-		told := make(chan []string, 1)
+		hello := clientHello(t, protocols...)
+		result := make(chan []string, 1)
 		go func() {
 			got, err := Protocols(server)
 			if err != nil {
 				t.Error(err)
 			}
-			told <- got
+			result <- got
 		}()
 		for _, piece := range [][]byte{hello[:3], hello[3:200], hello[200:]} {
 			select {
-			case got := <-told:
-				t.Fatalf("%v before the client has said everything", got)
+			case got := <-result:
+				t.Fatalf("%v before the client has sent everything", got)
 			case <-time.After(10 * time.Millisecond):
 			}
 			if _, err := client.Write(piece); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := <-told; !slices.Equal(got, protocols) {
+		if got := <-result; !slices.Equal(got, protocols) {
 			t.Errorf("%q, want %q", got, protocols)
 		}
 		left := make([]byte, len(hello))
 		if _, err := io.ReadFull(server, left); err != nil || !slices.Equal(left, hello) {
-			t.Errorf("something was taken: %v", err)
+			t.Errorf("bytes were consumed: %v", err)
 		}
 	}
 }
 
-func TestWhoSpeaksNoTLS(t *testing.T) {
+func TestProtocolsWithoutTLS(t *testing.T) {
 	client, server := connect(t)
 	if _, err := io.WriteString(client, "GET / HTTP/1.1\r\n\r\n"); err != nil {
 		t.Fatal(err)
@@ -103,6 +103,6 @@ func TestWhoSpeaksNoTLS(t *testing.T) {
 	}
 	silent.Close()
 	if err := Await(server); err == nil {
-		t.Error("a client that has gone has said something")
+		t.Error("Await succeeds on a closed connection")
 	}
 }

@@ -11,30 +11,30 @@ import (
 	"time"
 )
 
-// Service is the name under which the peers' port carries these calls.
+// Service is the service of the peer port that carries these calls.
 const Service = "shoal/node"
 
 // GuestService carries the calls that guests may make, and no others: guests are refused at Service.
 const GuestService = "shoal/guest"
 
-// maxMessage bounds what one peer accepts from another.
+// maxMessage bounds the size of a request or a response.
 const maxMessage = 8 << 20
 
-// ErrUnknownCall means that the peer is of a version that does not know what it was asked.
+// ErrUnknownCall means that the peer's version does not support the request.
 var ErrUnknownCall = errors.New("the peer is an older version that does not support this request")
 
-// Client calls the nodes of other peers over kept connections.
+// Client calls the nodes of other peers over persistent connections.
 type Client struct {
 	http *http.Client
 	dial func(ctx context.Context, peerID string) (net.Conn, error)
 }
 
-// NewClient makes a client that reaches a service of a peer, by its ID, with dial.
+// NewClient returns a client. dial connects to a service of the peer with an ID.
 func NewClient(dial func(ctx context.Context, peerID, service string) (net.Conn, error)) *Client {
 	return newClient(dial, Service)
 }
 
-// NewGuestClient makes the client of a guest, whose calls go to GuestService.
+// NewGuestClient returns the client of a guest, whose calls go to GuestService.
 func NewGuestClient(dial func(ctx context.Context, peerID, service string) (net.Conn, error)) *Client {
 	return newClient(dial, GuestService)
 }
@@ -43,7 +43,7 @@ func newClient(dial func(ctx context.Context, peerID, service string) (net.Conn,
 	toNode := func(ctx context.Context, peerID string) (net.Conn, error) { return dial(ctx, peerID, service) }
 	return &Client{dial: toNode, http: &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			peerID, _, err := net.SplitHostPort(address) // URLs have a peer ID for a host
+			peerID, _, err := net.SplitHostPort(address) // the host of a URL is a peer ID
 			if err != nil {
 				return nil, err
 			}
@@ -54,13 +54,13 @@ func newClient(dial func(ctx context.Context, peerID, service string) (net.Conn,
 	}}}
 }
 
-// Post asks a peer and decodes its answer. What the peer answers instead, a refusal or that it does not know the path, is the error's text.
-func (c *Client) Post(ctx context.Context, peerID, path string, body, answer any) error {
+// Post sends a request to a peer, and decodes the response into result. A refusal becomes the error's text, and an unknown path ErrUnknownCall.
+func (c *Client) Post(ctx context.Context, peerID, path string, body, result any) error {
 	request, err := post(ctx, peerID, path, body)
 	if err != nil {
 		return err
 	}
-	return c.send(request, answer)
+	return c.send(request, result)
 }
 
 // RoundTrip implements http.RoundTripper, for requests that are forwarded as they are. The host of the URL is a peer ID.
@@ -76,7 +76,7 @@ func post(ctx context.Context, peerID, path string, body any) (*http.Request, er
 	return http.NewRequestWithContext(ctx, http.MethodPost, "http://"+peerID+path, bytes.NewReader(encoded))
 }
 
-func (c *Client) send(request *http.Request, answer any) error {
+func (c *Client) send(request *http.Request, result any) error {
 	response, err := c.http.Do(request)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (c *Client) send(request *http.Request, answer any) error {
 	if err != nil {
 		return err
 	}
-	return decode(response.StatusCode, content, answer)
+	return decode(response.StatusCode, content, result)
 }
 
 func read(response *http.Response) ([]byte, error) {
@@ -93,11 +93,11 @@ func read(response *http.Response) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(response.Body, maxMessage))
 }
 
-// decode takes an answer, or an error that was told instead.
-func decode(status int, content []byte, answer any) error {
+// decode unmarshals a successful response, or returns the error that the peer sent.
+func decode(status int, content []byte, result any) error {
 	switch status {
 	case http.StatusOK:
-		return json.Unmarshal(content, answer)
+		return json.Unmarshal(content, result)
 	case http.StatusNotFound:
 		return ErrUnknownCall
 	default:
@@ -119,7 +119,7 @@ func Handler[In, Out any](handle func(r *http.Request, in In) (Out, error)) http
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		// A caller that has gone needs no answer.
+		// A write fails only if the caller has disconnected.
 		_ = json.NewEncoder(w).Encode(out)
 	}
 }

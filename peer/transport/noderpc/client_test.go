@@ -16,8 +16,7 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// FuzzReservations answers what other peers may send to a node that is asked for room. Whatever it is, nothing panics, and the node gives no more
-// than it has.
+// No reservation request from another peer can cause a panic, or make the node grant more than its capacity.
 func FuzzReservations(f *testing.F) {
 	for _, seed := range []string{
 		`{"shard":1,"claims":[{"podUID":"u","namespace":"n","name":"p","requests":{"cpu":"1","memory":"1Gi"},"hostPorts":[{"port":80,"protocol":"TCP"}],"pod":{"spec":{"containers":[{"name":"c"}]}}}]}`,
@@ -42,14 +41,14 @@ func FuzzReservations(f *testing.F) {
 		if w.Code != http.StatusOK && w.Code != http.StatusBadRequest {
 			t.Fatalf("%d: %s", w.Code, w.Body)
 		}
-		given := resource.Quantity{}
+		granted := resource.Quantity{}
 		for _, held := range ledger.Held(time.Now()) {
 			if cpu := held.Requests[corev1.ResourceCPU]; cpu.Sign() > 0 {
-				given.Add(cpu)
+				granted.Add(cpu)
 			}
 		}
-		if given.Cmp(resource.MustParse("4")) > 0 {
-			t.Fatalf("4 processors, %s given", given.String())
+		if granted.Cmp(resource.MustParse("4")) > 0 {
+			t.Fatalf("%s of 4 CPUs were granted", granted.String())
 		}
 	})
 }
@@ -64,9 +63,9 @@ func TestRequestsOfPeersAreBounded(t *testing.T) {
 	}
 }
 
-// TestPeersOfOtherVersionsUnderstandEachOther: what a newer peer adds to a claim or its answer is passed over, what an older one leaves out
-// is empty, and one that knows no claims gives an error, which the leader takes for silence.
-func TestPeersOfOtherVersionsUnderstandEachOther(t *testing.T) {
+// Fields that a newer peer adds to a reservation or its response are ignored, and those that an older peer omits are empty. A peer without
+// reservations causes an error, which the leader treats like a timeout.
+func TestReserveAcrossVersions(t *testing.T) {
 	bodies := map[string]string{
 		"of this version":  `{"answers":[{"podUID":"u","granted":true}],"foreign":[{"podUID":"f","namespace":"n","name":"p","requests":{"cpu":"1"}}]}`,
 		"of a newer one":   `{"answers":[{"podUID":"u","granted":true,"until":"2030"}],"foreign":[{"podUID":"f","namespace":"n","name":"p","requests":{"cpu":"1"},"weight":{"x":1}}],"more":[1]}`,
@@ -76,11 +75,11 @@ func TestPeersOfOtherVersionsUnderstandEachOther(t *testing.T) {
 	}
 	for name, body := range bodies {
 		t.Run(name, func(t *testing.T) {
-			var asked ReserveRequest
+			var request ReserveRequest
 			mux := http.NewServeMux()
 			if body != "" {
 				mux.Handle("POST "+ReservePath, Handler(func(_ *http.Request, in ReserveRequest) (json.RawMessage, error) {
-					asked = in
+					request = in
 					return json.RawMessage(body), nil
 				}))
 			}
@@ -98,14 +97,14 @@ func TestPeersOfOtherVersionsUnderstandEachOther(t *testing.T) {
 				return
 			case "of an older one":
 				if len(answer.Foreign) != 0 {
-					t.Errorf("it reports %+v", answer.Foreign)
+					t.Errorf("the foreign reservations are %+v", answer.Foreign)
 				}
 			default:
 				if len(answer.Foreign) != 1 || answer.Foreign[0].Requests.Cpu().MilliValue() != 1000 {
-					t.Errorf("it reports %+v", answer.Foreign)
+					t.Errorf("the foreign reservations are %+v", answer.Foreign)
 				}
 			}
-			if err != nil || !answer.Answers[0].Granted || asked.Shard != 3 {
+			if err != nil || !answer.Answers[0].Granted || request.Shard != 3 {
 				t.Errorf("%+v, %v", answer, err)
 			}
 		})

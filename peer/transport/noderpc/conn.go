@@ -8,67 +8,67 @@ import (
 	"time"
 )
 
-// Conn asks peers one question at a time, over a connection that stays open as long as the same peer is asked. It is for what is asked twice a second for
-// ever: an http.Client has two more goroutines for each connection, and wakes both for every question. A Conn is for one goroutine.
+// Conn sends one request at a time, over a connection that stays open while the same peer is called. It is for requests that repeat twice a second
+// forever: an http.Client has two more goroutines per connection, and wakes both for every request. A Conn is not safe for concurrent use.
 type Conn struct {
-	dial    func(ctx context.Context, peerID string) (net.Conn, error)
-	peer    string
-	conn    net.Conn // nil without one
-	answers *bufio.Reader
+	dial   func(ctx context.Context, peerID string) (net.Conn, error)
+	peer   string
+	conn   net.Conn // nil while disconnected
+	reader *bufio.Reader
 }
 
-// Conn makes a line, which dials when somebody is asked.
+// Conn returns a Conn, which dials at its first request.
 func (c *Client) Conn() *Conn { return &Conn{dial: c.dial} }
 
-// Close ends the connection; another question opens the next.
-func (l *Conn) Close() {
-	if l.conn != nil {
-		_ = l.conn.Close() // nothing is under way
-		l.conn = nil
+// Close closes the connection. The next request opens a new one.
+func (c *Conn) Close() {
+	if c.conn != nil {
+		_ = c.conn.Close() // no request is in flight
+		c.conn = nil
 	}
 }
 
-// Post is as the Client's. A question may reach the peer twice, if the connection breaks under it.
-func (l *Conn) Post(ctx context.Context, peerID, path string, body, answer any) error {
-	if l.peer != peerID {
-		l.Close()
+// Post is like Client.Post. It retries once if a reused connection fails, so the peer may get a request twice.
+func (c *Conn) Post(ctx context.Context, peerID, path string, body, result any) error {
+	if c.peer != peerID {
+		c.Close()
 	}
-	kept := l.conn != nil
-	status, content, err := l.ask(ctx, peerID, path, body)
-	if err != nil && kept && ctx.Err() == nil {
-		// The peer has closed what it had not heard of for a while, or was started anew.
-		status, content, err = l.ask(ctx, peerID, path, body)
+	reused := c.conn != nil
+	status, content, err := c.roundTrip(ctx, peerID, path, body)
+	if err != nil && reused && ctx.Err() == nil {
+		// The peer has closed the idle connection, or has restarted.
+		status, content, err = c.roundTrip(ctx, peerID, path, body)
 	}
 	if err != nil {
 		return err
 	}
-	return decode(status, content, answer)
+	return decode(status, content, result)
 }
 
-// ask returns a whole answer, unless ctx ends first. An error ends the connection.
-func (l *Conn) ask(ctx context.Context, peerID, path string, body any) (status int, content []byte, err error) {
+// roundTrip returns the complete response, unless ctx is canceled first. An error closes the connection.
+func (c *Conn) roundTrip(ctx context.Context, peerID, path string, body any) (status int, content []byte, err error) {
 	request, err := post(ctx, peerID, path, body)
 	if err != nil {
 		return 0, nil, err
 	}
-	if l.conn == nil {
-		conn, err := l.dial(ctx, peerID)
+	if c.conn == nil {
+		conn, err := c.dial(ctx, peerID)
 		if err != nil {
 			return 0, nil, err
 		}
-		l.peer, l.conn, l.answers = peerID, conn, bufio.NewReader(conn)
+		c.peer, c.conn, c.reader = peerID, conn, bufio.NewReader(conn)
 	}
-	conn, keep := l.conn, false
-	inTime := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
+	conn, keep := c.conn, false
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
-		if !inTime() || !keep {
-			l.Close()
+		if !stop() || !keep {
+			c.Close()
 		}
 	}()
 	if err := request.Write(conn); err != nil {
 		return 0, nil, err
 	}
-	response, err := http.ReadResponse(l.answers, request)
+	response, err := http.ReadResponse(c.reader, request)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestALineKeepsItsConnection: also over refusals; a new one is made for another peer, and when the old one is gone.
-func TestALineKeepsItsConnection(t *testing.T) {
+// The connection survives refused requests. It is replaced for another peer, and after it has closed.
+func TestConnReusesItsConnection(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.Handle("POST /double", Handler(func(_ *http.Request, in int) (int, error) {
 		if in < 0 {
@@ -29,37 +29,37 @@ func TestALineKeepsItsConnection(t *testing.T) {
 	defer server.Close()
 	defer close(hold)
 	var dialled atomic.Int32
-	line := NewClient(func(ctx context.Context, _, _ string) (net.Conn, error) {
+	conn := NewClient(func(ctx context.Context, _, _ string) (net.Conn, error) {
 		dialled.Add(1)
 		return (&net.Dialer{}).DialContext(ctx, "tcp", server.Listener.Addr().String())
 	}).Conn()
-	defer line.Close()
+	defer conn.Close()
 
-	ask := func(peer string, in int, want string, connections int32) {
+	call := func(peer string, in int, want string, connections int32) {
 		t.Helper()
 		var out int
-		err := line.Post(t.Context(), peer, "/double", in, &out)
+		err := conn.Post(t.Context(), peer, "/double", in, &out)
 		if got := errorText(err); got != want || err == nil && out != 2*in || dialled.Load() != connections {
 			t.Errorf("twice %d is %d, %q, over connection %d", in, out, got, dialled.Load())
 		}
 	}
-	ask("a", 1, "", 1)
-	ask("a", -1, "too little", 1)
-	ask("a", 2, "", 1)
-	if err := line.Post(t.Context(), "a", "/nothing", 1, new(int)); !errors.Is(err, ErrUnknownCall) {
+	call("a", 1, "", 1)
+	call("a", -1, "too little", 1)
+	call("a", 2, "", 1)
+	if err := conn.Post(t.Context(), "a", "/nothing", 1, new(int)); !errors.Is(err, ErrUnknownCall) {
 		t.Errorf("an unknown path: %v", err)
 	}
-	ask("a", 3, "", 1)
-	ask("b", 4, "", 2)
+	call("a", 3, "", 1)
+	call("b", 4, "", 2)
 	server.CloseClientConnections()
-	ask("b", 5, "", 3)
+	call("b", 5, "", 3)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := line.Post(ctx, "b", "/late", 1, new(int)); err == nil {
+	if err := conn.Post(ctx, "b", "/late", 1, new(int)); err == nil {
 		t.Error("no error from a peer that does not answer")
 	}
-	ask("b", 6, "", 4)
+	call("b", 6, "", 4)
 }
 
 func errorText(err error) string {

@@ -7,7 +7,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// The narrow calls: what a guest needs and upstream's role of a node does not allow. A full peer serves them, and takes the guest's name from its
+// The calls that a guest needs and that upstream's node role does not allow. A full peer serves them, and takes the guest's name from its
 // certificate, never from the request.
 const (
 	// GuestNodePath takes the Node as the guest describes it (a corev1.Node), and returns the stored Node. The full peer creates the Node, and
@@ -73,7 +73,7 @@ type GuestLoss struct {
 
 // GuestReclaim asks about a released local volume of the guest.
 type GuestReclaim struct {
-	Volume *corev1.PersistentVolume `json:"volume"` // as the guest saw it; only name and UID count
+	Volume *corev1.PersistentVolume `json:"volume"` // as the guest saw it; only its name and UID are used
 	// Removed reports that the directory is gone, so that the full peer deletes the PersistentVolume.
 	Removed bool `json:"removed,omitempty"`
 }

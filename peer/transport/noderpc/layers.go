@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Where peers ask for layers of images: the one that keeps the list of who has a layer, whether another has it, and for its content.
+// The calls for image layers: ask the peer that tracks a layer's holders for a source, ask a peer whether it has the layer, and get the content.
 const (
 	LayerSourcePath  = "/layers/source"
 	LayerHeldPath    = "/layers/held"
@@ -22,7 +22,7 @@ type LayerRequest struct {
 	Digest string `json:"digest"`
 }
 
-// LayerSource is the peer to get a layer from, "" for its registry.
+// LayerSource is the peer to get a layer from, or "" for the layer's registry.
 type LayerSource struct {
 	PeerID string `json:"peerID,omitempty"`
 }
@@ -32,10 +32,10 @@ type LayerHeld struct {
 	Held bool `json:"held"`
 }
 
-// layerSilence is how long a peer may send nothing of a layer.
-const layerSilence = 10 * time.Second
+// idleTimeout is how long a peer may pause while it sends a stream.
+const idleTimeout = 10 * time.Second
 
-var errSilent = errors.New("the peer has sent nothing for " + layerSilence.String())
+var errIdle = errors.New("the peer has sent nothing for " + idleTimeout.String())
 
 // Layer opens a layer that another peer has or is fetching.
 func (c *Client) Layer(ctx context.Context, peerID, digest string) (io.ReadCloser, error) {
@@ -46,7 +46,7 @@ func (c *Client) Layer(ctx context.Context, peerID, digest string) (io.ReadClose
 func (c *Client) Stream(ctx context.Context, peerID, path string, query url.Values) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	body := &layerBody{cancel: cancel}
-	body.silence = time.AfterFunc(layerSilence, func() { cancel(errSilent) })
+	body.idle = time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+peerID+path+"?"+query.Encode(), nil)
 	if err == nil {
 		var response *http.Response
@@ -59,28 +59,28 @@ func (c *Client) Stream(ctx context.Context, peerID, path string, query url.Valu
 			response.Body.Close()
 		}
 	}
-	body.silence.Stop()
+	body.idle.Stop()
 	cancel(err)
 	return nil, err
 }
 
-// layerBody gives up on a peer that falls silent.
+// layerBody cancels the request if a read exceeds idleTimeout.
 type layerBody struct {
 	io.ReadCloser
-	silence *time.Timer
-	cancel  context.CancelCauseFunc
+	idle   *time.Timer
+	cancel context.CancelCauseFunc
 }
 
 // Read implements io.Reader.
 func (b *layerBody) Read(p []byte) (int, error) {
-	b.silence.Reset(layerSilence)
-	defer b.silence.Stop() // what the reader does between two reads takes what it takes
+	b.idle.Reset(idleTimeout)
+	defer b.idle.Stop() // the time between two reads does not count
 	return b.ReadCloser.Read(p)
 }
 
 // Close implements io.Closer.
 func (b *layerBody) Close() error {
-	b.silence.Stop()
+	b.idle.Stop()
 	b.cancel(nil)
 	return b.ReadCloser.Close()
 }

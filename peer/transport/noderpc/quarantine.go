@@ -6,16 +6,16 @@ import (
 	"sync"
 )
 
-// QuarantinedPath is where a peer says which of its replicas are left stopped, and why.
+// QuarantinedPath reports a peer's quarantined replicas, with the reasons.
 const QuarantinedPath = "/quarantined"
 
-// QuarantinedHandler answers with the reasons by shard.
+// QuarantinedHandler responds with the reasons by shard.
 func QuarantinedHandler(own func() map[uint64]string) http.HandlerFunc {
 	return Handler(func(*http.Request, struct{}) (map[uint64]string, error) { return own(), nil })
 }
 
-// Quarantined asks the named peers at once which of their replicas are left stopped, and returns the reasons by shard and peer. A peer that
-// does not answer before ctx ends, or is of a version that does not know the question, has said nothing.
+// Quarantined asks the given peers concurrently for their quarantined replicas, and returns the reasons by shard and peer. It omits a peer that does
+// not respond before ctx is canceled, or whose version does not support the request.
 func (c *Client) Quarantined(ctx context.Context, peers []string) map[uint64]map[string]string {
 	found := map[uint64]map[string]string{}
 	var mu sync.Mutex

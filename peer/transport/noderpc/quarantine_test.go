@@ -13,8 +13,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// TestQuarantined asks a peer with quarantined replicas, one without, one of a version that does not know the question, one that hangs,
-// one that talks nonsense and one that is not there.
+// The peers have quarantined replicas, have none, are too old for the request, hang, send invalid JSON, or are unreachable.
 func TestQuarantined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		listen := func(handler http.Handler) *bufconn.Listener {

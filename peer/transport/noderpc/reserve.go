@@ -8,25 +8,25 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// ReservePath is where a node is asked for room.
+// ReservePath reserves capacity on a node.
 const ReservePath = "/claims"
 
-// reserveTimeout bounds one round trip to a node. A node that does not answer in time has refused.
+// reserveTimeout bounds one round trip to a node. A timeout counts as a refusal.
 const reserveTimeout = 2 * time.Second
 
-// ReserveRequest asks a node for room. Shard is the shard whose leader asks.
+// ReserveRequest asks a node for capacity. Shard is the shard whose leader sends the request.
 type ReserveRequest struct {
 	Shard        uint64                 `json:"shard"`
 	Reservations []capacity.Reservation `json:"claims"`
 }
 
-// ReserveAnswer says yes or no to each reservation, and what the node has given to pods of other shards than the asking one.
+// ReserveAnswer grants or refuses each reservation. Foreign is the capacity that the node has granted to pods of other shards.
 type ReserveAnswer struct {
 	Answers []capacity.Answer      `json:"answers"`
 	Foreign []capacity.Reservation `json:"foreign"`
 }
 
-// Reserve asks a node for room. The answers come in the order of the reservations.
+// Reserve reserves capacity on a node. The answers are in the order of the reservations.
 func (c *Client) Reserve(ctx context.Context, peerID string, request ReserveRequest) (ReserveAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, reserveTimeout)
 	defer cancel()

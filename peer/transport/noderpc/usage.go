@@ -10,33 +10,33 @@ import (
 	"shoal/runtime/stats"
 )
 
-// UsagePath is where a node says what it and its pods use.
+// UsagePath reports the resource usage of a node and its pods.
 const UsagePath = "/usage"
 
 const (
-	// usageKept is how long another node's answer is given again: it changes only every stats.UseInterval.
-	usageKept = stats.UseInterval / 2
-	// usageTimeout bounds one question. Who does not answer has no figures.
+	// usageTTL is how long another node's response is cached. Its metrics change only every stats.UseInterval.
+	usageTTL = stats.UseInterval / 2
+	// usageTimeout bounds one request. A node that does not respond in time has no metrics.
 	usageTimeout = 2 * time.Second
-	// usageParallel bounds the nodes asked at once.
+	// usageParallel bounds the concurrent requests.
 	usageParallel = 32
 )
 
-// Usages asks nodes for what they use and keeps the answers for a moment. The zero value with Ask is ready.
+// Usages fetches the resource usage of nodes, and caches it briefly. Only Ask must be set.
 type Usages struct {
-	// Ask asks one node, by its name.
+	// Ask fetches the usage of the node with a name.
 	Ask func(ctx context.Context, node string) (stats.Use, error)
 
-	mu   sync.Mutex
-	kept map[string]keptUse
+	mu     sync.Mutex
+	cached map[string]cachedUse
 }
 
-type keptUse struct {
+type cachedUse struct {
 	use stats.Use
 	at  time.Time
 }
 
-// Of returns what the named nodes use; those that do not answer are left out.
+// Of returns the usage of the named nodes. It omits unreachable nodes.
 func (u *Usages) Of(ctx context.Context, nodes []string) map[string]stats.Use {
 	var mu sync.Mutex
 	found := map[string]stats.Use{}
@@ -52,17 +52,17 @@ func (u *Usages) Of(ctx context.Context, nodes []string) map[string]stats.Use {
 			return nil
 		})
 	}
-	_ = group.Wait() // nobody fails
+	_ = group.Wait() // the functions return no error
 	return found
 }
 
 func (u *Usages) one(ctx context.Context, node string) (stats.Use, bool) {
 	now := time.Now()
 	u.mu.Lock()
-	kept, ok := u.kept[node]
+	cached, ok := u.cached[node]
 	u.mu.Unlock()
-	if ok && now.Sub(kept.at) < usageKept {
-		return kept.use, true
+	if ok && now.Sub(cached.at) < usageTTL {
+		return cached.use, true
 	}
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 	defer cancel()
@@ -72,14 +72,14 @@ func (u *Usages) one(ctx context.Context, node string) (stats.Use, bool) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.kept == nil {
-		u.kept = map[string]keptUse{}
+	if u.cached == nil {
+		u.cached = map[string]cachedUse{}
 	}
-	for name, old := range u.kept {
+	for name, old := range u.cached {
 		if now.Sub(old.at) > time.Minute {
-			delete(u.kept, name)
+			delete(u.cached, name)
 		}
 	}
-	u.kept[node] = keptUse{use, now}
+	u.cached[node] = cachedUse{use, now}
 	return use, true
 }

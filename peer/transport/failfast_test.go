@@ -6,18 +6,17 @@ import (
 	"testing"
 )
 
-// The reader of a connection that takes nothing more ends too.
-func TestConnectionsEndAsAWhole(t *testing.T) {
-	broken := wholeConn{Conn: halfBroken{closed: make(chan struct{})}}
+func TestFailedWriteUnblocksTheReader(t *testing.T) {
+	broken := failFastConn{Conn: halfBroken{closed: make(chan struct{})}}
 	if _, err := broken.Write([]byte("x")); err == nil {
 		t.Fatal("no error")
 	}
 	if _, err := broken.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("the reader ends with: %v", err)
+		t.Errorf("the read returned: %v", err)
 	}
 }
 
-// halfBroken takes nothing, and its reader waits until it is closed.
+// halfBroken fails every write, and blocks reads until it is closed.
 type halfBroken struct {
 	net.Conn
 	closed chan struct{}
