@@ -20,15 +20,19 @@ const (
 // flushLimit is how long a closed batchWriter goes on sending. It may have two buffers: one that is being written, and one that waits.
 const flushLimit = 2 * writeSilence
 
-// batchWriter joins writes to a socket. crypto/tls writes each record separately, and HTTP/2 each frame, and those system calls dominate the cost
+// batchWriter joins writes to a connection. crypto/tls writes each record separately, and HTTP/2 each frame, and those system calls dominate the cost
 // of a response.
 //
 // HTTP/1.1 and tunnels have one writer, which knows when it has finished: it calls cork and uncork. HTTP/2 has many, and one that waits for flow
 // control would never uncork. So there, a goroutine sends whatever has accumulated as soon as it can run. No timer delays data in either mode.
+//
+// HTTP/2 over TLS has two: one above TLS with that goroutine (see http2Conn), and one below, which the goroutine corks.
 type batchWriter struct {
-	socket *net.TCPConn
+	socket net.Conn
 	close  func() error // closes the socket
 	mode   atomic.Int32
+	// encrypts is set if socket is a TLS connection. A batch then leaves space for the records' overhead, so that it fits the buffer below TLS.
+	encrypts bool
 
 	mu       sync.Mutex
 	taken    sync.Cond // the flush goroutine has taken the buffer
@@ -39,7 +43,7 @@ type batchWriter struct {
 	err      error
 }
 
-func (b *batchWriter) init(socket *net.TCPConn, closeSocket func() error) {
+func (b *batchWriter) init(socket net.Conn, closeSocket func() error) {
 	b.socket = socket
 	b.close = closeSocket
 	b.taken.L = &b.mu
@@ -60,7 +64,11 @@ func (b *batchWriter) Write(p []byte) (int, error) {
 		if b.buffer == nil {
 			b.buffer = sockio.GetBuffer(true)
 		}
-		n := copy((*b.buffer)[b.filled:], p[written:])
+		size := len(*b.buffer)
+		if b.encrypts {
+			size -= size / 32
+		}
+		n := copy((*b.buffer)[b.filled:size], p[written:])
 		b.filled += n
 		written += n
 		switch mode := b.mode.Load(); {

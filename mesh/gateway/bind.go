@@ -47,7 +47,9 @@ func (b *bind) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case *clientConn:
 		place = conn.slot
 		if r.ProtoMajor == 2 {
-			conn.out.useBackground()
+			if !conn.joinsFrames.Load() {
+				conn.out.useBackground()
+			}
 			break
 		}
 		conn.responding = place.begin()
@@ -109,20 +111,32 @@ func (b *bind) accept() {
 	if b.kind == stream {
 		return
 	}
-	b.server = &http.Server{
+	b.server = b.newServer()
+	if b.kind == plainHTTP {
+		go func() { b.report(b.server.Serve(reception)) }()
+	} else {
+		go func() { b.report(b.server.ServeTLS(reception, "", "")) }()
+	}
+}
+
+func (b *bind) newServer() *http.Server {
+	server := &http.Server{
 		Handler: b, ConnContext: withClientConn, ConnState: noteIdle, Protocols: new(http.Protocols),
 		ErrorLog:          slog.NewLogLogger(b.gateway.log.Handler(), slog.LevelDebug), // mostly client errors
 		ReadHeaderTimeout: headerTime, IdleTimeout: keepTime, MaxHeaderBytes: maxHeaders,
 	}
-	b.server.Protocols.SetHTTP1(true)
+	server.Protocols.SetHTTP1(true)
 	if b.kind == plainHTTP {
-		b.server.Protocols.SetUnencryptedHTTP2(true)
-		go func() { b.report(b.server.Serve(reception)) }()
-		return
+		server.Protocols.SetUnencryptedHTTP2(true)
+		return server
 	}
-	b.server.Protocols.SetHTTP2(true)
-	b.server.TLSConfig = &tls.Config{GetConfigForClient: b.config, NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12}
-	go func() { b.report(b.server.ServeTLS(reception, "", "")) }()
+	server.Protocols.SetHTTP2(true)
+	server.TLSConfig = &tls.Config{GetConfigForClient: b.config, NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12}
+	server.BaseContext = func(net.Listener) context.Context { // the only hook between Serve's setup and its first Accept
+		joinHTTP2Frames(server)
+		return context.Background()
+	}
+	return server
 }
 
 func (b *bind) report(err error) {

@@ -2,10 +2,10 @@ package gateway
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
 	"net"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -26,6 +26,8 @@ type clientConn struct {
 	remote   net.Addr // the client's address; a PROXY header replaces the socket's
 	unread   []byte   // read from the socket, but not yet by Read
 	out      batchWriter
+	// joinsFrames is set below an http2Conn, whose goroutine corks out.
+	joinsFrames atomic.Bool
 
 	// unlisted is set while the first bytes of a connection that must have no PROXY header are outstanding.
 	unlisted *Gateway
@@ -53,12 +55,12 @@ func newClientConn(socket *net.TCPConn, s *slot) *clientConn {
 // isSending reports whether a slow HTTP/2 client has yet to get the end of a response. A close would lose it, because the kernel answers the
 // client's next WINDOW_UPDATE with a reset.
 func (c *clientConn) isSending() bool {
-	return c.out.mode.Load() == writeBackground && sockio.Unsent(c.raw) > 0
+	return (c.joinsFrames.Load() || c.out.mode.Load() == writeBackground) && sockio.Unsent(c.raw) > 0
 }
 
 // clientConnOf returns the clientConn below a connection, or nil if the connection is not a client's.
 func clientConnOf(conn any) *clientConn {
-	if secure, ok := conn.(*tls.Conn); ok {
+	if secure, ok := conn.(interface{ NetConn() net.Conn }); ok { // a *tls.Conn or an *http2Conn
 		conn = secure.NetConn()
 	}
 	c, _ := conn.(*clientConn)

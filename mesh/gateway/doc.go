@@ -12,7 +12,7 @@
 //   - Load balancing: weighted between backends, round robin between the endpoints of a backend with a preference for the less busy of two
 //     (backend.go), and sticky sessions (session.go). Ejection of endpoints: ejection.go. Retries and mirroring: proxy.go, mirror.go.
 //   - The request to the backend: outgoing.go, head.go. Plain HTTP/1.1 uses package http1, and all other protocols use http.Transport.
-//   - The response body, which is spliced where possible: body.go. Writes to the client are joined in batch.go.
+//   - The response body, which is spliced where possible: body.go. Writes to the client are joined in batch.go and http2.go.
 //
 // Prometheus metrics are in metrics.go, the request rates of the last hour in rates.go, and the record of failing endpoints in failures.go.
 // Package accesslog has the access logs, and compress.go the compression of responses.

@@ -111,10 +111,7 @@ func (p *pump) write(data []byte) (err error) {
 		p.first = nil
 	}
 	if secure, ok := p.to.(*tls.Conn); ok && len(data) > idleRead && clientConnOf(secure) != nil {
-		out := &clientConnOf(secure).out
-		out.cork()
-		_, err = secure.Write(data)
-		err = errors.Join(err, out.uncork())
+		_, err = corkedTLS{secure, &clientConnOf(secure).out}.Write(data)
 	} else {
 		_, err = p.to.Write(data)
 	}
