@@ -62,6 +62,10 @@ type part struct {
 	failed  int       // how often in a row
 	gone    []string  // what was missing then
 	history history
+	// futile counts the checks in a row that found nothing, and checked is when the last check ended.
+	futile  int
+	checked time.Time
+	settled time.Time // when a pending change is checked, unless due is later
 }
 
 // New makes a keeper.
@@ -80,6 +84,11 @@ const (
 	wholeSweep = 6
 	// settle is how long a change of routes and links is waited for to be complete: they go one by one.
 	settle = 10 * time.Millisecond
+	// Pods that start and stop change links, routes and mounts all the time, and each check reads those of all pods. So after freeChecks futile
+	// checks without a pause of calmAfter, the wait doubles up to maxSettle. Changes of Shoal's tables never wait that long.
+	freeChecks = 8
+	maxSettle  = 300 * time.Millisecond
+	calmAfter  = time.Second
 	// Something that the kernel refused is tried again soon, since a program may still be taking away what it needs, and then less and less often.
 	retrySoon, retryLast = 50 * time.Millisecond, 10 * time.Second
 	// quietTries are not worth a word.
@@ -152,17 +161,28 @@ func (k *Reconciler) next() *part {
 		}
 		if p.change.empty() {
 			p.since = now
+			p.settled = now
 			if !tables {
-				p.due = latest(p.due, now.Add(settle))
+				p.settled = now.Add(p.settleTime(now))
 			}
+		} else if soon := now.Add(settle); tables && soon.Before(p.settled) {
+			p.settled = soon
 		}
 		p.change = p.change.and(change)
 	}
-	i := slices.IndexFunc(k.parts, func(p *part) bool { return !p.change.empty() && !p.due.After(now) })
+	i := slices.IndexFunc(k.parts, func(p *part) bool { return !p.change.empty() && !latest(p.due, p.settled).After(now) })
 	if i < 0 {
 		return nil
 	}
 	return k.parts[i]
+}
+
+// settleTime is how long a change that arrives now waits for further ones.
+func (p *part) settleTime(now time.Time) time.Duration {
+	if now.Sub(p.checked) >= calmAfter {
+		p.futile = 0
+	}
+	return min(settle<<min(max(p.futile-freeChecks, 0), 10), maxSettle)
 }
 
 // rest is how long nothing is due.
@@ -170,7 +190,7 @@ func (k *Reconciler) rest() time.Duration {
 	rest := sweepEvery
 	for _, p := range k.parts {
 		if !p.change.empty() {
-			rest = min(rest, time.Until(p.due))
+			rest = min(rest, time.Until(latest(p.due, p.settled)))
 		}
 	}
 	return max(rest, 0)
@@ -191,9 +211,12 @@ func (k *Reconciler) restore(ctx context.Context, p *part) {
 		return
 	}
 	gone, p.gone, p.failed = p.gone, nil, 0
+	p.checked = now
 	if len(gone) == 0 {
+		p.futile++
 		return
 	}
+	p.futile = 0
 	times, tell := p.history.note(now, gone)
 	p.due = now.Add(p.history.pause(now.Sub(begun), p.Always))
 	loss := Loss{Part: p.Name, What: gone, By: change.By, Back: now, Took: now.Sub(p.since), Times: times}

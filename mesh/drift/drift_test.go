@@ -229,3 +229,44 @@ func TestRepairDeadlines(t *testing.T) {
 		})
 	}
 }
+
+// TestBusyNodeIsCheckedLessOften: pods that come and go cause few checks, and a real loss among their changes is still repaired in time.
+func TestBusyNodeIsCheckedLessOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &host{}
+		part := h.part("part", false)
+		part.Network = true
+		var checks atomic.Int64
+		restore := part.Restore
+		part.Restore = func(ctx context.Context, change Change) ([]string, error) {
+			checks.Add(1)
+			return restore(ctx, change)
+		}
+		h.begin(t, part)
+		churn := func() {
+			for range 500 {
+				h.after(20 * time.Millisecond)
+				h.tell(Change{Network: true})
+			}
+			synctest.Wait()
+		}
+		repairs := 0
+		lose := func(what string, change Change, limit time.Duration) {
+			h.removeAll()
+			h.tell(change)
+			if repairs++; len(h.after(limit).restored) != repairs {
+				t.Fatalf("%s is not repaired within %s", what, limit)
+			}
+		}
+		churn()
+		if n := checks.Load(); n > 50 {
+			t.Errorf("%d checks for 500 changes in 10 s", n)
+		}
+		lose("a route", Change{Network: true}, time.Second/2-mountsSettle)
+		churn()
+		lose("a table", Change{Tables: map[Table]struct{}{{Name: "part"}: {}}}, settle)
+		churn()
+		h.after(2 * calmAfter)
+		lose("a route on a calm node", Change{Network: true}, settle)
+	})
+}
