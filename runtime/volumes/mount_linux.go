@@ -75,10 +75,45 @@ func mountsBelow(dir string) ([]string, error) {
 	return out, nil
 }
 
+// smallTree is the number of files up to which a walk is cheaper than parsing the mount table, which grows with the node's pods.
+const smallTree = 100
+
+// hasNoMounts proves that nothing is mounted at or below dir, without entering a mount: it could be of an unreachable server. It returns false for
+// a large tree, and before Linux 5.6.
+func hasNoMounts(dir string) bool {
+	above := filepath.Dir(dir)
+	parent, err := unix.Open(above, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(parent)
+	how := &unix.OpenHow{Flags: unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_XDEV}
+	files := 0
+	var check func(name string, isDir bool) bool
+	check = func(name string, isDir bool) bool {
+		fd, err := unix.Openat2(parent, name, how)
+		if err != nil {
+			return false
+		}
+		_ = unix.Close(fd)
+		if !isDir {
+			return true
+		}
+		entries, err := os.ReadDir(filepath.Join(above, name))
+		files += len(entries)
+		return err == nil && files <= smallTree &&
+			!slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !check(filepath.Join(name, e.Name()), e.IsDir()) })
+	}
+	return check(filepath.Base(dir), true)
+}
+
 // removeTree unmounts what is mounted at or below dir, then deletes it. When something stays mounted nothing is deleted.
 func removeTree(dir string) error {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
+	}
+	if hasNoMounts(dir) {
+		return os.RemoveAll(dir)
 	}
 	mounts, err := mountsBelow(dir)
 	if err != nil {
