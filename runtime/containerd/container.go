@@ -39,6 +39,7 @@ type record struct {
 	StopSignal            string
 	Stdin, StdinOnce, TTY bool
 	Piped, Unlogged       bool `json:",omitempty"`
+	Volatile              bool `json:",omitempty"`
 	Cgroup                string
 	CreatedAt             time.Time
 	Pause                 bool                // holds a pod's pid namespace; not one of the pod's containers

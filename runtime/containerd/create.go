@@ -84,6 +84,7 @@ func (m *maker) Create(ctx context.Context, spec engine.ContainerSpec) (engine.C
 		TTY:         spec.TTY,
 		Piped:       spec.Piped,
 		Unlogged:    spec.Unlogged,
+		Volatile:    spec.Volatile,
 		Cgroup:      sandbox.Cgroup + "/" + id,
 		Runtime:     sandbox.Runtime,
 		Program:     sandbox.Program,

@@ -38,6 +38,7 @@ func TestLifeOfContainers(t *testing.T) {
 		"bad specs are refused by name":                    badSpecs,
 		"usage is measured":                                usage,
 		"a pod's address is dialled from inside":           dial,
+		"a volatile layer is mounted without syncs":        volatileLayer,
 		"what others take away of a pod is put back":       takenAway,
 	} {
 		t.Run(name, func(t *testing.T) {

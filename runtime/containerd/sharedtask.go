@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/mount"
@@ -67,6 +69,27 @@ func (l *link) unmountRootfs(id string) error {
 	return err
 }
 
+// mountRootfs uses overlayfs' option volatile if that is requested and the kernel has it (Linux 5.10).
+func mountRootfs(mounts []mount.Mount, dir string, volatile bool) error {
+	runtime.LockOSThread() // an ID-mapped mount starts a helper process that dies with its thread
+	defer runtime.UnlockOSThread()
+	if volatile && len(mounts) == 1 && mounts[0].Type == "overlay" {
+		overlay := mounts[0]
+		for _, option := range overlay.Options {
+			// A volatile mount leaves a marker that prevents the next mount, because the host may have crashed. It has not: the container's
+			// record would be gone.
+			if work, ok := strings.CutPrefix(option, "workdir="); ok {
+				_ = os.RemoveAll(filepath.Join(work, "work", "incompat")) // the mount reports a marker that remains
+			}
+		}
+		overlay.Options = append(slices.Clone(overlay.Options), "volatile")
+		if overlay.Mount(dir) == nil {
+			return nil
+		}
+	}
+	return mount.All(mounts, dir)
+}
+
 // startShared mounts the root filesystem, and has the shim create and start the container.
 func (r *runner) startShared(ctx context.Context, c *container) (pid int, err error) {
 	if r.shimMayHave(c.ID) { // the response to an earlier start was lost
@@ -85,10 +108,7 @@ func (r *runner) startShared(ctx context.Context, c *container) (pid int, err er
 	if err := os.Mkdir(r.rootfsDir(c.ID), 0o711); err != nil {
 		return 0, err
 	}
-	runtime.LockOSThread() // an ID-mapped mount starts a helper process that dies with its thread
-	err = mount.All(mounts, r.rootfsDir(c.ID))
-	runtime.UnlockOSThread()
-	if err != nil {
+	if err := mountRootfs(mounts, r.rootfsDir(c.ID), c.Volatile); err != nil {
 		return 0, fmt.Errorf("mount the root filesystem: %w", err)
 	}
 	response, fds, err := r.shims.callShim(ctx, c.Shim, shimapi.Request{Op: shimapi.Start, ID: c.ID, Task: &shimapi.Task{

@@ -188,6 +188,8 @@ type ContainerSpec struct {
 	LogMaxFiles int
 	// Piped holds the output back for one client, instead of passing it through the log. The log gets a copy unless Unlogged is set.
 	Piped, Unlogged bool
+	// Volatile omits all syncs of the writable layer, which never survives a reboot. Otherwise its unmount syncs the whole file system that holds it.
+	Volatile bool
 
 	Labels map[string]string // kept, returned by List and in every ContainerState
 }

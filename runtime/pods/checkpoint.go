@@ -4,10 +4,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 
 	"shoal/internal/atomicfile"
 	"shoal/runtime/plan"
@@ -22,7 +27,88 @@ type checkpoint struct {
 
 const checkpointName = "pod.json"
 
-// saveCheckpoint replaces the checkpoint atomically. It is not synced: after a crash of the host containers are gone too.
+// checkpointDelay is how long a change that a restarted peer can do without waits for the next write.
+const checkpointDelay = 2 * time.Second
+
+// save writes the checkpoint before the actions start, or sets saveAt if the change can wait; mu is held.
+func (w *worker) save(now time.Time, actions []plan.Action) {
+	if !w.state.Bound {
+		return
+	}
+	saved, next := &w.savedRecord, &w.state.Record
+	sameProgress := next.Applied.Equal(saved.Applied) && equality.Semantic.DeepEqual(&next.Status, &saved.Status)
+	if w.saved == w.pod && sameProgress && sameDecisions(saved, next) {
+		w.saveAt = time.Time{}
+		return
+	}
+	if w.saveAt.IsZero() {
+		w.saveAt = now.Add(checkpointDelay)
+	}
+	if !now.Before(w.saveAt) || !w.canDeferSave(sameProgress, actions) {
+		w.writeCheckpoint()
+	}
+}
+
+// canDeferSave reports whether a restarted peer would act the same without the changes since the last checkpoint; mu is held.
+func (w *worker) canDeferSave(sameProgress bool, actions []plan.Action) bool {
+	saved, next := &w.savedRecord, &w.state.Record
+	starts := func(key plan.Key) bool { return key.Verb == plan.StartContainer }
+	switch {
+	case slices.ContainsFunc(actions, func(a plan.Action) bool { return starts(a.Key) }), !knowsExits(&saved.Status, &next.Status):
+		return false
+	case over(&saved.Status): // nothing will run again
+		return true
+	case over(&next.Status):
+		return false
+	case w.saved == nil: // a sandbox without containers is adopted without a checkpoint, like that of a reservation
+		return len(w.state.Containers) == 0 && next.End == nil && w.pod.DeletionTimestamp == nil
+	case !sameDecisions(saved, next) || !sameExceptStatus(w.saved, w.pod):
+		return false
+	}
+	// The API has only returned a status that the record already has, or the end of a start will cause a write anyway.
+	return sameProgress || slices.ContainsFunc(slices.Collect(maps.Keys(w.state.InFlight)), starts)
+}
+
+// sameDecisions compares the parts of two records that cannot be derived from the containers.
+func sameDecisions(a, b *plan.Record) bool {
+	return a.StopFrom.Equal(b.StopFrom) && a.End == b.End && a.Fencing == b.Fencing && a.Freezable == b.Freezable &&
+		a.Allocated.Equal(b.Allocated) && a.Around.Equal(b.Around) &&
+		maps.Equal(a.Backoffs, b.Backoffs) && maps.Equal(a.From, b.From) && maps.Equal(a.Stopped, b.Stopped)
+}
+
+// sameExceptStatus reports whether status updates explain all differences between two versions of a pod.
+func sameExceptStatus(a, b *corev1.Pod) bool {
+	if a == b {
+		return true
+	}
+	meta := a.ObjectMeta
+	meta.ResourceVersion = b.ResourceVersion
+	meta.ManagedFields = b.ManagedFields
+	return reflect.DeepEqual(&meta, &b.ObjectMeta) && reflect.DeepEqual(&a.Spec, &b.Spec)
+}
+
+// saveDeferred writes what save has deferred, when the agent stops.
+func (w *worker) saveDeferred() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.saveAt.IsZero() {
+		w.writeCheckpoint()
+	}
+}
+
+// writeCheckpoint needs mu. A full disk must not stop pods, so a failure is logged and retried.
+func (w *worker) writeCheckpoint() {
+	if err := w.host.paths.saveCheckpoint(checkpoint{Pod: w.pod, Record: w.state.Record}); err != nil {
+		w.host.log.Error("a pod's checkpoint cannot be written", "pod", plan.PodText(w.pod), "error", err)
+		w.saveAt = time.Now().Add(plan.RetryMax)
+		return
+	}
+	w.saved = w.pod
+	w.savedRecord = w.state.Record
+	w.saveAt = time.Time{}
+}
+
+// saveCheckpoint replaces the checkpoint atomically. It is not synced: containers do not survive a host crash, and exitLog has what must.
 func (p paths) saveCheckpoint(c checkpoint) error {
 	dir := p.pod(string(c.Pod.UID))
 	if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -21,6 +21,7 @@ func (w *worker) deletePod(ctx context.Context, pod *corev1.Pod) (effect, error)
 	w.mu.Lock()
 	told := over(w.report.sent) || over(&w.pod.Status)
 	w.mu.Unlock()
+	w.awaitExitLog()
 	if !told || len(pod.Finalizers) > 0 {
 		if err := w.host.cfg.Reports.Status(ctx, pod, *pod.Status.DeepCopy()); err != nil && !isGone(err) {
 			return nil, err

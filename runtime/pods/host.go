@@ -21,6 +21,7 @@ type host struct {
 	log    *slog.Logger
 	paths  paths
 	prober prober
+	exits  *exitLog
 	// siblings lists the workers of all pods. The caller must not hold a worker's lock.
 	siblings func() []*worker
 
@@ -39,6 +40,7 @@ func newHost(cfg Config) *host {
 		cfg: cfg, log: cfg.Logger,
 		paths:   paths{root: cfg.DataDir, logDir: orText(cfg.LogDir, filepath.Join(cfg.DataDir, "logs")), linkDir: cfg.LinkDir},
 		prober:  prober{dial: cfg.Dial, exec: cfg.Engine.Exec},
+		exits:   openExitLog(filepath.Join(cfg.DataDir, "exits"), cfg.Logger),
 		starts:  newSlots(orCount(cfg.StartConcurrency, 8)),
 		stuck:   stuckStarts{pods: map[*time.Timer]string{}},
 		servers: keymutex.NewHashed(64),

@@ -3,11 +3,9 @@ package pods
 import (
 	"cmp"
 	"context"
-	"maps"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
 
 	"shoal/runtime/plan"
 )
@@ -22,6 +20,7 @@ func (w *worker) run(ctx context.Context) (over bool) {
 	for {
 		select {
 		case <-ctx.Done():
+			w.saveDeferred()
 			return false
 		case <-w.wake:
 		case <-timer.C:
@@ -71,7 +70,8 @@ func (w *worker) step(ctx context.Context, predecessor, rival *corev1.Pod) (wake
 	d := plan.Plan(w.pod, w.state, now)
 	w.host.life.ended(w.pod, &w.state.Record.Status, &d.Status)
 	w.state.Record = d.Record
-	w.save()
+	w.save(now, d.Actions)
+	w.logExits()
 	for _, key := range d.Cancel {
 		if cancel := w.cancels[key]; cancel != nil {
 			cancel()
@@ -88,7 +88,7 @@ func (w *worker) step(ctx context.Context, predecessor, rival *corev1.Pod) (wake
 	if w.state.Bound && !w.state.Removed && !d.Transient && (w.pod.DeletionTimestamp == nil || !over(w.report.want)) {
 		w.report.offer(ctx, w, d.Status)
 	}
-	return plan.Earliest(d.Wake, w.refreshAt, w.expiry()), d.Done
+	return plan.Earliest(d.Wake, w.refreshAt, w.saveAt, w.expiry()), d.Done
 }
 
 // expiry is when a reservation runs out; zero once the pod is bound.
@@ -97,22 +97,6 @@ func (w *worker) expiry() time.Time {
 		return time.Time{}
 	}
 	return w.reservedUntil
-}
-
-// save writes the checkpoint when something in it changed; mu is held. A full disk must not stop pods: it is logged and tried again.
-func (w *worker) save() {
-	r := w.state.Record
-	if !w.state.Bound || w.saved == w.pod && r.StopFrom.Equal(w.savedRecord.StopFrom) && r.End == w.savedRecord.End &&
-		r.Allocated.Equal(w.savedRecord.Allocated) && r.Applied.Equal(w.savedRecord.Applied) &&
-		r.Around.Equal(w.savedRecord.Around) && r.Fencing == w.savedRecord.Fencing && r.Freezable == w.savedRecord.Freezable &&
-		maps.Equal(r.Backoffs, w.savedRecord.Backoffs) && equality.Semantic.DeepEqual(r.Status, w.savedRecord.Status) {
-		return
-	}
-	if err := w.host.paths.saveCheckpoint(checkpoint{Pod: w.pod, Record: r}); err != nil {
-		w.host.log.Error("a pod's checkpoint cannot be written", "pod", plan.PodText(w.pod), "error", err)
-		return
-	}
-	w.saved, w.savedRecord = w.pod, r
 }
 
 // finish removes the last traces of a pod that is over.

@@ -81,6 +81,7 @@ func (w *worker) sendStatus(ctx context.Context, hold <-chan struct{}) {
 		if sent != nil && equality.Semantic.DeepEqual(*sent, *want) {
 			return
 		}
+		w.awaitExitLog()
 		err := w.host.cfg.Reports.Status(ctx, pod, *want.DeepCopy())
 		switch {
 		case err == nil:

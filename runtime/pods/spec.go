@@ -58,6 +58,12 @@ func podLabels(pod *corev1.Pod) map[string]string {
 	return map[string]string{plan.LabelPodUID: string(pod.UID), plan.LabelPodNamespace: pod.Namespace, plan.LabelPodName: pod.Name}
 }
 
+// volatile reports whether nothing depends on the sync of the host's file system at the container's end. A Job that writes to a volume without
+// syncing does depend on it, and so does a static pod, whose exits are not in the exit log.
+func volatile(pod *corev1.Pod, c *corev1.Container) bool {
+	return !plan.IsStatic(pod) && !slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return !m.ReadOnly })
+}
+
 // containerSpec builds everything the Engine needs to make one attempt of a container, and the host files it mounts. pod carries its
 // addresses in its status. Errors are the user's to mend (CreateContainerConfigError).
 func (h *host) containerSpec(ctx context.Context, pod *corev1.Pod, c *corev1.Container, attempt int,
@@ -108,7 +114,8 @@ func (h *host) containerSpec(ctx context.Context, pod *corev1.Pod, c *corev1.Con
 		SharePID:    pod.Spec.ShareProcessNamespace != nil && *pod.Spec.ShareProcessNamespace,
 		LogPath:     h.paths.log(pod, c.Name, attempt),
 		LogMaxBytes: logMaxBytes, LogMaxFiles: LogMaxFiles,
-		Labels: podLabels(pod),
+		Volatile: volatile(pod, c),
+		Labels:   podLabels(pod),
 	}
 	spec.Piped = composepod.IsPiped(pod, c.Name)
 	spec.Unlogged = spec.Piped && pod.Annotations[composepod.OutputAnnotation] == composepod.OutputUnlogged

@@ -41,6 +41,9 @@ type worker struct {
 	changedAt     map[string]time.Time // container ID → when its state was last learnt otherwise than by List
 	saved         *corev1.Pod          // as in the checkpoint
 	savedRecord   plan.Record
+	saveAt        time.Time        // when deferred changes are written; zero without any
+	logged        corev1.PodStatus // as in the exit log
+	logging       chan struct{}    // closed when logged is durable; nil before the first exit
 	report        reporter
 	probes        map[probeKey]context.CancelFunc
 	etc           sync.Mutex // serialises writing the pod's /etc files
@@ -81,6 +84,9 @@ func (w *worker) bind(pod *corev1.Pod) {
 			w.next = pod
 			return
 		}
+		if !s.Bound {
+			w.host.exits.take(w.uid, &s.Record)
+		}
 		w.pod, s.Bound, w.unconfirmed = pod, true, false
 		w.report.heed(&pod.Status)
 	})
@@ -114,8 +120,14 @@ func (w *worker) fencedAndRunning() bool {
 // active reports whether a container is running, frozen or being started; mu is held.
 func (w *worker) active() bool { return w.state.Active() }
 
-// restore takes over the record of a predecessor.
-func (w *worker) restore(r plan.Record) { w.update(func(s *plan.PodState) { s.Record = r }) }
+// restore applies the record of a checkpoint, unless bind has found a newer one in the exit log.
+func (w *worker) restore(r plan.Record) {
+	w.update(func(s *plan.PodState) {
+		if knowsExits(&r.Status, &s.Record.Status) {
+			s.Record = r
+		}
+	})
+}
 
 // adopt takes over what runs. What the predecessor reported as started and ready stays so until a probe says otherwise.
 func (w *worker) adopt(found podInventory, ips []netip.Addr) {
