@@ -154,7 +154,7 @@ func (g *guest) openNode(ctx context.Context, group *errgroup.Group) error {
 		end()
 		return nil
 	})
-	g.node.Connect(client, recorders("kubelet"), nil)
+	g.node.Connect(client, recorders("kubelet"), nil, nil)
 	if !g.Config.Machine.Simulated() {
 		g.dirs, g.drift = g.newDirs(recorders("folders")), g.newDriftReconciler()
 	}

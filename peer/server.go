@@ -124,9 +124,9 @@ func (s *server) openAPI(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	s.serveLogs()
-	s.events = events.Source{Client: s.client, Node: s.Self.Name}
+	s.events = events.Source{Client: s.client, Node: s.Self.Name, Write: s.api.Write}
 	recorders, end := s.events.Recorders(ctx)
-	s.node.Connect(s.client, recorders("kubelet"), s.api.PodToken)
+	s.node.Connect(s.client, recorders("kubelet"), s.api.PodToken, s.api.Write)
 	s.guestEvents = recorders("node-controller")
 	s.backups = s.adminServices.backups.NewScheduler(s.client, recorders("backup"), s.events.Reference())
 	if !s.Config.Machine.Simulated() {

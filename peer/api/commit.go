@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/authentication/user"
+	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
 	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/apiserver/pkg/registry/rest"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
@@ -21,6 +23,7 @@ import (
 
 	"shoal/consensus"
 	"shoal/consensus/store"
+	"shoal/peer/api/loopback"
 	"shoal/peer/api/storage"
 	"shoal/placement"
 	"shoal/placement/schedule"
@@ -95,6 +98,20 @@ func (s *Server) CommitEach(ctx context.Context, name string, changes []placemen
 		errs[i] = s.outcome(ctx, change.Object, results)
 	}
 	return last, errs
+}
+
+// writeTimeout is the timeout of an API request.
+const writeTimeout = time.Minute
+
+// Write applies one change of this peer, with the storage, admission, validation and errors of a request. It omits the HTTP handlers, which cost
+// as much again, so the change is not audited and no field manager is recorded.
+func (s *Server) Write(ctx context.Context, change placement.Change) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	if err := s.apply(ctx, loopback.Privileged(), change); err != nil {
+		return &apierrors.StatusError{ErrStatus: *responsewriters.ErrorToAPIStatus(err)}
+	}
+	return nil
 }
 
 // fill sets every nil error to err.

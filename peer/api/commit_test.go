@@ -1,6 +1,7 @@
 package api_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -11,7 +12,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"shoal/internal/testkit/polling"
 	"shoal/peer/api"
+	"shoal/peer/node/events"
 	"shoal/placement"
 )
 
@@ -159,4 +162,46 @@ func TestCommitIsAtomic(t *testing.T) {
 		t.Errorf("exists: %v", errs)
 	}
 	absent("four")
+}
+
+// TestWriteActsLikeARequest writes what a node does: pod statuses and events.
+func TestWriteActsLikeARequest(t *testing.T) {
+	namespace(t, "written")
+	ctx, pods := t.Context(), admin.CoreV1().Pods("written")
+	pod := must(pods.Create(ctx, boundPod("written", "web", "somewhere"), metav1.CreateOptions{}))(t)
+	pod.Status.Phase = corev1.PodRunning
+	pod.Spec.Containers[0].Image = "ignored"
+	if err := shared.Server.Write(ctx, changing(placement.UpdateStatus, pod)); err != nil {
+		t.Fatal(err)
+	}
+	stored := must(pods.Get(ctx, "web", metav1.GetOptions{}))(t)
+	if stored.Status.Phase != corev1.PodRunning || stored.Spec.Containers[0].Image == "ignored" {
+		t.Errorf("phase %s, image %s", stored.Status.Phase, stored.Spec.Containers[0].Image)
+	}
+	if err := shared.Server.Write(ctx, changing(placement.UpdateStatus, pod)); !apierrors.IsConflict(err) {
+		t.Errorf("a stale version: %v", err)
+	}
+	stored.Status.PodIP = "no address"
+	if err := shared.Server.Write(ctx, changing(placement.UpdateStatus, stored)); !apierrors.IsInvalid(err) {
+		t.Errorf("an invalid status: %v", err)
+	}
+	if err := pods.Delete(ctx, "web", *metav1.NewDeleteOptions(0)); err != nil {
+		t.Fatal(err)
+	}
+	if err := shared.Server.Write(ctx, changing(placement.UpdateStatus, pod)); !apierrors.IsNotFound(err) {
+		t.Errorf("a deleted pod: %v", err)
+	}
+
+	recorders, end := events.Source{Client: admin, Node: "somewhere", Write: shared.Server.Write}.Recorders(ctx)
+	defer end()
+	for range 2 { // a create and a patch
+		recorders("kubelet").Event(pod, corev1.EventTypeNormal, "Started", "Container started")
+	}
+	polling.Soon(t, "one event with the count 2", func(ctx context.Context) error {
+		list, err := admin.CoreV1().Events("written").List(ctx, metav1.ListOptions{FieldSelector: "reason=Started"})
+		if err == nil && (len(list.Items) != 1 || list.Items[0].Count != 2 || list.Items[0].UID == "") {
+			return fmt.Errorf("events: %+v", list.Items)
+		}
+		return err
+	})
 }

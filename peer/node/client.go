@@ -10,14 +10,18 @@ import (
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/record"
 
 	"shoal/peer/liveness/clock"
+	"shoal/peer/node/events"
 	"shoal/peer/transport"
+	"shoal/placement"
 )
 
 // client is the node's access to the API: its own peer's, which starts serving after the node is opened, or on a guest the feeder's.
@@ -32,6 +36,7 @@ type client struct {
 	own    atomic.Pointer[kubernetes.Clientset]
 	events atomic.Pointer[record.EventRecorder]
 	sign   atomic.Pointer[TokenSigner]
+	write  atomic.Pointer[events.Writer]
 }
 
 // TokenSigner signs a pod's service account token from this peer's local view of the pod and the account.
@@ -58,6 +63,15 @@ func (c *client) writer() (kubernetes.Interface, error) {
 		return c.other()
 	}
 	return c.api()
+}
+
+// updatePodStatus writes without a request if the API is in this process. api is what writer has returned.
+func (c *client) updatePodStatus(ctx context.Context, api kubernetes.Interface, pod *corev1.Pod) error {
+	if write := c.write.Load(); write != nil && api == kubernetes.Interface(c.own.Load()) {
+		return (*write)(ctx, placement.Updating(placement.UpdateStatus, pod, pod))
+	}
+	_, err := api.CoreV1().Pods(pod.Namespace).UpdateStatus(ctx, pod, metav1.UpdateOptions{})
+	return err
 }
 
 // indirect reports whether writer goes through another peer, with the node's credentials.

@@ -160,9 +160,12 @@ type Node struct {
 }
 
 // Connect gives the node its peer's API client and event recorder, once that API is serving. sign issues pods' tokens when the API cannot,
-// for lack of a quorum. A guest passes its feeder's API, and no signer.
-func (n *Node) Connect(api *kubernetes.Clientset, events record.EventRecorder, sign TokenSigner) {
-	n.client.events.Store(&events)
+// for lack of a quorum, and write updates their statuses. A guest passes its feeder's API, and neither function.
+func (n *Node) Connect(api *kubernetes.Clientset, recorder record.EventRecorder, sign TokenSigner, write events.Writer) {
+	n.client.events.Store(&recorder)
+	if write != nil {
+		n.client.write.Store(&write)
+	}
 	if sign != nil {
 		n.client.sign.Store(&sign)
 	}

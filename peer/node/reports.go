@@ -65,7 +65,7 @@ func (r reports) write(ctx context.Context, pod, stored *corev1.Pod, status core
 		}
 		next := stored.DeepCopy()
 		next.Status = plan.MergeStatus(stored.Status, status)
-		_, err = client.CoreV1().Pods(pod.Namespace).UpdateStatus(ctx, next, metav1.UpdateOptions{})
+		err = r.client.updatePodStatus(ctx, client, next)
 		// NodeRestriction runs before the resourceVersion check, and rejects stale labels as a forbidden change.
 		if !apierrors.IsConflict(err) && (!cached || !apierrors.IsForbidden(err)) {
 			return err

@@ -13,6 +13,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 
+	"shoal/placement"
 	"shoal/runtime/plan"
 )
 
@@ -20,7 +21,21 @@ import (
 type Source struct {
 	Client kubernetes.Interface
 	Node   string
+	// Write, if set, creates the events instead of Client.
+	Write Writer
 }
+
+// Writer applies a change to the API in this process, at half the cost of a request.
+type Writer func(context.Context, placement.Change) error
+
+// directSink creates events with a Writer. Repeated events are patched through the client.
+type directSink struct {
+	record.EventSink
+	create func(*corev1.Event) error
+}
+
+// Create returns its argument: the recorder needs only the name and the count for a later patch.
+func (s directSink) Create(event *corev1.Event) (*corev1.Event, error) { return event, s.create(event) }
 
 // Reference returns the Node's reference for events. As with the kubelet, the UID field holds the node's name.
 func (s Source) Reference() *corev1.ObjectReference {
@@ -30,7 +45,13 @@ func (s Source) Reference() *corev1.ObjectReference {
 // Recorders returns a factory of recorders, which write each event into the namespace of its object until end is called.
 func (s Source) Recorders(ctx context.Context) (from func(component string) record.EventRecorder, end func()) {
 	broadcaster := record.NewBroadcaster(record.WithContext(ctx), record.WithCorrelatorOptions(record.CorrelatorOptions{SpamKeyFunc: spamKey}))
-	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: s.Client.CoreV1().Events("")})
+	var sink record.EventSink = &typedcorev1.EventSinkImpl{Interface: s.Client.CoreV1().Events("")}
+	if s.Write != nil {
+		sink = directSink{EventSink: sink, create: func(event *corev1.Event) error {
+			return s.Write(ctx, placement.Change{Verb: placement.Create, Object: event})
+		}}
+	}
+	broadcaster.StartRecordingToSink(sink)
 	return func(component string) record.EventRecorder {
 		return broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: component, Host: s.Node})
 	}, broadcaster.Shutdown
