@@ -65,6 +65,7 @@ var results = []figure{
 	{"service", "Service create → its virtual IP responds, one peer", measureService},
 	{"deployment", "Deployment 0 → 50 → 0 on one peer", measureDeployment},
 	{"density", "memory, threads and idle CPU for up to 250 pods on one peer, beside containerd with its own shim", measureDensity},
+	{"density-cpu", "the CPU time of a peer for a pod's start and stop, among 25 and among 250 pods", measurePodCPU},
 	{"kubernetes", "one peer beside one node of upstream Kubernetes: idle pods, pod start, creates, lists and gets", measureKubernetes},
 	{"fairness", "one client's small requests beside another that lists or creates without pause", measureFairness},
 	{"idle", "memory and CPU of idle peers", measureIdle},

@@ -79,6 +79,53 @@ func measureDensity(ctx context.Context, s *session) (rows []Row, err error) {
 	return rows, nil
 }
 
+// measurePodCPU scales a Deployment up and down in turns to both sizes. The first round is not counted: a new peer collects garbage more often.
+func measurePodCPU(ctx context.Context, s *session) ([]Row, error) {
+	const few, poll = 25, 500 * time.Millisecond
+	many := s.times(250, comparedSize)
+	if _, err := s.openNew(ctx, lab.Config{Peers: 1, FounderArgs: []string{"--max-pods", strconv.Itoa(many)}}); err != nil {
+		return nil, err
+	}
+	l, err := s.openWithImage(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+	api, err := client(l, 0)
+	if err == nil {
+		err = makeDeployment(ctx, api)
+	}
+	if err != nil {
+		return nil, err
+	}
+	used := map[int][]float64{}
+	for round, size := range append([]int{comparedSize}, slices.Repeat([]int{few, few, many}, s.times(2, 1))...) {
+		err := s.step(fmt.Sprintf("Deployment 0 → %d → 0", size), func() error {
+			before, err := cputime.Of(l.Peers[0].Pid())
+			if err == nil {
+				_, err = scaleUp(ctx, api, size, poll)
+			}
+			if err == nil {
+				_, err = scaleDown(ctx, api, poll)
+			}
+			if err != nil {
+				return err
+			}
+			after, err := cputime.Of(l.Peers[0].Pid())
+			if round > 0 {
+				used[size] = append(used[size], (after-before).Seconds()*1000/float64(size))
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return []Row{{
+		What: fmt.Sprintf("the peer's CPU for a pod's start and stop, among %d", many), Unit: "ms", Measured: sampleOf(used[many]),
+		Against: fmt.Sprintf("among %d", few), Reference: sampleOf(used[few]), Aim: Aim{Ratio: 1.1},
+	}}, nil
+}
+
 func (d density) onReference(ctx context.Context, size int) (f footprint, err error) {
 	err = f.containers(ctx, d.reference, size, func() error {
 		return f.observe(ctx, 10*time.Second, d.span(), func() []int {

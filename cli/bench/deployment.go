@@ -107,7 +107,7 @@ func (t *upAndDown) containers(ctx context.Context, e *bareEngine, count int, me
 
 // pods does the same with the Deployment.
 func (t *upAndDown) pods(ctx context.Context, api kubernetes.Interface, count int, meanwhile func() error) error {
-	took, err := scaleUp(ctx, api, count)
+	took, err := scaleUp(ctx, api, count, finePoll)
 	if err != nil {
 		return fmt.Errorf("all Ready: %w", err)
 	}
@@ -115,29 +115,33 @@ func (t *upAndDown) pods(ctx context.Context, api kubernetes.Interface, count in
 	if err := meanwhile(); err != nil {
 		return err
 	}
-	if took, err = scaleDown(ctx, api); err != nil {
+	if took, err = scaleDown(ctx, api, finePoll); err != nil {
 		return fmt.Errorf("all gone: %w", err)
 	}
 	t.down = append(t.down, took)
 	return nil
 }
 
-func scaleUp(ctx context.Context, api kubernetes.Interface, count int) (time.Duration, error) {
-	return scale(ctx, api, int32(count), func(ctx context.Context) (bool, error) {
+// finePoll is for measuring time. It adds to the CPU time of the API.
+const finePoll = 25 * time.Millisecond
+
+func scaleUp(ctx context.Context, api kubernetes.Interface, count int, poll time.Duration) (time.Duration, error) {
+	return scale(ctx, api, int32(count), poll, func(ctx context.Context) (bool, error) {
 		deployment, err := api.AppsV1().Deployments(metav1.NamespaceDefault).Get(ctx, deploymentName, metav1.GetOptions{})
 		return err == nil && int(deployment.Status.ReadyReplicas) == count, err
 	})
 }
 
-func scaleDown(ctx context.Context, api kubernetes.Interface) (time.Duration, error) {
-	return scale(ctx, api, 0, func(ctx context.Context) (bool, error) {
+func scaleDown(ctx context.Context, api kubernetes.Interface, poll time.Duration) (time.Duration, error) {
+	return scale(ctx, api, 0, poll, func(ctx context.Context) (bool, error) {
 		left, err := api.CoreV1().Pods(metav1.NamespaceDefault).List(ctx, metav1.ListOptions{LabelSelector: "app=" + deploymentName, Limit: 1})
 		return err == nil && len(left.Items) == 0 && left.Continue == "", err
 	})
 }
 
 // scale sets the number of replicas and returns how long it took until done.
-func scale(ctx context.Context, api kubernetes.Interface, replicas int32, done func(context.Context) (bool, error)) (time.Duration, error) {
+func scale(ctx context.Context, api kubernetes.Interface, replicas int32, poll time.Duration,
+	done wait.ConditionWithContextFunc) (time.Duration, error) {
 	begun := time.Now()
 	_, err := api.AppsV1().Deployments(metav1.NamespaceDefault).UpdateScale(ctx, deploymentName, &autoscalingv1.Scale{
 		ObjectMeta: metav1.ObjectMeta{Name: deploymentName, Namespace: metav1.NamespaceDefault},
@@ -146,6 +150,6 @@ func scale(ctx context.Context, api kubernetes.Interface, replicas int32, done f
 	if err != nil {
 		return 0, err
 	}
-	err = wait.PollUntilContextTimeout(ctx, 25*time.Millisecond, 5*time.Minute, true, done)
+	err = wait.PollUntilContextTimeout(ctx, poll, 5*time.Minute, true, done)
 	return time.Since(begun), err
 }

@@ -114,7 +114,7 @@ func (c comparison) idlePods(ctx context.Context) ([]Row, error) {
 		if err := makeDeployment(ctx, side.api); err != nil {
 			return err
 		}
-		_, err := scaleUp(ctx, side.api, comparedSize)
+		_, err := scaleUp(ctx, side.api, comparedSize, finePoll)
 		return err
 	})
 	if err != nil {
@@ -136,7 +136,7 @@ func (c comparison) idlePods(ctx context.Context) ([]Row, error) {
 		return single((side.full.memory.anonymous - side.empty.memory.anonymous) / comparedSize)
 	}))
 	return rows, c.inTurns("stop the pods", func(side *contender) error {
-		_, err := scaleDown(ctx, side.api)
+		_, err := scaleDown(ctx, side.api, finePoll)
 		return err
 	})
 }
