@@ -150,11 +150,33 @@ func TestFinishedJobSurvivesPowerCut(t *testing.T) {
 	}
 }
 
+// TestFinishedContainerSurvivesPowerCut: one container of two has finished.
+func TestFinishedContainerSurvivesPowerCut(t *testing.T) {
+	bubble(t, func(t *testing.T, r *rig) {
+		pod := newPod("job", policy(corev1.RestartPolicyOnFailure))
+		pod.Spec.Containers = append(pod.Spec.Containers, newContainer("slow"))
+		r.start(pod)
+		after(time.Minute)
+		stale := r.read(r.checkpointOf(pod))
+		r.engine.Exit(string(pod.UID), "main", 0, false)
+		after(time.Second)
+		r.stop()
+		r.engine.Crash()
+		if err := os.WriteFile(r.checkpointOf(pod), stale, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		r.start()
+		after(time.Minute)
+		if len(r.callsWith("create job/main")) != 1 || len(r.callsWith("create job/slow")) != 2 {
+			t.Errorf("calls: %q", r.callsWith("create "))
+		}
+	})
+}
+
 // TestCheckpointNewerThanExitLogWins: the log has the first crash of a container that runs again.
 func TestCheckpointNewerThanExitLogWins(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
-		pod := newPod("job", policy(corev1.RestartPolicyOnFailure), func(p *corev1.Pod) { p.Spec.InitContainers = []corev1.Container{newContainer("init")} })
-		r.engine.Program = programs(map[string]podstest.Program{"init": {RunFor: time.Second}})
+		pod := newPod("job", policy(corev1.RestartPolicyOnFailure))
 		r.start(pod)
 		after(time.Minute)
 		r.engine.Exit(string(pod.UID), "main", 1, false)
