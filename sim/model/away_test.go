@@ -2,8 +2,8 @@ package model
 
 import "testing"
 
-// TestAwayUnderFaults has peers go away, for longer and for less than the others wait, while the network and other machines fail. What is vouched for
-// has to stop in time, whoever was asked and whatever of it arrived.
+// TestAwayUnderFaults stops peers on live hosts, for longer and shorter than the restart grace period, while the network and other machines fail. The
+// host's singleton pods must stop in time, whichever peer was asked to vouch and whichever messages were lost.
 func TestAwayUnderFaults(t *testing.T) {
 	t.Parallel()
 	from, to := seeds(t, 1, 6)

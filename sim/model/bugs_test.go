@@ -6,21 +6,21 @@ import (
 	"time"
 )
 
-// deliberateBugs are all of them, each with the checker that must find it, and the seed and the story in which it does.
+// deliberateBugs lists every bug with the checker that must find it, and the seed and scenario in which the checker does.
 var deliberateBugs = []struct {
 	bug, checker string
 	seed         uint64
-	story        func(*Config)
+	scenario     func(*Config)
 }{
 	{bugCommitAlone, checkerReplicas, 3, storeUnder(Cut, Part, Crash)},
 	{bugTwoVotes, checkerReplicas, 4, storeUnder(SlowDisk, Part, Crash)},
 	{bugReplicaDrifts, checkerReplicas, 1, storeUnder(Crash)},
-	{bugHastyRepair, checkerReplicas, 1, twoDieForGood},
-	{bugStaleRead, "linearizable", 4, leaderCutAgainAndAgain},
+	{bugEarlyRemoval, checkerReplicas, 1, twoDiePermanently},
+	{bugStaleRead, "linearizable", 4, leaderCutRepeatedly},
 	{bugOldRevision, checkerRevisions, 2, storeUnder(Part)},
 	{bugEventSkipped, "resumable", 5, storeUnder(Cut, Crash)},
 	{bugBoundarySkipped, "reliable", 1, storeUnder(Crash)},
-	{bugNoOneMoment, "reads", 1, storeUnder(Crash)},
+	{bugInconsistentList, "reads", 1, storeUnder(Crash)},
 	{bugAnyClock, checkerClock, 1, storeUnder(Jump)},
 	{bugFenceSecondLate, checkerFencing, 2, threeCutInTurn},
 	{bugFenceLate, checkerIdentity, 1, threeCutInTurn},
@@ -28,38 +28,37 @@ var deliberateBugs = []struct {
 	{bugFenceTooLittle, checkerIdentity, 1, threeCutInTurn},
 	{bugNoFencingTime, checkerIdentity, 5, threeCutInTurn},
 	{bugUnfenceTooEarly, checkerIdentity, 1, threeCutInTurn},
-	{bugVouchUnheard, checkerIdentity, 1, awayTooLong},
+	{bugVouchPastGrace, checkerIdentity, 1, awayTooLong},
 	{bugEndlessAuthority, checkerIdentity, 1, leadersDiskStalls},
-	{bugEvictUnread, checkerIdentity, 20, backUnheard},
+	{bugEvictWithoutReread, checkerIdentity, 20, returnUnnoticed},
 	{bugBrokenLease, checkerIdentity, 1, heardButNeverReady},
-	{bugReadyUnheard, checkerCalm, 1, faultsOf(Slow)},
+	{bugReadyWithoutLease, checkerCalm, 1, faultsOf(Slow)},
 	{bugRestartKills, checkerRestarts, 1, faultsOf(Kill)},
 	{bugReservationKept, checkerReservations, 1, faultsOf(Crash, Freeze, Cut)},
 	{bugEverythingFits, checkerCapacity, 1, tooSmall},
 	{bugEndpointsKept, checkerVIP, 1, oneDies},
 	{bugNoEvictions, checkerConvergence, 1, oneDies},
-	{bugActsOnEvents, checkerOperators, 1, operated},
+	{bugActsOnEvents, checkerOperators, 1, withOperators},
 	{bugNoBrake, checkerBrake, 1, zoneCut},
 	{bugNoSync, checkerAcknowledged, 1, volumeUnder()},
-	{bugDoubtLate, checkerAcknowledged, 3, recoveredBesideOldPrimary},
-	{bugHotForgotten, checkerEqual, 4, primaryDiesAgainAndAgain},
+	{bugUnsureLate, checkerAcknowledged, 3, recoveredBesideOldPrimary},
+	{bugDirtyExtentsLost, checkerEqual, 4, primaryCrashesRepeatedly},
 	{bugNoSync, checkerOneDisk, 1, volumeUnder(Fault{At: 15 * time.Second, Kind: Crash, Target: "n7,n8", For: 5 * time.Second})},
 	{bugNoFreezing, checkerIdentity, 1, volumeUnder(Fault{At: 15 * time.Second, Kind: Cut, Target: "primary db", For: 10 * time.Second})},
 	{bugNoHeir, checkerConvergence, 1, primaryHearsOnlyBackup},
 	{bugNoRepair, checkerConvergence, 1, volumeUnder(
 		Fault{At: 15 * time.Second, Kind: Drain, Target: "n7,n8"}, Fault{At: 20 * time.Second, Kind: Uncordon, Target: "n6"})},
-	{bugNoNewCopy, checkerConvergence, 1, volumeUnder(Fault{At: 15 * time.Second, Kind: Crash, Target: "backup db"})},
+	{bugNoRebuild, checkerConvergence, 1, volumeUnder(Fault{At: 15 * time.Second, Kind: Crash, Target: "backup db"})},
 }
 
-// TestCheckersCatchDeliberateBugs switches on one bug at a time and demands that the named checker finds it, with a seed that is good
-// without the bug.
+// TestCheckersCatchDeliberateBugs enables one bug at a time. The named checker must find the bug, with a seed that passes without it.
 func TestCheckersCatchDeliberateBugs(t *testing.T) {
 	for _, c := range deliberateBugs {
 		t.Run(c.bug, func(t *testing.T) {
 			t.Parallel()
 			cfg := swarm(c.seed)
 			cfg.Random, cfg.Length = Swarm{}, 75*time.Second
-			c.story(&cfg)
+			c.scenario(&cfg)
 			for ; cfg.Seed < c.seed+furtherSeeds; cfg.Seed++ {
 				buggy := cfg
 				buggy.bug = c.bug
@@ -87,7 +86,7 @@ func TestCheckersCatchDeliberateBugs(t *testing.T) {
 // furtherSeeds is how many seeds a bug gets. Any changed decision shifts all later random choices, so the listed seed may stop finding it.
 const furtherSeeds = 20
 
-// volumeUnder is a database whose volume has its copies on n7 and n8, where no shard has a voter, and whose pod is replaced at once.
+// volumeUnder configures a database whose volume has replicas on n7 and n8, where no shard has a voter. A lost pod is replaced at once.
 func volumeUnder(faults ...Fault) func(*Config) {
 	return func(c *Config) {
 		c.Nodes, c.Shards, c.NoClients, c.ReplaceAfter, c.ReadyWithin = 8, 1, true, 15*time.Second, 30*time.Second
@@ -96,8 +95,8 @@ func volumeUnder(faults ...Fault) func(*Config) {
 	}
 }
 
-// primaryDiesAgainAndAgain leaves writes on a disk that nobody else has.
-func primaryDiesAgainAndAgain(c *Config) {
+// primaryCrashesRepeatedly leaves writes on the primary's disk that no other replica has.
+func primaryCrashesRepeatedly(c *Config) {
 	volumeUnder()(c)
 	for at := 10 * time.Second; at < 60*time.Second; at += 12 * time.Second {
 		c.Faults = append(c.Faults, Fault{At: at, Kind: Mute, Target: "primary db", For: 2 * time.Second},
@@ -105,13 +104,13 @@ func primaryDiesAgainAndAgain(c *Config) {
 	}
 }
 
-// primaryHearsOnlyBackup is a machine that never learns that its pod is gone, and goes on asking for leases.
+// primaryHearsOnlyBackup partitions the primary so that it never learns of its pod's deletion, and keeps requesting leases.
 func primaryHearsOnlyBackup(c *Config) {
 	volumeUnder(Fault{At: 15 * time.Second, Kind: Part, Target: "primary db", Other: "n1,n2,n3,n4,n5,n6"})(c)
 }
 
-// recoveredBesideOldPrimary is a meta shard that goes on from a voter which was cut off together with a volume's machine. That one has been asking
-// ever since to give the other copy up, which has had the volume meanwhile.
+// recoveredBesideOldPrimary recovers the meta shard from a voter that was cut off together with a volume's primary. The old primary has been trying
+// ever since to mark the other replica out of sync, although that replica has served the volume in the meantime.
 func recoveredBesideOldPrimary(c *Config) {
 	volumeUnder(
 		Fault{At: 10 * time.Second, Kind: Cut, Target: "n3,n8", For: 12 * time.Second},
@@ -120,7 +119,7 @@ func recoveredBesideOldPrimary(c *Config) {
 	)(c)
 }
 
-// faultsOf is a cluster of nine under twelve faults of some kinds.
+// faultsOf configures a cluster of nine under twelve random faults of the given kinds.
 func faultsOf(kinds ...FaultKind) func(*Config) {
 	return func(c *Config) {
 		c.Random = Swarm{Faults: 12, From: 5 * time.Second, Until: 50 * time.Second, Kinds: kinds}
@@ -128,7 +127,7 @@ func faultsOf(kinds ...FaultKind) func(*Config) {
 	}
 }
 
-// storeUnder is the same without pods: what is looked at is the store and its clients.
+// storeUnder is faultsOf without pods, to test the store and its clients.
 func storeUnder(kinds ...FaultKind) func(*Config) {
 	return func(c *Config) {
 		faultsOf(kinds...)(c)
@@ -136,8 +135,8 @@ func storeUnder(kinds ...FaultKind) func(*Config) {
 	}
 }
 
-// operated is a cluster without pods in which operators work under faults.
-func operated(c *Config) {
+// withOperators configures a cluster without pods in which operators work under faults.
+func withOperators(c *Config) {
 	storeUnder(Crash, Cut, Lose)(c)
 	c.Operators, c.Length = true, 130*time.Second
 }
@@ -148,24 +147,24 @@ func zoneCut(c *Config) {
 	c.Faults = []Fault{{At: 20 * time.Second, Kind: Cut, Target: "zone c", For: 20 * time.Second}}
 }
 
-// twoDieForGood is a cluster whose shards are repaired soon, over connections that are slow and lossy.
-func twoDieForGood(c *Config) {
+// twoDiePermanently configures a cluster that soon replaces lost shard replicas, over slow and lossy connections.
+func twoDiePermanently(c *Config) {
 	c.ReplaceAfter = 5 * time.Second
 	c.Random = Swarm{Faults: 6, From: 10 * time.Second, Until: 20 * time.Second, Kinds: []FaultKind{SlowDisk, Delay, Lose}}
 	c.Faults = []Fault{{At: 10 * time.Second, Kind: Crash, Target: "leader 1"}, {At: 25 * time.Second, Kind: Crash, Target: "n8"}}
 }
 
-// leaderCutAgainAndAgain is a cluster of three whose clients read through a leader that others have replaced.
-func leaderCutAgainAndAgain(c *Config) {
+// leaderCutRepeatedly configures a cluster of three whose clients read through a deposed leader.
+func leaderCutRepeatedly(c *Config) {
 	c.Nodes, c.Shards, c.Workloads, c.ReadyWithin, c.Length = 3, 1, nil, 0, 120*time.Second
 	for i := range 30 {
 		c.Faults = append(c.Faults, Fault{At: time.Duration(5000+3500*i) * time.Millisecond, Kind: Cut, Target: "leader 1", For: 1800 * time.Millisecond})
 	}
 }
 
-// backUnheard is a cluster in which a node is lost and comes back, and those who would replace its pods hear only of the former: they have
-// lost the meta leader meanwhile, and most voters have not.
-func backUnheard(c *Config) {
+// returnUnnoticed configures a cluster in which a lost node returns, but the data shards' leaders learn only of the loss. They are partitioned from
+// the meta leader by then, while most voters are not.
+func returnUnnoticed(c *Config) {
 	c.Nodes, c.Shards, c.ReadyWithin, c.Length = 6, 2, 0, 60*time.Second
 	c.Allocatable = list("16", "32Gi", "110")
 	c.Faults = []Fault{
@@ -175,8 +174,8 @@ func backUnheard(c *Config) {
 	}
 }
 
-// heardButNeverReady is a cluster in which a node is marked lost and is heard again, but cannot report ready because its clock is far off. Its pods
-// are replaced when its reprieve is over.
+// heardButNeverReady configures a cluster in which a lost node renews its lease again, but cannot report ready because its clock is far off. The
+// node's pods are replaced when its reprieve expires.
 func heardButNeverReady(c *Config) {
 	c.Nodes = 3
 	c.Shards = 2
@@ -188,7 +187,7 @@ func heardButNeverReady(c *Config) {
 	}
 }
 
-// awayTooLong is a cluster of three with a database, whose peers are away one after the other, for longer than the others wait.
+// awayTooLong configures a cluster of three with a database. The peers stop in turn, each for longer than the restart grace period.
 func awayTooLong(c *Config) {
 	c.Nodes, c.Shards, c.Length = 3, 2, 145*time.Second
 	c.Allocatable = list("16", "32Gi", "110")
@@ -199,17 +198,17 @@ func awayTooLong(c *Config) {
 	}
 }
 
-// leadersDiskStalls is a cluster of three with a database on each node.
+// leadersDiskStalls configures a cluster of three with a database on each node, and stalls the meta leader's disk.
 func leadersDiskStalls(c *Config) {
 	c.Nodes, c.Shards = 3, 2
 	c.Allocatable = list("16", "32Gi", "110")
 	c.Faults = []Fault{{At: 15 * time.Second, Kind: StallDisk, Target: "leader 0", For: 30 * time.Second}}
 }
 
-// tooSmall is a cluster that is asked for more than it has.
+// tooSmall configures a cluster whose pods request more than its capacity.
 func tooSmall(c *Config) { c.Allocatable, c.ReadyWithin = list("1700m", "8Gi", "110"), 0 }
 
-// threeCutInTurn is a cluster of three with a database, whose nodes are cut off one after the other, for long enough that pods are replaced.
+// threeCutInTurn configures a cluster of three with a database. The nodes are cut off in turn, for long enough that their pods are replaced.
 func threeCutInTurn(c *Config) {
 	c.Nodes, c.Shards, c.Length = 3, 2, 145*time.Second
 	c.Allocatable = list("16", "32Gi", "110")

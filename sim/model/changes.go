@@ -5,22 +5,24 @@ import (
 	"slices"
 )
 
-// changes is what has changed since a checker looked last, so that it looks again at that only. Every checker that looks at states has one of
-// its own, from Model.follow. A node counts as changed when it starts, dies, hangs, is cut off or comes back, and when what it runs or
-// holds room for changes; a namespace when a pod in it, its container, a rule or one of its nodes does.
+// changes records what has changed since a checker last ran, so that the checker re-examines only that. Each periodic checker gets its own from
+// Model.trackChanges.
+//
+// A node changes when it starts, dies, hangs, is cut off or returns, and when its containers or reservations change. A namespace changes when one of
+// its pods, containers, Service rules or nodes does.
 type changes struct {
 	nodes      map[*node]struct{}
 	namespaces map[string]struct{}
 }
 
-// follow returns a feed of all that changes from now on.
-func (m *Model) follow() *changes {
+// trackChanges returns a set that collects all changes from now on.
+func (m *Model) trackChanges() *changes {
 	c := &changes{nodes: map[*node]struct{}{}, namespaces: map[string]struct{}{}}
-	m.followers = append(m.followers, c)
+	m.trackers = append(m.trackers, c)
 	return c
 }
 
-// takeNamespaces returns the namespaces that have changed, sorted, and forgets them.
+// takeNamespaces returns the changed namespaces, sorted, and clears them.
 func (c *changes) takeNamespaces() []string {
 	namespaces := slices.Sorted(maps.Keys(c.namespaces))
 	clear(c.namespaces)
@@ -29,9 +31,9 @@ func (c *changes) takeNamespaces() []string {
 
 func byIndex(a, b *node) int { return a.index - b.index }
 
-// changedPod notes that a pod, its binding or its container has changed on a node; n may be nil.
+// changedPod records that a pod, its binding or its container has changed on a node; n may be nil.
 func (m *Model) changedPod(namespace string, n *node) {
-	for _, c := range m.followers {
+	for _, c := range m.trackers {
 		c.namespaces[namespace] = struct{}{}
 		if n != nil {
 			c.nodes[n] = struct{}{}
@@ -39,23 +41,23 @@ func (m *Model) changedPod(namespace string, n *node) {
 	}
 }
 
-// changedRules notes that the rules of a namespace's Services have changed.
+// changedRules records that the rules of a namespace's Services have changed.
 func (m *Model) changedRules(namespace string) {
-	for _, c := range m.followers {
+	for _, c := range m.trackers {
 		c.namespaces[namespace] = struct{}{}
 	}
 }
 
-// changedRoom notes that what a node holds room for may have changed.
-func (m *Model) changedRoom(n *node) {
-	for _, c := range m.followers {
+// changedLedger records that a node's reservations may have changed.
+func (m *Model) changedLedger(n *node) {
+	for _, c := range m.trackers {
 		c.nodes[n] = struct{}{}
 	}
 }
 
-// changed notes that a node is reached or answers otherwise than before, and so do all pods on it.
+// changed records that the reachability or health of a node has changed, and with it that of all its pods.
 func (n *node) changed() {
-	for _, c := range n.model.followers {
+	for _, c := range n.model.trackers {
 		c.nodes[n] = struct{}{}
 		for _, bound := range n.model.checks.bound[n.name] {
 			c.namespaces[bound.pod.Namespace] = struct{}{}

@@ -10,39 +10,39 @@ import (
 	"shoal/placement"
 )
 
-// The checkers, always on. Each has a file of its own: check_NAME.go.
+// The checkers, which are always on. Their code is in the files check_*.go.
 const (
-	checkerCapacity     = "capacity"     // no node is over-committed
+	checkerCapacity     = "capacity"     // no node is overcommitted
 	checkerIdentity     = "identity"     // one StatefulSet identity never runs twice at once
-	checkerConvergence  = "convergence"  // after the last fault: as desired, within the bound
-	checkerVIP          = "vip"          // no rule leads to a pod that is gone for longer than the bound
-	checkerReservations = "claims"       // no node holds room for a pod that is not its own
-	checkerReplicas     = "replicas"     // replicas of a shard are the same at the same index, and there are enough of them
-	checkerFencing      = "fencing"      // a machine that is cut off has stopped in time what must not run twice
-	checkerRestarts     = "restarts"     // no container is ended because a peer or a control replica failed
-	checkerState        = "state"        // the end is what it would be if nothing had happened: nothing made twice, nothing left over
-	checkerClock        = "clock"        // no revision is far ahead of time
-	checkerCalm         = "calm"         // nobody fights over whether a node is ready
+	checkerConvergence  = "convergence"  // the cluster reaches the desired state within the bound after the last fault
+	checkerVIP          = "vip"          // no Service rule points to a dead pod for longer than the bound
+	checkerReservations = "claims"       // no node keeps a reservation for a pod that is not bound to it
+	checkerReplicas     = "replicas"     // a shard has enough replicas, and they are equal at the same index
+	checkerFencing      = "fencing"      // a machine that is cut off stops its singleton pods in time
+	checkerRestarts     = "restarts"     // no container is stopped because a peer or a shard replica failed
+	checkerState        = "state"        // the final state equals that of a run without faults: no duplicates, no orphans
+	checkerClock        = "clock"        // no revision is far in the future
+	checkerCalm         = "calm"         // node readiness does not flap
 	checkerRevisions    = "revisions"    // no client sees a revision go back
-	checkerOperators    = "operators"    // users' controllers come to the same end, however they are disturbed
-	checkerBrake        = "brake"        // nobody is evicted while most of a zone looks lost
-	checkerAcknowledged = "acknowledged" // what a volume has acknowledged is on all its copies in sync
-	checkerOneDisk      = "one-disk"     // one disk could show what a volume does
-	checkerEqual        = "equal"        // a volume's copies in sync are equal
+	checkerOperators    = "operators"    // users' controllers reach the same state however they are disturbed
+	checkerBrake        = "brake"        // no pod is evicted while most of its zone appears lost
+	checkerAcknowledged = "acknowledged" // a volume's acknowledged writes are on all its in-sync replicas
+	checkerOneDisk      = "one-disk"     // a volume behaves like a single disk
+	checkerEqual        = "equal"        // a volume's in-sync replicas are equal
 )
 
-// checkEvery is how often the checkers that look at states rather than at steps do so.
+// checkEvery is the interval of the periodic checkers, which examine states instead of steps.
 const checkEvery = 500 * time.Millisecond
 
 // maxViolations bounds a report; one bug often shows everywhere.
 const maxViolations = 20
 
-// checks holds the checkers, and what several of them need.
+// checks holds the checkers and the indexes that they share.
 type checks struct {
 	model *Model
-	// bound are the pods of the store that take room, by node and shard. It is also what nodes follow.
+	// bound indexes the stored pods that use capacity, by node and shard. Nodes also read their pods from it.
 	bound map[string]podList
-	// placed are the same pods, by namespace and the node's index.
+	// placed indexes the same pods by namespace and node index.
 	placed map[string]podList
 
 	capacity     capacityCheck
@@ -64,22 +64,22 @@ func newChecks(m *Model) checks {
 	return checks{
 		model: m, bound: map[string]podList{}, placed: map[string]podList{}, capacity: newCapacityCheck(m.cfg.Allocatable),
 		identity: newIdentityCheck(), convergence: newConvergenceCheck(m), vip: newVIPCheck(m), reservations: newReservationsCheck(m), brake: newBrakeCheck(),
-		calm: calmCheck{turns: map[string][]time.Duration{}},
+		calm: calmCheck{flips: map[string][]time.Duration{}},
 	}
 }
 
-// violate records that a checker has found something.
+// violate records a checker's finding.
 func (m *Model) violate(checker, format string, args ...any) {
 	if len(m.outcome.Violations) >= maxViolations || m.live != nil {
 		return
 	}
 	v := Violation{Checker: checker, At: m.now, Message: fmt.Sprintf(format, args...)}
 	m.outcome.Violations = append(m.outcome.Violations, v)
-	m.note("VIOLATION %s: %s", v.Checker, v.Message)
+	m.tracef("VIOLATION %s: %s", v.Checker, v.Message)
 	m.emit(Event{Kind: EventViolation, Text: v.Checker + ": " + v.Message})
 }
 
-// committed follows every transaction. before are the objects of the changes as they were.
+// committed is called for every transaction. before holds the previous version of each changed object.
 func (c *checks) committed(s *shard, e *entry, changes []placement.Change, before []placement.Object) {
 	m := c.model
 	for i, change := range changes {
@@ -93,7 +93,7 @@ func (c *checks) committed(s *shard, e *entry, changes []placement.Change, befor
 		case *batchv1.Job:
 			m.changedPod(change.Object.GetNamespace(), nil)
 		case *corev1.Node:
-			c.brake.look(m, change.Object.GetName())
+			c.brake.nodeChanged(m, change.Object.GetName())
 			if readiness(before[i]) != readiness(now) {
 				c.calm.changed(m, change.Object.GetName())
 			}
@@ -101,32 +101,32 @@ func (c *checks) committed(s *shard, e *entry, changes []placement.Change, befor
 	}
 }
 
-// move keeps the indexes and looks at the node that got more.
+// move updates the indexes for a changed pod, and checks the capacity of the pod's node.
 func (c *checks) move(old, now *corev1.Pod) {
 	if now != nil && (now.Spec.NodeName == "" || placement.Finished(now)) {
 		now = nil
 	}
 	if old != nil && old.Spec.NodeName != "" && c.boundTo(c.model.shardOf(old.Namespace), old.Spec.NodeName).get(c.group(old), old.UID) != nil {
-		c.capacity.take(old, -1)
+		c.capacity.add(old, -1)
 		if now == nil || now.UID != old.UID || now.Spec.NodeName != old.Spec.NodeName {
 			c.unlist(old)
 		} else {
-			c.capacity.take(now, 1)
+			c.capacity.add(now, 1)
 		}
 	}
 	if now == nil {
 		return
 	}
 	if c.list(now) {
-		c.capacity.take(now, 1)
+		c.capacity.add(now, 1)
 	}
-	c.capacity.look(c.model, now.Spec.NodeName)
+	c.capacity.check(c.model, now.Spec.NodeName)
 }
 
-// group is a pod's in the list of its node.
+// group returns a pod's group in its node's list: the shard number.
 func (c *checks) group(pod *corev1.Pod) int { return int(c.model.shardOf(pod.Namespace).number) }
 
-// place is a pod's group in the list of its namespace: its node's index, -1 for a node that the model does not have.
+// place returns a pod's group in its namespace's list: the node index, or -1 for an unknown node.
 func (c *checks) place(pod *corev1.Pod) int {
 	if n := c.model.byName[pod.Spec.NodeName]; n != nil {
 		return n.index
@@ -134,7 +134,7 @@ func (c *checks) place(pod *corev1.Pod) int {
 	return -1
 }
 
-// list puts a pod into the indexes, and reports whether it is new there.
+// list adds a pod to the indexes, and reports whether the pod is new.
 func (c *checks) list(pod *corev1.Pod) bool {
 	bound, placed := c.bound[pod.Spec.NodeName], c.placed[pod.Namespace]
 	added := bound.put(c.group(pod), pod)
@@ -152,18 +152,18 @@ func (c *checks) unlist(pod *corev1.Pod) {
 	c.model.changedPod(pod.Namespace, c.model.byName[pod.Spec.NodeName])
 }
 
-// boundTo are the pods that a shard has bound to a node.
+// boundTo returns the pods that a shard has bound to a node.
 func (c *checks) boundTo(s *shard, node string) podList { return c.bound[node].in(int(s.number)) }
 
-func (c *checks) started(n *node, started *container) { c.identity.look(c.model, n, started) }
+func (c *checks) started(n *node, started *container) { c.identity.check(c.model, n, started) }
 
-// check looks at the state of everything.
+// check runs the periodic checkers, and schedules their next run.
 func (m *Model) check() {
-	m.checks.vip.look(m)
-	m.checks.reservations.look(m)
-	m.checks.fencing.look(m)
+	m.checks.vip.check(m)
+	m.checks.reservations.check(m)
+	m.checks.fencing.check(m)
 	m.watchVolumes()
-	m.checks.convergence.look(m)
+	m.checks.convergence.check(m)
 	m.after(checkEvery, "check", m.check)
 }
 
@@ -177,5 +177,6 @@ func (m *Model) finish() {
 	m.checks.clients.finish(m)
 	m.checks.operators.finish(m)
 	m.checks.state.finish(m)
-	m.note("done: %d steps, %d evictions, %d elections, %d violations", m.outcome.Steps, m.outcome.Evictions, m.outcome.Elections, len(m.outcome.Violations))
+	m.tracef("done: %d steps, %d evictions, %d elections, %d violations",
+		m.outcome.Steps, m.outcome.Evictions, m.outcome.Elections, len(m.outcome.Violations))
 }

@@ -11,13 +11,13 @@ import (
 	"shoal/placement"
 )
 
-// brakeCheck counts, from the stored nodes alone, how much of each zone looks lost, and watches evictions: while it is most of a zone of
-// at least three nodes, none may happen there. It allows for decisions that were taken before the last loss was known.
+// brakeCheck verifies mass-eviction protection from the stored nodes alone: while most of a zone, and at least three nodes, appear lost, no pod may
+// be evicted there. It allows for decisions that were made before the last loss was known.
 type brakeCheck struct {
-	since map[string]time.Duration        // by zone: when the brake should have come on
-	nodes map[string]int                  // by zone: those that are stored
-	lost  map[string]map[string]time.Time // by zone and node: since when it looks lost
-	known map[string]bool                 // by node: it is stored
+	since map[string]time.Duration        // by zone: when the protection should have engaged
+	nodes map[string]int                  // by zone: the number of stored nodes
+	lost  map[string]map[string]time.Time // by zone and node: since when the node appears lost
+	known map[string]bool                 // by node: the Node object exists
 }
 
 func newBrakeCheck() brakeCheck {
@@ -26,17 +26,17 @@ func newBrakeCheck() brakeCheck {
 	}
 }
 
-// brakeLag is how long decisions may be under way.
+// brakeLag is how long a decision may be in flight.
 const brakeLag = 500 * time.Millisecond
 
-// The brake as ARCHITECTURE.md promises it, stated here again so that a changed default is noticed.
+// The thresholds that ARCHITECTURE.md promises. They are repeated here so that a changed default is noticed.
 const (
 	brakeNodes = 3
 	brakeShare = 0.55
 )
 
-// look follows a write of a node's object.
-func (c *brakeCheck) look(m *Model, name string) {
+// nodeChanged is called for every write of a Node object.
+func (c *brakeCheck) nodeChanged(m *Model, name string) {
 	n := m.byName[name]
 	if n == nil {
 		return
@@ -58,11 +58,11 @@ func (c *brakeCheck) look(m *Model, name string) {
 			c.lost[n.zone][name] = ready.LastTransitionTime.Time
 		}
 	}
-	c.judge(m, n.zone)
+	c.evaluate(m, n.zone)
 }
 
-// judge reports whether most of a zone looks lost.
-func (c *brakeCheck) judge(m *Model, zone string) {
+// evaluate records whether most of a zone appears lost, and since when.
+func (c *brakeCheck) evaluate(m *Model, zone string) {
 	times := slices.SortedFunc(maps.Values(c.lost[zone]), time.Time.Compare)
 	together, first := 0, 0
 	for i := range times {
@@ -78,8 +78,8 @@ func (c *brakeCheck) judge(m *Model, zone string) {
 	}
 }
 
-// deleted watches forced deletions, which is what an eviction from a lost node is. What counts is when a leader took it into its log: if it
-// died then, the next one commits it as soon as there is a majority again, which nobody can call back.
+// deleted checks forced deletions, which is how pods are evicted from a lost node. The relevant time is when a leader appended the entry. If that
+// leader then died, its successor commits the entry as soon as there is a quorum again, and nothing can prevent that.
 func (c *brakeCheck) deleted(m *Model, change placement.Change, pod *corev1.Pod, logged time.Duration) {
 	if change.Verb != placement.Delete || change.GracePeriodSeconds == nil || pod == nil || len(change.Events) == 0 {
 		return
@@ -89,7 +89,7 @@ func (c *brakeCheck) deleted(m *Model, change placement.Change, pod *corev1.Pod,
 	}
 	m.outcome.Evictions++
 	n := m.byName[pod.Spec.NodeName]
-	m.note("%s/%s is evicted from %s", pod.Namespace, pod.Name, pod.Spec.NodeName)
+	m.tracef("%s/%s is evicted from %s", pod.Namespace, pod.Name, pod.Spec.NodeName)
 	m.emit(Event{Kind: EventEvicted, Pod: pod.Namespace + "/" + pod.Name, Node: pod.Spec.NodeName})
 	if at, braked := c.since[n.zone]; braked && logged-at > brakeLag {
 		m.violate(checkerBrake, "%s/%s is evicted from %s although most of zone %s looks lost since %s", pod.Namespace, pod.Name, n.name, n.zone, at)

@@ -6,7 +6,8 @@ import (
 	"shoal/placement"
 )
 
-// capacityCheck adds up, by itself, what the store has bound to each node. A node is never over-committed, whoever asked at once.
+// capacityCheck independently sums the requests that the store has bound to each node. No node may be overcommitted, even when several leaders
+// schedule at once.
 type capacityCheck struct {
 	allocatable placement.Resources
 	used        map[string]*placement.Resources
@@ -16,7 +17,7 @@ func newCapacityCheck(allocatable corev1.ResourceList) capacityCheck {
 	return capacityCheck{allocatable: placement.ResourcesOf(allocatable), used: map[string]*placement.Resources{}}
 }
 
-func (c *capacityCheck) take(pod *corev1.Pod, sign int64) {
+func (c *capacityCheck) add(pod *corev1.Pod, sign int64) {
 	used := c.used[pod.Spec.NodeName]
 	if used == nil {
 		used = &placement.Resources{}
@@ -30,7 +31,7 @@ func (c *capacityCheck) take(pod *corev1.Pod, sign int64) {
 	used.Pods += sign
 }
 
-func (c *capacityCheck) look(m *Model, node string) {
+func (c *capacityCheck) check(m *Model, node string) {
 	used, have := c.used[node], c.allocatable
 	if used.MilliCPU > have.MilliCPU || used.Memory > have.Memory || used.Pods > have.Pods {
 		m.violate(checkerCapacity, "%s has %dm CPU, %d bytes and %d pods bound, and can give %dm, %d and %d",

@@ -11,37 +11,37 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// reservationsCheck looks into the nodes' ledgers: room that is held for a pod which the store has not bound there must come free once the
-// grant has expired.
+// reservationsCheck inspects the nodes' ledgers. A reservation for a pod that the store has not bound to the node must be released once the grant has
+// expired.
 type reservationsCheck struct {
 	changes  *changes
-	suspects map[*node]struct{}        // those that may hold room for nothing
-	since    map[heldFor]time.Duration // since when
+	suspects map[*node]struct{}               // nodes that may have an idle reservation
+	since    map[reservationKey]time.Duration // since when each reservation is idle
 }
 
-// heldFor is room that a node holds for a pod.
-type heldFor struct {
+// reservationKey identifies a node's reservation for a pod.
+type reservationKey struct {
 	node string
 	pod  types.UID
 }
 
 func newReservationsCheck(m *Model) reservationsCheck {
-	return reservationsCheck{changes: m.follow(), suspects: map[*node]struct{}{}, since: map[heldFor]time.Duration{}}
+	return reservationsCheck{changes: m.trackChanges(), suspects: map[*node]struct{}{}, since: map[reservationKey]time.Duration{}}
 }
 
-// reservationsBound allows for the news of a deletion to arrive.
+// reservationsBound allows time for a deletion to reach the node.
 const reservationsBound = capacity.GrantTTL + 3*time.Second
 
-func (c *reservationsCheck) look(m *Model) {
+func (c *reservationsCheck) check(m *Model) {
 	for n := range c.changes.nodes {
 		c.suspects[n] = struct{}{}
 	}
 	clear(c.changes.nodes)
 	before := c.since
-	c.since = map[heldFor]time.Duration{}
+	c.since = map[reservationKey]time.Duration{}
 	for _, n := range slices.SortedFunc(maps.Keys(c.suspects), byIndex) {
 		if !n.connected() || n.stale {
-			delete(c.suspects, n) // it changes when it is back
+			delete(c.suspects, n) // the node is marked as changed when it returns
 			continue
 		}
 		idle := c.idle(m, n)
@@ -49,12 +49,12 @@ func (c *reservationsCheck) look(m *Model) {
 			delete(c.suspects, n)
 		}
 		for _, reservation := range idle {
-			key := heldFor{n.name, reservation.PodUID}
+			key := reservationKey{n.name, reservation.PodUID}
 			at, already := before[key]
 			if !already {
 				at = m.now
 			}
-			at = max(at, n.reserved[reservation.PodUID]) // asked for once more
+			at = max(at, n.reserved[reservation.PodUID]) // a repeated request restarts the timer
 			c.since[key] = at
 			if m.now-at > reservationsBound && m.now-at <= reservationsBound+checkEvery {
 				m.violate(checkerReservations, "%s holds a reservation for %s/%s, which is not bound there, since %s", n.name, reservation.Namespace,
@@ -64,7 +64,7 @@ func (c *reservationsCheck) look(m *Model) {
 	}
 }
 
-// idle are the reservations for which a node holds room although the store has not bound their pods there.
+// idle returns a node's reservations for pods that the store has not bound to the node.
 func (c *reservationsCheck) idle(m *Model, n *node) []capacity.Reservation {
 	var idle []capacity.Reservation
 	bound := m.checks.bound[n.name]

@@ -8,19 +8,19 @@ import (
 	"shoal/sim/history"
 )
 
-// clientsCheck lets a few clients work through everything, and holds what they were told to what a store promises: acknowledged writes
-// survive, each object's operations have one order that agrees with real time, watches tell everything in order, and no client sees a
-// revision go back. The judges are those of sim/history; their names are the checkers'.
+// clientsCheck runs a few clients through all faults, and checks their history against the store's guarantees: acknowledged writes survive, each
+// object's operations are linearizable, watches deliver every event in order, and no client sees a revision go back. The checks and their names come
+// from sim/history.
 type clientsCheck struct {
 	history         history.History
 	watchers        []*watcher
 	clusterWatchers []*clusterWatcher
 	watches         int
-	lost            map[uint64]bool // shards that were recovered from a copy: what was acknowledged there may be gone
+	lost            map[uint64]bool // shards that were recovered from one replica, and may have lost acknowledged writes
 }
 
-// modelClients is how many clients there are, besides a watcher for each of the first data shards, and modelClusterWatchers how many follow all of
-// them.
+// modelClients is the number of clients; each of the first data shards also gets a watcher. modelClusterWatchers is the number of watchers that span
+// the shards.
 const (
 	modelClients         = 4
 	modelClusterWatchers = 2
@@ -39,19 +39,19 @@ func (c *clientsCheck) begin(m *Model) {
 	for i, s := range m.shards[1:min(len(m.shards), 1+modelClients)] {
 		w := &watcher{model: m, id: modelClients + i, shard: s}
 		c.watchers = append(c.watchers, w)
-		m.after(2*time.Second, "watch", w.look)
+		m.after(2*time.Second, "watch", w.poll)
 	}
 	for i := range modelClusterWatchers {
 		o := &clusterWatcher{model: m, id: 2*modelClients + i}
 		c.clusterWatchers = append(c.clusterWatchers, o)
-		m.after(2*time.Second, "watch all", o.look)
+		m.after(2*time.Second, "watch all", o.poll)
 	}
 }
 
-// forget takes a shard out of what is judged.
+// forget excludes a shard from the checks.
 func (c *clientsCheck) forget(s *shard) { c.lost[s.number] = true }
 
-// finish reads everything a last time, and judges.
+// finish reads everything once more, and checks the history.
 func (c *clientsCheck) finish(m *Model) {
 	if m.cfg.NoClients {
 		return
@@ -62,7 +62,7 @@ func (c *clientsCheck) finish(m *Model) {
 		}
 	}
 	for _, o := range c.clusterWatchers {
-		o.leave("", "")
+		o.disconnect("", "")
 	}
 	for _, s := range m.clientShards() {
 		if s.leads == nil || c.lost[s.number] {
@@ -79,14 +79,14 @@ func (c *clientsCheck) finish(m *Model) {
 		})
 		c.history.Operations = append(c.history.Operations, op)
 	}
-	h := c.judged(m)
+	h := c.checkable(m)
 	done := 0
 	for i := range h.Operations {
 		if h.Operations[i].Outcome == history.OK {
 			done++
 		}
 	}
-	m.note("clients: %d of %d operations were answered, %d watches", done, len(h.Operations), len(h.Watches))
+	m.tracef("clients: %d of %d operations were answered, %d watches", done, len(h.Operations), len(h.Watches))
 	for _, v := range history.Check(h, history.Options{Timeout: time.Minute}) {
 		if v.Checker != history.CheckUndecided {
 			m.violate(v.Checker, "at %s: %s: %s", v.At, v.Key, v.Message)
@@ -94,8 +94,8 @@ func (c *clientsCheck) finish(m *Model) {
 	}
 }
 
-// judged is the history without the shards of which something may be lost.
-func (c *clientsCheck) judged(m *Model) *history.History {
+// checkable returns the history without the shards that may have lost writes.
+func (c *clientsCheck) checkable(m *Model) *history.History {
 	if len(c.lost) == 0 {
 		return &c.history
 	}

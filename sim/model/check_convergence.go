@@ -15,18 +15,18 @@ import (
 	"shoal/placement"
 )
 
-// convergenceCheck compares what users asked for with what runs and with where the rules lead.
+// convergenceCheck compares the desired state with the running containers and the Service rules.
 type convergenceCheck struct {
-	since time.Duration // when it became, and has stayed, as desired; -1 while it is not
-	why   string        // it is not
+	since time.Duration // since when the cluster has been converged; -1 while it is not
+	why   string        // why it is not
 
-	changes *changes
-	of      map[string][]int // by namespace: the workloads in it
-	wrong   map[int]string   // by workload: what is not as desired
+	changes  *changes
+	of       map[string][]int // by namespace: the indexes of its workloads
+	problems map[int]string   // by workload: how it differs from the desired state
 }
 
 func newConvergenceCheck(m *Model) convergenceCheck {
-	c := convergenceCheck{since: -1, changes: m.follow(), of: map[string][]int{}, wrong: map[int]string{}}
+	c := convergenceCheck{since: -1, changes: m.trackChanges(), of: map[string][]int{}, problems: map[int]string{}}
 	for i, w := range m.cfg.Workloads {
 		c.of[w.Name] = append(c.of[w.Name], i)
 		c.changes.namespaces[w.Name] = struct{}{}
@@ -34,7 +34,7 @@ func newConvergenceCheck(m *Model) convergenceCheck {
 	return c
 }
 
-func (c *convergenceCheck) look(m *Model) {
+func (c *convergenceCheck) check(m *Model) {
 	if m.now < m.lastHeal || m.busy > 0 && m.core == nil {
 		return
 	}
@@ -44,20 +44,20 @@ func (c *convergenceCheck) look(m *Model) {
 	switch {
 	case c.why != "":
 		if c.since >= 0 {
-			m.note("not as desired any more: %s", c.why)
+			m.tracef("not as desired any more: %s", c.why)
 			m.emit(Event{Kind: EventAstray, Text: c.why})
 		}
 		c.since = -1
 	case c.since < 0:
 		c.since = m.now
-		m.note("as desired, %s after the last fault", m.now-m.lastHeal)
+		m.tracef("as desired, %s after the last fault", m.now-m.lastHeal)
 		m.emit(Event{Kind: EventDesired})
 	}
 }
 
 func (c *convergenceCheck) finish(m *Model) {
 	if c.since >= 0 {
-		m.outcome.Settled = max(c.since-m.lastHeal, 0) // a peer that was leaving may have gone later, and harmed nobody
+		m.outcome.Settled = max(c.since-m.lastHeal, 0) // a leaving peer may have finished later, without any disruption
 	}
 	switch {
 	case m.cfg.ReadyWithin == 0:
@@ -68,32 +68,32 @@ func (c *convergenceCheck) finish(m *Model) {
 	}
 }
 
-// difference says what is not as desired, or nothing. It looks again at what has changed.
+// difference describes the first workload that is not in its desired state, or returns "". It re-examines only changed namespaces.
 func (c *convergenceCheck) difference(m *Model) string {
 	for _, namespace := range c.changes.takeNamespaces() {
 		for _, i := range c.of[namespace] {
-			if why := m.wrongWith(m.cfg.Workloads[i]); why != "" {
-				c.wrong[i] = why
+			if why := m.workloadProblem(m.cfg.Workloads[i]); why != "" {
+				c.problems[i] = why
 			} else {
-				delete(c.wrong, i)
+				delete(c.problems, i)
 			}
 		}
 	}
-	if len(c.wrong) == 0 {
+	if len(c.problems) == 0 {
 		return ""
 	}
-	return c.wrong[slices.Min(slices.Collect(maps.Keys(c.wrong)))]
+	return c.problems[slices.Min(slices.Collect(maps.Keys(c.problems)))]
 }
 
-// wrongWith says what is not as desired with a workload, or nothing.
-func (m *Model) wrongWith(w Workload) string {
+// workloadProblem describes how a workload differs from its desired state, or returns "".
+func (m *Model) workloadProblem(w Workload) string {
 	ready, away := map[types.UID]bool{}, 0
 	for _, placed := range m.checks.placed[w.Name] {
 		pod := placed.pod
-		if w.Daemon && !m.answers(pod.Spec.NodeName, pod.UID) && m.lostNode(pod.Spec.NodeName) {
-			away++ // it stays bound to a machine that is lost, and goes on there
+		if w.Daemon && !m.podReachable(pod.Spec.NodeName, pod.UID) && m.lostNode(pod.Spec.NodeName) {
+			away++ // the pod stays bound to the lost machine, and resumes there
 		}
-		if runs := m.answers(pod.Spec.NodeName, pod.UID); placement.Ready(pod) != runs {
+		if runs := m.podReachable(pod.Spec.NodeName, pod.UID); placement.Ready(pod) != runs {
 			return fmt.Sprintf("%s/%s on %s is said to be ready: %t, and runs: %t", pod.Namespace, pod.Name, pod.Spec.NodeName, placement.Ready(pod), runs)
 		}
 		if placement.Ready(pod) && pod.DeletionTimestamp == nil {
@@ -101,16 +101,16 @@ func (m *Model) wrongWith(w Workload) string {
 		}
 	}
 	if w.Job != nil {
-		return m.wrongWithJob(w)
+		return m.jobProblem(w)
 	}
 	if want := m.wanted(w) - away; len(ready) != want {
 		return fmt.Sprintf("%s has %d of %d pods ready", w.Name, len(ready), want)
 	}
-	return m.wrongRules(w.Name, ready)
+	return m.rulesProblem(w.Name, ready)
 }
 
-// wanted is how many pods a workload has when all is well. Of a Job it is as many as run now, by its status. Of a DaemonSet its own status says it: one on each node that suits it, and those that
-// stay bound to nodes that do not suit it any more, because they are lost.
+// wanted returns the number of pods of a converged workload. For a Job, that is the active count in its status. For a DaemonSet, it also comes from
+// the status: one pod on each eligible node, plus the pods that stay bound to lost nodes, which are no longer eligible.
 func (m *Model) wanted(w Workload) int {
 	if w.Job != nil {
 		if job := m.storedJob(w); job != nil {
@@ -128,14 +128,14 @@ func (m *Model) wanted(w Workload) int {
 	return int(max(set.Status.DesiredNumberScheduled, set.Status.CurrentNumberScheduled) + set.Status.NumberMisscheduled)
 }
 
-// lostNode reports whether the store holds a node for lost, or has none of that name.
+// lostNode reports whether the store marks a node as lost, or has no such node.
 func (m *Model) lostNode(name string) bool {
 	stored, ok := m.shards[0].objects[kinds[0].prefix+name].(*corev1.Node)
 	return !ok || (&placement.Node{Object: stored}).Lost()
 }
 
-// wrongRules compares the rules of a namespace's Service with the pods that are ready.
-func (m *Model) wrongRules(namespace string, ready map[types.UID]bool) string {
+// rulesProblem describes how the rules of a namespace's Service differ from the ready pods, or returns "".
+func (m *Model) rulesProblem(namespace string, ready map[types.UID]bool) string {
 	led := map[types.UID]bool{}
 	for _, slice := range m.vipIn[namespace] {
 		for i := range slice.Endpoints {
@@ -151,11 +151,11 @@ func (m *Model) wrongRules(namespace string, ready map[types.UID]bool) string {
 	return ""
 }
 
-// missing names a member of a shard's group that has no copy, though its peer runs.
+// missing returns the name of a running peer that is a member of the shard's raft group but has no replica, or "".
 func (s *shard) missing() string {
 	for _, members := range []map[uint64]string{s.leads.members.Voters, s.leads.members.NonVoters} {
 		for _, id := range sortedKeys(members) {
-			if n := s.model.byName[members[id]]; s.replica(id) == nil && n.active() && !s.model.beyond(n) {
+			if n := s.model.byName[members[id]]; s.replica(id) == nil && n.active() && !s.model.outsideCore(n) {
 				return n.name
 			}
 		}
@@ -163,11 +163,11 @@ func (s *shard) missing() string {
 	return ""
 }
 
-// movingBound is what one replica may take to move.
+// movingBound is how long the move of one replica may take.
 const movingBound = 10 * time.Second
 
-// stuckShard says which shard is not as it should be, or nothing: it has a leader, exactly the assigned members, none of them lags, and
-// nobody keeps a copy that its group has removed.
+// stuckShard describes the first shard that has not converged, or returns "". A converged shard has a leader and exactly the assigned members, no
+// member lags, and no peer keeps a removed replica.
 func (m *Model) stuckShard() string {
 	for _, s := range m.shards {
 		if s.leads == nil {
@@ -182,7 +182,7 @@ func (m *Model) stuckShard() string {
 		}
 		for _, r := range s.replicas {
 			switch {
-			case r.gone || moving || !r.node.active() || m.beyond(r.node):
+			case r.gone || moving || !r.node.active() || m.outsideCore(r.node):
 			case !isMember(s.leads.members, r.id):
 				return fmt.Sprintf("%s keeps a replica of shard %d that was removed", r.node.name, s.number)
 			case r.applied < s.index && s.lagging(r):
@@ -193,7 +193,7 @@ func (m *Model) stuckShard() string {
 	return ""
 }
 
-// lagging reports whether a copy is behind by more than what is under way: it has not moved since it was looked at some seconds ago.
+// lagging reports whether a replica is behind by more than the entries in flight: it has applied nothing for several seconds.
 func (s *shard) lagging(r *replica) bool {
 	if r.seen != r.applied {
 		r.seen, r.looks = r.applied, 0

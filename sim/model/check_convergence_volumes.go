@@ -8,50 +8,51 @@ import (
 	"shoal/placement/replvol"
 )
 
-// What the checker of convergence asks of replicated volumes.
+// This file has the convergence checker's conditions for replicated volumes.
 
-// flushBound is how long a flush may take where nothing ails a volume.
+// flushBound is how long a flush of a healthy volume may take.
 const flushBound = time.Second
 
 func (t *tenure) stalls(now time.Duration) bool { return t.flushing && now-t.flushedAt > flushBound }
 
-// stuckVolume says which volume is not as desired, or nothing.
+// stuckVolume describes the first volume that has not converged, or returns "".
 func (m *Model) stuckVolume() string {
 	if len(m.volumes) == 0 {
 		return ""
 	}
 	able := 0
 	for _, n := range m.nodes {
-		if m.counts(n) {
+		if m.mustConverge(n) {
 			able++
 		}
 	}
 	for _, v := range m.volumes {
-		if why := m.wrongWithVolume(v, able); why != "" {
+		if why := m.volumeProblem(v, able); why != "" {
 			return fmt.Sprintf("volume %s %s", v.name, why)
 		}
 	}
 	return ""
 }
 
-// counts reports whether something is expected of a machine.
-func (m *Model) counts(n *node) bool {
-	return n != nil && n.active() && !m.beyond(n) && !n.leaving && !m.lostNode(n.name)
+// mustConverge reports whether a machine is expected to do its part.
+func (m *Model) mustConverge(n *node) bool {
+	return n != nil && n.active() && !m.outsideCore(n) && !n.leaving && !m.lostNode(n.name)
 }
 
-// onProbation reports whether the protocol may still keep a copy out of sync that was sent all, since a disk or a line has made flushes late.
-// Ten seconds are for what waited there.
+// onProbation reports whether the protocol may still keep a fully resynchronized replica out of sync, because a slow disk or connection has delayed
+// flushes. The extra ten seconds allow the backlog to drain.
 func (m *Model) onProbation(v *volume, primary, other *node) bool {
 	lateAt := max(primary.lateAt, other.lateAt)
-	if lateAt == 0 || m.now-lateAt > copyConfig.Probation+10*time.Second || primary.program == nil {
+	if lateAt == 0 || m.now-lateAt > replicaConfig.Probation+10*time.Second || primary.server == nil {
 		return false
 	}
-	from, to := primary.program.copyOf(v), other.program.copyOf(v)
-	return from != nil && to != nil && from.core.Lacking() == 0 && to.line(from.id, false) != nil
+	from, to := primary.server.replicaOf(v), other.server.replicaOf(v)
+	return from != nil && to != nil && from.core.Lacking() == 0 && to.connTo(from.id, false) != nil
 }
 
-// wrongWithVolume says nothing if a volume has its copies in sync, as far as there are machines for them, none besides, and a pod that writes.
-func (m *Model) wrongWithVolume(v *volume, able int) string {
+// volumeProblem describes how a volume differs from its desired state, or returns "". A converged volume has its wanted replicas in sync, as far as
+// there are machines for them, no other replicas, and a pod that writes.
+func (m *Model) volumeProblem(v *volume, able int) string {
 	r, pod := v.record, m.podOf(v)
 	if r == nil || r.Unsure || pod == nil || pod.Spec.NodeName == "" {
 		return "has no pod, or no record that is sure"
@@ -59,7 +60,7 @@ func (m *Model) wrongWithVolume(v *volume, able int) string {
 	good := 0
 	for i := range r.Members {
 		switch member, n := &r.Members[i], m.machineOf(&r.Members[i]); {
-		case !m.counts(n):
+		case !m.mustConverge(n):
 		case !member.InSync && member.Usable() && m.onProbation(v, m.byName[pod.Spec.NodeName], n):
 			good++
 		case !member.InSync || !member.Usable():
@@ -75,15 +76,15 @@ func (m *Model) wrongWithVolume(v *volume, able int) string {
 	}
 	for _, n := range m.nodes {
 		stray := slices.ContainsFunc(n.disk.images, func(d *image) bool { return d.volume == v && r.Member(uint32(d.id)) == nil })
-		if stray && m.counts(n) && !v.history.doubted { // a record from the past may never hear of a copy
+		if stray && m.mustConverge(n) && !v.history.recovered { // a recovered record may never learn of a replica
 			return "has left a replica on " + n.name
 		}
 	}
 	user := r.Member(r.UsedBy)
-	if user == nil || user.Node != pod.Spec.NodeName || r.Primary != user.ID || r.Seized || !m.counts(m.machineOf(user)) {
+	if user == nil || user.Node != pod.Spec.NodeName || r.Primary != user.ID || r.Seized || !m.mustConverge(m.machineOf(user)) {
 		return "is not on record as that of its pod's node"
 	}
-	if c := m.machineOf(user).program.copyOf(v); c == nil || c.hold != running || c.container() == nil || c.tenure.stalls(m.now) {
+	if c := m.machineOf(user).server.replicaOf(v); c == nil || c.hold != running || c.container() == nil || c.tenure.stalls(m.now) {
 		return "does not answer its pod"
 	}
 	return ""

@@ -13,15 +13,15 @@ import (
 // machine runs no such pod unless something else protects it. The identity checker sees only the consequences of a violation.
 type fencingCheck struct{}
 
-// fencingBound is the watchdog's time, and the pause between two looks of it.
+// fencingBound is the watchdog's timeout plus the interval between its checks.
 const fencingBound = fence.KillAfter + 750*time.Millisecond
 
-func (fencingCheck) look(m *Model) {
+func (fencingCheck) check(m *Model) {
 	for _, n := range m.nodes {
 		if !n.up || n.paused || m.now-n.heartbeat <= fencingBound {
 			continue
 		}
-		for _, uid := range n.running() {
+		for _, uid := range n.podUIDs() {
 			if c := n.pods[uid]; c.identity && c.running && !c.overdue && !m.protected(c.pod) {
 				c.overdue = true
 				m.violate(checkerFencing, "%s still runs %s/%s, %s after its lease was renewed last", n.name, c.pod.Namespace, c.pod.Name, m.now-n.heartbeat)

@@ -7,10 +7,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// identityCheck looks at every container that starts: a pod of a StatefulSet is the only one of its name whose processes run, anywhere.
-// It looks at machines, not at the store: what nobody knows of counts as well. One that is frozen does not run, and starts when it is thawed.
+// identityCheck verifies at every container start that no other container of the same StatefulSet pod name runs anywhere. It inspects the machines
+// instead of the store, so it also sees containers that the cluster has forgotten. A frozen container does not run; thawing counts as a start.
 type identityCheck struct {
-	started map[types.NamespacedName][]start // those that may still run
+	started map[types.NamespacedName][]start // containers that may still run
 }
 
 // start is a container that was started on a node.
@@ -23,7 +23,7 @@ func newIdentityCheck() identityCheck {
 	return identityCheck{started: map[types.NamespacedName][]start{}}
 }
 
-func (c *identityCheck) look(m *Model, n *node, started *container) {
+func (c *identityCheck) check(m *Model, n *node, started *container) {
 	if !started.identity {
 		return
 	}

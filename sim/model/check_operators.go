@@ -8,20 +8,20 @@ import (
 	"shoal/consensus/store"
 )
 
-// operatorsCheck lets a user tell operators what to do, each disturbed by one of the patterns that break operators elsewhere, and demands that
-// all come to the same end: what the user has asked for last, whatever happened on the way.
+// operatorsCheck simulates a user who sends requests to several operators. Each operator is disturbed by one of the patterns that are known to break
+// operators. All must converge to the user's last request, whatever happened on the way.
 type operatorsCheck struct {
 	all []*operator
-	// since is when the user has changed something last.
+	// since is the time of the user's last change.
 	since time.Duration
 	turn  int
 }
 
 const (
-	// operatorsAtLeast is for how long the user changes something, also where nothing else happens.
+	// operatorsAtLeast is how long the user keeps making changes, even in a run without faults.
 	operatorsAtLeast = 30 * time.Second
-	// operatorsBound is what operators may take when nothing befalls them any more: one may be blind for ten seconds more, and wait for a
-	// write that is lost for six.
+	// operatorsBound is how long operators may take after the last fault: one may miss events for ten more seconds, and then wait six for a lost
+	// write.
 	operatorsBound = 25 * time.Second
 )
 
@@ -32,14 +32,14 @@ func (c *operatorsCheck) begin(m *Model) {
 	}
 	c.all = newOperators(m)
 	for _, o := range c.all {
-		m.after(2*time.Second, "operator", o.work)
+		m.after(2*time.Second, "operator", o.reconcile)
 	}
-	m.after(2*time.Second, "operators' user", func() { c.ask(m) })
+	m.after(2*time.Second, "operators' user", func() { c.resize(m) })
 }
 
-// ask is what the user does, to every ring the same: sizes, and a member that is deleted by hand. The last size is asked for when the faults are
-// over.
-func (c *operatorsCheck) ask(m *Model) {
+// resize makes the user's next change to every ring: a new size, or the manual deletion of a member. The final size is requested after the last
+// fault.
+func (c *operatorsCheck) resize(m *Model) {
 	sizes := []int{3, 1, 4, 0, 2, 5}
 	size := sizes[c.turn%len(sizes)]
 	last := m.now >= max(m.lastHeal, operatorsAtLeast)
@@ -53,7 +53,7 @@ func (c *operatorsCheck) ask(m *Model) {
 		if size == 0 {
 			op = store.Op{Key: o.prefix + "member/0", Delete: true}
 		}
-		if !o.talks() {
+		if !o.connect() {
 			continue
 		}
 		m.proposeTransaction(o.at, o.shard, store.Transaction{Ops: []store.Op{op}}, nil, func(_ store.Result, err error) {
@@ -66,7 +66,7 @@ func (c *operatorsCheck) ask(m *Model) {
 	}
 	m.after(operatorUser, "operators' user", func() {
 		if c.turn >= 0 {
-			c.ask(m)
+			c.resize(m)
 		}
 	})
 }
@@ -79,14 +79,14 @@ func (c *operatorsCheck) finish(m *Model) {
 	v := m.shards[1].leads.state.View()
 	for _, o := range c.all {
 		r := readRing(v, o.prefix)
-		if wrong := r.wrong(); wrong != "" {
+		if wrong := r.problem(); wrong != "" {
 			m.violate(checkerOperators, "the ring of the operator that %s, which is to have %d members, %s", o.pattern, r.size, wrong)
 		}
 	}
 }
 
-// wrong says how a ring differs from what its size asks for, or nothing.
-func (r ring) wrong() string {
+// problem describes how a ring differs from its desired size, or returns "".
+func (r ring) problem() string {
 	for i := range maxMembers + 1 {
 		switch key, member := r.keys[i] != 0, r.members[i] != 0; {
 		case i < r.size && (!key || !member):

@@ -8,16 +8,17 @@ import (
 	"time"
 )
 
-// replicasCheck looks at shards from inside. Model.took compares what every replica's every entry did; here are the rest: a change of membership
-// never makes the voters fewer than they were or should be, whoever gets a vote has the log, and at the end equal index means equal bytes.
+// replicasCheck verifies the internals of shards. Model.onApply compares the effect of each entry across replicas; the remaining checks are here. A
+// membership change never leaves fewer voters than both before and wanted, a promoted replica has the log, and at the end replicas with the same
+// index are byte-identical.
 type replicasCheck struct{}
 
-// regrouped follows a change of membership, when the first replica has applied it.
-func (c *checks) regrouped(s *shard, r *replica, e *entry) {
+// membershipChanged is called when the first replica has applied a membership change.
+func (c *checks) membershipChanged(s *shard, r *replica, e *entry) {
 	m := c.model
 	before, now := s.voters, len(e.members.Voters)
 	s.voters = now
-	// A voter whose disk was lost is none, and raft does not take another one of the same peer before it is removed.
+	// A voter that has lost its disk does not count, and raft accepts no new replica from the same peer until the old one is removed.
 	if e.removed != 0 && s.replica(e.removed) != nil && now < before && now < m.wantedVoters() {
 		m.violate(checkerReplicas, "shard %d has %d voters after the removal of replica %d, %d before", s.number, now, e.removed, before)
 	}
@@ -32,8 +33,8 @@ func (c *checks) regrouped(s *shard, r *replica, e *entry) {
 	s.voterIDs = sortedKeys(e.members.Voters)
 }
 
-// wantedVoters is how many voters a shard should have on the peers that can hold one: neither left, nor leaving, nor dead for as long as it takes to
-// be replaced. It is an odd number, since an even one tolerates no more losses than the one below.
+// wantedVoters returns how many voters a shard should have, given the eligible peers: those that have not left, are not leaving, and have not been
+// down long enough to be replaced. The number is odd, because an even number tolerates no more failures than the odd number below it.
 func (m *Model) wantedVoters() int {
 	want, after := cmp.Or(m.cfg.Voters, 3), cmp.Or(m.cfg.ReplaceAfter, time.Minute)
 	peers := 0
@@ -60,7 +61,7 @@ func (replicasCheck) finish(m *Model) {
 			}
 			var data bytes.Buffer
 			if err := r.state.View().WriteSnapshot(&data); err != nil {
-				panic(err) // a bytes.Buffer takes everything
+				panic(err) // writes to a bytes.Buffer do not fail
 			}
 			first, known := states[r.applied]
 			if known && !bytes.Equal(first.data, data.Bytes()) {
@@ -71,6 +72,6 @@ func (replicasCheck) finish(m *Model) {
 				states[r.applied] = state{r.node, data.Bytes()}
 			}
 		}
-		m.note("shard %d ends at %d with replicas at %v", s.number, s.index, slices.Sorted(maps.Keys(states)))
+		m.tracef("shard %d ends at %d with replicas at %v", s.number, s.index, slices.Sorted(maps.Keys(states)))
 	}
 }

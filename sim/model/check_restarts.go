@@ -1,17 +1,17 @@
 package model
 
-// restartsCheck asks of every container that is ended why: pods outlive the peers, and losing a control replica never touches a running
-// pod. It is ended because its pod is deleted or no longer this node's, because the machine was fenced, or because it lost its power.
+// restartsCheck verifies the reason for every container stop: pods outlive their peer, and the loss of a shard replica never affects a running pod. A
+// container may stop only because its pod was deleted or moved, or its machine was fenced or lost power.
 type restartsCheck struct{}
 
-// Reasons for which containers are ended.
+// Reasons for stopping a container.
 const (
 	endDeleted = "its pod is deleted"
 	endMoved   = "its pod is not this node's any more"
 	endFenced  = "this node is cut off"
 )
 
-// ended follows every container that is stopped by its node.
+// ended is called for every container that its node stops.
 func (restartsCheck) ended(m *Model, n *node, c *container, why string) {
 	stored, there := m.shardOf(c.pod.Namespace).objects[keyOf(c.pod)]
 	bound := there && stored.GetUID() == c.pod.UID && stored.GetDeletionTimestamp() == nil

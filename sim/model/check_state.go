@@ -16,15 +16,15 @@ import (
 	"shoal/placement"
 )
 
-// stateCheck compares the end with what would stand there if nothing had happened: every workload has exactly its objects, whoever made
-// them, and nothing else is left. It is what the three patterns that break operators elsewhere would show (Sun et al., "Automatic
-// reliability testing for cluster management controllers", OSDI 2022): a crash between two writes leaves a half-made state behind, a
-// missed event leaves what should be gone, and a stale read makes something twice.
+// stateCheck compares the final state with that of a run without faults: every workload has exactly its objects, whichever leader created them, and
+// nothing else remains. This detects the three patterns that are known to break operators (Sun et al., "Automatic reliability testing for cluster
+// management controllers", OSDI 2022): a crash between two writes leaves a partial state, a missed event leaves an orphan, and a stale read creates a
+// duplicate.
 type stateCheck struct{}
 
 func (stateCheck) finish(m *Model) {
 	if m.cfg.ReadyWithin == 0 || m.checks.convergence.since < 0 {
-		return // what is not even ready is told of by another checker
+		return // the convergence checker reports a cluster that has not converged
 	}
 	for _, w := range m.cfg.Workloads {
 		objects := m.shardOf(w.Name).objects
@@ -60,8 +60,7 @@ func (stateCheck) finish(m *Model) {
 	}
 }
 
-// checkJob compares a Job that has ended well with its pods: as many have succeeded as were asked for and none more, it has counted each, and
-// none is left that runs.
+// checkJob compares a completed Job with its pods: exactly the requested number have succeeded, the Job has counted each, and none still runs.
 func (m *Model) checkJob(w Workload, of []placement.Object) {
 	job, succeeded := m.storedJob(w), int32(0)
 	for _, o := range of {
@@ -81,11 +80,11 @@ func (m *Model) checkJob(w Workload, of []placement.Object) {
 	}
 }
 
-// perSlice is how many addresses a slice holds at most, as Kubernetes documents it.
+// perSlice is the maximum number of endpoints in an EndpointSlice, as Kubernetes documents it.
 const perSlice = 100
 
-// checkSlices compares the addresses of a Service with the pods. One slice is right as long as old and new pods together always fitted into
-// it; of more, none may be empty, and how full they are depends on what was replaced when.
+// checkSlices compares a Service's endpoints with its pods. There must be a single slice if old and new pods together always fitted into one. With
+// more slices, none may be empty; how full each is depends on the order of replacements.
 func (m *Model) checkSlices(w Workload, of []placement.Object) {
 	listed, count, empty := map[types.UID]bool{}, 0, 0
 	for _, o := range of {
@@ -118,7 +117,7 @@ func (m *Model) checkSlices(w Workload, of []placement.Object) {
 	}
 }
 
-// kindOf is the kind of an object as stateCheck counts it.
+// kindOf returns the category under which stateCheck counts an object.
 func kindOf(o placement.Object) string {
 	switch o.(type) {
 	case *corev1.Service:

@@ -6,10 +6,10 @@ import (
 	"shoal/sim/history"
 )
 
-// CheckerConvergence is the one checker that demands something only if Config.ReadyWithin says so.
+// CheckerConvergence names the convergence checker, which applies only if Config.ReadyWithin is set.
 const CheckerConvergence = checkerConvergence
 
-// Checkers are all checkers, always on, and what holds where they find nothing.
+// Checkers lists all checkers with their invariants.
 var Checkers = []struct{ Name, Holds string }{
 	{checkerCapacity, "no node is overcommitted in the store"},
 	{checkerIdentity, "no two containers of one StatefulSet pod run at once, on any machines"},
@@ -41,7 +41,7 @@ var Checkers = []struct{ Name, Holds string }{
 	{checkerConvergence, "after the last fault, within the stated time, everything is as desired"},
 }
 
-// Looks reports whether a checker looks at runs of this kind: where nothing has to be ready, nobody can say what the end should be like.
+// Looks reports whether a checker applies to this configuration. A run that need not converge has no expected final state.
 func (c Config) Looks(checker string) bool {
 	switch checker {
 	case checkerConvergence, checkerState:

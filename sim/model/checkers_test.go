@@ -11,8 +11,7 @@ import (
 	"time"
 )
 
-// TestEveryCheckerIsListed reads the names that this package and sim/history give to checkers: one that is not listed would be told to
-// nobody.
+// TestEveryCheckerIsListed finds the checker names in the sources of this package and sim/history. An unlisted checker would be missing from reports.
 func TestEveryCheckerIsListed(t *testing.T) {
 	found := 0
 	for file, prefix := range map[string]string{"check.go": "checker", "../history/check.go": "Check"} {
@@ -45,8 +44,8 @@ func TestEveryCheckerIsListed(t *testing.T) {
 	}
 }
 
-// TestEvictionsLoggedBeforeTheBrake is what drawn seed 881000766 found: a leader decides to evict from the one node that is lost, and the shard
-// loses its voters while the entry is in their logs. When they are back, most of the zone is lost, and their next leader commits what it has.
+// TestEvictionsLoggedBeforeTheBrake reproduces random seed 881000766. A leader decides to evict from the only lost node, and the shard loses its
+// voters while the entry is in their logs. When the voters return, most of the zone is lost, and the new leader commits the entry.
 func TestEvictionsLoggedBeforeTheBrake(t *testing.T) {
 	t.Parallel()
 	evictions := 0
@@ -71,7 +70,7 @@ func TestEvictionsLoggedBeforeTheBrake(t *testing.T) {
 	}
 }
 
-// TestServicesOfManyPods demands nothing of Services that need several slices but that they are right.
+// TestServicesOfManyPods verifies that the checkers accept a correct Service with several EndpointSlices.
 func TestServicesOfManyPods(t *testing.T) {
 	t.Parallel()
 	cfg := swarm(1)

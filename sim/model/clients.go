@@ -11,21 +11,21 @@ import (
 	"shoal/sim/history"
 )
 
-// client is a user's program: it reads, writes and watches a few keys of its own kind through any peer, one operation at a time, and writes
-// down what it asked and was told. sim/history judges that at the end.
+// client simulates a user's application. It reads and writes a few dedicated keys through any peer, one operation at a time, and records each request
+// and response. sim/history checks the record at the end.
 type client struct {
 	model *Model
 	id    int
 	at    *node // the peer that it talks to
 	known map[string]history.Object
-	seen  map[uint64]store.Revision // per shard, the highest revision that it was shown
+	seen  map[uint64]store.Revision // by shard: the highest revision that it has seen
 	wrote int
 }
 
-// clientPrefix is where clients write; the shard's number follows.
+// clientPrefix is the prefix of the clients' keys; the shard number follows.
 const clientPrefix = "/clients/"
 
-// Pace and patience of clients.
+// Pace, timeout and limits of clients.
 const (
 	clientPause   = 700 * time.Millisecond
 	clientTimeout = 6 * time.Second
@@ -37,13 +37,13 @@ func clientKey(s *shard, i int) string { return fmt.Sprintf("%s%d/k%d", clientPr
 
 func shardPrefix(s *shard) string { return fmt.Sprintf("%s%d/", clientPrefix, s.number) }
 
-// begin notes an operation. Its outcome is unknown until end is called, which counts once.
+// begin records the start of an operation. The outcome is unknown until end is called; only the first call has an effect.
 func (c *client) begin(op history.Operation) (end func(func(*history.Operation))) {
 	all := c.beginAll([]history.Operation{op})
 	return func(fill func(*history.Operation)) { all(func(ops []history.Operation) { fill(&ops[0]) }) }
 }
 
-// beginAll is begin for what is asked for at once.
+// beginAll is begin for the operations of one request.
 func (c *client) beginAll(ops []history.Operation) (end func(func([]history.Operation))) {
 	m := c.model
 	record := &m.checks.clients.history
@@ -69,7 +69,7 @@ func (c *client) beginAll(ops []history.Operation) (end func(func([]history.Oper
 	return end
 }
 
-// next asks for the next operation.
+// next schedules the next operation.
 func (c *client) next() {
 	m := c.model
 	if len(m.checks.clients.history.Operations) >= maxRecorded {
@@ -78,44 +78,44 @@ func (c *client) next() {
 	m.after(m.between(clientPause/2, clientPause*3/2), "client", c.act)
 }
 
-// act does one operation.
+// act performs one random operation.
 func (c *client) act() {
 	m := c.model
-	if c.at == nil || !c.at.active() || m.chance.IntN(10) == 0 {
-		c.at = m.nodes[m.chance.IntN(len(m.nodes))]
+	if c.at == nil || !c.at.active() || m.rng.IntN(10) == 0 {
+		c.at = m.nodes[m.rng.IntN(len(m.nodes))]
 	}
 	if !c.at.active() {
 		c.next()
 		return
 	}
 	shards := m.clientShards()
-	s := shards[m.chance.IntN(len(shards))]
-	key := clientKey(s, m.chance.IntN(clientKeys))
+	s := shards[m.rng.IntN(len(shards))]
+	key := clientKey(s, m.rng.IntN(clientKeys))
 	switch known, exists := c.known[key]; {
-	case m.chance.IntN(3) == 0:
+	case m.rng.IntN(3) == 0:
 		c.get(s, key, history.Linearizable)
-	case m.chance.IntN(4) == 0:
+	case m.rng.IntN(4) == 0:
 		c.list(s, history.Linearizable)
-	case m.chance.IntN(4) == 0:
+	case m.rng.IntN(4) == 0:
 		c.list(s, history.NotOlder)
-	case m.chance.IntN(6) == 0:
+	case m.rng.IntN(6) == 0:
 		c.get(s, key, history.Any)
-	case m.chance.IntN(6) == 0:
+	case m.rng.IntN(6) == 0:
 		c.listAll(history.Linearizable)
-	case m.chance.IntN(6) == 0:
+	case m.rng.IntN(6) == 0:
 		c.listAll(history.NotOlder)
-	case m.chance.IntN(5) == 0:
+	case m.rng.IntN(5) == 0:
 		c.writeAll(s)
 	case !exists:
 		c.write(s, history.Operation{Kind: history.Create, Key: key})
-	case m.chance.IntN(8) == 0:
+	case m.rng.IntN(8) == 0:
 		c.write(s, history.Operation{Kind: history.Delete, Key: key, Precondition: known.Revision})
 	default:
 		c.write(s, history.Operation{Kind: history.Update, Key: key, Precondition: known.Revision})
 	}
 }
 
-// write makes one guarded change.
+// write makes one conditional change.
 func (c *client) write(s *shard, op history.Operation) {
 	c.wrote++
 	if op.Kind != history.Delete {
@@ -128,12 +128,12 @@ func (c *client) write(s *shard, op history.Operation) {
 		Ops:        []store.Op{{Key: op.Key, Value: []byte(op.Value), Delete: op.Kind == history.Delete}},
 	}
 	c.model.proposeTransaction(c.at, s, tx, nil, func(result store.Result, err error) {
-		end(func(o *history.Operation) { c.heard(s, o, was.UID, 0, result, err) })
+		end(func(o *history.Operation) { c.recordWrite(s, o, was.UID, 0, result, err) })
 	})
 }
 
-// heard notes what came of a change, the n-th of its transaction, of an object that had a UID before.
-func (c *client) heard(s *shard, o *history.Operation, uid string, n int, result store.Result, err error) {
+// recordWrite records the outcome of the n-th change of a transaction. uid is the object's UID before the change.
+func (c *client) recordWrite(s *shard, o *history.Operation, uid string, n int, result store.Result, err error) {
 	delete(c.known, o.Key)
 	switch {
 	case err == errUnknown:
@@ -141,7 +141,7 @@ func (c *client) heard(s *shard, o *history.Operation, uid string, n int, result
 	case err != nil:
 		o.Outcome, o.Failure, o.Error = history.Failed, history.Refused, err.Error()
 	case !result.OK:
-		o.Outcome, o.Failure = history.Failed, c.refusal(*o, result)
+		o.Outcome, o.Failure = history.Failed, c.failureOf(*o, result)
 	case o.Kind == history.Delete:
 		o.Outcome, o.Deleted = history.OK, uid
 	default:
@@ -149,7 +149,7 @@ func (c *client) heard(s *shard, o *history.Operation, uid string, n int, result
 	}
 }
 
-// writeAll makes guarded changes of all of a shard's keys in one transaction.
+// writeAll conditionally changes all of a shard's keys in one transaction.
 func (c *client) writeAll(s *shard) {
 	var ops []history.Operation
 	var tx store.Transaction
@@ -169,7 +169,7 @@ func (c *client) writeAll(s *shard) {
 		end(func(begun []history.Operation) {
 			var revisions []int64
 			for i := range begun {
-				c.heard(s, &begun[i], known[begun[i].Key].UID, i, result, err)
+				c.recordWrite(s, &begun[i], known[begun[i].Key].UID, i, result, err)
 				if begun[i].Outcome == history.OK {
 					revisions = append(revisions, int64(result.Revisions[i]))
 				}
@@ -182,7 +182,7 @@ func (c *client) writeAll(s *shard) {
 	})
 }
 
-// wroteObject notes what a creation or an update has made.
+// wroteObject records the object that a create or update has written.
 func (c *client) wroteObject(s *shard, o *history.Operation, uid string, revision store.Revision) {
 	if o.Kind == history.Create {
 		uid = revision.String()
@@ -192,11 +192,11 @@ func (c *client) wroteObject(s *shard, o *history.Operation, uid string, revisio
 	c.saw(s, revision)
 }
 
-// refusal is why a guarded write had no effect.
-func (c *client) refusal(op history.Operation, result store.Result) history.Failure {
+// failureOf returns why a conditional write failed.
+func (c *client) failureOf(op history.Operation, result store.Result) history.Failure {
 	at := slices.IndexFunc(result.Failed, func(kv store.KV) bool { return kv.Key == op.Key })
 	if at < 0 {
-		return history.Refused // another key's condition did not hold
+		return history.Refused // another key's condition failed
 	}
 	now := result.Failed[at]
 	if now.Mod != 0 {
@@ -290,8 +290,8 @@ func (c *client) listAll(how history.Consistency) {
 	})
 }
 
-// read gets a view of a shard in the name of the client's peer: from the leader, once it is sure that it leads, or from any copy that has
-// reached a revision.
+// read fetches a view of a shard through the client's peer: from the leader after a ReadIndex round, or from any replica that has reached the
+// revision least.
 func (c *client) read(s *shard, how history.Consistency, least store.Revision, then func(v store.View, failed bool)) {
 	m, at := c.model, c.at
 	answer := func(r *replica) {
@@ -307,10 +307,10 @@ func (c *client) read(s *shard, how history.Consistency, least store.Revision, t
 			at.do(retryPropose, "no leader", func() { then(store.View{}, true) })
 			return
 		}
-		m.send(at, leader.node, "read", func() { leader.confirm(func() { answer(leader) }) })
+		m.send(at, leader.node, "read", func() { leader.readIndex(func() { answer(leader) }) })
 		return
 	}
-	r := s.anyCopy(m, at)
+	r := s.anyReplica(m, at)
 	if r == nil {
 		at.do(retryPropose, "no copy", func() { then(store.View{}, true) })
 		return
@@ -330,8 +330,8 @@ func (c *client) read(s *shard, how history.Consistency, least store.Revision, t
 	m.send(at, r.node, "read", func() { try(40) })
 }
 
-// anyCopy draws one of the copies that a peer can ask.
-func (s *shard) anyCopy(m *Model, at *node) *replica {
+// anyReplica returns a random replica that the peer can reach, or nil.
+func (s *shard) anyReplica(m *Model, at *node) *replica {
 	var able []*replica
 	for _, r := range s.replicas {
 		if !r.gone && m.reaches(at, r.node) && r.applied > 0 {
@@ -341,20 +341,20 @@ func (s *shard) anyCopy(m *Model, at *node) *replica {
 	if len(able) == 0 {
 		return nil
 	}
-	return able[m.chance.IntN(len(able))]
+	return able[m.rng.IntN(len(able))]
 }
 
-// watcher follows one shard through one copy after the other.
+// watcher watches one shard, and moves from replica to replica.
 type watcher struct {
-	model *Model
-	id    int
-	shard *shard
-	from  *replica
-	life  int // of the copy's peer
-	open  *history.Watch
-	pos   store.Revision // everything up to it was delivered
-	until time.Duration  // when it moves on to another copy in any case
-	begun bool
+	model       *Model
+	id          int
+	shard       *shard
+	from        *replica
+	incarnation int // of the replica's peer
+	open        *history.Watch
+	pos         store.Revision // everything up to it was delivered
+	until       time.Duration  // when it moves to another replica at the latest
+	begun       bool
 }
 
 // Pace of watchers.
@@ -363,13 +363,13 @@ const (
 	watchMove = 20 * time.Second
 )
 
-// look delivers what is new.
-func (w *watcher) look() {
+// poll delivers new events.
+func (w *watcher) poll() {
 	m := w.model
 	if len(m.checks.clients.history.Operations) < maxRecorded {
-		m.after(watchPoll, "watch", w.look)
+		m.after(watchPoll, "watch", w.poll)
 	}
-	if w.from != nil && (w.from.gone || !w.from.node.active() || w.from.node.life != w.life || m.now >= w.until) {
+	if w.from != nil && (w.from.gone || !w.from.node.active() || w.from.node.incarnation != w.incarnation || m.now >= w.until) {
 		w.close("")
 	}
 	if w.from == nil && !w.reopen() {
@@ -388,13 +388,13 @@ func (w *watcher) look() {
 	}
 	if through > w.pos {
 		w.pos = through
-		if len(events) == 0 && m.chance.IntN(8) == 0 {
-			w.tell(history.Bookmark, history.Object{Revision: int64(through)})
+		if len(events) == 0 && m.rng.IntN(8) == 0 {
+			w.record(history.Bookmark, history.Object{Revision: int64(through)})
 		}
 	}
 }
 
-// changeEvent is a change as a watch tells of it.
+// changeEvent converts a store event to a watch event.
 func changeEvent(at time.Duration, e store.Event) history.Event {
 	told := history.Event{Kind: history.Modified, At: at, Object: history.Object{
 		Key: e.Key, UID: e.Create.String(), Value: string(e.Value), Revision: int64(e.Revision),
@@ -408,16 +408,17 @@ func changeEvent(at time.Duration, e store.Event) history.Event {
 	return told
 }
 
-func (w *watcher) tell(kind history.EventKind, o history.Object) {
+func (w *watcher) record(kind history.EventKind, o history.Object) {
 	w.open.Events = append(w.open.Events, history.Event{Kind: kind, At: w.model.now, Object: o})
 }
 
-// reopen resumes on some copy after the last event; the first time, and after its revision was forgotten, with the present objects.
+// reopen resumes the watch on a random replica after the last event. The first time, and after the revision has expired, it starts with the current
+// objects.
 func (w *watcher) reopen() bool {
 	m := w.model
 	var able []*replica
 	for _, r := range w.shard.replicas {
-		fresh := w.begun || r == w.shard.leads // the present objects are the newest, also elsewhere
+		fresh := w.begun || r == w.shard.leads // the initial objects must be the newest in the cluster
 		if !r.gone && fresh && r.node.active() && r.state.View().Revision() >= max(w.pos, 1) {
 			able = append(able, r)
 		}
@@ -425,8 +426,8 @@ func (w *watcher) reopen() bool {
 	if len(able) == 0 {
 		return false
 	}
-	w.from = able[m.chance.IntN(len(able))]
-	w.life, w.until = w.from.node.life, m.now+m.between(watchMove/2, watchMove*3/2)
+	w.from = able[m.rng.IntN(len(able))]
+	w.incarnation, w.until = w.from.node.incarnation, m.now+m.between(watchMove/2, watchMove*3/2)
 	w.open = &history.Watch{
 		ID: m.checks.clients.watches, Client: w.id, Peer: w.from.node.name, Key: shardPrefix(w.shard), After: int64(w.pos), Invoke: m.now, Opened: m.now,
 	}
@@ -440,11 +441,11 @@ func (w *watcher) reopen() bool {
 	}
 	w.begun, w.open.After = true, 0
 	v.Ascend(shardPrefix(w.shard), func(kv store.KV) bool {
-		w.tell(history.Initial, object(kv))
+		w.record(history.Initial, object(kv))
 		return true
 	})
 	w.pos = v.Revision()
-	w.tell(history.InitialEnd, history.Object{Revision: int64(w.pos)})
+	w.record(history.InitialEnd, history.Object{Revision: int64(w.pos)})
 	return true
 }
 

@@ -9,31 +9,31 @@ import (
 	"shoal/sim/history"
 )
 
-// clusterWatcher is a user's program that follows all clients' keys, as a controller follows all namespaces: it lists them at one revision, watches
-// from there on, and moves from peer to peer. The order of events, and which shards are closed for it, is production's consensus/merge; only
-// what reads the shards is the model's.
+// clusterWatcher simulates an application that watches all clients' keys, as a controller watches all namespaces. It lists the keys at one revision,
+// watches from there, and moves from peer to peer. Production's consensus/merge orders the events and decides which shards to close; only the reading
+// of shards is modelled.
 type clusterWatcher struct {
-	model *Model
-	id    int
-	at    *node // the peer that it talks to
-	life  int   // of that peer
-	until time.Duration
-	turn  int // what an earlier turn has asked for is void
+	model       *Model
+	id          int
+	at          *node // the peer that it talks to
+	incarnation int   // of that peer
+	until       time.Duration
+	session     int // responses to an earlier session are ignored
 
-	open    *history.Watch
-	begun   bool
-	pos     store.Revision // everything up to it was delivered
-	told    store.Revision // by the last bookmark
-	cursors []cursor
-	merger  *merge.Merger
+	open     *history.Watch
+	begun    bool
+	pos      store.Revision // everything up to it was delivered
+	bookmark store.Revision // the revision of the last bookmark
+	cursors  []cursor
+	merger   *merge.Merger
 }
 
-// cursor is a watch of one shard, through one copy after the other.
+// cursor is the watch of one shard, which moves from replica to replica.
 type cursor struct {
-	shard *shard
-	from  *replica
-	life  int // of the copy's peer
-	pos   store.Revision
+	shard       *shard
+	from        *replica
+	incarnation int // of the replica's peer
+	pos         store.Revision
 }
 
 // Pace of a clusterWatcher.
@@ -43,63 +43,63 @@ const (
 	batchBytes          = 1 << 20
 )
 
-// look delivers what is new.
-func (o *clusterWatcher) look() {
+// poll delivers new events.
+func (o *clusterWatcher) poll() {
 	m := o.model
 	if len(m.checks.clients.history.Operations) < maxRecorded {
-		m.after(watchPoll, "watch all", o.look)
+		m.after(watchPoll, "watch all", o.poll)
 	}
-	if o.at != nil && (!o.at.active() || o.at.life != o.life || m.now >= o.until) {
-		o.leave("", "")
+	if o.at != nil && (!o.at.active() || o.at.incarnation != o.incarnation || m.now >= o.until) {
+		o.disconnect("", "")
 	}
-	if o.at == nil && !o.move() || o.open == nil {
+	if o.at == nil && !o.reconnect() || o.open == nil {
 		return
 	}
 	for i := range o.cursors {
 		if err := o.follow(i); err != nil {
-			o.leave(history.Expired, err.Error())
+			o.disconnect(history.Expired, err.Error())
 			o.begun = false
 			return
 		}
 	}
 	for _, e := range o.merger.Release(batchEvents, batchBytes) {
-		if m.cfg.bug == bugBoundarySkipped && o.pos.Shard() != e.Revision.Shard() && m.chance.IntN(10) == 0 {
+		if m.cfg.bug == bugBoundarySkipped && o.pos.Shard() != e.Revision.Shard() && m.rng.IntN(10) == 0 {
 			o.pos = e.Revision
 			continue
 		}
 		o.pos = e.Revision
 		o.open.Events = append(o.open.Events, changeEvent(m.now, e))
 	}
-	marks := m.chance.IntN(8) == 0
-	o.close(marks)
-	if at := o.merger.Frontier(); marks && at > max(o.told, o.pos) && !o.cuts(at) {
-		o.pos, o.told = at, at
+	marks := m.rng.IntN(8) == 0
+	o.closeShards(marks)
+	if at := o.merger.Frontier(); marks && at > max(o.bookmark, o.pos) && !o.splitsTransaction(at) {
+		o.pos, o.bookmark = at, at
 		o.open.Events = append(o.open.Events, history.Event{Kind: history.Bookmark, At: m.now, Object: history.Object{Revision: int64(at)}})
 	}
 }
 
-// move takes another peer, and goes on there: mostly after what was delivered last, at times from the beginning, as a program does that
-// has lost what it knew.
-func (o *clusterWatcher) move() bool {
+// reconnect moves to a random peer. It usually resumes after the last delivered event, but sometimes lists again, like an application that has lost
+// its cache.
+func (o *clusterWatcher) reconnect() bool {
 	m := o.model
-	n := m.nodes[m.chance.IntN(len(m.nodes))]
+	n := m.nodes[m.rng.IntN(len(m.nodes))]
 	if !n.active() {
 		return false
 	}
-	o.turn++
-	o.at, o.life, o.until = n, n.life, m.now+m.between(clusterWatcherMoves/2, clusterWatcherMoves*3/2)
-	if o.begun && m.chance.IntN(3) != 0 {
+	o.session++
+	o.at, o.incarnation, o.until = n, n.incarnation, m.now+m.between(clusterWatcherMoves/2, clusterWatcherMoves*3/2)
+	if o.begun && m.rng.IntN(3) != 0 {
 		o.watch(m.now, int64(o.pos))
 		return true
 	}
-	turn, asked := o.turn, m.now
+	turn, asked := o.session, m.now
 	m.snapshot(n, func(items []store.KV, rev store.Revision, ok bool) {
 		switch {
-		case o.turn != turn:
+		case o.session != turn:
 		case !ok:
-			o.leave("", "")
+			o.disconnect("", "")
 		default:
-			o.pos, o.told, o.begun = rev, rev, true
+			o.pos, o.bookmark, o.begun = rev, rev, true
 			o.watch(asked, 0)
 			for _, kv := range items {
 				o.open.Events = append(o.open.Events, history.Event{Kind: history.Initial, At: m.now, Object: object(kv)})
@@ -110,7 +110,7 @@ func (o *clusterWatcher) move() bool {
 	return true
 }
 
-// watch opens a watch of all clients' shards at what was delivered last; after is what the record says it was asked for.
+// watch opens a watch of all clients' shards at the last delivered revision. after is the requested revision, as the history records it.
 func (o *clusterWatcher) watch(asked time.Duration, after int64) {
 	c := &o.model.checks.clients
 	o.open = &history.Watch{ID: c.watches, Client: o.id, Peer: o.at.name, Key: clientPrefix, After: after, Invoke: asked, Opened: o.model.now}
@@ -125,31 +125,31 @@ func (o *clusterWatcher) watch(asked time.Duration, after int64) {
 	o.merger = merge.New(numbers, o.pos)
 }
 
-// leave ends the watch and lets the peer go.
-func (o *clusterWatcher) leave(failure history.Failure, why string) {
+// disconnect closes the watch and drops the peer.
+func (o *clusterWatcher) disconnect(failure history.Failure, why string) {
 	if o.open != nil {
 		o.open.Closed, o.open.Failure, o.open.Error = o.model.now, failure, why
 		o.model.checks.clients.history.Watches = append(o.model.checks.clients.history.Watches, *o.open)
 	}
-	o.turn++
+	o.session++
 	o.at, o.open, o.cursors, o.merger = nil, nil, nil, nil
 }
 
-// follow takes in what is new in a shard: from the peer's own copy, or from another one that it reaches.
+// follow reads a shard's new events from the peer's own replica, or from another reachable replica.
 func (o *clusterWatcher) follow(i int) error {
 	m, l := o.model, &o.cursors[i]
-	if l.from == nil || l.from.gone || l.from.node.life != l.life || !m.reaches(o.at, l.from.node) {
+	if l.from == nil || l.from.gone || l.from.node.incarnation != l.incarnation || !m.reaches(o.at, l.from.node) {
 		if l.from = l.shard.on(o.at); l.from == nil || l.from.applied == 0 {
-			l.from = l.shard.anyCopy(m, o.at)
+			l.from = l.shard.anyReplica(m, o.at)
 		}
 		if l.from == nil {
 			return nil
 		}
-		l.life = l.from.node.life
+		l.incarnation = l.from.node.incarnation
 	}
 	v := l.from.state.View()
 	if v.Revision() <= l.pos {
-		return nil // a copy that lags
+		return nil // the replica lags
 	}
 	events, through, err := v.Events(l.pos, clientPrefix, batchEvents, batchBytes)
 	if err != nil {
@@ -160,9 +160,9 @@ func (o *clusterWatcher) follow(i int) error {
 	return nil
 }
 
-// close asks the shards that keep events waiting, or a bookmark, to pass them.
-func (o *clusterWatcher) close(marks bool) {
-	m, turn := o.model, o.turn
+// closeShards closes the shards that delay pending events or a bookmark.
+func (o *clusterWatcher) closeShards(marks bool) {
+	m, turn := o.model, o.session
 	_, shut := o.merger.Late(marks, func(i int) store.Revision {
 		if from := o.cursors[i].from; from != nil {
 			return from.state.View().Revision()
@@ -172,7 +172,7 @@ func (o *clusterWatcher) close(marks bool) {
 	for _, target := range shut {
 		m.closeShard(o.at, o.cursors[target.Index].shard, target.UpTo, func(err error) {
 			m.after(merge.Pause(err), "closed", func() {
-				if o.turn == turn {
+				if o.session == turn {
 					o.merger.Closed(target, err)
 				}
 			})
@@ -180,7 +180,7 @@ func (o *clusterWatcher) close(marks bool) {
 	}
 }
 
-// cuts reports whether a revision lies inside of a transaction.
-func (o *clusterWatcher) cuts(rev store.Revision) bool {
+// splitsTransaction reports whether a revision lies inside a transaction.
+func (o *clusterWatcher) splitsTransaction(rev store.Revision) bool {
 	return slices.ContainsFunc(o.cursors, func(l cursor) bool { return l.from == nil || l.from.state.View().Whole(rev) > rev })
 }

@@ -1,6 +1,6 @@
 package model
 
-// WithBug switches a deliberate bug on, for tests outside of this package.
+// WithBug enables a deliberate bug, for tests outside of this package.
 func WithBug(cfg Config, bug string) Config {
 	cfg.bug = bug
 	return cfg

@@ -6,23 +6,24 @@ import (
 	"shoal/runtime/containerd/fence"
 )
 
-// A peer whose process is away while its host lives: what stands in for it has the others wait (peer/liveness/vouch), and the watchdog with them.
+// This file models a peer whose process is down while its host is alive. A stand-in process asks the other peers to wait (peer/liveness/vouch), and
+// extends the watchdog's deadline accordingly.
 
-// Times of peer/liveness/vouch.
+// Timings of peer/liveness/vouch.
 const (
 	vouchPause   = 4 * time.Second
 	vouchRetry   = 250 * time.Millisecond
 	vouchTimeout = 3 * time.Second
 )
 
-// voucher speaks for one host.
+// voucher vouches for one host.
 type voucher struct {
 	node  *node
-	until time.Duration // as long as the others wait at most
+	until time.Duration // the end of the restart grace period
 }
 
-// goAway ends the peer's process, with somebody beside it who stands in. One that speaks already goes on: a peer that did not come up has renewed
-// nothing.
+// goAway kills the peer's process and starts a voucher. An existing voucher keeps its deadline, because a peer that failed to start has renewed no
+// lease.
 func (n *node) goAway(limit time.Duration) {
 	if !n.up || n.dead {
 		return
@@ -30,33 +31,33 @@ func (n *node) goAway(limit time.Duration) {
 	n.kill()
 	if n.voucher == nil {
 		n.voucher = &voucher{n, n.model.now + limit}
-		n.voucher.speak()
+		n.voucher.vouch()
 	}
 }
 
-// speak asks a peer to write down that the host lives, again and again.
-func (v *voucher) speak() {
+// vouch repeatedly asks another peer to record that the host is alive.
+func (v *voucher) vouch() {
 	n, m := v.node, v.node.model
 	if n.voucher != v {
 		return
 	}
 	if m.now > v.until {
-		if m.cfg.bug == bugVouchUnheard {
+		if m.cfg.bug == bugVouchPastGrace {
 			n.heartbeat = m.now
-			m.after(vouchPause, "vouch", v.speak)
+			m.after(vouchPause, "vouch", v.vouch)
 			return
 		}
-		m.note("%s is waited for no more", n.name)
+		m.tracef("%s is waited for no more", n.name)
 		return
 	}
 	asked, answered := m.now, false
 	next := func(pause time.Duration) {
 		if !answered {
 			answered = true
-			m.after(pause, "vouch", v.speak)
+			m.after(pause, "vouch", v.vouch)
 		}
 	}
-	other := v.listener()
+	other := v.pickPeer()
 	if other == nil || n.paused {
 		next(vouchRetry)
 		return
@@ -67,13 +68,13 @@ func (v *voucher) speak() {
 			if m.shards[0].leaderFor(other) == nil {
 				return
 			}
-			n.timeout = m.now + announced
+			n.graceUntil = m.now + restartGrace
 			if !m.passes(other, n) {
 				return
 			}
-			m.after(m.oneWay(), "vouched", func() { // to no peer's process, so it is no message of the model
-				if n.voucher == v && !answered && m.now-n.heartbeat <= fence.Kept { // else it may have been judged lost before
-					n.heartbeat = asked + announced - fence.KillAfter
+			m.after(m.oneWay(), "vouched", func() { // no peer process receives this, so it bypasses Model.send
+				if n.voucher == v && !answered && m.now-n.heartbeat <= fence.Kept { // otherwise the node may already have been marked lost
+					n.heartbeat = asked + restartGrace - fence.KillAfter
 				}
 				next(vouchPause)
 			})
@@ -81,8 +82,8 @@ func (v *voucher) speak() {
 	})
 }
 
-// listener is a peer that can be asked, and can write.
-func (v *voucher) listener() *node {
+// pickPeer returns a reachable peer that can write to the meta shard, or nil.
+func (v *voucher) pickPeer() *node {
 	m := v.node.model
 	for _, other := range m.nodes {
 		if other != v.node && other.active() && m.passes(v.node, other) && m.passes(other, v.node) && m.shards[0].leaderFor(other) != nil {

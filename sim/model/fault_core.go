@@ -8,11 +8,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Liveness after safety, as TigerBeetle's simulator tells them apart (vopr.zig, transition_to_liveness_mode): any faults may come before, on any
-// machines; then a core is healed, everybody else stays as badly off as they are and is out of reach for good, and the core has to come to
-// rest. Where a run instead heals everything, whoever recovers last may hide that those who were well could not go on without.
+// This file checks liveness after safety, as TigerBeetle's simulator does (vopr.zig, transition_to_liveness_mode). After arbitrary faults, a core of
+// machines is healed. All others keep their faults and stay unreachable, and the core must converge. A run that heals everything can hide that the
+// healthy machines were unable to make progress without the last one to recover.
 
-// healCore ends what ails the core, cuts everybody else off, and lets no other fault happen any more.
+// healCore heals the core, cuts off all other machines, and suppresses all later faults.
 func (m *Model) healCore(core []*node) {
 	m.core = map[*node]bool{}
 	for _, n := range core {
@@ -24,19 +24,19 @@ func (m *Model) healCore(core []*node) {
 		n.stale = true
 		n.changed()
 		if n.up {
-			n.watch()
+			n.armWatchdog()
 		}
 		if !m.core[n] && !n.left {
 			rest.a[n] = true
 		}
 	}
-	if names := befallen(slices.SortedFunc(maps.Keys(rest.a), byIndex)); len(names) > 0 {
+	if names := nodeNames(slices.SortedFunc(maps.Keys(rest.a), byIndex)); len(names) > 0 {
 		m.network.links = append(m.network.links, rest)
 		m.emit(Event{Kind: EventFault, Fault: Fault{At: m.now, Kind: Cut, Target: strings.Join(names, ",")}, Nodes: names})
 	}
 	for _, n := range core {
 		for _, kind := range []FaultKind{Restart, Thaw, Mend, SetClock} {
-			n.suffer(Fault{Kind: kind})
+			n.applyFault(Fault{Kind: kind})
 		}
 		if n.draining && !n.leaving {
 			n.drain(false)
@@ -46,31 +46,31 @@ func (m *Model) healCore(core []*node) {
 	m.lastHeal = m.now
 }
 
-// beyond reports whether a node is out of the core, once there is one: nothing is expected of it any more.
-func (m *Model) beyond(n *node) bool { return m.core != nil && !m.core[n] }
+// outsideCore reports whether there is a core and the node is not in it. Nothing is expected of such a node.
+func (m *Model) outsideCore(n *node) bool { return m.core != nil && !m.core[n] }
 
-// quorum draws as few machines as can go on alone: they hold most voters of every shard and a copy in sync of every volume, have room for all
-// pods and some to spare, and so few are missing from each zone that the brake on evictions does not hold.
+// quorum draws a minimal set of machines that can run the cluster alone. The set has a quorum of every shard, an in-sync replica of every volume,
+// capacity for all pods plus a margin, and enough machines of each zone to avoid mass-eviction protection.
 func (m *Model) quorum() []*node {
 	core := slices.DeleteFunc(slices.Clone(m.nodes), func(n *node) bool { return n.left || n.leaving })
 	out := slices.Clone(core)
-	m.chance.Shuffle(len(out), func(i, k int) { out[i], out[k] = out[k], out[i] })
+	m.rng.Shuffle(len(out), func(i, k int) { out[i], out[k] = out[k], out[i] })
 	for _, n := range out {
 		less := slices.DeleteFunc(slices.Clone(core), func(other *node) bool { return other == n })
-		if m.canGoOn(less) {
+		if m.viable(less) {
 			core = less
 		}
 	}
-	for _, n := range m.nodes { // one that leaves may have the last copy in sync, which it has to hand over first
-		if n.leaving && n.draining && n.hasCopies() && !m.keepsVolumes(core) {
+	for _, n := range m.nodes { // a leaving machine may have the last in-sync replica, which it must hand over first
+		if n.leaving && n.draining && n.hasVolumeReplicas() && !m.coversVolumes(core) {
 			core = append(core, n)
 		}
 	}
 	return core
 }
 
-// canGoOn reports whether nodes are enough, see quorum.
-func (m *Model) canGoOn(core []*node) bool {
+// viable reports whether the nodes can run the cluster alone; see quorum.
+func (m *Model) viable(core []*node) bool {
 	in, zones, missing := map[*node]bool{}, map[string]int{}, map[string]int{}
 	for _, n := range core {
 		in[n] = true
@@ -99,11 +99,11 @@ func (m *Model) canGoOn(core []*node) bool {
 			return false
 		}
 	}
-	return m.hasRoom(len(core)) && m.keepsVolumes(core)
+	return m.hasCapacity(len(core)) && m.coversVolumes(core)
 }
 
-// hasRoom reports whether so many nodes have room for all pods, with a fifth to spare, because pods come in pieces.
-func (m *Model) hasRoom(nodes int) bool {
+// hasCapacity reports whether this many nodes fit all pods, with a fifth to spare for fragmentation.
+func (m *Model) hasCapacity(nodes int) bool {
 	asked := map[corev1.ResourceName]float64{}
 	for _, w := range m.cfg.Workloads {
 		asked[corev1.ResourcePods] += float64(w.Replicas)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// liveness is a swarm that ends with a core of few.
+// liveness configures random faults, after which only the given core is healed.
 func liveness(seed uint64, core string) Config {
 	cfg := swarm(seed)
 	cfg.Faults = []Fault{{At: 72 * time.Second, Kind: Core, Target: core}}
@@ -13,8 +13,8 @@ func liveness(seed uint64, core string) Config {
 	return cfg
 }
 
-// TestCoresComeToRest heals as few machines as can go on alone, after all kinds of faults on any machines. SHOAL_SIM_SEEDS=FROM-TO chooses seeds.
-func TestCoresComeToRest(t *testing.T) {
+// TestCoreConverges heals a minimal viable set of machines after arbitrary faults. SHOAL_SIM_SEEDS=FROM-TO chooses the seeds.
+func TestCoreConverges(t *testing.T) {
 	t.Parallel()
 	from, to := seeds(t, 1, 6)
 	for seed := from; seed <= to; seed++ {
@@ -31,8 +31,8 @@ func TestCoresComeToRest(t *testing.T) {
 	}
 }
 
-// TestTooSmallACoreDoesNotComeToRest heals fewer: a mode in which nothing can fail would prove nothing.
-func TestTooSmallACoreDoesNotComeToRest(t *testing.T) {
+// TestCoreTooSmallDoesNotConverge heals too few machines, to prove that the liveness check can fail.
+func TestCoreTooSmallDoesNotConverge(t *testing.T) {
 	t.Parallel()
 	outcome, err := Run(liveness(1, "n1,n4"))
 	if err != nil {
@@ -43,19 +43,19 @@ func TestTooSmallACoreDoesNotComeToRest(t *testing.T) {
 	}
 }
 
-// TestQuorumsAreEnough draws cores, and demands that each can go on and that none of its machines can be spared.
-func TestQuorumsAreEnough(t *testing.T) {
+// TestQuorumIsMinimal draws cores. Each must be viable, and must not be viable without any one of its machines.
+func TestQuorumIsMinimal(t *testing.T) {
 	for seed := range uint64(20) {
 		m, err := newModel(swarm(seed))
 		if err != nil {
 			t.Fatal(err)
 		}
 		core := m.quorum()
-		if !m.canGoOn(core) || len(core) == len(m.nodes) {
+		if !m.viable(core) || len(core) == len(m.nodes) {
 			t.Fatalf("seed %d: a core of %d of %d is not enough, or everybody", seed, len(core), len(m.nodes))
 		}
 		for i := range core {
-			if less := append(append([]*node{}, core[:i]...), core[i+1:]...); m.canGoOn(less) {
+			if less := append(append([]*node{}, core[:i]...), core[i+1:]...); m.viable(less) {
 				t.Errorf("seed %d: %s can be spared", seed, core[i].name)
 			}
 		}

@@ -9,24 +9,25 @@ import (
 	"time"
 )
 
-// Fault is something that is done to the cluster at a time.
+// Fault is a failure or an operation that is applied to the cluster at a given time.
 type Fault struct {
 	At   time.Duration
 	Kind FaultKind
-	// Target is whom it befalls, when the time has come: a node's name, several with commas between them, "zone a" for the nodes of a zone, "shard 2"
-	// for the voters of a shard, "leader 2" for its leader, "primary db" for the node that has the volume of the pod db-0, "backup db" for those of
-	// its other copies, "all", or "quorum": see Model.quorum. Shard 0 is the meta shard. Join, Overload and Calm have none.
+	// Target selects the affected nodes, and is resolved when the fault begins. It is a comma-separated list of node names, "zone a" for the nodes of
+	// a zone, "shard 2" for a shard's voters, "leader 2" for its leader, "primary db" for the node that serves the volume of the pod db-0, "backup
+	// db" for the nodes with the other replicas, "all", or "quorum" (see Model.quorum). Shard 0 is the meta shard. Join, Overload and Calm have no
+	// target.
 	Target string
-	// Other is the other side of Block and Part, in the same words.
+	// Other is the other side of Block and Part, in the syntax of Target.
 	Other string
 	Count int           // of nodes or of clients, see FaultForm
 	By    time.Duration // a duration, see FaultForm
 	Rate  float64       // see FaultForm
-	// For ends it so much later, by the kind that ends it; 0 leaves that to another Fault.
+	// For reverts the fault after this time, with the kind FaultForm.Ends; 0 leaves that to another Fault.
 	For time.Duration
 }
 
-// FaultKind says what is done.
+// FaultKind is the type of a Fault.
 type FaultKind string
 
 // The kinds of faults.
@@ -78,20 +79,20 @@ const (
 	Core     FaultKind = "core"
 )
 
-// FaultForm says which fields of a Fault a kind reads, so that others can write faults down and read them.
+// FaultForm describes which fields of a Fault a kind uses, so that other packages can print and parse faults.
 type FaultForm struct {
 	Kind FaultKind
-	// Target and Other tell that these fields name nodes.
+	// Target and Other are true if the kind uses these fields.
 	Target, Other bool
-	// Count, By and Rate are what the fields mean; "" if the kind does not read them.
+	// Count, By and Rate describe these fields; "" if the kind does not use the field.
 	Count, By, Rate string
-	// Ends is the kind that ends this one, "" if it does not last.
+	// Ends is the kind that reverts this one; "" if the fault has no duration.
 	Ends FaultKind
-	// Meaning is one sentence for people.
+	// Meaning is a one-sentence description for users.
 	Meaning string
 }
 
-// FaultForms are all kinds, in the order in which people should read of them.
+// FaultForms lists all kinds, in the order of the help text.
 var FaultForms = []FaultForm{
 	{Kind: Crash, Target: true, Ends: Restart, Meaning: "the machine loses its power: peer and containers are gone, its disk keeps what was synced"},
 	{Kind: Kill, Target: true, Ends: Restart, Meaning: "the peer's process dies; containers and watchdog keep running"},
@@ -148,7 +149,7 @@ var FaultForms = []FaultForm{
 		Meaning: "the targets are healed and go on alone: all others stay as they are, out of reach, and no other fault happens any more"},
 }
 
-// FormOf is the form of a kind.
+// FormOf returns the form of a kind, and whether the kind is known.
 func FormOf(kind FaultKind) (FaultForm, bool) {
 	i := slices.IndexFunc(FaultForms, func(f FaultForm) bool { return f.Kind == kind })
 	if i < 0 {
@@ -157,8 +158,7 @@ func FormOf(kind FaultKind) (FaultForm, bool) {
 	return FaultForms[i], true
 }
 
-// Check says what is wrong with a fault in a cluster of so many nodes, zones and data shards, nil if nothing is. Nodes that join later
-// cannot be named.
+// Check validates a fault for a cluster with the given numbers of nodes, zones and data shards. Nodes that join later cannot be named.
 func (f Fault) Check(nodes, zones, shards int) error {
 	form, known := FormOf(f.Kind)
 	switch {

@@ -15,12 +15,12 @@ import (
 	"shoal/runtime/containerd/fence"
 )
 
-// What people order, rather than what befalls a cluster: upgrades, draining, leaving, and too much work.
+// This file has the faults that users cause on purpose: upgrades, drains, departures and overload.
 
-// announced is for how long the others wait for a peer that has announced its restart.
-const announced = 15 * time.Second
+// restartGrace is how long the other peers wait for a peer that has announced its restart.
+const restartGrace = 15 * time.Second
 
-// upgrade restarts peers one after the other, each in order: it hands over what it leads and says that it will be back.
+// upgrade restarts the peers gracefully, one at a time: each transfers its leaderships and announces its restart.
 func (m *Model) upgrade(nodes []*node, down time.Duration) {
 	if len(nodes) == 0 || m.core != nil {
 		return
@@ -37,30 +37,30 @@ func (m *Model) upgrade(nodes []*node, down time.Duration) {
 		return
 	}
 	if m.shards[0].leaderFor(n) != nil && m.now-n.renewed <= fence.Kept {
-		n.timeout, n.stopping = m.now+announced, true
-		n.heartbeat = n.timeout - fence.KillAfter
+		n.graceUntil, n.stopping = m.now+restartGrace, true
+		n.heartbeat = n.graceUntil - fence.KillAfter
 	}
 	n.handOver()
 	m.after(500*time.Millisecond, "stop for the upgrade", func() {
-		m.note("%s stops for its upgrade", n.name)
+		m.tracef("%s stops for its upgrade", n.name)
 		n.kill()
 		n.changed()
-		m.review()
+		m.checkHeartbeats()
 		m.after(down, "start after the upgrade", func() {
 			if n.dead {
 				n.boot()
 			}
-			m.review()
+			m.checkHeartbeats()
 			m.upgraded(n, next)
 		})
 	})
 }
 
-// upgraded waits until a peer is back: all its copies hear a leader.
+// upgraded calls then once a peer is back and all its shards have a leader.
 func (m *Model) upgraded(n *node, then func()) {
 	m.after(time.Second, "upgraded?", func() {
 		back := n.known && !n.stale && !slices.ContainsFunc(n.replicas, func(r *replica) bool { return !r.gone && r.shard.leads == nil })
-		if n.active() && (!back || n.timeout > m.now) && m.now < m.cfg.Length {
+		if n.active() && (!back || n.graceUntil > m.now) && m.now < m.cfg.Length {
 			m.upgraded(n, then)
 			return
 		}
@@ -68,13 +68,13 @@ func (m *Model) upgraded(n *node, then func()) {
 	})
 }
 
-// drain cordons a node and moves its pods away, as kubectl drain does, or takes the cordon off.
+// drain cordons a node and evicts its pods, as kubectl drain does, or uncordons it.
 func (n *node) drain(on bool) {
 	m := n.model
 	n.draining = on
 	again := func() {
 		m.after(time.Second, "drain", func() {
-			if n.draining == on { // nobody has ordered the opposite meanwhile
+			if n.draining == on { // the order has not been reversed in the meantime
 				n.drain(on)
 			}
 		})
@@ -91,7 +91,7 @@ func (n *node) drain(on bool) {
 		func(err error) {
 			switch {
 			case n.draining != on && err == nil:
-				n.drain(n.draining) // this was under way for so long that it has come after the opposite
+				n.drain(n.draining) // this write was delayed until after the opposite order
 			case n.draining != on:
 			case err != nil:
 				again()
@@ -101,7 +101,7 @@ func (n *node) drain(on bool) {
 		})
 }
 
-// evictAll deletes a node's pods, in order and again, until none is left.
+// evictAll evicts a node's pods in order, and retries until none is left.
 func (n *node) evictAll() {
 	m := n.model
 	if !n.draining && !n.leaving {
@@ -110,7 +110,7 @@ func (n *node) evictAll() {
 	left := false
 	for _, pod := range m.checks.bound[n.name].byUID() {
 		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind == placement.KindDaemonSet && !n.leaving {
-			continue // kubectl drain --ignore-daemonsets: they would be made again at once
+			continue // kubectl drain --ignore-daemonsets: these pods would be re-created at once
 		}
 		if _, static := pod.Annotations[corev1.MirrorPodAnnotationKey]; static {
 			continue
@@ -124,13 +124,13 @@ func (n *node) evictAll() {
 			}
 		}
 	}
-	if left || n.leaving { // a leader that has not heard of it yet may still send a pod
+	if left || n.leaving { // a leader that has not seen the cordon yet may still bind a pod
 		m.after(time.Second, "drain", n.evictAll)
 	}
 }
 
-// eviction is what the API's eviction of a pod writes, in one transaction: every budget that protects the pod counts down, and the pod is
-// deleted. Not granted while a budget allows none.
+// eviction returns the transaction of the eviction API: it decrements every budget that protects the pod, and deletes the pod. granted is false while
+// a budget allows no disruption.
 func (s *shard) eviction(pod *corev1.Pod, now time.Time) (changes []placement.Change, granted bool) {
 	keys, prefix := s.keys(), budgetPrefix+pod.Namespace+"/"
 	for i, _ := slices.BinarySearch(keys, prefix); i < len(keys) && strings.HasPrefix(keys[i], prefix); i++ {
@@ -153,7 +153,7 @@ func (s *shard) eviction(pod *corev1.Pod, now time.Time) (changes []placement.Ch
 	return append(changes, placement.Change{Verb: placement.Delete, Object: pod, UID: pod.UID}), true
 }
 
-// leave makes a peer give up what it holds, and then go (peer leave).
+// leave moves a peer's replicas and pods away, and then removes the peer (peer leave).
 func (n *node) leave() {
 	if n.leaving || n.left {
 		return
@@ -167,27 +167,27 @@ func (n *node) leave() {
 func (n *node) tryLeave() {
 	m := n.model
 	holds := slices.ContainsFunc(n.replicas, func(r *replica) bool { return !r.gone })
-	if holds || n.hasCopies() || len(m.checks.bound[n.name]) > 0 || !n.active() {
+	if holds || n.hasVolumeReplicas() || len(m.checks.bound[n.name]) > 0 || !n.active() {
 		m.after(time.Second, "leave", n.tryLeave)
 		return
 	}
 	n.deleteNode("leave", n.tryLeave)
 }
 
-// giveUp is a machine that is given up: it has lost its power, and an operator deletes its Node (kubectl delete node).
-func (n *node) giveUp() {
+// removeNode abandons a machine: it loses power, and an administrator deletes its Node (kubectl delete node).
+func (n *node) removeNode() {
 	if n.leaving || n.left {
 		return
 	}
 	n.crash()
 	n.leaving = true
 	n.model.busy++
-	n.model.after(gossipNotices, "remove", n.tryGiveUp)
+	n.model.after(gossipTimeout, "remove", n.tryRemoveNode)
 }
 
-func (n *node) tryGiveUp() { n.deleteNode("remove", n.tryGiveUp) }
+func (n *node) tryRemoveNode() { n.deleteNode("remove", n.tryRemoveNode) }
 
-// deleteNode deletes the Node of a peer, which is not of the cluster from then on; again tries it once more.
+// deleteNode deletes a peer's Node, which removes the peer from the cluster. After a failure, again is called a second later.
 func (n *node) deleteNode(order string, again func()) {
 	m := n.model
 	stored, ok := m.shards[0].objects[kinds[0].prefix+n.name].(*corev1.Node)
@@ -201,16 +201,16 @@ func (n *node) deleteNode(order string, again func()) {
 			m.after(time.Second, order, again)
 			return
 		}
-		m.note("%s has left", n.name)
+		m.tracef("%s has left", n.name)
 		n.crash()
 		n.left, n.leaving = true, false
 		m.busy--
 		m.lastHeal = max(m.lastHeal, m.now)
-		m.review()
+		m.checkHeartbeats()
 	})
 }
 
-// overload lets clients write to all shards, through any peer, until it is calm.
+// overload starts clients that write to all shards through random peers, until a Calm fault.
 func (m *Model) overload(clients int, pause time.Duration) {
 	load := m.load
 	for i := range clients {
@@ -221,7 +221,7 @@ func (m *Model) overload(clients int, pause time.Duration) {
 				return
 			}
 			m.after(pause, "load", write)
-			n, s := m.nodes[m.chance.IntN(len(m.nodes))], m.shards[m.chance.IntN(len(m.shards))]
+			n, s := m.nodes[m.rng.IntN(len(m.nodes))], m.shards[m.rng.IntN(len(m.shards))]
 			if !n.active() {
 				return
 			}

@@ -11,8 +11,8 @@ import (
 	"shoal/consensus/store"
 )
 
-// recoverShards lets every shard that has lost most of its voters go on from the newest copy on the nodes, as peer recover does. What only
-// the lost voters had is lost, which whoever asked for it has agreed to.
+// recoverShards recovers every shard that has lost its quorum from the newest replica on the given nodes, as peer recover does. Entries that only the
+// lost voters had are lost, which the administrator has accepted.
 func (m *Model) recoverShards(nodes []*node) {
 	for _, s := range m.shards {
 		var best *replica
@@ -21,14 +21,14 @@ func (m *Model) recoverShards(nodes []*node) {
 				best = r
 			}
 		}
-		if best != nil && !s.canDecide() {
+		if best != nil && !s.quorumAlive() {
 			best.recover()
 		}
 	}
 }
 
-// canDecide reports whether most voters of a shard live.
-func (s *shard) canDecide() bool {
+// quorumAlive reports whether most voters of a shard are running.
+func (s *shard) quorumAlive() bool {
 	living := 0
 	for _, id := range s.voterIDs {
 		if r := s.replica(id); r != nil && r.node.active() {
@@ -38,10 +38,10 @@ func (s *shard) canDecide() bool {
 	return living > len(s.voterIDs)/2
 }
 
-// recover makes the replica the only one of its shard, under an ID that none ever had. The others are deleted before they start again.
+// recover makes the replica the only member of its shard, under a new ID. The other replicas are deleted before they start again.
 func (r *replica) recover() {
 	m, s := r.model, r.shard
-	m.note("shard %d is recovered from the replica on %s at entry %d; %d entries are lost", s.number, r.node.name, r.applied, s.index-r.applied)
+	m.tracef("shard %d is recovered from the replica on %s at entry %d; %d entries are lost", s.number, r.node.name, r.applied, s.index-r.applied)
 	for _, other := range s.replicas {
 		if other != r {
 			other.resign()
@@ -66,7 +66,7 @@ func (r *replica) recover() {
 	m.writeAssignment(s)
 }
 
-// rewind makes what a replica has the truth.
+// rewind resets the shard's committed state to that of a replica.
 func (s *shard) rewind(r *replica) {
 	m := s.model
 	s.digests = s.digests[:max(0, len(s.digests)-int(s.index-r.applied))]
@@ -98,7 +98,7 @@ func (s *shard) rewind(r *replica) {
 	for _, other := range m.shards {
 		for _, leader := range other.replicas {
 			if leader.turns != nil && s.number == 0 {
-				leader.turns.miss()
+				leader.turns.markStale()
 			}
 		}
 		if kv, ok := r.state.View().Get(shardmap.Key(other.number)); ok && s.number == 0 {
@@ -107,7 +107,7 @@ func (s *shard) rewind(r *replica) {
 	}
 }
 
-// writeAssignment writes down what was decided without the meta shard, until it stands.
+// writeAssignment stores an assignment that was decided without the meta shard, and retries until it is committed.
 func (m *Model) writeAssignment(s *shard) {
 	user := m.shards[0].leader
 	again := func() { m.after(500*time.Millisecond, "assign", func() { m.writeAssignment(s) }) }

@@ -2,7 +2,7 @@ package model
 
 import "time"
 
-// authorityLasts is how long a leader grants leases and judges nodes after a quorum last confirmed it.
+// authorityLasts is how long a leader grants leases and marks nodes lost after a quorum last confirmed it.
 const authorityLasts = time.Second
 
 // stallDisk blocks raft's only worker, which serves all replicas of a peer. A leader then sends no heartbeats, and does not learn of its successor.
@@ -22,7 +22,7 @@ func (n *node) resumeDisk() {
 	}
 }
 
-// inRaft makes a step wait while the disk stalls.
+// inRaft wraps a step so that it waits while the disk is stalled.
 func (n *node) inRaft(kind string, do func()) func() {
 	return func() {
 		if n.disk.stalled {
@@ -33,30 +33,31 @@ func (n *node) inRaft(kind string, do func()) func() {
 	}
 }
 
-// after is node.do for a step of raft.
+// after is node.do for a raft step.
 func (r *replica) after(delay time.Duration, kind string, do func()) {
 	r.node.do(delay, kind, r.node.inRaft(kind, do))
 }
 
-// send is Model.send for a message of raft.
+// send is Model.send for a raft message.
 func (r *replica) send(to *replica, kind string, do func()) {
 	r.model.send(r.node, to.node, kind, to.node.inRaft(kind, do))
 }
 
-// confirmed reports whether a leader still has authority. Without a quorum for any other reason than its disk, it steps down as soon.
-func (r *replica) confirmed() bool {
+// hasAuthority reports whether a leader still has authority. A leader that loses its quorum for any reason other than its disk steps down just as
+// soon.
+func (r *replica) hasAuthority() bool {
 	disk := &r.node.disk
 	return !disk.stalled || r.model.now-disk.stalledAt < authorityLasts || r.model.cfg.bug == bugEndlessAuthority
 }
 
-// unpause resumes a paused machine. The watchdog's timer is overdue, so it looks at once, and the containers that it leaves run again.
+// unpause resumes a paused machine. The watchdog's timer is overdue and fires at once; the containers that it spares run again.
 func (n *node) unpause() {
 	if !n.paused {
 		return
 	}
 	n.paused = false
 	n.stopOverdue()
-	for _, uid := range n.running() {
+	for _, uid := range n.podUIDs() {
 		if c := n.pods[uid]; c.running && !c.frozen {
 			n.model.checks.started(n, c)
 		}

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestPausesOfAllHosts holds that the judge never takes its own pause for the nodes' silence.
+// TestPausesOfAllHosts verifies that the meta leader never mistakes its own pause for missed lease renewals.
 func TestPausesOfAllHosts(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []FaultKind{Freeze, Stall, Pause, StallDisk} {

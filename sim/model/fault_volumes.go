@@ -11,13 +11,13 @@ import (
 	"shoal/placement/replvol"
 )
 
-// The first words of targets that name machines by what they are to the volume of a StatefulSet's first pod.
+// Prefixes of the targets that select machines by their role for the volume of a StatefulSet's first pod.
 const (
 	targetPrimary = "primary"
 	targetBackup  = "backup"
 )
 
-// CheckVolumes says what is wrong with a fault that names a volume, nil if nothing is.
+// CheckVolumes returns an error if a fault targets a volume that does not exist.
 func (c Config) CheckVolumes(f Fault) error {
 	for _, text := range []string{f.Target, f.Other} {
 		kind, name, _ := strings.Cut(text, " ")
@@ -29,7 +29,7 @@ func (c Config) CheckVolumes(f Fault) error {
 	return nil
 }
 
-// holders is the machine that has a volume or had it last, or those of its other copies.
+// holders returns the current or last primary of a volume, or the machines with its other replicas.
 func (m *Model) holders(v *volume, primary bool) (nodes []*node) {
 	if v == nil || v.record == nil {
 		return nil
@@ -43,35 +43,35 @@ func (m *Model) holders(v *volume, primary bool) (nodes []*node) {
 	return nodes
 }
 
-// hasCopies reports whether a record gives the machine a copy: a peer that leaves waits until none does.
-func (n *node) hasCopies() bool {
+// hasVolumeReplicas reports whether a record assigns a replica to the machine. A leaving peer waits until none does.
+func (n *node) hasVolumeReplicas() bool {
 	return slices.ContainsFunc(n.model.volumes, func(v *volume) bool { return v.record != nil && v.record.On(n.peerID()) != nil })
 }
 
-// stall stops the program, and the pods that have volumes.
-func (p *program) stall() {
+// stall pauses the volume server and the pods that use its volumes.
+func (p *volumeServer) stall() {
 	p.stalled = true
 	for _, e := range p.entries {
-		if c := p.copyOf(e.volume); c != nil && c.container() != nil {
+		if c := p.replicaOf(e.volume); c != nil && c.container() != nil {
 			c.container().frozen = true
 		}
 	}
 }
 
-// resume lets a program go on that stood still. Each guest gets a write and a flush in before the program has looked at its clock.
+// resume continues a stalled volume server. Each consumer submits a write and a flush before the server has read its clock.
 func (n *node) resume() {
-	p := n.program
+	p := n.server
 	if p == nil || !p.stalled {
 		return
 	}
 	waited := p.deferred
 	p.stalled, p.deferred = false, nil
 	for _, e := range p.entries {
-		c := p.copyOf(e.volume)
-		if c == nil || c.guest == nil || !c.guest.appeared {
+		c := p.replicaOf(e.volume)
+		if c == nil || c.consumer == nil || !c.consumer.appeared {
 			continue
 		}
-		c.with(func() { c.write(n.model.chance.IntN(blocks)); c.flush() })
+		c.handle(func() { c.write(n.model.rng.IntN(blocks)); c.flush() })
 		if c.hold == running {
 			c.thaw()
 		}
@@ -81,9 +81,9 @@ func (n *node) resume() {
 	}
 }
 
-// accept is peer volume accept on a machine, for every volume that has to give something up to go on. Without a node it takes the youngest.
+// accept runs peer volume accept on a machine, for every volume that can continue only with data loss. An empty node selects the newest replica.
 func (n *node) accept(volumes []*volume, node string) {
-	m, h := n.model, n.host
+	m, h := n.model, n.agent
 	if !n.active() || h == nil {
 		return
 	}
@@ -96,7 +96,7 @@ func (n *node) accept(volumes []*volume, node string) {
 			if loss, err := next.Accept(node, h.alive); err == nil {
 				h.write(v, proposal{record: &next, accept: true}, func(written *replvol.Record, _ error) {
 					if written != nil {
-						m.tellOfVolume(v, "a loss of volume %s is accepted: %s", v.name, loss)
+						m.emitVolume(v, "a loss of volume %s is accepted: %s", v.name, loss)
 					}
 				})
 			}
@@ -104,11 +104,11 @@ func (n *node) accept(volumes []*volume, node string) {
 	})
 }
 
-// acceptAfter is how long an operator takes to give up a volume's last copy in sync, once its disk is gone or has failed.
+// acceptAfter is how long an administrator takes to accept the loss of a volume's last in-sync replica, after its disk is gone or has failed.
 const acceptAfter = 10 * time.Second
 
-// watchVolumes tells how volumes are. Where all copies in sync were wiped or removed, or have failed, an operator accepts what is left: nobody
-// has promised more, and what follows has to hold again.
+// watchVolumes emits the volumes' health. If all in-sync replicas were wiped or removed, or have failed, it accepts the loss as an administrator
+// would. No guarantee covers that case, but the invariants must hold again afterwards.
 func (m *Model) watchVolumes() {
 	if len(m.volumes) == 0 {
 		return
@@ -119,20 +119,20 @@ func (m *Model) watchVolumes() {
 		}
 	}
 	for _, v := range m.volumes {
-		m.tellHealth(v)
+		m.emitHealth(v)
 		there := func(member replvol.Member) bool {
 			return member.InSync && member.Usable() && m.machineOf(&member) != nil
 		}
 		if r := v.record; r == nil || r.Unsure || slices.ContainsFunc(r.Members, there) {
-			v.wholeAt = m.now
-		} else if user := m.shards[0].leader; user != nil && m.now-v.wholeAt > acceptAfter {
+			v.inSyncAt = m.now
+		} else if user := m.shards[0].leader; user != nil && m.now-v.inSyncAt > acceptAfter {
 			user.accept([]*volume{v}, "")
 		}
 	}
 }
 
-// rewindVolumes makes the records of a recovered meta shard the truth. It returns what marks them as from the past, nil if nothing does: the
-// first entry of the new term, since a copy that acted on one of them before would begin a second history.
+// rewindVolumes resets the volume records to those of a recovered meta shard. It returns the transaction that marks them as unsure, or nil. That
+// transaction must be the first entry of the new term, because a replica that acted on an unmarked record would fork the volume's history.
 func (r *replica) rewindVolumes() *store.Transaction {
 	m := r.model
 	tx := &store.Transaction{Stamp: r.node.stamp()}
@@ -142,9 +142,9 @@ func (r *replica) rewindVolumes() *store.Transaction {
 		if !ok {
 			continue
 		}
-		v.record, v.history.past, v.history.doubted = v.decode(kv.Value, kv.Mod), true, true
-		if m.cfg.bug == bugDoubtLate {
-			r.node.do(200*time.Millisecond, "doubt", func() { r.node.host.doubt(v) })
+		v.record, v.history.rolledBack, v.history.recovered = v.decode(kv.Value, kv.Mod), true, true
+		if m.cfg.bug == bugUnsureLate {
+			r.node.do(200*time.Millisecond, "doubt", func() { r.node.agent.markUnsure(v) })
 			continue
 		}
 		next := v.record.Clone()
@@ -152,28 +152,28 @@ func (r *replica) rewindVolumes() *store.Transaction {
 		tx.Ops = append(tx.Ops, store.Op{Key: kv.Key, Value: encodeRecord(&next)})
 	}
 	for _, n := range m.nodes {
-		if n.host != nil {
-			n.host.stale = true
+		if n.agent != nil {
+			n.agent.stale = true
 		}
 	}
 	if len(tx.Ops) == 0 {
 		return nil
 	}
-	binary.BigEndian.PutUint64(tx.ID[:], m.chance.Uint64()|1)
+	binary.BigEndian.PutUint64(tx.ID[:], m.rng.Uint64()|1)
 	return tx
 }
 
-// doubt is a request like any other, which others may overtake.
-func (h *copyHost) doubt(v *volume) {
+// markUnsure marks a record with an ordinary request, which other requests may overtake.
+func (h *volumeAgent) markUnsure(v *volume) {
 	h.changeNewest(v, func(r *replvol.Record) error { r.Doubt(); return nil }, func(_ *replvol.Record, err error) {
 		if err != nil {
-			h.doubt(v)
+			h.markUnsure(v)
 		}
 	})
 }
 
-// keepsVolumes reports whether some machines have a copy in sync of every volume, whichever of the records under way is committed.
-func (m *Model) keepsVolumes(nodes []*node) bool {
+// coversVolumes reports whether the machines have an in-sync replica of every volume, whichever of the proposed records is committed.
+func (m *Model) coversVolumes(nodes []*node) bool {
 	kept := func(member replvol.Member) bool { return member.InSync && slices.Contains(nodes, m.machineOf(&member)) }
 	lacks := func(r *replvol.Record) bool { return r != nil && !slices.ContainsFunc(r.Members, kept) }
 	return !slices.ContainsFunc(m.volumes, func(v *volume) bool {

@@ -11,20 +11,20 @@ import (
 	"shoal/internal/order"
 )
 
-// AllFaults are the named faults and those that are drawn from the seed, in order of time.
+// AllFaults returns the explicit and the random faults, sorted by time.
 func (c Config) AllFaults() []Fault {
 	faults := append(slices.Clone(c.Faults), c.Random.Draw(c.Seed, c.Nodes, c.Zones, c.Shards)...)
 	order.By(faults, func(a, b *Fault) int { return cmp.Compare(a.At, b.At) })
 	return faults
 }
 
-// planFaults puts every fault into the queue.
+// planFaults validates and schedules every fault.
 func (m *Model) planFaults() error {
 	if s := m.cfg.Random; s.Faults > 0 && s.Until <= s.From {
 		return fmt.Errorf("random faults between %s and %s leave no time", s.From, s.Until)
 	}
 	for _, f := range m.cfg.AllFaults() {
-		if err := f.Check(m.cfg.Nodes, m.cfg.Zones, m.cfg.Shards); err != nil && m.live == nil { // whose nodes have other names
+		if err := f.Check(m.cfg.Nodes, m.cfg.Zones, m.cfg.Shards); err != nil && m.live == nil { // a live cluster's nodes have other names
 			return fmt.Errorf("at %s: %w", f.At, err)
 		}
 		if err := m.cfg.CheckVolumes(f); err != nil {
@@ -37,10 +37,10 @@ func (m *Model) planFaults() error {
 
 func (m *Model) schedule(f Fault) {
 	m.lastHeal = max(m.lastHeal, f.At+f.For)
-	m.after(f.At-m.now, "fault", func() { m.inflict(f) })
+	m.after(f.At-m.now, "fault", func() { m.inject(f) })
 }
 
-// targets are the nodes that a fault's words mean now. A node that has left is nobody's target.
+// targets resolves a target to the nodes that it means now. Nodes that have left are excluded.
 func (m *Model) targets(text string) []*node {
 	var all []*node
 	kind, rest, _ := strings.Cut(text, " ")
@@ -74,21 +74,22 @@ func (m *Model) targets(text string) []*node {
 	return slices.DeleteFunc(all, func(n *node) bool { return n.left })
 }
 
-// inflict does it. What does not apply (a second crash, a restart of what runs) does nothing, so random faults may overlap.
-func (m *Model) inflict(f Fault) {
+// inject applies a fault. A fault that does not apply, such as a second crash or the restart of a running peer, has no effect, so random faults may
+// overlap.
+func (m *Model) inject(f Fault) {
 	if m.core != nil {
 		return
 	}
 	nodes, others := m.targets(f.Target), m.targets(f.Other)
 	if f.Kind == Core {
-		f.Target = strings.Join(befallen(nodes), ",") // also whom "quorum" has turned out to be
+		f.Target = strings.Join(nodeNames(nodes), ",") // this also shows how "quorum" was resolved
 	}
-	m.note("%s", f)
-	m.emit(Event{Kind: EventFault, Fault: f, Nodes: befallen(append(slices.Clone(nodes), others...))})
+	m.tracef("%s", f)
+	m.emit(Event{Kind: EventFault, Fault: f, Nodes: nodeNames(append(slices.Clone(nodes), others...))})
 	if f.For > 0 {
 		form, _ := FormOf(f.Kind)
-		names := befallen(nodes)
-		m.after(f.For, "fault", func() { m.inflict(Fault{At: m.now, Kind: form.Ends, Target: strings.Join(names, ",")}) })
+		names := nodeNames(nodes)
+		m.after(f.For, "fault", func() { m.inject(Fault{At: m.now, Kind: form.Ends, Target: strings.Join(names, ",")}) })
 	}
 	switch f.Kind {
 	case Join:
@@ -96,7 +97,7 @@ func (m *Model) inflict(f Fault) {
 			m.addNode().boot()
 		}
 	case Cut, Part, Block, Deaf, Mute, Flap, Lose, Delay, Duplicate, Reorder:
-		m.disturb(f, nodes, others)
+		m.addNetworkFault(f, nodes, others)
 	case Heal:
 		m.network.heal(nodes)
 		for _, n := range nodes {
@@ -115,13 +116,13 @@ func (m *Model) inflict(f Fault) {
 		m.recoverShards(nodes)
 	default:
 		for _, n := range nodes {
-			n.suffer(f)
+			n.applyFault(f)
 		}
 	}
-	m.review()
+	m.checkHeartbeats()
 }
 
-// String is the fault in the words of a scenario.
+// String formats the fault in the syntax of a scenario.
 func (f Fault) String() string {
 	text := string(f.Kind)
 	for _, word := range []string{f.Target, f.Other} {
@@ -144,8 +145,8 @@ func (f Fault) String() string {
 	return text
 }
 
-// disturb adds a fault of the network.
-func (m *Model) disturb(f Fault, nodes, others []*node) {
+// addNetworkFault starts a network fault.
+func (m *Model) addNetworkFault(f Fault, nodes, others []*node) {
 	l := &link{kind: f.Kind, a: map[*node]bool{}, b: map[*node]bool{}, by: f.By, rate: f.Rate}
 	for _, n := range others {
 		l.b[n] = true
@@ -153,11 +154,11 @@ func (m *Model) disturb(f Fault, nodes, others []*node) {
 	for _, n := range nodes {
 		l.a[n] = true
 		n.changed()
-		if l.closes() {
+		if l.dropsAll() {
 			n.stale = true
 		}
 		if n.up {
-			n.watch()
+			n.armWatchdog()
 		}
 	}
 	if len(l.a) == 0 {
@@ -169,28 +170,28 @@ func (m *Model) disturb(f Fault, nodes, others []*node) {
 	}
 }
 
-// flap cuts and heals by turns, until everybody was healed for good.
+// flap alternately cuts and restores a link, until all its nodes are healed.
 func (m *Model) flap(l *link) {
 	if len(l.a) == 0 {
 		return
 	}
-	l.flaps = !l.flaps
+	l.down = !l.down
 	for _, n := range m.nodes {
 		if l.a[n] {
 			n.stale = true
 			n.changed()
 		}
 	}
-	m.review()
+	m.checkHeartbeats()
 	m.after(l.by, "flap", func() { m.flap(l) })
 }
 
-// suffer is what befalls one machine.
-func (n *node) suffer(f Fault) {
-	n.befallen = n.model.now
+// applyFault applies a fault to one machine.
+func (n *node) applyFault(f Fault) {
+	n.lastFault = n.model.now
 	n.changed()
 	if n.up {
-		n.watch()
+		n.armWatchdog()
 	}
 	m := n.model
 	switch f.Kind {
@@ -213,8 +214,8 @@ func (n *node) suffer(f Fault) {
 			n.frozen, n.stale = true, true
 		}
 		n.paused = n.paused || f.Kind == Pause && n.frozen
-		if f.Kind != Freeze && n.frozen && n.program != nil {
-			n.program.stall()
+		if f.Kind != Freeze && n.frozen && n.server != nil {
+			n.server.stall()
 		}
 	case Thaw:
 		n.thaw()
@@ -245,7 +246,7 @@ func (n *node) suffer(f Fault) {
 	case Leave:
 		n.leave()
 	case Remove:
-		n.giveUp()
+		n.removeNode()
 	case Drain:
 		n.drain(true)
 	case Uncordon:
@@ -255,15 +256,15 @@ func (n *node) suffer(f Fault) {
 	}
 }
 
-// longAgo is the heartbeat of a machine that has just started: longer ago than any limit.
+// longAgo is the heartbeat of a machine that has just started: older than any timeout.
 const longAgo = -time.Hour
 
-// crash is a loss of power.
+// crash cuts the machine's power.
 func (n *node) crash() {
 	if !n.up {
 		return
 	}
-	n.up, n.dead, n.frozen, n.life = false, false, false, n.life+1
+	n.up, n.dead, n.frozen, n.incarnation = false, false, false, n.incarnation+1
 	n.offSince = n.model.now
 	n.paused = false
 	n.heartbeat, n.voucher = longAgo, nil
@@ -275,13 +276,13 @@ func (n *node) crash() {
 	n.dropReplicas()
 }
 
-// kill ends the peer's process. What its containers were just doing is lost, those that run go on.
+// kill kills the peer's process. Pending starts and stops of containers are lost; running containers continue.
 func (n *node) kill() {
 	if !n.up || n.dead {
 		return
 	}
-	n.dead, n.frozen, n.life, n.stale = true, false, n.life+1, true
-	for _, uid := range n.running() {
+	n.dead, n.frozen, n.incarnation, n.stale = true, false, n.incarnation+1, true
+	for _, uid := range n.podUIDs() {
 		if c := n.pods[uid]; c.running || c.exited {
 			c.stopping = false
 		} else {
@@ -293,7 +294,7 @@ func (n *node) kill() {
 	n.resume()
 	n.closeVolumes()
 	n.dropReplicas()
-	n.watch()
+	n.armWatchdog()
 }
 
 func (n *node) dropReplicas() {
@@ -304,7 +305,7 @@ func (n *node) dropReplicas() {
 	}
 }
 
-// wipe takes the disk of a machine that is down.
+// wipe replaces the disk of a machine that is down with an empty one.
 func (n *node) wipe() {
 	for _, r := range n.replicas {
 		r.gone = true
@@ -327,22 +328,22 @@ func (n *node) thaw() {
 	}
 }
 
-// setClock sets the wall clock. What leads here sees times from both sides of the jump, which production's monotonic readings set apart:
-// its questions that wait for a time are asked anew.
+// setClock sets the wall clock. A leader on this node would compare times from both sides of the jump, which production avoids with monotonic
+// readings. So the leader rebuilds its view, which resets its timed decisions.
 func (n *node) setClock(offset time.Duration, rate float64) {
 	n.clock.set(n.model.now, offset, rate)
 	n.model.clocksSet = true
-	if n.program != nil {
-		n.program.drift(rate)
+	if n.server != nil {
+		n.server.drift(rate)
 	}
 	for _, r := range n.replicas {
 		if r.turns != nil && r.turns.leads() {
-			r.turns.miss()
+			r.turns.markStale()
 		}
 	}
 }
 
-// handOver hands over everything that the peer leads.
+// handOver transfers all of the peer's leaderships.
 func (n *node) handOver() {
 	for _, r := range n.replicas {
 		if r.leads && !r.gone {
@@ -351,7 +352,7 @@ func (n *node) handOver() {
 	}
 }
 
-// unfit reports whether a peer should lead nothing (peer/leader/meta/balancer.go).
+// unfit reports whether a peer should lead no shard (peer/leader/meta/balancer.go).
 func (n *node) unfit() bool {
-	return n.leaving || n.disk.full || n.timeout > n.model.now || n.stampable() != nil
+	return n.leaving || n.disk.full || n.graceUntil > n.model.now || n.stampable() != nil
 }

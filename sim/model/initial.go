@@ -21,13 +21,13 @@ import (
 	"shoal/placement"
 )
 
-// plenty is more than any cluster here asks for.
-var plenty = corev1.ResourceList{
+// unlimited is more capacity than any simulated cluster requests.
+var unlimited = corev1.ResourceList{
 	corev1.ResourceCPU: resource.MustParse("1000000"), corev1.ResourceMemory: resource.MustParse("1Ei"), corev1.ResourcePods: resource.MustParse("1000000"),
 }
 
-// found makes the cluster: nodes that are up and known, shards with leaders, and the workloads as their users wrote them.
-func (m *Model) found() {
+// bootstrap creates the cluster: running nodes, shards with leaders, and the workloads as their users wrote them.
+func (m *Model) bootstrap() {
 	for i := range 1 + m.cfg.Shards {
 		m.shards = append(m.shards, &shard{
 			model: m, number: uint64(i), objects: map[string]placement.Object{}, intents: map[store.RequestID][]placement.Change{},
@@ -40,7 +40,7 @@ func (m *Model) found() {
 		m.addNode()
 	}
 	for i, s := range m.shards {
-		m.foundShard(s, i)
+		m.bootstrapShard(s, i)
 	}
 	for _, n := range m.nodes {
 		if m.live == nil || !m.live.down(n.name) {
@@ -50,12 +50,12 @@ func (m *Model) found() {
 	for _, s := range m.shards {
 		first := s.replicas[0]
 		if !first.node.up {
-			continue // the others elect one, if they can
+			continue // the other voters elect a leader, if they can
 		}
 		first.role, first.progress = leading, map[uint64]*progress{}
 		begin := func() { first.propose(&entry{}, func(store.Result, error) {}) }
 		if m.cfg.Placed && s.number > 0 {
-			m.after(leadersLate, "lead", begin)
+			m.after(leaderStartDelay, "lead", begin)
 		} else {
 			begin()
 		}
@@ -63,31 +63,31 @@ func (m *Model) found() {
 	m.after(500*time.Millisecond, "assign", m.writeAssignments)
 	pods := 0
 	for _, w := range m.cfg.Workloads {
-		m.deploy(w, time.Second+m.crowded(pods))
+		m.deploy(w, time.Second+m.batchDelay(pods))
 		pods += w.Replicas
 	}
 }
 
-// Pods that run already are written in portions: what is under way of each costs several times the memory of what stays.
+// Pods that are already placed are written in batches, because a pod in flight needs several times the memory of a stored one.
 const (
-	portionPods  = 20_000
-	portionPause = 40 * time.Millisecond
+	batchPods  = 20_000
+	batchPause = 40 * time.Millisecond
 )
 
-// leadersLate is when the leaders of data shards begin in a cluster that runs already: the nodes have registered by then. Leaders read them at
-// once instead of being told of each, which is nodes times shards.
-const leadersLate = 700 * time.Millisecond
+// leaderStartDelay delays the data shards' leaders in a Placed cluster until the nodes have registered. The leaders then read all nodes at once
+// instead of getting an event for each, which would cost nodes times shards.
+const leaderStartDelay = 700 * time.Millisecond
 
-// crowded is how much later a workload is written that comes after so many pods.
-func (m *Model) crowded(pods int) time.Duration {
+// batchDelay returns how much later a workload is written that follows this many pods.
+func (m *Model) batchDelay(pods int) time.Duration {
 	if !m.cfg.Placed {
 		return 0
 	}
-	return time.Duration(pods/portionPods) * portionPause
+	return time.Duration(pods/batchPods) * batchPause
 }
 
-// foundShard makes the replicas of a shard, as placement/shards would have placed them.
-func (m *Model) foundShard(s *shard, index int) {
+// bootstrapShard creates a shard's replicas where placement/shards would place them.
+func (m *Model) bootstrapShard(s *shard, index int) {
 	voters := m.firstVoters(index)
 	count := len(voters)
 	members := shardmap.Members{Voters: map[uint64]string{}}
@@ -107,7 +107,7 @@ func (m *Model) foundShard(s *shard, index int) {
 	}
 }
 
-// firstVoters stand next to each other in the list of nodes, so in different zones where there are as many.
+// firstVoters returns a shard's initial voters. They are adjacent in the list of nodes, and so in different zones if there are enough zones.
 func (m *Model) firstVoters(shard int) (voters []*node) {
 	if m.live != nil {
 		for _, name := range m.live.Voters[shard] {
@@ -125,7 +125,7 @@ func (m *Model) firstVoters(shard int) (voters []*node) {
 	return voters
 }
 
-// writeAssignments puts into the meta shard who holds what, from where it is read ever after.
+// writeAssignments stores the initial assignments in the meta shard, which is their source from then on.
 func (m *Model) writeAssignments() {
 	for _, s := range m.shards {
 		m.writeAssignment(s)
@@ -147,7 +147,7 @@ func (m *Model) addNamedNode(name, zone string) *node {
 	return n
 }
 
-// shardOf is the shard that holds a namespace. Which one it is does not matter here, only that it stays.
+// shardOf returns the shard that holds a namespace. Any mapping will do, as long as it is stable.
 func (m *Model) shardOf(namespace string) *shard {
 	if m.live != nil && m.live.ShardOf[namespace] > 0 {
 		return m.shards[m.live.ShardOf[namespace]]
@@ -157,10 +157,10 @@ func (m *Model) shardOf(namespace string) *shard {
 	return m.shards[1+int(h.Sum32())%m.cfg.Shards]
 }
 
-// deployRetry is when a user tries again to write a workload.
+// deployRetry is how long a user waits before writing a workload again.
 const deployRetry = time.Second
 
-// deploy writes a workload after a while; at the start that is a second, so that the nodes have reported by then.
+// deploy writes a workload after a delay. The initial delay is a second, so that the nodes have registered.
 func (m *Model) deploy(w Workload, delay time.Duration) {
 	s := m.shardOf(w.Name)
 	meta := metav1.ObjectMeta{Namespace: w.Name, Name: w.Name}
@@ -197,13 +197,13 @@ func (m *Model) deploy(w Workload, delay time.Duration) {
 	m.after(delay, "deploy", func() {
 		meta := m.shards[0].leader
 		if s.leader == nil || meta == nil {
-			m.deploy(w, deployRetry) // a fault came first: the user tries again
+			m.deploy(w, deployRetry) // a fault came first, so the user retries
 			return
 		}
 		m.propose(meta, m.shards[0], []placement.Change{{Verb: placement.Create, Object: namespace}}, func(error) {})
 		changes, undo := []placement.Change{{Verb: placement.Create, Object: set}}, func() {}
 		if deployment, ok := set.(*appsv1.Deployment); ok && m.cfg.Placed {
-			changes, undo = m.running(deployment)
+			changes, undo = m.rolledOut(deployment)
 		}
 		if w.Job == nil {
 			changes = append([]placement.Change{{Verb: placement.Create, Object: service}}, changes...)
@@ -240,17 +240,17 @@ func statefulSet(w Workload, meta metav1.ObjectMeta, labels map[string]string) *
 // workloadLabel is added to pods that have labels of their own.
 const workloadLabel = "sim.shoal.io/workload"
 
-// tolerated is for how many seconds the pods stay on a lost node. The API's default is shorter (deadlines.Toleration), and lets fewer nodes come back
-// in between, which is what several deliberate bugs need in order to show.
-const tolerated = 5
+// tolerationSeconds is how long pods stay on a lost node. The API's default is shorter (deadlines.Toleration), so fewer nodes would return in time,
+// and several deliberate bugs would not show.
+const tolerationSeconds = 5
 
-// template is the pod template after admission: with tolerations like those that admission gives by default.
+// template returns the pod template after admission, which adds the default tolerations.
 func template(w Workload, labels map[string]string) corev1.PodTemplateSpec {
 	var tolerations []corev1.Toleration
-	seconds := int64(ptr.Deref(w.Tolerates, tolerated*time.Second) / time.Second)
+	seconds := int64(ptr.Deref(w.Tolerates, tolerationSeconds*time.Second) / time.Second)
 	for _, key := range []string{corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable} {
 		if w.Daemon {
-			break // workload.PlanDaemonSet gives them tolerations without end
+			break // workload.PlanDaemonSet adds tolerations without a time limit
 		}
 		tolerations = append(tolerations, corev1.Toleration{
 			Key: key, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: ptr.To(seconds),

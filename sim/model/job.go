@@ -12,14 +12,13 @@ import (
 	"shoal/placement"
 )
 
-// Job is what a workload needs to be a Job: how its pods are to end, which workload.PlanJob decides about, and how long they run and how they
-// end, which is modelled.
+// Job has the Job-specific part of a workload: the spec, which workload.PlanJob executes, and the modelled duration and outcome of the pods.
 type Job struct {
-	// Spec is a Job's, with the API's defaults; its template is Workload.Template, its selector is made when it is written.
+	// Spec includes the API's defaults. The template comes from Workload.Template, and the selector is generated when the Job is written.
 	Spec batchv1.JobSpec
-	// Runs is how long a container runs until it ends by itself.
+	// Runs is how long a container runs before it exits.
 	Runs time.Duration
-	// Fails is how many of the first runs end with an error: of all its pods, or, of an Indexed Job, of each completion index.
+	// Fails is how many of the first runs fail: counted over all pods, or per completion index in an Indexed Job.
 	Fails int
 }
 
@@ -28,14 +27,13 @@ const jobPrefix = "/registry/jobs/"
 // exitFailed is the exit code of a run that fails.
 const exitFailed = 1
 
-// Back-off of a container that is started again where it was, which its node decides (kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle,
-// "Container restarts").
+// The node's backoff for restarting a container in place (kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle, "Container restarts").
 const (
 	firstRestart = 10 * time.Second
 	lastRestart  = 5 * time.Minute
 )
 
-// jobObject is a Job as the API would have stored it: with the selector and the labels that are made from its UID.
+// jobObject returns a Job as the API would store it, with the selector and labels derived from its UID.
 func jobObject(w Workload, meta metav1.ObjectMeta) *batchv1.Job {
 	meta.UID = placement.NewNames("job", w.Name).UID()
 	labels := map[string]string{batchv1.ControllerUidLabel: string(meta.UID), batchv1.JobNameLabel: w.Name}
@@ -45,7 +43,7 @@ func jobObject(w Workload, meta metav1.ObjectMeta) *batchv1.Job {
 	return job
 }
 
-// jobOf is the Job that a pod is of, nil if it is of none.
+// jobOf returns the Job that a pod belongs to, or nil.
 func (m *Model) jobOf(pod *corev1.Pod) *Job {
 	if w := m.jobs[pod.Namespace]; w != nil {
 		return w.Job
@@ -53,14 +51,14 @@ func (m *Model) jobOf(pod *corev1.Pod) *Job {
 	return nil
 }
 
-// fails reports whether the run of a pod that ends now ends with an error.
+// fails counts a finished run of a pod, and reports whether the run fails.
 func (m *Model) fails(pod *corev1.Pod) bool {
 	who := pod.Namespace + " " + pod.Annotations[batchv1.JobCompletionIndexAnnotation]
 	m.ran[who]++
 	return m.ran[who] <= m.jobOf(pod).Fails
 }
 
-// run lets a Job's container end by itself; the peer's process may be gone by then.
+// run schedules the exit of a Job's container, which happens even if the peer's process is gone by then.
 func (n *node) run(c *container) {
 	job := n.model.jobOf(c.pod)
 	if job == nil {
@@ -75,7 +73,7 @@ func (n *node) run(c *container) {
 	})
 }
 
-// exits is the end of a Job's container. One that failed is started again by its node after a while, if its pod says so.
+// exits handles the exit of a Job's container. The node restarts a failed container after a backoff if the restart policy is OnFailure.
 func (n *node) exits(c *container) {
 	m := n.model
 	c.running = false
@@ -83,7 +81,7 @@ func (n *node) exits(c *container) {
 	failed := m.fails(c.pod)
 	if failed && c.pod.Spec.RestartPolicy == corev1.RestartPolicyOnFailure {
 		c.restarts++
-		m.note("%s: %s/%s fails, for the %d. time", n.name, c.pod.Namespace, c.pod.Name, c.restarts)
+		m.tracef("%s: %s/%s fails, for the %d. time", n.name, c.pod.Namespace, c.pod.Name, c.restarts)
 		wait := lastRestart
 		if c.restarts <= 5 {
 			wait = min(firstRestart<<(c.restarts-1), lastRestart)
@@ -97,18 +95,18 @@ func (n *node) exits(c *container) {
 	}
 }
 
-// exited notes that a container has ended for good.
+// exited records that a container has exited and will not be restarted.
 func (n *node) exited(c *container, failed bool) {
 	c.exited, c.failed, c.ended = true, failed, n.wall()
-	n.model.note("%s: %s/%s has ended, with an error: %t", n.name, c.pod.Namespace, c.pod.Name, failed)
+	n.model.tracef("%s: %s/%s has ended, with an error: %t", n.name, c.pod.Namespace, c.pod.Name, failed)
 }
 
-// interrupted reports whether a pod ran here that may not be started again where it was, and runs no more: its machine has lost its power.
+// interrupted reports whether a pod that must not be restarted was running here when the machine lost power.
 func (n *node) interrupted(pod *corev1.Pod) bool {
 	return pod.Spec.RestartPolicy == corev1.RestartPolicyNever && pod.Status.Phase == corev1.PodRunning
 }
 
-// describe adds to a pod's status what its node says of a Job's container.
+// describe adds the state of a Job's container to the pod's status.
 func (c *container) describe(status *corev1.PodStatus) {
 	said := corev1.ContainerStatus{Name: c.pod.Spec.Containers[0].Name, RestartCount: int32(c.restarts)}
 	switch {
@@ -126,9 +124,9 @@ func (c *container) describe(status *corev1.PodStatus) {
 	status.ContainerStatuses = []corev1.ContainerStatus{said}
 }
 
-// ending are the changes by which a node ends a pod that somebody has deleted: one of a Job is said to have failed first, unless it had ended
-// before, for its finalizer keeps it until the Job has counted that.
-func (n *node) ending(stored *corev1.Pod, c *container) []placement.Change {
+// deletionChanges returns the changes with which a node completes a pod's deletion. A Job's pod is first marked as failed, unless it had already
+// exited, because its finalizer keeps the pod until the Job has counted it.
+func (n *node) deletionChanges(stored *corev1.Pod, c *container) []placement.Change {
 	gone := placement.Change{Verb: placement.Delete, Object: stored, UID: stored.UID, GracePeriodSeconds: ptr.To[int64](0)}
 	if len(stored.Finalizers) == 0 {
 		return []placement.Change{gone}
@@ -142,13 +140,13 @@ func (n *node) ending(stored *corev1.Pod, c *container) []placement.Change {
 	return []placement.Change{{Verb: placement.UpdateStatus, Object: want, UID: stored.UID}, gone}
 }
 
-// storedJob is a workload's Job as the store has it, nil if it is not there.
+// storedJob returns a workload's Job from the store, or nil.
 func (m *Model) storedJob(w Workload) *batchv1.Job {
 	job, _ := m.shardOf(w.Name).objects[jobPrefix+w.Name+"/"+w.Name].(*batchv1.Job)
 	return job
 }
 
-// jobEnd is the condition with which a Job has ended, nil while it has not.
+// jobEnd returns the terminal condition of a Job, or nil if the Job has not finished.
 func jobEnd(job *batchv1.Job) *batchv1.JobCondition {
 	if job == nil {
 		return nil
@@ -161,8 +159,8 @@ func jobEnd(job *batchv1.Job) *batchv1.JobCondition {
 	return nil
 }
 
-// wrongWithJob says what is not as desired with a Job, or nothing: it has come to a good end.
-func (m *Model) wrongWithJob(w Workload) string {
+// jobProblem describes why a Job is not complete, or returns "".
+func (m *Model) jobProblem(w Workload) string {
 	job := m.storedJob(w)
 	switch end := jobEnd(job); {
 	case job == nil:
@@ -175,10 +173,10 @@ func (m *Model) wrongWithJob(w Workload) string {
 	return ""
 }
 
-// completions are how many pods of a Job have to end well: one is enough of a Job that does not say.
+// completions returns how many pods of a Job must succeed; the default is one.
 func completions(w Workload) int32 { return ptr.Deref(w.Job.Spec.Completions, 1) }
 
-// observeJob tells that a Job has ended.
+// observeJob emits an event when a Job finishes.
 func (m *Model) observeJob(before, now placement.Object) {
 	was, _ := before.(*batchv1.Job)
 	job, _ := now.(*batchv1.Job)

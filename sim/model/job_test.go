@@ -9,8 +9,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// TestJobsUnderFaults runs Jobs whose pods fail at first, beside what else runs, under random faults: each comes to exactly its completions, which
-// the checkers `convergence` and `state` demand.
+// TestJobsUnderFaults runs Jobs whose first pods fail, beside other workloads and under random faults. The checkers `convergence` and `state` verify
+// that each Job reaches exactly its completions.
 func TestJobsUnderFaults(t *testing.T) {
 	t.Parallel()
 	for seed := uint64(1); seed <= 6; seed++ {

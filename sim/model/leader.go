@@ -14,44 +14,44 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// leader does what the turns of one data shard hand out over simulated nodes and a simulated log, as peer/leader/datashard does over real ones.
+// leader executes the work of a data shard's turns on simulated nodes and a simulated log, as peer/leader/datashard does on real ones.
 type leader struct {
-	model *Model
-	shard *shard
-	node  *node
-	on    *replica
-	feed  stream // of the meta shard
-	state *turn.Leader
-	news  []change // that the next turn learns
-	// budgets tells the next turn of the disruption budgets of all shards; nil if nobody has asked
+	model   *Model
+	shard   *shard
+	node    *node
+	on      *replica
+	feed    stream // of the meta shard
+	state   *turn.Leader
+	pending []change // for the next turn
+	// budgets passes the disruption budgets of all shards to the next turn; nil unless they were requested
 	budgets func()
-	stale   bool // something of the meta shard was missed
-	busy    bool // a turn is under way
+	stale   bool // a change of the meta shard was missed
+	busy    bool // a turn is in progress
 	woken   bool
-	timer   time.Time // when it will be woken in any case
+	timer   time.Time // when the next turn begins at the latest
 }
 
-// change is an object as it is now, or that it is gone.
+// change is the current version of an object, or its deletion.
 type change struct {
 	object placement.Object
 	gone   bool
 }
 
-// reserveTimeout is that of peer/transport/noderpc.
+// reserveTimeout matches peer/transport/noderpc.
 const reserveTimeout = 2 * time.Second
 
-// thinking is what planning takes; it keeps two turns apart.
-const thinking = time.Millisecond
+// planningTime is the duration of planning; it separates consecutive turns.
+const planningTime = time.Millisecond
 
 func newLeader(m *Model, r *replica) *leader {
 	l := &leader{model: m, shard: r.shard, node: r.node, on: r}
-	l.read()
+	l.rebuildView()
 	return l
 }
 
-// read makes the view anew: nodes first.
-func (l *leader) read() {
-	l.state, l.news, l.stale = turn.New(turn.Options{Repair: l.model.repair, Omit: l.omit}), nil, false
+// rebuildView rebuilds the leader's view from the store, nodes first.
+func (l *leader) rebuildView() {
+	l.state, l.pending, l.stale = turn.New(turn.Options{Repair: l.model.repair, Omit: l.omit}), nil, false
 	for _, s := range []*shard{l.model.shards[0], l.shard} {
 		for _, key := range s.keys() {
 			l.state.Learn(s.objects[key], false)
@@ -59,7 +59,7 @@ func (l *leader) read() {
 	}
 }
 
-// omit plants the deliberate bugs that leave something undecided.
+// omit implements the deliberate bugs that skip a decision.
 func (l *leader) omit(ref placement.Ref) bool {
 	switch l.model.cfg.bug {
 	case bugEndpointsKept:
@@ -70,11 +70,11 @@ func (l *leader) omit(ref placement.Ref) bool {
 	return false
 }
 
-// leads reports whether this is still the leader, as far as it knows.
+// leads reports whether the replica still considers itself the leader.
 func (l *leader) leads() bool { return l.on.turns == l && l.on.leads }
 
-// miss notes that something of the meta shard was not heard. The connection is made anew after a while, and everything is read again.
-func (l *leader) miss() {
+// markStale records that a change of the meta shard was missed. After a delay, the leader reconnects and reads everything again.
+func (l *leader) markStale() {
 	if l.stale {
 		return
 	}
@@ -90,17 +90,17 @@ func (l *leader) learn(before, now placement.Object, gone bool) {
 	if gone {
 		now = before
 	}
-	l.news = append(l.news, change{now, gone})
+	l.pending = append(l.pending, change{now, gone})
 	l.wake()
 }
 
-// wake asks for a turn.
+// wake schedules a turn.
 func (l *leader) wake() {
 	if l.busy || l.woken {
 		return
 	}
 	l.woken = true
-	l.node.do(thinking, "turn", func() {
+	l.node.do(planningTime, "turn", func() {
 		if l.leads() {
 			l.woken = false
 			l.turn()
@@ -108,7 +108,7 @@ func (l *leader) wake() {
 	})
 }
 
-// wakeAt asks for a turn at a time, unless an earlier one is asked for already.
+// wakeAt schedules a turn at a time, unless an earlier one is already scheduled.
 func (l *leader) wakeAt(at time.Time) {
 	now := l.node.wall()
 	if at.IsZero() || l.timer.After(now) && !at.Before(l.timer) {
@@ -117,7 +117,7 @@ func (l *leader) wakeAt(at time.Time) {
 	l.timer = at
 	l.node.do(max(at.Sub(now), 0), "timer", func() {
 		if l.timer.Equal(at) {
-			l.timer = time.Time{} // a clock that runs slow has not come to it yet, and it is over all the same
+			l.timer = time.Time{} // a slow clock has not reached that time yet, but the timer has fired
 		}
 		if l.leads() {
 			l.wake()
@@ -125,15 +125,15 @@ func (l *leader) wakeAt(at time.Time) {
 	})
 }
 
-// turn takes every decision that is due, once.
+// turn makes every decision that is due, once.
 func (l *leader) turn() {
 	if l.stale && l.model.shards[0].leaderFor(l.node) != nil {
-		l.read()
+		l.rebuildView()
 	}
-	for _, change := range l.news {
+	for _, change := range l.pending {
 		l.state.Learn(change.object, change.gone)
 	}
-	l.news = nil
+	l.pending = nil
 	if l.budgets != nil {
 		l.budgets()
 		l.budgets = nil
@@ -142,15 +142,15 @@ func (l *leader) turn() {
 	l.work(l.state.Begin(l.node.wall()))
 }
 
-// work does what a turn hands out, and goes on with every answer until the turn is over.
+// work executes a turn's work, and continues with each response until the turn is over.
 func (l *leader) work(t *turn.Turn) {
 	work, over := t.Ready(l.node.wall())
 	l.report(work)
 	if over {
-		l.rest()
+		l.endTurn()
 		return
 	}
-	goOn := func(answer func()) {
+	proceed := func(answer func()) {
 		if l.leads() {
 			answer()
 			l.work(t)
@@ -158,17 +158,17 @@ func (l *leader) work(t *turn.Turn) {
 	}
 	if len(work.Reread) > 0 {
 		lost, news := l.reread(work.Reread)
-		goOn(func() { t.Confirmed(lost, news, l.node.wall()) })
+		proceed(func() { t.Confirmed(lost, news, l.node.wall()) })
 	}
 	for _, tx := range work.Commit {
 		l.model.propose(l.node, l.shard, tx.Changes(), func(err error) {
-			goOn(func() { t.Committed(tx, err, l.node.wall()) })
+			proceed(func() { t.Committed(tx, err, l.node.wall()) })
 		})
 	}
 	slices.SortFunc(work.Reserve, func(a, b turn.Request) int { return strings.Compare(a.Node.Name, b.Node.Name) })
 	for _, request := range work.Reserve {
 		l.reserve(request, func(usage placement.NodeUsage, refused []types.UID, err error) {
-			goOn(func() {
+			proceed(func() {
 				if err != nil {
 					t.Silent(request.Node.Name, l.node.wall())
 				} else {
@@ -179,7 +179,7 @@ func (l *leader) work(t *turn.Turn) {
 	}
 }
 
-// readBudgets reads the disruption budgets of all shards, unless one of them has no leader that answers.
+// readBudgets reads the disruption budgets of all shards. The result is marked as unknown if a shard has no reachable leader.
 func (l *leader) readBudgets() {
 	var all []*policyv1.PodDisruptionBudget
 	known, begun := true, l.node.wall()
@@ -200,14 +200,14 @@ func (l *leader) readBudgets() {
 	})
 }
 
-// report notes what wants no answer.
+// report handles the work that does not block the turn.
 func (l *leader) report(work turn.Work) {
 	if work.Budgets {
 		l.readBudgets()
 	}
 	for _, brake := range work.Braked {
 		if !l.model.outcome.Braked[brake.Zone] {
-			l.model.note("evictions are held back: %s", brake.Reason)
+			l.model.tracef("evictions are held back: %s", brake.Reason)
 			l.model.emit(Event{Kind: EventBraked, Text: brake.Reason})
 		}
 		l.model.outcome.Braked[brake.Zone] = true
@@ -217,18 +217,18 @@ func (l *leader) report(work turn.Work) {
 		if placement.Overtaken(failed.Err) {
 			what = "is overtaken"
 		}
-		l.model.note("shard %d: %s %s %s: %s", l.shard.number, failed.Ref.Kind, failed.Ref.NamespacedName, what, failed.Err)
+		l.model.tracef("shard %d: %s %s %s: %s", l.shard.number, failed.Ref.Kind, failed.Ref.NamespacedName, what, failed.Err)
 	}
 }
 
-// reread reads which of some nodes the store's leader holds for lost, and what of the nodes this leader has not learnt yet.
+// reread asks the meta leader which of the named nodes are lost. It also returns the Node objects that are newer than this leader's view.
 func (l *leader) reread(names []string) (map[string]bool, []*corev1.Node) {
 	lost := map[string]bool{}
 	for _, name := range names {
-		stands, known := l.model.standing(l.node, name)
-		lost[name] = known && !stands || l.model.cfg.bug == bugEvictUnread
+		stands, known := l.model.readStanding(l.node, name)
+		lost[name] = known && !stands || l.model.cfg.bug == bugEvictWithoutReread
 	}
-	if l.model.cfg.bug == bugEvictUnread {
+	if l.model.cfg.bug == bugEvictWithoutReread {
 		return lost, nil
 	}
 	var news []*corev1.Node
@@ -240,9 +240,8 @@ func (l *leader) reread(names []string) (map[string]bool, []*corev1.Node) {
 	return lost, news
 }
 
-// standing reports whether the store, read by a node through the meta shard's leader, has a node that is not lost; known is false where that
-// leader cannot be asked.
-func (m *Model) standing(by *node, name string) (stands, known bool) {
+// readStanding reads through the meta leader whether a node exists and is not lost. known is false if the node by cannot reach that leader.
+func (m *Model) readStanding(by *node, name string) (stands, known bool) {
 	meta := m.shards[0]
 	if meta.leads == nil || !m.reaches(by, meta.leads.node) {
 		return false, false
@@ -250,18 +249,19 @@ func (m *Model) standing(by *node, name string) (stands, known bool) {
 	return !m.lostNode(name), true
 }
 
-// reserve asks a node that a turn has chosen for room.
+// reserve requests reservations from a node that a turn has chosen.
 func (l *leader) reserve(request turn.Request, then func(placement.NodeUsage, []types.UID, error)) {
 	name, reservations := request.Node.Name, capacity.Reservations(request.Pods, request.Keep)
-	l.model.ask(l.node, l.model.byName[name], l.shard, reservations, func(answers []capacity.Answer, usage placement.NodeUsage, err error) {
+	l.model.reserveOn(l.node, l.model.byName[name], l.shard, reservations, func(answers []capacity.Answer, usage placement.NodeUsage, err error) {
 		if err != nil {
-			l.model.note("shard %d: %s does not respond to %d reservations", l.shard.number, name, len(reservations))
+			l.model.tracef("shard %d: %s does not respond to %d reservations", l.shard.number, name, len(reservations))
 		}
 		var refused []types.UID
 		for i, answer := range answers {
 			if !answer.Granted && !reservations[i].Keep {
 				l.model.outcome.Refused++
-				l.model.note("shard %d: %s refuses %s/%s: %v", l.shard.number, name, reservations[i].Namespace, reservations[i].Name, answer.Reasons)
+				l.model.tracef("shard %d: %s refuses %s/%s: %v",
+					l.shard.number, name, reservations[i].Namespace, reservations[i].Name, answer.Reasons)
 				refused = append(refused, answer.PodUID)
 			}
 		}
@@ -272,10 +272,10 @@ func (l *leader) reserve(request turn.Request, then func(placement.NodeUsage, []
 	})
 }
 
-// rest ends a turn, and asks for the next one.
-func (l *leader) rest() {
+// endTurn finishes a turn, and schedules the next one.
+func (l *leader) endTurn() {
 	l.busy = false
-	if len(l.news) > 0 || l.state.Dirty() {
+	if len(l.pending) > 0 || l.state.Dirty() {
 		l.wake()
 	}
 	next := l.state.Next()

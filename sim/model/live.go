@@ -14,40 +14,40 @@ import (
 	"shoal/placement"
 )
 
-// Live is a real cluster, with which a run begins instead of equal machines and new workloads. Faults name its nodes. The checkers are about
-// workloads of the model's own, and do not look at it.
+// Live is the state of a real cluster, from which a run starts instead of from identical machines and new workloads. Faults use its node names. The
+// checkers are off, because they know only the model's own workloads.
 type Live struct {
-	// Objects are as the API has them, with times that are moved so that now is Epoch. Kinds that decide nothing here are passed over.
+	// Objects come from the API, with their times shifted so that the present is Epoch. Kinds that the model does not use are ignored.
 	Objects []placement.Object
-	// Voters are those of each shard, by name and its leader first; the meta shard is the first.
+	// Voters lists the names of each shard's voters, the leader first. The meta shard comes first.
 	Voters [][]string
-	// ShardOf says where namespaces are.
+	// ShardOf maps namespaces to shards.
 	ShardOf map[string]uint64
 	// EvictAfter is the setting evict-after; 0 is the default.
 	EvictAfter time.Duration
-	// BehindNAT are the nodes that accept no inbound connections, each with those of them that it reaches directly. The other pairs of them need one
-	// of the Relays.
+	// BehindNAT maps each node that accepts no inbound connections to the other such nodes that it reaches directly. The remaining pairs of these
+	// nodes need one of the Relays.
 	BehindNAT map[string][]string
 	Relays    []string
 }
 
-// LiveBegins is when such a cluster is as it was found: faults belong after that.
+// LiveBegins is when the model of a live cluster has reached the recorded state. Faults should begin later.
 const LiveBegins = 5 * time.Second
 
-// live is what a run knows of the cluster that it began with.
+// live holds what a run derives from its Live cluster.
 type live struct {
 	*Live
 	nodes map[string]*corev1.Node
-	// sick are pods that are not ready on a node that answers, and controllers that have only such: they stay so.
-	sick map[types.UID]bool
-	// starts is how long the pods of each controller took from getting a node to being ready.
+	// unready has the pods that are not ready on a reachable node, and the controllers that have only such pods. They stay unready.
+	unready map[types.UID]bool
+	// starts is how long the pods of each controller took from being scheduled to being ready.
 	starts map[types.UID][]time.Duration
 }
 
-// longestStart bounds what is taken for a start: a pod that became ready later has been unready in between.
+// longestStart is the longest plausible start. A pod that became ready later must have been unready in between.
 const longestStart = 2 * time.Minute
 
-// StartOf is how long a pod took from getting a node to being ready.
+// StartOf returns how long a pod took from being scheduled to being ready.
 func StartOf(pod *corev1.Pod) (took time.Duration, known bool) {
 	placed := placement.PodCondition(pod, corev1.PodScheduled)
 	if placed == nil || !placement.Ready(pod) {
@@ -62,7 +62,7 @@ func controllerOf(pod *corev1.Pod) types.UID {
 }
 
 func newLive(found *Live) *live {
-	l := &live{Live: found, nodes: map[string]*corev1.Node{}, sick: map[types.UID]bool{}, starts: map[types.UID][]time.Duration{}}
+	l := &live{Live: found, nodes: map[string]*corev1.Node{}, unready: map[types.UID]bool{}, starts: map[types.UID][]time.Duration{}}
 	well := map[types.UID]bool{"": true}
 	for _, o := range found.Objects {
 		if node, is := o.(*corev1.Node); is {
@@ -76,7 +76,7 @@ func newLive(found *Live) *live {
 		}
 		owner := controllerOf(pod)
 		if !placement.Ready(pod) {
-			l.sick[pod.UID], l.sick[owner] = true, true
+			l.unready[pod.UID], l.unready[owner] = true, true
 			continue
 		}
 		well[owner] = true
@@ -84,11 +84,11 @@ func newLive(found *Live) *live {
 			l.starts[owner] = append(l.starts[owner], took)
 		}
 	}
-	maps.DeleteFunc(l.sick, func(uid types.UID, _ bool) bool { return well[uid] })
+	maps.DeleteFunc(l.unready, func(uid types.UID, _ bool) bool { return well[uid] })
 	return l
 }
 
-// down reports whether a node does not answer, or is none.
+// down reports whether a node is unreachable or does not exist.
 func (l *live) down(name string) bool {
 	return l.nodes[name] == nil || readiness(l.nodes[name]) == corev1.ConditionUnknown
 }
@@ -106,25 +106,26 @@ func (m *Model) lacksRelay(a, b *node) bool {
 		!slices.ContainsFunc(m.live.Relays, func(name string) bool { return m.byName[name] != nil && m.byName[name].active() })
 }
 
-// stays reports whether a pod will not become ready.
-func (l *live) stays(pod *corev1.Pod) bool {
-	return l != nil && (l.sick[pod.UID] || l.sick[controllerOf(pod)])
+// staysUnready reports whether a pod will never become ready.
+func (l *live) staysUnready(pod *corev1.Pod) bool {
+	return l != nil && (l.unready[pod.UID] || l.unready[controllerOf(pod)])
 }
 
-// startDelay is how long a pod takes until it runs: as long as one of its siblings did, whose times are whole seconds.
+// startDelay draws how long a pod takes to start. In a live cluster, that is the time of a random sibling plus jitter, since recorded times are whole
+// seconds.
 func (m *Model) startDelay(pod *corev1.Pod) time.Duration {
 	if m.live != nil {
 		if known := m.live.starts[controllerOf(pod)]; len(known) > 0 {
-			return known[m.chance.IntN(len(known))] + m.between(0, 500*time.Millisecond)
+			return known[m.rng.IntN(len(known))] + m.between(0, 500*time.Millisecond)
 		}
 	}
 	return m.between(300*time.Millisecond, 1500*time.Millisecond)
 }
 
-// addLiveNodes makes the machines, on which the pods run that are ready.
+// addLiveNodes creates the machines, with running containers for the ready pods.
 func (m *Model) addLiveNodes() {
 	for _, name := range slices.Sorted(maps.Keys(m.live.nodes)) {
-		m.addNamedNode(name, m.live.nodes[name].Labels[corev1.LabelTopologyZone]).found = m.live.nodes[name]
+		m.addNamedNode(name, m.live.nodes[name].Labels[corev1.LabelTopologyZone]).liveNode = m.live.nodes[name]
 	}
 	for _, o := range m.live.Objects {
 		if pod, is := o.(*corev1.Pod); is && placement.Ready(pod) && placement.Active(pod) && !m.live.down(pod.Spec.NodeName) {
@@ -133,7 +134,7 @@ func (m *Model) addLiveNodes() {
 	}
 }
 
-// fill puts a shard's objects into each of its replicas, as if they had started from a snapshot.
+// fill loads a shard's objects into each of its replicas, as if from a snapshot.
 func (m *Model) fill(s *shard) {
 	tx := store.Transaction{Stamp: store.At(Epoch)}
 	for _, o := range m.live.Objects {
@@ -147,14 +148,14 @@ func (m *Model) fill(s *shard) {
 		_, events = r.state.Apply(tx)
 		r.base, r.baseTerm, r.synced, r.commit, r.applied = 1, 1, 1, 1, 1 // so a new replica needs a snapshot, too
 	}
-	for _, w := range s.take(events) {
+	for _, w := range s.applyEvents(events) {
 		if pod, is := w.now.(*corev1.Pod); is {
 			m.checks.move(nil, pod)
 		}
 	}
 }
 
-// pods are those that there are, in the order of their shards and keys.
+// pods returns all stored pods, ordered by shard and key.
 func (m *Model) pods() (pods []*corev1.Pod) {
 	for _, s := range m.shards {
 		for _, key := range s.keys() {

@@ -15,7 +15,7 @@ import (
 	"shoal/placement"
 )
 
-// committed tells the checkers and everybody who follows a shard of a transaction. r is the replica that has applied it first.
+// committed passes a transaction to the checkers and to everything that watches the shard. r is the first replica that applied it.
 func (m *Model) committed(r *replica, e *entry, changes []placement.Change, events []store.Event) {
 	s := r.shard
 	before := make([]placement.Object, len(changes))
@@ -29,21 +29,21 @@ func (m *Model) committed(r *replica, e *entry, changes []placement.Change, even
 			m.recorded(r.node, event)
 		}
 	}
-	all := s.take(events)
+	all := s.applyEvents(events)
 	m.checks.committed(s, e, changes, before)
 	m.observe(s, changes, before)
 	m.publish(r, all)
 }
 
-// publish delivers what a shard has committed: to its leader's view at once, which is what leader.await is for, to other leaders and to
-// the nodes it concerns after a moment.
+// publish delivers a shard's committed changes. The shard's own leader sees them at once, which production ensures with datashard.Leader.await.
+// Other leaders and the affected nodes see them after a short delay.
 func (m *Model) publish(r *replica, events []written) {
 	s := r.shard
 	touched := map[*node]bool{}
 	for _, event := range events {
 		before, now := event.before, event.now
-		m.note("shard %d %s %s", s.number, verb(event), event.Key)
-		m.tellLeaders(r, before, now, event.Delete)
+		m.tracef("shard %d %s %s", s.number, verb(event), event.Key)
+		m.notifyLeaders(r, before, now, event.Delete)
 		for _, version := range []placement.Object{before, now} {
 			switch o := version.(type) {
 			case *corev1.Pod:
@@ -61,12 +61,12 @@ func (m *Model) publish(r *replica, events []written) {
 		}
 	}
 	for _, n := range slices.SortedFunc(maps.Keys(touched), byIndex) {
-		m.tellNode(n, r)
+		m.notifyNode(n, r)
 	}
 }
 
-// tellLeaders delivers a change to the leader of its shard; one of the meta shard concerns the others as well.
-func (m *Model) tellLeaders(r *replica, before, now placement.Object, gone bool) {
+// notifyLeaders delivers a change to the leader of its shard, and a change of the meta shard to all leaders.
+func (m *Model) notifyLeaders(r *replica, before, now placement.Object, gone bool) {
 	if r.turns != nil {
 		r.turns.learn(before, now, gone)
 	}
@@ -76,7 +76,7 @@ func (m *Model) tellLeaders(r *replica, before, now placement.Object, gone bool)
 	for _, other := range m.shards {
 		for _, leader := range other.replicas {
 			if leader.turns != nil {
-				m.tellLeader(leader.turns, r.node, before, now, gone)
+				m.notifyLeader(leader.turns, r.node, before, now, gone)
 			}
 		}
 	}
@@ -101,7 +101,7 @@ func (m *Model) touch(touched map[*node]bool, name string) {
 	}
 }
 
-// setRules brings the VIP rules of every connected node up to date. Those that are cut off keep what they have, and nobody asks them.
+// setRules updates the VIP rules of every connected node. Nodes that are cut off keep their old rules, which no checker reads.
 func (m *Model) setRules(key, namespace string, slice *discoveryv1.EndpointSlice) {
 	if slice == nil {
 		delete(m.vip, key)
@@ -124,9 +124,9 @@ func revision(o placement.Object) store.Revision {
 	return at
 }
 
-// tellLeader delivers a change of the meta shard to the leader of another one. A leader that cannot be told reads everything anew later.
-func (m *Model) tellLeader(turns *leader, from *node, before, now placement.Object, gone bool) {
-	turns.feed.from, turns.feed.to = from, turns.node // whoever tells it goes on where the other one has stopped
+// notifyLeader delivers a change of the meta shard to the leader of a data shard. An unreachable leader later reads everything again.
+func (m *Model) notifyLeader(turns *leader, from *node, before, now placement.Object, gone bool) {
+	turns.feed.from, turns.feed.to = from, turns.node // a new source continues where the previous one stopped
 	state := turns.state
 	if turns.stale {
 		return
@@ -136,18 +136,18 @@ func (m *Model) tellLeader(turns *leader, from *node, before, now placement.Obje
 			turns.learn(before, now, gone)
 		}
 	}) {
-		turns.miss()
+		turns.markStale()
 	}
 }
 
-// feedDelay is what a committed change takes to another peer's view.
+// feedDelay is how long a committed change takes to reach another peer's view.
 const feedDelay = 3 * time.Millisecond
 
-// tellNode lets a node look again at what a shard says of it. One that cannot be told looks when it is back.
-func (m *Model) tellNode(n *node, r *replica) {
+// notifyNode makes a node sync with a shard. An unreachable node syncs when it returns.
+func (m *Model) notifyNode(n *node, r *replica) {
 	if !m.reaches(r.node, n) {
 		n.stale = true
 		return
 	}
-	n.do(m.between(time.Millisecond, 10*time.Millisecond), "tell", func() { n.look(r.shard) })
+	n.do(m.between(time.Millisecond, 10*time.Millisecond), "tell", func() { n.syncShard(r.shard) })
 }

@@ -10,49 +10,50 @@ import (
 // active reports whether the peer's process runs.
 func (n *node) active() bool { return n.up && !n.dead && !n.frozen }
 
-// connected reports whether the peer runs and no fault of the network concerns it.
-func (n *node) connected() bool { return n.active() && !n.model.network.troubled(n) }
+// connected reports whether the peer runs and no network fault affects it.
+func (n *node) connected() bool { return n.active() && !n.model.network.affects(n) }
 
-// wallClock is a machine's clock as people set it. The one since boot is always right here.
+// wallClock is a machine's settable clock. The clock since boot is always correct in the model.
 type wallClock struct {
 	offset time.Duration
 	rate   float64 // seconds gained in each second
 	since  time.Duration
-	lease  lease.Clock // what the peer knows of it
-	// wrong is when it was last ahead by more than a right one may be. misled says that what the peer knows came from clocks most of which
-	// were, and until when it was so.
+	lease  lease.Clock // what the peer knows of its offset
+	// wrong is when the clock was last ahead by more than clockTolerance. misled means that the peer's estimate of its offset came from mostly wrong
+	// clocks, and misledUntil is when that last ended.
 	wrong       time.Duration
 	misled      bool
 	misledUntil time.Duration
 }
 
-// real is how far the clock is really ahead.
+// real returns how far the clock is ahead of true time.
 func (c *wallClock) real(now time.Duration) time.Duration {
 	return c.offset + time.Duration(c.rate*float64(now-c.since))
 }
 
-// isWrong reports whether the clock is, or was a moment ago, ahead by more than a right one may be.
+// isWrong reports whether the clock is, or recently was, ahead by more than clockTolerance.
 func (c *wallClock) isWrong(now time.Duration) bool {
-	return c.real(now) > rightClock || c.wrong > 0 && now-c.wrong <= clockMemory
+	return c.real(now) > clockTolerance || c.wrong > 0 && now-c.wrong <= clockSampleTTL
 }
 
-// set sets the clock, and how fast it runs.
+// set sets the clock's offset and drift rate.
 func (c *wallClock) set(now, offset time.Duration, rate float64) {
-	if c.real(now) > rightClock {
+	if c.real(now) > clockTolerance {
 		c.wrong = now
 	}
 	c.offset, c.rate, c.since = offset, rate, now
 }
 
-// wall is what the machine's clock shows.
+// wall returns the time on the machine's wall clock.
 func (n *node) wall() time.Time { return n.model.time().Add(n.clock.real(n.model.now)) }
 
-// monotonic is the machine's other clock, which nobody can set, as a time of no particular origin.
+// monotonic returns the time on the machine's monotonic clock, whose origin is arbitrary.
 func (n *node) monotonic() time.Time { return n.model.time() }
 
 func (n *node) moment() lease.Moment { return lease.Moment{Wall: n.wall(), Up: n.model.now} }
 
-// stampable says why the peer must not write, as far as it knows its clock; nil if it may. Until its lease has told it, it asks the others.
+// stampable returns an error if the peer knows that its clock is too far off to write. Until a lease renewal has measured the offset, it asks the
+// other peers.
 func (n *node) stampable() error {
 	if n.model.cfg.bug == bugAnyClock {
 		return nil
@@ -67,10 +68,10 @@ func (n *node) stampable() error {
 	return nil
 }
 
-// observe notes a revision that the peer has heard of.
+// observe records a revision that the peer has seen.
 func (n *node) observe(at store.Revision) { n.seen = max(n.seen, at) }
 
-// stamp is what a peer stamps a transaction with: its clock, lifted over every revision that it has heard of, as consensus does.
+// stamp returns the peer's stamp for a transaction: its clock, raised above every revision that it has seen, as in consensus.
 func (n *node) stamp() store.Revision {
 	seen := n.seen
 	if rest := seen % store.Tick; rest != 0 {
@@ -79,11 +80,11 @@ func (n *node) stamp() store.Revision {
 	return max(store.At(n.wall()), seen)
 }
 
-// askClocks is consensus.Host.ClockAhead, whose questions take no time here.
+// askClocks models consensus.Host.ClockAhead, with requests that take no time.
 func (n *node) askClocks() (ahead time.Duration, known bool) {
 	m := n.model
 	if !m.clocksSet {
-		return 0, true // which everybody would say
+		return 0, true // all clocks agree
 	}
 	var offsets []store.ClockOffset
 	asked, wrong := 1, 0
@@ -103,36 +104,36 @@ func (n *node) askClocks() (ahead time.Duration, known bool) {
 			wrong++
 		}
 	}
-	n.told(2*wrong > asked)
+	n.setMisled(2*wrong > asked)
 	return store.AheadOf(offsets)
 }
 
-// told notes whether what the peer knows of its clock comes from clocks most of which are wrong.
-func (n *node) told(misled bool) {
+// setMisled records whether the peer's estimate of its offset comes from mostly wrong clocks.
+func (n *node) setMisled(misled bool) {
 	if n.clock.misled && !misled {
 		n.clock.misledUntil = n.model.now
 	}
 	n.clock.misled = misled
 }
 
-// forgetClock is what a new process knows of its clock.
+// forgetClock resets the estimate of the offset, for a new process.
 func (n *node) forgetClock() {
 	n.clock.lease = lease.Clock{}
-	n.told(false)
+	n.setMisled(false)
 }
 
-// syncDelay is what the disk takes to make something durable.
+// syncDelay draws the duration of a disk sync.
 func (n *node) syncDelay() time.Duration {
 	return n.model.between(300*time.Microsecond, 3*time.Millisecond) + n.disk.slower
 }
 
-// diskState is what a machine keeps its logs on.
+// diskState is a machine's disk.
 type diskState struct {
-	identity  string        // of the data directory; another one after the disk was lost
-	slower    time.Duration // every sync takes so much longer
+	identity  string        // of the data directory; changes when the disk is wiped
+	slower    time.Duration // extra latency of every sync
 	full      bool
 	stalled   bool
 	stalledAt time.Duration
-	waiting   []step   // of raft, for the end of the stall
+	waiting   []step   // raft steps that wait for the end of the stall
 	images    []*image // of replicated volumes
 }

@@ -12,29 +12,29 @@ import (
 	"shoal/placement/shards"
 )
 
-// Times of peer/leader/meta/shardcontroller.go, peer/leader/meta/balancer.go and consensus/groups.go.
+// Timings of peer/leader/meta/shardcontroller.go, peer/leader/meta/balancer.go and consensus/groups.go.
 const (
-	keepInterval    = time.Second
+	shardInterval   = time.Second
 	balanceInterval = 5 * time.Second
 	stepEvery       = 100 * time.Millisecond
-	// gossipNotices is how long after its last sign of life gossip gives a peer up.
-	gossipNotices = 4 * time.Second
+	// gossipTimeout is how long gossip takes to declare a silent peer dead.
+	gossipTimeout = 4 * time.Second
 )
 
-// keeper is what the meta leader does for the shards, as peer/leader/meta/shardcontroller.go does: which peer is to hold which replica, and who should lead.
-type keeper struct {
+// shardController models peer/leader/meta/shardcontroller.go: the meta leader decides which peers hold each shard's replicas, and which should lead.
+type shardController struct {
 	meta    *meta
 	absent  shards.Absences
 	leaders shards.Leaders
 	busy    int
 }
 
-func (k *keeper) keep() {
+func (k *shardController) reconcile() {
 	t := k.meta
 	if !t.leads() {
 		return
 	}
-	t.node.do(keepInterval, "keep shards", k.keep)
+	t.node.do(shardInterval, "keep shards", k.reconcile)
 	m := t.model
 	now := t.node.monotonic()
 	peers := k.peers(now)
@@ -52,27 +52,27 @@ func (k *keeper) keep() {
 		m.assign(t.node, s, shardplan.Next(s.assignment, step, group), func(err error) {
 			k.busy--
 			if err == nil {
-				m.note("shard %d is reassigned: %s", s.number, step.Reason)
+				m.tracef("shard %d is reassigned: %s", s.number, step.Reason)
 			}
 		})
 	}
 }
 
-// peers joins who has joined with who is heard of.
-func (k *keeper) peers(now time.Time) []shards.Peer {
+// peers returns the cluster's members with their liveness.
+func (k *shardController) peers(now time.Time) []shards.Peer {
 	t := k.meta
 	var peers []shards.Peer
 	for _, n := range t.model.nodes {
 		if n.left {
 			continue
 		}
-		down := k.absent.Note(n.name, now.Sub(t.heard(n)) < gossipNotices, now)
+		down := k.absent.Note(n.name, now.Sub(t.heard(n)) < gossipTimeout, now)
 		peers = append(peers, shards.Peer{ID: n.name, Zone: n.zone, Weight: 1, Down: down, Leaves: n.leaving})
 	}
 	return peers
 }
 
-// assignments are all shards as a peer sees them. One whose leader it cannot ask, or that is not as assigned, is busy.
+// assignments returns a peer's view of all shards. A shard is busy if its leader is unreachable or its members differ from the assignment.
 func (m *Model) assignments(from *node) []shards.Assignment {
 	all := make([]shards.Assignment, len(m.shards))
 	for i, s := range m.shards {
@@ -85,7 +85,7 @@ func (m *Model) assignments(from *node) []shards.Assignment {
 	return all
 }
 
-// assign writes an assignment down in the meta shard, if it is still what it was.
+// assign writes an assignment to the meta shard, provided that the stored one has not changed.
 func (m *Model) assign(from *node, s *shard, next shardmap.Assignment, then func(error)) {
 	m.proposeTransaction(from, m.shards[0], shardplan.Write(next, s.assignedAt), nil, func(result store.Result, err error) {
 		if err == nil && !result.OK {
@@ -95,11 +95,11 @@ func (m *Model) assign(from *node, s *shard, next shardmap.Assignment, then func
 	})
 }
 
-// assigned takes in who is to hold a shard.
+// assigned handles a committed assignment.
 func (m *Model) assigned(event store.Event) {
 	a, err := shardmap.Decode(event.Key, event.Value)
 	if err != nil {
-		panic(err) // of the model's own making
+		panic(err) // the model encoded it
 	}
 	s := m.shards[a.Shard]
 	concerned := s.holders()
@@ -117,7 +117,7 @@ func (m *Model) assigned(event store.Event) {
 	}
 }
 
-// holders are the nodes that hold a replica or are to.
+// holders returns the nodes that have a replica or are assigned one.
 func (s *shard) holders() []*node {
 	var nodes []*node
 	for _, r := range s.replicas {
@@ -133,9 +133,9 @@ func (s *shard) holders() []*node {
 	return nodes
 }
 
-// takeStock is what a peer that starts does about its replicas: those that it is to hold by now, or to hold no more, and those that its disk has
+// reconcileReplicas runs when a peer starts. It reconciles the replicas that were assigned or unassigned in the meantime, and those that the disk has
 // lost.
-func (n *node) takeStock() {
+func (n *node) reconcileReplicas() {
 	for _, s := range n.model.shards {
 		want, wanted := s.assignment.Of(n.name)
 		if have := s.on(n); have != nil && (!wanted || have.id != want.ID) || have == nil && wanted {
@@ -144,8 +144,8 @@ func (n *node) takeStock() {
 	}
 }
 
-// reconcile makes a peer hold what it is assigned, and give up what its group has removed, as consensus does. What the group
-// still counts stays: it may be needed for the quorum that removes it.
+// reconcile creates a peer's assigned replica, and deletes one that the raft group has removed, as consensus does. A replica that is still a member
+// stays, because the quorum that removes it may need its vote.
 func (n *node) reconcile(s *shard) {
 	m := n.model
 	again := func() { n.do(time.Second, "reconcile", func() { n.reconcile(s) }) }
@@ -163,10 +163,10 @@ func (n *node) reconcile(s *shard) {
 			again()
 			return
 		}
-		m.note("%s deletes its removed replica %d of shard %d", n.name, have.id, s.number)
+		m.tracef("%s deletes its removed replica %d of shard %d", n.name, have.id, s.number)
 		have.resign()
 		have.gone = true
-		s.settleLeader()
+		s.updateLeader()
 	}
 	if !wanted {
 		return
@@ -184,7 +184,7 @@ func (n *node) reconcile(s *shard) {
 	m.newReplica(s, n, want.ID)
 }
 
-// reconfigure brings the group that this replica leads one step nearer to its assignment, as consensus/groups.go does, until it is there.
+// reconfigure moves the raft group that this replica leads toward its assignment, one step at a time, as consensus/groups.go does.
 func (r *replica) reconfigure() {
 	if r.changing || !r.leads {
 		return
@@ -232,18 +232,18 @@ func (r *replica) step() {
 	default:
 		return
 	}
-	m.note("shard %d: %s %d on %s", r.shard.number, next.Kind, next.Replica, next.Peer)
+	m.tracef("shard %d: %s %d on %s", r.shard.number, next.Kind, next.Replica, next.Peer)
 	r.propose(e, func(store.Result, error) {})
 }
 
-// caughtUp asks a copy that does not vote yet whether it has everything that this leader has now.
+// caughtUp reports whether a non-voter has applied everything that this leader has.
 func (r *replica) caughtUp(id uint64) bool {
 	other := r.shard.replica(id)
-	return other != nil && r.model.reaches(r.node, other.node) && (other.applied >= r.applied || r.model.cfg.bug == bugHastyRepair)
+	return other != nil && r.model.reaches(r.node, other.node) && (other.applied >= r.applied || r.model.cfg.bug == bugEarlyRemoval)
 }
 
-// joinGroup takes in a change of membership.
-func (r *replica) joinGroup(e *entry) {
+// applyMembership applies a membership change.
+func (r *replica) applyMembership(e *entry) {
 	r.members = cloneMembers(*e.members)
 	if e.removed != 0 {
 		r.removed[e.removed] = true
@@ -258,14 +258,14 @@ func (r *replica) joinGroup(e *entry) {
 	}
 }
 
-// leave is a replica that reads of its own removal.
+// leave is called when a replica applies its own removal.
 func (r *replica) leave() {
 	r.resign()
 	r.role = follower
-	r.shard.settleLeader()
+	r.shard.updateLeader()
 }
 
-// transfer hands leadership over to a voter, if it can take it: it is told to start an election at once.
+// transfer hands leadership to an up-to-date voter, by telling the voter to start an election at once.
 func (r *replica) transfer(to uint64) {
 	ok := func(other *replica) bool {
 		return other != nil && other != r && other.voter() && r.model.reaches(r.node, other.node) && other.last() >= r.commit
@@ -287,15 +287,15 @@ func (r *replica) transfer(to uint64) {
 			return
 		}
 		if r.term == term && r.role == leading {
-			r.stepDown(term) // it takes no more entries, so that the other's log is complete
+			r.stepDown(term) // the old leader accepts no more entries, so the successor's log is complete
 		}
-		other.handed = true
+		other.transferred = true
 		other.campaign()
 	})
 }
 
-// balance hands over what others should lead. Every peer plans for all, and acts on its own only.
-func (k *keeper) balance() {
+// balance transfers leaderships that other peers should have. In production, every peer plans for all shards and transfers only its own.
+func (k *shardController) balance() {
 	t := k.meta
 	if !t.leads() {
 		return

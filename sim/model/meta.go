@@ -12,31 +12,31 @@ import (
 	"shoal/placement/shards"
 )
 
-// meta is what only the leader of the meta shard does, as in peer/leader/meta: it judges nodes by their leases, and keeps the shards. Gossip's
-// hint is left out, since nothing may depend on it, except in a forecast.
+// meta models the meta leader's work in peer/leader/meta: it marks nodes lost by their leases, and runs the shard controller. Gossip's failure hint
+// is used only in forecasts, because correctness must not depend on it.
 type meta struct {
-	model   *Model
-	replica *replica
-	node    *node
-	view    *placement.View
-	table   lease.Table
-	judge   lease.Judge
-	keeper  keeper
-	judging bool
+	model      *Model
+	replica    *replica
+	node       *node
+	view       *placement.View
+	table      lease.Table
+	judge      lease.Judge
+	controller shardController
+	judging    bool
 }
 
 func newMeta(m *Model, r *replica) *meta {
 	t := &meta{model: m, replica: r, node: r.node, view: placement.NewView()}
 	t.judge = lease.NewJudge(r.node.monotonic(), m.repair)
-	t.keeper = keeper{meta: t, absent: shards.Absences{}}
+	t.controller = shardController{meta: t, absent: shards.Absences{}}
 	objects := m.shards[0].objects
 	for _, key := range slices.Sorted(maps.Keys(objects)) {
 		t.learn(objects[key], objects[key], false)
 	}
-	t.node.do(lease.JudgeInterval, "judge", t.look)
-	t.node.do(keepInterval, "keep shards", t.keeper.keep)
-	t.node.do(balanceInterval, "balance", t.keeper.balance)
-	t.keepVolumes()
+	t.node.do(lease.JudgeInterval, "judge", t.checkLeases)
+	t.node.do(shardInterval, "keep shards", t.controller.reconcile)
+	t.node.do(balanceInterval, "balance", t.controller.balance)
+	t.startVolumeController()
 	return t
 }
 
@@ -50,10 +50,10 @@ func (t *meta) learn(before, now placement.Object, gone bool) {
 	}
 }
 
-// leads reports whether this is still the leader, as far as it knows.
+// leads reports whether the replica still considers itself the leader.
 func (t *meta) leads() bool { return t.replica.meta == t && t.replica.leads }
 
-// heard is when a node was last heard of.
+// heard returns when a node last renewed its lease, or when this leader began if that is later.
 func (t *meta) heard(n *node) time.Time {
 	if at, ok := t.table.Renewed(n.name); ok && at.After(t.judge.Since) {
 		return at
@@ -61,7 +61,7 @@ func (t *meta) heard(n *node) time.Time {
 	return t.judge.Since
 }
 
-// misled reports whether most of the clocks that the table has heard of lately are wrong, so that it takes the right ones for wrong.
+// misled reports whether most of the recently reported clocks are wrong, so that the lease table takes the correct ones for wrong.
 func (t *meta) misled() bool {
 	m := t.model
 	if !m.clocksSet {
@@ -74,28 +74,28 @@ func (t *meta) misled() bool {
 		}
 	}
 	for _, n := range m.nodes {
-		if at, ok := t.table.Renewed(n.name); ok && t.node.monotonic().Sub(at) <= clockMemory {
+		if at, ok := t.table.Renewed(n.name); ok && t.node.monotonic().Sub(at) <= clockSampleTTL {
 			count(n)
 		}
 	}
-	if heard == 1 { // then the table's own has a say
+	if heard == 1 { // with a single report, the leader's own clock also counts
 		count(t.node)
 	}
 	return 2*wrong > heard
 }
 
-// look judges the nodes by their leases.
-func (t *meta) look() {
+// checkLeases updates the nodes' readiness from their leases.
+func (t *meta) checkLeases() {
 	if !t.leads() {
 		return
 	}
-	t.node.do(lease.JudgeInterval, "judge", t.look)
-	if t.judging || !t.replica.confirmed() {
+	t.node.do(lease.JudgeInterval, "judge", t.checkLeases)
+	if t.judging || !t.replica.hasAuthority() {
 		return
 	}
 	timeout := map[string]bool{}
 	for _, n := range t.model.nodes {
-		timeout[n.name] = n.timeout > t.model.now
+		timeout[n.name] = n.graceUntil > t.model.now
 	}
 	judged := t.judge.Look(t.view, t.table.Times(), timeout, t.failed(), t.node.monotonic(), t.node.wall())
 	t.table.Judged(judged.Lost, judged.Nodes)
@@ -103,10 +103,10 @@ func (t *meta) look() {
 	t.write(judged.Changes)
 }
 
-// gossipHints is when gossip has given up a machine that went off, at the latest of what was measured.
-const gossipHints = 1800 * time.Millisecond
+// gossipHintDelay is the longest measured time for gossip to notice that a machine has lost power.
+const gossipHintDelay = 1800 * time.Millisecond
 
-// failed is gossip's hint.
+// failed returns the nodes that gossip considers dead.
 func (t *meta) failed() map[string]bool {
 	m := t.model
 	if m.live == nil {
@@ -114,12 +114,12 @@ func (t *meta) failed() map[string]bool {
 	}
 	failed := map[string]bool{}
 	for _, n := range m.nodes {
-		failed[n.name] = !n.up && m.now-n.offSince >= gossipHints
+		failed[n.name] = !n.up && m.now-n.offSince >= gossipHintDelay
 	}
 	return failed
 }
 
-// write writes judgements one after the other.
+// write commits the changes one after the other.
 func (t *meta) write(changes []placement.Change) {
 	m := t.model
 	if len(changes) == 0 {
@@ -131,12 +131,12 @@ func (t *meta) write(changes []placement.Change) {
 		node := change.Object.(*corev1.Node)
 		switch {
 		case err != nil:
-			m.note("judging %s failed: %s", node.Name, err)
+			m.tracef("judging %s failed: %s", node.Name, err)
 		case change.Verb == placement.UpdateStatus:
 			if readiness(node) == corev1.ConditionUnknown {
 				m.outcome.Lost++
 			}
-			m.note("%s is judged Ready=%s", node.Name, placement.NodeCondition(node, corev1.NodeReady).Status)
+			m.tracef("%s is judged Ready=%s", node.Name, placement.NodeCondition(node, corev1.NodeReady).Status)
 		}
 		t.write(changes[1:])
 	})

@@ -32,90 +32,91 @@ import (
 	"shoal/placement/replvol"
 )
 
-// Epoch is the moment at which every simulation starts.
+// Epoch is the time at which every simulation starts.
 var Epoch = time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 
-// Config describes a cluster, what is done to it, and for how long.
+// Config describes a cluster, its faults and the length of the run.
 type Config struct {
 	Seed  uint64
 	Nodes int // present from the start, named n1 …
-	Zones int // zones a, b, … by turns; 0 is 1
+	Zones int // zones a, b, … in turn; 0 is 1
 	// Allocatable of each node; ResourcePods included.
 	Allocatable corev1.ResourceList
-	Shards      int // data shards; 0 is 1. The meta shard comes on top.
+	Shards      int // data shards, in addition to the meta shard; 0 is 1
 	// Voters of each shard; 0 is 3.
 	Voters int
-	// ReplaceAfter is how long a peer is dead before its replicas and its copies of volumes are replaced; 0 is a minute.
+	// ReplaceAfter is how long a peer is down before its shard and volume replicas are replaced; 0 is a minute.
 	ReplaceAfter time.Duration
 	Workloads    []Workload
-	// Live, if there is one, stands in the place of Nodes, Zones, Allocatable, Shards and Workloads.
+	// Live, if set, replaces Nodes, Zones, Allocatable, Shards and Workloads.
 	Live *Live
-	// Placed lets the pods of Deployments run already when these are written, spread evenly, instead of being rolled out.
+	// Placed skips the rollout of Deployments: their pods are created running, spread evenly.
 	Placed bool
 	Faults []Fault
 	// Random adds faults drawn from the seed.
 	Random Swarm
-	// NoClients leaves out the few clients that read, write and watch, and with them the checkers of what they are told.
+	// NoClients omits the clients that read, write and watch, and the checkers of their history.
 	NoClients bool
-	// Operators adds a few operators, each disturbed in a way of its own, and with them the checker of how they end.
+	// Operators adds a few operators, each disturbed in a different way, and the checker of their final state.
 	Operators bool
 	// Length of the run, in virtual time.
 	Length time.Duration
-	// Enough, if there is one, is asked now and then whether the run may end before that.
+	// Enough, if set, is called periodically, and stops the run early by returning true.
 	Enough func(now time.Duration) bool
-	// ReadyWithin bounds the time from the end of the last fault until everything is as desired; 0 demands nothing.
+	// ReadyWithin bounds the time from the end of the last fault until the cluster has converged; 0 disables the check.
 	ReadyWithin time.Duration
-	// Observer is told what happens, and every SampleEvery how things stand; nil is nobody.
+	// Observer, if set, receives every event, and a sample every SampleEvery.
 	Observer    Observer
 	SampleEvery time.Duration
-	// Trace takes the readable part of the trace; nil is nobody.
+	// Trace, if set, receives the readable part of the trace.
 	Trace io.Writer
 
-	// bug is the deliberate fault of a test build; see bugs.go.
+	// bug is the deliberate bug that a test has enabled; see bugs.go.
 	bug string
 }
 
-// Workload is a Deployment with its Service, or a StatefulSet, a DaemonSet or a Job, present from the start. Each has a namespace of its own name.
+// Workload is a Deployment with its Service, a StatefulSet, a DaemonSet or a Job that is present from the start. Each has a namespace of the same
+// name.
 type Workload struct {
 	Name     string
 	Stateful bool
-	Daemon   bool // a pod on each node that suits it; Replicas is then how many nodes there are at first
+	Daemon   bool // a pod on each eligible node; Replicas is then the initial number of nodes
 	Replicas int
 	Requests corev1.ResourceList // of each pod
-	// Copies gives each pod of a StatefulSet a replicated volume with so many, to which it writes; 0 is none.
+	// Copies gives each pod of a StatefulSet a volume with this many replicas, to which the pod writes; 0 is no volume.
 	Copies int
-	// Tolerates is for how long its pods stay on a lost node, in whole seconds; nil is 5 s.
+	// Tolerates is how long the pods stay on a lost node, in whole seconds; nil is 5 s.
 	Tolerates *time.Duration
-	// Template is what its pods are made from; nil makes one of the requests. Directory is where it was read, if it was.
+	// Template is the pod template; nil derives one from Requests. Folder is the directory that the template was read from, if any.
 	Template *corev1.PodTemplateSpec
 	Folder   string
-	// Job makes it a Job: Replicas are then how many of its pods run at once. It has no Service. nil is none.
+	// Job, if set, makes the workload a Job, which has no Service. Replicas is then its parallelism.
 	Job *Job
-	// Budgets protect its pods from being drained, too many at once.
+	// Budgets limit how many of the pods a drain evicts at once.
 	Budgets []policyv1.PodDisruptionBudgetSpec
 }
 
-// Outcome is what a run showed.
+// Outcome is the result of a run.
 type Outcome struct {
 	Hash      string // of the whole trace, in hexadecimal
 	Steps     uint64
 	Lost      int // how often a node was marked lost
-	Evictions int // pods taken off lost nodes
-	Elections int // of new leaders, the first ones not counted
+	Evictions int // pods evicted from lost nodes
+	Elections int // not counting the initial leaders and transfers
 	Fenced    int // containers stopped by their own node because it was cut off
-	Refused   int // reservations
-	// Of replicated volumes: flushes that were answered, moves to another machine, pods that were frozen and killed for want of their volumes,
-	// copies that were made after a volume's first ones and that were deleted.
+	Refused   int // refused reservations
+	// Counters of replicated volumes: completed flushes, failovers, pods that were frozen and killed because their volume was unavailable, replicas
+	// that were created beyond the initial ones, and replicas that were deleted.
 	Flushes, Moves, Frozen, Killed, Made, Dropped int
-	// VolumeStates are those in which a replicated volume ever was.
+	// VolumeStates has every state that a replicated volume reached.
 	VolumeStates map[replvol.State]bool
-	// Braked names the zones in which evictions were ever held back.
+	// Braked has the zones in which mass-eviction protection engaged.
 	Braked map[string]bool
-	// Settled is how long after the end of the last fault everything was as desired, for good; negative if it never was.
+	// Settled is how long after the end of the last fault the cluster converged and stayed so; negative if it never did.
 	Settled time.Duration
-	// Pods are those at the end of a run that began with a live cluster.
+	// Pods are the final pods of a run that started from a live cluster.
 	Pods []*corev1.Pod
-	// Violations are empty in a good run.
+	// Violations is empty in a successful run.
 	Violations []Violation
 }
 
@@ -131,14 +132,14 @@ func (v Violation) String() string { return fmt.Sprintf("%s: %s: %s", v.At, v.Ch
 // Model is one run.
 type Model struct {
 	cfg       Config
-	live      *live         // nil unless it began with one
+	live      *live         // nil unless the run started from a live cluster
 	now       time.Duration // since Epoch
-	chance    *rand.Rand
+	rng       *rand.Rand
 	steps     steps
-	asked     uint64
+	scheduled uint64
 	hash      hash.Hash
-	record    []byte
-	scratch   []byte // of encodings that nobody keeps
+	traceBuf  []byte
+	scratch   []byte // buffer for temporary encodings
 	repair    repair.Options
 	nodes     []*node
 	byName    map[string]*node
@@ -147,36 +148,36 @@ type Model struct {
 	vipIn     map[string]map[string]*discoveryv1.EndpointSlice // the same by namespace
 	checks    checks
 	placed    int // pods that ran from the beginning
-	followers []*changes
+	trackers  []*changes
 	outcome   Outcome
 	lastHeal  time.Duration // when the last fault is over
 	network   network
-	load      int            // overloads that have ended
-	core      map[*node]bool // those that go on alone; nil while everybody counts
-	busy      int            // faults under way that end by themselves, when they are done
+	load      int            // the number of times that overloads were ended
+	core      map[*node]bool // the machines that must converge alone; nil until a Core fault
+	busy      int            // operations in progress that have no fixed duration
 	clocksSet bool           // a fault has set some clock
-	misledTo  store.Revision // the highest revision that clocks have stamped most of which were wrong
+	misledTo  store.Revision // the highest revision that was stamped while most clocks were wrong
 	tally     tally
 	jobs      map[string]*Workload // by namespace
-	ran       map[string]int       // of Jobs' containers that have ended, see Model.fails
+	ran       map[string]int       // finished runs of Jobs' containers, see Model.fails
 
 	volumes     []*volume
 	volumeNamed map[string]*volume
-	devices     int // of volumes, so far
+	devices     int // volume devices created so far
 }
 
-// step is one thing that happens.
+// step is an entry of the event queue.
 type step struct {
 	at   time.Duration
-	turn uint64 // breaks ties: first asked, first served
+	seq  uint64 // breaks ties in the order of scheduling
 	kind string
 	do   func()
 }
 
-// steps is a heap with four children per step: half as deep as one with two, and without a step being boxed.
+// steps is a 4-ary min-heap. It is half as deep as a binary heap, and does not box its elements.
 type steps []step
 
-func (s *step) before(o *step) bool { return s.at < o.at || s.at == o.at && s.turn < o.turn }
+func (s *step) before(o *step) bool { return s.at < o.at || s.at == o.at && s.seq < o.seq }
 
 func (s *steps) push(added step) {
 	*s = append(*s, added)
@@ -223,10 +224,10 @@ func (s *steps) pop() step {
 	return first
 }
 
-// Run simulates the whole of cfg. Its error says what is wrong with cfg; what is wrong with the cluster stands in the outcome.
+// Run simulates cfg to its end. An error means that cfg is invalid; the cluster's violations are in the outcome.
 func Run(cfg Config) (Outcome, error) { return RunContext(context.Background(), cfg) }
 
-// RunContext is Run, unless ctx ends before: then its error says why, and the outcome is that of the part which was simulated.
+// RunContext is Run with cancellation. If ctx is done first, it returns the cause and the outcome so far.
 func RunContext(ctx context.Context, cfg Config) (Outcome, error) {
 	m, err := newModel(cfg)
 	if err != nil {
@@ -260,7 +261,7 @@ func newModel(cfg Config) (*Model, error) {
 		return nil, fmt.Errorf("a cluster needs at least one node, not %d", cfg.Nodes)
 	}
 	m := &Model{
-		cfg: cfg, live: found, chance: rand.New(rand.NewPCG(cfg.Seed, 0x5ea)), hash: sha256.New(), repair: repair.Defaults(),
+		cfg: cfg, live: found, rng: rand.New(rand.NewPCG(cfg.Seed, 0x5ea)), hash: sha256.New(), repair: repair.Defaults(),
 		byName: map[string]*node{}, vip: map[string]*discoveryv1.EndpointSlice{},
 		vipIn: map[string]map[string]*discoveryv1.EndpointSlice{}, outcome: Outcome{Braked: map[string]bool{}, Settled: -1},
 		jobs: map[string]*Workload{}, ran: map[string]int{}, volumeNamed: map[string]*volume{},
@@ -272,7 +273,7 @@ func newModel(cfg Config) (*Model, error) {
 			m.jobs[w.Name] = w
 		}
 	}
-	// A forecast tells the outcome, and why a replacement finds no node. Waiting five minutes for a successor would only delay the same answer.
+	// A forecast shows the outcome, and why a replacement is unschedulable. Waiting five minutes for a successor would only delay the same result.
 	m.repair.EvictWithoutSuccessor = found != nil
 	if found != nil {
 		m.repair.EvictAfter = max(m.repair.EvictAfter, found.EvictAfter)
@@ -284,7 +285,7 @@ func newModel(cfg Config) (*Model, error) {
 		m.repair.Fencing = 0
 	}
 	m.checks = newChecks(m)
-	m.found()
+	m.bootstrap()
 	if err := m.planFaults(); err != nil {
 		return nil, err
 	}
@@ -297,44 +298,44 @@ func newModel(cfg Config) (*Model, error) {
 	return m, nil
 }
 
-// next does the next step.
+// next executes the next step.
 func (m *Model) next() {
 	s := m.steps.pop()
 	m.now = s.at
 	m.outcome.Steps++
-	m.record = binary.BigEndian.AppendUint64(m.record[:0], uint64(s.at))
-	m.record = binary.BigEndian.AppendUint64(m.record, s.turn)
-	m.record = append(m.record, s.kind...)
-	m.hash.Write(m.record)
+	m.traceBuf = binary.BigEndian.AppendUint64(m.traceBuf[:0], uint64(s.at))
+	m.traceBuf = binary.BigEndian.AppendUint64(m.traceBuf, s.seq)
+	m.traceBuf = append(m.traceBuf, s.kind...)
+	m.hash.Write(m.traceBuf)
 	s.do()
 }
 
-// after asks for a step.
+// after schedules a step.
 func (m *Model) after(delay time.Duration, kind string, do func()) {
-	m.asked++
-	m.steps.push(step{m.now + delay, m.asked, kind, do})
+	m.scheduled++
+	m.steps.push(step{m.now + delay, m.scheduled, kind, do})
 }
 
-// note adds a line to the trace, for people and for the hash.
-func (m *Model) note(format string, args ...any) {
-	m.record = fmt.Appendf(m.record[:0], "%10.3fs  ", m.now.Seconds())
-	m.record = fmt.Appendf(m.record, format, args...)
-	m.record = append(m.record, '\n')
-	m.hash.Write(m.record)
+// tracef adds a readable line to the trace and its hash.
+func (m *Model) tracef(format string, args ...any) {
+	m.traceBuf = fmt.Appendf(m.traceBuf[:0], "%10.3fs  ", m.now.Seconds())
+	m.traceBuf = fmt.Appendf(m.traceBuf, format, args...)
+	m.traceBuf = append(m.traceBuf, '\n')
+	m.hash.Write(m.traceBuf)
 	if m.cfg.Trace != nil {
-		// A reader that has gone does not change what happens.
-		_, _ = m.cfg.Trace.Write(m.record)
+		// A failed write must not change the simulation.
+		_, _ = m.cfg.Trace.Write(m.traceBuf)
 	}
 }
 
-// time is the virtual clock as a moment.
+// time returns the virtual time.
 func (m *Model) time() time.Time { return Epoch.Add(m.now) }
 
-// between draws a duration, to the microsecond.
+// between draws a duration, in whole microseconds.
 func (m *Model) between(least, most time.Duration) time.Duration {
-	return least + time.Duration(m.chance.Int64N(int64((most-least)/time.Microsecond)+1))*time.Microsecond
+	return least + time.Duration(m.rng.Int64N(int64((most-least)/time.Microsecond)+1))*time.Microsecond
 }
 
-// The drawn delays of what is not simulated in detail.
+// oneWay and commitDelay draw the delays of operations that are not simulated in detail.
 func (m *Model) oneWay() time.Duration      { return m.between(200*time.Microsecond, 2*time.Millisecond) }
 func (m *Model) commitDelay() time.Duration { return m.between(time.Millisecond, 8*time.Millisecond) }

@@ -21,7 +21,7 @@ func list(cpu, memory, pods string) corev1.ResourceList {
 	return l
 }
 
-// swarm is a cluster of nine under random faults.
+// swarm configures a cluster of nine under random faults.
 func swarm(seed uint64) Config {
 	return Config{
 		Seed: seed, Nodes: 9, Zones: 3, Allocatable: list("4", "8Gi", "110"), Shards: 3,
@@ -35,14 +35,14 @@ func swarm(seed uint64) Config {
 	}
 }
 
-// ledger is a StatefulSet with replicated volumes. Seeds take turns: two copies and three, pods that are replaced at once and that are not.
+// ledger returns a StatefulSet with replicated volumes. The seed selects two or three replicas, and whether lost pods are replaced at once.
 func ledger(seed uint64) Workload {
 	return Workload{Name: "ledger", Stateful: true, Replicas: 3, Copies: 2 + int(seed%2), Tolerates: new(time.Duration(seed/2%2) * 5 * time.Second)}
 }
 
-// TestSameSeedSameTrace runs the same seed several times and compares traces, line by line and by hash, also with a stored hash. The hash changes
-// whenever anything that decides changes; then look at the difference of the traces, and store the new one:
-// go test ./sim/model -run TestSameSeedSameTrace prints it.
+// TestSameSeedSameTrace runs one seed several times, and compares the traces line by line, by hash, and with a stored hash. Any changed decision
+// changes the hash. In that case, review the difference of the traces and store the new hash, which go test ./sim/model -run TestSameSeedSameTrace
+// prints.
 func TestSameSeedSameTrace(t *testing.T) {
 	t.Parallel()
 	var traces [3]strings.Builder
@@ -79,7 +79,7 @@ func TestSameSeedSameTrace(t *testing.T) {
 	}
 }
 
-// TestRandomFaults runs seeds; SHOAL_SIM_SEEDS=FROM-TO chooses which. A failure names its seed and prints the end of the trace.
+// TestRandomFaults runs the seeds that SHOAL_SIM_SEEDS=FROM-TO chooses. A failure names its seed and saves the trace.
 func TestRandomFaults(t *testing.T) {
 	t.Parallel()
 	from, to := seeds(t, 1, 8)
@@ -121,14 +121,14 @@ func seeds(t *testing.T, from, to uint64) (uint64, uint64) {
 	return first, last
 }
 
-// TestRestartsDoNotOvercommit found that a restarted peer granted room before it knew what was bound to it (seeds 1, 5 and 6).
+// TestRestartsDoNotOvercommit covers a restarted peer that granted reservations before it knew its bound pods (seeds 1, 5 and 6).
 func TestRestartsDoNotOvercommit(t *testing.T) {
 	t.Parallel()
 	for _, seed := range []uint64{1, 5, 6, 7} {
 		cfg := swarm(seed)
 		cfg.Nodes, cfg.Shards, cfg.Allocatable = 4, 4, list("2", "8Gi", "110")
 		cfg.ReadyWithin, cfg.Length, cfg.Workloads, cfg.Random = 0, 55*time.Second, nil, Swarm{}
-		for i := range 6 { // more than fits, so that there is always a pod that waits
+		for i := range 6 { // more than fits, so that some pod is always pending
 			cfg.Workloads = append(cfg.Workloads, Workload{Name: fmt.Sprintf("app%d", i), Replicas: 6, Requests: list("300m", "64Mi", "")})
 		}
 		for i := range 8 {
@@ -161,7 +161,7 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-// BenchmarkCluster tells how much faster than time a cluster is simulated: ten pods per node are rolled out, one node in a hundred dies.
+// BenchmarkCluster measures how much faster than real time a cluster is simulated. Ten pods per node are rolled out, and one node in a hundred dies.
 func BenchmarkCluster(b *testing.B) {
 	for _, nodes := range []int{100, 1000} {
 		b.Run(fmt.Sprint(nodes), func(b *testing.B) {

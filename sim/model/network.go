@@ -5,27 +5,27 @@ import (
 	"time"
 )
 
-// network is what faults have done to messages. Without faults it is empty, and costs nothing.
+// network holds the active network faults. Without faults it is empty, and costs nothing.
 type network struct {
 	links []*link
 }
 
-// link is one fault of the network, which is on.
+// link is one active network fault.
 type link struct {
-	kind  FaultKind
-	a, b  map[*node]bool // b is nil for everybody else
-	by    time.Duration
-	rate  float64
-	flaps bool // of Flap: whether it is cut just now
+	kind FaultKind
+	a, b map[*node]bool // the targets, and the other side of Part and Block
+	by   time.Duration
+	rate float64
+	down bool // for Flap: the link is currently cut
 }
 
-// concerns reports whether messages from one node to another are affected.
-func (l *link) concerns(from, to *node) bool {
+// affects reports whether the fault applies to messages from one node to another.
+func (l *link) affects(from, to *node) bool {
 	switch l.kind {
 	case Cut:
 		return l.a[from] != l.a[to]
 	case Flap:
-		return l.flaps && l.a[from] != l.a[to]
+		return l.down && l.a[from] != l.a[to]
 	case Part:
 		return l.a[from] && l.b[to] || l.a[to] && l.b[from]
 	case Block:
@@ -38,8 +38,8 @@ func (l *link) concerns(from, to *node) bool {
 	return l.a[from] || l.a[to]
 }
 
-// closes reports whether nothing passes at all.
-func (l *link) closes() bool {
+// dropsAll reports whether the fault drops every message.
+func (l *link) dropsAll() bool {
 	switch l.kind {
 	case Cut, Flap, Part, Block, Deaf, Mute:
 		return true
@@ -47,10 +47,10 @@ func (l *link) closes() bool {
 	return false
 }
 
-// delays reports whether what is sent on a connection arrives, but late.
+// delays reports whether the fault delays data on a connection without breaking it.
 func (l *link) delays() bool { return l.kind == Lose || l.kind == Delay || l.kind == Reorder }
 
-// heal takes nodes out of every fault of the network, and ends those that are left with nobody.
+// heal removes nodes from every network fault, and deletes the faults that have no target left.
 func (net *network) heal(nodes []*node) {
 	net.links = slices.DeleteFunc(net.links, func(l *link) bool {
 		for _, n := range nodes {
@@ -60,8 +60,8 @@ func (net *network) heal(nodes []*node) {
 	})
 }
 
-// troubled reports whether a node's messages suffer.
-func (net *network) troubled(n *node) bool {
+// affects reports whether any network fault applies to a node.
+func (net *network) affects(n *node) bool {
 	return slices.ContainsFunc(net.links, func(l *link) bool { return l.a[n] || l.b[n] })
 }
 
@@ -71,7 +71,7 @@ func (m *Model) passes(from, to *node) bool {
 		return true
 	}
 	for _, l := range m.network.links {
-		if l.closes() && l.concerns(from, to) {
+		if l.dropsAll() && l.affects(from, to) {
 			return false
 		}
 	}
@@ -86,36 +86,36 @@ func (m *Model) reaches(a, b *node) bool {
 	return a.active() && b.active() && m.passes(a, b) && m.passes(b, a)
 }
 
-// deadLoss is the share of lost messages at which a connection is as good as dead: of ten in a row, hardly one arrives.
+// deadLoss is the loss rate at which a connection is effectively dead: hardly one of ten consecutive messages arrives.
 const deadLoss = 0.8
 
-// hears reports whether one peer would notice within an election timeout that another lives.
+// hears reports whether a peer would receive a heartbeat from another within an election timeout.
 func (m *Model) hears(from, to *node) bool {
 	if !from.active() || from.disk.stalled || !m.passes(from, to) {
 		return false
 	}
 	for _, l := range m.network.links {
-		if l.concerns(from, to) && (l.kind == Lose && l.rate >= deadLoss || l.kind == Delay && l.by >= electionTimeout) {
+		if l.affects(from, to) && (l.kind == Lose && l.rate >= deadLoss || l.kind == Delay && l.by >= electionTimeout) {
 			return false
 		}
 	}
 	return true
 }
 
-// send carries a message from one peer to another: it takes its time, and may be lost, come twice or be overtaken. A peer that stands
-// still gets it when it goes on.
+// send delivers a message from one peer to another after a random latency. The message may be lost, duplicated or reordered. A frozen peer receives
+// it after thawing.
 func (m *Model) send(from, to *node, kind string, do func()) {
 	if !m.passes(from, to) {
 		return
 	}
 	delay, copies := m.oneWay(), 1
 	for _, l := range m.network.links {
-		if from == to || l.closes() || !l.concerns(from, to) {
+		if from == to || l.dropsAll() || !l.affects(from, to) {
 			continue
 		}
 		switch l.kind {
 		case Lose:
-			if m.chance.Float64() < l.rate {
+			if m.rng.Float64() < l.rate {
 				return
 			}
 		case Delay:
@@ -123,7 +123,7 @@ func (m *Model) send(from, to *node, kind string, do func()) {
 		case Reorder:
 			delay += m.between(0, l.by)
 		case Duplicate:
-			if m.chance.Float64() < l.rate {
+			if m.rng.Float64() < l.rate {
 				copies++
 			}
 		}
@@ -134,22 +134,21 @@ func (m *Model) send(from, to *node, kind string, do func()) {
 	}
 }
 
-// stream is an ordered connection between two peers: what is sent arrives in order or not at all, and after a loss nothing does, until
-// it is made anew.
+// stream is an ordered connection between two peers. Messages arrive in order or not at all, and after a loss none arrives until the peers reconnect.
 type stream struct {
 	from, to *node
 	last     time.Duration // when the last message arrives
-	waiting  []func()      // messages under way
+	waiting  []func()      // messages in flight
 }
 
-// send reports whether the message is under way; if not, the connection is broken.
+// send reports whether the message was sent; false means that the connection is broken.
 func (c *stream) send(m *Model, kind string, least time.Duration, do func()) bool {
 	if !m.reaches(c.from, c.to) {
 		return false
 	}
 	c.last = max(c.last, m.now+least+m.lag(c.from, c.to))
 	c.waiting = append(c.waiting, do)
-	// Whichever step comes first, also when the machine that receives becomes faster meanwhile: messages keep their order.
+	// Each step delivers the oldest message, so the order holds even if the receiver speeds up and the steps overtake each other.
 	c.to.do(c.last-m.now, kind, func() {
 		next := c.waiting[0]
 		c.waiting = c.waiting[1:]
@@ -158,15 +157,15 @@ func (c *stream) send(m *Model, kind string, least time.Duration, do func()) boo
 	return true
 }
 
-// lag is how much longer than usual something takes on a connection.
+// lag draws the extra latency that faults add to a connection.
 func (m *Model) lag(from, to *node) (delay time.Duration) {
 	for _, l := range m.network.links {
-		if from == to || l.closes() || !l.concerns(from, to) {
+		if from == to || l.dropsAll() || !l.affects(from, to) {
 			continue
 		}
 		switch l.kind {
-		case Lose: // sent again by the connection
-			for tries := 0; m.chance.Float64() < l.rate && tries < 6; tries++ {
+		case Lose: // the connection retransmits
+			for tries := 0; m.rng.Float64() < l.rate && tries < 6; tries++ {
 				delay += 200 * time.Millisecond << tries
 			}
 		case Delay:
@@ -178,9 +177,9 @@ func (m *Model) lag(from, to *node) (delay time.Duration) {
 	return delay
 }
 
-// isolated reports whether packets do not get to a machine and back.
+// isolated reports whether no round trip to a machine is possible.
 func (net *network) isolated(n *node) bool {
 	return slices.ContainsFunc(net.links, func(l *link) bool {
-		return l.a[n] && (l.kind == Cut || l.kind == Flap && l.flaps || l.kind == Deaf || l.kind == Mute)
+		return l.a[n] && (l.kind == Cut || l.kind == Flap && l.down || l.kind == Deaf || l.kind == Mute)
 	})
 }

@@ -21,87 +21,87 @@ import (
 
 // node is one machine: its peer's process, its containers, and the watchdog that outlives the process.
 type node struct {
-	model *Model
-	name  string
-	index int
-	zone  string
-	found *corev1.Node // as a live cluster had it
+	model    *Model
+	name     string
+	index    int
+	zone     string
+	liveNode *corev1.Node // the Node object from a live cluster
 
-	up       bool // the machine runs
-	dead     bool // the peer's process does not; containers run on
-	frozen   bool // the peer's process stands still; containers run on
-	paused   bool // so do its containers and its watchdog
-	life     int  // of the peer's process; steps of an earlier one are void
-	deferred []step
-	stale    bool    // something was missed while out of reach
-	slow     float64 // times as slow as it should be; 0 is 1
-	slowed   []*slowStep
-	disk     diskState
-	clock    wallClock
-	seen     store.Revision // the highest that the peer's process has heard of
-	replicas []*replica
-	leaving  bool          // it gives up what it holds
-	left     bool          // it has
-	draining bool          // its pods are moved away
-	timeout  time.Duration // until when the others wait for its announced restart
-	stopping bool          // it has announced one, and not been started since
-	offSince time.Duration // when the machine last went off
-	voucher  *voucher      // speaks for the host until the next peer renews its lease; nil while nobody has to
+	up          bool // the machine runs
+	dead        bool // the peer's process is dead; containers keep running
+	frozen      bool // the peer's process is paused; containers keep running
+	paused      bool // the containers and the watchdog are paused too
+	incarnation int  // of the peer's process; steps of an earlier incarnation are dropped
+	deferred    []step
+	stale       bool    // changes were missed while the node was unreachable
+	slow        float64 // slowdown factor; 0 is 1
+	slowed      []*slowStep
+	disk        diskState
+	clock       wallClock
+	seen        store.Revision // the highest revision that the peer's process has seen
+	replicas    []*replica
+	leaving     bool          // its replicas and pods are being moved away
+	left        bool          // it has left the cluster
+	draining    bool          // its pods are being evicted
+	graceUntil  time.Duration // the end of the grace period for an announced restart
+	stopping    bool          // it has announced a restart, and has not started since
+	offSince    time.Duration // when the machine last lost power
+	voucher     *voucher      // vouches for the host until the next peer renews its lease; nil if not needed
 
-	host    *copyHost     // nil while no peer runs, or the run has no replicated volumes
-	program *program      // the same for the machine
-	lateAt  time.Duration // when its disk or its lines were last seen to be late; 0 if they never were
+	agent  *volumeAgent  // nil while no peer runs, or if the run has no replicated volumes
+	server *volumeServer // nil while the machine is off, or if the run has no replicated volumes
+	lateAt time.Duration // when its disk or connections were last seen to be slow; 0 if never
 
 	ledger *capacity.Ledger
-	bound  podList // what the peer knows to be its own, by shard
+	bound  podList // the peer's view of its own pods, by shard
 	known  bool    // bound is complete
 	pods   map[types.UID]*container
-	ips    int // given so far
-	// reserved is when each pod's room was last asked for, for the checker of reservations.
+	ips    int // pod addresses assigned so far
+	// reserved is when each pod's reservation was last requested, for the reservations checker.
 	reserved map[types.UID]time.Duration
 
 	booted  time.Duration // when the peer's process was started
-	renewed time.Duration // when the last lease renewal that succeeded was begun
-	// heartbeat is the same for the watchdog, which remembers it when the peer starts again, but not when the machine does; in the future
-	// while a restart is announced.
-	heartbeat time.Duration
-	fenced    bool
-	standing  lease.Standing // of a fenced node
-	watched   bool           // the watchdog has something to look at
-	befallen  time.Duration  // when a fault began or ended here last
-	dirty     map[types.UID]bool
+	renewed time.Duration // when the last successful lease renewal began
+	// heartbeat is the watchdog's copy of renewed. It survives a restart of the peer, but not of the machine, and lies in the future during an
+	// announced restart.
+	heartbeat     time.Duration
+	fenced        bool
+	standing      lease.Standing // of a fenced node
+	watchdogArmed bool           // a watchdog tick is scheduled
+	lastFault     time.Duration  // when a fault last began or ended here
+	dirty         map[types.UID]bool
 }
 
-// container is what runs of one pod; pods have one each here.
+// container is a pod's container; in the model, each pod has exactly one.
 type container struct {
 	pod      *corev1.Pod
 	ip       string
-	running  bool // processes run
-	frozen   bool // but stand still, for want of their volume
+	running  bool // its processes exist
+	frozen   bool // its processes are frozen, because their volume is unavailable
 	stopping bool
 	identity bool
-	overdue  bool // was told of by the checker of fencing
+	overdue  bool // the fencing checker has reported it
 
-	// Of a Job's pod, see job.go.
-	begun    time.Duration // when it was started last
+	// For a Job's pod; see job.go.
+	begun    time.Duration // when it was last started
 	restarts int
-	exited   bool // it has ended for good
+	exited   bool // it has exited, and will not be restarted
 	failed   bool // with an error
 	ended    time.Time
 }
 
-// Times of peer/node/status.go.
+// Timings of peer/node/status.go.
 const (
 	statusInterval = 10 * time.Second
 	retryReport    = 250 * time.Millisecond
 )
 
-// do asks for a step of the peer's process: it waits while the process is frozen, and is void when the process is gone.
+// do schedules a step of the peer's process. The step waits while the process is frozen, and is dropped if the process has died.
 func (n *node) do(delay time.Duration, kind string, do func()) {
-	life := n.life
+	incarnation := n.incarnation
 	n.later(delay, kind, func() {
 		switch {
-		case n.life != life || !n.up || n.dead:
+		case n.incarnation != incarnation || !n.up || n.dead:
 		case n.frozen:
 			n.deferred = append(n.deferred, step{kind: kind, do: do})
 		default:
@@ -110,10 +110,10 @@ func (n *node) do(delay time.Duration, kind string, do func()) {
 	})
 }
 
-// boot starts the peer's process. What it must learn and say it does in an order of its own, as in production.
+// boot starts the peer's process. Its loops start in random order, as in production.
 func (n *node) boot() {
 	m := n.model
-	n.life++
+	n.incarnation++
 	n.up, n.dead, n.frozen, n.fenced, n.known, n.stale = true, false, false, false, false, true
 	n.ledger, n.bound, n.dirty, n.deferred = capacity.NewLedger(), nil, map[types.UID]bool{}, nil
 	n.reserved = map[types.UID]time.Duration{}
@@ -123,57 +123,58 @@ func (n *node) boot() {
 	n.seen = 0
 	for _, r := range n.replicas {
 		if !r.gone {
-			r.electing, r.ticking, r.changing = false, false, false // whatever waited for a clock of the process before
+			r.electing, r.ticking, r.changing = false, false, false // the previous process's timers are gone
 			n.observe(r.state.View().Revision())
 		}
 	}
 	n.changed()
-	n.watch()
+	n.armWatchdog()
 	n.do(m.between(0, lease.RenewInterval), "renew", n.renew)
-	n.do(m.between(50*time.Millisecond, 500*time.Millisecond), "status", n.keepStatus)
+	n.do(m.between(50*time.Millisecond, 500*time.Millisecond), "status", n.syncStatus)
 	n.do(m.between(50*time.Millisecond, 500*time.Millisecond), "sync", n.sync)
-	n.takeStock()
+	n.reconcileReplicas()
 	n.openVolumes()
 }
 
-// sync follows the store: it reads everything again whenever something was missed.
+// sync periodically reads all shards again if the node has missed changes.
 func (n *node) sync() {
-	if n.stale && n.hearsAll() {
+	if n.stale && n.canReadAll() {
 		before := n.known
 		n.stale, n.known = false, true
 		for _, s := range n.model.shards {
-			n.look(s)
+			n.syncShard(s)
 		}
 		all := n.bound.byUID()
 		if n.model.cfg.bug != bugReservationKept || !before {
 			n.ledger.SetRunning(all)
 		}
-		n.model.note("%s knows its %d pods", n.name, len(all))
+		n.model.tracef("%s knows its %d pods", n.name, len(all))
 		if n.fenced && n.model.now-n.renewed < fence.After && n.accepted() {
 			n.unfence()
 		}
-		n.sweep()
+		n.stopOrphans()
 		for _, pod := range n.bound.byUID() {
 			n.upsert(pod)
 		}
 		n.changed()
 	}
 	if !n.known {
-		n.begin()
+		n.startEarly()
 	}
 	n.do(n.model.between(100*time.Millisecond, slowestFeed), "sync", n.sync)
 }
 
-// begin starts what may run twice, of the shards that a new process can read while it cannot read all. Of the rest it says that it is not ready.
-func (n *node) begin() {
+// startEarly runs while a new process can read only some shards. It starts their pods that may safely run twice, and reports their other pods as not
+// ready.
+func (n *node) startEarly() {
 	for _, s := range n.model.shards {
-		if s.number == 0 && !n.hears(s) {
-			return // it does not know which shards there are
+		if s.number == 0 && !n.canRead(s) {
+			return // the peer does not know which shards exist
 		}
-		if s.number == 0 || !n.hears(s) {
+		if s.number == 0 || !n.canRead(s) {
 			continue
 		}
-		n.look(s)
+		n.syncShard(s)
 		for _, bound := range slices.Clone(n.bound.in(int(s.number))) {
 			switch pod := bound.pod; {
 			case n.pods[pod.UID] != nil || pod.DeletionTimestamp != nil:
@@ -186,25 +187,25 @@ func (n *node) begin() {
 	}
 }
 
-// sweep ends what ran here before the peer was started, and is not its own any more.
-func (n *node) sweep() {
-	for _, uid := range n.running() {
+// stopOrphans stops the containers from before the peer's start whose pods are no longer bound to this node.
+func (n *node) stopOrphans() {
+	for _, uid := range n.podUIDs() {
 		if n.ownPod(n.pods[uid].pod) == nil || n.model.cfg.bug == bugRestartKills && n.model.now-n.booted < 5*time.Second {
 			n.stop(uid, 2*time.Second, endMoved)
 		}
 	}
 }
 
-// slowestFeed is how long a connection that stood still may take to be noticed and made anew.
+// slowestFeed is the longest time to notice a stalled connection and reconnect.
 const slowestFeed = 3 * time.Second
 
-func (n *node) hearsAll() bool {
-	return !slices.ContainsFunc(n.model.shards, func(s *shard) bool { return !n.hears(s) })
+func (n *node) canReadAll() bool {
+	return !slices.ContainsFunc(n.model.shards, func(s *shard) bool { return !n.canRead(s) })
 }
 
-// hears reports whether the node can read a shard: at its leader, or else at any voter that the leader reaches, as the feeds of production go
-// from one copy to the next. Without a leader any voter does: nothing is committed that it could have missed.
-func (n *node) hears(s *shard) bool {
+// canRead reports whether the node can read a shard from its leader, or from any voter that the leader reaches; production's feeds fail over between
+// replicas in the same way. Without a leader any voter will do, because nothing is committed that the voter could miss.
+func (n *node) canRead(s *shard) bool {
 	if s.leader != nil && n.model.reaches(s.leader, n) {
 		return true
 	}
@@ -213,14 +214,14 @@ func (n *node) hears(s *shard) bool {
 	})
 }
 
-// ownPod is what the peer knows of a pod of its own, nil if it is none.
+// ownPod returns the peer's version of a pod, or nil if the pod is not bound here as far as the peer knows.
 func (n *node) ownPod(of *corev1.Pod) *corev1.Pod {
 	return n.bound.get(int(n.model.shardOf(of.Namespace).number), of.UID)
 }
 
-// look compares what a shard says of this node with what the node knows.
-func (n *node) look(s *shard) {
-	if !n.hears(s) {
+// syncShard updates the node's pods from a data shard, or its Node object from the meta shard.
+func (n *node) syncShard(s *shard) {
+	if !n.canRead(s) {
 		n.stale = true
 		return
 	}
@@ -248,7 +249,7 @@ func (n *node) look(s *shard) {
 		}
 	}
 	if changed {
-		n.model.changedRoom(n)
+		n.model.changedLedger(n)
 	}
 }
 
@@ -259,7 +260,7 @@ func (n *node) remove(uid types.UID) {
 	n.stop(uid, 2*time.Second, endMoved)
 }
 
-// upsert does what a bound pod asks for.
+// upsert reconciles the container of a bound pod.
 func (n *node) upsert(pod *corev1.Pod) {
 	c := n.pods[pod.UID]
 	if c != nil {
@@ -273,7 +274,7 @@ func (n *node) upsert(pod *corev1.Pod) {
 	case c == nil:
 		n.start(pod)
 	case c.running && !c.stopping && !placement.Ready(pod):
-		n.report(pod) // somebody has marked it while this node was not heard
+		n.report(pod) // the pod was marked unready while this node was unreachable
 	}
 }
 
@@ -311,7 +312,7 @@ func (m *Model) boundClaim(namespace, name string) (*corev1.PersistentVolumeClai
 
 func (n *node) start(pod *corev1.Pod) {
 	if placement.Ready(pod) {
-		n.report(pod) // it is not, whatever was said before it ended
+		n.report(pod) // the pod is not ready, whatever its status said before the container stopped
 	}
 	if n.fenced && identity(pod) {
 		return
@@ -329,26 +330,26 @@ func (n *node) start(pod *corev1.Pod) {
 	n.do(n.model.startDelay(pod), "start", func() { n.started(c) })
 }
 
-// started is when a container runs, or would: a full disk has no room for it, and without a lease none starts that must not run twice.
+// started makes a container run, or retries later. A full disk has no space for a container, and a StatefulSet pod does not start without a lease.
 func (n *node) started(c *container) {
 	pod := c.pod
 	switch {
-	case n.pods[pod.UID] != c || c.stopping, n.model.live.stays(pod):
-	case n.disk.full, c.identity && n.model.now-n.heartbeat > fence.After+n.model.lateness():
+	case n.pods[pod.UID] != c || c.stopping, n.model.live.staysUnready(pod):
+	case n.disk.full, c.identity && n.model.now-n.heartbeat > fence.After+n.model.fencingDelay():
 		n.do(time.Second, "start", func() { n.started(c) })
 	case !n.mounted(c):
 		n.do(100*time.Millisecond, "start", func() { n.started(c) })
 	default:
 		c.running = true
 		n.model.changedPod(pod.Namespace, n)
-		n.model.note("%s runs %s/%s", n.name, pod.Namespace, pod.Name)
+		n.model.tracef("%s runs %s/%s", n.name, pod.Namespace, pod.Name)
 		n.model.checks.started(n, c)
 		n.run(c)
 		n.do(n.model.between(100*time.Millisecond, time.Second), "ready", func() { n.report(pod) })
 	}
 }
 
-// stop ends a pod's container, for a reason; it takes at most so long.
+// stop stops a pod's container within the time most, for the reason why.
 func (n *node) stop(uid types.UID, most time.Duration, why string) {
 	c := n.pods[uid]
 	if c == nil || c.stopping {
@@ -374,7 +375,7 @@ func (n *node) ended(uid types.UID, c *container) {
 	}
 	delete(n.pods, uid)
 	n.model.changedPod(c.pod.Namespace, n)
-	n.model.note("%s has ended %s/%s", n.name, c.pod.Namespace, c.pod.Name)
+	n.model.tracef("%s has ended %s/%s", n.name, c.pod.Namespace, c.pod.Name)
 	if pod := n.ownPod(c.pod); pod != nil {
 		n.report(pod)
 		if pod.DeletionTimestamp == nil {
@@ -383,7 +384,7 @@ func (n *node) ended(uid types.UID, c *container) {
 	}
 }
 
-// report writes what has become of a pod, until it arrives.
+// report writes a pod's status, and retries until it is committed.
 func (n *node) report(pod *corev1.Pod) {
 	if n.dirty[pod.UID] {
 		return
@@ -407,7 +408,7 @@ func (n *node) tryReport(known *corev1.Pod) {
 	c := n.pods[uid]
 	var changes []placement.Change
 	if stored.DeletionTimestamp != nil && (c == nil || c.exited) {
-		changes = n.ending(stored, c)
+		changes = n.deletionChanges(stored, c)
 	} else {
 		want := stored.DeepCopy()
 		want.Status = statusOf(stored, c, n.wall())
@@ -437,7 +438,7 @@ func (n *node) outdated(pod *corev1.Pod) bool {
 		c != nil && c.exited && !placement.Finished(stored))
 }
 
-// statusOf is a pod's status as its node sees it.
+// statusOf returns a pod's status as its node sees it.
 func statusOf(stored *corev1.Pod, c *container, now time.Time) corev1.PodStatus {
 	status := *stored.Status.DeepCopy()
 	ready := corev1.ConditionFalse
@@ -457,7 +458,7 @@ func statusOf(stored *corev1.Pod, c *container, now time.Time) corev1.PodStatus 
 	return status
 }
 
-// renew keeps the node's lease, and fences when it cannot, as peer/liveness/heartbeat does.
+// renew renews the node's lease, and fences the node if renewals fail, as peer/liveness/heartbeat does.
 func (n *node) renew() {
 	m := n.model
 	n.do(lease.RenewInterval, "renew", n.renew)
@@ -483,13 +484,13 @@ func (n *node) renew() {
 			}
 			n.observe(seen)
 			if n.clock.lease.Note(lease.Exchange(asked, n.moment(), noted.Wall, told), asked) {
-				n.told(misled)
+				n.setMisled(misled)
 			}
 			if !broken || m.cfg.bug == bugBrokenLease {
 				n.renewed = begun
 				if !n.stopping {
-					// The others wait no longer than the watchdog does: it is told first.
-					n.heartbeat, n.timeout, n.voucher = begun, 0, nil
+					// The watchdog is updated first, so that it never waits longer than the other peers do.
+					n.heartbeat, n.graceUntil, n.voucher = begun, 0, nil
 				}
 				n.fence()
 			}
@@ -497,24 +498,24 @@ func (n *node) renew() {
 	})
 }
 
-// fence does what the age of the lease asks for.
+// fence fences or unfences the node, according to the age of its lease.
 func (n *node) fence() {
 	age := n.model.now - n.renewed
-	if late := n.model.lateness(); late > 0 {
+	if late := n.model.fencingDelay(); late > 0 {
 		age -= late
 	}
 	switch lease.Next(age, n.fenced) {
 	case lease.Fence:
 		n.fenced, n.standing = true, lease.Standing{}
-		n.model.note("%s is cut off and fences", n.name)
+		n.model.tracef("%s is cut off and fences", n.name)
 		n.model.emit(Event{Kind: EventFenced, Node: n.name})
-		for _, uid := range n.running() {
+		for _, uid := range n.podUIDs() {
 			if n.fences(n.pods[uid]) {
 				n.model.outcome.Fenced++
 				n.stop(uid, fence.Grace, endFenced)
 			}
 		}
-		n.watch()
+		n.armWatchdog()
 	case lease.Unfence:
 		if n.known && !n.stale && n.accepted() || n.model.cfg.bug == bugUnfenceTooEarly {
 			n.unfence()
@@ -522,8 +523,8 @@ func (n *node) fence() {
 	}
 }
 
-// lateness is by how much fencing comes too late, in a deliberate bug.
-func (m *Model) lateness() time.Duration {
+// fencingDelay returns the delay that a deliberate bug adds to fencing.
+func (m *Model) fencingDelay() time.Duration {
 	switch m.cfg.bug {
 	case bugFenceLate:
 		return 6 * time.Second
@@ -533,57 +534,57 @@ func (m *Model) lateness() time.Duration {
 	return 0
 }
 
-// accepted reports whether the node has stood in the store for long enough as one that is not lost.
+// accepted reports whether the store has shown the node as not lost for long enough to unfence.
 func (n *node) accepted() bool {
-	stands, _ := n.model.standing(n, n.name)
+	stands, _ := n.model.readStanding(n, n.name)
 	return n.standing.Note(!stands, n.monotonic()) == 0
 }
 
 func (n *node) unfence() {
 	n.fenced = false
-	n.model.note("%s is connected again", n.name)
+	n.model.tracef("%s is connected again", n.name)
 	n.model.emit(Event{Kind: EventConnected, Node: n.name})
 	for _, pod := range n.bound.byUID() {
 		n.upsert(pod)
 	}
 }
 
-// running lists what there is of pods, sorted.
-func (n *node) running() []types.UID { return slices.Sorted(maps.Keys(n.pods)) }
+// podUIDs returns the sorted UIDs of the pods that have a container here.
+func (n *node) podUIDs() []types.UID { return slices.Sorted(maps.Keys(n.pods)) }
 
-// watch is the watchdog of runtime/containerd/fence: it kills what must never run twice when the peer does not. It looks only while a
-// fault is on, and after it until the lease was renewed once, because otherwise it would never act: a machine that was slow may wait for
-// long before it renews again, though it is slow no more.
-func (n *node) watch() {
-	if n.watched {
+// armWatchdog schedules the watchdog of runtime/containerd/fence, which kills singleton pods when the peer does not. The watchdog ticks only during a
+// fault and until the next lease renewal, because it would never act at other times. It waits for that renewal because a machine that was slow may
+// take long to renew even after it has recovered.
+func (n *node) armWatchdog() {
+	if n.watchdogArmed {
 		return
 	}
-	n.watched = true
-	n.model.after(500*time.Millisecond, "watchdog", n.guard)
+	n.watchdogArmed = true
+	n.model.after(500*time.Millisecond, "watchdog", n.watchdogTick)
 }
 
-func (n *node) guard() {
+func (n *node) watchdogTick() {
 	m := n.model
-	n.watched = false
+	n.watchdogArmed = false
 	if !n.up {
 		return
 	}
 	n.stopOverdue()
-	if !n.connected() || n.ails() || n.renewed <= max(n.befallen, n.booted) || m.now-n.heartbeat > 2*lease.RenewInterval {
-		n.watch()
+	if !n.connected() || n.degraded() || n.renewed <= max(n.lastFault, n.booted) || m.now-n.heartbeat > 2*lease.RenewInterval {
+		n.armWatchdog()
 	}
 }
 
-// stopOverdue is one look of the watchdog.
+// stopOverdue kills the fenceable containers if the watchdog's deadline has passed.
 func (n *node) stopOverdue() {
 	m := n.model
-	if n.paused || m.now-n.heartbeat <= fence.KillAfter+m.lateness() {
+	if n.paused || m.now-n.heartbeat <= fence.KillAfter+m.fencingDelay() {
 		return
 	}
-	for _, uid := range n.running() {
+	for _, uid := range n.podUIDs() {
 		if c := n.pods[uid]; c.running && n.fences(c) {
 			m.outcome.Fenced++
-			m.note("the watchdog of %s kills %s/%s", n.name, c.pod.Namespace, c.pod.Name)
+			m.tracef("the watchdog of %s kills %s/%s", n.name, c.pod.Namespace, c.pod.Name)
 			delete(n.pods, uid)
 			m.changedPod(c.pod.Namespace, n)
 			n.fenced, n.standing = true, lease.Standing{}
@@ -594,13 +595,13 @@ func (n *node) stopOverdue() {
 	}
 }
 
-// keepStatus keeps the Node object true.
-func (n *node) keepStatus() {
+// syncStatus periodically updates the Node object.
+func (n *node) syncStatus() {
 	n.writeStatus()
-	n.do(statusInterval, "status", n.keepStatus)
+	n.do(statusInterval, "status", n.syncStatus)
 }
 
-// writeStatus writes the Node object when it differs, and opens the ledger once it stands.
+// writeStatus writes the Node object if it is outdated, and opens the ledger once the object is stored.
 func (n *node) writeStatus() {
 	m := n.model
 	s := m.shards[0]
@@ -611,12 +612,12 @@ func (n *node) writeStatus() {
 		return
 	}
 	stored, _ := s.objects[key].(*corev1.Node)
-	if stored != nil && readiness(stored) == corev1.ConditionUnknown && !n.clock.lease.Heard(n.moment()) && m.cfg.bug != bugReadyUnheard {
+	if stored != nil && readiness(stored) == corev1.ConditionUnknown && !n.clock.lease.Heard(n.moment()) && m.cfg.bug != bugReadyWithoutLease {
 		retry()
 		return
 	}
 	want := n.describe(stored)
-	if unwell := readiness(n.found) == corev1.ConditionFalse; readiness(stored) != corev1.ConditionTrue && !unwell {
+	if unwell := readiness(n.liveNode) == corev1.ConditionFalse; readiness(stored) != corev1.ConditionTrue && !unwell {
 		n.do(m.commitDelay(), "write status", func() {
 			var changes []placement.Change
 			if stored == nil {
@@ -633,12 +634,12 @@ func (n *node) writeStatus() {
 	}
 	capacity := capacity.Capacity{Allocatable: stored.Status.Allocatable}
 	if m.cfg.bug == bugEverythingFits {
-		capacity.Allocatable = plenty
+		capacity.Allocatable = unlimited
 	}
 	n.ledger.SetCapacity(capacity)
 }
 
-// describe is the Node as its peer knows it, over what is stored.
+// describe returns the stored Node, updated with what the peer knows.
 func (n *node) describe(stored *corev1.Node) *corev1.Node {
 	want := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name, Labels: map[string]string{
 		corev1.LabelHostname: n.name, corev1.LabelTopologyZone: n.zone,
@@ -646,10 +647,10 @@ func (n *node) describe(stored *corev1.Node) *corev1.Node {
 	if stored != nil {
 		want = stored.DeepCopy()
 	}
-	if n.host != nil {
-		n.host.mark(want)
+	if n.agent != nil {
+		n.agent.annotate(want)
 	}
-	if n.found == nil {
+	if n.liveNode == nil {
 		want.Status.Capacity, want.Status.Allocatable = n.model.cfg.Allocatable, n.model.cfg.Allocatable
 	}
 	ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
@@ -662,8 +663,8 @@ func (n *node) describe(stored *corev1.Node) *corev1.Node {
 	return want
 }
 
-// ask carries reservations to a node and the answers back, as peer/transport/noderpc does.
-func (m *Model) ask(from, to *node, s *shard, reservations []capacity.Reservation, then func([]capacity.Answer, placement.NodeUsage, error)) {
+// reserveOn sends reservations to a node and passes the responses to then, as peer/transport/noderpc does.
+func (m *Model) reserveOn(from, to *node, s *shard, reservations []capacity.Reservation, then func([]capacity.Answer, placement.NodeUsage, error)) {
 	answered := false
 	from.do(reserveTimeout, "claim timeout", func() {
 		if !answered {
@@ -679,7 +680,7 @@ func (m *Model) ask(from, to *node, s *shard, reservations []capacity.Reservatio
 		for _, reservation := range reservations {
 			to.reserved[reservation.PodUID] = m.now
 		}
-		m.changedRoom(to)
+		m.changedLedger(to)
 		usage := placement.NodeUsage{Node: to.name}
 		to.ledger.Each(to.monotonic(), func(held capacity.Reservation) {
 			if m.shardOf(held.Namespace) != s {

@@ -11,35 +11,34 @@ import (
 	"shoal/placement"
 )
 
-// Observer is told what happens while a simulation runs, in the order in which it happens. It changes nothing: a run that is observed has
-// the same trace as one that is not.
+// Observer receives a simulation's events and samples in order. It has no effect on the run: the trace is the same with and without an observer.
 type Observer interface {
 	Event(Event)
 	Sample(Sample)
 }
 
-// EventKind says what happened.
+// EventKind is the type of an Event.
 type EventKind string
 
 // The kinds of events, and which fields of Event they fill.
 const (
-	EventFault      EventKind = "fault"       // Fault; Nodes: whom it befell
+	EventFault      EventKind = "fault"       // Fault; Nodes: the affected nodes
 	EventLeads      EventKind = "leads"       // Node leads Shard
 	EventLeaderless EventKind = "leaderless"  // Shard has lost its leader
-	EventLost       EventKind = "lost"        // Node was judged not to answer
-	EventReady      EventKind = "ready"       // Node was judged ready
-	EventFenced     EventKind = "fenced"      // Node stops what must not run twice
-	EventConnected  EventKind = "connected"   // Node goes on after it was fenced
-	EventEvicted    EventKind = "evicted"     // Pod was taken off Node
+	EventLost       EventKind = "lost"        // Node was marked lost
+	EventReady      EventKind = "ready"       // Node was marked ready
+	EventFenced     EventKind = "fenced"      // Node stops its singleton pods
+	EventConnected  EventKind = "connected"   // Node is no longer fenced
+	EventEvicted    EventKind = "evicted"     // Pod was evicted from Node
 	EventBound      EventKind = "bound"       // Pod was placed on Node
-	EventPodReady   EventKind = "pod ready"   // Pod answers on Node, and the store knows
-	EventPodDown    EventKind = "pod down"    // Pod, on Node, is ready no more, or is being deleted
-	EventBraked     EventKind = "braked"      // Text: why evictions are held back
-	EventDesired    EventKind = "as desired"  // after the last fault everything is as desired
-	EventAstray     EventKind = "not desired" // not any more; Text: why
-	EventJobEnded   EventKind = "job ended"   // Text: which, how, and with how many pods
-	EventVolume     EventKind = "volume"      // Text: what became of the replicated volume of Pod
-	EventViolation  EventKind = "violation"   // Text: which checker found what
+	EventPodReady   EventKind = "pod ready"   // Pod on Node is ready in the store
+	EventPodDown    EventKind = "pod down"    // Pod on Node is no longer ready, or is being deleted
+	EventBraked     EventKind = "braked"      // Text: why mass-eviction protection engaged
+	EventDesired    EventKind = "as desired"  // the cluster has converged after the last fault
+	EventAstray     EventKind = "not desired" // the cluster is no longer converged; Text: why
+	EventJobEnded   EventKind = "job ended"   // Text: the Job, its outcome and its pod counts
+	EventVolume     EventKind = "volume"      // Text: what happened to the replicated volume of Pod
+	EventViolation  EventKind = "violation"   // Text: the checker and its finding
 )
 
 // Event is something that happened.
@@ -52,31 +51,31 @@ type Event struct {
 	Pod   string // NAMESPACE/NAME
 	Fault Fault
 	Text  string
-	// Object is the pod, in runs that began with a live cluster.
+	// Object is the pod, in runs that started from a live cluster.
 	Object *corev1.Pod
 }
 
-// Sample is how things stand at a moment. The requests are what clients would have noticed at that moment: one asks each endpoint that a
-// rule leads to, one wants to write to each shard.
+// Sample is the cluster's state at a point in time. The request counts are what clients would have seen then, with one request to each endpoint in
+// the Service rules and one write to each shard.
 type Sample struct {
 	At                time.Duration
 	Steps             uint64
-	Nodes, NodesUp    int // machines that run and hear the others
-	NodesReady        int // as the store has them
+	Nodes, NodesUp    int // a node is up if its peer runs and is not isolated
+	NodesReady        int // according to the store
 	Shards, Led       int // the meta shard included
 	Wanted, Ready     int // pods
 	Asked, Failed     int // requests to pods
 	Writes, Unwritten int // requests to shards
 }
 
-// tally counts what samples tell, change by change.
+// tally maintains the samples' counters incrementally.
 type tally struct {
-	next       time.Duration // sample
+	next       time.Duration // the time of the next sample
 	ready      int           // pods
 	nodesReady int
 }
 
-// emit tells the observer of an event.
+// emit sends an event to the observer.
 func (m *Model) emit(e Event) {
 	if m.cfg.Observer != nil {
 		e.At = m.now
@@ -84,17 +83,17 @@ func (m *Model) emit(e Event) {
 	}
 }
 
-// sample tells the observer how things stand, for every moment up to a time at which it is due. It is no step, so that it leaves no trace.
+// sample sends the observer every sample that is due up to a time. Sampling is not a step, so that it does not change the trace.
 func (m *Model) sample(until time.Duration) {
 	if m.cfg.Observer == nil {
 		return
 	}
 	for ; m.tally.next <= until; m.tally.next += max(m.cfg.SampleEvery, time.Millisecond) {
-		m.cfg.Observer.Sample(m.stand(m.tally.next))
+		m.cfg.Observer.Sample(m.sampleAt(m.tally.next))
 	}
 }
 
-func (m *Model) stand(at time.Duration) Sample {
+func (m *Model) sampleAt(at time.Duration) Sample {
 	s := Sample{
 		At: at, Steps: m.outcome.Steps, Nodes: len(m.nodes), NodesReady: m.tally.nodesReady, Shards: len(m.shards), Writes: len(m.shards),
 		Ready: m.tally.ready,
@@ -120,7 +119,7 @@ func (m *Model) stand(at time.Duration) Sample {
 				continue
 			}
 			s.Asked++
-			if !m.answers(ptr.Deref(endpoint.NodeName, ""), endpoint.TargetRef.UID) {
+			if !m.podReachable(ptr.Deref(endpoint.NodeName, ""), endpoint.TargetRef.UID) {
 				s.Failed++
 			}
 		}
@@ -128,7 +127,7 @@ func (m *Model) stand(at time.Duration) Sample {
 	return s
 }
 
-// observe follows a transaction: what became of pods and nodes. before are the objects of the changes as they were.
+// observe emits the events of a transaction's pods, nodes and Jobs. before holds the previous version of each changed object.
 func (m *Model) observe(s *shard, changes []placement.Change, before []placement.Object) {
 	if m.cfg.Observer == nil {
 		return
@@ -137,7 +136,7 @@ func (m *Model) observe(s *shard, changes []placement.Change, before []placement
 	for i, change := range changes {
 		key := keyOf(change.Object)
 		if seen[key] {
-			continue // an object of two changes has become something once
+			continue // an object with two changes is reported once
 		}
 		seen[key] = true
 		now := s.objects[key]
@@ -154,7 +153,7 @@ func (m *Model) observe(s *shard, changes []placement.Change, before []placement
 	}
 }
 
-// readiness is a node's, as the store has it; empty for none.
+// readiness returns the status of a Node's Ready condition, or "" if there is none.
 func readiness(o placement.Object) corev1.ConditionStatus {
 	if node, ok := o.(*corev1.Node); ok && node != nil {
 		if ready := placement.NodeCondition(node, corev1.NodeReady); ready != nil {
@@ -180,7 +179,7 @@ func (m *Model) observeNode(before, now corev1.ConditionStatus, name string) {
 }
 
 func (m *Model) observePod(before, now *corev1.Pod) {
-	was, is := before != nil && counts(before), now != nil && counts(now)
+	was, is := before != nil && countsAsReady(before), now != nil && countsAsReady(now)
 	switch {
 	case is && !was:
 		m.tally.ready++
@@ -203,13 +202,13 @@ func (m *Model) emitPod(kind EventKind, pod *corev1.Pod) {
 	m.emit(e)
 }
 
-// counts reports whether a pod is one of those that users wanted to be ready.
-func counts(pod *corev1.Pod) bool {
+// countsAsReady reports whether a pod counts toward the desired number of ready pods.
+func countsAsReady(pod *corev1.Pod) bool {
 	return placement.Ready(pod) && pod.DeletionTimestamp == nil && !placement.Finished(pod)
 }
 
-// befallen are the names of a fault's targets.
-func befallen(nodes []*node) []string {
+// nodeNames returns the sorted names of the nodes.
+func nodeNames(nodes []*node) []string {
 	names := make([]string, len(nodes))
 	for i, n := range nodes {
 		names[i] = n.name

@@ -7,30 +7,30 @@ import (
 	"time"
 )
 
-// watched keeps everything that an observer is told.
-type watched struct {
+// recorder is an Observer that keeps all events and samples.
+type recorder struct {
 	events  []Event
 	samples []Sample
 	then    func(Sample)
 }
 
-func (w *watched) Event(e Event) { w.events = append(w.events, e) }
+func (w *recorder) Event(e Event) { w.events = append(w.events, e) }
 
-func (w *watched) Sample(s Sample) {
+func (w *recorder) Sample(s Sample) {
 	w.samples = append(w.samples, s)
 	if w.then != nil {
 		w.then(s)
 	}
 }
 
-// TestObserversChangeNothing compares a run that is observed with one that is not, and what was told with what is known.
+// TestObserversChangeNothing compares an observed run with an unobserved one, and the events and samples with the outcome.
 func TestObserversChangeNothing(t *testing.T) {
 	cfg := swarm(3)
 	plain, err := Run(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var seen watched
+	var seen recorder
 	cfg.Observer, cfg.SampleEvery = &seen, 250*time.Millisecond
 	observed, err := Run(cfg)
 	if err != nil || observed.Hash != plain.Hash {
@@ -61,8 +61,8 @@ func TestObserversChangeNothing(t *testing.T) {
 	}
 }
 
-// TestDrawnFaultsCanBeWrittenDown runs faults that are drawn, and the same ones named one by one.
-func TestDrawnFaultsCanBeWrittenDown(t *testing.T) {
+// TestDrawnFaultsReplayAsExplicitFaults compares a run with random faults to a run that lists the same faults explicitly.
+func TestDrawnFaultsReplayAsExplicitFaults(t *testing.T) {
 	cfg := swarm(5)
 	drawn, err := Run(cfg)
 	if err != nil {
@@ -79,7 +79,7 @@ func TestRunsCanBeStopped(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	cfg := swarm(1)
 	cfg.SampleEvery = time.Second
-	cfg.Observer = &watched{then: func(s Sample) {
+	cfg.Observer = &recorder{then: func(s Sample) {
 		if s.At >= 20*time.Second {
 			stop()
 		}

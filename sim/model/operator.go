@@ -11,8 +11,8 @@ import (
 	"shoal/consensus/store"
 )
 
-// disturbance is one of the three patterns that break operators elsewhere (Sun et al., "Automatic reliability testing for cluster management
-// controllers", OSDI 2022), which befall an operator besides the faults of the run.
+// disturbance is one of the three patterns that are known to break operators (Sun et al., "Automatic reliability testing for cluster management
+// controllers", OSDI 2022). An operator suffers it in addition to the run's faults.
 type disturbance string
 
 const (
@@ -24,34 +24,34 @@ const (
 
 var disturbances = []disturbance{undisturbed, crashing, blinded, stale}
 
-// operator is a user's controller: of a ring, whose size the user says, it keeps as many members, each of which is a key and then a member. Members
-// that are too many go in the opposite order, the highest first. It acts on what it has read, through any peer, one write at a time, and says
-// of each which version it means. sim/fleet has the same one for real.
+// operator simulates a user's controller, which keeps a ring at the size that the user sets. Each member consists of two objects: a key, which is
+// created first, and the member itself. Surplus members are deleted in reverse order, the highest first. The operator acts on its cached view through
+// any peer, one write at a time, each conditional on a revision. sim/fleet runs a real version of this operator.
 type operator struct {
 	model   *Model
-	chance  *rand.Rand // its own
+	rng     *rand.Rand // its own source
 	shard   *shard
 	pattern disturbance
 	prefix  string
 	at      *node // the peer that it talks to
 
-	view   store.View // what it knows
-	knows  bool
-	past   []store.View // what it knew, the oldest first
-	asked  int          // writes; an answer to an earlier one is void
-	giveUp time.Duration
-	wrote  int
-	down   time.Duration // until when nobody has started it again
-	until  time.Duration // when its eyes are opened, or closed, next
-	blind  bool
-	told   int // the size that it acted on last, which only the deliberate bug asks for
+	view     store.View // its cache
+	knows    bool
+	past     []store.View // earlier views, the oldest first
+	asked    int          // counts writes; the response to an earlier write is ignored
+	deadline time.Duration
+	wrote    int
+	down     time.Duration // when it restarts after a crash
+	toggleAt time.Duration // when blind is toggled next
+	blind    bool
+	lastSize int // the last size that it acted on; only the deliberate bug uses it
 }
 
-// Pace of operators and of the user who tells them what to do.
+// Pace of the operators and of their user.
 const (
 	operatorPace = 250 * time.Millisecond
 	operatorUser = 5 * time.Second
-	// operatorPast is for how long what is old may be read.
+	// operatorPast is the maximum age of a stale read.
 	operatorPast = 10 * time.Second
 	maxMembers   = 5
 )
@@ -60,21 +60,21 @@ func newOperators(m *Model) []*operator {
 	var all []*operator
 	for i, pattern := range disturbances {
 		all = append(all, &operator{
-			model: m, chance: rand.New(rand.NewPCG(m.cfg.Seed, 0x09e7+uint64(i))), shard: m.shards[1], pattern: pattern,
+			model: m, rng: rand.New(rand.NewPCG(m.cfg.Seed, 0x09e7+uint64(i))), shard: m.shards[1], pattern: pattern,
 			prefix: fmt.Sprintf("/operators/%d/", i),
 		})
 	}
 	return all
 }
 
-// work does the next thing that is to be done.
-func (o *operator) work() {
+// reconcile makes the operator's next write, if one is needed.
+func (o *operator) reconcile() {
 	m := o.model
-	m.after(operatorPace, "operator", o.work)
-	if m.now < o.down || m.now < o.giveUp || !o.talks() {
+	m.after(operatorPace, "operator", o.reconcile)
+	if m.now < o.down || m.now < o.deadline || !o.connect() {
 		return
 	}
-	o.look()
+	o.refresh()
 	if !o.knows {
 		return
 	}
@@ -84,36 +84,36 @@ func (o *operator) work() {
 	}
 	o.asked++
 	asked := o.asked
-	o.giveUp = m.now + clientTimeout
+	o.deadline = m.now + clientTimeout
 	m.proposeTransaction(o.at, o.shard, store.Transaction{Conditions: []store.Condition{condition}, Ops: []store.Op{op}}, nil,
 		func(result store.Result, err error) {
 			if o.asked != asked {
 				return
 			}
-			o.giveUp = 0
+			o.deadline = 0
 			if o.wrote++; err == nil && result.OK && o.pattern == crashing && o.wrote%2 == 1 {
-				o.down, o.knows, o.past, o.told = m.now+o.between(100*time.Millisecond, time.Second), false, nil, 0
+				o.down, o.knows, o.past, o.lastSize = m.now+o.between(100*time.Millisecond, time.Second), false, nil, 0
 			}
 		})
 }
 
 func (o *operator) between(least, most time.Duration) time.Duration {
-	return drawer{chance: o.chance}.between(least, most)
+	return generator{rng: o.rng}.between(least, most)
 }
 
-// talks reports whether the operator has a peer to talk to, which it changes now and then.
-func (o *operator) talks() bool {
-	if o.at == nil || o.model.beyond(o.at) || !o.at.active() || o.shard.leaderFor(o.at) == nil || o.chance.IntN(40) == 0 {
-		o.at = o.model.nodes[o.chance.IntN(len(o.model.nodes))]
+// connect reports whether the operator has a running peer. It occasionally switches to another peer.
+func (o *operator) connect() bool {
+	if o.at == nil || o.model.outsideCore(o.at) || !o.at.active() || o.shard.leaderFor(o.at) == nil || o.rng.IntN(40) == 0 {
+		o.at = o.model.nodes[o.rng.IntN(len(o.model.nodes))]
 	}
 	return o.at.active()
 }
 
-// look reads everything again, unless the pattern is against it.
-func (o *operator) look() {
+// refresh reads the operator's view again, unless the disturbance prevents that.
+func (o *operator) refresh() {
 	m := o.model
-	if m.now >= o.until && (o.pattern == blinded || o.pattern == stale) {
-		o.blind, o.until = !o.blind && m.now < max(m.lastHeal, operatorsAtLeast), m.now+o.between(2*time.Second, operatorPast)
+	if m.now >= o.toggleAt && (o.pattern == blinded || o.pattern == stale) {
+		o.blind, o.toggleAt = !o.blind && m.now < max(m.lastHeal, operatorsAtLeast), m.now+o.between(2*time.Second, operatorPast)
 		if o.blind && o.pattern == stale && len(o.past) > 0 {
 			o.view = o.past[0]
 		}
@@ -121,7 +121,7 @@ func (o *operator) look() {
 	if o.blind {
 		return
 	}
-	from := o.shard.anyCopy(m, o.at)
+	from := o.shard.anyReplica(m, o.at)
 	if from == nil {
 		return
 	}
@@ -132,7 +132,7 @@ func (o *operator) look() {
 	}
 }
 
-// ring is what there is of one.
+// ring is the stored state of an operator's ring.
 type ring struct {
 	size          int
 	keys, members map[int]store.Revision
@@ -152,18 +152,18 @@ func readRing(v store.View, prefix string) ring {
 			r.members[i] = kv.Mod
 		}
 		if err != nil {
-			panic(err) // it was written by the model
+			panic(err) // the model wrote it
 		}
 		return true
 	})
 	return r
 }
 
-// next is the write that brings the ring nearer to what it should be, by what the operator knows.
+// next returns the write that moves the ring toward its desired size, according to the operator's view.
 func (o *operator) next() (store.Op, store.Condition, bool) {
 	r, from := readRing(o.view, o.prefix), 0
 	if o.model.cfg.bug == bugActsOnEvents {
-		if from = min(o.told, r.size); o.told == r.size {
+		if from = min(o.lastSize, r.size); o.lastSize == r.size {
 			return store.Op{}, store.Condition{}, false
 		}
 	}
@@ -187,6 +187,6 @@ func (o *operator) next() (store.Op, store.Condition, bool) {
 			return write("key", i, at)
 		}
 	}
-	o.told = r.size
+	o.lastSize = r.size
 	return store.Op{}, store.Condition{}, false
 }

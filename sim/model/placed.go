@@ -12,10 +12,9 @@ import (
 	"shoal/placement/workload"
 )
 
-// running is a Deployment as it would be some time after it was rolled out: its ReplicaSet and its pods, bound to the nodes by turns, ready, and
-// with containers that run. Conditions and endpoints are left to the leader. The changes are one transaction; undo takes the containers away
-// again if it was not made.
-func (m *Model) running(d *appsv1.Deployment) (changes []placement.Change, undo func()) {
+// rolledOut returns a transaction that creates a Deployment as it would be after its rollout: with a ReplicaSet, and with ready pods that are bound
+// round-robin and have running containers. The leader adds conditions and endpoints. undo removes the containers if the transaction fails.
+func (m *Model) rolledOut(d *appsv1.Deployment) (changes []placement.Change, undo func()) {
 	now := m.time()
 	d.UID = placement.NewNames("running", d.Name).UID()
 	view := placement.NewView()
@@ -32,7 +31,7 @@ func (m *Model) running(d *appsv1.Deployment) (changes []placement.Change, undo 
 			pod.Spec.NodeName = m.nodes[m.placed%len(m.nodes)].name
 			m.placed++
 			started = append(started, pod)
-			changes = append(changes, change, m.runs(pod, now))
+			changes = append(changes, change, m.startPlaced(pod, now))
 		}
 	}
 	return changes, func() {
@@ -42,8 +41,8 @@ func (m *Model) running(d *appsv1.Deployment) (changes []placement.Change, undo 
 	}
 }
 
-// runs starts a pod's container without delay, and returns the change that says so.
-func (m *Model) runs(pod *corev1.Pod, now time.Time) placement.Change {
+// startPlaced starts a pod's container without delay, and returns the status update.
+func (m *Model) startPlaced(pod *corev1.Pod, now time.Time) placement.Change {
 	n := m.byName[pod.Spec.NodeName]
 	c := &container{pod: pod, identity: identity(pod), ip: n.nextIP(), running: true}
 	n.pods[pod.UID] = c
@@ -52,7 +51,7 @@ func (m *Model) runs(pod *corev1.Pod, now time.Time) placement.Change {
 	return placement.Change{Verb: placement.UpdateStatus, Object: &said}
 }
 
-// nextIP is an address of the node's range.
+// nextIP returns the next address from the node's pod CIDR.
 func (n *node) nextIP() string {
 	n.ips++
 	return fmt.Sprintf("10.%d.%d.%d", 32+n.index/256, n.index%256, 2+n.ips%250)

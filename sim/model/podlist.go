@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// podList is pods sorted by a group and their UID: of a node's pods the group is the shard's number, of a namespace's the node's index. It
-// takes a fraction of a map's memory, and has an order.
+// podList is a list of pods, sorted by group and UID. The group is the shard number in a node's list, and the node index in a namespace's list. A
+// podList needs a fraction of a map's memory, and has a deterministic order.
 type podList []listed
 
 type listed struct {
@@ -17,7 +17,7 @@ type listed struct {
 	pod   *corev1.Pod
 }
 
-// find is where a pod is or would be.
+// find returns the index at which a pod is or would be, and whether it is there.
 func (l podList) find(group int, uid types.UID) (int, bool) {
 	return slices.BinarySearchFunc(l, uid, func(have listed, uid types.UID) int {
 		if have.group != group {
@@ -34,7 +34,7 @@ func (l podList) get(group int, uid types.UID) *corev1.Pod {
 	return nil
 }
 
-// put adds a pod or replaces its older version, and reports whether there was none.
+// put adds a pod or replaces its older version, and reports whether the pod is new.
 func (l *podList) put(group int, pod *corev1.Pod) bool {
 	i, ok := l.find(group, pod.UID)
 	if ok {
@@ -52,14 +52,14 @@ func (l *podList) drop(group int, uid types.UID) {
 	}
 }
 
-// in is the part of one group; it shares the list's memory.
+// in returns the pods of one group. The result shares the list's memory.
 func (l podList) in(group int) podList {
 	from, _ := l.find(group, "")
 	to, _ := l.find(group+1, "")
 	return l[from:to:to]
 }
 
-// byUID are the pods of all groups, sorted by UID.
+// byUID returns the pods of all groups, sorted by UID.
 func (l podList) byUID() []*corev1.Pod {
 	pods := make([]*corev1.Pod, len(l))
 	for i := range l {

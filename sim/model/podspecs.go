@@ -13,15 +13,15 @@ import (
 	"shoal/consensus/store"
 )
 
-// podSpecs decodes pods. What is equal in all pods of a workload is decoded once and shared, since nobody writes into a stored object: a
-// million pods would not fit into memory otherwise.
+// podSpecs decodes pods. The parts that all pods of a workload have in common are decoded once and shared, which is safe because stored objects are
+// immutable. A million pods would not fit into memory otherwise.
 type podSpecs struct {
 	specs map[string]*corev1.PodSpec // by their encoding without the node's name
 	metas map[string]*metav1.ObjectMeta
 	buf   []byte
 }
 
-// maxPodSpecs bounds what is remembered; the pods of a workload follow each other.
+// maxPodSpecs bounds the caches. That is enough because the pods of a workload arrive together.
 const maxPodSpecs = 4096
 
 // Field numbers of k8s.io/api/core/v1/generated.proto.
@@ -47,7 +47,7 @@ func (p *podSpecs) decode(value []byte, at store.Revision) *corev1.Pod {
 		}
 	})
 	if err != nil {
-		panic(err) // it was encoded by the model
+		panic(err) // the model encoded it
 	}
 	p.shareMeta(&pod.ObjectMeta)
 	pod.ResourceVersion = at.String()
@@ -61,7 +61,7 @@ func firstError(a, b error) error {
 	return b
 }
 
-// eachField calls f with the number, the whole encoding and the value of every field; all are messages or strings where f looks.
+// eachField calls f with the number, the whole encoding and the value of every field. The value is set only for messages and strings.
 func eachField(message []byte, f func(number protowire.Number, whole, value []byte)) {
 	for len(message) > 0 {
 		number, kind, tag := protowire.ConsumeTag(message)

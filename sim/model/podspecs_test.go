@@ -14,8 +14,8 @@ import (
 	"shoal/consensus/store"
 )
 
-// TestSharedPodsAreWhatWasEncoded: whatever pods share, each decodes to what it was, and none to a part of another.
-func TestSharedPodsAreWhatWasEncoded(t *testing.T) {
+// TestSharedPodsRoundTrip verifies that each pod decodes to what was encoded, and never gets a different part from another pod.
+func TestSharedPodsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var specs podSpecs
 		draw := func(what string, values ...string) string { return rapid.SampledFrom(values).Draw(t, what) }

@@ -10,14 +10,14 @@ import (
 	"shoal/placement"
 )
 
-// Times of a request to a shard: how long one attempt waits for its answer, and all of them together.
+// Timings of a request to a shard: the timeout of one attempt, the pause before a retry, and the timeout of all attempts together.
 const (
 	attemptTimeout = 700 * time.Millisecond
 	retryPropose   = 100 * time.Millisecond
 	proposeTimeout = 4 * time.Second
 )
 
-// request is a transaction on its way. It is sent again, under the same ID, until an answer comes, as Host.Propose does.
+// request is a transaction in flight. It is resent under the same ID until a response arrives, as in Host.Propose.
 type request struct {
 	model    *Model
 	from     *node
@@ -25,15 +25,15 @@ type request struct {
 	entry    entry
 	deadline time.Duration
 	tries    int
-	arrived  []int // tries that came to a leader
-	failed   []int // tries of which it is certain that they have done nothing, and will not
+	arrived  []int // attempts that reached a leader
+	failed   []int // attempts that certainly had no effect, and never will
 	sent     int
 	over     bool
 	then     func(store.Result, error)
 }
 
-// propose makes changes by the API's rules one transaction, in the name of a node, and says what became of it. Only if then is called with
-// nil they were certainly made; with errUnknown they may have been, or may still be.
+// propose turns changes into one transaction by the API's rules, and proposes it from a node. then gets nil if the changes were committed, and
+// errUnknown if they may have been, or may still be.
 func (m *Model) propose(from *node, s *shard, changes []placement.Change, then func(error)) {
 	tx, err := s.transaction(changes, from.wall())
 	if err != nil {
@@ -42,13 +42,13 @@ func (m *Model) propose(from *node, s *shard, changes []placement.Change, then f
 	}
 	m.proposeTransaction(from, s, tx, changes, func(result store.Result, err error) {
 		if err == nil && !result.OK {
-			err = overtaken("%d conditions failed", len(result.Failed))
+			err = conflict("%d conditions failed", len(result.Failed))
 		}
 		then(err)
 	})
 }
 
-// proposeTransaction proposes what may be no object of the API. changes are what the checkers are told of it.
+// proposeTransaction proposes a raw transaction, which need not contain API objects. changes describes the transaction to the checkers.
 func (m *Model) proposeTransaction(from *node, s *shard, tx store.Transaction, changes []placement.Change, then func(store.Result, error)) {
 	if err := from.stampable(); err != nil {
 		from.do(m.oneWay(), "refused", func() { then(store.Result{}, err) })
@@ -57,7 +57,7 @@ func (m *Model) proposeTransaction(from *node, s *shard, tx store.Transaction, c
 	tx.Stamp = from.stamp()
 	m.request(from, s, tx, changes, func(result store.Result, err error) {
 		if result.Forgotten && err == nil {
-			// It only was too old for the shard's memory of requests; a new stamp, above what the shard has answered, helps.
+			// The stamp was older than the shard's deduplication window. Retry with a new stamp, which is above the revision in the response.
 			m.proposeTransaction(from, s, tx, changes, then)
 			return
 		}
@@ -65,15 +65,15 @@ func (m *Model) proposeTransaction(from *node, s *shard, tx store.Transaction, c
 	})
 }
 
-// request sends a transaction that has its stamp to a shard.
+// request sends a stamped transaction to a shard.
 func (m *Model) request(from *node, s *shard, tx store.Transaction, changes []placement.Change, then func(store.Result, error)) {
-	binary.BigEndian.PutUint64(tx.ID[:8], m.chance.Uint64())
-	binary.BigEndian.PutUint64(tx.ID[8:], m.chance.Uint64()|1)
+	binary.BigEndian.PutUint64(tx.ID[:8], m.rng.Uint64())
+	binary.BigEndian.PutUint64(tx.ID[8:], m.rng.Uint64()|1)
 	encoded := store.AppendTransaction(m.scratch[:0], tx)
 	m.scratch = encoded
 	decoded, err := store.DecodeTransaction(encoded)
 	if err != nil {
-		panic(err) // it was encoded a moment ago
+		panic(err) // it was just encoded
 	}
 	if len(changes) > 0 {
 		s.intents[tx.ID] = changes
@@ -85,10 +85,10 @@ func (m *Model) request(from *node, s *shard, tx store.Transaction, changes []pl
 	r.attempt()
 }
 
-// leaderFor is the leader that a peer would turn to: itself if it leads as far as it knows, else of those that it can talk to the one of the
-// highest term.
+// leaderFor returns the leader that a peer would use: its own replica if that considers itself the leader, or else the reachable leader with the
+// highest term. It returns nil if there is none.
 func (s *shard) leaderFor(n *node) *replica {
-	if own := s.on(n); own != nil && own.leads && own.confirmed() && n.active() {
+	if own := s.on(n); own != nil && own.leads && own.hasAuthority() && n.active() {
 		return own
 	}
 	if s.leads != nil && s.model.reaches(n, s.leads.node) {
@@ -96,7 +96,7 @@ func (s *shard) leaderFor(n *node) *replica {
 	}
 	var best *replica
 	for _, r := range s.replicas {
-		if r.leads && r.confirmed() && !r.gone && s.model.reaches(n, r.node) && (best == nil || r.term > best.term) {
+		if r.leads && r.hasAuthority() && !r.gone && s.model.reaches(n, r.node) && (best == nil || r.term > best.term) {
 			best = r
 		}
 	}
@@ -132,20 +132,20 @@ func (r *request) attempt() {
 	r.from.do(attemptTimeout, "propose again", func() { r.again(try) })
 }
 
-// again makes the next attempt after one that has failed, or was not answered, once.
+// again retries after a failed or timed-out attempt, at most once for each attempt.
 func (r *request) again(after int) {
 	if r.tries == after {
 		r.attempt()
 	}
 }
 
-// arrive is the request at a leader.
+// arrive handles the request at a leader.
 func (r *request) arrive(leader *replica, try int) {
 	if slices.Contains(r.arrived, try) {
-		return // a connection brings it once
+		return // a connection does not duplicate requests
 	}
 	r.arrived = append(r.arrived, try)
-	e := r.entry // each attempt is an entry of its own, and the state machine knows the ID
+	e := r.entry // each attempt is a separate entry; the state machine deduplicates by ID
 	leader.propose(&e, func(result store.Result, err error) {
 		if leader.node == r.from {
 			r.answer(try, result, err)
@@ -167,25 +167,26 @@ func (r *request) answer(try int, result store.Result, err error) {
 		return
 	}
 	r.from.observe(result.Revision)
-	// Another try may still be under way, and find what this one has missed, or have done what is forgotten.
+	// Another attempt may still be in flight and find the conditions met, or may have committed a request that the shard has since forgotten.
 	if r.sent-len(r.failed) > 1 && (result.Forgotten || result.MayHold(*r.entry.tx)) {
 		err = errUnknown
 	}
 	r.end(result, err)
 }
 
-// end tells the outcome, once. The timers of tries that nobody needs any more do not keep alive what it was about.
+// end delivers the outcome once. It drops the callback, so that the timers of obsolete attempts do not keep the callback's data alive.
 func (r *request) end(result store.Result, err error) {
 	then := r.then
 	r.over, r.then = true, nil
 	then(result, err)
 }
 
-// keepDigests is how far back a shard remembers what its entries did. Replicas that lag further start from a snapshot anyway.
+// keepDigests is how many entry digests a shard keeps. Replicas that lag further start from a snapshot anyway.
 const keepDigests = 1 << 14
 
-// took follows every entry that any replica applies. The first one moves what everybody sees; the others are compared with it.
-func (m *Model) took(r *replica, e *entry, events []store.Event) {
+// onApply is called for every entry that any replica applies. The first replica to apply an entry advances the shard's committed state; the others
+// are compared with that replica.
+func (m *Model) onApply(r *replica, e *entry, events []store.Event) {
 	s, index := r.shard, r.applied
 	if index <= s.index {
 		if back := s.index - index; back < uint64(len(s.digests)) && s.digests[len(s.digests)-1-int(back)] != r.digest {
@@ -199,7 +200,7 @@ func (m *Model) took(r *replica, e *entry, events []store.Event) {
 	}
 	if e.tx == nil {
 		if e.members != nil {
-			m.checks.regrouped(s, r, e)
+			m.checks.membershipChanged(s, r, e)
 		}
 		return
 	}
@@ -211,5 +212,5 @@ func (m *Model) took(r *replica, e *entry, events []store.Event) {
 	}
 }
 
-// isObject tells a key of the API's objects from those of our own records.
+// isObject reports whether a key belongs to an API object, as opposed to an internal record.
 func isObject(key string) bool { return strings.HasPrefix(key, "/registry/") }

@@ -10,31 +10,31 @@ import (
 	"shoal/consensus/store"
 )
 
-// Times of consensus: its election timeout, after which a follower that hears no leader asks for votes and a leader that hears no majority
-// steps down, and how long a message may be without an answer before it is sent again.
+// Timings of consensus. After electionTimeout, a follower without a leader campaigns, and a leader without a quorum steps down. After resendTimeout,
+// an unacknowledged message is sent again.
 const (
-	electionTimeout = 500 * time.Millisecond
-	resend          = 250 * time.Millisecond
-	beat            = 100 * time.Millisecond
-	entriesAtOnce   = 128
+	electionTimeout  = 500 * time.Millisecond
+	resendTimeout    = 250 * time.Millisecond
+	tickInterval     = 100 * time.Millisecond
+	maxAppendEntries = 128
 )
 
 var (
-	errNoLeader  = errors.New("the shard has no leader that can be reached")
-	errOvertaken = errors.New("another leader's entry has taken its place")
-	errUnknown   = errors.New("no response: the outcome is unknown")
-	errDiskFull  = errors.New("the leader's disk is full")
+	errNoLeader   = errors.New("the shard has no leader that can be reached")
+	errSuperseded = errors.New("another leader's entry has taken its place")
+	errUnknown    = errors.New("no response: the outcome is unknown")
+	errDiskFull   = errors.New("the leader's disk is full")
 )
 
-// review looks at every shard after something has changed between peers. It stands for heartbeats: a voter that cannot hear its leader starts
-// an election when its time is over, a leader that hears no majority steps down.
-func (m *Model) review() {
+// checkHeartbeats re-evaluates every shard after connectivity has changed. It replaces heartbeat messages: a voter that cannot hear its leader starts
+// an election after a timeout, and a leader without a quorum steps down.
+func (m *Model) checkHeartbeats() {
 	for _, s := range m.shards {
-		s.review()
+		s.checkHeartbeats()
 	}
 }
 
-func (s *shard) review() {
+func (s *shard) checkHeartbeats() {
 	for _, r := range s.replicas {
 		switch {
 		case r.gone || !r.node.active():
@@ -45,11 +45,11 @@ func (s *shard) review() {
 			r.waitForElection()
 		}
 	}
-	s.settleLeader()
+	s.updateLeader()
 }
 
-// settleLeader says who leads in everybody's eyes: the replica that works as the leader, in the highest term, and reaches a majority.
-func (s *shard) settleLeader() {
+// updateLeader determines the shard's effective leader: the working leader with the highest term that reaches a quorum.
+func (s *shard) updateLeader() {
 	var best *replica
 	for _, r := range s.replicas {
 		if r.leads && !r.gone && r.node.active() && r.hasQuorum() && (best == nil || r.term > best.term) {
@@ -65,9 +65,9 @@ func (s *shard) settleLeader() {
 		s.leader, s.leads = nil, nil
 	case s.leads != best || s.term != best.term:
 		s.leader, s.leads, s.term = best.node, best, best.term
-		m.note("shard %d is led by %s in term %d", s.number, best.node.name, best.term)
+		m.tracef("shard %d is led by %s in term %d", s.number, best.node.name, best.term)
 		m.emit(Event{Kind: EventLeads, Shard: s.number, Node: best.node.name})
-		best.reconfigure() // it may have been assigned anew while there was no majority
+		best.reconfigure() // the assignment may have changed while there was no quorum
 	}
 }
 
@@ -85,7 +85,7 @@ func (r *replica) hasQuorum() bool {
 	return reached > len(r.members.Voters)/2
 }
 
-// hearsLeader reports whether a leader of the replica's group makes itself heard.
+// hearsLeader reports whether the replica would receive heartbeats from a leader of its group.
 func (r *replica) hearsLeader() bool {
 	for _, other := range r.shard.replicas {
 		if other != r && other.role == leading && !other.gone && other.term >= r.term && r.model.hears(other.node, r.node) &&
@@ -96,7 +96,7 @@ func (r *replica) hearsLeader() bool {
 	return false
 }
 
-// checkQuorum lets a leader that has no majority step down when it has had none for an election timeout.
+// checkQuorum makes a leader step down after an election timeout without a quorum.
 func (r *replica) checkQuorum() {
 	if r.electing || r.hasQuorum() {
 		return
@@ -106,15 +106,15 @@ func (r *replica) checkQuorum() {
 	r.after(r.model.between(electionTimeout, 2*electionTimeout), "check quorum", func() {
 		r.electing = false
 		if r.role == leading && r.term == term && !r.gone && !r.hasQuorum() {
-			r.model.note("shard %d: %s loses quorum and steps down", r.shard.number, r.node.name)
+			r.model.tracef("shard %d: %s loses quorum and steps down", r.shard.number, r.node.name)
 			r.stepDown(r.term)
 			return
 		}
-		r.look()
+		r.startTimer()
 	})
 }
 
-// waitForElection starts the clock of a voter that hears no leader.
+// waitForElection starts the election timer of a voter that hears no leader.
 func (r *replica) waitForElection() {
 	if r.electing || !r.voter() || r.role == leading || r.hearsLeader() {
 		return
@@ -126,12 +126,12 @@ func (r *replica) waitForElection() {
 			r.campaign()
 			return
 		}
-		r.look()
+		r.startTimer()
 	})
 }
 
-// look starts the clock that fits what the replica is by now: it may have become a leader, or a follower, while it waited as the other.
-func (r *replica) look() {
+// startTimer starts the timer for the replica's current role, which may have changed while the previous timer ran.
+func (r *replica) startTimer() {
 	switch {
 	case r.gone:
 	case r.role == leading:
@@ -141,7 +141,7 @@ func (r *replica) look() {
 	}
 }
 
-// campaign asks for votes if most would give theirs (PreVote: nobody raises the term in vain), and else waits again.
+// campaign requests votes if a quorum would grant them, and otherwise waits again. This is PreVote: no replica raises the term in vain.
 func (r *replica) campaign() {
 	if r.role == leading || !r.voter() || r.hearsLeader() {
 		return
@@ -165,11 +165,11 @@ func (r *replica) campaign() {
 			r.send(other, "request vote", func() { other.onVote(r, term, lastTerm, last) })
 		}
 	}
-	r.count()
-	r.waitForElection() // for the next one, if this one fails
+	r.tallyVotes()
+	r.waitForElection() // in case this election fails
 }
 
-// onVote answers a candidate.
+// onVote handles a candidate's vote request.
 func (r *replica) onVote(from *replica, term, lastTerm, last uint64) {
 	if r.gone || term < r.term || r.hearsLeader() && r.model.cfg.bug != bugTwoVotes {
 		return
@@ -185,14 +185,14 @@ func (r *replica) onVote(from *replica, term, lastTerm, last uint64) {
 		r.send(from, "vote", func() {
 			if from.role == candidate && from.term == term && !from.gone {
 				from.votes[r.id] = true
-				from.count()
+				from.tallyVotes()
 			}
 		})
 	})
 }
 
-// count makes a candidate the leader once most voters are for it. The first entry of its term commits all those before it.
-func (r *replica) count() {
+// tallyVotes makes a candidate the leader once a quorum has voted for it. The first entry of its term commits all earlier entries.
+func (r *replica) tallyVotes() {
 	votes := 0
 	for id := range r.members.Voters {
 		if r.votes[id] {
@@ -203,10 +203,10 @@ func (r *replica) count() {
 		return
 	}
 	r.role, r.leads, r.progress = leading, false, map[uint64]*progress{}
-	if !r.handed {
+	if !r.transferred {
 		r.model.outcome.Elections++
 	}
-	r.handed = false
+	r.transferred = false
 	r.add(&entry{term: r.term})
 	r.sync(r.advance)
 	r.replicateAll()
@@ -220,16 +220,16 @@ func (r *replica) stepDown(term uint64) {
 	r.resign()
 	r.role, r.votes = follower, nil
 	r.waitForElection()
-	r.shard.settleLeader()
+	r.shard.updateLeader()
 }
 
-// resign ends a leader's work.
+// resign stops a leader's work.
 func (r *replica) resign() {
 	r.leads, r.turns, r.meta, r.progress = false, nil, nil, nil
-	clear(r.waiting) // whoever waits will ask again
+	clear(r.waiting) // the waiting clients will retry
 }
 
-// propose appends an entry in the leader's name.
+// propose appends an entry to the leader's log, and replicates it.
 func (r *replica) propose(e *entry, done func(store.Result, error)) {
 	if r.role != leading {
 		done(store.Result{}, errNoLeader)
@@ -246,7 +246,7 @@ func (r *replica) propose(e *entry, done func(store.Result, error)) {
 	r.replicateAll()
 }
 
-// others are the members of the group but for the replica itself.
+// others returns the IDs of the group's other members.
 func (r *replica) others() []uint64 {
 	ids := slices.Concat(sortedKeys(r.members.Voters), sortedKeys(r.members.NonVoters))
 	return slices.DeleteFunc(ids, func(id uint64) bool { return id == r.id })
@@ -258,7 +258,7 @@ func (r *replica) replicateAll() {
 	}
 }
 
-// replicate sends another replica what it lacks, one message at a time.
+// replicate sends another replica its missing entries, one message at a time.
 func (r *replica) replicate(id uint64) {
 	p := r.progress[id]
 	if p == nil {
@@ -268,7 +268,7 @@ func (r *replica) replicate(id uint64) {
 		}
 		r.progress[id] = p
 	}
-	if p.inflight && r.model.now-p.sent < resend {
+	if p.inflight && r.model.now-p.sent < resendTimeout {
 		return
 	}
 	other := r.shard.replica(id)
@@ -276,7 +276,7 @@ func (r *replica) replicate(id uint64) {
 		r.tick()
 		return
 	}
-	// Only what this leader has applied itself: nobody is ever ahead of it, so reads and turns may trust its state.
+	// The commit index that is sent is this leader's applied index. So no follower is ahead of the leader, and reads and turns may trust its state.
 	p.inflight, p.sent = true, r.model.now
 	p.message++
 	term, message := r.term, p.message
@@ -286,19 +286,19 @@ func (r *replica) replicate(id uint64) {
 	} else {
 		prev := p.next - 1
 		prevTerm, commit := r.termAt(prev), r.applied
-		entries := r.log[prev-r.base : min(uint64(len(r.log)), prev-r.base+entriesAtOnce)]
+		entries := r.log[prev-r.base : min(uint64(len(r.log)), prev-r.base+maxAppendEntries)]
 		r.send(other, "append", func() { other.onAppend(r, term, message, prev, prevTerm, entries, commit) })
 	}
 	r.tick()
 }
 
-// tick sends again what was not answered, and tells how far the log is committed, until there is nothing to say.
+// tick resends unacknowledged entries and the commit index, until all followers are up to date.
 func (r *replica) tick() {
 	if r.ticking || r.role != leading {
 		return
 	}
 	r.ticking = true
-	r.after(beat, "beat", func() {
+	r.after(tickInterval, "beat", func() {
 		r.ticking = false
 		if r.gone || r.role != leading {
 			return
@@ -312,8 +312,8 @@ func (r *replica) tick() {
 	})
 }
 
-// follows reports whether a message of a leader counts, and makes the replica its follower.
-func (r *replica) follows(from *replica, term uint64) bool {
+// acceptLeader reports whether a leader's message is valid for this term, and if so makes the replica a follower.
+func (r *replica) acceptLeader(from *replica, term uint64) bool {
 	switch {
 	case r.gone:
 		return false
@@ -331,9 +331,9 @@ func (r *replica) follows(from *replica, term uint64) bool {
 	return true
 }
 
-// onAppend takes a leader's entries in.
+// onAppend handles a leader's append message.
 func (r *replica) onAppend(from *replica, term, message, prev, prevTerm uint64, entries []*entry, commit uint64) {
-	if !r.follows(from, term) {
+	if !r.acceptLeader(from, term) {
 		return
 	}
 	if prev > r.last() || prev > r.base && r.termAt(prev) != prevTerm {
@@ -360,12 +360,12 @@ func (r *replica) onAppend(from *replica, term, message, prev, prevTerm uint64, 
 			return
 		}
 		knows := min(commit, through)
-		r.learn(knows)
+		r.commitTo(knows)
 		r.send(from, "ack", func() { from.onAck(r.id, term, message, through, knows) })
 	})
 }
 
-// truncate drops entries that another leader's replace.
+// truncate drops the entries from index on, which conflict with a new leader's log.
 func (r *replica) truncate(index uint64) {
 	if index <= r.commit {
 		r.model.violate(checkerReplicas, "shard %d: %s replaces the entry %d, though %d are committed", r.shard.number, r.node.name, index, r.commit)
@@ -376,7 +376,7 @@ func (r *replica) truncate(index uint64) {
 }
 
 func (r *replica) onSnapshot(from *replica, term, message uint64, s snapshot) {
-	if !r.follows(from, term) {
+	if !r.acceptLeader(from, term) {
 		return
 	}
 	if s.index > r.commit {
@@ -399,8 +399,8 @@ func (r *replica) onReject(id, term, prev, hint uint64) {
 	r.replicate(id)
 }
 
-// onAck takes in how far another replica's log agrees with this one's, and what it knows to be committed of that. Only the answer to the newest
-// message makes way for the next one: if every copy of an answer did, a network that doubles messages would have ever more of them under way.
+// onAck records a follower's match index and commit index. Only the response to the newest message allows the next message. If every duplicate did, a
+// network that duplicates messages would multiply the messages in flight.
 func (r *replica) onAck(id, term, message, match, commit uint64) {
 	p := r.progress[id]
 	if r.gone || r.role != leading || r.term != term || p == nil {
@@ -419,7 +419,7 @@ func (r *replica) onAck(id, term, message, match, commit uint64) {
 	}
 }
 
-// advance commits what most voters have, of this leader's own term (raft, §5.4.2).
+// advance commits the entries that a quorum has, if the last of them is from this leader's term (raft, §5.4.2).
 func (r *replica) advance() {
 	if r.role != leading {
 		return
@@ -444,14 +444,14 @@ func (r *replica) advance() {
 		r.commit = through
 	}
 	if r.applied < r.commit {
-		r.learn(r.commit)
+		r.commitTo(r.commit)
 		r.tick()
 	}
 }
 
-// confirm does then once most voters have said that they still follow this leader: what is committed now is the newest there is
-// (raft's ReadIndex). It never does if they do not.
-func (r *replica) confirm(then func()) {
+// readIndex calls then once a quorum has confirmed this leader, which proves that its committed state is the newest (raft's ReadIndex). Without that
+// confirmation, then is never called.
+func (r *replica) readIndex(then func()) {
 	term, said := r.term, map[uint64]bool{r.id: true}
 	done := false
 	check := func() {
@@ -484,11 +484,11 @@ func (r *replica) confirm(then func()) {
 	check()
 }
 
-// lead starts a leader's work: it has applied everything that was committed before its term.
-func (r *replica) lead() {
+// startLeading starts a leader's work, once the leader has applied all entries of earlier terms.
+func (r *replica) startLeading() {
 	m := r.model
 	r.leads = true
-	r.shard.settleLeader()
+	r.shard.updateLeader()
 	r.reconfigure()
 	if r.shard.number == 0 {
 		r.meta = newMeta(m, r)

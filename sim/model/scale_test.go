@@ -12,18 +12,18 @@ import (
 	"shoal/internal/cputime"
 )
 
-// BenchmarkScale simulates whole clusters with a hundred pods per node, up to 10,000 peers, 256 shards (the meta shard is one of them: it is
-// as many as a revision can carry) and 1,000,000 pods, all of which run from the beginning. Then one node in a hundred, at most twenty, loses
-// its power, and its pods are replaced. "10000-sparse" is the same cluster with ten pods per node: it shows what nodes times shards cost.
-// Metrics, of CPU time (of all threads) as well as of real time, because the machine may have other work:
+// BenchmarkScale simulates clusters with a hundred pods per node, up to 10,000 peers, 1,000,000 pods and 256 shards (the most that a revision
+// can encode, including the meta shard). All pods run from the start. Then one node in a hundred, at most twenty, loses power, and its pods are
+// replaced. "10000-sparse" has ten pods per node, and shows the cost of nodes times shards. The metrics use the CPU time of all threads as well
+// as real time, because the machine may have other work:
 //
-//	start-cpu-s        seconds of CPU until every pod is as desired
+//	start-cpu-s        seconds of CPU until the cluster has converged
 //	steady-v-s/s       virtual seconds per second while nothing happens: leases, status, checkers, clients
 //	steady-v-s/cpu-s   the same per second of CPU time
 //	faults-v-s/s       virtual seconds per second from the first death until 20 s later
 //	faults-v-s/cpu-s   the same per second of CPU time
 //	B/pod              live memory at the end, per pod: of the whole model, nodes and leaders' views included
-//	peak-MiB           most memory that the process ever held (the smaller clusters run first)
+//	peak-MiB           peak resident memory of the process (the smaller clusters run first)
 func BenchmarkScale(b *testing.B) {
 	for _, size := range []struct {
 		name                  string
@@ -37,7 +37,7 @@ func BenchmarkScale(b *testing.B) {
 	}
 }
 
-// scaled is a cluster of that size: a Deployment has 500 pods at most.
+// scaled configures a cluster of the given size, with at most 500 pods per Deployment.
 func scaled(peers, shards, pods int) Config {
 	cfg := Config{
 		Seed: 1, Nodes: peers, Zones: 3, Allocatable: list("32", "64Gi", "160"), Shards: shards - 1, Length: time.Hour, Placed: true,
@@ -85,7 +85,7 @@ func runScale(b *testing.B, peers, shards, onNode int) {
 	runtime.KeepAlive(m)
 }
 
-// spent is what a part of a run has cost.
+// spent is the cost of a part of a run.
 type spent struct{ virtual, real, cpu time.Duration }
 
 func (s spent) report(b *testing.B, what string) {
@@ -93,7 +93,7 @@ func (s spent) report(b *testing.B, what string) {
 	b.ReportMetric(s.virtual.Seconds()/s.cpu.Seconds(), what+"-v-s/cpu-s")
 }
 
-// pace runs until a moment, or until done says so.
+// pace runs the model until the given time, or until done returns true.
 func (m *Model) pace(until time.Duration, done func() bool) spent {
 	from, begun, cpu := m.now, time.Now(), cputime.Used()
 	for len(m.steps) > 0 && m.steps[0].at <= until && !done() {
@@ -111,7 +111,7 @@ func liveBytes() int64 {
 	return int64(stats.HeapAlloc)
 }
 
-// peakBytes is the most memory that this process ever had resident.
+// peakBytes returns the peak resident memory of this process.
 func peakBytes(b *testing.B) int64 {
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

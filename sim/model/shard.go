@@ -26,28 +26,28 @@ import (
 	"shoal/placement"
 )
 
-// shard is one raft group, seen from outside. Its replicas are the real thing (replica.go); what any of them has applied is committed, and
-// everybody who follows the shard learns of it from here.
+// shard is the outside view of one raft group, whose members are in replica.go. An entry that any replica has applied is committed, and everything
+// that watches the shard reads the committed state from here.
 type shard struct {
 	pods       podSpecs
 	model      *Model
 	number     uint64
-	replicas   []*replica // all there ever were
+	replicas   []*replica // including those that are gone
 	assignment shardmap.Assignment
 	assignedAt store.Revision
-	reassigned time.Duration // when the assignment changed last
-	leads      *replica      // who leads and reaches a majority; nil while nobody does
+	reassigned time.Duration // when the assignment last changed
+	leads      *replica      // the leader that reaches a quorum, or nil
 	leader     *node         // its node
 	term       uint64
-	voters     int // as the newest change of membership has it
+	voters     int // according to the newest membership change
 	voterIDs   []uint64
 
-	early   bool     // was told of by the checker of clocks
-	index   uint64   // of the last entry that any replica has applied
-	digests []uint64 // of what the last entries did, the newest last
-	objects map[string]placement.Object
-	sorted  []string                               // the keys of objects; nil after one has come or gone
-	intents map[store.RequestID][]placement.Change // of transactions under way, for the checkers
+	clockViolated bool     // the clock checker has reported this shard
+	index         uint64   // of the last entry that any replica has applied
+	digests       []uint64 // of the last entries' effects, the newest last
+	objects       map[string]placement.Object
+	sorted        []string                               // the keys of objects; nil after a create or delete
+	intents       map[store.RequestID][]placement.Change // of the transactions in flight, for the checkers
 }
 
 const (
@@ -56,7 +56,7 @@ const (
 	budgetPrefix = "/registry/poddisruptionbudgets/"
 )
 
-// kinds are the objects the model knows: the prefix of their keys, as the API's storage writes them, and an empty one.
+// kinds lists the kinds that the model knows, each with its key prefix in the API's storage and a constructor.
 var kinds = []struct {
 	prefix string
 	make   func() placement.Object
@@ -84,7 +84,7 @@ var kinds = []struct {
 	{"/registry/csidrivers/", func() placement.Object { return &storagev1.CSIDriver{} }},
 }
 
-// prefixes are those of kinds, by their types.
+// prefixes maps the types in kinds to their key prefixes.
 var prefixes = func() map[reflect.Type]string {
 	byType := map[reflect.Type]string{}
 	for _, kind := range kinds {
@@ -109,7 +109,7 @@ func knownKey(o placement.Object) (key string, known bool) {
 	return prefix + o.GetNamespace() + "/" + o.GetName(), known
 }
 
-// codec is what every API object can do.
+// codec is the protobuf encoding that every API object implements.
 type codec interface {
 	Marshal() ([]byte, error)
 	Unmarshal([]byte) error
@@ -119,7 +119,7 @@ func encode(o placement.Object) []byte {
 	o.SetResourceVersion("")
 	b, err := o.(codec).Marshal()
 	if err != nil {
-		panic(err) // an object of the model's own making
+		panic(err) // the model built the object
 	}
 	return b
 }
@@ -152,7 +152,7 @@ func decode(key string, value []byte, at store.Revision) placement.Object {
 	panic("the model has no kind for the key " + key)
 }
 
-// draft is a transaction in the making: it reads its own writes.
+// draft is a transaction under construction. It reads its own writes.
 type draft struct {
 	shard      *shard
 	now        time.Time
@@ -179,10 +179,10 @@ func (d *draft) get(key string) placement.Object {
 // written is a change that a shard has committed.
 type written struct {
 	store.Event
-	before, now placement.Object // nil: there was none, and: it is gone
+	before, now placement.Object // before is nil for a create, and now for a delete
 }
 
-// transaction makes changes, by the API's rules, a transaction whose conditions are that nothing of it has changed meanwhile; or says why not.
+// transaction applies changes by the API's rules. It returns a transaction that is conditional on the objects being unchanged, or the API's error.
 func (s *shard) transaction(changes []placement.Change, now time.Time) (store.Transaction, error) {
 	d := &draft{shard: s, now: now, want: map[string]placement.Object{}}
 	for _, c := range changes {
@@ -202,7 +202,7 @@ func (s *shard) transaction(changes []placement.Change, now time.Time) (store.Tr
 	return tx, nil
 }
 
-// keys are those of the shard's objects, in order. Every leader that begins reads the nodes in it.
+// keys returns the sorted keys of the shard's objects. They are cached, because every new leader reads the meta shard's nodes.
 func (s *shard) keys() []string {
 	if s.sorted == nil {
 		s.sorted = slices.Sorted(maps.Keys(s.objects))
@@ -210,8 +210,8 @@ func (s *shard) keys() []string {
 	return s.sorted
 }
 
-// take decodes what was committed.
-func (s *shard) take(events []store.Event) []written {
+// applyEvents decodes committed events into the shard's objects.
+func (s *shard) applyEvents(events []store.Event) []written {
 	all := make([]written, 0, len(events))
 	for _, event := range events {
 		if !isObject(event.Key) {
@@ -232,8 +232,8 @@ func (s *shard) take(events []store.Event) []written {
 	return all
 }
 
-// overtaken is what the API answers when somebody else wrote first.
-func overtaken(format string, args ...any) error {
+// conflict returns the API's error for a concurrent write.
+func conflict(format string, args ...any) error {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{Reason: metav1.StatusReasonConflict, Message: fmt.Sprintf(format, args...)}}
 }
 
@@ -242,7 +242,7 @@ func (d *draft) apply(c placement.Change) error {
 	stored := d.get(key)
 	if c.Verb == placement.Create {
 		if stored != nil {
-			return overtaken("%s exists", key)
+			return conflict("%s exists", key)
 		}
 		o := copyOf(c.Object)
 		o.SetCreationTimestamp(metav1.NewTime(d.now))
@@ -258,17 +258,17 @@ func (d *draft) apply(c placement.Change) error {
 	}
 	switch {
 	case stored == nil:
-		return overtaken("%s does not exist", key)
+		return conflict("%s does not exist", key)
 	case c.UID != "" && c.UID != stored.GetUID():
-		return overtaken("%s is another one by now", key)
+		return conflict("%s is another one by now", key)
 	case c.ResourceVersion != "" && c.ResourceVersion != stored.GetResourceVersion():
-		return overtaken("%s has changed", key)
+		return conflict("%s has changed", key)
 	}
 	switch c.Verb {
 	case placement.Update:
 		o := copyOf(c.Object)
 		copyStatus(o, stored)
-		if respecified(o, stored) {
+		if specChanged(o, stored) {
 			o.SetGeneration(stored.GetGeneration() + 1)
 		}
 		d.want[key] = o
@@ -283,7 +283,7 @@ func (d *draft) apply(c placement.Change) error {
 	case placement.Bind:
 		pod := copyOf(stored).(*corev1.Pod)
 		if pod.Spec.NodeName != "" || pod.DeletionTimestamp != nil {
-			return overtaken("%s cannot be bound any more", key)
+			return conflict("%s cannot be bound any more", key)
 		}
 		pod.Spec.NodeName = c.Object.(*corev1.Pod).Spec.NodeName
 		d.want[key] = pod
@@ -293,7 +293,7 @@ func (d *draft) apply(c placement.Change) error {
 	return nil
 }
 
-// own is an object that the draft may change: a copy of what is stored, or what it has made itself.
+// own returns an object that the draft may modify: a copy if o is the stored object, or else o itself.
 func (d *draft) own(key string, o placement.Object) placement.Object {
 	if o != d.shard.objects[key] {
 		return o
@@ -301,7 +301,7 @@ func (d *draft) own(key string, o placement.Object) placement.Object {
 	return copyOf(o)
 }
 
-// delete is graceful for pods that have a node: the node ends them. Finalizers keep an object until the last of them is gone.
+// delete deletes an object; a bound pod is deleted gracefully, by its node. An object stays until its last finalizer is removed.
 func (d *draft) delete(key string, stored placement.Object, seconds *int64) {
 	pod, ok := stored.(*corev1.Pod)
 	atOnce := !ok || pod.Spec.NodeName == "" || placement.Finished(pod) || seconds != nil && *seconds == 0
@@ -322,8 +322,8 @@ func (d *draft) delete(key string, stored placement.Object, seconds *int64) {
 	d.want[key] = pod
 }
 
-// copyOf is an object that shares everything below its fields with o. A draft only sets fields, and is encoded, so nobody writes into what is
-// shared; deep copies would be most of the cost of a large cluster's start.
+// copyOf returns a shallow copy of o. That is safe because a draft only sets top-level fields and is then encoded. Deep copies would dominate the
+// start of a large cluster.
 func copyOf(o placement.Object) placement.Object {
 	switch o := o.(type) {
 	case *corev1.Node:
@@ -380,7 +380,7 @@ func copyStatus(o, from placement.Object) {
 	}
 }
 
-func respecified(a, b placement.Object) bool {
+func specChanged(a, b placement.Object) bool {
 	switch a := a.(type) {
 	case *appsv1.Deployment:
 		return !apiequality.Semantic.DeepEqual(a.Spec, b.(*appsv1.Deployment).Spec)
@@ -394,7 +394,7 @@ func respecified(a, b placement.Object) bool {
 	return false
 }
 
-// pod finds a pod by its key's parts.
+// pod returns a stored pod by namespace and name.
 func (s *shard) pod(key types.NamespacedName) (*corev1.Pod, bool) {
 	pod, ok := s.objects["/registry/pods/"+key.String()].(*corev1.Pod)
 	return pod, ok

@@ -6,14 +6,14 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// What a decoded EndpointSlice or Endpoints repeats of its pods and nodes: with these shared, an address costs a third of the memory, and
-// the garbage collector has fewer than half as many objects to visit per pod. Nobody writes into a stored object.
+// A decoded EndpointSlice or Endpoints repeats values from its pods and nodes. Sharing those values cuts the memory per address to a third, and more
+// than halves the objects per pod that the garbage collector visits. Stored objects are immutable, so sharing is safe.
 var (
 	isTrue, isFalse = ptr.To(true), ptr.To(false)
 	kindPod         = "Pod"
 )
 
-// shareSlice lets a slice's endpoints share what pods and nodes have already.
+// shareSlice makes a slice's endpoints share their values with the pods and nodes.
 func (s *shard) shareSlice(slice *discoveryv1.EndpointSlice) {
 	for i := range slice.Endpoints {
 		e := &slice.Endpoints[i]
@@ -31,7 +31,7 @@ func (s *shard) shareSlice(slice *discoveryv1.EndpointSlice) {
 	}
 }
 
-// shareEndpoints is shareSlice for the older form.
+// shareEndpoints is shareSlice for an Endpoints object.
 func (s *shard) shareEndpoints(endpoints *corev1.Endpoints) { //nolint:staticcheck // still written for old clients
 	for i := range endpoints.Subsets {
 		subset := &endpoints.Subsets[i]
@@ -49,7 +49,7 @@ func (s *shard) shareEndpoints(endpoints *corev1.Endpoints) { //nolint:staticche
 	}
 }
 
-// shareTarget returns the pod that a reference is to, if it is stored, and lets the reference share its names.
+// shareTarget makes a reference share the names of its stored pod, and returns that pod, or nil.
 func (s *shard) shareTarget(to *corev1.ObjectReference) *corev1.Pod {
 	if to == nil || to.Kind != kindPod {
 		return nil
@@ -63,7 +63,7 @@ func (s *shard) shareTarget(to *corev1.ObjectReference) *corev1.Pod {
 	return pod
 }
 
-// sharedBool is the value of b at an address that all share.
+// sharedBool returns a shared pointer to the value of b.
 func sharedBool(b *bool) *bool {
 	switch {
 	case b == nil:

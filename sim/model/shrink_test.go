@@ -8,12 +8,12 @@ import (
 	"shoal/sim/model"
 )
 
-// TestShrinking plants a bug that several faults show, shrinks the scenario, and demands that its text, read again, shows the same: with
-// fewer faults, fewer machines, in less time.
+// TestShrinking plants a bug that several faults expose, and shrinks the scenario. The shrunk text must parse and reproduce the violation with fewer
+// faults, in less time.
 func TestShrinking(t *testing.T) {
 	for _, c := range []struct {
 		bug, checker string
-		faults       int // at most so many are left, with their ends
+		faults       int // the most that may remain, each with the fault that reverts it
 		scenario     string
 	}{
 		{model.BugNoFencingTime, "identity", 2, `

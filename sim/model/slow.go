@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// slowStep is a step for which a slow machine takes its time.
+// slowStep is a pending step of a slow machine.
 type slowStep struct {
 	step
 	due   time.Duration
@@ -13,8 +13,8 @@ type slowStep struct {
 	taken bool
 }
 
-// later asks for a step of the machine, after a delay at its present speed. Where that changes, what is left of the delay does as well: a
-// machine that is slow no more does not sleep on for as long as it would have.
+// later schedules a step of the machine after a delay that is scaled by the current slowdown. If the slowdown changes, the remaining delay is
+// rescaled, so that a recovered machine does not keep sleeping.
 func (n *node) later(delay time.Duration, kind string, do func()) {
 	if n.slow <= 1 {
 		n.model.after(delay, kind, do)
@@ -34,7 +34,7 @@ func (n *node) later(delay time.Duration, kind string, do func()) {
 	})
 }
 
-// setSlow changes how many times as slow the machine is as it should be.
+// setSlow changes the machine's slowdown factor, and reschedules its pending steps.
 func (n *node) setSlow(rate float64) {
 	waiting := n.slowed
 	n.slow, n.slowed = rate, nil

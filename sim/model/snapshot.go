@@ -5,18 +5,18 @@ import (
 	"shoal/consensus/store"
 )
 
-// maxClientShards bounds the shards that clients write to: whoever watches several closes every one of them for each event in another.
+// maxClientShards bounds the shards that clients write to, because a watch of several shards closes each of them for every event in another.
 const maxClientShards = 8
 
-// clientShards are those that clients write to.
+// clientShards returns the shards that clients write to.
 func (m *Model) clientShards() []*shard { return m.shards[1:min(len(m.shards), 1+maxClientShards)] }
 
-// manyCuts is that of peer/api/storage/list.go.
+// manyCuts bounds the rereads of a list, as in peer/api/storage/list.go.
 const manyCuts = 20
 
-// snapshot reads all clients' keys at one revision through a peer, as peer/api/storage/snapshot.go and list.go do: every shard's leader confirms
-// how far it is, all of them pass the highest of these revisions, and are read there. Where that lies inside of a transaction, they
-// are read again at its end. then may never be called: whoever waits gives up by itself.
+// snapshot reads all clients' keys at one revision through a peer, as peer/api/storage/snapshot.go and list.go do. Each shard's leader confirms its
+// revision, and all shards are closed up to the highest of these and read there. If that revision lies inside a transaction, the shards are read
+// again at the transaction's end. then may never be called, so the caller needs its own timeout.
 func (m *Model) snapshot(at *node, then func(items []store.KV, rev store.Revision, ok bool)) {
 	shards := m.clientShards()
 	highest := merge.ClosedThrough(store.Tick) // as in peer/api/storage/snapshot.go
@@ -28,7 +28,7 @@ func (m *Model) snapshot(at *node, then func(items []store.KV, rev store.Revisio
 		m.readAt(at, highest, manyCuts, then)
 	})
 	for i, s := range shards {
-		m.confirmed(at, s, func(v store.View, ok bool) {
+		m.linearizableView(at, s, func(v store.View, ok bool) {
 			if ok {
 				highest = max(highest, v.Revision())
 			}
@@ -37,8 +37,7 @@ func (m *Model) snapshot(at *node, then func(items []store.KV, rev store.Revisio
 	}
 }
 
-// gather returns a function to be called for each of so many, with what came of it; then it reports whether all went well. A message may
-// come twice, and counts once.
+// gather returns a function that collects the results of open operations, and calls then with whether all succeeded. A duplicated result counts once.
 func gather(open int, then func(ok bool)) func(i int, ok bool) {
 	well, came := true, make([]bool, open)
 	return func(i int, ok bool) {
@@ -52,15 +51,15 @@ func gather(open int, then func(ok bool)) func(i int, ok bool) {
 	}
 }
 
-// confirmed gets the newest view of a shard, of which its leader is sure.
-func (m *Model) confirmed(at *node, s *shard, then func(v store.View, ok bool)) {
+// linearizableView fetches the newest view of a shard from its leader, after a ReadIndex round.
+func (m *Model) linearizableView(at *node, s *shard, then func(v store.View, ok bool)) {
 	leader := s.leaderFor(at)
 	if leader == nil {
 		then(store.View{}, false)
 		return
 	}
 	m.send(at, leader.node, "read", func() {
-		leader.confirm(func() {
+		leader.readIndex(func() {
 			v := leader.state.View()
 			m.send(leader.node, at, "answer", func() {
 				at.observe(v.Revision())
@@ -85,9 +84,9 @@ func (m *Model) readAt(at *node, rev store.Revision, cuts int, then func(items [
 		}
 	})
 	for i, s := range shards {
-		m.passed(at, s, rev, func(v store.View, ok bool) {
+		m.viewPast(at, s, rev, func(v store.View, ok bool) {
 			own := merge.OnShard(s.number, rev)
-			if m.cfg.bug == bugNoOneMoment {
+			if m.cfg.bug == bugInconsistentList {
 				own = v.Revision()
 			}
 			old, err := store.View{}, error(nil)
@@ -111,9 +110,9 @@ func (m *Model) readAt(at *node, rev store.Revision, cuts int, then func(items [
 	}
 }
 
-// passed gets a view of a shard that has passed a revision: from the peer's own copy if that has, else from the leader, after the shard was
-// closed up to there.
-func (m *Model) passed(at *node, s *shard, rev store.Revision, then func(v store.View, ok bool)) {
+// viewPast fetches a view of a shard that is closed up to a revision. It uses the peer's own replica if possible, and otherwise closes the shard and
+// reads from the leader.
+func (m *Model) viewPast(at *node, s *shard, rev store.Revision, then func(v store.View, ok bool)) {
 	if own := s.on(at); own != nil && merge.ClosedThrough(own.state.View().Revision()) >= rev {
 		then(own.state.View(), true)
 		return
@@ -123,11 +122,11 @@ func (m *Model) passed(at *node, s *shard, rev store.Revision, then func(v store
 			then(store.View{}, false)
 			return
 		}
-		m.confirmed(at, s, then)
+		m.linearizableView(at, s, then)
 	})
 }
 
-// closeShard lets a shard pass a revision that another one has reached, as Host.Close does: with a transaction that changes nothing.
+// closeShard closes a shard up to a revision that another shard has reached, with an empty transaction, as Host.Close does.
 func (m *Model) closeShard(at *node, s *shard, upTo store.Revision, then func(error)) {
 	m.request(at, s, store.Transaction{Stamp: upTo}, nil, func(_ store.Result, err error) { then(err) })
 }

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// TestAShardAheadOfTimeTakesWrites lets most clocks be wrong together for a while, so that revisions lie ten minutes ahead, and then writes more
-// than a shard remembers requests. Whoever stamps below what the shard has forgotten must hear of it and stamp again, and not write in vain
-// until time has caught up (drawn seed 990000233).
-func TestAShardAheadOfTimeTakesWrites(t *testing.T) {
+// TestShardAheadOfTimeAcceptsWrites sets most clocks ahead for a while, so that revisions lie ten minutes in the future, and then overflows the
+// shard's deduplication window. A peer that stamps below that window must be told and stamp again, instead of failing until time has caught up
+// (random seed 990000233).
+func TestShardAheadOfTimeAcceptsWrites(t *testing.T) {
 	t.Parallel()
 	cfg := Config{
 		Seed: 1, Nodes: 3, Allocatable: list("4", "8Gi", "110"), Length: 130 * time.Second, ReadyWithin: 30 * time.Second,

@@ -18,26 +18,26 @@ import (
 )
 
 const (
-	// volumeClass is the class of peer/volume/controller, and claimName what a pod calls its claim.
+	// volumeClass is the StorageClass of peer/volume/controller, and claimName is the name of a pod's claim template.
 	volumeClass = "replicated"
 	claimName   = "data"
-	// keepVolumesEvery stands for the changes that wake peer/volume/controller.
-	keepVolumesEvery = 250 * time.Millisecond
+	// volumeInterval is a polling interval that replaces the events which wake peer/volume/controller.
+	volumeInterval = 250 * time.Millisecond
 	// replaceAfter is the default of Config.ReplaceAfter.
 	replaceAfter = time.Minute
 )
 
-// volumeController is what the meta leader does for volumes, as peer/volume/controller does: it makes them for claims, and keeps their number of copies. It
-// binds claims as well, which is upstream's controller's work.
+// volumeController models peer/volume/controller on the meta leader: it provisions volumes for claims, and maintains their replica counts. It also
+// binds claims, which upstream's controller does in production.
 type volumeController struct {
-	*copyHost
+	*volumeAgent
 	meta  *meta
 	busy  map[*volume]bool
 	pods  map[*volume]*corev1.Pod // as its informers have them
-	hosts []replvol.Host          // of this look
+	hosts []replvol.Host          // of the current pass
 }
 
-// claimTemplate is that of a StatefulSet with copies.
+// claimTemplate returns the claim template of a StatefulSet with replicated volumes.
 func claimTemplate() corev1.PersistentVolumeClaim {
 	return corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: claimName}, Spec: corev1.PersistentVolumeClaimSpec{
 		StorageClassName: new(volumeClass), AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
@@ -47,27 +47,27 @@ func claimTemplate() corev1.PersistentVolumeClaim {
 	}}
 }
 
-// claimOf is nil while there is none.
+// claimOf returns a volume's stored claim, or nil.
 func (m *Model) claimOf(v *volume) *corev1.PersistentVolumeClaim {
 	key := keyOf(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: v.workload.Name, Name: claimName + "-" + v.name}})
 	claim, _ := m.shardOf(v.workload.Name).objects[key].(*corev1.PersistentVolumeClaim)
 	return claim
 }
 
-func (t *meta) keepVolumes() {
-	if h := t.node.host; h != nil {
-		k := &volumeController{copyHost: h, meta: t, busy: map[*volume]bool{}, pods: map[*volume]*corev1.Pod{}}
-		t.node.do(0, "keep volumes", k.keep)
+func (t *meta) startVolumeController() {
+	if h := t.node.agent; h != nil {
+		k := &volumeController{volumeAgent: h, meta: t, busy: map[*volume]bool{}, pods: map[*volume]*corev1.Pod{}}
+		t.node.do(0, "keep volumes", k.reconcile)
 	}
 }
 
-// keep is one look at all volumes.
-func (k *volumeController) keep() {
+// reconcile makes one pass over all volumes.
+func (k *volumeController) reconcile() {
 	m := k.model
 	if !k.meta.leads() {
 		return
 	}
-	k.node.do(keepVolumesEvery, "keep volumes", k.keep)
+	k.node.do(volumeInterval, "keep volumes", k.reconcile)
 	k.create(nil, &storagev1.StorageClass{
 		ObjectMeta: metav1.ObjectMeta{Name: volumeClass}, Provisioner: replvol.Driver,
 		VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer),
@@ -78,11 +78,11 @@ func (k *volumeController) keep() {
 	k.findHosts()
 	var planned []replvol.Volume
 	for _, v := range m.volumes {
-		if k.node.hears(m.shardOf(v.workload.Name)) {
+		if k.node.canRead(m.shardOf(v.workload.Name)) {
 			k.pods[v] = m.podOf(v)
 			k.provision(v)
 		}
-		if r := k.known[v]; r != nil && !k.tidy(v, r) && !r.Unsure {
+		if r := k.known[v]; r != nil && !k.cleanUp(v, r) && !r.Unsure {
 			planned = append(planned, k.describe(v, r))
 		}
 	}
@@ -91,13 +91,13 @@ func (k *volumeController) keep() {
 		steps[step.Volume] = step
 	}
 	for _, one := range planned {
-		k.take(m.volumeNamed[one.Name], steps[one.Name])
+		k.execute(m.volumeNamed[one.Name], steps[one.Name])
 	}
 }
 
 func (m *Model) replaceAfter() time.Duration { return cmp.Or(m.cfg.ReplaceAfter, replaceAfter) }
 
-// findHosts describes the peers. One whose node is missing counts as just gone down.
+// findHosts lists the peers for the planner. A peer without a Node counts as having just gone down.
 func (k *volumeController) findHosts() {
 	m := k.model
 	k.hosts = k.hosts[:0]
@@ -107,7 +107,7 @@ func (k *volumeController) findHosts() {
 		}
 		h := replvol.Host{ID: n.peerID(), Name: n.name, Zone: n.zone, Leaves: n.leaving, Down: m.time()}
 		if node := k.nodeOf(&h); node != nil {
-			h.Free, h.Down = offeredRoom-int64(len(n.disk.images))*volumeSize, time.Time{}
+			h.Free, h.Down = offeredSpace-int64(len(n.disk.images))*volumeSize, time.Time{}
 			if ready := placement.NodeCondition(node, corev1.NodeReady); ready != nil && ready.Status == corev1.ConditionUnknown {
 				h.Down = ready.LastTransitionTime.Time
 			}
@@ -116,7 +116,7 @@ func (k *volumeController) findHosts() {
 	}
 }
 
-// hostWith is nil for a peer that is none of the cluster's any more.
+// hostWith returns the host with an ID, or nil if that peer has left the cluster.
 func (k *volumeController) hostWith(id string) *replvol.Host {
 	if i := slices.IndexFunc(k.hosts, func(h replvol.Host) bool { return h.ID == id }); i >= 0 {
 		return &k.hosts[i]
@@ -124,7 +124,7 @@ func (k *volumeController) hostWith(id string) *replvol.Host {
 	return nil
 }
 
-// nodeOf is nil for a peer that has none.
+// nodeOf returns a host's Node, or nil.
 func (k *volumeController) nodeOf(h *replvol.Host) *corev1.Node {
 	if h == nil {
 		return nil
@@ -135,7 +135,7 @@ func (k *volumeController) nodeOf(h *replvol.Host) *corev1.Node {
 	return nil
 }
 
-// create makes an object of the meta shard for a volume, and reports whether it is there already.
+// create creates an object in the meta shard for a volume, and reports whether the object already exists.
 func (k *volumeController) create(v *volume, o placement.Object) bool {
 	if k.model.shards[0].objects[keyOf(o)] != nil {
 		return true
@@ -144,7 +144,7 @@ func (k *volumeController) create(v *volume, o placement.Object) bool {
 	return false
 }
 
-// propose and put make one change for a volume at a time. The next look sees what has come of it.
+// propose and put allow one change in flight per volume. The next pass sees the result.
 func (k *volumeController) propose(v *volume, s *shard, change placement.Change) {
 	if !k.busy[v] {
 		k.busy[v] = true
@@ -159,7 +159,7 @@ func (k *volumeController) put(v *volume, r *replvol.Record) {
 	}
 }
 
-// provision takes the next step towards a bound claim: the record, the object, the binding.
+// provision takes the next step toward a bound claim: the record, the PersistentVolume, and then the binding.
 func (k *volumeController) provision(v *volume) {
 	m := k.model
 	claim := m.claimOf(v)
@@ -193,8 +193,8 @@ func (k *volumeController) provision(v *volume) {
 	}
 }
 
-// tidy does for hosts what they cannot do any more, and reports whether there was something.
-func (k *volumeController) tidy(v *volume, r *replvol.Record) bool {
+// cleanUp updates a record on behalf of hosts that are gone or down, and reports whether it had to.
+func (k *volumeController) cleanUp(v *volume, r *replvol.Record) bool {
 	next := r.Clone()
 	for _, member := range r.Members {
 		if k.hostWith(member.Host) == nil && (member.Dropped || !r.Unsure && next.Drop(next.Member(member.ID), k.model.time())) {
@@ -213,7 +213,7 @@ func (k *volumeController) tidy(v *volume, r *replvol.Record) bool {
 	return true
 }
 
-// describe is a volume with what its pod wants of it.
+// describe returns a volume for the planner, with the needs of its pod.
 func (k *volumeController) describe(v *volume, r *replvol.Record) replvol.Volume {
 	described := r.Volume()
 	if pod := k.pods[v]; pod != nil && described.UsedOn == "" {
@@ -223,22 +223,22 @@ func (k *volumeController) describe(v *volume, r *replvol.Record) replvol.Volume
 	return described
 }
 
-// suits reports whether a pod could run on a node, by what does not change from moment to moment.
-func suits(pod *corev1.Pod, node *corev1.Node) bool {
+// eligible reports whether a node's taints and cordon allow a pod to run there.
+func eligible(pod *corev1.Pod, node *corev1.Node) bool {
 	_, repelled := helpers.FindMatchingUntoleratedTaint(logr.Discard(), node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
 		return t.Effect != corev1.TaintEffectPreferNoSchedule
 	}, false)
 	return !repelled && !node.Spec.Unschedulable
 }
 
-// rank puts a volume's copies where its pod could go on.
+// rank returns a ranking of hosts that prefers those to which the volume's pod could fail over.
 func (k *volumeController) rank(v *volume) func(string) replvol.Rank {
 	pod, r := k.pods[v], k.known[v]
 	return func(id string) replvol.Rank {
 		switch node := k.nodeOf(k.hostWith(id)); {
 		case node == nil, r != nil && r.On(id) != nil && r.On(id).Dropped:
 			return replvol.Forbidden
-		case pod != nil && !suits(pod, node), node.Spec.Unschedulable:
+		case pod != nil && !eligible(pod, node), node.Spec.Unschedulable:
 			return replvol.Unsuitable
 		default:
 			return replvol.Suitable
@@ -254,13 +254,13 @@ func (k *volumeController) destination(pod *corev1.Pod) string {
 	return ""
 }
 
-// take carries out a step, unless the record has changed since it was planned.
-func (k *volumeController) take(v *volume, step replvol.Step) {
+// execute carries out a planned step, unless the record has changed in the meantime.
+func (k *volumeController) execute(v *volume, step replvol.Step) {
 	r := k.known[v]
 	next := r.Clone()
 	switch next.Short = ""; {
 	case step.Add != "":
-		if k.model.cfg.bug == bugNoNewCopy {
+		if k.model.cfg.bug == bugNoRebuild {
 			return
 		}
 		next.Add(step.Add, k.hostWith(step.Add).Name, false)

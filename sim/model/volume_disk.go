@@ -8,7 +8,7 @@ import (
 	"shoal/runtime/replvol/protocol"
 )
 
-// A volume is small: a block holds the number of the write that made it, and an extent counts as a MiB.
+// A modelled volume is small. A block holds the number of its last write, and an extent counts as a MiB.
 const (
 	blockSize    = 4
 	extentBlocks = 2
@@ -17,10 +17,10 @@ const (
 	volumeSize   = extents << 20
 )
 
-// content is that of a volume. Later writes have higher numbers, and 0 was never written.
+// content is a volume's data. Later writes have higher numbers, and 0 means never written.
 type content [blocks]uint32
 
-// image is a copy on a disk. What was written since the last sync may be lost, each block and each version by itself.
+// image is a replica on a disk. Writes since the last sync may be lost, independently for each block and each extent version.
 type image struct {
 	volume   *volume
 	id       protocol.CopyID
@@ -30,15 +30,15 @@ type image struct {
 	versions [extents]protocol.Version
 	broken   bool // its next sync fails
 
-	// What a loss of power would leave: each of the values since the last sync is as likely as any other.
+	// The state after a power failure, drawn uniformly from the values since the last sync.
 	durable         content
 	durableVersions [extents]protocol.Version
-	unsynced        [blocks]int // writes
+	unsynced        [blocks]int // the number of writes
 	unsyncedStamps  [extents]int
-	lowest          content // of all those values
+	lowest          content // the minimum of those values
 }
 
-// image is nil if the machine has no such copy.
+// image returns the machine's image of a replica, or nil.
 func (n *node) image(v *volume, id protocol.CopyID) *image {
 	if i := slices.IndexFunc(n.disk.images, func(d *image) bool { return d.volume == v && d.id == id }); i >= 0 {
 		return n.disk.images[i]
@@ -50,53 +50,53 @@ func (n *node) deleteImage(v *volume, id protocol.CopyID) {
 	if d := n.image(v, id); d != nil {
 		n.disk.images = slices.DeleteFunc(n.disk.images, func(other *image) bool { return other == d })
 		n.model.outcome.Dropped++
-		n.model.tellOfVolume(v, "the replica of %s on %s is deleted", v.name, n.name)
+		n.model.emitVolume(v, "the replica of %s on %s is deleted", v.name, n.name)
 		n.model.checkAcknowledged(v)
 	}
 }
 
-// losePower ends the program, and leaves of each copy what was durable.
+// losePower stops the volume server, and resets each image to its durable content.
 func (n *node) losePower() {
-	if n.program != nil {
-		for _, e := range n.program.entries {
+	if n.server != nil {
+		for _, e := range n.server.entries {
 			if e.open != nil {
 				e.open.closed = true
 			}
 		}
 	}
-	n.host, n.program = nil, nil
+	n.agent, n.server = nil, nil
 	for _, d := range n.disk.images {
 		d.content, d.lowest, d.unsynced = d.durable, d.durable, [blocks]int{}
-		if n.model.cfg.bug == bugHotForgotten {
+		if n.model.cfg.bug == bugDirtyExtentsLost {
 			d.state.Dirty = nil
 		}
 	}
 }
 
-// open loses the versions that were only in a program's memory.
+// open returns an image's stored state. Versions that were only in a volume server's memory are lost.
 func (d *image) open() protocol.Stored {
 	d.versions, d.unsyncedStamps = d.durableVersions, [extents]int{}
 	return protocol.Stored{ID: d.id, State: d.state, Versions: slices.Clone(d.versions[:])}
 }
 
-// roomRetry is that of runtime/replvol: how often a write is tried that found no room.
-const roomRetry = 500 * time.Millisecond
+// noSpaceRetry is the retry interval of a write on a full disk, as in runtime/replvol.
+const noSpaceRetry = 500 * time.Millisecond
 
-// work has the disk do its next operation, unless it is at one.
-func (c *openCopy) work() {
+// work starts the next disk operation, unless one is in progress.
+func (c *openReplica) work() {
 	if c.working || len(c.ops) == 0 {
 		return
 	}
 	op, takes := c.ops[0], 50*time.Microsecond
 	switch {
 	case c.full:
-		takes = roomRetry
+		takes = noSpaceRetry
 	case op.Kind == protocol.OpSync || op.Kind == protocol.OpSave:
 		takes = c.node.syncDelay()
 	}
 	c.working = true
-	c.program.do(takes, "disk", func() {
-		c.with(func() {
+	c.server.do(takes, "disk", func() {
+		c.handle(func() {
 			c.working, c.full = false, c.node.disk.full && op.Kind == protocol.OpWrite
 			switch {
 			case c.full:
@@ -105,13 +105,13 @@ func (c *openCopy) work() {
 				c.shut()
 			default:
 				c.ops = c.ops[1:]
-				c.core.Done(c.program.now(), c.image.do(c.model, &op))
+				c.core.Done(c.server.now(), c.image.do(c.model, &op))
 			}
 		})
 	})
 }
 
-// do carries out an operation, and returns what it has read.
+// do executes an operation, and returns the data that it read.
 func (d *image) do(m *Model, op *protocol.Op) (data []byte) {
 	first := int(op.Extent) * extentBlocks
 	switch op.Kind {
@@ -119,7 +119,7 @@ func (d *image) do(m *Model, op *protocol.Op) (data []byte) {
 		for at := 0; at < len(op.Data); at += blockSize {
 			b, value := first+(int(op.Offset)+at)/blockSize, binary.BigEndian.Uint32(op.Data[at:])
 			d.content[b], d.lowest[b] = value, min(d.lowest[b], value)
-			if d.unsynced[b]++; m.chance.IntN(d.unsynced[b]+1) == 0 {
+			if d.unsynced[b]++; m.rng.IntN(d.unsynced[b]+1) == 0 {
 				d.durable[b] = value
 			}
 			if value < d.volume.history.acknowledged[b] {
@@ -127,7 +127,7 @@ func (d *image) do(m *Model, op *protocol.Op) (data []byte) {
 			}
 		}
 		d.versions[op.Extent] = op.Version
-		if d.unsyncedStamps[op.Extent]++; m.chance.IntN(d.unsyncedStamps[op.Extent]+1) == 0 {
+		if d.unsyncedStamps[op.Extent]++; m.rng.IntN(d.unsyncedStamps[op.Extent]+1) == 0 {
 			d.durableVersions[op.Extent] = op.Version
 		}
 	case protocol.OpRead:
@@ -148,7 +148,7 @@ func (d *image) do(m *Model, op *protocol.Op) (data []byte) {
 	return data
 }
 
-// keepVersions makes those of some extents durable.
+// keepVersions makes the versions of the selected extents durable.
 func (d *image) keepVersions(of func(protocol.Extent) bool) {
 	for x := range protocol.Extent(extents) {
 		if of(x) {

@@ -17,28 +17,28 @@ import (
 	"shoal/placement/replvol"
 )
 
-// Replicated volumes have the parts of production: records in the meta shard (this file), the meta leader's keeper (volume_controller.go), each peer's
-// host (volume_host.go, volume_pods.go), and a program that outlives the peer (volume_program.go) with its lines and disks. A run without such
-// volumes has none of them, and takes no step for them.
+// Replicated volumes have the same parts as in production: records in the meta shard (this file), the meta leader's controller
+// (volume_controller.go), each peer's agent (volume_agent.go, volume_pods.go), and a volume server that outlives the peer (volume_server.go), with
+// its connections and disks. A run without replicated volumes has none of these, and schedules no steps for them.
 
-// volumeKeys is the prefix of peer/state/records.
+// volumeKeys is the key prefix of volume records, as in peer/state/records.
 const volumeKeys = "/shoal/volumes/"
 
-// volume is the replicated volume of one pod of a StatefulSet, whose name it has.
+// volume is the replicated volume of one StatefulSet pod, and has the pod's name.
 type volume struct {
 	name     string
 	workload *Workload
-	record   *replvol.Record // as committed; nil until it is made
+	record   *replvol.Record // as committed; nil until it is created
 	// proposed are the successors of record that may still be committed.
 	proposed []proposal
 	history  volumeHistory
-	wholeAt  time.Duration // when the disk of a copy in sync was last seen to be there
+	inSyncAt time.Duration // when the disk of an in-sync replica was last seen to exist
 }
 
 type proposal struct {
 	record *replvol.Record
 	value  string
-	accept bool // it gives up what was acknowledged
+	accept bool // it accepts the loss of acknowledged writes
 }
 
 func (m *Model) addVolumes() {
@@ -51,7 +51,7 @@ func (m *Model) addVolumes() {
 	}
 }
 
-// volumeOf is nil for a pod that has none.
+// volumeOf returns a pod's volume, or nil.
 func (m *Model) volumeOf(pod *corev1.Pod) *volume {
 	if v := m.volumeNamed[pod.Name]; v != nil && v.workload.Name == pod.Namespace {
 		return v
@@ -59,7 +59,7 @@ func (m *Model) volumeOf(pod *corev1.Pod) *volume {
 	return nil
 }
 
-// podOf is a volume's pod as the store has it; nil if there is none, or it is being deleted.
+// podOf returns a volume's stored pod, or nil if there is none or it is being deleted.
 func (m *Model) podOf(v *volume) *corev1.Pod {
 	pod, ok := m.shardOf(v.workload.Name).pod(types.NamespacedName{Namespace: v.workload.Name, Name: v.name})
 	if !ok || pod.DeletionTimestamp != nil {
@@ -68,10 +68,10 @@ func (m *Model) podOf(v *volume) *corev1.Pod {
 	return pod
 }
 
-// peerID is another one after the disk was lost.
+// peerID returns the peer's ID, which changes when its disk is wiped.
 func (n *node) peerID() string { return n.disk.identity }
 
-// machineOf is nil if a copy's machine has left the cluster or lost its disk.
+// machineOf returns a replica's machine, or nil if the machine has left the cluster or lost its disk.
 func (m *Model) machineOf(member *replvol.Member) *node {
 	if n := m.byName[member.Node]; !n.left && n.peerID() == member.Host {
 		return n
@@ -83,7 +83,7 @@ func encodeRecord(r *replvol.Record) []byte {
 	r.Format = replvol.Format
 	value, err := json.Marshal(r)
 	if err != nil {
-		panic(err) // numbers, strings and times
+		panic(err) // a record has only numbers, strings and times
 	}
 	return value
 }
@@ -91,21 +91,21 @@ func encodeRecord(r *replvol.Record) []byte {
 func (v *volume) decode(value []byte, at store.Revision) *replvol.Record {
 	r := &replvol.Record{Name: v.name, Revision: int64(at)}
 	if err := json.Unmarshal(value, r); err != nil {
-		panic(err) // of the model's own making
+		panic(err) // the model encoded it
 	}
 	return r
 }
 
-// recorded takes in a record that was committed, and tells the peers. from has applied it first.
+// recorded handles a committed record, and notifies the agents. from is the first node that applied it.
 func (m *Model) recorded(from *node, event store.Event) {
 	v := m.volumeNamed[strings.TrimPrefix(event.Key, volumeKeys)]
 	before, r := v.record, v.decode(event.Value, event.Revision)
 	accepted := slices.ContainsFunc(v.proposed, func(p proposal) bool { return p.accept && p.value == string(event.Value) })
 	v.record, v.proposed = r, nil
-	m.note("volume %s: %s", v.name, event.Value)
+	m.tracef("volume %s: %s", v.name, event.Value)
 	m.checkRecord(v, before, accepted)
 	for _, n := range m.nodes {
-		h := n.host
+		h := n.agent
 		if h == nil || h.stale {
 			continue
 		}
@@ -114,11 +114,11 @@ func (m *Model) recorded(from *node, event store.Event) {
 	}
 }
 
-// recordTimeout is how long a read of records waits for its answer.
+// recordTimeout is the timeout of a read of records.
 const recordTimeout = 2 * time.Second
 
-// read is records.Volumes.Read: it asks a majority, and learns what it finds. then gets nil for a volume that has no record.
-func (h *copyHost) read(volumes []*volume, then func([]*replvol.Record, error)) {
+// read models records.Volumes.Read: it reads with a quorum, and caches the result. then gets nil for a volume without a record.
+func (h *volumeAgent) read(volumes []*volume, then func([]*replvol.Record, error)) {
 	m, over := h.model, false
 	end := func(found []*replvol.Record, err error) {
 		if over {
@@ -137,7 +137,7 @@ func (h *copyHost) read(volumes []*volume, then func([]*replvol.Record, error)) 
 	}
 	h.node.do(recordTimeout, "read records", func() { end(nil, errUnknown) })
 	m.send(h.node, leader.node, "read records", func() {
-		leader.confirm(func() {
+		leader.readIndex(func() {
 			found := make([]*replvol.Record, len(volumes))
 			for i, v := range volumes {
 				found[i] = v.record
@@ -147,8 +147,8 @@ func (h *copyHost) read(volumes []*volume, then func([]*replvol.Record, error)) 
 	})
 }
 
-// write is records.Volumes.Write: then gets the record with its new revision, or nil if somebody was faster.
-func (h *copyHost) write(v *volume, p proposal, then func(*replvol.Record, error)) {
+// write models records.Volumes.Write: then gets the record with its new revision, or nil after a conflict.
+func (h *volumeAgent) write(v *volume, p proposal, then func(*replvol.Record, error)) {
 	m, key := h.model, volumeKeys+v.name
 	value := encodeRecord(p.record)
 	p.value = string(value)
@@ -166,8 +166,8 @@ func (h *copyHost) write(v *volume, p proposal, then func(*replvol.Record, error
 	})
 }
 
-// change is records.Volumes.Change: it alters a record as it is known, again and again until nobody was faster.
-func (h *copyHost) change(v *volume, r *replvol.Record, alter func(*replvol.Record) error, then func(*replvol.Record, error)) {
+// change models records.Volumes.Change: it alters a cached record, and retries after each conflict.
+func (h *volumeAgent) change(v *volume, r *replvol.Record, alter func(*replvol.Record) error, then func(*replvol.Record, error)) {
 	next := r.Clone()
 	if err := alter(&next); err != nil || reflect.DeepEqual(&next, r) {
 		then(r, err)
@@ -183,7 +183,7 @@ func (h *copyHost) change(v *volume, r *replvol.Record, alter func(*replvol.Reco
 }
 
 // changeNewest is change after a read.
-func (h *copyHost) changeNewest(v *volume, alter func(*replvol.Record) error, then func(*replvol.Record, error)) {
+func (h *volumeAgent) changeNewest(v *volume, alter func(*replvol.Record) error, then func(*replvol.Record, error)) {
 	h.read([]*volume{v}, func(found []*replvol.Record, err error) {
 		if err != nil || found[0] == nil {
 			then(nil, cmp.Or(err, errNoVolume))

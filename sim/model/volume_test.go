@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// hunted is a small cluster whose faults follow one volume about, which those that are drawn for a whole cluster seldom do.
-func hunted(seed uint64) Config {
+// volumeFaults configures a small cluster whose faults follow one volume around, which random faults for a whole cluster seldom do.
+func volumeFaults(seed uint64) Config {
 	cfg := Config{
 		Seed: seed, Nodes: 3 + int(seed/4%4), Zones: 3, Allocatable: list("4", "8Gi", "110"), Workloads: []Workload{ledger(seed)}, NoClients: true,
 		ReplaceAfter: time.Duration(5+seed%3*10) * time.Second, Length: 175 * time.Second, ReadyWithin: 40 * time.Second,
@@ -16,15 +16,15 @@ func hunted(seed uint64) Config {
 	kinds := []FaultKind{
 		Crash, Crash, Cut, Cut, Part, Block, Deaf, Mute, Flap, Kill, Freeze, Stall, Lose, Delay, SlowDisk, FullDisk, Drift, Drain, FailSync,
 	}
-	chance := rand.New(rand.NewPCG(seed, 0x701))
-	d := drawer{chance, cfg.Nodes, 3, 1}
-	whom := func() string {
-		return []string{"primary ledger", "primary ledger", "backup ledger", "leader 0", d.node()}[chance.IntN(5)]
+	rng := rand.New(rand.NewPCG(seed, 0x701))
+	d := generator{rng, cfg.Nodes, 3, 1}
+	drawTarget := func() string {
+		return []string{"primary ledger", "primary ledger", "backup ledger", "leader 0", d.node()}[rng.IntN(5)]
 	}
 	for range 20 {
-		f := Fault{At: d.between(5*time.Second, 90*time.Second), Kind: kinds[chance.IntN(len(kinds))], Target: whom()}
+		f := Fault{At: d.between(5*time.Second, 90*time.Second), Kind: kinds[rng.IntN(len(kinds))], Target: drawTarget()}
 		if d.fill(&f); f.Other != "" {
-			f.Other = whom()
+			f.Other = drawTarget()
 		}
 		if f.For > 0 {
 			f.For = d.between(500*time.Millisecond, 10*time.Second)
@@ -34,13 +34,13 @@ func hunted(seed uint64) Config {
 	return cfg
 }
 
-// TestVolumesUnderFaults runs seeds; SHOAL_SIM_SEEDS=FROM-TO chooses which.
+// TestVolumesUnderFaults runs the seeds that SHOAL_SIM_SEEDS=FROM-TO chooses.
 func TestVolumesUnderFaults(t *testing.T) {
 	t.Parallel()
 	from, to := seeds(t, 1, 24)
 	var sum Outcome
 	for seed := from; seed <= to; seed++ {
-		o, err := Run(hunted(seed))
+		o, err := Run(volumeFaults(seed))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,10 +57,10 @@ func TestVolumesUnderFaults(t *testing.T) {
 	}
 }
 
-// TestSameSeedSameVolumes demands of volumes what TestSameSeedSameTrace does of the rest.
+// TestSameSeedSameVolumes is TestSameSeedSameTrace for volumes.
 func TestSameSeedSameVolumes(t *testing.T) {
 	t.Parallel()
-	cfg := hunted(5)
+	cfg := volumeFaults(5)
 	cfg.Workloads[0].Replicas = 4
 	a, err1 := Run(cfg)
 	b, err2 := Run(cfg)

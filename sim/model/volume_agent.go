@@ -16,104 +16,104 @@ import (
 	"shoal/runtime/replvol/protocol"
 )
 
-// copyHost is one peer's part in volumes, as in peer/volume/agent. It ends with the peer's process.
-type copyHost struct {
+// volumeAgent models one peer's peer/volume/agent. It stops with the peer's process.
+type volumeAgent struct {
 	model *Model
 	node  *node
 
-	known   map[*volume]*replvol.Record // nil until they were read
+	known   map[*volume]*replvol.Record // nil until the records were read
 	watch   stream
 	stale   bool // the watch is broken
 	reading bool
 
-	locals     []*local
-	inbox      []func()                // what the program has said
-	heard      map[*node]time.Duration // by gossip, last
-	lost       map[string]bool         // by the ID of a peer, as the meta shard said last
-	describing bool
+	locals       []*localVolume
+	inbox        []func()                // messages from the volume server
+	heard        map[*node]time.Duration // when gossip last heard each node
+	lost         map[string]bool         // by peer ID, as last read from the meta shard
+	updatingNode bool
 }
 
-// local is what a peer knows of a volume.
-type local struct {
+// localVolume is an agent's state of one volume.
+type localVolume struct {
 	volume  *volume
 	status  control.Status
 	sent    *control.Want
 	retried bool
-	writing bool // its record
+	writing bool // a write of its record is in flight
 
 	attach   *attachment
-	attachAt time.Duration // the next one may begin
-	doomed   []*corev1.Pod // have lost it, and are to be deleted
+	attachAt time.Duration // the earliest time of the next attempt to attach
+	toEvict  []*corev1.Pod // pods that have lost the volume
 	deleting bool
 }
 
 const (
-	// tendEvery is how often a peer looks at its volumes without a reason; production's wait for a volume does as often.
-	tendEvery = 200 * time.Millisecond
-	// localCall is what a message between a peer and its program takes.
+	// resyncInterval is the agent's polling interval. Production's wait for a volume polls as often.
+	resyncInterval = 200 * time.Millisecond
+	// localCall is the latency of a message between a peer and its volume server.
 	localCall = 100 * time.Microsecond
-	// peerAnnotation is that of peer/state/records: which peer a Node is of.
+	// peerAnnotation names the peer that a Node belongs to, as in peer/state/records.
 	peerAnnotation = "shoal.io/peer"
-	offeredRoom    = 1 << 40
+	offeredSpace   = 1 << 40
 )
 
-// offer is that of every machine.
-var offer = replvol.Offer{Room: offeredRoom, FileSystems: []string{"ext4"}, Freezes: true}.String()
+// offer is the storage that every machine offers.
+var offer = replvol.Offer{Room: offeredSpace, FileSystems: []string{"ext4"}, Freezes: true}.String()
 
-// openVolumes is for a peer that starts: it finds the program, and what that has.
+// openVolumes runs when a peer starts. It connects to the volume server, or starts one, and reads the server's state.
 func (n *node) openVolumes() {
 	if len(n.model.volumes) == 0 {
 		return
 	}
-	if n.program == nil {
-		n.program = newProgram(n)
+	if n.server == nil {
+		n.server = newVolumeServer(n)
 	}
-	h := &copyHost{model: n.model, node: n, watch: stream{to: n}, stale: true, heard: map[*node]time.Duration{}, lost: map[string]bool{}}
-	n.host = h
-	for _, e := range n.program.entries {
+	h := &volumeAgent{model: n.model, node: n, watch: stream{to: n}, stale: true, heard: map[*node]time.Duration{}, lost: map[string]bool{}}
+	n.agent = h
+	for _, e := range n.server.entries {
 		h.entry(e.volume).note(e.status, e.killed)
 	}
-	n.do(n.model.between(50*time.Millisecond, tendEvery), "tend volumes", h.tend)
+	n.do(n.model.between(50*time.Millisecond, resyncInterval), "tend volumes", h.resync)
 }
 
-// closeVolumes is for a peer that dies. A device that it has not mounted yet goes with it.
+// closeVolumes runs when a peer dies. Devices that the peer has not mounted yet are removed.
 func (n *node) closeVolumes() {
-	if n.host = nil; n.program == nil {
+	if n.agent = nil; n.server == nil {
 		return
 	}
-	for _, e := range n.program.entries {
-		if c := e.open; c != nil && c.guest != nil && !c.guest.staged {
-			c.with(c.kill)
+	for _, e := range n.server.entries {
+		if c := e.open; c != nil && c.consumer != nil && !c.consumer.staged {
+			c.handle(c.kill)
 		}
 	}
 }
 
-func (h *copyHost) find(v *volume) *local {
-	if i := slices.IndexFunc(h.locals, func(l *local) bool { return l.volume == v }); i >= 0 {
+func (h *volumeAgent) find(v *volume) *localVolume {
+	if i := slices.IndexFunc(h.locals, func(l *localVolume) bool { return l.volume == v }); i >= 0 {
 		return h.locals[i]
 	}
 	return nil
 }
 
-func (h *copyHost) entry(v *volume) *local {
+func (h *volumeAgent) entry(v *volume) *localVolume {
 	l := h.find(v)
 	if l == nil {
-		l = &local{volume: v}
+		l = &localVolume{volume: v}
 		h.locals = append(h.locals, l)
 	}
 	return l
 }
 
-func (l *local) note(status control.Status, killed *corev1.Pod) {
+func (l *localVolume) note(status control.Status, killed *corev1.Pod) {
 	if killed != nil && !slices.Equal(l.status.Killed, status.Killed) {
-		l.doomed = append(l.doomed, killed)
+		l.toEvict = append(l.toEvict, killed)
 	}
 	l.status = status
 }
 
-// tend does what production does when gossip or a pod has changed, or when something is tried again.
-func (h *copyHost) tend() {
-	h.node.do(tendEvery, "tend volumes", h.tend)
+// resync does what production does after a change of gossip or of a pod, and on a retry.
+func (h *volumeAgent) resync() {
+	h.node.do(resyncInterval, "tend volumes", h.resync)
 	if h.stale && !h.reading {
 		h.follow()
 	}
@@ -122,11 +122,11 @@ func (h *copyHost) tend() {
 		h.unmount(l)
 		h.evict(l)
 	}
-	h.describe()
+	h.updateNode()
 }
 
-// follow reads all records, and watches them from there.
-func (h *copyHost) follow() {
+// follow reads all records, and watches them from that revision.
+func (h *volumeAgent) follow() {
 	h.reading = true
 	h.read(h.model.volumes, func(found []*replvol.Record, err error) {
 		if h.reading = false; err != nil {
@@ -137,25 +137,25 @@ func (h *copyHost) follow() {
 		}
 		for i, v := range h.model.volumes {
 			h.learn(v, found[i])
-			h.stale = h.stale || v.record != found[i] // the watch would begin with it
+			h.stale = h.stale || v.record != found[i] // the record has changed since the read, and the watch would miss that
 		}
 	})
 }
 
-// learn takes in a record unless a newer one is known.
-func (h *copyHost) learn(v *volume, r *replvol.Record) {
+// learn caches a record, unless a newer one is known.
+func (h *volumeAgent) learn(v *volume, r *replvol.Record) {
 	if old := h.known[v]; h.known == nil || r == nil || old != nil && old.Revision >= r.Revision {
 		return
 	}
 	h.known[v] = r
 	if h.find(v) != nil || r.Unsure || r.On(h.node.peerID()) != nil {
 		h.sync(h.entry(v))
-		h.describe()
+		h.updateNode()
 	}
 }
 
-// alive is what gossip says of a copy's host. It asks others to ask, so one broken connection is no death.
-func (h *copyHost) alive(member *replvol.Member) bool {
+// alive reports whether gossip considers a replica's host alive. Gossip probes indirectly too, so one broken connection is not a failure.
+func (h *volumeAgent) alive(member *replvol.Member) bool {
 	m := h.model
 	other := m.machineOf(member)
 	if other == nil {
@@ -165,33 +165,33 @@ func (h *copyHost) alive(member *replvol.Member) bool {
 		h.heard[other] = m.now
 	}
 	at, ever := h.heard[other]
-	return ever && m.now-at < gossipNotices
+	return ever && m.now-at < gossipTimeout
 }
 
-// isLost reports whether the cluster has given a copy's node up, by a read that asks no majority.
-func (h *copyHost) isLost(member *replvol.Member) bool {
+// isLost reports whether a replica's node is marked lost or deleted, according to a read without quorum.
+func (h *volumeAgent) isLost(member *replvol.Member) bool {
 	if member.Host == h.node.peerID() {
 		return false
 	}
-	if m := h.model; h.node.hears(m.shards[0]) {
+	if m := h.model; h.node.canRead(m.shards[0]) {
 		stored := m.storedNode(member.Node)
 		h.lost[member.Host] = stored == nil || stored.Annotations[peerAnnotation] != member.Host || m.lostNode(member.Node)
 	}
 	return h.lost[member.Host]
 }
 
-// storedNode is nil if there is none of that name.
+// storedNode returns the Node with a name, or nil.
 func (m *Model) storedNode(name string) *corev1.Node {
 	stored, _ := m.shards[0].objects[kinds[0].prefix+name].(*corev1.Node)
 	return stored
 }
 
-func (h *copyHost) situation(l *local, r *replvol.Record) situation.Situation {
+func (h *volumeAgent) situation(l *localVolume, r *replvol.Record) situation.Situation {
 	return situation.Situation{Host: h.node.peerID(), Record: r, Status: l.status, Attaching: l.attach != nil, Alive: h.alive}
 }
 
-// sync tells the program what a copy is to be, and writes down what it has said.
-func (h *copyHost) sync(l *local) {
+// sync sends the volume server the desired state of a replica, and writes the server's status to the record.
+func (h *volumeAgent) sync(l *localVolume) {
 	if h.known == nil {
 		return
 	}
@@ -202,13 +202,13 @@ func (h *copyHost) sync(l *local) {
 	}
 	if some && !reflect.DeepEqual(l.sent, &want) {
 		l.sent = &want
-		h.node.program.want(l.volume, want)
+		h.node.server.want(l.volume, want)
 	}
-	h.writeDown(l)
-	h.goOnAttaching(l)
+	h.updateRecord(l)
+	h.continueAttach(l)
 }
 
-func (h *copyHost) writeDown(l *local) {
+func (h *volumeAgent) updateRecord(l *localVolume) {
 	r := h.known[l.volume]
 	if l.writing || r == nil || r.Unsure && l.status.Open {
 		return
@@ -224,8 +224,8 @@ func (h *copyHost) writeDown(l *local) {
 	}, func(_ *replvol.Record, err error) { l.writing, l.retried = false, l.retried || err == nil })
 }
 
-// reportUnsure says what this machine has of a volume whose record is from the past.
-func (h *copyHost) reportUnsure(v *volume, r *replvol.Record) {
+// reportUnsure adds this machine's replica to a record that is unsure after a recovery.
+func (h *volumeAgent) reportUnsure(v *volume, r *replvol.Record) {
 	var own *image
 	for _, d := range h.node.disk.images {
 		if d.volume == v && (own == nil || d.id > own.id) {
@@ -241,8 +241,8 @@ func (h *copyHost) reportUnsure(v *volume, r *replvol.Record) {
 	r.Settle()
 }
 
-// hear takes in something that the program says, after all that it has said before.
-func (h *copyHost) hear(said func()) {
+// enqueue handles a message from the volume server, in order.
+func (h *volumeAgent) enqueue(said func()) {
 	h.inbox = append(h.inbox, said)
 	h.node.do(localCall, "program says", func() {
 		next := h.inbox[0]
@@ -251,13 +251,13 @@ func (h *copyHost) hear(said func()) {
 	})
 }
 
-// answer tries a copy's request once. Without an answer the copy asks again.
-func (h *copyHost) answer(c *openCopy, request protocol.Request) {
+// handleRequest tries a replica's request once. The replica retries if it gets no response.
+func (h *volumeAgent) handleRequest(c *openReplica, request protocol.Request) {
 	v := c.volume
 	reply := func(r *replvol.Record) {
 		if r != nil && !r.Unsure {
 			h.sync(h.entry(v))
-			c.with(func() { c.core.Answer(c.program.now(), request.ID, situation.ForProtocol(r)) })
+			c.handle(func() { c.core.Answer(c.server.now(), request.ID, situation.ForProtocol(r)) })
 		}
 	}
 	read := func() {
@@ -286,8 +286,9 @@ func (h *copyHost) answer(c *openCopy, request protocol.Request) {
 	})
 }
 
-// mark writes into a Node what its machine offers, and which volumes its pods can have. The labels stay until the records are known.
-func (h *copyHost) mark(node *corev1.Node) {
+// annotate adds to a Node the machine's storage offer, and a label for each volume that its pods can use. Existing labels stay until the records are
+// known.
+func (h *volumeAgent) annotate(node *corev1.Node) {
 	node.Annotations = map[string]string{peerAnnotation: h.node.peerID(), replvol.OfferAnnotation: offer}
 	if h.known == nil {
 		return
@@ -303,17 +304,17 @@ func (h *copyHost) mark(node *corev1.Node) {
 	}
 }
 
-// describe writes the Node if its marks differ.
-func (h *copyHost) describe() {
+// updateNode writes the Node if its labels or annotations are outdated.
+func (h *volumeAgent) updateNode() {
 	m := h.model
 	stored := m.storedNode(h.node.name)
-	if h.describing || stored == nil || m.shards[0].leaderFor(h.node) == nil {
+	if h.updatingNode || stored == nil || m.shards[0].leaderFor(h.node) == nil {
 		return
 	}
 	want := *stored
-	if h.mark(&want); maps.Equal(want.Labels, stored.Labels) && maps.Equal(want.Annotations, stored.Annotations) {
+	if h.annotate(&want); maps.Equal(want.Labels, stored.Labels) && maps.Equal(want.Annotations, stored.Annotations) {
 		return
 	}
-	h.describing = true
-	m.propose(h.node, m.shards[0], []placement.Change{placement.Updating(placement.Update, stored, &want)}, func(error) { h.describing = false })
+	h.updatingNode = true
+	m.propose(h.node, m.shards[0], []placement.Change{placement.Updating(placement.Update, stored, &want)}, func(error) { h.updatingNode = false })
 }
