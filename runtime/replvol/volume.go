@@ -22,6 +22,8 @@ const (
 	// resyncPace is the pause after each MiB that a host sends to replicas that are not in sync: 100 MiB/s for all its volumes together.
 	resyncPace = 10 * time.Millisecond
 	probation  = time.Minute
+	// maxCompare is how long a pod waits for a comparison of the replicas. With a lease that has to expire first, it fits one mount attempt.
+	maxCompare = 3 * time.Second
 	// maxMarkedDirty bounds the dirty extents at the moment of an export. Its head lists them, and must fit the 64 KiB of every version's reader.
 	maxMarkedDirty = 2048
 	// progressEvery is how often the peer is told how far a resync has come.
@@ -93,7 +95,19 @@ func newVolume(s *Server, d *disk.Disk, stored protocol.Stored, marked time.Time
 	v.timer = time.AfterFunc(protocol.Never, func() { v.with(func() { v.wake = protocol.Never }) })
 	d.Fetch = v.fetch
 	d.AwaitSpace = v.awaitSpace
+	go v.recomputeChecksums()
 	return v, nil
+}
+
+// recomputeChecksums completes the recovery from a crash, while the replica is in use.
+func (v *volume) recomputeChecksums() {
+	err := v.disk.Recompute(func() bool {
+		time.Sleep(scrubPace)
+		return !v.isClosed()
+	})
+	if err != nil {
+		v.fail(err)
+	}
 }
 
 func now() time.Duration {
@@ -153,6 +167,11 @@ func (v *volume) isHanding() bool { return v.hold == handing || v.hold == taking
 // reconcile takes the volume or gives it up. An attempt that has begun to compare the replicas is completed first: after a power loss that may
 // take longer than one mount waits, and every retry would start from the beginning.
 func (v *volume) reconcile() {
+	if v.attachment != nil {
+		v.core.SetMaxCompare(maxCompare)
+	} else {
+		v.core.SetMaxCompare(0) // a repair or a backup is no reason to give a replica up
+	}
 	switch wanted := v.isWanted(); {
 	case wanted && v.hold == notHeld:
 		v.hold = taking
@@ -181,6 +200,10 @@ func (v *volume) drive() bool {
 	r := v.core.Ready(t)
 	for _, event := range r.Events {
 		v.follow(event)
+	}
+	if err := v.disk.NoteRecent(r.Recent); err != nil {
+		v.giveUp(err)
+		return false
 	}
 	for i := range r.Messages {
 		v.send(&r.Messages[i])
@@ -331,13 +354,14 @@ func (v *volume) tell() {
 }
 
 // fail gives the replica up for good: a sync that has failed must not be repeated, since the second says yes.
-func (v *volume) fail(err error) {
-	v.with(func() {
-		v.s.Log.Error("replica failed with a disk error", "volume", v.name, "replica", v.id, "error", err)
-		v.status.Failed = err.Error()
-		v.stall.killedPods = v.attachment != nil
-		v.shut()
-	})
+func (v *volume) fail(err error) { v.with(func() { v.giveUp(err) }) }
+
+// giveUp is fail for a caller that holds the lock.
+func (v *volume) giveUp(err error) {
+	v.s.Log.Error("replica failed with a disk error", "volume", v.name, "replica", v.id, "error", err)
+	v.status.Failed = err.Error()
+	v.stall.killedPods = v.attachment != nil
+	v.shut()
 }
 
 func (v *volume) shut() {

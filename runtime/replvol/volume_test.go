@@ -7,9 +7,12 @@ import (
 	"shoal/runtime/replvol/protocol"
 )
 
-// After a power loss all extents are dirty. Each read takes 100 ms here, so the comparison takes longer than one mount waits.
-func TestRecoveryOutlastsAMountThatTimesOut(t *testing.T) {
-	const extents, size, tick, mountLimit = 512, 16, 100 * time.Millisecond, 10 * time.Second
+const recoveryTick, mountLimit = 100 * time.Millisecond, 10 * time.Second
+
+// afterPowerLoss returns one of two replicas in which all extents are dirty, and a function that does their work once. If that is called every
+// recoveryTick, the comparison takes longer than one mount waits.
+func afterPowerLoss(t *testing.T) (*volume, *protocol.Record, func(at time.Duration)) {
+	const extents, size = 512, 16
 	both := []protocol.CopyID{1, 2}
 	record := protocol.Record{Revision: 1, InSync: both, Copies: both}
 	cores := map[protocol.CopyID]*protocol.Volume{}
@@ -25,19 +28,7 @@ func TestRecoveryOutlastsAMountThatTimesOut(t *testing.T) {
 		cores[id] = core
 	}
 	v := &volume{core: cores[1]}
-	for at := time.Duration(0); at < 5*time.Minute; at += tick {
-		if v.marks = 0; at/mountLimit%2 == 0 { // a mount waits, fails, and is retried after a pause
-			v.marks = 1
-		}
-		if v.reconcile(); v.marks == 1 && v.hold == running {
-			if at < mountLimit {
-				t.Fatalf("the comparison took only %v", at)
-			}
-			return
-		}
-		if v.marks == 0 && v.core.HasProgress() && !v.isHanding() {
-			t.Fatal("the peer would release the volume in the record, which ends the attempt")
-		}
+	return v, &record, func(at time.Duration) {
 		for _, id := range both {
 			r := cores[id].Ready(at)
 			for _, event := range r.Events {
@@ -59,6 +50,46 @@ func TestRecoveryOutlastsAMountThatTimesOut(t *testing.T) {
 				cores[id].Answer(at, request.ID, record)
 			}
 		}
+	}
+}
+
+func TestPodDoesNotWaitForALongComparison(t *testing.T) {
+	v, record, work := afterPowerLoss(t)
+	v.attachment = &attachment{held: held{Appeared: true}}
+	var servedAt time.Duration
+	for at := time.Duration(0); at < 5*time.Minute; at += recoveryTick {
+		v.reconcile()
+		work(at)
+		switch {
+		case servedAt == 0 && v.hold == running:
+			servedAt = at
+			if at >= mountLimit/2 || len(record.InSync) != 1 {
+				t.Fatalf("the volume is served after %v, with %v in sync", at, record.InSync)
+			}
+		case servedAt > 0 && len(record.InSync) == 2:
+			return
+		}
+	}
+	t.Fatalf("the volume is served after %v, and %v stay in sync", servedAt, record.InSync)
+}
+
+// A backup gives no replica up, and so waits as a pod does whose minCopies needs both.
+func TestRecoveryOutlastsAMountThatTimesOut(t *testing.T) {
+	v, _, work := afterPowerLoss(t)
+	for at := time.Duration(0); at < 5*time.Minute; at += recoveryTick {
+		if v.marks = 0; at/mountLimit%2 == 0 { // a mount waits, fails, and is retried after a pause
+			v.marks = 1
+		}
+		if v.reconcile(); v.marks == 1 && v.hold == running {
+			if at < mountLimit {
+				t.Fatalf("the comparison took only %v", at)
+			}
+			return
+		}
+		if v.marks == 0 && v.core.HasProgress() && !v.isHanding() {
+			t.Fatal("the peer would release the volume in the record, which ends the attempt")
+		}
+		work(at)
 	}
 	t.Fatal("no mount succeeded in 5 minutes")
 }

@@ -33,20 +33,21 @@ type stateCache struct {
 
 // openCache replaces the durable dirty list by the exact one, if the cache directory has one that belongs to the durable state. A replica works
 // without a cache.
-func (d *Disk) openCache(dir string) error {
+func (d *Disk) openCache(dir string) (exact bool, err error) {
 	path := filepath.Join(dir, d.saved.dir())
 	text, _ := os.ReadFile(path) // without it, decoding fails
 	if cached, err := decodeCache(text); err == nil && cached.Label == d.saved.Label && cached.Serial == d.saved.Serial {
 		d.saved.Has = cached.Has
 		d.saved.Dirty = cached.Dirty
+		exact = true
 	}
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
-		return removeFile(path)
+		return exact, removeFile(path)
 	}
 	label, _ := json.Marshal(d.saved.Label) // numbers and strings
 	d.cache = &stateCache{file: file, identity: label[1:]}
-	return d.cache.write(&d.saved)
+	return exact, d.cache.write(&d.saved)
 }
 
 // decodeCache replaces a torn slot by the spare copy, if their headers show that the interrupted write had the same content.

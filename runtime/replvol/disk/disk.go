@@ -5,8 +5,8 @@
 //	state.0, state.1   identity, promised epoch and the list of dirty extents; written alternately (state.go)
 //
 // A flush syncs only the image. Versions and checksums of a dirty extent stay in memory until the extent is marked clean. The state lists an
-// extent as dirty before the first write to it, so recovery after a crash recomputes the checksums of exactly those extents. Any other checksum
-// mismatch is corruption. To save syncs, the durable list is a superset of the exact one: the write-intent set, [protocol.IntentSet].
+// extent as dirty before the first write to it, so recovery after a crash recomputes the checksums of exactly those extents (stale.go). Any other
+// checksum mismatch is corruption. To save syncs, the durable list is a superset of the exact one: the write-intent set, [protocol.IntentSet].
 package disk
 
 import (
@@ -52,11 +52,13 @@ type Disk struct {
 	intents *protocol.IntentSet
 	opened  time.Time   // the zero of its clock
 	cache   *stateCache // nil if there is none
+	recent  *recentLog  // nil if there is none
 
 	mu           sync.Mutex
 	saved        Saved
 	dirty        protocol.ExtentSet          // those in saved.Dirty; only Do changes it
 	open         map[protocol.Extent]*extent // dirty, or in a loose region
+	stale        staleSums
 	unsynced     bool
 	preallocated []protocol.Extent // since the last sync
 	fills        []*Fill
@@ -128,17 +130,21 @@ func OpenCached(root, cache string, label Label) (*Disk, protocol.Stored, error)
 	}
 	d.saved, d.unsynced = saved, true // by an earlier run
 	d.intents.Saved(saved.Dirty)
+	stored := protocol.Stored{ID: label.Copy}
 	if cache != "" {
-		if err := d.openCache(cache); err != nil {
-			return nil, protocol.Stored{}, errors.Join(err, d.Close())
+		if stored.Exact, err = d.openCache(cache); err == nil {
+			stored.Recent, err = d.openRecent(cache, stored.Exact)
 		}
 	}
-	versions, err := d.recover()
+	if err == nil {
+		stored.Versions, err = d.recover()
+	}
 	if err != nil {
 		return nil, protocol.Stored{}, errors.Join(err, d.Close())
 	}
 	d.dirty = protocol.NewExtentSet(d.saved.Dirty)
-	return d, protocol.Stored{ID: label.Copy, State: d.saved.state(), Versions: versions}, nil
+	stored.State = d.saved.state()
+	return d, stored, nil
 }
 
 func openFiles(dir string, flags int) (*Disk, error) {
@@ -190,7 +196,7 @@ func (d *Disk) Grow(size int64) error {
 
 // Close syncs nothing, and discards the state cache.
 func (d *Disk) Close() error {
-	failed := []error{d.cache.discard()}
+	failed := []error{d.cache.discard(), d.recent.discard()}
 	for _, file := range []*os.File{d.image, d.direct, d.index.File, d.slots[0], d.slots[1]} {
 		if file != nil {
 			failed = append(failed, file.Close())

@@ -82,6 +82,9 @@ func (d *Disk) read(p []byte, x protocol.Extent, first int) (bad []int, lost []i
 
 // lookUp finds the sums of blocks, and through which file they are read best. The caller has the lock.
 func (d *Disk) lookUp(sums []uint32, x protocol.Extent, first int) (*os.File, error) {
+	if err := d.recompute(x); err != nil {
+		return nil, err
+	}
 	if e := d.open[x]; e != nil {
 		copy(sums, e.sums[first:])
 		return d.image, nil
@@ -117,6 +120,13 @@ func verify(file *os.File, p []byte, at int64, sums []uint32) (bad []int, lost [
 // Extent returns one for another replica, with the lost marker in place of what is damaged, and how many blocks those are. It may have
 // a trailer (marker.go).
 func (d *Disk) Extent(x protocol.Extent) (data []byte, damaged int, err error) {
+	data, lost, err := d.readStale(x)
+	if err != nil {
+		return nil, 0, err
+	}
+	if data != nil {
+		return withTrailer(data, lost), 0, nil
+	}
 	if blank, err := d.blank(x); blank || err != nil {
 		return protocol.Hole(extentSize), 0, err
 	}

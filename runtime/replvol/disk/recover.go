@@ -8,7 +8,7 @@ import (
 	"shoal/runtime/replvol/protocol"
 )
 
-// recover reads the versions, and sums up what was being written.
+// recover reads the versions, and finds the extents whose checksums may be stale.
 func (d *Disk) recover() ([]protocol.Version, error) {
 	info, err := d.image.Stat()
 	if err != nil {
@@ -27,23 +27,20 @@ func (d *Disk) recover() ([]protocol.Version, error) {
 			doubtful = append(doubtful, x)
 		}
 	}
-	data := make([]byte, extentSize)
 	for _, x := range doubtful {
 		d.open[x] = &extent{version: versions[x], unsynced: true}
 		if d.IsHole(offsetOf(x), extentSize) {
 			continue
 		}
-		if _, err := d.image.ReadAt(data, offsetOf(x)); err != nil {
+		if err := d.index.sums(d.open[x].sums[:], x, 0); err != nil { // they tell which markers are lost blocks
 			return nil, err
 		}
-		sumUp(d.open[x].sums[:], data)
-		var indexed extent
-		if err := d.index.sums(indexed.sums[:], x, 0); err != nil {
-			return nil, err
-		}
-		markLiterals(d.open[x].sums[:], data, func(block int) bool { return indexed.sums[block] != lostSum })
+		d.stale.add(x)
 	}
-	if err := d.reindex(versions, unreadable, data); err != nil {
+	if err := d.recomputeFew(); err != nil {
+		return nil, err
+	}
+	if err := d.reindex(versions, unreadable, make([]byte, extentSize)); err != nil {
 		return nil, err
 	}
 	for _, x := range unreadable { // what is dirty is compared with the others, whatever its version

@@ -53,7 +53,7 @@ type Saved struct {
 	Has      protocol.Version    `json:"has"`
 	Dirty    []protocol.Extent   `json:"hot,omitempty"`
 	Resume   protocol.Checkpoint `json:"resume,omitzero"`
-	// Loose are regions in which a resync writes extents that are not dirty.
+	// Loose are regions in which a resync writes extents that are not dirty. The durable list also has those with stale checksums.
 	Loose []protocol.Extent `json:"loose,omitempty"`
 	// Scrubbed is when all was last found to fit its sums, in seconds since 1970.
 	Scrubbed int64 `json:"scrubbed"`
@@ -83,7 +83,7 @@ func (d *Disk) save(change func(*Saved)) error {
 func (d *Disk) saveLazily(dirty []protocol.Extent, change func(*Saved)) error {
 	d.saving.Lock()
 	defer d.saving.Unlock()
-	if !d.intents.Update(time.Since(d.opened), dirty) {
+	if !d.intents.Update(time.Since(d.opened), dirty) || d.stale.unlisted {
 		return d.saveDurably(change)
 	}
 	d.mu.Lock()
@@ -99,10 +99,12 @@ func (d *Disk) saveDurably(change func(*Saved)) error {
 	change(&d.saved)
 	d.saved.Serial++
 	exact, durable := d.saved, d.saved
+	var recomputed bool
+	durable.Loose, recomputed = d.stale.nextLoose(exact.Loose)
 	d.mu.Unlock()
 	var drops bool
 	durable.Dirty, drops = d.intents.Next(exact.Dirty, exact.extents())
-	if drops { // the index has their versions and checksums, perhaps only in the page cache
+	if drops || recomputed { // the index has their versions and checksums, perhaps only in the page cache
 		if err := d.index.sync(); err != nil {
 			return err
 		}
@@ -117,6 +119,7 @@ func (d *Disk) saveDurably(change func(*Saved)) error {
 		return err
 	}
 	d.intents.Saved(durable.Dirty)
+	d.stale.unlisted = false
 	return nil
 }
 

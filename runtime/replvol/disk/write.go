@@ -113,6 +113,9 @@ func (d *Disk) tryWrite(op *protocol.Op) error {
 	if e.version = op.Version; len(op.Data) == 0 {
 		return nil
 	}
+	if err := d.recompute(op.Extent); err != nil {
+		return err
+	}
 	for _, f := range d.fills {
 		f.preserve(op.Extent)
 	}

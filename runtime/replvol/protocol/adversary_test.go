@@ -29,6 +29,7 @@ func TestMain(m *testing.M) {
 // counts is what has happened in all runs.
 type counts struct {
 	steps, faults, flushes, drops, joins, epochs, replaced int
+	leftOut, shortened                                     int
 	coveredSaves, longLists                                int
 	events                                                 [Released + 1]int
 	sent                                                   [lastKind + 1]int
@@ -42,6 +43,22 @@ func (c *counts) noteRecord(old, r *Record) {
 		c.drops++
 	case len(r.InSync) > len(old.InSync):
 		c.joins++
+	}
+}
+
+// noteShortcuts counts the uses of rules 28 and 29, at the moment when a candidate claims the record.
+func (c *counts) noteShortcuts(v *Volume, before stage) {
+	if before == claiming || v.stage != claiming {
+		return
+	}
+	for i := range v.followers {
+		f := &v.followers[i]
+		if f.progress == resyncing || f.progress == broken && f.unclear && before == pulling {
+			c.leftOut++
+		}
+		if _, known := v.recentDifferences(f.resume.position()); known {
+			c.shortened++
+		}
 	}
 }
 
@@ -162,6 +179,7 @@ func TestAdversary(t *testing.T) {
 		"kills": c.events[Kill], "hand-overs": c.events[Released],
 		"checkpoints": c.sent[MsgCheckpoint], "equal digests": c.sent[MsgMatched], "different digests": c.sent[MsgDiffers],
 		"saves within the intent set": c.coveredSaves, "dirty lists beyond MinDirty": c.longLists,
+		"replicas left out of a claim": c.leftOut, "comparisons of recent writes only": c.shortened,
 	}
 	t.Logf("%d runs: %v", *runs, seen)
 	for what, n := range seen {

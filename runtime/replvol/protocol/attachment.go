@@ -98,6 +98,7 @@ func (v *Volume) admit() {
 }
 
 func (v *Volume) replicate(r *attachmentRequest) {
+	v.out.Recent = append(v.out.Recent, RecentWrite{Extent: r.extent, After: v.version, InImage: v.inImage})
 	v.version.Written += weight(r.data)
 	v.lastWrite = v.now
 	if !v.isDirty(r.extent) {
@@ -110,7 +111,7 @@ func (v *Volume) replicate(r *attachmentRequest) {
 		}
 	}
 	v.write(r.extent, r.offset, r.data, v.version, true)
-	v.then(continuation{kind: answerAttachment, id: r.id})
+	v.then(continuation{kind: answerAttachment, id: r.id, version: v.version})
 	if v.version.Written-v.flushed.Written >= v.backlog()/2 {
 		v.flush() // early, so that the backlog is seldom full
 	}

@@ -37,7 +37,7 @@ func (v *Volume) advanceCandidate() {
 		case pushing:
 			v.push()
 		case claiming:
-			if v.mayAsk() {
+			if v.done == v.issued && v.mayAsk() { // what it has pulled may be in no other replica of the claim
 				v.propose(v.claim) // rule 7
 			}
 		}
@@ -83,6 +83,7 @@ func (v *Volume) prepare() {
 			return
 		}
 	}
+	v.comparingSince = v.now
 	furthest := v.state.Has
 	for i := range v.followers {
 		switch f := &v.followers[i]; {
@@ -111,6 +112,14 @@ func (v *Volume) pull() {
 		v.abandon()
 		return
 	}
+	if f.unclear && v.mayLeaveOut(f, 1) {
+		// Only winning the record proves that this replica has all that was acknowledged. Until then it must not write to any other (rule 6).
+		v.disconnect(f, 0)
+		v.source = nil
+		v.stamp()
+		v.stage, v.claim = claiming, []CopyID{v.id}
+		return
+	}
 	for ; len(f.todo) > 0 && f.reading+f.owed < v.config.Window && v.issued-v.done < uint64(v.config.Window); f.todo = f.todo[1:] {
 		if f.extended {
 			v.readFor(f, f.todo[0], true)
@@ -136,21 +145,27 @@ func (v *Volume) stamp() {
 
 // push makes those equal that have promised. They get no version of the new epoch to have before the record is won (rule 11).
 func (v *Volume) push() {
-	complete := true
+	v.claim = append(v.claim[:0], v.id)
 	for i := range v.followers {
 		f := &v.followers[i]
 		v.resync(f, v.state.Has)
-		complete = complete && (f.progress == equal || f.progress == broken)
-	}
-	if !complete {
-		return
-	}
-	v.stage, v.claim = claiming, []CopyID{v.id}
-	for i := range v.followers {
-		if f := &v.followers[i]; f.progress == equal {
+		if f.progress == equal {
 			v.claim = append(v.claim, f.id)
 		}
 	}
+	for i := range v.followers {
+		if f := &v.followers[i]; f.progress != equal && f.progress != broken && !v.mayLeaveOut(f, len(v.claim)) {
+			return
+		}
+	}
+	v.stage = claiming
+}
+
+// mayLeaveOut reports whether the candidate stops waiting for a follower, and claims the record with so many replicas (rule 28). The comparison
+// then goes on as the resync of a replica that is not in sync. One that is nearly complete is worth the wait.
+func (v *Volume) mayLeaveOut(f *follower, claimed int) bool {
+	return v.config.MaxCompare > 0 && claimed >= v.record.MinInSync && f.remaining() > v.config.MinDirty &&
+		v.due(v.comparingSince+v.config.MaxCompare)
 }
 
 // outbid takes in that another replica has promised a higher epoch. A primary goes on until it has read whether it still is one.

@@ -25,6 +25,10 @@ type disk struct {
 	cached   [extents]Version
 	isCached [extents]bool
 
+	// What survives the program with its cache. A server of version 0.5 leaves the recent writes as they are.
+	exact  bool
+	recent []RecentWrite
+
 	intents *IntentSet // nil unless the run uses the real one
 }
 
@@ -136,7 +140,7 @@ func (d *disk) sync() {
 // loseProgram loses the versions that were in its memory, and without the cache also what only lazy saves have recorded.
 func (d *disk) loseProgram(keepCache bool) {
 	d.versions, d.unsyncedStamps = d.durableVersions, [extents]uint8{}
-	if !keepCache {
+	if d.exact = keepCache; !keepCache {
 		d.state, d.isCached = d.durableState, [extents]bool{}
 	}
 	for x, is := range d.isCached {
@@ -148,6 +152,6 @@ func (d *disk) loseProgram(keepCache bool) {
 
 func (d *disk) losePower() {
 	d.loseProgram(false)
-	d.image = d.durable
+	d.image, d.recent = d.durable, nil
 	d.sync()
 }

@@ -1,5 +1,10 @@
 package protocol
 
+import (
+	"iter"
+	"math/bits"
+)
+
 // ExtentSet is a bitmap of extents. The zero value is empty.
 type ExtentSet []uint64
 
@@ -26,6 +31,19 @@ func (s *ExtentSet) Add(x Extent) {
 func (s ExtentSet) Remove(x Extent) {
 	if s.Has(x) {
 		s[x/64] &^= 1 << (x % 64)
+	}
+}
+
+// All yields the extents in ascending order.
+func (s ExtentSet) All() iter.Seq[Extent] {
+	return func(yield func(Extent) bool) {
+		for i, word := range s {
+			for ; word != 0; word &= word - 1 {
+				if !yield(Extent(i*64 + bits.TrailingZeros64(word))) {
+					return
+				}
+			}
+		}
 	}
 }
 

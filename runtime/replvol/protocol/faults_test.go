@@ -40,6 +40,7 @@ func (w *world) chooseWeather() {
 		}
 	}
 	w.config.MinDirty = 1 + w.below(w.config.MaxDirty)
+	w.config.MaxCompare, w.notes = pick(d, 0, 1, 5*ms, 300*ms), pick(d, 1, 2, 64, 64)
 	w.record().MinInSync = pick(d, 0, 0, 0, 2)
 	for range 2 { // three in four
 		w.faults |= uint(w.below(1 << len(faults)))
@@ -47,6 +48,7 @@ func (w *world) chooseWeather() {
 	w.faults |= 1 << w.below(len(faults))
 	for i := range w.hosts {
 		w.hosts[i].legacy = w.oneIn(8)
+		w.hosts[i].noNotes = w.hosts[i].legacy || w.oneIn(8)
 		if w.hosts[i].rate = pick[time.Duration](d, 90, 110); w.lawless {
 			w.hosts[i].rate = pick[time.Duration](d, 30, 100, 400)
 		}
@@ -76,6 +78,8 @@ var faults = [...]struct {
 }{
 	{"loses its power", func(w *world, h *host) { w.losePower(h, w.while()) }},
 	{"loses its power briefly", func(w *world, h *host) { w.losePower(h, w.upTo(5*ms)) }},
+	{"and all others lose their power", (*world).blackout},
+	{"has its program killed briefly", func(w *world, h *host) { w.kill(h, w.upTo(5*ms)) }},
 	{"has its program killed", func(w *world, h *host) { w.kill(h, w.while()) }},
 	{"has its program and attachment killed", func(w *world, h *host) { w.endAttachment(h); w.kill(h, w.upTo(5*ms)) }},
 	{"is cut off", func(w *world, h *host) { w.cutOff(h, 1000*ms+w.while(), false) }},
@@ -129,6 +133,12 @@ func (w *world) losePower(h *host, restartIn time.Duration) {
 	w.endAttachment(h)
 	w.kill(h, restartIn)
 	h.disk.losePower()
+}
+
+func (w *world) blackout(*host) {
+	for i := range w.hosts {
+		w.losePower(&w.hosts[i], w.upTo(5*ms))
+	}
 }
 
 func (w *world) cutOff(h *host, length time.Duration, fromRaft bool) {
@@ -193,11 +203,16 @@ func (w *world) closeAndRetry(h *host) {
 	}
 }
 
-// changeVersion replaces the server. Version 0.2 reads only the durable state, and drops the checkpoint from it.
+// changeVersion replaces the server. Version 0.2 reads only the durable state, and drops the checkpoint from it. Version 0.5 notes no writes.
 func (w *world) changeVersion(h *host) {
 	w.kill(h, w.upTo(5*ms))
+	if !h.legacy && w.oneIn(2) {
+		h.noNotes = !h.noNotes
+		return
+	}
 	h.disk.loseProgram(false)
 	h.legacy, h.disk.state.Resume, h.disk.durableState.Resume = !h.legacy, Checkpoint{}, Checkpoint{}
+	h.noNotes = h.legacy
 }
 
 // operate is Kubernetes: where no attachment runs, it sends a pod to a replica, mostly to one that is in sync.

@@ -34,7 +34,8 @@ type follower struct {
 	lateAt         time.Duration // when its disk was last found late
 	trustAt        time.Duration // until then it is on probation
 
-	has Version // by its promise
+	has     Version // by its promise
+	unclear bool    // has is no evidence of a write that the candidate lacks, see [Message.Dirty]
 	transfer
 
 	acked  Version // durable there
@@ -144,6 +145,7 @@ func (v *Volume) stepAnswer(m *Message) {
 	case MsgPromise:
 		f.progress, f.has, f.todo = promised, m.Version, m.Extents
 		f.extended, f.resume = m.Extended, checkpointOf(m)
+		f.unclear = m.Dirty
 	case MsgFetched, MsgMatched, MsgDiffers:
 		v.noteExtent(f, m)
 	case MsgPong:

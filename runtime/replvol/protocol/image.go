@@ -54,6 +54,10 @@ type image struct {
 	issued, done uint64 // operations
 	deferred     queue[continuation]
 	outgoing     queue[Extent] // are being read for a follower
+
+	hasLags  bool          // state.Has is that of the last durable save, and later flushes may have been answered
+	recent   []RecentWrite // of the server's last run, while the image is as that run left it
+	position Version       // the image is exactly that of the epoch's primary at this version; zero if that is not known
 }
 
 // continuation is what happens when the disk has done the operations ahead of it.
@@ -102,6 +106,9 @@ func (v *Volume) resume(c continuation, data []byte) {
 	switch c.kind {
 	case answerAttachment:
 		v.out.Answers = append(v.out.Answers, c.id)
+		if c.version.Epoch == v.epoch {
+			v.inImage = c.version.Written
+		}
 	case answerSession:
 		v.answerDeferred(&c, data)
 	case sendExtent, sendDigest:
@@ -141,6 +148,7 @@ func (v *Volume) saveOp() *Op {
 func (v *Volume) sync(has Version, firm bool) {
 	v.issue(OpSync, 0)
 	v.state.Has, v.state.Resume = has, Checkpoint{}
+	v.hasLags = false
 	if firm {
 		v.save()
 	}
@@ -156,6 +164,10 @@ func (v *Volume) write(x Extent, offset uint32, data []byte, version Version, di
 		v.saveDirty()
 	}
 	v.versions[x] = version
+	v.position = Version{}
+	if len(data) > 0 {
+		v.recent = nil
+	}
 	op := v.issue(OpWrite, x)
 	op.Offset, op.Data, op.Version = offset, data, version
 	return op

@@ -23,7 +23,7 @@ const (
 
 // What a replica answers.
 const (
-	MsgPromise Kind = iota + MsgRelease + 1 // it has Version, and may differ in Extents; Data is its Checkpoint, if any
+	MsgPromise Kind = iota + MsgRelease + 1 // it has Version, and may differ in Extents; Data is its Checkpoint or position, if any
 	MsgFetched                              // as MsgExtent
 	MsgStored                               // an extent is written
 	MsgFlushed                              // Version is durable
@@ -47,7 +47,9 @@ func (k Kind) IsResponse() bool { return k >= MsgPromise && k <= MsgDiffers }
 
 // Message goes from one replica to another. It may be lost, late or overtaken, but must not arrive twice. Its slices are never changed.
 type Message struct {
-	Kind  Kind
+	Kind Kind
+	// Dirty, in MsgPromise, says that the sender has lost its lazy saves, and has only dirty extents beyond the Version of MsgPrepare.
+	// Version 0.5 neither sets nor reads it there.
 	Dirty bool
 	Firm  bool
 	// Extended, in MsgPrepare and MsgPromise, says that the sender supports digests, checkpoints, urgent pings and extents with a trailer.

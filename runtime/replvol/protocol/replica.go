@@ -1,6 +1,9 @@
 package protocol
 
-import "bytes"
+import (
+	"bytes"
+	"cmp"
+)
 
 // session is a replica's end of what a candidate or primary sends it.
 type session struct {
@@ -69,11 +72,13 @@ func (v *Volume) stepFrame(m *Message) {
 		v.saveCheckpoint(Checkpoint{Below: m.Extent, Version: m.Version})
 	case MsgWrite:
 		v.write(m.Extent, m.Offset, m.Data, m.Version, true).Received = true
+		v.advancePosition(m)
 	case MsgFlush:
 		if grantsLease(m) {
 			v.grant()
 		}
 		s.equal = true
+		v.advancePosition(m)
 		v.sync(m.Version, m.Firm) // rule 1
 		v.answerLater(MsgFlushed, m)
 	case MsgClean:
@@ -151,7 +156,8 @@ func (v *Volume) answerDeferred(c *continuation, data []byte) {
 	case MsgPromise:
 		m.Version, m.Extents = v.state.Has, v.differences(c.version, Checkpoint{}, nil) // rule 12
 		if m.Extended = v.session.extended; m.Extended {
-			v.state.Resume.encode(m)
+			cmp.Or(v.state.Resume, Checkpoint{Version: v.position}).encode(m)
+			m.Dirty = v.hasLags && !v.hasCleanBeyond(c.version)
 		}
 	case MsgDiffers:
 		m.Extent = c.extent
@@ -160,6 +166,16 @@ func (v *Volume) answerDeferred(c *continuation, data []byte) {
 	case MsgFlushed:
 		m.Version, m.Asked = c.version, c.asked
 	}
+}
+
+// hasCleanBeyond reports whether an extent is clean at a version above has.
+func (v *Volume) hasCleanBeyond(has Version) bool {
+	for x, version := range v.versions {
+		if has.Less(version) && !v.isDirty(Extent(x)) {
+			return true
+		}
+	}
+	return false
 }
 
 func (v *Volume) fillExtent(m *Message, x Extent, data []byte, extended bool) {

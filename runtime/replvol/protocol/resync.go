@@ -28,8 +28,16 @@ func (c Checkpoint) versionOf(x Extent, has Version) Version {
 	return has
 }
 
+// position is that of a follower, which its promise carries as a checkpoint without extents: older versions ignore that.
+func (c Checkpoint) position() Version {
+	if c.Below > 0 {
+		return Version{}
+	}
+	return c.Version
+}
+
 func (c Checkpoint) encode(promise *Message) {
-	if le := binary.LittleEndian; c.Below > 0 {
+	if le := binary.LittleEndian; c != (Checkpoint{}) {
 		promise.Extent, promise.Data = c.Below, le.AppendUint64(le.AppendUint64(nil, uint64(c.Version.Epoch)), c.Version.Written)
 	}
 }
@@ -65,6 +73,9 @@ type transfer struct {
 // underWay is how many extents have left todo, and are neither sent nor found equal.
 func (t *transfer) underWay() int { return t.reading + t.comparing + len(t.differing) }
 
+// remaining is how many extents are neither sent nor found equal.
+func (t *transfer) remaining() int { return len(t.todo) + t.underWay() }
+
 // resync moves a follower that has promised towards the content of this replica, which has a version.
 func (v *Volume) resync(f *follower, has Version) {
 	if f.progress == promised {
@@ -73,6 +84,9 @@ func (v *Volume) resync(f *follower, has Version) {
 			slices.Sort(f.doubtful)
 		}
 		f.progress, f.todo = resyncing, v.differences(f.has, f.resume, f.todo)
+		if list, known := v.recentDifferences(f.resume.position()); known { // rule 29
+			f.todo = list
+		}
 		f.checkpointAt = v.now + v.config.CheckpointEvery
 	}
 	if len(v.record.InSync) < v.record.MinInSync {

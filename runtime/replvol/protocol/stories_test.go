@@ -162,14 +162,16 @@ func resyncBreaksAfterCleaning(w *world) {
 	w.checkEqual()
 }
 
-func givenUpCopyTakesAtOnce(w *world) { givenUpCopyTakes(w, true) }
-func givenUpCopyTakesLater(w *world)  { givenUpCopyTakes(w, false) }
+func givenUpCopyTakesAtOnce(w *world)  { givenUpCopyTakes(w, true, 0) }
+func givenUpCopyTakesLater(w *world)   { givenUpCopyTakes(w, false, 0) }
+func givenUpCopyStopsPulling(w *world) { givenUpCopyTakes(w, false, 1) }
 
 // givenUpCopyTakes has a replica begin an attempt just before it is given up. The primary acknowledges a write without it, and loses its power.
-func givenUpCopyTakes(w *world, underWay bool) {
+func givenUpCopyTakes(w *world, underWay bool, maxCompare time.Duration) {
 	a, b, _ := w.calm(2, 0)
 	w.lawless = true
-	w.commit(a, 0)
+	b.volume.config.MaxCompare, b.volume.config.MinDirty = maxCompare, 1
+	w.commit(a, 0, 2)
 	w.cutOff(a, hour, true)
 	if underWay {
 		w.write(a, 0)

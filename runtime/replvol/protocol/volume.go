@@ -31,6 +31,7 @@ type Config struct {
 	Probation  time.Duration // a replica whose disk was late twice within it must keep up for so long before it is waited for again; none
 
 	CheckpointEvery time.Duration // how often a resync saves its progress; 1 s
+	MaxCompare      time.Duration // a candidate stops waiting for a long comparison after this time (rule 28); never
 }
 
 // Stored is what a replica begins with.
@@ -41,13 +42,18 @@ type Stored struct {
 	// Attachment says that the program's last run had an attachment, which is still there and frozen. It is thawed or killed. The driver repeats the
 	// attachment's requests that were not answered.
 	Attachment bool
+	// Exact says that State includes the lazy saves. After a power loss it does not.
+	Exact bool
+	// Recent are the last elements of [Ready.Recent] without a gap, in any order. They must be left out if unsynced writes may have been lost.
+	Recent []RecentWrite
 }
 
-// Ready is work for the driver. Events come first; the rest may be done in any order, or at the same time.
+// Ready is work for the driver. Events and Recent come first; the rest may be done in any order, or at the same time.
 type Ready struct {
 	Events   []Event
-	Answers  []uint64 // the attachment's writes and flushes that are done
-	Ops      []Op     // for the disk, after those of earlier calls
+	Recent   []RecentWrite // to keep for [Stored.Recent], which is optional
+	Answers  []uint64      // the attachment's writes and flushes that are done
+	Ops      []Op          // for the disk, after those of earlier calls
 	Messages []Message
 	Requests []Request
 	Wake     time.Duration // when to call Ready again if nothing happens before
@@ -108,7 +114,10 @@ type attempt struct {
 	source    *follower // the furthest, while pulling
 	claim     []CopyID  // who was made equal
 
+	comparingSince time.Duration
+
 	version   Version // of the last write
+	inImage   uint64  // Version.Written of the last write that the disk has done
 	flushed   Version // of the last flush that was begun
 	synced    Version // durable here
 	commit    Version // durable on all in sync
@@ -127,7 +136,7 @@ func Open(now time.Duration, c Config, s Stored) (*Volume, error) {
 	if s.ID == 0 || len(s.Versions) == 0 {
 		return nil, errors.New("a replica needs an ID and an extent")
 	}
-	if min(c.ExtentSize, c.MinDirty, c.MaxDirty, c.Backlog, c.Window) < 0 || min(c.Pace, c.CleanAfter, c.Probation, c.CheckpointEvery) < 0 {
+	if min(c.ExtentSize, c.MinDirty, c.MaxDirty, c.Backlog, c.Window) < 0 || min(c.Pace, c.CleanAfter, c.Probation, c.CheckpointEvery, c.MaxCompare) < 0 {
 		return nil, errors.New("a number of the configuration is negative")
 	}
 	c.ExtentSize, c.MaxDirty, c.Backlog = cmp.Or(c.ExtentSize, ExtentSize), cmp.Or(c.MaxDirty, 1024), cmp.Or(c.Backlog, 64<<20)
@@ -143,6 +152,13 @@ func Open(now time.Duration, c Config, s Stored) (*Volume, error) {
 	if err := v.within(s.State.Resume.Below, 0, nil); err != nil {
 		return nil, err
 	}
+	v.recent = recentOf(s.Recent, s.State.Promised)
+	for _, w := range v.recent {
+		if err := v.within(w.Extent, 0, nil); err != nil {
+			return nil, err
+		}
+	}
+	v.hasLags = !s.Exact
 	v.state.Dirty = slices.Clip(s.State.Dirty) // the caller may share it
 	v.dirty = NewExtentSet(s.State.Dirty)
 	if s.State.Promised != 0 {
@@ -167,6 +183,7 @@ func (v *Volume) Ready(now time.Duration) *Ready {
 	v.out, v.handed = v.handed, v.out
 	r := v.out
 	r.Events, r.Answers, r.Ops, r.Messages, r.Requests = r.Events[:0], r.Answers[:0], emptied(r.Ops), emptied(r.Messages), r.Requests[:0]
+	r.Recent = r.Recent[:0]
 	return v.handed
 }
 
@@ -180,6 +197,9 @@ func (v *Volume) Grow(extents int) {
 // SetPace replaces [Config.Pace].
 func (v *Volume) SetPace(pace time.Duration) { v.config.Pace = pace }
 
+// SetMaxCompare replaces [Config.MaxCompare].
+func (v *Volume) SetMaxCompare(d time.Duration) { v.config.MaxCompare = d }
+
 // ExpectRestart has a primary cut its dirty list to [Config.MinDirty] and keep it there, until it is called with false. After a restart the
 // attachment stays frozen until every dirty extent is compared.
 func (v *Volume) ExpectRestart(expected bool) { v.restarting = expected }
@@ -188,7 +208,7 @@ func (v *Volume) ExpectRestart(expected bool) { v.restarting = expected }
 func (v *Volume) Lacking() (extents int) {
 	for i := range v.followers {
 		if f := &v.followers[i]; !f.inSync && f.progress == resyncing {
-			extents += len(f.todo) + f.underWay()
+			extents += f.remaining()
 		}
 	}
 	return extents

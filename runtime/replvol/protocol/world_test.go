@@ -71,6 +71,7 @@ type host struct {
 	attachment *attachment // that the driver serves
 	wants      bool
 	legacy     bool         // its server is of version 0.2, which has no extended sessions
+	noNotes    bool         // its server is of version 0.5, which ignores recent writes
 	peak       [blocks]byte // the most that was ever durable on this host
 
 	rate       time.Duration // of its clock, in percent
@@ -88,6 +89,7 @@ type world struct {
 	now     time.Duration
 	steps   int
 	config  Config
+	notes   int // how many recent writes a host keeps
 	hosts   []host
 	events  []event // the latest first
 	flying  []Message
@@ -118,6 +120,7 @@ func (w *world) reset(seed uint64) {
 		CheckpointEvery: pick(&w.dice, 1, 1, 300*ms),
 	}
 	w.weather = weather{latency: ms, diskTime: ms}
+	w.notes = blocks
 	var ids []CopyID
 	for i := range w.hosts {
 		h := &w.hosts[i]
@@ -210,7 +213,11 @@ func (w *world) happen(e event) {
 
 func (w *world) start(h *host) {
 	versions := h.disk.versions
-	v, err := Open(w.clock(h), w.config, Stored{ID: h.id, State: h.disk.state, Versions: versions[:], Attachment: h.attachment != nil})
+	stored := Stored{ID: h.id, State: h.disk.state, Versions: versions[:], Attachment: h.attachment != nil, Exact: h.disk.exact}
+	if !h.noNotes {
+		stored.Recent, h.disk.recent = h.disk.recent, nil
+	}
+	v, err := Open(w.clock(h), w.config, stored)
 	if err != nil {
 		panic(err)
 	}
@@ -230,7 +237,13 @@ func (w *world) start(h *host) {
 // drive carries out a Volume's work.
 func (w *world) drive(h *host) {
 	now := w.clock(h)
+	before := h.volume.stage
 	r := h.volume.Ready(now)
+	w.counts.noteShortcuts(h.volume, before)
+	if !h.noNotes && len(r.Recent) > 0 {
+		all := append(h.disk.recent, r.Recent...)
+		h.disk.recent = all[max(len(all)-w.notes, 0):]
+	}
 	if w.trace != nil {
 		w.traceReady(h, r)
 	}
