@@ -63,7 +63,11 @@ func (r *recovery) crash(ctx context.Context) error {
 		return err
 	}
 	r.note("scattered writes: server killed → next flush", struck)
-	return r.rig.AwaitInSync(ctx)
+	if err := r.rig.AwaitInSync(ctx); err != nil {
+		return err
+	}
+	r.note("scattered writes: server killed → flushed and in sync", struck)
+	return nil
 }
 
 func (r *recovery) failover(ctx context.Context) error {
@@ -100,6 +104,10 @@ func (r *recovery) powerLoss(ctx context.Context) error {
 	if r.load.device, err = r.rig.Attach(ctx, primary); err != nil {
 		return err
 	}
+	if err := r.load.commit(); err != nil {
+		return err
+	}
+	r.note("scattered writes: power returns to both nodes → first flushed write", begun)
 	if err := r.rig.AwaitInSync(ctx); err != nil {
 		return err
 	}

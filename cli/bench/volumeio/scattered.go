@@ -60,6 +60,21 @@ func (w randomWrites) allocate(ctx context.Context) error {
 	return errors.Join(err, file.Sync())
 }
 
+// commit reads a block, changes it and flushes, as a database does.
+func (w randomWrites) commit() error {
+	file, err := openDirect(w.device)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	at := w.offset(w.blocks - 1) // the last that a resync reaches
+	if _, err := file.ReadAt(disk.Buffer(disk.Block), at); err != nil {
+		return err
+	}
+	_, err = file.WriteAt(randomBuffer(disk.Block), at)
+	return errors.Join(err, file.Sync())
+}
+
 // run writes until ctx ends, and returns the writes per second, up to the end of a last sync.
 func (w randomWrites) run(ctx context.Context) (float64, error) {
 	file, err := openDirect(w.device)
