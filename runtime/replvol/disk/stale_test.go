@@ -140,6 +140,17 @@ func TestRecomputedChecksumsAreSyncedBeforeTheirRegionIsDropped(t *testing.T) {
 	_ = d.Close() // it fails for the index
 }
 
+// By its stale checksums the extent is empty, and a discard frees an empty extent whole.
+func TestDiscardDuringRecoveryKeepsTheOtherBlocks(t *testing.T) {
+	root, cache := crashed(t)
+	d, _ := reopen(t, root, cache)
+	defer d.Close()
+	do(t, d, protocol.Op{Kind: protocol.OpWrite, Extent: 4, Data: protocol.Hole(Block)})
+	if got := at(t, d, 4, 3); got != 5 {
+		t.Errorf("another block reads %d", got)
+	}
+}
+
 func TestExportDuringRecovery(t *testing.T) {
 	root, cache := crashed(t)
 	d, _ := reopen(t, root, cache)

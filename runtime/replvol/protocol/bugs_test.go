@@ -135,7 +135,7 @@ var bugs = []bug{
 	{rule: 28, name: "a candidate that has stopped pulling writes to others before it has won", story: givenUpCopyStopsPulling, edits: by(
 		when("candidate.go", "v.disconnect(f, 0)\n\t\tv.source = nil",
 			"v.source, v.config.MaxCompare = nil, 0; v.invite(f); v.stamp(); return"))},
-	{rule: 28, name: "a candidate whose disk has lost writes stops pulling from a replica that kept its power", story: diskLiesBesideASurvivor, edits: by(
+	{rule: 28, name: "a candidate that has lost writes stops pulling from a replica that kept its power", story: diskLiesBesideASurvivor, edits: by(
 		always("replica.go", "v.hasLags"))},
 	{rule: 28, name: "a candidate whose disk is an old copy stops pulling", story: oldDiskMeetsABlackout, edits: by(
 		never("replica.go", "v.hasCleanBeyond(c.version)"))},

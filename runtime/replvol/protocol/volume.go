@@ -136,7 +136,8 @@ func Open(now time.Duration, c Config, s Stored) (*Volume, error) {
 	if s.ID == 0 || len(s.Versions) == 0 {
 		return nil, errors.New("a replica needs an ID and an extent")
 	}
-	if min(c.ExtentSize, c.MinDirty, c.MaxDirty, c.Backlog, c.Window) < 0 || min(c.Pace, c.CleanAfter, c.Probation, c.CheckpointEvery, c.MaxCompare) < 0 {
+	if min(c.ExtentSize, c.MinDirty, c.MaxDirty, c.Backlog, c.Window) < 0 ||
+		min(c.Pace, c.CleanAfter, c.Probation, c.CheckpointEvery, c.MaxCompare) < 0 {
 		return nil, errors.New("a number of the configuration is negative")
 	}
 	c.ExtentSize, c.MaxDirty, c.Backlog = cmp.Or(c.ExtentSize, ExtentSize), cmp.Or(c.MaxDirty, 1024), cmp.Or(c.Backlog, 64<<20)
