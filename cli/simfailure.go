@@ -47,7 +47,7 @@ func (f shrinkFlags) shrink(ctx context.Context, s *sim.Scenario, found model.Vi
 	defer cancel()
 	p := newProgress(std.Err)
 	defer p.clear()
-	return s.Shrink(ctx, found, sim.Shrinking{Progress: func(attempts int, shortest *sim.Scenario) {
+	return s.Shrink(ctx, found, sim.ShrinkOptions{Progress: func(attempts int, shortest *sim.Scenario) {
 		p.show("looking for a shorter scenario: %d attempts, %s", attempts, report.Describe(shortest))
 	}})
 }

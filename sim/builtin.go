@@ -15,11 +15,11 @@ import (
 //go:embed scenarios/*.txt
 var scenarios embed.FS
 
-// Builtin are the names of the scenarios that the program carries, sorted.
+// Builtin returns the sorted names of the embedded scenarios.
 func Builtin() []string {
 	entries, err := scenarios.ReadDir("scenarios")
 	if err != nil {
-		panic(err) // it is part of the program
+		panic(err) // the directory is embedded
 	}
 	names := make([]string, len(entries))
 	for i, entry := range entries {
@@ -41,7 +41,7 @@ func unknownScenario(name string) error {
 	return fmt.Errorf("there is no file and no built-in scenario %q; `peer sim list` shows what there is", name)
 }
 
-// Source is the text of a built-in scenario, or of a file.
+// Source returns the text of a built-in scenario or of a file.
 func Source(name string) (string, error) {
 	if text, known := builtin(name); known {
 		return text, nil

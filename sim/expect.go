@@ -14,23 +14,23 @@ import (
 const formExpect = "expect ready within DURATION, expect not ready, expect brake ZONE, expect no brake, expect [no] volume STATE, or " +
 	"expect lost|evictions|elections|fenced|refused|flushes|moves|frozen|killed|made|dropped =|<|> NUMBER"
 
-// countNames are what may be compared, in the order of counts.
+// countNames are the counters that an expectation can compare, in the order in which counts returns them.
 var countNames = []string{"lost", "evictions", "elections", "fenced", "refused", "flushes", "moves", "frozen", "killed", "made", "dropped"}
 
 func counts(o model.Outcome) []int {
 	return []int{o.Lost, o.Evictions, o.Elections, o.Fenced, o.Refused, o.Flushes, o.Moves, o.Frozen, o.Killed, o.Made, o.Dropped}
 }
 
-// Expectation is one line that begins with expect.
+// Expectation is an "expect" line of a scenario.
 type Expectation struct {
 	Line int
 	Text string
-	Zone string // that it names
-	// Holds reports whether an outcome is as expected, and what it was.
+	Zone string // the zone of "expect brake ZONE"
+	// Holds reports whether an outcome meets the expectation, and describes the actual result.
 	Holds func(model.Outcome) (ok bool, got string)
 }
 
-func (p *parser) takeExpectation(r *reader, text string) {
+func (p *parser) parseExpectation(r *reader, text string) {
 	text, _, _ = strings.Cut(text, "#")
 	e := Expectation{Line: r.line, Text: strings.Join(strings.Fields(text), " ")}
 	switch what := r.word(); what {
@@ -84,7 +84,7 @@ func braked(o model.Outcome) string {
 	return "brake in zone " + strings.Join(zones, ", ")
 }
 
-// volumeState reads a state in which a replicated volume has to be at some time, or none ever.
+// volumeState reads a volume state. It returns a check that some volume reached the state or, if ever is false, that none did.
 func (r *reader) volumeState(ever bool) func(model.Outcome) (bool, string) {
 	states := []string{string(replvol.Healthy), string(replvol.Degraded), string(replvol.Damaged), string(replvol.Unavailable), string(replvol.Unsure)}
 	state := r.word()

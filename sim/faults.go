@@ -15,7 +15,7 @@ const (
 	formEvery = "from DURATION until DURATION every DURATION KIND …"
 )
 
-// between is the word between the two sides of a kind that has two.
+// between returns the keyword that separates the two targets of a fault.
 func between(kind model.FaultKind) string {
 	if kind == model.Block {
 		return "to"
@@ -23,7 +23,7 @@ func between(kind model.FaultKind) string {
 	return "from"
 }
 
-// FaultLine is how a kind of fault is written, without the time.
+// FaultLine returns the syntax of a kind of fault, without the time.
 func FaultLine(form model.FaultForm) string {
 	line := string(form.Kind)
 	if form.Count != "" {
@@ -47,12 +47,12 @@ func FaultLine(form model.FaultForm) string {
 	return line
 }
 
-func (p *parser) takeAt(r *reader) {
-	p.takeFault(r, []time.Duration{r.duration(0)})
+func (p *parser) parseAt(r *reader) {
+	p.parseFault(r, []time.Duration{r.duration(0)})
 }
 
-// takeEvery reads a fault that happens again and again.
-func (p *parser) takeEvery(r *reader) {
+// parseEvery parses a repeated fault.
+func (p *parser) parseEvery(r *reader) {
 	from := r.duration(0)
 	r.keyword("until")
 	until := r.duration(0)
@@ -68,11 +68,11 @@ func (p *parser) takeEvery(r *reader) {
 	for at := from; r.err == nil && at <= until; at += every {
 		times = append(times, at)
 	}
-	p.takeFault(r, times)
+	p.parseFault(r, times)
 }
 
-// takeFault reads what happens at the times, by the form of its kind.
-func (p *parser) takeFault(r *reader, times []time.Duration) {
+// parseFault parses a fault by the syntax of its kind, and schedules the fault at each of the given times.
+func (p *parser) parseFault(r *reader, times []time.Duration) {
 	f := model.Fault{Kind: model.FaultKind(r.word())}
 	form, known := model.FormOf(f.Kind)
 	if !known {
@@ -113,7 +113,7 @@ func (p *parser) takeFault(r *reader, times []time.Duration) {
 		f.At = at
 		s.Config.Faults = append(s.Config.Faults, f)
 	}
-	// The first stands for all: they differ only in their times, and the last must not come after the end.
+	// One mark covers all repetitions, which differ only in time. The mark has the last time, which must not be after the end of the run.
 	m := mark{line: p.line, column: column, form: r.form, fault: f}
 	if f.Kind == model.Join {
 		m.joins = f.Count * len(times)
@@ -121,7 +121,7 @@ func (p *parser) takeFault(r *reader, times []time.Duration) {
 	s.marks = append(s.marks, m)
 }
 
-// details reads what a fault says behind its targets, in any order.
+// details reads the options that follow a fault's targets, in any order.
 func (r *reader) details(f *model.Fault, form model.FaultForm) {
 	var known []string
 	for _, detail := range []struct {
@@ -156,7 +156,7 @@ func (r *reader) nextColumn() int {
 	return r.words[0].column
 }
 
-// target reads n1, n1,n2, all, zone a, shard 2, leader 2, primary db or backup db. There may be a blank after a comma.
+// target reads n1, n1,n2, all, zone a, shard 2, leader 2, primary db or backup db. A space may follow a comma.
 func (r *reader) target() string {
 	text := r.word()
 	for strings.HasSuffix(text, ",") && r.err == nil {
@@ -169,7 +169,7 @@ func (r *reader) target() string {
 	return text
 }
 
-// FaultText is a fault as a line without its beginning says it.
+// FaultText formats a fault as in a scenario file, without the leading "at DURATION".
 func FaultText(f model.Fault) string {
 	form, _ := model.FormOf(f.Kind)
 	var b strings.Builder

@@ -10,7 +10,7 @@ import (
 	"shoal/sim/model"
 )
 
-// Text writes the scenario down again; Parse reads it as the same. Faults that are drawn from the seed stay one line.
+// Text formats the scenario so that Parse returns an equal one. Random faults are not expanded: they remain one "random" line.
 func (s *Scenario) Text() string {
 	var b strings.Builder
 	for _, line := range Wrap(s.Title, 118) {
@@ -71,7 +71,7 @@ func quantity(of corev1.ResourceList, name corev1.ResourceName) string {
 	return q.String()
 }
 
-// Wrap cuts a text at white space into lines of at most so many letters, unless a word is longer.
+// Wrap splits a text at white space into lines of at most the given number of bytes. A longer word gets a line of its own.
 func Wrap(text string, most int) []string {
 	var lines []string
 	for _, word := range strings.Fields(text) {

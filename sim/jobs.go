@@ -15,19 +15,19 @@ import (
 
 const formJob = "job NAME completions NUMBER parallelism NUMBER runs DURATION [fails NUMBER] [cpu QUANTITY] [memory QUANTITY]"
 
-// What a Job's manifest does not say, its annotations may: how long a container runs until it ends by itself, and how many of the first runs,
-// of all pods or of each completion index, end with an error.
+// Annotations give what a Job's spec cannot: how long a container runs before it exits, and how many of the first runs fail (in total, or per
+// completion index of an Indexed Job).
 const (
 	annotationRuns  = "sim.shoal.io/runs"
 	annotationFails = "sim.shoal.io/fails"
 	defaultRuns     = 10 * time.Second
-	// maxJobPods is how many completions a Job may have, and how many of its pods may run at once.
+	// maxJobPods limits a Job's completions and its parallelism.
 	maxJobPods          = 10_000
 	defaultBackoffLimit = 6
 )
 
-// takeJob reads a Job of equal pods, which are made anew when they fail.
-func (p *parser) takeJob(r *reader) {
+// parseJob parses a Job of identical pods, which are re-created when they fail.
+func (p *parser) parseJob(r *reader) {
 	w := model.Workload{Name: p.workloadName(r), Job: &model.Job{}}
 	r.keyword("completions")
 	w.Job.Spec.Completions = ptr.To(int32(r.number(1, maxJobPods)))
@@ -43,7 +43,7 @@ func (p *parser) takeJob(r *reader) {
 	p.addWorkload(r, w)
 }
 
-// defaultJob gives a Job the API's defaults.
+// defaultJob applies the API's defaults to a Job.
 func defaultJob(spec *batchv1.JobSpec) {
 	if spec.Parallelism == nil {
 		spec.Parallelism = ptr.To[int32](1)
@@ -63,7 +63,7 @@ func defaultJob(spec *batchv1.JobSpec) {
 	spec.Suspend = ptr.To(false)
 }
 
-// jobOf is a Job's workload. A Job that has ended stays: its time to live is left out.
+// jobOf converts a Job to a workload. It drops the TTL, so a finished Job is kept.
 func jobOf(j *batchv1.Job) (model.Workload, error) {
 	policy := j.Spec.Template.Spec.RestartPolicy
 	w, err := workloadOf(&j.ObjectMeta, nil, &j.Spec.Template, false)
@@ -124,7 +124,7 @@ func jobOf(j *batchv1.Job) (model.Workload, error) {
 	return w, nil
 }
 
-// jobText is a Job's line.
+// jobText formats a Job as a scenario line.
 func jobText(w model.Workload) string {
 	fails := ""
 	if w.Job.Fails > 0 {

@@ -37,8 +37,8 @@ kind: CronJob
 metadata: {name: nightly}
 `
 
-// TestJobsFromManifests runs the Jobs that users apply: each index of one fails once and is started again where it was, the other runs for ten
-// seconds, and a Job that may fail no more often than its pods do has failed.
+// TestJobsFromManifests runs Jobs from manifests. Each index of one Job fails once and restarts in place; the other Job runs for the default ten
+// seconds. A Job whose pods exceed its backoff limit fails.
 func TestJobsFromManifests(t *testing.T) {
 	for _, c := range []struct {
 		content, expect string

@@ -6,19 +6,18 @@ import (
 	"shoal/sim/model"
 )
 
-// Times of liveness mode: how long after the last fault has begun the core is healed, how long it may take to come to rest, and how long the run
-// goes on. A copy that was being made on a peer outside of the core is given to another one when that peer has been dead for a minute, and a
-// meta leader counts from when it began to lead, which may be half a minute later, when leaders are evened out.
+// Timing of liveness mode: the delay from the start of the last fault until the core is healed, the deadline for convergence, and how long the run
+// continues. The deadline is long because a replica that was being built on a peer outside the core is reassigned only after that peer has been dead
+// for a minute. The meta leader counts that minute from the start of its leadership, which leader balancing can delay by 30 s.
 const (
 	coreAfter  = time.Second
 	coreWithin = 100 * time.Second
 	coreQuiet  = 110 * time.Second
 )
 
-// Liveness makes the scenario one of liveness mode: its faults happen as they are, but once the last has begun, a drawn core that holds most
-// voters of every shard is healed, all others stay as they are and out of reach, and the core has to be as desired within coreWithin. What
-// else the text expects is expected no more: it was said of a cluster of which everything heals. A scenario that has a core already
-// stays as it is.
+// Liveness converts the scenario to liveness mode. The faults are unchanged, but after the last one has started, a random core with a quorum of every
+// shard is healed. All other machines keep their faults and stay unreachable, and the core must converge within coreWithin. The scenario's own
+// expectations are dropped, because they assume that everything heals. A scenario that already has a core fault is left unchanged.
 func (s *Scenario) Liveness() error {
 	var last time.Duration
 	for _, f := range s.Faults() {

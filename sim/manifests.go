@@ -27,15 +27,15 @@ import (
 
 const (
 	formManifests = "workloads FOLDER [only NAME …]"
-	// Bounds of what is read from a directory of manifests.
+	// Limits for a directory of manifests.
 	maxManifests      = 1000
 	largestManifest   = 4 << 20
 	defaultPodGrace   = 30
 	manifestNamespace = "default"
 )
 
-// takeManifests reads the Deployments, StatefulSets, DaemonSets and Jobs of a directory, or those named.
-func (p *parser) takeManifests(r *reader) {
+// parseManifests loads the Deployments, StatefulSets, DaemonSets and Jobs of a directory, or only the named ones.
+func (p *parser) parseManifests(r *reader) {
 	dir := r.word()
 	if r.err != nil {
 		return
@@ -72,7 +72,7 @@ func (p *parser) takeManifests(r *reader) {
 	p.scenario.LeftOut = append(p.scenario.LeftOut, leftOut...)
 }
 
-// only takes names to the end of the line, and keeps those workloads.
+// only reads names up to the end of the line, and returns the workloads with those names.
 func (r *reader) only(all []model.Workload) []model.Workload {
 	names := make([]string, len(all))
 	for i, w := range all {
@@ -91,8 +91,7 @@ func (r *reader) only(all []model.Workload) []model.Workload {
 	return kept
 }
 
-// readManifests reads the YAML and JSON files of a directory, in order of their names. leftOut says, by kind, what the simulation knows nothing
-// of.
+// readManifests reads the YAML and JSON files of a directory, sorted by name. leftOut lists the kinds that are not simulated, with counts.
 func readManifests(dir string) (workloads []model.Workload, leftOut []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -124,7 +123,7 @@ func readManifests(dir string) (workloads []model.Workload, leftOut []string, er
 	if len(all.workloads) == 0 {
 		return nil, nil, fmt.Errorf("%s has no file (.yaml, .yml, .json) with a Deployment, a StatefulSet, a DaemonSet or a Job", dir)
 	}
-	all.protect()
+	all.attachBudgets()
 	workloads = all.workloads
 	for i := range workloads {
 		workloads[i].Folder = dir
@@ -136,22 +135,22 @@ func readManifests(dir string) (workloads []model.Workload, leftOut []string, er
 	return workloads, leftOut, nil
 }
 
-// manifests are what a directory says.
+// manifests collects the objects of a directory.
 type manifests struct {
-	workloads []model.Workload
-	spaces    []string // of each workload: the namespace of its manifest
-	budgets   []policyv1.PodDisruptionBudget
-	others    map[string]int // by kind: what the simulation knows nothing of
+	workloads  []model.Workload
+	namespaces []string // the manifest's namespace, for each workload
+	budgets    []policyv1.PodDisruptionBudget
+	others     map[string]int // counts of objects that are not simulated, by kind
 }
 
-// protect gives every workload the budgets that are about its pods. One that is about those of several is each one's own here, as they have
-// namespaces of their own; one that is about none is left out.
-func (all *manifests) protect() {
+// attachBudgets gives each workload the disruption budgets that select its pods. A budget that selects several workloads is copied to each, because
+// each workload has its own namespace in the simulation. A budget that selects none is reported as not simulated.
+func (all *manifests) attachBudgets() {
 	for i := range all.budgets {
 		budget, used := &all.budgets[i], false
 		for k := range all.workloads {
 			w := &all.workloads[k]
-			if all.spaces[k] == space(&budget.ObjectMeta) && placement.Protects(budget, w.Template.Labels) {
+			if all.namespaces[k] == namespaceOf(&budget.ObjectMeta) && placement.Protects(budget, w.Template.Labels) {
 				w.Budgets, used = append(w.Budgets, budget.Spec), true
 			}
 		}
@@ -161,10 +160,10 @@ func (all *manifests) protect() {
 	}
 }
 
-// space is the namespace that a manifest goes to.
-func space(meta *metav1.ObjectMeta) string { return cmp.Or(meta.Namespace, manifestNamespace) }
+// namespaceOf returns a manifest's namespace, or the default.
+func namespaceOf(meta *metav1.ObjectMeta) string { return cmp.Or(meta.Namespace, manifestNamespace) }
 
-// read takes in the documents of a file.
+// read adds the documents of a file.
 func (all *manifests) read(text string) error {
 	for what, err := range manifestfile.Objects(text) {
 		if errors.Is(err, manifestfile.ErrNoObject) && what.Kind == "" && what.APIVersion == "" {
@@ -216,13 +215,13 @@ func (all *manifests) read(text string) error {
 			return fmt.Errorf("document %d, a %s: %w", what.Document, what.Kind, err)
 		}
 		if w.Replicas > 0 {
-			all.workloads, all.spaces = append(all.workloads, w), append(all.spaces, space(&meta))
+			all.workloads, all.namespaces = append(all.workloads, w), append(all.namespaces, namespaceOf(&meta))
 		}
 	}
 	return nil
 }
 
-// checkBudget says what of a budget the API would refuse.
+// checkBudget returns an error for a budget that the API would reject.
 func checkBudget(b *policyv1.PodDisruptionBudget) error {
 	if b.Spec.MinAvailable != nil && b.Spec.MaxUnavailable != nil {
 		return fmt.Errorf("%s has both minAvailable and maxUnavailable", b.Name)
@@ -238,7 +237,7 @@ func checkBudget(b *policyv1.PodDisruptionBudget) error {
 	return nil
 }
 
-// workloadOf is a workload with what decides about where its pods go, and the defaults that the API would have given it.
+// workloadOf builds a workload from a pod template. It keeps what affects scheduling, and applies the API's defaults.
 func workloadOf(meta *metav1.ObjectMeta, replicas *int32, template *corev1.PodTemplateSpec, stateful bool) (model.Workload, error) {
 	name := meta.Name
 	if meta.Namespace != "" && meta.Namespace != manifestNamespace {
@@ -288,7 +287,7 @@ func workloadOf(meta *metav1.ObjectMeta, replicas *int32, template *corev1.PodTe
 	}, nil
 }
 
-// requestsOf adds up what a pod's containers ask for, for those who only want to know how much room there is.
+// requestsOf sums the requests of a pod's containers, for callers that only estimate capacity.
 func requestsOf(spec *corev1.PodSpec) corev1.ResourceList {
 	sum := corev1.ResourceList{}
 	for _, c := range spec.Containers {
@@ -301,7 +300,7 @@ func requestsOf(spec *corev1.PodSpec) corev1.ResourceList {
 	return sum
 }
 
-// manifestLines are the lines of a text for workloads that came from directories.
+// manifestLines returns the "workloads" lines for the workloads that were loaded from directories.
 func manifestLines(workloads []model.Workload) []string {
 	var lines, dirs []string
 	names := map[string][]string{}

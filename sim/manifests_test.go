@@ -57,7 +57,7 @@ func dir(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// TestWorkloadsFromManifests runs a cluster with what users apply: the pods go where their manifests let them, and a zone's loss is survived.
+// TestWorkloadsFromManifests checks that pods are placed as their manifests demand, and that the cluster converges after a crash.
 func TestWorkloadsFromManifests(t *testing.T) {
 	dir := dir(t, map[string]string{"shop.yaml": shop, "README.md": "no manifest"})
 	text := "nodes 6 zones 3\nworkloads " + filepath.Base(dir) + "\nat 20s crash n5\nrun 80s\nexpect ready within 20s\n"
@@ -73,7 +73,7 @@ func TestWorkloadsFromManifests(t *testing.T) {
 	if err != nil || len(result.Failed()) > 0 {
 		t.Fatalf("%v: %+v", err, result.Failed())
 	}
-	on := map[string][]string{} // by workload: where its pods were placed at first
+	on := map[string][]string{} // the initial nodes of each workload's pods
 	for _, e := range result.Events {
 		if e.Kind == model.EventBound && e.At.Seconds() < 10 {
 			workload, _, _ := strings.Cut(e.Pod, "/")
@@ -122,8 +122,8 @@ kind: CronJob
 metadata: {name: migrate}
 `
 
-// TestDaemonSetsAndBudgetsFromManifests drains a node, loses another and lets one join: an agent runs on every machine that is left, and a budget
-// that allows no pod to be missing keeps those of the node where they are.
+// TestDaemonSetsAndBudgetsFromManifests drains one node, adds one and crashes one. The DaemonSet gets a pod on every machine, and a budget that
+// allows no disruption keeps its pods on the drained node.
 func TestDaemonSetsAndBudgetsFromManifests(t *testing.T) {
 	for bound, moves := range map[string]bool{"1": true, "0": false} {
 		dir := dir(t, map[string]string{"shop.yaml": shop, "agents.yaml": strings.Replace(agents, "BOUND", bound, 1)})
@@ -184,7 +184,7 @@ func FuzzManifest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, content []byte) {
 		all := manifests{others: map[string]int{}}
 		err := all.read(string(content))
-		all.protect()
+		all.attachBudgets()
 		for _, w := range all.workloads {
 			if err == nil && (w.Replicas < 1 || w.Name == "" || w.Template == nil) {
 				t.Fatalf("%q gives %+v", content, w)

@@ -14,7 +14,7 @@ import (
 	"shoal/sim/model"
 )
 
-// The forms of the lines, as error messages and docs/simulation.md give them.
+// The syntax of each line, as shown in error messages and in docs/simulation.md.
 const (
 	formSeed      = "seed NUMBER"
 	formNodes     = "nodes NUMBER [zones NUMBER] [cpu QUANTITY] [memory QUANTITY] [pods NUMBER]"
@@ -28,22 +28,22 @@ const (
 	formDirective = "seed, nodes, shards, replace-after, deployment, statefulset, job, workloads, no operators, at, from, random, run or expect"
 )
 
-// parser is what is known while a text is read.
+// parser holds the state of parsing one scenario.
 type parser struct {
 	scenario      *Scenario
 	file, dir     string
 	line          int
-	begun         bool           // a line that is no comment was read
-	seen          map[string]int // lines that may stand once
+	begun         bool           // a line other than a comment has been read
+	seen          map[string]int // line numbers of the directives that may appear only once
 	pods, volumes int
 	runLine       int
 }
 
-func (p *parser) wrong(line, column int, reason, form string) *SyntaxError {
+func (p *parser) syntaxError(line, column int, reason, form string) *SyntaxError {
 	return &SyntaxError{File: p.file, Line: line, Column: column, Reason: reason, Expected: form}
 }
 
-func (p *parser) take(text string) error {
+func (p *parser) parseLine(text string) error {
 	all := words(text)
 	if len(all) == 0 {
 		if comment, is := strings.CutPrefix(strings.TrimSpace(text), "#"); is && !p.begun {
@@ -58,19 +58,19 @@ func (p *parser) take(text string) error {
 		take func(*reader)
 	}{
 		"seed":          {formSeed, func(r *reader) { p.scenario.Config.Seed = uint64(r.number(0, 1<<62)) }},
-		"nodes":         {formNodes, p.takeNodes},
+		"nodes":         {formNodes, p.parseNodes},
 		"shards":        {formShards, func(r *reader) { p.scenario.Config.Shards = r.number(1, maxShards) }},
 		"replace-after": {formReplace, func(r *reader) { p.scenario.Config.ReplaceAfter = r.duration(time.Second) }},
-		"deployment":    {formWorkload, func(r *reader) { p.takeWorkload(r, false) }},
-		"statefulset":   {formStateful, func(r *reader) { p.takeWorkload(r, true) }},
-		"job":           {formJob, p.takeJob},
-		"workloads":     {formManifests, p.takeManifests},
-		"at":            {formAt, p.takeAt},
-		"from":          {formEvery, p.takeEvery},
+		"deployment":    {formWorkload, func(r *reader) { p.parseWorkload(r, false) }},
+		"statefulset":   {formStateful, func(r *reader) { p.parseWorkload(r, true) }},
+		"job":           {formJob, p.parseJob},
+		"workloads":     {formManifests, p.parseManifests},
+		"at":            {formAt, p.parseAt},
+		"from":          {formEvery, p.parseEvery},
 		"no":            {formOperators, func(r *reader) { r.keyword("operators"); p.scenario.Config.Operators = false }},
-		"random":        {formRandom, p.takeRandom},
+		"random":        {formRandom, p.parseRandom},
 		"run":           {formRun, func(r *reader) { p.scenario.Config.Length, p.runLine = r.duration(time.Second), p.line }},
-		"expect":        {formExpect, func(r *reader) { p.takeExpectation(r, text) }},
+		"expect":        {formExpect, func(r *reader) { p.parseExpectation(r, text) }},
 	}
 	directive, known := lines[all[0].text]
 	if !known {
@@ -99,7 +99,7 @@ func (p *parser) take(text string) error {
 	return r.end()
 }
 
-func (p *parser) takeNodes(r *reader) {
+func (p *parser) parseNodes(r *reader) {
 	c := &p.scenario.Config
 	c.Nodes = r.number(1, maxNodes)
 	give := map[corev1.ResourceName]resource.Quantity{
@@ -126,7 +126,7 @@ func (p *parser) takeNodes(r *reader) {
 	c.Allocatable = give
 }
 
-func (p *parser) takeWorkload(r *reader, stateful bool) {
+func (p *parser) parseWorkload(r *reader, stateful bool) {
 	w := model.Workload{Stateful: stateful, Name: p.workloadName(r)}
 	r.keyword("replicas")
 	w.Replicas = r.number(1, maxPods)
@@ -144,7 +144,7 @@ func (p *parser) takeWorkload(r *reader, stateful bool) {
 	p.addWorkload(r, w)
 }
 
-// workloadName takes a name that no other workload has.
+// workloadName reads a name, which must be valid and unique among the workloads.
 func (p *parser) workloadName(r *reader) string {
 	name := r.word()
 	if r.err == nil && len(validation.IsDNS1123Label(name)) > 0 {
@@ -156,7 +156,7 @@ func (p *parser) workloadName(r *reader) string {
 	return name
 }
 
-// addWorkload takes what each pod asks for (nothing, if the line does not say), which ends the line, and adds the workload.
+// addWorkload reads the optional requests per pod at the end of the line (default zero), and adds the workload.
 func (p *parser) addWorkload(r *reader, w model.Workload) {
 	c := &p.scenario.Config
 	if p.pods += w.Replicas; p.pods > maxPods {
@@ -171,7 +171,7 @@ func (p *parser) addWorkload(r *reader, w model.Workload) {
 	c.Workloads = append(c.Workloads, w)
 }
 
-func (p *parser) takeRandom(r *reader) {
+func (p *parser) parseRandom(r *reader) {
 	s := &p.scenario.Config.Random
 	s.Faults = r.number(1, maxFaults)
 	r.keyword("faults")
@@ -183,39 +183,39 @@ func (p *parser) takeRandom(r *reader) {
 	}
 }
 
-// finish looks at what can be judged only when the whole text is known.
+// finish runs the checks that need the whole scenario.
 func (p *parser) finish() error {
 	s := p.scenario
 	switch {
 	case s.Config.Nodes == 0:
-		return p.wrong(p.line+1, 0, "the text ends without saying how many nodes there are", formNodes)
+		return p.syntaxError(p.line+1, 0, "the text ends without saying how many nodes there are", formNodes)
 	case s.Config.Length == 0:
-		return p.wrong(p.line+1, 0, "the text ends without saying how long to run", formRun)
+		return p.syntaxError(p.line+1, 0, "the text ends without saying how long to run", formRun)
 	case s.Config.Random.Until > s.Config.Length:
-		return p.wrong(p.seen["random"], 0, "the faults go on after the run has ended ("+s.Config.Length.String()+")", formRandom)
+		return p.syntaxError(p.seen["random"], 0, "the faults go on after the run has ended ("+s.Config.Length.String()+")", formRandom)
 	}
 	s.countDaemons()
 	nodes := s.Config.Nodes
 	for _, m := range s.marks {
 		if nodes += m.joins; nodes > maxNodes {
-			return p.wrong(m.line, m.column, fmt.Sprintf("that makes more than %d nodes", maxNodes), m.form)
+			return p.syntaxError(m.line, m.column, fmt.Sprintf("that makes more than %d nodes", maxNodes), m.form)
 		}
 		if err := cmp.Or(m.fault.Check(s.Config.Nodes, s.Config.Zones, s.Config.Shards), s.Config.CheckVolumes(m.fault)); err != nil {
-			return p.wrong(m.line, m.column, err.Error(), m.form)
+			return p.syntaxError(m.line, m.column, err.Error(), m.form)
 		}
 		if m.fault.At > s.Config.Length {
-			return p.wrong(m.line, m.column, m.fault.At.String()+" is after the run has ended ("+s.Config.Length.String()+")", m.form)
+			return p.syntaxError(m.line, m.column, m.fault.At.String()+" is after the run has ended ("+s.Config.Length.String()+")", m.form)
 		}
 	}
 	for _, e := range s.Expects {
 		if e.Zone != "" && !s.hasZone(e.Zone) {
-			return p.wrong(e.Line, 0, "there is no zone \""+e.Zone+"\"", formExpect)
+			return p.syntaxError(e.Line, 0, "there is no zone \""+e.Zone+"\"", formExpect)
 		}
 	}
 	return nil
 }
 
-// countDaemons gives every DaemonSet a pod for each node.
+// countDaemons sets the replicas of every DaemonSet to the number of nodes.
 func (s *Scenario) countDaemons() {
 	for i := range s.Config.Workloads {
 		if w := &s.Config.Workloads[i]; w.Daemon {

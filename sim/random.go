@@ -10,17 +10,17 @@ import (
 	"shoal/sim/model"
 )
 
-// Times of a scenario that is drawn: a fault now and then, and quiet at both ends, so that everything can begin and settle.
+// Timing of a random scenario. The start and the end are free of faults, so that the cluster can start and converge.
 const (
 	quietBefore = 10 * time.Second
 	quietAfter  = 70 * time.Second
-	// faultEvery is how far apart faults are, on average, in a cluster of up to twenty machines.
+	// faultEvery is the mean interval between faults in a cluster of up to twenty machines.
 	faultEvery = 6 * time.Second
-	// ShortestRandom is the least time in which faults can be drawn.
+	// ShortestRandom is the minimum length of a random scenario.
 	ShortestRandom = quietBefore + quietAfter + 10*time.Second
 )
 
-// Random is a scenario drawn from a seed: a cluster of so many peers in three zones, half full, and all kinds of faults.
+// Random generates a scenario from a seed: the given number of peers in three zones, half full, with faults of all kinds.
 func Random(seed uint64, peers int, length time.Duration) (*Scenario, error) {
 	switch {
 	case peers < 3 || peers > maxNodes:
@@ -40,7 +40,7 @@ func Random(seed uint64, peers int, length time.Duration) (*Scenario, error) {
 			{Name: "web", Replicas: 3 * peers, Requests: requests("250m", "128Mi")},
 			{Name: "shop", Replicas: peers, Requests: requests("500m", "256Mi")},
 			{Name: "db", Stateful: true, Replicas: 3, Requests: requests("500m", "1Gi")},
-			// By turns: two copies and three, and pods that are replaced at once, which leaves it to leases that none runs twice.
+			// The seed selects two or three replicas, and whether pods are replaced at once. If they are, only leases keep a pod from running twice.
 			{
 				Name: "ledger", Stateful: true, Replicas: 2, Requests: requests("100m", "128Mi"),
 				Copies: 2 + int(seed%2), Tolerates: new(time.Duration(seed/2%2) * 5 * time.Second),
@@ -52,8 +52,8 @@ func Random(seed uint64, peers int, length time.Duration) (*Scenario, error) {
 	return s, s.Expect("expect ready within 40s")
 }
 
-// Expect adds a line that begins with expect.
+// Expect parses an "expect" line and adds it to the scenario.
 func (s *Scenario) Expect(text string) error {
 	p := &parser{scenario: s, line: len(s.Expects) + 1}
-	return p.take(text)
+	return p.parseLine(text)
 }

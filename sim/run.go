@@ -10,43 +10,42 @@ import (
 	"shoal/sim/model"
 )
 
-// Result is what came of a scenario.
+// Result is the result of running a scenario.
 type Result struct {
 	Scenario *Scenario
 	Outcome  model.Outcome
 	Events   []model.Event
 	Samples  []model.Sample
-	// Took is how long the run took, by the real clock; Simulated is the virtual time, less than the scenario's if the run was stopped.
+	// Took is the wall time of the run. Simulated is the virtual time, which is less than the scenario's length if the run was stopped.
 	Took, Simulated time.Duration
 	Checks          []Check
 }
 
-// Check is a checker or an expectation, and its verdict.
+// Check is the verdict of a checker or an expectation.
 type Check struct {
-	Name  string // the checker's, or "line 7"
-	Line  int    // of the expectation; 0 for a checker
-	Says  string // what holds, or what was expected
+	Name  string // the checker's name, or "line 7"
+	Line  int    // the expectation's line; 0 for a checker
+	Says  string // the invariant or the expectation
 	OK    bool
-	Found []string // what was found instead, or what was as expected
+	Found []string // the violations, or an expectation's actual result
 }
 
-// Options of a run. All may be left empty.
+// Options configure a run. All are optional.
 type Options struct {
-	// Trace takes a line for everything that happens.
+	// Trace receives a line for everything that happens.
 	Trace io.Writer
 	// Progress is called for every sample.
 	Progress func(model.Sample)
-	// Samples is how many samples to take; 600 if not said.
+	// Samples is the number of samples to take; the default is 600.
 	Samples int
 }
 
 const defaultSamples = 600
 
-// maxEvents bounds what is kept of a long run of a large cluster; what comes later is only counted.
+// maxEvents limits the events kept from a long run of a large cluster. Later events are only counted.
 const maxEvents = 200_000
 
-// Run simulates the scenario and compares. When ctx ends before it does, the result is that of the part which was simulated, without
-// verdicts, and the error says why.
+// Run simulates the scenario and evaluates its checks. If ctx is cancelled first, Run returns the partial result, without checks, and an error.
 func (s *Scenario) Run(ctx context.Context, o Options) (*Result, error) {
 	result := &Result{Scenario: s}
 	cfg := s.Config
@@ -66,7 +65,7 @@ func (s *Scenario) Run(ctx context.Context, o Options) (*Result, error) {
 		return result, err
 	}
 	result.Simulated = cfg.Length
-	result.judge()
+	result.evaluate()
 	return result, nil
 }
 
@@ -75,14 +74,14 @@ type observer struct {
 	progress func(model.Sample)
 }
 
-// Event keeps it.
+// Event records an event.
 func (o *observer) Event(e model.Event) {
 	if len(o.result.Events) < maxEvents {
 		o.result.Events = append(o.result.Events, e)
 	}
 }
 
-// Sample keeps it, and passes it on.
+// Sample records a sample and reports progress.
 func (o *observer) Sample(s model.Sample) {
 	o.result.Samples = append(o.result.Samples, s)
 	if o.progress != nil {
@@ -90,8 +89,8 @@ func (o *observer) Sample(s model.Sample) {
 	}
 }
 
-// judge gives every expectation its verdict, and every checker that had something to look at.
-func (r *Result) judge() {
+// evaluate adds a Check for each expectation, and for each checker that applies to the scenario.
+func (r *Result) evaluate() {
 	for _, checker := range model.Checkers {
 		if !r.Scenario.Config.Looks(checker.Name) {
 			continue
@@ -116,7 +115,7 @@ func (r *Result) judge() {
 	}
 }
 
-// Failed are the checks that do not hold.
+// Failed returns the checks that failed.
 func (r *Result) Failed() []Check {
 	var failed []Check
 	for _, c := range r.Checks {

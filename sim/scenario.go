@@ -15,44 +15,43 @@ import (
 	"shoal/sim/model"
 )
 
-// Scenario is a parsed text.
+// Scenario is a parsed scenario file.
 type Scenario struct {
-	// Name is the file's, without its ending; Title is the comment that the text begins with, in one line.
+	// Name is the file name without its extension. Title is the file's leading comment, joined into one line.
 	Name, Title string
 	Config      model.Config
 	Expects     []Expectation
-	// LeftOut says what else stands in directories of manifests, by kind.
+	// LeftOut lists the kinds in the manifest directories that are not simulated.
 	LeftOut []string
 
 	marks []mark
 }
 
-// mark is where a fault was written.
+// mark is the position of a fault in the file, for error messages.
 type mark struct {
 	line, column int
 	form         string
 	fault        model.Fault
-	joins        int // machines, all in all
+	joins        int // machines added by all repetitions of the fault
 }
 
-// Limits of what a text may ask for. They are far above what a machine can simulate in a day, and keep a slip of the finger from filling it.
+// Limits of a scenario. They are far above what a machine can simulate in a day, and keep a typo from exhausting its memory.
 const (
 	maxNodes    = 20_000
 	maxShards   = 1024
 	maxPods     = 4_000_000
 	maxVolumes  = 10_000
-	maxCopies   = 3 // as a storage class may ask for
+	maxCopies   = 3 // the most that a storage class allows
 	maxFaults   = 100_000
 	maxClients  = 10_000
-	maxWrites   = 100_000 // of an overload, in a second
+	maxWrites   = 100_000 // per second, in an overload
 	shortest    = time.Millisecond
 	longest     = 1000 * time.Hour
 	maxLineSize = 1 << 16
 	maxText     = 64 << 20
 )
 
-// Parse reads a scenario. Its errors are *SyntaxError, or the reader's. Directories of manifests are looked for beside the file of that name;
-// name may be empty.
+// Parse reads a scenario. It returns a *SyntaxError or the reader's error. Manifest directories are relative to the file name, which may be empty.
 func Parse(r io.Reader, name string) (*Scenario, error) {
 	s := &Scenario{Config: model.Config{Seed: 1, Zones: 1, Shards: 1, Operators: true}}
 	p := &parser{scenario: s, file: name, dir: filepath.Dir(name)}
@@ -66,9 +65,9 @@ func Parse(r io.Reader, name string) (*Scenario, error) {
 	for line := range strings.Lines(text) {
 		p.line++
 		if len(line) > maxLineSize {
-			return nil, p.wrong(p.line, 0, "the line is longer than 64 KiB", formDirective)
+			return nil, p.syntaxError(p.line, 0, "the line is longer than 64 KiB", formDirective)
 		}
-		if err := p.take(strings.TrimSuffix(line, "\n")); err != nil {
+		if err := p.parseLine(strings.TrimSuffix(line, "\n")); err != nil {
 			return nil, err
 		}
 	}
@@ -78,7 +77,7 @@ func Parse(r io.Reader, name string) (*Scenario, error) {
 	return s, nil
 }
 
-// Open reads the scenario of a file or, if there is no such file, the built-in one of that name.
+// Open reads a scenario file or, if the file does not exist, the built-in scenario of that name.
 func Open(name string) (*Scenario, error) {
 	file, err := os.Open(name)
 	if errors.Is(err, os.ErrNotExist) {
@@ -98,10 +97,10 @@ func Open(name string) (*Scenario, error) {
 	return Parse(file, name)
 }
 
-// Faults are all faults of the scenario, those that are drawn from its seed included, in order of time.
+// Faults returns all faults of the scenario in time order, including the random ones.
 func (s *Scenario) Faults() []model.Fault { return s.Config.AllFaults() }
 
-// End is when the last fault is over.
+// End returns the time at which the last fault ends.
 func (s *Scenario) End() time.Duration {
 	var end time.Duration
 	for _, f := range s.Faults() {
@@ -110,7 +109,8 @@ func (s *Scenario) End() time.Duration {
 	return end
 }
 
-// Change gives the scenario another seed, number of nodes or length; nil and 0 leave them. What the text says must still make sense.
+// Change overrides the seed, the number of nodes or the length; nil and 0 keep the current value. It returns an error if a limit is exceeded or a
+// fault is no longer valid.
 func (s *Scenario) Change(seed *uint64, nodes int, length time.Duration) error {
 	if seed != nil {
 		s.Config.Seed = *seed

@@ -20,7 +20,7 @@ func parse(t *testing.T, text string) *Scenario {
 	return s
 }
 
-// TestScenarios runs every built-in text and compares with what it expects. With -v it prints what came of it.
+// TestScenarios runs every built-in scenario and checks its expectations. With -v it prints the outcomes.
 func TestScenarios(t *testing.T) {
 	var virtual time.Duration
 	for _, name := range Builtin() {
@@ -55,8 +55,8 @@ func TestScenarios(t *testing.T) {
 	t.Logf("simulated: %d scenarios, %s of virtual time", len(Builtin()), virtual)
 }
 
-// TestTextsCanBeWrittenAgain demands that a scenario written down again is the same one, and the same run.
-func TestTextsCanBeWrittenAgain(t *testing.T) {
+// TestTextRoundTrip checks that formatting and parsing a scenario gives the same scenario and the same run.
+func TestTextRoundTrip(t *testing.T) {
 	for _, name := range []string{"many_faults", "zone_lost", "join_storm", "volume_moves", "volume_copy_replaced"} {
 		first, err := Open(name)
 		if err != nil {
@@ -74,7 +74,7 @@ func TestTextsCanBeWrittenAgain(t *testing.T) {
 	}
 }
 
-// TestEveryFaultHasALine writes a fault of each kind down and reads it again.
+// TestEveryFaultHasALine formats and parses a fault of each kind.
 func TestEveryFaultHasALine(t *testing.T) {
 	for _, form := range model.FaultForms {
 		f := model.Fault{At: 10 * time.Second, Kind: form.Kind}
@@ -106,7 +106,7 @@ func TestEveryFaultHasALine(t *testing.T) {
 	}
 }
 
-// TestBlanksAfterCommas reads targets as people write them.
+// TestBlanksAfterCommas checks that a list of targets may have spaces after its commas.
 func TestBlanksAfterCommas(t *testing.T) {
 	s := parse(t, "nodes 6\nat 10s part n1, n2 from n3,n4, n5 for 5s\nrun 60s\n")
 	if f := s.Config.Faults[0]; f.Target != "n1,n2" || f.Other != "n3,n4,n5" || f.For != 5*time.Second {
@@ -114,7 +114,7 @@ func TestBlanksAfterCommas(t *testing.T) {
 	}
 }
 
-// TestSavedForms runs through the ways in which editors save the same text.
+// TestSavedForms checks that encodings and line endings do not change a scenario.
 func TestSavedForms(t *testing.T) {
 	const text = "# A title\nnodes 3\nshards 1\ndeployment web replicas 3\nrun 20s\n"
 	want, err := Parse(strings.NewReader(text), "a.txt")
@@ -137,7 +137,7 @@ func TestSavedForms(t *testing.T) {
 	}
 }
 
-func TestFaultsAgainAndAgain(t *testing.T) {
+func TestRepeatedFaults(t *testing.T) {
 	s := parse(t, "nodes 6 zones 3\nfrom 20s until 50s every 10s handover leader 1\nrun 60s\nexpect no brake\n")
 	var times []time.Duration
 	for _, f := range s.Config.Faults {

@@ -14,30 +14,30 @@ import (
 	"shoal/sim/model"
 )
 
-// Shrinking makes a scenario that violates a promise as short as it can be, so that a person can see what it takes.
-type Shrinking struct {
-	// Attempts bounds how many simulations are made; 0 is 400. The time is bounded by the context.
+// ShrinkOptions configure Shrink, which minimizes a scenario that violates an invariant so that a person can see the cause.
+type ShrinkOptions struct {
+	// Attempts limits the number of simulations; 0 means 400. The context limits the time.
 	Attempts int
-	// Progress is told after every attempt what the shortest scenario so far is; nil is nobody.
+	// Progress, if set, is called after each attempt with the smallest failing scenario so far.
 	Progress func(attempts int, shortest *Scenario)
 }
 
-// Shrunk is what came of it.
+// Shrunk is the result of Shrink.
 type Shrunk struct {
 	Scenario  *Scenario
-	Violation model.Violation // what it shows, of the same checker as the one that was looked for
+	Violation model.Violation // the minimized scenario's violation, from the same checker as the original one
 	Attempts  int
 }
 
 const (
 	defaultAttempts = 400
-	// firstFault is early enough to be quick, and late enough that all pods run.
+	// firstFault is the time to which the first fault is moved: early for a short run, but after all pods have started.
 	firstFault = 10 * time.Second
-	// slack is added to the bound of convergence, for the checker to come by.
+	// slack is added to the convergence deadline, so that the checker runs once more before the end.
 	slack = time.Second
 )
 
-// Violated is the promise that a result broke first.
+// Violated returns the result's first violation, if there is one.
 func (r *Result) Violated() (model.Violation, bool) {
 	if len(r.Outcome.Violations) == 0 {
 		return model.Violation{}, false
@@ -45,56 +45,58 @@ func (r *Result) Violated() (model.Violation, bool) {
 	return r.Outcome.Violations[0], true
 }
 
-// Shrink looks for a scenario that is shorter than s and shows a violation of the same checker: fewer faults, workloads, machines and shards,
-// less time. It stops when nothing can be left out any more, when it has tried often enough, or when ctx ends, and answers with the
-// shortest one found. A single run decides about each attempt, since the same text always does the same.
+// Shrink searches for a smaller scenario that violates the same checker: fewer faults, workloads, machines and shards, and less time. It returns the
+// smallest one found when nothing more can be removed, the attempts are used up, or ctx is cancelled. Runs are deterministic, so one run decides each
+// attempt.
 //
-// Beginning and end of a fault are left out together, and room for all pods is kept, because a cluster that is never healed, or too small,
-// breaks no promise by not converging. Expectations other than that are not looked at: without faults, few of them would hold.
-func (s *Scenario) Shrink(ctx context.Context, found model.Violation, o Shrinking) Shrunk {
+// A fault is removed together with the action that reverts it, and capacity for all pods is kept, because a cluster that is never healed or is too
+// small cannot be expected to converge. Expectations other than convergence are ignored: few of them would hold without the faults.
+func (s *Scenario) Shrink(ctx context.Context, found model.Violation, o ShrinkOptions) Shrunk {
 	if o.Attempts == 0 {
 		o.Attempts = defaultAttempts
 	}
-	k := &shrinker{ctx: ctx, options: o, checker: found.Checker, room: min(room(s.Config), 2), best: Shrunk{Scenario: s.plain(found.Checker), Violation: found}}
-	k.cut(found)
-	for before := math.Inf(1); k.open() && k.size() < before; {
+	k := &shrinker{ctx: ctx, options: o, checker: found.Checker, minHeadroom: min(headroom(s.Config), 2),
+		best: Shrunk{Scenario: s.expanded(found.Checker), Violation: found}}
+	k.truncate(found)
+	for before := math.Inf(1); k.mayContinue() && k.size() < before; {
 		before = k.size()
-		k.leaveOutFaults()
-		k.begin()
-		k.leaveOutWorkloads()
-		k.leaveOutMachines()
+		k.removeFaults()
+		k.startEarlier()
+		k.removeWorkloads()
+		k.removeMachines()
 		k.shorten()
 	}
 	k.best.Attempts = k.attempts
 	return k.best
 }
 
-// plain is the scenario with all its faults written down, expecting only what a checker looks at.
-func (s *Scenario) plain(checker string) *Scenario {
+// expanded returns a copy of the scenario with its random faults listed explicitly. It drops all expectations, except for the convergence deadline if
+// the checker needs that.
+func (s *Scenario) expanded(checker string) *Scenario {
 	p := *s
 	p.Config.Faults, p.Config.Random = s.Faults(), model.Swarm{}
 	p.Expects, p.marks = nil, nil
 	p.Config.ReadyWithin = 0
 	if within := s.Config.ReadyWithin; within > 0 && !p.Config.Looks(checker) {
 		if err := p.Expect("expect ready within " + within.String()); err != nil {
-			panic(err) // it was read from such a line
+			panic(err) // the duration was parsed from such a line
 		}
 	}
 	return &p
 }
 
 type shrinker struct {
-	ctx      context.Context
-	options  Shrinking
-	checker  string
-	room     float64 // that must be left, see room
-	attempts int
-	best     Shrunk
+	ctx         context.Context
+	options     ShrinkOptions
+	checker     string
+	minHeadroom float64 // the headroom that a variant must keep
+	attempts    int
+	best        Shrunk
 }
 
-func (k *shrinker) open() bool { return k.attempts < k.options.Attempts && k.ctx.Err() == nil }
+func (k *shrinker) mayContinue() bool { return k.attempts < k.options.Attempts && k.ctx.Err() == nil }
 
-// size orders scenarios.
+// size returns the cost that shrinking minimizes.
 func (k *shrinker) size() float64 {
 	c := k.best.Scenario.Config
 	size := 100*float64(len(c.Faults)) + float64(c.Nodes+c.Shards) + c.Length.Seconds()
@@ -104,14 +106,14 @@ func (k *shrinker) size() float64 {
 	return size
 }
 
-// otherSeeds are tried with a variant that does not fail with the seed of the original: whatever is left out, everything that is drawn
-// afterwards is drawn differently.
+// otherSeeds is how many more seeds are tried for a variant that passes with the current seed. Removing anything shifts all later random draws, which
+// can hide the failure.
 const otherSeeds = 2
 
-// try runs a variant of the best scenario. If the same checker finds something, the variant is the best from now on.
+// try runs a variant of the best scenario, and reports whether the same checker fails. If so, the variant becomes the best scenario.
 func (k *shrinker) try(change func(*model.Config)) bool {
 	for other := range uint64(1 + otherSeeds) {
-		if k.open() && k.run(other, change) {
+		if k.mayContinue() && k.run(other, change) {
 			return true
 		}
 	}
@@ -125,7 +127,7 @@ func (k *shrinker) run(other uint64, change func(*model.Config)) bool {
 	c.Seed += other
 	change(c)
 	if k.checker == model.CheckerConvergence {
-		if len(c.Faults) == 0 || room(*c) < k.room {
+		if len(c.Faults) == 0 || headroom(*c) < k.minHeadroom {
 			return false
 		}
 		c.Length = max(c.Length, variant.End()+c.ReadyWithin+slack)
@@ -142,10 +144,11 @@ func (k *shrinker) run(other uint64, change func(*model.Config)) bool {
 	return ok
 }
 
-// cut leaves out what comes after a violation.
-func (k *shrinker) cut(found model.Violation) {
+// truncate removes the time and the faults after a violation.
+func (k *shrinker) truncate(found model.Violation) {
 	if c := k.best.Scenario.Config; found.At >= c.Length && k.checker != model.CheckerConvergence {
-		// It was judged at the end, by what clients were told or what was left: the end must come later than the faults, nobody knows how much.
+		// The violation was found at the end of the run, in the client history or the final state. The run must outlast the faults by an unknown
+		// margin, so try two.
 		for _, rest := range []time.Duration{5 * time.Second, 40 * time.Second} {
 			if length := k.best.Scenario.End() + rest; length < c.Length && k.try(func(c *model.Config) { c.Length = length }) {
 				return
@@ -155,7 +158,7 @@ func (k *shrinker) cut(found model.Violation) {
 	}
 	k.try(func(c *model.Config) {
 		if k.checker == model.CheckerConvergence {
-			c.Length = 0 // as much as the bound needs
+			c.Length = 0 // run extends the length to the convergence deadline
 			return
 		}
 		c.Length = (found.At + time.Second).Truncate(time.Second) + time.Second
@@ -163,11 +166,12 @@ func (k *shrinker) cut(found model.Violation) {
 	})
 }
 
-func (k *shrinker) shorten() { k.cut(k.best.Violation) }
+func (k *shrinker) shorten() { k.truncate(k.best.Violation) }
 
-// leaveOutFaults leaves out ever smaller parts of the faults (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input, 2002).
-func (k *shrinker) leaveOutFaults() {
-	for parts := 2; k.open(); {
+// removeFaults removes ever smaller subsets of the faults, by delta debugging (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing
+// Input, 2002).
+func (k *shrinker) removeFaults() {
+	for parts := 2; k.mayContinue(); {
 		all := units(k.best.Scenario.Config.Faults)
 		if len(all) == 0 {
 			return
@@ -204,7 +208,7 @@ func (k *shrinker) leaveOutFaults() {
 	}
 }
 
-// units are the indexes of faults that are left out together: a beginning with the end that belongs to it.
+// units groups the indexes of faults that must be removed together: a fault and the action that reverts it.
 func units(faults []model.Fault) [][]int {
 	var all [][]int
 	taken := make([]bool, len(faults))
@@ -226,8 +230,8 @@ func units(faults []model.Fault) [][]int {
 	return all
 }
 
-// begin moves everything to an earlier time.
-func (k *shrinker) begin() {
+// startEarlier shifts all faults so that the first one happens at firstFault.
+func (k *shrinker) startEarlier() {
 	faults := k.best.Scenario.Config.Faults
 	if len(faults) == 0 || faults[0].At <= firstFault {
 		return
@@ -241,7 +245,7 @@ func (k *shrinker) begin() {
 	})
 }
 
-func (k *shrinker) leaveOutWorkloads() {
+func (k *shrinker) removeWorkloads() {
 	if k.best.Scenario.Config.Operators {
 		k.try(func(c *model.Config) { c.Operators = false })
 	}
@@ -250,7 +254,7 @@ func (k *shrinker) leaveOutWorkloads() {
 			continue
 		}
 		if w := k.best.Scenario.Config.Workloads[i]; w.Folder != "" || w.Job != nil {
-			continue // its manifest says how many, or its completions do
+			continue // the manifest or the Job's completions fix the number of pods
 		}
 		for replicas := k.best.Scenario.Config.Workloads[i].Replicas / 2; replicas >= 1; replicas /= 2 {
 			if !k.try(func(c *model.Config) { c.Workloads[i].Replicas = replicas }) {
@@ -260,21 +264,21 @@ func (k *shrinker) leaveOutWorkloads() {
 	}
 }
 
-func (k *shrinker) leaveOutMachines() {
+func (k *shrinker) removeMachines() {
 	for shards := k.best.Scenario.Config.Shards / 2; shards >= 1; shards /= 2 {
 		if !k.try(func(c *model.Config) { c.Shards = shards }) {
 			break
 		}
 	}
-	for _, nodes := range []int{named(k.best.Scenario.Config.Faults), k.best.Scenario.Config.Nodes / 2, k.best.Scenario.Config.Nodes - 1} {
-		if c := k.best.Scenario.Config; nodes >= 1 && nodes < c.Nodes && nodes >= named(c.Faults) {
+	for _, nodes := range []int{minNodes(k.best.Scenario.Config.Faults), k.best.Scenario.Config.Nodes / 2, k.best.Scenario.Config.Nodes - 1} {
+		if c := k.best.Scenario.Config; nodes >= 1 && nodes < c.Nodes && nodes >= minNodes(c.Faults) {
 			k.try(func(c *model.Config) { c.Nodes = nodes })
 		}
 	}
 }
 
-// named is the highest number of a machine that faults name, and at least three, which a shard needs.
-func named(faults []model.Fault) int {
+// minNodes returns the highest machine number that the faults name, and at least three, which a shard needs.
+func minNodes(faults []model.Fault) int {
 	most := 3
 	for _, f := range faults {
 		for _, name := range strings.FieldsFunc(f.Target+" "+f.Other, func(r rune) bool { return r == ' ' || r == ',' }) {
@@ -286,8 +290,8 @@ func named(faults []model.Fault) int {
 	return most
 }
 
-// room is for how many times its pods a cluster has room.
-func room(c model.Config) float64 {
+// headroom returns the ratio of the cluster's capacity to its pods' requests, for the scarcest resource.
+func headroom(c model.Config) float64 {
 	asked := map[corev1.ResourceName]float64{}
 	for _, w := range c.Workloads {
 		asked[corev1.ResourcePods] += float64(w.Replicas)
@@ -305,7 +309,7 @@ func room(c model.Config) float64 {
 	return least
 }
 
-// Describe says what a shrunk scenario is, as the title of its text.
+// Describe returns the title for a minimized scenario.
 func (k Shrunk) Describe(original *Scenario, version string) string {
 	return fmt.Sprintf("Shrunk from %s, seed %d, by shoal %s: %d of %d faults and %d of %d nodes are left. It shows, at %s: %s: %s",
 		original.Name, original.Config.Seed, version, len(units(k.Scenario.Config.Faults)), len(units(original.Faults())),

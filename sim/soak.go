@@ -7,32 +7,32 @@ import (
 	"time"
 )
 
-// Soak simulates one seed after the other, each a cluster and faults of its own, until ctx ends.
+// Soak simulates consecutive seeds, each with its own random cluster and faults, until the context is cancelled.
 type Soak struct {
-	Seed    uint64 // the first one
-	Seeds   int    // how many; 0 is as many as there is time for
-	Workers int    // how many at once; 0 is one
-	// Progress is told after each seed; nil is nobody. Failed is told of each result that breaks a promise, one at a time.
+	Seed    uint64 // the first seed
+	Seeds   int    // the number of seeds; 0 means no limit
+	Workers int    // parallel simulations; 0 means one
+	// Progress is called after each seed, and Failed for each result with a failed check. Both are optional, and calls are serialized.
 	Progress func(Soaked)
 	Failed   func(*Result)
 }
 
-// Soaked is how far a soak has come.
+// Soaked is the progress of a soak.
 type Soaked struct {
 	Seeds, Failures int
 	Virtual         time.Duration
-	Next            uint64 // seed
+	Next            uint64 // the next seed
 }
 
-// Drawn is the scenario of a seed: its size and length are drawn as well.
+// Drawn returns the random scenario of a seed. The seed also determines the cluster's size and the length of the run.
 func Drawn(seed uint64) (*Scenario, error) {
-	chance := rand.New(rand.NewPCG(seed, 0x50a6))
-	peers := 3 + chance.IntN(10)
-	length := time.Duration(2+chance.IntN(7)) * time.Minute
+	rng := rand.New(rand.NewPCG(seed, 0x50a6))
+	peers := 3 + rng.IntN(10)
+	length := time.Duration(2+rng.IntN(7)) * time.Minute
 	return Random(seed, peers, length)
 }
 
-// Run simulates. It returns what was done when there are no seeds left or ctx has ended, and an error only if a scenario cannot be run.
+// Run simulates until no seeds are left or ctx is cancelled, and returns the progress. It returns an error only if a scenario cannot be run.
 func (o Soak) Run(ctx context.Context) (Soaked, error) {
 	done := Soaked{Next: o.Seed}
 	var mutex sync.Mutex
@@ -50,7 +50,7 @@ func (o Soak) Run(ctx context.Context) (Soaked, error) {
 		mutex.Lock()
 		defer mutex.Unlock()
 		switch {
-		case ctx.Err() != nil: // the seed was not simulated to its end
+		case ctx.Err() != nil: // the run was interrupted
 			return
 		case err != nil:
 			wrong = err

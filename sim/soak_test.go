@@ -11,8 +11,8 @@ import (
 	"shoal/internal/testkit/testseed"
 )
 
-// TestDrawnSeeds simulates clusters that are drawn from a few fixed seeds, and from as many fresh seeds as SHOAL_SIM_FRESH says; `just sim` asks
-// for six. A seed always does the same, so whatever a fresh one finds can be found again.
+// TestDrawnSeeds simulates the random scenarios of a few fixed seeds, and of as many fresh seeds as SHOAL_SIM_FRESH says; `just sim` sets six. Runs
+// are deterministic, so a failure of a fresh seed can be reproduced.
 func TestDrawnSeeds(t *testing.T) {
 	drawn(t, "fixed", 3, 4)
 	if text := os.Getenv("SHOAL_SIM_FRESH"); text != "" {
@@ -34,7 +34,7 @@ func drawn(t *testing.T, which string, first uint64, seeds int) {
 		if found, is := r.Violated(); is {
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
-			shrunk := s.Shrink(ctx, found, Shrinking{})
+			shrunk := s.Shrink(ctx, found, ShrinkOptions{})
 			shrunk.Scenario.Title = shrunk.Describe(s, "this tree")
 			t.Logf("Save this, and run it with `peer sim run FILE`:\n\n%s", shrunk.Scenario.Text())
 		}
@@ -46,7 +46,7 @@ func drawn(t *testing.T, which string, first uint64, seeds int) {
 	t.Logf("simulated: %d %s seeds (%d to %d), %s of virtual time", done.Seeds, which, first, done.Next-1, done.Virtual)
 }
 
-// TestSoaksStop ends a soak while it runs: seeds that were not simulated to their end do not count.
+// TestSoaksStop cancels a running soak. Interrupted seeds must not be counted.
 func TestSoaksStop(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	done, err := Soak{Seed: 1, Workers: 2, Progress: func(s Soaked) {
@@ -59,7 +59,7 @@ func TestSoaksStop(t *testing.T) {
 	}
 }
 
-// TestDrawnScenariosCanBeWritten reads what a seed's scenario is written as.
+// TestDrawnScenariosCanBeWritten checks that random scenarios survive formatting and parsing.
 func TestDrawnScenariosCanBeWritten(t *testing.T) {
 	for seed := range uint64(200) {
 		s, err := Drawn(seed)

@@ -13,13 +13,13 @@ import (
 	"shoal/internal/spelling"
 )
 
-// SyntaxError says where a scenario cannot be read, why, and what was expected there.
+// SyntaxError gives the position and reason of an error in a scenario, and the expected syntax.
 type SyntaxError struct {
-	File         string // empty if the text came from none
-	Line, Column int    // from 1; a column of 0 is the whole line
+	File         string // empty if the text is not from a file
+	Line, Column int    // 1-based; column 0 means the whole line
 	Reason       string
 	Expected     string
-	Meant        string // what was probably meant; may be empty
+	Meant        string // a spelling suggestion; may be empty
 }
 
 func (e *SyntaxError) Error() string {
@@ -38,19 +38,19 @@ func (e *SyntaxError) Error() string {
 	return b.String() + "; expected: " + e.Expected
 }
 
-// word is one of a line, and the column where it begins.
+// word is a word of a line, with the column where it starts.
 type word struct {
 	text   string
 	column int
 }
 
-// words cuts a line at white space and leaves its comment out.
+// words splits a line at white space and drops its comment.
 func words(line string) []word {
 	text, _, _ := strings.Cut(line, "#")
 	var all []word
 	begin := -1
 	for i, r := range text + " " {
-		blank := unicode.IsSpace(r) // also those of web pages
+		blank := unicode.IsSpace(r) // includes the non-breaking spaces of text copied from web pages
 		switch {
 		case !blank && begin < 0:
 			begin = i
@@ -62,12 +62,12 @@ func words(line string) []word {
 	return all
 }
 
-// reader takes the words of one line; the first mistake stays.
+// reader consumes the words of one line, and keeps the first error.
 type reader struct {
 	file  string
 	line  int
 	words []word
-	last  word // the one taken last
+	last  word // the word consumed last
 	form  string
 	err   *SyntaxError
 }
@@ -78,7 +78,7 @@ func (r *reader) fail(format string, args ...any) {
 	}
 }
 
-// failMeant is fail, with the nearest of some words.
+// failMeant is like fail, and suggests the known word that is closest to got.
 func (r *reader) failMeant(got string, known []string, format string, args ...any) {
 	if r.err == nil {
 		r.fail(format, args...)
@@ -86,7 +86,7 @@ func (r *reader) failMeant(got string, known []string, format string, args ...an
 	}
 }
 
-// next tells which word comes next, without taking it; "" at the end.
+// next returns the next word without consuming it, or "" at the end of the line.
 func (r *reader) next() string {
 	if len(r.words) == 0 {
 		return ""
@@ -112,7 +112,7 @@ func (r *reader) keyword(want string) {
 	}
 }
 
-// optional takes a word if it comes next.
+// optional consumes the next word if it is want, and reports whether it was.
 func (r *reader) optional(want string) bool {
 	if r.next() != want {
 		return false
@@ -131,7 +131,7 @@ func (r *reader) number(least, most int) int {
 	return n
 }
 
-// duration reads one of at least least.
+// duration reads a duration that is not below least.
 func (r *reader) duration(least time.Duration) time.Duration {
 	w := r.word()
 	magnitude, negative := strings.CutPrefix(w, "-") // a clock may jump back

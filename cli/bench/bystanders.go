@@ -12,8 +12,8 @@ import (
 	"shoal/cli/lab"
 )
 
-// writePods makes pods that no node gets, one after another, and counts what all peers do for it beyond what they do at rest, in % of a core. Most
-// have nothing to do with them.
+// writePods creates pods that are never scheduled, one at a time, and measures the CPU time per pod of all peers together. Most peers have no part in
+// these pods. atRest is each peer's idle load in percent of a core, which is subtracted.
 func (s *session) writePods(ctx context.Context, l *lab.Lab, atRest []float64) (Row, error) {
 	client, err := l.ClientOf(0)
 	if err != nil {
@@ -44,7 +44,8 @@ func (s *session) writePods(ctx context.Context, l *lab.Lab, atRest []float64) (
 	return Row{What: what, Unit: "ms", Measured: milliseconds([]time.Duration{all})}, nil
 }
 
-// usedForEach is the processor time that each peer takes for one of so many things that are done, beyond what it takes at rest, in % of a core.
+// usedForEach returns each peer's CPU time per operation while do performs the given number of operations. It subtracts the idle load atRest, in
+// percent of a core.
 func usedForEach(peers []*lab.Peer, atRest []float64, things int, do func() error) ([]time.Duration, error) {
 	begun := time.Now()
 	work, err := usedDuring(slices.Clone(peers), do)

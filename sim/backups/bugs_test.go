@@ -11,7 +11,7 @@ import (
 	"shoal/peer/backup/target"
 )
 
-// verdict records a check's failure, which does not fail the test.
+// verdict records a check's failure without failing the test.
 type verdict struct {
 	testing.TB
 	message string

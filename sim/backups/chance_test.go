@@ -11,12 +11,13 @@ import (
 
 type actorKey struct{}
 
-// actingAs names the part of the cluster that works under a context.
+// actingAs labels a context with the component that uses it.
 func actingAs(ctx context.Context, actor string) context.Context {
 	return context.WithValue(ctx, actorKey{}, actor)
 }
 
-// chance decides about faults and delays. With one shared generator, the order of goroutines would decide which operation gets which value.
+// chance provides the randomness for faults and delays. With one shared generator, goroutine scheduling would decide which operation gets which
+// value.
 type chance struct {
 	seed     uint64
 	mu       sync.Mutex

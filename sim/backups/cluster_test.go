@@ -45,17 +45,17 @@ const (
 	directory = "/mnt/backups"
 )
 
-// pod writes to all of its volumes all the time while it runs.
+// pod continuously writes to all of its volumes while it runs.
 type pod struct {
 	name, node string
 	volumes    []*volume
-	// switched has the times at which it was started and stopped, in turn.
+	// switched has the times at which the pod started and stopped, alternating.
 	switched []time.Time
 }
 
 func (p *pod) isRunning() bool { return len(p.switched)%2 == 1 }
 
-// lastWrite returns the time of the data that its volumes held at a time.
+// lastWrite returns the time of the pod's last write at or before at.
 func (p *pod) lastWrite(at time.Time) time.Time {
 	for i, switched := range slices.Backward(p.switched) {
 		if !switched.After(at) && i%2 == 1 {
@@ -85,7 +85,7 @@ type content struct {
 	written time.Time
 }
 
-// objects are what a cluster backup has.
+// objects are the contents of a cluster backup.
 type objects struct {
 	pods       []*pod
 	images     []imageapi.Listed
@@ -99,13 +99,13 @@ type cluster struct {
 	*book
 	place  *location
 	chance *chance
-	// skipped is how far the cluster's clock is ahead of the virtual time. Days on which nothing happens cost no ticks that way.
+	// skipped is how far the cluster's clock is ahead of virtual time. Skipping idle days avoids their ticks.
 	skipped    atomic.Int64
 	pauseFails atomic.Bool
 	nodes      []*node
 	leaderLife context.Context
 	stopLeader func()
-	// key opens all backups, and newestKey those since the last change of the key.
+	// key decrypts all backups, and newestKey only those since the last key change.
 	key, newestKey backupfile.Key
 	story          []string
 	restores       map[string]time.Time
@@ -113,7 +113,7 @@ type cluster struct {
 
 	mu      sync.Mutex
 	volumes map[string]*volume
-	// contents and exported are numbered from 1. The files of backups have the numbers.
+	// contents and exported are numbered from 1. Backup files contain only these numbers.
 	contents []content
 	exported []objects
 	// overlooked is a planted bug: the runner does not see the volume or image of that name.
@@ -121,7 +121,7 @@ type cluster struct {
 	objects
 }
 
-// simulate runs a test under virtual time. A failure prints what has happened.
+// simulate runs a test under virtual time. A failure prints the events.
 func simulate(t *testing.T, seed uint64, to string, test func(*cluster)) {
 	// On one thread, goroutines that are ready at the same instant run in a fixed order, unless the runtime preempts one.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
@@ -185,7 +185,7 @@ func (c *cluster) shutDown() {
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// peer returns the scheduler of some peer.
+// peer returns the scheduler of an arbitrary peer.
 func (c *cluster) peer() *scheduler.Scheduler {
 	return &scheduler.Scheduler{
 		Cluster: clusterID, Peer: "leader", Source: c, Now: c.now, Log: quiet,
@@ -388,7 +388,7 @@ func (*cluster) Credentials(context.Context) (target.Credentials, error) {
 // Failed implements scheduler.Source.
 func (*cluster) Failed(error) {}
 
-// restoreFrom begins the cluster anew from a backup, with its backups resumed. All pods run.
+// restoreFrom restores the cluster from a backup, resumes its backups, and starts all pods.
 func (c *cluster) restoreFrom(name string, saved objects) {
 	c.tell("the cluster is restored from %s", name)
 	to := read[backupplan.Settings](c.book, settingsKey)
@@ -426,7 +426,7 @@ func (c *cluster) listObjects(context.Context) (o *manifest.Objects, err error) 
 	return o, nil
 }
 
-// apiObjects returns the claims and volumes of some pods, and the pods that ran at a time.
+// apiObjects returns the claims and volumes of the given pods, and those of the pods that were running at a time.
 func apiObjects(pods []*pod, at time.Time) *manifest.Objects {
 	o := &manifest.Objects{}
 	for _, p := range pods {

@@ -1,7 +1,7 @@
 // Package backups tests a year of backups under virtual time, on a location that fails.
 //
 // The scheduler, the runner, the uploader, the retention, the check and the restore are the real ones, and so are the files. The nodes are
-// stand-ins: a volume holds the time at which its pod wrote last, so restored data tells which moment it is from.
+// stand-ins: a volume holds the time at which its pod wrote last, so restored data shows which point in time it is from.
 //
 //	go test ./sim/backups -run TestYear -for 10m -timeout 0  fresh seeds
 //	go test ./sim/backups -run TestYear -seed 7 -v           one seed, with its events

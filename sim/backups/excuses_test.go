@@ -10,9 +10,9 @@ import (
 	"shoal/peer/backup/target"
 )
 
-// Only the test's own deletions and damage excuse a backup. What the backup says about itself does not.
+// Only the test's own deletions and damage may explain a failed restore. The backup's own report may not.
 
-// deletion is that of a volume or an image.
+// deletion records the deletion of a volume or an image.
 type deletion struct {
 	name string
 	at   time.Time
@@ -35,7 +35,7 @@ func (c *cluster) liveNames() (names []string) {
 	return names
 }
 
-// noteDeletions records what is gone since an earlier call of liveNames.
+// noteDeletions records the volumes and images that were deleted since liveNames returned before.
 func (c *cluster) noteDeletions(before []string) {
 	live := c.liveNames()
 	c.place.mu.Lock()
@@ -59,7 +59,7 @@ func (r restorer) hasDamage(p *pod, since time.Time) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Keys(r.storage.damaged)), func(name string) bool { return p.mayNeed(name, since) })
 }
 
-// mayNeed reports whether a file has data of the pod, or is a cluster backup or a manifest from a time on.
+// mayNeed reports whether a file has data of the pod, or is a cluster backup or a manifest from since or later.
 func (p *pod) mayNeed(name string, since time.Time) bool {
 	backup, shared := target.ParseName(name)
 	if !shared {

@@ -44,7 +44,7 @@ type storage struct {
 	mu       sync.Mutex
 	files    map[string]file
 	versions int
-	// damaged says when the test has damaged files that nobody has written since.
+	// damaged has the time at which the test damaged each file, until the file is rewritten.
 	damaged map[string]time.Time
 }
 
@@ -53,7 +53,7 @@ type location struct {
 	*storage
 	chance *chance
 	fault  fault
-	// lags says that requests take time. Those of the test's own restores take none, so that the cluster stands still meanwhile.
+	// lags means that requests take time. The test's own restores take none, so that the cluster stands still meanwhile.
 	lags bool
 	// capacity applies while the location is full.
 	capacity int
@@ -114,7 +114,7 @@ func (l *location) current() fault {
 	return l.fault
 }
 
-// request delays or fails a request. A hung request ignores ctx, as one to an NFS server does. cut says that the response breaks off.
+// request delays or fails a request. A hung request ignores ctx, like one to an NFS server. cut means that the response is interrupted.
 func (l *location) request(ctx context.Context, operation string) (current fault, cut bool, err error) {
 	random := l.chance.of(ctx, operation)
 	if l.lags {
@@ -201,7 +201,7 @@ func (l *location) Open(ctx context.Context, name string) (io.ReadSeekCloser, er
 	return download{bytes.NewReader(f.content), io.EOF}, nil
 }
 
-// download ends with an error of choice.
+// download is a reader that ends with a given error.
 type download struct {
 	io.ReadSeeker
 	end error

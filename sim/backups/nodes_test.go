@@ -56,7 +56,7 @@ func (n *node) halt() {
 	})
 }
 
-// written returns the number of what a volume holds now, and whether its pod runs.
+// written records a volume's current content. It returns the content's number, and whether the volume's pod runs.
 func (c *cluster) written(v *volume) (number int, running bool) {
 	c.locked(func() {
 		c.contents = append(c.contents, content{v.name, v.pod.lastWrite(c.now())})
@@ -66,7 +66,7 @@ func (c *cluster) written(v *volume) (number int, running bool) {
 	return number, running
 }
 
-// In the stream of a local volume, and among the extents of a replicated one, only a full backup has the beginning.
+// beginning marks a full backup: only a full stream of a local volume contains it. For a replicated volume, extent 0 has this role.
 const beginning = "the beginning"
 
 func localStream(number int, full, tree bool) []byte {
@@ -258,7 +258,8 @@ func (n *node) exportTogether(exports []*export) {
 	}
 }
 
-// stream has only holes, which cost nothing. The first says what the volume holds, and only a full backup has extent 0.
+// stream returns a backup stream of only holes, which cost nothing. The first extent's number identifies the content, and only a full backup has
+// extent 0.
 func (e *export) stream() io.Reader {
 	extents := []int{e.number}
 	for i := 0; e.head.After == "" && i < 1000; i++ {
@@ -304,7 +305,7 @@ func (n *node) upload(ctx context.Context, exports []*export) map[string]backupp
 	return results
 }
 
-// work on a volume takes up to ten seconds.
+// work simulates copying a volume, which takes up to ten seconds.
 func (c *cluster) work(ctx context.Context, volume string) error {
 	return sleep.For(ctx, time.Millisecond+time.Duration(c.chance.of(ctx, "copy "+volume).Int64N(int64(10*time.Second))))
 }

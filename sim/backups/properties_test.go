@@ -24,15 +24,15 @@ func (r restorer) blamesDamage(err error) bool {
 	})
 }
 
-// blamesOnly reports whether a check has failed for some claims, and for nothing else. The check is right to fail for a volume that was deleted
-// during the backup, also if an earlier backup happens to have the same data.
+// blamesOnly reports whether a check has failed for some of the given claims, and for nothing else. The check is right to fail for a volume that was
+// deleted during the backup, even if an earlier backup happens to have the same data.
 func blamesOnly(checked error, claims []string) bool {
 	named := slices.DeleteFunc(slices.Clone(claims), func(claim string) bool { return !strings.Contains(checked.Error(), claim+": ") })
 	return strings.HasPrefix(checked.Error(), fmt.Sprintf("%d of ", len(named)))
 }
 
-// verifyBackup restores a backup, and checks the first two properties. If the backup is listed as complete, it restores exactly its moment, or
-// its damage is reported. The check passes only if the restore is exact.
+// verifyBackup restores a backup and checks two properties. A backup that is listed as complete restores exactly its point in time, or its damage is
+// reported. The backup's check passes only if the restore is exact.
 func (r restorer) verifyBackup(b *recovery.Backup) map[*volume]restored {
 	_, contents, err := r.open(b)
 	if err != nil {
@@ -111,7 +111,7 @@ func hasTime(b *catalog.Backup, at time.Time) bool {
 	})
 }
 
-// manifests describes those that were read.
+// manifests describes the manifests that were read, for error messages.
 func (r restorer) manifests() (text string) {
 	for _, b := range r.Catalog.Backups {
 		text += fmt.Sprintln(b.Name, b.State, b.Unreadable)
@@ -123,7 +123,8 @@ func (r restorer) manifests() (text string) {
 	return text
 }
 
-// verifyAt checks that any other time gives nothing newer, and that the claims of a pod get one instant also when they are restored one by one.
+// verifyAt checks that an arbitrary time selects nothing newer, and that the claims of a pod come from one instant even if they are restored one by
+// one.
 func (r restorer) verifyAt(at time.Time, versions []catalog.Version) {
 	if b, err := must(r.restorerOf(r.storage.reachedBy(healthy, 0), r.Key)).Choose(r.t.Context(), "", at); err == nil && !at.IsZero() {
 		_, contents, _ := r.open(b)
@@ -168,7 +169,7 @@ func (r restorer) verifyDroppedConnections(b *recovery.Backup, seed uint64) {
 	}
 }
 
-// problems are those that `peer status` shows.
+// problems returns the backup problems that `peer status` shows.
 func (c *cluster) problems() string {
 	settings, state, _ := c.Backups(c.t.Context())
 	return strings.Join(append(backupplan.Problems(settings, state, c.now()), c.runs().Problems(c.now())...), "; ")
@@ -193,7 +194,7 @@ func (c *cluster) nextBackup(after time.Duration) {
 	c.settle()
 }
 
-// verifyRecovery checks the third property: once everything works again, so do backups, without help.
+// verifyRecovery checks the third property: once all faults are healed, backups recover without intervention.
 func (c *cluster) verifyRecovery() {
 	c.tell("everything works again")
 	c.place.set(healthy, 0)
@@ -216,7 +217,7 @@ func (c *cluster) verifyRecovery() {
 	maps.DeleteFunc(c.place.damaged, func(_ string, at time.Time) bool { return at.Before(r.Catalog.Backups[0].Time.Add(-8 * day)) })
 }
 
-// verifyNoLeftovers replaces all backups with new ones. The location must then have nothing but those.
+// verifyNoLeftovers replaces all backups with new ones. The location must then hold only their files.
 func (c *cluster) verifyNoLeftovers() {
 	for range 8 {
 		c.nextBackup(8 * day)

@@ -9,7 +9,7 @@ import (
 	"shoal/peer/backup/backupplan"
 )
 
-// The keys are those of package records, which decides by them what a restored cluster gets.
+// These keys must match those of package records, which uses them to select what a restored cluster gets.
 const (
 	settingsKey = "/shoal/backup/settings"
 	stateKey    = "/shoal/backup/state"
@@ -18,11 +18,11 @@ const (
 	volumeKeys  = "/shoal/backup/volumes/"
 )
 
-// book has the records of backups as JSON, as the meta shard does. A deposed leader writes nothing.
+// book stores the backup records as JSON, as the meta shard does. A deposed leader cannot write.
 type book struct {
 	mu     sync.Mutex
 	values map[string][]byte
-	// changed is that of the leader.
+	// changed is the leader's callback for changes of the state.
 	changed func()
 }
 

@@ -22,7 +22,7 @@ import (
 	"shoal/runtime/replvol/protocol"
 )
 
-// restorer does what the commands do with a location and a key.
+// restorer does what the restore commands do with a location and a key.
 type restorer struct {
 	*cluster
 	*recovery.Location
@@ -34,12 +34,12 @@ func (c *cluster) restorerOf(place *location, key backupfile.Key) (restorer, err
 	return restorer{c, opened, place.storage}, err
 }
 
-// restorer sees the location as it is now, through a connection that works.
+// restorer returns a restorer for a snapshot of the location, with a healthy connection.
 func (c *cluster) restorer() restorer {
 	return must(c.restorerOf(c.place.snapshot().reachedBy(healthy, 0), c.key))
 }
 
-// open reads a cluster backup. Its contents leave out the pods that were created while it was written.
+// open reads a cluster backup. Its contents omit the pods that were created while it was written.
 func (r restorer) open(b *recovery.Backup) (saved objects, contents *recovery.Contents, err error) {
 	err = target.Read(r.t.Context(), r.Place, b.Name, func(file io.Reader) error {
 		reader, err := backupfile.NewReader(file, r.Key)
@@ -77,7 +77,7 @@ func (r restorer) check(b *recovery.Backup) error {
 
 var lastNumber = regexp.MustCompile(`<(\d+)>\.$`)
 
-// restore returns when the pod wrote the data of a chain. It reads no chain twice while the volume's files are unchanged.
+// restore returns when the pod wrote the data of a chain. The result is cached while the chain's files are unchanged.
 func (r restorer) restore(v *volume, chain *backupplan.Chain) (time.Time, error) {
 	identity := fmt.Sprint(len(r.Key), len(r.storage.damaged))
 	for _, file := range chain.Files {
@@ -127,7 +127,7 @@ func (r restorer) read(v *volume, chain *backupplan.Chain) (time.Time, error) {
 	return restored.written, nil
 }
 
-// restored is what a restore has made of a volume.
+// restored is the result of restoring a volume.
 type restored struct {
 	catalog.Source
 	written time.Time

@@ -59,7 +59,7 @@ type savedData struct{ backup, captured time.Time }
 
 func pick[T any](y *year, all ...T) T { return all[y.IntN(len(all))] }
 
-// play runs a part of the year with a generator of its own. How many values a part draws depends on the cluster, and must not shift later parts.
+// play runs a part of the year with its own generator. The number of values that a part draws depends on the cluster, and must not shift later parts.
 func (y *year) play(name string, part func()) {
 	outer := y.Rand
 	y.Rand = y.chance.of(y.t.Context(), name)
@@ -132,7 +132,8 @@ func (y *year) changePods() {
 	}
 }
 
-// switchPod stops or starts a pod. Nothing tells a backup about a pod that it has never seen, or that runs only between two of its copies.
+// switchPod stops or starts a pod. It avoids the cases that a backup cannot detect: a pod that no backup has seen, or one that runs only between two
+// copies of one backup.
 func (y *year) switchPod() {
 	p := pick(y, y.livePods()...)
 	runs := y.runs()

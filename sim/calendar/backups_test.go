@@ -31,7 +31,7 @@ func newBackups(t *testing.T, cluster string) *backups {
 	return b
 }
 
-// tick takes a backup if one is due, and checks what the retention leaves.
+// tick takes a backup if one is due, and checks which backups the retention keeps.
 func (b *backups) tick() {
 	if time.Now().Before(backupplan.Next(b.settings, b.state)) {
 		return

@@ -22,11 +22,11 @@ import (
 const (
 	day  = 24 * time.Hour
 	year = 365 * day
-	// inTime is the least warning that a credential must get.
+	// inTime is the minimum notice before a credential expires.
 	inTime = 28 * day
 )
 
-// plan is what happens to a cluster. Days count from the start of the test.
+// plan describes what happens to a cluster. Days count from the start of the test.
 type plan struct {
 	caAge time.Duration
 	days  int
@@ -37,11 +37,11 @@ type plan struct {
 	backups     bool
 }
 
-// outcome is what a plan has led to.
+// outcome is the result of a plan.
 type outcome struct {
-	// fired has the key of an alert for each time that it fired, and firing those that have not resolved.
+	// fired has an alert's key for each time that it fired, and firing the keys of unresolved alerts.
 	fired, firing []string
-	// renewals counts the founder's certificates, and laptops the administrator's kubeconfigs, each after the first.
+	// renewals counts the first peer's certificates, and laptops the administrator's kubeconfigs, without the initial ones.
 	renewals, laptops int
 	backups           int
 	// lockedOut is how long a node's own kubeconfig did not work.
@@ -49,12 +49,12 @@ type outcome struct {
 	keys      *pki.Cluster
 }
 
-// credential is a kubeconfig as its holder has it.
+// credential is a parsed kubeconfig.
 type credential struct {
 	text   []byte
 	leaf   *x509.Certificate
 	cas    []*x509.Certificate
-	warned time.Time // since when the client warns; zero before
+	warned time.Time // when the client first warned; zero before that
 }
 
 func readCredential(text []byte) *credential {
@@ -76,7 +76,7 @@ func valid(leaf *x509.Certificate, cas []*x509.Certificate) bool {
 	return issuerIn(cas, leaf) != nil && !time.Now().Before(leaf.NotBefore) && !time.Now().After(leaf.NotAfter)
 }
 
-// use reports whether the client and a peer accept each other, and notes the client's warning.
+// use reports whether the client and a peer accept each other's certificates, and records the client's first warning.
 func (c *credential) use(server *pki.Peer) bool {
 	now := time.Now()
 	if c.warned.IsZero() && (now.After(expiry.ClientNotice(c.leaf)) || expiry.CAExpiring(issuerIn(c.cas, c.leaf), now)) {
@@ -85,7 +85,7 @@ func (c *credential) use(server *pki.Peer) bool {
 	return valid(c.leaf, server.Cluster().CAs()) && valid(server.Certificate().Leaf, c.cas)
 }
 
-// calendar plays a plan.
+// calendar runs a plan.
 type calendar struct {
 	*cluster
 	plan
@@ -158,7 +158,7 @@ func (c *calendar) daily() {
 			c.start(h)
 		}
 	}
-	if c.guest.self != nil && c.today%3 == 0 { // a guest asks every ten minutes, which would cost 150,000 handshakes
+	if c.guest.self != nil && c.today%3 == 0 { // a real guest refreshes every ten minutes, which would cost 150,000 handshakes
 		c.refreshGuest()
 	}
 	if returned || c.today%7 == 0 {
@@ -256,7 +256,7 @@ func (c *calendar) checkKubeconfigs() {
 	}
 }
 
-// rotate begins a rotation of the CA when the administrator gets to it, and takes the step that is due.
+// rotate starts a rotation of the CA rotateAfter after the alert, and performs any step that is due.
 func (c *calendar) rotate() {
 	keys := c.founder.self.Cluster()
 	if keys.Generation == 0 && !c.caAlert.IsZero() && time.Since(c.caAlert) >= c.rotateAfter {

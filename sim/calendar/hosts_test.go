@@ -28,7 +28,7 @@ var (
 	guestPods      = netip.MustParsePrefix("10.32.9.0/24")
 )
 
-// service stands for the services between peers.
+// service represents all services between peers.
 const service = "calendar"
 
 // cluster is a founder that never stops, a second full peer and a guest. It stands in for the store and for gossip.
@@ -50,7 +50,7 @@ type host struct {
 	running    sync.WaitGroup
 }
 
-// listener and conn report a deadline as a socket does. TLS takes the error of bufconn for permanent, so no connection would be reused.
+// listener and conn report a deadline as a socket does. TLS treats the error of bufconn as permanent, so no connection would be reused.
 type (
 	listener struct{ net.Listener }
 	conn     struct{ net.Conn }
@@ -98,7 +98,7 @@ func newCluster(t *testing.T, age time.Duration) *cluster {
 	return c
 }
 
-// up returns the hosts that run.
+// up returns the running hosts.
 func (c *cluster) up() (hosts []*host) {
 	for _, h := range []*host{c.founder, c.second, c.guest} {
 		if h.self != nil {
@@ -108,7 +108,7 @@ func (c *cluster) up() (hosts []*host) {
 	return hosts
 }
 
-// start takes the steps of a peer's start that concern credentials, in the same order.
+// start performs the steps of a peer's start that concern credentials, in the same order.
 func (c *cluster) start(h *host) {
 	var ctx context.Context
 	ctx, h.cancel = context.WithCancel(c.t.Context())
@@ -164,7 +164,7 @@ func (c *cluster) serve(ctx context.Context) {
 	})
 }
 
-// call reports whether the founder and a host accept each other's certificates.
+// call returns an error unless the founder and a host accept each other's certificates.
 func (c *cluster) call(h *host) error {
 	conn, err := h.link.Dial(c.t.Context(), c.founder.self.ID, service)
 	if err == nil {
@@ -184,7 +184,7 @@ func (c *cluster) refreshGuest() {
 	must(0, self.AdoptGuest(must(self.GuestReturned(c.t.Context(), reported, founderAddress.String())).Guest))
 }
 
-// adopt gives new keys to the hosts that run, as the keyring does.
+// adopt gives new keys to the running hosts, as the keyring does.
 func (c *cluster) adopt(keys *pki.Cluster) {
 	for _, h := range c.up() {
 		if h == c.guest {

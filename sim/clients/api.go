@@ -20,11 +20,10 @@ import (
 	"shoal/sim/history"
 )
 
-// requestTimeout is when a client gives a request up, unless its configuration says otherwise. What became of a write is then unknown.
+// requestTimeout is the default timeout of a request. The outcome of a write that times out is unknown.
 const requestTimeout = 6 * time.Second
 
-// API speaks to one peer, for one client. It is plain HTTP on purpose: client-go repeats requests by itself, and a history must know of
-// each.
+// API is one client's connection to one peer. It uses plain HTTP because client-go retries requests, and a history must record every attempt.
 type API struct {
 	peer    string
 	base    string
@@ -32,7 +31,7 @@ type API struct {
 	timeout time.Duration
 }
 
-// NewAPI makes a client with connections of its own.
+// NewAPI returns an API with its own connection pool.
 func NewAPI(peer string, config *rest.Config, http2 bool) (*API, error) {
 	tlsConfig, err := rest.TLSConfigFor(config)
 	if err != nil {
@@ -47,26 +46,26 @@ func NewAPI(peer string, config *rest.Config, http2 bool) (*API, error) {
 		tlsConfig.NextProtos = []string{"http/1.1"}
 		transport.TLSNextProto = map[string]func(string, *tls.Conn) http.RoundTripper{}
 	} else {
-		// A connection to a host that is gone must not be waited on for longer than a request.
+		// Detect a dead host within the request timeout.
 		transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: timeout / 2, PingTimeout: timeout / 2}
 	}
 	return &API{peer: peer, base: config.Host, http: &http.Client{Transport: transport}, timeout: timeout}, nil
 }
 
-// Close ends the connections that nobody uses.
+// Close closes idle connections.
 func (a *API) Close() { a.http.CloseIdleConnections() }
 
-// refusal is an answer that is none of 2xx.
-type refusal struct {
+// statusError is a response with a status other than 2xx.
+type statusError struct {
 	code   int
 	status metav1.Status
 }
 
-func (r *refusal) Error() string {
+func (r *statusError) Error() string {
 	return fmt.Sprintf("%d %s: %s", r.code, r.status.Reason, r.status.Message)
 }
 
-// request begins one and returns its answer's body. Errors: *refusal, or the transport's.
+// request sends a request and returns the response body. The error is a *statusError or comes from the transport.
 func (a *API) request(ctx context.Context, method, path string, body any) (io.ReadCloser, error) {
 	var content io.Reader
 	if body != nil {
@@ -82,42 +81,42 @@ func (a *API) request(ctx context.Context, method, path string, body any) (io.Re
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Accept", "application/json")
-	answer, err := a.http.Do(request)
+	response, err := a.http.Do(request)
 	if err != nil {
 		return nil, err
 	}
-	if answer.StatusCode < 300 {
-		return answer.Body, nil
+	if response.StatusCode < 300 {
+		return response.Body, nil
 	}
-	defer answer.Body.Close()
-	refused := &refusal{code: answer.StatusCode}
-	text, err := io.ReadAll(io.LimitReader(answer.Body, 1<<20))
+	defer response.Body.Close()
+	refused := &statusError{code: response.StatusCode}
+	text, err := io.ReadAll(io.LimitReader(response.Body, 1<<20))
 	if err == nil && json.Unmarshal(text, &refused.status) != nil {
 		refused.status.Message = string(text)
 	}
 	return nil, refused
 }
 
-// Do is a whole request.
+// Do sends a request with a timeout and reads the whole response.
 func (a *API) Do(ctx context.Context, method, path string, body any) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	answer, err := a.request(ctx, method, path, body)
+	response, err := a.request(ctx, method, path, body)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Close()
-	return io.ReadAll(answer)
+	defer response.Close()
+	return io.ReadAll(response)
 }
 
-// judge says what an error tells about an operation. A peer that answers 503 promises that nothing happened; the checkers hold it to that.
-func judge(op *history.Operation, err error) {
+// recordError sets an operation's outcome from its error. A 503 guarantees that the request had no effect, and the checkers verify that.
+func recordError(op *history.Operation, err error) {
 	op.Error = err.Error()
-	var refused *refusal
+	var refused *statusError
 	var network *net.OpError
 	switch {
 	case errors.As(err, &refused):
-		op.Outcome, op.Failure = verdict(op, refused)
+		op.Outcome, op.Failure = classify(op, refused)
 	case errors.As(err, &network) && network.Op == "dial":
 		op.Outcome, op.Failure = history.Failed, history.Refused
 	default:
@@ -125,7 +124,7 @@ func judge(op *history.Operation, err error) {
 	}
 }
 
-func verdict(op *history.Operation, refused *refusal) (history.Outcome, history.Failure) {
+func classify(op *history.Operation, refused *statusError) (history.Outcome, history.Failure) {
 	switch refused.status.Reason {
 	case metav1.StatusReasonAlreadyExists:
 		return history.Failed, history.Exists

@@ -18,39 +18,39 @@ import (
 	"shoal/sim/history"
 )
 
-// Client does one operation after another, on its favourite peer as long as that answers.
+// Client runs one operation at a time. It prefers one peer for as long as that peer responds.
 type Client struct {
 	id         int
 	habit      Habit
-	chance     *rand.Rand
+	rng        *rand.Rand
 	recorder   *Recorder
 	apis       []*API
-	favourite  int
+	preferred  int
 	namespaces []string
-	// prefix is that of all the namespaces.
+	// prefix is the common prefix of the namespaces.
 	prefix string
 	names  int
-	// pause is the least time from one operation's beginning to the next's.
+	// pause is the minimum interval between the starts of two operations.
 	pause time.Duration
 
-	// seen is the highest revision that this client was told, recent some of the last, and known its last version of each object.
+	// seen is the highest revision that this client has seen, recent are the latest ones, and known is its last version of each object.
 	seen   int64
 	recent []int64
 	known  map[string]history.Object
 }
 
-// Close ends the client's connections.
+// Close closes the client's connections.
 func (c *Client) Close() { closeAll(c.apis) }
 
-// Only is the same client, who asks no others than the named peers.
+// Only returns a copy of the client that uses only the named peers.
 func (c *Client) Only(peers []string) *Client {
 	only := *c
-	only.favourite = 0
+	only.preferred = 0
 	only.apis = slices.DeleteFunc(slices.Clone(c.apis), func(a *API) bool { return !slices.Contains(peers, a.peer) })
 	return &only
 }
 
-// run works until the context ends.
+// run performs operations until the context is cancelled.
 func (c *Client) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		begun := time.Now()
@@ -62,18 +62,18 @@ func (c *Client) run(ctx context.Context) {
 // Sleep waits for d, or until ctx ends; not at all if d is not positive.
 func Sleep(ctx context.Context, d time.Duration) { _ = sleep.For(ctx, d) }
 
-// step does one operation.
+// step performs one random operation.
 func (c *Client) step(ctx context.Context) {
-	r := &resources[c.chance.IntN(len(resources))]
-	namespace := c.namespaces[c.chance.IntN(len(c.namespaces))]
-	name := namePrefix + strconv.Itoa(c.chance.IntN(c.names))
-	at := c.favourite
-	if c.chance.IntN(10) == 0 {
-		at = c.chance.IntN(len(c.apis))
+	r := &resources[c.rng.IntN(len(resources))]
+	namespace := c.namespaces[c.rng.IntN(len(c.namespaces))]
+	name := namePrefix + strconv.Itoa(c.rng.IntN(c.names))
+	at := c.preferred
+	if c.rng.IntN(10) == 0 {
+		at = c.rng.IntN(len(c.apis))
 	}
 	op := &history.Operation{Client: c.id, Key: r.key(namespace, name), Outcome: history.OK}
 	var err error
-	switch op.Kind = c.habit.draw(c.chance); op.Kind {
+	switch op.Kind = c.habit.draw(c.rng); op.Kind {
 	case history.Get:
 		err = c.get(ctx, at, op, r, namespace, name)
 	case history.List:
@@ -83,7 +83,7 @@ func (c *Client) step(ctx context.Context) {
 	case history.Update:
 		err = c.update(ctx, at, op, r, namespace, name)
 	case history.Delete:
-		if known, ok := c.known[op.Key]; ok && c.chance.IntN(2) == 0 {
+		if known, ok := c.known[op.Key]; ok && c.rng.IntN(2) == 0 {
 			op.Precondition = known.Revision
 		}
 		err = c.delete(ctx, at, op, r, namespace, name)
@@ -91,26 +91,26 @@ func (c *Client) step(ctx context.Context) {
 	c.learn(op)
 	c.recorder.operation(*op)
 	if err != nil && op.Failure != history.Exists && op.Failure != history.Absent && op.Failure != history.Conflict {
-		// The next peer may answer; not at once, or a refusing cluster is asked thousands of times a second.
-		c.favourite = (at + 1) % len(c.apis)
-		Sleep(ctx, time.Duration(50+c.chance.IntN(150))*time.Millisecond)
+		// Try the next peer, after a backoff: otherwise a cluster that rejects requests gets thousands per second.
+		c.preferred = (at + 1) % len(c.apis)
+		Sleep(ctx, time.Duration(50+c.rng.IntN(150))*time.Millisecond)
 	}
 }
 
-// ask times a request and notes what came of it.
-func (c *Client) ask(ctx context.Context, at int, op *history.Operation, method, path string, body any) ([]byte, error) {
+// send sends a request, and records its times and outcome in op.
+func (c *Client) send(ctx context.Context, at int, op *history.Operation, method, path string, body any) ([]byte, error) {
 	op.ID, op.Peer = c.recorder.id(), c.apis[at].peer
 	op.Invoke = c.recorder.Now()
-	// What is under way when the run ends is waited for: its outcome is worth more than a second.
-	answer, err := c.apis[at].Do(context.WithoutCancel(ctx), method, path, body)
+	// Let a request finish when the run ends: a known outcome is worth the wait.
+	response, err := c.apis[at].Do(context.WithoutCancel(ctx), method, path, body)
 	op.Return = c.recorder.Now()
 	if err != nil {
-		judge(op, err)
+		recordError(op, err)
 	}
-	return answer, err
+	return response, err
 }
 
-// learn remembers what an operation told.
+// learn updates the client's known objects and revisions from an operation's result.
 func (c *Client) learn(op *history.Operation) {
 	if op.Outcome == history.Failed && op.Failure == history.Absent || op.Kind == history.Delete && op.Outcome == history.OK {
 		delete(c.known, op.Key)
@@ -141,23 +141,23 @@ func (c *Client) note(revision int64) {
 }
 
 func (c *Client) get(ctx context.Context, at int, op *history.Operation, r *resource, namespace, name string) error {
-	return c.getAt(ctx, at, op, r, namespace, name, c.freshness(op))
+	return c.getAt(ctx, at, op, r, namespace, name, c.drawConsistency(op))
 }
 
 // getAt reads one object.
 func (c *Client) getAt(ctx context.Context, at int, op *history.Operation, r *resource, namespace, name string, query url.Values) error {
-	answer, err := c.ask(ctx, at, op, http.MethodGet, r.path(namespace, name)+"?"+query.Encode(), nil)
+	response, err := c.send(ctx, at, op, http.MethodGet, r.path(namespace, name)+"?"+query.Encode(), nil)
 	if err == nil {
-		op.Object, err = r.object(answer, c.prefix)
+		op.Object, err = r.object(response, c.prefix)
 	}
 	if op.Failure == history.Absent {
-		op.Outcome, op.Failure, op.Error, err = history.OK, "", "", nil // that is an answer
+		op.Outcome, op.Failure, op.Error, err = history.OK, "", "", nil // "not found" is a valid result of a get
 	}
-	return c.readable(op, err)
+	return c.markUnparsable(op, err)
 }
 
-// readable notes an answer that was no answer.
-func (c *Client) readable(op *history.Operation, err error) error {
+// markUnparsable sets the outcome to unknown if a successful response could not be parsed. It returns err.
+func (c *Client) markUnparsable(op *history.Operation, err error) error {
 	if err != nil && op.Outcome == history.OK {
 		op.Outcome, op.Error = history.Unknown, err.Error()
 	}
@@ -165,19 +165,19 @@ func (c *Client) readable(op *history.Operation, err error) error {
 }
 
 func (c *Client) list(ctx context.Context, at int, op *history.Operation, r *resource, namespace string) error {
-	if c.chance.IntN(2) == 0 {
+	if c.rng.IntN(2) == 0 {
 		namespace = ""
 	}
-	return c.listAt(ctx, at, op, r, namespace, c.freshness(op))
+	return c.listAt(ctx, at, op, r, namespace, c.drawConsistency(op))
 }
 
-// listAt lists a namespace, or all for "".
+// listAt lists one namespace, or all if namespace is "".
 func (c *Client) listAt(ctx context.Context, at int, op *history.Operation, r *resource, namespace string, query url.Values) error {
 	op.Key = r.name + "/"
 	if namespace != "" {
 		op.Key += namespace + "/"
 	}
-	answer, err := c.ask(ctx, at, op, http.MethodGet, r.path(namespace, "")+"?"+query.Encode(), nil)
+	response, err := c.send(ctx, at, op, http.MethodGet, r.path(namespace, "")+"?"+query.Encode(), nil)
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (c *Client) listAt(ctx context.Context, at int, op *history.Operation, r *r
 		Metadata metav1.ListMeta   `json:"metadata"`
 		Items    []json.RawMessage `json:"items"`
 	}
-	err = json.Unmarshal(answer, &list)
+	err = json.Unmarshal(response, &list)
 	if err == nil {
 		op.ListRevision, err = parseRevision(list.Metadata.ResourceVersion)
 	}
@@ -198,12 +198,12 @@ func (c *Client) listAt(ctx context.Context, at int, op *history.Operation, r *r
 			op.Items = append(op.Items, *object)
 		}
 	}
-	return c.readable(op, err)
+	return c.markUnparsable(op, err)
 }
 
-// update changes what it knows, guarded mostly; of what it knows nothing it reads first.
+// update writes an object, usually with a precondition. If the client knows no revision for the precondition, it reads the object instead.
 func (c *Client) update(ctx context.Context, at int, op *history.Operation, r *resource, namespace, name string) error {
-	if c.chance.IntN(4) != 0 {
+	if c.rng.IntN(4) != 0 {
 		known, ok := c.known[op.Key]
 		if !ok {
 			op.Kind = history.Get
@@ -224,14 +224,14 @@ func (c *Client) write(ctx context.Context, at int, op *history.Operation, r *re
 			meta.ResourceVersion = strconv.FormatInt(op.Precondition, 10)
 		}
 	}
-	answer, err := c.ask(ctx, at, op, method, path, r.encode(meta, op.Value))
+	response, err := c.send(ctx, at, op, method, path, r.encode(meta, op.Value))
 	if err != nil {
 		return err
 	}
-	if op.Object, err = r.object(answer, c.prefix); err == nil && op.Object == nil {
-		err = fmt.Errorf("the answer is another object: %s", answer)
+	if op.Object, err = r.object(response, c.prefix); err == nil && op.Object == nil {
+		err = fmt.Errorf("the answer is another object: %s", response)
 	}
-	return c.readable(op, err)
+	return c.markUnparsable(op, err)
 }
 
 func (c *Client) delete(ctx context.Context, at int, op *history.Operation, r *resource, namespace, name string) error {
@@ -240,7 +240,7 @@ func (c *Client) delete(ctx context.Context, at int, op *history.Operation, r *r
 		revision := strconv.FormatInt(op.Precondition, 10)
 		options.Preconditions = &metav1.Preconditions{ResourceVersion: &revision}
 	}
-	answer, err := c.ask(ctx, at, op, http.MethodDelete, r.path(namespace, name), options)
+	response, err := c.send(ctx, at, op, http.MethodDelete, r.path(namespace, name), options)
 	if err != nil {
 		return err
 	}
@@ -249,8 +249,8 @@ func (c *Client) delete(ctx context.Context, at int, op *history.Operation, r *r
 			UID types.UID `json:"uid"`
 		} `json:"details"`
 	}
-	if err = json.Unmarshal(answer, &status); err == nil {
+	if err = json.Unmarshal(response, &status); err == nil {
 		op.Deleted = string(status.Details.UID)
 	}
-	return c.readable(op, err)
+	return c.markUnparsable(op, err)
 }

@@ -14,29 +14,29 @@ import (
 	"shoal/sim/history"
 )
 
-// auditLimit bounds the watches that read everything again at the end.
+// auditLimit is the timeout of the watches that replay all changes at the end.
 const auditLimit = 10 * time.Second
 
-// firstWatcher is the number of the first watcher; clients that work are numbered from 1.
+// firstWatcher is the ID of the first watcher. Other clients are numbered from 1.
 const firstWatcher = 1000
 
-// Crowd is everybody who takes part in one recording, in namespaces of its own.
+// Crowd is the set of clients and watchers of one recording. It has its own namespaces.
 type Crowd struct {
 	Recorder *Recorder
-	// Seed is of all that is drawn; Stretch tells recordings of the same seed apart.
+	// Seed determines all random choices. Stretch distinguishes recordings with the same seed.
 	Seed    uint64
 	Stretch uint64
 	// Connect opens connections to all peers for one client, always in the same order.
 	Connect func(client int) ([]*API, error)
-	// Prefix begins the names of the Namespaces and of no others; Objects is over how many names per namespace and resource they work.
+	// Prefix is the prefix of the Namespaces, and of no other namespace. Objects is the number of object names per namespace and resource.
 	Prefix     string
 	Namespaces []string
 	Objects    int
-	// Pause is the least time from the beginning of one operation of a client to that of its next.
+	// Pause is the minimum interval between the starts of two operations of a client.
 	Pause time.Duration
 }
 
-// Name gives the crowd n namespaces.
+// Name generates the names of n namespaces.
 func (c *Crowd) Name(n int) {
 	for i := range n {
 		c.Namespaces = append(c.Namespaces, fmt.Sprintf("%s%d", c.Prefix, i))
@@ -54,24 +54,24 @@ func (c *Crowd) MakeNamespaces(ctx context.Context, apis []*API) error {
 	return nil
 }
 
-// chance is a source of chance for one client, the same for the same seed.
-func (c *Crowd) chance(client int) *rand.Rand {
+// rng returns a client's random source, which is determined by the seed.
+func (c *Crowd) rng(client int) *rand.Rand {
 	return rand.New(rand.NewPCG(c.Seed, c.Stretch<<32|uint64(client)))
 }
 
-// Client is one who does what its habit says, at most one operation at a time.
+// Client returns a client that draws its operations from habit and runs one at a time.
 func (c *Crowd) Client(id int, habit Habit) (*Client, error) {
 	apis, err := c.Connect(id)
 	if err != nil {
 		return nil, err
 	}
 	return &Client{
-		id: id, habit: habit, chance: c.chance(id), recorder: c.Recorder, apis: apis, favourite: id % len(apis), namespaces: c.Namespaces,
+		id: id, habit: habit, rng: c.rng(id), recorder: c.Recorder, apis: apis, preferred: id % len(apis), namespaces: c.Namespaces,
 		prefix: c.Prefix, names: c.Objects, pause: c.Pause, known: map[string]history.Object{},
 	}, nil
 }
 
-// Work lets clients with the given habits, numbered from 1, work until ctx ends.
+// Work starts a client for each habit, numbered from 1. The clients run until ctx is cancelled.
 func (c *Crowd) Work(ctx context.Context, running *sync.WaitGroup, habits []Habit) error {
 	for i, habit := range habits {
 		client, err := c.Client(1+i, habit)
@@ -86,7 +86,7 @@ func (c *Crowd) Work(ctx context.Context, running *sync.WaitGroup, habits []Habi
 	return nil
 }
 
-// Watch lets watchers work until ctx ends: of every resource as many over all namespaces as are asked for, and one of a single namespace.
+// Watch starts watchers that run until ctx is cancelled. Each resource gets wide watchers of all namespaces, and one of a single namespace.
 func (c *Crowd) Watch(ctx context.Context, running *sync.WaitGroup, wide int) error {
 	for i := range resources {
 		for n := range wide + 1 {
@@ -95,7 +95,7 @@ func (c *Crowd) Watch(ctx context.Context, running *sync.WaitGroup, wide int) er
 			if err != nil {
 				return err
 			}
-			w := &watcher{id: id, chance: c.chance(id), recorder: c.Recorder, apis: apis, resource: &resources[i], prefix: c.Prefix}
+			w := &watcher{id: id, rng: c.rng(id), recorder: c.Recorder, apis: apis, resource: &resources[i], prefix: c.Prefix}
 			if n == wide {
 				w.namespace = c.Namespaces[i%len(c.Namespaces)]
 			}
@@ -114,7 +114,7 @@ func closeAll(apis []*API) {
 	}
 }
 
-// Base is a revision before every write of the crowd.
+// Base returns a revision that precedes all writes of the crowd.
 func (c *Crowd) Base(ctx context.Context, reader *Client) (int64, error) {
 	base := &history.Operation{Kind: history.List, Outcome: history.OK}
 	if err := reader.listAt(ctx, 0, base, &resources[0], "", url.Values{}); err != nil {
@@ -123,7 +123,7 @@ func (c *Crowd) Base(ctx context.Context, reader *Client) (int64, error) {
 	return base.ListRevision, nil
 }
 
-// Answers asks every peer for every namespace's objects, and for all of them at once. The error says who does not answer.
+// Answers lists each namespace, and all namespaces together, through every peer. The error names the first peer that fails.
 func (c *Crowd) Answers(ctx context.Context, reader *Client) error {
 	for at := range reader.apis {
 		for i := range resources {
@@ -140,14 +140,14 @@ func (c *Crowd) Answers(ctx context.Context, reader *Client) error {
 	return nil
 }
 
-// Finish reads everything through every peer, after all else, and returns the highest revision that was shown.
+// Finish performs the final reads of everything through every peer, and returns the highest revision seen.
 func (c *Crowd) Finish(ctx context.Context, reader *Client) int64 {
 	var highest int64
 	for at := range reader.apis {
 		for i := range resources {
 			for _, namespace := range append([]string{""}, c.Namespaces...) {
 				op := &history.Operation{Kind: history.List, Outcome: history.OK, Final: true}
-				// The cluster has converged, so an error here is for the checkers to see as a final read that is missing.
+				// The cluster has converged, so an error is left for the checkers, which see a missing final read.
 				_ = reader.listAt(ctx, at, op, &resources[i], namespace, url.Values{})
 				c.Recorder.operation(*op)
 				highest = max(highest, op.ListRevision)
@@ -165,12 +165,13 @@ func (c *Crowd) Finish(ctx context.Context, reader *Client) int64 {
 	return highest
 }
 
-// Audit reads all changes since a revision again, through every peer.
+// Audit replays all changes since a revision with watches through every peer.
 func (c *Crowd) Audit(ctx context.Context, reader *Client, from, through int64) {
 	var audits sync.WaitGroup
 	for at := range reader.apis {
 		for i := range resources {
-			w := &watcher{id: 2 * firstWatcher, chance: c.chance(2 * firstWatcher), recorder: c.Recorder, apis: reader.apis, resource: &resources[i], prefix: c.Prefix}
+			w := &watcher{id: 2 * firstWatcher, rng: c.rng(2 * firstWatcher), recorder: c.Recorder,
+				apis: reader.apis, resource: &resources[i], prefix: c.Prefix}
 			w.id += i
 			audits.Go(func() {
 				w.open(ctx, at, from, auditLimit, func(event history.Event) bool { return event.Object.Revision >= through })

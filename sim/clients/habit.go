@@ -8,30 +8,30 @@ import (
 	"shoal/sim/history"
 )
 
-// Habit is what a client does: shares of a hundred, what is missing are gets.
+// Habit is a client's mix of operations, in percent. The remainder are gets.
 type Habit struct {
 	Lists, Creates, Updates, Deletes int
-	// Reads are the consistencies of its reads, of which one is drawn each time; the more often one stands here, the more likely.
+	// Reads are the consistency levels from which each read draws one. Repeat a level to make it more likely.
 	Reads []history.Consistency
 }
 
-// Everything is the habit of a client that does everything.
+// Everything is a mix of all operations and consistency levels.
 var Everything = Habit{Lists: 10, Creates: 17, Updates: 26, Deletes: 12, Reads: []history.Consistency{
 	history.Linearizable, history.Linearizable, history.Linearizable, history.Linearizable, history.Linearizable,
 	history.Any, history.Any, history.NotOlder, history.NotOlder, history.Exact,
 }}
 
-// Writer is the habit of a client that mostly writes, and otherwise reads what it is about to change.
+// Writer is a mix of mostly writes, with linearizable reads for their preconditions.
 var Writer = Habit{Creates: 35, Updates: 40, Deletes: 20, Reads: []history.Consistency{history.Linearizable}}
 
-// Reader is the habit of a client that reads only, and only so.
+// Reader returns a read-only mix at one consistency level.
 func Reader(consistency history.Consistency) Habit {
 	return Habit{Lists: 40, Reads: []history.Consistency{consistency}}
 }
 
-// draw chooses what to do next.
-func (h Habit) draw(chance *rand.Rand) history.Kind {
-	n := chance.IntN(100)
+// draw chooses the kind of the next operation.
+func (h Habit) draw(rng *rand.Rand) history.Kind {
+	n := rng.IntN(100)
 	for _, share := range []struct {
 		of   int
 		kind history.Kind
@@ -44,10 +44,10 @@ func (h Habit) draw(chance *rand.Rand) history.Kind {
 	return history.Get
 }
 
-// freshness chooses how fresh a read shall be, and says so to the API. A single object has no exact reads.
-func (c *Client) freshness(op *history.Operation) url.Values {
+// drawConsistency chooses a read's consistency level, records it in op and returns the query parameters. The API has no exact get.
+func (c *Client) drawConsistency(op *history.Operation) url.Values {
 	query := url.Values{}
-	wanted := c.habit.Reads[c.chance.IntN(len(c.habit.Reads))]
+	wanted := c.habit.Reads[c.rng.IntN(len(c.habit.Reads))]
 	if wanted == history.Exact && op.Kind != history.List {
 		wanted = history.NotOlder
 	}
@@ -62,7 +62,7 @@ func (c *Client) freshness(op *history.Operation) url.Values {
 			query.Set("resourceVersionMatch", "NotOlderThan")
 		}
 	case wanted == history.Exact && len(c.recent) > 0:
-		op.Consistency, op.Revision = history.Exact, c.recent[c.chance.IntN(len(c.recent))]
+		op.Consistency, op.Revision = history.Exact, c.recent[c.rng.IntN(len(c.recent))]
 		query.Set("resourceVersion", strconv.FormatInt(op.Revision, 10))
 		query.Set("resourceVersionMatch", "Exact")
 	}

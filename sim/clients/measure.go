@@ -7,16 +7,16 @@ import (
 	"shoal/sim/history"
 )
 
-// Measured says how much clients did, without which the absence of violations would mean nothing.
+// Measured counts the clients' activity. Without enough activity, the absence of violations proves nothing.
 type Measured struct {
 	operations, acknowledged, failed, unknown int
 	watches, events                           int
 	during                                    time.Duration
-	// hurt and answered count the operations that began while a minority was hurt, and those of them that were answered.
+	// hurt counts the operations that began during a minority fault, and answered those of them with a definite result.
 	hurt, answered int
 }
 
-// Measure counts.
+// Measure counts the activity in a history.
 func Measure(h *history.History) Measured {
 	m := Measured{watches: len(h.Watches)}
 	for i := range h.Watches {
@@ -43,7 +43,7 @@ func Measure(h *history.History) Measured {
 		default:
 			m.unknown++
 		}
-		if minorityHurt(h.Faults, op.Invoke) {
+		if duringMinorityFault(h.Faults, op.Invoke) {
 			m.hurt++
 			if answered {
 				m.answered++
@@ -54,8 +54,8 @@ func Measure(h *history.History) Measured {
 	return m
 }
 
-// minorityHurt says that at a moment a fault was under way that leaves every shard its quorum.
-func minorityHurt(faults []history.Fault, at time.Duration) bool {
+// duringMinorityFault reports whether a fault was active at a time, and all active faults left every shard a quorum.
+func duringMinorityFault(faults []history.Fault, at time.Duration) bool {
 	hurt := false
 	for _, f := range faults {
 		if f.Begin <= at && at < f.End {
@@ -68,13 +68,13 @@ func minorityHurt(faults []history.Fault, at time.Duration) bool {
 	return hurt
 }
 
-// Operations counts the operations of all clients, without the final reads.
+// Operations returns the number of operations of all clients, without the final reads.
 func (m Measured) Operations() int { return m.operations }
 
-// Rate is how many operations a second all clients together did.
+// Rate returns the operations per second of all clients together.
 func (m Measured) Rate() float64 { return float64(m.operations) / max(m.during.Seconds(), 1) }
 
-// Share is that of the answered operations while a minority was hurt.
+// Share returns the fraction of operations during minority faults that got a definite result.
 func (m Measured) Share() float64 { return float64(m.answered) / float64(max(m.hurt, 1)) }
 
 func (m Measured) String() string {
@@ -82,8 +82,7 @@ func (m Measured) String() string {
 		m.operations, m.during.Seconds(), m.Rate(), m.acknowledged, m.failed, m.unknown, m.watches, m.events, 100*m.Share(), m.hurt)
 }
 
-// Invalid says why a recording proves nothing, nil if it does: clients did fewer operations a second than the rate, or less than the share
-// of them was answered while a minority was hurt.
+// Invalid returns an error if the recording proves nothing, because Rate is below rate or Share is below share.
 func (m Measured) Invalid(rate, share float64) error {
 	if m.Rate() < rate {
 		return fmt.Errorf("the run is not valid: clients reached %.1f operations a second, not %.1f", m.Rate(), rate)

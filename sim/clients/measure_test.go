@@ -7,7 +7,7 @@ import (
 	"shoal/sim/history"
 )
 
-// TestInvalidRuns: a run in which clients did too little is not valid, whatever the checkers say.
+// TestInvalidRuns checks that a run with too little client activity is invalid, whatever the checkers say.
 func TestInvalidRuns(t *testing.T) {
 	run := func(operations int, answered int, minority bool) *history.History {
 		h := &history.History{Faults: []history.Fault{{Begin: 0, End: time.Hour, Minority: minority}}}

@@ -25,10 +25,10 @@ func NewRecorder(meta history.Meta) *Recorder {
 	return r
 }
 
-// Now is the time since the recording began.
+// Now returns the time since the recording began.
 func (r *Recorder) Now() time.Duration { return time.Since(r.began) }
 
-// At is a moment as the time since the recording began.
+// At converts a wall time to the time since the recording began.
 func (r *Recorder) At(moment time.Time) time.Duration { return moment.Sub(r.began) }
 
 func (r *Recorder) id() int {
@@ -38,7 +38,7 @@ func (r *Recorder) id() int {
 	return r.ids
 }
 
-// value is one that nobody else writes.
+// value returns a unique value to write.
 func (r *Recorder) value(client int) string { return fmt.Sprintf("c%d-%d", client, r.id()) }
 
 func (r *Recorder) operation(op history.Operation) {
@@ -53,12 +53,12 @@ func (r *Recorder) watch(w history.Watch) {
 	r.history.Watches = append(r.history.Watches, w)
 }
 
-// Fault notes that something was done to the cluster.
+// Fault records an injected fault.
 func (r *Recorder) Fault(f history.Fault) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.history.Faults = append(r.history.Faults, f)
 }
 
-// History is what was recorded. Nobody may be recording any more.
+// History returns the recording. All clients must have stopped.
 func (r *Recorder) History() *history.History { return &r.history }

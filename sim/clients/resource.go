@@ -11,10 +11,10 @@ import (
 	"shoal/sim/history"
 )
 
-// resource is a kind of object that clients write, with one text in it. Keys are resource/namespace/name.
+// resource is a kind of object that clients write, each holding one string. Keys are resource/namespace/name.
 type resource struct {
 	name   string
-	root   string // of its group's paths in the API
+	root   string // the path prefix of its API group
 	encode func(meta metav1.ObjectMeta, value string) any
 	decode func(data []byte) (metav1.ObjectMeta, string, error)
 }
@@ -32,7 +32,7 @@ var resources = []resource{
 		},
 	},
 	{
-		// They are encrypted where they are stored.
+		// Secrets are encrypted at rest.
 		name: "secrets", root: "/api/v1",
 		encode: func(meta metav1.ObjectMeta, value string) any {
 			return corev1.Secret{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Secret"}, ObjectMeta: meta, Data: map[string][]byte{"value": []byte(value)}}
@@ -45,15 +45,15 @@ var resources = []resource{
 	},
 }
 
-// namePrefix tells the clients' objects from those that the cluster itself puts into namespaces.
+// namePrefix distinguishes the clients' objects from those that the cluster creates in each namespace.
 const namePrefix = "thing-"
 
-// key is the history's name of an object.
+// key returns an object's key in the history.
 func (r *resource) key(namespace, name string) string {
 	return r.name + "/" + namespace + "/" + name
 }
 
-// path is where the object, or the list, of a key is served. An empty namespace stands for all.
+// path returns the URL path of an object or, without a name, of the list. An empty namespace means all namespaces.
 func (r *resource) path(namespace, name string) string {
 	path := r.root
 	if namespace != "" {
@@ -66,7 +66,7 @@ func (r *resource) path(namespace, name string) string {
 	return path
 }
 
-// object reads one as the API gives it. It is nil if it is none of the clients'.
+// object decodes an object from the API. It returns nil for an object that does not belong to the clients.
 func (r *resource) object(data []byte, namespaces string) (*history.Object, error) {
 	meta, value, err := r.decode(data)
 	if err != nil {

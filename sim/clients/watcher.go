@@ -17,44 +17,43 @@ import (
 	"shoal/sim/history"
 )
 
-// watcher keeps a watch open, ends it now and then by itself, and resumes it on another peer.
+// watcher runs one watch after another. Each has a random timeout and resumes on a random peer.
 type watcher struct {
 	id        int
-	chance    *rand.Rand
+	rng       *rand.Rand
 	recorder  *Recorder
 	apis      []*API
 	resource  *resource
 	namespace string // "" for all
-	prefix    string // of the namespaces that count
+	prefix    string // of the namespaces to record
 
-	// resume are revisions from which the next watch may go on, the last of them the newest; without any the next one begins with what is
-	// there.
+	// resume are revisions from which the next watch can resume, the newest last. Without any, the next watch requests the initial state.
 	resume []int64
 }
 
 // run watches until the context ends.
 func (w *watcher) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		at := w.chance.IntN(len(w.apis))
+		at := w.rng.IntN(len(w.apis))
 		var after int64
 		switch n := len(w.resume); {
-		case n == 0 || w.chance.IntN(15) == 0: // from the beginning now and then
-		case w.chance.IntN(3) == 0:
-			after = w.resume[w.chance.IntN(n)]
+		case n == 0 || w.rng.IntN(15) == 0: // sometimes start again with the initial state
+		case w.rng.IntN(3) == 0:
+			after = w.resume[w.rng.IntN(n)]
 		default:
 			after = w.resume[n-1]
 		}
-		record := w.open(ctx, at, after, time.Duration(2+w.chance.IntN(14))*time.Second, nil)
+		record := w.open(ctx, at, after, time.Duration(2+w.rng.IntN(14))*time.Second, nil)
 		if record.Failure == history.Expired {
 			w.resume = nil
 		}
 		if record.Opened == 0 {
-			Sleep(ctx, time.Duration(100+w.chance.IntN(200))*time.Millisecond)
+			Sleep(ctx, time.Duration(100+w.rng.IntN(200))*time.Millisecond)
 		}
 	}
 }
 
-// open is one watch, which the server ends after some seconds, or enough does when it has seen what it wants.
+// open runs and records one watch. The watch ends when the server times it out after limit, or when enough returns true.
 func (w *watcher) open(ctx context.Context, at int, after int64, limit time.Duration, enough func(history.Event) bool) history.Watch {
 	query := url.Values{"watch": {"true"}, "allowWatchBookmarks": {"true"}, "timeoutSeconds": {strconv.Itoa(int(limit.Seconds()))}}
 	if after != 0 {
@@ -68,7 +67,7 @@ func (w *watcher) open(ctx context.Context, at int, after int64, limit time.Dura
 	if w.namespace != "" {
 		record.Key += w.namespace + "/"
 	}
-	// A peer that stands still ends nothing.
+	// A frozen peer never ends the watch, so the client needs its own timeout.
 	ctx, cancel := context.WithTimeout(ctx, limit+w.apis[at].timeout)
 	defer cancel()
 	body, err := w.apis[at].request(ctx, http.MethodGet, w.resource.path(w.namespace, "")+"?"+query.Encode(), nil)
@@ -80,7 +79,7 @@ func (w *watcher) open(ctx context.Context, at int, after int64, limit time.Dura
 	record.Closed = w.recorder.Now()
 	if err != nil && !errors.Is(err, io.EOF) {
 		record.Error = err.Error()
-		var refused *refusal
+		var refused *statusError
 		if errors.As(err, &refused) && refused.status.Code == http.StatusGone {
 			record.Failure = history.Expired
 		}
@@ -123,7 +122,7 @@ func (w *watcher) follow(body io.Reader, record *history.Watch, enough func(hist
 	}
 }
 
-// event reads one line of a watch. Its kind is empty if it is about none of the clients' objects.
+// event decodes one watch event. Its Kind is empty if the object does not belong to the clients.
 func (w *watcher) event(kind string, data []byte, initial bool) (history.Event, error) {
 	switch kind {
 	case "BOOKMARK":
@@ -138,7 +137,7 @@ func (w *watcher) event(kind string, data []byte, initial bool) (history.Event, 
 		}
 		return event, err
 	case "ERROR":
-		refused := &refusal{}
+		refused := &statusError{}
 		if err := json.Unmarshal(data, &refused.status); err != nil {
 			return history.Event{}, err
 		}

@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// TestGossipSaysWhoIsBare: a holder that were taken for bare would not be asked by a former majority, which then went on beside the recovered shard.
+// TestGossipSaysWhoIsBare checks the gossip tag of peers without replicas. A former quorum would not query a replica holder that it took for bare,
+// and would then continue beside the recovered shard.
 func TestGossipSaysWhoIsBare(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -39,7 +40,7 @@ func TestGossipSaysWhoIsBare(t *testing.T) {
 	})
 }
 
-// bareAre checks whom each peer takes for bare.
+// bareAre checks which members each peer considers bare.
 func bareAre(f *Fleet, want ...string) error {
 	for _, m := range f.Machines() {
 		inside, there := f.Inside(m)

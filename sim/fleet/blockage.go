@@ -102,7 +102,8 @@ func (n *Network) awaitResumed(ctx context.Context, machine netip.Addr) error {
 	}
 }
 
-// setBlocked holds back what is on its way, or releases it. senderResumed is when the sender's last pause ended: its timers were overdue then.
+// setBlocked holds back the segments in flight, or releases them. senderResumed is when the sender's last pause ended, at which point its
+// retransmission timers were overdue.
 func (s *stream) setBlocked(how blockage, senderResumed time.Time) {
 	s.reverse.setMute(how != unblocked)
 	s.mu.Lock()
@@ -141,7 +142,7 @@ func (s *stream) setMute(mute bool) {
 	}
 }
 
-// postpone lets nothing arrive before a moment; s.mu is held.
+// postpone delays all segments until the given time. The caller holds s.mu.
 func (s *stream) postpone(until time.Time) {
 	for i := range s.segments {
 		s.segments[i].at = later(s.segments[i].at, until)
@@ -152,7 +153,7 @@ func (s *stream) postpone(until time.Time) {
 	}
 }
 
-// nextRetransmission is the first attempt, not before now, to send a segment that was first sent at lost.
+// nextRetransmission returns the first retransmission, not before now, of a segment that was first sent at lost.
 func nextRetransmission(lost, now time.Time) time.Time {
 	at := lost
 	for rto := firstRTO; at.Before(now); rto = min(2*rto, longestRTO) {
@@ -168,7 +169,7 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// expire breaks a stream whose blockage has lasted. TCP sends no keep-alive probes while it retransmits.
+// expire breaks a stream whose blockage has lasted for the whole timeout. TCP sends no keep-alive probes while it retransmits.
 func (s *stream) expire(which int) {
 	retransmits := s.retransmits() || s.reverse.retransmits()
 	s.mu.Lock()
@@ -185,7 +186,7 @@ func (s *stream) retransmits() bool {
 	return s.blocked == dropped && !s.lostAt.IsZero()
 }
 
-// acknowledged reports whether all that was written has reached the other machine, read or not, and the sender knows that.
+// acknowledged reports whether everything written has reached the other machine, read or not, and the sender has the acknowledgement.
 func (s *stream) acknowledged() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

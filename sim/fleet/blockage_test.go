@@ -77,7 +77,7 @@ func connected(t *testing.T, n *Network, from, to netip.Addr) (client, server *c
 	return dialled.(*conn), accepted.(*conn)
 }
 
-// TestKillsCheck shows the checker one container's end, and what runs afterwards.
+// TestKillsCheck gives the checker one container's exit, and the container that runs afterwards.
 func TestKillsCheck(t *testing.T) {
 	victim, other := &Machine{Name: "victim"}, &Machine{Name: "other"}
 	old := instance{victim, "old", 0, "ns/web-a", "ns/web"}
@@ -92,11 +92,11 @@ func TestKillsCheck(t *testing.T) {
 		"another workload's pod":        {victim, instance{other, "new", 0, "ns/api-b", "ns/api"}, true},
 		"a successor for a healthy pod": {other, instance{other, "new", 0, "ns/web-b", "ns/web"}, true},
 	} {
-		r, check, now := &run{wrong: map[string]bool{}}, killsCheck{}, time.Now()
+		r, check, now := &run{reported: map[string]bool{}}, killsCheck{}, time.Now()
 		r.expose([]*Machine{test.exposed})
-		check.look(r, map[instance]bool{old: true}, now)
-		check.look(r, map[instance]bool{test.after: true}, now)
-		check.look(r, map[instance]bool{test.after: true}, now.Add(successorWithin))
+		check.check(r, map[instance]bool{old: true}, now)
+		check.check(r, map[instance]bool{test.after: true}, now)
+		check.check(r, map[instance]bool{test.after: true}, now.Add(successorWithin))
 		if blamed := len(r.report.Violations) > 0; blamed != test.blamed {
 			t.Errorf("%s: %v", name, r.report.Violations)
 		}

@@ -12,48 +12,48 @@ import (
 	"shoal/sim/model"
 )
 
-// kinds are the faults with the given names.
+// kinds returns the faults with the given names.
 func kinds(names ...string) []Fault {
 	return slices.DeleteFunc(slices.Clone(Faults), func(f Fault) bool { return !slices.Contains(names, f.Name) })
 }
 
-// deliberate is the table of deliberate bugs: what is wrong, who must find it, and under what.
+// deliberate lists the planted bugs, each with the checkers that must find it and the faults that expose it.
 var deliberate = []struct {
 	bug    bugs.Bug
-	found  []string // by one of these checkers
-	says   string   // a word of what that says: it must have found this, and not something else
+	found  []string // one of these checkers must find it
+	says   string   // a part of the violation's message, to rule out an unrelated violation
 	seed   uint64
 	peers  int
 	zones  []string
 	faults []Fault
 	users  Users
-	tries  int // further seeds that are tried as long as it is not found: what is under way when a fault strikes differs from run to run
+	tries  int // further seeds to try until it is found, because the requests in flight at a fault differ between runs
 	calm   time.Duration
 }{
-	// Only a write that is under way when its leader goes, and lost with it, shows this one: many users, and a line that breaks often.
+	// Only a write that is in flight when its leader fails, and is lost with it, exposes this bug: so many clients, and a flapping link.
 	{
 		bug: bugs.AcknowledgeUnknown, found: []string{"durable", "linearizable", "reads", "reliable", "resumable"},
 		seed: 1, tries: 9, peers: 3, faults: kinds("flap"), users: Users{Writers: 10, Pause: 100 * time.Millisecond},
 	},
 	{bug: bugs.StaleReads, found: []string{"linearizable", "reads", "monotonic"}, seed: 1, peers: 3, faults: kinds("split")},
-	// Only a leader that is cut off while others are asked shows this one. At first peer-1 leads everything; it is the one for 17 s.
+	// Only an isolated leader exposes this bug, while clients also use other peers. At first peer-1 leads all shards, and it is isolated for 17 s.
 	{
 		bug: bugs.EndlessLease, found: []string{"linearizable", "reads", "monotonic"},
 		seed: 4, tries: 4, peers: 3, faults: kinds("split"), users: Users{Readers: 4, Objects: 1, Pause: 300 * time.Millisecond},
 	},
 	{bug: bugs.SkipAtBoundary, found: []string{"reliable", "resumable"}, seed: 1, peers: 3},
 	{bug: bugs.ForgetEntry, found: []string{"replicas"}, seed: 1, peers: 3},
-	// One crash of 16 s: replicas are made anew elsewhere 5 s after their peer was judged dead. Who looks twice a second may miss a group that
-	// is one voter short for less: each seed finds it about every other time.
+	// One crash of 16 s; replicas are rebuilt elsewhere 5 s after their peer is declared dead. The checker samples twice a second, and can miss a
+	// shorter period with too few voters, so each seed finds the bug about half of the time.
 	{bug: bugs.RemoveFirst, found: []string{"voters"}, says: "has 2 voters", seed: 5, tries: 9, peers: 4, faults: kinds("crash")},
 	{bug: bugs.KeepRemoved, found: []string{"convergence"}, seed: 5, peers: 4, faults: kinds("crash")},
-	// One machine is cut off for 13 s, and its pods are replaced meanwhile. In 1 of 40 runs none of them holds room that nobody gives back.
+	// One machine is isolated for 13 s, and its pods are replaced meanwhile. In 1 of 40 runs, none of them leaks a reservation.
 	{bug: bugs.KeepReservations, found: []string{"claims"}, seed: 16, tries: 3, peers: 3, faults: kinds("isolate"), calm: 20 * time.Second},
-	// The power of the zone with three of the seven machines is lost for 16 s.
+	// The zone with three of the seven machines loses power for 16 s.
 	{bug: bugs.NoBrake, found: []string{"brake"}, seed: 3, peers: 7, zones: []string{"a", "b", "c"}, faults: kinds("zone")},
 }
 
-// TestDeliberateBugs makes one mistake at a time, once the fleet stands; the checker that is named beside it must find it.
+// TestDeliberateBugs enables one planted bug at a time, once the fleet has converged. One of the listed checkers must find it.
 func TestDeliberateBugs(t *testing.T) {
 	t.Run("in stalls", bugsInStalls)
 	t.Run(string(bugs.CountOwnPause), judgeCountsOwnPause)
@@ -70,7 +70,7 @@ func TestDeliberateBugs(t *testing.T) {
 				Enough: found,
 			}
 			if slices.Contains(test.found, "convergence") {
-				// Anything might keep a fleet from coming to rest: without the mistake it must, under the same faults.
+				// Many things can prevent convergence, so the fleet must first converge under the same faults without the bug.
 				play(t, plan)
 			}
 			plan.Settled = func() { bugs.Make(test.bug) }
@@ -108,9 +108,9 @@ func bugsInStalls(t *testing.T) {
 		{bugs.NoRedial, "recovery", "", expected(Outage, All, 15*time.Second)},
 	} {
 		t.Run(string(test.bug), func(t *testing.T) {
-			bugs.Make(test.bug) // some are read when a term begins
+			bugs.Make(test.bug) // some bugs are read when a term begins
 			defer bugs.Stop()
-			plan := scripted(test.step, test.step, test.step) // what is under way when a fault strikes differs
+			plan := scripted(test.step, test.step, test.step) // the work in flight at a fault differs between runs
 			plan.Enough = func(v Violation) bool { return v.Checker == test.checker && strings.Contains(v.Message, test.says) }
 			if test.step.Target == Guests {
 				plan.Guests = 3
@@ -122,7 +122,8 @@ func bugsInStalls(t *testing.T) {
 	}
 }
 
-// judgeCountsOwnPause uses the model, because the timers of a fleet's paused judge keep firing. Two nodes are too few for the judge's patience.
+// judgeCountsOwnPause uses the model, because in a fleet the timers of a paused failure detector keep firing. Two nodes are too few to trigger the
+// detector's grace period.
 func judgeCountsOwnPause(t *testing.T) {
 	lost := func() int {
 		cfg := model.Config{Seed: 1, Nodes: 2, Shards: 1, NoClients: true, Length: time.Minute}

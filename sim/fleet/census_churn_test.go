@@ -19,7 +19,7 @@ import (
 // churnEach is how many namespaces and guests come and go in a round.
 const churnEach = 2
 
-// lastingNamespace has churn of its own: what is dropped only with its namespace is a leak too.
+// lastingNamespace is never deleted and has its own churn, because state that is freed only with its namespace is a leak too.
 const lastingNamespace = metav1.NamespaceDefault
 
 // churn is one round: guests join, workloads run and are used, and all of them are removed again.
@@ -38,7 +38,7 @@ func (c *churn) must(_ any, err error) {
 	}
 }
 
-// names are those of the round's namespaces, and of its objects in lastingNamespace.
+// names returns the names of the round's namespaces, which are also those of its objects in lastingNamespace.
 func (c *churn) names() (names []string) {
 	for i := range churnEach {
 		names = append(names, fmt.Sprintf("churn-%d-%d", c.round, i))

@@ -16,7 +16,7 @@ import (
 	"shoal/internal/testkit/census"
 )
 
-// censusBounds is what grows in the first minutes of churn, and why it stops. Most is for one peer.
+// censusBounds lists what grows in the first minutes of churn, and what bounds it. The field Most is per peer.
 var censusBounds = []census.Bound{
 	{Names: `consensus/logstore\.group\.runs$`, Limit: "a snapshot truncates the raft log at 16 MiB"},
 	{Names: `consensus/store\.(fifo|requestIndex|tree)\.`, Limit: "10 minutes of history and 32,768 requests; keys are counted apart"},
@@ -36,17 +36,17 @@ var censusBounds = []census.Bound{
 	{Names: `resourcequota\.quotaEvaluator\.work$`, Limit: "an evaluator is replaced after 16,384 requests", Most: 16384},
 }
 
-// lruEntry is what an entry of an LRU cache counts: once in its map, and once in its list.
+// lruEntry is the count of one LRU cache entry: once in the map, and once in the list.
 const lruEntry = 2
 
 // plantedLeak keeps the name of every namespace that it has seen.
 type plantedLeak struct{ namespaces map[string]bool }
 
-// plantedName is that leak in a census.
+// plantedName is the name of that leak in a census.
 const plantedName = "shoal/sim/fleet.plantedLeak.namespaces"
 
-// TestCensus runs equal rounds of churn under fresh names, and fails for whatever the peers hold more of after each. A leak grows in all rounds,
-// so whatever has grown in the first four gets further rounds to level off. SHOAL_FLEET_FOR=15m rests that long after each round; with -v
+// TestCensus runs identical rounds of churn with fresh names, and fails for anything of which the peers hold more after each round. A leak grows in
+// all rounds, so whatever has grown in the first four gets further rounds to level off. SHOAL_FLEET_FOR=15m waits that long after each round; with -v
 // the test lists the bounded growth too.
 func TestCensus(t *testing.T) {
 	const leastRounds, mostRounds = 4, 8
@@ -96,7 +96,7 @@ func TestCensus(t *testing.T) {
 			t.Errorf("grows in every round: %v; remove the entries, or add their limit to censusBounds", growth)
 		}
 	}
-	// A census that has lost its way into a part of the peer would find nothing there.
+	// Check that the census reaches each part of the peer. Otherwise it would silently miss leaks there.
 	for _, part := range []string{"peer/transport", "peer/api/storage", "placement/turn", "runtime/pods", "consensus/store"} {
 		found := false
 		for name, count := range taken[0] {
@@ -108,7 +108,7 @@ func TestCensus(t *testing.T) {
 	}
 }
 
-// census counts the keys of the store, and the files, goroutines and memory of the peers that run. more is counted as a peer's memory.
+// census counts the keys of the store, and the files, goroutines and memory of the running peers. more is counted as a peer's memory.
 func (f *Fleet) census(ctx context.Context, more any) (census.Counts, error) {
 	counts := census.Counts{}
 	roots := []any{more}

@@ -11,7 +11,7 @@ import (
 	"shoal/internal/sleep"
 )
 
-// Violation is a promise that was not kept.
+// Violation is a broken invariant.
 type Violation struct {
 	Checker string
 	At      time.Duration // since the fleet began
@@ -22,34 +22,34 @@ func (v Violation) String() string {
 	return fmt.Sprintf("%s: at %.3f s: %s", v.Checker, v.At.Seconds(), v.Message)
 }
 
-// picture is what the store has at a moment, as some peer that answers tells it.
-type picture struct {
+// storeSample is the store's nodes and pods at one time, as listed through any responsive peer.
+type storeSample struct {
 	at    time.Time
 	nodes []corev1.Node
 	pods  []corev1.Pod
 }
 
-// pictureEvery is how often the store is looked at.
-const pictureEvery = 2 * time.Second
+// sampleEvery is the interval between samples of the store.
+const sampleEvery = 2 * time.Second
 
-// watchStore shows the store's nodes and pods to the checkers that compare them with something.
+// watchStore samples the store's nodes and pods, and passes them to the checkers that need them.
 func (r *run) watchStore(ctx context.Context) {
 	reservations, brake := reservationsCheck{}, brakeCheck{}
-	for sleep.For(ctx, pictureEvery) == nil {
-		p, err := r.look(ctx)
+	for sleep.For(ctx, sampleEvery) == nil {
+		p, err := r.sampleStore(ctx)
 		if err != nil {
 			continue
 		}
 		r.capacity(p)
-		reservations.look(r, p, r.ledgers())
-		brake.look(r, p)
+		reservations.check(r, p, r.ledgers())
+		brake.check(r, p)
 	}
 }
 
-func (r *run) look(ctx context.Context) (picture, error) {
+func (r *run) sampleStore(ctx context.Context) (storeSample, error) {
 	client, err := r.anyClient(ctx)
 	if err != nil {
-		return picture{}, err
+		return storeSample{}, err
 	}
 	defer closeIdle(client)
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -57,12 +57,12 @@ func (r *run) look(ctx context.Context) (picture, error) {
 	at := time.Now()
 	nodes, err := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return picture{}, err
+		return storeSample{}, err
 	}
 	pods, err := client.CoreV1().Pods("").List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return picture{}, err
+		return storeSample{}, err
 	}
 	r.reads.Add(2)
-	return picture{at, nodes.Items, pods.Items}, nil
+	return storeSample{at, nodes.Items, pods.Items}, nil
 }

@@ -8,23 +8,24 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// The brake as ARCHITECTURE.md promises it, stated here again so that a changed default is noticed.
+// The thresholds of mass-eviction protection (the brake), as documented in ARCHITECTURE.md. They are repeated here so that a changed default is
+// noticed.
 const (
 	brakeNodes  = 3
 	brakeShare  = 0.55
 	brakeWithin = time.Minute
-	// brakeLag is how long decisions may be under way that were taken before the last loss was known.
+	// brakeLag allows for evictions in flight that were decided before the last loss was known.
 	brakeLag = 2 * time.Second
 )
 
-// brakeCheck holds that nobody is evicted from a zone of which most looks lost. Pods of a fleet are deleted by nobody else.
+// brakeCheck checks that no pod is evicted from a zone in which most nodes are lost. Nothing else deletes pods in a fleet.
 type brakeCheck struct {
-	since map[string]time.Time // by zone: since when the brake must be on
-	on    map[types.UID]string // the zones of the pods that were there, undisturbed, on lost nodes
+	since map[string]time.Time // by zone: since when the brake must be engaged
+	on    map[types.UID]string // the zone of each pod that was on a lost node and not being deleted
 }
 
-func (c *brakeCheck) look(r *run, p picture) {
-	held := c.held(p)
+func (c *brakeCheck) check(r *run, p storeSample) {
+	held := c.brakedZones(p)
 	zones := map[string]string{}
 	for _, node := range p.nodes {
 		if !lostSince(&node).IsZero() {
@@ -37,7 +38,7 @@ func (c *brakeCheck) look(r *run, p picture) {
 			on[pod.UID] = zone
 		}
 	}
-	back := map[types.UID]bool{} // of nodes that are not lost any more
+	back := map[types.UID]bool{} // pods on nodes that are no longer lost
 	for _, pod := range p.pods {
 		if _, lost := zones[pod.Spec.NodeName]; !lost {
 			back[pod.UID] = true
@@ -46,14 +47,14 @@ func (c *brakeCheck) look(r *run, p picture) {
 	for uid, zone := range c.on {
 		_, still := on[uid]
 		if since, braked := held[zone]; braked && !still && !back[uid] && p.at.Sub(since) > brakeLag {
-			r.blame("brake", "pod %s was evicted although most of zone %q has looked lost since %s", uid, zone, since.Sub(r.begun))
+			r.violate("brake", "pod %s was evicted although most of zone %q has looked lost since %s", uid, zone, since.Sub(r.begun))
 		}
 	}
 	c.on, c.since = on, held
 }
 
-// held are the zones whose brake must be on, and since when.
-func (c *brakeCheck) held(p picture) map[string]time.Time {
+// brakedZones returns the zones whose brake must be engaged, and since when.
+func (c *brakeCheck) brakedZones(p storeSample) map[string]time.Time {
 	all, lost := map[string]int{}, map[string][]time.Time{}
 	for _, node := range p.nodes {
 		zone := node.Labels[corev1.LabelTopologyZone]
@@ -83,7 +84,7 @@ func (c *brakeCheck) held(p picture) map[string]time.Time {
 	return held
 }
 
-// lostSince is when a node began to look lost, zero if it does not.
+// lostSince returns when a node was marked lost, or zero if it is not lost.
 func lostSince(node *corev1.Node) time.Time {
 	for _, condition := range node.Status.Conditions {
 		if condition.Type == corev1.NodeReady && condition.Status == corev1.ConditionUnknown {

@@ -2,8 +2,8 @@ package fleet
 
 import corev1 "k8s.io/api/core/v1"
 
-// capacity holds that the store never binds more to a node than it can give.
-func (r *run) capacity(p picture) {
+// capacity checks that the pods bound to a node never exceed its allocatable resources.
+func (r *run) capacity(p storeSample) {
 	for _, node := range p.nodes {
 		r.checkNode(node, p.pods)
 	}
@@ -18,7 +18,7 @@ func (r *run) checkNode(node corev1.Node, pods []corev1.Pod) {
 		}
 	}
 	if memory > node.Status.Allocatable.Memory().Value() || count > node.Status.Allocatable.Pods().Value() {
-		r.blame("capacity", "%s holds %d pods with %d bytes, and can give %s and %s", node.Name, count, memory,
+		r.violate("capacity", "%s holds %d pods with %d bytes, and can give %s and %s", node.Name, count, memory,
 			node.Status.Allocatable.Pods(), node.Status.Allocatable.Memory())
 	}
 }

@@ -6,17 +6,18 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// reservationKept is for how long a node may hold room for a pod that is not bound to it: a grant's own life, and the time until the store's
-// news have come.
+// reservationKept is how long a node may hold a reservation for a pod that is not bound to it: the lifetime of a grant, plus the delay of the store's
+// events.
 const reservationKept = 13 * time.Second
 
-// reservationsCheck holds that no node keeps room for a pod that is not bound to it. A machine under a fault may: nobody can tell it.
+// reservationsCheck checks that no node keeps a reservation for a pod that is not bound to it. A machine under a fault is exempt, because it may be
+// unreachable.
 type reservationsCheck struct {
 	since map[string]time.Time // by machine and pod
 }
 
-// look compares a picture of the store with what the machines' ledgers hold, by machine.
-func (c *reservationsCheck) look(r *run, p picture, ledgers map[string][]capacity.Reservation) {
+// check compares a sample of the store with each machine's reservations.
+func (c *reservationsCheck) check(r *run, p storeSample, ledgers map[string][]capacity.Reservation) {
 	bound := map[string]bool{}
 	for _, pod := range p.pods {
 		bound[pod.Spec.NodeName+" "+string(pod.UID)] = true
@@ -34,18 +35,18 @@ func (c *reservationsCheck) look(r *run, p picture, ledgers map[string][]capacit
 				begun = p.at
 			}
 			if c.since[id] = begun; p.at.Sub(begun) > reservationKept {
-				r.blame("claims", "%s has held a reservation for pod %s for %s, which is not bound to it", machine, reservation.PodUID,
+				r.violate("claims", "%s has held a reservation for pod %s for %s, which is not bound to it", machine, reservation.PodUID,
 					p.at.Sub(begun))
 			}
 		}
 	}
 }
 
-// ledgers are what the machines hold room for that nothing befalls now.
+// ledgers returns the reservations of the machines that are not under a fault.
 func (r *run) ledgers() map[string][]capacity.Reservation {
 	ledgers := map[string][]capacity.Reservation{}
 	for _, m := range r.fleet.Machines() {
-		if inside, there := r.fleet.Inside(m); there && !r.troubled(m) {
+		if inside, there := r.fleet.Inside(m); there && !r.isFaulty(m) {
 			ledgers[m.Name] = inside.Node.Held(time.Now())
 		}
 	}

@@ -9,21 +9,21 @@ import (
 	"shoal/internal/sleep"
 )
 
-// clockAhead is how far a revision may lie ahead of the true time: what a clock may be off before its peer stops stamping, and how far a
-// machine that is only a little off may be off beyond that when it learns it.
+// clockAhead is how far a revision may be ahead of true time: the clock offset at which a peer stops stamping revisions, plus the further offset that
+// a slightly wrong clock may have by the time its peer notices.
 const clockAhead = 3 * time.Second
 
-// clocks holds that nobody stamps what is written with a time that has not come: whose clock is wrong must notice.
+// clocks checks that no revision is stamped with a future time: a peer must notice that its clock is wrong.
 func (r *run) clocks(replicas []replicaView, now time.Time) {
 	for _, replica := range replicas {
 		if ahead := replica.view.Revision().Time().Sub(now); ahead > clockAhead {
-			r.blame("clock", "shard %d is at a revision of %s", replica.shard, replica.view.Revision().Time().Sub(r.begun))
+			r.violate("clock", "shard %d is at a revision of %s", replica.shard, replica.view.Revision().Time().Sub(r.begun))
 		}
 	}
 }
 
-// watchSkews holds that no peer takes its clock for wrong. It is for scripts, which leave all clocks right. It looks twice per renewal, because
-// the next renewal can correct a false verdict.
+// watchSkews checks that no peer considers its clock wrong. It is only for scripts, which leave all clocks correct. It samples twice per renewal,
+// because the next renewal can correct a false verdict.
 func (r *run) watchSkews(ctx context.Context) {
 	blamed := map[*Machine]bool{}
 	for sleep.For(ctx, deadlines.Renew/2) == nil {
@@ -33,16 +33,16 @@ func (r *run) watchSkews(ctx context.Context) {
 				continue
 			}
 			ahead, _ := inside.ClockAhead()
-			blamed[m] = r.blameSkew(m.Name, ahead)
+			blamed[m] = r.checkSkew(m.Name, ahead)
 		}
 	}
 }
 
-// blameSkew blames a peer whose estimate of its clock's offset stops it from stamping revisions, and reports whether it did.
-func (r *run) blameSkew(machine string, ahead time.Duration) bool {
+// checkSkew records a violation if a peer's estimate of its clock offset stops it from stamping revisions, and reports whether it did.
+func (r *run) checkSkew(machine string, ahead time.Duration) bool {
 	err := store.CheckOffset(ahead)
 	if err != nil {
-		r.blame("verdicts", "the clock of %s is right, but its peer takes it to be %v", machine, err)
+		r.violate("verdicts", "the clock of %s is right, but its peer takes it to be %v", machine, err)
 	}
 	return err != nil
 }

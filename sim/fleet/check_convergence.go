@@ -16,7 +16,7 @@ import (
 	"shoal/runtime/capacity"
 )
 
-// converged says what is not as it should be when nothing is wrong any more; nil when all is.
+// converged returns nil if the fault-free cluster is in its desired state, and otherwise the first difference.
 func (r *run) converged(ctx context.Context) error {
 	for _, m := range r.machines() {
 		if frozen := m.engine.FrozenPods(); len(frozen) > 0 {
@@ -26,7 +26,7 @@ func (r *run) converged(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		err = r.seenFrom(ctx, m, client)
+		err = r.convergedOn(ctx, m, client)
 		closeIdle(client)
 		if err != nil {
 			return fmt.Errorf("seen from %s: %w", m.Name, err)
@@ -35,14 +35,14 @@ func (r *run) converged(ctx context.Context) error {
 	if err := r.shardsWork(ctx, r.machines()); err != nil {
 		return err
 	}
-	return r.users.answer(ctx, r.machines())
+	return r.users.served(ctx, r.machines())
 }
 
-func (r *run) seenFrom(ctx context.Context, m *Machine, client *kubernetes.Clientset) error {
+func (r *run) convergedOn(ctx context.Context, m *Machine, client *kubernetes.Clientset) error {
 	if err := r.plan.Workload.settled(ctx, client); err != nil {
 		return err
 	}
-	if err := r.shardsWhole(ctx, m); err != nil {
+	if err := r.checkShards(ctx, m); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -61,15 +61,15 @@ func (r *run) seenFrom(ctx context.Context, m *Machine, client *kubernetes.Clien
 		}
 	}
 	for i := range r.plan.Workload.Namespaces {
-		if err := r.sameEverywhere(ctx, m, client, r.plan.Workload.namespace(i)); err != nil {
+		if err := r.checkNamespace(ctx, m, client, r.plan.Workload.namespace(i)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// awaitSchedulable waits until every machine takes pods, or one might stay empty: a peer's API is ready before its Node is. It fails for a Node
-// that is Ready and refuses a reservation.
+// awaitSchedulable waits until every machine accepts pods. Otherwise one might stay empty, because a peer's API is ready before its Node is. It fails
+// for a Node that is Ready and refuses a reservation.
 func (r *run) awaitSchedulable(ctx context.Context, client kubernetes.Interface) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -113,8 +113,8 @@ func isReady(conditions []corev1.NodeCondition) bool {
 	})
 }
 
-// sameEverywhere compares a namespace's pods with what really runs and with where this machine's rules lead.
-func (r *run) sameEverywhere(ctx context.Context, m *Machine, client kubernetes.Interface, namespace string) error {
+// checkNamespace compares a namespace's pods with the running containers, and with the endpoints in this machine's Service rules.
+func (r *run) checkNamespace(ctx context.Context, m *Machine, client kubernetes.Interface, namespace string) error {
 	pods, err := client.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
@@ -158,8 +158,8 @@ func sorted(s []string) []string {
 	return s
 }
 
-// shardsWhole holds that every shard has a leader and all the voters that it should have.
-func (r *run) shardsWhole(ctx context.Context, m *Machine) error {
+// checkShards checks that every shard has a leader and the wanted number of voters.
+func (r *run) checkShards(ctx context.Context, m *Machine) error {
 	status, err := r.fleet.Status(ctx, m)
 	if err != nil {
 		return err

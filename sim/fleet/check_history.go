@@ -7,11 +7,11 @@ import (
 	"shoal/sim/history"
 )
 
-// Judge holds what the clients did and saw to what clients are promised, with the checkers of sim/history, and adds to the violations what
-// was not kept. It says that the run is invalid if they did too little. It must not be called in a bubble: its time limits are real ones.
+// Judge runs the checkers of sim/history on the clients' history, and adds their violations to the report. It returns an error if the clients did too
+// little for the run to be valid. It must not be called in a bubble, because its timeouts are in wall time.
 func (r *Report) Judge(plan Plan) error {
 	if r.History == nil {
-		return nil // it never got that far
+		return nil // the run ended before the clients started
 	}
 	for _, v := range history.Check(r.History, history.Options{Timeout: 20 * time.Second}) {
 		r.Violations = append(r.Violations, Violation{Checker: v.Checker, At: r.Recorded + v.At, Message: v.Key + ": " + v.Message})

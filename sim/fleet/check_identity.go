@@ -7,11 +7,11 @@ import (
 	"shoal/internal/sleep"
 )
 
-// identityEvery is how often the machines are looked at for two of one identity. A container takes longer to start and stop.
+// identityEvery is the interval between checks for a duplicate singleton pod. It is shorter than a container's start and stop.
 const identityEvery = 5 * time.Millisecond
 
-// watchIdentities holds that no two containers of one identity run at once, on any machines, whatever the store knows. A frozen container does
-// not run. Nor do those of a paused machine, until its watchdog has looked: no software can act before a host resumes.
+// watchIdentities checks that no singleton pod runs twice at once, on any machines and whatever the store says. Frozen containers do not count. Nor
+// do those of a paused machine until its watchdog has run, because no software can act before a host resumes.
 func (r *run) watchIdentities(ctx context.Context) {
 	for sleep.For(ctx, identityEvery) == nil {
 		where := map[string]string{}
@@ -21,7 +21,7 @@ func (r *run) watchIdentities(ctx context.Context) {
 			}
 			for _, pod := range m.identities() {
 				if other, twice := where[pod]; twice {
-					r.blame("identity", "%s runs on %s and on %s", pod, other, m.Name)
+					r.violate("identity", "%s runs on %s and on %s", pod, other, m.Name)
 				}
 				where[pod] = m.Name
 			}

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// killsEvery is how often containers are looked at. A restart in between is still seen.
+	// killsEvery is the interval between samples of the containers. A restart between two samples is still detected.
 	killsEvery = 100 * time.Millisecond
-	// successorWithin is how long after a container's end its successor may take to start.
+	// successorWithin is how soon after a container's exit its successor must start.
 	successorWithin = 5 * time.Second
 	// longToleration is Kubernetes' default, after which any pod may be evicted.
 	longToleration = 300 * time.Second
@@ -25,25 +25,25 @@ type instance struct {
 	uid     string
 	attempt int
 	pod     string // NAMESPACE/NAME
-	// workload is what a successor has in common with it: a singleton's name, or the others' without the random suffix.
+	// workload is what a successor shares with this pod: a singleton's name, or another pod's name without the random suffix.
 	workload string
 }
 
-// ending is a container that has ended, and that no successor accounts for yet.
-type ending struct {
+// exit is a container that has exited and has no successor yet.
+type exit struct {
 	instance
 	at time.Time
-	// excused says that its machine lost power, or its toleration ran out.
+	// excused means that its machine lost power, or its toleration expired.
 	excused bool
 }
 
-// killsCheck holds that a container ends only on a machine that is exposed to a fault, and only if a successor starts on another machine. It
-// does not ask the store.
+// killsCheck checks that a container exits only on a machine that is exposed to a fault, and only if a successor starts on another machine. It does
+// not read the store.
 type killsCheck struct {
 	alive    map[instance]bool
 	seen     map[string]bool // pods, by UID
-	newcomer []instance      // first runs of pods that have replaced none so far
-	endings  []ending
+	newcomer []instance      // first runs of pods that have not yet been matched with an exit
+	exits    []exit
 }
 
 func (r *run) watchKills(ctx context.Context) {
@@ -55,23 +55,23 @@ func (r *run) watchKills(ctx context.Context) {
 				alive[i] = true
 			}
 		}
-		check.look(r, alive, time.Now())
+		check.check(r, alive, time.Now())
 	}
 }
 
-func (c *killsCheck) look(r *run, alive map[instance]bool, now time.Time) {
+func (c *killsCheck) check(r *run, alive map[instance]bool, now time.Time) {
 	for i := range c.alive {
 		if alive[i] {
 			continue
 		}
 		since := r.exposedSince(i.machine)
 		if since.IsZero() {
-			r.blame("kills", "%s was killed on %s, where no container may end", i.pod, i.machine.Name)
+			r.violate("kills", "%s was killed on %s, where no container may end", i.pod, i.machine.Name)
 		}
-		c.endings = append(c.endings, ending{i, now, since.IsZero() || r.excused(i.machine) || now.Sub(since) >= longToleration})
+		c.exits = append(c.exits, exit{i, now, since.IsZero() || r.excused(i.machine) || now.Sub(since) >= longToleration})
 	}
 	c.noteNewcomers(alive)
-	c.endings = slices.DeleteFunc(c.endings, func(e ending) bool {
+	c.exits = slices.DeleteFunc(c.exits, func(e exit) bool {
 		at := slices.IndexFunc(c.newcomer, func(i instance) bool { return i.workload == e.workload && i.machine != e.machine })
 		switch {
 		case at >= 0:
@@ -79,13 +79,13 @@ func (c *killsCheck) look(r *run, alive map[instance]bool, now time.Time) {
 		case e.excused || now.Sub(e.at) < successorWithin:
 			return false
 		default:
-			r.blame("kills", "%s was killed on %s at %.1f s, and no successor runs elsewhere", e.pod, e.machine.Name, e.at.Sub(r.begun).Seconds())
+			r.violate("kills", "%s was killed on %s at %.1f s, and no successor runs elsewhere", e.pod, e.machine.Name, e.at.Sub(r.begun).Seconds())
 		}
 		return true
 	})
 }
 
-// noteNewcomers takes in what runs now. What runs at the first look has replaced nothing.
+// noteNewcomers records the containers that run now. Those of the first sample are not successors.
 func (c *killsCheck) noteNewcomers(alive map[instance]bool) {
 	first := c.seen == nil
 	if first {
@@ -100,14 +100,14 @@ func (c *killsCheck) noteNewcomers(alive map[instance]bool) {
 	c.alive = alive
 }
 
-// started notes a container's attempt.
+// started records a container's attempt number.
 func (m *Machine) started(container engine.ContainerState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.attempt[container.PodUID] = container.Attempt
 }
 
-// instances are the containers that are alive here.
+// instances returns the machine's running and frozen containers.
 func (m *Machine) instances() []instance {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -124,7 +124,7 @@ func (m *Machine) instances() []instance {
 	return all
 }
 
-// alivePods are the UIDs of running and frozen pods. Those that run are listed twice, in case one is thawed between two calls.
+// alivePods returns the UIDs of running and frozen pods. It lists the running ones twice, in case a pod is thawed between two calls.
 func (m *Machine) alivePods() []string {
 	return slices.Compact(sorted(slices.Concat(m.engine.RunningPods(), m.engine.FrozenPods(), m.engine.RunningPods())))
 }

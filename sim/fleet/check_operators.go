@@ -10,8 +10,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// ends are what is left in a namespace, without what tells one making of an object from another.
-func ends(ctx context.Context, client kubernetes.Interface, namespace string) ([]string, error) {
+// endState lists the operator's objects in a namespace, without the fields that change when an object is re-created.
+func endState(ctx context.Context, client kubernetes.Interface, namespace string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	configMaps, err := client.CoreV1().ConfigMaps(namespace).List(ctx, metav1.ListOptions{LabelSelector: ringLabel})
@@ -33,7 +33,7 @@ func ends(ctx context.Context, client kubernetes.Interface, namespace string) ([
 	return all, nil
 }
 
-// differ says how an end state differs from the one that nothing disturbed, empty if it does not.
+// differ describes how an end state differs from that of the undisturbed run, or returns "".
 func differ(undisturbed, disturbed []string) string {
 	for _, object := range undisturbed {
 		if !slices.Contains(disturbed, object) {

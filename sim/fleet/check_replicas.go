@@ -19,10 +19,10 @@ const replicasKept = time.Minute
 
 var crcTable = crc64.MakeTable(crc64.ECMA)
 
-// replicasCheck holds that replicas of one shard that have come equally far are equal, byte for byte: keys, history and remembered requests.
+// replicasCheck checks that replicas of a shard at the same revision are equal byte for byte: keys, history and deduplicated requests.
 type replicasCheck struct {
 	states map[replicaAt]replicaState
-	done   map[string]store.Revision // by machine and shard: what was compared last
+	done   map[string]store.Revision // the last compared revision, by machine and shard
 }
 
 type replicaAt struct {
@@ -36,7 +36,7 @@ type replicaState struct {
 	seen    time.Time
 }
 
-// replicaView is one replica's state at a moment.
+// replicaView is one replica's state at one time.
 type replicaView struct {
 	machine string
 	shard   uint64
@@ -62,7 +62,7 @@ func (c *replicasCheck) compare(r *run, replicas []replicaView, now time.Time) {
 		at := replicaAt{replica.shard, replica.view.Revision()}
 		known, ok := c.states[at]
 		if !ok && count[at] < 2 {
-			continue // nobody to compare it with
+			continue // no other replica is at this revision
 		}
 		id := fmt.Sprintf("%s %d", replica.machine, replica.shard)
 		if c.done[id] == at.revision {
@@ -76,7 +76,7 @@ func (c *replicasCheck) compare(r *run, replicas []replicaView, now time.Time) {
 		}
 		r.compared.Add(1)
 		if sum != known.sum {
-			r.blame("replicas", "shard %d at %d is not the same on %s and on %s", at.shard, at.revision, known.machine, replica.machine)
+			r.violate("replicas", "shard %d at %d is not the same on %s and on %s", at.shard, at.revision, known.machine, replica.machine)
 		}
 	}
 	for at, state := range c.states {
@@ -86,7 +86,7 @@ func (c *replicasCheck) compare(r *run, replicas []replicaView, now time.Time) {
 	}
 }
 
-// checksum is of everything that a replica would put into a snapshot.
+// checksum hashes everything that a replica would put into a snapshot.
 func checksum(view consensus.View) uint64 {
 	sum := crc64.New(crcTable)
 	if err := view.WriteSnapshot(sum); err != nil {
@@ -95,7 +95,7 @@ func checksum(view consensus.View) uint64 {
 	return sum.Sum64()
 }
 
-// replicas are all that work now.
+// replicas returns the current state of all running replicas.
 func (f *Fleet) replicas() []replicaView {
 	var all []replicaView
 	for _, m := range f.trusted() {

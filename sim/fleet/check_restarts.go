@@ -7,14 +7,14 @@ import (
 	"shoal/internal/sleep"
 )
 
-// watchRestarts holds that no container is restarted because something of the control plane failed: only a machine that lost its power,
-// and pods that must be fenced, have reasons.
+// watchRestarts checks that no control plane failure restarts a container. Only containers on a machine that lost power, and those of fenced pods,
+// may restart.
 func (r *run) watchRestarts(ctx context.Context) {
 	for sleep.For(ctx, time.Second) == nil {
 		for _, m := range r.fleet.Machines() {
 			for _, name := range m.restarted() {
 				if !r.excused(m) {
-					r.blame("restarts", "%s was restarted on %s, which has never lost its power", name, m.Name)
+					r.violate("restarts", "%s was restarted on %s, which has never lost its power", name, m.Name)
 				}
 			}
 		}

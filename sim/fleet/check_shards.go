@@ -10,8 +10,7 @@ import (
 	"shoal/consensus/store"
 )
 
-// shardsWork says which shard takes no writes through some machine, and which machine keeps a replica that its shard knows nothing of;
-// nil when all is well.
+// shardsWork returns an error if a shard accepts no writes through some machine, or if a machine runs a replica that is not a member of its shard.
 func (r *run) shardsWork(ctx context.Context, machines []*Machine) error {
 	groups := r.fleet.groups()
 	for _, m := range withoutGuests(machines) {
@@ -38,7 +37,7 @@ func (r *run) shardsWork(ctx context.Context, machines []*Machine) error {
 	return nil
 }
 
-// zombie says that a replica runs that is none of its shard's.
+// zombie returns an error for a running replica that is not a member of its shard.
 func zombie(machine string, status, group consensus.ShardStatus) error {
 	if !status.Local || slices.ContainsFunc(group.Members, func(m consensus.Member) bool { return m.ReplicaID == status.ReplicaID }) {
 		return nil
@@ -46,7 +45,7 @@ func zombie(machine string, status, group consensus.ShardStatus) error {
 	return fmt.Errorf("zombie: %s runs replica %d of shard %d, whose members are %v", machine, status.ReplicaID, status.Shard, group.Members)
 }
 
-// write puts an entry without changes into a shard's log.
+// write proposes an empty transaction to a shard.
 func (r *run) write(ctx context.Context, host *consensus.Host, shard uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

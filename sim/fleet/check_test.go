@@ -41,12 +41,12 @@ func start(t *testing.T, m *Machine, uid, name string, identity bool, attempt in
 	}
 }
 
-// TestCheckersCanFail shows each checker that watches machines what it must blame.
+// TestCheckersCanFail gives each checker of machines a violation that it must find.
 func TestCheckersCanFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := Open(t.TempDir(), 1, peerLog)
 		defer f.Close()
-		r := &run{fleet: f, begun: time.Now(), wrong: map[string]bool{}, hurt: map[string]bool{}, lost: map[string]bool{}}
+		r := &run{fleet: f, begun: time.Now(), reported: map[string]bool{}, faulty: map[string]bool{}, lostPower: map[string]bool{}}
 		a, b := f.Add(""), f.Add("")
 		start(t, a, "uid-1", "db-0", true, 0)
 		start(t, b, "uid-2", "db-0", true, 0)
@@ -67,13 +67,13 @@ func TestCheckersCanFail(t *testing.T) {
 	})
 }
 
-// newRun is a run without a fleet, to be shown things.
+// newRun returns a run without a fleet, for tests of single checkers.
 func newRun() *run {
-	return &run{begun: time.Now(), wrong: map[string]bool{}, hurt: map[string]bool{}, lost: map[string]bool{}}
+	return &run{begun: time.Now(), reported: map[string]bool{}, faulty: map[string]bool{}, lostPower: map[string]bool{}}
 }
 
-// blames demands that a checker blames something, or nothing.
-func blames(t *testing.T, r *run, checker string, want bool) {
+// wantViolation requires that a checker has found a violation or, if want is false, none.
+func wantViolation(t *testing.T, r *run, checker string, want bool) {
 	t.Helper()
 	found := slices.ContainsFunc(r.report.Violations, func(v Violation) bool { return v.Checker == checker })
 	if found != want {
@@ -101,13 +101,13 @@ func pod(uid, on, memory string) corev1.Pod {
 func TestCapacityCanFail(t *testing.T) {
 	r := newRun()
 	nodes := []corev1.Node{node("a", "", time.Time{})}
-	r.capacity(picture{nodes: nodes, pods: []corev1.Pod{pod("1", "a", "512Mi"), pod("2", "a", "512Mi"), pod("3", "", "512Mi")}})
-	blames(t, r, "capacity", false)
-	r.capacity(picture{nodes: nodes, pods: []corev1.Pod{pod("1", "a", "512Mi"), pod("2", "a", "513Mi")}})
-	blames(t, r, "capacity", true)
+	r.capacity(storeSample{nodes: nodes, pods: []corev1.Pod{pod("1", "a", "512Mi"), pod("2", "a", "512Mi"), pod("3", "", "512Mi")}})
+	wantViolation(t, r, "capacity", false)
+	r.capacity(storeSample{nodes: nodes, pods: []corev1.Pod{pod("1", "a", "512Mi"), pod("2", "a", "513Mi")}})
+	wantViolation(t, r, "capacity", true)
 }
 
-// TestClaimsCanFail: room for a pod that is bound elsewhere is a leak after a while, and not before.
+// TestClaimsCanFail checks that a reservation for a pod that is bound elsewhere counts as a leak after reservationKept, and not before.
 func TestClaimsCanFail(t *testing.T) {
 	r, check, now := newRun(), reservationsCheck{}, time.Now()
 	ledgers := map[string][]capacity.Reservation{"a": {{PodUID: "1"}, {PodUID: "2"}}}
@@ -115,18 +115,18 @@ func TestClaimsCanFail(t *testing.T) {
 		after  time.Duration
 		blamed bool
 	}{{0, false}, {reservationKept, false}, {reservationKept + time.Second, true}} {
-		check.look(r, picture{at: now.Add(test.after), pods: []corev1.Pod{pod("1", "a", "1"), pod("2", "b", "1")}}, ledgers)
-		blames(t, r, "claims", test.blamed)
+		check.check(r, storeSample{at: now.Add(test.after), pods: []corev1.Pod{pod("1", "a", "1"), pod("2", "b", "1")}}, ledgers)
+		wantViolation(t, r, "claims", test.blamed)
 	}
 }
 
-// TestBrakeCanFail: of a zone of which most looks lost nothing may be evicted, from another one it may, and a node may come back.
+// TestBrakeCanFail checks that an eviction is a violation only in a zone in which most nodes are lost.
 func TestBrakeCanFail(t *testing.T) {
 	now := time.Now()
 	for _, test := range []struct {
 		name   string
 		lost   int
-		zone   string // of the node whose pod goes
+		zone   string // of the node whose pod is evicted
 		blamed bool
 	}{{"most of the zone", 3, "a", true}, {"too few", 2, "a", false}, {"another zone", 3, "b", false}} {
 		r, check := newRun(), brakeCheck{}
@@ -139,15 +139,15 @@ func TestBrakeCanFail(t *testing.T) {
 			nodes = append(nodes, node(fmt.Sprint("a", i+1), "a", lost))
 		}
 		all := []corev1.Pod{pod("1", test.zone+"1", "1"), pod("2", "a2", "1")}
-		check.look(r, picture{at: now, nodes: nodes, pods: all})
-		check.look(r, picture{at: now.Add(3 * time.Second), nodes: nodes, pods: all})
-		blames(t, r, "brake", false)
-		check.look(r, picture{at: now.Add(4 * time.Second), nodes: nodes, pods: all[1:]})
-		blames(t, r, "brake", test.blamed)
+		check.check(r, storeSample{at: now, nodes: nodes, pods: all})
+		check.check(r, storeSample{at: now.Add(3 * time.Second), nodes: nodes, pods: all})
+		wantViolation(t, r, "brake", false)
+		check.check(r, storeSample{at: now.Add(4 * time.Second), nodes: nodes, pods: all[1:]})
+		wantViolation(t, r, "brake", test.blamed)
 	}
 }
 
-// TestReplicasCanFail: states of one revision that differ in a single value are not the same.
+// TestReplicasCanFail checks that states at one revision that differ in a single value are a violation.
 func TestReplicasCanFail(t *testing.T) {
 	view := func(value string) consensus.View {
 		s := store.New(1, store.Limits{})
@@ -156,16 +156,16 @@ func TestReplicasCanFail(t *testing.T) {
 	}
 	r, check := newRun(), replicasCheck{states: map[replicaAt]replicaState{}, done: map[string]store.Revision{}}
 	check.compare(r, []replicaView{{"a", 1, view("x")}, {"b", 1, view("x")}}, time.Now())
-	blames(t, r, "replicas", false)
-	// One that comes later is compared with what the others were.
+	wantViolation(t, r, "replicas", false)
+	// A lagging replica is compared with the state that the others had.
 	check.compare(r, []replicaView{{"c", 1, view("y")}}, time.Now())
-	blames(t, r, "replicas", true)
+	wantViolation(t, r, "replicas", true)
 	if r.compared.Load() != 2 {
 		t.Errorf("%d were compared", r.compared.Load())
 	}
 }
 
-// TestClocksCanFail: a revision may be a little ahead of the time, and not much.
+// TestClocksCanFail checks that a revision may be at most clockAhead ahead of true time.
 func TestClocksCanFail(t *testing.T) {
 	s := store.New(1, store.Limits{})
 	s.Apply(store.Transaction{Stamp: 100 * store.Tick, Ops: []store.Op{{Key: "k"}}})
@@ -173,7 +173,7 @@ func TestClocksCanFail(t *testing.T) {
 	for ahead, blamed := range map[time.Duration]bool{-time.Hour: false, clockAhead: false, clockAhead + time.Second: true} {
 		r := newRun()
 		r.clocks([]replicaView{{"a", 1, s.View()}}, at.Add(-ahead))
-		blames(t, r, "clock", blamed)
+		wantViolation(t, r, "clock", blamed)
 	}
 }
 
@@ -182,25 +182,25 @@ func TestSkewsCanFail(t *testing.T) {
 		-store.MaxBehind - time.Second: true, -store.MaxBehind: false, store.MaxAhead: false, store.MaxAhead + time.Second: true,
 	} {
 		r := newRun()
-		r.blameSkew("a", ahead)
-		blames(t, r, "verdicts", blamed)
+		r.checkSkew("a", ahead)
+		wantViolation(t, r, "verdicts", blamed)
 	}
 }
 
-// TestVIPsCanFail: a rule may lead to a pod that is gone for a while, and for longer while some shard cannot do its work.
+// TestVIPsCanFail checks that a rule may be stale for staleVIP, and for longer while a shard has no quorum.
 func TestVIPsCanFail(t *testing.T) {
 	rule, now := []staleRule{{"a", "10.96.0.1:80", "10.32.0.2:8080"}}, time.Now()
 	for _, test := range []struct {
 		name         string
-		stale        []staleRule // in between
+		stale        []staleRule // at the second check
 		quorate, bad bool
 	}{{"it stays", rule, true, true}, {"it went and came", nil, true, false}, {"a shard had no leader", rule, false, false}} {
 		r, check := newRun(), vipCheck{}
-		check.look(r, rule, true, now)
-		check.look(r, test.stale, test.quorate, now.Add(staleVIP))
-		blames(t, r, "vip", false)
-		check.look(r, rule, true, now.Add(staleVIP+time.Second))
-		blames(t, r, "vip", test.bad)
+		check.check(r, rule, true, now)
+		check.check(r, test.stale, test.quorate, now.Add(staleVIP))
+		wantViolation(t, r, "vip", false)
+		check.check(r, rule, true, now.Add(staleVIP+time.Second))
+		wantViolation(t, r, "vip", test.bad)
 	}
 }
 
@@ -215,15 +215,15 @@ func TestVotersCanFail(t *testing.T) {
 	now := time.Now()
 	alive := map[string]bool{"a": true, "b": true, "c": false, "d": true}
 	r, check := newRun(), votersCheck{}
-	check.look(r, group("a", "b", "c"), alive, now)
-	check.look(r, group("a", "b", "d"), alive, now.Add(replacedWithin+time.Second))
-	check.look(r, group("a", "b", "c"), alive, now.Add(replacedWithin+2*time.Second))
-	blames(t, r, "voters", false)
-	check.look(r, group("a", "b", "c"), alive, now.Add(3*replacedWithin))
-	blames(t, r, "voters", true)
+	check.check(r, group("a", "b", "c"), alive, now)
+	check.check(r, group("a", "b", "d"), alive, now.Add(replacedWithin+time.Second))
+	check.check(r, group("a", "b", "c"), alive, now.Add(replacedWithin+2*time.Second))
+	wantViolation(t, r, "voters", false)
+	check.check(r, group("a", "b", "c"), alive, now.Add(3*replacedWithin))
+	wantViolation(t, r, "voters", true)
 	r = newRun()
-	check.look(r, group("a", "b"), alive, now)
-	blames(t, r, "voters", true)
+	check.check(r, group("a", "b"), alive, now)
+	wantViolation(t, r, "voters", true)
 }
 
 func TestZombiesAreFound(t *testing.T) {
@@ -235,7 +235,7 @@ func TestZombiesAreFound(t *testing.T) {
 	}
 }
 
-// TestLittleWorkIsInvalid: a run in which clients did too little proves nothing; and what they saw wrong is told.
+// TestLittleWorkIsInvalid checks that a run with too few operations is invalid, and that its violations are still reported.
 func TestLittleWorkIsInvalid(t *testing.T) {
 	write := history.Object{Key: "configmaps/a/thing-1", UID: "u", Value: "v", Revision: 10}
 	report := Report{History: &history.History{Operations: []history.Operation{
@@ -250,8 +250,8 @@ func TestLittleWorkIsInvalid(t *testing.T) {
 	}
 }
 
-// TestTheWatchdogStopsIdentities: what must not run twice ends when nobody renews the lease.
-func TestTheWatchdogStopsIdentities(t *testing.T) {
+// TestWatchdogStopsSingletons checks that singleton pods, and no others, stop when the lease is not renewed.
+func TestWatchdogStopsSingletons(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := Open(t.TempDir(), 1, peerLog)
 		defer f.Close()

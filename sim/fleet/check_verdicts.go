@@ -12,8 +12,8 @@ import (
 	"shoal/placement"
 )
 
-// checkVerdicts holds that, between two pictures, only the nodes of some machines were marked lost.
-func (r *run) checkVerdicts(step Step, before, after picture, may []*Machine) {
+// checkVerdicts checks that only the nodes of the given machines were marked lost between two samples.
+func (r *run) checkVerdicts(step Step, before, after storeSample, may []*Machine) {
 	since := map[string]time.Time{}
 	for _, node := range before.nodes {
 		since[node.Name] = readySince(&node)
@@ -21,12 +21,12 @@ func (r *run) checkVerdicts(step Step, before, after picture, may []*Machine) {
 	for _, node := range after.nodes {
 		changed := !readySince(&node).Equal(since[node.Name])
 		if changed && !slices.ContainsFunc(may, func(m *Machine) bool { return m.Name == node.Name }) {
-			r.blame("verdicts", "%s was marked lost during the %s", node.Name, step)
+			r.violate("verdicts", "%s was marked lost during the %s", node.Name, step)
 		}
 	}
 }
 
-// readySince is when a node's readiness last changed.
+// readySince returns when a node's readiness last changed.
 func readySince(node *corev1.Node) time.Time {
 	if ready := placement.NodeCondition(node, corev1.NodeReady); ready != nil {
 		return ready.LastTransitionTime.Time
@@ -34,13 +34,13 @@ func readySince(node *corev1.Node) time.Time {
 	return time.Time{}
 }
 
-// checkRecovery holds that every shard takes writes through every peer soon after a step's fault, which has just ended.
+// checkRecovery checks that every shard soon accepts writes through every peer. Call it when a step's fault has just ended.
 func (r *run) checkRecovery(ctx context.Context, step Step) {
 	begun := time.Now()
 	for _, m := range r.fleet.trusted() {
 		inside, serves := r.fleet.Inside(m)
 		if !serves {
-			r.blame("recovery", "%s does not serve after the %s", m.Name, step)
+			r.violate("recovery", "%s does not serve after the %s", m.Name, step)
 			return
 		}
 		for _, shard := range inside.Store.Shards() {
@@ -57,6 +57,6 @@ func (r *run) checkRecovery(ctx context.Context, step Step) {
 	took := time.Since(begun)
 	r.note("writes resume after %.1f s", took.Seconds())
 	if took > step.WritesWithin && ctx.Err() == nil {
-		r.blame("recovery", "writes resumed %.1f s after the %s", took.Seconds(), step)
+		r.violate("recovery", "writes resumed %.1f s after the %s", took.Seconds(), step)
 	}
 }

@@ -11,28 +11,28 @@ import (
 	"shoal/mesh/vip"
 )
 
-// staleVIP is for how long a rule may lead to a pod that does not run any more, on a machine that hears the others, while every shard has
-// a leader and most of its voters: without the meta shard's nobody judges a node lost, and without a namespace's nobody writes its endpoints.
+// staleVIP is how long a Service rule on a healthy machine may point to a pod that no longer runs. The time counts only while every shard has a
+// leader and a quorum: without the meta shard no node is marked lost, and without a namespace's shard its endpoints are not updated.
 const staleVIP = 15 * time.Second
 
-// staleRule is a rule that leads to a pod that is gone.
+// staleRule is a Service rule that points to a pod that is gone.
 type staleRule struct{ machine, front, target string }
 
-// vipCheck holds that no virtual IP leads for long to a pod that is gone.
+// vipCheck checks that no virtual IP points for long to a pod that is gone.
 type vipCheck struct {
 	since map[staleRule]time.Time
 }
 
-// watchVIPs looks at all rules until ctx ends.
+// watchVIPs checks all rules until ctx is cancelled.
 func (r *run) watchVIPs(ctx context.Context) {
 	check := vipCheck{}
 	for sleep.For(ctx, time.Second) == nil {
-		check.look(r, r.staleRules(), r.quorate(), time.Now())
+		check.check(r, r.staleRules(), r.quorate(), time.Now())
 	}
 }
 
-// look takes the rules that lead to pods that are gone, and whether every shard can do its work.
-func (c *vipCheck) look(r *run, stale []staleRule, quorate bool, now time.Time) {
+// check takes the current stale rules, and whether every shard has a quorum.
+func (c *vipCheck) check(r *run, stale []staleRule, quorate bool, now time.Time) {
 	before := c.since
 	c.since = map[staleRule]time.Time{}
 	if !quorate {
@@ -44,13 +44,14 @@ func (c *vipCheck) look(r *run, stale []staleRule, quorate bool, now time.Time) 
 			begun = now
 		}
 		if c.since[rule] = begun; now.Sub(begun) > staleVIP {
-			r.blame("vip", "on %s the virtual IP %s has led to %s for %s after the end of its pod", rule.machine, rule.front, rule.target, now.Sub(begun))
+			r.violate("vip", "on %s the virtual IP %s has led to %s for %s after the end of its pod",
+				rule.machine, rule.front, rule.target, now.Sub(begun))
 			c.since[rule] = now
 		}
 	}
 }
 
-// staleRules are those of all machines that can be told.
+// staleRules returns the stale rules of all machines that are not under a fault.
 func (r *run) staleRules() []staleRule {
 	alive := map[string]bool{}
 	for _, m := range r.fleet.Machines() {
@@ -60,7 +61,7 @@ func (r *run) staleRules() []staleRule {
 	}
 	var stale []staleRule
 	for _, m := range r.fleet.Machines() {
-		if r.troubled(m) {
+		if r.isFaulty(m) {
 			continue
 		}
 		for _, key := range r.fronts() {
@@ -75,15 +76,15 @@ func (r *run) staleRules() []staleRule {
 	return stale
 }
 
-// quorate reports whether every shard has a leader, and most of its voters run on machines that nothing ails.
+// quorate reports whether every shard has a leader, and a quorum of voters on running machines without a fault.
 func (r *run) quorate() bool {
 	sound := map[string]bool{}
 	for _, m := range r.fleet.Machines() {
-		if !r.troubled(m) && r.fleet.Running(m) {
+		if !r.isFaulty(m) && r.fleet.Running(m) {
 			sound[m.ID()] = true
 		}
 	}
-	return holdsAll(r.fleet.groups(), sound, r.fleet.shards())
+	return haveAllQuorums(r.fleet.groups(), sound, r.fleet.shards())
 }
 
 func frontOf(service *corev1.Service) (vip.FrontKey, error) {

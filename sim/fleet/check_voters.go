@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// votersWanted is how many replicas of a shard vote, where there are peers enough.
+	// votersWanted is the number of voters per shard, if there are enough peers.
 	votersWanted = 3
-	// replacedWithin is how long a voter may be dead while another peer could take its place: the hysteresis, and the time to catch up.
+	// replacedWithin is how long a voter may be dead while another peer could replace it: the hysteresis, plus the time to catch up.
 	replacedWithin = 2 * time.Minute
 )
 
-// votersCheck holds that no shard's group ever has fewer voters than it should, and that dead ones are replaced while they can be.
+// votersCheck checks that no shard ever has too few voters, and that dead voters are replaced when that is possible.
 type votersCheck struct {
-	dead map[voter]time.Time // since when it is dead and could be replaced
+	dead map[voter]time.Time // since when each voter has been dead and replaceable
 }
 
 type voter struct {
@@ -26,21 +26,21 @@ type voter struct {
 	peer  string
 }
 
-// watchVoters looks at what the leaders say about their groups, until ctx ends.
+// watchVoters checks the membership that each shard's leader reports, until ctx is cancelled.
 func (r *run) watchVoters(ctx context.Context) {
 	check := votersCheck{}
 	for sleep.For(ctx, 500*time.Millisecond) == nil {
-		check.look(r, r.fleet.groups(), r.fleet.alive(), time.Now())
+		check.check(r, r.fleet.groups(), r.fleet.alive(), time.Now())
 	}
 }
 
-// look compares groups, by shard, with the peers that are alive, of all that the cluster has.
-func (c *votersCheck) look(r *run, groups map[uint64]consensus.ShardStatus, alive map[string]bool, now time.Time) {
+// check compares each shard's members with the liveness of all the cluster's peers.
+func (c *votersCheck) check(r *run, groups map[uint64]consensus.ShardStatus, alive map[string]bool, now time.Time) {
 	before := c.dead
 	c.dead = map[voter]time.Time{}
 	for shard, group := range groups {
 		if len(group.Members) == 0 {
-			continue // it leads, and has not read yet whom
+			continue // the new leader has not read the membership yet
 		}
 		var voters, dead []string
 		for _, member := range group.Members {
@@ -53,7 +53,7 @@ func (c *votersCheck) look(r *run, groups map[uint64]consensus.ShardStatus, aliv
 			}
 		}
 		if wanted := min(votersWanted, len(alive)); len(voters) < wanted {
-			r.blame("voters", "shard %d has %d voters, and should have %d", shard, len(voters), wanted)
+			r.violate("voters", "shard %d has %d voters, and should have %d", shard, len(voters), wanted)
 		}
 		spare := 0
 		for peer, runs := range alive {
@@ -63,7 +63,7 @@ func (c *votersCheck) look(r *run, groups map[uint64]consensus.ShardStatus, aliv
 		}
 		for _, peer := range dead {
 			if spare == 0 || 2*len(dead) >= len(voters) {
-				continue // nobody can take its place
+				continue // no spare peer, or no quorum for the change
 			}
 			id := voter{shard, peer}
 			since, known := before[id]
@@ -71,13 +71,13 @@ func (c *votersCheck) look(r *run, groups map[uint64]consensus.ShardStatus, aliv
 				since = now
 			}
 			if c.dead[id] = since; now.Sub(since) > replacedWithin {
-				r.blame("voters", "peer %s has been dead for %s and still votes in shard %d", peer, now.Sub(since), shard)
+				r.violate("voters", "peer %s has been dead for %s and still votes in shard %d", peer, now.Sub(since), shard)
 			}
 		}
 	}
 }
 
-// groups are the shards as their leaders see them; those without one are missing.
+// groups returns each shard's status according to its leader. Shards without a leader are omitted.
 func (f *Fleet) groups() map[uint64]consensus.ShardStatus {
 	groups := map[uint64]consensus.ShardStatus{}
 	for _, m := range f.trusted() {
@@ -94,7 +94,7 @@ func (f *Fleet) groups() map[uint64]consensus.ShardStatus {
 	return groups
 }
 
-// alive says of every peer of the cluster, by its ID, whether it runs and serves.
+// alive reports for each peer ID whether the peer is serving.
 func (f *Fleet) alive() map[string]bool {
 	alive := map[string]bool{}
 	for _, m := range f.trusted() {

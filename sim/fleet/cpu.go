@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// What a machine's CPU is charged, in messages. A TLS handshake's signatures and key exchange cost about a millisecond, and a message's system
-// calls and wake-up about 50 µs.
+// CPU costs, in units of one message. A TLS handshake's signatures and key exchange cost about a millisecond, and a message's system calls and
+// wake-up about 50 µs.
 const messageCost, handshakeCost = 1, 20
 
-// cpu is a machine's run queue. Whoever receives a message waits for its turn, and holds the CPU for as long as the message costs.
+// cpu is a machine's run queue. The receiver of a message waits for its turn, and then holds the CPU for the message's cost.
 type cpu struct {
-	turn       chan struct{} // senders wait in order
+	turn       chan struct{} // a FIFO semaphore
 	perMessage atomic.Int64  // in nanoseconds; 0 is unlimited
 	charged    atomic.Int64  // messages so far
 	handshakes atomic.Int64  // so far, at either end
-	refreshes  atomic.Int64  // handshakes so far by which the machine asked for its certificate
+	refreshes  atomic.Int64  // handshakes so far in which the machine requested its certificate
 
 	mu         sync.Mutex
 	queued     map[netip.Addr]int // handshakes in the run queue, by the machine at their other end
-	mostQueued int                // the most machines that were in queued at once
+	mostQueued int                // the peak size of queued
 }
 
 // handshake charges a TLS handshake with another machine.
@@ -43,14 +43,14 @@ func (c *cpu) enqueue(other netip.Addr, n int) {
 	c.mostQueued = max(c.mostQueued, len(c.queued))
 }
 
-// longestQueue is the most machines whose handshakes have waited for this CPU at once.
+// longestQueue returns the peak number of machines whose handshakes waited for this CPU at once.
 func (c *cpu) longestQueue() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mostQueued
 }
 
-// cpu is that of a machine.
+// cpu returns a machine's run queue.
 func (n *Network) cpu(machine netip.Addr) *cpu {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -63,7 +63,7 @@ func (n *Network) cpu(machine netip.Addr) *cpu {
 // limitReadEvery is how soon a new limit applies to a batch that has the CPU. Otherwise a starvation would outlast its end by a whole backlog.
 const limitReadEvery = 50 * time.Millisecond
 
-// work returns early once dropped is closed, which may be nil.
+// work occupies the CPU for the given cost. It returns early when dropped, which may be nil, is closed.
 func (c *cpu) work(cost int64, dropped <-chan struct{}) {
 	c.charged.Add(cost)
 	if c.perMessage.Load() == 0 {
@@ -87,7 +87,7 @@ func (c *cpu) work(cost int64, dropped <-chan struct{}) {
 	}
 }
 
-// LimitCPU lets a machine handle so many messages a second, including those that are queued already. 0 lifts the limit.
+// LimitCPU limits a machine to the given messages per second, including those that are already queued. 0 removes the limit.
 func (f *Fleet) LimitCPU(m *Machine, messages float64) {
 	var each time.Duration
 	if messages > 0 {

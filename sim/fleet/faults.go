@@ -11,23 +11,23 @@ import (
 	"shoal/internal/sleep"
 )
 
-// Fault is one kind of trouble. It begins, lasts, and ends; machines are those it befalls.
+// Fault is a kind of fault, with the functions that inject and revert it.
 type Fault struct {
 	Name string
-	// machines are those of all, which come in a drawn order, that it befalls.
+	// machines selects the victims from all machines, which are in random order.
 	machines func(all []*Machine) []*Machine
 	begin    func(f *Fleet, victims []*Machine)
 	end      func(f *Fleet, victims []*Machine)
-	// power says that containers end with it.
+	// power means that the victims lose power, and with it their containers.
 	power bool
-	// clock says that it befalls wall clocks. Most must be right at any time: what most say is what time it is.
+	// clock means that the fault changes wall clocks. Most clocks must be correct at any time, because the majority defines cluster time.
 	clock bool
 }
 
 func one(all []*Machine) []*Machine      { return all[:1] }
 func minority(all []*Machine) []*Machine { return all[:max(1, (len(all)-1)/2)] }
 
-// zone is all of one zone, if that is a minority.
+// zone selects all machines of one zone if they are a minority, and otherwise one machine.
 func zone(all []*Machine) []*Machine {
 	var there []*Machine
 	for _, m := range all {
@@ -41,7 +41,7 @@ func zone(all []*Machine) []*Machine {
 	return there
 }
 
-// Faults are all kinds, in a fixed order: the seed chooses by number.
+// Faults are the kinds to draw from. Their order is fixed, because a seed selects them by index.
 var Faults = []Fault{
 	{Name: "kill", machines: one, begin: each((*Fleet).Kill), end: each((*Fleet).Start)},
 	{Name: "restart", machines: one, begin: each(func(f *Fleet, m *Machine) { _ = f.Stop(m) }), end: each((*Fleet).Start)},
@@ -103,7 +103,7 @@ func weather(w Weather) func(*Fleet, []*Machine) {
 	return func(f *Fleet, _ []*Machine) { f.Network.SetWeather(w) }
 }
 
-// split cuts some machines off from the rest; among themselves they hear each other, and clients hear all.
+// split partitions some machines from the rest. They still reach each other, and clients reach all machines.
 func (f *Fleet) split(some []*Machine, cut bool) {
 	inside := map[*Machine]bool{}
 	for _, m := range some {
@@ -158,7 +158,7 @@ func (f *Fleet) moveLeaders(except ...string) (moved int) {
 	return moved
 }
 
-// flap cuts a machine off and joins it again, six times in six seconds.
+// flap disconnects and reconnects a machine six times in six seconds.
 func (f *Fleet) flap(m *Machine) {
 	for range 6 {
 		f.Isolate(m, true)
@@ -168,29 +168,29 @@ func (f *Fleet) flap(m *Machine) {
 	}
 }
 
-// nemesis draws faults from the seed until a moment, one after the other, and heals each before the next.
+// nemesis injects random faults that are drawn from the seed. Its run method heals each fault before the next; storm lets them overlap.
 type nemesis struct {
-	fleet  *Fleet
-	chance *rand.Rand
-	kinds  []Fault
-	story  *run
+	fleet *Fleet
+	rng   *rand.Rand
+	kinds []Fault
+	owner *run
 }
 
 func (n *nemesis) run(ctx context.Context, until time.Time) error {
 	for time.Now().Before(until) && ctx.Err() == nil {
-		kind := n.kinds[n.chance.IntN(len(n.kinds))]
+		kind := n.kinds[n.rng.IntN(len(n.kinds))]
 		all := n.fleet.Machines()
-		n.chance.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+		n.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		victims := kind.machines(all)
-		n.story.report.Faults++
-		n.befall(ctx, kind, victims, time.Second+time.Duration(n.chance.Int64N(int64(25*time.Second))))
+		n.owner.report.Faults++
+		n.inject(ctx, kind, victims, time.Second+time.Duration(n.rng.Int64N(int64(25*time.Second))))
 		for _, m := range victims {
 			if err := n.fleet.AwaitReady(ctx, m); err != nil {
 				return fmt.Errorf("after %s: %w", kind.Name, err)
 			}
 		}
-		n.story.trouble(victims, false, false)
-		_ = sleep.For(ctx, time.Duration(n.chance.Int64N(int64(10*time.Second))))
+		n.owner.setFaulty(victims, false, false)
+		_ = sleep.For(ctx, time.Duration(n.rng.Int64N(int64(10*time.Second))))
 	}
 	return ctx.Err()
 }

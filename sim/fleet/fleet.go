@@ -40,13 +40,13 @@ import (
 // port is the one port of every peer.
 const port = 7443
 
-// Epoch is when a fleet begins. A bubble begins in 2000, before revisions can count; and parts of upstream's code remember when the process
-// began, which must not lie in a fleet's future.
+// Epoch is the time at which a fleet starts. A bubble starts in 2000, which is before the epoch of revisions. Also, some upstream code remembers the
+// process's start time, which must not be in a fleet's future.
 var Epoch = time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// lingering is how long goroutines of libraries outlive what they belong to, until their timers end them. A bubble's clock stands still once
-// its test is over. Upstream's error handler sleeps until a moment that it remembers from the bubble before, which began at the same time: for
-// as long as that one lasted.
+// lingering is how long library goroutines outlive their owners, until their timers fire. Close must wait for them, because a bubble's clock stops
+// when its test returns. Upstream's error handler sleeps until a time that it remembers from the previous bubble, which had the same start time: so
+// for up to the length of that bubble.
 const lingering = 15 * time.Minute
 
 // Fleet is a cluster in one process.
@@ -61,24 +61,24 @@ type Fleet struct {
 	end   context.CancelFunc
 	never chan struct{}
 
-	mu       sync.Mutex
-	machines []*Machine
-	lives    map[string]*life // by machine
-	tokens   map[bool]string  // by whether they are for guests
-	client   netip.Addr
-	watchers sync.WaitGroup
+	mu        sync.Mutex
+	machines  []*Machine
+	processes map[string]*peerProcess // by machine
+	tokens    map[bool]string         // join tokens: true for guests, false for peers
+	client    netip.Addr
+	watchers  sync.WaitGroup
 }
 
-// life is one run of a peer.
-type life struct {
+// peerProcess is one run of a peer, from its start to its exit.
+type peerProcess struct {
 	stop   context.CancelFunc
-	killed chan struct{} // closed by a kill: nothing it does has an effect any more
+	killed chan struct{} // closed by Kill: nothing that the process does has an effect afterwards
 	done   chan struct{}
 	err    error
-	inside atomic.Pointer[config.Inside] // nil until it serves
+	inside atomic.Pointer[config.Inside] // nil until the peer serves
 }
 
-func (l *life) alive() bool {
+func (l *peerProcess) alive() bool {
 	select {
 	case <-l.killed:
 		return false
@@ -87,25 +87,25 @@ func (l *life) alive() bool {
 	}
 }
 
-// Open makes a fleet without machines. dir is for the small files of the peers. It must be called in a bubble.
+// Open creates a fleet without machines. dir holds the peers' small files. It must be called in a bubble.
 func Open(dir string, seed uint64, log *slog.Logger) *Fleet {
 	if now := time.Now(); now.Before(Epoch) {
 		time.Sleep(Epoch.Sub(now))
 	}
-	// Upstream's code waits for this channel in goroutines of the bubble, so it must be one of the bubble's.
+	// Upstream's goroutines wait for this channel inside the bubble, so the channel must be created there.
 	never := make(chan struct{})
 	wait.NeverStop = never
 	// Upstream's check compares the time with one that a goroutine of the first bubble stores. It would fail in every later bubble that lasts longer.
 	healthz.LogHealthz = healthz.NamedCheck("log", func(*http.Request) error { return nil })
 	ctx, end := context.WithCancel(context.Background())
 	return &Fleet{
-		Network: NewNetwork(seed), Log: log, dir: dir, ctx: ctx, end: end, never: never, lives: map[string]*life{},
+		Network: NewNetwork(seed), Log: log, dir: dir, ctx: ctx, end: end, never: never, processes: map[string]*peerProcess{},
 		tokens: map[bool]string{},
 		client: netip.MustParseAddr("198.51.100.1"),
 	}
 }
 
-// Add makes a machine. The first founds the cluster when it is started, every other joins it.
+// Add creates a machine. When started, the first one initializes the cluster and all others join it.
 func (f *Fleet) Add(zone string) *Machine {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -114,7 +114,7 @@ func (f *Fleet) Add(zone string) *Machine {
 	name := fmt.Sprintf("peer-%d", i+1)
 	m := newMachine(f.Network, name, address, filepath.Join(f.dir, name), filepath.Join(f.dir, "proc"))
 	if err := errors.Join(m.disk.Make(m.dir), makeProc(m.proc)); err != nil {
-		panic(err) // a file system in memory, and a directory of the test's
+		panic(err) // an in-memory file system and a test directory
 	}
 	m.Zone = zone
 	m.fleet = f
@@ -123,14 +123,14 @@ func (f *Fleet) Add(zone string) *Machine {
 	return m
 }
 
-// Machines are all machines.
+// Machines returns all machines.
 func (f *Fleet) Machines() []*Machine {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]*Machine(nil), f.machines...)
 }
 
-// trusted are the machines that are not guests.
+// trusted returns the machines that are not guests.
 func (f *Fleet) trusted() []*Machine { return withoutGuests(f.Machines()) }
 
 func withoutGuests(machines []*Machine) []*Machine {
@@ -144,23 +144,23 @@ func guestsOf(all []*Machine) []*Machine {
 // Start starts the peer of a machine: `peer join`. It returns at once.
 func (f *Fleet) Start(m *Machine) {
 	ctx, stop := context.WithCancel(f.ctx)
-	l := &life{stop: stop, killed: make(chan struct{}), done: make(chan struct{})}
+	l := &peerProcess{stop: stop, killed: make(chan struct{}), done: make(chan struct{})}
 	f.mu.Lock()
-	if old := f.lives[m.Name]; old != nil {
+	if old := f.processes[m.Name]; old != nil {
 		select {
 		case <-old.done:
 		default:
 			panic("fleet: " + m.Name + " runs already")
 		}
 	}
-	f.lives[m.Name] = l
+	f.processes[m.Name] = l
 	cfg := config.Config{
 		DataDir: m.dir, Name: m.Name, Advertise: m.Address.String(), Port: port, Zone: m.Zone, Version: "fleet", Output: io.Discard,
 		Witness: m.Witness,
 		Logger:  f.Log.With("peer", m.Name), Machine: process{m, l.alive}.parts(),
 	}
 	cfg.Machine.Observe = func(inside config.Inside) {
-		m.learn(inside.PeerID)
+		m.setID(inside.PeerID)
 		l.inside.Store(&inside)
 	}
 	if m != f.machines[0] && (!f.SeedsFromDisk || m.ID() == "") {
@@ -170,7 +170,7 @@ func (f *Fleet) Start(m *Machine) {
 	f.mu.Unlock()
 	go func() {
 		defer close(l.done)
-		pprof.SetGoroutineLabels(pprof.WithLabels(ctx, pprof.Labels("peer", m.Name))) // so a profile tells the peers apart
+		pprof.SetGoroutineLabels(pprof.WithLabels(ctx, pprof.Labels("peer", m.Name))) // to distinguish the peers in profiles
 		l.err = peer.Run(ctx, cfg)
 		if l.err != nil && l.alive() && ctx.Err() == nil {
 			f.Log.Error("a peer has ended by itself", "peer", m.Name, "error", l.err)
@@ -178,28 +178,27 @@ func (f *Fleet) Start(m *Machine) {
 	}()
 }
 
-// Stop ends a peer in order, as SIGTERM does, and waits until it has.
+// Stop shuts a peer down gracefully, like SIGTERM, and waits for its exit.
 func (f *Fleet) Stop(m *Machine) error {
-	l := f.life(m)
+	l := f.processOf(m)
 	l.stop()
 	<-l.done
 	return l.err
 }
 
-// Kill ends a peer's process as kill -9 does: its connections break, and what it had not synced is not there for the next one.
-// Containers run on.
+// Kill stops a peer like kill -9: its connections are reset, and unsynced writes are lost. Containers keep running.
 func (f *Fleet) Kill(m *Machine) {
-	l := f.life(m)
+	l := f.processOf(m)
 	close(l.killed)
 	f.Network.Reset(m.Address)
-	m.disk.Fail() // after the network, or the peer could acknowledge a write that its disk forgets
+	m.disk.Fail() // after the network, or the peer could acknowledge a write that its disk loses
 	l.stop()
-	<-l.done // what is left of it runs to its end behind closed doors
+	<-l.done // the remaining goroutines finish without any effect
 	f.Network.Reset(m.Address)
 	m.disk.Restore()
 }
 
-// Crash is the loss of power of a whole machine: nobody is told, connections to it stall.
+// Crash cuts a machine's power. Its connections are not reset, but stall.
 func (f *Fleet) Crash(m *Machine) {
 	f.Isolate(m, true)
 	f.Kill(m)
@@ -209,7 +208,7 @@ func (f *Fleet) Crash(m *Machine) {
 // Running reports whether a peer runs on the machine.
 func (f *Fleet) Running(m *Machine) bool {
 	f.mu.Lock()
-	l := f.lives[m.Name]
+	l := f.processes[m.Name]
 	f.mu.Unlock()
 	if l == nil {
 		return false
@@ -222,10 +221,10 @@ func (f *Fleet) Running(m *Machine) bool {
 	}
 }
 
-// Inside is what checkers may look into on a machine whose peer serves.
+// Inside returns a peer's internals for the checkers, or false if the peer is not serving.
 func (f *Fleet) Inside(m *Machine) (config.Inside, bool) {
 	f.mu.Lock()
-	l := f.lives[m.Name]
+	l := f.processes[m.Name]
 	f.mu.Unlock()
 	if l == nil || !l.alive() || !f.Running(m) {
 		return config.Inside{}, false
@@ -236,17 +235,17 @@ func (f *Fleet) Inside(m *Machine) (config.Inside, bool) {
 	return config.Inside{}, false
 }
 
-func (f *Fleet) life(m *Machine) *life {
+func (f *Fleet) processOf(m *Machine) *peerProcess {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	l := f.lives[m.Name]
+	l := f.processes[m.Name]
 	if l == nil {
 		panic("fleet: " + m.Name + " was never started")
 	}
 	return l
 }
 
-// Isolate cuts a machine off from all others, and from clients, or joins it again.
+// Isolate disconnects a machine from all other machines and from clients, or reconnects it.
 func (f *Fleet) Isolate(m *Machine, cut bool) {
 	for _, other := range f.Machines() {
 		if other != m {
@@ -258,7 +257,8 @@ func (f *Fleet) Isolate(m *Machine, cut bool) {
 	f.Network.Cut(f.client, m.Address, cut)
 }
 
-// Config is a client's way to the API of one peer, as the administrator. A guest has no kubeconfig, and relays the founder's client.
+// Config returns an administrator's client configuration for one peer's API. A guest has no kubeconfig, so it gets the first peer's credentials and
+// relays the requests.
 func (f *Fleet) Config(m *Machine) (*rest.Config, error) {
 	dir := m.dir
 	if m.Guest {
@@ -280,7 +280,7 @@ func (f *Fleet) Config(m *Machine) (*rest.Config, error) {
 	return config, nil
 }
 
-// Client is a client of one peer's API. Close it, so that its connections end before the fleet does.
+// Client returns a client of one peer's API. Close its connections before the fleet is closed.
 func (f *Fleet) Client(m *Machine) (*kubernetes.Clientset, error) {
 	config, err := f.Config(m)
 	if err != nil {
@@ -289,8 +289,7 @@ func (f *Fleet) Client(m *Machine) (*kubernetes.Clientset, error) {
 	return kubernetes.NewForConfig(config)
 }
 
-// Grow makes n machines, starts their peers one after the other and waits until the API of each is ready. Zones may be empty; machines
-// take them in turn.
+// Grow creates n machines, starts their peers one by one, and waits until each API is ready. Zones are optional, and are assigned round-robin.
 func (f *Fleet) Grow(ctx context.Context, n int, zones ...string) error {
 	return f.grow(ctx, n, false, zones)
 }
@@ -331,7 +330,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, m *Machine) error {
 	var last error
 	for ctx.Err() == nil {
 		if !f.Running(m) {
-			return fmt.Errorf("%s has ended: %w", m.Name, f.life(m).err)
+			return fmt.Errorf("%s has ended: %w", m.Name, f.processOf(m).err)
 		}
 		if last = f.ready(ctx, m); last == nil {
 			return nil
@@ -381,11 +380,11 @@ func (f *Fleet) makeToken(ctx context.Context, m *Machine, guest bool) error {
 	return nil
 }
 
-// Close ends all peers, at once and in no order.
+// Close stops all peers concurrently.
 func (f *Fleet) Close() {
 	f.end()
 	f.mu.Lock()
-	lives := f.lives
+	lives := f.processes
 	f.mu.Unlock()
 	for _, l := range lives {
 		<-l.done

@@ -27,7 +27,7 @@ func init() {
 	})
 }
 
-// play runs a plan in a bubble and reports.
+// play runs a plan in a bubble, and fails the test for any violation.
 func play(t *testing.T, plan Plan) {
 	t.Helper()
 	report, err := try(t, plan)
@@ -42,11 +42,11 @@ func play(t *testing.T, plan Plan) {
 	}
 }
 
-// playFitting plays a plan with one seed after another until its fault finds the fleet laid out as it needs: where replicas lie is the peers' own
-// choice. The fault says what it misses.
+// playFitting plays a plan with successive seeds until the replicas are placed as its fault needs, because the peers choose the placement. The fault
+// sets *misses if the placement does not fit.
 func playFitting(t *testing.T, plan Plan, misses *error) {
 	t.Helper()
-	// Until some seconds after the last peer has joined, all replicas lie on the first three.
+	// Until some seconds after the last peer has joined, all replicas are on the first three peers.
 	plan.Settled = func() { time.Sleep(40 * time.Second) }
 	for last := plan.Seed + 9; ; plan.Seed++ {
 		*misses = nil
@@ -61,7 +61,7 @@ func playFitting(t *testing.T, plan Plan, misses *error) {
 	}
 }
 
-// try runs a plan in a bubble and judges it.
+// try runs a plan in a bubble, checks the clients' history, and returns the report.
 func try(t *testing.T, plan Plan) (Report, error) {
 	t.Helper()
 	dir, begun, used := t.TempDir(), time.Now(), cputime.Used()
@@ -89,7 +89,7 @@ func TestACalmClusterSettles(t *testing.T) {
 		Users: Users{MinPerMinute: 120}})
 }
 
-// TestFaults hurts a small fleet with faults of every kind for a minute of virtual time. SHOAL_FLEET_SEEDS=1-20 runs other seeds.
+// TestFaults injects faults of every kind into a small fleet for a minute of virtual time. SHOAL_FLEET_SEEDS=1-20 runs other seeds.
 func TestFaults(t *testing.T) {
 	for _, seed := range seeds(t, 1, 1) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -102,9 +102,8 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// TestNinePeers hurts nine peers with nine shards in three zones: several faults at once on any machines, then all is healed and must come
-// to rest. The seed draws a wrong clock, machines that are cut off, crashes, delay and restarts. SHOAL_FLEET_SEEDS=1-20 and
-// SHOAL_FLEET_FOR=10m are the longer form.
+// TestNinePeers runs a storm on nine peers with nine shards in three zones. Then everything is healed and must converge. The seed draws a wrong
+// clock, partitions, crashes, delay and restarts. SHOAL_FLEET_SEEDS=1-20 and SHOAL_FLEET_FOR=10m give a longer run.
 func TestNinePeers(t *testing.T) {
 	for _, seed := range seeds(t, 1580, 1580) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -118,7 +117,7 @@ func TestNinePeers(t *testing.T) {
 	}
 }
 
-// seeds are those that the environment names, or the given ones.
+// seeds returns the range in SHOAL_FLEET_SEEDS, or else the given range.
 func seeds(t *testing.T, first, last uint64) []uint64 {
 	if text := os.Getenv("SHOAL_FLEET_SEEDS"); text != "" {
 		if n, err := fmt.Sscanf(text, "%d-%d", &first, &last); n != 2 {
@@ -132,7 +131,7 @@ func seeds(t *testing.T, first, last uint64) []uint64 {
 	return all
 }
 
-// peersWanted is how many peers the environment wants, or the given number.
+// peersWanted returns SHOAL_FLEET_PEERS, or else the given number.
 func peersWanted(t *testing.T, otherwise int) int {
 	text := os.Getenv("SHOAL_FLEET_PEERS")
 	if text == "" {
@@ -145,7 +144,7 @@ func peersWanted(t *testing.T, otherwise int) int {
 	return n
 }
 
-// virtualWanted is how much virtual time the environment wants (SHOAL_FLEET_FOR=1h), or the given one.
+// virtualWanted returns SHOAL_FLEET_FOR (such as 1h), or else the given duration.
 func virtualWanted(t *testing.T, otherwise time.Duration) time.Duration {
 	text := os.Getenv("SHOAL_FLEET_FOR")
 	if text == "" {

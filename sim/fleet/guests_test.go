@@ -15,7 +15,7 @@ func guestPlan(seed uint64) Plan {
 	}
 }
 
-// TestGuestsAreFenced cuts a guest with singleton pods off in each way. The pods must then run elsewhere, so the checker for identities has seen
+// TestGuestsAreFenced disconnects a guest with singleton pods in each possible way. The pods must then run elsewhere, so the identity checker sees
 // each of them move.
 func TestGuestsAreFenced(t *testing.T) {
 	cutOff := func(f *Fleet, guests []*Machine) {

@@ -12,8 +12,8 @@ import (
 	"shoal/peer/transport"
 )
 
-// Hollow is the machine of a hollow peer: the kernel, disk and containers of a fleet's machine, but real time and real sockets, all bound to one
-// address of this host. dir is the peer's data directory.
+// Hollow returns the machine of a hollow peer. It has a fleet's simulated kernel, disk and containers, but real time and real sockets, all bound to
+// one address of this host. dir is the peer's data directory.
 func Hollow(dir string, address netip.Addr) (config.Machine, error) {
 	m := newMachine(NewNetwork(0), "", address, dir, dir+".proc")
 	if err := m.disk.Make(dir); err != nil {
@@ -47,9 +47,8 @@ func (n boundNetwork) Dial(ctx context.Context, address string) (net.Conn, error
 	return takingTurns{conn.(*net.TCPConn)}, nil
 }
 
-// takingTurns lets the hollow peers of a process begin large reads one at a time. A change that all of them receive would otherwise queue
-// seconds of work before their lease renewals. The lost nodes are more such changes, and the cluster would not recover. Real hosts do not share
-// a processor.
+// takingTurns makes the hollow peers of a process start large reads one at a time. Otherwise a change that all of them receive would queue seconds of
+// work ahead of their lease renewals. Each node marked lost is another such change, so the cluster would not recover. Real hosts do not share a CPU.
 type takingTurns struct{ *net.TCPConn }
 
 var turn sync.Mutex
@@ -63,7 +62,7 @@ func (c takingTurns) Read(p []byte) (int, error) {
 		turn.Lock()
 		defer turn.Unlock()
 		time.Sleep(200 * time.Microsecond)
-		goruntime.Gosched() // behind the work of the previous read
+		goruntime.Gosched() // yield to the work of the previous read
 	}
 	return n, err
 }

@@ -10,8 +10,8 @@ import (
 	"shoal/internal/cputime"
 )
 
-// TestIdlePeers runs peers that have nothing to do, and tells what one of them costs: that is what an idle peer costs on a host,
-// without its kernel's part. SHOAL_FLEET_PEERS=9 and SHOAL_FLEET_FOR=1h are for profiles; a virtual minute of the default is cheap.
+// TestIdlePeers logs the CPU cost of an idle peer, which equals its cost on a real host without the kernel's share. SHOAL_FLEET_PEERS=9 and
+// SHOAL_FLEET_FOR=1h are for profiling; the default of one virtual minute is cheap.
 func TestIdlePeers(t *testing.T) {
 	peers, dir := peersWanted(t, 1), t.TempDir()
 	var used, took time.Duration
@@ -33,7 +33,7 @@ func TestIdlePeers(t *testing.T) {
 	t.Logf("%d idle peers: %.0f ms of CPU a peer and virtual minute, %.0f times as fast as real time", peers, used.Seconds()*1000/float64(peers)/virtual.Minutes(), virtual.Seconds()/took.Seconds())
 }
 
-// realTime is the machine's clock, which stands outside of the bubble.
+// realTime reads the host's clock, bypassing the bubble.
 func realTime(t *testing.T) time.Duration {
 	var now syscall.Timeval
 	if err := syscall.Gettimeofday(&now); err != nil {

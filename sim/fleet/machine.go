@@ -29,7 +29,7 @@ import (
 	"shoal/runtime/pods/podstest"
 )
 
-// adminPort stands for the socket of local administration, which only the machine itself can reach.
+// adminPort replaces the local admin socket, which only the machine itself can reach.
 const adminPort = "0.0.0.0:1"
 
 // Image is the one image that every machine of a fleet holds.
@@ -38,44 +38,44 @@ const Image = "fleet.local/app:1"
 // crashArg makes a container exit with code 1 after two seconds.
 const crashArg = "crash"
 
-// Machine is one host of a fleet. It outlives the peers that run on it: its containers go on when a peer's process dies.
+// Machine is one host of a fleet. It outlives its peer processes: its containers keep running when a peer dies.
 type Machine struct {
 	Name    string
 	Address netip.Addr
 	Zone    string
-	// Witness makes its peer join as one.
+	// Witness makes the machine's peer join as a witness.
 	Witness bool
 	// Guest makes its peer join with a guest token.
 	Guest bool
 
-	fleet   *Fleet // nil for a hollow peer
-	sick    sickness
-	network *Network
-	dir     string
-	proc    string
-	disk    *consensustest.Disk
-	links   *podnet.Memory
-	device  *tunnel.Memory
-	rules   *vip.Memory
-	judge   *policy.Memory
-	volumes *podstest.Volumes
-	engine  *podstest.Engine
+	fleet    *Fleet // nil for a hollow peer
+	sick     sickness
+	network  *Network
+	dir      string
+	proc     string
+	disk     *consensustest.Disk
+	links    *podnet.Memory
+	device   *tunnel.Memory
+	rules    *vip.Memory
+	policies *policy.Memory
+	volumes  *podstest.Volumes
+	engine   *podstest.Engine
 
-	mu      sync.Mutex
-	renewed time.Time // the watchdog's: until when, or since when, the lease holds
-	known   map[string]engine.SandboxSpec
-	exempt  map[string]bool // pods that the watchdog leaves running, by UID
-	again   []string        // pods of which a container was started again
-	attempt map[string]int  // of the container that was started last, by pod UID
-	peerID  string          // of the last peer that served here
+	mu       sync.Mutex
+	renewed  time.Time // the last lease renewal, for the watchdog; an announced restart moves it forward
+	known    map[string]engine.SandboxSpec
+	exempt   map[string]bool // pods that the watchdog leaves running, by UID
+	restarts []string        // pods with a restarted container
+	attempt  map[string]int  // of the container that was started last, by pod UID
+	peerID   string          // of the last peer that served on this machine
 
 	skew atomic.Int64 // how far the wall clock is ahead, in nanoseconds
-	// unwatched is set from the beginning of a pause until the watchdog's first look after it.
+	// unwatched is set from the start of a pause until the watchdog's first check after it.
 	unwatched atomic.Bool
 }
 
-// procFiles are the memory and the processes of every machine of a fleet, as /proc tells them. The host's own would make it a matter of luck whether
-// a peer thinks that it is short of memory and leads nothing.
+// procFiles are the /proc files of every machine in a fleet. With the real host's files, a peer would depend on the host's free memory, and might
+// refuse to lead.
 var procFiles = map[string]string{
 	"meminfo":                   "MemTotal: 8388608 kB\nMemFree: 7340032 kB\nMemAvailable: 7864320 kB\n",
 	"stat":                      "cpu 100 0 100 1000 0 0 0 0 0 0\nbtime 2208988800\n",
@@ -84,7 +84,7 @@ var procFiles = map[string]string{
 	"sys/kernel/random/boot_id": "00000000-0000-4000-8000-000000000000\n",
 }
 
-// makeProc writes that into a directory.
+// makeProc writes procFiles into a directory.
 func makeProc(dir string) error {
 	for name, text := range procFiles {
 		file := filepath.Join(dir, name)
@@ -98,7 +98,7 @@ func makeProc(dir string) error {
 func newMachine(network *Network, name string, address netip.Addr, dir, proc string) *Machine {
 	return &Machine{
 		Name: name, Address: address, network: network, dir: dir, proc: proc, disk: consensustest.NewDisk(),
-		links: &podnet.Memory{}, device: &tunnel.Memory{}, rules: &vip.Memory{}, judge: &policy.Memory{}, volumes: &podstest.Volumes{},
+		links: &podnet.Memory{}, device: &tunnel.Memory{}, rules: &vip.Memory{}, policies: &policy.Memory{}, volumes: &podstest.Volumes{},
 		engine: newEngine(), known: map[string]engine.SandboxSpec{}, exempt: map[string]bool{}, attempt: map[string]int{},
 	}
 }
@@ -117,7 +117,7 @@ func newEngine() *podstest.Engine {
 	return engine
 }
 
-// process is one life of a peer on a machine. After it was killed nothing that it still does reaches network, disk or containers.
+// process is a peer process's access to its machine. After the process is killed, its calls no longer reach the network, disk or containers.
 type process struct {
 	machine *Machine
 	alive   func() bool
@@ -144,7 +144,7 @@ func (p process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return p.machine.network.dial(ctx, p.machine.Address, address)
 }
 
-// parts are what the peer stands on.
+// parts returns the simulated dependencies of the peer.
 func (p process) parts() config.Machine {
 	m := p.machine
 	return config.Machine{
@@ -155,20 +155,20 @@ func (p process) parts() config.Machine {
 		StoreFS: m.disk.FS(), Frugal: true,
 		Platform: peernode.Platform{
 			Runtime: runtime{Engine: m.engine, process: p},
-			Links:   m.links, Device: m.device, Ruleset: m.rules, Policies: m.judge, Volumes: usage{m.volumes}, Proc: m.proc,
+			Links:   m.links, Device: m.device, Ruleset: m.rules, Policies: m.policies, Volumes: usage{m.volumes}, Proc: m.proc,
 			Probed:  &probed{machine: m, replies: map[netip.Addr]int{}},
 			DialPod: func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed },
 		},
 	}
 }
 
-// usage adds that volumes hold nothing.
+// usage adds a Usage method that reports no volume usage.
 type usage struct{ *podstest.Volumes }
 
 // Usage implements node.Volumes.
 func (usage) Usage(*corev1.Pod) map[string]engine.FSUsage { return nil }
 
-// runtime is the machine's engine as one process of the peer sees it.
+// runtime is the machine's container engine as one peer process sees it.
 type runtime struct {
 	*podstest.Engine
 	process process
@@ -176,7 +176,7 @@ type runtime struct {
 
 var _ peernode.Runtime = runtime{}
 
-// CreateSandbox remembers which pods must never run twice, for the watchdog.
+// CreateSandbox records the pod's spec, so that the watchdog knows the singleton pods.
 func (r runtime) CreateSandbox(ctx context.Context, spec engine.SandboxSpec) (engine.Sandbox, error) {
 	ctx = r.process.machine.afterPause(ctx)
 	if !r.process.alive() {
@@ -192,7 +192,7 @@ func (r runtime) CreateSandbox(ctx context.Context, spec engine.SandboxSpec) (en
 	return r.Engine.CreateSandbox(ctx, spec)
 }
 
-// Start refuses what must not run twice while the lease is old, as the host's runtime does.
+// Start refuses to start a singleton while the lease is expired, like the real runtime.
 func (r runtime) Start(ctx context.Context, id string) (engine.ContainerState, error) {
 	ctx = r.process.machine.afterPause(ctx)
 	if !r.process.alive() {
@@ -235,7 +235,7 @@ func (r runtime) RemoveSandbox(ctx context.Context, podUID string) error {
 	return r.Engine.RemoveSandbox(ctx, podUID)
 }
 
-// Info has no directory of images: the disk of whoever runs the simulation is not this machine's.
+// Info omits the image directory, so that the peer does not inspect the disk of the real host.
 func (r runtime) Info(ctx context.Context) (engine.Info, error) {
 	if err := r.process.machine.sick.awaitRuntime(ctx); err != nil {
 		return engine.Info{}, err
@@ -248,7 +248,7 @@ func (r runtime) Info(ctx context.Context) (engine.Info, error) {
 // Renewed implements node.Runtime.
 func (r runtime) Renewed(at time.Time) error { return r.beat(at, 0) }
 
-// Restarting implements node.Runtime. As in fence.Dir.Extend, a lease that is not kept is not extended.
+// Restarting implements node.Runtime. As in fence.Dir.Extend, a lease older than fence.Kept is not extended.
 func (r runtime) Restarting(until time.Time) error {
 	return r.beat(until.Add(-fence.KillAfter), fence.Kept)
 }
@@ -265,7 +265,7 @@ func (r runtime) Exempt(podUID string, exempt bool) error {
 	return nil
 }
 
-// beat notes a renewal, unless the last one is as old as that; 0 is any age.
+// beat records a renewal, but only if the previous one is younger than kept; 0 means any age.
 func (r runtime) beat(at time.Time, kept time.Duration) error {
 	if !r.process.alive() {
 		return engine.ErrUnavailable
@@ -292,14 +292,14 @@ func (m *Machine) mayStart(spec engine.ContainerSpec) bool {
 	defer m.mu.Unlock()
 	if !m.known[spec.PodUID].Identity {
 		if spec.Attempt > 0 && !slices.Contains(spec.Args, crashArg) {
-			m.again = append(m.again, spec.Namespace+"/"+spec.PodName)
+			m.restarts = append(m.restarts, spec.Namespace+"/"+spec.PodName)
 		}
 		return true
 	}
 	return m.exempt[spec.PodUID] || time.Since(m.renewed) < fence.After
 }
 
-// watch is the machine's watchdog (runtime/containerd/fence): it kills what must not run twice when nobody renews the lease.
+// watch is the machine's watchdog (runtime/containerd/fence): it fences singleton pods when the lease is not renewed.
 func (m *Machine) watch(ctx context.Context) {
 	for {
 		if sleep.For(ctx, 500*time.Millisecond) != nil || m.network.awaitResumed(ctx, m.Address) != nil {
@@ -337,16 +337,16 @@ func (m *Machine) identities() []string {
 	return names
 }
 
-// crash is the loss of power: containers end, and so does what was not synced to the disk.
+// crash resets the state that a power loss destroys: the containers, the kernel's network state and the watchdog's state.
 func (m *Machine) crash() {
 	m.engine.Crash()
-	*m.links, *m.device, *m.rules, *m.judge = podnet.Memory{}, tunnel.Memory{}, vip.Memory{}, policy.Memory{}
+	*m.links, *m.device, *m.rules, *m.policies = podnet.Memory{}, tunnel.Memory{}, vip.Memory{}, policy.Memory{}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.known, m.exempt, m.renewed = map[string]engine.SandboxSpec{}, map[string]bool{}, time.Time{}
 }
 
-// addresses are those of the pods that run here.
+// addresses returns the IPs of the machine's running pods.
 func (m *Machine) addresses() []string {
 	attached, err := m.links.Existing(context.Background())
 	if err != nil {
@@ -362,33 +362,33 @@ func (m *Machine) addresses() []string {
 	return out
 }
 
-// SetClock sets the wall clock wrong by so much; 0 sets it right.
+// SetClock sets the offset of the wall clock; 0 corrects the clock.
 func (m *Machine) SetClock(ahead time.Duration) { m.skew.Store(int64(ahead)) }
 
-// now is the wall clock.
+// now returns the machine's wall time.
 func (m *Machine) now() time.Time { return time.Now().Add(time.Duration(m.skew.Load())) }
 
-// elapsed runs by up to four hundredths faster or slower than true time, at a rate of the machine's own.
+// elapsed is the machine's monotonic clock. Each machine has its own rate, up to 4% faster or slower than true time.
 func (m *Machine) elapsed() time.Duration {
 	own := m.Address.As4()
 	return time.Duration(float64(time.Since(Epoch)) * (1 + float64(own[3]%9)/100 - 0.04))
 }
 
-// learn notes who serves here.
-func (m *Machine) learn(peerID string) {
+// setID records the ID of the machine's peer.
+func (m *Machine) setID(peerID string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.peerID = peerID
 }
 
-// ID is that of the last peer that served here, "" before the first.
+// ID returns the ID of the last peer that served on this machine, or "".
 func (m *Machine) ID() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.peerID
 }
 
-// runningIn are the names of a namespace's pods that run here.
+// runningIn returns the names of the machine's running pods in a namespace.
 func (m *Machine) runningIn(namespace string) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -401,12 +401,11 @@ func (m *Machine) runningIn(namespace string) []string {
 	return names
 }
 
-// restarted are the pods of which a container was started again, since the last call; those with an identity excepted, which fencing
-// may end.
+// restarted returns the pods that had a container restart since the last call. Singletons are omitted, because fencing may stop them.
 func (m *Machine) restarted() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	names := m.again
-	m.again = nil
+	names := m.restarts
+	m.restarts = nil
 	return names
 }

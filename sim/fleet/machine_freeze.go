@@ -10,7 +10,7 @@ import (
 
 // Freeze implements engine.Freezer.
 func (r runtime) Freeze(podUID string) (time.Time, error) {
-	r.process.machine.sitOutPause()
+	r.process.machine.waitOutPause()
 	if !r.process.alive() {
 		return time.Time{}, engine.ErrUnavailable
 	}
@@ -19,7 +19,7 @@ func (r runtime) Freeze(podUID string) (time.Time, error) {
 
 // Thaw implements engine.Freezer. Like the host's runtime, it refuses while the lease is expired.
 func (r runtime) Thaw(podUID string) error {
-	r.process.machine.sitOutPause()
+	r.process.machine.waitOutPause()
 	m := r.process.machine
 	m.mu.Lock()
 	leased := m.exempt[podUID] || time.Since(m.renewed) < fence.After
@@ -32,7 +32,7 @@ func (r runtime) Thaw(podUID string) error {
 
 // KillPod implements engine.Freezer.
 func (r runtime) KillPod(podUID string) error {
-	r.process.machine.sitOutPause()
+	r.process.machine.waitOutPause()
 	if !r.process.alive() {
 		return engine.ErrUnavailable
 	}

@@ -79,7 +79,7 @@ func (t *trial) bindLocalVolume(m *Machine, claim string) {
 	}))
 }
 
-// warnings collects those of the API.
+// warnings collects the API's warning headers.
 type warnings []string
 
 func (w *warnings) HandleWarningHeader(_ int, _, text string) { *w = append(*w, text) }

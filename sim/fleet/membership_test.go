@@ -31,15 +31,15 @@ type operation struct {
 	prepare, finish func(*trial)
 	// run calls step at each step. It can be repeated.
 	run func(ctx context.Context, t *trial, step func(string)) error
-	// midway is a part of the first step after the operation's checks.
+	// midway is a substring of the first progress line after the operation's checks.
 	midway string
 	// host is the machine whose peer does the work.
 	host func(*trial) *Machine
-	// change is by how many the full peers change.
+	// change is the change in the number of full peers.
 	change int
-	// rotatesKeys says that a peer that was down meanwhile needs a token to return.
+	// rotatesKeys means that a peer that was down meanwhile needs a token to return.
 	rotatesKeys bool
-	// withoutQuorum says that c must be down too.
+	// withoutQuorum means that c must be down too.
 	withoutQuorum bool
 }
 
@@ -79,7 +79,7 @@ func joinNewcomer(ctx context.Context, t *trial, step func(string)) error {
 	for _, pause := range []time.Duration{5 * time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond} {
 		time.Sleep(pause)
 		step(fmt.Sprint("after another ", pause))
-		if ctx.Err() != nil { // the command is the peer
+		if ctx.Err() != nil { // interrupting the command stops the peer
 			return errors.Join(ctx.Err(), t.Stop(m))
 		}
 	}
@@ -125,7 +125,7 @@ func recoverOnA(ctx context.Context, t *trial, step func(string)) error {
 type disturbance struct {
 	name  string
 	peers int
-	// crashesC says that the fault is a crash of c before the operation.
+	// crashesC means that the fault is a crash of c before the operation.
 	crashesC bool
 	run      func(*trial, operation) error
 }
@@ -174,7 +174,7 @@ func operate(t *trial, op operation, d disturbance) {
 	}
 	if err != nil {
 		t.Logf("the operation failed: %v", err)
-		// A peer that has left all the same cannot be asked again.
+		// A peer that has left despite the error cannot repeat the operation.
 		if op.prepare != nil || undoesItself(t, "the failure") || op.name != "leave" {
 			polling.Until(t.T, 2*time.Second, 3*time.Minute, "the repeated operation", func(ctx context.Context) error {
 				return ignoreNotFound(op.run(ctx, t, func(string) {}))
@@ -189,7 +189,7 @@ func operate(t *trial, op operation, d disturbance) {
 	}
 }
 
-// undoesItself waits until the cluster is whole with b, and returns false if b turns out to be removed already.
+// undoesItself waits until the cluster has converged with b as a member. It returns false if b was removed already.
 func undoesItself(t *trial, after string) (member bool) {
 	t.Helper()
 	polling.Until(t.T, time.Second, 100*time.Second, "the operation undoes itself after "+after, func(ctx context.Context) error {
@@ -308,10 +308,10 @@ func atEachStep(t *trial, op operation, kill bool) error {
 	}
 }
 
-// TestRestartsDuringAPartition: power returns twice before the switch does. The peers have only the addresses on their disks.
+// TestRestartsDuringAPartition cuts the power twice; the network returns only with the second boot. The peers have only the addresses on their disks.
 func TestRestartsDuringAPartition(t *testing.T) {
 	inTrial(t, 3, func(t *trial) {
-		// With this note, which only real hosts write, a peer starts without a quorum.
+		// With this file, which only real hosts write, a peer starts without a quorum.
 		t.must(t.api(func(client kubernetes.Interface) error {
 			for _, m := range t.Machines() {
 				node, err := client.CoreV1().Nodes().Get(t.Context(), m.Name, metav1.GetOptions{})

@@ -15,14 +15,13 @@ import (
 	"shoal/internal/sleep"
 )
 
-// timeout is after what time a connection over a cut cable breaks: what TCP keep-alive takes on a real peer.
+// timeout is how long a blocked connection survives: the TCP keep-alive timeout of a real peer.
 const timeout = 20 * time.Second
 
-// Network joins the machines of a fleet in memory: packets may be lost, streams may stall, as over a real one. All chance comes from
-// the seed that it was made with.
+// Network connects the machines of a fleet in memory. Like a real network, it can lose packets and stall streams. All randomness comes from its seed.
 type Network struct {
 	mu        sync.Mutex
-	chance    *rand.Rand
+	rng       *rand.Rand
 	weather   Weather
 	cut       map[[2]netip.Addr]blockage   // from, to
 	paused    map[netip.Addr]chan struct{} // closed when the machine resumes
@@ -31,29 +30,29 @@ type Network struct {
 	late      atomic.Pointer[LateCall]
 	lossy     map[netip.Addr]float64 // see SetLoss
 	cpus      map[netip.Addr]*cpu
-	slow      map[netip.Addr]time.Duration // how much later arrives what a machine sends or is sent
+	slow      map[netip.Addr]time.Duration // extra delay of all traffic from and to a machine
 	listeners map[netip.AddrPort]*listener
 	sockets   map[netip.AddrPort]*socket
 	streams   map[*stream]struct{}
 }
 
-// Weather is what befalls everything that is sent.
+// Weather is the delay and loss that apply to all traffic.
 type Weather struct {
-	Delay  time.Duration // of everything
-	Jitter time.Duration // added to packets, evenly drawn: they overtake each other
-	Loss   float64       // of packets, 0 to 1; streams lose nothing, a lost segment costs them Retransmit
-	Double float64       // of packets, 0 to 1: delivered twice
-	// Retransmit is how much later a segment of a stream arrives that was lost once.
+	Delay  time.Duration // of all traffic
+	Jitter time.Duration // the maximum of a uniform extra delay of packets, which reorders them
+	Loss   float64       // the fraction of lost packets; on a stream, a lost segment is delayed by Retransmit
+	Double float64       // the fraction of packets that are delivered twice
+	// Retransmit is the extra delay of a stream segment that was lost once.
 	Retransmit time.Duration
 }
 
-// Calm is a network in one room.
+// Calm is a healthy LAN.
 var Calm = Weather{Delay: 200 * time.Microsecond, Retransmit: 200 * time.Millisecond}
 
 // NewNetwork returns a calm network without machines.
 func NewNetwork(seed uint64) *Network {
 	return &Network{
-		chance: rand.New(rand.NewPCG(seed, 0x6e6574)), weather: Calm, cut: map[[2]netip.Addr]blockage{}, slow: map[netip.Addr]time.Duration{},
+		rng: rand.New(rand.NewPCG(seed, 0x6e6574)), weather: Calm, cut: map[[2]netip.Addr]blockage{}, slow: map[netip.Addr]time.Duration{},
 		paused: map[netip.Addr]chan struct{}{}, resumed: map[netip.Addr]time.Time{}, cpus: map[netip.Addr]*cpu{},
 		held:      map[netip.Addr]time.Time{},
 		lossy:     map[netip.Addr]float64{},
@@ -61,14 +60,14 @@ func NewNetwork(seed uint64) *Network {
 	}
 }
 
-// SetWeather changes what befalls everything that is sent from now on.
+// SetWeather changes the delay and loss of all traffic from now on.
 func (n *Network) SetWeather(w Weather) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.weather = w
 }
 
-// Slow has everything that a machine sends, and that is sent to it, arrive so much later; 0 ends it.
+// Slow adds a delay to all traffic from and to a machine; 0 removes it.
 func (n *Network) Slow(machine netip.Addr, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -82,12 +81,12 @@ func (n *Network) HoldRequests(machine netip.Addr, until time.Time) {
 	n.held[machine] = until
 }
 
-// delay is how long everything takes from one address to another; n.mu is held.
+// delay returns the one-way delay between two addresses. The caller holds n.mu.
 func (n *Network) delay(from, to netip.Addr) time.Duration {
 	return n.weather.Delay + n.slow[from] + n.slow[to]
 }
 
-// Reset breaks every connection of a machine at once, as the end of a process does, and withdraws its ports.
+// Reset breaks all connections of a machine and closes its ports, as the exit of a process does.
 func (n *Network) Reset(machine netip.Addr) {
 	n.mu.Lock()
 	var concerned []*stream
@@ -132,7 +131,7 @@ func (n *Network) listen(machine netip.Addr, address string) (net.Listener, erro
 	return l, nil
 }
 
-// portOf is a machine's own address with the port of "[IP]:PORT".
+// portOf combines a machine's address with the port of "[IP]:PORT".
 func portOf(machine netip.Addr, address string) (netip.AddrPort, error) {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -164,7 +163,7 @@ func (n *Network) dial(ctx context.Context, from netip.Addr, address string) (ne
 			}
 			return l.connect(ctx, from)
 		}
-		if err := sleep.For(ctx, time.Second); err != nil { // as a lost SYN is sent again
+		if err := sleep.For(ctx, time.Second); err != nil { // the SYN is retransmitted
 			return nil, fmt.Errorf("dial %s: %w", to, err)
 		}
 	}
@@ -198,7 +197,7 @@ func (l *listener) connect(ctx context.Context, from netip.Addr) (net.Conn, erro
 func (n *Network) ephemeral(machine netip.Addr) netip.AddrPort {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return netip.AddrPortFrom(machine, uint16(32768+n.chance.IntN(28000)))
+	return netip.AddrPortFrom(machine, uint16(32768+n.rng.IntN(28000)))
 }
 
 // Accept implements net.Listener.
@@ -276,36 +275,36 @@ func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-// WriteTo implements net.PacketConn. Nobody is told whether a packet arrives.
+// WriteTo implements net.PacketConn. The sender does not learn whether a packet arrives.
 func (s *socket) WriteTo(b []byte, to net.Addr) (int, error) {
 	udp, ok := to.(*net.UDPAddr)
 	if !ok {
 		return 0, errors.New("a packet needs a UDP address")
 	}
-	for _, delay := range s.network.fates(s.at.Addr(), udp.AddrPort().Addr().Unmap()) {
+	for _, delay := range s.network.deliveries(s.at.Addr(), udp.AddrPort().Addr().Unmap()) {
 		p := packet{data: append([]byte(nil), b...), from: s.at}
 		time.AfterFunc(delay, func() { s.network.deliver(p, udp.AddrPort()) })
 	}
 	return len(b), nil
 }
 
-// fates are the delays of the copies of a packet that will arrive.
-func (n *Network) fates(from, to netip.Addr) []time.Duration {
+// deliveries returns the delay of each delivery of a packet: none if it is lost, and two if it is duplicated.
+func (n *Network) deliveries(from, to netip.Addr) []time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	w := n.weather
-	if n.blockage(from, to) != unblocked || n.chance.Float64() < n.loss(from, to) {
+	if n.blockage(from, to) != unblocked || n.rng.Float64() < n.loss(from, to) {
 		return nil
 	}
 	copies := 1
-	if n.chance.Float64() < w.Double {
+	if n.rng.Float64() < w.Double {
 		copies = 2
 	}
 	var delays []time.Duration
 	for range copies {
 		delay := n.delay(from, to)
 		if w.Jitter > 0 {
-			delay += time.Duration(n.chance.Int64N(int64(w.Jitter)))
+			delay += time.Duration(n.rng.Int64N(int64(w.Jitter)))
 		}
 		delays = append(delays, delay)
 	}
@@ -325,7 +324,7 @@ func (n *Network) deliver(p packet, to netip.AddrPort) {
 	}
 	select {
 	case s.packets <- p:
-	default: // its buffer is full
+	default: // the socket's buffer is full
 	}
 }
 

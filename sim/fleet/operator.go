@@ -19,28 +19,28 @@ import (
 	"k8s.io/client-go/util/workqueue"
 )
 
-// operator is a small controller as people write them with client-go: it reads from informers' caches, and writes. Of every ConfigMap
-// labelled as a ring, whose size it says, it keeps as many members, each of which is a Secret with its key and then a ConfigMap. Members
-// that are too many go in the opposite order, the highest first.
+// operator is a small, typical client-go controller that reads from informer caches. For each ConfigMap labelled as a ring, it maintains the number
+// of members that the ConfigMap specifies. A member is a Secret with a key, created first, and a ConfigMap. Surplus members are deleted in reverse
+// order, the highest first.
 type operator struct {
 	client    kubernetes.Interface
 	namespace string
-	// edges has it act on what events tell instead of on what is there: the mistake that missed events punish.
+	// edges makes the operator edge-triggered instead of level-triggered: a bug that missed events expose.
 	edges bool
 
 	configMaps corelisters.ConfigMapLister
 	secrets    corelisters.SecretLister
 	queue      workqueue.TypedRateLimitingInterface[string]
-	sizes      map[string]int // by ring: the last size that an event told
+	sizes      map[string]int // by ring: the last reconciled size
 }
 
 const (
-	ringLabel = "ring" // on a ring: "yes"; on what belongs to one: its name
+	ringLabel = "ring" // "yes" on a ring; the ring's name on its members
 	isRing    = "yes"
 	ringSize  = "size"
 )
 
-// runOperator works in one namespace until ctx ends.
+// runOperator runs an operator in one namespace until ctx is cancelled.
 func runOperator(ctx context.Context, config *rest.Config, namespace string, edges bool) error {
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
@@ -48,7 +48,7 @@ func runOperator(ctx context.Context, config *rest.Config, namespace string, edg
 	}
 	defer closeIdle(client)
 	o := &operator{client: client, namespace: namespace, edges: edges, sizes: map[string]int{}}
-	// What a broken peer no longer answers must not hold it up for ever; the queue tries again.
+	// A request to a broken peer must not block the operator forever; the queue retries.
 	limiter := workqueue.NewTypedItemExponentialFailureRateLimiter[string](100*time.Millisecond, 2*time.Second)
 	o.queue = workqueue.NewTypedRateLimitingQueue(limiter)
 	factory := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithNamespace(namespace))
@@ -109,7 +109,7 @@ func (o *operator) next(ctx context.Context) bool {
 	return true
 }
 
-// reconcile makes a ring what it should be, by what the caches hold.
+// reconcile brings a ring to its desired size, based on the caches.
 func (o *operator) reconcile(ctx context.Context, ring string) error {
 	size := 0
 	switch object, err := o.configMaps.ConfigMaps(o.namespace).Get(ring); {
@@ -130,7 +130,7 @@ func (o *operator) reconcile(ctx context.Context, ring string) error {
 		return err
 	}
 	from := 0
-	if o.edges { // only what has changed since the last event
+	if o.edges { // handle only the change since the last event
 		from = min(o.sizes[ring], size)
 		if o.sizes[ring] == size {
 			return nil
@@ -150,7 +150,7 @@ func (o *operator) reconcile(ctx context.Context, ring string) error {
 
 func memberName(ring string, i int) string { return fmt.Sprintf("%s-%d", ring, i) }
 
-// grow makes a member: the key first, so that no member is ever without.
+// grow creates a member. The key comes first, so that no member is ever without one.
 func (o *operator) grow(ctx context.Context, ring string, i int, members []*corev1.ConfigMap, keys []*corev1.Secret) error {
 	name := memberName(ring, i)
 	meta := metav1.ObjectMeta{Name: name, Namespace: o.namespace, Labels: map[string]string{ringLabel: ring}}
@@ -169,7 +169,7 @@ func (o *operator) grow(ctx context.Context, ring string, i int, members []*core
 	return nil
 }
 
-// shrink removes members at or above a size, and keys without one. It says which object it means, as one that reads from a cache must.
+// shrink deletes the members and keys with an index at or above size. It uses preconditions, as any controller that reads from a cache must.
 func (o *operator) shrink(ctx context.Context, size int, members []*corev1.ConfigMap, keys []*corev1.Secret) error {
 	number := func(meta *metav1.ObjectMeta) int {
 		n, err := strconv.Atoi(meta.Name[len(meta.Labels[ringLabel])+1:])

@@ -24,7 +24,7 @@ import (
 // Controllers", OSDI 2022).
 type Disturbance string
 
-// The patterns, and none.
+// The three patterns, and the undisturbed baseline.
 const (
 	Undisturbed Disturbance = "undisturbed"
 	Crashed     Disturbance = "crashed between two writes"
@@ -32,11 +32,11 @@ const (
 	Stale       Disturbance = "read what is old"
 )
 
-// operatorAddress is the operator's own, so that its network can be cut.
+// operatorAddress gives the operator its own address, so that it can be partitioned.
 var operatorAddress = netip.MustParseAddr("198.51.100.2")
 
-// operated is an operator under a disturbance in a namespace of its own.
-type operated struct {
+// operatorRun is a run of the operator under a disturbance, in its own namespace.
+type operatorRun struct {
 	fleet     *Fleet
 	user      kubernetes.Interface
 	namespace string
@@ -47,8 +47,8 @@ type operated struct {
 
 const ringName = "r"
 
-// play tells the operator what to do, disturbs it meanwhile, and returns the state in which it comes to rest, at most after patience.
-func (o *operated) play(ctx context.Context, timeout time.Duration) ([]string, error) {
+// play changes the desired state while it disturbs the operator, and returns the state in which the operator settles within timeout.
+func (o *operatorRun) play(ctx context.Context, timeout time.Duration) ([]string, error) {
 	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: o.namespace}}
 	if _, err := o.user.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{}); err != nil {
 		return nil, err
@@ -83,11 +83,11 @@ func (o *operated) play(ctx context.Context, timeout time.Duration) ([]string, e
 		}
 	}
 	o.end()
-	return o.rest(ctx, timeout)
+	return o.settle(ctx, timeout)
 }
 
-// begin disturbs the operator, which may be another one from then on.
-func (o *operated) begin(ctx context.Context, stop context.CancelFunc, stopped chan struct{}) (context.CancelFunc, chan struct{}) {
+// begin starts the disturbance. It may restart the operator, so it returns the current stop function and channel.
+func (o *operatorRun) begin(ctx context.Context, stop context.CancelFunc, stopped chan struct{}) (context.CancelFunc, chan struct{}) {
 	machines := o.fleet.Machines()
 	switch o.pattern {
 	case Blinded:
@@ -105,7 +105,7 @@ func (o *operated) begin(ctx context.Context, stop context.CancelFunc, stopped c
 }
 
 // end ends the disturbance.
-func (o *operated) end() {
+func (o *operatorRun) end() {
 	machines := o.fleet.Machines()
 	for _, m := range machines {
 		o.fleet.Network.Cut(m.Address, operatorAddress, false)
@@ -115,8 +115,8 @@ func (o *operated) end() {
 	}
 }
 
-// work runs the operator until ctx ends, and again after each crash. The channel is closed when it has ended.
-func (o *operated) work(ctx context.Context, crash bool) chan struct{} {
+// work runs the operator until ctx is cancelled, and restarts it after each crash. The channel is closed when the operator has stopped.
+func (o *operatorRun) work(ctx context.Context, crash bool) chan struct{} {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -128,15 +128,15 @@ func (o *operated) work(ctx context.Context, crash bool) chan struct{} {
 			}
 			die()
 			if err != nil || crash {
-				_ = sleep.For(ctx, 300*time.Millisecond) // until somebody starts it again
+				_ = sleep.For(ctx, 300*time.Millisecond) // the restart delay
 			}
 		}
 	}()
 	return done
 }
 
-// config is the operator's way to the API. It reads from the third peer and writes through the first.
-func (o *operated) config(die context.CancelFunc, crash bool) (*rest.Config, error) {
+// config returns the operator's client configuration. Reads go to the third peer, and writes to the first.
+func (o *operatorRun) config(die context.CancelFunc, crash bool) (*rest.Config, error) {
 	machines := o.fleet.Machines()
 	config, err := o.fleet.Config(machines[2])
 	if err != nil {
@@ -154,7 +154,7 @@ func (o *operated) config(die context.CancelFunc, crash bool) (*rest.Config, err
 		return roundTripper(func(request *http.Request) (*http.Response, error) {
 			if request.Method == http.MethodGet {
 				if o.pattern == Stale {
-					request = ofAnyAge(request)
+					request = allowStale(request)
 				}
 				return next.RoundTrip(request)
 			}
@@ -178,8 +178,8 @@ type roundTripper func(*http.Request) (*http.Response, error)
 // RoundTrip implements http.RoundTripper.
 func (r roundTripper) RoundTrip(request *http.Request) (*http.Response, error) { return r(request) }
 
-// ofAnyAge has a read answered from whatever the peer holds, as old clients ask for it.
-func ofAnyAge(request *http.Request) *http.Request {
+// allowStale sets resourceVersion=0, as old clients do, so that the peer responds from its local state.
+func allowStale(request *http.Request) *http.Request {
 	query := request.URL.Query()
 	if query.Get("resourceVersion") != "" {
 		return request
@@ -190,8 +190,8 @@ func ofAnyAge(request *http.Request) *http.Request {
 	return request
 }
 
-// scale is what the user does.
-func (o *operated) scale(ctx context.Context, size int) error {
+// scale changes the ring's size as a user.
+func (o *operatorRun) scale(ctx context.Context, size int) error {
 	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		ring, err := o.user.CoreV1().ConfigMaps(o.namespace).Get(ctx, ringName, metav1.GetOptions{})
 		if err != nil {
@@ -203,12 +203,12 @@ func (o *operated) scale(ctx context.Context, size int) error {
 	})
 }
 
-// rest waits until nothing has changed for six seconds.
-func (o *operated) rest(ctx context.Context, timeout time.Duration) ([]string, error) {
+// settle waits until nothing has changed for six seconds, and returns that state.
+func (o *operatorRun) settle(ctx context.Context, timeout time.Duration) ([]string, error) {
 	var last []string
 	begun, since := time.Now(), time.Now()
 	for time.Since(begun) < timeout {
-		now, err := ends(ctx, o.user, o.namespace)
+		now, err := endState(ctx, o.user, o.namespace)
 		if err != nil {
 			return nil, err
 		}

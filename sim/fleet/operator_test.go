@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestOperatorsEndAlike runs a client-go operator undisturbed and under each of the patterns that break operators elsewhere: each time it
-// must come to the same end. One that acts on events instead of on what is there must not.
+// TestOperatorsEndAlike runs a client-go operator undisturbed and under each Disturbance. It must reach the same end state each time. An
+// edge-triggered operator must not.
 func TestOperatorsEndAlike(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,7 +30,7 @@ func TestOperatorsEndAlike(t *testing.T) {
 		}
 		defer closeIdle(user)
 		play := func(name string, pattern Disturbance, edges bool) []string {
-			o := &operated{fleet: f, user: user, namespace: name, pattern: pattern, edges: edges}
+			o := &operatorRun{fleet: f, user: user, namespace: name, pattern: pattern, edges: edges}
 			end, err := o.play(ctx, time.Minute)
 			if err != nil {
 				t.Errorf("%s: %v", pattern, err)

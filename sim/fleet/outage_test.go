@@ -16,8 +16,8 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// TestInformersWaitOutAnOutage: no peer hears another for longer than an informer keeps a watch. None of them asks in vain meanwhile, and so none is
-// backing off afterwards: rights that are given count on every peer at once.
+// TestInformersWaitOutAnOutage isolates all peers for longer than an informer keeps a watch. No informer gets a 503 meanwhile, so none is backing off
+// afterwards: new permissions apply on every peer at once.
 func TestInformersWaitOutAnOutage(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestInformersWaitOutAnOutage(t *testing.T) {
 	})
 }
 
-// refusedRequests is how often the APIs of this process have answered a request for a resource with 503.
+// refusedRequests counts the 503 responses for a resource from all API servers in this process.
 func refusedRequests(t *testing.T, resource string) (n float64) {
 	families, err := legacyregistry.DefaultGatherer.Gather()
 	if err != nil {

@@ -18,11 +18,11 @@ const overloadGuests = 100
 // overloadShare is the meta leader's load before the fault: that of about 6,000 guests on one core.
 const overloadShare = 0.6
 
-// recovery is what the end of an overload took.
+// recovery measures the recovery from an overload.
 type recovery struct {
-	calm       time.Duration // until all nodes were ready for good, and a new pod ran
-	handshakes float64       // at the peers, for each guest, from the kill until then
-	refreshes  float64       // of its certificate, by each guest, from the overload's start until then
+	calm       time.Duration // until all nodes stayed ready, and a new pod ran
+	handshakes float64       // at the peers, per guest, from the kill until calm
+	refreshes  float64       // certificate refreshes per guest, from the overload's start until calm
 	queued     int           // the most machines whose handshakes were ahead of a peer's raft messages
 	marked     int           // live nodes that were marked lost
 }
@@ -109,8 +109,8 @@ func (f *Fleet) overload(ctx context.Context, t *testing.T) (got recovery, err e
 	return got, err
 }
 
-// awaitCalm creates a pod, and returns how long it took until the pod ran and all nodes but the dead one stayed ready for ten seconds. It also
-// counts the live nodes whose readiness changed after a moment.
+// awaitCalm creates a pod, and returns how long it took until the pod ran and all nodes but the dead one stayed ready for ten seconds. It also counts
+// the live nodes whose readiness changed after since.
 func (f *Fleet) awaitCalm(ctx context.Context, through, dead *Machine, since time.Time) (took time.Duration, marked int, err error) {
 	client, err := f.Client(through)
 	if err != nil {

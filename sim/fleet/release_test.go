@@ -24,7 +24,7 @@ const (
 	releaseObjects = 8
 )
 
-// releaseOf has ConfigMaps that all hold the version, and a Deployment.
+// releaseOf returns a release with a Deployment, and ConfigMaps that all hold the version.
 func releaseOf(version, image string) releaseapi.Request {
 	web := &appsv1.Deployment{
 		TypeMeta: metav1.TypeMeta{APIVersion: "apps/v1", Kind: "Deployment"}, ObjectMeta: metav1.ObjectMeta{Name: "web"},
@@ -72,8 +72,8 @@ func releasedVersion(ctx context.Context, client kubernetes.Interface) (version 
 	return version, nil, mixed
 }
 
-// TestReleaseIsWholeWheneverAPeerIsKilled kills the peer that receives a commit earlier and later, and then the leader of the meta shard while a
-// broken revision is in progress.
+// TestReleaseIsWholeWheneverAPeerIsKilled kills the peer that receives a commit, after various delays. Then it kills the leader of the meta shard
+// while a broken revision is in progress.
 func TestReleaseIsWholeWheneverAPeerIsKilled(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"shoal/consensus"
 )
 
-// TestARestartBeforeTheMetaShard: a peer comes back while nobody can tell it which shards there are, but for those that it has replicas of,
-// and they have a majority. What its predecessor left running belongs to the others as well, and must run on.
+// TestARestartBeforeTheMetaShard restarts a peer while the meta shard is down. The peer knows only the shards of which it has replicas, and they have
+// a quorum. Its running containers also belong to other shards, and must keep running.
 func TestARestartBeforeTheMetaShard(t *testing.T) {
 	var misses error
 	fault := Fault{
@@ -41,7 +41,7 @@ func TestARestartBeforeTheMetaShard(t *testing.T) {
 	}, &misses)
 }
 
-// apartFromMeta finds a machine that has a data shard whose majority is on other machines than those of the meta shard, which are the rest.
+// apartFromMeta finds a data shard with a quorum outside the meta shard's voters. It returns one machine of that quorum, and the meta shard's voters.
 func apartFromMeta(f *Fleet) (m *Machine, meta []*Machine, err error) {
 	voters := f.voters()
 	meta = voters[consensus.MetaShard]
@@ -54,7 +54,7 @@ func apartFromMeta(f *Fleet) (m *Machine, meta []*Machine, err error) {
 	return nil, nil, fmt.Errorf("every shard's majority needs one of %s", namesOf(meta))
 }
 
-// voters are the machines that vote, by shard.
+// voters returns the machines of each shard's voters.
 func (f *Fleet) voters() map[uint64][]*Machine {
 	voters := map[uint64][]*Machine{}
 	for shard, group := range f.groups() {
@@ -67,7 +67,7 @@ func (f *Fleet) voters() map[uint64][]*Machine {
 	return voters
 }
 
-// TestEndedAtEveryStepOfItsStart ends a peer earlier and later in its start. The bubble is the judge: it fails if a goroutine is left.
+// TestEndedAtEveryStepOfItsStart kills a peer at various times during its start. The bubble fails the test if a goroutine leaks.
 func TestEndedAtEveryStepOfItsStart(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

@@ -26,7 +26,7 @@ import (
 	"shoal/sim/history"
 )
 
-// Plan is what a run does. The same plan draws the same faults; what comes of them may differ in details.
+// Plan describes a run. The same plan draws the same faults, but their effects may differ in detail.
 type Plan struct {
 	Seed     uint64
 	Peers    int
@@ -34,37 +34,37 @@ type Plan struct {
 	Zones    []string
 	Workload Workload
 	Users    Users
-	// ReplaceAfter is how long a peer must be dead before its replicas are made anew elsewhere; 0 leaves the default of a minute.
+	// ReplaceAfter is how long a peer must be dead before its replicas are rebuilt elsewhere; 0 keeps the default of a minute.
 	ReplaceAfter time.Duration
-	// Settled, if there is one, is called when everything is as desired for the first time.
+	// Settled, if set, is called when the cluster first converges.
 	Settled func()
 	Mode    Mode
-	Faults  []Fault // kinds to draw from; none is a calm run
+	Faults  []Fault // kinds to draw from; none means a run without faults
 	// Script, if set, replaces the drawn faults, and adds the checkers for needless kills, false verdicts and slow recovery.
 	Script []Step
 	For    time.Duration // of virtual time with faults
-	Settle time.Duration // within which everything must be as desired after the last fault
-	Calm   time.Duration // for how long the checkers look on after that: some promises are broken late
-	// Enough, if there is one, ends the run when it says so of a violation.
+	Settle time.Duration // the deadline for convergence after the last fault
+	Calm   time.Duration // how long the checkers continue after convergence, because some violations appear late
+	// Enough, if set, stops the run when it returns true for a violation.
 	Enough func(Violation) bool
 }
 
-// Report is what came of a run.
+// Report is the result of a run.
 type Report struct {
 	Violations []Violation
 	Events     []Event
 	Virtual    time.Duration // from the fleet's beginning to its end
-	Settled    time.Duration // from the end of the last fault until everything was as desired
+	Settled    time.Duration // from the end of the last fault until convergence
 	Faults     int
-	Reads      int64 // pictures of the store that checkers were given
-	Compared   int64 // states of replicas that were compared with another's
-	// History is what clients did and saw, from Recorded on, times in it are since then; nil if it came to none. Judge measures it.
+	Reads      int64 // list requests that sampled the store for the checkers
+	Compared   int64 // replica states that were compared with another replica's
+	// History is the clients' recording, or nil if they never started. Its times are relative to Recorded. Judge sets Clients from it.
 	History  *history.History
 	Recorded time.Duration
 	Clients  clients.Measured
 }
 
-// Event is one line of a run's story.
+// Event is one line of a run's timeline.
 type Event struct {
 	At   time.Duration // since the fleet began
 	Text string
@@ -72,7 +72,7 @@ type Event struct {
 
 func (e Event) String() string { return fmt.Sprintf("%9.3f s  %s", e.At.Seconds(), e.Text) }
 
-// run is a run under way.
+// run is the state of a running Plan.
 type run struct {
 	plan  Plan
 	fleet *Fleet
@@ -81,19 +81,19 @@ type run struct {
 
 	reads, compared atomic.Int64
 
-	mu      sync.Mutex
-	report  Report
-	wrong   map[string]bool        // violations that were told, by checker and message
-	hurt    map[string]bool        // machines under a fault
-	lost    map[string]bool        // machines that have lost their power once
-	exposed map[*Machine]time.Time // machines that may lose containers to the current step of a script, and since when
-	vips    []vip.FrontKey
-	core    []*Machine // who has to do without the rest; nil is everybody
-	enough  context.CancelFunc
-	found   bool // what Plan.Enough waits for
+	mu        sync.Mutex
+	report    Report
+	reported  map[string]bool        // violations already recorded, by checker and message
+	faulty    map[string]bool        // machines under a fault
+	lostPower map[string]bool        // machines that have lost power at some time
+	exposed   map[*Machine]time.Time // machines that may lose containers to the current step of a script, and since when
+	vips      []vip.FrontKey
+	core      []*Machine // the machines that must converge without the rest; nil means all
+	enough    context.CancelFunc
+	found     bool // Plan.Enough has returned true
 }
 
-// machines are those that must work in the end.
+// machines returns the machines that must converge.
 func (r *run) machines() []*Machine {
 	if r.core != nil {
 		return r.core
@@ -101,10 +101,11 @@ func (r *run) machines() []*Machine {
 	return r.fleet.Machines()
 }
 
-// Run makes a fleet, gives it work, hurts it and judges it. It must be called in a bubble of testing/synctest; dir takes the peers' small
-// files.
+// Run creates a fleet, applies the workload, injects faults and runs the checkers. It must be called in a testing/synctest bubble. dir holds the
+// peers' small files.
 func Run(ctx context.Context, dir string, plan Plan, log *slog.Logger) (Report, error) {
-	r := &run{plan: plan, fleet: Open(dir, plan.Seed, log), begun: time.Now(), wrong: map[string]bool{}, hurt: map[string]bool{}, lost: map[string]bool{}}
+	r := &run{plan: plan, fleet: Open(dir, plan.Seed, log), begun: time.Now(),
+		reported: map[string]bool{}, faulty: map[string]bool{}, lostPower: map[string]bool{}}
 	defer r.fleet.Close()
 	if err := r.fleet.Grow(ctx, plan.Peers, plan.Zones...); err != nil {
 		return r.report, err
@@ -142,14 +143,14 @@ func Run(ctx context.Context, dir string, plan Plan, log *slog.Logger) (Report, 
 	if r.users, err = r.openUsers(ctx); err != nil {
 		return r.report, err
 	}
-	err = r.hurtAndJudge(ctx)
+	err = r.injectAndCheck(ctx)
 	r.users.close()
 	r.report.History, r.report.Recorded = r.users.crowd.Recorder.History(), r.users.began
 	r.report.Virtual, r.report.Reads, r.report.Compared = time.Since(r.begun), r.reads.Load(), r.compared.Load()
 	return r.report, err
 }
 
-func (r *run) hurtAndJudge(ctx context.Context) error {
+func (r *run) injectAndCheck(ctx context.Context) error {
 	ctx, r.enough = context.WithCancel(ctx)
 	defer r.enough()
 	watching, stop := context.WithCancel(ctx)
@@ -163,35 +164,35 @@ func (r *run) hurtAndJudge(ctx context.Context) error {
 		checkers.Go(func() { r.watchKills(watching) })
 		checkers.Go(func() { r.watchSkews(watching) })
 		if err := r.playScript(ctx); err != nil {
-			return r.unless(err)
+			return r.unlessFound(err)
 		}
 	} else if len(r.plan.Faults) > 0 {
-		n := &nemesis{fleet: r.fleet, chance: rand.New(rand.NewPCG(r.plan.Seed, 0x6661756c74)), kinds: r.plan.Faults, story: r}
-		if err := r.hurtFleet(ctx, n); err != nil {
-			return r.unless(err)
+		n := &nemesis{fleet: r.fleet, rng: rand.New(rand.NewPCG(r.plan.Seed, 0x6661756c74)), kinds: r.plan.Faults, owner: r}
+		if err := r.runNemesis(ctx, n); err != nil {
+			return r.unlessFound(err)
 		}
 	} else if err := sleep.For(ctx, r.plan.For); err != nil {
-		return r.unless(err)
+		return r.unlessFound(err)
 	}
 	took, err := r.await(ctx, r.plan.Settle)
 	r.report.Settled = took
 	if ctx.Err() != nil {
-		return r.unless(err)
+		return r.unlessFound(err)
 	}
 	if err != nil {
-		r.blame("convergence", "%s after the last fault: %v", r.plan.Settle, err)
+		r.violate("convergence", "%s after the last fault: %v", r.plan.Settle, err)
 		return nil
 	}
 	r.note("everything is as desired, %.1f s after the last fault", took.Seconds())
 	if err := sleep.For(ctx, r.plan.Calm); err != nil {
-		return r.unless(err)
+		return r.unlessFound(err)
 	}
 	r.users.finish(ctx, r.machines())
 	return nil
 }
 
-// unless is the error that ended a run, nil if that was because what it was to find has been found.
-func (r *run) unless(err error) error {
+// unlessFound returns err, or nil if Plan.Enough stopped the run.
+func (r *run) unlessFound(err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.found {
@@ -200,7 +201,7 @@ func (r *run) unless(err error) error {
 	return err
 }
 
-// await waits until everything is as desired.
+// await waits until the cluster has converged, and returns how long that took.
 func (r *run) await(ctx context.Context, most time.Duration) (time.Duration, error) {
 	begun := time.Now()
 	for {
@@ -240,20 +241,20 @@ func (r *run) learnVIPs(ctx context.Context, client kubernetes.Interface) error 
 
 func (r *run) fronts() []vip.FrontKey { return r.vips }
 
-// note adds a line to the story.
+// note adds a line to the timeline.
 func (r *run) note(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.report.Events = append(r.report.Events, Event{time.Since(r.begun), fmt.Sprintf(format, args...)})
 }
 
-// blame reports a violation, once.
-func (r *run) blame(checker, format string, args ...any) {
+// violate records a violation, unless it is a duplicate.
+func (r *run) violate(checker, format string, args ...any) {
 	v := Violation{Checker: checker, At: time.Since(r.begun), Message: fmt.Sprintf(format, args...)}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.wrong[checker+v.Message] {
-		r.wrong[checker+v.Message] = true
+	if !r.reported[checker+v.Message] {
+		r.reported[checker+v.Message] = true
 		r.report.Violations = append(r.report.Violations, v)
 		r.report.Events = append(r.report.Events, Event{v.At, "WRONG: " + v.String()})
 		if r.plan.Enough != nil && r.plan.Enough(v) {
@@ -263,35 +264,35 @@ func (r *run) blame(checker, format string, args ...any) {
 	}
 }
 
-// trouble says which machines are under a fault, and whether it takes their power.
-func (r *run) trouble(machines []*Machine, begins, power bool) {
+// setFaulty records whether machines are under a fault, and whether the fault cuts their power.
+func (r *run) setFaulty(machines []*Machine, begins, power bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, m := range machines {
-		r.hurt[m.Name] = begins
+		r.faulty[m.Name] = begins
 		if power {
-			r.lost[m.Name] = true
+			r.lostPower[m.Name] = true
 		}
 	}
 }
 
-func (r *run) troubled(m *Machine) bool {
+func (r *run) isFaulty(m *Machine) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.hurt[m.Name]
+	return r.faulty[m.Name]
 }
 
-// excused reports whether containers of a machine have a reason to be started again.
+// excused reports whether a machine has lost power, so that its containers may restart.
 func (r *run) excused(m *Machine) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.lost[m.Name]
+	return r.lostPower[m.Name]
 }
 
-// anyClient is a client of some peer that answers.
+// anyClient returns a client of any ready peer that is not under a fault.
 func (r *run) anyClient(ctx context.Context) (*kubernetes.Clientset, error) {
 	for _, m := range r.fleet.Machines() {
-		if r.troubled(m) || !r.fleet.Running(m) {
+		if r.isFaulty(m) || !r.fleet.Running(m) {
 			continue
 		}
 		if client, err := r.fleet.Client(m); err == nil {
@@ -304,7 +305,7 @@ func (r *run) anyClient(ctx context.Context) (*kubernetes.Clientset, error) {
 	return nil, errors.New("no peer answers")
 }
 
-// closeIdle ends a client's connections.
+// closeIdle closes a client's idle connections.
 func closeIdle(client *kubernetes.Clientset) {
 	if c, ok := client.RESTClient().(*rest.RESTClient); ok && c.Client != nil {
 		utilnet.CloseIdleConnectionsFor(c.Client.Transport) // http.Client does not see through client-go's wrappers
@@ -318,14 +319,14 @@ func (f *Fleet) Set(ctx context.Context, m *Machine, name, value string) error {
 	return adminapi.NewClientOver(transport).Set(ctx, name, value, func(string) {})
 }
 
-// local connects to the socket of local administration.
+// local returns a transport to a machine's admin socket.
 func (f *Fleet) local(m *Machine) *http.Transport {
 	return &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return f.Network.dial(ctx, m.Address, netip.AddrPortFrom(m.Address, 1).String())
 	}}
 }
 
-// Status is what `peer status` shows on a machine.
+// Status returns what `peer status` shows on a machine.
 func (f *Fleet) Status(ctx context.Context, m *Machine) (*adminapi.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -11,27 +11,27 @@ import (
 	"shoal/internal/sleep"
 )
 
-// Target says whom a step's fault befalls.
+// Target selects the victims of a step's fault.
 type Target string
 
 // The targets. Leader and Follower are roles in the meta shard.
 const (
 	Follower Target = "a follower"
 	Leader   Target = "the leader"
-	All      Target = "all hosts" // but guests
+	All      Target = "all hosts" // except guests
 	Guests   Target = "all guests"
 )
 
-// Step is one fault of a script. It begins in a converged fleet, and each full peer that it befalls runs every kind of pod.
+// Step is one fault of a script. It starts in a converged fleet, in which each victim that is a full peer runs every kind of pod.
 type Step struct {
 	Fault  Fault
 	Target Target
 	For    time.Duration
-	// Harmless forbids the end of any container. Otherwise a victim may lose those whose successors were placed.
+	// Harmless means that no container may exit. Otherwise a victim may lose containers whose successors were placed.
 	Harmless bool
-	// Unnoticed forbids that a victim is marked lost. Other machines never may be.
+	// Unnoticed means that no victim may be marked lost. Other machines must never be marked lost.
 	Unnoticed bool
-	// WritesWithin bounds the time from the fault's end until every shard takes writes through every peer; 0 is no bound.
+	// WritesWithin limits the time from the fault's end until every shard accepts writes through every peer; 0 means no limit.
 	WritesWithin time.Duration
 }
 
@@ -55,7 +55,7 @@ func (r *run) playStep(ctx context.Context, step Step) error {
 	if err != nil {
 		return err
 	}
-	before, err := r.look(ctx)
+	before, err := r.sampleStore(ctx)
 	if err != nil {
 		return err
 	}
@@ -65,23 +65,23 @@ func (r *run) playStep(ctx context.Context, step Step) error {
 	}
 	defer r.expose(nil)
 	r.report.Faults++
-	(&nemesis{fleet: r.fleet, story: r}).befall(ctx, step.Fault, victims, step.For)
+	(&nemesis{fleet: r.fleet, owner: r}).inject(ctx, step.Fault, victims, step.For)
 	ended := time.Now()
 	if step.WritesWithin > 0 {
 		r.checkRecovery(ctx, step)
 	}
 	if _, err := r.await(ctx, r.plan.Settle); err != nil {
 		if ctx.Err() == nil {
-			r.blame("convergence", "%s after the %s: %v", r.plan.Settle, step, err)
+			r.violate("convergence", "%s after the %s: %v", r.plan.Settle, step, err)
 		}
 		return err
 	}
-	r.trouble(victims, false, false)
+	r.setFaulty(victims, false, false)
 	r.note("everything is as desired after %.1f s", time.Since(ended).Seconds())
 	if err := sleep.For(ctx, lateEffects); err != nil {
 		return err
 	}
-	after, err := r.look(ctx)
+	after, err := r.sampleStore(ctx)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (r *run) prepare(ctx context.Context, target Target) ([]*Machine, error) {
 	return nil, errors.New("the meta shard has no stable leader")
 }
 
-// choose returns nothing while the meta shard has no leader.
+// choose returns a target's machines, or nil while the meta shard has no leader.
 func (f *Fleet) choose(target Target) []*Machine {
 	all := f.trusted()
 	leader := slices.IndexFunc(all, func(m *Machine) bool { return m.ID() == f.groups()[consensus.MetaShard].Leader })
@@ -139,7 +139,7 @@ func (r *run) expose(machines []*Machine) {
 	}
 }
 
-// exposedSince is zero for a machine that may lose no container.
+// exposedSince returns since when a machine may lose containers, or zero if it may not.
 func (r *run) exposedSince(m *Machine) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,12 +17,12 @@ import (
 // Faults under which a peer keeps renewing its lease, as under DiskStall. The cluster must work around them while they last.
 var (
 	SlowDisk = lasting("slow disk", func(m *Machine, on bool) { m.disk.Slow(when(on, 300*time.Millisecond)) })
-	// BusyDisk is as slow, because of its load.
+	// BusyDisk is as slow as SlowDisk, but because of load.
 	BusyDisk = lasting("busy disk", func(m *Machine, on bool) {
 		m.sick.busyDisk.Store(on)
 		m.disk.Slow(when(on, 300*time.Millisecond))
 	})
-	// FailingDisk spares raft's log, whose failure would end the peer.
+	// FailingDisk does not affect the raft log, whose failure would stop the peer.
 	FailingDisk   = lasting("failing disk", func(m *Machine, on bool) { m.sick.failingDisk.Store(on) })
 	BlockedTunnel = lasting("blocked tunnel", func(m *Machine, on bool) { m.sick.blockedTunnel.Store(on) })
 	PacketLoss    = lasting("packet loss", func(m *Machine, on bool) { m.network.SetLoss(m.Address, when(on, 0.2)) })
@@ -45,12 +45,12 @@ func when[T any](on bool, value T) (result T) {
 	return result
 }
 
-// sickness has the lasting faults of a machine.
+// sickness holds a machine's gray failures.
 type sickness struct {
 	busyDisk, failingDisk, blockedTunnel, hungRuntime, noDescriptors, failingStarts atomic.Bool
 }
 
-// awaitRuntime waits while the container runtime hangs. Like containerd's client, it gives up after a while.
+// awaitRuntime waits while the container runtime hangs. Like containerd's client, it eventually times out.
 func (s *sickness) awaitRuntime(ctx context.Context) error {
 	for waited := 0; s.hungRuntime.Load(); waited++ {
 		if waited == 5 || sleep.For(ctx, time.Second) != nil {
@@ -60,7 +60,7 @@ func (s *sickness) awaitRuntime(ctx context.Context) error {
 	return nil
 }
 
-// startError is why the machine creates no sandbox.
+// startError returns the error with which the creation of a sandbox fails, or nil.
 func (s *sickness) startError(ctx context.Context) error {
 	switch {
 	case s.noDescriptors.Load():
@@ -73,14 +73,14 @@ func (s *sickness) startError(ctx context.Context) error {
 	return s.awaitRuntime(ctx)
 }
 
-// SetLoss drops a share of the packets from and to a machine; 0 ends that.
+// SetLoss drops a fraction of the packets from and to a machine; 0 ends the loss.
 func (n *Network) SetLoss(machine netip.Addr, share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lossy[machine] = share
 }
 
-// loss is the share of the packets between two addresses that is lost; n.mu is held.
+// loss returns the fraction of packets that are lost between two addresses. The caller holds n.mu.
 func (n *Network) loss(from, to netip.Addr) float64 {
 	return max(n.weather.Loss, n.lossy[from], n.lossy[to])
 }
@@ -95,9 +95,9 @@ type probed struct {
 	written  uint64
 }
 
-// OpenFile implements probes.Host. It begins each round, so the probes of a paused machine stand still.
+// OpenFile implements probes.Host. Each probe round starts with it, so the probes of a paused machine block here.
 func (p *probed) OpenFile() error {
-	p.machine.sitOutPause()
+	p.machine.waitOutPause()
 	return when[error](p.machine.sick.noDescriptors.Load(), syscall.EMFILE)
 }
 
@@ -120,7 +120,7 @@ func (p *probed) Completed(probes.Disk) (operations, bytes uint64) {
 
 // Echo implements probes.Host.
 func (p *probed) Echo(to probes.Neighbor) {
-	p.machine.sitOutPause()
+	p.machine.waitOutPause()
 	if !p.machine.reaches(to.PeerID) {
 		return
 	}
@@ -130,7 +130,7 @@ func (p *probed) Echo(to probes.Neighbor) {
 	p.received++
 }
 
-// reaches draws whether a packet and its reply pass the tunnel to a peer. Those of a hollow peer always do.
+// reaches draws whether a packet and its reply get through the tunnel to a peer. For a hollow peer they always do.
 func (m *Machine) reaches(peerID string) bool {
 	if m.fleet == nil {
 		return true
@@ -138,7 +138,7 @@ func (m *Machine) reaches(peerID string) bool {
 	for _, other := range m.fleet.Machines() {
 		if other.ID() == peerID {
 			return !m.sick.blockedTunnel.Load() && !other.sick.blockedTunnel.Load() &&
-				len(m.network.fates(m.Address, other.Address)) > 0 && len(m.network.fates(other.Address, m.Address)) > 0
+				len(m.network.deliveries(m.Address, other.Address)) > 0 && len(m.network.deliveries(other.Address, m.Address)) > 0
 		}
 	}
 	return false

@@ -19,7 +19,7 @@ import (
 	"shoal/peer/health/alerts"
 )
 
-// illness is a lasting fault with the verdict on a host that has it alone.
+// illness is a lasting fault, with the expected verdict if only one host has it.
 type illness struct {
 	fault Fault
 	cause health.Cause

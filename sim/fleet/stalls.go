@@ -36,8 +36,8 @@ func (f *Fleet) Resume(m *Machine) {
 	f.Network.resume(m.Address)
 }
 
-// sitOutPause waits while the machine is paused, and reports whether it was.
-func (m *Machine) sitOutPause() bool {
+// waitOutPause waits while the machine is paused, and reports whether it was.
+func (m *Machine) waitOutPause() bool {
 	resumed := m.network.pauseOf(m.Address)
 	if resumed != nil {
 		<-resumed
@@ -45,9 +45,10 @@ func (m *Machine) sitOutPause() bool {
 	return resumed != nil
 }
 
-// afterPause is sitOutPause for a call with a context. A real peer would begin the call only afterwards, so its context has not expired.
+// afterPause is waitOutPause for a call with a context. A real peer would start the call only after the pause, so the returned context is not
+// expired.
 func (m *Machine) afterPause(ctx context.Context) context.Context {
-	if m.sitOutPause() {
+	if m.waitOutPause() {
 		return context.WithoutCancel(ctx)
 	}
 	return ctx

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// scripted is three peers with few clients.
+// scripted returns a plan with three peers and few clients.
 func scripted(steps ...Step) Plan {
 	return Plan{
 		Seed: 1, Peers: 3, Workload: Workload{Namespaces: 1, Deployment: 3, StatefulSet: 1}, Script: steps, Settle: time.Minute,
@@ -16,11 +16,11 @@ func scripted(steps ...Step) Plan {
 	}
 }
 
-// expected is a step with what the cluster promises for it.
+// expected returns a step with the cluster's guarantees for that fault.
 func expected(fault Fault, target Target, length time.Duration) Step {
 	step := Step{Fault: fault, Target: target, For: length, WritesWithin: 5 * time.Second}
-	// A node whose disk stalls keeps its lease until it has failed. When all hosts fail together, none has a better place for a pod. A
-	// host that is silent for even a second may be marked: the pause between renewals and TCP's backoff add to its silence.
+	// A node whose disk stalls keeps its lease until it has failed. When all hosts fail together, none is a better place for a pod. A host that is
+	// unreachable for even a second may be marked lost, because the interval between renewals and TCP's backoff add to the gap.
 	step.Unnoticed = target == All || fault.Name == DiskStall.Name && length < 25*time.Second
 	step.Harmless = step.Unnoticed || length <= 3*time.Second
 	return step
@@ -58,10 +58,10 @@ func leaderUnreachable() Step {
 	}}
 }
 
-// guestsPause silences three guests at once, for longer than a lease.
+// guestsPause pauses three guests at once, for longer than a lease.
 var guestsPause = Step{Fault: Pause, Target: Guests, For: 3 * time.Second, Harmless: true, Unnoticed: true}
 
-// heardButStalled has a follower marked lost and heard again while its own disk stalls.
+// heardButStalled gets a follower marked lost, and lets its renewals resume while its disk still stalls.
 var heardButStalled = Step{Target: Follower, For: 6 * time.Second, Harmless: true, Fault: Fault{
 	Name: "outage with a longer disk stall",
 	begin: func(f *Fleet, victims []*Machine) {
@@ -73,7 +73,7 @@ var heardButStalled = Step{Target: Follower, For: 6 * time.Second, Harmless: tru
 	end: DiskStall.end,
 }}
 
-// heardButHeld has a follower marked lost and heard again, while its report that it is ready arrives only after the toleration has run out.
+// heardButHeld gets a follower marked lost and lets its renewals resume, but delays its Ready status until the toleration has expired.
 var heardButHeld = Step{Target: Follower, For: 8 * time.Second, Harmless: true, Fault: Fault{
 	Name: "outage after which only renewals pass",
 	begin: func(f *Fleet, victims []*Machine) {
@@ -116,7 +116,7 @@ func death(t *testing.T, target Target, replica, singleton [2]time.Duration) Ste
 	return Step{Target: target, Fault: Fault{Name: "death", power: true, begin: each(begin), end: each(end)}}
 }
 
-// TestFailover holds that patience with live hosts does not slow the failover from dead ones. The last renewal is up to half a second older than
+// TestFailover checks that tolerance for stalled hosts does not slow the failover from dead ones. The last renewal is up to half a second older than
 // the crash, and a dead leader adds an election.
 func TestFailover(t *testing.T) {
 	const ms = time.Millisecond

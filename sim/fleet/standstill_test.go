@@ -15,26 +15,26 @@ import (
 	"shoal/internal/sleep"
 )
 
-// timeoutWithTime is for how long virtual time may stand still while something works.
-const timeoutWithTime = time.Minute
+// standstillTimeout is how long virtual time may stand still, in wall time.
+const standstillTimeout = time.Minute
 
-// spinning is what of the CPU the process must have used meanwhile: on a machine that has none to give, time stands still for no fault of it.
+// spinning is the CPU time that the process must have used meanwhile to count as spinning. On a starved host, virtual time stands still without any
+// bug.
 const spinning = 15 * time.Second
 
-// starvedFor is how many times timeoutWithTime no machine lacks CPU: then something waits for what virtual time does not know, a mutex that
-// is held by somebody who waits.
+// starvedFor is the number of timeouts after which starvation is no longer an explanation. A goroutine is then blocked on something that synctest
+// cannot see, such as a mutex whose holder sleeps.
 const starvedFor = 5
 
-// tick tells, from within a bubble and until ctx ends, that its time goes on.
+// tick counts ticks of virtual time in a bubble, until ctx is cancelled.
 func tick(ctx context.Context, ticks *atomic.Int64) {
 	for sleep.For(ctx, 10*time.Millisecond) == nil {
 		ticks.Add(1)
 	}
 }
 
-// watchTime ends the tests when a bubble's time stands still: some goroutine spins without ever waiting for anything. A timeout of the tests
-// would show where everybody is at one moment, which is hardly ever where the mistake is; this shows where the time goes. The function that
-// it returns ends the watching.
+// watchTime panics when a bubble's time stands still, because some goroutine spins without blocking. A test timeout would show the stacks at one
+// instant, which rarely reveal the bug; watchTime also takes a CPU profile. The returned function stops it.
 func watchTime(ticks *atomic.Int64) (stop func()) {
 	done := make(chan struct{})
 	go func() {
@@ -43,14 +43,14 @@ func watchTime(ticks *atomic.Int64) (stop func()) {
 			select {
 			case <-done:
 				return
-			case <-time.After(timeoutWithTime):
+			case <-time.After(standstillTimeout):
 			}
 			now := ticks.Load()
 			if used := cputime.Used(); now != last {
 				last, since, still = now, used, 0
 				continue
 			} else if still++; used-since < spinning && still < starvedFor {
-				continue // it is starved, or waits for the disk
+				continue // the process is starved, or waits for the disk
 			}
 			var profile, stacks bytes.Buffer
 			if err := pprof.StartCPUProfile(&profile); err == nil {
@@ -59,7 +59,7 @@ func watchTime(ticks *atomic.Int64) (stop func()) {
 			}
 			_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
 			file := filepath.Join(os.TempDir(), "shoal-standstill.pprof")
-			_ = os.WriteFile(file, profile.Bytes(), 0o600) // the stacks are told in any case
+			_ = os.WriteFile(file, profile.Bytes(), 0o600) // the panic has the stacks in any case
 			panic("virtual time has stood still for a minute or more, after " + (time.Duration(now) * 10 * time.Millisecond).String() + "; profile " + file + ", goroutines:\n" + stacks.String())
 		}
 	}()

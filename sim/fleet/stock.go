@@ -21,7 +21,7 @@ import (
 // stockNamespace holds the pods that a script starts on its victims.
 const stockNamespace = metav1.NamespaceDefault
 
-// The kinds of pods in stock, which begin their names. A pinned pod is a Deployment's, and fits no other node.
+// The kinds of pods that a script starts; each is the prefix of its pods' names. A pinned pod belongs to a Deployment and fits no other node.
 const (
 	kindReplica   = "replica"
 	kindSingleton = "singleton"
@@ -30,7 +30,7 @@ const (
 	kindBare      = "bare"
 )
 
-// missingKinds are those of which no pod runs here.
+// missingKinds returns the kinds of which the machine runs no pod.
 func (m *Machine) missingKinds() []string {
 	running := m.runningIn(stockNamespace)
 	return slices.DeleteFunc([]string{kindReplica, kindSingleton, kindPinned, kindJob, kindBare}, func(kind string) bool {
@@ -72,7 +72,7 @@ func (r *run) stock(ctx context.Context, m *Machine) error {
 	return err
 }
 
-// create makes a workload of one pod, for the nodes with these labels.
+// create creates a workload of one pod, with the given node selector.
 func create(ctx context.Context, client kubernetes.Interface, kind, name string, nodes map[string]string) (err error) {
 	meta, pod, options := metav1.ObjectMeta{Name: name}, template(name), metav1.CreateOptions{}
 	pod.Spec.NodeSelector = nodes

@@ -13,32 +13,32 @@ import (
 	"shoal/sim/history"
 )
 
-// Mode is how a run hurts the fleet.
+// Mode selects how a run injects faults.
 type Mode string
 
-// The modes. A storm befalls any machines, a majority included, one fault beginning before others are over. What may never happen must not
-// happen in it, but nobody is owed an answer.
+// The modes. A storm has overlapping faults on any machines, even a majority. Safety invariants must hold during a storm, but availability is not
+// required.
 const (
-	// OneByOne has each fault over, and who it befell back, before the next: users are owed most answers all the time.
+	// OneByOne ends each fault, and waits for its victims to be ready, before the next. Most client requests must succeed throughout.
 	OneByOne Mode = ""
 	// Safety is a storm, after which everything is healed.
 	Safety Mode = "safety"
-	// Liveness is a storm, after which a core that holds a majority of every shard is healed and has to do without the rest.
+	// Liveness is a storm, after which only a core with a quorum of every shard is healed. The core must converge without the rest.
 	Liveness Mode = "liveness"
 )
 
-// storm draws faults from the seed until a moment, one machine having one at a time, and waits until all are over.
+// storm injects overlapping random faults until the given time, at most one per machine at once, and waits until all have ended.
 func (n *nemesis) storm(ctx context.Context, until time.Time) error {
 	var faults sync.WaitGroup
 	var mu sync.Mutex
 	hurt, clocks := map[*Machine]bool{}, false
 	for time.Now().Before(until) && ctx.Err() == nil {
-		kind := n.kinds[n.chance.IntN(len(n.kinds))]
+		kind := n.kinds[n.rng.IntN(len(n.kinds))]
 		victims := n.fleet.Machines()
-		n.chance.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
-		some := victims[:1+n.chance.IntN(len(victims))]
-		lasts := time.Second + time.Duration(n.chance.Int64N(int64(20*time.Second)))
-		then := time.Duration(n.chance.Int64N(int64(6 * time.Second)))
+		n.rng.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
+		some := victims[:1+n.rng.IntN(len(victims))]
+		lasts := time.Second + time.Duration(n.rng.Int64N(int64(20*time.Second)))
+		then := time.Duration(n.rng.Int64N(int64(6 * time.Second)))
 		mu.Lock()
 		switch {
 		case kind.clock && clocks:
@@ -53,9 +53,9 @@ func (n *nemesis) storm(ctx context.Context, until time.Time) error {
 		clocks = clocks || kind.clock && len(some) > 0
 		mu.Unlock()
 		if len(some) > 0 {
-			n.story.report.Faults++
+			n.owner.report.Faults++
 			faults.Go(func() {
-				n.befall(ctx, kind, some, lasts)
+				n.inject(ctx, kind, some, lasts)
 				mu.Lock()
 				defer mu.Unlock()
 				for _, m := range some {
@@ -70,18 +70,18 @@ func (n *nemesis) storm(ctx context.Context, until time.Time) error {
 	return ctx.Err()
 }
 
-// befall is one fault from its beginning to its end.
-func (n *nemesis) befall(ctx context.Context, kind Fault, victims []*Machine, lasts time.Duration) {
+// inject starts a fault, waits for its duration, and reverts it.
+func (n *nemesis) inject(ctx context.Context, kind Fault, victims []*Machine, lasts time.Duration) {
 	names := namesOf(victims)
-	n.story.note("%s%s for %.1f s", kind.Name, names, lasts.Seconds())
-	n.story.trouble(victims, true, kind.power)
-	recorder := n.story.users.crowd.Recorder
+	n.owner.note("%s%s for %.1f s", kind.Name, names, lasts.Seconds())
+	n.owner.setFaulty(victims, true, kind.power)
+	recorder := n.owner.users.crowd.Recorder
 	began := recorder.Now()
 	kind.begin(n.fleet, victims)
-	_ = sleep.For(ctx, lasts) // what has begun is ended also when the run is
+	_ = sleep.For(ctx, lasts) // the fault is reverted even if the run is cancelled
 	kind.end(n.fleet, victims)
-	n.story.note("%s%s is over", kind.Name, names)
-	minority := n.story.plan.Mode == OneByOne && 2*len(withoutGuests(victims)) < len(n.fleet.trusted())
+	n.owner.note("%s%s is over", kind.Name, names)
+	minority := n.owner.plan.Mode == OneByOne && 2*len(withoutGuests(victims)) < len(n.fleet.trusted())
 	recorder.Fault(history.Fault{Kind: kind.Name, What: kind.Name + names, Begin: began, End: recorder.Now(), Minority: minority})
 }
 
@@ -93,7 +93,7 @@ func namesOf(machines []*Machine) string {
 	return names
 }
 
-// calm ends a storm: either nothing is wrong any more, or a core has to do without the rest, which stays cut off or without power.
+// calm ends a storm. It heals everything or, in liveness mode, only a core; the other machines are then isolated or powered off.
 func (n *nemesis) calm(ctx context.Context) error {
 	n.fleet.Network.SetWeather(Calm)
 	all := n.fleet.Machines()
@@ -102,18 +102,18 @@ func (n *nemesis) calm(ctx context.Context) error {
 			n.fleet.Start(m)
 		}
 	}
-	if n.story.plan.Mode != Liveness {
-		n.story.trouble(all, false, false)
+	if n.owner.plan.Mode != Liveness {
+		n.owner.setFaulty(all, false, false)
 		return nil
 	}
 	core, rest, err := n.chooseCore(ctx, all)
 	if err != nil {
 		return err
 	}
-	dark := n.chance.IntN(2) == 0
-	n.story.note("from now on%s have to do without%s", namesOf(core), namesOf(rest))
-	n.story.trouble(core, false, false)
-	n.story.trouble(rest, true, dark)
+	dark := n.rng.IntN(2) == 0
+	n.owner.note("from now on%s have to do without%s", namesOf(core), namesOf(rest))
+	n.owner.setFaulty(core, false, false)
+	n.owner.setFaulty(rest, true, dark)
 	for _, m := range rest {
 		if dark {
 			n.fleet.Crash(m)
@@ -121,21 +121,21 @@ func (n *nemesis) calm(ctx context.Context) error {
 			n.fleet.Isolate(m, true)
 		}
 	}
-	n.story.core = core
+	n.owner.core = core
 	return nil
 }
 
-// chooseCore draws machines that hold a majority of every shard's voters, as few as half of all if there are such.
+// chooseCore draws a set of machines with a quorum of every shard. The set is as small as a bare majority of all machines, if possible.
 func (n *nemesis) chooseCore(ctx context.Context, all []*Machine) (core, rest []*Machine, err error) {
 	for range 600 {
 		groups := n.fleet.groups()
-		n.chance.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+		n.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		for size := len(all)/2 + 1; size < len(all); size++ {
 			ids := map[string]bool{}
 			for _, m := range all[:size] {
 				ids[m.ID()] = true
 			}
-			if holdsAll(groups, ids, n.fleet.shards()) {
+			if haveAllQuorums(groups, ids, n.fleet.shards()) {
 				return slices.Clone(all[:size]), slices.Clone(all[size:]), nil
 			}
 		}
@@ -146,8 +146,8 @@ func (n *nemesis) chooseCore(ctx context.Context, all []*Machine) (core, rest []
 	return nil, nil, errors.New("a minute after the storm no core holds a majority of every shard")
 }
 
-// holdsAll reports whether some peers hold a majority of the voters of every shard, all of which have to be known.
-func holdsAll(groups map[uint64]consensus.ShardStatus, peers map[string]bool, shards map[uint64]bool) bool {
+// haveAllQuorums reports whether the peers include a quorum of every shard. Each shard must have a leader in groups.
+func haveAllQuorums(groups map[uint64]consensus.ShardStatus, peers map[string]bool, shards map[uint64]bool) bool {
 	for shard := range shards {
 		group, led := groups[shard]
 		voters, held := 0, 0
@@ -166,7 +166,7 @@ func holdsAll(groups map[uint64]consensus.ShardStatus, peers map[string]bool, sh
 	return len(shards) > 0
 }
 
-// shards are all shards that any peer knows of.
+// shards returns all shards that any peer knows.
 func (f *Fleet) shards() map[uint64]bool {
 	shards := map[uint64]bool{}
 	for _, m := range f.trusted() {
@@ -179,8 +179,8 @@ func (f *Fleet) shards() map[uint64]bool {
 	return shards
 }
 
-// hurtFleet has the nemesis do its work as the mode says.
-func (r *run) hurtFleet(ctx context.Context, n *nemesis) error {
+// runNemesis injects faults according to the plan's mode.
+func (r *run) runNemesis(ctx context.Context, n *nemesis) error {
 	until := time.Now().Add(r.plan.For)
 	if r.plan.Mode == OneByOne {
 		return n.run(ctx, until)

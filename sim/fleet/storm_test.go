@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// TestStorms hurts a fleet with several faults at once, on any machines. In safety mode only what may never happen is looked for until all is
-// healed; in liveness mode a core that holds a majority of every shard must then come to rest without the others. SHOAL_FLEET_SEEDS=1-20
-// runs other seeds.
+// TestStorms injects overlapping faults on any machines. Safety mode checks only invariants until everything is healed. In liveness mode, a core with
+// a quorum of every shard must then converge without the other machines. SHOAL_FLEET_SEEDS=1-20 runs other seeds.
 func TestStorms(t *testing.T) {
 	for _, test := range []struct {
 		mode  Mode

@@ -14,10 +14,10 @@ import (
 	"shoal/peer/pki"
 )
 
-// streamBuffer is how much a stream holds that nobody has read, in bytes.
+// streamBuffer is the number of unread bytes that a stream holds.
 const streamBuffer = 1 << 20
 
-// stream is one direction of a connection: bytes arrive in order, after the network's delay, and not while the way is cut.
+// stream is one direction of a connection. Bytes arrive in order, after the network's delay, and not while the direction is blocked.
 type stream struct {
 	network  *Network
 	from, to netip.AddrPort
@@ -25,20 +25,20 @@ type stream struct {
 	failed   chan struct{} // closed when err is set
 
 	mu       sync.Mutex
-	toRead   gate        // opens when a reader that waits has to look again
-	toWrite  gate        // and a writer
-	arrives  *time.Timer // the first segment, while it is under way: whoever waits for it need not wake up twice
+	toRead   gate        // wakes blocked readers
+	toWrite  gate        // wakes blocked writers
+	arrives  *time.Timer // fires when the first segment arrives, so that a reader wakes up only once
 	segments []segment
 	held     int       // bytes in segments
-	last     time.Time // when the last segment arrives: none overtakes another
+	last     time.Time // when the last segment arrives; segments are never reordered
 	blocked  blockage
-	changes  int         // of blocked so far
+	changes  int         // counts the changes of blocked
 	lostAt   time.Time   // when the first segment was lost to the blockage; zero if none was
 	unacked  time.Time   // when the first segment was written whose acknowledgement is blocked; zero if none was
 	retry    time.Time   // the retransmission that follows the last blockage
 	mute     bool        // the reverse direction is blocked
 	ended    bool        // the writer has closed
-	requests bool        // it carries a client's requests other than lease renewals
+	requests bool        // the stream carries client requests other than lease renewals
 	calls    *callStream // nil unless a LateCall counts its requests
 	err      error
 	readBy   time.Time
@@ -66,12 +66,12 @@ func (n *Network) streamPair(client, server netip.AddrPort) (forth, back *stream
 	return forth, back
 }
 
-// arrival is how long a segment takes that is written now.
+// arrival returns the delay of a segment that is written now.
 func (n *Network) arrival(from, to netip.Addr, request bool) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delay := n.delay(from, to)
-	if loss := n.loss(from, to); loss > 0 && n.chance.Float64() < loss {
+	if loss := n.loss(from, to); loss > 0 && n.rng.Float64() < loss {
 		delay += n.weather.Retransmit
 	}
 	if request {
@@ -80,7 +80,7 @@ func (n *Network) arrival(from, to netip.Addr, request bool) time.Duration {
 	return delay
 }
 
-// greet takes the first TLS record, in which a client names its service.
+// greet inspects the first TLS record, in which a client names its service.
 func (s *stream) greet(record []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,10 +93,10 @@ func isClientHello(record []byte) bool {
 	return len(record) > typeAt && record[typeAt] == clientHello
 }
 
-// gate is where goroutines wait for a change of what a mutex guards, which is held for all but the waiting itself.
+// gate is a condition variable that works with select. The guarding mutex must be held for all its methods, but not while waiting.
 type gate struct {
 	waiting int
-	next    chan struct{} // closed when it opens
+	next    chan struct{} // closed when the gate opens
 }
 
 func (g *gate) enter() <-chan struct{} {
@@ -110,13 +110,13 @@ func (g *gate) enter() <-chan struct{} {
 func (g *gate) leave() { g.waiting-- }
 
 func (g *gate) open() {
-	if g.waiting > 0 && g.next != nil { // whoever has been let out may not have left yet
+	if g.waiting > 0 && g.next != nil { // woken goroutines may not have called leave yet
 		close(g.next)
 		g.next = nil
 	}
 }
 
-// change wakes everybody who waits; s.mu is held.
+// change wakes all blocked readers and writers. The caller holds s.mu.
 func (s *stream) change() {
 	s.toRead.open()
 	s.toWrite.open()
@@ -220,7 +220,7 @@ func (s *stream) arrived() (segments, size int64) {
 
 func expired(deadline time.Time) bool { return !deadline.IsZero() && !time.Now().Before(deadline) }
 
-// waitChange returns at a change, an arrival, or at a moment, which may be zero for never.
+// waitChange waits for a change, an arrival or the deadline until, which may be zero for none.
 func waitChange(changed <-chan struct{}, arrival <-chan time.Time, until time.Time) {
 	var late <-chan time.Time
 	if !until.IsZero() {
@@ -235,7 +235,7 @@ func waitChange(changed <-chan struct{}, arrival <-chan time.Time, until time.Ti
 	}
 }
 
-// fail breaks the stream; the first error stays.
+// fail breaks the stream. Only the first error is kept.
 func (s *stream) fail(err error) {
 	s.mu.Lock()
 	if s.err == nil {
@@ -247,7 +247,7 @@ func (s *stream) fail(err error) {
 	s.forget()
 }
 
-// end says that no more is written. What is on its way still arrives.
+// end closes the writing side. Segments in flight still arrive.
 func (s *stream) end() {
 	s.mu.Lock()
 	s.ended = true
@@ -307,7 +307,7 @@ func (c *conn) Delivered() bool { return c.out.acknowledged() }
 // Stalled reports whether three retransmissions in a row went unanswered, likewise.
 func (c *conn) Stalled() bool { return c.out.backsOff() }
 
-// Close implements net.Conn: the other end reads to the end of what was written.
+// Close implements net.Conn. The other end can still read everything that was written.
 func (c *conn) Close() error {
 	c.out.end()
 	c.in.fail(net.ErrClosed)

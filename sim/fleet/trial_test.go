@@ -27,11 +27,11 @@ type trial struct {
 	*Fleet
 	run     *run
 	a, b, c *Machine
-	// faults counts those that a disturbance has injected.
+	// faults counts the faults that a disturbance has injected.
 	faults int
 }
 
-// inTrial fails if a singleton pod runs twice at any time.
+// inTrial runs a test on a new trial, and fails it if a singleton pod ever runs twice.
 func inTrial(t *testing.T, peers int, test func(*trial)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -39,7 +39,7 @@ func inTrial(t *testing.T, peers int, test func(*trial)) {
 		defer f.Close()
 		f.SeedsFromDisk = true
 		plan := Plan{Workload: Workload{Namespaces: 1, Deployment: 1, StatefulSet: 3}}
-		tr := &trial{T: t, Fleet: f, run: &run{plan: plan, fleet: f, begun: time.Now(), wrong: map[string]bool{}}}
+		tr := &trial{T: t, Fleet: f, run: &run{plan: plan, fleet: f, begun: time.Now(), reported: map[string]bool{}}}
 		tr.must(f.Grow(t.Context(), peers))
 		tr.a = f.Machines()[0]
 		tr.b = f.Machines()[1]
@@ -74,7 +74,7 @@ func (t *trial) must(err error) {
 func (t *trial) supervise(ctx context.Context) {
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		for _, m := range t.Machines() {
-			if m.ID() != "" && !t.Running(m) && t.life(m).alive() && errors.Is(t.life(m).err, peer.ErrRestart) {
+			if m.ID() != "" && !t.Running(m) && t.processOf(m).alive() && errors.Is(t.processOf(m).err, peer.ErrRestart) {
 				t.Start(m)
 			}
 		}
@@ -90,7 +90,7 @@ func (t *trial) api(use func(kubernetes.Interface) error) error {
 	return use(client)
 }
 
-// admin is a client of a machine's admin socket.
+// admin returns a client of a machine's admin socket.
 func (t *trial) admin(m *Machine) *adminapi.Client {
 	transport := t.local(m)
 	transport.DisableKeepAlives = true
@@ -119,7 +119,7 @@ func (t *trial) hasQuorum(ctx context.Context) error {
 	return nil
 }
 
-// statusIsTrue compares a's status with what its shards do.
+// statusIsTrue compares the status that a reports with whether its shards accept writes.
 func (t *trial) statusIsTrue(ctx context.Context) error {
 	status, err := t.Status(ctx, t.a)
 	if err != nil {
@@ -132,7 +132,7 @@ func (t *trial) statusIsTrue(ctx context.Context) error {
 	return nil
 }
 
-// converges waits until the cluster is whole, and returns the names of its full peers.
+// converges waits until the cluster is healthy and fully replicated, and returns the names of its full peers.
 func (t *trial) converges(after string) (members []string) {
 	t.Helper()
 	polling.Until(t.T, time.Second, 100*time.Second, "the cluster is whole after "+after, func(ctx context.Context) (err error) {

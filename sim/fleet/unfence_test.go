@@ -18,8 +18,8 @@ import (
 	"shoal/consensus/shardmap"
 )
 
-// TestALostShardHoldsUpOnlyItsOwn: a node that was cut off, and had to stop its StatefulSets' pods, is back, and a shard has lost its majority
-// meanwhile. The node is ready and stays so, and runs the pods of all other shards again.
+// TestALostShardHoldsUpOnlyItsOwn reconnects a node that had fenced its StatefulSet pods, while one shard has lost its quorum. The node must become
+// and stay ready, and must run the pods of all other shards again.
 func TestALostShardHoldsUpOnlyItsOwn(t *testing.T) {
 	workload := Workload{Namespaces: 6, Deployment: 1, StatefulSet: 5}
 	var killed []*Machine
@@ -60,9 +60,8 @@ func TestALostShardHoldsUpOnlyItsOwn(t *testing.T) {
 	}, &misses)
 }
 
-// oneToCut finds a machine that has no replica of the meta shard, and two whose loss leaves that shard a majority and another one none: if it
-// can be, the one of the namespace default, which every node and the meta shard's leader have to do with. The shard of some pods keeps its
-// majority.
+// oneToCut finds a machine without a replica of the meta shard, and two machines whose loss costs one data shard its quorum but not the meta shard.
+// It prefers the shard of the namespace default, which every node and the meta leader use. The shard of some pods must keep its quorum.
 func (w Workload) oneToCut(f *Fleet) (cut *Machine, killed []*Machine, err error) {
 	special, err := f.shardOf(metav1.NamespaceDefault)
 	if err != nil {
@@ -92,7 +91,7 @@ func (w Workload) oneToCut(f *Fleet) (cut *Machine, killed []*Machine, err error
 	return nil, nil, fmt.Errorf("no shard has voters as wanted, beside those of the meta shard %s", namesOf(meta))
 }
 
-// shardOf is the shard of a namespace.
+// shardOf returns the shard of a namespace.
 func (f *Fleet) shardOf(namespace string) (uint64, error) {
 	for _, m := range f.Machines() {
 		inside, ok := f.Inside(m)
@@ -112,8 +111,7 @@ func (f *Fleet) shardOf(namespace string) (uint64, error) {
 	return 0, fmt.Errorf("nobody knows the shard of namespace %s", namespace)
 }
 
-// comesBack waits until the pods of all shards that have a majority run again on a machine, and looks on for ten seconds while its node has to
-// be ready.
+// comesBack waits until a machine runs its pods of all shards with a quorum again, and then requires its node to stay ready for ten seconds.
 func (w Workload) comesBack(f *Fleet, m *Machine) error {
 	client, err := f.Client(m)
 	if err != nil {
@@ -136,11 +134,11 @@ func (w Workload) comesBack(f *Fleet, m *Machine) error {
 	return nil
 }
 
-// errMoved means that all pods of a machine were made anew elsewhere while it was away: its loss was noticed before that of the others, which
-// stops evictions.
+// errMoved means that all pods of a machine were re-created elsewhere while it was isolated. Its loss was detected before that of the other machines,
+// which stops evictions.
 var errMoved = errors.New("none of its pods has stayed on the machine")
 
-// runThere says which StatefulSets' pods of a machine do not run there, of the shards that answer, of which there must be some.
+// runThere returns an error for the machine's StatefulSet pods that do not run. It skips unavailable shards, but at least one shard must respond.
 func (w Workload) runThere(client kubernetes.Interface, m *Machine) error {
 	runs, wanted := m.identities(), make([]int, w.Namespaces)
 	missing, silent := make([]error, w.Namespaces), make([]error, w.Namespaces)
@@ -151,7 +149,7 @@ func (w Workload) runThere(client kubernetes.Interface, m *Machine) error {
 			defer cancel()
 			pods, err := client.CoreV1().Pods(w.namespace(i)).List(ctx, metav1.ListOptions{LabelSelector: "app=db"})
 			if err != nil {
-				silent[i] = fmt.Errorf("%s: %w", w.namespace(i), err) // its shard has no majority
+				silent[i] = fmt.Errorf("%s: %w", w.namespace(i), err) // its shard has no quorum
 				return
 			}
 			for _, pod := range pods.Items {

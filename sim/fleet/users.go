@@ -10,16 +10,16 @@ import (
 	"shoal/sim/history"
 )
 
-// Users are the clients of the API during a run.
+// Users configures the API clients of a run.
 type Users struct {
 	Writers int // default 3
-	Readers int // at each consistency; default 2
-	Wide    int // watchers of everything, of each resource, besides one of one namespace; default 2
-	// Namespaces is in how many they work (default 4), Objects over how many of each resource in each (default 3).
+	Readers int // per consistency level; default 2
+	Wide    int // watchers of all namespaces per resource, besides one of a single namespace; default 2
+	// Namespaces is the number of namespaces (default 4), and Objects the number of objects per resource and namespace (default 3).
 	Namespaces, Objects int
-	// Pause is the least time from one operation of a client to its next; default a second.
+	// Pause is the minimum interval between two operations of a client; default one second.
 	Pause time.Duration
-	// MinPerMinute is how many operations a minute of virtual time all must do, else the run is invalid. Default 300.
+	// MinPerMinute is the total number of operations per virtual minute below which the run is invalid; default 300.
 	MinPerMinute float64
 }
 
@@ -41,7 +41,7 @@ func (u Users) withDefaults() Users {
 	return u
 }
 
-// habits are what each of the clients does.
+// habits returns the operation mix of each client.
 func (u Users) habits() []clients.Habit {
 	var habits []clients.Habit
 	for range u.Writers {
@@ -55,7 +55,7 @@ func (u Users) habits() []clients.Habit {
 	return habits
 }
 
-// users are those of one run.
+// users are the running clients of one run.
 type users struct {
 	crowd    *clients.Crowd
 	reader   *clients.Client
@@ -67,7 +67,7 @@ type users struct {
 	stop     context.CancelFunc
 }
 
-// openUsers starts all clients. They use every machine that there is now.
+// openUsers starts all clients. They use all machines that exist now.
 func (r *run) openUsers(ctx context.Context) (*users, error) {
 	plan := r.plan.Users.withDefaults()
 	u := &users{began: time.Since(r.begun), crowd: &clients.Crowd{
@@ -100,7 +100,7 @@ func (r *run) openUsers(ctx context.Context) (*users, error) {
 		u.close()
 		return nil, err
 	}
-	time.Sleep(time.Second) // the watchers shall be there before the first write
+	time.Sleep(time.Second) // let the watchers connect before the first write
 	if err := u.crowd.Work(working, &u.workers, plan.habits()); err != nil {
 		u.close()
 		return nil, err
@@ -108,7 +108,7 @@ func (r *run) openUsers(ctx context.Context) (*users, error) {
 	return u, nil
 }
 
-// connect gives a client connections to all machines, every other one with HTTP/2.
+// connect gives a client connections to all machines. Every second client uses HTTP/2.
 func (r *run) connect(client int) ([]*clients.API, error) {
 	var apis []*clients.API
 	for _, m := range r.fleet.Machines() {
@@ -125,7 +125,7 @@ func (r *run) connect(client int) ([]*clients.API, error) {
 	return apis, nil
 }
 
-// finish ends the work, reads everything through every peer and closes.
+// finish stops the workload, performs the final reads through every peer, and stops all clients.
 func (u *users) finish(ctx context.Context, machines []*Machine) {
 	u.stopWork()
 	u.workers.Wait()
@@ -142,7 +142,7 @@ func namesIn(machines []*Machine) []string {
 	return names
 }
 
-// close ends all clients.
+// close stops all clients.
 func (u *users) close() {
 	u.stopWork()
 	u.stop()
@@ -151,10 +151,10 @@ func (u *users) close() {
 	u.reader.Close()
 }
 
-// answer says which machine does not answer the users for everything; nil if all do.
-func (u *users) answer(ctx context.Context, machines []*Machine) error {
+// served returns an error if some machine cannot list all of the clients' objects.
+func (u *users) served(ctx context.Context, machines []*Machine) error {
 	if u == nil {
-		return nil // they have not come yet
+		return nil // the clients have not started yet
 	}
 	return u.crowd.Answers(ctx, u.reader.Only(namesIn(machines)))
 }

@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestTwoHostsAndAWitness: of two hosts with a witness either may lose its power. The other one goes on within seconds, with all that was
-// confirmed before; and the witness leads no shard for long.
+// TestTwoHostsAndAWitness cuts the power of each of two hosts in turn. With the witness, the other host continues within seconds and has all
+// acknowledged writes. The witness leads no shard for long.
 func TestTwoHostsAndAWitness(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestTwoHostsAndAWitness(t *testing.T) {
 		written := 0
 		for round := range 2 {
 			lost, left := hosts[round], hosts[1-round]
-			for range 20 { // those before the last are on their way to some of the others still
+			for range 20 { // the latest writes have not reached all replicas yet
 				if err := f.write(ctx, lost, written); err != nil {
 					t.Fatal(err)
 				}
@@ -55,7 +55,7 @@ func TestTwoHostsAndAWitness(t *testing.T) {
 			if err := f.AwaitReady(ctx, lost); err != nil {
 				t.Fatal(err)
 			}
-			for range 12 { // nobody evens leaders out to the witness
+			for range 12 { // leader balancing must skip the witness
 				if err := leadsNothing(f, witness); err != nil {
 					t.Error(err)
 				}
@@ -78,7 +78,7 @@ func until(t *testing.T, limit time.Duration, what string, check func() error) {
 	}
 }
 
-// votersAre wants so many voters of every shard.
+// votersAre requires n voters in every shard.
 func (f *Fleet) votersAre(n int) error {
 	voters := f.voters()
 	if len(voters) < 9 {
@@ -105,7 +105,8 @@ func leadsNothing(f *Fleet, m *Machine) error {
 	return nil
 }
 
-// write makes a ConfigMap through one machine, in one of several namespaces and so shards, or finds it made by an attempt whose answer was lost.
+// write creates a ConfigMap through one machine, rotating over namespaces and so over shards. It also succeeds if an earlier attempt, whose response
+// was lost, created the ConfigMap.
 func (f *Fleet) write(ctx context.Context, m *Machine, n int) error {
 	client, err := f.Client(m)
 	if err != nil {
@@ -123,7 +124,7 @@ func (f *Fleet) write(ctx context.Context, m *Machine, n int) error {
 	return err
 }
 
-// has wants all that was written.
+// has requires that a machine lists all written ConfigMaps.
 func (f *Fleet) has(ctx context.Context, m *Machine, written int) error {
 	client, err := f.Client(m)
 	if err != nil {

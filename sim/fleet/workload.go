@@ -18,7 +18,7 @@ import (
 // Workload is what the users of a fleet run: in each namespace a Deployment with a Service and a StatefulSet.
 type Workload struct {
 	Namespaces  int
-	Deployment  int32 // replicas of each
+	Deployment  int32 // replicas per Deployment
 	StatefulSet int32
 	// OnGuests opts the namespaces in, and makes the StatefulSets prefer guests.
 	OnGuests bool
@@ -26,7 +26,7 @@ type Workload struct {
 
 func (w Workload) namespace(i int) string { return fmt.Sprintf("app-%d", i) }
 
-// apply makes everything through one peer's API.
+// apply creates the workload through one peer's API.
 func (w Workload) apply(ctx context.Context, client kubernetes.Interface) error {
 	for i := range w.Namespaces {
 		ns, db := w.namespace(i), template("db")
@@ -91,7 +91,7 @@ func template(app string) corev1.PodTemplateSpec {
 	}
 }
 
-// settled says what is not as desired yet; nil when all is.
+// settled returns nil if all replicas are ready, and otherwise the first difference.
 func (w Workload) settled(ctx context.Context, client kubernetes.Interface) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -115,7 +115,7 @@ func (w Workload) settled(ctx context.Context, client kubernetes.Interface) erro
 	return nil
 }
 
-// waiting says of each pod that is not ready what its own status says of it.
+// waiting describes the status of each pod that is not ready.
 func (w Workload) waiting(ctx context.Context, client kubernetes.Interface) string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The names of the checkers, as violations carry them.
+// The names of the checkers, as used in Violation.Checker.
 const (
 	CheckLinearizable = "linearizable"
 	CheckOrdered      = "ordered"
@@ -19,18 +19,18 @@ const (
 	CheckReads        = "reads"
 	CheckMonotonic    = "monotonic"
 	CheckDurable      = "durable"
-	// CheckUndecided is no violation of the store's: a history was too tangled to be judged in time.
+	// CheckUndecided is not a violation by the store: the linearizability search timed out.
 	CheckUndecided = "undecided"
 )
 
-// Violation is a promise that was not kept.
+// Violation is a broken consistency guarantee.
 type Violation struct {
 	Checker string
-	// At is when it became visible.
+	// At is when the violation became visible.
 	At      time.Duration
 	Key     string
 	Message string
-	// Operations and Watches are the IDs of those that it is about.
+	// Operations and Watches are the IDs of the operations and watches involved.
 	Operations []int
 	Watches    []int
 }
@@ -39,15 +39,15 @@ func (v Violation) String() string {
 	return fmt.Sprintf("%s: at %.3f s: %s: %s", v.Checker, v.At.Seconds(), v.Key, v.Message)
 }
 
-// Options bound the checking.
+// Options limit the checking.
 type Options struct {
-	// Timeout bounds the search for an order of each object's operations; 0 means a minute. One that takes longer is undecided.
+	// Timeout limits the linearizability search per object; 0 means a minute. A search that times out is reported as undecided.
 	Timeout time.Duration
-	// Most bounds the number of violations that are reported; 0 means 50. One bug often shows everywhere.
+	// Most limits the number of reported violations, because one bug often causes many; 0 means 50.
 	Most int
 }
 
-// Check runs all checkers. The violations come in the order of time.
+// Check runs all checkers and returns the violations in time order.
 func Check(h *History, options Options) []Violation {
 	if options.Timeout == 0 {
 		options.Timeout = time.Minute

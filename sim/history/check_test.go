@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestGoodHistoriesPass: what a store that keeps all promises can show is never blamed, unknown outcomes and late effects included.
+// TestGoodHistoriesPass checks that histories of a correct store have no violations, even with unknown outcomes and late effects.
 func TestGoodHistoriesPass(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := drawHistory(t)
@@ -21,7 +21,8 @@ func TestGoodHistoriesPass(t *testing.T) {
 	})
 }
 
-// TestGoodHistoriesPassUnwatched: the same where no watch tells which writes of unknown outcome took effect, and at which revision.
+// TestGoodHistoriesPassUnwatched checks the same without watches, which would reveal whether and at which revision a write of unknown outcome took
+// effect.
 func TestGoodHistoriesPassUnwatched(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := drawHistory(t)
@@ -32,8 +33,8 @@ func TestGoodHistoriesPassUnwatched(t *testing.T) {
 	})
 }
 
-// TestUnknownWritesAreReadAtOneRevision: a write of unknown outcome that no watch covers may be read, but everywhere as the same version, never
-// after what came later, and not once something else is known to have been there all the time.
+// TestUnknownWritesAreReadAtOneRevision covers a write of unknown outcome that no watch saw. Reads may return the write, but always at the same
+// revision, never after a later write, and not if another version is known to have existed throughout.
 func TestUnknownWritesAreReadAtOneRevision(t *testing.T) {
 	made := Object{Key: "t/a", UID: "1", Value: "v1", Revision: 10}
 	create := Operation{ID: 1, Kind: Create, Key: "t/a", Value: "v1", Invoke: 1, Return: 2, Outcome: Unknown}
@@ -65,8 +66,8 @@ func TestUnknownWritesAreReadAtOneRevision(t *testing.T) {
 	}
 }
 
-// breaks are the ways in which a store may break a promise. Each changes a good history and says whether it could.
-var breaks = []struct {
+// mutations are ways in which a store can break a guarantee. Each changes a valid history, and reports whether it was applicable.
+var mutations = []struct {
 	name     string
 	checkers []string
 	do       func(t *rapid.T, h *History) bool
@@ -160,7 +161,7 @@ var breaks = []struct {
 		if op == nil {
 			return false
 		}
-		// A revision that a later change had passed.
+		// Request the revision of a later change.
 		for _, e := range h.Watches[0].Events {
 			if e.change() && e.Object.Key == op.Key && e.Object.Revision > op.Object.Revision {
 				op.Revision = e.Object.Revision
@@ -247,7 +248,7 @@ var breaks = []struct {
 	}},
 }
 
-// known says that others know of a change too, so that its loss can be noticed.
+// known reports whether an operation or another watch also saw a change, so that its loss is detectable.
 func known(h *History, w *Watch, i int) bool {
 	revision := w.Events[i].Object.Revision
 	for j := range h.Operations {
@@ -290,9 +291,9 @@ func drawOperation(t *rapid.T, h *History, wanted func(*Operation) bool) *Operat
 	return rapid.SampledFrom(found).Draw(t, "operation")
 }
 
-// TestBrokenPromisesAreFound breaks one promise in a good history; the checker that guards it must say so.
-func TestBrokenPromisesAreFound(t *testing.T) {
-	for _, broken := range breaks {
+// TestViolationsAreFound breaks one guarantee in a valid history, and expects a violation from the responsible checker.
+func TestViolationsAreFound(t *testing.T) {
+	for _, broken := range mutations {
 		t.Run(broken.name, func(t *testing.T) {
 			times := 0
 			rapid.Check(t, func(t *rapid.T) {
@@ -313,7 +314,7 @@ func TestBrokenPromisesAreFound(t *testing.T) {
 	}
 }
 
-// TestHistoriesReadBack: a history file holds all that was recorded.
+// TestHistoriesReadBack checks that a history survives Write and Read.
 func TestHistoriesReadBack(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := drawHistory(t)
@@ -353,7 +354,7 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// Whatever can be read can be judged and written.
+		// Any history that can be read must be safe to check and write.
 		Check(h, Options{})
 		if err := Write(&bytes.Buffer{}, h); err != nil {
 			t.Error(err)
@@ -361,7 +362,7 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// TestListsWithoutQuorum: a list at "any" over several groups may show each of them at another moment, but each as it was.
+// TestListsWithoutQuorum checks that a list at "any" may show each group at a different revision, but must show a real state of each.
 func TestListsWithoutQuorum(t *testing.T) {
 	object := func(key, value string, revision int64) Object {
 		return Object{Key: key, UID: key, Value: value, Revision: revision}

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// checkDurable looks for acknowledged writes that the final reads do not show, though nothing replaced them.
+// checkDurable finds acknowledged writes that are missing from the final reads although nothing replaced them.
 func checkDurable(h *History, log *changeLog) []Violation {
 	var found []Violation
 	for i := range h.Operations {
@@ -32,7 +32,7 @@ func checkDurable(h *History, log *changeLog) []Violation {
 	return found
 }
 
-// lost says how an acknowledged write is missing from what is there at the end, empty if it is not.
+// lost describes how an acknowledged write is missing from the final state, or returns "" if it is not.
 func (l *changeLog) lost(op *Operation, item Object, there bool) string {
 	if op.Kind == Delete {
 		if there && op.Deleted != "" && item.UID == op.Deleted {
@@ -57,7 +57,7 @@ func (l *changeLog) lost(op *Operation, item Object, there bool) string {
 		if other.Kind != Delete || other.Key != op.Key {
 			continue
 		}
-		// One whose outcome nobody was told may have come long after its client gave up.
+		// A deletion of unknown outcome may take effect long after its client timed out.
 		if other.Outcome == Unknown || other.Outcome == OK && other.Return > op.Invoke {
 			return ""
 		}

@@ -8,30 +8,30 @@ import (
 	"time"
 )
 
-// group is what is known about the keys up to the last slash: a namespace's objects, which one shard orders.
+// group holds what is known about the keys that share a prefix up to the last slash: a namespace's objects, which one shard orders.
 type group struct {
-	// covered are the stretches of revisions of which some watch delivered every change, ascending and apart.
-	covered []stretch
-	// passed are revisions that every shard had passed that holds any of the keys, at a time, both ascending. shown are those of them that
-	// were shown as a revision of these very keys or of a part of them: no later read may show a lower one. (Revisions of different
-	// shards may differ by less than a shard's own step, so what another shard has shown is no measure.)
+	// covered are the revision ranges in which some watch delivered every change, sorted and disjoint.
+	covered []span
+	// passed are revisions that all shards with any of these keys had reached at a given time, ascending in both time and revision. shown are the
+	// revisions that a response gave for these keys or a subset of them; no later read may return a lower one. (Revisions of different shards may
+	// differ by less than one shard's step, so a revision that another shard returned is no lower bound.)
 	passed, shown []floor
-	// final is the revision of the last final read, 0 without one.
+	// final is the revision of the last final read, or 0 if there is none.
 	final int64
 }
 
-// stretch is the revisions above after, up to through.
-type stretch struct{ after, through int64 }
+// span is the range of revisions (after, through].
+type span struct{ after, through int64 }
 
 type floor struct {
 	at       time.Duration
 	revision int64
 }
 
-// groupOf is the prefix of a key up to and including its last slash.
+// groupOf returns the prefix of a key up to and including its last slash.
 func groupOf(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
 
-// group collects what is known of the keys with a prefix that ends with a slash, once.
+// group returns the group of a prefix that ends with a slash. The result is cached.
 func (l *changeLog) group(prefix string) *group {
 	if g := l.groups[prefix]; g != nil {
 		return g
@@ -46,15 +46,15 @@ func (l *changeLog) group(prefix string) *group {
 	}
 	ascend(g.passed)
 	ascend(g.shown)
-	g.covered = joined(g.covered)
+	g.covered = mergeSpans(g.covered)
 	return g
 }
 
-// watch notes what a watch has told: of all of the group, or of a part of it.
+// watch records what a watch revealed about the group or a part of it.
 func (g *group) watch(prefix string, w *Watch) {
 	wider, part := strings.HasPrefix(prefix, w.Key), strings.HasPrefix(w.Key, prefix)
 	if wider {
-		g.covered = append(g.covered, w.stretch())
+		g.covered = append(g.covered, w.span())
 	}
 	if !wider && !part {
 		return
@@ -80,8 +80,8 @@ func (g *group) operation(prefix string, op *Operation) {
 	}
 	switch {
 	case op.Kind == List:
-		// One at "any" may come from a replica that lags behind, but its revision had been passed all the same. One that answers with the
-		// very revision that it was asked for has shown none of its own.
+		// A list at "any" may come from a lagging replica, but its revision had still been reached. A list that only echoes the requested revision
+		// does not count as shown.
 		at := floor{op.Return, op.ListRevision}
 		if strings.HasPrefix(prefix, op.Key) {
 			g.passed = append(g.passed, at)
@@ -101,7 +101,7 @@ func (g *group) operation(prefix string, op *Operation) {
 	}
 }
 
-// ascend sorts by time and lets revisions never fall.
+// ascend sorts floors by time and makes their revisions non-decreasing.
 func ascend(floors []floor) {
 	slices.SortFunc(floors, func(a, b floor) int { return cmp.Compare(a.at, b.at) })
 	for i := 1; i < len(floors); i++ {
@@ -109,10 +109,10 @@ func ascend(floors []floor) {
 	}
 }
 
-// joined are the same stretches, ascending and apart.
-func joined(stretches []stretch) []stretch {
-	slices.SortFunc(stretches, func(a, b stretch) int { return cmp.Compare(a.after, b.after) })
-	var apart []stretch
+// mergeSpans returns the union of spans, sorted and disjoint.
+func mergeSpans(stretches []span) []span {
+	slices.SortFunc(stretches, func(a, b span) int { return cmp.Compare(a.after, b.after) })
+	var apart []span
 	for _, s := range stretches {
 		if n := len(apart); n > 0 && s.after <= apart[n-1].through {
 			apart[n-1].through = max(apart[n-1].through, s.through)
@@ -123,7 +123,7 @@ func joined(stretches []stretch) []stretch {
 	return apart
 }
 
-// before is the revision of the last of the floors before a moment, 0 if there is none.
+// before returns the revision of the last floor before a time, or 0 if there is none.
 func before(floors []floor, moment time.Duration) int64 {
 	n, _ := slices.BinarySearchFunc(floors, moment, func(f floor, t time.Duration) int { return cmp.Compare(f.at, t) })
 	if n == 0 {
@@ -132,21 +132,21 @@ func before(floors []floor, moment time.Duration) int64 {
 	return floors[n-1].revision
 }
 
-// covers says that every change above after, up to through, was delivered to some watch.
+// covers reports whether every change in (after, through] was delivered to some watch.
 func (g *group) covers(after, through int64) bool {
-	return after >= through || slices.ContainsFunc(g.covered, func(s stretch) bool { return s.after <= after && through <= s.through })
+	return after >= through || slices.ContainsFunc(g.covered, func(s span) bool { return s.after <= after && through <= s.through })
 }
 
-// stretch is the revisions of which the watch delivered every change: none, as long as it has not told where it begins.
-func (w *Watch) stretch() stretch {
-	s := stretch{after: w.After, through: w.After}
+// span returns the revisions for which the watch delivered every change. The span is empty if the watch's start revision is unknown.
+func (w *Watch) span() span {
+	s := span{after: w.After, through: w.After}
 	if w.After == 0 {
-		s = stretch{after: math.MaxInt64, through: 0}
+		s = span{after: math.MaxInt64, through: 0}
 	}
 	for i := range w.Events {
 		switch event := &w.Events[i]; {
 		case event.Kind == InitialEnd:
-			s = stretch{after: event.Object.Revision, through: event.Object.Revision}
+			s = span{after: event.Object.Revision, through: event.Object.Revision}
 		case event.change() || event.Kind == Bookmark:
 			s.through = max(s.through, event.Object.Revision)
 		}

@@ -6,9 +6,9 @@
 //	linearizable   every object's linearizable reads and its writes have one order that agrees with real time (porcupine)
 //	ordered, unique, reliable, atomic, resumable, bookmarkable
 //	               etcd's guarantees for watches (https://etcd.io/docs/v3.6/learning/api_guarantees/)
-//	reads          reads at other consistencies, and lists, show a state that existed, and none older than they were asked for
-//	monotonic      no client sees a revision go back, whichever peer it asks
-//	durable        what was acknowledged is there at the end
+//	reads          reads at other consistencies, and lists, show a state that existed, and none older than requested
+//	monotonic      no client sees a revision decrease, whichever peer it uses
+//	durable        every acknowledged write is in the final state
 package history
 
 import "time"
@@ -16,7 +16,7 @@ import "time"
 // Kind is what an operation does.
 type Kind string
 
-// The kinds of operations. An update or a deletion with a Precondition is guarded.
+// The kinds of operations. An update or a deletion with a Precondition is conditional.
 const (
 	Get    Kind = "get"
 	List   Kind = "list"
@@ -25,7 +25,7 @@ const (
 	Delete Kind = "delete"
 )
 
-// Consistency is how fresh a read was asked to be.
+// Consistency is the consistency level that a read requested.
 type Consistency string
 
 const (
@@ -43,58 +43,58 @@ const (
 type Outcome string
 
 const (
-	// OK says that the operation was acknowledged.
+	// OK means that the operation was acknowledged.
 	OK Outcome = "ok"
-	// Failed says that it was refused and had no effect; Failure says why.
+	// Failed means that the operation was rejected and had no effect; Failure gives the reason.
 	Failed Outcome = "failed"
-	// Unknown says that a write may have taken effect, or may still do so, or never will. Of a read it says that there was no answer.
+	// Unknown means that a write may have taken effect, may still do so, or never will. For a read it means that there was no response.
 	Unknown Outcome = "unknown"
 )
 
-// Failure is why an operation had no effect, as far as that says something about the store's state.
+// Failure is the reason why an operation had no effect, classified by what it reveals about the store's state.
 type Failure string
 
 const (
-	// Exists refuses to create an object that is there.
+	// Exists means that the object to create already existed.
 	Exists Failure = "exists"
-	// Absent refuses to change an object that is not there.
+	// Absent means that the object to change did not exist.
 	Absent Failure = "absent"
-	// Conflict says that the precondition did not hold.
+	// Conflict means that the precondition did not hold.
 	Conflict Failure = "conflict"
-	// Expired says that a revision is older than the history.
+	// Expired means that the requested revision was compacted.
 	Expired Failure = "expired"
-	// Refused says nothing about the state: no quorum, no connection, too many requests.
+	// Refused reveals nothing about the state: no quorum, no connection, or too many requests.
 	Refused Failure = "refused"
 )
 
 // Object is one version of an object.
 type Object struct {
 	Key string `json:"key"`
-	// UID tells an object from a later one of the same key. It may be empty if the store has none.
+	// UID distinguishes an object from a later one with the same key. It may be empty if the store has no UIDs.
 	UID   string `json:"uid,omitempty"`
 	Value string `json:"value"`
-	// Revision is that of the object's last change.
+	// Revision is the revision of the object's last change.
 	Revision int64 `json:"revision"`
 }
 
-// Operation is one request of a client and its answer.
+// Operation is a client's request and its response.
 type Operation struct {
 	ID     int    `json:"id"`
 	Client int    `json:"client"`
-	Peer   string `json:"peer,omitempty"` // who was asked
+	Peer   string `json:"peer,omitempty"` // the peer that got the request
 	Kind   Kind   `json:"kind"`
-	// Key is the object's; of a list the prefix of the keys that it lists.
+	// Key is the object's key or, for a list, the prefix of the listed keys.
 	Key string `json:"key"`
 	// Invoke and Return are times since the recording began, on one clock.
 	Invoke time.Duration `json:"invoke"`
 	Return time.Duration `json:"return"`
 
-	// Consistency and Revision are what a read asked for.
+	// Consistency and Revision are what a read requested.
 	Consistency Consistency `json:"consistency,omitempty"`
 	Revision    int64       `json:"revision,omitempty"`
-	// Precondition is the revision that a guarded write demands, 0 for none.
+	// Precondition is the revision that a conditional write requires, or 0.
 	Precondition int64 `json:"precondition,omitempty"`
-	// Value is what a create or update writes. Values of all writes of a history differ.
+	// Value is what a create or update writes. Each write in a history has a unique value.
 	Value string `json:"value,omitempty"`
 	// Final marks the reads at the very end, after all faults and all other operations.
 	Final bool `json:"final,omitempty"`
@@ -102,11 +102,11 @@ type Operation struct {
 	Outcome Outcome `json:"outcome"`
 	Failure Failure `json:"failure,omitempty"`
 	Error   string  `json:"error,omitempty"`
-	// Object is what a get found, nil for nothing, or what a create or update made.
+	// Object is the result of a create, an update or a get; nil if the get found nothing.
 	Object *Object `json:"object,omitempty"`
-	// Deleted is the UID of what a deletion removed, if the store said so.
+	// Deleted is the UID of the deleted object, if the store returned it.
 	Deleted string `json:"deleted,omitempty"`
-	// Items and ListRevision are a list's answer.
+	// Items and ListRevision are the response to a list.
 	Items        []Object `json:"items,omitempty"`
 	ListRevision int64    `json:"listRevision,omitempty"`
 }
@@ -117,19 +117,19 @@ func (o *Operation) writes() bool { return o.Kind == Create || o.Kind == Update 
 type EventKind string
 
 const (
-	// Initial is an object that was there when a watch with initial state began.
+	// Initial is an object that existed when a watch with initial state began.
 	Initial EventKind = "initial"
-	// InitialEnd ends the initial state, and names its revision.
+	// InitialEnd ends the initial state and carries its revision.
 	InitialEnd EventKind = "initial-end"
-	// Added is a creation. Of it and of the other two changes the Object's revision is the change's.
+	// Added is a creation. For Added, Modified and Deleted, Object.Revision is the revision of the change.
 	Added EventKind = "added"
-	// Modified is a change of an object that stays.
+	// Modified is an update of an existing object.
 	Modified EventKind = "modified"
 	// Deleted is a deletion; its Value is not compared.
 	Deleted EventKind = "deleted"
-	// Bookmark says that every change up to its revision was delivered.
+	// Bookmark means that every change up to its revision was delivered.
 	Bookmark EventKind = "bookmark"
-	// Error ends a watch: Event.Error says why.
+	// Error ends a watch; Event.Error gives the reason.
 	Error EventKind = "error"
 )
 
@@ -148,37 +148,37 @@ type Watch struct {
 	ID     int    `json:"id"`
 	Client int    `json:"client"`
 	Peer   string `json:"peer,omitempty"`
-	// Key is the prefix of the keys that it watches.
+	// Key is the prefix of the watched keys.
 	Key string `json:"key"`
-	// After is the revision whose later changes were asked for; 0 asks for the present objects first, and what changes from then on.
+	// After is the revision after which changes were requested. 0 requests the current objects first, and then their changes.
 	After int64 `json:"after"`
-	// Invoke is when it was asked for, Opened when that was answered (0 if it was not), Closed when it ended.
+	// Invoke is the time of the request, Opened that of the response (0 if there was none), and Closed that of the watch's end.
 	Invoke time.Duration `json:"invoke"`
 	Opened time.Duration `json:"opened,omitempty"`
 	Closed time.Duration `json:"closed,omitempty"`
-	// Failure is Expired if it ended because After or what followed was too old.
+	// Failure is Expired if the watch ended because After or a later revision was compacted.
 	Failure Failure `json:"failure,omitempty"`
 	Error   string  `json:"error,omitempty"`
 	Events  []Event `json:"events,omitempty"`
 }
 
-// Fault is something that was done to the cluster.
+// Fault is a fault that was injected into the cluster.
 type Fault struct {
 	Kind  string        `json:"kind"`
-	What  string        `json:"what"` // in words, with whom it concerned
+	What  string        `json:"what"` // a description, with the affected peers
 	Peers []string      `json:"peers,omitempty"`
 	Begin time.Duration `json:"begin"`
 	End   time.Duration `json:"end"`
-	// Minority says that all shards keep a quorum that clients can reach.
+	// Minority means that every shard keeps a quorum that clients can reach.
 	Minority bool `json:"minority,omitempty"`
 }
 
-// Meta says where a history comes from.
+// Meta describes the origin of a history.
 type Meta struct {
 	Seed int64 `json:"seed"`
-	// Note is anything that helps to make the run again.
+	// Note is free text that helps to reproduce the run.
 	Note string `json:"note,omitempty"`
-	// Began is the wall clock's time of the recording's beginning.
+	// Began is the wall time at which the recording started.
 	Began time.Time `json:"began,omitzero"`
 }
 
@@ -188,6 +188,6 @@ type History struct {
 	Operations []Operation
 	Watches    []Watch
 	Faults     []Fault
-	// Transactions are the revisions of changes that are known to have been one transaction, each ascending.
+	// Transactions lists the revisions of each known transaction, in ascending order.
 	Transactions [][]int64
 }

@@ -18,7 +18,7 @@ type line struct {
 	Transaction []int64    `json:"transaction,omitempty"`
 }
 
-// Write writes the history as JSON lines: what it is first, then faults, transactions, operations and watches, one a line.
+// Write writes the history as JSON lines: the metadata first, then faults, transactions, operations and watches, one per line.
 func Write(w io.Writer, h *History) error {
 	buffered := bufio.NewWriter(w)
 	encoder := json.NewEncoder(buffered)
@@ -43,7 +43,7 @@ func Write(w io.Writer, h *History) error {
 	return buffered.Flush()
 }
 
-// Read reads what Write wrote. Its errors name the line.
+// Read parses the output of Write. Its errors give the line number.
 func Read(r io.Reader) (*History, error) {
 	h := &History{}
 	reader := bufio.NewReader(r)
@@ -54,7 +54,7 @@ func Read(r io.Reader) (*History, error) {
 		}
 		last := err != nil
 		if text = bytes.TrimSpace(text); len(text) > 0 {
-			if err := h.take(text); err != nil {
+			if err := h.addLine(text); err != nil {
 				return nil, fmt.Errorf("line %d of the history: %w", number, err)
 			}
 		}
@@ -64,7 +64,7 @@ func Read(r io.Reader) (*History, error) {
 	}
 }
 
-func (h *History) take(text []byte) error {
+func (h *History) addLine(text []byte) error {
 	var l line
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()

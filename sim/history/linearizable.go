@@ -12,21 +12,21 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// forever is when an operation returns of which nobody ever heard again.
+// forever is the return time of an operation whose outcome never became known.
 const forever = time.Duration(math.MaxInt64)
 
-// step is an operation as the model takes it.
+// step is an operation as input to the porcupine model.
 type step struct {
 	op *Operation
-	// revision is that of the operation's change as far as it is known, uid that of the object it made.
+	// revision is the revision of the operation's change, and uid the UID of the written object, if they are known.
 	revision int64
 	uid      string
-	// optional says that the operation may have had no effect.
+	// optional means that the operation may have had no effect.
 	optional bool
 }
 
-// state is that of one object. Revision is that of the last change that is known, also of an object that is gone. Open says that another
-// change came after it of which only that is known: its revision is higher.
+// state is the state of one object. revision is that of the last known change, even if the object was deleted. open means that a later change
+// followed, of which only a higher revision is known.
 type state struct {
 	exists     bool
 	uid, value string
@@ -34,22 +34,22 @@ type state struct {
 	open       bool
 }
 
-// mayBe reports whether the object's last change can have been at a revision.
+// mayBe reports whether the object's last change can have the given revision.
 func (s state) mayBe(revision int64) bool {
 	return revision == s.revision && !s.open || revision > s.revision && s.open
 }
 
-// pinned is the state once its revision is known.
+// pinned returns the state with a known revision.
 func (s state) pinned(revision int64) state {
 	s.revision, s.open = revision, false
 	return s
 }
 
-// checkLinearizable looks, for every object, for one order of its operations that agrees with real time and with every answer.
+// checkLinearizable searches, for each object, for an order of its operations that agrees with real time and with every response.
 //
-// Operations of unknown outcome are what makes this search explode, so everything else that is known narrows them down: one whose
-// value was seen has had its effect before that, and one whose effect some watch would have seen, and did not, had none. Of what no watch
-// covered, the revision is the one that a read has shown, or else any that is high enough.
+// Operations of unknown outcome make this search explode, so all other evidence is used to constrain them. A write whose value was seen took effect
+// before it was seen. A write that a watch would have delivered, but did not, had no effect. A write that no watch covered has the revision that a
+// read returned, or else any revision that is high enough.
 func checkLinearizable(h *History, log *changeLog, timeout time.Duration) []Violation {
 	var found []Violation
 	steps := stepsByKey(h, log)
@@ -66,7 +66,7 @@ func checkLinearizable(h *History, log *changeLog, timeout time.Duration) []Viol
 	return found
 }
 
-// Visualize draws the operations on one object, and the longest order found, as porcupine does: a self-contained HTML page.
+// Visualize writes porcupine's self-contained HTML page of one object's operations and the longest linearization found.
 func Visualize(w io.Writer, h *History, key string, timeout time.Duration) error {
 	log, _ := newLog(h)
 	operations := stepsByKey(h, log)[key]
@@ -84,7 +84,7 @@ func Visualize(w io.Writer, h *History, key string, timeout time.Duration) error
 	return porcupine.Visualize(model, info, w)
 }
 
-// blame names the operation that ends first of those that fit into no order.
+// blame returns a violation for the operation that returns first among those outside the longest linearization.
 func blame(key string, operations []porcupine.Operation, info porcupine.LinearizationInfo) Violation {
 	fits := map[int]bool{}
 	most := 0
@@ -105,13 +105,13 @@ func blame(key string, operations []porcupine.Operation, info porcupine.Lineariz
 		if s := o.Input.(step); !fits[s.op.ID] && s.op.Return < v.At {
 			v.At, v.Operations = s.op.Return, []int{s.op.ID}
 			v.Message = fmt.Sprintf("%s → %s, by client %d through %s, fits into no order with %d operations before it",
-				describe(s.op), answer(s.op), s.op.Client, s.op.Peer, most)
+				describe(s.op), describeResult(s.op), s.op.Client, s.op.Peer, most)
 		}
 	}
 	return v
 }
 
-// stepsByKey are the operations that say something about a single object.
+// stepsByKey returns, per key, the operations that constrain that object's state.
 func stepsByKey(h *History, log *changeLog) map[string][]porcupine.Operation {
 	steps := map[string][]porcupine.Operation{}
 	for i := range h.Operations {
@@ -125,13 +125,13 @@ func stepsByKey(h *History, log *changeLog) map[string][]porcupine.Operation {
 	}
 	for _, operations := range steps {
 		slices.SortStableFunc(operations, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
-		number(operations)
+		renumberClients(operations)
 	}
 	return steps
 }
 
-// number gives the clients small numbers, which porcupine's picture wants.
-func number(operations []porcupine.Operation) {
+// renumberClients gives the clients small consecutive IDs, which porcupine's visualization needs.
+func renumberClients(operations []porcupine.Operation) {
 	numbers := map[int]int{}
 	for i := range operations {
 		n, known := numbers[operations[i].ClientId]
@@ -143,7 +143,8 @@ func number(operations []porcupine.Operation) {
 	}
 }
 
-// step says what an operation tells about its object, and by when it had its effect. It does not matter if it tells nothing.
+// step converts an operation for the model, and returns the latest time at which the operation can have taken effect. matters is false if the
+// operation reveals nothing about its object.
 func (l *changeLog) step(op *Operation) (s step, end time.Duration, matters bool) {
 	s = step{op: op}
 	switch {
@@ -152,7 +153,7 @@ func (l *changeLog) step(op *Operation) (s step, end time.Duration, matters bool
 	case op.Kind == Get:
 		return s, op.Return, true
 	case op.Outcome == Failed:
-		// One that was merely not carried out is no operation.
+		// Other failures reveal nothing about the state.
 		return s, op.Return, op.Failure == Exists || op.Failure == Absent || op.Failure == Conflict
 	case op.Outcome == OK && op.Kind == Delete:
 		if i, known := l.removed[op.Deleted]; known && op.Deleted != "" {
@@ -185,7 +186,7 @@ func (l *changeLog) unknownWrite(op *Operation) (s step, end time.Duration, matt
 	return step{op: op, optional: true}, forever, true
 }
 
-// unknownDelete ends with the last deletion that it may have been.
+// unknownDelete converts a deletion of unknown outcome. The step ends at the last observed deletion that this one could have caused.
 func (l *changeLog) unknownDelete(op *Operation) (s step, end time.Duration, matters bool) {
 	s = step{op: op, optional: true}
 	if !l.watched(op) {
@@ -199,22 +200,22 @@ func (l *changeLog) unknownDelete(op *Operation) (s step, end time.Duration, mat
 	return s, end, end > 0
 }
 
-// watched says that an effect of the operation, at any time up to the final reads, would have been seen by some watch.
+// watched reports whether some watch would have seen the operation's effect, at any time up to the final reads.
 func (l *changeLog) watched(op *Operation) bool {
 	g := l.group(groupOf(op.Key))
 	floor := before(g.passed, op.Invoke)
 	return floor > 0 && g.final > 0 && g.covers(floor, g.final)
 }
 
-// model is one object of a store.
+// model is the sequential specification of one object.
 var model = porcupine.Model{
 	Init: func() any { return state{} },
 	Step: func(before, input, output any) (bool, any) {
-		return input.(step).take(before.(state), output.(Outcome))
+		return input.(step).apply(before.(state), output.(Outcome))
 	},
 	DescribeOperation: func(input, _ any) string {
 		s := input.(step)
-		return fmt.Sprintf("%s → %s", describe(s.op), answer(s.op))
+		return fmt.Sprintf("%s → %s", describe(s.op), describeResult(s.op))
 	},
 	DescribeState: func(s any) string {
 		if s := s.(state); s.exists {
@@ -224,8 +225,8 @@ var model = porcupine.Model{
 	},
 }
 
-// take says whether the operation can have its answer in a state, and what the state is after it.
-func (s step) take(before state, outcome Outcome) (bool, state) {
+// apply reports whether the operation's response is possible in a state, and returns the next state.
+func (s step) apply(before state, outcome Outcome) (bool, state) {
 	op := s.op
 	if op.Kind == Get {
 		if op.Object == nil {
@@ -258,8 +259,8 @@ func (s step) take(before state, outcome Outcome) (bool, state) {
 	return true, after
 }
 
-// answer says what came of an operation.
-func answer(op *Operation) string {
+// describeResult formats an operation's result.
+func describeResult(op *Operation) string {
 	switch {
 	case op.Outcome == Unknown:
 		return "unknown"

@@ -13,45 +13,45 @@ import (
 type change struct {
 	Object
 	deleted bool
-	// seen is when somebody first knew of it.
+	// seen is when a client first learned of the change.
 	seen time.Duration
-	// writer is the operation that made it, nil if that is not known.
+	// writer is the operation that caused the change, or nil if it is unknown.
 	writer *Operation
 }
 
-// sight is an object that a read has shown, and when the first one did.
-type sight struct {
+// firstRead is an object version, with the time at which a read first returned it.
+type firstRead struct {
 	Object
 	seen time.Duration
 }
 
-// changeLog is what is known to have happened: the acknowledged writes and what any watch delivered, in the order of revisions.
+// changeLog holds the known changes in revision order: the acknowledged writes and everything that a watch delivered.
 type changeLog struct {
 	changes []change
 	// keys are the indexes of each key's changes.
 	keys map[string][]int
-	// attempts are the creations and updates by what they wrote, values the changes by theirs.
+	// attempts maps a value to the create or update that wrote it, and values maps it to the index of its change.
 	attempts map[string]*Operation
 	values   map[string]int
-	// shown are, by value, the objects that reads have shown of writes whose outcome nobody was told.
-	shown map[string]sight
-	// deletions are the acknowledged deletions by UID; removed the known changes that delete a UID.
+	// shown holds, by value, the objects that reads returned from writes of unknown outcome.
+	shown map[string]firstRead
+	// deletions maps a UID to its acknowledged deletion, and removed to the index of the change that deleted it.
 	deletions map[string]*Operation
 	removed   map[string]int
-	// doubts are keys of which something may have happened that no change tells: writes of unknown outcome, deletions without event.
-	doubts map[string]bool
-	// begun is when somebody first tried to change a key.
+	// uncertain are the keys that may have changes missing from the log: writes of unknown outcome, or deletions without an event.
+	uncertain map[string]bool
+	// begun is the time of the first attempt to write each key.
 	begun map[string]time.Duration
 
 	groups map[string]*group
 	h      *History
 }
 
-// newLog collects what happened, and finds what contradicts itself already.
+// newLog builds the change log, and returns the contradictions that it finds on the way.
 func newLog(h *History) (*changeLog, []Violation) {
 	l := &changeLog{
 		keys: map[string][]int{}, attempts: map[string]*Operation{}, values: map[string]int{}, deletions: map[string]*Operation{},
-		shown: map[string]sight{}, removed: map[string]int{}, doubts: map[string]bool{}, begun: map[string]time.Duration{},
+		shown: map[string]firstRead{}, removed: map[string]int{}, uncertain: map[string]bool{}, begun: map[string]time.Duration{},
 		groups: map[string]*group{}, h: h,
 	}
 	var found []Violation
@@ -67,7 +67,7 @@ func newLog(h *History) (*changeLog, []Violation) {
 			l.deletions[op.Deleted] = op
 		}
 	}
-	l.lookAtReads()
+	l.indexReads()
 	collector := collector{changeLog: l, at: map[int64]int{}}
 	collector.collect(h)
 	found = append(found, collector.found...)
@@ -77,20 +77,20 @@ func newLog(h *History) (*changeLog, []Violation) {
 	}
 	for i := range h.Operations {
 		if op := &h.Operations[i]; op.writes() && l.hidden(op) {
-			l.doubts[op.Key] = true
+			l.uncertain[op.Key] = true
 		}
 	}
 	return l, found
 }
 
-// lookAtReads finds what reads tell of writes of unknown outcome.
-func (l *changeLog) lookAtReads() {
+// indexReads records the writes of unknown outcome that reads have revealed.
+func (l *changeLog) indexReads() {
 	show := func(o Object, at time.Duration) {
 		if writer := l.attempts[o.Value]; writer == nil || writer.Outcome != Unknown {
 			return
 		}
 		if first, known := l.shown[o.Value]; !known || at < first.seen {
-			l.shown[o.Value] = sight{o, at}
+			l.shown[o.Value] = firstRead{o, at}
 		}
 	}
 	for i := range l.h.Operations {
@@ -114,7 +114,7 @@ func (l *changeLog) lookAtReads() {
 	}
 }
 
-// hidden says that a write may have changed something at a revision that is not known.
+// hidden reports whether a write may have taken effect at an unknown revision.
 func (l *changeLog) hidden(op *Operation) bool {
 	switch {
 	case op.Outcome == Failed:
@@ -130,7 +130,7 @@ func (l *changeLog) hidden(op *Operation) bool {
 	}
 }
 
-// index enters a change, in the order of revisions, and judges it by what is known of its writer.
+// index adds a change to the indexes and checks the change against its writer. It must be called in revision order.
 func (l *changeLog) index(i int) []Violation {
 	c := &l.changes[i]
 	l.keys[c.Key] = append(l.keys[c.Key], i)
@@ -166,7 +166,7 @@ func (l *changeLog) contradiction(checker string, c *change, format string, args
 	return v
 }
 
-// collector joins what several have seen of the same change.
+// collector merges several observations of the same change.
 type collector struct {
 	*changeLog
 	at    map[int64]int
@@ -190,7 +190,7 @@ func (c *collector) collect(h *History) {
 	}
 }
 
-// add joins a change with what is known at its revision. Two different changes at one revision are a violation.
+// add merges a change with the one known at its revision. Two different changes at one revision are a violation.
 func (c *collector) add(next change, operation, watch int) {
 	known, ok := c.at[next.Revision]
 	if !ok {
@@ -222,8 +222,8 @@ func (c *change) String() string {
 	return fmt.Sprintf("%s = %q (%s)", c.Key, c.Value, c.UID)
 }
 
-// at is the object's last change at or below a revision, nil if it was never there. certain says that nothing unknown can have come
-// between that change and the revision.
+// at returns the object's last change at or below a revision, or nil if there is none. certain means that no unknown change can lie between that
+// change and the revision.
 func (l *changeLog) at(key string, revision int64) (last *change, certain bool) {
 	indexes := l.keys[key]
 	n, _ := slices.BinarySearchFunc(indexes, revision+1, func(i int, r int64) int { return cmp.Compare(l.changes[i].Revision, r) })
@@ -232,18 +232,18 @@ func (l *changeLog) at(key string, revision int64) (last *change, certain bool) 
 		last = &l.changes[indexes[n-1]]
 		from = last.Revision
 	}
-	if !l.doubts[key] {
+	if !l.uncertain[key] {
 		return last, true
 	}
 	g := l.group(groupOf(key))
 	if from == 0 && len(g.covered) > 0 {
-		// Before the first change that is known: nothing was written before the recording.
+		// There is no earlier known change, and nothing was written before the recording began.
 		from = min(revision, max(before(g.passed, l.begun[key]), g.covered[0].after))
 	}
 	return last, g.covers(from, revision)
 }
 
-// next is the change of the object that follows a revision, nil if there is none.
+// next returns the object's first change after a revision, or nil.
 func (l *changeLog) next(key string, revision int64) *change {
 	indexes := l.keys[key]
 	n, _ := slices.BinarySearchFunc(indexes, revision+1, func(i int, r int64) int { return cmp.Compare(l.changes[i].Revision, r) })
@@ -253,7 +253,7 @@ func (l *changeLog) next(key string, revision int64) *change {
 	return &l.changes[indexes[n]]
 }
 
-// keysBelow lists the keys with a prefix of which anything is known, in order.
+// keysBelow returns the sorted keys with a prefix that have known changes.
 func (l *changeLog) keysBelow(prefix string) []string {
 	var keys []string
 	for key := range maps.Keys(l.keys) {
@@ -265,7 +265,7 @@ func (l *changeLog) keysBelow(prefix string) []string {
 	return keys
 }
 
-// describe says what an operation asks for.
+// describe formats an operation's request.
 func describe(op *Operation) string {
 	text := fmt.Sprintf("%s %s", op.Kind, op.Key)
 	if op.Consistency != Linearizable {

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// sighting is what one client saw a revision of: an object, or, by a key that ends with a slash, everything below it.
+// sighting identifies a client and what it saw a revision of: an object or, if the key ends with a slash, everything below the key.
 type sighting struct {
 	client int
 	key    string
 }
 
-// sightings are, for each client, the revisions that it has seen so far, in the order of time.
+// sightings are the revisions that each client has seen, in time order.
 type sightings map[sighting][]floor
 
 func (s sightings) add(client int, key string, at time.Duration, revision int64) {
@@ -21,13 +21,13 @@ func (s sightings) add(client int, key string, at time.Duration, revision int64)
 	}
 }
 
-// before is the highest revision that a client had seen of a key before a moment.
+// before returns the highest revision of a key that a client had seen before a time.
 func (s sightings) before(client int, key string, moment time.Duration) int64 {
 	return before(s[sighting{client, key}], moment)
 }
 
-// checkMonotonic holds that no client sees a revision go back, whichever peer it asks: neither of an object nor of a list, unless it said
-// that it does not mind (any), or named the past (exact).
+// checkMonotonic checks that no client sees the revision of an object or a list decrease, whichever peer it uses. Reads at "any" and "exact" are
+// exempt.
 func checkMonotonic(h *History) []Violation {
 	seen := sightings{}
 	for i := range h.Operations {
@@ -42,9 +42,9 @@ func checkMonotonic(h *History) []Violation {
 	var found []Violation
 	for i := range h.Operations {
 		op := &h.Operations[i]
-		if why := seen.back(op); why != "" {
+		if why := seen.regression(op); why != "" {
 			found = append(found, Violation{Checker: CheckMonotonic, At: op.Return, Key: op.Key, Operations: []int{op.ID},
-				Message: fmt.Sprintf("%s → %s, through %s: client %d %s", describe(op), answer(op), op.Peer, op.Client, why)})
+				Message: fmt.Sprintf("%s → %s, through %s: client %d %s", describe(op), describeResult(op), op.Peer, op.Client, why)})
 		}
 	}
 	for i := range h.Watches {
@@ -63,7 +63,7 @@ func (s sightings) operation(op *Operation) {
 	for _, item := range op.Items {
 		s.add(op.Client, item.Key, op.Return, item.Revision)
 	}
-	// A list at "any" names the lowest of the revisions that its shards were at, which some of them may have passed.
+	// A list at "any" returns the lowest revision of its shards, and some shards may be further ahead.
 	if op.Kind == List && op.Consistency != Any {
 		s.add(op.Client, op.Key, op.Return, op.ListRevision)
 	}
@@ -80,15 +80,15 @@ func (s sightings) watch(w *Watch) {
 	}
 }
 
-// back says what a client had seen before that was newer than its answer, empty if nothing was.
-func (s sightings) back(op *Operation) string {
+// regression describes a revision that the client had seen before and that is newer than the response, or returns "".
+func (s sightings) regression(op *Operation) string {
 	if op.Outcome != OK || op.Consistency != Linearizable && op.Consistency != NotOlder {
 		return ""
 	}
 	had := func(key string) int64 {
 		revision := s.before(op.Client, key, op.Invoke)
 		if op.Consistency == NotOlder && revision > op.Revision {
-			return 0 // it asked for less than it knew
+			return 0 // the client requested an older revision than it had seen
 		}
 		return revision
 	}
@@ -109,7 +109,7 @@ func (s sightings) back(op *Operation) string {
 	return ""
 }
 
-// rewound finds the objects and the revision of a watch's beginning that are older than what its client had seen when it asked.
+// rewound returns a violation if a watch's initial objects or revision are older than what its client had seen before the request.
 func (s sightings) rewound(w *Watch) []Violation {
 	for i := range w.Events {
 		event := &w.Events[i]

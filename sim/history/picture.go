@@ -9,21 +9,21 @@ import (
 	"time"
 )
 
-// The picture's measures, in pixels.
+// Dimensions of the diagram, in pixels.
 const (
 	pictureWidth  = 1600
 	pictureMargin = 110
 	rowHeight     = 16
 )
 
-// Draw writes a self-contained HTML page: what every client did over time, coloured by outcome, the faults as bands, the watches below,
-// and where the violations became visible.
+// Draw writes a self-contained HTML timeline: each client's operations coloured by outcome, the faults as bands, the watches below, and the times at
+// which violations became visible.
 func Draw(w io.Writer, h *History, violations []Violation) error {
 	p := newPicture(h, violations)
 	return page.Execute(w, p)
 }
 
-// picture is what the page shows.
+// picture is the data for the page template.
 type picture struct {
 	Meta       Meta
 	Width      int
@@ -54,7 +54,7 @@ type row struct {
 	Cells []cell
 }
 
-// cell is what one row shows in one column or stretch of columns.
+// cell is a bar in a row, one or more pixel columns wide.
 type cell struct {
 	X, Width int
 	Class    string
@@ -70,7 +70,7 @@ func newPicture(h *History, violations []Violation) *picture {
 		p.length = max(p.length, h.Watches[i].Closed)
 	}
 	p.length = max(p.length, time.Second)
-	for at := time.Duration(0); at < p.length; at += step10(p.length) {
+	for at := time.Duration(0); at < p.length; at += tickInterval(p.length) {
 		p.Seconds = append(p.Seconds, mark{p.x(at), fmt.Sprintf("%g s", at.Seconds())})
 	}
 	for _, f := range h.Faults {
@@ -90,8 +90,8 @@ func newPicture(h *History, violations []Violation) *picture {
 	return p
 }
 
-// step10 is the distance of the marks on the axis: about ten of them.
-func step10(length time.Duration) time.Duration {
+// tickInterval returns the distance between ticks on the time axis, for about ten ticks.
+func tickInterval(length time.Duration) time.Duration {
 	for _, step := range []time.Duration{time.Second, 5 * time.Second, 10 * time.Second, 30 * time.Second, time.Minute} {
 		if length/step <= 20 {
 			return step
@@ -104,7 +104,7 @@ func (p *picture) x(at time.Duration) int {
 	return pictureMargin + int(int64(at)*pictureWidth/int64(p.length))
 }
 
-// rank orders the classes by how much they have to say; of several operations in one column the gravest is shown.
+// rank orders the classes by severity. Of several operations in one column, the most severe is shown.
 var rank = map[string]int{"ok": 1, "failed": 2, "refused": 3, "unknown": 4, "blamed": 5}
 
 func class(op *Operation, blamed map[int]bool) string {
@@ -135,7 +135,8 @@ func (p *picture) clients(h *History, blamed map[int]bool) {
 		from, to := p.x(op.Invoke), p.x(op.Return)
 		c := cell{X: from, Width: max(1, to-from), Class: class(op, blamed)}
 		if c.Class != "ok" {
-			c.Text = fmt.Sprintf("%.3f–%.3f s through %s: %s → %s %s", op.Invoke.Seconds(), op.Return.Seconds(), op.Peer, describe(op), answer(op), op.Error)
+			c.Text = fmt.Sprintf("%.3f–%.3f s through %s: %s → %s %s",
+				op.Invoke.Seconds(), op.Return.Seconds(), op.Peer, describe(op), describeResult(op), op.Error)
 		}
 		if have, taken := columns[from]; !taken || rank[have.Class] < rank[c.Class] || have.Class == c.Class && have.Width < c.Width {
 			columns[from] = c

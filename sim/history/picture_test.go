@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestPictures: any history can be drawn, and the picture holds what is to be seen in it, without anything from elsewhere.
+// TestPictures checks that any history can be drawn, and that the page has the expected elements and loads nothing external.
 func TestPictures(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := drawHistory(t)

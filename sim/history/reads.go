@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// checkReads holds lists, and reads that may be stale, to what they were asked for: they show a state that existed, and none that is
-// older than a revision that was named, or, of linearizable lists, than what anybody had seen before.
+// checkReads checks lists, and gets that may be stale. Each must return a state that existed and is not older than the requested revision. A
+// linearizable list must not be older than what any client had seen before.
 func checkReads(h *History, log *changeLog) []Violation {
 	var found []Violation
 	for i := range h.Operations {
@@ -23,23 +23,23 @@ func checkReads(h *History, log *changeLog) []Violation {
 			why = log.staleGet(op)
 		case List:
 			if why = log.list(op); why == "" && op.Consistency != Exact {
-				if cut := log.cuts(op.ListRevision, op.Key); cut != nil && op.Revision != op.ListRevision {
+				if cut := log.splitTransaction(op.ListRevision, op.Key); cut != nil && op.Revision != op.ListRevision {
 					checker, why = CheckAtomic, fmt.Sprintf("it shows a part of one transaction, %d to %d", cut[0], cut[len(cut)-1])
 				}
 			}
 		}
 		if why != "" {
 			found = append(found, Violation{Checker: checker, At: op.Return, Key: op.Key, Operations: []int{op.ID},
-				Message: fmt.Sprintf("%s → %s, by client %d through %s: %s", describe(op), answer(op), op.Client, op.Peer, why)})
+				Message: fmt.Sprintf("%s → %s, by client %d through %s: %s", describe(op), describeResult(op), op.Client, op.Peer, why)})
 		}
 	}
 	return found
 }
 
-// staleGet says what is wrong with a get that was not asked to be linearizable.
+// staleGet describes what is wrong with a non-linearizable get, or returns "".
 func (l *changeLog) staleGet(op *Operation) string {
 	if op.Consistency == Linearizable {
-		return "" // the order of all operations judges it
+		return "" // checkLinearizable covers it
 	}
 	if op.Object != nil {
 		if why := l.existed(*op.Object, op); why != "" {
@@ -52,7 +52,7 @@ func (l *changeLog) staleGet(op *Operation) string {
 	return l.notOlder(op)
 }
 
-// existed says why a version of an object cannot have been, empty if it can.
+// existed describes why a version of an object cannot have existed, or returns "".
 func (l *changeLog) existed(object Object, reader *Operation) string {
 	last, certain := l.at(object.Key, object.Revision)
 	if last != nil && last.Revision == object.Revision {
@@ -73,7 +73,7 @@ func (l *changeLog) existed(object Object, reader *Operation) string {
 	return ""
 }
 
-// notOlder says whether what a get found was the state at its revision or at any later one.
+// notOlder checks that a get returned the state at the requested revision or a later one. It returns the problem, or "".
 func (l *changeLog) notOlder(op *Operation) string {
 	last, certain := l.at(op.Key, op.Revision)
 	if !certain {
@@ -93,13 +93,13 @@ func (l *changeLog) notOlder(op *Operation) string {
 			return ""
 		}
 	}
-	if l.doubts[op.Key] {
-		return "" // a deletion that nobody saw
+	if l.uncertain[op.Key] {
+		return "" // there may be an unobserved deletion
 	}
 	return fmt.Sprintf("nothing was found, but it was %s at %d, and never deleted since", last, last.Revision)
 }
 
-// list says what is wrong with a list.
+// list describes what is wrong with a list, or returns "".
 func (l *changeLog) list(op *Operation) string {
 	switch op.Consistency {
 	case Linearizable:
@@ -119,14 +119,14 @@ func (l *changeLog) list(op *Operation) string {
 	if why == "" || op.Consistency != Any {
 		return why
 	}
-	// Without a quorum each shard shows what a replica has, and the lowest of their revisions.
-	if l.loose(op) {
+	// At "any", each shard returns a replica's state, and the list has the lowest of their revisions.
+	if l.validPerGroup(op) {
 		return ""
 	}
 	return why
 }
 
-// differs says how objects differ from the state of the keys with a prefix at a revision, empty if they do not.
+// differs describes how items differ from the state of the keys with a prefix at a revision, or returns "".
 func (l *changeLog) differs(prefix string, revision int64, items []Object) string {
 	shown := map[string]Object{}
 	for _, item := range items {
@@ -157,8 +157,8 @@ func (l *changeLog) differs(prefix string, revision int64, items []Object) strin
 	return ""
 }
 
-// loose says whether every group of a list is a state of that group at the list's revision or later.
-func (l *changeLog) loose(op *Operation) bool {
+// validPerGroup reports whether each group in a list matches that group's state at the list's revision or later.
+func (l *changeLog) validPerGroup(op *Operation) bool {
 	groups := map[string][]Object{}
 	for _, key := range l.keysBelow(op.Key) {
 		groups[groupOf(key)] = nil
@@ -174,7 +174,7 @@ func (l *changeLog) loose(op *Operation) bool {
 	return true
 }
 
-// wasState says whether items were the state of a group at some revision above one.
+// wasState reports whether items were the state of a group at some revision above the given one.
 func (l *changeLog) wasState(prefix string, above int64, items []Object) bool {
 	first, _ := slices.BinarySearchFunc(l.changes, above+1, func(have change, revision int64) int { return cmp.Compare(have.Revision, revision) })
 	for i := first; i < len(l.changes); i++ {

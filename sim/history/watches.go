@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// checkWatches holds every watch to etcd's guarantees, against everything that is known to have happened.
+// checkWatches checks every watch against etcd's watch guarantees and the change log.
 func checkWatches(h *History, log *changeLog) []Violation {
 	var found []Violation
 	for i := range h.Watches {
@@ -22,7 +22,7 @@ func checkWatches(h *History, log *changeLog) []Violation {
 	return found
 }
 
-// watchChecker judges one watch.
+// watchChecker checks one watch.
 type watchChecker struct {
 	w     *Watch
 	log   *changeLog
@@ -41,8 +41,8 @@ func (c *watchChecker) violate(checker string, event *Event, format string, args
 	c.found = append(c.found, v)
 }
 
-// order holds a watch to ordered, unique and bookmarkable: revisions of changes only grow, and none lies at or below a bookmark that was
-// delivered before, or the revision that the watch was resumed from.
+// order checks the guarantees ordered, unique and bookmarkable: the revisions of changes increase, and none is at or below an earlier bookmark or the
+// revision from which the watch resumed.
 func (c *watchChecker) order() {
 	passed, told := c.w.After, c.w.After
 	seen := map[int64]bool{}
@@ -72,7 +72,7 @@ func (c *watchChecker) order() {
 	}
 }
 
-// initial compares the objects with which a watch began with the state at the revision that it named for them.
+// initial compares a watch's initial objects with the state at the revision that the watch gave for them.
 func (c *watchChecker) initial() {
 	items := []Object{}
 	for i := range c.w.Events {
@@ -92,7 +92,7 @@ func (c *watchChecker) initial() {
 	}
 }
 
-// complete holds a watch to reliable and resumable: up to the last revision that it told of, it has delivered every change.
+// complete checks the guarantees reliable and resumable: the watch delivered every change up to its last revision.
 func (c *watchChecker) complete() {
 	has := map[int64]bool{}
 	for i := range c.w.Events {
@@ -100,7 +100,7 @@ func (c *watchChecker) complete() {
 			has[event.Object.Revision] = true
 		}
 	}
-	s := c.w.stretch()
+	s := c.w.span()
 	first, _ := slices.BinarySearchFunc(c.log.changes, s.after+1, func(have change, revision int64) int { return cmp.Compare(have.Revision, revision) })
 	delivered := false
 	for i := first; i < len(c.log.changes) && c.log.changes[i].Revision <= s.through; i++ {
@@ -118,11 +118,11 @@ func (c *watchChecker) complete() {
 		}
 		event := c.after(missed.Revision)
 		c.violate(checker, event, "%s at %d was not delivered%s though %d was", missed, missed.Revision, since, event.Object.Revision)
-		return // one gap is told once
+		return // report only the first gap
 	}
 }
 
-// after is the first event that tells of a revision or of a later one.
+// after returns the first event at or above a revision.
 func (c *watchChecker) after(revision int64) *Event {
 	for i := range c.w.Events {
 		if event := &c.w.Events[i]; event.Kind != Initial && event.Object.Revision >= revision {
@@ -132,7 +132,7 @@ func (c *watchChecker) after(revision int64) *Event {
 	return nil
 }
 
-// objects follows every object through the watch: what is added was absent, what is modified or deleted was there, under the same UID.
+// objects tracks each object through the watch: an added object must have been absent, and a modified or deleted one present with the same UID.
 func (c *watchChecker) objects() {
 	present := map[string]string{} // UIDs
 	begun := c.w.After != 0
@@ -168,21 +168,21 @@ func (c *watchChecker) objects() {
 	}
 }
 
-// atomic looks for bookmarks that cut a transaction in two.
+// atomic finds bookmarks that split a transaction.
 func (c *watchChecker) atomic() {
 	for i := range c.w.Events {
 		event := &c.w.Events[i]
 		if event.Kind != Bookmark && event.Kind != InitialEnd {
 			continue
 		}
-		if cut := c.log.cuts(event.Object.Revision, c.w.Key); cut != nil {
+		if cut := c.log.splitTransaction(event.Object.Revision, c.w.Key); cut != nil {
 			c.violate(CheckAtomic, event, "the %s %d lies inside of one transaction, %d to %d", event.Kind, event.Object.Revision, cut[0], cut[len(cut)-1])
 		}
 	}
 }
 
-// cuts is a transaction with changes below a prefix both at or below a revision and above it, nil if there is none.
-func (l *changeLog) cuts(revision int64, prefix string) []int64 {
+// splitTransaction returns a transaction that has changes under prefix both at or below the revision and above it, or nil.
+func (l *changeLog) splitTransaction(revision int64, prefix string) []int64 {
 	for _, transaction := range l.h.Transactions {
 		if len(transaction) < 2 || revision < transaction[0] || revision >= transaction[len(transaction)-1] {
 			continue

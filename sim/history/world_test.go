@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	beat  = 10 * time.Millisecond // between the moments at which operations take effect
-	began = 1000                  // the revision before all
+	beat  = 10 * time.Millisecond // between the linearization points of operations
+	began = 1000                  // the initial revision
 )
 
 var worldKeys = []string{"things/a/1", "things/a/2", "things/b/1", "things/b/2"}
 
-// world is a store that keeps all promises, and records what clients see of it.
+// world is a correct store that records what its clients see.
 type world struct {
 	t        *rapid.T
 	h        *History
@@ -27,7 +27,7 @@ type world struct {
 	names    int
 }
 
-// drawHistory is a history of a store that keeps all promises.
+// drawHistory generates a history of a correct store.
 func drawHistory(t *rapid.T) *History {
 	w := &world{t: t, h: &History{Meta: Meta{Seed: 1}}, revision: began, now: time.Second}
 	for range rapid.IntRange(20, 60).Draw(t, "operations") {
@@ -57,7 +57,7 @@ func (w *world) begin(kind Kind, key string) *Operation {
 
 func (w *world) end(op *Operation) { w.h.Operations = append(w.h.Operations, *op) }
 
-// at is an object at a revision, nil if it was not there.
+// at returns an object at a revision, or nil if it did not exist.
 func (w *world) at(key string, revision int64) *Object {
 	var found *Object
 	for i := range w.changes {
@@ -81,7 +81,7 @@ func (w *world) operation() {
 	}
 	now := w.at(key, w.revision)
 	if kind != Create && rapid.Bool().Draw(w.t, "guarded") {
-		op.Precondition = w.revision // mostly another object's
+		op.Precondition = w.revision // usually another object's revision
 		if now != nil && rapid.IntRange(0, 3).Draw(w.t, "right") > 0 {
 			op.Precondition = now.Revision
 		}
@@ -97,7 +97,7 @@ func (w *world) operation() {
 	if luck <= 2 {
 		op.Outcome = Unknown
 		if rapid.Bool().Draw(w.t, "late") {
-			op.Return = op.Invoke + time.Millisecond // the effect comes after the client gave up
+			op.Return = op.Invoke + time.Millisecond // the write takes effect after the client timed out
 		}
 	}
 	if op.Failure = w.write(op, now, luck != 1); op.Failure != "" {
@@ -109,7 +109,7 @@ func (w *world) operation() {
 	}
 }
 
-// write takes effect, unless it must not or the answer was lost on the way there.
+// write applies a write, unless its condition fails or the request was lost.
 func (w *world) write(op *Operation, now *Object, arrives bool) Failure {
 	switch {
 	case !arrives:
@@ -178,7 +178,7 @@ func (w *world) list(op *Operation, revision int64) {
 	}
 }
 
-// watches are one that sees everything, and some that are resumed in the middle, or begin there with what is there.
+// watches adds one watch that sees everything, and several that start in the middle, either resumed or with initial state.
 func (w *world) watches() {
 	all := Watch{ID: w.names + 1, Peer: "peer-1", Key: "things/", Opened: time.Millisecond}
 	all.Events = append([]Event{{Kind: InitialEnd, At: time.Millisecond, Object: Object{Revision: began}}}, w.stream("things/", began, w.revision)...)
@@ -203,7 +203,7 @@ func (w *world) watches() {
 	slices.SortFunc(w.h.Operations, func(a, b Operation) int { return cmp.Compare(a.Invoke, b.Invoke) })
 }
 
-// stream are the changes of a stretch, with bookmarks between them and one at the end.
+// stream returns the changes in (after, through], with random bookmarks between them and one at the end.
 func (w *world) stream(prefix string, after, through int64) []Event {
 	var events []Event
 	for _, c := range w.changes {

@@ -71,7 +71,7 @@ expect ready within 40s
 				t.Fatalf("the bug shows as %v", bad.Outcome.Violations)
 			}
 			told := 0
-			shrunk := s.Shrink(t.Context(), found, sim.Shrinking{Progress: func(int, *sim.Scenario) { told++ }})
+			shrunk := s.Shrink(t.Context(), found, sim.ShrinkOptions{Progress: func(int, *sim.Scenario) { told++ }})
 			text := shrunk.Scenario.Text()
 			t.Logf("%d attempts, %s\n%s", shrunk.Attempts, shrunk.Describe(s, "test"), text)
 			if told != shrunk.Attempts || shrunk.Attempts > 400 {

@@ -10,10 +10,11 @@ import (
 	"shoal/sim/model"
 )
 
-// Figure is one line of figures.
+// Figure is one line of statistics.
 type Figure struct{ Name, Value string }
 
-// Figures are how long it took to notice, to lead again and to run elsewhere, what clients would have noticed, and how fast it was simulated.
+// Figures returns a run's statistics: the times to detect a lost node, to elect a leader and to replace pods, the errors that clients would have
+// seen, and the speed of the simulation.
 func Figures(r *sim.Result) []Figure {
 	noticed, led, elsewhere := delays(r)
 	var asked, failed, writes, unwritten int
@@ -34,12 +35,12 @@ func Figures(r *sim.Result) []Figure {
 	return append(figures, Figure{"simulated", fmt.Sprintf("%s in %s%s", short(r.Simulated), short(r.Took), speed)})
 }
 
-// delays finds the effects of faults: how long after one each node was judged lost, for how long each shard had no leader, and how long
-// after one as many pods were ready as were wanted, where pods had to be evicted for that.
+// delays measures the effects of faults: the time from a fault until its node was marked lost, how long each shard had no leader, and the time from a
+// fault that caused evictions until all wanted pods were ready.
 func delays(r *sim.Result) (noticed, led, elsewhere []time.Duration) {
-	befell, leaderless := map[string]time.Duration{}, map[uint64]time.Duration{}
+	lastFault, leaderless := map[string]time.Duration{}, map[uint64]time.Duration{}
 	known := map[string]bool{}
-	begun, last := time.Duration(-1), time.Duration(0) // of what is being replaced
+	begun, last := time.Duration(-1), time.Duration(0) // the fault and the last eviction of the current recovery
 	sample := 0
 	settle := func(until time.Duration) {
 		for ; sample < len(r.Samples) && r.Samples[sample].At <= until; sample++ {
@@ -54,11 +55,11 @@ func delays(r *sim.Result) (noticed, led, elsewhere []time.Duration) {
 		case model.EventFault:
 			if form, _ := model.FormOf(e.Fault.Kind); form.Ends != "" || e.Fault.Kind == model.Wipe {
 				for _, node := range e.Nodes {
-					befell[node], known[node] = e.At, false
+					lastFault[node], known[node] = e.At, false
 				}
 			}
 		case model.EventLost:
-			if at, hit := befell[e.Node]; hit && !known[e.Node] {
+			if at, hit := lastFault[e.Node]; hit && !known[e.Node] {
 				noticed, known[e.Node] = append(noticed, e.At-at), true
 			}
 		case model.EventLeaderless:
@@ -69,7 +70,7 @@ func delays(r *sim.Result) (noticed, led, elsewhere []time.Duration) {
 			}
 			delete(leaderless, e.Shard)
 		case model.EventEvicted:
-			at, hit := befell[e.Node]
+			at, hit := lastFault[e.Node]
 			if !hit {
 				at = e.At
 			}
@@ -82,7 +83,7 @@ func delays(r *sim.Result) (noticed, led, elsewhere []time.Duration) {
 	return noticed, led, elsewhere
 }
 
-// statistics are the median and the most.
+// statistics formats the median and the maximum.
 func statistics(of []time.Duration) string {
 	if len(of) == 0 {
 		return "-"
@@ -108,7 +109,7 @@ func share(part, of int) string {
 	return significant(100*float64(part)/float64(of)) + " %"
 }
 
-// significant writes two digits of a number.
+// significant formats a number with about two significant digits.
 func significant(f float64) string {
 	switch {
 	case f >= 10:

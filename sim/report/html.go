@@ -13,10 +13,10 @@ var page string
 
 var pageTemplate = template.Must(template.New("report").Funcs(template.FuncMap{"short": short}).Parse(page))
 
-// maxEntries bounds the timeline of a report; a browser should still like it.
+// maxEntries limits the timeline of a report, so that browsers stay responsive.
 const maxEntries = 2000
 
-// HTML writes a report with a picture, as one page that needs nothing else. version is that of the program which simulated.
+// HTML writes a report with a diagram as a self-contained page. version is the version of the binary that ran the simulation.
 func HTML(w io.Writer, r *sim.Result, version string) error {
 	entries := Timeline(r)
 	more := max(0, len(entries)-maxEntries)

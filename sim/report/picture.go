@@ -11,7 +11,7 @@ import (
 	"shoal/sim/model"
 )
 
-// The picture's measures, in SVG units. All panels share the axis of time.
+// Dimensions of the diagram, in SVG units. All panels share the time axis.
 const (
 	pictureWidth = 1100
 	plotLeft     = 96
@@ -27,14 +27,14 @@ const (
 type Picture struct {
 	Width, Height, Left, Right, Bottom int
 	Ticks                              []tick
-	Bands                              []shape // behind everything: while a fault was on
+	Bands                              []shape // in the background: the periods of faults
 	Panels                             []Panel
 }
 
 // Panel is one diagram: lanes with bars, or curves.
 type Panel struct {
 	Title  string
-	Y      int // of the title's base line
+	Y      int // the baseline of the title
 	Labels []label
 	Bars   []shape
 	Curves []curve
@@ -52,7 +52,7 @@ type label struct {
 	Text string
 }
 
-// shape is a rectangle; Title is what it says when pointed at, Text what stands in it.
+// shape is a rectangle. Title is its tooltip, and Text its label.
 type shape struct {
 	X, W        float64
 	Y, H        int
@@ -62,7 +62,7 @@ type shape struct {
 
 type curve struct{ Class, Points string }
 
-// drawer turns times into places.
+// drawer converts times to coordinates.
 type drawer struct {
 	result *sim.Result
 	y      int
@@ -78,7 +78,7 @@ func (d *drawer) bar(from, until time.Duration, y, h int, class, title string) s
 	return shape{X: x, W: max(d.x(until)-x, 1), Y: y, H: h, Class: class, Title: title}
 }
 
-// Draw makes the picture of a run.
+// Draw lays out the diagram of a run.
 func Draw(r *sim.Result) Picture {
 	d := &drawer{result: r, y: 30}
 	bands := faultBands(r)
@@ -100,12 +100,12 @@ func Draw(r *sim.Result) Picture {
 	return p
 }
 
-// firstOfEach leaves out bands that cover the same time, which the machines of one fault do.
+// firstOfEach removes duplicate bands, which a fault on several machines produces.
 func firstOfEach(bands []shape) []shape {
 	return slices.CompactFunc(bands, func(a, b shape) bool { return a.X == b.X && a.W == b.W && a.Title == b.Title })
 }
 
-// band is a fault that was on for a while.
+// band is the period during which a fault was active on a node.
 type band struct {
 	node        string
 	fault       model.Fault
@@ -116,11 +116,12 @@ func (b band) text() string {
 	return fmt.Sprintf("%s, %s to %s", sim.FaultText(b.fault), short(b.from), short(b.until))
 }
 
-// faultBands pairs each fault with what ended it, for every machine that it befell. What has no end is on for a moment.
+// faultBands pairs each fault with the action that reverted it, for every affected machine. A kind that has no reverting action gets a band of zero
+// length.
 func faultBands(r *sim.Result) []band {
 	var done []band
 	open := map[string][]band{} // by node
-	var core time.Duration      // when only a core was healed: what would have ended later does not
+	var core time.Duration      // when a core was healed; faults that would have ended later continue
 	for _, e := range r.Events {
 		if e.Kind != model.EventFault {
 			continue
@@ -133,7 +134,7 @@ func faultBands(r *sim.Result) []band {
 		if len(nodes) == 0 {
 			nodes = []string{""}
 		}
-		ended := map[model.Fault]bool{} // that stood between two sides: it is over for both
+		ended := map[model.Fault]bool{} // faults between two sides, which end for both sides together
 		closeBands := func(node string, over func(band) bool) {
 			open[node] = slices.DeleteFunc(open[node], func(b band) bool {
 				if !over(b) {
@@ -157,7 +158,7 @@ func faultBands(r *sim.Result) []band {
 		for _, node := range nodes {
 			if form.Ends != "" {
 				open[node] = append(open[node], band{node: node, fault: e.Fault, from: e.At})
-			} else if !ending(e.Fault.Kind) {
+			} else if !isRevert(e.Fault.Kind) {
 				done = append(done, band{node: node, fault: e.Fault, from: e.At, until: e.At})
 			}
 		}
@@ -180,12 +181,12 @@ func faultBands(r *sim.Result) []band {
 	return done
 }
 
-// ending reports whether a kind does nothing but end others.
-func ending(kind model.FaultKind) bool {
+// isRevert reports whether a kind only reverts other faults.
+func isRevert(kind model.FaultKind) bool {
 	return slices.ContainsFunc(model.FaultForms, func(f model.FaultForm) bool { return f.Ends == kind })
 }
 
-// peers draws a lane for each machine, with what befell it and when the cluster took it for lost; or curves, if there are many.
+// peers draws a lane per machine, with its faults and the periods in which it was marked lost. A large cluster gets curves instead.
 func (d *drawer) peers(bands []band) Panel {
 	r := d.result
 	names := nodeNames(r)
@@ -240,7 +241,7 @@ func lostTitle(node string, from, until time.Duration) string {
 	return fmt.Sprintf("%s is marked lost, %s to %s", node, short(from), short(until))
 }
 
-// family groups kinds of faults by what they hurt; each has a colour.
+// family groups the kinds of faults by what they affect. Each family has a colour.
 func family(kind model.FaultKind) string {
 	switch kind {
 	case model.Crash, model.Kill, model.Wipe, model.Restart, model.Upgrade, model.Leave, model.Remove:
@@ -256,7 +257,7 @@ func family(kind model.FaultKind) string {
 	}
 }
 
-// nodeNames are the machines that events speak of, in order.
+// nodeNames returns the sorted names of the nodes that became ready.
 func nodeNames(r *sim.Result) []string {
 	seen := map[string]bool{}
 	var names []string
@@ -270,7 +271,7 @@ func nodeNames(r *sim.Result) []string {
 	return names
 }
 
-// leaders draws a lane for each shard, with who led it; gaps are times without a leader.
+// leaders draws a lane per shard, with its leaders and the periods without a leader.
 func (d *drawer) leaders() Panel {
 	r := d.result
 	number := r.Scenario.Config.Shards + 1
@@ -346,7 +347,7 @@ func (d *drawer) lanes(title string, names []string) Panel {
 	return p
 }
 
-// curves draws an area, and lines over it. Each gives a value, and the most it can be.
+// curves draws an area with lines over it. Each function returns a value and its maximum.
 func (d *drawer) curves(title string, area func(model.Sample) (int, int), lines ...func(model.Sample) (int, int)) Panel {
 	p := Panel{Title: title, Y: d.y, Top: d.y + 8, Height: curveHeight}
 	most := 1

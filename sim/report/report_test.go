@@ -26,8 +26,8 @@ func run(t *testing.T, name string) *sim.Result {
 	return r
 }
 
-// TestTimelineTellsTheStory reads the timeline of a machine's death: what happens must be told in this order.
-func TestTimelineTellsTheStory(t *testing.T) {
+// TestTimelineOrder checks that the report of a machine's crash lists the expected events in order.
+func TestTimelineOrder(t *testing.T) {
 	r := run(t, "node_dies")
 	var text strings.Builder
 	if err := Text(&text, r); err != nil {
@@ -67,7 +67,7 @@ func TestTimelineIsTheSameEachTime(t *testing.T) {
 	}
 }
 
-// TestFigures compares with what a run is made of: one node that dies is noticed once, after the lease's time and before evictions.
+// TestFigures checks the statistics of a known run: one crashed node is detected once, after its lease expires and before its pods are replaced.
 func TestFigures(t *testing.T) {
 	noticed, led, elsewhere := delays(run(t, "node_dies"))
 	if len(noticed) != 1 || noticed[0] < time.Second || noticed[0] > 4*time.Second || len(led) != 0 && slices.Max(led) > 3*time.Second || len(elsewhere) != 1 || elsewhere[0] < noticed[0] {
@@ -78,7 +78,7 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// TestPage reads the page as XML, which it also is: every element is closed, every attribute quoted, and nothing comes from elsewhere.
+// TestPage parses the page as XML, to check that every element is closed, every attribute is quoted, and nothing external is loaded.
 func TestPage(t *testing.T) {
 	for _, name := range []string{"zone_lost", "join_storm"} {
 		r := run(t, name)
@@ -119,7 +119,7 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// TestBandsEndWhereFaultsEnd pairs faults with what ends them.
+// TestBandsEndWhereFaultsEnd checks that each fault is paired with the action that reverts it.
 func TestBandsEndWhereFaultsEnd(t *testing.T) {
 	at := func(second int, kind model.FaultKind, nodes ...string) model.Event {
 		return model.Event{At: time.Duration(second) * time.Second, Kind: model.EventFault, Nodes: nodes, Fault: model.Fault{Kind: kind}}

@@ -10,10 +10,10 @@ import (
 	"shoal/sim/model"
 )
 
-// maxLines is how much of a timeline is printed.
+// maxLines limits the printed timeline.
 const maxLines = 60
 
-// Heading says what will be run, before it is.
+// Heading prints a summary of the scenario, before it runs.
 func Heading(w io.Writer, s *sim.Scenario) {
 	title := s.Name
 	if s.Title != "" {
@@ -27,7 +27,7 @@ func Heading(w io.Writer, s *sim.Scenario) {
 	}
 }
 
-// Describe is a cluster in one line.
+// Describe summarizes a scenario's cluster in one line.
 func Describe(s *sim.Scenario) string {
 	c := s.Config
 	pods := 0
@@ -36,7 +36,7 @@ func Describe(s *sim.Scenario) string {
 	}
 	faults := 0
 	for _, f := range s.Faults() {
-		if !ending(f.Kind) {
+		if !isRevert(f.Kind) {
 			faults++
 		}
 	}
@@ -79,7 +79,7 @@ func Text(w io.Writer, r *sim.Result) error {
 	return table.Flush()
 }
 
-// window is the first line to print: the beginning, or what led to the first violation if that comes later.
+// window returns the first entry to print: 0, or a later one if the first violation would otherwise be cut off.
 func window(entries []Entry) int {
 	for i, e := range entries {
 		if e.Kind == model.EventViolation && i >= maxLines {
@@ -89,7 +89,7 @@ func window(entries []Entry) int {
 	return 0
 }
 
-// checks prints the verdicts: promises that are kept by name, everything else with what was found.
+// checks prints the verdicts: only the names of the checkers that passed, and everything else with its findings.
 func checks(w io.Writer, all []sim.Check) {
 	if len(all) == 0 {
 		return

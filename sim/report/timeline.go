@@ -20,22 +20,23 @@ type Entry struct {
 	Text string
 }
 
-// together is how far apart events of one kind may be to be told in one line.
-const together = 2 * time.Second
+// maxGap is the longest gap between events of one kind that are merged into one line.
+const maxGap = 2 * time.Second
 
-// Timeline tells a run's events in order, what belongs together in one line.
+// Timeline returns a run's events in order, with related events merged into one entry.
 func Timeline(r *sim.Result) []Entry {
-	t := &teller{open: map[string]*group{}, befell: map[string]model.Event{}, leaderless: map[uint64]model.Event{}, lost: map[string]bool{}}
+	t := &timelineBuilder{open: map[string]*group{}, lastFault: map[string]model.Event{},
+		leaderless: map[uint64]model.Event{}, lost: map[string]bool{}}
 	for _, e := range r.Events {
-		t.hear(e)
+		t.add(e)
 	}
 	for _, number := range slices.Sorted(maps.Keys(t.leaderless)) {
-		t.alone(t.leaderless[number])
+		t.leaderLost(t.leaderless[number])
 	}
 	for _, g := range t.open {
 		t.close(g)
 	}
-	slices.SortStableFunc(t.entries, func(a, b ordered) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.turn, b.turn)) })
+	slices.SortStableFunc(t.entries, func(a, b ordered) int { return cmp.Or(cmp.Compare(a.At, b.At), cmp.Compare(a.seq, b.seq)) })
 	entries := make([]Entry, len(t.entries))
 	for i, e := range t.entries {
 		entries[i] = e.Entry
@@ -43,45 +44,45 @@ func Timeline(r *sim.Result) []Entry {
 	return entries
 }
 
-// ordered is an entry, and how many were begun before it: those of one moment stay in the order in which things happened.
+// ordered is an entry with a sequence number, which keeps entries with equal times in their original order.
 type ordered struct {
 	Entry
-	turn int
+	seq int
 }
 
-// group is events of one kind that are told together.
+// group is a run of events of one kind that become one entry.
 type group struct {
-	turn        int
+	seq         int
 	kind        model.EventKind
 	first, last time.Duration
 	nodes, pods []string
 	shards      []uint64
-	late        []time.Duration // after what caused it
+	late        []time.Duration // the delays since the causing fault
 	after       string
 }
 
-type teller struct {
+type timelineBuilder struct {
 	entries    []ordered
-	turns      int
+	lastSeq    int
 	open       map[string]*group
-	befell     map[string]model.Event // the last fault of each node
-	leaderless map[uint64]model.Event // shards without a leader: since when
-	lost       map[string]bool        // nodes that were judged lost
+	lastFault  map[string]model.Event // the last fault of each node
+	leaderless map[uint64]model.Event // the event at which each leaderless shard lost its leader
+	lost       map[string]bool        // nodes that were marked lost
 }
 
-func (t *teller) say(e model.Event, format string, args ...any) {
-	t.turns++
-	t.entries = append(t.entries, ordered{Entry{e.At, e.Kind, fmt.Sprintf(format, args...)}, t.turns})
+func (t *timelineBuilder) addEntry(e model.Event, format string, args ...any) {
+	t.lastSeq++
+	t.entries = append(t.entries, ordered{Entry{e.At, e.Kind, fmt.Sprintf(format, args...)}, t.lastSeq})
 }
 
-// hear takes an event into a group, or tells it at once.
-func (t *teller) hear(e model.Event) {
+// add puts an event into a group, or gives it an entry of its own.
+func (t *timelineBuilder) add(e model.Event) {
 	switch e.Kind {
 	case model.EventFault:
 		for _, node := range e.Nodes {
-			t.befell[node] = e
+			t.lastFault[node] = e
 		}
-		// What comes after a fault is not told in one line with what came before it.
+		// Do not merge events across a fault.
 		for _, g := range t.open {
 			t.close(g)
 		}
@@ -90,7 +91,7 @@ func (t *teller) hear(e model.Event) {
 		if e.Fault.Kind == model.Core {
 			text += ": they are healed and go on alone, for good"
 		}
-		t.say(e, "%s", text)
+		t.addEntry(e, "%s", text)
 	case model.EventLeaderless:
 		t.leaderless[e.Shard] = e
 	case model.EventLeads:
@@ -98,19 +99,19 @@ func (t *teller) hear(e model.Event) {
 		delete(t.leaderless, e.Shard)
 		switch {
 		case was && e.At-since.At < handover:
-			t.say(e, "%s takes %s over from %s", e.Node, shard(e.Shard), since.Node)
+			t.addEntry(e, "%s takes %s over from %s", e.Node, shard(e.Shard), since.Node)
 			return
 		case was:
-			t.alone(since)
-			t.say(e, "%s leads %s, after %s without a leader", e.Node, shard(e.Shard), short(e.At-since.At))
+			t.leaderLost(since)
+			t.addEntry(e, "%s leads %s, after %s without a leader", e.Node, shard(e.Shard), short(e.At-since.At))
 			return
 		}
 		g := t.group(e, "")
 		g.shards, g.nodes = append(g.shards, e.Shard), append(g.nodes, e.Node)
 	case model.EventLost:
 		t.lost[e.Node] = true
-		fault, hurt := t.befell[e.Node]
-		hurt = hurt && !ending(fault.Fault.Kind)
+		fault, hurt := t.lastFault[e.Node]
+		hurt = hurt && !isRevert(fault.Fault.Kind)
 		g := t.group(e, string(fault.Fault.Kind))
 		g.nodes = append(g.nodes, e.Node)
 		if hurt {
@@ -133,46 +134,48 @@ func (t *teller) hear(e model.Event) {
 		g := t.group(e, "")
 		g.nodes, g.pods = append(g.nodes, e.Node), append(g.pods, e.Pod)
 	case model.EventBraked:
-		t.say(e, "evictions are held back: %s", e.Text)
+		t.addEntry(e, "evictions are held back: %s", e.Text)
 	case model.EventDesired:
-		t.say(e, "everything is as desired")
+		t.addEntry(e, "everything is as desired")
 	case model.EventAstray:
-		t.say(e, "not as desired any more: %s", e.Text)
+		t.addEntry(e, "not as desired any more: %s", e.Text)
 	case model.EventJobEnded, model.EventVolume:
-		t.say(e, "%s", e.Text)
+		t.addEntry(e, "%s", e.Text)
 	case model.EventViolation:
-		t.say(e, "VIOLATION of %s", e.Text)
+		t.addEntry(e, "VIOLATION of %s", e.Text)
 	default:
-		t.say(e, "%s %s%s%s", e.Kind, e.Node, e.Pod, e.Text)
+		t.addEntry(e, "%s %s%s%s", e.Kind, e.Node, e.Pod, e.Text)
 	}
 }
 
-// handover is how long a shard is without a leader at most when one hands over to the next, rather than being lost.
+// handover is the longest leaderless period that counts as a leadership transfer rather than a lost leader.
 const handover = 100 * time.Millisecond
 
-// alone tells that a shard has lost its leader.
-func (t *teller) alone(e model.Event) { t.say(e, "%s has lost its leader, %s", shard(e.Shard), e.Node) }
+// leaderLost adds an entry for a shard that lost its leader.
+func (t *timelineBuilder) leaderLost(e model.Event) {
+	t.addEntry(e, "%s has lost its leader, %s", shard(e.Shard), e.Node)
+}
 
-// group is the open one that an event belongs to.
-func (t *teller) group(e model.Event, key string) *group {
+// group returns the open group for an event, and starts one if necessary.
+func (t *timelineBuilder) group(e model.Event, key string) *group {
 	key = string(e.Kind) + "/" + key
 	g := t.open[key]
-	if g != nil && e.At-g.last > together {
+	if g != nil && e.At-g.last > maxGap {
 		t.close(g)
 		g = nil
 	}
 	if g == nil {
-		t.turns++
-		g = &group{turn: t.turns, kind: e.Kind, first: e.At}
+		t.lastSeq++
+		g = &group{seq: t.lastSeq, kind: e.Kind, first: e.At}
 		t.open[key] = g
 	}
 	g.last = e.At
 	return g
 }
 
-// close tells a group.
-func (t *teller) close(g *group) {
-	t.entries = append(t.entries, ordered{Entry{g.first, g.kind, g.text()}, g.turn})
+// close turns a group into an entry.
+func (t *timelineBuilder) close(g *group) {
+	t.entries = append(t.entries, ordered{Entry{g.first, g.kind, g.text()}, g.seq})
 }
 
 func (g *group) text() string {
@@ -209,7 +212,7 @@ func (g *group) text() string {
 	}
 }
 
-// lasting says that a group went on for a while.
+// lasting returns a suffix with the group's duration, or "" if it was short.
 func lasting(g *group) string {
 	if g.last-g.first < 500*time.Millisecond {
 		return ""
@@ -224,7 +227,7 @@ func are(names []string) string {
 	return " are "
 }
 
-// list names a few, and counts many.
+// list formats a few names, or the count of many.
 func list(names []string, what string) string {
 	switch n := len(names); {
 	case n == 0:
@@ -261,7 +264,7 @@ func trim(text, end, instead string) string {
 	return text
 }
 
-// short writes a duration as people say it.
+// short formats a duration for people.
 func short(d time.Duration) string {
 	switch {
 	case d < time.Second:

@@ -19,7 +19,7 @@ import (
 	"shoal/sim/model"
 )
 
-// cluster is a state as the model takes it.
+// cluster is a snapshot of a real cluster, converted for the model.
 type cluster struct {
 	live  model.Live
 	nodes map[string]*corev1.Node
@@ -69,7 +69,7 @@ func clusterOf(state *diagnose.State) (*cluster, error) {
 	return c, nil
 }
 
-// addVoter gives a peer that has no node one that takes no pods.
+// addVoter adds a tainted placeholder Node for a voter that has no Node.
 func (c *cluster) addVoter(name, zone string, ready corev1.ConditionStatus) {
 	if c.nodes[name] != nil {
 		return
@@ -80,7 +80,7 @@ func (c *cluster) addVoter(name, zone string, ready corev1.ConditionStatus) {
 	c.nodes[name], c.live.Objects = node, append(c.live.Objects, node)
 }
 
-// lostRelays is a sentence for the verdict, if a fault takes away all relays between nodes that need one.
+// lostRelays returns a sentence for the verdict if a fault removes all relays between nodes that need one, and otherwise "".
 func (c *cluster) lostRelays(fault model.Fault, targets []string) string {
 	spared := func(name string) bool { return !slices.Contains(targets, name) }
 	if fault.Kind != model.Crash || len(c.live.Relays) == 0 || slices.ContainsFunc(c.live.Relays, spared) {
@@ -97,7 +97,7 @@ func (c *cluster) lostRelays(fault model.Fault, targets []string) string {
 		strings.Join(c.live.Relays, " or "))
 }
 
-// leftOut names what the cluster has and the simulation does not know.
+// leftOut lists the cluster's features that are not simulated.
 func (c *cluster) leftOut() []string {
 	found := map[string]bool{}
 	for _, o := range c.live.Objects {

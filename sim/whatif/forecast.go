@@ -19,11 +19,11 @@ type Forecast struct {
 	Verdict  string `json:"verdict"`
 	// Harmless means that every pod is replaced, no workload is down, no shard loses quorum and no data is lost.
 	Harmless bool `json:"harmless"`
-	// Moves are the pods that are made anew elsewhere, Homeless those that find no place, and Stuck those that are not replaced.
+	// Moves are the pods that are re-created elsewhere, Homeless those whose replacement is unschedulable, and Stuck those that are not replaced.
 	Moves    []Move `json:"moves"`
 	Homeless []Fate `json:"homeless"`
 	Stuck    []Fate `json:"stuck"`
-	// Down are workloads without a pod that is ready, and Shards those without a leader.
+	// Down are the workloads without a ready pod, and Shards the shards without a leader.
 	Down    []Outage `json:"down"`
 	Shards  []Outage `json:"shards"`
 	LeftOut []string `json:"leftOut"`
@@ -35,7 +35,7 @@ type Forecast struct {
 	ImageWarnings []Fate `json:"imageWarnings,omitempty"`
 }
 
-// Move is a pod in whose place another is made. Ready is 0 for one that is not ready now either.
+// Move is a pod that is replaced. Ready is when the replacement becomes ready; 0 if the pod is not ready now either.
 type Move struct {
 	Pod   string  `json:"pod"`
 	From  string  `json:"from"`
@@ -43,23 +43,23 @@ type Move struct {
 	Ready float64 `json:"ready,omitempty"`
 }
 
-// Fate is what becomes of a pod that does not move.
+// Fate is a pod's problem, with its reason.
 type Fate struct {
 	Pod string `json:"pod"`
 	Why string `json:"why"`
 }
 
-// Outage lasts for some time, or until somebody does something.
+// Outage is downtime that lasts For seconds or, if Lasting is set, until an operator acts.
 type Outage struct {
 	Name    string  `json:"name"`
 	For     float64 `json:"for,omitempty"`
 	Lasting bool    `json:"lasting,omitempty"`
 }
 
-// runs is with how many seeds a question is played.
+// runs is the number of seeds with which each question is simulated.
 const runs = 3
 
-// Ask plays a question, one of Forms, in a cluster. Its errors are sentences about either.
+// Ask simulates a question, in one of the Forms, on a cluster's state. Its errors describe a problem with the question or the state.
 func Ask(ctx context.Context, state *diagnose.State, question string) (*Forecast, error) {
 	c, err := clusterOf(state)
 	if err != nil {
@@ -71,7 +71,7 @@ func Ask(ctx context.Context, state *diagnose.State, question string) (*Forecast
 	}
 	var all []*Forecast
 	for seed := range uint64(runs) {
-		w := newWitness(c, fault, targets)
+		w := newObserver(c, fault, targets)
 		outcome, err := model.RunContext(ctx, model.Config{
 			Seed: seed + 1, Live: &c.live, Voters: state.Voters, ReplaceAfter: state.ReplaceAfter, Faults: []model.Fault{fault},
 			Length: longest, Enough: w.enough, Observer: w, SampleEvery: longest,
@@ -83,7 +83,7 @@ func Ask(ctx context.Context, state *diagnose.State, question string) (*Forecast
 	}
 	worst := slices.MaxFunc(all, func(a, b *Forecast) int { return slices.Compare(a.harm(), b.harm()) })
 	worst.Question, worst.Runs, worst.LeftOut = strings.Join(strings.Fields(question), " "), runs, append([]string{}, c.leftOut()...)
-	worst.judge()
+	worst.setVerdict()
 	if lost := c.lostRelays(fault, targets); lost != "" {
 		worst.Verdict += lost
 		worst.Harmless = false
@@ -91,10 +91,10 @@ func Ask(ctx context.Context, state *diagnose.State, question string) (*Forecast
 	return worst, nil
 }
 
-// longest is when a run ends in any case.
+// longest is the maximum virtual time of a run.
 const longest = 2 * time.Hour
 
-// harm orders forecasts: what lasts, then what passes.
+// harm returns the key that orders forecasts: permanent damage first, then temporary downtime, then the slowest move.
 func (f *Forecast) harm() []float64 {
 	harm := []float64{float64(len(f.Homeless) + len(f.Stuck) + len(f.NoImage)), 0, 0}
 	for _, o := range slices.Concat(f.Down, f.Shards) {
@@ -108,7 +108,7 @@ func (f *Forecast) harm() []float64 {
 	return harm
 }
 
-func (f *Forecast) judge() {
+func (f *Forecast) setVerdict() {
 	var said []string
 	say := func(n int, one, several string) {
 		if n == 1 {

@@ -45,7 +45,7 @@ func hasImage(node *corev1.Node, image string) bool {
 	})
 }
 
-// missingImage says why a pod cannot start on a node: it must not pull an image that the node lacks. It is "" if that is not certain.
+// missingImage explains why a pod cannot start on a node: it may not pull an image that the node lacks. It returns "" unless that is certain.
 func (c *cluster) missingImage(pod *corev1.Pod, nodeName string) string {
 	node := c.nodes[nodeName]
 	if node == nil || len(node.Status.Images) >= maxListedImages {
@@ -59,9 +59,9 @@ func (c *cluster) missingImage(pod *corev1.Pod, nodeName string) string {
 	return ""
 }
 
-// imageWarning says why a rescheduled pod may fail to get its image. The real scheduler may choose another node than the simulation, and a
-// node's status does not tell an imported image from a pulled one.
-func (w *witness) imageWarning(pod *corev1.Pod, from string) string {
+// imageWarning explains why a rescheduled pod may fail to get its image. The real scheduler may choose another node than the simulation, and a node's
+// status does not distinguish an imported image from a pulled one.
+func (w *observer) imageWarning(pod *corev1.Pod, from string) string {
 	for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 		var have, lack []string
 		for _, name := range slices.Sorted(maps.Keys(w.nodes)) {

@@ -15,13 +15,13 @@ import (
 	"shoal/sim/model"
 )
 
-// Forms says what can be asked.
+// Forms lists the supported questions.
 const Forms = `"drain NODE", "crash NODE", "lose zone ZONE" or "upgrade"`
 
-// restartTime is how long a peer is taken to be away for its upgrade.
+// restartTime is the assumed downtime of a peer during its upgrade.
 const restartTime = 2 * time.Second
 
-// faultOf reads a question about these nodes. Several are named with commas or blanks between them.
+// faultOf parses a question about these nodes. Node names are separated by commas or spaces.
 func faultOf(question string, nodes map[string]*corev1.Node) (f model.Fault, targets []string, err error) {
 	words := strings.Fields(strings.ReplaceAll(question, ",", " "))
 	f.At = model.LiveBegins
@@ -41,7 +41,7 @@ func faultOf(question string, nodes map[string]*corev1.Node) (f model.Fault, tar
 	default:
 		targets, err = named(words[1:], nodes)
 	}
-	f.Target = strings.Join(targets, ",") + "," // so that no name is taken for a word of scenarios, as "all" is
+	f.Target = strings.Join(targets, ",") + "," // the trailing comma keeps a node name such as "all" from being read as a keyword
 	return f, targets, err
 }
 

@@ -27,16 +27,16 @@ var (
 	begun = metav1.NewTime(now.Add(-time.Hour))
 )
 
-// found is a cluster by its keys.
-type found map[string]feed.Object
+// fixture is a cluster's objects, by store key.
+type fixture map[string]feed.Object
 
 func meta(namespace, name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID("uid-" + name), CreationTimestamp: begun}
 }
 
-// hosts are n0, n1 and so on, in the zones a, b and c by turns, with 8 GiB each.
-func hosts(n int) found {
-	f := found{feed.Registry + "namespaces/shop": &corev1.Namespace{ObjectMeta: meta("", "shop")}}
+// hosts returns the nodes n0, n1 and so on, with 8 GiB each, round-robin in the zones a, b and c.
+func hosts(n int) fixture {
+	f := fixture{feed.Registry + "namespaces/shop": &corev1.Namespace{ObjectMeta: meta("", "shop")}}
 	for i := range n {
 		node := &corev1.Node{ObjectMeta: meta("", fmt.Sprint("n", i))}
 		node.Labels = map[string]string{corev1.LabelHostname: node.Name, corev1.LabelTopologyZone: string(rune('a' + i%3))}
@@ -48,8 +48,8 @@ func hosts(n int) found {
 	return f
 }
 
-// run adds a ReplicaSet with a ready pod on each of some hosts, which took three seconds to start.
-func (f found) run(name, memory string, on ...int) found {
+// run adds a ReplicaSet with a ready pod on each given host. The pods took three seconds to start.
+func (f fixture) run(name, memory string, on ...int) fixture {
 	labels := map[string]string{"app": name}
 	set := &appsv1.ReplicaSet{ObjectMeta: meta("shop", name)}
 	set.Spec = appsv1.ReplicaSetSpec{Replicas: ptr.To(int32(len(on))), Selector: &metav1.LabelSelector{MatchLabels: labels}}
@@ -72,7 +72,7 @@ func (f found) run(name, memory string, on ...int) found {
 }
 
 // change edits the pod spec of a ReplicaSet and of its pods.
-func (f found) change(app string, edit func(*corev1.PodSpec)) found {
+func (f fixture) change(app string, edit func(*corev1.PodSpec)) fixture {
 	edit(&f[feed.Registry+"replicasets/shop/"+app].(*appsv1.ReplicaSet).Spec.Template.Spec)
 	for _, o := range f {
 		if pod, is := o.(*corev1.Pod); is && pod.Labels["app"] == app {
@@ -87,7 +87,7 @@ func withCache(spec *corev1.PodSpec) {
 }
 
 // image gives an app an image that only some nodes have. Nodes report the normalized name.
-func (f found) image(app string, policy corev1.PullPolicy, on ...int) found {
+func (f fixture) image(app string, policy corev1.PullPolicy, on ...int) fixture {
 	for _, host := range on {
 		f[fmt.Sprint(feed.Nodes, "n", host)].(*corev1.Node).Status.Images = []corev1.ContainerImage{{Names: []string{"docker.io/library/app:1"}}}
 	}
@@ -96,7 +96,7 @@ func (f found) image(app string, policy corev1.PullPolicy, on ...int) found {
 	})
 }
 
-func (f found) budget(app string, least int32) found {
+func (f fixture) budget(app string, least int32) fixture {
 	f[feed.Registry+"poddisruptionbudgets/shop/"+app] = &policyv1.PodDisruptionBudget{
 		ObjectMeta: meta("shop", "of-"+app), Spec: policyv1.PodDisruptionBudgetSpec{
 			MinAvailable: ptr.To(intstr.FromInt32(least)), Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": app}},
@@ -105,8 +105,8 @@ func (f found) budget(app string, least int32) found {
 	return f
 }
 
-// state is the cluster as it comes over the wire. Its first three hosts vote.
-func (f found) state(t testing.TB) (state *diagnose.State) {
+// state returns the cluster's state after a JSON round trip. The first three hosts are the voters.
+func (f fixture) state(t testing.TB) (state *diagnose.State) {
 	voters := []string{"n0", "n1", "n2"}
 	made, err := diagnose.NewSnapshot(f, now, false).State(diagnose.Layout{
 		Shards:     []diagnose.Shard{{ID: 0, Leader: "n0", Voters: voters}, {ID: 1, Leader: "n1", Voters: voters}},
@@ -122,7 +122,7 @@ func (f found) state(t testing.TB) (state *diagnose.State) {
 func TestForecasts(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		cluster           found
+		cluster           fixture
 		question, verdict string
 		has               string // in the forecast's JSON
 	}{
@@ -132,7 +132,7 @@ func TestForecasts(t *testing.T) {
 		{hosts(3).run("web", "6Gi", 0, 1, 2), "crash n1", "A pod is unschedulable.", "Insufficient memory"},
 		{hosts(4).run("web", "1Gi", 0, 3).budget("web", 2), "drain n3", "A pod is not replaced.", "a PodDisruptionBudget blocks"},
 		{hosts(6).run("web", "1Gi", 1, 4, 5), "lose zone B", "No workload is down; 2 pods are rescheduled.",
-			`"from":"n4"`}, // its shards are spread meanwhile
+			`"from":"n4"`}, // its shards are rebalanced meanwhile
 		{hosts(3).run("web", "1Gi", 0), "crash n0, n1", "2 shards lose quorum; a workload stays down; a pod is not replaced.",
 			"without quorum"},
 		{hosts(4).run("web", "1Gi", 3), "upgrade", "No workload is down.", `"moves":[]`},
@@ -180,8 +180,9 @@ func TestForecastNamesTheRelay(t *testing.T) {
 	}
 }
 
-// TestALeaderIsMissedAsSoonAsAnother: the next leader of the meta shard has gossip's word, and does not wait for the lost one.
-func TestALeaderIsMissedAsSoonAsAnother(t *testing.T) {
+// TestLeaderLossIsDetectedAsFast checks that pods move as fast from a crashed leader as from another node. The next meta leader learns of the loss
+// from gossip, and does not wait for the lost leader.
+func TestLeaderLossIsDetectedAsFast(t *testing.T) {
 	t.Parallel()
 	for host := range 4 {
 		forecast, err := Ask(t.Context(), hosts(4).run("web", "1Gi", host).state(t), fmt.Sprint("crash n", host))
@@ -209,7 +210,7 @@ func FuzzQuestion(f *testing.F) {
 	})
 }
 
-// BenchmarkDrain is that of one of 10 hosts with 200 pods.
+// BenchmarkDrain forecasts the drain of one of 10 hosts, in a cluster with 200 pods.
 func BenchmarkDrain(b *testing.B) {
 	cluster := hosts(10)
 	for i := range 40 {

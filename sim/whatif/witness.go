@@ -20,15 +20,15 @@ import (
 	"shoal/sim/model"
 )
 
-// leastQuiet is longer than any wait of the cluster's own.
+// leastQuiet is longer than any of the cluster's own delays.
 const leastQuiet = deadlines.Replace + 5*time.Second
 
-// witness follows one run.
-type witness struct {
+// observer follows the events of one run.
+type observer struct {
 	*cluster
 	fault   model.Fault
 	targets []string
-	// The run goes on until a moment, and for as long as something happens within the quiet time.
+	// The run continues at least to until, and then for as long as the last event is less than quiet ago.
 	until, quiet, last time.Duration
 
 	workloads map[string]*service
@@ -37,9 +37,9 @@ type witness struct {
 	brake     string
 }
 
-// service is something that is there as long as one of its parts is.
+// service is a workload or shard, which is available while at least one of its parts is.
 type service struct {
-	parts       map[string]string // their nodes, by their UIDs
+	parts       map[string]string // the node of each part, by UID
 	since, down time.Duration
 }
 
@@ -57,7 +57,7 @@ func (s *service) gain(part, node string, at time.Duration) {
 	s.parts[part] = node
 }
 
-// outage is false for one that never was down.
+// outage returns the service's downtime, or false if it was never down.
 func (s *service) outage(name string) (Outage, bool) {
 	if len(s.parts) == 0 && s.since > 0 {
 		return Outage{Name: name, Lasting: true}, true
@@ -67,7 +67,7 @@ func (s *service) outage(name string) (Outage, bool) {
 
 func seconds(d time.Duration) float64 { return math.Ceil(d.Seconds()*10) / 10 }
 
-// workloadOf names that of a pod, "" for one that belongs to its node or runs to an end.
+// workloadOf returns the name of a pod's workload, or "" for a DaemonSet, static or Job pod.
 func workloadOf(pod *corev1.Pod) string {
 	owner := cmp.Or(metav1.GetControllerOfNoCopy(pod), &metav1.OwnerReference{Name: pod.Name})
 	if owner.Kind == placement.KindDaemonSet || owner.Kind == placement.KindNode || owner.Kind == placement.KindJob {
@@ -76,8 +76,8 @@ func workloadOf(pod *corev1.Pod) string {
 	return pod.Namespace + "/" + strings.TrimSuffix(owner.Name, "-"+pod.Labels[appsv1.DefaultDeploymentUniqueLabelKey])
 }
 
-func newWitness(c *cluster, fault model.Fault, targets []string) *witness {
-	w := &witness{
+func newObserver(c *cluster, fault model.Fault, targets []string) *observer {
+	w := &observer{
 		cluster: c, fault: fault, targets: targets, until: fault.At, quiet: leastQuiet,
 		workloads: map[string]*service{}, shards: map[uint64]*service{}, readyAt: map[types.UID]time.Duration{},
 	}
@@ -98,7 +98,7 @@ func newWitness(c *cluster, fault model.Fault, targets []string) *witness {
 		for _, t := range pod.Spec.Tolerations {
 			if t.TolerationSeconds != nil && fault.Kind == model.Crash {
 				stays := max(time.Duration(min(*t.TolerationSeconds, int64(longest/time.Second)))*time.Second, c.live.EvictAfter)
-				if !fencing.IsReplica(pod) { // whatever 0.3 has stored
+				if !fencing.IsReplica(pod) { // regardless of the toleration that version 0.3 stored
 					stays = max(stays, deadlines.LongToleration)
 				}
 				w.until = max(w.until, fault.At+min(stays, longest/2))
@@ -108,19 +108,19 @@ func newWitness(c *cluster, fault model.Fault, targets []string) *witness {
 	return w
 }
 
-func (w *witness) enough(now time.Duration) bool { return now > max(w.until, w.last)+w.quiet }
+func (w *observer) enough(now time.Duration) bool { return now > max(w.until, w.last)+w.quiet }
 
 // Sample implements model.Observer.
-func (*witness) Sample(model.Sample) {}
+func (*observer) Sample(model.Sample) {}
 
 // Event implements model.Observer.
-func (w *witness) Event(e model.Event) {
+func (w *observer) Event(e model.Event) {
 	w.last = e.At
 	switch e.Kind {
 	case model.EventFault:
 		for _, s := range w.workloads {
 			for uid, node := range s.parts {
-				if e.Fault.Kind == model.Crash && slices.Contains(w.targets, node) { // before anybody knows
+				if e.Fault.Kind == model.Crash && slices.Contains(w.targets, node) { // down at once, before the cluster notices
 					s.lose(uid, e.At)
 				}
 			}
@@ -147,7 +147,7 @@ func (w *witness) Event(e model.Event) {
 }
 
 // forecast compares the pods at the end with those at the beginning.
-func (w *witness) forecast(end []*corev1.Pod) *Forecast {
+func (w *observer) forecast(end []*corev1.Pod) *Forecast {
 	f := &Forecast{Moves: []Move{}, Homeless: []Fate{}, Stuck: []Fate{}, Down: []Outage{}, Shards: []Outage{}}
 	for name, s := range w.workloads {
 		if outage, was := s.outage(name); was {
@@ -166,7 +166,7 @@ func (w *witness) forecast(end []*corev1.Pod) *Forecast {
 	made := map[string][]*corev1.Pod{}
 	for _, pod := range end {
 		if left[pod.UID] = placement.Active(pod); left[pod.UID] && !old[pod.UID] {
-			made[lineOf(pod)] = append(made[lineOf(pod)], pod)
+			made[replacementKey(pod)] = append(made[replacementKey(pod)], pod)
 		}
 	}
 	for _, pod := range w.pods {
@@ -180,38 +180,38 @@ func (w *witness) forecast(end []*corev1.Pod) *Forecast {
 		} else if data != "" && w.fault.Kind == model.Drain {
 			f.Lost = append(f.Lost, Fate{name, data + " once its eviction is allowed"})
 		}
-		heirs := made[lineOf(pod)]
-		if left[pod.UID] || len(heirs) == 0 {
+		replacements := made[replacementKey(pod)]
+		if left[pod.UID] || len(replacements) == 0 {
 			f.Stuck = append(f.Stuck, Fate{name, w.whyStuck(pod, left[pod.UID], f)})
 			continue
 		}
-		heir := heirs[0]
-		if made[lineOf(pod)] = heirs[1:]; heir.Spec.NodeName == "" {
-			why, _, _ := strings.Cut(cmp.Or(placement.PodCondition(heir, corev1.PodScheduled), &corev1.PodCondition{}).Message, " preemption:")
+		replacement := replacements[0]
+		if made[replacementKey(pod)] = replacements[1:]; replacement.Spec.NodeName == "" {
+			why, _, _ := strings.Cut(cmp.Or(placement.PodCondition(replacement, corev1.PodScheduled), &corev1.PodCondition{}).Message, " preemption:")
 			f.Homeless = append(f.Homeless, Fate{name, why})
 			continue
 		}
-		if why := w.missingImage(heir, heir.Spec.NodeName); why != "" {
+		if why := w.missingImage(replacement, replacement.Spec.NodeName); why != "" {
 			f.NoImage = append(f.NoImage, Fate{name, why})
 			continue
 		}
-		if why := w.imageWarning(heir, pod.Spec.NodeName); why != "" {
+		if why := w.imageWarning(replacement, pod.Spec.NodeName); why != "" {
 			f.ImageWarnings = append(f.ImageWarnings, Fate{name, why})
 		}
-		f.Moves = append(f.Moves, Move{name, pod.Spec.NodeName, heir.Spec.NodeName, seconds(max(w.readyAt[heir.UID]-w.fault.At, 0))})
+		f.Moves = append(f.Moves, Move{name, pod.Spec.NodeName, replacement.Spec.NodeName, seconds(max(w.readyAt[replacement.UID]-w.fault.At, 0))})
 	}
 	return f
 }
 
-// lineOf is the same for a pod and those that may be made in its place.
-func lineOf(pod *corev1.Pod) string {
+// replacementKey is equal for a pod and its possible replacements.
+func replacementKey(pod *corev1.Pod) string {
 	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && owner.Kind != placement.KindStatefulSet {
 		return string(owner.UID)
 	}
 	return pod.Namespace + "/" + pod.Name
 }
 
-func (w *witness) whyStuck(pod *corev1.Pod, left bool, f *Forecast) string {
+func (w *observer) whyStuck(pod *corev1.Pod, left bool, f *Forecast) string {
 	switch owner := metav1.GetControllerOfNoCopy(pod); {
 	case slices.ContainsFunc(f.Shards, func(o Outage) bool {
 		return o.Lasting && (o.Name == "shard 0" || o.Name == fmt.Sprint("shard ", w.live.ShardOf[pod.Namespace]))
@@ -231,7 +231,7 @@ func (w *witness) whyStuck(pod *corev1.Pod, left bool, f *Forecast) string {
 }
 
 // pinned reports whether a pod has a volume that exists only on its node.
-func (w *witness) pinned(pod *corev1.Pod) bool {
+func (w *observer) pinned(pod *corev1.Pod) bool {
 	return fencing.Classify(pod, func(name string) (claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) {
 		for _, o := range w.live.Objects {
 			if c, is := o.(*corev1.PersistentVolumeClaim); is && c.Namespace == pod.Namespace && c.Name == name {
