@@ -29,15 +29,20 @@ func (f staleFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	dialled, target := addrPort(flow.Forward.DstIP, flow.Forward.DstPort), addrPort(flow.Reverse.SrcIP, flow.Reverse.SrcPort)
 	front := FrontKey{Addr: dialled.Addr(), Protocol: Protocol(flow.Forward.Protocol), Port: dialled.Port()}
 	if front.Protocol == UDP {
-		// The entry does not tell whether an AnyPort front made it. One that is deleted needlessly is made again by the next packet.
-		return f.stale(StickyKey{Front: front, Target: target}) ||
-			dialled.Port() == target.Port() && f.stale(StickyKey{Front: front.anyPort(), Target: netip.AddrPortFrom(target.Addr(), AnyPort)})
+		return f.matchUDP(dialled, target)
 	}
 	return dialled == target && (f.lost(front) || f.lost(front.anyPort()))
 }
 
-// forgetOverruled deletes the entries that lead to targets just removed, and those that lead past a front that was just opened. It reads the
-// whole table: once per batch.
+func (f staleFlows) matchUDP(dialled, target netip.AddrPort) bool {
+	front := FrontKey{Addr: dialled.Addr(), Protocol: UDP, Port: dialled.Port()}
+	// The entry does not tell whether an AnyPort front made it. One that is deleted needlessly is made again by the next packet.
+	return f.stale(StickyKey{Front: front, Target: target}) ||
+		dialled.Port() == target.Port() && f.stale(StickyKey{Front: front.anyPort(), Target: netip.AddrPortFrom(target.Addr(), AnyPort)})
+}
+
+// forgetOverruled deletes the entries that lead to targets just removed, and those that lead past a front that was just opened. It reads all
+// UDP entries, once per batch.
 func (k *kernelRuleset) forgetOverruled(c Changes) error {
 	if len(c.Gone)+len(c.Opened) == 0 {
 		return nil
@@ -52,12 +57,13 @@ func (k *kernelRuleset) forgetOverruled(c Changes) error {
 	for _, e := range c.Add.Endpoints { // all that an opened front has
 		targets[StickyKey{e.Key.Front, e.Target}] = struct{}{}
 	}
-	return k.deleteFlows(func(key StickyKey) bool {
+	overruled := staleFlows{stale: func(key StickyKey) bool {
 		_, left := gone[key]
 		_, fresh := opened[key.Front]
 		_, current := targets[key]
 		return left || fresh && !current
-	}, func(FrontKey) bool { return false })
+	}}
+	return k.udp.forget(overruled.matchUDP)
 }
 
 // forgetStale deletes the entries that lead from one of our fronts to what is not its target any more, whenever that

@@ -24,6 +24,7 @@ type kernelRuleset struct {
 	mu    sync.Mutex
 	conn  *nftables.Conn
 	links *netlink.Handle // routes and conntrack
+	udp   udpFlows
 	node  Node
 	// family, reg and maps are those of the one IP version that it is for.
 	family nft.Family
@@ -52,6 +53,10 @@ func hostRuleset(of netip.Addr) (Ruleset, error) {
 	}
 	family := nft.FamilyOf(of)
 	k := &kernelRuleset{conn: conn, links: links, family: family, reg: registersOf(family), maps: newMaps(family)}
+	if k.udp, err = openUDPFlows(family); err != nil {
+		links.Close()
+		return nil, errors.Join(err, conn.CloseLasting())
+	}
 	k.sockets = k.supports(k.hasSocket())
 	k.marks = k.supports(isMarkedLost())
 	return k, nil
