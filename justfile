@@ -124,6 +124,7 @@ bench *ARGS: build
     bash hack/setup.sh wrk nghttp2-client postgresql sqlite3
     bash hack/references.sh
     ln -sf "$(bash hack/visitor.sh)" .tools/references/visitor.tar
+    docker=$(bash hack/docker.sh) && ln -sfn "$docker" .tools/references/docker || echo "bench: the benchmark app cannot run"
     bash hack/kubernetes.sh || echo "bench: the benchmark kubernetes cannot run"
     go build -ldflags "-s -w" -o bin/ ./cli/bench/etcdref ./cli/bench/storeref ./cli/bench/h3load ./cli/bench/hollow ./cli/bench/sickhosts github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2
     go test -c -ldflags "-s -w" -o bin/peerbench ./peer/leader/datashard

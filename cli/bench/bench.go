@@ -67,6 +67,8 @@ var results = []figure{
 	{"density", "memory, threads and idle CPU for up to 250 pods on one peer, beside containerd with its own shim", measureDensity},
 	{"density-cpu", "the CPU time of a peer for a pod's start and stop, among 25 and among 250 pods", measurePodCPU},
 	{"kubernetes", "one peer beside one node of upstream Kubernetes: idle pods, pod start, creates, lists and gets", measureKubernetes},
+	{"app", "a site with PHP and MariaDB on one node and on three, beside Docker Compose with Traefik", measureApp},
+	{"small-host", "that site on one core and 2 GiB, during a backup, a push and a dump: nothing may be killed", measureSmallHost},
 	{"fairness", "one client's small requests beside another that lists or creates without pause", measureFairness},
 	{"idle", "memory and CPU of idle peers", measureIdle},
 	{"aging", "what 10,000 Jobs leave in the memory of a peer, and write to its disk", measureAging},

@@ -165,18 +165,23 @@ func (g generatedLayer) Size() (int64, error) { return g.size, nil }
 // MediaType implements v1.Layer.
 func (generatedLayer) MediaType() (types.MediaType, error) { return types.DockerLayer, nil }
 
+func generatedImage(size int64) (_ v1.Image, err error) {
+	layer := generatedLayer{size: size}
+	content, _ := layer.Compressed() // it cannot fail
+	if layer.digest, _, err = v1.SHA256(content); err != nil {
+		return nil, err
+	}
+	return lab.ImageWith(v1.Config{}, layer)
+}
+
 // measureLargeLayer watches the anonymous memory of all processes of each host, and reports the largest growth.
 func (s *session) measureLargeLayer(ctx context.Context, l *lab.Lab, _ kubernetes.Interface) ([]Row, error) {
 	own, err := ownRepository(ctx, l)
 	if err != nil {
 		return nil, err
 	}
-	layer := generatedLayer{size: int64(s.times(2000, 200)) * 1_000_000}
-	content, _ := layer.Compressed() // it cannot fail
-	if layer.digest, _, err = v1.SHA256(content); err != nil {
-		return nil, err
-	}
-	image, err := lab.ImageWith(v1.Config{}, layer)
+	size := int64(s.times(2000, 200)) * 1_000_000
+	image, err := generatedImage(size)
 	if err != nil {
 		return nil, err
 	}
@@ -207,6 +212,6 @@ func (s *session) measureLargeLayer(ctx context.Context, l *lab.Lab, _ kubernete
 	if err := errors.Join(err, <-pushed); err != nil {
 		return nil, err
 	}
-	what := fmt.Sprintf("push of a %d MB layer: growth of a host's anonymous memory", layer.size/1_000_000)
+	what := fmt.Sprintf("push of a %d MB layer: growth of a host's anonymous memory", size/1_000_000)
 	return []Row{{What: what, Unit: "MiB", Measured: sampleOf([]float64{growth}), Aim: Aim{Most: 50}}}, nil
 }

@@ -35,6 +35,9 @@ switch ("{$_SERVER['REQUEST_METHOD']} {$_SERVER['DOCUMENT_URI']}") {
     case 'GET /started':
         echo query('SELECT MAX(unix_micro) FROM starts')->fetch_column();
         break;
+    case 'GET /version':
+        echo getenv('VERSION');
+        break;
     case 'POST /events':
         redis()->publish('notes', $id);
         break;

@@ -26,7 +26,7 @@ import (
 	"shoal/peer/ops/adminapi"
 )
 
-// App is the site in a lab of at least two peers.
+// App is the site in a lab. With one peer, an override must give the volume another class.
 type App struct {
 	Lab *lab.Lab
 	// Layer is the file that hack/visitor.sh prints.
@@ -89,14 +89,27 @@ func (a App) Up(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// Deploy returns when the app is ready, and the cluster can lose any one host.
-func (a App) Deploy(ctx context.Context) error {
+// WriteEnv writes the project's .env.
+func (a App) WriteEnv() error {
 	env := fmt.Appendf(nil, "WEB_REPLICAS=%d\nWORKER_HOST=%s\n%s", len(a.Lab.Peers), a.Workers.Name, a.Env)
-	if err := errors.Join(os.CopyFS(a.Lab.Dir, examples.Visitor), os.WriteFile(filepath.Join(a.Dir(), ".env"), env, 0o600)); err != nil {
+	return os.WriteFile(filepath.Join(a.Dir(), ".env"), env, 0o600)
+}
+
+// WriteProject creates Dir.
+func (a App) WriteProject() error {
+	return errors.Join(os.CopyFS(a.Lab.Dir, examples.Visitor), a.WriteEnv())
+}
+
+// Deploy returns when the app is ready, and a cluster of several peers can lose any one host.
+func (a App) Deploy(ctx context.Context) error {
+	if err := a.WriteProject(); err != nil {
 		return err
 	}
 	if err := a.importImage(ctx); err != nil {
 		return err
+	}
+	if len(a.Lab.Peers) == 1 {
+		return a.Up(ctx)
 	}
 	if err := a.placeData(ctx); err != nil {
 		return fmt.Errorf("starting MariaDB and Redis on %s: %w", a.Data.Name, err)
