@@ -104,7 +104,7 @@ func (b *openedBackup) printNextSteps(ctx context.Context, r *Restore, key backu
 		return err
 	}
 	if err != nil || slices.ContainsFunc(plan.Items, func(item backupplan.Item) bool { return !item.Time.IsZero() }) {
-		steps = append(steps, fmt.Sprintf("Restore the volumes and images: peer volume restore --all %s --key-file %s --yes",
+		steps = append(steps, fmt.Sprintf("Restore the volumes and images: peer backup restore-volume --all %s --key-file %s --yes",
 			connect.Quote(r.File), connect.Quote(cmp.Or(r.KeyFile, "KEY"))))
 	}
 	steps = append(steps, "Scheduled backups are off, so that a drill leaves the original's backups alone. To resume: peer set backup-to LOCATION")

@@ -52,8 +52,8 @@ type grammar struct {
 	Audit      auditCommand       `cmd:"" help:"Check this host's peer and its cluster against the CIS Kubernetes Benchmark."`
 	Migrate    migrateCommand     `cmd:"" help:"Check what of another Kubernetes cluster, such as k3s, runs on Shoal."`
 	Upgrade    upgradeCommand     `cmd:"" help:"Rolling upgrade of all nodes without downtime, with automatic rollback of a node that fails."`
-	Volume     volumeCommand      `cmd:"" help:"List volumes; export, import, migrate, check, rescue or restore one."`
-	Restore    Restore            `cmd:"" help:"Restore a cluster from a backup into this host's empty data directory."`
+	Volume     volumeCommand      `cmd:"" help:"List volumes; export, import, migrate, check or rescue one."`
+	Restore    Restore            `cmd:"" hidden:"" help:"Alias of 'peer backup restore-cluster --this-host', and with --check of 'peer backup check'."`
 	Token      tokenCommand       `cmd:"" help:"Create, list and delete join tokens."`
 	Kubeconfig kubeconfigCommand  `cmd:"" help:"Issue a kubeconfig for an administrator or another user."`
 	Image      imageCommand       `cmd:"" help:"Push images to the cluster's registry; import and list images on this host."`
@@ -62,7 +62,7 @@ type grammar struct {
 	Version    versionCommand     `cmd:"" help:"Print the version."`
 	Replace    replaceCommand     `cmd:"" name:"replace-program" help:"Replace a peer's binary with the one staged beside it." hidden:""`
 	CheckHost  checkHostCommand   `cmd:"" name:"check-host" help:"Check this host for peer setup." hidden:""`
-	Evacuate   evacuateCommand    `cmd:"" help:"Empty a node for peer reboot and peer setup." hidden:""`
+	Evacuate   evacuateCommand    `cmd:"" help:"Empty a node for peer node reboot, remove and replace." hidden:""`
 	Sim        simCommand         `cmd:"" help:"Simulate clusters under failure, reproducibly from a seed."`
 	Lab        labCommand         `cmd:"" help:"Run a demo cluster on this machine, in network namespaces."`
 	Manual     manualCommand      `cmd:"" hidden:"" help:"Write the man pages."`

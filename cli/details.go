@@ -60,12 +60,6 @@ Each host waits until the cluster can tolerate its restart, installs the new bin
 	peer upgrade --check
 	./peer upgrade
 	peer upgrade shoal_0.3_amd64.deb shoal_0.3_arm64.deb`,
-	"restore": `
-This restores the objects, the keys and the ID of the old cluster, and lists the remaining steps. peer setup --restore takes all steps at once.
-Nothing is written into a data directory that holds a peer.
-
-	peer restore --check cluster.backup
-	peer restore /mnt/backups --key-file backup.key`,
 	"volume scrub": `
 	peer volume scrub default/data-postgres-0`,
 	"volume accept": `
@@ -73,15 +67,6 @@ The volume continues from a stale replica, without the newer writes. Start the n
 
 	peer volume accept default/data-postgres-0
 	peer volume accept default/data-postgres-0 --node peer-2 --yes`,
-	"volume restore": `
-No pod may use a volume whose data is replaced. Before you restore the volumes of a lost node, delete that node.
-
-	peer volume restore default/data-postgres-0 /mnt/backups --key-file backup.key
-	peer volume restore default/data-postgres-0 /mnt/backups --key-file backup.key --at 2h --yes
-	peer volume restore --node peer-2 /mnt/backups --key-file backup.key --yes
-	peer volume restore --all /mnt/backups --key-file backup.key --yes`,
-	"volume backups": `
-	peer volume backups /mnt/backups --key-file backup.key`,
 	"volume migrate": `
 Without --restart, stop the claims' pods first. The source is kept until the copy is verified. After an interruption, run the same command again.
 

@@ -25,8 +25,8 @@ import (
 	"shoal/peer/ops/evacuate"
 )
 
-// evacuateCommand is what `peer reboot` and `peer setup` run on a full peer over SSH. It runs there and not on the laptop, so that a lost
-// connection does not interrupt a migration while a service is stopped.
+// evacuateCommand is what `peer node reboot`, `remove` and `replace` run on a full peer over SSH. It runs there and not on the laptop, so that a
+// lost connection does not interrupt a migration while a service is stopped.
 type evacuateCommand struct {
 	Stage       string        `arg:"" help:"plan prints JSON, run empties the node, finish awaits the workloads on stdin."`
 	Node        string        `arg:"" help:"The node."`

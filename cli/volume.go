@@ -19,8 +19,8 @@ import (
 // volumeCommand is `peer volume`.
 type volumeCommand struct {
 	client.VolumeCommands
-	Backups    volumeBackupsCommand    `cmd:"" help:"List the volume backups in a directory or bucket, by claim."`
-	Restore    askingRestoreCommand    `cmd:"" help:"Restore a volume from a backup. A deleted claim is created again."`
+	Backups    volumeBackupsCommand    `cmd:"" hidden:"" help:"Alias of 'peer backup list-volumes'."`
+	Restore    askingRestoreCommand    `cmd:"" hidden:"" help:"Alias of 'peer backup restore-volume'."`
 	Migrate    volumeMigrateCommand    `cmd:"" help:"Move a claim's files to another storage class (local or replicated) or to another node."`
 	Passphrase volumePassphraseCommand `cmd:"" help:"Change the passphrase of an encrypted volume, and of all others that use its Secret."`
 	Scrub      volumeScrubCommand      `cmd:"" help:"Verify the checksums of all replicas of a volume, and repair damaged blocks."`

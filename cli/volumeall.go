@@ -22,7 +22,7 @@ import (
 	"shoal/peer/registry/imageapi"
 )
 
-// bulkRestore is `peer volume restore --all` or `--node`. It restores only data that the cluster lacks, so a second run continues the first.
+// bulkRestore is `peer backup restore-volume --all` or `--node`. It restores only data that the cluster lacks, so a second run continues the first.
 type bulkRestore struct {
 	*volumeRestoreCommand
 	peer *adminapi.Client
@@ -39,7 +39,7 @@ type bulkRestore struct {
 func (c *volumeRestoreCommand) restoreMany(ctx context.Context, peer *adminapi.Client, std stdio.Streams) error {
 	switch {
 	case c.Place != "":
-		return errors.New("--all and --node take only the location: peer volume restore --all LOCATION")
+		return errors.New("--all and --node take only the location: peer backup restore-volume --all LOCATION")
 	case c.All && c.Node != "" || c.Of != "" || c.Class != "":
 		return errors.New("--all and --node go neither together nor with --of or --class")
 	}

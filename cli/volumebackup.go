@@ -28,7 +28,7 @@ import (
 
 // volumeBackupLocation says where volume backups are, and how they are decrypted.
 type volumeBackupLocation struct {
-	Place   string `arg:"" name:"location" help:"The directory or bucket with the backups, as for peer restore."`
+	Place   string `arg:"" name:"location" help:"The directory or bucket with the backups."`
 	KeyFile string `help:"File with the secret key from 'peer backup key'." placeholder:"FILE"`
 }
 
@@ -166,7 +166,7 @@ func (c *volumeBackupsCommand) Run(ctx context.Context, std stdio.Streams) error
 
 type volumeRestoreCommand struct {
 	Volume  string `arg:"" help:"NAMESPACE/CLAIM, or the name of the volume. Left out with --all and --node."`
-	Place   string `arg:"" optional:"" name:"location" help:"The directory or bucket with the backups, as for peer restore."`
+	Place   string `arg:"" optional:"" name:"location" help:"The directory or bucket with the backups."`
 	KeyFile string `help:"File with the secret key from 'peer backup key'." placeholder:"FILE"`
 	All     bool   `help:"Restore all volumes and images whose data the cluster lacks. Existing data is never replaced."`
 	Node    string `help:"Restore the volumes whose data was lost with this node." placeholder:"NAME"`
@@ -186,7 +186,7 @@ func (c *volumeRestoreCommand) Run(ctx context.Context, root *grammar, std stdio
 	case c.All || c.Node != "":
 		return c.restoreMany(ctx, root.local(), std)
 	case c.Place == "":
-		return errors.New("the location of the backups is missing: peer volume restore NAMESPACE/CLAIM LOCATION")
+		return errors.New("the location of the backups is missing: peer backup restore-volume NAMESPACE/CLAIM LOCATION")
 	case c.Wait != 0:
 		return errors.New("--wait needs --all or --node")
 	}

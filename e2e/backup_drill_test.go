@@ -266,7 +266,7 @@ func (d *drill) suspended(t *testing.T) {
 	}
 	d.does(t, "set backup-to "+drillBucket)
 	wants(t, d.does(t, "backup create --wait"), "The backup is complete.")
-	wants(t, d.does(t, "down --volumes --dry-run"), "peer volume restore shop/data '"+drillBucket+"' --key-file KEY")
+	wants(t, d.does(t, "down --volumes --dry-run"), "peer backup restore-volume shop/data '"+drillBucket+"' --key-file KEY")
 }
 
 func (d *drill) fromLaptop(t *testing.T) {
@@ -289,5 +289,5 @@ func (d *drill) lostVolume(t *testing.T) {
 		}
 		return nil
 	})
-	d.fails(t, "up --yes --builder buildah", "the data of claim shop/notes is lost", "peer volume restore shop/notes")
+	d.fails(t, "up --yes --builder buildah", "the data of claim shop/notes is lost", "peer backup restore-volume shop/notes")
 }

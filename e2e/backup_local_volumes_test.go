@@ -313,7 +313,7 @@ func (b localBackups) lostHost(t *testing.T) {
 	b.kubectl(t, "-n", filesNamespace, "delete", "pod", "till", "--force", "--ignore-not-found")
 	b.apply(t, filesNamespace, holder("till", ""))
 	polling.Until(t, often, soon, "peer why names the remedy", func(context.Context) error {
-		if out := why("pod/till") + why("pvc/till"); strings.Count(out, "peer volume restore --node shop") < 2 {
+		if out := why("pod/till") + why("pvc/till"); strings.Count(out, "peer backup restore-volume --node shop") < 2 {
 			return errors.New(out)
 		}
 		return nil

@@ -21,10 +21,10 @@ import (
 
 // untyped are commands of the manual that this cluster cannot take, and why. Each of them must still match something.
 var untyped = []struct{ pattern, why string }{
-	{`^peer join|^peer restore --key-file`, "a peer runs on this host already; other tests begin peers in every way"},
+	{`^peer join|^peer backup restore-cluster .*--this-host`, "a peer runs on this host already; other tests begin peers in every way"},
 	{`^peer (leave|uninstall|recover --yes|revoke NAME|set-trust NAME)`, "it would end the cluster, or is refused to its only peer"},
-	{`^peer setup`, "there are no such hosts; TestFromLaptopToApp types it"},
-	{`^peer reboot`, "there are no such hosts; TestHostTurnover types it"},
+	{`^peer (setup|backup restore-cluster .*root@)`, "there are no such hosts; TestFromLaptopToApp and TestRestoreDrill type them"},
+	{`^peer node `, "there are no such hosts; TestHostTurnover types them"},
 	{`^peer image prune node-1 --all`, "there is no such node, and it asks for consent; TestSmallDisk types it"},
 	{`^peer fix-firewall`, "it asks for consent; TestRentedHosts and TestLifecycle run it"},
 	{`^peer (up|down|compose|env|ps|stop|start|restart)\b`, "there is no project; TestCompose and TestLifecycle type them"},

@@ -215,7 +215,7 @@ func (o *turnover) dryRuns(t *testing.T) {
 	const replicated = "deployment shop/replicated: PAUSES while it restarts on another node"
 	o.succeeds(t, "reboot --dry-run"+overSSH+"root@a root@b", "Reboot a:", "Reboot b:", web, replicated,
 		"deployment shop/local: PAUSES until the host is back: the data of shop/local is only on this node")
-	o.succeeds(t, "setup --replace --dry-run"+overSSH+"root@a root@x", web, replicated,
+	o.succeeds(t, "node replace --dry-run"+overSSH+"root@a root@x", web, replicated,
 		"deployment shop/local: PAUSES while claim shop/local moves to x", "no host was changed")
 	o.fails(t, "setup --remove"+overSSH+"root@a", "claim shop/local moves to b", "use --yes")
 	o.fails(t, "reboot --yes"+overSSH+"root@a root@x", "x: it belongs to no cluster", "No host was changed")
@@ -242,7 +242,7 @@ func (o *turnover) budget(t *testing.T) {
 // reboot: a service with one replica keeps serving (https://github.com/moby/moby/issues/34139). A node that was cordoned before is emptied
 // like any other (https://github.com/kubereboot/kured/issues/18), and stays cordoned.
 func (o *turnover) reboot(t *testing.T) {
-	const line = "reboot --yes" + overSSH + "root@a root@b root@c"
+	const line = "node reboot --yes" + overSSH + "root@a root@b root@c"
 	o.isInterrupted(t, line, "b: back after")
 	o.cordonedAre(t, "")
 	o.does(t, "cordon c")
@@ -260,7 +260,7 @@ func (o *turnover) reboot(t *testing.T) {
 }
 
 func (o *turnover) interruptReplacement(t *testing.T) {
-	o.isInterrupted(t, "setup --replace --yes"+overSSH+"root@a root@x", "Copying to volume")
+	o.isInterrupted(t, "node replace --yes"+overSSH+"root@a root@x", "Copying to volume")
 	o.cordonedAre(t, "")
 	o.users.awaitRows(t)
 	if on := o.nodeOf(t, "local"); on != "x" {
@@ -271,7 +271,7 @@ func (o *turnover) interruptReplacement(t *testing.T) {
 
 func (o *turnover) replace(t *testing.T) {
 	for _, pair := range [][2]string{{"a", "x"}, {"b", "y"}, {"c", "z"}} {
-		o.succeeds(t, "setup --replace --yes"+overSSH+"root@"+pair[0]+" root@"+pair[1], "has left the cluster")
+		o.succeeds(t, "node replace --yes"+overSSH+"root@"+pair[0]+" root@"+pair[1], "has left the cluster")
 		o.host(pair[0]).does(t, "! systemctl is-enabled peer")
 		o.users.awaitRows(t)
 	}
@@ -315,7 +315,7 @@ func (o *turnover) upgrade(t *testing.T) {
 }
 
 func (o *turnover) remove(t *testing.T) {
-	o.succeeds(t, "setup --remove --yes"+overSSH+"root@x", "claim shop/local moves to y", "Host x has left the cluster")
+	o.succeeds(t, "node remove --yes"+overSSH+"root@x", "claim shop/local moves to y", "Host x has left the cluster")
 	o.hosts[0].cutPower(t)
 	o.hosts = o.hosts[1:]
 	o.users.awaitRows(t)

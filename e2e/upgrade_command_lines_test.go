@@ -20,7 +20,9 @@ func TestReleasedCommandLines(t *testing.T) {
 	learn(t, tools.peer, today)
 	learn(t, tools.peer, today, "backup", "to-file") // the hidden default command, which takes what follows `peer backup`
 	today["backup"] = today["backup to-file"]
-	for _, hidden := range []string{"backups", "backups list", "backups make", "backups key"} {
+	for _, hidden := range []string{
+		"backups", "backups list", "backups make", "backups key", "reboot", "restore", "volume backups", "volume restore",
+	} {
 		learn(t, tools.peer, today, strings.Fields(hidden)...)
 	}
 	for _, commit := range []string{release, release02, release03, release04, lastRelease} {

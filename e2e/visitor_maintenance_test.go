@@ -14,7 +14,7 @@ import (
 	"shoal/internal/testkit/polling"
 )
 
-// The test runs what `peer reboot` and `peer setup --replace` run on a node. TestHostTurnover runs those commands themselves.
+// The test runs what `peer node reboot` and `peer node replace` run on a node. TestHostTurnover runs those commands themselves.
 func TestVisitorPassesThroughMaintenance(t *testing.T) {
 	t.Parallel()
 	l := labtest.Open(t, lab.Config{Peers: 3, Binary: tools.peer})

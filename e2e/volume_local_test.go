@@ -235,7 +235,7 @@ func (o volumeOwner) losses(t *testing.T) {
 		must(t, os.RemoveAll(o.volumeOf(t, claim).Spec.Local.Path))
 	}
 	o.apply(t, ownerNamespace, holder("first", ""))
-	const remedy = "peer volume restore files/first LOCATION --key-file KEY"
+	const remedy = "peer backup restore-volume files/first LOCATION --key-file KEY"
 	o.awaits(t, "peer why -n files pod/first", "has lost its data on node peer-1", remedy)
 	o.awaits(t, "peer status", "has lost its data on node peer-1", "has lost its data on node guest-1")
 	o.awaits(t, "peer describe -n files pvc/guest", "Warning VolumeDataLost", "claim files/guest is lost on node guest-1")

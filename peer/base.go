@@ -146,7 +146,7 @@ func (b *base) openStore(ctx context.Context) error {
 	})
 	if errors.Is(err, consensus.ErrDamaged) {
 		return fmt.Errorf("%w: nothing was changed; if other peers hold replicas of its shards, move %s away and start the peer again to resync "+
-			"from them; the only peer of a cluster needs a backup (`peer restore`)",
+			"from them; the only peer of a cluster needs a backup (`peer backup restore-cluster`)",
 			err, b.Config.Dir().Store())
 	}
 	if err != nil {

@@ -35,7 +35,7 @@ services:
 volumes: {files: {}}
 `
 
-// measureMaintenance runs what `peer reboot` and `peer setup --replace` run on a node. A lab's hosts have neither SSH nor systemd.
+// measureMaintenance runs what `peer node reboot` and `peer node replace` run on a node. A lab's hosts have neither SSH nor systemd.
 func measureMaintenance(ctx context.Context, s *session) (rows []Row, err error) {
 	l, err := s.openWithImage(ctx, 3)
 	if err != nil {

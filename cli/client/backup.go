@@ -27,7 +27,7 @@ type backupCommand struct {
 	Check          backupCheckCommand    `cmd:"" help:"Read a whole backup, and fail unless it can be restored."`
 	ListVolumes    backupVolumesCommand  `cmd:"" help:"List the backups of each claim, also of deleted ones."`
 	RestoreVolume  restoreVolumeCommand  `cmd:"" help:"Restore a volume from a backup. A deleted claim is created again."`
-	RestoreCluster restoreClusterCommand `cmd:"" help:"Restore a whole cluster onto empty hosts, over SSH."`
+	RestoreCluster restoreClusterCommand `cmd:"" help:"Restore a whole cluster onto empty hosts."`
 	File           backupFileCommand     `cmd:"" default:"withargs" hidden:"" name:"to-file"`
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,13 +29,27 @@ type backupReading struct {
 	connect.Flags
 }
 
-// run does a job in this process if it can, and otherwise on a peer.
-func (r *backupReading) run(ctx context.Context, job adminapi.BackupJob, program *Program, source *connect.Source, std stdio.Streams) error {
+// readsHere reports whether this process reads the backup. It does so only if it can, and if it needs no peer to find the location.
+func (r *backupReading) readsHere(action adminapi.BackupAction, source *connect.Source) bool {
+	canRead := source.DataDir != "" && r.Location != "" && r.Flags == connect.Flags{}
+	if !canRead || action != adminapi.RestoreVolume {
+		return canRead
+	}
+	peer, err := admin(r.Flags, source)
+	return err == nil && !peer.IsRemote() // only the admin socket takes the restored data
+}
+
+// run does a job in this process, or on a peer. own are further flags for the first case.
+func (r *backupReading) run(ctx context.Context, job adminapi.BackupJob, program *Program, source *connect.Source, std stdio.Streams,
+	own ...string) error {
 	job.Location = r.Location
 	maps.DeleteFunc(job.Flags, func(_, value string) bool { return value == "" })
-	canDecode := source.DataDir != "" && r.Flags == connect.Flags{} && r.Location != ""
-	if canDecode && job.Action != adminapi.RestoreVolume { // it needs no cluster
-		return r.runHere(ctx, job, program, source, std)
+	if r.readsHere(job.Action, source) {
+		args, err := job.Args(slices.Concat(own, []string{"--key-file=" + r.KeyFile}, dataDirFlag(source))...)
+		if err != nil {
+			return err
+		}
+		return program.Run(ctx, args, std)
 	}
 	peer, err := admin(r.Flags, source)
 	switch {
@@ -42,8 +57,6 @@ func (r *backupReading) run(ctx context.Context, job adminapi.BackupJob, program
 		return fmt.Errorf("%w. Without a cluster, run this command on any Linux host with Shoal's full package, and name the location", err)
 	case err != nil:
 		return err
-	case canDecode && !peer.IsRemote():
-		return r.runHere(ctx, job, program, source, std)
 	case r.Location != "" && !target.IsBucket(r.Location) && !path.IsAbs(r.Location):
 		return fmt.Errorf("a peer reads the backups, so %q must be a bucket, or an absolute path on the nodes", r.Location)
 	}
@@ -56,18 +69,6 @@ func (r *backupReading) run(ctx context.Context, job adminapi.BackupJob, program
 		}
 	}
 	return peer.BackupJobs().Run(ctx, job, stdio.Lines(std.Out))
-}
-
-func (r *backupReading) runHere(ctx context.Context, job adminapi.BackupJob, program *Program, source *connect.Source, std stdio.Streams) error {
-	own := []string{"--key-file=" + r.KeyFile}
-	if source.Choice != connect.ByDefault {
-		own = append(own, "--data-dir="+source.DataDir)
-	}
-	args, err := job.Args(own...)
-	if err != nil {
-		return err
-	}
-	return program.Run(ctx, args, std)
 }
 
 // addSecrets adds the key, and the bucket's credentials if the environment has them. The cluster's own may not allow reading.
@@ -117,11 +118,16 @@ func withZone(text string, now time.Time) (string, error) {
 type backupCheckCommand struct {
 	backupReading
 	At string `help:"Check the last backup at or before this time, such as 2d or 2026-12-24T18:00. Default: the newest." placeholder:"TIME"`
+	PassphraseFlags
 }
 
 // Run fails unless the backup can be restored.
 func (c *backupCheckCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
-	return c.run(ctx, adminapi.BackupJob{Action: adminapi.CheckBackup, Flags: map[string]string{"at": c.At}}, program, source, std)
+	job := adminapi.BackupJob{Action: adminapi.CheckBackup, Flags: map[string]string{"at": c.At}}
+	if c.PassphraseFile != "" && !c.readsHere(job.Action, source) {
+		return errors.New("only a node's binary reads a backup file with a passphrase: run it with the file as the location")
+	}
+	return c.run(ctx, job, program, source, std, "--passphrase-file="+c.PassphraseFile)
 }
 
 type backupVolumesCommand struct {
@@ -200,24 +206,43 @@ func ApproveRestore(ctx context.Context, std stdio.Streams, consent stdio.Consen
 	return restore(true)
 }
 
-// restoreClusterCommand is `peer setup --restore`.
 type restoreClusterCommand struct {
-	Location string `arg:"" help:"A bucket, or a directory or file on the first host."`
-	setup.Command
+	setup.RestoreCommand
+	ThisHost bool   `help:"Restore only the objects, into this host's empty data directory, and list the remaining steps. Needs no SSH."`
+	NodeName string `help:"With --this-host: the name of the node. Default: the hostname." placeholder:"NAME"`
+	PassphraseFlags
 }
 
 // Help implements kong.HelpProvider.
 func (*restoreClusterCommand) Help() string {
-	return "Installs Shoal on empty hosts over SSH, and restores the objects, images and volumes. Run it again to continue after an " +
-		"interruption. It is the same as peer setup --restore. Without SSH, run peer restore on an empty host.\n\n" +
-		"\tpeer backup restore-cluster /mnt/backups root@a root@b --key-file backup.key"
+	return "Installs Shoal over SSH, and restores the objects, keys, images and volumes. Run it again to continue after an interruption.\n\n" +
+		"\tpeer backup restore-cluster /mnt/backups root@a root@b --key-file backup.key\n" +
+		"\tpeer backup restore-cluster cluster.backup --this-host --passphrase-file passphrase.txt"
 }
 
-// Run restores the cluster onto the hosts.
-func (c *restoreClusterCommand) Run(ctx context.Context, std stdio.Streams) error {
-	if c.Restore != "" {
-		return errors.New("the location is the first argument: leave --restore out")
+// Run restores the cluster.
+func (c *restoreClusterCommand) Run(ctx context.Context, program *Program, source *connect.Source, std stdio.Streams) error {
+	switch {
+	case !c.ThisHost && c.NodeName+c.PassphraseFile != "":
+		return errors.New("--node-name and --passphrase-file need --this-host")
+	case !c.ThisHost:
+		return c.RestoreCommand.Run(ctx, std)
+	case c.OverSSH():
+		return errors.New("--this-host takes no hosts, and no flags but --key-file, --passphrase-file, --at, --node-name and --dry-run")
+	case source.DataDir == "":
+		return errors.New("this is the client, which runs no peer: name the hosts instead of --this-host")
 	}
-	c.Restore = c.Location
-	return c.Command.Run(ctx, std)
+	args := []string{
+		"restore", "--key-file=" + c.KeyFile, "--passphrase-file=" + c.PassphraseFile, "--at=" + c.At, "--name=" + c.NodeName,
+		"--check=" + strconv.FormatBool(c.DryRun),
+	}
+	return program.Run(ctx, slices.Concat(args, dataDirFlag(source), []string{"--", c.Location}), std)
+}
+
+// dataDirFlag passes a data directory that the user has chosen on to another command.
+func dataDirFlag(source *connect.Source) []string {
+	if source.Choice == connect.ByDefault {
+		return nil
+	}
+	return []string{"--data-dir=" + source.DataDir}
 }

@@ -50,7 +50,7 @@ func TestClientHasAPeerReadTheBackups(t *testing.T) {
 		"backup check --key-file public":             "holds no secret key",
 		"backup check backups --key-file key":        "an absolute path on the nodes",
 		"backup check --key-file key --context anna": "system:masters",
-		"backup restore-cluster backups root@a":      `--restore: "backups" is not an absolute path`,
+		"backup restore-cluster backups root@a":      `location: "backups" is not an absolute path`,
 		"backup --help":                              "restore-cluster",
 	} {
 		if out, err := runClient(t, strings.Fields(line)...); !strings.Contains(fmt.Sprint(out, err), want) {

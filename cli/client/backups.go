@@ -58,7 +58,7 @@ func (b *backupListCommand) Run(ctx context.Context, source *connect.Source, std
 	if err := printLastBackup(std.Out, status); err != nil || len(status.Files) == 0 {
 		return err
 	}
-	_, err = fmt.Fprintf(std.Out, "\nTo list the backups of each claim, also of deleted ones: peer volume backups %s --key-file KEY\n",
+	_, err = fmt.Fprintf(std.Out, "\nTo list the backups of each claim, also of deleted ones: peer backup list-volumes %s --key-file KEY\n",
 		stdio.Plain(connect.Quote(status.To)))
 	return err
 }

@@ -17,7 +17,8 @@ import (
 // Commands are the top-level commands of both binaries.
 type Commands struct {
 	Setup    setup.Command       `cmd:"" help:"Install Shoal on hosts over SSH, and make them a cluster."`
-	Reboot   setup.RebootCommand `cmd:"" help:"Reboot hosts over SSH, one at a time, and keep their services running where possible."`
+	Node     setup.NodeCommands  `cmd:"" help:"Add, remove, replace and reboot nodes, over SSH."`
+	Reboot   setup.RebootCommand `cmd:"" hidden:"" help:"Alias of 'peer node reboot'."`
 	Up       up.Command          `cmd:"" help:"Deploy a Compose project or manifests as one release, which rolls back if it fails."`
 	Down     up.DownCommand      `cmd:"" help:"Remove what peer up deployed, and keep the volumes."`
 	Env      up.EnvCommands      `cmd:"" help:"Store the variables of a Compose project in the cluster."`

@@ -67,7 +67,8 @@ A backup holds every Secret and the cluster's keys. A file has no volumes or ima
 A peer reads the backup, and holds the key in memory meanwhile. With a location, a node's binary reads it itself and needs no cluster.
 
 	peer backup check --key-file backup.key
-	peer backup check /mnt/backups --key-file backup.key --at 2d`,
+	peer backup check /mnt/backups --key-file backup.key --at 2d
+	peer backup check cluster.backup --passphrase-file passphrase.txt`,
 	"backup list-volumes": `
 	peer backup list-volumes --key-file backup.key --of shop/data`,
 	"backup restore-volume": `
@@ -100,7 +101,7 @@ Scale the claim's workload to zero first. No pod starts on the volume until the 
 	peer volume import ./uploads --replace
 	peer volume import shop/uploads ./uploads --owner 33:33 --node peer-2`,
 	"volume reset": `
-The claim's pods then start without their data. To get the data back, mount its disk or use peer volume restore instead.
+The claim's pods then start without their data. To get the data back, mount its disk or use peer backup restore-volume instead.
 
 	peer volume reset shop/db --yes`,
 	"help": `

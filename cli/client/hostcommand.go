@@ -196,7 +196,7 @@ func (a *arguments) take(names ...string) (value string) {
 func sshLineError(source *connect.Source, name string, args []string) error {
 	switch name {
 	case "join":
-		return errors.New("this is the client, which runs no peer: add a host with `peer setup USER@NODE USER@NEW-HOST`")
+		return errors.New("this is the client, which runs no peer: create a cluster with `peer setup`, or add a host with `peer node add`")
 	case "restore":
 		return errors.New("from the client, check a backup with `peer backup check`, and restore a cluster with `peer backup restore-cluster`")
 	}

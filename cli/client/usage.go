@@ -16,8 +16,8 @@ var commandGroups = []struct {
 }{
 	{"Apps:", []string{"up", "ps", "restart", "stop", "start", "compose", "env", "releases", "previews", "undo", "down", "image", "migrate"}},
 	{"Troubleshooting:", []string{"status", "why", "ui", "alerts", "df", "check-network", "check-pods", "explain-placement"}},
-	{"Data:", []string{"backup", "volume", "restore"}},
-	{"Cluster:", []string{"setup", "set", "upgrade", "reboot", "recover"}},
+	{"Data:", []string{"backup", "volume"}},
+	{"Cluster:", []string{"setup", "node", "set", "upgrade", "recover"}},
 	{"Access and keys:", []string{"access", "kubeconfig", "token", "rotate", "revoke", "set-trust"}},
 	{"One node:", []string{"join", "leave", "uninstall", "fix-firewall", "audit"}},
 	{"Labs and simulation:", []string{"lab", "sim", "bench"}},
@@ -34,7 +34,7 @@ var commandTopics = map[string]string{
 	"status": "troubleshooting", "why": "troubleshooting", "check-network": "troubleshooting", "ui": "web-ui", "alerts": "monitoring",
 	"df": "disk-space", "explain-placement": "scheduling", "backup": "backup-restore", "restore": "backup-restore", "volume": "storage",
 	"setup": "setup", "set": "settings", "upgrade": "upgrades", "reboot": "node-maintenance", "recover": "disaster-recovery",
-	"access":     "team",
+	"access": "team", "node": "node-maintenance",
 	"kubeconfig": "cluster-access", "token": "install", "rotate": "key-rotation", "revoke": "key-rotation", "set-trust": "guests",
 	"join": "install", "leave": "node-maintenance", "uninstall": "uninstall", "fix-firewall": "firewall", "audit": "security",
 	"lab": "lab", "sim": "simulation", "bench": "benchmarks", "help": "command-line", "licenses": "licenses", "check-pods": "troubleshooting",
@@ -105,6 +105,7 @@ const overview = `Shoal runs containers on your own Linux hosts.
 
 Create a cluster
   peer setup root@a root@b root@c   install Shoal on hosts over SSH
+  peer node add root@d              add a host; also remove, replace, reboot
   peer join                         run a peer on this host
   peer lab                          try a cluster on this machine
 Run an app, from the directory of its Compose file

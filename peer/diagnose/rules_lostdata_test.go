@@ -33,7 +33,7 @@ func localDatabase(c cluster) (*corev1.Pod, *corev1.PersistentVolumeClaim) {
 }
 
 func TestLostLocalVolume(t *testing.T) {
-	const restore = "peer volume restore shop/users LOCATION --key-file KEY"
+	const restore = "peer backup restore-volume shop/users LOCATION --key-file KEY"
 	for name, test := range map[string]struct {
 		change func(cluster, *corev1.Pod, *corev1.PersistentVolumeClaim)
 		want   []string
@@ -83,7 +83,7 @@ func TestLostVolumeOfAReadyPod(t *testing.T) {
 	claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: localvolume.DataLost, Status: corev1.ConditionTrue}}
 	for _, ref := range refs {
 		got := explain(ref)
-		for _, want := range []string{"false ", "users has lost its data on node b", "runs without the data of", "peer volume restore shop/users"} {
+		for _, want := range []string{"false ", "users has lost its data on node b", "runs without the data of", "peer backup restore-volume shop/users"} {
 			if !strings.Contains(got, want) {
 				t.Errorf("%s: want %q in %s", ref.Kind, want, got)
 			}

@@ -10,7 +10,7 @@ import (
 )
 
 func restoreCommand(node string) string {
-	return "peer volume restore --node " + node + " LOCATION --key-file KEY"
+	return "peer backup restore-volume --node " + node + " LOCATION --key-file KEY"
 }
 
 // lostWithNode finds a claim whose local volume is on a node that has left the cluster.

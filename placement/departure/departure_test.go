@@ -115,7 +115,7 @@ func TestLocalClaimAdviceKeepsTheData(t *testing.T) {
 		{"A B C", true, "peer volume migrate shop/db --class local --node NODE"},
 		{"A B C", false, "copy the files of volume pvc-1"},
 		{"a? B C", true, "copy the files of volume pvc-1"},
-		{"A- B C", true, "peer volume restore --node a"},
+		{"A- B C", true, "peer backup restore-volume --node a"},
 	} {
 		c := cluster(test.hosts)
 		c.Local = []LocalVolume{{Name: "pvc-1", Claim: "shop/db", Migratable: test.migratable}}

@@ -134,7 +134,7 @@ type restored struct {
 	err     error
 }
 
-// restoreAll is `peer volume restore --all`. It checks what must hold for every restore: the volumes of a pod are from one instant, and no
+// restoreAll is `peer backup restore-volume --all`. It checks what must hold for every restore: the volumes of a pod are from one instant, and no
 // data is newer than its printed time.
 func (r restorer) restoreAll(b *recovery.Backup, contents *recovery.Contents) map[*volume]restored {
 	all := map[*volume]restored{}

@@ -28,6 +28,9 @@ func (r *run) check(ctx context.Context) (*kubeconfig, error) {
 	if err := r.open(ctx); err != nil {
 		return nil, err
 	}
+	if r.member != nil {
+		r.putMemberFirst()
+	}
 	warnings, err := r.checkHosts(ctx, kubeconfig)
 	if err == nil && r.DryRun {
 		for _, h := range newHosts(r.hosts) {

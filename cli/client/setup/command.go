@@ -4,8 +4,8 @@
 // (check.go). Only then does it change hosts (install.go), test them (verify.go) and change the kubeconfig (kubeconfig.go). All state is
 // on the hosts, so a second run continues where the first was interrupted.
 //
-// The package also has the other commands that work on hosts over SSH: `peer setup --replace` and `--remove` (remove.go), `peer reboot`
-// (reboot.go), the client's `peer upgrade` (upgrade.go), and the client's way to run a node's commands (node.go).
+// The package also has the other commands that work on hosts over SSH: `peer node` (nodecommands.go, remove.go, reboot.go), `peer backup
+// restore-cluster` (restore.go), the client's `peer upgrade` (upgrade.go), and the client's way to run a node's commands (node.go).
 package setup
 
 import (
@@ -29,28 +29,40 @@ import (
 	"shoal/cli/client/stdio"
 )
 
-// Command is `peer setup`.
+// Command is `peer setup`. The subcommands of `peer node` and `peer backup restore-cluster` fill one in, and run it.
 type Command struct {
-	Hosts      []string `arg:"" name:"host" help:"[USER@]HOST[:PORT], or an SSH alias. Without --replace or --remove, the others join the first."`
-	Guest      []string `help:"A host that joins as a guest, without the cluster's keys. May be repeated." placeholder:"HOST" sep:"none"`
-	From       string   `help:"Directory with the archives and SHA256SUMS. Default: this binary's directory." placeholder:"DIR"`
-	Name       string   `help:"Name of the kubeconfig context. Default: shoal, or the cluster's existing context." placeholder:"NAME"`
-	Kubeconfig string   `help:"The kubeconfig to add the cluster to. Default: kubectl's." placeholder:"FILE"`
+	Hosts []string `arg:"" name:"host" help:"[USER@]HOST[:PORT], or an SSH alias. The others join the first."`
+	clusterFlags
+	installFlags
+	stdio.Consent
 	SSHFlags
-	AdvertiseSSH bool `name:"advertise-ssh" help:"Let peers reach each other at the addresses that ssh connects to."`
-	FixFirewall  bool `help:"Run 'peer fix-firewall' on every host: allow pod traffic, and let published ports bypass the firewall."`
-	NoPortCheck  bool `help:"Do not test the ports between the hosts."`
-	Yes          bool `short:"y" help:"Do not ask for confirmation after warnings, or before a restore or a removal."`
-	DryRun       bool `help:"Check the hosts and show the plan, but change nothing."`
+	removalFlags
+	restoreFlags
+}
+
+// clusterFlags are those of the commands that create a cluster.
+type clusterFlags struct {
+	Guest      []string `help:"A host that joins as a guest, without the cluster's keys. May be repeated." placeholder:"HOST" sep:"none"`
+	Name       string   `help:"Name of the kubeconfig context. Default: shoal, or the cluster's existing context." placeholder:"NAME"`
+	Kubeconfig string   `help:"The kubeconfig to update. Default: kubectl's." placeholder:"FILE"`
 
 	ReplicatedVolumes bool `help:"Give new Compose volumes replicas on two hosts, so that their services survive the loss of a host."`
+}
 
-	Replace bool          `help:"Replace the first host with the second, which gets its labels, taints and local volumes."`
-	Remove  bool          `help:"Remove the host from its cluster. Its pods and local volumes move to other nodes."`
-	Timeout time.Duration `help:"With --replace or --remove: how long each wait may take." default:"15m" placeholder:"DURATION"`
+// installFlags are those of the commands that install Shoal on a host.
+type installFlags struct {
+	From         string `help:"Directory with the archives and SHA256SUMS. Default: this binary's directory." placeholder:"DIR"`
+	AdvertiseSSH bool   `name:"advertise-ssh" help:"Let peers reach each other at the addresses that ssh connects to."`
+	FixFirewall  bool   `help:"Run 'peer fix-firewall' on the hosts: allow pod traffic, and let published ports bypass the firewall."`
+	NoPortCheck  bool   `help:"Do not test the ports between the hosts."`
+}
 
-	AllowOutage bool `help:"With --replace or --remove: go on although a service stays down, or a disruption budget objects."`
-	restoreFlags
+// removalFlags are the released spelling of `peer node replace` and `remove`.
+type removalFlags struct {
+	Replace     bool          `hidden:""`
+	Remove      bool          `hidden:""`
+	Timeout     time.Duration `hidden:"" default:"15m" placeholder:"DURATION"`
+	AllowOutage bool          `hidden:""`
 }
 
 // SSHFlags are passed on to ssh.
@@ -62,13 +74,9 @@ type SSHFlags struct {
 // Help implements kong.HelpProvider.
 func (*Command) Help() string {
 	return "Checks all hosts before it changes one. Then installs Shoal, creates the cluster on the first host, joins the others, runs a " +
-		"test pod on each, and switches your kubeconfig to the cluster. Run it again to continue after an interruption, or to add hosts.\n\n" +
+		"test pod on each, and switches your kubeconfig to the cluster. Run it again to continue after an interruption.\n\n" +
 		"\tpeer setup root@a root@b root@c\n" +
 		"\tpeer setup --from dist --name staging anna@192.168.77.10:2222\n" +
-		"\tpeer setup root@a root@d\n" +
-		"\tpeer setup --replace root@a root@d\n" +
-		"\tpeer setup --remove --dry-run root@c\n" +
-		"\tpeer setup --restore /mnt/backups --key-file backup.key root@a root@b root@c\n" +
 		"\tpeer setup root@a --guest root@shop-1 --guest root@shop-2"
 }
 
@@ -79,6 +87,8 @@ type run struct {
 	hosts []*host
 	// helpers are further hosts, whose logins are from the kubeconfig.
 	helpers []*host
+	// member is the full peer through which `peer node add` joins the hosts. It is nil for other commands.
+	member *host
 	// passwords are those for sudo, which a rebooted host needs again.
 	passwords map[remote.Target]string
 	// restoring is nil without --restore.
@@ -123,6 +133,10 @@ func (c *Command) Run(ctx context.Context, std stdio.Streams) error {
 	if c.Replace || c.Remove {
 		return r.remove(ctx)
 	}
+	return r.setUp(ctx)
+}
+
+func (r *run) setUp(ctx context.Context) error {
 	kubeconfig, err := r.check(ctx)
 	if err != nil {
 		return r.unchanged(err)

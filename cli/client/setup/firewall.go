@@ -27,7 +27,7 @@ func (r *run) offerFirewallFix(ctx context.Context) {
 
 // fixFirewall saves the consent on a host, also if nothing blocks pods yet: Docker may be installed later. The host checks the result.
 func (r *run) fixFirewall(ctx context.Context, h *host) error {
-	if !r.FixFirewall && !h.fixFirewall || h.report.Witness {
+	if !r.FixFirewall && !h.fixFirewall || h.report.Witness || h == r.member { // the user has not named the member
 		return nil
 	}
 	_, err := h.shell.Run(ctx, h.peer("fix-firewall", "--help"))

@@ -93,6 +93,16 @@ func entriesByNode(config *clientcmdapi.Config) (clusterID string, entries map[s
 	return clusterID, entries
 }
 
+// HasLogin reports whether the kubeconfig has the login of a node of the selected cluster.
+func (c NodeCommand) HasLogin() bool {
+	config, err := c.config()
+	if err != nil {
+		return false
+	}
+	_, logins := recordedLogins(config, "")
+	return len(logins) > 0
+}
+
 // connect returns the node on which the command runs.
 func (c NodeCommand) connect(ctx context.Context, r *run) (*host, error) {
 	config, err := c.config()

@@ -17,25 +17,20 @@ import (
 	"shoal/internal/sleep"
 )
 
-// RebootCommand is `peer reboot`.
+// RebootCommand is `peer node reboot`.
 type RebootCommand struct {
-	Hosts   []string      `arg:"" name:"host" help:"[USER@]HOST[:PORT], or an alias of your SSH configuration. The hosts reboot in this order."`
-	DryRun  bool          `help:"Show the plan, and change nothing."`
-	Yes     bool          `short:"y" help:"Do not ask for confirmation."`
-	Timeout time.Duration `help:"How long to wait for a host's turn, for its return, and for each service." default:"15m" placeholder:"DURATION"`
-
-	IgnoreInhibitors bool `help:"Reboot a host even if a process, such as a package upgrade, holds an inhibitor lock."`
-
-	AllowOutage bool `help:"Go on although a service stays down, or a disruption budget objects."`
+	Hosts            []string `arg:"" name:"host" help:"The hosts, in the order of their reboots."`
+	IgnoreInhibitors bool     `help:"Reboot a host even if a process, such as a package upgrade, holds an inhibitor lock."`
+	outageFlags
+	stdio.Consent
 	SSHFlags
 }
 
 // Help implements kong.HelpProvider.
 func (*RebootCommand) Help() string {
 	return "Shows which services will pause. Then, for each host in turn: waits until the cluster can do without it, moves its pods, reboots it, " +
-		"and waits until it and its services are ready. Stops at the first host that does not return. Run it again to continue.\n\n" +
-		"\tpeer reboot --dry-run root@a root@b root@c\n" +
-		"\tpeer reboot --yes root@a root@b root@c"
+		"and waits until it and its services are ready. Stops at the first host that does not return.\n\n" +
+		"\tpeer node reboot root@a root@b root@c"
 }
 
 const (
@@ -71,7 +66,8 @@ type reboot struct {
 
 // Run reboots the hosts.
 func (c *RebootCommand) Run(ctx context.Context, std stdio.Streams) error {
-	r := &run{Command: &Command{Hosts: c.Hosts, DryRun: c.DryRun, Yes: c.Yes, Timeout: c.Timeout, SSHFlags: c.SSHFlags}, std: std}
+	r := &run{Command: &Command{Hosts: c.Hosts, Consent: c.Consent, SSHFlags: c.SSHFlags}, std: std}
+	r.Timeout = c.Timeout
 	r.AllowOutage = c.AllowOutage
 	defer r.close()
 	reboots, err := r.planReboots(ctx)

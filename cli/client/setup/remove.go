@@ -19,9 +19,9 @@ func (c *Command) checkUsage() error {
 	case (c.Replace || c.Remove) && (len(c.Guest) > 0 || c.Restore != ""):
 		return errors.New("--replace and --remove take neither --guest nor --restore")
 	case c.Replace && len(c.Hosts) != 2:
-		return errors.New("--replace takes two hosts: peer setup --replace OLD NEW")
+		return errors.New("--replace takes two hosts: peer node replace OLD NEW")
 	case c.Remove && len(c.Hosts) != 1:
-		return errors.New("--remove takes one host: peer setup --remove HOST")
+		return errors.New("--remove takes one host: peer node remove HOST")
 	case c.Replace || c.Remove:
 		return checkTimeout(c.Timeout)
 	case c.AllowOutage:
@@ -30,7 +30,7 @@ func (c *Command) checkUsage() error {
 	return nil
 }
 
-// removal is the departure of the first host. With --replace, the second host is its successor.
+// removal is the departure of the first host. In a replacement, the second host is its successor.
 type removal struct {
 	evacuation
 	kubeconfig *kubeconfig
@@ -38,7 +38,7 @@ type removal struct {
 	left bool
 }
 
-// remove is `peer setup --remove` and `--replace`.
+// remove is `peer node remove` and `replace`.
 func (r *run) remove(ctx context.Context) error {
 	m, err := r.planRemoval(ctx)
 	if err == nil && !m.left {
@@ -82,7 +82,7 @@ func (r *run) planRemoval(ctx context.Context) (m removal, err error) {
 	old := r.hosts[0]
 	if m.left = old.left && old.clusterID == ""; m.left {
 		if r.Replace && r.hosts[1].clusterID == "" {
-			return m, old.failure(errors.New("it has already left its cluster: add the new host with `peer setup MEMBER NEW`"))
+			return m, old.failure(errors.New("it has already left its cluster: add the new host with `peer node add`"))
 		}
 		return m, nil
 	}
@@ -93,7 +93,7 @@ func (r *run) planRemoval(ctx context.Context) (m removal, err error) {
 	heading := "Remove " + old.name() + ":"
 	if r.Replace {
 		if !old.servesAPI() {
-			return m, old.failure(errors.New("it is a guest or a witness: add the new host with `peer setup`, and then use --remove"))
+			return m, old.failure(errors.New("it is a guest or a witness: add the new host with `peer node add`, and then run `peer node remove`"))
 		}
 		if err := r.checkSuccessor(ctx, m.kubeconfig); err != nil {
 			return m, err

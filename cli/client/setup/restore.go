@@ -13,6 +13,7 @@ import (
 	"shoal/cli/client/backupview"
 	"shoal/cli/client/connect"
 	"shoal/cli/client/setup/remote"
+	"shoal/cli/client/stdio"
 	"shoal/internal/moment"
 	"shoal/internal/textfile"
 	"shoal/peer/backup/backupplan"
@@ -20,10 +21,50 @@ import (
 	"shoal/peer/ops/adminapi"
 )
 
+// RestoreCommand is `peer backup restore-cluster` onto hosts.
+type RestoreCommand struct {
+	Location string   `arg:"" help:"A bucket, or a directory or file on the first host."`
+	Hosts    []string `arg:"" optional:"" name:"host" help:"[USER@]HOST[:PORT], or an SSH alias."`
+	KeyFile  string   `help:"File with the secret key from 'peer backup key'." placeholder:"FILE"`
+	At       string   `help:"Use the last backup up to this time, such as 2d. Default: the newest." placeholder:"TIME"`
+	clusterFlags
+	installFlags
+	stdio.Consent
+	SSHFlags
+
+	// Version 0.5 has parsed all flags of `peer setup` here.
+	removalFlags
+	Restore string `hidden:"" placeholder:"LOCATION"`
+}
+
+// OverSSH reports whether a host is named, or a flag is set that only applies to named hosts.
+func (c *RestoreCommand) OverSSH() bool {
+	return len(c.Hosts)+len(c.Guest) > 0 || c.Name+c.Kubeconfig+c.Restore != "" || c.ReplicatedVolumes || c.Replace || c.Remove ||
+		c.installFlags != installFlags{} || c.SSHFlags != SSHFlags{}
+}
+
+// Run restores the cluster onto the hosts.
+func (c *RestoreCommand) Run(ctx context.Context, std stdio.Streams) error {
+	switch {
+	case c.Restore != "":
+		return errors.New("the location is the first argument: leave --restore out")
+	case c.Location == "": // or a new, empty cluster would be created
+		return errors.New("the location is empty")
+	case len(c.Hosts) == 0:
+		return errors.New("the hosts are missing: peer backup restore-cluster LOCATION HOST..., or use --this-host")
+	}
+	command := Command{
+		Hosts: c.Hosts, clusterFlags: c.clusterFlags, installFlags: c.installFlags, Consent: c.Consent, SSHFlags: c.SSHFlags,
+		removalFlags: c.removalFlags, restoreFlags: restoreFlags{Restore: c.Location, KeyFile: c.KeyFile, At: c.At},
+	}
+	return command.Run(ctx, std)
+}
+
+// restoreFlags are the released spelling of `peer backup restore-cluster`.
 type restoreFlags struct {
-	Restore string `help:"Restore the cluster from a bucket, or from a directory or file on the first host." placeholder:"LOCATION"`
-	KeyFile string `help:"With --restore: the file on this machine with the secret key from 'peer backup key'." placeholder:"FILE"`
-	At      string `help:"With --restore: use the last backup up to this time, such as 2d. Default: the newest." placeholder:"TIME"`
+	Restore string `hidden:"" placeholder:"LOCATION"`
+	KeyFile string `hidden:"" placeholder:"FILE"`
+	At      string `hidden:"" placeholder:"TIME"`
 }
 
 // restoration is the state of --restore. The first host reads the backup, because it has the binary that can.
@@ -46,12 +87,12 @@ const readSecrets = "read -r AWS_ACCESS_KEY_ID; read -r AWS_SECRET_ACCESS_KEY; r
 func (f restoreFlags) readRestoreFlags() (*restoration, error) {
 	if f.Restore == "" {
 		if f != (restoreFlags{}) {
-			return nil, errors.New("--key-file and --at need --restore")
+			return nil, errors.New("--key-file and --at need --restore: see `peer backup restore-cluster --help`")
 		}
 		return nil, nil
 	}
 	if _, err := target.ParseAddress(f.Restore); err != nil {
-		return nil, fmt.Errorf("--restore: %w", err)
+		return nil, fmt.Errorf("the backup location: %w", err)
 	}
 	var keys target.Credentials
 	var key string
@@ -162,7 +203,8 @@ func (f restoreFlags) continueAt(plan backupplan.RestorePlan) (string, error) {
 	case plan.RestoredFrom == plan.Backup || plan.RestoredFrom == "" && f.At == "":
 		return "", nil
 	case plan.RestoredFrom == "":
-		return "", fmt.Errorf("its cluster is running, "+startOver+". To restore only missing data: peer volume restore --all --at TIME", plan.Backup)
+		return "", fmt.Errorf("its cluster is running, "+startOver+
+			". To restore only missing data: peer backup restore-volume --all --at TIME", plan.Backup)
 	case f.At != "" || f.namesFile() || !scheduled:
 		return "", fmt.Errorf("its cluster was restored from %s, "+startOver, plan.RestoredFrom, plan.Backup)
 	}

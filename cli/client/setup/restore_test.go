@@ -21,7 +21,7 @@ func TestRestoreContinuesOnlyItsOwnBackup(t *testing.T) {
 		"another time":              {flags: restoreFlags{At: "2d"}, planned: first, restored: second, refusal: "To start over from " + first},
 		"another file":              {flags: restoreFlags{Restore: "/b/" + first}, planned: first, restored: second, refusal: "peer uninstall"},
 		"backups were resumed":      {planned: second},
-		"a time for a live cluster": {flags: restoreFlags{At: "2d"}, planned: first, refusal: "peer volume restore --all --at"},
+		"a time for a live cluster": {flags: restoreFlags{At: "2d"}, planned: first, refusal: "peer backup restore-volume --all --at"},
 	} {
 		at, err := test.flags.continueAt(backupplan.RestorePlan{Backup: test.planned, RestoredFrom: test.restored})
 		if at != test.at || (err == nil) != (test.refusal == "") || err != nil && !strings.Contains(err.Error(), test.refusal) {

@@ -45,7 +45,9 @@ func (*UpgradeCommand) Help() string {
 
 // Run upgrades the cluster.
 func (c *UpgradeCommand) Run(ctx context.Context, std stdio.Streams) error {
-	r := &run{Command: &Command{From: c.From, Kubeconfig: c.Kubeconfig, DryRun: c.DryRun, Yes: c.Yes, SSHFlags: c.SSHFlags}, std: std}
+	r := &run{Command: &Command{Consent: stdio.Consent{Yes: c.Yes, DryRun: c.DryRun}, SSHFlags: c.SSHFlags}, std: std}
+	r.From = c.From
+	r.Kubeconfig = c.Kubeconfig
 	defer r.close()
 	h, err := r.upgrader(ctx, c.Host)
 	if err != nil {

@@ -120,7 +120,7 @@ func lastBackup(s *adminapi.BackupStatus, claim string) (taken, command string) 
 	if i < 0 {
 		return "", ""
 	}
-	return backupplan.Stamp(s.Runs.Last.Items[i].Time), "peer volume restore " + claim + " " + backupArguments(s)
+	return backupplan.Stamp(s.Runs.Last.Items[i].Time), "peer backup restore-volume " + claim + " " + backupArguments(s)
 }
 
 func backupArguments(s *adminapi.BackupStatus) string {
@@ -135,7 +135,7 @@ func (t *target) printBackupsOfDeleted(ctx context.Context, out io.Writer, plan 
 	}
 	status := t.backups(ctx)
 	if status == nil {
-		fmt.Fprintln(out, "If the claims have backups, `peer volume backups LOCATION --key-file KEY` lists them.")
+		fmt.Fprintln(out, "If the claims have backups, `peer backup list-volumes LOCATION --key-file KEY` lists them.")
 		return
 	}
 	var lacking []string
@@ -148,7 +148,7 @@ func (t *target) printBackupsOfDeleted(ctx context.Context, out io.Writer, plan 
 		}
 	}
 	if len(lacking) > 0 {
-		fmt.Fprintf(out, "The last backup does not have %s. To look for older ones: peer volume backups %s\n", strings.Join(lacking, ", "),
+		fmt.Fprintf(out, "The last backup does not have %s. To look for older ones: peer backup list-volumes %s\n", strings.Join(lacking, ", "),
 			backupArguments(status))
 	}
 }

@@ -62,7 +62,7 @@ func TestUpFailsForLostData(t *testing.T) {
 		d.manifests = []releaseapi.Manifest{{Object: object}}
 		var out bytes.Buffer
 		err = d.checkData(t.Context(), &out, 3)
-		explains := strings.Contains(fmt.Sprint(err), "its data is lost") && strings.Contains(err.Error(), "peer volume restore shop/data-db-0")
+		explains := strings.Contains(fmt.Sprint(err), "its data is lost") && strings.Contains(err.Error(), "peer backup restore-volume shop/data-db-0")
 		if (err != nil) != fails || explains != fails || out.Len() > 0 {
 			t.Errorf("%s: %v %s", manifest, err, &out)
 		}
@@ -87,7 +87,7 @@ func TestPlansPointToBackups(t *testing.T) {
 		cluster.printBackupsOfCreated(t.Context(), &out, plan)
 		return out.String()
 	}
-	const restore = "peer volume restore shop/db 's3://b?endpoint=e&region=r' --key-file KEY"
+	const restore = "peer backup restore-volume shop/db 's3://b?endpoint=e&region=r' --key-file KEY"
 	for _, test := range []struct {
 		response any
 		action   releaseapi.Action
@@ -97,7 +97,7 @@ func TestPlansPointToBackups(t *testing.T) {
 		{status, releaseapi.Delete, 2, []string{"shop/db from 2026-03-01T03:00:00Z", restore, "does not have shop/cache"}},
 		{status, releaseapi.Create, 1, []string{"warning: claim shop/db is created without", restore}},
 		{status, releaseapi.Keep, 0, nil},
-		{nil, releaseapi.Delete, 1, []string{"peer volume backups LOCATION"}},
+		{nil, releaseapi.Delete, 1, []string{"peer backup list-volumes LOCATION"}},
 		{nil, releaseapi.Create, 0, nil},
 	} {
 		got := printed(test.response, test.action)

@@ -97,5 +97,5 @@ func Predecessors(pv *corev1.PersistentVolume) []string {
 }
 
 func restore(claim string) string {
-	return "To restore a backup: `peer volume restore " + claim + " LOCATION --key-file KEY`."
+	return "To restore a backup: `peer backup restore-volume " + claim + " LOCATION --key-file KEY`."
 }

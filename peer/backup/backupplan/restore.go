@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// RestorePlan is what `peer setup --restore` learns about a backup from the first host.
+// RestorePlan is what `peer backup restore-cluster` learns about a backup from the first host.
 type RestorePlan struct {
 	Cluster string `json:"cluster"`
 	Backup  string `json:"backup"`

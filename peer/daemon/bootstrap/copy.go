@@ -34,7 +34,8 @@ func checkMachine(c config.Config, now datadir.Machine) error {
 	}
 	if noted.Architecture != "" && noted.Architecture != now.Architecture {
 		return fmt.Errorf("%s belongs to a machine of architecture %s, and this one is %s: empty the directory except for volumes/ and "+
-			"copies/, and join again with a token; to move the only peer of a cluster, run `peer backup` there and `peer restore` here",
+			"copies/, and join again with a token; to move the only peer of a cluster, run `peer backup create FILE` there and "+
+			"`peer backup restore-cluster FILE --this-host` here",
 			c.DataDir, noted.Architecture, now.Architecture)
 	}
 	moved, err := c.Dir().Has(datadir.Moved)

@@ -61,7 +61,7 @@ func howToStart(ctx context.Context, c config.Config, now time.Time) (Start, *pk
 		return "", nil, err
 	}
 	if restoring, _ := c.Dir().Has(datadir.Restoring); restoring {
-		return "", nil, fmt.Errorf("a restore into %s was interrupted: run `peer restore` again, or empty the directory except for "+
+		return "", nil, fmt.Errorf("a restore into %s was interrupted: run the restore again, or empty the directory except for "+
 			"volumes/ and copies/", c.DataDir)
 	}
 	if c.Dir().HoldsStore() {

@@ -58,7 +58,7 @@ func (p *Peer) Backups() backupadmin.Service {
 	}
 }
 
-// Maintenance returns the service behind `peer leave` and `peer reboot`.
+// Maintenance returns the service behind `peer leave` and `peer node reboot`.
 func (p *Peer) Maintenance() maintenance.Service {
 	return maintenance.Service{
 		Self: p.Self, Version: p.Version, DataDir: p.DataDir, Witness: p.Witness, Endpoint: p.Endpoint,

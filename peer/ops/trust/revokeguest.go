@@ -87,7 +87,7 @@ func listLocalVolumes(ctx context.Context, client kubernetes.Interface, node str
 	}
 	if len(lines) > 0 {
 		progress("The data of these local volumes stays on " + node + ". Keep its directory volumes/: their pods start when the " +
-			"host joins again under its name, or after `peer volume restore --node " + node + "`.")
+			"host joins again under its name, or after `peer backup restore-volume --node " + node + "`.")
 	}
 	for _, line := range lines {
 		progress(line)
