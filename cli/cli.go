@@ -44,7 +44,6 @@ type grammar struct {
 	Join  Join         `cmd:"" help:"Run a peer on this host: create a cluster, join one, or resume."`
 	Leave leaveCommand `cmd:"" help:"Remove this host's peer from its cluster."`
 	client.Commands
-	Explain    explainCommand     `cmd:"" name:"explain-placement" help:"Explain which node the scheduler chooses for a pod, and why."`
 	Recover    recoverCommand     `cmd:"" help:"Show shards that lost quorum, and recover them from replicas on this host."`
 	Rotate     rotateCommand      `cmd:"" help:"Show or rotate the cluster's keys: ca, gossip, encryption, tokens."`
 	Revoke     revokeCommand      `cmd:"" help:"Permanently revoke a compromised node, or a user's certificates."`

@@ -16,10 +16,6 @@ It refuses if a shard would lose quorum, or if a volume's data is only on this h
 
 	peer leave --dry-run
 	peer leave`,
-	"explain-placement": `
-	peer explain-placement web-976d9c577-cvdlt
-	peer explain-placement kube-system/metrics-server-7d9c
-	peer explain-placement pod/db-0 -n shop`,
 	"recover": `
 A shard without quorum accepts no writes until its peers return. Start those peers if you can: then nothing is lost.
 After a recovery the shard continues from the replica on this host, and writes that this replica never received are lost.
@@ -60,23 +56,6 @@ Each host waits until the cluster can tolerate its restart, installs the new bin
 	peer upgrade --check
 	./peer upgrade
 	peer upgrade shoal_0.3_amd64.deb shoal_0.3_arm64.deb`,
-	"volume scrub": `
-	peer volume scrub default/data-postgres-0`,
-	"volume accept": `
-The volume continues from a stale replica, without the newer writes. Start the nodes of the in-sync replicas instead, if you can.
-
-	peer volume accept default/data-postgres-0
-	peer volume accept default/data-postgres-0 --node peer-2 --yes`,
-	"volume migrate": `
-Without --restart, stop the claims' pods first. The source is kept until the copy is verified. After an interruption, run the same command again.
-
-	peer volume migrate default/data-postgres-0 --class replicated --yes
-	peer volume migrate default/data-postgres-0 --class local --node peer-2 --yes
-	peer volume migrate shop/rows shop/wal --node peer-2 --restart --yes`,
-	"volume passphrase": `
-	peer volume passphrase default/data-postgres-0 --passphrase-file new-passphrase.txt`,
-	"volume delete": `
-	peer volume delete pvc-5f0c0e0b-6a53-4a0e-9d1f-0b6f2f6f7c41`,
 	"token": `
 	peer token create
 	peer token list`,

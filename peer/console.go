@@ -49,7 +49,9 @@ func (s *server) withConsole(ctx context.Context, nodes reachedNodes) http.Handl
 	s.api.ServeAnswers(s.console)
 	admin := s.adminServices
 	remote := adminapi.Calls{State: admin.state, Diagnosis: admin.state, Settings: admin.settings, Backups: admin.backups}
+	remote.Volumes = admin.self.Volumes()
 	remote.VolumeData = admin.self.Volumes()
+	remote.Placements = admin.placements
 	remote.BackupJobs = backupadmin.Jobs{Service: admin.backups}
 	remote.Checks = adminserver.Checks{Peer: admin.self}
 	remote.Disks = adminserver.Disks{Peer: admin.self}

@@ -33,6 +33,7 @@ type Commands struct {
 	Status   statusCommand       `cmd:"" help:"Show peers, shards, leaders and problems as one peer sees them."`
 	UI       uiCommand           `cmd:"" name:"ui" help:"Open the web UI: problems, workloads, nodes and recent changes."`
 	Why      whyCommand          `cmd:"" help:"Explain why a workload, Service, Ingress, route, claim, node or URL does not work."`
+	Explain  explainCommand      `cmd:"" name:"explain-placement" help:"Explain which node the scheduler chooses for a pod, and why."`
 	Network  checkNetworkCommand `cmd:"" name:"check-network" help:"Test the pod network of each node with real packets."`
 	Pods     checkPodsCommand    `cmd:"" name:"check-pods" help:"Test that each node can run a pod, with an exec and signals."`
 	Df       dfCommand           `cmd:"" name:"df" help:"Show what uses the disks of the nodes, and what can be freed."`

@@ -104,6 +104,27 @@ Scale the claim's workload to zero first. No pod starts on the volume until the 
 The claim's pods then start without their data. To get the data back, mount its disk or use peer backup restore-volume instead.
 
 	peer volume reset shop/db --yes`,
+	"explain-placement": `
+	peer explain-placement web-976d9c577-cvdlt
+	peer explain-placement kube-system/metrics-server-7d9c
+	peer explain-placement pod/db-0 -n shop`,
+	"volume scrub": `
+	peer volume scrub default/data-postgres-0`,
+	"volume accept": `
+The volume continues from a stale replica, without the newer writes. Start the nodes of the in-sync replicas instead, if you can.
+
+	peer volume accept default/data-postgres-0
+	peer volume accept default/data-postgres-0 --node peer-2 --yes`,
+	"volume migrate": `
+Without --restart, stop the claims' pods first. The source is kept until the copy is verified. After an interruption, run the same command again.
+
+	peer volume migrate default/data-postgres-0 --class replicated --yes
+	peer volume migrate default/data-postgres-0 --class local --node peer-2 --yes
+	peer volume migrate shop/rows shop/wal --node peer-2 --restart --yes`,
+	"volume passphrase": `
+	peer volume passphrase default/data-postgres-0 --passphrase-file new-passphrase.txt`,
+	"volume delete": `
+	peer volume delete pvc-5f0c0e0b-6a53-4a0e-9d1f-0b6f2f6f7c41`,
 	"help": `
 Words that name no command and no topic are searched for in the manual.
 

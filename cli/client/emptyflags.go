@@ -12,7 +12,7 @@ import (
 )
 
 // targetFlags select the cluster or the project that a command acts on.
-var targetFlags = []string{"namespace", "project-name", "context", "kubeconfig"}
+var targetFlags = []string{"namespace", "project-name", "context", "kubeconfig", "host"}
 
 // destroyer is a command that may delete or replace data.
 type destroyer interface {

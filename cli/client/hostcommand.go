@@ -33,10 +33,9 @@ const (
 	onNamedHost
 )
 
-// nodeChoices has the commands that the client runs over SSH.
+// nodeChoices has the commands that the client runs over SSH, because they issue keys or act on one node.
 var nodeChoices = map[string]nodeChoice{
-	"token": onAnyPeer, "kubeconfig": onAnyPeer, "rotate": onAnyPeer, "explain-placement": onAnyPeer,
-	"volume migrate": onAnyPeer, "volume passphrase": onAnyPeer, "volume scrub": onAnyPeer, "volume accept": onAnyPeer, "volume delete": onAnyPeer,
+	"token": onAnyPeer, "kubeconfig": onAnyPeer, "rotate": onAnyPeer,
 	"revoke": onAnotherPeer, "set-trust": onAnotherPeer,
 	"leave": onNamedHost, "uninstall": onNamedHost, "fix-firewall": onNamedHost, "recover": onNamedHost, "audit": onNamedHost,
 	"image import": onNamedHost, "image list": onNamedHost,
@@ -56,7 +55,14 @@ func (h *hostCommand) Run(ctx context.Context, program *Program, parsed *kong.Co
 	if nodeChoices[name] == notRun {
 		return sshLineError(source, name, h.Args)
 	}
-	args := arguments{words: h.Args}
+	ctx, stop := interruptible(ctx)
+	defer stop()
+	return runOverSSH(ctx, name, h.Args, std)
+}
+
+// runOverSSH takes the client's own flags from the words, and passes the others on.
+func runOverSSH(ctx context.Context, name string, words []string, std stdio.Streams) error {
+	args := arguments{words: words}
 	node := setup.NodeCommand{Host: args.take("--host"), Kubeconfig: args.take("--kubeconfig"), Context: args.take("--context")}
 	node.Identity = args.take("--identity", "-i")
 	node.SSHConfig = args.take("--ssh-config", "-F")
@@ -70,8 +76,6 @@ func (h *hostCommand) Run(ctx context.Context, program *Program, parsed *kong.Co
 			node.Avoid = append(node.Avoid, strings.TrimPrefix(word, "node/"))
 		}
 	}
-	ctx, stop := interruptible(ctx)
-	defer stop()
 	err := runOnNode(ctx, node, name, args, std)
 	if exit, exited := errors.AsType[setup.ExitStatus](err); exited {
 		return &composecmd.ExitError{Code: int(exit)} // the node has printed the reason

@@ -29,6 +29,11 @@ func (p PassphraseFlags) Forms() (passphrase, bytes string, err error) {
 	if err != nil {
 		return "", "", fmt.Errorf("passphrase: %w", err)
 	}
+	return passphraseIn(content, p.PassphraseFile)
+}
+
+// passphraseIn is Forms for the content of a file.
+func passphraseIn(content []byte, name string) (passphrase, bytes string, err error) {
 	bytes, _, _ = strings.Cut(string(content), "\n")
 	bytes = strings.TrimSuffix(bytes, "\r")
 	if text, err := textfile.Decode(content); err == nil {
@@ -37,7 +42,7 @@ func (p PassphraseFlags) Forms() (passphrase, bytes string, err error) {
 		passphrase = bytes // random bytes are a passphrase too
 	}
 	if passphrase == "" {
-		return "", "", fmt.Errorf("passphrase: the first line of %s is empty", p.PassphraseFile)
+		return "", "", fmt.Errorf("passphrase: the first line of %s is empty", name)
 	}
 	return passphrase, bytes, nil
 }

@@ -29,7 +29,6 @@ type hostCommands struct {
 	Rotate     hostCommand `cmd:"" passthrough:"" help:"Show or rotate the cluster's keys: ca, gossip, encryption, tokens."`
 	Revoke     hostCommand `cmd:"" passthrough:"" help:"Permanently revoke a compromised node, or a user's certificates."`
 	SetTrust   hostCommand `cmd:"" passthrough:"" help:"Make a guest a full peer, or a full peer a guest."`
-	Explain    hostCommand `cmd:"" passthrough:"" name:"explain-placement" help:"Explain which node the scheduler chooses for a pod, and why."`
 	Recover    hostCommand `cmd:"" passthrough:"" help:"Recover shards that lost quorum from the replicas on one node."`
 	Leave      hostCommand `cmd:"" passthrough:"" help:"Remove a node from its cluster."`
 	Uninstall  hostCommand `cmd:"" passthrough:"" help:"Remove a node from its cluster, and uninstall Shoal there."`
@@ -51,13 +50,8 @@ type standaloneImage struct {
 
 type standaloneVolume struct {
 	VolumeCommands
-	Backups    backupVolumesCommand `cmd:"" hidden:"" help:"Alias of 'peer backup list-volumes'."`
-	Restore    restoreVolumeCommand `cmd:"" hidden:"" help:"Alias of 'peer backup restore-volume'."`
-	Migrate    hostCommand          `cmd:"" passthrough:"" help:"Move a claim's files to another storage class or node."`
-	Passphrase hostCommand          `cmd:"" passthrough:"" help:"Change the passphrase of an encrypted volume."`
-	Scrub      hostCommand          `cmd:"" passthrough:"" help:"Verify all replicas of a volume, and repair damaged blocks."`
-	Accept     hostCommand          `cmd:"" passthrough:"" help:"Continue from an outdated replica, when the replicas in sync are lost."`
-	Delete     hostCommand          `cmd:"" passthrough:"" help:"Delete a retained volume, after its PersistentVolume was deleted."`
+	Backups backupVolumesCommand `cmd:"" hidden:"" help:"Alias of 'peer backup list-volumes'."`
+	Restore restoreVolumeCommand `cmd:"" hidden:"" help:"Alias of 'peer backup restore-volume'."`
 }
 
 // Standalone returns the command line of the client binary.

@@ -134,7 +134,7 @@ func TestHostCommandsThatTheClientDoesNotRun(t *testing.T) {
 		"--host needs a value":                   {"uninstall", "--host"},
 		"--context needs a value":                {"revoke", "a", "--yes", "--context", ""},
 		`the kubeconfig has no context "absent"`: {"--context", "absent", "token", "list"},
-		"name a full peer with --host":           {"why", "web-0", "--placement"},
+		"name a full peer with --host":           {"rotate"},
 	} {
 		if _, err := runClient(t, line...); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("peer %s: %v", line, err)

@@ -27,6 +27,12 @@ type VolumeCommands struct {
 	Export volumeExportCommand `cmd:"" help:"Copy the files of a claim to a tar file or a directory."`
 	Import volumeImportCommand `cmd:"" help:"Replace the files of a claim with a tar file or a directory."`
 	Reset  volumeResetCommand  `cmd:"" help:"Start empty with a local volume whose directory is lost."`
+
+	Migrate    volumeMigrateCommand    `cmd:"" help:"Move a claim's files to another storage class (local or replicated) or to another node."`
+	Passphrase volumePassphraseCommand `cmd:"" help:"Change the passphrase of an encrypted volume, and of all others that use its Secret."`
+	Scrub      volumeScrubCommand      `cmd:"" help:"Verify the checksums of all replicas of a volume, and repair damaged blocks."`
+	Accept     volumeAcceptCommand     `cmd:"" help:"Continue from an outdated replica, when the replicas in sync are permanently lost."`
+	Delete     volumeDeleteCommand     `cmd:"" help:"Delete a retained volume, after its PersistentVolume was deleted."`
 }
 
 type volumeListCommand struct {

@@ -82,13 +82,13 @@ func (c *whyCommand) target(namespace string) (answer.Ref, error) {
 func (c *whyCommand) placementLine(source *connect.Source) []string {
 	line := []string{"explain-placement", strings.TrimSuffix(c.Object+"/"+c.Name, "/"), "--output", c.Output}
 	for _, flag := range [][]string{
-		{"--namespace", c.Namespace}, {"--at", c.At}, {"--kubeconfig", c.Kubeconfig}, {"--context", c.Context}, {"--data-dir", source.DataDir},
+		{"--namespace", c.Namespace}, {"--at", c.At}, {"--kubeconfig", c.Kubeconfig}, {"--context", c.Context},
 	} {
 		if flag[1] != "" {
 			line = append(line, flag...)
 		}
 	}
-	return line
+	return append(line, dataDirFlag(source)...)
 }
 
 // otherMeaning is what to try if ref does not exist. A namespace may be named like a kind (ingress/controller-0), and a name may be a hostname.

@@ -28,6 +28,9 @@ func TestLongAdminRequestsHaveNoTimeout(t *testing.T) {
 	if err := peer.VolumeData().Import(t.Context(), adminapi.VolumeImport{}, bytes.NewReader(make([]byte, 8<<20)), func(string) {}); err != nil {
 		t.Error(err)
 	}
+	if err := peer.Volumes().Scrub(t.Context(), "shop/db", func(string) {}); err != nil {
+		t.Error(err)
+	}
 	if err := peer.Backup(t.Context(), "", func(io.Reader) error { return nil }); err != nil {
 		t.Error(err)
 	}

@@ -94,6 +94,10 @@ func (hosts) Diagnose(context.Context) (*adminapi.Status, error)      { return &
 func (hosts) List(context.Context) ([]adminapi.Setting, error)        { return nil, nil }
 func (hosts) Set(context.Context, string, string, func(string)) error { return nil }
 
+func (hosts) Explain(context.Context, string, string) (*adminapi.Placement, error) {
+	return &adminapi.Placement{}, nil
+}
+
 func (hosts) Day(context.Context, string, []string) (stats.Curve, error) { return stats.Curve{}, nil }
 
 func (hosts) GatewayFailures(context.Context, string) ([]traffic.Failure, error) { return nil, nil }
@@ -124,7 +128,14 @@ func (backups) Run(ctx context.Context, _ adminapi.BackupJob, _ func(string)) er
 }
 
 // volumes is like backups.
-type volumes struct{}
+type volumes struct{ adminapi.VolumeCalls }
+
+func (volumes) Accept(context.Context, string, string, bool, func(string)) error  { return nil }
+func (volumes) Delete(context.Context, string, func(string)) error                { return nil }
+func (volumes) SetPassphrase(context.Context, string, []byte, func(string)) error { return nil }
+func (volumes) Scrub(ctx context.Context, _ string, _ func(string)) error {
+	return withoutDeadline(ctx)
+}
 
 func (volumes) List(context.Context) ([]adminapi.Volume, error)         { return nil, nil }
 func (volumes) ListLocal(context.Context) ([]adminapi.Volume, error)    { return nil, nil }
@@ -183,6 +194,8 @@ func serve(t *testing.T) string {
 	calls := adminapi.Calls{State: hosts{}, Diagnosis: hosts{}, Settings: hosts{}, Backups: backups{}, VolumeData: volumes{}, Disks: disks{}}
 	calls.BackupJobs = backups{}
 	calls.Checks = nodeChecks{}
+	calls.Volumes = volumes{}
+	calls.Placements = hosts{}
 	server.ServeAdmin(adminapi.RemotePath, adminapi.Remote(calls, server.IsAdministrator), adminapi.LongRunning)
 	server.ServeReleases(releases)
 	server.ServeLogs(logs.New(logs.Config{May: server.May, Dial: hosts{}.DialKubelet, Cluster: logs.Store{

@@ -107,6 +107,13 @@ var rows = []row{
 	{`admin HandleFunc "POST "+importPath`, "POST /shoal-admin/v1/volumes/import?claim=shop/db", "", admins},
 	{"admin handleChange resetPath", "POST /shoal-admin/v1/volumes/reset", "{}", admins},
 	{"admin handleChange migratePath", "POST /shoal-admin/v1/volumes/migrate", "{}", admins},
+	{"admin handleChange interruptPath", "POST /shoal-admin/v1/volumes/migrate/interrupt", "{}", admins},
+	{"admin handleChange acceptPath", "POST /shoal-admin/v1/volumes/accept", "{}", admins},
+	{"admin handleChange scrubPath", "POST /shoal-admin/v1/volumes/scrub", "{}", admins},
+	{"admin handleChange deletePath", "POST /shoal-admin/v1/volumes/delete", "{}", admins},
+	{"admin handleChange passphrasePath", "POST /shoal-admin/v1/volumes/passphrase", "{}", admins},
+	{`admin HandleFunc "GET "+placementPath`, "GET /shoal-admin/v1/placement?namespace=shop&pod=db", "", admins},
+	{"admin ask probePath", "GET /shoal-admin/v1/probe", "", admins},
 
 	{"registry pingRoute", "GET /v2/", "", "401 200 200 200 200 401 200"},
 	{"registry catalogRoute", "GET /v2/_catalog", "", "401 200 200 200 200 401 200"},

@@ -1,6 +1,6 @@
 // Package adminapi is the peer's local admin API: HTTP over the root-only Unix socket peer.sock in the data directory. `peer status`, `leave`,
 // `image`, `set`, `recover`, `backup` and `upgrade` use it to reach the local process without a kubeconfig and without quorum. The Kubernetes API
-// also serves the status and the settings, below [RemotePath]. The package compiles for every operating system, because the client imports it.
+// also serves the calls about the whole cluster that issue no keys, below [RemotePath]. The package compiles for every operating system, because the client imports it.
 package adminapi
 
 import (
@@ -237,6 +237,12 @@ type NodePlacement struct {
 	Total   int64            `json:"total"`
 }
 
+// PlacementCalls explain the scheduler's decisions. The Kubernetes API offers them too.
+type PlacementCalls interface {
+	// Explain asks the leader that schedules a pod.
+	Explain(ctx context.Context, namespace, pod string) (*Placement, error)
+}
+
 // Calls are what the socket offers, by subject. What belongs to a subject that is nil answers "not available".
 type Calls struct {
 	// Unavailable, if set, is the response instead.
@@ -289,11 +295,8 @@ type Calls struct {
 		Import(ctx context.Context, tarball io.Reader, progress func(string)) ([]Image, error)
 		List(ctx context.Context) ([]Image, error)
 	}
-	Placements interface {
-		// Explain asks whoever decides about a pod.
-		Explain(ctx context.Context, namespace, pod string) (*Placement, error)
-	}
-	Keys interface {
+	Placements PlacementCalls
+	Keys       interface {
 		// States lists the keys that all peers share. Rotate replaces one; with finish, the one before it counts no more. ShutOut replaces all,
 		// and refuses a peer that knows them; CanShutOut says why it would not.
 		States(ctx context.Context) ([]Key, error)

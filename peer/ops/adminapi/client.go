@@ -26,6 +26,9 @@ var ErrNotRunning = errors.New("no peer runs on this data directory")
 // ErrUnknownCall means that the peer is of a version that does not know what it was asked.
 var ErrUnknownCall = errors.New("the peer on this host is an older version that does not support this command")
 
+// ErrConnectionLost means that a call has begun, and its result is unknown.
+var ErrConnectionLost = errors.New("the connection to the peer was lost before the operation finished")
+
 // Client calls a peer.
 type Client struct {
 	socket string
@@ -283,7 +286,7 @@ func (c *Client) stream(ctx context.Context, path string, body io.Reader, progre
 	for {
 		var e event
 		if err := decoder.Decode(&e); err != nil {
-			return nil, fmt.Errorf("the connection to the peer was lost before the operation finished: %w", err)
+			return nil, fmt.Errorf("%w: %w", ErrConnectionLost, err)
 		}
 		switch {
 		case e.Error != "":

@@ -1,6 +1,7 @@
 package adminapi
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -9,8 +10,11 @@ import (
 // RemotePath is the path of the Kubernetes API below which some of the admin calls are served.
 const RemotePath = "/shoal-admin"
 
-// Remote serves the status, the settings, the backups, the checks of nodes, the disks and the data of volumes, and no other call. The
-// caller authenticates; isAdministrator authorizes.
+// probePath exists since version 0.6, which serves the repair of volumes and the placements too.
+const probePath = "/v1/probe"
+
+// Remote serves the calls about the whole cluster. It leaves out those that issue or replace keys, and those that act on the peer's own host,
+// such as leaving and recovery. The caller authenticates; isAdministrator authorizes.
 func Remote(calls Calls, isAdministrator func(*http.Request) bool) http.Handler {
 	mux := http.NewServeMux()
 	handleStatusAndSettings(mux, calls)
@@ -18,6 +22,9 @@ func Remote(calls Calls, isAdministrator func(*http.Request) bool) http.Handler 
 	handleChecks(mux, calls.Checks)
 	handleDisks(mux, calls.Disks)
 	handleVolumeData(mux, calls.VolumeData)
+	handleVolumes(mux, calls.Volumes)
+	handlePlacements(mux, calls.Placements)
+	ask(mux, probePath, func(context.Context) (struct{}, error) { return struct{}{}, nil })
 	return http.StripPrefix(RemotePath, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !isAdministrator(r) {
 			refuse(w, http.StatusForbidden, ErrNotAdministrator)
@@ -51,6 +58,9 @@ func NewRemoteClient(authenticated *http.Client, server string) *Client {
 
 // IsRemote reports whether the client uses the Kubernetes API instead of this host's socket.
 func (c *Client) IsRemote() bool { return c.remote != "" }
+
+// Probe returns nil if the API accepts this user, and serves all calls of Remote.
+func (c *Client) Probe(ctx context.Context) error { return c.get(ctx, probePath, &struct{}{}) }
 
 // remoteError explains the failures that happen before a request reaches Remote. It closes the body of such a response.
 func remoteError(response *http.Response, err error) error {

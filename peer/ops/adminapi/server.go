@@ -53,7 +53,9 @@ func handler(calls Calls) http.Handler {
 	handlePulls(mux, calls.Pulls)
 	handleDisks(mux, calls.Disks)
 	handlePrograms(mux, calls)
+	handlePlacements(mux, calls.Placements)
 	handleVolumes(mux, calls.Volumes)
+	handleVolumeRestores(mux, calls.Volumes)
 	handleVolumeData(mux, calls.VolumeData)
 	handleRestores(mux, calls.Restores)
 	// For those who look for time or memory: go tool pprof over the socket (CONTRIBUTING.md).
@@ -152,12 +154,6 @@ func handleNode(mux *http.ServeMux, calls Calls) {
 			streamUpload(w, r, func(progress func(string)) ([]Image, error) { return images.Import(r.Context(), r.Body, progress) })
 		})
 	}
-	if placements := calls.Placements; offered(mux, placements != nil, "GET "+placementPath) {
-		mux.HandleFunc("GET "+placementPath, func(w http.ResponseWriter, r *http.Request) {
-			placement, err := placements.Explain(r.Context(), r.FormValue("namespace"), r.FormValue("pod"))
-			answer(w, placement, err)
-		})
-	}
 	if keys := calls.Keys; offered(mux, keys != nil, keysPath, shutOutPath, trustPath) {
 		ask(mux, keysPath, keys.States)
 		handleChange(mux, keysPath, func(ctx context.Context, c change, progress func(string)) error {
@@ -176,6 +172,16 @@ func handleNode(mux *http.ServeMux, calls Calls) {
 	}
 	if audits := calls.Audits; offered(mux, audits != nil, "GET "+auditPath) {
 		ask(mux, auditPath, audits.Audit)
+	}
+}
+
+// handlePlacements serves a call that the Kubernetes API offers too.
+func handlePlacements(mux *http.ServeMux, placements PlacementCalls) {
+	if offered(mux, placements != nil, "GET "+placementPath) {
+		mux.HandleFunc("GET "+placementPath, func(w http.ResponseWriter, r *http.Request) {
+			placement, err := placements.Explain(r.Context(), r.FormValue("namespace"), r.FormValue("pod"))
+			answer(w, placement, err)
+		})
 	}
 }
 

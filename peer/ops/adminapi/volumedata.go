@@ -41,6 +41,8 @@ type VolumeMigration struct {
 	DryRun bool `json:"dryRun,omitempty"`
 	// InUse limits a dry run to the volumes, and lets it pass although pods use the claims.
 	InUse bool `json:"inUse,omitempty"`
+	// CallID, a random text, lets the migration go on if the connection is lost. A cancelled call still interrupts it. Version 0.5 ignores it.
+	CallID string `json:"callID,omitempty"`
 }
 
 // ClaimTarget describes the new volume of a claim. By default Class, Node and Size are those of its present one.
@@ -75,11 +77,12 @@ const (
 	importPath       = volumesPath + "/import" // ?claim=…&node=…&replace=…&outsideLinks=…
 	resetPath        = volumesPath + "/reset"
 	migratePath      = volumesPath + "/migrate"
+	interruptPath    = migratePath + "/interrupt"
 )
 
 // handleVolumeData serves calls that the Kubernetes API offers too.
 func handleVolumeData(mux *http.ServeMux, volumes VolumeDataCalls) {
-	if !offered(mux, volumes != nil, volumesPath, localVolumesPath, exportPath, importPath, resetPath, migratePath) {
+	if !offered(mux, volumes != nil, volumesPath, localVolumesPath, exportPath, importPath, resetPath, migratePath, interruptPath) {
 		return
 	}
 	ask(mux, volumesPath, volumes.List)
@@ -100,7 +103,11 @@ func handleVolumeData(mux *http.ServeMux, volumes VolumeDataCalls) {
 	handleChange(mux, resetPath, func(ctx context.Context, c change, progress func(string)) error {
 		return volumes.Reset(ctx, c.Name, c.Apply, progress)
 	})
-	handleChange(mux, migratePath, volumes.Migrate)
+	migrations := new(detachedCalls)
+	handleChange(mux, migratePath, func(ctx context.Context, request VolumeMigration, progress func(string)) error {
+		return migrations.run(ctx, request.CallID, func(ctx context.Context) error { return volumes.Migrate(ctx, request, progress) })
+	})
+	handleChange(mux, interruptPath, migrations.interrupt)
 }
 
 // VolumeData returns the calls that list volumes and move their files.
@@ -143,8 +150,16 @@ func (c volumeDataClient) Reset(ctx context.Context, claim string, sure bool, pr
 	return c.change(ctx, resetPath, change{Name: claim, Apply: sure}, progress)
 }
 
+// interruptTimeout bounds the wait after Ctrl-C.
+const interruptTimeout = 5 * time.Second
+
 func (c volumeDataClient) Migrate(ctx context.Context, request VolumeMigration, progress func(string)) error {
 	err := c.change(ctx, migratePath, request, progress)
+	if err != nil && ctx.Err() != nil && request.CallID != "" {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), interruptTimeout)
+		defer cancel()
+		_ = c.change(ctx, interruptPath, change{Name: request.CallID}, progress) // otherwise the migration goes on, which loses nothing
+	}
 	if len(request.Claims) > 0 && err != nil && strings.HasPrefix(err.Error(), `"" is not a claim`) && request.Claims[0].Claim != "" {
 		return errors.New("the peer is too old to move claims together with their pods: run `peer upgrade` first")
 	}

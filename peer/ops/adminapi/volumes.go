@@ -82,21 +82,38 @@ type passphraseChange struct {
 	Passphrase []byte `json:"passphrase"`
 }
 
-const volumesPath = "/v1/volumes"
+const (
+	volumesPath    = "/v1/volumes"
+	acceptPath     = volumesPath + "/accept"
+	scrubPath      = volumesPath + "/scrub"
+	deletePath     = volumesPath + "/delete"
+	passphrasePath = volumesPath + "/passphrase"
+)
 
+// handleVolumes serves calls that the Kubernetes API offers too.
 func handleVolumes(mux *http.ServeMux, volumes VolumeCalls) {
+	if !offered(mux, volumes != nil, acceptPath, scrubPath, deletePath, passphrasePath) {
+		return
+	}
+	handleChange(mux, acceptPath, func(ctx context.Context, c change, progress func(string)) error {
+		return volumes.Accept(ctx, c.Name, c.Value, c.Finish, progress)
+	})
+	handleChange(mux, scrubPath, func(ctx context.Context, c change, progress func(string)) error {
+		return volumes.Scrub(ctx, c.Name, progress)
+	})
+	handleChange(mux, deletePath, func(ctx context.Context, c change, progress func(string)) error {
+		return volumes.Delete(ctx, c.Name, progress)
+	})
+	handleChange(mux, passphrasePath, func(ctx context.Context, c passphraseChange, progress func(string)) error {
+		return volumes.SetPassphrase(ctx, c.Volume, c.Passphrase, progress)
+	})
+}
+
+// handleVolumeRestores serves the process on this host that decrypts a backup.
+func handleVolumeRestores(mux *http.ServeMux, volumes VolumeCalls) {
 	if !offered(mux, volumes != nil, volumesPath+"/") {
 		return
 	}
-	handleChange(mux, volumesPath+"/accept", func(ctx context.Context, c change, progress func(string)) error {
-		return volumes.Accept(ctx, c.Name, c.Value, c.Finish, progress)
-	})
-	handleChange(mux, volumesPath+"/scrub", func(ctx context.Context, c change, progress func(string)) error {
-		return volumes.Scrub(ctx, c.Name, progress)
-	})
-	handleChange(mux, volumesPath+"/delete", func(ctx context.Context, c change, progress func(string)) error {
-		return volumes.Delete(ctx, c.Name, progress)
-	})
 	mux.HandleFunc("GET "+volumesPath+"/resolve", func(w http.ResponseWriter, r *http.Request) {
 		name, err := volumes.Resolve(r.Context(), r.URL.Query().Get("volume"))
 		answer(w, name, err)
@@ -111,9 +128,6 @@ func handleVolumes(mux *http.ServeMux, volumes VolumeCalls) {
 			})
 		})
 	}
-	handleChange(mux, volumesPath+"/passphrase", func(ctx context.Context, c passphraseChange, progress func(string)) error {
-		return volumes.SetPassphrase(ctx, c.Volume, c.Passphrase, progress)
-	})
 }
 
 // Volumes returns the calls about replicated volumes.
@@ -122,15 +136,15 @@ func (c *Client) Volumes() VolumeCalls { return volumeClient{c} }
 type volumeClient struct{ *Client }
 
 func (c volumeClient) Accept(ctx context.Context, volume, node string, sure bool, progress func(string)) error {
-	return c.change(ctx, volumesPath+"/accept", change{Name: volume, Value: node, Finish: sure}, progress)
+	return c.change(ctx, acceptPath, change{Name: volume, Value: node, Finish: sure}, progress)
 }
 
 func (c volumeClient) Scrub(ctx context.Context, volume string, progress func(string)) error {
-	return c.change(ctx, volumesPath+"/scrub", change{Name: volume}, progress)
+	return c.change(ctx, scrubPath, change{Name: volume}, progress)
 }
 
 func (c volumeClient) Delete(ctx context.Context, volume string, progress func(string)) error {
-	return c.change(ctx, volumesPath+"/delete", change{Name: volume}, progress)
+	return c.change(ctx, deletePath, change{Name: volume}, progress)
 }
 
 func (c volumeClient) Resolve(ctx context.Context, volume string) (name string, err error) {
@@ -148,5 +162,5 @@ func (c volumeClient) Restore(ctx context.Context, to VolumeRestore, from io.Rea
 }
 
 func (c volumeClient) SetPassphrase(ctx context.Context, volume string, passphrase []byte, progress func(string)) error {
-	return c.change(ctx, volumesPath+"/passphrase", passphraseChange{volume, passphrase}, progress)
+	return c.change(ctx, passphrasePath, passphraseChange{volume, passphrase}, progress)
 }

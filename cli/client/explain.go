@@ -1,8 +1,7 @@
-package cli
+package client
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -10,6 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/alecthomas/kong"
+
+	"shoal/cli/client/connect"
 	"shoal/cli/client/stdio"
 	"shoal/peer/ops/adminapi"
 )
@@ -18,21 +20,24 @@ type explainCommand struct {
 	Pod       string `arg:"" help:"The pod, or NAMESPACE/POD."`
 	Namespace string `short:"n" default:"default" help:"The pod's namespace."`
 	Output    string `short:"o" help:"text or json." enum:"text,json" default:"text"`
+	clusterCall
 }
 
 // Run prints every node's answer to the pod, best first.
-func (e *explainCommand) Run(ctx context.Context, root *grammar, std stdio.Streams) error {
+func (e *explainCommand) Run(ctx context.Context, parsed *kong.Context, source *connect.Source, std stdio.Streams) error {
+	return e.run(ctx, parsed, source, std, func(peer *adminapi.Client) error { return e.explain(ctx, peer, std) })
+}
+
+func (e *explainCommand) explain(ctx context.Context, peer *adminapi.Client, std stdio.Streams) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	e.Namespace, e.Pod = whichPod(e.Namespace, e.Pod)
-	placement, err := root.local().ExplainPlacement(ctx, e.Namespace, e.Pod)
+	placement, err := peer.ExplainPlacement(ctx, e.Namespace, e.Pod)
 	if err != nil {
 		return err
 	}
 	if e.Output == "json" {
-		encoder := json.NewEncoder(std.Out)
-		encoder.SetIndent("", "  ")
-		return encoder.Encode(placement)
+		return stdio.PrintJSON(std.Out, placement)
 	}
 	return printPlacement(std.Out, placement)
 }
