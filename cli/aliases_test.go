@@ -1,12 +1,21 @@
 package cli
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
 	"os"
+	"path"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"shoal/internal/testkit/doctest"
+	"shoal/peer/backup/backupkey"
 	"shoal/peer/ops/adminapi"
 )
 
@@ -53,6 +62,86 @@ func TestSettingAliases(t *testing.T) {
 		}
 		if _, err := invoke(t, Parts{}, "set", former+"x"); err == nil || !strings.Contains(err.Error(), current) {
 			t.Errorf("a typo in %s: %v", former, err)
+		}
+	}
+}
+
+// formerNames matches the released names that no help, message or page shows any more.
+var formerNames = regexp.MustCompile(`peer (?:reboot|restore|volume (?:restore|backups)|setup --(?:remove|replace|restore))(?:[^s\w]|$)`)
+
+func TestFormerCommandNamesAreHidden(t *testing.T) {
+	texts := doctest.Sources(t, repository, func(name string) bool {
+		return slices.Contains([]string{".go", ".ts", ".tsx", ".md", ".yaml"}, path.Ext(name)) && !strings.HasSuffix(name, "_test.go")
+	})
+	delete(texts, "CHANGELOG.md")
+	for file, text := range texts {
+		for line := range strings.Lines(text) {
+			isTableOfAliases := file == "docs/command-line.md" && strings.HasPrefix(line, "|")
+			isComment := strings.HasPrefix(strings.TrimSpace(line), "//")
+			if name := formerNames.FindString(line); name != "" && !isTableOfAliases && !isComment {
+				t.Errorf("%s shows %s", file, name)
+			}
+		}
+	}
+	for binary, p := range programs() {
+		for line, hidden := range map[string]string{
+			"--help": `\n  (reboot|restore) `, "volume --help": `\n  volume (restore|backups)`, "setup --help": `--(remove|replace|restore|at)\b`,
+		} {
+			if out, err := output(t, p, line); err != nil || regexp.MustCompile(hidden).MatchString(out) {
+				t.Errorf("%s: peer %s: %v\n%s", binary, line, err, out)
+			}
+		}
+		for _, line := range []string{"node reboot --timeout 0s a", "reboot --timeout 0s a", "node remove --timeout 0s a", "setup --remove --timeout 0s a"} {
+			if _, err := output(t, p, line); !strings.Contains(fmt.Sprint(err), "not a positive duration") {
+				t.Errorf("%s: peer %s: %v", binary, line, err)
+			}
+		}
+	}
+}
+
+// TestRestoreNamesAgree runs without a peer, and so without quorum.
+func TestRestoreNamesAgree(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("SHOAL_DATA_DIR", "data")
+	secret, _, err := backupkey.New()
+	err = errors.Join(err, os.Mkdir("empty", 0o700))
+	for name, content := range map[string]string{"key": secret, "passphrase": "word", "cluster.backup": "content"} {
+		err = errors.Join(err, os.WriteFile(name, []byte(content), 0o600))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	report := func(action string, r Restore) error {
+		return fmt.Errorf("%s %s into %s as %q with %q", action, r.File, filepath.Base(r.DataDir), r.Name, r.PassphraseFile+r.KeyFile)
+	}
+	parts := Parts{
+		Restore:  func(_ context.Context, r Restore, _ io.ReadSeeker) error { return report("restore", r) },
+		Rehearse: func(_ context.Context, r Restore, _ io.ReadSeeker, _ io.Writer) error { return report("check", r) },
+	}
+	for _, test := range []struct{ shown, released, flags, want string }{
+		{
+			"backup restore-cluster --this-host --node-name n", "restore --name n", "cluster.backup --passphrase-file passphrase --data-dir other",
+			`restore cluster.backup into other as "n" with "passphrase"`,
+		},
+		{"backup restore-cluster --this-host --dry-run", "restore --check", "cluster.backup --key-file key", `check cluster.backup into data as "" with "key"`},
+		{"backup restore-cluster --this-host", "restore", "cluster.backup --at 2d", "--at chooses among"},
+		{"backup check", "restore --check", "cluster.backup --passphrase-file passphrase", `check cluster.backup into data as "" with "passphrase"`},
+		{"backup list-volumes", "volume backups", "empty --key-file key -o json", "[]"},
+		{"backup restore-volume", "volume restore", "shop/db empty --key-file key --yes", "no peer runs"},
+	} {
+		shown := fmt.Sprintln(invoke(t, parts, strings.Fields(test.shown+" "+test.flags)...))
+		released := fmt.Sprintln(invoke(t, parts, strings.Fields(test.released+" "+test.flags)...))
+		if shown != released || !strings.Contains(shown, test.want) {
+			t.Errorf("peer %s: %s\npeer %s: %s", test.shown, shown, test.released, released)
+		}
+	}
+	for line, want := range map[string]string{
+		"backup restore-cluster cluster.backup":                    "the hosts are missing",
+		"backup restore-cluster cluster.backup root@a --this-host": "takes no hosts",
+		"backup restore-cluster /mnt root@a --node-name n":         "need --this-host",
+	} {
+		if _, err := invoke(t, parts, strings.Fields(line)...); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("peer %s: %v", line, err)
 		}
 	}
 }

@@ -95,6 +95,8 @@ func TestHelpReadsTheManual(t *testing.T) {
 			"help compose up":           `^Usage: peer compose up`,
 			"help logs":                 `(?s)--grep=.*\n====`,
 			"help backup":               `(?s)^Usage: peer backup .*Manual: peer help backup-restore\n$`,
+			"help node reboot":          `^Usage: peer node reboot`,
+			"help node drain":           `^Sections of the manual`,
 			"help token create":         `--ttl`,
 			"leave --help":              `--lose-data`,
 			"help wildcard certificate": `\n  peer help tls wildcard-certificates\n`,

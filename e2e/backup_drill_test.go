@@ -36,7 +36,7 @@ type drill struct {
 
 const (
 	drillBucket  = "s3://backups/drill?endpoint=http://127.0.0.1:9000"
-	drillRestore = "setup -F ../ssh/config --restore " + drillBucket + " --key-file ../backup.key root@x --guest root@y"
+	drillRestore = "backup restore-cluster -F ../ssh/config " + drillBucket + " --key-file ../backup.key root@x --guest root@y"
 )
 
 // TestRestoreDrill loses every host, and restores everything onto fewer hosts with other names, from the laptop and with one command.

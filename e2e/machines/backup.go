@@ -113,7 +113,7 @@ func (m *machines) createBackup(ctx context.Context) error {
 	}
 	for _, command := range []struct{ what, line, want string }{
 		{"`peer backup create --wait`, with a local and a replicated volume", "peer backup create --wait", "The backup is complete."},
-		{"`peer restore --check`", "peer restore --check --key-file " + backupKey + " " + backupDir, "The backup is whole and can be restored"},
+		{"`peer backup check`", "peer backup check --key-file " + backupKey + " " + backupDir, "The backup is whole and can be restored"},
 	} {
 		err := m.timed(command.what, m.hosts[:1], func(h *host) error {
 			out, err := h.run(ctx, command.line)
