@@ -52,7 +52,7 @@ type grammar struct {
 	Migrate    migrateCommand     `cmd:"" help:"Check what of another Kubernetes cluster, such as k3s, runs on Shoal."`
 	Upgrade    upgradeCommand     `cmd:"" help:"Rolling upgrade of all nodes without downtime, with automatic rollback of a node that fails."`
 	Volume     volumeCommand      `cmd:"" help:"List volumes; export, import, migrate, check or rescue one."`
-	Restore    Restore            `cmd:"" hidden:"" help:"Alias of 'peer backup restore-cluster --this-host', and with --check of 'peer backup check'."`
+	Restore    Restore            `cmd:"" hidden:"" help:"Alias of 'peer backup restore-cluster --this-host', or of 'peer backup check'."`
 	Token      tokenCommand       `cmd:"" help:"Create, list and delete join tokens."`
 	Kubeconfig kubeconfigCommand  `cmd:"" help:"Issue a kubeconfig for an administrator or another user."`
 	Image      imageCommand       `cmd:"" help:"Push images to the cluster's registry; import and list images on this host."`

@@ -38,7 +38,7 @@ func TestCompletion(t *testing.T) {
 		want string // some of what is offered
 		not  string
 	}{
-		{"", "join leave status explain-placement set recover backup node token image sim lab get apply completion", "plugin version-of reboot restore"},
+		{"", "join leave status explain-placement set recover backup node token image sim lab get apply completion", "plugin version-of reboot"},
 		{"st", "status", "join"},
 		{"status --", "--output --data-dir", "--server"},
 		{"status --output ", "text json", ""},

@@ -16,7 +16,8 @@ var dispatchers = []struct{ family, files, within, route string }{
 		`info\.Resource == (?:releaseapi\.)?(\S+)(?: && info\.Verb == "(\w+)")?`},
 	{"logs", "peer/ops/logs/*.go", `(?s).*`, `r\.URL\.Path != logapi\.(\w+)`},
 	{"admin", "peer/ops/adminapi/*.go",
-		`(?ms)^func (?:Remote|handleStatusAndSettings|handleBackups|handleVolumes|handleVolumeData|handlePlacements|handleDisks|handleChecks)\(.*?^}$`,
+		`(?ms)^func (?:Remote|handleStatusAndSettings|handleBackups|handleVolumes|handleVolumeData|handlePlacements|` +
+			`handleDisks|handleChecks)\(.*?^}$`,
 		`(\w+)\(mux, (\w+Path)|mux\.(Handle\w*)\(([^,]+),`},
 	{"registry", "peer/registry/distribution/*.go", `(?ms)^\s*unknownRoute routeKind = iota.*?^\)`, `(?m)^\s*(\w+Route)\b`},
 	{"ui", "peer/ops/console/page/page.go", `(?m)^\s*case name == .*`, `name == "([^"]*)"`},

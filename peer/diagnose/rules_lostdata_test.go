@@ -83,7 +83,9 @@ func TestLostVolumeOfAReadyPod(t *testing.T) {
 	claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: localvolume.DataLost, Status: corev1.ConditionTrue}}
 	for _, ref := range refs {
 		got := explain(ref)
-		for _, want := range []string{"false ", "users has lost its data on node b", "runs without the data of", "peer backup restore-volume shop/users"} {
+		for _, want := range []string{
+			"false ", "users has lost its data on node b", "runs without the data of", "peer backup restore-volume shop/users",
+		} {
 			if !strings.Contains(got, want) {
 				t.Errorf("%s: want %q in %s", ref.Kind, want, got)
 			}

@@ -32,7 +32,8 @@ func (d *check) checkLocalVolumes() {
 		case v.Released:
 			d.add(KeptVolume, Warn, v.Claim, "volume %s of the deleted claim %s is only on %s, and is not moved", v.Name, v.Claim, d.self.Name)
 		case d.self.Down:
-			d.add(LocalClaim, Refuse, v.Claim, only+" (keep its disk; if the disk is lost: peer backup restore-volume --node %[2]s)", v.Claim, d.self.Name)
+			d.add(LocalClaim, Refuse, v.Claim, only+" (keep its disk; if the disk is lost: peer backup restore-volume --node %[2]s)",
+				v.Claim, d.self.Name)
 		case v.Migratable && !d.self.Guest:
 			d.add(LocalClaim, Refuse, v.Claim, only+" (move it: peer volume migrate %[1]s --class local --node NODE)", v.Claim, d.self.Name)
 		default:

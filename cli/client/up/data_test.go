@@ -62,7 +62,8 @@ func TestUpFailsForLostData(t *testing.T) {
 		d.manifests = []releaseapi.Manifest{{Object: object}}
 		var out bytes.Buffer
 		err = d.checkData(t.Context(), &out, 3)
-		explains := strings.Contains(fmt.Sprint(err), "its data is lost") && strings.Contains(err.Error(), "peer backup restore-volume shop/data-db-0")
+		explains := strings.Contains(fmt.Sprint(err), "its data is lost") &&
+			strings.Contains(err.Error(), "peer backup restore-volume shop/data-db-0")
 		if (err != nil) != fails || explains != fails || out.Len() > 0 {
 			t.Errorf("%s: %v %s", manifest, err, &out)
 		}

@@ -176,7 +176,7 @@ var kinds = map[string]kind{
 	Notice:              {Info, 0, ""},
 
 	VolumeDegraded:     {Warning, 15 * time.Minute, "Start the missing node, or add a node with free disk space."},
-	VolumeUnavailable:  {Critical, time.Minute, "Start the missing nodes. If they cannot come back: peer volume accept, or peer backup restore-volume"},
+	VolumeUnavailable:  {Critical, time.Minute, "Start the missing nodes. If they are lost: peer volume accept, or peer backup restore-volume"},
 	VolumeDamaged:      {Critical, 0, "Free space on a full disk, or repair one that does not respond. For damaged blocks: peer volume scrub"},
 	VolumeNotBackedUp:  {Warning, 15 * time.Minute, "The backup is retried automatically. `peer backup list` shows the error."},
 	VolumeBackupBroken: {Critical, 0, "Run `peer backup create`: the volume gets a full backup."},

@@ -1,6 +1,7 @@
 // Package adminapi is the peer's local admin API: HTTP over the root-only Unix socket peer.sock in the data directory. `peer status`, `leave`,
 // `image`, `set`, `recover`, `backup` and `upgrade` use it to reach the local process without a kubeconfig and without quorum. The Kubernetes API
-// also serves the calls about the whole cluster that issue no keys, below [RemotePath]. The package compiles for every operating system, because the client imports it.
+// also serves the calls about the whole cluster that issue no keys, below [RemotePath]. The package compiles for every operating system,
+// because the client imports it.
 package adminapi
 
 import (
