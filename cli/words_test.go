@@ -70,6 +70,11 @@ func TestFlagsTakeTheirValues(t *testing.T) {
 			after = arguments
 		}
 		for _, flag := range command.Flags {
+			if flag.Required {
+				line = append(line, "--"+flag.Name+"=1")
+			}
+		}
+		for _, flag := range command.Flags {
 			if flag.IsBool() || flag.Name == "config" {
 				continue
 			}

@@ -70,7 +70,8 @@ func TestShownNamesDoWhatTheReleasedFlagsDo(t *testing.T) {
 		{"node remove root@b", "--remove root@b", "Remove b:"},
 		{"node remove --dry-run root@b", "--remove --dry-run root@b", "Dry run: no host was changed."},
 		{"node remove --timeout 0s root@b", "--remove --timeout 0s root@b", "not a positive duration"},
-		{"node remove -y --allow-outage root@b", "--remove -y --allow-outage root@b", "b: moving its pods and volumes"},
+		{"node remove -y root@b", "--remove -y root@b", "b: moving its pods and volumes"},
+		{"node remove --allow-outage root@b", "--remove --allow-outage root@b", "No host was changed"},
 		{"node replace $from --dry-run root@b root@c", "--replace --dry-run root@b root@c", "Replace b with c"},
 		{"restore-cluster $from /mnt root@c --at 2d", "--restore /mnt root@c --at 2d", "c: reading the backup"},
 	} {
