@@ -50,6 +50,9 @@ type hostCommand struct {
 func (h *hostCommand) Run(ctx context.Context, program *Program, parsed *kong.Context, source *connect.Source, std stdio.Streams) error {
 	name := strings.TrimPrefix(parsed.Selected().FullPath(), "peer ")
 	if slices.Contains(h.Args, "--help") || slices.Contains(h.Args, "-h") {
+		if help := parsed.Selected().Help; strings.HasPrefix(help, aliasHelp) { // the reference has no section for it
+			fmt.Fprintln(std.Out, help)
+		}
 		return printHostHelp(std.Out, program, name, h.Args)
 	}
 	if nodeChoices[name] == notRun {

@@ -35,7 +35,7 @@ type hostCommands struct {
 	Firewall   hostCommand `cmd:"" passthrough:"" name:"fix-firewall" help:"Allow pod traffic in a node's firewall."`
 	Audit      hostCommand `cmd:"" passthrough:"" help:"Check a node and its cluster against the CIS Kubernetes Benchmark."`
 	Join       hostCommand `cmd:"" passthrough:"" hidden:""`
-	Restore    hostCommand `cmd:"" passthrough:"" hidden:""`
+	Restore    hostCommand `cmd:"" passthrough:"" hidden:"" help:"Alias of 'peer backup restore-cluster --this-host'."`
 	Migrate    hostCommand `cmd:"" passthrough:"" hidden:""`
 	Sim        hostCommand `cmd:"" passthrough:"" hidden:""`
 	Lab        hostCommand `cmd:"" passthrough:"" hidden:""`
