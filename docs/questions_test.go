@@ -57,6 +57,8 @@ func TestQuestionsFindTheirSections(t *testing.T) {
 		rank := slices.IndexFunc(found, func(ref string) bool { return slices.Contains(strings.Fields(answers), ref) }) + 1
 		if rank < 1 || rank > 3 {
 			t.Errorf("%q: %s has the rank %d, and the first three are %q", question, answers, rank, found[:min(3, len(found))])
+		} else if rank > 1 {
+			t.Logf("%q: rank %d", question, rank)
 		}
 	}
 }
