@@ -8,35 +8,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Clients of a Service with affinity come back to where they were sent before. The rules that remember it are here, those that recall it with the
-// others.
+// With session affinity, a client returns to its previous target. The rules that record the target are here; addChain has those that read it.
 
-// addMemory makes a chain that remembers where a client was sent. Both addresses are loaded at once, and then the second one is replaced by what was
-// dialled: see windows.
-func (k *kernelRuleset) addMemory(c Chain) {
+// addAffinityChain adds a chain that records a client's target. It loads source and destination in one expression, and then overwrites the
+// destination with the original one: see padRegisters.
+func (k *kernelRuleset) addAffinityChain(c Chain) {
 	addresses := &expr.Payload{DestRegister: k.reg.source, Base: expr.PayloadBaseNetworkHeader, Offset: k.family.Source, Len: 2 * k.family.Bytes}
 	k.addRule(k.conn.AddChain(k.chain(c)),
-		[]expr.Any{addresses}, k.loadDialled(),
+		[]expr.Any{addresses}, k.loadOriginalFront(),
 		k.family.Load(k.reg.target, k.family.Destination), loadPort(k.reg.targetPort),
-		[]expr.Any{k.remember(unix.NFT_DYNSET_OP_UPDATE, k.reg.target, time.Duration(c.Affinity)*time.Second)})
+		[]expr.Any{k.affinityOperation(unix.NFT_DYNSET_OP_UPDATE, k.reg.target, time.Duration(c.Affinity)*time.Second)})
 }
 
-func (k *kernelRuleset) remember(operation, target uint32, timeout time.Duration) expr.Any {
+func (k *kernelRuleset) affinityOperation(operation, target uint32, timeout time.Duration) expr.Any {
 	return &expr.Dynset{
 		SrcRegKey: k.reg.source, SrcRegData: target, SetID: k.maps.affinity.ID, SetName: k.maps.affinity.Name, Operation: operation, Timeout: timeout,
 	}
 }
 
-// Bytes of windows.
-const longWindow, shortWindow = 16, 8
+// The sizes for padRegisters, in bytes.
+const longPad, shortPad = 16, 8
 
-// windows are zeros from a register on, of which the first 4 bytes stay, while something else is written over the rest. The tool nft takes the
-// results of maps, and the address that was dialled, for 0 bytes long, and ends with an assertion where they are part of a key. It does not look what
-// is written into something longer that begins before. For addresses of IPv6 it takes a second one.
-func (k *kernelRuleset) windows(register uint32, first, second int) []expr.Any {
-	windows := []expr.Any{&expr.Immediate{Register: register, Data: make([]byte, first)}}
+// padRegisters fills registers with zeros. The first 4 bytes remain, and later expressions overwrite the rest.
+//
+// This works around the nft tool, which treats map results and conntrack's original address as 0 bytes long, and fails an assertion when they are
+// part of a key. It does not notice a value that is written into a longer one that begins earlier. An IPv6 address needs a second fill.
+func (k *kernelRuleset) padRegisters(register uint32, first, second int) []expr.Any {
+	fills := []expr.Any{&expr.Immediate{Register: register, Data: make([]byte, first)}}
 	if k.family.Table == nftables.TableFamilyIPv6 {
-		windows = append(windows, &expr.Immediate{Register: register + uint32(first)/4, Data: make([]byte, second)})
+		fills = append(fills, &expr.Immediate{Register: register + uint32(first)/4, Data: make([]byte, second)})
 	}
-	return windows
+	return fills
 }

@@ -16,13 +16,13 @@ import (
 )
 
 func allPorts(s *corev1.Service) {
-	everywhere(&s.Spec)
+	exposed(&s.Spec)
 	s.Annotations = map[string]string{annotations.AllPorts: "true"}
 }
 
-// Kompose makes no Service for a container that declares no ports: https://github.com/kubernetes/kompose/issues/1326
+// Kompose creates no Service for a container that declares no ports: https://github.com/kubernetes/kompose/issues/1326
 func TestAllPortsPackets(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	a, aIP := w.pod("a")
 	b, bIP := w.pod("b")
 	_, cIP := w.pod("c")
@@ -34,7 +34,7 @@ func TestAllPortsPackets(t *testing.T) {
 		w.expectRefused(a, network, "10.96.0.10:81")         // by the pod
 		w.expectRefused(a, network, "10.96.0.11:8080")
 	}
-	w.expectRefused(w.outside, "tcp4", "192.0.2.1:8080") // only the cluster IP has all ports
+	w.expectRefused(w.external, "tcp4", "192.0.2.1:8080") // only the cluster IP has all ports
 	for _, command := range []string{"nft list ruleset", "nft -j list ruleset"} {
 		out, err := exec.Command("sh", "-c", command).CombinedOutput()
 		if text := strings.ToLower(string(out)); err != nil || strings.Contains(text, "error") || !strings.Contains(text, "any_2") {
@@ -66,7 +66,7 @@ func TestAllPortsPackets(t *testing.T) {
 }
 
 func TestAllPortsOfIPv6(t *testing.T) {
-	w := newWorldOf(t, both())
+	w := newTestbedOf(t, dualStackNode())
 	a, aIP := w.pod6("a")
 	_, bIP := w.pod6("b")
 	web := service(func(spec *corev1.ServiceSpec) { spec.ClusterIPs = append(spec.ClusterIPs, "fd96::10") })
@@ -96,9 +96,9 @@ func TestAllPortsInMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	for port, want := range map[uint16]string{80: "10.32.7.2:8080", 5432: "10.32.7.2:5432"} {
-		fate, targets := memory.Lookup(netip.MustParseAddr("10.32.7.9"), FrontKey{netip.MustParseAddr("10.96.0.10"), TCP, port})
-		if fate != Sent || !slices.Equal(targets, []netip.AddrPort{netip.MustParseAddrPort(want)}) {
-			t.Errorf("port %d: %v to %v, want %s", port, fate, targets, want)
+		outcome, targets := memory.Lookup(netip.MustParseAddr("10.32.7.9"), FrontKey{netip.MustParseAddr("10.96.0.10"), TCP, port})
+		if outcome != Translated || !slices.Equal(targets, []netip.AddrPort{netip.MustParseAddrPort(want)}) {
+			t.Errorf("port %d: %v to %v, want %s", port, outcome, targets, want)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func testNode() Node {
 
 func pointer[T any](v T) *T { return &v }
 
-// service makes a Service with one port, 80 → 8080/TCP, at 10.96.0.10.
+// service returns a Service with one port, 80 → 8080/TCP, at 10.96.0.10.
 func service(change func(*corev1.ServiceSpec)) *corev1.Service {
 	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}}
 	s.Spec = corev1.ServiceSpec{
@@ -74,7 +74,7 @@ func hinted(zones ...string) func(*discoveryv1.Endpoint) {
 	}
 }
 
-// describe says what clients of a Service meet, by way of Memory.
+// describe returns the outcomes of a client's connections to a Service, as Memory computes them.
 func describe(t *testing.T, s *corev1.Service, client string, slices ...*discoveryv1.EndpointSlice) string {
 	t.Helper()
 	memory := &Memory{}
@@ -89,15 +89,15 @@ func describe(t *testing.T, s *corev1.Service, client string, slices ...*discove
 	var out []string
 	for _, addr := range []string{"10.96.0.10:80", "192.0.2.1:30080", "198.51.100.7:80"} {
 		at := netip.MustParseAddrPort(addr)
-		fate, targets := memory.Lookup(netip.MustParseAddr(client), FrontKey{at.Addr(), TCP, at.Port()})
-		switch fate {
-		case Passed:
+		outcome, targets := memory.Lookup(netip.MustParseAddr(client), FrontKey{at.Addr(), TCP, at.Port()})
+		switch outcome {
+		case Unmatched:
 			out = append(out, "-")
 		case Refused:
 			out = append(out, "refused")
 		case Dropped:
 			out = append(out, "dropped")
-		case Sent:
+		case Translated:
 			var last []string
 			for _, target := range targets {
 				last = append(last, fmt.Sprint(target.Addr().AsSlice()[3]))
@@ -108,11 +108,10 @@ func describe(t *testing.T, s *corev1.Service, client string, slices ...*discove
 	return strings.Join(out, " ")
 }
 
-// Each case says what a client meets at the cluster IP, the NodePort and the external IP: the last bytes of the
-// targets' addresses, or its fate.
-func TestWhoAnswers(t *testing.T) {
+// Each case gives the result at the cluster IP, the NodePort and the external IP: the last bytes of the targets' addresses, or the outcome.
+func TestEndpointSelection(t *testing.T) {
 	const inside, outside = "10.33.0.9", "203.0.113.5"
-	everywhere := func(s *corev1.ServiceSpec) {
+	exposed := func(s *corev1.ServiceSpec) {
 		s.Type, s.Ports[0].NodePort, s.ExternalIPs = corev1.ServiceTypeNodePort, 30080, []string{"198.51.100.7"}
 	}
 	both := func(changes ...func(*corev1.ServiceSpec)) func(*corev1.ServiceSpec) {
@@ -126,40 +125,40 @@ func TestWhoAnswers(t *testing.T) {
 	internalLocal := func(s *corev1.ServiceSpec) {
 		s.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicyLocal)
 	}
-	here, there := endpoint("10.32.7.2", "n1", nil), endpoint("10.32.8.3", "n2", nil)
+	local, remote := endpoint("10.32.7.2", "n1", nil), endpoint("10.32.8.3", "n2", nil)
 	for _, c := range []struct {
 		name, client, want string
 		change             func(*corev1.ServiceSpec)
 		endpoints          []discoveryv1.Endpoint
 	}{
-		{"cluster IP", inside, "2,3 - -", nil, []discoveryv1.Endpoint{here, there}},
-		{"no endpoints", inside, "refused refused refused", everywhere, nil},
-		{"only unready", inside, "refused refused refused", everywhere, []discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", unready)}},
-		{"unready left out", inside, "3 3 3", everywhere, []discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", unready), there}},
-		{"terminating only while none is ready", inside, "3 3 3", everywhere,
-			[]discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", terminating), there}},
-		{"terminating as a last resort", inside, "2 2 2", everywhere,
+		{"cluster IP", inside, "2,3 - -", nil, []discoveryv1.Endpoint{local, remote}},
+		{"no endpoints", inside, "refused refused refused", exposed, nil},
+		{"only unready", inside, "refused refused refused", exposed, []discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", unready)}},
+		{"unready endpoints are skipped", inside, "3 3 3", exposed, []discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", unready), remote}},
+		{"terminating only while none is ready", inside, "3 3 3", exposed,
+			[]discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", terminating), remote}},
+		{"terminating as a last resort", inside, "2 2 2", exposed,
 			[]discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", terminating), endpoint("10.32.8.3", "n2", unready)}},
-		{"from outside", outside, "2,3 2,3 2,3", everywhere, []discoveryv1.Endpoint{here, there}},
-		{"external policy Local from outside", outside, "2,3 2 2", both(everywhere, externalLocal), []discoveryv1.Endpoint{here, there}},
-		{"external policy Local from inside", inside, "2,3 2,3 2,3", both(everywhere, externalLocal), []discoveryv1.Endpoint{here, there}},
-		{"external policy Local, none here", outside, "3 dropped dropped", both(everywhere, externalLocal), []discoveryv1.Endpoint{there}},
-		{"external policy Local, none here, from inside", inside, "3 3 3", both(everywhere, externalLocal), []discoveryv1.Endpoint{there}},
-		{"external policy Local, none at all", outside, "refused refused refused", both(everywhere, externalLocal), nil},
-		{"external policy Local keeps the terminating here", outside, "3 2 2", both(everywhere, externalLocal),
-			[]discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", terminating), there}},
-		{"internal policy Local", inside, "2 2,3 2,3", both(everywhere, internalLocal), []discoveryv1.Endpoint{here, there}},
-		{"internal policy Local, none here", inside, "dropped 3 3", both(everywhere, internalLocal), []discoveryv1.Endpoint{there}},
+		{"from outside", outside, "2,3 2,3 2,3", exposed, []discoveryv1.Endpoint{local, remote}},
+		{"external policy Local from outside", outside, "2,3 2 2", both(exposed, externalLocal), []discoveryv1.Endpoint{local, remote}},
+		{"external policy Local from inside", inside, "2,3 2,3 2,3", both(exposed, externalLocal), []discoveryv1.Endpoint{local, remote}},
+		{"external policy Local, none local", outside, "3 dropped dropped", both(exposed, externalLocal), []discoveryv1.Endpoint{remote}},
+		{"external policy Local, none local, from inside", inside, "3 3 3", both(exposed, externalLocal), []discoveryv1.Endpoint{remote}},
+		{"external policy Local, none at all", outside, "refused refused refused", both(exposed, externalLocal), nil},
+		{"external policy Local keeps a terminating local endpoint", outside, "3 2 2", both(exposed, externalLocal),
+			[]discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", terminating), remote}},
+		{"internal policy Local", inside, "2 2,3 2,3", both(exposed, internalLocal), []discoveryv1.Endpoint{local, remote}},
+		{"internal policy Local, none local", inside, "dropped 3 3", both(exposed, internalLocal), []discoveryv1.Endpoint{remote}},
 		{"zone hints", inside, "2 - -", nil, []discoveryv1.Endpoint{
 			endpoint("10.32.7.2", "n1", hinted("east")), endpoint("10.32.8.3", "n2", hinted("west"))}},
 		{"zone hints for others only", inside, "2,3 - -", nil, []discoveryv1.Endpoint{
 			endpoint("10.32.7.2", "n1", hinted("west")), endpoint("10.32.8.3", "n2", hinted("west"))}},
-		{"zone hints incomplete", inside, "2,3 - -", nil, []discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", hinted("east")), there}},
+		{"zone hints incomplete", inside, "2,3 - -", nil, []discoveryv1.Endpoint{endpoint("10.32.7.2", "n1", hinted("east")), remote}},
 		{"headless", inside, "refused - -", func(s *corev1.ServiceSpec) { s.ClusterIP, s.ClusterIPs = "None", []string{"None"} },
-			[]discoveryv1.Endpoint{here}},
+			[]discoveryv1.Endpoint{local}},
 		{"external name", inside, "refused - -", func(s *corev1.ServiceSpec) { s.Type = corev1.ServiceTypeExternalName },
-			[]discoveryv1.Endpoint{here}},
-		{"one endpoint twice", inside, "2 - -", nil, []discoveryv1.Endpoint{here, here}},
+			[]discoveryv1.Endpoint{local}},
+		{"one endpoint twice", inside, "2 - -", nil, []discoveryv1.Endpoint{local, local}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got := describe(t, service(c.change), c.client, slice(c.endpoints...)); got != c.want {
@@ -169,18 +168,17 @@ func TestWhoAnswers(t *testing.T) {
 	}
 }
 
-// TestLabelsLeaveServicesToOthers gives a Service to another proxy, and marks endpoints as those of names alone.
-func TestLabelsLeaveServicesToOthers(t *testing.T) {
+func TestProxyNameAndHeadlessLabels(t *testing.T) {
 	const inside = "10.33.0.9"
-	elsewhere := service(nil)
-	elsewhere.Labels = map[string]string{"service.kubernetes.io/service-proxy-name": "another"}
-	if got := describe(t, elsewhere, inside, slice(endpoint("10.32.7.2", "n1", nil))); got != "refused - -" {
-		t.Errorf("a Service of another proxy: %s, want none at its addresses", got)
+	otherProxy := service(nil)
+	otherProxy.Labels = map[string]string{"service.kubernetes.io/service-proxy-name": "another"}
+	if got := describe(t, otherProxy, inside, slice(endpoint("10.32.7.2", "n1", nil))); got != "refused - -" {
+		t.Errorf("a Service of another proxy: %s, want no fronts", got)
 	}
-	names := slice(endpoint("10.32.8.3", "n2", nil))
-	names.Name, names.Labels[corev1.IsHeadlessService] = "web-y", ""
-	if got := describe(t, service(nil), inside, slice(endpoint("10.32.7.2", "n1", nil)), names); got != "2 - -" {
-		t.Errorf("with a slice of a headless Service: %s, want the other slice's endpoint alone", got)
+	headless := slice(endpoint("10.32.8.3", "n2", nil))
+	headless.Name, headless.Labels[corev1.IsHeadlessService] = "web-y", ""
+	if got := describe(t, service(nil), inside, slice(endpoint("10.32.7.2", "n1", nil)), headless); got != "2 - -" {
+		t.Errorf("with a slice of a headless Service: %s, want only the other slice's endpoint", got)
 	}
 }
 
@@ -198,7 +196,7 @@ func TestLoadBalancerAddresses(t *testing.T) {
 	}
 }
 
-// A node answers at its own address alone, whoever else has the Service, and leaves alone what its host cannot do without.
+// A node serves only its own addresses, not those of other nodes, and never its reserved ports.
 func TestNodeAddresses(t *testing.T) {
 	s := service(func(s *corev1.ServiceSpec) {
 		s.Type, s.ExternalIPs = corev1.ServiceTypeLoadBalancer, []string{"192.0.2.1", "192.0.2.2", "198.51.100.1", "198.51.100.2"}
@@ -229,14 +227,14 @@ func TestNodeAddresses(t *testing.T) {
 	}
 }
 
-// Users who may make Services cannot take another's address by naming it, whatever the names are.
-func TestNobodyTakesAnothersAddress(t *testing.T) {
+// A user who can create Services cannot hijack an address by listing it, however the Services' names sort.
+func TestExternalIPsCannotHijackAddresses(t *testing.T) {
 	memory := &Memory{}
 	proxy, err := Open(t.Context(), Config{Node: testNode(), Ruleset: memory})
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := func(name, age string, change func(*corev1.Service)) *corev1.Service {
+	newService := func(name, age string, change func(*corev1.Service)) *corev1.Service {
 		since, err := time.Parse(time.DateOnly, age)
 		if err != nil {
 			t.Fatal(err)
@@ -251,20 +249,20 @@ func TestNobodyTakesAnothersAddress(t *testing.T) {
 		s.Name, s.Labels[discoveryv1.LabelServiceName] = name+"-x", name
 		return s
 	}
-	greedy := made("a-greedy", "2020-01-01", func(s *corev1.Service) {
+	hijacker := newService("a-greedy", "2020-01-01", func(s *corev1.Service) {
 		s.Spec.ClusterIP, s.Spec.ClusterIPs = "10.96.0.66", []string{"10.96.0.66"}
 		s.Spec.ExternalIPs = []string{"10.96.0.10", "10.32.7.9", "198.51.100.7", "198.51.100.8", "192.0.2.2"}
 	})
-	owner := made("b-owner", "2021-01-01", func(s *corev1.Service) {
+	owner := newService("b-owner", "2021-01-01", func(s *corev1.Service) {
 		s.Spec.Type = corev1.ServiceTypeLoadBalancer
 		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "198.51.100.7"}}
 	})
-	late := made("a-late", "2022-01-01", func(s *corev1.Service) {
+	late := newService("a-late", "2022-01-01", func(s *corev1.Service) {
 		s.Spec.ClusterIP, s.Spec.ClusterIPs = "10.96.0.67", []string{"10.96.0.67"}
 		s.Spec.ExternalIPs = []string{"198.51.100.8"}
 	})
 	batch := services.Batch{
-		Services: []*corev1.Service{greedy, owner, late},
+		Services: []*corev1.Service{hijacker, owner, late},
 		Slices:   []*discoveryv1.EndpointSlice{at("a-greedy", 66), at("b-owner", 10), at("a-late", 67)}, Full: true,
 	}
 	if err := proxy.Sync(t.Context(), batch); err != nil {
@@ -279,25 +277,25 @@ func TestNobodyTakesAnothersAddress(t *testing.T) {
 			}
 		}
 	}
-	const greedys, owners, nobody = "[10.32.7.66:8080]", "[10.32.7.10:8080]", "[]"
+	const hijackers, owners, none = "[10.32.7.66:8080]", "[10.32.7.10:8080]", "[]"
 	expect("at first", map[string]string{
-		"10.96.0.10": owners, "10.32.7.9": nobody, "198.51.100.7": owners, "198.51.100.8": greedys, "192.0.2.2": greedys,
+		"10.96.0.10": owners, "10.32.7.9": none, "198.51.100.7": owners, "198.51.100.8": hijackers, "192.0.2.2": hijackers,
 	})
-	// A node joins that has the address.
+	// A node with that address joins.
 	if err := proxy.SetAddresses(t.Context(), nil, map[netip.Addr]bool{netip.MustParseAddr("192.0.2.2"): true}); err != nil {
 		t.Fatal(err)
 	}
-	expect("with another node", map[string]string{"192.0.2.2": nobody, "198.51.100.8": greedys})
-	if err := proxy.Sync(t.Context(), services.Batch{Services: []*corev1.Service{made("a-greedy", "2020-01-01", func(s *corev1.Service) {
+	expect("with another node", map[string]string{"192.0.2.2": none, "198.51.100.8": hijackers})
+	if err := proxy.Sync(t.Context(), services.Batch{Services: []*corev1.Service{newService("a-greedy", "2020-01-01", func(s *corev1.Service) {
 		s.Spec.ClusterIP, s.Spec.ClusterIPs = "10.96.0.66", []string{"10.96.0.66"}
 	})}}); err != nil {
 		t.Fatal(err)
 	}
-	expect("once it is let go", map[string]string{"198.51.100.8": "[10.32.7.67:8080]"})
+	expect("after its release", map[string]string{"198.51.100.8": "[10.32.7.67:8080]"})
 }
 
-// A host port is one of the node's addresses, whatever the pod says, and none that the host needs.
-func TestHostPortsAreOfTheNode(t *testing.T) {
+// A host port is served only at the node's addresses, regardless of hostIP. A reserved port yields to the host.
+func TestHostPortAddresses(t *testing.T) {
 	node := testNode()
 	node.Reserved, node.Further = []uint16{7443}, []netip.Addr{netip.MustParseAddr("198.51.100.1")}
 	for _, c := range []struct {
@@ -326,14 +324,14 @@ func TestHostPortsAreOfTheNode(t *testing.T) {
 		if got != c.want {
 			t.Errorf("hostIP %q, port %d: %q, want %q", c.hostIP, c.port, got, c.want)
 		}
-		if told := node.Problem(port) != ""; told != (c.want == "" && !port.HostIP.IsLoopback() || c.port == 7443) {
-			t.Errorf("hostIP %q, port %d: %q is said about it", c.hostIP, c.port, node.Problem(port))
+		if reported := node.Problem(port) != ""; reported != (c.want == "" && !port.HostIP.IsLoopback() || c.port == 7443) {
+			t.Errorf("hostIP %q, port %d: the problem is %q", c.hostIP, c.port, node.Problem(port))
 		}
 	}
 }
 
-// TestBehindARouter: what comes to a node's address has another one when its router has led it to the host.
-func TestBehindARouter(t *testing.T) {
+// Behind a NAT, packets to the node's IP arrive at the address of the host's interface.
+func TestNodeBehindNAT(t *testing.T) {
 	node := testNode()
 	node.Behind = netip.MustParseAddr("10.0.0.5")
 	s := service(func(spec *corev1.ServiceSpec) {
@@ -355,7 +353,7 @@ func TestBehindARouter(t *testing.T) {
 		t.Errorf("host port at %v", ports)
 	}
 	if own := node.Own(); !slices.Equal(own, []netip.Addr{node.Behind}) {
-		t.Errorf("programs could listen at %v", own)
+		t.Errorf("Own returns %v", own)
 	}
 }
 
@@ -388,7 +386,7 @@ func TestPublicAddress(t *testing.T) {
 	}
 }
 
-func TestCompileSurvivesOddObjects(t *testing.T) {
+func TestCompileSkipsInvalidFields(t *testing.T) {
 	odd := slice(discoveryv1.Endpoint{}, discoveryv1.Endpoint{Addresses: []string{"not an address"}},
 		discoveryv1.Endpoint{Addresses: []string{"fd00::1"}})
 	odd.Ports = append(odd.Ports, discoveryv1.EndpointPort{}, discoveryv1.EndpointPort{Name: pointer("http"), Port: pointer(int32(99999))})
@@ -403,7 +401,7 @@ func TestCompileSurvivesOddObjects(t *testing.T) {
 	}
 }
 
-func TestHostPortGoesBeforeService(t *testing.T) {
+func TestHostPortOverridesService(t *testing.T) {
 	memory := &Memory{}
 	proxy, err := Open(t.Context(), Config{Node: testNode(), Ruleset: memory})
 	if err != nil {
@@ -429,13 +427,13 @@ func TestHostPortGoesBeforeService(t *testing.T) {
 	}
 }
 
-// TestSilentNodesAreLeftOut drops endpoints on nodes that do not answer, but never the last ones that are ready.
-func TestSilentNodesAreLeftOut(t *testing.T) {
+// Endpoints on unreachable nodes are avoided, unless they are the last ready ones.
+func TestUnreachableNodesAreAvoided(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		node := testNode()
 		node.Silent = map[string]bool{}
 		for _, name := range []string{"n2", "n3"} {
-			node.Silent[name] = rapid.Bool().Draw(t, name+" is silent")
+			node.Silent[name] = rapid.Bool().Draw(t, name+" is unreachable")
 		}
 		var all []candidate
 		for i := range rapid.IntRange(0, 5).Draw(t, "endpoints") {
@@ -443,23 +441,24 @@ func TestSilentNodesAreLeftOut(t *testing.T) {
 			ready := rapid.Bool().Draw(t, "ready")
 			all = append(all, candidate{
 				target: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), 80), ready: ready, terminating: !ready,
-				silent: node.Silent[on],
+				unreachable: node.Silent[on],
 			})
 		}
-		got, before := usable(heard(all, node)), usable(all)
+		got, before := usable(preferReachable(all, node)), usable(all)
 		if len(before) > 0 && len(got) == 0 {
-			t.Fatalf("%v became nothing", before)
+			t.Fatalf("%v were all removed", before)
 		}
-		heardReady := slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.silent })
+		anyReachable := slices.ContainsFunc(all, func(c candidate) bool { return c.ready && !c.unreachable })
 		for _, c := range all {
-			if want := c.ready && (!heardReady || !c.silent); slices.Contains(before, c.target) && c.ready && slices.Contains(got, c.target) != want {
+			want := c.ready && (!anyReachable || !c.unreachable)
+			if slices.Contains(before, c.target) && c.ready && slices.Contains(got, c.target) != want {
 				t.Fatalf("%+v: %t, want %t", c, !want, want)
 			}
 		}
 	})
 }
 
-// TestSetSilent changes only what has to be, and takes endpoints back when their node is heard again.
+// Endpoints return when their node is reachable again.
 func TestSetSilent(t *testing.T) {
 	memory := &Memory{}
 	proxy, err := Open(t.Context(), Config{Node: testNode(), Ruleset: memory})
@@ -473,34 +472,34 @@ func TestSetSilent(t *testing.T) {
 	}
 	front := FrontKey{Addr: netip.MustParseAddr("10.96.0.10"), Protocol: TCP, Port: 80}
 	for _, step := range []struct {
-		silent []string
-		want   int
+		unreachable []string
+		want        int
 	}{{nil, 2}, {[]string{"n2"}, 1}, {[]string{"n1", "n2"}, 2}, {[]string{"n3"}, 2}, {[]string{"n2"}, 1}, {nil, 2}} {
-		silent := map[string]bool{}
-		for _, name := range step.silent {
-			silent[name] = true
+		unreachable := map[string]bool{}
+		for _, name := range step.unreachable {
+			unreachable[name] = true
 		}
-		if err := proxy.SetSilent(t.Context(), silent); err != nil {
+		if err := proxy.SetSilent(t.Context(), unreachable); err != nil {
 			t.Fatal(err)
 		}
 		if _, targets := memory.Lookup(netip.MustParseAddr("10.32.1.9"), front); len(targets) != step.want {
-			t.Errorf("without %v it leads to %v, want %d", step.silent, targets, step.want)
+			t.Errorf("without %v the targets are %v, want %d", step.unreachable, targets, step.want)
 		}
 	}
 }
 
-// TestKubeDNSLeadsToTheNodesOwnNameServer, until somebody has it lead elsewhere.
-func TestKubeDNSLeadsToTheNodesOwnNameServer(t *testing.T) {
+// The Service kube-dns targets the node's own DNS server, unless it has endpoints.
+func TestKubeDNSTargetsNodeLocalDNS(t *testing.T) {
 	s := services.Service{Service: service(func(spec *corev1.ServiceSpec) { spec.Ports[0].Port = 53 })}
 	targets := func() string { return fmt.Sprint(Compile(s, testNode())[0].Targets) }
 	if s.Service.Name = "kube-dns"; targets() != "[]" {
-		t.Errorf("in another namespace it leads to %s", targets())
+		t.Errorf("in another namespace, the targets are %s", targets())
 	}
 	if s.Service.Namespace = "kube-system"; targets() != "[169.254.20.10:53]" {
-		t.Errorf("it leads to %s", targets())
+		t.Errorf("the targets are %s", targets())
 	}
 	if s.Slices = append(s.Slices, slice(endpoint("10.32.7.5", "n1", nil))); targets() != "[10.32.7.5:8080]" {
-		t.Errorf("with endpoints it leads to %s", targets())
+		t.Errorf("with endpoints the targets are %s", targets())
 	}
 }
 

@@ -40,8 +40,8 @@ const (
 
 // Connections lists the open connections with the addresses that remote selects. It reads the whole conntrack table.
 func (p *Proxy) Connections(remote func(netip.Addr) bool) (all []Connection, err error) {
-	for _, v := range p.versions {
-		found, err := v.ruleset.Connections(remote)
+	for _, f := range p.families {
+		found, err := f.ruleset.Connections(remote)
 		if err != nil {
 			return nil, err
 		}
@@ -52,8 +52,8 @@ func (p *Proxy) Connections(remote func(netip.Addr) bool) (all []Connection, err
 
 // Treat applies an action to each connection that still exists.
 func (p *Proxy) Treat(actions map[Connection]Action) (err error) {
-	for _, v := range p.versions {
-		err = errors.Join(err, v.ruleset.Treat(actions))
+	for _, f := range p.families {
+		err = errors.Join(err, f.ruleset.Treat(actions))
 	}
 	return err
 }

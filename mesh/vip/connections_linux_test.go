@@ -23,9 +23,9 @@ const strictFirewall = `table inet strict {
 	chain out { type filter hook output priority 0; meta l4proto tcp ct state invalid drop; }
 }`
 
-// remoteWorld adds a pod of another node, which is the endpoint of Service web, to a world of both IP families.
-type remoteWorld struct {
-	*world
+// remoteTestbed adds a pod of another node, which is the endpoint of Service web, to a dual-stack testbed.
+type remoteTestbed struct {
+	*testbed
 	family
 	local, remote *nstest.Namespace
 	localIP       string
@@ -33,15 +33,15 @@ type remoteWorld struct {
 
 type family struct{ remoteIP, service, nodePort string }
 
-func inBothFamilies(t *testing.T, test func(*testing.T, *remoteWorld)) {
+func inBothFamilies(t *testing.T, test func(*testing.T, *remoteTestbed)) {
 	for i, f := range []family{{"10.32.9.5", "10.96.0.10:80", "192.0.2.1:30080"}, {"fd32::a20:905", "[fd96::10]:80", "[2001:db8::1]:30080"}} {
 		t.Run(f.remoteIP, func(t *testing.T) {
-			w := &remoteWorld{world: newWorldOf(t, both()), family: f}
+			w := &remoteTestbed{testbed: newTestbedOf(t, dualStackNode()), family: f}
 			w.local, _ = w.pod("local")
 			w.localIP = w.network.Addresses("local")[i].String()
 			w.startRemote()
 			w.sh(nil, "nft '"+strictFirewall+"'")
-			w.sh(w.outside, "nft '"+strictFirewall+"'")
+			w.sh(w.external, "nft '"+strictFirewall+"'")
 			t.Cleanup(func() { w.sh(nil, "nft delete table inet strict") })
 			w.publish()
 			test(t, w)
@@ -49,11 +49,11 @@ func inBothFamilies(t *testing.T, test func(*testing.T, *remoteWorld)) {
 	}
 }
 
-func (w *remoteWorld) publish() {
+func (w *remoteTestbed) publish() {
 	if strings.Contains(w.remoteIP, ":") {
-		w.sync6(everywhere, endpoint(w.remoteIP, "n2", nil))
+		w.sync6(exposed, endpoint(w.remoteIP, "n2", nil))
 	} else {
-		w.sync(everywhere, endpoint(w.remoteIP, "n2", nil))
+		w.sync(exposed, endpoint(w.remoteIP, "n2", nil))
 	}
 }
 
@@ -65,7 +65,7 @@ func within(ns client, f func()) {
 	}
 }
 
-func (w *remoteWorld) sh(ns client, script string) {
+func (w *remoteTestbed) sh(ns client, script string) {
 	within(ns, func() {
 		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
 			w.t.Errorf("%s: %v: %s", script, err, out)
@@ -74,7 +74,7 @@ func (w *remoteWorld) sh(ns client, script string) {
 }
 
 // startRemote starts the remote pod, or a later pod with the same address.
-func (w *remoteWorld) startRemote() {
+func (w *remoteTestbed) startRemote() {
 	unplug := func() { _ = netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "tunnel"}}) } // if it exists
 	unplug()
 	w.remote = nstest.New(w.t)
@@ -86,7 +86,7 @@ func (w *remoteWorld) startRemote() {
 	nstest.Serve(w.remote.Listen("tcp", ":8080"), w.remote.ListenPacket("udp", ":8080"), "remote")
 }
 
-func (w *remoteWorld) silenceRemote() {
+func (w *remoteTestbed) cutOffRemote() {
 	w.sh(w.remote, `nft 'table inet off {
 		chain in { type filter hook input priority 0; policy drop; }
 		chain out { type filter hook output priority 0; policy drop; }
@@ -98,11 +98,11 @@ type route struct {
 	to   string
 }
 
-func (w *remoteWorld) routes() map[string]route {
+func (w *remoteTestbed) routes() map[string]route {
 	direct := net.JoinHostPort(w.remoteIP, "8080")
 	return map[string]route{
 		"pod to Service": {w.local, w.service}, "pod to pod": {w.local, direct}, "pod to published port": {w.local, w.nodePort},
-		"host to Service": {nil, w.service}, "host to pod": {nil, direct}, "outside to published port": {w.outside, w.nodePort},
+		"host to Service": {nil, w.service}, "host to pod": {nil, direct}, "outside to published port": {w.external, w.nodePort},
 	}
 }
 
@@ -111,7 +111,7 @@ func (r route) dial() (conn net.Conn, err error) {
 	return conn, err
 }
 
-func (w *remoteWorld) must(err error) {
+func (w *remoteTestbed) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
@@ -119,7 +119,7 @@ func (w *remoteWorld) must(err error) {
 }
 
 // connectAll returns the surviving end of a connection on each route, and of one from the remote pod. The remote pod echoes.
-func (w *remoteWorld) connectAll() map[string]net.Conn {
+func (w *remoteTestbed) connectAll() map[string]net.Conn {
 	conns := map[string]net.Conn{}
 	for name, r := range w.routes() {
 		conn, err := r.dial()
@@ -145,8 +145,8 @@ func (w *remoteWorld) connectAll() map[string]net.Conn {
 	return conns
 }
 
-// list waits until the node has so many connections with the remote pod.
-func (w *remoteWorld) list(count int) (found []Connection) {
+// list waits until the node has count connections with the remote pod.
+func (w *remoteTestbed) list(count int) (found []Connection) {
 	w.t.Helper()
 	nstest.Eventually(w.t, timeout, func() (err error) {
 		found, err = w.proxy.Connections(func(a netip.Addr) bool { return a.String() == w.remoteIP })
@@ -158,7 +158,7 @@ func (w *remoteWorld) list(count int) (found []Connection) {
 	return found
 }
 
-func (w *remoteWorld) treat(connections []Connection, action Action) {
+func (w *remoteTestbed) treat(connections []Connection, action Action) {
 	actions := map[Connection]Action{}
 	for _, c := range connections {
 		actions[c] = action
@@ -166,7 +166,7 @@ func (w *remoteWorld) treat(connections []Connection, action Action) {
 	w.must(w.proxy.Treat(actions))
 }
 
-func (w *remoteWorld) expectReset(conns map[string]net.Conn) {
+func (w *remoteTestbed) expectReset(conns map[string]net.Conn) {
 	w.t.Helper()
 	for name, conn := range conns {
 		if _, _, err := nstest.AskOn(conn, timeout); !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.ECONNABORTED) {
@@ -175,7 +175,7 @@ func (w *remoteWorld) expectReset(conns map[string]net.Conn) {
 	}
 }
 
-func (w *remoteWorld) send(conns map[string]net.Conn) {
+func (w *remoteTestbed) send(conns map[string]net.Conn) {
 	w.t.Helper()
 	for _, conn := range conns {
 		w.must(conn.SetDeadline(time.Time{}))
@@ -184,7 +184,7 @@ func (w *remoteWorld) send(conns map[string]net.Conn) {
 	}
 }
 
-func (w *remoteWorld) expectEcho(conns map[string]net.Conn) {
+func (w *remoteTestbed) expectEcho(conns map[string]net.Conn) {
 	w.t.Helper()
 	w.send(conns)
 	for name, conn := range conns {
@@ -195,12 +195,12 @@ func (w *remoteWorld) expectEcho(conns map[string]net.Conn) {
 }
 
 func TestResetClosesBusyAndIdleConnections(t *testing.T) {
-	inBothFamilies(t, func(_ *testing.T, w *remoteWorld) {
+	inBothFamilies(t, func(_ *testing.T, w *remoteTestbed) {
 		idle := w.connectAll()
 		busy := w.connectAll()
-		w.silenceRemote()
+		w.cutOffRemote()
 		w.send(busy)
-		w.sync(everywhere)
+		w.sync(exposed)
 		listed := w.list(len(idle) + len(busy))
 		w.treat(listed, Reset)
 		w.expectReset(idle)
@@ -211,7 +211,7 @@ func TestResetClosesBusyAndIdleConnections(t *testing.T) {
 }
 
 func TestResetNeedsNoRouteToThePod(t *testing.T) {
-	inBothFamilies(t, func(_ *testing.T, w *remoteWorld) {
+	inBothFamilies(t, func(_ *testing.T, w *remoteTestbed) {
 		conns := w.connectAll()
 		w.sh(nil, "ip link del tunnel") // the Node is deleted
 		w.treat(w.list(len(conns)), Reset)
@@ -220,8 +220,8 @@ func TestResetNeedsNoRouteToThePod(t *testing.T) {
 }
 
 func TestResetFailsDialsInProgress(t *testing.T) {
-	inBothFamilies(t, func(t *testing.T, w *remoteWorld) {
-		w.silenceRemote()
+	inBothFamilies(t, func(t *testing.T, w *remoteTestbed) {
+		w.cutOffRemote()
 		results := make(chan error, len(w.routes()))
 		for _, r := range w.routes() {
 			go func() {
@@ -239,7 +239,7 @@ func TestResetFailsDialsInProgress(t *testing.T) {
 }
 
 func TestResetSparesALaterPodWithTheSameAddress(t *testing.T) {
-	inBothFamilies(t, func(_ *testing.T, w *remoteWorld) {
+	inBothFamilies(t, func(_ *testing.T, w *remoteTestbed) {
 		old := w.connectAll()
 		listed := w.list(len(old))
 		w.startRemote()
@@ -252,12 +252,12 @@ func TestResetSparesALaterPodWithTheSameAddress(t *testing.T) {
 }
 
 func TestProbeSparesAPodThatWasCutOff(t *testing.T) {
-	inBothFamilies(t, func(_ *testing.T, w *remoteWorld) {
+	inBothFamilies(t, func(_ *testing.T, w *remoteTestbed) {
 		conns := w.connectAll()
-		w.silenceRemote()
-		w.sync(everywhere)
+		w.cutOffRemote()
+		w.sync(exposed)
 		w.open() // the peer restarts
-		w.sync(everywhere)
+		w.sync(exposed)
 		w.sh(w.remote, "nft delete table inet off")
 		w.treat(w.list(len(conns)), Probe)
 		w.expectEcho(conns)
@@ -265,7 +265,7 @@ func TestProbeSparesAPodThatWasCutOff(t *testing.T) {
 }
 
 func TestProbeClosesConnectionsFromBeforeAReboot(t *testing.T) {
-	inBothFamilies(t, func(_ *testing.T, w *remoteWorld) {
+	inBothFamilies(t, func(_ *testing.T, w *remoteTestbed) {
 		old := w.connectAll()
 		w.startRemote()
 		later := w.connectAll()

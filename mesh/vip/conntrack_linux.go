@@ -8,42 +8,40 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// A UDP client that keeps sending from one port is one endless connection to the kernel: its first packet decided the
-// target, and only deleting the conntrack entry makes the next packet choose again. TCP connections stay, unless
-// their pod is lost: see Connection.
+// To conntrack, a UDP client that keeps sending from one port is one endless connection. Its first packet chose the target, and only deleting the
+// entry makes the next packet choose again. TCP connections are kept, unless their pod is lost: see Connection.
 //
-// While the rules were gone, it was different for all protocols. The kernel translates a connection by what its rules say of the first packet, and
-// never again: once an entry is confirmed, nf_nat_setup_info leaves it as it is, and a client that repeats its SYN gets nowhere until it gives up.
-// Connections that were translated before go on, since the translation is in their entries.
+// Entries of any protocol are stale if they were created while the rules were missing. The kernel decides on NAT only for the first packet:
+// nf_nat_setup_info does not change a confirmed entry, so the client's retransmitted SYNs stay untranslated until it gives up. Connections that
+// were translated earlier continue, because their entries hold the translation.
 
-// staleFlows matches UDP entries of which stale says so: where they were sent, and who answers. Those two are the same where nothing was
-// translated, because the address was not served when the client began. Of other protocols it matches those that were not translated although lost
-// says that they should be.
+// staleFlows is a conntrack filter. It matches a UDP entry if stale accepts its original destination and its reply source. The two are equal if the
+// address was not served when the client began. It matches an untranslated entry of another protocol if needsNAT accepts its destination.
 type staleFlows struct {
-	stale func(StickyKey) bool
-	lost  func(FrontKey) bool
+	stale    func(StickyKey) bool
+	needsNAT func(FrontKey) bool
 }
 
 // MatchConntrackFlow implements netlink's filter.
 func (f staleFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
-	dialled, target := addrPort(flow.Forward.DstIP, flow.Forward.DstPort), addrPort(flow.Reverse.SrcIP, flow.Reverse.SrcPort)
-	front := FrontKey{Addr: dialled.Addr(), Protocol: Protocol(flow.Forward.Protocol), Port: dialled.Port()}
+	destination, target := addrPort(flow.Forward.DstIP, flow.Forward.DstPort), addrPort(flow.Reverse.SrcIP, flow.Reverse.SrcPort)
+	front := FrontKey{Addr: destination.Addr(), Protocol: Protocol(flow.Forward.Protocol), Port: destination.Port()}
 	if front.Protocol == UDP {
-		return f.matchUDP(dialled, target)
+		return f.matchUDP(destination, target)
 	}
-	return dialled == target && (f.lost(front) || f.lost(front.anyPort()))
+	return destination == target && (f.needsNAT(front) || f.needsNAT(front.anyPort()))
 }
 
-func (f staleFlows) matchUDP(dialled, target netip.AddrPort) bool {
-	front := FrontKey{Addr: dialled.Addr(), Protocol: UDP, Port: dialled.Port()}
-	// The entry does not tell whether an AnyPort front made it. One that is deleted needlessly is made again by the next packet.
+func (f staleFlows) matchUDP(destination, target netip.AddrPort) bool {
+	front := FrontKey{Addr: destination.Addr(), Protocol: UDP, Port: destination.Port()}
+	// The entry does not show whether an AnyPort front created it. If it is deleted needlessly, the next packet re-creates it.
 	return f.stale(StickyKey{Front: front, Target: target}) ||
-		dialled.Port() == target.Port() && f.stale(StickyKey{Front: front.anyPort(), Target: netip.AddrPortFrom(target.Addr(), AnyPort)})
+		destination.Port() == target.Port() && f.stale(StickyKey{Front: front.anyPort(), Target: netip.AddrPortFrom(target.Addr(), AnyPort)})
 }
 
-// forgetOverruled deletes the entries that lead to targets just removed, and those that lead past a front that was just opened. It reads all
-// UDP entries, once per batch.
-func (k *kernelRuleset) forgetOverruled(c Changes) error {
+// deleteOutdatedFlows deletes the UDP entries whose target was just removed, and those that bypass a front that just got its first target. It reads
+// conntrack once per batch.
+func (k *kernelRuleset) deleteOutdatedFlows(c Changes) error {
 	if len(c.Gone)+len(c.Opened) == 0 {
 		return nil
 	}
@@ -54,21 +52,21 @@ func (k *kernelRuleset) forgetOverruled(c Changes) error {
 	for _, front := range c.Opened {
 		opened[front] = struct{}{}
 	}
-	for _, e := range c.Add.Endpoints { // all that an opened front has
+	for _, e := range c.Add.Endpoints { // includes all targets of an opened front
 		targets[StickyKey{e.Key.Front, e.Target}] = struct{}{}
 	}
-	overruled := staleFlows{stale: func(key StickyKey) bool {
-		_, left := gone[key]
-		_, fresh := opened[key.Front]
+	outdated := staleFlows{stale: func(key StickyKey) bool {
+		_, removed := gone[key]
+		_, isOpened := opened[key.Front]
 		_, current := targets[key]
-		return left || fresh && !current
+		return removed || isOpened && !current
 	}}
-	return k.udp.forget(overruled.matchUDP)
+	return k.udp.deleteIf(outdated.matchUDP)
 }
 
-// forgetStale deletes the entries that lead from one of our fronts to what is not its target any more, whenever that
-// happened: after a restart it is unknown what changed meanwhile. An address that is the host's own may be a program's there.
-func (k *kernelRuleset) forgetStale(s State) error {
+// deleteStaleFlows deletes the entries whose destination is a front, but whose target is not one of that front's. After a restart it is unknown
+// what has changed meanwhile. It keeps TCP and SCTP connections to a shared front, because they may belong to a host process.
+func (k *kernelRuleset) deleteStaleFlows(s State) error {
 	targets := map[StickyKey]struct{}{}
 	fronts := map[FrontKey]struct{}{}
 	for key, target := range s.Endpoints {
@@ -81,24 +79,24 @@ func (k *kernelRuleset) forgetStale(s State) error {
 		return nil
 	}
 	return k.deleteFlows(func(key StickyKey) bool {
-		_, ours := fronts[key.Front]
+		_, isFront := fronts[key.Front]
 		_, current := targets[key]
-		return ours && !current
+		return isFront && !current
 	}, func(front FrontKey) bool {
-		_, ours := fronts[front]
+		_, isFront := fronts[front]
 		_, shared := s.Shared[front]
-		return ours && !shared
+		return isFront && !shared
 	})
 }
 
-func (k *kernelRuleset) deleteFlows(stale func(StickyKey) bool, lost func(FrontKey) bool) error {
-	if _, err := k.links.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(k.family.Table), staleFlows{stale, lost}); err != nil {
+func (k *kernelRuleset) deleteFlows(stale func(StickyKey) bool, needsNAT func(FrontKey) bool) error {
+	if _, err := k.links.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(k.family.Table), staleFlows{stale, needsNAT}); err != nil {
 		return fmt.Errorf("delete stale conntrack entries: %w", err)
 	}
 	return nil
 }
 
 func addrPort(ip net.IP, port uint16) netip.AddrPort {
-	addr, _ := netip.AddrFromSlice(ip) // no address: equals no front
+	addr, _ := netip.AddrFromSlice(ip) // an invalid address matches no front
 	return netip.AddrPortFrom(addr.Unmap(), port)
 }

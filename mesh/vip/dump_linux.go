@@ -18,8 +18,7 @@ import (
 	"shoal/mesh/nft"
 )
 
-// Dump reads the table back from the kernel: the elements as State prints them, then each chain that is not made from
-// the state with the number of its rules.
+// Dump reads the table from the kernel. It prints the elements as State does, and then the number of rules in each base chain.
 func (k *kernelRuleset) Dump(context.Context) (string, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -29,40 +28,40 @@ func (k *kernelRuleset) Dump(context.Context) (string, error) {
 	}
 	text := state.String()
 	for _, chain := range slices.Sorted(maps.Keys(rules)) {
-		if _, shape := parseChain(chain); !shape {
+		if _, parsed := parseChain(chain); !parsed {
 			text += fmt.Sprintf("base %s: %d rules\n", chain, rules[chain])
 		}
 	}
 	return text, nil
 }
 
-// read returns the elements, and how many rules each chain has; both empty if there is no table.
+// read returns the elements, and the number of rules per chain. Both are empty if there is no table.
 func (k *kernelRuleset) read() (State, map[string]int, error) {
 	s := NewState()
-	shapes, rules, err := k.readRules()
+	chains, rules, err := k.readRules()
 	if err != nil || len(rules) == 0 {
 		return s, rules, err
 	}
-	s.Chains = shapes
+	s.Chains = chains
 	return s, rules, k.readElements(s)
 }
 
-// readRules returns the chains that are made from the state, but for those that are about to go, and how many rules there are in each of all.
-func (k *kernelRuleset) readRules() (shapes map[Chain]struct{}, rules map[string]int, err error) {
+// readRules returns the chains that belong to a State, and the number of rules in every chain. It omits the chains that await deletion.
+func (k *kernelRuleset) readRules() (chains map[Chain]struct{}, rules map[string]int, err error) {
 	if rules, err = nft.Rules(k.maps.table); err != nil {
 		return nil, nil, err
 	}
-	shapes = map[Chain]struct{}{}
+	chains = map[Chain]struct{}{}
 	for name := range rules {
-		shape, ours := parseChain(name)
+		parsed, ours := parseChain(name)
 		switch {
-		case ours && slices.Contains(k.idle, shape):
+		case ours && slices.Contains(k.unused, parsed):
 			delete(rules, name)
 		case ours:
-			shapes[shape] = struct{}{}
+			chains[parsed] = struct{}{}
 		}
 	}
-	return shapes, rules, nil
+	return chains, rules, nil
 }
 
 func (k *kernelRuleset) readElements(s State) error {
@@ -156,11 +155,11 @@ func decodeVerdict(data []byte) (Verdict, error) {
 	if kind == expr.VerdictDrop {
 		return Verdict{Drop: true}, nil
 	}
-	shape, ok := parseChain(chain)
+	parsed, ok := parseChain(chain)
 	if kind != expr.VerdictGoto || !ok {
 		return Verdict{}, fmt.Errorf("verdict %d to chain %q is not one of ours", kind, chain)
 	}
-	return Verdict{Chain: shape}, nil
+	return Verdict{Chain: parsed}, nil
 }
 
 // parseChain reverses Chain.Name.

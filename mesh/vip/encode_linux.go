@@ -13,16 +13,16 @@ import (
 	"shoal/mesh/nft"
 )
 
-// Keys are concatenations: every part is padded to 4 bytes. Addresses and ports are in network order, the index of an
-// endpoint is in the machine's, because that is how numgen writes it.
+// Keys are concatenations whose fields are each padded to 4 bytes. Addresses and ports are in network byte order. An endpoint's index is in host
+// byte order, because numgen writes it so.
 
 const (
 	indexBytes  = 4
-	longestKey  = 48 // a front and a target of IPv6, with what is before it
-	paddedBytes = 4  // a protocol, a port
+	longestKey  = 48 // an IPv6 front and target, with the padding between them
+	paddedBytes = 4  // the size of a protocol or a port
 )
 
-// frontBytes are an address, a protocol and a port.
+// frontBytes is the size of an encoded FrontKey.
 func (k *kernelRuleset) frontBytes() int { return int(k.family.Bytes) + 2*paddedBytes }
 
 func encodeFront(f FrontKey) []byte {
@@ -52,7 +52,7 @@ func encodeEndpoint(e EndpointElement) nftables.SetElement {
 	}
 }
 
-// encodeMemory puts a front where the rules have what was dialled: see windows.
+// encodeMemory pads a front as the rules pad the original destination: see padRegisters.
 func encodeMemory(v VerdictElement) nftables.SetElement {
 	element := encodeVerdict(v)
 	element.Key = append(make([]byte, paddedBytes, longestKey), element.Key...)
@@ -62,7 +62,7 @@ func encodeMemory(v VerdictElement) nftables.SetElement {
 	return element
 }
 
-// encodeSticky puts the target where the rules have what they recall: see windows.
+// encodeSticky pads the target as the rules pad the remembered target: see padRegisters.
 func encodeSticky(k StickyKey) nftables.SetElement {
 	key := append(append(encodeFront(k.Front), 0, 0, 0, 0), encodeTarget(k.Target)...)
 	if k.Target.Addr().Is4() {
@@ -75,11 +75,11 @@ func (k *kernelRuleset) decodeSticky(key []byte) (netip.AddrPort, error) {
 	return k.decodeTarget(key[min(len(key), k.frontBytes()+paddedBytes):])
 }
 
-// encodeSource makes an element of a set of ranges: both ends of every part, also of those that are one value.
+// encodeSource returns an element of an interval set, which needs both ends of every field, even of a single value.
 func encodeSource(k SourceKey) nftables.SetElement {
 	front := encodeFront(k.Front)
 	return nftables.SetElement{
-		Key: slices.Concat(front, k.Source.Addr().AsSlice()), KeyEnd: slices.Concat(front, last(k.Source).AsSlice()),
+		Key: slices.Concat(front, k.Source.Addr().AsSlice()), KeyEnd: slices.Concat(front, lastAddress(k.Source).AsSlice()),
 	}
 }
 
@@ -88,7 +88,7 @@ func (k *kernelRuleset) decodeSource(key, end []byte) (netip.Prefix, error) {
 	if len(key) < whole || len(end) < whole {
 		return netip.Prefix{}, fmt.Errorf("range of %d and %d bytes is too short", len(key), len(end))
 	}
-	same := 0 // bits
+	same := 0 // leading bits that both ends share
 	for i := front; i < whole; i++ {
 		equal := bits.LeadingZeros8(key[i] ^ end[i])
 		same += equal
@@ -99,7 +99,7 @@ func (k *kernelRuleset) decodeSource(key, end []byte) (netip.Prefix, error) {
 	return netip.PrefixFrom(k.address(key[front:]), same), nil
 }
 
-// address reads one that is long enough.
+// address decodes the address at the start of data, whose length the caller has checked.
 func (k *kernelRuleset) address(data []byte) netip.Addr {
 	address, _ := netip.AddrFromSlice(data[:k.family.Bytes])
 	return address

@@ -14,7 +14,7 @@ import (
 
 // Entry says how a node serves clients from outside the cluster.
 type Entry struct {
-	// Open serves published ports also while a Service's status omits the node: clients keep coming to a node that was withdrawn.
+	// Open serves published ports even while a Service's status omits the node, because clients keep connecting to a node that was withdrawn.
 	Open bool
 	// AllAddresses is `peer set serve-addresses all`.
 	AllAddresses bool
@@ -22,10 +22,10 @@ type Entry struct {
 
 // Unserved are the host's other addresses that [Entry.AllAddresses] adds, in the kernel's order.
 func (n Node) Unserved() []netip.Addr {
-	return slices.DeleteFunc(slices.Clone(n.Further), func(a netip.Addr) bool { return !a.IsGlobalUnicast() || a == n.Behind || !n.lends(a) })
+	return slices.DeleteFunc(slices.Clone(n.Further), func(a netip.Addr) bool { return !a.IsGlobalUnicast() || a == n.Behind || !n.isClaimable(a) })
 }
 
-// Extra are the addresses beside IPs at which sites and published ports are served.
+// Extra returns the addresses other than IPs at which sites and published ports are served.
 func (n Node) Extra() []netip.Addr {
 	if !n.Entry.AllAddresses {
 		return nil
@@ -33,12 +33,12 @@ func (n Node) Extra() []netip.Addr {
 	return n.Unserved()
 }
 
-// entryIPs are the host's addresses at which a LoadBalancer Service is served, whatever its status lists. With the policy Local, that takes an
-// endpoint on this node.
+// entryIPs returns the host's addresses at which a LoadBalancer Service is served regardless of its status. The policy Local requires an endpoint
+// on this node.
 func entryIPs(s *corev1.Service, node Node, hasLocal bool) []netip.Addr {
 	if !node.Entry.Open || s.Spec.Type != corev1.ServiceTypeLoadBalancer || !visitors.IsOnNodes(s) ||
 		s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && !hasLocal ||
-		!slices.ContainsFunc(clusterIPs(&s.Spec), node.speaks) {
+		!slices.ContainsFunc(clusterIPs(&s.Spec), node.inFamily) {
 		return nil
 	}
 	return slices.Concat(node.IPs, node.Extra())
@@ -50,29 +50,29 @@ func (p *Proxy) SetEntry(ctx context.Context, entry Entry) error {
 	defer p.mu.Unlock()
 	if p.node.Entry != entry {
 		p.node.Entry = entry
-		for _, v := range p.versions {
-			v.node.Entry = entry
+		for _, f := range p.families {
+			f.node.Entry = entry
 		}
 		p.compileEntries()
 	}
 	return p.flush(ctx)
 }
 
-// compileEntries compiles what depends on the Entry and on the extra addresses.
+// compileEntries recompiles the fronts that depend on the Entry and on the extra addresses.
 func (p *Proxy) compileEntries() {
-	for _, v := range p.versions {
+	for _, f := range p.families {
 		for _, key := range p.index.Keys() {
 			if s, ok := p.index.Get(key); ok && s.Service.Spec.Type == corev1.ServiceTypeLoadBalancer {
-				v.table.Set(serviceOwner+key.String(), Compile(s, v.node))
+				f.table.Set(serviceOwner+key.String(), Compile(s, f.node))
 			}
 		}
 		for podUID, ports := range p.hostPorts {
-			v.table.Set(hostPortOwner+podUID, CompileHostPorts(ports, v.node))
+			f.table.Set(hostPortOwner+podUID, CompileHostPorts(ports, f.node))
 		}
 	}
 }
 
-// Stranded lists the Services whose ready endpoints are all on silent nodes.
+// Stranded lists the Services whose ready endpoints are all on unreachable nodes.
 func (p *Proxy) Stranded() (keys []types.NamespacedName) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,13 +84,13 @@ func (p *Proxy) Stranded() (keys []types.NamespacedName) {
 	return keys
 }
 
-func isStranded(s services.Service, silent map[string]bool) (stranded bool) {
+func isStranded(s services.Service, unreachable map[string]bool) (stranded bool) {
 	for _, slice := range s.Slices {
 		for _, e := range slice.Endpoints {
 			if !isTrue(e.Conditions.Ready, true) {
 				continue
 			}
-			if e.NodeName == nil || !silent[*e.NodeName] {
+			if e.NodeName == nil || !unreachable[*e.NodeName] {
 				return false
 			}
 			stranded = true

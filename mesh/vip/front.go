@@ -31,7 +31,7 @@ func (p Protocol) String() string {
 	return "protocol-" + strconv.Itoa(int(p))
 }
 
-// FrontKey is what a client dials: an address of a Service or of the node.
+// FrontKey is the destination that a client connects to: an address of a Service or of the node, with protocol and port.
 type FrontKey struct {
 	Addr     netip.Addr
 	Protocol Protocol
@@ -52,49 +52,48 @@ func (k FrontKey) compare(o FrontKey) int {
 	return cmp.Or(k.Addr.Compare(o.Addr), cmp.Compare(k.Protocol, o.Protocol), cmp.Compare(k.Port, o.Port))
 }
 
-// Front is one address and port that answers, and who answers. Fronts are never changed once made.
+// Front is a frontend: one address and port, with its targets. It is immutable.
 type Front struct {
 	Key FrontKey
 	// Targets serve clients in the cluster: pods and the nodes themselves. Sorted, without duplicates.
 	Targets []netip.AddrPort
-	// DropInside: without Targets, packets are dropped, because the policy Local forbids the endpoints that exist
-	// elsewhere. Otherwise they are refused.
+	// DropInside drops packets while there are no Targets, instead of rejecting them. It is set if endpoints exist only on other nodes, which
+	// internalTrafficPolicy: Local excludes.
 	DropInside bool
-	// LocalOutside: clients from outside the cluster are served by Local alone (externalTrafficPolicy: Local), and
-	// dropped when it is empty while Targets is not.
+	// LocalOutside sends clients from outside the cluster only to Local (externalTrafficPolicy: Local). Their packets are dropped if Local is empty
+	// and Targets is not.
 	LocalOutside bool
 	Local        []netip.AddrPort
-	// Shared: the address is the node's own. Where a program of the host has the port, the host keeps it.
+	// Shared marks an address of the node itself: a host process that listens on the port takes precedence.
 	Shared bool
-	// Sources are whom a load balancer's address answers (loadBalancerSourceRanges), masked, disjoint and sorted;
-	// none means everybody. The node itself is always answered.
+	// Sources are the allowed client CIDRs (loadBalancerSourceRanges): masked, disjoint and sorted. Empty allows all clients. The node itself is
+	// always allowed.
 	Sources []netip.Prefix
-	// Affinity is how long a client stays with the target it has had (sessionAffinity: ClientIP); 0 means each
-	// connection is its own.
+	// Affinity is how long a client keeps its target (sessionAffinity: ClientIP). 0 balances each connection separately.
 	Affinity time.Duration
-	// Claim says who has Key if others want it, too.
+	// Claim decides which owner gets Key if several want it.
 	Claim Claim
 }
 
-// Claim orders those who want the same address and port: by their right, then by age, then by name.
+// Claim ranks the owners that want the same address and port: by precedence, then by age. The Table breaks ties by name.
 type Claim struct {
-	Right Right
-	Since int64 // seconds
+	Precedence Precedence
+	Since      int64 // the owner's creation time, in Unix seconds
 }
 
 func (c Claim) compare(o Claim) int {
-	return cmp.Or(cmp.Compare(c.Right, o.Right), cmp.Compare(c.Since, o.Since))
+	return cmp.Or(cmp.Compare(c.Precedence, o.Precedence), cmp.Compare(c.Since, o.Since))
 }
 
-// Right is why a Service has an address and port.
-type Right uint8
+// Precedence is how an owner got an address and port.
+type Precedence uint8
 
-// The rights, the strongest first.
+// The precedences, strongest first.
 const (
-	OfHost   Right = iota // a host port belongs to the machine
-	Assigned              // by the API, to this Service alone: cluster IPs and node ports
-	Given                 // by the writer of load balancers' status
-	Named                 // by the maker of the Service: external IPs
+	FromHostPort  Precedence = iota // a pod's host port
+	FromAllocator                   // cluster IPs and node ports, which the API allocates to one Service only
+	FromStatus                      // load balancer IPs, which a controller writes
+	FromSpec                        // external IPs, which any author of a Service can write
 )
 
 func (f *Front) equal(o *Front) bool {
@@ -103,12 +102,12 @@ func (f *Front) equal(o *Front) bool {
 		slices.Equal(f.Targets, o.Targets) && slices.Equal(f.Local, o.Local) && slices.Equal(f.Sources, o.Sources)
 }
 
-// Chain names a chain that picks one of Count targets at random, or else remembers for so long who was sent where. There is one per distinct shape,
-// not one per Service: the modulus and the time must be constants of the rule.
+// Chain identifies an nftables chain that either picks one of Count targets at random, or records a client's target for session affinity. The
+// modulus and the timeout must be constants of a rule, so there is one chain per combination of these fields, not one per Service.
 type Chain struct {
 	Local    bool // picks among the targets for clients from outside
 	AnyPort  bool // picks among the targets of the address' AnyPort front, and keeps the port
-	Count    int  // 0: it picks none, and remembers
+	Count    int  // 0 for a chain that records affinity
 	Affinity int  // seconds; 0 means none
 }
 
@@ -130,7 +129,7 @@ func (c Chain) Name() string {
 	return name
 }
 
-// localIndex is where the numbering of Front.Local starts in the endpoints' map.
+// localIndex is the index of the first of Front.Local in the endpoints map.
 const localIndex = 1 << 16
 
 // Verdict is what happens to the first packet of a connection.
@@ -146,7 +145,7 @@ func (v Verdict) String() string {
 	return "goto " + v.Chain.Name()
 }
 
-// EndpointKey is a front's n-th target, or its n-th local one from localIndex on.
+// EndpointKey identifies a front's n-th target. Local targets are numbered from localIndex.
 type EndpointKey struct {
 	Front FrontKey
 	Index uint32
@@ -158,22 +157,22 @@ type StickyKey struct {
 	Target netip.AddrPort
 }
 
-// SourceKey says that clients from this range may use a guarded front.
+// SourceKey allows clients from this CIDR to use a front that has Sources.
 type SourceKey struct {
 	Front  FrontKey
 	Source netip.Prefix
 }
 
-// inside is the verdict for clients in the cluster; false: nothing matches, so the packet is refused.
-func (f *Front) inside() (Verdict, bool) {
+// internalVerdict is the verdict for clients in the cluster. Without one, the packet is rejected.
+func (f *Front) internalVerdict() (Verdict, bool) {
 	if len(f.Targets) > 0 {
 		return Verdict{Chain: Chain{AnyPort: f.Key.Port == AnyPort, Count: len(f.Targets), Affinity: f.affinitySeconds()}}, true
 	}
 	return Verdict{Drop: true}, f.DropInside
 }
 
-// outside is the verdict for clients from outside where it differs.
-func (f *Front) outside() (Verdict, bool) {
+// externalVerdict is the verdict for clients from outside the cluster, if they are treated differently.
+func (f *Front) externalVerdict() (Verdict, bool) {
 	if !f.LocalOutside {
 		return Verdict{}, false
 	}
@@ -183,19 +182,20 @@ func (f *Front) outside() (Verdict, bool) {
 	return Verdict{Drop: true}, len(f.Targets) > 0
 }
 
-// memory is the verdict for connections that were sent to a target, if clients are to come back there.
-func (f *Front) memory() (Verdict, bool) {
+// affinityVerdict is the verdict for connections after DNAT, if the front has session affinity.
+func (f *Front) affinityVerdict() (Verdict, bool) {
 	return Verdict{Chain: Chain{Affinity: f.affinitySeconds()}}, f.affinitySeconds() > 0
 }
 
 func (f *Front) affinitySeconds() int { return int(f.Affinity / time.Second) }
 
-// refused reports whether clients have to be told that nobody at all answers. At a shared address the host tells them, if it does not answer.
+// refused reports whether connections must be rejected for lack of endpoints. At a shared address the host's own stack does that, unless a process
+// listens.
 func (f *Front) refused() bool {
 	if f.Shared {
 		return false
 	}
-	_, inside := f.inside()
-	_, outside := f.outside()
+	_, inside := f.internalVerdict()
+	_, outside := f.externalVerdict()
 	return !inside && !outside
 }

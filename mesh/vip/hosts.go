@@ -9,25 +9,25 @@ import (
 	"slices"
 )
 
-// Host is another node: what it sends to pods itself, or for clients from outside, comes out of the tunnel from addresses of its pod range, which are
-// nobody's there.
+// Host is another node. Its own traffic to pods, and the external traffic that it forwards, leaves the tunnel with a source in its pod CIDR that
+// belongs to no pod: Node.Gateway or Node.ExternalSource.
 type Host struct {
 	Pods    netip.Prefix
-	Address netip.Addr // its own, of the same IP version
+	Address netip.Addr // the node's IP, in the family of Pods
 }
 
-// SetHosts says which other nodes there are. Pods here see connections of theirs from the nodes' own addresses, as Kubernetes has it.
+// SetHosts sets the other nodes. Local pods then see the node's IP as the source of its connections, as Kubernetes users expect.
 func (p *Proxy) SetHosts(ctx context.Context, hosts []Host) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var failed []error
-	for _, v := range p.versions {
-		seen := seenAs(hosts, v.node)
-		if err := v.showHosts(ctx, seen); err != nil {
-			failed = append(failed, fmt.Errorf("show pods the addresses of other nodes: %w", err))
+	for _, f := range p.families {
+		snat := hostSNAT(hosts, f.node)
+		if err := f.syncHostSNAT(ctx, snat); err != nil {
+			failed = append(failed, fmt.Errorf("install the source NAT for other nodes: %w", err))
 			continue
 		}
-		v.hosts = seen
+		f.hosts = snat
 	}
 	return errors.Join(failed...)
 }
@@ -36,41 +36,41 @@ func (p *Proxy) SetHosts(ctx context.Context, hosts []Host) error {
 func (p *Proxy) AddHosts(ctx context.Context, hosts []Host) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, v := range p.versions {
-		more := seenAs(hosts, v.node)
+	for _, f := range p.families {
+		more := hostSNAT(hosts, f.node)
 		for from := range more {
-			if _, known := v.hosts[from]; known {
+			if _, known := f.hosts[from]; known {
 				return false
 			}
 		}
-		if v.hosts == nil || len(more) > 0 && v.ruleset.ShowMoreHosts(ctx, more) != nil {
+		if f.hosts == nil || len(more) > 0 && f.ruleset.AddHostSNAT(ctx, more) != nil {
 			return false
 		}
-		maps.Copy(v.hosts, more)
+		maps.Copy(f.hosts, more)
 	}
 	return true
 }
 
-// showHosts adds those that have joined, which takes the kernel the same time however many there are. For anything else the table is replaced.
-func (v *version) showHosts(ctx context.Context, seen map[netip.Addr]netip.Addr) error {
-	more := maps.Clone(seen)
-	maps.DeleteFunc(more, func(from, to netip.Addr) bool { return v.hosts[from] == to })
-	allStay := v.hosts != nil && len(seen)-len(more) == len(v.hosts)
-	if allStay && (len(more) == 0 || v.ruleset.ShowMoreHosts(ctx, more) == nil) {
+// syncHostSNAT only adds entries if nodes have only joined, which costs the same in a cluster of any size. Otherwise it replaces the table.
+func (f *familyProxy) syncHostSNAT(ctx context.Context, snat map[netip.Addr]netip.Addr) error {
+	more := maps.Clone(snat)
+	maps.DeleteFunc(more, func(from, to netip.Addr) bool { return f.hosts[from] == to })
+	onlyAdded := f.hosts != nil && len(snat)-len(more) == len(f.hosts)
+	if onlyAdded && (len(more) == 0 || f.ruleset.AddHostSNAT(ctx, more) == nil) {
 		return nil
 	}
-	return v.ruleset.ShowHosts(ctx, v.node.PodCIDR, seen)
+	return f.ruleset.SetHostSNAT(ctx, f.node.PodCIDR, snat)
 }
 
-// seenAs leads from the addresses in the tunnel to those that pods are to see, of the IP version of node. Behind a NAT another node may have the same
-// address as this one, which pods would then answer. PURE.
-func seenAs(hosts []Host, node Node) map[netip.Addr]netip.Addr {
-	seen := map[netip.Addr]netip.Addr{}
+// hostSNAT maps the other nodes' sources in the tunnel to their IPs, in the IP family of node. It skips a node that has the same IP as this one,
+// which is possible behind a NAT, because the pods' replies would go to this node.
+func hostSNAT(hosts []Host, node Node) map[netip.Addr]netip.Addr {
+	snat := map[netip.Addr]netip.Addr{}
 	for _, h := range hosts {
-		if node.speaks(h.Address) && node.speaks(h.Pods.Addr()) && !slices.Contains(node.IPs, h.Address) {
-			there := Node{PodCIDR: h.Pods}
-			seen[there.Gateway()], seen[there.Stranger()] = h.Address, h.Address
+		if node.inFamily(h.Address) && node.inFamily(h.Pods.Addr()) && !slices.Contains(node.IPs, h.Address) {
+			other := Node{PodCIDR: h.Pods}
+			snat[other.Gateway()], snat[other.ExternalSource()] = h.Address, h.Address
 		}
 	}
-	return seen
+	return snat
 }

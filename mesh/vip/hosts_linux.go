@@ -14,12 +14,12 @@ import (
 	"shoal/mesh/nft"
 )
 
-// hostsTable has one rule. It stands alone because nodes change seldom, and never together with Services:
+// hostsTable has one rule. It is a separate table because nodes change rarely, and independently of Services:
 //
 //	nat postrouting srcnat: ip daddr PODS snat to ip saddr map @hosts
 //
-// What this node only leads on, between two that are behind a NAT, keeps its address: the tunnel there takes no other. Network policies judge
-// packets before that, by the addresses of the pod network.
+// Traffic that this node only relays between two nodes behind NAT keeps its source, because their tunnel accepts no other. Network policies are
+// evaluated before this rule, so they see the addresses of the pod network.
 func (k *kernelRuleset) hostsTable() *nftables.Table {
 	return &nftables.Table{Name: hostsTable, Family: k.family.Table}
 }
@@ -28,14 +28,14 @@ func (k *kernelRuleset) hostsMap() *nftables.Set {
 	return &nftables.Set{Table: k.hostsTable(), ID: 1, Name: "hosts", IsMap: true, KeyType: k.family.Address, DataType: k.family.Address}
 }
 
-func (k *kernelRuleset) stageHosts(seen map[netip.Addr]netip.Addr) error {
-	return nft.InChunks(k.conn.SetAddElements, k.hostsMap(), slices.Collect(maps.Keys(seen)), func(from netip.Addr) nftables.SetElement {
-		return nftables.SetElement{Key: from.AsSlice(), Val: seen[from].AsSlice()}
+func (k *kernelRuleset) stageHosts(snat map[netip.Addr]netip.Addr) error {
+	return nft.InChunks(k.conn.SetAddElements, k.hostsMap(), slices.Collect(maps.Keys(snat)), func(from netip.Addr) nftables.SetElement {
+		return nftables.SetElement{Key: from.AsSlice(), Val: snat[from].AsSlice()}
 	})
 }
 
-// ShowMoreHosts implements Ruleset.
-func (k *kernelRuleset) ShowMoreHosts(_ context.Context, more map[netip.Addr]netip.Addr) error {
+// AddHostSNAT implements Ruleset.
+func (k *kernelRuleset) AddHostSNAT(_ context.Context, more map[netip.Addr]netip.Addr) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err := k.stageHosts(more); err != nil {
@@ -47,19 +47,19 @@ func (k *kernelRuleset) ShowMoreHosts(_ context.Context, more map[netip.Addr]net
 	return nil
 }
 
-// ShowHosts replaces the table.
-func (k *kernelRuleset) ShowHosts(_ context.Context, pods netip.Prefix, seen map[netip.Addr]netip.Addr) error {
+// SetHostSNAT replaces the table.
+func (k *kernelRuleset) SetHostSNAT(_ context.Context, pods netip.Prefix, snat map[netip.Addr]netip.Addr) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	table := k.hostsTable()
 	k.conn.AddTable(table)
-	k.conn.DelTable(table) // whatever was there, gone in the same transaction
+	k.conn.DelTable(table) // add, delete and add replaces the table atomically, whether or not it exists
 	k.conn.AddTable(table)
 	hosts := k.hostsMap()
 	if err := k.conn.AddSet(hosts, nil); err != nil {
 		return err
 	}
-	if err := k.stageHosts(seen); err != nil {
+	if err := k.stageHosts(snat); err != nil {
 		return err
 	}
 	chain := k.conn.AddChain(&nftables.Chain{
@@ -76,6 +76,6 @@ func (k *kernelRuleset) ShowHosts(_ context.Context, pods netip.Prefix, seen map
 	if err := k.conn.Flush(); err != nil {
 		return fmt.Errorf("replace nftables table %s: %w", table.Name, err)
 	}
-	k.shown = true
+	k.hostsInstalled = true
 	return nil
 }

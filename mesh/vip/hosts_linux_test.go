@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestHostsComeAndGo: a pod sees each under its own address, and one that joins is added to the table that stands.
-func TestHostsComeAndGo(t *testing.T) {
-	w := newWorld(t)
+// A pod sees each node's IP as the source, and a joining node is added without replacing the table.
+func TestHostSNATFollowsNodes(t *testing.T) {
+	w := newTestbed(t)
 	_, pod := w.pod("a")
 	host := func(pods, address string) Host {
 		return Host{netip.MustParsePrefix(pods), netip.MustParseAddr(address)}
@@ -22,27 +22,27 @@ func TestHostsComeAndGo(t *testing.T) {
 		firstLine, _, _ = strings.Cut(string(out), "\n")
 		return firstLine
 	}
-	sees := func(want string, hosts ...Host) {
+	expectSource := func(want string, hosts ...Host) {
 		t.Helper()
 		if err := w.proxy.SetHosts(t.Context(), append(hosts, host("203.0.113.0/24", "198.51.100.3"))); err != nil {
 			t.Fatal(err)
 		}
-		w.expect(w.outside, "tcp4", pod+":8080", want, "a")
+		w.expect(w.external, "tcp4", pod+":8080", want, "a")
 	}
-	const outside = "192.0.2.8/29" // its address is the first of these
-	sees("192.0.2.9")
+	const outside = "192.0.2.8/29" // the external host's address is the first of this CIDR
+	expectSource("192.0.2.9")
 	before := nft("list")
-	sees("198.51.100.1", host(outside, "198.51.100.1"))
+	expectSource("198.51.100.1", host(outside, "198.51.100.1"))
 	if after := nft("list"); after != before {
 		t.Errorf("%q was replaced by %q for a host that joined", before, after)
 	}
-	sees("198.51.100.2", host(outside, "198.51.100.2"))
-	sees("192.0.2.9")
+	expectSource("198.51.100.2", host(outside, "198.51.100.2"))
+	expectSource("192.0.2.9")
 	if !w.proxy.AddHosts(t.Context(), []Host{host(outside, "198.51.100.4")}) || w.proxy.AddHosts(t.Context(), []Host{host(outside, "198.51.100.5")}) {
-		t.Error("a host can be added once")
+		t.Error("AddHosts must accept a pod CIDR exactly once")
 	}
-	w.expect(w.outside, "tcp4", pod+":8080", "198.51.100.4", "a")
-	sees("192.0.2.9")
+	w.expect(w.external, "tcp4", pod+":8080", "198.51.100.4", "a")
+	expectSource("192.0.2.9")
 	nft("delete")
-	sees("198.51.100.1", host(outside, "198.51.100.1"))
+	expectSource("198.51.100.1", host(outside, "198.51.100.1"))
 }

@@ -12,8 +12,8 @@ import (
 	"shoal/mesh/podnet"
 )
 
-// pods makes the bridge, whose address the route to the services needs.
-func pods(t testing.TB) {
+// openPodNetwork creates the bridge, whose address is the source of the route to the Service CIDR.
+func openPodNetwork(t testing.TB) {
 	t.Helper()
 	node := testNode()
 	n, err := podnet.Open(t.Context(), podnet.Config{PodCIDR: node.PodCIDR, ClusterCIDR: node.ClusterCIDR})
@@ -27,10 +27,10 @@ func pods(t testing.TB) {
 	})
 }
 
-// fresh is the host's ruleset, until the test ends.
-func fresh(t testing.TB) Ruleset {
+// newKernelRuleset returns the kernel's ruleset, which is removed when the test finishes.
+func newKernelRuleset(t testing.TB) Ruleset {
 	t.Helper()
-	pods(t)
+	openPodNetwork(t)
 	ruleset, err := hostRuleset(testNode().Gateway())
 	if err != nil {
 		t.Fatal(err)
@@ -43,9 +43,9 @@ func fresh(t testing.TB) Ruleset {
 	return ruleset
 }
 
-// The kernel ends up with exactly what the table says, whatever the sequence of changes.
+// After any sequence of changes, the kernel has exactly the table's state.
 func TestKernelFollowsTable(t *testing.T) {
-	ruleset := fresh(t)
+	ruleset := newKernelRuleset(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		table := NewTable()
 		if err := ruleset.Replace(t.Context(), testNode(), table.State()); err != nil {
@@ -75,7 +75,7 @@ func TestKernelFollowsTable(t *testing.T) {
 }
 
 func TestRemoveLeavesNothing(t *testing.T) {
-	pods(t)
+	openPodNetwork(t)
 	ruleset, err := hostRuleset(testNode().Gateway())
 	if err != nil {
 		t.Fatal(err)
@@ -94,10 +94,9 @@ func TestRemoveLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestOnlyWholeRulesAreTakenOver: a peer that starts goes on with its predecessor's table, unless somebody has taken something out of it while no
-// peer ran. In both cases clients come back to where they were sent.
-func TestOnlyWholeRulesAreTakenOver(t *testing.T) {
-	ruleset := fresh(t)
+// A starting peer adopts the previous table, unless its rules were changed while no peer ran. Session affinity survives in both cases.
+func TestAdoptionRequiresIntactRules(t *testing.T) {
+	ruleset := newKernelRuleset(t)
 	table, _ := fill(10)
 	if err := ruleset.Replace(t.Context(), testNode(), table.State()); err != nil {
 		t.Fatal(err)
@@ -115,7 +114,7 @@ func TestOnlyWholeRulesAreTakenOver(t *testing.T) {
 	before := handle()
 	for _, c := range []struct {
 		command string
-		taken   bool // over
+		adopted bool
 	}{{"true", true}, {"nft flush chain ip shoal-services prerouting", false}, {"nft flush chain ip shoal-services lb_3", false},
 		{"nft add rule ip shoal-services output accept", false}} {
 		run(c.command)
@@ -127,20 +126,19 @@ func TestOnlyWholeRulesAreTakenOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		now := handle()
-		if (now == before) != c.taken {
+		if (now == before) != c.adopted {
 			t.Errorf("after %q the table is %s, before it was %s", c.command, now, before)
 		}
 		before = now
 		if clients := run("nft list map ip shoal-services affinity"); !strings.Contains(clients, "10.32.7.9 . 10.96.0.1 . tcp . 80 timeout") {
-			t.Errorf("after %q clients are forgotten: %s", c.command, clients)
+			t.Errorf("after %q the affinity entry is lost: %s", c.command, clients)
 		}
 	}
 }
 
-// TestPeopleCanListTheRules: the tool nft ended at a table with a type that it does not know the size of, and with it the listing of every other
-// table.
-func TestPeopleCanListTheRules(t *testing.T) {
-	ruleset := fresh(t)
+// The nft tool aborts at a type whose size it does not know, and then lists no other table either.
+func TestNftCanListTheRules(t *testing.T) {
+	ruleset := newKernelRuleset(t)
 	table, _ := fill(10)
 	if err := ruleset.Replace(t.Context(), testNode(), table.State()); err != nil {
 		t.Fatal(err)
@@ -179,11 +177,11 @@ func BenchmarkKernelReplace(b *testing.B) {
 	})
 }
 
-// benchKernel measures with so many Services in the kernel.
+// benchKernel runs a benchmark with 1,000 and with 10,000 Services.
 func benchKernel(b *testing.B, measure func(b *testing.B, ruleset Ruleset, services int)) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			measure(b, fresh(b), n)
+			measure(b, newKernelRuleset(b), n)
 		})
 	}
 }

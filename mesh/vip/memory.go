@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// Memory is a Ruleset without a kernel: for simulation, and the meaning of the real one in a page.
+// Memory is a Ruleset without a kernel, for simulation. Its Lookup is also a short specification of the nftables rules.
 type Memory struct {
 	mu    sync.Mutex
 	node  Node
@@ -17,7 +17,7 @@ type Memory struct {
 	open  []Connection
 }
 
-// Replace makes s the state.
+// Replace sets the state.
 func (m *Memory) Replace(_ context.Context, node Node, s State) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -39,16 +39,16 @@ func (m *Memory) Apply(_ context.Context, c Changes) error {
 	return m.state.Apply(c)
 }
 
-// ShowHosts does nothing: no connection arrives that pods would see.
-func (m *Memory) ShowHosts(context.Context, netip.Prefix, map[netip.Addr]netip.Addr) error {
+// SetHostSNAT does nothing, because Memory does not model source addresses.
+func (m *Memory) SetHostSNAT(context.Context, netip.Prefix, map[netip.Addr]netip.Addr) error {
 	return nil
 }
 
-// ShowMoreHosts does nothing either.
-func (m *Memory) ShowMoreHosts(context.Context, map[netip.Addr]netip.Addr) error { return nil }
+// AddHostSNAT does nothing either.
+func (m *Memory) AddHostSNAT(context.Context, map[netip.Addr]netip.Addr) error { return nil }
 
-// Look finds everything: nobody else has this memory.
-func (m *Memory) Look(context.Context, Node, bool) ([]string, error) { return nil, nil }
+// Check finds no drift, because no other process can change a Memory.
+func (m *Memory) Check(context.Context, Node, bool) ([]string, error) { return nil, nil }
 
 // Connect adds a connection, which stays open until it is reset.
 func (m *Memory) Connect(client, server netip.AddrPort) {
@@ -87,20 +87,20 @@ func (m *Memory) Remove(context.Context) error {
 	return nil
 }
 
-// Fate is what becomes of a new connection.
-type Fate int
+// Outcome is what happens to a new connection.
+type Outcome int
 
-// The fates: not an address of ours, sent to one of the targets, dropped without a word, refused.
+// A connection matches no front, is translated to a target, is dropped, or is rejected.
 const (
-	Passed Fate = iota
-	Sent
+	Unmatched Outcome = iota
+	Translated
 	Dropped
 	Refused
 )
 
-// Lookup says what becomes of a new connection from client to key, and among which targets chance would pick.
-// Affinity is not considered.
-func (m *Memory) Lookup(client netip.Addr, key FrontKey) (Fate, []netip.AddrPort) {
+// Lookup returns the outcome of a new connection from client to key, and the targets among which one is chosen at random. It ignores session
+// affinity.
+func (m *Memory) Lookup(client netip.Addr, key FrontKey) (Outcome, []netip.AddrPort) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, guarded := m.state.Guarded[key]; guarded && !slices.Contains(m.node.IPs, client) && !m.admits(client, key) {
@@ -123,7 +123,7 @@ func (m *Memory) Lookup(client netip.Addr, key FrontKey) (Fate, []netip.AddrPort
 	case !found && (refused || m.node.ServiceCIDR.Contains(key.Addr)):
 		return Refused, nil
 	case !found:
-		return Passed, nil
+		return Unmatched, nil
 	}
 	start := 0
 	if verdict.Chain.Local {
@@ -136,7 +136,7 @@ func (m *Memory) Lookup(client netip.Addr, key FrontKey) (Fate, []netip.AddrPort
 			targets[i] = netip.AddrPortFrom(m.state.Endpoints[EndpointKey{key.anyPort(), uint32(i)}].Addr(), key.Port)
 		}
 	}
-	return Sent, targets
+	return Translated, targets
 }
 
 func (m *Memory) admits(client netip.Addr, key FrontKey) bool {

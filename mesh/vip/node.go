@@ -9,32 +9,33 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 )
 
-// Node is what compilation depends on besides the objects.
+// Node holds the inputs of Compile other than the API objects.
 type Node struct {
 	Name string
 	Zone string       // topology.kubernetes.io/zone; empty means endpoints' zone hints are ignored
-	IPs  []netip.Addr // the node's addresses: where NodePorts and host ports answer
-	// Behind is the host's own address if the first of these is its router's, which leads everything to it, as public addresses of clouds do.
+	IPs  []netip.Addr // the node's IPs, at which NodePorts and host ports are served
+	// Behind is the address on the host's interface if IPs[0] belongs to a NAT that forwards everything to the host, like a cloud's public IP.
 	Behind netip.Addr
-	// Public is the address of a 1:1 NAT in front of the first of IPs. Clients' packets arrive translated, and those of the node's pods do not.
+	// Public is the address of a 1:1 NAT in front of IPs[0]. Packets from external clients arrive translated, but those from the node's pods do
+	// not.
 	Public netip.Addr
-	// Silent are the nodes of which this one hears nothing. Their endpoints get no connections from here as long as a Service has others.
+	// Silent are the nodes that are unreachable from this node. Their endpoints are avoided while a Service has others.
 	Silent map[string]bool
-	// Reserved are ports of the node's addresses that no Service gets, whatever it says.
+	// Reserved are the ports that no Service can use at the node's addresses.
 	Reserved []uint16
-	// Further are other addresses on the host's interfaces, and Others are those of other nodes: see Proxy.SetAddresses.
+	// Further are the addresses on the host's interfaces that are not in IPs, and Others are the addresses of other nodes. See Proxy.SetAddresses.
 	Further []netip.Addr
 	Others  map[netip.Addr]bool
 	Entry   Entry
 
-	PodCIDR     netip.Prefix // this node's pods; its first host address is the node's own in the pod network
-	ClusterCIDR netip.Prefix // all pods: clients from there, and the nodes, are inside the cluster
+	PodCIDR     netip.Prefix // this node's pods; the first host address is the node's own
+	ClusterCIDR netip.Prefix // all pods; they and the nodes are the clients inside the cluster
 	ServiceCIDR netip.Prefix // cluster IPs
-	// Second are the same of the other IP version, in a cluster that has both.
+	// Second has the CIDRs of the secondary IP family in a dual-stack cluster.
 	Second Ranges
 }
 
-// Own are the addresses that are on the host's interfaces: a program can listen there.
+// Own returns the node's IPs as they are on the host's interfaces, where a process can listen.
 func (n Node) Own() []netip.Addr {
 	if !n.Behind.IsValid() {
 		return n.IPs
@@ -42,20 +43,20 @@ func (n Node) Own() []netip.Addr {
 	return append([]netip.Addr{n.Behind}, n.IPs[1:]...)
 }
 
-// has reports whether an address is this host's: its programs answer there.
-func (n Node) has(a netip.Addr) bool {
+// hasAddress reports whether packets to an address reach this host's processes.
+func (n Node) hasAddress(a netip.Addr) bool {
 	return a.IsLoopback() || a == n.Behind || a == n.Public || slices.Contains(n.IPs, a) || slices.Contains(n.Further, a)
 }
 
 // private returns the node's own address for its public address, and any other address unchanged.
 func (n Node) private(a netip.Addr) netip.Addr {
-	if a == n.Public && n.speaks(a) && len(n.IPs) > 0 {
+	if a == n.Public && n.inFamily(a) && len(n.IPs) > 0 {
 		return n.IPs[0]
 	}
 	return a
 }
 
-// FurtherOf picks what Further is out of all addresses on the host's interfaces: those that are neither in IPs nor the pod network's.
+// FurtherOf computes Further from all addresses of the host's interfaces. It omits loopback, IPs and the pod network.
 func (n Node) FurtherOf(interfaces []net.Addr) []netip.Addr {
 	var further []netip.Addr
 	for _, address := range interfaces {
@@ -71,10 +72,10 @@ func (n Node) FurtherOf(interfaces []net.Addr) []netip.Addr {
 	return further
 }
 
-// Problem says why a host port does not lead to its pod, or not always; "" if it does. PURE.
+// Problem explains why a host port may not reach its pod, or returns "".
 func (n Node) Problem(port HostPort) string {
 	switch {
-	case port.HostIP.IsValid() && !port.HostIP.IsUnspecified() && !n.has(port.HostIP):
+	case port.HostIP.IsValid() && !port.HostIP.IsUnspecified() && !n.hasAddress(port.HostIP):
 		return fmt.Sprintf("hostIP %s is not an address of this node, so its hostPort %d is unreachable", port.HostIP, port.Port)
 	case slices.Contains(n.Reserved, port.Port):
 		return fmt.Sprintf("hostPort %d is reserved for the host: while a host process listens on it, traffic does not reach the pod", port.Port)
@@ -82,57 +83,57 @@ func (n Node) Problem(port HostPort) string {
 	return ""
 }
 
-// lends reports whether a Service may have an address because it names it, or because its status does. Other nodes keep theirs, pods and cluster IPs
-// too.
-func (n Node) lends(a netip.Addr) bool {
+// isClaimable reports whether a Service may use an address that its spec or status lists. That excludes other nodes' addresses, pod IPs and cluster
+// IPs.
+func (n Node) isClaimable(a netip.Addr) bool {
 	return !n.Others[a] && !n.ClusterCIDR.Contains(a) && !n.ServiceCIDR.Contains(a)
 }
 
-// Ranges are where the cluster's own addresses of one IP version are.
+// Ranges are the cluster's CIDRs of one IP family.
 type Ranges struct{ PodCIDR, ClusterCIDR, ServiceCIDR netip.Prefix }
 
-// versions are the node as each IP version sees it: with the ranges and addresses of that one alone.
-func (n Node) versions() []Node {
+// families returns one view of the node per IP family, with only that family's CIDRs and IPs.
+func (n Node) families() []Node {
 	var all []Node
 	for _, ranges := range []Ranges{{n.PodCIDR, n.ClusterCIDR, n.ServiceCIDR}, n.Second} {
 		if !ranges.PodCIDR.IsValid() {
 			continue
 		}
-		version := n
-		version.PodCIDR, version.ClusterCIDR, version.ServiceCIDR, version.Second = ranges.PodCIDR, ranges.ClusterCIDR, ranges.ServiceCIDR, Ranges{}
-		version.IPs = slices.DeleteFunc(slices.Clone(n.IPs), func(a netip.Addr) bool { return !version.speaks(a) })
-		all = append(all, version)
+		view := n
+		view.PodCIDR, view.ClusterCIDR, view.ServiceCIDR, view.Second = ranges.PodCIDR, ranges.ClusterCIDR, ranges.ServiceCIDR, Ranges{}
+		view.IPs = slices.DeleteFunc(slices.Clone(n.IPs), func(a netip.Addr) bool { return !view.inFamily(a) })
+		all = append(all, view)
 	}
 	return all
 }
 
-// speaks reports whether an address is of the IP version that the node's ranges are of.
-func (n Node) speaks(a netip.Addr) bool { return a.BitLen() == n.PodCIDR.Addr().BitLen() }
+// inFamily reports whether an address is of the IP family of PodCIDR.
+func (n Node) inFamily(a netip.Addr) bool { return a.BitLen() == n.PodCIDR.Addr().BitLen() }
 
-// The ports at which the gateway listens, at the node's own addresses in the pod network. They lie below ephemeral ports and node ports.
+// The ports on which the gateway listens, at the node's addresses in the pod network. They are below the ephemeral ports and the node ports.
 const (
 	FirstGatewayPort = 20000
 	LastGatewayPort  = 29999
 )
 
-// Gateway is the node's own address in the pod network, of the first IP version.
+// Gateway is the node's own address in the pod network, in the primary IP family.
 func (n Node) Gateway() netip.Addr { return n.PodCIDR.Masked().Addr().Next() }
 
-// Gateways are the node's own addresses in the pod network, one for each IP version.
+// Gateways are the node's own addresses in the pod network, one per IP family.
 func (n Node) Gateways() []netip.Addr {
 	var all []netip.Addr
-	for _, version := range n.versions() {
-		all = append(all, version.Gateway())
+	for _, view := range n.families() {
+		all = append(all, view.Gateway())
 	}
 	return all
 }
 
-// Stranger is the address that outside traffic has on other nodes: the last one of the range, which no pod gets. It is not the gateway, so that
-// policies can tell the world from the nodes.
-func (n Node) Stranger() netip.Addr { return last(n.PodCIDR) }
+// ExternalSource is the source address of external traffic that this node forwards to pods on other nodes: the last address of PodCIDR, which no
+// pod gets. It differs from Gateway, so that network policies can tell external clients from nodes.
+func (n Node) ExternalSource() netip.Addr { return lastAddress(n.PodCIDR) }
 
-// last is the last address of a range.
-func last(p netip.Prefix) netip.Addr {
+// lastAddress returns the last address of a CIDR.
+func lastAddress(p netip.Prefix) netip.Addr {
 	bytes := p.Masked().Addr().AsSlice()
 	for bit := p.Bits(); bit < 8*len(bytes); bit++ {
 		bytes[bit/8] |= 0x80 >> (bit % 8)
@@ -148,25 +149,25 @@ func (n Node) addressType() discoveryv1.AddressType {
 	return discoveryv1.AddressTypeIPv4
 }
 
-// maxPods is how many addresses a node's range may have: the rules list each.
+// maxPods limits the size of a node's pod CIDR, because the hairpin set lists each address.
 const maxPods = 1 << 12
 
 func (n Node) check() error {
 	if n.Name == "" {
 		return fmt.Errorf("the node has no name")
 	}
-	versions := n.versions()
-	if len(versions) == 0 {
+	families := n.families()
+	if len(families) == 0 {
 		return fmt.Errorf("the node has no pod range")
 	}
-	for _, v := range versions {
-		for what, p := range map[string]netip.Prefix{"cluster range": v.ClusterCIDR, "service range": v.ServiceCIDR} {
-			if !p.IsValid() || !v.speaks(p.Addr()) {
-				return fmt.Errorf("%s %q is not of the IP version of the pod range %s", what, p, v.PodCIDR)
+	for _, view := range families {
+		for what, p := range map[string]netip.Prefix{"cluster range": view.ClusterCIDR, "service range": view.ServiceCIDR} {
+			if !p.IsValid() || !view.inFamily(p.Addr()) {
+				return fmt.Errorf("%s %q is not of the IP version of the pod range %s", what, p, view.PodCIDR)
 			}
 		}
-		if host := v.PodCIDR.Addr().BitLen() - v.PodCIDR.Bits(); 1<<host > maxPods {
-			return fmt.Errorf("pod range %s is too large: at most %d addresses per node", v.PodCIDR, maxPods)
+		if host := view.PodCIDR.Addr().BitLen() - view.PodCIDR.Bits(); 1<<host > maxPods {
+			return fmt.Errorf("pod range %s is too large: at most %d addresses per node", view.PodCIDR, maxPods)
 		}
 	}
 	return nil

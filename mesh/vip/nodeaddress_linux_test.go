@@ -15,7 +15,7 @@ import (
 	"shoal/mesh/nstest"
 )
 
-// balancedAtNode makes a Service that has the node's own address, as Services of type LoadBalancer get it.
+// balancedAtNode turns a Service into a LoadBalancer whose status has the node's own IP.
 func balancedAtNode(policy corev1.ServiceExternalTrafficPolicy, ranges ...string) func(*corev1.Service) {
 	return func(s *corev1.Service) {
 		s.Spec.Type, s.Spec.ExternalTrafficPolicy, s.Spec.LoadBalancerSourceRanges = corev1.ServiceTypeLoadBalancer, policy, ranges
@@ -24,29 +24,29 @@ func balancedAtNode(policy corev1.ServiceExternalTrafficPolicy, ranges ...string
 }
 
 func TestServiceAtTheNodesAddress(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	a, aIP := w.pod("a")
 	_, bIP := w.pod("b")
 	for _, policy := range []corev1.ServiceExternalTrafficPolicy{corev1.ServiceExternalTrafficPolicyCluster, corev1.ServiceExternalTrafficPolicyLocal} {
 		w.syncService(balancedAtNode(policy), endpoint(bIP, "n1", nil))
 		for _, network := range []string{"tcp4", "udp4"} {
-			w.expect(w.outside, network, "192.0.2.1:80", "192.0.2.9", "b")
+			w.expect(w.external, network, "192.0.2.1:80", "192.0.2.9", "b")
 			w.expect(a, network, "192.0.2.1:80", aIP, "b")
 			w.expect(nil, network, "192.0.2.1:80", "192.0.2.1", "b")
-			w.expectRefused(w.outside, network, "192.0.2.1:81")
+			w.expectRefused(w.external, network, "192.0.2.1:81")
 		}
 	}
 	w.syncService(balancedAtNode("", "203.0.113.0/24"), endpoint(bIP, "n1", nil))
-	w.expectSilence(w.outside, "tcp4", "192.0.2.1:80")
+	w.expectDropped(w.external, "tcp4", "192.0.2.1:80")
 	w.syncService(balancedAtNode("", "192.0.2.9/32"), endpoint(bIP, "n1", nil))
-	w.expect(w.outside, "tcp4", "192.0.2.1:80", "192.0.2.9", "b")
-	w.syncService(func(*corev1.Service) {}, endpoint(bIP, "n1", nil)) // of another type now
-	w.expectRefused(w.outside, "tcp4", "192.0.2.1:80")
+	w.expect(w.external, "tcp4", "192.0.2.1:80", "192.0.2.9", "b")
+	w.syncService(func(*corev1.Service) {}, endpoint(bIP, "n1", nil)) // now of type ClusterIP
+	w.expectRefused(w.external, "tcp4", "192.0.2.1:80")
 }
 
-// TestAddressOutOfAPool asks at an address that is no host's and that this node answers for: its ports are the Service's, and no others are there.
-func TestAddressOutOfAPool(t *testing.T) {
-	w := newWorld(t)
+// A pool address that this node announces serves the Service's ports, and rejects all others.
+func TestPoolAddress(t *testing.T) {
+	w := newTestbed(t)
 	a, aIP := w.pod("a")
 	_, bIP := w.pod("b")
 	host, err := announce.Open([]netip.Addr{netip.MustParseAddr("192.0.2.1")}, testNode().Gateways())
@@ -66,21 +66,21 @@ func TestAddressOutOfAPool(t *testing.T) {
 		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.77", IPMode: pointer(corev1.LoadBalancerIPModeVIP)}}
 	}, endpoint(bIP, "n1", nil))
 	for _, network := range []string{"tcp4", "udp4"} {
-		w.expect(w.outside, network, "192.0.2.77:80", "192.0.2.9", "b")
+		w.expect(w.external, network, "192.0.2.77:80", "192.0.2.9", "b")
 		w.expect(a, network, "192.0.2.77:80", aIP, "b")
 		w.expect(nil, network, "192.0.2.77:80", "", "b")
-		w.expectRefused(w.outside, network, "192.0.2.77:81")
+		w.expectRefused(w.external, network, "192.0.2.77:81")
 	}
 }
 
-// No Service takes a port from a program of the host, whichever of them was there first, and whatever the Service says.
+// No Service takes a port from a host process, whichever came first, and whatever the Service's spec.
 func TestHostKeepsItsPorts(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	_, bIP := w.pod("b")
 	b := endpoint(bIP, "n1", nil)
 	w.syncService(balancedAtNode(""), b)
-	w.expect(w.outside, "tcp4", "192.0.2.1:80", "", "b")
+	w.expect(w.external, "tcp4", "192.0.2.1:80", "", "b")
 	for _, address := range []string{":80", "192.0.2.1:80"} {
 		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", address)
 		if err != nil {
@@ -97,8 +97,8 @@ func TestHostKeepsItsPorts(t *testing.T) {
 		} {
 			for _, endpoints := range [][]discoveryv1.Endpoint{{b}, {endpoint(bIP, "elsewhere", nil)}, nil} {
 				w.syncService(change, endpoints...)
-				w.expect(w.outside, "tcp4", "192.0.2.1:80", "192.0.2.9", "host")
-				w.expect(w.outside, "udp4", "192.0.2.1:80", "192.0.2.9", "host")
+				w.expect(w.external, "tcp4", "192.0.2.1:80", "192.0.2.9", "host")
+				w.expect(w.external, "udp4", "192.0.2.1:80", "192.0.2.9", "host")
 				w.expect(a, "tcp4", "192.0.2.1:80", "", "host")
 			}
 		}
@@ -107,12 +107,12 @@ func TestHostKeepsItsPorts(t *testing.T) {
 		}
 	}
 	w.syncService(balancedAtNode(""), b)
-	w.expect(w.outside, "tcp4", "192.0.2.1:80", "", "b")
+	w.expect(w.external, "tcp4", "192.0.2.1:80", "", "b")
 }
 
-// A client that began when nobody served the address, and never pauses, is served as soon as somebody does.
+// A UDP client that started before the address was served, and never pauses, gets through as soon as the address is served.
 func TestUDPClientFindsLateService(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	_, bIP := w.pod("b")
 	b := endpoint(bIP, "n1", nil)
 	hostPort := []HostPort{{Port: 9000, Protocol: corev1.ProtocolUDP, PodIP: netip.MustParseAddr(bIP), PodPort: 8080}}
@@ -120,22 +120,22 @@ func TestUDPClientFindsLateService(t *testing.T) {
 		address     string
 		serve, stop func()
 	}{
-		"node port":     {"192.0.2.1:30080", func() { w.sync(everywhere, b) }, func() { w.sync(nil, b) }},
+		"node port":     {"192.0.2.1:30080", func() { w.sync(exposed, b) }, func() { w.sync(nil, b) }},
 		"load balancer": {"192.0.2.1:80", func() { w.syncService(balancedAtNode(""), b) }, func() { w.sync(nil, b) }},
 		"host port": {"192.0.2.1:9000",
 			func() { w.hostPorts("b", hostPort) }, func() { w.hostPorts("b", nil) }},
-		"node port, over a restart": {"192.0.2.1:30080", func() { w.open(); w.sync(everywhere, b) }, func() { w.sync(nil, b) }},
+		"node port, over a restart": {"192.0.2.1:30080", func() { w.open(); w.sync(exposed, b) }, func() { w.sync(nil, b) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w.sync(nil, b)
-			conn, err := w.outside.Dial("udp4", c.address, timeout)
+			conn, err := w.external.Dial("udp4", c.address, timeout)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer conn.Close()
-			for range 3 { // it goes away and comes back
+			for range 3 { // the front is removed and added again
 				if _, _, err := nstest.AskOn(conn, timeout); !errors.Is(err, syscall.ECONNREFUSED) {
-					t.Fatalf("before anybody serves: %v, want refusal", err)
+					t.Fatalf("before it is served: %v, want refusal", err)
 				}
 				c.serve()
 				if got, _, err := nstest.AskOn(conn, timeout); err != nil || got != "b" {
@@ -147,7 +147,7 @@ func TestUDPClientFindsLateService(t *testing.T) {
 	}
 }
 
-func (w *world) hostPorts(pod string, ports []HostPort) {
+func (w *testbed) hostPorts(pod string, ports []HostPort) {
 	w.t.Helper()
 	if err := w.proxy.SetHostPorts(context.Background(), pod, ports); err != nil {
 		w.t.Fatal(err)

@@ -26,35 +26,35 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(nstest.Main(m, nil)) }
 
-// world is a node with its pods and something outside, in this test program's namespace.
-type world struct {
-	t       testing.TB
-	node    Node
-	network *podnet.Network
-	proxy   *Proxy
-	outside *nstest.Namespace // 192.0.2.9 and 2001:db8::9; the node is 192.0.2.1 and 2001:db8::1
+// testbed is a node in the test process's network namespace, with its pods and an external host.
+type testbed struct {
+	t        testing.TB
+	node     Node
+	network  *podnet.Network
+	proxy    *Proxy
+	external *nstest.Namespace // 192.0.2.9 and 2001:db8::9; the node is 192.0.2.1 and 2001:db8::1
 }
 
 var timeout = polling.Timeout()
 
-func newWorld(t testing.TB) *world {
+func newTestbed(t testing.TB) *testbed {
 	t.Helper()
-	return newWorldOf(t, testNode())
+	return newTestbedOf(t, testNode())
 }
 
-func newWorldOf(t testing.TB, node Node) *world {
+func newTestbedOf(t testing.TB, node Node) *testbed {
 	t.Helper()
 	network, err := podnet.Open(t.Context(), podnet.Config{PodCIDR: node.PodCIDR, ClusterCIDR: node.ClusterCIDR, Second: node.Second.ClusterCIDR})
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Pods of an earlier test had the same addresses, and the same ports may lead to where they were.
+	// The pods of an earlier test had the same addresses, so their conntrack entries could match new connections.
 	if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
 		t.Fatal(err)
 	}
-	w := &world{t: t, node: node, network: network}
-	w.outside = nstest.New(t)
-	w.wire()
+	w := &testbed{t: t, node: node, network: network}
+	w.external = nstest.New(t)
+	w.connectExternal()
 	w.open()
 	t.Cleanup(func() {
 		if err := errors.Join(w.proxy.Close(context.Background()), network.Close(context.Background())); err != nil {
@@ -64,8 +64,8 @@ func newWorldOf(t testing.TB, node Node) *world {
 	return w
 }
 
-// open starts a proxy, as after a restart.
-func (w *world) open() {
+// open starts a new proxy, as a restarted peer does.
+func (w *testbed) open() {
 	w.t.Helper()
 	proxy, err := Open(w.t.Context(), Config{Node: w.node})
 	if err != nil {
@@ -74,23 +74,25 @@ func (w *world) open() {
 	w.proxy = proxy
 }
 
-// wire connects the outside, whose way to everywhere is the node.
-func (w *world) wire() {
+// connectExternal links the external host to the node, which is its default gateway.
+func (w *testbed) connectExternal() {
 	w.t.Helper()
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = "uplink"
 	veth := netlink.NewVeth(attrs)
-	veth.PeerName, veth.PeerNamespace = "uplink", netlink.NsFd(w.outside.FD())
+	veth.PeerName, veth.PeerNamespace = "uplink", netlink.NsFd(w.external.FD())
 	if err := netlink.LinkAdd(veth); err != nil {
 		w.t.Fatal(err)
 	}
-	w.t.Cleanup(func() { _ = netlink.LinkDel(veth) }) // goes with the outside, at the latest
+	w.t.Cleanup(func() { _ = netlink.LinkDel(veth) }) // otherwise it is deleted with the external namespace
 	here, err := netlink.NewHandle()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { here.Close() })
-	for links, texts := range map[*netlink.Handle][]string{here: {"192.0.2.1/24", "2001:db8::1/64"}, w.outside.Links(): {"192.0.2.9/24", "2001:db8::9/64"}} {
+	for links, texts := range map[*netlink.Handle][]string{
+		here: {"192.0.2.1/24", "2001:db8::1/64"}, w.external.Links(): {"192.0.2.9/24", "2001:db8::9/64"},
+	} {
 		link, err := links.LinkByName("uplink")
 		if err != nil {
 			w.t.Fatal(err)
@@ -109,10 +111,10 @@ func (w *world) wire() {
 			w.t.Fatal(err)
 		}
 	}
-	if err := errors.Join(linkstate.WaitUp(here, "uplink"), linkstate.WaitUp(w.outside.Links(), "uplink")); err != nil {
+	if err := errors.Join(linkstate.WaitUp(here, "uplink"), linkstate.WaitUp(w.external.Links(), "uplink")); err != nil {
 		w.t.Fatal(err)
 	}
-	there := w.outside.Links()
+	there := w.external.Links()
 	link, err := there.LinkByName("uplink")
 	if err != nil {
 		w.t.Fatal(err)
@@ -124,8 +126,8 @@ func (w *world) wire() {
 	}
 }
 
-// pod attaches a pod that answers on 8080, TCP and UDP, with its own name and the address it sees.
-func (w *world) pod(name string) (*nstest.Namespace, string) {
+// pod attaches a pod that responds on TCP and UDP port 8080 with its name and the client's address.
+func (w *testbed) pod(name string) (*nstest.Namespace, string) {
 	w.t.Helper()
 	ns := nstest.New(w.t)
 	ip, err := w.network.Attach(w.t.Context(), name, ns.Path())
@@ -137,8 +139,8 @@ func (w *world) pod(name string) (*nstest.Namespace, string) {
 	return ns, ip.String()
 }
 
-// sync gives the node these endpoints of Service web, changed by change.
-func (w *world) sync(change func(*corev1.ServiceSpec), endpoints ...discoveryv1.Endpoint) {
+// sync applies Service web with these endpoints. change edits its spec, and may be nil.
+func (w *testbed) sync(change func(*corev1.ServiceSpec), endpoints ...discoveryv1.Endpoint) {
 	w.t.Helper()
 	w.syncService(func(s *corev1.Service) {
 		if change != nil {
@@ -147,7 +149,7 @@ func (w *world) sync(change func(*corev1.ServiceSpec), endpoints ...discoveryv1.
 	}, endpoints...)
 }
 
-func (w *world) syncService(change func(*corev1.Service), endpoints ...discoveryv1.Endpoint) {
+func (w *testbed) syncService(change func(*corev1.Service), endpoints ...discoveryv1.Endpoint) {
 	w.t.Helper()
 	s := slice(endpoints...)
 	// The same pods serve UDP under another port name.
@@ -164,11 +166,11 @@ func (w *world) syncService(change func(*corev1.Service), endpoints ...discovery
 	}
 }
 
-// client is a place to dial from; nil is the node itself.
+// client is the network namespace to dial from; nil is the node itself.
 type client = *nstest.Namespace
 
-// expect checks who answers; several names mean that all of them do, and nobody else.
-func (w *world) expect(from client, network, address, saw string, names ...string) {
+// expect checks that each of the named pods responds, and no other. Unless source is empty, they must see it as the client's address.
+func (w *testbed) expect(from client, network, address, source string, names ...string) {
 	w.t.Helper()
 	count := map[string]int{}
 	for range 40 * len(names) {
@@ -177,14 +179,14 @@ func (w *world) expect(from client, network, address, saw string, names ...strin
 			w.t.Errorf("%s %s: %v", network, address, err)
 			return
 		}
-		if saw != "" && seen != saw {
-			w.t.Errorf("%s %s: %s saw %s, want %s", network, address, name, seen, saw)
+		if source != "" && seen != source {
+			w.t.Errorf("%s %s: %s saw %s, want %s", network, address, name, seen, source)
 			return
 		}
 		count[name]++
 	}
 	for _, name := range names {
-		// 40 expected; less than 10 or none at all has a chance of one in millions.
+		// 40 are expected; the probability of fewer than 10 is one in millions.
 		if count[name] < 10 {
 			w.t.Errorf("%s %s: %v, want an even share for each of %v", network, address, count, names)
 		}
@@ -195,13 +197,13 @@ func (w *world) expect(from client, network, address, saw string, names ...strin
 	}
 }
 
-func (w *world) expectRefused(from client, network, address string) {
+func (w *testbed) expectRefused(from client, network, address string) {
 	w.t.Helper()
 	before := w.repeatedSYNs(from)
 	_, _, err := nstest.Ask(from, network, address, timeout)
-	// The node's own UDP packet is stopped before it is sent, which its sender learns as "not permitted".
-	stopped := from == nil && network == "udp4" && errors.Is(err, syscall.EPERM)
-	if !stopped && !errors.Is(err, syscall.ECONNREFUSED) {
+	// The node's own UDP packet is rejected in the output hook, which the sender sees as EPERM.
+	rejected := from == nil && network == "udp4" && errors.Is(err, syscall.EPERM)
+	if !rejected && !errors.Is(err, syscall.ECONNREFUSED) {
 		w.t.Errorf("%s %s: %v, want refusal", network, address, err)
 	}
 	if w.repeatedSYNs(from) != before {
@@ -210,7 +212,7 @@ func (w *world) expectRefused(from client, network, address string) {
 }
 
 // repeatedSYNs returns the kernel's counter of retransmitted SYNs in the client's namespace.
-func (w *world) repeatedSYNs(from client) string {
+func (w *testbed) repeatedSYNs(from client) string {
 	w.t.Helper()
 	var text []byte
 	var err error
@@ -228,52 +230,52 @@ func (w *world) repeatedSYNs(from client) string {
 	return strings.Fields(values)[column]
 }
 
-func (w *world) expectSilence(from client, network, address string) {
+func (w *testbed) expectDropped(from client, network, address string) {
 	w.t.Helper()
 	_, _, err := nstest.Ask(from, network, address, 300*time.Millisecond)
 	if e := net.Error(nil); !errors.As(err, &e) || !e.Timeout() {
-		w.t.Errorf("%s %s: %v, want silence", network, address, err)
+		w.t.Errorf("%s %s: %v, want a timeout", network, address, err)
 	}
 }
 
-func everywhere(s *corev1.ServiceSpec) {
+func exposed(s *corev1.ServiceSpec) {
 	s.Type, s.Ports[0].NodePort, s.Ports[1].NodePort = corev1.ServiceTypeNodePort, 30080, 30080
 	s.ExternalIPs = []string{"198.51.100.7"}
 }
 
 func TestPacketsToEveryKindOfAddress(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	a, aIP := w.pod("a")
 	_, bIP := w.pod("b")
 	_, cIP := w.pod("c")
-	w.sync(everywhere, endpoint(bIP, "n1", nil), endpoint(cIP, "n1", nil))
+	w.sync(exposed, endpoint(bIP, "n1", nil), endpoint(cIP, "n1", nil))
 
 	for _, network := range []string{"tcp4", "udp4"} {
 		w.expect(a, network, "10.96.0.10:80", aIP, "b", "c")
 		w.expect(nil, network, "10.96.0.10:80", "10.32.7.1", "b", "c")
 		w.expect(a, network, "192.0.2.1:30080", aIP, "b", "c")
 		w.expect(nil, network, "192.0.2.1:30080", "192.0.2.1", "b", "c")
-		w.expect(w.outside, network, "192.0.2.1:30080", "192.0.2.9", "b", "c")
-		w.expect(w.outside, network, "198.51.100.7:80", "192.0.2.9", "b", "c")
+		w.expect(w.external, network, "192.0.2.1:30080", "192.0.2.9", "b", "c")
+		w.expect(w.external, network, "198.51.100.7:80", "192.0.2.9", "b", "c")
 		w.expect(a, network, "198.51.100.7:80", aIP, "b", "c")
 	}
 }
 
 func TestHairpin(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	b, bIP := w.pod("b")
-	w.sync(everywhere, endpoint(bIP, "n1", nil))
+	w.sync(exposed, endpoint(bIP, "n1", nil))
 	for _, network := range []string{"tcp4", "udp4"} {
 		w.expect(b, network, "10.96.0.10:80", "10.32.7.1", "b")
 		w.expect(b, network, "192.0.2.1:30080", "10.32.7.1", "b")
 	}
 }
 
-func TestRefusalAndSilence(t *testing.T) {
-	w := newWorld(t)
+func TestRejectAndDrop(t *testing.T) {
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	_, bIP := w.pod("b")
-	w.sync(everywhere)
+	w.sync(exposed)
 	for _, network := range []string{"tcp4", "udp4"} {
 		for _, from := range []client{a, nil} {
 			w.expectRefused(from, network, "10.96.0.10:80")   // no endpoints
@@ -281,25 +283,25 @@ func TestRefusalAndSilence(t *testing.T) {
 			w.expectRefused(from, network, "10.96.77.77:80")  // no such Service
 			w.expectRefused(from, network, "192.0.2.1:30080") // no endpoints
 		}
-		w.expectRefused(w.outside, network, "192.0.2.1:30080")
-		w.expectRefused(w.outside, network, "198.51.100.7:80")
+		w.expectRefused(w.external, network, "192.0.2.1:30080")
+		w.expectRefused(w.external, network, "198.51.100.7:80")
 	}
 	local := func(s *corev1.ServiceSpec) {
-		everywhere(s)
+		exposed(s)
 		s.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 		s.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicyLocal)
 	}
 	w.sync(local, endpoint(bIP, "elsewhere", nil))
-	w.expectSilence(a, "tcp4", "10.96.0.10:80")
-	w.expectSilence(w.outside, "tcp4", "192.0.2.1:30080")
-	w.expect(a, "tcp4", "192.0.2.1:30080", "", "b") // from inside, the policy does not count
+	w.expectDropped(a, "tcp4", "10.96.0.10:80")
+	w.expectDropped(w.external, "tcp4", "192.0.2.1:30080")
+	w.expect(a, "tcp4", "192.0.2.1:30080", "", "b") // the external policy does not apply to pods
 	w.sync(local, endpoint(bIP, "n1", nil))
-	w.expect(w.outside, "tcp4", "192.0.2.1:30080", "192.0.2.9", "b")
+	w.expect(w.external, "tcp4", "192.0.2.1:30080", "192.0.2.9", "b")
 	w.expect(a, "tcp4", "10.96.0.10:80", "", "b")
 }
 
 func TestAffinity(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	names := map[string]string{}
 	var endpoints []discoveryv1.Endpoint
@@ -309,14 +311,14 @@ func TestAffinity(t *testing.T) {
 		endpoints = append(endpoints, endpoint(ip, "n1", nil))
 	}
 	sticky := func(s *corev1.ServiceSpec) {
-		everywhere(s)
+		exposed(s)
 		s.SessionAffinity = corev1.ServiceAffinityClientIP
 	}
 	w.sync(sticky, endpoints...)
 	var kept string
-	for _, from := range []client{a, nil, w.outside} {
+	for _, from := range []client{a, nil, w.external} {
 		address := "10.96.0.10:80"
-		if from == w.outside {
+		if from == w.external {
 			address = "192.0.2.1:30080"
 		}
 		first, _, err := nstest.Ask(from, "tcp4", address, timeout)
@@ -328,7 +330,7 @@ func TestAffinity(t *testing.T) {
 			kept = first
 		}
 	}
-	// The target leaves: the client settles on another one, and stays there.
+	// The target is removed: the client gets another one, and keeps it.
 	rest := endpoints[:0:0]
 	for _, e := range endpoints {
 		if e.Addresses[0] != names[kept] {
@@ -341,13 +343,13 @@ func TestAffinity(t *testing.T) {
 		t.Fatalf("after %s left: %s, %v", kept, second, err)
 	}
 	w.expect(a, "tcp4", "10.96.0.10:80", "", second)
-	// It comes back: nobody moves.
+	// The first target returns, and the client does not move.
 	w.sync(sticky, endpoints...)
 	w.expect(a, "tcp4", "10.96.0.10:80", "", second)
 }
 
-func TestUDPClientLeavesGoneEndpoint(t *testing.T) {
-	w := newWorld(t)
+func TestUDPClientLeavesRemovedEndpoint(t *testing.T) {
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	_, bIP := w.pod("b")
 	_, cIP := w.pod("c")
@@ -364,7 +366,7 @@ func TestUDPClientLeavesGoneEndpoint(t *testing.T) {
 	if name, _, err := nstest.AskOn(conn, timeout); err != nil || name != "c" {
 		t.Errorf("after b left: %q, %v; want c", name, err)
 	}
-	// The same across a restart, which does not know what has changed.
+	// The same after a restart, when the proxy does not know what has changed.
 	w.open()
 	w.sync(nil, endpoint(bIP, "n1", nil))
 	if name, _, err := nstest.AskOn(conn, timeout); err != nil || name != "b" {
@@ -373,7 +375,7 @@ func TestUDPClientLeavesGoneEndpoint(t *testing.T) {
 }
 
 func TestLoadBalancerSourceRanges(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	_, bIP := w.pod("b")
 	balanced := func(ranges ...string) func(*corev1.Service) {
@@ -383,18 +385,18 @@ func TestLoadBalancerSourceRanges(t *testing.T) {
 		}
 	}
 	w.syncService(balanced("192.0.2.8/31", "203.0.113.0/24"), endpoint(bIP, "n1", nil))
-	w.expect(w.outside, "tcp4", "198.51.100.8:80", "192.0.2.9", "b")
-	w.expectSilence(a, "tcp4", "198.51.100.8:80")
-	w.expect(a, "tcp4", "10.96.0.10:80", "", "b") // the cluster IP is not guarded
+	w.expect(w.external, "tcp4", "198.51.100.8:80", "192.0.2.9", "b")
+	w.expectDropped(a, "tcp4", "198.51.100.8:80")
+	w.expect(a, "tcp4", "10.96.0.10:80", "", "b") // source ranges do not apply to the cluster IP
 	w.syncService(balanced("10.32.0.0/12"), endpoint(bIP, "n1", nil))
-	w.expectSilence(w.outside, "tcp4", "198.51.100.8:80")
+	w.expectDropped(w.external, "tcp4", "198.51.100.8:80")
 	w.expect(a, "tcp4", "198.51.100.8:80", "", "b")
 	w.syncService(balanced(), endpoint(bIP, "n1", nil))
-	w.expect(w.outside, "tcp4", "198.51.100.8:80", "192.0.2.9", "b")
+	w.expect(w.external, "tcp4", "198.51.100.8:80", "192.0.2.9", "b")
 }
 
 func TestHostPort(t *testing.T) {
-	w := newWorld(t)
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	_, bIP := w.pod("b")
 	ports := []HostPort{{Port: 9000, Protocol: corev1.ProtocolTCP, PodIP: netip.MustParseAddr(bIP), PodPort: 8080}}
@@ -402,21 +404,21 @@ func TestHostPort(t *testing.T) {
 	if err := w.proxy.SetHostPorts(t.Context(), "b", ports); err != nil {
 		t.Fatal(err)
 	}
-	for _, from := range []client{a, nil, w.outside} {
+	for _, from := range []client{a, nil, w.external} {
 		w.expect(from, "tcp4", "192.0.2.1:9000", "", "b")
 	}
 	if err := w.proxy.SetHostPorts(t.Context(), "b", nil); err != nil {
 		t.Fatal(err)
 	}
-	w.expectRefused(w.outside, "tcp4", "192.0.2.1:9000")
+	w.expectRefused(w.external, "tcp4", "192.0.2.1:9000")
 }
 
-// A restarted peer replaces the whole ruleset in one step: open connections live, new ones never fail.
-func TestRestartIsNotNoticed(t *testing.T) {
-	w := newWorld(t)
+// A restarted peer replaces the ruleset atomically: open connections survive, and new ones never fail.
+func TestProxyRestartBreaksNoConnection(t *testing.T) {
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	_, bIP := w.pod("b")
-	w.sync(everywhere, endpoint(bIP, "n1", nil))
+	w.sync(exposed, endpoint(bIP, "n1", nil))
 	open, err := a.Dial("tcp4", "10.96.0.10:80", timeout)
 	if err != nil {
 		t.Fatal(err)
@@ -446,11 +448,11 @@ func TestRestartIsNotNoticed(t *testing.T) {
 	}
 	for range 20 {
 		w.open()
-		// The first thing that a new process does may be to take down what ended without it.
+		// Before its first Sync, a new process may remove the ports of a pod that exited while no peer ran.
 		if err := w.proxy.SetHostPorts(t.Context(), "gone", nil); err != nil {
 			t.Fatal(err)
 		}
-		w.sync(everywhere, endpoint(bIP, "n1", nil))
+		w.sync(exposed, endpoint(bIP, "n1", nil))
 	}
 	close(stop)
 	if err := <-failed; err != nil {
@@ -467,8 +469,8 @@ func TestRestartIsNotNoticed(t *testing.T) {
 	}
 }
 
-func TestNoAnswerIsLostWhileEndpointsChange(t *testing.T) {
-	w := newWorld(t)
+func TestEndpointChangesFailNoRequest(t *testing.T) {
+	w := newTestbed(t)
 	a, _ := w.pod("a")
 	_, bIP := w.pod("b")
 	_, cIP := w.pod("c")

@@ -8,51 +8,51 @@ import (
 	"shoal/mesh/drift"
 )
 
-// Names of the tables, one of each for each IP version.
+// The names of the nftables tables. Each exists once per IP family.
 const (
 	tableName  = "shoal-services"
 	hostsTable = "shoal-hosts"
 )
 
-// Tables are the names of the tables that Restore puts back.
+// Tables are the names of the tables that Restore repairs.
 var Tables = []string{tableName, hostsTable}
 
-// Restore puts back what others have taken away or changed, and names it. Before the first Sync there is nothing that could be put back.
+// Restore repairs what other processes have deleted or changed, and describes it. Before the first Sync it does nothing.
 func (p *Proxy) Restore(ctx context.Context, change drift.Change) ([]string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var (
-		gone   []string
-		failed []error
+		missing []string
+		failed  []error
 	)
 	if !p.synced {
 		return nil, nil
 	}
-	for _, v := range p.versions {
-		more, err := v.restore(ctx, change)
-		gone, failed = append(gone, more...), append(failed, err)
+	for _, f := range p.families {
+		more, err := f.restore(ctx, change)
+		missing, failed = append(missing, more...), append(failed, err)
 	}
-	return gone, errors.Join(failed...)
+	return missing, errors.Join(failed...)
 }
 
-func (v *version) restore(ctx context.Context, change drift.Change) ([]string, error) {
-	gone, err := v.ruleset.Look(ctx, v.node, change.All)
+func (f *familyProxy) restore(ctx context.Context, change drift.Change) ([]string, error) {
+	missing, err := f.ruleset.Check(ctx, f.node, change.All)
 	failed := []error{err}
-	lacks := func(name string) bool {
-		table := drift.Table{Name: name, IPv6: v.node.PodCIDR.Addr().Is6()}
-		if text := table.String(); change.Has(table) && !slices.Contains(gone, text) {
-			gone = append(gone, text)
+	isDamaged := func(name string) bool {
+		table := drift.Table{Name: name, IPv6: f.node.PodCIDR.Addr().Is6()}
+		if text := table.String(); change.Has(table) && !slices.Contains(missing, text) {
+			missing = append(missing, text)
 		}
-		return slices.Contains(gone, table.String())
+		return slices.Contains(missing, table.String())
 	}
-	if lacks(tableName) {
-		v.installed = false
+	if isDamaged(tableName) {
+		f.installed = false
 	}
-	if !v.installed {
-		failed = append(failed, v.flush(ctx))
+	if !f.installed {
+		failed = append(failed, f.flush(ctx))
 	}
-	if lacks(hostsTable) && v.hosts != nil {
-		failed = append(failed, v.ruleset.ShowHosts(ctx, v.node.PodCIDR, v.hosts))
+	if isDamaged(hostsTable) && f.hosts != nil {
+		failed = append(failed, f.ruleset.SetHostSNAT(ctx, f.node.PodCIDR, f.hosts))
 	}
-	return gone, errors.Join(failed...)
+	return missing, errors.Join(failed...)
 }

@@ -16,18 +16,18 @@ import (
 	"shoal/mesh/nft"
 )
 
-// layoutVersion changes with the rules below, so that a successor with other rules replaces the table.
+// layoutVersion must be raised with every change of the rules below, so that the next process replaces the table instead of adopting it.
 const layoutVersion = 7
 
-// layoutName is the name of an empty chain that tells which rules the table has, for which node.
+// layoutName is the name of an empty marker chain. It is a hash of all that the table's rules depend on.
 func (k *kernelRuleset) layoutName(node Node) string {
-	// The node's addresses, name and zone are in the elements alone.
+	// The node's IPs, name and zone affect only elements.
 	text := fmt.Sprint(layoutVersion, k.sockets, node.PodCIDR.Masked(), node.ClusterCIDR.Masked(), node.ServiceCIDR.Masked())
 	sum := sha256.Sum256([]byte(text))
 	return "layout-" + hex.EncodeToString(sum[:8])
 }
 
-// The ruleset, with nftables' own words (n and t vary, one chain per shape that is in use):
+// The ruleset in nft's syntax. There is one chain for each combination of n and t that is in use:
 //
 //	chain prerouting  { nat prerouting dstnat
 //	    ip daddr . l4proto . dport @shared socket accept
@@ -39,7 +39,7 @@ func (k *kernelRuleset) layoutName(node Node) string {
 //	chain lb_n        { dnat to ip daddr . l4proto . dport . numgen random mod n map @endpoints
 //	    dnat to ip daddr . l4proto . dport . 0 map @endpoints }
 //	chain local_n     { the same with numgen offset 65536 }
-//	chain any_n       { the same with 0 in the place of dport, and dnat of the address alone }
+//	chain any_n       { the same with 0 instead of dport, and dnat of only the address }
 //	chain lb_n_sticky_t {
 //	    saddr . daddr . l4proto . dport map @affinity → target; daddr . l4proto . dport . target @sticky dnat to target
 //	    delete @affinity { saddr . daddr . l4proto . dport }
@@ -56,31 +56,31 @@ func (k *kernelRuleset) layoutName(node Node) string {
 //	    ct state new ip daddr . l4proto . dport @refused reject }
 //	chain stray       { filter forward: oif lo reject }
 //
-// The second rule of lb_n is for a packet that is on its way while n shrinks: it may be sent to the chain by the old
-// map and then look for a target in the new one.
+// The second rule of lb_n is for a packet in flight while n shrinks: the old verdict map may send it to the chain, which then searches the new
+// endpoints map.
 //
-// Who was sent where is written down after the translation, when the packet itself says it: the tool nft cannot list rules that put the result of a
-// map into another one, or into a key (see window). Chains of type nat see the first packet of each connection alone.
+// Affinity is recorded after DNAT, when the target is in the packet itself, because the nft tool cannot list a rule that uses the result of a map
+// in another map or in a key (see padRegisters). Chains of type nat see only the first packet of a connection.
 //
-// The first rule leaves the node's own addresses to programs of the host that listen there, whenever they began to: no Service can take SSH
-// away. (nft has no word for "there is a socket"; any key of its socket expression says so by matching.)
+// The first rule yields the node's own addresses to host processes that listen there, whenever they started, so that no Service can take over SSH.
+// nftables has no test for "a socket exists", but any key of the socket expression matches only if one does.
 //
-// Why source addresses are rewritten only there: a pod that reaches itself through a Service must not answer itself
-// directly; the tunnel carries pod addresses only; and what was sent on to an address outside the pod network must
-// come back the same way. Everybody else keeps their source address, since a pod's answers pass its node anyway.
+// Source NAT is limited to three cases. A pod that reaches itself through a Service must not reply to itself directly. The tunnel carries only pod
+// addresses. Replies from a target outside the pod network must return through this node. All other clients keep their source address, because a
+// pod's replies pass its node anyway.
 
-// registers are those of 4 bytes at which the parts of a key begin, in their order. What one rule loads, the next one does not see.
+// registers are the 4-byte registers at which the fields of a key begin, in order. Each rule must load its own.
 type registers struct {
 	source     uint32 // ip saddr
 	dest       uint32 // ip daddr
 	protocol   uint32 // l4proto
 	port       uint32 // dport
-	next       uint32 // what follows a front in a longer key: a random index, or a source
+	next       uint32 // the field after the front in a longer key: a random index, or a source address
 	target     uint32 // the target's address
 	targetPort uint32
 }
 
-// registersOf fits: an address of IPv6 takes four registers, and there are sixteen.
+// registersOf lays out the registers. An IPv6 address takes four, and there are sixteen.
 func registersOf(family nft.Family) registers {
 	address := family.Bytes / 4
 	r := registers{source: unix.NFT_REG32_00}
@@ -111,9 +111,9 @@ func newMaps(family nft.Family) mapSets {
 		return nftables.MustConcatSetType(all...)
 	}
 	address := []nftables.SetDatatype{family.Address}
-	recalled, dialled := []nftables.SetDatatype{nftables.TypeIP6Addr}, []nftables.SetDatatype{nftables.TypeIP6Addr}
+	rememberedTarget, originalFront := []nftables.SetDatatype{nftables.TypeIP6Addr}, []nftables.SetDatatype{nftables.TypeIP6Addr}
 	if family.Table == nftables.TableFamilyIPv6 {
-		recalled, dialled = append(recalled, nftables.TypeEtherAddr), append(dialled, nftables.TypeIP6Addr)
+		rememberedTarget, originalFront = append(rememberedTarget, nftables.TypeEtherAddr), append(originalFront, nftables.TypeIP6Addr)
 	}
 	set := func(id uint32, name string, key nftables.SetDatatype) *nftables.Set {
 		return &nftables.Set{Table: table, ID: id, Name: name, KeyType: key, Concatenation: true}
@@ -124,15 +124,15 @@ func newMaps(family nft.Family) mapSets {
 		outside:   set(2, "outside", concat(front)),
 		refused:   set(3, "refused", concat(front)),
 		endpoints: set(4, "endpoints", concat(front, []nftables.SetDatatype{nft.Number})),
-		sticky:    set(5, "sticky", concat(front, recalled)),
+		sticky:    set(5, "sticky", concat(front, rememberedTarget)),
 		affinity:  set(6, "affinity", concat(address, front)),
 		hairpin:   set(7, "hairpin", concat(address, address)),
 		guarded:   set(8, "guarded", concat(front)),
 		sources:   set(9, "sources", concat(front, address)),
 		shared:    set(10, "shared", concat(front)),
-		memory:    set(11, "memory", concat(dialled)),
+		memory:    set(11, "memory", concat(originalFront)),
 	}
-	m.memory.Concatenation = len(dialled) > 1
+	m.memory.Concatenation = len(originalFront) > 1
 	m.sources.Interval = true
 	for _, verdicts := range []*nftables.Set{m.vips, m.outside, m.memory} {
 		verdicts.IsMap, verdicts.DataType = true, nftables.TypeVerdict
@@ -144,7 +144,7 @@ func newMaps(family nft.Family) mapSets {
 	return m
 }
 
-// affinitySize is the most clients remembered. Without a size the kernel's limit would be 65,535.
+// affinitySize limits the number of affinity entries. Without a size, the kernel's limit would be 65,535.
 const affinitySize = 1 << 20
 
 func (k *kernelRuleset) addMaps() error {
@@ -158,7 +158,7 @@ func (k *kernelRuleset) addMaps() error {
 	return nil
 }
 
-// addHairpin fills the set with every pod address of the node paired with itself: a constant, whatever runs.
+// addHairpin pairs every address of the pod CIDR with itself, so that the set does not change with the pods.
 func (k *kernelRuleset) addHairpin(node Node) error {
 	var pairs []netip.Addr
 	for addr := node.PodCIDR.Masked().Addr(); node.PodCIDR.Contains(addr); addr = addr.Next() {
@@ -190,7 +190,7 @@ func (k *kernelRuleset) addBaseChains(node Node) {
 	k.addRule(pre, k.family.InPrefix(k.family.Source, node.ClusterCIDR, expr.CmpOpNeq), k.loadFront(), k.verdictFrom(m.outside))
 	for _, chain := range []*nftables.Chain{pre, nat("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)} {
 		k.addRule(chain, k.loadFront(), k.verdictFrom(m.vips))
-		k.addNoted(chain, "port 0 stands for all other ports", k.loadAnyPort(), k.verdictFrom(m.vips))
+		k.addCommentedRule(chain, "port 0 stands for all other ports", k.loadAnyPort(), k.verdictFrom(m.vips))
 	}
 
 	snat := func(to netip.Addr) []expr.Any {
@@ -205,7 +205,7 @@ func (k *kernelRuleset) addBaseChains(node Node) {
 	k.addRule(post,
 		k.family.InPrefix(k.family.Source, node.ClusterCIDR, expr.CmpOpNeq),
 		k.family.InPrefix(k.family.Destination, node.ClusterCIDR, expr.CmpOpEq),
-		k.family.InPrefix(k.family.Destination, node.PodCIDR, expr.CmpOpNeq), snat(node.Stranger()))
+		k.family.InPrefix(k.family.Destination, node.PodCIDR, expr.CmpOpNeq), snat(node.ExternalSource()))
 	k.addRule(post,
 		k.family.InPrefix(k.family.Source, node.ClusterCIDR, expr.CmpOpNeq),
 		k.family.InPrefix(k.family.Destination, node.ClusterCIDR, expr.CmpOpNeq),
@@ -218,19 +218,19 @@ func (k *kernelRuleset) addBaseChains(node Node) {
 
 	for name, hook := range map[string]*nftables.ChainHook{"sent-on": nftables.ChainHookPostrouting, "sent-here": nftables.ChainHookInput} {
 		sent := nat(name, hook, nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource-1))
-		k.addNoted(sent, "what the client dialled", k.windows(k.reg.dest-1, longWindow, longWindow), k.loadDialled(), []expr.Any{&expr.Lookup{
+		padding := k.padRegisters(k.reg.dest-1, longPad, longPad)
+		k.addCommentedRule(sent, "what the client dialled", padding, k.loadOriginalFront(), []expr.Any{&expr.Lookup{
 			SourceRegister: k.reg.dest - 1, DestRegister: unix.NFT_REG_VERDICT, IsDestRegSet: true, SetID: m.memory.ID, SetName: m.memory.Name,
 		}})
 	}
 	k.addRefusal("refuse-prerouting", nftables.ChainHookPrerouting, node)
 	k.addRefusal("refuse-output", nftables.ChainHookOutput, node)
-	k.refuseStrays()
+	k.rejectUnservedPorts()
 }
 
-// refuseStrays is for addresses out of a pool, which this host answers for (package announce): what comes to a port that no Service has there would
-// go round the loopback until its TTL is used up. Nothing else is forwarded to that interface. Of IPv6 the kernel forwards nothing there, and tells
-// clients that there is no route.
-func (k *kernelRuleset) refuseStrays() {
+// rejectUnservedPorts is for pool addresses that this host announces (package announce). A packet to a port without a Service would loop through lo
+// until its TTL expires. Nothing else is forwarded to lo. For IPv6, the kernel does not forward there, and reports "no route" itself.
+func (k *kernelRuleset) rejectUnservedPorts() {
 	chain := k.conn.AddChain(&nftables.Chain{
 		Table: k.maps.table, Name: "stray", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward,
 		Priority: nftables.ChainPriorityFilter,
@@ -250,9 +250,9 @@ func isTCP() []expr.Any {
 	}
 }
 
-// addRefusal makes a filter chain that tells clients at once that nothing answers: a reset for TCP, "port unreachable" for the rest. It comes before
-// routing, which might have an answer of its own for addresses of no interface. A packet that still has a cluster IP as its destination here was not
-// translated; left alone, the route to the service range would send it round the loopback until its TTL is used up.
+// addRefusal adds a filter chain that rejects connections without a target: with a reset for TCP, and otherwise with "port unreachable". It runs
+// before routing, which might report another error for an address on no interface. A packet whose destination is still a cluster IP was not
+// translated, and the route to the Service CIDR would loop it through lo until its TTL expires.
 func (k *kernelRuleset) addRefusal(name string, hook *nftables.ChainHook, node Node) {
 	chain := k.conn.AddChain(&nftables.Chain{
 		Table: k.maps.table, Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook,
@@ -276,15 +276,15 @@ func (k *kernelRuleset) addRefusal(name string, hook *nftables.ChainHook, node N
 }
 
 const (
-	afterDNAT    = -90    // translation of destinations is at -100
+	afterDNAT    = -90    // the priority of DNAT is -100
 	dynsetDelete = 2      // NFT_DYNSET_OP_DELETE of the kernel's nf_tables.h
 	ctStatusDNAT = 1 << 5 // IPS_DST_NAT of the kernel's nf_conntrack_common.h
 )
 
-// addChain makes a chain that picks a target.
+// addChain adds a chain that picks a target, or one that records affinity.
 func (k *kernelRuleset) addChain(c Chain) {
 	if c.Count == 0 {
-		k.addMemory(c)
+		k.addAffinityChain(c)
 		return
 	}
 	m := k.maps
@@ -300,7 +300,7 @@ func (k *kernelRuleset) addChain(c Chain) {
 	pick := []expr.Any{
 		&expr.Numgen{Register: k.reg.next, Modulus: uint32(c.Count), Type: unix.NFT_NG_RANDOM, Offset: start}, target,
 	}
-	firstOne := []expr.Any{&expr.Immediate{Register: k.reg.next, Data: nft.Uint32(start)}, target}
+	pickFirst := []expr.Any{&expr.Immediate{Register: k.reg.next, Data: nft.Uint32(start)}, target}
 	dnat := []expr.Any{&expr.NAT{
 		Type: expr.NATTypeDestNAT, Family: uint32(k.family.Table), RegAddrMin: k.reg.target, RegProtoMin: k.reg.targetPort, Specified: true,
 	}}
@@ -310,21 +310,22 @@ func (k *kernelRuleset) addChain(c Chain) {
 	}
 	if c.Affinity > 0 {
 		client := append(k.family.Load(k.reg.source, k.family.Source), k.loadFront()...)
-		k.addNoted(chain, "the last part is where the client was sent before", client, k.windows(k.reg.next, longWindow, shortWindow), []expr.Any{
+		padding := k.padRegisters(k.reg.next, longPad, shortPad)
+		k.addCommentedRule(chain, "the last part is where the client was sent before", client, padding, []expr.Any{
 			&expr.Lookup{SourceRegister: k.reg.source, DestRegister: k.reg.target, IsDestRegSet: true, SetID: m.affinity.ID,
 				SetName: m.affinity.Name},
-			// The target may have left since: the key is the front and the target just recalled.
+			// The remembered target may have been removed, so look up the front together with that target.
 			&expr.Lookup{SourceRegister: k.reg.dest, SetID: m.sticky.ID, SetName: m.sticky.Name},
 		}, dnat)
-		// What is written later renews the time of an element that exists, and leaves its data alone. The kernel wants data also for this; any will
-		// do.
-		k.addRule(chain, client, []expr.Any{k.remember(dynsetDelete, k.reg.dest, 0)})
+		// Delete the outdated entry, because the later update only renews the timeout of an existing element and keeps its value. The kernel
+		// requires a value for a deletion too; any register will do.
+		k.addRule(chain, client, []expr.Any{k.affinityOperation(dynsetDelete, k.reg.dest, 0)})
 	}
 	k.addRule(chain, front, pick, dnat)
-	k.addRule(chain, front, firstOne, dnat)
+	k.addRule(chain, front, pickFirst, dnat)
 }
 
-// portUnreachable is the code by which ICMP of this IP version says so.
+// portUnreachable is the ICMP code for "port unreachable" in this IP family.
 func (k *kernelRuleset) portUnreachable() uint8 {
 	if k.family.Table == nftables.TableFamilyIPv6 {
 		return 4
@@ -337,14 +338,14 @@ func (k *kernelRuleset) chain(c Chain) *nftables.Chain {
 }
 
 func (k *kernelRuleset) addRule(chain *nftables.Chain, parts ...[]expr.Any) {
-	k.addNoted(chain, "", parts...)
+	k.addCommentedRule(chain, "", parts...)
 }
 
-// addNoted adds a rule with a comment, for people who list it.
-func (k *kernelRuleset) addNoted(chain *nftables.Chain, note string, parts ...[]expr.Any) {
+// addCommentedRule adds a rule with a comment, which `nft list` shows.
+func (k *kernelRuleset) addCommentedRule(chain *nftables.Chain, comment string, parts ...[]expr.Any) {
 	rule := &nftables.Rule{Table: k.maps.table, Chain: chain, Exprs: slices.Concat(parts...)}
-	if note != "" {
-		rule.UserData = userdata.AppendString(nil, userdata.TypeComment, note)
+	if comment != "" {
+		rule.UserData = userdata.AppendString(nil, userdata.TypeComment, comment)
 	}
 	k.conn.AddRule(rule)
 	if k.rules != nil {
@@ -352,21 +353,22 @@ func (k *kernelRuleset) addNoted(chain *nftables.Chain, note string, parts ...[]
 	}
 }
 
-// loadFront puts what the client dials into the registers from k.reg.dest on: a FrontKey.
+// loadFront loads the packet's destination as a FrontKey into the registers from k.reg.dest on.
 func (k *kernelRuleset) loadFront() []expr.Any {
 	protocol := &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: k.reg.protocol}
 	return slices.Concat(k.family.Load(k.reg.dest, k.family.Destination), []expr.Any{protocol}, loadPort(k.reg.port))
 }
 
-// loadAnyPort is loadFront with AnyPort in the place of the packet's port.
+// loadAnyPort is loadFront with AnyPort instead of the packet's port.
 func (k *kernelRuleset) loadAnyPort() []expr.Any {
 	return append(k.family.Load(k.reg.dest, k.family.Destination),
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: k.reg.protocol}, &expr.Immediate{Register: k.reg.port, Data: nft.Uint32(AnyPort)})
 }
 
-// loadDialled is loadFront after the translation. google/nftables 0.3.0 sends a direction as four bytes instead of one: the kernel reads the first,
-// which is right for the original direction alone, and logs "attribute type 3 has an invalid length".
-func (k *kernelRuleset) loadDialled() []expr.Any {
+// loadOriginalFront is loadFront for a packet after DNAT: it reads conntrack's original destination. google/nftables 0.3.0 sends the direction as
+// four bytes instead of one. The kernel reads the first byte, which is correct only for the original direction, and logs "attribute type 3 has an
+// invalid length".
+func (k *kernelRuleset) loadOriginalFront() []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Key: expr.CtKeyDST, Register: k.reg.dest}, // of the original direction, which is 0
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: k.reg.protocol},
@@ -378,7 +380,7 @@ func loadPort(register uint32) []expr.Any {
 	return []expr.Any{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: nft.PortOffset, Len: 2}}
 }
 
-// hasSocket matches packets that a program of the host would get, be it by a connection or by listening.
+// hasSocket matches packets for which the host has a connected or listening socket.
 func (k *kernelRuleset) hasSocket() []expr.Any {
 	return []expr.Any{&expr.Socket{Key: expr.SocketKeyTransparent, Register: k.reg.target}}
 }
@@ -393,7 +395,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Masked().Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// interfaceName is a name as the kernel compares it: padded with zeros.
+// interfaceName pads a name with zeros, as the kernel compares it.
 func interfaceName(name string) []byte {
 	padded := make([]byte, unix.IFNAMSIZ)
 	copy(padded, name)

@@ -26,23 +26,23 @@ type kernelRuleset struct {
 	links *netlink.Handle // routes and conntrack
 	udp   udpFlows
 	node  Node
-	// family, reg and maps are those of the one IP version that it is for.
+	// family, reg and maps are for the ruleset's one IP family.
 	family nft.Family
 	reg    registers
 	maps   mapSets
-	idle   []Chain // to which nothing leads any more; deleted with the next batch
-	// sockets says that the kernel can ask whether a program of the host has a port. Without that, shared fronts are the host's alone.
+	unused []Chain // no verdict jumps to them any more; the next batch deletes them
+	// sockets is set if the kernel has the socket expression. Without it, shared fronts always yield to the host.
 	sockets bool
-	// marks says that the kernel has conntrack marks. Without them, Reset only probes.
+	// marks is set if the kernel has conntrack marks. Without them, Reset only probes.
 	marks bool
-	// installed says that the table is this process' own, and shown that this is so of that of hosts.
-	installed, shown bool
+	// installed is set once this process has installed or adopted the Services table, and hostsInstalled likewise for the hosts table.
+	installed, hostsInstalled bool
 
-	rules map[string]int // counts the rules of each chain that are added, if it is not nil
+	rules map[string]int // if not nil, counts the rules that are added to each chain
 }
 
-// hostRuleset is for the IP version of an address.
-func hostRuleset(of netip.Addr) (Ruleset, error) {
+// hostRuleset returns the kernel's ruleset for the IP family of an address.
+func hostRuleset(address netip.Addr) (Ruleset, error) {
 	conn, err := nft.Dial()
 	if err != nil {
 		return nil, err
@@ -51,7 +51,7 @@ func hostRuleset(of netip.Addr) (Ruleset, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open rtnetlink: %w", err), conn.CloseLasting())
 	}
-	family := nft.FamilyOf(of)
+	family := nft.FamilyOf(address)
 	k := &kernelRuleset{conn: conn, links: links, family: family, reg: registersOf(family), maps: newMaps(family)}
 	if k.udp, err = openUDPFlows(family); err != nil {
 		links.Close()
@@ -62,7 +62,7 @@ func hostRuleset(of netip.Addr) (Ruleset, error) {
 	return k, nil
 }
 
-// supports reports whether the kernel has the expressions, by a rule that is gone when the transaction ends.
+// supports reports whether the kernel has the expressions. It adds and deletes a test rule in one transaction.
 func (k *kernelRuleset) supports(exprs []expr.Any) bool {
 	conn, err := nftables.New()
 	if err != nil {
@@ -77,8 +77,8 @@ func (k *kernelRuleset) supports(exprs []expr.Any) bool {
 	return conn.Flush() == nil
 }
 
-// Replace makes the table what s says. A predecessor's table with the same rules is adopted: only the elements that
-// differ are changed. Otherwise the whole table is replaced in one transaction, but for where clients were sent before.
+// Replace installs s. If a previous process's table has the same rules, Replace adopts it and changes only the elements that differ. Otherwise it
+// replaces the table in one transaction, and keeps the affinity entries.
 func (k *kernelRuleset) Replace(_ context.Context, node Node, s State) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -87,10 +87,10 @@ func (k *kernelRuleset) Replace(_ context.Context, node Node, s State) error {
 	}
 	k.node = node
 	if !k.installed {
-		if have, rules, err := k.read(); err == nil && maps.Equal(rules, k.rulesOf(node, have.Chains)) {
+		if have, rules, err := k.read(); err == nil && maps.Equal(rules, k.expectedRules(node, have.Chains)) {
 			if c := Diff(have, s); k.apply(c) == nil {
 				k.installed = true
-				return errors.Join(k.forgetOverruled(c), k.forgetStale(s))
+				return errors.Join(k.deleteOutdatedFlows(c), k.deleteStaleFlows(s))
 			}
 		}
 	}
@@ -98,25 +98,25 @@ func (k *kernelRuleset) Replace(_ context.Context, node Node, s State) error {
 		return err
 	}
 	k.installed = true
-	return k.forgetStale(s)
+	return k.deleteStaleFlows(s)
 }
 
-// rulesOf counts the rules of each chain in a table that is as it should be: some may have been taken away while no peer ran.
-func (k *kernelRuleset) rulesOf(node Node, shapes map[Chain]struct{}) map[string]int {
+// expectedRules counts the rules per chain of an intact table. Rules may have been deleted while no peer ran.
+func (k *kernelRuleset) expectedRules(node Node, chains map[Chain]struct{}) map[string]int {
 	dry := &kernelRuleset{
 		conn: new(nftables.Conn), family: k.family, reg: k.reg, maps: newMaps(k.family), sockets: k.sockets, marks: k.marks,
 		rules: map[string]int{k.layoutName(node): 0},
 	}
 	dry.addBaseChains(node)
-	for chain := range shapes {
+	for chain := range chains {
 		dry.addChain(chain)
 	}
 	return dry.rules
 }
 
 func (k *kernelRuleset) install(node Node, s State) error {
-	k.idle = nil
-	table, clients := k.maps.table, k.clients()
+	k.unused = nil
+	table, entries := k.maps.table, k.affinityEntries()
 	k.conn.AddTable(table)
 	k.conn.DelTable(table)
 	k.conn.AddTable(table)
@@ -132,7 +132,7 @@ func (k *kernelRuleset) install(node Node, s State) error {
 		return err
 	}
 	err := errors.Join(k.addHairpin(node),
-		nft.InChunks(k.conn.SetAddElements, k.maps.affinity, clients, func(e nftables.SetElement) nftables.SetElement {
+		nft.InChunks(k.conn.SetAddElements, k.maps.affinity, entries, func(e nftables.SetElement) nftables.SetElement {
 			return e
 		}))
 	if err != nil {
@@ -144,67 +144,66 @@ func (k *kernelRuleset) install(node Node, s State) error {
 	return nil
 }
 
-// clients are those that come back to where they were sent before, for as long as that still holds. Without a table there are none.
-func (k *kernelRuleset) clients() []nftables.SetElement {
+// affinityEntries returns the unexpired affinity entries with their remaining time, or nil if there is no table.
+func (k *kernelRuleset) affinityEntries() []nftables.SetElement {
 	elements, err := k.conn.GetSetElements(k.maps.affinity)
 	if err != nil {
 		return nil
 	}
-	clients := make([]nftables.SetElement, 0, len(elements))
+	entries := make([]nftables.SetElement, 0, len(elements))
 	for _, e := range elements {
 		if e.Expires > time.Millisecond {
-			clients = append(clients, nftables.SetElement{Key: e.Key, Val: e.Val, Timeout: e.Expires})
+			entries = append(entries, nftables.SetElement{Key: e.Key, Val: e.Val, Timeout: e.Expires})
 		}
 	}
-	return clients
+	return entries
 }
 
-// Look implements Ruleset.
-func (k *kernelRuleset) Look(_ context.Context, node Node, rules bool) ([]string, error) {
+// Check implements Ruleset.
+func (k *kernelRuleset) Check(_ context.Context, node Node, rules bool) ([]string, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	route, err := k.serviceRoute(node)
 	if err != nil {
 		return nil, err
 	}
-	gone, err := drift.Routes(k.links, []netlink.Route{*route})
+	missing, err := drift.Routes(k.links, []netlink.Route{*route})
 	failed := []error{err}
 	if !rules || !k.installed {
-		return gone, err
+		return missing, err
 	}
-	lacks := func(table *nftables.Table) {
-		gone = append(gone, drift.Table{Name: table.Name, IPv6: table.Family == nftables.TableFamilyIPv6}.String())
+	noteDamaged := func(table *nftables.Table) {
+		missing = append(missing, drift.Table{Name: table.Name, IPv6: table.Family == nftables.TableFamilyIPv6}.String())
 	}
-	shapes, count, err := k.readRules()
-	if failed = append(failed, err); err == nil && !maps.Equal(count, k.rulesOf(node, shapes)) {
-		lacks(k.maps.table)
+	chains, count, err := k.readRules()
+	if failed = append(failed, err); err == nil && !maps.Equal(count, k.expectedRules(node, chains)) {
+		noteDamaged(k.maps.table)
 	}
-	if k.shown {
+	if k.hostsInstalled {
 		count, err := nft.Rules(k.hostsTable())
 		if failed = append(failed, err); err == nil && len(count) == 0 {
-			lacks(k.hostsTable())
+			noteDamaged(k.hostsTable())
 		}
 	}
-	return gone, errors.Join(failed...)
+	return missing, errors.Join(failed...)
 }
 
-// Apply changes elements in one transaction, then makes UDP clients let go of targets that are gone.
+// Apply changes elements in one transaction, and then deletes the conntrack entries of UDP flows that the change outdates.
 func (k *kernelRuleset) Apply(_ context.Context, c Changes) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err := k.apply(c); err != nil {
 		return err
 	}
-	return k.forgetOverruled(c)
+	return k.deleteOutdatedFlows(c)
 }
 
-// apply makes new chains in a transaction before the one that leads packets there, and deletes unused ones after it,
-// with the next batch. A packet on its way during a commit may see maps as they are after it and chains as they were
-// before: such a chain would be empty for it.
+// apply adds chains in a transaction before the one that jumps to them, and deletes unused chains only with the next batch. During a commit, a
+// packet may see the new maps but the old chains, in which a chain from the same transaction would be empty.
 func (k *kernelRuleset) apply(c Changes) error {
-	idle := k.idle
-	k.idle = nil
-	for _, chain := range idle {
+	unused := k.unused
+	k.unused = nil
+	for _, chain := range unused {
 		if !slices.Contains(c.AddChains, chain) {
 			// A chain cannot be deleted while it has rules.
 			k.conn.FlushChain(k.chain(chain))
@@ -212,14 +211,14 @@ func (k *kernelRuleset) apply(c Changes) error {
 		}
 	}
 	for _, chain := range c.AddChains {
-		if !slices.Contains(idle, chain) {
+		if !slices.Contains(unused, chain) {
 			k.addChain(chain)
 		}
 	}
 	if err := nft.Flush(k.conn); err != nil {
 		return fmt.Errorf("change chains of nftables table %s: %w", tableName, err)
 	}
-	k.idle = c.DeleteChains
+	k.unused = c.DeleteChains
 	if err := k.stageElements(c.Delete, k.conn.SetDeleteElements); err != nil {
 		return err
 	}
@@ -270,9 +269,8 @@ func (k *kernelRuleset) Remove(context.Context) error {
 	return nil
 }
 
-// routeServices gives the node's own processes a way to cluster IPs, which exist on no interface: without a route the
-// kernel would refuse before the rules are asked. The source is the node's address in the pod network, so that answers
-// from pods on other nodes find back through the tunnel.
+// routeServices lets host processes reach cluster IPs, which are on no interface: without a route, connect fails before any rule runs. The source
+// is the node's address in the pod network, so that replies from pods on other nodes return through the tunnel.
 func (k *kernelRuleset) routeServices(node Node) error {
 	route, err := k.serviceRoute(node)
 	if err != nil {

@@ -10,17 +10,16 @@ import (
 	"strings"
 )
 
-// State is the data of the ruleset: the elements of its maps, and the chains they point to. The rules themselves are
-// constant.
+// State is the variable part of the ruleset: the elements of its maps and sets, and the chains that they jump to. All other rules are constant.
 type State struct {
-	Vips      map[FrontKey]Verdict           // every client, unless Outside has an answer
-	Outside   map[FrontKey]Verdict           // clients from outside the cluster
-	Refused   map[FrontKey]struct{}          // nobody answers: say so at once
-	Endpoints map[EndpointKey]netip.AddrPort // whom the chains pick from
-	Sticky    map[StickyKey]struct{}         // whom a returning client may return to
-	Memory    map[FrontKey]Verdict           // whose clients are to return
-	Shared    map[FrontKey]struct{}          // give way to programs of the host
-	Guarded   map[FrontKey]struct{}          // answer only clients from their Sources
+	Vips      map[FrontKey]Verdict           // for all clients, unless Outside matches first
+	Outside   map[FrontKey]Verdict           // for clients from outside the cluster
+	Refused   map[FrontKey]struct{}          // fronts without targets, which reject connections
+	Endpoints map[EndpointKey]netip.AddrPort // the targets that the chains choose from
+	Sticky    map[StickyKey]struct{}         // the targets that session affinity may still use
+	Memory    map[FrontKey]Verdict           // fronts with session affinity, and the chain that records their targets
+	Shared    map[FrontKey]struct{}          // fronts that yield to host processes
+	Guarded   map[FrontKey]struct{}          // fronts that accept only clients from their Sources
 	Sources   map[SourceKey]struct{}
 	Chains    map[Chain]struct{}
 }
@@ -36,11 +35,11 @@ func NewState() State {
 
 // add puts a front's elements and chains into s.
 func (s State) add(f *Front) {
-	if v, ok := f.inside(); ok {
+	if v, ok := f.internalVerdict(); ok {
 		s.Vips[f.Key] = v
 		s.addChain(v)
 	}
-	if v, ok := f.outside(); ok {
+	if v, ok := f.externalVerdict(); ok {
 		s.Outside[f.Key] = v
 		s.addChain(v)
 	}
@@ -64,10 +63,10 @@ func (s State) add(f *Front) {
 	for _, source := range f.Sources {
 		s.Sources[SourceKey{f.Key, source}] = struct{}{}
 	}
-	if v, ok := f.memory(); ok {
+	if v, ok := f.affinityVerdict(); ok {
 		s.Memory[f.Key] = v
 		s.addChain(v)
-		for _, target := range f.everyTarget() {
+		for _, target := range f.allTargets() {
 			s.Sticky[StickyKey{f.Key, target}] = struct{}{}
 		}
 	}
@@ -79,22 +78,22 @@ func (s State) addChain(v Verdict) {
 	}
 }
 
-// everyTarget is where connections of the front may go.
-func (f *Front) everyTarget() []netip.AddrPort {
+// allTargets returns the targets for internal and for external clients.
+func (f *Front) allTargets() []netip.AddrPort {
 	if !f.LocalOutside {
 		return f.Targets
 	}
 	return sortTargets(slices.Concat(f.Targets, f.Local))
 }
 
-// Changes is what turns one State into another, in the order of application: chains are made, elements deleted, elements
-// added (one whose data changed is in both lists), chains removed.
+// Changes turns one State into another. It is applied in this order: add chains, delete elements, add elements, delete chains. An element whose
+// value changes is in both Delete and Add.
 type Changes struct {
 	AddChains    []Chain
 	Delete, Add  Elements
 	DeleteChains []Chain
-	// Gone are UDP targets that a front lost, Opened are UDP fronts that had no target before. Conntrack entries would keep clients where they
-	// were: on the target that is gone, or on the address itself, where nobody answered.
+	// Gone lists the targets that UDP fronts have lost, and Opened the UDP fronts that had no target before. Their conntrack entries must be
+	// deleted, or clients would keep sending to the removed target, or to the untranslated address.
 	Gone   []StickyKey
 	Opened []FrontKey
 }
@@ -133,19 +132,19 @@ func (e Elements) count() int {
 		len(e.Shared) + len(e.Guarded) + len(e.Sources)
 }
 
-// Diff returns what turns old into next, sorted.
+// Diff returns the sorted changes from old to next.
 func Diff(old, next State) Changes {
 	var c Changes
 	c.Delete.Vips, c.Add.Vips = diffMaps(old.Vips, next.Vips, verdictElement)
 	c.Delete.Outside, c.Add.Outside = diffMaps(old.Outside, next.Outside, verdictElement)
 	c.Delete.Memory, c.Add.Memory = diffMaps(old.Memory, next.Memory, verdictElement)
-	c.Delete.Refused, c.Add.Refused = diffMaps(old.Refused, next.Refused, first[FrontKey])
+	c.Delete.Refused, c.Add.Refused = diffMaps(old.Refused, next.Refused, keyOnly[FrontKey])
 	c.Delete.Endpoints, c.Add.Endpoints = diffMaps(old.Endpoints, next.Endpoints, endpointElement)
-	c.Delete.Sticky, c.Add.Sticky = diffMaps(old.Sticky, next.Sticky, first[StickyKey])
-	c.Delete.Shared, c.Add.Shared = diffMaps(old.Shared, next.Shared, first[FrontKey])
-	c.Delete.Guarded, c.Add.Guarded = diffMaps(old.Guarded, next.Guarded, first[FrontKey])
-	c.Delete.Sources, c.Add.Sources = diffMaps(old.Sources, next.Sources, first[SourceKey])
-	c.DeleteChains, c.AddChains = diffMaps(old.Chains, next.Chains, first[Chain])
+	c.Delete.Sticky, c.Add.Sticky = diffMaps(old.Sticky, next.Sticky, keyOnly[StickyKey])
+	c.Delete.Shared, c.Add.Shared = diffMaps(old.Shared, next.Shared, keyOnly[FrontKey])
+	c.Delete.Guarded, c.Add.Guarded = diffMaps(old.Guarded, next.Guarded, keyOnly[FrontKey])
+	c.Delete.Sources, c.Add.Sources = diffMaps(old.Sources, next.Sources, keyOnly[SourceKey])
+	c.DeleteChains, c.AddChains = diffMaps(old.Chains, next.Chains, keyOnly[Chain])
 	c.Gone, c.Opened = goneUDP(old, next), openedUDP(old, next)
 	c.sort()
 	return c
@@ -183,8 +182,8 @@ func openedUDP(old, next State) []FrontKey {
 	return slices.Collect(maps.Keys(opened))
 }
 
-// Apply carries out c on s itself, as strictly as the kernel: deleting what is absent or adding what is there already
-// with other data is an error, and so is a verdict that leads to a chain that is not there.
+// Apply changes s in place, and is as strict as the kernel. It fails on deleting an absent element, on adding an existing key with another value,
+// and on a verdict whose chain does not exist.
 func (s State) Apply(c Changes) error {
 	for _, chain := range c.AddChains {
 		s.Chains[chain] = struct{}{}
@@ -298,7 +297,7 @@ func putAll[K comparable](m map[K]struct{}, keys []K) {
 	}
 }
 
-// String lists everything, one element a line, sorted: the same text for the same state.
+// String lists one element per line, sorted, so that equal states have equal text.
 func (s State) String() string {
 	var lines []string
 	for key, v := range s.Vips {
@@ -391,7 +390,7 @@ func endpointElement(key EndpointKey, target netip.AddrPort) EndpointElement {
 	return EndpointElement{key, target}
 }
 
-func first[K any](key K, _ struct{}) K { return key }
+func keyOnly[K any](key K, _ struct{}) K { return key }
 
 // sortTargets sorts targets in place and removes duplicates.
 func sortTargets(targets []netip.AddrPort) []netip.AddrPort {

@@ -5,18 +5,18 @@ import (
 	"slices"
 )
 
-// Table holds the fronts of all owners (Services, pods with host ports) and tells what a set of changes means for the
-// ruleset, at a cost that depends on the changes and not on the size of the table. PURE; not safe for concurrent use.
+// Table holds the fronts of all owners, which are Services and pods with host ports, and computes the changes to the ruleset. The cost depends on
+// the size of a change, not of the table. A Table does no I/O, and is not safe for concurrent use.
 //
-// Two owners may want the same front (an external IP used twice). The one with the better Claim has it, or whose name sorts first; the other gets it
-// when the first lets go.
+// Two owners may claim the same front, for example by using one external IP. The stronger Claim wins, and then the name that sorts first. The other
+// owner gets the front when the winner releases it.
 type Table struct {
-	claims map[FrontKey][]claim // sorted; the first one counts
+	claims map[FrontKey][]claim // sorted; the first one wins
 	owned  map[string][]FrontKey
-	chains map[Chain]int // how many verdicts lead there
+	chains map[Chain]int // the number of verdicts that jump to each chain
 
-	before       map[FrontKey]*Front // fronts touched since the last Flush, as they were; nil: absent
-	chainsBefore map[Chain]int       // likewise
+	before       map[FrontKey]*Front // the fronts that changed since the last Flush, as they were then; nil if absent
+	chainsBefore map[Chain]int       // likewise for the counts in chains
 }
 
 type claim struct {
@@ -36,7 +36,7 @@ func NewTable() *Table {
 	}
 }
 
-// Set makes fronts all that owner has. Of two fronts with the same key the first one counts.
+// Set replaces the fronts of owner. Of two fronts with the same key, the first is used.
 func (t *Table) Set(owner string, fronts []Front) {
 	next := make(map[FrontKey]*Front, len(fronts))
 	var keys []FrontKey
@@ -93,8 +93,8 @@ func (t *Table) front(key FrontKey) *Front {
 	return nil
 }
 
-// others reports whether anybody but owner wants a front.
-func (t *Table) others(key FrontKey, owner string) bool {
+// claimedByOthers reports whether any other owner claims a front.
+func (t *Table) claimedByOthers(key FrontKey, owner string) bool {
 	return slices.ContainsFunc(t.claims[key], func(c claim) bool { return c.owner != owner })
 }
 
@@ -102,7 +102,7 @@ func (t *Table) count(f *Front, by int) {
 	if f == nil {
 		return
 	}
-	for _, verdict := range []func() (Verdict, bool){f.inside, f.outside, f.memory} {
+	for _, verdict := range []func() (Verdict, bool){f.internalVerdict, f.externalVerdict, f.affinityVerdict} {
 		v, ok := verdict()
 		if !ok || v.Drop {
 			continue
@@ -128,7 +128,7 @@ func (t *Table) Flush() Changes {
 			next.add(now)
 		}
 	}
-	clear(old.Chains) // the touched fronts' chains are shared with untouched ones: the counts decide
+	clear(old.Chains) // unchanged fronts may use the same chains, so only the reference counts can tell
 	clear(next.Chains)
 	for chain, count := range t.chainsBefore {
 		if count > 0 {
@@ -138,11 +138,11 @@ func (t *Table) Flush() Changes {
 			next.Chains[chain] = struct{}{}
 		}
 	}
-	t.before, t.chainsBefore = map[FrontKey]*Front{}, map[Chain]int{} // new ones: those that were large at the start take long to walk ever after
+	t.before, t.chainsBefore = map[FrontKey]*Front{}, map[Chain]int{} // not cleared: a map that was once large stays slow to iterate
 	return Diff(old, next)
 }
 
-// State is the table as a whole.
+// State returns the state of all fronts.
 func (t *Table) State() State {
 	s := NewState()
 	for key := range t.claims {

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// drawFront draws from a small space, so that fronts collide, change and come back.
+// drawFront draws from a small space, so that fronts collide, change and reappear.
 func drawFront(t *rapid.T) Front {
 	target := rapid.Custom(func(t *rapid.T) netip.AddrPort {
 		addr := netip.AddrFrom4([4]byte{10, 32, 7, rapid.Byte().Draw(t, "pod") % 5})
@@ -68,8 +68,8 @@ func TestDiffTurnsOneStateIntoAnother(t *testing.T) {
 	})
 }
 
-// What a Table says has changed is exactly what has changed, whoever wins a contested front.
-func TestTableTellsChanges(t *testing.T) {
+// The changes from Flush are exactly the difference between the states, also when owners compete for a front.
+func TestTableFlushReturnsExactChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		table, kernel := NewTable(), NewState()
 		owners := map[string][]Front{}
@@ -106,7 +106,7 @@ func TestTableTellsChanges(t *testing.T) {
 	})
 }
 
-func TestGoneUDPTargetsAreTold(t *testing.T) {
+func TestChangesListRemovedUDPTargets(t *testing.T) {
 	front := FrontKey{netip.MustParseAddr("10.96.0.10"), UDP, 53}
 	a, b := netip.MustParseAddrPort("10.32.7.2:53"), netip.MustParseAddrPort("10.32.7.3:53")
 	table := NewTable()
@@ -120,7 +120,7 @@ func TestGoneUDPTargetsAreTold(t *testing.T) {
 	}
 }
 
-// fill makes a table of n Services with three endpoints each.
+// fill returns a table of n Services with three endpoints each, and the function that generates their fronts.
 func fill(n int) (*Table, func(i, generation int) []Front) {
 	fronts := func(i, generation int) []Front {
 		f := Front{Key: FrontKey{netip.AddrFrom4([4]byte{10, 96, byte(i >> 8), byte(i)}), TCP, 80}}

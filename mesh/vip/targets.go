@@ -9,11 +9,11 @@ import (
 	"shoal/mesh/services"
 )
 
-// Endpoints are the pods behind one port of a Service that serve clients of node, for callers that ask them directly: at their addresses of the first
-// IP version that they have. Headless Services have them, too. PURE.
+// Endpoints returns the targets of a Service's port for clients on node, for callers that connect to pods directly. It uses the first IP family
+// that has any, and also works for headless Services. Endpoints is pure.
 func Endpoints(s services.Service, port *corev1.ServicePort, node Node) []netip.AddrPort {
-	for _, version := range node.versions() {
-		if found := usable(preferNear(heard(candidatesOf(s.Slices, port, version), version), version)); len(found) > 0 {
+	for _, view := range node.families() {
+		if found := usable(preferNear(preferReachable(candidatesOf(s.Slices, port, view), view), view)); len(found) > 0 {
 			return found
 		}
 	}
@@ -23,13 +23,13 @@ func Endpoints(s services.Service, port *corev1.ServicePort, node Node) []netip.
 // candidate is an endpoint that might serve one port.
 type candidate struct {
 	target             netip.AddrPort
-	ready, terminating bool // terminating: on its way out, but still serving
+	ready, terminating bool // terminating implies that it still serves
 	local              bool
-	silent             bool // its node does not answer this one
+	unreachable        bool // its node is unreachable from this node
 	hints              *discoveryv1.EndpointHints
 }
 
-// candidatesOf collects the endpoints for port that are ready, or serve while they terminate.
+// candidatesOf returns the endpoints for port that are ready, or terminating and still serving.
 func candidatesOf(all []*discoveryv1.EndpointSlice, port *corev1.ServicePort, node Node) []candidate {
 	var out []candidate
 	for _, slice := range all {
@@ -44,15 +44,15 @@ func candidatesOf(all []*discoveryv1.EndpointSlice, port *corev1.ServicePort, no
 			e := &slice.Endpoints[i]
 			c := candidate{
 				ready: isTrue(e.Conditions.Ready, true),
-				local: e.NodeName != nil && *e.NodeName == node.Name, silent: e.NodeName != nil && node.Silent[*e.NodeName],
+				local: e.NodeName != nil && *e.NodeName == node.Name, unreachable: e.NodeName != nil && node.Silent[*e.NodeName],
 				hints: e.Hints,
 			}
 			c.terminating = !c.ready && isTrue(e.Conditions.Serving, false) && isTrue(e.Conditions.Terminating, false)
 			if len(e.Addresses) == 0 || !c.ready && !c.terminating {
 				continue
 			}
-			addr, err := netip.ParseAddr(e.Addresses[0]) // further ones are deprecated by the API
-			if err != nil || !node.speaks(addr) {
+			addr, err := netip.ParseAddr(e.Addresses[0]) // the API has deprecated the others
+			if err != nil || !node.inFamily(addr) {
 				continue
 			}
 			c.target = netip.AddrPortFrom(addr, number)
@@ -62,7 +62,8 @@ func candidatesOf(all []*discoveryv1.EndpointSlice, port *corev1.ServicePort, no
 	return out
 }
 
-// portOf finds the number behind a Service's port: names match, as the endpoints' controller resolved targetPort. nil is AnyPort.
+// portOf returns the target port of a Service's port. It matches by name, because the EndpointSlice controller has already resolved targetPort. A
+// nil port means AnyPort.
 func portOf(slice *discoveryv1.EndpointSlice, port *corev1.ServicePort) (uint16, bool) {
 	if port == nil {
 		return AnyPort, true
@@ -99,16 +100,16 @@ func usable(candidates []candidate) []netip.AddrPort {
 	return sortTargets(ready)
 }
 
-// heard leaves out the endpoints on silent nodes. Should no ready one remain, all stay: it may be this node that hears no other, or only one way that
-// is cut, and a Service that might answer is better than one that cannot.
-func heard(candidates []candidate, node Node) []candidate {
+// preferReachable removes the endpoints on unreachable nodes, unless no ready endpoint would remain. This node may be the isolated one, or only one
+// direction may be broken, and an endpoint that might respond is better than none.
+func preferReachable(candidates []candidate, node Node) []candidate {
 	if len(node.Silent) == 0 {
 		return candidates
 	}
 	var out []candidate
 	ready := false
 	for _, c := range candidates {
-		if !c.silent {
+		if !c.unreachable {
 			out = append(out, c)
 			ready = ready || c.ready
 		}
@@ -129,10 +130,10 @@ func onNode(candidates []candidate) []candidate {
 	return out
 }
 
-// preferNear follows the hints of the EndpointSlices: those for this node first, else those for its zone. Hints count
-// only when every ready endpoint has one and at least one is meant for us; otherwise all endpoints serve.
+// preferNear applies the topology hints of EndpointSlices: first those for this node, then those for its zone. Hints apply only if every ready
+// endpoint has one, and at least one names this node or zone. Otherwise all endpoints are used.
 func preferNear(candidates []candidate, node Node) []candidate {
-	near := func(meant func(*discoveryv1.EndpointHints) (hinted, ours bool)) []candidate {
+	near := func(hintsOf func(*discoveryv1.EndpointHints) (hinted, matches bool)) []candidate {
 		var out []candidate
 		for _, c := range candidates {
 			if !c.ready {
@@ -141,32 +142,32 @@ func preferNear(candidates []candidate, node Node) []candidate {
 			if c.hints == nil {
 				return nil
 			}
-			hinted, ours := meant(c.hints)
+			hinted, matches := hintsOf(c.hints)
 			if !hinted {
 				return nil
 			}
-			if ours {
+			if matches {
 				out = append(out, c)
 			}
 		}
 		return out
 	}
-	if out := near(func(h *discoveryv1.EndpointHints) (hinted, ours bool) {
+	if out := near(func(h *discoveryv1.EndpointHints) (hinted, matches bool) {
 		for _, n := range h.ForNodes {
-			ours = ours || n.Name == node.Name
+			matches = matches || n.Name == node.Name
 		}
-		return len(h.ForNodes) > 0, ours
+		return len(h.ForNodes) > 0, matches
 	}); len(out) > 0 {
 		return out
 	}
 	if node.Zone == "" {
 		return candidates
 	}
-	if out := near(func(h *discoveryv1.EndpointHints) (hinted, ours bool) {
+	if out := near(func(h *discoveryv1.EndpointHints) (hinted, matches bool) {
 		for _, z := range h.ForZones {
-			ours = ours || z.Name == node.Zone
+			matches = matches || z.Name == node.Zone
 		}
-		return len(h.ForZones) > 0, ours
+		return len(h.ForZones) > 0, matches
 	}); len(out) > 0 {
 		return out
 	}

@@ -51,8 +51,8 @@ func (u udpFlows) dump() ([]netlink.Message, error) {
 	return u.request(nl.IPCTNL_MSG_CT_GET, netlink.Dump, slices.Concat(header, tuple.Serialize(), filter.Serialize()))
 }
 
-// forget deletes the entries for which stale returns true. It gets the address that the client sends to, and the one that responds.
-func (u udpFlows) forget(stale func(dialled, target netip.AddrPort) bool) error {
+// deleteIf deletes the entries for which stale returns true. It gets the address that the client sends to, and the one that responds.
+func (u udpFlows) deleteIf(stale func(original, target netip.AddrPort) bool) error {
 	entries, err := u.dump()
 	if err != nil {
 		return fmt.Errorf("read the conntrack table: %w", err)
@@ -72,7 +72,7 @@ func (u udpFlows) forget(stale func(dialled, target netip.AddrPort) bool) error 
 }
 
 // ends returns the destination of an entry's original direction, and the source of its replies.
-func (u udpFlows) ends(attributes []byte) (dialled, target netip.AddrPort) {
+func (u udpFlows) ends(attributes []byte) (original, target netip.AddrPort) {
 	end := func(direction, address, port uint16) netip.AddrPort {
 		tuple := nested(attributes, direction)
 		number := nested(tuple, nl.CTA_TUPLE_PROTO, port)

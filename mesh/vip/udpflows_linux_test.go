@@ -34,7 +34,7 @@ func trackFlows(t testing.TB, k *kernelRuleset, front, target netip.Addr, counts
 	}
 }
 
-func goneTarget(front, target netip.Addr) Changes {
+func removedTarget(front, target netip.Addr) Changes {
 	return Changes{Gone: []StickyKey{{Front: FrontKey{Addr: front, Protocol: UDP, Port: 80}, Target: netip.AddrPortFrom(target, 8080)}}}
 }
 
@@ -48,17 +48,17 @@ func TestRemovedTargetReadsNoTCPEntries(t *testing.T) {
 		k := ruleset.(*kernelRuleset)
 		trackFlows(t, k, front, target, map[Protocol]int{TCP: 200, UDP: 3})
 		for _, step := range []struct {
-			gone netip.Addr
-			udp  int
+			removed netip.Addr
+			udp     int
 		}{{target.Prev(), 3}, {target, 0}} {
-			if err := k.forgetOverruled(goneTarget(front, step.gone)); err != nil {
+			if err := k.deleteOutdatedFlows(removedTarget(front, step.removed)); err != nil {
 				t.Fatal(err)
 			}
 			if read, err := k.udp.dump(); len(read) != step.udp || err != nil {
-				t.Errorf("without %s, the dump has %d entries, want %d: %v", step.gone, len(read), step.udp, err)
+				t.Errorf("without %s, the dump has %d entries, want %d: %v", step.removed, len(read), step.udp, err)
 			}
 			if all, err := k.links.ConntrackTableList(netlink.ConntrackTable, netlink.InetFamily(k.family.Table)); len(all) != 200+step.udp {
-				t.Errorf("without %s, the table has %d entries: %v", step.gone, len(all), err)
+				t.Errorf("without %s, the table has %d entries: %v", step.removed, len(all), err)
 			}
 		}
 	}
@@ -67,10 +67,10 @@ func TestRemovedTargetReadsNoTCPEntries(t *testing.T) {
 // BenchmarkRemoveTargetOfBusyService compares the filtered dump with a walk of the whole table.
 func BenchmarkRemoveTargetOfBusyService(b *testing.B) {
 	front, target := netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("10.32.0.5")
-	k := fresh(b).(*kernelRuleset)
+	k := newKernelRuleset(b).(*kernelRuleset)
 	trackFlows(b, k, front, target, map[Protocol]int{TCP: 50_000})
 	for name, remove := range map[string]func() error{
-		"filtered": func() error { return k.forgetOverruled(goneTarget(front, target)) },
+		"filtered": func() error { return k.deleteOutdatedFlows(removedTarget(front, target)) },
 		"whole": func() error {
 			return k.deleteFlows(func(StickyKey) bool { return false }, func(FrontKey) bool { return false })
 		},

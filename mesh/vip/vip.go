@@ -1,7 +1,8 @@
-// Package vip is the service proxy: it implements Services' virtual IPs on every node with NAT in nftables, in the place of kube-proxy.
+// Package vip is the service proxy: it implements the virtual IPs of Services on every node with NAT in nftables, and replaces kube-proxy.
 //
-// Compile turns one Service into Fronts, a Table holds all of them and returns the Changes of a batch, and a Ruleset applies those in one
-// transaction. The number of rules is constant; Services are map elements, so changing one of 10,000 costs as much as changing one of ten.
+// Compile turns one Service into Fronts: the addresses and ports that clients connect to, each with its targets. A Table holds all fronts and
+// returns the Changes of a batch, and a Ruleset applies them in one transaction. The number of rules is constant. Services are map elements, so
+// changing one of 10,000 costs as much as changing one of ten.
 package vip
 
 import (
@@ -19,37 +20,37 @@ import (
 	"shoal/mesh/services"
 )
 
-// Ruleset is where packets are rewritten: the host's kernel, or Memory.
+// Ruleset holds the NAT rules of one IP family: in the host's kernel, or in Memory.
 type Ruleset interface {
-	// Replace installs the rules for node with the elements of s, in one transaction, whatever was there before.
+	// Replace installs the rules for node with the elements of s in one transaction, regardless of the previous state.
 	Replace(ctx context.Context, node Node, s State) error
-	// Apply changes elements, in one transaction. After an error nothing of c is in effect, or the ruleset is not what
-	// it was thought to be: Replace it.
+	// Apply changes elements in one transaction. After an error, either nothing was applied or the ruleset has drifted, and the caller must call
+	// Replace.
 	Apply(ctx context.Context, c Changes) error
-	// ShowHosts lets the pods of a range see these addresses, the values, instead of those from which other nodes' connections arrive.
-	ShowHosts(ctx context.Context, pods netip.Prefix, seen map[netip.Addr]netip.Addr) error
-	// ShowMoreHosts adds to what ShowHosts was given. It fails if the table is gone.
-	ShowMoreHosts(ctx context.Context, more map[netip.Addr]netip.Addr) error
-	// Look puts the way to node's Services back if it is missing, and names that. If it is to look at the rules, too, it names the tables that are
-	// not whole.
-	Look(ctx context.Context, node Node, rules bool) (gone []string, err error)
+	// SetHostSNAT replaces the source NAT for connections from other nodes to these pods. snat maps a source in the tunnel to the node's IP.
+	SetHostSNAT(ctx context.Context, pods netip.Prefix, snat map[netip.Addr]netip.Addr) error
+	// AddHostSNAT adds entries to those of SetHostSNAT. It fails if the nftables table was deleted.
+	AddHostSNAT(ctx context.Context, more map[netip.Addr]netip.Addr) error
+	// Check restores the route to the Service CIDR if that is missing. With rules, it also finds the tables whose rules were changed, but does not
+	// repair them. It returns a description of each finding.
+	Check(ctx context.Context, node Node, rules bool) (missing []string, err error)
 	// Connections and Treat are those of Proxy, for one IP family.
 	Connections(remote func(netip.Addr) bool) ([]Connection, error)
 	Treat(actions map[Connection]Action) error
-	// Dump returns what is installed as text, for people and for tests.
+	// Dump returns the installed state as text, for debugging and tests.
 	Dump(ctx context.Context) (string, error)
-	// Remove takes everything away.
+	// Remove deletes everything that was installed.
 	Remove(ctx context.Context) error
 }
 
-// Config is what Open needs.
+// Config configures a Proxy.
 type Config struct {
 	Node    Node
-	Ruleset Ruleset // of the first IP version; nil means this host's kernel, in the network namespace of the calling thread
+	Ruleset Ruleset // of the primary IP family; nil means the kernel, in the network namespace of the calling thread
 	Logger  *slog.Logger
 }
 
-// Proxy keeps a Ruleset in step with Services, their endpoints and the pods' host ports.
+// Proxy keeps a Ruleset in sync with Services, their endpoints and the host ports of pods.
 type Proxy struct {
 	logger *slog.Logger
 
@@ -57,20 +58,20 @@ type Proxy struct {
 	node      Node
 	index     *services.Index
 	hostPorts map[string][]HostPort // by pod UID
-	versions  []*version
-	synced    bool // the Services are known; before, the rules of a predecessor are better than those without any
+	families  []*familyProxy
+	synced    bool // Sync was called; until then, the previous process's rules stay, because new ones would lack all Services
 }
 
-// version is what one IP version has.
-type version struct {
+// familyProxy is the state of one IP family.
+type familyProxy struct {
 	ruleset   Ruleset
-	node      Node // with the ranges and addresses of this version alone
+	node      Node // with only the CIDRs and addresses of this family
 	table     *Table
-	installed bool                      // the ruleset is what table says; false: the next Sync replaces it
-	hosts     map[netip.Addr]netip.Addr // what pods are shown; nil: nothing yet
+	installed bool                      // the ruleset matches table; if not, the next flush replaces it
+	hosts     map[netip.Addr]netip.Addr // the installed source NAT for other nodes; nil before the first SetHosts
 }
 
-// Open prepares a proxy. Rules of a predecessor stay in force until the first Sync replaces them in one step.
+// Open returns a proxy. The rules of a previous process stay in effect until the first Sync replaces them atomically.
 func Open(_ context.Context, c Config) (*Proxy, error) {
 	if err := c.Node.check(); err != nil {
 		return nil, err
@@ -79,47 +80,47 @@ func Open(_ context.Context, c Config) (*Proxy, error) {
 		c.Logger = slog.Default()
 	}
 	p := &Proxy{logger: c.Logger, node: c.Node, index: services.NewIndex(), hostPorts: map[string][]HostPort{}}
-	for i, node := range c.Node.versions() {
-		v := &version{ruleset: c.Ruleset, node: node, table: NewTable()}
+	for i, node := range c.Node.families() {
+		f := &familyProxy{ruleset: c.Ruleset, node: node, table: NewTable()}
 		switch {
 		case c.Ruleset == nil:
 			var err error
-			if v.ruleset, err = hostRuleset(node.PodCIDR.Addr()); err != nil {
+			if f.ruleset, err = hostRuleset(node.PodCIDR.Addr()); err != nil {
 				return nil, err
 			}
 		case i > 0:
-			v.ruleset = new(Memory)
+			f.ruleset = new(Memory)
 		}
-		p.versions = append(p.versions, v)
+		p.families = append(p.families, f)
 	}
 	return p, nil
 }
 
-// Sync takes in a batch and brings the ruleset up to date in one transaction. The first one should be Full. After an
-// error the next Sync, which may be empty, installs everything anew.
+// Sync applies a batch of changes to the ruleset in one transaction. The first batch should be Full. After an error, the next Sync reinstalls
+// everything, even if its batch is empty.
 func (p *Proxy) Sync(ctx context.Context, b services.Batch) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, key := range p.index.Update(b) {
-		for _, v := range p.versions {
+		for _, f := range p.families {
 			var fronts []Front
 			if s, ok := p.index.Get(key); ok {
-				fronts = Compile(s, v.node)
+				fronts = Compile(s, f.node)
 			}
-			v.table.Set(serviceOwner+key.String(), fronts)
+			f.table.Set(serviceOwner+key.String(), fronts)
 		}
 	}
 	p.synced = true
 	return p.flush(ctx)
 }
 
-// Owners of fronts. A host port belongs to the machine: it goes before a Service that wants the same address and port.
+// The prefixes of owner names in a Table. A host port takes precedence over a Service with the same address and port.
 const (
 	hostPortOwner = "a host port of pod "
 	serviceOwner  = "service "
 )
 
-// SetHostPorts makes ports all that a pod has; none removes them. Before the first Sync it is only noted.
+// SetHostPorts replaces the host ports of a pod; an empty list removes them. Nothing is installed before the first Sync.
 func (p *Proxy) SetHostPorts(ctx context.Context, podUID string, ports []HostPort) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,13 +129,13 @@ func (p *Proxy) SetHostPorts(ctx context.Context, podUID string, ports []HostPor
 	} else {
 		p.hostPorts[podUID] = ports
 	}
-	for _, v := range p.versions {
-		v.table.Set(hostPortOwner+podUID, CompileHostPorts(ports, v.node))
+	for _, f := range p.families {
+		f.table.Set(hostPortOwner+podUID, CompileHostPorts(ports, f.node))
 	}
 	return p.flush(ctx)
 }
 
-// Node is what the addresses are compiled for.
+// Node returns the node for which fronts are compiled.
 func (p *Proxy) Node() Node {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -148,7 +149,7 @@ func (p *Proxy) Service(key types.NamespacedName) (services.Service, bool) {
 	return p.index.Get(key)
 }
 
-// HostPorts lists the ports that pods have on the node's addresses.
+// HostPorts lists the host ports of all pods.
 func (p *Proxy) HostPorts() []HostPort {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -159,13 +160,13 @@ func (p *Proxy) HostPorts() []HostPort {
 	return all
 }
 
-// Taken reports whether a port of one of the node's addresses is somebody's: a Service's, or that of a pod other than this one.
+// Taken reports whether a Service or another pod uses this port at one of the node's IPs.
 func (p *Proxy) Taken(podUID string, protocol Protocol, port uint16) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, v := range p.versions {
-		for _, address := range v.node.IPs {
-			if v.table.others(FrontKey{Addr: address, Protocol: protocol, Port: port}, hostPortOwner+podUID) {
+	for _, f := range p.families {
+		for _, address := range f.node.IPs {
+			if f.table.claimedByOthers(FrontKey{Addr: address, Protocol: protocol, Port: port}, hostPortOwner+podUID) {
 				return true
 			}
 		}
@@ -173,26 +174,25 @@ func (p *Proxy) Taken(podUID string, protocol Protocol, port uint16) bool {
 	return false
 }
 
-// SetAddresses says which other addresses this host has on its interfaces, and which ones other nodes have. Only what names an address that is meant
-// is compiled anew.
+// SetAddresses sets Node.Further and Node.Others. It recompiles only the Services and host ports that the change affects.
 func (p *Proxy) SetAddresses(ctx context.Context, further []netip.Addr, others map[netip.Addr]bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.node
 	p.node.Further, p.node.Others = further, others
 	changed := func(address netip.Addr) bool {
-		return before.has(address) != p.node.has(address) || before.Others[address] != others[address]
+		return before.hasAddress(address) != p.node.hasAddress(address) || before.Others[address] != others[address]
 	}
-	for _, v := range p.versions {
-		v.node.Further, v.node.Others = further, others
+	for _, f := range p.families {
+		f.node.Further, f.node.Others = further, others
 		for _, key := range p.index.Keys() {
-			if s, ok := p.index.Get(key); ok && slices.ContainsFunc(outerIPs(s.Service), changed) {
-				v.table.Set(serviceOwner+key.String(), Compile(s, v.node))
+			if s, ok := p.index.Get(key); ok && slices.ContainsFunc(externalAddresses(s.Service), changed) {
+				f.table.Set(serviceOwner+key.String(), Compile(s, f.node))
 			}
 		}
 		for podUID, ports := range p.hostPorts {
 			if slices.ContainsFunc(ports, func(port HostPort) bool { return port.HostIP.IsValid() && changed(port.HostIP) }) {
-				v.table.Set(hostPortOwner+podUID, CompileHostPorts(ports, v.node))
+				f.table.Set(hostPortOwner+podUID, CompileHostPorts(ports, f.node))
 			}
 		}
 	}
@@ -202,7 +202,7 @@ func (p *Proxy) SetAddresses(ctx context.Context, further []netip.Addr, others m
 	return p.flush(ctx)
 }
 
-// SetSilent says of which nodes this one hears nothing. Only the Services with endpoints there, or on nodes that are heard again, are compiled anew.
+// SetSilent sets the nodes that are unreachable from this node. It recompiles only the Services with endpoints on a node whose state changed.
 func (p *Proxy) SetSilent(ctx context.Context, nodes map[string]bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -213,11 +213,11 @@ func (p *Proxy) SetSilent(ctx context.Context, nodes map[string]bool) error {
 		}
 	}
 	p.node.Silent = nodes
-	for _, v := range p.versions {
-		v.node.Silent = nodes
+	for _, f := range p.families {
+		f.node.Silent = nodes
 		for _, key := range p.index.Keys() {
 			if s, ok := p.index.Get(key); ok && s.On(changed) {
-				v.table.Set(serviceOwner+key.String(), Compile(s, v.node))
+				f.table.Set(serviceOwner+key.String(), Compile(s, f.node))
 			}
 		}
 	}
@@ -229,36 +229,36 @@ func (p *Proxy) flush(ctx context.Context) error {
 		return nil
 	}
 	var failed []error
-	for _, v := range p.versions {
-		failed = append(failed, v.flush(ctx))
+	for _, f := range p.families {
+		failed = append(failed, f.flush(ctx))
 	}
 	return errors.Join(failed...)
 }
 
-func (v *version) flush(ctx context.Context) error {
-	changes := v.table.Flush()
-	if !v.installed {
-		if err := v.ruleset.Replace(ctx, v.node, v.table.State()); err != nil {
+func (f *familyProxy) flush(ctx context.Context) error {
+	changes := f.table.Flush()
+	if !f.installed {
+		if err := f.ruleset.Replace(ctx, f.node, f.table.State()); err != nil {
 			return fmt.Errorf("install service addresses: %w", err)
 		}
-		v.installed = true
+		f.installed = true
 		return nil
 	}
 	if changes.Empty() {
 		return nil
 	}
-	if err := v.ruleset.Apply(ctx, changes); err != nil {
-		v.installed = false
+	if err := f.ruleset.Apply(ctx, changes); err != nil {
+		f.installed = false
 		return fmt.Errorf("change service addresses: %w", err)
 	}
 	return nil
 }
 
-// Dump returns what the kernel has, as text, one IP version after the other.
+// Dump returns the installed state of each IP family as text.
 func (p *Proxy) Dump(ctx context.Context) (string, error) {
 	var all strings.Builder
-	for _, v := range p.versions {
-		text, err := v.ruleset.Dump(ctx)
+	for _, f := range p.families {
+		text, err := f.ruleset.Dump(ctx)
 		if err != nil {
 			return "", err
 		}
@@ -267,15 +267,15 @@ func (p *Proxy) Dump(ctx context.Context) (string, error) {
 	return all.String(), nil
 }
 
-// Close removes the rules: for a peer that leaves for good. A peer that merely stops leaves them in force.
+// Close removes the rules, for a peer that leaves the cluster. A peer that only stops does not call it, so that traffic keeps flowing.
 func (p *Proxy) Close(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.synced = false // nothing puts them back
+	p.synced = false // so that drift repair does not reinstall the rules
 	var failed []error
-	for _, v := range p.versions {
-		v.installed = false
-		failed = append(failed, v.ruleset.Remove(ctx))
+	for _, f := range p.families {
+		f.installed = false
+		failed = append(failed, f.ruleset.Remove(ctx))
 	}
 	return errors.Join(failed...)
 }

@@ -83,7 +83,7 @@ func cidrOf(address netip.Addr) netip.Prefix {
 func (t *tracker) covers(address netip.Addr) bool {
 	address = t.podAddress(address)
 	node := vip.Node{PodCIDR: cidrOf(address)}
-	return t.outages[node.PodCIDR] != nil && node.Gateway().Less(address) && address != node.Stranger()
+	return t.outages[node.PodCIDR] != nil && node.Gateway().Less(address) && address != node.ExternalSource()
 }
 
 // track takes the open connections with the addresses that covers selects, and returns the addresses to look up.

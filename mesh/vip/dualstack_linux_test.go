@@ -17,8 +17,8 @@ import (
 	"shoal/mesh/services"
 )
 
-// both is testNode in a cluster of both IP versions.
-func both() Node {
+// dualStackNode is testNode in a dual-stack cluster.
+func dualStackNode() Node {
 	node := testNode()
 	cluster := netip.MustParsePrefix("fd32::/64")
 	node.IPs = append(node.IPs, netip.MustParseAddr("2001:db8::1"))
@@ -26,8 +26,8 @@ func both() Node {
 	return node
 }
 
-// pod6 is a pod that answers at its second address.
-func (w *world) pod6(name string) (*nstest.Namespace, string) {
+// pod6 is pod for IPv6.
+func (w *testbed) pod6(name string) (*nstest.Namespace, string) {
 	w.t.Helper()
 	ns := nstest.New(w.t)
 	if _, err := w.network.Attach(w.t.Context(), name, ns.Path()); err != nil {
@@ -37,8 +37,8 @@ func (w *world) pod6(name string) (*nstest.Namespace, string) {
 	return ns, w.network.Addresses(name)[1].String()
 }
 
-// sync6 gives the node these endpoints of Service web, which has an address of each version.
-func (w *world) sync6(change func(*corev1.ServiceSpec), endpoints ...discoveryv1.Endpoint) {
+// sync6 applies a dual-stack Service web with these IPv6 endpoints.
+func (w *testbed) sync6(change func(*corev1.ServiceSpec), endpoints ...discoveryv1.Endpoint) {
 	w.t.Helper()
 	web := service(func(spec *corev1.ServiceSpec) {
 		spec.ClusterIPs = append(spec.ClusterIPs, "fd96::10")
@@ -55,35 +55,35 @@ func (w *world) sync6(change func(*corev1.ServiceSpec), endpoints ...discoveryv1
 	}
 }
 
-// The second IP version does what the first does: the same rules, with wider addresses.
-func TestPacketsOfTheSecondVersion(t *testing.T) {
-	w := newWorldOf(t, both())
+// The secondary IP family has the same rules as the primary one, with wider addresses.
+func TestDualStackPackets(t *testing.T) {
+	w := newTestbedOf(t, dualStackNode())
 	a, aIP := w.pod6("a")
 	b, bIP := w.pod6("b")
 	_, cIP := w.pod6("c")
-	everywhere := func(s *corev1.ServiceSpec) {
-		everywhere(s)
+	exposed := func(s *corev1.ServiceSpec) {
+		exposed(s)
 		s.ExternalIPs = []string{"2001:db8:7::7"}
 	}
-	w.sync6(everywhere, endpoint(bIP, "n1", nil), endpoint(cIP, "n1", nil))
+	w.sync6(exposed, endpoint(bIP, "n1", nil), endpoint(cIP, "n1", nil))
 	for _, network := range []string{"tcp6", "udp6"} {
 		w.expect(a, network, "[fd96::10]:80", aIP, "b", "c")
 		w.expect(nil, network, "[fd96::10]:80", "fd32::a20:701", "b", "c")
 		w.expect(a, network, "[2001:db8::1]:30080", aIP, "b", "c")
-		w.expect(w.outside, network, "[2001:db8::1]:30080", "2001:db8::9", "b", "c")
-		w.expect(w.outside, network, "[2001:db8:7::7]:80", "2001:db8::9", "b", "c")
+		w.expect(w.external, network, "[2001:db8::1]:30080", "2001:db8::9", "b", "c")
+		w.expect(w.external, network, "[2001:db8:7::7]:80", "2001:db8::9", "b", "c")
 	}
-	w.sync6(everywhere, endpoint(bIP, "n1", nil))
-	w.expect(b, "tcp6", "[fd96::10]:80", "fd32::a20:701", "b") // itself
+	w.sync6(exposed, endpoint(bIP, "n1", nil))
+	w.expect(b, "tcp6", "[fd96::10]:80", "fd32::a20:701", "b") // hairpin
 
-	w.sync6(everywhere)
+	w.sync6(exposed)
 	w.expectRefused(a, "tcp6", "[fd96::10]:80")
 	w.expectRefused(a, "tcp6", "[fd96::77]:80")
-	w.expectRefused(w.outside, "udp6", "[2001:db8::1]:30080")
+	w.expectRefused(w.external, "udp6", "[2001:db8::1]:30080")
 }
 
-func TestAffinityOfTheSecondVersion(t *testing.T) {
-	w := newWorldOf(t, both())
+func TestDualStackAffinity(t *testing.T) {
+	w := newTestbedOf(t, dualStackNode())
 	a, _ := w.pod6("a")
 	_, bIP := w.pod6("b")
 	_, cIP := w.pod6("c")
@@ -93,7 +93,7 @@ func TestAffinityOfTheSecondVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.expect(a, "tcp6", "[fd96::10]:80", "", first)
-	// What the kernel has can be read back, so a restarted peer adopts it.
+	// The kernel's state can be read back, so a restarted peer adopts it.
 	before, err := w.proxy.Dump(t.Context())
 	if err != nil || !strings.Contains(before, "sticky [fd96::10]:80/tcp ["+bIP+"]:8080") {
 		t.Fatalf("%v\n%s", err, before)
@@ -106,8 +106,8 @@ func TestAffinityOfTheSecondVersion(t *testing.T) {
 	}
 }
 
-func TestSourceRangesAndHostPortsOfTheSecondVersion(t *testing.T) {
-	w := newWorldOf(t, both())
+func TestDualStackSourceRangesAndHostPorts(t *testing.T) {
+	w := newTestbedOf(t, dualStackNode())
 	a, _ := w.pod6("a")
 	_, bIP := w.pod6("b")
 	balanced := func(ranges ...string) func(*corev1.ServiceSpec) {
@@ -121,19 +121,19 @@ func TestSourceRangesAndHostPortsOfTheSecondVersion(t *testing.T) {
 	if err := w.proxy.Sync(t.Context(), services.Batch{Services: []*corev1.Service{web}}); err != nil {
 		t.Fatal(err)
 	}
-	w.expect(w.outside, "tcp6", "[2001:db8:7::8]:80", "2001:db8::9", "b")
-	w.expectSilence(a, "tcp6", "[2001:db8:7::8]:80")
+	w.expect(w.external, "tcp6", "[2001:db8:7::8]:80", "2001:db8::9", "b")
+	w.expectDropped(a, "tcp6", "[2001:db8:7::8]:80")
 
 	ports := []HostPort{{Port: 9000, Protocol: corev1.ProtocolTCP, PodIP: netip.MustParseAddr(bIP), PodPort: 8080}}
 	if err := w.proxy.SetHostPorts(t.Context(), "b", ports); err != nil {
 		t.Fatal(err)
 	}
-	w.expect(w.outside, "tcp6", "[2001:db8::1]:9000", "2001:db8::9", "b")
+	w.expect(w.external, "tcp6", "[2001:db8::1]:9000", "2001:db8::9", "b")
 }
 
-// TestAddressesFromOutsideOfTheSecondVersion asks at the node's own address, and at one of a pool, which clients find by neighbour discovery.
-func TestAddressesFromOutsideOfTheSecondVersion(t *testing.T) {
-	w := newWorldOf(t, both())
+// Clients connect to the node's own IP, and to a pool address that they find by neighbor discovery.
+func TestDualStackExternalAddresses(t *testing.T) {
+	w := newTestbedOf(t, dualStackNode())
 	a, aIP := w.pod6("a")
 	_, bIP := w.pod6("b")
 	host, err := announce.Open(w.node.IPs, w.node.Gateways())
@@ -161,17 +161,17 @@ func TestAddressesFromOutsideOfTheSecondVersion(t *testing.T) {
 	}
 	for _, network := range []string{"tcp6", "udp6"} {
 		for _, address := range []string{"[2001:db8::1]", "[2001:db8::77]"} {
-			w.expect(w.outside, network, address+":80", "2001:db8::9", "b")
+			w.expect(w.external, network, address+":80", "2001:db8::9", "b")
 			w.expect(a, network, address+":80", aIP, "b")
 			w.expect(nil, network, address+":80", "", "b")
 		}
-		w.expectRefused(w.outside, network, "[2001:db8::1]:81")
+		w.expectRefused(w.external, network, "[2001:db8::1]:81")
 	}
-	// At an address of a pool there is nothing else; the kernel says that it has no way there.
-	if _, _, err := nstest.Ask(w.outside, "tcp6", "[2001:db8::77]:81", timeout); !errors.Is(err, syscall.ENETUNREACH) {
+	// A pool address has no other ports, and the kernel reports that there is no route.
+	if _, _, err := nstest.Ask(w.external, "tcp6", "[2001:db8::77]:81", timeout); !errors.Is(err, syscall.ENETUNREACH) {
 		t.Errorf("a port that no Service has: %v", err)
 	}
-	// The gateway is a program of the host, which listens at the node's own address among the pods.
+	// The gateway is a host process that listens at the node's address in the pod network.
 	gateway := w.node.Gateways()[1]
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", netip.AddrPortFrom(gateway, 20443).String())
 	if err != nil {
@@ -188,9 +188,9 @@ func TestAddressesFromOutsideOfTheSecondVersion(t *testing.T) {
 			PodIP: gateway, PodPort: 20443, Shared: true},
 		{HostIP: netip.MustParseAddr("2001:db8::77"), Port: 443, Protocol: corev1.ProtocolTCP, PodIP: gateway, PodPort: 20443, Pooled: true},
 	})
-	w.expect(w.outside, "tcp6", "[2001:db8::1]:443", "2001:db8::9", "gateway")
-	w.expect(w.outside, "udp6", "[2001:db8::1]:443", "2001:db8::9", "gateway")
-	w.expect(w.outside, "tcp6", "[2001:db8::77]:443", "2001:db8::9", "gateway")
+	w.expect(w.external, "tcp6", "[2001:db8::1]:443", "2001:db8::9", "gateway")
+	w.expect(w.external, "udp6", "[2001:db8::1]:443", "2001:db8::9", "gateway")
+	w.expect(w.external, "tcp6", "[2001:db8::77]:443", "2001:db8::9", "gateway")
 	w.expect(a, "tcp6", "[2001:db8::1]:443", "", "gateway")
 	w.expect(nil, "tcp6", "[2001:db8::1]:443", "", "gateway")
 }
