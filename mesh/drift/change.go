@@ -5,29 +5,29 @@ import (
 	"slices"
 )
 
-// Table is one of nftables.
+// Table identifies an nftables table.
 type Table struct {
 	Name string
 	IPv6 bool
 }
 
-// Change says what another program may have changed in the kernel.
+// Change describes what another process may have changed in the kernel.
 type Change struct {
 	Tables map[Table]struct{}
 	// Firewall means the chains and rules of tables that are not Shoal's.
 	Firewall bool
-	// Network means routes, links, addresses or settings.
+	// Network means routes, links, addresses or sysctls.
 	Network bool
 	Mounts  bool
-	// Unannounced means what changes without a word from the kernel.
+	// Unannounced means the settings that change without a kernel notification.
 	Unannounced bool
-	// All says that it is not known what it was.
+	// All means that anything may have changed.
 	All bool
-	// By is the program that did it, where the kernel tells.
+	// By is the name of the process that made the change, if the kernel reports it.
 	By string
 }
 
-// String is how the tool nft names it.
+// String names the table as the nft tool does.
 func (t Table) String() string {
 	if t.IPv6 {
 		return "nftables table ip6 " + t.Name
@@ -35,38 +35,38 @@ func (t Table) String() string {
 	return "nftables table ip " + t.Name
 }
 
-// Has reports whether it is known that a table was changed, Touches whether it may have been.
+// Has reports whether the table is known to have changed.
 func (c Change) Has(table Table) bool {
 	_, changed := c.Tables[table]
 	return changed
 }
 
-// Touches is documented with Has.
+// Touches reports whether the table may have changed.
 func (c Change) Touches(table Table) bool { return c.All || c.Has(table) }
 
 func (c Change) empty() bool {
 	return len(c.Tables) == 0 && !c.Firewall && !c.Network && !c.Mounts && !c.Unannounced && !c.All
 }
 
-// and is both.
-func (c Change) and(other Change) Change {
-	both := Change{
+// merge returns the union of two changes.
+func (c Change) merge(other Change) Change {
+	union := Change{
 		Network: c.Network || other.Network, Mounts: c.Mounts || other.Mounts, Unannounced: c.Unannounced || other.Unannounced,
 		Firewall: c.Firewall || other.Firewall, All: c.All || other.All, By: other.By,
 	}
-	if both.By == "" {
-		both.By = c.By
+	if union.By == "" {
+		union.By = c.By
 	}
 	if len(c.Tables)+len(other.Tables) > 0 {
-		both.Tables = map[Table]struct{}{}
-		maps.Copy(both.Tables, c.Tables)
-		maps.Copy(both.Tables, other.Tables)
+		union.Tables = map[Table]struct{}{}
+		maps.Copy(union.Tables, c.Tables)
+		maps.Copy(union.Tables, other.Tables)
 	}
-	return both
+	return union
 }
 
-// of reports whether a change concerns a part, and whether by its tables.
-func (c Change) of(p Part) (concerned, tables bool) {
+// affects reports whether a change affects a part, and whether it affects the part's tables.
+func (c Change) affects(p Part) (affected, tables bool) {
 	for table := range c.Tables {
 		tables = tables || slices.Contains(p.Tables, table.Name)
 	}

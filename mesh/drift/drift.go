@@ -1,6 +1,6 @@
 // Package drift detects and repairs drift in the kernel configuration that a peer has installed.
 //
-// Administrators and their tools flush nftables, delete unknown routes and disable forwarding. The kernel reports such changes (Watch), so nothing
+// Administrators and their tools flush nftables, delete unknown routes and disable forwarding. The kernel reports most changes (Watch), so little
 // is polled. Each owner of kernel state is a Part, which checks its state, restores what is missing and reports it. A Reconciler runs the parts in
 // order, network policies first.
 //
@@ -16,147 +16,148 @@ import (
 	"time"
 )
 
-// Part is something that a peer has in the kernel.
+// Part is a component's configuration in the kernel.
 type Part struct {
 	Name string // as in "NAME was changed"
-	// Tables are the names of its tables in nftables. Network says that it has routes, links, addresses or settings, Mounts that it has mounts.
+	// Tables are the names of its nftables tables. Network is set if it has routes, links, addresses or sysctls, and Mounts if it has mounts.
 	Tables          []string
 	Network, Mounts bool
-	// Firewall says that it depends on the host's own rules.
+	// Firewall is set if it depends on the host's own firewall rules.
 	Firewall bool
-	// Unannounced says that it has settings that change without a word from the kernel.
+	// Unannounced is set if it has settings that change without a kernel notification, and so must be polled.
 	Unannounced bool
-	// Restore puts back what is missing, and returns what that was, in a few words each.
-	Restore func(ctx context.Context, change Change) (gone []string, err error)
-	// Always says that it is put back at once however often it goes, as long as that takes less than a fifth of a core.
+	// Restore repairs what is missing, and returns a short description of each item.
+	Restore func(ctx context.Context, change Change) (missing []string, err error)
+	// Always exempts it from the backoff for repeated drift: it is restored immediately, as long as that takes less than a fifth of a core.
 	Always bool
 }
 
-// Config is what a Reconciler needs.
+// Config configures a Reconciler.
 type Config struct {
-	Parts []Part // in the order in which they are put back
-	// Watch tells of changes until its context ends; nil is the host's kernel.
-	Watch func(ctx context.Context, tell func(Change)) error
-	// Lost is told of each loss that is worth a word, after it was mended.
+	Parts []Part // in the order in which they are restored
+	// Watch reports changes until its context is cancelled. nil watches the host's kernel.
+	Watch func(ctx context.Context, notify func(Change)) error
+	// Lost is called after a repair. Repeated losses are reported less and less often.
 	Lost func(Loss)
 	Log  *slog.Logger
 }
 
-// Reconciler puts back what others take away.
+// Reconciler restores the kernel configuration that other processes delete or change.
 type Reconciler struct {
 	config Config
 	parts  []*part
-	woken  chan struct{}
+	wake   chan struct{}
 
 	mu     sync.Mutex
 	change Change
-	losses map[string]Loss // the last one of each part
+	losses map[string]Loss // the latest of each part
 }
 
-// part is a Part and what has happened to it.
+// part is a Part with its repair state.
 type part struct {
 	Part
-	change  Change // what is to be looked at
-	since   time.Time
-	due     time.Time // not before
-	failed  int       // how often in a row
-	gone    []string  // what was missing then
-	history history
+	change   Change    // the pending change
+	since    time.Time // when that change was first noticed
+	due      time.Time // the earliest time of the next check, after a backoff
+	failures int       // consecutive failed repairs
+	missing  []string  // what those repairs found missing
+	history  history
 	// futile counts the checks in a row that found nothing, and checked is when the last check ended.
 	futile  int
 	checked time.Time
 	settled time.Time // when a pending change is checked, unless due is later
 }
 
-// New makes a keeper.
+// New returns a Reconciler. Call Run to start it.
 func New(config Config) *Reconciler {
-	k := &Reconciler{config: config, woken: make(chan struct{}, 1), losses: map[string]Loss{}}
+	r := &Reconciler{config: config, wake: make(chan struct{}, 1), losses: map[string]Loss{}}
 	for _, p := range config.Parts {
-		k.parts = append(k.parts, &part{Part: p})
+		r.parts = append(r.parts, &part{Part: p})
 	}
-	return k
+	return r
 }
 
 const (
-	// sweepEvery is how often settings are read that change without a word from the kernel.
-	sweepEvery = 10 * time.Second
-	// Of so many sweeps one looks at routes, links and addresses too, should the kernel have kept silent about one. There is a route for each node.
-	wholeSweep = 6
-	// settle is how long a change of routes and links is waited for to be complete: they go one by one.
+	// pollInterval is how often the settings without notifications are read.
+	pollInterval = 10 * time.Second
+	// Every fullPollEvery polls, routes, links and addresses are checked too, in case the kernel sent no notification. That is rarer because there
+	// is a route per node.
+	fullPollEvery = 6
+	// settle is how long to wait for further changes of routes and links, which are deleted one by one.
 	settle = 10 * time.Millisecond
 	// Pods that start and stop change links, routes and mounts all the time, and each check reads those of all pods. So after freeChecks futile
 	// checks without a pause of calmAfter, the wait doubles up to maxSettle. Changes of Shoal's tables never wait that long.
 	freeChecks = 8
 	maxSettle  = 300 * time.Millisecond
 	calmAfter  = time.Second
-	// Something that the kernel refused is tried again soon, since a program may still be taking away what it needs, and then less and less often.
-	retrySoon, retryLast = 50 * time.Millisecond, 10 * time.Second
-	// quietTries are not worth a word.
-	quietTries = 3
-	// watchAgain is when the kernel is asked anew to tell.
-	watchAgain = time.Second
+	// A failed repair is retried soon, because another process may still be deleting what the repair needs, and then with exponential backoff.
+	minRetryDelay, maxRetryDelay = 50 * time.Millisecond, 10 * time.Second
+	// unloggedFailures is the number of consecutive failed repairs that are not logged.
+	unloggedFailures = 3
+	// rewatchDelay is the pause before a failed watch is restarted.
+	rewatchDelay = time.Second
 )
 
-// Run works until ctx ends.
-func (k *Reconciler) Run(ctx context.Context) error {
+// Run watches and repairs until ctx is cancelled.
+func (r *Reconciler) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	watch := k.config.Watch
+	watch := r.config.Watch
 	if watch == nil {
 		watch = Watch
 	}
 	watching.Go(func() {
 		for ctx.Err() == nil {
-			if err := watch(ctx, k.tell); err != nil && ctx.Err() == nil {
-				k.config.Log.Warn("cannot watch the kernel for changes to rules and routes, trying again", "error", err)
+			if err := watch(ctx, r.notify); err != nil && ctx.Err() == nil {
+				r.config.Log.Warn("cannot watch the kernel for changes to rules and routes, trying again", "error", err)
 			}
 			select {
 			case <-ctx.Done():
-			case <-time.After(watchAgain):
+			case <-time.After(rewatchDelay):
 			}
 		}
 	})
-	sweep, next := time.NewTicker(sweepEvery), time.NewTimer(sweepEvery)
-	defer sweep.Stop()
+	poll, next := time.NewTicker(pollInterval), time.NewTimer(pollInterval)
+	defer poll.Stop()
 	defer next.Stop()
-	for sweeps := 0; ; {
+	for polls := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-k.woken:
+		case <-r.wake:
 		case <-next.C:
-		case <-sweep.C:
-			sweeps++
-			k.tell(Change{Unannounced: true, Network: sweeps%wholeSweep == 0})
+		case <-poll.C:
+			polls++
+			r.notify(Change{Unannounced: true, Network: polls%fullPollEvery == 0})
 		}
-		for p := k.next(); p != nil; p = k.next() {
-			k.restore(ctx, p)
+		for p := r.next(); p != nil; p = r.next() {
+			r.restore(ctx, p)
 		}
-		next.Reset(k.rest())
+		next.Reset(r.untilDue())
 	}
 }
 
-// tell takes in a change.
-func (k *Reconciler) tell(change Change) {
-	k.mu.Lock()
-	k.change = k.change.and(change)
-	k.mu.Unlock()
+// notify adds a change to the pending ones, and wakes Run.
+func (r *Reconciler) notify(change Change) {
+	r.mu.Lock()
+	r.change = r.change.merge(change)
+	r.mu.Unlock()
 	select {
-	case k.woken <- struct{}{}:
+	case r.wake <- struct{}{}:
 	default:
 	}
 }
 
-// next is the first part that is to be looked at now.
-func (k *Reconciler) next() *part {
-	k.mu.Lock()
-	change := k.change
-	k.change = Change{}
-	k.mu.Unlock()
+// next assigns the pending changes to their parts, and returns the first part that is due, or nil.
+func (r *Reconciler) next() *part {
+	r.mu.Lock()
+	change := r.change
+	r.change = Change{}
+	r.mu.Unlock()
 	now := time.Now()
-	for _, p := range k.parts {
-		concerned, tables := change.of(p.Part)
-		if !concerned {
+	for _, p := range r.parts {
+		affected, tables := change.affects(p.Part)
+		if !affected {
 			continue
 		}
 		if p.change.empty() {
@@ -168,13 +169,13 @@ func (k *Reconciler) next() *part {
 		} else if soon := now.Add(settle); tables && soon.Before(p.settled) {
 			p.settled = soon
 		}
-		p.change = p.change.and(change)
+		p.change = p.change.merge(change)
 	}
-	i := slices.IndexFunc(k.parts, func(p *part) bool { return !p.change.empty() && !latest(p.due, p.settled).After(now) })
+	i := slices.IndexFunc(r.parts, func(p *part) bool { return !p.change.empty() && !latest(p.due, p.settled).After(now) })
 	if i < 0 {
 		return nil
 	}
-	return k.parts[i]
+	return r.parts[i]
 }
 
 // settleTime is how long a change that arrives now waits for further ones.
@@ -185,69 +186,69 @@ func (p *part) settleTime(now time.Time) time.Duration {
 	return min(settle<<min(max(p.futile-freeChecks, 0), 10), maxSettle)
 }
 
-// rest is how long nothing is due.
-func (k *Reconciler) rest() time.Duration {
-	rest := sweepEvery
-	for _, p := range k.parts {
+// untilDue is the time until the next part is due.
+func (r *Reconciler) untilDue() time.Duration {
+	wait := pollInterval
+	for _, p := range r.parts {
 		if !p.change.empty() {
-			rest = min(rest, time.Until(latest(p.due, p.settled)))
+			wait = min(wait, time.Until(latest(p.due, p.settled)))
 		}
 	}
-	return max(rest, 0)
+	return max(wait, 0)
 }
 
-func (k *Reconciler) restore(ctx context.Context, p *part) {
-	change, begun := p.change, time.Now()
+func (r *Reconciler) restore(ctx context.Context, p *part) {
+	change, started := p.change, time.Now()
 	p.change = Change{}
-	gone, err := p.Restore(ctx, change)
+	missing, err := p.Restore(ctx, change)
 	now := time.Now()
-	p.gone = append(p.gone, slices.DeleteFunc(gone, func(one string) bool { return slices.Contains(p.gone, one) })...)
+	p.missing = append(p.missing, slices.DeleteFunc(missing, func(one string) bool { return slices.Contains(p.missing, one) })...)
 	if err != nil && ctx.Err() == nil {
-		p.change, p.due = change, now.Add(min(retrySoon<<min(p.failed, 10), retryLast))
-		if p.failed++; p.failed > quietTries {
-			k.config.Log.Error("kernel configuration that this peer needs is missing and could not be restored, trying again", "what", p.Name,
-				"gone", p.gone, "error", err)
+		p.change, p.due = change, now.Add(min(minRetryDelay<<min(p.failures, 10), maxRetryDelay))
+		if p.failures++; p.failures > unloggedFailures {
+			r.config.Log.Error("kernel configuration that this peer needs is missing and could not be restored, trying again", "what", p.Name,
+				"gone", p.missing, "error", err)
 		}
 		return
 	}
-	gone, p.gone, p.failed = p.gone, nil, 0
+	missing, p.missing, p.failures = p.missing, nil, 0
 	p.checked = now
-	if len(gone) == 0 {
+	if len(missing) == 0 {
 		p.futile++
 		return
 	}
 	p.futile = 0
-	times, tell := p.history.note(now, gone)
-	p.due = now.Add(p.history.pause(now.Sub(begun), p.Always))
-	loss := Loss{Part: p.Name, What: gone, By: change.By, Back: now, Took: now.Sub(p.since), Times: times}
-	k.mu.Lock()
-	if before := k.losses[p.Name]; before.Times == times { // it goes on
-		loss.What = append(slices.Clone(before.What), slices.DeleteFunc(slices.Clone(gone), func(one string) bool {
+	times, report := p.history.record(now, missing)
+	p.due = now.Add(p.history.backoff(now.Sub(started), p.Always))
+	loss := Loss{Part: p.Name, What: missing, By: change.By, Back: now, Took: now.Sub(p.since), Times: times}
+	r.mu.Lock()
+	if before := r.losses[p.Name]; before.Times == times { // the same incident continues
+		loss.What = append(slices.Clone(before.What), slices.DeleteFunc(slices.Clone(missing), func(one string) bool {
 			return slices.Contains(before.What, one)
 		})...)
 		loss.By = cmp.Or(loss.By, before.By)
 	}
-	k.losses[p.Name] = loss
-	k.mu.Unlock()
-	if tell {
-		k.config.Lost(loss)
+	r.losses[p.Name] = loss
+	r.mu.Unlock()
+	if report {
+		r.config.Lost(loss)
 	}
 }
 
-// Losses are the last ones of each part, in their order, until a day after they were mended.
-func (k *Reconciler) Losses() []Loss {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+// Losses returns the latest loss of each part, in the order of the parts, for a day after its repair.
+func (r *Reconciler) Losses() []Loss {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	var all []Loss
-	for _, p := range k.config.Parts {
-		if loss, was := k.losses[p.Name]; was && time.Since(loss.Back) < remembered {
+	for _, p := range r.config.Parts {
+		if loss, was := r.losses[p.Name]; was && time.Since(loss.Back) < lossRetention {
 			all = append(all, loss)
 		}
 	}
 	return all
 }
 
-const remembered = 24 * time.Hour
+const lossRetention = 24 * time.Hour
 
 func latest(a, b time.Time) time.Time {
 	if a.After(b) {

@@ -12,22 +12,22 @@ import (
 	"time"
 )
 
-// host is a kernel in which parts are there or not.
+// host is a fake kernel, in which each part is present or missing.
 type host struct {
-	tell  func(Change)
-	takes time.Duration // to put something back
-	again bool          // everything is taken away at once
+	notify      func(Change)
+	repairTime  time.Duration // the duration of a repair
+	conflicting bool          // each part is deleted again right after its repair
 
-	mu   sync.Mutex
-	gone map[string]bool
-	log  outcome
+	mu      sync.Mutex
+	missing map[string]bool
+	log     outcome
 }
 
 // outcome is what the reconciler has done.
 type outcome struct {
 	restored []string
 	at       []time.Time
-	told     []Loss
+	reported []Loss
 }
 
 // after lets time pass, and returns the outcome once the reconciler is idle.
@@ -42,7 +42,7 @@ func (h *host) after(wait time.Duration) outcome {
 func (h *host) isGone(name string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.gone[name]
+	return h.missing[name]
 }
 
 func (h *host) part(name string, always bool) Part {
@@ -50,51 +50,51 @@ func (h *host) part(name string, always bool) Part {
 		if !h.isGone(name) {
 			return nil, nil
 		}
-		time.Sleep(h.takes)
+		time.Sleep(h.repairTime)
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.log.restored = append(h.log.restored, name)
 		h.log.at = append(h.log.at, time.Now())
-		if h.gone[name] = h.again; h.again {
-			go h.tell(Change{Tables: map[Table]struct{}{{Name: name}: {}}})
+		if h.missing[name] = h.conflicting; h.conflicting {
+			go h.notify(Change{Tables: map[Table]struct{}{{Name: name}: {}}})
 		}
 		return []string{"table " + name}, nil
 	}}
 }
 
-// removeAll takes everything away without a notification, and returns the tables.
+// removeAll deletes all parts without a notification, and returns their tables.
 func (h *host) removeAll() map[Table]struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	tables := map[Table]struct{}{}
-	for name := range h.gone {
-		h.gone[name] = true
+	for name := range h.missing {
+		h.missing[name] = true
 		tables[Table{Name: name}] = struct{}{}
 	}
 	return tables
 }
 
-// flush takes everything away.
-func (h *host) flush(by string) { h.tell(Change{Tables: h.removeAll(), By: by}) }
+// flush deletes all parts, with a notification.
+func (h *host) flush(by string) { h.notify(Change{Tables: h.removeAll(), By: by}) }
 
-// begin runs a keeper of these parts until the test ends.
-func (h *host) begin(t *testing.T, parts ...Part) *Reconciler {
-	h.gone = map[string]bool{}
+// start runs a Reconciler of these parts until the test finishes.
+func (h *host) start(t *testing.T, parts ...Part) *Reconciler {
+	h.missing = map[string]bool{}
 	for _, p := range parts {
-		h.gone[p.Name] = false
+		h.missing[p.Name] = false
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	keeper := New(Config{Parts: parts, Log: slog.New(slog.DiscardHandler), Lost: func(l Loss) {
+	reconciler := New(Config{Parts: parts, Log: slog.New(slog.DiscardHandler), Lost: func(l Loss) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.log.told = append(h.log.told, l)
-	}, Watch: func(ctx context.Context, tell func(Change)) error {
-		h.tell = tell
+		h.log.reported = append(h.log.reported, l)
+	}, Watch: func(ctx context.Context, notify func(Change)) error {
+		h.notify = notify
 		<-ctx.Done()
 		return nil
 	}})
 	done := make(chan error)
-	go func() { done <- keeper.Run(ctx) }()
+	go func() { done <- reconciler.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -102,79 +102,79 @@ func (h *host) begin(t *testing.T, parts ...Part) *Reconciler {
 		}
 	})
 	synctest.Wait()
-	return keeper
+	return reconciler
 }
 
-// TestPoliciesComeFirst: what is gone is put back in the order of the parts, at once, and one word is said about each.
-func TestPoliciesComeFirst(t *testing.T) {
+// Missing parts are restored immediately and in order, and each loss is reported once.
+func TestPartsAreRestoredInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &host{}
-		keeper := h.begin(t, h.part("policies", true), h.part("services", false), h.part("pods", false))
+		reconciler := h.start(t, h.part("policies", true), h.part("services", false), h.part("pods", false))
 		h.flush("nft")
 		got := h.after(0)
 		if want := []string{"policies", "services", "pods"}; !slices.Equal(got.restored, want) {
-			t.Errorf("put back: %q, want %q", got.restored, want)
+			t.Errorf("restored: %q, want %q", got.restored, want)
 		}
-		if len(got.told) != 3 || got.told[0].String() != "policies: table policies, removed or changed by nft" {
-			t.Errorf("said: %v", got.told)
+		if len(got.reported) != 3 || got.reported[0].String() != "policies: table policies, removed or changed by nft" {
+			t.Errorf("reported: %v", got.reported)
 		}
-		if losses := keeper.Losses(); len(losses) != 3 {
-			t.Errorf("remembered: %v", losses)
+		if losses := reconciler.Losses(); len(losses) != 3 {
+			t.Errorf("losses: %v", losses)
 		}
-		time.Sleep(remembered)
-		if losses := keeper.Losses(); len(losses) != 0 {
+		time.Sleep(lossRetention)
+		if losses := reconciler.Losses(); len(losses) != 0 {
 			t.Errorf("a day later: %v", losses)
 		}
 	})
 }
 
-// TestAFirewallThatIsReplacedEveryMinute is a configuration tool: everything is back at once each time, and after the third time that is said seldom.
-func TestAFirewallThatIsReplacedEveryMinute(t *testing.T) {
+// A configuration tool replaces the firewall every minute. Each loss is repaired immediately, but rarely reported after the third.
+func TestPeriodicFlushIsRepairedImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &host{takes: 5 * time.Millisecond}
-		h.begin(t, h.part("policies", true), h.part("services", false))
+		h := &host{repairTime: 5 * time.Millisecond}
+		h.start(t, h.part("policies", true), h.part("services", false))
 		var got outcome
 		for range 120 {
 			flushed := time.Now()
 			h.flush("nft")
 			got = h.after(time.Minute)
 			if late := got.at[len(got.at)-1].Sub(flushed); late > 20*time.Millisecond {
-				t.Fatalf("the last part is back after %v", late)
+				t.Fatalf("the last part is restored after %v", late)
 			}
 		}
-		if len(got.restored) != 240 || len(got.told) != 2*5 || got.told[4].Times != 3 || got.told[9].Times != 100 {
-			t.Errorf("put back %d times, said: %v", len(got.restored), got.told)
+		if len(got.restored) != 240 || len(got.reported) != 2*5 || got.reported[4].Times != 3 || got.reported[9].Times != 100 {
+			t.Errorf("restored %d times, reported: %v", len(got.restored), got.reported)
 		}
 	})
 }
 
-// TestTwoToolsThatFight: what is taken away as soon as it is there comes back seldom, but policies as often as a fifth of a core allows.
-func TestTwoToolsThatFight(t *testing.T) {
+// Another tool deletes each part as soon as it is restored. Repairs back off, but those of policies only to a fifth of a core.
+func TestConflictWithAnotherToolBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &host{takes: 10 * time.Millisecond, again: true}
-		h.begin(t, h.part("policies", true), h.part("services", false))
+		h := &host{repairTime: 10 * time.Millisecond, conflicting: true}
+		h.start(t, h.part("policies", true), h.part("services", false))
 		h.flush("")
 		got := h.after(10 * time.Minute)
 		counts := map[string]int{}
 		for _, name := range got.restored {
 			counts[name]++
 		}
-		most := int(10 * time.Minute / (5 * h.takes))
-		if counts["policies"] < most*9/10 || counts["policies"] > most+fightAfter || counts["services"] > 40 || counts["services"] < 20 {
-			t.Errorf("put back in ten minutes: %v, of policies at most %d", counts, most)
+		most := int(10 * time.Minute / (5 * h.repairTime))
+		if counts["policies"] < most*9/10 || counts["policies"] > most+conflictAfter || counts["services"] > 40 || counts["services"] < 20 {
+			t.Errorf("restored in ten minutes: %v, of policies at most %d", counts, most)
 		}
-		if len(got.told) > 10 {
-			t.Errorf("said %d times", len(got.told))
+		if len(got.reported) > 10 {
+			t.Errorf("reported %d times", len(got.reported))
 		}
 	})
 }
 
-// TestWhatTheKernelRefusesIsTriedAgain, without a new change.
-func TestWhatTheKernelRefusesIsTriedAgain(t *testing.T) {
+// A failed repair is retried without a further change.
+func TestFailedRepairIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tries atomic.Int32
 		h := &host{}
-		h.begin(t, Part{Name: "services", Tables: []string{"services"}, Restore: func(context.Context, Change) ([]string, error) {
+		h.start(t, Part{Name: "services", Tables: []string{"services"}, Restore: func(context.Context, Change) ([]string, error) {
 			if tries.Add(1) < 3 {
 				return []string{"table services"}, errors.New("no memory")
 			}
@@ -182,30 +182,31 @@ func TestWhatTheKernelRefusesIsTriedAgain(t *testing.T) {
 		}})
 		h.flush("")
 		got := h.after(5 * time.Second)
-		if tries.Load() != 3 || len(got.told) != 1 || got.told[0].Took != 3*retrySoon {
-			t.Errorf("tried %d times, said: %v", tries.Load(), got.told)
+		if tries.Load() != 3 || len(got.reported) != 1 || got.reported[0].Took != 3*minRetryDelay {
+			t.Errorf("tried %d times, reported: %v", tries.Load(), got.reported)
 		}
 	})
 }
 
-func TestOnlyWhatIsUnannouncedIsLookedAtOften(t *testing.T) {
+func TestPollIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := &host{}
 		routes, tunnel := h.part("routes", false), h.part("tunnel", false)
 		routes.Network, tunnel.Unannounced = true, true
-		h.begin(t, routes, tunnel)
+		h.start(t, routes, tunnel)
 		h.removeAll()
 		after := func(wait time.Duration, want ...string) {
 			if got := h.after(wait); !slices.Equal(got.restored, want) {
-				t.Errorf("put back: %q, want %q", got.restored, want)
+				t.Errorf("restored: %q, want %q", got.restored, want)
 			}
 		}
-		after(sweepEvery+time.Second, "tunnel")
-		after((wholeSweep-1)*sweepEvery, "tunnel", "routes")
+		after(pollInterval+time.Second, "tunnel")
+		after((fullPollEvery-1)*pollInterval, "tunnel", "routes")
 	})
 }
 
-// Rules are restored at the kernel's event. Routes, links and mounts wait for further events, but leave half of their second to the repair.
+// Rules are restored as soon as the kernel reports a change. Routes, links and mounts wait for further events, but leave half of their deadline of
+// a second to the repair.
 func TestRepairDeadlines(t *testing.T) {
 	for _, c := range []struct {
 		change Change
@@ -220,9 +221,9 @@ func TestRepairDeadlines(t *testing.T) {
 			part := h.part("part", false)
 			part.Network = true
 			part.Mounts = true
-			h.begin(t, part)
+			h.start(t, part)
 			h.removeAll()
-			h.tell(c.change)
+			h.notify(c.change)
 			if got := h.after(c.limit); len(got.restored) != 1 {
 				t.Errorf("%+v: %d repairs within %s", c.change, len(got.restored), c.limit)
 			}
@@ -242,18 +243,18 @@ func TestBusyNodeIsCheckedLessOften(t *testing.T) {
 			checks.Add(1)
 			return restore(ctx, change)
 		}
-		h.begin(t, part)
+		h.start(t, part)
 		churn := func() {
 			for range 500 {
 				h.after(20 * time.Millisecond)
-				h.tell(Change{Network: true})
+				h.notify(Change{Network: true})
 			}
 			synctest.Wait()
 		}
 		repairs := 0
 		lose := func(what string, change Change, limit time.Duration) {
 			h.removeAll()
-			h.tell(change)
+			h.notify(change)
 			if repairs++; len(h.after(limit).restored) != repairs {
 				t.Fatalf("%s is not repaired within %s", what, limit)
 			}

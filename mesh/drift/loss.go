@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// Loss is something that was gone, and is back.
+// Loss describes configuration that was missing, and has been restored.
 type Loss struct {
 	Part string
-	What []string // in a few words each
-	By   string   // the program that took it away, if known
-	Back time.Time
-	Took time.Duration // from when it was noticed
-	// Times is how often it was lost since this host last left it alone for an hour.
+	What []string      // a short description of each item
+	By   string        // the process that removed it, if known
+	Back time.Time     // when it was restored
+	Took time.Duration // from detection to repair
+	// Times counts the losses since the part last went an hour without one.
 	Times int
 }
 
-// maxNamed is how many things are named of one loss.
+// maxNamed limits the items that String lists.
 const maxNamed = 3
 
 // String says what was lost, and by whom.
@@ -34,17 +34,17 @@ func (l Loss) String() string {
 	return text
 }
 
-// Report is String for an event, which has a time of its own, with what to do if that goes on.
+// Report is String for an event, which has its own timestamp. After repeated losses it adds advice.
 func (l Loss) Report() string {
 	text := fmt.Sprintf("%s; back after %s", l, l.Took.Round(time.Millisecond))
-	if l.Times >= fightAfter {
+	if l.Times >= conflictAfter {
 		text += fmt.Sprintf(". This has happened %d times: configure that process to leave Shoal's rules, routes and interfaces alone",
 			l.Times)
 	}
 	return text
 }
 
-// Line is String for a list.
+// Line is String for a list, with the time of the repair.
 func (l Loss) Line() string {
 	text := fmt.Sprintf("%s; back since %s", l, l.Back.Format(time.DateTime))
 	if l.Times > 1 {
@@ -54,61 +54,61 @@ func (l Loss) Line() string {
 }
 
 const (
-	// fightAfter is how many losses are no chance any more.
-	fightAfter = 3
-	// sameLoss joins what goes together: a service that is restarted flushes the rules twice.
-	sameLoss = 2 * time.Second
-	// forgiven is how long a part has to be left alone for its losses to be forgotten.
-	forgiven = time.Hour
-	// inARow is how soon after the last time something is lost again if two tools fight over it. One that runs every minute does not: what it
-	// removes is put back at once for ever.
-	inARow = 30 * time.Second
-	// maxPatient is the longest pause before something is put back over which two tools fight: shorter than inARow, or they would be forgotten.
-	maxPatient = 20 * time.Second
+	// conflictAfter is the number of losses that indicates a conflict with another tool.
+	conflictAfter = 3
+	// incidentWindow merges losses into one incident, because a restarting firewall service flushes the rules twice.
+	incidentWindow = 2 * time.Second
+	// historyExpiry is how long a part must stay intact before its losses are forgotten.
+	historyExpiry = time.Hour
+	// conflictWindow is how soon an item must be lost again to count toward the backoff. A tool that runs every minute stays outside the window, so
+	// what it removes is always restored immediately.
+	conflictWindow = 30 * time.Second
+	// maxBackoff is the longest pause between repairs during a conflict. It is shorter than conflictWindow, or the pause itself would end the
+	// conflict.
+	maxBackoff = 20 * time.Second
 )
 
-// history is how often something was lost lately.
+// history tracks the recent losses of a part.
 type history struct {
-	times int       // see Loss
-	began time.Time // the last loss
-	last  time.Time // it was put back
-	what  []string  // that was
-	row   int       // how often the same in a row
+	times       int       // see Loss
+	began       time.Time // the start of the latest incident
+	last        time.Time // the latest repair
+	what        []string  // the items of that repair
+	consecutive int       // consecutive repairs of the same item, each within conflictWindow
 }
 
-// note takes in that something was put back, and reports whether that is worth a word: the first losses are, and then one in ten, in hundred, and so
-// on.
-func (h *history) note(now time.Time, what []string) (times int, tell bool) {
-	if now.Sub(h.last) >= forgiven {
+// record adds a repair, and says whether to report it: the first incidents are reported, and then the 10th, the 100th and so on.
+func (h *history) record(now time.Time, what []string) (times int, report bool) {
+	if now.Sub(h.last) >= historyExpiry {
 		*h = history{}
 	}
-	if now.Sub(h.last) >= inARow || !slices.ContainsFunc(what, func(one string) bool { return slices.Contains(h.what, one) }) {
-		h.row = 0
+	if now.Sub(h.last) >= conflictWindow || !slices.ContainsFunc(what, func(one string) bool { return slices.Contains(h.what, one) }) {
+		h.consecutive = 0
 	}
-	h.row++
+	h.consecutive++
 	h.last, h.what = now, what
-	if now.Sub(h.began) < sameLoss {
+	if now.Sub(h.began) < incidentWindow {
 		return h.times, false
 	}
 	h.began = now
 	h.times++
-	tell = h.times <= fightAfter
+	report = h.times <= conflictAfter
 	for n := 10; n <= h.times; n *= 10 {
-		tell = tell || n == h.times
+		report = report || n == h.times
 	}
-	return h.times, tell
+	return h.times, report
 }
 
-// pause is how long something is left as it is after it was put back, which took so long. Only where two tools fight there is one: whoever wants it
-// always gets a fifth of a core at most, and the others less and less.
-func (h *history) pause(took time.Duration, always bool) time.Duration {
-	const share = 4 // times as long as it was worked
-	fought := h.row - fightAfter
+// backoff returns the pause after a repair of this duration. There is a pause only during a conflict. A part with Always then uses at most a fifth
+// of a core, and the other parts back off exponentially.
+func (h *history) backoff(took time.Duration, always bool) time.Duration {
+	const idleFactor = 4 // the pause, as a multiple of the repair's duration
+	excess := h.consecutive - conflictAfter
 	switch {
-	case fought <= 0:
+	case excess <= 0:
 		return 0
 	case always:
-		return share * took
+		return idleFactor * took
 	}
-	return max(share*took, min(time.Second<<min(fought-1, 10), maxPatient))
+	return max(idleFactor*took, min(time.Second<<min(excess-1, 10), maxBackoff))
 }

@@ -10,25 +10,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountsSettle is how long mounts may go on changing before they are looked at: a pod that starts changes a dozen.
+// mountsSettle is how long to wait for further changes of mounts, because a starting pod changes a dozen.
 const mountsSettle = 200 * time.Millisecond
 
-// watchMounts tells when something was mounted or unmounted on this host, until ctx ends. The kernel does not say what it was (proc_pid_mounts(5)).
-func watchMounts(ctx context.Context, tell func(Change)) error {
-	// An os.File would not do: Go's own poller looks at it, too, and only the first to look is told.
+// watchMounts reports each mount or unmount on this host, until ctx is cancelled. The kernel does not say which mount changed (proc_pid_mounts(5)).
+func watchMounts(ctx context.Context, notify func(Change)) error {
+	// An os.File would not work: Go's poller would poll it too, and only the first poll sees the event.
 	mounts, err := unix.Open("/proc/thread-self/mountinfo", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("follow mounts: %w", err)
 	}
 	defer unix.Close(mounts)
-	end, ended, err := os.Pipe()
+	cancelRead, cancelWrite, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("follow mounts: %w", err)
 	}
-	defer end.Close()
-	defer ended.Close()
-	defer context.AfterFunc(ctx, func() { ended.Close() })()
-	poll := []unix.PollFd{{Fd: int32(mounts), Events: unix.POLLPRI}, {Fd: int32(end.Fd())}}
+	defer cancelRead.Close()
+	defer cancelWrite.Close()
+	defer context.AfterFunc(ctx, func() { cancelWrite.Close() })()
+	poll := []unix.PollFd{{Fd: int32(mounts), Events: unix.POLLPRI}, {Fd: int32(cancelRead.Fd())}}
 	for {
 		_, err := unix.Poll(poll, -1)
 		switch {
@@ -42,7 +42,7 @@ func watchMounts(ctx context.Context, tell func(Change)) error {
 		select {
 		case <-ctx.Done():
 		case <-time.After(mountsSettle):
-			tell(Change{Mounts: true})
+			notify(Change{Mounts: true})
 		}
 	}
 }

@@ -17,18 +17,18 @@ func TestMountsAreWatched(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	told, done := make(chan Change, 100), make(chan error)
-	go func() { done <- watchMounts(ctx, func(c Change) { told <- c }) }()
+	reported, done := make(chan Change, 100), make(chan error)
+	go func() { done <- watchMounts(ctx, func(c Change) { reported <- c }) }()
 	other := t.TempDir()
 	polling.Soon(t, "the watch has begun", func(context.Context) error {
-		if len(told) > 0 {
+		if len(reported) > 0 {
 			return nil
 		}
 		return errors.Join(errors.New("no mount was reported"), unix.Mount("tmpfs", other, "tmpfs", 0, ""), unix.Unmount(other, 0))
 	})
-	for quiet := false; !quiet; { // others use this machine, too
+	for quiet := false; !quiet; { // other processes mount too
 		select {
-		case <-told:
+		case <-reported:
 		case <-time.After(2 * mountsSettle):
 			quiet = true
 		}
@@ -37,12 +37,12 @@ func TestMountsAreWatched(t *testing.T) {
 		t.Fatal(err)
 	}
 	select {
-	case change := <-told:
+	case change := <-reported:
 		if !change.Mounts {
 			t.Errorf("the change is %+v", change)
 		}
 	case <-time.After(polling.Timeout()):
-		t.Error("nothing was told")
+		t.Error("no change was reported")
 	}
 	cancel()
 	if err := <-done; err != nil {

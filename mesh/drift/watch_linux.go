@@ -17,10 +17,10 @@ import (
 	"shoal/mesh/nft"
 )
 
-// Watch tells of everything that others change in the network namespace of the calling thread, until ctx ends. It begins with a change of everything:
-// what was before is unknown.
-func Watch(ctx context.Context, tell func(Change)) error {
-	rules, err := subscribe(unix.NETLINK_NETFILTER, onlyOthers(), unix.NFNLGRP_NFTABLES)
+// Watch reports what other processes change in the network namespace of the calling thread, until ctx is cancelled. Its first report has
+// Change.All, because earlier changes are unknown.
+func Watch(ctx context.Context, notify func(Change)) error {
+	rules, err := subscribe(unix.NETLINK_NETFILTER, ownChangesFilter(), unix.NFNLGRP_NFTABLES)
 	if err != nil {
 		return fmt.Errorf("follow nftables: %w", err)
 	}
@@ -30,26 +30,26 @@ func Watch(ctx context.Context, tell func(Change)) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("follow rtnetlink: %w", err), rules.Close())
 	}
-	tell(Change{All: true})
+	notify(Change{All: true})
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return watchMounts(ctx, tell) })
+	group.Go(func() error { return watchMounts(ctx, notify) })
 	group.Go(func() error {
 		<-ctx.Done()
 		return errors.Join(rules.Close(), network.Close())
 	})
 	group.Go(func() error {
-		var batch Change // of the transaction that is being told
-		return receive(ctx, rules, tell, func(message netlink.Message) {
+		var batch Change // the transaction that is being received
+		return receive(ctx, rules, notify, func(message netlink.Message) {
 			if done := batch.addRules(message); done && !batch.empty() {
-				tell(batch)
+				notify(batch)
 				batch = Change{}
 			}
 		})
 	})
 	group.Go(func() error {
-		return receive(ctx, network, tell, func(message netlink.Message) {
-			if loses(message) {
-				tell(Change{Network: true, By: program(message.Header.PID)})
+		return receive(ctx, network, notify, func(message netlink.Message) {
+			if mayRemove(message) {
+				notify(Change{Network: true, By: processName(message.Header.PID)})
 			}
 		})
 	})
@@ -73,29 +73,29 @@ func subscribe(family int, filter []bpf.RawInstruction, groups ...uint32) (*netl
 	return conn, nil
 }
 
-// receive hands on what the kernel tells. When that was too much for the socket, anything may have changed.
-func receive(ctx context.Context, conn *netlink.Conn, tell func(Change), take func(netlink.Message)) error {
+// receive passes each netlink message to handle. If the socket has overflowed, it reports that anything may have changed.
+func receive(ctx context.Context, conn *netlink.Conn, notify func(Change), handle func(netlink.Message)) error {
 	for {
 		messages, err := conn.Receive()
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, unix.ENOBUFS):
-			tell(Change{All: true})
+			notify(Change{All: true})
 		case err != nil:
 			return err
 		}
 		for _, message := range messages {
-			take(message)
+			handle(message)
 		}
 	}
 }
 
-// pidOffset is where the sender is in the header of a message (netlink(7)).
+// pidOffset is the offset of the sender's port ID in a message header (netlink(7)).
 const pidOffset = 12
 
-// onlyOthers drops, in the kernel, what this process has changed itself: a change of ten thousand Services is as many messages.
-func onlyOthers() []bpf.RawInstruction {
+// ownChangesFilter returns a socket filter that drops this process's own changes, because a change of 10,000 Services is as many messages.
+func ownChangesFilter() []bpf.RawInstruction {
 	own := nft.Own()
 	program := []bpf.Instruction{bpf.LoadAbsolute{Off: pidOffset, Size: 4}}
 	for i, pid := range own {
@@ -103,20 +103,20 @@ func onlyOthers() []bpf.RawInstruction {
 	}
 	program = append(program, bpf.RetConstant{Val: 1<<32 - 1}, bpf.RetConstant{Val: 0})
 	raw, err := bpf.Assemble(program)
-	if err != nil { // there are a handful of them
+	if err != nil { // cannot happen: the process has only a few sockets
 		return nil
 	}
 	return raw
 }
 
-// Attributes of the kernel's nf_tables.h. Whatever a message is about, its first attribute is the name of the table.
+// Attributes from the kernel's nf_tables.h. In every message about an object, the first attribute is the name of its table.
 const (
 	attributeTable   = 1
-	attributeProgram = unix.NFTA_GEN_PROC_NAME
+	attributeProcess = unix.NFTA_GEN_PROC_NAME
 	familyBytes      = 4 // nfgenmsg
 )
 
-// addRules takes in one message about a transaction of nftables, and reports whether it was the last.
+// addRules adds one message of an nftables transaction to the change, and reports whether it was the last.
 func (c *Change) addRules(message netlink.Message) (done bool) {
 	if len(message.Data) < familyBytes || nft.IsOwn(message.Header.PID) {
 		return false
@@ -130,7 +130,7 @@ func (c *Change) addRules(message netlink.Message) (done bool) {
 	}
 	for attributes.Next() {
 		switch kind := attributes.Type(); {
-		case last && kind == attributeProgram:
+		case last && kind == attributeProcess:
 			c.By = attributes.String()
 		case !last && kind == attributeTable:
 			if name := attributes.String(); strings.HasPrefix(name, nft.TablePrefix) {
@@ -146,30 +146,30 @@ func (c *Change) addRules(message netlink.Message) (done bool) {
 	return last
 }
 
-// flagsOffset is where an interface's flags are in its message (rtnetlink(7), ifinfomsg).
+// flagsOffset is the offset of an interface's flags in its message (rtnetlink(7), ifinfomsg).
 const flagsOffset = 8
 
-// loses reports whether a message may be about something that a peer needs and that is there no more.
-func loses(message netlink.Message) bool {
+// mayRemove reports whether a message may mean that something that a peer needs was removed.
+func mayRemove(message netlink.Message) bool {
 	switch uint16(message.Header.Type) {
 	case unix.RTM_DELROUTE, unix.RTM_DELADDR, unix.RTM_DELLINK, unix.RTM_NEWNETCONF:
 		return true
 	case unix.RTM_NEWROUTE:
 		return message.Header.Flags&netlink.Replace != 0
-	case unix.RTM_NEWLINK: // of IPv4, the routes of an interface that is switched off go without a word
+	case unix.RTM_NEWLINK: // when an interface goes down, its IPv4 routes are deleted without a notification
 		return len(message.Data) >= flagsOffset+4 && binary.NativeEndian.Uint32(message.Data[flagsOffset:])&unix.IFF_UP == 0
 	}
 	return false
 }
 
-// program is the name of a process by the number of its netlink socket, which is that of the process unless it has several.
-func program(socket uint32) string {
-	if socket == 0 || int(socket) == os.Getpid() {
+// processName returns the name of the process that owns a netlink port ID. The ID of a process's first socket is its PID.
+func processName(portID uint32) string {
+	if portID == 0 || int(portID) == os.Getpid() {
 		return ""
 	}
-	name, err := os.ReadFile("/proc/" + strconv.Itoa(int(socket)) + "/comm")
+	name, err := os.ReadFile("/proc/" + strconv.Itoa(int(portID)) + "/comm")
 	if err != nil {
-		return "" // it has ended
+		return "" // the process has exited
 	}
 	return strings.TrimSpace(string(name))
 }

@@ -17,9 +17,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(nstest.Main(m, nil)) }
 
-// TestWhatOthersChangeIsTold types what administrators type, and expects a word about each within a tenth of a second, and none about what this
-// process does itself.
-func TestWhatOthersChangeIsTold(t *testing.T) {
+// TestWatchReportsForeignChanges runs an administrator's commands and expects a report of each, but none of this process's own changes.
+func TestWatchReportsForeignChanges(t *testing.T) {
 	conn, err := nft.Dial()
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +64,7 @@ func TestWhatOthersChangeIsTold(t *testing.T) {
 		t.Errorf("a table of the host: %+v", c)
 	}
 	run(t, "ip route add 10.3.0.0/16 dev shltest")
-	quiet("what is not ours")
+	quiet("a new route")
 	for _, command := range []string{
 		"ip route del 10.2.0.0/16", "ip address del 10.1.1.1/24 dev shltest", "sysctl -qw net.ipv4.ip_forward=0",
 		"sysctl -qw net.ipv6.conf.all.forwarding=1",
@@ -85,14 +84,14 @@ func TestWhatOthersChangeIsTold(t *testing.T) {
 	}
 }
 
-// watch does so until the test ends.
+// watch returns the changes that Watch reports until the test finishes.
 func watch(t *testing.T) <-chan Change {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	changes, done := make(chan Change, 100), make(chan error)
 	go func() {
 		done <- Watch(ctx, func(c Change) {
-			if c.Mounts { // the whole machine has one table of them
+			if c.Mounts { // other tests share the mount table
 				return
 			}
 			changes <- c
@@ -113,7 +112,7 @@ func next(t *testing.T, changes <-chan Change) Change {
 	case c := <-changes:
 		return c
 	case <-time.After(polling.Timeout()):
-		t.Fatal("nothing was told")
+		t.Fatal("no change was reported")
 		return Change{}
 	}
 }
